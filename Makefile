@@ -10,6 +10,7 @@ COMMIT ?= $(shell git rev-parse HEAD 2>/dev/null)
 BUILD_TIME ?= $(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y-%m-%dT%H:%M:%SZ 2>/dev/null)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.buildTime=$(BUILD_TIME)
 NODES ?= 3
+TOPOLOGY ?= basic
 MINUTES ?= 3
 SEED ?= 0
 
@@ -28,20 +29,22 @@ tests_of = ^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1
 # One set for everything, so that what one target has compiled serves the others.
 export GOFLAGS := -buildvcs=false -trimpath
 export CGO_ENABLED := 0
+# Property tests draw the same cases each time; with 0, others.
+export RAPID_SEED ?= 1
 
 .PHONY: help build demo test test-unit test-lab test-long lint bench chaos release proto clean
 
 help: ## This page
 	@echo "Piccolo: a container cluster for boards. Targets:"
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 22
-	@echo "Variables: NODES=$(NODES) (demo), MINUTES=$(MINUTES) SEED=$(SEED) (chaos), VERSION=$(VERSION) (build, release)"
+	@echo "Variables: NODES=$(NODES) TOPOLOGY=$(TOPOLOGY) (demo), MINUTES=$(MINUTES) SEED=$(SEED) (chaos), VERSION=$(VERSION) (build, release)"
 
 build: ## bin/piccolo, one static binary
 	go build -tags $(TAGS) -ldflags '$(LDFLAGS)' -o bin/piccolo .
 
-demo: build ## A cluster of NODES=3 boards on this machine, until Ctrl-C (root)
+demo: build ## A cluster of NODES=3 boards on this machine, until Ctrl-C (root); TOPOLOGY=edge-cloud or multi-cluster
 	scripts/deps lab
-	scripts/lab/demo $(NODES)
+	scripts/lab/demo $(NODES) $(TOPOLOGY)
 
 test: ## Every test, the lab's too, and three minutes of chaos (root; installs what it needs)
 	scripts/deps all
@@ -58,6 +61,7 @@ test-lab: build ## The tests with real Podman, systemd and several hosts (root)
 
 test-long: build ## What takes too long for every change: ten boards, going back a release, the measurements, half an hour of chaos (root)
 	scripts/deps lab rootfs
+	RAPID_SEED=0 RAPID_CHECKS=1000 go test -tags $(TAGS) $(PURE)
 	go test -tags $(TAGS),lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 60m -p 1 $$(dirname $(LONG_FILES) | sort -u)
 	$(MAKE) --no-print-directory chaos MINUTES=30
 

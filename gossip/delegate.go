@@ -2,12 +2,17 @@ package gossip
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"io"
+	"log"
+	"log/slog"
 	"net/netip"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/time/rate"
 )
 
 // delegate hears memberlist. Most of its methods are called under memberlist's lock: they take a copy and return.
@@ -63,8 +68,8 @@ func (d *delegate) NodeMeta(int) []byte {
 
 func (d *delegate) AckPayload() []byte { return nil }
 
-func (d *delegate) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, _ []byte) {
-	d.m.view.rtt(n.Name, rtt)
+func (d *delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
+	d.m.view.reached(n.Name)
 }
 
 func (d *delegate) NotifyMsg(b []byte) {
@@ -141,3 +146,54 @@ func (b broadcast) Invalidates(memberlist.Broadcast) bool { return false }
 func (b broadcast) Name() string                          { return b.name }
 func (b broadcast) Message() []byte                       { return b.msg }
 func (b broadcast) Finished()                             {}
+
+const (
+	// warnEvery and warnBurst bound warnings: anybody on the network can make memberlist complain per packet.
+	warnEvery = 1
+	warnBurst = 20
+)
+
+// libraryLog turns memberlist's "[LEVEL] memberlist: text" lines into slog records.
+type libraryLog struct {
+	to    *slog.Logger
+	limit *rate.Limiter
+}
+
+// newLibraryLog gives memberlist a logger; one that formats nothing if nothing would be kept.
+func newLibraryLog(to *slog.Logger) *log.Logger {
+	if !to.Enabled(context.Background(), slog.LevelWarn) {
+		return log.New(io.Discard, "", 0)
+	}
+	return log.New(&libraryLog{to: to, limit: rate.NewLimiter(warnEvery, warnBurst)}, "", 0)
+}
+
+func (l *libraryLog) Write(line []byte) (int, error) {
+	level, text := parseLine(line)
+	if !l.to.Enabled(context.Background(), level) {
+		return len(line), nil
+	}
+	if level < slog.LevelWarn || l.limit.Allow() {
+		l.to.Log(context.Background(), level, text)
+	}
+	return len(line), nil
+}
+
+// parseLine splits a line into level and text. What memberlist calls errors are mostly other nodes' failures, so
+// they are warnings here; its infos are about suspicions that heal or become events, so they are for debugging, and so
+// is that it tells others it lives: every start and every move brings that.
+func parseLine(line []byte) (slog.Level, string) {
+	text := bytes.TrimSpace(line)
+	level := slog.LevelDebug
+	if word, rest, ok := bytes.Cut(text, []byte("] ")); ok && bytes.HasPrefix(word, []byte("[")) {
+		switch string(word[1:]) {
+		case "WARN", "ERR", "ERROR":
+			level = slog.LevelWarn
+		}
+		text = rest
+	}
+	text = bytes.TrimPrefix(text, []byte("memberlist: "))
+	if bytes.HasPrefix(text, []byte("Refuting a")) {
+		level = slog.LevelDebug
+	}
+	return level, "gossip: " + string(text)
+}

@@ -2,8 +2,11 @@ package gossip
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"hash/fnv"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +37,7 @@ type failureDetector struct {
 	deaf     time.Time // when this node last found that it hears nobody
 	view     uint64    // the digest of this node's
 	watchers []Member
+	beaten   map[string]time.Time // when each watcher got its last beat
 	subjects map[string]*subject
 }
 
@@ -52,6 +56,11 @@ type subject struct {
 // heard begins a new time of silence. Its last third is for asking.
 func (s *subject) heard() {
 	s.due, s.deaf = time.Now().Add(s.limit-s.limit/3), false
+	s.end()
+}
+
+// end ends the question that is under way, if any.
+func (s *subject) end() {
 	if s.stop != nil {
 		s.stop()
 		s.stop = nil
@@ -82,7 +91,7 @@ func (w *failureDetector) run(ctx context.Context, r *running) {
 		case <-ctx.Done():
 			return
 		}
-		w.step(ctx, r)
+		w.inspect(ctx, r).send(r)
 	}
 }
 
@@ -93,7 +102,7 @@ func (w *failureDetector) turn() {
 	view := g.digest(w.m.raw)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.view, w.watchers = view, g.watchers(self)
+	w.view, w.watchers, w.beaten = view, g.watchers(self), map[string]time.Time{}
 	w.next = time.Time{}
 	for _, s := range w.subjects {
 		s.mine = false
@@ -115,25 +124,14 @@ func (w *failureDetector) turn() {
 	}
 }
 
-func (s *subject) end() {
-	if s.stop != nil {
-		s.stop()
-	}
-}
-
 // limit is the slower end's: a link is as good as its worse end.
 func (w *failureDetector) limit(theirs time.Duration) time.Duration {
 	return max(theirs, w.m.tune.silence)
 }
 
-// heard takes in a beat. If this node's own is nearly due it goes out now: soon all nodes beat at the same moment, and
-// each wakes up once for all of them. A wake-up costs more than the packets.
-func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) {
-	w.onBeat(r, b, from).send(r)
-}
-
-// onBeat is heard without sending the beat that may be due.
-func (w *failureDetector) onBeat(r *running, b beat, from netip.AddrPort) outgoing {
+// heard takes in a beat. If this node's own is nearly due it is to go out now: soon all nodes beat at the same moment,
+// and each wakes up once for all of them. A wake-up costs more than the packets.
+func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) outgoing {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := w.subjects[b.id]
@@ -181,7 +179,20 @@ func (w *failureDetector) beat(r *running) outgoing {
 	w.next = now.Add(w.beats)
 	w.turns.Store(int64(w.next.Sub(w.born)))
 	w.arm()
-	return outgoing{beat{w.m.opts.ID, w.m.tune.silence, w.view, w.isDeaf(r)}.encode(), w.watchers}
+	deaf := w.isDeaf(r)
+	return outgoing{beat{w.m.opts.ID, w.m.tune.silence, w.view, deaf}.encode(), w.waiting(now, deaf)}
+}
+
+// waiting are the watchers that are to get a beat now. One on a slower link gets them at its
+// own pace, since it is as patient, unless there is something to tell. The caller holds mu.
+func (w *failureDetector) waiting(now time.Time, all bool) (due []Member) {
+	for _, o := range w.watchers {
+		pace := o.Meta.Profile.tuning().beat
+		if all || pace <= w.beats || now.Sub(w.beaten[o.ID]) > pace-w.beats {
+			due, w.beaten[o.ID] = append(due, o), now
+		}
+	}
+	return due
 }
 
 // detectStall notices a stall of this node: its turn came late.
@@ -197,8 +208,8 @@ func (w *failureDetector) stalled(d time.Duration) bool {
 	return now-time.Duration(w.turns.Load()) > lateness || woke > 0 && now-woke < d
 }
 
-// doubts reports whether what memberlist says may come from a stall of this node.
-func (w *failureDetector) doubts() bool { return w.stalled(w.m.tune.suspecting()) }
+// recentlyStalled reports whether what memberlist says may come from a stall of this node.
+func (w *failureDetector) recentlyStalled() bool { return w.stalled(w.m.tune.suspecting()) }
 
 // isDeaf reports whether nothing has come in since this node found itself deaf. The caller holds mu.
 func (w *failureDetector) isDeaf(r *running) bool {
@@ -216,10 +227,7 @@ func (w *failureDetector) arm() {
 	w.timer.Reset(time.Until(first))
 }
 
-// step beats if it is time, and asks whoever is due.
-func (w *failureDetector) step(ctx context.Context, r *running) { w.inspect(ctx, r).send(r) }
-
-// inspect is look without sending the beat.
+// inspect gives the beat if it is time for one, and asks whoever is due.
 func (w *failureDetector) inspect(ctx context.Context, r *running) (due outgoing) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -298,4 +306,168 @@ func (w *failureDetector) suspect(ctx context.Context, r *running, o Member, s *
 	}
 	w.m.reportSilence(ctx, r, o.ID, s.asking())
 	r.wg.Go(func() { _ = w.m.Reach(ctx, o.ID, o.Addr) }) // perhaps it is only this link: Reach takes note of that
+}
+
+// beatMark begins a beat; a message begins with '{'.
+const beatMark = 'B'
+
+// beat is a sign of life: the packet that a node sends to its watchers a few times a second. Nobody answers it and
+// nobody passes it on.
+type beat struct {
+	id string
+	// limit is how long the sender may be silent: its profile's, so that each is judged by its own link.
+	limit time.Duration
+	// view is the digest of the sender's.
+	view uint64
+	// deaf says that the sender hears nobody: it lives, but nothing gets through to it.
+	deaf bool
+}
+
+// Limits of a limit that is believed.
+const (
+	minSilence = 100 * time.Millisecond
+	maxSilence = time.Minute
+)
+
+func (b beat) encode() []byte {
+	flags := byte(0)
+	if b.deaf {
+		flags = 1
+	}
+	out := binary.BigEndian.AppendUint64([]byte{beatMark, flags}, b.view)
+	out = binary.AppendUvarint(out, uint64(b.limit.Milliseconds()))
+	return append(out, b.id...)
+}
+
+func decodeBeat(b []byte) (beat, bool) {
+	const fixed = 10
+	if len(b) < fixed || b[0] != beatMark {
+		return beat{}, false
+	}
+	limit, n := binary.Uvarint(b[fixed:])
+	if n <= 0 || limit > uint64(maxSilence.Milliseconds()) {
+		return beat{}, false
+	}
+	out := beat{
+		id: string(b[fixed+n:]), limit: max(time.Duration(limit)*time.Millisecond, minSilence),
+		view: binary.BigEndian.Uint64(b[2:]), deaf: b[1]&1 != 0,
+	}
+	return out, checkID(out.id) == nil
+}
+
+// watched is how many nodes watch each node.
+const watched = 2
+
+// ring is all living nodes, this one included, sorted by id. Nodes with one view have one ring, so nobody has to
+// agree on who watches whom.
+type ring []Member
+
+// watchers gives who watches the node at place i: the next two whose link is no worse than its own, lest a node on
+// cable be watched by one whose radio stalls; where there are fewer such nodes, the next of the others too.
+func (g ring) watchers(i int) []Member {
+	next := make([]Member, 0, len(g))
+	for step := 1; step < len(g); step++ {
+		next = append(next, g[(i+step)%len(g)])
+	}
+	slices.SortStableFunc(next, func(a, b Member) int {
+		return worse(a, g[i]) - worse(b, g[i])
+	})
+	return next[:min(watched, len(next))]
+}
+
+// worse is 1 where a's link is worse than b's, otherwise 0.
+func worse(a, b Member) int {
+	if a.Meta.Profile.tuning().silence > b.Meta.Profile.tuning().silence {
+		return 1
+	}
+	return 0
+}
+
+// subjects gives whom a node watches.
+func (g ring) subjects(id string) (out []Member) {
+	for i := range g {
+		if slices.ContainsFunc(g.watchers(i), func(w Member) bool { return w.ID == id }) {
+			out = append(out, g[i])
+		}
+	}
+	return out
+}
+
+// unwatched gives the nodes whose watchers are all silent, or unwatched themselves: when several boards go at once,
+// nobody is left to tell of them. The node self is never silent.
+func (g ring) unwatched(self string, silent func(id string) bool) (out []string) {
+	blind := map[string]bool{}
+	for more := true; more; {
+		more = false
+		for i, n := range g {
+			if n.ID == self || blind[n.ID] || silent(n.ID) || len(g) < 2 {
+				continue
+			}
+			if !slices.ContainsFunc(g.watchers(i), func(w Member) bool { return !blind[w.ID] && !silent(w.ID) }) {
+				blind[n.ID], more = true, true
+				out = append(out, n.ID)
+			}
+		}
+	}
+	return out
+}
+
+const (
+	// spreading is how long two views may differ before they are exchanged. News may well be on its way still, but it is
+	// rare, and one exchange is cheap. Where beats are rarer than that the first that differs is enough.
+	spreading = 400 * time.Millisecond
+	// exchangeEvery is the shortest time between two exchanges with one node; exchangeAgain that between two of the same
+	// views, which then differ for a reason: two machines with one id.
+	exchangeEvery = time.Second
+	exchangeAgain = 30 * time.Second
+)
+
+// digest is a fingerprint of all living nodes and what they say of themselves. Every beat carries its sender's: where a
+// watcher's is another, one of the two has missed news that the others spread only for seconds.
+func (g ring) digest(raw func(id string) []byte) uint64 {
+	h := fnv.New64a()
+	for _, o := range g {
+		for _, field := range [][]byte{[]byte(o.ID), []byte(o.Addr.String()), raw(o.ID)} {
+			_, _ = h.Write(binary.AppendUvarint(nil, uint64(len(field)))) // never fails
+			_, _ = h.Write(field)
+		}
+	}
+	return h.Sum64()
+}
+
+// difference is between this node's view and a subject's.
+type difference struct {
+	since time.Time
+	views [2]uint64 // mine and theirs when they were last exchanged
+	at    time.Time // when that was
+}
+
+// due takes in the digests of both, of which the subject's may be as old as its beat, and reports whether it is time to
+// exchange the views.
+func (d *difference) due(mine, theirs uint64, beats time.Duration) bool {
+	if mine == theirs {
+		d.since = time.Time{}
+		return false
+	}
+	now, views := time.Now(), [2]uint64{mine, theirs}
+	if d.since.IsZero() {
+		d.since = now
+	}
+	if now.Sub(d.since) < spreading-beats || now.Sub(d.at) < exchangeEvery || d.views == views && now.Sub(d.at) < exchangeAgain {
+		return false
+	}
+	d.views, d.at = views, now
+	return true
+}
+
+// exchange brings this node's view and another's together. Where the other isn't known it is dialled where it sent from.
+func (m *Mesh) exchange(r *running, id string, from netip.AddrPort) {
+	if o, lives := m.view.member(id); lives {
+		from = o.Addr
+	}
+	r.wg.Go(func() {
+		if err := m.dial(r, from); err != nil {
+			m.opts.Logger.Debug("gossip: views not exchanged", "peer", id, "error", err)
+		}
+	})
 }

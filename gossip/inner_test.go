@@ -14,7 +14,7 @@ import (
 func Linger(p Profile) time.Duration { return maxAwareness * p.tuning().probe }
 
 // Doubts reports whether the node takes itself for stalled.
-func (m *Mesh) Doubts() bool { return m.detector.doubts() }
+func (m *Mesh) Doubts() bool { return m.detector.recentlyStalled() }
 
 func TestLibraryLog(t *testing.T) {
 	for line, want := range map[string]struct {
@@ -53,7 +53,7 @@ func TestLossThatWasAGoodbye(t *testing.T) {
 	}
 	next := func(want Kind) {
 		t.Helper()
-		if e, ok := f.take(); !ok || e.Kind != want {
+		if e, ok := f.next(); !ok || e.Kind != want {
 			t.Fatalf("got %v (%v), want %v", e.Kind, ok, want)
 		}
 	}
@@ -78,7 +78,7 @@ func TestLossThatWasAGoodbye(t *testing.T) {
 	next(Joined)
 	v.close()
 	v.gone("b")
-	if _, ok := f.take(); ok {
+	if _, ok := f.next(); ok {
 		t.Error("a closed view still tells")
 	}
 }

@@ -88,7 +88,7 @@ func (m *Mesh) publish() {
 	m.rawMeta = raw
 	wake(m.metaChanged)
 	wake(m.view.turned)
-	m.view.rewired()
+	m.view.about(Rewired)
 }
 
 // watchLinks looks after broken links until they are mended, and for others: those of members that have not answered
@@ -100,10 +100,9 @@ func (m *Mesh) watchLinks(ctx context.Context, r *running) {
 		if len(broken) > 0 {
 			pause = mendedAfter
 		}
-		timer := time.NewTimer(pause)
 		var doubtful []Member
 		select {
-		case <-timer.C:
+		case <-time.After(pause):
 			m.mend(ctx, r, broken)
 			others := m.view.population() - 1
 			doubtful = m.view.distant(stale * time.Duration(others) * m.tune.probe)
@@ -111,9 +110,6 @@ func (m *Mesh) watchLinks(ctx context.Context, r *running) {
 			doubtful = m.view.accusers()
 		case <-m.links.wake:
 		case <-ctx.Done():
-		}
-		timer.Stop()
-		if ctx.Err() != nil {
 			return
 		}
 		for _, o := range doubtful {
@@ -162,21 +158,12 @@ func (v *view) accusers() []Member {
 	return v.some(func(e *entry) bool { return e.lives() && slices.Contains(e.broken, v.self) })
 }
 
-// rewired tells that this node's broken links are others.
-func (v *view) rewired() {
+// about tells of this node itself: its broken links are others, or somebody has asked after it.
+func (v *view) about(k Kind) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.closed {
-		v.tell(Event{Kind: Rewired})
-	}
-}
-
-// asked tells that somebody has asked after this node.
-func (v *view) asked() {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if !v.closed {
-		v.tell(Event{Kind: Asked})
+		v.publish(Event{Kind: k})
 	}
 }
 

@@ -109,7 +109,7 @@ func New(o Options) (*Mesh, error) {
 		claims: map[netip.AddrPort]time.Time{},
 	}
 	m.detector, m.observer = newFailureDetector(m), newObserver(m)
-	m.view.doubts = m.detector.doubts
+	m.view.stalled = m.detector.recentlyStalled
 	return m, m.SetPeers(o.Peers)
 }
 
@@ -328,4 +328,42 @@ func (m *Mesh) sayGoodbye(r *running) {
 		r.notes.QueueBroadcast(broadcast{m.opts.ID, note})
 		<-time.After(min(m.tune.gossip, noteAhead)) // the note should be there before the death
 	}
+}
+
+// Stats are figures of the mesh since Run. Bytes are those of packets and streams, encrypted, without the headers
+// of IP, UDP and TCP.
+type Stats struct {
+	Alive, Lost, Left int // other members by state; a suspect is Alive
+
+	// Health is memberlist's score of this node itself: 0 is well; up to 2, and the higher it is the slower this
+	// node probes, because it doubts itself.
+	Health int
+
+	BytesIn, BytesOut uint64 // of packets and streams
+
+	Dials   uint64 // tries to reach an address at which nobody was seen
+	Rejoins uint64 // of these, the ones that exchanged the views
+}
+
+// Stats gives the current figures; all zero before Run.
+func (m *Mesh) Stats() Stats {
+	s := Stats{Dials: m.dials.Load(), Rejoins: m.rejoins.Load()}
+	for _, o := range m.view.list() {
+		switch o.State {
+		case Alive:
+			s.Alive++
+		case Lost:
+			s.Lost++
+		case Left:
+			s.Left++
+		}
+	}
+	r := m.run.Load()
+	if r == nil {
+		return s
+	}
+	s.Health = r.list.GetHealthScore()
+	t := &r.wire.traffic
+	s.BytesIn, s.BytesOut = t.bytesIn.Load(), t.bytesOut.Load()
+	return s
 }

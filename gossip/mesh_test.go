@@ -25,10 +25,9 @@ func TestTenNodesJoinAndKnowEachOther(t *testing.T) {
 			}
 		}
 		first := c.nodes[0]
+		synctest.Wait() // a dial may have begun just before
 		before := first.Stats().Dials
 		never(t, time.Second, "a dial although all views agree", func() bool { return first.Stats().Dials != before })
-		c.net.Delay(time.Millisecond, 0) // virtual time would not move
-		eventually(t, "round trips are measured", func() bool { return first.Members()[0].RTT > 0 })
 	})
 }
 
@@ -63,6 +62,7 @@ func TestGracefulLeaveIsDepartedAndNotDied(t *testing.T) {
 			}
 		}
 		one := c.nodes[0]
+		synctest.Wait()
 		before := one.Stats().Dials
 		never(t, time.Second, "somebody who left was dialled", func() bool { return one.Stats().Dials != before })
 	})

@@ -82,7 +82,7 @@ func (m *Mesh) reportSilence(ctx context.Context, r *running, id string, how ask
 // reportSilenceLocally tells only this node, where it is of the audience.
 func (m *Mesh) reportSilenceLocally(id string) {
 	if slices.Contains(m.audience(id), m.opts.ID) {
-		m.observer.note(id, m.opts.ID)
+		m.observer.recordSilence(id, m.opts.ID)
 	}
 }
 
@@ -97,12 +97,12 @@ func (o *observer) report(id, by string, seq uint64) {
 	o.seen[key] = seq
 	o.mu.Unlock()
 	if !known {
-		o.note(id, by)
+		o.recordSilence(id, by)
 	}
 }
 
-// note keeps a silence and tells of it.
-func (o *observer) note(id, by string) {
+// recordSilence keeps a silence and tells of it.
+func (o *observer) recordSilence(id, by string) {
 	e, lives := o.m.view.member(id)
 	if !lives {
 		return // it has said goodbye, or is held for dead already
@@ -186,5 +186,5 @@ func (v *view) silent(id, by string) {
 	if v.closed || e == nil || !e.lives() {
 		return
 	}
-	v.tell(Event{Kind: Silent, Member: e.Member, By: by})
+	v.publish(Event{Kind: Silent, Member: e.Member, By: by})
 }

@@ -2,11 +2,16 @@ package gossip
 
 import (
 	"context"
+	"crypto/aes"
+	"crypto/cipher"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -60,7 +65,7 @@ type transport struct {
 
 // traffic counts what went through, without headers of IP, UDP and TCP.
 type traffic struct {
-	packetsIn, packetsOut, bytesIn, bytesOut, streamsIn, streamsOut atomic.Uint64
+	bytesIn, bytesOut atomic.Uint64
 }
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
@@ -129,7 +134,6 @@ func (t *transport) readPackets() {
 		if n == 0 {
 			continue
 		}
-		t.traffic.packetsIn.Add(1)
 		t.traffic.bytesIn.Add(uint64(n))
 		t.lastIn.Store(int64(now.Sub(t.born)))
 		if buf[0] == ownMark {
@@ -175,7 +179,6 @@ func (t *transport) acceptStreams() {
 			continue
 		}
 		pause = 0
-		t.traffic.streamsIn.Add(1)
 		s, err := t.track(c)
 		if err != nil {
 			return
@@ -195,10 +198,8 @@ func (t *transport) pauseAfter(err error, last time.Duration) time.Duration {
 		return 0
 	}
 	t.log.Warn("gossip socket failed, will try again", "error", err, "pause", next)
-	timer := time.NewTimer(next)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(next):
 		return next
 	case <-t.ctx.Done():
 		return 0
@@ -228,7 +229,6 @@ func (t *transport) write(b []byte, to netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
-	t.traffic.packetsOut.Add(1)
 	t.traffic.bytesOut.Add(uint64(n))
 	return nil
 }
@@ -267,7 +267,6 @@ func (t *transport) dial(ctx context.Context, to netip.AddrPort) (net.Conn, erro
 	if err != nil {
 		return nil, err
 	}
-	t.traffic.streamsOut.Add(1)
 	return t.track(c)
 }
 
@@ -335,4 +334,129 @@ func (s *stream) Close() error {
 	delete(s.t.open, s)
 	s.t.mu.Unlock()
 	return s.Conn.Close()
+}
+
+// ownMark begins a datagram of this room's own. memberlist's begin with 0 or 1, the version of their encryption.
+const ownMark = 'P'
+
+// box seals and opens this room's own datagrams with the mesh's keys. They travel beside memberlist's, through the
+// same socket, because memberlist passes what it receives through three goroutines and doesn't say where it came from:
+// several times a second that is dear.
+type box struct {
+	keys atomic.Pointer[[]cipher.AEAD] // the primary first
+}
+
+func (b *box) set(r Keyring) error {
+	var keys []cipher.AEAD
+	for _, k := range r.keys() {
+		block, err := aes.NewCipher(k[:])
+		if err != nil {
+			return err
+		}
+		aead, err := cipher.NewGCMWithRandomNonce(block)
+		if err != nil {
+			return err
+		}
+		keys = append(keys, aead)
+	}
+	b.keys.Store(&keys)
+	return nil
+}
+
+// seal makes a datagram: the mark, then nonce, content and tag. The mark is authenticated too.
+func (b *box) seal(content []byte) []byte {
+	return (*b.keys.Load())[0].Seal([]byte{ownMark}, nil, content, []byte{ownMark})
+}
+
+// open gives the content of a datagram, if one of the keys fits and it isn't empty.
+func (b *box) open(datagram []byte) ([]byte, bool) {
+	for _, k := range *b.keys.Load() {
+		if content, err := k.Open(nil, nil, datagram[1:], datagram[:1]); err == nil {
+			return content, len(content) > 0
+		}
+	}
+	return nil, false
+}
+
+// handleDatagram handles one of this room's own datagrams, in the goroutine that reads the socket.
+func (m *Mesh) handleDatagram(content []byte, from netip.AddrPort) {
+	r := m.run.Load()
+	if !r.begin() {
+		return
+	}
+	defer r.end()
+	if content[0] == beatMark {
+		if b, ok := decodeBeat(content); ok && b.id != m.opts.ID {
+			m.detector.heard(r, b, from).send(r)
+			m.observer.heard(b.id)
+		}
+		return
+	}
+	if q, ok := decodeMessage(content); ok {
+		m.handleMessage(r, q, from)
+	}
+}
+
+// Network is what a mesh travels on. The default is the machine's UDP and TCP; gossiptest has one in memory.
+// Addresses are plain: IPv4 is never in IPv6 form.
+type Network interface {
+	// ListenPacket opens a datagram socket; ReadFrom and WriteTo speak *net.UDPAddr.
+	ListenPacket(at netip.AddrPort) (net.PacketConn, error)
+	// Listen opens a stream listener whose Addr is a *net.TCPAddr. Port 0 means any.
+	Listen(at netip.AddrPort) (net.Listener, error)
+	// Dial opens a stream. A port where nobody listens is an error that wraps syscall.ECONNREFUSED.
+	Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error)
+	// Interface tells of the interface that carries an address of this machine.
+	Interface(ip netip.Addr) Interface
+}
+
+// Interface is what is known of a network interface: the zero value where nothing is.
+type Interface struct {
+	Down     bool // switched off, or without a carrier: its cable is out
+	Wireless bool
+}
+
+type systemNetwork struct{}
+
+func (systemNetwork) ListenPacket(at netip.AddrPort) (net.PacketConn, error) {
+	return net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
+}
+
+func (systemNetwork) Listen(at netip.AddrPort) (net.Listener, error) {
+	return net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
+}
+
+func (systemNetwork) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+	return (&net.Dialer{}).DialContext(ctx, "tcp", to.String())
+}
+
+func (systemNetwork) Interface(ip netip.Addr) Interface {
+	all, err := net.Interfaces()
+	if err != nil {
+		return Interface{}
+	}
+	for _, i := range all {
+		addrs, err := i.Addrs()
+		if err != nil || !slices.ContainsFunc(addrs, func(a net.Addr) bool { return carries(a, ip) }) {
+			continue
+		}
+		const works = net.FlagUp | net.FlagRunning
+		return Interface{Down: i.Flags&works != works, Wireless: wireless(i.Name)}
+	}
+	return Interface{}
+}
+
+func carries(a net.Addr, ip netip.Addr) bool {
+	p, err := netip.ParsePrefix(a.String())
+	return err == nil && p.Addr().Unmap().WithZone("") == ip
+}
+
+// wireless asks Linux, which shows one or the other below the interface, by the driver.
+func wireless(name string) bool {
+	for _, sign := range []string{"wireless", "phy80211"} {
+		if _, err := os.Stat(filepath.Join("/sys/class/net", name, sign)); err == nil {
+			return true
+		}
+	}
+	return false
 }

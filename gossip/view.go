@@ -3,6 +3,7 @@ package gossip
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"maps"
 	"math/rand/v2"
 	"net/netip"
@@ -35,7 +36,7 @@ func (e *entry) lives() bool { return e.State == Alive && !e.goodbye }
 // nothing here calls memberlist.
 type view struct {
 	self    string
-	doubts  func() bool   // is this node stalled? Must not block.
+	stalled func() bool   // is this node stalled? Must not block.
 	changed chan struct{} // capacity 1: somebody came or went, look at the dial list
 	turned  chan struct{} // capacity 1: the ring is another
 	accused chan struct{} // capacity 1: somebody says that it doesn't reach this node
@@ -49,7 +50,7 @@ type view struct {
 func newView(self string) *view {
 	return &view{
 		self:      self,
-		doubts:    func() bool { return false },
+		stalled:   func() bool { return false },
 		changed:   make(chan struct{}, 1),
 		turned:    make(chan struct{}, 1),
 		accused:   make(chan struct{}, 1),
@@ -94,12 +95,12 @@ func (v *view) alive(id string, addr netip.AddrPort, raw []byte) {
 	e.Addr, e.Meta, e.raw, e.broken, e.State, e.held = addr, meta, bytes.Clone(raw), broken, Alive, false
 	switch {
 	case came || restarted:
-		v.tell(Event{Kind: Joined, Member: e.Member})
+		v.publish(Event{Kind: Joined, Member: e.Member})
 	case updated:
-		v.tell(Event{Kind: Updated, Member: e.Member})
+		v.publish(Event{Kind: Updated, Member: e.Member})
 	}
 	if rewired {
-		v.tell(Event{Kind: Rewired})
+		v.publish(Event{Kind: Rewired})
 		wake(v.accused)
 	}
 	v.wakeFollowers()
@@ -124,13 +125,13 @@ func (v *view) gone(id string) {
 	switch {
 	case e.goodbye:
 		e.State = Left
-		v.tell(Event{Kind: Departed, Member: e.Member})
-	case v.doubts():
+		v.publish(Event{Kind: Departed, Member: e.Member})
+	case v.stalled():
 		e.State, e.held = Lost, true
 		time.AfterFunc(settling, func() { v.release(id) })
 	default:
 		e.State = Lost
-		v.tell(Event{Kind: Died, Member: e.Member})
+		v.publish(Event{Kind: Died, Member: e.Member})
 	}
 	v.drop(e)
 	v.trim()
@@ -144,11 +145,11 @@ func (v *view) release(id string) {
 	e := v.members[id]
 	switch {
 	case v.closed || e == nil || !e.held:
-	case v.doubts():
+	case v.stalled():
 		time.AfterFunc(settling, func() { v.release(id) })
 	default:
 		e.held = false
-		v.tell(Event{Kind: Died, Member: e.Member})
+		v.publish(Event{Kind: Died, Member: e.Member})
 	}
 }
 
@@ -156,7 +157,7 @@ func (v *view) release(id string) {
 func (v *view) drop(e *entry) {
 	if len(e.broken) > 0 {
 		e.broken = nil
-		v.tell(Event{Kind: Rewired})
+		v.publish(Event{Kind: Rewired})
 	}
 }
 
@@ -172,7 +173,7 @@ func (v *view) goodbye(id, instance string) bool {
 	wake(v.turned)
 	if e.State == Lost {
 		e.State, e.held = Left, false
-		v.tell(Event{Kind: Departed, Member: e.Member})
+		v.publish(Event{Kind: Departed, Member: e.Member})
 		wake(v.changed)
 	}
 	return true
@@ -187,15 +188,7 @@ func (v *view) conflict(id string, held, other netip.AddrPort) {
 		m = e.Member
 	}
 	if !v.closed {
-		v.tell(Event{Kind: Conflict, Member: m, Other: other})
-	}
-}
-
-func (v *view) rtt(id string, d time.Duration) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if e := v.members[id]; e != nil && !v.closed {
-		e.RTT, e.direct = d, time.Now()
+		v.publish(Event{Kind: Conflict, Member: m, Other: other})
 	}
 }
 
@@ -294,8 +287,8 @@ func (v *view) unseen(known []netip.AddrPort, self netip.AddrPort) []netip.AddrP
 	return slices.Collect(maps.Keys(want))
 }
 
-// tell queues an event for every follower. The caller holds mu.
-func (v *view) tell(e Event) {
+// publish queues an event for every follower. The caller holds mu.
+func (v *view) publish(e Event) {
 	for f := range v.followers {
 		f.put(e)
 	}
@@ -337,4 +330,104 @@ func (v *view) departed() []farewell {
 		out = append(out, farewell{e.ID, e.Meta.Instance})
 	}
 	return out
+}
+
+// follower is one reader's queue. Its bound is one presence event, one conflict and one silence per known node, one
+// change of links and one question: a newer event takes the place of an older one of the same node that hasn't been
+// read.
+type follower struct {
+	ready chan struct{} // capacity 1
+
+	mu    sync.Mutex
+	order []slot
+	held  map[slot]Event
+}
+
+// slot is a place in the queue: one for presence (kind 0), one for each other kind.
+type slot struct {
+	id   string
+	kind Kind
+}
+
+func (f *follower) put(e Event) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := slot{id: e.Member.ID}
+	switch e.Kind {
+	case Conflict, Silent, Rewired, Asked:
+		s.kind = e.Kind
+	}
+	old, waiting := f.held[s]
+	if !waiting {
+		f.order = append(f.order, s)
+	}
+	if waiting && old.Kind == Joined && e.Kind == Updated {
+		e.Kind = Joined // the reader hasn't heard of the arrival yet
+	}
+	f.held[s] = e
+	wake(f.ready)
+}
+
+func (f *follower) next() (Event, bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.order) == 0 {
+		return Event{}, false
+	}
+	s := f.order[0]
+	f.order = f.order[1:]
+	e := f.held[s]
+	delete(f.held, s)
+	return e, true
+}
+
+// Follow calls fn with every event until ctx ends, whose error it returns: first one event per member that is known
+// now (marked Snapshot, sorted by id), then the changes in order. fn runs in the caller's goroutine and may take its
+// time: a reader that falls behind gets, per node, only the newest event, so it may miss a loss that has healed
+// meanwhile, but never what is so at the end. Follow may be called before Run and ends with ctx alone, not with Run.
+func (m *Mesh) Follow(ctx context.Context, fn func(Event)) error {
+	f := &follower{ready: make(chan struct{}, 1), held: map[slot]Event{}}
+	m.view.follow(f)
+	defer m.view.unfollow(f)
+	for {
+		for ctx.Err() == nil {
+			e, ok := f.next()
+			if !ok {
+				break
+			}
+			fn(e)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-f.ready:
+		}
+	}
+}
+
+func (v *view) follow(f *follower) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	all := make([]Event, 0, len(v.members))
+	for _, e := range v.members {
+		kind := Joined
+		switch e.State {
+		case Lost:
+			kind = Died
+		case Left:
+			kind = Departed
+		}
+		all = append(all, Event{Kind: kind, Member: e.Member, Snapshot: true})
+	}
+	slices.SortFunc(all, func(a, b Event) int { return cmp.Compare(a.Member.ID, b.Member.ID) })
+	for _, e := range all {
+		f.put(e)
+	}
+	v.followers[f] = struct{}{}
+}
+
+func (v *view) unfollow(f *follower) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.followers, f)
 }

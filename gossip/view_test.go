@@ -21,7 +21,7 @@ func TestViewProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := newView("me")
 		doubting := false
-		v.doubts = func() bool { return doubting }
+		v.stalled = func() bool { return doubting }
 		f := &follower{ready: make(chan struct{}, 1), held: map[slot]Event{}}
 		v.follow(f)
 		told := map[string]known{}
@@ -53,7 +53,7 @@ func TestViewProperties(t *testing.T) {
 			"stall":   func(t *rapid.T) { doubting = rapid.Bool().Draw(t, "stalled") },
 			"release": func(t *rapid.T) { v.release(ids.Draw(t, "id")) },
 			"": func(t *rapid.T) {
-				for e, ok := f.take(); ok; e, ok = f.take() {
+				for e, ok := f.next(); ok; e, ok = f.next() {
 					if e.Kind == Died && said[e.Member.ID+e.Member.Meta.Instance] {
 						t.Fatalf("%s has said goodbye and is told dead", e.Member.ID)
 					}

@@ -109,13 +109,13 @@ func (c *backups) snapshot(ctx context.Context, revision int64) (store.StoredSna
 	return c.snapshots.Save(ctx, c.member)
 }
 
-// HeldBundle makes a bundle of the newest snapshot on this master's disk.
+// HeldBundle makes a bundle of this epoch's newest snapshot on this master's disk.
 func (c *backups) HeldBundle(ctx context.Context, connection, id string) (api.Bundle, error) {
 	if err := c.master.MayHold(ctx, connection, id); err != nil {
 		return nil, err
 	}
 	b, err := c.prepare(ctx, true, func() (store.StoredSnapshot, error) {
-		return c.snapshot(ctx, 0)
+		return c.snapshot(ctx, c.master.EpochRevision())
 	})
 	if err != nil {
 		return nil, fmt.Errorf("make a backup to be held: %w", err)
@@ -161,8 +161,6 @@ type bundle struct {
 	file  *os.File
 }
 
-func (b *bundle) Manifest() backup.Manifest { return b.m }
-
 func (b *bundle) Write(w io.Writer) (backup.Info, error) { return backup.Write(w, b.m, b.parts) }
 
 func (b *bundle) Close() error { return b.file.Close() }
@@ -188,7 +186,12 @@ func (d *daemon) runSnapshots(ctx context.Context) error {
 func (d *daemon) buildHolder(board *readiness.Checker) agent.Checker {
 	d.held = backupreplica.New(backupreplica.Options{
 		Dir: d.dir.Join(datadir.HeldDir), Node: d.m.ID, Fingerprint: d.m.Fingerprint, RecoveryKey: d.dir.Join(datadir.RecoveryKeyFile),
-		Master: d.up.backups, Changed: func() { d.agent.SendHeartbeat() }, Logger: d.opts.Logger,
+		Master: func() backupreplica.Master {
+			if link := d.links.Current(); link != nil {
+				return link
+			}
+			return nil
+		}, Changed: func() { d.agent.SendHeartbeat() }, Logger: d.opts.Logger,
 	})
 	if d.m.Role == topology.RoleMaster {
 		return board

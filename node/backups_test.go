@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/nodetest"
+	"piccolo.io/piccolo/node/setup"
 )
 
 // TestHeldBackupOfADamagedSnapshot: a snapshot that the card has damaged since it
@@ -42,7 +42,7 @@ func TestHeldBackupOfADamagedSnapshot(t *testing.T) {
 	held, err := os.Open(filepath.Join(sub.Options.DataDir, "held", "backup.piccolo"))
 	ok(t, err)
 	defer held.Close()
-	v, err := node.VerifyBackup(t.Context(), held, &key)
+	v, err := setup.VerifyBackup(t.Context(), held, &key)
 	ok(t, err)
 	if !v.Opened {
 		t.Errorf("%+v", v)

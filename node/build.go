@@ -1,27 +1,33 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
 	"path/filepath"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/advertise"
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/agent/fencer"
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/discovery"
 	"piccolo.io/piccolo/node/distribution"
+	"piccolo.io/piccolo/node/failover"
 	"piccolo.io/piccolo/node/files"
 	"piccolo.io/piccolo/node/images"
-	"piccolo.io/piccolo/node/lan"
 	"piccolo.io/piccolo/node/machine"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/mdns"
 	"piccolo.io/piccolo/node/mesh"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/node/sealedfiles"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -31,10 +37,22 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// build makes every part and starts none.
+// build makes every part, and settles whether this master may use its store.
 func (d *daemon) build(ctx context.Context) error {
+	for _, build := range []func(context.Context) error{
+		d.buildIdentity, d.buildFailover, d.buildMesh, d.buildNetwork, d.buildAgent, d.buildMaster, d.buildRenewer, d.buildService,
+	} {
+		if err := build(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// buildIdentity makes what says who this node is, and where.
+func (d *daemon) buildIdentity(context.Context) error {
 	var err error
-	if d.clock, err = newClock(d.opts, d.dir); err != nil {
+	if d.clock, err = d.opts.Clock(d.dir); err != nil {
 		return err
 	}
 	if err := d.loadIdentity(); err != nil {
@@ -43,76 +61,59 @@ func (d *daemon) build(ctx context.Context) error {
 	if d.source, err = pki.NewSource(d.ident, d.clock); err != nil {
 		return err
 	}
-	if d.hub, err = feed.New(feed.Options{Logger: d.opts.Logger}); err != nil {
-		return err
+	if d.address, d.m, err = advertise.Find(d.dir, d.m, d.opts.Logger); err != nil {
+		return d.withHint(datadir.MemberFile, err)
 	}
-	if err := d.findAddress(); err != nil {
-		return err
-	}
-	d.up = &uplinks{m: d.m, source: d.source, ident: d.ident, clock: d.clock, logger: d.opts.Logger, ver: d.opts.Version, from: d.addr.setLocal}
-	if err := d.checkStore(ctx); err != nil {
-		return err
-	}
-	if err := d.buildMesh(); err != nil {
-		return err
-	}
-	if err := d.buildAgent(ctx); err != nil {
-		return err
-	}
-	d.up.onMasterSilent = d.agent.CheckMaster
-	if d.servesAsMaster() {
-		d.peering = newPeering(d.m.ID, d.up, d.exchangeEpochs, d.compareClocks, d.opts.Logger)
-		if err := d.buildMaster(); err != nil {
+	d.hub, err = feed.New(feed.Options{Logger: d.opts.Logger})
+	return err
+}
+
+// buildFailover decides whether this node uses its store.
+func (d *daemon) buildFailover(ctx context.Context) error {
+	d.links = masterconn.New(masterconn.Options{
+		Member: d.m, Source: d.source, Identity: d.ident, Clock: d.clock, Version: d.opts.Version, Logger: d.opts.Logger,
+		OnAttached: d.address.Attached, OnSilence: func() { d.agent.CheckMaster() },
+	})
+	if d.m.Role == topology.RoleMaster {
+		if err := d.openSnapshots(); err != nil {
 			return err
 		}
 	}
-	renew := d.up.renew
-	if d.ca != nil {
-		renew = d.signOwn
-	}
-	if d.renewer, err = pki.NewRenewer(pki.RenewerOptions{Source: d.source, Clock: d.clock, Renew: renew, Logger: d.opts.Logger}); err != nil {
-		return err
-	}
-	return d.buildService()
+	d.failover = failover.New(failover.Options{
+		Config: d.opts, Dir: d.dir, Membership: d.m, Identity: d.ident, Source: d.source, Clock: d.clock, Links: d.links, Node: failoverNode{d},
+		Sealer: d.sealer, Snapshots: d.snapshots,
+	})
+	var err error
+	d.m, err = d.failover.ChooseStore(ctx)
+	return err
 }
 
-// servesAsMaster reports whether this node works as a master: it is one, and may use its
-// store.
-func (d *daemon) servesAsMaster() bool { return d.m.Role == topology.RoleMaster && d.rejoin == nil }
-
-// loadIdentity takes a lost certificate for one that ran out: this node's key
-// is what the cluster knows it by.
-func (d *daemon) loadIdentity() error {
-	var lost, err error
-	if d.ident, lost, err = pki.LoadMember(d.dir.Path()); err != nil {
-		return d.withPKIHint(err)
+// openSnapshots makes what reads the store's key.
+func (d *daemon) openSnapshots() (err error) {
+	if d.sealer, err = store.LoadKeyFile(d.dir.Join(datadir.StoreKeyFile)); err != nil {
+		return d.withHint(datadir.StoreKeyFile, err)
 	}
-	if d.ident.ID() != d.m.ID {
-		return d.withHint(pki.NodeKeyFile, fmt.Errorf("use %s: it is the key of node %s, but %s is of node %s", d.dir.Join(pki.NodeKeyFile), d.ident.ID(), datadir.MemberFile, d.m.ID))
-	}
-	if lost != nil {
-		d.opts.Logger.Warn("this node's certificate is lost; its key gets it a new one", "reason", lost)
-	}
-	return nil
+	d.snapshots, err = store.NewSnapshotStore(store.SnapshotStoreOptions{Dir: d.dir.Join(datadir.SnapshotsDir), Sealer: d.sealer, Every: d.opts.SnapshotEvery, Saved: d.snapshotted, Now: d.clock.Now, Logger: d.opts.Logger})
+	return err
 }
 
-func (d *daemon) buildMesh() error {
+func (d *daemon) buildMesh(context.Context) error {
 	keyring, err := gossip.LoadKeyring(d.dir.Join(datadir.GossipFile))
 	if err != nil {
 		return d.withHint(datadir.GossipFile, err)
 	}
-	profile, err := linkProfile(d.m.Link)
+	profile, err := config.LinkProfile(d.m.Link)
 	if err != nil {
 		return fmt.Errorf("link in %s: %w", datadir.MemberFile, err)
 	}
 	port, epoch := uint16(d.m.GossipPort), d.m.Epoch.Known().Number
-	d.mesh, err = mesh.New(d.gossipIP(keptView(d.dir)), func(at netip.Addr) (*gossip.Mesh, error) {
+	d.mesh, err = mesh.New(d.gossipIP(masterconn.KeptView(d.dir)), func(at netip.Addr) (*gossip.Mesh, error) {
 		profile := profile
-		if profile == "" && at != d.addr.get() { // what is behind the router is not known
+		if profile == "" && at != d.address.Get() { // what is behind the router is not known
 			profile = gossip.ProfileWiFi
 		}
 		meta := gossip.Meta{Role: string(d.m.Role), Version: d.opts.Version, Epoch: epoch}
-		if d.servesAsMaster() {
+		if d.failover.UsesStore() {
 			meta.API = netip.AddrPortFrom(at, uint16(d.m.APIPort))
 		}
 		return gossip.New(gossip.Options{
@@ -124,7 +125,7 @@ func (d *daemon) buildMesh() error {
 }
 
 func (d *daemon) buildAgent(ctx context.Context) error {
-	engine, err := podman.New(podman.Options{Socket: d.opts.PodmanSocket, Usable: func() error { return mounted(d.opts.PodmanRoot) }, Logger: d.opts.Logger})
+	engine, err := podman.New(podman.Options{Socket: d.opts.PodmanSocket, Usable: func() error { return preflight.Mounted(d.opts.PodmanRoot) }, Logger: d.opts.Logger})
 	if err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		board.ClockDoubt = d.clock.Doubt
 	}
 	board.Overlap = d.overlap
-	checker, err := boardChecker(d.opts, d.m, board)
+	checker, err := preflight.Checker(d.opts, d.m, board)
 	if err != nil {
 		return err
 	}
@@ -146,25 +147,18 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tunnelKey, err := d.buildNetwork()
-	if err != nil {
-		return err
-	}
 	identity := agent.Identity{
-		ID: d.m.ID, Name: d.m.Name, Role: d.m.Role, ClusterID: d.m.ClusterID, GossipPort: d.m.GossipPort, APIPort: d.m.APIPort,
-		Version: d.opts.Version, MachineID: machine.ID(), Instance: d.instance, DataDir: d.dir.Path(), Platform: machine.Platform(),
-		Advertise: d.advertised(), Key: key, TunnelKey: tunnelKey,
+		ID: d.m.ID, Name: d.m.Name, ClusterID: d.m.ClusterID, GossipPort: d.m.GossipPort, APIPort: d.m.APIPort,
+		Version: d.opts.Version, MachineID: machine.ID(), Instance: d.runID, DataDir: d.dir.Path(), Platform: machine.Platform(),
+		Advertise: d.advertised(), Key: key, TunnelKey: d.tunnelKey,
 	}
 	masters := d.m.Masters
-	d.finder = discovery.NewFinder(d.lookout(), d.up.isMaster, func() { d.agent.Retry() })
-	if d.servesAsMaster() {
+	d.finder = discovery.NewFinder(d.lookout(), d.links.IsMaster, func() { d.agent.Retry() })
+	if d.failover.UsesStore() {
 		// A master's own agent needs no network to reach it.
 		masters = []string{workload.HostPort("127.0.0.1", d.m.APIPort)}
 	}
-	streams := d.opts.Streams
-	if streams == nil {
-		streams = agent.Containers{Engine: engine}
-	}
+	streams := cmp.Or[agent.Streams](d.opts.Streams, engine)
 	checks := d.buildHolder(checker)
 	if err := d.buildFiles(engine); err != nil {
 		return err
@@ -173,7 +167,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		d.buildWeb()
 	}
 	d.images, err = distribution.New(distribution.Options{
-		Self: d.m, Dir: d.dir.Join(datadir.ImagesDir), KeepAll: d.servesAsMaster(), Port: d.opts.APIPort, Engine: engine, Source: d.source, Clock: d.clock,
+		Self: d.m, Dir: d.dir.Join(datadir.ImagesDir), KeepAll: d.failover.UsesStore(), Port: d.opts.APIPort, Engine: engine, Source: d.source, Clock: d.clock,
 		View: func() workload.View { return d.agent.View() }, Attached: func() string { return d.agent.Status().Master },
 		Secret: d.files.Login, Registries: registries, Logger: d.opts.Logger,
 	})
@@ -187,7 +181,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		Dir: filepath.Join(d.opts.RunDir, "health"), Launch: d.opts.Launch, Exec: engine.Exec, Logger: d.opts.Logger,
 	})
 	d.agent, err = agent.New(agent.Options{
-		Identity: identity, Masters: masters, Only: d.servesAsMaster(), Elsewhere: d.finder, Connect: d.up.connect, Podman: containers{d.images.Engine(), d.health}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
+		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
 		Settle: func(ctx context.Context) error { return machine.Settle(ctx, d.opts.PodmanRoot, "/etc/containers") }, // the networks are there
 	})
@@ -203,8 +197,8 @@ type containers struct {
 // lookout is where this node looks for masters.
 func (d *daemon) lookout() discovery.Options {
 	o := discovery.Options{Mesh: d.mesh, Fingerprint: d.m.Fingerprint, Logger: d.opts.Logger}
-	if !d.addr.get().IsLoopback() && !d.opts.NoDiscovery {
-		o.Browse = lan.Browse
+	if !d.address.Get().IsLoopback() && !d.opts.NoDiscovery {
+		o.Browse = mdns.Browse
 	}
 	return o
 }
@@ -242,13 +236,22 @@ func (d *daemon) buildFiles(engine *podman.Engine) error {
 		return out, err
 	}
 	d.files = files.New(files.Options{
-		Dir: filepath.Join(d.opts.RunDir, "files"), Node: d.m.ID, Kept: kept, Master: d.up.files, Containers: containers, Tell: d.recordEvent, Logger: d.opts.Logger,
+		Dir: filepath.Join(d.opts.RunDir, "files"), Node: d.m.ID, Kept: kept, Master: func() files.Master {
+			if link := d.links.Current(); link != nil {
+				return link
+			}
+			return nil
+		}, Containers: containers, Tell: d.recordEvent, Logger: d.opts.Logger,
 		Older: func() bool { return d.agent.Status().PlanTrouble != "" }, Registries: registries,
 	})
 	return nil
 }
 
-func (d *daemon) buildMaster() error {
+func (d *daemon) buildMaster(context.Context) error {
+	if !d.failover.UsesStore() {
+		return nil
+	}
+	d.peers = masterconn.NewPeers(d.links, d.failover.ExchangeEpochs, d.compareClocks)
 	var err error
 	if d.ca, err = pki.LoadCA(d.dir.Path(), d.clock); err != nil {
 		return d.withHint(pki.CAKeyFile, err)
@@ -258,78 +261,53 @@ func (d *daemon) buildMaster() error {
 			return err
 		}
 	}
-	stored := d.storeOptions()
-	stored.ConfirmLeadership = d.confirmLeadership
+	stored := d.failover.StoreOptions()
+	stored.ConfirmLeadership = d.failover.ConfirmLeadership
 	if d.member, err = store.New(stored); err != nil {
 		return err
 	}
-	d.seeker = discovery.NewSeeker(d.lookout(), d.member, d.agent.View, d.requestEpochCheck)
+	d.seeker = discovery.NewSeeker(d.lookout(), d.member, d.agent.View, d.failover.CheckEpochs)
 	seed, err := d.seed()
 	if err != nil {
 		return d.withHint(datadir.SeedFile, err)
 	}
 	d.master, err = master.New(master.Options{
-		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Prober: d.mesh, Publisher: publisher{d.hub, d.opts.Logger, d.clock.Now},
-		Peers: d.peering, Secrets: d.secrets, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
-		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, Doubt: d.requestEpochCheck, Outrun: d.reportNewerEpoch, Inherit: d.takeOver,
+		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Prober: d.mesh, Publisher: publisher{d},
+		Peers: d.peers, Parents: parents{d}, Secrets: func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) }, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
+		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, Doubt: d.failover.CheckEpochs, Outrun: d.failover.ReportNewerEpoch, Inherit: d.failover.TakeOver,
 		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: registries,
 	})
 	if err != nil {
 		return err
 	}
+	d.failover.Serve(d.member, d.master)
 	d.images.Serve(d.master.Apps())
 	return nil
 }
 
-// signOwn makes a new certificate for this master's own key: it holds the CA
-// and needs nobody, so that it comes back from a year in a drawer.
-func (d *daemon) signOwn(_ context.Context, csr []byte) ([]byte, error) {
-	issued, err := d.ca.SignNode(csr, d.profile())
-	return issued.ChainPEM, err
+func (d *daemon) buildRenewer(context.Context) (err error) {
+	renew := d.links.Renew
+	if d.ca != nil {
+		renew = d.signOwn
+	}
+	d.renewer, err = pki.NewRenewer(pki.RenewerOptions{Source: d.source, Clock: d.clock, Renew: renew, Logger: d.opts.Logger})
+	return err
 }
 
-// refresh gives this master a new certificate if the one that it has has run out, and
-// reports whether it did. What is wrong with its CA is told where that is needed.
-func (d *daemon) refresh() (bool, error) {
-	if d.clock.Now().Before(d.source.Current().NotAfter) {
-		return false, nil
-	}
-	ca, err := pki.LoadCA(d.dir.Path(), d.clock)
-	if err != nil {
-		return false, nil
-	}
-	return true, d.replaceOwn(ca)
-}
-
-func (d *daemon) replaceOwn(ca *pki.CA) error {
-	csr, err := d.ident.CSR()
-	if err != nil {
-		return err
-	}
-	issued, err := ca.SignNode(csr, d.profile())
-	if err != nil {
-		return err
-	}
-	return d.source.Renew(issued.ChainPEM)
-}
-
-func (d *daemon) buildService() error {
-	s := &self{m: d.m, store: d.storeStatus, agent: d.agent, source: d.source, up: d.up, version: d.opts.Version, started: d.started, depart: d.membership.leave, halt: d.stopContainers, forget: d.dir.Forget, quit: func() { d.supervisor.fail(errLeft) }}
-	o := api.Options{Self: s, Fingerprint: d.m.Fingerprint, Now: d.clock.Now, Logger: d.opts.Logger}
+func (d *daemon) buildService(context.Context) error {
 	h := &cachedView{m: d.m, agent: d.agent, mesh: d.mesh}
-	s.reachableNodes = h.reachableNodes
-	o.Recovery, o.Chronicle = recovery{d}, ownHistory{d}
+	o := api.Options{Self: self{d, h}, Fingerprint: d.m.Fingerprint, Now: d.clock.Now, Logger: d.opts.Logger}
+	o.Recovery, o.EventHistory = d.failover, ownHistory{d}
 	if d.network != nil {
-		o.Networking = networking{d}
+		o.Networking = networking{d.paths, d.network, d.hears, d.m.ID}
 	}
 	if d.master != nil {
-		s.leader, s.unseated = d.member.Leader, d.unseated
-		k := &knowledge{Master: d.master, before: h, d: d}
+		k := &knowledge{Master: d.master, before: h, failover: d.failover, self: d.m.ID}
 		o.Knowledge, o.Figures, o.Administration, o.Tokens = k, k, d.master, d.master
-		o.Alerting, o.Plans, o.Chronicle = d.master, d.master, clusterHistory{d.master, ownHistory{d}}
+		o.Alerting, o.Plans, o.EventHistory = d.master, d.master, clusterHistory{d.master, ownHistory{d}}
 		o.AppRecords, o.AppStatus, o.FileStore, o.Addresses = d.master.Apps(), d.master.Apps(), d.master.Apps(), d.master.Apps()
 		o.Enrolment, o.Sessions, o.Masters, o.Freshness = d.master, d.master, d.master, d.master
-		o.Streams, o.StreamHub = d.master, d.master
+		o.Streams, o.StreamHub, o.Clusters = d.master, d.master, d.master.Clusters()
 		o.MasterAddress = d.api
 	} else {
 		o.Knowledge, o.Figures = h, h

@@ -63,12 +63,12 @@ func (h *cachedView) reachedPlans() map[string]int64 {
 }
 
 // reachableNodes is whom this node sees, where it reaches no master.
-func (h *cachedView) reachableNodes() *api.Island {
+func (h *cachedView) reachableNodes() *api.ReachableNodes {
 	st := h.agent.Status()
 	if !st.Mode.Allows(agent.OperationNeighbour) {
 		return nil
 	}
-	out, seen := &api.Island{Nodes: []api.Neighbour{}, NewestPlan: st.PlanRevision}, h.reachedPlans()
+	out, seen := &api.ReachableNodes{Nodes: []api.Neighbour{}, NewestPlan: st.PlanRevision}, h.reachedPlans()
 	for _, n := range h.agent.View().Nodes {
 		if plan, ok := seen[n.ID]; ok && n.ID != h.m.ID {
 			out.Nodes = append(out.Nodes, api.Neighbour{ID: n.ID, Name: n.Name, Role: n.Role, PlanRevision: plan})
@@ -132,26 +132,12 @@ func (h *cachedView) Instances(app string) []workload.InstanceStatus {
 }
 
 func (h *cachedView) Topology() topology.ClusterTopology {
-	t := topology.ClusterTopology{
-		ID: h.m.ClusterID, Name: h.m.Cluster, Type: topology.TypeBasic, MasterNodes: []string{}, SubNodes: []string{},
-		Config: topology.DefaultConfig(),
-	}
+	t := topology.ClusterTopology{ID: h.m.ClusterID, Name: h.m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()}
 	v := h.agent.View()
 	if v.Config.Validate() == nil { // a view of an older master has none
 		t.Config = v.Config
 	}
-	for _, n := range v.Nodes {
-		switch {
-		case n.Status == topology.StatusPending:
-		case n.Role == topology.RoleMaster:
-			t.MasterNodes = append(t.MasterNodes, n.Name)
-		default:
-			t.SubNodes = append(t.SubNodes, n.Name)
-		}
-	}
-	slices.Sort(t.MasterNodes)
-	slices.Sort(t.SubNodes)
-	return t
+	return t.WithNodes(v.Nodes)
 }
 
 func (h *cachedView) Alerts() []workload.Alert {
@@ -172,4 +158,14 @@ func (h *cachedView) AsOf() *time.Time {
 // ContainerStats measures this board's own containers.
 func (h *cachedView) ContainerStats(ctx context.Context, _ string) (map[string]workload.ContainerStats, error) {
 	return h.agent.Stats(ctx)
+}
+
+// nameIn is the node's name as the masters have it.
+func nameIn(v workload.View, m datadir.Membership) string {
+	for _, n := range v.Nodes {
+		if n.ID == m.ID && n.Name != "" {
+			return n.Name
+		}
+	}
+	return m.Name
 }

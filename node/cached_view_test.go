@@ -9,9 +9,10 @@ import (
 	"sync"
 	"testing"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/nodetest"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
 )
@@ -129,7 +130,7 @@ func TestOrderlyLeave(t *testing.T) {
 	sub := c.Prepare("sub-1")
 	log := &lines{}
 	sub.Options.Logger = slog.New(slog.NewTextHandler(log, nil))
-	_, err := node.Join(bounded(t), c.JoinOptions(sub))
+	_, err := setup.Join(bounded(t), c.JoinOptions(sub))
 	ok(t, err)
 	sub.Start()
 	waitMode(t, sub, "Online", "")
@@ -149,7 +150,7 @@ func TestOrderlyLeave(t *testing.T) {
 	if text := log.String(); strings.Contains(text, "level=ERROR") || !strings.Contains(text, "let this node go") {
 		t.Errorf("the log says:\n%s", text)
 	}
-	if err := node.Member(sub.Options); !errors.Is(err, node.ErrNotMember) {
+	if err := setup.Member(sub.Options); !errors.Is(err, datadir.ErrNotMember) {
 		t.Errorf("afterwards: %v", err)
 	}
 }

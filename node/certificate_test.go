@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/nodetest"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -141,7 +142,7 @@ func TestClockFarAhead(t *testing.T) {
 	c := nodetest.New(t, 1)
 	n := c.Prepare("dreamer")
 	later(n, 20*365*24*time.Hour)
-	_, err := node.Join(bounded(t), c.JoinOptions(n))
+	_, err := setup.Join(bounded(t), c.JoinOptions(n))
 	if err == nil || !strings.Contains(err.Error(), "clock") {
 		t.Errorf("%v", err)
 	}

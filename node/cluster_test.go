@@ -18,8 +18,10 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
 )
@@ -68,7 +70,7 @@ func TestCluster(t *testing.T) {
 	t.Run("on a sub", func(t *testing.T) { onASub(t, c) })
 	t.Run("join twice", func(t *testing.T) {
 		before := tree(t, c.Node(1).Options.DataDir)
-		res, err := node.Join(bounded(t), c.JoinOptions(c.Node(1)))
+		res, err := setup.Join(bounded(t), c.JoinOptions(c.Node(1)))
 		if err != nil || !res.Already || res.NodeID != c.Node(1).ID || res.Name != "sub-1" {
 			t.Errorf("%+v, %v", res, err)
 		}
@@ -80,10 +82,10 @@ func TestCluster(t *testing.T) {
 		for i := range 2 {
 			o := c.Node(i).Options
 			o.RunDir = t.TempDir()
-			if err := node.Run(bounded(t), o); !errors.Is(err, node.ErrLocked) || !strings.Contains(err.Error(), o.DataDir) {
+			if err := node.Run(bounded(t), o); !errors.Is(err, datadir.ErrLocked) || !strings.Contains(err.Error(), o.DataDir) {
 				t.Errorf("%s: %v", c.Node(i).Name, err)
 			}
-			if err := node.Reset(bounded(t), o); !errors.Is(err, node.ErrLocked) {
+			if err := setup.Reset(bounded(t), o); !errors.Is(err, datadir.ErrLocked) {
 				t.Errorf("reset of %s under its daemon: %v", c.Node(i).Name, err)
 			}
 		}
@@ -217,7 +219,7 @@ func overTheNetwork(t *testing.T, c *nodetest.Cluster) {
 	late := c.Prepare("late")
 	o := c.JoinOptions(late)
 	o.Token = created.Token
-	if _, err := node.Join(bounded(t), o); err == nil || !strings.Contains(err.Error(), "deleted") {
+	if _, err := setup.Join(bounded(t), o); err == nil || !strings.Contains(err.Error(), "deleted") {
 		t.Errorf("a deleted token: %v", err)
 	}
 	// etcd's client port is not on the network, and its peer port wants a

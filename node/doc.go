@@ -1,7 +1,5 @@
-// Package node is one Piccolo node: it wires the rooms below it together,
-// starts and stops them in order, and holds the three things a person does to
-// a node as a whole: Init makes a cluster, Join brings a board into one, and
-// Run is the daemon that resumes from the data directory.
+// Package node is the daemon of one Piccolo node: [Run] wires the packages below it together, and
+// starts and stops them in order. What is done to a machine before that is package setup's.
 //
 // It is the only package that knows all the others.
 package node

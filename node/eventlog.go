@@ -26,7 +26,7 @@ const auditPatience = 2 * time.Second
 func (d *daemon) buildOutbox() error {
 	boot := machine.BootID()
 	if boot == "" {
-		boot = d.instance // the times of this run only are comparable
+		boot = d.runID // the times of this run only are comparable
 	}
 	o := outbox.Options{
 		Dir: d.dir.Join(datadir.OutboxDir), Boot: boot, Now: d.moment, OnDurable: d.publishEvents, Logger: d.opts.Logger,
@@ -99,7 +99,7 @@ func (d *daemon) past(entries []outbox.Entry) []workload.Past {
 // ownHistory is what this node's outbox remembers, of this node alone.
 type ownHistory struct{ d *daemon }
 
-// Past is api.Chronicle's.
+// Past is api.EventHistory's.
 func (h ownHistory) Past(_ context.Context, node string, since time.Time, limit int) ([]api.Event, error) {
 	name := nameIn(h.d.agent.View(), h.d.m)
 	if node != "" && node != name && node != h.d.m.ID {
@@ -125,7 +125,7 @@ type clusterHistory struct {
 	own    ownHistory
 }
 
-// Past is api.Chronicle's.
+// Past is api.EventHistory's.
 func (h clusterHistory) Past(ctx context.Context, node string, since time.Time, limit int) ([]api.Event, error) {
 	all, err := h.master.Remember(ctx, node, since, limit)
 	if err != nil {

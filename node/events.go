@@ -9,15 +9,21 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/network/endpoints"
+	"piccolo.io/piccolo/node/planrelay"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -30,7 +36,7 @@ func (d *daemon) Apply(p workload.Plan) error {
 	}
 	d.opts.Level.Set(level)
 	if p.Role != "" {
-		d.wantRole(p.Role)
+		d.failover.WantRole(p.Role)
 	}
 	if err := d.files.Obey(p.Instances, p.Network.Hosts()); err != nil {
 		d.opts.Logger.Warn("a file of a container that is gone stays in memory", "error", err)
@@ -73,8 +79,8 @@ func (d *daemon) SetView(v workload.View) {
 		observers = observers[:min(len(observers), gossip.MaxObservers)]
 		d.network.Refresh()
 		d.addresses.Check()
+		d.paths.Changed()
 	}
-	d.pathsChanged()
 	if err := errors.Join(d.mesh.Move(d.gossipIP(v)), d.mesh.SetPeers(peers), d.mesh.SetObservers(observers)); err != nil {
 		d.opts.Logger.Warn("gossip peers not taken", "error", err)
 	}
@@ -82,7 +88,7 @@ func (d *daemon) SetView(v workload.View) {
 		d.logged(d.hub.Replace("node", "", nodes))
 		return
 	}
-	d.peering.setMasters(v)
+	d.peers.SetMasters(v)
 }
 
 // SetContainers tells a sub's own watchers; a master's are told by its
@@ -109,7 +115,7 @@ func (d *daemon) logged(err error) {
 // SetKeyring takes new keys of the mesh, on disk first. The keys that it has already
 // cost no write.
 func (d *daemon) SetKeyring(k workload.Keyring) {
-	keyring, err := gossipKeyring(k)
+	keyring, err := masterconn.GossipKeyring(k)
 	if err == nil && !keyring.Equal(d.mesh.Keys()) {
 		err = errors.Join(d.dir.Write(datadir.GossipFile, keyring.Encode()), d.mesh.SetKeys(keyring))
 	}
@@ -128,8 +134,8 @@ func (d *daemon) OnEvent(kind, _ string) {
 // removed: the cluster no longer wants this node. What it does as a member
 // ends. Its work goes on until a person decides; the socket tells why.
 func (d *daemon) Removed(reason string) {
-	d.membership.end()
-	if d.up.going.Load() {
+	d.asMember.end()
+	if d.leaving.Load() {
 		d.opts.Logger.Info("the cluster has let this node go")
 		return
 	}
@@ -140,7 +146,7 @@ func (d *daemon) Removed(reason string) {
 // ObserveTime takes the master's time as a hint, from an authenticated
 // heartbeat only. Its own time tells a master nothing.
 func (d *daemon) ObserveTime(t time.Time) {
-	link := d.up.current.Load()
+	link := d.links.Current()
 	if link == nil || d.master != nil {
 		return
 	}
@@ -164,7 +170,7 @@ func (d *daemon) onGossipEvent(e gossip.Event) {
 	d.onNeighbour(e)
 	isMaster := e.Member.Meta.Role == string(topology.RoleMaster)
 	if isMaster {
-		d.heardEpoch(e.Member.Meta.Epoch)
+		d.failover.HeardEpoch(e.Member.Meta.Epoch)
 	}
 	switch e.Kind {
 	case gossip.Asked: // there is a way again
@@ -219,33 +225,22 @@ func (d *daemon) askMaster(ctx context.Context) error {
 }
 
 // publisher is the control plane's way to the watchers.
-type publisher struct {
-	hub    *feed.Hub
-	logger *slog.Logger
-	now    func() time.Time
-}
+type publisher struct{ d *daemon }
 
 func (p publisher) Publish(kind, key string, value any) {
-	if err := p.hub.Publish(kind, key, value); err != nil && !errors.Is(err, feed.ErrClosed) {
-		p.logger.Warn("watchers not told", "kind", kind, "key", key, "error", err)
-	}
+	p.d.logged(p.d.hub.Publish(kind, key, value))
 }
 
 func (p publisher) Log(kind, node, message string) {
-	if err := p.hub.Log(api.Event{At: p.now(), Kind: kind, Node: node, Message: message}); err != nil && !errors.Is(err, feed.ErrClosed) {
-		p.logger.Warn("event not told", "kind", kind, "error", err)
-	}
+	p.d.logged(p.d.hub.Log(api.Event{At: p.d.clock.Now(), Kind: kind, Node: node, Message: message}))
 }
 
 func (p publisher) Past(node string, e workload.Past, late bool) {
 	event := api.EventOf(node, e)
 	if late {
-		now := p.now()
-		event.ReceivedAt = &now
+		event.ReceivedAt = new(p.d.clock.Now())
 	}
-	if err := p.hub.Log(event); err != nil && !errors.Is(err, feed.ErrClosed) {
-		p.logger.Warn("event not told", "kind", event.Kind, "error", err)
-	}
+	p.d.logged(p.d.hub.Log(event))
 }
 
 // seed reads what init left for the store; nil once it is planted.
@@ -270,4 +265,76 @@ func (d *daemon) deleteSeed() error {
 		return fmt.Errorf("forget the cluster's beginning: %w", err)
 	}
 	return nil
+}
+
+// buildPlanRelay makes the part that hands plans on where no master is reached.
+func (d *daemon) buildPlanRelay(kept *cache.Cache) {
+	o := planrelay.Options{
+		Identity: d.ident, Cache: kept, Fetch: d.fetchPlans, Alone: func() bool { return d.agent.Isolated() }, Obey: d.obeyNeighbour,
+		Own:   func() (uint64, int64) { return d.agent.Epoch().Known().Number, d.agent.Status().PlanRevision },
+		Known: d.knows, Neighbours: d.neighbours, Tell: d.mesh.Tell, Logger: d.opts.Logger,
+	}
+	if d.failover.UsesStore() {
+		o.Written = func(node string) []byte { return d.master.SealedPlan(node) }
+	}
+	d.planRelay = planrelay.New(o)
+}
+
+// onMessage takes a message of another node. Its first byte is the kind: a where a tunnel is, l and w
+// plans of others, p a message to pass on, r that a daemon stops alone, s which instances answer.
+func (d *daemon) onMessage(message []byte) {
+	switch {
+	case len(message) > 0 && message[0] == returnKind:
+		if d.master != nil {
+			d.master.Returns(string(message[1:]))
+		}
+	case d.network != nil && d.paths.Receive(message):
+	case len(message) == 0 || message[0] != endpoints.Kind:
+		d.planRelay.Hear(message)
+	case d.network != nil:
+		d.endpoints.Receive(message)
+	}
+}
+
+// fetchPlans gets the plans of other nodes from the master that is attached to.
+func (d *daemon) fetchPlans(ctx context.Context, have map[string]int64) ([][]byte, bool, error) {
+	link := d.links.Current()
+	if link == nil {
+		return nil, false, errors.New("no master is reached at the moment")
+	}
+	return link.Plans(ctx, d.m.ID, have)
+}
+
+func (d *daemon) obeyNeighbour(epoch workload.Epoch, p workload.Plan, signed time.Time) error {
+	if err := d.agent.AcceptFromNeighbour(epoch, p, signed); !errors.Is(err, agent.ErrNotNewer) {
+		return err
+	}
+	return nil
+}
+
+// SetNewestPlan is told the newest plan of others. A master has them all.
+func (d *daemon) SetNewestPlan(newest int64) {
+	if d.master == nil {
+		d.planRelay.Newest(newest)
+	}
+}
+
+// seal writes a sealed plan of a plan, on a master.
+func (d *daemon) seal(key []byte, epoch workload.Epoch, p workload.Plan) ([]byte, error) {
+	return planrelay.Write(d.ident, key, epoch, p, d.clock.Now())
+}
+
+func (d *daemon) knows(node string) bool {
+	return slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool { return n.ID == node })
+}
+
+// neighbours are the nodes that the mesh sees.
+func (d *daemon) neighbours() []string {
+	var out []string
+	for _, m := range d.mesh.Members() {
+		if m.State == gossip.Alive {
+			out = append(out, m.ID)
+		}
+	}
+	return out
 }

@@ -5,8 +5,8 @@ import (
 	"os"
 
 	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/masterconn"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -35,7 +35,7 @@ func (d *daemon) withHint(name string, err error) error {
 	source := "a copy of this node's data directory"
 	switch {
 	case d.m.Role != topology.RoleMaster:
-	case len(d.knownMasters()) > 0: // they hold the same
+	case len(masterconn.Known(d.dir, d.m)) > 0: // they hold the same
 		rejoin = "on another master `piccolo node rm " + d.m.Name + "`, here `piccolo reset`, then join again"
 		source = "any other master (mode 0600)"
 	default:
@@ -49,24 +49,15 @@ func (d *daemon) withHint(name string, err error) error {
 		pki.CAKeyFile:        "bring the file back from " + source + ": without it no node can join or renew its certificate; " + rejoin,
 		datadir.StoreKeyFile: "bring the file back from " + source + ": without it nothing in the store can be read; " + rejoin,
 		datadir.SeedFile:     "the cluster had just been made: `piccolo reset`, then `piccolo init` again",
-		datadir.EtcdDir:      "bring " + d.dir.Join(datadir.EtcdDir) + " back from a copy, with the " + datadir.StoreKeyFile + " of that time; " + rejoin,
 	}
 	return fileError{err, hints[name]}
 }
 
-// withPKIHint is damaged for an error of package pki, which names its file.
+// withPKIHint is withHint for an error of package pki, which names its file.
 func (d *daemon) withPKIHint(err error) error {
 	var file *pki.FileError
 	if errors.As(err, &file) {
 		return d.withHint(file.Name, err)
-	}
-	return err
-}
-
-// withStoreHint is damaged for an error of the store.
-func (d *daemon) withStoreHint(err error) error {
-	if errors.Is(err, store.ErrDamaged) {
-		return d.withHint(datadir.EtcdDir, err)
 	}
 	return err
 }

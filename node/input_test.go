@@ -20,8 +20,12 @@ import (
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/preflight"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
 )
@@ -72,11 +76,11 @@ func TestJoinRefuses(t *testing.T) {
 	ok(t, err)
 	deadline, cancel := context.WithCancel(t.Context())
 	cancel()
-	token := func(s string) func(*node.JoinOptions) { return func(o *node.JoinOptions) { o.Token = s } }
-	master := func(s string) func(*node.JoinOptions) { return func(o *node.JoinOptions) { o.Master = s } }
-	name := func(s string) func(*node.JoinOptions) { return func(o *node.JoinOptions) { o.Name = s } }
+	token := func(s string) func(*setup.JoinOptions) { return func(o *setup.JoinOptions) { o.Token = s } }
+	master := func(s string) func(*setup.JoinOptions) { return func(o *setup.JoinOptions) { o.Master = s } }
+	name := func(s string) func(*setup.JoinOptions) { return func(o *setup.JoinOptions) { o.Name = s } }
 	for what, try := range map[string]struct {
-		change func(*node.JoinOptions)
+		change func(*setup.JoinOptions)
 		want   error
 		hint   string
 	}{
@@ -96,20 +100,20 @@ func TestJoinRefuses(t *testing.T) {
 		"unicode":         {name("küche"), topology.ErrInvalid, "a-z"},
 		"300 characters":  {name(strings.Repeat("x", 300)), topology.ErrInvalid, "300 bytes"},
 		"name taken":      {name("sub-1"), nil, "--name"},
-		"bad label":       {func(o *node.JoinOptions) { o.Labels = map[string]string{"a b": "c"} }, topology.ErrInvalid, "a b"},
-		"bad role":        {func(o *node.JoinOptions) { o.Role = "boss" }, topology.ErrInvalid, "sub or master"},
-		"as master": {func(o *node.JoinOptions) {
+		"bad label":       {func(o *setup.JoinOptions) { o.Labels = map[string]string{"a b": "c"} }, topology.ErrInvalid, "a b"},
+		"bad role":        {func(o *setup.JoinOptions) { o.Role = "boss" }, topology.ErrInvalid, "sub or master"},
+		"as master": {func(o *setup.JoinOptions) {
 			o.Role, o.APIPort, o.EtcdPeerPort = topology.RoleMaster, nodetest.FreePort(t), nodetest.FreePort(t)
 		}, nil, "as sub"},
-		"relative path":   {func(o *node.JoinOptions) { o.DataDir = "data" }, nil, "absolute"},
-		"bad port number": {func(o *node.JoinOptions) { o.GossipPort = 70000 }, nil, "gossip-port"},
-		"no Podman":       {func(o *node.JoinOptions) { o.PodmanSocket = "/nowhere/podman.sock" }, node.ErrNotReady, "podman"},
+		"relative path":   {func(o *setup.JoinOptions) { o.DataDir = "data" }, nil, "absolute"},
+		"bad port number": {func(o *setup.JoinOptions) { o.GossipPort = 70000 }, nil, "gossip-port"},
+		"no Podman":       {func(o *setup.JoinOptions) { o.PodmanSocket = "/nowhere/podman.sock" }, preflight.ErrNotReady, "podman"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			n := c.Prepare("newcomer")
 			o := c.JoinOptions(n)
 			try.change(&o)
-			_, err := node.Join(bounded(t), o)
+			_, err := setup.Join(bounded(t), o)
 			if err == nil || try.want != nil && !errors.Is(err, try.want) || !strings.Contains(err.Error(), try.hint) {
 				t.Errorf("%v; want %v with %q", err, try.want, try.hint)
 			}
@@ -125,10 +129,10 @@ func TestJoinRefuses(t *testing.T) {
 		n := c.Prepare("newcomer")
 		o := c.JoinOptions(n)
 		o.Master = talker(t, "")
-		if _, err := node.Join(bounded(t), o); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), o.Master) {
+		if _, err := setup.Join(bounded(t), o); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), o.Master) {
 			t.Errorf("%v", err)
 		}
-		if _, err := node.Join(deadline, o); !errors.Is(err, context.Canceled) {
+		if _, err := setup.Join(deadline, o); !errors.Is(err, context.Canceled) {
 			t.Errorf("cancelled: %v", err)
 		}
 	})
@@ -145,12 +149,12 @@ func swap(s string) string {
 }
 
 // machine is a prepared machine without a cluster around it.
-func machine(t testing.TB) node.InitOptions {
+func machine(t testing.TB) setup.InitOptions {
 	t.Helper()
 	run, err := os.MkdirTemp("", "pn")
 	ok(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(run) })
-	return node.InitOptions{Options: node.Options{
+	return setup.InitOptions{Options: config.Options{
 		DataDir: filepath.Join(t.TempDir(), "data"), RunDir: run, PodmanSocket: podmantest.NewFake(t, "").Socket(), PodmanRoot: t.TempDir(),
 		APIPort: nodetest.FreePort(t), GossipPort: nodetest.FreePort(t), EtcdPeerPort: nodetest.FreePort(t), Version: "test",
 	}, Name: "main", Advertise: netip.MustParseAddrPort("127.0.0.1:0")}
@@ -159,22 +163,22 @@ func machine(t testing.TB) node.InitOptions {
 func TestInitRefuses(t *testing.T) {
 	t.Parallel()
 	for what, try := range map[string]struct {
-		change func(*node.InitOptions)
+		change func(*setup.InitOptions)
 		hint   string
 	}{
-		"name":           {func(o *node.InitOptions) { o.Name = "my board" }, "a-z"},
-		"cluster":        {func(o *node.InitOptions) { o.Cluster = "Zuhause" }, "cluster"},
-		"label":          {func(o *node.InitOptions) { o.Labels = map[string]string{"a": "b c"} }, "b c"},
-		"relative path":  {func(o *node.InitOptions) { o.DataDir = "data" }, "absolute"},
-		"port":           {func(o *node.InitOptions) { o.EtcdPeerPort = -1 }, "etcd-peer-port"},
-		"no Podman":      {func(o *node.InitOptions) { o.PodmanSocket = "/nowhere/podman.sock" }, "podman"},
-		"no permissions": {func(o *node.InitOptions) { o.DataDir = "/proc/piccolo" }, "/proc/piccolo"},
+		"name":           {func(o *setup.InitOptions) { o.Name = "my board" }, "a-z"},
+		"cluster":        {func(o *setup.InitOptions) { o.Cluster = "Zuhause" }, "cluster"},
+		"label":          {func(o *setup.InitOptions) { o.Labels = map[string]string{"a": "b c"} }, "b c"},
+		"relative path":  {func(o *setup.InitOptions) { o.DataDir = "data" }, "absolute"},
+		"port":           {func(o *setup.InitOptions) { o.EtcdPeerPort = -1 }, "etcd-peer-port"},
+		"no Podman":      {func(o *setup.InitOptions) { o.PodmanSocket = "/nowhere/podman.sock" }, "podman"},
+		"no permissions": {func(o *setup.InitOptions) { o.DataDir = "/proc/piccolo" }, "/proc/piccolo"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			o := machine(t)
 			try.change(&o)
-			if _, err := node.Init(bounded(t), o); err == nil || !strings.Contains(err.Error(), try.hint) {
+			if _, err := setup.Init(bounded(t), o); err == nil || !strings.Contains(err.Error(), try.hint) {
 				t.Errorf("%v; want %q", err, try.hint)
 			}
 			left := tree(t, o.DataDir)
@@ -198,17 +202,17 @@ func TestDirectories(t *testing.T) {
 	before := tree(t, home)
 	foreign := o
 	foreign.DataDir = home
-	_, err := node.Init(bounded(t), foreign)
+	_, err := setup.Init(bounded(t), foreign)
 	if err == nil || !strings.Contains(err.Error(), `"photos"`) || !strings.Contains(err.Error(), "--data-dir") {
 		t.Errorf("init in somebody's home: %v", err)
 	}
 	token, _, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: strings.Repeat("a", 32), Now: time.Now()})
 	ok(t, err)
-	_, err = node.Join(bounded(t), node.JoinOptions{Options: foreign.Options, Master: "127.0.0.1:1", Token: token.Reveal(), Name: "a"})
+	_, err = setup.Join(bounded(t), setup.JoinOptions{Options: foreign.Options, Master: "127.0.0.1:1", Token: token.Reveal(), Name: "a"})
 	if err == nil || !strings.Contains(err.Error(), `"photos"`) {
 		t.Errorf("join in somebody's home: %v", err)
 	}
-	ok(t, node.Reset(bounded(t), foreign.Options))
+	ok(t, setup.Reset(bounded(t), foreign.Options))
 	info, err := os.Stat(home)
 	ok(t, err)
 	if !reflect.DeepEqual(before, tree(t, home)) || info.Mode().Perm() != 0o755 {
@@ -218,7 +222,7 @@ func TestDirectories(t *testing.T) {
 	file := o
 	file.DataDir = filepath.Join(home, "photos", "cat.jpg")
 	for what, err := range map[string]error{
-		"init": second(node.Init(bounded(t), file)), "run": node.Run(bounded(t), file.Options), "reset": node.Reset(bounded(t), file.Options),
+		"init": second(setup.Init(bounded(t), file)), "run": node.Run(bounded(t), file.Options), "reset": setup.Reset(bounded(t), file.Options),
 	} {
 		if err == nil || !strings.Contains(err.Error(), "cat.jpg") {
 			t.Errorf("%s in a file: %v", what, err)
@@ -226,29 +230,29 @@ func TestDirectories(t *testing.T) {
 	}
 
 	// Nothing, then a cluster, then nothing again.
-	if err := node.Run(bounded(t), o.Options); !errors.Is(err, node.ErrNotMember) {
+	if err := node.Run(bounded(t), o.Options); !errors.Is(err, datadir.ErrNotMember) {
 		t.Errorf("run of nothing: %v", err)
 	}
-	ok(t, node.Reset(bounded(t), o.Options))
-	res, err := node.Init(bounded(t), o)
+	ok(t, setup.Reset(bounded(t), o.Options))
+	res, err := setup.Init(bounded(t), o)
 	ok(t, err)
-	if res.Name != "main" || res.Cluster != node.DefaultCluster || !strings.HasPrefix(res.JoinCommand, "piccolo join 127.0.0.1:") {
+	if res.Name != "main" || res.Cluster != setup.DefaultCluster || !strings.HasPrefix(res.JoinCommand, "piccolo join 127.0.0.1:") {
 		t.Errorf("%+v", res)
 	}
 	private(t, o.DataDir)
 	before = tree(t, o.DataDir)
-	if _, err := node.Init(bounded(t), o); !errors.Is(err, node.ErrMember) || !strings.Contains(err.Error(), "piccolo reset") {
+	if _, err := setup.Init(bounded(t), o); !errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), "piccolo reset") {
 		t.Errorf("init twice: %v", err)
 	}
-	_, err = node.Join(bounded(t), node.JoinOptions{Options: o.Options, Master: "127.0.0.1:1", Token: token.Reveal(), Name: "a"})
-	if !errors.Is(err, node.ErrMember) {
+	_, err = setup.Join(bounded(t), setup.JoinOptions{Options: o.Options, Master: "127.0.0.1:1", Token: token.Reveal(), Name: "a"})
+	if !errors.Is(err, datadir.ErrMember) {
 		t.Errorf("join of another cluster: %v", err)
 	}
 	if !reflect.DeepEqual(before, tree(t, o.DataDir)) {
 		t.Error("the cluster was touched")
 	}
 	ok(t, os.WriteFile(filepath.Join(o.DataDir, "note.txt"), []byte("mine"), 0o600))
-	ok(t, node.Reset(bounded(t), o.Options))
+	ok(t, setup.Reset(bounded(t), o.Options))
 	left := tree(t, o.DataDir)
 	delete(left, "lock")
 	if len(left) != 1 || left["note.txt"] == "" {
@@ -294,7 +298,7 @@ func TestDamage(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			o := machine(t)
-			_, err := node.Init(bounded(t), o)
+			_, err := setup.Init(bounded(t), o)
 			ok(t, err)
 			ok(t, try.damage(o.DataDir))
 			before := tree(t, o.DataDir)
@@ -328,7 +332,7 @@ func TestStoreWithoutNode(t *testing.T) {
 	ok(t, err)
 	ok(t, os.Remove(path))
 	before := tree(t, m.Options.DataDir)
-	if _, err := node.Init(bounded(t), node.InitOptions{Options: m.Options, Name: "main"}); err == nil || !strings.Contains(err.Error(), "node.json is missing") {
+	if _, err := setup.Init(bounded(t), setup.InitOptions{Options: m.Options, Name: "main"}); err == nil || !strings.Contains(err.Error(), "node.json is missing") {
 		t.Errorf("init: %v", err)
 	}
 	if !reflect.DeepEqual(before, tree(t, m.Options.DataDir)) {

@@ -9,11 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/preflight"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )
@@ -25,24 +27,24 @@ func TestJoinAgainRefusesWhatItDoesNotDo(t *testing.T) {
 	c := nodetest.New(t, 2)
 	sub := c.Node(1)
 	for what, try := range map[string]struct {
-		change func(*node.JoinOptions)
+		change func(*setup.JoinOptions)
 		want   string // empty where nothing is refused
 	}{
-		"as it is":        {func(*node.JoinOptions) {}, ""},
-		"nothing said":    {func(o *node.JoinOptions) { o.Name, o.Role, o.Advertise = "", "", netip.AddrPort{} }, ""},
-		"no token":        {func(o *node.JoinOptions) { o.Token = "" }, ""},
-		"another name":    {func(o *node.JoinOptions) { o.Name = "other" }, "the name other"},
-		"another role":    {func(o *node.JoinOptions) { o.Role = topology.RoleMaster }, "the role master"},
-		"another address": {func(o *node.JoinOptions) { o.Advertise = netip.MustParseAddrPort("127.0.0.77:0") }, "the address 127.0.0.77"},
+		"as it is":        {func(*setup.JoinOptions) {}, ""},
+		"nothing said":    {func(o *setup.JoinOptions) { o.Name, o.Role, o.Advertise = "", "", netip.AddrPort{} }, ""},
+		"no token":        {func(o *setup.JoinOptions) { o.Token = "" }, ""},
+		"another name":    {func(o *setup.JoinOptions) { o.Name = "other" }, "the name other"},
+		"another role":    {func(o *setup.JoinOptions) { o.Role = topology.RoleMaster }, "the role master"},
+		"another address": {func(o *setup.JoinOptions) { o.Advertise = netip.MustParseAddrPort("127.0.0.77:0") }, "the address 127.0.0.77"},
 	} {
 		o := c.JoinOptions(sub)
 		o.Name = "sub-1"
 		try.change(&o)
-		res, err := node.Join(bounded(t), o)
+		res, err := setup.Join(bounded(t), o)
 		switch {
 		case try.want == "" && (err != nil || !res.Already || res.Role != topology.RoleSub || res.Warnings == nil):
 			t.Errorf("%s: %+v, %v", what, res, err)
-		case try.want != "" && (!errors.Is(err, node.ErrMember) || !strings.Contains(err.Error(), try.want)):
+		case try.want != "" && (!errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), try.want)):
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -72,7 +74,7 @@ func TestInterruptedMasterJoinsAgain(t *testing.T) {
 		ok(t, err)
 		o := c.JoinOptions(n)
 		o.Role, o.Token = topology.RoleMaster, token.Token
-		res, err := node.Join(bounded(t), o)
+		res, err := setup.Join(bounded(t), o)
 		ok(t, err)
 		if res.NodeID != n.ID || res.Role != topology.RoleMaster {
 			t.Errorf("it is %+v, and was %s", res, n.ID)
@@ -93,7 +95,7 @@ func TestInitWarnsOfAForeignAddress(t *testing.T) {
 	for address, foreign := range map[string]bool{"127.0.0.1:0": false, "192.0.2.250:0": true} {
 		o := machine(t)
 		o.Advertise = netip.MustParseAddrPort(address)
-		res, err := node.Init(bounded(t), o)
+		res, err := setup.Init(bounded(t), o)
 		ok(t, err)
 		if said := strings.Contains(strings.Join(res.Warnings, "\n"), "no interface of this machine has"); said != foreign {
 			t.Errorf("%s: %q", address, res.Warnings)
@@ -106,12 +108,12 @@ func TestCheckOfPodmanSaysItOnce(t *testing.T) {
 	t.Parallel()
 	o := machine(t)
 	o.PodmanSocket = "/nowhere/podman.sock"
-	_, err := node.Init(bounded(t), o)
+	_, err := setup.Init(bounded(t), o)
 	const want = "Podman's socket does not answer: there is no Podman socket (/nowhere/podman.sock)"
-	if !errors.Is(err, node.ErrNotReady) || strings.Contains(err.Error(), "try:") || strings.Count(err.Error(), "join") != 1 {
+	if !errors.Is(err, preflight.ErrNotReady) || strings.Contains(err.Error(), "try:") || strings.Count(err.Error(), "join") != 1 {
 		t.Errorf("%v", err)
 	}
-	report, _, err := node.Check(bounded(t), o.Options, node.CheckOptions{})
+	report, _, err := preflight.Check(bounded(t), o.Options, preflight.CheckOptions{})
 	ok(t, err)
 	for _, r := range report.Results {
 		if r.Check == "podman" && (r.Severity != readiness.SeverityError || r.Found != want && !strings.Contains(r.Found, "not installed")) {
@@ -133,11 +135,11 @@ func TestInterruptedChecksBlameNoBoard(t *testing.T) {
 		}
 	}
 	const want = "check this board: context canceled"
-	if _, err := node.Join(ctx, o); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), want) {
+	if _, err := setup.Join(ctx, o); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), want) {
 		t.Errorf("join: %v", err)
 	}
-	for _, options := range []node.Options{o.Options, c.Master().Options} {
-		if report, _, err := node.Check(ctx, options, node.CheckOptions{}); !errors.Is(err, context.Canceled) || len(report.Results) > 0 {
+	for _, options := range []config.Options{o.Options, c.Master().Options} {
+		if report, _, err := preflight.Check(ctx, options, preflight.CheckOptions{}); !errors.Is(err, context.Canceled) || len(report.Results) > 0 {
 			t.Errorf("check: %+v, %v", report, err)
 		}
 	}
@@ -148,9 +150,9 @@ func TestCheckOfAMemberMakesEveryCheck(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)
 	stranger := machine(t)
-	before, _, err := node.Check(bounded(t), stranger.Options, node.CheckOptions{})
+	before, _, err := preflight.Check(bounded(t), stranger.Options, preflight.CheckOptions{})
 	ok(t, err)
-	report, _, err := node.Check(bounded(t), c.Master().Options, node.CheckOptions{})
+	report, _, err := preflight.Check(bounded(t), c.Master().Options, preflight.CheckOptions{})
 	ok(t, err)
 	if report.Gate != readiness.GateRunning || len(report.Results) != len(before.Results) {
 		t.Errorf("gate %s with %d checks, %d before it was a member", report.Gate, len(report.Results), len(before.Results))
@@ -168,14 +170,14 @@ func TestTraces(t *testing.T) {
 	o := machine(t)
 	traces := func(want bool) {
 		t.Helper()
-		if got, err := node.Traces(o.Options); err != nil || got != want {
+		if got, err := setup.Traces(o.Options); err != nil || got != want {
 			t.Errorf("%v, %v", got, err)
 		}
 	}
 	traces(false)
-	_, err := node.Init(bounded(t), o)
+	_, err := setup.Init(bounded(t), o)
 	ok(t, err)
 	traces(true)
-	ok(t, node.Reset(bounded(t), o.Options))
+	ok(t, setup.Reset(bounded(t), o.Options))
 	traces(false)
 }

@@ -11,7 +11,10 @@ import (
 
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/nodetest"
+	"piccolo.io/piccolo/node/preflight"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -38,15 +41,15 @@ func TestRemoved(t *testing.T) {
 	ok(t, err)
 	waitMode(t, lost, "Removed", "sub-2 was removed")
 	ok(t, lost.API().Leave(bounded(t)))
-	if err := node.Member(lost.Options); !errors.Is(err, node.ErrNotMember) {
+	if err := setup.Member(lost.Options); !errors.Is(err, datadir.ErrNotMember) {
 		t.Errorf("a removed node that leaves: %v", err)
 	}
 	// It comes back with its old identity, then with a new one.
-	if _, err := node.Join(bounded(t), c.JoinOptions(sub)); err != nil {
+	if _, err := setup.Join(bounded(t), c.JoinOptions(sub)); err != nil {
 		t.Errorf("join with the old identity is told: %v", err) // it belongs to that cluster already, by its own files
 	}
-	ok(t, node.Reset(bounded(t), sub.Options))
-	res, err := node.Join(bounded(t), c.JoinOptions(sub))
+	ok(t, setup.Reset(bounded(t), sub.Options))
+	res, err := setup.Join(bounded(t), c.JoinOptions(sub))
 	if err != nil || res.NodeID == sub.ID || res.Already {
 		t.Fatalf("after the reset: %+v, %v", res, err)
 	}
@@ -69,7 +72,7 @@ func TestLeave(t *testing.T) {
 	}
 	ok(t, os.WriteFile(sub.Options.DataDir+"/note.txt", []byte("mine"), 0o600))
 	ok(t, sub.API().Leave(bounded(t)))
-	if err := node.Member(sub.Options); !errors.Is(err, node.ErrNotMember) {
+	if err := setup.Member(sub.Options); !errors.Is(err, datadir.ErrNotMember) {
 		t.Errorf("when leave has answered: %v", err)
 	}
 	select {
@@ -87,12 +90,12 @@ func TestLeave(t *testing.T) {
 		t.Errorf("what is left: %v", left)
 	}
 	ok(t, sub.Stop())
-	if err := node.Run(bounded(t), sub.Options); !errors.Is(err, node.ErrNotMember) {
+	if err := node.Run(bounded(t), sub.Options); !errors.Is(err, datadir.ErrNotMember) {
 		t.Errorf("run afterwards: %v", err)
 	}
 	ok(t, os.Remove(sub.Options.DataDir+"/note.txt"))
 	// Join waits for a daemon that is still stopping.
-	res, err := node.Join(bounded(t), c.JoinOptions(sub))
+	res, err := setup.Join(bounded(t), c.JoinOptions(sub))
 	if err != nil || res.Already {
 		t.Fatalf("join again: %+v, %v", res, err)
 	}
@@ -101,11 +104,11 @@ func TestLeave(t *testing.T) {
 	c.WaitStatus(sub, topology.StatusReady)
 	old := sub.ID
 	ok(t, sub.API().Leave(bounded(t)))
-	res, err = node.Join(bounded(t), c.JoinOptions(sub))
+	res, err = setup.Join(bounded(t), c.JoinOptions(sub))
 	if err != nil || res.Already || res.NodeID == old {
 		t.Errorf("leave and join at once: %+v, %v", res, err)
 	}
-	ok(t, node.Member(sub.Options))
+	ok(t, setup.Member(sub.Options))
 	// Where the daemon is gone, others are not lost.
 	c.WaitStatus(c.Master(), topology.StatusReady)
 }
@@ -124,7 +127,7 @@ func TestApproval(t *testing.T) {
 		ended := make(chan error, 1)
 		ctx := bounded(t)
 		go func() {
-			res, err := node.Join(ctx, c.JoinOptions(n))
+			res, err := setup.Join(ctx, c.JoinOptions(n))
 			n.ID = res.NodeID
 			ended <- err
 		}()
@@ -167,7 +170,7 @@ func TestApproval(t *testing.T) {
 	tired := c.Prepare("tired")
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 	defer cancel()
-	if _, err := node.Join(ctx, c.JoinOptions(tired)); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "approval") {
+	if _, err := setup.Join(ctx, c.JoinOptions(tired)); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "approval") {
 		t.Errorf("given up: %v", err)
 	}
 	left := tree(t, tired.Options.DataDir)
@@ -189,7 +192,7 @@ func TestApproval(t *testing.T) {
 		}
 	}
 	go func() {
-		res, err := node.Join(again, o)
+		res, err := setup.Join(again, o)
 		tired.ID = res.NodeID
 		rejoined <- err
 	}()
@@ -212,14 +215,14 @@ func TestApproval(t *testing.T) {
 	outcast := c.Prepare("outcast")
 	ctx, cancel = context.WithTimeout(t.Context(), 4*time.Second)
 	defer cancel()
-	_, err = node.Join(ctx, c.JoinOptions(outcast))
+	_, err = setup.Join(ctx, c.JoinOptions(outcast))
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("given up: %v", err)
 	}
 	_, err = h.RemoveNode(bounded(t), "outcast")
 	ok(t, err)
 	var e *api.Error
-	if _, err := node.Join(bounded(t), c.JoinOptions(outcast)); !errors.Is(err, topology.ErrRemoved) || !errors.As(err, &e) || !strings.Contains(e.Message, "rejected by") || !strings.Contains(e.Hint, "new node") {
+	if _, err := setup.Join(bounded(t), c.JoinOptions(outcast)); !errors.Is(err, topology.ErrRemoved) || !errors.As(err, &e) || !strings.Contains(e.Message, "rejected by") || !strings.Contains(e.Hint, "new node") {
 		t.Errorf("join with a rejected key: %v", err)
 	}
 	left = tree(t, outcast.Options.DataDir)
@@ -232,7 +235,7 @@ func TestFailedInitLeavesNoDirectory(t *testing.T) {
 	t.Parallel()
 	o := machine(t)
 	o.PodmanSocket = "/nowhere/podman.sock"
-	if _, err := node.Init(bounded(t), o); !errors.Is(err, node.ErrNotReady) {
+	if _, err := setup.Init(bounded(t), o); !errors.Is(err, preflight.ErrNotReady) {
 		t.Errorf("init without Podman: %v", err)
 	}
 	if _, err := os.Stat(o.DataDir); !errors.Is(err, os.ErrNotExist) {

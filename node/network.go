@@ -9,47 +9,53 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"syscall"
 
 	"golang.org/x/crypto/curve25519"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/mdns"
+	"piccolo.io/piccolo/node/netmon"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/address"
 	"piccolo.io/piccolo/node/network/endpoints"
+	"piccolo.io/piccolo/node/network/paths"
 	"piccolo.io/piccolo/node/network/ports"
 	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/node/network/web"
+	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-// TunnelPort is where each node listens for the others' packets of the cluster's network, by UDP.
-const TunnelPort = 7947
-
-// buildNetwork returns this node's public key of WireGuard, nil where it takes no part in the
-// cluster's network.
-func (d *daemon) buildNetwork() ([]byte, error) {
+// buildNetwork makes this node's part of the cluster's network, if it takes part in that.
+func (d *daemon) buildNetwork(context.Context) error {
 	if len(d.opts.Tunnel) == 0 {
-		return nil, nil
+		return nil
 	}
 	key, err := d.ident.Derive("tunnel", curve25519.ScalarSize)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	public, err := curve25519.X25519(key, curve25519.Basepoint)
-	if err != nil {
-		return nil, err
+	if d.tunnelKey, err = curve25519.X25519(key, curve25519.Basepoint); err != nil {
+		return err
 	}
+	view := func() workload.View { return d.agent.View() }
+	d.paths = paths.New(paths.Options{
+		Self: topology.Node{ID: d.m.ID, Name: d.m.Name}, Mesh: d.mesh, View: view, Plan: func() workload.ClusterNetwork { return d.network.State().Network },
+		Refresh: func() { d.network.Refresh() }, Renew: func() { d.network.Renew() }, Logger: d.opts.Logger,
+	})
 	d.endpoints = endpoints.New(endpoints.Options{
-		Identity: d.ident, Run: d.mesh.Instance, Probe: d.probe, Send: d.sendMessage, OnChange: func() { d.network.Refresh() }, Logger: d.opts.Logger,
+		Identity: d.ident, Run: d.mesh.Instance, Probe: d.paths.Probe, Send: d.paths.Send, OnChange: func() { d.network.Refresh() }, Logger: d.opts.Logger,
 	})
 	d.network = network.New(network.Options{
-		Node: d.m.ID, Key: [32]byte(key), Port: TunnelPort, StartTunnel: d.startTunnel, Forward: d.forward, Address: d.tunnelOf, Behind: func() bool { return behindNAT(d.agent.View(), d.m.ID) }, Relay: d.relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken, Logger: d.opts.Logger,
+		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: d.forward, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken, Logger: d.opts.Logger,
 	})
 	d.addresses = address.New(address.Options{Hears: d.hears, OnChange: d.addressesChanged, Logger: d.opts.Logger})
-	return public, nil
+	return nil
 }
 
 // hears reports whether this node hears another one, and the masters do.
@@ -77,11 +83,11 @@ func (d *daemon) LANs() []string {
 	if d.addresses == nil {
 		return nil
 	}
-	all, err := lan.LANs()
+	all, err := netmon.LANs()
 	if err != nil {
 		d.opts.Logger.Warn("this board's networks are not known", "error", err)
 	}
-	return sortedTexts(all, func(l lan.LAN) string { return l.Prefix.String() })
+	return sortedTexts(all, func(l netmon.LAN) string { return l.Prefix.String() })
 }
 
 // HeldAddresses are those of the cluster that this node has.
@@ -113,7 +119,7 @@ func (d *daemon) CheckAddress(ctx context.Context, text string) error {
 // ownPorts are those that piccolo uses on each node, beside those that others are told.
 func (d *daemon) ownPorts() []workload.PublishedPort {
 	return []workload.PublishedPort{
-		{HostPort: TunnelPort, Protocol: "udp"}, {HostPort: network.NamesPort, Protocol: "udp"}, {HostPort: network.NamesPort}, {HostPort: d.m.EtcdPeerPort},
+		{HostPort: config.TunnelPort, Protocol: "udp"}, {HostPort: network.NamesPort, Protocol: "udp"}, {HostPort: network.NamesPort}, {HostPort: d.m.EtcdPeerPort},
 	}
 }
 
@@ -122,15 +128,11 @@ func (d *daemon) Subnets() []string {
 	if d.network == nil {
 		return nil
 	}
-	all, err := lan.Subnets()
+	all, err := netmon.Subnets()
 	if err != nil {
 		d.opts.Logger.Warn("this board's networks are not known", "error", err)
 	}
-	out := make([]string, len(all))
-	for i, p := range all {
-		out[i] = p.String()
-	}
-	return out
+	return sortedTexts(all, netip.Prefix.String)
 }
 
 // overlap says which network of this board the cluster's overlaps; empty for none.
@@ -138,18 +140,7 @@ func (d *daemon) overlap() (string, error) {
 	if d.network == nil {
 		return "", nil
 	}
-	return overlap(d.network.Range())
-}
-
-func overlap(r topology.NetworkRange) (string, error) {
-	if !r.IsValid() {
-		return "", nil
-	}
-	used, err := lan.Subnets()
-	if at := r.Conflict(used); err == nil && at != nil {
-		return fmt.Sprintf("the cluster's network %s overlaps %s, which this board is in or has a route to", r, at), nil
-	}
-	return "", err
+	return preflight.Overlap(d.network.Range())
 }
 
 // startTunnel starts the process that has a tunnel's interface where the kernel knows no
@@ -183,56 +174,6 @@ func (d *daemon) forward() error {
 	return nil
 }
 
-// removeNetwork takes away what this machine's kernel has of the cluster's network.
-func removeNetwork(ctx context.Context, o Options) error {
-	if len(o.Tunnel) == 0 {
-		return nil
-	}
-	return network.Remove(ctx)
-}
-
-// tunnelOf is where another node's tunnel listens: as the mesh sees the node, else as the masters
-// told last. One behind a router may have none here.
-func (d *daemon) tunnelOf(id string) netip.AddrPort {
-	view := d.agent.View()
-	if behindNAT(view, id) {
-		at, _ := d.natPaths.address(id)
-		return at
-	}
-	for _, m := range d.mesh.Members() {
-		if m.ID == id && m.State == gossip.Alive && !d.network.Contains(m.Addr.Addr()) {
-			return netip.AddrPortFrom(m.Addr.Addr(), TunnelPort)
-		}
-	}
-	for _, n := range view.Nodes {
-		if a, err := netip.ParseAddr(n.IP); n.ID == id && err == nil {
-			return netip.AddrPortFrom(a, TunnelPort)
-		}
-	}
-	return netip.AddrPort{}
-}
-
-// probe asks whether another node answers, or at least its kernel: that still leads to its
-// containers then.
-func (d *daemon) probe(ctx context.Context, id string) endpoints.State {
-	for _, m := range d.mesh.Members() {
-		if m.ID != id {
-			continue
-		}
-		err := d.mesh.Reach(ctx, id, m.Addr)
-		switch {
-		case err == nil:
-			return endpoints.Ready
-		case errors.Is(err, gossip.ErrDegraded) && d.relay(id) != "":
-			return endpoints.Ready
-		case errors.Is(err, gossip.ErrUnreachable), errors.Is(err, gossip.ErrDegraded):
-			return endpoints.Down
-		}
-		break
-	}
-	return endpoints.Draining
-}
-
 // onNeighbour tells the network which nodes the mesh hears.
 func (d *daemon) onNeighbour(e gossip.Event) {
 	if d.network == nil {
@@ -240,11 +181,11 @@ func (d *daemon) onNeighbour(e gossip.Event) {
 	}
 	switch e.Kind {
 	case gossip.Joined:
-		d.pathsChanged()
+		d.paths.Changed()
 		d.endpoints.NodeJoined(e.Member.ID, e.Member.Meta.Instance)
 		d.addresses.NodeJoined()
 	case gossip.Rewired:
-		d.pathsChanged()
+		d.paths.Changed()
 		d.network.Refresh()
 	case gossip.Silent, gossip.Died, gossip.Departed:
 		d.endpoints.Suspect(e.Member.ID)
@@ -269,11 +210,11 @@ func (d *daemon) Drain(ctx context.Context, i workload.Instance) {
 // keepRules has the network's rules loaded again when somebody has removed them, and other
 // programs' let containers through.
 func (d *daemon) keepRules(ctx context.Context) error {
-	return lan.FirewallChanged(ctx, d.opts.Logger, func(ctx context.Context) error {
+	return netmon.FirewallChanged(ctx, d.opts.Logger, func(ctx context.Context) error {
 		if !d.network.Range().IsValid() {
 			return nil
 		}
-		there, err := lan.TableThere(rules.Name)
+		there, err := netmon.TableThere(rules.Name)
 		if err == nil && !there {
 			d.network.RulesRemoved()
 		}
@@ -283,7 +224,7 @@ func (d *daemon) keepRules(ctx context.Context) error {
 
 // keepHairpins has containers reach themselves by their service's address.
 func (d *daemon) keepHairpins(ctx context.Context) error {
-	return lan.Hairpin(ctx, d.opts.Logger, d.network.Contains)
+	return netmon.Hairpin(ctx, d.opts.Logger, d.network.Contains)
 }
 
 // portsTaken raises an alert while other programs of this board have published ports.
@@ -294,4 +235,65 @@ func (d *daemon) portsTaken(taken []ports.Port) {
 	}
 	d.agent.Warn(workload.AlertPorts, fmt.Sprintf("another program has port %s of this board, which an app publishes: only the other boards lead to the app", taken[0]),
 		"`ss -lntup` on the board names the program: stop it, and this ends by itself")
+}
+
+// buildWeb makes what answers for the names of hosts.
+func (d *daemon) buildWeb() {
+	d.web = web.New(web.Options{HTTP: ":80", HTTPS: ":443", Certificate: d.files.Certificate, OnListen: d.webListens, Logger: d.opts.Logger})
+}
+
+// obeyWeb takes the hosts that a plan has; n is nil where there is no network.
+func (d *daemon) obeyWeb(n *workload.ClusterNetwork) {
+	routes := map[string]web.Route{}
+	if n != nil && n.Slot > 0 {
+		for _, v := range n.Services {
+			if v.Web != nil {
+				routes[v.Web.Host] = web.Route{Web: *v.Web, To: netip.AddrPortFrom(n.Range.Service(v.Number), uint16(v.Web.Port))}
+			}
+		}
+	}
+	d.web.Set(routes)
+	wake.Up(d.hostsChanged)
+}
+
+// localHosts are the names in .local that lead to the cluster's address, while this board has that.
+func (d *daemon) localHosts() mdns.Hosts {
+	held := d.addresses.Assigned()
+	if len(held) == 0 {
+		return mdns.Hosts{}
+	}
+	plan := d.network.State().Network
+	var names []string
+	for _, w := range plan.Hosts() {
+		if strings.HasSuffix(w.Host, ".local") && len(names) < mdns.MaxHosts {
+			names = append(names, w.Host)
+		}
+	}
+	if len(names) == 0 {
+		return mdns.Hosts{}
+	}
+	return mdns.Hosts{Names: strings.Join(names, " "), Address: held[0]}
+}
+
+// announceHosts tells the LAN where names in .local lead, until ctx ends.
+func (d *daemon) announceHosts(ctx context.Context) error {
+	if d.opts.NoDiscovery {
+		<-ctx.Done()
+		return nil
+	}
+	return mdns.Announce(ctx, d.localHosts, d.hostsChanged, func(err error) {
+		d.opts.Logger.Warn("names in .local are not announced on this board's network", "error", err)
+	})
+}
+
+// webListens raises an alert while this board does not answer for hosts.
+func (d *daemon) webListens(err error) {
+	switch {
+	case err == nil:
+		d.agent.Warn(workload.AlertHosts, "", "")
+	case errors.Is(err, syscall.EADDRINUSE):
+		d.agent.Warn(workload.AlertHosts, "another program has port 80 or 443 of this board, so it does not answer for hosts: "+err.Error(), "`ss -ltnp` on the board names the program: stop it, and this ends by itself")
+	default:
+		d.agent.Warn(workload.AlertHosts, "this board does not answer for hosts: "+err.Error(), "install this release of piccolo again: its service must be allowed to use ports 80 and 443")
+	}
 }

@@ -18,8 +18,10 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"piccolo.io/piccolo/node"
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/mdns"
 	"piccolo.io/piccolo/node/nodetest"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 )
 
@@ -41,11 +43,11 @@ func TestPluggedAgain(t *testing.T) {
 	const home = "192.168.1.10"
 	cable := plug(t, "eth0", home+"/24")
 	log := &lines{}
-	o := node.Options{
+	o := config.Options{
 		DataDir: filepath.Join(t.TempDir(), "data"), RunDir: t.TempDir(), PodmanSocket: podmantest.NewFake(t, "").Socket(), PodmanRoot: t.TempDir(),
 		Logger: slog.New(slog.NewTextHandler(log, nil)),
 	}
-	_, err := node.Init(t.Context(), node.InitOptions{Options: o, Name: "main"})
+	_, err := setup.Init(t.Context(), setup.InitOptions{Options: o, Name: "main"})
 	ok(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -57,7 +59,7 @@ func TestPluggedAgain(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience/10)
 			defer cancel()
 			at := netip.Addr{}
-			err := lan.Browse(ctx, func(m lan.Master) { at = m.API.Addr(); cancel() })
+			err := mdns.Browse(ctx, func(m mdns.Master) { at = m.API.Addr(); cancel() })
 			if err == nil && at.String() != home {
 				err = fmt.Errorf("it is at %s", at)
 			}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -85,6 +86,7 @@ func TestRecoverStandby(t *testing.T) {
 	c.WaitStatus(standby, topology.StatusReady)
 	annotate(t, standby, sub.Name, "before")
 	hasLabel(t, standby, sub.Name, "before")
+	ok(t, standby.API().SaveBackup(bounded(t), io.Discard)) // which leaves a snapshot
 	_, err := standby.API().RecoveryOutlook(bounded(t))
 	refused(t, err, "answers") // on a busy machine only the other one may know of a majority
 	_, err = sub.API().Recover(bounded(t))
@@ -106,6 +108,16 @@ func TestRecoverStandby(t *testing.T) {
 	hasLabel(t, standby, sub.Name, "before")
 	annotate(t, standby, sub.Name, "after")
 	ask(t, standby, sub, topology.StatusReady)
+	nodetest.Eventually(t, nodetest.Patience, "the sub holds a backup of the new epoch", func() error {
+		list, err := sub.API().Backups(bounded(t))
+		if err != nil || len(list.Value.Held) != 1 || list.Value.Held[0].Epoch != 2 {
+			return fmt.Errorf("it holds %v: %v", list.Value.Held, err)
+		}
+		if r := list.Value.Held[0].Revision; r < out.Revision {
+			t.Errorf("it is of revision %d, from before the recovery", r)
+		}
+		return nil
+	})
 	waitMode(t, sub, "Online", "")
 
 	active.Restart()

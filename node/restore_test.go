@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/nodetest"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -42,7 +42,7 @@ func TestAllMastersLost(t *testing.T) {
 
 	var saved bytes.Buffer
 	ok(t, burnt.API().SaveBackup(bounded(t), &saved))
-	v, err := node.VerifyBackup(t.Context(), bytes.NewReader(saved.Bytes()), &key)
+	v, err := setup.VerifyBackup(t.Context(), bytes.NewReader(saved.Bytes()), &key)
 	ok(t, err)
 	if !v.Opened || v.Records < 5 || !v.Complete || v.ClusterID != before.ClusterID {
 		t.Errorf("the backup is %+v", v)
@@ -93,8 +93,8 @@ func TestRestoreAgain(t *testing.T) {
 	n := c.Prepare("fresh")
 	n.Options.APIPort, n.Options.EtcdPeerPort = nodetest.FreePort(t), nodetest.FreePort(t)
 	for range 2 {
-		_, err := node.Restore(t.Context(), node.RestoreOptions{
-			InitOptions: node.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(saved.Bytes()), Key: recoveryKeyOf(t, c.Master()),
+		_, err := setup.Restore(t.Context(), setup.RestoreOptions{
+			InitOptions: setup.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(saved.Bytes()), Key: recoveryKeyOf(t, c.Master()),
 		})
 		ok(t, err)
 		ok(t, os.Remove(filepath.Join(n.Options.DataDir, datadir.MemberFile))) // it is written last
@@ -120,7 +120,7 @@ func TestRestoreRefuses(t *testing.T) {
 		"truncated":   {saved.Bytes()[:saved.Len()-100], key, backup.ErrDamaged},
 		"another key": {saved.Bytes(), other, backup.ErrWrongKey},
 	} {
-		_, err := node.Restore(t.Context(), node.RestoreOptions{InitOptions: node.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(x.data), Key: x.key})
+		_, err := setup.Restore(t.Context(), setup.RestoreOptions{InitOptions: setup.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(x.data), Key: x.key})
 		if !errors.Is(err, x.want) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -128,8 +128,8 @@ func TestRestoreRefuses(t *testing.T) {
 			t.Errorf("%s: something is left in the data directory: %v", name, err)
 		}
 	}
-	_, err = node.Restore(t.Context(), node.RestoreOptions{InitOptions: node.InitOptions{Options: c.Master().Options, Name: "main"}, Backup: bytes.NewReader(saved.Bytes()), Key: key})
-	if !errors.Is(err, node.ErrLocked) && !errors.Is(err, node.ErrMember) {
+	_, err = setup.Restore(t.Context(), setup.RestoreOptions{InitOptions: setup.InitOptions{Options: c.Master().Options, Name: "main"}, Backup: bytes.NewReader(saved.Bytes()), Key: key})
+	if !errors.Is(err, datadir.ErrLocked) && !errors.Is(err, datadir.ErrMember) {
 		t.Errorf("on a member: %v", err)
 	}
 }

@@ -37,7 +37,8 @@ var imports = []struct {
 	{"node/master", []string{"node/agent", "node/api"}, "agent, master and api meet in node's wiring"},
 	{"node/master/mirror", []string{"gossip", "podman", "readiness", "node/auth", "node/pki", "node/workload"}, "mirror knows only the store and the nodes' records"},
 	{"node/master/validate", []string{"store", "gossip", "podman", "readiness", "node/auth"}, "validate knows only words"},
-	{"node/master/apps", []string{"gossip", "podman", "readiness", "node/auth", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
+	{"node/master/apps", []string{"gossip", "podman", "readiness", "node/auth", "node/master/clusters", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
+	{"node/master/clusters", []string{"gossip", "podman", "readiness", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
 	{"node/master/history", []string{"gossip", "podman", "readiness", "node/master/apps", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
 	{"node/master/monitor", []string{"podman", "readiness", "node/auth", "node/pki", "node/master/apps", "node/master/history", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
 	{"node/master/membership", []string{"gossip", "podman", "readiness", "node/auth", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/sessions"}, "the masters' rooms meet in package master"},
@@ -50,9 +51,10 @@ var imports = []struct {
 	{"node/images/archive", []string{"podman"}, "archive knows only files"},
 	{"node/backup", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "backup knows only its file"},
 	{"node/auth", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "auth knows only who and what"},
-	{"node/lan", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "lan knows only the network"},
+	{"node/netmon", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "netmon knows only the kernel"},
+	{"node/mdns", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "mdns knows only the network"},
 	{"node/datadir", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "datadir knows only its files and whose they are"},
-	{"node/failover", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "failover knows only facts"},
+	{"node/failover", []string{"node/master", "node/api/rest", "node/api/rpc"}, "failover knows a master only by its interface"},
 	{"node/discovery", []string{"podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "discovery hears rumours, and has others prove them"},
 	{"node/distribution", []string{"gossip", "readiness", "node/agent", "node/master"}, "distribution knows a master only by its interface"},
 	{"node/files", []string{"gossip", "podman", "node/agent", "node/master"}, "files knows a master only by its interface"},
@@ -82,7 +84,7 @@ var owners = []struct {
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
 	{"go.yaml.in/yaml/v4", []string{"node/workload/compose"}},
 	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent"}},
-	{"github.com/vishvananda/", []string{"node/lan", "node/network"}},
+	{"github.com/vishvananda/", []string{"node/netmon", "node/network"}},
 }
 
 // topLevel is all that may lie in the module's root beside what is built.
@@ -93,7 +95,8 @@ var topLevel = []string{
 
 var built = []string{"bin", "dist", ".lab", "bench.json"}
 
-const maxLines = 800
+// maxLines of a file, and maxFunction of a function of the program.
+const maxLines, maxFunction = 800, 80
 
 // source is one Go file of the module.
 type source struct {
@@ -101,6 +104,7 @@ type source struct {
 	dir     string // "." for the root
 	test    bool
 	lines   int
+	files   *token.FileSet
 	file    *ast.File
 	imports []string
 }
@@ -123,11 +127,12 @@ func sources(t *testing.T) []source {
 		if err != nil {
 			return err
 		}
-		f, err := parser.ParseFile(token.NewFileSet(), name, b, parser.ParseComments)
+		files := token.NewFileSet()
+		f, err := parser.ParseFile(files, name, b, parser.ParseComments)
 		if err != nil {
 			return err
 		}
-		s := source{name: strings.TrimPrefix(filepath.ToSlash(name), "../"), file: f, lines: strings.Count(string(b), "\n")}
+		s := source{name: strings.TrimPrefix(filepath.ToSlash(name), "../"), files: files, file: f, lines: strings.Count(string(b), "\n")}
 		s.dir, s.test = path.Dir(s.name), strings.HasSuffix(name, "_test.go")
 		for _, spec := range f.Imports {
 			to, err := strconv.Unquote(spec.Path.Value)
@@ -271,8 +276,15 @@ func TestPackages(t *testing.T) {
 			t.Errorf("%s has %d lines, more than %d", s.name, s.lines, maxLines)
 		}
 		for _, d := range s.file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok && f.Recv == nil && f.Name.Name == "init" {
+			f, ok := d.(*ast.FuncDecl)
+			if !ok {
+				continue
+			}
+			if f.Recv == nil && f.Name.Name == "init" {
 				t.Errorf("%s has an init function", s.name)
+			}
+			if n := s.files.Position(f.End()).Line - s.files.Position(f.Pos()).Line + 1; n > maxFunction && !s.test {
+				t.Errorf("%s: %s has %d lines, more than %d", s.name, f.Name.Name, n, maxFunction)
 			}
 		}
 	}

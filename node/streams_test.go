@@ -209,7 +209,7 @@ func execution(t *testing.T, conn *client.HTTP, n *nodetest.Node, container stri
 		{[]string{"exit", "7"}, "", 7, "bye\n", ""},
 		{[]string{"cat"}, "hello", 0, "hello", ""},
 		{[]string{"cat"}, big, 0, big, ""},
-		{[]string{"env", "a b"}, "", 0, "env a b|A=1|me|/tmp|true|24x80\n", ""},
+		{[]string{"env", "a b"}, "", 0, "env a b|map[A:1]|me|/tmp|true|24x80\n", ""},
 	} {
 		r := workload.ExecRequest{Container: container, Command: x.command, Env: []string{"A=1"}, User: "me", WorkDir: "/tmp", TTY: true, Rows: 24, Cols: 80}
 		code, out, err := run(bounded(t), conn, n.Name, r, x.stdin)

@@ -131,3 +131,11 @@ func (t *membershipScope) leave(ctx context.Context) {
 		}
 	}
 }
+
+// ended drops the error of a context that was ended on purpose.
+func ended(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}

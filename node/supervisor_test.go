@@ -5,12 +5,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
-
-	"piccolo.io/piccolo/node/api"
 )
 
 // TestMembershipScope: what a node does as a member ends with its membership, in an orderly
@@ -69,41 +65,5 @@ func TestScopeEndsWithTheDaemon(t *testing.T) {
 		if err := s.finish(); err == nil || !strings.Contains(err.Error(), "c: cannot listen") {
 			t.Errorf("%v", err)
 		}
-	})
-}
-
-// TestWatchSilence: pings that come keep the doubt away, however long; their
-// end raises it after silenceLimit, and again while nobody answers.
-func TestWatchSilence(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		var last atomic.Pointer[time.Time]
-		var doubts atomic.Int32
-		ping := func() {
-			now := time.Now()
-			last.Store(&now)
-		}
-		ping()
-		go watchSilence(ctx, func() time.Duration { return time.Since(*last.Load()) }, func() { doubts.Add(1) })
-		expect := func(want int32, when string) {
-			t.Helper()
-			synctest.Wait()
-			if got := doubts.Load(); got != want {
-				t.Errorf("%d doubts %s, not %d", got, when, want)
-			}
-		}
-		for range 100 {
-			time.Sleep(api.SignOfLife)
-			ping()
-		}
-		expect(0, "while the master pings")
-		time.Sleep(silenceLimit - time.Millisecond)
-		expect(0, "just before the limit")
-		time.Sleep(2 * time.Millisecond)
-		expect(1, "at the limit")
-		time.Sleep(2 * silenceLimit)
-		expect(3, "while nobody answers")
 	})
 }

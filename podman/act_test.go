@@ -77,17 +77,14 @@ func TestActsHaveDeadlines(t *testing.T) {
 		},
 		podmantest.OpStart:  func(ctx context.Context) error { return e.Start(ctx, id) },
 		podmantest.OpStop:   func(ctx context.Context) error { return e.Stop(ctx, id, 0) },
-		podmantest.OpKill:   func(ctx context.Context) error { return e.Kill(ctx, id, "HUP") },
 		podmantest.OpRemove: func(ctx context.Context) error { return e.Remove(ctx, id, true, true) },
 		podmantest.OpImage:  func(ctx context.Context) error { _, err := e.Image(ctx, podmantest.Image); return err },
 		podmantest.OpPull: func(ctx context.Context) error {
 			_, err := e.Pull(ctx, "x.example/a", podman.PullOptions{}, nil)
 			return err
 		},
-		podmantest.OpRemoveImage: func(ctx context.Context) error { return e.RemoveImage(ctx, "x", true) },
-		podmantest.OpSave: func(ctx context.Context) error {
-			return e.SaveImage(ctx, podmantest.Image, podman.ArchiveOCI, io.Discard)
-		},
+		podmantest.OpRemoveImage: func(ctx context.Context) error { return e.RemoveImage(ctx, "x") },
+		podmantest.OpSave:        func(ctx context.Context) error { return e.CheckImage(ctx, podmantest.Image) },
 		podmantest.OpCreateNetwork: func(ctx context.Context) error {
 			_, err := e.EnsureNetwork(ctx, podman.Network{Name: fresh()})
 			return err

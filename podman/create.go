@@ -2,7 +2,6 @@ package podman
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -46,21 +45,12 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 			}
 		}
 	}
-	var made struct {
-		ID string `json:"Id"`
-	}
 	r := request{op: op, method: http.MethodPost, path: "/containers/create", body: generator, limit: e.limits.Act}
-	read := func(_ http.Header, body []byte) error {
-		if err := json.Unmarshal(body, &made); err != nil || made.ID == "" {
-			return fmt.Errorf("%w: a created container without an id: %.200s", ErrBadAnswer, body)
-		}
-		return nil
-	}
-	err = e.call(ctx, r, read)
+	id, err := fetch(ctx, e, r, decodeID)
 	if errors.Is(err, ErrConflict) && e.clearRemains(ctx, s.Name) {
-		err = e.call(ctx, r, read)
+		id, err = fetch(ctx, e, r, decodeID)
 	}
-	return made.ID, err
+	return id, err
 }
 
 // clearRemains removes what a power cut has left of a container that Podman was making

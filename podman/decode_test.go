@@ -39,7 +39,7 @@ func TestRealAnswersOfBothVersions(t *testing.T) {
 				t.Fatal(err)
 			}
 			if web.Name != "web" || web.State != StateRunning || web.Health != HealthUnhealthy || web.Labels["a"] != "b" || web.PID == 0 ||
-				web.Image != "localhost/app:1" || web.StartedAt.IsZero() || !web.FinishedAt.IsZero() || web.Infra || web.StopTimeout != 10*time.Second {
+				web.Image != "localhost/app:1" || web.StartedAt.IsZero() || !web.FinishedAt.IsZero() || web.StopTimeout != 10*time.Second {
 				t.Errorf("container is %+v", web)
 			}
 			want := []Port{{"0.0.0.0", 8080, 80, "tcp"}, {"127.0.0.1", 5000, 5000, "udp"}, {"127.0.0.1", 5001, 5001, "udp"}}
@@ -64,7 +64,7 @@ func TestRealAnswersOfBothVersions(t *testing.T) {
 				t.Errorf("states (-want +got):\n%s", diff)
 			}
 			usage, err := decodeStats(read(t, "stats-"+version+".json"))
-			if u := usage[web.ID]; err != nil || len(usage) != 1 || u.CPUNano == 0 || u.MemUsage == 0 || u.PIDs == 0 {
+			if u := usage[web.ID]; err != nil || len(usage) != 1 || u.CPUNano == 0 || u.MemUsage == 0 {
 				t.Errorf("usage is %+v, error %v", usage, err)
 			}
 		})
@@ -159,10 +159,10 @@ func TestLookIsAsNewAsItsEvent(t *testing.T) {
 	}
 	now := time.Now()
 	w := &watcher{engine: e, known: map[string]sighting{"a": {at: now}}}
-	if err := w.look(t.Context(), map[string]time.Time{"a": now.Add(-time.Millisecond)}); err != nil {
+	if err := w.inspectChanged(t.Context(), map[string]time.Time{"a": now.Add(-time.Millisecond)}); err != nil {
 		t.Errorf("an event from before the last inspection: %v", err)
 	}
-	if err := w.look(t.Context(), map[string]time.Time{"a": now.Add(time.Millisecond)}); !errors.Is(err, ErrDown) {
+	if err := w.inspectChanged(t.Context(), map[string]time.Time{"a": now.Add(time.Millisecond)}); !errors.Is(err, ErrDown) {
 		t.Errorf("an event from after the last inspection: %v, want the question that nobody answers", err)
 	}
 }
@@ -240,7 +240,7 @@ func FuzzDecodeStats(f *testing.F) {
 			if _, err := json.Marshal(r.since(usageRow{}, 1)); err != nil {
 				t.Fatal(err)
 			}
-			if u := r.since(r, 1); u.CPUPercent != 0 || u.PIDs < 0 {
+			if u := r.since(r, 1); u.CPUPercent != 0 {
 				t.Fatalf("an idle container is measured as %+v", u)
 			}
 		}

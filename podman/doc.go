@@ -8,8 +8,8 @@
 // [Snapshot] whenever the picture, or Podman's own health, changes. [Engine.List], [Engine.Inspect],
 // [Engine.Stats] and [Engine.Info] answer single questions.
 //
-// Acting: [Engine.Create] makes a container of a [Spec]; [Engine.Start], [Engine.Stop], [Engine.Kill] and
-// [Engine.Remove] are its life. [Engine.Pull] and [Engine.SaveImage] move images,
+// Acting: [Engine.Create] makes a container of a [Spec]; [Engine.Start], [Engine.Stop] and
+// [Engine.Remove] are its life. [Engine.Pull] brings images,
 // [Engine.EnsureNetwork] and [Engine.EnsureVolume] make what containers need. All may be repeated: what is
 // done already is no error. Restarts and the rhythm of health checks are the caller's; Podman does neither.
 //

@@ -8,14 +8,17 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/containers/podman/v5/pkg/bindings"
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -35,7 +38,7 @@ type Engine struct {
 	conn         *bindings.Connection
 	base         *http.Transport
 	listener     atomic.Int32  // the process that listens on the socket: 1 is systemd, 0 is not known
-	doubts       chan struct{} // somebody has found Podman down; Watch is to look
+	suspectDown  chan struct{} // somebody has found Podman down; Watch is to look
 }
 
 // New checks the options. It does not touch the socket: that Podman is down is a state that Watch
@@ -44,7 +47,7 @@ func New(o Options) (*Engine, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	e := &Engine{socket: o.Socket, root: o.Root, log: o.Logger, limits: o.Timeouts, usable: o.Usable, doubts: make(chan struct{}, 1)}
+	e := &Engine{socket: o.Socket, root: o.Root, log: o.Logger, limits: o.Timeouts, usable: o.Usable, suspectDown: make(chan struct{}, 1)}
 	e.conn, e.base = connect(o.Socket, &e.listener)
 	return e, nil
 }
@@ -68,32 +71,20 @@ func (e *Engine) ping(ctx context.Context, limit time.Duration) (string, error) 
 
 // Info is what Podman says of itself and of the machine, as far as a node wants to know it.
 type Info struct {
-	Version           string   `json:"version"`
-	OS                string   `json:"os"`
-	Arch              string   `json:"arch"`
-	Variant           string   `json:"variant,omitempty"` // of the architecture, such as "v7"; Podman 5 tells
-	Kernel            string   `json:"kernel"`
-	CgroupVersion     string   `json:"cgroup_version"` // "v1" or "v2"
-	CgroupManager     string   `json:"cgroup_manager"` // "systemd" or "cgroupfs"
-	CgroupControllers []string `json:"cgroup_controllers"`
-	Runtime           string   `json:"runtime"`         // the OCI runtime, such as "crun"
-	NetworkBackend    string   `json:"network_backend"` // "netavark" or "cni"
-	EventLogger       string   `json:"event_logger"`    // "journald", "file" or "none"
-	Rootless          bool     `json:"rootless"`
-	StorageDriver     string   `json:"storage_driver"`
-	GraphRoot         string   `json:"graph_root"`  // images and containers live on this file system
-	RunRoot           string   `json:"run_root"`    // volatile state
-	VolumeRoot        string   `json:"volume_root"` // named volumes
+	Host struct {
+		OS, Arch       string
+		Variant        string // of the architecture, such as "v7"; Podman 5 tells
+		NetworkBackend string // "netavark" or "cni"
+	}
+	Store struct {
+		GraphRoot string // images and containers live on this file system
+		RunRoot   string // volatile state
+	}
 }
 
 // Info asks Podman about itself, for which it runs a few programs.
 func (e *Engine) Info(ctx context.Context) (Info, error) {
-	var info Info
-	err := e.call(ctx, request{op: "ask Podman about itself", path: "/info", limit: e.limits.Act}, func(_ http.Header, body []byte) (err error) {
-		info, err = decodeInfo(body)
-		return err
-	})
-	return info, err
+	return fetch(ctx, e, request{op: "ask Podman about itself", path: "/info", limit: e.limits.Act}, decodeJSON[Info])
 }
 
 // request is one question.
@@ -146,6 +137,33 @@ func (e *Engine) call(ctx context.Context, r request, read func(http.Header, []b
 	return err
 }
 
+// fetch is call for an answer whose body is all that counts.
+func fetch[T any](ctx context.Context, e *Engine, r request, decode func(body []byte) (T, error)) (T, error) {
+	var answer T
+	err := e.call(ctx, r, func(_ http.Header, body []byte) (err error) {
+		answer, err = decode(body)
+		return err
+	})
+	return answer, err
+}
+
+// decodeJSON reads an answer as it is.
+func decodeJSON[T any](body []byte) (answer T, err error) {
+	if err := json.Unmarshal(body, &answer); err != nil {
+		return answer, fmt.Errorf("%w: %w", ErrBadAnswer, err)
+	}
+	return answer, nil
+}
+
+// decodeID reads the answer to a request that makes something: its id.
+func decodeID(body []byte) (string, error) {
+	made, err := decodeJSON[struct{ ID string }](body)
+	if err != nil || made.ID == "" {
+		return "", fmt.Errorf("%w: no id of what was made: %.200s", ErrBadAnswer, body)
+	}
+	return made.ID, nil
+}
+
 func (e *Engine) once(ctx context.Context, r request, limit time.Duration, read func(http.Header, []byte) error) error {
 	op := r.op + " on " + e.socket
 	bounded, cancel := context.WithTimeout(ctx, limit)
@@ -178,14 +196,15 @@ func (e *Engine) once(ctx context.Context, r request, limit time.Duration, read 
 func (e *Engine) failed(ctx context.Context, op string, err error) error {
 	err = classify(ctx, op, err)
 	if errors.Is(err, ErrDown) {
-		e.doubt()
+		wake(e.suspectDown)
 	}
 	return err
 }
 
-func (e *Engine) doubt() {
+// wake never waits: one wake-up that is pending covers all others.
+func wake(c chan<- struct{}) {
 	select {
-	case e.doubts <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -217,10 +236,7 @@ const versionHeader = "Libpod-Api-Version"
 func identify(h http.Header) error {
 	found := h.Get(versionHeader)
 	if found == "" {
-		who := h.Get("Server")
-		if who == "" {
-			who = "a server that does not say its name"
-		}
+		who := cmp.Or(h.Get("Server"), "a server that does not say its name")
 		return fmt.Errorf("%w: %.80q answers; try: %s", ErrNotPodman, who, Hint(ErrNotPodman))
 	}
 	major, err := strconv.Atoi(strings.SplitN(found, ".", 2)[0])
@@ -273,3 +289,151 @@ func (s streamBody) Close() error {
 	s.release()
 	return s.ReadCloser.Close()
 }
+
+// Options say where Podman is and how patient to be with it.
+type Options struct {
+	// Socket is the absolute path of Podman's API socket, for root usually /run/podman/podman.sock.
+	Socket string
+	// Root is where the file system that Podman's service sees is found. Default "/".
+	Root string
+	// Usable says why Podman must not be used now, such as a disk that is not mounted yet: it would begin with an
+	// empty storage. Watch asks before it asks Podman. Default: there is no such reason.
+	Usable func() error
+	// Logger hears of lost and found connections. Default: nothing is logged.
+	Logger *slog.Logger
+	// Timeouts are the bounds on waiting. The zero value means the defaults.
+	Timeouts Timeouts
+}
+
+// Timeouts bound every wait of an Engine. A zero field means its default, a negative one is refused.
+type Timeouts struct {
+	// Call is the longest a single question may take. Default 5 s.
+	Call time.Duration
+	// Act is the longest that something done to a container, a network or a volume may take; a Stop has
+	// its grace beside it. Slow cards and busy boards need it. Podman tells of a container only when what is
+	// being done to it is over, so a list and an inspection may take as long. Default 60 s.
+	Act time.Duration
+	// Transfer is the longest that an image may take to be pulled, loaded or saved. Default 1 h.
+	Transfer time.Duration
+	// Ping is how long Watch waits for a sign of life before it calls Podman hanging. The service may have to be
+	// started first, on a busy board from a slow card. Default 10 s.
+	Ping time.Duration
+	// Debounce is the least time between two looks at containers that have ended. The first one after a
+	// quiet time is looked at at once. Default 100 ms.
+	Debounce time.Duration
+	// Settle is how long after a change of its database Podman is asked for what has changed: one command
+	// writes many times. Default 250 ms.
+	Settle time.Duration
+	// Listen is how often Watch looks whether anybody listens on Podman's socket. It wakes nobody. Default 30 s.
+	Listen time.Duration
+	// Sleep is how long a service that systemd starts on demand needs to end after the last question. Default 6 s.
+	Sleep time.Duration
+	// Reconnect is the longest pause between two attempts to reach a Podman that is down. Default 2 s.
+	Reconnect time.Duration
+	// Sample is the time over which Stats measures CPU use. Default 250 ms.
+	Sample time.Duration
+}
+
+// maxSocketPath is sizeof(sockaddr_un.sun_path)-1, unix(7).
+const maxSocketPath = 107
+
+func (o *Options) validate() error {
+	switch {
+	case o.Socket == "":
+		return fmt.Errorf("podman options: Socket is empty; give the path of Podman's API socket, for instance /run/podman/podman.sock")
+	case !filepath.IsAbs(o.Socket):
+		return fmt.Errorf("podman options: Socket %q is not an absolute path", o.Socket)
+	case len(o.Socket) > maxSocketPath:
+		return fmt.Errorf("podman options: Socket %q has %d bytes, the kernel takes at most %d", o.Socket, len(o.Socket), maxSocketPath)
+	}
+	o.Root = cmp.Or(o.Root, "/")
+	if o.Usable == nil {
+		o.Usable = func() error { return nil }
+	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	t := &o.Timeouts
+	for _, f := range []struct {
+		name   string
+		value  *time.Duration
+		preset time.Duration
+	}{
+		{"Call", &t.Call, 5 * time.Second},
+		{"Act", &t.Act, time.Minute},
+		{"Transfer", &t.Transfer, time.Hour},
+		{"Ping", &t.Ping, 10 * time.Second},
+		{"Debounce", &t.Debounce, 100 * time.Millisecond},
+		{"Settle", &t.Settle, 250 * time.Millisecond},
+		{"Listen", &t.Listen, 30 * time.Second},
+		{"Sleep", &t.Sleep, 6 * time.Second},
+		{"Reconnect", &t.Reconnect, 2 * time.Second},
+		{"Sample", &t.Sample, 250 * time.Millisecond},
+	} {
+		if *f.value < 0 {
+			return fmt.Errorf("podman options: Timeouts.%s is negative (%s)", f.name, *f.value)
+		}
+		if *f.value == 0 {
+			*f.value = f.preset
+		}
+	}
+	return nil
+}
+
+// idle is how long a connection waits for the next question. A service that systemd starts on demand ends itself
+// when it has had no connection for some seconds.
+const idle = time.Second
+
+// connect builds the bindings' connection by hand instead of calling bindings.NewConnection, which
+// would dial at once (a node must start without Podman), read CONTAINER_HOST, and keep no bound on
+// idle connections. listener is told which process listens on the socket.
+func connect(socket string, listener *atomic.Int32) (*bindings.Connection, *http.Transport) {
+	base := &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
+			if err == nil {
+				listener.Store(peer(conn))
+			}
+			return conn, err
+		},
+		DisableCompression:  true,
+		MaxIdleConnsPerHost: 2,
+		IdleConnTimeout:     idle,
+		// A socket's peer is this machine; 4 KiB are enough for what is asked and answered.
+		WriteBufferSize: 1 << 10,
+		ReadBufferSize:  4 << 10,
+	}
+	return &bindings.Connection{
+		URI:    &url.URL{Scheme: "unix", Path: socket},
+		Client: &http.Client{Transport: patient{base}},
+	}, base
+}
+
+// peer is the process that listens where conn has connected to; 0 where this machine does not tell.
+func peer(conn net.Conn) int32 {
+	var who *unix.Ucred
+	if raw, err := conn.(*net.UnixConn).SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { who, _ = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	}
+	if who == nil {
+		return 0
+	}
+	return who.Pid
+}
+
+// patient hands a failed round trip to DoRequest as if it were an answer. DoRequest would else try
+// any failure three times and sleep 600 ms in all without looking at the context, which is most of
+// the second within which a dead Podman must be known.
+type patient struct{ base http.RoundTripper }
+
+func (p patient) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := p.base.RoundTrip(req)
+	if err != nil {
+		return &http.Response{Request: req, Header: http.Header{}, Body: failure{err}}, nil
+	}
+	return resp, nil
+}
+
+// failure is the body of an answer that never came.
+type failure struct{ err error }
+
+func (f failure) Read([]byte) (int, error) { return 0, f.err }
+func (f failure) Close() error             { return nil }

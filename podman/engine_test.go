@@ -208,13 +208,13 @@ func TestCutOff(t *testing.T) {
 func TestStatsMeasuresNow(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	id := f.Run(t, podmantest.Spec{Name: "busy"})
-	f.Use(podman.Usage{ID: id, CPUPercent: 150, MemoryBytes: 7 << 20, MemoryLimit: 9 << 20, PIDs: 3})
-	got, err := engine(t, f.Socket(), podman.Timeouts{}).Stats(t.Context(), "busy")
+	f.Use(podman.Usage{ID: id, CPUPercent: 150, MemoryBytes: 7 << 20, MemoryLimit: 9 << 20})
+	got, err := engine(t, f.Socket(), podman.Timeouts{}).Stats(t.Context())
 	if err != nil || len(got) != 1 {
 		t.Fatalf("stats are %+v, error %v", got, err)
 	}
 	u := got[0]
-	if u.CPUPercent < 75 || u.CPUPercent > 300 || u.MemoryBytes != 7<<20 || u.MemoryLimit != 9<<20 || u.PIDs != 3 || u.ID != id {
+	if u.CPUPercent < 75 || u.CPUPercent > 300 || u.MemoryBytes != 7<<20 || u.MemoryLimit != 9<<20 || u.ID != id {
 		t.Errorf("a container with 150 %% CPU and 7 of 9 MiB is measured as %+v", u)
 	}
 }

@@ -2,6 +2,7 @@ package podman
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,12 +24,11 @@ type Size struct{ Columns, Rows uint16 }
 
 // ExecOptions are a command to run in a container.
 type ExecOptions struct {
-	Command    []string
-	Env        map[string]string // beside the container's
-	User       string            // default: the container's
-	WorkDir    string            // default: the container's
-	TTY        bool
-	Privileged bool
+	Command []string
+	Env     map[string]string // beside the container's
+	User    string            // default: the container's
+	WorkDir string            // default: the container's
+	TTY     bool
 	// Stdin is read until it ends; nil: the command has none. Exec does not wait for a Read that is under
 	// way when the command ends, so close it then.
 	Stdin io.Reader
@@ -79,23 +78,13 @@ func (e *Engine) execCreate(ctx context.Context, op, id string, o ExecOptions) (
 	for k, v := range o.Env {
 		env = append(env, k+"="+v)
 	}
-	var made struct {
-		ID string `json:"Id"`
-	}
-	r := request{
+	return fetch(ctx, e, request{
 		op: op, method: http.MethodPost, path: "/containers/%s/exec", values: []string{id},
 		body: map[string]any{
-			"Cmd": o.Command, "Env": env, "User": o.User, "WorkingDir": o.WorkDir, "Tty": o.TTY, "Privileged": o.Privileged,
+			"Cmd": o.Command, "Env": env, "User": o.User, "WorkingDir": o.WorkDir, "Tty": o.TTY,
 			"AttachStdin": o.Stdin != nil, "AttachStdout": true, "AttachStderr": true,
 		},
-	}
-	err := e.call(ctx, r, func(_ http.Header, body []byte) error {
-		if err := json.Unmarshal(body, &made); err != nil || made.ID == "" {
-			return fmt.Errorf("%w: a command without an id: %.200s", ErrBadAnswer, body)
-		}
-		return nil
-	})
-	return made.ID, err
+	}, decodeID)
 }
 
 // execStart gives the connection that the command's streams go over. It is not one of the client's: after
@@ -160,7 +149,7 @@ func (e *Engine) converse(ctx context.Context, conn *net.UnixConn, output *bufio
 	if o.TTY && o.Resize != nil {
 		resizing.Go(func() { e.resize(ctx, session, o.Resize) })
 	}
-	out, err := writer(o.Stdout), writer(o.Stderr)
+	out, err := cmp.Or(o.Stdout, io.Discard), cmp.Or(o.Stderr, io.Discard)
 	if o.TTY {
 		_, failed := io.Copy(out, output)
 		return failed
@@ -173,13 +162,6 @@ func (e *Engine) converse(ctx context.Context, conn *net.UnixConn, output *bufio
 		_, failed := io.Copy(to, content)
 		return failed
 	})
-}
-
-func writer(w io.Writer) io.Writer {
-	if w == nil {
-		return io.Discard
-	}
-	return w
 }
 
 // resize follows the terminal's size. That one was not taken is no reason to end the command.
@@ -220,15 +202,8 @@ type execState struct {
 }
 
 func (e *Engine) execState(ctx context.Context, session string) (execState, error) {
-	var state execState
 	r := request{op: "inspect a command in a container", path: "/exec/%s/json", values: []string{session}}
-	err := e.call(ctx, r, func(_ http.Header, body []byte) error {
-		if err := json.Unmarshal(body, &state); err != nil {
-			return fmt.Errorf("%w: %w", ErrBadAnswer, err)
-		}
-		return nil
-	})
-	return state, err
+	return fetch(ctx, e, r, decodeJSON[execState])
 }
 
 // exitCode waits for it: the output may end some milliseconds before Podman has written the code, or long
@@ -254,19 +229,10 @@ func (e *Engine) exitCode(ctx context.Context, session string) (int, error) {
 // group: Podman may count processes in another namespace than this one.
 func (e *Engine) execKill(ctx context.Context, session string) {
 	state, err := e.execState(ctx, session)
-	if err != nil || !state.Running || state.PID <= 1 || state.ContainerID == "" {
+	if err != nil || !state.Running {
 		return
 	}
-	process, err := unix.PidfdOpen(state.PID, 0)
-	if err != nil {
-		return
-	}
-	defer unix.Close(process)
-	groups, err := os.ReadFile("/proc/" + strconv.Itoa(state.PID) + "/cgroup")
-	if err != nil || !strings.Contains(string(groups), state.ContainerID) {
-		return
-	}
-	if err := unix.PidfdSendSignal(process, unix.SIGKILL, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
+	if err := SignalProcess("/proc", state.PID, state.ContainerID, unix.SIGKILL); err != nil {
 		e.log.Warn("a command whose caller has gone cannot be ended", "container", state.ContainerID, "error", err)
 	}
 }

@@ -69,3 +69,24 @@ func TestExecKill(t *testing.T) {
 		t.Error("waited 10 s for the command to be killed")
 	}
 }
+
+// The processes of a container, and not the one that watches it.
+func TestInContainer(t *testing.T) {
+	id, proc := strings.Repeat("0123456789abcdef", 4), t.TempDir()
+	if err := os.Mkdir(filepath.Join(proc, "7"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]bool{
+		"0::/machine.slice/libpod-" + id + ".scope/container\n":          true,
+		"4:pids:/libpod_parent/libpod-" + id + "\n3:cpu:/x\n":            true,
+		"0::/machine.slice/libpod-conmon-" + id + ".scope\n":             false,
+		"0::/machine.slice/libpod-" + strings.Repeat("f", 64) + ".scope": false,
+	} {
+		if err := os.WriteFile(filepath.Join(proc, "7/cgroup"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := InContainer(proc, 7, id); got != want {
+			t.Errorf("%s: %v", text, got)
+		}
+	}
+}

@@ -52,7 +52,7 @@ func FuzzLogs(f *testing.F) {
 			}
 			return nil
 		}}
-		if readFrames(bytes.NewReader(b), a.take) == nil {
+		if readFrames(bytes.NewReader(b), a.readRecord) == nil {
 			if err := a.flush(); err != nil {
 				t.Error(err)
 			}
@@ -68,7 +68,7 @@ func TestLinesOfPieces(t *testing.T) {
 	}
 	var got []LogLine
 	a := assembler{open: map[Stream]*openLine{}, deliver: func(l LogLine) error { got = append(got, l); return nil }}
-	if err := errors.Join(readFrames(bytes.NewReader(stream), a.take), a.flush()); err != nil {
+	if err := errors.Join(readFrames(bytes.NewReader(stream), a.readRecord), a.flush()); err != nil {
 		t.Fatal(err)
 	}
 	var lengths []int
@@ -106,7 +106,7 @@ func costOfByte(t *testing.T, size int) uint64 {
 	a := assembler{open: map[Stream]*openLine{}, deliver: func(l LogLine) error { got = append(got, l); return nil }}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if err := errors.Join(readFrames(bytes.NewReader(stream), a.take), a.flush()); err != nil {
+	if err := errors.Join(readFrames(bytes.NewReader(stream), a.readRecord), a.flush()); err != nil {
 		t.Fatal(err)
 	}
 	runtime.ReadMemStats(&after)

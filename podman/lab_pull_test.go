@@ -156,8 +156,8 @@ func pulling(t *testing.T, e *podman.Engine, reg *registry) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := map[bool]string{true: "arm64", false: "amd64"}[info.Arch == "amd64"]
-	mine, its := reg.image(t, info.Arch), reg.image(t, other)
+	other := map[bool]string{true: "arm64", false: "amd64"}[info.Host.Arch == "amd64"]
+	mine, its := reg.image(t, info.Host.Arch), reg.image(t, other)
 	reg.manifests["app:1"], reg.manifests["other:1"] = mine, its
 	reg.manifests["both:1"] = reg.object(t, indexType, map[string]any{"schemaVersion": 2, "mediaType": indexType, "manifests": []descriptor{its, mine}})
 	reg.manifests["strange:1"] = reg.object(t, indexType, map[string]any{"schemaVersion": 2, "mediaType": indexType, "manifests": []descriptor{its}})
@@ -168,7 +168,7 @@ func pulling(t *testing.T, e *podman.Engine, reg *registry) {
 	}
 	var lines []string
 	image, err := e.Pull(t.Context(), at+"app:1", podman.PullOptions{TLSVerify: &plain}, func(line string) { lines = append(lines, line) })
-	if err != nil || image.Digest != mine.Digest || !slices.Contains(image.Names, at+"app:1") || image.Architecture != info.Arch || len(lines) == 0 {
+	if err != nil || image.Digest != mine.Digest || !slices.Contains(image.Names, at+"app:1") || image.Architecture != info.Host.Arch || len(lines) == 0 {
 		t.Fatalf("pulled %+v, %v, said %q", image, err, lines)
 	}
 	asked := reg.asked

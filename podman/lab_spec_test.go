@@ -153,7 +153,7 @@ func TestRealModes(t *testing.T) {
 				{NetworkMode: podman.NetworkNone, TTY: true, Stdin: true, Entrypoint: []string{"/app", "serve"}},
 				{LogDriver: "json-file", LogOptions: map[string]string{"max-size": "1m", "max-file": "3"}},
 				{LogDriver: "k8s-file", LogOptions: map[string]string{"max-file": "3"}},
-				{SecurityOpt: []string{"apparmor=unconfined", "label=disable", "mask=/proc/version", "no-new-privileges"}, Limits: podman.Limits{CPU: 0.001}},
+				{SecurityOpt: []string{"apparmor=unconfined", "label=disable", "mask=/proc/version", "no-new-privileges"}, Limits: podman.Limits{CPU: 0.001, PIDs: -1}},
 			} {
 				s.Name, s.Image = fmt.Sprint("mode", i), podmantest.Image
 				id, err := e.Create(t.Context(), s)

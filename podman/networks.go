@@ -1,17 +1,23 @@
 package podman
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
+	"net"
 	"net/http"
+	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"go.podman.io/common/libnetwork/types"
@@ -34,16 +40,13 @@ type Network struct {
 	Interface string            `json:"interface,omitempty"` // the bridge, or the parent of a macvlan or ipvlan; default: Podman chooses
 	Options   map[string]string `json:"options,omitempty"`   // to ask for, in Podman's words or Docker's; told in Podman's
 	Labels    map[string]string `json:"labels,omitempty"`
-	CreatedAt time.Time         `json:"created_at,omitzero"` // told, not asked
 }
 
 // EnsureNetwork makes a network unless there is one of this name and shape, and gives it. One of another
 // shape is an error that matches ErrConflict and says what differs; labels may differ. Errors also match
 // ErrBadSpec, ErrRejected or ErrDown.
 func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) {
-	if n.Driver == "" {
-		n.Driver = "bridge"
-	}
+	n.Driver = cmp.Or(n.Driver, "bridge")
 	wire, err := n.wire()
 	if err != nil {
 		return Network{}, fmt.Errorf("create network %s: %w", n.Name, err)
@@ -57,10 +60,7 @@ func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) 
 		return found, n.differs(found)
 	}
 	r := request{op: "create network " + n.Name, method: http.MethodPost, path: "/networks/create", body: &wire, limit: e.limits.Act}
-	err = e.call(ctx, r, func(_ http.Header, body []byte) (err error) {
-		found, err = decodeNetwork(body)
-		return err
-	})
+	found, err = fetch(ctx, e, r, decodeNetwork)
 	if errors.Is(err, ErrConflict) { // somebody may have been quicker
 		if quicker, looked := e.network(ctx, n.Name); looked == nil {
 			return quicker, n.differs(quicker)
@@ -71,17 +71,11 @@ func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) 
 
 // Networks gives all networks, sorted by name; Podman's default one is among them.
 func (e *Engine) Networks(ctx context.Context) ([]Network, error) {
+	rows, err := fetch(ctx, e, request{op: "list networks", path: "/networks/json"}, decodeJSON[[]types.Network])
 	var all []Network
-	err := e.call(ctx, request{op: "list networks", path: "/networks/json"}, func(_ http.Header, body []byte) error {
-		var rows []types.Network
-		if err := json.Unmarshal(body, &rows); err != nil {
-			return fmt.Errorf("%w: %w", ErrBadAnswer, err)
-		}
-		for _, row := range rows {
-			all = append(all, toNetwork(row))
-		}
-		return nil
-	})
+	for _, row := range rows {
+		all = append(all, toNetwork(row))
+	}
 	slices.SortFunc(all, func(a, b Network) int { return strings.Compare(a.Name, b.Name) })
 	return all, err
 }
@@ -94,7 +88,7 @@ func (e *Engine) NetworkBackend(ctx context.Context) (string, error) {
 		return "netavark", nil
 	}
 	info, err := e.Info(ctx)
-	return info.NetworkBackend, err
+	return info.Host.NetworkBackend, err
 }
 
 // RemoveNetwork removes a network; that there is none is no error. While a container, running or not, is
@@ -114,13 +108,8 @@ func (e *Engine) RemoveNetwork(ctx context.Context, name string) error {
 }
 
 func (e *Engine) network(ctx context.Context, name string) (Network, error) {
-	var n Network
 	r := request{op: "inspect network " + name, path: "/networks/%s/json", values: []string{name}, missing: ErrNetworkNotFound}
-	err := e.call(ctx, r, func(_ http.Header, body []byte) (err error) {
-		n, err = decodeNetwork(body)
-		return err
-	})
-	return n, err
+	return fetch(ctx, e, r, decodeNetwork)
 }
 
 // wire is the network in Podman's words. Of Docker's options, 4.3 takes none and 5.x a few.
@@ -213,7 +202,7 @@ func decodeNetwork(body []byte) (Network, error) {
 func toNetwork(w types.Network) Network {
 	n := Network{
 		Name: w.Name, Driver: w.Driver, Internal: w.Internal, IPv6: w.IPv6Enabled, DNS: w.DNSEnabled,
-		Interface: w.NetworkInterface, Options: w.Options, Labels: w.Labels, CreatedAt: toTime(w.Created),
+		Interface: w.NetworkInterface, Options: w.Options, Labels: w.Labels,
 	}
 	for _, s := range w.Subnets {
 		row := Subnet{Subnet: s.Subnet.String()}
@@ -244,4 +233,153 @@ func NetworkDirs(root string) []string {
 		}
 	}
 	return dirs
+}
+
+// dnsPort is one that Podman has on the gateway of each network, for the names of
+// its containers, and systemd-resolved on 127.0.0.53: nobody else can have it on
+// every address.
+const dnsPort = 53
+
+// published puts the machine's own addresses in the place of every address for a
+// container that serves DNS itself. ErrNoAddress where it has none yet.
+func (e *Engine) published(ctx context.Context, ports []Port) ([]Port, error) {
+	if !ServesDNS(ports) {
+		return ports, nil
+	}
+	own, err := e.addresses(ctx)
+	if err != nil {
+		return nil, err
+	}
+	at := slices.DeleteFunc(slices.Clone(own), func(address string) bool { return !freeForDNS(address) })
+	if len(at) == 0 { // Podman says so
+		at = own
+	}
+	return onOwn(ports, at)
+}
+
+// Displaced reports whether a container that serves DNS must be recreated for that: the machine has an address that
+// is not in ports, which the container has, and where the port is free; or, when Podman has refused to start it for
+// some time, one in ports is gone. Errors match ErrRejected, ErrBadAnswer or ErrDown.
+func (e *Engine) Displaced(ctx context.Context, ports []Port, refused bool) (bool, error) {
+	own, err := e.addresses(ctx)
+	return err == nil && displaced(own, ports, refused, freeForDNS), err
+}
+
+// displaced leaves one alone whose link is down for a while: it serves there again when the link is back.
+func displaced(own []string, ports []Port, refused bool, free func(string) bool) bool {
+	serves := func(address string) bool {
+		return slices.ContainsFunc(ports, func(p Port) bool { return p.HostPort == dnsPort && p.HostIP == address })
+	}
+	gone := func(p Port) bool { return p.HostPort == dnsPort && !slices.Contains(own, p.HostIP) }
+	return slices.ContainsFunc(own, func(address string) bool { return !serves(address) && free(address) }) ||
+		refused && len(own) > 0 && slices.ContainsFunc(ports, gone)
+}
+
+// freeForDNS reports whether nobody serves DNS at an address of this machine. Others do on networks of their own: a
+// radio's hotspot, virtual machines.
+func freeForDNS(address string) bool {
+	at := net.JoinHostPort(address, strconv.Itoa(dnsPort))
+	udp, err := net.ListenPacket("udp4", at)
+	if err != nil {
+		return false
+	}
+	defer udp.Close()
+	tcp, err := net.Listen("tcp4", at)
+	if err != nil {
+		return false
+	}
+	return tcp.Close() == nil
+}
+
+// ownCache has what addresses found last, and all addresses of that time.
+type ownCache struct {
+	mu       sync.Mutex
+	all, own []string
+}
+
+// addresses are this machine's own. Podman, whose service that would wake, is asked for its networks only when the
+// machine has other addresses than at the last time: a network that containers use has one.
+func (e *Engine) addresses(ctx context.Context) ([]string, error) {
+	found, err := net.InterfaceAddrs()
+	if err != nil {
+		return nil, fmt.Errorf("publish port %d: read this machine's addresses: %w", dnsPort, err)
+	}
+	all := make([]string, len(found))
+	for i, a := range found {
+		all[i] = a.String()
+	}
+	e.own.mu.Lock()
+	defer e.own.mu.Unlock()
+	if slices.Equal(all, e.own.all) {
+		return e.own.own, nil
+	}
+	networks, err := e.Networks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	e.own.all, e.own.own = all, ownAddresses(found, networks)
+	return e.own.own, nil
+}
+
+// ServesDNS reports whether port 53 is among the ports, at every address: it is published at each that the
+// machine has when the container is made.
+func ServesDNS(ports []Port) bool { return slices.ContainsFunc(ports, Port.everywhereDNS) }
+
+func (p Port) everywhereDNS() bool {
+	return p.HostPort == dnsPort && (p.HostIP == "" || p.HostIP == "0.0.0.0")
+}
+
+// ownAddresses are those of IPv4 at which others reach the machine: neither the
+// loopback's nor those of Podman's networks.
+func ownAddresses(all []net.Addr, networks []Network) []string {
+	var out []string
+	for _, a := range all {
+		prefix, err := netip.ParsePrefix(a.String())
+		if err != nil || !prefix.Addr().Is4() || prefix.Addr().IsLoopback() || prefix.Addr().IsLinkLocalUnicast() {
+			continue
+		}
+		address := prefix.Addr().String()
+		if !slices.ContainsFunc(networks, func(n Network) bool {
+			return slices.ContainsFunc(n.Subnets, func(s Subnet) bool { return s.Gateway == address })
+		}) {
+			out = append(out, address)
+		}
+	}
+	return out
+}
+
+// onOwn publishes DNS on each of the addresses. ErrNoAddress without any: on all, it
+// would take the port from Podman's own.
+func onOwn(ports []Port, addresses []string) ([]Port, error) {
+	var out []Port
+	for _, p := range ports {
+		if !p.everywhereDNS() {
+			out = append(out, p)
+			continue
+		}
+		if len(addresses) == 0 {
+			return nil, fmt.Errorf("publish port %d: %w; try: %s", dnsPort, ErrNoAddress, Hint(ErrNoAddress))
+		}
+		for _, address := range addresses {
+			p.HostIP = address
+			out = append(out, p)
+		}
+	}
+	return out, nil
+}
+
+// ReloadNetworks has Podman make the firewall rules of all running containers again. Podman's API has no such call,
+// so its program is run: by systemd where that runs, since this process may be in a sandbox.
+func ReloadNetworks(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	command := []string{"podman", "network", "reload", "--all"}
+	if _, err := os.Stat("/run/systemd/system"); !errors.Is(err, fs.ErrNotExist) {
+		command = append([]string{"systemd-run", "--quiet", "--collect", "--service-type=oneshot"}, command...)
+	}
+	out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("run '%s': %w: %.300s", strings.Join(command, " "), err, strings.TrimSpace(string(out)))
+	}
+	return nil
 }

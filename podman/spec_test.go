@@ -133,9 +133,9 @@ func TestNetRaw(t *testing.T) {
 
 // No limit of processes is one that Podman has to be asked for.
 func TestLimitOfProcesses(t *testing.T) {
-	for _, n := range []int64{-1, 50} {
+	for n, want := range map[int64]int64{-1: 0, 50: 50} {
 		g, err := Spec{Name: "a", Image: "b", Limits: Limits{PIDs: n}}.generator()
-		if err != nil || g.ResourceLimits == nil || g.ResourceLimits.Pids == nil || g.ResourceLimits.Pids.Limit != n {
+		if err != nil || g.ResourceLimits == nil || g.ResourceLimits.Pids == nil || g.ResourceLimits.Pids.Limit != want {
 			t.Errorf("%d: %+v, %v", n, g.ResourceLimits, err)
 		}
 	}

@@ -1,6 +1,7 @@
 package podman
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,7 +10,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 )
 
 // Volume is a place of this machine whose content outlives containers.
@@ -19,7 +19,6 @@ type Volume struct {
 	Options    map[string]string `json:"options,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
 	Mountpoint string            `json:"mountpoint,omitempty"` // told, not asked; "" while a driver has it unmounted
-	CreatedAt  time.Time         `json:"created_at,omitzero"`  // told, not asked
 	Anonymous  bool              `json:"anonymous,omitempty"`  // told: it was made for one container without a name
 }
 
@@ -27,9 +26,7 @@ type Volume struct {
 // other options is an error that matches ErrConflict; labels may differ. Errors also match ErrNoSpace,
 // ErrRejected or ErrDown.
 func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
-	if v.Driver == "" {
-		v.Driver = "local"
-	}
+	v.Driver = cmp.Or(v.Driver, "local")
 	found, err := e.volume(ctx, v.Name)
 	if unless(err, ErrNotFound) != nil {
 		return Volume{}, err
@@ -41,10 +38,7 @@ func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 		op: "create volume " + v.Name, method: http.MethodPost, path: "/volumes/create", limit: e.limits.Act,
 		body: map[string]any{"Name": v.Name, "Driver": v.Driver, "Options": v.Options, "Labels": v.Labels},
 	}
-	err = e.call(ctx, r, func(_ http.Header, body []byte) (err error) {
-		found, err = decodeVolume(body)
-		return err
-	})
+	found, err = fetch(ctx, e, r, decodeVolume)
 	if errors.Is(err, ErrConflict) { // somebody may have been quicker
 		if quicker, looked := e.volume(ctx, v.Name); looked == nil {
 			return quicker, v.differs(quicker)
@@ -93,39 +87,30 @@ func kept(options map[string]string) map[string]string {
 
 // Volumes gives all volumes, sorted by name.
 func (e *Engine) Volumes(ctx context.Context) ([]Volume, error) {
-	var all []Volume
-	err := e.call(ctx, request{op: "list volumes", path: "/volumes/json"}, func(_ http.Header, body []byte) error {
-		var rows []json.RawMessage
-		if err := json.Unmarshal(body, &rows); err != nil {
-			return fmt.Errorf("%w: %w", ErrBadAnswer, err)
+	return fetch(ctx, e, request{op: "list volumes", path: "/volumes/json"}, func(body []byte) ([]Volume, error) {
+		rows, err := decodeJSON[[]json.RawMessage](body)
+		if err != nil {
+			return nil, err
 		}
-		for _, row := range rows {
-			v, err := decodeVolume(row)
-			if err != nil {
-				return err
+		all := make([]Volume, len(rows))
+		for i, row := range rows {
+			if all[i], err = decodeVolume(row); err != nil {
+				return nil, err
 			}
-			all = append(all, v)
 		}
-		return nil
+		slices.SortFunc(all, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
+		return all, nil
 	})
-	slices.SortFunc(all, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
-	return all, err
 }
 
 func (e *Engine) volume(ctx context.Context, name string) (Volume, error) {
-	var v Volume
 	r := request{op: "inspect volume " + name, path: "/volumes/%s/json", values: []string{name}, missing: ErrVolumeNotFound}
-	err := e.call(ctx, r, func(_ http.Header, body []byte) (err error) {
-		v, err = decodeVolume(body)
-		return err
-	})
-	return v, err
+	return fetch(ctx, e, r, decodeVolume)
 }
 
 func decodeVolume(body []byte) (Volume, error) {
 	var in struct {
 		Name, Driver, Mountpoint string
-		CreatedAt                time.Time
 		Labels, Options          map[string]string
 		Anonymous                bool
 	}
@@ -134,6 +119,6 @@ func decodeVolume(body []byte) (Volume, error) {
 	}
 	return Volume{
 		Name: in.Name, Driver: in.Driver, Options: in.Options, Labels: in.Labels, Mountpoint: in.Mountpoint,
-		CreatedAt: toTime(in.CreatedAt), Anonymous: in.Anonymous,
+		Anonymous: in.Anonymous,
 	}, nil
 }

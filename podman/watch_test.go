@@ -277,6 +277,23 @@ func TestWatchShowsABrokenContainer(t *testing.T) {
 	w.Until(t, "the whole container", podmantest.Sees(id, func(c podman.Container) bool { return !c.StartedAt.IsZero() }))
 }
 
+// TestWatchSeesAReturn: a container that is paused between the list and its inspection, and goes on before the next
+// list, does not stay paused in the picture.
+func TestWatchSeesAReturn(t *testing.T) {
+	f := podmantest.NewFake(t, "")
+	id := f.Run(t, podmantest.Spec{Name: "web"})
+	f.Hang(podmantest.OpInspect)
+	w := podmantest.Watch(t, engine(t, f.Socket(), podman.Timeouts{}))
+	podmantest.Eventually(t, "the inspection", func() bool { return f.Calls(podmantest.OpInspect) == 1 })
+	f.Hang(podmantest.OpList)
+	f.Act(t, podmantest.Pause, id, "")
+	f.Heal(podmantest.OpInspect)
+	w.Until(t, "the container to be paused", podmantest.In(id, podman.StatePaused))
+	f.Act(t, podmantest.Unpause, id, "")
+	f.Heal(podmantest.OpList)
+	w.Until(t, "the container to run again", podmantest.In(id, podman.StateRunning))
+}
+
 // TestWatchNoticesDisks: while Podman's disk is not mounted nobody asks Podman, and the watch follows the files of the
 // disk that is mounted over the former ones. A pipe stands for the kernel's list of mounts.
 func TestWatchNoticesDisks(t *testing.T) {

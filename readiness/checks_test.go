@@ -51,13 +51,10 @@ func podmanSays(version string, err error) func(*Options, *probe) {
 	}
 }
 
-func named(name, hostname string, taken ...string) func(*Options, *probe) {
+func named(name, hostname string) func(*Options, *probe) {
 	return func(o *Options, p *probe) {
 		o.Name = name
 		p.hostname = func() (string, error) { return hostname, nil }
-		if taken != nil {
-			o.TakenNames = func(context.Context) ([]string, error) { return taken, nil }
-		}
 	}
 }
 
@@ -82,12 +79,12 @@ func TestChecks(t *testing.T) {
 	const e, w, fine = SeverityError, SeverityWarning, SeverityOK
 	unknown := errors.New("no way")
 	for _, tt := range []one{
-		{"1970", "clock", clockAt(time.Unix(0, 0)), e, "1970-01-01", "timedatectl"},
-		{"2099", "clock", clockAt(time.Date(2099, 1, 1, 0, 0, 0, 0, time.UTC)), e, "72 years after", "timedatectl"},
+		{"1970", "clock", clockAt(time.Unix(0, 0)), e, "1970-01-01", "set-ntp false"},
+		{"2099", "clock", clockAt(time.Date(2099, 1, 1, 0, 0, 0, 0, time.UTC)), e, "72 years after", "set-ntp false"},
 		{"just built", "clock", clockAt(built.Add(-time.Minute)), fine, "", ""},
 		{"as the master", "clock", mastersClock(now.Add(4 * time.Minute)), fine, "within 5 min", ""},
-		{"behind", "clock", mastersClock(now.Add(6 * time.Minute)), e, "6m0s behind", "timedatectl"},
-		{"ahead", "clock", mastersClock(now.Add(-6 * time.Minute)), e, "6m0s ahead of", "timedatectl"},
+		{"behind", "clock", mastersClock(now.Add(6 * time.Minute)), e, "6m0s behind", "set-ntp false"},
+		{"ahead", "clock", mastersClock(now.Add(-6 * time.Minute)), e, "6m0s ahead of", "set-ntp false"},
 		{"master silent", "clock", func(o *Options, _ *probe) {
 			o.MasterTime = func(context.Context) (time.Time, error) { return time.Time{}, unknown }
 		}, w, "not known", "master"},
@@ -103,8 +100,6 @@ func TestChecks(t *testing.T) {
 		{"localhost", "hostname", named("", "localhost.localdomain"), e, "every machine", "hostnamectl"},
 		{"none", "hostname", named("", "(none)"), e, "not valid", "hostnamectl"},
 		{"address", "hostname", named("", "192.168.1.7"), e, "an address", "hostnamectl"},
-		{"taken", "hostname", named("", "raspberrypi", "attic", "RaspberryPi"), e, "another node", "hostnamectl"},
-		{"free", "hostname", named("", "raspberrypi", "attic"), fine, "free", ""},
 		{"full name", "hostname", named("", "Attic.example.org"), fine, "attic", ""},
 		{"full", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 3 * MiB}), e, "at least 256 MiB", "free space"},
 		{"tight", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 600 * MiB}), w, "600 MiB", "free space"},
@@ -118,8 +113,6 @@ func TestChecks(t *testing.T) {
 		{"open", "data_directory", func(o *Options, _ *probe) { os.Chmod(o.DataDir, 0o755) }, w, "0755", "chmod 0700"},
 		{"a file", "data_directory", func(o *Options, _ *probe) { o.DataDir = "/proc/version" }, e, "not a directory", "--data-dir"},
 		{"below a file", "data_disk", func(o *Options, _ *probe) { o.DataDir = "/proc/version/x" }, e, "not a directory", "disk"},
-		{"no answer", "gossip", func(o *Options, _ *probe) { o.Gossip = func(context.Context) error { return unknown } }, w, "no way", "7946"},
-		{"answer", "gossip", func(o *Options, _ *probe) { o.Gossip = func(context.Context) error { return nil } }, fine, "passes", ""},
 		{"unsure", "time_service", func(o *Options, p *probe) { os.Remove(filepath.Join(o.Root, "proc/412/comm")) }, w, "does not run", "systemd-timesyncd"},
 		{"kernel says so", "time_service", func(o *Options, p *probe) {
 			os.Remove(filepath.Join(o.Root, "proc/412/comm"))
@@ -277,15 +270,13 @@ func TestArchitecture(t *testing.T) {
 
 func TestOptions(t *testing.T) {
 	for field, opts := range map[string]Options{
-		"DataDir":                   {DataDir: "here"},
-		"PodmanRoot":                {PodmanRoot: "here"},
-		"Root":                      {Root: "."},
-		"Ports[0].Network":          {Ports: []Port{{"x", "sctp", ":1"}}},
-		"Ports[0].Addr":             {Ports: []Port{{"x", "tcp", "1"}}},
-		"Master":                    {Master: "master"},
-		"Timeout":                   {Timeout: time.Minute},
-		"Thresholds.MemoryPressure": {Thresholds: Thresholds{MemoryPressure: Band{2, 1}}},
-		"Thresholds.FsyncWarn":      {Thresholds: Thresholds{FsyncWarn: -1}},
+		"DataDir":          {DataDir: "here"},
+		"PodmanRoot":       {PodmanRoot: "here"},
+		"Root":             {Root: "."},
+		"Ports[0].Network": {Ports: []Port{{"x", "sctp", ":1"}}},
+		"Ports[0].Addr":    {Ports: []Port{{"x", "tcp", "1"}}},
+		"Master":           {Master: "master"},
+		"Timeout":          {Timeout: time.Minute},
 	} {
 		if _, err := New(opts); err == nil || !strings.Contains(err.Error(), field) {
 			t.Errorf("%s: %v", field, err)

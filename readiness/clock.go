@@ -9,10 +9,6 @@ import (
 	"time"
 )
 
-func clockLimits(t Thresholds) string {
-	return fmt.Sprintf("not more than %s before the build or %d years after it; not more than %s off the master's", shortTime(t.ClockSkew), int(t.ClockHorizon.Hours()/24/365), shortTime(t.ClockSkew))
-}
-
 // shortTime writes "5m" for 5 minutes, where Duration.String adds "0s".
 func shortTime(d time.Duration) string {
 	if d%time.Minute == 0 && d < time.Hour {
@@ -24,15 +20,15 @@ func shortTime(d time.Duration) string {
 // checkClock never raises a condition: a node whose clock is off still runs
 // its containers, and nothing in the cluster is ordered by wall clocks.
 func (c *Checker) checkClock(ctx context.Context, _ Gate) finding {
-	t := c.opts.Thresholds
-	const mend = "set it: timedatectl set-time 'YYYY-MM-DD HH:MM:SS' (UTC: 'timedatectl set-timezone UTC' first), then 'timedatectl set-ntp true' keeps it"
+	// systemd refuses set-time while a time service is on.
+	const mend = "set it: timedatectl set-ntp false; timedatectl set-time 'YYYY-MM-DD HH:MM:SS UTC'; timedatectl set-ntp true"
 	now, floor := c.probe.now(), c.opts.BuildTime
 	said := now.UTC().Format("2006-01-02 15:04:05 UTC")
-	if now.Before(floor.Add(-t.ClockSkew)) {
+	if now.Before(floor.Add(-clockSkew)) {
 		return fail(mend, "it says %s, but this program was built on %s", said, floor.UTC().Format("2006-01-02"))
 	}
-	if now.After(floor.Add(t.ClockHorizon)) {
-		return fail(mend, "it says %s, %d years after this program was built", said, int(now.Sub(floor).Hours()/24/365))
+	if now.After(floor.Add(clockHorizon)) {
+		return fail(mend, "it says %s, %d years after this program was built", said, now.Sub(floor)/year)
 	}
 	if c.opts.ClockDoubt != nil {
 		if doubt := c.opts.ClockDoubt(); doubt != "" {
@@ -48,10 +44,10 @@ func (c *Checker) checkClock(ctx context.Context, _ Gate) finding {
 	}
 	// Asked again: the question to the master may have taken a while.
 	skew := c.probe.now().Sub(masters)
-	if skew.Abs() > t.ClockSkew {
+	if skew.Abs() > clockSkew {
 		return fail(mend+"; if the master is the wrong one, mend it there", "it says %s, %s %s the master's", said, skew.Abs().Round(time.Second), direction(skew))
 	}
-	return ok("%s, within %s of the master's", said, shortTime(t.ClockSkew))
+	return ok("%s, within %s of the master's", said, shortTime(clockSkew))
 }
 
 func direction(skew time.Duration) string {

@@ -12,21 +12,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// bands draws a valid Band of either direction.
-func bands(t *rapid.T) Band {
-	a := rapid.Float64Range(0, 1e6).Draw(t, "a")
-	b := rapid.Float64Range(0, 1e6).Filter(func(b float64) bool { return b != a }).Draw(t, "b")
-	return Band{a, b}
-}
-
 func TestBand(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := bands(t)
-		v := rapid.Float64Range(-10, 2e6).Draw(t, "v")
-		worse := v + rapid.Float64Range(0, 1e6).Draw(t, "more")
-		if b.Enter < b.Leave {
-			v, worse = worse, v
-		}
+		enter := rapid.Float64Range(0, 1e6).Draw(t, "enter")
+		b := Band{enter, enter + rapid.Float64Range(1, 1e6).Draw(t, "wide")}
+		worse := rapid.Float64Range(-10, 2e6).Draw(t, "worse")
+		v := worse + rapid.Float64Range(0, 1e6).Draw(t, "more")
 		if b.of(worse) < b.of(v) {
 			t.Fatalf("%+v: %g is zone %d but the worse %g zone %d", b, v, b.of(v), worse, b.of(worse))
 		}
@@ -40,8 +31,6 @@ func TestBand(t *testing.T) {
 // and compares with the plain definition of hysteresis. A figure that stays
 // between the limits never changes anything.
 func TestConditionsModel(t *testing.T) {
-	c := boardChecker(t, "pi-zero-2", nil)
-	disks := diskLimits{pressure: c.opts.Thresholds.DataPressure, warn: c.opts.Thresholds.DataWarn}
 	var s spec
 	for _, row := range table() {
 		if row.name == "data_disk" {
@@ -51,9 +40,9 @@ func TestConditionsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		standing, stood := topology.Reasons{topology.ReasonUnreachable}, false
 		for _, free := range rapid.SliceOfN(rapid.Uint64Range(0, 400), 1, 40).Draw(t, "free MiB") {
-			f := c.judgeDisk(GateRunning, "", free*MiB, 100, disks)
+			f := judgeDisk(GateRunning, "", free*MiB, 100, dataDisk)
 			standing = Conditions(standing, Report{Gate: GateRunning, Results: []Result{s.result(GateRunning, f)}})
-			b := disks.pressure
+			b := dataDisk.pressure
 			switch v := float64(free * MiB); {
 			case v <= b.Enter:
 				stood = true

@@ -26,7 +26,7 @@ func docsTable() string {
 			running = "–"
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s | %s |\n", s.name, s.asks, s.join, s.start,
-			strings.ReplaceAll(running, ",", ", "), s.limits(DefaultThresholds()), s.remedy)
+			strings.ReplaceAll(running, ",", ", "), s.limits, s.remedy)
 	}
 	return b.String()
 }

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"piccolo.io/piccolo/topology"
 )
 
 // dialTimeout bounds the wait for the master; a packet around the world needs
@@ -94,18 +97,9 @@ func masterMend(err error, addr string) string {
 	return fmt.Sprintf("no answer from %s: check that it is on, that 'ping %s' works and that no firewall blocks TCP port %s", host, host, port)
 }
 
-// checkGossip only warns: without UDP a node works, but its failure is seen
-// later and it may be suspected for nothing.
-func (c *Checker) checkGossip(ctx context.Context, _ Gate) finding {
-	if c.opts.Gossip == nil {
-		return skip("only `piccolo join` asks a master by UDP")
-	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	if err := c.opts.Gossip(ctx); err != nil {
-		return warn("open port 7946 for TCP and UDP in both directions, on this board and on the master (ufw: 'ufw allow 7946')", "no answer by UDP: %v", err)
-	}
-	return ok("UDP passes")
+// checkGossip is left to `piccolo join`, which has the key by then and asks a master itself.
+func (c *Checker) checkGossip(context.Context, Gate) finding {
+	return skip("only `piccolo join` asks a master by UDP")
 }
 
 // OverlapMend is what to try where the cluster's network overlaps one of the board's.
@@ -127,4 +121,41 @@ func (c *Checker) checkClusterNetwork(context.Context, Gate) finding {
 		return warn(OverlapMend, "%s", found)
 	}
 	return ok("its range is free here")
+}
+
+// imageNames are the host names that images come with. They are valid, but
+// the second board of the kind will have the same one.
+var imageNames = []string{"raspberrypi", "debian", "ubuntu", "dietpi", "armbian", "orangepi"}
+
+// checkHostname judges the name that the node is going to have: the one
+// given, or the first label of the host name.
+func (c *Checker) checkHostname(context.Context, Gate) finding {
+	const mend = "hostnamectl set-hostname NAME, or choose another one with --name"
+	name, err := c.nodeName()
+	if err != nil {
+		return fail(mend, "%v", err)
+	}
+	if problem := unusable(name); problem != "" {
+		return fail(mend, "%s", problem)
+	}
+	if c.opts.Name == "" {
+		if full, err := c.probe.hostname(); err == nil && net.ParseIP(full) != nil {
+			return fail(mend, "the host name %q is an address", full)
+		}
+	}
+	if slices.Contains(imageNames, name) {
+		return warn(mend, "%q is the name that the image came with; the next board will have it too", name)
+	}
+	return ok("%q is valid", name)
+}
+
+// unusable says why name can't be a node's name, or "".
+func unusable(name string) string {
+	if err := topology.ValidateName(name); err != nil {
+		return err.Error()
+	}
+	if name == "localhost" || name == "localdomain" {
+		return "every machine has the name \"" + name + "\" for itself"
+	}
+	return ""
 }

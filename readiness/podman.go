@@ -2,8 +2,12 @@ package readiness
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -76,4 +80,79 @@ func podmanMajor(text string) (int, error) {
 		return 0, fmt.Errorf("%q is not a version", text)
 	}
 	return int(major), nil
+}
+
+// useNetavark makes Podman leave CNI, which it keeps to once it has begun with it.
+const useNetavark = `mkdir -p /etc/containers/containers.conf.d; printf '[network]\nnetwork_backend = "netavark"\n' >/etc/containers/containers.conf.d/netavark.conf; systemctl restart podman.service`
+
+// checkPodmanNetwork looks for the programs by which Podman connects containers. Debian's podman only recommends them.
+func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
+	netavark := c.podmanHelper("netavark")
+	var missing []string
+	if netavark == "" {
+		missing = append(missing, "netavark")
+	}
+	driver := c.firewallDriver(ctx, netavark)
+	if program := map[string]string{"iptables": "iptables", "nftables": "nft"}[driver]; !c.program(program) {
+		missing = append(missing, driver)
+	}
+	if driver != "nftables" && !c.program("nft") { // for the cluster's network
+		missing = append(missing, "nftables")
+	}
+	found, install := strings.Join(missing, ", "), "apt-get install -y "+strings.Join(missing, " ")
+	dns := c.podmanHelper("aardvark-dns") != ""
+	if !dns {
+		install += " aardvark-dns"
+	}
+	backend := ""
+	if c.opts.PodmanNetwork != nil {
+		backend, _ = c.opts.PodmanNetwork(ctx) // the check of Podman tells that it does not answer
+	}
+	switch {
+	case backend == "cni" && len(missing) > 0:
+		return fail(install+"; "+useNetavark, "Podman uses CNI, with which only the first container of an app starts; not installed: %s", found)
+	case backend == "cni":
+		return fail(useNetavark, "Podman uses CNI, with which only the first container of an app starts")
+	case len(missing) > 0:
+		return fail(install, "not installed: %s; containers can't be connected", found)
+	case !dns:
+		return warn("apt-get install -y aardvark-dns", "aardvark-dns is not installed; without it containers don't find each other by name")
+	}
+	return ok("netavark with %s, and aardvark-dns", driver)
+}
+
+// podmanHelper is the path of a program that Podman runs, "" where it is not installed.
+func (c *Checker) podmanHelper(name string) string {
+	for _, dir := range []string{"/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman"} { // as Podman looks
+		if path := filepath.Join(dir, name); c.exists(path) {
+			return path
+		}
+	}
+	return ""
+}
+
+// firewallDriver is by what netavark sets the firewall: iptables up to Debian 12, nftables since.
+func (c *Checker) firewallDriver(ctx context.Context, netavark string) string {
+	if netavark != "" {
+		var version struct {
+			Driver string `json:"default_fw_driver"`
+		}
+		if err := json.Unmarshal(c.probe.netavark(ctx, c.path(netavark)), &version); err == nil && version.Driver == "nftables" {
+			return "nftables"
+		}
+		return "iptables"
+	}
+	release := regexp.MustCompile(`(?m)^VERSION_ID="?([0-9]+)`).FindStringSubmatch(c.read("/etc/os-release"))
+	if release != nil {
+		if n, err := strconv.Atoi(release[1]); err == nil && n <= 12 {
+			return "iptables"
+		}
+	}
+	return "nftables"
+}
+
+// netavarkVersion is what netavark says of itself, as JSON; older ones do not name a firewall.
+func netavarkVersion(ctx context.Context, path string) []byte {
+	out, _ := exec.CommandContext(ctx, path, "version").Output() // what can't tell is taken for an old one
+	return out
 }

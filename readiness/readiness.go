@@ -1,14 +1,24 @@
 package readiness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/shirou/gopsutil/v3/common"
+	"github.com/shirou/gopsutil/v3/disk"
+	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -60,19 +70,11 @@ type Options struct {
 	// ClockDoubt says why the node does not believe the machine's clock, empty
 	// where it does. Nil: not asked.
 	ClockDoubt func() string
-	// Gossip sends a packet to a member by UDP and waits for its answer.
-	// Nil: not checked.
-	Gossip func(context.Context) error
 	// Name is the node's name. Default: topology.NameFrom(host name).
 	Name string
-	// TakenNames returns the names of the cluster's other nodes, this one's
-	// excepted. Nil: uniqueness is left to the master.
-	TakenNames func(context.Context) ([]string, error)
 	// BuildTime is when the program was built; no clock can be right that
 	// says less. Default: 2026-01-01.
 	BuildTime time.Time
-	// Thresholds are the limits. Default DefaultThresholds.
-	Thresholds Thresholds
 	// Root is where /proc, /sys, /etc, /boot, /run, /usr and /lib are looked
 	// for, so that a test can describe a board. DataDir and PodmanRoot are
 	// not below it. Default "/".
@@ -95,20 +97,15 @@ const (
 )
 
 func (o Options) withDefaults() Options {
-	fill(&o.DataDir, DefaultDataDir)
-	fill(&o.PodmanRoot, DefaultPodmanRoot)
-	fill(&o.Root, "/")
-	fill(&o.Timeout, maxTimeout)
+	o.DataDir = cmp.Or(o.DataDir, DefaultDataDir)
+	o.PodmanRoot = cmp.Or(o.PodmanRoot, DefaultPodmanRoot)
+	o.Root = cmp.Or(o.Root, "/")
+	o.Timeout = cmp.Or(o.Timeout, maxTimeout)
 	if o.BuildTime.IsZero() {
 		o.BuildTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	}
-	if o.System == nil {
-		o.System = machineSystem{}
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	o.Thresholds = o.Thresholds.withDefaults()
+	o.System = cmp.Or[System](o.System, machineSystem{})
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	return o
 }
 
@@ -134,7 +131,7 @@ func (o Options) validate() error {
 	if o.Timeout < minTimeout || o.Timeout > maxTimeout {
 		return fmt.Errorf("option Timeout: %s is not between %s and %s", o.Timeout, minTimeout, maxTimeout)
 	}
-	return o.Thresholds.validate()
+	return nil
 }
 
 // Checker runs the checks. It may be used by several goroutines.
@@ -235,4 +232,124 @@ func (c *Checker) nodeName() (string, error) {
 		return "", fmt.Errorf("read host name: %w", err)
 	}
 	return topology.NameFrom(hostname), nil
+}
+
+// probe is what the checks ask of the running kernel and can't read from a
+// file below Options.Root. Tests replace single fields of it.
+type probe struct {
+	now      func() time.Time
+	hostname func() (string, error)
+	// machine is 'uname -m'.
+	machine func() (string, error)
+	// clockSynced says whether the kernel's clock is being disciplined.
+	clockSynced func() (bool, error)
+	usage       func(ctx context.Context, path string) (*disk.UsageStat, error)
+	readOnly    func(path string) (bool, error)
+	// fsync measures small safe writes in dir.
+	fsync func(ctx context.Context, dir string) ([]time.Duration, error)
+	// netavark asks the program at path for its version, as JSON.
+	netavark func(ctx context.Context, path string) []byte
+	// pageSize is the kernel's, in bytes.
+	pageSize int
+	// goarch and goarm are what this program was built for.
+	goarch, goarm string
+}
+
+// machineProbe asks the machine itself.
+func machineProbe() probe {
+	return probe{
+		now: time.Now, hostname: os.Hostname, machine: unameMachine, clockSynced: ClockSynced,
+		usage: disk.UsageWithContext, readOnly: mountedReadOnly, fsync: timeWrites, netavark: netavarkVersion,
+		pageSize: os.Getpagesize(), goarch: runtime.GOARCH, goarm: buildSetting("GOARM"),
+	}
+}
+
+func unameMachine() (string, error) {
+	var u unix.Utsname
+	if err := unix.Uname(&u); err != nil {
+		return "", err
+	}
+	return unix.ByteSliceToString(u.Machine[:]), nil
+}
+
+// ClockSynced reports whether a time server keeps the kernel's clock right. It
+// reads the clock's state and changes nothing.
+func ClockSynced() (bool, error) {
+	state, err := unix.Adjtimex(&unix.Timex{})
+	return err == nil && state != unix.TIME_ERROR, err
+}
+
+func mountedReadOnly(path string) (bool, error) {
+	var s unix.Statfs_t
+	if err := unix.Statfs(path, &s); err != nil {
+		return false, err
+	}
+	return int64(s.Flags)&unix.ST_RDONLY != 0, nil
+}
+
+// buildSetting returns a setting of the build, such as GOARM's "6".
+func buildSetting(key string) string {
+	info, found := debug.ReadBuildInfo()
+	if !found {
+		return ""
+	}
+	for _, s := range info.Settings {
+		if s.Key == key {
+			value, _, _ := strings.Cut(s.Value, ",") // "6,softfloat"
+			return value
+		}
+	}
+	return ""
+}
+
+// maxFile bounds what is read of one file; the largest of them, the list of
+// a kernel's modules, has about 1 MiB.
+const maxFile = 4 * MiB
+
+// read returns the text of a file below Root, or "" if it can't be read: what
+// a kernel doesn't show, it doesn't have.
+func (c *Checker) read(name string) string {
+	f, err := os.Open(c.path(name))
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxFile))
+	if err != nil {
+		return ""
+	}
+	return string(data)
+}
+
+// exists reports whether name is there, below Root.
+func (c *Checker) exists(name string) bool {
+	_, err := os.Stat(c.path(name))
+	return err == nil
+}
+
+// program reports whether a program is installed where root's PATH looks.
+func (c *Checker) program(name string) bool {
+	for _, dir := range []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"} {
+		if c.exists(filepath.Join(dir, name)) {
+			return true
+		}
+	}
+	return false
+}
+
+// env points gopsutil to Root.
+func (c *Checker) env(ctx context.Context) context.Context {
+	return context.WithValue(ctx, common.EnvKey, common.EnvMap{
+		common.HostProcEnvKey: c.path("/proc"),
+		common.HostSysEnvKey:  c.path("/sys"),
+	})
+}
+
+// raspberry returns the board's model if it is a Raspberry Pi, else "".
+func (c *Checker) raspberry() string {
+	model := strings.TrimRight(c.read("/proc/device-tree/model"), "\x00\n")
+	if !strings.HasPrefix(model, "Raspberry Pi") {
+		return ""
+	}
+	return model
 }

@@ -23,6 +23,34 @@ const (
 	answerGrace = 20 * time.Millisecond
 )
 
+// wake tells whoever reads a channel with one place that there is something to do. It
+// never waits: a wake-up that is pending covers this one.
+func wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// sleep waits for d. Its error is that of a context that has ended.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+// isClosed is for channels that are only ever closed.
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
 // call runs fn against etcd until it succeeds, fails for good, or the deadline
 // (the caller's or Options.RequestTimeout) has passed. It returns by then even if
 // etcd itself hangs, on a disk for example. fn can be tried several times, and an
@@ -128,18 +156,13 @@ func try[R any](ctx context.Context, m *Member, fn func(context.Context, *client
 // stopping reports whether etcd has begun to stop. Its backend has no guard
 // against being asked after that: it panics.
 func (m *Member) stopping() bool {
-	select {
-	case <-m.etcd.Server.StoppingNotify():
-		return true
-	default:
-		return m.life.Err() != nil
-	}
+	return isClosed(m.etcd.Server.StoppingNotify()) || m.life.Err() != nil
 }
 
-// lookUp reads a record from this member's own tables, as they are or were at a
+// readLocal reads a record from this member's own tables, as they are or were at a
 // revision. etcd has no guard against that once it has closed them: it panics with
 // a lock held.
-func (m *Member) lookUp(ctx context.Context, key string, revision int64) (*mvcc.RangeResult, error) {
+func (m *Member) readLocal(ctx context.Context, key string, revision int64) (*mvcc.RangeResult, error) {
 	m.tables.RLock()
 	defer m.tables.RUnlock()
 	if m.closed || m.stopping() {

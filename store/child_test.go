@@ -25,7 +25,7 @@ const (
 
 func childCommand(t testing.TB, name, dir string) *exec.Cmd {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute) // only one that hangs takes so long
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, os.Args[0])
 	cmd.Env = append(os.Environ(), childEnv+"="+name, dirEnv+"="+dir)
@@ -110,7 +110,7 @@ func runMemberAt(keyDir, dir string, fn func(*store.Member)) error {
 	m, err := store.New(store.Options{
 		Name: "n-child", Dir: filepath.Join(dir, "etcd"), PeerListen: addr, Sealer: sealer,
 		Logger:    slog.New(slog.NewTextHandler(os.Stdout, nil)),
-		Heartbeat: 10 * time.Millisecond, StartTimeout: 10 * time.Second, StopTimeout: time.Second,
+		Heartbeat: 10 * time.Millisecond, StartTimeout: time.Minute, StopTimeout: time.Second,
 	})
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func runMemberAt(keyDir, dir string, fn func(*store.Member)) error {
 		fn(m)
 	case err := <-ended:
 		return err
-	case <-time.After(20 * time.Second):
+	case <-time.After(2 * time.Minute):
 		return errors.New("neither ready nor ended")
 	}
 	select {

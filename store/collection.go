@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -71,8 +72,14 @@ func (c *Collection[T]) get(ctx context.Context, key string, opts ...clientv3.Op
 	if err != nil {
 		return Record[T]{}, nil, fmt.Errorf("get %s: %w", full, err)
 	}
-	kv := resp.Kvs[0]
-	value, data, err := decodeRecord[T](c.m.opts.Sealer, full, c.kind, kv.Value)
+	return c.open(resp.Kvs[0])
+}
+
+// open reads a record as etcd has it, and returns the value's JSON too. Of one that
+// cannot be read it gives all but the value.
+func (c *Collection[T]) open(kv *mvccpb.KeyValue) (Record[T], []byte, error) {
+	value, data, err := decodeRecord[T](c.m.opts.Sealer, string(kv.Key), c.kind, kv.Value)
+	key := strings.TrimPrefix(string(kv.Key), c.prefix)
 	return Record[T]{Key: key, Value: value, Revision: kv.ModRevision, Lease: LeaseID(kv.Lease)}, data, err
 }
 
@@ -106,13 +113,12 @@ func (c *Collection[T]) list(ctx context.Context, stale bool) ([]Record[T], []Un
 	records := make([]Record[T], 0, len(resp.Kvs))
 	var unreadable []Unreadable
 	for _, kv := range resp.Kvs {
-		key := strings.TrimPrefix(string(kv.Key), c.prefix)
-		value, _, err := decodeRecord[T](c.m.opts.Sealer, string(kv.Key), c.kind, kv.Value)
+		r, _, err := c.open(kv)
 		if err != nil {
-			unreadable = append(unreadable, Unreadable{Key: key, Err: err})
+			unreadable = append(unreadable, Unreadable{Key: r.Key, Err: err})
 			continue
 		}
-		records = append(records, Record[T]{Key: key, Value: value, Revision: kv.ModRevision, Lease: LeaseID(kv.Lease)})
+		records = append(records, r)
 	}
 	return records, unreadable, resp.Header.Revision, nil
 }
@@ -258,4 +264,49 @@ func (c *Collection[T]) put(verb, key string, rev int64, value any, opts []Write
 	}
 	op.act = clientv3.OpPut(op.key, string(op.sealed), etcdOpts...)
 	return op
+}
+
+// Bounds of what is stored.
+const (
+	// MaxKeyBytes bounds a record's key, without the collection's prefix.
+	MaxKeyBytes = 256
+	// MaxValueBytes bounds one value as JSON: 1 MiB.
+	MaxValueBytes = 1 << 20
+	// MaxTxnOps bounds the operations of one Commit.
+	MaxTxnOps = 100
+	// MaxTxnBytes bounds the values of one Commit together: 4 MiB.
+	MaxTxnBytes = 4 << 20
+)
+
+// root is the prefix of everything that Piccolo stores in etcd.
+const root = "/piccolo/"
+
+// ValidateKey tells whether key can name a record: one or more segments joined
+// by "/", each of letters, digits and ". _ : @ + -", none of them "." or "..",
+// MaxKeyBytes at most. So a key can neither leave its collection nor collide
+// with another one.
+func ValidateKey(key string) error {
+	if key == "" {
+		return fmt.Errorf("key is empty: %w", ErrInvalid)
+	}
+	if len(key) > MaxKeyBytes {
+		return fmt.Errorf("key %.32q… has %d bytes, at most %d: %w", key, len(key), MaxKeyBytes, ErrInvalid)
+	}
+	for segment := range strings.SplitSeq(key, "/") {
+		if segment == "" || segment == "." || segment == ".." {
+			return fmt.Errorf("key %q has the segment %q: %w", key, segment, ErrInvalid)
+		}
+		if i := strings.IndexFunc(segment, notInKey); i >= 0 {
+			return fmt.Errorf("key %q: only letters, digits and . _ : @ + - are allowed in a segment: %w", key, ErrInvalid)
+		}
+	}
+	return nil
+}
+
+func notInKey(r rune) bool {
+	switch {
+	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
+		return false
+	}
+	return !strings.ContainsRune("._:@+-", r)
 }

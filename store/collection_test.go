@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -24,7 +25,7 @@ func wantErr(t testing.TB, what string, err, want error) {
 
 func revision(t testing.TB, m *store.Member) int64 {
 	t.Helper()
-	return must[store.Stats](t)(m.Stats()).Revision
+	return must[int64](t)(m.Revision(bg()))
 }
 
 func TestCollection(t *testing.T) {
@@ -229,8 +230,12 @@ func TestRefusedBeforeSending(t *testing.T) {
 // TestFull: a store that is full of records takes deletes, and then writes again; one
 // that is full of old values does so by itself.
 func TestFull(t *testing.T) {
-	for what, records := range map[string]int{"records": 20, "old values": 1} {
+	for what, try := range map[string]struct {
+		records int
+		read    bool
+	}{"records": {20, false}, "old values": {1, false}, "records that are read meanwhile": {20, true}} {
 		t.Run(what, func(t *testing.T) {
+			records := try.records
 			t.Parallel()
 			opts := storetest.Options(t)
 			opts.MaxBytes = 1 << 20
@@ -248,6 +253,9 @@ func TestFull(t *testing.T) {
 				if err := c.Delete(bg(), fmt.Sprint("k", i), store.AnyRevision); err != nil {
 					t.Errorf("a delete is refused: %v", err)
 				}
+			}
+			if try.read {
+				time.AfterFunc(3*store.BatchInterval, store.HoldRead(m)) // the first look for room is in vain
 			}
 			eventually(t, "there is room again", func() bool {
 				_, _, err := c.Put(bg(), "small", "x")
@@ -286,7 +294,7 @@ func TestHistoryIsCompacted(t *testing.T) {
 		}
 	}
 	eventually(t, "history is short", func() bool {
-		return must[store.Stats](t)(m.Stats()).History < 700
+		return store.History(m) < 700
 	})
 }
 
@@ -303,8 +311,8 @@ func TestClosed(t *testing.T) {
 	stop()
 	_, err := c.Get(bg(), "a")
 	wantErr(t, "Get", err, store.ErrClosed)
-	_, err = m.Stats()
-	wantErr(t, "Stats", err, store.ErrClosed)
+	_, err = m.Revision(bg())
+	wantErr(t, "Revision", err, store.ErrClosed)
 	wantErr(t, "Follow", <-followed, store.ErrClosed)
 	wantErr(t, "Run again", m.Run(bg()), store.ErrInvalid)
 

@@ -11,8 +11,9 @@ import (
 
 const (
 	// keepRevisions stay readable behind the newest one, for followers that were
-	// away for a moment; who was away longer lists again.
-	keepRevisions = 500
+	// away for a moment; who was away longer lists again. Each snapshot and each backup
+	// has them, too.
+	keepRevisions = 100
 	// crowdedRevisions is the same when the database is more than half full. When it
 	// is full, none stay: history must not be what writes are refused for.
 	crowdedRevisions = 25
@@ -20,29 +21,25 @@ const (
 
 // etcd's own compaction runs every few minutes and writes each time that anything
 // has changed. Here a compaction is due when history is twice as long as what is
-// kept, so its cost is spread over hundreds of writes, and no clock is involved.
+// kept, so its cost is spread over a hundred writes, and no clock is involved.
 
-// noteHistory is called after each write, with its revision. It asks etcd
+// compactIfDue is called after each write, with its revision. It asks etcd
 // nothing: after a failure etcd's locks may never be released.
-func (m *Member) noteHistory(rev int64) {
+func (m *Member) compactIfDue(rev int64) {
 	if rev-m.compacted.Load() >= 2*crowdedRevisions {
-		m.askToCompact()
+		wake(m.compact)
 	}
 }
 
-func (m *Member) askToCompact() {
-	select {
-	case m.compact <- struct{}{}:
-	default: // it is due already
-	}
-}
-
-// countAgain is the pause after a commit that has found nothing freed, while nothing was
-// compacted either: the database is full of what is wanted.
-const countAgain = time.Minute
+// A commit that has found nothing freed is followed by another one after countFirst, then after twice as long each time,
+// up to countLast: the database is full of what is wanted, or somebody was still reading what is not.
+const (
+	countFirst = time.Second
+	countLast  = time.Minute
+)
 
 func (m *Member) compactLoop(ctx context.Context) {
-	var vain time.Time
+	pause, next := countFirst, time.Time{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -53,8 +50,11 @@ func (m *Member) compactLoop(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			m.opts.Logger.Warn("cannot compact the store's history; a later write tries again", "err", err)
 		}
-		if did.full && (did.compacted || time.Since(vain) > countAgain) && !m.countFreed(ctx) && err == nil {
-			vain = time.Now()
+		if did.compacted {
+			pause, next = countFirst, time.Time{}
+		}
+		if did.full && !time.Now().Before(next) && !m.countFreed(ctx) && err == nil {
+			next, pause = time.Now().Add(pause), min(2*pause, countLast)
 		}
 	}
 }
@@ -92,9 +92,7 @@ func (m *Member) compactHistory(ctx context.Context, c *clientv3.Client) (did co
 // bounds what refused writes cost the disk: no more than accepted ones would. It
 // reports whether there was any.
 func (m *Member) countFreed(ctx context.Context) (freed bool) {
-	select {
-	case <-time.After(batchInterval):
-	case <-ctx.Done():
+	if sleep(ctx, batchInterval) != nil {
 		return false
 	}
 	freed, _ = call(ctx, m, func(context.Context, *clientv3.Client) (bool, error) { // the next refused write asks again

@@ -15,7 +15,7 @@
 // [Member.AddLearner], [Member.Promote], [Member.Remove] and [Member.Move] change
 // the membership, [Member.Peers] shows it. raft elects a leader among the voters:
 // [Member.Lead] runs work on it, in a [Term] that fences off the writes of a
-// leader that was replaced; [Member.FollowLeader] tells everybody who it is.
+// leader that was replaced; [Member.Leader] tells who it is.
 //
 // [Member.Snapshot] writes all that a member knows to a stream; a [SnapshotStore] keeps
 // snapshots on the local disk; [Restore] and [Replace] make a new cluster of one

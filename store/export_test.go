@@ -23,3 +23,19 @@ func CommitAgain(ctx context.Context, m *Member, done bool, meanwhile func(), op
 	}
 	return t.refusal(resp)
 }
+
+// HoldRead keeps what can be read now from being freed until release is called, as a long read does.
+func HoldRead(m *Member) (release func()) {
+	tx := m.etcd.Server.Backend().ConcurrentReadTx()
+	tx.RLock()
+	return tx.RUnlock
+}
+
+// BatchInterval is the time between two commits.
+const BatchInterval = batchInterval
+
+// History is how many revisions before the newest one can still be read.
+func History(m *Member) int64 {
+	kv := m.etcd.Server.KV()
+	return kv.Rev() - max(kv.FirstRev(), 0)
+}

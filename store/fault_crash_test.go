@@ -199,10 +199,10 @@ func TestKilledShelving(t *testing.T) {
 		kill(t, childCommand(t, "shelve", dir), 1+rand.IntN(5), time.Duration(rand.IntN(30))*time.Millisecond)
 	}
 	sealer := must[*store.Sealer](t)(store.LoadKeyFile(filepath.Join(dir, "store.key")))
-	list := must[[]store.StoredSnapshot](t)(newSnapshotStore(t, store.SnapshotStoreOptions{Dir: filepath.Join(dir, "snapshots"), Sealer: sealer}).List(bg()))
+	list := must[[]store.StoredSnapshot](t)(newSnapshotStore(t, store.SnapshotStoreOptions{Dir: filepath.Join(dir, "snapshots"), Sealer: sealer}).Files())
 	for _, one := range list {
-		if one.Err != nil {
-			t.Errorf("%s: %v", one.Path, one.Err)
+		if info, err := store.VerifySnapshot(bg(), one.Path, sealer); err != nil || info.Revision != one.Revision {
+			t.Errorf("%s: revision %d, %v", one.Path, info.Revision, err)
 		}
 	}
 	if len(list) < crashes {

@@ -143,7 +143,7 @@ func runFull(dir string) int {
 		for i := range 20 {
 			l, err := m.Grant(bg(), 2*time.Second)
 			if err == nil {
-				_, err = fruits(m).Create(bg(), fmt.Sprint("leased", i), fruit{strings.Repeat("x", 500), 1}, store.WithLease(l.ID))
+				_, err = fruits(m).Create(bg(), fmt.Sprint("leased", i), fruit{strings.Repeat("x", 500), 1}, store.WithLease(l))
 			}
 			if err != nil {
 				say("lease", err)

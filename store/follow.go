@@ -115,12 +115,7 @@ func (f *follower[T]) run(parent context.Context) error {
 		}
 		f.moved = false
 		f.c.m.opts.Logger.Warn("following the store was interrupted; trying again", "prefix", f.c.prefix, "err", err)
-		pause := time.NewTimer(pauses.NextBackOff())
-		select {
-		case <-ctx.Done():
-			pause.Stop()
-		case <-pause.C:
-		}
+		_ = sleep(ctx, pauses.NextBackOff())
 	}
 }
 
@@ -203,21 +198,19 @@ func (f *follower[T]) batch(events []*clientv3.Event) Batch[T] {
 	}
 	b := Batch[T]{Revision: events[len(events)-1].Kv.ModRevision}
 	for i, e := range events {
-		full := string(e.Kv.Key)
-		if newest[full] != i {
+		if newest[string(e.Kv.Key)] != i {
 			continue
 		}
-		key := strings.TrimPrefix(full, f.c.prefix)
 		if e.Type == clientv3.EventTypeDelete {
-			b.Deletes = append(b.Deletes, key)
+			b.Deletes = append(b.Deletes, strings.TrimPrefix(string(e.Kv.Key), f.c.prefix))
 			continue
 		}
-		value, _, err := decodeRecord[T](f.c.m.opts.Sealer, full, f.c.kind, e.Kv.Value)
+		r, _, err := f.c.open(e.Kv)
 		if err != nil {
-			b.Unreadable = append(b.Unreadable, Unreadable{Key: key, Err: err})
+			b.Unreadable = append(b.Unreadable, Unreadable{Key: r.Key, Err: err})
 			continue
 		}
-		b.Puts = append(b.Puts, Record[T]{Key: key, Value: value, Revision: e.Kv.ModRevision, Lease: LeaseID(e.Kv.Lease)})
+		b.Puts = append(b.Puts, r)
 	}
 	return b
 }

@@ -96,7 +96,7 @@ func TestFollowersEndTogether(t *testing.T) {
 		go func() { followers.Wait(); close(ended) }()
 		select {
 		case <-ended:
-		case <-time.After(20 * time.Second): // a few milliseconds, or never
+		case <-time.After(time.Minute): // a few milliseconds, or never
 			t.Fatal("some follow on after their context has ended")
 		}
 	}

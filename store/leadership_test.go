@@ -91,7 +91,6 @@ func TestLeadEnds(t *testing.T) {
 	if err := m.Lead(ctx, func(ctx context.Context, _ store.Term) error { cancel(); <-ctx.Done(); return ctx.Err() }); err != nil {
 		t.Errorf("Lead whose context ends: %v", err)
 	}
-	wantErr(t, "FollowLeader whose function fails", m.FollowLeader(bg(), func(store.Leader) error { return enough }), enough)
 }
 
 // TestDeposed: a leader that is cut off loses its leadership by itself, another takes

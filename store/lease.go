@@ -29,34 +29,27 @@ const (
 	MaxTTL = 365 * 24 * time.Hour
 )
 
-// Lease is a span of time that must be renewed. When it has passed, every record
-// attached to it (WithLease) is deleted, which Follow shows like any delete.
-type Lease struct {
-	ID  LeaseID
-	TTL time.Duration // as granted
-}
-
-// Grant makes a lease; ttl is rounded up to whole seconds. This is a write.
-func (m *Member) Grant(ctx context.Context, ttl time.Duration) (Lease, error) {
+// Grant makes a lease, a span of time that must be renewed; ttl is rounded up to whole seconds. When it has
+// passed, every record attached to it (WithLease) is deleted, which Follow shows like any delete. This is a write.
+func (m *Member) Grant(ctx context.Context, ttl time.Duration) (LeaseID, error) {
 	if ttl < MinTTL || ttl > MaxTTL {
-		return Lease{}, fmt.Errorf("grant a lease of %v: want %v to %v: %w", ttl, MinTTL, MaxTTL, ErrInvalid)
+		return NoLease, fmt.Errorf("grant a lease of %v: want %v to %v: %w", ttl, MinTTL, MaxTTL, ErrInvalid)
 	}
-	seconds := int64(math.Ceil(ttl.Seconds()))
 	id := LeaseID(randomID()) // chosen here: a second try must not make a second lease
-	granted, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (int64, error) {
-		if err := m.roomToWrite(ctx); err != nil {
-			return 0, err
+	_, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (struct{}, error) {
+		err := m.roomToWrite(ctx)
+		if err == nil {
+			_, err = m.etcd.Server.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: int64(math.Ceil(ttl.Seconds()))})
 		}
-		resp, err := m.etcd.Server.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: seconds})
 		if errors.Is(err, lease.ErrLeaseExists) { // an earlier try has made it
-			return seconds, nil
+			err = nil
 		}
-		return resp.GetTTL(), err
+		return struct{}{}, err
 	})
 	if err != nil {
-		return Lease{}, fmt.Errorf("grant a lease of %v: %w", ttl, err)
+		return NoLease, fmt.Errorf("grant a lease of %v: %w", ttl, err)
 	}
-	return Lease{ID: id, TTL: time.Duration(granted) * time.Second}, nil
+	return id, nil
 }
 
 // randomID is a positive number that was never used before.
@@ -66,36 +59,16 @@ func randomID() int64 {
 	return int64(binary.BigEndian.Uint64(b[:])>>1 | 1)
 }
 
-// KeepAlive renews a lease and returns its time to live. It writes nothing, on no
-// member. ErrNotFound: it has expired or was revoked.
-func (m *Member) KeepAlive(ctx context.Context, id LeaseID) (time.Duration, error) {
+// KeepAlive renews a lease. It writes nothing, on no member. ErrNotFound: it has expired.
+func (m *Member) KeepAlive(ctx context.Context, id LeaseID) error {
 	seconds, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (int64, error) {
 		return m.etcd.Server.LeaseRenew(ctx, lease.LeaseID(id))
 	})
-	if err == nil && seconds <= 0 {
+	if err == nil && seconds <= 0 || errors.Is(err, rpctypes.ErrLeaseNotFound) || errors.Is(err, lease.ErrLeaseNotFound) {
 		err = ErrNotFound
 	}
 	if err != nil {
-		return 0, fmt.Errorf("keep lease %x alive: %w", int64(id), leaseError(err))
+		return fmt.Errorf("keep lease %x alive: %w", int64(id), err)
 	}
-	return time.Duration(seconds) * time.Second, nil
-}
-
-// Revoke ends a lease and deletes its records. ErrNotFound.
-func (m *Member) Revoke(ctx context.Context, id LeaseID) error {
-	resp, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.LeaseRevokeResponse, error) {
-		return c.Revoke(ctx, clientv3.LeaseID(id))
-	})
-	if err != nil {
-		return fmt.Errorf("revoke lease %x: %w", int64(id), leaseError(err))
-	}
-	m.noteHistory(resp.Header.Revision)
 	return nil
-}
-
-func leaseError(err error) error {
-	if errors.Is(err, rpctypes.ErrLeaseNotFound) || errors.Is(err, lease.ErrLeaseNotFound) {
-		return ErrNotFound
-	}
-	return err
 }

@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
@@ -13,17 +16,14 @@ import (
 func TestLeaseExpires(t *testing.T) {
 	m := storetest.New(t)
 	c := fruits(m)
-	lease := must[store.Lease](t)(m.Grant(bg(), time.Second))
-	if lease.TTL != time.Second || lease.ID == store.NoLease {
-		t.Errorf("%+v", lease)
-	}
-	must[int64](t)(c.Create(bg(), "a", fruit{"a", 1}, store.WithLease(lease.ID)))
-	must[int64](t)(c.Create(bg(), "b", fruit{"b", 1}, store.WithLease(lease.ID)))
+	lease := must[store.LeaseID](t)(m.Grant(bg(), time.Second))
+	must[int64](t)(c.Create(bg(), "a", fruit{"a", 1}, store.WithLease(lease)))
+	must[int64](t)(c.Create(bg(), "b", fruit{"b", 1}, store.WithLease(lease)))
 	must[int64](t)(c.Create(bg(), "c", fruit{"c", 1}))
 	// A change keeps the lease, unless it says otherwise.
 	must[int64](t)(c.Update(bg(), "a", store.AnyRevision, fruit{"a", 2}))
-	if r := must[store.Record[fruit]](t)(c.Get(bg(), "a")); r.Lease != lease.ID {
-		t.Errorf("lease %x after Update, want %x", r.Lease, lease.ID)
+	if r := must[store.Record[fruit]](t)(c.Get(bg(), "a")); r.Lease != lease {
+		t.Errorf("lease %x after Update, want %x", r.Lease, lease)
 	}
 	if _, written, err := c.Put(bg(), "b", fruit{"b", 1}, store.WithLease(store.NoLease)); err != nil || !written {
 		t.Fatal(written, err)
@@ -38,35 +38,39 @@ func TestLeaseExpires(t *testing.T) {
 	if keys := <-gone; len(keys) != 1 || keys[0] != "a" {
 		t.Errorf("deleted: %v", keys)
 	}
-	_, err := m.KeepAlive(bg(), lease.ID)
-	wantErr(t, "KeepAlive of an expired lease", err, store.ErrNotFound)
-	wantErr(t, "Revoke of an expired lease", m.Revoke(bg(), lease.ID), store.ErrNotFound)
-	_, err = c.Create(bg(), "d", fruit{}, store.WithLease(lease.ID))
+	wantErr(t, "KeepAlive of an expired lease", m.KeepAlive(bg(), lease), store.ErrNotFound)
+	_, err := c.Create(bg(), "d", fruit{}, store.WithLease(lease))
 	wantErr(t, "Create with an expired lease", err, store.ErrNotFound)
+}
+
+// logSyncs is how often etcd has synced its log in this process.
+func logSyncs(t *testing.T) uint64 {
+	t.Helper()
+	for _, f := range must[[]*dto.MetricFamily](t)(prometheus.DefaultGatherer.Gather()) {
+		if f.GetName() == "etcd_disk_wal_fsync_duration_seconds" {
+			return f.GetMetric()[0].GetHistogram().GetSampleCount()
+		}
+	}
+	t.Fatal("etcd does not count its syncs")
+	return 0
 }
 
 func TestLeaseKeptAlive(t *testing.T) {
 	m := storetest.New(t)
 	c := fruits(m)
-	lease := must[store.Lease](t)(m.Grant(bg(), time.Minute))
-	must[int64](t)(c.Create(bg(), "a", fruit{"a", 1}, store.WithLease(lease.ID)))
-	before := must[store.Stats](t)(m.Stats())
+	lease := must[store.LeaseID](t)(m.Grant(bg(), time.Minute))
+	must[int64](t)(c.Create(bg(), "a", fruit{"a", 1}, store.WithLease(lease)))
+	before, synced := revision(t, m), logSyncs(t)
 	for range 100 {
-		if ttl := must[time.Duration](t)(m.KeepAlive(bg(), lease.ID)); ttl != time.Minute {
-			t.Fatal(ttl)
+		if err := m.KeepAlive(bg(), lease); err != nil {
+			t.Fatal(err)
 		}
 	}
 	// No raft entry, no fsync.
-	after := must[store.Stats](t)(m.Stats())
-	if after.Revision != before.Revision || after.WALFsync.Count != before.WALFsync.Count {
-		t.Errorf("keepalives have written: %+v, then %+v", before, after)
+	if after := revision(t, m); after != before || logSyncs(t) != synced {
+		t.Errorf("keepalives have written: revision %d, then %d", before, after)
 	}
-	if err := m.Revoke(bg(), lease.ID); err != nil {
-		t.Fatal(err)
-	}
-	_, err := c.Get(bg(), "a")
-	wantErr(t, "Get after Revoke", err, store.ErrNotFound)
-	_, err = m.Grant(bg(), time.Millisecond)
+	_, err := m.Grant(bg(), time.Millisecond)
 	wantErr(t, "short lease", err, store.ErrInvalid)
 }
 

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/goleak"
 
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storetest"
 )
 
 // TestMain runs the tests, or, in a process that a test has started, what
@@ -44,20 +45,7 @@ func fruits(m *store.Member) *store.Collection[fruit] {
 	return store.NewCollection[fruit](m, "fruits", "fruit")
 }
 
-// eventually waits until ok, and fails with what did not become true.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(30 * time.Second)
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("not within 30 s: %s", what)
-		}
-	}
-}
+var eventually = storetest.Eventually
 
 func must[T any](t testing.TB) func(T, error) T {
 	return func(v T, err error) T {

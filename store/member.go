@@ -241,9 +241,9 @@ func (m *Member) serve(ctx context.Context) error {
 		case <-serving:
 			serving = nil
 			close(m.ready)
-			m.leads.hear()                      // names may be known that were not
-			m.noteHistory(2 * crowdedRevisions) // of an earlier life
-			debug.FreeOSMemory()                // replaying the log has left megabytes that are never needed again
+			m.leads.hear()                       // names may be known that were not
+			m.compactIfDue(2 * crowdedRevisions) // of an earlier life
+			debug.FreeOSMemory()                 // replaying the log has left megabytes that are never needed again
 		case <-ctx.Done():
 			return nil
 		case err := <-m.died:
@@ -270,9 +270,7 @@ func (m *Member) firstRead(serving chan<- struct{}) {
 			close(serving)
 			return
 		}
-		select {
-		case <-time.After(retryPause):
-		case <-m.life.Done():
+		if sleep(m.life, retryPause) != nil {
 			return
 		}
 	}

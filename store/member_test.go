@@ -67,8 +67,8 @@ func TestNoQuorum(t *testing.T) {
 	if r := must[store.Record[fruit]](t)(fruits(mb).Get(bg(), "x")); r.Value.Count != 1 {
 		t.Errorf("%+v", r)
 	}
-	if s := must[store.Stats](t)(ma.Stats()); s.Members != 2 || !s.Serving {
-		t.Errorf("%+v", s)
+	if peers := must[[]store.Peer](t)(ma.Peers(bg())); len(peers) != 2 {
+		t.Errorf("%+v", peers)
 	}
 	if gone := ma.Leaderless(); gone != 0 {
 		t.Errorf("with two members nobody leads since %s", gone)
@@ -91,7 +91,6 @@ func wantNoQuorum(t *testing.T, m *store.Member) {
 		"Create": func() error { _, err := c.Create(bg(), "a", fruit{}); return err },
 		"Put":    func() error { _, _, err := c.Put(bg(), "a", fruit{}); return err },
 		"Grant":  func() error { _, err := m.Grant(bg(), time.Minute); return err },
-		"Revoke": func() error { return m.Revoke(bg(), 1) },
 	} {
 		wg.Go(func() {
 			ended := make(chan error, 1)

@@ -97,24 +97,27 @@ func decidePromote(peers []Peer, i int) (bool, error) {
 	if i < 0 {
 		return false, fmt.Errorf("it is no member: add it first: %w", ErrNotFound)
 	}
-	switch p := peers[i]; {
-	case !p.Learner:
+	p := peers[i]
+	if !p.Learner {
 		return false, nil
-	case !p.Started:
+	}
+	if !p.Started {
 		return false, fmt.Errorf("it has not started yet: %w", ErrNotCaughtUp)
-	case !p.reachable():
-		return false, fmt.Errorf("it does not answer: %w", ErrNotCaughtUp)
-	case !p.ready():
-		return false, fmt.Errorf("it lacks %d entries of the log: %w", p.Health.Behind, ErrNotCaughtUp)
 	}
 	v := tally(peers)
 	if err := v.risk(); err != nil {
 		return false, err
 	}
-	others := slices.ContainsFunc(peers, func(p Peer) bool { return p.Learner && p.ready() && p.Name != peers[i].Name })
+	others := slices.ContainsFunc(peers, func(o Peer) bool { return o.Learner && o.ready() && o.Name != p.Name })
 	if v.voters == 1 && !others {
 		return false, fmt.Errorf("with two voting masters the loss of either stops the cluster: "+
 			"let a third one catch up first, then promote both: %w", ErrQuorumAtRisk)
+	}
+	if !p.reachable() { // last: this passes by itself
+		return false, fmt.Errorf("it does not answer: %w", ErrNotCaughtUp)
+	}
+	if !p.ready() {
+		return false, fmt.Errorf("it lacks %d entries of the log: %w", p.Health.Behind, ErrNotCaughtUp)
 	}
 	return true, nil // one more voter, and it is healthy: the majority is no smaller
 }

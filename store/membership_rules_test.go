@@ -354,6 +354,7 @@ func TestRefusals(t *testing.T) {
 		"add without a majority":              {[]Peer{a, voter("b", ill)}, change{addLearner, "n", "n"}, ErrQuorumAtRisk},
 		"promote a stranger":                  {[]Peer{a}, change{promoteMember, "n", ""}, ErrNotFound},
 		"promote the standby of two":          {[]Peer{a, learner("l", healthy)}, change{promoteMember, "l", ""}, ErrQuorumAtRisk},
+		"promote the standby, that lags":      {[]Peer{a, learner("l", &Health{Reachable: true, Behind: 1000})}, change{promoteMember, "l", ""}, ErrQuorumAtRisk},
 		"promote one that is silent":          {[]Peer{a, b, c, learner("l", ill)}, change{promoteMember, "l", ""}, ErrNotCaughtUp},
 		"promote one that lacks much":         {[]Peer{a, b, c, learner("l", &Health{Reachable: true, Behind: 1000})}, change{promoteMember, "l", ""}, ErrNotCaughtUp},
 		"remove the only voter":               {[]Peer{a, learner("l", healthy)}, change{removeMember, "a", ""}, ErrQuorumAtRisk},

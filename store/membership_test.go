@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -47,13 +48,14 @@ func TestJoinServesAtOnce(t *testing.T) {
 	}
 	for range 6 {
 		i := g.Prepare()
+		g.Options(i).Heartbeat = time.Second // so that it would announce itself again after 15 s only
 		if err := leader.AddLearner(bg(), g.Name(i), g.Options(i).PeerAdvertise); err != nil {
 			t.Fatal(err)
 		}
 		g.Launch(i)
 		select {
 		case <-g.Member(i).Ready():
-		case <-time.After(5 * time.Second): // etcd announces it again after 5.5 s; a join takes 50 ms
+		case <-time.After(14 * time.Second): // a join takes 50 ms
 			t.Fatalf("%s does not serve: it waits for its announcement", g.Name(i))
 		}
 		if err := leader.Remove(bg(), g.Name(i)); err != nil {
@@ -86,9 +88,13 @@ func TestOneTwoThree(t *testing.T) {
 	}
 	one := add(t, g)
 	standby := g.Member(one)
-	if p := peer(t, g, 0, one); !p.Learner || !p.Started || p.Leader || p.Health == nil || !p.Health.Reachable || !p.Health.CaughtUp {
-		t.Errorf("the standby: %+v, %+v", p, p.Health)
+	if p := peer(t, g, 0, one); !p.Learner || !p.Started || p.Leader {
+		t.Errorf("the standby: %+v", p)
 	}
+	eventually(t, "the standby follows", func() bool { // not while a connection to it is made anew
+		h := peer(t, g, 0, one).Health
+		return h != nil && h.Reachable && h.CaughtUp
+	})
 	if p := peer(t, g, one, 0); p.Learner || !p.Leader || p.Health != nil {
 		t.Errorf("the leader, as the standby knows it: %+v", p)
 	}
@@ -102,9 +108,8 @@ func TestOneTwoThree(t *testing.T) {
 	two := add(t, g)
 	promote(t, g, one)
 	promote(t, g, two)
-	s := must[store.Stats](t)(first.Stats())
-	if s.Members != 3 || s.Voters != 3 {
-		t.Errorf("%+v", s)
+	if peers := must[[]store.Peer](t)(first.Peers(bg())); len(peers) != 3 || slices.ContainsFunc(peers, func(p store.Peer) bool { return p.Learner }) {
+		t.Errorf("%+v", peers)
 	}
 	leader := g.Leader()
 	g.Kill(leader)

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -88,31 +89,18 @@ func (t PeerTLS) nameOf(member string) string { return member + "." + t.Zone }
 func (t PeerTLS) empty() bool { return t.CertFile == "" && t.KeyFile == "" && t.CAFile == "" }
 
 func (o Options) withDefaults() Options {
-	def := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-	def(&o.RequestTimeout, 2*time.Second)
-	def(&o.TryTimeout, 500*time.Millisecond)
-	def(&o.StartTimeout, 30*time.Second)
-	def(&o.StopTimeout, 10*time.Second)
-	def(&o.Heartbeat, 100*time.Millisecond)
-	if o.PeerAdvertise == "" {
-		o.PeerAdvertise = o.PeerListen
-	}
+	o.RequestTimeout = cmp.Or(o.RequestTimeout, 2*time.Second)
+	o.TryTimeout = cmp.Or(o.TryTimeout, 500*time.Millisecond)
+	o.StartTimeout = cmp.Or(o.StartTimeout, 30*time.Second)
+	o.StopTimeout = cmp.Or(o.StopTimeout, 10*time.Second)
+	o.Heartbeat = cmp.Or(o.Heartbeat, 100*time.Millisecond)
+	o.PeerAdvertise = cmp.Or(o.PeerAdvertise, o.PeerListen)
 	if len(o.InitialCluster) == 0 {
 		o.InitialCluster = map[string]string{o.Name: o.PeerAdvertise}
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	if o.MaxBytes == 0 {
-		o.MaxBytes = 256 << 20
-	}
-	if o.Label == "" {
-		o.Label = o.Name
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.MaxBytes = cmp.Or(o.MaxBytes, 256<<20)
+	o.Label = cmp.Or(o.Label, o.Name)
 	if o.FreeSpace == nil {
 		o.FreeSpace = freeBytes
 	}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,9 +22,8 @@ const keepAside = 2
 type Quarantined struct {
 	Path  string
 	Bytes int64 // on the disk
-	// Removed are older ones that had to go, Freed what they took on the disk.
+	// Removed are older ones that had to go.
 	Removed []string
-	Freed   int64
 	// Trouble is what went wrong once the directory could not be used any more: that
 	// it is set aside stands.
 	Trouble error
@@ -113,13 +113,11 @@ func tidyQuarantine(dir, path string) (Quarantined, error) {
 	}
 	list, err := quarantined(dir)
 	for _, old := range list[min(keepAside, len(list)):] {
-		freed := diskUsage(old.path)
 		if rmErr := os.RemoveAll(old.path); rmErr != nil {
 			err = errors.Join(err, rmErr)
 			continue
 		}
 		aside.Removed = append(aside.Removed, old.path)
-		aside.Freed += freed
 	}
 	return aside, err
 }
@@ -153,4 +151,93 @@ func diskUsage(dir string) (bytes int64) {
 		return nil
 	})
 	return bytes
+}
+
+// Way is what can be done about a data directory that is damaged.
+type Way string
+
+const (
+	// WayOwn: the database of the damaged directory can be read as a whole.
+	WayOwn Way = "own database"
+	// WaySnapshot: the newest good snapshot.
+	WaySnapshot Way = "snapshot"
+	// WayNone: nothing is left on this machine; a backup is needed.
+	WayNone Way = "none"
+)
+
+// Remedy is the best that can be done about a damaged directory.
+type Remedy struct {
+	Way Way
+	// From is for Replace, of WayOwn and WaySnapshot.
+	From RestoreFrom
+	// Revision is the newest one that will be there again, at least if Complete; what
+	// the log adds is counted by its entries, some of which may have changed nothing.
+	// Newest is the newest one that is known to have been. Both are 0 if nothing is
+	// known.
+	Revision, Newest int64
+	// Complete: nothing that this member has written is missing.
+	Complete bool
+	// Taken is when the snapshot was taken, of WaySnapshot.
+	Taken time.Time
+	// Voters are the names of those who had a vote when the copy was made. If that
+	// is this member alone, nobody else can know better.
+	Voters []string
+	// Lost says in words what is lost, for the log and for the person.
+	Lost string
+}
+
+// FindRemedy reads what is left of the damaged directory dir, and the snapshots,
+// and changes nothing.
+func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Remedy, error) {
+	own, ownErr := readDB(ctx, dbPath(dir), snapshots.opts.Sealer, nil)
+	if ownErr == nil && !own.holdsData() && !logHoldsData(dir, own) {
+		ownErr = errors.New("it is empty or missing")
+	}
+	snapshot, err := snapshots.Newest(ctx)
+	if err != nil && !errors.Is(err, ErrNotFound) {
+		return Remedy{}, err
+	}
+	r := Remedy{Newest: max(own.revision, snapshot.Revision)}
+	switch {
+	case ownErr == nil && own.revision >= snapshot.Revision:
+		r.Way, r.Voters = WayOwn, own.voters()
+		r.From = RestoreFrom{Directory: dir, Snapshot: snapshot.Path}
+		r.addLog(dir, own, fmt.Sprintf("at most what was written in the last %v before the member stopped, after revision %d", batchInterval, own.revision))
+		if len(own.broken) > 0 {
+			r.Complete = false
+			r.Lost += "; these records are damaged, and older ones are taken where there are any: " + namesOf(own.broken)
+		}
+	case snapshot.Path != "":
+		base, err := readDB(ctx, snapshot.Path, nil, nil)
+		if err != nil {
+			return Remedy{}, err
+		}
+		r.Way, r.Taken, r.Voters = WaySnapshot, snapshot.Time, snapshot.Voters
+		r.From = RestoreFrom{Snapshot: snapshot.Path, Log: dir}
+		r.addLog(dir, base, fmt.Sprintf("what was written after the snapshot of %s, revision %d, and cannot be read in the log", r.Taken.UTC().Format(time.DateTime+" UTC"), snapshot.Revision))
+		if r.Newest > r.Revision {
+			r.Lost += fmt.Sprintf("; revision %d is known to have been there", r.Newest)
+		}
+	default:
+		r.Way, r.Lost = WayNone, fmt.Sprintf("everything: no snapshot is good, and the database cannot be used (%v)", ownErr)
+	}
+	return r, ctx.Err()
+}
+
+// addLog says what the log in dir adds to a database, and what is lost if that is not
+// all of it.
+func (r *Remedy) addLog(dir string, db dbState, lost string) {
+	entries, err := unapplied(dir, db)
+	r.Revision, r.Lost, r.Complete = db.revision, "nothing", err == nil
+	if err != nil {
+		r.Lost = fmt.Sprintf("%s (%v)", lost, err)
+		return
+	}
+	r.Revision += writes(entries)
+}
+
+// logHoldsData reports whether the log can give the database what it lacks.
+func logHoldsData(dir string, own dbState) bool {
+	entries, err := unapplied(dir, own)
+	return err == nil && own.exists && len(entries) > 0
 }

@@ -31,7 +31,7 @@ func TestSetAside(t *testing.T) {
 		if aside.Bytes < 100_000 || aside.Bytes > 200_000 {
 			t.Errorf("%+v", aside)
 		}
-		if i >= 2 && (len(aside.Removed) != 1 || aside.Removed[0] != paths[i-2] || aside.Freed < 100_000) {
+		if i >= 2 && (len(aside.Removed) != 1 || aside.Removed[0] != paths[i-2]) {
 			t.Errorf("%+v, want %s to be removed", aside, paths[i-2])
 		}
 	}
@@ -58,17 +58,14 @@ func TestFindRemedy(t *testing.T) {
 	l := loseCluster(t)
 	snapshotDir := filepath.Join(t.TempDir(), "snapshots")
 	snapshots := newSnapshotStore(t, store.SnapshotStoreOptions{Dir: snapshotDir, Sealer: l.opts.Sealer})
-	find := func(others bool) store.Remedy {
+	find := func() store.Remedy {
 		t.Helper()
-		return must[store.Remedy](t)(store.FindRemedy(bg(), l.opts.Dir, others, snapshots))
+		return must[store.Remedy](t)(store.FindRemedy(bg(), l.opts.Dir, snapshots))
 	}
 	db := filepath.Join(l.opts.Dir, "member/snap/db")
 	spoilRecord(t, db, "/piccolo/fruits/k20")
-	if r := find(true); r.Way != store.WayRejoin {
-		t.Errorf("with others: %+v", r)
-	}
-	r := find(false)
-	if r.Way != store.WayOwn || r.Revision != l.newest || r.Newest != l.newest || len(r.Unreadable) != 1 || !strings.Contains(r.Lost, "/piccolo/fruits/k20") {
+	r := find()
+	if r.Way != store.WayOwn || r.Revision != l.newest || r.Newest != l.newest || !strings.Contains(r.Lost, "/piccolo/fruits/k20") {
 		t.Errorf("with a database: %+v", r)
 	}
 
@@ -82,7 +79,7 @@ func TestFindRemedy(t *testing.T) {
 	stop()
 	before := fingerprint(t, l.opts.Dir)
 	edit(t, db, func(b []byte) []byte { return b[:10_000] })
-	if r = find(false); r.Way != store.WaySnapshot || r.Revision != l.taken.Revision+store.RevisionBump || r.Taken.IsZero() || !strings.Contains(r.Lost, "written after the snapshot") {
+	if r = find(); r.Way != store.WaySnapshot || r.Revision != l.taken.Revision+store.RevisionBump || r.Taken.IsZero() || !strings.Contains(r.Lost, "written after the snapshot") {
 		t.Errorf("with a snapshot: %+v", r)
 	}
 	if _, _, err := store.Replace(bg(), r.From, l.opts, time.Now()); err != nil {
@@ -103,7 +100,7 @@ func TestFindRemedy(t *testing.T) {
 	if err := os.RemoveAll(snapshotDir); err != nil {
 		t.Fatal(err)
 	}
-	if r = find(false); r.Way != store.WayNone || !strings.Contains(r.Lost, "everything") {
+	if r = find(); r.Way != store.WayNone || !strings.Contains(r.Lost, "everything") {
 		t.Errorf("with nothing: %+v", r)
 	}
 	_, err := store.Restore(bg(), r.From, l.opts)

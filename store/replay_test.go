@@ -23,7 +23,7 @@ func TestReplaceAfterKill(t *testing.T) {
 	opts.Dir, opts.Sealer = filepath.Join(dir, "etcd"), must[*store.Sealer](t)(store.LoadKeyFile(filepath.Join(dir, "store.key")))
 	snapshots := newSnapshotStore(t, store.SnapshotStoreOptions{Sealer: opts.Sealer})
 	before := fingerprint(t, opts.Dir)
-	r := must[store.Remedy](t)(store.FindRemedy(bg(), opts.Dir, false, snapshots))
+	r := must[store.Remedy](t)(store.FindRemedy(bg(), opts.Dir, snapshots))
 	if r.Way != store.WayOwn || r.Lost != "nothing" || fingerprint(t, opts.Dir) != before {
 		t.Fatalf("the remedy is %+v", r)
 	}
@@ -126,7 +126,7 @@ func TestDamagedDatabase(t *testing.T) {
 			}
 			opts := storetest.Options(t)
 			opts.Dir, opts.Sealer = filepath.Join(dir, "etcd"), must[*store.Sealer](t)(store.LoadKeyFile(filepath.Join(dir, "store.key")))
-			r := must[store.Remedy](t)(store.FindRemedy(bg(), opts.Dir, false, shelfOf(dir)))
+			r := must[store.Remedy](t)(store.FindRemedy(bg(), opts.Dir, shelfOf(dir)))
 			if r.Way != store.WaySnapshot || !strings.Contains(r.Lost, c.lost) || r.Complete != (c.min == writes) {
 				t.Errorf("the remedy is %+v", r)
 			}

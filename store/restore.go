@@ -3,14 +3,33 @@ package store
 import (
 	"context"
 	"crypto/rand"
+	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	mvcctxn "go.etcd.io/etcd/server/v3/etcdserver/txn"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 
 	"piccolo.io/piccolo/store/cache"
 )
@@ -149,7 +168,7 @@ func (r *restorer) run(moveIn func() error) (err error) {
 	if err := inspectSpace(r.dir, r.bytes()); err != nil {
 		return err
 	}
-	if err := r.build(); err != nil {
+	if err := guardEtcd(r.build); err != nil {
 		return err
 	}
 	if err := os.Remove(filepath.Join(r.dir, replayedDB)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -271,5 +290,332 @@ func (r *restorer) records(put func(key, value []byte) error) error {
 	return err
 }
 
-// newClusterToken makes the ids of cluster and member unlike any others.
-func newClusterToken() string { return "piccolo-" + rand.Text() }
+// restoreBatchBytes are written to the new database at once.
+const restoreBatchBytes = 4 << 20
+
+// build makes what etcd would have left behind, had it founded a cluster and
+// stopped when all the records were in the database: entry 1 of the log adds the
+// one member, a snapshot says that the database holds what is before entry 2.
+//
+// etcd's own restore (etcdutl) keeps the records' old revisions, so that a record
+// can go from a revision to a lower one; it keeps the leases; and it begins at
+// term 1, below the terms that records may bear.
+func (r *restorer) build(lg *zap.Logger) error {
+	urls, err := types.NewURLsMap(r.opts.Name + "=" + r.opts.peerURL(r.opts.PeerAdvertise))
+	if err != nil {
+		return err
+	}
+	// The ids of cluster and member are made of the token: they are unlike any others.
+	cluster, err := membership.NewClusterFromURLsMap(lg, "piccolo-"+rand.Text(), urls)
+	if err != nil {
+		return err
+	}
+	r.done.ClusterID = uint64(cluster.ID())
+	member := cluster.MemberByName(r.opts.Name)
+	if err := r.buildDB(member); err != nil {
+		return err
+	}
+	return r.buildWAL(lg, cluster, member)
+}
+
+// position is entry 1, of a term that is higher than any before.
+func (r *restorer) position() (index, term uint64) { return 1, r.state.term + termBump }
+
+func confStateOf(member types.ID) *raftpb.ConfState {
+	return &raftpb.ConfState{Voters: []uint64{uint64(member)}}
+}
+
+func (r *restorer) buildDB(member *membership.Member) (err error) {
+	db, err := bolt.Open(dbPath(r.dir), 0o600, &bolt.Options{NoFreelistSync: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }()
+	if err := db.Update(func(tx *bolt.Tx) error { return r.fillMeta(tx, member) }); err != nil {
+		return err
+	}
+	w := &recordWriter{db: db, revision: r.done.Revision}
+	if err := r.records(w.put); err != nil {
+		return errors.Join(err, w.rollback())
+	}
+	return w.commit()
+}
+
+// fillMeta writes everything but the records.
+func (r *restorer) fillMeta(tx *bolt.Tx, member *membership.Member) error {
+	buckets := map[string]*bolt.Bucket{}
+	for _, b := range schema.AllBuckets {
+		made, err := tx.CreateBucket(b.Name())
+		if err != nil {
+			return err
+		}
+		buckets[string(b.Name())] = made
+	}
+	record, err := json.Marshal(member)
+	if err != nil {
+		return err
+	}
+	confState, err := json.Marshal(confStateOf(member.ID))
+	if err != nil {
+		return err
+	}
+	index, term := r.position()
+	compacted := mvcc.RevToBytes(mvcc.Revision{Main: r.done.Revision}, mvcc.NewRevBytes())
+	meta := buckets[string(schema.Meta.Name())]
+	return errors.Join(
+		buckets[string(schema.Members.Name())].Put(schema.BackendMemberKey(member.ID), record),
+		meta.Put(schema.MetaConsistentIndexKeyName, binary.BigEndian.AppendUint64(nil, index)),
+		meta.Put(schema.MetaTermKeyName, binary.BigEndian.AppendUint64(nil, term)),
+		meta.Put(schema.MetaConfStateName, confState),
+		meta.Put(schema.ScheduledCompactKeyName, compacted),
+		meta.Put(schema.FinishedCompactKeyName, compacted),
+	)
+}
+
+// recordWriter writes records as one transaction of etcd, in several of bbolt.
+type recordWriter struct {
+	db       *bolt.DB
+	revision int64
+	sub      int64
+	tx       *bolt.Tx
+	bytes    int // in tx
+}
+
+func (w *recordWriter) put(key, value []byte) (err error) {
+	if w.tx == nil {
+		if w.tx, err = w.db.Begin(true); err != nil {
+			return err
+		}
+	}
+	data, err := proto.Marshal(&mvccpb.KeyValue{Key: key, Value: value, CreateRevision: w.revision, ModRevision: w.revision, Version: 1})
+	if err != nil {
+		return err
+	}
+	b := w.tx.Bucket(schema.Key.Name())
+	b.FillPercent = 0.9 // keys ascend
+	at := mvcc.RevToBytes(mvcc.Revision{Main: w.revision, Sub: w.sub}, mvcc.NewRevBytes())
+	if err := b.Put(at, data); err != nil {
+		return err
+	}
+	w.sub++
+	if w.bytes += len(data); w.bytes >= restoreBatchBytes {
+		return w.commit()
+	}
+	return nil
+}
+
+func (w *recordWriter) commit() error {
+	if w.tx == nil {
+		return nil
+	}
+	err := w.tx.Commit()
+	w.tx, w.bytes = nil, 0
+	return err
+}
+
+func (w *recordWriter) rollback() error {
+	if w.tx == nil {
+		return nil
+	}
+	return w.tx.Rollback()
+}
+
+func (r *restorer) buildWAL(lg *zap.Logger, cluster *membership.RaftCluster, member *membership.Member) (err error) {
+	id, clusterID := uint64(member.ID), uint64(cluster.ID())
+	metadata, err := proto.Marshal(&etcdserverpb.Metadata{NodeID: &id, ClusterID: &clusterID})
+	if err != nil {
+		return err
+	}
+	record, err := json.Marshal(member)
+	if err != nil {
+		return err
+	}
+	change, err := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: record})
+	if err != nil {
+		return err
+	}
+	w, err := wal.Create(lg, walDir(r.dir), metadata)
+	if err != nil {
+		return fmt.Errorf("make log in %s: %w", filepath.Base(r.dir), err)
+	}
+	defer func() { err = errors.Join(err, w.Close()) }()
+	index, term := r.position()
+	err = w.Save(&raftpb.HardState{Term: &term, Vote: &id, Commit: &index},
+		[]*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: &term, Index: &index, Data: change}})
+	if err != nil {
+		return err
+	}
+	return w.SaveSnapshot(&walpb.Snapshot{Index: &index, Term: &term, ConfState: confStateOf(member.ID)})
+}
+
+// replayedDB is the copy of a database that the log was applied to, in the
+// directory that is being built.
+const replayedDB = "replayed.db"
+
+// unapplied are the entries of the log in dir that are not in the database: its own,
+// which follows the log within batchInterval, or a snapshot that was taken earlier.
+// All of them count, committed or not, as for a member that is elected: it cannot be
+// known here what the others have acknowledged. An error says why they are not all;
+// those before the damage are good.
+func unapplied(dir string, db dbState) ([]*raftpb.Entry, error) {
+	log, err := readLogAfter(walDir(dir), db.applied)
+	if log == nil || log.node == 0 {
+		return nil, err
+	}
+	if db.applied > 0 && !slices.ContainsFunc(db.members, func(m memberState) bool { return m.ID == log.node }) {
+		return nil, errors.New("it is the log of another store")
+	}
+	if err == nil {
+		err = log.fits(db)
+	}
+	if term := log.termOf(db.applied); term != 0 && db.term != 0 && term != db.term {
+		return nil, err
+	}
+	for _, snap := range log.snapshots { // the leader has sent a database in place of entries
+		if term := log.termOf(snap.index); snap.index > db.applied && term != 0 && term != snap.term {
+			return nil, fmt.Errorf("entry %d is missing", snap.index)
+		}
+	}
+	var entries []*raftpb.Entry
+	next := db.applied + 1
+	at, _ := log.find(next)
+	for _, e := range log.entries[at:] {
+		if e.index != next {
+			return entries, errors.Join(fmt.Errorf("entry %d is missing", next), err)
+		}
+		entries = append(entries, log.later[e.index])
+		next++
+	}
+	if err == nil && next <= log.snapshot.index {
+		err = fmt.Errorf("entry %d is missing", next)
+	}
+	return entries, err
+}
+
+// writes is how many of the entries can have changed records. Each of them has made
+// one revision at most.
+func writes(entries []*raftpb.Entry) (n int64) {
+	for _, e := range entries {
+		var r etcdserverpb.InternalRaftRequest
+		if e.GetType() == raftpb.EntryNormal && proto.Unmarshal(e.GetData(), &r) == nil && (r.Put != nil || r.DeleteRange != nil || r.Txn != nil || r.LeaseRevoke != nil) {
+			n++
+		}
+	}
+	return n
+}
+
+// catchUp makes the source a copy of it to which the rest of the log in dir was
+// applied. If that cannot be done, or not with all of it, done.Behind says so.
+func (r *restorer) catchUp(dir string) error {
+	db, err := readDB(r.ctx, r.source, nil, nil)
+	if err != nil || !db.exists {
+		return err
+	}
+	entries, err := unapplied(dir, db)
+	if err != nil {
+		r.done.Behind = fmt.Sprintf("its log cannot be read as a whole (%v)", err)
+	}
+	if len(entries) == 0 {
+		return nil
+	}
+	path := filepath.Join(r.dir, replayedDB)
+	if err = r.copySource(path); err == nil {
+		err = guardEtcd(func(lg *zap.Logger) error { return replay(lg, path, entries) })
+	}
+	switch {
+	case r.ctx.Err() != nil:
+		return r.ctx.Err()
+	case errors.Is(err, ErrDiskFull):
+		return err // with room it can be done
+	case err != nil:
+		r.done.Behind = fmt.Sprintf("the newest entries of its log could not be applied (%v)", err)
+		return nil
+	}
+	r.source, r.done.Replayed = path, len(entries)
+	return nil
+}
+
+func (r *restorer) copySource(path string) (err error) {
+	from, err := os.Open(r.source)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	info, err := from.Stat()
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(r.dir, 0o700); err != nil {
+		return err
+	}
+	if err := inspectSpace(r.dir, r.bytes()+uint64(info.Size())); err != nil {
+		return err
+	}
+	to, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, to.Close()) }()
+	pages := info.Size() &^ (sectorBytes - 1) // without the checksum of a snapshot
+	_, err = io.CopyN(&endingWriter{w: to, ends: []context.Context{r.ctx}}, from, pages)
+	return explain(err, nil)
+}
+
+// guardEtcd runs fn, which uses etcd's own functions: over what does not fit they panic,
+// or log a Fatal that ends their goroutine. Either is an error here.
+func guardEtcd(fn func(*zap.Logger) error) error {
+	tuneEtcd()
+	result := make(chan error, 2)
+	go func() {
+		defer func() {
+			if p := recover(); p != nil {
+				result <- fmt.Errorf("%v", p)
+			}
+		}()
+		lg := newZap(slog.New(slog.DiscardHandler), func() bool { return true }, func(err error) { result <- err })
+		result <- fn(lg)
+	}()
+	return <-result
+}
+
+// replay applies entries to the database at path.
+func replay(lg *zap.Logger, path string, entries []*raftpb.Entry) (err error) {
+	config := backend.DefaultBackendConfig(lg)
+	config.Path, config.Timeout, config.UnsafeNoFsync = path, lockWait, true // it is a copy
+	db := backend.New(config)
+	defer func() { err = errors.Join(err, db.Close()) }()
+	lessor := lease.NewLessor(lg, db, nil, lease.LessorConfig{})
+	defer lessor.Stop()
+	kv := mvcc.NewStore(lg, db, lessor, mvcc.StoreConfig{})
+	defer func() { err = errors.Join(err, kv.Close()) }()
+	for _, e := range entries {
+		if e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
+			continue
+		}
+		var r etcdserverpb.InternalRaftRequest
+		if err := proto.Unmarshal(e.GetData(), &r); err != nil {
+			return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
+		}
+		applyEntry(lg, kv, lessor, &r)
+	}
+	kv.Commit()
+	return nil
+}
+
+// applyEntry does what changes records. What etcd refuses it has refused then,
+// too. Compaction takes away only what is not restored.
+func applyEntry(lg *zap.Logger, kv mvcc.KV, lessor lease.Lessor, r *etcdserverpb.InternalRaftRequest) {
+	ctx := context.Background()
+	switch {
+	case r.Put != nil:
+		_, _, _ = mvcctxn.Put(ctx, lg, lessor, kv, r.Put)
+	case r.DeleteRange != nil:
+		_, _, _ = mvcctxn.DeleteRange(ctx, lg, kv, r.DeleteRange)
+	case r.Txn != nil:
+		_, _, _ = mvcctxn.Txn(ctx, lg, r.Txn, false, kv, lessor, true)
+	case r.LeaseGrant != nil:
+		_, _ = lessor.Grant(lease.LeaseID(r.LeaseGrant.ID), r.LeaseGrant.TTL)
+	case r.LeaseRevoke != nil:
+		_ = lessor.Revoke(lease.LeaseID(r.LeaseRevoke.ID))
+	}
+}

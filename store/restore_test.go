@@ -37,7 +37,7 @@ func loseCluster(t *testing.T) lostCluster {
 			t.Fatal(err)
 		}
 	}
-	l.lease = must[store.Lease](t)(m.Grant(bg(), time.Hour)).ID
+	l.lease = must[store.LeaseID](t)(m.Grant(bg(), time.Hour))
 	must[int64](t)(fruits(m).Create(bg(), "leased", fruit{"leased", 1}, store.WithLease(l.lease)))
 	l.taken = snapshotTo(t, m, l.snapshot)
 	for i := range 20 { // the snapshot does not know these
@@ -69,11 +69,10 @@ func wantRestored(t *testing.T, l lostCluster, opts store.Options, done store.Re
 	}
 	_, err = fruits(m).Update(bg(), "k20", l.newest, fruit{})
 	wantErr(t, "Update at a revision of the old cluster", err, store.ErrConflict)
-	_, err = m.KeepAlive(bg(), l.lease)
-	wantErr(t, "KeepAlive of an old lease", err, store.ErrNotFound)
-	must[store.Lease](t)(m.Grant(bg(), time.Minute))
-	if s := must[store.Stats](t)(m.Stats()); s.Members != 1 || !s.Leader || s.Revision != done.Revision || s.History != 0 {
-		t.Errorf("%+v", s)
+	wantErr(t, "KeepAlive of an old lease", m.KeepAlive(bg(), l.lease), store.ErrNotFound)
+	must[store.LeaseID](t)(m.Grant(bg(), time.Minute))
+	if peers := must[[]store.Peer](t)(m.Peers(bg())); len(peers) != 1 || !peers[0].Leader || revision(t, m) != done.Revision || store.History(m) != 0 {
+		t.Errorf("%+v at revision %d, with %d before", peers, revision(t, m), store.History(m))
 	}
 
 	ctx, cancel := context.WithCancel(bg())
@@ -157,8 +156,8 @@ func TestRestoreTwice(t *testing.T) {
 			t.Errorf("%+v, want revision %d", done, want)
 		}
 		m, stop := storetest.Start(t, opts)
-		if s := must[store.Stats](t)(m.Stats()); s.Term <= uint64(i+1)*1_000_000 {
-			t.Errorf("term %d", s.Term)
+		if l := m.Leader(); l.Term <= uint64(i+1)*1_000_000 {
+			t.Errorf("term %d", l.Term)
 		}
 		snapshotTo(t, m, l.snapshot)
 		stop()

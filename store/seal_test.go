@@ -77,10 +77,10 @@ func TestRotation(t *testing.T) {
 		t.Errorf("the new file does not open what the old key sealed: %q, %v", got, err)
 	}
 	newer := both.Seal(place, text)
-	if both.KeyID() == old.KeyID() || bytes.Contains(newer, text) {
+	if both.newest == old.newest || bytes.Contains(newer, text) {
 		t.Error("not sealed with the newest key")
 	}
-	if _, err := old.Open(place, newer); !errors.Is(err, ErrUnreadable) || !strings.Contains(err.Error(), both.KeyID()) {
+	if _, err := old.Open(place, newer); !errors.Is(err, ErrUnreadable) || !strings.Contains(err.Error(), both.newest.String()) {
 		t.Errorf("Open without the key: %v", err)
 	}
 }
@@ -115,7 +115,7 @@ func TestSealBreaks(t *testing.T) {
 	var log bytes.Buffer
 	slog.New(slog.NewTextHandler(&log, nil)).Info("x", "sealer", s)
 	for _, text := range []string{fmt.Sprintf("%v %+v %#v %s", s, s, s, s), log.String()} {
-		if strings.Contains(text, secret) || !strings.Contains(text, s.KeyID()) {
+		if strings.Contains(text, secret) || !strings.Contains(text, s.newest.String()) {
 			t.Errorf("printed as %q", text)
 		}
 	}

@@ -114,13 +114,13 @@ func TestShelf(t *testing.T) {
 			t.Errorf("%+v is a file of %d bytes, mode %v", taken, info.Size(), info.Mode())
 		}
 	}
-	list := must[[]store.StoredSnapshot](t)(snapshots.List(bg()))
+	list := must[[]store.StoredSnapshot](t)(snapshots.Files())
 	if want := []int64{revs[4], revs[3], revs[2]}; !slices.Equal(revisions(list), want) {
 		t.Errorf("kept %v, want %v", revisions(list), want)
 	}
 	for _, one := range list {
-		if one.Err != nil || one.Records != 1 {
-			t.Errorf("%+v", one)
+		if info := must[store.SnapshotInfo](t)(store.VerifySnapshot(bg(), one.Path, sealer)); info.Revision != one.Revision || info.Records != 1 {
+			t.Errorf("%+v is %+v", one, info)
 		}
 	}
 
@@ -130,12 +130,6 @@ func TestShelf(t *testing.T) {
 	newest := must[store.StoredSnapshot](t)(snapshots.Newest(bg()))
 	if newest.Revision != revs[2] {
 		t.Errorf("newest good is %v, want revision %d", newest, revs[2])
-	}
-	list = must[[]store.StoredSnapshot](t)(snapshots.List(bg()))
-	for i, want := range []error{store.ErrBadSnapshot, store.ErrBadSnapshot, nil} {
-		if !errors.Is(list[i].Err, want) {
-			t.Errorf("%s: %v, want %v", list[i].Path, list[i].Err, want)
-		}
 	}
 }
 
@@ -147,7 +141,7 @@ func TestShelfBytes(t *testing.T) {
 		for range 4 {
 			must[store.StoredSnapshot](t)(snapshots.Save(bg(), source))
 		}
-		if list := must[[]store.StoredSnapshot](t)(snapshots.List(bg())); len(list) != want {
+		if list := must[[]store.StoredSnapshot](t)(snapshots.Files()); len(list) != want {
 			t.Errorf("%d snapshots of %d bytes with a limit of %d, want %d", len(list), each, limit, want)
 		}
 	}

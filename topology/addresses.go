@@ -115,24 +115,9 @@ func (r NetworkRange) AppNetwork(slot, network int) netip.Prefix {
 	return netip.PrefixFrom(r.at(uint32(slot)<<slotShift|uint32(network)<<pieceShift), pieceBits)
 }
 
-// Gateway is a node's address in an app's network.
-func (r NetworkRange) Gateway(slot, network int) netip.Addr {
-	return r.Container(slot, network, FirstHost-1)
-}
-
 // Container is the address of a container in an app's network.
 func (r NetworkRange) Container(slot, network, host int) netip.Addr {
 	return r.at(uint32(slot)<<slotShift | uint32(network)<<pieceShift | uint32(host))
-}
-
-// Locate is the opposite of Container: ok is false for an address outside the range.
-func (r NetworkRange) Locate(a netip.Addr) (slot, network, host int, ok bool) {
-	if !r.Contains(a) {
-		return 0, 0, 0, false
-	}
-	b := a.As4()
-	offset := int(b[2])<<8 | int(b[3])
-	return offset >> slotShift, offset >> pieceShift & MaxAppNetwork, offset & (1<<pieceShift - 1), true
 }
 
 // AppNetworkMask leaves of an address in the range what tells its app's network.

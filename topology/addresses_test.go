@@ -23,7 +23,6 @@ func TestAddresses(t *testing.T) {
 		r.AppNetwork(1, 1).String():                                     "10.210.8.32/27",
 		r.AppNetwork(1, 9).String():                                     "10.210.9.32/27",
 		r.AppNetwork(topology.MaxSlot, topology.MaxAppNetwork).String(): "10.210.255.224/27",
-		r.Gateway(1, 1).String():                                        "10.210.8.33",
 		r.Container(1, 1, 2).String():                                   "10.210.8.34",
 		topology.AppNetworkMask().String():                              "255.255.7.224",
 	} {
@@ -33,18 +32,19 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestLocate: no two containers have one address, and each address tells whose it is.
-func TestLocate(t *testing.T) {
+// TestAddressesDiffer: no two containers have one address, and each lies in its network.
+func TestAddressesDiffer(t *testing.T) {
 	r := topology.NetworkRanges()[0]
 	mask := topology.AppNetworkMask().As4()
-	pieces := map[[4]byte]int{}
+	pieces, seen := map[[4]byte]int{}, map[netip.Addr]bool{}
 	for slot := range topology.MaxSlot + 1 {
 		for network := range topology.MaxAppNetwork + 1 {
 			for _, host := range []int{topology.FirstHost - 1, topology.FirstHost, topology.LastHost} {
 				a := r.Container(slot, network, host)
-				if s, n, h, ok := r.Locate(a); s != slot || n != network || h != host || !ok {
-					t.Fatalf("%s is taken for slot %d, network %d, host %d, %v", a, s, n, h, ok)
+				if seen[a] {
+					t.Fatalf("%s is given twice", a)
 				}
+				seen[a] = true
 				if !r.AppNetwork(slot, network).Contains(a) || !r.Slot(slot).Contains(a) {
 					t.Fatalf("%s is outside its network", a)
 				}
@@ -61,9 +61,6 @@ func TestLocate(t *testing.T) {
 	}
 	if len(pieces) != topology.MaxAppNetwork+1 {
 		t.Errorf("the mask tells %d networks apart", len(pieces))
-	}
-	if _, _, _, ok := r.Locate(netip.MustParseAddr("10.211.0.1")); ok {
-		t.Error("an address of another network is taken for one of the cluster's")
 	}
 }
 

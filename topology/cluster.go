@@ -2,9 +2,11 @@ package topology
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -18,7 +20,7 @@ const (
 	TypeEdgeCloud ClusterType = "edge-cloud"
 	// TypeMultiCluster is several clusters under a parent.
 	TypeMultiCluster ClusterType = "multi-cluster"
-	// TypeGeoDistributed is several clusters far apart, as equals.
+	// TypeGeoDistributed is several clusters at far places under a parent.
 	TypeGeoDistributed ClusterType = "geo-distributed"
 )
 
@@ -35,13 +37,32 @@ type ClusterTopology struct {
 	Type ClusterType `json:"type"`
 	// MasterNodes and SubNodes are node names, sorted. They follow from the
 	// nodes and cannot be set.
-	MasterNodes   []string `json:"master_nodes"`
-	SubNodes      []string `json:"sub_nodes"`
+	MasterNodes []string `json:"master_nodes"`
+	SubNodes    []string `json:"sub_nodes"`
+	// ParentCluster and ChildClusters are names. They follow from `piccolo cluster join`.
 	ParentCluster string   `json:"parent_cluster,omitempty"`
+	ChildClusters []string `json:"child_clusters,omitempty"`
 	Config        Config   `json:"config"`
 	// Revision is the store's revision of the record; a PUT that carries one
 	// is refused when it is not the newest.
 	Revision int64 `json:"revision,omitempty"`
+}
+
+// WithNodes returns the cluster with the names of its nodes.
+func (t ClusterTopology) WithNodes(nodes []Node) ClusterTopology {
+	t.MasterNodes, t.SubNodes = []string{}, []string{}
+	for _, n := range nodes {
+		switch {
+		case n.Status == StatusPending:
+		case n.Role == RoleMaster:
+			t.MasterNodes = append(t.MasterNodes, n.Name)
+		default:
+			t.SubNodes = append(t.SubNodes, n.Name)
+		}
+	}
+	slices.Sort(t.MasterNodes)
+	slices.Sort(t.SubNodes)
+	return t
 }
 
 // Limits of Config.
@@ -148,13 +169,7 @@ func (t ClusterTopology) Validate() error {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	if !slices.Contains(ClusterTypes(), t.Type) {
-		return fmt.Errorf("type %q is not valid: this version has %q", t.Type, TypeBasic)
-	}
-	if t.Type != TypeBasic {
-		return fmt.Errorf("type %q is not supported by this version: use %q", t.Type, TypeBasic)
-	}
-	if t.ParentCluster != "" {
-		return fmt.Errorf("parent_cluster %q: a cluster of type %q has no parent", Shorten(t.ParentCluster), TypeBasic)
+		return fmt.Errorf("type %q is not valid: use %q, %q, %q or %q", Shorten(string(t.Type)), TypeBasic, TypeEdgeCloud, TypeMultiCluster, TypeGeoDistributed)
 	}
 	return t.Config.Validate()
 }
@@ -178,3 +193,61 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 	*d = Duration(v)
 	return nil
 }
+
+// Format is what this program understands of what nodes store and tell each other. Each
+// node tells its own; 0 is that of the first release, which tells none. docs/dev/testing.md
+// says when it rises.
+const Format = 1
+
+// ErrOutdated is what an [OutdatedError] is.
+var ErrOutdated = errors.New("an older piccolo does not know what is asked for")
+
+// OutdatedError says on which nodes piccolo is too old for what is asked for.
+type OutdatedError struct {
+	// Nodes by name, and those of them that are lost.
+	Nodes, Lost []string
+	// Key is what they do not know, as the person who asks for it calls it.
+	Key string
+}
+
+// Understood returns an [*OutdatedError] unless all nodes have this format. Whoever
+// stores or sends something that a format has brought asks it first, with the nodes that
+// must understand it.
+func Understood(nodes []Node, format int, key string) error {
+	e := &OutdatedError{Key: key}
+	for _, n := range nodes {
+		if n.Format < format && n.Status != StatusPending && n.Status != StatusTerminating {
+			e.Nodes = append(e.Nodes, n.Name)
+			if n.Reasons.Has(ReasonUnreachable) {
+				e.Lost = append(e.Lost, n.Name)
+			}
+		}
+	}
+	if len(e.Nodes) == 0 {
+		return nil
+	}
+	slices.Sort(e.Nodes)
+	slices.Sort(e.Lost)
+	return e
+}
+
+// Error names the nodes.
+func (e *OutdatedError) Error() string {
+	return fmt.Sprintf("piccolo on %s is too old for %s", strings.Join(e.Nodes, ", "), e.Key)
+}
+
+// Hint says what to try.
+func (e *OutdatedError) Hint() string {
+	var steps []string
+	present := slices.DeleteFunc(slices.Clone(e.Nodes), func(name string) bool { return slices.Contains(e.Lost, name) })
+	if len(present) > 0 {
+		steps = append(steps, "upgrade piccolo on "+strings.Join(present, ", "))
+	}
+	for _, name := range e.Lost {
+		steps = append(steps, fmt.Sprintf("`piccolo node rm %s` if %s does not come back", name, name))
+	}
+	return strings.Join(steps, ", ") + ", or do without " + e.Key
+}
+
+// Is makes it an ErrOutdated.
+func (e *OutdatedError) Is(target error) bool { return target == ErrOutdated }

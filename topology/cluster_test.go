@@ -48,20 +48,18 @@ func TestConfigValidate(t *testing.T) {
 }
 
 func TestClusterValidate(t *testing.T) {
-	good := ClusterTopology{ID: "c-1", Name: "home", Type: TypeBasic, Config: DefaultConfig()}
-	if err := good.Validate(); err != nil {
-		t.Fatal(err)
+	good := ClusterTopology{ID: "c-1", Name: "home", Config: DefaultConfig()}
+	for _, good.Type = range ClusterTypes() {
+		if err := good.Validate(); err != nil {
+			t.Errorf("type %s: %v", good.Type, err)
+		}
 	}
 	for _, c := range []struct {
 		change func(*ClusterTopology)
 		hint   string
 	}{
 		{func(c *ClusterTopology) { c.Name = "no name" }, "cluster"},
-		{func(c *ClusterTopology) { c.Type = "star" }, "this version has"},
-		{func(c *ClusterTopology) { c.Type = TypeEdgeCloud }, "not supported"},
-		{func(c *ClusterTopology) { c.Type = TypeMultiCluster }, "not supported"},
-		{func(c *ClusterTopology) { c.Type = TypeGeoDistributed }, "not supported"},
-		{func(c *ClusterTopology) { c.ParentCluster = "mother" }, "parent_cluster"},
+		{func(c *ClusterTopology) { c.Type = "star" }, `use "basic", "edge-cloud", "multi-cluster" or "geo-distributed"`},
 		{func(c *ClusterTopology) { c.Config.LogLevel = "loud" }, "log_level"},
 	} {
 		bad := good

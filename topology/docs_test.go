@@ -19,8 +19,8 @@ func TestDocumentation(t *testing.T) {
 		return string(b)
 	}
 	page, help := read("dev/node-states.md"), read("troubleshooting.md")
-	if !strings.Contains(page, "```mermaid\n"+Diagram()+"```\n") {
-		t.Errorf("the diagram of docs/dev/node-states.md is not the table's; put this in:\n```mermaid\n%s```", Diagram())
+	if !strings.Contains(page, "```mermaid\n"+diagram()+"```\n") {
+		t.Errorf("the diagram of docs/dev/node-states.md is not the table's; put this in:\n```mermaid\n%s```", diagram())
 	}
 	for _, s := range Statuses() {
 		if !strings.Contains(help, "| `"+string(s)+"` |") {
@@ -44,7 +44,7 @@ func TestDocumentation(t *testing.T) {
 }
 
 func TestDiagramHasEveryTransition(t *testing.T) {
-	d := Diagram()
+	d := diagram()
 	for _, row := range Transitions() {
 		if !strings.Contains(d, ": "+string(row.Signal)+"\n") {
 			t.Errorf("%+v is not in the diagram", row)
@@ -53,4 +53,23 @@ func TestDiagramHasEveryTransition(t *testing.T) {
 	if !strings.Contains(d, "Maintenance --> NotReady: resume while a reason stands\n") {
 		t.Error("the second way of resume is not in the diagram")
 	}
+}
+
+// diagram is the table as a Mermaid state diagram.
+func diagram() string {
+	var b strings.Builder
+	b.WriteString("stateDiagram-v2\n")
+	end := func(s NodeStatus) string {
+		if s == StatusNone {
+			return "[*]"
+		}
+		return string(s)
+	}
+	for _, t := range Transitions() {
+		fmt.Fprintf(&b, "    %s --> %s: %s\n", end(t.From), end(t.To), t.Signal)
+		if t.Impaired != "" {
+			fmt.Fprintf(&b, "    %s --> %s: %s while a reason stands\n", end(t.From), end(t.Impaired), t.Signal)
+		}
+	}
+	return b.String()
 }

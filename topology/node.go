@@ -75,7 +75,9 @@ type Node struct {
 	// Version is the node's Piccolo version.
 	Version string `json:"version"`
 	// Format is what that version understands; see the constant.
-	Format   int      `json:"format,omitempty"`
+	Format int `json:"format,omitempty"`
+	// FormatOf is the version that has told Format. A master that knows of no formats changes only Version.
+	FormatOf string   `json:"format_of,omitempty"`
 	Platform Platform `json:"platform"`
 	// TunnelIP is the node's address on the cluster's network. It is set while the others do not
 	// reach the node at IP, as behind a router, and reach it by the tunnel that it opens to them.
@@ -150,24 +152,19 @@ func (n Node) Clone() Node {
 	n.Labels = maps.Clone(n.Labels)
 	n.Degraded = slices.Clone(n.Degraded)
 	if n.Reached != nil {
-		r := *n.Reached
-		n.Reached = &r
+		n.Reached = new(*n.Reached)
 	}
 	if n.LastHeartbeat != nil {
-		t := *n.LastHeartbeat
-		n.LastHeartbeat = &t
+		n.LastHeartbeat = new(*n.LastHeartbeat)
 	}
 	if n.LostSince != nil {
-		t := *n.LostSince
-		n.LostSince = &t
+		n.LostSince = new(*n.LostSince)
 	}
 	if n.Usage != nil {
-		u := *n.Usage
-		if u.Temperature != nil {
-			t := *u.Temperature
-			u.Temperature = &t
+		n.Usage = new(*n.Usage)
+		if t := n.Usage.Temperature; t != nil {
+			n.Usage.Temperature = new(*t)
 		}
-		n.Usage = &u
 	}
 	return n
 }

@@ -104,7 +104,7 @@ func Repair(f RepairFacts) RepairStep {
 		step, ok = c.grow()
 	}
 	if !ok {
-		step = c.settle()
+		step = c.waitStep()
 	}
 	step.Again = c.again
 	return step
@@ -159,7 +159,13 @@ func censusOf(f RepairFacts) census {
 			c.waiting = append(c.waiting, n)
 		}
 	}
-	slices.SortFunc(c.heirs, better)
+	sites := map[string]bool{}
+	for _, n := range c.masters {
+		sites[n.Site()] = true
+	}
+	slices.SortFunc(c.heirs, func(a, b Standing) int { // masters at one site need no slow link for each change
+		return cmp.Or(rank(a.Failed)-rank(b.Failed), rank(!sites[a.Site()])-rank(!sites[b.Site()]), better(a, b))
+	})
 	slices.SortFunc(c.pending, longest)
 	slices.SortFunc(c.overdue, func(a, b Standing) int {
 		turn := map[Seat]int{SeatVoter: 0, SeatJoining: 1, SeatStandby: 2}
@@ -182,15 +188,15 @@ func longest(a, b Standing) int {
 	return cmp.Or(cmp.Compare(b.LostFor, a.LostFor), cmp.Compare(a.ID, b.ID))
 }
 
-// mayRise: an administrator allows it, and it is in order.
+// mayRise: an administrator allows it, it is in order, and all boards reach it.
 func (n Standing) mayRise() bool {
-	return n.Labels[MasterEligible] == "true" && n.Status == StatusReady && !n.Lost() && n.Seat == SeatNone && !n.Outdated
+	return n.Labels[MasterEligible] == "true" && n.Status == StatusReady && !n.Lost() && n.Seat == SeatNone && !n.Outdated && n.TunnelIP == ""
 }
 
-// better orders the subs that may become masters: one that has not failed to,
-// then one that all reach, then the one with the most memory, then the one that has been here longest.
+// better orders the subs of a site that may become masters: one that all reach, then the
+// one with the most memory, then the one that has been here longest.
 func better(a, b Standing) int {
-	return cmp.Or(rank(a.Failed)-rank(b.Failed), rank(a.Degraded)-rank(b.Degraded), cmp.Compare(b.Resources.Memory, a.Resources.Memory),
+	return cmp.Or(rank(a.Degraded)-rank(b.Degraded), cmp.Compare(b.Resources.Memory, a.Resources.Memory),
 		a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 }
 
@@ -338,9 +344,9 @@ func (c census) underWay() (string, bool) {
 	return "", false
 }
 
-// settle is said where nothing is to be done yet: a lost master has time left, or
+// waitStep is said where nothing is to be done yet: a lost master has time left, or
 // the last change has not taken effect.
-func (c census) settle() RepairStep {
+func (c census) waitStep() RepairStep {
 	if len(c.pending) == 0 {
 		if n, ok := c.underWay(); ok {
 			return RepairStep{Kind: RepairWait, Words: "The masters are being changed: " + n}
@@ -367,8 +373,11 @@ func (c census) nobody(what string) string {
 	for _, n := range c.f.Nodes {
 		if n.Role == RoleSub && n.Labels[MasterEligible] == "true" && !n.mayRise() {
 			why := " is " + n.Status.Word()
-			if n.Outdated {
+			switch {
+			case n.Outdated:
 				why = " has an older piccolo"
+			case n.TunnelIP != "":
+				why = " is behind a router"
 			}
 			not = append(not, n.Name+why)
 		}
@@ -383,3 +392,61 @@ func (c census) nobody(what string) string {
 	}
 	return words + ": `piccolo node label NODE " + MasterEligible + "=true` allows it to one that is Ready."
 }
+
+// Joiners is how long masters have been waited for that have not taken their
+// seat, by a leader that sees them. The zero value has seen none.
+type Joiners struct {
+	// since is when each was seen first, on the leader's own timer.
+	since map[string]time.Duration
+	// failed are those that were waited for in vain.
+	failed map[string]bool
+}
+
+// Look is called at each look at the nodes, running being how long this leader
+// leads. It returns a master that is not waited for any longer because it
+// has been joining for limit, if there is one, and when to look again; 0 for never.
+// Time counts only while no master that votes is missing: the store takes nobody in
+// meanwhile, which is not the fault of who waits. A master that is joining has no
+// vote, so that the quorum does not depend on it.
+func (j *Joiners) Look(nodes []Standing, running, limit time.Duration) (late Node, again time.Duration) {
+	joining, missing := map[string]Standing{}, false
+	for _, n := range nodes {
+		switch {
+		case n.Role == RoleMaster && n.Seat == SeatJoining:
+			joining[n.ID] = n
+		case n.Seat == SeatVoter:
+			missing = missing || n.Lost() || n.Silent
+			delete(j.failed, n.ID)
+		}
+	}
+	if j.since == nil {
+		j.since, j.failed = map[string]time.Duration{}, map[string]bool{}
+	}
+	for id := range j.since {
+		if _, ok := joining[id]; !ok {
+			delete(j.since, id)
+		}
+	}
+	for id, n := range joining {
+		since, ok := j.since[id]
+		if !ok || missing {
+			since = running
+			j.since[id] = since
+		}
+		left := since + limit - running
+		switch {
+		case left <= 0 && (late.ID == "" || id < late.ID):
+			late = n.Node
+		case left > 0 && (again == 0 || left < again):
+			again = left
+		}
+	}
+	return late, again
+}
+
+// Failed notes that a master was waited for in vain.
+func (j *Joiners) Failed(id string) { j.failed[id] = true }
+
+// HasFailed reports whether a node was waited for in vain since it last had a
+// vote, by this leader.
+func (j *Joiners) HasFailed(id string) bool { return j.failed[id] }

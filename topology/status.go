@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -139,23 +138,4 @@ func (s NodeStatus) Word() string {
 		return "unknown"
 	}
 	return string(s)
-}
-
-// Diagram renders the table as a Mermaid state diagram, for the documents.
-func Diagram() string {
-	var b strings.Builder
-	b.WriteString("stateDiagram-v2\n")
-	end := func(s NodeStatus) string {
-		if s == StatusNone {
-			return "[*]"
-		}
-		return string(s)
-	}
-	for _, t := range Transitions() {
-		fmt.Fprintf(&b, "    %s --> %s: %s\n", end(t.From), end(t.To), t.Signal)
-		if t.Impaired != "" {
-			fmt.Fprintf(&b, "    %s --> %s: %s while a reason stands\n", end(t.From), end(t.Impaired), t.Signal)
-		}
-	}
-	return b.String()
 }

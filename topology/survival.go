@@ -3,6 +3,7 @@ package topology
 import (
 	"fmt"
 	"strings"
+	"time"
 )
 
 // Voters is how many of so many masters vote on what is stored: the largest odd
@@ -92,18 +93,18 @@ func (e electorate) words() (stands, todo string) {
 	instead := func(lost string) string {
 		return "Bring " + lost + " back, or `piccolo node rm " + lost + "` and " + promote + "."
 	}
-	const alone = ": without it containers go on running and nothing can be changed."
+	const alone = " containers go on running and nothing can be changed."
 	switch spare := e.spare(); {
 	case spare < 0:
 		return "Too few masters are reached: nothing can be changed until " + e.lost + " is back.", ""
 	case e.voters == 1 && e.standbys > 0:
 		return "The cluster survives the loss of its standby, not of its active master.", "A third master makes it survive the loss of any one: " + promote + "."
 	case e.voters == 1 && e.lostStandby != "":
-		return "The cluster survives the loss of no master, its standby is lost" + alone, instead(e.lostStandby)
+		return "The cluster survives the loss of no master, its standby is lost: without the one that is left" + alone, instead(e.lostStandby)
 	case e.voters == 1 && e.masters > 1:
 		return "The cluster survives the loss of no master until the other one holds all data, too.", ""
 	case e.voters == 1:
-		return "The cluster survives the loss of no master, it has one" + alone, "Two more make it survive the loss of any one: " + promote + "."
+		return "The cluster survives the loss of no master, it has one: without it" + alone, "Two more make it survive the loss of any one: " + promote + "."
 	case spare > 1:
 		return fmt.Sprintf("The cluster survives the loss of %d more masters.", spare), ""
 	case spare == 1:
@@ -115,4 +116,44 @@ func (e electorate) words() (stands, todo string) {
 		return "The cluster survives the loss of no master: 2 vote, and it needs both.", "One of them becomes a standby by itself, in some seconds; a third makes the cluster survive the loss of any one: " + promote + "."
 	}
 	return fmt.Sprintf("The cluster survives the loss of no master: %d vote, and it needs them all.", e.voters), "One more makes it survive the loss of any one: " + promote + "."
+}
+
+// maxInherited of replace_after, in tenths, is what a leader believes the record
+// of a loss that it did not see itself: its own clock, or that of the leader who
+// wrote it, may be wrong by years.
+const maxInherited = 9
+
+// Losses is a leader's own clock of how long nodes are lost. It takes from the
+// records how long a node had been lost when this leader first looked, and
+// counts from there by a clock that nobody sets, so that a step of the time
+// moves nothing. The zero value is that of a new leader.
+type Losses struct {
+	seen map[string]loss
+}
+
+type loss struct {
+	at        time.Time // as the record has it
+	inherited time.Duration
+	since     time.Duration // steady, of the first look
+}
+
+// Look takes the records as they are now and returns how long each lost node is
+// lost. wall is the time by the clock that records are written with, steady the
+// time by one that only runs (since any moment, always the same); after is
+// replace_after.
+func (l *Losses) Look(nodes []Node, wall time.Time, steady, after time.Duration) map[string]time.Duration {
+	now, out := make(map[string]loss), make(map[string]time.Duration)
+	for _, n := range nodes {
+		if !n.Lost() {
+			continue
+		}
+		x, ok := l.seen[n.ID]
+		if at := n.LostAt(); !ok || !x.at.Equal(at) {
+			x = loss{at: at, inherited: max(wall.Sub(at), 0), since: steady}
+		}
+		now[n.ID] = x
+		out[n.ID] = min(x.inherited, after*maxInherited/10) + steady - x.since
+	}
+	l.seen = now
+	return out
 }

@@ -21,7 +21,7 @@ func TestSurvival(t *testing.T) {
 		// letter where it is lost, ? where the seat is not told, ! where it is lost too.
 		masters, want string
 	}{
-		{"", ""}, {"v", "it has one"}, {"vj", "until the other one holds all data"}, {"vs", "its standby, not of its active"}, {"vS", "its standby is lost"},
+		{"", ""}, {"v", "it has one"}, {"vj", "until the other one holds all data"}, {"vs", "its standby, not of its active"}, {"vS", "its standby is lost: without the one that is left"},
 		{"vvv", "one more master"}, {"vvV", "Bring m2 back"}, {"vVV", "Too few masters"}, {"vvvs", "one more"}, {"vvVs", "no more master"},
 		{"vv", "becomes a standby by itself"}, {"vvj", "Another master is joining."}, {"vsj", "Another master is joining."}, {"vvvvv", "2 more masters"}, {"vvvvV", "one more"},
 		{"vvvVV", "no more master"}, {"vvVVV", "Too few"}, {"?", "it has one"}, {"??", "its standby, not of"}, {"???", "one more master"}, {"?!", "its standby is lost"}, {"??!", "Bring m2 back"}, {"?!!", "Too few"},

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -56,7 +55,7 @@ type Connector func(ctx context.Context, address string) (link Uplink, own strin
 // Podman is what the agent needs of the engine on its board.
 type Podman interface {
 	Watch(ctx context.Context, deliver func(podman.Snapshot))
-	Stats(ctx context.Context, ids ...string) ([]podman.Usage, error)
+	Stats(ctx context.Context) ([]podman.Usage, error)
 	runner.Podman
 }
 
@@ -130,7 +129,7 @@ type Agent struct {
 	// loggedReasons are the kinds of reasons that were said in this mode.
 	loggedReasons map[string]bool
 	epoch         workload.Epoch
-	// epochUnkept: OnEpoch has failed for it.
+	// epochUnkept: SaveEpoch has failed for it.
 	epochUnkept bool
 	plan        workload.Plan
 	stops       map[string]localStop // by instance
@@ -150,7 +149,7 @@ type Agent struct {
 	findings   []readiness.Result
 	warnings   map[string]warning // by kind
 	newestPlan int64
-	// retryPlan is when a refused plan may be tried again.
+	// retryPlan is when a refused plan may be tried again, and refusals how long that is each time.
 	retryPlan time.Time
 	refusals  *backoff.ExponentialBackOff
 	// lease is a master's word that counts once its plan is obeyed.
@@ -172,26 +171,11 @@ type Agent struct {
 	instances map[string]recordedInstance
 }
 
-// New checks the options and loads the plan and the view that the node kept.
+// New loads the plan and the view that the node kept.
 func New(o Options) (*Agent, error) {
-	switch {
-	case o.Identity.ID == "":
-		return nil, errors.New("agent: Identity.ID is missing")
-	case o.Identity.ClusterID == "":
-		return nil, errors.New("agent: Identity.ClusterID is missing")
-	case o.Connect == nil:
-		return nil, errors.New("agent: Connect is missing")
-	case o.Podman == nil:
-		return nil, errors.New("agent: Podman is missing")
-	case o.Checker == nil:
-		return nil, errors.New("agent: Checker is missing")
-	case o.Cache == nil:
-		return nil, errors.New("agent: Cache is missing")
-	case o.Node == nil:
-		return nil, errors.New("agent: Node is missing")
-	}
 	o.complete()
-	a := &Agent{opts: o, epoch: o.Epoch, loggedReasons: map[string]bool{}, warnings: map[string]warning{}, raised: map[string]moment{}, refusals: newRefusals(), figures: newBoardStats(o.Identity.DataDir, o.PodmanRoot, o.Now), advertise: o.Identity.Advertise}
+	a := &Agent{opts: o, epoch: o.Epoch, loggedReasons: map[string]bool{}, warnings: map[string]warning{}, raised: map[string]moment{}, figures: newBoardStats(o.Identity.DataDir, o.PodmanRoot, o.Now), advertise: o.Identity.Advertise}
+	a.refusals = &backoff.ExponentialBackOff{InitialInterval: 10 * time.Second, Multiplier: 2, MaxInterval: 10 * time.Minute}
 	a.streaming = make(chan struct{}, maxStreams)
 	a.watched.done, a.examined.done = make(chan struct{}), make(chan struct{})
 	for _, c := range []*chan struct{}{&a.wake.report, &a.wake.plan, &a.wake.doubt, &a.wake.interval, &a.wake.connect, &a.wake.check, &a.wake.moved, &a.wake.silence} {
@@ -199,15 +183,13 @@ func New(o Options) (*Agent, error) {
 	}
 	a.status = Status{Mode: ModeOffline, Reason: "no master has been reached yet"}
 	a.since = a.moment()
-	a.resources = a.figures.resources(context.Background())
+	a.resources = Resources(context.Background(), o.Identity.DataDir)
 	a.devices = &devices{dir: o.DeviceDir, logger: o.Logger}
 	silent := a.loadDisconnection()
 	a.exitRecords = exitRecords{make(chan struct{}, 1), map[string][]string{}}
-	err := a.loadPlan()
-	if err != nil {
-		return nil, err
-	}
+	a.loadPlan()
 	a.paths = a.openPaths()
+	var err error
 	a.work, err = runner.New(runner.Options{
 		Cluster: o.Identity.ClusterID, Silent: silent, Podman: o.Podman, Files: o.Files, Paths: a.paths, Guard: o.Guard, Drain: o.Node.Drain, Settle: o.Settle, Clock: o.Clock, Now: o.Now, Logger: o.Logger,
 		Unfinished: a.loadExitRecords(unfinishedName), Completed: a.loadExitRecords(completedName),
@@ -221,9 +203,6 @@ func New(o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o.Outbox != nil {
-		a.opts.Waiting = a.unsent
-	}
 	a.loadLocalStops()
 	return a, nil
 }
@@ -235,9 +214,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	kept := a.inForce()
 	switch {
 	case kept.Revision == 0 && kept.Older:
-		if err := a.work.ObeyOlder(nil); err != nil {
-			return err
-		}
+		a.work.Obey(nil, true)
 	case kept.Revision > 0:
 		if err := a.obey(kept); err != nil {
 			a.opts.Logger.Error("the kept plan is not obeyed", "revision", kept.Revision, "error", err)
@@ -295,7 +272,7 @@ func (a *Agent) runOutbox() (stop func()) {
 
 // Status tells how the agent stands now.
 func (a *Agent) Status() Status {
-	waiting := a.opts.Waiting()
+	waiting := a.unsent()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.since = a.redated(a.since)
@@ -350,10 +327,6 @@ func (a *Agent) MemoryOverhead() int { return a.figures.memoryOverhead() }
 // CheckMaster asks the agent to find out at once whether its master still answers:
 // gossip has lost it.
 func (a *Agent) CheckMaster() { wake.Up(a.wake.doubt) }
-
-// CaughtUp tells the agent that nothing waits to be sent any more; see
-// Options.Waiting.
-func (a *Agent) CaughtUp() { a.applySignal(SignalCaughtUp, "", nil) }
 
 // Abandon ends the session with a master, so that another one is looked for:
 // the mesh knows for certain that it is not reached. One with another master

@@ -65,9 +65,9 @@ func (d *devices) known() []string {
 	return d.paths
 }
 
-// look lists the paths again, and the folders that they are in. It reports
+// rescan lists the paths again, and the folders that they are in. It reports
 // whether they have changed.
-func (d *devices) look() (dirs []string, changed bool) {
+func (d *devices) rescan() (dirs []string, changed bool) {
 	paths, folders := []string{}, map[string]bool{}
 	err := filepath.WalkDir(d.dir, func(path string, e fs.DirEntry, err error) error {
 		rel, relErr := filepath.Rel(d.dir, path)
@@ -127,30 +127,57 @@ func (d *devices) watch(ctx context.Context, onChange func()) error {
 	events, err := machine.WatchFolders()
 	if err != nil {
 		d.logger.Warn("changes of the board's devices are not seen", "error", err)
-		if _, changed := d.look(); changed {
+		if _, changed := d.rescan(); changed {
 			onChange()
 		}
 		return nil
 	}
-	defer events.Close()
-	for {
-		dirs, changed := d.look()
+	return eachChange(ctx, events, func() {
+		dirs, changed := d.rescan()
 		if events.Follow(dirs) { // a folder may have changed before it was watched
-			_, again := d.look()
+			_, again := d.rescan()
 			changed = changed || again
 		}
 		if changed {
 			onChange()
 		}
+	})
+}
+
+// eachChange calls look at once, and when the folders that it has the events follow have changed and settled, until
+// ctx ends. It closes the events.
+func eachChange(ctx context.Context, events *machine.FolderEvents, look func()) error {
+	defer events.Close()
+	for {
+		look()
 		select {
 		case <-events.C:
 		case <-ctx.Done():
 			return nil
 		}
-		select {
-		case <-time.After(folderSettle):
-		case <-ctx.Done():
+		if wait(ctx, folderSettle) != nil {
 			return nil
 		}
 	}
+}
+
+// watchNetworks has Podman's networks listed again when a file of one has come or gone, until
+// ctx ends. Podman itself tells nobody, and is not to be woken without need.
+func (a *Agent) watchNetworks(ctx context.Context) error {
+	if len(a.opts.NetworkDirs) == 0 {
+		return nil
+	}
+	events, err := machine.WatchFolders()
+	if err != nil {
+		a.opts.Logger.Warn("a network that is made by hand is not noticed before Podman starts again", "error", err)
+		return nil
+	}
+	var dirs []string
+	for _, dir := range a.opts.NetworkDirs { // Podman makes it with the first network
+		dirs = append(dirs, filepath.Dir(dir), dir)
+	}
+	return eachChange(ctx, events, func() {
+		events.Follow(dirs)
+		a.work.NetworksChanged()
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 )
 
@@ -156,4 +157,41 @@ func (a *Agent) longestStopAfter() time.Duration {
 		longest = max(longest, time.Duration(i.Spec.StopAfter))
 	}
 	return longest
+}
+
+// leaseGrant is a master's acknowledgement of a sign of life that was sent at sent, and
+// how long the node's lease lasts from then on. It counts for a node that obeys
+// the plan of that revision: an earlier one may have exclusive instances that run
+// elsewhere by now.
+type leaseGrant struct {
+	sent, lasts time.Duration
+	revision    int64
+}
+
+// acknowledged takes a master's answer to a sign of life that was sent at sent.
+func (a *Agent) acknowledged(sent time.Duration, reply workload.HeartbeatReply) {
+	a.mu.Lock()
+	if sent >= a.lease.sent { // answers may overtake each other
+		a.lease = leaseGrant{sent: sent, lasts: reply.Lease, revision: reply.PlanRevision}
+	}
+	a.mu.Unlock()
+	a.work.Heard(sent)
+	a.endDisconnection(sent)
+	a.publishLease()
+}
+
+// publishLease tells of the newest word if it counts. A node that keeps a plan which the
+// masters have lost goes by their word as far as theirs has the same exclusive
+// instances: of others they cannot know that nobody else runs them.
+func (a *Agent) publishLease() {
+	a.mu.Lock()
+	obeyed := a.plan.Revision
+	if a.agreed {
+		obeyed = max(obeyed, a.status.Contested)
+	}
+	w, counts := a.lease, a.lease.lasts > 0 && a.lease.revision <= obeyed
+	a.mu.Unlock()
+	if counts {
+		a.work.Acknowledged(w.sent, w.lasts)
+	}
 }

@@ -1,11 +1,17 @@
 package agent
 
 import (
+	"context"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+	"github.com/shirou/gopsutil/v3/common"
 )
 
 func TestDisks(t *testing.T) {
@@ -42,10 +48,26 @@ func TestDisks(t *testing.T) {
 		"a journal in memory":        {root + "22 20 0:41 / /var/log rw - tmpfs tmpfs rw\n", []string{card}, 51200},
 		"a read-only root below":     {root + "22 20 0:42 / / rw - overlay overlay rw,lowerdir=/,upperdir=/run/up,workdir=/run/w\n23 22 253:0 / /var/lib/piccolo rw - ext4 /dev/mapper/usb rw\n", []string{stick}, 5120},
 	} {
-		got := disks(sys, readMounts(c.mounts), "/var/lib/piccolo", "/var/lib/containers/storage", journalDir)
+		mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(c.mounts), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := disks(sys, mounts, "/var/lib/piccolo", "/var/lib/containers/storage", journalDir)
 		if bytes := diskWritten(got); !slices.Equal(got, c.want) || bytes != c.bytes {
 			t.Errorf("%s: %v, %d bytes; want %v, %d", name, got, bytes, c.want, c.bytes)
 		}
+	}
+}
+
+// TestBrokenSensor: one without a probe tells nonsense.
+func TestBrokenSensor(t *testing.T) {
+	sys := t.TempDir()
+	for name, text := range map[string]string{"0/type": "cpu", "0/temp": "48000", "1/type": "none", "1/temp": "65535000"} {
+		write(t, filepath.Join(sys, "class/thermal/thermal_zone"+name), text)
+	}
+	ctx := context.WithValue(t.Context(), common.EnvKey, common.EnvMap{common.HostSysEnvKey: sys})
+	if u := newBoardStats(sys, sys, time.Now).usage(ctx); u.Temperature == nil || *u.Temperature != 48 {
+		t.Errorf("%v", u.Temperature)
 	}
 }
 

@@ -3,11 +3,18 @@ package agent
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"math"
 	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"github.com/shirou/gopsutil/v3/cpu"
 	"github.com/shirou/gopsutil/v3/disk"
 	"github.com/shirou/gopsutil/v3/host"
@@ -16,6 +23,7 @@ import (
 	"github.com/shirou/gopsutil/v3/net"
 	"github.com/shirou/gopsutil/v3/process"
 
+	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -59,10 +67,6 @@ func newBoardStats(dataDir, podmanRoot string, now func() time.Time) *boardStats
 	return &boardStats{dataDir: dataDir, written: []string{dataDir, cmp.Or(podmanRoot, dataDir), journalDir}, now: now, started: time.Now(), process: p}
 }
 
-func (f *boardStats) resources(ctx context.Context) topology.Resources {
-	return Resources(ctx, f.dataDir)
-}
-
 // Resources are what this board has: logical processors, memory in MiB, and
 // the size in GiB of the file system that dir is on. What cannot be read is 0.
 func Resources(ctx context.Context, dir string) topology.Resources {
@@ -97,7 +101,9 @@ func (f *boardStats) usage(ctx context.Context) topology.Usage {
 	if up, err := host.UptimeWithContext(ctx); err == nil {
 		u.UptimeSeconds = up
 	}
-	u.Temperature = temperature(ctx)
+	if hottest := readiness.Hottest(ctx); hottest.Temperature > 0 {
+		u.Temperature = &hottest.Temperature
+	}
 	if counters, err := net.IOCountersWithContext(ctx, true); err == nil {
 		for _, c := range counters {
 			if c.Name != "lo" {
@@ -112,30 +118,13 @@ func (f *boardStats) usage(ctx context.Context) topology.Usage {
 	return u
 }
 
-// temperature is the hottest sensor of the board.
-func temperature(ctx context.Context) *float64 {
-	sensors, err := host.SensorsTemperaturesWithContext(ctx)
-	if err != nil && len(sensors) == 0 {
-		return nil
-	}
-	var hottest *float64
-	for _, s := range sensors {
-		// 0 and below are sensors that are not fitted.
-		if s.Temperature > 0 && (hottest == nil || s.Temperature > *hottest) {
-			t := s.Temperature
-			hottest = &t
-		}
-	}
-	return hottest
-}
-
 // diskWritten is what was written to all the board's disks that the cluster uses, since the board started.
 func (f *boardStats) diskWritten() uint64 {
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return 0
 	}
-	return diskWritten(disks("/sys", readMounts(string(mounts)), f.written...))
+	return diskWritten(disks("/sys", mounts, f.written...))
 }
 
 // programMemory is at most memoryTime old.
@@ -185,3 +174,110 @@ func (f *boardStats) FlashMBPerDay(ctx context.Context) float64 {
 
 // roundTenths rounds to one decimal: more digits than that are noise.
 func roundTenths(x float64) float64 { return math.Round(x*10) / 10 }
+
+// journalDir is where systemd keeps the journal, if it is on a disk at all.
+const journalDir = "/var/log/journal"
+
+// below is the mount that a directory lies on, of all in the order in which they lie on one another.
+func below(mounts []*mountinfo.Info, dir string) *mountinfo.Info {
+	on := &mountinfo.Info{}
+	for _, m := range mounts {
+		if rel, err := filepath.Rel(m.Mountpoint, dir); err == nil && filepath.IsLocal(rel) && len(m.Mountpoint) >= len(on.Mountpoint) {
+			on = m
+		}
+	}
+	return on
+}
+
+// disks are the physical disks below directories, as directories of sysfs, each once.
+func disks(sys string, mounts []*mountinfo.Info, dirs ...string) []string {
+	found := map[string]bool{}
+	for _, dir := range dirs {
+		m := below(mounts, dir)
+		if m.FSType == "overlay" { // what is written goes to its upper directory
+			_, rest, _ := strings.Cut(m.VFSOptions, "upperdir=")
+			upper, _, _ := strings.Cut(rest, ",")
+			m = below(mounts, strings.ReplaceAll(upper, `\040`, " "))
+		}
+		device := filepath.Join(sys, "dev/block", fmt.Sprintf("%d:%d", m.Major, m.Minor))
+		if m.Major == 0 { // btrfs has numbers of its own
+			if !strings.HasPrefix(m.Source, "/dev/") {
+				continue
+			}
+			device = filepath.Join(sys, "class/block", filepath.Base(m.Source))
+		}
+		physical(device, found)
+	}
+	return slices.Sorted(maps.Keys(found))
+}
+
+// physical finds the disks that a partition, or a device made of others, is on.
+func physical(device string, found map[string]bool) {
+	device, err := filepath.EvalSymlinks(device)
+	if err != nil {
+		return
+	}
+	if _, err := os.Stat(filepath.Join(device, "partition")); err == nil {
+		device = filepath.Dir(device)
+	}
+	parts, _ := os.ReadDir(filepath.Join(device, "slaves")) // LUKS, LVM, RAID
+	for _, p := range parts {
+		physical(filepath.Join(device, "slaves", p.Name()), found)
+	}
+	if len(parts) == 0 {
+		found[device] = true
+	}
+}
+
+// diskWritten is how many bytes were written to disks since the board started.
+func diskWritten(disks []string) (bytes uint64) {
+	for _, disk := range disks {
+		text, err := os.ReadFile(filepath.Join(disk, "stat"))
+		if fields := strings.Fields(string(text)); err == nil && len(fields) > 6 {
+			sectors, _ := strconv.ParseUint(fields[6], 10, 64)
+			bytes += sectors * 512 // whatever the disk's own are
+		}
+	}
+	return bytes
+}
+
+// programs are those that a board runs to be in a cluster: the daemon, Podman's service, what watches each container,
+// and the containers' name server.
+var programs = []string{"piccolo", "podman", "conmon", "aardvark-dns"}
+
+// programMemory is what the programs hold, in bytes, by their names. What the processes of one program share counts once.
+func programMemory(proc string) map[string]uint64 {
+	own, shared := map[string]uint64{}, map[string]uint64{}
+	entries, _ := os.ReadDir(proc)
+	for _, entry := range entries {
+		if _, err := strconv.Atoi(entry.Name()); err != nil {
+			continue
+		}
+		name, err := os.ReadFile(filepath.Join(proc, entry.Name(), "comm"))
+		program := strings.TrimSpace(string(name))
+		if err != nil || !slices.Contains(programs, program) {
+			continue
+		}
+		status, err := os.ReadFile(filepath.Join(proc, entry.Name(), "status"))
+		if err != nil {
+			continue
+		}
+		for line := range strings.Lines(string(status)) {
+			var kb uint64
+			key, value, _ := strings.Cut(line, ":")
+			if _, err := fmt.Sscan(value, &kb); err != nil {
+				continue
+			}
+			switch key {
+			case "RssAnon", "RssShmem":
+				own[program] += kb << 10
+			case "RssFile":
+				shared[program] = max(shared[program], kb<<10)
+			}
+		}
+	}
+	for program, bytes := range shared {
+		own[program] += bytes
+	}
+	return own
+}

@@ -1,7 +1,9 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/podman/podmantest"
+	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -109,6 +112,23 @@ func TestCompletedIsKept(t *testing.T) {
 	}
 	if n := b.podman.Calls(podmantest.OpCreate); n != 1 {
 		t.Errorf("%d containers were made", n)
+	}
+}
+
+// TestExitRecordOnAFullDisk is written as soon as there is room, though nothing has ended since.
+func TestExitRecordOnAFullDisk(t *testing.T) {
+	t.Parallel()
+	full := errors.New("no room")
+	disk, err := cache.New(cache.Options{Dir: t.TempDir(), Full: func() error { return full }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	a := &Agent{opts: Options{Cache: disk, Logger: slog.New(slog.DiscardHandler)}, exitRecords: exitRecords{kept: map[string][]string{}}}
+	a.saveExitRecord(completedName, []string{"job"})
+	full = nil
+	a.saveExitRecord(completedName, []string{"job"})
+	if kept := a.loadExitRecords(completedName); !slices.Equal(kept, []string{"job"}) {
+		t.Errorf("kept are %v", kept)
 	}
 }
 

@@ -136,13 +136,15 @@ func (a *Agent) dial(ctx context.Context, master string) (link Uplink, own strin
 	news := false
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		select {
-		case <-a.wake.connect:
-			if news = !slices.Equal(known, a.masters()); news {
-				cancel()
+		for !news {
+			select {
+			case <-a.wake.connect:
+				news = !slices.Equal(known, a.masters())
+			case <-ctx.Done():
+				return
 			}
-		case <-ctx.Done():
 		}
+		cancel()
 	})
 	link, own, err = a.opts.Connect(ctx, master)
 	cancel()
@@ -196,11 +198,14 @@ func (a *Agent) session(ctx context.Context, master string) error {
 			return ctx.Err()
 		}
 	})
-	g.Go(func() error { return s.heartbeats(ctx) })
-	g.Go(func() error { return s.confirmMaster(ctx) })
-	g.Go(func() error { return s.reports(ctx) })
-	g.Go(func() error { return s.plans(ctx) })
-	g.Go(func() error { return s.history(ctx) })
+	for _, loop := range []func(context.Context) error{s.heartbeats, s.confirmMaster, s.reports, s.plans, s.history} {
+		g.Go(func() error {
+			if err := s.ready(ctx); err != nil {
+				return err
+			}
+			return loop(ctx)
+		})
+	}
 	err = g.Wait()
 	if cause := context.Cause(ctx); errors.Is(cause, errDoubt) {
 		err = cause
@@ -223,7 +228,7 @@ func (a *Agent) hello(own string) workload.Hello {
 	i := a.opts.Identity
 	return workload.Hello{
 		Node: i.ID, Instance: i.Instance, MachineID: i.MachineID, IP: own, GossipPort: i.GossipPort, APIPort: i.APIPort,
-		Version: i.Version, Format: topology.Format, AppliedRevision: a.applied(), Time: a.opts.Now(), Epoch: a.Epoch(),
+		Version: i.Version, Format: topology.Format, AppliedRevision: a.inForce().Revision, Time: a.opts.Now(), Epoch: a.Epoch(),
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/runtest"
 	"piccolo.io/piccolo/node/stream"
 	"piccolo.io/piccolo/node/workload"
@@ -218,7 +219,7 @@ func (l *fakeLink) Close() error {
 	return nil
 }
 
-// record sends a notice down the newest session.
+// tell sends a notice down the newest session.
 func (m *fakeMaster) tell(n workload.Notice) {
 	m.mu.Lock()
 	notices := m.notices
@@ -290,9 +291,9 @@ func newBoard(t testing.TB, change func(*Options)) *board {
 		setView:    func(workload.View) { b.edit(func() { b.views++ }) },
 	}
 	b.opts = Options{
-		Identity: Identity{ID: "n-1", Name: "kitchen", ClusterID: "c-1", Role: topology.RoleSub, GossipPort: 7946, Version: "v1", MachineID: "m-1", Instance: "run-1", DataDir: b.dir},
+		Identity: Identity{ID: "n-1", Name: "kitchen", ClusterID: "c-1", GossipPort: 7946, Version: "v1", MachineID: "m-1", Instance: "run-1", DataDir: b.dir},
 		Masters:  []string{"10.0.0.1:7443"}, Connect: b.master.connect, Podman: containers, Checker: b.checker,
-		Cache: b.disk, DeviceDir: filepath.Join(b.dir, "dev"), Node: b.node, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Cache: b.disk, DeviceDir: filepath.Join(b.dir, "dev"), Node: b.node, Files: noFiles{}, Settle: func(context.Context) error { return nil }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	}
 	if change != nil {
 		change(&b.opts)
@@ -400,3 +401,8 @@ func view(masters ...string) workload.View {
 }
 
 var errRefusedDial = errors.New("connect: connection refused")
+
+// noFiles has no secrets or configs.
+type noFiles struct{ runner.Files }
+
+func (noFiles) Provide(context.Context, workload.Instance) error { return nil }

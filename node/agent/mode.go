@@ -1,9 +1,17 @@
 package agent
 
 import (
-	"fmt"
+	"context"
+	"errors"
+	"log/slog"
 	"slices"
 	"strings"
+	"time"
+	"unicode"
+
+	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // Mode is how the agent stands with the masters. It decides what the node says
@@ -23,11 +31,6 @@ const (
 	// ModeRemoved: the cluster has removed this node.
 	ModeRemoved Mode = "Removed"
 )
-
-// Modes lists all of them, the best first.
-func Modes() []Mode {
-	return []Mode{ModeOnline, ModeCatchingUp, ModeSuspect, ModeOffline, ModeRemoved}
-}
 
 // Attached reports whether a session with a master is open.
 func (m Mode) Attached() bool { return m == ModeOnline || m == ModeCatchingUp || m == ModeSuspect }
@@ -49,11 +52,6 @@ const (
 	// SignalRemoved: a master says that the cluster has removed this node.
 	SignalRemoved Signal = "removed"
 )
-
-// Signals lists all of them.
-func Signals() []Signal {
-	return []Signal{SignalAttached, SignalDoubted, SignalAssured, SignalLost, SignalCaughtUp, SignalRemoved}
-}
 
 // Transition is one line of the table: from a mode, by a signal, to a mode.
 type Transition struct {
@@ -101,36 +99,16 @@ func (m Mode) After(s Signal, waiting bool) Mode {
 type Operation string
 
 const (
-	// OperationRun: run the newest plan.
-	OperationRun Operation = "run"
-	// OperationLook: status, ps, logs, stats and check, on the machine itself.
-	OperationLook Operation = "look"
-	// OperationAct: restart, stop and start this node's own instances, and run
-	// commands in them, on the machine itself.
-	OperationAct Operation = "act"
-	// OperationReport: tell a master how the node is now.
-	OperationReport Operation = "report"
 	// OperationHistory: send a master what happened before. A connection that is
 	// doubted carries nothing that can wait.
 	OperationHistory Operation = "history"
-	// OperationChange: ask a master for what changes plans.
-	OperationChange Operation = "change"
 	// OperationNeighbour: take a newer plan from a node that is no master.
 	OperationNeighbour Operation = "neighbour"
 )
 
-// Operations lists all of them.
-func Operations() []Operation {
-	return []Operation{OperationRun, OperationLook, OperationAct, OperationReport, OperationHistory, OperationChange, OperationNeighbour}
-}
-
 // Allows reports whether the node does an operation in this mode.
 func (m Mode) Allows(op Operation) bool {
 	switch op {
-	case OperationRun, OperationLook, OperationAct:
-		return slices.Contains(Modes(), m)
-	case OperationReport, OperationChange:
-		return m.Attached()
 	case OperationHistory:
 		return m == ModeOnline || m == ModeCatchingUp
 	case OperationNeighbour:
@@ -139,37 +117,139 @@ func (m Mode) Allows(op Operation) bool {
 	return false
 }
 
-// Diagram renders the table as a Mermaid state diagram, for the documents.
-func Diagram() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "stateDiagram-v2\n    [*] --> %s\n", ModeOffline)
-	for _, t := range Transitions() {
-		fmt.Fprintf(&b, "    %s --> %s: %s\n", t.From, t.To, t.Signal)
-		if t.Waiting != "" {
-			fmt.Fprintf(&b, "    %s --> %s: %s while something waits\n", t.From, t.Waiting, t.Signal)
-		}
+// maxTold bounds how many kinds of reasons are said while the mode stays.
+const maxTold = 8
+
+// applySignal changes the mode as the table says; an unchanged one keeps its time.
+// master is who gave an attached, why the reason for a lost or a removed. A mode
+// and each kind of reason for it are said once: an agent that cannot attach tries
+// every second or two, for months perhaps. A doubt is over in less than a second,
+// one way or the other, and is not said at all: on a bad link there are many.
+func (a *Agent) applySignal(s Signal, master string, why error) {
+	waits := a.unsent() > 0
+	a.mu.Lock()
+	before := a.status.Mode
+	mode := before.After(s, waits)
+	if mode == before && !(s == SignalLost && mode == ModeOffline) {
+		a.mu.Unlock()
+		return
 	}
-	return b.String()
+	a.setMode(s, mode, master, why)
+	st, news := a.status, false
+	first := len(a.loggedReasons) == 0
+	if mode != ModeSuspect && s != SignalAssured {
+		news = a.isNewReason(st.Reason)
+	}
+	a.mu.Unlock()
+	if mode != before {
+		wake.Up(a.wake.silence)
+	}
+	if news {
+		a.logMode(st, first, why)
+	}
 }
 
-// Allowed renders what each mode allows as a Markdown table, for the documents.
-func Allowed() string {
-	var b strings.Builder
-	b.WriteString("|")
-	for _, m := range Modes() {
-		fmt.Fprintf(&b, " | `%s`", m)
+// setMode notes the mode and what goes with it. The caller holds mu.
+func (a *Agent) setMode(s Signal, mode Mode, master string, why error) {
+	st, now := &a.status, a.moment()
+	calm := mode == ModeOnline || mode == ModeCatchingUp
+	switch {
+	case s == SignalAttached:
+		a.attached, a.since, st.Master = now, now, master
+	case calm:
+		a.since = a.attached
+	case st.Mode != mode:
+		a.since = now
 	}
-	b.WriteString(" |\n|" + strings.Repeat("---|", len(Modes())+1) + "\n")
-	for _, op := range Operations() {
-		fmt.Fprintf(&b, "| %s", op)
-		for _, m := range Modes() {
-			word := "–"
-			if m.Allows(op) {
-				word = "yes"
-			}
-			fmt.Fprintf(&b, " | %s", word)
+	if st.Mode != mode && mode != ModeSuspect && s != SignalAssured {
+		a.loggedReasons = map[string]bool{}
+	}
+	st.Mode, st.Reason = mode, ""
+	if !mode.Attached() {
+		st.Master = ""
+	}
+	switch {
+	case why != nil:
+		st.Reason = why.Error()
+	case mode == ModeSuspect:
+		st.Reason = "the master is being asked whether it still answers"
+	}
+}
+
+// moment is when something happened, for people.
+type moment struct {
+	// at is the time by the node's clock, which may be set meanwhile.
+	at time.Time
+	// up is the same by the clock that counts suspend and that nobody sets; 0 where
+	// it was before this run of the machine.
+	up time.Duration
+}
+
+// clockStep is how much further than the time that has passed the node's clock has
+// moved when it counts as set.
+const clockStep = time.Second
+
+func (a *Agent) moment() moment { return moment{at: a.opts.Now(), up: a.opts.Clock.Now()} }
+
+// redated is m by what the node's clock says now.
+func (a *Agent) redated(m moment) moment {
+	now := a.moment()
+	if at := now.at.Add(m.up - now.up); m.up != 0 && at.Sub(m.at).Abs() > clockStep {
+		m.at = at
+	}
+	return m
+}
+
+// logMode tells of a mode or of another reason for it; first: of the mode itself.
+func (a *Agent) logMode(st Status, first bool, why error) {
+	is := "agent is "
+	if !first {
+		is = "agent is still "
+	}
+	level, attrs := slog.LevelInfo, []any{"master", st.Master, "reason", st.Reason}
+	switch {
+	case errors.Is(why, topology.ErrIdentityInUse):
+		level = slog.LevelError
+		attrs = append(attrs, "hint", "`piccolo status` here says what to do")
+	case st.Mode == ModeOffline:
+		level = slog.LevelWarn
+	}
+	a.opts.Logger.Log(context.Background(), level, is+string(st.Mode), attrs...)
+	if st.Mode == ModeCatchingUp {
+		return // that it is attached is told when it has caught up: each entry costs flash
+	}
+	reason := st.Reason
+	if st.Mode.Attached() {
+		reason = "attached to " + st.Master
+	}
+	a.event("Mode", workload.SeverityInfo, string(st.Mode)+": "+reason)
+}
+
+// isNewReason notes a reason and reports whether its kind is new in this mode. The
+// caller holds mu.
+func (a *Agent) isNewReason(reason string) bool {
+	kind := kindOf(reason)
+	if a.loggedReasons[kind] || len(a.loggedReasons) == maxTold {
+		return false
+	}
+	a.loggedReasons[kind] = true
+	return true
+}
+
+// kindOf is a reason without its figures: ports and times differ each time.
+func kindOf(reason string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsDigit(r) {
+			return -1
 		}
-		b.WriteString(" |\n")
-	}
-	return b.String()
+		return r
+	}, reason)
+}
+
+// heard notes that a master has just said something.
+func (a *Agent) heard() {
+	at := a.moment()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.heardLast = at
 }

@@ -10,7 +10,31 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"piccolo.io/piccolo/store/outbox"
 )
+
+// allModes has them, the best first.
+func allModes() []Mode {
+	return []Mode{ModeOnline, ModeCatchingUp, ModeSuspect, ModeOffline, ModeRemoved}
+}
+
+func allSignals() []Signal {
+	return []Signal{SignalAttached, SignalDoubted, SignalAssured, SignalLost, SignalCaughtUp, SignalRemoved}
+}
+
+// diagram renders the table as a Mermaid state diagram, for the documents.
+func diagram() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "stateDiagram-v2\n    [*] --> %s\n", ModeOffline)
+	for _, t := range Transitions() {
+		fmt.Fprintf(&b, "    %s --> %s: %s\n", t.From, t.To, t.Signal)
+		if t.Waiting != "" {
+			fmt.Fprintf(&b, "    %s --> %s: %s while something waits\n", t.From, t.Waiting, t.Signal)
+		}
+	}
+	return b.String()
+}
 
 func TestModes(t *testing.T) {
 	t.Parallel()
@@ -49,7 +73,7 @@ func TestAnyCourseOfModes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		mode, attached, doubted, removed := ModeOffline, false, false, false
 		for range rapid.IntRange(1, 50).Draw(t, "signals") {
-			s, waits := rapid.SampledFrom(Signals()).Draw(t, "signal"), rapid.Bool().Draw(t, "waits")
+			s, waits := rapid.SampledFrom(allSignals()).Draw(t, "signal"), rapid.Bool().Draw(t, "waits")
 			before := mode
 			mode = mode.After(s, waits)
 			switch s {
@@ -79,33 +103,37 @@ func TestAnyCourseOfModes(t *testing.T) {
 			case mode == ModeCatchingUp && before != mode && !waits:
 				t.Fatal(said + ": nothing waited")
 			}
-			if !mode.Allows(OperationRun) || !mode.Allows(OperationLook) || !mode.Allows(OperationAct) {
-				t.Fatal(said + ": what is on the board does not depend on masters")
-			}
 		}
 	})
 }
 
-// TestAllows: each pair is decided, and an unknown mode or operation is none.
+// TestAllows: each pair is decided and documented, and an unknown mode or operation is none.
 func TestAllows(t *testing.T) {
 	t.Parallel()
-	for op, want := range map[Operation]string{
-		OperationRun: "Online CatchingUp Suspect Offline Removed", OperationLook: "Online CatchingUp Suspect Offline Removed",
-		OperationAct: "Online CatchingUp Suspect Offline Removed", OperationReport: "Online CatchingUp Suspect",
-		OperationHistory: "Online CatchingUp", OperationChange: "Online CatchingUp Suspect", OperationNeighbour: "Offline",
-	} {
+	b, err := os.ReadFile("../../docs/dev/offline.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for op, want := range map[Operation]string{OperationHistory: "Online CatchingUp", OperationNeighbour: "Offline"} {
 		var allowed []string
-		for _, m := range Modes() {
+		row := "\n| " + string(op)
+		for _, m := range allModes() {
+			word := " | –"
 			if m.Allows(op) {
 				allowed = append(allowed, string(m))
+				word = " | yes"
 			}
+			row += word
 		}
 		if got := strings.Join(allowed, " "); got != want {
 			t.Errorf("%s is allowed in %s, want %s", op, got, want)
 		}
+		if !strings.Contains(string(b), row+" |\n") {
+			t.Errorf("docs/dev/offline.md lacks the row %s |", row)
+		}
 	}
-	if len(Operations()) != 7 || Mode("x").Allows(OperationRun) || ModeOnline.Allows("x") {
-		t.Error("an operation is missing, or an unknown one is allowed")
+	if Mode("x").Allows(OperationHistory) || ModeOnline.Allows("x") {
+		t.Error("an unknown mode or operation is allowed")
 	}
 }
 
@@ -117,18 +145,15 @@ func TestModesDocumentation(t *testing.T) {
 		t.Fatal(err)
 	}
 	page := string(b)
-	if !strings.Contains(page, "```mermaid\n"+Diagram()+"```\n") {
-		t.Errorf("the diagram of docs/dev/offline.md is not the table's; put this in:\n```mermaid\n%s```", Diagram())
+	if !strings.Contains(page, "```mermaid\n"+diagram()+"```\n") {
+		t.Errorf("the diagram of docs/dev/offline.md is not the table's; put this in:\n```mermaid\n%s```", diagram())
 	}
-	if !strings.Contains(page, Allowed()) {
-		t.Errorf("what docs/dev/offline.md says of what is allowed is not the table's; put this in:\n%s", Allowed())
-	}
-	for _, m := range Modes() {
+	for _, m := range allModes() {
 		if !strings.Contains(page, "| `"+string(m)+"` | ") {
 			t.Errorf("mode %s has no row", m)
 		}
 	}
-	for _, s := range Signals() {
+	for _, s := range allSignals() {
 		if !strings.Contains(page, "| "+string(s)+" | ") {
 			t.Errorf("signal %s has no row", s)
 		}
@@ -139,12 +164,11 @@ func TestModesDocumentation(t *testing.T) {
 // changes neither that nor since when the node is attached.
 func TestCatchingUp(t *testing.T) {
 	t.Parallel()
-	var waiting atomic.Int64
-	waiting.Store(37)
-	b := newBoard(t, func(o *Options) { o.Waiting = func() int { return int(waiting.Load()) } })
+	b := newBoard(t, remembering(t, &outbox.Moment{Trusted: true}))
+	b.master.historyErr = errors.New("the disk is full")
 	b.online(ModeCatchingUp)
 	s := b.Status()
-	if s.Waiting != 37 || s.Master != "10.0.0.1:7443" || s.Reason != "" {
+	if s.Waiting == 0 || s.Master != "10.0.0.1:7443" || s.Reason != "" {
 		t.Errorf("%+v", s)
 	}
 	since := s.Since
@@ -158,10 +182,9 @@ func TestCatchingUp(t *testing.T) {
 	b.master.edit(func(m *fakeMaster) { m.hang = nil })
 	close(hang)
 	b.waitMode(ModeCatchingUp)
-	b.CaughtUp()
-	waiting.Store(0)
+	b.master.edit(func(m *fakeMaster) { m.historyErr = nil })
 	b.waitMode(ModeOnline)
-	if s := b.Status(); !s.Since.Equal(since) || s.Waiting != 0 || s.Reason != "" {
+	if s := b.Status(); !s.Since.Equal(since) || s.Reason != "" {
 		t.Errorf("since %s, %+v", since, s)
 	}
 }

@@ -137,7 +137,7 @@ func (w *modelWorld) offer(epoch workload.Epoch, p workload.Plan) error {
 	}
 	offered(true)
 	defer offered(false)
-	return w.run.AcceptFromNeighbour("roof", epoch, p, w.run.opts.Now())
+	return w.run.AcceptFromNeighbour(epoch, p, w.run.opts.Now())
 }
 
 // undoes reports whether a plan undoes silently what the obeyed one has: the masters

@@ -129,7 +129,8 @@ func (w *modelWorld) unlink(l *modelLink) {
 func (w *modelWorld) newFiles(r *modelRun) *files.Files {
 	return files.New(files.Options{
 		Dir: w.ram, Node: "n-1", Kept: w.vault(), Tell: func(string, string) {}, Logger: slog.New(slog.DiscardHandler), Containers: w.engine.instances,
-		Older: func() bool { return r.Status().PlanTrouble != "" },
+		Older:      func() bool { return r.Status().PlanTrouble != "" },
+		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
 		Master: func() files.Master {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -141,7 +142,7 @@ func (w *modelWorld) newFiles(r *modelRun) *files.Files {
 	})
 }
 
-func (w *modelWorld) vault() *sealedfiles.Vault {
+func (w *modelWorld) vault() *sealedfiles.Store {
 	v, err := sealedfiles.Open(sealedfiles.Options{Dir: filepath.Join(w.dir, "sealed"), Key: make([]byte, sealedfiles.KeyBytes), MaxBytes: workload.MaxFileBytes})
 	if err != nil {
 		w.t.Fatal(err)

@@ -176,7 +176,7 @@ func (c modelClient) Watch(ctx context.Context, deliver func(podman.Snapshot)) {
 	}
 }
 
-func (c modelClient) Stats(context.Context, ...string) ([]podman.Usage, error) { return nil, nil }
+func (c modelClient) Stats(context.Context) ([]podman.Usage, error) { return nil, nil }
 
 func (c modelClient) Inspect(ctx context.Context, id string) (podman.Container, error) {
 	err := c.call(ctx, modelCall)

@@ -19,7 +19,6 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/store/outbox"
-	"piccolo.io/piccolo/topology"
 )
 
 // modelWorld is a board, its masters, and what must be true of them.
@@ -153,12 +152,12 @@ func (w *modelWorld) start() {
 		w.t.Fatal(err)
 	}
 	o := Options{
-		Identity: Identity{ID: "n-1", Name: "kitchen", ClusterID: "c-1", Role: topology.RoleSub, GossipPort: 7946, Version: "v1", MachineID: "m-1", Instance: "run", DataDir: w.dir},
+		Identity: Identity{ID: "n-1", Name: "kitchen", ClusterID: "c-1", GossipPort: 7946, Version: "v1", MachineID: "m-1", Instance: "run", DataDir: w.dir},
 		Masters:  []string{"10.0.0.1:7443", "10.0.0.3:7443"}, Connect: func(ctx context.Context, address string) (Uplink, string, error) {
 			return w.connect(ctx, gone, address)
 		},
 		Podman: modelClient{modelEngine: w.engine, gone: gone}, Checker: &checker{}, Cache: disk, DeviceDir: filepath.Join(w.dir, "dev"),
-		Files: r.files,
+		Files: r.files, Settle: func(context.Context) error { return nil },
 		Node: &testNode{setView: func(workload.View) { r.files.Wake() }, apply: func(p workload.Plan) error {
 			return errors.Join(r.files.Obey(p.Instances, p.Network.Hosts()), w.apply(gone, p))
 		}, saveEpoch: func(e workload.Epoch) error {

@@ -103,7 +103,7 @@ func TestPlanOfANeighbour(t *testing.T) {
 	b := newBoard(t, nil)
 	b.online()
 	first := workload.FirstEpoch()
-	if err := b.AcceptFromNeighbour("porch", first, *plan(9, "warn"), time.Now()); !errors.Is(err, ErrNotNewer) {
+	if err := b.AcceptFromNeighbour(first, *plan(9, "warn"), time.Now()); !errors.Is(err, ErrNotNewer) {
 		t.Errorf("with a master: %v", err)
 	}
 	b.master.edit(func(m *fakeMaster) { m.down = errors.New("cut"); m.cut(errors.New("cut")) })
@@ -114,16 +114,16 @@ func TestPlanOfANeighbour(t *testing.T) {
 	foreign := *plan(12, "warn")
 	foreign.Node = "n-2"
 	for what, err := range map[string]error{
-		"an older one":   b.AcceptFromNeighbour("porch", first, *plan(2, "warn"), time.Now()),
-		"the same":       b.AcceptFromNeighbour("porch", first, *plan(3, "warn"), time.Now()),
-		"another node's": b.AcceptFromNeighbour("porch", first, foreign, time.Now()),
+		"an older one":   b.AcceptFromNeighbour(first, *plan(2, "warn"), time.Now()),
+		"the same":       b.AcceptFromNeighbour(first, *plan(3, "warn"), time.Now()),
+		"another node's": b.AcceptFromNeighbour(first, foreign, time.Now()),
 	} {
-		if err == nil || b.applied() != 3 {
+		if err == nil || b.Status().PlanRevision != 3 {
 			t.Errorf("%s is obeyed: %v", what, err)
 		}
 	}
 	signed := time.Now().Add(-time.Minute)
-	if err := b.AcceptFromNeighbour("porch", first, *plan(9, "warn"), signed); err != nil || b.kept().Revision != 9 {
+	if err := b.AcceptFromNeighbour(first, *plan(9, "warn"), signed); err != nil || b.kept().Revision != 9 {
 		t.Errorf("a newer one: %v; on the disk is %d", err, b.kept().Revision)
 	}
 	b.mu.Lock()
@@ -146,16 +146,16 @@ func TestNeighbourOfAnotherHistory(t *testing.T) {
 	b.online()
 	b.master.edit(func(m *fakeMaster) { m.down = errors.New("cut"); m.cut(errors.New("cut")) })
 	b.waitMode(ModeOffline)
-	if err := b.AcceptFromNeighbour("porch", restored(), *running(1060, "shop-web-1-old"), time.Now()); !errors.Is(err, topology.ErrSuperseded) || b.applied() != 71 {
+	if err := b.AcceptFromNeighbour(restored(), *running(1060, "shop-web-1-old"), time.Now()); !errors.Is(err, topology.ErrSuperseded) || b.Status().PlanRevision != 71 {
 		t.Errorf("what it knows is undone: %v", err)
 	}
 	if b.Epoch().Known().Number != 1 {
 		t.Error("an epoch is believed whose plan is not")
 	}
-	if err := b.AcceptFromNeighbour("porch", restored(), *running(1070, "shop-web-1-new"), time.Now()); err != nil || b.applied() != 1070 || b.Epoch().Number != 2 {
-		t.Errorf("the same work in a newer epoch: %v, plan %d, epoch %d", err, b.applied(), b.Epoch().Number)
+	if err := b.AcceptFromNeighbour(restored(), *running(1070, "shop-web-1-new"), time.Now()); err != nil || b.Status().PlanRevision != 1070 || b.Epoch().Number != 2 {
+		t.Errorf("the same work in a newer epoch: %v, plan %d, epoch %d", err, b.Status().PlanRevision, b.Epoch().Number)
 	}
-	if err := b.AcceptFromNeighbour("porch", workload.FirstEpoch(), *running(1080, "shop-web-1-new"), time.Now()); !errors.Is(err, topology.ErrSuperseded) {
+	if err := b.AcceptFromNeighbour(workload.FirstEpoch(), *running(1080, "shop-web-1-new"), time.Now()); !errors.Is(err, topology.ErrSuperseded) {
 		t.Errorf("an epoch that is over: %v", err)
 	}
 }

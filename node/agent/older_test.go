@@ -58,7 +58,7 @@ func TestNeighbourOfADamagedPlan(t *testing.T) {
 	b.waitLeft()
 	older := running(5, "shop-web-1")
 	older.Role = topology.RoleMaster
-	if err := b.AcceptFromNeighbour("porch", workload.FirstEpoch(), *older, time.Now()); err != nil {
+	if err := b.AcceptFromNeighbour(workload.FirstEpoch(), *older, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
@@ -108,7 +108,7 @@ func TestRefusedAfterDamage(t *testing.T) {
 			stop := b.start()
 			<-b.work.Looked()
 			b.edit(func() { b.refuse = errors.New("cannot do that") })
-			if err := b.AcceptFromNeighbour("porch", workload.FirstEpoch(), *plan(4, "info"), time.Now()); err == nil {
+			if err := b.AcceptFromNeighbour(workload.FirstEpoch(), *plan(4, "info"), time.Now()); err == nil {
 				t.Error("it is obeyed")
 			}
 			b.edit(func() { b.refuse = nil })

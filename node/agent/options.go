@@ -29,12 +29,11 @@ type Options struct {
 	// PodmanRoot is where Podman keeps images and containers, for what is written to
 	// its disk. Default: nowhere else than the daemon writes.
 	PodmanRoot string
-	// Streams reach into the containers. Without it whoever asks is refused.
+	// Streams reach into the containers.
 	Streams Streams
 	Checker Checker
 	Cache   *cache.Cache
-	// Files of secrets and configs for the plan's instances. Default: there are
-	// none.
+	// Files of secrets and configs for the plan's instances.
 	Files runner.Files
 	// Volumes is the directory in which Podman keeps named volumes. Default: nobody looks
 	// whether the files that instances mount are there.
@@ -45,8 +44,7 @@ type Options struct {
 	// Guard ends exclusive containers when the daemon does not. Default: nobody
 	// does.
 	Guard runner.Guard
-	// Settle writes to the disk what Podman has made. Default: the kernel does, in its
-	// own time.
+	// Settle writes to the disk what Podman has made.
 	Settle func(ctx context.Context) error
 	// Clock that counts suspend. Default: the machine's.
 	Clock runner.Clock
@@ -63,9 +61,6 @@ type Options struct {
 	// what its entries are dated by. Default: nothing is kept.
 	Outbox *outbox.Outbox
 	Moment func() outbox.Moment
-	// Waiting counts what is to be sent to the masters and is not yet; see
-	// CaughtUp. It must not block. Default: nothing is.
-	Waiting func() int
 	// Now is the trusted clock. Default time.Now.
 	Now    func() time.Time
 	Logger *slog.Logger
@@ -74,10 +69,9 @@ type Options struct {
 // Identity is who the node is.
 type Identity struct {
 	ID, Name  string
-	Role      topology.Role
 	ClusterID string
 	// Advertise is the address of the node at the start; where it is empty, the
-	// one from which it reaches its master is told. See Agent.Readdress.
+	// one from which it reaches its master is told. See Agent.SetAddress.
 	Advertise string
 	// GossipPort and APIPort at which others reach it; APIPort is 0 on a sub.
 	GossipPort, APIPort int
@@ -96,12 +90,6 @@ type Identity struct {
 
 // complete fills in the defaults.
 func (o *Options) complete() {
-	if o.Waiting == nil {
-		o.Waiting = func() int { return 0 }
-	}
-	if o.Moment == nil {
-		o.Moment = func() outbox.Moment { return outbox.Moment{Up: o.Clock.Now(), At: o.Now()} }
-	}
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -114,4 +102,40 @@ func (o *Options) complete() {
 	if o.DeviceDir == "" {
 		o.DeviceDir = "/dev"
 	}
+}
+
+// Node is the rest of the node: it does what the masters say, and knows how the board is connected. Only Apply,
+// SaveEpoch, CheckAddress and Drain may block.
+type Node interface {
+	// Apply obeys a plan; an error keeps the one before.
+	Apply(p workload.Plan) error
+	// SaveEpoch is told a newer epoch before that counts. After an error it counts too, and each heartbeat tells it
+	// again.
+	SaveEpoch(e workload.Epoch) error
+	// SetView, SetKeyring and Removed tell what the masters say.
+	SetView(v workload.View)
+	SetKeyring(k workload.Keyring)
+	Removed(reason string)
+	// SetNewestPlan tells the newest revision of any other node's plan that the masters hold.
+	SetNewestPlan(revision int64)
+	// SetContainers is told all containers of the board when one has changed.
+	SetContainers(all []workload.Container)
+	// OnEvent is told in a few words what happened to the node: how it stands with the masters, and whether Podman
+	// answers.
+	OnEvent(kind, message string)
+	// ObserveTime is told the masters' time.
+	ObserveTime(t time.Time)
+	// HeldBackup is the backup that the node holds for the masters, nil for none. KeepBackup asks it to fetch and keep
+	// that of a revision of the store.
+	HeldBackup() *workload.Held
+	KeepBackup(revision int64)
+	// Subnets are those that the board is in or has a route to, LANs those that it has a working link to, and
+	// HeldAddresses the cluster's that it holds.
+	Subnets() []string
+	LANs() []string
+	HeldAddresses() []string
+	// CheckAddress refuses an address that is not on the board's LAN, or in use there.
+	CheckAddress(ctx context.Context, address string) error
+	// Drain returns when clients are led to others than an instance that is to go.
+	Drain(ctx context.Context, i workload.Instance)
 }

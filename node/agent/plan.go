@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
-
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -21,11 +19,6 @@ const (
 	planName = "plan"
 	viewName = "view"
 )
-
-// newRefusals is how long a plan that was refused waits for another attempt.
-func newRefusals() *backoff.ExponentialBackOff {
-	return &backoff.ExponentialBackOff{InitialInterval: 10 * time.Second, Multiplier: 2, MaxInterval: 10 * time.Minute}
-}
 
 // keptPlan is a plan as it lies on the disk.
 type keptPlan struct {
@@ -47,7 +40,7 @@ func (a *Agent) inForce() keptPlan {
 
 // loadPlan loads what the node kept. A damaged copy never keeps a node from
 // starting: it says so and goes on with the older copy, or with none.
-func (a *Agent) loadPlan() error {
+func (a *Agent) loadPlan() {
 	plan, err := cache.Load[keptPlan](a.opts.Cache, planName)
 	if err == nil {
 		err = plan.Value.Validate(a.opts.Identity.ID)
@@ -67,10 +60,9 @@ func (a *Agent) loadPlan() error {
 		if !errors.Is(err, cache.ErrNotFound) {
 			a.opts.Logger.Warn("the kept view of the cluster cannot be read", "error", err)
 		}
-		return nil
+		return
 	}
 	a.view, a.heardLast = view.Value, moment{at: view.Value.AsOf}
-	return nil
 }
 
 // planTrouble notes what is wrong with the kept plan; it stands until a master has
@@ -189,28 +181,19 @@ func (a *Agent) keepAndObey(p keptPlan) error {
 // obey has a plan obeyed. Where that may be older than the newest, what only the newest
 // had is left alone, and the node keeps the role that it has.
 func (a *Agent) obey(p keptPlan) error {
-	run := a.work.Obey
 	if p.Older {
-		p.Role, run = "", a.work.ObeyOlder
+		p.Role = ""
 	}
 	instances := p.OnNode()
 	err := runner.Validate(instances)
 	if err == nil {
 		err = a.opts.Node.Apply(p.Plan)
 	}
-	if err == nil {
-		err = run(instances)
-	}
 	if err != nil {
 		return fmt.Errorf("obey plan %d: %w", p.Revision, err)
 	}
+	a.work.Obey(instances, p.Older)
 	return nil
-}
-
-func (a *Agent) applied() int64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.plan.Revision
 }
 
 // interval between two heartbeats.
@@ -259,4 +242,117 @@ func membership(v workload.View) string {
 		fmt.Fprintln(&b, n.ID, n.Name, n.Role, n.Seat, n.IP, n.TunnelIP, n.GossipPort, n.APIPort, entering)
 	}
 	return b.String()
+}
+
+// ErrNotNewer: this node obeys a plan that is as new, or a master is there to ask.
+var ErrNotNewer = errors.New("nothing newer than what this node obeys")
+
+// AcceptFromNeighbour obeys a plan that a neighbour has kept for this node: of the epoch, and
+// genuine, as the caller has found; a master signed it at signed. It gives no lease. ErrNotNewer where there is
+// nothing to do; topology.ErrSuperseded for a plan of another history.
+//
+// Where the node's own newest plan is damaged, the neighbour's may be older than that:
+// what it does not have is left as it is until a master has spoken.
+//
+// A plan of a newer epoch is taken only where it undoes nothing that this node
+// knows: otherwise a master must say it, to whom the node can answer.
+func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signed time.Time) error {
+	a.taking.Lock()
+	defer a.taking.Unlock()
+	alone, own := a.Isolated(), a.inForce()
+	switch {
+	case !alone, p.Revision <= own.Revision:
+		return ErrNotNewer
+	case own.Contests(p, epoch.Gaps):
+		return fmt.Errorf("plan %d from a neighbour: %w: this node knows plan %d of a part of the history that it does not have", p.Revision, topology.ErrSuperseded, own.Revision)
+	}
+	if err := a.checkEpoch(epoch); err != nil {
+		return fmt.Errorf("plan %d from a neighbour: %w", p.Revision, err)
+	}
+	if now := a.opts.Now(); signed.After(now) { // this node's clock may be behind
+		signed = now
+	}
+	if !a.acceptKnownPlan(keptPlan{Plan: p, TakenAt: signed, Older: own.Older}) {
+		return fmt.Errorf("plan %d from a neighbour: %s", p.Revision, a.Status().ApplyError)
+	}
+	a.event("PlanFromNeighbour", workload.SeverityInfo, fmt.Sprintf("obeys plan %d, which a neighbour had for it; no master is reached", p.Revision))
+	return nil
+}
+
+// keepsOwnPlan reports whether this node keeps its own plan, and says so once. The
+// caller holds taking.
+func (a *Agent) keepsOwnPlan(p workload.Plan) bool {
+	a.mu.Lock()
+	own, before := a.plan, a.status.Contested
+	contested := own.Contests(p, a.epoch.Gaps)
+	a.agreed = contested && own.ExclusiveIn(p)
+	if contested {
+		a.newestPlan, a.status.Contested, a.status.ApplyError = p.Revision, p.Revision, ""
+	}
+	a.mu.Unlock()
+	if contested && before == 0 {
+		message := fmt.Sprintf("keeps plan %d: the masters do not know it any more, and by theirs (%d) other containers would run here; an administrator chooses", own.Revision, p.Revision)
+		a.opts.Logger.Warn("the masters' plan contests this node's", "consequence", message, "hint", "`piccolo node plan "+a.opts.Identity.Name+"` on a master")
+		a.event("PlanContested", workload.SeverityWarning, message)
+	}
+	return contested
+}
+
+// Isolated reports whether no master is reached, so that a neighbour's word counts.
+func (a *Agent) Isolated() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.status.Mode.Allows(OperationNeighbour)
+}
+
+// Epoch is the newest part of the cluster's history that the node has heard of.
+func (a *Agent) Epoch() workload.Epoch {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.epoch
+}
+
+// checkEpoch refuses a master of an earlier epoch than the node has heard of: what
+// it says may have been undone. A newer one is kept before it counts; on a disk that
+// does not take it the node follows it anyway, or no master could reach a node
+// whose disk is full.
+func (a *Agent) checkEpoch(theirs workload.Epoch) error {
+	mine := a.Epoch()
+	switch {
+	case theirs.Newer(mine):
+		if err := a.keepEpoch(theirs); err != nil {
+			a.opts.Logger.Warn("it is not written down yet that a newer epoch has begun; each heartbeat tries it again", "epoch", theirs, "error", err)
+		}
+		a.opts.Logger.Warn("a new epoch of the cluster's history has begun", "epoch", theirs.Number, "reason", theirs.Reason)
+		a.event("Epoch", workload.SeverityWarning, fmt.Sprintf("follows epoch %s of the cluster's history: %s", theirs, theirs.Reason))
+	case mine.Newer(theirs):
+		return fmt.Errorf("%w: this node has heard of epoch %s, the master is of epoch %s", topology.ErrSuperseded, mine, theirs)
+	case mine.Rival(theirs):
+		return fmt.Errorf("%w: this node follows another epoch %s than the master: they were begun by two masters that did not hear each other; `piccolo recover` on the one to keep decides", topology.ErrSuperseded, theirs)
+	}
+	return nil
+}
+
+// keepEpoch has the epoch written down, and follows it then even if that has failed.
+func (a *Agent) keepEpoch(e workload.Epoch) error {
+	err := a.opts.Node.SaveEpoch(e)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.epoch.Newer(e) {
+		a.epoch, a.epochUnkept = e, err != nil
+	}
+	return err
+}
+
+// retryEpoch has the epoch written down if that has failed before.
+func (a *Agent) retryEpoch() {
+	a.mu.Lock()
+	epoch, unkept := a.epoch, a.epochUnkept
+	a.mu.Unlock()
+	if !unkept {
+		return
+	}
+	if err := a.keepEpoch(epoch); err != nil {
+		a.opts.Logger.Debug("it is still not written down that a newer epoch has begun", "epoch", epoch, "error", err)
+	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -50,12 +49,11 @@ func (a *Agent) report() workload.Report {
 // time, so that no report says less than the node can know; a check that hangs
 // holds it up for at most callTimeout.
 func (a *Agent) awaitFirstLook(ctx context.Context) error {
-	patience := time.NewTimer(callTimeout)
-	defer patience.Stop()
+	patience := time.After(callTimeout)
 	for _, first := range []<-chan struct{}{a.watched.done, a.examined.done, a.work.Looked()} {
 		select {
 		case <-first:
-		case <-patience.C:
+		case <-patience:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -104,7 +102,14 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	a.mu.Unlock()
 	if toggled {
 		wake.Up(a.wake.check) // its finding should follow at once
-		a.event("Podman", podmanSeverity(s), podmanWord(s))
+		severity, message := workload.SeverityInfo, "answers again"
+		if down {
+			severity, message = workload.SeverityError, "does not answer"
+		}
+		if down && s.Err != nil {
+			message += ": " + s.Err.Error()
+		}
+		a.event("Podman", severity, message)
 	}
 	a.recordAlerts()
 	a.watched.mark()
@@ -117,23 +122,6 @@ func (a *Agent) publishContainers() {
 	a.telling.Lock()
 	defer a.telling.Unlock()
 	a.opts.Node.SetContainers(a.Containers())
-}
-
-func podmanSeverity(s podman.Snapshot) workload.Severity {
-	if s.Up {
-		return workload.SeverityInfo
-	}
-	return workload.SeverityError
-}
-
-func podmanWord(s podman.Snapshot) string {
-	switch {
-	case s.Up:
-		return "answers again"
-	case s.Err != nil:
-		return "does not answer: " + s.Err.Error()
-	}
-	return "does not answer"
 }
 
 // checkConditions runs the readiness checks from time to time and reports
@@ -168,7 +156,7 @@ func (a *Agent) checked(report readiness.Report) time.Duration {
 	if before.Has(topology.ReasonPodmanDown) {
 		a.conditions = a.conditions.With(topology.ReasonPodmanDown)
 	}
-	changed := before.String() != a.conditions.String() || !reflect.DeepEqual(checks(a.findings), checks(findings))
+	changed := before.String() != a.conditions.String() || !slices.Equal(checks(a.findings), checks(findings))
 	if changed {
 		a.findings = findings
 	}
@@ -347,4 +335,40 @@ func (a *Agent) Alerts() []workload.Alert {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.alerts()
+}
+
+// Instances is how the instances of the node's plan are, and those that are still
+// being removed, by their ids.
+func (a *Agent) Instances() []workload.InstanceStatus {
+	all := a.work.Statuses()
+	out := make([]workload.InstanceStatus, len(all))
+	for n, s := range all {
+		s.Node, s.NodeName = a.opts.Identity.ID, a.opts.Identity.Name
+		out[n] = s
+	}
+	return out
+}
+
+// Looked reports whether Podman has told of this node's containers, or that it does not answer:
+// until then Instances say less than the node can know.
+func (a *Agent) Looked() bool {
+	select {
+	case <-a.work.Looked():
+		return true
+	default:
+		return false
+	}
+}
+
+// maxReportedInstances bounds those of one report; the masters take no more.
+const maxReportedInstances = 500
+
+// reportedInstances are as many as a report may have.
+func (a *Agent) reportedInstances() []workload.InstanceStatus {
+	all := a.work.Statuses()
+	if len(all) > maxReportedInstances {
+		a.opts.Logger.Warn("too many instances to report", "instances", len(all), "reported", maxReportedInstances)
+		all = all[:maxReportedInstances]
+	}
+	return all
 }

@@ -243,7 +243,7 @@ func TestRefusedReportEndsNothing(t *testing.T) {
 	b.online()
 	sessions, sent := 0, 0
 	b.master.edit(func(m *fakeMaster) {
-		m.reportErr = fmt.Errorf("%w: too many containers", topology.ErrInvalid)
+		m.reportErr = topology.Invalidf("too many containers")
 		sessions, sent = len(m.hellos), len(m.reports)
 	})
 	for i := range 3 {

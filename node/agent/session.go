@@ -83,21 +83,14 @@ func (s *session) ready(ctx context.Context) error {
 
 // heartbeats sends a sign of life at once and then at the plan's interval.
 func (s *session) heartbeats(ctx context.Context) error {
-	if err := s.ready(ctx); err != nil {
-		return err
-	}
 	for {
 		if err := s.heartbeat(ctx, callTimeout); err != nil {
 			return err
 		}
-		timer := time.NewTimer(s.a.interval())
 		select {
-		case <-timer.C:
+		case <-time.After(s.a.interval()):
 		case <-s.a.wake.interval:
 		case <-ctx.Done():
-		}
-		timer.Stop()
-		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
@@ -106,9 +99,6 @@ func (s *session) heartbeats(ctx context.Context) error {
 // confirmMaster sends a sign of life of its own whenever the master is doubted: the
 // regular one may be on its way already, with all the time in the world.
 func (s *session) confirmMaster(ctx context.Context) error {
-	if err := s.ready(ctx); err != nil {
-		return err
-	}
 	for {
 		select {
 		case <-s.a.wake.doubt:
@@ -158,9 +148,6 @@ func (s *session) heartbeat(ctx context.Context, timeout time.Duration) error {
 // does not take for what is in it would not be taken a second time either: it
 // is said once, and the session goes on.
 func (s *session) reports(ctx context.Context) error {
-	if err := s.ready(ctx); err != nil {
-		return err
-	}
 	if err := s.a.awaitFirstLook(ctx); err != nil {
 		return err
 	}
@@ -186,9 +173,6 @@ func (s *session) reports(ctx context.Context) error {
 
 // plans fetches, obeys and confirms.
 func (s *session) plans(ctx context.Context) error {
-	if err := s.ready(ctx); err != nil {
-		return err
-	}
 	for {
 		if err := s.fetchPlan(ctx); err != nil {
 			return fmt.Errorf("fetch plan: %w", err)

@@ -13,23 +13,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestNew names what is missing.
-func TestNew(t *testing.T) {
-	t.Parallel()
-	b := newBoard(t, nil)
-	for field, drop := range map[string]func(*Options){
-		"Identity.ID": func(o *Options) { o.Identity.ID = "" }, "Connect": func(o *Options) { o.Connect = nil },
-		"Podman": func(o *Options) { o.Podman = nil }, "Checker": func(o *Options) { o.Checker = nil },
-		"Cache": func(o *Options) { o.Cache = nil }, "Node": func(o *Options) { o.Node = nil },
-	} {
-		o := b.opts
-		drop(&o)
-		if _, err := New(o); err == nil || !strings.Contains(err.Error(), field+" is missing") {
-			t.Errorf("without %s: %v", field, err)
-		}
-	}
-}
-
 func TestSession(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
@@ -185,6 +168,13 @@ func TestFoundFirst(t *testing.T) {
 			return b.master.connect(ctx, address)
 		}
 		dead++ // one is dialled at a time
+		b.Retry()
+		eventually(t, "it is heard that gossip sees one that is known already", func() string {
+			if len(b.wake.connect) > 0 {
+				return "nobody has listened"
+			}
+			return ""
+		})
 		e.Seek()
 		b.Retry()
 		<-ctx.Done()

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"piccolo.io/piccolo/node/stream"
 	"piccolo.io/piccolo/node/workload"
@@ -20,26 +21,11 @@ import (
 // included.
 const maxStreams = 16
 
-// Streams reach into the board's containers. Both calls end when ctx does.
+// Streams reach into the board's containers, as podman.Engine does.
 type Streams interface {
-	// Logs calls deliver for each line, one at a time and in order, until there is
-	// none any more, and returns the error of deliver where that has one.
-	Logs(ctx context.Context, r workload.LogRequest, deliver func(workload.LogLine) error) error
-	// Exec runs a command and returns its exit code after all its output is
-	// written. Without ExecRequest.Stdin nothing is read.
-	Exec(ctx context.Context, r workload.ExecRequest, t Terminal) (exitCode int, err error)
+	Logs(ctx context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error
+	Exec(ctx context.Context, id string, o podman.ExecOptions) (int, error)
 }
-
-// Terminal is what a command is connected to.
-type Terminal struct {
-	Stdin          io.Reader
-	Stdout, Stderr io.Writer
-	// Resize gives the sizes that a TTY takes on.
-	Resize <-chan Size
-}
-
-// Size of a terminal.
-type Size struct{ Rows, Cols uint16 }
 
 // OpenStream serves this machine's own operator, like a master that asks for a
 // stream. It lives until the wire is closed.
@@ -88,11 +74,9 @@ func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamReq
 		close(gone)
 	}
 	if err := c.End(end); err == nil {
-		timer := time.NewTimer(stream.EndTimeout)
-		defer timer.Stop()
 		select { // what was sent is to arrive
 		case <-c.Done():
-		case <-timer.C:
+		case <-time.After(stream.EndTimeout):
 		case <-ctx.Done():
 		}
 	}
@@ -110,8 +94,6 @@ func (a *Agent) answer(ctx context.Context, c *stream.Conn, r workload.StreamReq
 			return workload.StreamEnd{Fault: workload.FaultConflict, Message: err.Error()}
 		}
 		return workload.StreamEnd{}
-	case a.opts.Streams == nil:
-		return workload.StreamEnd{Fault: workload.FaultFailed, Message: "this node cannot reach into its containers"}
 	case err != nil:
 	case r.Logs != nil:
 		err = a.logs(ctx, c, *r.Logs)
@@ -140,13 +122,24 @@ func faultOf(err error) workload.Fault {
 
 // logs sends the lines of a container as JSON, one a line.
 func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest) error {
-	out := newBatch(func(b []byte) error { return c.Write(workload.PieceStdout, b) })
-	err := a.opts.Streams.Logs(ctx, r, func(l workload.LogLine) error {
-		if len(l.Text) > workload.MaxLogText {
-			l.Text = l.Text[:workload.MaxLogText] + "…"
+	o := podman.LogOptions{Follow: r.Follow, Tail: max(0, r.Tail), Since: r.Since, Until: r.Until}
+	if r.Tail == 0 { // for Podman that is all
+		if !r.Follow {
+			return nil
 		}
-		l.Text = strings.ToValidUTF8(l.Text, "\uFFFD")
-		b, err := json.Marshal(l)
+		if now := time.Now(); o.Since.Before(now) {
+			o.Since = now
+		}
+	}
+	out := newBatch(func(b []byte) error { return c.Write(workload.PieceStdout, b) })
+	err := a.opts.Streams.Logs(ctx, r.Container, o, func(l podman.LogLine) error {
+		if end := workload.MaxLogText; len(l.Text) > end {
+			for end > workload.MaxLogText-utf8.UTFMax && !utf8.RuneStart(l.Text[end]) { // not within a letter
+				end--
+			}
+			l.Text = l.Text[:end] + "…"
+		}
+		b, err := json.Marshal(workload.LogLine{Time: l.Time, Stream: string(l.Stream), Text: strings.ToValidUTF8(l.Text, "\uFFFD")})
 		if err != nil {
 			return err
 		}
@@ -158,7 +151,7 @@ func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest)
 // exec connects a command with the stream.
 func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest) (int, error) {
 	in, typed := io.Pipe()
-	sizes := make(chan Size, 1)
+	sizes := make(chan podman.Size, 1)
 	go func() { // ends with the stream
 		for {
 			p, err := c.Next()
@@ -176,13 +169,25 @@ func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest
 				case <-sizes: // only the newest counts
 				default:
 				}
-				sizes <- Size{p.Rows, p.Cols}
+				sizes <- podman.Size{Columns: p.Cols, Rows: p.Rows}
 			}
 		}
 	}()
 	defer func() { _ = in.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = in.CloseWithError(context.Canceled) })()
-	return a.opts.Streams.Exec(ctx, r, Terminal{Stdin: in, Stdout: c.Writer(workload.PieceStdout), Stderr: c.Writer(workload.PieceStderr), Resize: sizes})
+	o := podman.ExecOptions{
+		Command: r.Command, Env: map[string]string{}, User: r.User, WorkDir: r.WorkDir, TTY: r.TTY,
+		Stdout: c.Writer(workload.PieceStdout), Stderr: c.Writer(workload.PieceStderr),
+		Size: podman.Size{Columns: r.Cols, Rows: r.Rows}, Resize: sizes,
+	}
+	for _, v := range r.Env {
+		name, value, _ := strings.Cut(v, "=")
+		o.Env[name] = value
+	}
+	if r.Stdin {
+		o.Stdin = in
+	}
+	return a.opts.Streams.Exec(ctx, r.Container, o)
 }
 
 // batch gathers what is written while a send is under way, so that many short

@@ -21,7 +21,7 @@ func (talker) Logs(_ context.Context, id string, o podman.LogOptions, deliver fu
 	if id != "web" {
 		return fmt.Errorf("read the logs of container %s: %w", id, podman.ErrNotFound)
 	}
-	text := fmt.Sprintf("tail %d since %v \xff%s", o.Tail, !o.Since.IsZero(), strings.Repeat("x", workload.MaxLogText))
+	text := fmt.Sprintf("tail %d since %v \xff%s", o.Tail, !o.Since.IsZero(), strings.Repeat("€", workload.MaxLogText))
 	return deliver(podman.LogLine{Time: time.Unix(1, 0), Stream: podman.StreamErr, Text: text})
 }
 
@@ -70,7 +70,7 @@ func logs(container string, tail int, follow bool) workload.StreamRequest {
 
 // TestStreams asks a board for all that can be asked, as its operator does.
 func TestStreams(t *testing.T) {
-	b := newBoard(t, func(o *Options) { o.Streams = Containers{talker{}} })
+	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	b.start()
 	for name, x := range map[string]struct {
 		r    workload.StreamRequest
@@ -85,7 +85,7 @@ func TestStreams(t *testing.T) {
 		"a path":         {logs("../x", -1, false), "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
 		"no container":   {logs("nobody", -1, false), "", "", workload.StreamEnd{Fault: workload.FaultNotFound}},
 		"no lines":       {logs("web", 0, false), "", "", workload.StreamEnd{}},
-		"only new lines": {logs("web", 0, true), "tail 0 since true \uFFFDx", "", workload.StreamEnd{}},
+		"only new lines": {logs("web", 0, true), "tail 0 since true \uFFFD€", "", workload.StreamEnd{}},
 		"all lines":      {logs("web", -1, false), "tail 0 since false", "", workload.StreamEnd{}},
 		"few lines":      {logs("web", 7, false), "tail 7 since false", "", workload.StreamEnd{}},
 	} {
@@ -101,7 +101,7 @@ func TestStreams(t *testing.T) {
 		text := ""
 		if out.Len() > 0 {
 			var l workload.LogLine
-			if err := json.Unmarshal(out.Bytes(), &l); err != nil || l.Stream != "stderr" || len(l.Text) > workload.MaxLogText+8 {
+			if err := json.Unmarshal(out.Bytes(), &l); err != nil || l.Stream != "stderr" || len(l.Text) > workload.MaxLogText+8 || strings.Count(l.Text, "\uFFFD") > 1 {
 				t.Errorf("%s: %v, %.100s", name, err, &out)
 			}
 			text = l.Text
@@ -131,7 +131,7 @@ func must(w workload.Wire, err error) workload.Wire {
 
 // TestStreamsAreBounded, and end with whoever asked.
 func TestStreamsAreBounded(t *testing.T) {
-	b := newBoard(t, func(o *Options) { o.Streams = Containers{talker{}} })
+	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	b.start()
 	var open []*stream.Conn
 	for range maxStreams {
@@ -160,7 +160,7 @@ func TestStreamsAreBounded(t *testing.T) {
 
 // TestStreamOfASession is dialled when the master asks, and ends with the session.
 func TestStreamOfASession(t *testing.T) {
-	b := newBoard(t, func(o *Options) { o.Streams = Containers{talker{}} })
+	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	stop := b.online()
 	b.master.tell(workload.Notice{Open: &workload.Open{ID: 7, Request: exec("web", "ls")}})
 	b.master.tell(workload.Notice{Open: &workload.Open{ID: 8, Request: exec("web", "hang")}})

@@ -16,6 +16,9 @@ import (
 // approval.
 func advice(self SelfStatus, config topology.Config, nodes []topology.Node, instances []workload.InstanceStatus, now time.Time) []string {
 	var out []string
+	if self.ClockDoubt != "" && !self.Attached {
+		out = append(out, "This node's clock may be wrong: "+self.ClockDoubt+". Then certificates of others look invalid, and it reaches no master. `timedatectl set-ntp true` sets it, or `date -s` where there is no time server; then `systemctl restart piccolo`.")
+	}
 	switch {
 	case strings.Contains(self.ModeReason, topology.ErrIdentityInUse.Error()):
 		line := "Another machine uses this node's identity: switch off the one that is not to go on. The other is taken then by itself."

@@ -182,3 +182,16 @@ func TestAdviceAfterARestart(t *testing.T) {
 		t.Errorf("lost: %s", got)
 	}
 }
+
+// TestAdviceOfAWrongClock: who reaches nobody because of its clock is told so first.
+func TestAdviceOfAWrongClock(t *testing.T) {
+	f := newFake()
+	f.mode, f.clockDoubt = "Offline", "it is 3650 days ahead"
+	st, err := newService(t, f, false).Status(t.Context(), admin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(st.Advice) == 0 || !strings.Contains(st.Advice[0], "it is 3650 days ahead") || !strings.Contains(st.Advice[0], "timedatectl") {
+		t.Errorf("the advice is %q", st.Advice)
+	}
+}

@@ -122,10 +122,7 @@ func (s *Service) App(ctx context.Context, p auth.Principal, name string) (AppDe
 
 // Instances lists the instances of one app, or of all for "": on a sub its own.
 func (s *Service) Instances(ctx context.Context, p auth.Principal, app string) ([]workload.InstanceStatus, error) {
-	if err := auth.Authorize(p, auth.AppsRead, auth.Cluster()); err != nil {
-		return nil, Classify(err)
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayRead(ctx, p, auth.AppsRead); err != nil {
 		return nil, err
 	}
 	return s.Knowledge.Instances(app), nil
@@ -153,10 +150,16 @@ func (s *Service) Revisions(ctx context.Context, p auth.Principal, name string) 
 
 // Deploy makes app the wanted revision of its name.
 func (s *Service) Deploy(ctx context.Context, p auth.Principal, app workload.App) (_ Deployment, err error) {
+	return s.deploy(ctx, p, app, "")
+}
+
+// deploy is Deploy for an app that a parent cluster has given to this one.
+func (s *Service) deploy(ctx context.Context, p auth.Principal, app workload.App, parent string) (_ Deployment, err error) {
 	defer func() { s.audit(p, auth.AppsWrite, app.Name, err) }()
 	if app, err = s.deployable(p, app); err != nil {
 		return Deployment{}, err
 	}
+	app.Parent = parent
 	app, notes := s.AppRecords.Understandable(app)
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app))
 	app, changed, err := s.AppRecords.PutApp(ctx, app, p.String(), "deploy")
@@ -246,7 +249,7 @@ func (s *Service) deployable(p auth.Principal, app workload.App) (workload.App, 
 	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
 		return app, err
 	}
-	app.Revision, app.By, app.Reason = 0, "", ""
+	app.Revision, app.By, app.Reason, app.Parent = 0, "", "", ""
 	if err := app.Validate(); err != nil {
 		return app, Invalidf("deploy %s: %w", topology.Shorten(app.Name), err)
 	}
@@ -265,10 +268,7 @@ func (s *Service) deployment(app workload.App, changed bool) Deployment {
 // number, or 0 for the newest other one that was good. An app that is stopped stays so.
 func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, revision int) (_ Deployment, err error) {
 	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
-		return Deployment{}, err
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
 		return Deployment{}, err
 	}
 	if _, _, err := s.AppRecords.App(name); err != nil {
@@ -303,10 +303,7 @@ func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, r
 // rollback it is one of what runs. An app that is stopped stays so.
 func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, replicas map[string]int) (_ Deployment, err error) {
 	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
-		return Deployment{}, err
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
 		return Deployment{}, err
 	}
 	if len(replicas) == 0 {
@@ -358,10 +355,7 @@ func (s *Service) RemoveApp(ctx context.Context, p auth.Principal, name string) 
 	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
 		return err
 	}
-	if err = s.AppRecords.RemoveApp(ctx, name); err != nil {
-		return noApp(name, err)
-	}
-	return nil
+	return noApp(name, s.AppRecords.RemoveApp(ctx, name))
 }
 
 // StopApp stops all containers of an app and keeps them; StartApp undoes that.
@@ -384,19 +378,25 @@ func (s *Service) StopApp(ctx context.Context, p auth.Principal, name string, st
 
 // StartEmpty starts an app without what it had on nodes that were removed.
 func (s *Service) StartEmpty(ctx context.Context, p auth.Principal, name string) (Deployment, error) {
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
+	missed, err := s.startWithout(ctx, p, name)
+	if err != nil { // else StopApp records it
+		s.audit(p, auth.AppsWrite, name, err)
 		return Deployment{}, err
-	}
-	if _, _, err := s.AppRecords.App(name); err != nil {
-		return Deployment{}, noApp(name, err)
-	}
-	missed, err := s.AppRecords.StartWithout(ctx, name)
-	if err != nil {
-		return Deployment{}, classified(err)
 	}
 	d, err := s.StopApp(ctx, p, name, false)
 	d.Changed = d.Changed || missed
 	return d, err
+}
+
+func (s *Service) startWithout(ctx context.Context, p auth.Principal, name string) (missed bool, err error) {
+	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
+		return false, err
+	}
+	if _, _, err := s.AppRecords.App(name); err != nil {
+		return false, noApp(name, err)
+	}
+	missed, err = s.AppRecords.StartWithout(ctx, name)
+	return missed, classified(err)
 }
 
 // RestartApp recreates the containers of some services, as an update does; no
@@ -442,10 +442,7 @@ func (s *Service) RestartApp(ctx context.Context, p auth.Principal, name string,
 
 func (s *Service) edit(ctx context.Context, p auth.Principal, name string, edit func(*workload.AppRecord, workload.Rollout, workload.App) error) (d Deployment, err error) {
 	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
-		return d, err
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
 		return d, err
 	}
 	_, app, err := s.AppRecords.App(name)
@@ -474,6 +471,7 @@ func (s *Service) mayReadApps(ctx context.Context, p auth.Principal) error {
 	return s.fresh(ctx)
 }
 
+// noApp says which app is not there; nil for nil.
 func noApp(name string, err error) error {
 	if errors.Is(err, store.ErrNotFound) {
 		return NotFoundf("there is no app %q", topology.Shorten(name)).WithHint("`piccolo app ls` lists them")

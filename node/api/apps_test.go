@@ -115,3 +115,12 @@ func TestAppsOnASub(t *testing.T) {
 		}
 	}
 }
+
+// TestStartEmptyIsRecorded: who is refused is on record, as with every other change.
+func TestStartEmptyIsRecorded(t *testing.T) {
+	f := newFake()
+	_, err := newService(t, f, true).StartEmpty(t.Context(), auth.Node("n-sub", topology.RoleSub), "shop")
+	if kindOf(err) != api.KindDenied || len(f.audit) != 1 || f.audit[0].Outcome != "denied" {
+		t.Errorf("%v, recorded %+v", err, f.audit)
+	}
+}

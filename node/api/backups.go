@@ -22,7 +22,6 @@ type Backups interface {
 
 // Bundle is a backup that is ready to be written, once.
 type Bundle interface {
-	Manifest() backup.Manifest
 	Write(w io.Writer) (backup.Info, error)
 	Close() error
 }

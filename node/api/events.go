@@ -18,8 +18,8 @@ const MaxEvents = 1000
 
 // EventLog keeps the newest events as JSON.
 type EventLog interface {
-	// Events returns the newest ones, oldest first; all for a limit of 0.
-	Events(limit int) []json.RawMessage
+	// Events returns them, oldest first.
+	Events() []json.RawMessage
 }
 
 // EventQuery says which lines of the log are asked for.
@@ -51,14 +51,14 @@ func (s *Service) Events(ctx context.Context, p auth.Principal, log EventLog, q 
 		}
 	}
 	var out []Event
-	if s.Chronicle != nil {
+	if s.EventHistory != nil {
 		var err error
-		if out, err = s.Chronicle.Past(ctx, q.Node, q.Since, q.Limit); err != nil {
+		if out, err = s.EventHistory.Past(ctx, q.Node, q.Since, q.Limit); err != nil {
 			return nil, Classify(err)
 		}
 	}
 	told := Remember(out)
-	for _, text := range log.Events(0) {
+	for _, text := range log.Events() {
 		var e Event
 		if err := json.Unmarshal(text, &e); err != nil {
 			return nil, Classify(err)

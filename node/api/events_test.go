@@ -12,10 +12,10 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// chronicle is a history that tests write.
-type chronicle []api.Event
+// pastEvents is a history that tests write.
+type pastEvents []api.Event
 
-func (c chronicle) Past(_ context.Context, _ string, since time.Time, _ int) (out []api.Event, _ error) {
+func (c pastEvents) Past(_ context.Context, _ string, since time.Time, _ int) (out []api.Event, _ error) {
 	for _, e := range c {
 		if !e.At.Before(since) {
 			out = append(out, e)
@@ -28,7 +28,7 @@ func (c chronicle) Past(_ context.Context, _ string, since time.Time, _ int) (ou
 // once, and what has happened twice is there twice.
 func TestEventsMerged(t *testing.T) {
 	at := func(s int) time.Time { return time.Date(2026, 5, 4, 12, 0, s, 0, time.UTC) }
-	past := chronicle{
+	past := pastEvents{
 		{At: at(1), Kind: "Mode", Node: "roof", Message: "Offline", Sequence: 4},
 		{At: at(2), Kind: "NodeStatus", Node: "roof", Message: "Ready"},
 		{At: at(3), Kind: "NodeStatus", Node: "roof", Message: "Ready"},
@@ -48,7 +48,7 @@ func TestEventsMerged(t *testing.T) {
 		log = append(log, b)
 	}
 	s := newService(t, newFake(), true)
-	s.Chronicle = past
+	s.EventHistory = past
 	for q, want := range map[api.EventQuery]string{
 		{}:             "0App 1Mode 2NodeStatus 3NodeStatus 4NodeStatus",
 		{Limit: 2}:     "3NodeStatus 4NodeStatus",

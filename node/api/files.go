@@ -43,10 +43,7 @@ type FileChanged struct {
 
 // ListFiles lists the secrets or the configs, without what is in them.
 func (s *Service) ListFiles(ctx context.Context, p auth.Principal, kind workload.FileKind) ([]workload.File, error) {
-	if err := s.authorizeChange(p, auth.AppsRead); err != nil {
-		return nil, err
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayChange(ctx, p, auth.AppsRead); err != nil {
 		return nil, err
 	}
 	return s.FileStore.Files(kind), nil
@@ -54,17 +51,11 @@ func (s *Service) ListFiles(ctx context.Context, p auth.Principal, kind workload
 
 // ShowConfig returns a config with its content. A secret is never shown.
 func (s *Service) ShowConfig(ctx context.Context, p auth.Principal, name string) (workload.File, error) {
-	if err := s.authorizeChange(p, auth.AppsRead); err != nil {
-		return workload.File{}, err
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayChange(ctx, p, auth.AppsRead); err != nil {
 		return workload.File{}, err
 	}
 	f, err := s.FileStore.File(workload.KindConfig, name)
-	if err != nil {
-		return f, noFile(workload.KindConfig, name, err)
-	}
-	return f, nil
+	return f, noFile(workload.KindConfig, name, err)
 }
 
 // PutFile keeps a secret or a config. Services that use it are given the new
@@ -129,6 +120,9 @@ func (s *Service) mayPutFile(p auth.Principal, kind workload.FileKind, name stri
 	if err := workload.ValidateFileName(name); err != nil {
 		return Invalidf("keep %s: %w", kind, err)
 	}
+	if in.Content == nil {
+		return Invalidf("keep %s %s: the request has no content", kind, name).WithHint(`send {"content":"BASE64"}; "" is an empty one`)
+	}
 	if len(in.Content) > workload.MaxFileBytes {
 		return Invalidf("keep %s %s: it has %d bytes: at most %d are allowed", kind, name, len(in.Content), workload.MaxFileBytes)
 	}
@@ -146,10 +140,7 @@ func (s *Service) RemoveFile(ctx context.Context, p auth.Principal, kind workloa
 	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
 		return err
 	}
-	if err = s.FileStore.RemoveFile(ctx, kind, name); err != nil {
-		return noFile(kind, name, err)
-	}
-	return nil
+	return noFile(kind, name, s.FileStore.RemoveFile(ctx, kind, name))
 }
 
 // FetchFile gives a node a file that an instance of its plan uses.
@@ -161,6 +152,7 @@ func (s *Service) FetchFile(ctx context.Context, c Caller, node string, kind wor
 	return f, classified(err)
 }
 
+// noFile says which secret or config is not there, or is used; nil for nil.
 func noFile(kind workload.FileKind, name string, err error) error {
 	switch {
 	case errors.Is(err, store.ErrNotFound):

@@ -17,8 +17,6 @@ import (
 type Images interface {
 	// Images lists them by name, the newest of a name first.
 	Images() []workload.Image
-	// FindImage tells what a name with its tag means now.
-	FindImage(ref string) (workload.Image, bool)
 	PutImage(ctx context.Context, i workload.Image) (workload.Image, bool, error)
 	RemoveImage(ctx context.Context, id string) error
 	// PruneImages removes those that no kept revision of an app uses.
@@ -108,19 +106,13 @@ func (s *Service) ListImages(ctx context.Context, p auth.Principal, ref string) 
 	if err := s.fresh(ctx); err != nil {
 		return nil, err
 	}
-	out := []ImageStatus{}
-	if ref == "" {
-		for _, i := range s.ImageIndex.Images() {
-			out = append(out, s.imageStatus(i))
-		}
-		return out, nil
-	}
 	r, err := workload.ParseImageRef(ref)
-	if err != nil {
+	if ref != "" && err != nil {
 		return nil, Invalidf("%w", err)
 	}
+	out := []ImageStatus{}
 	for _, i := range s.ImageIndex.Images() {
-		if i.Newest && i.Ref == r.Tagged() {
+		if ref == "" || i.Newest && i.Ref == r.Tagged() {
 			out = append(out, s.imageStatus(i))
 		}
 	}
@@ -131,11 +123,7 @@ func (s *Service) imageStatus(i workload.Image) ImageStatus {
 	out := ImageStatus{Image: i, ID: i.ID()}
 	archs := i.Architectures()
 	for _, n := range s.Knowledge.Nodes() {
-		fits := len(archs) == 0 || n.Platform.Arch == ""
-		for _, a := range archs {
-			fits = fits || a == n.Platform.Arch
-		}
-		if !fits {
+		if len(archs) > 0 && n.Platform.Arch != "" && !slices.Contains(archs, n.Platform.Arch) {
 			out.Unfit = append(out.Unfit, n.Name)
 		}
 	}
@@ -199,10 +187,7 @@ func (s *Service) RemoveImage(ctx context.Context, p auth.Principal, id string) 
 	if err := s.authorizeImages(p, auth.ImagesWrite); err != nil {
 		return err
 	}
-	if err := s.ImageIndex.RemoveImage(ctx, id); err != nil {
-		return noImage(id, err)
-	}
-	return nil
+	return noImage(id, s.ImageIndex.RemoveImage(ctx, id))
 }
 
 // PruneImages forgets all images that no kept revision of an app uses.
@@ -298,6 +283,7 @@ func (s *Service) authorizeImages(p auth.Principal, action auth.Action) error {
 	return nil
 }
 
+// noImage says which image is not there, or is used; nil for nil.
 func noImage(id string, err error) error {
 	switch {
 	case errors.Is(err, store.ErrNotFound):

@@ -34,8 +34,8 @@ type fake struct {
 	asOf   *time.Time
 	master string
 	mode   string
-	// modeReason says why.
-	modeReason string
+	// modeReason says why, and clockDoubt what is wrong with the node's clock.
+	modeReason, clockDoubt string
 	// instances beside the one that is always there.
 	instances []workload.InstanceStatus
 	// streams serve requests; an empty answer where nil.
@@ -269,7 +269,7 @@ func (s self) Status() api.SelfStatus {
 	if s.id == "n-sub" {
 		role = topology.RoleSub
 	}
-	return api.SelfStatus{ID: s.id, Role: role, Master: s.f.master, Mode: s.f.mode, ModeReason: s.f.modeReason}
+	return api.SelfStatus{ID: s.id, Role: role, Master: s.f.master, Mode: s.f.mode, ModeReason: s.f.modeReason, ClockDoubt: s.f.clockDoubt}
 }
 func (s self) Leave(context.Context) error { return s.f.did("leave self") }
 

@@ -73,7 +73,7 @@ func (s *Service) TakeSeat(ctx context.Context, p auth.Principal, peerAddress st
 	return peers, classified(err)
 }
 
-// Stand is Masters.Stand for another master.
+// Stand is Masters.ExchangeStatus for another master.
 func (s *Service) Stand(ctx context.Context, p auth.Principal, theirs workload.Standing) (workload.Standing, error) {
 	if err := s.authorizeMaster(p); err != nil {
 		return workload.Standing{}, err

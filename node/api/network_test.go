@@ -29,8 +29,9 @@ func (networked) Instances(string) []workload.InstanceStatus {
 func (networked) Network() (workload.ClusterNetwork, func(workload.Endpoint) bool) {
 	return workload.ClusterNetwork{
 		Range: topology.NetworkRange{Prefix: netip.MustParsePrefix("10.210.0.0/16")}, Slot: 1,
-		Nodes:    []workload.NetworkNode{{ID: "n-1", Slot: 1}, {ID: "n-2", Slot: 2}},
-		Networks: []workload.AppNetwork{{Number: 1, App: "shop", Name: "default"}, {Number: 2, Name: "proxy", Internal: true}},
+		Nodes:     []workload.NetworkNode{{ID: "n-1", Slot: 1}, {ID: "n-2", Slot: 2}},
+		Addresses: []workload.SharedAddress{{Address: netip.MustParseAddr("192.168.1.50"), Nodes: []int{1, 2}}},
+		Networks:  []workload.AppNetwork{{Number: 1, App: "shop", Name: "default"}, {Number: 2, Name: "proxy", Internal: true}},
 		Services: []workload.NetworkService{{
 			App: "shop", Name: "web", Number: 16, Networks: []workload.ServiceNetwork{{Number: 1}, {Number: 2, Aliases: []string{"www"}}},
 			Endpoints: []workload.Endpoint{{Instance: "good", Slot: 1, Host: 2}, {Instance: "ended", Slot: 1, Host: 3}, {Instance: "deaf", Slot: 1}, {Instance: "far", Slot: 2, Host: 2}},
@@ -39,6 +40,8 @@ func (networked) Network() (workload.ClusterNetwork, func(workload.Endpoint) boo
 }
 
 func (networked) Links(context.Context) ([]NetworkLink, error) { return nil, nil }
+
+func (networked) Hears(id string) bool { return id == "n-2" }
 
 // TestNetwork: each endpoint answers, or says why it does not.
 func TestNetwork(t *testing.T) {
@@ -62,6 +65,20 @@ func TestNetwork(t *testing.T) {
 		}},
 	}
 	if d := cmp.Diff(want, got); d != "" {
+		t.Error(d)
+	}
+}
+
+// TestAddressHolderWithoutAMaster: the address is with the first one that this node
+// hears, whatever the last plan says of them.
+func TestAddressHolderWithoutAMaster(t *testing.T) {
+	s := &Service{Options: Options{Knowledge: networked{}, Networking: networked{}}}
+	got, err := s.ClusterAddresses(t.Context(), auth.Local("n-1", topology.RoleSub))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []workload.ClusterAddress{{Address: netip.MustParseAddr("192.168.1.50"), Holder: "two", Nodes: []string{"one", "two"}}}
+	if d := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 		t.Error(d)
 	}
 }

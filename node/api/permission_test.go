@@ -15,7 +15,7 @@ import (
 // events is a log with one line.
 type events []json.RawMessage
 
-func (e events) Events(int) []json.RawMessage { return e }
+func (e events) Events() []json.RawMessage { return e }
 
 var oneEvent = events{json.RawMessage(`{"kind":"NodeStatus","message":"Ready"}`)}
 

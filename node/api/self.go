@@ -3,17 +3,16 @@ package api
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
 // Status tells how the cluster and this node stand.
 func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) {
-	if err := auth.Authorize(p, auth.NodesRead, auth.Cluster()); err != nil {
-		return Status{}, Classify(err)
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
 		return Status{}, err
 	}
 	st := Status{
@@ -52,13 +51,21 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 // for it.
 func (s *Service) Leave(ctx context.Context, p auth.Principal) (err error) {
 	defer func() { s.audit(p, auth.SelfWrite, s.Self.Status().ID, err) }()
+	if err := s.authorizeRoot(p, "make its node leave"); err != nil {
+		return err
+	}
+	return classified(s.Self.Leave(ctx))
+}
+
+// authorizeRoot lets only root on this machine do something to its node.
+func (s *Service) authorizeRoot(p auth.Principal, what string) error {
 	if err := auth.Authorize(p, auth.SelfWrite, auth.OwnedBy(s.Self.Status().ID)); err != nil {
 		return Classify(err)
 	}
 	if p.Kind != auth.KindLocal {
-		return Classify(fmt.Errorf("%w: only root on the machine itself can make its node leave", auth.ErrDenied))
+		return Classify(fmt.Errorf("%w: only root on the machine itself can %s", auth.ErrDenied, what))
 	}
-	return classified(s.Self.Leave(ctx))
+	return nil
 }
 
 // RecoveryOutlook says what Recover would do on this node.
@@ -87,14 +94,87 @@ func (s *Service) Recover(ctx context.Context, p auth.Principal) (out RecoveryOu
 }
 
 func (s *Service) authorizeRecovery(p auth.Principal) error {
-	if err := auth.Authorize(p, auth.SelfWrite, auth.OwnedBy(s.Self.Status().ID)); err != nil {
-		return Classify(err)
-	}
-	if p.Kind != auth.KindLocal {
-		return Classify(fmt.Errorf("%w: only root on the machine itself can make it the master", auth.ErrDenied))
+	if err := s.authorizeRoot(p, "make it the master"); err != nil {
+		return err
 	}
 	if s.Recovery == nil {
 		return s.notAMaster()
 	}
 	return nil
 }
+
+// LocalWork changes how this node's own instances run, with no master. Only subs
+// have it.
+type LocalWork interface {
+	Act(app string, services []string, do workload.LocalAction) (workload.LocalChange, error)
+}
+
+// Recorder keeps what was done on a node that is no master, for the masters.
+type Recorder interface {
+	// Record returns when it is on the disk, or has waited for that in vain; it
+	// waits for no master.
+	Record(e auth.AuditEntry)
+}
+
+// actsLocally reports whether p means this node's own instances: it is root on the
+// machine of a sub.
+func (s *Service) actsLocally(p auth.Principal) bool {
+	return p.Kind == auth.KindLocal && s.LocalWork != nil && !s.IsMaster()
+}
+
+// actLocally does something to the instances of an app on this node.
+func (s *Service) actLocally(p auth.Principal, app string, services []string, do workload.LocalAction) (d Deployment, err error) {
+	self := s.Self.Status()
+	what := strings.TrimSuffix(app+"/"+strings.Join(services, ","), "/")
+	defer func() { s.audit(p, auth.AppsWrite, string(do)+" "+what+" on "+self.Name, err) }()
+	if err := auth.Authorize(p, auth.SelfWrite, auth.OwnedBy(self.ID)); err != nil {
+		return d, Classify(err)
+	}
+	done, err := s.LocalWork.Act(app, services, do)
+	if err != nil {
+		return d, Classify(err).WithHint("`piccolo app ls` here lists this node's own instances; a master changes those of all nodes")
+	}
+	return Deployment{App: app, Changed: len(done.Instances) > 0, Node: self.Name, Instances: done.Instances, Unkept: done.Unkept}, nil
+}
+
+// refusals are what only masters do, in words.
+func refusals() map[auth.Action]string {
+	return map[auth.Action]string{
+		auth.NodesWrite: "change the cluster's nodes", auth.AppsWrite: "change apps, secrets, configs or the cluster's addresses", auth.AppsRead: "tell the cluster's apps, secrets and configs",
+		auth.TokensRead: "list tokens", auth.TokensWrite: "make or take back tokens", auth.AdminsRead: "list administrators", auth.AdminsWrite: "make or take back administrators' tokens",
+		auth.TopologyWrite: "change the cluster's topology", auth.ImagesWrite: "change the cluster's images", auth.BackupsWrite: "make a backup",
+	}
+}
+
+// refusal says what of it only a master can do, why it cannot be done now, and what
+// can be.
+func (s *Service) refusal(action auth.Action) *Error {
+	what := refusals()[action]
+	if what == "" {
+		what = "do that"
+	}
+	self := s.Self.Status()
+	if self.Attached || self.Mode == "" {
+		is := "this node is a sub"
+		if self.Role == topology.RoleMaster {
+			is = "this master does not use its store now"
+		}
+		e := Unavailablef("%s and cannot %s", is, what)
+		if self.Master != "" {
+			return e.WithHint("ask the master, for example with --server https://%s", self.Master)
+		}
+		return e.WithHint("run the command on a master, or name one with --server")
+	}
+	if self.Mode == "Removed" {
+		return Unavailablef("this node cannot %s: its cluster has removed it", what).WithHint("`piccolo leave` here, then join it again")
+	}
+	if self.Role == topology.RoleMaster {
+		return Unavailablef("this master does not use its store and reaches no other master, and only masters that do %s", what).
+			WithHint("`piccolo status` says why, and how it comes back")
+	}
+	return Unavailablef("this node is a sub and reaches no master, and only masters %s", what).
+		WithHint("do it on a master, or here when one is reached (`piccolo status`); until then `piccolo app stop|start|restart` change this node's own instances, and `piccolo ps`, `logs` and `exec` show them")
+}
+
+// notAMaster refuses what only a master can do, with the way to one.
+func (s *Service) notAMaster() *Error { return s.refusal("") }

@@ -44,10 +44,12 @@ type Options struct {
 	Addresses  Addresses
 	ImageIndex Images
 	Blobs      Blobs
-	// Chronicle is on every node.
-	Chronicle Chronicle
+	// EventHistory is on every node.
+	EventHistory EventHistory
 	// Backups is on every node.
 	Backups Backups
+	// Clusters is on masters only.
+	Clusters Clusters
 	// Networking is nil where this node takes no part in the cluster's network.
 	Networking Networking
 	// Fingerprint of the cluster's CA, for join tokens.
@@ -87,10 +89,7 @@ func (s *Service) IsMaster() bool { return s.Administration != nil }
 
 // Nodes lists the nodes that p may see, ordered by name.
 func (s *Service) Nodes(ctx context.Context, p auth.Principal) ([]topology.Node, error) {
-	if err := auth.Authorize(p, auth.NodesRead, auth.Cluster()); err != nil {
-		return nil, Classify(err)
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
 		return nil, err
 	}
 	nodes := s.Knowledge.Nodes()
@@ -200,10 +199,7 @@ func (s *Service) addStats(ctx context.Context, list []workload.Container) {
 
 // Topology returns the cluster as a whole.
 func (s *Service) Topology(ctx context.Context, p auth.Principal) (topology.ClusterTopology, error) {
-	if err := auth.Authorize(p, auth.TopologyRead, auth.Cluster()); err != nil {
-		return topology.ClusterTopology{}, Classify(err)
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayRead(ctx, p, auth.TopologyRead); err != nil {
 		return topology.ClusterTopology{}, err
 	}
 	return s.Knowledge.Topology(), nil
@@ -212,10 +208,7 @@ func (s *Service) Topology(ctx context.Context, p auth.Principal) (topology.Clus
 // PutTopology replaces name and configuration of the cluster.
 func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.ClusterTopology) (_ topology.ClusterTopology, err error) {
 	defer func() { s.audit(p, auth.TopologyWrite, t.Name, err) }()
-	if err := s.authorizeChange(p, auth.TopologyWrite); err != nil {
-		return t, err
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
 		return t, err
 	}
 	now := s.Knowledge.Topology()
@@ -226,6 +219,9 @@ func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.
 		t.SubNodes != nil && !slices.Equal(t.SubNodes, now.SubNodes):
 		return t, Invalidf("change topology: master_nodes and sub_nodes follow from the nodes and cannot be set").
 			WithHint("leave them out; nodes come by `piccolo join` and go by `piccolo node rm`")
+	case t.ParentCluster != "" && t.ParentCluster != now.ParentCluster, t.ChildClusters != nil && !slices.Equal(t.ChildClusters, now.ChildClusters):
+		return t, Invalidf("change topology: parent_cluster and child_clusters need the word of both clusters, and cannot be set here").
+			WithHint("leave them out; `piccolo cluster token` at the parent, then `piccolo cluster join`")
 	}
 	if err := t.Validate(); err != nil {
 		return t, Invalidf("change topology: %w", err)
@@ -238,10 +234,7 @@ func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.
 // Alerts lists the alerts that stand: errors first, then warnings, the newest first
 // of each.
 func (s *Service) Alerts(ctx context.Context, p auth.Principal) ([]workload.Alert, error) {
-	if err := auth.Authorize(p, auth.NodesRead, auth.Cluster()); err != nil {
-		return nil, Classify(err)
-	}
-	if err := s.fresh(ctx); err != nil {
+	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
 		return nil, err
 	}
 	return s.sortedAlerts(), nil
@@ -249,12 +242,9 @@ func (s *Service) Alerts(ctx context.Context, p auth.Principal) ([]workload.Aler
 
 // sortedAlerts has what matters most at the top: a list may be cut.
 func (s *Service) sortedAlerts() []workload.Alert {
-	rank := func(a workload.Alert) int {
-		return slices.Index([]workload.Severity{workload.SeverityInfo, workload.SeverityWarning, workload.SeverityError}, a.Severity)
-	}
 	list := s.Knowledge.Alerts()
 	slices.SortFunc(list, func(a, b workload.Alert) int {
-		return cmp.Or(cmp.Compare(rank(b), rank(a)), b.RaisedAt.Compare(a.RaisedAt))
+		return cmp.Or(cmp.Compare(b.Severity.Rank(), a.Severity.Rank()), b.RaisedAt.Compare(a.RaisedAt))
 	})
 	return list
 }
@@ -281,6 +271,9 @@ func (s *Service) authorizeChange(p auth.Principal, action auth.Action) error {
 	err := auth.Authorize(p, action, auth.Cluster())
 	if !s.IsMaster() && (err == nil || p.Kind == auth.KindLocal) {
 		return s.refusal(action)
+	}
+	if p.Kind == auth.KindParent && errors.Is(err, auth.ErrDenied) {
+		return Classify(fmt.Errorf("%w: only the cluster's own administrators may %s", auth.ErrDenied, refusals()[action])).WithHint("`piccolo login` to one of its masters")
 	}
 	if p.Kind == auth.KindAdmin && errors.Is(err, auth.ErrDenied) {
 		return Classify(fmt.Errorf("%w: only root on a master may %s", auth.ErrDenied, refusals()[action])).WithHint("run the command there")
@@ -337,4 +330,75 @@ func classified(err error) error {
 	return Classify(err)
 }
 
-func ptr[T any](v T) *T { return &v }
+// staleKey marks the context of a call that takes what is known as it is.
+type staleKey struct{}
+
+// AllowStale lets the reads of a call answer at once with what this node knows,
+// as of Service.AsOf, instead of what is surely the newest.
+func AllowStale(ctx context.Context) context.Context {
+	return context.WithValue(ctx, staleKey{}, true)
+}
+
+func allowsStale(ctx context.Context) bool { return ctx.Value(staleKey{}) != nil }
+
+// AsOf is nil where the reads of this call are live.
+func (s *Service) AsOf(ctx context.Context) *time.Time {
+	if s.Freshness != nil && !allowsStale(ctx) {
+		return nil
+	}
+	return s.Knowledge.AsOf()
+}
+
+// fresh comes before every look at the knowledge that a read answers with or a
+// change is decided on: one master sees what another has acknowledged before. A
+// sub has only its own knowledge, and says so.
+func (s *Service) fresh(ctx context.Context) error {
+	if s.Freshness == nil || allowsStale(ctx) {
+		return nil
+	}
+	err := s.Freshness.Fresh(ctx)
+	if errors.Is(err, store.ErrNoQuorum) {
+		return &Error{Kind: KindUnavailable, Message: fmt.Sprintf("no majority of the masters answers %s", s.Self.Status().Name), Err: err,
+			Hint: "`piccolo status` shows what this master knew last; the API does with ?stale=1"}
+	}
+	return classified(err)
+}
+
+// mayRead lets p read what is the cluster's, once what is known is the newest.
+func (s *Service) mayRead(ctx context.Context, p auth.Principal, action auth.Action) error {
+	if err := auth.Authorize(p, action, auth.Cluster()); err != nil {
+		return Classify(err)
+	}
+	return s.fresh(ctx)
+}
+
+// mayChange is authorizeChange for what is decided on the newest that is known.
+func (s *Service) mayChange(ctx context.Context, p auth.Principal, action auth.Action) error {
+	if err := s.authorizeChange(p, action); err != nil {
+		return err
+	}
+	return s.fresh(ctx)
+}
+
+// findFresh is find among all nodes that there are now.
+func (s *Service) findFresh(ctx context.Context, ref string) (topology.Node, error) {
+	if err := s.fresh(ctx); err != nil {
+		return topology.Node{}, err
+	}
+	return s.find(ref)
+}
+
+// find looks a node up by id, then by name, then by an older name.
+func (s *Service) find(ref string) (topology.Node, error) {
+	nodes := s.Knowledge.Nodes()
+	for _, meant := range []func(topology.Node) bool{
+		func(n topology.Node) bool { return n.ID == ref },
+		func(n topology.Node) bool { return n.Name == ref },
+		func(n topology.Node) bool { return n.Called(ref) },
+	} {
+		if i := slices.IndexFunc(nodes, meant); i >= 0 {
+			return nodes[i], nil
+		}
+	}
+	return topology.Node{}, NotFoundf("node %q is not in this cluster", topology.Shorten(ref)).WithHint("`piccolo node ls` lists the nodes")
+}

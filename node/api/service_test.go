@@ -134,6 +134,7 @@ func TestPatchNode(t *testing.T) {
 		"made-up":            {"n-sub", api.NodePatch{Status: ptr(topology.NodeStatus("Happy"))}, api.KindInvalid, "Happy", nil},
 		"both": {"n-sub", api.NodePatch{LogLevel: ptr("debug"), Status: ptr(topology.StatusMaintenance)}, "", "",
 			[]string{"edit n-sub", "signal maintain n-sub by admin root"}},
+		"name and plan":          {"n-sub", api.NodePatch{Name: ptr("attic"), Supersedes: ptr(int64(7))}, api.KindInvalid, "alone", nil},
 		"label good, status bad": {"n-sub", api.NodePatch{Labels: map[string]*string{"a": ptr("b")}, Status: ptr(topology.StatusInitializing)}, api.KindConflict, "", nil},
 		"status good, label bad": {"n-sub", api.NodePatch{Labels: map[string]*string{"": ptr("b")}, Status: ptr(topology.StatusMaintenance)}, api.KindInvalid, "", nil},
 	} {
@@ -184,7 +185,10 @@ func TestPutTopology(t *testing.T) {
 		"other masters":  {func(c *topology.ClusterTopology) { c.MasterNodes = []string{"board"} }, api.KindInvalid, "piccolo join"},
 		"no subs":        {func(c *topology.ClusterTopology) { c.SubNodes = []string{} }, api.KindInvalid, "piccolo join"},
 		"short interval": {func(c *topology.ClusterTopology) { c.Config.HeartbeatInterval = 1 }, api.KindInvalid, "the minimum is 5s"},
-		"type":           {func(c *topology.ClusterTopology) { c.Type = topology.TypeEdgeCloud }, api.KindInvalid, "not supported"},
+		"type":           {func(c *topology.ClusterTopology) { c.Type = topology.TypeMultiCluster }, "", ""},
+		"bad type":       {func(c *topology.ClusterTopology) { c.Type = "star" }, api.KindInvalid, "multi-cluster"},
+		"parent":         {func(c *topology.ClusterTopology) { c.ParentCluster = "hq" }, api.KindInvalid, "piccolo cluster join"},
+		"children":       {func(c *topology.ClusterTopology) { c.ChildClusters = []string{"farm"} }, api.KindInvalid, "piccolo cluster join"},
 		"bad name":       {func(c *topology.ClusterTopology) { c.Name = "my home" }, api.KindInvalid, "a-z"},
 	} {
 		f := newFake()

@@ -105,6 +105,13 @@ var permissions = map[column]map[Action]grant{
 		NodesRead: all, NodesWrite: all, ContainersRead: all, ContainersExec: all, AppsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
 		TokensRead: all, TokensWrite: all, AdminsRead: all, TopologyRead: all, TopologyWrite: all, ImagesRead: all, ImagesWrite: all, BackupsRead: all, BackupsWrite: all,
 	},
+	// What a cluster does for its parent's administrators. Its keys, tokens and backups stay its own, and nobody
+	// runs commands in its containers from there.
+	{KindParent, ""}: {
+		HealthRead: all,
+		NodesRead:  all, NodesWrite: all, ContainersRead: all, AppsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
+		TopologyRead: all, TopologyWrite: all, ImagesRead: all, ImagesWrite: all, BackupsRead: all,
+	},
 	// Root on a master holds the cluster's keys anyway.
 	{KindLocal, topology.RoleMaster}: {
 		HealthRead: all, NodesRegister: all,
@@ -146,8 +153,8 @@ func (p Principal) column() column {
 	switch p.Kind {
 	case "", KindAnonymous:
 		return column{kind: KindAnonymous}
-	case KindAdmin:
-		return column{kind: KindAdmin}
+	case KindAdmin, KindParent:
+		return column{kind: p.Kind}
 	}
 	return column{kind: p.Kind, role: p.Role}
 }

@@ -21,6 +21,7 @@ var law = []struct {
 	{Node("n-1", topology.RoleSub), "a a o- o- -- - - -- -- -- a- -- - oo"},
 	{Node("n-1", topology.RoleMaster), "a a a- a- a- a a -- -- a- a- -- a oo"},
 	{Admin("admin"), "a a aa aa aa a a aa a- aa aa aa - --"},
+	{Parent("anna"), "a - aa a- aa a a -- -- aa aa a- - --"},
 	{Local("n-1", topology.RoleMaster), "a a aa aa aa a a aa aa aa aa aa - oo"},
 	{Local("n-1", topology.RoleSub), "a - a- ao a- a a -- -- a- a- a- - oo"},
 	{Node("n-1", ""), "- - -- -- -- - - -- -- -- -- -- - --"},

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"fmt"
+	"time"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -18,6 +19,8 @@ const (
 	KindAdmin PrincipalKind = "admin"
 	// KindLocal came over the local socket: root on this machine.
 	KindLocal PrincipalKind = "local"
+	// KindParent is somebody at the parent of this cluster, who may do the same there.
+	KindParent PrincipalKind = "parent"
 )
 
 // Principal is who asks.
@@ -46,6 +49,9 @@ func Local(nodeID string, role topology.Role) Principal {
 	return Principal{Kind: KindLocal, ID: nodeID, Role: role}
 }
 
+// Parent is a user of the parent cluster.
+func Parent(user string) Principal { return Principal{Kind: KindParent, ID: user} }
+
 // String names the principal for logs and the audit.
 func (p Principal) String() string {
 	switch p.Kind {
@@ -56,8 +62,20 @@ func (p Principal) String() string {
 			return "root on the master"
 		}
 		return "root on " + p.ID
+	case KindParent:
+		return p.ID + " at the parent cluster"
 	case KindNode:
 		return fmt.Sprintf("%s %s (%s)", p.Kind, p.ID, p.Role)
 	}
 	return fmt.Sprintf("%s %s", p.Kind, p.ID)
+}
+
+// AuditEntry is one operation that changed something, or that was denied.
+type AuditEntry struct {
+	At        time.Time `json:"at"`
+	Principal string    `json:"principal"`
+	Action    string    `json:"action"`
+	Resource  string    `json:"resource"`
+	// Outcome is "ok" or the kind of the error.
+	Outcome string `json:"outcome"`
 }

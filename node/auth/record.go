@@ -18,6 +18,9 @@ const (
 	MaxDescription = 256
 )
 
+// RoleCluster is that of a token with which a whole cluster joins, as a child.
+const RoleCluster topology.Role = "cluster"
+
 // Why a token that is well formed is not accepted.
 var (
 	// ErrTokenUnknown: no such token, or its secret is another. Which of the
@@ -63,8 +66,8 @@ func (o *JoinOptions) validate() error {
 		o.TTL = DefaultJoinTTL
 	}
 	switch {
-	case !o.Role.Valid():
-		return fmt.Errorf("option Role %.32q is neither %q nor %q", o.Role, topology.RoleMaster, topology.RoleSub)
+	case !o.Role.Valid() && o.Role != RoleCluster:
+		return fmt.Errorf("option Role %.32q is neither %q, %q nor %q", o.Role, topology.RoleMaster, topology.RoleSub, RoleCluster)
 	case o.TTL < MinJoinTTL || o.TTL > MaxJoinTTL:
 		return fmt.Errorf("option TTL %v is not between %v and %v", o.TTL, MinJoinTTL, MaxJoinTTL)
 	case o.Now.IsZero():

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"strings"
 	"time"
 
 	"filippo.io/age"
@@ -68,8 +69,8 @@ type Manifest struct {
 
 var fingerprintPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
 
-// ClusterIDOf is the id of the cluster whose CA has this fingerprint.
-func ClusterIDOf(fingerprint string) string { return "c-" + fingerprint[:min(len(fingerprint), 12)] }
+// clusterIDOf is the id of the cluster whose CA has this fingerprint.
+func clusterIDOf(fingerprint string) string { return "c-" + fingerprint[:min(len(fingerprint), 12)] }
 
 // Validate names the field that is wrong.
 func (m Manifest) Validate() error {
@@ -87,7 +88,7 @@ func (m Manifest) Validate() error {
 	switch {
 	case !fingerprintPattern.MatchString(m.Fingerprint):
 		return fmt.Errorf("fingerprint %.40q is not 32 hex digits", m.Fingerprint)
-	case m.ClusterID != ClusterIDOf(m.Fingerprint):
+	case m.ClusterID != clusterIDOf(m.Fingerprint):
 		return fmt.Errorf("cluster_id %.40q does not belong to the fingerprint", m.ClusterID)
 	case m.Epoch < 1 || m.Revision < 1:
 		return fmt.Errorf("epoch %d and revision %d: want 1 at least", m.Epoch, m.Revision)
@@ -101,12 +102,8 @@ func (m Manifest) Validate() error {
 
 // word reports whether text is short and can be shown as it is.
 func word(text string) bool {
-	for _, r := range text {
-		if r < ' ' || r == 0x7f || r == '\uFFFD' {
-			return false
-		}
-	}
-	return text != "" && len(text) <= maxWord
+	hidden := func(r rune) bool { return r < ' ' || r == 0x7f || r == '\uFFFD' }
+	return text != "" && len(text) <= maxWord && !strings.ContainsFunc(text, hidden)
 }
 
 // head is what stands before the age file.

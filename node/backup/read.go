@@ -21,19 +21,15 @@ const maxRest = 1 << 20
 // ErrNotBundle, ErrNewer, ErrDamaged, or those of r.
 func Check(r io.Reader) (Info, error) {
 	f := &frame{r: r, sum: sha256.New()}
-	info, err := f.check()
+	m, _, err := f.head()
+	if err != nil {
+		return Info{}, fmt.Errorf("check backup: %w", err)
+	}
+	info, err := f.finish(m)
 	if err != nil {
 		return info, fmt.Errorf("check backup: %w", err)
 	}
 	return info, nil
-}
-
-func (f *frame) check() (Info, error) {
-	m, _, err := f.head()
-	if err != nil {
-		return Info{}, err
-	}
-	return f.finish(m)
 }
 
 // Open reads a whole bundle with its key and hands each part but the manifest

@@ -1,14 +1,11 @@
 package cli
 
 import (
-	"fmt"
-	"io"
 	"strings"
 
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/workload"
 )
 
 func (a *app) addressCommand() *ucli.Command {
@@ -24,17 +21,14 @@ func (a *app) addressAddCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "add", Usage: "give the cluster an address of your LAN that nobody uses", ArgsUsage: "ADDRESS",
 		Description: "Choose one that your router gives to no other machine: outside its DHCP range, or reserved there.\n\n" + examples("piccolo address add 192.168.1.50"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"ADDRESS"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				a.step("asking the LAN whether " + arg[0] + " is free")
-				if err := conn.AddAddress(c.Context, arg[0]); err != nil {
-					return err
-				}
-				return a.print(done{"added"}, func(w io.Writer) {
-					fmt.Fprintf(w, "The cluster has the address %s. `piccolo address ls` tells which board holds it.\n", plain(arg[0]))
-				})
-			})
-		},
+		Action: a.serverAction([]string{"ADDRESS"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			a.step("asking the LAN whether " + arg[0] + " is free")
+			if err := conn.AddAddress(c.Context, arg[0]); err != nil {
+				return err
+			}
+			return a.printLine(done{"added"},
+				"The cluster has the address %s. `piccolo address ls` tells which board holds it.\n", plain(arg[0]))
+		}),
 	}
 }
 
@@ -43,40 +37,29 @@ func (a *app) addressListCommand() *ucli.Command {
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the cluster's addresses, and which board holds each",
 		Description: examples("piccolo address ls", "piccolo address ls -o json"),
 		Flags:       []ucli.Flag{staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[[]workload.ClusterAddress], error) {
-					return conn.Addresses(c.Context)
-				})
-				if err != nil {
-					return err
-				}
-				g := &grid{app: a, head: []string{"ADDRESS", "HELD BY", "MAY MOVE TO"}}
-				for _, x := range answer.Value {
-					var others []string
-					for _, n := range x.Nodes {
-						if n != x.Holder {
-							others = append(others, n)
-						}
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			answer, err := look(a, c, conn, (*client.HTTP).Addresses)
+			if err != nil {
+				return err
+			}
+			g := &grid{app: a, head: []string{"ADDRESS", "HELD BY", "MAY MOVE TO"}}
+			for _, x := range answer.Value {
+				var others []string
+				for _, n := range x.Nodes {
+					if n != x.Holder {
+						others = append(others, n)
 					}
-					g.add(x.Address.String(), x.Holder, strings.Join(others, ", "))
 				}
-				return a.printTable(answer.Value, g, "The cluster has no address of its own: `piccolo address add` gives it one.")
-			})
-		},
+				g.add(x.Address.String(), x.Holder, strings.Join(others, ", "))
+			}
+			return a.printTable(answer.Value, g, "The cluster has no address of its own: `piccolo address add` gives it one.")
+		}),
 	}
 }
 
 func (a *app) addressRemoveCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "rm", Aliases: []string{"remove"}, Usage: "take an address from the cluster", ArgsUsage: "ADDRESS", Description: examples("piccolo address rm 192.168.1.50"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"ADDRESS"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				if err := conn.RemoveAddress(c.Context, arg[0]); err != nil {
-					return err
-				}
-				return a.print(done{"removed"}, func(w io.Writer) { fmt.Fprintf(w, "The address %s is removed.\n", plain(arg[0])) })
-			})
-		},
+		Action: a.changeAction("ADDRESS", (*client.HTTP).RemoveAddress, "removed", "The address %s is removed.\n"),
 	}
 }

@@ -1,9 +1,6 @@
 package cli
 
 import (
-	"fmt"
-	"io"
-
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api/client"
@@ -23,15 +20,13 @@ func (a *app) alertListCommand() *ucli.Command {
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the alerts that stand, errors first",
 		Description: "With -o wide also what to try. A sub lists its own.\n\n" + examples("piccolo alert ls", "piccolo alert ls -o wide"),
 		Flags:       []ucli.Flag{staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[[]workload.Alert], error) { return conn.Alerts(c.Context) })
-				if err != nil {
-					return err
-				}
-				return a.printTable(answer.Value, a.alertTable(answer.Value), "No alert stands.")
-			})
-		},
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			answer, err := look(a, c, conn, (*client.HTTP).Alerts)
+			if err != nil {
+				return err
+			}
+			return a.printTable(answer.Value, a.alertTable(answer.Value), "No alert stands.")
+		}),
 	}
 }
 
@@ -58,13 +53,6 @@ func (a *app) alertAckCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "ack", Usage: "take away an alert of something that is over", ArgsUsage: "ID",
 		Description: "Other alerts end by themselves, with their cause.\n\n" + examples("piccolo alert ack StoreRestored-n-6763e580b377"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"ID"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				if err := conn.AcknowledgeAlert(c.Context, arg[0]); err != nil {
-					return err
-				}
-				return a.print(done{"acknowledged"}, func(w io.Writer) { fmt.Fprintf(w, "Alert %s is acknowledged.\n", plain(arg[0])) })
-			})
-		},
+		Action:      a.changeAction("ID", (*client.HTTP).AcknowledgeAlert, "acknowledged", "Alert %s is acknowledged.\n"),
 	}
 }

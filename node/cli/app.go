@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -34,25 +36,18 @@ func (a *app) appListCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the apps", Description: examples("piccolo app ls", "piccolo app ls -o json"),
 		Flags: []ucli.Flag{staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[[]workload.AppStatus], error) { return conn.Apps(c.Context) })
-				if err != nil {
-					return a.ownInstances(c, conn, "", err)
-				}
-				g := &grid{app: a, head: []string{"APP", "REVISION", "STATE", "SERVICES", "AGE", "REASON"}}
-				g.tint = func(column int, value string) colour {
-					if column != 2 {
-						return noColour
-					}
-					return appColour(workload.AppState(value))
-				}
-				for _, s := range answer.Value {
-					g.add(s.Name, strconv.Itoa(s.Revision), string(s.State), servicesCell(s), age(s.CreatedAt, a.now()), clipText(s.Reason, 60))
-				}
-				return a.printTable(answer.Value, g, "There is no app yet: `piccolo deploy` makes one of a Compose file.")
-			})
-		},
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			answer, err := look(a, c, conn, (*client.HTTP).Apps)
+			if err != nil {
+				return a.ownInstances(c, conn, "", err)
+			}
+			g := &grid{app: a, head: []string{"APP", "REVISION", "STATE", "SERVICES", "AGE", "REASON"}}
+			g.tint = map[int]func(string) colour{2: func(state string) colour { return appColour(workload.AppState(state)) }}
+			for _, s := range answer.Value {
+				g.add(s.Name, strconv.Itoa(s.Revision), string(s.State), servicesCell(s), age(s.CreatedAt, a.now()), clipText(s.Reason, 60))
+			}
+			return a.printTable(answer.Value, g, "There is no app yet: `piccolo deploy` makes one of a Compose file.")
+		}),
 	}
 }
 
@@ -61,15 +56,15 @@ func (a *app) appShowCommand() *ucli.Command {
 		Name: "show", Usage: "show an app with its instances, and why they are as they are", ArgsUsage: "APP",
 		Description: examples("piccolo app show shop", "piccolo app show shop -o yaml"),
 		Flags:       []ucli.Flag{staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[api.AppDetail], error) { return conn.App(c.Context, arg[0]) })
-				if err != nil {
-					return a.ownInstances(c, conn, arg[0], err)
-				}
-				return a.print(answer.Value, func(w io.Writer) { a.appPage(w, answer.Value) })
+		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			answer, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[api.AppDetail], error) {
+				return conn.App(ctx, arg[0])
 			})
-		},
+			if err != nil {
+				return a.ownInstances(c, conn, arg[0], err)
+			}
+			return a.print(answer.Value, func(w io.Writer) { a.appPage(w, answer.Value) })
+		}),
 	}
 }
 
@@ -206,7 +201,7 @@ func (a *app) restartAll(c *ucli.Context, conn *client.HTTP) error {
 		return err
 	}
 	restarted := []workload.AppStatus{}
-	for _, app := range apps.Value {
+	for n, app := range apps.Value {
 		if app.State == workload.AppStopped {
 			continue
 		}
@@ -222,34 +217,33 @@ func (a *app) restartAll(c *ucli.Context, conn *client.HTTP) error {
 				return err
 			}
 			if err := settledError(app); err != nil {
+				if n+1 < len(apps.Value) {
+					a.say("The apps after %s were not restarted.", plain(d.App))
+				}
 				return err
 			}
 		}
 		restarted = append(restarted, app)
 	}
-	return a.print(restarted, func(w io.Writer) {
-		fmt.Fprintf(w, "Restarted apps: %d. `piccolo app ls` shows how they are.\n", len(restarted))
-	})
+	return a.printLine(restarted,
+		"Restarted apps: %d. `piccolo app ls` shows how they are.\n", len(restarted))
 }
 
 func (a *app) appStopCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "stop", Usage: "stop an app and keep its containers", ArgsUsage: "APP",
 		Description: "On a sub it stops that node's own containers, also while no master is reached: until `piccolo app start` there, or until the masters' plan counts again.\n\n" + examples("piccolo app stop shop"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				d, err := conn.StopApp(c.Context, arg[0])
-				switch {
-				case err != nil:
-					return err
-				case d.Node != "":
-					return a.changedLocally(d)
-				}
-				return a.print(d, func(w io.Writer) {
-					fmt.Fprintf(w, "App %s is being stopped; `piccolo app start %s` starts it.\n", plain(d.App), plain(d.App))
-				})
-			})
-		},
+		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			d, err := conn.StopApp(c.Context, arg[0])
+			switch {
+			case err != nil:
+				return err
+			case d.Node != "":
+				return a.changedLocally(d)
+			}
+			return a.printLine(d,
+				"App %s is being stopped; `piccolo app start %s` starts it.\n", plain(d.App), plain(d.App))
+		}),
 	}
 }
 
@@ -272,15 +266,91 @@ func (a *app) appStartCommand() *ucli.Command {
 func (a *app) appRemoveCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "rm", Aliases: []string{"remove"}, Usage: "stop an app and forget it; its volumes stay", ArgsUsage: "APP", Description: examples("piccolo app rm shop"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				if err := conn.RemoveApp(c.Context, arg[0]); err != nil {
-					return err
-				}
-				return a.print(done{"removed"}, func(w io.Writer) {
-					fmt.Fprintf(w, "App %s is removed: its containers are being stopped, its volumes stay.\n", plain(arg[0]))
-				})
-			})
-		},
+		Action: a.changeAction("APP", (*client.HTTP).RemoveApp, "removed", "App %s is removed: its containers are being stopped, its volumes stay.\n"),
 	}
+}
+
+// instanceTable shows instances of one app.
+func (a *app) instanceTable(list []workload.InstanceStatus) *grid {
+	g := &grid{app: a, head: []string{"SERVICE", "SLOT", "NODE", "STATE", "REVISION", "RESTARTS", "SINCE", "REASON"}}
+	for _, i := range list {
+		since := ""
+		if !i.Since.IsZero() {
+			since = ago(i.Since, a.now())
+		}
+		g.add(i.Service, slotText(i), i.NodeName, string(i.State), strconv.Itoa(i.Revision), strconv.Itoa(i.Restarts), since, i.Reason)
+	}
+	return g
+}
+
+// ownInstances shows people the instances of the answering node where it is a sub,
+// which knows no others and no apps; refusal is what it said about those, and all
+// that a program is told.
+func (a *app) ownInstances(c *ucli.Context, conn *client.HTTP, app string, refusal error) error {
+	if f := a.format(); classify(refusal).Kind != api.KindUnavailable || f == "json" || f == "yaml" {
+		return refusal
+	}
+	answer, err := conn.Instances(c.Context, app)
+	if err != nil || answer.AsOf == nil {
+		return refusal
+	}
+	a.markStale(answer.AsOf)
+	a.say("a sub lists its own instances only: ask a master for the apps and the instances of the others")
+	g := a.instanceTable(answer.Value)
+	g.head = append([]string{"APP"}, g.head...)
+	for n, i := range answer.Value {
+		g.rows[n] = append([]string{plain(i.App)}, g.rows[n]...)
+	}
+	return a.print(answer.Value, func(w io.Writer) { g.write(w) })
+}
+
+func (a *app) appHistoryCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "history", Usage: "list the revisions of an app, the newest first", ArgsUsage: "APP", Description: examples("piccolo app history shop", "piccolo app history shop -o wide"),
+		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			answer, err := conn.Revisions(c.Context, arg[0])
+			if err != nil {
+				return err
+			}
+			return a.print(answer.Value, func(w io.Writer) {
+				g := &grid{app: a, head: []string{"REVISION", "AGE", "BY", "REASON", "IMAGES"}}
+				for _, r := range answer.Value {
+					var images []string
+					for _, s := range r.Services {
+						image := s.Spec.Image
+						if !a.wide() {
+							image, _, _ = strings.Cut(image[strings.LastIndexByte(image, '/')+1:], "@")
+						}
+						if !slices.Contains(images, image) {
+							images = append(images, image)
+						}
+					}
+					reason, list := r.Reason, strings.Join(images, ", ")
+					if !a.wide() {
+						reason, list = clipText(reason, 40), clipText(list, 60)
+					}
+					g.add(strconv.Itoa(r.Revision), age(r.CreatedAt, a.now()), r.By, reason, list)
+				}
+				g.write(w)
+			})
+		}),
+	}
+}
+
+// changedLocally tells what was done to the instances of this node alone.
+func (a *app) changedLocally(d api.Deployment) error {
+	if d.Unkept != "" {
+		a.say("Warning: this holds only until the daemon or the board restarts: %s; `piccolo check` shows what is wrong with this machine, such as a full disk", plain(d.Unkept))
+	}
+	return a.print(d, func(w io.Writer) {
+		if !d.Changed {
+			fmt.Fprintf(w, "Nothing to change on %s: `piccolo app show %s` tells how its containers of app %s are, and why.\n", plain(d.Node), plain(d.App), plain(d.App))
+			return
+		}
+		fmt.Fprintf(w, "Done on %s alone, because it is a sub: its containers of app %s (%d). `piccolo app show %s` tells how they are; a master does it on all nodes.\n",
+			plain(d.Node), plain(d.App), len(d.Instances), plain(d.App))
+		for _, i := range d.Instances {
+			fmt.Fprintf(w, "  %s\n", plain(i.ID))
+		}
+	})
 }

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"flag"
 	"slices"
 	"strings"
+	"sync"
 
 	ucli "github.com/urfave/cli/v2"
 
@@ -25,7 +27,7 @@ func arrange(root *ucli.App, args []string) ([]string, error) {
 	w := newWalk(root)
 	for rest := args[1:]; len(rest) > 0; {
 		var err error
-		if rest, err = w.take(rest); err != nil {
+		if rest, err = w.readArg(rest); err != nil {
 			return nil, err
 		}
 	}
@@ -68,9 +70,9 @@ type walk struct {
 	help  []string
 }
 
-// take reads one argument, with its value where it is a flag that has one,
+// readArg reads one argument, with its value where it is a flag that has one,
 // and returns what is left.
-func (w *walk) take(rest []string) ([]string, error) {
+func (w *walk) readArg(rest []string) ([]string, error) {
 	arg := rest[0]
 	switch {
 	case len(w.words) > 1 && slices.Equal(w.names, []string{"exec"}): // CONTAINER PROGRAM: what follows is the program's
@@ -83,7 +85,7 @@ func (w *walk) take(rest []string) ([]string, error) {
 		}
 		return nil, nil
 	case len(arg) > 1 && arg[0] == '-':
-		return w.takeFlag(rest)
+		return w.readFlag(rest)
 	case len(w.commands) == 0:
 		w.words = append(w.words, arg)
 		return rest[1:], nil
@@ -104,13 +106,13 @@ func (w *walk) take(rest []string) ([]string, error) {
 	return rest[1:], nil
 }
 
-func (w *walk) takeFlag(rest []string) ([]string, error) {
+func (w *walk) readFlag(rest []string) ([]string, error) {
 	arg := rest[0]
 	name, _, hasValue := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
 	depth, flag := w.lookup(name)
 	if flag == nil {
 		if glued := w.unglue(arg); glued != nil {
-			return w.takeFlag(append(glued, rest[1:]...))
+			return w.readFlag(append(glued, rest[1:]...))
 		}
 		return nil, w.unknownFlag(arg, name)
 	}
@@ -226,3 +228,21 @@ func (w *walk) unknownCommand(rest []string) error {
 	}
 	return e.WithHint("%s", w.helpHint())
 }
+
+// sharedFlag is one of the library's own, --help or --version, which all programs of this process
+// share: it writes into a copy.
+type sharedFlag struct{ *ucli.BoolFlag }
+
+// Apply adds the flag to the set.
+func (f sharedFlag) Apply(set *flag.FlagSet) error {
+	own := *f.BoolFlag
+	return own.Apply(set)
+}
+
+var shareFlags = sync.OnceFunc(func() {
+	for _, of := range []*ucli.Flag{&ucli.HelpFlag, &ucli.VersionFlag} {
+		if f, ok := (*of).(*ucli.BoolFlag); ok {
+			*of = sharedFlag{f}
+		}
+	}
+})

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/google/renameio/v2"
@@ -15,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -67,11 +70,9 @@ func (a *app) backupSaveCommand() *ucli.Command {
 		Name: "save", Usage: "make a backup of the whole cluster", ArgsUsage: "FILE|-",
 		Description: "Everything that was acknowledged until now is inside. A file of that name is replaced once the new one is complete; - is standard output.\n\n" +
 			examples("piccolo backup save farm.piccolo", "piccolo backup save - | ssh nas 'cat > farm.piccolo'", "piccolo --server https://10.0.0.1:7443 backup save farm.piccolo"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"FILE|-"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-				return a.saveBackup(c.Context, conn, args[0])
-			})
-		},
+		Action: a.serverAction([]string{"FILE|-"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
+			return a.saveBackup(c.Context, conn, args[0])
+		}),
 	}
 }
 
@@ -176,18 +177,16 @@ func (a *app) backupListCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list local snapshots and the backups that subs hold",
 		Description: "Snapshots lie on the disk of the master that answers. Backups are sealed; on a sub this lists the one that it holds, and where.\n\n" + examples("piccolo backup ls", "piccolo backup ls -o json"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				answer, err := conn.Backups(c.Context)
-				if err != nil {
-					return err
-				}
-				list := answer.Value
-				st, err := conn.Stale().Status(c.Context)
-				a.adviseBackups(list, answer.AsOf != nil, err != nil || st.Value.Self.Store != nil && st.Value.Self.Store.State != api.StoreServing)
-				return a.print(list, func(w io.Writer) { a.backupTable(list).write(w) })
-			})
-		},
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			answer, err := conn.Backups(c.Context)
+			if err != nil {
+				return err
+			}
+			list := answer.Value
+			st, err := conn.Stale().Status(c.Context)
+			a.adviseBackups(list, answer.AsOf != nil, err != nil || st.Value.Self.Store != nil && st.Value.Self.Store.State != api.StoreServing)
+			return a.print(list, func(w io.Writer) { a.backupTable(list).write(w) })
+		}),
 	}
 }
 
@@ -225,11 +224,9 @@ func (a *app) backupKeyCommand() *ucli.Command {
 		Description: "The key is made here and only its public half is sent to the masters. What was sealed to an older key is still opened by that one only.\n\n" +
 			examples("piccolo backup key recovery.key", "piccolo backup key --replace recovery-2.key"),
 		Flags: []ucli.Flag{&ucli.BoolFlag{Name: "replace", Usage: "although the cluster has one"}},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"FILE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-				return a.makeRecoveryKey(c, conn, args[0])
-			})
-		},
+		Action: a.serverAction([]string{"FILE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
+			return a.makeRecoveryKey(c, conn, args[0])
+		}),
 	}
 }
 
@@ -268,9 +265,8 @@ func (a *app) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, file string) e
 	if err != nil {
 		return keyNotSet(err, key, file)
 	}
-	return a.print(keyAnswer{set, file}, func(w io.Writer) {
-		fmt.Fprintf(w, "Recovery key %s of cluster %s is in %s.\nKeep it in two safe places, none of them a board: without it no backup can be opened.\n", set.Recipient, st.Value.Cluster.Name, file)
-	})
+	return a.printLine(keyAnswer{set, file},
+		"Recovery key %s of cluster %s is in %s.\nKeep it in two safe places, none of them a board: without it no backup can be opened.\n", set.Recipient, st.Value.Cluster.Name, file)
 }
 
 // keyNotSet removes the file of a key that the masters have refused. Where it is
@@ -283,4 +279,155 @@ func keyNotSet(err error, key backup.Key, file string) error {
 			Hint: fmt.Sprintf("`piccolo backup ls -o json` tells the recipient that counts: if it is %s keep the file, else remove it and try again", key.Recipient())}
 	}
 	return errors.Join(err, os.Remove(file))
+}
+
+func keyFlag() ucli.Flag {
+	return &ucli.StringFlag{Name: "key", Usage: "`FILE` of the cluster's recovery key"}
+}
+
+func (a *app) backupVerifyCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "verify", Usage: "check a backup, and open it where its key is there", ArgsUsage: "FILE|-",
+		Description: "Needs no cluster. Without --key only the checksum around the backup is checked; with it everything inside, each record of the store too.\n\n" +
+			examples("piccolo backup verify farm.piccolo", "piccolo backup verify farm.piccolo --key recovery.key"),
+		Flags: []ucli.Flag{keyFlag()},
+		Action: func(c *ucli.Context) error {
+			args, err := words(c, "FILE|-")
+			if err != nil {
+				return err
+			}
+			var key *backup.Key
+			if c.IsSet("key") {
+				k, err := readRecoveryKey(c.String("key"))
+				if err != nil {
+					return err
+				}
+				key = &k
+			}
+			in, err := a.openBackup(args[0])
+			if err != nil {
+				return err
+			}
+			defer func() { _ = in.Close() }() // only read
+			v, err := setup.VerifyBackup(c.Context, in, key)
+			if err != nil {
+				return err
+			}
+			answer := answerOf(v.Info, args[0])
+			answer.Opened, answer.Records = v.Opened, v.Records
+			return a.print(answer, func(w io.Writer) {
+				if v.Opened {
+					fmt.Fprintf(w, "Good: it was opened, and all %d records in it are whole.\n", v.Records)
+				} else {
+					fmt.Fprintln(w, "Complete as far as can be seen without its key: its checksum matches. --key FILE opens it.")
+				}
+				answer.lines(w, a.now())
+			})
+		},
+	}
+}
+
+// openBackup opens the file that a person named.
+func (a *app) openBackup(name string) (io.ReadCloser, error) {
+	if name == "-" {
+		return io.NopCloser(a.streams.In), nil
+	}
+	f, err := os.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, api.NotFoundf("open backup: %w", err)
+	}
+	return f, err
+}
+
+func readRecoveryKey(file string) (backup.Key, error) {
+	text, err := readSecret("recovery key", file, backup.MaxKeyFile)
+	if err != nil {
+		return backup.Key{}, err
+	}
+	return backup.ParseKey(text)
+}
+
+// restoreAnswer is the shape of `piccolo backup restore -o json`.
+type restoreAnswer struct {
+	setup.RestoreResult
+	readyAfter
+}
+
+func (a *app) backupRestoreCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "restore", Usage: "bring the cluster back on this board, when every master is lost", ArgsUsage: "FILE|-",
+		Description: "For a board that belongs to no cluster. It becomes the only master of the same cluster, with the same certificates, as it was when the backup was made. " +
+			"A board that was a sub of it needs another name: --name. Subs come back by themselves: at once where this board has a master's old address, otherwise by gossip. " +
+			"Do this only if no master lives: what they have acknowledged since the backup is undone.\n\n" +
+			examples("piccolo backup restore farm.piccolo --key recovery.key", "piccolo backup restore - --key recovery.key --name board-1 --advertise 10.0.0.1 < farm.piccolo"),
+		Flags: append(machineFlags(), keyFlag()),
+		Action: func(c *ucli.Context) error {
+			args, err := words(c, "FILE|-")
+			if err != nil {
+				return err
+			}
+			return a.restoreCluster(c, args[0])
+		},
+	}
+}
+
+func (a *app) restoreCluster(c *ucli.Context, file string) error {
+	if !c.IsSet("key") {
+		return api.Invalidf("the recovery key is missing").WithHint("--key FILE: `piccolo init` left it as recovery.key beside admin.token")
+	}
+	d, err := a.describe(c)
+	if err != nil {
+		return err
+	}
+	key, err := readRecoveryKey(c.String("key"))
+	if err != nil {
+		return err
+	}
+	in, err := a.openBackup(file)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = in.Close() }() // only read
+	p, err := a.choosePlace(c.Context, c.Bool("foreground"))
+	if err != nil {
+		return err
+	}
+	res, err := a.machine.restore(c.Context, setup.RestoreOptions{
+		InitOptions: setup.InitOptions{Options: a.nodeOptions(), Name: d.name, Advertise: d.advertise, Labels: d.labels},
+		Backup:      in, Key: key, Progress: a.step,
+	})
+	if err != nil {
+		return a.nameCluster(c.Context, err)
+	}
+	for _, w := range res.Warnings {
+		a.say("Warning: %s", plainLines(w))
+	}
+	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
+		return a.print(restoreAnswer{res, readyAfter{took.Seconds()}}, func(w io.Writer) { a.restoredPage(w, res, took) })
+	})
+}
+
+func (a *app) restoredPage(w io.Writer, res setup.RestoreResult, took time.Duration) {
+	names := func(list []setup.Known) string {
+		var out []string
+		for _, n := range list {
+			out = append(out, n.Name+" ("+n.IP+")")
+		}
+		return plain(strings.Join(out, ", "))
+	}
+	fmt.Fprintf(w, "Cluster %s (%s) is back, as it was on %s (%s); this machine is its master %s (%s).\n",
+		res.Cluster, res.ClusterID, res.BackupTime.Local().Format(time.DateTime), ago(res.BackupTime, a.now()), res.Name, res.NodeID)
+	readyLine(w, took)
+	fmt.Fprintf(w, "API address   https://%s\n", res.API)
+	fmt.Fprintf(w, "Restored      %d records; epoch %d begins\n", res.Records, res.Epoch)
+	if len(res.Subs) > 0 {
+		fmt.Fprintf(w, "Subs          %s: they come back by themselves\n", names(res.Subs))
+	}
+	if len(res.Masters) > 0 {
+		fmt.Fprintf(w, "Lost masters  %s: one that comes back rejoins; `piccolo node rm` forgets it\n", names(res.Masters))
+	}
+	if r := res.Replaced; r != nil {
+		fmt.Fprintf(w, "Replaced      %s (%s): this board has its name; if that board lives, `systemctl stop piccolo && piccolo reset` on it\n", plain(r.Name), r.ID)
+	}
+	fmt.Fprintln(w, "\nWhat was changed after the backup is lost: nodes that joined since must join again, nodes that were removed since must be removed again. `piccolo backup save` makes a new backup.")
 }

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/setup"
 )
 
 // files of a directory, but for those that every bench has.
@@ -138,13 +138,13 @@ type backupError struct{ error }
 func (e *backupError) Unwrap() error { return e.error }
 
 // restore is the machine's part of a fake restore: it reads what it is given.
-func (b *bench) restore(_ context.Context, o node.RestoreOptions) (node.RestoreResult, error) {
+func (b *bench) restore(_ context.Context, o setup.RestoreOptions) (setup.RestoreResult, error) {
 	b.did, b.restored = append(b.did, "restore"), o
 	info, err := backup.Check(o.Backup)
 	if err = errors.Join(err, b.fail); err != nil {
-		return node.RestoreResult{}, err
+		return setup.RestoreResult{}, err
 	}
-	return node.RestoreResult{NodeID: "n-000000000001", Name: "board-1", Cluster: info.Cluster, ClusterID: info.ClusterID, API: "10.0.0.1:7443", BackupTime: info.Time, Records: 7, Epoch: 101}, nil
+	return setup.RestoreResult{NodeID: "n-000000000001", Name: "board-1", Cluster: info.Cluster, ClusterID: info.ClusterID, API: "10.0.0.1:7443", BackupTime: info.Time, Records: 7, Epoch: 101}, nil
 }
 
 // What verify says of what is no backup, or no whole one; with its key a damage

@@ -8,8 +8,8 @@ import (
 
 	ucli "github.com/urfave/cli/v2"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )
@@ -33,17 +33,14 @@ func (a *app) checkCommand() *ucli.Command {
 			&ucli.BoolFlag{Name: "fix", Usage: "mend what can be mended safely"},
 			&ucli.StringFlag{Name: "master", Usage: "`MASTER[:PORT]` that this board is to reach"},
 		},
-		Action: func(c *ucli.Context) error {
-			if _, err := words(c); err != nil {
-				return err
-			}
+		Action: noArguments(func(c *ucli.Context) error {
 			master := c.String("master")
 			if c.IsSet("master") {
 				if err := checkMaster(master); err != nil {
 					return err
 				}
 			}
-			report, fixes, err := a.machine.check(c.Context, a.nodeOptions(), node.CheckOptions{Master: master, Fix: c.Bool("fix")})
+			report, fixes, err := a.machine.check(c.Context, a.nodeOptions(), preflight.CheckOptions{Master: master, Fix: c.Bool("fix")})
 			if err != nil {
 				return err
 			}
@@ -55,7 +52,7 @@ func (a *app) checkCommand() *ucli.Command {
 				return exitCode(api.KindUnavailable.Codes().Exit)
 			}
 			return nil
-		},
+		}),
 	}
 }
 
@@ -94,13 +91,7 @@ func checkMaster(master string) error {
 }
 
 func (a *app) checkPage(w io.Writer, answer checkAnswer) {
-	g := &grid{app: a, head: []string{"CHECK", "RESULT", "FOUND"}}
-	g.tint = func(column int, value string) colour {
-		if column == 1 {
-			return severityColour(value)
-		}
-		return noColour
-	}
+	g := &grid{app: a, head: []string{"CHECK", "RESULT", "FOUND"}, tint: map[int]func(string) colour{1: severityColour}}
 	for _, r := range answer.Results {
 		g.add(r.Check, string(r.Severity), r.Found)
 	}

@@ -3,19 +3,32 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
+	"net/url"
 	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	ucli "github.com/urfave/cli/v2"
+	"golang.org/x/net/http/httpproxy"
 
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/agent/fencer"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/discovery"
+	"piccolo.io/piccolo/node/mdns"
 	"piccolo.io/piccolo/node/network/tunnel"
+	"piccolo.io/piccolo/node/preflight"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/node/unit"
+	"piccolo.io/piccolo/readiness"
 )
 
 func (a *app) runCommand() *ucli.Command {
@@ -23,12 +36,9 @@ func (a *app) runCommand() *ucli.Command {
 		Name: "run", Usage: "run this node's daemon (what the systemd unit does)",
 		Description: "Resumes from the data directory, with or without a network, and works until SIGINT or SIGTERM. The log goes to stderr.\n\n" +
 			examples("piccolo run", "piccolo run --data-dir /srv/p1 --run-dir /run/p1 --log-level debug"),
-		Action: func(c *ucli.Context) error {
-			if _, err := words(c); err != nil {
-				return err
-			}
+		Action: noArguments(func(c *ucli.Context) error {
 			return a.machine.run(c.Context, a.daemonOptions())
-		},
+		}),
 	}
 }
 
@@ -60,7 +70,7 @@ func (a *app) tunnelCommand() *ucli.Command {
 
 // daemonOptions are the node's options with the daemon's log, and systemd
 // (where it waits for that) told of every step.
-func (a *app) daemonOptions() node.Options {
+func (a *app) daemonOptions() config.Options {
 	o := a.nodeOptions()
 	o.Level = new(slog.LevelVar) // follows the plan
 	var level slog.Leveler = o.Level
@@ -94,12 +104,13 @@ func (a *app) daemonOptions() node.Options {
 		}
 		o.Start = unit.Start
 		o.Launch = unit.Launch
+		o.Stopping = unit.Stopping
 	}
 	return o
 }
 
 // nodeOptions are the node's options without a daemon's.
-func (a *app) nodeOptions() node.Options {
+func (a *app) nodeOptions() config.Options {
 	o := a.settings.options()
 	o.Version = a.env.Build.Version
 	o.BuildTime = a.buildTime()
@@ -150,4 +161,124 @@ func (a *app) runHere(ctx context.Context, ready func(context.Context) error) er
 	cancel()
 	beside.Wait()
 	return errors.Join(gone, err)
+}
+
+// exitForGood keeps systemd from starting the daemon again; see piccolo.service.
+const exitForGood = 3
+
+// maxStartPause is below the service's TimeoutStartSec.
+const maxStartPause = time.Minute
+
+// startFailed returns the exit code of a daemon that did not come to serve. systemd would start it again half a second
+// later, for ever: it does not if only a person can help, and waits longer each time for what may pass, such as a disk
+// that is mounted late.
+func (a *app) startFailed(ctx context.Context, err error, code int) int {
+	record := a.failedStarts()
+	switch {
+	case record == "" || !a.starting.Load() || code == exitForGood:
+		return code
+	case errors.Is(err, datadir.ErrNewer), errors.Is(err, datadir.ErrDamaged):
+		return exitForGood
+	}
+	if wait := startPause(countFailure(record)); wait > 0 {
+		a.say("The next attempt begins in %v.", wait)
+		pause(ctx, wait)
+	}
+	return code
+}
+
+// started ends a row of failed starts.
+func (a *app) started() {
+	a.starting.Store(false)
+	if record := a.failedStarts(); record != "" {
+		_ = os.Remove(record) // mostly it is not there
+	}
+}
+
+// failedStarts is the file in memory that outlives the daemon while systemd starts it again and again; empty without
+// systemd.
+func (a *app) failedStarts() string {
+	dirs, _ := a.env.Lookup("RUNTIME_DIRECTORY")
+	dir, _, _ := strings.Cut(dirs, ":")
+	if dir == "" {
+		return ""
+	}
+	return filepath.Join(dir, "failed-starts")
+}
+
+// countFailure adds one to the starts in a row that have failed, a byte for each.
+func countFailure(record string) (failures int) {
+	f, err := os.OpenFile(record, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return 0
+	}
+	defer f.Close()
+	if _, err := f.WriteString("."); err != nil {
+		return 0
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return 0
+	}
+	return int(info.Size())
+}
+
+// startPause is how long to wait after that many failed starts in a row.
+func startPause(failures int) time.Duration {
+	if failures < 2 {
+		return 0
+	}
+	return min(time.Second<<min(failures-2, 10), maxStartPause)
+}
+
+// machine is what package node does to this machine, as functions so that a
+// test can stand in for each.
+type machine struct {
+	init    func(context.Context, setup.InitOptions) (setup.InitResult, error)
+	restore func(context.Context, setup.RestoreOptions) (setup.RestoreResult, error)
+	join    func(context.Context, setup.JoinOptions) (setup.JoinResult, error)
+	run     func(context.Context, config.Options) error
+	reset   func(context.Context, config.Options) error
+	// traces reports whether a reset would find anything.
+	traces func(config.Options) (bool, error)
+	check  func(context.Context, config.Options, preflight.CheckOptions) (readiness.Report, []readiness.FixResult, error)
+	// discover asks this machine's networks for masters.
+	discover func(context.Context, func(mdns.Master)) ([]mdns.Master, error)
+}
+
+func thisMachine() machine {
+	return machine{init: setup.Init, restore: setup.Restore, join: setup.Join, run: runNode, reset: setup.Reset, traces: setup.Traces, check: preflight.Check, discover: discovery.Discover}
+}
+
+// runNode runs the daemon with the environment's proxy.
+func runNode(ctx context.Context, o config.Options) error {
+	var err error
+	if o.RegistryProxy, err = proxyFromEnvironment(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	dumpWhenHung(ctx, os.Stderr)
+	return node.Run(ctx, o)
+}
+
+// proxyFromEnvironment gives the proxy that the environment names (HTTPS_PROXY, HTTP_PROXY,
+// NO_PROXY), and hides it from the rest of this process: etcd would reach the other
+// masters through it, has no option against that, and a proxy seldom lets it through.
+// Go reads the environment at the first request and never again: call it before that.
+func proxyFromEnvironment() (func(*http.Request) (*url.URL, error), error) {
+	proxy := httpproxy.FromEnvironment().ProxyFunc()
+	if err := os.Setenv("NO_PROXY", "*"); err != nil {
+		return nil, fmt.Errorf("keep the masters' connections from the proxy: %w", err)
+	}
+	return func(r *http.Request) (*url.URL, error) { return proxy(r.URL) }, nil
+}
+
+// service is piccolo.service on this machine.
+type service interface {
+	Running(ctx context.Context) (bool, error)
+	Install(ctx context.Context) error
+	Start(ctx context.Context) error
+	Reload(ctx context.Context) error
+	Disable(ctx context.Context) error
 }

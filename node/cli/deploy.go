@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 
 	ucli "github.com/urfave/cli/v2"
 
+	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
@@ -36,44 +38,46 @@ func (a *app) deployCommand() *ucli.Command {
 			&ucli.BoolFlag{Name: "push", Usage: "send the images that were built on this machine into the cluster before"},
 			&ucli.BoolFlag{Name: "dry-run", Usage: "tell what would start, stop and move, and do nothing"},
 			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until it runs"},
+			&ucli.StringFlag{Name: "clusters", Usage: "run it by the clusters below this one whose labels match the `SELECTOR`, such as site=farm, name=farm or all"},
 			orphansFlag(),
 		},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"[FILE…]"}, func(c *ucli.Context, conn *client.HTTP, files []string) error {
-				read, err := a.readCompose(c, conn, files)
-				if err != nil {
-					return err
+		Action: a.serverAction([]string{"[FILE…]"}, func(c *ucli.Context, conn *client.HTTP, files []string) error {
+			if c.IsSet("clusters") {
+				return a.deployBelow(c, conn, files)
+			}
+			read, err := a.readCompose(c, conn, files)
+			if err != nil {
+				return err
+			}
+			if c.Bool("dry-run") {
+				for _, b := range read.Builds {
+					a.say("note: the image of %s would be built before, and another one replaces what runs", plain(b.Service))
 				}
-				if c.Bool("dry-run") {
-					for _, b := range read.Builds {
-						a.say("note: the image of %s would be built before, and another one replaces what runs", plain(b.Service))
-					}
-					return a.tryDeploy(c, conn, read.App, read.Files)
+				return a.tryDeploy(c, conn, read.App, read.Files)
+			}
+			if err := makeDirs(read.Dirs); err != nil {
+				return err
+			}
+			if err := a.build(c.Context, conn, read.Builds); err != nil {
+				return err
+			}
+			app, err := a.putFiles(c, conn, read.App, read.Files)
+			if err != nil {
+				return err
+			}
+			d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
+			if err != nil {
+				return err
+			}
+			for _, image := range d.Loose {
+				if a.engineWith(c.Context, image) != nil {
+					a.say("note: no registry has told of %s, which this machine has: `piccolo deploy --push` gives it to the cluster", plain(image))
+					continue
 				}
-				if err := makeDirs(read.Dirs); err != nil {
-					return err
-				}
-				if err := a.build(c.Context, conn, read.Builds); err != nil {
-					return err
-				}
-				app, err := a.putFiles(c, conn, read.App, read.Files)
-				if err != nil {
-					return err
-				}
-				d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
-				if err != nil {
-					return err
-				}
-				for _, image := range d.Loose {
-					if a.engineWith(c.Context, image) != nil {
-						a.say("note: no registry has told of %s, which this machine has: `piccolo deploy --push` gives it to the cluster", plain(image))
-						continue
-					}
-					a.say("note: the content of %s is not fixed, since its registry could not be asked, so that nodes may run different ones: `piccolo events` tells why; `piccolo deploy --pull always` asks again", plain(image))
-				}
-				return a.changed(c, conn, d)
-			})
-		},
+				a.say("note: the content of %s is not fixed, since its registry could not be asked, so that nodes may run different ones: `piccolo events` tells why; `piccolo deploy --pull always` asks again", plain(image))
+			}
+			return a.changed(c, conn, d)
+		}),
 	}
 }
 
@@ -244,7 +248,6 @@ func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 		case workload.AppRunning:
 			fmt.Fprintf(w, "App %s runs like this already: revision %d.\n", plain(d.App), d.Revision)
 			a.endpointLines(w, now.Endpoints)
-			a.unreachableWarnings(st)
 		case workload.AppStopped:
 			fmt.Fprintf(w, "App %s is like this already, and stopped: `piccolo app start %s` starts it.\n", plain(d.App), plain(d.App))
 		default:
@@ -254,6 +257,7 @@ func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 	if err != nil {
 		return err
 	}
+	a.unreachableWarnings(st)
 	return settledError(st)
 }
 
@@ -343,4 +347,132 @@ func servicesCell(st workload.AppStatus) string {
 		cells = append(cells, byName[name])
 	}
 	return strings.Join(cells, ", ")
+}
+
+// tryDeploy tells what a deployment would do, and ends as it would where secrets or
+// configs are missing that do not come with the app.
+func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, files []compose.File) error {
+	g := &grid{app: a, head: []string{"CHANGE", "WHAT", "FROM", "TO", "WHY"}}
+	var changes []string
+	for _, f := range files {
+		have, err := conn.TryFile(c.Context, f.Kind, f.Name, contentOf(app, f))
+		if err != nil {
+			return err
+		}
+		if have.Changed {
+			what := string(f.Kind) + " " + f.Name
+			changes = append(changes, what)
+			g.add(fileWord(have), what, "-", "-", fileReason(app, f, have))
+		}
+		app = app.Renamed(f.Kind, f.Name, have.Name)
+	}
+	d, err := conn.Deploy(c.Context, app, true, changes...)
+	if err != nil {
+		return err
+	}
+	a.warnings(d.Notes)
+	if err := a.print(d, func(w io.Writer) { dryRunPage(w, g, d) }); err != nil || len(d.Missing) == 0 {
+		return err
+	}
+	return api.Invalidf("%s", workload.NotThere(plain(d.App), d.Missing))
+}
+
+// fileWord is what happens to a secret or config.
+func fileWord(have api.FileChanged) string {
+	if have.Version == "" {
+		return "adds"
+	}
+	return "changes"
+}
+
+// fileReason says who is given another content.
+func fileReason(app workload.App, f compose.File, have api.FileChanged) string {
+	why := "for " + strings.Join(app.Uses(f.Kind, f.Name), ", ")
+	if have.Version != "" {
+		why = "another content " + why
+	}
+	others := slices.DeleteFunc(have.UsedBy, func(name string) bool { return name == app.Name })
+	if len(others) > 0 {
+		why += "; and for what uses it in app " + strings.Join(others, ", ")
+	}
+	return why
+}
+
+// dryRunPage adds to g, which has the files that change, what would be done with
+// instances.
+func dryRunPage(w io.Writer, g *grid, d api.Deployment) {
+	if !d.Changed && len(d.Pending) == 0 {
+		fmt.Fprintf(w, "App %s runs like this already: nothing would change.\n", plain(d.App))
+		return
+	}
+	for _, m := range d.Moves {
+		word := "moves"
+		switch {
+		case m.From == "":
+			word = "starts"
+		case m.To == "":
+			word = "stops"
+		case m.From == m.To:
+			word = "replaces"
+		}
+		g.add(word, m.Instance, cmp.Or(m.FromName, m.From), cmp.Or(m.ToName, m.To), m.Why)
+	}
+	for _, p := range d.Pending {
+		g.add("waits", p.ID, "-", "-", p.Reason)
+	}
+	g.write(w)
+}
+
+// home tells on which node a service stays that mounts files of a board: where it has
+// been, whoever deploys it, and a new one on this machine, if that is a node. One that
+// has been deployed without that goes on as it is.
+func (a *app) home(ctx context.Context, conn *client.HTTP, app, service string) (compose.Home, error) {
+	self := ""
+	if !a.remote {
+		st, err := conn.Status(ctx)
+		if err != nil {
+			return compose.Home{}, err
+		}
+		self = st.Value.Self.Name
+	}
+	revisions, err := conn.Revisions(ctx, app)
+	if err != nil && classify(err).Kind != api.KindNotFound {
+		return compose.Home{}, err
+	}
+	for _, r := range revisions.Value {
+		i := slices.IndexFunc(r.Services, func(s workload.Service) bool { return s.Name == service })
+		if i < 0 {
+			continue
+		}
+		s := r.Services[i]
+		if s.Placement.Node == "" {
+			return compose.Home{}, nil
+		}
+		node, err := conn.Node(ctx, s.Placement.Node)
+		if err != nil && classify(err).Kind == api.KindNotFound {
+			break // the cluster has lost it for good
+		}
+		home := compose.Home{Node: s.Placement.Node, Here: node.Value.Name == self, Paths: map[string]string{}}
+		for _, m := range s.Spec.Mounts {
+			if m.Type == workload.MountBind {
+				home.Paths[m.Target] = m.Source
+			}
+		}
+		return home, err
+	}
+	return compose.Home{Node: self, Here: self != ""}, nil
+}
+
+// makeDirs makes the directories of this machine that services mount, as Docker
+// Compose does; none in the place of a disk that is not mounted.
+func makeDirs(dirs []string) error {
+	for _, dir := range dirs {
+		if hostpath.Unmounted(dir) != "" {
+			continue
+		}
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return &api.Error{Kind: api.KindInvalid, Message: fmt.Sprintf("make the directory %s, which a service mounts: %v", dir, err), Err: err}
+		}
+	}
+	return nil
 }

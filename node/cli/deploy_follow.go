@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -108,7 +109,7 @@ func (f *following) change(ch feed.Change) error {
 			if err := f.lacksImage(i); err != nil {
 				return err
 			}
-			f.tell(i)
+			f.printChange(i)
 		}
 	}
 	if !f.synced || !f.known {
@@ -116,6 +117,8 @@ func (f *following) change(ch feed.Change) error {
 	}
 	switch {
 	case f.status.Generation < f.want.Generation: // told before the change
+	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()): // it has waited for this
+		f.want.Revision = f.status.Revision
 	case f.status.Revision != f.want.Revision:
 		return &api.Error{Kind: api.KindConflict, Message: fmt.Sprintf("somebody asked for revision %d of app %s meanwhile", f.status.Revision, f.want.App)}
 	case f.status.Settled():
@@ -141,8 +144,8 @@ func untilAnswered[T any](ctx context.Context, ask func() (T, error)) (T, error)
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(restartPatience))
 }
 
-// tell writes a line for a change, where nobody sees a table.
-func (f *following) tell(i workload.InstanceStatus) {
+// printChange writes a line for a change, where nobody sees a table.
+func (f *following) printChange(i workload.InstanceStatus) {
 	news := i.State
 	if news == workload.StatePending { // what it waits for is news, too
 		news += workload.InstanceState(i.Reason)

@@ -14,14 +14,11 @@ func (a *app) discoverCommand() *ucli.Command {
 		Name: "discover", Usage: "list the masters on this network",
 		Description: "Asks every network of this machine by mDNS, for " + discovery.AnswerTime.String() + ". What masters say of themselves there proves nothing: " +
 			"`piccolo join` checks the fingerprint in its token.\n\n" + examples("piccolo discover", "piccolo discover -o json"),
-		Action: a.discover,
+		Action: noArguments(a.discover),
 	}
 }
 
 func (a *app) discover(c *ucli.Context) error {
-	if _, err := words(c); err != nil {
-		return err
-	}
 	a.step("looking for masters on this network")
 	masters, err := a.machine.discover(c.Context, nil)
 	if err != nil {

@@ -13,11 +13,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/preflight"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/node/unit"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
@@ -37,12 +41,12 @@ type bench struct {
 	empty    bool // nothing of a node is there
 	// did lists what was done to the machine, in order.
 	did  []string
-	init node.InitOptions
-	join node.JoinOptions
+	init setup.InitOptions
+	join setup.JoinOptions
 	// ran are the options of the daemon that ran last.
-	ran node.Options
+	ran config.Options
 	// restored is what the machine was last restored from.
-	restored node.RestoreOptions
+	restored setup.RestoreOptions
 	fail     error
 }
 
@@ -68,18 +72,18 @@ func (b *bench) serve() { b.daemon.listen(b.t, filepath.Join(b.dir, "run", "picc
 func (b *bench) machine() machine {
 	return machine{
 		restore: b.restore,
-		init: func(_ context.Context, o node.InitOptions) (node.InitResult, error) {
+		init: func(_ context.Context, o setup.InitOptions) (setup.InitResult, error) {
 			b.did, b.init = append(b.did, "init"), o
-			return node.InitResult{NodeID: "n-000000000001", Name: "board-1", Cluster: "farm", API: "10.0.0.1:7443", JoinCommand: "piccolo join 10.0.0.1:7443 --token pic1.a.b.c", AdminToken: "/d/admin.token"}, b.fail
+			return setup.InitResult{NodeID: "n-000000000001", Name: "board-1", Cluster: "farm", API: "10.0.0.1:7443", JoinCommand: "piccolo join 10.0.0.1:7443 --token pic1.a.b.c", AdminToken: "/d/admin.token"}, b.fail
 		},
-		join: func(_ context.Context, o node.JoinOptions) (node.JoinResult, error) {
+		join: func(_ context.Context, o setup.JoinOptions) (setup.JoinResult, error) {
 			b.did, b.join = append(b.did, "join"), o
 			if o.Role == "" {
 				o.Role = topology.RoleSub
 			}
-			return node.JoinResult{NodeID: "n-000000000001", Name: "board-1", Cluster: "farm", Role: o.Role, Master: "10.0.0.1:7443", Already: b.member, Warnings: []string{"slow card"}}, b.fail
+			return setup.JoinResult{NodeID: "n-000000000001", Name: "board-1", Cluster: "farm", Role: o.Role, Master: "10.0.0.1:7443", Already: b.member, Warnings: []string{"slow card"}}, b.fail
 		},
-		run: func(ctx context.Context, o node.Options) error {
+		run: func(ctx context.Context, o config.Options) error {
 			b.did, b.ran = append(b.did, "run"), o
 			if b.fail != nil {
 				return b.fail
@@ -89,9 +93,9 @@ func (b *bench) machine() machine {
 			<-ctx.Done()
 			return nil
 		},
-		traces: func(node.Options) (bool, error) { return !b.empty, nil },
-		reset:  func(context.Context, node.Options) error { b.did = append(b.did, "reset"); return b.fail },
-		check: func(_ context.Context, _ node.Options, c node.CheckOptions) (readiness.Report, []readiness.FixResult, error) {
+		traces: func(config.Options) (bool, error) { return !b.empty, nil },
+		reset:  func(context.Context, config.Options) error { b.did = append(b.did, "reset"); return b.fail },
+		check: func(_ context.Context, _ config.Options, c preflight.CheckOptions) (readiness.Report, []readiness.FixResult, error) {
 			b.did = append(b.did, fmt.Sprintf("check %s %v", c.Master, c.Fix))
 			r := readiness.Report{Gate: readiness.GateJoin, Results: []readiness.Result{
 				{Check: "gossip", Severity: readiness.SeveritySkipped, Found: "not asked"},
@@ -233,14 +237,15 @@ func TestNodeErrorsHaveExitCodes(t *testing.T) {
 		code int
 		want string
 	}{
-		{fmt.Errorf("make cluster: %w", node.ErrMember), 4, "Hint: `piccolo status` shows it"},
-		{fmt.Errorf("run: %w", node.ErrLocked), 4, "another piccolo runs"},
-		{fmt.Errorf("run: %w", node.ErrNotMember), 3, "belongs to no cluster"},
-		{fmt.Errorf("x: %w", node.ErrNotReady), 5, "Hint: `piccolo check` shows"},
+		{fmt.Errorf("make cluster: %w", datadir.ErrMember), 4, "Hint: `piccolo status` shows it"},
+		{fmt.Errorf("run: %w", datadir.ErrLocked), 4, "another piccolo runs"},
+		{fmt.Errorf("run: %w", datadir.ErrNotMember), 3, "belongs to no cluster"},
+		{fmt.Errorf("x: %w", preflight.ErrNotReady), 5, "Hint: `piccolo check` shows"},
 		{fmt.Errorf("x: %w", auth.ErrTokenExpired), 6, "the token has expired"},
 		{fmt.Errorf("x: %w: %w", auth.ErrBadToken, auth.ErrTokenMistyped), 2, "Error: x: its check sum is wrong\nHint: copy the token again"},
 		{fmt.Errorf("x: %w: %w", auth.ErrBadToken, auth.ErrTokenKind), 2, "Hint: `piccolo token create` on a master makes a join token"},
 		{fmt.Errorf("x: %w", fs.ErrPermission), 6, "Hint: run this as root"},
+		{fmt.Errorf("x: %w", syscall.EROFS), 5, "Hint: `piccolo check` says how"},
 		{fmt.Errorf("x: %w", context.DeadlineExceeded), 5, ""},
 		{fmt.Errorf("x: %w", topology.ErrInvalid), 2, ""},
 		{fmt.Errorf("x: %w", unresolved), 5, "Hint: names in .local are not resolved here: use the IP address"},
@@ -256,7 +261,7 @@ func TestNodeErrorsHaveExitCodes(t *testing.T) {
 
 func TestInitBesideARunningDaemonNamesItsCluster(t *testing.T) {
 	b := newBench(t)
-	b.fail = fmt.Errorf("make cluster: %w", node.ErrLocked)
+	b.fail = fmt.Errorf("make cluster: %w", datadir.ErrLocked)
 	b.want(4, b.do(t.Context(), "init", "--foreground"), "", "another piccolo runs", "init")
 	b.serve()
 	b.did = nil
@@ -280,7 +285,7 @@ func TestJoin(t *testing.T) {
 
 func TestFailedJoinSaysNothingOfADaemon(t *testing.T) {
 	b := newBench(t) // no systemd here
-	b.fail = node.ErrNotReady
+	b.fail = preflight.ErrNotReady
 	b.want(5, b.do(t.Context(), "join", "m", "--token", "t"), "", "not ready to join", "join")
 	if strings.Contains(b.err.String(), "in this terminal") {
 		t.Error(b.err.String())

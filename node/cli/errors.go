@@ -7,13 +7,15 @@ import (
 	"io/fs"
 	"net"
 	"strings"
+	"syscall"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/discovery"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )
@@ -86,14 +88,14 @@ type cause struct {
 func causes() []cause {
 	const check = "`piccolo check` shows every check, `piccolo check --fix` mends what is safe"
 	return []cause{
-		{node.ErrMember, api.KindConflict, "`piccolo status` shows it; `piccolo leave` takes this machine out of it"},
-		{node.ErrLocked, api.KindConflict, ""},
-		{node.ErrNotMember, api.KindNotFound, ""},
-		{node.ErrNewer, api.KindInternal, "after that: systemctl restart piccolo"},
+		{datadir.ErrMember, api.KindConflict, "`piccolo status` shows it; `piccolo leave` takes this machine out of it"},
+		{datadir.ErrLocked, api.KindConflict, ""},
+		{datadir.ErrNotMember, api.KindNotFound, ""},
+		{datadir.ErrNewer, api.KindInternal, "after that: systemctl restart piccolo"},
 		{discovery.ErrNoneFound, api.KindUnavailable, "does a master run, is this board on its network, and does that pass multicast? (`piccolo discover` shows every master that answers.) With an address it works anywhere: piccolo join MASTER"},
 		{backup.ErrNotBundle, api.KindInvalid, "a backup is what `piccolo backup save` makes, or backup.piccolo in a sub's data directory under held/"},
 		{backup.ErrDamaged, api.KindInvalid, "copy it again, or take another one: `piccolo backup ls` on each sub shows which it holds"},
-		{node.ErrNotReady, api.KindUnavailable, check},
+		{preflight.ErrNotReady, api.KindUnavailable, check},
 		{readiness.ErrNotReady, api.KindUnavailable, check},
 		{pki.ErrWrongFingerprint, api.KindDenied, "the token belongs to another cluster than the one at this address"},
 		{pki.ErrOtherCluster, api.KindDenied, "the credential belongs to another cluster than the one at this address"},
@@ -103,6 +105,7 @@ func causes() []cause {
 		{pki.ErrClock, api.KindUnavailable, "set the clock: timedatectl set-ntp true"},
 		{pki.ErrExpired, api.KindUnavailable, ""},
 		{fs.ErrPermission, api.KindDenied, "run this as root"},
+		{syscall.EROFS, api.KindUnavailable, "`piccolo check` says how to make it writable again"},
 		{topology.ErrInvalid, api.KindInvalid, ""},
 	}
 }

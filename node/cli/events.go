@@ -32,11 +32,9 @@ func (a *app) eventsCommand() *ucli.Command {
 			if q.Limit < 0 || q.Limit > api.MaxEvents {
 				return api.Invalidf("flag --limit: %d is out of bounds: use 0 to %d", q.Limit, api.MaxEvents)
 			}
-			if text := c.String("since"); text != "" {
-				var err error
-				if q.Since, err = parseWhen(text, a.now()); err != nil {
-					return api.Invalidf("flag --since: %w", err).WithHint("write 10m, 2h, 3d, 2026-03-01T12:00:00Z or \"2026-03-01 12:00\"")
-				}
+			var err error
+			if q.Since, err = a.timeFlag(c, "since"); err != nil {
+				return err
 			}
 			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 				if c.Bool("follow") {
@@ -184,15 +182,9 @@ func (t *eventTail) keep(events ...api.Event) {
 
 // followed writes one event of an endless answer.
 func (a *app) followed(e api.Event) error {
-	switch a.format() {
-	case "json":
-		return json.NewEncoder(a.streams.Out).Encode(e)
-	case "yaml":
-		if _, err := fmt.Fprintln(a.streams.Out, "---"); err != nil {
-			return err
-		}
-		return writeYAML(a.streams.Out, e)
+	program, err := a.printNext(e)
+	if !program {
+		a.eventLine(a.streams.Out, e)
 	}
-	a.eventLine(a.streams.Out, e)
-	return nil
+	return err
 }

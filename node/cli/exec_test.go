@@ -31,3 +31,21 @@ func TestInstancesByName(t *testing.T) {
 		}
 	}
 }
+
+// TestNamedAsInCompose: the name that Compose gives a container leads to it here too.
+func TestNamedAsInCompose(t *testing.T) {
+	t.Parallel()
+	box := func(id, name, state string) workload.Container {
+		return workload.Container{ID: id, Name: name, State: state, Labels: map[string]string{workload.LabelApp: "shop", workload.LabelService: "web", workload.LabelSlot: "1"}}
+	}
+	list := []workload.Container{box("a1", "shop-web-1-0d1f", "exited"), box("b2", "shop-web-1-77ab", "running"), {ID: "c3", Name: "--", State: "running"}}
+	for word, want := range map[string]string{"shop-web-1": "b2", "shop-web-1-0d1f": "a1", "--": "c3", "shop-web": "", "shop-web-2": ""} {
+		got := ""
+		for _, c := range named(list, word) {
+			got += c.ID
+		}
+		if got != want {
+			t.Errorf("%s is %q, want %q", word, got, want)
+		}
+	}
+}

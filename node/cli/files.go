@@ -38,25 +38,23 @@ func (a *app) fileCreateCommand(kind workload.FileKind) *ucli.Command {
 		Name: "create", Usage: fmt.Sprintf("keep a %s, or give it another content", kind), ArgsUsage: "NAME [FILE]",
 		Description: fmt.Sprintf("Reads FILE, or the standard input, at most %d KiB. Services that use the %s are given the new content, as an update.\n\n", workload.MaxFileBytes>>10, kind) +
 			examples(fmt.Sprintf("piccolo %s create NAME FILE", kind), fmt.Sprintf("printf %%s hunter2 | piccolo %s create NAME", kind)),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NAME", "[FILE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				content, err := a.readFile(arg[1])
-				if err != nil {
-					return err
+		Action: a.serverAction([]string{"NAME", "[FILE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			content, err := a.readFile(arg[1])
+			if err != nil {
+				return err
+			}
+			f, err := conn.PutFile(c.Context, kind, arg[0], api.FileContent{Content: content})
+			if err != nil {
+				return err
+			}
+			return a.print(f, func(w io.Writer) {
+				if f.Changed {
+					fmt.Fprintf(w, "The %s %s is kept (%d bytes).\n", kind, plain(f.Name), f.Bytes)
+				} else {
+					fmt.Fprintf(w, "The %s %s has this content already.\n", kind, plain(f.Name))
 				}
-				f, err := conn.PutFile(c.Context, kind, arg[0], api.FileContent{Content: content})
-				if err != nil {
-					return err
-				}
-				return a.print(f, func(w io.Writer) {
-					if f.Changed {
-						fmt.Fprintf(w, "The %s %s is kept (%d bytes).\n", kind, plain(f.Name), f.Bytes)
-					} else {
-						fmt.Fprintf(w, "The %s %s has this content already.\n", kind, plain(f.Name))
-					}
-				})
 			})
-		},
+		}),
 	}
 }
 
@@ -92,47 +90,41 @@ func (a *app) readFile(path string) ([]byte, error) {
 func (a *app) fileListCommand(kind workload.FileKind) *ucli.Command {
 	return &ucli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: fmt.Sprintf("list the %ss, without what is in them", kind), Description: examples(fmt.Sprintf("piccolo %s ls", kind)),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				list, err := conn.Files(c.Context, kind)
-				if err != nil {
-					return err
-				}
-				g := &grid{app: a, head: []string{"NAME", "BYTES", "AGE", "BY", "USED BY"}}
-				for _, f := range list {
-					g.add(f.Name, fmt.Sprint(f.Bytes), age(f.CreatedAt, a.now()), f.By, strings.Join(f.UsedBy, ", "))
-				}
-				return a.printTable(list, g, fmt.Sprintf("There is no %[1]s yet: `piccolo %[1]s create` makes one.", kind))
-			})
-		},
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			list, err := conn.Files(c.Context, kind)
+			if err != nil {
+				return err
+			}
+			g := &grid{app: a, head: []string{"NAME", "BYTES", "AGE", "BY", "USED BY"}}
+			for _, f := range list {
+				g.add(f.Name, fmt.Sprint(f.Bytes), age(f.CreatedAt, a.now()), f.By, strings.Join(f.UsedBy, ", "))
+			}
+			return a.printTable(list, g, fmt.Sprintf("There is no %[1]s yet: `piccolo %[1]s create` makes one.", kind))
+		}),
 	}
 }
 
 func (a *app) configShowCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "show", Usage: "print a config", ArgsUsage: "NAME", Description: examples("piccolo config show nginx-conf"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				f, err := conn.Config(c.Context, arg[0])
-				if err != nil {
-					return err
-				}
-				return a.print(f, func(w io.Writer) { _, _ = w.Write(f.Content) }) // a buffer
-			})
-		},
+		Action: a.serverAction([]string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			f, err := conn.Config(c.Context, arg[0])
+			if err != nil {
+				return err
+			}
+			return a.print(f, func(w io.Writer) { _, _ = w.Write(f.Content) }) // a buffer
+		}),
 	}
 }
 
 func (a *app) fileRemoveCommand(kind workload.FileKind) *ucli.Command {
 	return &ucli.Command{
 		Name: "rm", Aliases: []string{"remove"}, Usage: fmt.Sprintf("forget a %s that no app uses", kind), ArgsUsage: "NAME", Description: examples(fmt.Sprintf("piccolo %s rm NAME", kind)),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				if err := conn.RemoveFile(c.Context, kind, arg[0]); err != nil {
-					return err
-				}
-				return a.print(done{"removed"}, func(w io.Writer) { fmt.Fprintf(w, "The %s %s is removed.\n", kind, plain(arg[0])) })
-			})
-		},
+		Action: a.serverAction([]string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			if err := conn.RemoveFile(c.Context, kind, arg[0]); err != nil {
+				return err
+			}
+			return a.printLine(done{"removed"}, "The %s %s is removed.\n", kind, plain(arg[0]))
+		}),
 	}
 }

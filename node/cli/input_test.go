@@ -4,8 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/auth"
 	"time"
+
+	"piccolo.io/piccolo/node/auth"
 )
 
 // TestBadInput: each is refused with a clear message and the right exit code,

@@ -13,9 +13,9 @@ import (
 
 	ucli "github.com/urfave/cli/v2"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/setup"
 )
 
 func yesFlag() ucli.Flag {
@@ -33,10 +33,7 @@ func (a *app) leaveCommand() *ucli.Command {
 		Description: "Asks the daemon on this machine. Containers are stopped and kept, volumes stay; the identity is deleted.\n\n" +
 			examples("piccolo leave", "piccolo leave --yes"),
 		Flags: []ucli.Flag{yesFlag()},
-		Action: func(c *ucli.Context) error {
-			if _, err := words(c); err != nil {
-				return err
-			}
+		Action: noArguments(func(c *ucli.Context) error {
 			conn, err := a.dialLocal()
 			if err != nil {
 				return err
@@ -64,7 +61,7 @@ func (a *app) leaveCommand() *ucli.Command {
 			return a.print(done{"left"}, func(w io.Writer) {
 				fmt.Fprintln(w, text, "`piccolo join` brings it into one again.")
 			})
-		},
+		}),
 	}
 }
 
@@ -74,18 +71,14 @@ func (a *app) resetCommand() *ucli.Command {
 		Description: "Refuses while a daemon runs. On the only master this is the end of the cluster. Containers and images stay with Podman, the configuration file stays too.\n\n" +
 			examples("piccolo reset", "systemctl stop piccolo && piccolo reset --yes"),
 		Flags: []ucli.Flag{yesFlag()},
-		Action: func(c *ucli.Context) error {
-			if _, err := words(c); err != nil {
-				return err
-			}
+		Action: noArguments(func(c *ucli.Context) error {
 			dir := a.settings["data-dir"]
 			switch traces, err := a.machine.traces(a.nodeOptions()); {
 			case err != nil:
 				return err
 			case !traces:
-				return a.print(done{"nothing"}, func(w io.Writer) {
-					fmt.Fprintf(w, "There is no node in %s: nothing was deleted. This machine belongs to no cluster.\n", dir)
-				})
+				return a.printLine(done{"nothing"},
+					"There is no node in %s: nothing was deleted. This machine belongs to no cluster.\n", dir)
 			}
 			question := fmt.Sprintf("Everything in %s is deleted: the node's identity and keys and, on a master, the cluster's data. Go on?", dir)
 			a.warnOfKey("copy it first")
@@ -102,10 +95,9 @@ func (a *app) resetCommand() *ucli.Command {
 			if err := a.disableService(c.Context); err != nil {
 				return err
 			}
-			return a.print(done{"reset"}, func(w io.Writer) {
-				fmt.Fprintf(w, "Deleted the node in %s. This machine belongs to no cluster.\n", dir)
-			})
-		},
+			return a.printLine(done{"reset"},
+				"Deleted the node in %s. This machine belongs to no cluster.\n", dir)
+		}),
 	}
 }
 
@@ -130,7 +122,7 @@ func (a *app) warnOfKey(remedy string) {
 // notMember is what kept the daemon from being asked: where this machine
 // belongs to no cluster that is the reason, as it is for `piccolo run`.
 func (a *app) notMember(err error) error {
-	if member := node.Member(a.nodeOptions()); unanswered(err) && errors.Is(member, node.ErrNotMember) {
+	if member := setup.Member(a.nodeOptions()); unanswered(err) && errors.Is(member, datadir.ErrNotMember) {
 		return member
 	}
 	return err

@@ -52,14 +52,21 @@ func (a *app) logRequest(c *ucli.Context) (r workload.LogRequest, err error) {
 			return r, api.Invalidf("flag --tail: %q is no number of lines", topology.Shorten(text)).WithHint("use 0 or more, or all")
 		}
 	}
-	for name, at := range map[string]*time.Time{"since": &r.Since, "until": &r.Until} {
-		if text := c.String(name); text != "" {
-			if *at, err = parseWhen(text, a.now()); err != nil {
-				return r, api.Invalidf("flag --%s: %w", name, err).WithHint("write 10m, 2h, 3d, 2026-03-01T12:00:00Z or \"2026-03-01 12:00\"")
-			}
+	if r.Since, err = a.timeFlag(c, "since"); err != nil {
+		return r, err
+	}
+	r.Until, err = a.timeFlag(c, "until")
+	return r, err
+}
+
+// timeFlag reads a flag that is a time; zero where it is not given.
+func (a *app) timeFlag(c *ucli.Context, name string) (at time.Time, err error) {
+	if text := c.String(name); text != "" {
+		if at, err = parseWhen(text, a.now()); err != nil {
+			return at, api.Invalidf("flag --%s: %w", name, err).WithHint("write 10m, 2h, 3d, 2026-03-01T12:00:00Z or \"2026-03-01 12:00\"")
 		}
 	}
-	return r, nil
+	return at, nil
 }
 
 // parseWhen reads a time, or how long ago it was.
@@ -144,14 +151,8 @@ type logPrinter struct {
 
 func (p *logPrinter) line(l workload.LogLine) error {
 	a, out := p.a, p.a.streams.Out
-	if f := a.format(); f == "json" || f == "yaml" {
-		if f == "json" {
-			return encodeJSON(out, l, "")
-		}
-		if _, err := fmt.Fprintln(out, "---"); err != nil {
-			return err
-		}
-		return writeYAML(out, l)
+	if program, err := a.printNext(l); program {
+		return err
 	}
 	if l.Stream == workload.FromPiccolo {
 		who := strings.TrimPrefix(strings.TrimSuffix(l.Container+" on "+l.NodeName, " on "), " on ")

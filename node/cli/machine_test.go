@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
-	"piccolo.io/piccolo/node"
+	"piccolo.io/piccolo/node/config"
 )
 
 // TestProxyIsForRegistries: the daemon asks registries through the environment's
@@ -14,7 +14,7 @@ import (
 func TestProxyIsForRegistries(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://proxy.example:3128")
 	t.Setenv("NO_PROXY", "registry.lan")
-	proxy, err := takeProxy()
+	proxy, err := proxyFromEnvironment()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func TestProxyIsForRegistries(t *testing.T) {
 		}
 	}
 	t.Setenv("NO_PROXY", "")
-	if err := thisMachine().run(t.Context(), node.Options{DataDir: t.TempDir(), RunDir: t.TempDir()}); err == nil {
+	if err := thisMachine().run(t.Context(), config.Options{DataDir: t.TempDir(), RunDir: t.TempDir()}); err == nil {
 		t.Fatal("a machine without a cluster runs")
 	}
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://192.168.1.11:2380/raft", nil)

@@ -9,9 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -128,7 +129,7 @@ func TestWithoutAClusterLeaveAndRunEndAlike(t *testing.T) {
 	b := newBench(t)
 	b.want(3, b.do(t.Context(), "leave"), "", "this machine belongs to no cluster")
 	b.want(5, b.do(t.Context(), "node", "label", "board-1", "a=b"), "", "it belongs to no cluster\nHint: `piccolo init` makes a cluster")
-	b.fail = node.Member(node.Options{DataDir: b.dir})
+	b.fail = setup.Member(config.Options{DataDir: b.dir})
 	b.want(3, b.do(t.Context(), "run"), "", "this machine belongs to no cluster", "run")
 	// A member whose daemon does not answer is another matter.
 	b = newBench(t)
@@ -154,7 +155,7 @@ func TestLeaveAndReset(t *testing.T) {
 	}
 	b.did = nil
 	b.want(0, b.do(t.Context(), "reset", "-y"), "Deleted the node in "+b.env["PICCOLO_DATA_DIR"], "", "reset", "disable")
-	b.did, b.fail = nil, node.ErrLocked
+	b.did, b.fail = nil, datadir.ErrLocked
 	b.want(4, b.do(t.Context(), "reset", "-y"), "", "another piccolo runs", "reset")
 	b.did, b.fail = nil, nil
 	b.want(0, b.do(t.Context(), "reset", "-y", "--data-dir", "/elsewhere"), "", "", "reset") // another node's service stays

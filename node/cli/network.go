@@ -29,22 +29,20 @@ func (a *app) networkListCommand() *ucli.Command {
 		Description: "A service has one address, which never changes. PORTS are those that every board serves.\n\n" +
 			examples("piccolo network ls", "piccolo network ls --links", "piccolo network ls -o json"),
 		Flags: []ucli.Flag{&ucli.BoolFlag{Name: "links", Usage: "try the links of the answering board to the others instead"}, staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				if c.Bool("links") {
-					links, err := conn.NetworkLinks(c.Context)
-					if err != nil {
-						return err
-					}
-					return a.printTable(links.Value, a.linkTable(links.Value), "No board to reach: the cluster's network begins with the first app.")
-				}
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[api.Network], error) { return conn.Network(c.Context) })
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			if c.Bool("links") {
+				links, err := conn.NetworkLinks(c.Context)
 				if err != nil {
 					return err
 				}
-				return a.printTable(answer.Value, a.networkTable(answer.Value), "No app is on the cluster's network yet.")
-			})
-		},
+				return a.printTable(links.Value, a.linkTable(links.Value), "No board to reach: the cluster's network begins with the first app.")
+			}
+			answer, err := look(a, c, conn, (*client.HTTP).Network)
+			if err != nil {
+				return err
+			}
+			return a.printTable(answer.Value, a.networkTable(answer.Value), "No app is on the cluster's network yet.")
+		}),
 	}
 }
 
@@ -78,31 +76,29 @@ func (a *app) linkTable(links []api.NetworkLink) *grid {
 
 func (a *app) networkShowCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "show", Usage: "show by which names and ports services are reached, and who answers for them now", ArgsUsage: "NETWORK|APP|APP/SERVICE",
+		Name: "show", Usage: "show by which names and ports services are reached, and who answers for them now", ArgsUsage: "NETWORK|APP|SERVICE|APP/SERVICE",
 		Description: examples("piccolo network show shop/web", "piccolo network show shop", "piccolo network show shop_default", "piccolo network show shop/web -o json"),
 		Flags:       []ucli.Flag{staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NETWORK|APP|APP/SERVICE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[api.Network], error) { return conn.Network(c.Context) })
-				if err != nil {
-					return err
-				}
-				services := slices.DeleteFunc(answer.Value.Services, func(v api.NetworkService) bool {
-					return arg[0] != v.App && arg[0] != v.App+"/"+v.Service && !on(v, arg[0])
-				})
-				if len(services) == 0 {
-					return api.NotFoundf("no network, app or service %s is on the cluster's network", topology.Shorten(arg[0])).WithHint("`piccolo network ls` lists them")
-				}
-				return a.print(services, func(w io.Writer) {
-					for n, v := range services {
-						if n > 0 {
-							fmt.Fprintln(w)
-						}
-						a.networkService(w, v)
-					}
-				})
+		Action: a.serverAction([]string{"NETWORK|APP|SERVICE|APP/SERVICE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			answer, err := look(a, c, conn, (*client.HTTP).Network)
+			if err != nil {
+				return err
+			}
+			services := slices.DeleteFunc(answer.Value.Services, func(v api.NetworkService) bool {
+				return !slices.Contains([]string{v.App, v.Service, v.App + "/" + v.Service}, arg[0]) && !on(v, arg[0])
 			})
-		},
+			if len(services) == 0 {
+				return api.NotFoundf("no network, app or service %s is on the cluster's network", topology.Shorten(arg[0])).WithHint("`piccolo network ls` lists them")
+			}
+			return a.print(services, func(w io.Writer) {
+				for n, v := range services {
+					if n > 0 {
+						fmt.Fprintln(w)
+					}
+					a.networkService(w, v)
+				}
+			})
+		}),
 	}
 }
 
@@ -113,6 +109,9 @@ func (a *app) networkService(w io.Writer, v api.NetworkService) {
 	}
 	for _, p := range v.Ports {
 		fmt.Fprintf(w, "  port %s of every board leads to its port %d\n", portList([]workload.PublishedPort{p}), p.ContainerPort)
+	}
+	if v.Host != "" {
+		fmt.Fprintf(w, "  http://%s and https://%s lead to it at every board\n", plain(v.Host), plain(v.Host))
 	}
 	if len(v.Endpoints) == 0 {
 		fmt.Fprintln(w, "  no instance runs or is about to")

@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -19,12 +20,10 @@ func (a *app) nodeCommand() *ucli.Command {
 	status := func(name, usage string, want topology.NodeStatus, did func(topology.Node) string) *ucli.Command {
 		return &ucli.Command{
 			Name: name, Usage: usage, ArgsUsage: "NODE", Description: examples("piccolo node " + name + " board-2"),
-			Action: func(c *ucli.Context) error {
-				return a.ask(c, []string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-					n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{Status: &want})
-					return a.nodeDone(n, err, did(n))
-				})
-			},
+			Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+				n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{Status: &want})
+				return a.nodeDone(n, err, did(n))
+			}),
 		}
 	}
 	now := func(did string) func(topology.Node) string {
@@ -34,7 +33,7 @@ func (a *app) nodeCommand() *ucli.Command {
 		Name: "node", Usage: "list and change nodes",
 		Description: "NODE is a name or an id.\n\n" + examples("piccolo node ls", "piccolo node show board-2"),
 		Subcommands: []*ucli.Command{
-			a.nodeListCommand(), a.nodeShowCommand(), a.nodeLabelCommand(), a.nodeRenameCommand(), a.nodeLogLevelCommand(), a.nodePlanCommand(),
+			a.nodeListCommand(), a.nodeShowCommand(), a.nodeSetCommand(), a.nodeLabelCommand(), a.nodeRenameCommand(), a.nodeLogLevelCommand(), a.nodePlanCommand(),
 			status("maintenance", "keep a node out of work", topology.StatusMaintenance, func(topology.Node) string { return "is in maintenance" }),
 			status("resume", "end a node's maintenance", topology.StatusReady, now("has resumed")),
 			status("approve", "let a pending node in", topology.StatusInitializing, now("is approved")),
@@ -52,25 +51,23 @@ func (a *app) nodeDone(n topology.Node, err error, did string) error {
 	if err != nil {
 		return err
 	}
-	return a.print(n, func(w io.Writer) { fmt.Fprintf(w, "Node %s %s.\n", plain(n.Name), did) })
+	return a.printLine(n, "Node %s %s.\n", plain(n.Name), did)
 }
 
 func (a *app) nodeListCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the nodes", Description: examples("piccolo node ls", "piccolo node ls -o wide"),
 		Flags: []ucli.Flag{staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				nodes, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[[]topology.Node], error) { return conn.Nodes(c.Context) })
-				if err != nil {
-					return err
-				}
-				if nodes.AsOf == nil {
-					a.renewMasters(nodes.Value)
-				}
-				return a.print(nodes.Value, func(w io.Writer) { a.nodeTable(nodes.Value, a.leader(c, conn, nodes.Value)).write(w) })
-			})
-		},
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			nodes, err := look(a, c, conn, (*client.HTTP).Nodes)
+			if err != nil {
+				return err
+			}
+			if nodes.AsOf == nil {
+				a.renewMasters(nodes.Value)
+			}
+			return a.print(nodes.Value, func(w io.Writer) { a.nodeTable(nodes.Value, a.leader(c, conn, nodes.Value)).write(w) })
+		}),
 	}
 }
 
@@ -93,18 +90,12 @@ func (a *app) leader(c *ucli.Context, conn *client.HTTP, nodes []topology.Node) 
 }
 
 func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
-	g := &grid{app: a, head: []string{"NAME", "ROLE", "STATUS", "REASONS", "IP", "VERSION", "HEARTBEAT", "AGE"}}
+	g := &grid{app: a, head: []string{"NAME", "ROLE", "STATUS", "REASONS", "IP", "VERSION", "HEARTBEAT", "AGE"}, tint: map[int]func(string) colour{2: statusColour}}
 	if a.wide() {
 		g.head = append(g.head, "ID", "CPU", "MEMORY", "DISK", "LOAD", "TEMP", "PLATFORM", "LABELS")
 	}
-	g.tint = func(column int, value string) colour {
-		if column == 2 {
-			return statusColour(value)
-		}
-		return noColour
-	}
-	island := slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Reached != nil })
-	if island {
+	offline := slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Reached != nil })
+	if offline {
 		g.head = slices.Insert(g.head, 3, "REACHED", "PLAN")
 	}
 	for _, n := range nodes {
@@ -117,7 +108,7 @@ func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
 			role += " (leader)"
 		}
 		cells := []string{n.Name, role, statusWord(n), n.Reasons.String(), n.IP, n.Version, heartbeat, age(n.CreatedAt, a.now())}
-		if island {
+		if offline {
 			cells = slices.Insert(cells, 3, reachedWord(n), planWord(n))
 		}
 		if a.wide() {
@@ -203,15 +194,15 @@ func (a *app) nodeShowCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "show", Usage: "show one node", ArgsUsage: "NODE", Description: examples("piccolo node show board-2", "piccolo node show board-2 -o yaml"),
 		Flags: []ucli.Flag{staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				n, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[topology.Node], error) { return conn.Node(c.Context, arg[0]) })
-				if err != nil {
-					return err
-				}
-				return a.print(n.Value, func(w io.Writer) { a.nodePage(w, n.Value) })
+		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			n, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[topology.Node], error) {
+				return conn.Node(ctx, arg[0])
 			})
-		},
+			if err != nil {
+				return err
+			}
+			return a.print(n.Value, func(w io.Writer) { a.nodePage(w, n.Value) })
+		}),
 	}
 }
 
@@ -287,32 +278,42 @@ func (a *app) nodeLabelCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "label", Usage: "set or remove labels of a node", ArgsUsage: "NODE KEY=VALUE… KEY-…",
 		Description: "KEY=VALUE sets a label, KEY- removes it.\n\n" + examples("piccolo node label board-2 site=barn", "piccolo node label board-2 site-"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NODE", "KEY=VALUE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-				set, remove, err := parseLabels(args[1:], true)
-				if err != nil {
-					return err
+		Action: a.serverAction([]string{"NODE", "KEY=VALUE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
+			set, remove, err := parseLabels(args[1:], true)
+			if err != nil {
+				return err
+			}
+			n, err := conn.PatchNode(c.Context, args[0], api.NodePatch{Labels: labelPatch(set, remove)})
+			if err != nil {
+				return err
+			}
+			return a.print(n, func(w io.Writer) {
+				if len(n.Labels) == 0 {
+					fmt.Fprintf(w, "Node %s has no labels.\n", plain(n.Name))
+					return
 				}
-				labels := map[string]*string{}
-				for k, v := range set {
-					labels[k] = &v
-				}
-				for _, k := range remove {
-					labels[k] = nil
-				}
-				n, err := conn.PatchNode(c.Context, args[0], api.NodePatch{Labels: labels})
-				if err != nil {
-					return err
-				}
-				return a.print(n, func(w io.Writer) {
-					if len(n.Labels) == 0 {
-						fmt.Fprintf(w, "Node %s has no labels.\n", plain(n.Name))
-						return
-					}
-					fmt.Fprintf(w, "Node %s has the labels %s\n", plain(n.Name), plain(labelText(n.Labels)))
-				})
+				fmt.Fprintf(w, "Node %s has the labels %s\n", plain(n.Name), plain(labelText(n.Labels)))
 			})
-		},
+		}),
+	}
+}
+
+func (a *app) nodeSetCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "set", Usage: "say at which site a node stands", ArgsUsage: "NODE",
+		Description: "The site is the node's label \"site\". Nothing that runs moves.\n\n" + examples("piccolo node set board-2 --site farm"),
+		Flags:       []ucli.Flag{&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the one of all nodes without a site"}},
+		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
+			if !c.IsSet("site") {
+				return api.Invalidf("%s: there is nothing to set", c.Command.HelpName).WithHint("say --site SITE")
+			}
+			var site *string
+			if text := c.String("site"); text != "" {
+				site = &text
+			}
+			n, err := conn.PatchNode(c.Context, args[0], api.NodePatch{Labels: map[string]*string{topology.SiteLabel: site}})
+			return a.nodeDone(n, err, "is at site "+plain(n.Site()))
+		}),
 	}
 }
 
@@ -320,21 +321,18 @@ func (a *app) nodeRenameCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "rename", Usage: "give a node another name", ArgsUsage: "NODE NAME",
 		Description: "Nothing restarts. Apps that are bound to the node by its old name stay there, and no other node can get that name.\n\n" + examples("piccolo node rename board-2 kitchen"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NODE", "NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				before, err := conn.Node(c.Context, arg[0])
-				if err != nil {
-					return err
-				}
-				n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Name: &arg[1]})
-				if err != nil {
-					return err
-				}
-				return a.print(n, func(w io.Writer) {
-					fmt.Fprintf(w, "Node %s is called %s now.\n", plain(before.Value.Name), plain(n.Name))
-				})
-			})
-		},
+		Action: a.serverAction([]string{"NODE", "NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			before, err := conn.Node(c.Context, arg[0])
+			if err != nil {
+				return err
+			}
+			n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Name: &arg[1]})
+			if err != nil {
+				return err
+			}
+			return a.printLine(n,
+				"Node %s is called %s now.\n", plain(before.Value.Name), plain(n.Name))
+		}),
 	}
 }
 
@@ -342,18 +340,16 @@ func (a *app) nodeLogLevelCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "log-level", Usage: "set a node's own log level", ArgsUsage: "NODE LEVEL",
 		Description: "LEVEL is debug, info, warn or error, or default for the cluster's. A node that has a log_level in its own configuration keeps that.\n\n" + examples("piccolo node log-level board-2 debug", "piccolo node log-level board-2 default"),
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NODE", "LEVEL"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				level := arg[1]
-				if level == "default" {
-					level = ""
-				} else if err := topology.ValidateLogLevel(level); err != nil {
-					return api.Invalidf("%w", err)
-				}
-				n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{LogLevel: &level})
-				return a.nodeDone(n, err, "logs at level "+arg[1])
-			})
-		},
+		Action: a.serverAction([]string{"NODE", "LEVEL"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			level := arg[1]
+			if level == "default" {
+				level = ""
+			} else if err := topology.ValidateLogLevel(level); err != nil {
+				return api.Invalidf("%w", err)
+			}
+			n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{LogLevel: &level})
+			return a.nodeDone(n, err, "logs at level "+arg[1])
+		}),
 	}
 }
 
@@ -362,31 +358,29 @@ func (a *app) nodeRemoveCommand() *ucli.Command {
 		Name: "rm", Aliases: []string{"remove"}, Usage: "take a node out of the cluster, or reject a pending one", ArgsUsage: "NODE",
 		Description: "Its certificate is worthless from then on; its containers run on, but for exclusive ones, until `piccolo leave` there. Services whose volumes are on it wait until it is back.\n\n" + examples("piccolo node rm board-2", "piccolo node rm board-2 --yes"),
 		Flags:       []ucli.Flag{yesFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				found, err := conn.Node(c.Context, arg[0])
-				if err != nil {
-					return err
-				}
-				n := found.Value
-				awaited, err := a.volumesOn(c.Context, conn, n)
-				if err != nil {
-					return err
-				}
-				if err := a.confirm(c, fmt.Sprintf("Node %s (%s) is taken out of the cluster; to come back it must join again.%s Go on?", plain(n.Name), n.ID, awaited)); err != nil {
-					return err
-				}
-				before := n.Status
-				n, err = conn.RemoveNode(c.Context, n.ID)
-				if err := a.nodeDone(n, err, "is being removed"); err != nil {
-					return err
-				}
-				if before != topology.StatusPending {
-					a.say("Then, on the board: `piccolo leave`, which stops its containers (or `piccolo reset`, where its daemon does not run).%s", awaited)
-				}
-				return nil
-			})
-		},
+		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			found, err := conn.Node(c.Context, arg[0])
+			if err != nil {
+				return err
+			}
+			n := found.Value
+			awaited, err := a.volumesOn(c.Context, conn, n)
+			if err != nil {
+				return err
+			}
+			if err := a.confirm(c, fmt.Sprintf("Node %s (%s) is taken out of the cluster; to come back it must join again.%s Go on?", plain(n.Name), n.ID, awaited)); err != nil {
+				return err
+			}
+			before := n.Status
+			n, err = conn.RemoveNode(c.Context, n.ID)
+			if err := a.nodeDone(n, err, "is being removed"); err != nil {
+				return err
+			}
+			if before != topology.StatusPending {
+				a.say("Then, on the board: `piccolo leave`, which stops its containers (or `piccolo reset`, where its daemon does not run).%s", awaited)
+			}
+			return nil
+		}),
 	}
 }
 
@@ -406,4 +400,150 @@ func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node)
 		}
 	}
 	return awaitedVolumes(names), nil
+}
+
+// nodeRoleCommand gives a node another role.
+func (a *app) nodeRoleCommand(name, usage string, role topology.Role, what string) *ucli.Command {
+	return &ucli.Command{
+		Name: name, Usage: usage, ArgsUsage: "NODE", Description: what + "\n\n" + examples("piccolo node "+name+" board-2"),
+		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
+			before, err := conn.Node(c.Context, args[0])
+			if err != nil {
+				return err
+			}
+			did := "becomes a " + string(role) + "; it restarts for that"
+			if before.Value.Role == role {
+				did = "is a " + string(role) + " already; nothing was changed"
+			}
+			n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Role: &role})
+			if err == nil && role == topology.RoleMaster {
+				if nodes, err := conn.Nodes(c.Context); err == nil && topology.MastersApart(nodes.Value) != "" {
+					a.say("Warning: %s (`piccolo node demote %s` undoes it).", plain(topology.MastersApart(nodes.Value)), plain(n.Name))
+				}
+			}
+			return a.nodeDone(n, err, did)
+		}),
+	}
+}
+
+func (a *app) nodePlanCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "plan", Usage: "show what the masters' plan would change on a node, and choose where they differ", ArgsUsage: "NODE",
+		Description: "After a restore from an older backup a node may run what the masters have lost. It keeps that, and says so, until you choose:\n" +
+			"--accept makes the masters' plan count. To keep what the node runs instead, deploy the missing app again and remove what is\n" +
+			"not to come back: as soon as both say the same, the node comes over by itself, and nothing restarts.\n\n" +
+			examples("piccolo node plan board-2", "piccolo node plan board-2 --accept", "piccolo node plan --all --accept --yes"),
+		Flags: []ucli.Flag{
+			&ucli.BoolFlag{Name: "all", Usage: "all nodes that keep their own plan"},
+			&ucli.BoolFlag{Name: "accept", Usage: "make the masters' plan count there"},
+			yesFlag(),
+		},
+		Action: func(c *ucli.Context) error {
+			var names []string
+			if !c.Bool("all") {
+				names = []string{"NODE"}
+			}
+			return a.ask(c, names, func(c *ucli.Context, conn *client.HTTP, args []string) error {
+				plans, err := nodePlans(c, conn, args)
+				if err != nil {
+					return err
+				}
+				if c.Bool("accept") {
+					return a.acceptPlans(c, conn, plans)
+				}
+				if c.Bool("all") {
+					return a.print(plans, func(w io.Writer) { a.planPages(w, plans) })
+				}
+				return a.print(plans[0], func(w io.Writer) { a.planPages(w, plans) })
+			})
+		},
+	}
+}
+
+// nodePlans are those of the nodes that were named, or of all that keep their own.
+func nodePlans(c *ucli.Context, conn *client.HTTP, names []string) ([]workload.NodePlan, error) {
+	if len(names) == 0 {
+		nodes, err := conn.Nodes(c.Context)
+		if err != nil {
+			return nil, err
+		}
+		for _, n := range nodes.Value {
+			if n.Contested {
+				names = append(names, n.ID)
+			}
+		}
+	}
+	plans := []workload.NodePlan{}
+	for _, name := range names {
+		p, err := conn.NodePlan(c.Context, name)
+		if err != nil {
+			return nil, err
+		}
+		plans = append(plans, p.Value)
+	}
+	return plans, nil
+}
+
+func (a *app) planPages(w io.Writer, plans []workload.NodePlan) {
+	if len(plans) == 0 {
+		fmt.Fprintln(w, "No node keeps a plan of its own.")
+	}
+	for _, p := range plans {
+		switch {
+		case p.Contested:
+			fmt.Fprintf(w, "Node %s keeps its plan, revision %d, which the masters have lost. By theirs, revision %d:\n", plain(p.Name), p.Applied, p.Revision)
+		case p.Applied == p.Revision:
+			fmt.Fprintf(w, "Node %s obeys the masters' plan, revision %d.\n", plain(p.Name), p.Revision)
+			continue
+		default:
+			fmt.Fprintf(w, "Node %s has not obeyed the masters' plan yet: revision %d instead of %d.\n", plain(p.Name), p.Applied, p.Revision)
+		}
+		a.planLines(w, "start", p.Start)
+		a.planLines(w, "stop", p.Stop)
+		fmt.Fprintf(w, "  %d would stay as they are\n", p.Same)
+		if p.Contested {
+			fmt.Fprintf(w, "`piccolo node plan %s --accept` makes the masters' plan count.\n", plain(p.Name))
+		}
+	}
+}
+
+func (*app) planLines(w io.Writer, verb string, list []workload.PlanChange) {
+	for _, x := range list {
+		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n", verb, plain(x.Instance), plain(x.App), plain(x.Service), plain(x.Image))
+	}
+}
+
+// acceptPlans makes the masters' plans count on nodes that keep their own.
+func (a *app) acceptPlans(c *ucli.Context, conn *client.HTTP, plans []workload.NodePlan) error {
+	for _, p := range plans {
+		if !p.Contested {
+			return api.Conflictf("make the masters' plan count on %s: it keeps none of its own (it obeys revision %d, theirs is %d)", p.Name, p.Applied, p.Revision)
+		}
+	}
+	if len(plans) > 0 {
+		var page strings.Builder // it is what is asked about, not the answer
+		a.planPages(&page, plans)
+		a.say("%s", strings.TrimRight(page.String(), "\n"))
+		if err := a.confirm(c, fmt.Sprintf("The masters' plan counts on %s from now on. Go on?", nodesOf(plans))); err != nil {
+			return err
+		}
+	}
+	for _, p := range plans {
+		if _, err := conn.PatchNode(c.Context, p.Node, api.NodePatch{Supersedes: &p.Applied}); err != nil {
+			return err
+		}
+	}
+	return a.printLine(plans, "The masters' plan counts on %s.\n", nodesOf(plans))
+}
+
+// nodesOf names the nodes of plans.
+func nodesOf(plans []workload.NodePlan) string {
+	var names []string
+	for _, p := range plans {
+		names = append(names, plain(p.Name))
+	}
+	if len(names) == 0 {
+		return "no node: none keeps its own"
+	}
+	return strings.Join(names, ", ")
 }

@@ -67,13 +67,13 @@ func TestIslandIsShown(t *testing.T) {
 			t.Errorf("row %d is %q, not %q", i, got, want)
 		}
 	}
-	island := &api.Island{Nodes: []api.Neighbour{{Name: "board3", PlanRevision: 90}, {Name: "board4"}}, NewestPlan: 104}
-	a.statusPage(&page, api.Status{Self: api.SelfStatus{Mode: "Offline", Island: island}})
+	island := &api.ReachableNodes{Nodes: []api.Neighbour{{Name: "board3", PlanRevision: 90}, {Name: "board4"}}, NewestPlan: 104}
+	a.statusPage(&page, api.Status{Self: api.SelfStatus{Mode: "Offline", ReachableNodes: island}})
 	if !strings.Contains(page.String(), "board3 (plan 90), board4; the newest plan among them is 104") {
 		t.Errorf("the page is\n%s", &page)
 	}
 	page.Reset()
-	a.statusPage(&page, api.Status{Self: api.SelfStatus{Mode: "Offline", Island: &api.Island{}}})
+	a.statusPage(&page, api.Status{Self: api.SelfStatus{Mode: "Offline", ReachableNodes: &api.ReachableNodes{}}})
 	if !strings.Contains(page.String(), "no other node") {
 		t.Errorf("alone the page is\n%s", &page)
 	}

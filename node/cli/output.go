@@ -9,9 +9,12 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/xrash/smetrics"
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/term"
 )
@@ -57,6 +60,9 @@ func (a *app) step(text string) {
 	}
 }
 
+// formatDot is Graphviz's, for what is a graph.
+const formatDot = "dot"
+
 func (a *app) wide() bool { return a.format() == "wide" }
 
 // format of the answer; table before the settings are known.
@@ -86,6 +92,26 @@ func (a *app) print(value any, page func(io.Writer)) error {
 		return fmt.Errorf("write the answer: %w", err)
 	}
 	return nil
+}
+
+// printLine is print for an answer that people are told in one sentence.
+func (a *app) printLine(value any, format string, args ...any) error {
+	return a.print(value, func(w io.Writer) { fmt.Fprintf(w, format, args...) })
+}
+
+// printNext writes one of an endless row of answers if a program reads them, and
+// reports whether one does.
+func (a *app) printNext(value any) (program bool, err error) {
+	switch a.format() {
+	case "json":
+		return true, encodeJSON(a.streams.Out, value, "")
+	case "yaml":
+		if _, err := fmt.Fprintln(a.streams.Out, "---"); err != nil {
+			return true, err
+		}
+		return true, writeYAML(a.streams.Out, value)
+	}
+	return false, nil
 }
 
 func writeJSON(w io.Writer, value any) error {
@@ -173,8 +199,8 @@ type grid struct {
 	app  *app
 	head []string
 	rows [][]string
-	// tint colours cells by column and value; nil for none.
-	tint func(column int, value string) colour
+	// tint gives the colour of a cell, by its column; others have none.
+	tint map[int]func(value string) colour
 }
 
 func (g *grid) add(cells ...string) {
@@ -191,11 +217,11 @@ func (g *grid) write(w io.Writer) {
 	style.Options = table.OptionsNoBordersAndSeparators
 	style.Box.PaddingLeft, style.Box.PaddingRight = "", "   "
 	t.SetStyle(style)
-	row := func(cells []string, tint func(int, string) colour) table.Row {
+	row := func(cells []string, tint map[int]func(string) colour) table.Row {
 		out := make(table.Row, len(cells))
 		for i, c := range cells {
-			if tint != nil {
-				c = g.app.paint(tint(i, c), c)
+			if colourOf := tint[i]; colourOf != nil {
+				c = g.app.paint(colourOf(c), c)
 			}
 			out[i] = c
 		}
@@ -208,4 +234,82 @@ func (g *grid) write(w io.Writer) {
 	for line := range strings.Lines(t.Render()) {
 		fmt.Fprintln(w, strings.TrimRight(line, " \n"))
 	}
+}
+
+// nearest returns the known word that a person most likely meant by word, or
+// "" where none is like it.
+func nearest(word string, known []string) string {
+	best, score := "", 0.75
+	for _, k := range known {
+		if len(k) < 2 {
+			continue
+		}
+		// The parameters are urfave/cli's own.
+		if s := smetrics.JaroWinkler(strings.ToLower(word), k, 0.7, 4); s > score {
+			best, score = k, s
+		}
+	}
+	return best
+}
+
+// plain takes out of s what could steer a terminal: names and messages come
+// from other machines.
+func plain(s string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case r == '\n' || r == '\t':
+			return ' '
+		case unicode.IsControl(r), unicode.Is(unicode.Cf, r):
+			return -1
+		}
+		return r
+	}, s)
+}
+
+// span writes a duration as a person says it, in its largest unit.
+func span(d time.Duration) string {
+	switch {
+	case d < 0:
+		return "-" + span(-d)
+	case d < time.Second:
+		return "0s"
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%ds", d/time.Second)
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%dm", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%dh", d/time.Hour)
+	}
+	return fmt.Sprintf("%dd", d/(24*time.Hour))
+}
+
+// ago writes how long t is past at now, and "-" for no time.
+func ago(t, now time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	switch d := now.Sub(t); {
+	case d < -time.Second:
+		return "in " + span(-d)
+	case d < time.Second:
+		return "now"
+	default:
+		return span(d) + " ago"
+	}
+}
+
+// age is ago without the word, for a column named AGE.
+func age(t, now time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return span(max(now.Sub(t), 0))
+}
+
+// orDash is s, or "-" where it is empty.
+func orDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
 }

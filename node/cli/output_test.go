@@ -48,4 +48,10 @@ func TestJSONSteersNoTerminal(t *testing.T) {
 	if err := json.Unmarshal(out.Bytes(), &back); err != nil || back != value {
 		t.Errorf("read as %q, %v", back, err)
 	}
+	var next bytes.Buffer
+	a := newApp(Streams{Out: &next}, Environment{})
+	a.settings["output"] = "json"
+	if program, err := a.printNext(value); !program || err != nil || next.String() != out.String() {
+		t.Errorf("as one of many answers: %s, %v", &next, err)
+	}
 }

@@ -1,10 +1,16 @@
 package cli
 
 import (
+	"bytes"
+	"cmp"
+	"context"
 	"fmt"
+	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	ucli "github.com/urfave/cli/v2"
 
@@ -22,28 +28,26 @@ func (a *app) psCommand() *ucli.Command {
 			&ucli.BoolFlag{Name: "stats", Usage: "CPU and memory, asked from the nodes now"},
 			staleFlag(),
 		},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, []string{"[NODE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[[]workload.Container], error) {
-					return conn.Containers(c.Context, arg[0], c.Bool("stats"))
-				})
-				if err != nil {
-					return err
-				}
-				list := ofApp(answer.Value, c.String("app"))
-				if !c.Bool("all") {
-					list = alive(list)
-				}
-				if answer.AsOf != nil && !answer.Stale {
-					a.say("a sub lists its own containers only: ask a master for those of the others")
-				}
-				none := "No container runs here: `piccolo deploy` starts an app."
-				if len(answer.Value) > 0 {
-					none = "No such container runs: `piccolo ps -a` lists those that have stopped, too."
-				}
-				return a.printTable(list, a.containerTable(list, c.Bool("stats")), none)
+		Action: a.serverAction([]string{"[NODE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			answer, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.Container], error) {
+				return conn.Containers(ctx, arg[0], c.Bool("stats"))
 			})
-		},
+			if err != nil {
+				return err
+			}
+			list := ofApp(answer.Value, c.String("app"))
+			if !c.Bool("all") {
+				list = alive(list)
+			}
+			if answer.AsOf != nil && !answer.Stale {
+				a.say("a sub lists its own containers only: ask a master for those of the others")
+			}
+			none := "No container runs here: `piccolo deploy` starts an app."
+			if len(answer.Value) > 0 {
+				none = "No such container runs: `piccolo ps -a` lists those that have stopped, too."
+			}
+			return a.printTable(list, a.containerTable(list, c.Bool("stats")), none)
+		}),
 	}
 }
 
@@ -86,17 +90,7 @@ func (a *app) containerTable(list []workload.Container, stats bool) *grid {
 	if a.wide() {
 		g.head = append(g.head, "ID", "EXIT", "CREATED")
 	}
-	g.tint = func(column int, value string) colour {
-		switch {
-		case column == 3 && value == "running", column == 4 && value == "healthy":
-			return green
-		case column == 4 && value == "unhealthy":
-			return red
-		case column == 3:
-			return yellow
-		}
-		return noColour
-	}
+	g.tint = map[int]func(string) colour{3: containerColour, 4: healthColour}
 	for _, c := range list {
 		started := ""
 		if c.StartedAt != nil {
@@ -122,6 +116,17 @@ func (a *app) containerTable(list []workload.Container, stats bool) *grid {
 	return g
 }
 
+func containerColour(state string) colour {
+	if state == "running" {
+		return green
+	}
+	return yellow
+}
+
+func healthColour(health string) colour {
+	return map[string]colour{"healthy": green, "unhealthy": red}[health]
+}
+
 func portText(ports []workload.Port) string {
 	var out []string
 	for _, p := range ports {
@@ -142,3 +147,107 @@ func statText(s *workload.ContainerStats) []string {
 }
 
 func megabytes(bytes uint64) string { return fmt.Sprintf("%.1f MB", float64(bytes)/(1<<20)) }
+
+// topPause lies between two pictures: boards should not be busy with telling how
+// busy they are.
+const topPause = 2 * time.Second
+
+func (a *app) topCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "top", Aliases: []string{"stats"}, Usage: "show the CPU and memory of what runs, live", ArgsUsage: "[APP[/SERVICE]]",
+		Description: "Shows the containers that piccolo runs, the busiest first, until Ctrl-C; once where the output is no terminal.\n" +
+			"CPU is in percent of one processor.\n\n" + examples("piccolo top", "piccolo top shop/web", "piccolo top --no-stream -o json", "piccolo stats shop"),
+		Flags: []ucli.Flag{
+			&ucli.BoolFlag{Name: "no-stream", Usage: "show it once"},
+			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "containers that piccolo does not run, too"},
+		},
+		Action: a.serverAction([]string{"[APP[/SERVICE]]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			live := !c.Bool("no-stream") && a.terminal(a.streams.Out) && (a.format() == "table" || a.format() == "wide")
+			if live {
+				return a.topLive(c, conn, arg[0])
+			}
+			list, err := a.topLook(c, conn, arg[0])
+			if err != nil {
+				return err
+			}
+			return a.print(list, func(w io.Writer) { a.topTable(list).write(w) })
+		}),
+	}
+}
+
+// topLive draws a picture over the last one until Ctrl-C. What fails on the way is
+// shown, and tried again.
+func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
+	shown := picture{out: a.streams.Out}
+	for first := true; ; first = false {
+		list, err := a.topLook(c, conn, target)
+		switch {
+		case c.Context.Err() != nil:
+			return nil // Ctrl-C is how this ends
+		case err != nil && first:
+			return err
+		}
+		var page bytes.Buffer
+		if err != nil {
+			fmt.Fprintf(&page, "%s: %s\n", a.now().Format(time.TimeOnly), plain(classify(err).Message))
+		} else {
+			a.topTable(list).write(&page)
+		}
+		if err := shown.draw(page.String(), false); err != nil {
+			return fmt.Errorf("write the answer: %w", err)
+		}
+		if !pause(c.Context, topPause) {
+			return nil
+		}
+	}
+}
+
+// pause waits and reports whether ctx is still there.
+func pause(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// topLook asks for what runs, the busiest first.
+func (a *app) topLook(c *ucli.Context, conn *client.HTTP, target string) ([]workload.Container, error) {
+	answer, err := conn.Containers(c.Context, "", true)
+	if err != nil {
+		return nil, err
+	}
+	list := ofApp(alive(answer.Value), target)
+	if target == "" && !c.Bool("all") {
+		list = slices.DeleteFunc(list, func(c workload.Container) bool { return c.Labels[workload.LabelApp] == "" })
+	}
+	figure := func(c workload.Container) workload.ContainerStats {
+		if c.Stats == nil {
+			return workload.ContainerStats{CPUPercent: -1}
+		}
+		return *c.Stats
+	}
+	slices.SortStableFunc(list, func(x, y workload.Container) int {
+		return cmp.Or(cmp.Compare(figure(y).CPUPercent, figure(x).CPUPercent), cmp.Compare(figure(y).MemoryBytes, figure(x).MemoryBytes))
+	})
+	return list, nil
+}
+
+func (a *app) topTable(list []workload.Container) *grid {
+	g := &grid{app: a, head: []string{"APP", "SERVICE", "SLOT", "NODE", "CPU", "MEMORY", "OF", "CONTAINER"}}
+	for _, c := range list {
+		slot, limit := c.Labels[workload.LabelSlot], ""
+		if slot == c.Node {
+			slot = ""
+		}
+		if c.Stats != nil && c.Stats.MemoryLimit > 0 {
+			limit = megabytes(c.Stats.MemoryLimit)
+		}
+		figures := statText(c.Stats)
+		g.add(c.Labels[workload.LabelApp], c.Labels[workload.LabelService], slot, c.NodeName, figures[0], figures[1], limit, c.Name)
+	}
+	return g
+}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -32,14 +31,11 @@ func (a *app) recoverCommand() *ucli.Command {
 			"It says first what it cannot know. All nodes come over by themselves; a lost master that comes back follows as a standby.\n\n" +
 			examples("piccolo recover", "piccolo recover --yes -o json"),
 		Flags:  []ucli.Flag{yesFlag()},
-		Action: a.recover,
+		Action: noArguments(a.recover),
 	}
 }
 
 func (a *app) recover(c *ucli.Context) error {
-	if _, err := words(c); err != nil {
-		return err
-	}
 	conn, err := a.dialLocal()
 	if err != nil {
 		return err
@@ -61,9 +57,8 @@ func (a *app) recover(c *ucli.Context) error {
 		return err
 	}
 	done := recovered{outlook, a.now().Sub(began).Seconds()}
-	return a.print(done, func(w io.Writer) {
-		fmt.Fprintf(w, "%s is the master now, in epoch %d of the cluster's history, after %.1f s. The nodes come over by themselves.\n", plain(done.Node), done.Epoch, done.Seconds)
-	})
+	return a.printLine(done,
+		"%s is the master now, in epoch %d of the cluster's history, after %.1f s. The nodes come over by themselves.\n", plain(done.Node), done.Epoch, done.Seconds)
 }
 
 // notRunning says what to do about a daemon that does not run.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node"
+	"piccolo.io/piccolo/node/datadir"
 )
 
 // TestFailedStarts: systemd starts the daemon again only where that can help, and a start that worked ends the row of
@@ -23,9 +23,9 @@ func TestFailedStarts(t *testing.T) {
 		code int
 		want string
 	}{
-		{fmt.Errorf("read node.json: %w", node.ErrNewer), exitForGood, "install that release\nHint: after that: systemctl restart piccolo\n"},
-		{fmt.Errorf("read node.json: %w", node.ErrDamaged), exitForGood, "damaged"},
-		{fmt.Errorf("run: %w", node.ErrNotMember), exitForGood, "belongs to no cluster"},
+		{fmt.Errorf("read node.json: %w", datadir.ErrNewer), exitForGood, "install that release\nHint: after that: systemctl restart piccolo\n"},
+		{fmt.Errorf("read node.json: %w", datadir.ErrDamaged), exitForGood, "damaged"},
+		{fmt.Errorf("run: %w", datadir.ErrNotMember), exitForGood, "belongs to no cluster"},
 		{errors.New("the disk of /srv is not mounted"), 1, "not mounted"},
 	} {
 		b.fail, b.did = tc.err, nil

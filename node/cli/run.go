@@ -157,7 +157,7 @@ func (a *app) program() *ucli.App {
 	p.Commands = []*ucli.Command{
 		a.initCommand(), a.joinCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
 		a.statusCommand(), a.deployCommand(), a.appCommand(), a.secretCommand(), a.configCommand(), a.imageCommand(), a.volumeCommand(), a.networkCommand(), a.addressCommand(), a.nodeCommand(), a.psCommand(), a.topCommand(),
-		a.logsCommand(), a.execCommand(), a.eventsCommand(), a.alertCommand(), a.tokenCommand(), a.topologyCommand(),
+		a.logsCommand(), a.execCommand(), a.eventsCommand(), a.alertCommand(), a.tokenCommand(), a.topologyCommand(), a.clusterCommand(),
 		a.recoverCommand(), a.backupCommand(), a.loginCommand(), a.contextCommand(),
 		a.versionCommand(), a.completionCommand(),
 	}
@@ -191,7 +191,8 @@ func (a *app) finish(commands []*ucli.Command) {
 
 func (a *app) resolve(c *ucli.Context) error {
 	a.starting.Store(c.Command.Name == "run")
-	s, err := resolve(func(name string) (string, bool) { return c.String(name), c.IsSet(name) }, a.env.Lookup)
+	dot := c.Command.HelpName == "piccolo topology show" && c.String("output") == formatDot // the only answer that is a graph
+	s, err := resolve(func(name string) (string, bool) { return c.String(name), c.IsSet(name) && !(dot && name == "output") }, a.env.Lookup)
 	if err != nil && tolerant(c) {
 		// What only prints something works whatever the file says.
 		a.settings = settings{"output": c.String("output")}
@@ -209,6 +210,15 @@ func (a *app) resolve(c *ucli.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	if dot {
+		s["output"] = formatDot
+	}
+	if c.IsSet("cluster") && c.String("cluster") == "" {
+		return api.Invalidf("flag --cluster is empty").WithHint("leave it out to ask the cluster itself")
+	}
+	if own := []string{"join", "leave", "reset", "check", "recover", "login", "backup restore"}; s["cluster"] != "" && slices.Contains(own, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
+		return api.Invalidf("%s is about this machine: --cluster does not go with it", c.Command.HelpName).WithHint("run it on a board of cluster %s", s["cluster"])
 	}
 	a.settings = s
 	return nil
@@ -251,6 +261,16 @@ func words(c *ucli.Context, names ...string) ([]string, error) {
 		return nil, api.Invalidf("%s: unexpected argument %q", c.Command.HelpName, topology.Shorten(got[len(names)])).WithHint("%s", hint)
 	}
 	return append(got, make([]string, len(names)-len(got))...), nil
+}
+
+// noArguments is an action without arguments.
+func noArguments(act ucli.ActionFunc) ucli.ActionFunc {
+	return func(c *ucli.Context) error {
+		if _, err := words(c); err != nil {
+			return err
+		}
+		return act(c)
+	}
 }
 
 // examples writes the part of a help page that a person reads first.

@@ -222,6 +222,7 @@ func (f *fakeServer) handler() http.Handler {
 	})
 	mux.HandleFunc("POST /api/v1/self/leave", func(w http.ResponseWriter, _ *http.Request) { f.last <- "leave"; w.WriteHeader(http.StatusNoContent) })
 	mux.HandleFunc("GET /api/v1/watch", f.watch)
+	f.clusterRoutes(mux)
 	f.streamRoutes(mux)
 	f.appRoutes(mux)
 	return mux

@@ -78,10 +78,12 @@ func restartTarget(ctx context.Context, conn *client.HTTP, names []string) (app 
 	return app, names, err
 }
 
-// named are the containers of that name, or whose id begins with it.
+// named are the containers of that name, or whose id begins with it. Compose would call
+// the running one APP-SERVICE-SLOT.
 func named(list []workload.Container, word string) (found []workload.Container) {
 	for _, c := range list {
-		if c.Name == word || len(word) >= 4 && strings.HasPrefix(c.ID, word) {
+		app, inCompose := c.Labels[workload.LabelApp], c.Labels[workload.LabelApp]+"-"+c.Labels[workload.LabelService]+"-"+c.Labels[workload.LabelSlot]
+		if c.Name == word || len(word) >= 4 && strings.HasPrefix(c.ID, word) || app != "" && c.State == "running" && inCompose == word {
 			found = append(found, c)
 		}
 	}

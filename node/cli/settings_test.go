@@ -35,7 +35,7 @@ func writeFile(t *testing.T, text string) string {
 func TestEverySettingHasThreeSources(t *testing.T) {
 	other := map[string]string{
 		"output": "yaml", "log-level": "debug", "log-format": "json", "server": "https://a:1", "certificate-lifetime": "1m0s",
-		"api-port": "1", "gossip-port": "2", "etcd-peer-port": "3", "link": "wan", "discovery": "off", "network": "10.9.0.0/16",
+		"api-port": "1", "gossip-port": "2", "etcd-peer-port": "3", "link": "wan", "discovery": "off", "network": "10.9.0.0/16", "cluster": "farm",
 	}
 	for _, s := range settingTable() {
 		if s.name == "config" {

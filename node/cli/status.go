@@ -1,11 +1,9 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"strings"
-	"sync"
 	"time"
 
 	ucli "github.com/urfave/cli/v2"
@@ -21,62 +19,20 @@ func (a *app) statusCommand() *ucli.Command {
 		Name: "status", Usage: "show how the cluster and this node stand",
 		Description: "Answers on every node, with no master too; what is not live is marked.\n\n" + examples("piccolo status", "piccolo status -o json"),
 		Flags:       []ucli.Flag{staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[api.Status], error) { return conn.Status(c.Context) })
-				if err != nil {
-					return err
-				}
-				st := answer.Value
-				return a.print(st, func(w io.Writer) { a.statusPage(w, st) })
-			})
-		},
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			answer, err := look(a, c, conn, (*client.HTTP).Status)
+			if err != nil {
+				return err
+			}
+			st := answer.Value
+			return a.print(st, func(w io.Writer) { a.statusPage(w, st) })
+		}),
 	}
 }
 
 // flashPatience after the daemon's start, before what it has written is told
 // as a pace per day: of a minute, it would be nonsense.
 const flashPatience = 10 * time.Minute
-
-// ask checks the arguments and lets do talk to the chosen server.
-func (a *app) ask(c *ucli.Context, names []string, do func(*ucli.Context, *client.HTTP, []string) error) error {
-	ofApp := len(names) > 0 && strings.HasPrefix(names[0], "APP")
-	args, err := words(c, names...)
-	if err != nil && ofApp && !c.Args().Present() {
-		return a.nameDirectoryApp(c, err)
-	} else if err != nil {
-		return err
-	}
-	conn, err := a.dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	a.now = nodeClock(c.Context, conn, a.now)
-	if err = do(c, conn, args); ofApp {
-		err = explainApp(c.Context, conn, args[0], err)
-	}
-	return a.noDaemon(err)
-}
-
-// clockPatience bounds the question for a node's clock.
-const clockPatience = 2 * time.Second
-
-// nodeClock is the clock of the node that conn reaches, by which the times that it
-// tells are to be read: a board's may be anywhere. It is asked for when it is needed
-// first; own goes on from there, and alone where the node does not say.
-func nodeClock(ctx context.Context, conn *client.HTTP, own func() time.Time) func() time.Time {
-	ahead := sync.OnceValue(func() time.Duration {
-		ctx, cancel := context.WithTimeout(ctx, clockPatience)
-		defer cancel()
-		answer, err := conn.Stale().Status(ctx)
-		if now := answer.Value.Self.Now; err == nil && !now.IsZero() {
-			return now.Sub(own())
-		}
-		return 0
-	})
-	return func() time.Time { return own().Add(ahead()) }
-}
 
 func (a *app) statusPage(w io.Writer, st api.Status) {
 	now := st.Self.Now
@@ -182,16 +138,16 @@ func (a *app) modeLines(line func(name, format string, args ...any), self api.Se
 	if self.ModeReason != "" {
 		line("  reason", "%s", plain(self.ModeReason))
 	}
-	a.islandLine(line, self.Island)
+	a.reachedLine(line, self.ReachableNodes)
 }
 
-// islandLine names the nodes that have lost the masters together.
-func (a *app) islandLine(line func(name, format string, args ...any), island *api.Island) {
-	if island == nil {
+// reachedLine names the nodes that have lost the masters together.
+func (a *app) reachedLine(line func(name, format string, args ...any), reached *api.ReachableNodes) {
+	if reached == nil {
 		return
 	}
 	var names []string
-	for _, n := range island.Nodes {
+	for _, n := range reached.Nodes {
 		word := plain(n.Name)
 		if n.PlanRevision > 0 {
 			word += fmt.Sprintf(" (plan %d)", n.PlanRevision)
@@ -202,7 +158,7 @@ func (a *app) islandLine(line func(name, format string, args ...any), island *ap
 		line("  reached", "no other node")
 		return
 	}
-	line("  reached", "%s; the newest plan among them is %d", strings.Join(names, ", "), island.NewestPlan)
+	line("  reached", "%s; the newest plan among them is %d", strings.Join(names, ", "), reached.NewestPlan)
 }
 
 // clockBehind is said of a board that was cut off without a battery for its clock, and

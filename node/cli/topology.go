@@ -2,10 +2,13 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,30 +26,66 @@ func (a *app) topologyCommand() *ucli.Command {
 		Description: examples("piccolo topology show -o yaml > cluster.yaml", "piccolo topology apply -f cluster.yaml"),
 		Subcommands: []*ucli.Command{
 			{
-				Name: "show", Usage: "show name, type, nodes and configuration", Description: examples("piccolo topology show", "piccolo topology show -o yaml"),
-				Flags: []ucli.Flag{staleFlag()},
-				Action: func(c *ucli.Context) error {
-					return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-						t, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[topology.ClusterTopology], error) {
-							return conn.Topology(c.Context)
-						})
-						if err != nil {
-							return err
-						}
-						return a.print(t.Value, func(w io.Writer) { topologyPage(w, t.Value) })
-					})
-				},
+				Name: "show", Usage: "show configuration, sites and nodes, and how the answering node reaches the others",
+				Description: "-o dot writes a picture for Graphviz.\n\n" + examples("piccolo topology show", "piccolo topology show -o yaml", "piccolo topology show -o dot | dot -Tsvg > cluster.svg"),
+				Flags:       []ucli.Flag{staleFlag()},
+				Action:      a.serverAction(nil, a.showTopology),
 			},
 			{
-				Name: "apply", Usage: "set name and configuration from a file",
+				Name: "apply", Usage: "set name and configuration from a file", ArgsUsage: "[FILE]",
 				Description: "The file is what `topology show -o yaml` prints, YAML or JSON. A revision in it makes sure that nobody changed the cluster in between. " +
 					"The lists of nodes in it are not looked at: nodes come and go by `piccolo join` and `piccolo leave`.\n\n" +
-					examples("piccolo topology apply -f cluster.yaml", "piccolo topology apply -f - < cluster.json"),
-				Flags:  []ucli.Flag{&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`; - is standard input"}},
+					examples("piccolo topology apply cluster.yaml --dry-run", "piccolo topology apply cluster.yaml", "piccolo topology apply -f - < cluster.json"),
+				Flags: []ucli.Flag{
+					&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`; - is standard input"},
+					&ucli.BoolFlag{Name: "dry-run", Usage: "check the file and say what would change"},
+				},
 				Action: a.applyTopology,
 			},
 		},
 	}
+}
+
+func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	t, err := look(a, c, conn, (*client.HTTP).Topology)
+	if err != nil {
+		return err
+	}
+	if slices.Contains([]string{"json", "yaml"}, a.format()) {
+		return a.print(t.Value, nil)
+	}
+	nodes, err := conn.Stale().Nodes(c.Context)
+	if err != nil {
+		return err
+	}
+	m := siteMap{cluster: t.Value, nodes: nodes.Value, leader: a.leader(c, conn, nodes.Value)}
+	if len(m.nodes) > 1 {
+		links, err := conn.NetworkLinks(c.Context)
+		if err != nil {
+			a.say("The links are not known: %s", plain(err.Error()))
+		}
+		m.links = links.Value
+	}
+	if len(t.Value.ChildClusters) > 0 {
+		related, err := conn.Clusters(c.Context)
+		if err != nil {
+			a.say("The clusters below this one are not known: %s", plain(err.Error()))
+		}
+		m.children = related.Children
+	}
+	return a.print(t.Value, func(w io.Writer) {
+		if a.format() == formatDot {
+			m.dot(w)
+			return
+		}
+		topologyPage(w, t.Value)
+		fmt.Fprintln(w)
+		m.draw(a, w)
+		if len(m.children) > 0 {
+			fmt.Fprintln(w, "\nClusters below this one:")
+			a.clusterTable(m.children).write(w)
+		}
+	})
 }
 
 func topologyPage(w io.Writer, t topology.ClusterTopology) {
@@ -65,18 +104,27 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 	if t.Config.Masters > 0 {
 		line("Self-repair", fmt.Sprintf("keeps %d masters, replaces one that is lost for %s", t.Config.Masters, t.Config.ReplacesAfter()))
 	}
+	if t.Config.ACMEDirectory != "" {
+		line("ACME", t.Config.ACMEDirectory)
+	}
 	if t.Revision != 0 {
 		line("Revision", fmt.Sprint(t.Revision))
 	}
 }
 
 func (a *app) applyTopology(c *ucli.Context) error {
-	file := c.String("file")
+	args, err := words(c, "[FILE]")
+	if err != nil {
+		return err
+	}
+	file := cmp.Or(c.String("file"), args[0])
+	if args[0] != "" && c.IsSet("file") {
+		return api.Invalidf("%s: %s and --file both name one", c.Command.HelpName, topology.Shorten(args[0]))
+	}
 	if file == "" {
 		return api.Invalidf("%s: --file is missing", c.Command.HelpName).WithHint("see: %s --help", c.Command.HelpName)
 	}
 	var text []byte
-	var err error
 	if file == "-" {
 		file = "standard input"
 		text, err = readAll(a.streams.In, file, maxFile)
@@ -90,14 +138,53 @@ func (a *app) applyTopology(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	return a.ask(c, []string{"[FILE]"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+		if c.Bool("dry-run") {
+			return a.compareTopology(c.Context, conn, t)
+		}
 		t, err := conn.PutTopology(c.Context, t)
 		if err != nil {
 			return err
 		}
-		return a.print(t, func(w io.Writer) {
-			fmt.Fprintf(w, "Cluster %s is at revision %d.\n", plain(t.Name), t.Revision)
-		})
+		return a.printLine(t,
+			"Cluster %s is at revision %d.\n", plain(t.Name), t.Revision)
+	})
+}
+
+// compareTopology says what a file would change.
+func (a *app) compareTopology(ctx context.Context, conn *client.HTTP, t topology.ClusterTopology) error {
+	answer, err := conn.Topology(ctx)
+	if err != nil {
+		return err
+	}
+	now := answer.Value
+	switch {
+	case t.ID != "" && t.ID != now.ID:
+		return api.Invalidf("id %q is not this cluster's, which is %s", topology.Shorten(t.ID), now.ID)
+	case t.Revision != 0 && t.Revision != now.Revision:
+		return api.Conflictf("the cluster was changed since revision %d: it is at %d", t.Revision, now.Revision).WithHint("`piccolo topology show -o yaml` has the newest")
+	}
+	t.ID, t.MasterNodes, t.SubNodes, t.Revision = now.ID, now.MasterNodes, now.SubNodes, now.Revision
+	return a.print(t, func(w io.Writer) {
+		var page bytes.Buffer
+		topologyPage(&page, now)
+		before := slices.Collect(strings.Lines(page.String()))
+		page.Reset()
+		topologyPage(&page, t)
+		after := slices.Collect(strings.Lines(page.String()))
+		if slices.Equal(before, after) {
+			fmt.Fprintln(w, "Nothing would change.")
+		}
+		for _, line := range before {
+			if !slices.Contains(after, line) {
+				fmt.Fprint(w, "- ", line)
+			}
+		}
+		for _, line := range after {
+			if !slices.Contains(before, line) {
+				fmt.Fprint(w, "+ ", line)
+			}
+		}
 	})
 }
 

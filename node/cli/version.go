@@ -22,10 +22,7 @@ func (a *app) versionCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "version", Usage: "print what this program is",
 		Description: examples("piccolo version", "piccolo version -o json"),
-		Action: func(c *ucli.Context) error {
-			if _, err := words(c); err != nil {
-				return err
-			}
+		Action: noArguments(func(c *ucli.Context) error {
 			b := a.env.Build
 			v := versionAnswer{b.Version, b.Commit, b.Time, runtime.Version(), runtime.GOOS, runtime.GOARCH}
 			return a.print(v, func(w io.Writer) {
@@ -34,6 +31,6 @@ func (a *app) versionCommand() *ucli.Command {
 					fmt.Fprintf(w, "commit %s, built %s, %s\n", orDash(v.Commit), orDash(v.BuildTime), v.Go)
 				}
 			})
-		},
+		}),
 	}
 }

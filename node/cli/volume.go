@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"strings"
 
 	ucli "github.com/urfave/cli/v2"
@@ -23,17 +24,15 @@ func (a *app) volumeListCommand() *ucli.Command {
 		Description: "A volume without an app is left from one that was removed: `podman volume rm` on its board deletes the data.\n\n" +
 			examples("piccolo volume ls", "piccolo volume ls --app shop", "piccolo volume ls -o json"),
 		Flags: []ucli.Flag{&ucli.StringFlag{Name: "app", Usage: "only those of `APP`"}, staleFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				answer, err := look(a, c, conn, func(conn *client.HTTP) (client.Answer[[]workload.KeptVolume], error) {
-					return conn.Volumes(c.Context, c.String("app"))
-				})
-				if err != nil {
-					return err
-				}
-				return a.printTable(answer.Value, a.volumeTable(answer.Value), "No board has a named volume.")
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			answer, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.KeptVolume], error) {
+				return conn.Volumes(ctx, c.String("app"))
 			})
-		},
+			if err != nil {
+				return err
+			}
+			return a.printTable(answer.Value, a.volumeTable(answer.Value), "No board has a named volume.")
+		}),
 	}
 }
 

@@ -80,11 +80,8 @@ func TestMembership(t *testing.T) {
 	ok(t, err)
 	m, err := datadir.ReadMembership(d.Path())
 	ok(t, err)
-	if m.Epoch.Number != 5 || m.StoreEpoch != 5 || m.Outdated() {
+	if m.Epoch.Number != 5 || m.StoreEpoch != 5 {
 		t.Errorf("after a new epoch: %+v", m)
-	}
-	if m.Epoch = m.Epoch.Next("n-2", "elsewhere", time.Now(), 0, 0); !m.Outdated() {
-		t.Error("a store of an earlier epoch may lead")
 	}
 	ok(t, os.WriteFile(d.Join(datadir.MemberFile), []byte("{"), 0o600))
 	if _, err := d.Membership(); err == nil || errors.Is(err, datadir.ErrNotMember) {

@@ -67,18 +67,24 @@ type Membership struct {
 	// its store is of: if that is lower, the store must not be used any more.
 	Epoch      workload.Epoch `json:"epoch,omitzero"`
 	StoreEpoch uint64         `json:"store_epoch,omitempty"`
+	Pending
+}
+
+// Pending is what a master has still to do about its store; the zero value is nothing. It is written down before it is
+// done, and can be done twice: what the power interrupts is done again at the next start.
+type Pending struct {
 	// Begin is set while this master makes a new store from a copy of the data:
-	// an epoch begins with it. What the power interrupts is done again.
+	// an epoch begins with it.
 	Begin *Begin `json:"begin,omitempty"`
-	// Damage says why the store's files cannot be used.
+	// Damage says why the store's files cannot be used: another way to the data is to be found.
 	Damage string `json:"damage,omitempty"`
-	// Waiting: the store's files cannot be used because this master has not followed yet
+	// Joining: the store's files cannot be used because this master has not followed yet
 	// since it took its seat. What older copies it may have are not the cluster's.
-	Waiting bool `json:"waiting,omitempty"`
-	// Tidings is what happened to this master's store, to be told when it serves
+	Joining bool `json:"waiting,omitempty"`
+	// Notice is what happened to this master's store, to be told when it serves
 	// again; Loss says that files were damaged.
-	Tidings string `json:"tidings,omitempty"`
-	Loss    bool   `json:"loss,omitempty"`
+	Notice string `json:"tidings,omitempty"`
+	Loss   bool   `json:"loss,omitempty"`
 	// Audit is to be kept when this master serves again.
 	Audit *auth.AuditEntry `json:"audit,omitempty"`
 }
@@ -215,10 +221,4 @@ func (m *Membership) Follow(e workload.Epoch) {
 	if m.Role == topology.RoleMaster {
 		m.StoreEpoch = e.Known().Number
 	}
-}
-
-// Outdated reports whether this master's store is of an earlier epoch than the
-// node has heard of. It must not lead.
-func (m Membership) Outdated() bool {
-	return m.Role == topology.RoleMaster && max(m.StoreEpoch, 1) < m.Epoch.Known().Number
 }

@@ -6,9 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/mdns"
 )
 
 const (
@@ -27,8 +28,8 @@ var ErrNoneFound = errors.New("no master was found on this network")
 // AnswerTime, and returns them by cluster and name. What they say of
 // themselves is not proven. found, where it is not nil, is called for each one
 // when it answers.
-func Discover(ctx context.Context, found func(lan.Master)) ([]lan.Master, error) {
-	return discover(ctx, lan.Browse, func(m lan.Master) bool {
+func Discover(ctx context.Context, found func(mdns.Master)) ([]mdns.Master, error) {
+	return discover(ctx, mdns.Browse, func(m mdns.Master) bool {
 		if found != nil {
 			found(m)
 		}
@@ -37,22 +38,20 @@ func Discover(ctx context.Context, found func(lan.Master)) ([]lan.Master, error)
 }
 
 // discover ends soon after a master that is enough.
-func discover(ctx context.Context, browse func(context.Context, func(lan.Master)) error, enough func(lan.Master) bool) ([]lan.Master, error) {
+func discover(ctx context.Context, browse func(context.Context, func(mdns.Master)) error, enough func(mdns.Master) bool) ([]mdns.Master, error) {
 	looking, cancel := context.WithTimeout(ctx, AnswerTime)
 	defer cancel()
-	linger := time.AfterFunc(AnswerTime, cancel)
-	defer linger.Stop()
-	out := []lan.Master{}
-	err := browse(looking, func(m lan.Master) {
+	out := []mdns.Master{}
+	err := browse(looking, func(m mdns.Master) {
 		out = append(out, m)
 		if enough(m) {
-			linger.Reset(lingerTime)
+			time.AfterFunc(lingerTime, cancel)
 		}
 	})
 	if err == nil {
 		err = ctx.Err()
 	}
-	slices.SortFunc(out, func(a, b lan.Master) int {
+	slices.SortFunc(out, func(a, b mdns.Master) int {
 		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Fingerprint, b.Fingerprint), cmp.Compare(a.Name, b.Name), a.API.Compare(b.API))
 	})
 	return out, err
@@ -61,9 +60,9 @@ func discover(ctx context.Context, browse func(context.Context, func(lan.Master)
 // Nearby are the addresses of masters on this machine's networks that say they
 // are of the cluster with that CA, for a join that was not told any. Each is
 // told to progress; whoever dials one pins the CA.
-func Nearby(ctx context.Context, fingerprint string, browse func(context.Context, func(lan.Master)) error, progress func(string, bool)) ([]string, error) {
+func Nearby(ctx context.Context, fingerprint string, browse func(context.Context, func(mdns.Master)) error, progress func(string, bool)) ([]string, error) {
 	progress("looking for masters on this network", false)
-	all, err := discover(ctx, browse, func(m lan.Master) bool {
+	all, err := discover(ctx, browse, func(m mdns.Master) bool {
 		progress(fmt.Sprintf("found master %s of cluster %s at %s", m.Name, m.Cluster, m.API), false)
 		return m.Of(fingerprint)
 	})
@@ -89,13 +88,7 @@ func Nearby(ctx context.Context, fingerprint string, browse func(context.Context
 
 // listed joins at most n words.
 func listed(words []string, n int) string {
-	text := ""
-	for i, w := range words[:min(len(words), n)] {
-		if i > 0 {
-			text += ", "
-		}
-		text += w
-	}
+	text := strings.Join(words[:min(len(words), n)], ", ")
 	if more := len(words) - n; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}

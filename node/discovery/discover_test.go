@@ -10,7 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/mdns"
+	"piccolo.io/piccolo/node/netmon"
 )
 
 // TestNearby: only masters of the token's cluster are taken, and what else was
@@ -18,28 +19,28 @@ import (
 func TestNearby(t *testing.T) {
 	t.Parallel()
 	const fingerprint = "00112233445566778899aabbccddeeff"
-	master := func(cluster, name, ip, fingerprint string) lan.Master {
-		return lan.Master{ID: "n-1", Name: name, Cluster: cluster, Fingerprint: fingerprint, API: netip.AddrPortFrom(netip.MustParseAddr(ip), 7443)}
+	master := func(cluster, name, ip, fingerprint string) mdns.Master {
+		return mdns.Master{ID: "n-1", Name: name, Cluster: cluster, Fingerprint: fingerprint, API: netip.AddrPortFrom(netip.MustParseAddr(ip), 7443)}
 	}
 	ours, second := master("home", "b", "10.0.0.2", fingerprint[:16]), master("home", "a", "10.0.0.3", fingerprint[:16])
 	theirs := master("barn", "main", "10.0.0.9", "ffff223344556677")
 	for name, c := range map[string]struct {
-		near []lan.Master
+		near []mdns.Master
 		err  error
 		want []string
 		says string
 		took time.Duration
 	}{
-		"ours among others":  {[]lan.Master{theirs, ours, second}, nil, []string{"10.0.0.3:7443", "10.0.0.2:7443"}, "", lingerTime},
-		"only another's":     {[]lan.Master{theirs}, nil, nil, "there is barn (main at 10.0.0.9:7443)", AnswerTime},
+		"ours among others":  {[]mdns.Master{theirs, ours, second}, nil, []string{"10.0.0.3:7443", "10.0.0.2:7443"}, "", lingerTime},
+		"only another's":     {[]mdns.Master{theirs}, nil, nil, "there is barn (main at 10.0.0.9:7443)", AnswerTime},
 		"nobody":             {nil, nil, nil, "no master was found on this network", AnswerTime},
-		"no network":         {nil, lan.ErrNoNetwork, nil, lan.ErrNoNetwork.Error(), 0},
-		"more than are told": {slices.Repeat([]lan.Master{ours}, 30), nil, slices.Repeat([]string{"10.0.0.2:7443"}, MaxElsewhere), "", lingerTime},
+		"no network":         {nil, netmon.ErrNoNetwork, nil, netmon.ErrNoNetwork.Error(), 0},
+		"more than are told": {slices.Repeat([]mdns.Master{ours}, 30), nil, slices.Repeat([]string{"10.0.0.2:7443"}, MaxElsewhere), "", lingerTime},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				got, err := Nearby(t.Context(), fingerprint, func(ctx context.Context, found func(lan.Master)) error {
+				got, err := Nearby(t.Context(), fingerprint, func(ctx context.Context, found func(mdns.Master)) error {
 					for _, m := range c.near {
 						found(m)
 					}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/mdns"
 )
 
 type members []gossip.Member
@@ -64,13 +64,13 @@ func TestFound(t *testing.T) {
 func TestSeek(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		near := func(ip, fingerprint string) lan.Master {
-			return lan.Master{ID: "n-" + ip, Name: "main", Cluster: "home", Fingerprint: fingerprint, API: netip.AddrPortFrom(netip.MustParseAddr(ip), 7443)}
+		near := func(ip, fingerprint string) mdns.Master {
+			return mdns.Master{ID: "n-" + ip, Name: "main", Cluster: "home", Fingerprint: fingerprint, API: netip.AddrPortFrom(netip.MustParseAddr(ip), 7443)}
 		}
 		looks, found, verified := 0, 0, []string{}
 		var mu sync.Mutex // several are verified at once
 		o := Options{Mesh: members(nil), Fingerprint: "00112233445566778899aabbccddeeff", Logger: slog.New(slog.DiscardHandler)}
-		o.Browse = func(ctx context.Context, tell func(lan.Master)) error {
+		o.Browse = func(ctx context.Context, tell func(mdns.Master)) error {
 			looks++
 			tell(near("10.0.0.6", "0011223344556677"))
 			tell(near("10.0.0.7", "0011223344556677"))

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/mdns"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -61,11 +61,11 @@ func TestSeekers(t *testing.T) {
 		}
 		looks, met := 0, 0
 		const cluster = "00112233445566778899aabbccddeeff"
-		near := func(id, ip, fingerprint string) lan.Master {
-			return lan.Master{ID: id, Fingerprint: fingerprint, API: netip.AddrPortFrom(netip.MustParseAddr(ip), 7443)}
+		near := func(id, ip, fingerprint string) mdns.Master {
+			return mdns.Master{ID: id, Fingerprint: fingerprint, API: netip.AddrPortFrom(netip.MustParseAddr(ip), 7443)}
 		}
 		o := Options{Mesh: members{{ID: "n-mesh", Addr: netip.MustParseAddrPort("10.0.0.2:7946"), State: gossip.Alive}}, Fingerprint: cluster, Logger: slog.New(slog.DiscardHandler)}
-		o.Browse = func(ctx context.Context, found func(lan.Master)) error {
+		o.Browse = func(ctx context.Context, found func(mdns.Master)) error {
 			looks++
 			found(near("n-near", "10.0.0.4", cluster[:16]))
 			found(near("n-off", "10.0.0.7", "ffff223344556677"))

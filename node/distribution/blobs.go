@@ -5,10 +5,16 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"sync"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/images"
+	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // Upload tells how much is here of a blob. One that is whole stays for the image
@@ -100,3 +106,120 @@ func (k *Images) Holders(ctx context.Context, i workload.Image, deep bool) []str
 }
 
 var _ api.Blobs = (*Images)(nil)
+
+const (
+	// doorConnections at a time are served by a sub, and doorPerIP of one address.
+	// The masters send three nodes to each; the rest waits.
+	doorConnections = 16
+	doorPerIP       = 8
+	// doorRetry is how long a port that could not be had is left alone.
+	doorRetry = time.Hour
+)
+
+// blobDoor is where a sub serves the blobs of images to its neighbours. It is open
+// while the sub has blobs or fetches some. A master's door is its API.
+type blobDoor struct {
+	k    *Images
+	port int
+
+	mu sync.Mutex
+	// ctx is the life of the part that the door belongs to, nil outside of it.
+	ctx    context.Context
+	failed time.Time
+	cancel context.CancelFunc
+	closed chan struct{}
+}
+
+// begin allows the door to be open until ctx ends.
+func (d *blobDoor) begin(ctx context.Context) {
+	d.mu.Lock()
+	d.ctx = ctx
+	d.mu.Unlock()
+	if len(d.k.store.Digests()) > 0 { // others may have been told
+		d.open()
+	}
+}
+
+// open opens the door, and tells at which port it is; 0 where it is not.
+func (d *blobDoor) open() int {
+	if d.k.opts.Self.Role == topology.RoleMaster {
+		return d.k.opts.Self.APIPort
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.ctx == nil || d.ctx.Err() != nil {
+		return 0
+	}
+	if d.cancel != nil {
+		return d.port
+	}
+	if !d.failed.IsZero() && time.Since(d.failed) < doorRetry {
+		return 0
+	}
+	if err := d.serve(); err != nil {
+		d.failed = time.Now()
+		d.k.opts.Logger.Warn("this node does not pass images on to its neighbours, which fetch them from a master", "port", d.port, "error", err)
+		return 0
+	}
+	return d.port
+}
+
+func (d *blobDoor) serve() error {
+	h, err := rest.NewBlobsHandler(rest.BlobsOptions{Upload: d.k.Upload, Open: d.k.OpenBlob, Member: d.k.member, Logger: d.k.opts.Logger})
+	if err != nil {
+		return err
+	}
+	server, err := rest.New(rest.Options{
+		Handler: h, Listen: machine.AnyAddress(uint16(d.port)).String(), TLS: pki.ServerTLS(d.k.opts.Source, d.k.opts.Clock),
+		MaxConnections: doorConnections, MaxConnectionsPerIP: doorPerIP, Logger: d.k.opts.Logger,
+	})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(d.ctx)
+	closed := make(chan struct{})
+	d.cancel, d.closed = cancel, closed
+	go func() {
+		defer close(closed)
+		if err := server.Run(ctx); err != nil {
+			d.k.opts.Logger.Warn("images are not passed on to neighbours any more", "error", err)
+		}
+	}()
+	return nil
+}
+
+// tidy closes the door when there is nothing behind it.
+func (d *blobDoor) tidy() {
+	if len(d.k.store.Digests()) == 0 && !d.k.fetch.Busy() {
+		d.shut()
+	}
+}
+
+// end closes it for good.
+func (d *blobDoor) end() {
+	d.mu.Lock()
+	d.ctx = nil
+	d.mu.Unlock()
+	d.shut()
+}
+
+// shut waits until the port is free again; the server ends within seconds.
+func (d *blobDoor) shut() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.cancel != nil {
+		d.cancel()
+		<-d.closed
+		d.cancel, d.closed = nil, nil
+	}
+}
+
+// member reports whether a node belongs to the cluster, as far as this one knows.
+func (k *Images) member(id string) bool {
+	for _, n := range k.opts.View().Nodes {
+		if n.ID == id {
+			return n.Status != topology.StatusPending && n.Status != topology.StatusTerminating
+		}
+	}
+	return false
+}

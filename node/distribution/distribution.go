@@ -124,11 +124,11 @@ func New(o Options) (*Images, error) {
 	}
 	k.fetch = images.NewFetcher(k.store, k.sources, o.Logger)
 	p := machine.Platform()
-	k.local, err = images.NewLocal(images.LocalOptions{
+	k.local = images.NewLocal(images.LocalOptions{
 		Engine: o.Engine, Store: k.store, Fetcher: k.fetch, Resolve: k.resolve, Known: k.knows, Login: k.login, Registries: o.Registries,
 		Platform: podman.Platform{OS: p.OS, Architecture: p.Arch, Variant: p.Variant}, Logger: o.Logger,
 	})
-	return k, err
+	return k, nil
 }
 
 // Serve makes these the images of a master. It is called before anything runs.
@@ -158,9 +158,7 @@ func (k *Images) Obey(p workload.Plan) {
 }
 
 // Wake has what is here looked after: there are other images than before.
-func (k *Images) Wake() {
-	wake.Up(k.changed)
-}
+func (k *Images) Wake() { wake.Up(k.changed) }
 
 // resolve asks what a name means in the cluster.
 func (k *Images) resolve(ctx context.Context, ref string) (workload.Image, bool, error) {
@@ -171,21 +169,26 @@ func (k *Images) resolve(ctx context.Context, ref string) (workload.Image, bool,
 		i, ok := k.master.FindImage(ref)
 		return i, ok, nil
 	}
-	err := errors.New("no master is known")
+	list, err := k.ask(ctx, ref)
+	if err != nil || len(list) == 0 {
+		return workload.Image{}, false, err
+	}
+	return list[0].Image, true, nil
+}
+
+// ask has one master after the other tell which images there are of a name, or in all for an empty one.
+func (k *Images) ask(ctx context.Context, ref string) (list []api.ImageStatus, err error) {
+	err = errors.New("no master is known")
 	for _, s := range k.masters() {
 		var c *client.HTTP
-		if c, err = k.link(s.address, ""); err != nil {
-			continue
+		if c, err = k.link(s.address, ""); err == nil {
+			list, err = c.Images(ctx, ref)
 		}
-		var list []api.ImageStatus
-		if list, err = c.Images(ctx, ref); err == nil {
-			if len(list) == 0 {
-				return workload.Image{}, false, nil
-			}
-			return list[0].Image, true, nil
+		if err == nil {
+			return list, nil
 		}
 	}
-	return workload.Image{}, false, err
+	return nil, err
 }
 
 // knows are the names, with their contents, of all images that the plan has or the
@@ -200,17 +203,10 @@ func (k *Images) knows(ctx context.Context) []string {
 	if k.master != nil {
 		all = k.master.Images()
 	}
-	for _, s := range k.masters() {
-		if len(all) > 0 {
-			break
-		}
-		c, err := k.link(s.address, "")
+	if len(all) == 0 {
+		list, err := k.ask(ctx, "")
 		if err != nil {
-			continue
-		}
-		list, err := c.Images(ctx, "")
-		if err != nil {
-			k.opts.Logger.Debug("a master does not say what images there are", "node", s.Name(), "error", err)
+			k.opts.Logger.Debug("no master says what images there are", "error", err)
 		}
 		for _, i := range list {
 			all = append(all, i.Image)

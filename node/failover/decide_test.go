@@ -1,6 +1,8 @@
 package failover
 
 import (
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -8,46 +10,105 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// documented is the table of docs/recovery.md that tells people what a master does by itself: the action by its
+// first two columns.
+func documented(t *testing.T) map[string]Action {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/recovery.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	words := map[string]Action{"uses": Use, "follows": Follow, "rebuilds": Rebuild, "waits": Wait}
+	out := map[string]Action{}
+	for _, row := range regexp.MustCompile(`(?m)^\| (.+) \| (.+) \| \*\*(\w+)\*\*`).FindAllStringSubmatch(string(page), -1) {
+		out[row[1]+" | "+row[2]] = words[row[3]]
+	}
+	return out
+}
+
 func TestDecide(t *testing.T) {
+	t.Parallel()
 	second := workload.FirstEpoch().Next("n-2", "recovered on two", time.Unix(1e9, 0), 0, 0)
 	left := Left{Source: "own database", Revision: 40, Lost: "nothing", OnlyVoter: true}
 	voter := left
 	voter.OnlyVoter = false
 	nothing := Left{Lost: "all is damaged"}
-	leads, one, two := []string{"10.0.0.2:7443"}, []string{"10.0.0.2:7443"}, []string{"10.0.0.2:7443", "10.0.0.3:7443"}
+	one, two := []string{"10.0.0.2:7443"}, []string{"10.0.0.2:7443", "10.0.0.3:7443"}
+	leads, newer := []Answer{{Address: one[0], Leads: true}}, []Answer{{Address: one[0], Epoch: second, Leads: true}}
+	knows := func(revision int64) []Answer { return []Answer{{Address: one[0], Revision: revision}} }
+	table := documented(t)
+	tested := map[string]bool{}
 	for name, tt := range map[string]struct {
+		row    string // of the documented table
 		facts  Facts
-		want   Action
 		reason string
 	}{
-		"all is well":                                  {Facts{Others: two, Leaders: leads}, Use, ""},
-		"all others are gone":                          {Facts{Others: two}, Use, ""},
-		"the disk is full, others lead":                {Facts{Full: "no space", Leaders: leads}, Wait, "no space"},
-		"the disk is full, nobody leads":               {Facts{Full: "no space", Others: two}, Use, ""},
-		"a newer epoch leads":                          {Facts{Epoch: second, StoreEpoch: 1, Leaders: leads}, Follow, ""},
-		"a newer epoch is lost":                        {Facts{Epoch: second, StoreEpoch: 1, Others: two}, Wait, "`piccolo recover`"},
-		"damaged in an older epoch, nobody leads":      {Facts{Epoch: second, StoreEpoch: 1, Damage: "bad page", Left: left}, Wait, "`piccolo recover`"},
-		"in the newest epoch":                          {Facts{Epoch: second, StoreEpoch: 2}, Use, ""},
-		"damaged, others lead":                         {Facts{Damage: "bad page", Leaders: leads, Others: two, Left: left}, Follow, ""},
-		"damaged, alone":                               {Facts{Damage: "bad page", Left: left}, Rebuild, "revision 40"},
-		"damaged, alone, nothing is left":              {Facts{Damage: "bad page", Left: nothing}, Wait, "a backup is needed"},
-		"damaged, nothing is left, others do not lead": {Facts{Damage: "bad page", Others: two, Left: nothing}, Wait, "waiting for the other masters"},
-		"damaged, one of three":                        {Facts{Damage: "bad page", Others: two, Left: voter, Waited: time.Hour}, Wait, "waiting for the other masters"},
-		"damaged, others had a vote":                   {Facts{Damage: "bad page", Others: one, Left: voter, Waited: time.Hour}, Wait, "waiting for the other masters"},
-		"damaged, the standby knows more":              {Facts{Damage: "bad page", Others: one, Left: left, Answers: []Answer{{one[0], 41}}, Waited: time.Hour}, Wait, "takes over"},
-		"damaged, the standby knows less":              {Facts{Damage: "bad page", Others: one, Left: left, Answers: []Answer{{one[0], 39}}}, Rebuild, ""},
-		"damaged, the standby may still answer":        {Facts{Damage: "bad page", Others: one, Left: left, Waited: StandbyPatience - 1}, Wait, "which may know more"},
-		"damaged, the standby does not answer":         {Facts{Damage: "bad page", Others: one, Left: left, Waited: StandbyPatience}, Rebuild, ""},
-		"never had the others' data":                   {Facts{Damage: "not joined", Others: one, Joining: true, Left: left, Waited: time.Hour}, Wait, "had a seat"},
-		"a new store could not be made":                {Facts{Damage: "bad page", Left: left, Failed: true, Waited: RebuildPause - 1}, Wait, "tried again"},
-		"a new store could not be made long ago":       {Facts{Damage: "bad page", Left: left, Failed: true, Waited: RebuildPause}, Rebuild, ""},
+		"all is well":                         {"is good | lead, or are gone", Facts{Others: two, Answers: leads}, ""},
+		"all others are gone":                 {"is good | lead, or are gone", Facts{Others: two}, ""},
+		"in the newest epoch":                 {"is good | lead, or are gone", Facts{Epoch: second, StoreEpoch: 2}, ""},
+		"the disk is full, nobody leads":      {"is good | lead, or are gone", Facts{Full: "no space", Others: two}, ""},
+		"the disk is full":                    {"is good, and the disk is full | lead", Facts{Full: "no space", Answers: leads}, "no space"},
+		"a newer epoch leads":                 {"is of an older epoch | lead in the newest", Facts{Epoch: second, StoreEpoch: 1, Answers: newer}, ""},
+		"a newer epoch is lost":               {"is of an older epoch | do not lead in the newest", Facts{Epoch: second, StoreEpoch: 1, Others: two}, "`piccolo recover`"},
+		"the others lead in an older epoch":   {"is of an older epoch | do not lead in the newest", Facts{Epoch: second, StoreEpoch: 1, Answers: leads}, "`piccolo recover`"},
+		"damaged in an older epoch":           {"is of an older epoch | do not lead in the newest", Facts{Epoch: second, StoreEpoch: 1, Damage: "bad page", Left: left}, "`piccolo recover`"},
+		"damaged":                             {"is damaged | lead", Facts{Damage: "bad page", Answers: leads, Others: two, Left: left}, ""},
+		"the standby knows more":              {"is damaged, and was the only one with a vote | are a standby that knows more", Facts{Damage: "bad page", Others: one, Left: left, Answers: knows(41), Waited: time.Hour}, "takes over"},
+		"the standby may still answer":        {"is damaged, and was the only one with a vote | are a standby that knows more", Facts{Damage: "bad page", Others: one, Left: left, Waited: StandbyPatience - 1}, "which may know more"},
+		"a damaged standby":                   {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "bad page", Others: one, Left: voter, Answers: knows(41)}, "waiting for the other masters"},
+		"alone":                               {"is damaged, and was the only one with a vote | know less, or are gone", Facts{Damage: "bad page", Left: left}, "revision 40"},
+		"the standby knows less":              {"is damaged, and was the only one with a vote | know less, or are gone", Facts{Damage: "bad page", Others: one, Left: left, Answers: knows(39)}, ""},
+		"the standby does not answer":         {"is damaged, and was the only one with a vote | know less, or are gone", Facts{Damage: "bad page", Others: one, Left: left, Waited: StandbyPatience}, ""},
+		"no new store could be made long ago": {"is damaged, and was the only one with a vote | know less, or are gone", Facts{Damage: "bad page", Left: left, Failed: true, Waited: RebuildPause}, ""},
+		"one of three":                        {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "bad page", Others: two, Left: voter, Waited: time.Hour}, "waiting for the other masters"},
+		"one of two":                          {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "bad page", Others: one, Left: voter, Waited: time.Hour}, "waiting for the other masters"},
+		"never had the others' data":          {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "not joined", Others: one, Joining: true, Left: left, Waited: time.Hour}, "had a seat"},
+		"nothing is left, others are there":   {"is damaged, and nothing can be read | do not lead", Facts{Damage: "bad page", Others: two, Left: nothing}, "waiting for the other masters"},
+		"nothing is left, alone":              {"is damaged, and nothing can be read | do not lead", Facts{Damage: "bad page", Left: nothing}, "a backup is needed"},
+		"no new store could be made just now": {"is damaged, and no new store can be made | do not lead", Facts{Damage: "bad page", Left: left, Failed: true, Waited: RebuildPause - 1}, "tried again"},
 	} {
+		tested[tt.row] = true
+		want, ok := table[tt.row]
 		got := tt.facts.Decide()
-		if got.Action != tt.want || !strings.Contains(got.Reason, tt.reason) {
-			t.Errorf("%s: %s (%s), want %s (%s)", name, got.Action, got.Reason, tt.want, tt.reason)
+		if !ok || got.Action != want || !strings.Contains(got.Reason, tt.reason) {
+			t.Errorf("%s: %s (%s), want %q (%s), as docs/recovery.md says of %q", name, got.Action, got.Reason, want, tt.reason, tt.row)
 		}
 		if (got.Action == Use) != (tt.facts.Obstacle() == "") {
 			t.Errorf("%s: %s, though its obstacle is %q", name, got.Action, tt.facts.Obstacle())
+		}
+	}
+	for row := range table {
+		if !tested[row] {
+			t.Errorf("docs/recovery.md has %q, which no case is of", row)
+		}
+	}
+}
+
+// TestRecover: nobody parts a cluster that works, and a person can decide where masters cannot.
+func TestRecoveryRefusal(t *testing.T) {
+	t.Parallel()
+	second := workload.FirstEpoch().Next("n-2", "recovered on two", time.Unix(1e9, 0), 0, 0)
+	third := workload.FirstEpoch().Next("n-3", "recovered on three", time.Unix(1e9, 0), 0, 0)
+	leads := func(e workload.Epoch) []Answer { return []Answer{{Address: "10.0.0.2:7443", Epoch: e, Leads: true}} }
+	silent := []Answer{{Address: "10.0.0.2:7443"}}
+	left := Left{Source: "own database"}
+	for name, tt := range map[string]struct {
+		facts  Facts
+		refuse string // part of the reason, empty for none
+	}{
+		"a majority answers":                 {Facts{Majority: true, Answers: silent}, "a majority of the masters answers"},
+		"the others are lost":                {Facts{}, ""},
+		"another one is left":                {Facts{Answers: silent}, ""},
+		"only this one does not hear them":   {Facts{Answers: leads(workload.Epoch{})}, "does not hear enough"},
+		"a newer epoch leads":                {Facts{Disputed: true, Majority: true, Answers: leads(second)}, "does not hear enough"},
+		"nodes follow an epoch that is lost": {Facts{Disputed: true, Majority: true, Answers: leads(workload.Epoch{})}, ""},
+		"two histories":                      {Facts{Disputed: true, Majority: true, Epoch: second, Answers: leads(third)}, ""},
+		"it comes back by itself":            {Facts{Away: true, Left: left, Answers: leads(second)}, "comes back through it"},
+		"it can use what is left":            {Facts{Away: true, Left: left, Answers: silent}, ""},
+		"nothing is left":                    {Facts{Away: true, Left: Left{Lost: "all is damaged"}}, "all is damaged"},
+	} {
+		if got := tt.facts.RecoveryRefusal(); (got.Reason != "") != (tt.refuse != "") || !strings.Contains(got.Reason, tt.refuse) || (got.Reason != "") != (got.Hint != "") {
+			t.Errorf("%s: %+v, want %q", name, got, tt.refuse)
 		}
 	}
 }

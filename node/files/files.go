@@ -18,22 +18,21 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Options of Files. All fields without a stated default are needed.
+// Options of Files. All fields are needed.
 type Options struct {
 	// Dir is in RAM.
 	Dir string
 	// Node is this one's id.
 	Node string
 	// Kept are the node's own sealed copies.
-	Kept *sealedfiles.Vault
+	Kept *sealedfiles.Store
 	// Master is the one that is attached to, nil between two.
 	Master func() Master
 	// Older reports whether the plan in force may be older than the node's newest.
 	Older func() bool
 	// Containers tells of all that this machine has by their labels (workload.Labelled).
 	Containers func(ctx context.Context) ([]workload.Instance, error)
-	// Registries are the hosts that an image is pulled from. Default: the one that its name
-	// means.
+	// Registries are the hosts that an image is pulled from.
 	Registries func(workload.ImageRef) []string
 	// Tell says what a person should know of: a damaged copy. It must not block.
 	Tell   func(kind, message string)
@@ -58,9 +57,6 @@ type Files struct {
 
 // New makes a node's Files; Run looks after the copies.
 func New(o Options) *Files {
-	if o.Registries == nil {
-		o.Registries = func(r workload.ImageRef) []string { return []string{r.Host()} }
-	}
 	return &Files{opts: o, changed: make(chan struct{}, 1), told: map[string]bool{}}
 }
 
@@ -114,7 +110,7 @@ func (u fileUse) entry() string {
 
 // Path names a file by what is in it and who may read it, so that another content
 // is another file.
-func (f *Files) Path(_ workload.Instance, kind workload.FileKind, u workload.SecretUse) (string, error) {
+func (f *Files) Path(kind workload.FileKind, u workload.SecretUse) (string, error) {
 	if err := workload.ValidateFileName(u.Name); err != nil {
 		return "", err
 	}
@@ -124,7 +120,7 @@ func (f *Files) Path(_ workload.Instance, kind workload.FileKind, u workload.Sec
 // Provide puts in place what is not there.
 func (f *Files) Provide(ctx context.Context, i workload.Instance) error {
 	for _, u := range usesOf(i) {
-		path, err := f.Path(i, u.kind, u.SecretUse)
+		path, err := f.Path(u.kind, u.SecretUse)
 		if err == nil {
 			err = f.place(ctx, path, u)
 		}
@@ -161,13 +157,13 @@ func (f *Files) place(ctx context.Context, path string, u fileUse) error {
 
 // content is the node's own copy, or else what the masters give, which is kept.
 func (f *Files) content(ctx context.Context, u fileUse) ([]byte, error) {
-	content, lost := f.copy(u.entry(), u.kind, u.Name)
+	content, lost := f.copy(u)
 	if lost == nil {
 		return content, nil
 	}
 	content, err := f.fetch(ctx, u, lost)
 	if err == nil {
-		f.tryKeep(u.entry(), u.kind, u.Name, content)
+		f.tryKeep(u, content)
 	}
 	return content, err
 }
@@ -197,7 +193,8 @@ var (
 )
 
 // copy is the node's own. A damaged one is told of once.
-func (f *Files) copy(entry string, kind workload.FileKind, name string) ([]byte, error) {
+func (f *Files) copy(u fileUse) ([]byte, error) {
+	entry := u.entry()
 	content, err := f.opts.Kept.Get(entry)
 	switch {
 	case err == nil:
@@ -212,18 +209,18 @@ func (f *Files) copy(entry string, kind workload.FileKind, name string) ([]byte,
 	f.told[entry] = true
 	f.mu.Unlock()
 	if first {
-		f.opts.Logger.Error("this node's copy of a file is damaged; it is asked for again as soon as a master is reached", "kind", kind, "name", name, "error", err)
-		f.opts.Tell("FileDamaged", fmt.Sprintf("this node's copy of %s %s is damaged: it is asked for again as soon as a master is reached", kind, name))
+		f.opts.Logger.Error("this node's copy of a file is damaged; it is asked for again as soon as a master is reached", "kind", u.kind, "name", u.Name, "error", err)
+		f.opts.Tell("FileDamaged", fmt.Sprintf("this node's copy of %s %s is damaged: it is asked for again as soon as a master is reached", u.kind, u.Name))
 	}
 	return nil, fmt.Errorf("this node's copy of it is %w", sealedfiles.ErrDamaged)
 }
 
 // keep makes a sealed copy.
-func (f *Files) keep(entry string, content []byte) error {
-	_, err := f.opts.Kept.Put(entry, content)
+func (f *Files) keep(u fileUse, content []byte) error {
+	_, err := f.opts.Kept.Put(u.entry(), content)
 	if err == nil {
 		f.mu.Lock()
-		delete(f.told, entry)
+		delete(f.told, u.entry())
 		f.mu.Unlock()
 	}
 	return err
@@ -231,23 +228,24 @@ func (f *Files) keep(entry string, content []byte) error {
 
 // tryKeep is keep for what is used in any case: without a copy the instance needs a
 // master after the next reboot.
-func (f *Files) tryKeep(entry string, kind workload.FileKind, name string, content []byte) {
-	if err := f.keep(entry, content); err != nil {
-		f.opts.Logger.Warn("no copy of a file is kept: what uses it will not start after a reboot without a master", "kind", kind, "name", name, "error", err)
+func (f *Files) tryKeep(u fileUse, content []byte) {
+	if err := f.keep(u, content); err != nil {
+		f.opts.Logger.Warn("no copy of a file is kept: what uses it will not start after a reboot without a master", "kind", u.kind, "name", u.Name, "error", err)
 	}
 }
 
-// registryVersion stands in for the version of a registry's credentials, which a
-// plan does not name: the newest counts.
-const registryVersion = "newest"
+// credentials of a registry have no version in a plan: the newest count.
+func credentials(secret string) fileUse {
+	return fileUse{workload.KindSecret, workload.SecretUse{Name: secret, Version: "newest"}}
+}
 
 // Login is a registry's credentials, nil for none. Without a master it is what this
 // node was given last.
 func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
-	entry := fileUse{workload.KindSecret, workload.SecretUse{Name: secret, Version: registryVersion}}.entry()
+	u := credentials(secret)
 	link := f.opts.Master()
 	if link == nil {
-		content, err := f.copy(entry, workload.KindSecret, secret)
+		content, err := f.copy(u)
 		if errors.Is(err, errNoCopy) {
 			return nil, nil
 		}
@@ -260,7 +258,7 @@ func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 		return nil, nil
 	}
 	if err == nil {
-		f.tryKeep(entry, workload.KindSecret, secret, content)
+		f.tryKeep(u, content)
 	}
 	return content, err
 }
@@ -275,7 +273,7 @@ func (f *Files) Obey(instances []workload.Instance, hosts []workload.Web) error 
 	used := map[string]bool{}
 	for _, i := range instances {
 		for _, u := range usesOf(i) {
-			if path, err := f.Path(i, u.kind, u.SecretUse); err == nil {
+			if path, err := f.Path(u.kind, u.SecretUse); err == nil {
 				used[path] = true
 			}
 		}
@@ -307,19 +305,17 @@ func (f *Files) Wake() {
 // Run keeps copies of all that the plan's instances and the containers use, and of
 // nothing else, until ctx ends: also for those that wait for their image, or run already.
 func (f *Files) Run(ctx context.Context) error {
-	timer := time.NewTimer(filesAgain)
-	defer timer.Stop()
 	for {
-		timer.Stop()
+		var again <-chan time.Time
 		if err := f.gather(ctx); err != nil && ctx.Err() == nil && f.opts.Master() != nil { // Wake tells of a master
 			if !errors.Is(err, errOlder) {
 				f.opts.Logger.Info("not all secrets and configs are kept on this node yet", "error", err)
 			}
-			timer.Reset(filesAgain)
+			again = time.After(filesAgain)
 		}
 		select {
 		case <-f.changed:
-		case <-timer.C:
+		case <-again:
 		case <-ctx.Done():
 			return nil
 		}
@@ -328,7 +324,7 @@ func (f *Files) Run(ctx context.Context) error {
 
 // secure makes sure that this node has a copy.
 func (f *Files) secure(ctx context.Context, u fileUse) error {
-	_, lost := f.copy(u.entry(), u.kind, u.Name)
+	_, lost := f.copy(u)
 	if lost == nil {
 		return nil
 	}
@@ -336,7 +332,7 @@ func (f *Files) secure(ctx context.Context, u fileUse) error {
 	if err != nil {
 		return err
 	}
-	return f.keep(u.entry(), content)
+	return f.keep(u, content)
 }
 
 // mounted adds to names what containers have that the plan has not, and reports whether
@@ -368,7 +364,7 @@ func (f *Files) gather(ctx context.Context) error {
 	for _, i := range instances {
 		if r, err := workload.ParseImageRef(i.Spec.Image); err == nil {
 			for _, host := range f.opts.Registries(r) {
-				names[fileUse{workload.KindSecret, workload.SecretUse{Name: workload.RegistrySecret(host), Version: registryVersion}}.entry()] = true
+				names[credentials(workload.RegistrySecret(host)).entry()] = true
 			}
 		}
 		uses = append(uses, usesOf(i)...)

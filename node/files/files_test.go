@@ -63,6 +63,7 @@ func (b *board) boot(t *testing.T, disk string) {
 			return nil
 		},
 		Older:      func() bool { return b.older },
+		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
 		Containers: func(context.Context) ([]workload.Instance, error) { return b.boxes, nil },
 		Tell:       func(kind, message string) { b.said = append(b.said, kind+" "+message) },
 	})
@@ -90,7 +91,7 @@ func (b *board) provided(i workload.Instance) (string, error) {
 	if err := b.Provide(context.Background(), i); err != nil {
 		return "", err
 	}
-	path, err := b.Path(i, workload.KindSecret, i.Spec.Secrets[0])
+	path, err := b.Path(workload.KindSecret, i.Spec.Secrets[0])
 	if err != nil {
 		return "", err
 	}

@@ -45,6 +45,29 @@ func (m manifest) children() []v1.Descriptor {
 	})
 }
 
+// platforms that an image or an index is for: of an index what it says, of a single image what
+// its configuration says, which read gives.
+func (m manifest) platforms(read func(digest string) ([]byte, error)) ([]v1.Platform, error) {
+	if m.Config == nil {
+		var out []v1.Platform
+		for _, c := range m.children() {
+			if c.Platform != nil {
+				out = append(out, *c.Platform)
+			}
+		}
+		return out, nil
+	}
+	b, err := read(m.Config.Digest.String())
+	if err != nil {
+		return nil, err
+	}
+	config, err := v1.ParseConfigFile(bytes.NewReader(b))
+	if err != nil {
+		return nil, fmt.Errorf("read its configuration: %w", err)
+	}
+	return []v1.Platform{{OS: config.OS, Architecture: config.Architecture, Variant: config.Variant}}, nil
+}
+
 // Describe tells what an image is made of, from its manifests and configurations,
 // which must be in the store. Errors match ErrNotFound.
 func Describe(s *Store, ref, digest string) (workload.Image, error) {
@@ -119,17 +142,13 @@ func (d describer) image(m manifest, platform *v1.Platform) error {
 		}
 	}
 	if platform == nil || platform.Architecture == "" {
-		b, err := d.store.Read(m.Config.Digest.String(), workload.MaxManifest)
+		own, err := m.platforms(func(digest string) ([]byte, error) { return d.store.Read(digest, workload.MaxManifest) })
 		if err != nil {
 			return err
 		}
-		config, err := v1.ParseConfigFile(bytes.NewReader(b))
-		if err != nil {
-			return fmt.Errorf("read its configuration: %w", err)
-		}
-		platform = config.Platform()
+		platform = &own[0]
 	}
-	if platform != nil && platform.Architecture != "" {
+	if platform.Architecture != "" {
 		platform = &v1.Platform{OS: platform.OS, Architecture: platform.Architecture, Variant: platform.Variant}
 		if text := platform.String(); !slices.Contains(d.out.Platforms, text) {
 			d.out.Platforms = append(d.out.Platforms, text)

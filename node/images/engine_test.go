@@ -136,7 +136,7 @@ func (e *engine) Tag(_ context.Context, ref, name string) error {
 	return err
 }
 
-func (e *engine) RemoveImage(_ context.Context, ref string, _ bool) error {
+func (e *engine) RemoveImage(_ context.Context, ref string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	id, ok := e.names[full(ref)]

@@ -1,16 +1,14 @@
 package images
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
-
-	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -25,7 +23,7 @@ type Engine interface {
 	Images(ctx context.Context) ([]podman.Image, error)
 	Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(line string)) (podman.Image, error)
 	Tag(ctx context.Context, ref, name string) error
-	RemoveImage(ctx context.Context, ref string, force bool) error
+	RemoveImage(ctx context.Context, ref string) error
 	CheckImage(ctx context.Context, ref string) error
 }
 
@@ -38,13 +36,11 @@ type LocalOptions struct {
 	// Resolve asks the masters which image of the cluster a name means now.
 	Resolve func(ctx context.Context, ref string) (i workload.Image, found bool, err error)
 	// Known are the names of images that may be here, each with its content, where
-	// Podman cannot list them. Default: none are known.
+	// Podman cannot list them.
 	Known func(ctx context.Context) []string
 	// Login gives the credentials for a registry, two empty strings for none.
-	// Default: there are none.
 	Login func(ctx context.Context, host string) (user, password string, err error)
-	// Registries are the hosts that an image is pulled from. Default: the one that its
-	// name means.
+	// Registries are the hosts that an image is pulled from.
 	Registries func(workload.ImageRef) []string
 	// Platform of this node.
 	Platform podman.Platform
@@ -62,30 +58,15 @@ type Local struct {
 	unused map[string]time.Time
 }
 
-// NewLocal checks the options.
-func NewLocal(o LocalOptions) (*Local, error) {
-	switch {
-	case o.Engine == nil, o.Store == nil, o.Fetcher == nil, o.Resolve == nil:
-		return nil, errors.New("images: Engine, Store, Fetcher and Resolve are needed")
-	case o.Platform.Architecture == "":
-		return nil, errors.New("images: Platform is missing")
-	}
-	if o.Registries == nil {
-		o.Registries = func(r workload.ImageRef) []string { return []string{r.Host()} }
-	}
-	if o.Login == nil {
-		o.Login = func(context.Context, string) (string, string, error) { return "", "", nil }
-	}
-	if o.Known == nil {
-		o.Known = func(context.Context) []string { return nil }
-	}
+// NewLocal starts nothing.
+func NewLocal(o LocalOptions) *Local {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Local{opts: o, unused: map[string]time.Time{}}, nil
+	return &Local{opts: o, unused: map[string]time.Time{}}
 }
 
 // Image gives the image that a service names, if it is here. Errors are the
@@ -210,7 +191,7 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 	if err = l.opts.Engine.Tag(ctx, image.ID, name); err == nil && workload.LocalImage(ref) == ref {
 		err = l.claim(ctx, image.ID, ref)
 	}
-	if err = errors.Join(err, l.opts.Engine.RemoveImage(ctx, lent, false)); err != nil {
+	if err = errors.Join(err, l.opts.Engine.RemoveImage(ctx, lent)); err != nil {
 		return image, fmt.Errorf("name image %s: %w", ref, err)
 	}
 	return l.opts.Engine.Image(ctx, name)
@@ -238,23 +219,12 @@ func (l *Local) platforms(ctx context.Context, fetch Fetch, digest string) ([]po
 	if err != nil {
 		return nil, err
 	}
+	all, err := m.platforms(read)
 	var out []podman.Platform
-	for _, c := range m.children() {
-		if p := c.Platform; p != nil {
-			out = append(out, podman.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant})
-		}
+	for _, p := range all {
+		out = append(out, podman.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant})
 	}
-	if m.Config == nil {
-		return out, nil
-	}
-	if b, err = read(m.Config.Digest.String()); err != nil {
-		return nil, err
-	}
-	config, err := v1.ParseConfigFile(bytes.NewReader(b))
-	if err != nil {
-		return nil, fmt.Errorf("read its configuration: %w", err)
-	}
-	return []podman.Platform{{OS: config.OS, Architecture: config.Architecture, Variant: config.Variant}}, nil
+	return out, err
 }
 
 // verify looks whether a failed pull was the fault of a blob that is damaged on
@@ -324,7 +294,7 @@ func (l *Local) fromRegistry(ctx context.Context, ref string, r workload.ImageRe
 		err = l.opts.Engine.Tag(ctx, image.ID, name)
 		if err == nil && unlisted == nil && !hasDigest(before, image.ID, registryRef(ref)) {
 			// The name with the digest, which no list shows, would keep the image for ever.
-			err = l.opts.Engine.RemoveImage(ctx, registryRef(ref), false)
+			err = l.opts.Engine.RemoveImage(ctx, registryRef(ref))
 		}
 		return image, err
 	}
@@ -333,4 +303,133 @@ func (l *Local) fromRegistry(ctx context.Context, ref string, r workload.ImageRe
 		err = l.opts.Engine.Tag(ctx, image.ID, workload.LocalMark(ref))
 	}
 	return image, err
+}
+
+// lentName is what lend has called an image, left by a daemon that was killed
+// while Podman pulled.
+var lentName = regexp.MustCompile(`^127\.0\.0\.1:[0-9]+/[a-z0-9]{20,40}/image:lent$`)
+
+// Prune takes the names of images that piccolo has brought, and that none of refs
+// means for grace, out of Podman. An image goes with its last name; one that a
+// container uses stays, and so does every other name of it, which is somebody
+// else's. It tells how many names went, and when the next one is due, zero for
+// none. It is for one goroutine.
+func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (removed int, next time.Time, err error) {
+	images, err := l.opts.Engine.Images(ctx)
+	if err != nil {
+		return 0, next, err
+	}
+	wanted := map[string]bool{}
+	for _, r := range refs {
+		wanted[workload.LocalImage(r)], wanted[workload.LocalMark(r)] = true, true
+	}
+	now, seen := l.opts.Now(), map[string]time.Time{}
+	var errs error
+	for _, i := range images {
+		for _, name := range i.Names {
+			if !workload.IsLocalImage(name) && !lentName.MatchString(name) || wanted[name] {
+				continue
+			}
+			since, known := l.unused[name]
+			if !known {
+				since = now
+			}
+			if due := since.Add(grace); now.Before(due) {
+				seen[name] = since
+				if next.IsZero() || due.Before(next) {
+					next = due
+				}
+				continue
+			}
+			gone, err := l.unname(ctx, i, name)
+			errs = errors.Join(errs, err)
+			if gone {
+				removed++
+			} else {
+				seen[name] = now // looked at again after the grace
+			}
+		}
+	}
+	l.unused = seen
+	return removed, next, errs
+}
+
+// repair removes an image that is damaged on the disk, so that it comes again. One
+// that is sound, or not here, stays as it is. Images that somebody else brought are
+// not removed, nor those that another container uses.
+func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) error {
+	name := workload.LocalImage(ref)
+	progress("looking whether the image is damaged on the disk")
+	damage := l.opts.Engine.CheckImage(ctx, name)
+	if !errors.Is(damage, podman.ErrImageDamaged) {
+		return nil // what else there is to say the pull says
+	}
+	names := []string{name}
+	if !workload.IsLocalImage(name) {
+		mark := workload.LocalMark(ref)
+		_, err := l.opts.Engine.Image(ctx, mark)
+		if policy == podman.PullNever || errors.Is(err, podman.ErrImageNotFound) {
+			return fmt.Errorf("%w; piccolo did not bring it, and leaves it as it is: load it again", damage)
+		}
+		names = append(names, mark)
+	}
+	l.opts.Logger.Warn("an image is damaged on the disk, and is fetched again", "image", ref, "error", damage)
+	for _, n := range names {
+		if err := l.opts.Engine.RemoveImage(ctx, n); err != nil {
+			return fmt.Errorf("%w; it cannot be removed to be fetched again: %w", damage, err)
+		}
+	}
+	l.repairOthers(ctx, progress)
+	return nil
+}
+
+// repairOthers removes what else is damaged of what piccolo has brought: images
+// share layers, and Podman fetches none that another image has. What a container
+// uses stays.
+func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
+	all, err := l.opts.Engine.Images(ctx)
+	if err != nil { // newer ones list nothing while any image lacks a layer
+		for _, ref := range l.opts.Known(ctx) {
+			if name := workload.LocalImage(ref); workload.IsLocalImage(name) {
+				all = append(all, podman.Image{Names: []string{name}})
+			}
+		}
+	}
+	for _, i := range all {
+		names := slices.DeleteFunc(slices.Clone(i.Names), func(n string) bool { return !workload.IsLocalImage(n) })
+		if len(names) == 0 {
+			continue
+		}
+		progress("looking whether image " + names[0] + " is damaged on the disk too")
+		if err := l.opts.Engine.CheckImage(ctx, names[0]); !errors.Is(err, podman.ErrImageDamaged) {
+			continue
+		}
+		for _, n := range names {
+			if gone, err := l.unname(ctx, i, n); err != nil || !gone {
+				l.opts.Logger.Warn("a damaged image stays", "image", n, "in_use", !gone, "error", err)
+			}
+		}
+	}
+}
+
+// unname takes one name of piccolo's from an image, and with a mark the own name
+// of the image.
+func (l *Local) unname(ctx context.Context, i podman.Image, name string) (bool, error) {
+	names := []string{name}
+	for _, own := range i.Names {
+		if !workload.IsLocalImage(own) && workload.LocalMark(own) == name {
+			names = append([]string{own}, names...) // the mark last: it says whose the name is
+		}
+	}
+	for _, n := range names {
+		err := l.opts.Engine.RemoveImage(ctx, n)
+		if errors.Is(err, podman.ErrInUse) {
+			return false, nil
+		}
+		if err != nil {
+			return false, fmt.Errorf("prune image %s: %w", n, err)
+		}
+	}
+	l.opts.Logger.Info("an image that nothing uses any more is removed", "image", name)
+	return true, nil
 }

@@ -72,14 +72,14 @@ func newRig(t *testing.T) *rig {
 	r := &rig{engine: newEngine(), peer: &peer{name: "master"}, index: map[string]workload.Image{}, clock: &clock{now: time.Now()}}
 	f, s := fetcher(t, 1<<20, r.peer)
 	r.store = s
-	var err error
-	r.Local, err = NewLocal(LocalOptions{
+	r.Local = NewLocal(LocalOptions{
 		Engine: r.engine, Store: s, Fetcher: f, Platform: podman.Platform{OS: "linux", Architecture: "arm64"}, Now: func() time.Time { return r.clock.now },
 		Resolve: func(_ context.Context, ref string) (workload.Image, bool, error) {
 			i, ok := r.index[ref]
 			return i, ok, r.down
 		},
-		Known: func(context.Context) []string { return r.known },
+		Known:      func(context.Context) []string { return r.known },
+		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
 		Login: func(_ context.Context, host string) (string, string, error) {
 			if host == "ghcr.io" {
 				return "eve", "hunter2", nil
@@ -87,7 +87,6 @@ func newRig(t *testing.T) *rig {
 			return "", "", nil
 		},
 	})
-	must(t, err)
 	return r
 }
 

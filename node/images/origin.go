@@ -6,13 +6,16 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/BurntSushi/toml"
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -130,41 +133,31 @@ func answerOf(err error) error {
 		return fmt.Errorf("%w: %s", ErrNotFound, text)
 	case http.StatusUnauthorized, http.StatusForbidden:
 		return fmt.Errorf("it refuses: %s", text)
-	}
-	if said.StatusCode == http.StatusTooManyRequests {
+	case http.StatusTooManyRequests:
 		return fmt.Errorf("it allows no more requests for now: %s", text)
 	}
 	return fmt.Errorf("it answers %d: %s", said.StatusCode, text)
 }
 
-// platformsOf notes what an image is for: of an index what it says, of a single
-// image what its configuration says.
+// platformsOf notes what an image is for.
 func platformsOf(got *remote.Descriptor, out *workload.Image) error {
-	add := func(p *v1.Platform) {
-		if p != nil && p.Architecture != "" && p.OS != "unknown" {
-			out.Platforms = append(out.Platforms, (&v1.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant}).String())
-		}
-	}
 	m, err := readManifest(got.Manifest)
 	if err != nil {
 		return err
 	}
-	for _, c := range m.children() {
-		add(c.Platform)
+	all, err := m.platforms(func(string) ([]byte, error) {
+		image, err := got.Image()
+		if err != nil {
+			return nil, err
+		}
+		return image.RawConfigFile()
+	})
+	for _, p := range all {
+		if p.Architecture != "" {
+			out.Platforms = append(out.Platforms, (&v1.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant}).String())
+		}
 	}
-	if m.Config == nil {
-		return nil
-	}
-	image, err := got.Image()
-	if err != nil {
-		return err
-	}
-	config, err := image.ConfigFile()
-	if err != nil {
-		return fmt.Errorf("read its configuration: %w", err)
-	}
-	add(config.Platform())
-	return nil
+	return err
 }
 
 // guarded sends nothing without TLS, and so no password, unless registries.conf
@@ -208,4 +201,88 @@ func (o Origin) transport(host string, insecure bool) (*http.Transport, error) {
 	}
 	t.TLSClientConfig = config
 	return t, nil
+}
+
+// registries is as much of Podman's registries.conf as says what a short name means.
+type registries struct {
+	Search  []string          `toml:"unqualified-search-registries"`
+	Aliases map[string]string `toml:"aliases"`
+}
+
+// readRegistries reads registries.conf and registries.conf.d of a directory; what
+// is missing says nothing.
+func readRegistries(dir string) (registries, error) {
+	var all registries
+	files, err := filepath.Glob(filepath.Join(dir, "registries.conf.d", "*.conf"))
+	if err != nil {
+		return all, err
+	}
+	for _, f := range append([]string{filepath.Join(dir, "registries.conf")}, files...) {
+		text, err := os.ReadFile(f)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		var one registries
+		if err == nil {
+			err = toml.Unmarshal(text, &one)
+		}
+		if err != nil {
+			return all, fmt.Errorf("read %s: %w", f, err)
+		}
+		if one.Search != nil {
+			all.Search = one.Search
+		}
+		for short, long := range one.Aliases {
+			if all.Aliases == nil {
+				all.Aliases = map[string]string{}
+			}
+			all.Aliases[short] = long
+		}
+	}
+	return all, nil
+}
+
+// Registries are the hosts that Podman asks for an image: mirrors, and its registry or what
+// stands for it. config is the directory with registries.conf.
+func Registries(config string, r workload.ImageRef) []string {
+	conf, err := readRegistries(config)
+	if err != nil {
+		return []string{r.Host()}
+	}
+	name, err := conf.full(r)
+	if err != nil {
+		return conf.Search
+	}
+	if r.Digest != "" { // some mirrors are for such names only
+		name = strings.TrimSuffix(name, ":"+r.Tag) + "@" + r.Digest
+	}
+	places, err := podman.Sources(config, name)
+	if err != nil {
+		return []string{r.Host()}
+	}
+	var out []string
+	for _, place := range places {
+		if at, err := workload.ParseImageRef(place.Ref); err == nil && !slices.Contains(out, at.Host()) {
+			out = append(out, at.Host())
+		}
+	}
+	return out
+}
+
+// full is a name with its registry, as Podman completes it.
+func (c registries) full(r workload.ImageRef) (string, error) {
+	first, _, more := strings.Cut(r.Name, "/")
+	if more && strings.ContainsAny(first, ".:") {
+		return r.Tagged(), nil
+	}
+	if long := c.Aliases[r.Name]; long != "" {
+		return long + ":" + r.Tag, nil
+	}
+	if len(c.Search) > 0 && c.Search[0] != "docker.io" {
+		return "", fmt.Errorf("the name has no registry, and registries.conf has Podman look for it at %s: write the registry into the name", strings.Join(c.Search, ", "))
+	}
+	if !more {
+		return "docker.io/library/" + r.Tagged(), nil
+	}
+	return "docker.io/" + r.Tagged(), nil
 }

@@ -87,7 +87,7 @@ func TestDigestMismatch(t *testing.T) {
 			t.Errorf("%q: %v", wrong, err)
 		}
 	}
-	if used, _ := s.Usage(); used != 0 {
+	if used := s.used(); used != 0 {
 		t.Errorf("%d bytes of it are left", used)
 	}
 	for _, bad := range []string{"", "sha256:1", "sha512:" + d[7:], "sha256:../../../../" + d[25:], strings.ToUpper(d)} {
@@ -134,7 +134,7 @@ func TestLimit(t *testing.T) {
 	d[4] = digestOf(content(4, 1000))
 	release := s.Hold(d[4])
 	put(t, s, content(4, 1000))
-	if used, limit := s.Usage(); used != 4000 || limit != 3000 {
+	if used, limit := s.used(), s.opts.Limit; used != 4000 || limit != 3000 {
 		t.Errorf("held: %d of %d", used, limit)
 	}
 	release()
@@ -207,7 +207,7 @@ func TestDiskKeepsUp(t *testing.T) {
 	defer file.Close()
 	b, f := content(1, 3*syncEvery), &syncedFile{File: file}
 	w := &partWriter{s: s, f: f, digest: digestOf(b)}
-	must(t, w.take(bytes.NewReader(b), int64(len(b))))
+	must(t, w.copyFrom(bytes.NewReader(b), int64(len(b))))
 	if f.written != int64(len(b)) || f.behind > syncEvery+1<<20 {
 		t.Errorf("%d of %d bytes were not on the disk", f.behind, f.written)
 	}
@@ -336,7 +336,7 @@ func TestProperty(t *testing.T) {
 					t.Fatalf("seed %d: a blob that is kept is gone", seed)
 				}
 			}
-			if used, limit := s.Usage(); used > limit {
+			if used, limit := s.used(), s.opts.Limit; used > limit {
 				t.Fatalf("seed %d: %d bytes of %d", seed, used, limit)
 			}
 		}

@@ -1,7 +1,9 @@
 package machine
 
 import (
+	"bufio"
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -10,12 +12,13 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/netmon"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -80,7 +83,7 @@ func Address() (netip.Addr, error) {
 	if addr, err := AddressTo("192.0.2.1:9"); err == nil && !addr.IsLoopback() {
 		return addr, nil
 	}
-	own, err := lan.Places()
+	own, err := netmon.Places()
 	if err != nil {
 		return netip.Addr{}, err
 	}
@@ -115,4 +118,98 @@ func AnyAddress(port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(netip.IPv6Unspecified(), port)
 	}
 	return netip.AddrPortFrom(netip.IPv4Unspecified(), port)
+}
+
+// Settle has all that was written to the file systems of these directories put on
+// their disks, whoever wrote it. Missing directories are left out. When ctx ends first
+// the kernel goes on with it.
+func Settle(ctx context.Context, dirs ...string) error {
+	done := make(chan error, 1)
+	go func() { // nothing can interrupt the kernel in this; it ends with the writing
+		var err error
+		for _, dir := range dirs {
+			err = errors.Join(err, syncFileSystem(dir))
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("write %v to the disk: %w", dirs, ctx.Err())
+	}
+}
+
+func syncFileSystem(dir string) error {
+	f, err := os.Open(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // only read
+	if err := unix.Syncfs(int(f.Fd())); err != nil {
+		return fmt.Errorf("write the file system of %s to its disk: %w", dir, err)
+	}
+	return nil
+}
+
+// ReleaseCode gives back the pages of the program's own code and constants
+// that only its start needed. They are unchanged pages of the binary, so the
+// kernel reads those back that are used again; what stays away is what the
+// linked libraries set up once, two thirds of the resident memory of a sub.
+// It returns how many bytes of the binary were given back.
+func ReleaseCode() (int, error) {
+	exe, err := os.Executable()
+	if err != nil {
+		return 0, fmt.Errorf("release code pages: %w", err)
+	}
+	smaps, err := os.Open("/proc/self/smaps")
+	if err != nil {
+		return 0, fmt.Errorf("release code pages: %w", err)
+	}
+	defer func() { _ = smaps.Close() }() // only read
+	released := 0
+	var from, to uintptr // of the mapping that the lines are about; 0 for one that is not ours
+	s := bufio.NewScanner(smaps)
+	for s.Scan() {
+		fields := strings.Fields(s.Text())
+		switch {
+		case len(fields) > 0 && strings.Contains(fields[0], "-"):
+			from, to = 0, 0
+			if len(fields) != 6 || fields[5] != exe || (fields[1] != "r-xp" && fields[1] != "r--p") {
+				continue
+			}
+			if _, err := fmt.Sscanf(fields[0], "%x-%x", &from, &to); err != nil {
+				return released, fmt.Errorf("release code pages: read %q: %w", fields[0], err)
+			}
+		// A mapping that cannot be written now may have been before: the loader
+		// of a dynamically linked binary relocates first and protects then. What
+		// was written is in no file.
+		case to != 0 && len(fields) == 3 && fields[0] == "Anonymous:" && fields[1] == "0":
+			if _, _, errno := unix.Syscall(unix.SYS_MADVISE, from, to-from, unix.MADV_DONTNEED); errno != 0 {
+				return released, fmt.Errorf("release code pages: %w", errno)
+			}
+			released += int(to - from)
+		}
+	}
+	if err := s.Err(); err != nil {
+		return released, fmt.Errorf("release code pages: %w", err)
+	}
+	return released, nil
+}
+
+// armVariant is the ARM version that the binary was built for, v6 or v7; empty on anything but 32-bit ARM.
+func armVariant() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return ""
+	}
+	for _, s := range info.Settings {
+		if s.Key == "GOARM" {
+			return "v" + s.Value[:1]
+		}
+	}
+	return ""
 }

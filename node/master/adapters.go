@@ -6,6 +6,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/master/clusters"
 	"piccolo.io/piccolo/node/master/history"
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/monitor"
@@ -21,8 +22,22 @@ func (m *Master) Apps() *apps.Manager { return m.apps }
 func (m *Master) newApps() *apps.Manager {
 	return apps.New(apps.Options{
 		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Leases: m.leases, Sessions: adapters{m}, Contested: m.hasPlanConflict,
-		Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher, Tell: m.log, OnApps: func() { wake.Up(m.trouble) }, OnImages: m.opts.OnImages, Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
+		Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher, Tell: m.log, OnApps: func() { wake.Up(m.trouble); m.clusters.Wake() }, OnImages: m.opts.OnImages, Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
 		Network: m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
+	})
+}
+
+// Clusters is the parent of this cluster, or its children.
+func (m *Master) Clusters() *clusters.Manager { return m.clusters }
+
+func (m *Master) newClusters() *clusters.Manager {
+	return clusters.New(clusters.Options{
+		Store: m.opts.Store, Masters: m.nodes.Masters, Tokens: m.tokens, Summary: m.summary, Epoch: m.opts.Epoch.Known().Number, Parents: m.opts.Parents, Changed: m.publishTopology,
+		Cluster: func() (topology.ClusterTopology, bool) {
+			r, ok := m.cluster.Get(clusterKey)
+			return r.Value, ok
+		},
+		Tell: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
 	})
 }
 
@@ -85,6 +100,12 @@ func (p adapters) LeaseTTL() time.Duration { return p.m.leaseTTL() }
 func (p adapters) Applied(node string) int64 {
 	f, _ := p.m.stats.get(node)
 	return f.applied
+}
+
+func (p adapters) ReturnsBy(node string) time.Time {
+	at, _ := p.m.returning.Load(node)
+	by, _ := at.(time.Time)
+	return by
 }
 
 func (p adapters) LastHeard(n topology.Node) *time.Time { return p.m.lastHeard(n) }

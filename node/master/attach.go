@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/wake"
@@ -39,6 +40,7 @@ func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello
 	defer end(nil)
 	s := sessions.NewSession(h, connection, end, notices{m, h.Node})
 	m.sessions.Put(s)
+	m.returning.Delete(h.Node)
 	m.sessions.Changed(h.Node)
 	defer m.detach(s)
 	// send may hang on a peer that takes nothing.
@@ -79,9 +81,7 @@ func (m *Master) admitInTime(ctx context.Context, connection string, h workload.
 		if wait > attachMaxLag {
 			return fmt.Errorf("attach node %s: %w", n.Name, topology.ErrTooOften)
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, wait) {
 			return ctx.Err()
 		}
 	}
@@ -134,9 +134,7 @@ func (m *Master) admitBoard(ctx context.Context, n topology.Node, h workload.Hel
 // stopped its exclusive containers, 0 where it has.
 func (m *Master) mayRunExclusive(id string) time.Duration {
 	plan, _ := m.plans.Get(id)
-	others := slices.ContainsFunc(m.nodes.All(), func(r store.Record[topology.Node]) bool {
-		return r.Value.Role == topology.RoleMaster && r.Key != id
-	})
+	others := slices.ContainsFunc(m.nodes.Masters(), func(n topology.Node) bool { return n.ID != id })
 	// The only master gives its own node the lease: that of an old board which still ran
 	// would be known to that board alone, and would not end.
 	if !apps.HasExclusive(plan.Value.Instances) || id == m.opts.Self && !others {
@@ -234,7 +232,8 @@ func (m *Master) member(ctx context.Context, id string) (topology.Node, error) {
 		// A master that came up without the others may have an old mirror for a
 		// moment when they are back.
 		var err error
-		if r, err = m.nodes.Collection.Get(ctx, id); errors.Is(err, store.ErrUnreadable) {
+		r, err = m.nodes.Collection.Get(ctx, id)
+		if err != nil && !absent(err) {
 			return topology.Node{}, fmt.Errorf("find out whether node %s belongs here: %w", topology.Shorten(id), err)
 		}
 		if ok = err == nil; ok {
@@ -256,7 +255,7 @@ func (m *Master) member(ctx context.Context, id string) (topology.Node, error) {
 	switch {
 	case err == nil:
 		return topology.Node{}, revoked.Value.refusal()
-	case !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrInvalid): // ErrInvalid: an id that no node can have
+	case !absent(err):
 		return topology.Node{}, fmt.Errorf("find out whether node %s belongs here: %w", topology.Shorten(id), err)
 	}
 	// Not ErrRemoved, which ends an agent for good: a store that was lost or
@@ -264,17 +263,23 @@ func (m *Master) member(ctx context.Context, id string) (topology.Node, error) {
 	return topology.Node{}, fmt.Errorf("node %s: %w: %w", topology.Shorten(id), topology.ErrUnknownNode, store.ErrNotFound)
 }
 
+// absent reports whether a read has told for sure that there is no such record. ErrInvalid is
+// of an id that no node can have.
+func absent(err error) bool {
+	return errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid)
+}
+
 // attached brings the record up to date with what the node said of itself
 // and clears what its return disproves.
 func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 	r, ok := m.nodes.Get(h.Node)
 	machine := cmp.Or(h.MachineID, r.Value.MachineID)
-	if ok && (r.Value.IP != h.IP || r.Value.GossipPort != h.GossipPort || r.Value.APIPort != h.APIPort || r.Value.Version != h.Version || r.Value.Format != h.Format || r.Value.MachineID != machine) {
+	if ok && (r.Value.IP != h.IP || r.Value.GossipPort != h.GossipPort || r.Value.APIPort != h.APIPort || r.Value.Version != h.Version || r.Value.Format != h.Format || r.Value.FormatOf != h.Version || r.Value.MachineID != machine) {
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
 			if n.IP != h.IP {
 				n.TunnelIP = "" // it may be reached there
 			}
-			n.IP, n.GossipPort, n.APIPort, n.Version, n.Format, n.MachineID = h.IP, h.GossipPort, h.APIPort, h.Version, h.Format, machine
+			n.IP, n.GossipPort, n.APIPort, n.Version, n.Format, n.FormatOf, n.MachineID = h.IP, h.GossipPort, h.APIPort, h.Version, h.Format, h.Version, machine
 			return nil
 		}, store.Urgent()); err != nil {
 			return err

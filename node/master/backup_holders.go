@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -38,18 +39,9 @@ func (m *Master) Snapshotted(s Snapshot) {
 // assignBackups asks the subs that are to hold the newest backup to fetch it. It
 // writes nothing.
 func (m *Master) assignBackups(ctx context.Context) error {
-	for {
-		var again <-chan time.Time
-		if wait := m.assignBackupsOnce(); wait > 0 {
-			again = time.After(wait)
-		}
-		select {
-		case <-m.handOut:
-		case <-again:
-		case <-ctx.Done():
-			return nil
-		}
+	for loop.Wait(ctx, m.handOut, m.assignBackupsOnce()) {
 	}
+	return nil
 }
 
 // assignBackupsOnce returns when to look again, 0 for when something has changed.
@@ -77,16 +69,11 @@ func (m *Master) assignBackupsOnce() (wait time.Duration) {
 				left = m.heldAtLeast - age
 			}
 		}
-		if left > 0 {
-			if wait == 0 || left < wait {
-				wait = left
-			}
-			continue
+		if left <= 0 {
+			s.Hold(newest.Revision)
+			left = askAgain
 		}
-		s.Hold(newest.Revision)
-		if wait == 0 || askAgain < wait {
-			wait = askAgain
-		}
+		wait = loop.Earlier(wait, left)
 	}
 	return wait
 }

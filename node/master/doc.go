@@ -16,6 +16,7 @@
 //	apps       what people want to run, and where it runs
 //	membership who is a master, who of them votes, and self-repair
 //	history    what has happened, and who changed what
+//	loop       how these wait, and try again
 //
 // The package never imports agent or api: what they need of it they declare
 // as interfaces, and package node wires them together.

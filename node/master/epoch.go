@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -34,6 +35,12 @@ func (m *Master) Epoch() workload.Epoch {
 	return m.opts.Epoch.Known()
 }
 
+// EpochRevision is that of the epoch's record: what is older is of another epoch.
+func (m *Master) EpochRevision() int64 {
+	r, _ := m.epochs.Get(epochKey)
+	return r.Revision
+}
+
 // keepEpoch writes the record of an epoch that this master has begun: it is
 // what snapshots and later masters know it by. It tries until that is done.
 func (o *leaderTerm) keepEpoch(ctx context.Context) error {
@@ -50,9 +57,7 @@ func (o *leaderTerm) keepEpoch(ctx context.Context) error {
 			return nil // the next term does it
 		}
 		o.m.opts.Logger.Warn("it is not written down yet that a new epoch has begun, trying again", "epoch", e.Number, "error", err)
-		select {
-		case <-time.After(epochPause):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, epochPause) {
 			return nil
 		}
 	}
@@ -147,13 +152,9 @@ func (m *Master) Quorum(ctx context.Context) error {
 // storeRestored is the kind of the alert of a master whose store was lost.
 const storeRestored = "StoreRestored"
 
-// StoreBack says in the cluster's log what has happened to this master's store.
-// An alert says it too where files were damaged, also if nothing is lost: the card
-// may be dying. It stands until it is acknowledged.
-func (m *Master) StoreBack(ctx context.Context, what string, damaged bool) error {
-	if !damaged {
-		return nil
-	}
+// StoreBack raises an alert with what has happened to this master's store. It stands
+// until it is acknowledged.
+func (m *Master) StoreBack(ctx context.Context, what string) error {
 	n, _ := m.nodes.Get(m.opts.Self)
 	a := workload.Alert{
 		ID: alertID(storeRestored, m.opts.Self), Kind: storeRestored, Node: m.opts.Self, NodeName: n.Value.Name, Severity: workload.SeverityWarning,

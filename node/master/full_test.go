@@ -56,9 +56,8 @@ func TestNoLeaseOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
-	lease, _ := c.leases.Get(b.id)
 	c.full.Store(true)
-	if err := c.store.Revoke(t.Context(), lease.Lease); err != nil {
+	if err := c.leases.Collection.Delete(t.Context(), b.id, store.AnyRevision, store.Urgent()); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the lease's end", func() string {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/wake"
@@ -43,9 +44,9 @@ const leaseSlack = time.Second
 // leaseTTL is how long a node may be silent: three heartbeats and a second
 // for the way.
 func (m *Master) leaseTTL() time.Duration {
-	config := topology.DefaultConfig()
-	if c, ok := m.cluster.Get(clusterKey); ok {
-		config = c.Value.Config
+	config, ok := m.config()
+	if !ok {
+		config = topology.DefaultConfig()
 	}
 	return topology.MissedHeartbeats*time.Duration(config.HeartbeatInterval) + leaseSlack
 }
@@ -62,7 +63,7 @@ func (m *Master) renewLease(ctx context.Context, id string) (time.Duration, erro
 	revision := r.Revision
 	defer func() { m.stats.edit(id, func(f *nodeStats) { f.lease = revision }) }()
 	if ok && r.Value == want {
-		_, err := m.opts.Store.KeepAlive(ctx, r.Lease)
+		err := m.opts.Store.KeepAlive(ctx, r.Lease)
 		if !errors.Is(err, store.ErrNotFound) {
 			return ttl - leaseSlack, err
 		}
@@ -74,7 +75,7 @@ func (m *Master) renewLease(ctx context.Context, id string) (time.Duration, erro
 	if err != nil {
 		return 0, fmt.Errorf("grant lease to node %s: %w", id, err)
 	}
-	revision, _, err = m.leases.Collection.Put(ctx, id, want, store.WithLease(lease.ID), store.Urgent())
+	revision, _, err = m.leases.Collection.Put(ctx, id, want, store.WithLease(lease), store.Urgent())
 	if err != nil {
 		return 0, fmt.Errorf("keep lease of node %s: %w", id, err)
 	}
@@ -123,7 +124,10 @@ func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.He
 	}
 	m.stats.heartbeat(h, m.opts.Now())
 	if n.Format != s.Hello.Format { // a master of format 0 has written the record
-		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error { n.Format = s.Hello.Format; return nil }); err != nil {
+		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
+			n.Format, n.FormatOf = s.Hello.Format, n.Version
+			return nil
+		}); err != nil {
 			m.opts.Logger.Info("a node's format is not noted: the next heartbeat tries again", "node", n.Name, "error", err)
 		}
 	}
@@ -170,7 +174,7 @@ func (m *Master) checkClock(ctx context.Context, h workload.Heartbeat) {
 	m.raise(ctx, workload.Alert{
 		Kind: "ClockSkew", Node: h.Node, Severity: workload.SeverityWarning,
 		Message: "the node's clock is far " + direction + " the master's",
-		Hint:    "`timedatectl set-ntp true` on the node, or set its clock with `timedatectl set-time`",
+		Hint:    "`timedatectl set-ntp true` on the node, or set its clock with `date -s`",
 	})
 }
 
@@ -188,10 +192,10 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 	if r, err = validate.Report(r); err != nil {
 		return fmt.Errorf("report of node %s: %w", n.Name, err)
 	}
-	if old, ok := m.reports.Get(r.Node); ok && !r.Complete && len(r.Containers) == 0 {
-		r.Containers = old.Value.Containers // what was known last, before Podman and the agent were down
-	}
 	if old, ok := m.reports.Get(r.Node); ok && !r.Complete {
+		if len(r.Containers) == 0 {
+			r.Containers = old.Value.Containers // what was known last, before Podman and the agent were down
+		}
 		r.Instances = withUnseen(r.Instances, old.Value.Instances)
 	}
 	s.Said(r.Instances)
@@ -258,17 +262,10 @@ func (m *Master) stored(id string, content []byte) bool {
 // lateReports writes what waits in a session, until ctx ends. What cannot be
 // written ends the session, so that the node reports again.
 func (m *Master) lateReports(ctx context.Context, s *sessions.Session) {
-	for {
-		select {
-		case <-s.Overdue:
-		case <-ctx.Done():
-			return
-		}
+	for loop.Wait(ctx, s.Overdue, 0) {
 		err := m.keepLate(ctx, s)
 		for errors.Is(err, store.ErrDiskFull) {
-			select {
-			case <-time.After(fullAgain):
-			case <-ctx.Done():
+			if !loop.Sleep(ctx, fullAgain) {
 				return
 			}
 			err = m.keepLate(ctx, s)
@@ -293,9 +290,7 @@ func (m *Master) keepLate(ctx context.Context, s *sessions.Session) error {
 		if wait == 0 {
 			break
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, wait) {
 			return nil
 		}
 	}

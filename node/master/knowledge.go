@@ -23,22 +23,11 @@ func (m *Master) AsOf() *time.Time {
 	return &at
 }
 
-// listing: the mirrors are being filled with what was there before.
-func (m *Master) listing() bool {
-	select {
-	case <-m.ready:
-		return false
-	default:
-		return true
-	}
-}
-
 // Nodes returns all nodes with their live figures.
 func (m *Master) Nodes() []topology.Node {
-	rows := m.nodes.All()
-	out := make([]topology.Node, len(rows))
-	for i, r := range rows {
-		out[i] = m.withLive(r.Value)
+	out := m.nodes.Values()
+	for i, n := range out {
+		out[i] = m.withLive(n)
 	}
 	return out
 }
@@ -80,7 +69,7 @@ func (m *Master) Containers(node string) []workload.Container {
 // lastHeard is nil for a node that is heard of, and the time of its last
 // heartbeat for one that is lost.
 func (m *Master) lastHeard(n topology.Node) *time.Time {
-	if !n.Reasons.Has(topology.ReasonUnreachable) && !n.Reasons.Has(topology.ReasonHeartbeatMissed) {
+	if !n.Lost() {
 		return nil
 	}
 	at := n.LastHeartbeat
@@ -140,28 +129,40 @@ func (m *Master) Topology() topology.ClusterTopology {
 // withNodes adds what is not in the cluster's own record.
 func (m *Master) withNodes(t topology.ClusterTopology, revision int64) topology.ClusterTopology {
 	t.Revision = revision
-	t.MasterNodes, t.SubNodes = []string{}, []string{}
-	for _, n := range m.nodes.All() {
-		switch {
-		case n.Value.Status == topology.StatusPending:
-		case n.Value.Role == topology.RoleMaster:
-			t.MasterNodes = append(t.MasterNodes, n.Value.Name)
-		default:
-			t.SubNodes = append(t.SubNodes, n.Value.Name)
+	t.ParentCluster, t.ChildClusters = m.clusters.Names()
+	return t.WithNodes(m.nodes.Values())
+}
+
+// maxAlertsTold bounds the alerts of a summary.
+const maxAlertsTold = 10
+
+// summary is what the cluster tells its parent of itself.
+func (m *Master) summary() workload.ClusterSummary {
+	r, _ := m.cluster.Get(clusterKey)
+	s := workload.ClusterSummary{Type: r.Value.Type}
+	for _, n := range m.nodes.Values() {
+		s.Nodes = append(s.Nodes, workload.NodeSummary{Name: n.Name, Role: n.Role, Status: n.Status})
+		if n.ID == m.opts.Self {
+			s.Version = n.Version
 		}
 	}
-	slices.Sort(t.MasterNodes)
-	slices.Sort(t.SubNodes)
-	return t
+	for _, a := range m.apps.Apps() {
+		_, wanted, err := m.apps.App(a.Name)
+		s.Apps = append(s.Apps, workload.AppSummary{Name: a.Name, State: a.State, Reason: topology.Shorten(a.Reason), Own: err == nil && wanted.Parent != m.clusters.ParentID()})
+	}
+	alerts := m.Alerts()
+	slices.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })
+	s.AlertCount = len(alerts)
+	for _, a := range alerts[:min(len(alerts), maxAlertsTold)] {
+		s.Alerts = append(s.Alerts, workload.AlertSummary{Severity: a.Severity, Node: a.NodeName, Message: a.Message, RaisedAt: a.RaisedAt})
+	}
+	return s
 }
 
 // Alerts returns the masters' own alerts and those that nodes report. What a lost node
 // has said is old, and one alert tells of it.
 func (m *Master) Alerts() []workload.Alert {
-	out := []workload.Alert{}
-	for _, r := range m.alerts.All() {
-		out = append(out, r.Value)
-	}
+	out := m.alerts.Values()
 	for _, r := range m.reports.All() {
 		n, ok := m.nodes.Get(r.Key)
 		if !ok || n.Value.Lost() {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -237,7 +238,9 @@ func (c *cluster) options(seed *Seed) Options {
 		Seal: func(key []byte, e workload.Epoch, p workload.Plan) ([]byte, error) {
 			return fmt.Appendf(nil, "%s %d of epoch %s, sealed: %v", p.Node, p.Revision, e, len(key) > 0), nil
 		},
-		Logger: slog.New(slog.NewTextHandler(c.t.Output(), nil)),
+		Doubt: func() {}, Outrun: func(string, workload.Epoch) {}, Inherit: func(string) {}, OnImages: func() {},
+		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
+		Logger:     slog.New(slog.NewTextHandler(c.t.Output(), nil)),
 	}
 }
 
@@ -295,9 +298,9 @@ func (c *cluster) waitStatus(id string, status topology.NodeStatus, reasons ...t
 // revision of the whole store: it grows with every write.
 func (c *cluster) revision() int64 {
 	c.t.Helper()
-	newest := must[store.Stats](c.t)(c.store.Stats()).Revision
-	for _, n := range c.nodes.All() { // etcd tells its watchers of a write a moment before it counts it
-		newest = max(newest, n.Revision)
+	newest := must[int64](c.t)(c.store.Revision(c.t.Context()))
+	for _, t := range slices.Concat(c.first, c.then) { // etcd tells its watchers of a write a moment before it counts it
+		newest = max(newest, t.Seen())
 	}
 	return newest
 }

@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,9 @@ import (
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/master/clusters"
 	"piccolo.io/piccolo/node/master/history"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/monitor"
@@ -55,55 +58,44 @@ type Options struct {
 	ClusterID string
 	Prober    Prober
 	Publisher Publisher
+	// Parents is the way to the masters of a parent cluster.
+	Parents clusters.Parents
 	// Peers asks the other masters; nil where there are none.
 	Peers sessions.Peers
 	// Epoch that the store is of, as this node knows it. Zero is the first.
 	Epoch workload.Epoch
-	// Doubt is told when somebody knows a newer epoch. It must not block.
-	// Default: nothing.
+	// Doubt is told when somebody knows a newer epoch. It must not block, nor may those
+	// that follow.
 	Doubt func()
 	// Outrun is told of each node of the cluster whose session is refused because it
-	// knows a newer epoch. It must not block. Default: nothing.
+	// knows a newer epoch.
 	Outrun func(node string, knows workload.Epoch)
 	// Inherit is told that the only master that votes, which it names, has lost
-	// data that this one has. It must not block. Default: nothing.
+	// data that this one has.
 	Inherit func(from string)
-	// OnImages is told that the images of the cluster are others. It must not
-	// block. Default: nothing.
-	OnImages func()
-	// Origin asks an image's registry what content a name means now, and for which
-	// platforms it is; within seconds. Nil: nobody is asked.
-	Origin func(ctx context.Context, r workload.ImageRef) (workload.Image, error)
-	// Registries are the hosts that an image is pulled from, whose credentials its nodes
-	// are given. Default: the one that its name means.
+	// OnImages, Origin, Registries, Network, Range and OwnPorts are those of [apps.Options].
+	OnImages   func()
+	Origin     func(ctx context.Context, r workload.ImageRef) (workload.Image, error)
 	Registries func(workload.ImageRef) []string
-	// Network, Range and OwnPorts are those of [apps.Options].
-	Network  bool
-	Range    topology.NetworkRange
-	OwnPorts []workload.PublishedPort
+	Network    bool
+	Range      topology.NetworkRange
+	OwnPorts   []workload.PublishedPort
 	// Secrets reads what a new master is given.
 	Secrets func() (workload.Secrets, error)
-	// Seal makes a sealed plan of a plan, to the key of its node. Default: none are made.
+	// Seal makes a sealed plan of a plan, to the key of its node.
 	Seal func(key []byte, epoch workload.Epoch, p workload.Plan) ([]byte, error)
 	// KeyringStep is how long the nodes have to hear of each step of a
 	// replacement of the gossip keys. Default 30 s.
 	KeyringStep time.Duration
-	// ReplaceAfter stands in the place of the topology's. Only in tests.
-	ReplaceAfter time.Duration
-	// PairPatience is how long two masters that vote stay so. Default 10 s. Only
-	// in tests.
-	PairPatience time.Duration
+	// SeatLimit, ReplaceAfter and PairPatience are those of [membership.Options].
+	SeatLimit, ReplaceAfter, PairPatience time.Duration
 	// CertificateLifetime of node certificates; pki's default where 0.
 	CertificateLifetime time.Duration
-	// SeatLimit is how long a new master is waited for that does not take its seat.
-	// Default 10 min.
-	SeatLimit time.Duration
-	// HistoryLinger is how long what happens waits for more that goes to the store
-	// with it. Default 2 s.
+	// HistoryLinger is the Linger of [history.Options].
 	HistoryLinger time.Duration
 	// Clock is compared with the other masters'. Nil: it is not.
 	Clock *pki.Clock
-	// Now is the trusted clock. Default time.Now.
+	// Now is the trusted clock.
 	Now    func() time.Time
 	Logger *slog.Logger
 	// Seed of a new cluster; nil once it has been planted.
@@ -130,12 +122,13 @@ type Master struct {
 	users    *store.Collection[auth.APIRecord]
 	revoked  *store.Collection[revocation]
 
-	monitor *monitor.Manager
-	apps    *apps.Manager
-	seats   *membership.Manager
-	audit   *history.Audit
-	history *history.History
-	stats   *runtimeStats
+	monitor  *monitor.Manager
+	apps     *apps.Manager
+	clusters *clusters.Manager
+	seats    *membership.Manager
+	audit    *history.Audit
+	history  *history.History
+	stats    *runtimeStats
 	// first and then are all mirrors, in the order in which they are filled.
 	first, then []mirror.Any
 	// fresh makes reads see what other masters have written.
@@ -158,6 +151,8 @@ type Master struct {
 	rotate chan struct{}
 	// announce asks for a new view to be sent to all nodes.
 	announce chan struct{}
+	// returning is until when a node that has stopped its daemon alone is expected back, by its id.
+	returning sync.Map
 	// trouble asks for another look at which nodes are lost and which apps are down.
 	trouble chan struct{}
 	ready   chan struct{}
@@ -184,24 +179,7 @@ func New(o Options) (*Master, error) {
 	case o.Publisher == nil:
 		return nil, errors.New("master: Publisher is missing")
 	}
-	if o.KeyringStep == 0 {
-		o.KeyringStep = 30 * time.Second
-	}
-	if o.Doubt == nil {
-		o.Doubt = func() {}
-	}
-	if o.Outrun == nil {
-		o.Outrun = func(string, workload.Epoch) {}
-	}
-	if o.Inherit == nil {
-		o.Inherit = func(string) {}
-	}
-	if o.Now == nil {
-		o.Now = time.Now
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.KeyringStep = cmp.Or(o.KeyringStep, 30*time.Second)
 	m := &Master{
 		opts:        o,
 		tokens:      store.NewCollection[auth.JoinRecord](o.Store, "tokens", "token"),
@@ -216,6 +194,7 @@ func New(o Options) (*Master, error) {
 		trouble:     make(chan struct{}, 1),
 		registering: make(chan struct{}, 1),
 		ready:       make(chan struct{}),
+		sealed:      sealedPlans{written: map[string]sealedPlan{}},
 	}
 	m.cluster = mirror.New(o.Store, o.Logger, "cluster", "cluster", m.clusterChanged)
 	m.nodes = mirror.Nodes{Table: mirror.New(o.Store, o.Logger, "nodes", "node", m.nodeChanged)}
@@ -226,7 +205,7 @@ func New(o Options) (*Master, error) {
 	m.keyrings = mirror.New(o.Store, o.Logger, "mesh", "keyring", m.keyringChanged)
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { wake.Up(m.announce) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.handOut) })
-	m.apps, m.seats = m.newApps(), m.newSeats()
+	m.apps, m.seats, m.clusters = m.newApps(), m.newSeats(), m.newClusters()
 	m.audit = history.NewAudit(o.Store, o.Logger)
 	m.history = history.New(history.Options{
 		Store: o.Store, Nodes: m.nodes, Leading: m.fence, Ready: m.ready, Watchers: o.Publisher, Audit: m.audit, Linger: o.HistoryLinger, Now: o.Now, Logger: o.Logger,
@@ -235,7 +214,7 @@ func New(o Options) (*Master, error) {
 	m.monitor = m.newMonitor()
 	// Whatever speaks of a node is read after the nodes.
 	m.first = []mirror.Any{m.nodes, m.cluster, m.epochs}
-	m.then = append(m.apps.Mirrors(), m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.recovery, m.history.Mirror())
+	m.then = append(slices.Concat(m.apps.Mirrors(), m.clusters.Mirrors()), m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.recovery, m.history.Mirror())
 	m.fresh = mirror.NewFreshness(o.Store, slices.Concat(m.first, m.then)...)
 	return m, nil
 }
@@ -246,9 +225,7 @@ func (m *Master) Ready() <-chan struct{} { return m.ready }
 // Run works until ctx ends. It waits for the store itself.
 func (m *Master) Run(ctx context.Context) error {
 	outer := ctx
-	select {
-	case <-m.opts.Store.Ready():
-	case <-ctx.Done():
+	if !loop.Wait(ctx, m.opts.Store.Ready(), 0) {
 		return nil
 	}
 	if err := m.writeSeed(ctx); err != nil {
@@ -319,6 +296,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	m.seats.Wake()
 	wake.Up(m.handOut)
 	wake.Up(m.trouble)
+	m.clusters.Wake()
 	defer m.publishTopology()
 	if new == nil {
 		m.publishNode(id)
@@ -327,6 +305,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 		m.history.Wake() // its history goes, too
 		m.stats.forget(id)
 		m.sealed.forget(id)
+		m.returning.Delete(id)
 		m.monitor.Forget(id)
 		if s := m.sessions.Get(id); s != nil {
 			s.End(topology.ErrRemoved)
@@ -335,7 +314,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	}
 	m.publishNode(id)
 	m.monitor.Changed(*new)
-	if old == nil && m.listing() {
+	if old == nil && !mirror.Closed(m.ready) {
 		return // known from an earlier run, and no news
 	}
 	if old == nil || old.Status != new.Status || old.Reasons.String() != new.Reasons.String() {
@@ -386,8 +365,9 @@ func (m *Master) planChanged(id string, _, _ *workload.Plan) {
 	}
 	m.publishNode(id)
 	m.apps.Changed()
-	if r, ok := m.plans.Get(id); ok {
-		m.sessions.Notify(id, workload.Notice{PlanRevision: r.Revision})
+	r, ok := m.plans.Get(id)
+	if s := m.sessions.Get(id); ok && s != nil {
+		s.Post(workload.Notice{PlanRevision: r.Revision})
 	}
 }
 
@@ -402,5 +382,40 @@ func (m *Master) reportChanged(id string, old, new *workload.Report) {
 		m.apps.Replan()
 		m.apps.Changed()
 		wake.Up(m.trouble)
+		m.clusters.Wake()
 	}
+}
+
+// leaderTerm is one term of this master as the leader. The loops that only a
+// leader may run live in it, and what they write carries its term, but for alerts:
+// the store refuses the late write of one that was deposed without noticing.
+type leaderTerm struct {
+	m    *Master
+	term store.Term
+}
+
+// lead works until ctx ends, which is the end of the term or of the master.
+func (m *Master) lead(ctx context.Context, term store.Term) error {
+	o := &leaderTerm{m: m, term: term}
+	g, ctx := errgroup.WithContext(ctx)
+	m.term.Store(o)
+	defer m.term.Store(nil)
+	m.opts.Logger.Info("this master leads", "term", term.Number)
+	for _, run := range []func(context.Context) error{o.keepEpoch, o.rotateKeys, o.watchTrouble} {
+		g.Go(func() error { return run(ctx) })
+	}
+	for _, lead := range []func(context.Context, store.Term) error{m.monitor.Lead, m.apps.Lead, m.seats.Lead, m.clusters.Lead} {
+		g.Go(func() error { return lead(ctx, term) })
+	}
+	err := g.Wait()
+	m.opts.Logger.Info("this master leads no longer", "term", term.Number)
+	return err
+}
+
+// fence is that of this master's term, false where another one leads.
+func (m *Master) fence() (store.Op, bool) {
+	if o := m.term.Load(); o != nil {
+		return o.term.Fence(), true
+	}
+	return store.Op{}, false
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -91,16 +92,12 @@ const formerNames = 1
 
 // mayRename refuses a name that another node has or had, and masters that would forget the old one.
 func (m *Master) mayRename(n topology.Node, name string) error {
-	var masters []topology.Node
-	for _, other := range m.nodes.All() {
-		if other.Key != n.ID && other.Value.Called(name) {
-			return fmt.Errorf("rename node %s: %w: the name %q belongs to node %s (%s)", n.Name, store.ErrExists, name, other.Value.Name, other.Key)
-		}
-		if other.Value.Role == topology.RoleMaster {
-			masters = append(masters, other.Value)
+	for _, other := range m.nodes.Values() {
+		if other.ID != n.ID && other.Called(name) {
+			return fmt.Errorf("rename node %s: %w: the name %q belongs to node %s (%s)", n.Name, store.ErrExists, name, other.Name, other.ID)
 		}
 	}
-	return topology.Understood(masters, formerNames, "another name of a node")
+	return topology.Understood(m.nodes.Masters(), formerNames, "another name of a node")
 }
 
 // SignalNode carries out an administrator's signal.
@@ -121,13 +118,9 @@ func (m *Master) SetRole(ctx context.Context, id string, role topology.Role) (to
 	return m.withLive(n), nil
 }
 
-const (
-	// terminateTries bounds the attempts against concurrent changes.
-	terminateTries = 8
-	// removedNotice is how long an agent has to hear that it is removed
-	// before its session is ended.
-	removedNotice = time.Second
-)
+// removedNotice is how long an agent has to hear that it is removed before its session
+// is ended.
+const removedNotice = time.Second
 
 // terminate ends a node's membership. Its agent is told to let go; a node that
 // nobody is attached for has let go already.
@@ -180,11 +173,7 @@ func (m *Master) revoke(ctx context.Context, id string, signal topology.Signal, 
 			}
 			ops = append(append(ops, due), left...)
 		}
-		revision, err := m.opts.Store.Commit(ctx, ops...)
-		if err == nil {
-			return n, gone, m.nodes.Wait(ctx, revision)
-		}
-		if !errors.Is(err, store.ErrConflict) || try == terminateTries {
+		if err := m.nodes.Commit(ctx, ops...); !errors.Is(err, store.ErrConflict) || try == loop.Tries {
 			return n, gone, err
 		}
 	}
@@ -194,13 +183,8 @@ func (m *Master) revoke(ctx context.Context, id string, signal topology.Signal, 
 // but for its revocation. One that may still run exclusive instances stays until
 // the scheduler has taken them from it: its lease is over then.
 func (m *Master) release(ctx context.Context, id string, fence ...store.Op) error {
-	for try := 1; ; try++ {
-		err := m.releaseOnce(ctx, id, fence)
-		// An alert or a report may come or go meanwhile.
-		if try == terminateTries || !errors.Is(err, store.ErrConflict) && !errors.Is(err, store.ErrNotFound) {
-			return err
-		}
-	}
+	// An alert or a report may come or go meanwhile.
+	return loop.Retry(func() error { return m.releaseOnce(ctx, id, fence) }, store.ErrConflict, store.ErrNotFound)
 }
 
 func (m *Master) releaseOnce(ctx context.Context, id string, fence []store.Op) error {
@@ -229,25 +213,23 @@ func (m *Master) releaseOnce(ctx context.Context, id string, fence []store.Op) e
 			ops = append(ops, m.alerts.Collection.OpDelete(a.Key, store.AnyRevision))
 		}
 	}
-	revision, err := m.opts.Store.Commit(ctx, ops...)
-	if err != nil {
+	if err := m.nodes.Commit(ctx, ops...); err != nil {
 		return fmt.Errorf("release node %s: %w", r.Value.Name, err)
 	}
-	return m.nodes.Wait(ctx, revision)
+	return nil
 }
 
 // PutTopology replaces the cluster's name and configuration.
 func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (topology.ClusterTopology, error) {
 	revision := t.Revision
-	t.MasterNodes, t.SubNodes, t.Revision = nil, nil, 0
+	t.MasterNodes, t.SubNodes, t.ParentCluster, t.ChildClusters, t.Revision = nil, nil, "", nil, 0
 	if t.Config.ACMEDirectory != "" {
-		var masters []topology.Node
-		for _, r := range m.nodes.All() {
-			if r.Value.Role == topology.RoleMaster {
-				masters = append(masters, r.Value)
-			}
+		if err := topology.Understood(m.nodes.Masters(), 1, "acme_directory"); err != nil {
+			return t, err
 		}
-		if err := topology.Understood(masters, 1, "acme_directory"); err != nil {
+	}
+	if t.Type == topology.TypeMultiCluster || t.Type == topology.TypeGeoDistributed {
+		if err := topology.Understood(m.nodes.Masters(), 1, "type "+string(t.Type)); err != nil {
 			return t, err
 		}
 	}

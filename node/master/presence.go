@@ -41,6 +41,9 @@ func (m *Master) TakePresence(master string, p workload.Presence) {
 		return
 	}
 	before := m.sessions.Note(master, p.Node, p.Attached)
+	if p.Attached && !before {
+		m.returning.Delete(p.Node)
+	}
 	if p.Heard && m.sessions.Get(p.Node) == nil {
 		m.stats.heard(p.Heartbeat, p.HeardAgo, m.opts.Now())
 		m.publishNode(p.Node)
@@ -59,6 +62,17 @@ func (m *Master) LosePresence(master string) { m.monitor.ForgetMaster(master) }
 
 // Lost is gossip's word that a node is gone.
 func (m *Master) Lost(id string) { m.monitor.Suspect(id, "gossip") }
+
+// returnPatience is how long the daemon of a node may be stopped before others start what runs there: an upgrade on a slow
+// card takes less.
+const returnPatience = 30 * time.Second
+
+// Returns is the word of a node whose daemon stops alone, while its containers go on.
+func (m *Master) Returns(id string) {
+	if m.nodes.Has(id) {
+		m.returning.Store(id, time.Now().Add(returnPatience))
+	}
+}
 
 // Departed is the node's own goodbye, which comes while it still answers.
 func (m *Master) Departed(id string) { m.monitor.Suspect(id, "goodbye") }

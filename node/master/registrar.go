@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"time"
 
@@ -132,12 +133,10 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 	}
 	now := m.opts.Now()
 	labels := map[string]string{}
-	for k, v := range r.Labels {
-		labels[k] = v
-	}
+	maps.Copy(labels, r.Labels)
 	n := topology.Node{
 		ID: r.NodeID, Name: r.Name, IP: r.IP, Role: r.Role, Resources: r.Resources, CreatedAt: now, Labels: labels,
-		Version: r.Version, Format: r.Format, Platform: r.Platform, GossipPort: r.GossipPort, APIPort: r.APIPort, MachineID: r.MachineID,
+		Version: r.Version, Format: r.Format, FormatOf: r.Version, Platform: r.Platform, GossipPort: r.GossipPort, APIPort: r.APIPort, MachineID: r.MachineID,
 	}
 	if n.Role == topology.RoleMaster && c.Value.Config.Approval != topology.ApprovalManual {
 		n.Seat = topology.SeatJoining
@@ -154,11 +153,7 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 	}
 	used := token.Value
 	used.Uses++
-	revision, err := m.opts.Store.Commit(ctx, m.revoked.OpCheck(n.ID, 0), m.nodes.Collection.OpCreate(n.ID, n), m.tokens.OpUpdate(token.Key, token.Revision, used))
-	if err != nil {
-		return n, err
-	}
-	return n, m.nodes.Wait(ctx, revision)
+	return n, m.nodes.Commit(ctx, m.revoked.OpCheck(n.ID, 0), m.nodes.Collection.OpCreate(n.ID, n), m.tokens.OpUpdate(token.Key, token.Revision, used))
 }
 
 // nameTaken refuses the name of another node. One that is lost may be the very board with a new card.
@@ -217,14 +212,11 @@ func (m *Master) sign(n topology.Node, csr []byte, ip string) ([]byte, error) {
 	if addr, err := netip.ParseAddr(ip); err == nil && n.Role == topology.RoleMaster {
 		p.IPs, p.DNSNames = append(p.IPs, addr), []string{n.Name}
 	}
-	issued, err := m.opts.CA.SignNode(csr, p)
-	switch {
-	case errors.Is(err, pki.ErrBadCSR), errors.Is(err, pki.ErrWrongKey):
-		return nil, fmt.Errorf("%w: %w", topology.ErrInvalid, err)
-	case err != nil:
-		return nil, err
+	chain, err := m.opts.CA.SignNode(csr, p)
+	if errors.Is(err, pki.ErrBadCSR) || errors.Is(err, pki.ErrWrongKey) {
+		err = topology.Invalidf("%w", err)
 	}
-	return issued.ChainPEM, nil
+	return chain, err
 }
 
 // Renew signs a new certificate for a node's own key, over the connection of
@@ -249,8 +241,13 @@ func (m *Master) Leave(ctx context.Context, connection, id string) error {
 	if _, _, err := m.sessionNode(ctx, connection, id); err != nil {
 		return err
 	}
-	if _, _, err := m.revoke(ctx, id, topology.SignalRemove, "itself"); err != nil {
+	n, _, err := m.revoke(ctx, id, topology.SignalRemove, "itself")
+	if err != nil {
 		return err
 	}
-	return m.release(ctx, id)
+	// It is out. The leader releases the rest as well, and first ends the store of a master that leaves by itself.
+	if err := m.release(ctx, id); err != nil {
+		m.opts.Logger.Info("the leader removes the record of a node that has left", "node", n.Name, "reason", err)
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -52,7 +53,7 @@ func (m *Master) Counts() Counts {
 }
 
 func newRuntimeStats() *runtimeStats {
-	return &runtimeStats{paces: newRateLimits(), nodes: map[string]nodeStats{}}
+	return &runtimeStats{paces: &rateLimits{nodes: map[string]*nodeLimits{}}, nodes: map[string]nodeStats{}}
 }
 
 func (l *runtimeStats) get(id string) (nodeStats, bool) {
@@ -148,20 +149,15 @@ func (p *rateLimit) reserve(now time.Time, cost int) time.Duration {
 // nodeLimits are the bounds of one node.
 type nodeLimits struct {
 	reports, attaches, alerts, renewals, returns *rateLimit
-	// backlogs are pieces of history that are written before they are answered.
-	backlogs *rate.Limiter
+	// backlogs are pieces of history that are written before they are answered, links the
+	// alerts of the node's links.
+	backlogs, links *rate.Limiter
 }
 
 // rateLimits holds the bounds of the nodes that belong to the cluster.
 type rateLimits struct {
 	mu    sync.Mutex
 	nodes map[string]*nodeLimits
-	// links bound the alerts of a node's links.
-	links map[string]*rate.Limiter
-}
-
-func newRateLimits() *rateLimits {
-	return &rateLimits{nodes: map[string]*nodeLimits{}, links: map[string]*rate.Limiter{}}
 }
 
 func (p *rateLimits) of(id string) *nodeLimits {
@@ -171,28 +167,15 @@ func (p *rateLimits) of(id string) *nodeLimits {
 	if !ok {
 		n = &nodeLimits{
 			reports: newRateLimit(reportEvery), attaches: newRateLimit(attachEvery), alerts: newRateLimit(alertEvery), renewals: newRateLimit(renewEvery), returns: newRateLimit(returnEvery),
-			backlogs: rate.NewLimiter(rate.Every(backlogEvery), backlogBurst),
+			backlogs: rate.NewLimiter(rate.Every(backlogEvery), backlogBurst), links: rate.NewLimiter(rate.Every(linkAlertEvery), linkAlertBurst),
 		}
 		p.nodes[id] = n
 	}
 	return n
 }
 
-// link reports whether the alert of a node's link may be raised again.
-func (p *rateLimits) link(id string, now time.Time) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	l := p.links[id]
-	if l == nil {
-		l = rate.NewLimiter(rate.Every(linkAlertEvery), linkAlertBurst)
-		p.links[id] = l
-	}
-	return l.AllowN(now, 1)
-}
-
 func (p *rateLimits) forget(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.nodes, id)
-	delete(p.links, id)
 }

@@ -89,8 +89,8 @@ func (m *Master) ListTokens(ctx context.Context) ([]auth.JoinRecord, error) {
 		if over <= tokenShown {
 			out = append(out, r.Value)
 		}
-		if over > tokenKept {
-			m.leading(func(o *leaderTerm) { o.forgetToken(ctx, r) })
+		if o := m.term.Load(); o != nil && over > tokenKept {
+			o.forgetToken(ctx, r)
 		}
 	}
 	return out, nil

@@ -25,8 +25,9 @@ type Mesh struct {
 	// now is the mesh that runs, or ran last; next is the one that takes over,
 	// nil for none.
 	now, next *gossip.Mesh
-	// replaced is closed when now is another one.
-	replaced chan struct{}
+	// replaced ends when now is another one, by replace.
+	replaced context.Context
+	replace  context.CancelFunc
 	// said is what a mesh was told last, by the name of the setting.
 	said map[string]func(*gossip.Mesh) error
 }
@@ -38,7 +39,9 @@ func New(at netip.Addr, create func(netip.Addr) (*gossip.Mesh, error)) (*Mesh, e
 	if err != nil {
 		return nil, err
 	}
-	return &Mesh{make: create, moved: make(chan struct{}, 1), at: at, now: g, replaced: make(chan struct{}), said: map[string]func(*gossip.Mesh) error{}}, nil
+	m := &Mesh{make: create, moved: make(chan struct{}, 1), at: at, now: g, said: map[string]func(*gossip.Mesh) error{}}
+	m.replaced, m.replace = context.WithCancel(context.Background())
+	return m, nil
 }
 
 // current is the mesh to ask.
@@ -88,7 +91,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 		if err := <-ended; err != nil || ctx.Err() != nil {
 			return err
 		}
-		m.takeOver()
+		m.switchOver()
 	}
 }
 
@@ -100,13 +103,13 @@ func (m *Mesh) moves() bool {
 	return m.next != nil
 }
 
-func (m *Mesh) takeOver() {
+func (m *Mesh) switchOver() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.next != nil {
 		m.now, m.next = m.next, nil
-		close(m.replaced)
-		m.replaced = make(chan struct{})
+		m.replace()
+		m.replaced, m.replace = context.WithCancel(context.Background())
 	}
 }
 
@@ -116,24 +119,13 @@ func (m *Mesh) Follow(ctx context.Context, f func(gossip.Event)) error {
 		m.mu.Lock()
 		now, replaced := m.now, m.replaced
 		m.mu.Unlock()
-		m.follow(ctx, now, replaced, f)
+		once, cancel := context.WithCancel(ctx)
+		stop := context.AfterFunc(replaced, cancel)
+		_ = now.Follow(once, f) // its error is the context's
+		stop()
+		cancel()
 	}
 	return ctx.Err()
-}
-
-func (m *Mesh) follow(ctx context.Context, now *gossip.Mesh, replaced <-chan struct{}, f func(gossip.Event)) {
-	ctx, cancel := context.WithCancel(ctx)
-	var watch sync.WaitGroup
-	defer watch.Wait()
-	defer cancel()
-	watch.Go(func() {
-		select {
-		case <-replaced:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	_ = now.Follow(ctx, f) // its error is the context's
 }
 
 // say tells the mesh, and each one that takes its place, a setting.

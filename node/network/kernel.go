@@ -12,13 +12,15 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
+	"github.com/godbus/dbus/v5"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/netmon"
 	"piccolo.io/piccolo/node/network/ports"
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/network/tunnel"
@@ -180,17 +182,18 @@ func handshake(s rules.State) {
 // remove takes away what a plan with a network has left.
 func (k *kernel) remove(ctx context.Context) error {
 	k.close()
-	k.tunnel, k.others, k.table, k.led, k.silent = nil, nil, "", map[netip.Addr]workload.Endpoint{}, nil
+	k.tunnel, k.others, k.table, k.led, k.silent, k.taken = nil, nil, "", map[netip.Addr]workload.Endpoint{}, nil, nil
+	k.opts.OnPortsTaken(nil)
 	return Remove(ctx)
 }
 
 // Remove takes away all that this machine's kernel has of a cluster's network.
 func Remove(ctx context.Context) error {
 	var script string
-	if there, err := lan.TableThere(rules.Name); err == nil && there { // a kernel that does not tell has none
+	if there, err := netmon.TableThere(rules.Name); err == nil && there { // a kernel that does not tell has none
 		script = "delete table inet " + rules.Name + "\n"
 	}
-	marked, _ := lan.Marked()
+	marked, _ := netmon.Marked()
 	for _, rule := range marked {
 		script += "delete rule " + rule + "\n"
 	}
@@ -238,6 +241,16 @@ func (k *kernel) peers(s rules.State) []tunnel.Peer {
 	return out
 }
 
+// setAddress gives a link an address. One that it has stays untouched: the kernel would tell everybody of a change, who
+// would look again whether the network is as it should be.
+func setAddress(link netlink.Link, address *net.IPNet) error {
+	have, err := netlink.AddrList(link, netlink.FAMILY_V4)
+	if err != nil || slices.ContainsFunc(have, func(a netlink.Addr) bool { return a.IPNet.String() == address.String() }) {
+		return err
+	}
+	return netlink.AddrReplace(link, &netlink.Addr{IPNet: address})
+}
+
 // routes lead to the services' addresses, which are here, and to the other nodes.
 func (k *kernel) routes(s rules.State) error {
 	link, err := netlink.LinkByName(rules.Tunnel)
@@ -245,7 +258,7 @@ func (k *kernel) routes(s rules.State) error {
 		return fmt.Errorf("look for %s: %w", rules.Tunnel, err)
 	}
 	own := s.Network.Range.Node(s.Network.Slot)
-	if err := netlink.AddrReplace(link, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(own, 32))}); err != nil {
+	if err := setAddress(link, ipNet(netip.PrefixFrom(own, 32))); err != nil {
 		return fmt.Errorf("give %s its address: %w", rules.Tunnel, err)
 	}
 	lo, err := netlink.LinkByName("lo")
@@ -297,6 +310,135 @@ func nft(ctx context.Context, script string) error {
 	}
 	if err != nil {
 		return fmt.Errorf("load the firewall's rules with nft: %w: %.300s", err, bytes.TrimSpace(out))
+	}
+	return nil
+}
+
+// flow is a TCP connection as its client sees it.
+type flow struct{ client, server netip.AddrPort }
+
+// flows finds the connections that this kernel leads to endpoints which had gone: to those in
+// gone, whose connections are ended, and to those in back, which may have been started again.
+type flows struct {
+	gone, back map[netip.Addr]bool
+	// clients are to find out.
+	clients []flow
+}
+
+// MatchConntrackFlow reports whether the kernel is to forget a connection.
+func (f *flows) MatchConntrackFlow(c *netlink.ConntrackFlow) bool {
+	end := address(c.Reverse.SrcIP)
+	if !f.gone[end] && !f.back[end] {
+		return false
+	}
+	if to := address(c.Forward.DstIP); to != end && c.Forward.Protocol == unix.IPPROTO_TCP { // else another node leads it here
+		f.clients = append(f.clients, flow{
+			client: netip.AddrPortFrom(address(c.Forward.SrcIP), c.Forward.SrcPort),
+			server: netip.AddrPortFrom(to, c.Forward.DstPort),
+		})
+	}
+	return f.gone[end]
+}
+
+func address(b []byte) netip.Addr {
+	a, _ := netip.AddrFromSlice(b) // an invalid one is nobody's
+	return a.Unmap()
+}
+
+// end ends the connections to the endpoints in gone. A client that sends is led to another one,
+// which answers with a reset. One that waits for an answer would do so for ever: it is asked
+// whether it is there, and sends.
+func (f *flows) end() error {
+	if len(f.gone)+len(f.back) == 0 {
+		return nil
+	}
+	if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, f); err != nil {
+		return fmt.Errorf("end the connections to instances that are gone: %w", err)
+	}
+	var errs []error
+	for _, c := range f.clients {
+		if err := c.probe(); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	if len(errs) > 0 {
+		return fmt.Errorf("end %d connections to instances that are gone: %w", len(errs), errs[0])
+	}
+	return nil
+}
+
+// probe sends the client what a server sends whose connection has been idle for long. A socket
+// under repair is connected without a word, and sends that when the repair ends.
+func (c flow) probe() error {
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	set := func(level, option, value int) {
+		if err == nil {
+			err = unix.SetsockoptInt(fd, level, option, value)
+		}
+	}
+	set(unix.SOL_IP, unix.IP_TRANSPARENT, 1) // a service's address is none of this machine
+	set(unix.SOL_SOCKET, unix.SO_MARK, rules.Probe)
+	set(unix.SOL_TCP, unix.TCP_REPAIR, 1)
+	if err == nil {
+		err = unix.Bind(fd, sockaddr(c.server))
+	}
+	if err == nil {
+		err = unix.Connect(fd, sockaddr(c.client))
+	}
+	set(unix.SOL_TCP, unix.TCP_REPAIR, 0)
+	set(unix.SOL_TCP, unix.TCP_REPAIR, 1) // it is closed without a word
+	if errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EHOSTUNREACH) {
+		return nil // the client is gone too
+	}
+	return err
+}
+
+func sockaddr(a netip.AddrPort) unix.Sockaddr {
+	return &unix.SockaddrInet4{Port: int(a.Port()), Addr: a.Addr().As4()}
+}
+
+// Open has the other firewalls of this machine let containers through: Docker, ufw and firewalld
+// drop what they do not know. Who may reach which container is decided before, by the table.
+func Open(ctx context.Context) error {
+	trusted := firewalld(ctx, "addInterface")
+	forward, input, err := netmon.Closed()
+	if err != nil || len(forward)+len(input) == 0 {
+		return errors.Join(trusted, err)
+	}
+	var script strings.Builder
+	insert := func(chains []string, match string) {
+		for _, chain := range chains {
+			fmt.Fprintf(&script, "insert rule %s %s accept comment %q\n", chain, match, netmon.Mark)
+		}
+	}
+	for _, from := range []string{"podman*", rules.Tunnel} { // iptables can show these rules, too
+		insert(forward, fmt.Sprintf("iifname %q", from))
+		insert(forward, fmt.Sprintf("oifname %q", from))
+		insert(input, fmt.Sprintf("iifname %q udp dport %d", from, NamesPort))
+		insert(input, fmt.Sprintf("iifname %q tcp dport %d", from, NamesPort))
+	}
+	return errors.Join(trusted, nft(ctx, script.String()))
+}
+
+// firewalld has it add the tunnel to its trusted zone, or remove it there: it lets nobody else
+// change its rules. Podman does the same with its networks.
+func firewalld(ctx context.Context, method string) error {
+	if there, err := netmon.TableThere("firewalld"); err != nil || !there {
+		return err
+	}
+	bus, err := dbus.ConnectSystemBus(dbus.WithContext(ctx))
+	if err != nil {
+		return fmt.Errorf("ask firewalld to let containers through: %w", err)
+	}
+	defer bus.Close()
+	const name = "org.fedoraproject.FirewallD1"
+	err = bus.Object(name, "/org/fedoraproject/FirewallD1").CallWithContext(ctx, name+".zone."+method, dbus.FlagNoAutoStart, "trusted", rules.Tunnel).Err
+	if err != nil && !strings.Contains(err.Error(), "ALREADY_") { // it is in a zone
+		return fmt.Errorf("ask firewalld to let containers through: %w", err)
 	}
 	return nil
 }

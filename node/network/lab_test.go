@@ -3,12 +3,18 @@
 package network
 
 import (
+	"net/netip"
 	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/netmon/wiretest"
+	"piccolo.io/piccolo/node/runtest"
 )
 
 // run runs a shell's script on the test's own network.
@@ -52,6 +58,31 @@ func TestOpen(t *testing.T) {
 	}
 	if after := run(t, "nft list ruleset"); after != strings.Replace(before, "table inet piccolo {\n}\n", "", 1) {
 		t.Errorf("before: %s\nafter: %s", before, after)
+	}
+}
+
+// TestAddressStays: looking again whether a link has its address changes nothing, of which others would be told.
+func TestAddressStays(t *testing.T) {
+	cable := wiretest.Wire(t)
+	updates, done := make(chan netlink.AddrUpdate, 100), make(chan struct{})
+	defer close(done)
+	if err := netlink.AddrSubscribe(updates, done); err != nil {
+		t.Fatal(err)
+	}
+	for _, address := range []string{"10.210.0.1/32", "10.210.0.1/32", "10.210.0.1/32", "10.210.0.2/32"} {
+		if err := setAddress(cable, ipNet(netip.MustParsePrefix(address))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, want := range []string{"10.210.0.1/32", "10.210.0.2/32"} {
+		select {
+		case u := <-updates:
+			if got := u.LinkAddress.String(); got != want {
+				t.Errorf("the kernel tells of %s, not of %s", got, want)
+			}
+		case <-time.After(runtest.Patience):
+			t.Fatalf("the kernel does not tell of %s", want)
+		}
 	}
 }
 

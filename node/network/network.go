@@ -1,14 +1,17 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+	"github.com/vishvananda/netlink"
 
 	"piccolo.io/piccolo/node/network/endpoints"
 	"piccolo.io/piccolo/node/network/ports"
@@ -20,8 +23,6 @@ import (
 
 // Options of a Network. All fields are needed.
 type Options struct {
-	// Node is this node's id.
-	Node string
 	// Key is this node's private key of WireGuard, and Port where it listens.
 	Key  [32]byte
 	Port int
@@ -201,4 +202,57 @@ func (n *Network) Run(ctx context.Context) error {
 			again = time.After(takenAgain)
 		}
 	}
+}
+
+// takenAgain is the pause before a port is tried again that another program has: nobody tells
+// when it is free. A container that is being replaced has its port that long at most.
+const takenAgain = 10 * time.Second
+
+// publish serves the published ports on localhost and IPv6, and returns what the kernel is to
+// lead on: it leaves alone those that another program of this node has.
+func (k *kernel) publish(s rules.State) rules.State {
+	own, want := s.Network.Range.Node(s.Network.Slot), map[ports.Port]netip.AddrPort{}
+	for _, v := range s.Network.Services {
+		for _, p := range v.Ports {
+			if len(v.Endpoints) > 0 {
+				want[ports.Port{Protocol: p.Protocol, Number: p.HostPort}] = netip.AddrPortFrom(own, uint16(p.HostPort))
+			}
+		}
+	}
+	before := k.taken
+	k.taken = k.ports.Set(want)
+	var still []ports.Port
+	for p := range k.taken {
+		if before[p] {
+			still = append(still, p)
+		}
+	}
+	slices.SortFunc(still, func(a, b ports.Port) int { return cmp.Or(a.Number-b.Number, strings.Compare(a.Protocol, b.Protocol)) })
+	k.opts.OnPortsTaken(still)
+	if len(k.taken) == 0 {
+		return s
+	}
+	s.Network.Services = slices.Clone(s.Network.Services)
+	for i := range s.Network.Services {
+		v := &s.Network.Services[i]
+		v.Ports = slices.DeleteFunc(slices.Clone(v.Ports), func(p workload.PublishedPort) bool {
+			return k.taken[ports.Port{Protocol: p.Protocol, Number: p.HostPort}]
+		})
+	}
+	return s
+}
+
+// RangeHere is that of the cluster's network as this machine's kernel has it; the zero value
+// where it has none.
+func RangeHere() topology.NetworkRange {
+	link, err := netlink.LinkByName(rules.Tunnel)
+	if err != nil {
+		return topology.NetworkRange{}
+	}
+	own, err := netlink.AddrList(link, netlink.FAMILY_V4)
+	if err != nil || len(own) == 0 {
+		return topology.NetworkRange{}
+	}
+	a, _ := netip.AddrFromSlice(own[0].IP.To4())
+	return topology.RangeOf(a)
 }

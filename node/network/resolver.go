@@ -27,7 +27,8 @@ const diversion = `table inet ` + rules.Name + `_names { flags owner; chain prer
 type resolver struct {
 	server *names.Server
 	logger *slog.Logger
-	at     netip.AddrPort // zero while it does not run
+	at     netip.AddrPort  // zero while it does not run
+	works  context.Context // ends when it does by itself
 	stop   func()
 }
 
@@ -39,7 +40,7 @@ func newResolver(logger *slog.Logger) *resolver {
 func (r *resolver) set(ctx context.Context, s rules.State) error {
 	r.server.Set(names.NewTable(s))
 	at := netip.AddrPortFrom(s.Network.Range.Node(s.Network.Slot), NamesPort)
-	if at == r.at {
+	if at == r.at && r.works.Err() == nil {
 		return nil
 	}
 	r.close()
@@ -55,13 +56,16 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 	}
 	var running sync.WaitGroup
 	running.Go(func() {
+		defer cancel()
 		if err := r.server.Run(ctx, at); err != nil {
 			r.logger.Error("containers find by name only what was there when they were made", "error", err)
-			input.Close()
 		}
 	})
-	running.Go(func() { _ = owner.Wait() }) // it is killed, or its input ends
-	r.at, r.stop = at, func() { cancel(); running.Wait() }
+	running.Go(func() {
+		defer cancel()
+		_ = owner.Wait() // it is killed
+	})
+	r.at, r.works, r.stop = at, ctx, func() { cancel(); running.Wait() }
 	if _, err := io.WriteString(input, fmt.Sprintf(diversion, s.Network.Range, at)); err != nil {
 		r.close()
 		return fmt.Errorf("have containers ask here for names: %w", err)

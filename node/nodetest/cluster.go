@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip/gossiptest"
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
 )
@@ -69,7 +70,7 @@ type Cluster struct {
 	net  *gossiptest.Network
 	port int // of gossip, the same for all
 	// Init is what the first node was told when it made the cluster.
-	Init  node.InitResult
+	Init  setup.InitResult
 	nodes []*Node
 	// prepared are all machines, members or not.
 	prepared []*Node
@@ -89,7 +90,7 @@ func With(t testing.TB, n int, o Options) *Cluster {
 	m.Options.APIPort, m.Options.EtcdPeerPort = FreePort(t), FreePort(t)
 	born := m.Options
 	born.Wall = o.Born
-	init, err := node.Init(t.Context(), node.InitOptions{Options: born, Name: m.Name, Cluster: "home", Advertise: m.advertise})
+	init, err := setup.Init(t.Context(), setup.InitOptions{Options: born, Name: m.Name, Cluster: "home", Advertise: m.advertise})
 	if err != nil {
 		t.Fatalf("make a cluster: %v", err)
 	}
@@ -127,7 +128,7 @@ func (c *Cluster) Prepare(name string) *Node {
 	if c.opts.Log {
 		logger = slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: n.Level})).With("on", name)
 	}
-	n.Options = node.Options{
+	n.Options = config.Options{
 		DataDir: filepath.Join(c.t.TempDir(), "data"), RunDir: run, PodmanSocket: n.Podman.Socket(), PodmanRoot: c.t.TempDir(),
 		GossipPort: c.port, Network: n.host, Streams: n.Talk, Level: n.Level, Logger: logger, CertificateLifetime: c.opts.CertificateLifetime, KeyringStep: c.opts.KeyringStep, ReplaceAfter: c.opts.ReplaceAfter, SeatLimit: c.opts.SeatLimit, PairPatience: c.opts.PairPatience, SnapshotEvery: c.opts.SnapshotEvery, Version: "test",
 		BuildTime: time.Now().AddDate(0, -1, 0), // no machine's clock is doubted
@@ -151,15 +152,15 @@ func (c *Cluster) stop() {
 
 // JoinOptions are what a prepared machine joins with, by the token that init
 // printed.
-func (c *Cluster) JoinOptions(n *Node) node.JoinOptions {
-	return node.JoinOptions{Options: n.Options, Master: c.Init.API, Token: c.Init.JoinToken, Name: n.Name, Advertise: n.advertise}
+func (c *Cluster) JoinOptions(n *Node) setup.JoinOptions {
+	return setup.JoinOptions{Options: n.Options, Master: c.Init.API, Token: c.Init.JoinToken, Name: n.Name, Advertise: n.advertise}
 }
 
 // Add joins one more node and starts it.
 func (c *Cluster) Add(name string) *Node {
 	c.t.Helper()
 	n := c.Prepare(name)
-	res, err := node.Join(c.t.Context(), c.JoinOptions(n))
+	res, err := setup.Join(c.t.Context(), c.JoinOptions(n))
 	if err != nil {
 		c.t.Fatalf("join %s: %v", name, err)
 	}
@@ -180,7 +181,7 @@ func (c *Cluster) AddMaster(name string, before ...func(*Node)) *Node {
 	n.Options.APIPort, n.Options.EtcdPeerPort = FreePort(c.t), FreePort(c.t)
 	o := c.JoinOptions(n)
 	o.Role, o.Token = topology.RoleMaster, token.Token
-	res, err := node.Join(c.t.Context(), o)
+	res, err := setup.Join(c.t.Context(), o)
 	if err != nil {
 		c.t.Fatalf("join %s: %v", name, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/gossip/gossiptest"
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/podman/podmantest"
 )
 
@@ -24,7 +25,7 @@ type Node struct {
 	ID, Name string
 	// Options are those of every command on it; a test may change them while
 	// the daemon does not run.
-	Options node.Options
+	Options config.Options
 	// Level is the daemon's log level, which plans change.
 	Level  *slog.LevelVar
 	Podman *podmantest.Fake

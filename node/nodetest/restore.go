@@ -3,18 +3,18 @@ package nodetest
 import (
 	"io"
 
-	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/setup"
 )
 
 // Restore brings the cluster back from a backup on a fresh machine, at an
 // address of its own, and starts it. It is the cluster's master from then on.
-func (c *Cluster) Restore(name string, from io.Reader, key backup.Key) (*Node, node.RestoreResult) {
+func (c *Cluster) Restore(name string, from io.Reader, key backup.Key) (*Node, setup.RestoreResult) {
 	c.t.Helper()
 	n := c.Prepare(name)
 	n.Options.APIPort, n.Options.EtcdPeerPort = FreePort(c.t), FreePort(c.t)
-	res, err := node.Restore(c.t.Context(), node.RestoreOptions{
-		InitOptions: node.InitOptions{Options: n.Options, Name: n.Name, Advertise: n.advertise}, Backup: from, Key: key,
+	res, err := setup.Restore(c.t.Context(), setup.RestoreOptions{
+		InitOptions: setup.InitOptions{Options: n.Options, Name: n.Name, Advertise: n.advertise}, Backup: from, Key: key,
 	})
 	if err != nil {
 		c.t.Fatalf("restore on %s: %v", name, err)

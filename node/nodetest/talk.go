@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 
-	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )
@@ -67,34 +66,34 @@ func (t *Talk) enter() (leave func()) {
 }
 
 // Logs is agent.Streams'.
-func (t *Talk) Logs(ctx context.Context, r workload.LogRequest, deliver func(workload.LogLine) error) error {
+func (t *Talk) Logs(ctx context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error {
 	defer t.enter()()
 	for next := -1; ; {
 		t.mu.Lock()
-		all, known := t.lines[r.Container]
-		more, ended, silent := t.more, t.ended[r.Container], t.silent
+		all, known := t.lines[id]
+		more, ended, silent := t.more, t.ended[id], t.silent
 		t.mu.Unlock()
 		if silent {
 			<-ctx.Done()
 			return ctx.Err()
 		}
 		if !known {
-			return fmt.Errorf("read logs of %s: %w", r.Container, podman.ErrNotFound)
+			return fmt.Errorf("read logs of %s: %w", id, podman.ErrNotFound)
 		}
 		if next < 0 {
-			if next = 0; r.Tail >= 0 {
-				next = max(0, len(all)-r.Tail)
+			if next = 0; o.Tail > 0 {
+				next = max(0, len(all)-o.Tail)
 			}
 		}
 		for ; next < len(all); next++ {
-			if all[next].Time.Before(r.Since) {
+			if all[next].Time.Before(o.Since) {
 				continue
 			}
-			if err := deliver(all[next]); err != nil {
+			if err := deliver(podman.LogLine{Time: all[next].Time, Stream: podman.Stream(all[next].Stream), Text: all[next].Text}); err != nil {
 				return err
 			}
 		}
-		if !r.Follow || ended {
+		if !o.Follow || ended {
 			return nil
 		}
 		select {
@@ -106,32 +105,32 @@ func (t *Talk) Logs(ctx context.Context, r workload.LogRequest, deliver func(wor
 }
 
 // Exec is agent.Streams'.
-func (t *Talk) Exec(ctx context.Context, r workload.ExecRequest, c agent.Terminal) (int, error) {
+func (t *Talk) Exec(ctx context.Context, id string, o podman.ExecOptions) (int, error) {
 	defer t.enter()()
 	t.mu.Lock()
-	_, known := t.lines[r.Container]
-	ended := t.ended[r.Container]
+	_, known := t.lines[id]
+	ended := t.ended[id]
 	t.mu.Unlock()
 	switch {
 	case !known:
-		return 0, fmt.Errorf("run a command in %s: %w", r.Container, podman.ErrNotFound)
+		return 0, fmt.Errorf("run a command in %s: %w", id, podman.ErrNotFound)
 	case ended:
-		return 0, fmt.Errorf("run a command in %s: %w", r.Container, podman.ErrNotRunning)
+		return 0, fmt.Errorf("run a command in %s: %w", id, podman.ErrNotRunning)
 	}
-	switch r.Command[0] {
+	switch o.Command[0] {
 	case "cat":
-		_, err := io.Copy(c.Stdout, c.Stdin)
+		_, err := io.Copy(o.Stdout, o.Stdin)
 		return 0, err
 	case "exit":
-		_, _ = io.WriteString(c.Stderr, "bye\n")
-		return strconv.Atoi(r.Command[1])
+		_, _ = io.WriteString(o.Stderr, "bye\n")
+		return strconv.Atoi(o.Command[1])
 	case "env":
-		_, err := fmt.Fprintf(c.Stdout, "%s|%s|%s|%s|%v|%dx%d\n", strings.Join(r.Command, " "), strings.Join(r.Env, " "), r.User, r.WorkDir, r.TTY, r.Rows, r.Cols)
+		_, err := fmt.Fprintf(o.Stdout, "%s|%v|%s|%s|%v|%dx%d\n", strings.Join(o.Command, " "), o.Env, o.User, o.WorkDir, o.TTY, o.Size.Rows, o.Size.Columns)
 		return 0, err
 	case "size":
-		return 0, sizes(c)
+		return 0, sizes(o)
 	case "flood":
-		return 0, t.flood(ctx, c.Stdout)
+		return 0, t.flood(ctx, o.Stdout)
 	case "hang":
 		<-ctx.Done()
 		return 0, ctx.Err()
@@ -139,16 +138,16 @@ func (t *Talk) Exec(ctx context.Context, r workload.ExecRequest, c agent.Termina
 	return 127, nil
 }
 
-func sizes(c agent.Terminal) error {
+func sizes(o podman.ExecOptions) error {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_, _ = bufio.NewReader(c.Stdin).ReadString('\x04')
+		_, _ = bufio.NewReader(o.Stdin).ReadString('\x04')
 	}()
 	for {
 		select {
-		case s := <-c.Resize:
-			if _, err := fmt.Fprintf(c.Stdout, "%dx%d\n", s.Rows, s.Cols); err != nil {
+		case s := <-o.Resize:
+			if _, err := fmt.Fprintf(o.Stdout, "%dx%d\n", s.Rows, s.Columns); err != nil {
 				return err
 			}
 		case <-ended:

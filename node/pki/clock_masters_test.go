@@ -149,7 +149,7 @@ func TestSigningWithADoubtedClock(t *testing.T) {
 func TestDoubtingMasterReachesTheOthers(t *testing.T) {
 	right := newClock(t, wallAt(built))
 	ca := newCA(t, "home", right)
-	address, _ := serve(t, ServerTLS(newSource(t, newNode(t, ca, masterProfile), right), right, nil))
+	address, _ := serve(t, ServerTLS(newSource(t, newNode(t, ca, masterProfile), right), right))
 	ahead := built.AddDate(10, 0, 0)
 	clock, _ := masterClock(t, &ahead)
 	own := newSource(t, newNode(t, ca, masterProfile), clock)

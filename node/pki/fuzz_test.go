@@ -27,11 +27,11 @@ func FuzzParseCSR(f *testing.F) {
 			}
 			return
 		}
-		issued, err := ca.SignNode(der, NodeProfile{ID: node, Role: topology.RoleSub})
+		chain, err := ca.SignNode(der, NodeProfile{ID: node, Role: topology.RoleSub})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p, err := verifyIssued(issued.Leaf, ca.Certificate()); err != nil || p.ID != node || p.Role != topology.RoleSub {
+		if p, err := verifyIssued(leafOf(t, chain), ca.Certificate()); err != nil || p.ID != node || p.Role != topology.RoleSub {
 			t.Fatalf("issued %+v, %v", p, err)
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 )
 
 // Identity is a node's key and, once the node has joined, its certificate and
@@ -212,12 +213,12 @@ func (i *Identity) CSR() ([]byte, error) {
 // the CA's first, so that a power cut leaves the node either not joined or
 // joined. The CA certificate of a first call must have been pinned (EnrolTLS).
 func (i *Identity) SaveCertificate(chainPEM, caPEM []byte) error {
-	return i.take(chainPEM, caPEM, false)
+	return i.saveCertificate(chainPEM, caPEM, false)
 }
 
-// take is SaveCertificate. With unsaved, a certificate that only could not be written
+// saveCertificate is SaveCertificate. With unsaved, a certificate that only could not be written
 // is no error, and the node's anyway.
-func (i *Identity) take(chainPEM, caPEM []byte, unsaved bool) error {
+func (i *Identity) saveCertificate(chainPEM, caPEM []byte, unsaved bool) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	ca := i.ca
@@ -269,4 +270,76 @@ func (i *Identity) tlsCertificate() *tls.Certificate {
 		return nil
 	}
 	return &tls.Certificate{Certificate: [][]byte{i.leaf.Raw, i.ca.Raw}, PrivateKey: i.key, Leaf: i.leaf}
+}
+
+// Source is the certificate that a node shows now. A renewed one takes its
+// place without a restart: it is what the TLS configurations ask at each
+// handshake. Connections that stand keep the certificate they began with. It
+// is safe for concurrent use.
+type Source struct {
+	identity *Identity
+	clock    *Clock
+	current  atomic.Pointer[tls.Certificate]
+}
+
+// NewSource starts with the certificate of an enrolled identity;
+// ErrNoCertificate for one that is not. Its NotBefore is proof for the clock.
+// Where the certificate is lost, and only the CA is there, the source begins
+// with an empty one that ended at the zero time: like any other that ran out,
+// it is never shown, and waits for Replace.
+func NewSource(identity *Identity, clock *Clock) (*Source, error) {
+	s := &Source{identity: identity, clock: clock}
+	cert := identity.tlsCertificate()
+	switch {
+	case cert != nil:
+		clock.Raise(cert.Leaf.NotBefore)
+	case identity.CA() != nil:
+		cert = &tls.Certificate{Leaf: new(x509.Certificate)}
+	default:
+		return nil, fmt.Errorf("use certificate of node %s: %w", identity.ID(), ErrNoCertificate)
+	}
+	s.current.Store(cert)
+	return s, nil
+}
+
+// Current is the certificate in use. It must not be changed. NotAfter is zero
+// where it is lost.
+func (s *Source) Current() *x509.Certificate { return s.current.Load().Leaf }
+
+// CA is the certificate of the cluster's CA.
+func (s *Source) CA() *x509.Certificate { return s.identity.CA() }
+
+// Replace checks a new chain in PEM, keeps it on disk and only then shows it
+// to peers. An error leaves the certificate in use as it was.
+func (s *Source) Replace(chainPEM []byte) error { return s.replace(chainPEM, false) }
+
+// Renew is Replace for a node that stays what it is. A full disk does not keep it from
+// its new certificate: where only writing fails it is shown anyway, and the
+// Renewer says so and tries again. What reads node.crt has the old one until then.
+func (s *Source) Renew(chainPEM []byte) error { return s.replace(chainPEM, true) }
+
+func (s *Source) replace(chainPEM []byte, unsaved bool) error {
+	if err := s.identity.saveCertificate(chainPEM, nil, unsaved); err != nil {
+		return err
+	}
+	cert := s.identity.tlsCertificate()
+	s.clock.Raise(cert.Leaf.NotBefore)
+	s.current.Store(cert)
+	return nil
+}
+
+// GetCertificate is for tls.Config of a server.
+func (s *Source) GetCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return s.current.Load(), nil
+}
+
+// GetClientCertificate is for tls.Config of a client. A certificate that has
+// certainly expired is not shown, because a server would break off: the node is then a
+// stranger to the server, which may still renew what belongs to its key.
+func (s *Source) GetClientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	cert := s.current.Load()
+	if !s.clock.maybe(cert.Leaf.NotAfter) {
+		return new(tls.Certificate), nil
+	}
+	return cert, nil
 }

@@ -142,8 +142,8 @@ func TestSaveCertificateRefuses(t *testing.T) {
 		"garbage":              {[]byte("x"), nil, ErrBadCertificate},
 		"empty":                {nil, nil, ErrBadCertificate},
 		"another node's":       {readFile(t, stranger.dir, NodeCrtFile), nil, ErrWrongKey},
-		"of another CA":        {foreign.ChainPEM, nil, ErrOtherCluster},
-		"with another CA":      {foreign.ChainPEM, other.PEM(), ErrOtherCluster},
+		"of another CA":        {foreign, nil, ErrOtherCluster},
+		"with another CA":      {foreign, other.PEM(), ErrOtherCluster},
 		"with a node for a CA": {readFile(t, id.dir, NodeCrtFile), readFile(t, id.dir, NodeCrtFile), ErrBadCertificate},
 	} {
 		if err := id.SaveCertificate(c.chain, c.ca); !errors.Is(err, c.want) {
@@ -157,11 +157,11 @@ func TestSaveCertificateRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	issued, err := ca.SignNode(request(t, fresh), NodeProfile{ID: fresh.ID(), Role: subProfile.Role})
+	chain, err := ca.SignNode(request(t, fresh), NodeProfile{ID: fresh.ID(), Role: subProfile.Role})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := fresh.SaveCertificate(issued.ChainPEM, nil); !errors.Is(err, ErrNoCertificate) {
+	if err := fresh.SaveCertificate(chain, nil); !errors.Is(err, ErrNoCertificate) {
 		t.Errorf("a first certificate without a CA: %v", err)
 	}
 }

@@ -37,11 +37,11 @@ func TestLostCertificate(t *testing.T) {
 		if err != nil || len(shown.Certificate) > 0 || !source.Current().NotAfter.IsZero() {
 			t.Errorf("%s: it shows %d certificates, %v", name, len(shown.Certificate), err)
 		}
-		issued, err := ca.SignNode(request(t, back), NodeProfile{ID: back.ID(), Role: subProfile.Role})
+		chain, err := ca.SignNode(request(t, back), NodeProfile{ID: back.ID(), Role: subProfile.Role})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := source.Replace(issued.ChainPEM); err != nil || source.Current().NotAfter.IsZero() {
+		if err := source.Replace(chain); err != nil || source.Current().NotAfter.IsZero() {
 			t.Errorf("%s: replaced: %v", name, err)
 		}
 		if whole, lost, err := LoadMember(id.dir); err != nil || lost != nil || whole.Certificate() == nil {

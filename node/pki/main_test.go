@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"crypto/x509"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -56,17 +57,26 @@ func newNode(t testing.TB, ca *CA, p NodeProfile) *Identity {
 	return id
 }
 
-func enrol(t testing.TB, ca *CA, id *Identity, p NodeProfile) Issued {
+func enrol(t testing.TB, ca *CA, id *Identity, p NodeProfile) {
 	t.Helper()
 	p.ID = id.ID()
-	issued, err := ca.SignNode(request(t, id), p)
+	chain, err := ca.SignNode(request(t, id), p)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := id.SaveCertificate(issued.ChainPEM, ca.PEM()); err != nil {
+	if err := id.SaveCertificate(chain, ca.PEM()); err != nil {
 		t.Fatal(err)
 	}
-	return issued
+}
+
+// leafOf is the first certificate of a chain.
+func leafOf(t testing.TB, chain []byte) *x509.Certificate {
+	t.Helper()
+	certs, err := parseChain(chain)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return certs[0]
 }
 
 func request(t testing.TB, id *Identity) []byte {

@@ -28,8 +28,6 @@ type Peer struct {
 	Cluster string
 	ID      string
 	Role    topology.Role
-	// Serial is the certificate's serial number in hex.
-	Serial string
 }
 
 // uri is the one form in which a certificate carries the peer:
@@ -81,7 +79,6 @@ func CertificatePeer(cert *x509.Certificate) (Peer, error) {
 	if id != p.ID || cert.Subject.CommonName != commonName(p.ID) {
 		return Peer{}, fmt.Errorf("%w: it names node %s: %w", ErrBadCertificate, p.ID, ErrWrongKey)
 	}
-	p.Serial = serialHex(cert)
 	return p, nil
 }
 

@@ -8,7 +8,7 @@ import (
 func TestProof(t *testing.T) {
 	clock := newClock(t, nil)
 	ca := newCA(t, "home", clock)
-	config := ServerTLS(newSource(t, newNode(t, ca, masterProfile), clock), clock, nil)
+	config := ServerTLS(newSource(t, newNode(t, ca, masterProfile), clock), clock)
 	id, other := newNode(t, ca, subProfile), newNode(t, ca, subProfile)
 	connect := func() (client, server serverSaw) {
 		t.Helper()

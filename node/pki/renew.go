@@ -9,16 +9,14 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
-
-	"piccolo.io/piccolo/node/wake"
 )
 
 const (
 	// longestSleep is after how long the renewer looks at the clock again: a
 	// clock that was stepped shifts the due time, and a timer does not notice.
 	longestSleep = time.Hour
-	// defaultRenewTimeout bounds one attempt.
-	defaultRenewTimeout = 30 * time.Second
+	// renewTimeout bounds one attempt.
+	renewTimeout = 30 * time.Second
 )
 
 // RenewFunc gets a new certificate for a request in DER, and returns its chain
@@ -30,8 +28,6 @@ type RenewerOptions struct {
 	Source *Source
 	Clock  *Clock
 	Renew  RenewFunc
-	// Timeout bounds one attempt; default 30 s.
-	Timeout time.Duration
 	// Logger; default none.
 	Logger *slog.Logger
 }
@@ -44,11 +40,6 @@ func (o *RenewerOptions) validate() error {
 		return errors.New("option Clock is missing")
 	case o.Renew == nil:
 		return errors.New("option Renew is missing")
-	case o.Timeout < 0:
-		return fmt.Errorf("option Timeout is %v, it must not be negative", o.Timeout)
-	}
-	if o.Timeout == 0 {
-		o.Timeout = defaultRenewTimeout
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -58,24 +49,14 @@ func (o *RenewerOptions) validate() error {
 
 // Renewer replaces a node's certificate at two thirds of its life, and one that is not
 // on the disk as soon as that takes another.
-type Renewer struct {
-	opts RenewerOptions
-	kick chan struct{}
-}
+type Renewer struct{ opts RenewerOptions }
 
 // NewRenewer checks the options and starts nothing.
 func NewRenewer(o RenewerOptions) (*Renewer, error) {
 	if err := o.validate(); err != nil {
 		return nil, fmt.Errorf("prepare renewal of certificate: %w", err)
 	}
-	return &Renewer{opts: o, kick: make(chan struct{}, 1)}, nil
-}
-
-// Kick asks for a renewal now: the node's addresses have changed, or a peer
-// called its certificate expired. It never blocks; several kicks that wait are
-// one.
-func (r *Renewer) Kick() {
-	wake.Up(r.kick)
+	return &Renewer{o}, nil
 }
 
 // Run renews until the context ends, and then returns nil. A failed attempt is
@@ -85,44 +66,34 @@ func (r *Renewer) Run(ctx context.Context) error {
 	var next gate
 	pause := r.pauses()
 	for {
-		forced, err := r.wait(ctx, next)
-		if err != nil {
+		if !r.wait(ctx, next) {
 			return nil
 		}
-		select { // kicks up to here are served by this attempt
-		case <-r.kick:
-		default:
-		}
-		err = r.once(ctx)
+		err := r.once(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
 		leaf := r.opts.Source.Current()
 		if err != nil {
 			d := pause.NextBackOff()
-			next = gate{due: time.Now().Add(d), kick: time.Now().Add(d)}
+			next = gate{due: time.Now().Add(d), unsaved: time.Now().Add(d)}
 			r.opts.Logger.Warn("renewal of the certificate has failed, trying again", "error", err, "retry_in", d, "not_after", leaf.NotAfter)
-			if forced {
-				r.Kick()
-			}
 			continue
 		}
 		if err := r.opts.Clock.Save(); err != nil {
 			r.opts.Logger.Warn("time of renewal was not kept", "error", err)
 		}
 		pause = r.pauses()
-		next = gate{due: time.Now().Add(r.rest(leaf)), kick: time.Now().Add(pause.InitialInterval)}
-		r.opts.Logger.Info("certificate renewed", "serial", serialHex(leaf), "not_after", leaf.NotAfter, "asked_for", forced)
+		next = gate{due: time.Now().Add(r.rest(leaf)), unsaved: time.Now().Add(pause.InitialInterval)}
+		r.opts.Logger.Info("certificate renewed", "serial", serialHex(leaf), "not_after", leaf.NotAfter)
 	}
 }
 
 // gate is when the next attempt may be made at the earliest, in monotonic time
 // so that no step of the clock shifts it. Without it a clock that runs far
 // ahead would renew again and again: by such a clock each new certificate is
-// due at once.
-type gate struct {
-	due, kick time.Time
-}
+// due at once. One that is not on the disk is tried again from unsaved on.
+type gate struct{ due, unsaved time.Time }
 
 // rest is how long a new certificate is left alone: a third of its life. One that a
 // master with a doubted clock has signed begins long before it was made, so that a
@@ -136,26 +107,21 @@ func (r *Renewer) rest(leaf *x509.Certificate) time.Duration {
 	return rest
 }
 
-// wait returns when a renewal is due or asked for and its gate is open, or
-// with the context's error.
-func (r *Renewer) wait(ctx context.Context, next gate) (forced bool, err error) {
-	kick := r.kick
+// wait returns when a renewal is due and its gate is open. It is false once ctx has ended.
+func (r *Renewer) wait(ctx context.Context, next gate) bool {
 	for {
 		d := max(r.untilDue(), time.Until(next.due))
-		if forced || r.opts.Source.identity.notSaved() != nil {
-			d = min(d, time.Until(next.kick))
+		if r.opts.Source.identity.notSaved() != nil {
+			d = min(d, time.Until(next.unsaved))
 		}
 		if d <= 0 {
-			return forced, ctx.Err()
+			return ctx.Err() == nil
 		}
 		timer := time.NewTimer(min(d, longestSleep))
 		select {
 		case <-ctx.Done():
 			timer.Stop()
-			return false, ctx.Err()
-		case <-kick:
-			timer.Stop()
-			forced, kick = true, nil
+			return false
 		case <-timer.C:
 		}
 	}
@@ -174,7 +140,7 @@ func (r *Renewer) untilDue() time.Duration {
 func life(c *x509.Certificate) time.Duration { return c.NotAfter.Sub(c.NotBefore) }
 
 func (r *Renewer) once(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, r.opts.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	csr, err := r.opts.Source.identity.CSR()
 	if err != nil {

@@ -90,8 +90,7 @@ func (r *renewal) sign(_ context.Context, csr []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	issued, err := r.ca.SignNode(csr, NodeProfile{ID: id, Role: subProfile.Role, Lifetime: r.life})
-	return issued.ChainPEM, err
+	return r.ca.SignNode(csr, NodeProfile{ID: id, Role: subProfile.Role, Lifetime: r.life})
 }
 
 // pass lets time go by and returns how many renewals were asked for in it.
@@ -235,42 +234,8 @@ func TestRenewsInTimeAfterYearsOff(t *testing.T) {
 		}
 		// By a clock that is ahead by nearly a whole life each new one ends at once.
 		r.setShift(2*365*day + DefaultLifetime - 10*time.Second)
-		r.renewer.Kick()
-		if n := r.pass(2 * time.Minute); n != 1 {
-			t.Errorf("%d renewals in two minutes", n)
-		}
-	})
-}
-
-func TestKick(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := startRenewal(t, DefaultLifetime)
-		defer r.stop()
-		for range 5 {
-			r.renewer.Kick()
-		}
-		r.pass(time.Second)
-		if n := len(r.attempts()); n < 1 || n > 2 { // a kick during the first attempt makes a second one later
-			t.Errorf("%d renewals after several kicks", n)
-		}
-		r.pass(5 * time.Minute)
-		r.renewer.Kick()
-		synctest.Wait()
-		r.renewer.Kick()
-		if n := r.pass(10 * time.Second); n != 0 {
-			t.Errorf("%d renewals right after one", n)
-		}
-		if n := r.pass(2 * time.Minute); n != 1 {
-			t.Errorf("%d renewals after a later kick", n)
-		}
-		r.setFail(errors.New("no master"))
-		r.renewer.Kick()
-		if n := r.pass(3 * time.Hour); n < 3 {
-			t.Errorf("a kick that failed was tried %d times", n)
-		}
-		r.setFail(nil)
-		if n := r.pass(2 * time.Hour); n != 1 {
-			t.Errorf("%d renewals after the master's return", n)
+		if n := r.pass(40 * day); n < 1 || n > 40*24 {
+			t.Errorf("%d renewals in 40 days, at most one an hour is due", n)
 		}
 	})
 }
@@ -280,10 +245,9 @@ func TestRenewerOptions(t *testing.T) {
 	source := newSource(t, newNode(t, newCA(t, "home", clock), subProfile), clock)
 	renew := func(context.Context, []byte) ([]byte, error) { return nil, nil }
 	for name, o := range map[string]RenewerOptions{
-		"source":  {Clock: clock, Renew: renew},
-		"clock":   {Source: source, Renew: renew},
-		"renew":   {Source: source, Clock: clock},
-		"timeout": {Source: source, Clock: clock, Renew: renew, Timeout: -1},
+		"source": {Clock: clock, Renew: renew},
+		"clock":  {Source: source, Renew: renew},
+		"renew":  {Source: source, Clock: clock},
 	} {
 		if _, err := NewRenewer(o); err == nil {
 			t.Errorf("%s: accepted", name)

@@ -2,7 +2,12 @@ package pki
 
 import (
 	"bytes"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/hkdf"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"fmt"
@@ -82,17 +87,6 @@ func validateDNSName(name string) error {
 	return nil
 }
 
-// Issued is a certificate that SignNode made.
-type Issued struct {
-	Leaf *x509.Certificate
-	// ChainPEM is the node's certificate, then the CA's: what goes into
-	// node.crt.
-	ChainPEM []byte
-}
-
-// Serial is the certificate's serial number in hex, as in Peer.Serial.
-func (i Issued) Serial() string { return serialHex(i.Leaf) }
-
 // ParseCSR checks a certificate request in DER of at most MaxCSR bytes: it must
 // be signed by the key that it carries, an ECDSA P-256 key. It returns the id
 // of the node with that key. All else that the request says is ignored. Errors
@@ -127,45 +121,45 @@ func parseCSR(der []byte) (*x509.CertificateRequest, string, error) {
 }
 
 // SignNode makes a node's certificate for the key of a request (see ParseCSR)
-// and the given profile. A request whose key is not the profile's node gives
+// and the given profile, and returns it with the CA's behind it, in PEM. A request whose key is not the profile's node gives
 // ErrWrongKey. The certificate is backdated by up to an hour, or to the last time
 // that is proven where this machine's clock is doubted, and never outlives the CA.
-func (ca *CA) SignNode(csrDER []byte, p NodeProfile) (Issued, error) {
+func (ca *CA) SignNode(csrDER []byte, p NodeProfile) ([]byte, error) {
 	if p.Lifetime == 0 {
 		p.Lifetime = DefaultLifetime
 	}
 	csr, id, err := parseCSR(csrDER)
 	if err != nil {
-		return Issued{}, fmt.Errorf("sign certificate of node %.32s: %w", p.ID, err)
+		return nil, fmt.Errorf("sign certificate of node %.32s: %w", p.ID, err)
 	}
 	if err := p.validate(); err != nil {
-		return Issued{}, fmt.Errorf("sign certificate of node %.32s: %w", p.ID, err)
+		return nil, fmt.Errorf("sign certificate of node %.32s: %w", p.ID, err)
 	}
 	if id != p.ID {
-		return Issued{}, fmt.Errorf("sign certificate of node %s: the request is of %s: %w", p.ID, id, ErrWrongKey)
+		return nil, fmt.Errorf("sign certificate of node %s: the request is of %s: %w", p.ID, id, ErrWrongKey)
 	}
 	if len(p.Key) > 0 && !bytes.Equal(csr.RawSubjectPublicKeyInfo, p.Key) {
-		return Issued{}, fmt.Errorf("sign certificate of node %s: the request is of another key with that id: %w", p.ID, ErrWrongKey)
+		return nil, fmt.Errorf("sign certificate of node %s: the request is of another key with that id: %w", p.ID, ErrWrongKey)
 	}
 	template, err := ca.template(p)
 	if err != nil {
-		return Issued{}, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
+		return nil, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, ca.cert, csr.PublicKey, ca.key)
 	if err != nil {
-		return Issued{}, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
+		return nil, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
 	}
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
-		return Issued{}, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
+		return nil, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
 	}
 	// A master that forgot this time in a power cut would not accept the
 	// certificates that it has issued. The node's record is written anyway.
 	ca.clock.Raise(leaf.NotBefore)
 	if err := ca.clock.Save(); err != nil {
-		return Issued{}, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
+		return nil, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
 	}
-	return Issued{Leaf: leaf, ChainPEM: encodePEM(leaf, ca.cert)}, nil
+	return encodePEM(leaf, ca.cert), nil
 }
 
 // usages of a node's certificate: a sub only dials, and must not pass for a
@@ -195,10 +189,6 @@ func (ca *CA) validity(lifetime time.Duration) (notBefore, notAfter time.Time, e
 }
 
 func (ca *CA) template(p NodeProfile) (*x509.Certificate, error) {
-	serial, err := newSerial()
-	if err != nil {
-		return nil, err
-	}
 	notBefore, notAfter, err := ca.validity(p.Lifetime)
 	if err != nil {
 		return nil, err
@@ -212,7 +202,6 @@ func (ca *CA) template(p NodeProfile) (*x509.Certificate, error) {
 		ips = append(ips, net.IP(ip.Unmap().AsSlice()))
 	}
 	return &x509.Certificate{
-		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: commonName(p.ID)},
 		NotBefore:             notBefore,
 		NotAfter:              notAfter,
@@ -223,4 +212,53 @@ func (ca *CA) template(p NodeProfile) (*x509.Certificate, error) {
 		IPAddresses:           ips,
 		URIs:                  []*url.URL{Peer{Cluster: ca.Cluster(), ID: p.ID, Role: p.Role}.uri()},
 	}, nil
+}
+
+// HostLifetime is how long a host's certificate is valid.
+const HostLifetime = 90 * 24 * time.Hour
+
+// SignHost makes a key and a certificate for the name of a host that an app has, both in PEM.
+// It is no node's: it bears no id.
+func (ca *CA) SignHost(host string) ([]byte, error) {
+	if err := validateDNSName(host); err != nil {
+		return nil, fmt.Errorf("sign certificate of host: %w", err)
+	}
+	notBefore, notAfter, err := ca.validity(HostLifetime)
+	if err != nil {
+		return nil, fmt.Errorf("sign certificate of %s: %w", host, err)
+	}
+	key, err := newKey()
+	if err != nil {
+		return nil, fmt.Errorf("sign certificate of %s: %w", host, err)
+	}
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		Subject: pkix.Name{Organization: []string{ca.Cluster()}}, NotBefore: notBefore, NotAfter: notAfter,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
+		DNSNames: []string{host},
+	}, ca.cert, &key.PublicKey, ca.key)
+	if err != nil {
+		return nil, fmt.Errorf("sign certificate of %s: %w", host, err)
+	}
+	private, err := encodeKey(key)
+	if err != nil {
+		return nil, fmt.Errorf("sign certificate of %s: %w", host, err)
+	}
+	return append(encodePEM(&x509.Certificate{Raw: der}), private...), nil
+}
+
+// AccountKey is the cluster's key with ACME directories: each master has the same.
+func (ca *CA) AccountKey() (crypto.Signer, error) {
+	secret, err := ca.key.Bytes()
+	if err != nil {
+		return nil, fmt.Errorf("derive the key of the ACME account: %w", err)
+	}
+	for n := 0; ; n++ { // not every number is a key, though nearly each is
+		seed, err := hkdf.Key(sha256.New, secret, nil, fmt.Sprintf("piccolo ACME account %d", n), 32)
+		if err != nil {
+			return nil, fmt.Errorf("derive the key of the ACME account: %w", err)
+		}
+		if key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), seed); err == nil {
+			return key, nil
+		}
+	}
 }

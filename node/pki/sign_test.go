@@ -41,7 +41,7 @@ func TestSignNode(t *testing.T) {
 		}
 	}
 	peer, err := CertificatePeer(leaf)
-	if err != nil || peer.Cluster != "home" || peer.ID != id.ID() || peer.Role != topology.RoleMaster || len(peer.Serial) < 32 {
+	if err != nil || peer.Cluster != "home" || peer.ID != id.ID() || peer.Role != topology.RoleMaster {
 		t.Errorf("peer %+v, %v", peer, err)
 	}
 	if leaf.IsCA || leaf.SerialNumber.BitLen() < 64 {
@@ -74,13 +74,14 @@ func TestRequestDecidesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	issued, err := ca.SignNode(csr, NodeProfile{ID: id, Role: topology.RoleSub})
+	chain, err := ca.SignNode(csr, NodeProfile{ID: id, Role: topology.RoleSub})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(issued.Leaf.DNSNames, []string{id + ".piccolo.internal"}) || len(issued.Leaf.IPAddresses) != 0 ||
-		len(issued.Leaf.URIs) != 1 || issued.Leaf.URIs[0].String() == u.String() || len(issued.Leaf.Subject.Organization) != 0 {
-		t.Errorf("the certificate took over what was asked for: %+v", issued.Leaf.Subject)
+	leaf := leafOf(t, chain)
+	if !slices.Equal(leaf.DNSNames, []string{id + ".piccolo.internal"}) || len(leaf.IPAddresses) != 0 ||
+		len(leaf.URIs) != 1 || leaf.URIs[0].String() == u.String() || len(leaf.Subject.Organization) != 0 {
+		t.Errorf("the certificate took over what was asked for: %+v", leaf.Subject)
 	}
 }
 

@@ -25,10 +25,8 @@ func alpn() []string { return []string{"h2", "http/1.1"} }
 // ServerTLS is what a master listens with: TLS 1.3, this node's certificate. A
 // client may come without a certificate, and the API decides what it may do
 // (see PeerID); one that shows a certificate must show a valid one of this
-// cluster, by the trusted clock. revoked, if not nil, breaks off the handshake
-// of a removed node; it is called on many goroutines at once. Prefer to refuse
-// in the API, where the node can be told why.
-func ServerTLS(source *Source, clock *Clock, revoked func(Peer) bool) *tls.Config {
+// cluster, by the trusted clock. A removed node is refused by the API, which tells it why.
+func ServerTLS(source *Source, clock *Clock) *tls.Config {
 	pool := x509.NewCertPool()
 	pool.AddCert(source.CA())
 	cluster := source.CA().Subject.Organization[0]
@@ -53,16 +51,9 @@ func ServerTLS(source *Source, clock *Clock, revoked func(Peer) bool) *tls.Confi
 			if peer.Cluster != cluster {
 				return fmt.Errorf("check certificate of node %s: %w", peer.ID, ErrOtherCluster)
 			}
-			return checkRevoked(peer, revoked)
+			return nil
 		},
 	}
-}
-
-func checkRevoked(peer Peer, revoked func(Peer) bool) error {
-	if revoked != nil && revoked(peer) {
-		return fmt.Errorf("check certificate of node %s: %w", peer.ID, ErrRevoked)
-	}
-	return nil
 }
 
 // ClientOptions says how a master is dialled.
@@ -81,9 +72,6 @@ type ClientOptions struct {
 	// nobody has confirmed yet, if its end is not proven to have passed: a master
 	// whose own clock is ahead can only learn that from the others.
 	Doubting bool
-	// Revoked, if not nil, refuses masters that were removed. It may be called
-	// on several goroutines at once.
-	Revoked func(Peer) bool
 }
 
 func (o *ClientOptions) validate() error {
@@ -102,9 +90,8 @@ func (o *ClientOptions) validate() error {
 // ClientTLS is what a member, or an administrator, dials a master with. The
 // peer must show a certificate of the cluster's CA that names it a master;
 // under which name or address it was dialled does not matter. The handshake
-// fails with ErrNotPiccolo, ErrOtherCluster, ErrNotAMaster, ErrExpired,
-// ErrClock or ErrRevoked; use Dial, or Explain, for what crypto/tls itself
-// notices.
+// fails with ErrNotPiccolo, ErrOtherCluster, ErrNotAMaster, ErrExpired or
+// ErrClock; use Dial, or Explain, for what crypto/tls itself notices.
 //
 // A board whose clock is behind the master's certificate takes its NotBefore
 // as proof of time and goes on: the CA has signed it, so that moment is over.
@@ -121,9 +108,6 @@ func ClientTLS(o ClientOptions) (*tls.Config, error) {
 		peer, err := verifyMaster(state, o.CA)
 		if err != nil {
 			return fmt.Errorf("check the master's certificate: %w", err)
-		}
-		if err := checkRevoked(peer, o.Revoked); err != nil {
-			return err
 		}
 		leaf := state.PeerCertificates[0]
 		if behind := o.Clock.Now().Before(leaf.NotBefore); behind {
@@ -278,4 +262,37 @@ func Dial(ctx context.Context, address string, config *tls.Config) (*tls.Conn, e
 		return nil, fmt.Errorf("shake hands with %s: %w: it offers neither h2 nor http/1.1", address, ErrNotPiccolo)
 	}
 	return conn, nil
+}
+
+// NeighbourTLS is what one node dials another with that need not be a master: it
+// must be the node with that id. Source and Clock are needed. Nothing is learned
+// from the other's certificate, unlike from a master's.
+func NeighbourTLS(o ClientOptions, id string) (*tls.Config, error) {
+	if err := o.validate(); err != nil {
+		return nil, fmt.Errorf("prepare TLS to a node: %w", err)
+	}
+	if o.Source == nil {
+		return nil, errors.New("prepare TLS to a node: option Source is missing")
+	}
+	c := baseClient()
+	c.Time = o.Clock.Now
+	c.GetClientCertificate = o.Source.GetClientCertificate
+	c.VerifyConnection = func(state tls.ConnectionState) error {
+		if len(state.PeerCertificates) == 0 {
+			return fmt.Errorf("check certificate of node %s: %w: it shows none", id, ErrNotPiccolo)
+		}
+		leaf := state.PeerCertificates[0]
+		peer, err := verifyIssued(leaf, o.CA)
+		if err == nil && peer.ID != id {
+			err = fmt.Errorf("it is that of node %s: %w", peer.ID, ErrWrongKey)
+		}
+		if err == nil {
+			err = checkTime(leaf, o.Clock.Now())
+		}
+		if err != nil {
+			return fmt.Errorf("check certificate of node %s: %w", id, err)
+		}
+		return nil
+	}
+	return c, nil
 }

@@ -30,7 +30,7 @@ func TestBoardsWithWrongClocks(t *testing.T) {
 			// The board does not know the master's certificate yet, and its
 			// binary is older than the cluster.
 			clock := newClock(t, wallAt(c.wall))
-			address, _ := serve(t, ServerTLS(master, right, nil))
+			address, _ := serve(t, ServerTLS(master, right))
 			config, pinned, err := EnrolTLS(ca.Fingerprint(), clock)
 			if err != nil {
 				t.Fatal(err)
@@ -74,37 +74,34 @@ func TestHotSwapOfAServersCertificate(t *testing.T) {
 	ca := newCA(t, "home", clock)
 	id := newNode(t, ca, masterProfile)
 	source := newSource(t, id, clock)
-	address, _ := serve(t, ServerTLS(source, clock, nil))
+	address, _ := serve(t, ServerTLS(source, clock))
 	serial := func() string {
 		t.Helper()
 		state, err := dial(t, address, clientTLS(t, ClientOptions{CA: ca.Certificate(), Clock: clock}))
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := CertificatePeer(state.PeerCertificates[0])
-		if err != nil {
-			t.Fatal(err)
-		}
-		return p.Serial
+		return serialHex(state.PeerCertificates[0])
 	}
 	first := serial()
 	p := masterProfile
 	p.ID = id.ID()
-	issued, err := ca.SignNode(request(t, id), p)
+	chain, err := ca.SignNode(request(t, id), p)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := source.Replace(issued.ChainPEM); err != nil {
+	if err := source.Replace(chain); err != nil {
 		t.Fatal(err)
 	}
-	if got := serial(); got == first || got != issued.Serial() {
-		t.Errorf("after the swap the server shows %s, want %s", got, issued.Serial())
+	want := serialHex(leafOf(t, chain))
+	if got := serial(); got == first || got != want {
+		t.Errorf("after the swap the server shows %s, want %s", got, want)
 	}
 	back, err := LoadIdentity(id.dir)
-	if err != nil || serialHex(back.Certificate()) != issued.Serial() {
+	if err != nil || serialHex(back.Certificate()) != want {
 		t.Errorf("on disk: %v", err)
 	}
-	if err := source.Replace([]byte("x")); !errors.Is(err, ErrBadCertificate) || serial() != issued.Serial() {
+	if err := source.Replace([]byte("x")); !errors.Is(err, ErrBadCertificate) || serial() != want {
 		t.Errorf("a bad certificate: %v", err)
 	}
 }

@@ -89,7 +89,7 @@ func TestMemberToMaster(t *testing.T) {
 	ca := newCA(t, "home", clock)
 	master := newSource(t, newNode(t, ca, masterProfile), clock)
 	sub := newNode(t, ca, subProfile)
-	address, seen := serve(t, ServerTLS(master, clock, nil))
+	address, seen := serve(t, ServerTLS(master, clock))
 	state, err := dial(t, address, clientTLS(t, ClientOptions{Source: newSource(t, sub, clock), Clock: clock}))
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestWithoutCertificate(t *testing.T) {
 		"administrator": {CA: ca.Certificate(), Clock: clock},
 		"returning":     {Source: sub, Anonymous: true, Clock: clock},
 	} {
-		address, seen := serve(t, ServerTLS(master, clock, nil))
+		address, seen := serve(t, ServerTLS(master, clock))
 		if _, err := dial(t, address, clientTLS(t, o)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -163,7 +163,7 @@ func TestWhatIsNoMasterOfOurs(t *testing.T) {
 	ca, other := newCA(t, "home", clock), newCA(t, "home", clock)
 	sub := newSource(t, newNode(t, ca, subProfile), clock)
 	master := newNode(t, ca, masterProfile)
-	server := func(id *Identity) *tls.Config { return ServerTLS(newSource(t, id, clock), clock, nil) }
+	server := func(id *Identity) *tls.Config { return ServerTLS(newSource(t, id, clock), clock) }
 	oldTLS := server(master)
 	oldTLS.MinVersion, oldTLS.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
 	noALPN := server(master)
@@ -253,8 +253,7 @@ func TestServerRefusesClients(t *testing.T) {
 	expired := newNode(t, ca, NodeProfile{Role: topology.RoleSub, Lifetime: time.Hour})
 	ca.clock = clock
 	master := newSource(t, newNode(t, ca, masterProfile), clock)
-	gone := newNode(t, ca, subProfile)
-	server := ServerTLS(master, clock, func(p Peer) bool { return p.ID == gone.ID() })
+	server := ServerTLS(master, clock)
 	key, _ := newKey()
 	noNode := fixed(t, &x509.Certificate{
 		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: "node:n-000000000000"},
@@ -272,7 +271,6 @@ func TestServerRefusesClients(t *testing.T) {
 		atServer   error
 		serverText string
 	}{
-		"removed":           {gone.tlsCertificate(), ErrBadCertificate, ErrRevoked, gone.ID()},
 		"another cluster's": {newNode(t, other, masterProfile).tlsCertificate(), ErrOtherCluster, ErrOtherCluster, ""},
 		"no node":           {&noNode, ErrBadCertificate, ErrNotPiccolo, ""},
 		"expired":           {expired.tlsCertificate(), ErrExpired, ErrExpired, ""},
@@ -294,16 +292,6 @@ func TestServerRefusesClients(t *testing.T) {
 	}
 }
 
-func TestClientRefusesRemovedMaster(t *testing.T) {
-	clock := newClock(t, nil)
-	ca := newCA(t, "home", clock)
-	address, _ := serve(t, ServerTLS(newSource(t, newNode(t, ca, masterProfile), clock), clock, nil))
-	_, err := dial(t, address, clientTLS(t, ClientOptions{CA: ca.Certificate(), Clock: clock, Revoked: func(Peer) bool { return true }}))
-	if !errors.Is(err, ErrRevoked) {
-		t.Error(err)
-	}
-}
-
 // TestNeighbour: a sub serves its neighbours, and only the node that was named is
 // taken for it; for a master it is never taken.
 func TestNeighbour(t *testing.T) {
@@ -320,7 +308,7 @@ func TestNeighbour(t *testing.T) {
 		"another one":            {server, "n-000000000000", ErrWrongKey},
 		"of another cluster":     {stray, stray.ID(), ErrOtherCluster},
 	} {
-		address, seen := serve(t, ServerTLS(newSource(t, x.server, clock), clock, nil))
+		address, seen := serve(t, ServerTLS(newSource(t, x.server, clock), clock))
 		config, err := NeighbourTLS(ClientOptions{Source: client, Clock: clock}, x.id)
 		if err != nil {
 			t.Fatal(err)
@@ -330,7 +318,7 @@ func TestNeighbour(t *testing.T) {
 			t.Errorf("%s: %v; the server saw %v", name, err, saw.err)
 		}
 	}
-	address, seen := serve(t, ServerTLS(newSource(t, server, clock), clock, nil))
+	address, seen := serve(t, ServerTLS(newSource(t, server, clock), clock))
 	if _, err := dial(t, address, clientTLS(t, ClientOptions{Source: client, Clock: clock})); !errors.Is(err, ErrNotAMaster) {
 		t.Errorf("a sub as a master: %v", err)
 	}

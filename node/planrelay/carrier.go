@@ -1,10 +1,14 @@
 package planrelay
 
 import (
+	"cmp"
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -33,7 +37,7 @@ const (
 
 // The first byte of a message between nodes.
 const (
-	kindWant = 'w' // a want follows
+	kindWant = 'w' // a request follows
 	kindPlan = 'l' // a sealed plan follows
 )
 
@@ -61,8 +65,7 @@ type Options struct {
 	// Known reports whether the cluster has a node, as far as is known.
 	Known func(node string) bool
 	// Obey takes a plan that a neighbour has carried and a master signed at signed.
-	// ErrNothingNew where this node needs none.
-	Obey func(from string, epoch workload.Epoch, p workload.Plan, signed time.Time) error
+	Obey func(epoch workload.Epoch, p workload.Plan, signed time.Time) error
 	// Neighbours are the nodes that are seen in the mesh, by their ids. Tell sends
 	// one of them a message of at most MaxSealedPlan + 16 bytes.
 	Neighbours func() []string
@@ -73,11 +76,11 @@ type Options struct {
 // Carrier carries the plans of other nodes, and asks for the own.
 type Carrier struct {
 	opts Options
-	// heard are messages of other nodes; newest is told by a master, capacity 1;
-	// looked: something has changed around this node, capacity 1.
-	heard  chan []byte
-	newest chan int64
-	looked chan struct{}
+	// heard are messages of other nodes; newest is what a master told last, told: it
+	// has, capacity 1; looked: something has changed around this node, capacity 1.
+	heard        chan []byte
+	newest       atomic.Int64
+	told, looked chan struct{}
 
 	// carried is what Carried tells.
 	carried atomic.Pointer[[2]int64]
@@ -91,7 +94,7 @@ type Carrier struct {
 
 // New makes a Carrier; what it kept is read by Run.
 func New(o Options) *Carrier {
-	return &Carrier{opts: o, heard: make(chan []byte, maxHeard), newest: make(chan int64, 1), looked: make(chan struct{}, 1)}
+	return &Carrier{opts: o, heard: make(chan []byte, maxHeard), told: make(chan struct{}, 1), looked: make(chan struct{}, 1)}
 }
 
 // Hear takes a message of another node. It does not block.
@@ -108,24 +111,13 @@ func (c *Carrier) Hear(message []byte) {
 // Newest is told the newest revision of any other node's plan that the masters
 // hold. It does not block.
 func (c *Carrier) Newest(revision int64) {
-	for {
-		select {
-		case c.newest <- revision:
-			return
-		default:
-		}
-		select {
-		case <-c.newest:
-		default:
-		}
-	}
+	c.newest.Store(revision)
+	wake.Up(c.told)
 }
 
 // Look is told that a node came, or that the masters did or went. It does not
 // block.
-func (c *Carrier) Look() {
-	wake.Up(c.looked)
-}
+func (c *Carrier) Look() { wake.Up(c.looked) }
 
 // Carried is how many plans of other nodes this one carries, and the newest
 // revision among them.
@@ -159,12 +151,13 @@ func (c *Carrier) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			c.save()
 			return nil
-		case revision := <-c.newest:
-			c.fetch(ctx, revision)
+		case <-c.told:
+			c.fetch(ctx, c.newest.Load())
 		case message := <-c.heard:
-			c.take(ctx, message)
+			c.handle(ctx, message)
 		case <-save.C:
 			c.save()
+			dirty = false // it is tried again where that has failed
 		case <-c.looked:
 			ask.Reset(max(0, askAgain-time.Since(c.asked)))
 		case <-ask.C:
@@ -221,11 +214,11 @@ func (c *Carrier) ask(ctx context.Context) {
 	w.Epoch, w.Revision = c.opts.Own()
 	body, _ := json.Marshal(w) // strings and numbers only: cannot fail
 	for _, node := range c.opts.Neighbours() {
-		c.tell(ctx, node, append([]byte{kindWant}, body...))
+		c.send(ctx, node, append([]byte{kindWant}, body...))
 	}
 }
 
-func (c *Carrier) tell(ctx context.Context, node string, message []byte) {
+func (c *Carrier) send(ctx context.Context, node string, message []byte) {
 	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
 	defer cancel()
 	if err := c.opts.Tell(ctx, node, message); err != nil {
@@ -233,8 +226,8 @@ func (c *Carrier) tell(ctx context.Context, node string, message []byte) {
 	}
 }
 
-// take handles a message of another node.
-func (c *Carrier) take(ctx context.Context, message []byte) {
+// handle handles a message of another node.
+func (c *Carrier) handle(ctx context.Context, message []byte) {
 	body := message[1:]
 	switch message[0] {
 	case kindWant:
@@ -262,7 +255,7 @@ func (c *Carrier) answer(ctx context.Context, w request) {
 		}
 	}
 	if raw != nil && l.Newer(w.Epoch, w.Revision) {
-		c.tell(ctx, w.From, append([]byte{kindPlan}, raw...))
+		c.send(ctx, w.From, append([]byte{kindPlan}, raw...))
 	}
 }
 
@@ -282,13 +275,117 @@ func (c *Carrier) receive(raw []byte) {
 		e, p, err = l.Open(c.opts.Identity)
 	}
 	if err == nil {
-		err = c.opts.Obey("a neighbour", e, p, l.Signed)
+		err = c.opts.Obey(e, p, l.Signed)
 	}
-	if err != nil && !errors.Is(err, ErrNothingNew) && l.Revision != c.refused {
+	if err != nil && l.Revision != c.refused {
 		c.refused = l.Revision
 		c.opts.Logger.Warn("a plan that a neighbour has sent is not obeyed", "revision", l.Revision, "error", err)
 	}
 }
 
-// ErrNothingNew: the node needs no plan of a neighbour.
-var ErrNothingNew = errors.New("nothing newer than what this node obeys")
+const (
+	// cacheName is what the sealed plans are called in the node's cache.
+	cacheName = "letters"
+	// maxCarried bounds what a node carries, in bytes.
+	maxCarried = 2 << 20
+)
+
+// planCache is the sealed plans that a node carries. One goroutine uses it.
+type planCache struct {
+	plans map[string]carried
+	// dirty: the disk does not have what is here.
+	dirty bool
+}
+
+type carried struct {
+	SealedPlan
+	raw []byte
+}
+
+// load takes what an earlier run has left. What cannot be read, or is not genuine,
+// is dropped: a master gives it again.
+func (b *planCache) load(c *cache.Cache, ca *x509.Certificate) error {
+	b.plans = map[string]carried{}
+	kept, err := cache.Load[[][]byte](c, cacheName)
+	if errors.Is(err, cache.ErrNotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var all error
+	for _, raw := range kept.Value {
+		l, err := Read(ca, raw)
+		if err != nil {
+			all = errors.Join(all, err)
+			continue
+		}
+		b.plans[l.Node] = carried{l, raw}
+	}
+	return all
+}
+
+// put keeps a sealed plan in the place of its node's older one.
+func (b *planCache) put(l SealedPlan, raw []byte) {
+	b.plans[l.Node] = carried{l, slices.Clone(raw)}
+	b.dirty = true
+	b.bound()
+}
+
+// bound drops the oldest where there is too much.
+func (b *planCache) bound() {
+	all := b.sorted()
+	total := 0
+	for _, c := range all {
+		if total += len(c.raw); total > maxCarried {
+			delete(b.plans, c.Node)
+		}
+	}
+}
+
+// sorted has the newest first.
+func (b *planCache) sorted() []carried {
+	all := make([]carried, 0, len(b.plans))
+	for _, c := range b.plans {
+		all = append(all, c)
+	}
+	slices.SortFunc(all, func(x, y carried) int {
+		return cmp.Or(cmp.Compare(y.Epoch, x.Epoch), cmp.Compare(y.Revision, x.Revision), cmp.Compare(x.Node, y.Node))
+	})
+	return all
+}
+
+// keepOnly drops the sealed plans of nodes that are no more.
+func (b *planCache) keepOnly(known func(node string) bool) {
+	for node := range b.plans {
+		if !known(node) {
+			delete(b.plans, node)
+			b.dirty = true
+		}
+	}
+}
+
+// have is what a master need not give again.
+func (b *planCache) have() map[string]int64 {
+	out := make(map[string]int64, len(b.plans))
+	for node, c := range b.plans {
+		out[node] = c.Revision
+	}
+	return out
+}
+
+// save puts on the disk what is not there yet.
+func (b *planCache) save(c *cache.Cache) error {
+	if !b.dirty {
+		return nil
+	}
+	var all [][]byte
+	for _, l := range b.sorted() {
+		all = append(all, l.raw)
+	}
+	if _, err := cache.Save(c, cacheName, all); err != nil {
+		return fmt.Errorf("keep the plans of other nodes: %w", err)
+	}
+	b.dirty = false
+	return nil
+}

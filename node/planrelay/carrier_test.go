@@ -1,6 +1,8 @@
 package planrelay
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -91,6 +93,31 @@ func TestCardIsSpared(t *testing.T) {
 		settle(askAgain)
 		if onDisk() != 2 {
 			t.Error("the masters are lost, and what was newest is only in memory")
+		}
+	})
+}
+
+// TestFullDisk: what the disk did not take is kept later, though nothing changes.
+func TestFullDisk(t *testing.T) {
+	ca := authority(t, "home")
+	m, x, y := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub), member(t, ca, topology.RoleSub)
+	synctest.Test(t, func(t *testing.T) {
+		in, dir := newIsland(t), filepath.Join(t.TempDir(), "cache")
+		disk := must[*cache.Cache](t)(cache.New(cache.Options{Dir: dir}))
+		n := in.add(y, 40, func(o *Options) { o.Cache = disk })
+		defer n.run(t.Context())()
+		if err := os.Rename(dir, dir+"-away"); err != nil {
+			t.Fatal(err)
+		}
+		in.edit(func() { in.masters = [][]byte{write(t, m, x, workload.FirstEpoch(), 60)} })
+		n.Newest(60)
+		settle(saveAfter + time.Second)
+		if err := os.Rename(dir+"-away", dir); err != nil {
+			t.Fatal(err)
+		}
+		settle(saveAfter)
+		if _, err := cache.Load[[][]byte](disk, cacheName); err != nil {
+			t.Error(err)
 		}
 	})
 }

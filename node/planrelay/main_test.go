@@ -42,8 +42,8 @@ func authority(t testing.TB, cluster string) *pki.CA {
 func member(t testing.TB, ca *pki.CA, role topology.Role) *pki.Identity {
 	t.Helper()
 	id := must[*pki.Identity](t)(pki.CreateKey(t.TempDir()))
-	issued := must[pki.Issued](t)(ca.SignNode(must[[]byte](t)(id.CSR()), pki.NodeProfile{ID: id.ID(), Role: role}))
-	if err := id.SaveCertificate(issued.ChainPEM, ca.PEM()); err != nil {
+	chain := must[[]byte](t)(ca.SignNode(must[[]byte](t)(id.CSR()), pki.NodeProfile{ID: id.ID(), Role: role}))
+	if err := id.SaveCertificate(chain, ca.PEM()); err != nil {
 		t.Fatal(err)
 	}
 	return id
@@ -139,7 +139,7 @@ func (n *islander) isAlone() (alone bool) {
 	return alone
 }
 
-func (n *islander) obey(_ string, epoch workload.Epoch, p workload.Plan, _ time.Time) error {
+func (n *islander) obey(epoch workload.Epoch, p workload.Plan, _ time.Time) error {
 	n.in.edit(func() { n.epoch, n.revision, n.obeyed = epoch.Number, p.Revision, append(n.obeyed, p.Revision) })
 	return nil
 }

@@ -9,9 +9,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
 
+	"github.com/coreos/go-systemd/v22/dbus"
 	"github.com/coreos/go-systemd/v22/util"
+	godbus "github.com/godbus/dbus/v5"
 	"github.com/google/renameio/v2"
+	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/disk"
 )
@@ -111,15 +117,13 @@ func (u *Unit) Running(ctx context.Context) (bool, error) {
 // again changes nothing.
 func (u *Unit) Install(ctx context.Context) error {
 	packaged, err := u.packaged()
+	if err == nil && !packaged {
+		err = write(u.path(), service)
+	}
+	if err == nil {
+		err = errors.Join(u.writeDropIn(), write(filepath.Join(u.opts.Root, podmanDropIn), podman))
+	}
 	if err != nil {
-		return fmt.Errorf("install %s: %w", Name, err)
-	}
-	if !packaged {
-		if err := write(u.path(), service); err != nil {
-			return fmt.Errorf("install %s: %w", Name, err)
-		}
-	}
-	if err := errors.Join(u.writeDropIn(), write(filepath.Join(u.opts.Root, podmanDropIn), podman)); err != nil {
 		return fmt.Errorf("install %s: %w", Name, err)
 	}
 	return u.enable(ctx, true)
@@ -214,4 +218,230 @@ func write(path string, text []byte) error {
 		return err
 	}
 	return renameio.WriteFile(path, text, 0o644)
+}
+
+// Paths that piccolo.service already allows.
+const (
+	defaultConfig  = "/etc/piccolo/piccolo.yaml"
+	defaultDataDir = "/var/lib/piccolo"
+	defaultRunDir  = "/run/piccolo"
+)
+
+// DropIn returns what systemd must know of these options beside
+// piccolo.service, and "" where that is nothing.
+func (o Options) DropIn() string {
+	var lines []string
+	if o.Program != "" && o.Program != DefaultProgram {
+		lines = append(lines, "ExecStart=", "ExecStart="+quote(o.Program, true)+" run")
+	}
+	if o.Config != "" && o.Config != defaultConfig {
+		lines = append(lines, "Environment="+quote("PICCOLO_CONFIG="+o.Config, false))
+	}
+	for _, d := range o.directories() {
+		// What systemd makes itself is there again after a reboot.
+		if rest, ok := strings.CutPrefix(filepath.Clean(d.path), d.base+"/"); ok {
+			lines = append(lines, d.key+"="+quote(rest, false))
+			continue
+		}
+		lines = append(lines, "ReadWritePaths="+quote("-"+d.path, false)) // its disk may be mounted late
+	}
+	if len(lines) == 0 {
+		return ""
+	}
+	return "# Written by piccolo init or join.\n[Service]\n" + strings.Join(lines, "\n") + "\n"
+}
+
+// directory is one that piccolo.service does not name.
+type directory struct{ path, base, key string }
+
+func (o Options) directories() []directory {
+	var out []directory
+	if o.DataDir != "" && o.DataDir != defaultDataDir {
+		out = append(out, directory{o.DataDir, "/var/lib", "StateDirectory"})
+	}
+	if o.RunDir != "" && o.RunDir != defaultRunDir {
+		out = append(out, directory{o.RunDir, "/run", "RuntimeDirectory"})
+	}
+	return out
+}
+
+// quote writes a word as systemd.syntax(7) wants it. In a command line '$'
+// begins a variable; everywhere '%' begins a specifier.
+func quote(word string, command bool) string {
+	pairs := []string{`\`, `\\`, `"`, `\"`, "%", "%%", "\n", `\n`}
+	if command {
+		pairs = append(pairs, "$", "$$")
+	}
+	return `"` + strings.NewReplacer(pairs...).Replace(word) + `"`
+}
+
+// writeDropIn writes or removes the drop-in. The directories that it names
+// must be there before systemd starts the service.
+func (u *Unit) writeDropIn() error {
+	path := filepath.Join(u.opts.Root, "etc/systemd/system", Name+".d", "machine.conf")
+	text := u.opts.DropIn()
+	if text == "" {
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	for _, d := range u.opts.directories() {
+		if err := os.MkdirAll(filepath.Join(u.opts.Root, d.path), 0o700); err != nil {
+			return fmt.Errorf("make %s: %w", d.path, err)
+		}
+	}
+	return write(path, []byte(text))
+}
+
+// machineManager is the systemd of this machine. Each call has a connection
+// of its own, straight to systemd's private socket: it works for root where
+// no D-Bus daemon runs.
+type machineManager struct{}
+
+func (machineManager) with(ctx context.Context, do func(*dbus.Conn) error) error {
+	conn, err := dbus.NewSystemdConnectionContext(ctx)
+	if err != nil {
+		return fmt.Errorf("connect to systemd: %w", err)
+	}
+	defer conn.Close()
+	return do(conn)
+}
+
+func (m machineManager) Reload(ctx context.Context) error {
+	return m.with(ctx, func(c *dbus.Conn) error { return c.ReloadContext(ctx) })
+}
+
+func (m machineManager) Outdated(ctx context.Context, unit string) (outdated bool, err error) {
+	err = m.with(ctx, func(c *dbus.Conn) error {
+		p, err := c.GetUnitPropertiesContext(ctx, unit)
+		if err == nil {
+			outdated = p["LoadState"] != "loaded" || p["NeedDaemonReload"] != false
+		}
+		return err
+	})
+	return outdated, err
+}
+
+func (m machineManager) Enable(ctx context.Context, unit string, on bool) error {
+	return m.with(ctx, func(c *dbus.Conn) error {
+		if on {
+			_, _, err := c.EnableUnitFilesContext(ctx, []string{unit}, false, false)
+			return err
+		}
+		_, err := c.DisableUnitFilesContext(ctx, []string{unit}, false)
+		return err
+	})
+}
+
+func (m machineManager) Start(ctx context.Context, unit string) error {
+	return m.with(ctx, func(c *dbus.Conn) error {
+		done := make(chan string, 1)
+		_, err := c.StartUnitContext(ctx, unit, "replace", done)
+		return await(ctx, done, err)
+	})
+}
+
+func (m machineManager) Stop(ctx context.Context, unit string) error {
+	return m.with(ctx, func(c *dbus.Conn) error {
+		done := make(chan string, 1)
+		_, err := c.StopUnitContext(ctx, unit, "replace", done)
+		return await(ctx, done, err)
+	})
+}
+
+func await(ctx context.Context, done <-chan string, err error) error {
+	if err != nil {
+		return err
+	}
+	select {
+	case result := <-done:
+		if result != "done" {
+			return errors.New("systemd says: " + result)
+		}
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("systemd has not finished: %w", ctx.Err())
+	}
+}
+
+func (m machineManager) State(ctx context.Context, unit string) (state string, err error) {
+	err = m.with(ctx, func(c *dbus.Conn) error {
+		p, err := c.GetUnitPropertyContext(ctx, unit, "ActiveState")
+		if err != nil {
+			return err
+		}
+		state, _ = p.Value.Value().(string)
+		return nil
+	})
+	return state, err
+}
+
+// Stopping reports whether systemd shuts the machine down, and true where that is not known.
+func Stopping() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	state := ""
+	err := machineManager{}.with(ctx, func(c *dbus.Conn) (err error) {
+		state, err = c.GetManagerProperty("SystemState")
+		return err
+	})
+	return err != nil || strings.Contains(state, "stopping")
+}
+
+// launchPatience is how long systemd may take to start a command.
+const launchPatience = 10 * time.Second
+
+// Launch starts a command that reads and writes stream as a service of its own: piccolo.service has few rights, and what
+// it starts itself has no more. systemd forgets the service when the command ends.
+func Launch(command []string, stream *os.File) error {
+	fd := godbus.UnixFD(stream.Fd())
+	return launch("piccolo-health", "Health checks of Piccolo's containers", command, property("StandardInputFileDescriptor", fd), property("StandardOutputFileDescriptor", fd))
+}
+
+// RestorePodman writes what Install adds to podman.service, where that is missing or of another release: a person may
+// have replaced the program alone. The daemon may not write there itself.
+func RestorePodman() error {
+	path := "/" + podmanDropIn
+	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, podman) {
+		return nil
+	}
+	const script = `mkdir -p "${1%/*}" && printf %s "$2" >"$1.new" && mv "$1.new" "$1" && systemctl daemon-reload`
+	if err := launch("piccolo-podman", "Piccolo's settings for podman.service", []string{"/bin/sh", "-c", script, "sh", path, string(podman)}); err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	return nil
+}
+
+// startMemory is more than a tunnel takes under load, 20 MB.
+const startMemory = 64 << 20
+
+// Start starts a command as a service of its own, which goes on when the daemon ends. It may set up the network, and
+// change no file that lasts.
+func Start(name, description string, command []string) error {
+	type device struct{ Path, Permissions string }
+	return launch(name, description, command, property("CapabilityBoundingSet", uint64(1<<unix.CAP_NET_ADMIN)), property("NoNewPrivileges", true),
+		property("ProtectSystem", "full"), property("ProtectHome", "yes"), property("OOMScoreAdjust", int32(-900)),
+		property("DevicePolicy", "closed"), property("DeviceAllow", []device{{"/dev/net/tun", "rw"}}),
+		property("MemoryMax", uint64(startMemory)), property("TasksMax", uint64(64)))
+}
+
+func property(name string, value any) dbus.Property {
+	return dbus.Property{Name: name, Value: godbus.MakeVariant(value)}
+}
+
+func launch(name, description string, command []string, more ...dbus.Property) error {
+	ctx, cancel := context.WithTimeout(context.Background(), launchPatience)
+	defer cancel()
+	var words []string
+	for _, word := range command {
+		words = append(words, strings.ReplaceAll(word, "$", "$$")) // systemd puts its own variables there
+	}
+	return machineManager{}.with(ctx, func(c *dbus.Conn) error {
+		done := make(chan string, 1)
+		_, err := c.StartTransientUnitContext(ctx, name+"-"+strconv.FormatInt(time.Now().UnixNano(), 36)+".service", "fail", append([]dbus.Property{
+			dbus.PropDescription(description), dbus.PropExecStart(words, false), property("CollectMode", "inactive-or-failed"),
+		}, more...), done)
+		return await(ctx, done, err)
+	})
 }

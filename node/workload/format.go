@@ -31,6 +31,7 @@ func (r *Requirement) instance(i Instance) {
 // service is the same for what masters alone read.
 func (r *Requirement) service(s Service) {
 	r.need(1, "x-piccolo: {host: …}", s.Web != nil)
+	r.need(1, "x-piccolo: {site: …}", slices.ContainsFunc(s.Placement.Constraints, func(c Constraint) bool { return c.Key == SiteConstraint }))
 }
 
 // Requires is what every master must understand to hold the app.

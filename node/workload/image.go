@@ -192,12 +192,6 @@ func LocalMark(ref string) string {
 // IsLocalImage reports whether piccolo has given the name, in a node's Podman.
 func IsLocalImage(name string) bool { return strings.HasPrefix(name, localPrefix) }
 
-// MarkedImage is the own name of an image for its LocalMark.
-func MarkedImage(mark string) (string, bool) {
-	rest, ok := strings.CutPrefix(mark, localPrefix+"fetched/")
-	return rest, ok
-}
-
 func localPath(name string) string {
 	return strings.ToLower(strings.ReplaceAll(name, ":", "_"))
 }

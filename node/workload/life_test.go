@@ -2,6 +2,7 @@ package workload
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -19,8 +20,8 @@ func TestLifePage(t *testing.T) {
 		}
 		return string(b)
 	}
-	if !strings.Contains(read("dev/instances.md"), LifeTable()) {
-		t.Errorf("the table of docs/dev/instances.md is not the code's; put this in:\n%s", LifeTable())
+	if !strings.Contains(read("dev/instances.md"), lifeTable()) {
+		t.Errorf("the table of docs/dev/instances.md is not the code's; put this in:\n%s", lifeTable())
 	}
 	page := read("apps.md")
 	for _, s := range InstanceStates() {
@@ -76,4 +77,25 @@ func TestLifeEnds(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// lifeTable is the table as a page shows it, in Markdown.
+func lifeTable() string {
+	var b strings.Builder
+	b.WriteString("| from | signal | to |\n|---|---|---|\n")
+	for _, step := range Life() {
+		from := make([]string, len(step.From))
+		for i, s := range step.From {
+			from[i] = lifeCell(s)
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", strings.Join(from, ", "), step.Signal, lifeCell(step.To))
+	}
+	return b.String()
+}
+
+func lifeCell(s InstanceState) string {
+	if s == StateNone {
+		return "–"
+	}
+	return string(s)
 }

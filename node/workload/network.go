@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -176,8 +177,8 @@ func (a App) Reaches(s, o Service) bool {
 
 // reachedOn are the networks leading to all nodes that a service is on, by way of another one too.
 func (a App) reachedOn(s Service) []string {
-	if i := slices.IndexFunc(a.Services, func(o Service) bool { return o.Name == s.Spec.SharesNetwork() }); i >= 0 {
-		s = a.Services[i]
+	if lender := a.Service(s.Spec.SharesNetwork()); lender != nil {
+		s = *lender
 	}
 	var out []string
 	for _, use := range s.Spec.Networks {
@@ -307,4 +308,15 @@ func (n ClusterNetwork) hosts(i Instance, joined []int) []string {
 		}
 	}
 	return out
+}
+
+// ClusterAddress is one of a LAN by which people reach the cluster.
+type ClusterAddress struct {
+	Address   netip.Addr `json:"address"`
+	CreatedAt time.Time  `json:"created_at,omitzero"`
+	By        string     `json:"by,omitempty"`
+	// Holder is the name of the node that has it now, empty for none, and Nodes are those that
+	// may have it. Whoever answers fills them in.
+	Holder string   `json:"holder,omitempty"`
+	Nodes  []string `json:"nodes,omitempty"`
 }

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -68,6 +69,11 @@ const (
 	SeverityWarning Severity = "warning"
 	SeverityError   Severity = "error"
 )
+
+// Rank is higher for what is worse.
+func (s Severity) Rank() int {
+	return slices.Index([]Severity{SeverityInfo, SeverityWarning, SeverityError}, s)
+}
 
 // Alert is something that a person should know and that is not, or not only,
 // a state of a node.
@@ -223,6 +229,10 @@ type StatsAnswer struct {
 type Keyring struct {
 	Keys [][]byte `json:"keys"`
 }
+
+// ClientAddressHeader of a master's answer has the address and port that the request came
+// from. It is not the client's own if a router between them translates addresses.
+const ClientAddressHeader = "Piccolo-Client-Address"
 
 // Registration is a node's request to join or to come back.
 type Registration struct {

@@ -18,8 +18,7 @@ import (
 // never recreated.
 //
 // A field that is added must have omitempty (or omitzero), since another hash makes
-// every container again. A deploy that uses it must be refused while a master is older
-// (topology.Node's Version), since an older leader would drop it.
+// every container again. An older program would drop it: see Requirement.
 type ContainerSpec struct {
 	Image      string            `json:"image"`
 	PullPolicy PullPolicy        `json:"pull_policy,omitempty"`
@@ -136,6 +135,11 @@ func (p PublishedPort) Meets(o PublishedPort) bool {
 	protocol := func(p PublishedPort) string { return cmp.Or(p.Protocol, "tcp") }
 	return p.HostPort == o.HostPort && p.HostPort > 0 && protocol(p) == protocol(o) &&
 		(every(p.HostIP) || every(o.HostIP) || p.HostIP == o.HostIP)
+}
+
+// NodePorts are those that piccolo itself uses on a node.
+func NodePorts(n topology.Node) []PublishedPort {
+	return []PublishedPort{{HostPort: n.GossipPort}, {HostPort: n.GossipPort, Protocol: "udp"}, {HostPort: n.APIPort}}
 }
 
 // String is PORT/PROTOCOL, as people write it.
@@ -273,4 +277,14 @@ type Restart struct {
 type Logging struct {
 	Driver  string            `json:"driver,omitempty"`
 	Options map[string]string `json:"options,omitempty"`
+}
+
+// OnEveryBoard reports whether each board has this path by itself, as a part of its
+// system: no data of a service lie there.
+func OnEveryBoard(path string) bool {
+	below := []string{"/dev", "/etc/group", "/etc/hostname", "/etc/hosts", "/etc/localtime", "/etc/machine-id", "/etc/os-release", "/etc/passwd",
+		"/etc/resolv.conf", "/etc/ssl/certs", "/etc/timezone", "/lib/modules", "/proc", "/run/dbus", "/run/podman", "/run/systemd", "/run/udev",
+		"/sys", "/usr/share/zoneinfo", "/var/log", "/var/run/dbus"}
+	return slices.Contains([]string{"/", "/run", "/var/run", "/tmp"}, path) ||
+		slices.ContainsFunc(below, func(p string) bool { return path == p || strings.HasPrefix(path, p+"/") })
 }

@@ -96,7 +96,7 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 			switch {
 			case i.Good(service):
 				d.Good++
-			case !i.OnTheWay():
+			case !i.onTheWay():
 				unwell++
 			}
 		}
@@ -149,9 +149,9 @@ func (i InstanceStatus) Good(s Service) bool {
 	return false
 }
 
-// OnTheWay reports whether an instance that is not good yet may become so without
+// onTheWay reports whether an instance that is not good yet may become so without
 // anything else happening.
-func (i InstanceStatus) OnTheWay() bool {
+func (i InstanceStatus) onTheWay() bool {
 	switch i.State {
 	case StatePending:
 		return i.Node != "" // else it fits nowhere
@@ -161,4 +161,74 @@ func (i InstanceStatus) OnTheWay() bool {
 		return true
 	}
 	return false
+}
+
+// unreachable says which services do not reach others that they name, since these are on
+// other nodes and no network of theirs leads there.
+func (a App) unreachable(instances []InstanceStatus) (out []string) {
+	at := map[string]string{}
+	for _, s := range a.Services {
+		if s.Mode != ModeReplicated || s.Replicas != 1 {
+			continue // several are spread, and some of them reach it
+		}
+		for _, i := range instances {
+			if i.Service == s.Name && i.State.Runs() && i.NodeName != "" {
+				at[s.Name] = i.NodeName
+			}
+		}
+	}
+	for _, s := range a.Services {
+		for _, o := range a.Services {
+			parted := at[s.Name] != "" && at[o.Name] != "" && at[s.Name] != at[o.Name]
+			if parted && slices.Contains(s.Placement.Beside, o.Name) && !a.Reaches(s, o) {
+				out = append(out, fmt.Sprintf("%s on %s does not reach %s, which is on %s", s.Name, at[s.Name], o.Name, at[o.Name]))
+			}
+		}
+	}
+	return out
+}
+
+// TroublePatience is how long a node or an instance may be in trouble before somebody
+// is told: most of it passes by itself.
+const TroublePatience = time.Minute
+
+// troubleFailures in a row take about TroublePatience with the default pauses between
+// attempts. Each attempt begins a new state.
+const troubleFailures = 7
+
+// SlotName is the name of an instance's place: a new container for it has the same.
+func (i InstanceStatus) SlotName() string { return i.App + "/" + i.Service + "-" + i.Slot }
+
+// Unwell are the instances that are in trouble for longer than TroublePatience.
+func Unwell(instances []InstanceStatus, now time.Time) []InstanceStatus {
+	// What is Pending is no trouble while something of its app is on the way, which it
+	// may wait for, or while the one that it is to replace runs.
+	fine := map[string]bool{}
+	for _, i := range instances {
+		switch i.State {
+		case StatePulling, StateStarting, StateStopping:
+			fine[i.App] = true
+		case StateRunning, StateHealthy:
+			fine[i.SlotName()] = true
+			if i.State == StateRunning && i.Checked(nil) { // its health is not known yet
+				fine[i.App] = true
+			}
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(instances), func(i InstanceStatus) bool {
+		switch i.State {
+		case StatePending:
+			if fine[i.App] || fine[i.SlotName()] {
+				return true
+			}
+		case StateBackOff, StateFailed, StateUnhealthy:
+			if i.Failures >= troubleFailures {
+				return false
+			}
+		default:
+			return true
+		}
+		// Since when one fits on no node is not known.
+		return i.Node != "" && (i.Since.IsZero() || now.Sub(i.Since) <= TroublePatience)
+	})
 }

@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"fmt"
 	"net/netip"
 	"strings"
 	"time"
@@ -100,17 +99,17 @@ func (r StreamRequest) Container() string {
 func (r StreamRequest) Validate() error {
 	if r.Free != "" && r.Logs == nil && r.Exec == nil {
 		if _, err := netip.ParseAddr(r.Free); err != nil {
-			return fmt.Errorf("%w: %w", topology.ErrInvalid, err)
+			return topology.Invalidf("%w", err)
 		}
 		return nil
 	}
 	switch {
 	case (r.Logs == nil) == (r.Exec == nil), r.Free != "":
-		return fmt.Errorf("%w: a stream is either for logs or for a command", topology.ErrInvalid)
+		return topology.Invalidf("a stream is either for logs or for a command")
 	case r.Container() == "" || len(r.Container()) > 256 || strings.ContainsAny(r.Container(), "/\x00"):
-		return fmt.Errorf("%w: %.80q is no container's id or name", topology.ErrInvalid, r.Container())
+		return topology.Invalidf("%.80q is no container's id or name", r.Container())
 	case r.Logs != nil && r.Logs.Tail < AllLines:
-		return fmt.Errorf("%w: tail %d is out of bounds: use %d (all lines) or more", topology.ErrInvalid, r.Logs.Tail, AllLines)
+		return topology.Invalidf("tail %d is out of bounds: use %d (all lines) or more", r.Logs.Tail, AllLines)
 	case r.Exec != nil:
 		return r.Exec.validate()
 	}
@@ -119,25 +118,25 @@ func (r StreamRequest) Validate() error {
 
 func (r ExecRequest) validate() error {
 	if len(r.Command) == 0 || r.Command[0] == "" {
-		return fmt.Errorf("%w: there is no command to run", topology.ErrInvalid)
+		return topology.Invalidf("there is no command to run")
 	}
 	size := len(r.User) + len(r.WorkDir)
 	for _, text := range append(append([]string{r.User, r.WorkDir}, r.Command...), r.Env...) {
 		if strings.ContainsRune(text, 0) {
-			return fmt.Errorf("%w: a command cannot hold a NUL character", topology.ErrInvalid)
+			return topology.Invalidf("a command cannot hold a NUL character")
 		}
 		size += len(text)
 	}
 	for _, v := range r.Env {
 		if name, _, ok := strings.Cut(v, "="); !ok || name == "" {
-			return fmt.Errorf("%w: an environment variable is not NAME=value", topology.ErrInvalid)
+			return topology.Invalidf("an environment variable is not NAME=value")
 		}
 	}
 	switch {
 	case size > maxCommand:
-		return fmt.Errorf("%w: the command is longer than %d bytes", topology.ErrInvalid, maxCommand)
+		return topology.Invalidf("the command is longer than %d bytes", maxCommand)
 	case r.WorkDir != "" && r.WorkDir[0] != '/':
-		return fmt.Errorf("%w: working directory %.80q is not absolute", topology.ErrInvalid, r.WorkDir)
+		return topology.Invalidf("working directory %.80q is not absolute", r.WorkDir)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func TestValidateTakesAnOrdinaryApp(t *testing.T) {
 	if err := a.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	if id := InstanceID(strings.Repeat("a", 63), strings.Repeat("s", 63), strings.Repeat("1", 63), strings.Repeat("f", 12)); len(id) != MaxInstanceIDLength || len(id) > 255 {
+	if id := InstanceID(strings.Repeat("a", 63), strings.Repeat("s", 63), strings.Repeat("1", 63), strings.Repeat("f", 12)); len(id) > 255 {
 		t.Errorf("%d", len(id))
 	}
 }

@@ -256,24 +256,11 @@ func (c *contract) execEnds(t *testing.T) {
 	}
 }
 
-func (c *contract) archives(t *testing.T) {
-	ctx := c.context(t)
-	for _, format := range []podman.ArchiveFormat{podman.ArchiveDocker, podman.ArchiveOCI} {
-		var archive bytes.Buffer
-		if err := c.e.SaveImage(ctx, Image, format, &archive); err != nil || archive.Len() == 0 {
-			t.Errorf("%s: an archive of %d bytes, %v", format, archive.Len(), err)
-		}
+func (c *contract) checkImage(t *testing.T) {
+	if err := c.e.CheckImage(c.context(t), Image); err != nil {
+		t.Errorf("a whole image: %v", err)
 	}
-	if err := c.e.SaveImage(ctx, "localhost/nothing:1", podman.ArchiveOCI, io.Discard); !errors.Is(err, podman.ErrImageNotFound) {
+	if err := c.e.CheckImage(c.context(t), "localhost/nothing:1"); !errors.Is(err, podman.ErrImageNotFound) {
 		t.Errorf("an image that is not there: %v, want ErrImageNotFound", err)
 	}
-	broken := errors.New("the card is gone")
-	if err := c.e.SaveImage(ctx, Image, podman.ArchiveOCI, failing{broken}); !errors.Is(err, broken) {
-		t.Errorf("an archive that cannot be written: %v, want the writer's error", err)
-	}
 }
-
-// failing is a writer that cannot.
-type failing struct{ err error }
-
-func (f failing) Write([]byte) (int, error) { return 0, f.err }

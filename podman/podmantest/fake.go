@@ -1,6 +1,8 @@
 package podmantest
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -50,9 +53,7 @@ type fault struct {
 // in the places that are known to matter. "" is "5.4.2". It ends with the test.
 func NewFake(t testing.TB, version string) *Fake {
 	t.Helper()
-	if version == "" {
-		version = "5.4.2"
-	}
+	version = cmp.Or(version, "5.4.2")
 	// Not t.TempDir: with a long test's name the path would not fit into a socket's address.
 	dir, err := os.MkdirTemp("", "fakepod")
 	if err != nil {
@@ -210,4 +211,268 @@ func (f *Fake) Use(u podman.Usage) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.usage[u.ID] = u
+}
+
+// The operations of a Fake that Fail, Hang and Calls know by name.
+const (
+	OpPing    = "ping"
+	OpInfo    = "info"
+	OpList    = "list"
+	OpInspect = "inspect"
+	OpStats   = "stats"
+
+	OpCreate = "create"
+	OpStart  = "start"
+	OpStop   = "stop"
+	OpRemove = "remove"
+	OpLogs   = "logs"
+
+	OpExec       = "exec" // makes the session; OpExecStart runs it
+	OpExecStart  = "exec start"
+	OpExecState  = "exec inspect"
+	OpExecResize = "exec resize"
+
+	OpImage       = "image"
+	OpImages      = "images"
+	OpPull        = "pull"
+	OpRemoveImage = "remove image"
+	OpTag         = "tag"
+	OpSave        = "save"
+
+	OpNetwork       = "network"
+	OpNetworks      = "networks"
+	OpCreateNetwork = "create network"
+	OpRemoveNetwork = "remove network"
+
+	OpVolume       = "volume"
+	OpVolumes      = "volumes"
+	OpCreateVolume = "create volume"
+)
+
+// routes are the operations by what is asked for.
+var routes = map[string]string{
+	"GET /_ping": OpPing, "GET /info": OpInfo,
+	"GET /containers/json": OpList, "GET /containers/stats": OpStats, "POST /containers/create": OpCreate,
+	"GET /containers/{id}/json": OpInspect, "POST /containers/{id}/start": OpStart, "POST /containers/{id}/stop": OpStop,
+	"DELETE /containers/{id}": OpRemove, "GET /containers/{id}/logs": OpLogs,
+	"POST /containers/{id}/exec": OpExec,
+	"POST /exec/{id}/start":      OpExecStart, "GET /exec/{id}/json": OpExecState, "POST /exec/{id}/resize": OpExecResize,
+	"GET /images/json": OpImages, "GET /images/{name}/json": OpImage, "DELETE /images/{name}": OpRemoveImage,
+	"POST /images/{name}/tag": OpTag, "GET /images/{name}/get": OpSave, "POST /images/pull": OpPull,
+	"GET /networks/json": OpNetworks, "GET /networks/{name}/json": OpNetwork, "POST /networks/create": OpCreateNetwork,
+	"DELETE /networks/{name}": OpRemoveNetwork,
+	"GET /volumes/json":       OpVolumes, "GET /volumes/{name}/json": OpVolume, "POST /volumes/create": OpCreateVolume,
+}
+
+var operations = slices.Sorted(maps.Values(routes))
+
+func (f *Fake) routes() http.Handler {
+	mux := http.NewServeMux()
+	for route, op := range routes {
+		method, path, _ := strings.Cut(route, " ")
+		mux.HandleFunc(method+" /{version}/libpod"+path, func(w http.ResponseWriter, r *http.Request) { f.serve(op, w, r) })
+	}
+	return mux
+}
+
+func (f *Fake) serve(op string, w http.ResponseWriter, r *http.Request) {
+	f.mu.Lock()
+	f.calls[op]++
+	f.mu.Unlock()
+	w.Header().Set("Libpod-API-Version", f.version)
+	w.Header().Set("Server", "Libpod/"+f.version+" (linux)")
+	w.Header().Set("Content-Type", "application/json")
+	if err := f.suffer(op, r); err != nil {
+		reject(w, http.StatusInternalServerError, err.Error())
+		return
+	}
+	switch op {
+	case OpPing:
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		fmt.Fprint(w, "OK")
+	case OpInfo:
+		answer(w, f.wireInfo())
+	case OpList:
+		answer(w, f.wireList())
+	case OpInspect:
+		if body := f.wireInspect(r.PathValue("id")); body != nil {
+			answer(w, body)
+			return
+		}
+		reject(w, http.StatusNotFound, fmt.Sprintf("no container with name or ID %q found: no such container", r.PathValue("id")))
+	case OpStats:
+		answer(w, f.wireStats())
+	case OpCreate:
+		f.serveCreate(w, r)
+	case OpStart, OpStop, OpRemove:
+		f.serveAct(op, w, r)
+	case OpLogs:
+		f.serveLogs(w, r)
+	case OpExecStart:
+		f.serveExecStart(w, r)
+	case OpExec, OpExecState, OpExecResize:
+		f.serveExec(op, w, r)
+	case OpImage:
+		f.serveImage(w, r.PathValue("name"))
+	case OpImages:
+		f.serveImages(w)
+	case OpPull:
+		f.servePull(w, r)
+	case OpRemoveImage:
+		f.serveRemoveImage(w, r)
+	case OpTag:
+		f.serveTag(w, r)
+	case OpSave:
+		f.serveSave(w, r)
+	case OpNetwork, OpNetworks, OpCreateNetwork, OpRemoveNetwork:
+		f.serveNetworks(op, w, r)
+	case OpVolume, OpVolumes, OpCreateVolume:
+		f.serveVolumes(op, w, r)
+	}
+}
+
+// suffer waits out a hang and gives the error of a failure.
+func (f *Fake) suffer(op string, r *http.Request) error {
+	f.mu.Lock()
+	x := f.faults[op]
+	f.mu.Unlock()
+	if x == nil {
+		return nil
+	}
+	if x.over == nil {
+		return x.err
+	}
+	select {
+	case <-x.over:
+	case <-r.Context().Done():
+	}
+	return nil
+}
+
+func answer(w http.ResponseWriter, body any) {
+	if err := json.NewEncoder(w).Encode(body); err != nil {
+		panic(http.ErrAbortHandler)
+	}
+}
+
+func reject(w http.ResponseWriter, status int, text string) {
+	w.WriteHeader(status)
+	answer(w, map[string]any{"cause": text, "message": text, "response": status})
+}
+
+// old: it plays Podman 4.
+func (f *Fake) old() bool { return strings.HasPrefix(f.version, "4.") }
+
+// started is when the fake's CPU counters began to run.
+var started = time.Now()
+
+func (f *Fake) wireInfo() any {
+	return map[string]any{
+		"host":  map[string]any{"arch": "amd64", "os": "linux", "networkBackend": "netavark"},
+		"store": map[string]any{"graphRoot": filepath.Join(filepath.Dir(f.socket), "storage"), "runRoot": "/run/containers/storage"},
+	}
+}
+
+func (f *Fake) wireList() any {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	rows := []any{}
+	for _, c := range f.sorted() {
+		row := map[string]any{
+			"Id": c.ID, "Names": []string{c.Name}, "Image": c.Image, "ImageID": c.ImageID, "State": string(c.State),
+			"Status": string(c.Health), "ExitCode": c.ExitCode, "Exited": c.State == podman.StateExited && !c.CutOff, "Pid": c.PID,
+			"StartedAt": c.StartedAt.Unix(), "ExitedAt": c.FinishedAt.Unix(), "Created": c.CreatedAt,
+			"Labels": c.Labels, "Ports": nil, "Command": []string{"serve"},
+		}
+		if !f.old() {
+			row["Restarts"] = c.Restarts
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func (f *Fake) sorted() []*podman.Container {
+	var all []*podman.Container
+	for _, c := range f.containers {
+		all = append(all, c)
+	}
+	slices.SortFunc(all, func(a, b *podman.Container) int { return strings.Compare(a.ID, b.ID) })
+	return all
+}
+
+// find is by id or name. Call with f.mu held.
+func (f *Fake) find(id string) *podman.Container {
+	if c := f.containers[id]; c != nil {
+		return c
+	}
+	for _, c := range f.containers {
+		if c.Name == id {
+			return c
+		}
+	}
+	return nil
+}
+
+func (f *Fake) wireInspect(id string) any {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	c := f.find(id)
+	if c == nil {
+		return nil
+	}
+	status := string(c.State)
+	if f.old() && c.State == podman.StateCreated {
+		status = "configured"
+	}
+	state := map[string]any{
+		"Status": status, "Running": c.State == podman.StateRunning, "OOMKilled": c.OOMKilled, "Pid": c.PID,
+		"ExitCode": c.ExitCode, "StartedAt": c.StartedAt, "FinishedAt": c.FinishedAt,
+	}
+	if f.old() || c.Health != "" {
+		health := map[string]any{"Status": string(c.Health), "FailingStreak": 0, "Log": nil}
+		if m := f.made[c.ID]; m != nil && m.output != "" {
+			health["Log"] = []any{map[string]any{"Output": m.output, "ExitCode": 0}}
+		}
+		state["Health"] = health
+	}
+	ports := map[string][]map[string]string{}
+	for _, p := range c.Ports {
+		key := fmt.Sprintf("%d/%s", p.ContainerPort, p.Protocol)
+		ip := p.HostIP
+		if f.old() && ip == "0.0.0.0" {
+			ip = ""
+		}
+		ports[key] = append(ports[key], map[string]string{"HostIp": ip, "HostPort": fmt.Sprint(p.HostPort)})
+	}
+	var entrypoint any = []string{"/app"}
+	if f.old() {
+		entrypoint = "/app"
+	}
+	return map[string]any{
+		"Id": c.ID, "Name": c.Name, "Created": c.CreatedAt, "Image": c.ImageID, "ImageName": c.Image,
+		"RestartCount": c.Restarts, "State": state,
+		"Config":          map[string]any{"Labels": c.Labels, "Entrypoint": entrypoint, "StopTimeout": int(c.StopTimeout.Seconds())},
+		"NetworkSettings": map[string]any{"Ports": ports},
+	}
+}
+
+func (f *Fake) wireStats() any {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	rows := []any{}
+	now := time.Now()
+	for _, c := range f.sorted() {
+		row := map[string]any{"ContainerID": c.ID, "Name": c.Name, "CPUNano": 0, "SystemNano": 0, "MemUsage": 0, "MemLimit": 0}
+		if c.State == podman.StateRunning {
+			u := f.usage[c.ID]
+			row["CPUNano"] = uint64(u.CPUPercent / 100 * float64(now.Sub(started)))
+			row["SystemNano"] = now.UnixNano()
+			row["MemUsage"], row["MemLimit"] = u.MemoryBytes, u.MemoryLimit
+		} else if !f.old() {
+			continue
+		}
+		rows = append(rows, row)
+	}
+	return map[string]any{"Error": nil, "Stats": rows}
 }

@@ -36,7 +36,7 @@ func newStore() store {
 	s.images[checked] = &podman.Image{
 		ID: checked, Names: []string{CheckedImage}, Size: 1 << 20, OS: "linux", Architecture: "amd64", CreatedAt: started,
 		HealthCheck: &podman.HealthCheck{Test: []string{"CMD", "/app", "health"}, Interval: time.Hour, Retries: 1},
-		StopSignal:  "SIGINT", Volumes: []string{"/cache"}, ExposedPorts: []string{"8080/tcp"},
+		Volumes:     []string{"/cache"},
 	}
 	return s
 }
@@ -128,7 +128,7 @@ func (f *Fake) serveImage(w http.ResponseWriter, ref string) {
 	body := map[string]any{
 		"Id": i.ID, "Digest": digest(i), "RepoTags": i.Names, "RepoDigests": i.Digests, "Created": i.CreatedAt,
 		"Architecture": i.Architecture, "Os": i.OS, "Size": i.Size, "Labels": i.Labels, "Config": map[string]any{
-			"StopSignal": i.StopSignal, "Volumes": set(i.Volumes), "ExposedPorts": set(i.ExposedPorts),
+			"Volumes": set(i.Volumes),
 		},
 	}
 	if h := i.HealthCheck; h != nil {
@@ -179,14 +179,10 @@ func (f *Fake) serveRemoveImage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	for _, c := range f.containers {
-		if c.ImageID != i.ID {
-			continue
-		}
-		if r.URL.Query().Get("force") != "true" {
+		if c.ImageID == i.ID {
 			reject(w, http.StatusConflict, fmt.Sprintf("image used by %s: image is in use by a container", c.ID))
 			return
 		}
-		f.remove(c)
 	}
 	delete(f.images, i.ID)
 	answer(w, map[string]any{"Deleted": []string{i.ID}, "ExitCode": 0})
@@ -237,9 +233,7 @@ func (f *Fake) serveSave(w http.ResponseWriter, r *http.Request) {
 		imageMissing(w, ref)
 		return
 	}
-	saved := *i
-	saved.Names = []string{ref}
-	answer(w, saved)
+	answer(w, *i)
 }
 
 func (f *Fake) serveNetworks(op string, w http.ResponseWriter, r *http.Request) {

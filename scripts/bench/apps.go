@@ -53,7 +53,7 @@ func measureApps(ctx context.Context, s *session, c *cluster) error {
 		if err == nil {
 			continue
 		}
-		failed = append(failed, fmt.Errorf("%s: %w", chapter.name, c.withConsole(ctx, c.master(), err)))
+		failed = append(failed, fmt.Errorf("%s: %w", chapter.name, withConsole(c.master(), err)))
 		if err := errors.Join(c.healthy(ctx), a.clear(ctx)); err != nil {
 			failed = append(failed, fmt.Errorf("after %s: %w", chapter.name, err))
 			break
@@ -143,7 +143,7 @@ func (a *apps) clear(ctx context.Context) error {
 // gone waits until these boards have no container of an app.
 func (a *apps) gone(ctx context.Context, boards ...*board) error {
 	for _, b := range boards {
-		err := poll(ctx, "nothing of an app is on "+b.name, 50*time.Millisecond, func() (bool, error) {
+		err := poll(ctx, "nothing of an app is on "+b.Name, 50*time.Millisecond, func() (bool, error) {
 			left, err := podmanGet(ctx, b, `{"label":["`+workload.LabelCluster+`"]}`)
 			if err == nil && left != "[]" {
 				err = fmt.Errorf("there is %.200s", left)
@@ -167,12 +167,12 @@ func podmanGet(ctx context.Context, b *board, filters string) (string, error) {
 	}
 	res, err := web.Do(r)
 	if err != nil {
-		return "", fmt.Errorf("ask Podman on %s: %w", b.name, err)
+		return "", fmt.Errorf("ask Podman on %s: %w", b.Name, err)
 	}
 	text, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	err = errors.Join(err, res.Body.Close())
 	if err == nil && res.StatusCode != http.StatusOK {
-		err = fmt.Errorf("ask Podman on %s: %s: %.200s", b.name, res.Status, text)
+		err = fmt.Errorf("ask Podman on %s: %s: %.200s", b.Name, res.Status, text)
 	}
 	return strings.TrimSpace(string(text)), err
 }

@@ -30,7 +30,7 @@ func (a *apps) deaths(ctx context.Context) error {
 	if _, err := a.deploy(ctx, app, 1); err != nil {
 		return err
 	}
-	serves := newFigure(a.s, a.c, "board dead → its replica serves elsewhere", "s", atMost(3, "p99 ≤ 3 s"))
+	serves := newFigure(a.c, "board dead → its replica serves elsewhere", "s", atMost(3, "p99 ≤ 3 s"))
 	var noticed []float64
 	defer func() {
 		if len(noticed) > 0 {
@@ -67,12 +67,12 @@ func (a *apps) death(ctx context.Context, app workload.App, serves *figure) (tim
 	probing, end := context.WithTimeout(ctx, waitLimit)
 	defer end()
 	answered := a.c.answering(probing, deathPort, others)
-	known := a.w.expect(becomes(at.name, topology.StatusNotReady))
+	known := a.w.expect(becomes(at.Name, topology.StatusNotReady))
 	from, err := powerCut(ctx, a.c, at)
 	if err != nil {
 		return 0, err
 	}
-	lost, err := a.w.await(ctx, known, at.name+" is NotReady")
+	lost, err := a.w.await(ctx, known, at.Name+" is NotReady")
 	if err != nil {
 		return 0, err
 	}
@@ -93,7 +93,7 @@ func (a *apps) death(ctx context.Context, app workload.App, serves *figure) (tim
 	}
 	if ok {
 		if err := a.gone(ctx, at); err != nil {
-			return 0, a.c.withConsole(ctx, at, err)
+			return 0, withConsole(at, err)
 		}
 	}
 	return lost.Sub(from), nil
@@ -109,7 +109,7 @@ func (a *apps) alone(ctx context.Context, app workload.App) (at *board, err erro
 		if len(list.Value) != 1 || list.Value[0].State != workload.StateHealthy {
 			return false, fmt.Errorf("there are %+v", list.Value)
 		}
-		i := slices.IndexFunc(a.c.boards, func(b *board) bool { return b.name == list.Value[0].NodeName })
+		i := slices.IndexFunc(a.c.boards, func(b *board) bool { return b.Name == list.Value[0].NodeName })
 		if i < 0 {
 			return false, fmt.Errorf("there is no board %q", list.Value[0].NodeName)
 		}
@@ -166,5 +166,5 @@ func (c *cluster) web(timeout time.Duration) *http.Client {
 var errRefused = errors.New("no connection")
 
 func (b *board) url(port int) string {
-	return "http://" + net.JoinHostPort(b.address, strconv.Itoa(port)) + "/"
+	return "http://" + net.JoinHostPort(b.Address, strconv.Itoa(port)) + "/"
 }

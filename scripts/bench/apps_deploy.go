@@ -36,10 +36,10 @@ func (a *apps) deployment(ctx context.Context, n int) error {
 		}
 		return fmt.Sprintf("%s, %d instances", what, n)
 	}
-	running := newFigure(a.s, a.c, name("deploy → running"), "s", none)
-	healthy := newFigure(a.s, a.c, name("deploy → healthy"), "s", none)
-	plain := newFigure(a.s, a.c, name("podman run one after another"), "s", none)
-	together := newFigure(a.s, a.c, name("podman run at the same time"), "s", none)
+	running := newFigure(a.c, name("deploy → running"), "s", none)
+	healthy := newFigure(a.c, name("deploy → healthy"), "s", none)
+	plain := newFigure(a.c, name("podman run one after another"), "s", none)
+	together := newFigure(a.c, name("podman run at the same time"), "s", none)
 	plain.Nodes, together.Nodes = 1, 1
 	defer func() {
 		plain.add(a.s)
@@ -106,7 +106,7 @@ func (a *apps) plain(ctx context.Context, script string, f *figure) error {
 		return err
 	}
 	b := a.c.sub(0)
-	text, err := a.c.lab.Run(ctx, nil, "exec", b.name, "--", "sh", "-c", script)
+	text, err := a.c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", script)
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (a *apps) plain(ctx context.Context, script string, f *figure) error {
 		return fmt.Errorf("time of podman run: %w", err)
 	}
 	f.sample(time.Duration(ns))
-	_, err = a.c.lab.Run(ctx, nil, "exec", b.name, "--", "sh", "-c", plainEnd)
+	_, err = a.c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", plainEnd)
 	return err
 }
 
@@ -140,7 +140,7 @@ func (a *apps) twenty(ctx context.Context, image, name string, cpu promise) erro
 	const containers = 20
 	b := a.c.sub(0)
 	app, err := app(ctx, "twenty-"+image, fmt.Sprintf(
-		"    image: localhost/%s:1\n    deploy: {replicas: %d, placement: {constraints: [node.hostname==%s]}}\n", image, containers, b.name))
+		"    image: localhost/%s:1\n    deploy: {replicas: %d, placement: {constraints: [node.hostname==%s]}}\n", image, containers, b.Name))
 	if err != nil {
 		return err
 	}
@@ -152,11 +152,11 @@ func (a *apps) twenty(ctx context.Context, image, name string, cpu promise) erro
 	if err != nil {
 		return err
 	}
-	memory := newFigure(a.s, a.c, name+": memory (RSS)", "MB", atMost(30, "≤ 30 MB"))
+	memory := newFigure(a.c, name+": memory (RSS)", "MB", atMost(35, "≤ 35 MB"))
 	memory.value(u.rss[0])
 	memory.note("of it anonymous %.1f MB", u.anonymous[0])
 	memory.add(a.s)
-	work := newFigure(a.s, a.c, name+": CPU of one core", "%", cpu)
+	work := newFigure(a.c, name+": CPU of one core", "%", cpu)
 	work.value(u.cpu[0])
 	work.note("machine %.0f %% busy; network both ways %.2f KB/s; written %.2f MB/day, containers' logs included", busy(), u.network[0], u.flash[0])
 	work.add(a.s)

@@ -35,7 +35,7 @@ func (a *apps) scheduling(ctx context.Context, nodes, instances int) error {
 		situation placement.Situation
 		moves     bool
 	}{{"all are new", fresh, true}, {"nothing has changed", rest, false}, {"a board is lost", loss, true}} {
-		f := newFigure(a.s, a.c, fmt.Sprintf("scheduling of %d instances, %s", instances, in.what), "s", none)
+		f := newFigure(a.c, fmt.Sprintf("scheduling of %d instances, %s", instances, in.what), "s", none)
 		f.Nodes = nodes
 		for range a.s.opts.runs {
 			if ctx.Err() != nil {

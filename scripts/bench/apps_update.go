@@ -35,11 +35,11 @@ func (a *apps) updates(ctx context.Context) error {
 		return err
 	}
 	of := fmt.Sprintf("rolling update of %d replicas", replicas)
-	took := newFigure(a.s, a.c, of, "s", none)
-	asked := newFigure(a.s, a.c, of+": requests", "", none)
-	failed := newFigure(a.s, a.c, of+": failed requests", "", atMost(0, "none"))
-	again := newFigure(a.s, a.c, of+": requests that another board answered", "", none)
-	slowest := newFigure(a.s, a.c, of+": slowest request", "s", none)
+	took := newFigure(a.c, of, "s", none)
+	asked := newFigure(a.c, of+": requests", "", none)
+	failed := newFigure(a.c, of+": failed requests", "", atMost(0, "none"))
+	again := newFigure(a.c, of+": requests that another board answered", "", none)
+	slowest := newFigure(a.c, of+": slowest request", "s", none)
 	defer func() {
 		for _, f := range []*figure{took, asked, failed, again, slowest} {
 			f.add(a.s)

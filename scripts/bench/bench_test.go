@@ -101,11 +101,11 @@ func TestBetween(t *testing.T) {
 func TestMarkdown(t *testing.T) {
 	r := report{Began: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Failures: []string{"idle: broken\nand more"}}
 	s := &session{report: &r, talk: io.Discard}
-	f := newFigure(s, &cluster{size: 3}, "kill -9 → NotReady", "s", atMost(0.1, "≤ 100 ms"))
+	f := newFigure(&cluster{size: 3}, "kill -9 → NotReady", "s", atMost(0.1, "≤ 100 ms"))
 	f.sample(5 * time.Millisecond)
 	f.sample(7 * time.Millisecond)
 	f.add(s)
-	newFigure(s, &cluster{}, "never measured", "s", none).add(s)
+	newFigure(&cluster{}, "never measured", "s", none).add(s)
 	got := r.markdown()
 	for _, want := range []string{
 		"| kill -9 → NotReady | 3 | 5.00 ms | 7.00 ms | 7.00 ms | 2 | ≤ 100 ms | ok |  |",

@@ -21,41 +21,22 @@ import (
 // Linux (USER_HZ).
 const tick = 10 * time.Millisecond
 
-// board is one host of the lab, seen from this machine: its files through
-// /proc/PID/root and its processes by their pids here.
+// board is one host of the lab.
 type board struct {
-	name string
-	// address on the lab's network.
-	address string
-	init    int
+	*lab.Host
+	init int // its pid, here
+	api  *client.HTTP
 	// disks are the figures that the kernel keeps of all the board's disks.
 	disks []string
-	api   *client.HTTP
 }
 
 func (b *board) path(p string) string { return fmt.Sprintf("/proc/%d/root%s", b.init, p) }
 
-// connect opens the board's local socket.
-func (b *board) connect() (err error) {
-	b.disconnect()
-	b.api, err = client.NewHTTP(client.HTTPOptions{Socket: b.path("/run/piccolo/piccolo.sock")})
-	return err
-}
-
-func (b *board) disconnect() {
-	if b.api != nil {
-		b.api.Close()
-	}
-}
-
-// daemon returns the pid of the board's piccolo daemon, 0 if there is none.
-func (b *board) daemon() (int, error) { return lab.Daemon(b.init) }
-
 // mustDaemon is daemon where one has to run.
 func (b *board) mustDaemon() (int, error) {
-	pid, err := b.daemon()
+	pid, err := b.Daemon()
 	if err == nil && pid == 0 {
-		err = fmt.Errorf("no piccolo runs on %s", b.name)
+		err = fmt.Errorf("no piccolo runs on %s", b.Name)
 	}
 	return pid, err
 }
@@ -66,12 +47,6 @@ func (b *board) signal(s syscall.Signal) error {
 		return err
 	}
 	return syscall.Kill(pid, s)
-}
-
-// gone reports whether no daemon runs.
-func (b *board) gone() (bool, error) {
-	pid, err := b.daemon()
-	return pid == 0 && err == nil, err
 }
 
 // started is when the board's daemon was started, to the kernel's 10 ms.
@@ -211,7 +186,7 @@ func (b *board) findDisks() error {
 		}
 	}
 	if len(b.disks) != len(diskMounts) {
-		return fmt.Errorf("%s has %d disks and not %d", b.name, len(b.disks), len(diskMounts))
+		return fmt.Errorf("%s has %d disks and not %d", b.Name, len(b.disks), len(diskMounts))
 	}
 	return nil
 }

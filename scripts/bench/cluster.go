@@ -17,15 +17,11 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
 )
-
-// masterAddress is what the lab gives to its first board.
-const masterAddress = "10.77.0.11"
 
 // cluster is a lab whose boards are nodes of one cluster; the first is the
 // master.
@@ -78,13 +74,13 @@ func (c *cluster) start(ctx context.Context) error {
 	if c.cables, err = openCables(c.switchNamespace()); err != nil {
 		return err
 	}
-	for i := range c.size {
-		b := &board{name: fmt.Sprintf("board%d", i+1), address: fmt.Sprintf("10.77.0.%d", 11+i)}
-		if err := c.find(ctx, b); err != nil {
+	for _, h := range c.lab.Hosts(c.size, 0) {
+		b := &board{Host: h}
+		if err := b.find(); err != nil {
 			return err
 		}
 		if c.is.systemd { // degraded is up, too
-			if _, err := c.lab.Run(ctx, nil, "exec", b.name, "--", "sh", "-c", "systemctl is-system-running --wait >/dev/null || true"); err != nil {
+			if _, err := c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", "systemctl is-system-running --wait >/dev/null || true"); err != nil {
 				return err
 			}
 		}
@@ -113,23 +109,15 @@ func (c *cluster) start(ctx context.Context) error {
 
 func (c *cluster) initMaster(ctx context.Context) error {
 	b := c.master()
-	if err := c.spawn(ctx, b, "init", "--name", b.name, "--advertise", masterAddress, "--foreground"); err != nil {
+	if err := c.spawn(ctx, b, "init", "--name", b.Name, "--advertise", lab.FirstAddress, "--foreground"); err != nil {
 		return err
 	}
-	err := poll(ctx, "the master is Ready", 50*time.Millisecond, func() (bool, error) {
-		n, err := b.api.Node(ctx, b.name)
-		return err == nil && n.Value.Status == topology.StatusReady, err
-	})
+	err := b.NodeReady(ctx, waitLimit, b.Name)
 	if err != nil {
-		return c.withConsole(ctx, b, err)
+		return withConsole(b, err)
 	}
-	c.tokens = map[topology.Role]string{}
-	for _, role := range []topology.Role{topology.RoleSub, topology.RoleMaster} {
-		created, err := b.api.CreateToken(ctx, api.TokenRequest{Role: role, Description: "bench"})
-		if err != nil {
-			return err
-		}
-		c.tokens[role] = created.Token
+	if c.tokens, err = b.JoinTokens(ctx); err != nil {
+		return err
 	}
 	admin, err := os.ReadFile(b.path("/var/lib/piccolo/admin.token"))
 	c.admin = strings.TrimSpace(string(admin))
@@ -139,15 +127,15 @@ func (c *cluster) initMaster(ctx context.Context) error {
 // spawn starts a piccolo command as a daemon on the board, or has it make systemd start one.
 func (c *cluster) spawn(ctx context.Context, b *board, args ...string) error {
 	if c.is.systemd {
-		command := []string{"exec", b.name, "--", "piccolo"}
+		command := []string{"exec", b.Name, "--", "piccolo"}
 		if args[0] == "run" {
-			command, args = []string{"exec", b.name, "--", "systemctl", "start", "piccolo.service"}, nil
+			command, args = []string{"exec", b.Name, "--", "systemctl", "start", "piccolo.service"}, nil
 		}
 		args = slices.DeleteFunc(args, func(arg string) bool { return arg == "--foreground" })
 		_, err := c.lab.Run(ctx, nil, append(command, args...)...)
 		return err
 	}
-	command := []string{"exec", "-d", b.name, "--"}
+	command := []string{"exec", "-d", b.Name, "--"}
 	if c.is.link != "" {
 		command = append(command, "env", "PICCOLO_LINK="+c.is.link)
 	}
@@ -158,17 +146,17 @@ func (c *cluster) spawn(ctx context.Context, b *board, args ...string) error {
 // join types `piccolo join` on the board and returns the time from the start
 // of that process until the master's watchers see the node Ready.
 func (c *cluster) join(ctx context.Context, w *watcher, b *board) (time.Duration, error) {
-	ready := w.expect(becomes(b.name, topology.StatusReady))
+	ready := w.expect(becomes(b.Name, topology.StatusReady))
 	role := topology.RoleSub
 	if slices.Contains(c.masters(), b) {
 		role = topology.RoleMaster
 	}
-	if err := c.spawn(ctx, b, "join", masterAddress, "--token", c.tokens[role], "--role", string(role), "--name", b.name, "--foreground"); err != nil {
+	if err := c.spawn(ctx, b, "join", lab.FirstAddress, "--token", c.tokens[role], "--role", string(role), "--name", b.Name, "--foreground"); err != nil {
 		return 0, err
 	}
-	at, err := w.await(ctx, ready, b.name+" joins")
+	at, err := w.await(ctx, ready, b.Name+" joins")
 	if err != nil {
-		return 0, c.withConsole(ctx, b, err)
+		return 0, withConsole(b, err)
 	}
 	c.lastJoin = at
 	began, err := b.started()
@@ -186,7 +174,7 @@ func (c *cluster) containers(ctx context.Context) error {
 			if c.is.images {
 				n = 0
 			}
-			_, err := c.lab.Run(ctx, nil, "containers", b.name, strconv.Itoa(n))
+			_, err := c.lab.Run(ctx, nil, "containers", b.Name, strconv.Itoa(n))
 			return err
 		})
 	}
@@ -196,10 +184,10 @@ func (c *cluster) containers(ctx context.Context) error {
 // healthy waits until every board's daemon runs, is reachable and Ready.
 func (c *cluster) healthy(ctx context.Context) error {
 	for _, b := range c.boards {
-		if err := c.cable(ctx, b.name, "up"); err != nil {
+		if err := c.cable(ctx, b.Name, "up"); err != nil {
 			return err
 		}
-		pid, err := b.daemon()
+		pid, err := b.Daemon()
 		if err != nil {
 			return err
 		}
@@ -229,20 +217,13 @@ func (c *cluster) healthy(ctx context.Context) error {
 }
 
 // withConsole adds the last lines that a board wrote.
-func (c *cluster) withConsole(ctx context.Context, b *board, err error) error {
-	text, _ := c.lab.Run(ctx, nil, "console", b.name)
-	lines := strings.Split(strings.TrimSpace(text), "\n")
-	for i, l := range lines {
-		if strings.Contains(l, "pic1.") {
-			lines[i] = "(a line with a token)"
-		}
-	}
-	return fmt.Errorf("%w; the end of its console:\n%s", err, strings.Join(lines[max(0, len(lines)-8):], "\n"))
+func withConsole(b *board, err error) error {
+	return fmt.Errorf("%w; the end of its console:\n%s", err, b.LastWords(8))
 }
 
 func (c *cluster) down(ctx context.Context) error {
 	for _, b := range c.boards {
-		b.disconnect()
+		b.Close()
 	}
 	var err error
 	if c.cables != nil {

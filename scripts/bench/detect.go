@@ -26,17 +26,17 @@ func detect(ctx context.Context, s *session, c *cluster, f fault, runs int) erro
 		return err
 	}
 	defer w.close()
-	lost, back, others := newFigure(s, c, f.name+" → NotReady", "s", f.promise), newFigure(s, c, f.name+": return → Ready", "s", atMost(1, "≤ 1 s")), 0
+	lost, back, others := newFigure(c, f.name+" → NotReady", "s", f.promise), newFigure(c, f.name+": return → Ready", "s", atMost(1, "≤ 1 s")), 0
 	for i := range runs {
 		b := c.sub(i)
 		if err := pause(ctx); err != nil {
 			return err
 		}
-		before := w.falseAlarms(b.name)
+		before := w.falseAlarms(b.Name)
 		if err := loseOnce(ctx, c, w, f, b, lost, back); err != nil {
 			return err
 		}
-		others += w.falseAlarms(b.name) - before
+		others += w.falseAlarms(b.Name) - before
 	}
 	if others > 0 {
 		lost.note("%d times another node was NotReady too", others)
@@ -47,12 +47,12 @@ func detect(ctx context.Context, s *session, c *cluster, f fault, runs int) erro
 }
 
 func loseOnce(ctx context.Context, c *cluster, w *watcher, f fault, b *board, lost, back *figure) error {
-	gone := w.expect(becomes(b.name, topology.StatusNotReady))
+	gone := w.expect(becomes(b.Name, topology.StatusNotReady))
 	from, err := f.lose(ctx, c, b)
 	if err != nil {
 		return err
 	}
-	seen, err := w.await(ctx, gone, b.name+" is lost")
+	seen, err := w.await(ctx, gone, b.Name+" is lost")
 	switch {
 	case errors.Is(err, errMissed):
 		lost.Missed++
@@ -65,12 +65,12 @@ func loseOnce(ctx context.Context, c *cluster, w *watcher, f fault, b *board, lo
 	if err := pause(ctx); err != nil {
 		return err
 	}
-	ready := w.expect(becomes(b.name, topology.StatusReady))
+	ready := w.expect(becomes(b.Name, topology.StatusReady))
 	since, err := f.restore(ctx, c, b)
 	if err != nil {
 		return err
 	}
-	seen, err = w.await(ctx, ready, b.name+" returns")
+	seen, err = w.await(ctx, ready, b.Name+" returns")
 	if errors.Is(err, errMissed) {
 		back.Missed++
 		return c.healthy(ctx)

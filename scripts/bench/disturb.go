@@ -70,7 +70,7 @@ func (s *session) disturbed(ctx context.Context, c *cluster, d disturbance) erro
 	if err := lab.Sleep(ctx, stallPause); err != nil {
 		return err
 	}
-	f := newFigure(s, c, "false alarms an hour, "+d.name, "", atMost(0, "none"))
+	f := newFigure(c, "false alarms an hour, "+d.name, "", atMost(0, "none"))
 	f.value(float64(w.falseAlarms("")) / took.Hours())
 	f.note("%d in %s", w.falseAlarms(""), took.Round(time.Second))
 	f.add(s)
@@ -82,7 +82,7 @@ func lossOf(percent string) func(context.Context, *cluster) error {
 	return func(ctx context.Context, c *cluster) (err error) {
 		defer func() { err = errors.Join(err, c.heal(ctx)) }()
 		for _, b := range c.boards {
-			if _, err := c.lab.Run(ctx, nil, "loss", b.name, percent); err != nil {
+			if _, err := c.lab.Run(ctx, nil, "loss", b.Name, percent); err != nil {
 				return err
 			}
 		}
@@ -155,7 +155,7 @@ func stall(ctx context.Context, boards []*board, length time.Duration) (err erro
 // clocks moves the clock of one board after the other, the master's too.
 func clocks(ctx context.Context, c *cluster) (err error) {
 	move := func(ctx context.Context, b *board, offset string) error {
-		_, err := c.lab.Run(ctx, nil, "clock", b.name, offset)
+		_, err := c.lab.Run(ctx, nil, "clock", b.Name, offset)
 		return err
 	}
 	defer func() {

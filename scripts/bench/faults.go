@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"syscall"
 	"time"
 )
@@ -56,7 +55,7 @@ func send(s syscall.Signal) act {
 func cable(state string) act {
 	return func(ctx context.Context, c *cluster, b *board) (time.Time, error) {
 		at := time.Now()
-		return at, c.cable(ctx, b.name, state)
+		return at, c.cable(ctx, b.Name, state)
 	}
 }
 
@@ -64,7 +63,7 @@ func cable(state string) act {
 func oneWay(port string) act {
 	return func(_ context.Context, c *cluster, b *board) (time.Time, error) {
 		at := time.Now()
-		return at, c.cables.drop(port, b.name)
+		return at, c.cables.drop(port, b.Name)
 	}
 }
 
@@ -88,18 +87,18 @@ func powerCut(ctx context.Context, c *cluster, b *board) (time.Time, error) {
 	if err != nil {
 		return at, err
 	}
-	_, err = c.lab.Run(ctx, nil, "power-cut", b.name)
+	_, err = c.lab.Run(ctx, nil, "power-cut", b.Name)
 	return at, err
 }
 
 func boot(ctx context.Context, c *cluster, b *board) (func() (time.Time, error), error) {
-	if _, err := c.lab.Run(ctx, nil, "start", b.name); err != nil {
+	if _, err := c.lab.Run(ctx, nil, "start", b.Name); err != nil {
 		return nil, err
 	}
-	if err := c.cable(ctx, b.name, "up"); err != nil {
+	if err := c.cable(ctx, b.Name, "up"); err != nil {
 		return nil, err
 	}
-	if err := c.find(ctx, b); err != nil {
+	if err := b.find(); err != nil {
 		return nil, err
 	}
 	return runAgain(ctx, c, b)
@@ -112,16 +111,12 @@ func runAgain(ctx context.Context, c *cluster, b *board) (func() (time.Time, err
 
 // find looks the board's processes and disk up: they are others after each
 // boot.
-func (c *cluster) find(ctx context.Context, b *board) error {
-	text, err := c.lab.Run(ctx, nil, "init-pid", b.name)
-	if err != nil {
+func (b *board) find() (err error) {
+	if b.init, err = b.Init(); err != nil {
 		return err
 	}
-	if _, err := fmt.Sscan(text, &b.init); err != nil {
-		return fmt.Errorf("init of %s: %w", b.name, err)
-	}
-	if err := b.findDisks(); err != nil {
+	if b.api, err = b.Client(); err != nil {
 		return err
 	}
-	return b.connect()
+	return b.findDisks()
 }

@@ -42,7 +42,7 @@ type figure struct {
 	boards bool
 }
 
-func newFigure(_ *session, c *cluster, name, unit string, p promise) *figure {
+func newFigure(c *cluster, name, unit string, p promise) *figure {
 	return &figure{Name: name, Nodes: c.size, Unit: unit, Samples: []float64{}, Promise: p.text, promise: p}
 }
 

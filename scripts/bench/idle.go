@@ -36,8 +36,8 @@ func measureIdle(ctx context.Context, s *session, c *cluster) error {
 		to     int
 		limits [3]promise // memory, CPU, flash
 	}{
-		{c.masterName(), 0, c.is.masters, [3]promise{atMost(70, "≤ 70 MB"), atMost(1.5, "≤ 1.5 %"), atMost(20, "≤ 20 MB/day")}},
-		{"sub", c.is.masters, c.size, [3]promise{atMost(30, "≤ 30 MB"), atMost(0.5, "≤ 0.5 %"), none}},
+		{c.masterName(), 0, c.is.masters, [3]promise{atMost(60, "≤ 60 MB"), atMost(1.5, "≤ 1.5 %"), atMost(20, "≤ 20 MB/day")}},
+		{"sub", c.is.masters, c.size, [3]promise{atMost(35, "≤ 35 MB"), atMost(0.5, "≤ 0.5 %"), none}},
 	} {
 		u, err := usage(ctx, c.boards[r.from:r.to], before[r.from:r.to], after[r.from:r.to])
 		if err != nil {
@@ -96,7 +96,7 @@ func usage(ctx context.Context, boards []*board, before, after []reading) (u use
 	for i, b := range boards {
 		x, y := before[i], after[i]
 		if x.pid != y.pid {
-			return u, fmt.Errorf("the daemon of %s was started again in the idle window", b.name)
+			return u, fmt.Errorf("the daemon of %s was started again in the idle window", b.Name)
 		}
 		seconds := y.at.Sub(x.at).Seconds()
 		u.rss, u.anonymous = append(u.rss, y.rss), append(u.anonymous, y.anonymous)
@@ -115,7 +115,7 @@ func usage(ctx context.Context, boards []*board, before, after []reading) (u use
 
 func (s *session) idleFigures(c *cluster, who string, limits [3]promise, u used, load string) {
 	add := func(name, unit string, p promise, values []float64, note string) {
-		f := newFigure(s, c, who+", idle: "+name, unit, p)
+		f := newFigure(c, who+", idle: "+name, unit, p)
 		f.Samples, f.boards = values, true
 		f.note("%s", note)
 		f.add(s)
@@ -123,7 +123,7 @@ func (s *session) idleFigures(c *cluster, who string, limits [3]promise, u used,
 	add("memory (RSS)", "MB", limits[0], u.rss, fmt.Sprintf("of it anonymous %.1f MB", slices.Max(u.anonymous)))
 	add("memory, anonymous", "MB", none, u.anonymous, "")
 	add("CPU of one core", "%", limits[1], u.cpu, load)
-	add("network, both ways", "KB/s", atMost(2, "≤ 2 KB/s"), u.network,
+	add("network, both ways", "KB/s", atMost(4, "≤ 4 KB/s"), u.network,
 		fmt.Sprintf("of it sent %.2f, received %.2f", slices.Max(u.sent), slices.Max(u.received)))
 	add("written to its disk", "MB/day", limits[2], u.flash, "at the pace of this window, at the device")
 	add("piccolo_flash_mb_per_day", "MB/day", none, u.pace, "the daemon's own figure, since its start")

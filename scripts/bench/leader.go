@@ -27,11 +27,11 @@ func measureLeader(ctx context.Context, s *session, c *cluster) error {
 }
 
 func (s *session) loseLeaders(ctx context.Context, c *cluster, f fault) error {
-	accepted := newFigure(s, c, "leader lost by "+f.name+" → write accepted", "s", atMost(2, "p99 ≤ 2 s"))
+	accepted := newFigure(c, "leader lost by "+f.name+" → write accepted", "s", atMost(1, "p99 ≤ 1 s"))
 	defer accepted.add(s)
 	alarms := 0
 	for i := range s.opts.runs {
-		if err := c.voting(ctx, c.is.masters); err != nil {
+		if err := c.master().MastersVote(ctx, waitLimit, c.is.masters); err != nil {
 			return err
 		}
 		leader, other, err := c.leader(ctx)
@@ -54,7 +54,7 @@ func (s *session) loseLeaders(ctx context.Context, c *cluster, f fault) error {
 		if err == nil {
 			err = pause(ctx)
 		}
-		alarms += w.falseAlarms(leader.name)
+		alarms += w.falseAlarms(leader.Name)
 		w.close()
 		if err != nil {
 			return err
@@ -78,10 +78,10 @@ func (c *cluster) write(ctx context.Context, by *board, turn int) (time.Time, er
 	value := strconv.Itoa(turn)
 	patch := api.NodePatch{Labels: map[string]*string{"bench": &value}}
 	var at time.Time
-	err := poll(ctx, by.name+" takes a write", time.Millisecond, func() (bool, error) {
+	err := poll(ctx, by.Name+" takes a write", time.Millisecond, func() (bool, error) {
 		try, cancel := context.WithTimeout(ctx, writeTry)
 		defer cancel()
-		_, err := by.api.PatchNode(try, c.subs()[0].name, patch)
+		_, err := by.api.PatchNode(try, c.subs()[0].Name, patch)
 		at = time.Now()
 		return err == nil, err
 	})
@@ -97,7 +97,7 @@ func (c *cluster) leader(ctx context.Context) (leader, other *board, err error) 
 		}
 		leader, other = nil, nil
 		for _, b := range c.masters() {
-			if b.name == st.Value.Self.Leader {
+			if b.Name == st.Value.Self.Leader {
 				leader = b
 			} else {
 				other = b
@@ -108,40 +108,23 @@ func (c *cluster) leader(ctx context.Context) (leader, other *board, err error) 
 	return leader, other, err
 }
 
-// voting waits until so many masters take part in the store.
-func (c *cluster) voting(ctx context.Context, masters int) error {
-	return poll(ctx, fmt.Sprintf("%d masters vote", masters), 50*time.Millisecond, func() (bool, error) {
-		nodes, err := c.master().api.Nodes(ctx)
-		n := 0
-		for _, node := range nodes.Value {
-			if node.Seat == topology.SeatVoter {
-				n++
-			}
-		}
-		if err == nil && n != masters {
-			err = fmt.Errorf("%d vote", n)
-		}
-		return err == nil, err
-	})
-}
-
 // seated waits until a board has this seat in the store.
 func (c *cluster) seated(ctx context.Context, b *board, seat topology.Seat) error {
-	return poll(ctx, fmt.Sprintf("%s has the seat %q", b.name, seat), 20*time.Millisecond, func() (bool, error) {
-		n, err := c.master().api.Node(ctx, b.name)
+	return poll(ctx, fmt.Sprintf("%s has the seat %q", b.Name, seat), 20*time.Millisecond, func() (bool, error) {
+		n, err := c.master().api.Node(ctx, b.Name)
 		return err == nil && n.Value.Seat == seat, err
 	})
 }
 
 // measureReplace gives the seat of a lost master to a sub, and takes both back.
 func measureReplace(ctx context.Context, s *session, c *cluster) error {
-	f := newFigure(s, c, "lost master's seat given to a sub → it votes", "s", none)
+	f := newFigure(c, "lost master's seat given to a sub → it votes", "s", none)
 	defer f.add(s)
 	sub, master := topology.RoleSub, topology.RoleMaster
 	kill := faultNamed("kill -9")
 	lost, heir := c.masters()[c.is.masters-1], c.subs()[0]
 	for range (s.opts.runs + 2) / 3 {
-		if err := c.voting(ctx, c.is.masters); err != nil {
+		if err := c.master().MastersVote(ctx, waitLimit, c.is.masters); err != nil {
 			return err
 		}
 		if _, err := kill.lose(ctx, c, lost); err != nil {
@@ -181,8 +164,8 @@ func measureReplace(ctx context.Context, s *session, c *cluster) error {
 func (c *cluster) setRoles(ctx context.Context, roles map[*board]topology.Role, order ...*board) error {
 	for _, b := range order {
 		role := roles[b]
-		err := poll(ctx, fmt.Sprintf("%s may become a %s", b.name, role), 100*time.Millisecond, func() (bool, error) {
-			_, err := c.master().api.PatchNode(ctx, b.name, api.NodePatch{Role: &role})
+		err := poll(ctx, fmt.Sprintf("%s may become a %s", b.Name, role), 100*time.Millisecond, func() (bool, error) {
+			_, err := c.master().api.PatchNode(ctx, b.Name, api.NodePatch{Role: &role})
 			return err == nil, err
 		})
 		if err != nil {
@@ -195,7 +178,7 @@ func (c *cluster) setRoles(ctx context.Context, roles map[*board]topology.Role, 
 // measureRecover unplugs the active one of two masters and makes the standby the
 // master, as a person would. The lost one comes back as the next standby.
 func measureRecover(ctx context.Context, s *session, c *cluster) error {
-	f := newFigure(s, c, "standby: piccolo recover → it is the master", "s", atMost(5, "≤ 5 s"))
+	f := newFigure(c, "standby: piccolo recover → it is the master", "s", atMost(5, "≤ 5 s"))
 	defer f.add(s)
 	unplug := faultNamed("unplug")
 	active, standby := c.masters()[0], c.masters()[1]
@@ -211,7 +194,7 @@ func measureRecover(ctx context.Context, s *session, c *cluster) error {
 		}
 		took, err := c.recover(ctx, standby)
 		if err != nil {
-			return c.withConsole(ctx, standby, err)
+			return withConsole(standby, err)
 		}
 		f.sample(took)
 		if _, err := unplug.restore(ctx, c, active); err != nil {
@@ -228,14 +211,14 @@ func measureRecover(ctx context.Context, s *session, c *cluster) error {
 // recover types `piccolo recover` on a standby as soon as that knows of its loss, and
 // returns the time that the command tells: from a person's yes until it is the master.
 func (c *cluster) recover(ctx context.Context, standby *board) (time.Duration, error) {
-	err := poll(ctx, standby.name+" misses the active master", 50*time.Millisecond, func() (bool, error) {
+	err := poll(ctx, standby.Name+" misses the active master", 50*time.Millisecond, func() (bool, error) {
 		st, err := standby.api.Stale().Status(ctx)
 		return err == nil && st.Value.Self.Store != nil && st.Value.Self.Store.State == api.StoreNoMajority, err
 	})
 	if err != nil {
 		return 0, err
 	}
-	out, err := c.lab.Run(ctx, nil, "exec", standby.name, "--", "piccolo", "recover", "--yes", "-o", "json")
+	out, err := c.lab.Run(ctx, nil, "exec", standby.Name, "--", "piccolo", "recover", "--yes", "-o", "json")
 	if err != nil {
 		return 0, err
 	}

@@ -4,9 +4,10 @@ import (
 	"context"
 	"errors"
 	"os"
-	"strings"
 	"syscall"
 	"time"
+
+	"piccolo.io/piccolo/scripts/lab"
 )
 
 // measureJoin lets boards leave and join again.
@@ -16,7 +17,7 @@ func measureJoin(ctx context.Context, s *session, c *cluster) error {
 		return err
 	}
 	defer w.close()
-	f := newFigure(s, c, "piccolo join → Ready", "s", atMost(2, "≤ 2 s"))
+	f := newFigure(c, "piccolo join → Ready", "s", atMost(2, "≤ 2 s"))
 	defer f.add(s)
 	for i := range s.opts.runs {
 		b := c.sub(i)
@@ -37,24 +38,24 @@ func measureJoin(ctx context.Context, s *session, c *cluster) error {
 
 // leave ends a board's membership and what it leaves behind.
 func (c *cluster) leave(ctx context.Context, w *watcher, b *board) error {
-	n, err := c.master().api.Node(ctx, b.name)
+	n, err := c.master().api.Node(ctx, b.Name)
 	if err != nil {
 		return err
 	}
 	gone := w.expect(func(e event) bool { return e.node == nil && e.container == nil && e.app == nil && e.key == n.Value.ID })
-	if _, err := c.lab.Run(ctx, nil, "exec", b.name, "--", "piccolo", "leave", "--yes"); err != nil {
+	if _, err := c.lab.Run(ctx, nil, "exec", b.Name, "--", "piccolo", "leave", "--yes"); err != nil {
 		return err
 	}
-	if _, err := w.await(ctx, gone, b.name+" leaves"); err != nil {
+	if _, err := w.await(ctx, gone, b.Name+" leaves"); err != nil {
 		return err
 	}
-	if err := poll(ctx, "the daemon of "+b.name+" ends", 20*time.Millisecond, b.gone); err != nil {
+	if err := b.DaemonEnded(ctx); err != nil {
 		return err
 	}
 	if _, err := os.Stat(b.path("/var/lib/piccolo/node.json")); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	_, err = c.lab.Run(ctx, nil, "exec", b.name, "--", "piccolo", "reset", "--yes")
+	_, err = c.lab.Run(ctx, nil, "exec", b.Name, "--", "piccolo", "reset", "--yes")
 	return err
 }
 
@@ -65,8 +66,8 @@ func measureRestart(ctx context.Context, s *session, c *cluster) error {
 		return err
 	}
 	defer web.CloseIdleConnections()
-	healthz := "https://" + masterAddress + ":7443/healthz"
-	master, sub := newFigure(s, c, "master: start → API ready", "s", none), newFigure(s, c, "sub: start → attached", "s", none)
+	healthz := "https://" + lab.FirstAddress + ":7443/healthz"
+	master, sub := newFigure(c, "master: start → API ready", "s", none), newFigure(c, "sub: start → attached", "s", none)
 	defer sub.add(s)
 	defer master.add(s)
 	for i := range (s.opts.runs + 1) / 2 {
@@ -80,7 +81,7 @@ func measureRestart(ctx context.Context, s *session, c *cluster) error {
 			return err
 		}
 		b := c.sub(i)
-		took, err = c.restart(ctx, b, b.name+" is attached", func() (bool, error) {
+		took, err = c.restart(ctx, b, b.Name+" is attached", func() (bool, error) {
 			err := attached(ctx, b)
 			return err == nil, err
 		})
@@ -103,14 +104,14 @@ func (c *cluster) restart(ctx context.Context, b *board, what string, ready func
 	if err := b.signal(syscall.SIGTERM); err != nil {
 		return 0, err
 	}
-	if err := poll(ctx, "the daemon of "+b.name+" ends", 20*time.Millisecond, b.gone); err != nil {
+	if err := b.DaemonEnded(ctx); err != nil {
 		return 0, err
 	}
 	if err := c.spawn(ctx, b, "run"); err != nil {
 		return 0, err
 	}
 	if err := poll(ctx, what, 2*time.Millisecond, ready); err != nil {
-		return 0, c.withConsole(ctx, b, err)
+		return 0, withConsole(b, err)
 	}
 	at := time.Now()
 	began, err := b.started()
@@ -123,7 +124,7 @@ func measureSize(_ context.Context, s *session, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	f := newFigure(s, c, "binary, "+strings.Join([]string{"linux", s.report.Machine.Arch}, "/"), "MB", none)
+	f := newFigure(c, "binary, linux/"+s.report.Machine.Arch, "MB", none)
 	f.value(float64(info.Size()) / 1e6)
 	f.Nodes = 0
 	f.add(s)

@@ -63,7 +63,7 @@ func measureLinks(ctx context.Context, s *session, c *cluster) error {
 // moveApart delays what passes the subs' cables, for good.
 func (c *cluster) moveApart(ctx context.Context) error {
 	for _, b := range c.subs() {
-		if _, err := c.lab.Run(ctx, nil, "delay", b.name, farDelay, farJitter); err != nil {
+		if _, err := c.lab.Run(ctx, nil, "delay", b.Name, farDelay, farJitter); err != nil {
 			return err
 		}
 	}

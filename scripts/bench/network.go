@@ -109,7 +109,7 @@ func (a *apps) inClient(ctx context.Context, command string) ([]float64, error) 
 
 // numbers runs a shell's command on a board, and returns those that it prints.
 func (a *apps) numbers(ctx context.Context, b *board, command string) (out []float64, err error) {
-	text, err := a.c.lab.Run(ctx, nil, "exec", b.name, "--", "sh", "-c", command)
+	text, err := a.c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", command)
 	if err != nil {
 		return nil, err
 	}
@@ -133,8 +133,8 @@ func (a *apps) networkCost(ctx context.Context, before used) error {
 	if err != nil {
 		return err
 	}
-	memory := newFigure(a.s, a.c, "the network adds: memory of a sub, anonymous", "MB", atMost(12, "≤ 12 MB"))
-	tunnel, err := a.numbers(ctx, b, `for pid in $(pgrep -f "piccolo tunnel") 0; do awk '/^RssAnon/ {print $2}' /proc/$pid/status 2>/dev/null; done; echo 0`)
+	memory := newFigure(a.c, "the network adds: memory of a sub, anonymous", "MB", atMost(12, "≤ 12 MB"))
+	tunnel, err := a.numbers(ctx, b, `for pid in $(pgrep -f "exe [t]unnel") 0; do awk '/^RssAnon/ {print $2}' /proc/$pid/status 2>/dev/null; done; echo 0`)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (a *apps) networkCost(ctx context.Context, before used) error {
 	memory.value(process + max(0, after.anonymous[0]-before.anonymous[0]))
 	memory.note("of it the tunnel's process %.1f MB; 0 with the kernel's WireGuard", process)
 	memory.add(a.s)
-	traffic := newFigure(a.s, a.c, "the network adds: traffic of an idle sub", "KB/s", none)
+	traffic := newFigure(a.c, "the network adds: traffic of an idle sub", "KB/s", none)
 	traffic.value(max(0, after.network[0]-before.network[0]))
 	traffic.note("an app of 3 instances runs then")
 	traffic.add(a.s)
@@ -153,28 +153,28 @@ func (a *apps) networkCost(ctx context.Context, before used) error {
 func (a *apps) throughput(ctx context.Context) error {
 	at := a.c.sub(0)
 	serve := fmt.Sprintf("podman run -d --name plain --network host localhost/web:1 web -listen :%d >/dev/null && ip -4 -o addr show piccolo0 | awk '{print $4}' | cut -d/ -f1", plainPort)
-	text, err := a.c.lab.Run(ctx, nil, "exec", at.name, "--", "sh", "-c", serve)
+	text, err := a.c.lab.Run(ctx, nil, "exec", at.Name, "--", "sh", "-c", serve)
 	if err != nil {
 		return err
 	}
 	defer func() {
-		_, _ = a.c.lab.Run(context.WithoutCancel(ctx), nil, "exec", at.name, "--", "podman", "rm", "-f", "-t", "0", "plain")
+		_, _ = a.c.lab.Run(context.WithoutCancel(ctx), nil, "exec", at.Name, "--", "podman", "rm", "-f", "-t", "0", "plain")
 	}()
 	for _, streams := range []int{1, 8} {
 		name := fmt.Sprintf("%d streams", streams)
 		if streams == 1 {
 			name = "1 stream"
 		}
-		link := newFigure(a.s, a.c, "between two boards, the link alone, "+name, "Mbit/s", none)
-		tunnel := newFigure(a.s, a.c, "between two boards, by WireGuard, "+name, "Mbit/s", none)
-		service := newFigure(a.s, a.c, "service to service on another board, "+name, "Mbit/s", none)
-		lost := newFigure(a.s, a.c, "service to service, slower than WireGuard alone, "+name, "%", atMost(20, "≤ 20 %"))
+		link := newFigure(a.c, "between two boards, the link alone, "+name, "Mbit/s", none)
+		tunnel := newFigure(a.c, "between two boards, by WireGuard, "+name, "Mbit/s", none)
+		service := newFigure(a.c, "service to service on another board, "+name, "Mbit/s", none)
+		lost := newFigure(a.c, "service to service, slower than WireGuard alone, "+name, "%", atMost(20, "≤ 20 %"))
 		for range a.share(6) {
 			receive := fmt.Sprintf("receive -streams %d -for 2s ", streams)
 			for _, way := range []struct {
 				f      *figure
 				server string
-			}{{link, at.address}, {tunnel, strings.TrimSpace(text)}} {
+			}{{link, at.Address}, {tunnel, strings.TrimSpace(text)}} {
 				n, err := a.numbers(ctx, a.c.master(), fmt.Sprintf("podman run --rm --network host localhost/web:1 %shttp://%s:%d/bytes", receive, way.server, plainPort))
 				if err != nil {
 					return err
@@ -198,7 +198,7 @@ func (a *apps) throughput(ctx context.Context) error {
 
 // names asks for one that no container knows from its beginning.
 func (a *apps) names(ctx context.Context) error {
-	f := newFigure(a.s, a.c, "a name is answered", "s", atMost(0.001, "≤ 1 ms"))
+	f := newFigure(a.c, "a name is answered", "s", atMost(0.001, "≤ 1 ms"))
 	all, err := a.inClient(ctx, "resolve -times 500 tasks.web")
 	if err != nil {
 		return err
@@ -212,16 +212,16 @@ func (a *apps) names(ctx context.Context) error {
 
 // instanceKilled kills one of two instances under requests.
 func (a *apps) instanceKilled(ctx context.Context) error {
-	f := newFigure(a.s, a.c, "instance killed → no request fails", "s", atMost(1, "≤ 1 s"))
+	f := newFigure(a.c, "instance killed → no request fails", "s", atMost(1, "≤ 1 s"))
 	for turn := range a.share(3) {
 		list, err := a.c.master().api.Instances(ctx, "parts")
 		if err != nil {
 			return err
 		}
 		webs := slices.DeleteFunc(list.Value, func(i workload.InstanceStatus) bool { return i.Service != "web" })
-		at := a.c.boards[slices.IndexFunc(a.c.boards, func(b *board) bool { return b.name == webs[turn%len(webs)].NodeName })]
-		err = a.underRequests(ctx, f, a.c.master().address, func() (time.Time, error) {
-			ns, err := a.c.lab.Run(ctx, nil, "exec", at.name, "--", "sh", "-c", `pid=$(podman inspect -f '{{.State.Pid}}' `+webs[turn%len(webs)].ID+`); date +%s%N; kill -9 $pid`)
+		at := a.c.boards[slices.IndexFunc(a.c.boards, func(b *board) bool { return b.Name == webs[turn%len(webs)].NodeName })]
+		err = a.underRequests(ctx, f, a.c.master().Address, func() (time.Time, error) {
+			ns, err := a.c.lab.Run(ctx, nil, "exec", at.Name, "--", "sh", "-c", `pid=$(podman inspect -f '{{.State.Pid}}' `+webs[turn%len(webs)].ID+`); date +%s%N; kill -9 $pid`)
 			if err != nil {
 				return time.Time{}, err
 			}
@@ -238,16 +238,16 @@ func (a *apps) instanceKilled(ctx context.Context) error {
 
 // portSurvives cuts the power of a board with one of two instances, and asks another board.
 func (a *apps) portSurvives(ctx context.Context) error {
-	f := newFigure(a.s, a.c, "board dead → no request at a published port fails", "s", atMost(1, "≤ 1 s"))
+	f := newFigure(a.c, "board dead → no request at a published port fails", "s", atMost(1, "≤ 1 s"))
 	for range a.share(6) {
 		list, err := a.c.master().api.Instances(ctx, "parts")
 		if err != nil {
 			return err
 		}
 		at := slices.IndexFunc(a.c.boards, func(b *board) bool {
-			return slices.ContainsFunc(list.Value, func(i workload.InstanceStatus) bool { return i.Service == "web" && i.NodeName == b.name })
+			return slices.ContainsFunc(list.Value, func(i workload.InstanceStatus) bool { return i.Service == "web" && i.NodeName == b.Name })
 		})
-		if err := a.boardDies(ctx, f, a.c.master().address, a.c.boards[at]); err != nil {
+		if err := a.boardDies(ctx, f, a.c.master().Address, a.c.boards[at]); err != nil {
 			return err
 		}
 	}
@@ -257,7 +257,7 @@ func (a *apps) portSurvives(ctx context.Context) error {
 
 // addressSurvives cuts the power of the board that has the cluster's address.
 func (a *apps) addressSurvives(ctx context.Context) error {
-	f := newFigure(a.s, a.c, "board dead → no request at the cluster's address fails", "s", atMost(2, "≤ 2 s"))
+	f := newFigure(a.c, "board dead → no request at the cluster's address fails", "s", atMost(2, "≤ 2 s"))
 	if err := a.c.master().api.AddAddress(ctx, sharedAddress); err != nil {
 		return err
 	}
@@ -267,11 +267,11 @@ func (a *apps) addressSurvives(ctx context.Context) error {
 			return err
 		}
 		if at == a.c.master() { // what measures asks it: it gives the address away, and has no cable for a moment
-			if err := a.c.cable(ctx, at.name, "down"); err != nil {
+			if err := a.c.cable(ctx, at.Name, "down"); err != nil {
 				return err
 			}
 			err := lab.Sleep(ctx, faultWindow)
-			if err := errors.Join(err, a.c.cable(ctx, at.name, "up"), a.c.healthy(ctx)); err != nil {
+			if err := errors.Join(err, a.c.cable(ctx, at.Name, "up"), a.c.healthy(ctx)); err != nil {
 				return err
 			}
 			if at, err = a.holder(ctx); err != nil {
@@ -293,7 +293,7 @@ func (a *apps) holder(ctx context.Context) (at *board, err error) {
 		if err != nil || len(list.Value) != 1 {
 			return false, err
 		}
-		i := slices.IndexFunc(a.c.boards, func(b *board) bool { return b.name == list.Value[0].Holder })
+		i := slices.IndexFunc(a.c.boards, func(b *board) bool { return b.Name == list.Value[0].Holder })
 		if i >= 0 {
 			at = a.c.boards[i]
 		}
@@ -374,7 +374,7 @@ func measureServices(ctx context.Context, s *session, c *cluster) error {
 	if err := a.place(ctx, file.String()); err != nil {
 		return err
 	}
-	took := newFigure(s, c, fmt.Sprintf("deploy of %d services → all run", services), "s", none)
+	took := newFigure(c, fmt.Sprintf("deploy of %d services → all run", services), "s", none)
 	took.sample(time.Since(began))
 	after, err := c.master().read()
 	if err != nil {

@@ -36,7 +36,7 @@ func measureOffline(ctx context.Context, s *session, c *cluster) error {
 	} {
 		s.say("  %s", chapter.name)
 		if err := chapter.do(ctx); err != nil {
-			return fmt.Errorf("%s: %w", chapter.name, c.withConsole(ctx, c.sub(0), err))
+			return fmt.Errorf("%s: %w", chapter.name, withConsole(c.sub(0), err))
 		}
 	}
 	return nil
@@ -56,14 +56,14 @@ func (o *offline) coldStarts(ctx context.Context) error {
 func (o *offline) coldStart(ctx context.Context, n int) error {
 	b := o.c.sub(0)
 	app, err := app(ctx, fmt.Sprintf("cold-%d", n), fmt.Sprintf(
-		"    image: localhost/worker:1\n    deploy: {replicas: %d, placement: {constraints: [node.hostname==%s]}}\n", n, b.name))
+		"    image: localhost/worker:1\n    deploy: {replicas: %d, placement: {constraints: [node.hostname==%s]}}\n", n, b.Name))
 	if err != nil {
 		return err
 	}
 	if _, err := o.deploy(ctx, app, n); err != nil {
 		return err
 	}
-	f := newFigure(o.s, o.c, fmt.Sprintf("start of the daemon without a master → %d containers run", n), "s", atMost(5, "≤ 5 s"))
+	f := newFigure(o.c, fmt.Sprintf("start of the daemon without a master → %d containers run", n), "s", atMost(5, "≤ 5 s"))
 	defer f.add(o.s)
 	for range o.share(10) {
 		took, err := o.boot(ctx, b, n)
@@ -86,23 +86,23 @@ func (o *offline) boot(ctx context.Context, b *board, n int) (time.Duration, err
 	if _, err := powerCut(ctx, o.c, b); err != nil {
 		return 0, err
 	}
-	if _, err := o.c.lab.Run(ctx, nil, "start", b.name); err != nil {
+	if _, err := o.c.lab.Run(ctx, nil, "start", b.Name); err != nil {
 		return 0, err
 	}
-	if err := errors.Join(o.c.cable(ctx, b.name, "down"), o.c.find(ctx, b)); err != nil {
+	if err := errors.Join(o.c.cable(ctx, b.Name, "down"), b.find()); err != nil {
 		return 0, err
 	}
 	if err := o.c.spawn(ctx, b, "run"); err != nil {
 		return 0, err
 	}
 	var began time.Time
-	if err := poll(ctx, "the daemon of "+b.name+" begins", 20*time.Millisecond, func() (yes bool, err error) {
+	if err := poll(ctx, "the daemon of "+b.Name+" begins", 20*time.Millisecond, func() (yes bool, err error) {
 		began, err = b.started()
 		return err == nil, err
 	}); err != nil {
 		return 0, err
 	}
-	err := poll(ctx, fmt.Sprintf("%d containers run on %s", n, b.name), 20*time.Millisecond, func() (bool, error) {
+	err := poll(ctx, fmt.Sprintf("%d containers run on %s", n, b.Name), 20*time.Millisecond, func() (bool, error) {
 		list, err := podmanGet(ctx, b, `{"status":["running"]}`)
 		run := strings.Count(list, `"StartedAt"`)
 		if err == nil && run != n {
@@ -116,7 +116,7 @@ func (o *offline) boot(ctx context.Context, b *board, n int) (time.Duration, err
 // reconnects cut a board off, change what runs there, and wait until the masters
 // tell of it.
 func (o *offline) reconnects(ctx context.Context) error {
-	f := newFigure(o.s, o.c, "reconnect → the masters' view is right", "s", atMost(1, "≤ 1 s"))
+	f := newFigure(o.c, "reconnect → the masters' view is right", "s", atMost(1, "≤ 1 s"))
 	defer f.add(o.s)
 	for i := range o.share(2) {
 		b := o.c.sub(i)
@@ -124,27 +124,27 @@ func (o *offline) reconnects(ctx context.Context) error {
 			return err
 		}
 		name := fmt.Sprintf("offline-%d", i)
-		if _, err := o.c.lab.Run(ctx, nil, "exec", b.name, "--", "podman", "run", "-d", "--name", name, "localhost/worker:1"); err != nil {
+		if _, err := o.c.lab.Run(ctx, nil, "exec", b.Name, "--", "podman", "run", "-d", "--name", name, "localhost/worker:1"); err != nil {
 			return err
 		}
 		seen := o.w.expect(func(e event) bool {
 			return e.container != nil && e.container.Name == name && e.container.State == "running"
 		})
-		ready := o.w.expect(becomes(b.name, topology.StatusReady))
+		ready := o.w.expect(becomes(b.Name, topology.StatusReady))
 		from := time.Now()
-		if err := o.c.cable(ctx, b.name, "up"); err != nil {
+		if err := o.c.cable(ctx, b.Name, "up"); err != nil {
 			return err
 		}
 		at, err := o.w.await(ctx, seen, name+" is seen")
 		if err != nil {
 			return err
 		}
-		back, err := o.w.await(ctx, ready, b.name+" is Ready")
+		back, err := o.w.await(ctx, ready, b.Name+" is Ready")
 		if err != nil {
 			return err
 		}
 		f.sample(later(at, back).Sub(from))
-		if _, err := o.c.lab.Run(ctx, nil, "exec", b.name, "--", "podman", "rm", "-f", "-t", "0", name); err != nil {
+		if _, err := o.c.lab.Run(ctx, nil, "exec", b.Name, "--", "podman", "rm", "-f", "-t", "0", name); err != nil {
 			return err
 		}
 	}
@@ -160,11 +160,11 @@ func later(a, b time.Time) time.Time {
 
 // cutOff pulls a board's cable and waits until everybody knows.
 func (o *offline) cutOff(ctx context.Context, b *board) error {
-	lost := o.w.expect(becomes(b.name, topology.StatusNotReady))
-	if err := o.c.cable(ctx, b.name, "down"); err != nil {
+	lost := o.w.expect(becomes(b.Name, topology.StatusNotReady))
+	if err := o.c.cable(ctx, b.Name, "down"); err != nil {
 		return err
 	}
-	_, err := o.w.await(ctx, lost, b.name+" is NotReady")
+	_, err := o.w.await(ctx, lost, b.Name+" is NotReady")
 	return err
 }
 
@@ -178,13 +178,13 @@ func (o *offline) away(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	written := newFigure(o.s, o.c, "sub, offline and idle: written to its disk", "MB/day", none)
+	written := newFigure(o.c, "sub, offline and idle: written to its disk", "MB/day", none)
 	written.value(u.flash[0])
 	written.add(o.s)
-	cpu := newFigure(o.s, o.c, "sub, offline and idle: CPU of one core", "%", none)
+	cpu := newFigure(o.c, "sub, offline and idle: CPU of one core", "%", none)
 	cpu.value(u.cpu[0])
 	cpu.add(o.s)
-	if err := o.c.cable(ctx, b.name, "up"); err != nil {
+	if err := o.c.cable(ctx, b.Name, "up"); err != nil {
 		return err
 	}
 	return o.c.healthy(ctx)

@@ -43,7 +43,7 @@ func (o *offline) costs(ctx context.Context) error {
 	}
 	end := history.Run(ctx, box)
 	for _, together := range []int{1, 10} {
-		f := newFigure(o.s, o.c, fmt.Sprintf("written to flash for an event, %d together", together), "KB", none)
+		f := newFigure(o.c, fmt.Sprintf("written to flash for an event, %d together", together), "KB", none)
 		f.Nodes = 0
 		err := o.cost(ctx, b, box, together, f)
 		f.add(o.s)
@@ -76,11 +76,11 @@ func (o *offline) cost(ctx context.Context, b *board, box *outbox.Outbox, togeth
 // replays give a board a long history while it is cut off, and let it return.
 func (o *offline) replays(ctx context.Context) error {
 	figures := replayed{
-		recovery: newFigure(o.s, o.c, fmt.Sprintf("outbox of %d MB: opened after a crash", o.s.opts.history), "s", none),
-		right:    newFigure(o.s, o.c, fmt.Sprintf("return with %d MB of history → Ready", o.s.opts.history), "s", atMost(1, "≤ 1 s")),
-		rate:     newFigure(o.s, o.c, "replay: entries a second", "", none),
-		sub:      newFigure(o.s, o.c, "replay: CPU of one core, sub", "%", none),
-		master:   newFigure(o.s, o.c, "replay: CPU of one core, master", "%", none),
+		recovery: newFigure(o.c, fmt.Sprintf("outbox of %d MB: opened after a crash", o.s.opts.history), "s", none),
+		right:    newFigure(o.c, fmt.Sprintf("return with %d MB of history → Ready", o.s.opts.history), "s", atMost(1, "≤ 1 s")),
+		rate:     newFigure(o.c, "replay: entries a second", "", none),
+		sub:      newFigure(o.c, "replay: CPU of one core, sub", "%", none),
+		master:   newFigure(o.c, "replay: CPU of one core, master", "%", none),
 	}
 	defer func() {
 		for _, f := range []*figure{figures.recovery, figures.right, figures.rate, figures.sub, figures.master} {
@@ -103,17 +103,17 @@ func (o *offline) replay(ctx context.Context, b *board, f replayed) error {
 	if err != nil {
 		return err
 	}
-	ready := o.w.expect(becomes(b.name, topology.StatusReady))
+	ready := o.w.expect(becomes(b.Name, topology.StatusReady))
 	subBefore, err1 := b.read()
 	masterBefore, err2 := o.c.master().read()
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
 	from := time.Now()
-	if err := o.c.cable(ctx, b.name, "up"); err != nil {
+	if err := o.c.cable(ctx, b.Name, "up"); err != nil {
 		return err
 	}
-	at, err := o.w.await(ctx, ready, b.name+" is Ready")
+	at, err := o.w.await(ctx, ready, b.Name+" is Ready")
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (o *offline) remember(ctx context.Context, b *board, recovery *figure) (ent
 	if err := b.signal(syscall.SIGKILL); err != nil {
 		return 0, err
 	}
-	if err := poll(ctx, "the daemon of "+b.name+" ends", 20*time.Millisecond, b.gone); err != nil {
+	if err := b.DaemonEnded(ctx); err != nil {
 		return 0, err
 	}
 	if entries, err = fill(ctx, b.path(remembered), int64(o.s.opts.history)<<20-512<<10); err != nil {
@@ -156,7 +156,7 @@ func (o *offline) remember(ctx context.Context, b *board, recovery *figure) (ent
 	if err := o.c.spawn(ctx, b, "run"); err != nil {
 		return 0, err
 	}
-	return entries, poll(ctx, b.name+" answers", 50*time.Millisecond, func() (bool, error) {
+	return entries, poll(ctx, b.Name+" answers", 50*time.Millisecond, func() (bool, error) {
 		st, err := b.api.Status(ctx)
 		return err == nil && st.Value.Self.Waiting > 0, err
 	})
@@ -172,7 +172,7 @@ func (o *offline) drained(ctx context.Context, b *board) error {
 			return nil
 		}
 		if err := lab.Sleep(ctx, 50*time.Millisecond); err != nil {
-			return fmt.Errorf("%s still has %d entries after %s: %w", b.name, st.Value.Self.Waiting, replayLimit, err)
+			return fmt.Errorf("%s still has %d entries after %s: %w", b.Name, st.Value.Self.Waiting, replayLimit, err)
 		}
 	}
 }
@@ -189,9 +189,9 @@ func (o *offline) allReturn(ctx context.Context) error {
 		}
 	}
 	n := len(o.c.subs())
-	asked := newFigure(o.s, o.c, fmt.Sprintf("%d nodes return at once: GET /api/v1/nodes, %d a second", n, restRate), "s", none)
-	right := newFigure(o.s, o.c, fmt.Sprintf("%d nodes return at once → all are Ready", n), "s", none)
-	leader := newFigure(o.s, o.c, fmt.Sprintf("%d nodes return at once: CPU of one core, leader", n), "%", none)
+	asked := newFigure(o.c, fmt.Sprintf("%d nodes return at once: GET /api/v1/nodes, %d a second", n, restRate), "s", none)
+	right := newFigure(o.c, fmt.Sprintf("%d nodes return at once → all are Ready", n), "s", none)
+	leader := newFigure(o.c, fmt.Sprintf("%d nodes return at once: CPU of one core, leader", n), "%", none)
 	before, err := o.c.master().read()
 	if err != nil {
 		return err
@@ -201,9 +201,9 @@ func (o *offline) allReturn(ctx context.Context) error {
 	var last time.Time
 	g, all := errgroup.WithContext(ctx)
 	for _, b := range o.c.subs() {
-		ready := o.w.expect(becomes(b.name, topology.StatusReady))
+		ready := o.w.expect(becomes(b.Name, topology.StatusReady))
 		g.Go(func() error {
-			at, err := o.w.await(all, ready, b.name+" is Ready")
+			at, err := o.w.await(all, ready, b.Name+" is Ready")
 			mu.Lock()
 			last = later(last, at)
 			mu.Unlock()
@@ -212,7 +212,7 @@ func (o *offline) allReturn(ctx context.Context) error {
 			}
 			return o.drained(all, b)
 		})
-		if err := o.c.cable(ctx, b.name, "up"); err != nil {
+		if err := o.c.cable(ctx, b.Name, "up"); err != nil {
 			return err
 		}
 	}

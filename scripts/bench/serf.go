@@ -40,8 +40,8 @@ func measureSerf(ctx context.Context, s *session, c *cluster) (err error) {
 			err = errors.Join(err, b.signalSerf(syscall.SIGKILL))
 		}
 	}()
-	if err := poll(ctx, "serf on "+c.master().name+" answers", 100*time.Millisecond, func() (bool, error) {
-		_, err := c.lab.Run(ctx, nil, "exec", c.master().name, "--", "serf", "info")
+	if err := poll(ctx, "serf on "+c.master().Name+" answers", 100*time.Millisecond, func() (bool, error) {
+		_, err := c.lab.Run(ctx, nil, "exec", c.master().Name, "--", "serf", "info")
 		return err == nil, err
 	}); err != nil {
 		return err
@@ -66,15 +66,15 @@ func measureSerf(ctx context.Context, s *session, c *cluster) (err error) {
 }
 
 func (c *cluster) spawnSerf(ctx context.Context, b *board) error {
-	_, err := c.lab.Run(ctx, nil, "exec", "-d", b.name, "--", "serf", "agent", "-profile=lan", "-node="+b.name,
-		"-bind="+net.JoinHostPort(b.address, serfPort), "-retry-join="+net.JoinHostPort(masterAddress, serfPort), "-retry-interval=1s")
+	_, err := c.lab.Run(ctx, nil, "exec", "-d", b.Name, "--", "serf", "agent", "-profile=lan", "-node="+b.Name,
+		"-bind="+net.JoinHostPort(b.Address, serfPort), "-retry-join="+net.JoinHostPort(lab.FirstAddress, serfPort), "-retry-interval=1s")
 	return err
 }
 
 func (b *board) signalSerf(s syscall.Signal) error {
 	pid, err := lab.Process(b.init, "serf", "agent")
 	if err == nil && pid == 0 {
-		err = fmt.Errorf("no serf runs on %s", b.name)
+		err = fmt.Errorf("no serf runs on %s", b.Name)
 	}
 	if err != nil {
 		return err
@@ -93,7 +93,7 @@ func (c *cluster) serfFaults() []serfFault {
 		return func(_ context.Context, b *board) error { return b.signalSerf(s) }
 	}
 	cable := func(state string) func(context.Context, *board) error {
-		return func(ctx context.Context, b *board) error { return c.cable(ctx, b.name, state) }
+		return func(ctx context.Context, b *board) error { return c.cable(ctx, b.Name, state) }
 	}
 	return []serfFault{
 		{"kill -9", signal(syscall.SIGKILL), c.spawnSerf},
@@ -105,7 +105,7 @@ func (c *cluster) serfFaults() []serfFault {
 // serfDetects measures one fault, and sets it beside piccolo's where that was
 // measured in the same run.
 func (s *session) serfDetects(ctx context.Context, c *cluster, m *serfMonitor, f serfFault) error {
-	lost := newFigure(s, c, "serf: "+f.name+" → failed", "s", none)
+	lost := newFigure(c, "serf: "+f.name+" → failed", "s", none)
 	for i := range (s.opts.runs + serfShare - 1) / serfShare {
 		b := c.sub(i)
 		if err := pause(ctx); err != nil {
@@ -131,7 +131,7 @@ func (s *session) serfDetects(ctx context.Context, c *cluster, m *serfMonitor, f
 	lost.add(s)
 	for _, own := range s.report.Figures {
 		if own.Name == f.name+" → NotReady" && own.Nodes == c.size && own.P50 > 0 {
-			ratio := newFigure(s, c, f.name+": serf takes so many times as long", "times", none)
+			ratio := newFigure(c, f.name+": serf takes so many times as long", "times", none)
 			ratio.value(lost.P50 / own.P50)
 			ratio.note("p50 %s of serf, %s of piccolo, in the same run", lost.show(lost.P50), own.show(own.P50))
 			ratio.add(s)
@@ -158,7 +158,7 @@ const (
 
 func (c *cluster) monitorSerf() (*serfMonitor, error) {
 	m := &serfMonitor{done: make(chan struct{}), seen: map[string]time.Time{}, change: make(chan struct{})}
-	m.cmd = exec.Command(c.lab.Path, "--lab", c.lab.Name, "exec", c.master().name, "--", "serf", "monitor", "-log-level=info")
+	m.cmd = exec.Command(c.lab.Path, "--lab", c.lab.Name, "exec", c.master().Name, "--", "serf", "monitor", "-log-level=info")
 	m.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var err error
 	if m.out, err = m.cmd.StdoutPipe(); err != nil {
@@ -197,7 +197,7 @@ func (m *serfMonitor) await(ctx context.Context, event string, b *board, from ti
 	defer timer.Stop()
 	for {
 		m.mu.Lock()
-		at, change := m.seen[event+" "+b.name], m.change
+		at, change := m.seen[event+" "+b.Name], m.change
 		m.mu.Unlock()
 		if at.After(from) {
 			return at, nil
@@ -207,7 +207,7 @@ func (m *serfMonitor) await(ctx context.Context, event string, b *board, from ti
 		case <-m.done:
 			return at, errors.New("serf monitor has ended")
 		case <-timer.C:
-			return at, fmt.Errorf("serf tells no %s of %s within %s", event, b.name, waitLimit)
+			return at, fmt.Errorf("serf tells no %s of %s within %s", event, b.Name, waitLimit)
 		case <-ctx.Done():
 			return at, ctx.Err()
 		}

@@ -72,6 +72,7 @@ const (
 	loaded              // in one of five nodes without containers
 	parted              // in one without containers whose subs are cut off and return at once
 	users               // in one of two nodes with systemd, without containers
+	apart               // in one of four nodes without containers, whose subs become clusters of their own
 	linked              // in one of three nodes for each other profile of links
 )
 
@@ -99,6 +100,7 @@ func groups() []group {
 		{"services", parted, measureServices},
 		{"offline", parted, measureOffline},
 		{"board", users, measureBoard},
+		{"clusters", apart, measureClusters},
 		{"links", linked, measureLinks},
 	}
 }
@@ -159,6 +161,7 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: replicas, masters: 1, images: true}, []where{loaded}})
 	out = append(out, place{shape{nodes: s.opts.returning + 1, masters: 1, images: true}, []where{parted}})
 	out = append(out, place{shape{nodes: 2, masters: 1, images: true, systemd: true}, []where{users}})
+	out = append(out, place{shape{nodes: 4, masters: 1, images: true}, []where{apart}})
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}

@@ -11,10 +11,10 @@ import (
 // measureSnapshot makes backups of the whole cluster: what a snapshot costs the
 // master, and how long it takes.
 func measureSnapshot(ctx context.Context, s *session, c *cluster) error {
-	took := newFigure(s, c, "snapshot of the cluster → complete", "s", none)
-	cpu := newFigure(s, c, "snapshot: processor time of the master", "s", none)
-	size := newFigure(s, c, "snapshot: its size", "KB", none)
-	written := newFigure(s, c, "snapshot: written to the master's disk", "KB", none)
+	took := newFigure(c, "snapshot of the cluster → complete", "s", none)
+	cpu := newFigure(c, "snapshot: processor time of the master", "s", none)
+	size := newFigure(c, "snapshot: its size", "KB", none)
+	written := newFigure(c, "snapshot: written to the master's disk", "KB", none)
 	dir, err := os.MkdirTemp("", "piccolo-bench-")
 	if err != nil {
 		return err

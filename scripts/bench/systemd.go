@@ -28,9 +28,9 @@ func measureBoard(ctx context.Context, s *session, c *cluster) error {
 
 // joins lets a board leave and join again, and tells where the time goes.
 func (c *cluster) joins(ctx context.Context, w *watcher) error {
-	all := newFigure(c.s, c, "systemd: piccolo join → Ready", "s", atMost(0.2, "≤ 0.2 s"))
-	enrolled := newFigure(c.s, c, "systemd: piccolo join → the service starts", "s", none)
-	served := newFigure(c.s, c, "systemd: the service starts → it serves", "s", none)
+	all := newFigure(c, "systemd: piccolo join → Ready", "s", atMost(0.2, "≤ 0.2 s"))
+	enrolled := newFigure(c, "systemd: piccolo join → the service starts", "s", none)
+	served := newFigure(c, "systemd: the service starts → it serves", "s", none)
 	defer served.add(c.s)
 	defer enrolled.add(c.s)
 	defer all.add(c.s)
@@ -42,12 +42,12 @@ func (c *cluster) joins(ctx context.Context, w *watcher) error {
 		if err := pause(ctx); err != nil {
 			return err
 		}
-		ready := w.expect(becomes(b.name, topology.StatusReady))
+		ready := w.expect(becomes(b.Name, topology.StatusReady))
 		began, err := c.joinService(ctx, b, topology.RoleSub)
 		if err != nil {
 			return err
 		}
-		at, err := w.await(ctx, ready, b.name+" joins")
+		at, err := w.await(ctx, ready, b.Name+" joins")
 		if err != nil {
 			return err
 		}
@@ -69,8 +69,8 @@ func (c *cluster) joins(ctx context.Context, w *watcher) error {
 
 // joinService types `piccolo join` on a board with systemd, and returns when that process began.
 func (c *cluster) joinService(ctx context.Context, b *board, role topology.Role) (time.Time, error) {
-	text, err := c.lab.Run(ctx, nil, "exec", b.name, "--", "sh", "-c", `date +%s%N; exec piccolo "$@"`, "sh",
-		"join", masterAddress, "--token", c.tokens[role], "--role", string(role), "--name", b.name)
+	text, err := c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", `date +%s%N; exec piccolo "$@"`, "sh",
+		"join", lab.FirstAddress, "--token", c.tokens[role], "--role", string(role), "--name", b.Name)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -80,7 +80,7 @@ func (c *cluster) joinService(ctx context.Context, b *board, role topology.Role)
 }
 
 func (c *cluster) serviceTime(ctx context.Context, b *board, property string) (time.Time, error) {
-	text, err := c.lab.Run(ctx, nil, "exec", b.name, "--", "systemctl", "show", "piccolo.service", "--value", "--timestamp=us+utc", "-p", property)
+	text, err := c.lab.Run(ctx, nil, "exec", b.Name, "--", "systemctl", "show", "piccolo.service", "--value", "--timestamp=us+utc", "-p", property)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -104,7 +104,7 @@ func (c *cluster) overheads(ctx context.Context, w *watcher) error {
 			name += " with a check each 5 s"
 		}
 		if kind.containers > 0 {
-			app, err := app(ctx, "whole-"+kind.image, fmt.Sprintf("    image: localhost/%s:1\n    deploy: {replicas: %d, placement: {constraints: [node.hostname==%s]}}\n", kind.image, kind.containers, b.name))
+			app, err := app(ctx, "whole-"+kind.image, fmt.Sprintf("    image: localhost/%s:1\n    deploy: {replicas: %d, placement: {constraints: [node.hostname==%s]}}\n", kind.image, kind.containers, b.Name))
 			if err != nil {
 				return err
 			}
@@ -117,7 +117,7 @@ func (c *cluster) overheads(ctx context.Context, w *watcher) error {
 			return err
 		}
 		add := func(what, unit string, p promise, value float64, note string) {
-			f := newFigure(c.s, c, name+": "+what, unit, p)
+			f := newFigure(c, name+": "+what, unit, p)
 			f.value(value)
 			f.note("%s", note)
 			f.add(c.s)

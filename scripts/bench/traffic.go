@@ -70,7 +70,7 @@ func unixClient(path string, timeout time.Duration) *http.Client {
 // moment at which it was due, so that a server that stalls cannot hide what
 // waits behind.
 func measureREST(ctx context.Context, s *session, c *cluster) error {
-	f := newFigure(s, c, fmt.Sprintf("GET /api/v1/nodes, %d a second", restRate), "s", none)
+	f := newFigure(c, fmt.Sprintf("GET /api/v1/nodes, %d a second", restRate), "s", none)
 	err := s.askNodes(ctx, c, f)
 	f.add(s)
 	return err
@@ -83,7 +83,7 @@ func (s *session) askNodes(ctx context.Context, c *cluster, f *figure) error {
 		return err
 	}
 	defer web.CloseIdleConnections()
-	url := "https://" + masterAddress + ":7443/api/v1/nodes"
+	url := "https://" + lab.FirstAddress + ":7443/api/v1/nodes"
 	if code, err := fetch(ctx, web, url, c.admin); err != nil || code != http.StatusOK {
 		return fmt.Errorf("ask for the nodes: %d, %w", code, err)
 	}
@@ -132,9 +132,9 @@ func measureContainers(ctx context.Context, s *session, c *cluster) error {
 		return err
 	}
 	defer w.close()
-	whole := newFigure(s, c, "container change → in REST", "s", atMost(1, "≤ 1 s"))
+	whole := newFigure(c, "container change → in REST", "s", atMost(1, "≤ 1 s"))
 	whole.note("from the call to Podman, whose own work is in it")
-	after := newFigure(s, c, "container change → in REST, after Podman's answer", "s", none)
+	after := newFigure(c, "container change → in REST, after Podman's answer", "s", none)
 	after.note("the board waits 100 ms for further changes before it reports")
 	for i := range s.opts.runs {
 		b := c.sub(i)
@@ -165,14 +165,14 @@ const measured = "sensor"
 
 func changeContainer(ctx context.Context, c *cluster, w *watcher, b *board, do, state string, whole, after *figure) error {
 	changed := w.expect(func(e event) bool {
-		return e.container != nil && e.container.Name == measured && e.container.NodeName == b.name && e.container.State == state
+		return e.container != nil && e.container.Name == measured && e.container.NodeName == b.Name && e.container.State == state
 	})
 	from := time.Now()
 	if err := podmanPost(ctx, b, do); err != nil {
 		return err
 	}
 	done := time.Now()
-	_, err := w.await(ctx, changed, measured+" on "+b.name+" is "+state)
+	_, err := w.await(ctx, changed, measured+" on "+b.Name+" is "+state)
 	if errors.Is(err, errMissed) {
 		whole.Missed++
 		return nil
@@ -182,7 +182,7 @@ func changeContainer(ctx context.Context, c *cluster, w *watcher, b *board, do, 
 	}
 	// The stream has told; what counts is that a list shows it.
 	err = poll(ctx, "the list of containers shows the change", 2*time.Millisecond, func() (bool, error) {
-		list, err := c.master().api.Containers(ctx, b.name, false)
+		list, err := c.master().api.Containers(ctx, b.Name, false)
 		for _, container := range list.Value {
 			if container.Name == measured && container.State == state {
 				return true, nil
@@ -207,12 +207,12 @@ func podmanPost(ctx context.Context, b *board, do string) error {
 	}
 	res, err := web.Do(r)
 	if err != nil {
-		return fmt.Errorf("ask Podman on %s: %w", b.name, err)
+		return fmt.Errorf("ask Podman on %s: %w", b.Name, err)
 	}
 	said, err := io.ReadAll(io.LimitReader(res.Body, 4096))
 	err = errors.Join(err, res.Body.Close())
 	if res.StatusCode >= 400 {
-		err = fmt.Errorf("ask Podman on %s to %s: %s: %s", b.name, do, res.Status, bytes.TrimSpace(said))
+		err = fmt.Errorf("ask Podman on %s to %s: %s: %s", b.Name, do, res.Status, bytes.TrimSpace(said))
 	}
 	return err
 }
@@ -220,7 +220,7 @@ func podmanPost(ctx context.Context, b *board, do string) error {
 // measurePlan changes the cluster's configuration and waits until every node
 // has confirmed its new plan.
 func measurePlan(ctx context.Context, s *session, c *cluster) error {
-	f := newFigure(s, c, "configuration changed → confirmed by every node", "s", atMost(1, "≤ 1 s"))
+	f := newFigure(c, "configuration changed → confirmed by every node", "s", atMost(1, "≤ 1 s"))
 	defer f.add(s)
 	written, err := writes(c.master())
 	if err != nil {
@@ -255,7 +255,7 @@ func (s *session) writesPerChange(c *cluster, before written) error {
 	if err != nil {
 		return err
 	}
-	f := newFigure(s, c, "master: written for one configuration change", "KB", none)
+	f := newFigure(c, "master: written for one configuration change", "KB", none)
 	f.value(float64(after.device-before.device) / 1000 / float64(s.opts.runs))
 	f.note("at the device; the daemon itself wrote %.0f KB", float64(after.daemon-before.daemon)/1000/float64(s.opts.runs))
 	f.add(s)
@@ -333,5 +333,5 @@ func flashPace(ctx context.Context, b *board) (float64, error) {
 			return pace, nil
 		}
 	}
-	return 0, fmt.Errorf("the metrics of %s have no piccolo_flash_mb_per_day", b.name)
+	return 0, fmt.Errorf("the metrics of %s have no piccolo_flash_mb_per_day", b.Name)
 }

@@ -75,14 +75,14 @@ func (w *apiLoad) call(ctx context.Context, id int, b *board, random *rand.Rand)
 	boards := w.c.boards
 	on := boards[random.IntN(len(boards))]
 	label := fmt.Sprintf("chaos-%d", random.IntN(labels))
-	key := on.name + "/" + label
+	key := on.Name + "/" + label
 	switch n := random.IntN(10); {
 	case n < 4:
 		w.read(ctx, id, b, on, label, key)
 	case n < 7:
 		value := w.value()
 		w.do(op{Client: id, Key: key, Kind: opWrite, Value: value}, b, func(conn *client.HTTP, _ *op) error {
-			_, err := conn.PatchNode(ctx, on.name, api.NodePatch{Labels: map[string]*string{label: &value}})
+			_, err := conn.PatchNode(ctx, on.Name, api.NodePatch{Labels: map[string]*string{label: &value}})
 			return err
 		})
 	case n < 8:
@@ -102,8 +102,8 @@ func (w *apiLoad) value() string {
 
 // do makes the call and writes down what has become of it.
 func (w *apiLoad) do(o op, b *board, call func(*client.HTTP, *op) error) {
-	o.Master = b.name
-	conn, err := b.client()
+	o.Master = b.Name
+	conn, err := b.Client()
 	if err != nil {
 		return
 	}
@@ -125,7 +125,7 @@ func (w *apiLoad) do(o op, b *board, call func(*client.HTTP, *op) error) {
 
 // nothingSent: there was nobody to take the call.
 func nothingSent(err error) bool {
-	return errors.Is(err, errOff) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
+	return errors.Is(err, lab.ErrOff) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
 }
 
 func kindOf(err error) api.Kind {
@@ -138,7 +138,7 @@ func kindOf(err error) api.Kind {
 
 func (w *apiLoad) read(ctx context.Context, id int, b, on *board, label, key string) {
 	w.do(op{Client: id, Key: key, Kind: opRead}, b, func(conn *client.HTTP, o *op) error {
-		n, err := conn.Node(ctx, on.name)
+		n, err := conn.Node(ctx, on.Name)
 		o.Value = n.Value.Labels[label]
 		return err
 	})
@@ -160,14 +160,14 @@ func (w *apiLoad) remember(b *board, t topology.ClusterTopology, err error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.swaps[b.name] = t
+	w.swaps[b.Name] = t
 }
 
 // swap names the cluster again: if it is still as this client saw it last, or in
 // any case.
 func (w *apiLoad) swap(ctx context.Context, id int, b *board, careful bool) {
 	w.mu.Lock()
-	t, known := w.swaps[b.name]
+	t, known := w.swaps[b.Name]
 	w.mu.Unlock()
 	if !known {
 		w.readTopology(ctx, id, b)
@@ -192,7 +192,7 @@ func (w *apiLoad) swap(ctx context.Context, id int, b *board, careful bool) {
 // with nothing.
 func (w *apiLoad) first(ctx context.Context) error {
 	b := w.c.boards[0]
-	conn, err := b.client()
+	conn, err := b.Client()
 	if err != nil {
 		return err
 	}
@@ -201,14 +201,14 @@ func (w *apiLoad) first(ctx context.Context) error {
 		return err
 	}
 	w.remember(b, t.Value, nil)
-	w.h.add(op{Key: swapKey, Kind: opWrite, Value: t.Value.Name, Rev: t.Value.Revision, Out: outOK, Master: b.name, Return: w.h.now()})
+	w.h.add(op{Key: swapKey, Kind: opWrite, Value: t.Value.Name, Rev: t.Value.Revision, Out: outOK, Master: b.Name, Return: w.h.now()})
 	return nil
 }
 
 // last reads everything from every master, when all is well.
 func (w *apiLoad) last(ctx context.Context) error {
 	for _, b := range w.c.masters() {
-		conn, err := b.client()
+		conn, err := b.Client()
 		if err != nil {
 			return err
 		}
@@ -216,7 +216,7 @@ func (w *apiLoad) last(ctx context.Context) error {
 		for _, on := range w.c.boards {
 			for i := range labels {
 				label := fmt.Sprintf("chaos-%d", i)
-				w.read(ctx, 0, b, on, label, on.name+"/"+label)
+				w.read(ctx, 0, b, on, label, on.Name+"/"+label)
 			}
 		}
 		w.readTopology(ctx, 0, b)
@@ -232,7 +232,7 @@ func (w *apiLoad) makeTokens(ctx context.Context, random *rand.Rand) {
 	masters := w.c.masters()
 	for lab.Sleep(ctx, tokenEvery) == nil {
 		b := masters[random.IntN(len(masters))]
-		conn, err := b.client()
+		conn, err := b.Client()
 		if err != nil {
 			continue
 		}
@@ -241,7 +241,7 @@ func (w *apiLoad) makeTokens(ctx context.Context, random *rand.Rand) {
 		w.gate.RUnlock()
 		if err == nil {
 			w.mu.Lock()
-			w.tokens[t.ID] = b.name
+			w.tokens[t.ID] = b.Name
 			w.mu.Unlock()
 		}
 	}
@@ -254,7 +254,7 @@ var errLost = errors.New("an acknowledged write is lost")
 func (w *apiLoad) allTokens(ctx context.Context, b *board, conn *client.HTTP) error {
 	list, err := conn.Tokens(ctx)
 	if err != nil {
-		return fmt.Errorf("list the tokens at %s: %w", b.name, err)
+		return fmt.Errorf("list the tokens at %s: %w", b.Name, err)
 	}
 	there := map[string]bool{}
 	for _, t := range list {
@@ -264,7 +264,7 @@ func (w *apiLoad) allTokens(ctx context.Context, b *board, conn *client.HTTP) er
 	defer w.mu.Unlock()
 	for id, by := range w.tokens {
 		if !there[id] {
-			return fmt.Errorf("%w: join token %s, acknowledged by %s, is unknown to %s", errLost, id, by, b.name)
+			return fmt.Errorf("%w: join token %s, acknowledged by %s, is unknown to %s", errLost, id, by, b.Name)
 		}
 	}
 	return nil

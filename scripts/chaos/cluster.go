@@ -7,13 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
 )
@@ -21,8 +19,6 @@ import (
 const (
 	// labOwner is whose labs those of this program are.
 	labOwner = "chaos"
-	// masterAddress is what the lab gives to its first board.
-	masterAddress = "10.77.0.11"
 	// startTime bounds each step of making the cluster.
 	startTime = 2 * time.Minute
 	// restartPause is the unit's RestartSec.
@@ -46,9 +42,8 @@ func newCluster(ctx context.Context, o options) (*cluster, error) {
 	if _, err := c.lab.Run(ctx, nil, "up", strconv.Itoa(o.boards), "--switch", o.network); err != nil {
 		return c, err
 	}
-	for i := range o.boards {
-		name := fmt.Sprintf("board%d", i+1)
-		c.boards = append(c.boards, &board{name: name, dir: filepath.Join(c.lab.Dir(), "boards", name), master: i < o.masters})
+	for i, h := range c.lab.Hosts(o.boards, callTime) {
+		c.boards = append(c.boards, &board{Host: h, master: i < o.masters})
 	}
 	return c, c.found(ctx)
 }
@@ -56,35 +51,27 @@ func newCluster(ctx context.Context, o options) (*cluster, error) {
 // found makes the first board a master, and lets the others join.
 func (c *cluster) found(ctx context.Context) error {
 	first := c.boards[0]
-	if err := c.spawn(ctx, first, "init", "--name", first.name, "--advertise", masterAddress, "--foreground"); err != nil {
+	if err := c.spawn(ctx, first, "init", "--name", first.Name, "--advertise", lab.FirstAddress, "--foreground"); err != nil {
 		return err
 	}
-	if err := c.isReady(ctx, first); err != nil {
+	if err := first.NodeReady(ctx, startTime, first.Name); err != nil {
 		return err
 	}
-	conn, err := first.client()
+	tokens, err := first.JoinTokens(ctx)
 	if err != nil {
 		return err
-	}
-	tokens := map[bool]string{}
-	for _, role := range []topology.Role{topology.RoleMaster, topology.RoleSub} {
-		created, err := conn.CreateToken(ctx, api.TokenRequest{Role: role, Description: "boards"})
-		if err != nil {
-			return err
-		}
-		tokens[role == topology.RoleMaster] = created.Token
 	}
 	g, all := errgroup.WithContext(ctx)
 	for _, b := range c.boards[1:] {
 		join := func(ctx context.Context) error {
-			args := []string{"join", masterAddress, "--token", tokens[b.master], "--name", b.name, "--foreground"}
+			role := topology.RoleSub
 			if b.master {
-				args = append(args, "--role", "master")
+				role = topology.RoleMaster
 			}
-			if err := c.spawn(ctx, b, args...); err != nil {
+			if err := c.spawn(ctx, b, "join", lab.FirstAddress, "--token", tokens[role], "--role", string(role), "--name", b.Name, "--foreground"); err != nil {
 				return err
 			}
-			return c.isReady(ctx, b)
+			return first.NodeReady(ctx, startTime, b.Name)
 		}
 		if !b.master {
 			g.Go(func() error { return join(all) })
@@ -95,46 +82,10 @@ func (c *cluster) found(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	return c.allVote(ctx)
-}
-
-// allVote waits until every master has a vote; of two, the second never gets one.
-func (c *cluster) allVote(ctx context.Context) error {
-	want := fmt.Sprintf("%d masters vote", len(c.masters()))
-	if len(c.masters()) < 3 {
-		return nil
+	if masters := len(c.masters()); masters > 2 {
+		return first.MastersVote(ctx, startTime, masters)
 	}
-	return poll(ctx, startTime, want, func() error {
-		conn, err := c.boards[0].client()
-		if err != nil {
-			return err
-		}
-		events, err := conn.Events(ctx, api.EventQuery{})
-		if err != nil {
-			return err
-		}
-		for _, e := range events.Value {
-			if strings.Contains(e.Message, want) {
-				return nil
-			}
-		}
-		return fmt.Errorf("no event says %q", want)
-	})
-}
-
-// isReady waits until the first board says that this one is Ready.
-func (c *cluster) isReady(ctx context.Context, b *board) error {
-	return poll(ctx, startTime, b.name+" is Ready", func() error {
-		conn, err := c.boards[0].client()
-		if err != nil {
-			return err
-		}
-		n, err := conn.Node(ctx, b.name)
-		if err == nil && n.Value.Status != topology.StatusReady {
-			err = fmt.Errorf("it is %s", n.Value.Status)
-		}
-		return err
-	})
+	return nil
 }
 
 func (c *cluster) masters() []*board {
@@ -149,7 +100,7 @@ func (c *cluster) masters() []*board {
 
 // spawn starts a piccolo command as a daemon on the board.
 func (c *cluster) spawn(ctx context.Context, b *board, args ...string) error {
-	return c.do(ctx, append([]string{"exec", "-d", b.name, "--", "piccolo"}, args...)...)
+	return c.do(ctx, append([]string{"exec", "-d", b.Name, "--", "piccolo"}, args...)...)
 }
 
 // run starts the daemon of a member.
@@ -176,7 +127,7 @@ func (c *cluster) supervise(ctx context.Context, r *report) {
 			}
 			missed[b] = 0
 			if err := c.again(ctx, b, r); err != nil && ctx.Err() == nil {
-				r.say("start the daemon of %s again: %v", b.name, err)
+				r.say("start the daemon of %s again: %v", b.Name, err)
 			}
 		}
 	}
@@ -202,14 +153,14 @@ func (c *cluster) do(ctx context.Context, args ...string) error {
 func (c *cluster) dumpStacks(ctx context.Context, r *report) {
 	for _, b := range c.boards {
 		b.hold()
-		r.say("%s said last:\n%s", b.name, b.lastWords(lastLines))
-		_ = b.signal(syscall.SIGCONT)
-		err := b.signal(syscall.SIGQUIT)
+		r.say("%s said last:\n%s", b.Name, b.LastWords(lastLines))
+		_ = b.Signal(syscall.SIGCONT)
+		err := b.Signal(syscall.SIGQUIT)
 		if err == nil {
-			err = b.gone(ctx)
+			err = b.DaemonEnded(ctx)
 		}
 		if err != nil {
-			r.say("dump the stacks of %s: %v", b.name, err)
+			r.say("dump the stacks of %s: %v", b.Name, err)
 		}
 	}
 }
@@ -217,25 +168,14 @@ func (c *cluster) dumpStacks(ctx context.Context, r *report) {
 // lastLines of a board's console show what kept it from coming back.
 const lastLines = 25
 
-// withoutTokens is a text without the lines that hold one.
-func withoutTokens(text string) string {
-	lines := strings.Split(text, "\n")
-	for i, l := range lines {
-		if strings.Contains(l, "pic1.") || strings.Contains(l, "pica.") {
-			lines[i] = "(a line with a token)"
-		}
-	}
-	return strings.Join(lines, "\n")
-}
-
 // keep copies what the boards have written, join tokens left out.
 func (c *cluster) keep(dir string) error {
 	for _, b := range c.boards {
-		text, err := os.ReadFile(b.console())
+		text, err := b.Console()
 		if err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(dir, b.name+".log"), []byte(withoutTokens(string(text))), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, b.Name+".log"), []byte(text), 0o600); err != nil {
 			return err
 		}
 	}
@@ -244,7 +184,7 @@ func (c *cluster) keep(dir string) error {
 
 func (c *cluster) down(ctx context.Context, talk io.Writer) {
 	for _, b := range c.boards {
-		b.close()
+		b.Close()
 	}
 	if err := c.do(ctx, "down"); err != nil {
 		fmt.Fprintf(talk, "chaos: end the lab: %v\n", err)

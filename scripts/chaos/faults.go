@@ -84,30 +84,30 @@ func restart(_ context.Context, h hit) (func(context.Context) error, error) {
 func (h hit) end(s syscall.Signal) (func(context.Context) error, error) {
 	h.on.hold()
 	return func(ctx context.Context) error {
-		if err := h.on.gone(ctx); err != nil {
+		if err := h.on.DaemonEnded(ctx); err != nil {
 			return err
 		}
 		return h.c.run(ctx, h.on)
-	}, h.on.signal(s)
+	}, h.on.Signal(s)
 }
 
 func freeze(_ context.Context, h hit) (func(context.Context) error, error) {
-	return func(context.Context) error { return h.on.signal(syscall.SIGCONT) }, h.on.signal(syscall.SIGSTOP)
+	return func(context.Context) error { return h.on.Signal(syscall.SIGCONT) }, h.on.Signal(syscall.SIGSTOP)
 }
 
 func powerCut(ctx context.Context, h hit) (func(context.Context) error, error) {
 	h.on.hold()
 	return func(ctx context.Context) error {
-		if err := h.c.do(ctx, "start", h.on.name); err != nil {
+		if err := h.c.do(ctx, "start", h.on.Name); err != nil {
 			return err
 		}
 		return h.c.run(ctx, h.on)
-	}, h.c.do(ctx, "power-cut", h.on.name)
+	}, h.c.do(ctx, "power-cut", h.on.Name)
 }
 
 // clockStep moves the daemon's wall clock; it is set right at the end.
 func clockStep(_ context.Context, h hit) (func(context.Context) error, error) {
-	pid, err := h.on.daemon()
+	pid, err := h.on.Daemon()
 	if err != nil || pid == 0 {
 		return func(context.Context) error { return nil }, err
 	}
@@ -117,17 +117,17 @@ func clockStep(_ context.Context, h hit) (func(context.Context) error, error) {
 }
 
 func diskFull(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return func(ctx context.Context) error { return h.c.do(ctx, "disk-full", h.on.name, "--undo") }, h.c.do(ctx, "disk-full", h.on.name)
+	return func(ctx context.Context) error { return h.c.do(ctx, "disk-full", h.on.Name, "--undo") }, h.c.do(ctx, "disk-full", h.on.Name)
 }
 
 func unplug(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return func(ctx context.Context) error { return h.c.do(ctx, "plug", h.on.name) }, h.c.do(ctx, "unplug", h.on.name)
+	return func(ctx context.Context) error { return h.c.do(ctx, "plug", h.on.Name) }, h.c.do(ctx, "unplug", h.on.Name)
 }
 
 // cut parts two boards.
 func cut(oneWay bool) func(context.Context, hit) (func(context.Context) error, error) {
 	return func(ctx context.Context, h hit) (func(context.Context) error, error) {
-		args := []string{"cut", h.on.name, h.others[0].name}
+		args := []string{"cut", h.on.Name, h.others[0].Name}
 		if oneWay {
 			args = append(args, "--one-way")
 		}
@@ -139,9 +139,9 @@ func cut(oneWay bool) func(context.Context, hit) (func(context.Context) error, e
 func partition(ctx context.Context, h hit) (func(context.Context) error, error) {
 	names := ""
 	for _, o := range h.others[:1+h.random.IntN(len(h.others))] {
-		names += "," + o.name
+		names += "," + o.Name
 	}
-	args := []string{"cut", h.on.name, names[1:]}
+	args := []string{"cut", h.on.Name, names[1:]}
 	if h.random.IntN(2) == 0 {
 		args = append(args, "--one-way")
 	}
@@ -149,16 +149,16 @@ func partition(ctx context.Context, h hit) (func(context.Context) error, error) 
 }
 
 func loss(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return nil, h.c.do(ctx, "loss", h.on.name, strconv.Itoa(5+h.random.IntN(30)))
+	return nil, h.c.do(ctx, "loss", h.on.Name, strconv.Itoa(5+h.random.IntN(30)))
 }
 
 func delay(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return nil, h.c.do(ctx, "delay", h.on.name, strconv.Itoa(20+h.random.IntN(130)), strconv.Itoa(h.random.IntN(50)))
+	return nil, h.c.do(ctx, "delay", h.on.Name, strconv.Itoa(20+h.random.IntN(130)), strconv.Itoa(h.random.IntN(50)))
 }
 
 func (h hit) String() string {
 	if len(h.others) == 0 {
-		return h.on.name
+		return h.on.Name
 	}
-	return fmt.Sprintf("%s (from %s…)", h.on.name, h.others[0].name)
+	return fmt.Sprintf("%s (from %s…)", h.on.Name, h.others[0].Name)
 }

@@ -45,12 +45,12 @@ func (l *leaks) look(ctx context.Context, c *cluster, w *apiLoad, r *report) err
 		return err
 	}
 	for _, b := range c.boards {
-		conn, err := b.client()
+		conn, err := b.Client()
 		if err != nil {
 			return err
 		}
 		var text []byte
-		if err := poll(ctx, returnLimit, "the metrics of "+b.name+" come", func() (err error) {
+		if err := lab.Poll(ctx, returnLimit, "the metrics of "+b.Name+" come", func() (err error) {
 			text, err = conn.Metrics(ctx)
 			return err
 		}); err != nil {
@@ -58,13 +58,13 @@ func (l *leaks) look(ctx context.Context, c *cluster, w *apiLoad, r *report) err
 		}
 		now, err := readFigures(text)
 		if err != nil {
-			return fmt.Errorf("metrics of %s: %w", b.name, err)
+			return fmt.Errorf("metrics of %s: %w", b.Name, err)
 		}
-		if l.first[b.name].started != now.started { // another process
-			l.first[b.name] = now
+		if l.first[b.Name].started != now.started { // another process
+			l.first[b.Name] = now
 		}
-		l.last[b.name] = now
-		r.note("%s: %.0f goroutines, %.0f files, %.1f MB", b.name, now.goroutines, now.files, now.memory/1e6)
+		l.last[b.Name] = now
+		r.note("%s: %.0f goroutines, %.0f files, %.1f MB", b.Name, now.goroutines, now.files, now.memory/1e6)
 	}
 	return nil
 }

@@ -50,14 +50,14 @@ func (n *nemesis) round(ctx context.Context) error {
 	for range 1 + n.random.IntN(maxFaults) {
 		f, h := n.choose(struck)
 		if f.board {
-			struck[h.on.name] = true
+			struck[h.on.Name] = true
 		}
 		kind := f.kind
-		if h.on.name == n.w.leader() {
+		if h.on.Name == n.w.leader() {
 			kind += " of the leader"
 		}
 		for _, b := range append(h.others, h.on) {
-			touched[b.name] = true
+			touched[b.Name] = true
 		}
 		n.w.touch(slices.Collect(maps.Keys(touched))...)
 		heal, err := f.do(ctx, h)
@@ -141,11 +141,11 @@ func (n *nemesis) choose(struck map[string]bool) (fault, hit) {
 		f := n.pick()
 		h := hit{c: n.c, random: n.random, on: n.c.boards[n.random.IntN(len(n.c.boards))]}
 		if leader := n.w.leader(); n.random.IntN(10) < leaderShare {
-			if i := slices.IndexFunc(n.c.boards, func(b *board) bool { return b.name == leader }); i >= 0 {
+			if i := slices.IndexFunc(n.c.boards, func(b *board) bool { return b.Name == leader }); i >= 0 {
 				h.on = n.c.boards[i]
 			}
 		}
-		if f.board && struck[h.on.name] {
+		if f.board && struck[h.on.Name] {
 			continue
 		}
 		if !f.board {

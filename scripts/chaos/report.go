@@ -81,7 +81,7 @@ func (r *report) late(took time.Duration, kinds []string) {
 
 // ended notes that a daemon has ended by itself.
 func (r *report) ended(b *board) {
-	r.say("the daemon of %s has ended by itself and is started again; it said last:\n%s", b.name, b.lastWords(2))
+	r.say("the daemon of %s has ended by itself and is started again; it said last:\n%s", b.Name, b.LastWords(2))
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ends++

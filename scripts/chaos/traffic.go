@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -36,9 +37,12 @@ services:
 `
 	// sharedAddress is one of the lab's network that no board has.
 	sharedAddress = "10.77.0.250"
-	// requestEvery lies between two requests of a kind, each of which has requestTime.
+	// requestEvery lies between two requests of a kind, each of which has requestTime: enough to send a lost packet
+	// again, as a browser does.
 	requestEvery = 100 * time.Millisecond
-	requestTime  = time.Second
+	requestTime  = 3 * time.Second
+	// askPause without a request ends an outage: nobody has asked.
+	askPause = time.Second
 	// serveTime is how long it may take after the return of all boards until all lead to the shop.
 	serveTime = 30 * time.Second
 )
@@ -54,39 +58,54 @@ type traffic struct {
 
 // requests of one kind.
 type requests struct {
-	mu           sync.Mutex
-	made, failed int
-	last         time.Time     // an answer came then
-	silent       time.Duration // the longest time without one
+	mu   sync.Mutex
+	made []request
 }
 
-func (q *requests) add(ok bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.made++
-	if !ok {
-		q.failed++
-		return
-	}
-	if now := time.Now(); !q.last.IsZero() {
-		q.silent = max(q.silent, now.Sub(q.last))
-		q.last = now
-	} else {
-		q.last = now
-	}
+// request began at a moment; err is nil if it was answered.
+type request struct {
+	at  time.Time
+	err error
 }
 
-func (q *requests) String() string {
+func (q *requests) add(r request) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return fmt.Sprintf("%d, %d failed, %.1f s without an answer at most", q.made, q.failed, q.silent.Seconds())
+	q.made = append(q.made, r)
+}
+
+// judge notes each outage: what failed in a row, until the next one that was answered, or nobody asked for a while.
+func (q *requests) judge(what string, r *report) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	slices.SortFunc(q.made, func(a, b request) int { return a.at.Compare(b.at) })
+	failed, longest := 0, time.Duration(0)
+	for i := 0; i < len(q.made); i++ {
+		first := i
+		for i < len(q.made) && q.made[i].err != nil && q.made[i].at.Sub(q.made[max(first, i-1)].at) < askPause {
+			i++
+		}
+		if i == first {
+			continue
+		}
+		failed += i - first
+		end := q.made[i-1].at
+		if i < len(q.made) && q.made[i].at.Sub(end) < askPause {
+			end = q.made[i].at
+		}
+		outage := end.Sub(q.made[first].at)
+		longest = max(longest, outage)
+		r.note("%s: %d requests failed from %s on, for %.1f s: %v", what, i-first, q.made[first].at.UTC().Format("15:04:05.000"), outage.Seconds(), q.made[i-1].err)
+		i-- // the next one is looked at by itself
+	}
+	r.add("requests at %s: %d, %d failed, %.1f s out of reach at most", what, len(q.made), failed, longest.Seconds())
 }
 
 // deploy returns when the app runs, and the cluster has an address.
 func (p *traffic) deploy(ctx context.Context) error {
 	load, loading := errgroup.WithContext(ctx)
 	for _, b := range p.c.boards {
-		load.Go(func() error { return p.c.do(loading, "load", b.name) })
+		load.Go(func() error { return p.c.do(loading, "load", b.Name) })
 	}
 	if err := load.Wait(); err != nil {
 		return err
@@ -95,7 +114,7 @@ func (p *traffic) deploy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	conn, err := p.c.boards[0].client()
+	conn, err := p.c.boards[0].Client()
 	if err != nil {
 		return err
 	}
@@ -105,7 +124,7 @@ func (p *traffic) deploy(ctx context.Context) error {
 	if err := conn.AddAddress(ctx, sharedAddress); err != nil {
 		return err
 	}
-	return poll(ctx, startTime, "the shop runs", func() error {
+	return lab.Poll(ctx, startTime, "the shop runs", func() error {
 		app, err := conn.App(ctx, read.App.Name)
 		if err == nil && app.Value.State != workload.AppRunning {
 			err = fmt.Errorf("it is %s: %s", app.Value.State, app.Value.Reason)
@@ -118,14 +137,18 @@ func (p *traffic) deploy(ctx context.Context) error {
 func (p *traffic) ask(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
+	ask := func(q *requests, at string) {
+		start := time.Now()
+		q.add(request{start, p.request(ctx, at)})
+	}
 	for lab.Sleep(ctx, requestEvery) == nil {
-		all.Go(func() { p.address.add(p.request(ctx, sharedAddress) == nil) })
+		all.Go(func() { ask(&p.address, sharedAddress) })
 		boards := p.w.untouched()
 		if len(boards) == 0 {
 			continue
 		}
 		at := p.c.addressOf(boards[rand.IntN(len(boards))])
-		all.Go(func() { p.ports.add(p.request(ctx, at) == nil) })
+		all.Go(func() { ask(&p.ports, at) })
 	}
 }
 
@@ -155,7 +178,7 @@ func (p *traffic) request(ctx context.Context, at string) error {
 // served holds that every board and the address lead to the shop, once all boards are back.
 func (p *traffic) served(ctx context.Context, kinds []string) {
 	for _, at := range append(p.addresses(), sharedAddress) {
-		if err := poll(ctx, serveTime, at+" leads to the shop", func() error { return p.request(ctx, at) }); err != nil && ctx.Err() == nil {
+		if err := lab.Poll(ctx, serveTime, at+" leads to the shop", func() error { return p.request(ctx, at) }); err != nil && ctx.Err() == nil {
 			p.r.violation("network", "after %v: %v", kinds, err)
 		}
 	}
@@ -170,22 +193,22 @@ func (p *traffic) addresses() (out []string) {
 
 // addressOf is what the lab gives to a board.
 func (c *cluster) addressOf(b *board) string {
-	n, _ := strconv.Atoi(strings.TrimPrefix(b.name, "board"))
+	n, _ := strconv.Atoi(strings.TrimPrefix(b.Name, "board"))
 	return fmt.Sprintf("10.77.0.%d", 10+n)
 }
 
 // judge tells how people fared, and the app's own clients.
 func (p *traffic) judge(ctx context.Context) {
-	p.r.add("requests at the ports of boards to which nothing was done: %s", &p.ports)
-	p.r.add("requests at the cluster's address: %s", &p.address)
+	p.ports.judge("the ports of boards to which nothing was done", p.r)
+	p.address.judge("the cluster's address", p.r)
 	const sum = `podman logs $(podman ps -q --filter label=io.piccolo.service=client) 2>&1 |
 		awk '{for (i = 1; i <= NF; i++) if (split($i, f, "=") == 2) n[f[1]] += f[2]} END {print n["good"] + 0, n["bad"] + 0}'`
 	var good, bad int
 	for _, b := range p.c.boards {
-		out, err := p.c.lab.Run(ctx, nil, "exec", b.name, "--", "sh", "-c", sum)
+		out, err := p.c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", sum)
 		var g, f int
 		if _, scanned := fmt.Sscan(out, &g, &f); err != nil || scanned != nil {
-			p.r.note("the requests by name of %s are not known: %v %v", b.name, err, scanned)
+			p.r.note("the requests by name of %s are not known: %v %v", b.Name, err, scanned)
 		}
 		good, bad = good+g, bad+f
 	}

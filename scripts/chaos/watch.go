@@ -67,7 +67,7 @@ func newWatchers(c *cluster, r *report) *watchers {
 		}
 	}
 	for _, b := range c.masters() {
-		w.views[b.name] = &view{nodes: map[string]topology.Node{}}
+		w.views[b.Name] = &view{nodes: map[string]topology.Node{}}
 	}
 	return w
 }
@@ -86,14 +86,14 @@ func (w *watchers) run(ctx context.Context) {
 // follow is one master's stream, begun again whenever it ends.
 func (w *watchers) follow(ctx context.Context, b *board) {
 	for ctx.Err() == nil {
-		conn, err := b.client()
+		conn, err := b.Client()
 		if err == nil {
 			one, cancel := context.WithCancel(ctx)
-			w.following(b.name, cancel)
-			_ = conn.Watch(one, []string{feed.KindNode}, "", func(c feed.Change) error { return w.take(b.name, c) })
+			w.following(b.Name, cancel)
+			_ = conn.Watch(one, []string{feed.KindNode}, "", func(c feed.Change) error { return w.take(b.Name, c) })
 			cancel()
 		}
-		w.dead(b.name)
+		w.dead(b.Name)
 		_ = lab.Sleep(ctx, 20*time.Millisecond)
 	}
 }
@@ -195,7 +195,7 @@ func (w *watchers) untouched() (out []*board) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, b := range w.c.boards {
-		if !w.touched[b.name] {
+		if !w.touched[b.Name] {
 			out = append(out, b)
 		}
 	}
@@ -220,8 +220,8 @@ func (w *watchers) unready(since time.Time) string {
 	defer w.mu.Unlock()
 	var missing []string
 	for _, b := range w.c.boards {
-		if !w.online[b.name].After(since) {
-			missing = append(missing, b.name+" does not say that it is attached")
+		if !w.online[b.Name].After(since) {
+			missing = append(missing, b.Name+" does not say that it is attached")
 		}
 	}
 	for _, master := range slices.Sorted(maps.Keys(w.views)) {
@@ -271,7 +271,7 @@ func (w *watchers) allReady(ctx context.Context, since time.Time, limit time.Dur
 // followStatus asks a board whether it is attached, and who leads.
 func (w *watchers) followStatus(ctx context.Context, b *board) {
 	for lab.Sleep(ctx, termEvery) == nil {
-		conn, err := b.client()
+		conn, err := b.Client()
 		if err != nil {
 			continue
 		}
@@ -280,12 +280,12 @@ func (w *watchers) followStatus(ctx context.Context, b *board) {
 		if err != nil {
 			continue
 		}
-		w.runs(b.name, st.Value.Self.StartedAt)
+		w.runs(b.Name, st.Value.Self.StartedAt)
 		if self := st.Value.Self; self.Attached {
-			w.isOnline(b.name, asked)
+			w.isOnline(b.Name, asked)
 		}
 		if self := st.Value.Self; self.Leader != "" {
-			w.leads(b.name, self.Term, self.Leader)
+			w.leads(b.Name, self.Term, self.Leader)
 		}
 	}
 }

@@ -170,19 +170,7 @@ func (b *Board) Disk() Disk {
 // Eventually polls until the condition returns nil, and fails the test with its last error after the deadline.
 func (l *Lab) Eventually(deadline time.Duration, what string, condition func() error) {
 	l.t.Helper()
-	ctx, cancel := context.WithTimeout(l.t.Context(), deadline)
-	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := condition()
-		if err == nil {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			l.t.Fatalf("%s: not within %v: %v", what, deadline, err)
-		}
+	if err := Poll(l.t.Context(), deadline, what, condition); err != nil {
+		l.t.Fatal(err)
 	}
 }

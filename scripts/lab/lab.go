@@ -134,11 +134,22 @@ func (l *Lab) CutOneWay(from, to *Board) {
 // Behind puts boards behind a router of their own: nobody reaches them from outside.
 func (l *Lab) Behind(boards ...*Board) {
 	l.t.Helper()
-	var names []string
+	l.mustRun("behind", names(boards))
+}
+
+// names of boards, as one argument.
+func names(boards []*Board) string {
+	var out []string
 	for _, b := range boards {
-		names = append(names, b.Name)
+		out = append(out, b.Name)
 	}
-	l.mustRun("behind", strings.Join(names, ","))
+	return strings.Join(out, ",")
+}
+
+// BehindMobile is Behind for a mobile link: it also changes ports, and loses packets.
+func (l *Lab) BehindMobile(boards ...*Board) {
+	l.t.Helper()
+	l.mustRun("behind", names(boards), "--mobile")
 }
 
 // Heal ends every cut, loss and delay.

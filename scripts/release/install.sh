@@ -247,6 +247,9 @@ uninstall() {
     find "$data" -xdev -mindepth 1 -delete
     rmdir "$data" 2>/dev/null || true
   fi
+  # A node that has left its cluster leaves only this.
+  if [ "$(ls -A "$data" 2>/dev/null)" = lock ]; then rm -f "$data/lock"; fi
+  rmdir "$data" 2>/dev/null || true
   if [ -n "$purge" ]; then rm -f "$dropin"; fi
   rm -f "$bin" "$unit" "$podman" "$bash" "$zsh" "$fish"
   rm -rf "$own"
@@ -256,7 +259,7 @@ uninstall() {
   say "removed Piccolo"
   if [ -f "$config" ]; then say "kept $config, because it was changed"; fi
   if [ -f "$dropin" ]; then say "kept $dropin, with which the service finds this node again"; fi
-  if [ -d "$data" ] && [ -z "$purge" ]; then
+  if [ -z "$purge" ] && [ -n "$(ls -A "$data" 2>/dev/null)" ]; then
     say "kept the node's identity and data in $data (--uninstall --purge removes them)"
   fi
   if [ -n "$elsewhere" ]; then say "kept the data in $elsewhere, which the configuration named"; fi

@@ -50,5 +50,8 @@
 # context of `piccolo login`, or else the node on this machine.
 #server: ""
 
+# A cluster below that one, which answers in its place (piccolo cluster ls).
+#cluster: ""
+
 # How commands answer: table, wide, json or yaml.
 #output: table

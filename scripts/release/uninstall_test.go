@@ -42,6 +42,18 @@ func TestUninstallOfAMember(t *testing.T) {
 	}
 }
 
+// TestUninstallAfterLeave: `piccolo leave` has deleted the identity, so none is said to be kept.
+func TestUninstallAfterLeave(t *testing.T) {
+	dir, root := tree(t, "amd64"), t.TempDir()
+	script, env := []string{"sh", filepath.Join(dir, "install.sh"), "--destdir", root}, onMachine(t, "x86_64")
+	command{env: env, args: script}.must(t)
+	write(t, filepath.Join(root, "var/lib/piccolo/lock"), "", 0o600)
+	said := command{env: env, args: append(script, "--uninstall")}.must(t)
+	if left := files(t, root); strings.Contains(said, "identity") || len(left) != 0 {
+		t.Errorf("there are %v after: %s", left, said)
+	}
+}
+
 // TestNodeWithItsOwnDirectoriesComesBack: what systemd must know of them outlives the
 // program, as the node's data do, until it is purged.
 func TestNodeWithItsOwnDirectoriesComesBack(t *testing.T) {

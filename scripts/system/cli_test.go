@@ -305,8 +305,8 @@ func wrongWords(c *cluster) {
 	} {
 		c.piccolo(b, want, words)
 	}
-	b.WriteFile("/tmp/config.yaml", "log_level: debug\n# a comment\ncolour: red\n")
-	c.piccolo(b, fails(2, `/tmp/config.yaml:3: unknown key "colour"`, `known keys are`), "--config /tmp/config.yaml status")
+	b.WriteFile("/tmp/config.yaml", "log_level: debug\n# a comment\nwallpaper: red\n")
+	c.piccolo(b, fails(2, `/tmp/config.yaml:3: unknown key "wallpaper"`, `known keys are`), "--config /tmp/config.yaml status")
 	b.WriteFile("/tmp/config.yaml", "log_level: [\n")
 	c.piccolo(b, fails(2, `/tmp/config.yaml`), "--config /tmp/config.yaml status")
 	var problem api.Problem

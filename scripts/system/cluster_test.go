@@ -65,10 +65,13 @@ func (c *cluster) chapter(name string, do func(*cluster)) {
 }
 
 // joinLine is what init printed for the user to type on the other boards.
-func (c *cluster) joinLine() ([]string, error) {
-	line := regexp.MustCompile(`(?m)^ *piccolo join .*$`).FindString(c.Board(1).Console())
+func (c *cluster) joinLine() ([]string, error) { return joinLineOf(c.Board(1)) }
+
+// joinLineOf is that of another board's init.
+func joinLineOf(b *lab.Board) ([]string, error) {
+	line := regexp.MustCompile(`(?m)^ *piccolo join .*$`).FindString(b.Console())
 	if line == "" {
-		return nil, fmt.Errorf("the console of board1 has no such line:\n%s", c.Board(1).Console())
+		return nil, fmt.Errorf("the console of %s has no such line:\n%s", b.Name, b.Console())
 	}
 	return strings.Fields(line), nil
 }

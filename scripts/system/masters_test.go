@@ -66,6 +66,15 @@ func TestMasters(t *testing.T) {
 	second.Spawn(append(line, "--name", second.Name, "--foreground")...)
 	c.states(ready, isReady, second)
 	c.shows(first, "status", "survives the loss of its standby")
+
+	c.piccolo(second, ok("has left its cluster"), "leave --yes")
+	c.gone(second)
+	if left := second.Do("sh", "-c", "ls "+dataDir+" | grep -v -e lock -e lost+found").Out; left != "" {
+		t.Errorf("a standby that left keeps %s", left)
+	}
+	c.Eventually(soon, "board2 is forgotten", func() error { return c.forgotten(second) })
+	second.Spawn(append(line, "--name", second.Name, "--foreground")...)
+	c.states(ready, isReady, second)
 	third.Spawn(append(line, "--name", third.Name, "--foreground")...)
 	c.join(sub)
 	c.states(ready, isReady, third, sub)

@@ -64,9 +64,10 @@ func TestNetworkOfBoards(t *testing.T) {
 func (c *cluster) asked(says string) {
 	c.t.Helper()
 	c.Eventually(ready, "the client says "+says, func() error {
-		line := c.Board(1).Exec("sh", "-c", "podman logs --tail 1 $(podman ps -q --filter label=io.piccolo.app=street) 2>&1")
-		if !regexp.MustCompile(says).MatchString(line) {
-			return fmt.Errorf("it says: %s", line)
+		// A board that was just started may have no container yet: podman fails then.
+		got := c.Board(1).Do("sh", "-c", "podman logs --tail 1 $(podman ps -q --filter label=io.piccolo.app=street) 2>&1")
+		if !regexp.MustCompile(says).MatchString(got.Out) {
+			return fmt.Errorf("exit code %d: %s", got.Code, got.Out)
 		}
 		return nil
 	})

@@ -13,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/topology"
 )
 
 // recoverTime is for `piccolo recover`, as it tells itself. The promise, 5 s, is
@@ -83,6 +84,13 @@ func TestRecover(t *testing.T) {
 	standby.Spawn(append(line, "--name", standby.Name, "--foreground")...)
 	c.join(sub)
 	c.states(ready, isReady, standby, sub)
+	c.Eventually(ready, "the standby has all data", func() error {
+		n, err := c.api(active).Node(t.Context(), standby.Name)
+		if err == nil && n.Value.Seat != topology.SeatStandby {
+			err = fmt.Errorf("its seat is %q", n.Value.Seat)
+		}
+		return err
+	})
 	c.write(active, sub, "before")
 	c.labelled(standby, sub, "before")
 	if got := standby.Do("piccolo", "recover", "--yes"); got.Code != 4 || !strings.Contains(got.Err, "answers") {

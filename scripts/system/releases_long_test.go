@@ -5,13 +5,15 @@ package system
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/topology"
 )
 
 // TestGoingBack puts the last release back on boards of a cluster that today's program
-// has made: a sub, a master, and the leader after each change.
+// has made: a sub, and a master, which is one no longer then.
 func TestGoingBack(t *testing.T) {
 	t.Parallel()
 	l := lab.Up(t, 4, lab.Options{})
@@ -35,13 +37,23 @@ func TestGoingBack(t *testing.T) {
 		t.Errorf("an older sub runs what it does not know")
 	}
 	m.piccolo(first, ok(), "app rm later")
-	m.install(lastRelease, second)
-	m.works("a master is older", first, second)
-	for _, b := range []*lab.Board{first, third, first, third} { // one of the others leads after each
-		m.install("today", b)
-		m.works("the leader has changed", b, second)
-	}
+	m.install(lastRelease, second) // if it led, it would drop what it does not know
+	m.Eventually(ready, second.Name+" is a sub", func() error {
+		n, err := m.find(second)
+		if err == nil && n.Role != topology.RoleSub {
+			err = fmt.Errorf("it is a %s", n.Role)
+		}
+		return err
+	})
+	m.works("a master has gone back", first, third)
 	m.install("today", second, sub)
+	m.promoted(first, second)
+	for name, was := range m.ran { // containers of the two boards may be recreated: the older program did not know their network
+		if now := m.steady()[name]; now != was && (strings.HasPrefix(name, first.Name+"/") || strings.HasPrefix(name, third.Name+"/")) {
+			t.Errorf("%s was %s and is %s", name, was, now)
+		}
+	}
+	m.ran = m.steady()
 	m.works("all boards have today's program", second)
 	m.formats()
 }

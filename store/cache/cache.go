@@ -2,6 +2,7 @@ package cache
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ var (
 	ErrNotFound = errors.New("not found")
 	// ErrDamaged: neither the newest version nor the one before can be read.
 	ErrDamaged = errors.New("damaged")
-	// ErrTooLarge: the value is larger than Options.MaxBytes.
+	// ErrTooLarge: the value has more than 16 MiB of JSON.
 	ErrTooLarge = errors.New("too large")
 	// ErrInvalid: an option or a name is not allowed.
 	ErrInvalid = errors.New("invalid")
@@ -30,68 +31,47 @@ var (
 const (
 	prevSuffix   = ".prev"
 	maxNameBytes = 64
+	maxBytes     = 16 << 20 // of one value as JSON
 )
 
 // Options of a Cache.
 type Options struct {
 	// Dir holds the files and nothing else; it is made (0700) if it is missing. Required, absolute.
 	Dir string
-	// MaxBytes bounds one value as JSON. Default 16 MiB.
-	MaxBytes int
 	// Full is asked before each write, and its error refuses it: a disk without room,
 	// for tests. Default: the disk's own word counts.
 	Full func() error
-}
-
-func (o Options) validate() error {
-	if !filepath.IsAbs(o.Dir) {
-		return fmt.Errorf("option Dir %q: want an absolute path: %w", o.Dir, ErrInvalid)
-	}
-	if o.MaxBytes < 1 || o.MaxBytes > 1<<30 {
-		return fmt.Errorf("option MaxBytes %d: want 1 byte to 1 GiB: %w", o.MaxBytes, ErrInvalid)
-	}
-	return nil
 }
 
 // Cache is one directory of values. Its methods and functions are safe for
 // concurrent use in one process; two processes must not share a directory.
 type Cache struct {
 	dir  string
-	max  int
 	full func() error
 	mu   sync.Mutex // one Save or Load at a time
 }
 
 // New makes the directory and removes what an interrupted Save left there.
 func New(opts Options) (*Cache, error) {
-	if opts.MaxBytes == 0 {
-		opts.MaxBytes = 16 << 20
-	}
 	if opts.Full == nil {
 		opts.Full = func() error { return nil }
 	}
-	if err := opts.validate(); err != nil {
-		return nil, fmt.Errorf("make cache: %w", err)
+	if !filepath.IsAbs(opts.Dir) {
+		return nil, fmt.Errorf("make cache: option Dir %q: want an absolute path: %w", opts.Dir, ErrInvalid)
 	}
 	if err := os.MkdirAll(opts.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open cache %s: %w", opts.Dir, err)
 	}
-	leftovers, err := filepath.Glob(filepath.Join(escapeGlob(opts.Dir), ".*"))
+	files, err := os.ReadDir(opts.Dir)
+	for _, f := range files {
+		if strings.HasPrefix(f.Name(), ".") && f.Type().IsRegular() {
+			err = errors.Join(err, os.Remove(filepath.Join(opts.Dir, f.Name())))
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("open cache %s: %w", opts.Dir, err)
 	}
-	for _, path := range leftovers {
-		if info, err := os.Lstat(path); err == nil && info.Mode().IsRegular() {
-			if err := os.Remove(path); err != nil {
-				return nil, fmt.Errorf("open cache %s: %w", opts.Dir, err)
-			}
-		}
-	}
-	return &Cache{dir: opts.Dir, max: opts.MaxBytes, full: opts.Full}, nil
-}
-
-func escapeGlob(path string) string {
-	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
+	return &Cache{dir: opts.Dir, full: opts.Full}, nil
 }
 
 // Result is a loaded value and where it comes from.
@@ -115,8 +95,8 @@ func Save[T any](c *Cache, name string, value T) (written bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("save %s: %w", path, err)
 	}
-	if len(body) > c.max {
-		return false, fmt.Errorf("save %s: %d bytes, at most %d: %w", path, len(body), c.max, ErrTooLarge)
+	if len(body) > maxBytes {
+		return false, fmt.Errorf("save %s: %d bytes, at most %d: %w", path, len(body), maxBytes, ErrTooLarge)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,12 +173,12 @@ func (c *Cache) read(path string, value any) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, int64(c.max+headBytes)+1))
+	data, err := io.ReadAll(io.LimitReader(f, int64(maxBytes+headBytes)+1))
 	if err != nil {
 		return nil, err
 	}
 	body, err := decode(data)
-	if err == nil && len(body) > c.max {
+	if err == nil && len(body) > maxBytes {
 		err = ErrTooLarge
 	}
 	if err == nil {
@@ -257,4 +237,38 @@ func SyncDir(dir string) error {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
+}
+
+// A file is one line, "piccolo-cache 1 <SHA-256 of the body, hex>", and the body.
+const (
+	magic     = "piccolo-cache 1 "
+	headBytes = len(magic) + 2*sha256.Size + 1
+)
+
+var (
+	errNotOurs = errors.New("it does not begin like a cache file")
+	errNewer   = errors.New("written by a newer piccolo: install that release")
+)
+
+func encode(body []byte) []byte {
+	out := make([]byte, 0, headBytes+len(body))
+	out = fmt.Appendf(out, "%s%x\n", magic, sha256.Sum256(body))
+	return append(out, body...)
+}
+
+// decode returns the body, or an error if a single bit of data is another one
+// than encode has written.
+func decode(data []byte) ([]byte, error) {
+	version := 0
+	if _, err := fmt.Sscanf(string(data[:min(len(data), headBytes)]), "piccolo-cache %d ", &version); err == nil && version > 1 {
+		return nil, errNewer
+	}
+	if len(data) < headBytes || !bytes.HasPrefix(data, []byte(magic)) {
+		return nil, errNotOurs
+	}
+	body := data[headBytes:]
+	if !bytes.Equal(data[:headBytes], encode(body)[:headBytes]) {
+		return nil, errors.New("its checksum does not match")
+	}
+	return body, nil
 }

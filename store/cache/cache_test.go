@@ -186,12 +186,12 @@ func TestInterrupted(t *testing.T) {
 }
 
 func TestRefused(t *testing.T) {
-	for _, o := range []Options{{}, {Dir: "relative"}, {Dir: t.TempDir(), MaxBytes: -1}} {
+	for _, o := range []Options{{}, {Dir: "relative"}} {
 		if _, err := New(o); !errors.Is(err, ErrInvalid) {
 			t.Errorf("New(%+v): %v", o, err)
 		}
 	}
-	c, err := New(Options{Dir: t.TempDir(), MaxBytes: 10})
+	c, err := New(Options{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -203,7 +203,7 @@ func TestRefused(t *testing.T) {
 			t.Errorf("Load(%q): %v", name, err)
 		}
 	}
-	if _, err := Save(c, "a", "12345678901"); !errors.Is(err, ErrTooLarge) {
+	if _, err := Save(c, "a", strings.Repeat("x", maxBytes)); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("Save of too much: %v", err)
 	}
 	if _, err := Save(c, "a", func() {}); err == nil {

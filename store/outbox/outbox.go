@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,30 +74,18 @@ type Options struct {
 }
 
 func (o Options) complete() (Options, error) {
-	if o.MaxBytes == 0 {
-		o.MaxBytes = 16 << 20
-	}
-	if o.SegmentBytes == 0 {
-		o.SegmentBytes = 256 << 10
-	}
-	if o.MaxAge == 0 {
-		o.MaxAge = 30 * 24 * time.Hour
-	}
-	if o.KeepSent == 0 {
-		o.KeepSent = 1 << 20
-	}
-	if o.Linger == 0 {
-		o.Linger = 50 * time.Millisecond
-	}
+	o.MaxBytes = cmp.Or(o.MaxBytes, 16<<20)
+	o.SegmentBytes = cmp.Or(o.SegmentBytes, 256<<10)
+	o.MaxAge = cmp.Or(o.MaxAge, 30*24*time.Hour)
+	o.KeepSent = cmp.Or(o.KeepSent, 1<<20)
+	o.Linger = cmp.Or(o.Linger, 50*time.Millisecond)
 	if o.OnDurable == nil {
 		o.OnDurable = func([]Entry) {}
 	}
 	if o.OnTrouble == nil {
 		o.OnTrouble = func(error) {}
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.disk == nil {
 		o.disk = machineDisk{o.Full}
 	}

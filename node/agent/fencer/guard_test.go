@@ -218,31 +218,12 @@ func TestStartedAgain(t *testing.T) {
 	}
 }
 
-// TestWithin: the processes of a container, and not the one that watches it.
-func TestWithin(t *testing.T) {
-	id := strings.Repeat("0123456789abcdef", 4)
-	file := filepath.Join(t.TempDir(), "cgroup")
-	for text, want := range map[string]bool{
-		"0::/machine.slice/libpod-" + id + ".scope/container\n":          true,
-		"4:pids:/libpod_parent/libpod-" + id + "\n3:cpu:/x\n":            true,
-		"0::/machine.slice/libpod-conmon-" + id + ".scope\n":             false,
-		"0::/machine.slice/libpod-" + strings.Repeat("f", 64) + ".scope": false,
-	} {
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if got := within(file, id); got != want {
-			t.Errorf("%s: %v", text, got)
-		}
-	}
-	if _, err := signalAll("", unix.SIGTERM); err == nil {
-		t.Error("every process is of a container without an id")
-	}
-}
-
 // TestSignalAll ends the processes of a container, and not that which watches it:
 // here this test.
 func TestSignalAll(t *testing.T) {
+	if _, err := signalAll("", unix.SIGTERM); err == nil {
+		t.Error("every process is of a container without an id")
+	}
 	child := exec.Command("sleep", "60")
 	if err := child.Start(); err != nil {
 		t.Fatal(err)

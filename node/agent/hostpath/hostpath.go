@@ -103,7 +103,7 @@ func New(opts Options) *Paths {
 
 // adopt takes what the instances of a plan mount for what they have had.
 func (p *Paths) adopt(plan []workload.Instance) {
-	table, err := p.mounted()
+	table, err := readMounts(p.opts.Mountinfo)
 	if err != nil {
 		p.opts.Logger.Warn("which files of the board apps have had is not known", "error", err)
 		return
@@ -162,7 +162,7 @@ func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 	if len(sources) == 0 {
 		return nil
 	}
-	table, err := p.mounted()
+	table, err := readMounts(p.opts.Mountinfo)
 	if err != nil {
 		return err
 	}
@@ -192,15 +192,6 @@ func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 	}
 	p.remember(found)
 	return nil
-}
-
-func (p *Paths) mounted() (mountTable, error) {
-	f, err := os.Open(p.opts.Mountinfo)
-	if err != nil {
-		return nil, fmt.Errorf("read what is mounted: %w", err)
-	}
-	defer f.Close()
-	return readMounts(f)
 }
 
 // resolve is where a source lies, also one that is not there, without symbolic links.
@@ -382,4 +373,44 @@ func union(have, more []string) []string {
 		}
 	}
 	return out
+}
+
+// source is something of the board that an instance mounts: a path, or a named volume by
+// Podman's name.
+type source struct{ path, volume string }
+
+// sourcesOf an instance are those that may have data.
+func sourcesOf(i workload.Instance) []source {
+	var out []source
+	for _, m := range i.Spec.Mounts {
+		path := ""
+		switch {
+		case m.Type == workload.MountBind:
+			path = m.Source
+		case m.Type == workload.MountVolume && m.Source != "":
+			v := i.Volumes[m.Source]
+			out = append(out, source{volume: workload.VolumeName(i.App, m.Source, v)})
+			path = v.Bound()
+		}
+		if path != "" && !workload.OnEveryBoard(path) {
+			out = append(out, source{path: path})
+		}
+	}
+	return out
+}
+
+// key by which the source is remembered.
+func (s source) key() string {
+	if s.volume != "" {
+		return "volume " + s.volume
+	}
+	return s.path
+}
+
+// gone is the error for a source that an instance has had.
+func (s source) gone() error {
+	if s.volume != "" {
+		return missing("volume %s is gone: `podman volume create %s` on the board lets it start empty", s.volume, s.volume)
+	}
+	return missing("%s is gone: mount its disk, or `mkdir -p %s` on the board lets it start empty", s.path, s.path)
 }

@@ -245,7 +245,11 @@ func TestVolumes(t *testing.T) {
 // TestOwnMounts: what systemd mounts over itself for piccolo to write there is no disk.
 func TestOwnMounts(t *testing.T) {
 	t.Parallel()
-	table, err := readMounts(strings.NewReader("1 1 8:1 / / ro - ext4 a rw\n2 1 8:1 /srv /srv rw - ext4 a rw\n3 2 8:2 / /srv/disk rw - ext4 b rw\n4 1 8:1 /disks/one /mnt/one rw - ext4 a rw\n"))
+	list := filepath.Join(t.TempDir(), "mountinfo")
+	if err := os.WriteFile(list, []byte("1 1 8:1 / / ro - ext4 a rw\n2 1 8:1 /srv /srv rw - ext4 a rw\n3 2 8:2 / /srv/disk rw - ext4 b rw\n4 1 8:1 /disks/one /mnt/one rw - ext4 a rw\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	table, err := readMounts(list)
 	if err != nil {
 		t.Fatal(err)
 	}

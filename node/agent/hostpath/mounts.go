@@ -1,10 +1,8 @@
 package hostpath
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -32,8 +30,14 @@ func within(path, dir string) bool {
 // mountTable has what is mounted, by mount point.
 type mountTable map[string]*mountinfo.Info
 
-func readMounts(r io.Reader) (mountTable, error) {
-	list, err := mountinfo.GetMountsFromReader(r, nil)
+// readMounts reads a list like /proc/self/mountinfo.
+func readMounts(name string) (mountTable, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, fmt.Errorf("read what is mounted: %w", err)
+	}
+	defer f.Close()
+	list, err := mountinfo.GetMountsFromReader(f, nil)
 	if err != nil {
 		return nil, fmt.Errorf("read what is mounted: %w", err)
 	}
@@ -142,12 +146,7 @@ func plannedMounts(etc string) []string {
 // Unmounted is the mount point at or above a path of this machine that its configuration names
 // and that has no disk; empty where none is.
 func Unmounted(path string) string {
-	f, err := os.Open("/proc/self/mountinfo")
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	table, err := readMounts(f)
+	table, err := readMounts("/proc/self/mountinfo")
 	if err != nil {
 		return ""
 	}
@@ -160,13 +159,9 @@ func Unmounted(path string) string {
 
 // eachLine calls f for the lines of a file; for none where it cannot be read.
 func eachLine(name string, f func(line string)) {
-	file, err := os.Open(name)
-	if err != nil {
-		return
-	}
-	defer file.Close()
-	for lines := bufio.NewScanner(file); lines.Scan(); {
-		f(strings.TrimSpace(lines.Text()))
+	text, _ := os.ReadFile(name)
+	for line := range strings.Lines(string(text)) {
+		f(strings.TrimSpace(line))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
 )
 
 // TestNetworkChanged: a plan that changes nothing but a network has it recreated, with the containers on it and no
@@ -52,4 +53,38 @@ func TestNetworkChanged(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestExternalNetworkStays: the app that made a network is gone, and another one that joins it
+// has no container for a while.
+func TestExternalNetworkStays(t *testing.T) {
+	run(t, func(r *rig) {
+		r.engine.networks["lan"] = podman.Network{Name: "lan", Labels: map[string]string{workload.LabelCluster: r.opts.Cluster}}
+		web := func(hold string) workload.Instance {
+			return instance("web", func(i *workload.Instance) {
+				i.Hold = hold
+				i.Spec.Networks = []workload.NetworkUse{{Name: "lan"}}
+				i.Networks = map[string]workload.Network{"lan": {Name: "lan", External: true}}
+			})
+		}
+		r.obey(web("it waits for its disk"))
+		r.after(time.Minute)
+		r.obey(web(""))
+		r.after(time.Minute)
+		if s := r.want("web", workload.StateRunning, ""); s.Failures != 0 {
+			t.Errorf("%+v", s)
+		}
+	})
+}
+
+// TestReasonStays: of two networks that cannot change yet, the same is named each time. Else the node would report, and the
+// masters write, again and again.
+func TestReasonStays(t *testing.T) {
+	i := instance("web", func(i *workload.Instance) { i.Spec.Networks = []workload.NetworkUse{{Name: "front"}, {Name: "back"}} })
+	w := &Runner{joined: map[string]string{"shop/front": "shop-front", "shop/back": "shop-back"}}
+	for range 30 {
+		if why := w.unchanged(&i); !strings.HasPrefix(why, "network shop-front ") {
+			t.Fatal(why)
+		}
+	}
 }

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -13,6 +14,11 @@ func (e *engine) EnsureNetwork(ctx context.Context, n podman.Network) (podman.Ne
 	defer e.mu.Unlock()
 	if found, there := e.networks[n.Name]; there && err == nil {
 		return found, nil
+	}
+	for _, o := range e.networks {
+		if err == nil && overlap(subnetsOf(o), subnetsOf(n)) {
+			return n, fmt.Errorf("%w: subnet %s is already used", podman.ErrRejected, subnetsOf(n))
+		}
 	}
 	if err == nil {
 		e.networks[n.Name] = n

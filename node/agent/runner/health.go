@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,15 +77,15 @@ func effective(spec, image *workload.HealthCheck) *workload.HealthCheck {
 			return nil
 		}
 		c.Test = image.Test
-		c.Interval, c.Timeout = or(c.Interval, image.Interval), or(c.Timeout, image.Timeout)
-		c.StartPeriod, c.StartInterval = or(c.StartPeriod, image.StartPeriod), or(c.StartInterval, image.StartInterval)
-		c.Retries = or(c.Retries, image.Retries)
+		c.Interval, c.Timeout = cmp.Or(c.Interval, image.Interval), cmp.Or(c.Timeout, image.Timeout)
+		c.StartPeriod, c.StartInterval = cmp.Or(c.StartPeriod, image.StartPeriod), cmp.Or(c.StartInterval, image.StartInterval)
+		c.Retries = cmp.Or(c.Retries, image.Retries)
 	}
 	if len(c.Test) == 0 || c.Test[0] == "NONE" {
 		return nil
 	}
-	c.Interval, c.Timeout = or(c.Interval, topology.Duration(checkInterval)), or(c.Timeout, topology.Duration(checkTimeout))
-	c.StartInterval, c.Retries = or(c.StartInterval, topology.Duration(checkStartInterval)), or(c.Retries, checkRetries)
+	c.Interval, c.Timeout = cmp.Or(c.Interval, topology.Duration(checkInterval)), cmp.Or(c.Timeout, topology.Duration(checkTimeout))
+	c.StartInterval, c.Retries = cmp.Or(c.StartInterval, topology.Duration(checkStartInterval)), cmp.Or(c.Retries, checkRetries)
 	return &c
 }
 
@@ -99,14 +100,6 @@ func (d *healthState) healthyWithin(spec *workload.HealthCheck) *topology.Durati
 		within = c.Deadline()
 	}
 	return &within
-}
-
-func or[T comparable](a, b T) T {
-	var zero T
-	if a != zero {
-		return a
-	}
-	return b
 }
 
 // due is when the next check is, after one at now of a run that began at began.
@@ -231,7 +224,7 @@ func (w *Runner) healthcheck(ctx context.Context, container podman.Container, c 
 	defer w.checks.Release(1)
 	f.HealthResult, f.err = w.opts.Podman.Healthcheck(ctx, container, c.Test, time.Duration(c.Timeout)+checkSlack)
 	if f.err == nil && !f.Passed && last {
-		reading, cancel := context.WithTimeout(ctx, autopsyTime)
+		reading, cancel := context.WithTimeout(ctx, exitReasonTime)
 		defer cancel()
 		f.log = w.lastLines(reading, container.ID)
 	}

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -186,4 +187,96 @@ func givenUp(why string, r workload.Restart, failures int) string {
 func (w *Runner) retry(u *unit, why string, delay time.Duration) {
 	u.retryAt = w.now + delay
 	w.signalOrExplain(u, workload.StateBackOff, workload.LifeRetry, u.later(why, delay))
+}
+
+// Completed are the ids of the plan's instances that ended well and are not started
+// again, sorted. They are Options.Completed of the next Runner: their containers may be
+// removed by then, which is no reason to do the same work twice.
+func (w *Runner) Completed() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.completed
+}
+
+func (w *Runner) updateCompleted() {
+	ids := slices.Clone(w.unclaimed)
+	for _, u := range w.order {
+		if u.completed() {
+			ids = append(ids, u.id)
+		}
+	}
+	slices.Sort(ids)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.completed = ids
+}
+
+// markCompleted has the plan's units that are among Options.Completed be so. One that has a
+// container is judged by that.
+func (w *Runner) markCompleted() {
+	w.unclaimed = slices.DeleteFunc(w.unclaimed, func(id string) bool {
+		u := w.units[id]
+		if u == nil || u.want == nil {
+			return !w.older
+		}
+		if u.box == nil {
+			u.verdict = verdictDone
+		}
+		return true
+	})
+}
+
+// completed reports whether a wanted unit ended well and is not started again.
+func (u *unit) completed() bool { return u.want != nil && u.verdict == verdictDone }
+
+// settled reports whether it is completed and somebody has removed its container: no
+// other one is made until a person wants that.
+func (u *unit) settled() bool { return u.box == nil && u.completed() && !u.restart }
+
+// keepCompleted keeps a settled unit as it is.
+func (w *Runner) keepCompleted(u *unit) {
+	u.fetched = true // nobody is to wait for an image that it does not need
+	if u.state != workload.StateStopped {
+		w.signal(u, workload.LifeDone, "it ended with exit code 0, and its container has been removed since")
+	}
+}
+
+// Unfinished are Podman's ids of the containers that go on when they may although their
+// restart policy is "no": piccolo has stopped them itself, or does. They are
+// Options.Unfinished of the next Runner, which would take them for done.
+func (w *Runner) Unfinished() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.unfinished
+}
+
+func (w *Runner) updateUnfinished() {
+	if w.seen {
+		w.unseen = slices.DeleteFunc(w.unseen, func(id string) bool {
+			return !slices.ContainsFunc(w.picture, func(c podman.Container) bool { return c.ID == id })
+		})
+	}
+	ids := slices.Clone(w.unseen)
+	for _, u := range w.order {
+		if u.want == nil || u.box == nil || u.want.Spec.Restart.Policy != workload.RestartNo {
+			continue
+		}
+		if u.ending == endingRest || !u.runs() && !u.box.StartedAt.IsZero() && !u.finished() {
+			ids = append(ids, u.box.ID)
+		}
+	}
+	slices.Sort(ids)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unfinished = ids
+}
+
+// resumeUnfinished has the unit go on whose container is one of Options.Unfinished.
+func (w *Runner) resumeUnfinished(u *unit) {
+	if i := slices.Index(w.unseen, u.box.ID); i >= 0 {
+		w.unseen = slices.Delete(w.unseen, i, i+1)
+		if !u.box.StartedAt.IsZero() {
+			u.ending = endingRest
+		}
+	}
 }

@@ -5,7 +5,6 @@ package runner
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"os/exec"
 	"slices"
 	"strings"
@@ -57,7 +56,7 @@ func (b *bench) start() (stop func()) {
 		*podman.Engine
 		*podman.HealthChecker
 	}{b.engine, podman.NewHealthChecker(podman.HealthOptions{Dir: b.t.TempDir(), Exec: b.engine.Exec})}
-	b.Runner, err = New(Options{Cluster: "home", Podman: containers, Logger: slog.New(slog.NewTextHandler(b.t.Output(), nil)), strict: func(err error) { b.t.Error(err) }})
+	b.Runner, err = New(testOptions(b.t, containers))
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -105,21 +104,15 @@ func (b *bench) test() {
 	web := realInstance("web", needs("db", workload.ConditionHealthy))
 	bad := realInstance("bad", func(i *workload.Instance) { i.Spec.Command = []string{"exit", "7"} })
 	plan := []workload.Instance{db, web, bad}
-	if err := b.Obey(plan); err != nil {
-		b.t.Fatal(err)
-	}
+	b.Obey(plan, false)
 	before := b.is("db", workload.StateHealthy, nil)
 	first := b.is("web", workload.StateRunning, nil)
 	b.is("bad", workload.StateBackOff, func(s workload.InstanceStatus) bool { return s.ExitCode == 7 && s.Failures >= 2 })
-	if err := b.Obey(plan[:2]); err != nil {
-		b.t.Fatal(err)
-	}
+	b.Obey(plan[:2], false)
 
 	stop() // a daemon that comes back restarts nothing
 	stop = b.start()
-	if err := b.Obey(plan[:2]); err != nil {
-		b.t.Fatal(err)
-	}
+	b.Obey(plan[:2], false)
 	after := b.is("db", workload.StateHealthy, nil)
 	if after.Container != before.Container || !after.StartedAt.Equal(*before.StartedAt) {
 		b.t.Errorf("db was %+v, is %+v", before, after)
@@ -140,9 +133,7 @@ func (b *bench) test() {
 	if !slices.Equal(b.Volumes(), []string{"piccolo-shop-data"}) {
 		b.t.Errorf("volumes %v", b.Volumes())
 	}
-	if err := b.Obey(nil); err != nil {
-		b.t.Fatal(err)
-	}
+	b.Obey(nil, false)
 	runtest.Eventually(b.t, "only the foreign one is left", func() string {
 		all, err := b.engine.List(b.t.Context())
 		networks, err2 := b.engine.Networks(b.t.Context())

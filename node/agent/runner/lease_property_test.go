@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -23,7 +24,7 @@ func TestExclusiveEnds(t *testing.T) {
 		var problem string
 		synctest.Test(t, func(t *testing.T) {
 			c := &cuts{rig: newRig(t)}
-			c.opts.Logger, c.opts.strict = nil, func(err error) { problem = err.Error() }
+			c.opts.Logger, c.opts.strict = slog.New(slog.DiscardHandler), func(err error) { problem = err.Error() }
 			c.opts.Kill = c.kill
 			c.engine.lives["motor"] = life{slow: time.Minute}
 			c.start()

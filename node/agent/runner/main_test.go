@@ -83,11 +83,17 @@ func run(t *testing.T, test func(r *rig)) {
 
 func newRig(t testing.TB) *rig {
 	r := &rig{t: t, engine: newEngine(), from: time.Now().Add(-time.Hour)}
-	r.opts = Options{
-		Cluster: "home", Podman: r.engine, Clock: testClock{r.from}, Kill: func(podman.Container) error { return nil },
+	r.opts = testOptions(t, r.engine)
+	r.opts.Clock, r.opts.Kill = testClock{r.from}, func(podman.Container) error { return nil }
+	return r
+}
+
+func testOptions(t testing.TB, engine Podman) Options {
+	return Options{
+		Cluster: "home", Podman: engine, Files: noFiles{}, Clock: MachineClock(), Now: time.Now, OnChange: func() {},
+		Drain: func(context.Context, workload.Instance) {}, Settle: func(context.Context) error { return nil },
 		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), strict: func(err error) { t.Error(err) },
 	}
-	return r
 }
 
 // start begins a daemon, with the picture that Podman gives at once.
@@ -139,12 +145,7 @@ func (e *engine) edit(f func()) {
 }
 
 // obey gives the node its plan.
-func (r *rig) obey(instances ...workload.Instance) {
-	r.t.Helper()
-	if err := r.Obey(instances); err != nil {
-		r.t.Fatal(err)
-	}
-}
+func (r *rig) obey(instances ...workload.Instance) { r.Obey(instances, false) }
 
 // after lets time pass.
 func (r *rig) after(d time.Duration) {
@@ -243,4 +244,20 @@ func (r *rig) sight() (out []string) {
 	})
 	slices.Sort(out)
 	return out
+}
+
+// noFiles is a node that has none.
+type noFiles struct{}
+
+func (noFiles) Provide(_ context.Context, i workload.Instance) error {
+	for kind, uses := range map[workload.FileKind][]workload.SecretUse{workload.KindSecret: i.Spec.Secrets, workload.KindConfig: i.Spec.Configs} {
+		for _, use := range uses {
+			return fmt.Errorf("%s %s is not on this node", kind, use.Name)
+		}
+	}
+	return nil
+}
+
+func (noFiles) Path(kind workload.FileKind, use workload.SecretUse) (string, error) {
+	return "", fmt.Errorf("%s %s is not on this node", kind, use.Name)
 }

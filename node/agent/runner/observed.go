@@ -107,6 +107,7 @@ func (w *Runner) survey() {
 				w.opts.Logger.Debug("volumes and networks not listed", "error", err)
 			} else {
 				w.surveyed(volumes, networks)
+				w.sweep(networks)
 			}
 			if w.surveyAgain {
 				w.surveyAgain = false
@@ -154,40 +155,53 @@ func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
 	}
 }
 
-// sweep removes the networks of an instance that is gone which no other one of
-// the plan uses. One that is not this cluster's stays: the instance had only joined
-// it.
-func (w *Runner) sweep(gone *unit) {
-	if gone.was == nil || !w.up {
-		return
-	}
-	unused := map[string]bool{}
-	for name, n := range usedNetworks(*gone.was) {
-		unused[workload.NetworkName(gone.was.App, name, n)] = true
-	}
+// networksInUse are the names of the networks of the plan's instances, and of those that are
+// being removed.
+func (w *Runner) networksInUse() map[string]bool {
+	out := map[string]bool{}
 	for _, u := range w.order {
 		if u.was == nil {
 			continue
 		}
-		for name, n := range usedNetworks(*u.was) {
-			delete(unused, workload.NetworkName(u.was.App, name, n))
+		for _, use := range u.was.Spec.Networks { // an external one too: it may be of an app that is gone
+			out[workload.NetworkName(u.was.App, use.Name, u.was.Networks[use.Name])] = true
 		}
 	}
+	return out
+}
+
+// leavesNetwork reports whether an instance that is gone may have had a network that no other
+// one uses.
+func (w *Runner) leavesNetwork(gone *unit) bool {
+	if gone.was == nil {
+		return true
+	}
+	used := w.networksInUse()
+	for name, n := range usedNetworks(*gone.was) {
+		if !used[workload.NetworkName(gone.was.App, name, n)] {
+			return true
+		}
+	}
+	return false
+}
+
+// sweep removes this cluster's networks that no instance uses, since another app may be given
+// their addresses. Podman keeps one that has a container.
+func (w *Runner) sweep(networks []podman.Network) {
+	if !w.planned || w.older {
+		return
+	}
+	used := w.networksInUse()
+	unused := slices.DeleteFunc(slices.Clone(networks), func(n podman.Network) bool {
+		return used[n.Name] || n.Labels[workload.LabelCluster] != w.opts.Cluster
+	})
 	if len(unused) == 0 {
 		return
 	}
 	w.operations.Go(func() {
 		ctx, cancel := context.WithTimeout(w.ctx, patience)
 		defer cancel()
-		networks, err := w.opts.Podman.Networks(ctx)
-		if err != nil {
-			w.opts.Logger.Debug("networks not listed", "error", err)
-			return
-		}
-		for _, n := range networks {
-			if !unused[n.Name] || n.Labels[workload.LabelCluster] != w.opts.Cluster {
-				continue
-			}
+		for _, n := range unused {
 			if err := w.opts.Podman.RemoveNetwork(ctx, n.Name); err != nil && !errors.Is(err, podman.ErrInUse) {
 				w.opts.Logger.Debug("network not removed", "network", n.Name, "error", err)
 			}

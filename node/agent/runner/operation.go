@@ -20,16 +20,16 @@ const (
 	opStart             = "start"
 	opStop              = "stop"
 	opRemove            = "remove"
-	opCollectExitReason = "autopsy"
+	opCollectExitReason = "exit reason"
 	opLearn             = "learn"
 )
 
 const (
 	// patience is what an operation may take beside what it waits for by its nature.
 	patience = 30 * time.Second
-	// autopsyTime bounds the reading of a failed container's last lines: its
+	// exitReasonTime bounds the reading of a failed container's last lines: its
 	// restart waits for them.
-	autopsyTime = 3 * time.Second
+	exitReasonTime = 3 * time.Second
 )
 
 // How many operations of a kind go on at a time on one board.
@@ -256,7 +256,7 @@ func (w *Runner) remove(u *unit) {
 // collectExitReason reads the last lines of a container that has ended, and judges it.
 func (w *Runner) collectExitReason(u *unit) {
 	id, run := u.box.ID, u.box.StartedAt
-	w.operation(u, opCollectExitReason, w.looks, autopsyTime, func(ctx context.Context) func() {
+	w.operation(u, opCollectExitReason, w.looks, exitReasonTime, func(ctx context.Context) func() {
 		lines := w.lastLines(ctx, id)
 		return func() {
 			if u.want != nil && u.box != nil && u.box.ID == id && u.box.StartedAt.Equal(run) && !u.runs() {
@@ -355,4 +355,26 @@ func (w *Runner) failed(u *unit, err error) {
 		u.judged, u.verdict = u.box.StartedAt, verdictRetry
 	}
 	w.retry(u, why, delay)
+}
+
+// syncStorage has what Podman has made written to the disk as soon as nothing is being made
+// any more. Podman leaves that to the kernel, which takes half a minute; a power cut
+// in that time leaves containers, networks and images half written.
+func (w *Runner) syncStorage() {
+	making := func(u *unit) bool { return u.busy == opMake || u.busy == opStart }
+	if !w.unsettled || w.settling || slices.ContainsFunc(w.order, making) {
+		return
+	}
+	w.unsettled, w.settling = false, true
+	w.operations.Go(func() {
+		ctx, cancel := context.WithTimeout(w.ctx, patience)
+		defer cancel()
+		err := w.opts.Settle(ctx)
+		w.post(w.ctx, func() {
+			w.settling = false
+			if err != nil {
+				w.opts.Logger.Warn("what Podman has made may not be whole after a power cut in the next seconds", "error", err)
+			}
+		})
+	})
 }

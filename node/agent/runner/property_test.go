@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -27,7 +28,7 @@ func TestEndsAsPlanned(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := &chaos{rig: newRig(t), foreign: map[string]string{}, left: map[string]int{}}
 			c.engine.late = late
-			c.opts.Logger, c.opts.strict = nil, func(err error) { problem = err.Error() }
+			c.opts.Logger, c.opts.strict = slog.New(slog.DiscardHandler), func(err error) { problem = err.Error() }
 			c.begin()
 			for _, n := range seed {
 				c.step(n)

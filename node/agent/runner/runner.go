@@ -19,45 +19,28 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// Containers is what piccolo does with containers.
-type Containers interface {
+// Podman is all that is needed of the engine on the node.
+type Podman interface {
 	Inspect(ctx context.Context, id string) (podman.Container, error)
 	Create(ctx context.Context, s podman.Spec) (string, error)
 	Start(ctx context.Context, id string) error
 	Stop(ctx context.Context, id string, grace time.Duration) error
 	Remove(ctx context.Context, id string, force, volumes bool) error
-}
 
-// Images is where a node's images come from.
-type Images interface {
 	Image(ctx context.Context, ref string) (podman.Image, error)
 	Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(line string)) (podman.Image, error)
-}
 
-// Places are what containers share and what outlives them.
-type Places interface {
 	EnsureNetwork(ctx context.Context, n podman.Network) (podman.Network, error)
 	Networks(ctx context.Context) ([]podman.Network, error)
 	RemoveNetwork(ctx context.Context, name string) error
 	EnsureVolume(ctx context.Context, v podman.Volume) (podman.Volume, error)
 	Volumes(ctx context.Context) ([]podman.Volume, error)
 	Displaced(ctx context.Context, ports []podman.Port, refused bool) (bool, error)
-}
 
-// Insight is how a container is, and what it said.
-type Insight interface {
 	Healthcheck(ctx context.Context, c podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error)
 	// WasHealthy reports whether a check of the container's present run has passed.
 	WasHealthy(c podman.Container) bool
 	Logs(ctx context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error
-}
-
-// Podman is all that is needed of the engine on the node.
-type Podman interface {
-	Containers
-	Images
-	Places
-	Insight
 }
 
 // Options of a Runner. All fields without a stated default are needed.
@@ -65,7 +48,7 @@ type Options struct {
 	// Cluster is the id of the cluster whose containers these are.
 	Cluster string
 	Podman  Podman
-	// Files of secrets and configs. Default: there are none.
+	// Files of secrets and configs.
 	Files Files
 	// Paths are the board's files that instances mount. Default: nothing is missing.
 	Paths *hostpath.Paths
@@ -73,7 +56,7 @@ type Options struct {
 	Silent time.Duration
 	// Unfinished and Completed are those of the Runner that ran before this one.
 	Unfinished, Completed []string
-	// Clock counts suspend. Default: the machine's.
+	// Clock counts suspend.
 	Clock Clock
 	// Guard ends exclusive containers when this process does not. Default: nobody
 	// does.
@@ -81,16 +64,14 @@ type Options struct {
 	// Kill ends a container's first process without Podman. Default: by the
 	// machine's own means; see killContainer.
 	Kill func(c podman.Container) error
-	// Drain returns when clients are led to others than an instance that is to go. Default: at
-	// once.
+	// Drain returns when clients are led to others than an instance that is to go.
 	Drain func(ctx context.Context, i workload.Instance)
-	// Settle writes to the disk what Podman has made. Default: the kernel does, in its
-	// own time.
+	// Settle writes to the disk what Podman has made.
 	Settle func(ctx context.Context) error
-	// Now is the clock that people read. Default time.Now.
+	// Now is the clock that people read.
 	Now func() time.Time
 	// OnChange is told that Statuses, Volumes or Networks have changed. It must not
-	// block. Default: nothing.
+	// block.
 	OnChange func()
 	Logger   *slog.Logger
 
@@ -147,7 +128,7 @@ type Runner struct {
 	// joined are Podman's names of changed networks that another app holds, by app/name.
 	joined    map[string]string
 	compareAt time.Duration
-	// unsettled: Podman has made something since settle began last; settling: it is
+	// unsettled: Podman has made something since syncStorage began last; settling: it is
 	// under way.
 	unsettled, settling bool
 	guarded             guarded
@@ -171,37 +152,13 @@ type inbox struct {
 	networks bool
 }
 
-// New checks the options.
+// New starts nothing. Without a cluster, containers that are not piccolo's would count as its own.
 func New(o Options) (*Runner, error) {
-	switch {
-	case o.Cluster == "":
+	if o.Cluster == "" {
 		return nil, errors.New("runner: Cluster is missing")
-	case o.Podman == nil:
-		return nil, errors.New("runner: Podman is missing")
-	}
-	if o.Files == nil {
-		o.Files = noFiles{}
-	}
-	if o.Clock == nil {
-		o.Clock = bootClock{}
 	}
 	if o.Kill == nil {
 		o.Kill = killContainer
-	}
-	if o.Drain == nil {
-		o.Drain = func(context.Context, workload.Instance) {}
-	}
-	if o.Settle == nil {
-		o.Settle = func(context.Context) error { return nil }
-	}
-	if o.Now == nil {
-		o.Now = time.Now
-	}
-	if o.OnChange == nil {
-		o.OnChange = func() {}
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &Runner{
 		opts: o, unseen: slices.Clone(o.Unfinished), unclaimed: slices.Clone(o.Completed), completed: o.Completed, units: map[string]*unit{}, imagesChecked: map[string]time.Duration{}, joined: map[string]string{}, news: make(chan func()), first: make(chan struct{}), wake: make(chan struct{}, 1),
@@ -210,20 +167,11 @@ func New(o Options) (*Runner, error) {
 	}, nil
 }
 
-// Obey makes the instances what the node is to run. An error leaves those before
-// in force. Until the first call nothing is touched.
-func (w *Runner) Obey(instances []workload.Instance) error { return w.obey(instances, false) }
-
-// ObeyOlder is Obey for a plan that is not the newest, which cannot be read: a
-// container of a slot that it does not have is left as it is.
-func (w *Runner) ObeyOlder(instances []workload.Instance) error { return w.obey(instances, true) }
-
-func (w *Runner) obey(instances []workload.Instance, older bool) error {
-	if err := Validate(instances); err != nil {
-		return err
-	}
+// Obey makes the instances, which Validate has found well, what the node is to run. Until the
+// first call nothing is touched. older: the newest plan cannot be read, and this one is not
+// it; a container of a slot that it does not have is left as it is.
+func (w *Runner) Obey(instances []workload.Instance, older bool) {
 	w.changed(func(in *inbox) { in.plan, in.planned, in.older = slices.Clone(instances), true, older })
-	return nil
 }
 
 // Validate refuses instances that cannot be obeyed.
@@ -383,6 +331,9 @@ func (w *Runner) read() {
 
 // plan takes in what is wanted.
 func (w *Runner) plan(instances []workload.Instance) {
+	if !w.planned && w.up {
+		defer w.survey()
+	}
 	w.planned = true
 	wanted := map[string]bool{}
 	for _, i := range instances {
@@ -439,4 +390,50 @@ func (w *Runner) publish() (changed bool) {
 	w.statuses = statuses
 	w.mu.Unlock()
 	return changed
+}
+
+// Rest keeps the instances of these ids from running by a person's word on the
+// machine itself, whatever the plan says; it replaces what an earlier call said.
+func (w *Runner) Rest(ids map[string]bool) { w.changed(func(in *inbox) { in.resting = &ids }) }
+
+// Restart stops the containers of these instances and starts them again, by a
+// person's word on the machine itself. What has failed is tried again at once. One
+// that is not to run is left as it is.
+func (w *Runner) Restart(ids []string) {
+	w.changed(func(in *inbox) { in.again = append(in.again, ids...) })
+}
+
+// readLocal takes in what was said on the machine itself.
+func (w *Runner) readLocal(in inbox) {
+	if in.resting != nil {
+		w.resting = *in.resting
+	}
+	for _, id := range in.again {
+		if u := w.units[id]; u != nil && u.want != nil && w.mayNotRun(u) == "" {
+			u.restart = true
+		}
+	}
+}
+
+// stoppedLocally reports whether a wanted unit is not to run by somebody's will.
+func (w *Runner) stoppedLocally(u *unit) bool { return u.want.Stopped || w.resting[u.id] }
+
+// resetBackoff lets a unit that somebody restarts start over.
+func (u *unit) resetBackoff() {
+	u.restart, u.retryAt, u.missing = false, 0, ""
+	u.exitHistory.forget()
+	if u.verdict != verdictNone {
+		u.verdict = verdictRetry
+	}
+}
+
+// restarted stops a container that is to be restarted, and reports whether it does.
+func (w *Runner) restarted(u *unit) bool {
+	if !u.restart || u.box.State == podman.StatePaused {
+		return false
+	}
+	u.stop()
+	w.setStopping(u, workload.RestartedLocally)
+	w.stop(u, endingRest, grace(u))
+	return true
 }

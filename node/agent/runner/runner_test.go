@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology"
 )
 
 func TestBrings(t *testing.T) {
@@ -40,6 +41,85 @@ func TestBrings(t *testing.T) {
 		if r.next != 0 {
 			t.Errorf("a timer is set without instances: %s", r.next)
 		}
+	})
+}
+
+// TestRemovedMeanwhile: an app that was removed while the daemon was off leaves no network,
+// whose addresses the next one may be given. One whose container went too leaves none either.
+func TestRemovedMeanwhile(t *testing.T) {
+	for name, alone := range map[string]bool{"with its container": false, "the network alone": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.engine.networks["lan"] = podman.Network{Name: "lan"} // somebody's own
+				front := func(i *workload.Instance) { i.Spec.Networks = []workload.NetworkUse{{Name: "front"}} }
+				r.obey(instance("web", front))
+				r.after(time.Second)
+				r.stop()
+				if alone {
+					r.engine.edit(func() { clear(r.engine.boxes) })
+				}
+				r.start()
+				r.after(time.Second)
+				r.obey()
+				r.after(time.Minute)
+				if _, stays := r.engine.networks["lan"]; !stays || len(r.engine.networks) != 1 || len(r.sight()) != 0 {
+					t.Errorf("left: %v, %v", r.engine.networks, r.sight())
+				}
+			})
+		})
+	}
+}
+
+// TestAddressesGoOn: what was removed just now may still end while the next app is given its
+// addresses, or those of its network. That one waits, and fails at nothing.
+func TestAddressesGoOn(t *testing.T) {
+	at := func(network, address string) func(*workload.Instance) {
+		return func(i *workload.Instance) {
+			i.Spec.StopGrace = topology.Duration(10 * time.Second)
+			i.Spec.Networks = []workload.NetworkUse{{Name: "net", IPv4Address: address}}
+			i.Networks = map[string]workload.Network{"net": {Name: network, Subnets: []string{"10.9.8.32/27"}}}
+		}
+	}
+	for name, next := range map[string]struct{ network, address, waits string }{
+		"address": {"first", "10.9.8.35", "address 10.9.8.35"},
+		"network": {"second", "10.9.8.34", "the addresses of network second"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.engine.lives["web"] = life{slow: 10 * time.Second}
+				r.engine.networks["left"] = podman.Network{ // by another cluster
+					Name: "left", Subnets: []podman.Subnet{{Subnet: "10.9.8.0/24"}}, Labels: map[string]string{workload.LabelCluster: "other"},
+				}
+				r.obey(instance("web", at("first", "10.9.8.35")))
+				r.after(time.Second)
+				r.want("web", workload.StateRunning, "")
+				r.obey(instance("next", at(next.network, next.address)))
+				r.after(time.Second)
+				r.want("next", workload.StatePending, "to end, which holds "+next.waits)
+				r.after(time.Minute)
+				if s := r.want("next", workload.StateRunning, ""); s.Failures != 0 || len(r.engine.networks) != 1 {
+					t.Errorf("%+v with %v", s, r.engine.networks)
+				}
+			})
+		})
+	}
+}
+
+// TestAddressesOfAnotherCluster: a container that was left from another cluster keeps its
+// network's addresses. The reason says how to have them back.
+func TestAddressesOfAnotherCluster(t *testing.T) {
+	run(t, func(r *rig) {
+		left := podman.Network{Name: "left", Subnets: []podman.Subnet{{Subnet: "10.9.8.0/24"}}, Labels: map[string]string{workload.LabelCluster: "other"}}
+		r.engine.networks["left"] = left
+		r.engine.edit(func() {
+			r.engine.put(podman.Spec{Name: "old", Image: "app", Networks: []podman.NetworkUse{{Name: "left"}}, Labels: left.Labels}, podman.StateExited)
+		})
+		r.obey(instance("web", func(i *workload.Instance) {
+			i.Spec.Networks = []workload.NetworkUse{{Name: "net"}}
+			i.Networks = map[string]workload.Network{"net": {Name: "mine", Subnets: []string{"10.9.8.32/27"}}}
+		}))
+		r.after(time.Second)
+		r.want("web", workload.StateBackOff, "`podman network rm -f left`")
 	})
 }
 
@@ -341,15 +421,11 @@ func TestBrokenContainer(t *testing.T) {
 	})
 }
 
-func TestObeyRefuses(t *testing.T) {
+func TestValidate(t *testing.T) {
 	t.Parallel()
-	w, err := New(Options{Cluster: "home", Podman: newEngine()})
-	if err != nil {
-		t.Fatal(err)
-	}
 	i := instance("web")
 	for _, bad := range [][]workload.Instance{{i, i}, {{ID: "x"}}} {
-		if w.Obey(bad) == nil {
+		if Validate(bad) == nil {
 			t.Errorf("%+v is obeyed", bad)
 		}
 	}

@@ -161,7 +161,7 @@ func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 	}
 	for kind, uses := range map[workload.FileKind][]workload.SecretUse{workload.KindSecret: i.Spec.Secrets, workload.KindConfig: i.Spec.Configs} {
 		for _, use := range uses {
-			path, err := files.Path(i, kind, use)
+			path, err := files.Path(kind, use)
 			if err != nil {
 				return nil, fmt.Errorf("mount %s %s: %w", kind, use.Name, err)
 			}

@@ -17,7 +17,7 @@ type fileStore struct{}
 
 func (fileStore) Provide(context.Context, workload.Instance) error { return nil }
 
-func (fileStore) Path(i workload.Instance, kind workload.FileKind, use workload.SecretUse) (string, error) {
+func (fileStore) Path(kind workload.FileKind, use workload.SecretUse) (string, error) {
 	return "/run/piccolo/" + string(kind) + "/" + use.Name + "-" + use.Version, nil
 }
 

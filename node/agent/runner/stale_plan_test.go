@@ -21,9 +21,7 @@ func TestOlderPlan(t *testing.T) {
 		r.stop()
 		r.start()
 		older := instance("web", env("V", "1"))
-		if err := r.ObeyOlder([]workload.Instance{db, older}); err != nil {
-			t.Fatal(err)
-		}
+		r.Obey([]workload.Instance{db, older}, true)
 		r.after(10 * time.Second)
 		r.want("db", workload.StateRunning, "")
 		if s := r.want("web", workload.StateRunning, ""); s.ID != older.ID {
@@ -52,9 +50,7 @@ func TestExclusiveWithoutAPlan(t *testing.T) {
 		r.stop()
 		r.engine.edit(func() { r.engine.begin(r.engine.find(motor.ID)) }) // a daemon that was killed
 		r.start()
-		if err := r.ObeyOlder(nil); err != nil {
-			t.Fatal(err)
-		}
+		r.Obey(nil, true)
 		r.after(15 * time.Second)
 		r.want("motor", workload.StateStopped, "it is left as it is")
 		r.want("web", workload.StateRunning, "it is left as it is")

@@ -59,7 +59,7 @@ type unit struct {
 	// busy names the operation that is under way, "" for none; cancel ends it.
 	busy   string
 	cancel context.CancelFunc
-	// learnAt is when its image is asked about next; see learns.
+	// learnAt is when its image is asked about next; see fetchHealthCheck.
 	learnAt time.Duration
 	// notBefore keeps the next operation from starting; pause is for operations that
 	// go wrong without being the instance's failure.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -150,10 +151,7 @@ func (a *Agent) Attach(ctx context.Context, h workload.Hello, notice func(worklo
 // Heartbeat sends a sign of life.
 func (a *Agent) Heartbeat(ctx context.Context, h workload.Heartbeat) (workload.HeartbeatReply, error) {
 	x, err := a.rpc.Heartbeat(ctx, piccolov1.FromHeartbeat(h))
-	if err != nil {
-		return workload.HeartbeatReply{}, fromStatus(err)
-	}
-	return x.Reply(), nil
+	return x.Reply(), fromStatus(err)
 }
 
 // Report sends what the node says of itself.
@@ -165,10 +163,7 @@ func (a *Agent) Report(ctx context.Context, r workload.Report) error {
 // History hands over what has happened on the node.
 func (a *Agent) History(ctx context.Context, h workload.History) (workload.HistoryReply, error) {
 	x, err := a.rpc.SendHistory(ctx, piccolov1.FromHistory(h))
-	if err != nil {
-		return workload.HistoryReply{}, fromStatus(err)
-	}
-	return x.Reply(), nil
+	return x.Reply(), fromStatus(err)
 }
 
 // Plan confirms what the node obeys and returns a newer plan, or nil.
@@ -185,29 +180,20 @@ func (a *Agent) Plan(ctx context.Context, node string, applied int64, applyError
 // with its version.
 func (a *Agent) File(ctx context.Context, node string, kind workload.FileKind, name string) (version string, content []byte, err error) {
 	x, err := a.rpc.FetchFile(ctx, &piccolov1.FetchFileRequest{NodeId: node, Kind: string(kind), Name: name})
-	if err != nil {
-		return "", nil, fromStatus(err)
-	}
-	return x.GetVersion(), x.GetContent(), nil
+	return x.GetVersion(), x.GetContent(), fromStatus(err)
 }
 
 // Plans fetches the newest plans of other nodes, each sealed to its node, but for
 // those that the node has, by their nodes' ids. more: there was no room for all.
 func (a *Agent) Plans(ctx context.Context, node string, have map[string]int64) (sealed [][]byte, more bool, err error) {
 	x, err := a.rpc.FetchPlans(ctx, &piccolov1.FetchPlansRequest{NodeId: node, Have: have})
-	if err != nil {
-		return nil, false, fromStatus(err)
-	}
-	return x.GetLetters(), x.GetMore(), nil
+	return x.GetLetters(), x.GetMore(), fromStatus(err)
 }
 
 // Renew gets a new certificate chain for the caller's own key.
 func (a *Agent) Renew(ctx context.Context, csr []byte) (certificate []byte, err error) {
 	x, err := a.rpc.RenewCertificate(ctx, &piccolov1.RenewRequest{Csr: csr})
-	if err != nil {
-		return nil, fromStatus(err)
-	}
-	return x.GetCertificate(), nil
+	return x.GetCertificate(), fromStatus(err)
 }
 
 // FetchBackup writes the backup that the node was asked to hold to w. That it
@@ -281,3 +267,125 @@ func fromStatus(err error) error {
 	}
 	return e
 }
+
+// The calls from here on, but for Stream, are those of one master to another. They
+// need the certificate of a master.
+
+// FollowPresence calls take with every node that is attached to the master at
+// the other end, and then with every change, until ctx or the connection ends.
+func (a *Agent) FollowPresence(ctx context.Context, take func(workload.Presence)) error {
+	stream, err := piccolov1.NewMasterServiceClient(a.conn).FollowPresence(ctx, &piccolov1.FollowPresenceRequest{})
+	if err != nil {
+		return fromStatus(err)
+	}
+	for {
+		x, err := stream.Recv()
+		if err != nil {
+			return fromStatus(err)
+		}
+		take(x.ToPresence())
+	}
+}
+
+// Inquire asks a node that is attached to the master at the other end.
+func (a *Agent) Inquire(ctx context.Context, q workload.Inquiry) (*workload.StatsAnswer, error) {
+	x, err := piccolov1.NewMasterServiceClient(a.conn).Inquire(ctx, &piccolov1.Inquiry{NodeId: q.Node, Stats: q.Stats})
+	return x.ToStatsAnswer(), fromStatus(err)
+}
+
+// FetchSecrets gives a new master what every master holds.
+func (a *Agent) FetchSecrets(ctx context.Context) (workload.Secrets, error) {
+	x, err := piccolov1.NewMasterServiceClient(a.conn).FetchSecrets(ctx, &piccolov1.FetchSecretsRequest{})
+	if err != nil {
+		return workload.Secrets{}, fromStatus(err)
+	}
+	return workload.Secrets{CAKey: x.GetCaKey(), StoreKey: x.GetStoreKey()}, nil
+}
+
+// TakeSeat asks for a place among the members of the store, for the caller's
+// peer port at this address, and returns the addresses of the others. Only the
+// leader can give it. lost: what the caller knew as a member is gone.
+func (a *Agent) TakeSeat(ctx context.Context, peerAddress string, lost bool) ([]string, error) {
+	x, err := piccolov1.NewMasterServiceClient(a.conn).TakeSeat(ctx, &piccolov1.TakeSeatRequest{PeerAddress: peerAddress, Lost: lost})
+	return x.GetPeerAddresses(), fromStatus(err)
+}
+
+// Stand tells the master at the other end how this one stands, and returns how
+// that one does.
+func (a *Agent) Stand(ctx context.Context, mine workload.Standing) (workload.Standing, error) {
+	x, err := piccolov1.NewMasterServiceClient(a.conn).Stand(ctx, piccolov1.FromStanding(mine))
+	return x.ToStanding(), fromStatus(err)
+}
+
+// Stream opens the stream that the master asked the node for. It lives until ctx
+// ends or the wire is closed.
+func (a *Agent) Stream(ctx context.Context, node string, id uint64) (workload.Wire, error) {
+	return opened(ctx, a.rpc.Stream, &piccolov1.StreamOpening{NodeId: node, Id: id})
+}
+
+// RelayStream opens a stream to a node that is attached to the master at the
+// other end. It lives until ctx ends or the wire is closed. What that master
+// refuses the first Receive tells.
+func (a *Agent) RelayStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
+	return opened(ctx, piccolov1.NewMasterServiceClient(a.conn).Stream, &piccolov1.StreamOpening{NodeId: node, Request: piccolov1.FromStreamRequest(r)})
+}
+
+type pieces = grpc.BidiStreamingClient[piccolov1.StreamPiece, piccolov1.StreamPiece]
+
+func opened(ctx context.Context, call func(context.Context, ...grpc.CallOption) (pieces, error), opening *piccolov1.StreamOpening) (workload.Wire, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	calls, err := call(ctx)
+	if err != nil {
+		cancel()
+		return nil, fromStatus(err)
+	}
+	if err := calls.Send(&piccolov1.StreamPiece{Opening: opening}); err != nil && !errors.Is(err, io.EOF) {
+		cancel()
+		return nil, fromStatus(err)
+	}
+	return &wire{calls: calls, cancel: cancel}, nil
+}
+
+// wire is the client's end of a call.
+type wire struct {
+	calls  pieces
+	cancel context.CancelFunc
+}
+
+func (w *wire) Send(p workload.Piece) error { return fromStatus(w.calls.Send(piccolov1.FromPiece(p))) }
+
+func (w *wire) Receive() (workload.Piece, error) {
+	p, err := w.calls.Recv()
+	if errors.Is(err, io.EOF) {
+		return workload.Piece{}, io.EOF
+	}
+	if err != nil {
+		return workload.Piece{}, fromStatus(err)
+	}
+	return p.ToPiece(), nil
+}
+
+func (w *wire) Close() error {
+	w.cancel()
+	return nil
+}
+
+// listened is a connection that knows when something came over it last.
+type listened struct {
+	net.Conn
+	began time.Time
+	after atomic.Int64 // nanoseconds since began
+}
+
+func listen(c net.Conn) *listened { return &listened{Conn: c, began: time.Now()} }
+
+func (l *listened) Read(p []byte) (int, error) {
+	n, err := l.Conn.Read(p)
+	if n > 0 {
+		l.after.Store(int64(time.Since(l.began)))
+	}
+	return n, err
+}
+
+// last is when something came; the beginning before that.
+func (l *listened) last() time.Time { return l.began.Add(time.Duration(l.after.Load())) }

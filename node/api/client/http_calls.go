@@ -2,6 +2,10 @@ package client
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -38,6 +42,13 @@ func (c *HTTP) Stale() *HTTP {
 	return &s
 }
 
+// Below is the same client for a cluster below that of the server, which passes the calls on to it.
+func (c *HTTP) Below(cluster string) *HTTP {
+	b := *c
+	b.base += "/clusters/" + url.PathEscape(cluster)
+	return &b
+}
+
 func get[T any](ctx context.Context, c *HTTP, path string) (a Answer[T], err error) {
 	if a.Stale = c.stale; c.stale {
 		sign := "?"
@@ -48,6 +59,20 @@ func get[T any](ctx context.Context, c *HTTP, path string) (a Answer[T], err err
 	}
 	a.AsOf, err = c.Do(ctx, http.MethodGet, path, nil, &a.Value)
 	return a, err
+}
+
+// valueOf is for an answer that only a master gives, and that is live.
+func valueOf[T any](a Answer[T], err error) (T, error) { return a.Value, err }
+
+// do makes a call that changes something, and returns its answer.
+func do[T any](ctx context.Context, c *HTTP, method, path string, in any) (out T, err error) {
+	_, err = c.Do(ctx, method, path, in, &out)
+	return out, err
+}
+
+func (c *HTTP) remove(ctx context.Context, path string) error {
+	_, err := c.Do(ctx, http.MethodDelete, path, nil, nil)
+	return err
 }
 
 func nodePath(ref string) string { return nodesPath + "/" + url.PathEscape(ref) }
@@ -73,35 +98,13 @@ func (c *HTTP) NodePlan(ctx context.Context, ref string) (Answer[workload.NodePl
 }
 
 // PatchNode changes what is set in patch, and returns the node as it is then.
-func (c *HTTP) PatchNode(ctx context.Context, ref string, patch api.NodePatch) (n topology.Node, err error) {
-	// What is absent stays, so what is nil must not be sent.
-	body := map[string]any{}
-	if patch.Name != nil {
-		body["name"] = *patch.Name
-	}
-	if patch.Labels != nil {
-		body["labels"] = patch.Labels
-	}
-	if patch.LogLevel != nil {
-		body["log_level"] = *patch.LogLevel
-	}
-	if patch.Role != nil {
-		body["role"] = *patch.Role
-	}
-	if patch.Status != nil {
-		body["status"] = *patch.Status
-	}
-	if patch.Supersedes != nil {
-		body["supersedes"] = *patch.Supersedes
-	}
-	_, err = c.Do(ctx, http.MethodPatch, nodePath(ref), body, &n)
-	return n, err
+func (c *HTTP) PatchNode(ctx context.Context, ref string, patch api.NodePatch) (topology.Node, error) {
+	return do[topology.Node](ctx, c, http.MethodPatch, nodePath(ref), patch)
 }
 
 // RemoveNode takes a node out of the cluster; a pending one is rejected.
-func (c *HTTP) RemoveNode(ctx context.Context, ref string) (n topology.Node, err error) {
-	_, err = c.Do(ctx, http.MethodDelete, nodePath(ref), nil, &n)
-	return n, err
+func (c *HTTP) RemoveNode(ctx context.Context, ref string) (topology.Node, error) {
+	return do[topology.Node](ctx, c, http.MethodDelete, nodePath(ref), nil)
 }
 
 // Containers lists those of one node by its id or name, or all for "". With
@@ -123,9 +126,8 @@ func (c *HTTP) Topology(ctx context.Context) (Answer[topology.ClusterTopology], 
 }
 
 // PutTopology replaces name and configuration of the cluster.
-func (c *HTTP) PutTopology(ctx context.Context, t topology.ClusterTopology) (out topology.ClusterTopology, err error) {
-	_, err = c.Do(ctx, http.MethodPut, "/api/v1/topology", t, &out)
-	return out, err
+func (c *HTTP) PutTopology(ctx context.Context, t topology.ClusterTopology) (topology.ClusterTopology, error) {
+	return do[topology.ClusterTopology](ctx, c, http.MethodPut, "/api/v1/topology", t)
 }
 
 // Events lists lines of the cluster's log, oldest first.
@@ -147,27 +149,23 @@ func (c *HTTP) Alerts(ctx context.Context) (Answer[[]workload.Alert], error) {
 
 // AcknowledgeAlert takes an alert away that tells of something that is over.
 func (c *HTTP) AcknowledgeAlert(ctx context.Context, id string) error {
-	_, err := c.Do(ctx, http.MethodDelete, alertsPath+"/"+url.PathEscape(id), nil, nil)
-	return err
+	return c.remove(ctx, alertsPath+"/"+url.PathEscape(id))
 }
 
 // Tokens lists the join tokens, without their secrets and hashes.
 func (c *HTTP) Tokens(ctx context.Context) ([]auth.JoinRecord, error) {
-	a, err := get[[]auth.JoinRecord](ctx, c, tokensPath)
-	return a.Value, err
+	return valueOf(get[[]auth.JoinRecord](ctx, c, tokensPath))
 }
 
 // CreateToken makes a join token. Its secret is in this answer and nowhere
 // else.
-func (c *HTTP) CreateToken(ctx context.Context, r api.TokenRequest) (t api.TokenCreated, err error) {
-	_, err = c.Do(ctx, http.MethodPost, tokensPath, r, &t)
-	return t, err
+func (c *HTTP) CreateToken(ctx context.Context, r api.TokenRequest) (api.TokenCreated, error) {
+	return do[api.TokenCreated](ctx, c, http.MethodPost, tokensPath, r)
 }
 
 // DeleteToken makes a join token worthless.
 func (c *HTTP) DeleteToken(ctx context.Context, id string) error {
-	_, err := c.Do(ctx, http.MethodDelete, tokensPath+"/"+url.PathEscape(id), nil, nil)
-	return err
+	return c.remove(ctx, tokensPath+"/"+url.PathEscape(id))
 }
 
 // leaveLimit is what a node may take to leave: its containers end first.
@@ -185,15 +183,13 @@ const recoveryPath = "/api/v1/self/recovery"
 
 // RecoveryOutlook says what Recover would do; only over the socket.
 func (c *HTTP) RecoveryOutlook(ctx context.Context) (api.RecoveryOutlook, error) {
-	a, err := get[api.RecoveryOutlook](ctx, c, recoveryPath)
-	return a.Value, err
+	return valueOf(get[api.RecoveryOutlook](ctx, c, recoveryPath))
 }
 
 // Recover has the answering master begin a new epoch; only over the socket. It
 // returns before that is done: the node's parts restart.
-func (c *HTTP) Recover(ctx context.Context) (out api.RecoveryOutlook, err error) {
-	_, err = c.Do(ctx, http.MethodPost, recoveryPath, nil, &out)
-	return out, err
+func (c *HTTP) Recover(ctx context.Context) (api.RecoveryOutlook, error) {
+	return do[api.RecoveryOutlook](ctx, c, http.MethodPost, recoveryPath, nil)
 }
 
 // Ready returns nil when the server is ready to serve, else why not. It asks
@@ -207,6 +203,354 @@ func (c *HTTP) Ready(ctx context.Context) error {
 
 // Metrics returns the server's figures in Prometheus' text format.
 func (c *HTTP) Metrics(ctx context.Context) ([]byte, error) {
-	a, err := get[[]byte](ctx, c, "/metrics")
-	return a.Value, err
+	return valueOf(get[[]byte](ctx, c, "/metrics"))
+}
+
+const (
+	appsPath      = "/api/v1/apps"
+	addressesPath = "/api/v1/addresses"
+)
+
+func appPath(name, rest string) string { return appsPath + "/" + url.PathEscape(name) + rest }
+
+// Apps lists the apps.
+func (c *HTTP) Apps(ctx context.Context) (Answer[[]workload.AppStatus], error) {
+	return get[[]workload.AppStatus](ctx, c, appsPath)
+}
+
+// App returns one app with its instances.
+func (c *HTTP) App(ctx context.Context, name string) (Answer[api.AppDetail], error) {
+	return get[api.AppDetail](ctx, c, appPath(name, ""))
+}
+
+// Instances lists the instances of one app, or of all for "".
+func (c *HTTP) Instances(ctx context.Context, app string) (Answer[[]workload.InstanceStatus], error) {
+	return get[[]workload.InstanceStatus](ctx, c, "/api/v1/instances?app="+url.QueryEscape(app))
+}
+
+// Volumes lists the named volumes of one app, or of all for "".
+func (c *HTTP) Volumes(ctx context.Context, app string) (Answer[[]workload.KeptVolume], error) {
+	return get[[]workload.KeptVolume](ctx, c, "/api/v1/volumes?app="+url.QueryEscape(app))
+}
+
+// Network describes the cluster's own network.
+func (c *HTTP) Network(ctx context.Context) (Answer[api.Network], error) {
+	return get[api.Network](ctx, c, "/api/v1/network")
+}
+
+// NetworkLinks has the answering node try its links to the others.
+func (c *HTTP) NetworkLinks(ctx context.Context) (Answer[[]api.NetworkLink], error) {
+	return get[[]api.NetworkLink](ctx, c, "/api/v1/network/links")
+}
+
+// Addresses lists those by which people reach the cluster.
+func (c *HTTP) Addresses(ctx context.Context) (Answer[[]workload.ClusterAddress], error) {
+	return get[[]workload.ClusterAddress](ctx, c, addressesPath)
+}
+
+// AddAddress gives the cluster an address that is free.
+func (c *HTTP) AddAddress(ctx context.Context, address string) error {
+	_, err := c.Do(ctx, http.MethodPut, addressesPath+"/"+url.PathEscape(address), nil, nil)
+	return err
+}
+
+// RemoveAddress takes an address from the cluster.
+func (c *HTTP) RemoveAddress(ctx context.Context, address string) error {
+	return c.remove(ctx, addressesPath+"/"+url.PathEscape(address))
+}
+
+// Revisions lists the kept revisions of an app, the newest first.
+func (c *HTTP) Revisions(ctx context.Context, name string) (Answer[[]workload.App], error) {
+	return get[[]workload.App](ctx, c, appPath(name, "/revisions"))
+}
+
+// Deploy makes app the wanted revision of its name, or tells what that would do,
+// then after the files in changes, such as "config NAME", were given another content.
+func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, changes ...string) (api.Deployment, error) {
+	path := appPath(app.Name, "")
+	if dryRun {
+		path += "?" + url.Values{"dry_run": {"true"}, "changes": changes}.Encode()
+	}
+	return do[api.Deployment](ctx, c, http.MethodPut, path, app)
+}
+
+// RollBack makes an older revision the wanted one; 0 is the one before.
+func (c *HTTP) RollBack(ctx context.Context, name string, revision int) (api.Deployment, error) {
+	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/rollback"), map[string]int{"revision": revision})
+}
+
+// Scale changes how many instances services have.
+func (c *HTTP) Scale(ctx context.Context, name string, replicas map[string]int) (api.Deployment, error) {
+	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/scale"), replicas)
+}
+
+// RestartApp recreates the containers of services; no names are all.
+func (c *HTTP) RestartApp(ctx context.Context, name string, services []string) (api.Deployment, error) {
+	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/restart"), map[string][]string{"services": services})
+}
+
+// StopApp stops all containers of an app and keeps them.
+func (c *HTTP) StopApp(ctx context.Context, name string) (api.Deployment, error) {
+	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/stop"), struct{}{})
+}
+
+// StartApp starts an app that was stopped.
+func (c *HTTP) StartApp(ctx context.Context, name string) (api.Deployment, error) {
+	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/start"), struct{}{})
+}
+
+// StartEmpty starts an app without what it had on nodes that were removed.
+func (c *HTTP) StartEmpty(ctx context.Context, name string) (api.Deployment, error) {
+	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/start?empty=true"), struct{}{})
+}
+
+// RemoveApp takes an app away. Its volumes stay.
+func (c *HTTP) RemoveApp(ctx context.Context, name string) error {
+	return c.remove(ctx, appPath(name, ""))
+}
+
+func filesPath(kind workload.FileKind) string { return "/api/v1/" + string(kind) + "s" }
+
+func filePath(kind workload.FileKind, name string) string {
+	return filesPath(kind) + "/" + url.PathEscape(name)
+}
+
+// Files lists the secrets or the configs, without what is in them.
+func (c *HTTP) Files(ctx context.Context, kind workload.FileKind) ([]workload.File, error) {
+	return valueOf(get[[]workload.File](ctx, c, filesPath(kind)))
+}
+
+// Config returns a config with its content.
+func (c *HTTP) Config(ctx context.Context, name string) (workload.File, error) {
+	return valueOf(get[workload.File](ctx, c, filePath(workload.KindConfig, name)))
+}
+
+// PutFile keeps a secret or a config.
+func (c *HTTP) PutFile(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
+	return do[api.FileChanged](ctx, c, http.MethodPut, filePath(kind, name), in)
+}
+
+// TryFile tells whether PutFile would change anything, and has nothing done.
+func (c *HTTP) TryFile(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
+	return do[api.FileChanged](ctx, c, http.MethodPut, filePath(kind, name)+"?dry_run=true", in)
+}
+
+// RemoveFile forgets a secret or a config.
+func (c *HTTP) RemoveFile(ctx context.Context, kind workload.FileKind, name string) error {
+	return c.remove(ctx, filePath(kind, name))
+}
+
+const (
+	imagesPath = "/api/v1/images"
+	blobsPath  = "/api/v1/blobs/"
+)
+
+// Images lists the images in the cluster; for a ref, what that name means now.
+func (c *HTTP) Images(ctx context.Context, ref string) ([]api.ImageStatus, error) {
+	return valueOf(get[[]api.ImageStatus](ctx, c, imagesPath+"?ref="+url.QueryEscape(ref)))
+}
+
+// Image returns one by its id. With here only the master that answers says whether
+// it has all of it, else all do.
+func (c *HTTP) Image(ctx context.Context, id string, here bool) (api.ImageStatus, error) {
+	return valueOf(get[api.ImageStatus](ctx, c, imagesPath+"/"+url.PathEscape(id)+"?here="+strconv.FormatBool(here)))
+}
+
+// PutImage gives an image its name once all its blobs are uploaded.
+func (c *HTTP) PutImage(ctx context.Context, ref, digest string) (api.ImageStatus, error) {
+	return do[api.ImageStatus](ctx, c, http.MethodPut, imagesPath, api.ImageRequest{Ref: ref, Digest: digest})
+}
+
+// RemoveImage forgets an image.
+func (c *HTTP) RemoveImage(ctx context.Context, id string) error {
+	return c.remove(ctx, imagesPath+"/"+url.PathEscape(id))
+}
+
+// PruneImages forgets all images that no kept revision of an app uses.
+func (c *HTTP) PruneImages(ctx context.Context) ([]api.ImageStatus, error) {
+	return do[[]api.ImageStatus](ctx, c, http.MethodPost, imagesPath+"/prune", nil)
+}
+
+// BlobUpload tells how much of a blob the server has.
+func (c *HTTP) BlobUpload(ctx context.Context, digest string) (api.BlobUpload, error) {
+	return valueOf(get[api.BlobUpload](ctx, c, blobsPath+digest+"/upload"))
+}
+
+// BlobSources asks a master whom this node is to fetch a blob from.
+func (c *HTTP) BlobSources(ctx context.Context, digest string, r api.BlobSourcesRequest) (api.BlobSources, error) {
+	return do[api.BlobSources](ctx, c, http.MethodPost, blobsPath+digest+"/sources", r)
+}
+
+// Blob opens a blob at an offset and tells its whole size. An offset at its end or
+// past it is a conflict. What is read ends with an error when nothing comes for a
+// while.
+func (c *HTTP) Blob(ctx context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	head := http.Header{"Accept": {"application/octet-stream"}}
+	if offset > 0 {
+		head.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+	}
+	res, _, err := c.send(ctx, http.MethodGet, blobsPath+digest, nil, head)
+	if err != nil {
+		cancel(nil)
+		return nil, 0, err
+	}
+	size, ok := wholeSize(res, offset)
+	if !ok {
+		cancel(nil)
+		return nil, 0, errors.Join(c.notPiccolo(fmt.Errorf("it answered %s for a part of a blob", res.Status)), res.Body.Close())
+	}
+	silent := &api.Error{Kind: api.KindUnavailable, Message: "fetch a blob from " + c.name + ": nothing more came for " + c.opts.Silence.String()}
+	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
+	return &blobBody{alive: alive{r: res.Body, timer: timer, silence: c.opts.Silence}, ctx: ctx, cancel: cancel, close: res.Body.Close}, size, nil
+}
+
+func wholeSize(res *http.Response, offset int64) (int64, bool) {
+	if offset == 0 {
+		return res.ContentLength, res.StatusCode == http.StatusOK && res.ContentLength >= 0
+	}
+	var from, to, size int64
+	_, err := fmt.Sscanf(res.Header.Get("Content-Range"), "bytes %d-%d/%d", &from, &to, &size)
+	return size, err == nil && res.StatusCode == http.StatusPartialContent && from == offset && to == size-1
+}
+
+type blobBody struct {
+	alive
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	close  func() error
+}
+
+func (b *blobBody) Read(p []byte) (int, error) {
+	n, err := b.alive.Read(p)
+	if err != nil && !errors.Is(err, io.EOF) && context.Cause(b.ctx) != nil {
+		err = context.Cause(b.ctx)
+	}
+	return n, err
+}
+
+func (b *blobBody) Close() error {
+	b.timer.Stop()
+	b.cancel(nil)
+	return b.close()
+}
+
+// WriteBlob sends what comes of a blob from offset on; size is that of the whole.
+// It ends with an error when the server takes nothing for a while.
+func (c *HTTP) WriteBlob(ctx context.Context, digest string, offset, size int64, body io.Reader) (u api.BlobUpload, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silent := &api.Error{Kind: api.KindUnavailable, Message: "send a blob to " + c.name + ": nothing more was taken for " + c.opts.Silence.String(), Hint: "try again: what has come is kept"}
+	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
+	defer timer.Stop()
+	patient := c.patient(c.opts.Silence)
+	defer patient.Close()
+	path := fmt.Sprintf("%s%s?offset=%d&size=%d", blobsPath, digest, offset, size)
+	sent := io.NopCloser(&alive{r: body, timer: timer, silence: c.opts.Silence})
+	r, err := c.request(ctx, http.MethodPatch, path, sent, http.Header{"Content-Type": {"application/octet-stream"}})
+	if err != nil {
+		return u, err
+	}
+	r.ContentLength = size - offset
+	if r.ContentLength == 0 {
+		r.Body = http.NoBody
+	}
+	res, _, err := patient.exchange(r)
+	if err != nil {
+		if errors.Is(context.Cause(ctx), silent) {
+			return u, silent
+		}
+		return u, err
+	}
+	defer res.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(res.Body, maxProblem))
+	if err == nil {
+		err = json.Unmarshal(text, &u)
+	}
+	if err != nil {
+		return u, c.notPiccolo(fmt.Errorf("its answer cannot be read: %w", err))
+	}
+	return u, nil
+}
+
+const (
+	backupsPath = "/api/v1/backups"
+	// snapshotPatience is how long a master may take until a backup begins to
+	// come: it writes and verifies a snapshot before.
+	snapshotPatience = 2 * time.Minute
+)
+
+// Backups lists the copies of the cluster's data.
+func (c *HTTP) Backups(ctx context.Context) (Answer[workload.Backups], error) {
+	return get[workload.Backups](ctx, c, backupsPath)
+}
+
+// SaveBackup makes a backup and streams it to w. That it came as a whole is for
+// backup.Check to tell.
+func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
+	patient := c.patient(snapshotPatience)
+	defer patient.Close()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	res, _, err := patient.send(ctx, http.MethodPost, backupsPath, nil, http.Header{"Accept": {"application/octet-stream"}})
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	silent := &api.Error{Kind: api.KindUnavailable, Message: "fetch the backup from " + c.name + ": nothing more came for " + c.opts.Silence.String(), Hint: "try again"}
+	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
+	defer timer.Stop()
+	own := &ownWriter{w: w}
+	_, err = io.Copy(own, &alive{r: res.Body, timer: timer, silence: c.opts.Silence})
+	switch {
+	case err == nil, own.err != nil:
+		return own.err
+	case errors.Is(context.Cause(ctx), silent):
+		return silent
+	}
+	return c.explain(ctx, err)
+}
+
+// patient is c with more time until an answer begins, and connections of its own.
+func (c *HTTP) patient(limit time.Duration) *HTTP {
+	patient := *c
+	patient.transport = c.transport.Clone()
+	patient.transport.ResponseHeaderTimeout = limit
+	patient.http = &http.Client{Transport: patient.transport, CheckRedirect: c.http.CheckRedirect}
+	return &patient
+}
+
+// ownWriter tells an error of the writer from one of the connection.
+type ownWriter struct {
+	w   io.Writer
+	err error
+}
+
+func (o *ownWriter) Write(b []byte) (int, error) {
+	n, err := o.w.Write(b)
+	o.err = errors.Join(o.err, err)
+	return n, err
+}
+
+// SetRecoveryKey names the public half of the recovery key.
+func (c *HTTP) SetRecoveryKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
+	return do[workload.RecoveryKey](ctx, c, http.MethodPut, backupsPath+"/key", api.RecoveryKeyRequest{Recipient: recipient, Replace: replace})
+}
+
+const adminsPath = "/api/v1/admins"
+
+// AdminTokens lists the administrators' tokens, without their secrets.
+func (c *HTTP) AdminTokens(ctx context.Context) ([]api.AdminToken, error) {
+	return valueOf(get[[]api.AdminToken](ctx, c, adminsPath))
+}
+
+// CreateAdminToken makes an administrator's token. Its secret is in this answer
+// and nowhere else.
+func (c *HTTP) CreateAdminToken(ctx context.Context, r api.AdminTokenRequest) (api.AdminTokenCreated, error) {
+	return do[api.AdminTokenCreated](ctx, c, http.MethodPost, adminsPath, r)
+}
+
+// DeleteAdminToken makes an administrator's token worthless.
+func (c *HTTP) DeleteAdminToken(ctx context.Context, id string) error {
+	return c.remove(ctx, adminsPath+"/"+url.PathEscape(id))
 }

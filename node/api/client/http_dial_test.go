@@ -63,7 +63,7 @@ func TestWhenAnotherMasterIsAsked(t *testing.T) {
 	t.Cleanup(func() { frozen.Close() })
 	good := s.Addr().String()
 	demoted := httptest.NewUnstartedServer(http.NotFoundHandler()) // a sub has that port open for blobs
-	demoted.TLS = pki.ServerTLS(c.Sub, c.Clock, nil)
+	demoted.TLS = pki.ServerTLS(c.Sub, c.Clock)
 	demoted.StartTLS()
 	t.Cleanup(demoted.Close)
 	for name, x := range map[string]struct {

@@ -253,7 +253,7 @@ func problem(w http.ResponseWriter, kind api.Kind) {
 	_ = json.NewEncoder(w).Encode(p)
 }
 
-func TestOnlyGetsAreRepeated(t *testing.T) {
+func TestRepeats(t *testing.T) {
 	for name, x := range map[string]struct {
 		fail         func(http.ResponseWriter)
 		get, put     int32
@@ -262,6 +262,7 @@ func TestOnlyGetsAreRepeated(t *testing.T) {
 	}{
 		"busy":     {func(w http.ResponseWriter) { problem(w, api.KindUnavailable) }, 3, 1, api.KindUnavailable, true},
 		"too many": {func(w http.ResponseWriter) { w.Header().Set("Retry-After", "1"); problem(w, api.KindTooMany) }, 3, 1, api.KindTooMany, true},
+		"unbegun":  {func(w http.ResponseWriter) { w.Header().Set("Retry-After", "1"); problem(w, api.KindUnavailable) }, 3, 3, api.KindUnavailable, true},
 		"broken":   {func(http.ResponseWriter) { panic(http.ErrAbortHandler) }, 3, 1, api.KindUnavailable, true},
 		"denied":   {func(w http.ResponseWriter) { problem(w, api.KindDenied) }, 1, 1, api.KindDenied, false},
 	} {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"piccolo.io/piccolo/node/api"
 )
 
 // What the feed tells about. The list is closed.
@@ -29,7 +31,7 @@ const (
 
 // Kinds lists every kind in the order in which a snapshot tells them.
 func Kinds() []string {
-	return []string{KindTopology, KindNode, KindContainer, KindApp, KindInstance, KindAlert, KindEvent}
+	return api.WatchKinds()
 }
 
 // ValidKind reports whether kind is in the list.

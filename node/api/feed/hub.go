@@ -173,15 +173,11 @@ func (h *Hub) Log(event any) error {
 	return nil
 }
 
-// Events returns the newest lines of the log, oldest first: at most limit, or
-// all that are kept for 0.
-func (h *Hub) Events(limit int) []json.RawMessage {
+// Events returns the lines of the log, oldest first.
+func (h *Hub) Events() []json.RawMessage {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	lines := h.log.last(h.log.len())
-	if limit > 0 && limit < len(lines) {
-		lines = lines[len(lines)-limit:]
-	}
 	out := make([]json.RawMessage, len(lines))
 	for i, c := range lines {
 		out[i] = c.Object
@@ -314,4 +310,74 @@ func (h *Hub) missed(kinds []string, lastID string) []Change {
 		}
 	}
 	return append(out, synced)
+}
+
+// Subscription is one reader of a Hub. It is for one goroutine.
+type Subscription struct {
+	hub     *Hub
+	kinds   []string
+	backlog []Change
+	queue   chan Change
+	stop    func() bool
+	// err is written once, before queue is closed.
+	err error
+}
+
+// Backlog returns, once, what comes before the first change of Changes:
+// either a reset and a snapshot or what was missed, and then synced.
+func (s *Subscription) Backlog() []Change {
+	b := s.backlog
+	s.backlog = nil
+	return b
+}
+
+// Changes gives every change after the backlog. When it is closed, Err says
+// why.
+func (s *Subscription) Changes() <-chan Change { return s.queue }
+
+// Err is valid once Changes is closed: ErrSlow, ErrClosed, or the cause of
+// the end of the context.
+func (s *Subscription) Err() error { return s.err }
+
+// Close ends the subscription. It may be called more than once.
+func (s *Subscription) Close() {
+	s.stop()
+	s.end(context.Canceled)
+}
+
+func (s *Subscription) end(reason error) {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	s.hub.cut(s, reason)
+}
+
+// ring keeps the newest n values. Its memory grows with what is in it, up to
+// n.
+type ring[T any] struct {
+	n     int
+	items []T
+	// next is where the next value goes once items is full.
+	next int
+}
+
+func newRing[T any](n int) ring[T] { return ring[T]{n: n} }
+
+func (r *ring[T]) len() int { return len(r.items) }
+
+func (r *ring[T]) push(v T) {
+	if len(r.items) < r.n {
+		r.items = append(r.items, v)
+		return
+	}
+	r.items[r.next] = v
+	r.next = (r.next + 1) % r.n
+}
+
+// last returns a copy of the newest k values, oldest first; k is at most len.
+func (r *ring[T]) last(k int) []T {
+	out := make([]T, 0, k+1)
+	for i := len(r.items) - k; i < len(r.items); i++ {
+		out = append(out, r.items[(r.next+i)%len(r.items)])
+	}
+	return out
 }

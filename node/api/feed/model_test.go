@@ -161,8 +161,8 @@ func TestReaderEndsWithTheStateOfTheHub(t *testing.T) {
 		if d := cmp.Diff(tail(events, keptEvents), tail(r.events, keptEvents)); d != "" {
 			rt.Fatalf("events: -hub +reader\n%s", d)
 		}
-		if got := h.Events(2); len(got) > 2 || len(got) != min(2, len(m.events)) {
-			rt.Fatalf("Events(2) gives %d", len(got))
+		if got := h.Events(); len(got) != min(keptEvents, len(m.events)) {
+			rt.Fatalf("Events gives %d", len(got))
 		}
 	})
 }

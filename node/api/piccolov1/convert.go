@@ -1,6 +1,7 @@
 package piccolov1
 
 import (
+	"encoding/json"
 	"fmt"
 	"math"
 	"strconv"
@@ -365,3 +366,322 @@ func toTimePtr(x *timestamppb.Timestamp) *time.Time {
 	}
 	return &t
 }
+
+// FromPlan writes p; a plan without revision is absent on the wire.
+func FromPlan(p workload.Plan) *Plan {
+	if p.Revision == 0 {
+		return nil
+	}
+	x := &Plan{Node: p.Node, Revision: p.Revision, Name: p.Name, Labels: p.Labels,
+		HeartbeatInterval: durationpb.New(time.Duration(p.HeartbeatInterval)), LogLevel: p.LogLevel, Role: string(p.Role), Supersedes: p.Supersedes}
+	for _, i := range p.Instances {
+		b, err := json.Marshal(i)
+		if err != nil {
+			panic(err) // a struct of plain values
+		}
+		x.Instances = append(x.Instances, b)
+	}
+	if p.Network != nil {
+		b, err := json.Marshal(p.Network)
+		if err != nil {
+			panic(err) // a struct of plain values
+		}
+		x.Network = b
+	}
+	return x
+}
+
+// ToPlan reads a plan; an absent one has revision 0. An instance that cannot be
+// read is an error: obeying the rest would stop its container.
+func (x *Plan) ToPlan() (workload.Plan, error) {
+	if x == nil {
+		return workload.Plan{}, nil
+	}
+	p := workload.Plan{Node: x.GetNode(), Revision: x.GetRevision(), Name: x.GetName(), Labels: x.GetLabels(),
+		HeartbeatInterval: topology.Duration(x.GetHeartbeatInterval().AsDuration()), LogLevel: x.GetLogLevel(), Role: topology.Role(x.GetRole()), Supersedes: x.GetSupersedes()}
+	for n, b := range x.GetInstances() {
+		var i workload.Instance
+		if err := json.Unmarshal(b, &i); err != nil {
+			return p, fmt.Errorf("plan %d: instance %d: %w: %w", p.Revision, n, topology.ErrInvalid, err)
+		}
+		p.Instances = append(p.Instances, i)
+	}
+	if b := x.GetNetwork(); len(b) > 0 {
+		if err := json.Unmarshal(b, &p.Network); err != nil {
+			return p, fmt.Errorf("plan %d: network: %w: %w", p.Revision, topology.ErrInvalid, err)
+		}
+	}
+	return p, nil
+}
+
+func fromInstance(s workload.InstanceStatus) *InstanceStatus {
+	return &InstanceStatus{
+		Id: s.ID, App: s.App, Service: s.Service, Slot: s.Slot, Revision: int64(s.Revision), Image: s.Image, State: string(s.State),
+		Reason: s.Reason, Since: fromTime(s.Since), Container: s.Container, StartedAt: fromTimePtr(s.StartedAt),
+		ExitCode: int32(s.ExitCode), Restarts: count(s.Restarts), Failures: count(s.Failures), Log: s.Log,
+		Halted: s.Halted, StopMark: s.StopMark, HealthyWithin: fromDurationPtr(s.HealthyWithin), Completed: s.Completed,
+	}
+}
+
+func (x *InstanceStatus) status() workload.InstanceStatus {
+	return workload.InstanceStatus{
+		ID: x.GetId(), App: x.GetApp(), Service: x.GetService(), Slot: x.GetSlot(), Revision: int(x.GetRevision()), Image: x.GetImage(),
+		State: workload.InstanceState(x.GetState()), Reason: x.GetReason(), Since: toTime(x.GetSince()), Container: x.GetContainer(),
+		StartedAt: toTimePtr(x.GetStartedAt()), ExitCode: int(x.GetExitCode()), Restarts: int(x.GetRestarts()),
+		Failures: int(x.GetFailures()), Log: x.GetLog(), Halted: x.GetHalted(), StopMark: x.GetStopMark(),
+		HealthyWithin: toDurationPtr(x.GetHealthyWithin()), Completed: x.GetCompleted(),
+	}
+}
+
+func fromDurationPtr(d *topology.Duration) *durationpb.Duration {
+	if d == nil {
+		return nil
+	}
+	return durationpb.New(time.Duration(*d))
+}
+
+func toDurationPtr(x *durationpb.Duration) *topology.Duration {
+	if x == nil {
+		return nil
+	}
+	d := topology.Duration(x.AsDuration())
+	return &d
+}
+
+// FromHeartbeat writes h.
+func FromHeartbeat(h workload.Heartbeat) *HeartbeatRequest {
+	u := h.Usage
+	return &HeartbeatRequest{NodeId: h.Node, Sequence: h.Sequence, AppliedRevision: h.AppliedRevision, ApplyError: h.ApplyError, Held: fromHeld(h.Held),
+		Usage: &Usage{At: fromTime(u.At), CpuPercent: u.CPUPercent, Load1: u.Load1, MemoryUsed: count(u.MemoryUsed),
+			MemoryAvailable: count(u.MemoryAvailable), DiskUsedPercent: u.DiskUsedPercent, Temperature: u.Temperature,
+			NetworkReceived: u.NetworkReceived, NetworkSent: u.NetworkSent, DeviceWritten: u.DeviceWritten,
+			FlashMbPerDay: u.FlashMBPerDay, UptimeSeconds: u.UptimeSeconds, MemoryOverhead: count(u.MemoryOverhead)}}
+}
+
+// Heartbeat reads the request.
+func (x *HeartbeatRequest) Heartbeat() workload.Heartbeat {
+	u := x.GetUsage()
+	usage := topology.Usage{At: toTime(u.GetAt()), CPUPercent: u.GetCpuPercent(), Load1: u.GetLoad1(),
+		MemoryUsed: int(u.GetMemoryUsed()), MemoryAvailable: int(u.GetMemoryAvailable()), DiskUsedPercent: u.GetDiskUsedPercent(),
+		NetworkReceived: u.GetNetworkReceived(), NetworkSent: u.GetNetworkSent(), DeviceWritten: u.GetDeviceWritten(),
+		FlashMBPerDay: u.GetFlashMbPerDay(), UptimeSeconds: u.GetUptimeSeconds(), MemoryOverhead: int(u.GetMemoryOverhead())}
+	if u != nil && u.Temperature != nil {
+		usage.Temperature = u.Temperature
+	}
+	return workload.Heartbeat{Node: x.GetNodeId(), Sequence: x.GetSequence(), Usage: usage,
+		AppliedRevision: x.GetAppliedRevision(), ApplyError: x.GetApplyError(), Held: x.GetHeld().toHeld()}
+}
+
+// FromHeartbeatReply writes r.
+func FromHeartbeatReply(r workload.HeartbeatReply) *HeartbeatResponse {
+	return &HeartbeatResponse{PlanRevision: r.PlanRevision, MasterTime: fromTime(r.MasterTime), Lease: durationpb.New(r.Lease), History: FromHistoryReply(r.History), NewestPlan: r.NewestPlan}
+}
+
+// Reply reads the answer to a heartbeat.
+func (x *HeartbeatResponse) Reply() workload.HeartbeatReply {
+	return workload.HeartbeatReply{PlanRevision: x.GetPlanRevision(), MasterTime: toTime(x.GetMasterTime()), Lease: x.GetLease().AsDuration(), History: x.GetHistory().Reply(), NewestPlan: x.GetNewestPlan()}
+}
+
+// FromHistory writes h.
+func FromHistory(h workload.History) *HistoryRequest {
+	x := &HistoryRequest{NodeId: h.Node, Log: h.Log, Live: h.Live}
+	for _, e := range h.Entries {
+		p := &Past{
+			Sequence: e.Sequence, Boot: e.Boot, Up: durationpb.New(e.Up), At: fromTime(e.At), Trusted: e.Trusted,
+			Kind: e.Kind, Severity: e.Severity, Topic: e.Topic, Message: e.Message, Data: e.Data,
+		}
+		if g := e.Gap; g != nil {
+			p.Gap = &Gap{From: g.From, To: g.To, Count: g.Count, Why: g.Why}
+		}
+		x.Entries = append(x.Entries, p)
+	}
+	return x
+}
+
+// History reads the request.
+func (x *HistoryRequest) History() workload.History {
+	h := workload.History{Node: x.GetNodeId(), Log: x.GetLog(), Live: x.GetLive()}
+	for _, p := range x.GetEntries() {
+		e := workload.Past{
+			Sequence: p.GetSequence(), Boot: p.GetBoot(), Up: p.GetUp().AsDuration(), At: toTime(p.GetAt()), Trusted: p.GetTrusted(),
+			Kind: p.GetKind(), Severity: p.GetSeverity(), Topic: p.GetTopic(), Message: p.GetMessage(), Data: p.GetData(),
+		}
+		if g := p.GetGap(); g != nil {
+			e.Gap = &workload.PastGap{From: g.GetFrom(), To: g.GetTo(), Count: g.GetCount(), Why: g.GetWhy()}
+		}
+		h.Entries = append(h.Entries, e)
+	}
+	return h
+}
+
+// FromHistoryReply writes r.
+func FromHistoryReply(r workload.HistoryReply) *HistoryResponse {
+	x := &HistoryResponse{Received: r.Received, Acknowledged: r.Acknowledged}
+	for _, b := range r.Boots {
+		x.Boots = append(x.Boots, &PastBoot{Boot: b.Boot, First: b.First})
+	}
+	return x
+}
+
+// Reply reads the response.
+func (x *HistoryResponse) Reply() workload.HistoryReply {
+	r := workload.HistoryReply{Received: x.GetReceived(), Acknowledged: x.GetAcknowledged()}
+	for _, b := range x.GetBoots() {
+		r.Boots = append(r.Boots, workload.PastBoot{Boot: b.GetBoot(), First: b.GetFirst()})
+	}
+	return r
+}
+
+// FromPresence writes p as a message to another master.
+func FromPresence(p workload.Presence) *Presence {
+	x := &Presence{NodeId: p.Node, Attached: p.Attached}
+	if p.Heard {
+		x.HeardAgo, x.Heartbeat = durationpb.New(p.HeardAgo), FromHeartbeat(p.Heartbeat)
+	}
+	return x
+}
+
+// ToPresence reads what another master says of a node.
+func (x *Presence) ToPresence() workload.Presence {
+	p := workload.Presence{Node: x.GetNodeId(), Attached: x.GetAttached()}
+	if x.GetHeardAgo() != nil {
+		p.Heard, p.HeardAgo, p.Heartbeat = true, x.GetHeardAgo().AsDuration(), x.GetHeartbeat().Heartbeat()
+	}
+	return p
+}
+
+// FromStatsAnswer writes figures as the answer to an inquiry; nil is that the
+// node lives.
+func FromStatsAnswer(a *workload.StatsAnswer) *StatsAnswer {
+	if a == nil {
+		return &StatsAnswer{}
+	}
+	return FromAnswer(workload.Answer{Stats: a}).GetStats()
+}
+
+// ToStatsAnswer reads figures.
+func (x *StatsAnswer) ToStatsAnswer() *workload.StatsAnswer {
+	m := &AgentMessage{Message: &AgentMessage_Stats{Stats: x}}
+	return m.Answer().Stats
+}
+
+// FromEpoch writes e; nothing where nothing is known.
+func FromEpoch(e workload.Epoch) *Epoch {
+	if e == (workload.Epoch{}) {
+		return nil
+	}
+	return &Epoch{Number: e.Number, Id: e.ID, Since: fromTime(e.Since), By: e.By, Reason: e.Reason, Gaps: string(e.Gaps)}
+}
+
+// ToEpoch reads an epoch.
+func (x *Epoch) ToEpoch() workload.Epoch {
+	return workload.Epoch{Number: x.GetNumber(), ID: x.GetId(), Since: toTime(x.GetSince()), By: x.GetBy(), Reason: x.GetReason(), Gaps: workload.Gaps(x.GetGaps())}
+}
+
+// FromStanding writes s.
+func FromStanding(s workload.Standing) *Standing {
+	return &Standing{Epoch: FromEpoch(s.Epoch), Revision: s.Revision, Quorum: s.Quorum, Damaged: s.Damaged, Wall: fromTime(s.Wall), Sound: s.Sound}
+}
+
+// ToStanding reads how another master stands.
+func (x *Standing) ToStanding() workload.Standing {
+	return workload.Standing{Epoch: x.GetEpoch().ToEpoch(), Revision: x.GetRevision(), Quorum: x.GetQuorum(), Damaged: x.GetDamaged(), Wall: toTime(x.GetWall()), Sound: x.GetSound()}
+}
+
+// MaxPiece bounds the data of a BackupPiece, in bytes.
+const MaxPiece = 64 << 10
+
+func fromHeld(h *workload.Held) *HeldBackup {
+	if h == nil {
+		return nil
+	}
+	return &HeldBackup{Revision: h.Revision, Epoch: h.Epoch, Time: fromTime(h.Time), Bytes: h.Bytes, Recipient: h.Recipient}
+}
+
+func (x *HeldBackup) toHeld() *workload.Held {
+	if x == nil {
+		return nil
+	}
+	return &workload.Held{Revision: x.GetRevision(), Epoch: x.GetEpoch(), Time: toTime(x.GetTime()), Bytes: x.GetBytes(), Recipient: x.GetRecipient()}
+}
+
+func fromOpen(o workload.Open) *Open {
+	return &Open{Id: o.ID, Request: FromStreamRequest(o.Request)}
+}
+
+func (x *Open) toOpen() *workload.Open {
+	return &workload.Open{ID: x.GetId(), Request: x.GetRequest().ToStreamRequest()}
+}
+
+// FromStreamRequest writes r as a request.
+func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
+	switch {
+	case r.Logs != nil:
+		return &StreamRequest{Request: &StreamRequest_Logs{&LogRequest{
+			Container: r.Logs.Container, Follow: r.Logs.Follow, Tail: int64(r.Logs.Tail), Since: fromTime(r.Logs.Since), Until: fromTime(r.Logs.Until),
+		}}}
+	case r.Exec != nil:
+		return &StreamRequest{Request: &StreamRequest_Exec{&ExecRequest{
+			Container: r.Exec.Container, Command: r.Exec.Command, Env: r.Exec.Env, User: r.Exec.User, WorkDir: r.Exec.WorkDir,
+			Stdin: r.Exec.Stdin, Tty: r.Exec.TTY, Rows: uint32(r.Exec.Rows), Cols: uint32(r.Exec.Cols),
+		}}}
+	case r.Free != "":
+		return &StreamRequest{Request: &StreamRequest_Free{r.Free}}
+	}
+	return &StreamRequest{}
+}
+
+// ToStreamRequest reads a request; one that this version does not know is empty.
+func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
+	switch m := x.GetRequest().(type) {
+	case *StreamRequest_Logs:
+		l := m.Logs
+		return workload.StreamRequest{Logs: &workload.LogRequest{
+			Container: l.GetContainer(), Follow: l.GetFollow(), Tail: clampInt(l.GetTail()), Since: toTime(l.GetSince()), Until: toTime(l.GetUntil()),
+		}}
+	case *StreamRequest_Exec:
+		e := m.Exec
+		return workload.StreamRequest{Exec: &workload.ExecRequest{
+			Container: e.GetContainer(), Command: e.GetCommand(), Env: e.GetEnv(), User: e.GetUser(), WorkDir: e.GetWorkDir(),
+			Stdin: e.GetStdin(), TTY: e.GetTty(), Rows: side(e.GetRows()), Cols: side(e.GetCols()),
+		}}
+	case *StreamRequest_Free:
+		return workload.StreamRequest{Free: m.Free}
+	}
+	return workload.StreamRequest{}
+}
+
+// FromPiece writes p as a message.
+func FromPiece(p workload.Piece) *StreamPiece {
+	x := &StreamPiece{Kind: uint32(p.Kind), Data: p.Data, Rows: uint32(p.Rows), Cols: uint32(p.Cols), Credit: p.Credit}
+	if p.Kind == workload.PieceEnd {
+		x.End = &StreamEnd{ExitCode: int32(clampInt(int64(p.End.ExitCode))), Fault: string(p.End.Fault), Message: p.End.Message}
+	}
+	return x
+}
+
+// ToPiece reads a message. Its kind is 0 where this version does not know it.
+func (x *StreamPiece) ToPiece() workload.Piece {
+	if x.GetKind() > uint32(workload.PieceEnd) {
+		return workload.Piece{}
+	}
+	p := workload.Piece{Kind: workload.PieceKind(x.GetKind()), Data: x.GetData(), Rows: side(x.GetRows()), Cols: side(x.GetCols()), Credit: x.GetCredit()}
+	if p.Kind == workload.PieceEnd {
+		p.End = workload.StreamEnd{ExitCode: int(x.GetEnd().GetExitCode()), Fault: workload.Fault(x.GetEnd().GetFault()), Message: x.GetEnd().GetMessage()}
+	}
+	return p
+}
+
+func side(n uint32) uint16 { return uint16(min(n, math.MaxUint16)) }
+
+func clampInt(n int64) int { return int(min(max(n, math.MinInt32), math.MaxInt32)) }
+
+// Reasons in the details of an error that mean more to a node than the code.
+const (
+	// ReasonRemoved: the node no longer belongs to the cluster.
+	ReasonRemoved = "removed"
+	// ReasonIdentityInUse: another machine with this identity is attached.
+	ReasonIdentityInUse = "identity-in-use"
+	// ReasonUnknownNode: the masters have no record of the node.
+	ReasonUnknownNode = "unknown-node"
+)

@@ -4,7 +4,11 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"mime"
 	"net/http"
+	"net/netip"
+	"os"
+	"strconv"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -14,6 +18,87 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+func (h *Handler) image(c call) error {
+	here, err := flag(c.Request, "here")
+	if err != nil {
+		return err
+	}
+	i, err := h.opts.Service.ShowImage(c.Context(), c.principal, c.PathValue("id"), !here)
+	return answer(c, i, err)
+}
+
+func (h *Handler) blobUpload(c call) error {
+	u, err := h.opts.Service.BlobUpload(c.principal, c.PathValue("digest"))
+	return answer(c, u, err)
+}
+
+// blob sends a blob, or with Range a part of it.
+func (h *Handler) blob(c call) error {
+	digest := c.PathValue("digest")
+	f, err := h.opts.Service.OpenBlob(c.principal, digest)
+	if err != nil {
+		return err
+	}
+	sendBlob(c.w, c.Request, digest, f, h.opts.WriteTimeout)
+	return nil
+}
+
+// sendBlob answers with a blob, and closes it.
+func sendBlob(w http.ResponseWriter, r *http.Request, digest string, f io.ReadSeekCloser, timeout time.Duration) {
+	defer func() { _ = f.Close() }() // only read
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Etag", `"`+digest+`"`)
+	http.ServeContent(&pacedWriter{ResponseWriter: w, rc: http.NewResponseController(w), timeout: timeout}, r, "", time.Time{}, f)
+}
+
+func (h *Handler) blobSources(c call) error {
+	var request api.BlobSourcesRequest
+	if err := decodeJSON(c, &request); err != nil {
+		return err
+	}
+	from, _ := netip.ParseAddrPort(c.RemoteAddr) // none over the local socket
+	list, err := h.opts.Service.BlobSources(c.principal, c.PathValue("digest"), from.Addr(), request)
+	return answer(c, list, err)
+}
+
+// writeBlob takes a piece of a blob. What has come stays when it breaks off.
+func (h *Handler) writeBlob(c call) error {
+	if media, _, err := mime.ParseMediaType(c.Header.Get("Content-Type")); err != nil || media != "application/octet-stream" {
+		return &statusError{http.StatusUnsupportedMediaType, api.Invalidf("content type %q is not accepted", topology.Shorten(c.Header.Get("Content-Type"))).WithHint("send application/octet-stream")}
+	}
+	var at [2]int64
+	for n, name := range []string{"offset", "size"} {
+		var err error
+		if at[n], err = strconv.ParseInt(c.URL.Query().Get(name), 10, 64); err != nil || at[n] < 0 {
+			return api.Invalidf("parameter %s: %q is not a number of bytes", name, topology.Shorten(c.URL.Query().Get(name)))
+		}
+	}
+	rc := http.NewResponseController(c.w)
+	_ = rc.SetWriteDeadline(time.Time{})
+	body := &pacedReader{r: c.Body, rc: rc, timeout: h.opts.BodyTimeout}
+	u, err := h.opts.Service.WriteBlob(c.principal, c.PathValue("digest"), at[0], at[1], body)
+	_ = rc.SetWriteDeadline(time.Now().Add(h.opts.WriteTimeout))
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return &statusError{http.StatusRequestTimeout, api.Invalidf("the blob did not go on for %s", h.opts.BodyTimeout)}
+	}
+	return answer(c, u, err)
+}
+
+// pacedReader gives each read its own time: a sender may be slow, but not stand
+// still.
+type pacedReader struct {
+	r       io.Reader
+	rc      *http.ResponseController
+	timeout time.Duration
+}
+
+func (p *pacedReader) Read(b []byte) (int, error) {
+	if err := p.rc.SetReadDeadline(time.Now().Add(p.timeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
+		return 0, err
+	}
+	return p.r.Read(b)
+}
+
 // BlobsOptions of a BlobsHandler.
 type BlobsOptions struct {
 	// Upload tells how much is here of a blob, Open opens one that is whole.
@@ -21,11 +106,11 @@ type BlobsOptions struct {
 	Open   func(digest string) (io.ReadSeekCloser, error)
 	// Member reports whether a node belongs to the cluster.
 	Member func(id string) bool
-	// WriteTimeout is how long a reader may take for one piece of an answer.
-	// Default 10 s.
-	WriteTimeout time.Duration
-	Logger       *slog.Logger
+	Logger *slog.Logger
 }
+
+// blobTimeout is how long a node may take for one piece of an answer.
+const blobTimeout = 10 * time.Second
 
 // BlobsHandler serves the blobs of images to other nodes of the cluster, with the
 // paths and answers that a Handler has for them, and nothing else.
@@ -38,9 +123,6 @@ type BlobsHandler struct {
 func NewBlobsHandler(o BlobsOptions) (*BlobsHandler, error) {
 	if o.Upload == nil || o.Open == nil || o.Member == nil {
 		return nil, errors.New("rest: Upload, Open and Member are needed")
-	}
-	if o.WriteTimeout == 0 {
-		o.WriteTimeout = 10 * time.Second
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -57,7 +139,7 @@ func (h *BlobsHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeError(w, r, err)
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(h.opts.WriteTimeout))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(blobTimeout))
 	h.mux.ServeHTTP(w, r)
 }
 
@@ -87,7 +169,7 @@ func (h *BlobsHandler) blob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.opts.Logger.Debug("a blob is sent to another node", "digest", digest, "from", r.RemoteAddr)
-	sendBlob(w, r, digest, f, h.opts.WriteTimeout)
+	sendBlob(w, r, digest, f, blobTimeout)
 }
 
 func (h *BlobsHandler) upload(w http.ResponseWriter, r *http.Request) {
@@ -97,4 +179,40 @@ func (h *BlobsHandler) upload(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	writeBytes(w, http.StatusOK, "application/json", append(b, '\n'))
+}
+
+// saveBackup streams a backup. What goes wrong before the first byte is
+// answered; after that only breaking the stream off tells, and the checksum at
+// its end.
+func (h *Handler) saveBackup(c call) error {
+	// Taking the snapshot has no bound but the caller's patience.
+	rc := http.NewResponseController(c.w)
+	_ = rc.SetWriteDeadline(time.Time{})
+	b, err := h.opts.Service.SaveBackup(c.Context(), c.principal)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = b.Close() }() // only read
+	c.w.Header().Set("Content-Type", "application/octet-stream")
+	c.w.WriteHeader(http.StatusOK)
+	if _, err := b.Write(&pacedWriter{ResponseWriter: c.w, rc: rc, timeout: h.opts.WriteTimeout}); err != nil {
+		h.opts.Logger.Warn("a backup was broken off", "by", c.principal.String(), "from", c.RemoteAddr, "error", err)
+		panic(http.ErrAbortHandler)
+	}
+	return nil
+}
+
+// pacedWriter gives each write its own time: a reader may be slow, but not
+// stand still.
+type pacedWriter struct {
+	http.ResponseWriter
+	rc      *http.ResponseController
+	timeout time.Duration
+}
+
+func (p *pacedWriter) Write(b []byte) (int, error) {
+	if err := p.rc.SetWriteDeadline(time.Now().Add(p.timeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
+		return 0, err
+	}
+	return p.ResponseWriter.Write(b)
 }

@@ -202,3 +202,29 @@ func TestTooManyObjects(t *testing.T) {
 		isProblem(t, ask(t, c, h, "PUT", "/api/v1/apps/shop", body), 400, api.KindInvalid, "more than 10000 objects")
 	}
 }
+
+// TestCommandsInProblems: what is to be typed can be copied from the document as it is.
+func TestCommandsInProblems(t *testing.T) {
+	c := resttest.New(t, true)
+	if text := read(t, ask(t, c, c.Handler(t, nil), "GET", "/api/v1/a&&b", "")); !strings.Contains(text, "/api/v1/a&&b") {
+		t.Error(text)
+	}
+}
+
+// TestValuesThatAreNone: a secret is not emptied by a request that has forgotten its content.
+func TestValuesThatAreNone(t *testing.T) {
+	c := resttest.New(t, true)
+	h := c.Handler(t, nil)
+	for _, x := range []struct{ method, target, body, says string }{
+		{"PUT", "/api/v1/secrets/db", `{}`, "the request has no content"},
+		{"PUT", "/api/v1/secrets/db", `{"content":null}`, "the request has no content"},
+		{"PUT", "/api/v1/configs/conf?dry_run=1", `{}`, "the request has no content"},
+		{"PUT", "/api/v1/secrets/db", `{"content":"hunter 2"}`, "the content is not in base64"},
+		{"POST", "/api/v1/apps/shop/scale", `{"web":"2"}`, "a value cannot be a string: a whole number"},
+	} {
+		isProblem(t, ask(t, c, h, x.method, x.target, x.body), 400, api.KindInvalid, x.says)
+	}
+	if text := read(t, ask(t, c, h, "PUT", "/api/v1/secrets/db", `{"content":""}`)); !strings.Contains(text, `"bytes":0`) {
+		t.Errorf("an empty secret: %s", text)
+	}
+}

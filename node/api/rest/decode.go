@@ -3,6 +3,7 @@ package rest
 import (
 	"bytes"
 	"encoding"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,7 +17,10 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/encoding/protojson"
+
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -32,11 +36,11 @@ const (
 	maxObjects = 10_000
 )
 
-// decodeJSON reads a body of at most limit bytes into into, a pointer to a
-// struct. It refuses more than encoding/json does: unknown, misspelt and
-// repeated fields, deep nesting, NUL, and anything after the object.
-func decodeJSON(c call, limit int64, into any, types ...string) error {
-	body, err := readBody(c, limit, types...)
+// decodeJSON reads the body into into, a pointer to a struct. It refuses more
+// than encoding/json does: unknown, misspelt and repeated fields, deep nesting,
+// NUL, and anything after the object.
+func decodeJSON(c call, into any) error {
+	body, err := readBody(c, maxBody, "application/json")
 	if err != nil {
 		return err
 	}
@@ -247,6 +251,7 @@ func indirect(t reflect.Type) reflect.Type {
 func explainJSON(err error) error {
 	var syntax *json.SyntaxError
 	var mismatch *json.UnmarshalTypeError
+	var notBase64 base64.CorruptInputError
 	switch {
 	case err == nil:
 		return nil
@@ -254,6 +259,10 @@ func explainJSON(err error) error {
 		return api.Invalidf("the body is not valid JSON: %s, at byte %d", syntax, syntax.Offset)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return api.Invalidf("the body is not valid JSON: it ends in the middle")
+	case errors.As(err, &notBase64):
+		return api.Invalidf("the content is not in base64").WithHint("`base64 -w0 FILE` writes it so")
+	case errors.As(err, &mismatch) && mismatch.Field == "": // the fields of a map have no names for Go
+		return api.Invalidf("a value cannot be a %s: %s is expected", topology.Shorten(mismatch.Value), wanted(mismatch.Type))
 	case errors.As(err, &mismatch):
 		return api.Invalidf("field %q cannot be a %s: %s is expected", mismatch.Field, topology.Shorten(mismatch.Value), wanted(mismatch.Type))
 	}
@@ -311,4 +320,56 @@ func parsePatch(body []byte) (api.NodePatch, error) {
 		}
 	}
 	return patch, nil
+}
+
+// registerPath is open to anybody: the request carries its own credential.
+const registerPath = "/api/v1/nodes/register"
+
+// clusterPath is the same for a whole cluster.
+const clusterPath = "/api/v1/clusters/register"
+
+// register lets a node in. Request and answer are the messages of the gRPC
+// call RegisterNode in protobuf's JSON with the names of the proto file.
+func (h *Handler) register(c call) error {
+	body, err := readBody(c, maxRegistration, "application/json")
+	if err != nil {
+		return err
+	}
+	request, err := parseRegistration(body)
+	if err != nil {
+		return err
+	}
+	registration, err := request.Registration()
+	if err != nil {
+		return api.Invalidf("register: %w", err)
+	}
+	admission, err := h.opts.Service.Register(c.Context(), c.principal, c.TLS, registration)
+	if err != nil {
+		return err
+	}
+	b, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(piccolov1.FromAdmission(admission))
+	if err != nil {
+		return fmt.Errorf("write answer: %w", err)
+	}
+	// protojson varies its spaces on purpose.
+	var out bytes.Buffer
+	if err := json.Compact(&out, b); err != nil {
+		return fmt.Errorf("write answer: %w", err)
+	}
+	out.WriteByte('\n')
+	writeBytes(c.w, http.StatusOK, "application/json", out.Bytes())
+	return nil
+}
+
+func parseRegistration(body []byte) (*piccolov1.NodeRegistrationRequest, error) {
+	if err := checkJSON(body, nil); err != nil {
+		return nil, err
+	}
+	request := new(piccolov1.NodeRegistrationRequest)
+	if err := protojson.Unmarshal(body, request); err != nil {
+		// The text begins with "proto:" and one of two kinds of space.
+		text := strings.TrimLeft(strings.TrimPrefix(err.Error(), "proto:"), " \u00a0")
+		return nil, api.Invalidf("the body is not a registration: %s", strings.ReplaceAll(text, "\u00a0", " "))
+	}
+	return request, nil
 }

@@ -1,8 +1,11 @@
 package rest
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
 	"time"
@@ -16,13 +19,11 @@ import (
 // exec runs a command in a container. The connection is no longer HTTP's then,
 // and both ends send frames over it: see package stream.
 func (h *Handler) exec(c call) error {
-	if c.ProtoMajor != 1 || !strings.EqualFold(c.Header.Get("Upgrade"), wire.Protocol) {
-		c.w.Header().Set("Upgrade", wire.Protocol)
-		return &statusError{http.StatusUpgradeRequired, api.Invalidf("a command needs a connection of its own").
-			WithHint("ask over HTTP/1.1 with `Connection: Upgrade` and `Upgrade: %s`", wire.Protocol)}
+	if err := c.mayUpgrade(wire.Protocol, "a command"); err != nil {
+		return err
 	}
 	var r workload.ExecRequest
-	if err := decodeJSON(c, maxBody, &r, "application/json"); err != nil {
+	if err := decodeJSON(c, &r); err != nil {
 		return err
 	}
 	r.Container = c.PathValue("container")
@@ -32,11 +33,12 @@ func (h *Handler) exec(c call) error {
 	if err != nil {
 		return err
 	}
-	asker, err := h.upgrade(c)
+	conn, buffered, err := h.upgrade(c, wire.Protocol, nil)
 	if err != nil {
 		_ = node.Close() // it was never used
 		return err
 	}
+	asker := wire.Frames(conn, buffered)
 	allowed := func(p auth.Principal) error {
 		n, err := h.opts.Service.Node(api.AllowStale(c.Context()), p, c.PathValue("id"))
 		if err != nil {
@@ -63,21 +65,35 @@ func (h *Handler) exec(c call) error {
 	return nil
 }
 
-// upgrade takes the connection over from HTTP.
-func (h *Handler) upgrade(c call) (workload.Wire, error) {
+// mayUpgrade refuses a request that does not offer its connection for a protocol.
+func (c call) mayUpgrade(protocol, what string) error {
+	if c.ProtoMajor == 1 && strings.EqualFold(c.Header.Get("Upgrade"), protocol) {
+		return nil
+	}
+	c.w.Header().Set("Upgrade", protocol)
+	return &statusError{http.StatusUpgradeRequired, api.Invalidf("%s needs a connection of its own", what).
+		WithHint("ask over HTTP/1.1 with `Connection: Upgrade` and `Upgrade: %s`", protocol)}
+}
+
+// upgrade takes the connection over from HTTP. What is read of it comes from the reader.
+func (h *Handler) upgrade(c call, protocol string, head http.Header) (net.Conn, *bufio.Reader, error) {
 	conn, buffered, err := http.NewResponseController(c.w).Hijack()
 	if err != nil {
-		return nil, fmt.Errorf("take over the connection: %w", err)
+		return nil, nil, fmt.Errorf("take over the connection: %w", err)
 	}
 	if rec, ok := c.w.(*recorder); ok {
 		rec.status = http.StatusSwitchingProtocols
 	}
 	if err = conn.SetDeadline(time.Time{}); err == nil { // a terminal may be quiet for ever
-		_, err = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", wire.Protocol)
+		var answer bytes.Buffer
+		fmt.Fprintf(&answer, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n", protocol)
+		_ = head.Write(&answer) // a buffer takes everything
+		answer.WriteString("\r\n")
+		_, err = answer.WriteTo(conn)
 	}
 	if err != nil {
 		_ = conn.Close()
-		return nil, err
+		return nil, nil, err
 	}
-	return wire.Frames(conn, buffered.Reader), nil
+	return conn, buffered.Reader, nil
 }

@@ -3,6 +3,8 @@ package rest
 import (
 	"bytes"
 	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,10 +18,12 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -34,6 +38,8 @@ type HandlerOptions struct {
 	// Ready returns the reasons why the node is not ready to serve; none when
 	// it is. Always ready where nil.
 	Ready func() []string
+	// Leader finds the master that leads. It fails where none is known. Nil: this node is the only master.
+	Leader func() (Leader, error)
 	// Metrics is what /metrics tells; without it there is no /metrics.
 	Metrics prometheus.Gatherer
 	// Heartbeat is how often a quiet watch stream gives a sign of life, and
@@ -46,6 +52,14 @@ type HandlerOptions struct {
 	// 10 s.
 	BodyTimeout time.Duration
 	Logger      *slog.Logger
+}
+
+// Leader is the way to the master that leads; zero on that one.
+type Leader struct {
+	Address string // host:port
+	Via     http.RoundTripper
+	// Changed is closed when another one leads.
+	Changed <-chan struct{}
 }
 
 func (o HandlerOptions) withDefaults() HandlerOptions {
@@ -94,10 +108,13 @@ func NewHandler(o HandlerOptions) (*Handler, error) {
 		return nil, err
 	}
 	h := &Handler{opts: o.withDefaults(), mux: http.NewServeMux(), browser: http.NewCrossOriginProtection()}
-	h.metrics = h.metricsHandler()
+	if o.Metrics != nil {
+		h.metrics = promhttp.HandlerFor(o.Metrics, promhttp.HandlerOpts{MaxRequestsInFlight: 4, ErrorHandling: promhttp.ContinueOnError})
+	}
 	for _, route := range h.routes() {
 		h.mux.Handle(route.method+" "+route.path, h.serve(route))
 	}
+	h.mux.Handle("/clusters/{cluster}/", h.serve(route{relays: true, leader: true, do: h.askCluster}))
 	return h, nil
 }
 
@@ -113,6 +130,10 @@ type route struct {
 	method, path string
 	// query are the parameters of a route that changes something; it refuses others.
 	query []string
+	// leader routes need what only the leader knows: another master passes them on.
+	leader bool
+	// relays: it passes requests on as they are, with any parameters.
+	relays bool
 	// open routes serve anybody, without looking at a credential; all others
 	// need one.
 	open bool
@@ -177,7 +198,15 @@ func (h *Handler) serve(route route) http.Handler {
 				rec.principal = p.String()
 			}
 		}
-		if err := cmp.Or(route.checkQuery(r), c.takeStale()); err != nil {
+		if route.leader {
+			if passed, err := h.passToLeader(&c); err != nil {
+				writeError(w, r, err)
+				return
+			} else if passed {
+				return
+			}
+		}
+		if err := cmp.Or(route.checkQuery(r), c.readStale()); err != nil {
 			writeError(w, r, err)
 			return
 		}
@@ -193,7 +222,7 @@ func (h *Handler) serve(route route) http.Handler {
 // checkQuery refuses a parameter that a change does not know: dryrun for dry_run would
 // make the change.
 func (route route) checkQuery(r *http.Request) error {
-	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead || route.relays {
 		return nil
 	}
 	values, err := url.ParseQuery(r.URL.RawQuery)
@@ -219,8 +248,8 @@ func (route route) checkQuery(r *http.Request) error {
 	return nil
 }
 
-// takeStale reads how new the answer has to be. Only what is read can be old.
-func (c *call) takeStale() error {
+// readStale reads how new the answer has to be. Only what is read can be old.
+func (c *call) readStale() error {
 	if c.Method != http.MethodGet && c.Method != http.MethodHead {
 		return nil
 	}
@@ -250,15 +279,11 @@ func (c call) json(status int, v any) error {
 	if err != nil {
 		return fmt.Errorf("write answer: %w", err)
 	}
-	c.bytes(status, "application/json", append(b, '\n'))
+	writeBytes(c.w, status, "application/json", append(b, '\n'))
 	return nil
 }
 
-// bytes answers with b as it is.
-func (c call) bytes(status int, contentType string, b []byte) {
-	writeBytes(c.w, status, contentType, b)
-}
-
+// writeBytes answers with b as it is.
 func writeBytes(w http.ResponseWriter, status int, contentType string, b []byte) {
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Content-Length", strconv.Itoa(len(b)))
@@ -293,3 +318,144 @@ func (r *recorder) Write(b []byte) (int, error) {
 
 // Unwrap lets http.ResponseController reach the connection.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+
+// Authenticate says who holds a bearer token. It gives auth.ErrUnauthenticated
+// for a token that nobody holds, and any other error when that cannot be
+// found out now.
+type Authenticate func(ctx context.Context, bearer string) (auth.Principal, error)
+
+// maxBearer is more than any token of Piccolo, in bytes.
+const maxBearer = 1024
+
+// asKey finds the principal whom an answer is for, whoever carries the request.
+type asKey struct{}
+
+// As answers requests as those of p.
+func (h *Handler) As(p auth.Principal) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), asKey{}, p)))
+	})
+}
+
+// principal finds out who makes a request: over the local socket by the
+// kernel's word, else by a bearer token, else by the client certificate. What
+// was shown and is not good is an error, never anonymous.
+func (h *Handler) principal(r *http.Request) (auth.Principal, error) {
+	if p, ok := r.Context().Value(asKey{}).(auth.Principal); ok {
+		return p, nil
+	}
+	if local, ok := r.Context().Value(localKey{}).(localAddr); ok {
+		return h.localPrincipal(local)
+	}
+	if values := r.Header.Values("Authorization"); len(values) > 0 {
+		return h.bearer(r.Context(), values)
+	}
+	if r.TLS == nil {
+		return auth.Anonymous(), nil
+	}
+	peer, err := pki.PeerID(*r.TLS)
+	switch {
+	case errors.Is(err, pki.ErrNoCertificate):
+		return auth.Anonymous(), nil
+	case err != nil:
+		return auth.Principal{}, fmt.Errorf("%w: %w", auth.ErrUnauthenticated, err)
+	}
+	role := h.opts.Service.RoleOf(peer.ID)
+	switch {
+	case role == "": // it was removed, and its certificate lives on for a while
+		return auth.Anonymous(), nil
+	case role != peer.Role:
+		role = topology.RoleSub
+	}
+	return auth.Node(peer.ID, role), nil
+}
+
+func (h *Handler) localPrincipal(a localAddr) (auth.Principal, error) {
+	if a.uid != 0 {
+		return auth.Principal{}, &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied,
+			Message: fmt.Sprintf("the local socket serves only root, not user %d", a.uid),
+			Hint:    "use sudo, or `piccolo login` with a token"}
+	}
+	self := h.opts.Service.Self.Status()
+	return auth.Local(self.ID, self.Role), nil
+}
+
+func (h *Handler) bearer(ctx context.Context, values []string) (auth.Principal, error) {
+	scheme, token, _ := strings.Cut(values[0], " ")
+	token = strings.TrimSpace(token)
+	switch {
+	case len(values) > 1:
+		return auth.Principal{}, fmt.Errorf("%w: there are %d Authorization headers, one is expected", auth.ErrUnauthenticated, len(values))
+	case !strings.EqualFold(scheme, "Bearer") || token == "":
+		return auth.Principal{}, fmt.Errorf("%w: the Authorization header is not \"Bearer <token>\"", auth.ErrUnauthenticated)
+	case len(token) > maxBearer:
+		return auth.Principal{}, fmt.Errorf("%w: the token is %d bytes long, which none is", auth.ErrUnauthenticated, len(token))
+	}
+	return h.opts.Authenticate(ctx, token)
+}
+
+// statusError is an error whose HTTP status is not that of its kind: what
+// only HTTP knows, such as a wrong method.
+type statusError struct {
+	status int
+	cause  *api.Error
+}
+
+func (e *statusError) Error() string { return e.cause.Error() }
+func (e *statusError) Unwrap() error { return e.cause }
+
+// writeError answers with the problem document of err.
+func writeError(w http.ResponseWriter, r *http.Request, err error) {
+	var special *statusError
+	status := 0
+	if errors.As(err, &special) {
+		status = special.status
+	}
+	if errors.Is(err, topology.ErrBehind) {
+		w.Header().Set("Retry-After", "1")
+	}
+	writeProblem(w, api.ProblemOf(api.Classify(err), status, r.URL.Path))
+}
+
+func writeProblem(w http.ResponseWriter, p api.Problem) {
+	switch p.Status {
+	case http.StatusUnauthorized:
+		w.Header().Set("WWW-Authenticate", `Bearer realm="piccolo"`)
+	case http.StatusRequestTimeout, http.StatusRequestEntityTooLarge:
+		// The rest of the body is still to come and not wanted.
+		w.Header().Set("Connection", "close")
+	}
+	var text bytes.Buffer
+	out := json.NewEncoder(&text)
+	out.SetIndent("", "  ")
+	out.SetEscapeHTML(false) // a person reads the commands in it
+	if err := out.Encode(p); err != nil {
+		http.Error(w, http.StatusText(http.StatusInternalServerError), http.StatusInternalServerError)
+		return
+	}
+	writeBytes(w, p.Status, api.ProblemType, text.Bytes())
+}
+
+// noRoute answers where the mux found no route: handler is the mux's own
+// answer, which knows whether the path or only the method is wrong.
+func noRoute(w http.ResponseWriter, r *http.Request, handler http.Handler) {
+	own := &discard{header: http.Header{}}
+	handler.ServeHTTP(own, r)
+	if own.status != http.StatusMethodNotAllowed {
+		writeError(w, r, api.NotFoundf("there is nothing at %s", topology.Shorten(r.URL.Path)).WithHint("GET /api/v1/openapi.yaml describes the API"))
+		return
+	}
+	allow := own.header.Get("Allow")
+	w.Header().Set("Allow", allow)
+	writeError(w, r, &statusError{http.StatusMethodNotAllowed, api.Invalidf("%s is not possible on %s", topology.Shorten(r.Method), topology.Shorten(r.URL.Path)).WithHint("possible: %s", allow)})
+}
+
+// discard takes an answer and keeps only its head.
+type discard struct {
+	header http.Header
+	status int
+}
+
+func (d *discard) Header() http.Header         { return d.header }
+func (d *discard) WriteHeader(status int)      { d.status = status }
+func (d *discard) Write(b []byte) (int, error) { return len(b), nil }

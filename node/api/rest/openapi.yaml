@@ -311,6 +311,131 @@ paths:
       responses:
         "204": {description: Done}
         default: {$ref: "#/components/responses/Problem"}
+  /api/v1/clusters:
+    get:
+      tags: [cluster]
+      operationId: listClusters
+      summary: The parent of this cluster, and its children
+      description: "`/clusters/{cluster}/api/v1/…` is the API of a child: the parent passes requests on to it, with the rights that the caller has here."
+      responses:
+        "200": {description: The clusters, content: {application/json: {schema: {$ref: "#/components/schemas/RelatedClusters"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/clusters/register:
+    post:
+      tags: [cluster]
+      operationId: registerCluster
+      summary: Ask to join, as a whole cluster
+      description: The request carries its own credential, a token for a cluster.
+      security: [{}]
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/ClusterRegistration"}}}
+      responses:
+        "200": {description: It is a child of this cluster, content: {application/json: {schema: {$ref: "#/components/schemas/ClusterAdmission"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/clusters/{cluster}:
+    parameters:
+      - {name: cluster, in: path, required: true, description: The child's name or id, schema: {type: string}}
+    get:
+      tags: [cluster]
+      operationId: getCluster
+      summary: One child, as it is or was heard last
+      responses:
+        "200": {description: The cluster, content: {application/json: {schema: {$ref: "#/components/schemas/ChildCluster"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    patch:
+      tags: [cluster]
+      operationId: patchCluster
+      summary: Change the labels of a child
+      description: A JSON merge patch (RFC 7396); a label that is null is removed.
+      requestBody:
+        required: true
+        content:
+          application/merge-patch+json: {schema: {$ref: "#/components/schemas/ClusterPatch"}}
+          application/json: {schema: {$ref: "#/components/schemas/ClusterPatch"}}
+      responses:
+        "200": {description: The cluster, content: {application/json: {schema: {$ref: "#/components/schemas/ChildCluster"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      tags: [cluster]
+      operationId: removeCluster
+      summary: Make a child one no more
+      description: What runs there goes on.
+      responses:
+        "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/clusters/{cluster}/session:
+    parameters:
+      - {name: cluster, in: path, required: true, description: The child's id, schema: {type: string}}
+    get:
+      tags: [cluster]
+      operationId: openClusterSession
+      summary: The connection over which a parent asks its child
+      description: |
+        Over HTTP/1.1 with `Connection: Upgrade` and `Upgrade: piccolo-cluster`, and the credential that the child
+        has registered as a bearer token. After the answer 101 the parent is the client of HTTP/2, and the child the
+        server.
+      security: [{}]
+      responses:
+        "101": {description: The connection is the parent's, headers: {Piccolo-Masters: {description: "The parent's masters, as host:port with commas between", schema: {type: string}}}}
+        "426": {description: The request asks for no upgrade, content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      tags: [cluster]
+      operationId: endClusterSession
+      summary: Be no child any more
+      description: The child asks, with the credential that it has registered.
+      security: [{}]
+      responses:
+        "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/cluster-apps:
+    get:
+      tags: [apps]
+      operationId: listClusterApps
+      summary: The apps that children of this cluster are to run, and how far they are
+      responses:
+        "200": {description: The apps, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/ClusterAppStatus"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/cluster-apps/{app}:
+    parameters:
+      - {name: app, in: path, required: true, description: The app's name, schema: {type: string}}
+    put:
+      tags: [apps]
+      operationId: putClusterApp
+      summary: Have children of this cluster run an app, those that match
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/ClusterApp"}}}
+      responses:
+        "200": {description: How far they are, content: {application/json: {schema: {$ref: "#/components/schemas/ClusterAppStatus"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      tags: [apps]
+      operationId: removeClusterApp
+      summary: Have no child run an app any more
+      responses:
+        "204": {description: "Done, but for children that are away: they remove it when they are back"}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/parent:
+    put:
+      tags: [cluster]
+      operationId: joinParent
+      summary: Make this cluster a child of another one
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/ParentRequest"}}}
+      responses:
+        "200": {description: The parent, content: {application/json: {schema: {$ref: "#/components/schemas/ParentCluster"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      tags: [cluster]
+      operationId: leaveParent
+      summary: Leave the parent
+      description: What runs here goes on.
+      responses:
+        "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
   /api/v1/admins:
     get:
       tags: [tokens]
@@ -761,7 +886,10 @@ paths:
       summary: Whether the process answers
       security: [{}]
       responses:
-        "200": {description: It does, content: {application/json: {schema: {$ref: "#/components/schemas/Health"}}}}
+        "200":
+          description: It does
+          headers: {Piccolo-Client-Address: {description: "where the request came from, as ADDRESS:PORT", schema: {type: string}}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/Health"}}}
         default: {$ref: "#/components/responses/Problem"}
   /readyz:
     get:
@@ -944,6 +1072,7 @@ components:
         address: {type: string, description: It never changes}
         networks: {type: array, items: {$ref: "#/components/schemas/ServiceNames"}}
         ports: {type: array, items: {$ref: "#/components/schemas/PublishedPort"}, description: Each node serves them}
+        host: {type: string, description: The name by which every node leads browsers to it}
         endpoints: {type: array, items: {$ref: "#/components/schemas/ServiceEndpoint"}}
     ServiceNames:
       type: object
@@ -1054,6 +1183,7 @@ components:
         created_at: {type: string, format: date-time}
         by: {type: string}
         reason: {type: string}
+        parent: {type: string, description: "Set by the masters: the id of the parent cluster that has given the app to this one"}
     Service:
       type: object
       additionalProperties: false
@@ -1168,6 +1298,7 @@ components:
         labels: {$ref: "#/components/schemas/Labels"}
         version: {type: string}
         format: {type: integer, description: "Which fields and messages the node understands; absent: those of the first release"}
+        format_of: {type: string, description: The version that has told the format}
         platform: {$ref: "#/components/schemas/Platform"}
         tunnel_ip: {type: string, description: "The node's address on the cluster's network, while the others do not reach it at `ip`"}
         gossip_port: {type: integer}
@@ -1358,7 +1489,8 @@ components:
         type: {$ref: "#/components/schemas/ClusterType"}
         master_nodes: {type: array, items: {type: string}}
         sub_nodes: {type: array, items: {type: string}}
-        parent_cluster: {type: string}
+        parent_cluster: {type: string, description: Follows from the clusters and cannot be set}
+        child_clusters: {type: array, items: {type: string}, description: Follows from the clusters and cannot be set}
         config: {$ref: "#/components/schemas/Config"}
         revision: {type: integer}
     TopologyChange:
@@ -1371,7 +1503,8 @@ components:
         type: {$ref: "#/components/schemas/ClusterType"}
         master_nodes: {type: array, items: {type: string}}
         sub_nodes: {type: array, items: {type: string}}
-        parent_cluster: {type: string}
+        parent_cluster: {type: string, description: Follows from the clusters and cannot be set}
+        child_clusters: {type: array, items: {type: string}, description: Follows from the clusters and cannot be set}
         config: {$ref: "#/components/schemas/Config"}
         revision: {type: integer}
     Self:
@@ -1384,6 +1517,7 @@ components:
         role: {$ref: "#/components/schemas/Role"}
         version: {type: string}
         hostname: {type: string, description: "The machine's, where the node has another name"}
+        clock_doubt: {type: string, description: "Why the node's clock is not believed"}
         mode: {enum: [Online, Suspect, Offline, CatchingUp, Removed]}
         attached: {type: boolean, description: "a session with a master is open, whatever the mode"}
         mode_reason: {type: string}
@@ -1551,7 +1685,7 @@ components:
       required: [id, role, created_at, expires_at, uses]
       properties:
         id: {type: string}
-        role: {$ref: "#/components/schemas/Role"}
+        role: {enum: [master, sub, cluster]}
         created_at: {type: string, format: date-time}
         expires_at: {type: string, format: date-time}
         uses: {type: integer}
@@ -1560,7 +1694,7 @@ components:
       type: object
       additionalProperties: false
       properties:
-        role: {$ref: "#/components/schemas/Role"}
+        role: {enum: [master, sub, cluster]}
         ttl: {$ref: "#/components/schemas/Duration"}
         description: {type: string, maxLength: 200}
     TokenCreated:
@@ -1569,13 +1703,165 @@ components:
       required: [id, role, created_at, expires_at, uses, token, join_command]
       properties:
         id: {type: string}
-        role: {$ref: "#/components/schemas/Role"}
+        role: {enum: [master, sub, cluster]}
         created_at: {type: string, format: date-time}
         expires_at: {type: string, format: date-time}
         uses: {type: integer}
         description: {type: string}
         token: {type: string}
         join_command: {type: string, description: The line to type on the new board}
+    RelatedClusters:
+      type: object
+      additionalProperties: false
+      required: [children]
+      properties:
+        parent: {$ref: "#/components/schemas/ParentCluster"}
+        children: {type: array, items: {$ref: "#/components/schemas/ChildCluster"}}
+    ClusterRegistration:
+      type: object
+      additionalProperties: false
+      required: [id, name, token, credential]
+      properties:
+        id: {type: string, description: That of the cluster that asks}
+        name: {type: string, description: By which the parent is to call it}
+        token: {type: string}
+        credential: {type: string, description: SHA-256 in hex of the secret with which it calls from then on}
+        labels: {type: object, additionalProperties: {type: string}}
+    ClusterAdmission:
+      type: object
+      additionalProperties: false
+      required: [id, name, masters]
+      properties:
+        id: {type: string}
+        name: {type: string}
+        masters: {type: array, items: {type: string}, description: "The parent's, as host:port"}
+    ParentRequest:
+      type: object
+      additionalProperties: false
+      required: [master, token]
+      properties:
+        master: {type: string, description: "One of the parent's, as host:port"}
+        token: {type: string}
+        name: {type: string, description: By which the parent is to call this cluster; its own where it is left out}
+        labels: {type: object, additionalProperties: {type: string}, description: By which the parent chooses what this cluster runs}
+    ParentCluster:
+      type: object
+      additionalProperties: false
+      required: [id, name, as, joined_at, connected]
+      properties:
+        id: {type: string}
+        name: {type: string}
+        as: {type: string, description: What the parent calls this cluster}
+        joined_at: {type: string, format: date-time}
+        connected: {type: boolean}
+        trouble: {type: string, description: Why it is not connected}
+    ChildCluster:
+      type: object
+      additionalProperties: false
+      required: [id, name, joined_at, connected, summary]
+      properties:
+        id: {type: string}
+        name: {type: string}
+        joined_at: {type: string, format: date-time}
+        labels: {type: object, additionalProperties: {type: string}}
+        connected: {type: boolean}
+        as_of: {type: string, format: date-time, description: "Until when the summary was live, where the cluster is not connected"}
+        summary: {$ref: "#/components/schemas/ClusterSummary"}
+    ClusterPatch:
+      type: object
+      additionalProperties: false
+      properties:
+        labels: {type: object, additionalProperties: {type: [string, "null"]}}
+    ClusterRevision:
+      type: object
+      additionalProperties: false
+      required: [epoch, number]
+      properties:
+        epoch: {type: integer}
+        number: {type: integer}
+    ClusterApp:
+      type: object
+      additionalProperties: false
+      required: [app]
+      properties:
+        app: {$ref: "#/components/schemas/App"}
+        files:
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [kind, name, content]
+            properties:
+              kind: {enum: [secret, config]}
+              name: {type: string}
+              content: {type: string, contentEncoding: base64}
+        selector: {type: object, additionalProperties: {type: string}, description: "Labels that a child must have; `name` is its name. Left out: all children"}
+        removed: {type: boolean, description: Set by the masters}
+        revision: {$ref: "#/components/schemas/ClusterRevision"}
+        by: {type: string, description: Set by the masters}
+        created_at: {type: string, format: date-time, description: Set by the masters}
+    ClusterAppStatus:
+      type: object
+      additionalProperties: false
+      required: [name, selector, revision, by, created_at, clusters]
+      properties:
+        name: {type: string}
+        selector: {type: [object, "null"], additionalProperties: {type: string}}
+        revision: {$ref: "#/components/schemas/ClusterRevision"}
+        by: {type: string}
+        created_at: {type: string, format: date-time}
+        clusters:
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [cluster, current]
+            properties:
+              cluster: {type: string}
+              current: {type: boolean, description: It has the newest revision}
+              state: {type: string, description: Of the app there}
+              reason: {type: string, description: Why it is not as wanted}
+    ClusterSummary:
+      type: object
+      additionalProperties: false
+      properties:
+        version: {type: string}
+        type: {$ref: "#/components/schemas/ClusterType"}
+        nodes:
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [name, role, status]
+            properties:
+              name: {type: string}
+              role: {$ref: "#/components/schemas/Role"}
+              status: {$ref: "#/components/schemas/NodeStatus"}
+        apps:
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [name, state]
+            properties:
+              name: {type: string}
+              state: {type: string}
+              reason: {type: string, description: Why it is not as wanted}
+              own: {type: boolean, description: Its wanted revision is not from the parent}
+        parent_apps: {type: object, description: "The newest revisions that the parent has given to the cluster, by the app's name", additionalProperties: {$ref: "#/components/schemas/ClusterRevision"}}
+        alerts:
+          type: array
+          description: The ten worst
+          items:
+            type: object
+            additionalProperties: false
+            required: [severity, message, raised_at]
+            properties:
+              severity: {enum: [info, warning, error]}
+              node: {type: string}
+              message: {type: string}
+              raised_at: {type: string, format: date-time}
+        alert_count: {type: integer}
     AdminToken:
       type: object
       additionalProperties: false

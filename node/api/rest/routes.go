@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"context"
 	_ "embed"
 	"fmt"
 	"net/http"
@@ -10,10 +11,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -22,37 +22,38 @@ var openAPI []byte
 
 // routes is the whole API; openapi.yaml describes the same.
 func (h *Handler) routes() []route {
-	return slices.Concat(h.appRoutes(), h.fileRoutes(), h.imageRoutes(), []route{
-		{method: "GET", path: "/api/v1/status", do: h.status},
+	s := h.opts.Service
+	return slices.Concat(h.appRoutes(), h.fileRoutes(), h.imageRoutes(), h.clusterRoutes(), []route{
+		{method: "GET", path: "/api/v1/status", do: plainCall(s.Status)},
 		{method: "GET", path: "/api/v1/version", do: h.version},
-		{method: "GET", path: "/api/v1/nodes", do: h.nodes},
+		{method: "GET", path: "/api/v1/nodes", do: plainCall(s.Nodes)},
 		{method: "POST", path: registerPath, open: true, do: h.register},
-		{method: "GET", path: "/api/v1/nodes/{id}", do: h.node},
+		{method: "GET", path: "/api/v1/nodes/{id}", do: byPath("id", s.Node)},
 		{method: "PATCH", path: "/api/v1/nodes/{id}", do: h.patchNode},
-		{method: "DELETE", path: "/api/v1/nodes/{id}", do: h.removeNode},
-		{method: "GET", path: "/api/v1/nodes/{id}/plan", do: h.nodePlan},
+		{method: "DELETE", path: "/api/v1/nodes/{id}", do: byPath("id", s.RemoveNode)},
+		{method: "GET", path: "/api/v1/nodes/{id}/plan", do: byPath("id", s.NodePlan)},
 		{method: "GET", path: "/api/v1/nodes/{id}/containers", do: h.containers},
 		{method: "GET", path: "/api/v1/containers", do: h.containers},
 		{method: "GET", path: "/api/v1/nodes/{id}/containers/{container}/logs", do: h.logs},
 		{method: "POST", path: "/api/v1/nodes/{id}/containers/{container}/exec", do: h.exec},
 		{method: "GET", path: "/api/v1/logs", do: h.appLogs},
-		{method: "GET", path: "/api/v1/topology", do: h.topology},
-		{method: "PUT", path: "/api/v1/topology", do: h.putTopology},
-		{method: "GET", path: "/api/v1/alerts", do: h.alerts},
-		{method: "DELETE", path: "/api/v1/alerts/{id}", do: h.acknowledgeAlert},
+		{method: "GET", path: "/api/v1/topology", do: plainCall(s.Topology)},
+		{method: "PUT", path: "/api/v1/topology", do: withBody(s.PutTopology)},
+		{method: "GET", path: "/api/v1/alerts", do: plainCall(s.Alerts)},
+		{method: "DELETE", path: "/api/v1/alerts/{id}", do: actOn("id", s.AcknowledgeAlert)},
 		{method: "GET", path: "/api/v1/events", do: h.events},
 		{method: "GET", path: "/api/v1/watch", do: h.watch},
-		{method: "GET", path: "/api/v1/tokens", do: h.tokens},
-		{method: "POST", path: "/api/v1/tokens", do: h.createToken},
-		{method: "DELETE", path: "/api/v1/tokens/{id}", do: h.deleteToken},
-		{method: "GET", path: "/api/v1/admins", do: h.admins},
-		{method: "POST", path: "/api/v1/admins", do: h.createAdmin},
-		{method: "DELETE", path: "/api/v1/admins/{id}", do: h.deleteAdmin},
-		{method: "GET", path: "/api/v1/backups", do: h.backups},
+		{method: "GET", path: "/api/v1/tokens", do: plainCall(s.ListTokens)},
+		{method: "POST", path: "/api/v1/tokens", do: creating(s.CreateToken, func(t api.TokenCreated) string { return t.ID })},
+		{method: "DELETE", path: "/api/v1/tokens/{id}", do: actOn("id", s.DeleteToken)},
+		{method: "GET", path: "/api/v1/admins", do: plainCall(s.ListAdminTokens)},
+		{method: "POST", path: "/api/v1/admins", do: creating(s.CreateAdminToken, func(t api.AdminTokenCreated) string { return t.ID })},
+		{method: "DELETE", path: "/api/v1/admins/{id}", do: actOn("id", s.DeleteAdminToken)},
+		{method: "GET", path: "/api/v1/backups", do: plainCall(s.ListBackups)},
 		{method: "POST", path: "/api/v1/backups", do: h.saveBackup},
-		{method: "PUT", path: "/api/v1/backups/key", do: h.setRecoveryKey},
+		{method: "PUT", path: "/api/v1/backups/key", do: withBody(s.SetRecoveryKey)},
 		{method: "POST", path: "/api/v1/self/leave", do: h.leave},
-		{method: "GET", path: "/api/v1/self/recovery", do: h.recovery},
+		{method: "GET", path: "/api/v1/self/recovery", do: plainCall(s.RecoveryOutlook)},
 		{method: "POST", path: "/api/v1/self/recovery", do: h.recover},
 		{method: "GET", path: "/api/v1/openapi.yaml", open: true, do: h.openAPI},
 		{method: "GET", path: "/healthz", open: true, do: h.healthz},
@@ -61,12 +62,151 @@ func (h *Handler) routes() []route {
 	})
 }
 
-func (h *Handler) status(c call) error {
-	st, err := h.opts.Service.Status(c.Context(), c.principal)
+func (h *Handler) appRoutes() []route {
+	s := h.opts.Service
+	return []route{
+		{method: "GET", path: "/api/v1/apps", do: plainCall(s.Apps)},
+		{method: "GET", path: "/api/v1/apps/{app}", do: byPath("app", s.App)},
+		{method: "PUT", path: "/api/v1/apps/{app}", query: []string{"dry_run", "changes"}, do: h.putApp},
+		{method: "DELETE", path: "/api/v1/apps/{app}", do: actOn("app", s.RemoveApp)},
+		{method: "GET", path: "/api/v1/apps/{app}/revisions", do: byPath("app", s.Revisions)},
+		{method: "POST", path: "/api/v1/apps/{app}/rollback", do: h.rollBack},
+		{method: "POST", path: "/api/v1/apps/{app}/scale", do: h.scale},
+		{method: "POST", path: "/api/v1/apps/{app}/restart", do: h.restartApp},
+		{method: "POST", path: "/api/v1/apps/{app}/stop", do: h.stopApp},
+		{method: "POST", path: "/api/v1/apps/{app}/start", query: []string{"empty"}, do: h.startApp},
+		{method: "GET", path: "/api/v1/instances", do: byQuery("app", s.Instances)},
+		{method: "GET", path: "/api/v1/volumes", do: byQuery("app", s.Volumes)},
+		{method: "GET", path: "/api/v1/network", do: plainCall(s.Network)},
+		{method: "GET", path: "/api/v1/network/links", do: plainCall(s.NetworkLinks)},
+		{method: "GET", path: "/api/v1/addresses", do: plainCall(s.ClusterAddresses)},
+		{method: "PUT", path: "/api/v1/addresses/{address}", do: actOn("address", s.AddAddress)},
+		{method: "DELETE", path: "/api/v1/addresses/{address}", do: actOn("address", s.RemoveAddress)},
+	}
+}
+
+func (h *Handler) clusterRoutes() []route {
+	s := h.opts.Service
+	return []route{
+		{method: "GET", path: "/api/v1/clusters", leader: true, do: plainCall(s.ListClusters)},
+		{method: "POST", path: clusterPath, open: true, leader: true, do: h.registerCluster},
+		{method: "GET", path: "/api/v1/clusters/{cluster}", leader: true, do: byPath("cluster", s.ShowCluster)},
+		{method: "DELETE", path: "/api/v1/clusters/{cluster}", leader: true, do: actOn("cluster", s.RemoveCluster)},
+		{method: "GET", path: "/api/v1/clusters/{cluster}/session", open: true, leader: true, do: h.clusterSession},
+		{method: "DELETE", path: "/api/v1/clusters/{cluster}/session", open: true, leader: true, do: h.endClusterSession},
+		{method: "PATCH", path: "/api/v1/clusters/{cluster}", leader: true, do: h.patchCluster},
+		{method: "GET", path: "/api/v1/cluster-apps", leader: true, do: plainCall(s.ListClusterApps)},
+		{method: "PUT", path: "/api/v1/cluster-apps/{app}", leader: true, do: h.putClusterApp},
+		{method: "DELETE", path: "/api/v1/cluster-apps/{app}", leader: true, do: actOn("app", s.RemoveClusterApp)},
+		{method: "PUT", path: "/api/v1/parent", leader: true, do: withBody(s.JoinParent)},
+		{method: "DELETE", path: "/api/v1/parent", leader: true, do: h.leaveParent},
+	}
+}
+
+func (h *Handler) fileRoutes() []route {
+	of := func(kind workload.FileKind, do func(*Handler, call, workload.FileKind) error) func(call) error {
+		return func(c call) error { return do(h, c, kind) }
+	}
+	return []route{
+		{method: "GET", path: "/api/v1/secrets", do: of(workload.KindSecret, (*Handler).files)},
+		{method: "PUT", path: "/api/v1/secrets/{name}", query: []string{"dry_run"}, do: of(workload.KindSecret, (*Handler).putFile)},
+		{method: "DELETE", path: "/api/v1/secrets/{name}", do: of(workload.KindSecret, (*Handler).removeFile)},
+		{method: "GET", path: "/api/v1/configs", do: of(workload.KindConfig, (*Handler).files)},
+		{method: "GET", path: "/api/v1/configs/{name}", do: byPath("name", h.opts.Service.ShowConfig)},
+		{method: "PUT", path: "/api/v1/configs/{name}", query: []string{"dry_run"}, do: of(workload.KindConfig, (*Handler).putFile)},
+		{method: "DELETE", path: "/api/v1/configs/{name}", do: of(workload.KindConfig, (*Handler).removeFile)},
+	}
+}
+
+func (h *Handler) imageRoutes() []route {
+	s := h.opts.Service
+	return []route{
+		{method: "GET", path: "/api/v1/images", do: byQuery("ref", s.ListImages)},
+		{method: "PUT", path: "/api/v1/images", do: withBody(s.PutImage)},
+		{method: "POST", path: "/api/v1/images/prune", do: plainCall(s.PruneImages)},
+		{method: "GET", path: "/api/v1/images/{id}", do: h.image},
+		{method: "DELETE", path: "/api/v1/images/{id}", do: actOn("id", s.RemoveImage)},
+		{method: "GET", path: "/api/v1/blobs/{digest}", do: h.blob},
+		{method: "PATCH", path: "/api/v1/blobs/{digest}", query: []string{"offset", "size"}, do: h.writeBlob},
+		{method: "GET", path: "/api/v1/blobs/{digest}/upload", do: h.blobUpload},
+		{method: "POST", path: "/api/v1/blobs/{digest}/sources", do: h.blobSources},
+	}
+}
+
+// The functions below make a route of an operation that needs nothing else.
+
+// plainCall answers with what an operation returns.
+func plainCall[T any](do func(context.Context, auth.Principal) (T, error)) func(call) error {
+	return func(c call) error {
+		value, err := do(c.Context(), c.principal)
+		return answer(c, value, err)
+	}
+}
+
+// byPath is plainCall for an operation on what a part of the path names.
+func byPath[T any](part string, do func(context.Context, auth.Principal, string) (T, error)) func(call) error {
+	return func(c call) error {
+		value, err := do(c.Context(), c.principal, c.PathValue(part))
+		return answer(c, value, err)
+	}
+}
+
+// byQuery is plainCall for an operation that takes a parameter; without it, "".
+func byQuery[T any](parameter string, do func(context.Context, auth.Principal, string) (T, error)) func(call) error {
+	return func(c call) error {
+		value, err := do(c.Context(), c.principal, c.URL.Query().Get(parameter))
+		return answer(c, value, err)
+	}
+}
+
+// withBody answers with what an operation makes of the body.
+func withBody[In, Out any](do func(context.Context, auth.Principal, In) (Out, error)) func(call) error {
+	return func(c call) error {
+		var in In
+		if err := decodeJSON(c, &in); err != nil {
+			return err
+		}
+		out, err := do(c.Context(), c.principal, in)
+		return answer(c, out, err)
+	}
+}
+
+// creating is withBody for an operation that makes something new, with an id.
+func creating[In, Out any](do func(context.Context, auth.Principal, In) (Out, error), id func(Out) string) func(call) error {
+	return func(c call) error {
+		var in In
+		if err := decodeJSON(c, &in); err != nil {
+			return err
+		}
+		created, err := do(c.Context(), c.principal, in)
+		if err != nil {
+			return err
+		}
+		c.w.Header().Set("Location", c.URL.Path+"/"+url.PathEscape(id(created)))
+		return c.json(http.StatusCreated, created)
+	}
+}
+
+// actOn carries an operation out on what a part of the path names, and answers without a body.
+func actOn(part string, do func(context.Context, auth.Principal, string) error) func(call) error {
+	return func(c call) error { return noContent(c, do(c.Context(), c.principal, c.PathValue(part))) }
+}
+
+// answer sends what an operation returned.
+func answer[T any](c call, value T, err error) error {
 	if err != nil {
 		return err
 	}
-	return c.json(http.StatusOK, st)
+	return c.json(http.StatusOK, value)
+}
+
+// noContent answers without a body, after an operation that returns nothing.
+func noContent(c call, err error) error {
+	if err != nil {
+		return err
+	}
+	c.w.WriteHeader(http.StatusNoContent)
+	return nil
 }
 
 func (h *Handler) version(c call) error {
@@ -77,48 +217,13 @@ func (h *Handler) version(c call) error {
 	})
 }
 
-func (h *Handler) nodes(c call) error {
-	list, err := h.opts.Service.Nodes(c.Context(), c.principal)
-	if err != nil {
-		return err
-	}
-	return c.json(http.StatusOK, list)
-}
-
-func (h *Handler) node(c call) error {
-	n, err := h.opts.Service.Node(c.Context(), c.principal, c.PathValue("id"))
-	if err != nil {
-		return err
-	}
-	return c.json(http.StatusOK, n)
-}
-
 func (h *Handler) patchNode(c call) error {
 	patch, err := decodePatch(c)
 	if err != nil {
 		return err
 	}
 	n, err := h.opts.Service.PatchNode(c.Context(), c.principal, c.PathValue("id"), patch)
-	if err != nil {
-		return err
-	}
-	return c.json(http.StatusOK, n)
-}
-
-func (h *Handler) nodePlan(c call) error {
-	p, err := h.opts.Service.NodePlan(c.Context(), c.principal, c.PathValue("id"))
-	if err != nil {
-		return err
-	}
-	return c.json(http.StatusOK, p)
-}
-
-func (h *Handler) removeNode(c call) error {
-	n, err := h.opts.Service.RemoveNode(c.Context(), c.principal, c.PathValue("id"))
-	if err != nil {
-		return err
-	}
-	return c.json(http.StatusOK, n)
+	return answer(c, n, err)
 }
 
 func (h *Handler) containers(c call) error {
@@ -127,46 +232,102 @@ func (h *Handler) containers(c call) error {
 		return err
 	}
 	list, err := h.opts.Service.Containers(c.Context(), c.principal, c.PathValue("id"), stats)
+	return answer(c, list, err)
+}
+
+func (h *Handler) putApp(c call) error {
+	dryRun, err := flag(c.Request, "dry_run")
 	if err != nil {
 		return err
 	}
-	return c.json(http.StatusOK, list)
+	var app workload.App
+	if err := decodeJSON(c, &app); err != nil {
+		return err
+	}
+	if name := c.PathValue("app"); app.Name != name {
+		return api.Invalidf("deploy %.80s: the app in the request is called %.80q", name, app.Name)
+	}
+	if dryRun {
+		d, err := h.opts.Service.TryDeploy(c.Context(), c.principal, app, c.URL.Query()["changes"])
+		return answer(c, d, err)
+	}
+	d, err := h.opts.Service.Deploy(c.Context(), c.principal, app)
+	return answer(c, d, err)
 }
 
-func (h *Handler) topology(c call) error {
-	t, err := h.opts.Service.Topology(c.Context(), c.principal)
+func (h *Handler) rollBack(c call) error {
+	var request struct {
+		Revision int `json:"revision"`
+	}
+	if err := decodeJSON(c, &request); err != nil {
+		return err
+	}
+	d, err := h.opts.Service.RollBack(c.Context(), c.principal, c.PathValue("app"), request.Revision)
+	return answer(c, d, err)
+}
+
+func (h *Handler) scale(c call) error {
+	var replicas map[string]int
+	if err := decodeJSON(c, &replicas); err != nil {
+		return err
+	}
+	d, err := h.opts.Service.Scale(c.Context(), c.principal, c.PathValue("app"), replicas)
+	return answer(c, d, err)
+}
+
+func (h *Handler) restartApp(c call) error {
+	var request struct {
+		Services []string `json:"services"`
+	}
+	if err := decodeJSON(c, &request); err != nil {
+		return err
+	}
+	d, err := h.opts.Service.RestartApp(c.Context(), c.principal, c.PathValue("app"), request.Services)
+	return answer(c, d, err)
+}
+
+func (h *Handler) stopApp(c call) error {
+	d, err := h.opts.Service.StopApp(c.Context(), c.principal, c.PathValue("app"), true)
+	return answer(c, d, err)
+}
+
+func (h *Handler) startApp(c call) error {
+	empty, err := flag(c.Request, "empty")
 	if err != nil {
 		return err
 	}
-	return c.json(http.StatusOK, t)
+	if empty {
+		d, err := h.opts.Service.StartEmpty(c.Context(), c.principal, c.PathValue("app"))
+		return answer(c, d, err)
+	}
+	d, err := h.opts.Service.StopApp(c.Context(), c.principal, c.PathValue("app"), false)
+	return answer(c, d, err)
 }
 
-func (h *Handler) putTopology(c call) error {
-	var t topology.ClusterTopology
-	if err := decodeJSON(c, maxBody, &t, "application/json"); err != nil {
-		return err
-	}
-	t, err := h.opts.Service.PutTopology(c.Context(), c.principal, t)
+func (h *Handler) files(c call, kind workload.FileKind) error {
+	list, err := h.opts.Service.ListFiles(c.Context(), c.principal, kind)
+	return answer(c, list, err)
+}
+
+func (h *Handler) putFile(c call, kind workload.FileKind) error {
+	dryRun, err := flag(c.Request, "dry_run")
 	if err != nil {
 		return err
 	}
-	return c.json(http.StatusOK, t)
-}
-
-func (h *Handler) alerts(c call) error {
-	list, err := h.opts.Service.Alerts(c.Context(), c.principal)
-	if err != nil {
+	var request api.FileContent
+	if err := decodeJSON(c, &request); err != nil {
 		return err
 	}
-	return c.json(http.StatusOK, list)
+	put := h.opts.Service.PutFile
+	if dryRun {
+		put = h.opts.Service.TryFile
+	}
+	f, err := put(c.Context(), c.principal, kind, c.PathValue("name"), request)
+	return answer(c, f, err)
 }
 
-func (h *Handler) acknowledgeAlert(c call) error {
-	if err := h.opts.Service.AcknowledgeAlert(c.Context(), c.principal, c.PathValue("id")); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+func (h *Handler) removeFile(c call, kind workload.FileKind) error {
+	return noContent(c, h.opts.Service.RemoveFile(c.Context(), c.principal, kind, c.PathValue("name")))
 }
 
 func (h *Handler) events(c call) error {
@@ -186,46 +347,7 @@ func (h *Handler) events(c call) error {
 	}
 	q.Node = values.Get("node")
 	list, err := h.opts.Service.Events(c.Context(), c.principal, h.opts.Hub, q)
-	if err != nil {
-		return err
-	}
-	if list == nil {
-		list = []api.Event{}
-	}
-	return c.json(http.StatusOK, list)
-}
-
-func (h *Handler) tokens(c call) error {
-	list, err := h.opts.Service.ListTokens(c.Context(), c.principal)
-	if err != nil {
-		return err
-	}
-	shown := make([]token, len(list))
-	for i, r := range list {
-		shown[i] = showToken(r)
-	}
-	return c.json(http.StatusOK, shown)
-}
-
-func (h *Handler) createToken(c call) error {
-	var request api.TokenRequest
-	if err := decodeJSON(c, maxBody, &request, "application/json"); err != nil {
-		return err
-	}
-	created, err := h.opts.Service.CreateToken(c.Context(), c.principal, request)
-	if err != nil {
-		return err
-	}
-	c.w.Header().Set("Location", "/api/v1/tokens/"+url.PathEscape(created.ID))
-	return c.json(http.StatusCreated, tokenCreated{showToken(created.JoinRecord), created.Token, created.JoinCommand})
-}
-
-func (h *Handler) deleteToken(c call) error {
-	if err := h.opts.Service.DeleteToken(c.Context(), c.principal, c.PathValue("id")); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return answer(c, list, err)
 }
 
 // leave is for root on this machine alone: even the node's own certificate,
@@ -234,22 +356,10 @@ func (h *Handler) leave(c call) error {
 	if c.principal.Kind != auth.KindLocal {
 		return fmt.Errorf("leave: %w: only root on the machine itself may ask for it, over the local socket", auth.ErrDenied)
 	}
-	if err := h.opts.Service.Leave(c.Context(), c.principal); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return noContent(c, h.opts.Service.Leave(c.Context(), c.principal))
 }
 
-// recovery and recover are for root on this machine alone, like leave.
-func (h *Handler) recovery(c call) error {
-	out, err := h.opts.Service.RecoveryOutlook(c.Context(), c.principal)
-	if err != nil {
-		return err
-	}
-	return c.json(http.StatusOK, out)
-}
-
+// recover is for root on this machine alone, like leave.
 func (h *Handler) recover(c call) error {
 	out, err := h.opts.Service.Recover(c.Context(), c.principal)
 	if err != nil {
@@ -259,11 +369,12 @@ func (h *Handler) recover(c call) error {
 }
 
 func (h *Handler) openAPI(c call) error {
-	c.bytes(http.StatusOK, "application/yaml", openAPI)
+	writeBytes(c.w, http.StatusOK, "application/yaml", openAPI)
 	return nil
 }
 
 func (h *Handler) healthz(c call) error {
+	c.w.Header().Set(workload.ClientAddressHeader, c.RemoteAddr)
 	return c.json(http.StatusOK, map[string]string{"status": "ok"})
 }
 
@@ -287,13 +398,6 @@ func (h *Handler) metricsPage(c call) error {
 	}
 	h.metrics.ServeHTTP(c.w, c.Request)
 	return nil
-}
-
-func (h *Handler) metricsHandler() http.Handler {
-	if h.opts.Metrics == nil {
-		return nil
-	}
-	return promhttp.HandlerFor(h.opts.Metrics, promhttp.HandlerOpts{MaxRequestsInFlight: 4, ErrorHandling: promhttp.ContinueOnError})
 }
 
 // flag reads a yes-or-no parameter; without a value it is yes.

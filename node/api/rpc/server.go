@@ -5,11 +5,13 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"path"
 	"runtime/debug"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -23,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -78,6 +81,7 @@ func recovered(logger *slog.Logger, method string, err *error) {
 // helloTimeout is how long a new stream may take to say who attaches.
 const helloTimeout = 5 * time.Second
 
+// server serves the agents. What a method returns beside an error is never sent.
 type server struct {
 	piccolov1.UnimplementedNodeAgentServiceServer
 	service *api.Service
@@ -127,10 +131,7 @@ func (s *server) RegisterNode(ctx context.Context, x *piccolov1.NodeRegistration
 		return nil, err
 	}
 	a, err := s.service.Register(ctx, principal(ctx), connection(ctx), r)
-	if err != nil {
-		return nil, err
-	}
-	return piccolov1.FromAdmission(a), nil
+	return piccolov1.FromAdmission(a), err
 }
 
 func (s *server) ReportStatus(ctx context.Context, x *piccolov1.StatusReport) (*piccolov1.StatusAck, error) {
@@ -138,18 +139,12 @@ func (s *server) ReportStatus(ctx context.Context, x *piccolov1.StatusReport) (*
 	if err != nil {
 		return nil, err
 	}
-	if err := s.service.Report(ctx, caller(ctx), r); err != nil {
-		return nil, err
-	}
-	return &piccolov1.StatusAck{Sequence: r.Sequence}, nil
+	return &piccolov1.StatusAck{Sequence: r.Sequence}, s.service.Report(ctx, caller(ctx), r)
 }
 
 func (s *server) Heartbeat(ctx context.Context, x *piccolov1.HeartbeatRequest) (*piccolov1.HeartbeatResponse, error) {
 	reply, err := s.service.Heartbeat(ctx, caller(ctx), x.Heartbeat())
-	if err != nil {
-		return nil, err
-	}
-	return piccolov1.FromHeartbeatReply(reply), nil
+	return piccolov1.FromHeartbeatReply(reply), err
 }
 
 func (s *server) ReceiveConfig(ctx context.Context, x *piccolov1.ConfigRequest) (*piccolov1.ConfigResponse, error) {
@@ -208,26 +203,17 @@ func (s *server) Attach(stream piccolov1.NodeAgentService_AttachServer) error {
 
 func (s *server) RenewCertificate(ctx context.Context, x *piccolov1.RenewRequest) (*piccolov1.RenewResponse, error) {
 	certificate, ca, err := s.service.Renew(ctx, caller(ctx), x.GetCsr())
-	if err != nil {
-		return nil, err
-	}
-	return &piccolov1.RenewResponse{Certificate: certificate, Ca: ca}, nil
+	return &piccolov1.RenewResponse{Certificate: certificate, Ca: ca}, err
 }
 
 func (s *server) FetchFile(ctx context.Context, x *piccolov1.FetchFileRequest) (*piccolov1.FetchFileResponse, error) {
 	f, err := s.service.FetchFile(ctx, caller(ctx), x.GetNodeId(), workload.FileKind(x.GetKind()), x.GetName())
-	if err != nil {
-		return nil, err
-	}
-	return &piccolov1.FetchFileResponse{Version: f.Version, Content: f.Content}, nil
+	return &piccolov1.FetchFileResponse{Version: f.Version, Content: f.Content}, err
 }
 
 func (s *server) FetchPlans(ctx context.Context, x *piccolov1.FetchPlansRequest) (*piccolov1.FetchPlansResponse, error) {
 	sealed, more, err := s.service.FetchPlans(ctx, caller(ctx), x.GetNodeId(), x.GetHave())
-	if err != nil {
-		return nil, err
-	}
-	return &piccolov1.FetchPlansResponse{Letters: sealed, More: more}, nil
+	return &piccolov1.FetchPlansResponse{Letters: sealed, More: more}, err
 }
 
 // FetchBackup streams a backup to the node that was asked to hold it.
@@ -260,10 +246,7 @@ func (p pieces) Write(b []byte) (int, error) {
 
 func (s *server) SendHistory(ctx context.Context, x *piccolov1.HistoryRequest) (*piccolov1.HistoryResponse, error) {
 	reply, err := s.service.History(ctx, caller(ctx), x.History())
-	if err != nil {
-		return nil, err
-	}
-	return piccolov1.FromHistoryReply(reply), nil
+	return piccolov1.FromHistoryReply(reply), err
 }
 
 func (s *server) Leave(ctx context.Context, x *piccolov1.LeaveRequest) (*piccolov1.LeaveResponse, error) {
@@ -299,4 +282,152 @@ func toStatus(err error) error {
 func isAPI(err error) bool {
 	var e *api.Error
 	return errors.As(err, &e)
+}
+
+// masters serves the other masters.
+type masters struct {
+	piccolov1.UnimplementedMasterServiceServer
+	service *api.Service
+}
+
+func (s *masters) FollowPresence(_ *piccolov1.FollowPresenceRequest, stream grpc.ServerStreamingServer[piccolov1.Presence]) error {
+	ctx := stream.Context()
+	return s.service.FollowPresence(ctx, principal(ctx), func(p workload.Presence) error { return stream.Send(piccolov1.FromPresence(p)) })
+}
+
+func (s *masters) Inquire(ctx context.Context, x *piccolov1.Inquiry) (*piccolov1.StatsAnswer, error) {
+	a, err := s.service.Inquire(ctx, principal(ctx), workload.Inquiry{Node: x.GetNodeId(), Stats: x.GetStats()})
+	return piccolov1.FromStatsAnswer(a), err
+}
+
+func (s *masters) FetchSecrets(ctx context.Context, _ *piccolov1.FetchSecretsRequest) (*piccolov1.Secrets, error) {
+	secrets, err := s.service.FetchSecrets(ctx, principal(ctx))
+	if err != nil {
+		return nil, err
+	}
+	return &piccolov1.Secrets{CaKey: secrets.CAKey, StoreKey: secrets.StoreKey}, nil
+}
+
+func (s *masters) TakeSeat(ctx context.Context, x *piccolov1.TakeSeatRequest) (*piccolov1.TakeSeatResponse, error) {
+	peers, err := s.service.TakeSeat(ctx, principal(ctx), x.GetPeerAddress(), x.GetLost())
+	return &piccolov1.TakeSeatResponse{PeerAddresses: peers}, err
+}
+
+func (s *masters) Stand(ctx context.Context, x *piccolov1.Standing) (*piccolov1.Standing, error) {
+	mine, err := s.service.Stand(ctx, principal(ctx), x.ToStanding())
+	return piccolov1.FromStanding(mine), err
+}
+
+// Stream carries what was asked of a node, as long as whoever asked wants it.
+func (s *server) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) error {
+	ctx := calls.Context()
+	who := caller(ctx)
+	w, opening, err := opened(calls)
+	if err != nil {
+		return err
+	}
+	defer w.close()
+	if err := s.service.AcceptStream(ctx, who, opening.GetNodeId(), opening.GetId(), w); err != nil {
+		return err
+	}
+	select {
+	case <-w.over:
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// Stream opens a stream to a node that is attached here, for another master.
+func (s *masters) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) error {
+	ctx := calls.Context()
+	who := principal(ctx)
+	w, opening, err := opened(calls)
+	if err != nil {
+		return err
+	}
+	defer w.close()
+	node, err := s.service.RelayStream(ctx, who, opening.GetNodeId(), opening.GetRequest().ToStreamRequest())
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = node.Close() })()
+	if err := stream.Relay(node, w, nil); err != nil {
+		return api.LostStream("relay a stream", err)
+	}
+	return nil
+}
+
+// opened takes the first piece of a stream, which must come in time.
+func opened(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) (*wire, *piccolov1.StreamOpening, error) {
+	w := &wire{calls: calls, in: make(chan received), over: make(chan struct{})}
+	go w.run() // ends with the call
+	timer := time.NewTimer(helloTimeout)
+	defer timer.Stop()
+	select {
+	case r := <-w.in:
+		if r.err != nil || r.piece.GetOpening() != nil {
+			return w, r.piece.GetOpening(), r.err
+		}
+		w.close()
+		return nil, nil, api.Invalidf("open a stream: the first piece must say which")
+	case <-timer.C:
+		w.close()
+		return nil, nil, api.Invalidf("open a stream: nothing came within %s", helloTimeout)
+	}
+}
+
+type received struct {
+	piece *piccolov1.StreamPiece
+	err   error
+}
+
+// wire is the server's end of a call. The call itself ends only when its handler
+// returns, which waits for Close.
+type wire struct {
+	calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]
+	in    chan received
+	once  sync.Once
+	over  chan struct{}
+}
+
+func (w *wire) run() {
+	for {
+		p, err := w.calls.Recv()
+		select {
+		case w.in <- received{p, err}:
+		case <-w.over:
+			return
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+func (w *wire) close() { w.once.Do(func() { close(w.over) }) }
+
+func (w *wire) Close() error {
+	w.close()
+	return nil
+}
+
+func (w *wire) Send(p workload.Piece) error {
+	select {
+	case <-w.over:
+		return io.ErrClosedPipe
+	default:
+		return w.calls.Send(piccolov1.FromPiece(p))
+	}
+}
+
+func (w *wire) Receive() (workload.Piece, error) {
+	select {
+	case r := <-w.in:
+		if r.err != nil {
+			return workload.Piece{}, r.err
+		}
+		return r.piece.ToPiece(), nil
+	case <-w.over:
+		return workload.Piece{}, io.EOF
+	}
 }

@@ -16,13 +16,6 @@ import (
 // maxAddresses bounds those of a cluster: all of them may move to one node at once.
 const maxAddresses = 16
 
-// badAddress is why the cluster cannot have an address, and what to try.
-type badAddress struct{ message, hint string }
-
-func (e badAddress) Error() string        { return e.message }
-func (e badAddress) Hint() string         { return e.hint }
-func (e badAddress) Is(target error) bool { return target == topology.ErrInvalid }
-
 // Addresses are those by which people reach the cluster, in order.
 func (m *Manager) Addresses() []workload.ClusterAddress {
 	out := []workload.ClusterAddress{}
@@ -41,7 +34,7 @@ func (m *Manager) Addresses() []workload.ClusterAddress {
 
 // onLAN are the nodes whose boards say that they have a link to the LAN of an address.
 func (m *Manager) onLAN(a netip.Addr) []topology.Node {
-	return slices.DeleteFunc(m.members(), func(n topology.Node) bool {
+	return slices.DeleteFunc(m.opts.Nodes.Values(), func(n topology.Node) bool {
 		report, _ := m.opts.Reports.Get(n.ID)
 		return !slices.ContainsFunc(report.Value.LANs, func(text string) bool {
 			p, err := netip.ParsePrefix(text)
@@ -63,21 +56,21 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 		return nil, nil
 	}
 	if !m.opts.Network {
-		return nil, badAddress{"this cluster has no network of its own", ""}
+		return nil, topology.Invalidf("this cluster has no network of its own")
 	}
-	if err := topology.Understood(m.members(), 1, "addresses of the cluster"); err != nil {
+	if err := topology.Understood(m.opts.Nodes.Values(), 1, "addresses of the cluster"); err != nil {
 		return nil, err
 	}
 	if n := len(m.addresses.All()); n >= maxAddresses {
 		return nil, refusef("`piccolo address rm` one that is not needed", "%w: it has %d addresses, which is the most", topology.ErrClusterFull, n)
 	}
-	for _, n := range m.members() {
+	for _, n := range m.opts.Nodes.Values() {
 		if n.IP == a.String() {
-			return nil, badAddress{fmt.Sprintf("%s is %s's own", a, n.Name), "choose a free one"}
+			return nil, refusef("choose a free one", "%w", topology.Invalidf("%s is %s's own", a, n.Name))
 		}
 	}
 	var lans []string
-	for _, n := range m.members() {
+	for _, n := range m.opts.Nodes.Values() {
 		report, _ := m.opts.Reports.Get(n.ID)
 		lans = append(lans, report.Value.LANs...)
 	}
@@ -85,11 +78,11 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 	lans = slices.Compact(lans)
 	near := m.onLAN(a)
 	if len(near) == 0 {
-		return nil, badAddress{fmt.Sprintf("%s is outside every board's LAN", a), "choose a free one of " + cmp.Or(strings.Join(lans, ", "), "a board's LAN")}
+		return nil, refusef("choose a free one of "+cmp.Or(strings.Join(lans, ", "), "a board's LAN"), "%w", topology.Invalidf("%s is outside every board's LAN", a))
 	}
 	for _, text := range lans {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Contains(a) && (a == p.Addr() || !p.Contains(a.Next())) {
-			return nil, badAddress{fmt.Sprintf("%s is no machine's address in %s", a, p), "choose another one"}
+			return nil, refusef("choose another one", "%w", topology.Invalidf("%s is no machine's address in %s", a, p))
 		}
 	}
 	return near, nil
@@ -97,11 +90,11 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 
 // AddAddress gives the cluster an address that is free.
 func (m *Manager) AddAddress(ctx context.Context, a netip.Addr, by string) error {
-	revision, err := m.addresses.Collection.Create(ctx, a.String(), workload.ClusterAddress{Address: a, CreatedAt: m.opts.Now().UTC(), By: by})
-	if err != nil {
+	address := workload.ClusterAddress{Address: a, CreatedAt: m.opts.Now().UTC(), By: by}
+	if err := m.addresses.Commit(ctx, m.addresses.Collection.OpCreate(a.String(), address)); err != nil {
 		return fmt.Errorf("keep the address %s: %w", a, err)
 	}
-	return m.addresses.Wait(ctx, revision)
+	return nil
 }
 
 // RemoveAddress takes an address from the cluster. Its node lets go of it.
@@ -109,11 +102,10 @@ func (m *Manager) RemoveAddress(ctx context.Context, a netip.Addr) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
 	}
-	revision, err := m.opts.Store.Commit(ctx, m.addresses.Collection.OpDelete(a.String(), store.AnyRevision))
-	if err != nil {
+	if err := m.addresses.Commit(ctx, m.addresses.Collection.OpDelete(a.String(), store.AnyRevision)); err != nil {
 		return fmt.Errorf("remove the address %s: %w", a, err)
 	}
-	return m.addresses.Wait(ctx, revision)
+	return nil
 }
 
 // shared is what the nodes are told of the cluster's addresses. The one that has an address

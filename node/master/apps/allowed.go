@@ -1,8 +1,10 @@
 package apps
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
@@ -27,6 +29,9 @@ func refusef(hint, format string, args ...any) error {
 func (m *Manager) allowed(app workload.App) error {
 	err := m.understood(app)
 	if err == nil {
+		err = m.siteKnown(app)
+	}
+	if err == nil {
 		err = m.portsFree(app)
 	}
 	if err == nil {
@@ -36,6 +41,18 @@ func (m *Manager) allowed(app workload.App) error {
 		err = m.roomOnNetwork(app)
 	}
 	return err
+}
+
+// siteKnown refuses an app for a site at which no board stands.
+func (m *Manager) siteKnown(app workload.App) error {
+	sites := topology.Sites(m.opts.Nodes.Values())
+	for _, s := range app.Services {
+		site := s.Placement.Site()
+		if site != "" && !slices.ContainsFunc(sites, func(known string) bool { return strings.EqualFold(known, site) }) {
+			return refusef("`piccolo node set BOARD --site "+site+"` says that one does", "%w", topology.Invalidf("%s is for site %s, and no board stands there: the sites are %s", s.Name, site, strings.Join(sites, ", ")))
+		}
+	}
+	return nil
 }
 
 // portsFree refuses ports that every node would serve and somebody else has.
@@ -53,21 +70,27 @@ func (m *Manager) portsFree(app workload.App) error {
 			}
 		}
 	}
-	for _, r := range m.apps.All() {
-		if r.Key == app.Name || r.Value.Stopped {
-			continue
-		}
-		for _, other := range m.current(r.Value) {
-			for _, o := range other.Services {
-				for _, s := range app.Services {
-					if p, both := s.Spec.Collides(o.Spec); both {
-						return refusef(fmt.Sprintf("%s, or `piccolo app stop %s`", another, r.Key), "%w: %s belongs to %s of app %s", topology.ErrPortTaken, p, o.Name, r.Key)
-					}
+	for _, other := range m.runningBeside(app.Name) {
+		for _, o := range other.Services {
+			for _, s := range app.Services {
+				if p, both := s.Spec.Collides(o.Spec); both {
+					return refusef(fmt.Sprintf("%s, or `piccolo app stop %s`", another, other.Name), "%w: %s belongs to %s of app %s", topology.ErrPortTaken, p, o.Name, other.Name)
 				}
 			}
 		}
 	}
 	return nil
+}
+
+// runningBeside are the revisions of other apps of which something runs, or may again.
+func (m *Manager) runningBeside(app string) []workload.App {
+	var out []workload.App
+	for _, r := range m.apps.All() {
+		if r.Key != app && !r.Value.Stopped {
+			out = append(out, m.current(r.Value)...)
+		}
+	}
+	return out
 }
 
 // current are the revisions of an app of which something runs, or may again.
@@ -91,11 +114,9 @@ func (m *Manager) ownPort(p workload.PublishedPort) string {
 	if slices.ContainsFunc(m.opts.OwnPorts, p.Meets) {
 		return "piccolo itself"
 	}
-	for _, n := range m.members() {
-		for _, own := range []workload.PublishedPort{{HostPort: n.GossipPort}, {HostPort: n.GossipPort, Protocol: "udp"}, {HostPort: n.APIPort}} {
-			if own.Meets(p) {
-				return "piccolo itself, on " + n.Name + ","
-			}
+	for _, n := range m.opts.Nodes.Values() {
+		if slices.ContainsFunc(workload.NodePorts(n), p.Meets) {
+			return "piccolo itself, on " + n.Name + ","
 		}
 	}
 	return ""
@@ -120,12 +141,99 @@ func (m *Manager) roomOnNetwork(app workload.App) error {
 	if n, most := len(services), topology.MaxService-topology.FirstService+1; n > most {
 		return refusef("`piccolo app rm` one that is not needed", "%w: its network would have %d services, and has room for %d", topology.ErrClusterFull, n, most)
 	}
-	boards := len(slices.DeleteFunc(m.members(), func(n topology.Node) bool {
+	boards := len(slices.DeleteFunc(m.opts.Nodes.Values(), func(n topology.Node) bool {
 		return n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
 	}))
 	for _, name := range networks {
 		if n := addressing.Containers(all, name, boards); n > boards*topology.MaxContainers && addressing.Containers([]workload.App{app}, name, boards) > 0 {
 			return refusef("put its services on several networks, or add a board", "%w: network %s would have %d containers, and a board has room for %d of one network", topology.ErrClusterFull, name, n, topology.MaxContainers)
+		}
+	}
+	return nil
+}
+
+// hostsFree refuses a host's name that another app has, or that cannot lead to its service, and
+// whoever publishes a port on which the boards answer for hosts.
+func (m *Manager) hostsFree(app workload.App) error {
+	if err := m.leadsToHosts(app); err != nil {
+		return err
+	}
+	if err := webPortFree(app, app); err != nil {
+		return err
+	}
+	for _, other := range m.runningBeside(app.Name) {
+		for _, host := range app.Hosts() {
+			if slices.Contains(other.Hosts(), host) {
+				return refusef(fmt.Sprintf("use another name, or `piccolo app stop %s`", other.Name), "%w: %s belongs to app %s", topology.ErrHostTaken, host, other.Name)
+			}
+		}
+		if err := cmp.Or(webPortFree(app, other), webPortFree(other, app)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// leadsToHosts refuses an app of whose services one has a host's name, and is not reached on all
+// boards.
+func (m *Manager) leadsToHosts(app workload.App) error {
+	for _, n := range m.opts.Nodes.Values() { // masters prove who they are by their names, too
+		if slices.Contains(app.Hosts(), n.Name) {
+			return refusef("use a longer name, such as shop.example.org", "%w: %s is the name of a node", topology.ErrHostTaken, n.Name)
+		}
+	}
+	_, reached := addressing.Keys([]workload.App{app})
+	for _, s := range app.Services {
+		if s.Web == nil {
+			continue
+		}
+		if secret, there := m.secrets.Get(s.Web.Secret); there {
+			if err := m.certificatesFit(app, s.Web.Secret, secret.Value.Content); err != nil {
+				return err
+			}
+		}
+		if slices.Contains(reached, addressing.ServiceKey(app.Name, s.Name)) {
+			continue
+		}
+		if err := topology.Understood(m.opts.Nodes.Values(), 1, "x-piccolo: {host: "+s.Web.Host+"}"); err != nil {
+			return err
+		}
+		return refusef("put it on a network without subnet and driver too, or publish a port instead", "%w", topology.Invalidf("host %s leads nowhere: the networks of %s join containers of one board only", s.Web.Host, s.Name))
+	}
+	return nil
+}
+
+// certificatesFit refuses the content of a secret that browsers would not accept for the hosts of an app that
+// shows it as its certificate.
+func (m *Manager) certificatesFit(app workload.App, secret string, content []byte) error {
+	for _, s := range app.Services {
+		if s.Web == nil || s.Web.Secret != secret {
+			continue
+		}
+		if err := workload.CheckCertificate(content, s.Web.Host, m.opts.Now()); err != nil {
+			return refusef("`cat fullchain.pem privkey.pem | piccolo secret create "+secret+" -` stores what an ACME client made", "%w", topology.Invalidf("secret %s cannot be shown for %s: %w", secret, s.Web.Host, err))
+		}
+	}
+	return nil
+}
+
+// webPortFree refuses that one app publishes a port on which the boards answer for the other's
+// hosts.
+func webPortFree(publishes, has workload.App) error {
+	hosts := has.Hosts()
+	if len(hosts) == 0 {
+		return nil
+	}
+	for _, s := range publishes.Services {
+		for _, p := range s.Spec.Ports {
+			if !slices.ContainsFunc(workload.WebPorts(), p.Meets) {
+				continue
+			}
+			hint := fmt.Sprintf("have %s publish another port, or give it a host's name as well", s.Name)
+			if publishes.Name == has.Name {
+				hint = "remove the port: the host's name is enough"
+			}
+			return refusef(hint, "%w: %s of app %s publishes %s, on which every board answers for %s of app %s", topology.ErrPortTaken, s.Name, publishes.Name, p, hosts[0], has.Name)
 		}
 	}
 	return nil

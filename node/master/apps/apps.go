@@ -1,9 +1,7 @@
 package apps
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,15 +10,12 @@ import (
 	"strconv"
 	"strings"
 
-	"piccolo.io/piccolo/node/master/validate"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
-
-// appTries bounds the attempts to change an app or an image against concurrent changes.
-const appTries = 8
 
 // revisionKey is where a revision of an app is kept under revisions.
 func revisionKey(app string, revision int) string { return app + "/" + strconv.Itoa(revision) }
@@ -89,28 +84,27 @@ func (m *Manager) ReviseApp(ctx context.Context, name, by, reason string, edit f
 }
 
 // putApp asks wanted again for each attempt. start: an app that is stopped is started.
-func (m *Manager) putApp(ctx context.Context, name, by, reason string, start bool, wanted func() (workload.App, error)) (workload.App, bool, error) {
-	for try := 1; ; try++ {
-		out, changed, err := m.tryPutApp(ctx, name, by, reason, start, wanted)
-		if try == appTries || !overtaken(err) {
-			return out, changed, err
-		}
-	}
+func (m *Manager) putApp(ctx context.Context, name, by, reason string, start bool, wanted func() (workload.App, error)) (out workload.App, changed bool, err error) {
+	err = loop.Retry(func() (err error) {
+		out, changed, err = m.tryPutApp(ctx, name, by, reason, start, wanted)
+		return err
+	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
+	return out, changed, err
 }
 
 func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start bool, wanted func() (workload.App, error)) (workload.App, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.App{Name: name}, false, err
 	}
-	others := m.apps.Seen()
-	record, exists := m.apps.Get(name) // before wanted looks: whatever changes from here on is a conflict
+	others := min(m.apps.Seen(), m.revisions.Seen()) // an app whose revision is not here yet would have no ports
+	record, exists := m.apps.Get(name)               // before wanted looks: whatever changes from here on is a conflict
 	images := m.images.All()
 	app, err := wanted()
 	if err != nil {
 		return app, false, err
 	}
 	if _, missing := app.WithFiles(m.fileVersion); len(missing) > 0 {
-		return app, false, validate.Errorf("%s", workload.NotThere(app.Name, missing))
+		return app, false, topology.Invalidf("%s", workload.NotThere(app.Name, missing))
 	}
 	check := m.allowed
 	if record.Value.Stopped && !start {
@@ -133,11 +127,8 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 		if next.Stopped == record.Value.Stopped {
 			return old[i], false, nil
 		}
-		revision, err := m.apps.Collection.Update(ctx, app.Name, record.Revision, next)
-		if err != nil {
-			return old[i], false, err
-		}
-		return old[i], true, m.apps.Wait(ctx, revision)
+		err := m.apps.Commit(ctx, m.apps.OpPut(app.Name, record.Revision, next))
+		return old[i], err == nil, err
 	}
 	if len(old) > 0 {
 		next.Revision = max(next.Revision, old[0].Revision) + 1
@@ -147,11 +138,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	if app.OnCluster() { // another app may have got what was free
 		ops = append(ops, m.apps.Collection.OpCheckAll(others))
 	}
-	if exists {
-		ops = append(ops, m.apps.Collection.OpUpdate(app.Name, record.Revision, next))
-	} else {
-		ops = append(ops, m.apps.Collection.OpCreate(app.Name, next))
-	}
+	ops = append(ops, m.apps.OpPut(app.Name, record.Revision, next))
 	for _, a := range m.outdated(app, old) {
 		ops = append(ops, m.revisions.Collection.OpDelete(revisionKey(a.Name, a.Revision), store.AnyRevision))
 	}
@@ -185,11 +172,9 @@ func (m *Manager) outdated(app workload.App, old []workload.App) []workload.App 
 // sameApp reports whether two revisions ask for the same.
 func sameApp(a, b workload.App) bool {
 	for _, x := range []*workload.App{&a, &b} {
-		x.Revision, x.CreatedAt, x.By, x.Reason = 0, b.CreatedAt, "", ""
+		x.Revision, x.CreatedAt, x.By, x.Reason, x.Parent = 0, b.CreatedAt, "", "", ""
 	}
-	left, err := json.Marshal(a)
-	right, err2 := json.Marshal(b)
-	return err == nil && err2 == nil && bytes.Equal(left, right)
+	return sameJSON(a, b)
 }
 
 // EditApp changes what is wanted of an app; edit is told how far it is.
@@ -309,7 +294,7 @@ const notTakenUp = "the node has not taken it up yet"
 func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, reported bool) []workload.InstanceStatus {
 	var out []workload.InstanceStatus
 	known := map[string]bool{}
-	lost := isLost(n)
+	lost := n.Lost()
 	for _, s := range report.Instances {
 		s.Node, s.NodeName, known[s.ID] = n.ID, n.Name, true
 		if lost {
@@ -337,11 +322,6 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 	return out
 }
 
-// isLost: nobody hears the node.
-func isLost(n topology.Node) bool {
-	return n.Reasons.Has(topology.ReasonUnreachable) || n.Reasons.Has(topology.ReasonHeartbeatMissed)
-}
-
 // TryApp tells what would be placed, moved and taken away if app were wanted, and
 // everything could change at once, after the files in changes, such as "config
 // NAME", had another content; and which of its secrets and configs would not be in
@@ -367,24 +347,17 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 // not know: it would be lost there without a word.
 func (m *Manager) understood(app workload.App) error {
 	needs := app.Requires()
-	var nodes, masters []topology.Node
-	for _, r := range m.opts.Nodes.All() {
-		nodes = append(nodes, r.Value)
-		if r.Value.Role == topology.RoleMaster {
-			masters = append(masters, r.Value)
-		}
-	}
-	if err := topology.Understood(masters, needs.Format, needs.Key); err != nil {
+	if err := topology.Understood(m.opts.Nodes.Masters(), needs.Format, needs.Key); err != nil {
 		return err
 	}
-	if topology.Understood(nodes, needs.Format, needs.Key) == nil {
+	if topology.Understood(m.opts.Nodes.Values(), needs.Format, needs.Key) == nil {
 		return nil
 	}
 	s, _, err := m.changeApp(app, nil)
 	if err != nil {
 		return err
 	}
-	nodes, needs = s.Upgrade(app.Name)
+	nodes, needs := s.Upgrade(app.Name)
 	return topology.Understood(nodes, needs.Format, needs.Key)
 }
 
@@ -457,4 +430,48 @@ func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situa
 func sameRollout(a, b workload.Rollout) bool {
 	a.Since = b.Since
 	return reflect.DeepEqual(a, b)
+}
+
+// nextTurns are those of app, the revision that follows what record wants. After a
+// failure a service that is to be again what it was has the turns of what still runs.
+// One that stays what has failed gets new containers, as by a restart: nodes remember how
+// often one has failed as long as its spec stays, and so the next revision would fail
+// before anything was tried. What the failed revision had not changed is left alone,
+// since the next one would have to answer for it.
+func (m *Manager) nextTurns(record workload.AppRecord, rollout workload.Rollout, app workload.App) map[string]int {
+	standing := rollout.StandingTurns(record)
+	if !rollout.Failed(record) {
+		return standing
+	}
+	wanted, _ := m.revisions.Get(revisionKey(record.Name, record.Revision))
+	good, _ := m.revisions.Get(revisionKey(record.Name, rollout.Good))
+	turns := map[string]int{}
+	for _, s := range app.Services {
+		runs, failed := placement.HashOf(good.Value, s.Name, rollout.GoodTurns), placement.HashOf(wanted.Value, s.Name, record.Turns)
+		turn := standing[s.Name]
+		switch {
+		case placement.HashOf(app, s.Name, rollout.GoodTurns) == runs:
+			turn = rollout.GoodTurns[s.Name]
+		case placement.HashOf(app, s.Name, standing) == failed && m.hasFailed(record, s.Name):
+			turn = max(turn, record.Turns[s.Name]) + 1
+		}
+		if turn > 0 {
+			turns[s.Name] = turn
+		}
+	}
+	return turns
+}
+
+// hasFailed reports whether a node tells of an instance of the service, in the revision
+// that record wants, that does not work or has failed since it last did.
+func (m *Manager) hasFailed(record workload.AppRecord, service string) bool {
+	for _, r := range m.opts.Reports.All() {
+		for _, i := range r.Value.Instances {
+			mine := i.App == record.Name && i.Service == service && i.Revision == record.Revision
+			if mine && (i.Failures > 0 || i.State == workload.StateFailed || i.State == workload.StateUnhealthy) {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -2,12 +2,18 @@ package apps
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/master/acme"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
 )
 
 // certificatesEvery is the longest time between two looks at when certificates run out: a clock
@@ -50,27 +56,17 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 			return 0, fmt.Errorf("make the certificate of %s: %w", web.Host, err)
 		}
 		web.Certificate = c.Version
-		if known {
-			ops = append(ops, m.certificates.Collection.OpUpdate(web.Host, have.Revision, c))
-		} else {
-			ops = append(ops, m.certificates.Collection.OpCreate(web.Host, c))
-		}
+		ops = append(ops, m.certificates.OpPut(web.Host, have.Revision, c))
 	}
 	for _, r := range m.certificates.All() {
 		if !used[r.Key] && !m.opts.Now().Before(r.Value.RenewAt()) { // its app may come back before
 			ops = append(ops, m.certificates.Collection.OpDelete(r.Key, r.Revision))
 		}
 	}
-	for len(ops) > 0 {
-		some := min(len(ops), plansAtOnce)
-		revision, err := m.opts.Store.Commit(ctx, append([]store.Op{o.term.Fence()}, ops[:some]...)...)
-		if err != nil {
+	for some := range slices.Chunk(ops, plansAtOnce) {
+		if err := m.certificates.Commit(ctx, append([]store.Op{o.term.Fence()}, some...)...); err != nil {
 			return 0, fmt.Errorf("keep the certificates of hosts: %w", err)
 		}
-		if err := m.certificates.Wait(ctx, revision); err != nil {
-			return 0, err
-		}
-		ops = ops[some:]
 	}
 	if len(used) == 0 {
 		return 0, nil
@@ -94,4 +90,157 @@ func (m *Manager) certificateFor(plan workload.Plan, kind workload.FileKind, nam
 		return workload.File{Name: name, Version: c.Value.Version, Content: c.Value.PEM}, ok
 	}
 	return workload.File{}, false
+}
+
+const (
+	// orderTime bounds one order, with the wait until the nodes answer its challenge.
+	orderTime = 2 * time.Minute
+	// orderAgain is the pause after an order that failed: directories count failures, and refuse
+	// who has too many. It is over by the next look, after certificatesEvery.
+	orderAgain = certificatesEvery - 5*time.Minute
+	// appliedTime is how long nodes may take to answer a challenge, of which appliedAgain is between
+	// two looks.
+	appliedTime  = 10 * time.Second
+	appliedAgain = 200 * time.Millisecond
+)
+
+// orderCertificates has the ACME directory sign certificates for hosts that have none, or whose
+// run out, one at a time, until ctx ends.
+func (o *leaderTerm) orderCertificates(ctx context.Context) error {
+	failed := map[string]time.Time{} // by host
+	for loop.Wait(ctx, o.m.order, 0) {
+		for _, host := range o.m.hostsToOrder() {
+			if at, ok := failed[host]; ok && time.Since(at) < orderAgain {
+				continue
+			}
+			err := o.order(ctx, host)
+			if ctx.Err() != nil {
+				return nil
+			}
+			if delete(failed, host); err != nil {
+				failed[host] = time.Now()
+			}
+		}
+	}
+	return nil
+}
+
+// hostsToOrder are the names for which the directory is to sign a certificate.
+func (m *Manager) hostsToOrder() []string {
+	config, _ := m.opts.Config()
+	if config.ACMEDirectory == "" {
+		return nil
+	}
+	var out []string
+	for _, r := range m.certificates.All() {
+		if public(r.Key) && m.shown(r.Key) && (!r.Value.Trusted || !m.opts.Now().Before(r.Value.RenewAt())) {
+			out = append(out, r.Key)
+		}
+	}
+	return out
+}
+
+// Uncertified are the hosts for which the ACME directory has signed nothing, with the reasons.
+func (m *Manager) Uncertified() map[string]string {
+	out := map[string]string{}
+	if config, _ := m.opts.Config(); config.ACMEDirectory == "" {
+		return out
+	}
+	for _, r := range m.certificates.All() {
+		if r.Value.Problem != "" && m.shown(r.Key) {
+			out[r.Key] = r.Value.Problem
+		}
+	}
+	return out
+}
+
+// public reports whether anybody outside may know a host's name.
+func public(host string) bool {
+	return strings.Contains(host, ".") && !strings.HasSuffix(host, ".local") && !strings.HasSuffix(host, ".internal") && !strings.HasSuffix(host, ".home.arpa")
+}
+
+// shown reports whether a node shows the cluster's certificate of a host.
+func (m *Manager) shown(host string) bool {
+	for _, r := range m.opts.Plans.All() {
+		for _, w := range r.Value.Network.Hosts() {
+			if w.Host == host {
+				return w.Secret == ""
+			}
+		}
+	}
+	return false
+}
+
+// order has the directory sign one certificate, and keeps that, or why it did not.
+func (o *leaderTerm) order(ctx context.Context, host string) error {
+	m := o.m
+	ctx, cancel := context.WithTimeout(ctx, orderTime)
+	defer cancel()
+	config, _ := m.opts.Config()
+	account, err := m.opts.Account()
+	if err != nil {
+		return err
+	}
+	text, err := acme.Certificate(ctx, host, acme.Options{
+		Directory: config.ACMEDirectory, Account: account, Client: m.opts.ACMEClient,
+		Publish: func(ctx context.Context, c workload.Challenge) error { return o.publish(ctx, host, c) },
+	})
+	next := workload.Certificate{}
+	if err == nil {
+		next, err = workload.NewCertificate(text)
+	}
+	if err != nil {
+		m.opts.Logger.Warn("the ACME directory has not signed a certificate", "host", host, "again_in", orderAgain, "error", err)
+		m.opts.Tell("Certificate", "", host+": "+err.Error())
+	}
+	saved := o.changeCertificate(context.WithoutCancel(ctx), host, func(c workload.Certificate) workload.Certificate {
+		if err != nil {
+			c.Challenge, c.Problem = nil, err.Error()
+			return c
+		}
+		next.Trusted = true
+		return next
+	})
+	return errors.Join(err, saved)
+}
+
+// publish has all nodes answer a challenge, and returns when those do that are heard.
+func (o *leaderTerm) publish(ctx context.Context, host string, c workload.Challenge) error {
+	if err := o.changeCertificate(ctx, host, func(have workload.Certificate) workload.Certificate {
+		have.Challenge = &c
+		return have
+	}); err != nil {
+		return err
+	}
+	for began := time.Now(); !o.m.answered(host, c) && time.Since(began) < appliedTime; { // who comes later is not asked, with some luck
+		if !loop.Sleep(ctx, appliedAgain) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// answered reports whether each node that is heard obeys a plan with the challenge.
+func (m *Manager) answered(host string, c workload.Challenge) bool {
+	some := false
+	for _, n := range m.opts.Nodes.Values() {
+		if n.Status != topology.StatusReady {
+			continue
+		}
+		plan, _ := m.opts.Plans.Get(n.ID)
+		told := false
+		for _, w := range plan.Value.Network.Hosts() {
+			told = told || w.Host == host && w.Challenge != nil && *w.Challenge == c
+		}
+		if !told || m.opts.Sessions.Applied(n.ID) < plan.Revision {
+			return false
+		}
+		some = true
+	}
+	return some
+}
+
+func (o *leaderTerm) changeCertificate(ctx context.Context, host string, change func(workload.Certificate) workload.Certificate) error {
+	_, _, err := o.m.certificates.Put(ctx, host, change, []store.Op{o.term.Fence()})
+	return err
 }

@@ -87,7 +87,7 @@ func (p exclusivePair) leasedBefore(d time.Duration) {
 }
 
 // decide is what the leader would write now.
-func (p exclusivePair) decide(s *scheduler) []planChange {
+func (p exclusivePair) decide(s *scheduler) [][]store.Op {
 	p.t.Helper()
 	situation, err := p.situation(s)
 	if err != nil {
@@ -95,11 +95,11 @@ func (p exclusivePair) decide(s *scheduler) []planChange {
 	}
 	decided := situation.Schedule()
 	config, _ := p.opts.Config()
-	var changes []planChange
+	var changes [][]store.Op
 	for _, b := range situation.Boards {
 		want := workload.PlanFor(config, b.Node)
 		want.Instances = decided.Plans[b.Node.ID]
-		if change, ok := p.planChange(p.t.Context(), b, want); ok {
+		if change := p.planChange(p.t.Context(), b, want); change != nil {
 			changes = append(changes, change)
 		}
 	}
@@ -119,7 +119,7 @@ func TestExclusiveReturns(t *testing.T) {
 		t.Fatal("nothing moves")
 	}
 	p.attach(p.has)
-	if err := o.commitPlans(t.Context(), changes); !overtaken(err) {
+	if err := o.commitPlans(t.Context(), changes); !writeConflict(err) {
 		t.Fatalf("its instance was given away: %v", err)
 	}
 	if !p.holds(p.has) || p.holds(p.other) {

@@ -1,14 +1,18 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/master/validate"
+	"golang.org/x/sync/errgroup"
+
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -38,10 +42,7 @@ func (m *Manager) Images() []workload.Image {
 func (m *Manager) imageRecords() []store.Record[workload.Image] {
 	out := m.images.All()
 	slices.SortFunc(out, func(a, b store.Record[workload.Image]) int {
-		if c := strings.Compare(a.Value.Ref, b.Value.Ref); c != 0 {
-			return c
-		}
-		return newer(b.Value, a.Value)
+		return cmp.Or(strings.Compare(a.Value.Ref, b.Value.Ref), newer(b.Value, a.Value))
 	})
 	for n := range out {
 		out[n].Value.Newest = n == 0 || out[n-1].Value.Ref != out[n].Value.Ref
@@ -51,10 +52,7 @@ func (m *Manager) imageRecords() []store.Record[workload.Image] {
 }
 
 func newer(a, b workload.Image) int {
-	if c := a.PushedAt.Compare(b.PushedAt); c != 0 {
-		return c
-	}
-	return strings.Compare(a.Digest, b.Digest)
+	return cmp.Or(a.PushedAt.Compare(b.PushedAt), strings.Compare(a.Digest, b.Digest))
 }
 
 // FindImage returns what a name with its tag means now.
@@ -86,13 +84,12 @@ func (m *Manager) appsWith(i workload.Image) []string {
 // PutImage makes a name mean an image whose blobs this master has, or which a registry
 // has, and reports whether it meant something else. The same again changes nothing, but
 // that blobs are better than a registry, and that an unused image counts as pushed now.
-func (m *Manager) PutImage(ctx context.Context, i workload.Image) (workload.Image, bool, error) {
-	for try := 1; ; try++ {
-		out, changed, err := m.tryPutImage(ctx, i)
-		if try == appTries || !overtaken(err) {
-			return out, changed, err
-		}
-	}
+func (m *Manager) PutImage(ctx context.Context, i workload.Image) (out workload.Image, changed bool, err error) {
+	err = loop.Retry(func() (err error) {
+		out, changed, err = m.tryPutImage(ctx, i)
+		return err
+	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
+	return out, changed, err
 }
 
 func (m *Manager) tryPutImage(ctx context.Context, i workload.Image) (workload.Image, bool, error) {
@@ -119,17 +116,10 @@ func (m *Manager) tryPutImage(ctx context.Context, i workload.Image) (workload.I
 		// masters' clocks differ: the name means what was pushed last anyway.
 		i.PushedAt = now.PushedAt.Add(1)
 	}
-	var revision int64
-	var err error
-	if exists {
-		revision, err = m.images.Collection.Update(ctx, i.ID(), have.Revision, i)
-	} else {
-		revision, err = m.images.Collection.Create(ctx, i.ID(), i)
-	}
-	if err != nil {
+	if err := m.images.Commit(ctx, m.images.OpPut(i.ID(), have.Revision, i)); err != nil {
 		return i, false, fmt.Errorf("keep image %s: %w", i.Ref, err)
 	}
-	return i, !same, m.images.Wait(ctx, revision)
+	return i, !same, nil
 }
 
 // RemoveImage forgets an image that no kept revision of an app uses.
@@ -162,7 +152,7 @@ func (m *Manager) forgetImage(ctx context.Context, r store.Record[workload.Image
 			m.opts.Logger.Info("image is removed", "image", i.Ref, "digest", i.Digest)
 			return m.images.Wait(ctx, revision)
 		}
-		if try == appTries || !errors.Is(err, store.ErrConflict) {
+		if try == loop.Tries || !errors.Is(err, store.ErrConflict) {
 			return fmt.Errorf("remove image %s: %w", i.Ref, err)
 		}
 		if err := m.opts.Fresh(ctx); err != nil {
@@ -216,7 +206,7 @@ func (m *Manager) withImages(app workload.App) (workload.App, error) {
 	slices.Sort(archs)
 	app, unfit := app.WithImages(m.finder(app), archs)
 	if len(unfit) > 0 {
-		return app, validate.Errorf("deploy %s: image %s: push one that is made for them", app.Name, strings.Join(unfit, "; image "))
+		return app, topology.Invalidf("deploy %s: image %s: push one that is made for them", app.Name, strings.Join(unfit, "; image "))
 	}
 	return app, nil
 }
@@ -225,16 +215,10 @@ func (m *Manager) withImages(app workload.App) (workload.App, error) {
 // imageGrace, nor pushed again.
 func (o *leaderTerm) pruneImages(ctx context.Context) error {
 	var unused map[string]time.Time
-	timer := time.NewTimer(imageGrace)
-	defer timer.Stop()
 	for {
 		var next time.Duration
 		unused, next = o.forgetUnused(ctx, unused, time.Now())
-		timer.Reset(next)
-		select {
-		case <-o.m.imagesUsed:
-		case <-timer.C:
-		case <-ctx.Done():
+		if !loop.Wait(ctx, o.m.imagesUsed, next) {
 			return nil
 		}
 	}
@@ -274,7 +258,104 @@ func (o *leaderTerm) forgetUnused(ctx context.Context, unused map[string]time.Ti
 // imagesChanged tells this node's store of blobs, and the loop that prunes.
 func (m *Manager) imagesChanged() {
 	wake.Up(m.imagesUsed)
-	if m.opts.OnImages != nil {
-		m.opts.OnImages()
+	m.opts.OnImages()
+}
+
+const (
+	// maxAsked registries are asked at a time.
+	maxAsked = 8
+	// pinTime bounds all questions of a deployment together: whoever asked for it waits
+	// 15 s for the answer.
+	pinTime = 6 * time.Second
+)
+
+// pin notes for the names of an app's images that are in registries what content
+// they mean now, so that all nodes run the same and a restart elsewhere does, too.
+// A name means in the whole cluster what it meant when it was first deployed, until
+// the policy always has it asked for again. What cannot be found out stays as it
+// is: the nodes take what they have, or what the name means when they pull it.
+func (m *Manager) pin(ctx context.Context, app workload.App, by string) error {
+	if m.opts.Origin == nil {
+		return nil
+	}
+	var mu sync.Mutex
+	var found []workload.Image
+	asking, cancel := context.WithTimeout(ctx, pinTime)
+	defer cancel()
+	g, asking := errgroup.WithContext(asking)
+	g.SetLimit(maxAsked)
+	for text, r := range m.unknown(app) {
+		g.Go(func() error {
+			i, err := m.opts.Origin(asking, r)
+			if err != nil {
+				m.opts.Logger.Warn("the content of an image is not noted", "app", app.Name, "image", text, "error", err)
+				m.opts.Watchers.Log("ImageNotFixed", app.Name, err.Error()+"; the nodes take what they have, or what the name means when they pull it")
+				return ctx.Err()
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			found = append(found, i)
+			return nil
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	for _, i := range found {
+		i.By = by
+		if _, _, err := m.PutImage(ctx, i); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unknown are the names of an app's images, as they are written, that a registry is
+// to be asked for.
+func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
+	out := map[string]workload.ImageRef{}
+	loose := m.loose(app.Name)
+	for _, s := range app.Services {
+		text, policy := s.Spec.Image, s.Spec.PullPolicy
+		r, err := workload.ParseImageRef(text)
+		if err != nil || r.Digest != "" || policy == workload.PullNever || strings.HasPrefix(text, "localhost/") {
+			continue
+		}
+		i, known := m.FindImage(r.Tagged())
+		if known && i.Registry == "" || policy != workload.PullAlways && (known || loose[text]) {
+			continue
+		}
+		out[text] = r
+	}
+	return out
+}
+
+// loose are the images of an app's kept revisions whose content is not noted. They
+// stay so while nobody asks for another content: the same file again restarts
+// nothing.
+func (m *Manager) loose(app string) map[string]bool {
+	out := map[string]bool{}
+	for _, a := range m.Revisions(app) {
+		for _, s := range a.Services {
+			if r, err := workload.ParseImageRef(s.Spec.Image); err == nil && r.Digest == "" {
+				out[s.Spec.Image] = true
+			}
+		}
+	}
+	return out
+}
+
+// finder tells which image of the cluster, or which noted content, a name of an app
+// means.
+func (m *Manager) finder(app workload.App) func(ref string) (workload.Image, bool) {
+	loose, left := m.loose(app.Name), map[string]bool{}
+	for _, s := range app.Services {
+		if r, err := workload.ParseImageRef(s.Spec.Image); err == nil && loose[s.Spec.Image] && s.Spec.PullPolicy != workload.PullAlways {
+			left[r.Tagged()] = true
+		}
+	}
+	return func(ref string) (workload.Image, bool) {
+		i, ok := m.FindImage(ref)
+		return i, ok && (i.Registry == "" || !left[ref])
 	}
 }

@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,17 +17,11 @@ import (
 // OpsLeave writes down what apps have on a node, as part of its removal: they are not to
 // start elsewhere without it. A master that does not know of such data would do that.
 func (m *Manager) OpsLeave(n topology.Node) ([]store.Op, error) {
-	nodes := m.opts.Nodes.All()
-	left := leaves(n, m.opts.Now(), nodes, m.allRevisions(), values(m.opts.Reports.All()), values(m.opts.Plans.All()))
+	left := leaves(n, m.opts.Now(), m.opts.Nodes.All(), newestFirst(m.revisions.All()), values(m.opts.Reports.All()), values(m.opts.Plans.All()))
 	if left.Empty() {
 		return nil, nil
 	}
-	var masters []topology.Node
-	for _, o := range nodes {
-		if o.Value.Role == topology.RoleMaster && o.Key != n.ID {
-			masters = append(masters, o.Value)
-		}
-	}
+	masters := slices.DeleteFunc(m.opts.Nodes.Masters(), func(o topology.Node) bool { return o.ID == n.ID })
 	return []store.Op{m.left.Collection.OpCreate(n.ID, left)}, topology.Understood(masters, 1, "the removal of a node that has data of apps")
 }
 
@@ -36,19 +29,10 @@ func (m *Manager) OpsLeave(n topology.Node) ([]store.Op, error) {
 // runs on the store yet.
 func OpsLeaveRestored(ctx context.Context, st *store.Member, n topology.Node, now time.Time) ([]store.Op, error) {
 	nodes, err := listReadable[topology.Node](ctx, st, "nodes", "node")
-	if err != nil {
-		return nil, err
-	}
-	revisions, err := listReadable[workload.App](ctx, st, "revisions", "revision")
-	if err != nil {
-		return nil, err
-	}
-	reports, err := listReadable[workload.Report](ctx, st, "reports", "report")
-	if err != nil {
-		return nil, err
-	}
-	plans, err := listReadable[workload.Plan](ctx, st, "plans", "plan")
-	if err != nil {
+	revisions, err2 := listReadable[workload.App](ctx, st, "revisions", "revision")
+	reports, err3 := listReadable[workload.Report](ctx, st, "reports", "report")
+	plans, err4 := listReadable[workload.Plan](ctx, st, "plans", "plan")
+	if err := errors.Join(err, err2, err3, err4); err != nil {
 		return nil, err
 	}
 	left := leaves(n, now, nodes, newestFirst(revisions), values(reports), values(plans))
@@ -105,13 +89,9 @@ func (m *Manager) nodeVolumes() []workload.NodeVolumes {
 
 // missingData is what apps had on removed nodes and has not come back.
 func (m *Manager) missingData() []workload.LeftData {
-	records := m.left.All()
-	if len(records) == 0 {
+	left := m.left.Values()
+	if len(left) == 0 {
 		return nil
-	}
-	left := make([]workload.LeftData, len(records))
-	for n, r := range records {
-		left[n] = r.Value
 	}
 	runs := map[string]bool{}
 	for _, r := range m.opts.Plans.All() {
@@ -154,11 +134,10 @@ func (o *leaderTerm) keepLeft(ctx context.Context, missing []workload.LeftData, 
 	if len(ops) == 1 {
 		return nil
 	}
-	revision, err := m.opts.Store.Commit(ctx, ops[:min(len(ops), store.MaxTxnOps)]...)
-	if err != nil {
+	if err := m.left.Commit(ctx, ops[:min(len(ops), store.MaxTxnOps)]...); err != nil {
 		return fmt.Errorf("keep what removed nodes had: %w", err)
 	}
-	return cmp.Or(m.left.Wait(ctx, revision), errBehind)
+	return errBehind
 }
 
 // StartWithout lets an app start without what it had on removed nodes, and reports whether it
@@ -191,4 +170,34 @@ func (m *Manager) StartWithout(ctx context.Context, app string) (bool, error) {
 		missed = missed || changed
 	}
 	return missed, nil
+}
+
+// Volumes are the named volumes of apps, as the nodes reported them last.
+func (m *Manager) Volumes() []workload.KeptVolume {
+	revisions := newestFirst(m.revisions.All())
+	out := []workload.KeptVolume{}
+	for _, n := range m.opts.Nodes.All() {
+		report, ok := m.opts.Reports.Get(n.Key)
+		if !ok {
+			continue
+		}
+		plan, _ := m.opts.Plans.Get(n.Key)
+		asOf := m.opts.Sessions.LastHeard(n.Value)
+		for _, v := range workload.KeptVolumes(report.Value.Volumes, revisions, plan.Value.Instances) {
+			v.Node, v.NodeName, v.AsOf = n.Key, n.Value.Name, asOf
+			out = append(out, v)
+		}
+	}
+	slices.SortFunc(out, workload.KeptVolume.Compare)
+	return out
+}
+
+// newestFirst are the revisions that are kept of all apps.
+func newestFirst(revisions []store.Record[workload.App]) []workload.App {
+	out := make([]workload.App, len(revisions))
+	for i, r := range revisions {
+		out[i] = r.Value
+	}
+	slices.SortFunc(out, func(a, b workload.App) int { return b.Revision - a.Revision })
+	return out
 }

@@ -40,9 +40,9 @@ type cluster struct {
 	mu    sync.Mutex
 	skip  time.Duration // of the clock
 	lines []string      // what the watchers were told
-	// attached and leased are what other parts know of the nodes.
-	attached map[string]bool
-	leased   map[string]time.Time
+	// attached, leased and returns are what other parts know of the nodes.
+	attached        map[string]bool
+	leased, returns map[string]time.Time
 }
 
 func newCluster(t testing.TB, edit ...func(*Options)) *cluster {
@@ -54,17 +54,19 @@ func newCluster(t testing.TB, edit ...func(*Options)) *cluster {
 	nodes := mirror.Nodes{Table: mirror.New(s, logger, "nodes", "node", func(string, *topology.Node, *topology.Node) { c.Replan() })}
 	plans := mirror.New(s, logger, "plans", "plan", func(string, *workload.Plan, *workload.Plan) { c.Replan() })
 	reports := mirror.New(s, logger, "reports", "report", func(string, *workload.Report, *workload.Report) { c.Replan() })
-	fresh := mirror.NewFreshness(s, nodes, plans, reports, c.leases)
+	var fresh *mirror.Freshness
 	o := Options{
 		Store: s, Config: func() (topology.Config, bool) { return topology.DefaultConfig(), !c.damaged.Load() }, Nodes: nodes, Plans: plans, Reports: reports, Leases: c.leases,
-		Sessions: c, Fresh: fresh.Pass, Ready: ready, Watchers: c, Tell: c.Log, Now: c.now, Logger: logger,
-		Contested: func(string) bool { return false }, OnApps: func() { c.changes.Add(1) },
-		SignHost: func(string) ([]byte, error) { return nil, errors.New("no authority") },
+		Sessions: c, Fresh: func(ctx context.Context) error { return fresh.Pass(ctx) }, Ready: ready, Watchers: c, Tell: c.Log, Now: c.now, Logger: logger,
+		Contested: func(string) bool { return false }, OnApps: func() { c.changes.Add(1) }, OnImages: func() {},
+		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
+		SignHost:   func(string) ([]byte, error) { return nil, errors.New("no authority") },
 	}
 	for _, f := range edit {
 		f(&o)
 	}
 	c.Manager = New(o)
+	fresh = mirror.NewFreshness(s, append(c.Mirrors(), nodes, plans, reports, c.leases)...)
 	runtest.Run(t, "the apps", func(ctx context.Context) error {
 		g, ctx := errgroup.WithContext(ctx)
 		if mirror.Follow(ctx, g, append(c.Mirrors(), nodes, plans, reports, c.leases)...) {
@@ -207,6 +209,12 @@ func (c *cluster) LeaseTTL() time.Duration { return 31 * time.Second }
 func (c *cluster) Applied(node string) int64 {
 	plan, _ := c.opts.Plans.Get(node)
 	return plan.Revision
+}
+
+func (c *cluster) ReturnsBy(node string) time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.returns[node]
 }
 
 func (c *cluster) LastHeard(topology.Node) *time.Time { return nil }

@@ -3,14 +3,18 @@ package apps
 import (
 	"context"
 	"crypto"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"sync/atomic"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -28,6 +32,8 @@ type Sessions interface {
 	LeaseTTL() time.Duration
 	// Applied is the revision of the plan that a node obeys, as far as this master knows.
 	Applied(node string) int64
+	// ReturnsBy is until when a node that has stopped its daemon alone is expected back, zero for none.
+	ReturnsBy(node string) time.Time
 	// LastHeard is nil for a node that is heard of now.
 	LastHeard(n topology.Node) *time.Time
 }
@@ -58,17 +64,14 @@ type Options struct {
 	Watchers Watchers
 	// Tell adds a line to the cluster's log and its history; node is a name.
 	Tell func(kind, node, message string)
-	// OnApps is told that what people want is something else. It must not block. Default:
-	// nothing.
-	OnApps func()
-	// OnImages is told that the images of the cluster are others. It must not block.
-	// Default: nothing.
-	OnImages func()
+	// OnApps is told that what people want is something else, and OnImages that the images
+	// of the cluster are others. They must not block.
+	OnApps, OnImages func()
 	// Origin asks an image's registry what content a name means now, and for which
 	// platforms it is; within seconds. Nil: nobody is asked.
 	Origin func(ctx context.Context, r workload.ImageRef) (workload.Image, error)
 	// Registries are the hosts that an image is pulled from, whose credentials its nodes
-	// are given. Default: the one that its name means.
+	// are given.
 	Registries func(workload.ImageRef) []string
 	// Network: nodes join their containers on a network of the cluster. Range is what it is to
 	// have; default: one that no master's board knows otherwise. OwnPorts are those that piccolo
@@ -120,9 +123,6 @@ type Manager struct {
 
 // New starts nothing.
 func New(o Options) *Manager {
-	if o.Registries == nil {
-		o.Registries = func(r workload.ImageRef) []string { return []string{r.Host()} }
-	}
 	m := &Manager{opts: o, replan: make(chan struct{}, 1), order: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), tellApps: make(chan struct{}, 1)}
 	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", func(string, *workload.AppRecord, *workload.AppRecord) { m.workChanged() })
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
@@ -143,17 +143,103 @@ func New(o Options) *Manager {
 // Ready is closed when calls can be answered.
 func (m *Manager) Ready() <-chan struct{} { return m.opts.Ready }
 
-// listing: the mirrors are being filled with what was there before.
-func (m *Manager) listing() bool {
-	select {
-	case <-m.opts.Ready:
-		return false
-	default:
-		return true
-	}
-}
-
 // Mirrors are what this master has to follow for it.
 func (m *Manager) Mirrors() []mirror.Any {
 	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.images, m.left, m.numbers, m.certificates, m.addresses}
+}
+
+// workChanged: the scheduler has something to look at.
+func (m *Manager) workChanged() {
+	wake.Up(m.replan)
+	wake.Up(m.imagesUsed)
+	m.Changed()
+	m.opts.OnApps()
+}
+
+// Replan has the plans looked at again: a node, its lease, a report or the cluster's
+// configuration is another one.
+func (m *Manager) Replan() { wake.Up(m.replan) }
+
+// Changed asks for the watchers to be told how the apps and their instances
+// are now.
+func (m *Manager) Changed() {
+	if mirror.Closed(m.opts.Ready) {
+		wake.Up(m.tellApps)
+	}
+}
+
+// Run tells the watchers of apps and instances each time that something about them
+// has changed, until ctx ends. The feed passes on only what differs.
+func (m *Manager) Run(ctx context.Context) error {
+	told := map[[2]string]bool{}
+	for {
+		now := map[[2]string]bool{}
+		tell := func(kind, key string, value any) {
+			now[[2]string{kind, key}] = true
+			m.opts.Watchers.Publish(kind, key, value)
+		}
+		instances := m.Instances("")
+		for _, a := range m.describeAll(instances) {
+			tell("app", a.Name, a)
+		}
+		for _, i := range instances {
+			tell("instance", i.Node+"/"+i.ID, i)
+		}
+		for key := range told {
+			if !now[key] {
+				m.opts.Watchers.Publish(key[0], key[1], nil)
+			}
+		}
+		told = now
+		if !loop.Wait(ctx, m.tellApps, 0) {
+			return nil
+		}
+	}
+}
+
+// publishWork says that an instance was placed, moved or taken away.
+func (m *Manager) publishWork(move placement.Move) {
+	move = m.named(move)
+	m.opts.Logger.Info("instance assignment changed", "app", move.App, "instance", move.Instance, "from", move.FromName, "to", move.ToName, "why", move.Why)
+	m.opts.Tell("Placed", move.ToName, moveWords(move))
+}
+
+// moveWords is a move that has its nodes' names, in words.
+func moveWords(move placement.Move) string {
+	switch {
+	case move.From == "":
+		return fmt.Sprintf("%s goes to %s: %s", move.Instance, move.ToName, move.Why)
+	case move.To == "":
+		return fmt.Sprintf("%s leaves %s: %s", move.Instance, move.FromName, move.Why)
+	case move.From == move.To:
+		return fmt.Sprintf("%s replaces another one on %s: %s", move.Instance, move.ToName, move.Why)
+	}
+	return fmt.Sprintf("%s moves from %s to %s: %s", move.Instance, move.FromName, move.ToName, move.Why)
+}
+
+// named is a move with the names of its nodes, as far as they are known.
+func (m *Manager) named(move placement.Move) placement.Move {
+	if move.From != "" {
+		move.FromName = m.opts.Nodes.NameOf(move.From)
+	}
+	if move.To != "" {
+		move.ToName = m.opts.Nodes.NameOf(move.To)
+	}
+	return move
+}
+
+// rolloutChanged puts into the events how far an app is, on whichever master they are read.
+func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
+	m.workChanged()
+	if new == nil || !mirror.Closed(m.opts.Ready) {
+		return
+	}
+	message := fmt.Sprintf("app %s: revision %d is %s", new.App, new.Revision, new.State)
+	if new.Reason != "" {
+		message += ": " + new.Reason
+	}
+	m.opts.Tell("App", "", message)
+	for _, line := range new.Log {
+		m.opts.Tell("App", "", "app "+new.App+" said: "+line)
+	}
 }

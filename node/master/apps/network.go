@@ -16,15 +16,6 @@ import (
 // numbersKey is the one record of the numbers on the cluster's network.
 const numbersKey = "cluster"
 
-// members are all nodes that are in the cluster.
-func (m *Manager) members() []topology.Node {
-	var out []topology.Node
-	for _, r := range m.opts.Nodes.All() {
-		out = append(out, r.Value)
-	}
-	return out
-}
-
 // networkRange is that of the cluster's network: the one that it has, else the one that it was
 // asked to have, else one that no master's board knows otherwise.
 func (m *Manager) networkRange() (topology.NetworkRange, error) {
@@ -36,7 +27,7 @@ func (m *Manager) networkRange() (topology.NetworkRange, error) {
 		return m.opts.Range, nil
 	}
 	var used []netip.Prefix
-	for _, n := range m.members() {
+	for _, n := range m.opts.Nodes.Values() {
 		report, _ := m.opts.Reports.Get(n.ID)
 		for _, s := range report.Value.Subnets {
 			if p, err := netip.ParsePrefix(s); err == nil && n.Role == topology.RoleMaster {
@@ -61,7 +52,7 @@ func (m *Manager) NetworkRange() *workload.ClusterNetwork {
 // planner gives it one then. may is false if the node cannot have any.
 func (m *Manager) TunnelIP(node string) (ip string, may bool) {
 	report, _ := m.opts.Reports.Get(node)
-	if !m.opts.Network || len(report.Value.TunnelKey) == 0 || topology.Understood(m.members(), 1, "") != nil {
+	if !m.opts.Network || len(report.Value.TunnelKey) == 0 || topology.Understood(m.opts.Nodes.Values(), 1, "") != nil {
 		return "", false
 	}
 	have, _ := m.numbers.Get(numbersKey)
@@ -98,7 +89,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	networks, services := addressing.Keys(apps)
 	have, known := m.numbers.Get(numbersKey)
 	if len(services)+len(m.addresses.All()) == 0 && len(have.Value.Slots) == 0 && !m.connect.Load() {
-		return nil, o.reserveRange(ctx, have, known)
+		return nil, o.reserveRange(ctx, have)
 	}
 	nodes := m.networkNodes(have.Value)
 	ids, slots := make([]string, len(nodes)), map[string]int{}
@@ -111,12 +102,13 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	if record.Range, err = m.networkRange(); err != nil {
 		return nil, fmt.Errorf("choose the range of the cluster's network: %w", err)
 	}
-	next, full := record.Known(slots).Update(ids, networks, services)
+	lastNetworks, lastServices := addressing.Planned(plans)
+	next, full := record.Known(slots).Update(ids, append(networks, lastNetworks...), append(services, lastServices...))
 	if full != nil {
 		m.opts.Logger.Error("not everything is reached by its name", "error", full)
 	}
 	if !known || !next.Equal(have.Value) {
-		if err := o.keepNumbers(ctx, have, known, next); err != nil {
+		if err := o.keepNumbers(ctx, have.Revision, next); err != nil {
 			return nil, err
 		}
 	}
@@ -133,7 +125,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 // networkNodes are those that take part in the cluster's network.
 func (m *Manager) networkNodes(have addressing.Record) []addressing.Node {
 	var out []addressing.Node
-	for _, n := range m.members() {
+	for _, n := range m.opts.Nodes.Values() {
 		report, _ := m.opts.Reports.Get(n.ID)
 		if _, has := have.Slots[n.ID]; has || len(report.Value.TunnelKey) > 0 { // else it takes no part, or has told nothing yet
 			out = append(out, addressing.Node{ID: n.ID, Key: report.Value.TunnelKey})
@@ -144,23 +136,18 @@ func (m *Manager) networkNodes(have addressing.Record) []addressing.Node {
 
 // reserveRange keeps the range that this master was asked to have before any app needs it:
 // another one may lead by then.
-func (o *leaderTerm) reserveRange(ctx context.Context, have store.Record[addressing.Record], known bool) error {
+func (o *leaderTerm) reserveRange(ctx context.Context, have store.Record[addressing.Record]) error {
 	if r := o.m.opts.Range; r.IsValid() && r != have.Value.Range {
-		return o.keepNumbers(ctx, have, known, addressing.Record{Range: r})
+		return o.keepNumbers(ctx, have.Revision, addressing.Record{Range: r})
 	}
 	return nil
 }
 
-func (o *leaderTerm) keepNumbers(ctx context.Context, have store.Record[addressing.Record], known bool, next addressing.Record) error {
-	op := o.m.numbers.Collection.OpCreate(numbersKey, next)
-	if known {
-		op = o.m.numbers.Collection.OpUpdate(numbersKey, have.Revision, next)
-	}
-	revision, err := o.m.opts.Store.Commit(ctx, o.term.Fence(), op)
-	if err != nil {
+func (o *leaderTerm) keepNumbers(ctx context.Context, revision int64, next addressing.Record) error {
+	if err := o.m.numbers.Commit(ctx, o.term.Fence(), o.m.numbers.OpPut(numbersKey, revision, next)); err != nil {
 		return fmt.Errorf("keep the numbers on the cluster's network: %w", err)
 	}
-	return o.m.numbers.Wait(ctx, revision)
+	return nil
 }
 
 // onNetwork has an app's networks lead to all nodes, where these all know how, and says what a
@@ -168,7 +155,7 @@ func (o *leaderTerm) keepNumbers(ctx context.Context, have store.Record[addressi
 // their nodes.
 func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	app = app.Clone()
-	everywhere := m.opts.Network && topology.Understood(m.members(), 1, "") == nil
+	everywhere := m.opts.Network && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil
 	leads := map[string]bool{}
 	var notes []string
 	for name, n := range app.Networks {
@@ -237,7 +224,7 @@ func (m *Manager) leadsToAllNodes(app workload.App, name string, n workload.Netw
 
 // madeByHand are the nodes on which a network of that name has been made.
 func (m *Manager) madeByHand(network string) (on []string) {
-	for _, n := range m.members() {
+	for _, n := range m.opts.Nodes.Values() {
 		if report, _ := m.opts.Reports.Get(n.ID); slices.Contains(report.Value.Networks, network) {
 			on = append(on, n.Name)
 		}

@@ -1,13 +1,18 @@
 package apps
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
@@ -73,10 +78,10 @@ func (s *scheduler) observe(m *Manager) {
 	nodes := m.opts.Nodes.All()
 	for _, n := range nodes {
 		leased := m.opts.Leases.Has(n.Key)
-		if _, was := s.lost[n.Key]; was && !isLost(n.Value) {
+		if _, was := s.lost[n.Key]; was && !n.Value.Lost() {
 			s.back[n.Key] = time.Now()
 		}
-		note(s.lost, n.Key, isLost(n.Value))
+		note(s.lost, n.Key, n.Value.Lost())
 		note(s.unleased, n.Key, !leased && !m.opts.Sessions.Attached(n.Key))
 	}
 	maps.DeleteFunc(s.back, func(_ string, at time.Time) bool { return time.Since(at) >= returnTime })
@@ -140,7 +145,7 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 		if n.Status == topology.StatusPending || leaves && !HasExclusive(plan.Value.Instances) {
 			continue
 		}
-		b := placement.Board{Node: n, Statuses: map[string]workload.InstanceStatus{}, Lost: leaves || isLost(n), Assigned: plan.Value.Instances}
+		b := placement.Board{Node: n, Statuses: map[string]workload.InstanceStatus{}, Lost: leaves || n.Lost(), Assigned: plan.Value.Instances}
 		if report, ok := m.opts.Reports.Get(n.ID); ok {
 			b.Reported, b.Devices, b.Volumes, b.Networks = true, report.Value.Devices, report.Value.Volumes, report.Value.Networks
 			for _, i := range report.Value.Instances {
@@ -149,6 +154,9 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 		}
 		if s != nil {
 			if since, ok := s.lost[n.ID]; ok {
+				if back := m.opts.Sessions.ReturnsBy(n.ID); back.After(since) { // its containers go on meanwhile
+					since = back
+				}
 				b.LostFor = time.Since(since)
 			}
 			if at, ok := s.back[n.ID]; ok {
@@ -206,34 +214,30 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	}
 	decided := situation.Schedule()
 	s.progress = decided.Progress
-	again := decided.Again
 	network, err := o.network(ctx, situation, decided.Plans)
 	if err != nil {
-		return again, err
+		return 0, err
 	}
 	renew, err := o.certify(ctx, network)
 	if err != nil {
-		return again, err
+		return 0, err
 	}
-	if renew > 0 && (again == 0 || renew < again) {
-		again = renew
-	}
-	var changes []planChange
+	again := loop.Earlier(decided.Again, renew)
+	var changes [][]store.Op // by node
 	for _, b := range situation.Boards {
-		if _, left := s.released(m, b.Node, b.Assigned); left > 0 && (again == 0 || left < again) {
-			again = left
-		}
+		_, left := s.released(m, b.Node, b.Assigned)
+		again = loop.Earlier(again, left)
 		want := workload.PlanFor(config, b.Node)
 		want.Instances, want.Network = decided.Plans[b.Node.ID], network.Of(b.Node.ID)
-		if change, ok := m.planChange(ctx, b, want); ok {
+		if change := m.planChange(ctx, b, want); change != nil {
 			changes = append(changes, change)
 		}
 	}
 	if len(changes) > 0 {
-		changes[0].ops = append(changes[0].ops, m.leftRunning(situation.Boards)...)
+		changes[0] = append(changes[0], m.leftRunning(situation.Boards)...)
 	}
 	if err := o.commitPlans(ctx, changes, m.left.Collection.OpCheckAll(seen)); err != nil {
-		return again, err
+		return 0, err
 	}
 	for _, move := range decided.Moves {
 		m.publishWork(move)
@@ -241,29 +245,24 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	return again, o.keepRollouts(ctx, decided.Rollouts)
 }
 
-// planChange is a plan to be written.
-type planChange struct{ ops []store.Op }
-
-// planChange compares a board's plan with the stored one. One that cannot be read
-// is replaced.
-func (m *Manager) planChange(ctx context.Context, b placement.Board, want workload.Plan) (planChange, bool) {
+// planChange is what makes a board's plan the one that is wanted, nil if it is so. A plan
+// that cannot be read is replaced.
+func (m *Manager) planChange(ctx context.Context, b placement.Board, want workload.Plan) []store.Op {
 	have, ok := m.opts.Plans.Get(b.Node.ID)
 	if ok && samePlan(have.Value, want) {
-		return planChange{}, false
+		return nil
 	}
-	change := planChange{ops: []store.Op{m.opts.Nodes.Collection.OpCheck(b.Node.ID, store.AnyRevision)}}
+	ops := []store.Op{m.opts.Nodes.Collection.OpCheck(b.Node.ID, store.AnyRevision)}
 	if b.Released && takesExclusive(b.Assigned, want.Instances) {
 		// A node that has come back in this moment holds a lease: it goes on.
-		change.ops = append(change.ops, m.opts.Leases.OpCheck(b.Node.ID, 0))
+		ops = append(ops, m.opts.Leases.OpCheck(b.Node.ID, 0))
 	}
-	if ok {
-		change.ops = append(change.ops, m.opts.Plans.Collection.OpUpdate(b.Node.ID, have.Revision, want))
-	} else if _, err := m.opts.Plans.Collection.Get(ctx, b.Node.ID); errors.Is(err, store.ErrUnreadable) {
-		change.ops = append(change.ops, m.opts.Plans.Collection.OpUpdate(b.Node.ID, store.AnyRevision, want))
-	} else {
-		change.ops = append(change.ops, m.opts.Plans.Collection.OpCreate(b.Node.ID, want))
+	if !ok {
+		if _, err := m.opts.Plans.Collection.Get(ctx, b.Node.ID); errors.Is(err, store.ErrUnreadable) {
+			have.Revision = store.AnyRevision
+		}
 	}
-	return change, true
+	return append(ops, m.opts.Plans.OpPut(b.Node.ID, have.Revision, want))
 }
 
 // leftRunning fences boards that have let go and whose plan does not have any more
@@ -303,21 +302,12 @@ func takesExclusive(before, after []workload.Instance) bool {
 
 // commitPlans writes plans in as few writes as possible: what is taken from one
 // node and given to another changes together.
-func (o *leaderTerm) commitPlans(ctx context.Context, changes []planChange, fences ...store.Op) error {
-	for len(changes) > 0 {
-		n := min(len(changes), plansAtOnce)
+func (o *leaderTerm) commitPlans(ctx context.Context, changes [][]store.Op, fences ...store.Op) error {
+	for some := range slices.Chunk(changes, plansAtOnce) {
 		ops := append([]store.Op{o.term.Fence()}, fences...)
-		for _, c := range changes[:n] {
-			ops = append(ops, c.ops...)
+		if err := o.m.opts.Plans.Commit(ctx, append(ops, slices.Concat(some...)...)...); err != nil {
+			return fmt.Errorf("write the plans of %d nodes: %w", len(some), err)
 		}
-		revision, err := o.m.opts.Store.Commit(ctx, ops...)
-		if err != nil {
-			return fmt.Errorf("write the plans of %d nodes: %w", n, err)
-		}
-		if err := o.m.opts.Plans.Wait(ctx, revision); err != nil {
-			return err
-		}
-		changes = changes[n:]
 	}
 	return nil
 }
@@ -328,22 +318,17 @@ func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workl
 	m := o.m
 	ops := []store.Op{o.term.Fence()}
 	for _, r := range m.rollouts.All() {
-		if _, ok := m.apps.Get(r.Key); !ok {
+		if !m.apps.Has(r.Key) {
 			ops = append(ops, m.rollouts.Collection.OpDelete(r.Key, r.Revision))
 		}
 	}
 	var told []workload.Rollout
 	for name, want := range rollouts {
 		have, ok := m.rollouts.Get(name)
-		switch {
-		case ok && sameRollout(have.Value, want):
+		if ok && sameRollout(have.Value, want) {
 			continue
-		case ok:
-			ops = append(ops, m.rollouts.Collection.OpUpdate(name, have.Revision, want))
-		default:
-			ops = append(ops, m.rollouts.Collection.OpCreate(name, want))
 		}
-		told = append(told, want)
+		ops, told = append(ops, m.rollouts.OpPut(name, have.Revision, want)), append(told, want)
 	}
 	if len(ops) == 1 {
 		return nil
@@ -353,13 +338,75 @@ func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workl
 		return fmt.Errorf("keep how far the apps are: %w", err)
 	}
 	for _, r := range told {
-		m.publishRollout(r)
+		m.opts.Logger.Info("app has another state", "app", r.App, "state", r.State, "revision", r.Revision, "reason", r.Reason)
 	}
 	return m.rollouts.Wait(ctx, revision)
 }
 
-// overtaken reports whether a write failed because something has changed since
+// writeConflict reports whether a write failed because something has changed since
 // it was decided on.
-func overtaken(err error) bool {
+func writeConflict(err error) bool {
 	return errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrExists) || errors.Is(err, store.ErrNotFound)
+}
+
+// ErrNoCluster: without its configuration nothing is planned and nobody let
+// in; a default in its place would be a change that nobody asked for.
+var ErrNoCluster = errors.New("the cluster's configuration cannot be read")
+
+// replanPause before the planner tries again when the store did not take a
+// plan.
+const replanPause = time.Second
+
+// conflictPause before another look when somebody else has written first and
+// nothing has woken the planner since.
+const conflictPause = 100 * time.Millisecond
+
+// leaderTerm is one term of this master as the leader; see package master.
+type leaderTerm struct {
+	m    *Manager
+	term store.Term
+	// scheduler is the planning loop's.
+	scheduler *scheduler
+}
+
+// Lead does what only the leader may: it writes plans, and forgets unused images. It
+// works until ctx ends, or the term.
+func (m *Manager) Lead(ctx context.Context, term store.Term) error {
+	o := &leaderTerm{m: m, term: term, scheduler: newScheduler()}
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return o.plan(ctx) })
+	g.Go(func() error { return o.pruneImages(ctx) })
+	g.Go(func() error { return o.orderCertificates(ctx) })
+	return g.Wait()
+}
+
+// plan keeps every node's plan equal to what the cluster's configuration, the
+// node's record and the apps ask for.
+func (o *leaderTerm) plan(ctx context.Context) error {
+	for {
+		again, err := o.schedule(ctx)
+		switch {
+		case writeConflict(err): // the change that was first wakes this loop, or has
+			again = conflictPause
+		case err != nil && ctx.Err() == nil:
+			o.m.opts.Logger.Warn("plans not written, trying again", "error", err)
+			again = replanPause
+		}
+		if !loop.Wait(ctx, o.m.replan, again) {
+			return nil
+		}
+	}
+}
+
+// samePlan compares all but the revision, which is the store's.
+func samePlan(a, b workload.Plan) bool {
+	a.Revision, b.Revision = 0, 0
+	return sameJSON(a, b)
+}
+
+// sameJSON reports whether the store would have the same of both.
+func sameJSON(a, b any) bool {
+	left, err := json.Marshal(a)
+	right, err2 := json.Marshal(b)
+	return err == nil && err2 == nil && bytes.Equal(left, right)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/store"
 )
 
@@ -193,10 +194,7 @@ func (a *Audit) write(ctx context.Context, e auth.AuditEntry) {
 		if !faster && try > 1 {
 			break
 		}
-		select {
-		case <-time.After(rand.N(time.Duration(try) * auditPause)):
-		case <-ctx.Done():
-		}
+		loop.Sleep(ctx, rand.N(time.Duration(try)*auditPause))
 		if err = a.list(ctx); err == nil {
 			err = a.commit(ctx, e)
 		}

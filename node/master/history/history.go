@@ -142,7 +142,7 @@ func (h *History) Keep(ctx context.Context, n topology.Node, in workload.History
 	if len(in.Entries) == 0 {
 		return h.resume(ctx, in)
 	}
-	full := h.take(n, in)
+	full := h.receive(n, in)
 	if in.Live && !full {
 		return h.reply(in.Node, in.Log), nil
 	}
@@ -197,9 +197,9 @@ func (h *History) Heard(id string) workload.HistoryReply {
 	return h.reply(id, n.log)
 }
 
-// take adds what is new to what waits, and tells the watchers. full: no more may
+// receive adds what is new to what waits, and tells the watchers. full: no more may
 // wait.
-func (h *History) take(n topology.Node, in workload.History) (full bool) {
+func (h *History) receive(n topology.Node, in workload.History) (full bool) {
 	c, _ := h.cursors.Get(in.Node)
 	h.mu.Lock()
 	p := h.of(in.Node, in.Log)
@@ -220,13 +220,13 @@ func (h *History) take(n topology.Node, in workload.History) (full bool) {
 	}
 	p.told = max(p.told, p.received)
 	h.mu.Unlock()
-	h.tell(n.Name, tell, !in.Live)
+	h.publish(n.Name, tell, !in.Live)
 	wake.Up(h.wake)
 	return full
 }
 
-// tell tells the watchers; late: of what happened before the node was attached.
-func (h *History) tell(name string, entries []workload.Past, late bool) {
+// publish tells the watchers; late: of what happened before the node was attached.
+func (h *History) publish(name string, entries []workload.Past, late bool) {
 	for _, e := range entries {
 		h.opts.Watchers.Past(name, e, late)
 	}
@@ -294,16 +294,6 @@ func (h *History) waiting() []string {
 	return out
 }
 
-// listing: the mirrors are being filled with what was there before.
-func (h *History) listing() bool {
-	select {
-	case <-h.opts.Ready:
-		return false
-	default:
-		return true
-	}
-}
-
 // moved is told of a cursor that has changed, by whichever master.
 func (h *History) moved(id string, _, c *pastCursor) {
 	h.mu.Lock()
@@ -313,7 +303,7 @@ func (h *History) moved(id string, _, c *pastCursor) {
 		return
 	}
 	n := h.of(id, c.Log)
-	if h.listing() {
+	if !mirror.Closed(h.opts.Ready) { // it was there before
 		n.told = c.Sequence
 	}
 	if id != clusterPast && c.Sequence > n.told {
@@ -355,7 +345,7 @@ func (h *History) readNews(ctx context.Context) {
 		if err != nil {
 			h.opts.Logger.Debug("what happened on a node is not told here", "node", n.Value.Name, "error", err)
 		}
-		h.tell(n.Value.Name, entries, false)
+		h.publish(n.Value.Name, entries, false)
 	}
 }
 

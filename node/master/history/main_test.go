@@ -95,11 +95,11 @@ func (c *cluster) heard(part string) bool {
 // revision of the whole store: it grows with every write.
 func (c *cluster) revision() int64 {
 	c.t.Helper()
-	stats, err := c.opts.Store.Stats()
+	newest, err := c.opts.Store.Revision(c.t.Context())
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return stats.Revision
+	return newest
 }
 
 // board is a node of the cluster.

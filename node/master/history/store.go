@@ -2,13 +2,17 @@ package history
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
+	"strconv"
+	"time"
 
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/workload"
@@ -153,8 +157,8 @@ func (h *History) doubt(writes []pastWrite) {
 	}
 }
 
-// settle leaves out what is in the store already.
-func (h *History) settle(ctx context.Context, w *pastWrite, c store.Record[pastCursor], doubt *uint64) error {
+// dropStored leaves out what is in the store already.
+func (h *History) dropStored(ctx context.Context, w *pastWrite, c store.Record[pastCursor], doubt *uint64) error {
 	own := doubt != nil && c.Value.Writer == h.run
 	landed := func(e workload.Past) bool { return own && e.Sequence > *doubt && e.Sequence <= w.at }
 	if w.id == clusterPast && doubt != nil { // its lines have no numbers before they are written
@@ -173,10 +177,10 @@ func (h *History) settle(ctx context.Context, w *pastWrite, c store.Record[pastC
 
 // write prepares what waits of one node; fresh: the mirror may know too little.
 func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, error) {
-	c, ok := h.cursors.Get(id)
+	c, _ := h.cursors.Get(id)
 	if fresh {
 		var err error
-		if c, ok, err = h.cursor(ctx, id); err != nil {
+		if c, _, err = h.cursor(ctx, id); err != nil {
 			return pastWrite{}, err
 		}
 	}
@@ -196,7 +200,7 @@ func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, 
 	w := pastWrite{id: id, log: n.log, at: c.Value.of(n.log), entries: slices.Clone(n.pending), taken: len(n.pending)}
 	doubt := n.doubt
 	h.mu.Unlock()
-	if err := h.settle(ctx, &w, c, doubt); err != nil {
+	if err := h.dropStored(ctx, &w, c, doubt); err != nil {
 		return w, err
 	}
 	if id == clusterPast { // each leader goes on with the numbers
@@ -207,12 +211,12 @@ func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, 
 	if len(w.entries) == 0 {
 		return w, nil
 	}
-	return w, h.prepare(ctx, &w, c, ok)
+	return w, h.prepare(ctx, &w, c)
 }
 
 // prepare makes the operations: the batch, the cursor, and the end of the oldest
 // batches.
-func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[pastCursor], ok bool) error {
+func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[pastCursor]) error {
 	next := c.Value
 	next.Batches = slices.Clone(next.Batches)
 	if next.Log != w.log {
@@ -242,16 +246,12 @@ func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[past
 		w.ops = append(w.ops, h.batches.OpUpdate(key, revision, batch))
 	}
 	next.Batches = append(next.Batches, pastRef{Number: number, Last: last, Bytes: len(packed)})
-	for size := sizes(next.Batches); size > historyKept && len(next.Batches) > 1; size = sizes(next.Batches) {
+	for sizes(next.Batches) > historyKept && len(next.Batches) > 1 {
 		w.ops = append(w.ops, h.batches.OpDelete(batchKey(w.id, next.Batches[0].Number), store.AnyRevision))
 		next.Batches = next.Batches[1:]
 	}
 	next.Writer, next.Sequence, next.Boots = h.run, last, workload.AddBoots(next.Boots, w.entries)
-	if ok {
-		w.ops = append(w.ops, h.cursors.Collection.OpUpdate(w.id, c.Revision, next))
-	} else {
-		w.ops = append(w.ops, h.cursors.Collection.OpCreate(w.id, next))
-	}
+	w.ops = append(w.ops, h.cursors.OpPut(w.id, c.Revision, next))
 	if w.id != clusterPast {
 		w.ops = append(w.ops, h.opts.Nodes.Collection.OpCheck(w.id, store.AnyRevision))
 	}
@@ -298,18 +298,18 @@ func unpack(packed []byte) ([]workload.Past, error) {
 // tidyHistory bounds what a node says.
 func tidyHistory(in *workload.History) error {
 	if in.Log == "" || len(in.Log) > 64 || len(in.Entries) > maxPasts {
-		return fmt.Errorf("%w: a log of %d bytes, %d entries", topology.ErrInvalid, len(in.Log), len(in.Entries))
+		return topology.Invalidf("a log of %d bytes, %d entries", len(in.Log), len(in.Entries))
 	}
 	size, last := 0, uint64(0)
 	for k := range in.Entries {
 		e := &in.Entries[k]
 		if e.Sequence <= last {
-			return fmt.Errorf("%w: entry %d follows %d", topology.ErrInvalid, e.Sequence, last)
+			return topology.Invalidf("entry %d follows %d", e.Sequence, last)
 		}
 		last = e.Sequence
 		e.Message, e.Topic, e.Severity, e.Kind, e.Boot = validate.Message(e.Message), topology.Shorten(e.Topic), topology.Shorten(e.Severity), topology.Shorten(e.Kind), topology.Shorten(e.Boot)
 		if len(e.Data) > maxPastData {
-			return fmt.Errorf("%w: entry %d has %d data, at most %d", topology.ErrInvalid, e.Sequence, len(e.Data), maxPastData)
+			return topology.Invalidf("entry %d has %d data, at most %d", e.Sequence, len(e.Data), maxPastData)
 		}
 		data := e.Data
 		e.Data = nil
@@ -325,7 +325,7 @@ func tidyHistory(in *workload.History) error {
 		size += sizeOf(*e)
 	}
 	if size > maxPastBytes {
-		return fmt.Errorf("%w: %d bytes, at most %d", topology.ErrInvalid, size, maxPastBytes)
+		return topology.Invalidf("%d bytes, at most %d", size, maxPastBytes)
 	}
 	return nil
 }
@@ -353,4 +353,115 @@ func (h *History) forget(ctx context.Context, fence store.Op) {
 			h.opts.Logger.Warn("the history of a removed node is not removed", "node", c.Key, "error", err)
 		}
 	}
+}
+
+// cursor reads a node's cursor as the majority knows it; ok: there is a record. One that
+// cannot be read is recreated from the batches.
+func (h *History) cursor(ctx context.Context, id string) (c store.Record[pastCursor], ok bool, err error) {
+	c, err = h.cursors.Collection.Get(ctx, id)
+	switch {
+	case errors.Is(err, store.ErrNotFound):
+		return c, false, nil
+	case errors.Is(err, store.ErrUnreadable):
+		c.Value, err = h.rebuild(ctx, id, c.Revision)
+	}
+	return c, err == nil, err
+}
+
+// rebuild returns what the batches that can be read say of a node's cursor, which was
+// written last at a revision.
+func (h *History) rebuild(ctx context.Context, id string, revision int64) (pastCursor, error) {
+	rows, _, err := store.NewCollection[pastBatch](h.opts.Store, "history/"+id, "history").List(ctx)
+	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return pastCursor{}, fmt.Errorf("find out how far the history of node %s is kept: %w", id, err)
+	}
+	// Each batch came with a write of the cursor, so all their numbers are below its
+	// revision, also those of batches that cannot be read.
+	c := pastCursor{Next: uint64(revision)}
+	for _, r := range rows {
+		number, err := strconv.ParseUint(r.Key, 10, 64)
+		entries, unpackErr := unpack(r.Value.Entries)
+		if err != nil || unpackErr != nil {
+			continue
+		}
+		if r.Value.Log != c.Log {
+			c.Log, c.Began, c.Boots = r.Value.Log, number, nil
+		}
+		c.Sequence, c.Boots = r.Value.Last, workload.AddBoots(c.Boots, entries)
+		c.Batches = append(c.Batches, pastRef{Number: number, Last: r.Value.Last, Bytes: len(r.Value.Entries)})
+	}
+	return c, nil
+}
+
+// present returns what the store has of a node's present log behind a sequence.
+func (h *History) present(ctx context.Context, c store.Record[pastCursor], after uint64) ([]workload.Past, error) {
+	now := c
+	now.Value.Batches = slices.DeleteFunc(slices.Clone(c.Value.Batches), func(r pastRef) bool { return r.Number < c.Value.Began || r.Last <= after })
+	entries, err := h.read(ctx, now, math.MaxInt)
+	return slices.DeleteFunc(entries, func(e workload.Past) bool { return e.Sequence <= after }), err
+}
+
+// read returns what the store has of a node, oldest first: at least the newest limit
+// entries, by whole batches, so that a long history does not fill the memory of who
+// asks for a page of it. A batch that cannot be read is left out: it must not hide the
+// others, nor the history of other nodes.
+func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit int) ([]workload.Past, error) {
+	var out []workload.Past
+	for _, r := range slices.Backward(c.Value.Batches) {
+		if len(out) >= limit {
+			break
+		}
+		b, err := h.batches.GetStale(ctx, batchKey(c.Key, r.Number))
+		if errors.Is(err, store.ErrNotFound) {
+			continue // it went meanwhile
+		}
+		if err != nil && !errors.Is(err, store.ErrUnreadable) {
+			return out, err
+		}
+		entries, unpackErr := unpack(b.Value.Entries)
+		if err := cmp.Or(err, unpackErr); err != nil {
+			h.opts.Logger.Error("a part of a node's history cannot be read and is left out", "node", c.Key, "last", r.Last, "error", err)
+			continue
+		}
+		out = append(entries, out...)
+	}
+	return out, nil
+}
+
+// Remembered is one thing that happened, and where: the name of a node, or empty.
+type Remembered struct {
+	Node string
+	workload.Past
+}
+
+// Remember returns what the store has of a node by its name or id, or of all for
+// "", since a time, oldest first; of each node at least the newest limit entries.
+// Times are corrected as far as is known.
+func (h *History) Remember(ctx context.Context, node string, since time.Time, limit int) ([]Remembered, error) {
+	var out []Remembered
+	for _, c := range h.cursors.All() {
+		name := ""
+		if n, ok := h.opts.Nodes.Get(c.Key); ok {
+			name = n.Value.Name
+		}
+		if node != "" && c.Key != clusterPast && node != name && node != c.Key {
+			continue
+		}
+		entries, err := h.read(ctx, c, limit)
+		if err != nil {
+			return nil, err
+		}
+		workload.CorrectTimes(entries, workload.Past{})
+		for _, e := range entries {
+			r := Remembered{name, e}
+			if c.Key == clusterPast {
+				r.Node, r.Sequence = e.Data["node"], 0
+			}
+			if (node == "" || node == r.Node || node == c.Key) && !e.At.Before(since) {
+				out = append(out, r)
+			}
+		}
+	}
+	slices.SortStableFunc(out, func(a, b Remembered) int { return a.At.Compare(b.At) })
+	return out, nil
 }

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -60,9 +61,7 @@ type Manager struct {
 
 // New starts nothing.
 func New(o Options) *Manager {
-	if o.SeatLimit == 0 {
-		o.SeatLimit = seatLimit
-	}
+	o.SeatLimit, o.PairPatience = cmp.Or(o.SeatLimit, seatLimit), cmp.Or(o.PairPatience, pairPatience)
 	return &Manager{opts: o, wake: make(chan struct{}, 1)}
 }
 

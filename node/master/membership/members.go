@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -21,8 +24,6 @@ const (
 	// seatLimit is how long a new master is waited for: a slow board needs a minute
 	// to fetch all data.
 	seatLimit = 10 * time.Minute
-	// demoteTries bounds the attempts against concurrent changes.
-	demoteTries = 8
 	// membersTimeout bounds one look and the change that follows.
 	membersTimeout = 10 * time.Second
 )
@@ -79,14 +80,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 			told = err.Error()
 			o.m.opts.Logger.Warn("masters not changed, trying again", "error", err)
 		}
-		var due <-chan time.Time
-		if again > 0 {
-			due = time.After(again)
-		}
-		select {
-		case <-due:
-		case <-o.m.wake:
-		case <-ctx.Done():
+		if !loop.Wait(ctx, o.m.wake, again) {
 			return nil
 		}
 	}
@@ -112,6 +106,9 @@ func (o *leaderTerm) reconcile(ctx context.Context) (again time.Duration, err er
 	if err == nil && !did {
 		did, settled, err = o.placeMember(ctx, peers)
 	}
+	if err == nil && !did {
+		did, err = o.demoteOutdated(ctx)
+	}
 	switch {
 	case err != nil:
 		return membersAgain, err
@@ -126,25 +123,28 @@ func (o *leaderTerm) reconcile(ctx context.Context) (again time.Duration, err er
 	if err != nil {
 		return membersAgain, err
 	}
-	again = earlier(again, wait)
+	again = loop.Earlier(again, wait)
 	if !settled {
-		again = earlier(again, membersPause)
+		again = loop.Earlier(again, membersPause)
 	}
 	if held != nil {
-		again = earlier(again, membersAgain)
+		again = loop.Earlier(again, membersAgain)
 	}
 	return again, held
 }
 
-// updateSeats brings the nodes' records in line with the store.
+// updateSeats brings the nodes' records in line with the store, and with what their programs understand.
 func (o *leaderTerm) updateSeats(ctx context.Context, peers []store.Peer) error {
 	for _, r := range o.m.opts.Nodes.All() {
 		seat := seatOf(r.Value, peers)
-		if seat == r.Value.Seat {
+		older := r.Value.FormatOf != "" && r.Value.FormatOf != r.Value.Version // and its own master has written that
+		if seat == r.Value.Seat && !older {
 			continue
 		}
 		_, err := o.m.opts.Cluster.ChangeNode(ctx, r.Key, func(n *topology.Node) error {
-			n.Seat = seat
+			if n.Seat = seat; older {
+				n.Format, n.FormatOf = 0, n.Version
+			}
 			return nil
 		}, store.WithTerm(o.term))
 		if err != nil && !errors.Is(err, store.ErrNotFound) {
@@ -180,7 +180,7 @@ func (o *leaderTerm) removeMember(ctx context.Context, peers []store.Peer) (did 
 		}
 		switch {
 		case stays:
-		case p.Health.Reachable:
+		case answers(p):
 			leaving = append(leaving, p)
 		default:
 			leaving = slices.Insert(leaving, 0, p)
@@ -254,7 +254,7 @@ func staysMaster(n topology.Node) bool {
 // SetRole makes a sub a master, or a master a sub; a lost master too, which then
 // comes back as one. The node takes its new role when it obeys the plan that
 // follows.
-func (m *Manager) SetRole(ctx context.Context, id string, role topology.Role) (topology.Node, error) {
+func (m *Manager) SetRole(ctx context.Context, id string, role topology.Role) (n topology.Node, err error) {
 	change := func(n *topology.Node) error {
 		if n.Role == role {
 			return nil
@@ -263,6 +263,9 @@ func (m *Manager) SetRole(ctx context.Context, id string, role topology.Role) (t
 			return fmt.Errorf("make node %s a %s: %w: it is %s, and must be Ready: `piccolo status` says what to do", n.Name, role, topology.ErrTransition, n.Status)
 		}
 		if role == topology.RoleMaster {
+			if n.TunnelIP != "" {
+				return fmt.Errorf("make node %s a master: %w: it is behind a router, and all boards must reach a master", n.Name, topology.ErrTransition)
+			}
 			if err := m.opts.Cluster.MayHold(*n); err != nil {
 				return fmt.Errorf("make node %s a master: %w", n.Name, err)
 			}
@@ -273,12 +276,11 @@ func (m *Manager) SetRole(ctx context.Context, id string, role topology.Role) (t
 	if role == topology.RoleMaster {
 		return m.opts.Cluster.ChangeNode(ctx, id, change)
 	}
-	for try := 1; ; try++ {
-		n, err := m.demote(ctx, id, change)
-		if !errors.Is(err, store.ErrConflict) || try == demoteTries {
-			return n, err
-		}
-	}
+	err = loop.Retry(func() (err error) {
+		n, err = m.demote(ctx, id, change)
+		return err
+	}, store.ErrConflict)
+	return n, err
 }
 
 // demote makes one attempt to write that a master is a sub.
@@ -295,24 +297,15 @@ func (m *Manager) demote(ctx context.Context, id string, change func(*topology.N
 	if err := change(&n); err != nil || n.Role == r.Value.Role {
 		return r.Value, err
 	}
-	revision, err := m.opts.Store.Commit(ctx, append(rest, m.opts.Nodes.Collection.OpUpdate(id, r.Revision, n))...)
-	if err != nil {
-		return n, err
-	}
-	return n, m.opts.Nodes.Wait(ctx, revision)
+	return n, m.opts.Nodes.Commit(ctx, append(rest, m.opts.Nodes.Collection.OpUpdate(id, r.Revision, n))...)
 }
 
 // mayStaySub refuses to make a master a sub that self-repair would make a master
 // again at once.
 func (m *Manager) mayStaySub(n topology.Node) error {
 	config, _ := m.opts.Config()
-	left := 0
-	for _, r := range m.opts.Nodes.All() {
-		if r.Value.Role == topology.RoleMaster && r.Key != n.ID {
-			left++
-		}
-	}
-	if n.Role != topology.RoleMaster || n.Labels[topology.MasterEligible] != "true" || left >= config.Masters {
+	left := slices.DeleteFunc(m.opts.Nodes.Masters(), func(o topology.Node) bool { return o.ID == n.ID })
+	if n.Role != topology.RoleMaster || n.Labels[topology.MasterEligible] != "true" || len(left) >= config.Masters {
 		return nil
 	}
 	return fmt.Errorf("make node %s a sub: %w: the cluster keeps %d masters and would make it one again: first `piccolo node label %s %s-`, or a smaller `masters` by `piccolo topology apply`",
@@ -329,11 +322,6 @@ func withRole(n *topology.Node, role topology.Role, reason string) {
 
 // PublishRole tells the watchers of every master what a node becomes, and where it is.
 func (m *Manager) PublishRole(old, new topology.Node) {
-	m.logRole(old, new)
-	m.logMove(old, new)
-}
-
-func (m *Manager) logRole(old, new topology.Node) {
 	if old.Role != new.Role {
 		message := "is to be a " + string(new.Role)
 		if new.RoleReason != "" {
@@ -341,11 +329,9 @@ func (m *Manager) logRole(old, new topology.Node) {
 		}
 		m.opts.Tell("NodeRole", new.Name, message)
 	}
-	if old.Seat == new.Seat {
-		return
-	}
-	switch new.Seat {
-	case topology.SeatVoter:
+	switch {
+	case old.Seat == new.Seat:
+	case new.Seat == topology.SeatVoter:
 		voters := 0
 		for _, r := range m.opts.Nodes.All() {
 			if r.Value.Seat == topology.SeatVoter {
@@ -353,8 +339,11 @@ func (m *Manager) logRole(old, new topology.Node) {
 			}
 		}
 		m.opts.Tell("MasterVotes", new.Name, fmt.Sprintf("takes part in the store: %d masters vote", voters))
-	case topology.SeatStandby:
+	case new.Seat == topology.SeatStandby:
 		m.opts.Tell("MasterFollows", new.Name, "holds all data now, without a vote")
+	}
+	if new.Role == topology.RoleMaster && old.IP != "" && new.IP != old.IP {
+		m.opts.Tell("MasterMoved", new.Name, fmt.Sprintf("is at %s now, not at %s any more", workload.HostPort(new.IP, new.APIPort), old.IP))
 	}
 }
 
@@ -402,3 +391,124 @@ func (m *Manager) MayRemove(ctx context.Context, n topology.Node) (rest []store.
 	}
 	return rest, nil
 }
+
+const (
+	// pairPatience is how long two masters that vote must have been all there are,
+	// and well, before one gives its vote up: another may be on its way.
+	pairPatience = 10 * time.Second
+	// pairPause before they are looked at again.
+	pairPause = time.Second
+)
+
+// demoteSecondVoter makes the second of two masters a standby: while both vote, neither can be
+// lost. The store removes it, and the node takes a seat again by itself, as a
+// learner. again is when to look again, 0 for never.
+func (o *leaderTerm) demoteSecondVoter(ctx context.Context, peers []store.Peer) (again time.Duration, err error) {
+	second, two, well := o.secondOfTwo(peers)
+	switch {
+	case !two:
+		o.pair = time.Time{}
+		return 0, nil
+	case !well:
+		o.pair = time.Time{}
+		return pairPause, nil
+	case o.pair.IsZero():
+		o.pair = time.Now()
+	}
+	if time.Since(o.pair) < o.m.opts.PairPatience {
+		return pairPause, nil
+	}
+	o.pair = time.Time{}
+	o.m.opts.Logger.Info("of two masters one votes: the other gives its vote up and becomes a standby", "node", o.m.opts.Nodes.NameOf(second))
+	if err := o.m.opts.Store.Remove(ctx, second); err != nil {
+		return 0, fmt.Errorf("make %s a standby: %w", o.m.opts.Nodes.NameOf(second), err)
+	}
+	o.m.opts.Tell("MasterYields", o.m.opts.Nodes.NameOf(second), "gives its vote up and follows as a standby: of two masters that vote neither can be lost")
+	return pairPause, nil
+}
+
+// secondOfTwo is the master that does not lead, where two vote and no other master
+// is there or on its way. well: it answers, and lacks nothing.
+func (o *leaderTerm) secondOfTwo(peers []store.Peer) (id string, two, well bool) {
+	if len(o.m.opts.Nodes.Masters()) != 2 || len(peers) != 2 {
+		return "", false, false
+	}
+	for _, p := range peers {
+		n, ok := o.m.opts.Nodes.Get(p.Name)
+		switch {
+		case p.Learner || !ok || !staysMaster(n.Value):
+			return "", false, false
+		case !p.Leader:
+			id = p.Name
+			well = n.Value.Status == topology.StatusReady && p.Started && p.Health.CaughtUp
+		}
+	}
+	return id, id != "", well
+}
+
+// moveMember tells the store of one master that has another address than the
+// store has for it. The master's own record has it since its agent attached,
+// and its member of the store is reached at the same port as before. moved says
+// that something was, or is, to be done.
+func (o *leaderTerm) moveMember(ctx context.Context, peers []store.Peer) (moved bool, err error) {
+	for _, p := range peers {
+		n, ok := o.m.opts.Nodes.Get(p.Name)
+		host, port, err := net.SplitHostPort(p.Address)
+		if !ok || err != nil || n.Value.IP == "" || n.Value.IP == host {
+			continue
+		}
+		to := net.JoinHostPort(n.Value.IP, port)
+		if !answers(p) && o.claimed(peers, p.Name, to) {
+			continue // it had that address; where it is, is not known
+		}
+		switch err := o.m.opts.Store.Move(ctx, p.Name, to); {
+		case errors.Is(err, store.ErrQuorumAtRisk):
+			// It reaches the others itself meanwhile, which is enough. What is
+			// missing comes back, and then this is done.
+			o.m.opts.Logger.Debug("a master's new address waits until more masters are there", "node", n.Value.Name, "address", to, "error", err)
+			moved = true
+			continue
+		case errors.Is(err, store.ErrConflict):
+			return true, o.m.releaseAddress(ctx, peers, to, err)
+		case err != nil:
+			return true, err
+		}
+		o.m.opts.Logger.Info("a master has another address", "node", n.Value.Name, "from", p.Address, "to", to)
+		return true, nil
+	}
+	return moved, nil
+}
+
+// releaseAddress takes an address from the master that the store has there, for another
+// that has got it: masters may have exchanged their addresses, or one has that of
+// a master which is off. Where that is now, its own record tells when it is there.
+// Two that answer and both claim the address keep things as they are: why says so.
+func (m *Manager) releaseAddress(ctx context.Context, peers []store.Peer, address string, why error) error {
+	i := slices.IndexFunc(peers, func(p store.Peer) bool { return p.Address == address })
+	if i < 0 {
+		return why
+	}
+	holder := peers[i]
+	host, _, err := net.SplitHostPort(address)
+	n, ok := m.opts.Nodes.Get(holder.Name)
+	if err != nil || ok && n.Value.IP == host && answers(holder) {
+		return why
+	}
+	m.opts.Logger.Info("a master's address is another's now", "node", m.opts.Nodes.NameOf(holder.Name), "address", address)
+	err = m.opts.Store.Displace(ctx, holder.Name)
+	if errors.Is(err, store.ErrQuorumAtRisk) {
+		return nil // as above
+	}
+	return err
+}
+
+// claimed reports whether another master's own record has that address of the store.
+func (o *leaderTerm) claimed(peers []store.Peer, name, address string) bool {
+	return slices.ContainsFunc(peers, func(p store.Peer) bool {
+		n, ok := o.m.opts.Nodes.Get(p.Name)
+		_, port, err := net.SplitHostPort(p.Address)
+		return ok && err == nil && p.Name != name && net.JoinHostPort(n.Value.IP, port) == address
+	})
+}
+
+func answers(p store.Peer) bool { return p.Health != nil && p.Health.Reachable }

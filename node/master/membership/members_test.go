@@ -91,6 +91,9 @@ func TestLostOneGoesFirst(t *testing.T) {
 	if err := g.Stop(lost); err != nil {
 		t.Fatal(err)
 	}
+	storetest.Eventually(t, "the leader misses it", func() bool {
+		return slices.ContainsFunc(must[[]store.Peer](t)(member.Peers(t.Context())), func(p store.Peer) bool { return p.Name == g.Name(lost) && !p.Health.Reachable })
+	})
 	if did, held, err := o.removeMember(t.Context(), must[[]store.Peer](t)(member.Peers(t.Context()))); !did || held != nil || err != nil {
 		t.Fatalf("nobody goes: %v, %v", held, err)
 	}

@@ -1,11 +1,13 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -34,7 +36,7 @@ func (o *leaderTerm) repair(ctx context.Context, peers []store.Peer) (again time
 	if late.ID != "" {
 		return 0, o.abandonPromotion(ctx, late)
 	}
-	defer func() { again = earlier(again, joinAgain) }()
+	defer func() { again = loop.Earlier(again, joinAgain) }()
 	step := topology.Repair(facts)
 	o.reportRepair(ctx, step)
 	switch step.Kind {
@@ -45,13 +47,9 @@ func (o *leaderTerm) repair(ctx context.Context, peers []store.Peer) (again time
 			return n.Role == topology.RoleSub && n.Status == topology.StatusReady
 		})
 	}
-	if errors.Is(err, errOvertaken) || errors.Is(err, store.ErrNotFound) {
-		wake.Up(o.m.wake)
-		return 0, nil
-	}
 	again = step.Again
-	if silent && step.Kind != topology.RepairNothing && (again == 0 || again > silentPause) {
-		again = silentPause
+	if silent && step.Kind != topology.RepairNothing {
+		again = loop.Earlier(again, silentPause)
 	}
 	return again, err
 }
@@ -59,14 +57,8 @@ func (o *leaderTerm) repair(ctx context.Context, peers []store.Peer) (again time
 // repairFacts are what the leader knows; silent says whether it does not hear a
 // member of the store.
 func (o *leaderTerm) repairFacts(c topology.Config, peers []store.Peer) (f topology.RepairFacts, silent bool) {
-	f = topology.RepairFacts{Masters: c.Masters, After: c.ReplacesAfter()}
-	if o.m.opts.ReplaceAfter > 0 {
-		f.After = o.m.opts.ReplaceAfter
-	}
-	var nodes []topology.Node
-	for _, r := range o.m.opts.Nodes.All() {
-		nodes = append(nodes, r.Value)
-	}
+	f = topology.RepairFacts{Masters: c.Masters, After: cmp.Or(o.m.opts.ReplaceAfter, c.ReplacesAfter())}
+	nodes := o.m.opts.Nodes.Values()
 	lost := o.losses.Look(nodes, o.m.opts.Now(), time.Since(o.began), f.After)
 	for _, n := range nodes {
 		s := topology.Standing{Node: n.Clone(), LostFor: lost[n.ID]}
@@ -100,6 +92,28 @@ func (o *leaderTerm) reportRepair(ctx context.Context, step topology.RepairStep)
 	}
 }
 
+// demoteOutdated makes a master a sub whose piccolo is older than before, and too old for what masters hold: if it led, it
+// would drop that. One that the others cannot do without stays.
+func (o *leaderTerm) demoteOutdated(ctx context.Context) (did bool, err error) {
+	outdated := func(n topology.Node) error {
+		if !staysMaster(n) || n.Lost() {
+			return nil
+		}
+		return o.m.opts.Cluster.MayHold(n)
+	}
+	for _, n := range o.m.opts.Nodes.Masters() {
+		why := outdated(n)
+		if why == nil {
+			continue
+		}
+		if _, err := o.m.MayRemove(ctx, n); err != nil {
+			continue
+		}
+		return true, o.giveRole(ctx, n.ID, topology.RoleSub, why.Error(), func(n topology.Node) bool { return outdated(n) != nil })
+	}
+	return false, nil
+}
+
 // replaceMaster takes a lost master's place in the store first, which is refused
 // where it costs the quorum. If this leader is lost in between, the next one finds
 // a lost master without a place, and ends it.
@@ -125,21 +139,10 @@ func (o *leaderTerm) abandonPromotion(ctx context.Context, n topology.Node) erro
 		return n.Role == topology.RoleMaster && n.Seat == topology.SeatJoining
 	})
 	wake.Up(o.m.wake)
-	if errors.Is(err, errOvertaken) || errors.Is(err, store.ErrNotFound) {
-		return nil
-	}
 	return err
 }
 
-// earlier is the earlier of two times to look again, 0 being never.
-func earlier(a, b time.Duration) time.Duration {
-	if a == 0 || b > 0 && b < a {
-		return b
-	}
-	return a
-}
-
-// giveRole writes a node's role, unless it is overtaken.
+// giveRole writes a node's role. If it is overtaken, all is looked at again.
 func (o *leaderTerm) giveRole(ctx context.Context, id string, role topology.Role, reason string, still func(topology.Node) bool) error {
 	_, err := o.m.opts.Cluster.ChangeNode(ctx, id, func(n *topology.Node) error {
 		if !still(*n) {
@@ -151,5 +154,9 @@ func (o *leaderTerm) giveRole(ctx context.Context, id string, role topology.Role
 		}
 		return nil
 	}, store.WithTerm(o.term))
+	if errors.Is(err, errOvertaken) || errors.Is(err, store.ErrNotFound) {
+		wake.Up(o.m.wake)
+		return nil
+	}
 	return err
 }

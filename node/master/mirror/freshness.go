@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
 )
 
 const (
@@ -61,7 +62,7 @@ func (f *Freshness) Pass(ctx context.Context) error {
 		if err := f.failure(); err != nil {
 			return nil, err
 		}
-		return nil, f.note(time.Now(), f.ask())
+		return nil, f.recordRound(time.Now(), f.ask())
 	})
 	select {
 	case r := <-round:
@@ -70,7 +71,7 @@ func (f *Freshness) Pass(ctx context.Context) error {
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return ctx.Err()
 		}
-		return fmt.Errorf("learn what the other masters know: %w", store.ErrNoQuorum)
+		return fmt.Errorf("%w: %w", topology.ErrBehind, store.ErrNoQuorum)
 	}
 }
 
@@ -80,7 +81,7 @@ func (f *Freshness) ask() error {
 	defer cancel()
 	revision, err := f.store.NewestRevision(ctx)
 	if err != nil {
-		return fmt.Errorf("learn what the other masters know: %w", err)
+		return fmt.Errorf("%w: %w", topology.ErrBehind, err)
 	}
 	if err := f.catchUp(ctx, revision); err != nil {
 		return fmt.Errorf("wait until revision %d is known here: %w", revision, err)
@@ -98,8 +99,8 @@ func (f *Freshness) failure() error {
 	return f.cause
 }
 
-// note remembers what has become of a round.
-func (f *Freshness) note(began time.Time, err error) error {
+// recordRound remembers what has become of a round.
+func (f *Freshness) recordRound(began time.Time, err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err != nil {

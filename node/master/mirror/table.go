@@ -12,7 +12,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
 )
 
 // Table mirrors one collection in memory, so that reads cost nothing and
@@ -100,12 +102,8 @@ func (t *Table[T]) apply(b store.Batch[T]) error {
 	t.revision = max(t.revision, b.Revision)
 	close(t.advanced)
 	t.advanced = make(chan struct{})
-	if b.Reset {
-		select {
-		case <-t.listed:
-		default:
-			close(t.listed)
-		}
+	if b.Reset && !Closed(t.listed) {
+		close(t.listed)
 	}
 	t.mu.Unlock()
 	for _, u := range b.Unreadable {
@@ -152,6 +150,33 @@ func (t *Table[T]) OpCheck(key string, revision int64) store.Op {
 	return t.Collection.OpCheck(key, revision)
 }
 
+// OpPut replaces the row that was read at a revision, and makes one where that is 0.
+func (t *Table[T]) OpPut(key string, revision int64, value T, opts ...store.WriteOption) store.Op {
+	if revision == 0 {
+		return t.Collection.OpCreate(key, value, opts...)
+	}
+	return t.Collection.OpUpdate(key, revision, value, opts...)
+}
+
+// Commit is the store's, and returns once the mirror has seen what was written.
+func (t *Table[T]) Commit(ctx context.Context, ops ...store.Op) error {
+	revision, err := t.store.Commit(ctx, ops...)
+	if err != nil {
+		return err
+	}
+	return t.Wait(ctx, revision)
+}
+
+// Values are those of all rows, in the order of their keys.
+func (t *Table[T]) Values() []T {
+	rows := t.All()
+	out := make([]T, len(rows))
+	for i, r := range rows {
+		out[i] = r.Value
+	}
+	return out
+}
+
 // All returns the rows in the order of their keys.
 func (t *Table[T]) All() []store.Record[T] {
 	t.mu.RLock()
@@ -173,9 +198,7 @@ func (t *Table[T]) Wait(ctx context.Context, revision int64) error {
 		if seen {
 			return nil
 		}
-		select {
-		case <-advanced:
-		case <-ctx.Done():
+		if !loop.Wait(ctx, advanced, 0) {
 			return ctx.Err()
 		}
 	}
@@ -200,11 +223,7 @@ func (t *Table[T]) Put(ctx context.Context, key string, next func(have T) T, fen
 		if same, err := json.Marshal(have.Value); ok && err == nil && bytes.Equal(same, want) {
 			return have.Revision, false, t.Wait(ctx, have.Revision)
 		}
-		write := t.Collection.OpCreate(key, value, opts...)
-		if ok {
-			write = t.Collection.OpUpdate(key, have.Revision, value, opts...)
-		}
-		revision, err := t.store.Commit(ctx, append(slices.Clone(fences), write)...)
+		revision, err := t.store.Commit(ctx, append(slices.Clone(fences), t.OpPut(key, have.Revision, value, opts...))...)
 		if err == nil {
 			return revision, true, t.Wait(ctx, revision)
 		}
@@ -230,6 +249,16 @@ type Any interface {
 	Wait(ctx context.Context, revision int64) error
 }
 
+// Closed reports whether a channel is, on which nothing is ever sent.
+func Closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
 // Follow starts the mirrors, which work until ctx ends, and waits until each has its
 // first full list; false when ctx has ended before.
 func Follow(ctx context.Context, g *errgroup.Group, mirrors ...Any) bool {
@@ -237,11 +266,25 @@ func Follow(ctx context.Context, g *errgroup.Group, mirrors ...Any) bool {
 		g.Go(func() error { return t.run(ctx) })
 	}
 	for _, t := range mirrors {
-		select {
-		case <-t.filled():
-		case <-ctx.Done():
+		if !loop.Wait(ctx, t.filled(), 0) {
 			return false
 		}
 	}
 	return true
+}
+
+// Nodes are the records of the nodes.
+type Nodes struct{ *Table[topology.Node] }
+
+// NameOf is a node's name, or its id where it has none here.
+func (n Nodes) NameOf(id string) string {
+	if r, ok := n.Get(id); ok {
+		return r.Value.Name
+	}
+	return id
+}
+
+// Masters are the nodes that are to be masters, whatever their state.
+func (n Nodes) Masters() []topology.Node {
+	return slices.DeleteFunc(n.Values(), func(n topology.Node) bool { return n.Role != topology.RoleMaster })
 }

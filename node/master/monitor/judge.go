@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -22,11 +22,10 @@ const judgeAgain = time.Second
 // which they arrive does not matter.
 type stateJudge struct {
 	leader *leaderTerm
-	wake   chan struct{}
+	// dirty are the nodes to look at.
+	dirty *loop.Marks
 
 	mu sync.Mutex
-	// dirty are the nodes to look at.
-	dirty map[string]bool
 	// verdicts are what the monitor has found out.
 	verdicts map[string]verdict
 }
@@ -36,15 +35,7 @@ type stateJudge struct {
 type verdict struct{ unreachable, missed, late bool }
 
 func newStateJudge(o *leaderTerm) *stateJudge {
-	return &stateJudge{leader: o, wake: make(chan struct{}, 1), dirty: map[string]bool{}, verdicts: map[string]verdict{}}
-}
-
-// enqueue has a node judged soon.
-func (j *stateJudge) enqueue(id string) {
-	j.mu.Lock()
-	j.dirty[id] = true
-	j.mu.Unlock()
-	wake.Up(j.wake)
+	return &stateJudge{leader: o, dirty: loop.NewMarks(), verdicts: map[string]verdict{}}
 }
 
 // setVerdict keeps a verdict and has the node judged by it.
@@ -54,7 +45,7 @@ func (j *stateJudge) setVerdict(id string, change func(*verdict)) {
 	change(&v)
 	j.verdicts[id] = v
 	j.mu.Unlock()
-	j.enqueue(id)
+	j.dirty.Add(id)
 }
 
 // alive takes a sign of life: what it disproves is forgotten. A node that is
@@ -67,7 +58,7 @@ func (j *stateJudge) alive(id string) {
 		j.setVerdict(id, func(v *verdict) { v.unreachable, v.missed = false, false })
 		return
 	}
-	j.enqueue(id)
+	j.dirty.Add(id)
 }
 
 // reached takes an answer of the node's machine, which is no heartbeat: what it
@@ -82,7 +73,7 @@ func (j *stateJudge) forget(id string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	delete(j.verdicts, id)
-	delete(j.dirty, id)
+	j.dirty.Remove(id)
 }
 
 // run works until ctx ends. A new leader stands by what the one before it has
@@ -96,41 +87,25 @@ func (j *stateJudge) run(ctx context.Context) error {
 		})
 	}
 	for {
-		var again <-chan time.Time
-		for _, id := range j.dequeue() {
+		ids, ok := j.dirty.Next(ctx)
+		if !ok {
+			return nil
+		}
+		failed := false
+		for _, id := range ids {
 			if err := j.judge(ctx, id); err != nil && ctx.Err() == nil {
 				if errors.Is(err, store.ErrDeposed) {
 					return err
 				}
 				j.leader.m.opts.Logger.Warn("state of a node not written, trying again", "node", j.leader.m.opts.Nodes.NameOf(id), "error", err)
-				j.enqueue(id)
-				again = time.After(judgeAgain)
+				j.dirty.Add(id)
+				failed = true
 			}
 		}
-		if again != nil {
-			select {
-			case <-again:
-			case <-ctx.Done():
-				return nil
-			}
-		}
-		select {
-		case <-j.wake:
-		case <-ctx.Done():
-			return nil
+		if failed {
+			loop.Sleep(ctx, judgeAgain)
 		}
 	}
-}
-
-func (j *stateJudge) dequeue() []string {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	out := make([]string, 0, len(j.dirty))
-	for id := range j.dirty {
-		out = append(out, id)
-	}
-	clear(j.dirty)
-	return out
 }
 
 // judge brings one node's state in line with the facts. It writes nothing when

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -26,10 +27,6 @@ type links struct {
 	broken map[string][]topology.Link // by the id of either end
 	// muted nodes answer through their sessions, and not by the mesh, since these times.
 	muted map[string]time.Time
-}
-
-func newLinks() *links {
-	return &links{wake: make(chan struct{}, 1), broken: map[string][]topology.Link{}, muted: map[string]time.Time{}}
 }
 
 // of gives the broken links of a node, sorted.
@@ -99,16 +96,13 @@ const alertAgain = 10 * time.Second
 // ctx ends.
 func (m *Manager) followLinks(ctx context.Context) error {
 	for {
-		var again <-chan time.Time
+		var again time.Duration
 		m.leading(func(*leaderTerm) {
 			if !m.alertOfLinks(ctx) {
-				again = time.After(alertAgain)
+				again = alertAgain
 			}
 		})
-		select {
-		case <-m.links.wake:
-		case <-again:
-		case <-ctx.Done():
+		if !loop.Wait(ctx, m.links.wake, again) {
 			return nil
 		}
 		for _, id := range m.links.replace(m.brokenLinks()) {

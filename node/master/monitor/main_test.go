@@ -150,11 +150,10 @@ func (c *cluster) waitStatus(id string, status topology.NodeStatus, reasons ...t
 // revision of the whole store: it grows with every write.
 func (c *cluster) revision() int64 {
 	c.t.Helper()
-	stats, err := c.store.Stats()
+	newest, err := c.store.Revision(c.t.Context())
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	newest := stats.Revision
 	for _, n := range c.opts.Nodes.All() { // etcd tells its watchers of a write a moment before it counts it
 		newest = max(newest, n.Revision)
 	}

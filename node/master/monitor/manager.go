@@ -98,7 +98,8 @@ type Manager struct {
 
 // New starts nothing.
 func New(o Options) *Manager {
-	return &Manager{opts: o, links: newLinks(), suspend: newSuspendDetector(machine.Uptime)}
+	l := &links{wake: make(chan struct{}, 1), broken: map[string][]topology.Link{}, muted: map[string]time.Time{}}
+	return &Manager{opts: o, links: l, suspend: newSuspendDetector(machine.Uptime)}
 }
 
 // Begin is called when the nodes can reach this master, before Run and Lead: they have
@@ -160,13 +161,13 @@ func (m *Manager) Reaches(ctx context.Context, n topology.Node) bool {
 func (m *Manager) Alive(node string) { m.leading(func(o *leaderTerm) { o.judge.alive(node) }) }
 
 // JudgeSoon has a node judged soon: something that it has told is another.
-func (m *Manager) JudgeSoon(node string) { m.leading(func(o *leaderTerm) { o.judge.enqueue(node) }) }
+func (m *Manager) JudgeSoon(node string) { m.leading(func(o *leaderTerm) { o.judge.dirty.Add(node) }) }
 
 // Changed takes a node's new record.
 func (m *Manager) Changed(n topology.Node) {
 	m.leading(func(o *leaderTerm) {
 		o.monitor.statusChanged(n)
-		o.judge.enqueue(n.ID)
+		o.judge.dirty.Add(n.ID)
 	})
 }
 

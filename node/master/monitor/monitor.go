@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -31,7 +33,7 @@ const (
 	maxSuspicions = 64
 )
 
-// monitor watches whether nodes live. Nobody's word alone condemns a node:
+// monitor watches whether nodes live. A node is marked lost only after a second check:
 // the end of a session or gossip's verdict is a suspicion, which the monitor
 // confirms by asking the node itself.
 type monitor struct {
@@ -233,13 +235,8 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 // leaseExpired is the slow, certain path. A heartbeat that was on its way
 // while this master was busy is given the time to arrive.
 func (mo *monitor) leaseExpired(ctx context.Context, n topology.Node) {
-	select {
-	case <-time.After(leaseGrace):
-	case <-ctx.Done():
-		return
-	}
 	renewed := func() bool { return mo.m.opts.Leases.Has(n.ID) }
-	if renewed() {
+	if !loop.Sleep(ctx, leaseGrace) || renewed() {
 		return
 	}
 	mo.leader.judge.setVerdict(n.ID, func(v *verdict) { v.missed = true })
@@ -349,5 +346,105 @@ func (mo *monitor) expire(ctx context.Context, id string) {
 func (mo *monitor) warn(n topology.Node, what string, err error) {
 	if err != nil {
 		mo.m.opts.Logger.Warn("a node's state is not written", "node", n.Name, "step", what, "error", err)
+	}
+}
+
+// returnInterval between two questions to a node that is held for lost.
+const returnInterval = 500 * time.Millisecond
+
+// watchReturns asks the nodes that are held for lost until they answer, and
+// those that the mesh does not reach although their sessions do. It sleeps
+// while there is none.
+func (mo *monitor) watchReturns(ctx context.Context) {
+	for {
+		var asking sync.WaitGroup
+		again := time.Duration(0)
+		for _, r := range mo.m.opts.Nodes.All() {
+			n := r.Value
+			if n.ID == mo.m.opts.Self || !n.Reasons.Has(topology.ReasonUnreachable) && !mo.m.links.isMute(n.ID) {
+				continue
+			}
+			again = returnInterval
+			asking.Go(func() { mo.pingLost(ctx, n) })
+		}
+		asking.Wait() // bounded by the profile's time of an answer
+		if !loop.Wait(ctx, mo.gone, again) {
+			return
+		}
+	}
+}
+
+// pingLost asks one node by the mesh, and through its session where it has one. An
+// answer says that it can be reached; that it has a master again, only its
+// heartbeat says.
+func (mo *monitor) pingLost(ctx context.Context, n topology.Node) {
+	answered := make(chan bool, 1)
+	go func() { answered <- mo.m.opts.Sessions.Attached(n.ID) && mo.m.opts.Sessions.Answers(ctx, n.ID) }() // bounded by pingTimeout
+	meshed := mo.m.opts.Prober.PingOnce(ctx, n.ID, n.GossipAddress()) == nil
+	if meshed {
+		mo.m.links.setMute(n.ID, false)
+	}
+	if !meshed && !<-answered || ctx.Err() != nil {
+		return
+	}
+	if !meshed {
+		mo.useTunnel(ctx, n)
+	}
+	if n.Reasons.Has(topology.ReasonUnreachable) {
+		mo.leader.judge.reached(n.ID)
+	}
+}
+
+const (
+	// muteTime is how long a node's gossip may take to start after its session, on a busy board.
+	muteTime = 3 * time.Second
+	// tunnelTime is how long it may take until a node is reached by its tunnel.
+	tunnelTime = 20 * time.Second
+)
+
+// mayTunnel reports whether a node can be reached by the tunnel that it opens to the others.
+// Masters must reach each other directly.
+func (m *Manager) mayTunnel(n topology.Node) bool {
+	if n.Role == topology.RoleMaster {
+		return false
+	}
+	_, may := m.opts.Cluster.TunnelIP(n.ID)
+	return may
+}
+
+// useTunnel has the others reach a node by its tunnel that lives and is not reached at its own
+// address, as behind a router.
+func (mo *monitor) useTunnel(ctx context.Context, n topology.Node) {
+	mute := mo.m.links.muteFor(n.ID)
+	if mute < muteTime || !mo.m.mayTunnel(n) {
+		return
+	}
+	if ip, _ := mo.m.opts.Cluster.TunnelIP(n.ID); ip != "" && ip != n.TunnelIP {
+		mo.m.opts.Logger.Info("a node is not reached at its address, and by its tunnel from now on", "node", n.Name, "address", n.IP, "tunnel", ip)
+		mo.setTunnelIP(ctx, n, ip)
+	}
+	if mute > tunnelTime {
+		mo.m.Rewired() // it is a fault now
+	}
+}
+
+// leaveTunnel has the others reach a node at its own address again, if it answers there.
+func (mo *monitor) leaveTunnel(ctx context.Context, n topology.Node) {
+	direct := n
+	direct.TunnelIP = ""
+	if mo.m.opts.Prober.PingOnce(ctx, n.ID, direct.GossipAddress()) == nil {
+		mo.setTunnelIP(ctx, n, "")
+	}
+}
+
+func (mo *monitor) setTunnelIP(ctx context.Context, n topology.Node, ip string) {
+	_, err := mo.m.opts.Cluster.ChangeNode(ctx, n.ID, func(now *topology.Node) error {
+		if now.IP == n.IP { // else it has moved meanwhile
+			now.TunnelIP = ip
+		}
+		return nil
+	}, store.WithTerm(mo.leader.term))
+	if ctx.Err() == nil {
+		mo.warn(n, "note how a node is reached", err)
 	}
 }

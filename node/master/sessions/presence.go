@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -22,49 +22,11 @@ type Peers interface {
 // to them, so that each knows of all. Nothing of it is stored.
 type presenceTable struct {
 	mu sync.Mutex
-	// followers are the other masters that listen here.
-	followers map[*follower]bool
+	// followers are the other masters that listen here, with the nodes that each is to be
+	// told of.
+	followers map[*loop.Marks]bool
 	// away is where nodes are attached, by master, as the others say.
 	away map[string]map[string]bool
-}
-
-func newPresenceTable() *presenceTable {
-	return &presenceTable{followers: map[*follower]bool{}, away: map[string]map[string]bool{}}
-}
-
-// follower is another master that listens. What it is to be told waits as one
-// mark per node, so that a slow one costs no memory.
-type follower struct {
-	wake chan struct{}
-	mu   sync.Mutex
-	mark map[string]bool
-}
-
-func (f *follower) tell(id string) {
-	f.mu.Lock()
-	f.mark[id] = true
-	f.mu.Unlock()
-	wake.Up(f.wake)
-}
-
-func (f *follower) take() []string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	out := make([]string, 0, len(f.mark))
-	for id := range f.mark {
-		out = append(out, id)
-	}
-	clear(f.mark)
-	return out
-}
-
-// changed tells the other masters of a node.
-func (p *presenceTable) changed(id string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for f := range p.followers {
-		f.tell(id)
-	}
 }
 
 // where is the other master that a node is attached to, empty for none.
@@ -79,9 +41,47 @@ func (p *presenceTable) where(id string) string {
 	return ""
 }
 
-// setAttached keeps whether a node is attached to another master, and returns whether
-// it was.
-func (p *presenceTable) setAttached(master, id string, attached bool) (before bool) {
+// Changed tells the other masters of a node.
+func (s *Sessions) Changed(id string) {
+	s.presences.mu.Lock()
+	defer s.presences.mu.Unlock()
+	for f := range s.presences.followers {
+		f.Add(id)
+	}
+}
+
+// Follow tells another master of every node that is attached here, and then of every
+// change, until ctx ends or tell fails.
+func (s *Sessions) Follow(ctx context.Context, tell func(id string) error) error {
+	p, f := s.presences, loop.NewMarks()
+	p.mu.Lock()
+	p.followers[f] = true
+	p.mu.Unlock()
+	defer func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.followers, f)
+	}()
+	for _, open := range s.All() {
+		f.Add(open.Hello.Node)
+	}
+	for {
+		ids, ok := f.Next(ctx)
+		if !ok {
+			return ctx.Err()
+		}
+		for _, id := range ids {
+			if err := tell(id); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// Note keeps whether a node is attached to another master, and returns whether it
+// was.
+func (s *Sessions) Note(master, id string, attached bool) (before bool) {
+	p := s.presences
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	nodes := p.away[master]
@@ -96,44 +96,6 @@ func (p *presenceTable) setAttached(master, id string, attached bool) (before bo
 		delete(nodes, id)
 	}
 	return before
-}
-
-// Changed tells the other masters of a node.
-func (s *Sessions) Changed(id string) { s.presences.changed(id) }
-
-// Follow tells another master of every node that is attached here, and then of every
-// change, until ctx ends or tell fails.
-func (s *Sessions) Follow(ctx context.Context, tell func(id string) error) error {
-	p, f := s.presences, &follower{wake: make(chan struct{}, 1), mark: map[string]bool{}}
-	p.mu.Lock()
-	p.followers[f] = true
-	p.mu.Unlock()
-	defer func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		delete(p.followers, f)
-	}()
-	for _, open := range s.All() {
-		f.tell(open.Hello.Node)
-	}
-	for {
-		select {
-		case <-f.wake:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		for _, id := range f.take() {
-			if err := tell(id); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-// Note keeps whether a node is attached to another master, and returns whether it
-// was.
-func (s *Sessions) Note(master, id string, attached bool) (before bool) {
-	return s.presences.setAttached(master, id, attached)
 }
 
 // ForgetPresence forgets what a master has said that is not heard any more, and returns the

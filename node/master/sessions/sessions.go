@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -38,7 +41,8 @@ type Sessions struct {
 
 // New holds none yet. peers is nil where there are no other masters.
 func New(peers Peers) *Sessions {
-	return &Sessions{peers: peers, streams: newStreams(), presences: newPresenceTable(), open: map[string]*Session{}}
+	presences := &presenceTable{followers: map[*loop.Marks]bool{}, away: map[string]map[string]bool{}}
+	return &Sessions{peers: peers, streams: newStreams(), presences: presences, open: map[string]*Session{}}
 }
 
 // Session is one node's open connection. What is to be sent waits in a
@@ -134,20 +138,7 @@ func (s *Sessions) Get(id string) *Session {
 func (s *Sessions) All() []*Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := make([]*Session, 0, len(s.open))
-	for _, n := range s.open {
-		out = append(out, n)
-	}
-	return out
-}
-
-// Notify reports whether the node has a session to be told through.
-func (s *Sessions) Notify(id string, n workload.Notice) bool {
-	open := s.Get(id)
-	if open == nil {
-		return false
-	}
-	return open.Post(n)
+	return slices.Collect(maps.Values(s.open))
 }
 
 // ask sends a question down the node's session and waits for its answer until
@@ -155,7 +146,7 @@ func (s *Sessions) Notify(id string, n workload.Notice) bool {
 func (s *Sessions) ask(ctx context.Context, id string, question func(number uint64) workload.Notice) (workload.Answer, error) {
 	open := s.Get(id)
 	if open == nil {
-		return workload.Answer{}, errors.New("it is not attached")
+		return workload.Answer{}, ErrNotAttached
 	}
 	number, answered := s.counter.Add(1), make(chan workload.Answer, 1)
 	open.mu.Lock()
@@ -297,5 +288,77 @@ func (s *Session) answer(a workload.Answer) {
 	if c, ok := s.waiting[number]; ok {
 		delete(s.waiting, number)
 		c <- a
+	}
+}
+
+// Waits reports whether a report waits, and at what cost.
+func (s *Session) Waits() (cost int, is bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cost, s.report != nil
+}
+
+// Said notes what the node reports of its instances, over this very session.
+func (s *Session) Said(instances []workload.InstanceStatus) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.instances = instances
+}
+
+// Runs reports whether the node has said over this session that an instance runs.
+func (s *Session) Runs(instance string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.instances, func(i workload.InstanceStatus) bool { return i.ID == instance && i.State.Runs() })
+}
+
+// Hold has the node asked to hold a backup.
+func (s *Session) Hold(revision int64) {
+	s.mu.Lock()
+	s.holds = revision
+	s.mu.Unlock()
+	wake.Up(s.wake)
+}
+
+// MayFetch reports whether the node was asked to hold a backup. One question is one
+// fetch.
+func (s *Session) MayFetch() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	asked := s.mayFetch != 0
+	s.mayFetch = 0
+	return asked
+}
+
+// Serve tells the node all that it is to be told, until ctx ends.
+func (s *Session) Serve(ctx context.Context, send func(workload.Notice) error) error {
+	for {
+		select {
+		case <-s.wake:
+		case <-ctx.Done():
+		}
+		for _, n := range s.drain() {
+			if ctx.Err() != nil {
+				break
+			}
+			if err := send(n); err != nil {
+				return err
+			}
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// Listen takes the node's answers until receive fails, which ends the session.
+func (s *Session) Listen(receive func() (workload.Answer, error)) {
+	for {
+		a, err := receive()
+		if err != nil {
+			s.End(fmt.Errorf("connection of node %s ended: %w", s.Hello.Node, err))
+			return
+		}
+		s.answer(a)
 	}
 }

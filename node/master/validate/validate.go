@@ -1,7 +1,7 @@
 package validate
 
 import (
-	"fmt"
+	"cmp"
 	"maps"
 	"math"
 	"net/netip"
@@ -29,17 +29,12 @@ const (
 	maxCSR = 16 << 10
 )
 
-// Errorf is a [topology.ErrInvalid] with these words.
-func Errorf(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", topology.ErrInvalid, fmt.Errorf(format, args...))
-}
-
 // validAddress accepts where a node can be reached. Loopback is allowed: a
 // cluster may live on one machine.
 func validAddress(field, ip string) error {
 	addr, err := netip.ParseAddr(ip)
 	if err != nil || addr.IsUnspecified() || addr.IsMulticast() || validText(field, ip) != nil {
-		return Errorf("%s %q is not an address at which the node can be reached", field, topology.Shorten(ip))
+		return topology.Invalidf("%s %q is not an address at which the node can be reached", field, topology.Shorten(ip))
 	}
 	return nil
 }
@@ -48,9 +43,9 @@ func validAddress(field, ip string) error {
 func validText(field, s string) error {
 	switch {
 	case len(s) > maxString:
-		return Errorf("%s has %d bytes, at most %d are allowed", field, len(s), maxString)
+		return topology.Invalidf("%s has %d bytes, at most %d are allowed", field, len(s), maxString)
 	case s != tidy(s, maxString):
-		return Errorf("%s %q has characters that it may not have", field, topology.Shorten(s))
+		return topology.Invalidf("%s %q has characters that it may not have", field, topology.Shorten(s))
 	}
 	return nil
 }
@@ -71,7 +66,7 @@ func validPlatform(p topology.Platform) error {
 
 func validResources(r topology.Resources) error {
 	if r.CPU < 0 || r.Memory < 0 || r.Disk < 0 {
-		return Errorf("resources must not be negative")
+		return topology.Invalidf("resources must not be negative")
 	}
 	return nil
 }
@@ -112,7 +107,7 @@ func Heartbeat(h workload.Heartbeat) (workload.Heartbeat, error) {
 	}
 	for _, f := range figures {
 		if math.IsNaN(f) || math.IsInf(f, 0) {
-			return h, Errorf("a figure of its usage is not a number")
+			return h, topology.Invalidf("a figure of its usage is not a number")
 		}
 	}
 	h.ApplyError = tidy(h.ApplyError, maxMessage)
@@ -125,7 +120,7 @@ func tidyHeld(h *workload.Held) error {
 		return nil
 	}
 	if h.Revision < 1 || h.Epoch < 1 || h.Bytes < 1 || h.Time.IsZero() || len(h.Recipient) > maxString || !strings.HasPrefix(h.Recipient, "age1") {
-		return Errorf("what it says of the backup that it holds is not valid")
+		return topology.Invalidf("what it says of the backup that it holds is not valid")
 	}
 	return nil
 }
@@ -135,25 +130,17 @@ func tidyHeld(h *workload.Held) error {
 func Report(r workload.Report) (workload.Report, error) {
 	switch {
 	case len(r.Containers) > maxContainers:
-		return r, Errorf("%d containers are more than the %d that a report may have", len(r.Containers), maxContainers)
+		return r, topology.Invalidf("%d containers are more than the %d that a report may have", len(r.Containers), maxContainers)
 	case len(r.Alerts) > maxNodeAlerts:
-		return r, Errorf("%d alerts are more than the %d that a report may have", len(r.Alerts), maxNodeAlerts)
+		return r, topology.Invalidf("%d alerts are more than the %d that a report may have", len(r.Alerts), maxNodeAlerts)
 	}
 	for _, c := range r.Conditions {
 		if !c.FromNode() {
-			return r, Errorf("condition %s is the masters' to decide", c)
+			return r, topology.Invalidf("condition %s is the masters' to decide", c)
 		}
 	}
-	if err := validWork(r); err != nil {
-		return r, err
-	}
-	if err := validTexts("version", r.Version, "podman_version", r.PodmanVersion); err != nil {
-		return r, err
-	}
-	if err := validPlatform(r.Platform); err != nil {
-		return r, err
-	}
-	if err := validResources(r.Resources); err != nil {
+	texts := validTexts("version", r.Version, "podman_version", r.PodmanVersion)
+	if err := cmp.Or(validWork(r), texts, validPlatform(r.Platform), validResources(r.Resources)); err != nil {
 		return r, err
 	}
 	if pki.CheckKey(r.Node, r.Key) != nil { // not a node's that others carry a plan for
@@ -209,39 +196,28 @@ func Stats(a *workload.StatsAnswer) {
 
 // Registration checks everything that does not need the store.
 func Registration(r workload.Registration) error {
-	if err := topology.ValidateName(r.Name); err != nil {
-		return Errorf("%w", err)
-	}
-	if err := topology.ValidateLabels(r.Labels); err != nil {
-		return Errorf("%w", err)
+	if err := cmp.Or(topology.ValidateName(r.Name), topology.ValidateLabels(r.Labels)); err != nil {
+		return topology.Invalidf("%w", err)
 	}
 	if !r.Role.Valid() {
-		return Errorf("role %q is not valid: use sub or master", topology.Shorten(string(r.Role)))
+		return topology.Invalidf("role %q is not valid: use sub or master", topology.Shorten(string(r.Role)))
 	}
-	if err := validAddress("ip_address", r.IP); err != nil {
-		return err
-	}
-	if err := validTexts("hostname", r.Hostname, "version", r.Version, "machine_id", r.MachineID); err != nil {
-		return err
-	}
-	if err := validPlatform(r.Platform); err != nil {
-		return err
-	}
-	if err := validResources(r.Resources); err != nil {
+	texts := validTexts("hostname", r.Hostname, "version", r.Version, "machine_id", r.MachineID)
+	if err := cmp.Or(validAddress("ip_address", r.IP), texts, validPlatform(r.Platform), validResources(r.Resources)); err != nil {
 		return err
 	}
 	if len(r.Readiness) > maxFindings {
-		return Errorf("%d readiness findings are too many: at most %d are allowed", len(r.Readiness), maxFindings)
+		return topology.Invalidf("%d readiness findings are too many: at most %d are allowed", len(r.Readiness), maxFindings)
 	}
 	if err := CSR(r.CSR); err != nil {
 		return err
 	}
 	id, err := pki.ParseCSR(r.CSR)
 	if err != nil {
-		return Errorf("credentials.csr: %w", err)
+		return topology.Invalidf("credentials.csr: %w", err)
 	}
 	if id != r.NodeID {
-		return Errorf("node_id %q is not the id of the key in credentials.csr (%s)", topology.Shorten(r.NodeID), id)
+		return topology.Invalidf("node_id %q is not the id of the key in credentials.csr (%s)", topology.Shorten(r.NodeID), id)
 	}
 	return nil
 }
@@ -249,7 +225,57 @@ func Registration(r workload.Registration) error {
 // CSR refuses a request for a certificate that is too large to be one.
 func CSR(csr []byte) error {
 	if len(csr) > maxCSR {
-		return Errorf("credentials.csr has %d bytes, at most %d are allowed", len(csr), maxCSR)
+		return topology.Invalidf("credentials.csr has %d bytes, at most %d are allowed", len(csr), maxCSR)
 	}
 	return nil
+}
+
+// MaxInstances bounds those that a report tells of.
+const MaxInstances = 500
+
+// Bounds of what else a report says of a node's work.
+const (
+	maxDevices  = 500
+	maxVolumes  = 1000
+	maxNetworks = 1000
+	maxSubnets  = 500
+)
+
+// validWork refuses what no report has.
+func validWork(r workload.Report) error {
+	for _, list := range []struct {
+		what       string
+		have, most int
+	}{{"instances", len(r.Instances), MaxInstances}, {"devices", len(r.Devices), maxDevices}, {"volumes", len(r.Volumes), maxVolumes}, {"networks", len(r.Networks), maxNetworks}, {"subnets", len(r.Subnets), maxSubnets}, {"LANs", len(r.LANs), maxSubnets}, {"addresses", len(r.Addresses), maxSubnets}} {
+		if list.have > list.most {
+			return topology.Invalidf("%d %s are more than the %d that a report may have", list.have, list.what, list.most)
+		}
+	}
+	for _, i := range r.Instances {
+		if err := validTexts("instance id", i.ID, "app", i.App, "service", i.Service, "slot", i.Slot, "state", string(i.State), "container", i.Container); err != nil {
+			return err
+		}
+	}
+	for _, names := range [][]string{r.Devices, r.Volumes, r.Networks, r.Subnets, r.LANs, r.Addresses} {
+		for _, name := range names {
+			if err := validText("name", name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// tidyInstances makes what is meant for people fit.
+func tidyInstances(r *workload.Report) {
+	r.Instances = slices.Clone(r.Instances)
+	for n := range r.Instances {
+		i := &r.Instances[n]
+		i.Node, i.NodeName = "", "" // whoever answers sets them
+		i.Image, i.Reason = tidy(i.Image, maxString), tidy(i.Reason, maxMessage)
+		i.Log = slices.Clone(i.Log[:min(len(i.Log), workload.MaxFailureLog)])
+		for l := range i.Log {
+			i.Log[l] = tidy(i.Log[l], workload.MaxFailureLine)
+		}
+	}
 }

@@ -6,7 +6,7 @@ import "slices"
 type Answer int
 
 const (
-	// Unknown: nobody has been probes since the node was last not to hold the address.
+	// Unknown: nobody has been asked since the node was last not to hold the address.
 	Unknown Answer = iota
 	// Taken: some machine answers for it.
 	Taken

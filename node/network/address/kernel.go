@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/netmon"
 )
 
 const (
@@ -80,18 +80,18 @@ func assignedHere() (map[netip.Addr]bool, error) {
 }
 
 // findLAN is the LAN of an address, if this machine has a link to it.
-func findLAN(all []lan.LAN, a netip.Addr) (lan.LAN, bool) {
+func findLAN(all []netmon.LAN, a netip.Addr) (netmon.LAN, bool) {
 	for _, l := range all {
 		if l.Contains(a) {
 			return l, true
 		}
 	}
-	return lan.LAN{}, false
+	return netmon.LAN{}, false
 }
 
 // resolve has the kernel ask a LAN for a neighbour, by a packet to it from one of this machine's
 // addresses. What it knew of the neighbour is forgotten: it asks for none that it knows.
-func resolve(l lan.LAN, from, neighbour netip.Addr) error {
+func resolve(l netmon.LAN, from, neighbour netip.Addr) error {
 	err := netlink.NeighDel(&netlink.Neigh{LinkIndex: l.Interface, IP: neighbour.AsSlice()})
 	if err != nil && !errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("forget the neighbour %s: %w", neighbour, err)
@@ -106,7 +106,7 @@ func resolve(l lan.LAN, from, neighbour netip.Addr) error {
 }
 
 // neighbours of a LAN by their addresses, without those of whom no answer is known.
-func neighbours(l lan.LAN) (map[netip.Addr]string, error) {
+func neighbours(l netmon.LAN) (map[netip.Addr]string, error) {
 	all, err := netlink.NeighList(l.Interface, netlink.FAMILY_V4)
 	if err != nil {
 		return nil, fmt.Errorf("list neighbours: %w", err)
@@ -122,7 +122,7 @@ func neighbours(l lan.LAN) (map[netip.Addr]string, error) {
 
 // probe asks so many times who answers for addresses on their LANs, and returns those for which
 // somebody does, with the hardware address.
-func probe(ctx context.Context, where map[netip.Addr]lan.LAN, times int) (map[netip.Addr]string, error) {
+func probe(ctx context.Context, where map[netip.Addr]netmon.LAN, times int) (map[netip.Addr]string, error) {
 	taken := map[netip.Addr]string{}
 	for range times {
 		for a, l := range where {
@@ -157,7 +157,7 @@ func probe(ctx context.Context, where map[netip.Addr]lan.LAN, times int) (map[ne
 // announce tells a LAN that this machine has an address now. The kernel asks for a neighbour
 // that it does not know in the name of whoever sends to it, and repeats that for some seconds;
 // all who knew the address learn from the question where it is.
-func announce(l lan.LAN, a netip.Addr) error {
+func announce(l netmon.LAN, a netip.Addr) error {
 	known, err := neighbours(l)
 	if err != nil {
 		return err

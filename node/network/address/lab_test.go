@@ -102,7 +102,7 @@ func TestTakeover(t *testing.T) {
 			own := plan
 			own.Slot = slot
 			m.SetPlan(&own)
-			_, err := m.reconcile(t.Context(), map[netip.Addr]int{})
+			_, err := m.reconcile(t.Context(), map[netip.Addr]*wait{})
 			assigned = m.Assigned()
 			return err
 		})

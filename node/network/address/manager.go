@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/lan"
+	"piccolo.io/piccolo/node/netmon"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -19,11 +19,11 @@ import (
 const (
 	// renewAfter leaves a busy machine two more chances to renew an address.
 	renewAfter = life / 3
-	// waitAgain is the pause before a node asks again whether an address is free, for so many
-	// times as the address of a dead daemon may last, and then waitLonger.
+	// waitAgain is the pause before a node asks again whether an address is free, for as long
+	// as the address of a dead daemon may last, and then waitLonger.
 	waitAgain, waitLonger = 500 * time.Millisecond, 10 * time.Second
-	patience              = int(2 * life / waitAgain)
-	// takeoverProbes and addProbes are how often a LAN is probes: while people wait for the address,
+	patience              = 2 * life
+	// takeoverProbes and addProbes are how often a LAN is asked: while people wait for the address,
 	// and before the cluster has it.
 	takeoverProbes, addProbes = 3, 10
 )
@@ -84,9 +84,9 @@ func (m *Manager) Assigned() []netip.Addr {
 // Run works until ctx ends. What the node holds then it keeps for some seconds: its daemon may
 // be about to start again.
 func (m *Manager) Run(ctx context.Context) error {
-	probes := map[netip.Addr]int{} // how often, for whoever answers for an address
+	taken := map[netip.Addr]*wait{}
 	for {
-		again, err := m.reconcile(ctx, probes)
+		again, err := m.reconcile(ctx, taken)
 		if err != nil && ctx.Err() == nil {
 			again = renewAfter
 			m.opts.Logger.Error("an address of the cluster is not as it should be", "error", err, "again_in", again)
@@ -104,10 +104,16 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
+// wait is for whoever answers for an address that this node is to hold.
+type wait struct {
+	since time.Time
+	told  bool
+}
+
 // observed is what Facts are made of, at one moment.
 type observed struct {
 	plan workload.ClusterNetwork
-	lans []lan.LAN
+	lans []netmon.LAN
 	have map[netip.Addr]bool
 }
 
@@ -123,7 +129,7 @@ func (m *Manager) decide(s observed, a workload.SharedAddress, answer Answer) St
 
 // reconcile does what is to be done now, and returns when to look again though nothing changes; 0
 // for never.
-func (m *Manager) reconcile(ctx context.Context, probes map[netip.Addr]int) (time.Duration, error) {
+func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (time.Duration, error) {
 	m.mu.Lock()
 	s, rejoined := observed{plan: m.plan}, m.rejoined
 	m.rejoined = false
@@ -132,12 +138,12 @@ func (m *Manager) reconcile(ctx context.Context, probes map[netip.Addr]int) (tim
 	if s.have, err = assignedHere(); err != nil || len(s.plan.Addresses)+len(s.have) == 0 {
 		return 0, err
 	}
-	if s.lans, err = lan.LANs(); err != nil {
+	if s.lans, err = netmon.LANs(); err != nil {
 		return 0, err
 	}
 	errs := []error{m.renew(s, rejoined)}
 	m.setAssigned(s.have)
-	again, err := m.assignFree(ctx, s, probes)
+	again, err := m.assignFree(ctx, s, waits)
 	m.setAssigned(s.have)
 	if len(s.have) > 0 && (again == 0 || again > renewAfter) {
 		again = renewAfter
@@ -168,14 +174,14 @@ func (m *Manager) renew(s observed, rejoined bool) error {
 }
 
 // assignFree gives this node the addresses that it is to hold and for which nobody answers.
-func (m *Manager) assignFree(ctx context.Context, s observed, probes map[netip.Addr]int) (again time.Duration, err error) {
-	where := map[netip.Addr]lan.LAN{}
+func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Addr]*wait) (again time.Duration, err error) {
+	where := map[netip.Addr]netmon.LAN{}
 	for _, a := range s.plan.Addresses {
 		if m.decide(s, a, Unknown) == Probe {
 			where[a.Address], _ = findLAN(s.lans, a.Address)
 		}
 	}
-	maps.DeleteFunc(probes, func(a netip.Addr, _ int) bool { return !where[a].IsValid() })
+	maps.DeleteFunc(waits, func(a netip.Addr, _ *wait) bool { return !where[a].IsValid() })
 	if len(where) == 0 {
 		return 0, nil
 	}
@@ -195,11 +201,17 @@ func (m *Manager) assignFree(ctx context.Context, s observed, probes map[netip.A
 		}
 		switch m.decide(s, a, answer) { // others may be heard meanwhile
 		case Wait:
-			probes[a.Address]++
-			if again = waitAgain; probes[a.Address] >= patience {
-				again = waitLonger
+			w := waits[a.Address]
+			if w == nil {
+				w = &wait{since: time.Now()}
+				waits[a.Address] = w
 			}
-			if probes[a.Address] == patience {
+			if again = waitAgain; time.Since(w.since) < patience {
+				continue
+			}
+			again = waitLonger
+			if !w.told {
+				w.told = true
 				m.opts.Logger.Warn("an address of the cluster is in use by another machine", "address", a.Address, "hardware", taken[a.Address])
 			}
 		case Assign:
@@ -229,7 +241,7 @@ func (m *Manager) setAssigned(have map[netip.Addr]bool) {
 
 // Available refuses an address that is not on this machine's LAN, or that somebody answers for there.
 func Available(ctx context.Context, a netip.Addr) error {
-	lans, err := lan.LANs()
+	lans, err := netmon.LANs()
 	if err != nil {
 		return err
 	}
@@ -237,10 +249,10 @@ func Available(ctx context.Context, a netip.Addr) error {
 	if !near {
 		return errors.New("it is outside this board's LAN")
 	}
-	if slices.ContainsFunc(lans, func(l lan.LAN) bool { return l.Own == a }) {
+	if slices.ContainsFunc(lans, func(l netmon.LAN) bool { return l.Own == a }) {
 		return errors.New("it is this board's own address")
 	}
-	taken, err := probe(ctx, map[netip.Addr]lan.LAN{a: l}, addProbes)
+	taken, err := probe(ctx, map[netip.Addr]netmon.LAN{a: l}, addProbes)
 	if err == nil && taken[a] != "" {
 		err = fmt.Errorf("the machine with the hardware address %s answers for it", taken[a])
 	}

@@ -2,7 +2,10 @@ package endpoints
 
 import (
 	"context"
+	"crypto/x509"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"os"
@@ -16,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
 )
 
 const (
@@ -353,4 +357,101 @@ func (t *Table) close() {
 	defer t.mu.Unlock()
 	t.closed, t.statuses = true, nil
 	t.watchProcesses()
+}
+
+const (
+	// Kind is the first byte of a message of this package between nodes.
+	Kind = 's'
+	// maxMessage bounds one, in bytes: 500 instances with long names.
+	maxMessage = 128 << 10
+	// purpose keeps a signature from being taken for one of another thing.
+	purpose = "piccolo: which instances of a node answer"
+)
+
+var errInvalid = errors.New("not a valid list of instances")
+
+// report has the instances of a node: all that it has, each time.
+type report struct {
+	Node string `json:"node"`
+	// Run of the node's daemon, as the mesh calls it. Number is higher for a later report of it.
+	Run    string `json:"run"`
+	Number uint64 `json:"number"`
+	// Serving instances are ready. Ending ones run, and finish the requests that they have.
+	Serving []string `json:"serving,omitempty"`
+	Ending  []string `json:"ending,omitempty"`
+}
+
+// signedReport is a report as it is sent, with the certificate (DER) of the node's key.
+type signedReport struct {
+	Report      []byte `json:"report"`
+	Certificate []byte `json:"certificate"`
+	Signature   []byte `json:"signature"`
+}
+
+func (r report) sign(by *pki.Identity) ([]byte, error) {
+	var signed signedReport
+	var err error
+	if signed.Report, err = json.Marshal(r); err != nil {
+		return nil, err
+	}
+	if signed.Certificate, signed.Signature, err = by.Sign(purpose, signed.Report); err != nil {
+		return nil, err
+	}
+	out, err := json.Marshal(signed)
+	if err == nil && len(out) >= maxMessage {
+		err = fmt.Errorf("it has %d bytes, at most %d are read", len(out), maxMessage)
+	}
+	return append([]byte{Kind}, out...), err
+}
+
+// verify reads a message, which the node itself must have signed.
+func verify(ca *x509.Certificate, message []byte) (report, error) {
+	var signed signedReport
+	var r report
+	if len(message) == 0 || message[0] != Kind || len(message) > maxMessage || json.Unmarshal(message[1:], &signed) != nil {
+		return r, errInvalid
+	}
+	peer, err := pki.VerifyNode(ca, signed.Certificate, purpose, signed.Report, signed.Signature)
+	if err != nil {
+		return r, err
+	}
+	if json.Unmarshal(signed.Report, &r) != nil || r.Node != peer.ID {
+		return r, fmt.Errorf("%w: node %s has signed it", errInvalid, peer.ID)
+	}
+	return r, nil
+}
+
+// process is the first one of a container.
+type process struct {
+	pid       int
+	container string
+}
+
+// watch calls exited when the process has ended, which Podman tells seconds later on a busy
+// board. It is not called once the file is closed.
+func (p process) watch(exited func()) (*os.File, error) {
+	fd, err := unix.PidfdOpen(p.pid, unix.PIDFD_NONBLOCK)
+	if err != nil {
+		return nil, fmt.Errorf("open process %d: %w", p.pid, err)
+	}
+	file := os.NewFile(uintptr(fd), "process")
+	if !podman.InContainer("/proc", p.pid, p.container) {
+		file.Close()
+		return nil, fmt.Errorf("process %d is another one's now: %w", p.pid, unix.ESRCH)
+	}
+	conn, err := file.SyscallConn()
+	if err != nil {
+		file.Close()
+		return nil, fmt.Errorf("watch process %d: %w", p.pid, err)
+	}
+	go func() { // ends with the process, or the file
+		err := conn.Read(func(fd uintptr) bool {
+			n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+			return err == nil && n > 0
+		})
+		if err == nil {
+			exited()
+		}
+	}()
+	return file, nil
 }

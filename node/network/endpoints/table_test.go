@@ -30,11 +30,11 @@ func newIdentity(t *testing.T, ca *pki.CA) *pki.Identity {
 	if err != nil {
 		t.Fatal(err)
 	}
-	issued, err := ca.SignNode(csr, pki.NodeProfile{ID: id.ID(), Role: topology.RoleSub})
+	chain, err := ca.SignNode(csr, pki.NodeProfile{ID: id.ID(), Role: topology.RoleSub})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := id.SaveCertificate(issued.ChainPEM, ca.PEM()); err != nil {
+	if err := id.SaveCertificate(chain, ca.PEM()); err != nil {
 		t.Fatal(err)
 	}
 	return id
@@ -141,7 +141,7 @@ func TestProcessEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	p.one.SetLocal([]workload.InstanceStatus{{ID: "web", State: workload.StateRunning, StartedAt: &began, PID: sleep.Process.Pid}})
+	p.one.SetLocal([]workload.InstanceStatus{{ID: "web", State: workload.StateRunning, StartedAt: &began, PID: sleep.Process.Pid, Container: "/"}}) // which every control group's name has
 	p.want("a process that runs", Ready)
 	if err := sleep.Process.Kill(); err != nil {
 		t.Fatal(err)

@@ -106,7 +106,7 @@ func (w *world) board(slot int, networks ...int) {
 	w.sh(ns, fmt.Sprintf("ip addr add 192.168.1.%d/24 dev eth0; echo 1 >/proc/sys/net/ipv4/ip_forward; ip addr add %s/32 dev lo; ip route add %s dev lo src %[2]s", slot, w.r.Node(slot), w.r.Services()))
 	for _, n := range networks {
 		subnet := w.r.AppNetwork(slot, n)
-		w.sh(ns, fmt.Sprintf("ip link add br%d type bridge; ip link set br%[1]d up; ip addr add %s/27 dev br%[1]d", n, w.r.Gateway(slot, n)))
+		w.sh(ns, fmt.Sprintf("ip link add br%d type bridge; ip link set br%[1]d up; ip addr add %s/27 dev br%[1]d", n, w.r.Container(slot, n, topology.FirstHost-1)))
 		w.sh(ns, fmt.Sprintf(`nft 'table ip podman { chain post%d { type nat hook postrouting priority srcnat; ip saddr %s ip daddr != %[2]s masquerade; }; }'`, n, subnet))
 	}
 }
@@ -121,7 +121,7 @@ func (w *world) container(name string, slot, host int, networks ...int) {
 		w.sh(fmt.Sprint("b", slot), fmt.Sprintf("ip link set %s master br%d; bridge link set dev %[1]s hairpin on", port, n))
 		w.sh(name, fmt.Sprintf("ip addr add %s/27 dev eth%d", w.r.Container(slot, n, host), i))
 		if i == 0 {
-			w.sh(name, "ip route add default via "+w.r.Gateway(slot, n).String())
+			w.sh(name, "ip route add default via "+w.r.Container(slot, n, topology.FirstHost-1).String())
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -116,8 +116,7 @@ func (s State) translation(w func(string, ...any)) {
 		}
 		to := s.Network.Range.Service(v.Number)
 		for _, n := range v.Networks {
-			from := append([]string{}, s.clients(v, n.Number)...)
-			if len(from) > 0 { // they have another address first, by which the general rule would not know them
+			if from := s.clients(v, n.Number); len(from) > 0 { // they have another address first, by which the general rule would not know them
 				w("\t\tip daddr %s ip saddr { %s } jump %s", to, strings.Join(from, ", "), chain(v, n.Number))
 			}
 			w("\t\tip daddr %s ip saddr & %s == %s jump %s", to, topology.AppNetworkMask(), s.piece(n.Number), chain(v, n.Number))

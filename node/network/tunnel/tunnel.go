@@ -55,7 +55,7 @@ func Open(ctx context.Context, name string, key wgtypes.Key, port int, start fun
 		return nil, fmt.Errorf("ask for WireGuard: %w", err)
 	}
 	t := &Tunnel{name: name, client: client, endpoints: map[wgtypes.Key]netip.AddrPort{}}
-	if err := t.retry(ctx, func() error {
+	if err := retry(ctx, func() error {
 		return client.ConfigureDevice(name, wgtypes.Config{PrivateKey: &key, ListenPort: &port})
 	}); err != nil {
 		return nil, errors.Join(fmt.Errorf("set up the tunnel %s: %w", name, err), client.Close())
@@ -63,18 +63,18 @@ func Open(ctx context.Context, name string, key wgtypes.Key, port int, start fun
 	return t, nil
 }
 
-// retry waits for a process that has just made its interface, and not its socket yet.
-func (t *Tunnel) retry(ctx context.Context, f func() error) error {
+// retry waits for a process that has not made its interface yet, or not its socket.
+func retry(ctx context.Context, f func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, processTime)
 	defer cancel()
 	for {
 		err := f()
-		if err == nil || !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ECONNREFUSED) {
+		if err == nil || !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ECONNREFUSED) && !errors.As(err, &netlink.LinkNotFoundError{}) {
 			return err
 		}
 		select {
 		case <-ctx.Done():
-			return err
+			return fmt.Errorf("its process is not ready: %w", err)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
@@ -91,7 +91,7 @@ func ensure(ctx context.Context, name string, start func() error) error {
 		if err := start(); err != nil {
 			return err
 		}
-		err = wait(ctx, name)
+		err = retry(ctx, func() error { _, err := netlink.LinkByName(name); return err })
 	}
 	if err != nil {
 		return err
@@ -101,30 +101,6 @@ func ensure(ctx context.Context, name string, start func() error) error {
 		return err
 	}
 	return netlink.LinkSetUp(link)
-}
-
-// wait returns when the interface is there.
-func wait(ctx context.Context, name string) error {
-	updates, done := make(chan netlink.LinkUpdate, 16), make(chan struct{})
-	defer close(done)
-	if err := netlink.LinkSubscribe(updates, done); err != nil {
-		return err
-	}
-	if _, err := netlink.LinkByName(name); err == nil {
-		return nil
-	}
-	for late := time.After(processTime); ; {
-		select {
-		case u := <-updates:
-			if u.Link != nil && u.Attrs().Name == name {
-				return nil
-			}
-		case <-late:
-			return fmt.Errorf("its process has not made it within %v", processTime)
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
 }
 
 // Set has just these peers. What is under way with those that stay is not disturbed.
@@ -201,8 +177,8 @@ func Device(name string) (*wgtypes.Device, error) {
 	return device, nil
 }
 
-// expiry is when WireGuard's keys of a session end; see its paper, section 6.1.
-const expiry = 3 * time.Minute
+// SessionTime is how long WireGuard's keys of a session last without a new handshake; see its paper, section 6.1.
+const SessionTime = 3 * time.Minute
 
 // Heard reports whether a peer that has a session with this node has sent something between two
 // looks.
@@ -210,7 +186,7 @@ func Heard(before, now *wgtypes.Device, key []byte) bool {
 	received := func(d *wgtypes.Device) (bytes int64, session bool) {
 		for _, p := range d.Peers {
 			if slices.Equal(p.PublicKey[:], key) {
-				return p.ReceiveBytes, time.Since(p.LastHandshakeTime) < expiry
+				return p.ReceiveBytes, time.Since(p.LastHandshakeTime) < SessionTime
 			}
 		}
 		return 0, false

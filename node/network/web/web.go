@@ -6,9 +6,12 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
+	"net/http/httputil"
 	"net/netip"
+	"net/url"
 	"reflect"
 	"sync"
 	"time"
@@ -205,4 +208,129 @@ func (f *front) close() {
 	}
 	f.end()
 	f.running.Wait()
+}
+
+// loadTime bounds the wait for one certificate.
+const loadTime = 10 * time.Second
+
+// certificate is what a host shows.
+type certificate struct {
+	version string
+	pair    *tls.Certificate
+}
+
+var errNoCertificate = errors.New("no certificate for this host")
+
+// certificate answers a browser that names a host.
+func (s *Server) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	c, ok := s.certificates[workload.CleanHost(hello.ServerName)]
+	if !ok {
+		return nil, errNoCertificate
+	}
+	return c.pair, nil
+}
+
+// load has the certificates of all hosts, and reports whether one is missing. An older one
+// stays until then.
+func (s *Server) load(ctx context.Context) (missing bool) {
+	s.mu.RLock()
+	routes, have := s.routes, s.certificates
+	s.mu.RUnlock()
+	next := map[string]certificate{}
+	for host, r := range routes {
+		c, known := have[host]
+		if r.Web.Certificate != "" && c.version != r.Web.Certificate {
+			pair, err := s.fetch(ctx, r.Web)
+			if err != nil {
+				s.opts.Logger.Warn("a host's certificate is not here yet", "host", host, "error", err)
+				missing = true
+			} else {
+				c, known = certificate{r.Web.Certificate, pair}, true
+			}
+		}
+		if known {
+			next[host] = c
+		}
+	}
+	if !maps.Equal(have, next) {
+		s.mu.Lock()
+		s.certificates = next
+		s.mu.Unlock()
+	}
+	return missing
+}
+
+func (s *Server) fetch(ctx context.Context, w workload.Web) (*tls.Certificate, error) {
+	ctx, cancel := context.WithTimeout(ctx, loadTime)
+	defer cancel()
+	text, err := s.opts.Certificate(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+	pair, err := tls.X509KeyPair(text, text)
+	return &pair, err
+}
+
+const (
+	// dialTime is how long one instance may take to accept a connection, and dialPatience how
+	// long a request waits for one that does: a service may be about to start again.
+	dialTime     = time.Second
+	dialPatience = 5 * time.Second
+	dialPause    = 100 * time.Millisecond
+	// keptTime is less than any usual server waits for the next request on a connection: one that
+	// closes it just then would lose that.
+	keptTime  = 3 * time.Second
+	mostKept  = 16
+	copyBytes = 32 << 10
+)
+
+// target is the key of a request's service in its context.
+type target struct{}
+
+// buffers are used again, since each body needs one.
+type buffers struct{ pool sync.Pool }
+
+func (b *buffers) Get() []byte {
+	if kept, ok := b.pool.Get().(*[copyBytes]byte); ok {
+		return kept[:]
+	}
+	return make([]byte, copyBytes)
+}
+
+func (b *buffers) Put(buf []byte) { b.pool.Put((*[copyBytes]byte)(buf)) }
+
+// forwarder passes requests on to the target of their context.
+func forwarder(logger *slog.Logger) *httputil.ReverseProxy {
+	return &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			to := r.In.Context().Value(target{}).(netip.AddrPort)
+			r.SetURL(&url.URL{Scheme: "http", Host: to.String()})
+			r.Out.Host = r.In.Host
+			r.Out.URL.RawQuery = r.In.URL.RawQuery // an app may have its own idea of one
+			r.SetXForwarded()
+			client, _, _ := net.SplitHostPort(r.In.RemoteAddr)
+			r.Out.Header.Set("X-Real-IP", client) // many apps believe this one, too
+		},
+		Transport:     &http.Transport{DialContext: dial, MaxIdleConnsPerHost: mostKept, IdleConnTimeout: keptTime, DisableCompression: true}, // the client and the service agree on it
+		FlushInterval: -1,                                                                                                                     // streams of events are passed on as they come
+		BufferPool:    &buffers{},
+		ErrorLog:      slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
+		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
+			if errors.Is(err, context.Canceled) { // the client has gone
+				return
+			}
+			logger.Debug("a request was not passed on", "host", r.Host, "error", err)
+			http.Error(w, "The service behind this address does not answer. `piccolo network show` tells why.", http.StatusBadGateway)
+		},
+	}
+}
+
+// dial connects to a service. Nothing has been sent yet, so each attempt may be led to another
+// instance.
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return backoff.Retry(ctx, func() (net.Conn, error) {
+		return (&net.Dialer{Timeout: dialTime}).DialContext(ctx, network, address)
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(dialPause)), backoff.WithMaxElapsedTime(dialPatience))
 }

@@ -1,11 +1,13 @@
 package addressing
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -18,7 +20,7 @@ type Record struct {
 	Range topology.NetworkRange `json:"range"`
 	// Slots of nodes by their ids.
 	Slots map[string]int `json:"slots,omitempty"`
-	// Networks by [NetworkKey], and Services by APP/SERVICE.
+	// Networks by networkKey, and Services by APP/SERVICE.
 	Networks map[string]int `json:"networks,omitempty"`
 	Services map[string]int `json:"services,omitempty"`
 }
@@ -87,4 +89,256 @@ func number(given map[string]int, keys []string, first, last int, what string) (
 		return out, fmt.Errorf("%w: it has %d %ss, which is the most; without a number: %s", ErrFull, len(taken), what, without[0])
 	}
 	return out, nil
+}
+
+// networkKey names a network among all apps: one that has a name of its own is one for all
+// that use this name.
+func networkKey(app, name string, n workload.Network) string {
+	if n.Name != "" {
+		return n.Name
+	}
+	return app + "/" + name
+}
+
+// ServiceKey names a service among all apps.
+func ServiceKey(app, service string) string { return app + "/" + service }
+
+// Keys are what needs a number for these revisions of apps: their networks that lead to all
+// nodes, and the services that are reached by them.
+func Keys(apps []workload.App) (networks, services []string) {
+	all, served := map[string]bool{}, map[string]bool{}
+	for _, a := range apps {
+		for _, s := range a.Services {
+			for _, n := range reachedBy(a, s) {
+				all[networkKey(a.Name, n.Name, a.Networks[n.Name])], served[ServiceKey(a.Name, s.Name)] = true, true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(all)), slices.Sorted(maps.Keys(served))
+}
+
+// Planned are the networks and services of the nodes' plans, to be given to Record.Update beside
+// Keys: an app that was removed keeps its numbers until its instances have ended.
+func Planned(plans map[string][]workload.Instance) (networks, services []string) {
+	for _, plan := range plans {
+		for _, i := range plan {
+			for _, use := range i.Spec.Networks {
+				if use.Cluster {
+					networks = append(networks, networkKey(i.App, use.Name, i.Networks[use.Name]))
+					services = append(services, ServiceKey(i.App, i.Service))
+				}
+			}
+		}
+	}
+	return networks, services
+}
+
+// Containers counts those that a network may have at one time, on so many nodes; apps can have
+// several revisions of one.
+func Containers(apps []workload.App, network string, nodes int) int {
+	most := map[string]int{}
+	for _, a := range apps {
+		for _, s := range a.Services {
+			n := s.Replicas
+			if s.Mode == workload.ModeGlobal {
+				n = nodes
+			}
+			for _, use := range s.Spec.Networks {
+				if use.Cluster && networkKey(a.Name, use.Name, a.Networks[use.Name]) == network {
+					most[ServiceKey(a.Name, s.Name)] = max(most[ServiceKey(a.Name, s.Name)], n)
+				}
+			}
+		}
+	}
+	sum := 0
+	for _, n := range most {
+		sum += n
+	}
+	return sum
+}
+
+// reachedBy are the cluster's networks from which a service is reached. One on the network of
+// its node is reached by all of its app, and one that uses another's network where that is.
+func reachedBy(a workload.App, s workload.Service) []workload.NetworkUse {
+	local := func(n workload.NetworkUse) bool { return !n.Cluster }
+	if name := s.Spec.SharesNetwork(); name != "" {
+		if lender := a.Service(name); lender != nil {
+			return reachedBy(a, *lender)
+		}
+		return nil
+	}
+	if s.Spec.NetworkMode != "host" {
+		return slices.DeleteFunc(slices.Clone(s.Spec.Networks), local)
+	}
+	var out []workload.NetworkUse
+	for _, o := range a.Services {
+		for _, n := range o.Spec.Networks {
+			if n.Cluster && !slices.ContainsFunc(out, func(x workload.NetworkUse) bool { return x.Name == n.Name }) {
+				out = append(out, workload.NetworkUse{Name: n.Name, Cluster: true})
+			}
+		}
+	}
+	slices.SortFunc(out, func(x, y workload.NetworkUse) int { return cmp.Compare(x.Name, y.Name) })
+	return out
+}
+
+// Number gives the instances of a node's next plan their numbers: an instance keeps the one
+// that it has before. Those for which none is left have none, and are returned by their ids.
+func (r Record) Number(next, before []workload.Instance) (full []string) {
+	had, taken := map[string]int{}, hosts{}
+	for _, i := range before {
+		had[i.ID] = i.Host
+	}
+	for n := range next {
+		i := &next[n]
+		i.Host = 0
+		r.numberNetworks(i)
+		if host := had[i.ID]; host > 0 && i.Spec.OnCluster() && taken.free(*i, host) {
+			taken.reserve(i, host)
+		}
+	}
+	leaving := hosts{} // their containers are there a little longer
+	for _, i := range before {
+		if i.Host > 0 && taken.free(i, i.Host) {
+			leaving.reserve(&i, i.Host)
+		}
+	}
+	for n := range next {
+		i := &next[n]
+		if i.Host > 0 || !i.Spec.OnCluster() {
+			continue
+		}
+		var free []int
+		for host := topology.FirstHost; host <= topology.LastHost; host++ {
+			if taken.free(*i, host) {
+				free = append(free, host)
+			}
+		}
+		if len(free) == 0 {
+			full = append(full, i.ID)
+			continue
+		}
+		at := max(0, slices.IndexFunc(free, func(host int) bool { return leaving.free(*i, host) }))
+		taken.reserve(i, free[at])
+	}
+	return full
+}
+
+// numberNetworks has the instance's networks know their numbers.
+func (r Record) numberNetworks(i *workload.Instance) {
+	i.Networks = maps.Clone(i.Networks)
+	for _, use := range i.Spec.Networks {
+		if network, ok := i.Networks[use.Name]; ok && use.Cluster {
+			network.Number = r.Networks[networkKey(i.App, use.Name, network)]
+			i.Networks[use.Name] = network
+		}
+	}
+}
+
+// hosts are the numbers that are taken on a node, by network.
+type hosts map[[2]int]bool
+
+func (h hosts) free(i workload.Instance, host int) bool {
+	return !slices.ContainsFunc(slices.Collect(maps.Values(i.Networks)), func(n workload.Network) bool { return n.Number > 0 && h[[2]int{n.Number, host}] })
+}
+
+func (h hosts) reserve(i *workload.Instance, host int) {
+	i.Host = host
+	for _, n := range i.Networks {
+		if n.Number > 0 {
+			h[[2]int{n.Number, host}] = true
+		}
+	}
+}
+
+// Node is one that is on the cluster's network, with its public key of WireGuard.
+type Node struct {
+	ID  string
+	Key []byte
+}
+
+// Network is what all nodes are told, but for their own slots. apps has the revision of each
+// that is to run, plans the instances of each node by its id.
+func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]workload.Instance) workload.ClusterNetwork {
+	out := workload.ClusterNetwork{Range: r.Range}
+	for _, n := range nodes {
+		if slot := r.Slots[n.ID]; slot > 0 {
+			out.Nodes = append(out.Nodes, workload.NetworkNode{ID: n.ID, Slot: slot, Key: n.Key})
+		}
+	}
+	networks := map[int]workload.AppNetwork{}
+	for _, a := range apps {
+		for _, s := range a.Services {
+			v := workload.NetworkService{App: a.Name, Name: s.Name, Number: r.Services[ServiceKey(a.Name, s.Name)], Web: s.Web}
+			for _, use := range reachedBy(a, s) {
+				n := a.Networks[use.Name]
+				number := r.Networks[networkKey(a.Name, use.Name, n)]
+				if number == 0 {
+					continue
+				}
+				v.Networks = append(v.Networks, workload.ServiceNetwork{Number: number, Aliases: use.Aliases})
+				named := appNetwork(a.Name, use.Name, n, number)
+				named.Internal = n.Internal || networks[number].Internal
+				networks[number] = named
+			}
+			if v.Number == 0 || len(v.Networks) == 0 {
+				continue
+			}
+			for _, p := range s.Spec.Ports {
+				if p.HostPort > 0 && !p.OwnNode {
+					v.Ports = append(v.Ports, p)
+				}
+			}
+			v.Endpoints = r.endpoints(a.Name, s, plans)
+			out.Services = append(out.Services, v)
+		}
+	}
+	for _, plan := range plans { // of an app that was removed, whose last instances have not ended
+		for _, i := range plan {
+			for _, use := range i.Spec.Networks {
+				n := i.Networks[use.Name]
+				if _, known := networks[n.Number]; known || n.Number == 0 {
+					continue
+				}
+				networks[n.Number] = appNetwork(i.App, use.Name, n, n.Number)
+			}
+		}
+	}
+	out.Networks = slices.SortedFunc(maps.Values(networks), func(x, y workload.AppNetwork) int { return cmp.Compare(x.Number, y.Number) })
+	slices.SortFunc(out.Nodes, func(x, y workload.NetworkNode) int { return cmp.Compare(x.Slot, y.Slot) })
+	slices.SortFunc(out.Services, func(x, y workload.NetworkService) int { return cmp.Compare(x.Number, y.Number) })
+	return out
+}
+
+// appNetwork is what nodes are told of a network; one with a name of its own is no single app's.
+func appNetwork(app, name string, n workload.Network, number int) workload.AppNetwork {
+	if n.Name != "" {
+		return workload.AppNetwork{Number: number, Name: n.Name, Internal: n.Internal}
+	}
+	return workload.AppNetwork{Number: number, App: app, Name: name, Internal: n.Internal}
+}
+
+// endpoints are the instances of a service that may answer for it.
+func (r Record) endpoints(app string, s workload.Service, plans map[string][]workload.Instance) []workload.Endpoint {
+	var out []workload.Endpoint
+	for node, plan := range plans {
+		for _, i := range plan {
+			if i.App != app || i.Service != s.Name || i.Stopped || r.Slots[node] == 0 {
+				continue
+			}
+			host := i.Host
+			for _, lender := range plan {
+				if lender.App == app && lender.Service == i.Spec.SharesNetwork() && !lender.Stopped {
+					host = lender.Host
+				}
+			}
+			if host > 0 || i.Spec.NetworkMode == "host" {
+				out = append(out, workload.Endpoint{Instance: i.ID, Slot: r.Slots[node], Host: host})
+			}
+		}
+	}
+	slices.SortFunc(out, func(x, y workload.Endpoint) int {
+		return cmp.Or(cmp.Compare(x.Instance, y.Instance), cmp.Compare(x.Slot, y.Slot))
+	})
+	return out
 }

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
 	"piccolo.io/piccolo/topology"
 )
@@ -76,5 +77,26 @@ func TestKnown(t *testing.T) {
 	}
 	if taken := slices.Compact(slices.Sorted(maps.Values(r.Slots))); len(taken) != 6 || taken[5] > topology.MaxSlot {
 		t.Errorf("%v", r.Slots)
+	}
+}
+
+// TestRemovedAppKeepsNumbers: the last instances of an app that was removed are still in a plan.
+// Until they have ended, nobody else is given their numbers, and their network keeps its name.
+func TestRemovedAppKeepsNumbers(t *testing.T) {
+	db := workload.Instance{
+		ID: "shop-db-1", App: "shop", Service: "db", Host: 2, Spec: workload.ContainerSpec{Networks: []workload.NetworkUse{{Name: "default", Cluster: true}}},
+		Networks: map[string]workload.Network{"default": {}},
+	}
+	have := addressing.Record{Slots: map[string]int{"n-1": 1}, Networks: map[string]int{"shop/default": 3}, Services: map[string]int{"shop/db": 70}}
+	plans := map[string][]workload.Instance{"n-1": {db}}
+	networks, services := addressing.Planned(plans)
+	next, err := have.Update([]string{"n-1"}, append(networks, "farm/default"), append(services, "farm/web"))
+	if err != nil || next.Networks["shop/default"] != 3 || next.Networks["farm/default"] == 3 || next.Services["shop/db"] != 70 {
+		t.Fatalf("%+v, %v", next, err)
+	}
+	next.Number(plans["n-1"], plans["n-1"])
+	want := []workload.AppNetwork{{Number: 3, App: "shop", Name: "default"}}
+	if got := next.Network([]addressing.Node{{ID: "n-1"}}, nil, plans).Networks; !slices.Equal(got, want) {
+		t.Errorf("%+v, want %+v", got, want)
 	}
 }

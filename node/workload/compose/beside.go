@@ -29,15 +29,12 @@ func (p *project) beside() {
 		s := &p.app.Services[i]
 		single := s.Mode == workload.ModeReplicated && s.Replicas <= 1
 		named := p.named(*s, names)
-		if single && s.Spec.HasPodman() {
-			named = slices.Sorted(maps.Values(p.names)) // it leads to those of its own board
-		}
-		if single && s.Spec.NetworkMode == "host" {
+		if single && (s.Spec.HasPodman() || s.Spec.NetworkMode == "host") { // either leads to those of its own board
 			named = slices.Sorted(maps.Values(p.names))
 		}
 		var reached []string
 		for _, name := range named {
-			if to := p.find(name); to != nil && name != s.Name && (p.together(*s, *to) || single && atLocalhost(*s, *to)) {
+			if to := p.app.Service(name); to != nil && name != s.Name && (p.together(*s, *to) || single && atLocalhost(*s, *to)) {
 				reached = append(reached, name)
 			}
 		}
@@ -111,7 +108,7 @@ func atLocalhost(s, to workload.Service) bool {
 
 // joins are the networks that a service is on, by way of another one too.
 func (p *project) joins(s workload.Service) []workload.NetworkUse {
-	if host := p.find(s.Spec.SharesNetwork()); host != nil {
+	if host := p.app.Service(s.Spec.SharesNetwork()); host != nil {
 		return host.Spec.Networks
 	}
 	return s.Spec.Networks

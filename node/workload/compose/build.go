@@ -129,7 +129,7 @@ func (s *service) image() {
 	case s.in.Image == "" && s.in.Provider == nil && !s.misspelt():
 		s.fail("there is no image", "name it with image:, or build: where it is built")
 	case s.in.Build != nil:
-		s.note("is done only with piccolo deploy --build: the image is taken from the cluster, or its registry", "", "build")
+		s.warnAt("is done only with piccolo deploy --build: the image is taken from the cluster, or its registry", "", "build")
 	}
 	switch s.in.PullPolicy {
 	case "", types.PullPolicyMissing, types.PullPolicyIfNotPresent, types.PullPolicyBuild:

@@ -28,7 +28,9 @@ func (p *project) convert(model map[string]any) bool {
 		p.refused(err)
 		return false
 	}
-	p.app = workload.App{Name: strings.Trim(strings.ReplaceAll(p.compose.Name, "_", "-"), "-")}
+	p.app = workload.App{
+		Name: strings.Trim(strings.ReplaceAll(p.compose.Name, "_", "-"), "-"), Volumes: map[string]workload.Volume{}, Networks: map[string]workload.Network{},
+	}
 	if err := topology.ValidateName(p.app.Name); err != nil {
 		p.errors = append(p.errors, Finding{Message: fmt.Sprintf("the app has no usable name: %v", err), Hint: "give it one with -p or with name: in the file"})
 	}
@@ -70,19 +72,9 @@ func (p *project) convert(model map[string]any) bool {
 func (p *project) serviceName(written string) string {
 	name := strings.Trim(strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(written)), "-")
 	if name != written {
-		p.note(fmt.Sprintf("is named %s in the cluster; containers reach it by both names", name), "", "services", written)
+		p.warnAt(fmt.Sprintf("is named %s in the cluster; containers reach it by both names", name), "", "services", written)
 	}
 	return name
-}
-
-// find is the service of a name in the cluster.
-func (p *project) find(name string) *workload.Service {
-	for i := range p.app.Services {
-		if p.app.Services[i].Name == name {
-			return &p.app.Services[i]
-		}
-	}
-	return nil
 }
 
 // links gives services the aliases by which others link to them.
@@ -90,7 +82,7 @@ func (p *project) links() {
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		for _, link := range p.compose.Services[written].Links {
 			target, alias, ok := strings.Cut(link, ":")
-			if to := p.find(p.names[target]); ok && to != nil && alias != target {
+			if to := p.app.Service(p.names[target]); ok && to != nil && alias != target {
 				to.Spec.Networks = aliased(to.Spec.Networks, alias)
 			}
 		}
@@ -106,7 +98,7 @@ func (p *project) aliases() {
 			use.Aliases = slices.DeleteFunc(use.Aliases, func(alias string) bool {
 				bad := strings.Trim(alias, hostLetters) != ""
 				if bad {
-					p.note(fmt.Sprintf("%q is no name of a host, and left out", alias), "use letters, digits and -", "services", p.written(s.Name))
+					p.warnAt(fmt.Sprintf("%q is no name of a host, and left out", alias), "use letters, digits and -", "services", p.written(s.Name))
 				}
 				return bad
 			})
@@ -129,7 +121,7 @@ func aliased(networks []workload.NetworkUse, alias string) []workload.NetworkUse
 func (p *project) jobs() {
 	for _, s := range p.app.Services {
 		for _, d := range s.DependsOn {
-			job := p.find(d.Service)
+			job := p.app.Service(d.Service)
 			if d.Condition != workload.ConditionCompleted || job == nil {
 				continue
 			}
@@ -137,7 +129,7 @@ func (p *project) jobs() {
 			if written.Restart == "" && (written.Deploy == nil || written.Deploy.RestartPolicy == nil) {
 				job.Spec.Restart.Policy = workload.RestartOnFailure
 			} else if job.Spec.Restart.Policy == workload.RestartAlways || job.Spec.Restart.Policy == workload.RestartUnlessStopped {
-				p.note(fmt.Sprintf("restarts always and so never completes, which %s waits for", s.Name), "use restart: on-failure", "services", written.Name, "restart")
+				p.warnAt(fmt.Sprintf("restarts always and so never completes, which %s waits for", s.Name), "use restart: on-failure", "services", written.Name, "restart")
 			}
 		}
 	}
@@ -169,9 +161,6 @@ func (p *project) volumes() {
 				p.fail(fmt.Sprintf("the volume %s is not defined", m.Source), fmt.Sprintf("add %q below volumes", m.Source+":"), "services", p.written(s.Name), "volumes", "~"+m.Source)
 				continue
 			}
-			if p.app.Volumes == nil {
-				p.app.Volumes = map[string]workload.Volume{}
-			}
 			p.app.Volumes[m.Source] = workload.Volume{
 				Name: p.ownName(v.Name, m.Source, bool(v.External)), External: bool(v.External), Driver: v.Driver,
 				DriverOpts: v.DriverOpts, Labels: v.Labels, Floating: floating[m.Source],
@@ -199,9 +188,6 @@ func (p *project) networks() {
 			if !ok {
 				p.fail(fmt.Sprintf("the network %s is not defined", use.Name), fmt.Sprintf("add %q below networks", use.Name+":"), "services", p.written(s.Name), "networks", use.Name)
 				continue
-			}
-			if p.app.Networks == nil {
-				p.app.Networks = map[string]workload.Network{}
 			}
 			p.app.Networks[use.Name] = p.network(use.Name, n)
 		}
@@ -276,7 +262,7 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 	if o.External {
 		return o.Name, true
 	}
-	f := File{Kind: kind, Name: o.Name, Labels: o.Labels}
+	f := File{Kind: kind, Name: o.Name}
 	if o.Name == p.compose.Name+"_"+key {
 		f.Name, f.Own = p.app.Name+"_"+key, true
 	}

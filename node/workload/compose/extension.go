@@ -41,15 +41,12 @@ func (s *service) extension() {
 	}
 	keys, ok := value.(map[string]any)
 	if !ok {
-		s.fail("it is a mapping", "its keys are exclusive, move_after, offline, pin, devices and host", extension)
+		s.fail("it is a mapping", "its keys are exclusive, move_after, offline, pin, site, devices and host", extension)
 		return
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if !s.setting(key, keys) {
-			continue
-		}
-		if key == "move_after" && bound != "" {
-			s.note(fmt.Sprintf("the service does not move: its volume %s is on one node", bound), "x-piccolo: {floating: true} at the volume lets it start elsewhere with an empty one", extension, key)
+		if s.setting(key, keys) && key == "move_after" && bound != "" {
+			s.warnAt(fmt.Sprintf("the service does not move: its volume %s is on one node", bound), "x-piccolo: {floating: true} at the volume lets it start elsewhere with an empty one", extension, key)
 		}
 	}
 }
@@ -74,6 +71,9 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "pin":
 		s.out.Placement.Node = text
 		return s.must(text != "", "it is a node's name or id", key)
+	case "site":
+		s.out.Placement.Constraints = append(s.out.Placement.Constraints, workload.Constraint{Key: workload.SiteConstraint, Value: text})
+		return s.must(text != "" && topology.ValidateLabel(topology.SiteLabel, text) == nil, "it is a site's name: letters, digits, '.', '_' and '-'", key)
 	case "devices":
 		s.out.Placement.DevicesAlone = len(s.out.Spec.Devices) > 0
 		return s.must(text == "exclusive", "it is exclusive", key) &&
@@ -90,7 +90,7 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "port":
 		return s.must(keys["host"] != nil, "it is of the host that leads here: write host beside it", key)
 	}
-	return s.must(false, "there is no such key: use exclusive, move_after, offline, pin, devices, or host, port and certificate", key)
+	return s.must(false, "there is no such key: use exclusive, move_after, offline, pin, site, devices, or host, port and certificate", key)
 }
 
 // web is the host that leads to the service, with its port there: the one that is given, or the

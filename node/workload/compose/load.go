@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -71,17 +72,13 @@ type File struct {
 	// app's, too.
 	Own     bool
 	Content []byte
-	Labels  map[string]string
 }
 
 // defaultFiles and defaultOverrides are looked for in this order.
-func defaultFiles() []string {
-	return []string{"compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"}
-}
-
-func defaultOverrides() []string {
-	return []string{"compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"}
-}
+var (
+	defaultFiles     = []string{"compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"}
+	defaultOverrides = []string{"compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"}
+)
 
 // Load reads Compose files as compose-go does. What cannot be used is an *Error
 // with all findings; the Result has the warnings then, too.
@@ -217,7 +214,7 @@ func (p *project) defaults() ([]string, error) {
 		return files, nil
 	}
 	var files []string
-	for _, names := range [][]string{defaultFiles(), defaultOverrides()} {
+	for _, names := range [][]string{defaultFiles, defaultOverrides} {
 		var there []string
 		for _, n := range names {
 			if _, err := os.Stat(filepath.Join(p.dir, n)); err == nil {
@@ -230,7 +227,7 @@ func (p *project) defaults() ([]string, error) {
 		if len(there) > 0 {
 			files = append(files, filepath.Join(p.dir, there[0]))
 		} else if len(files) == 0 {
-			return nil, fmt.Errorf("%s has no %s: name the file with -f", p.dir, strings.Join(defaultFiles(), ", "))
+			return nil, fmt.Errorf("%s has no %s: name the file with -f", p.dir, strings.Join(defaultFiles, ", "))
 		}
 	}
 	return files, nil
@@ -366,7 +363,7 @@ func (p *project) substitute(text string, env template.Mapping) (string, error) 
 	return template.SubstituteWithOptions(text, env, template.WithReplacementFunction(
 		func(part string, env template.Mapping, c *template.Config) (string, error) {
 			value, set, err := template.DefaultReplacementAppliedFunc(part, env, c)
-			if name := strings.Trim(part, "${}"); err == nil && !set && variableName().MatchString(name) {
+			if name := strings.Trim(part, "${}"); err == nil && !set && variableName.MatchString(name) {
 				file, line := p.sources.variable(name)
 				p.warn(Finding{File: file, Line: line, Message: fmt.Sprintf("the variable %s is not set: it is taken as empty", name)})
 			}
@@ -374,16 +371,13 @@ func (p *project) substitute(text string, env template.Mapping) (string, error) 
 		}), template.WithoutLogging)
 }
 
-func variableName() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`) }
+var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
 // warn notes a warning once.
 func (p *project) warn(f Finding) {
-	for _, other := range p.warnings {
-		if other == f {
-			return
-		}
+	if !slices.Contains(p.warnings, f) {
+		p.warnings = append(p.warnings, f)
 	}
-	p.warnings = append(p.warnings, f)
 }
 
 // remote reports whether a file is somewhere else than on this machine.

@@ -184,6 +184,7 @@ func TestExtension(t *testing.T) {
 		"offline: {stop_after: 10m}": func(s workload.Service) bool { return time.Duration(s.Spec.StopAfter) == 10*time.Minute },
 		`offline: "stop_after: 10m"`: func(s workload.Service) bool { return time.Duration(s.Spec.StopAfter) == 10*time.Minute },
 		"pin: cellar":                func(s workload.Service) bool { return s.Placement.Node == "cellar" },
+		"site: farm":                 func(s workload.Service) bool { return s.Placement.Site() == "farm" },
 	} {
 		r := load(t, compose.Options{}, "compose.yaml", file+line+"\nvolumes: {vol: {}}\n")
 		if s := service(t, r, "web"); !good(s) {
@@ -207,6 +208,7 @@ func TestConstraints(t *testing.T) {
 		"node.platform.arch==arm64":      {Key: "node.platform.arch", Value: "arm64"},
 		"node.platform.os==linux":        {Key: "node.platform.os", Value: "linux"},
 		"node.id==n-0123456789ab":        {Key: "node.id", Value: "n-0123456789ab"},
+		"node.site!=farm":                {Key: "node.site", Value: "farm", Not: true},
 		"node.labels.expression==a!=b==": {Key: "node.labels.expression", Value: "a!=b=="},
 	} {
 		r := load(t, compose.Options{}, "compose.yaml", "services:\n  web:\n    image: a\n    deploy: {placement: {constraints: ['"+text+"']}}\n")

@@ -3,6 +3,7 @@ package compose
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"os"
 	"path"
 	"regexp"
@@ -124,7 +125,7 @@ func (s *service) carried(m workload.Mount) bool {
 		return false
 	}
 	s.out.Spec.Configs = append(s.out.Spec.Configs, workload.SecretUse{Name: name, Target: m.Target, Mode: uint32(info.Mode().Perm() | 0o444)})
-	s.note(fmt.Sprintf("%s goes to the cluster as the config %s", written(shown), name), "deploy again when it has changed", "volumes", "~"+m.Target)
+	s.warnAt(fmt.Sprintf("%s goes to the cluster as the config %s", written(shown), name), "deploy again when it has changed", "volumes", "~"+m.Target)
 	return true
 }
 
@@ -165,7 +166,7 @@ const (
 // bind warns of a path that a board has not by itself.
 func (s *service) bind(m *workload.Mount, home Home) {
 	if isDockerSocket(m.Source) {
-		s.note("Podman's socket is mounted in the place of Docker's: it tells of the containers of its own board", "", "volumes", "~"+m.Source)
+		s.warnAt("Podman's socket is mounted in the place of Docker's: it tells of the containers of its own board", "", "volumes", "~"+m.Source)
 		m.Source, m.CreatePath = workload.PodmanSocket, false
 		return
 	}
@@ -182,13 +183,13 @@ func (s *service) bind(m *workload.Mount, home Home) {
 		if m.CreatePath && home.Paths[m.Target] != m.Source && !exists(m.Source) { // where it has been, its data are missing
 			s.dirs = append(s.dirs, m.Source)
 		}
-		s.note(fmt.Sprintf(onlyHere, shown, home.Node), free, "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf(onlyHere, shown, home.Node), free, "volumes", "~"+m.Target)
 		return
 	case home.Node != "":
 		if kept := home.Paths[m.Target]; kept != "" && (shown != m.Source || isPersonal(m.Source) && path.Base(kept) == path.Base(m.Source)) {
 			m.Source = kept // the board has it elsewhere
 		}
-		s.note(fmt.Sprintf("%s is %s on %s, where the service stays", shown, m.Source, home.Node), free+"; x-piccolo: {pin: NODE} moves it without its files", "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf("%s is %s on %s, where the service stays", shown, m.Source, home.Node), free+"; x-piccolo: {pin: NODE} moves it without its files", "volumes", "~"+m.Target)
 		return
 	}
 	if shown != m.Source {
@@ -199,14 +200,14 @@ func (s *service) bind(m *workload.Mount, home Home) {
 				hint = fmt.Sprintf("it is too large for a config, which has at most %d KiB", workload.MaxFileBytes>>10)
 			}
 		}
-		s.note(fmt.Sprintf("%s is %s on every board that the service may run on, not the one of this machine", shown, m.Source), hint, "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf("%s is %s on every board that the service may run on, not the one of this machine", shown, m.Source), hint, "volumes", "~"+m.Target)
 		return
 	}
 	hint := "a named volume, or x-piccolo: {pin: NODE}"
 	if s.out.Placement.Node != "" {
 		hint = ""
 	}
-	s.note(m.Source+onEach, hint, "volumes", "~"+m.Target)
+	s.warnAt(m.Source+onEach, hint, "volumes", "~"+m.Target)
 }
 
 // isPersonal reports whether a path is below the home directory of whoever deploys, as
@@ -241,10 +242,12 @@ func (s *service) tmpfs(line string) {
 		case "ro":
 			out.ReadOnly = true
 		case "rw":
-		case "noexec", "exec", "nosuid", "suid", "nodev", "dev":
-			out.Options = append(out.Options, key)
 		default:
-			s.note(fmt.Sprintf("the option %s is left out", key), "", "tmpfs", "~"+target)
+			if slices.Contains(workload.TmpfsOptions(), key) {
+				out.Options = append(out.Options, key)
+				continue
+			}
+			s.warnAt(fmt.Sprintf("the option %s is left out", key), "", "tmpfs", "~"+target)
 		}
 		if err != nil {
 			s.fail(fmt.Sprintf("%q is not valid", option), "", "tmpfs", "~"+target)
@@ -270,4 +273,113 @@ func (s *service) devices() {
 		}
 		s.out.Spec.Devices = append(s.out.Spec.Devices, out)
 	}
+}
+
+// Home is the node on which a service stays, since files of its board are mounted;
+// none where Node is empty.
+type Home struct {
+	Node string
+	// Here: it is this machine.
+	Here bool
+	// Paths of the board that it mounts there, by where it sees them.
+	Paths map[string]string
+}
+
+// boardAddresses are those at which the service publishes ports and that lead to one
+// board only, such as 127.0.0.1.
+func (s *service) boardAddresses() []net.IP {
+	var out []net.IP
+	for _, p := range s.out.Spec.Ports {
+		if ip := net.ParseIP(strings.Trim(p.HostIP, "[]")); ip != nil && !ip.IsUnspecified() {
+			out = append(out, ip)
+		}
+	}
+	return out
+}
+
+// isHere reports whether an address is one of this machine's.
+func isHere(ip net.IP) bool {
+	if ip.IsLoopback() {
+		return true
+	}
+	all, err := net.InterfaceAddrs()
+	return err == nil && slices.ContainsFunc(all, func(a net.Addr) bool {
+		n, ok := a.(*net.IPNet)
+		return ok && n.IP.Equal(ip)
+	})
+}
+
+// portNotes tell where ports answer that are published at an address of one board.
+func (s *service) portNotes(home Home) {
+	for _, ip := range s.boardAddresses() {
+		message, hint := fmt.Sprintf("%s leads to the board that the service runs on, whichever that is", ip), "x-piccolo: {pin: NODE} keeps it on one; without the address every board's is used"
+		switch {
+		case home.Node != "" && !isHere(ip):
+			message, hint = fmt.Sprintf("%s must be an address of %s, where the service stays", ip, home.Node), ""
+		case home.Here:
+			message, hint = fmt.Sprintf(onlyHere, ip, home.Node), "without the address it may run anywhere"
+		case home.Node != "":
+			message, hint = fmt.Sprintf("%s is on %s, where the service stays", ip, home.Node), ""
+		case s.out.Placement.Node != "":
+			continue
+		case !ip.IsLoopback():
+			message = fmt.Sprintf("only a board with the address %s can run the service", ip)
+		}
+		s.warnAt(message, hint, "ports", "~"+ip.String())
+	}
+}
+
+// home is where the service is to stay: it mounts a path that not every board has, or
+// publishes a port at an address that leads to one board, and the file says nothing else of where it runs or moves.
+func (s *service) home() Home {
+	at := s.out.Placement
+	x, _ := s.in.Extensions[extension].(map[string]any)
+	_, moves := x["move_after"]
+	if s.keep == nil || moves || at.Node != "" || len(at.Constraints)+len(at.Spread) > 0 || s.out.Mode != workload.ModeReplicated || s.out.Replicas > 1 {
+		return Home{}
+	}
+	files := slices.ContainsFunc(s.out.Spec.Mounts, func(m workload.Mount) bool {
+		return m.Type == workload.MountBind && !onEveryBoard(m.Source) || s.bound(m) != ""
+	})
+	published := s.boardAddresses()
+	if !files && len(published) == 0 {
+		return Home{}
+	}
+	home := s.keep(s.app.Name, s.out.Name)
+	// It belongs to the board that has the device or the address, unless its files are on one already.
+	elsewhere := slices.ContainsFunc(s.out.Spec.Devices, func(d workload.Device) bool { return !exists(d.Source) }) ||
+		slices.ContainsFunc(published, func(ip net.IP) bool { return !isHere(ip) })
+	if elsewhere && (!files || home.Here && home.Paths == nil) {
+		return Home{}
+	}
+	return home
+}
+
+// bound is the path of the board that a named volume really is, by its driver_opts;
+// empty for any other mount, and where every board has the path or the volume floats.
+func (s *service) bound(m workload.Mount) string {
+	if m.Type != workload.MountVolume {
+		return ""
+	}
+	v := s.compose.Volumes[m.Source]
+	x, _ := v.Extensions[extension].(map[string]any)
+	path := workload.Volume{DriverOpts: v.DriverOpts}.Bound()
+	if isTrue(x["floating"]) || onEveryBoard(path) {
+		return ""
+	}
+	return path
+}
+
+// boundNote tells of a path that a named volume is where the service runs for it.
+func (s *service) boundNote(path, target string, home Home) {
+	message, hint := path+onEach, "x-piccolo: {pin: NODE} keeps the service on one"
+	switch free := "where every board has it, x-piccolo: {floating: true} at the volume lets the service run anywhere"; {
+	case home.Here:
+		message, hint = fmt.Sprintf(onlyHere, path, home.Node), free
+	case home.Node != "":
+		message, hint = fmt.Sprintf("%s is on %s, where the service stays", path, home.Node), free
+	case s.out.Placement.Node != "":
+		hint = ""
+	}
+	s.warnAt(message, hint, "volumes", "~"+target)
 }

@@ -24,12 +24,9 @@ func (s *service) networking() {
 	case mode == "host", mode == "none":
 		spec.NetworkMode = mode
 	case mode == "bridge", mode == "default":
-		s.note("the app's own network is used", "", "network_mode")
+		s.warnAt("the app's own network is used", "", "network_mode")
 		spec.Networks = []workload.NetworkUse{{Name: "default"}}
 		if _, ok := s.compose.Networks["default"]; !ok {
-			if s.app.Networks == nil {
-				s.app.Networks = map[string]workload.Network{}
-			}
 			s.app.Networks["default"] = workload.Network{}
 		}
 	case strings.HasPrefix(mode, "service:"), strings.HasPrefix(mode, "container:"):
@@ -125,7 +122,7 @@ func (s *service) ports() {
 		s.out.Spec.Ports = append(s.out.Spec.Ports, out)
 	}
 	if len(s.out.Spec.Ports) > 0 && s.out.Spec.NetworkMode == "host" {
-		s.note("with network_mode: host the container's ports are the node's: these are left out", "", "ports")
+		s.warnAt("with network_mode: host the container's ports are the node's: these are left out", "", "ports")
 		s.out.Spec.Ports = nil
 	}
 }

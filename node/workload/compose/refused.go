@@ -2,9 +2,12 @@ package compose
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/xrash/smetrics"
 )
 
 const (
@@ -31,6 +34,8 @@ func (p *project) complaint(text string) (again bool) {
 	f := Finding{Message: strings.ReplaceAll(strings.ReplaceAll(text, p.dir+"/", ""), "\n", " ")}
 	f.Message = inUTF16(noSuchFile.ReplaceAllString(f.Message, "there is no file $1"))
 	f.Message = noSuchPort.ReplaceAllString(f.Message, "port $1 is not from 1 to 65535")
+	f.Message = noSuchValue.ReplaceAllString(f.Message, `"$1" is not a number`)
+	f.Message = noSuchBoolean.ReplaceAllString(f.Message, `"$1" is neither true nor false`)
 	unknown := unknownKeys.FindStringSubmatch(f.Message)
 	if f.Message == "empty compose file" && len(p.errors) > 0 {
 		return false // what was in it is told of and taken out
@@ -51,6 +56,10 @@ func (p *project) complaint(text string) (again bool) {
 	}
 	value := p.sources.value(path)
 	switch {
+	case strings.HasSuffix(f.Key, ".oom_score_adj") && f.Message == "must be a string": // compose-go's word for a number out of bounds
+		f.Message = "it is a number from -1000 to 1000"
+	case strings.HasSuffix(f.Key, ".pull_policy") && value != nil:
+		f.Message, f.Hint = fmt.Sprintf("%q is not supported", value.Value), "use always, missing or never"
 	case strings.HasPrefix(f.Message, "must be a ") && value != nil && value.Tag == "!!null":
 		f.Message, f.Hint = "has no value", "give it one, or remove the line"
 	case strings.HasPrefix(f.Message, "invalid interpolation format"):
@@ -102,6 +111,12 @@ var noSuchFile = regexp.MustCompile(`(?:env file \S+ not found: )?(?:open|stat) 
 // noSuchPort is how it says that a number is no port's.
 var noSuchPort = regexp.MustCompile(`^[Ii]nvalid (?:hostPort|containerPort): (\S+)$`)
 
+// noSuchValue and noSuchBoolean are how it says that a value is of another kind.
+var (
+	noSuchValue   = regexp.MustCompile(`(?:failed to cast to expected type: )?strconv\.\w+: parsing "(.*)": invalid syntax$`)
+	noSuchBoolean = regexp.MustCompile(`failed to cast to expected type: invalid boolean: (.*)$`)
+)
+
 // complaints are those of one error of compose-go.
 func complaints(text string) []string {
 	rest, several := strings.CutPrefix(text, "decoding failed due to the following error(s):")
@@ -134,7 +149,7 @@ func meant(path []string) string {
 	}
 	best, near := "", 3
 	for name := range rules {
-		if d := distance(path[len(path)-1], name); d < near || d == near && d < 3 && name < best {
+		if d := smetrics.WagnerFischer(path[len(path)-1], name, 1, 1, 1); d < near || d == near && d < 3 && name < best {
 			best, near = name, d
 		}
 	}
@@ -142,26 +157,6 @@ func meant(path []string) string {
 		return ""
 	}
 	return "did you mean " + best + "?"
-}
-
-// distance is how many letters must be added, left out or changed.
-func distance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		last := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := 1
-			if a[i] == b[j] {
-				cost = 0
-			}
-			last, row[j+1] = row[j+1], min(row[j+1]+1, row[j]+1, last+cost)
-		}
-	}
-	return row[len(b)]
 }
 
 // pathIn is the path in the files that a complaint names: the longest that is

@@ -35,6 +35,8 @@ func holds(c workload.Constraint, n topology.Node) bool {
 		value = n.ID
 	case "node.hostname":
 		return n.Called(strings.ToLower(c.Value)) != c.Not
+	case workload.SiteConstraint:
+		value = n.Site()
 	case "node.role":
 		return strings.EqualFold(roleName(c.Value), string(n.Role)) != c.Not
 	case "node.platform.os":
@@ -125,17 +127,8 @@ func (s *service) refusal(b *board) string {
 		s.static, s.staticDone = make([]string, len(s.count)), make([]bool, len(s.count))
 	}
 	if !s.staticDone[b.index] {
-		why := forbids(&s.def, b.Node)
-		if why == "" {
-			why = b.unready()
-		}
-		if why == "" {
-			why = b.older(s.requires)
-		}
-		if why == "" {
-			why = b.lacks(&s.def)
-		}
-		s.static[b.index], s.staticDone[b.index] = why, true
+		s.static[b.index] = cmp.Or(forbids(&s.def, b.Node), b.unready(), b.older(s.requires), b.lacks(&s.def))
+		s.staticDone[b.index] = true
 	}
 	return s.static[b.index]
 }
@@ -170,11 +163,4 @@ func (it *item) misses(s *workload.Service) string {
 		return ""
 	}
 	return it.board.lacks(s)
-}
-
-func proto(p workload.PublishedPort) string {
-	if p.Protocol == "" {
-		return "tcp"
-	}
-	return p.Protocol
 }

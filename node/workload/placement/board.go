@@ -111,14 +111,14 @@ func (p *planner) put(it *item, from *board, why string) {
 	it.slot.items = append(it.slot.items, it)
 	it.slot.pending = false
 	it.board.add(it)
-	p.noteVolumes(it)
+	p.addVolumes(it)
 	p.changes++
 	p.move(it.Instance, from, it.board, why)
 }
 
-// take takes an instance out of its board's plan. A why that is empty is told
+// remove takes an instance out of its board's plan. A why that is empty is told
 // by what takes its place.
-func (p *planner) take(it *item, why string) {
+func (p *planner) remove(it *item, why string) {
 	it.board.drop(it)
 	it.slot.items = slices.DeleteFunc(it.slot.items, func(x *item) bool { return x == it })
 	p.changes++
@@ -135,7 +135,7 @@ func (p *planner) release(it *item, why string) {
 		it.stopping = why
 		return
 	}
-	p.take(it, why)
+	p.remove(it, why)
 }
 
 // inherit notes how long the instance before may need to end, whose place i takes.
@@ -186,23 +186,23 @@ func (p *planner) findVolumes() {
 			continue
 		}
 		for _, v := range b.Volumes {
-			p.noteVolume(v, b)
+			p.addVolume(v, b)
 		}
 		for _, it := range b.items {
-			p.noteVolumes(it)
+			p.addVolumes(it)
 		}
 	}
 }
 
-func (p *planner) noteVolume(name string, b *board) {
+func (p *planner) addVolume(name string, b *board) {
 	if p.volumes[name] == nil {
 		p.volumes[name] = map[*board]bool{}
 	}
 	p.volumes[name][b] = true
 }
 
-func (p *planner) noteVolumes(it *item) {
+func (p *planner) addVolumes(it *item) {
 	for _, v := range homeVolumes(it.Spec, it.Volumes) {
-		p.noteVolume(workload.VolumeName(it.App, v, it.Volumes[v]), it.board)
+		p.addVolume(workload.VolumeName(it.App, v, it.Volumes[v]), it.board)
 	}
 }

@@ -211,3 +211,20 @@ func TestGlobalFollowsItsConstraint(t *testing.T) {
 		}
 	})
 }
+
+// TestSites: a service stays at its site, and a board that has none stands at the default one.
+func TestSites(t *testing.T) {
+	s := newSim(board(1, 1024), board(2, 1024), board(3, 1024))
+	s.boards["n-2"].Node.Labels = map[string]string{topology.SiteLabel: "farm"}
+	s.deploy(app("web", service("front", "v1", 2, constraint(workload.SiteConstraint, "farm")), service("back", "v1", 1, constraint(workload.SiteConstraint, topology.DefaultSite))))
+	s.turns(8)
+	same(t, "at the farm", s.on("web", "front"), "1@board2 2@board2")
+	if on := s.on("web", "back"); on == "1@board2" || on == "" {
+		t.Errorf("the other one is on %q", on)
+	}
+	s.lose("n-2")
+	s.turns(60)
+	if got := s.on("web", "front"); strings.Contains(got, "board1") || strings.Contains(got, "board3") {
+		t.Errorf("it has left its site: %s", got)
+	}
+}

@@ -119,7 +119,7 @@ func (p *planner) afterLoss(sl *slot) {
 	}
 	for _, it := range lost {
 		if s.def.Exclusive || it.Exclusive {
-			p.take(it, it.board.Node.Name+" is lost, and has let go of it")
+			p.remove(it, it.board.Node.Name+" is lost, and has let go of it")
 		}
 	}
 }
@@ -129,7 +129,7 @@ func (p *planner) afterLoss(sl *slot) {
 func (p *planner) leave(sl *slot, it *item, b *budget) {
 	s := sl.service
 	if !s.stopsEverywhere() {
-		if b.take(it, false) && !p.start(sl, it) {
+		if b.reserve(it, false) && !p.start(sl, it) {
 			b.busy--
 		}
 		return
@@ -150,10 +150,10 @@ func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, 
 		p.wait(sl, i, reason)
 		return reason
 	case it.stoppedForSure():
-		p.take(it, "")
+		p.remove(it, "")
 		p.put(&item{Instance: i, board: to, slot: sl, want: def == &sl.service.def, def: def}, it.board,
 			cmp.Or(it.away, fmt.Sprintf("revision %d", of.Revision)))
-	case it.Instance.Stopped || b.take(it, true):
+	case it.Instance.Stopped || b.reserve(it, true):
 		it.stopping = "another instance takes its place"
 	}
 	return ""

@@ -231,25 +231,21 @@ func (b *board) collides(q ask) string {
 		return why
 	}
 	for _, p := range q.def.Spec.Ports {
-		if p.HostPort == 0 {
+		if p.HostPort == 0 || q.def.Spec.Everywhere(p) { // then it is one app's on all boards
 			continue
 		}
-		if q.def.Spec.Everywhere(p) { // for one app
-			continue
-		}
-		if why := b.ownPort(p); why != "" {
-			return why
+		if slices.ContainsFunc(workload.NodePorts(b.Node), p.Meets) {
+			return fmt.Sprintf("port %s is piccolo's own", p)
 		}
 		for _, it := range b.ports[p.HostPort] {
 			if it != q.instead && slices.ContainsFunc(it.Spec.Ports, func(o workload.PublishedPort) bool { return p.Meets(o) }) {
-				return fmt.Sprintf("port %d/%s is taken by %s", p.HostPort, proto(p), it.ID)
+				return fmt.Sprintf("port %s is taken by %s", p, it.ID)
 			}
 		}
 	}
 	for _, d := range q.def.Spec.Devices {
 		for _, it := range b.devices[d.Source] {
-			alone := q.def.Placement.DevicesAlone || it.alone()
-			if it != q.instead && alone {
+			if it != q.instead && (q.def.Placement.DevicesAlone || it.alone()) {
 				return fmt.Sprintf("%s is taken by %s", d.Source, it.ID)
 			}
 		}
@@ -263,15 +259,6 @@ func (it *item) alone() bool {
 		return it.def.Placement.DevicesAlone
 	}
 	return it.slot.service.def.Placement.DevicesAlone
-}
-
-// ownPort: piccolo itself listens there.
-func (b *board) ownPort(p workload.PublishedPort) string {
-	n := b.Node
-	if p.HostPort == n.GossipPort && proto(p) != "sctp" || p.HostPort == n.APIPort && proto(p) == "tcp" {
-		return fmt.Sprintf("port %d/%s is piccolo's own", p.HostPort, proto(p))
-	}
-	return ""
 }
 
 // home is where a named volume of an instance is; nowhere yet where boards is
@@ -370,7 +357,7 @@ func (p *planner) findTraces() {
 			if a == nil || a.byName[st.Service] == nil || !a.byName[st.Service].def.Exclusive || ended(st) {
 				continue
 			}
-			key := st.App + "/" + st.Service + "/" + st.Slot
+			key := workload.SlotName(st.App, st.Service, st.Slot)
 			p.traces[key] = append(p.traces[key], trace{board: b, id: id})
 		}
 	}
@@ -412,4 +399,54 @@ func (it *item) stoppedForSure() bool {
 		}
 	}
 	return true
+}
+
+// leftVolume is one that was on a node which was removed.
+type leftVolume struct {
+	node string
+	// others have one of the same name that is not this one.
+	others map[string]bool
+}
+
+// findLeft notes what of the apps was on removed nodes.
+func (p *planner) findLeft() {
+	p.leftVolumes, p.leftSlots = map[string]leftVolume{}, map[string]string{}
+	for _, d := range p.Left {
+		for name, v := range d.Volumes {
+			l, ok := p.leftVolumes[name]
+			if !ok {
+				l = leftVolume{node: d.Name, others: map[string]bool{}}
+			}
+			l.others[d.Node] = true // it may be seen still
+			for _, id := range v.Others {
+				l.others[id] = true
+			}
+			p.leftVolumes[name] = l
+		}
+		for _, slot := range d.Slots {
+			p.leftSlots[slot] = d.Name
+		}
+	}
+}
+
+// lacksData says which removed node has the data of an instance that has no home; empty for
+// none.
+func (q ask) lacksData(homes []home) string {
+	for _, h := range homes {
+		if len(h.boards) > 0 || h.left == "" {
+			continue
+		}
+		why := fmt.Sprintf("its volume was on %s, which was removed: bring that board back, or `piccolo app start %s --empty`", h.left, q.slot.service.app.Record.Name)
+		if len(h.copies) > 0 {
+			slices.Sort(h.copies)
+			why += fmt.Sprintf(", which would use another volume %s that is on %s", h.name, andList(h.copies))
+		}
+		return why
+	}
+	return ""
+}
+
+// dataOn is the removed node that had the files of a slot.
+func (p *planner) dataOn(sl *slot) string {
+	return p.leftSlots[sl.key()]
 }

@@ -333,10 +333,19 @@ func (s *sim) slots(app string, lost bool, out map[string][]*simContainer) {
 		b := s.boards[id]
 		for _, i := range b.plan {
 			c := b.runs[i.ID]
-			if c == nil || lost {
+			if c == nil {
 				c = &simContainer{Instance: i}
 			}
-			if key := i.Service + "/" + i.Slot; i.App == app && b.Lost == lost && (!lost || len(out[key]) == 0) {
+			key := i.Service + "/" + i.Slot
+			switch {
+			case i.App != app || b.Lost != lost:
+			case lost && len(out[key]) > 0:
+				if first := out[key][0]; first.waiting != nil {
+					first.waiting = append(first.waiting, i.ID)
+				}
+			case lost:
+				out[key] = []*simContainer{{Instance: i, waiting: []string{i.ID}}}
+			default:
 				out[key] = append(out[key], c)
 			}
 		}
@@ -362,7 +371,7 @@ func (s *sim) restsAs(running workload.App, r workload.Rollout, slots map[string
 			if len(list) != 1 && r.State != workload.RolloutPaused {
 				return fmt.Errorf("%s %s: %d instances, %+v", running.Name, key, len(list), r)
 			}
-			if c := list[0]; c != nil && r.State != workload.RolloutPaused && c.ID != workload.InstanceID(running.Name, svc.Name, c.Slot, hash) {
+			if c := list[0]; c != nil && r.State != workload.RolloutPaused && !slices.Contains(append(c.waiting, c.ID), workload.InstanceID(running.Name, svc.Name, c.Slot, hash)) {
 				return fmt.Errorf("%s %s is %s, %s in revision %d", running.Name, key, c.ID, hash, running.Revision)
 			}
 		}

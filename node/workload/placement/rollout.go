@@ -82,9 +82,6 @@ func (s *slot) live() []*item {
 	return out
 }
 
-// steady: no revision is being put in place.
-func (a *app) steady() bool { return a.rollout.State != workload.RolloutUpdating }
-
 // moving: instances are being replaced by those of the revision that is to run.
 func (a *app) moving() bool {
 	return !a.Record.Stopped && (a.rollout.State == workload.RolloutUpdating || a.rollout.State == workload.RolloutRollingBack)
@@ -367,7 +364,7 @@ func (p *planner) renewIdle(a *app) {
 			if anyOf(old.board.short(q), old.board.collides(q), forbids(&s.def, old.board.Node), old.board.older(s.requires)) {
 				continue
 			}
-			p.take(old, "")
+			p.remove(old, "")
 			i := s.instance(sl, workload.Instance{}, &s.def, a.def)
 			old.inherit(&i)
 			p.put(&item{Instance: i, board: old.board, slot: sl, want: true, def: &s.def}, old.board,

@@ -132,7 +132,9 @@ type item struct {
 }
 
 // key of the slot in what is remembered.
-func (s *slot) key() string { return s.service.app.Record.Name + "/" + s.service.name + "/" + s.name }
+func (s *slot) key() string {
+	return workload.SlotName(s.service.app.Record.Name, s.service.name, s.name)
+}
 
 // roomKey of the time in which the rollout has had no room for the slot.
 func (s *slot) roomKey() string {
@@ -282,7 +284,7 @@ func (p *planner) result() Schedule {
 			i.StopMark = it.stopMark()
 			i.Hold = p.hold(it)
 			i.DataOn = p.dataOn(it.slot)
-			p.tellStop(it, i.Stopped)
+			p.reportStop(it, i.Stopped)
 			list = append(list, i)
 			p.remember(it)
 		}
@@ -317,8 +319,8 @@ func (it *item) stopMark() int64 {
 	return it.board.Node.PlanRevision
 }
 
-// tellStop tells that an instance stays where it is and stops, or runs again.
-func (p *planner) tellStop(it *item, stop bool) {
+// reportStop tells that an instance stays where it is and stops, or runs again.
+func (p *planner) reportStop(it *item, stop bool) {
 	was := it.Instance.Stopped
 	if it.added {
 		was = false

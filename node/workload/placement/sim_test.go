@@ -61,6 +61,9 @@ type simContainer struct {
 	// ending: it is no longer in the plan. ill and mended overrule what the image's
 	// name says. pruned: somebody removes its container once it has ended.
 	ending, ill, mended, pruned bool
+	// waiting are the instances of its slot that lost boards have in their plans: a board
+	// keeps the old one until it is back and the new one works.
+	waiting []string
 }
 
 func newSim(nodes ...topology.Node) *sim {

@@ -37,7 +37,7 @@ func (p *planner) adopt(a *app) {
 	for _, name := range slices.Sorted(maps.Keys(a.byName)) {
 		s := a.byName[name]
 		a.services = append(a.services, s)
-		s.settle(p)
+		s.applyDefinition(p)
 	}
 	a.findCompany()
 }
@@ -50,8 +50,9 @@ func (p *planner) define(a *app, d workload.Service) {
 	}
 }
 
-// settle completes a service once it is known what is to run.
-func (s *service) settle(p *planner) {
+// applyDefinition finds out all that follows from what is to run: how it differs from the
+// good revision, which instances are there by it, and which slots are to have one.
+func (s *service) applyDefinition(p *planner) {
 	a := s.app
 	s.static, s.staticDone, s.vain = nil, nil, search{}
 	s.spread = make([]map[string]int, len(s.def.Placement.Spread))
@@ -63,14 +64,14 @@ func (s *service) settle(p *planner) {
 	s.requires = a.def.Instance(s.def).Requires()
 	s.good, s.goodHash, s.changed, s.rewired = nil, "", true, false
 	if a.Good != nil {
-		if i := find(a.Good.Services, s.name); i >= 0 {
-			good := a.Good.Services[i]
+		if of := a.Good.Service(s.name); of != nil {
+			good := *of
 			good.Spec.Turn = a.Rollout.GoodTurns[s.name]
 			s.good, s.goodHash, s.goodRequires = &good, good.Spec.Hash(), a.Good.Instance(good).Requires()
 		}
 		s.changed = s.goodHash != HashOf(a.Wanted, s.name, a.Record.Turns)
-		if i := find(a.Wanted.Services, s.name); i >= 0 && s.good != nil && !s.changed {
-			s.rewired = !reflect.DeepEqual(a.Good.Instance(*s.good).Networks, a.Wanted.Instance(a.Wanted.Services[i]).Networks)
+		if wanted := a.Wanted.Service(s.name); wanted != nil && s.good != nil && !s.changed {
+			s.rewired = !reflect.DeepEqual(a.Good.Instance(*s.good).Networks, a.Wanted.Instance(*wanted).Networks)
 		}
 	}
 	for _, sl := range s.slots {
@@ -81,18 +82,14 @@ func (s *service) settle(p *planner) {
 	s.choose(p)
 }
 
-func find(services []workload.Service, name string) int {
-	return slices.IndexFunc(services, func(s workload.Service) bool { return s.Name == name })
-}
-
 // HashOf a service's spec in a revision, with the restarts that turns count; empty
 // where the revision has no such service.
 func HashOf(a workload.App, name string, turns map[string]int) string {
-	i := find(a.Services, name)
-	if i < 0 {
+	s := a.Service(name)
+	if s == nil {
 		return ""
 	}
-	spec := a.Services[i].Spec
+	spec := s.Spec
 	spec.Turn = turns[name]
 	return spec.Hash()
 }
@@ -192,7 +189,7 @@ func (s *service) numbers() map[string]bool {
 		for _, it := range sl.items {
 			switch {
 			case it.board.Lost:
-			case it.want && s.changed && !s.app.steady():
+			case it.want && s.changed && s.app.rollout.State == workload.RolloutUpdating:
 				return 2
 			case it.serves() && !it.Instance.Stopped:
 				w = 1

@@ -51,10 +51,10 @@ func (p *planner) inMotion(sl *slot, live []*item) bool {
 	return leaving && hope && !arrived || fresh && sl.service.app.moving()
 }
 
-// take asks whether one more slot may be set in motion; stops says whether its
+// reserve asks whether one more slot may be set in motion; stops says whether its
 // instance ends before the next one is good. One that does not work anyway costs
 // nobody anything.
-func (b *budget) take(it *item, stops bool) bool {
+func (b *budget) reserve(it *item, stops bool) bool {
 	if b.busy >= b.parallel || stops && it.serves() && b.busy+b.down >= b.parallel {
 		return false
 	}
@@ -186,7 +186,7 @@ func (p *planner) replace(old *item, b *budget) {
 	sl, s := old.slot, old.slot.service
 	of := s.app.def
 	if to := cmp.Or(p.closer(old), p.emptier(old)); to != nil {
-		if b.take(old, false) {
+		if b.reserve(old, false) {
 			p.swap(old, to, false)
 		}
 		return
@@ -196,7 +196,7 @@ func (p *planner) replace(old *item, b *budget) {
 	// Where only another board takes it, the two do not collide.
 	stops := s.stopsFirst(&s.def) && (same != nil || s.stopsEverywhere())
 	if !stops && !old.Instance.Stopped {
-		if !b.take(old, false) {
+		if !b.reserve(old, false) {
 			return
 		}
 		to, reason := p.beside(old)
@@ -212,7 +212,7 @@ func (p *planner) replace(old *item, b *budget) {
 		}
 	}
 	if same != nil {
-		if old.Instance.Stopped || b.take(old, true) {
+		if old.Instance.Stopped || b.reserve(old, true) {
 			p.swap(old, same, true)
 		}
 		return
@@ -247,7 +247,7 @@ func (p *planner) swap(old *item, to *board, stop bool) {
 	var was *board
 	if stop {
 		was = old.board
-		p.take(old, "")
+		p.remove(old, "")
 		old.inherit(&i)
 	}
 	p.put(&item{Instance: i, board: to, slot: sl, want: true, def: &s.def}, was, fmt.Sprintf("revision %d", s.app.def.Revision))

@@ -184,13 +184,18 @@ cmd_address() {
   for other in $(board_names); do
     [[ $(<"$LAB/boards/$other/address") != "$2" ]] || die "$other has the address $2" 4
   done
+  if [[ -e $D/router ]]; then
+    router_address "$(<"$D/router")" "$2"
+    return
+  fi
   echo "$2" >"$D/address"
   port_address "$B"
   write_hosts
 }
 
 cmd_behind() {
-  arguments 1 1 "behind SET" "$@"
+  arguments 1 2 "behind SET [--mobile]" "$@"
+  [[ ${2:---mobile} == --mobile ]] || usage_error "unknown option \"$2\": there is only --mobile"
   need_lab
   lock_lab
   [[ $(switch_kind) == bridge ]] || die "only a lab with --switch bridge has routers"
@@ -201,7 +206,7 @@ cmd_behind() {
   done
   while [[ -e /run/netns/$NS-router$number ]]; do number=$((number + 1)); done
   ((number < 10)) || die "a lab has at most 9 routers"
-  router_make "$number"
+  router_make "$number" "${2:-}"
   for B in $boards; do
     ip -n "$NS-sw" link set "$B" netns "$NS-router$number"
     echo "$number" >"$LAB/boards/$B/router"
@@ -259,6 +264,7 @@ cmd_cut() {
   for a in $left; do
     for b in $right; do
       [[ $a != "$b" ]] || usage_error "$a is on both sides of the cut"
+      [[ ! -e $LAB/boards/$a/router && ! -e $LAB/boards/$b/router ]] || die "a board behind a router cannot be cut off so: unplug it, or the other one" 4
       echo "cut $a $b" >>"$LAB/faults"
       if [[ $both ]]; then echo "cut $b $a" >>"$LAB/faults"; fi
     done

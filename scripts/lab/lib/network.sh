@@ -69,9 +69,13 @@ port_namespace() {
   if [[ -e $LAB/boards/$1/router ]]; then echo "$NS-router$(<"$LAB/boards/$1/router")"; else echo "$NS-sw"; fi
 }
 
-# router_make NUMBER: 10.78.NUMBER.0/24 behind it, for which it has an address of its own on the switch.
+# router_make NUMBER [mobile]: 10.78.NUMBER.0/24 behind it, for which it has an address of its own on the switch.
 router_make() {
-  local link ns=$NS-router$1 outside=$NET.$((1 + $1))
+  local link ns=$NS-router$1 outside=$NET.$((1 + $1)) ports='' loss=''
+  if [[ ${2:-} ]]; then
+    ports=fully-random
+    loss="numgen random mod 100 < $MOBILE_LOSS drop"
+  fi
   ip netns add "$ns"
   ip link add eth0 netns "$ns" type veth peer name "router$1" netns "$NS-sw"
   ip -n "$NS-sw" link set "router$1" master eth0 up
@@ -88,15 +92,26 @@ table ip router {
   }
   chain forward {
     type filter hook forward priority 0; policy drop;
+    $loss
     iifname lan accept
     ct state established,related accept
   }
   chain source {
     type nat hook postrouting priority 100;
-    oifname eth0 masquerade
+    oifname eth0 masquerade $ports
   }
 }
 RULES
+}
+
+# The share of packets that a mobile link loses, in percent, in each direction.
+MOBILE_LOSS=10
+
+# router_address NUMBER IP: the router has it outside from now on, and what went by the old one is over.
+router_address() {
+  local ns=$NS-router$1
+  ip -n "$ns" addr flush dev eth0
+  ip -n "$ns" addr add "$2/24" dev eth0
 }
 
 # One hosts file, bind-mounted into every board, so that boards know each other by name.

@@ -55,7 +55,7 @@ func New(t testing.TB, live bool) *Cluster {
 	}
 	if live {
 		o.Administration, o.Alerting, o.Tokens, o.Enrolment = c.State, c.State, c.State, enrolment{c.State}
-		o.Plans = c.State
+		o.Plans, o.Clusters = c.State, Clusters{}
 		apps := newApps()
 		o.AppRecords, o.AppStatus, o.FileStore, o.Addresses = apps, apps, apps, apps
 		images := newImages()
@@ -85,7 +85,7 @@ func (c *Cluster) identities(t testing.TB) {
 	c.CA, err = pki.NewCA("home", c.Clock)
 	check(t, err)
 	c.Master, c.Sub = c.node(t, topology.RoleMaster), c.node(t, topology.RoleSub)
-	c.ServerTLS = pki.ServerTLS(c.Master, c.Clock, nil)
+	c.ServerTLS = pki.ServerTLS(c.Master, c.Clock)
 }
 
 func (c *Cluster) node(t testing.TB, role topology.Role) *pki.Source {
@@ -94,9 +94,9 @@ func (c *Cluster) node(t testing.TB, role topology.Role) *pki.Source {
 	check(t, err)
 	csr, err := identity.CSR()
 	check(t, err)
-	issued, err := c.CA.SignNode(csr, pki.NodeProfile{ID: identity.ID(), Role: role, IPs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}})
+	chain, err := c.CA.SignNode(csr, pki.NodeProfile{ID: identity.ID(), Role: role, IPs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}})
 	check(t, err)
-	check(t, identity.SaveCertificate(issued.ChainPEM, c.CA.PEM()))
+	check(t, identity.SaveCertificate(chain, c.CA.PEM()))
 	source, err := pki.NewSource(identity, c.Clock)
 	check(t, err)
 	return source

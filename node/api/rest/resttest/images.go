@@ -42,16 +42,6 @@ func (s *Images) Images() []workload.Image {
 	return append([]workload.Image{}, s.list...)
 }
 
-// FindImage by its name.
-func (s *Images) FindImage(ref string) (workload.Image, bool) {
-	for _, i := range s.Images() {
-		if i.Ref == ref {
-			return i, true
-		}
-	}
-	return workload.Image{}, false
-}
-
 // PutImage names one.
 func (s *Images) PutImage(_ context.Context, i workload.Image) (workload.Image, bool, error) {
 	s.mu.Lock()

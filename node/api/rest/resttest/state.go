@@ -2,12 +2,17 @@ package resttest
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"io"
 	"slices"
 	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -270,3 +275,122 @@ func (enrolment) Renew(context.Context, string, string, []byte) (certificate, ca
 }
 
 func (enrolment) Leave(context.Context, string, string) error { return nil }
+
+// NodePlan of a node that keeps its own plan, of revision 7.
+func (s *State) NodePlan(_ context.Context, id string) (workload.NodePlan, error) {
+	return workload.NodePlan{Node: id, Name: "board", Revision: 1000, Applied: 7, Contested: true, Same: 2,
+		Start: []workload.PlanChange{{Instance: "old-web-1-0badcafe", App: "old", Service: "web", Image: "localhost/app:1"}}, Stop: []workload.PlanChange{}}, nil
+}
+
+// AcceptPlan gives up plan 7.
+func (s *State) AcceptPlan(_ context.Context, id string, own int64) (topology.Node, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.nodes[s.find(id)]
+	if own != 7 {
+		return n, topology.ErrTransition
+	}
+	n.Supersedes = own
+	return n, nil
+}
+
+// SealedPlans has none to carry.
+func (s *State) SealedPlans(context.Context, string, string, map[string]int64) ([][]byte, bool, error) {
+	return nil, false, nil
+}
+
+// Streams is a node that has written one line, and goes on for ever where it is
+// followed. As a command it writes what it reads and ends with the exit code 3,
+// but for "hang", which does nothing for ever.
+type Streams struct{}
+
+// OpenStream serves a request.
+func (Streams) OpenStream(_ context.Context, _ string, r workload.StreamRequest) (workload.Wire, error) {
+	mine, theirs := stream.Pipe()
+	go func() { // ends with the wire
+		c := stream.NewConn(mine)
+		defer func() { _ = c.Close() }()
+		end := workload.StreamEnd{}
+		switch {
+		case r.Logs != nil:
+			b, err := json.Marshal(workload.LogLine{Time: At(), Stream: "stdout", Text: "hello"})
+			if err != nil || c.Write(workload.PieceStdout, append(b, '\n')) != nil {
+				return
+			}
+			if r.Logs.Follow {
+				<-c.Done()
+			}
+		case r.Free != "":
+		case r.Exec.Command[0] == "hang":
+			<-c.Done()
+		default:
+			end.ExitCode = 3
+			if err := echo(c); err != nil {
+				return
+			}
+		}
+		_ = c.End(end)
+		<-c.Done()
+	}()
+	return theirs, nil
+}
+
+func echo(c *stream.Conn) error {
+	for {
+		p, err := c.Next()
+		switch {
+		case err != nil:
+			return err
+		case p.Kind == workload.PieceClosed:
+			return nil
+		case p.Kind == workload.PieceStdin:
+			if err := c.Write(workload.PieceStdout, p.Data); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// Recipient is the public half of a recovery key.
+const Recipient = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
+
+// Backups keeps nothing.
+type Backups struct {
+	// Prepared is what Prepare gives: its bytes, and how writing them ends.
+	Prepared string
+	Broken   error
+	Refusal  error
+}
+
+// List tells of one of each.
+func (b *Backups) List(context.Context) (workload.Backups, error) {
+	return workload.Backups{
+		Key:       &workload.RecoveryKey{Recipient: Recipient, CreatedAt: At()},
+		Snapshots: []workload.Snapshot{{Path: "/var/lib/piccolo/snapshots/1.db", Revision: 7, Time: At(), Bytes: 100}},
+		Held:      []workload.HeldBackup{{Held: workload.Held{Revision: 7, Epoch: 1, Time: At(), Bytes: 300, Recipient: Recipient}, Node: "n-0123456789ab", NodeName: "board"}},
+	}, nil
+}
+
+// Prepare gives what is to be given.
+func (b *Backups) Prepare(context.Context) (api.Bundle, error) {
+	if b.Refusal != nil {
+		return nil, b.Refusal
+	}
+	return bundle{b.Prepared, b.Broken}, nil // it may be written when the test has gone on
+}
+
+// SetKey takes every key.
+func (b *Backups) SetKey(_ context.Context, recipient string, _ bool) (workload.RecoveryKey, error) {
+	return workload.RecoveryKey{Recipient: recipient, CreatedAt: At()}, b.Refusal
+}
+
+type bundle struct {
+	prepared string
+	broken   error
+}
+
+func (x bundle) Close() error { return nil }
+func (x bundle) Write(w io.Writer) (backup.Info, error) {
+	_, err := io.WriteString(w, x.prepared)
+	return backup.Info{}, errors.Join(err, x.broken)
+}

@@ -94,7 +94,7 @@ func (m *Master) Connections() []string {
 	return append([]string{}, m.connections...)
 }
 
-func (m *Master) take(what any) error {
+func (m *Master) record(what any) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.panics {
@@ -116,23 +116,23 @@ func (m *Master) Register(_ context.Context, proven string, r workload.Registrat
 	return workload.Admission{
 		NodeID: r.NodeID, Name: r.Name, Status: topology.StatusInitializing, Certificate: []byte("crt"), CA: []byte("ca"),
 		Keyring: workload.Keyring{Keys: [][]byte{{1}}}, Plan: workload.Plan{Node: r.NodeID, Revision: 1, LogLevel: "info"},
-	}, m.take(Registered{proven, r})
+	}, m.record(Registered{proven, r})
 }
 
 // Renew answers with a certificate that is none.
 func (m *Master) Renew(_ context.Context, _, node string, csr []byte) (certificate, ca []byte, err error) {
-	return append([]byte("crt of "+node+" for "), csr...), []byte("ca"), m.take("renew " + node)
+	return append([]byte("crt of "+node+" for "), csr...), []byte("ca"), m.record("renew " + node)
 }
 
 // Leave notes who left.
-func (m *Master) Leave(_ context.Context, _, node string) error { return m.take("leave " + node) }
+func (m *Master) Leave(_ context.Context, _, node string) error { return m.record("leave " + node) }
 
 // Attach sends what Tell is given and passes answers on.
 func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello, send func(workload.Notice) error, receive func() (workload.Answer, error)) error {
 	m.mu.Lock()
 	m.connections = append(m.connections, connection)
 	m.mu.Unlock()
-	if err := m.take(h); err != nil {
+	if err := m.record(h); err != nil {
 		return err
 	}
 	ctx, end := context.WithCancelCause(ctx)
@@ -164,24 +164,24 @@ func (m *Master) Heartbeat(_ context.Context, connection string, h workload.Hear
 	m.mu.Lock()
 	m.connections = append(m.connections, connection)
 	m.mu.Unlock()
-	return workload.HeartbeatReply{PlanRevision: 4, MasterTime: resttest.At()}, m.take(h)
+	return workload.HeartbeatReply{PlanRevision: 4, MasterTime: resttest.At()}, m.record(h)
 }
 
 // Report notes the report.
-func (m *Master) Report(_ context.Context, _ string, r workload.Report) error { return m.take(r) }
+func (m *Master) Report(_ context.Context, _ string, r workload.Report) error { return m.record(r) }
 
 // History notes what has happened, and acknowledges it.
 func (m *Master) History(_ context.Context, _ string, h workload.History) (workload.HistoryReply, error) {
 	if len(h.Entries) == 0 {
-		return workload.HistoryReply{}, m.take(h)
+		return workload.HistoryReply{}, m.record(h)
 	}
 	last := h.Entries[len(h.Entries)-1].Sequence
-	return workload.HistoryReply{Received: last, Acknowledged: last}, m.take(h)
+	return workload.HistoryReply{Received: last, Acknowledged: last}, m.record(h)
 }
 
 // NextPlan answers with what SetPlan was given.
 func (m *Master) NextPlan(_ context.Context, _, node string, _ int64, _ string) (*workload.Plan, error) {
-	err := m.take("plan for " + node)
+	err := m.record("plan for " + node)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.plan, err

@@ -1,0 +1,247 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// Clusters is how this cluster hangs together with others: it has a parent, or children. Only masters have it, and
+// only the leader knows who is connected.
+type Clusters interface {
+	Children() []workload.ChildCluster
+	// Register makes a cluster a child of this one.
+	Register(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error)
+	RemoveChild(ctx context.Context, name string) error
+	// Admit says whether a child may open its session, and which masters there are now. Hold keeps it until the
+	// connection ends.
+	Admit(id string, credential auth.Secret) (masters []string, err error)
+	Hold(ctx context.Context, id string, conn net.Conn)
+	// LabelChild changes labels of a child; nil removes one.
+	LabelChild(ctx context.Context, name string, labels map[string]*string) error
+	// Apps are those that children are to run, those that match.
+	Apps() []workload.ClusterAppStatus
+	PutApp(ctx context.Context, a workload.ClusterApp, by string) (workload.ClusterAppStatus, error)
+	RemoveApp(ctx context.Context, name, by string) error
+	// Reach is the way to the API of a child, by its name or id.
+	Reach(name string) (http.RoundTripper, error)
+
+	// Parent of this cluster, nil for none.
+	Parent() *workload.ParentCluster
+	JoinParent(ctx context.Context, r workload.ParentRequest) (*workload.ParentCluster, error)
+	LeaveParent(ctx context.Context) error
+}
+
+// RelatedClusters are the parent of a cluster and its children.
+type RelatedClusters struct {
+	Parent   *workload.ParentCluster `json:"parent,omitempty"`
+	Children []workload.ChildCluster `json:"children"`
+}
+
+// ListClusters tells the parent and the children of this cluster.
+func (s *Service) ListClusters(ctx context.Context, p auth.Principal) (RelatedClusters, error) {
+	if err := s.authorizeChange(p, auth.TopologyRead); err != nil {
+		return RelatedClusters{}, err
+	}
+	if err := s.fresh(ctx); err != nil {
+		return RelatedClusters{}, err
+	}
+	return RelatedClusters{Parent: s.Clusters.Parent(), Children: s.Clusters.Children()}, nil
+}
+
+// ShowCluster returns one child by its name or id.
+func (s *Service) ShowCluster(ctx context.Context, p auth.Principal, name string) (workload.ChildCluster, error) {
+	list, err := s.ListClusters(ctx, p)
+	if err != nil {
+		return workload.ChildCluster{}, err
+	}
+	i := slices.IndexFunc(list.Children, func(c workload.ChildCluster) bool { return c.Name == name || c.ID == name })
+	if i < 0 {
+		return workload.ChildCluster{}, noCluster(name)
+	}
+	return list.Children[i], nil
+}
+
+func noCluster(name string) *Error {
+	return NotFoundf("there is no cluster %q below this one", topology.Shorten(name)).WithHint("`piccolo cluster ls` lists them")
+}
+
+// ClusterPatch is a JSON merge patch (RFC 7396) of a child.
+type ClusterPatch struct {
+	// Labels: one that is null is removed.
+	Labels map[string]*string `json:"labels"`
+}
+
+// PatchCluster changes the labels of a child.
+func (s *Service) PatchCluster(ctx context.Context, p auth.Principal, name string, patch ClusterPatch) (_ workload.ChildCluster, err error) {
+	defer func() { s.audit(p, auth.TopologyWrite, name, err) }()
+	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
+		return workload.ChildCluster{}, err
+	}
+	if err = s.Clusters.LabelChild(ctx, name, patch.Labels); errors.Is(err, store.ErrNotFound) {
+		return workload.ChildCluster{}, noCluster(name)
+	} else if err != nil {
+		return workload.ChildCluster{}, Classify(err)
+	}
+	return s.ShowCluster(ctx, p, name)
+}
+
+// ListClusterApps lists the apps that children are to run, and how far they are.
+func (s *Service) ListClusterApps(ctx context.Context, p auth.Principal) ([]workload.ClusterAppStatus, error) {
+	if err := s.mayChange(ctx, p, auth.AppsRead); err != nil {
+		return nil, err
+	}
+	return s.Clusters.Apps(), nil
+}
+
+// PutClusterApp has children run an app, those that match.
+func (s *Service) PutClusterApp(ctx context.Context, p auth.Principal, a workload.ClusterApp) (_ workload.ClusterAppStatus, err error) {
+	defer func() { s.audit(p, auth.AppsWrite, a.App.Name, err) }()
+	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
+		return workload.ClusterAppStatus{}, err
+	}
+	if a.App, err = s.deployable(p, a.App); err != nil {
+		return workload.ClusterAppStatus{}, err
+	}
+	if err := topology.ValidateLabels(a.Selector); err != nil {
+		return workload.ClusterAppStatus{}, Invalidf("deploy %s: selector: %w", a.App.Name, err)
+	}
+	st, err := s.Clusters.PutApp(ctx, a, userOf(p))
+	return st, classified(err)
+}
+
+// RemoveClusterApp has no child run an app any more.
+func (s *Service) RemoveClusterApp(ctx context.Context, p auth.Principal, name string) (err error) {
+	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
+	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
+		return err
+	}
+	if err = s.Clusters.RemoveApp(ctx, name, userOf(p)); errors.Is(err, store.ErrNotFound) {
+		return NotFoundf("the clusters below this one have no app %q from here", topology.Shorten(name)).WithHint("`piccolo cluster app ls` lists them")
+	}
+	return classified(err)
+}
+
+// Obey does with an app what the parent of this cluster wants, which has this id.
+func (s *Service) Obey(ctx context.Context, p auth.Principal, parent string, a workload.ClusterApp) error {
+	record, now, err := s.AppRecords.App(a.App.Name)
+	switch {
+	case err == nil && now.Parent != parent:
+		return Conflictf("this cluster has an app %s of its own", a.App.Name)
+	case a.Removed && errors.Is(err, store.ErrNotFound):
+		return nil
+	case a.Removed:
+		return s.RemoveApp(ctx, p, a.App.Name)
+	case err == nil && record.Stopped:
+		return Conflictf("app %s is stopped in this cluster, and stays as it is until somebody starts it there", a.App.Name)
+	}
+	app := a.App
+	for _, f := range a.Files {
+		kept, err := s.PutFile(ctx, p, f.Kind, f.Name, FileContent{Content: f.Content, App: app.Name})
+		if err != nil {
+			return err
+		}
+		app = app.Renamed(f.Kind, f.Name, kept.Name)
+	}
+	_, err = s.deploy(ctx, p, app, parent)
+	return err
+}
+
+// RegisterCluster lets a cluster in as a child. Its token is its credential.
+func (s *Service) RegisterCluster(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
+	if s.Clusters == nil {
+		return workload.ClusterAdmission{}, s.notAMaster()
+	}
+	a, err := s.Clusters.Register(ctx, r)
+	return a, classified(err)
+}
+
+// AdmitCluster says whether a child may open its session; see Clusters.
+func (s *Service) AdmitCluster(id string, credential auth.Secret) (masters []string, err error) {
+	if s.Clusters == nil {
+		return nil, s.notAMaster()
+	}
+	masters, err = s.Clusters.Admit(id, credential)
+	return masters, classified(err)
+}
+
+// DismissCluster lets a child go that says so itself.
+func (s *Service) DismissCluster(ctx context.Context, id string, credential auth.Secret) error {
+	if _, err := s.AdmitCluster(id, credential); err != nil {
+		return err
+	}
+	return classified(s.Clusters.RemoveChild(ctx, id))
+}
+
+// RemoveCluster makes a child one no more.
+func (s *Service) RemoveCluster(ctx context.Context, p auth.Principal, name string) (err error) {
+	defer func() { s.audit(p, auth.TopologyWrite, name, err) }()
+	if err := s.authorizeChange(p, auth.TopologyWrite); err != nil {
+		return err
+	}
+	if err = s.Clusters.RemoveChild(ctx, name); errors.Is(err, store.ErrNotFound) {
+		return noCluster(name)
+	}
+	return classified(err)
+}
+
+// JoinParent makes this cluster a child of another one.
+func (s *Service) JoinParent(ctx context.Context, p auth.Principal, r workload.ParentRequest) (_ *workload.ParentCluster, err error) {
+	defer func() { s.audit(p, auth.TopologyWrite, r.Master, err) }()
+	if err := s.authorizeParent(p); err != nil {
+		return nil, err
+	}
+	if _, _, err := net.SplitHostPort(r.Master); err != nil {
+		return nil, Invalidf("join cluster: master %q is not HOST:PORT", topology.Shorten(r.Master))
+	}
+	parent, err := s.Clusters.JoinParent(ctx, r)
+	return parent, classified(err)
+}
+
+// LeaveParent makes this cluster one without a parent.
+func (s *Service) LeaveParent(ctx context.Context, p auth.Principal) (err error) {
+	defer func() { s.audit(p, auth.TopologyWrite, "parent", err) }()
+	if err := s.authorizeParent(p); err != nil {
+		return err
+	}
+	if err = s.Clusters.LeaveParent(ctx); errors.Is(err, store.ErrNotFound) {
+		return NotFoundf("this cluster has no parent")
+	}
+	return classified(err)
+}
+
+// authorizeParent: whom a cluster belongs to is its own people's to say.
+func (s *Service) authorizeParent(p auth.Principal) error {
+	if p.Kind == auth.KindParent {
+		return Classify(fmt.Errorf("%w: only the cluster's own administrators choose its parent", auth.ErrDenied))
+	}
+	return s.authorizeChange(p, auth.TopologyWrite)
+}
+
+// ReachCluster is the way to the API of a child, and the name by which p is known there.
+func (s *Service) ReachCluster(p auth.Principal, name string) (to http.RoundTripper, user string, err error) {
+	if err := s.authorizeChange(p, auth.TopologyWrite); err != nil {
+		return nil, "", err
+	}
+	to, err = s.Clusters.Reach(name)
+	if errors.Is(err, store.ErrNotFound) {
+		return nil, "", noCluster(name)
+	}
+	return to, userOf(p), classified(err)
+}
+
+// userOf is the name by which p is known to a child.
+func userOf(p auth.Principal) string {
+	if p.Kind == auth.KindAdmin {
+		return p.ID
+	}
+	return p.String()
+}

@@ -1,0 +1,216 @@
+package rest
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// rootHeader says that a request which one master passes on to another comes from root on its machine. Only a
+// master is believed.
+const rootHeader = "Piccolo-Root"
+
+// passToLeader passes a request on if another master leads.
+func (h *Handler) passToLeader(c *call) (passed bool, err error) {
+	if c.principal.Kind == auth.KindNode && c.principal.Role == topology.RoleMaster && c.Header.Get(rootHeader) != "" {
+		c.principal = auth.Local(c.principal.ID, c.principal.Role)
+	}
+	if h.opts.Leader == nil {
+		return false, nil
+	}
+	leader, err := h.opts.Leader()
+	if err != nil || leader.Address == "" {
+		return false, err
+	}
+	if c.principal.Kind == auth.KindNode { // it would ask there with this master's certificate
+		if err := auth.Authorize(c.principal, auth.MastersTalk, auth.Cluster()); err != nil {
+			return false, err
+		}
+	}
+	ctx, cancel := context.WithCancel(c.Context())
+	defer cancel()
+	go func() { // a connection to a leader that has lost its power would be silent for long
+		select {
+		case <-leader.Changed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	c.Request = c.WithContext(ctx)
+	relay(*c, leader.Via, func(r *httputil.ProxyRequest) {
+		r.SetURL(&url.URL{Scheme: "https", Host: leader.Address})
+		r.Out.Header.Del(rootHeader)
+		if c.principal.Kind == auth.KindLocal {
+			r.Out.Header.Set(rootHeader, "1")
+		}
+	}, "the master that leads")
+	return true, nil
+}
+
+// relay passes a request on, and the answer back. Both take the time that they need, once it is known who asks.
+func relay(c call, via http.RoundTripper, rewrite func(*httputil.ProxyRequest), to string) {
+	if c.principal.Kind != "" {
+		rc := http.NewResponseController(c.w)
+		_, _ = rc.SetReadDeadline(time.Time{}), rc.SetWriteDeadline(time.Time{})
+	}
+	clear(c.w.Header()) // the answer has its own
+	p := &httputil.ReverseProxy{
+		Transport: via, Rewrite: rewrite, FlushInterval: -1,
+		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
+			writeError(w, r, &api.Error{Kind: api.KindUnavailable, Message: "ask " + to + ": the connection was lost", Err: err, Hint: "try again in a moment"})
+		},
+	}
+	p.ServeHTTP(&relayWriter{c.w}, c.Request)
+}
+
+// relayWriter lets a connection that the other side has taken over stay for as long as it is used.
+type relayWriter struct{ http.ResponseWriter }
+
+func (w *relayWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w *relayWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buffered, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	if err != nil {
+		return nil, nil, err
+	}
+	markKnown(conn)
+	return conn, buffered, conn.SetDeadline(time.Time{})
+}
+
+// askCluster passes a request on to the API of a child.
+func (h *Handler) askCluster(c call) error {
+	name := c.PathValue("cluster")
+	prefix := "/clusters/" + name
+	if !strings.HasPrefix(c.URL.Path, prefix+"/api/") {
+		return api.NotFoundf("there is nothing at %s", topology.Shorten(c.URL.Path)).WithHint("GET /clusters/%s/api/v1/status, for one", topology.Shorten(name))
+	}
+	if c.Header.Get("Upgrade") != "" {
+		return &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied, Message: "commands in containers run only by a login to the cluster itself", Hint: "`piccolo login` to a master of " + topology.Shorten(name)}
+	}
+	to, user, err := h.opts.Service.ReachCluster(c.principal, name)
+	if err != nil {
+		return err
+	}
+	relay(c, to, func(r *httputil.ProxyRequest) {
+		r.Out.URL = &url.URL{
+			Scheme: "http", Host: "cluster", RawQuery: c.URL.RawQuery,
+			Path: strings.TrimPrefix(c.URL.Path, prefix), RawPath: strings.TrimPrefix(c.URL.RawPath, prefix),
+		}
+		for _, own := range []string{"Authorization", "Cookie", rootHeader} {
+			r.Out.Header.Del(own)
+		}
+		r.Out.Header.Set(workload.UserHeader, user)
+	}, "cluster "+name)
+	return nil
+}
+
+func (h *Handler) registerCluster(c call) error {
+	var r workload.ClusterRegistration
+	if err := decodeJSON(c, &r); err != nil {
+		return err
+	}
+	a, err := h.opts.Service.RegisterCluster(c.Context(), r)
+	return answer(c, a, err)
+}
+
+func (h *Handler) patchCluster(c call) error {
+	body, err := readBody(c, maxBody, "application/merge-patch+json", "application/json")
+	if err != nil {
+		return err
+	}
+	var patch api.ClusterPatch
+	if err := unmarshal(body, &patch); err != nil {
+		return err
+	}
+	child, err := h.opts.Service.PatchCluster(c.Context(), c.principal, c.PathValue("cluster"), patch)
+	return answer(c, child, err)
+}
+
+func (h *Handler) putClusterApp(c call) error {
+	var a workload.ClusterApp
+	if err := decodeJSON(c, &a); err != nil {
+		return err
+	}
+	if name := c.PathValue("app"); a.App.Name != name {
+		return api.Invalidf("deploy %.80s: the app in the request is called %.80q", name, a.App.Name)
+	}
+	st, err := h.opts.Service.PutClusterApp(c.Context(), c.principal, a)
+	return answer(c, st, err)
+}
+
+// clusterSession keeps the connection over which this cluster asks a child.
+func (h *Handler) clusterSession(c call) error {
+	_, credential, _ := strings.Cut(c.Header.Get("Authorization"), " ")
+	if credential == "" {
+		return fmt.Errorf("%w: a child cluster needs a token or a client certificate", auth.ErrUnauthenticated)
+	}
+	if err := c.mayUpgrade(workload.ClusterProtocol, "a cluster"); err != nil {
+		return err
+	}
+	id := c.PathValue("cluster")
+	masters, err := h.opts.Service.AdmitCluster(id, auth.Secret(credential))
+	if err != nil {
+		return err
+	}
+	conn, buffered, err := h.upgrade(c, workload.ClusterProtocol, http.Header{workload.MastersHeader: {strings.Join(masters, ",")}})
+	if err != nil {
+		return err
+	}
+	markKnown(conn)
+	quiet(conn)
+	ctx, cancel := context.WithCancel(c.Context())
+	defer cancel()
+	go func() {
+		select {
+		case <-stopping(c.Context()):
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	h.opts.Service.Clusters.Hold(ctx, id, &bufferedConn{conn, buffered})
+	return nil
+}
+
+// quiet ends the kernel's own probes, which cost more than those of HTTP/2 on a link that is paid by volume.
+func quiet(conn net.Conn) {
+	if t, ok := conn.(*tls.Conn); ok {
+		if counted, ok := t.NetConn().(*countedConn); ok {
+			if tcp, ok := counted.Conn.(*net.TCPConn); ok {
+				_ = tcp.SetKeepAlive(false) // it works with them, too
+			}
+		}
+	}
+}
+
+// bufferedConn has what was read already at its front.
+type bufferedConn struct {
+	net.Conn
+	r *bufio.Reader
+}
+
+func (c *bufferedConn) Read(b []byte) (int, error) { return c.r.Read(b) }
+
+// endClusterSession lets a child go that says so itself.
+func (h *Handler) endClusterSession(c call) error {
+	_, credential, _ := strings.Cut(c.Header.Get("Authorization"), " ")
+	if credential == "" {
+		return fmt.Errorf("%w: a child cluster needs a token or a client certificate", auth.ErrUnauthenticated)
+	}
+	return noContent(c, h.opts.Service.DismissCluster(c.Context(), c.PathValue("cluster"), auth.Secret(credential)))
+}
+
+func (h *Handler) leaveParent(c call) error {
+	return noContent(c, h.opts.Service.LeaveParent(c.Context(), c.principal))
+}

@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/workload"
+)
+
+func (a *app) clusterAppCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "app", Usage: "the apps that `piccolo deploy --clusters` has given to the clusters below this one",
+		Description: examples("piccolo deploy --clusters site=farm shop.yaml", "piccolo cluster app ls", "piccolo cluster app rm shop"),
+		Subcommands: []*ucli.Command{
+			{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list them, and how far each cluster is", Description: examples("piccolo cluster app ls"),
+				Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+					list, err := conn.ClusterApps(c.Context)
+					if err != nil {
+						return err
+					}
+					return a.printTable(list, a.clusterAppTable(list...), "There is no app for other clusters: `piccolo deploy --clusters SELECTOR` makes one.")
+				}),
+			},
+			{
+				Name: "rm", Aliases: []string{"remove"}, Usage: "remove an app from all of them", ArgsUsage: "APP",
+				Description: "Their volumes stay, as with `piccolo app rm`.\n\n" + examples("piccolo cluster app rm shop"),
+				Action:      a.changeAction("APP", (*client.HTTP).RemoveClusterApp, "removed", "App %s goes from the clusters below this one, from those that are away when they are back.\n"),
+			},
+		},
+	}
+}
+
+// clusterAppTable has a line for each cluster of each app.
+func (a *app) clusterAppTable(list ...workload.ClusterAppStatus) *grid {
+	g := &grid{app: a, head: []string{"APP", "FOR", "CLUSTER", "REVISION", "STATE", "WHY"}}
+	for _, s := range list {
+		if len(s.Clusters) == 0 {
+			g.add(s.Name, workload.SelectorText(s.Selector), "", "", "", "no cluster matches")
+		}
+		for _, c := range s.Clusters {
+			revision := ""
+			switch {
+			case c.Current:
+				revision = "newest"
+			case c.State != "":
+				revision = "older"
+			}
+			g.add(s.Name, workload.SelectorText(s.Selector), c.Cluster, revision, string(c.State), c.Reason)
+		}
+	}
+	return g
+}
+
+func (a *app) clusterLabelCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "label", Usage: "set or remove labels of a cluster below this one", ArgsUsage: "NAME KEY=VALUE… KEY-…",
+		Description: "KEY=VALUE sets a label, KEY- removes it. Apps that match go there, and those that match no more go.\n\n" + examples("piccolo cluster label farm site=barn", "piccolo cluster label farm site-"),
+		Action: a.serverAction([]string{"NAME", "KEY=VALUE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
+			set, remove, err := parseLabels(args[1:], true)
+			if err != nil {
+				return err
+			}
+			child, err := conn.PatchCluster(c.Context, args[0], api.ClusterPatch{Labels: labelPatch(set, remove)})
+			if err != nil {
+				return err
+			}
+			return a.printLine(child, "Cluster %s has the labels %s\n", plain(child.Name), orDash(plain(labelText(child.Labels))))
+		}),
+	}
+}
+
+// deployBelow gives an app to the clusters below this one.
+func (a *app) deployBelow(c *ucli.Context, conn *client.HTTP, files []string) error {
+	for _, other := range []string{"dry-run", "build", "push"} {
+		if c.IsSet(other) {
+			return api.Invalidf("flags --clusters and --%s do not go together", other).WithHint("`piccolo --cluster NAME deploy --%s` does it in one cluster", other)
+		}
+	}
+	selector := map[string]string{}
+	if text := c.String("clusters"); text != workload.AllClusters {
+		var err error
+		if selector, _, err = parseLabels(strings.Split(text, ","), false); err != nil {
+			return api.Invalidf("flag --clusters: %w", err).WithHint("use KEY=VALUE, name=NAME or all")
+		}
+	}
+	read, err := a.readCompose(c, conn, files)
+	if err != nil {
+		return err
+	}
+	if len(read.Builds) > 0 {
+		return api.Invalidf("service %s is built from a directory, which only this machine has", read.Builds[0].Service).WithHint("give it an image that the clusters can pull")
+	}
+	app := workload.ClusterApp{App: read.App, Selector: selector}
+	for _, f := range read.Files {
+		if !f.Own {
+			return api.Invalidf("the %s %s has a name of its own in the file, and could replace another one in the clusters", f.Kind, f.Name).WithHint("leave its `name:` out, or make it in each: `piccolo --cluster NAME %s create`", f.Kind)
+		}
+		app.Files = append(app.Files, workload.ClusterFile{Kind: f.Kind, Name: f.Name, Content: f.Content})
+	}
+	before, err := conn.ClusterApps(c.Context)
+	if err != nil {
+		return err
+	}
+	st, err := conn.PutClusterApp(c.Context, app)
+	if err != nil {
+		return err
+	}
+	for _, old := range before {
+		for _, was := range old.Clusters {
+			if old.Name == st.Name && !slices.ContainsFunc(st.Clusters, func(c workload.ClusterAppState) bool { return c.Cluster == was.Cluster }) {
+				a.say("Warning: %s does not match any more, and removes the app; its volumes stay", plain(was.Cluster))
+			}
+		}
+	}
+	return a.print(st, func(w io.Writer) {
+		a.clusterAppTable(st).write(w)
+		fmt.Fprintln(w, "\n`piccolo cluster app ls` tells how far they are.")
+	})
+}

@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// siteMap is the cluster as a picture: its sites, their nodes, and the way there.
+type siteMap struct {
+	cluster topology.ClusterTopology
+	nodes   []topology.Node
+	// links are those of the answering node.
+	links    []api.NetworkLink
+	leader   string
+	children []workload.ChildCluster
+}
+
+// at are the nodes of a site, masters first.
+func (m siteMap) at(site string) []topology.Node {
+	out := slices.DeleteFunc(slices.Clone(m.nodes), func(n topology.Node) bool { return n.Site() != site })
+	slices.SortFunc(out, func(a, b topology.Node) int {
+		return cmp.Or(cmp.Compare(a.Role, b.Role), cmp.Compare(a.Name, b.Name)) // "master" comes before "sub"
+	})
+	return out
+}
+
+func (m siteMap) role(n topology.Node) string {
+	if n.Name == m.leader {
+		return roleOf(n) + " (leader)"
+	}
+	return roleOf(n)
+}
+
+// link says how the answering node reaches another one; empty where nothing is known.
+func (m siteMap) link(n topology.Node) string {
+	i := slices.IndexFunc(m.links, func(l api.NetworkLink) bool { return l.To == n.Name })
+	if i < 0 {
+		return ""
+	}
+	l := m.links[i]
+	if l.RoundTripMS == 0 {
+		return "no answer"
+	}
+	text := fmt.Sprintf("%.1f ms", l.RoundTripMS)
+	if l.LossPercent > 0 {
+		text += fmt.Sprintf(", %d %% lost", l.LossPercent)
+	}
+	if l.Kind == "relay" {
+		text += ", relayed"
+	}
+	return text
+}
+
+// draw writes the picture as a tree.
+func (m siteMap) draw(a *app, w io.Writer) {
+	g := &grid{app: a, head: []string{"SITE", "ROLE", "STATUS", "LINK"}, tint: map[int]func(string) colour{2: statusColour}}
+	for _, site := range topology.Sites(m.nodes) {
+		g.add(site)
+		nodes := m.at(site)
+		for i, n := range nodes {
+			branch := "├─ "
+			if i == len(nodes)-1 {
+				branch = "└─ "
+			}
+			link := m.link(n)
+			if len(m.links) > 0 && m.links[0].From == n.Name {
+				link = "(measured here)"
+			}
+			g.add(branch+n.Name, m.role(n), statusWord(n), link)
+		}
+	}
+	g.write(w)
+}
+
+// dot writes the picture for Graphviz.
+func (m siteMap) dot(w io.Writer) {
+	quoted := func(s string) string {
+		return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(plain(s)) + `"`
+	}
+	fmt.Fprintf(w, "graph %s {\n", quoted(m.cluster.Name))
+	for i, site := range topology.Sites(m.nodes) {
+		fmt.Fprintf(w, "  subgraph cluster_%d {\n    label=%s\n", i, quoted(site))
+		for _, n := range m.at(site) {
+			shape := "ellipse"
+			if n.Role == topology.RoleMaster {
+				shape = "box"
+			}
+			fmt.Fprintf(w, "    %s [shape=%s, tooltip=%s]\n", quoted(n.Name), shape, quoted(m.role(n)+", "+statusWord(n)))
+		}
+		fmt.Fprintln(w, "  }")
+	}
+	for _, n := range m.nodes {
+		if link := m.link(n); link != "" {
+			fmt.Fprintf(w, "  %s -- %s [label=%s]\n", quoted(m.links[0].From), quoted(n.Name), quoted(link))
+		}
+	}
+	for _, c := range m.children {
+		style := "dashed"
+		if c.Connected {
+			style = "solid"
+		}
+		fmt.Fprintf(w, "  %s [shape=folder]\n  %s -- %s [style=%s]\n", quoted("cluster "+c.Name), quoted(m.leader), quoted("cluster "+c.Name), style)
+	}
+	fmt.Fprintln(w, "}")
+}

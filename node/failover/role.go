@@ -1,0 +1,184 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+
+	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// WantRole takes the word of a plan. The newest one counts: a node that was away
+// begins with the plan that it has kept, and then hears of another.
+func (c *Controller) WantRole(role topology.Role) {
+	for {
+		select {
+		case c.role <- role:
+			return
+		default:
+		}
+		select {
+		case <-c.role:
+		default:
+		}
+	}
+}
+
+// ChangeRole waits until another role is asked for, and takes it, or until the
+// parts are to restart.
+func (c *Controller) ChangeRole(ctx context.Context) error {
+	for {
+		want := c.m.Role
+		for want == c.m.Role {
+			select {
+			case want = <-c.role:
+			case <-c.unseated:
+				want = topology.RoleSub
+			case <-c.restart:
+				return ErrRestart
+			case <-ctx.Done():
+				return nil
+			}
+		}
+		if c.opts.Node.Leaving() { // it leaves, and takes no role any more
+			<-ctx.Done()
+			return nil
+		}
+		if !c.isUnseated() {
+			c.logger.Info("this node takes another role", "role", want)
+		}
+		switch took := c.tryRole(ctx, want); {
+		case took:
+			return ErrRestart
+		case ctx.Err() != nil:
+			return nil // the next start finds the plan again
+		}
+		c.logger.Info("this node keeps its role: the cluster wants it so now", "role", c.m.Role)
+	}
+}
+
+// tryRole tries to take a role until it has it, or a newer plan asks for the one
+// that the node has, or the parts are to restart, or ctx ends.
+func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
+	pause := &backoff.ExponentialBackOff{InitialInterval: 200 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 1.5, MaxInterval: 10 * time.Second}
+	pause.Reset()
+	for {
+		err := c.changeRole(ctx, want)
+		if err == nil {
+			return true
+		}
+		if ctx.Err() != nil {
+			return false
+		}
+		c.logger.Warn("the role is not taken yet, trying again", "role", want, "error", err)
+		again := time.NewTimer(pause.NextBackOff())
+		select {
+		case now := <-c.role:
+			again.Stop()
+			if now == c.m.Role && !c.isUnseated() {
+				return false
+			}
+		case <-c.restart:
+			again.Stop()
+			return true
+		case <-again.C:
+		case <-ctx.Done():
+			again.Stop()
+			return false
+		}
+	}
+}
+
+// isUnseated: the store has removed this master, whatever a plan says.
+func (c *Controller) isUnseated() bool { return isClosed(c.unseated) }
+
+func (c *Controller) changeRole(ctx context.Context, role topology.Role) error {
+	ctx, cancel := context.WithTimeout(ctx, masterconn.SeatPatience)
+	defer cancel()
+	if role == topology.RoleSub && c.isUnseated() {
+		if again, err := c.followAfterRemoval(ctx); again || err != nil {
+			return err
+		}
+	}
+	m, err := c.opts.Dir.Membership()
+	if err != nil {
+		return err
+	}
+	m.Role, m.Peers, m.Address = role, nil, c.opts.Node.Address().String()
+	m.Masters = nil
+	for _, n := range c.opts.Node.View().Nodes {
+		if n.Role == topology.RoleMaster && n.ID != m.ID && n.APIPort > 0 {
+			m.Masters = append(m.Masters, workload.HostPort(n.IP, n.APIPort))
+		}
+	}
+	if role == topology.RoleMaster {
+		err = c.becomeMaster(ctx, &m)
+	} else {
+		err = c.becomeSub(&m)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = c.opts.Dir.Change(func(now *datadir.Membership) {
+		now.Role, now.Address, now.Masters, now.Peers, now.APIPort, now.EtcdPeerPort = m.Role, m.Address, m.Masters, m.Peers, m.APIPort, m.EtcdPeerPort
+		now.Follow(now.Epoch)
+	})
+	return err
+}
+
+// becomeMaster gets what a master needs: its certificate, the masters' secrets,
+// and a seat in the store.
+func (c *Controller) becomeMaster(ctx context.Context, m *datadir.Membership) error {
+	link := c.opts.Links.Current()
+	if link == nil {
+		return errors.New("no master is reached at the moment")
+	}
+	if !m.Fixed {
+		m.Address = link.Own
+	}
+	m.APIPort, m.EtcdPeerPort = c.opts.Config.APIPort, c.opts.Config.EtcdPeerPort
+	csr, err := c.opts.Identity.CSR()
+	if err != nil {
+		return err
+	}
+	chain, err := c.opts.Links.Renew(ctx, csr)
+	if err != nil {
+		return err
+	}
+	if err := c.opts.Source.Replace(chain); err != nil {
+		return err
+	}
+	if peer, err := pki.CertificatePeer(c.opts.Source.Current()); err != nil || peer.Role != topology.RoleMaster {
+		return fmt.Errorf("the new certificate does not name this node a master: %w", errors.Join(err, topology.ErrTransition))
+	}
+	m.Peers, err = masterconn.TakeSeat(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, m.Masters, workload.HostPort(m.Address, m.EtcdPeerPort), false)
+	return err
+}
+
+// becomeSub gives itself the certificate of a sub, while it still can.
+func (c *Controller) becomeSub(m *datadir.Membership) error {
+	if len(m.Masters) == 0 {
+		return errors.New("no other master is known")
+	}
+	m.APIPort, m.EtcdPeerPort = 0, 0
+	csr, err := c.opts.Identity.CSR()
+	if err != nil {
+		return err
+	}
+	ca, err := pki.LoadCA(c.opts.Dir.Path(), c.opts.Clock)
+	if err != nil {
+		return err
+	}
+	chain, err := ca.SignNode(csr, pki.NodeProfile{ID: m.ID, Role: topology.RoleSub, Lifetime: c.opts.Config.CertificateLifetime})
+	if err != nil {
+		return err
+	}
+	return c.opts.Source.Replace(chain)
+}

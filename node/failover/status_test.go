@@ -1,0 +1,54 @@
+package failover
+
+import (
+	"testing"
+	"time"
+)
+
+// TestAbsence: others that a network does not reach yet are asked again for a while,
+// and not by every write.
+func TestAbsence(t *testing.T) {
+	t.Parallel()
+	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	var a outage
+	for _, x := range []struct {
+		away, now     time.Duration
+		due, answered bool
+	}{
+		{away: 0, now: 0, due: true},
+		{away: 0, now: confirmTimeout, due: false},
+		{away: confirmTimeout, now: confirmTimeout, due: true}, // away once more
+		{away: confirmTimeout, now: confirmTimeout + confirmPause, due: true, answered: true},
+		{away: confirmTimeout, now: confirmPatience, due: false},
+		{away: time.Hour, now: time.Hour + confirmPatience, due: true},
+		{away: time.Hour, now: 2 * time.Hour, due: false}, // they are lost
+	} {
+		away, now := began.Add(x.away), began.Add(x.now)
+		if due := a.mustConfirm(away, now); due != x.due {
+			t.Errorf("away until %s, at %s: they are to be asked: %v", x.away, x.now, due)
+		}
+		if x.due {
+			a.recordAnswer(away, now, x.answered)
+		}
+	}
+}
+
+// TestFullSince: a disk is full since it was found so first.
+func TestFullSince(t *testing.T) {
+	t.Parallel()
+	ready := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	full := ready.Add(time.Hour)
+	var m health
+	if since := m.room(false, ready); !since.IsZero() {
+		t.Errorf("there is space, and it is full since %s", since)
+	}
+	m.room(true, full)
+	since := m.room(true, full.Add(4*time.Second))
+	if !since.Equal(full) {
+		t.Errorf("it is full since %s", since)
+	}
+	m.room(false, full.Add(time.Minute))
+	if since := m.room(true, full.Add(time.Hour)); !since.Equal(full.Add(time.Hour)) {
+		t.Errorf("full again, since %s", since)
+	}
+}

@@ -1,0 +1,87 @@
+package clusters
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// TestReverse: who accepts a connection asks over it, also while as many requests as there may be take their time.
+func TestReverse(t *testing.T) {
+	t.Parallel()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	dialled, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	accepted, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	release, arrived := make(chan struct{}), make(chan struct{}, maxRequests)
+	mux := http.NewServeMux()
+	mux.HandleFunc("/slow", func(http.ResponseWriter, *http.Request) { arrived <- struct{}{}; <-release })
+	mux.HandleFunc("/cut", func(http.ResponseWriter, *http.Request) { _ = dialled.Close() })
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.URL.Path) })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	served := make(chan error, 1)
+	go func() { served <- serve(ctx, dialled, mux) }()
+	over, err := requests(ctx, accepted)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ask := func(path string) {
+		q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cluster"+path, nil)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		res, err := over.RoundTrip(q)
+		if err != nil {
+			t.Errorf("%s: %v", path, err)
+			return
+		}
+		_, _ = io.Copy(io.Discard, res.Body)
+		_ = res.Body.Close()
+	}
+	var slow, quick sync.WaitGroup
+	for range maxRequests - 1 {
+		slow.Go(func() { ask("/slow") })
+	}
+	for range maxRequests - 1 {
+		<-arrived
+	}
+	for range 10 {
+		ask("/quick")
+	}
+	close(release)
+	slow.Wait()
+	for range 3 * maxRequests {
+		quick.Go(func() { ask("/quick") })
+	}
+	quick.Wait()
+	q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cluster/cut", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := over.RoundTrip(q); err == nil || over.Err() == nil {
+		t.Errorf("a request during which the connection was lost: %v, and the connection: %v", err, over.Err())
+	}
+	_ = over.Close()
+	if err := <-served; err != errEnded {
+		t.Errorf("the end of the connection is %v", err)
+	}
+}

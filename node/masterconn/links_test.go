@@ -1,0 +1,47 @@
+package masterconn
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+)
+
+// TestWatchSilence: pings that come keep the doubt away, however long; their
+// end raises it after silenceLimit, and again while nobody answers.
+func TestWatchSilence(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var last atomic.Pointer[time.Time]
+		var doubts atomic.Int32
+		ping := func() {
+			now := time.Now()
+			last.Store(&now)
+		}
+		ping()
+		go watchSilence(ctx, func() time.Duration { return time.Since(*last.Load()) }, func() { doubts.Add(1) })
+		expect := func(want int32, when string) {
+			t.Helper()
+			synctest.Wait()
+			if got := doubts.Load(); got != want {
+				t.Errorf("%d doubts %s, not %d", got, when, want)
+			}
+		}
+		for range 100 {
+			time.Sleep(api.SignOfLife)
+			ping()
+		}
+		expect(0, "while the master pings")
+		time.Sleep(silenceLimit - time.Millisecond)
+		expect(0, "just before the limit")
+		time.Sleep(2 * time.Millisecond)
+		expect(1, "at the limit")
+		time.Sleep(2 * silenceLimit)
+		expect(3, "while nobody answers")
+	})
+}

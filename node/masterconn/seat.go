@@ -1,0 +1,94 @@
+package masterconn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
+)
+
+const (
+	// SeatPatience bounds the whole of becoming a master: an election may be
+	// under way, or another change of the store's members.
+	SeatPatience = time.Minute
+	// CallTimeout bounds one call to one master.
+	CallTimeout = 10 * time.Second
+)
+
+// TakeSeat fetches what every master holds and takes a seat in the store, with a
+// certificate that names this node a master. It returns the peer addresses of
+// the other masters. lost: it had a seat, and what it knew there is gone.
+func TakeSeat(ctx context.Context, dir *datadir.Dir, source *pki.Source, clock *pki.Clock, masters []string, own string, lost bool) ([]string, error) {
+	if _, err := netip.ParseAddrPort(own); err != nil {
+		return nil, fmt.Errorf("own address of the store: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, SeatPatience)
+	defer cancel()
+	secrets, err := ask(ctx, source, clock, masters, func(ctx context.Context, m *client.Agent) (workload.Secrets, error) {
+		return m.FetchSecrets(ctx)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("fetch the masters' secrets: %w", err)
+	}
+	if err := errors.Join(dir.Write(pki.CAKeyFile, secrets.CAKey), dir.Write(datadir.StoreKeyFile, secrets.StoreKey)); err != nil {
+		return nil, err
+	}
+	if _, err := pki.LoadCA(dir.Path(), clock); err != nil {
+		return nil, err
+	}
+	peers, err := ask(ctx, source, clock, masters, func(ctx context.Context, m *client.Agent) ([]string, error) {
+		return m.TakeSeat(ctx, own, lost)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("take a seat in the store: %w", err)
+	}
+	return peers, nil
+}
+
+// Secrets reads what a new master is given.
+func Secrets(dir *datadir.Dir) (s workload.Secrets, err error) {
+	if s.CAKey, err = dir.Read(pki.CAKeyFile); err != nil {
+		return s, err
+	}
+	s.StoreKey, err = dir.Read(datadir.StoreKeyFile)
+	return s, err
+}
+
+// ask asks one master after the other until one of them does what only
+// the leader, or any of them, can do.
+func ask[T any](ctx context.Context, source *pki.Source, clock *pki.Clock, masters []string, call func(context.Context, *client.Agent) (T, error)) (T, error) {
+	config, err := pki.ClientTLS(pki.ClientOptions{Source: source, Clock: clock})
+	if err != nil {
+		return *new(T), err
+	}
+	one := func(address string) (out T, err error) {
+		ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+		defer cancel()
+		link, err := client.DialAgent(ctx, address, config.Clone())
+		if err != nil {
+			return out, err
+		}
+		defer func() { err = errors.Join(err, link.Close()) }()
+		return call(ctx, link)
+	}
+	wait := &backoff.ExponentialBackOff{InitialInterval: 200 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 1.5, MaxInterval: 2 * time.Second}
+	return backoff.Retry(ctx, func() (T, error) {
+		var all error
+		for _, address := range masters {
+			out, err := one(address)
+			if err == nil {
+				return out, nil
+			}
+			all = errors.Join(all, fmt.Errorf("%s: %w", address, err))
+		}
+		return *new(T), all
+	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0))
+}

@@ -1,0 +1,239 @@
+package mdns
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/net/dns/dnsmessage"
+
+	"piccolo.io/piccolo/node/netmon"
+)
+
+const (
+	// mdnsPort is where responders listen.
+	mdnsPort = 5353
+	// askAgain is the pause between two questions; RFC 6762, 5.2, allows no shorter one.
+	askAgain = time.Second
+	// maxPacket is the largest answer that is read; RFC 6762, 17.
+	maxPacket = 9000
+	// MaxFound masters are told of; whoever wants more is flooded.
+	MaxFound = 32
+	// maxAnswers are read in all.
+	maxAnswers = 1000
+)
+
+// Browse asks every network that this machine is on for masters, once a second until ctx ends, and calls found for
+// each one that it did not tell of before, MaxFound at most, one at a time. It returns nil when ctx has ended, and
+// netmon.ErrNoNetwork or another error when nobody could be asked.
+func Browse(ctx context.Context, found func(Master)) error {
+	var random [2]byte
+	_, _ = rand.Read(random[:]) // never fails
+	id := binary.BigEndian.Uint16(random[:])
+	packet, err := question(id)
+	var ifaces []net.Interface
+	if err == nil {
+		ifaces, err = netmon.Interfaces()
+	}
+	var conns []groupConn
+	if err == nil {
+		conns, err = openConns(nil)
+	}
+	if err != nil {
+		return fmt.Errorf("look for masters on this network: %w", err)
+	}
+	b := &browser{id: id, packet: packet, found: found, known: map[Master]bool{}}
+	var readers sync.WaitGroup
+	for _, c := range conns {
+		readers.Go(func() { b.read(ctx, c) })
+	}
+	err = b.ask(ctx, conns, indexes(ifaces))
+	for _, c := range conns {
+		_ = c.Close() // ends its reader
+	}
+	readers.Wait()
+	if err != nil {
+		return fmt.Errorf("look for masters on this network: %w", err)
+	}
+	return nil
+}
+
+// browser is one Browse under way.
+type browser struct {
+	id     uint16
+	packet []byte
+	found  func(Master)
+
+	mu      sync.Mutex // guards what follows, and found's turn
+	known   map[Master]bool
+	answers int
+}
+
+// ask repeats the question until ctx ends. It is an error only if it could not be asked anywhere the first time.
+func (b *browser) ask(ctx context.Context, conns []groupConn, networks []int) error {
+	tick := time.NewTicker(askAgain)
+	defer tick.Stop()
+	for first := true; ; first = false {
+		asked, errs := false, []error(nil)
+		for _, c := range conns {
+			for _, network := range networks {
+				err := c.sendToGroup(b.packet, network)
+				asked = asked || err == nil
+				errs = append(errs, err)
+			}
+		}
+		if first && !asked {
+			return errors.Join(errs...)
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// read takes answers until the socket is closed.
+func (b *browser) read(ctx context.Context, c groupConn) {
+	buf := make([]byte, maxPacket)
+	for ctx.Err() == nil {
+		n, _, _, err := c.read(buf)
+		if errors.Is(err, net.ErrClosed) || !b.readAnswer(ctx, buf[:n]) { // another error counts as an empty answer
+			return
+		}
+	}
+}
+
+// readAnswer reports whether more is wanted.
+func (b *browser) readAnswer(ctx context.Context, packet []byte) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.answers++; b.answers > maxAnswers {
+		return false
+	}
+	for _, m := range answer(packet, b.id) {
+		if ctx.Err() == nil && !b.known[m] && len(b.known) < MaxFound {
+			b.known[m] = true
+			b.found(m)
+		}
+	}
+	return true
+}
+
+const (
+	service = "_piccolo._tcp"
+	domain  = "local."
+	browsed = service + "." + domain
+	// maxRecords of one answer are read; a master's has five.
+	maxRecords = 32
+	// unicast asks in a question's class for an answer to the asker alone (RFC 6762, 5.4).
+	unicast = 1 << 15
+)
+
+// question is the packet that asks for masters.
+func question(id uint16) ([]byte, error) {
+	name, err := dnsmessage.NewName(browsed)
+	if err != nil {
+		return nil, err
+	}
+	m := dnsmessage.Message{
+		Header:    dnsmessage.Header{ID: id},
+		Questions: []dnsmessage.Question{{Name: name, Type: dnsmessage.TypePTR, Class: dnsmessage.ClassINET | unicast}},
+	}
+	return m.Pack()
+}
+
+// records are those of one answer that matter.
+type records struct {
+	servers map[string]dnsmessage.SRVResource // by the service instance's name
+	texts   map[string][]string
+	hosts   map[string][]netip.Addr
+}
+
+// answer reads one packet that somebody has sent, and returns the masters that it names. What is not an answer to the
+// question with that id, or not to be read, names none.
+func answer(packet []byte, id uint16) []Master {
+	var p dnsmessage.Parser
+	h, err := p.Start(packet)
+	if err != nil || h.ID != id || !h.Response || p.SkipAllQuestions() != nil {
+		return nil
+	}
+	r := records{map[string]dnsmessage.SRVResource{}, map[string][]string{}, map[string][]netip.Addr{}}
+	room := maxRecords
+	r.read(&room, p.AnswerHeader, p.SkipAnswer, &p)
+	if p.SkipAllAnswers() != nil || p.SkipAllAuthorities() != nil {
+		return r.masters()
+	}
+	r.read(&room, p.AdditionalHeader, p.SkipAdditional, &p)
+	return r.masters()
+}
+
+// read takes the records of one section, as many as there is room for.
+func (r records) read(room *int, next func() (dnsmessage.ResourceHeader, error), skip func() error, p *dnsmessage.Parser) {
+	for ; *room > 0; *room-- {
+		h, err := next()
+		if err != nil {
+			return // its end, or nothing that could be read
+		}
+		name := strings.ToLower(h.Name.String())
+		switch h.Type {
+		case dnsmessage.TypeSRV:
+			var x dnsmessage.SRVResource
+			if x, err = p.SRVResource(); err == nil {
+				r.servers[name] = x
+			}
+		case dnsmessage.TypeTXT:
+			var x dnsmessage.TXTResource
+			if x, err = p.TXTResource(); err == nil {
+				r.texts[name] = x.TXT
+			}
+		case dnsmessage.TypeA:
+			var x dnsmessage.AResource
+			if x, err = p.AResource(); err == nil {
+				r.hosts[name] = append(r.hosts[name], netip.AddrFrom4(x.A))
+			}
+		case dnsmessage.TypeAAAA:
+			var x dnsmessage.AAAAResource
+			if x, err = p.AAAAResource(); err == nil {
+				r.hosts[name] = append(r.hosts[name], netip.AddrFrom16(x.AAAA))
+			}
+		default:
+			err = skip()
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// masters puts the records together. A host with several addresses is taken at the first one that may be dialled.
+func (r records) masters() []Master {
+	var out []Master
+	for name, srv := range r.servers {
+		id, ok := strings.CutSuffix(name, "."+browsed)
+		if !ok {
+			continue
+		}
+		m := Master{ID: id}
+		if m.readText(r.texts[name]) != nil {
+			continue
+		}
+		for _, a := range r.hosts[strings.ToLower(srv.Target.String())] {
+			if netmon.Dialable(a) {
+				m.API = netip.AddrPortFrom(a, srv.Port)
+				break
+			}
+		}
+		if m.validate() == nil {
+			out = append(out, m)
+		}
+	}
+	return out
+}

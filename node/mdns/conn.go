@@ -1,0 +1,121 @@
+package mdns
+
+import (
+	"errors"
+	"net"
+
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+)
+
+// groupConn is one socket for all interfaces in one family.
+type groupConn struct {
+	packetConn
+	group net.IP
+}
+
+// packetConn is what is needed of a family's socket. Interfaces are known by index.
+type packetConn interface {
+	configure() error
+	JoinGroup(*net.Interface, net.Addr) error
+	// read returns the interface that a packet came by; write takes that to send it by.
+	read([]byte) (n, network int, from *net.UDPAddr, err error)
+	write(packet []byte, network int, to *net.UDPAddr) error
+	Close() error
+}
+
+var families = []struct {
+	network    string
+	all, group net.IP // all is the prefix of the multicast addresses: a socket bound to it hears no other packets
+	wrap       func(*net.UDPConn) packetConn
+}{
+	{"udp4", net.IPv4(224, 0, 0, 0), net.IPv4(224, 0, 0, 251), func(c *net.UDPConn) packetConn { return conn4{ipv4.NewPacketConn(c)} }},
+	{"udp6", net.ParseIP("ff02::"), net.ParseIP("ff02::fb"), func(c *net.UDPConn) packetConn { return conn6{ipv6.NewPacketConn(c)} }},
+}
+
+// openConns makes one for each family that this machine has. Those that join the groups of interfaces share the port
+// with other responders of this machine, as every one does; without any each has a port of its own.
+func openConns(join []net.Interface) ([]groupConn, error) {
+	var out []groupConn
+	var errs error
+	for _, f := range families {
+		var at *net.UDPAddr
+		if len(join) > 0 {
+			at = &net.UDPAddr{IP: f.all, Port: mdnsPort}
+		}
+		socket, err := net.ListenUDP(f.network, at)
+		if err != nil {
+			errs = errors.Join(errs, err)
+			continue
+		}
+		c := groupConn{f.wrap(socket), f.group}
+		if err := errors.Join(c.configure(), c.join(join)); err != nil {
+			errs = errors.Join(errs, err, c.Close())
+			continue
+		}
+		out = append(out, c)
+	}
+	if len(out) == 0 {
+		return nil, errs
+	}
+	return out, nil
+}
+
+// join succeeds if the group of one interface at least is joined.
+func (c groupConn) join(ifaces []net.Interface) error {
+	var errs error
+	some := false
+	for _, i := range ifaces {
+		err := c.JoinGroup(&i, &net.UDPAddr{IP: c.group})
+		some, errs = some || err == nil, errors.Join(errs, err)
+	}
+	if some {
+		return nil
+	}
+	return errs
+}
+
+// sendToGroup sends a packet to a network's group.
+func (c groupConn) sendToGroup(packet []byte, network int) error {
+	return c.write(packet, network, &net.UDPAddr{IP: c.group, Port: mdnsPort})
+}
+
+type conn4 struct{ *ipv4.PacketConn }
+
+func (c conn4) configure() error {
+	return errors.Join(c.SetControlMessage(ipv4.FlagInterface, true), c.SetMulticastTTL(255))
+}
+
+func (c conn4) read(b []byte) (int, int, *net.UDPAddr, error) {
+	n, cm, from, err := c.ReadFrom(b)
+	addr, ok := from.(*net.UDPAddr)
+	if err != nil || cm == nil || !ok {
+		return 0, 0, nil, err
+	}
+	return n, cm.IfIndex, addr, nil
+}
+
+func (c conn4) write(b []byte, network int, to *net.UDPAddr) error {
+	_, err := c.WriteTo(b, &ipv4.ControlMessage{IfIndex: network}, to)
+	return err
+}
+
+type conn6 struct{ *ipv6.PacketConn }
+
+func (c conn6) configure() error {
+	return errors.Join(c.SetControlMessage(ipv6.FlagInterface, true), c.SetMulticastHopLimit(255))
+}
+
+func (c conn6) read(b []byte) (int, int, *net.UDPAddr, error) {
+	n, cm, from, err := c.ReadFrom(b)
+	addr, ok := from.(*net.UDPAddr)
+	if err != nil || cm == nil || !ok {
+		return 0, 0, nil, err
+	}
+	return n, cm.IfIndex, addr, nil
+}
+
+func (c conn6) write(b []byte, network int, to *net.UDPAddr) error {
+	_, err := c.WriteTo(b, &ipv6.ControlMessage{IfIndex: network}, to)
+	return err
+}

@@ -1,0 +1,182 @@
+//go:build lab
+
+package mdns
+
+import (
+	"context"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"runtime"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/net/dns/dnsmessage"
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/netmon/wiretest"
+)
+
+// browse looks around for as long as it takes to find want.
+func browse(t *testing.T, want Master) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	var found []Master
+	err := Browse(ctx, func(m Master) {
+		if found = append(found, m); m == want {
+			cancel()
+		}
+	})
+	if err != nil || !slices.Contains(found, want) {
+		t.Errorf("found %+v, want %+v: %v", found, want, err)
+	}
+}
+
+// TestAnnounceAndBrowse: responder and question understand each other, also after the responder was told of another
+// address or its interface was plugged in again, and whatever was thrown at it.
+func TestAnnounceAndBrowse(t *testing.T) {
+	cable := wiretest.Wire(t)
+	m := sample()
+	m.API = netip.MustParseAddrPort("10.9.0.1:7443")
+	// The announcer's sockets must be made on this thread.
+	server, err := announce(nil, m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	browse(t, m)
+	throw(t, packet(t, m, nil))
+	browse(t, m)
+	server.Shutdown()
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	if err := Browse(ctx, func(m Master) { t.Errorf("after its goodbye it answers: %+v", m) }); err != nil {
+		t.Error(err)
+	}
+	wiretest.Address(t, cable, "10.9.0.1/24", netlink.AddrDel)
+	wiretest.Address(t, cable, "10.9.0.2/24", netlink.AddrAdd)
+	m.API = netip.MustParseAddrPort("10.9.0.2:7443")
+	if server, err = announce(nil, m); err != nil {
+		t.Fatal(err)
+	}
+	browse(t, m)
+	if again, err := announce(server, m); err != nil || again != server {
+		t.Errorf("nothing has changed, and it starts over: %v", err)
+	}
+	if err := netlink.LinkDel(cable); err != nil {
+		t.Fatal(err)
+	}
+	cable = wiretest.Plug(t)
+	wiretest.Address(t, cable, "10.9.0.1/24", netlink.AddrDel)
+	wiretest.Address(t, cable, "10.9.0.2/24", netlink.AddrAdd)
+	if server, err = announce(server, m); err != nil {
+		t.Fatal(err)
+	}
+	defer server.Shutdown()
+	browse(t, m)
+	if own, err := netmon.Places(); err != nil || !slices.Equal(own, []netmon.Place{{Addr: m.API.Addr(), Interface: "eth0"}}) {
+		t.Errorf("own addresses: %v, %v", own, err)
+	}
+}
+
+// throw sends questions and answers to every responder, broken in all sorts of ways.
+func throw(t *testing.T, whole []byte) {
+	t.Helper()
+	conn, err := net.Dial("udp", "10.9.0.1:5353")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	q, err := question(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := rand.New(rand.NewPCG(1, 2))
+	for i := range 20000 {
+		b := slices.Clone([][]byte{q, whole, slices.Concat(q, whole)}[i%3])
+		if i%3 == 2 {
+			b[7] = byte(r.IntN(4)) // a question that claims to bring answers
+		}
+		for range r.IntN(6) {
+			b[r.IntN(len(b))] = byte(r.IntN(256))
+		}
+		if _, err := conn.Write(b[:1+r.IntN(len(b))]); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestNobodyToAsk: without a network that is said at once.
+func TestNobodyToAsk(t *testing.T) {
+	runtime.LockOSThread()
+	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		t.Fatalf("make a network (needs root): %v", err)
+	}
+	if err := Browse(t.Context(), func(Master) {}); err == nil {
+		t.Error("a machine without a network looks for masters")
+	}
+	if own, err := netmon.Places(); err != nil || len(own) != 0 {
+		t.Errorf("own addresses: %v, %v", own, err)
+	}
+}
+
+// TestGroupHearsAnswersOnceASecond: a responder of this machine that asks the
+// group, as mDNS responders do, hears the answer in the group.
+func TestGroupHearsAnswersOnceASecond(t *testing.T) {
+	wiretest.Wire(t)
+	m := sample()
+	m.API = netip.MustParseAddrPort("10.9.0.1:7443")
+	server, err := announce(nil, m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Shutdown()
+	ifaces, err := netmon.Interfaces()
+	if err != nil {
+		t.Fatal(err)
+	}
+	conns, err := openConns(ifaces)
+	if err != nil {
+		t.Fatal(err)
+	}
+	other := conns[0] // IPv4
+	q := asks(t, browsed, dnsmessage.TypePTR, dnsmessage.ClassINET)
+	heard := make(chan int, 1)
+	go func() {
+		n, buf := 0, make([]byte, maxPacket)
+		for {
+			size, _, _, err := other.read(buf)
+			if err != nil {
+				heard <- n
+				return
+			}
+			if found := answer(buf[:size], 0); len(found) == 1 && found[0] == m {
+				n++
+			}
+		}
+	}()
+	holds, _ := netmon.Holder(ifaces, m.API.Addr())
+	tick, end := time.NewTicker(10*time.Millisecond), time.After(3500*time.Millisecond)
+	defer tick.Stop()
+	for asked := true; asked; {
+		select {
+		case <-tick.C:
+			if err := other.sendToGroup(q, holds.Index); err != nil {
+				t.Fatal(err)
+			}
+		case <-end:
+			asked = false
+		}
+	}
+	for _, c := range conns {
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+	}
+	if n := <-heard; n < 2 || n > 5 { // with the two announcements
+		t.Errorf("the answer was heard %d times in 3.5 s", n)
+	}
+}

@@ -1,0 +1,307 @@
+package netmon
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"regexp"
+	"syscall"
+	"time"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// reloadTime is what a program may take to load the firewall again; it is judged then.
+	reloadTime = time.Second
+	// repairPause is the least time between two repairs, so that two programs cannot chase each other.
+	repairPause = 10 * time.Second
+
+	nftables = 10 // NFNL_SUBSYS_NFTABLES in linux/netfilter/nfnetlink.h
+)
+
+// FirewallLost calls repair when somebody else has removed the firewall rules by which containers are reached, as
+// "flush ruleset" and "iptables -F" do, until ctx ends. It sleeps until the kernel tells of a change, which it does not
+// for iptables-legacy. It needs CAP_NET_ADMIN; without it nothing is noticed.
+func FirewallLost(ctx context.Context, logger *slog.Logger, repair func(context.Context) error) error {
+	if _, err := containerRules(); err != nil {
+		logger.Info("changes of the firewall are not noticed", "error", err)
+		<-ctx.Done()
+		return nil
+	}
+	return persist(ctx, logger, "changes of this machine's firewall", func() error { return followFirewall(ctx, logger, repair) }, func() {})
+}
+
+// followFirewall is one subscription.
+func followFirewall(ctx context.Context, logger *slog.Logger, repair func(context.Context) error) error {
+	changes, err := subscribe("the firewall", subscribeFirewall)
+	if err != nil {
+		return err
+	}
+	defer changes.close()
+	known, err := containerRules()
+	if err != nil {
+		return err
+	}
+	lost, none := false, false // none: a repair has brought no rules, as for macvlan or iptables-legacy
+	var repaired time.Time
+	judge := time.After(0) // they may have gone while nobody watched; nil while nothing has changed
+	for {
+		select {
+		case removed, open := <-changes.updates:
+			if !open {
+				return changes.ended()
+			}
+			for _, table := range known {
+				lost = lost || table == removed
+			}
+			if judge == nil {
+				judge = time.After(max(reloadTime, repairPause-time.Since(repaired)))
+			}
+			continue
+		case <-judge:
+			judge = nil
+		case <-ctx.Done():
+			return nil
+		}
+		now, err := containerRules()
+		if err != nil {
+			return err
+		}
+		none = none && len(now) == 0
+		lost = lost || len(now) == 0 && !none && containersConnected()
+		for rule := range known {
+			_, there := now[rule]
+			lost = lost || !there
+		}
+		if lost {
+			logger.Warn("the firewall was loaded without the containers' rules; Podman adds them again")
+			err := repair(ctx)
+			if err != nil && ctx.Err() == nil {
+				logger.Error("containers may be out of reach; try: podman network reload --all", "error", err)
+			}
+			failed := err != nil
+			if now, err = containerRules(); err != nil {
+				return err
+			}
+			repaired, lost, none = time.Now(), false, !failed && len(now) == 0
+		}
+		known = now
+	}
+}
+
+// subscribeFirewall sends the name of each table that is removed, and "" for other changes.
+func subscribeFirewall(updates chan<- string, done <-chan struct{}, failed func(error)) error {
+	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
+	if err != nil {
+		return err
+	}
+	go func() { // ends with the subscription
+		<-done
+		socket.Close()
+	}()
+	go func() { // ends with the socket
+		defer close(updates)
+		for {
+			messages, _, err := socket.Receive()
+			if err != nil && !errors.Is(err, unix.ENOBUFS) { // more than the kernel keeps: something has changed
+				failed(err)
+				return
+			}
+			removed := []string{""}
+			for _, m := range messages {
+				if m.Header.Type != nftables<<8|unix.NFT_MSG_DELTABLE || len(m.Data) < nl.SizeofNfgenmsg {
+					continue
+				}
+				if attributes, err := nl.ParseRouteAttrAsMap(m.Data[nl.SizeofNfgenmsg:]); err == nil {
+					removed = append(removed, tableName(m.Data[0], attributes[unix.NFTA_TABLE_NAME].Value))
+				}
+			}
+			for _, table := range removed {
+				select {
+				case updates <- table:
+				case <-done:
+					return
+				}
+			}
+		}
+	}()
+	return nil
+}
+
+// tableName is a table's name with its family, of which each has its own tables.
+func tableName(family byte, name []byte) string {
+	return fmt.Sprintf("%d %s", family, text(name))
+}
+
+// text is a string as the kernel sends it.
+func text(b []byte) string { return string(bytes.TrimRight(b, "\x00")) }
+
+// ways are the chains of Podman's network program (netavark) that it enters from the kernel's own and never takes out.
+var ways = regexp.MustCompile(`NETAVARK(-HOSTPORT-DNAT|[-_](FORWARD|INPUT|ISOLATION))`)
+
+// containerRules gives the rules that lead packets to Podman's own, each with its table.
+func containerRules() (map[string]string, error) {
+	all, err := listFirewall(unix.NFT_MSG_GETRULE)
+	rules := map[string]string{}
+	for _, r := range all {
+		chain := r.attributes[unix.NFTA_RULE_CHAIN].Value
+		if ways.Match(r.attributes[unix.NFTA_RULE_EXPRESSIONS].Value) && !ways.Match(chain) {
+			table := tableName(r.family, r.attributes[unix.NFTA_RULE_TABLE].Value)
+			rules[fmt.Sprintf("%s %s %x", table, text(chain), r.attributes[unix.NFTA_RULE_HANDLE].Value)] = table
+		}
+	}
+	return rules, err
+}
+
+// firewallItem is a rule or a chain as the kernel tells it.
+type firewallItem struct {
+	family     byte
+	attributes map[uint16]syscall.NetlinkRouteAttr
+}
+
+// listFirewall lists what question asks for, in all tables.
+func listFirewall(question int) ([]firewallItem, error) {
+	request := nl.NewNetlinkRequest(nftables<<8|question, unix.NLM_F_DUMP)
+	request.AddData(&nl.Nfgenmsg{})
+	rows, err := request.Execute(unix.NETLINK_NETFILTER, 0)
+	for n := 0; errors.Is(err, nl.ErrDumpInterrupted) && n < 10; n++ { // somebody changes it
+		rows, err = request.Execute(unix.NETLINK_NETFILTER, 0)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the firewall: %w", err)
+	}
+	var all []firewallItem
+	for _, row := range rows {
+		attributes, err := nl.ParseRouteAttrAsMap(row[nl.SizeofNfgenmsg:])
+		if err != nil {
+			return nil, fmt.Errorf("read the firewall: %w", err)
+		}
+		all = append(all, firewallItem{row[0], attributes})
+	}
+	return all, nil
+}
+
+// containersConnected reports whether a container has a network of its own.
+func containersConnected() bool {
+	names, _ := filepath.Glob("/run/netns/netns-*")
+	return len(names) > 0
+}
+
+// changesPause is the least time between two calls of FirewallChanged's changed, so that two
+// programs cannot chase each other.
+const changesPause = time.Second
+
+// FirewallChanged calls changed at the beginning, and whenever the firewall has changed, until ctx
+// ends. An error is logged.
+func FirewallChanged(ctx context.Context, logger *slog.Logger, changed func(context.Context) error) error {
+	return persist(ctx, logger, "changes of this machine's firewall", func() error {
+		changes, err := subscribe("the firewall", subscribeFirewall)
+		if err != nil {
+			return err
+		}
+		defer changes.close()
+		var called time.Time
+		due := time.After(0) // nil while nothing has changed
+		for {
+			select {
+			case _, open := <-changes.updates:
+				if !open {
+					return changes.ended()
+				}
+				if due == nil {
+					due = time.After(max(0, changesPause-time.Since(called)))
+				}
+			case <-due:
+				due, called = nil, time.Now()
+				if err := changed(ctx); err != nil && ctx.Err() == nil {
+					logger.Error("the firewall may stop containers", "error", err)
+				}
+			case <-ctx.Done():
+				return nil
+			}
+		}
+	}, func() {})
+}
+
+// TableThere reports whether the firewall has the table of that name, of family inet.
+func TableThere(name string) (bool, error) {
+	all, err := listFirewall(unix.NFT_MSG_GETTABLE)
+	if err != nil {
+		return false, fmt.Errorf("look for a table: %w", err)
+	}
+	for _, table := range all {
+		if table.family == unix.NFPROTO_INET && text(table.attributes[unix.NFTA_TABLE_NAME].Value) == name {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// Mark is the comment of the rules that Piccolo adds to chains of others.
+const Mark = "piccolo"
+
+// Closed lists the chains of other programs, as "ip filter FORWARD", that drop what they do not know, as those of Docker
+// and ufw do, and have no rule with Mark yet.
+func Closed() (forward, input []string, err error) {
+	chains, err := listFirewall(unix.NFT_MSG_GETCHAIN)
+	if err != nil {
+		return nil, nil, err
+	}
+	rules, err := listFirewall(unix.NFT_MSG_GETRULE)
+	if err != nil {
+		return nil, nil, err
+	}
+	open := map[string]bool{}
+	for _, r := range rules {
+		if marked(r) {
+			open[chainOf(r, unix.NFTA_RULE_TABLE, unix.NFTA_RULE_CHAIN)] = true
+		}
+	}
+	for _, c := range chains {
+		hook, err := nl.ParseRouteAttrAsMap(c.attributes[unix.NFTA_CHAIN_HOOK].Value)
+		if err != nil {
+			return nil, nil, fmt.Errorf("read the firewall's chains: %w", err)
+		}
+		drops := bytes.Equal(c.attributes[unix.NFTA_CHAIN_POLICY].Value, nl.BEUint32Attr(0)) // NF_DROP
+		chain := chainOf(c, unix.NFTA_CHAIN_TABLE, unix.NFTA_CHAIN_NAME)
+		if !drops || open[chain] || families[c.family] == "" || text(c.attributes[unix.NFTA_CHAIN_TYPE].Value) != "filter" {
+			continue
+		}
+		switch at := hook[unix.NFTA_HOOK_HOOKNUM].Value; {
+		case bytes.Equal(at, nl.BEUint32Attr(unix.NF_INET_FORWARD)):
+			forward = append(forward, chain)
+		case bytes.Equal(at, nl.BEUint32Attr(unix.NF_INET_LOCAL_IN)):
+			input = append(input, chain)
+		}
+	}
+	return forward, input, nil
+}
+
+// Marked lists the rules with Mark, as "ip filter FORWARD handle 12".
+func Marked() ([]string, error) {
+	rules, err := listFirewall(unix.NFT_MSG_GETRULE)
+	var out []string
+	for _, r := range rules {
+		if marked(r) {
+			out = append(out, fmt.Sprintf("%s handle %d", chainOf(r, unix.NFTA_RULE_TABLE, unix.NFTA_RULE_CHAIN), binary.BigEndian.Uint64(r.attributes[unix.NFTA_RULE_HANDLE].Value)))
+		}
+	}
+	return out, err
+}
+
+// families are those that containers' packets pass.
+var families = map[byte]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip"}
+
+func marked(rule firewallItem) bool {
+	return bytes.Contains(rule.attributes[unix.NFTA_RULE_USERDATA].Value, []byte(Mark+"\x00"))
+}
+
+func chainOf(i firewallItem, table, chain uint16) string {
+	return families[i.family] + " " + text(i.attributes[table].Value) + " " + text(i.attributes[chain].Value)
+}

@@ -1,0 +1,2 @@
+// Package wiretest gives a test a network of its own with one cable.
+package wiretest

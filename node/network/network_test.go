@@ -1,0 +1,45 @@
+package network
+
+import (
+	"errors"
+	"log/slog"
+	"net"
+	"testing"
+
+	"piccolo.io/piccolo/node/network/ports"
+	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestPortsTaken: of a port that another program has by TCP and UDP, the same is told first each time. Else an alert would
+// change, and be written, again and again.
+func TestPortsTaken(t *testing.T) {
+	var tcp net.Listener
+	var udp net.PacketConn
+	err := errors.New("not tried")
+	for n := 0; err != nil; n++ { // somebody else may have the other port of that number
+		if n == 100 {
+			t.Fatal(err)
+		}
+		if tcp, err = net.Listen("tcp4", "127.0.0.1:0"); err != nil {
+			t.Fatal(err)
+		}
+		defer tcp.Close()
+		udp, err = net.ListenPacket("udp4", tcp.Addr().String())
+	}
+	defer udp.Close()
+	port := tcp.Addr().(*net.TCPAddr).Port
+	var told []ports.Port
+	k := &kernel{ports: ports.New(slog.New(slog.DiscardHandler)), opts: Options{OnPortsTaken: func(taken []ports.Port) { told = taken }}}
+	defer k.ports.Close()
+	s := rules.State{Network: workload.ClusterNetwork{Range: topology.NetworkRanges()[0], Slot: 1, Services: []workload.NetworkService{{
+		Ports: []workload.PublishedPort{{HostPort: port, Protocol: "udp"}, {HostPort: port, Protocol: "tcp"}}, Endpoints: []workload.Endpoint{{}},
+	}}}}
+	k.publish(s)
+	for range 30 {
+		if k.publish(s); len(told) != 2 || told[0].Protocol != "tcp" {
+			t.Fatalf("%v", told)
+		}
+	}
+}

@@ -1,0 +1,86 @@
+package paths
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/network"
+	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/node/network/tunnel"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// Links joins what WireGuard knows of the other nodes with what the mesh does, and tries each
+// link.
+func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
+	plan := p.opts.Plan()
+	if plan.Slot == 0 {
+		return nil, nil
+	}
+	known := map[string]topology.Node{}
+	for _, node := range p.opts.View().Nodes {
+		known[node.ID] = node
+	}
+	others := slices.DeleteFunc(slices.Clone(plan.Nodes), func(o workload.NetworkNode) bool { return o.Slot == plan.Slot })
+	passages := make([]network.Passage, len(others))
+	var probing sync.WaitGroup
+	for i, other := range others {
+		probing.Go(func() { passages[i] = network.Probe(ctx, plan.Range, other.Slot) })
+	}
+	probing.Wait()
+	device, err := tunnel.Device(rules.Tunnel)
+	if err != nil {
+		return nil, err
+	}
+	kind := "process"
+	if device.Type == wgtypes.LinuxKernel {
+		kind = "kernel"
+	}
+	out := make([]api.NetworkLink, len(others))
+	for i, other := range others {
+		l := api.NetworkLink{From: p.opts.Self.Name, To: known[other.ID].Name, Kind: kind, LossPercent: passages[i].Loss, RoundTripMS: float64(passages[i].RoundTrip.Microseconds()) / 1000}
+		at := slices.IndexFunc(device.Peers, func(x wgtypes.Peer) bool { return slices.Equal(x.PublicKey[:], other.Key) })
+		if at >= 0 {
+			peer := device.Peers[at]
+			l.BytesReceived, l.BytesSent = peer.ReceiveBytes, peer.TransmitBytes
+			if peer.Endpoint != nil {
+				l.Address = peer.Endpoint.String()
+			}
+			if !peer.LastHandshakeTime.IsZero() {
+				l.HandshakeAt = &peer.LastHandshakeTime
+			}
+		}
+		if by := p.Relay(other.ID); by != "" {
+			l.Kind, l.Reason = "relay", "the two boards do not reach each other: by way of "+known[by].Name
+		}
+		if l.LossPercent == 100 {
+			l.Reason = p.silent(known[other.ID], l, at >= 0)
+		}
+		out[i] = l
+	}
+	return out, nil
+}
+
+// silent says why nothing comes back by a link, and what to try.
+func (p *Paths) silent(to topology.Node, l api.NetworkLink, peer bool) string {
+	switch {
+	case to.Lost():
+		return "its node is lost"
+	case !peer:
+		return "it has no key yet: is its piccolo older? `piccolo node ls` tells"
+	case slices.Contains(p.opts.Mesh.Links(), gossip.Link{From: p.opts.Self.ID, To: to.ID}):
+		return "both boards live, and do not reach each other: check cables, Wi-Fi and firewalls"
+	case l.HandshakeAt == nil || time.Since(*l.HandshakeAt) > tunnel.SessionTime:
+		return fmt.Sprintf("open UDP port %d on both boards, and between them", config.TunnelPort)
+	}
+	return fmt.Sprintf("open UDP port %d on both boards, and let in there what comes by %s", config.TunnelPort, rules.Tunnel)
+}

@@ -1,0 +1,203 @@
+package paths
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/network"
+	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/node/network/tunnel"
+	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// punchTime is how long two nodes behind different routers try to open the way to each other. If
+	// it has been open before, the first sign that it is again may be the other's next keepalive.
+	// punchLook is the pause between two looks.
+	punchTime = 30 * time.Second
+	punchLook = 500 * time.Millisecond
+)
+
+// Run has a node behind a router open its tunnels again to nodes that have forgotten them, and
+// find direct ways to others behind routers, until ctx ends.
+func (p *Paths) Run(ctx context.Context) error {
+	for {
+		ask := true
+		select {
+		case <-p.changed:
+		case <-p.found: // another node has asked
+			ask = false
+		case <-ctx.Done():
+			return nil
+		}
+		view, plan := p.opts.View(), p.opts.Plan()
+		if !BehindNAT(view, p.opts.Self.ID) || plan.Slot == 0 {
+			if p.setDirect(map[string]netip.AddrPort{}) {
+				p.opts.Refresh()
+			}
+			continue
+		}
+		far := p.findDirectPaths(ctx, view, plan)
+		if len(far) == 0 {
+			continue
+		}
+		if ask {
+			p.requestEndpoints(ctx, far)
+		}
+		p.punch(ctx, plan, far)
+	}
+}
+
+// findDirectPaths looks whom this node reaches directly, and returns those who are, like it, behind a
+// router, and not reached.
+func (p *Paths) findDirectPaths(ctx context.Context, view workload.View, plan workload.ClusterNetwork) (far []topology.Node) {
+	slots := map[string]int{}
+	for _, n := range plan.Nodes {
+		slots[n.ID] = n.Slot
+	}
+	var open, routed []topology.Node
+	ways := map[string]netip.AddrPort{}
+	for _, n := range view.Nodes {
+		switch at, direct := p.address(n.ID); {
+		case n.ID == p.opts.Self.ID || slots[n.ID] == 0:
+		case n.Lost() && direct: // most likely the same way leads to it when it is back
+			ways[n.ID] = at
+		case n.Lost():
+		case n.TunnelIP == "":
+			open = append(open, n)
+		default:
+			routed = append(routed, n)
+		}
+	}
+	answers := func(n topology.Node) bool { return network.Probe(ctx, plan.Range, slots[n.ID]).Loss < 100 }
+	if len(filterNodes(open, answers)) < len(open) {
+		p.opts.Renew()
+	}
+	for _, n := range filterNodes(routed, func(n topology.Node) bool {
+		if _, direct := p.address(n.ID); direct && answers(n) {
+			return true
+		}
+		n.TunnelIP = ""
+		if p.opts.Mesh.PingOnce(ctx, n.ID, n.GossipAddress()) != nil {
+			return false
+		}
+		p.addCandidate(n.ID, netip.AddrPortFrom(n.GossipAddress().Addr(), config.TunnelPort))
+		return true
+	}) {
+		ways[n.ID], _ = p.address(n.ID)
+	}
+	if p.setDirect(ways) {
+		p.opts.Refresh()
+	}
+	return slices.DeleteFunc(routed, func(n topology.Node) bool { _, direct := ways[n.ID]; return direct })
+}
+
+// filterNodes are the nodes of which something is so; all are asked at the same time.
+func filterNodes(nodes []topology.Node, is func(topology.Node) bool) []topology.Node {
+	found := make([]bool, len(nodes))
+	var asking sync.WaitGroup
+	for i, n := range nodes {
+		asking.Go(func() { found[i] = is(n) })
+	}
+	asking.Wait()
+	var out []topology.Node
+	for i, n := range nodes {
+		if found[i] {
+			out = append(out, n)
+		}
+	}
+	return out
+}
+
+// punch opens ways through the routers before this node and before others: each sends to the
+// address at which a third node sees the other's tunnel, and most routers take what comes from
+// there for an answer. If that fails the third one goes on passing packets on.
+func (p *Paths) punch(ctx context.Context, plan workload.ClusterNetwork, far []topology.Node) {
+	before, err := tunnel.Device(rules.Tunnel)
+	if err != nil { // it is being made again
+		return
+	}
+	late := time.After(punchTime)
+	look := time.NewTicker(punchLook)
+	defer look.Stop()
+	for p.opts.Refresh(); len(far) > 0; {
+		select {
+		case <-p.found:
+			p.opts.Refresh()
+		case <-look.C:
+			now, err := tunnel.Device(rules.Tunnel)
+			if err != nil {
+				return
+			}
+			far = slices.DeleteFunc(far, func(n topology.Node) bool {
+				return tunnel.Heard(before, now, keyOf(plan, n.ID)) && p.pathOpened(n)
+			})
+		case <-p.changed: // it begins again
+			p.Changed()
+			return
+		case <-late:
+			p.dropCandidates()
+			p.opts.Refresh()
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// pathOpened notes that the address that was tried leads to a node.
+func (p *Paths) pathOpened(n topology.Node) bool {
+	at, _ := p.address(n.ID)
+	if !at.IsValid() {
+		return false
+	}
+	p.opts.Logger.Info("a way through both routers is open", "node", n.Name, "address", at)
+	p.mu.Lock()
+	p.direct[n.ID] = at
+	p.mu.Unlock()
+	p.opts.Refresh()
+	return true
+}
+
+// address of a node's tunnel, and whether it is known to lead there.
+func (p *Paths) address(id string) (at netip.AddrPort, direct bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if at, direct = p.direct[id]; !direct {
+		at = p.tried[id]
+	}
+	return at, direct
+}
+
+// addCandidate notes an address at which a node may be reached.
+func (p *Paths) addCandidate(id string, at netip.AddrPort) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, known := p.direct[id]; !known {
+		p.tried[id] = at
+		wake.Up(p.found)
+	}
+}
+
+// setDirect has these direct ways from now on, and reports whether there were others before.
+func (p *Paths) setDirect(direct map[string]netip.AddrPort) (changed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	changed = !maps.Equal(p.direct, direct)
+	p.direct = direct
+	return changed
+}
+
+// dropCandidates forgets what was tried in vain.
+func (p *Paths) dropCandidates() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	clear(p.tried)
+}

@@ -1,0 +1,35 @@
+package network
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestResolverStartsAgain: one that has ended by itself, here for want of the node's address, is started with the next
+// look at the network.
+func TestResolverStartsAgain(t *testing.T) {
+	dir := t.TempDir()
+	starts := filepath.Join(dir, "starts")
+	if err := os.WriteFile(filepath.Join(dir, "nft"), []byte("#!/bin/sh\necho >>"+starts+"\nexec cat\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	r := newResolver(slog.New(slog.DiscardHandler))
+	defer r.close()
+	s := rules.State{Network: workload.ClusterNetwork{Range: topology.NetworkRanges()[0], Slot: 1}}
+	runtest.Eventually(t, "it is started again", func() string {
+		_ = r.set(t.Context(), s) // the program may have ended before it is spoken to
+		if text, _ := os.ReadFile(starts); strings.Count(string(text), "\n") < 2 {
+			return "it was started once"
+		}
+		return ""
+	})
+}

@@ -1,0 +1,2 @@
+// Package preflight checks a board before it becomes a node, and when its daemon starts.
+package preflight

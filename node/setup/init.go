@@ -1,0 +1,311 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"os"
+	"syscall"
+	"time"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/preflight"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/readiness"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// DefaultCluster is the name of a cluster that nobody named.
+const DefaultCluster = "piccolo"
+
+// InitOptions of a new cluster's first master.
+type InitOptions struct {
+	config.Options
+	// Name of the node; the host name where empty.
+	Name string
+	// Cluster is the cluster's name; "piccolo" where empty.
+	Cluster string
+	// Advertise is the address that other nodes use; found out where invalid.
+	// A port other than 0 replaces Options.APIPort.
+	Advertise netip.AddrPort
+	Labels    map[string]string
+}
+
+// InitResult is what a person needs after Init.
+type InitResult struct {
+	NodeID    string `json:"node_id"`
+	Name      string `json:"name"`
+	Cluster   string `json:"cluster"`
+	ClusterID string `json:"cluster_id"`
+	// API is the master's address, host:port.
+	API         string `json:"api"`
+	Fingerprint string `json:"fingerprint"`
+	// JoinToken and JoinCommand let subs in for 24 hours.
+	JoinToken   string `json:"join_token"`
+	JoinCommand string `json:"join_command"`
+	// AdminToken is the path of the administrator's token.
+	AdminToken string `json:"admin_token_file"`
+	// RecoveryKey is the path of the key that opens the cluster's backups.
+	RecoveryKey string `json:"recovery_key_file"`
+	// Warnings of the readiness gate, and of a clock that is not believed, each with
+	// its mend.
+	Warnings []string `json:"warnings"`
+}
+
+// Init makes a new cluster with this machine as its master: everything that
+// Run needs is written to the data directory, and nothing is started. It
+// fails with ErrMember or ErrLocked, and what did not reach its end leaves a
+// machine that belongs to nothing.
+func Init(ctx context.Context, o InitOptions) (InitResult, error) {
+	res, err := initialize(ctx, o)
+	if err != nil {
+		return InitResult{}, fmt.Errorf("make cluster: %w", err)
+	}
+	return res, nil
+}
+
+func initialize(ctx context.Context, o InitOptions) (res InitResult, err error) {
+	if found, err := preflight.Overlap(o.NetworkRange); err == nil && found != "" {
+		return res, topology.Invalidf("%s: choose another range with --network", found)
+	}
+	warned, err := o.createFirst(ctx, nil, func(o InitOptions, dir *datadir.Dir, m datadir.Membership) error {
+		res, err = found(ctx, dir, o, m)
+		return err
+	})
+	res.Warnings = append(warned, res.Warnings...)
+	return res, err
+}
+
+// createFirst makes this board the first node of a cluster by what make does, and
+// returns the warnings of the checks before it. What an earlier try left in the
+// data directory is cleared first, and what a failed one leaves afterwards,
+// except the files named keep.
+func (o InitOptions) createFirst(ctx context.Context, keep []string, make func(InitOptions, *datadir.Dir, datadir.Membership) error) (warned []string, err error) {
+	m, err := o.membership()
+	if err != nil {
+		return nil, err
+	}
+	o.Options = o.WithDefaults()
+	if err := datadir.Foreign(o.DataDir); err != nil {
+		return nil, err
+	}
+	dir, created, err := datadir.Take(ctx, o.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		err = errors.Join(err, dir.Close())
+		if err != nil && created {
+			err = errors.Join(err, os.RemoveAll(dir.Path()))
+		}
+	}()
+	if err := dir.Vacant(); err != nil {
+		return nil, err
+	}
+	report, err := preflight.Join(ctx, o.Options, m, readiness.Options{})
+	if err != nil {
+		return nil, err
+	}
+	if err := dir.Clear(keep...); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, dir.Clear(keep...))
+		}
+	}()
+	return append(preflight.Warnings(report), notOurs(o.Advertise)...), make(o, dir, m)
+}
+
+// membership checks what was asked for and finds out what was not.
+func (o InitOptions) membership() (datadir.Membership, error) {
+	if err := o.Validate(); err != nil {
+		return datadir.Membership{}, err
+	}
+	o.Options = o.WithDefaults()
+	m := datadir.Membership{
+		Name: o.Name, Role: topology.RoleMaster, Cluster: o.Cluster,
+		APIPort: o.APIPort, GossipPort: o.GossipPort, EtcdPeerPort: o.EtcdPeerPort,
+		Address: o.Advertise.Addr().String(), Fixed: o.Advertise.IsValid(), Link: o.Link,
+	}
+	var err error
+	if m.Name == "" {
+		if m.Name, err = machine.HostName(); err != nil {
+			return m, err
+		}
+	}
+	if m.Cluster == "" {
+		m.Cluster = DefaultCluster
+	}
+	if err := topology.ValidateName(m.Name); err != nil {
+		return m, topology.Invalidf("node: %w", err)
+	}
+	if err := topology.ValidateName(m.Cluster); err != nil {
+		return m, topology.Invalidf("cluster: %w", err)
+	}
+	if err := topology.ValidateLabels(o.Labels); err != nil {
+		return m, topology.Invalidf("%w", err)
+	}
+	if !m.Fixed {
+		addr, err := machine.Address()
+		if err != nil {
+			return m, err
+		}
+		m.Address = addr.String()
+	}
+	if p := o.Advertise.Port(); p != 0 {
+		m.APIPort = int(p)
+	}
+	m.Masters = []string{workload.HostPort(m.Address, m.APIPort)}
+	m.Follow(workload.FirstEpoch())
+	return m, nil
+}
+
+// notOurs warns of an address to be advertised that this machine does not
+// have. It is no error: a router may pass it on.
+func notOurs(advertise netip.AddrPort) []string {
+	if !advertise.IsValid() || isOurs(advertise.Addr()) {
+		return nil
+	}
+	return []string{fmt.Sprintf("no interface of this machine has the address %s: other nodes reach it there only if a router passes it on (see: ip address)", advertise.Addr())}
+}
+
+// isOurs reports whether an interface of this machine has the address.
+func isOurs(a netip.Addr) bool {
+	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 0)))
+	if err == nil {
+		err = conn.Close()
+	}
+	return !errors.Is(err, syscall.EADDRNOTAVAIL)
+}
+
+// found writes the cluster's beginning.
+func found(ctx context.Context, dir *datadir.Dir, o InitOptions, m datadir.Membership) (InitResult, error) {
+	clock, err := o.Clock(dir)
+	if err != nil {
+		return InitResult{}, err
+	}
+	ca, err := pki.NewCA(m.Cluster, clock)
+	if err != nil {
+		return InitResult{}, err
+	}
+	if err := ca.Save(dir.Path()); err != nil {
+		return InitResult{}, err
+	}
+	m.Fingerprint, m.ClusterID = ca.Fingerprint(), "c-"+ca.Fingerprint()[:12]
+	if m.ID, err = ownCertificate(dir, ca, m, o.CertificateLifetime); err != nil {
+		return InitResult{}, err
+	}
+	if err := store.CreateKeyFile(dir.Join(datadir.StoreKeyFile)); err != nil {
+		return InitResult{}, err
+	}
+	keyring := gossip.Keyring{Primary: gossip.NewKey()}
+	if err := dir.Write(datadir.GossipFile, keyring.Encode()); err != nil {
+		return InitResult{}, err
+	}
+	join, seed, err := o.seed(ctx, dir, m, clock.Now())
+	if err != nil {
+		return InitResult{}, err
+	}
+	seed.Keyring = masterconn.WireKeyring(keyring)
+	recovery, err := backup.NewKey(m.Cluster, m.Fingerprint, clock.Now())
+	if err != nil {
+		return InitResult{}, err
+	}
+	if err := dir.Write(datadir.RecoveryKeyFile, recovery.Encode()); err != nil {
+		return InitResult{}, err
+	}
+	seed.Recovery = workload.RecoveryKey{Recipient: recovery.Recipient(), CreatedAt: recovery.Created}
+	if err := dir.WriteJSON(datadir.SeedFile, seed); err != nil {
+		return InitResult{}, err
+	}
+	if err := errors.Join(clock.Save(), dir.Keep(m)); err != nil {
+		return InitResult{}, err
+	}
+	return InitResult{
+		NodeID: m.ID, Name: m.Name, Cluster: m.Cluster, ClusterID: m.ClusterID, API: m.Masters[0], Fingerprint: m.Fingerprint,
+		JoinToken: join.Reveal(), JoinCommand: "piccolo join " + m.Masters[0] + " --token " + join.Reveal(),
+		AdminToken: dir.Join(datadir.AdminTokenFile), RecoveryKey: dir.Join(datadir.RecoveryKeyFile),
+		Warnings: doubtful(clock, seed.JoinToken),
+	}, nil
+}
+
+// doubtful warns of a clock that is not believed. When it is set right the cluster is
+// as good as any, but for its first join token, which ends by the wrong time.
+func doubtful(clock *pki.Clock, join auth.JoinRecord) []string {
+	doubt := clock.Doubt()
+	if doubt == "" {
+		return nil
+	}
+	return []string{fmt.Sprintf("clock: it says %s, and is not believed: %s. If it is wrong, set it (`timedatectl set-ntp true`, or `date -s`), and replace the join token, which would hold until %s: `piccolo token create`, `piccolo token rm %s`",
+		clock.Now().UTC().Format(time.DateTime+" UTC"), doubt, join.ExpiresAt.UTC().Format(time.DateOnly), join.ID)}
+}
+
+// ownCertificate makes the first master's key and signs its certificate.
+func ownCertificate(dir *datadir.Dir, ca *pki.CA, m datadir.Membership, lifetime time.Duration) (string, error) {
+	identity, err := pki.CreateKey(dir.Path())
+	if err != nil {
+		return "", err
+	}
+	csr, err := identity.CSR()
+	if err != nil {
+		return "", err
+	}
+	addr, err := netip.ParseAddr(m.Address)
+	if err != nil {
+		return "", fmt.Errorf("address %q: %w", m.Address, err)
+	}
+	chain, err := ca.SignNode(csr, pki.NodeProfile{
+		ID: identity.ID(), Role: m.Role, IPs: []netip.Addr{addr}, DNSNames: []string{m.Name}, Lifetime: lifetime,
+	})
+	if err != nil {
+		return "", err
+	}
+	return identity.ID(), identity.SaveCertificate(chain, ca.PEM())
+}
+
+// seed draws the first tokens and collects what the store begins with. The
+// administrator's token goes into its file, the join token to the caller, and
+// only their hashes into the seed.
+func (o InitOptions) seed(ctx context.Context, dir *datadir.Dir, m datadir.Membership, now time.Time) (auth.Token, master.Seed, error) {
+	admin, user, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: m.Fingerprint, Now: now, Description: "made by init"})
+	if err != nil {
+		return auth.Token{}, master.Seed{}, err
+	}
+	join, record, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: m.Fingerprint, Now: now, Description: "made by init"})
+	if err != nil {
+		return auth.Token{}, master.Seed{}, err
+	}
+	n := topology.Node{
+		ID: m.ID, Name: m.Name, IP: m.Address, Role: m.Role, Seat: topology.SeatVoter, CreatedAt: now, Labels: o.labels(), Version: o.Version, Format: topology.Format,
+		Platform: machine.Platform(), GossipPort: m.GossipPort, APIPort: m.APIPort, MachineID: machine.ID(),
+	}
+	for _, signal := range []topology.Signal{topology.SignalRequested, topology.SignalApproved} {
+		if n, err = topology.Apply(n, signal, nil, now); err != nil {
+			return auth.Token{}, master.Seed{}, err
+		}
+	}
+	return join, master.Seed{
+		Cluster: topology.ClusterTopology{ID: m.ClusterID, Name: m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()},
+		Node:    n, AdminUser: user, JoinToken: record,
+	}, dir.Write(datadir.AdminTokenFile, []byte(admin.Reveal()+"\n"))
+}
+
+// labels are never nil.
+func (o InitOptions) labels() map[string]string {
+	out := map[string]string{}
+	maps.Copy(out, o.Labels)
+	return out
+}

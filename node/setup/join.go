@@ -1,0 +1,456 @@
+package setup
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+	"golang.org/x/sync/errgroup"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/agent"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/discovery"
+	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/mdns"
+	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/preflight"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/readiness"
+	"piccolo.io/piccolo/store/cache"
+	"piccolo.io/piccolo/topology"
+)
+
+// JoinOptions of a board that joins a cluster.
+type JoinOptions struct {
+	config.Options
+	// Master is host or host:port of any master; the port is 7443 where it
+	// is left out. Empty: one is looked for on this machine's networks, that of
+	// the token's cluster.
+	Master string
+	// Token may be empty where this machine is a member already.
+	Token     string
+	Role      topology.Role
+	Name      string
+	Advertise netip.AddrPort
+	Labels    map[string]string
+	// Progress is told, in words for a person, what is being done. patient
+	// says that it may take hours, since somebody else has to act: a person
+	// must see that. It may be nil.
+	Progress func(step string, patient bool)
+}
+
+// JoinResult says how a join went.
+type JoinResult struct {
+	NodeID  string        `json:"node_id"`
+	Name    string        `json:"name"`
+	Cluster string        `json:"cluster"`
+	Role    topology.Role `json:"role"`
+	Master  string        `json:"master"`
+	// Already is true when the data directory belongs to that cluster and
+	// nothing was done.
+	Already bool `json:"already"`
+	// Warnings of the readiness gate, each with its mend.
+	Warnings []string `json:"warnings"`
+}
+
+// Join brings this machine into the cluster of a master: readiness gate,
+// enrolment over a connection that is pinned by the token, and then
+// everything that Run needs is written to the data directory. Nothing is
+// started, and a machine that belongs to that cluster already is left as it
+// is, as is any member where no token is given: what it cannot become without
+// leaving first is datadir.ErrMember.
+// Whatever fails, the machine belongs to nothing afterwards. Of a join that
+// the master may have heard of, the key stays, so that doing it again goes on
+// with it instead of being another node of the same name.
+func Join(ctx context.Context, o JoinOptions) (JoinResult, error) {
+	if o.Progress == nil {
+		o.Progress = func(string, bool) {}
+	}
+	res, err := join(ctx, o)
+	if err != nil && o.Master == "" {
+		return JoinResult{}, fmt.Errorf("join cluster: %w", err)
+	}
+	if err != nil {
+		return JoinResult{}, fmt.Errorf("join cluster at %s: %w", o.Master, err)
+	}
+	return res, nil
+}
+
+func join(ctx context.Context, o JoinOptions) (_ JoinResult, err error) {
+	if o.Token == "" {
+		if known, err := datadir.ReadMembership(o.WithDefaults().DataDir); err == nil {
+			return o.again(known)
+		}
+	}
+	token, m, err := o.membership()
+	if err != nil {
+		return JoinResult{}, err
+	}
+	o.Options = o.WithDefaults()
+	if known, err := datadir.ReadMembership(o.DataDir); err == nil && known.Fingerprint == token.Fingerprint {
+		return o.again(known)
+	}
+	if err := datadir.Foreign(o.DataDir); err != nil {
+		return JoinResult{}, err
+	}
+	dir, created, err := datadir.Take(ctx, o.DataDir)
+	if err != nil {
+		return JoinResult{}, err
+	}
+	e := &enrolment{opts: o, dir: dir, m: m, token: token}
+	defer func() {
+		err = errors.Join(err, dir.Close())
+		if err != nil && created && !e.known {
+			err = errors.Join(err, os.RemoveAll(dir.Path()))
+		}
+	}()
+	if err := dir.Vacant(); err != nil {
+		return JoinResult{}, err
+	}
+	return e.run(ctx)
+}
+
+// again is the answer to a machine that belongs to the token's cluster. What
+// was asked for and is not so is refused, never passed over.
+func (o JoinOptions) again(known datadir.Membership) (JoinResult, error) {
+	refuse := func(what string, asked any) (JoinResult, error) {
+		return JoinResult{}, fmt.Errorf("%w: it is %s, a %s of cluster %s at %s, and cannot take the %s %v without leaving first",
+			datadir.ErrMember, known.Name, known.Role, known.Cluster, known.Address, what, asked)
+	}
+	switch {
+	case o.Role != "" && o.Role != known.Role:
+		return refuse("role", o.Role)
+	case o.Name != "" && o.Name != known.Name:
+		return refuse("name", o.Name)
+	case o.Advertise.IsValid() && o.Advertise.Addr().String() != known.Address:
+		return refuse("address", o.Advertise.Addr())
+	}
+	return JoinResult{NodeID: known.ID, Name: known.Name, Cluster: known.Cluster, Role: known.Role, Master: o.Master, Already: true, Warnings: []string{}}, nil
+}
+
+// membership checks what was asked for before anything is touched or dialled.
+func (o *JoinOptions) membership() (auth.Token, datadir.Membership, error) {
+	m := datadir.Membership{Name: o.Name, Role: o.Role, Fixed: o.Advertise.IsValid(), Link: o.Link}
+	if err := o.Validate(); err != nil {
+		return auth.Token{}, m, err
+	}
+	d := o.WithDefaults()
+	m.APIPort, m.GossipPort, m.EtcdPeerPort = d.APIPort, d.GossipPort, d.EtcdPeerPort
+	if m.Role == "" {
+		m.Role = topology.RoleSub
+	}
+	if !m.Role.Valid() {
+		return auth.Token{}, m, topology.Invalidf("role %q is not one: use sub or master", m.Role)
+	}
+	if m.Role == topology.RoleSub {
+		m.APIPort, m.EtcdPeerPort = 0, 0
+	}
+	token, err := auth.ParseJoinToken(o.Token)
+	if err != nil {
+		return token, m, topology.Invalidf("%w", err)
+	}
+	if o.Master != "" {
+		if o.Master, err = config.MasterAddress(o.Master); err != nil {
+			return token, m, topology.Invalidf("%w", err)
+		}
+	}
+	if m.Name == "" {
+		if m.Name, err = machine.HostName(); err != nil {
+			return token, m, err
+		}
+	}
+	if err := topology.ValidateName(m.Name); err != nil {
+		return token, m, topology.Invalidf("node: %w", err)
+	}
+	if err := topology.ValidateLabels(o.Labels); err != nil {
+		return token, m, topology.Invalidf("%w", err)
+	}
+	return token, m, nil
+}
+
+// enrolment is one join in progress.
+type enrolment struct {
+	opts  JoinOptions
+	dir   *datadir.Dir
+	m     datadir.Membership
+	token auth.Token
+	clock *pki.Clock
+	tls   *tls.Config
+	// pinned holds the CA once the master has shown it.
+	pinned *pki.Pinned
+	// known: the master may have a record of this board's key.
+	known bool
+	// seen is where this board's requests come from, as the master sees it.
+	seen netip.AddrPort
+}
+
+func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
+	var err error
+	if e.clock, err = pki.NewClock(pki.ClockOptions{Build: e.opts.BuildTime}); err != nil {
+		return JoinResult{}, err
+	}
+	if e.tls, e.pinned, err = pki.EnrolTLS(e.token.Fingerprint, e.clock); err != nil {
+		return JoinResult{}, err
+	}
+	masterTime, err := e.meet(ctx)
+	if err != nil {
+		return JoinResult{}, err
+	}
+	if err := e.reachable(); err != nil {
+		return JoinResult{}, err
+	}
+	e.opts.Progress("checking this board", false)
+	report, err := e.gate(ctx, masterTime)
+	if err != nil {
+		return JoinResult{}, err
+	}
+	e.opts.Progress("enrolling", false)
+	admission, err := e.enrol(ctx, report)
+	if err != nil {
+		return JoinResult{}, err
+	}
+	res := JoinResult{NodeID: e.m.ID, Name: e.m.Name, Cluster: e.m.Cluster, Role: e.m.Role, Master: e.opts.Master, Warnings: append(preflight.Warnings(report), notOurs(e.opts.Advertise)...)}
+	if admission.Plan.Network != nil {
+		if found, err := preflight.Overlap(admission.Plan.Network.Range); err == nil && found != "" {
+			res.Warnings = append(res.Warnings, found+" ("+readiness.OverlapMend+")")
+		}
+	}
+	if apart := topology.MastersApart(admission.View.Nodes); apart != "" && e.m.Role == topology.RoleMaster {
+		res.Warnings = append(res.Warnings, apart)
+	}
+	if err := e.probeGossip(ctx, admission); err != nil {
+		res.Warnings = append(res.Warnings, fmt.Sprintf("gossip by UDP does not reach the master: %v (open port %d, UDP and TCP, in both directions)", err, e.opts.GossipPort))
+	}
+	return res, nil
+}
+
+// reachable refuses a master behind a router: all boards must reach it. With --advertise
+// somebody has seen to that.
+func (e *enrolment) reachable() error {
+	if e.m.Role != topology.RoleMaster || e.m.Fixed || !e.seen.IsValid() || isOurs(e.seen.Addr().Unmap()) {
+		return nil
+	}
+	return topology.Invalidf("a board behind a router cannot be a master, since the others do not reach it (the master sees it as %s): "+
+		"join it as a sub, or forward its ports and name the router's address with --advertise", e.seen.Addr().Unmap())
+}
+
+// meet finds the master, where none was named, and makes sure that it is one of
+// the token's cluster. Of several that were found the first one does that proves
+// it: whoever is on the network may say that it is one.
+func (e *enrolment) meet(ctx context.Context) (time.Time, error) {
+	masters := []string{e.opts.Master}
+	if e.opts.Master == "" {
+		var err error
+		if masters, err = discovery.Nearby(ctx, e.token.Fingerprint, mdns.Browse, e.opts.Progress); err != nil {
+			return time.Time{}, err
+		}
+	}
+	e.opts.Progress("checking the master's identity", false)
+	greet := e.greet
+	if len(masters) == 1 { // else another one may have the time
+		greet = e.greetBusy
+	}
+	var all error
+	for _, e.opts.Master = range masters {
+		at, err := greet(ctx)
+		if err == nil {
+			return at, nil
+		}
+		if len(masters) > 1 {
+			err = fmt.Errorf("%s: %w", e.opts.Master, err)
+		}
+		all = errors.Join(all, err)
+	}
+	return time.Time{}, all
+}
+
+// greetBusy is greet for a master that may have too much to do for an answer. What accepts connections at
+// another port than a master's, and says nothing, is most likely something else.
+func (e *enrolment) greetBusy(ctx context.Context) (time.Time, error) {
+	told := false
+	_, port, err := net.SplitHostPort(e.opts.Master)
+	if err != nil || port != strconv.Itoa(config.DefaultAPIPort) {
+		return e.greet(ctx)
+	}
+	return backoff.Retry(ctx, func() (time.Time, error) {
+		at, err := e.greet(ctx)
+		if err != nil && !errors.Is(err, pki.ErrSilent) {
+			return at, backoff.Permanent(err)
+		}
+		if err != nil && !told {
+			told = true
+			e.opts.Progress(busyText(e.opts.Master), true)
+		}
+		return at, err
+	}, backoff.WithMaxElapsedTime(registerPatience))
+}
+
+// busyText says for what a join waits.
+func busyText(master string) string {
+	return "waiting for the master at " + master + ", which is too busy to answer; Ctrl-C ends this"
+}
+
+// greet connects to the master, which pins it, and asks for its time.
+func (e *enrolment) greet(ctx context.Context) (time.Time, error) {
+	transport := &http.Transport{
+		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			config := e.tls.Clone()
+			config.NextProtos = []string{"http/1.1"}
+			return pki.Dial(ctx, address, config)
+		},
+		DisableKeepAlives: true,
+	}
+	defer transport.CloseIdleConnections()
+	ctx, cancel := context.WithTimeout(ctx, 2*pki.DialTimeout) // pki.Dial has its own, and says where it ended
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+e.opts.Master+"/healthz", nil)
+	if err != nil {
+		return time.Time{}, err
+	}
+	resp, err := (&http.Client{Transport: transport}).Do(req)
+	if err != nil {
+		return time.Time{}, greetError(err)
+	}
+	e.seen, _ = netip.ParseAddrPort(resp.Header.Get(workload.ClientAddressHeader)) // older masters do not say it
+	at, err := http.ParseTime(resp.Header.Get("Date"))
+	if err = errors.Join(err, resp.Body.Close()); err != nil {
+		return time.Time{}, fmt.Errorf("%w: %w", pki.ErrNotPiccolo, err)
+	}
+	return at, nil
+}
+
+// greetError drops what net/http adds: the caller has named the master.
+func greetError(err error) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return unanswered{accepts: errors.Is(err, pki.ErrSilent)}
+	}
+	if inner := errors.Unwrap(err); inner != nil {
+		return inner
+	}
+	return err
+}
+
+// unanswered: a master has said nothing in time. accepts: its machine has taken the connection.
+type unanswered struct{ accepts bool }
+
+func (unanswered) Error() string { return fmt.Sprintf("nothing answered within %s", pki.DialTimeout) }
+
+func (u unanswered) Is(target error) bool {
+	return target == context.DeadlineExceeded || u.accepts && target == pki.ErrSilent
+}
+
+// gate runs the join gate with the master's address and time.
+func (e *enrolment) gate(ctx context.Context, masterTime time.Time) (readiness.Report, error) {
+	measured := time.Now()
+	return preflight.Join(ctx, e.opts.Options, e.m, readiness.Options{
+		Master:     e.opts.Master,
+		MasterTime: func(context.Context) (time.Time, error) { return masterTime.Add(time.Since(measured)), nil },
+	})
+}
+
+func (e *enrolment) registration(ctx context.Context, report readiness.Report) workload.Registration {
+	host, _ := os.Hostname()
+	r := workload.Registration{
+		NodeID: e.m.ID, Name: e.m.Name, Hostname: host, IP: e.m.Address, Role: e.m.Role, Token: e.token.Reveal(),
+		Resources: agent.Resources(ctx, e.dir.Path()), Platform: machine.Platform(), Labels: e.opts.Labels, Version: e.opts.Version, Format: topology.Format, MachineID: machine.ID(),
+		GossipPort: e.m.GossipPort, APIPort: e.m.APIPort, Time: e.clock.Now(),
+	}
+	for _, res := range report.Results {
+		if res.Severity.Bad() {
+			r.Readiness = append(r.Readiness, workload.Finding{Check: res.Check, Severity: workload.Severity(res.Severity), Found: res.Found, Mend: res.Mend})
+		}
+	}
+	return r
+}
+
+// keep writes what the master gave, node.json last.
+func (e *enrolment) keep(ctx context.Context, identity *pki.Identity, a workload.Admission) error {
+	keyring, err := masterconn.GossipKeyring(a.Keyring)
+	if err != nil {
+		return err
+	}
+	kept, err := cache.New(cache.Options{Dir: e.dir.Join(datadir.CacheDir)})
+	if err != nil {
+		return err
+	}
+	// Each is on the disk when its function returns. Together they share the waiting, which on a card is most of a join.
+	var files errgroup.Group
+	files.Go(func() error { return identity.SaveCertificate(a.Certificate, e.pinned.CAPEM()) })
+	files.Go(func() error { return e.dir.Write(datadir.GossipFile, keyring.Encode()) })
+	files.Go(func() error {
+		_, err := cache.Save(kept, "plan", a.Plan)
+		return err
+	})
+	files.Go(func() error {
+		_, err := cache.Save(kept, "view", a.View)
+		return err
+	})
+	if err := files.Wait(); err != nil {
+		return err
+	}
+	e.m.Name, e.m.Cluster, e.m.ClusterID, e.m.Fingerprint = a.Name, a.View.ClusterName, a.View.ClusterID, e.token.Fingerprint
+	e.m.Masters = []string{e.opts.Master}
+	if own, err := netmon.Places(); err == nil { // else the daemon writes it down at its first start
+		if i := slices.IndexFunc(own, func(p netmon.Place) bool { return p.Addr.String() == e.m.Address }); i >= 0 {
+			e.m.Interface = own[i].Interface
+		}
+	}
+	e.m.Follow(a.View.Epoch)
+	if e.m.Role == topology.RoleMaster {
+		if e.m.Peers, err = e.becomeMaster(ctx, identity, a); err != nil {
+			return err
+		}
+	}
+	return e.dir.Keep(e.m)
+}
+
+// becomeMaster takes a seat among the masters for a board that joins as one.
+func (e *enrolment) becomeMaster(ctx context.Context, identity *pki.Identity, a workload.Admission) ([]string, error) {
+	source, err := pki.NewSource(identity, e.clock)
+	if err != nil {
+		return nil, err
+	}
+	masters := a.View.Masters()
+	if len(masters) == 0 {
+		masters = []string{e.opts.Master}
+	}
+	return masterconn.TakeSeat(ctx, e.dir, source, e.clock, masters, workload.HostPort(e.m.Address, e.m.EtcdPeerPort), false)
+}
+
+// probeGossip asks one of the other masters for an answer by UDP. A lost one gives
+// none whatever the network lets pass.
+func (e *enrolment) probeGossip(ctx context.Context, a workload.Admission) error {
+	keyring, err := masterconn.GossipKeyring(a.Keyring)
+	if err != nil {
+		return err
+	}
+	own, err := netip.ParseAddr(e.m.Address)
+	if err != nil {
+		return err
+	}
+	for _, n := range a.View.Nodes {
+		addr, err := netip.ParseAddr(n.IP)
+		if n.Role != topology.RoleMaster || n.Lost() || n.ID == e.m.ID || err != nil {
+			continue
+		}
+		port := uint16(e.m.GossipPort)
+		return gossip.Probe(ctx, gossip.Options{
+			ID: e.m.ID, Bind: machine.AnyAddress(port), Advertise: netip.AddrPortFrom(own, port), Keyring: keyring, Network: e.opts.Network,
+		}, netip.AddrPortFrom(addr, uint16(n.GossipPort)), n.ID)
+	}
+	return nil
+}

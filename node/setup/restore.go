@@ -1,0 +1,238 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// reviveTimeout bounds the first start of the restored store.
+const reviveTimeout = time.Minute
+
+// RestoreOptions of a board on which a cluster is to come back from a backup.
+type RestoreOptions struct {
+	InitOptions
+	// Backup is read once, from its beginning to its end.
+	Backup io.Reader
+	// Key opens it.
+	Key backup.Key
+	// Progress is told, in words for a person, what is being done. It may be nil.
+	Progress func(step string)
+}
+
+// RestoreResult is what a person needs after Restore.
+type RestoreResult struct {
+	NodeID    string `json:"node_id"`
+	Name      string `json:"name"`
+	Cluster   string `json:"cluster"`
+	ClusterID string `json:"cluster_id"`
+	// API is the new master's address, host:port.
+	API         string `json:"api"`
+	Fingerprint string `json:"fingerprint"`
+	// BackupTime is when the backup was made: what happened later is lost.
+	BackupTime time.Time `json:"backup_time"`
+	Records    int       `json:"records"`
+	Epoch      uint64    `json:"epoch"`
+	// Subs that the cluster knows come back by themselves, at these addresses.
+	Subs []Known `json:"subs"`
+	// Masters that were lost are known still: a board that comes back rejoins.
+	Masters []Known `json:"masters"`
+	// Replaced is the old master whose name this one has taken; it is no node of
+	// the cluster any more.
+	Replaced *Known `json:"replaced,omitempty"`
+	// Warnings of the readiness gate, each with its mend.
+	Warnings []string `json:"warnings"`
+}
+
+// Known is a node that a restored cluster knows.
+type Known struct {
+	ID   string `json:"id"`
+	Name string `json:"name"`
+	IP   string `json:"ip"`
+}
+
+// Restore makes this machine, which belongs to nothing, the only master of a
+// cluster that comes back from a backup: the same cluster, with the same CA.
+// Nothing is started, and what did not reach its end leaves a machine that
+// belongs to nothing. Errors: ErrMember, ErrLocked, and those of backup.Open.
+func Restore(ctx context.Context, o RestoreOptions) (RestoreResult, error) {
+	if o.Progress == nil {
+		o.Progress = func(string) {}
+	}
+	res, err := restore(ctx, o)
+	if err != nil {
+		return RestoreResult{}, fmt.Errorf("restore cluster: %w", err)
+	}
+	return res, nil
+}
+
+func restore(ctx context.Context, o RestoreOptions) (res RestoreResult, err error) {
+	o.Cluster = o.Key.Cluster
+	o.Progress("checking this board")
+	// A recovery key that lies here is nobody's to remove.
+	warned, err := o.createFirst(ctx, []string{datadir.RecoveryKeyFile}, func(checked InitOptions, dir *datadir.Dir, m datadir.Membership) error {
+		o.InitOptions = checked
+		res, err = (&restoration{opts: o, dir: dir, m: m}).run(ctx)
+		return err
+	})
+	res.Warnings = warned
+	return res, err
+}
+
+// restoration is one restore in progress.
+type restoration struct {
+	opts  RestoreOptions
+	dir   *datadir.Dir
+	m     datadir.Membership
+	clock *pki.Clock
+	ca    *pki.CA
+	info  backup.Info
+}
+
+func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
+	var err error
+	if r.clock, err = r.opts.Clock(r.dir); err != nil {
+		return RestoreResult{}, err
+	}
+	r.opts.Progress("opening the backup")
+	if r.info, err = backup.Open(r.opts.Backup, r.opts.Key, r.unpack(ctx)); err != nil {
+		return RestoreResult{}, err
+	}
+	r.clock.Raise(r.info.Time)
+	if r.ca, err = pki.LoadCA(r.dir.Path(), r.clock); err != nil {
+		return RestoreResult{}, err
+	}
+	if r.ca.Fingerprint() != r.info.Fingerprint {
+		return RestoreResult{}, fmt.Errorf("%w: its certificate authority is not that of its cluster", backup.ErrDamaged)
+	}
+	r.m.Cluster, r.m.ClusterID, r.m.Fingerprint = r.info.Cluster, r.info.ClusterID, r.info.Fingerprint
+	if r.m.ID, err = ownCertificate(r.dir, r.ca, r.m, r.opts.CertificateLifetime); err != nil {
+		return RestoreResult{}, err
+	}
+	r.opts.Progress("restoring the store")
+	restored, revived, err := r.store(ctx)
+	if err != nil {
+		return RestoreResult{}, err
+	}
+	r.m.BeginEpoch(workload.Epoch{Number: r.info.Epoch + config.EpochMargin, Gaps: revived.Epoch.Gaps}, restored.From, restored.Revision, "restored from a backup of "+r.info.Time.UTC().Format(time.DateTime)+" UTC", r.clock.Now())
+	if err := errors.Join(r.clock.Save(), r.dir.Keep(r.m)); err != nil {
+		return RestoreResult{}, err
+	}
+	return r.result(restored, revived), nil
+}
+
+// unpack writes the parts of the backup to the data directory. Until node.json
+// is written they count for nothing.
+func (r *restoration) unpack(ctx context.Context) func(backup.Manifest, string, io.Reader) error {
+	return func(m backup.Manifest, name string, part io.Reader) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if name == backup.SnapshotName {
+			return writeSnapshot(ctx, r.dir.Join(datadir.RestoreFile), part)
+		}
+		file, known := map[string]string{backup.CACertName: pki.CACrtFile, backup.CAKeyName: pki.CAKeyFile, backup.StoreKeyName: datadir.StoreKeyFile, backup.GossipName: datadir.GossipFile}[name]
+		if !known {
+			return fmt.Errorf("the backup has a part %q that this version does not know", name)
+		}
+		b, err := io.ReadAll(part)
+		if err != nil {
+			return err
+		}
+		return r.dir.Write(file, b)
+	}
+}
+
+// writeSnapshot puts the store's snapshot on the disk.
+func writeSnapshot(ctx context.Context, path string, part io.Reader) (err error) {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	if _, err := io.Copy(f, &endingReader{ctx, part}); err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	return f.Sync()
+}
+
+// endingReader fails when its context has ended.
+type endingReader struct {
+	ctx context.Context
+	r   io.Reader
+}
+
+func (e *endingReader) Read(b []byte) (int, error) {
+	if err := e.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return e.r.Read(b)
+}
+
+// store makes a new store out of the snapshot, starts it once, and writes this
+// master into it.
+func (r *restoration) store(ctx context.Context) (store.Restored, master.Revived, error) {
+	sealer, err := store.LoadKeyFile(r.dir.Join(datadir.StoreKeyFile))
+	if err != nil {
+		return store.Restored{}, master.Revived{}, err
+	}
+	o := config.StoreOptions(r.dir, r.m, sealer, r.opts.Logger)
+	restored, err := store.Restore(ctx, store.RestoreFrom{Snapshot: r.dir.Join(datadir.RestoreFile), MinRevision: config.RevisionAbove(r.info.Epoch + config.EpochMargin)}, o)
+	if err != nil {
+		return restored, master.Revived{}, err
+	}
+	member, err := store.New(o)
+	if err != nil {
+		return restored, master.Revived{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, reviveTimeout)
+	defer cancel()
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	ended := make(chan error, 1)
+	go func() { ended <- member.Run(running) }()
+	select {
+	case <-member.Ready():
+	case err := <-ended:
+		return restored, master.Revived{}, errors.Join(err, ctx.Err())
+	}
+	now := r.clock.Now()
+	revived, err := master.Revive(ctx, member, master.Revival{ClusterID: r.m.ClusterID, Now: now, Node: topology.Node{
+		ID: r.m.ID, Name: r.m.Name, IP: r.m.Address, Role: r.m.Role, CreatedAt: now, Labels: r.opts.labels(), Version: r.opts.Version, Format: topology.Format,
+		Platform: machine.Platform(), GossipPort: r.m.GossipPort, APIPort: r.m.APIPort, MachineID: machine.ID(),
+	}})
+	stop()
+	return restored, revived, errors.Join(err, <-ended)
+}
+
+func (r *restoration) result(restored store.Restored, revived master.Revived) RestoreResult {
+	res := RestoreResult{
+		NodeID: r.m.ID, Name: r.m.Name, Cluster: r.m.Cluster, ClusterID: r.m.ClusterID, API: r.m.Masters[0], Fingerprint: r.m.Fingerprint,
+		BackupTime: r.info.Time, Records: restored.Records, Epoch: r.m.Epoch.Number, Subs: knownNodes(revived.Subs), Masters: knownNodes(revived.Masters),
+	}
+	if n := revived.Replaced; n.ID != "" {
+		res.Replaced = &Known{n.ID, n.Name, n.IP}
+	}
+	return res
+}
+
+func knownNodes(nodes []topology.Node) []Known {
+	out := []Known{}
+	for _, n := range nodes {
+		out = append(out, Known{n.ID, n.Name, n.IP})
+	}
+	return out
+}

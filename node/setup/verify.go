@@ -1,0 +1,99 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/store"
+)
+
+// Verified is what is known of a backup that was read as a whole.
+type Verified struct {
+	backup.Info
+	// Opened: the key was there, and everything inside is as it should be.
+	// Otherwise only the checksum around it is known to match.
+	Opened bool
+	// Records of the store that are inside; 0 where it was not opened.
+	Records int
+}
+
+// VerifyBackup reads a backup from its beginning to its end. With a key it opens
+// everything in it, the store's records too, for which the snapshot lies in the
+// directory for large temporary files meanwhile; without one (nil) it checks
+// what can be checked from outside. Errors are those of backup.Open.
+func VerifyBackup(ctx context.Context, r io.Reader, key *backup.Key) (v Verified, err error) {
+	r = &endingReader{ctx, r}
+	if key == nil {
+		v.Info, err = backup.Check(r)
+		return v, err
+	}
+	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-verify-") // 0700; /tmp may be memory
+	if err != nil {
+		return v, fmt.Errorf("verify backup: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	var parts backup.Parts
+	v.Info, err = backup.Open(r, *key, func(_ backup.Manifest, name string, part io.Reader) (err error) {
+		switch name {
+		case backup.SnapshotName:
+			return writeSnapshot(ctx, filepath.Join(dir, name), part)
+		case backup.CACertName:
+			parts.CACert, err = io.ReadAll(part)
+		case backup.CAKeyName:
+			parts.CAKey, err = io.ReadAll(part)
+		case backup.StoreKeyName:
+			parts.StoreKey, err = io.ReadAll(part)
+		}
+		return err
+	})
+	if err != nil {
+		return v, err
+	}
+	for name, b := range map[string][]byte{pki.CACrtFile: parts.CACert, pki.CAKeyFile: parts.CAKey, datadir.StoreKeyFile: parts.StoreKey} {
+		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
+			return v, fmt.Errorf("verify backup: %w", err)
+		}
+	}
+	if err := v.inside(ctx, dir); err != nil {
+		return v, fmt.Errorf("verify backup: %w", err)
+	}
+	return v, nil
+}
+
+// inside checks what was unpacked.
+func (v *Verified) inside(ctx context.Context, dir string) error {
+	clock, err := pki.NewClock(pki.ClockOptions{})
+	if err != nil {
+		return err
+	}
+	ca, err := pki.LoadCA(dir, clock)
+	if err != nil {
+		return err
+	}
+	if ca.Fingerprint() != v.Fingerprint {
+		return fmt.Errorf("%w: its certificate authority is not that of its cluster", backup.ErrDamaged)
+	}
+	sealer, err := store.LoadKeyFile(filepath.Join(dir, datadir.StoreKeyFile))
+	if err != nil {
+		return err
+	}
+	info, err := store.VerifySnapshot(ctx, filepath.Join(dir, backup.SnapshotName), sealer)
+	switch {
+	case err != nil:
+		return err
+	case info.Foreign > 0:
+		return fmt.Errorf("%w: the store's key that is in it does not open %d of its %d records", backup.ErrDamaged, info.Foreign, info.Records)
+	case info.Revision != v.Revision:
+		return fmt.Errorf("%w: its store is at revision %d, not %d", backup.ErrDamaged, info.Revision, v.Revision)
+	}
+	v.Opened, v.Records = true, info.Records
+	return nil
+}

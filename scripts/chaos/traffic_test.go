@@ -1,0 +1,32 @@
+package main
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"testing"
+	"time"
+)
+
+// TestOutages: what fails in a row is one outage, also if a later request was answered first, and none lasts while nobody
+// asks.
+func TestOutages(t *testing.T) {
+	t.Parallel()
+	silent := errors.New("no answer")
+	start := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	var q requests
+	for _, r := range []struct {
+		after time.Duration
+		err   error
+	}{
+		{0, nil}, {300 * time.Millisecond, nil}, {100 * time.Millisecond, silent}, {200 * time.Millisecond, silent},
+		{400 * time.Millisecond, silent}, {time.Minute, nil}, {time.Minute + 100*time.Millisecond, silent}, {time.Minute + 200*time.Millisecond, nil},
+	} {
+		q.add(request{start.Add(r.after), r.err})
+	}
+	r := newReport(io.Discard, "")
+	q.judge("the port", r)
+	if want := []string{"requests at the port: 8, 4 failed, 0.2 s out of reach at most"}; !slices.Equal(r.notes, want) || len(r.log) != 3 {
+		t.Errorf("%q, want %q; %q", r.notes, want, r.log)
+	}
+}

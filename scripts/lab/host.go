@@ -1,0 +1,206 @@
+package lab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// FirstAddress is what a lab gives to its first board.
+	FirstAddress = "10.77.0.11"
+	// pollPause lies between two looks of Poll.
+	pollPause = 20 * time.Millisecond
+)
+
+// ErrOff: a board has no power.
+var ErrOff = errors.New("the board is off")
+
+// Host is one board of a lab, seen from this machine: its files through /proc/PID/root, and its processes by their
+// pids here. Its API is asked over its own socket, so that no fault of the network comes between.
+type Host struct {
+	Name, Address string
+	dir           string // its state in the lab
+	callTime      time.Duration
+
+	mu  sync.Mutex
+	pid int          // of the init that api leads to
+	api *client.HTTP // nil before the first call
+}
+
+// Hosts are the n boards of a lab. A call of their APIs may take callTime, 0 being the client's own limit.
+func (s Script) Hosts(n int, callTime time.Duration) []*Host {
+	out := make([]*Host, n)
+	for i := range out {
+		name := fmt.Sprintf("board%d", i+1)
+		out[i] = &Host{Name: name, Address: fmt.Sprintf("10.77.0.%d", 11+i), dir: filepath.Join(s.Dir(), "boards", name), callTime: callTime}
+	}
+	return out
+}
+
+// Init is the pid of the board's init, here; ErrOff while it has none.
+func (h *Host) Init() (int, error) {
+	text, err := os.ReadFile(filepath.Join(h.dir, "init.pid"))
+	if err != nil {
+		return 0, ErrOff
+	}
+	return strconv.Atoi(strings.TrimSpace(string(text)))
+}
+
+// Client talks to the board's daemon. A board that was started again has another socket.
+func (h *Host) Client() (*client.HTTP, error) {
+	pid, err := h.Init()
+	if err != nil {
+		return nil, err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.api != nil && h.pid == pid {
+		return h.api, nil
+	}
+	if h.api != nil {
+		h.api.Close()
+	}
+	h.pid = pid
+	h.api, err = client.NewHTTP(client.HTTPOptions{Socket: fmt.Sprintf("/proc/%d/root/run/piccolo/piccolo.sock", pid), Timeout: h.callTime})
+	return h.api, err
+}
+
+// Close ends the connection of Client.
+func (h *Host) Close() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.api != nil {
+		h.api.Close()
+	}
+}
+
+// Daemon is the pid of the board's piccolo daemon, 0 if there is none.
+func (h *Host) Daemon() (int, error) {
+	init, err := h.Init()
+	if err != nil {
+		return 0, err
+	}
+	return Daemon(init)
+}
+
+// Signal reaches the daemon if there is one.
+func (h *Host) Signal(s syscall.Signal) error {
+	pid, err := h.Daemon()
+	if err != nil || pid == 0 {
+		return err
+	}
+	return syscall.Kill(pid, s)
+}
+
+// DaemonEnded waits until no daemon runs.
+func (h *Host) DaemonEnded(ctx context.Context) error {
+	return Poll(ctx, time.Minute, "the daemon of "+h.Name+" has ended", func() error {
+		pid, err := h.Daemon()
+		if err == nil && pid != 0 {
+			err = fmt.Errorf("process %d runs", pid)
+		}
+		return err
+	})
+}
+
+// Console is what the board's processes have written since the lab began, without the lines that hold a token.
+func (h *Host) Console() (string, error) {
+	text, err := os.ReadFile(filepath.Join(h.dir, "console.log"))
+	lines := strings.Split(string(text), "\n")
+	for i, l := range lines {
+		if strings.Contains(l, "pic1.") || strings.Contains(l, "pica.") {
+			lines[i] = "(a line with a token)"
+		}
+	}
+	return strings.Join(lines, "\n"), err
+}
+
+// LastWords is how Console ends.
+func (h *Host) LastWords(lines int) string {
+	text, err := h.Console()
+	if err != nil {
+		return err.Error()
+	}
+	all := strings.Split(strings.TrimSpace(text), "\n")
+	return strings.Join(all[max(0, len(all)-lines):], "\n")
+}
+
+// JoinTokens let boards join the host's cluster, by the role that they get.
+func (h *Host) JoinTokens(ctx context.Context) (map[topology.Role]string, error) {
+	conn, err := h.Client()
+	if err != nil {
+		return nil, err
+	}
+	tokens := map[topology.Role]string{}
+	for _, role := range []topology.Role{topology.RoleMaster, topology.RoleSub} {
+		created, err := conn.CreateToken(ctx, api.TokenRequest{Role: role, Description: "boards"})
+		if err != nil {
+			return nil, err
+		}
+		tokens[role] = created.Token
+	}
+	return tokens, nil
+}
+
+// NodeReady waits until the host says that a node of its cluster is Ready.
+func (h *Host) NodeReady(ctx context.Context, limit time.Duration, name string) error {
+	return Poll(ctx, limit, name+" is Ready", func() error {
+		conn, err := h.Client()
+		if err != nil {
+			return err
+		}
+		n, err := conn.Node(ctx, name)
+		if err == nil && n.Value.Status != topology.StatusReady {
+			err = fmt.Errorf("it is %s", n.Value.Status)
+		}
+		return err
+	})
+}
+
+// MastersVote waits until so many masters of the host's cluster have a vote. Of two, the second never gets one.
+func (h *Host) MastersVote(ctx context.Context, limit time.Duration, masters int) error {
+	return Poll(ctx, limit, fmt.Sprintf("%d masters vote", masters), func() error {
+		conn, err := h.Client()
+		if err != nil {
+			return err
+		}
+		nodes, err := conn.Nodes(ctx)
+		voters := 0
+		for _, n := range nodes.Value {
+			if n.Seat == topology.SeatVoter {
+				voters++
+			}
+		}
+		if err == nil && voters != masters {
+			err = fmt.Errorf("%d vote", voters)
+		}
+		return err
+	})
+}
+
+// Poll tries until it succeeds, with a deadline: for what has no event outside the cluster.
+func Poll(ctx context.Context, limit time.Duration, what string, try func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for {
+		err := try()
+		if err == nil {
+			return nil
+		}
+		if Sleep(ctx, pollPause) != nil {
+			return fmt.Errorf("wait until %s: not within %s: %w", what, limit, err)
+		}
+	}
+}
