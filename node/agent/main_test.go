@@ -51,6 +51,8 @@ type fakeMaster struct {
 	view      workload.View
 	// keyringFirst has a session begin with the keys, and is called after them.
 	keyringFirst func()
+	// onClose is called when the agent closes a connection.
+	onClose func()
 
 	dials    []string
 	hellos   []workload.Hello
@@ -215,7 +217,12 @@ func (l *fakeLink) Stream(_ context.Context, _ string, id uint64) (workload.Wire
 }
 
 func (l *fakeLink) Close() error {
-	l.m.edit(func(m *fakeMaster) { m.open-- })
+	l.m.edit(func(m *fakeMaster) {
+		m.open--
+		if m.onClose != nil {
+			m.onClose()
+		}
+	})
 	return nil
 }
 

@@ -165,17 +165,8 @@ func TestAsOf(t *testing.T) {
 		}
 		return ""
 	})
-	b.master.edit(func(m *fakeMaster) { m.hang, m.down, m.beats = hang, errRefusedDial, nil })
-	wake.Up(b.wake.interval)
-	eventually(t, "the next sign of life, so that the answer to the one before has been read", func() (problem string) {
-		b.master.edit(func(m *fakeMaster) {
-			if len(m.beats) == 0 {
-				problem = "none"
-			}
-		})
-		return problem
-	})
-	pass(time.Minute)
+	// Until the connection is closed, the answer to a report may still come, which is a word too.
+	b.master.edit(func(m *fakeMaster) { m.hang, m.down, m.onClose = hang, errRefusedDial, func() { pass(time.Minute) } })
 	b.CheckMaster()
 	b.waitMode(ModeOffline)
 	if got := b.View().AsOf; !got.Equal(later) {
