@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -204,6 +205,25 @@ func TestHang(t *testing.T) {
 			t.Errorf("after the release: %s", worst)
 		}
 	})
+}
+
+// TestBusyBoardMayJoin: checks that are only slow refuse nobody.
+func TestBusyBoardMayJoin(t *testing.T) {
+	for _, tc := range []struct {
+		check string
+		takes time.Duration
+		want  Severity
+	}{{"data_disk", 3 * time.Second, SeverityOK}, {"data_disk", time.Minute, SeverityError}, {"kernel_firewall", time.Minute, SeverityWarning}} {
+		synctest.Test(t, func(t *testing.T) {
+			s, done := table()[slices.IndexFunc(table(), func(s spec) bool { return s.name == tc.check })], make(chan struct{})
+			time.AfterFunc(tc.takes, func() { close(done) })
+			s.run = func(*Checker, context.Context, Gate) finding { <-done; return ok("well") }
+			if got := <-boardChecker(t, "pi-zero-2", nil).start(t.Context(), GateJoin, s); got.Severity != tc.want {
+				t.Errorf("%s, after %s: %+v", tc.check, tc.takes, got)
+			}
+			<-done
+		})
+	}
 }
 
 // TestCancelled: a context that has ended gives results at once, not a hang.

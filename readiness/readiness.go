@@ -181,7 +181,11 @@ func (c *Checker) Run(ctx context.Context, gate Gate) Report {
 func (c *Checker) start(ctx context.Context, gate Gate, s spec) <-chan Result {
 	out := make(chan Result, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(ctx, s.timeout)
+		limit := s.timeout
+		if gate == GateJoin { // no answer refuses the board there, which may only be busy
+			limit = slow
+		}
+		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		began := time.Now()
 		f := c.await(ctx, gate, s)

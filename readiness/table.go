@@ -64,8 +64,10 @@ type spec struct {
 	// hangRaises: no answer is as bad as a bad answer (Podman). Otherwise no
 	// answer leaves the conditions as they are.
 	hangRaises bool
-	timeout    time.Duration
-	run        func(*Checker, context.Context, Gate) finding
+	// computes: the check unpacks and searches large files. No answer means a busy board, not an unfit one.
+	computes bool
+	timeout  time.Duration
+	run      func(*Checker, context.Context, Gate) finding
 }
 
 // limit returns the worst severity at gate, or "" where it isn't run.
@@ -99,6 +101,9 @@ func (s spec) result(gate Gate, f finding) Result {
 
 // hung is the finding of a check that gave no answer.
 func (s spec) hung(after time.Duration, why string) finding {
+	if s.computes {
+		return warn("run 'piccolo check' again when the board is less busy", "no answer after %s", after.Round(time.Millisecond))
+	}
 	mend := "look for a dying disk or a dead network mount with 'dmesg | tail' and run 'piccolo check' again"
 	if s.hangRaises {
 		mend = podmanHangs
@@ -154,9 +159,9 @@ func table() []spec {
 			asks: "Is Podman there, new enough and answering?", remedy: "`apt-get install -y podman`; `systemctl enable --now podman.socket`"},
 		{name: "memory_cgroup", join: e, start: w, timeout: quick, run: (*Checker).checkMemoryCgroup, limits: "the memory controller is on (cgroup v1 or v2)",
 			asks: "Can the kernel limit a container's memory?", remedy: "`" + cgroupOptions + "` on the one line of `cmdline.txt`, then reboot; `piccolo check --fix` does it"},
-		{name: "kernel_overlay", join: e, start: w, timeout: quick, run: (*Checker).checkOverlay, limits: "overlay in `/proc/filesystems`, or loadable",
+		{name: "kernel_overlay", join: e, start: w, computes: true, timeout: quick, run: (*Checker).checkOverlay, limits: "overlay in `/proc/filesystems`, or loadable",
 			asks: "Does the kernel have the overlay file system?", remedy: "`modprobe overlay`"},
-		{name: "kernel_firewall", join: e, start: w, timeout: quick, run: (*Checker).checkFirewall, limits: "nf_tables or ip_tables in the kernel",
+		{name: "kernel_firewall", join: e, start: w, computes: true, timeout: quick, run: (*Checker).checkFirewall, limits: "nf_tables or ip_tables in the kernel",
 			asks: "Does the kernel have a firewall, by which containers are reached?", remedy: "your distribution's kernel"},
 		{name: "podman_network", join: e, start: w, timeout: slow, run: (*Checker).checkPodmanNetwork, limits: "netavark; `nft`, and on Debian 12 `iptables`; aardvark-dns (warning); not CNI",
 			asks: "Can Podman connect containers?", remedy: "`apt-get install -y netavark aardvark-dns iptables nftables`"},
