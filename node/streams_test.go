@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -239,7 +240,9 @@ func execution(t *testing.T, conn *client.HTTP, n *nodetest.Node, container stri
 	// Who goes takes the command along.
 	ctx, cancel := context.WithCancel(bounded(t))
 	go func() {
-		for open := 0; open == 0; open, _ = n.Talk.Open() {
+		look := time.Tick(time.Millisecond)
+		for open := 0; open == 0 && ctx.Err() == nil; open, _ = n.Talk.Open() {
+			<-look
 		}
 		cancel()
 	}()
@@ -258,9 +261,22 @@ func (f writerFunc) Write(b []byte) (int, error) { f(b); return len(b), nil }
 func streamBounds(t *testing.T, conn *client.HTTP, n *nodetest.Node, container string) {
 	ctx, cancel := context.WithCancel(bounded(t))
 	var all sync.WaitGroup
+	defer all.Wait()
+	defer cancel()
 	hang := workload.ExecRequest{Container: container, Command: []string{"hang"}}
 	for range 16 {
-		all.Go(func() { _, _, _ = run(ctx, conn, n.Name, hang, "") })
+		all.Go(func() {
+			for range 100 { // an earlier stream may still hold its place, and a busy master may ask to try again
+				_, _, err := run(ctx, conn, n.Name, hang, "")
+				if ctx.Err() != nil {
+					return
+				}
+				t.Logf("a stream was refused: %v", err)
+				if err == nil || !slices.Contains([]api.Kind{api.KindTooMany, api.KindUnavailable}, api.Classify(err).Kind) {
+					return
+				}
+			}
+		})
 	}
 	nodetest.Eventually(t, nodetest.Patience, "16 streams", func() error {
 		if open, _ := n.Talk.Open(); open != 16 {
