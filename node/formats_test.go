@@ -137,7 +137,7 @@ func keysOf(name string, of ast.Expr) []string {
 // protoFields are those of all messages between nodes.
 func protoFields() []string {
 	var out []string
-	for _, file := range []protoreflect.FileDescriptor{piccolov1.File_node_api_piccolov1_nodeagent_proto, piccolov1.File_node_api_piccolov1_master_proto} {
+	for _, file := range []protoreflect.FileDescriptor{piccolov1.File_node_api_piccolov1_nodeagent_proto, piccolov1.File_node_api_piccolov1_master_proto, piccolov1.File_node_api_piccolov1_topology_proto} {
 		for i := range file.Messages().Len() {
 			fields := file.Messages().Get(i).Fields()
 			for n := range fields.Len() {

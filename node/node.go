@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"os"
 	"runtime/debug"
 	"sync"
@@ -153,7 +152,7 @@ func (d *daemon) server() (*rest.Server, error) {
 	}
 	o := rest.Options{Handler: h, Socket: d.opts.Socket(), Logger: d.opts.Logger}
 	if d.master != nil {
-		o.Listen, o.TLS, o.GRPC = machine.AnyAddress(uint16(d.m.APIPort)).String(), pki.ServerTLS(d.source, d.clock), http.Handler(rpc.New(d.service, d.opts.Logger))
+		o.Listen, o.TLS, o.GRPC = machine.AnyAddress(uint16(d.m.APIPort)).String(), pki.ServerTLS(d.source, d.clock), rpc.New(d.service, h.Principal, d.opts.Logger)
 	}
 	return rest.New(o)
 }

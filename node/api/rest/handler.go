@@ -184,7 +184,7 @@ func (h *Handler) serve(route route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c := call{Request: r, w: w}
 		if !route.open {
-			p, err := h.principal(r)
+			p, err := h.Principal(r)
 			if err != nil {
 				writeError(w, r, err)
 				return
@@ -337,10 +337,10 @@ func (h *Handler) As(p auth.Principal) http.Handler {
 	})
 }
 
-// principal finds out who makes a request: over the local socket by the
+// Principal finds out who makes a request: over the local socket by the
 // kernel's word, else by a bearer token, else by the client certificate. What
 // was shown and is not good is an error, never anonymous.
-func (h *Handler) principal(r *http.Request) (auth.Principal, error) {
+func (h *Handler) Principal(r *http.Request) (auth.Principal, error) {
 	if p, ok := r.Context().Value(asKey{}).(auth.Principal); ok {
 		return p, nil
 	}

@@ -120,7 +120,7 @@ func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Pr
 		case <-first.C:
 			sign()
 		case <-tick.C:
-			p, err := h.principal(c.Request)
+			p, err := h.Principal(c.Request)
 			if err == nil {
 				err = allowed(p)
 			}

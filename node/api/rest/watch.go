@@ -92,7 +92,7 @@ func waiting(sub *feed.Subscription) []feed.Change {
 // stillAllowed looks at the credential again: a token may have been removed,
 // a certificate may have run out.
 func (h *Handler) stillAllowed(c call, kinds []string) error {
-	p, err := h.principal(c.Request)
+	p, err := h.Principal(c.Request)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"path"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,10 +35,13 @@ import (
 // thousand containers with labels is below it.
 const MaxMessage = 4 << 20
 
-// New returns the service as a handler for HTTP/2 requests of the content
-// type application/grpc. Identity is taken from the client certificate of
-// the TLS connection that carries the request.
-func New(s *api.Service, logger *slog.Logger) http.Handler {
+// Identify says who makes a request, by a bearer token or a certificate.
+type Identify func(*http.Request) (auth.Principal, error)
+
+// New returns the services as a handler for HTTP/2 requests of the content
+// type application/grpc. Nodes are known by the client certificate of the TLS
+// connection, callers of TopologyService by identify.
+func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
@@ -55,19 +59,42 @@ func New(s *api.Service, logger *slog.Logger) http.Handler {
 	)
 	piccolov1.RegisterNodeAgentServiceServer(g, &server{service: s})
 	piccolov1.RegisterMasterServiceServer(g, &masters{service: s})
+	piccolov1.RegisterTopologyServiceServer(g, &topologyServer{service: s})
 	// gRPC keeps a call's messages in memory before anybody has looked who calls.
 	strangers := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
-		method, _ := grpc.MethodFromServerStream(stream)
-		return toStatus(fmt.Errorf("%s: %w: a client certificate is needed", path.Base(method), auth.ErrUnauthenticated))
+		return toStatus(stream.Context().Value(refusalKey{}).(error))
 	}))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != piccolov1.NodeAgentService_RegisterNode_FullMethodName && peerOf(r.TLS).Kind == auth.KindAnonymous {
+		p, err := authenticate(r, identify)
+		if err != nil {
 			r.Body = http.NoBody
-			strangers.ServeHTTP(w, r)
+			err = fmt.Errorf("%s: %w", path.Base(r.URL.Path), err)
+			strangers.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), refusalKey{}, err)))
 			return
 		}
-		g.ServeHTTP(w, r)
+		g.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), principalKey{}, p)))
 	})
+}
+
+// principalKey finds who makes a call, refusalKey why it is refused.
+type (
+	principalKey struct{}
+	refusalKey   struct{}
+)
+
+// authenticate says who makes a call. Only a board that joins may be anonymous.
+func authenticate(r *http.Request, identify Identify) (p auth.Principal, err error) {
+	p, needed := peerOf(r.TLS), "a client certificate"
+	if strings.HasPrefix(r.URL.Path, "/"+piccolov1.TopologyService_ServiceDesc.ServiceName+"/") {
+		if p, err = identify(r); err != nil {
+			return p, err
+		}
+		needed = `the metadata "authorization: Bearer TOKEN"`
+	}
+	if p.Kind == auth.KindAnonymous && r.URL.Path != piccolov1.NodeAgentService_RegisterNode_FullMethodName {
+		return p, fmt.Errorf("%w: %s is needed", auth.ErrUnauthenticated, needed)
+	}
+	return p, nil
 }
 
 // recovered keeps a fault in one call from ending the master.
@@ -101,9 +128,10 @@ func connection(ctx context.Context) *tls.ConnectionState {
 	return &info.State
 }
 
-// principal is who holds the key of the client certificate.
-func principal(ctx context.Context) auth.Principal { return peerOf(connection(ctx)) }
+// principal is who makes the call.
+func principal(ctx context.Context) auth.Principal { return ctx.Value(principalKey{}).(auth.Principal) }
 
+// peerOf is who holds the key of the client certificate.
 func peerOf(conn *tls.ConnectionState) auth.Principal {
 	if conn == nil {
 		return auth.Anonymous()

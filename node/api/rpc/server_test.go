@@ -35,12 +35,17 @@ const patience = 30 * time.Second
 // dial connects with the certificate of a node, or as a stranger for nil.
 func dial(t testing.TB, m *rpctest.Master, source *pki.Source) piccolov1.NodeAgentServiceClient {
 	t.Helper()
+	return piccolov1.NewNodeAgentServiceClient(connect(t, m, source))
+}
+
+func connect(t testing.TB, m *rpctest.Master, source *pki.Source) *grpc.ClientConn {
+	t.Helper()
 	conn, err := grpc.NewClient("passthrough:///"+m.Address, grpc.WithTransportCredentials(credentials.NewTLS(m.Cluster.ClientTLS(t, source))))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	return piccolov1.NewNodeAgentServiceClient(conn)
+	return conn
 }
 
 func bounded(t testing.TB) context.Context {

@@ -49,7 +49,7 @@ func New(t testing.TB) *Master {
 		t.Fatal(err)
 	}
 	server, _, stop := m.Cluster.Serve(t, func(o *rest.Options) {
-		o.GRPC = rpc.New(service, slog.New(slog.NewTextHandler(t.Output(), nil)))
+		o.GRPC = rpc.New(service, m.Cluster.Handler(t, nil).Principal, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	})
 	m.Address, m.Stop = server.Addr().String(), stop
 	return m

@@ -1,0 +1,35 @@
+package piccolov1
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"piccolo.io/piccolo/topology"
+)
+
+// FromTopology writes t as a message.
+func FromTopology(t topology.ClusterTopology) *ClusterTopology {
+	c := t.Config
+	return &ClusterTopology{
+		Id: t.ID, Name: t.Name, Type: string(t.Type), MasterNodes: t.MasterNodes, SubNodes: t.SubNodes,
+		ParentCluster: t.ParentCluster, ChildClusters: t.ChildClusters, Revision: t.Revision,
+		Config: &TopologyConfig{
+			HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval),
+			Masters: int32(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory,
+		},
+	}
+}
+
+// ToTopology reads the message.
+func (x *ClusterTopology) ToTopology() topology.ClusterTopology {
+	c := x.GetConfig()
+	return topology.ClusterTopology{
+		ID: x.GetId(), Name: x.GetName(), Type: topology.ClusterType(x.GetType()), MasterNodes: x.GetMasterNodes(), SubNodes: x.GetSubNodes(),
+		ParentCluster: x.GetParentCluster(), ChildClusters: x.GetChildClusters(), Revision: x.GetRevision(),
+		Config: topology.Config{
+			HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()), LogLevel: c.GetLogLevel(), Approval: topology.Approval(c.GetApproval()),
+			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory(),
+		},
+	}
+}

@@ -1,0 +1,68 @@
+package rpc_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"piccolo.io/piccolo/node/api/piccolov1"
+	"piccolo.io/piccolo/node/api/rpc/rpctest"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/topology"
+)
+
+func bearing(t *testing.T, token string) context.Context {
+	return metadata.AppendToOutgoingContext(bounded(t), "authorization", "Bearer "+token)
+}
+
+func TestTopologyTakesEveryType(t *testing.T) {
+	m := rpctest.New(t)
+	c, admin := piccolov1.NewTopologyServiceClient(connect(t, m, nil)), bearing(t, m.Cluster.Token.Reveal())
+	config := &piccolov1.TopologyConfig{
+		HeartbeatInterval: durationpb.New(time.Minute), LogLevel: "warn", Approval: "manual", Masters: 3, ReplaceAfter: durationpb.New(time.Hour), AcmeDirectory: "https://acme.example.org/",
+	}
+	for _, kind := range topology.ClusterTypes() {
+		if _, err := c.UpdateTopology(admin, &piccolov1.UpdateTopologyRequest{Topology: &piccolov1.ClusterTopology{Name: "farm", Type: string(kind), Config: config}}); err != nil {
+			t.Fatalf("%s: %v", kind, err)
+		}
+		got, err := c.GetTopology(admin, &piccolov1.GetTopologyRequest{})
+		if err != nil || got.GetName() != "farm" || got.GetType() != string(kind) || !proto.Equal(got.GetConfig(), config) {
+			t.Errorf("%s: it is %v, %v", kind, got, err)
+		}
+	}
+}
+
+func TestTopologyRefusals(t *testing.T) {
+	m := rpctest.New(t)
+	admin := bearing(t, m.Cluster.Token.Reveal())
+	for _, tc := range []struct {
+		name         string
+		ctx          context.Context
+		node         *pki.Source
+		kind, parent string
+		code         codes.Code
+		says         string
+	}{
+		{"no credential", bounded(t), nil, "basic", "", codes.Unauthenticated, "authorization: Bearer"},
+		{"a wrong token", bearing(t, "pica.wrong"), nil, "basic", "", codes.Unauthenticated, "UpdateTopology"},
+		{"a sub", bounded(t), m.Cluster.Sub, "basic", "", codes.PermissionDenied, ""},
+		{"an unknown type", admin, nil, "star", "", codes.InvalidArgument, `type "star" is not valid`},
+		{"a parent that was not asked", admin, nil, "multi-cluster", "hq", codes.InvalidArgument, "both clusters"},
+	} {
+		wanted := topology.ClusterTopology{Name: "changed", Type: topology.ClusterType(tc.kind), ParentCluster: tc.parent, Config: topology.DefaultConfig()}
+		_, err := piccolov1.NewTopologyServiceClient(connect(t, m, tc.node)).UpdateTopology(tc.ctx, &piccolov1.UpdateTopologyRequest{Topology: piccolov1.FromTopology(wanted)})
+		if status.Code(err) != tc.code || !strings.Contains(err.Error(), tc.says) || m.Cluster.State.Topology().Name == "changed" {
+			t.Errorf("%s: %v, not %s with %q", tc.name, err, tc.code, tc.says)
+		}
+	}
+	if _, err := dial(t, m, nil).Heartbeat(admin, &piccolov1.HeartbeatRequest{}); status.Code(err) != codes.Unauthenticated {
+		t.Errorf("a token in place of a node's certificate: %v", err)
+	}
+}
