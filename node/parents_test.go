@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -117,6 +118,72 @@ func TestParentCluster(t *testing.T) {
 	childIs(t, parent.Master(), "farm", "a child again", live)
 }
 
+// clusterAppIs waits until a parent tells this of an app in its one child.
+func clusterAppIs(t *testing.T, parent *nodetest.Node, name, what string, want func(workload.ClusterAppState) bool) {
+	t.Helper()
+	nodetest.Eventually(t, nodetest.Patience, fmt.Sprintf("%s is %s", name, what), func() error {
+		list, err := parent.API().ClusterApps(bounded(t))
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(list, func(s workload.ClusterAppStatus) bool { return s.Name == name })
+		if i < 0 || len(list[i].Clusters) != 1 || !want(list[i].Clusters[0]) {
+			return fmt.Errorf("there are %+v", list)
+		}
+		return nil
+	})
+}
+
+func runsCurrent(s workload.ClusterAppState) bool { return s.Current && s.State == workload.AppRunning }
+
+func hasReason(reason string) func(workload.ClusterAppState) bool {
+	return func(s workload.ClusterAppState) bool { return strings.Contains(s.Reason, reason) }
+}
+
+// TestRestoredParent: what a child was given or has lost since the parent's backup stays so, until somebody deploys again.
+func TestRestoredParent(t *testing.T) {
+	t.Parallel()
+	parent, child := nodetest.New(t, 1), nodetest.New(t, 1)
+	burnt, there := parent.Master(), child.Master().API()
+	_, err := there.JoinParent(bounded(t), workload.ParentRequest{Master: parent.Init.API, Token: clusterToken(t, burnt), Name: "farm"})
+	ok(t, err)
+	deploy := func(name, value string) {
+		t.Helper()
+		app := everywhere(name)
+		app.Services[0].Spec.Env = map[string]string{"VALUE": value}
+		_, err := parent.Master().API().PutClusterApp(bounded(t), workload.ClusterApp{App: app})
+		ok(t, err)
+		clusterAppIs(t, parent.Master(), name, "in the child", func(s workload.ClusterAppState) bool { return s.Current })
+	}
+	has := func(name, want string) {
+		t.Helper()
+		app, err := there.App(bounded(t), name)
+		ok(t, err)
+		if got := app.Value.Spec.Services[0].Spec.Env["VALUE"]; got != want {
+			t.Errorf("the child has %s with %s, not %s", name, got, want)
+		}
+	}
+	deploy("removed", "1")
+	deploy("updated", "1")
+	var saved bytes.Buffer
+	ok(t, burnt.API().SaveBackup(bounded(t), &saved))
+	ok(t, burnt.API().RemoveClusterApp(bounded(t), "removed"))
+	deploy("updated", "2")
+	deploy("added", "1")
+	childIs(t, burnt, "farm", "without the removed app", func(c workload.ChildCluster) bool { return len(c.Summary.Apps) == 2 && len(c.Summary.ParentApps) == 2 })
+
+	burnt.Kill()
+	fresh, _ := parent.Restore("fresh", &saved, recoveryKeyOf(t, burnt), func(n *nodetest.Node) { n.Options.APIPort = burnt.Options.APIPort })
+	childIs(t, fresh, "farm", "connected", live)
+	deploy("witness", "1") // whatever else was due has been handed down before
+	clusterAppIs(t, fresh, "updated", "newer in the child", hasReason("has a newer revision"))
+	clusterAppIs(t, fresh, "removed", "not given again", hasReason("was restored since"))
+	has("updated", "2")
+	has("added", "1")
+	deploy("updated", "3")
+	has("updated", "3")
+}
+
 // TestClusterApps: a parent's app runs in the clusters that match, and what is done to it there stands until there is a
 // newer revision.
 func TestClusterApps(t *testing.T) {
@@ -136,21 +203,7 @@ func TestClusterApps(t *testing.T) {
 	}
 	is := func(name, what string, want func(workload.ClusterAppState) bool) {
 		t.Helper()
-		nodetest.Eventually(t, nodetest.Patience, fmt.Sprintf("%s is %s", name, what), func() error {
-			list, err := here.ClusterApps(bounded(t))
-			if err != nil {
-				return err
-			}
-			i := slices.IndexFunc(list, func(s workload.ClusterAppStatus) bool { return s.Name == name })
-			if i < 0 || len(list[i].Clusters) != 1 || !want(list[i].Clusters[0]) {
-				return fmt.Errorf("there are %+v", list)
-			}
-			return nil
-		})
-	}
-	runs := func(s workload.ClusterAppState) bool { return s.Current && s.State == workload.AppRunning }
-	says := func(reason string) func(workload.ClusterAppState) bool {
-		return func(s workload.ClusterAppState) bool { return strings.Contains(s.Reason, reason) }
+		clusterAppIs(t, parent.Master(), name, what, want)
 	}
 	value := func(name string) string {
 		app, err := there.App(bounded(t), name)
@@ -161,13 +214,13 @@ func TestClusterApps(t *testing.T) {
 	_, err = there.Deploy(bounded(t), everywhere("own"), false)
 	ok(t, err)
 	put("own", "1")
-	is("own", "the child's own", says("an app of its own"))
+	is("own", "the child's own", hasReason("an app of its own"))
 	_, err = here.Below("farm").Deploy(bounded(t), environment(everywhere("own"), "9"), false)
 	ok(t, err) // that makes it nobody else's
 	put("own", "2")
 	put("shop", "1")
-	is("shop", "running", runs)
-	is("own", "still the child's own", says("an app of its own"))
+	is("shop", "running", runsCurrent)
+	is("own", "still the child's own", hasReason("an app of its own"))
 	if got := value("own"); got != "9" {
 		t.Errorf("the child's own app was replaced: %s", got)
 	}
@@ -179,20 +232,20 @@ func TestClusterApps(t *testing.T) {
 	ok(t, err)
 	is("shop", "stopped", func(s workload.ClusterAppState) bool { return s.State == workload.AppStopped })
 	put("shop", "2")
-	is("shop", "stopped there", says("it is stopped there"))
+	is("shop", "stopped there", hasReason("it is stopped there"))
 	if got := value("shop"); got != "1" {
 		t.Errorf("a stopped app was given revision %s", got)
 	}
 	_, err = there.StartApp(bounded(t), "shop")
 	ok(t, err)
-	is("shop", "running again", runs)
+	is("shop", "running again", runsCurrent)
 
 	ok(t, child.Master().Stop())
 	childIs(t, parent.Master(), "farm", "away", func(c workload.ChildCluster) bool { return !c.Connected })
 	put("shop", "3")
-	is("shop", "waiting for the cluster", says("gets it when it is"))
+	is("shop", "waiting for the cluster", hasReason("gets it when it is"))
 	child.Master().Start()
-	is("shop", "running after the cut", runs)
+	is("shop", "running after the cut", runsCurrent)
 	if got := value("shop"); got != "3" {
 		t.Errorf("after the cut it has revision %s", got)
 	}

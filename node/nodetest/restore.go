@@ -9,10 +9,13 @@ import (
 
 // Restore brings the cluster back from a backup on a fresh machine, at an
 // address of its own, and starts it. It is the cluster's master from then on.
-func (c *Cluster) Restore(name string, from io.Reader, key backup.Key) (*Node, setup.RestoreResult) {
+func (c *Cluster) Restore(name string, from io.Reader, key backup.Key, before ...func(*Node)) (*Node, setup.RestoreResult) {
 	c.t.Helper()
 	n := c.Prepare(name)
 	n.Options.APIPort, n.Options.EtcdPeerPort = FreePort(c.t), FreePort(c.t)
+	for _, change := range before {
+		change(n)
+	}
 	res, err := setup.Restore(c.t.Context(), setup.RestoreOptions{
 		InitOptions: setup.InitOptions{Options: n.Options, Name: n.Name, Advertise: n.advertise}, Backup: from, Key: key,
 	})
