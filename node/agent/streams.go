@@ -145,6 +145,9 @@ func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest)
 		}
 		return out.write(append(b, '\n'))
 	})
+	if errors.Is(err, podman.ErrNoLogs) {
+		err = errors.New("the container's log driver keeps no logs: take `logging.driver` out of its service, and deploy again")
+	}
 	return errors.Join(err, out.close())
 }
 
