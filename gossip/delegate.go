@@ -18,6 +18,7 @@ import (
 // delegate hears memberlist. Most of its methods are called under memberlist's lock: they take a copy and return.
 type delegate struct {
 	m     *Mesh
+	wire  *transport
 	notes *memberlist.TransmitLimitedQueue
 	told  atomic.Pointer[[]byte] // this node's own meta, as memberlist tells it
 }
@@ -70,6 +71,7 @@ func (d *delegate) AckPayload() []byte { return nil }
 
 func (d *delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
 	d.m.view.reached(n.Name)
+	d.m.pauseProbes(d.wire.ctx, n.Name)
 }
 
 func (d *delegate) NotifyMsg(b []byte) {

@@ -24,7 +24,7 @@ const (
 // asked; one that doesn't answer either is told to the observers.
 type failureDetector struct {
 	m     *Mesh
-	beats time.Duration // between two beats
+	beats time.Duration // between two beats, at the full pace
 	born  time.Time
 	wake  chan struct{} // capacity 1: somebody's time may be over
 
@@ -98,6 +98,7 @@ func (w *failureDetector) run(ctx context.Context, r *running) {
 // turn brings the subjects in line with the ring. Who is new may take its whole time to beat. A new watcher gets its
 // first beat now.
 func (w *failureDetector) turn() {
+	w.m.activity.record()
 	g, self := w.m.view.ring(w.m.self())
 	view := g.digest(w.m.raw)
 	w.mu.Lock()
@@ -176,7 +177,7 @@ func (b outgoing) send(r *running) {
 func (w *failureDetector) beat(r *running) outgoing {
 	now := time.Now()
 	w.detectStall(now)
-	w.next = now.Add(w.beats)
+	w.next = now.Add(w.m.beatInterval(w.m.tune))
 	w.turns.Store(int64(w.next.Sub(w.born)))
 	w.arm()
 	deaf := w.isDeaf(r)
@@ -186,9 +187,10 @@ func (w *failureDetector) beat(r *running) outgoing {
 // waiting are the watchers that are to get a beat now. One on a slower link gets them at its
 // own pace, since it is as patient, unless there is something to tell. The caller holds mu.
 func (w *failureDetector) waiting(now time.Time, all bool) (due []Member) {
+	own := w.m.beatInterval(w.m.tune)
 	for _, o := range w.watchers {
-		pace := o.Meta.Profile.tuning().beat
-		if all || pace <= w.beats || now.Sub(w.beaten[o.ID]) > pace-w.beats {
+		pace := w.m.beatInterval(o.Meta.Profile.tuning())
+		if all || pace <= own || now.Sub(w.beaten[o.ID]) > pace-own {
 			due, w.beaten[o.ID] = append(due, o), now
 		}
 	}
@@ -267,8 +269,18 @@ func (w *failureDetector) inspect(ctx context.Context, r *running) (due outgoing
 
 // checkConnectivity asks a few others whether they are there, until ctx ends.
 func (w *failureDetector) checkConnectivity(ctx context.Context, r *running, id string, how asking) {
+	var delay time.Duration
+	if w.m.link(id).metered() { // one lost beat is enough to be asked there, and the first answers mostly come
+		delay = how.span / 2
+	}
 	for _, o := range w.m.view.others(company, id) {
-		r.wg.Go(func() { _ = w.m.ping(ctx, r, o.ID, o.Addr, how) })
+		r.wg.Go(func() {
+			select {
+			case <-time.After(delay):
+				_ = w.m.ping(ctx, r, o.ID, o.Addr, how)
+			case <-ctx.Done():
+			}
+		})
 	}
 }
 
@@ -375,9 +387,9 @@ func (g ring) watchers(i int) []Member {
 	return next[:min(watched, len(next))]
 }
 
-// worse is 1 where a's link is worse than b's, otherwise 0.
+// worse is 1 where a's link is worse than b's, or paid by volume; otherwise 0.
 func worse(a, b Member) int {
-	if a.Meta.Profile.tuning().silence > b.Meta.Profile.tuning().silence {
+	if t := a.Meta.Profile.tuning(); t.metered() || t.silence > b.Meta.Profile.tuning().silence {
 		return 1
 	}
 	return 0

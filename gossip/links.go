@@ -3,6 +3,7 @@ package gossip
 import (
 	"cmp"
 	"context"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -104,8 +105,7 @@ func (m *Mesh) watchLinks(ctx context.Context, r *running) {
 		select {
 		case <-time.After(pause):
 			m.mend(ctx, r, broken)
-			others := m.view.population() - 1
-			doubtful = m.view.distant(stale * time.Duration(others) * m.tune.probe)
+			doubtful = m.unanswering(ctx, r)
 		case <-m.view.accused:
 			doubtful = m.view.accusers()
 		case <-m.links.wake:
@@ -118,6 +118,26 @@ func (m *Mesh) watchLinks(ctx context.Context, r *running) {
 			}
 		}
 	}
+}
+
+// unanswering gives the members that have not answered without help for longer than the probes' turns explain.
+func (m *Mesh) unanswering(ctx context.Context, r *running) []Member {
+	distant := m.view.distant(stale * time.Duration(m.view.population()-1) * m.tune.probe)
+	if m.sparedLinks() == 0 {
+		return distant
+	}
+	// The probes pause. Links that cost nothing are tried here instead.
+	overdue := m.view.distant(stale * m.idleRound())
+	return slices.DeleteFunc(distant, func(o Member) bool {
+		if ctx.Err() != nil || m.link(o.ID).metered() && !slices.Contains(overdue, o) {
+			return true
+		}
+		_, err := r.list.Ping(o.ID, net.UDPAddrFromAddrPort(o.Addr))
+		if err == nil {
+			m.view.reached(o.ID)
+		}
+		return err == nil
+	})
 }
 
 // mend asks over the broken links.

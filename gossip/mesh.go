@@ -40,6 +40,7 @@ type Mesh struct {
 	observer  *observer
 	questions *questions
 	links     links
+	activity  *activity
 	ready     chan struct{}
 	began     atomic.Bool
 	run       atomic.Pointer[running]
@@ -99,7 +100,7 @@ func New(o Options) (*Mesh, error) {
 		return nil, err
 	}
 	m := &Mesh{
-		opts: o, tune: o.Profile.tuning(), view: newView(o.ID), questions: newQuestions(),
+		opts: o, tune: o.Profile.tuning(), view: newView(o.ID), questions: newQuestions(), activity: newActivity(),
 		links:       links{wake: make(chan struct{}, 1)},
 		ready:       make(chan struct{}),
 		metaChanged: make(chan struct{}, 1),
@@ -231,6 +232,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	wg.Go(func() { m.detector.run(ctx, r) })
 	wg.Go(func() { m.observer.run(ctx) })
 	wg.Go(func() { m.watchLinks(ctx, r) })
+	wg.Go(func() { m.pushPull(ctx, r) })
 	m.redial(ctx, r)
 	wg.Wait()
 	m.stop(r)
@@ -247,7 +249,7 @@ func (m *Mesh) start() (*running, error) {
 		return nil, err
 	}
 	r := &running{wire: wire, relays: relays{now: map[uint64]struct{}{}}, notes: &memberlist.TransmitLimitedQueue{RetransmitMult: retransmit, NumNodes: m.view.population}}
-	d := &delegate{m: m, notes: r.notes}
+	d := &delegate{m: m, wire: wire, notes: r.notes}
 	c := m.tune.config()
 	c.Name, c.Transport, c.Keyring = m.opts.ID, wire, ring
 	c.BindPort, c.AdvertisePort = int(wire.advertise.Port()), int(wire.advertise.Port())

@@ -81,6 +81,7 @@ func (m *Mesh) reportSilence(ctx context.Context, r *running, id string, how ask
 
 // reportSilenceLocally tells only this node, where it is of the audience.
 func (m *Mesh) reportSilenceLocally(id string) {
+	m.activity.record()
 	if slices.Contains(m.audience(id), m.opts.ID) {
 		m.observer.recordSilence(id, m.opts.ID)
 	}
@@ -110,6 +111,7 @@ func (o *observer) recordSilence(id, by string) {
 	o.mu.Lock()
 	o.silent[id] = time.Now().Add(5 * o.m.detector.limit(e.Meta.Profile.tuning().silence))
 	o.mu.Unlock()
+	o.m.activity.record()
 	o.m.view.silent(id, by)
 	wake(o.wake)
 }

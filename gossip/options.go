@@ -147,7 +147,7 @@ const (
 	ProfileLAN Profile = "lan"
 	// ProfileWiFi is for links that stall for up to 1.5 s: a loss is known within 3 s.
 	ProfileWiFi Profile = "wifi"
-	// ProfileWAN is for round trips of up to 500 ms between sites: a loss is known within 10 s.
+	// ProfileWAN is for round trips of up to 500 ms between sites, paid by volume: a loss is known within 10 s.
 	ProfileWAN Profile = "wan"
 )
 
@@ -158,17 +158,17 @@ type tuning struct {
 	suspicion   int           // a suspect has suspicion × max(1, log10 n) × probe to refute
 	suspicionTo int           // upper bound of that, as a multiple, while nobody confirms (suspicion > 2 only)
 	gossip      time.Duration // between two rounds of spreading news
-	pushPull    time.Duration // between two full exchanges with a random node
 	stream      time.Duration // limit of one TCP exchange
 	packet      int           // bytes per UDP packet
 	beat        time.Duration // between two beats to the watchers
+	idleBeat    time.Duration // the same while the mesh is idle, on a link that is paid by volume; else 0
 	silence     time.Duration // without a beat or an answer, after which a watcher tells Silent
 	reach       time.Duration // of one Reach
 }
 
 // DESIGN.md beside this file has the measurements behind the numbers.
 func (p Profile) tuning() tuning {
-	t := tuning{suspicion: 3, suspicionTo: 2, gossip: 500 * time.Millisecond, pushPull: 30 * time.Second, packet: 1400}
+	t := tuning{suspicion: 3, suspicionTo: 2, gossip: 500 * time.Millisecond, packet: 1400}
 	switch p {
 	case ProfileWiFi:
 		t.probe, t.timeout, t.stream = 1500*time.Millisecond, 500*time.Millisecond, 3*time.Second
@@ -176,12 +176,16 @@ func (p Profile) tuning() tuning {
 	case ProfileWAN:
 		t.probe, t.timeout, t.stream, t.packet = 2*time.Second, 800*time.Millisecond, 8*time.Second, 1200
 		t.beat, t.silence, t.reach = 1500*time.Millisecond, 6*time.Second, 2*time.Second
+		t.idleBeat = 3750 * time.Millisecond
 	default:
 		t.probe, t.timeout, t.stream = time.Second, 200*time.Millisecond, 2*time.Second
 		t.beat, t.silence, t.reach = 160*time.Millisecond, 510*time.Millisecond, 300*time.Millisecond
 	}
 	return t
 }
+
+// metered reports whether the link is taken to be paid by volume.
+func (t tuning) metered() bool { return t.idleBeat > 0 }
 
 // suspecting is how long a node may be suspect to memberlist before it is held for dead.
 func (t tuning) suspecting() time.Duration {
@@ -221,7 +225,7 @@ func (t tuning) config() *memberlist.Config {
 	c.SuspicionMaxTimeoutMult = t.suspicionTo
 	c.GossipInterval = t.gossip
 	c.GossipToTheDeadTime = deadKept
-	c.PushPullInterval = t.pushPull
+	c.PushPullInterval = 0 // see Mesh.pushPull
 	c.TCPTimeout = t.stream
 	c.UDPBufferSize = t.packet
 	c.AwarenessMaxMultiplier = maxAwareness

@@ -46,7 +46,8 @@ func TestRingProperties(t *testing.T) {
 					t.Fatalf("%s does not know that it watches %s", o.ID, n.ID)
 				}
 			}
-			if got := len(g.subjects(n.ID)); got > watched*3 {
+			metered := func(o Member) bool { return o.Meta.Profile == ProfileWAN } // their few beats are no burden
+			if got := len(slices.DeleteFunc(g.subjects(n.ID), metered)); got > watched*3 {
 				t.Fatalf("%s watches %d nodes", n.ID, got)
 			}
 		}

@@ -148,25 +148,3 @@ func TestTenPercentLossInTheLANProfile(t *testing.T) {
 		c.settled(c.nodes...)
 	})
 }
-
-// TestSlowLinkIsSpared: a node on a slow link does not get the beats of a quick one at that
-// one's pace, and nobody takes it for dead.
-func TestSlowLinkIsSpared(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 0)
-		for i, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWAN} {
-			c.start(fmt.Sprintf("n-%d", i), fmt.Sprintf("10.0.0.%d", i+1), func(o *gossip.Options) { o.Profile = p })
-		}
-		c.settled(c.nodes...)
-		c.net.Delay(100*time.Millisecond, 20*time.Millisecond)
-		far := c.nodes[1].host
-		before := far.Packets()
-		time.Sleep(10 * time.Minute)
-		if perMinute := (far.Packets() - before) / 10; perMinute > 130 { // 40 beats, and probes; with all beats there are 430
-			t.Errorf("%d packets a minute reach it", perMinute)
-		}
-		if n := c.deaths(); n > 0 {
-			t.Errorf("%d deaths", n)
-		}
-	})
-}

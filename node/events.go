@@ -127,6 +127,7 @@ func (d *daemon) SetKeyring(k workload.Keyring) {
 // OnEvent is told when how this node stands with the masters has changed.
 func (d *daemon) OnEvent(kind, _ string) {
 	if kind == "Mode" {
+		d.mesh.CheckMembers()
 		d.planRelay.Look()
 	}
 }

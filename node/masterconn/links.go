@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
@@ -152,7 +153,9 @@ type uplink struct {
 func (a *uplink) Attach(ctx context.Context, h workload.Hello, notice func(workload.Notice), answers <-chan workload.Answer) error {
 	watching, cancel := context.WithCancel(ctx)
 	var watch sync.WaitGroup
-	watch.Go(func() { watchSilence(watching, a.Silence, a.links.opts.OnSilence) })
+	watch.Go(func() {
+		watchSilence(watching, silenceLimitOf(a.links.opts.Member.Link), a.Silence, a.links.opts.OnSilence)
+	})
 	defer watch.Wait()
 	defer cancel()
 	err := a.Agent.Attach(ctx, h, func(n workload.Notice) {
@@ -173,10 +176,19 @@ func (a *uplink) Attach(ctx context.Context, h workload.Hello, notice func(workl
 // master's last word.
 const silenceLimit = api.SignOfLife + 300*time.Millisecond
 
+// silenceLimitOf a node's link. Over wan a round trip alone can take longer than silenceLimit allows, and each new
+// connection costs kilobytes.
+func silenceLimitOf(link string) time.Duration {
+	if gossip.Profile(link) == gossip.ProfileWAN {
+		return api.SignOfLife + 5*time.Second
+	}
+	return silenceLimit
+}
+
 // watchSilence calls doubt when the master has been silent for too long, and
 // again while it stays so, until ctx ends.
-func watchSilence(ctx context.Context, silence func() time.Duration, doubt func()) {
-	timer := time.NewTimer(silenceLimit)
+func watchSilence(ctx context.Context, limit time.Duration, silence func() time.Duration, doubt func()) {
+	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	for {
 		select {
@@ -184,10 +196,10 @@ func watchSilence(ctx context.Context, silence func() time.Duration, doubt func(
 		case <-ctx.Done():
 			return
 		}
-		rest := silenceLimit - silence()
+		rest := limit - silence()
 		if rest <= 0 {
 			doubt()
-			rest = silenceLimit // its answer will be heard
+			rest = limit // its answer will be heard
 		}
 		timer.Reset(rest)
 	}

@@ -11,9 +11,16 @@ import (
 )
 
 // TestWatchSilence: pings that come keep the doubt away, however long; their
-// end raises it after silenceLimit, and again while nobody answers.
+// end raises it after limit, and again while nobody answers.
 func TestWatchSilence(t *testing.T) {
 	t.Parallel()
+	for link, late := range map[string]time.Duration{"": 200 * time.Millisecond, "wan": 3 * time.Second} {
+		testWatchSilence(t, silenceLimitOf(link), late)
+	}
+}
+
+// testWatchSilence has each ping of the master come so late.
+func testWatchSilence(t *testing.T, limit, late time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -24,7 +31,7 @@ func TestWatchSilence(t *testing.T) {
 			last.Store(&now)
 		}
 		ping()
-		go watchSilence(ctx, func() time.Duration { return time.Since(*last.Load()) }, func() { doubts.Add(1) })
+		go watchSilence(ctx, limit, func() time.Duration { return time.Since(*last.Load()) }, func() { doubts.Add(1) })
 		expect := func(want int32, when string) {
 			t.Helper()
 			synctest.Wait()
@@ -33,15 +40,15 @@ func TestWatchSilence(t *testing.T) {
 			}
 		}
 		for range 100 {
-			time.Sleep(api.SignOfLife)
+			time.Sleep(api.SignOfLife + late)
 			ping()
 		}
 		expect(0, "while the master pings")
-		time.Sleep(silenceLimit - time.Millisecond)
+		time.Sleep(limit - time.Millisecond)
 		expect(0, "just before the limit")
 		time.Sleep(2 * time.Millisecond)
 		expect(1, "at the limit")
-		time.Sleep(2 * silenceLimit)
+		time.Sleep(2 * limit)
 		expect(3, "while nobody answers")
 	})
 }

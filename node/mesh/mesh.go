@@ -188,6 +188,9 @@ func (m *Mesh) PingOnce(ctx context.Context, id string, addr netip.AddrPort) err
 	return m.current().PingOnce(ctx, id, addr)
 }
 
+// CheckMembers is gossip.Mesh's.
+func (m *Mesh) CheckMembers() { m.current().CheckMembers() }
+
 // Profile is gossip.Mesh's.
 func (m *Mesh) Profile(id string) gossip.Profile { return m.current().Profile(id) }
 

@@ -31,6 +31,8 @@ const (
 	// watches Silence notices a lost master earlier.
 	keepaliveTime    = 10 * time.Second
 	keepaliveTimeout = 3 * time.Second
+	// window is how many bytes may be on their way. To find that out by itself, gRPC would send a ping after each answer.
+	window = 1 << 20
 )
 
 // Agent is one connection of a node to one master.
@@ -74,6 +76,7 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 		grpc.WithContextDialer(dial),
 		grpc.WithDisableRetry(),
 		grpc.WithIdleTimeout(0),
+		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout, PermitWithoutStream: true}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20)),
 	)
