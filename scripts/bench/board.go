@@ -26,6 +26,8 @@ type board struct {
 	*lab.Host
 	init int // its pid, here
 	api  *client.HTTP
+	// link is its profile, if that is not the cluster's.
+	link string
 	// disks are the figures that the kernel keeps of all the board's disks.
 	disks []string
 }

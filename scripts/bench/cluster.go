@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -136,8 +137,8 @@ func (c *cluster) spawn(ctx context.Context, b *board, args ...string) error {
 		return err
 	}
 	command := []string{"exec", "-d", b.Name, "--"}
-	if c.is.link != "" {
-		command = append(command, "env", "PICCOLO_LINK="+c.is.link)
+	if link := cmp.Or(b.link, c.is.link); link != "" {
+		command = append(command, "env", "PICCOLO_LINK="+link)
 	}
 	_, err := c.lab.Run(ctx, nil, append(append(command, "piccolo"), args...)...)
 	return err

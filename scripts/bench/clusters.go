@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -13,9 +15,6 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// cutTime is how long a child is cut off before it returns: its pauses between two attempts have grown by then.
-const cutTime = time.Minute
-
 // measureClusters makes a cluster of each sub, below that of the master.
 func measureClusters(ctx context.Context, s *session, c *cluster) error {
 	w, err := watch(ctx, c.master().api)
@@ -24,27 +23,30 @@ func measureClusters(ctx context.Context, s *session, c *cluster) error {
 	}
 	defer w.close()
 	for _, b := range c.subs() {
-		if err := c.adopt(ctx, w, b); err != nil {
+		if err := c.separate(ctx, w, b); err != nil {
 			return err
 		}
 	}
-	if err := c.childLinks(ctx); err != nil {
+	alone, err := c.restartedMaster(ctx)
+	if err != nil {
 		return err
 	}
-	f := newFigure(c, fmt.Sprintf("deploy at the parent → it runs in %d clusters", len(c.subs())), "s", none)
-	defer f.add(s)
-	for i := range max(1, s.opts.runs/3) {
-		took, err := c.handDown(ctx, fmt.Sprintf("leaf-%d", i), c.subs()...)
-		if err != nil {
+	for _, b := range c.subs() {
+		if err := c.adopt(ctx, b); err != nil {
 			return err
 		}
-		f.sample(took)
+	}
+	if err := c.childCost(ctx, alone); err != nil {
+		return err
+	}
+	if err := c.childDeploys(ctx); err != nil {
+		return err
 	}
 	return c.childReturns(ctx)
 }
 
-// adopt lets a sub leave, makes a cluster of it, and the master's cluster the parent of that.
-func (c *cluster) adopt(ctx context.Context, w *watcher, b *board) error {
+// separate lets a sub leave, and makes a cluster of it.
+func (c *cluster) separate(ctx context.Context, w *watcher, b *board) error {
 	if err := c.leave(ctx, w, b); err != nil {
 		return err
 	}
@@ -54,6 +56,11 @@ func (c *cluster) adopt(ctx context.Context, w *watcher, b *board) error {
 	if err := b.NodeReady(ctx, waitLimit, b.Name); err != nil {
 		return withConsole(b, err)
 	}
+	return nil
+}
+
+// adopt makes the master's cluster the parent of a board's.
+func (c *cluster) adopt(ctx context.Context, b *board) error {
 	token, err := c.master().api.CreateToken(ctx, api.TokenRequest{Role: auth.RoleCluster})
 	if err != nil {
 		return err
@@ -62,32 +69,77 @@ func (c *cluster) adopt(ctx context.Context, w *watcher, b *board) error {
 	return err
 }
 
-// childLinks leaves the clusters alone, and looks at what passes between one of them and its parent: nothing else does.
-func (c *cluster) childLinks(ctx context.Context) error {
-	if err := lab.Sleep(ctx, c.s.opts.settle); err != nil {
-		return err
+// restartedMaster reads the master when it has settled after a restart: it holds no memory of earlier work then.
+func (c *cluster) restartedMaster(ctx context.Context) (reading, error) {
+	b := c.master()
+	if err := errors.Join(b.signal(syscall.SIGTERM), b.DaemonEnded(ctx)); err != nil {
+		return reading{}, err
 	}
-	u, err := c.s.watched(ctx, c.sub(0))
+	if err := errors.Join(c.spawn(ctx, b, "run"), b.NodeReady(ctx, waitLimit, b.Name), lab.Sleep(ctx, c.s.opts.settle)); err != nil {
+		return reading{}, err
+	}
+	return b.read()
+}
+
+// childCost leaves the clusters alone, and looks at the parent's memory and at what passes between it and a child:
+// nothing else does.
+func (c *cluster) childCost(ctx context.Context, alone reading) error {
+	parent, err := c.restartedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	f := newFigure(c, "a cluster's link to its parent, idle, both ways", "KB/s", atMost(0.3, "≤ 0.3 KB/s"))
-	f.Samples = u.network
+	f := newFigure(c, "memory that a child costs its parent", "MB", none)
+	f.value(max(0, parent.anonymous-alone.anonymous) / float64(len(c.subs())))
+	f.note("anonymous: %.1f MB alone, %.1f MB with %d", alone.anonymous, parent.anonymous, len(c.subs()))
+	f.add(c.s)
+	kb, err := trafficDuring(c.subs()[:1], func() error { return lab.Sleep(ctx, c.s.opts.window) })
+	if err != nil {
+		return err
+	}
+	f = newFigure(c, "a cluster's link to its parent, idle, both ways", "KB/s", atMost(0.3, "≤ 0.3 KB/s"))
+	f.value(kb[0] / c.s.opts.window.Seconds())
 	f.add(c.s)
 	return nil
 }
 
-// handDown deploys an app for all children, and tells how long it took until each of some runs it.
-func (c *cluster) handDown(ctx context.Context, name string, children ...*board) (time.Duration, error) {
+// childDeploys gives apps to one child, and to all.
+func (c *cluster) childDeploys(ctx context.Context) error {
+	for _, children := range [][]*board{c.subs()[:1], c.subs()} {
+		where, selector := fmt.Sprintf("%d clusters", len(children)), map[string]string(nil)
+		if len(children) == 1 {
+			where, selector = "1 cluster", map[string]string{"name": children[0].Name}
+		}
+		f, runs := newFigure(c, "deploy at the parent → it runs in "+where, "s", none), max(1, c.s.opts.runs/3)
+		kb, err := trafficDuring(children[:1], func() error {
+			for i := range runs {
+				name, began := fmt.Sprintf("leaf-%d-%d", len(children), i), time.Now()
+				if err := c.handDown(ctx, name, selector); err != nil {
+					return err
+				}
+				took, err := c.runIn(ctx, name, began, children...)
+				if err := errors.Join(err, pause(ctx)); err != nil {
+					return err
+				}
+				f.sample(took)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		f.note("%.1f KB each on a child's link", kb[0]/float64(runs))
+		f.add(c.s)
+	}
+	return nil
+}
+
+// handDown deploys an app for the children that match.
+func (c *cluster) handDown(ctx context.Context, name string, selector map[string]string) error {
 	app, err := app(ctx, name, "    image: localhost/worker:1\n")
-	if err != nil {
-		return 0, err
+	if err == nil {
+		_, err = c.master().api.PutClusterApp(ctx, workload.ClusterApp{App: app, Selector: selector})
 	}
-	began := time.Now()
-	if _, err := c.master().api.PutClusterApp(ctx, workload.ClusterApp{App: app}); err != nil {
-		return 0, err
-	}
-	return c.runIn(ctx, name, began, children...)
+	return err
 }
 
 // runIn waits until an app runs in some children, and tells how long that is after a moment.
@@ -95,7 +147,7 @@ func (c *cluster) runIn(ctx context.Context, name string, began time.Time, child
 	g, ctx := errgroup.WithContext(ctx)
 	for _, b := range children {
 		g.Go(func() error {
-			return poll(ctx, name+" runs on "+b.Name, 5*time.Millisecond, func() (bool, error) {
+			return poll(ctx, name+" runs on "+b.Name, time.Duration(len(children))*5*time.Millisecond, func() (bool, error) {
 				list, err := b.api.Stale().Containers(ctx, "", false)
 				for _, x := range list.Value {
 					if x.Labels[workload.LabelApp] == name && x.State == "running" {
@@ -112,29 +164,33 @@ func (c *cluster) runIn(ctx context.Context, name string, began time.Time, child
 
 // childReturns cuts a child off, deploys an app meanwhile, and tells when it runs there after the cut.
 func (c *cluster) childReturns(ctx context.Context) error {
-	f := newFigure(c, fmt.Sprintf("a cluster returns after %.0f s → it runs the parent's newest app", cutTime.Seconds()), "s", none)
+	f := newFigure(c, fmt.Sprintf("a cluster returns after %.0f s → it runs the parent's newest app", c.s.opts.cut.Seconds()), "s", none)
 	defer f.add(c.s)
-	away, others := c.sub(0), c.subs()[1:]
+	away := c.sub(0)
 	for i := range max(1, c.s.opts.runs/10) {
 		name := fmt.Sprintf("late-%d", i)
 		if err := c.cables.set(away.Name, "down"); err != nil {
 			return err
 		}
-		if _, err := c.handDown(ctx, name, others...); err != nil {
+		if err := c.handDown(ctx, name, map[string]string{"name": away.Name}); err != nil {
 			return err
 		}
-		if err := lab.Sleep(ctx, cutTime); err != nil {
+		if err := lab.Sleep(ctx, c.s.opts.cut); err != nil {
 			return err
 		}
-		began := time.Now()
-		if err := c.cables.set(away.Name, "up"); err != nil {
+		kb, err := trafficDuring([]*board{away}, func() error {
+			began := time.Now()
+			if err := c.cables.set(away.Name, "up"); err != nil {
+				return err
+			}
+			took, err := c.runIn(ctx, name, began, away)
+			f.sample(took)
 			return err
-		}
-		took, err := c.runIn(ctx, name, began, away)
+		})
 		if err != nil {
 			return err
 		}
-		f.sample(took)
+		f.note("%.1f KB", kb[0])
 	}
 	return nil
 }

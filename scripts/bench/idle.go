@@ -17,7 +17,7 @@ func measureIdle(ctx context.Context, s *session, c *cluster) error {
 	if err := lab.Sleep(ctx, s.opts.settle-time.Since(c.lastJoin)); err != nil {
 		return err
 	}
-	before, err := c.read()
+	before, err := readAll(c.boards)
 	if err != nil {
 		return err
 	}
@@ -25,7 +25,7 @@ func measureIdle(ctx context.Context, s *session, c *cluster) error {
 	if err := lab.Sleep(ctx, s.opts.window); err != nil {
 		return err
 	}
-	after, err := c.read()
+	after, err := readAll(c.boards)
 	if err != nil {
 		return err
 	}
@@ -56,9 +56,9 @@ func (c *cluster) masterName() string {
 	return "master"
 }
 
-func (c *cluster) read() ([]reading, error) {
+func readAll(boards []*board) ([]reading, error) {
 	var all []reading
-	for _, b := range c.boards {
+	for _, b := range boards {
 		r, err := b.read()
 		if err != nil {
 			return nil, err

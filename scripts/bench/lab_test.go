@@ -22,7 +22,7 @@ func TestBench(t *testing.T) {
 		t.Fatal(err)
 	}
 	o, err := parse([]string{"-binary", binary, "-json", file, "-markdown", page,
-		"-runs", "1", "-nodes", "2", "-instances", "1,3", "-returning", "2", "-history", "1", "-settle", "0s", "-window", "1s", "-rest", "1s", "-disturb", "2s"}, os.Stderr)
+		"-runs", "1", "-nodes", "2", "-instances", "1,3", "-returning", "2", "-history", "1", "-children", "2", "-cut", "1s", "-settle", "0s", "-window", "1s", "-rest", "1s", "-disturb", "2s"}, os.Stderr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,9 @@ func checkFile(t *testing.T, path string) {
 		if len(f.Samples) == 0 || f.Missed > 0 {
 			t.Errorf("%s: samples %v, %d missed", f.Name, f.Samples, f.Missed)
 		}
-		if f.Unit != "MB/day" && f.Unit != "%" && f.Unit != "KB/s" && f.Unit != "" && f.Name != "snapshot: processor time of the master" && f.Name != "snapshot: written to the master's disk" && slices.Min(f.Samples) <= 0 {
+		mayBeZero := slices.Contains([]string{"MB/day", "%", "KB/s", ""}, f.Unit) || strings.HasSuffix(f.Name, " fails") ||
+			slices.Contains([]string{"snapshot: processor time of the master", "snapshot: written to the master's disk", "memory that a child costs its parent"}, f.Name)
+		if !mayBeZero && slices.Min(f.Samples) <= 0 {
 			t.Errorf("%s: samples %v, want more than 0", f.Name, f.Samples)
 		}
 	}
@@ -73,7 +75,7 @@ func checkFile(t *testing.T, path string) {
 		"sub: start → attached", "nothing goes out → NotReady", "power cut → NotReady", "false alarms an hour, a tenth of all packets lost", "serf: SIGSTOP → failed", "snapshot: its size",
 		"leader lost by unplug → write accepted", "lost master's seat given to a sub → it votes", "standby: piccolo recover → it is the master", "deploy → running, 1 instance", "deploy → healthy, 3 instances",
 		"podman run at the same time, 3 instances", "board dead → its replica serves elsewhere", "rolling update of 5 replicas: failed requests",
-		"sub, 20 containers: memory (RSS)", "scheduling of 5000 instances, a board is lost", "start of the daemon without a master → 20 containers run", "reconnect → the masters' view is right", "replay: entries a second", "2 nodes return at once → all are Ready", "systemd: piccolo join → Ready", "whole sub, 10 containers: memory", "wifi: unplug → NotReady", "wan: SIGSTOP → NotReady", "binary, linux/" + r.Machine.Arch,
+		"sub, 20 containers: memory (RSS)", "scheduling of 5000 instances, a board is lost", "start of the daemon without a master → 20 containers run", "reconnect → the masters' view is right", "replay: entries a second", "2 nodes return at once → all are Ready", "systemd: piccolo join → Ready", "whole sub, 10 containers: memory", "deploy at the parent → it runs in 2 clusters", "a board on a wan link, idle, both ways", "wifi: unplug → NotReady", "wan: SIGSTOP → NotReady", "binary, linux/" + r.Machine.Arch,
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%q is missing in %v", want, names)

@@ -32,6 +32,9 @@ type options struct {
 	returning int
 	// history is what each of them remembers then, in MB of 2^20 bytes.
 	history int
+	// children are the clusters under a parent, and cut is how long one of them is cut off.
+	children int
+	cut      time.Duration
 	// runs of each join, fault and change; the restarts are half as many.
 	runs int
 	// settle is the time from the last join to the idle window.
@@ -76,6 +79,8 @@ func parse(args []string, talk io.Writer) (options, error) {
 	f.StringVar(&instances, "instances", "1,10,50", "sizes of the apps that are deployed, 1 to 200")
 	f.IntVar(&o.returning, "returning", 10, "nodes that are cut off and return at once, 1 to 50")
 	f.IntVar(&o.history, "history", 16, "MB that a node remembers when it returns, 1 to 16")
+	f.IntVar(&o.children, "children", 20, "clusters under a parent, 2 to 40")
+	f.DurationVar(&o.cut, "cut", 2*time.Minute, "how long a cluster is cut off from its parent")
 	f.IntVar(&o.runs, "runs", 30, "how often each join, fault and change is measured, 1 to 1000")
 	f.DurationVar(&o.settle, "settle", 75*time.Second, "wait after the last join before the idle window")
 	f.DurationVar(&o.window, "window", time.Minute, "length of the idle window")
@@ -91,7 +96,7 @@ func parse(args []string, talk io.Writer) (options, error) {
 	given := map[string]bool{}
 	f.Visit(func(g *flag.Flag) { given[g.Name] = true })
 	if quick {
-		for name, value := range map[string]string{"runs": "3", "nodes": "3", "instances": "1", "returning": "3", "history": "1", "settle": "5s", "window": "10s", "rest": "4s", "disturb": "10s"} {
+		for name, value := range map[string]string{"runs": "3", "nodes": "3", "instances": "1", "returning": "3", "history": "1", "children": "2", "cut": "10s", "settle": "5s", "window": "10s", "rest": "4s", "disturb": "10s"} {
 			if given[name] {
 				continue
 			}
@@ -126,6 +131,8 @@ func (o *options) finish(only, nodes, instances string) error {
 		return fmt.Errorf("-returning: %d is not 1 to 50", o.returning)
 	case o.history < 1 || o.history > 16:
 		return fmt.Errorf("-history: %d is not 1 to 16", o.history)
+	case o.children < 2 || o.children > 40:
+		return fmt.Errorf("-children: %d is not 2 to 40", o.children)
 	case o.runs < 1 || o.runs > 1000:
 		return fmt.Errorf("-runs: %d is not 1 to 1000", o.runs)
 	case o.settle < 0, o.window < time.Second, o.rest < time.Second, o.disturb < time.Second:

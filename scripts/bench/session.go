@@ -72,7 +72,8 @@ const (
 	loaded              // in one of five nodes without containers
 	parted              // in one without containers whose subs are cut off and return at once
 	users               // in one of two nodes with systemd, without containers
-	apart               // in one of four nodes without containers, whose subs become clusters of their own
+	apart               // in one without containers, whose subs become clusters of their own
+	spread              // in one of six nodes without containers, of which three go to other sites
 	linked              // in one of three nodes for each other profile of links
 )
 
@@ -101,6 +102,7 @@ func groups() []group {
 		{"offline", parted, measureOffline},
 		{"board", users, measureBoard},
 		{"clusters", apart, measureClusters},
+		{"sites", spread, measureSites},
 		{"links", linked, measureLinks},
 	}
 }
@@ -161,7 +163,8 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: replicas, masters: 1, images: true}, []where{loaded}})
 	out = append(out, place{shape{nodes: s.opts.returning + 1, masters: 1, images: true}, []where{parted}})
 	out = append(out, place{shape{nodes: 2, masters: 1, images: true, systemd: true}, []where{users}})
-	out = append(out, place{shape{nodes: 4, masters: 1, images: true}, []where{apart}})
+	out = append(out, place{shape{nodes: s.opts.children + 1, masters: 1, images: true}, []where{apart}})
+	out = append(out, place{shape{nodes: 6, masters: 1, images: true}, []where{spread}})
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}
