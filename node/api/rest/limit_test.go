@@ -61,7 +61,7 @@ func TestLocalSocketServesOnlyRoot(t *testing.T) {
 	}
 	r := httptest.NewRequest("GET", "/x", nil)
 	r = r.WithContext(context.WithValue(r.Context(), localKey{}, localAddr{uid: 1000}))
-	if _, err := new(Handler).principal(r); err == nil {
+	if _, err := new(Handler).Principal(r); err == nil {
 		t.Error("user 1000 is taken for root")
 	}
 	for range 10 {
