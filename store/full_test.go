@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
@@ -41,7 +42,8 @@ func TestFullLeader(t *testing.T) {
 func TestFullLoneVoter(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 1)
-	standby := add(t, g)
+	// Large values take seconds with the race detector on a busy machine.
+	standby := add(t, g, func(o *store.Options) { o.RequestTimeout, o.TryTimeout = time.Minute, time.Minute })
 	put := func(name string, opts ...store.WriteOption) error {
 		_, _, err := fruits(g.Member(standby)).Put(bg(), "a", fruit{name, 1}, opts...)
 		return err

@@ -25,9 +25,12 @@ func peer(t *testing.T, g *storetest.Group, by, i int) store.Peer {
 }
 
 // add makes a further member a learner, runs it, and returns its number.
-func add(t *testing.T, g *storetest.Group) int {
+func add(t *testing.T, g *storetest.Group, changes ...func(*store.Options)) int {
 	t.Helper()
 	i := g.Prepare()
+	for _, change := range changes {
+		change(g.Options(i))
+	}
 	leader := g.Member(g.Leader())
 	if err := leader.AddLearner(bg(), g.Name(i), g.Options(i).PeerAdvertise); err != nil {
 		t.Fatal(err)

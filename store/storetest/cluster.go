@@ -331,6 +331,9 @@ func Options(t testing.TB) store.Options {
 // the test if it ended with an error; it can be called more than once.
 func Start(t testing.TB, opts store.Options) (m *store.Member, stop func()) {
 	t.Helper()
+	if opts.RequestTimeout == 0 && len(opts.InitialCluster)+len(opts.Join) == 0 {
+		opts.RequestTimeout = patience // a lone member is late only because the machine is busy
+	}
 	m, stop = Launch(t, opts)
 	select {
 	case <-m.Ready():
