@@ -104,7 +104,8 @@ func (c *cluster) overheads(ctx context.Context, w *watcher) error {
 			name += " with a check each 5 s"
 		}
 		if kind.containers > 0 {
-			app, err := app(ctx, "whole-"+kind.image, fmt.Sprintf("    image: localhost/%s:1\n    deploy: {replicas: %d, placement: {constraints: [node.hostname==%s]}}\n", kind.image, kind.containers, b.Name))
+			quiet := map[string]string{"worker": "    command: [worker, -every, 24h]\n"}[kind.image] // idle ones log nothing
+			app, err := app(ctx, "whole-"+kind.image, quiet+fmt.Sprintf("    image: localhost/%s:1\n    deploy: {replicas: %d, placement: {constraints: [node.hostname==%s]}}\n", kind.image, kind.containers, b.Name))
 			if err != nil {
 				return err
 			}
@@ -121,6 +122,9 @@ func (c *cluster) overheads(ctx context.Context, w *watcher) error {
 			f.value(value)
 			f.note("%s", note)
 			f.add(c.s)
+		}
+		if _, process := after.programs["tunnel"]; process && kind.memory.made {
+			kind.memory = atMost(kind.memory.limit+12, kind.memory.text+", and 12 without the kernel's WireGuard")
 		}
 		add("memory", "MB", kind.memory, after.sum(func(p program) float64 { return p.memory }), after.String())
 		add("CPU of one core", "%", kind.cpu, 100*(after.sum(program.seconds)-before.sum(program.seconds))/after.at.Sub(before.at).Seconds(), "piccolo, Podman's service, conmon, aardvark-dns, and the checks with their own programs")
@@ -203,7 +207,10 @@ func (b *board) whole() (whole, error) {
 		if group, _ := os.ReadFile(filepath.Join(dir, "cgroup")); strings.Contains(string(group), "piccolo-health-") {
 			name = "health checks"
 		}
-		if err != nil || !slices.Contains([]string{"piccolo", "podman", "conmon", "aardvark-dns", "health checks"}, name) {
+		if command, _ := os.ReadFile(filepath.Join(dir, "cmdline")); strings.Contains(string(command), "\x00tunnel\x00") {
+			name = "tunnel"
+		}
+		if err != nil || !slices.Contains([]string{"piccolo", "tunnel", "podman", "conmon", "aardvark-dns", "health checks"}, name) {
 			continue
 		}
 		kb, err := field(filepath.Join(dir, "smaps_rollup"), "Pss:", 1)

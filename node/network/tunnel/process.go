@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"runtime/debug"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -15,6 +16,8 @@ import (
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/ipc"
 	"golang.zx2c4.com/wireguard/tun"
+
+	"piccolo.io/piccolo/node/machine"
 )
 
 // Main is the process that has the interface name where the kernel knows no WireGuard. It
@@ -49,6 +52,11 @@ func Main(ctx context.Context, name string, log *slog.Logger) error {
 			go d.IpcHandle(c)
 		}
 	}()
+	// The start has set up every library of the program, and the tunnel needs hardly any.
+	debug.FreeOSMemory()
+	if _, err := machine.ReleaseCode(); err != nil {
+		log.Debug("memory not given back", "error", err)
+	}
 	select {
 	case <-ctx.Done():
 	case <-d.Wait():
