@@ -198,7 +198,6 @@ cmd_behind() {
   [[ ${2:---mobile} == --mobile ]] || usage_error "unknown option \"$2\": there is only --mobile"
   need_lab
   lock_lab
-  [[ $(switch_kind) == bridge ]] || die "only a lab with --switch bridge has routers"
   local boards number=1
   boards=$(board_set "$1")
   for B in $boards; do
@@ -208,12 +207,13 @@ cmd_behind() {
   ((number < 10)) || die "a lab has at most 9 routers"
   router_make "$number" "${2:-}"
   for B in $boards; do
-    ip -n "$NS-sw" link set "$B" netns "$NS-router$number"
+    port_move "$B" "$NS-router$number"
     echo "$number" >"$LAB/boards/$B/router"
     ip -n "$NS-router$number" link set "$B" master lan up
     echo "10.78.$number.$((10 + ${B#board}))" >"$LAB/boards/$B/address"
     port_address "$B"
   done
+  apply_faults
   write_hosts
 }
 
@@ -233,7 +233,7 @@ cmd_plug() {
 
 # At the switch's end: the board keeps its address and its routes, and sees "no carrier".
 set_cable() {
-  if [[ $(switch_kind) == bridge ]]; then
+  if [[ $(switch_kind) == bridge || -e $LAB/boards/$1/router ]]; then
     ip -n "$(port_namespace "$1")" link set "$1" "$2"
   else
     tapswitch PUT "ports/$1/carrier?state=$2"
@@ -251,7 +251,7 @@ board_set() {
 
 cmd_cut() {
   arguments 2 3 "cut SET SET [--one-way]" "$@"
-  local a b left right both=1
+  local a b from to left right both=1
   case ${3:-} in
     --one-way) both= ;;
     '') ;;
@@ -264,9 +264,10 @@ cmd_cut() {
   for a in $left; do
     for b in $right; do
       [[ $a != "$b" ]] || usage_error "$a is on both sides of the cut"
-      [[ ! -e $LAB/boards/$a/router && ! -e $LAB/boards/$b/router ]] || die "a board behind a router cannot be cut off so: unplug it, or the other one" 4
-      echo "cut $a $b" >>"$LAB/faults"
-      if [[ $both ]]; then echo "cut $b $a" >>"$LAB/faults"; fi
+      from=$(port_name "$a") to=$(port_name "$b")
+      [[ $from != "$to" ]] || die "$a and $b are behind one router: unplug one of them" 4
+      echo "cut $from $to" >>"$LAB/faults"
+      if [[ $both ]]; then echo "cut $to $from" >>"$LAB/faults"; fi
     done
   done
   apply_faults
@@ -277,7 +278,7 @@ cmd_loss() {
   board "$1"
   lock_lab
   if [[ ! $2 =~ ^(100|[1-9]?[0-9](\.[0-9]{1,2})?)$ ]]; then usage_error "bad loss \"$2\": 0 to 100 percent, two decimals"; fi
-  set_fault loss "$B" "$2"
+  set_fault loss "$(port_name "$B")" "$2"
 }
 
 cmd_delay() {
@@ -287,7 +288,7 @@ cmd_delay() {
   [[ $(switch_kind) == tap ]] ||
     die "a bridge cannot delay packets: this kernel's switch needs netem for that; start the lab with --switch tap"
   [[ "$2 ${3:-0}" =~ ^[0-9]{1,5}\ [0-9]{1,5}$ ]] || usage_error "bad delay \"$2 ${3:-}\": whole milliseconds, below 100000"
-  set_fault delay "$B" "$2" "${3:-0}"
+  set_fault delay "$(port_name "$B")" "$2" "${3:-0}"
 }
 
 # set_fault KIND BOARD FIGURE...: replaces the board's fault of this kind; a figure of 0 ends it.
@@ -307,7 +308,7 @@ cmd_heal() {
 
 apply_faults() {
   if [[ $(switch_kind) == tap ]]; then
-    tapswitch PUT faults "$(<"$LAB/faults")
+    tapswitch PUT faults "$(cat "$LAB/links" "$LAB/faults")
 "
     return
   fi

@@ -9,6 +9,7 @@ switch_kind() { cat "$LAB/switch"; }
 
 # network_up KIND: the switch, itself at 10.77.0.1: boards get a gateway that says "unreachable" at once.
 network_up() {
+  : >"$LAB/links" # like faults, but heal leaves them
   ip netns add "$NS-sw"
   if [[ $1 == bridge ]]; then
     ip -n "$NS-sw" link add eth0 type bridge forward_delay 0
@@ -69,16 +70,33 @@ port_namespace() {
   if [[ -e $LAB/boards/$1/router ]]; then echo "$NS-router$(<"$LAB/boards/$1/router")"; else echo "$NS-sw"; fi
 }
 
+# port_name BOARD: the port of the switch that its packets pass.
+port_name() {
+  if [[ -e $LAB/boards/$1/router ]]; then echo "router$(<"$LAB/boards/$1/router")"; else echo "$1"; fi
+}
+
+# port_move BOARD NAMESPACE: its cable ends there from now on.
+port_move() {
+  if [[ $(switch_kind) == bridge ]]; then
+    ip -n "$NS-sw" link set "$1" netns "$2"
+    return
+  fi
+  tapswitch PUT "ports/$1/carrier?state=down"
+  ip -n "$NS-$1" link set eth0 down
+  ip -n "$NS-$1" link set eth0 name "tap-$1"
+  ip -n "$NS-$1" link set "tap-$1" netns "$2" # the switch holds it open
+  ip link add eth0 netns "$NS-$1" type veth peer name "$1" netns "$2"
+}
+
 # router_make NUMBER [mobile]: 10.78.NUMBER.0/24 behind it, for which it has an address of its own on the switch.
 router_make() {
   local link ns=$NS-router$1 outside=$NET.$((1 + $1)) ports='' loss=''
   if [[ ${2:-} ]]; then
     ports=fully-random
     loss="numgen random mod 100 < $MOBILE_LOSS drop"
+    echo "delay router$1 $MOBILE_DELAY 0" >>"$LAB/links"
   fi
-  ip netns add "$ns"
-  ip link add eth0 netns "$ns" type veth peer name "router$1" netns "$NS-sw"
-  ip -n "$NS-sw" link set "router$1" master eth0 up
+  port_make "router$1"
   ip -n "$ns" link add lan type bridge forward_delay 0
   ip -n "$ns" addr add "10.78.$1.1/24" dev lan
   ip -n "$ns" addr add "$outside/24" dev eth0
@@ -104,8 +122,8 @@ table ip router {
 RULES
 }
 
-# The share of packets that a mobile link loses, in percent, in each direction.
-MOBILE_LOSS=10
+# The share of packets that a mobile link loses, in percent, and their delay in milliseconds, in each direction.
+MOBILE_LOSS=10 MOBILE_DELAY=150
 
 # router_address NUMBER IP: the router has it outside from now on, and what went by the old one is over.
 router_address() {
