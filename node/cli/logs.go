@@ -156,10 +156,11 @@ func (p *logPrinter) line(l workload.LogLine) error {
 	}
 	if l.Stream == workload.FromPiccolo {
 		who := strings.TrimPrefix(strings.TrimSuffix(l.Container+" on "+l.NodeName, " on "), " on ")
-		if who != "" {
-			who += ": "
+		text := l.Text
+		if !strings.Contains(text, who+": ") && who != "" {
+			text = who + ": " + text
 		}
-		a.say("piccolo: %s%s", plain(who), plain(l.Text))
+		a.say("piccolo: %s", plain(text))
 		return nil
 	}
 	text := l.Text

@@ -28,7 +28,7 @@ func (a *app) topologyCommand() *ucli.Command {
 			{
 				Name: "show", Usage: "show configuration, sites and nodes, and how the answering node reaches the others",
 				Description: "-o dot writes a picture for Graphviz.\n\n" + examples("piccolo topology show", "piccolo topology show -o yaml", "piccolo topology show -o dot | dot -Tsvg > cluster.svg"),
-				Flags:       []ucli.Flag{staleFlag()},
+				Flags:       []ucli.Flag{staleFlag(), &ucli.BoolFlag{Name: "all", Usage: "with -o json or yaml: sites, links and children too, which apply does not take"}},
 				Action:      a.serverAction(nil, a.showTopology),
 			},
 			{
@@ -51,7 +51,7 @@ func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error
 	if err != nil {
 		return err
 	}
-	if slices.Contains([]string{"json", "yaml"}, a.format()) {
+	if slices.Contains([]string{"json", "yaml"}, a.format()) && !c.Bool("all") { // scripts edit this and send it back
 		return a.print(t.Value, nil)
 	}
 	nodes, err := conn.Stale().Nodes(c.Context)
@@ -73,7 +73,7 @@ func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error
 		}
 		m.children = related.Children
 	}
-	return a.print(t.Value, func(w io.Writer) {
+	return a.print(m.document(), func(w io.Writer) {
 		if a.format() == formatDot {
 			m.dot(w)
 			return

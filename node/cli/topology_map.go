@@ -22,6 +22,20 @@ type siteMap struct {
 	children []workload.ChildCluster
 }
 
+// document is the picture for programs.
+func (m siteMap) document() any {
+	sites := map[string][]topology.Node{}
+	for _, site := range topology.Sites(m.nodes) {
+		sites[site] = m.at(site)
+	}
+	return struct {
+		topology.ClusterTopology
+		Sites    map[string][]topology.Node `json:"sites"`
+		Links    []api.NetworkLink          `json:"links"`
+		Children []workload.ChildCluster    `json:"children"`
+	}{m.cluster, sites, append([]api.NetworkLink{}, m.links...), append([]workload.ChildCluster{}, m.children...)}
+}
+
 // at are the nodes of a site, masters first.
 func (m siteMap) at(site string) []topology.Node {
 	out := slices.DeleteFunc(slices.Clone(m.nodes), func(n topology.Node) bool { return n.Site() != site })
@@ -101,12 +115,16 @@ func (m siteMap) dot(w io.Writer) {
 			fmt.Fprintf(w, "  %s -- %s [label=%s]\n", quoted(m.links[0].From), quoted(n.Name), quoted(link))
 		}
 	}
+	parent := m.leader
+	if parent == "" && len(m.cluster.MasterNodes) > 0 {
+		parent = m.cluster.MasterNodes[0]
+	}
 	for _, c := range m.children {
 		style := "dashed"
 		if c.Connected {
 			style = "solid"
 		}
-		fmt.Fprintf(w, "  %s [shape=folder]\n  %s -- %s [style=%s]\n", quoted("cluster "+c.Name), quoted(m.leader), quoted("cluster "+c.Name), style)
+		fmt.Fprintf(w, "  %s [shape=folder]\n  %s -- %s [style=%s]\n", quoted("cluster "+c.Name), quoted(parent), quoted("cluster "+c.Name), style)
 	}
 	fmt.Fprintln(w, "}")
 }

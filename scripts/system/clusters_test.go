@@ -45,6 +45,7 @@ func TestClusters(t *testing.T) {
 	c.expect(barn, fails(4, "has the parent", "piccolo cluster detach"), join...)
 	c.shows(hq, "cluster ls", "farm +connected +2 of 2 ready .*site=farm")
 	c.shows(hq, "topology show", "Clusters below this one", "farm +connected")
+	c.piccolo(hq, ok(`"board1" -- "cluster farm"`), "topology show -o dot")
 	c.piccolo(hq, ok("(?m)^board2 +master", "(?m)^board3 +sub"), "--cluster farm node ls")
 	c.piccolo(hq, fails(6, "only the cluster's own administrators may make"), "--cluster farm token create")
 	c.piccolo(hq, fails(2, "about this machine"), "--cluster farm leave --yes")

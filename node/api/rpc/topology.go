@@ -19,6 +19,9 @@ func (s *topologyServer) GetTopology(ctx context.Context, _ *piccolov1.GetTopolo
 }
 
 func (s *topologyServer) UpdateTopology(ctx context.Context, x *piccolov1.UpdateTopologyRequest) (*piccolov1.ClusterTopology, error) {
+	if x.GetTopology().GetConfig() == nil {
+		return nil, api.Invalidf("change topology: config is missing").WithHint("send what GetTopology returns, with your changes")
+	}
 	t, err := s.service.PutTopology(ctx, principal(ctx), x.GetTopology().ToTopology())
 	return piccolov1.FromTopology(t), err
 }

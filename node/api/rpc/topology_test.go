@@ -62,6 +62,9 @@ func TestTopologyRefusals(t *testing.T) {
 			t.Errorf("%s: %v, not %s with %q", tc.name, err, tc.code, tc.says)
 		}
 	}
+	if _, err := piccolov1.NewTopologyServiceClient(connect(t, m, nil)).UpdateTopology(admin, &piccolov1.UpdateTopologyRequest{}); !strings.Contains(status.Convert(err).Message(), "config is missing") {
+		t.Errorf("an empty update: %v", err)
+	}
 	if _, err := dial(t, m, nil).Heartbeat(admin, &piccolov1.HeartbeatRequest{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("a token in place of a node's certificate: %v", err)
 	}
