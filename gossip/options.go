@@ -184,6 +184,9 @@ func (p Profile) tuning() tuning {
 	return t
 }
 
+// AnswerTime is how long a living node may take to answer over such a link. An unknown one may be the slowest.
+func (p Profile) AnswerTime() time.Duration { return cmp.Or(p, ProfileWAN).tuning().reach }
+
 // metered reports whether the link is taken to be paid by volume.
 func (t tuning) metered() bool { return t.idleBeat > 0 }
 

@@ -155,6 +155,23 @@ func syncFileSystem(dir string) error {
 	return nil
 }
 
+// RoundTrip is the shortest that the kernel has seen on a TCP connection, 0 if it does not tell. A busy program at the
+// other end adds nothing to it.
+func RoundTrip(conn net.Conn) (shortest time.Duration) {
+	tcp, ok := conn.(*net.TCPConn)
+	if !ok {
+		return 0
+	}
+	if raw, err := tcp.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // it fails if the connection is closed
+			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+				shortest = time.Duration(min(info.Min_rtt, info.Rtt)) * time.Microsecond
+			}
+		})
+	}
+	return shortest
+}
+
 // ReleaseCode gives back the pages of the program's own code and constants
 // that only its start needed. They are unchanged pages of the binary, so the
 // kernel reads those back that are used again; what stays away is what the

@@ -210,7 +210,7 @@ func New(o Options) (*Master, error) {
 	m.history = history.New(history.Options{
 		Store: o.Store, Nodes: m.nodes, Leading: m.fence, Ready: m.ready, Watchers: o.Publisher, Audit: m.audit, Linger: o.HistoryLinger, Now: o.Now, Logger: o.Logger,
 	})
-	m.sessions = sessions.New(o.Peers)
+	m.sessions = sessions.New(o.Peers, func(node string) time.Duration { return o.Prober.Profile(node).AnswerTime() })
 	m.monitor = m.newMonitor()
 	// Whatever speaks of a node is read after the nodes.
 	m.first = []mirror.Any{m.nodes, m.cluster, m.epochs}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -196,7 +197,12 @@ type enrolment struct {
 	known bool
 	// seen is where this board's requests come from, as the master sees it.
 	seen netip.AddrPort
+	// roundTrip is the shortest to the master.
+	roundTrip time.Duration
 }
+
+// farRoundTrip is more than a packet takes on any LAN, and than the profiles of one allow for.
+const farRoundTrip = 120 * time.Millisecond
 
 func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 	var err error
@@ -212,6 +218,10 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 	}
 	if err := e.reachable(); err != nil {
 		return JoinResult{}, err
+	}
+	if e.m.Link == "" && e.roundTrip > farRoundTrip {
+		e.m.Link = string(gossip.ProfileWAN)
+		e.opts.Progress(fmt.Sprintf("the master is %d ms away: this board's link is wan", e.roundTrip.Milliseconds()), true)
 	}
 	e.opts.Progress("checking this board", false)
 	report, err := e.gate(ctx, masterTime)
@@ -306,11 +316,17 @@ func busyText(master string) string {
 
 // greet connects to the master, which pins it, and asks for its time.
 func (e *enrolment) greet(ctx context.Context) (time.Time, error) {
+	var roundTrip atomic.Int64
 	transport := &http.Transport{
 		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			config := e.tls.Clone()
 			config.NextProtos = []string{"http/1.1"}
-			return pki.Dial(ctx, address, config)
+			conn, err := pki.Dial(ctx, address, config)
+			if err != nil {
+				return nil, err
+			}
+			roundTrip.Store(int64(machine.RoundTrip(conn.NetConn())))
+			return conn, nil
 		},
 		DisableKeepAlives: true,
 	}
@@ -325,6 +341,7 @@ func (e *enrolment) greet(ctx context.Context) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, greetError(err)
 	}
+	e.roundTrip = time.Duration(roundTrip.Load())
 	e.seen, _ = netip.ParseAddrPort(resp.Header.Get(workload.ClientAddressHeader)) // older masters do not say it
 	at, err := http.ParseTime(resp.Header.Get("Date"))
 	if err = errors.Join(err, resp.Body.Close()); err != nil {
@@ -442,6 +459,10 @@ func (e *enrolment) probeGossip(ctx context.Context, a workload.Admission) error
 	if err != nil {
 		return err
 	}
+	profile, err := config.LinkProfile(e.m.Link)
+	if err != nil {
+		return err
+	}
 	for _, n := range a.View.Nodes {
 		addr, err := netip.ParseAddr(n.IP)
 		if n.Role != topology.RoleMaster || n.Lost() || n.ID == e.m.ID || err != nil {
@@ -449,7 +470,7 @@ func (e *enrolment) probeGossip(ctx context.Context, a workload.Admission) error
 		}
 		port := uint16(e.m.GossipPort)
 		return gossip.Probe(ctx, gossip.Options{
-			ID: e.m.ID, Bind: machine.AnyAddress(port), Advertise: netip.AddrPortFrom(own, port), Keyring: keyring, Network: e.opts.Network,
+			ID: e.m.ID, Bind: machine.AnyAddress(port), Advertise: netip.AddrPortFrom(own, port), Keyring: keyring, Profile: profile, Network: e.opts.Network,
 		}, netip.AddrPortFrom(addr, uint16(n.GossipPort)), n.ID)
 	}
 	return nil

@@ -43,17 +43,7 @@ func TestSites(t *testing.T) {
 	c.states(ready, isReady, farm...)
 	c.deploy(strings.Replace(field, "site: cloud", "site: moon", 1), fails(2, "moon", "site"))
 	c.deploy(field, ok("4 of 4 instances are well"))
-	asks := func() {
-		t.Helper()
-		c.Eventually(ready, "the farm's client is answered", func() error {
-			got := farm[0].Do("sh", "-c", "podman logs --tail 1 $(podman ps -q --filter label=io.piccolo.service=client) 2>&1")
-			if !strings.Contains(got.Out, "bad=0 ") {
-				return fmt.Errorf("exit code %d: %s", got.Code, got.Out)
-			}
-			return nil
-		})
-	}
-	asks()
+	c.farmAnswers(farm[0])
 	before := c.running(farm...)
 
 	for _, b := range farm {
@@ -61,7 +51,7 @@ func TestSites(t *testing.T) {
 		c.Cut(late, b)
 	}
 	c.states(ready, isUnreachable, farm...)
-	asks()
+	c.farmAnswers(farm[0])
 	c.join(late, "--site", "cloud")
 	c.states(ready, isReady, late)
 	c.piccolo(cloud, ok(), "app scale field report=2 --detach")
@@ -74,6 +64,18 @@ func TestSites(t *testing.T) {
 	c.piccolo(late, ok(), "leave --yes")
 	c.runs(late, 0)
 	c.shows(cloud, "app ls", "field +[0-9]+ +Running +client 1/1, report 2/2, web 2/2")
-	asks()
+	c.farmAnswers(farm[0])
 	c.same(before, c.running(farm...))
+}
+
+// farmAnswers waits until the client on a board has a second without a failed request.
+func (c *cluster) farmAnswers(b *lab.Board) {
+	c.t.Helper()
+	c.Eventually(ready, "the farm's client is answered", func() error {
+		got := b.Do("sh", "-c", "podman logs --tail 1 $(podman ps -q --filter label=io.piccolo.service=client) 2>&1")
+		if !strings.Contains(got.Out, "bad=0 ") {
+			return fmt.Errorf("exit code %d: %s", got.Code, got.Out)
+		}
+		return nil
+	})
 }

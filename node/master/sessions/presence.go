@@ -117,7 +117,7 @@ func (s *Sessions) Attached(id string) bool {
 	return s.Get(id) != nil || s.presences.where(id) != ""
 }
 
-// Answers asks a node through its session, wherever that is. It takes 300 ms at most.
+// Answers asks a node through its session, wherever that is. It takes pingTimeout at most.
 func (s *Sessions) Answers(ctx context.Context, id string) bool {
 	if s.Get(id) != nil {
 		return s.Ping(ctx, id)
@@ -126,7 +126,7 @@ func (s *Sessions) Answers(ctx context.Context, id string) bool {
 	if master == "" || s.peers == nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.pingTimeout(id))
 	defer cancel()
 	_, err := s.peers.Inquire(ctx, master, workload.Inquiry{Node: id})
 	return err == nil

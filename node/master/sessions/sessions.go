@@ -16,33 +16,29 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-const (
-	// pingTimeout bounds the question to a session whether its node lives: the
-	// design's 300 ms for a confirmation.
-	pingTimeout = 300 * time.Millisecond
-	// maxQueries bounds the questions that wait to be sent down one session;
-	// one more is refused.
-	maxQueries = 16
-)
+// maxQueries bounds the questions that wait to be sent down one session; one more is refused.
+const maxQueries = 16
 
 // ErrReplaced ends a session whose node has opened a newer one.
 var ErrReplaced = errors.New("replaced by a newer session of the same node")
 
 // Sessions holds the open session of each attached node.
 type Sessions struct {
-	peers     Peers
-	counter   atomic.Uint64
-	streams   *streams
-	presences *presenceTable
+	peers       Peers
+	pingTimeout func(node string) time.Duration
+	counter     atomic.Uint64
+	streams     *streams
+	presences   *presenceTable
 
 	mu   sync.Mutex
 	open map[string]*Session
 }
 
-// New holds none yet. peers is nil where there are no other masters.
-func New(peers Peers) *Sessions {
+// New holds none yet. peers is nil where there are no other masters. pingTimeout is how long a node may take to say
+// that it lives, by its link.
+func New(peers Peers, pingTimeout func(node string) time.Duration) *Sessions {
 	presences := &presenceTable{followers: map[*loop.Marks]bool{}, away: map[string]map[string]bool{}}
-	return &Sessions{peers: peers, streams: newStreams(), presences: presences, open: map[string]*Session{}}
+	return &Sessions{peers: peers, pingTimeout: pingTimeout, streams: newStreams(), presences: presences, open: map[string]*Session{}}
 }
 
 // Session is one node's open connection. What is to be sent waits in a
@@ -172,7 +168,7 @@ func (s *Sessions) ask(ctx context.Context, id string, question func(number uint
 
 // Ping reports whether the node answers through its open session now.
 func (s *Sessions) Ping(ctx context.Context, id string) bool {
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.pingTimeout(id))
 	defer cancel()
 	_, err := s.ask(ctx, id, func(n uint64) workload.Notice { return workload.Notice{Ping: n} })
 	return err == nil

@@ -3,6 +3,8 @@ package sessions
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"go.uber.org/goleak"
 	"piccolo.io/piccolo/node/workload"
@@ -48,7 +50,7 @@ func TestMailbox(t *testing.T) {
 
 // TestQuestionInVain: one that nobody asks any more is forgotten.
 func TestQuestionInVain(t *testing.T) {
-	all := New(nil)
+	all := New(nil, func(string) time.Duration { return time.Millisecond })
 	s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 	all.Put(s)
 	if all.Answers(t.Context(), "n-1") {
@@ -57,4 +59,16 @@ func TestQuestionInVain(t *testing.T) {
 	if len(s.waiting) != 0 {
 		t.Errorf("%d questions are kept", len(s.waiting))
 	}
+}
+
+func TestPingWaitsAsLongAsTheLinkNeeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := New(nil, func(string) time.Duration { return 2 * time.Second })
+		s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
+		all.Put(s)
+		time.AfterFunc(time.Second, func() { s.answer(workload.Answer{Pong: s.drain()[0].Ping}) })
+		if !all.Answers(t.Context(), "n-1") {
+			t.Error("an answer after a second was too late")
+		}
+	})
 }
