@@ -89,6 +89,7 @@ func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Confi
 	}
 	c.TickMs = uint(o.Heartbeat.Milliseconds())
 	c.ElectionMs = electionTicks * c.TickMs
+	c.InitialElectionTickAdvance = false // see campaignAlone
 	c.SnapshotCount = snapshotEntries
 	c.SnapshotCatchUpEntries = catchUpEntries
 	c.MaxSnapFiles, c.MaxWalFiles = 2, 2

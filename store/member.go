@@ -231,6 +231,7 @@ func (m *Member) serve(ctx context.Context) error {
 	}()
 	serving := make(chan struct{})
 	// They end with the member's life, and stop waits for them.
+	m.watches.Go(m.campaignAlone)
 	m.watches.Go(m.watchLeader)
 	m.watches.Go(m.watchRoom)
 	m.watches.Go(m.saveOverrides)
@@ -258,6 +259,24 @@ func (m *Member) serve(ctx context.Context) error {
 				return m.whyStopped(ctx)
 			}
 		}
+	}
+}
+
+// campaignAlone saves the only voter the election timeout at its start. etcd's own way to that
+// may begin the election while the log is replayed and cut: raft panics then, and a sound store
+// looks damaged.
+func (m *Member) campaignAlone() {
+	const look = 5 * time.Millisecond
+	for sleep(m.life, look) == nil {
+		s := m.node.Status()
+		if s.Applied < s.GetCommit() {
+			continue
+		}
+		voters := s.Config.Voters.IDs()
+		if _, votes := voters[s.ID]; votes && len(voters) == 1 && s.RaftState == raft.StateFollower {
+			_ = m.node.Campaign(m.life) // it fails only when the member ends
+		}
+		return
 	}
 }
 
