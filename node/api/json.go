@@ -6,20 +6,24 @@ import (
 )
 
 // JSON writes v in the one form that the API has on every side: arrays and
-// maps are never null. It fills the empty ones in, in place where v reaches
-// them by pointer, slice or map; v should be the caller's own copy.
+// maps are never null. It only reads v, which others may read at the same time.
 func JSON(v any) ([]byte, error) {
 	if v == nil {
 		return []byte("null"), nil
 	}
-	box := reflect.New(reflect.TypeOf(v)).Elem()
-	box.Set(reflect.ValueOf(v))
-	fill(box)
-	return json.Marshal(box.Addr().Interface())
+	return json.Marshal(filled(reflect.ValueOf(v)).Addr().Interface())
 }
 
-// fill replaces nil slices and maps in v, which can be set. Types that write
-// their own JSON are left alone.
+// filled is a copy of v without nil slices and maps.
+func filled(v reflect.Value) reflect.Value {
+	own := reflect.New(v.Type()).Elem()
+	own.Set(v)
+	fill(own)
+	return own
+}
+
+// fill replaces nil slices and maps in v, which can be set; what v refers to is
+// copied first. Types that write their own JSON are left alone.
 func fill(v reflect.Value) {
 	if _, own := v.Addr().Interface().(json.Marshaler); own {
 		return
@@ -27,7 +31,7 @@ func fill(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
 		if !v.IsNil() {
-			fill(v.Elem())
+			v.Set(filled(v.Elem()).Addr())
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
@@ -36,27 +40,19 @@ func fill(v reflect.Value) {
 			}
 		}
 	case reflect.Slice:
-		if v.IsNil() {
-			v.Set(reflect.MakeSlice(v.Type(), 0, 0))
-		}
-		if v.Type().Elem().Kind() == reflect.Uint8 {
-			return
-		}
-		for i := range v.Len() {
-			fill(v.Index(i))
+		if v.IsNil() || holdsMore(v.Type().Elem().Kind()) {
+			v.Set(reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, v.Len()), v))
+			for i := range v.Len() {
+				fill(v.Index(i))
+			}
 		}
 	case reflect.Map:
-		if v.IsNil() {
-			v.Set(reflect.MakeMap(v.Type()))
-		}
-		if !holdsMore(v.Type().Elem().Kind()) {
-			return // not written to, since others may read it now
-		}
-		for _, key := range v.MapKeys() {
-			value := reflect.New(v.Type().Elem()).Elem()
-			value.Set(v.MapIndex(key))
-			fill(value)
-			v.SetMapIndex(key, value)
+		if v.IsNil() || holdsMore(v.Type().Elem().Kind()) {
+			own := reflect.MakeMapWithSize(v.Type(), v.Len())
+			for key, value := range v.Seq2() {
+				own.SetMapIndex(key, filled(value))
+			}
+			v.Set(own)
 		}
 	}
 }

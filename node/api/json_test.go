@@ -3,7 +3,6 @@ package api_test
 import (
 	"encoding/json"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -38,20 +37,18 @@ func TestNoNullLists(t *testing.T) {
 	}
 }
 
-// TestJSONOnlyReadsSharedMaps: several requests write the labels of the same
-// container at the same time. The race detector judges.
-func TestJSONOnlyReadsSharedMaps(t *testing.T) {
-	shared := []workload.Container{{ID: "c1", Labels: map[string]string{"a": "b", "c": "d"}, Ports: []workload.Port{{HostPort: 1}}}}
-	var wg sync.WaitGroup
-	for range 4 {
-		wg.Go(func() {
-			for range 50 {
-				own := append([]workload.Container{}, shared...) // as Knowledge gives it
-				if _, err := api.JSON(own); err != nil {
-					t.Error(err)
-				}
-			}
-		})
+// TestJSONOnlyReads: what an answer refers to is read by others meanwhile, and a write to a map would end the process.
+func TestJSONOnlyReads(t *testing.T) {
+	type leaf struct{ List []string }
+	shared := struct {
+		Map     map[string]leaf
+		Slice   []leaf
+		Pointer *leaf
+	}{map[string]leaf{"a": {}}, []leaf{{}}, &leaf{}}
+	if b, err := api.JSON(shared); err != nil || strings.Count(string(b), `"List":[]`) != 3 {
+		t.Errorf("%s, %v", b, err)
 	}
-	wg.Wait()
+	if shared.Map["a"].List != nil || shared.Slice[0].List != nil || shared.Pointer.List != nil {
+		t.Errorf("it was written to: %#v, %#v", shared, shared.Pointer)
+	}
 }
