@@ -86,6 +86,9 @@ func (p *Paths) Probe(ctx context.Context, id string) endpoints.State {
 		if m.ID != id {
 			continue
 		}
+		if m.State != gossip.Alive && !slices.ContainsFunc(p.opts.View().Nodes, func(n topology.Node) bool { return n.ID == id }) {
+			return endpoints.Down // it has left the cluster, and would be asked for ever
+		}
 		err := p.opts.Mesh.Reach(ctx, id, m.Addr)
 		switch {
 		case err == nil:

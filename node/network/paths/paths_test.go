@@ -1,0 +1,56 @@
+package paths
+
+import (
+	"context"
+	"net/netip"
+	"testing"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/gossip/gossiptest"
+	"piccolo.io/piccolo/node/mesh"
+	"piccolo.io/piccolo/node/network/endpoints"
+	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestRemovedNodeIsNotAsked: its machine would refuse the connection, as that of a member whose daemon is stopped does.
+func TestRemovedNodeIsNotAsked(t *testing.T) {
+	network, keys := gossiptest.New(1), gossip.Keyring{Primary: gossip.NewKey()}
+	member := func(id, ip string) *mesh.Mesh {
+		host := network.Host(ip)
+		m, err := mesh.New(netip.MustParseAddr(ip), func(netip.Addr) (*gossip.Mesh, error) {
+			return gossip.New(gossip.Options{ID: id, Bind: host.Addr(7946), Keyring: keys, Network: host, Profile: gossip.ProfileWAN, Peers: []netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:7946")}})
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return m
+	}
+	here, other := member("n-1", "10.0.0.1"), member("n-2", "10.0.0.2")
+	sees := func(alive int) {
+		runtest.Eventually(t, "the mesh knows who lives", func() string {
+			if here.Stats().Alive != alive {
+				return "not yet"
+			}
+			return ""
+		})
+	}
+	runtest.Run(t, "mesh", here.Run)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	ended := make(chan error, 1)
+	go func() { ended <- other.Run(ctx) }()
+	sees(1)
+	stop()
+	if err := <-ended; err != nil {
+		t.Fatal(err)
+	}
+	sees(0)
+	for want, nodes := range map[endpoints.State][]topology.Node{endpoints.Draining: {{ID: "n-2"}}, endpoints.Down: nil} {
+		p := New(Options{Mesh: here, View: func() workload.View { return workload.View{Nodes: nodes} }})
+		if got := p.Probe(t.Context(), "n-2"); got != want {
+			t.Errorf("with %d nodes in the view its state is %d, not %d", len(nodes), got, want)
+		}
+	}
+}
