@@ -95,7 +95,7 @@ func (c *cluster) start(ctx context.Context) error {
 		return err
 	}
 	defer w.close()
-	for _, b := range c.boards[1:] {
+	for _, b := range c.boards[1 : c.size-c.is.late] {
 		if _, err := c.join(ctx, w, b); err != nil {
 			return err
 		}

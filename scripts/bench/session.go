@@ -32,6 +32,8 @@ type shape struct {
 	images bool
 	// systemd runs the boards, as it runs those that people have.
 	systemd bool
+	// late is how many of the boards, the last ones, do not join at the start.
+	late int
 }
 
 func (s shape) String() string {
@@ -73,7 +75,7 @@ const (
 	parted              // in one without containers whose subs are cut off and return at once
 	users               // in one of two nodes with systemd, without containers
 	apart               // in one without containers, whose subs become clusters of their own
-	spread              // in one of six nodes without containers, of which three go to other sites
+	spread              // in one of six nodes without containers, of which three join at other sites
 	linked              // in one of three nodes for each other profile of links
 )
 
@@ -164,7 +166,7 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: s.opts.returning + 1, masters: 1, images: true}, []where{parted}})
 	out = append(out, place{shape{nodes: 2, masters: 1, images: true, systemd: true}, []where{users}})
 	out = append(out, place{shape{nodes: s.opts.children + 1, masters: 1, images: true}, []where{apart}})
-	out = append(out, place{shape{nodes: 6, masters: 1, images: true}, []where{spread}})
+	out = append(out, place{shape{nodes: 6, masters: 1, images: true, late: 3}, []where{spread}})
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}

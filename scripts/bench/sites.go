@@ -7,16 +7,16 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// measureSites takes three subs to far places with links that are paid by volume, and counts what passes these.
+// measureSites has three subs join at far places with links that are paid by volume, and counts what passes these.
 func measureSites(ctx context.Context, s *session, c *cluster) error {
 	w, err := watch(ctx, c.master().api)
 	if err != nil {
 		return err
 	}
 	defer w.close()
-	far, names := c.subs()[:3], []string{"a board on a wan link", "a board on a wan link behind a router", "a board on a mobile link that loses 10 %"}
+	far, names := c.boards[c.size-c.is.late:], []string{"a board on a wan link", "a board on a wan link behind a router", "a board on a mobile link that loses 10 %"}
 	for i, router := range [][]string{nil, {"behind", far[1].Name}, {"behind", far[2].Name, "--mobile"}} {
-		if err := c.moveAway(ctx, w, far[i], router); err != nil {
+		if err := c.joinFar(ctx, w, far[i], router); err != nil {
 			return err
 		}
 	}
@@ -49,11 +49,8 @@ func measureSites(ctx context.Context, s *session, c *cluster) error {
 	return nil
 }
 
-// moveAway has a sub join again, over a wan link. router is the command of the lab that gives it one, if any.
-func (c *cluster) moveAway(ctx context.Context, w *watcher, b *board, router []string) error {
-	if err := c.leave(ctx, w, b); err != nil {
-		return err
-	}
+// joinFar has a sub join over a wan link. router is the command of the lab that gives it one, if any.
+func (c *cluster) joinFar(ctx context.Context, w *watcher, b *board, router []string) error {
 	if router != nil {
 		if _, err := c.lab.Run(ctx, nil, router...); err != nil {
 			return err
