@@ -73,7 +73,8 @@ func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamReq
 	default:
 		close(gone)
 	}
-	if err := c.End(end); err == nil {
+	// Once the session has ended the reader is to hear that, and not what it did to the command.
+	if ctx.Err() == nil && c.End(end) == nil {
 		select { // what was sent is to arrive
 		case <-c.Done():
 		case <-time.After(stream.EndTimeout):
