@@ -143,8 +143,9 @@ func (c *cluster) replaced(lost, heir *lab.Board) {
 	c.piccolo(first, ok(), "node promote "+heir.Name)
 	c.Eventually(time.Minute, heir.Name+" votes", func() error {
 		n, err := c.api(first).Node(c.t.Context(), heir.Name)
-		if err == nil && (n.Value.Seat != topology.SeatVoter || n.Value.Status != topology.StatusReady) {
-			err = fmt.Errorf("its seat is %q, it is %s", n.Value.Seat, state(n.Value))
+		// The store may give it a vote before its agent has attached again, and told its port.
+		if err == nil && (n.Value.Seat != topology.SeatVoter || n.Value.Status != topology.StatusReady || n.Value.APIPort == 0) {
+			err = fmt.Errorf("its seat is %q, its port %d, it is %s", n.Value.Seat, n.Value.APIPort, state(n.Value))
 		}
 		return err
 	})
