@@ -94,7 +94,7 @@ func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Confi
 	c.SnapshotCatchUpEntries = catchUpEntries
 	c.MaxSnapFiles, c.MaxWalFiles = 2, 2
 	c.BackendBatchInterval = batchInterval
-	c.MaxTxnOps = 2*MaxTxnOps + 1 // conditions count too: two for an operation, and the leader's record
+	c.MaxTxnOps = 2*(MaxTxnOps+MaxExtraOps) + 1 // conditions count too: two for an operation, and the leader's record
 	c.MaxRequestBytes = MaxTxnBytes + MaxTxnBytes/2
 	c.AutoCompactionRetention = "0" // see compact.go
 	c.WarningApplyDuration = time.Second

@@ -30,6 +30,7 @@ type Op struct {
 	all    bool  // the check is of all records below key: none was written after rev
 	fence  int64 // mod revision of the leader's record; 0: anybody may do it
 	urgent bool
+	extra  bool // added by an Interceptor
 	err    error
 }
 
@@ -81,6 +82,13 @@ func (m *Member) Commit(ctx context.Context, ops ...Op) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+	if i, _ := ctx.Value(interceptorKey{}).(Interceptor); i != nil {
+		return m.intercept(ctx, i, ops, fence)
+	}
+	return m.commit(ctx, ops, fence)
+}
+
+func (m *Member) commit(ctx context.Context, ops []Op, fence int64) (int64, error) {
 	t := newTxn(m, ops, fence)
 	resp, err := call(ctx, m, t.try)
 	switch rev := t.done.Load(); {
@@ -193,6 +201,9 @@ func (op Op) with(o writeOptions) Op {
 }
 
 func describe(ops []Op) string {
+	if i := slices.IndexFunc(ops, func(op Op) bool { return op.extra }); i >= 0 {
+		ops = ops[:i]
+	}
 	switch len(ops) {
 	case 0:
 		return "check the term"
@@ -233,7 +244,7 @@ type txn struct {
 func newTxn(m *Member, ops []Op, fence int64) *txn {
 	t := &txn{m: m, ops: ops, fence: fence}
 	for _, op := range ops {
-		t.puts, t.urgent, t.size = t.puts || op.sealed != nil, t.urgent || op.urgent, t.size+op.size
+		t.puts, t.urgent, t.size = t.puts || op.sealed != nil && !op.extra, t.urgent || op.urgent, t.size+op.size
 		t.guards = append(t.guards, op.guard())
 		t.looks = append(t.looks, op.conditionRead())
 		if op.acts {
@@ -391,6 +402,9 @@ func (t *txn) refusal(resp *clientv3.TxnResponse) error {
 	}
 	for i, op := range t.ops {
 		if err := op.holds(found(resp, i)); err != nil {
+			if op.extra {
+				err = ErrExtraConflict
+			}
 			return fmt.Errorf("%s %s: %w", op.verb, op.key, err)
 		}
 	}
