@@ -22,39 +22,34 @@ type armBoard struct {
 	platform topology.Platform
 }
 
-// arms has the most common board and the weakest: what runs on an ARM1176
-// (the first Raspberry Pi, and the Zero) runs on every later 32-bit one.
-func arms() []armBoard {
-	return []armBoard{
-		{"arm64", []string{"qemu-aarch64-static"}, topology.Platform{OS: "linux", Arch: "arm64"}},
-		{"armv6", []string{"qemu-arm-static", "-cpu", "arm1176"}, topology.Platform{OS: "linux", Arch: "arm", Variant: "v6"}},
-	}
+// weakest is the first Raspberry Pi, and the Zero: what runs on an ARM1176 runs on every later 32-bit one.
+func weakest() armBoard {
+	return armBoard{"armv6", []string{"qemu-arm-static", "-cpu", "arm1176"}, topology.Platform{OS: "linux", Arch: "arm", Variant: "v6"}}
 }
 
-// testARM runs the ARM programs of the release: by themselves, and as nodes
+// testARM runs an ARM program of the release: by itself, and as a node
 // of a cluster whose master is this machine's own architecture.
-func (r *releases) testARM(t *testing.T) {
-	c := &cluster{t: t, Lab: lab.Up(t, 1+len(arms()), lab.Options{DataMB: 2048})}
+func (r *releases) testARM(t *testing.T, a armBoard) {
+	program := r.program(t, a.arch)
+	c := &cluster{t: t, Lab: lab.Up(t, 2, lab.Options{DataMB: 2048})}
 	c.master = c.Board(1)
 	c.put(c.master, "/usr/local/bin/piccolo", r.program(t, runtime.GOARCH))
 	c.master.Spawn("piccolo", "init", "--foreground")
 	c.waitSocket(c.master)
-	for i, a := range arms() {
-		b := c.Board(2 + i)
-		c.put(b, "/opt/piccolo", r.program(t, a.arch))
-		piccolo := append(a.qemu, "/opt/piccolo")
-		c.alone(b, a, piccolo)
+	b := c.Board(2)
+	c.put(b, "/opt/piccolo", program)
+	piccolo := append(a.qemu, "/opt/piccolo")
+	c.alone(b, a, piccolo)
 
-		at := time.Now()
-		b.Spawn(append(append(piccolo, c.joinLine()[1:]...), "--foreground")...)
-		n := c.ready(b, at, 60*time.Second)
-		t.Logf("join of the %s agent under qemu: Ready after %v", a.arch, time.Since(at).Round(time.Millisecond))
-		if n.Platform.OS != a.platform.OS || n.Platform.Arch != a.platform.Arch || n.Platform.Variant != a.platform.Variant {
-			t.Errorf("the master takes the %s node for %+v", a.arch, n.Platform)
-		}
-		b.Containers(1)
-		c.runs(b, "web")
+	at := time.Now()
+	b.Spawn(append(append(piccolo, c.joinLine()[1:]...), "--foreground")...)
+	n := c.ready(b, at, 60*time.Second)
+	t.Logf("join of the %s agent under qemu: Ready after %v", a.arch, time.Since(at).Round(time.Millisecond))
+	if n.Platform.OS != a.platform.OS || n.Platform.Arch != a.platform.Arch || n.Platform.Variant != a.platform.Variant {
+		t.Errorf("the master takes the %s node for %+v", a.arch, n.Platform)
 	}
+	b.Containers(1)
+	c.runs(b, "web")
 }
 
 // alone: what the program does without a cluster.

@@ -60,7 +60,7 @@ func TestRelease(t *testing.T) {
 	t.Run("Tarball", r.testTarball)
 	t.Run("Reproducible", r.testReproducible)
 	t.Run("Systemd", r.testSystemd)
-	t.Run("ARM", r.testARM)
+	t.Run("ARM", func(t *testing.T) { r.testARM(t, weakest()) })
 }
 
 type entry struct {
