@@ -12,28 +12,33 @@ import (
 
 // DialIn connects from inside a network namespace.
 func DialIn(ctx context.Context, namespace, network, address string) (net.Conn, error) {
-	type result struct {
-		conn net.Conn
-		err  error
-	}
-	done := make(chan result, 1)
+	return within(namespace, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, address) })
+}
+
+// ListenIn opens a TCP port inside a network namespace, so that a test can be a server in the lab.
+func ListenIn(namespace, address string) (net.Listener, error) {
+	return within(namespace, func() (net.Listener, error) { return net.Listen("tcp", address) })
+}
+
+// within makes a socket in a network namespace, where it stays.
+func within[T any](namespace string, open func() (T, error)) (socket T, err error) {
+	done := make(chan struct{})
 	go func() {
+		defer close(done)
 		// Never unlocked: the thread ends with the goroutine, and nobody else
 		// is ever in its namespace.
 		runtime.LockOSThread()
-		file, err := os.Open(namespace)
-		if err != nil {
-			done <- result{nil, err}
+		var file *os.File
+		if file, err = os.Open(namespace); err != nil {
 			return
 		}
 		defer func() { _ = file.Close() }()
-		if err := unix.Setns(int(file.Fd()), unix.CLONE_NEWNET); err != nil {
-			done <- result{nil, fmt.Errorf("enter network namespace %s: %w", namespace, err)}
+		if err = unix.Setns(int(file.Fd()), unix.CLONE_NEWNET); err != nil {
+			err = fmt.Errorf("enter network namespace %s: %w", namespace, err)
 			return
 		}
-		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		done <- result{conn, err}
+		socket, err = open()
 	}()
-	r := <-done
-	return r.conn, r.err
+	<-done
+	return socket, err
 }

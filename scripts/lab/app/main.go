@@ -107,6 +107,7 @@ func pages(ok bool) http.Handler {
 		_, _ = fmt.Fprintf(w, "hello from %s\n", hostname)
 	})
 	mux.HandleFunc("GET /bytes", sendBytes)
+	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "lab_answer 42") })
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 		if !healthy.Load() {
 			http.Error(w, "bad", http.StatusServiceUnavailable)
