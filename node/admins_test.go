@@ -13,7 +13,13 @@ import (
 // remote asks the first master with an administrator's token.
 func remote(t testing.TB, c *nodetest.Cluster, token string) *client.HTTP {
 	t.Helper()
-	parsed, err := auth.ParseAPIToken(token)
+	return remoteWith(t, c, token, token)
+}
+
+// remoteWith pins the cluster's CA by one token, and shows another.
+func remoteWith(t testing.TB, c *nodetest.Cluster, pin, token string) *client.HTTP {
+	t.Helper()
+	parsed, err := auth.ParseAPIToken(pin)
 	ok(t, err)
 	clock, err := pki.NewClock(pki.ClockOptions{})
 	ok(t, err)

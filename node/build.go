@@ -159,6 +159,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		masters = []string{workload.HostPort("127.0.0.1", d.m.APIPort)}
 	}
 	streams := cmp.Or[agent.Streams](d.opts.Streams, engine)
+	d.buildLogShipping(kept, streams)
 	checks := d.buildHolder(checker)
 	if err := d.buildFiles(engine); err != nil {
 		return err
@@ -308,6 +309,7 @@ func (d *daemon) buildService(context.Context) error {
 		o.AppRecords, o.AppStatus, o.FileStore, o.Addresses = d.master.Apps(), d.master.Apps(), d.master.Apps(), d.master.Apps()
 		o.Enrolment, o.Sessions, o.Masters, o.Freshness = d.master, d.master, d.master, d.master
 		o.Streams, o.StreamHub, o.Clusters = d.master, d.master, d.master.Clusters()
+		o.Audit, o.Users, o.Notifier, o.HostVolumes, o.UsageHistory = d.master.Audit(), d.master.Users(), d.master.Notifier(), d.master.Apps(), d.master
 		o.MasterAddress = d.api
 	} else {
 		o.Knowledge, o.Figures = h, h

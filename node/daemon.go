@@ -64,6 +64,7 @@ type daemon struct {
 	health    *podman.HealthChecker
 	images    *distribution.Images
 	files     *files.Files
+	logs      *logShipping
 	planRelay *planrelay.Carrier
 	held      *backupreplica.Holder
 	hub       *feed.Hub

@@ -73,7 +73,7 @@ func (d *daemon) keepAudit(e auth.AuditEntry) {
 	defer cancel()
 	err := d.outbox.Append(ctx, outbox.Entry{
 		Kind: outbox.KindAudit, Topic: "Audit", Message: e.Principal + " " + e.Action + " " + e.Resource + ": " + e.Outcome,
-		Data: map[string]string{"principal": e.Principal, "action": e.Action, "resource": e.Resource, "outcome": e.Outcome},
+		Data: map[string]string{"principal": e.Principal, "action": e.Action, "resource": e.Resource, "outcome": e.Outcome, "operation": e.Operation, "app": e.App},
 	})
 	if err != nil {
 		d.opts.Logger.Warn("audit entry not kept on the disk yet", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome, "error", err)

@@ -42,6 +42,7 @@ func (d *daemon) Apply(p workload.Plan) error {
 		d.opts.Logger.Warn("a file of a container that is gone stays in memory", "error", err)
 	}
 	d.images.Obey(p)
+	d.logs.setPlan(p)
 	if d.network != nil {
 		d.network.SetPlan(p.Network, p.Instances)
 		d.obeyWeb(p.Network)
@@ -60,6 +61,7 @@ func (d *daemon) SaveEpoch(e workload.Epoch) error { return d.dir.Hear(e) }
 // watchers what changed.
 func (d *daemon) SetView(v workload.View) {
 	d.files.Wake()
+	d.logs.Wake()
 	var peers []netip.AddrPort
 	var observers, others []string
 	nodes := map[string]any{}
@@ -95,6 +97,7 @@ func (d *daemon) SetView(v workload.View) {
 // control plane.
 func (d *daemon) SetContainers(containers []workload.Container) {
 	wake.Up(d.containersChanged)
+	d.logs.Wake()
 	d.ownInstances()
 	if d.master != nil {
 		return

@@ -27,6 +27,9 @@ func newMetrics(d *daemon) (prometheus.Gatherer, error) {
 	if d.master == nil {
 		return own, nil
 	}
+	if err := own.Register(clusterCollector{d.master}); err != nil {
+		return nil, err
+	}
 	return prometheus.Gatherers{own, prometheus.GathererFunc(etcdMetrics)}, nil
 }
 
@@ -103,7 +106,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge("piccolo_plans_carried", float64(carried))
 	gauge("piccolo_plans_carried_revision", float64(newest))
 	gauge("piccolo_certificate_expires_seconds", float64(c.d.source.Current().NotAfter.Unix()))
-	states := map[string]int{}
+	states := map[string]int{"created": 0, "running": 0, "paused": 0, "exited": 0} // a rule sees 0, and not a series that is gone
 	for _, container := range c.d.agent.Containers() {
 		states[container.State]++
 	}

@@ -229,18 +229,9 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 		return err
 	})
 	if d.network != nil {
-		s.start("network", d.network.Run)
-		s.start("instances that answer", d.endpoints.Run)
-		s.start("rules of the network", d.keepRules)
-		s.start("ways through routers", d.paths.Run)
-		s.start("hosts' names", d.web.Run)
-		s.start("addresses of the cluster", d.addresses.Run)
-		s.start("names in .local", d.announceHosts)
-		s.start("containers that ask themselves", d.keepHairpins)
-		s.start("tunnel", func(ctx context.Context) error {
-			return netmon.LinkRemoved(ctx, d.opts.Logger, rules.Tunnel, d.network.Refresh)
-		})
+		d.startNetwork()
 	}
+	s.start("logs", d.logs.Run)
 	s.start("images", d.images.Run)
 	s.start("secrets and configs", d.files.Run)
 	s.start("plans of others", d.asMember.scoped(d.planRelay.Run))
@@ -265,6 +256,21 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	d.opts.Status(d.summary())
 	d.parts.set(d.summary)
 	return nil
+}
+
+func (d *daemon) startNetwork() {
+	s := d.supervisor
+	s.start("network", d.network.Run)
+	s.start("instances that answer", d.endpoints.Run)
+	s.start("rules of the network", d.keepRules)
+	s.start("ways through routers", d.paths.Run)
+	s.start("hosts' names", d.web.Run)
+	s.start("addresses of the cluster", d.addresses.Run)
+	s.start("names in .local", d.announceHosts)
+	s.start("containers that ask themselves", d.keepHairpins)
+	s.start("tunnel", func(ctx context.Context) error {
+		return netmon.LinkRemoved(ctx, d.opts.Logger, rules.Tunnel, d.network.Refresh)
+	})
 }
 
 // storePatience is how long a start waits for the store. Without a majority of

@@ -121,7 +121,7 @@ type ownCluster struct {
 	api *rest.Handler
 }
 
-func (c ownCluster) API(user string) http.Handler { return c.api.As(auth.Parent(user)) }
+func (c ownCluster) API(user string) http.Handler { return c.api.AsParent(user) }
 
 func (c ownCluster) Obey(ctx context.Context, parent string, a workload.ClusterApp) error {
 	return c.d.service.Obey(ctx, auth.Parent(a.By), parent, a)

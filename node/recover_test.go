@@ -181,7 +181,7 @@ func isAudited(t testing.TB, n *nodetest.Node, action string) {
 	_, err = store.Restore(bounded(t), store.RestoreFrom{Directory: filepath.Join(n.Options.DataDir, "etcd")}, o)
 	ok(t, err)
 	m, _ := storetest.Start(t, o)
-	entries, _, err := store.NewCollection[auth.AuditEntry](m, "audit", "audit").List(bounded(t))
+	entries, _, err := store.NewCollection[auth.AuditEntry](m, "audit-chain", "audit").List(bounded(t))
 	ok(t, err)
 	for _, e := range entries {
 		if e.Value.Action == action && e.Value.Resource == n.ID && e.Value.Outcome == "ok" {

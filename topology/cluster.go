@@ -111,6 +111,8 @@ type Config struct {
 	// ACMEDirectory is the URL of who signs certificates for the names of hosts; empty for nobody
 	// but the cluster.
 	ACMEDirectory string `json:"acme_directory,omitempty"`
+	// Logs is where the lines of all services go that name no target of their own.
+	Logs LogTarget `json:"logs,omitzero"`
 }
 
 // ReplacesAfter is ReplaceAfter with its default.
@@ -151,6 +153,9 @@ func (c Config) Validate() error {
 	}
 	if u, err := url.Parse(c.ACMEDirectory); c.ACMEDirectory != "" && (err != nil || u.Scheme != "https" || u.Host == "" || len(c.ACMEDirectory) > maxURL) {
 		return fmt.Errorf("acme_directory %q is not valid: use a URL such as https://acme-v02.api.letsencrypt.org/directory", Shorten(c.ACMEDirectory))
+	}
+	if err := c.Logs.Validate(); err != nil {
+		return fmt.Errorf("logs.%w", err)
 	}
 	return nil
 }

@@ -141,6 +141,7 @@ type Agent struct {
 	view       workload.View
 	heardLast  moment
 	containers []workload.Container
+	processes  []podman.Container // the same, as Podman tells them
 	complete   bool
 	podmanVer  string
 	podmanErr  string

@@ -234,13 +234,14 @@ func (a *Agent) keepView() {
 }
 
 // membership names who is in the cluster, wholly or not yet, and where, and which
-// masters have the data.
+// masters have the data; and where logs go, which needs no master either.
 func membership(v workload.View) string {
 	var b strings.Builder
 	for _, n := range v.Nodes {
 		entering := n.Status == topology.StatusPending || n.Status == topology.StatusInitializing
 		fmt.Fprintln(&b, n.ID, n.Name, n.Role, n.Seat, n.IP, n.TunnelIP, n.GossipPort, n.APIPort, entering)
 	}
+	fmt.Fprintf(&b, "%#v", v.Config.Logs)
 	return b.String()
 }
 

@@ -86,7 +86,7 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	a.mu.Lock()
 	down := !s.Up
 	toggled := down != a.conditions.Has(topology.ReasonPodmanDown)
-	a.containers, a.complete, a.podmanVer = containers, s.Up, s.Version
+	a.containers, a.processes, a.complete, a.podmanVer = containers, s.Containers, s.Up, s.Version
 	a.podmanErr, a.podmanHint = "", "`systemctl status podman.socket` on the node"
 	if s.Err != nil {
 		a.podmanErr = s.Err.Error()
@@ -252,9 +252,15 @@ func (a *Agent) stats(ctx context.Context, query uint64) *workload.StatsAnswer {
 
 // Stats measures the running containers of this board, by container id.
 func (a *Agent) Stats(ctx context.Context) (map[string]workload.ContainerStats, error) {
-	usages, err := a.opts.Podman.Stats(ctx)
-	if err != nil {
-		return nil, err
+	a.mu.Lock()
+	processes, complete := a.processes, a.complete
+	a.mu.Unlock()
+	usages, ok := podman.CgroupStats(ctx, "/", processes)
+	if !ok || !complete {
+		var err error
+		if usages, err = a.opts.Podman.Stats(ctx); err != nil {
+			return nil, err
+		}
 	}
 	out := map[string]workload.ContainerStats{}
 	for _, u := range usages {

@@ -96,6 +96,8 @@ func (a *Agent) answer(ctx context.Context, c *stream.Conn, r workload.StreamReq
 		}
 		return workload.StreamEnd{}
 	case err != nil:
+	case r.Scrape != nil:
+		err = a.scrape(ctx, c.Writer(workload.PieceStdout), *r.Scrape)
 	case r.Logs != nil:
 		err = a.logs(ctx, c, *r.Logs)
 	default:

@@ -206,7 +206,7 @@ func remedyOf(r topology.Reason) string {
 	case topology.ReasonClockSkew:
 		return "`timedatectl set-ntp true` on NODE"
 	case topology.ReasonCertificateExpired:
-		return "see what keeps NODE from reaching a master in its log: `journalctl -u piccolo` there"
+		return "see what keeps NODE from reaching a master in its log: `journalctl --namespace +piccolo -u piccolo` there"
 	}
 	return ""
 }

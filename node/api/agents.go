@@ -57,7 +57,8 @@ func (s *Service) Renew(ctx context.Context, c Caller, csr []byte) (certificate,
 
 // LeaveCluster takes the calling node out of the cluster.
 func (s *Service) LeaveCluster(ctx context.Context, c Caller, node string) (err error) {
-	defer func() { s.audit(c.Principal, auth.SelfWrite, node, err) }()
+	ctx, record := s.audit(ctx, c.Principal, auth.SelfWrite, "leave", node)
+	defer record(&err)
 	if err := s.authorizeSelf(c.Principal, auth.SelfWrite, node); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
@@ -96,56 +97,57 @@ const maxReplicas = 1000
 
 // Apps lists the apps, by name.
 func (s *Service) Apps(ctx context.Context, p auth.Principal) ([]workload.AppStatus, error) {
-	if err := s.mayReadApps(ctx, p); err != nil {
+	if err := s.mayReadApps(ctx, p, auth.Filtered()); err != nil {
 		return nil, err
 	}
-	return s.AppStatus.Apps(), nil
+	return visible(p, s.AppStatus.Apps(), seeApp), nil
 }
 
 // App returns one app by its name.
 func (s *Service) App(ctx context.Context, p auth.Principal, name string) (AppDetail, error) {
-	if err := s.mayReadApps(ctx, p); err != nil {
+	if err := s.mayReadApps(ctx, p, auth.OfApp(name)); err != nil {
 		return AppDetail{}, err
 	}
 	_, app, err := s.AppRecords.App(name)
 	if err != nil {
 		return AppDetail{}, noApp(name, err)
 	}
-	list := s.AppStatus.Apps()
+	seeRevision(p, &app)
+	list := visible(p, s.AppStatus.Apps(), seeApp)
 	i := slices.IndexFunc(list, func(a workload.AppStatus) bool { return a.Name == name })
 	if i < 0 {
 		return AppDetail{}, noApp(name, store.ErrNotFound)
 	}
-	instances := s.Knowledge.Instances(name)
+	instances := visible(p, s.Knowledge.Instances(name), seeInstance)
 	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: append(s.hosts(app, instances), s.endpoints(app, instances)...)}, nil
 }
 
 // Instances lists the instances of one app, or of all for "": on a sub its own.
 func (s *Service) Instances(ctx context.Context, p auth.Principal, app string) ([]workload.InstanceStatus, error) {
-	if err := s.mayRead(ctx, p, auth.AppsRead); err != nil {
+	if err := s.mayReadOn(ctx, p, auth.AppsRead, auth.Filtered()); err != nil {
 		return nil, err
 	}
-	return s.Knowledge.Instances(app), nil
+	return visible(p, s.Knowledge.Instances(app), seeInstance), nil
 }
 
 // Volumes lists the named volumes of one app, or of all for "".
 func (s *Service) Volumes(ctx context.Context, p auth.Principal, app string) ([]workload.KeptVolume, error) {
-	if err := s.mayReadApps(ctx, p); err != nil {
+	if err := s.mayReadApps(ctx, p, auth.Filtered()); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(s.AppStatus.Volumes(), func(v workload.KeptVolume) bool { return app != "" && v.App != app }), nil
+	return slices.DeleteFunc(s.AppStatus.Volumes(), func(v workload.KeptVolume) bool { return app != "" && v.App != app || !p.Sees(v.App) }), nil
 }
 
 // Revisions lists the kept revisions of an app, the newest first.
 func (s *Service) Revisions(ctx context.Context, p auth.Principal, name string) ([]workload.App, error) {
-	if err := s.mayReadApps(ctx, p); err != nil {
+	if err := s.mayReadApps(ctx, p, auth.OfApp(name)); err != nil {
 		return nil, err
 	}
 	list := s.AppRecords.Revisions(name)
 	if len(list) == 0 {
 		return nil, noApp(name, store.ErrNotFound)
 	}
-	return list, nil
+	return visible(p, list, seeRevision), nil
 }
 
 // Deploy makes app the wanted revision of its name.
@@ -155,8 +157,9 @@ func (s *Service) Deploy(ctx context.Context, p auth.Principal, app workload.App
 
 // deploy is Deploy for an app that a parent cluster has given to this one.
 func (s *Service) deploy(ctx context.Context, p auth.Principal, app workload.App, parent string) (_ Deployment, err error) {
-	defer func() { s.audit(p, auth.AppsWrite, app.Name, err) }()
-	if app, err = s.deployable(p, app); err != nil {
+	ctx, record := s.auditApp(ctx, p, "deploy", app.Name)
+	defer record(&err)
+	if app, err = s.deployable(ctx, p, app); err != nil {
 		return Deployment{}, err
 	}
 	app.Parent = parent
@@ -226,7 +229,7 @@ func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 // TryDeploy tells what Deploy would do after the files in changes, such as "config
 // NAME", were given another content, and does nothing.
 func (s *Service) TryDeploy(ctx context.Context, p auth.Principal, app workload.App, changes []string) (Deployment, error) {
-	app, err := s.deployable(p, app)
+	app, err := s.deployable(ctx, p, app)
 	if err != nil {
 		return Deployment{}, err
 	}
@@ -245,15 +248,15 @@ func (s *Service) TryDeploy(ctx context.Context, p auth.Principal, app workload.
 }
 
 // deployable is an app that p may deploy, without what the masters set.
-func (s *Service) deployable(p auth.Principal, app workload.App) (workload.App, error) {
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
+func (s *Service) deployable(ctx context.Context, p auth.Principal, app workload.App) (workload.App, error) {
+	if err := s.authorizeOn(p, auth.AppsWrite, auth.OfApp(app.Name)); err != nil {
 		return app, err
 	}
 	app.Revision, app.By, app.Reason, app.Parent = 0, "", "", ""
 	if err := app.Validate(); err != nil {
 		return app, Invalidf("deploy %s: %w", topology.Shorten(app.Name), err)
 	}
-	return app, nil
+	return app, cmp.Or(s.mayRun(ctx, p, app), s.trustedImages(app))
 }
 
 func (s *Service) deployment(app workload.App, changed bool) Deployment {
@@ -267,8 +270,9 @@ func (s *Service) deployment(app workload.App, changed bool) Deployment {
 // RollBack makes an older revision of an app the wanted one, as a new revision: a
 // number, or 0 for the newest other one that was good. An app that is stopped stays so.
 func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, revision int) (_ Deployment, err error) {
-	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
-	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
+	ctx, record := s.auditApp(ctx, p, strings.TrimSuffix(fmt.Sprint("rollback to ", revision), " to 0"), name)
+	defer record(&err)
+	if err := s.mayChangeOn(ctx, p, auth.AppsWrite, auth.OfApp(name)); err != nil {
 		return Deployment{}, err
 	}
 	if _, _, err := s.AppRecords.App(name); err != nil {
@@ -286,6 +290,9 @@ func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, r
 	if i < 0 {
 		return Deployment{}, NotFoundf("app %s has no revision %d to go back to", name, revision).WithHint("`piccolo app history %s` lists them", name)
 	}
+	if err := s.mayRun(ctx, p, list[i]); err != nil {
+		return Deployment{}, err
+	}
 	kept := append(s.keptVolumes(list[i]), s.joinedNetworks(list[i])...)
 	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), fmt.Sprintf("rollback to %d", revision), func(app *workload.App) error {
 		*app = list[i]
@@ -302,8 +309,9 @@ func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, r
 // Scale changes how many instances services have, as a new revision. After a
 // rollback it is one of what runs. An app that is stopped stays so.
 func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, replicas map[string]int) (_ Deployment, err error) {
-	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
-	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
+	ctx, record := s.auditApp(ctx, p, scaleText(replicas), name)
+	defer record(&err)
+	if err := s.mayChangeOn(ctx, p, auth.AppsWrite, auth.OfApp(name)); err != nil {
 		return Deployment{}, err
 	}
 	if len(replicas) == 0 {
@@ -313,11 +321,10 @@ func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, repl
 		return Deployment{}, tooManyServices("scale", name, len(replicas))
 	}
 	services := slices.Sorted(maps.Keys(replicas))
-	reason := "scale"
-	for _, service := range services {
-		reason += fmt.Sprintf(" %s=%d", service, replicas[service])
-	}
-	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), reason, func(app *workload.App) error {
+	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), scaleText(replicas), func(app *workload.App) error {
+		if err := withHostAccess(p, *app); err != nil {
+			return err
+		}
 		for _, service := range services {
 			if err := scale(app, service, replicas[service]); err != nil {
 				return err
@@ -329,6 +336,16 @@ func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, repl
 		return Deployment{}, noApp(name, err)
 	}
 	return s.deployment(app, changed), nil
+}
+
+func scaleText(replicas map[string]int) string {
+	text := "scale"
+	if len(replicas) <= workload.MaxServices { // else it is refused
+		for _, service := range slices.Sorted(maps.Keys(replicas)) {
+			text += fmt.Sprintf(" %s=%d", topology.Shorten(service), replicas[service])
+		}
+	}
+	return text
 }
 
 func tooManyServices(what, app string, n int) error {
@@ -351,22 +368,32 @@ func scale(app *workload.App, service string, n int) error {
 
 // RemoveApp takes an app away. Its volumes stay.
 func (s *Service) RemoveApp(ctx context.Context, p auth.Principal, name string) (err error) {
-	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
+	ctx, record := s.auditApp(ctx, p, "remove", name)
+	defer record(&err)
+	if err := s.mayChangeOn(ctx, p, auth.AppsWrite, auth.OfApp(name)); err != nil {
+		return err
+	}
+	if err := s.mayReach(p, name); err != nil {
 		return err
 	}
 	return noApp(name, s.AppRecords.RemoveApp(ctx, name))
 }
 
-// StopApp stops all containers of an app and keeps them; StartApp undoes that.
+// StopApp stops all containers of an app and keeps them, or undoes that.
 func (s *Service) StopApp(ctx context.Context, p auth.Principal, name string, stop bool) (_ Deployment, err error) {
-	if s.actsLocally(p) {
-		do := workload.LocalStart
-		if stop {
-			do = workload.LocalStop
-		}
-		return s.actLocally(p, name, nil, do)
+	do := workload.LocalStart
+	if stop {
+		do = workload.LocalStop
 	}
+	if s.actsLocally(p) {
+		return s.actLocally(ctx, p, name, nil, do)
+	}
+	ctx, record := s.auditApp(ctx, p, string(do), name)
+	defer record(&err)
+	return s.setStopped(ctx, p, name, stop)
+}
+
+func (s *Service) setStopped(ctx context.Context, p auth.Principal, name string, stop bool) (Deployment, error) {
 	return s.edit(ctx, p, name, func(r *workload.AppRecord, rollout workload.Rollout, _ workload.App) error {
 		if r.Stopped && !stop {
 			r.TakeBack(rollout)
@@ -377,37 +404,35 @@ func (s *Service) StopApp(ctx context.Context, p auth.Principal, name string, st
 }
 
 // StartEmpty starts an app without what it had on nodes that were removed.
-func (s *Service) StartEmpty(ctx context.Context, p auth.Principal, name string) (Deployment, error) {
-	missed, err := s.startWithout(ctx, p, name)
-	if err != nil { // else StopApp records it
-		s.audit(p, auth.AppsWrite, name, err)
-		return Deployment{}, err
+func (s *Service) StartEmpty(ctx context.Context, p auth.Principal, name string) (d Deployment, err error) {
+	ctx, record := s.auditApp(ctx, p, "start without its data", name)
+	defer record(&err)
+	if err := s.authorizeOn(p, auth.AppsWrite, auth.OfApp(name)); err != nil {
+		return d, err
 	}
-	d, err := s.StopApp(ctx, p, name, false)
+	if _, _, err := s.AppRecords.App(name); err != nil {
+		return d, noApp(name, err)
+	}
+	missed, err := s.AppRecords.StartWithout(ctx, name)
+	if err != nil {
+		return d, Classify(err)
+	}
+	d, err = s.setStopped(ctx, p, name, false)
 	d.Changed = d.Changed || missed
 	return d, err
 }
 
-func (s *Service) startWithout(ctx context.Context, p auth.Principal, name string) (missed bool, err error) {
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
-		return false, err
-	}
-	if _, _, err := s.AppRecords.App(name); err != nil {
-		return false, noApp(name, err)
-	}
-	missed, err = s.AppRecords.StartWithout(ctx, name)
-	return missed, classified(err)
-}
-
 // RestartApp recreates the containers of some services, as an update does; no
 // names are all of them. After a rollback it is those that run.
-func (s *Service) RestartApp(ctx context.Context, p auth.Principal, name string, services []string) (Deployment, error) {
+func (s *Service) RestartApp(ctx context.Context, p auth.Principal, name string, services []string) (_ Deployment, err error) {
 	if len(services) > workload.MaxServices {
 		return Deployment{}, tooManyServices("restart", name, len(services))
 	}
 	if s.actsLocally(p) {
-		return s.actLocally(p, name, services, workload.LocalRestart)
+		return s.actLocally(ctx, p, name, services, workload.LocalRestart)
 	}
+	ctx, record := s.auditApp(ctx, p, strings.Join(append([]string{"restart"}, services...), " "), name)
+	defer record(&err)
 	return s.edit(ctx, p, name, func(r *workload.AppRecord, rollout workload.Rollout, app workload.App) error {
 		failed := r.Turns
 		if r.TakeBack(rollout) {
@@ -441,8 +466,7 @@ func (s *Service) RestartApp(ctx context.Context, p auth.Principal, name string,
 }
 
 func (s *Service) edit(ctx context.Context, p auth.Principal, name string, edit func(*workload.AppRecord, workload.Rollout, workload.App) error) (d Deployment, err error) {
-	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
-	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
+	if err := s.mayChangeOn(ctx, p, auth.AppsWrite, auth.OfApp(name)); err != nil {
 		return d, err
 	}
 	_, app, err := s.AppRecords.App(name)
@@ -461,8 +485,8 @@ func (s *Service) edit(ctx context.Context, p auth.Principal, name string, edit 
 }
 
 // mayReadApps also refuses what only a master knows.
-func (s *Service) mayReadApps(ctx context.Context, p auth.Principal) error {
-	if err := auth.Authorize(p, auth.AppsRead, auth.Cluster()); err != nil {
+func (s *Service) mayReadApps(ctx context.Context, p auth.Principal, resource auth.Resource) error {
+	if err := auth.Authorize(p, auth.AppsRead, resource); err != nil {
 		return Classify(err)
 	}
 	if s.AppStatus == nil {

@@ -57,7 +57,8 @@ func (s *Service) ListBackups(ctx context.Context, p auth.Principal) (workload.B
 // the cluster: it is sealed to the recovery key, and for administrators only.
 // The caller writes and closes it.
 func (s *Service) SaveBackup(ctx context.Context, p auth.Principal) (_ Bundle, err error) {
-	defer func() { s.audit(p, auth.BackupsWrite, "save", err) }()
+	ctx, record := s.audit(ctx, p, auth.BackupsWrite, "save backup", "save")
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.BackupsWrite); err != nil {
 		return nil, err
 	}
@@ -67,7 +68,8 @@ func (s *Service) SaveBackup(ctx context.Context, p auth.Principal) (_ Bundle, e
 
 // SetRecoveryKey names the key that backups are sealed to from now on.
 func (s *Service) SetRecoveryKey(ctx context.Context, p auth.Principal, r RecoveryKeyRequest) (key workload.RecoveryKey, err error) {
-	defer func() { s.audit(p, auth.BackupsWrite, "key", err) }()
+	ctx, record := s.audit(ctx, p, auth.BackupsWrite, "set recovery key", "key")
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.BackupsWrite); err != nil {
 		return key, err
 	}

@@ -48,7 +48,7 @@ type RelatedClusters struct {
 
 // ListClusters tells the parent and the children of this cluster.
 func (s *Service) ListClusters(ctx context.Context, p auth.Principal) (RelatedClusters, error) {
-	if err := s.authorizeChange(p, auth.TopologyRead); err != nil {
+	if err := s.authorizeChange(p, auth.AppsRead); err != nil { // it names the apps of all
 		return RelatedClusters{}, err
 	}
 	if err := s.fresh(ctx); err != nil {
@@ -82,7 +82,8 @@ type ClusterPatch struct {
 
 // PatchCluster changes the labels of a child.
 func (s *Service) PatchCluster(ctx context.Context, p auth.Principal, name string, patch ClusterPatch) (_ workload.ChildCluster, err error) {
-	defer func() { s.audit(p, auth.TopologyWrite, name, err) }()
+	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "label cluster", name)
+	defer record(&err)
 	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
 		return workload.ChildCluster{}, err
 	}
@@ -104,11 +105,12 @@ func (s *Service) ListClusterApps(ctx context.Context, p auth.Principal) ([]work
 
 // PutClusterApp has children run an app, those that match.
 func (s *Service) PutClusterApp(ctx context.Context, p auth.Principal, a workload.ClusterApp) (_ workload.ClusterAppStatus, err error) {
-	defer func() { s.audit(p, auth.AppsWrite, a.App.Name, err) }()
-	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
+	ctx, record := s.auditApp(ctx, p, "deploy to clusters", a.App.Name)
+	defer record(&err)
+	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
-	if a.App, err = s.deployable(p, a.App); err != nil {
+	if a.App, err = s.deployable(ctx, p, a.App); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
 	if err := topology.ValidateLabels(a.Selector); err != nil {
@@ -120,8 +122,9 @@ func (s *Service) PutClusterApp(ctx context.Context, p auth.Principal, a workloa
 
 // RemoveClusterApp has no child run an app any more.
 func (s *Service) RemoveClusterApp(ctx context.Context, p auth.Principal, name string) (err error) {
-	defer func() { s.audit(p, auth.AppsWrite, name, err) }()
-	if err := s.mayChange(ctx, p, auth.AppsWrite); err != nil {
+	ctx, record := s.auditApp(ctx, p, "remove from clusters", name)
+	defer record(&err)
+	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
 		return err
 	}
 	if err = s.Clusters.RemoveApp(ctx, name, userOf(p)); errors.Is(err, store.ErrNotFound) {
@@ -183,7 +186,8 @@ func (s *Service) DismissCluster(ctx context.Context, id string, credential auth
 
 // RemoveCluster makes a child one no more.
 func (s *Service) RemoveCluster(ctx context.Context, p auth.Principal, name string) (err error) {
-	defer func() { s.audit(p, auth.TopologyWrite, name, err) }()
+	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "remove cluster", name)
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.TopologyWrite); err != nil {
 		return err
 	}
@@ -195,7 +199,8 @@ func (s *Service) RemoveCluster(ctx context.Context, p auth.Principal, name stri
 
 // JoinParent makes this cluster a child of another one.
 func (s *Service) JoinParent(ctx context.Context, p auth.Principal, r workload.ParentRequest) (_ *workload.ParentCluster, err error) {
-	defer func() { s.audit(p, auth.TopologyWrite, r.Master, err) }()
+	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "join parent", r.Master)
+	defer record(&err)
 	if err := s.authorizeParent(p); err != nil {
 		return nil, err
 	}
@@ -208,7 +213,8 @@ func (s *Service) JoinParent(ctx context.Context, p auth.Principal, r workload.P
 
 // LeaveParent makes this cluster one without a parent.
 func (s *Service) LeaveParent(ctx context.Context, p auth.Principal) (err error) {
-	defer func() { s.audit(p, auth.TopologyWrite, "parent", err) }()
+	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "leave parent", "parent")
+	defer record(&err)
 	if err := s.authorizeParent(p); err != nil {
 		return err
 	}
@@ -228,7 +234,11 @@ func (s *Service) authorizeParent(p auth.Principal) error {
 
 // ReachCluster is the way to the API of a child, and the name by which p is known there.
 func (s *Service) ReachCluster(p auth.Principal, name string) (to http.RoundTripper, user string, err error) {
-	if err := s.authorizeChange(p, auth.TopologyWrite); err != nil {
+	need := auth.TopologyWrite
+	if p.Kind == auth.KindUser { // the child is told his rights
+		need = auth.HealthRead
+	}
+	if err := s.authorizeChange(p, need); err != nil {
 		return nil, "", err
 	}
 	to, err = s.Clusters.Reach(name)
@@ -240,7 +250,7 @@ func (s *Service) ReachCluster(p auth.Principal, name string) (to http.RoundTrip
 
 // userOf is the name by which p is known to a child.
 func userOf(p auth.Principal) string {
-	if p.Kind == auth.KindAdmin {
+	if p.Kind == auth.KindAdmin || p.Kind == auth.KindUser {
 		return p.ID
 	}
 	return p.String()

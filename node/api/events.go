@@ -35,7 +35,7 @@ type EventQuery struct {
 // Events returns lines of the cluster's log, by the time at which they happened,
 // oldest first: what the history has and what was told since.
 func (s *Service) Events(ctx context.Context, p auth.Principal, log EventLog, q EventQuery) ([]Event, error) {
-	if err := auth.Authorize(p, auth.EventsRead, auth.Cluster()); err != nil {
+	if err := auth.Authorize(p, auth.EventsRead, auth.Filtered()); err != nil {
 		return nil, Classify(err)
 	}
 	if q.Limit < 0 || q.Limit > MaxEvents {
@@ -67,6 +67,7 @@ func (s *Service) Events(ctx context.Context, p auth.Principal, log EventLog, q 
 			out = append(out, e)
 		}
 	}
+	out = visible(p, out, seeEvent)
 	slices.SortStableFunc(out, func(a, b Event) int { return a.At.Compare(b.At) })
 	return out[max(0, len(out)-q.Limit):], nil
 }
@@ -132,7 +133,7 @@ func WatchKinds() []string {
 }
 
 // AuthorizeWatch checks that p may hear about every one of the kinds, or
-// about all of them for none.
+// about all of them for none. VisibleObject leaves out what he may not see of them.
 func (s *Service) AuthorizeWatch(p auth.Principal, kinds []string) error {
 	if len(kinds) == 0 {
 		kinds = WatchKinds()
@@ -152,7 +153,7 @@ func (s *Service) AuthorizeWatch(p auth.Principal, kinds []string) error {
 		case "event":
 			action = auth.EventsRead
 		}
-		if err := auth.Authorize(p, action, auth.Cluster()); err != nil {
+		if err := auth.Authorize(p, action, auth.Filtered()); err != nil {
 			return Classify(err)
 		}
 	}

@@ -43,26 +43,32 @@ type FileChanged struct {
 
 // ListFiles lists the secrets or the configs, without what is in them.
 func (s *Service) ListFiles(ctx context.Context, p auth.Principal, kind workload.FileKind) ([]workload.File, error) {
-	if err := s.mayChange(ctx, p, auth.AppsRead); err != nil {
+	if err := s.mayChangeOn(ctx, p, auth.AppsRead, auth.Filtered()); err != nil {
 		return nil, err
 	}
-	return s.FileStore.Files(kind), nil
+	return visible(p, s.FileStore.Files(kind), func(p auth.Principal, f *workload.File) bool { return seesFile(p, *f) }), nil
 }
 
 // ShowConfig returns a config with its content. A secret is never shown.
 func (s *Service) ShowConfig(ctx context.Context, p auth.Principal, name string) (workload.File, error) {
-	if err := s.mayChange(ctx, p, auth.AppsRead); err != nil {
+	if err := s.mayChangeOn(ctx, p, auth.ConfigsRead, auth.Filtered()); err != nil {
 		return workload.File{}, err
 	}
 	f, err := s.FileStore.File(workload.KindConfig, name)
+	if err == nil && !seesFile(p, f) {
+		f, err = workload.File{}, store.ErrNotFound
+	}
 	return f, noFile(workload.KindConfig, name, err)
 }
 
 // PutFile keeps a secret or a config. Services that use it are given the new
 // content, as an update.
 func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (_ FileChanged, err error) {
-	defer func() { s.audit(p, auth.AppsWrite, string(kind)+" "+name, err) }()
-	if err := s.mayPutFile(p, kind, name, in); err != nil {
+	e := s.entry(ctx, p, auth.AppsWrite, "put", string(kind)+" "+name)
+	e.App = topology.Shorten(in.App)
+	ctx, record := s.begin(ctx, p, e)
+	defer record(&err)
+	if err := s.mayPutFile(ctx, p, kind, name, in); err != nil {
 		return FileChanged{}, err
 	}
 	var f workload.File
@@ -79,7 +85,7 @@ func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.F
 // TryFile tells whether PutFile would change anything, and does nothing. The answer
 // has the file as it is, without a Version where there is none.
 func (s *Service) TryFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
-	if err := s.mayPutFile(p, kind, name, in); err != nil {
+	if err := s.mayPutFile(ctx, p, kind, name, in); err != nil {
 		return FileChanged{}, err
 	}
 	if err := s.fresh(ctx); err != nil {
@@ -113,8 +119,8 @@ func (s *Service) tryBrought(kind workload.FileKind, name string, in FileContent
 	return out, nil
 }
 
-func (s *Service) mayPutFile(p auth.Principal, kind workload.FileKind, name string, in FileContent) error {
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
+func (s *Service) mayPutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) error {
+	if err := s.authorizeOn(p, auth.AppsWrite, auth.OfApp(in.App)); err != nil {
 		return err
 	}
 	if err := workload.ValidateFileName(name); err != nil {
@@ -131,13 +137,17 @@ func (s *Service) mayPutFile(p auth.Principal, kind workload.FileKind, name stri
 			return Invalidf("keep %s %s: %w", kind, name, err)
 		}
 	}
-	return nil
+	return s.mayChangeFile(ctx, p, kind, name, in.App)
 }
 
 // RemoveFile forgets a secret or a config that no app uses.
 func (s *Service) RemoveFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string) (err error) {
-	defer func() { s.audit(p, auth.AppsWrite, string(kind)+" "+name, err) }()
+	ctx, record := s.audit(ctx, p, auth.AppsWrite, "remove", string(kind)+" "+name)
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
+		return err
+	}
+	if err := s.mayChangeFile(ctx, p, kind, name, ""); err != nil {
 		return err
 	}
 	return noFile(kind, name, s.FileStore.RemoveFile(ctx, kind, name))

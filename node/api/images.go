@@ -100,7 +100,7 @@ type ImageStatus struct {
 // ListImages lists the images in the cluster; for a ref, only what that name means
 // now.
 func (s *Service) ListImages(ctx context.Context, p auth.Principal, ref string) ([]ImageStatus, error) {
-	if err := s.authorizeImages(p, auth.ImagesRead); err != nil {
+	if err := s.authorizeImages(p, auth.ImagesList); err != nil {
 		return nil, err
 	}
 	if err := s.fresh(ctx); err != nil {
@@ -112,7 +112,7 @@ func (s *Service) ListImages(ctx context.Context, p auth.Principal, ref string) 
 	}
 	out := []ImageStatus{}
 	for _, i := range s.ImageIndex.Images() {
-		if ref == "" || i.Newest && i.Ref == r.Tagged() {
+		if ref == "" && (!p.Limited() || slices.ContainsFunc(i.UsedBy, p.Sees)) || ref != "" && i.Newest && i.Ref == r.Tagged() {
 			out = append(out, s.imageStatus(i))
 		}
 	}
@@ -148,8 +148,9 @@ func (s *Service) ShowImage(ctx context.Context, p auth.Principal, id string, de
 
 // PutImage gives an image its name. All its blobs must be on this master.
 func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest) (_ ImageStatus, err error) {
-	defer func() { s.audit(p, auth.ImagesWrite, r.Ref, err) }()
-	if err := s.authorizeImages(p, auth.ImagesWrite); err != nil {
+	ctx, record := s.audit(ctx, p, auth.ImagesPush, "push image", r.Ref)
+	defer record(&err)
+	if err := s.authorizeImages(p, auth.ImagesPush); err != nil {
 		return ImageStatus{}, err
 	}
 	ref, err := workload.ParseImageRef(r.Ref)
@@ -162,6 +163,9 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 	if !workload.ValidDigest(r.Digest) {
 		return ImageStatus{}, Invalidf("push image %s: digest %q is not sha256:…", ref.Tagged(), topology.Shorten(r.Digest))
 	}
+	if err := s.mayPush(ctx, p, ref); err != nil {
+		return ImageStatus{}, err
+	}
 	i, err := s.Blobs.Describe(ref.Tagged(), r.Digest)
 	if err != nil {
 		return ImageStatus{}, classified(err)
@@ -171,7 +175,9 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 			return ImageStatus{}, Conflictf("push image %s: its blob %s is not here", ref.Tagged(), b.Digest).WithHint("push it again: what has come is kept")
 		}
 	}
-	i.By = p.String()
+	if i.By = p.String(); p.Confined() && p.Kind == auth.KindParent { // trustedImages knows an operator by this word
+		i.By = string(auth.RoleOperator) + " " + i.By
+	}
 	i, changed, err := s.ImageIndex.PutImage(ctx, i)
 	if err != nil {
 		return ImageStatus{}, classified(err)
@@ -183,7 +189,8 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 
 // RemoveImage forgets an image that no kept revision of an app uses.
 func (s *Service) RemoveImage(ctx context.Context, p auth.Principal, id string) (err error) {
-	defer func() { s.audit(p, auth.ImagesWrite, id, err) }()
+	ctx, record := s.audit(ctx, p, auth.ImagesWrite, "remove image", id)
+	defer record(&err)
 	if err := s.authorizeImages(p, auth.ImagesWrite); err != nil {
 		return err
 	}
@@ -192,7 +199,8 @@ func (s *Service) RemoveImage(ctx context.Context, p auth.Principal, id string) 
 
 // PruneImages forgets all images that no kept revision of an app uses.
 func (s *Service) PruneImages(ctx context.Context, p auth.Principal) (_ []ImageStatus, err error) {
-	defer func() { s.audit(p, auth.ImagesWrite, "prune", err) }()
+	ctx, record := s.audit(ctx, p, auth.ImagesWrite, "prune images", "prune")
+	defer record(&err)
 	if err := s.authorizeImages(p, auth.ImagesWrite); err != nil {
 		return nil, err
 	}
@@ -206,7 +214,7 @@ func (s *Service) PruneImages(ctx context.Context, p auth.Principal) (_ []ImageS
 
 // BlobUpload tells how much of a blob is on this node.
 func (s *Service) BlobUpload(p auth.Principal, digest string) (BlobUpload, error) {
-	if err := s.authorizeBlob(p, auth.ImagesRead, digest); err != nil {
+	if err := s.authorizeBlob(p, auth.ImagesList, digest); err != nil {
 		return BlobUpload{}, err
 	}
 	return s.Blobs.Upload(digest), nil
@@ -214,7 +222,7 @@ func (s *Service) BlobUpload(p auth.Principal, digest string) (BlobUpload, error
 
 // WriteBlob takes a piece of a blob; see Blobs.
 func (s *Service) WriteBlob(p auth.Principal, digest string, offset, size int64, r io.Reader) (BlobUpload, error) {
-	if err := s.authorizeBlob(p, auth.ImagesWrite, digest); err != nil {
+	if err := s.authorizeBlob(p, auth.ImagesPush, digest); err != nil {
 		return BlobUpload{}, err
 	}
 	u, err := s.Blobs.WriteBlob(digest, offset, size, r)
@@ -271,7 +279,7 @@ func (s *Service) authorizeBlob(p auth.Principal, action auth.Action, digest str
 // authorizeImages also refuses a node that was removed: its certificate lives on
 // for a while.
 func (s *Service) authorizeImages(p auth.Principal, action auth.Action) error {
-	if err := s.authorizeChange(p, action); err != nil {
+	if err := s.authorizeOn(p, action, auth.Filtered()); err != nil {
 		return err
 	}
 	switch {

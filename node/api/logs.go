@@ -35,8 +35,8 @@ const maxLogSources = 64
 // come later, until ctx ends. A node that cannot be read is told in a line of
 // its own (workload.FromPiccolo), and keeps no other one waiting.
 func (s *Service) AppLogs(ctx context.Context, p auth.Principal, r AppLogRequest, deliver func(workload.LogLine) error) error {
-	if err := s.AuthorizeLogs(p, ""); err != nil {
-		return err
+	if err := auth.Authorize(p, auth.LogsRead, auth.OfApp(r.App)); err != nil {
+		return Classify(err)
 	}
 	if r.App == "" {
 		return Invalidf("read logs: there is no name of an app")

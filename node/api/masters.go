@@ -55,7 +55,8 @@ func (s *Service) Inquire(ctx context.Context, p auth.Principal, q workload.Inqu
 
 // FetchSecrets is Masters.Secrets for another master. It goes into the audit.
 func (s *Service) FetchSecrets(ctx context.Context, p auth.Principal) (out workload.Secrets, err error) {
-	defer func() { s.audit(p, auth.MastersTalk, "secrets", err) }()
+	ctx, record := s.audit(ctx, p, auth.MastersTalk, "fetch", "secrets")
+	defer record(&err)
 	if err := s.authorizeMaster(p); err != nil {
 		return out, err
 	}
@@ -65,7 +66,8 @@ func (s *Service) FetchSecrets(ctx context.Context, p auth.Principal) (out workl
 
 // TakeSeat is Masters.TakeSeat for another master. It goes into the audit.
 func (s *Service) TakeSeat(ctx context.Context, p auth.Principal, peerAddress string, lost bool) (peers []string, err error) {
-	defer func() { s.audit(p, auth.MastersTalk, peerAddress, err) }()
+	ctx, record := s.audit(ctx, p, auth.MastersTalk, "take a seat", peerAddress)
+	defer record(&err)
 	if err := s.authorizeMaster(p); err != nil {
 		return nil, err
 	}

@@ -258,7 +258,8 @@ func (s *Service) plannedAddresses() []workload.ClusterAddress {
 
 // AddAddress gives the cluster an address of a LAN that nobody uses.
 func (s *Service) AddAddress(ctx context.Context, p auth.Principal, text string) (err error) {
-	defer func() { s.audit(p, auth.AppsWrite, "address "+text, err) }()
+	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "add", "address "+text)
+	defer record(&err)
 	a, err := s.changedAddress(ctx, p, text)
 	if err != nil {
 		return err
@@ -275,7 +276,8 @@ func (s *Service) AddAddress(ctx context.Context, p auth.Principal, text string)
 
 // RemoveAddress takes an address from the cluster.
 func (s *Service) RemoveAddress(ctx context.Context, p auth.Principal, text string) (err error) {
-	defer func() { s.audit(p, auth.AppsWrite, "address "+text, err) }()
+	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "remove", "address "+text)
+	defer record(&err)
 	a, err := s.changedAddress(ctx, p, text)
 	if err != nil {
 		return err
@@ -288,7 +290,7 @@ func (s *Service) RemoveAddress(ctx context.Context, p auth.Principal, text stri
 }
 
 func (s *Service) changedAddress(ctx context.Context, p auth.Principal, text string) (netip.Addr, error) {
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
+	if err := s.authorizeChange(p, auth.TopologyWrite); err != nil {
 		return netip.Addr{}, err
 	}
 	a, err := netip.ParseAddr(text)

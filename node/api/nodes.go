@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 
 	"piccolo.io/piccolo/node/auth"
@@ -12,7 +13,8 @@ import (
 // PatchNode changes name, labels, log level or state of one node. Either all of
 // the patch is carried out or, when a part is not valid, none.
 func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, patch NodePatch) (n topology.Node, err error) {
-	defer func() { s.audit(p, auth.NodesWrite, ref, err) }()
+	ctx, record := s.audit(ctx, p, auth.NodesWrite, patch.operation(), ref)
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.NodesWrite); err != nil {
 		return n, err
 	}
@@ -140,7 +142,7 @@ func refused(n topology.Node, signal topology.Signal) *Error {
 
 // NodePlan tells how what a node runs stands to the masters' plan for it.
 func (s *Service) NodePlan(ctx context.Context, p auth.Principal, ref string) (workload.NodePlan, error) {
-	if err := auth.Authorize(p, auth.NodesRead, auth.Cluster()); err != nil {
+	if err := auth.Authorize(p, auth.AppsRead, auth.Cluster()); err != nil {
 		return workload.NodePlan{}, Classify(err)
 	}
 	if s.Plans == nil {
@@ -179,4 +181,10 @@ func (s *Service) FetchPlans(ctx context.Context, c Caller, node string, have ma
 	}
 	sealed, more, err = s.Plans.SealedPlans(ctx, c.Connection, node, have)
 	return sealed, more, classified(err)
+}
+
+// operation says in the audit what the patch does.
+func (patch NodePatch) operation() string {
+	text, _ := json.Marshal(patch) // plain values
+	return "change node " + string(text)
 }

@@ -19,7 +19,7 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 		Cluster: s.Knowledge.Topology(),
 		Self:    s.Self.Status(),
 		Nodes:   map[topology.NodeStatus]int{},
-		Alerts:  s.sortedAlerts(),
+		Alerts:  s.sortedAlerts(p),
 		AsOf:    s.AsOf(ctx),
 	}
 	nodes := s.Knowledge.Nodes()
@@ -29,7 +29,7 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 			st.Degraded++
 		}
 	}
-	for _, c := range s.Knowledge.Containers("") {
+	for _, c := range visible(p, s.Knowledge.Containers(""), seeContainer) {
 		st.Containers++
 		if c.State == "running" && c.AsOf == nil { // else its board is lost
 			st.Running++
@@ -40,9 +40,9 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 			st.Self.Leader = n.Name
 		}
 	}
-	st.Advice = advice(st.Self, st.Cluster.Config, nodes, s.Knowledge.Instances(""), s.Now())
+	st.Advice = advice(st.Self, st.Cluster.Config, nodes, visible(p, s.Knowledge.Instances(""), seeInstance), s.Now())
 	if s.AppStatus != nil {
-		st.Advice = append(st.Advice, unreachable(s.AppStatus.Apps())...)
+		st.Advice = append(st.Advice, unreachable(visible(p, s.AppStatus.Apps(), seeApp))...)
 	}
 	return st, nil
 }
@@ -50,7 +50,8 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 // Leave takes this node out of its cluster. Only root on the machine may ask
 // for it.
 func (s *Service) Leave(ctx context.Context, p auth.Principal) (err error) {
-	defer func() { s.audit(p, auth.SelfWrite, s.Self.Status().ID, err) }()
+	ctx, record := s.audit(ctx, p, auth.SelfWrite, "leave", s.Self.Status().ID)
+	defer record(&err)
 	if err := s.authorizeRoot(p, "make its node leave"); err != nil {
 		return err
 	}
@@ -80,16 +81,16 @@ func (s *Service) RecoveryOutlook(ctx context.Context, p auth.Principal) (out Re
 // Recover makes this node the master of a new epoch of the cluster's history.
 // Only root on the machine may ask for it.
 func (s *Service) Recover(ctx context.Context, p auth.Principal) (out RecoveryOutlook, err error) {
-	id := s.Self.Status().ID
+	asked := s.entry(ctx, p, auth.SelfWrite, "recover", s.Self.Status().ID)
 	defer func() {
 		if err != nil {
-			s.audit(p, auth.SelfWrite, id, err)
+			s.record(p, asked, err)
 		}
 	}()
 	if err := s.authorizeRecovery(p); err != nil {
 		return out, err
 	}
-	out, err = s.Recovery.Recover(ctx, auth.AuditEntry{At: s.Now(), Principal: p.String(), Action: string(auth.SelfWrite), Resource: topology.Shorten(id), Outcome: "ok"})
+	out, err = s.Recovery.Recover(ctx, asked)
 	return out, classified(err)
 }
 
@@ -123,10 +124,12 @@ func (s *Service) actsLocally(p auth.Principal) bool {
 }
 
 // actLocally does something to the instances of an app on this node.
-func (s *Service) actLocally(p auth.Principal, app string, services []string, do workload.LocalAction) (d Deployment, err error) {
+func (s *Service) actLocally(ctx context.Context, p auth.Principal, app string, services []string, do workload.LocalAction) (d Deployment, err error) {
 	self := s.Self.Status()
 	what := strings.TrimSuffix(app+"/"+strings.Join(services, ","), "/")
-	defer func() { s.audit(p, auth.AppsWrite, string(do)+" "+what+" on "+self.Name, err) }()
+	e := s.entry(ctx, p, auth.AppsWrite, string(do), string(do)+" "+what+" on "+self.Name)
+	e.App = topology.Shorten(app)
+	defer func() { s.record(p, e, err) }()
 	if err := auth.Authorize(p, auth.SelfWrite, auth.OwnedBy(self.ID)); err != nil {
 		return d, Classify(err)
 	}
@@ -140,9 +143,11 @@ func (s *Service) actLocally(p auth.Principal, app string, services []string, do
 // refusals are what only masters do, in words.
 func refusals() map[auth.Action]string {
 	return map[auth.Action]string{
-		auth.NodesWrite: "change the cluster's nodes", auth.AppsWrite: "change apps, secrets, configs or the cluster's addresses", auth.AppsRead: "tell the cluster's apps, secrets and configs",
+		auth.NodesWrite: "change the cluster's nodes", auth.AppsWrite: "change apps, secrets or configs", auth.AppsRead: "tell the cluster's apps, secrets and configs",
 		auth.TokensRead: "list tokens", auth.TokensWrite: "make or take back tokens", auth.AdminsRead: "list administrators", auth.AdminsWrite: "make or take back administrators' tokens",
-		auth.TopologyWrite: "change the cluster's topology", auth.ImagesWrite: "change the cluster's images", auth.BackupsWrite: "make a backup",
+		auth.UsersRead: "list users and keys", auth.UsersWrite: "change users and keys", auth.AuditRead: "tell the audit", auth.ConfigsRead: "tell the cluster's configs",
+		auth.AlertsWrite: "acknowledge or silence alerts", auth.AlertingRead: "tell the channels and rules of alerts", auth.AlertingWrite: "change or test the channels and rules of alerts",
+		auth.TopologyWrite: "change the cluster's topology or addresses", auth.ImagesPush: "change the cluster's images", auth.ImagesWrite: "change the cluster's images", auth.BackupsWrite: "make a backup",
 	}
 }
 

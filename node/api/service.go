@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,8 +47,13 @@ type Options struct {
 	EventHistory EventHistory
 	// Backups is on every node.
 	Backups Backups
-	// Clusters is on masters only.
-	Clusters Clusters
+	// These are on masters only.
+	Clusters     Clusters
+	Audit        Audit
+	Users        Users
+	Notifier     Notifier
+	HostVolumes  HostVolumes
+	UsageHistory UsageHistory
 	// Networking is nil where this node takes no part in the cluster's network.
 	Networking Networking
 	// Fingerprint of the cluster's CA, for join tokens.
@@ -114,7 +118,8 @@ func (s *Service) Node(ctx context.Context, p auth.Principal, ref string) (topol
 
 // RemoveNode takes a node out of the cluster; a pending one is rejected.
 func (s *Service) RemoveNode(ctx context.Context, p auth.Principal, ref string) (n topology.Node, err error) {
-	defer func() { s.audit(p, auth.NodesWrite, ref, err) }()
+	ctx, record := s.audit(ctx, p, auth.NodesWrite, "remove node", ref)
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.NodesWrite); err != nil {
 		return n, err
 	}
@@ -136,14 +141,14 @@ func (s *Service) Containers(ctx context.Context, p auth.Principal, ref string, 
 	if ref != "" {
 		n, err := s.findFresh(ctx, ref)
 		if err != nil {
-			if denied := auth.Authorize(p, auth.ContainersRead, auth.Cluster()); denied != nil {
+			if denied := auth.Authorize(p, auth.ContainersRead, auth.Filtered()); denied != nil {
 				return nil, Classify(denied) // and nothing of which names there are
 			}
 			return nil, err
 		}
 		id = n.ID
 	}
-	if err := auth.Authorize(p, auth.ContainersRead, auth.OwnedBy(id)); err != nil {
+	if err := auth.Authorize(p, auth.ContainersRead, auth.Resource{Owner: id, Filtered: true}); err != nil {
 		return nil, Classify(err)
 	}
 	if ref == "" {
@@ -151,7 +156,7 @@ func (s *Service) Containers(ctx context.Context, p auth.Principal, ref string, 
 			return nil, err
 		}
 	}
-	list := s.Knowledge.Containers(id)
+	list := visible(p, s.Knowledge.Containers(id), seeContainer)
 	slices.SortFunc(list, func(a, b workload.Container) int {
 		return strings.Compare(a.NodeName+"\x00"+a.Name, b.NodeName+"\x00"+b.Name)
 	})
@@ -207,7 +212,8 @@ func (s *Service) Topology(ctx context.Context, p auth.Principal) (topology.Clus
 
 // PutTopology replaces name and configuration of the cluster.
 func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.ClusterTopology) (_ topology.ClusterTopology, err error) {
-	defer func() { s.audit(p, auth.TopologyWrite, t.Name, err) }()
+	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "apply topology", t.Name)
+	defer record(&err)
 	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
 		return t, err
 	}
@@ -231,80 +237,25 @@ func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.
 	return t, classified(err)
 }
 
-// Alerts lists the alerts that stand: errors first, then warnings, the newest first
-// of each.
-func (s *Service) Alerts(ctx context.Context, p auth.Principal) ([]workload.Alert, error) {
-	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
-		return nil, err
-	}
-	return s.sortedAlerts(), nil
-}
-
-// sortedAlerts has what matters most at the top: a list may be cut.
-func (s *Service) sortedAlerts() []workload.Alert {
-	list := s.Knowledge.Alerts()
-	slices.SortFunc(list, func(a, b workload.Alert) int {
-		return cmp.Or(cmp.Compare(b.Severity.Rank(), a.Severity.Rank()), b.RaisedAt.Compare(a.RaisedAt))
-	})
-	return list
-}
-
-// AcknowledgeAlert takes an alert away that tells of something that has happened
-// and is over. One whose cause still stands is a conflict.
-func (s *Service) AcknowledgeAlert(ctx context.Context, p auth.Principal, id string) (err error) {
-	defer func() { s.audit(p, auth.NodesWrite, id, err) }()
-	if err := s.authorizeChange(p, auth.NodesWrite); err != nil {
-		return err
-	}
-	switch err = s.Alerting.AcknowledgeAlert(ctx, id); {
-	case errors.Is(err, store.ErrNotFound):
-		return NotFoundf("no alert %q stands", topology.Shorten(id)).WithHint("`piccolo alert ls` lists them")
-	case errors.Is(err, topology.ErrTransition):
-		return Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).WithHint("`piccolo alert ls` says what to try")
-	}
-	return classified(err)
-}
-
 // authorizeChange also refuses what only a master can do, with the way to
 // one: on a sub even root lacks the permission, and that is no help.
 func (s *Service) authorizeChange(p auth.Principal, action auth.Action) error {
-	err := auth.Authorize(p, action, auth.Cluster())
+	return s.authorizeOn(p, action, auth.Cluster())
+}
+
+// authorizeOn is authorizeChange for what is not the whole cluster's.
+func (s *Service) authorizeOn(p auth.Principal, action auth.Action, resource auth.Resource) error {
+	err := auth.Authorize(p, action, resource)
 	if !s.IsMaster() && (err == nil || p.Kind == auth.KindLocal) {
 		return s.refusal(action)
 	}
-	if p.Kind == auth.KindParent && errors.Is(err, auth.ErrDenied) {
+	if p.Kind == auth.KindParent && !p.Confined() && errors.Is(err, auth.ErrDenied) {
 		return Classify(fmt.Errorf("%w: only the cluster's own administrators may %s", auth.ErrDenied, refusals()[action])).WithHint("`piccolo login` to one of its masters")
 	}
 	if p.Kind == auth.KindAdmin && errors.Is(err, auth.ErrDenied) {
 		return Classify(fmt.Errorf("%w: only root on a master may %s", auth.ErrDenied, refusals()[action])).WithHint("run the command there")
 	}
 	return classified(err)
-}
-
-// audit keeps what was changed or denied. Who does not belong here must not
-// be able to write to the flash: neither strangers nor nodes that were removed.
-func (s *Service) audit(p auth.Principal, action auth.Action, resource string, err error) {
-	if s.Administration == nil && s.Recorder == nil {
-		return
-	}
-	outcome := "ok"
-	if err != nil {
-		outcome = string(Classify(err).Kind)
-	}
-	switch {
-	case s.Administration == nil && outcome != "ok" && outcome != string(KindDenied):
-		return // a sub refuses what only masters do, and changes nothing
-	case outcome == string(KindUnauthenticated), outcome == string(KindTooMany):
-		return
-	case outcome != "ok" && p.Kind == auth.KindNode && !s.belongs(p.ID):
-		return
-	}
-	entry := auth.AuditEntry{At: s.Now(), Principal: p.String(), Action: string(action), Resource: topology.Shorten(resource), Outcome: outcome}
-	if s.Administration == nil {
-		s.Recorder.Record(entry)
-		return
-	}
-	s.Administration.Record(entry)
 }
 
 // belongs reports whether the cluster has this node and wants to keep it.
@@ -366,7 +317,11 @@ func (s *Service) fresh(ctx context.Context) error {
 
 // mayRead lets p read what is the cluster's, once what is known is the newest.
 func (s *Service) mayRead(ctx context.Context, p auth.Principal, action auth.Action) error {
-	if err := auth.Authorize(p, action, auth.Cluster()); err != nil {
+	return s.mayReadOn(ctx, p, action, auth.Cluster())
+}
+
+func (s *Service) mayReadOn(ctx context.Context, p auth.Principal, action auth.Action, resource auth.Resource) error {
+	if err := auth.Authorize(p, action, resource); err != nil {
 		return Classify(err)
 	}
 	return s.fresh(ctx)
@@ -374,7 +329,11 @@ func (s *Service) mayRead(ctx context.Context, p auth.Principal, action auth.Act
 
 // mayChange is authorizeChange for what is decided on the newest that is known.
 func (s *Service) mayChange(ctx context.Context, p auth.Principal, action auth.Action) error {
-	if err := s.authorizeChange(p, action); err != nil {
+	return s.mayChangeOn(ctx, p, action, auth.Cluster())
+}
+
+func (s *Service) mayChangeOn(ctx context.Context, p auth.Principal, action auth.Action, resource auth.Resource) error {
+	if err := s.authorizeOn(p, action, resource); err != nil {
 		return err
 	}
 	return s.fresh(ctx)

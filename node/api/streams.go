@@ -50,7 +50,8 @@ func (s *Service) Exec(ctx context.Context, p auth.Principal, ref string, r work
 		command = r.Command[0]
 	}
 	resource := fmt.Sprintf("%s/%s: %s", ref, r.Container, command)
-	defer func() { s.audit(p, auth.ContainersExec, resource, err) }()
+	e := s.entry(ctx, p, auth.ContainersExec, "exec", resource)
+	defer func() { s.record(p, e, err) }()
 	n, err := s.findFresh(ctx, ref)
 	if err := s.AuthorizeExec(p, n.ID); err != nil {
 		return nil, err // and nothing of which names there are
@@ -63,21 +64,24 @@ func (s *Service) Exec(ctx context.Context, p auth.Principal, ref string, r work
 		return nil, Invalidf("run a command: %w", err)
 	}
 	if c, ok := s.container(n.ID, r.Container); ok {
-		r.Container = c.ID
+		r.Container, e.App = c.ID, c.Labels[workload.LabelApp]
+	}
+	if err := s.mayEnter(p, e.App); err != nil {
+		return nil, err
 	}
 	s.Logger.Info("a command is run in a container", "by", p.String(), "what", topology.Shorten(resource))
 	return s.open(ctx, n, request)
 }
 
-// AuthorizeExec checks that p may run commands on a node.
+// AuthorizeExec checks that p may run commands on a node, in some containers at least.
 func (s *Service) AuthorizeExec(p auth.Principal, node string) error {
-	return classified(auth.Authorize(p, auth.ContainersExec, auth.OwnedBy(node)))
+	return classified(auth.Authorize(p, auth.ContainersExec, auth.Resource{Owner: node, Filtered: true}))
 }
 
 // AuthorizeLogs checks that p may read what the containers of a node wrote, or
 // those of all for "".
 func (s *Service) AuthorizeLogs(p auth.Principal, node string) error {
-	return classified(auth.Authorize(p, auth.ContainersRead, auth.OwnedBy(node)))
+	return classified(auth.Authorize(p, auth.LogsRead, auth.Resource{Owner: node, Filtered: true}))
 }
 
 // Logs calls deliver for each line of one container of a node, both by id or
@@ -98,6 +102,9 @@ func (s *Service) Logs(ctx context.Context, p auth.Principal, ref string, r work
 	c, ok := s.container(n.ID, r.Container)
 	if !ok {
 		c = workload.Container{ID: r.Container, Name: r.Container}
+	}
+	if err := auth.Authorize(p, auth.LogsRead, auth.Resource{Owner: n.ID, App: c.Labels[workload.LabelApp]}); err != nil {
+		return Classify(err)
 	}
 	c.NodeName = n.Name
 	return s.readLog(ctx, n, c, r, deliver)

@@ -25,7 +25,8 @@ const (
 // CreateToken makes a join token. Its secret is in this answer and nowhere
 // else.
 func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequest) (_ TokenCreated, err error) {
-	defer func() { s.audit(p, auth.TokensWrite, r.Description, err) }()
+	ctx, record := s.audit(ctx, p, auth.TokensWrite, "create join token", r.Description)
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.TokensWrite); err != nil {
 		return TokenCreated{}, err
 	}
@@ -46,11 +47,11 @@ func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequ
 	case len(r.Description) > maxDescription:
 		return TokenCreated{}, Invalidf("create token: the description is %d bytes long: at most %d are allowed", len(r.Description), maxDescription)
 	}
-	token, record, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: s.Fingerprint, Role: r.Role, TTL: ttl, Now: s.Now(), Description: r.Description})
+	token, kept, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: s.Fingerprint, Role: r.Role, TTL: ttl, Now: s.Now(), Description: r.Description})
 	if err != nil {
 		return TokenCreated{}, Classify(err)
 	}
-	if err := s.Tokens.CreateToken(ctx, record); err != nil {
+	if err := s.Tokens.CreateToken(ctx, kept); err != nil {
 		return TokenCreated{}, Classify(err)
 	}
 	line := "piccolo join " + s.MasterAddress() + " --token " + token.Reveal()
@@ -60,8 +61,8 @@ func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequ
 	case auth.RoleCluster:
 		line = strings.Replace(line, "join", "cluster join", 1)
 	}
-	record.Hash = ""
-	return TokenCreated{JoinRecord: record, Token: token.Reveal(), JoinCommand: line}, nil
+	kept.Hash = ""
+	return TokenCreated{JoinRecord: kept, Token: token.Reveal(), JoinCommand: line}, nil
 }
 
 // ListTokens lists the join tokens without their secrets, the one that
@@ -84,7 +85,8 @@ func (s *Service) ListTokens(ctx context.Context, p auth.Principal) ([]auth.Join
 // DeleteToken makes a join token worthless at once. Nodes that joined with
 // it stay.
 func (s *Service) DeleteToken(ctx context.Context, p auth.Principal, id string) (err error) {
-	defer func() { s.audit(p, auth.TokensWrite, id, err) }()
+	ctx, record := s.audit(ctx, p, auth.TokensWrite, "remove join token", id)
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.TokensWrite); err != nil {
 		return err
 	}
@@ -126,7 +128,8 @@ func showAdmin(r auth.APIRecord) AdminToken {
 // CreateAdminToken makes a token for an administrator. Only root on a master may:
 // a token that was stolen makes no other.
 func (s *Service) CreateAdminToken(ctx context.Context, p auth.Principal, r AdminTokenRequest) (_ AdminTokenCreated, err error) {
-	defer func() { s.audit(p, auth.AdminsWrite, r.User, err) }()
+	ctx, record := s.audit(ctx, p, auth.AdminsWrite, "create administrator's token", r.User)
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.AdminsWrite); err != nil {
 		return AdminTokenCreated{}, err
 	}
@@ -141,14 +144,14 @@ func (s *Service) CreateAdminToken(ctx context.Context, p auth.Principal, r Admi
 	case len(r.Description) > maxDescription:
 		return AdminTokenCreated{}, Invalidf("create administrator's token: the description is %d bytes long: at most %d are allowed", len(r.Description), maxDescription)
 	}
-	token, record, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: s.Fingerprint, User: r.User, TTL: ttl, Now: s.Now(), Description: r.Description})
+	token, kept, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: s.Fingerprint, User: r.User, TTL: ttl, Now: s.Now(), Description: r.Description})
 	if err != nil {
 		return AdminTokenCreated{}, Classify(err)
 	}
-	if err := s.Tokens.CreateAdminToken(ctx, record); err != nil {
+	if err := s.Tokens.CreateAdminToken(ctx, kept); err != nil {
 		return AdminTokenCreated{}, Classify(err)
 	}
-	return AdminTokenCreated{AdminToken: showAdmin(record), Token: token.Reveal()}, nil
+	return AdminTokenCreated{AdminToken: showAdmin(kept), Token: token.Reveal()}, nil
 }
 
 // ListAdminTokens lists the administrators' tokens without their secrets, the
@@ -173,7 +176,8 @@ func (s *Service) ListAdminTokens(ctx context.Context, p auth.Principal) ([]Admi
 
 // DeleteAdminToken makes an administrator's token worthless at once.
 func (s *Service) DeleteAdminToken(ctx context.Context, p auth.Principal, id string) (err error) {
-	defer func() { s.audit(p, auth.AdminsWrite, id, err) }()
+	ctx, record := s.audit(ctx, p, auth.AdminsWrite, "remove administrator's token", id)
+	defer record(&err)
 	if err := s.authorizeChange(p, auth.AdminsWrite); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -25,10 +26,18 @@ const (
 	NodesRegister  Action = "nodes:register" // the operation itself checks token and request
 	NodesRead      Action = "nodes:read"
 	NodesWrite     Action = "nodes:write"
-	ContainersRead Action = "containers:read" // what they write, too
+	ContainersRead Action = "containers:read"
+	LogsRead       Action = "logs:read"
 	ContainersExec Action = "containers:exec" // run a command in one
 	AppsRead       Action = "apps:read"
 	AppsWrite      Action = "apps:write"
+	ConfigsRead    Action = "configs:read" // what is in configs, and the environment and commands of services
+	AlertsWrite    Action = "alerts:write" // acknowledge, silence
+	AlertingRead   Action = "alerting:read"
+	AlertingWrite  Action = "alerting:write" // rules, channels, routes
+	UsersRead      Action = "users:read"
+	UsersWrite     Action = "users:write" // users and keys that are no administrators
+	AuditRead      Action = "audit:read"
 	EventsRead     Action = "events:read"
 	MetricsRead    Action = "metrics:read"
 	TokensRead     Action = "tokens:read"
@@ -37,8 +46,10 @@ const (
 	AdminsWrite    Action = "admins:write" // an administrator's token makes no other
 	TopologyRead   Action = "topology:read"
 	TopologyWrite  Action = "topology:write"
-	ImagesRead     Action = "images:read"  // what they are made of too: any node may have to run them
-	ImagesWrite    Action = "images:write" // push one, remove one
+	ImagesList     Action = "images:list"
+	ImagesRead     Action = "images:read" // what they are made of: any node may have to run them
+	ImagesPush     Action = "images:push"
+	ImagesWrite    Action = "images:write" // remove one
 	BackupsRead    Action = "backups:read"
 	BackupsWrite   Action = "backups:write" // make one, name the key that opens them
 	MastersTalk    Action = "masters:talk"  // what masters tell each other
@@ -49,8 +60,10 @@ const (
 // Actions is the closed list, in the order of the documentation.
 func Actions() []Action {
 	return []Action{
-		HealthRead, NodesRegister, NodesRead, NodesWrite, ContainersRead, ContainersExec, AppsRead, AppsWrite, EventsRead, MetricsRead,
-		TokensRead, TokensWrite, AdminsRead, AdminsWrite, TopologyRead, TopologyWrite, ImagesRead, ImagesWrite, BackupsRead, BackupsWrite, MastersTalk, SelfRead, SelfWrite,
+		HealthRead, NodesRegister, NodesRead, NodesWrite, ContainersRead, LogsRead, ContainersExec, AppsRead, AppsWrite, ConfigsRead,
+		AlertsWrite, AlertingRead, AlertingWrite, UsersRead, UsersWrite, AuditRead, EventsRead, MetricsRead,
+		TokensRead, TokensWrite, AdminsRead, AdminsWrite, TopologyRead, TopologyWrite, ImagesList, ImagesRead, ImagesPush, ImagesWrite,
+		BackupsRead, BackupsWrite, MastersTalk, SelfRead, SelfWrite,
 	}
 }
 
@@ -59,6 +72,10 @@ type Resource struct {
 	// Owner is the id of the node that it belongs to; empty for what belongs
 	// to the cluster, lists of everything included.
 	Owner string
+	// App that it belongs to; empty for none.
+	App string
+	// Filtered: the operation itself leaves out what is of apps that the principal does not see.
+	Filtered bool
 }
 
 // Cluster is what belongs to no single node.
@@ -67,63 +84,88 @@ func Cluster() Resource { return Resource{} }
 // OwnedBy is what belongs to one node.
 func OwnedBy(nodeID string) Resource { return Resource{Owner: nodeID} }
 
+// OfApp is what belongs to one app.
+func OfApp(name string) Resource { return Resource{App: name} }
+
+// Filtered is a list that has only what the principal sees.
+func Filtered() Resource { return Resource{Filtered: true} }
+
 // grant is how far a permission reaches.
 type grant int
 
 const (
 	none grant = iota
 	own        // only what belongs to the principal's own node
+	apps       // everything, or only what belongs to the apps to which the principal is limited
 	all
 )
 
 // column is a kind of principal in the table of permissions.
 type column struct {
 	kind PrincipalKind
-	role topology.Role // empty for kinds that have none
+	role topology.Role // of a node; empty for other kinds
+	user Role          // of a user
 }
 
 // permissions is the whole law: what is not listed is denied.
 var permissions = map[column]map[Action]grant{
-	{KindAnonymous, ""}: {
+	{kind: KindAnonymous}: {
 		HealthRead: all, NodesRegister: all,
 	},
 	// A sub reads and writes only what is its own. What it must know of the
 	// others reaches it with its configuration.
-	{KindNode, topology.RoleSub}: {
+	{kind: KindNode, role: topology.RoleSub}: {
 		HealthRead: all, NodesRegister: all,
-		NodesRead: own, ContainersRead: own, ImagesRead: all, SelfRead: own, SelfWrite: own,
+		NodesRead: own, ContainersRead: own, LogsRead: own, ImagesList: all, ImagesRead: all, SelfRead: own, SelfWrite: own,
 	},
 	// Masters agree through the store, so that even a master's certificate
 	// does not administer the cluster.
-	{KindNode, topology.RoleMaster}: {
+	{kind: KindNode, role: topology.RoleMaster}: {
 		HealthRead: all, NodesRegister: all,
-		NodesRead: all, ContainersRead: all, AppsRead: all, EventsRead: all, MetricsRead: all, TopologyRead: all, ImagesRead: all,
+		NodesRead: all, ContainersRead: all, LogsRead: all, AppsRead: all, ConfigsRead: all, EventsRead: all, MetricsRead: all, TopologyRead: all, ImagesList: all, ImagesRead: all,
 		MastersTalk: all, SelfRead: own, SelfWrite: own,
 	},
-	{KindAdmin, ""}: {
+	{kind: KindAdmin}: {
 		HealthRead: all, NodesRegister: all,
-		NodesRead: all, NodesWrite: all, ContainersRead: all, ContainersExec: all, AppsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
-		TokensRead: all, TokensWrite: all, AdminsRead: all, TopologyRead: all, TopologyWrite: all, ImagesRead: all, ImagesWrite: all, BackupsRead: all, BackupsWrite: all,
+		NodesRead: all, NodesWrite: all, ContainersRead: all, LogsRead: all, ContainersExec: all, AppsRead: all, ConfigsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
+		AlertsWrite: all, AlertingRead: all, AlertingWrite: all, UsersRead: all, UsersWrite: all, AuditRead: all,
+		TokensRead: all, TokensWrite: all, AdminsRead: all, TopologyRead: all, TopologyWrite: all, ImagesList: all, ImagesRead: all, ImagesPush: all, ImagesWrite: all, BackupsRead: all, BackupsWrite: all,
+	},
+	{kind: KindUser, user: RoleMetrics}: {
+		HealthRead: all, MetricsRead: apps,
+	},
+	// A viewer reads neither logs nor configs: passwords end up in both.
+	{kind: KindUser, user: RoleViewer}: {
+		HealthRead: all, NodesRead: all, TopologyRead: all,
+		ContainersRead: apps, AppsRead: apps, EventsRead: apps, MetricsRead: apps, ImagesList: apps, BackupsRead: apps,
+	},
+	// An operator runs commands only with Rights.Exec. Package api keeps what could make him root away from him.
+	{kind: KindUser, user: RoleOperator}: {
+		HealthRead: all, NodesRead: all, TopologyRead: all,
+		ContainersRead: apps, AppsRead: apps, EventsRead: apps, MetricsRead: apps, ImagesList: apps, BackupsRead: apps,
+		LogsRead: apps, ConfigsRead: apps, AppsWrite: apps, ImagesPush: apps, AlertsWrite: apps, ContainersExec: apps,
 	},
 	// What a cluster does for its parent's administrators. Its keys, tokens and backups stay its own, and nobody
 	// runs commands in its containers from there.
-	{KindParent, ""}: {
+	{kind: KindParent}: {
 		HealthRead: all,
-		NodesRead:  all, NodesWrite: all, ContainersRead: all, AppsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
-		TopologyRead: all, TopologyWrite: all, ImagesRead: all, ImagesWrite: all, BackupsRead: all,
+		NodesRead:  all, NodesWrite: all, ContainersRead: all, LogsRead: all, AppsRead: all, ConfigsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
+		AlertsWrite: all, AlertingRead: all, AuditRead: all,
+		TopologyRead: all, TopologyWrite: all, ImagesList: all, ImagesRead: all, ImagesPush: all, ImagesWrite: all, BackupsRead: all,
 	},
 	// Root on a master holds the cluster's keys anyway.
-	{KindLocal, topology.RoleMaster}: {
+	{kind: KindLocal, role: topology.RoleMaster}: {
 		HealthRead: all, NodesRegister: all,
-		NodesRead: all, NodesWrite: all, ContainersRead: all, ContainersExec: all, AppsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
-		TokensRead: all, TokensWrite: all, AdminsRead: all, AdminsWrite: all, TopologyRead: all, TopologyWrite: all, ImagesRead: all, ImagesWrite: all, BackupsRead: all, BackupsWrite: all,
+		NodesRead: all, NodesWrite: all, ContainersRead: all, LogsRead: all, ContainersExec: all, AppsRead: all, ConfigsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
+		AlertsWrite: all, AlertingRead: all, AlertingWrite: all, UsersRead: all, UsersWrite: all, AuditRead: all,
+		TokensRead: all, TokensWrite: all, AdminsRead: all, AdminsWrite: all, TopologyRead: all, TopologyWrite: all, ImagesList: all, ImagesRead: all, ImagesPush: all, ImagesWrite: all, BackupsRead: all, BackupsWrite: all,
 		SelfRead: own, SelfWrite: own,
 	},
 	// Root on a sub reads what the sub itself knows, has its containers, and can
 	// let it leave.
-	{KindLocal, topology.RoleSub}: {
+	{kind: KindLocal, role: topology.RoleSub}: {
 		HealthRead: all,
-		NodesRead:  all, ContainersRead: all, ContainersExec: own, AppsRead: all, EventsRead: all, MetricsRead: all, TopologyRead: all, ImagesRead: all, BackupsRead: all,
+		NodesRead:  all, ContainersRead: all, LogsRead: all, ContainersExec: own, AppsRead: all, ConfigsRead: all, EventsRead: all, MetricsRead: all, TopologyRead: all, ImagesList: all, ImagesRead: all, BackupsRead: all,
 		SelfRead: own, SelfWrite: own,
 	},
 }
@@ -134,9 +176,22 @@ func Authorize(p Principal, action Action, resource Resource) error {
 	if !slices.Contains(Actions(), action) {
 		return fmt.Errorf("%w: %.40q is no action that anybody may do", ErrDenied, string(action))
 	}
+	if p.Kind == KindParent && p.Rights != nil { // no more than at home
+		if err := Authorize(Holder(p.ID, *p.Rights), action, resource); err != nil {
+			return err
+		}
+	}
 	switch permissions[p.column()][action] {
 	case all:
 		return nil
+	case apps:
+		switch {
+		case action == ContainersExec && !p.Rights.Exec:
+		case resource.Filtered || p.Sees(resource.App):
+			return nil
+		default:
+			return fmt.Errorf("%w: %s has %s only for %s", ErrDenied, p, action, strings.Join(p.Rights.Apps, ", "))
+		}
 	case own:
 		if p.ID != "" && p.ID == resource.Owner {
 			return nil
@@ -155,6 +210,10 @@ func (p Principal) column() column {
 		return column{kind: KindAnonymous}
 	case KindAdmin, KindParent:
 		return column{kind: p.Kind}
+	case KindUser:
+		if p.Rights != nil {
+			return column{kind: p.Kind, user: p.Rights.Role}
+		}
 	}
 	return column{kind: p.Kind, role: p.Role}
 }

@@ -2,7 +2,6 @@ package auth
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -10,24 +9,34 @@ import (
 )
 
 // law repeats the table by hand, in the order of Actions:
-// a = allowed for everything, o = for one's own, - = never.
+// a = allowed for everything, o = for one's own node, p = for one's apps, - = never.
 var law = []struct {
 	who  Principal
 	line string
 }{
-	//                                  health register nodes:rw cont:rx apps:rw events metrics tokens:rw admins:rw topology:rw images:rw backups:rw masters self:rw
-	{Principal{}, "a a -- -- -- - - -- -- -- -- -- - --"},
-	{Anonymous(), "a a -- -- -- - - -- -- -- -- -- - --"},
-	{Node("n-1", topology.RoleSub), "a a o- o- -- - - -- -- -- a- -- - oo"},
-	{Node("n-1", topology.RoleMaster), "a a a- a- a- a a -- -- a- a- -- a oo"},
-	{Admin("admin"), "a a aa aa aa a a aa a- aa aa aa - --"},
-	{Parent("anna"), "a - aa a- aa a a -- -- aa aa a- - --"},
-	{Local("n-1", topology.RoleMaster), "a a aa aa aa a a aa aa aa aa aa - oo"},
-	{Local("n-1", topology.RoleSub), "a - a- ao a- a a -- -- a- a- a- - oo"},
-	{Node("n-1", ""), "- - -- -- -- - - -- -- -- -- -- - --"},
-	{Node("n-1", "boss"), "- - -- -- -- - - -- -- -- -- -- - --"},
-	{Principal{Kind: "root", ID: "n-1", Role: topology.RoleMaster}, "- - -- -- -- - - -- -- -- -- -- - --"},
-	{Node("", topology.RoleSub), "a a o- o- -- - - -- -- -- a- -- - oo"},
+	// health register nodes:rw containers,logs,exec apps:rw,configs alerts,alerting:rw users:rw audit events metrics tokens:rw admins:rw topology:rw
+	// images:list,read,push,write backups:rw masters self:rw
+	{Principal{}, "a a -- --- --- --- -- - - - -- -- -- ---- -- - --"},
+	{Anonymous(), "a a -- --- --- --- -- - - - -- -- -- ---- -- - --"},
+	{Node("n-1", topology.RoleSub), "a a o- oo- --- --- -- - - - -- -- -- aa-- -- - oo"},
+	{Node("n-1", topology.RoleMaster), "a a a- aa- a-a --- -- - a a -- -- a- aa-- -- a oo"},
+	{Admin("admin"), "a a aa aaa aaa aaa aa a a a aa a- aa aaaa aa - --"},
+	{Holder("admin", Rights{Role: RoleAdmin}), "a a aa aaa aaa aaa aa a a a aa a- aa aaaa aa - --"},
+	{Holder("ben", Rights{Role: RoleOperator}), "a - a- aa- aaa a-- -- - a a -- -- a- a-a- a- - --"},
+	{Holder("ben", Rights{Role: RoleOperator, Exec: true, Apps: []string{"shop"}}), "a - a- ppp ppp p-- -- - p p -- -- a- p-p- p- - --"},
+	{Holder("anna", Rights{Role: RoleViewer}), "a - a- a-- a-- --- -- - a a -- -- a- a--- a- - --"},
+	{Holder("anna", Rights{Role: RoleViewer, Exec: true, Apps: []string{"shop"}}), "a - a- p-- p-- --- -- - p p -- -- a- p--- p- - --"},
+	{Holder("scraper", Rights{Role: RoleMetrics}), "a - -- --- --- --- -- - - a -- -- -- ---- -- - --"},
+	{Holder("eve", Rights{Role: "boss"}), "- - -- --- --- --- -- - - - -- -- -- ---- -- - --"},
+	{Principal{Kind: KindUser, ID: "eve"}, "- - -- --- --- --- -- - - - -- -- -- ---- -- - --"},
+	{Parent("anna"), "a - aa aa- aaa aa- -- a a a -- -- aa aaaa a- - --"},
+	{Principal{Kind: KindParent, ID: "ben", Rights: &Rights{Role: RoleOperator, Exec: true, Apps: []string{"shop"}}}, "a - a- pp- ppp p-- -- - p p -- -- a- p-p- p- - --"},
+	{Local("n-1", topology.RoleMaster), "a a aa aaa aaa aaa aa a a a aa aa aa aaaa aa - oo"},
+	{Local("n-1", topology.RoleSub), "a - a- aao a-a --- -- - a a -- -- a- aa-- a- - oo"},
+	{Node("n-1", ""), "- - -- --- --- --- -- - - - -- -- -- ---- -- - --"},
+	{Node("n-1", "boss"), "- - -- --- --- --- -- - - - -- -- -- ---- -- - --"},
+	{Principal{Kind: "root", ID: "n-1", Role: topology.RoleMaster}, "- - -- --- --- --- -- - - - -- -- -- ---- -- - --"},
+	{Node("", topology.RoleSub), "a a o- oo- --- --- -- - - - -- -- -- aa-- -- - oo"},
 }
 
 func TestAuthorizeIsTheLaw(t *testing.T) {
@@ -36,14 +45,14 @@ func TestAuthorizeIsTheLaw(t *testing.T) {
 		if len(cells) != len(Actions()) {
 			t.Fatalf("%s: %d cells for %d actions", row.who, len(cells), len(Actions()))
 		}
-		for i, action := range Actions() {
-			for _, r := range []Resource{Cluster(), OwnedBy("n-1"), OwnedBy("n-2"), OwnedBy("admin")} {
-				want := cells[i] == 'a' || cells[i] == 'o' && row.who.ID != "" && r.Owner == row.who.ID
-				t.Run(fmt.Sprintf("%s/%s/%s", row.who, action, r.Owner), func(t *testing.T) {
+		t.Run(row.who.String(), func(t *testing.T) {
+			for i, action := range Actions() {
+				for _, r := range []Resource{Cluster(), OwnedBy("n-1"), OwnedBy("n-2"), OwnedBy("admin"), OfApp("shop"), OfApp("blog"), Filtered()} {
+					want := cells[i] == 'a' || cells[i] == 'o' && row.who.ID != "" && r.Owner == row.who.ID || cells[i] == 'p' && (r.App == "shop" || r.Filtered)
 					check(t, row.who, action, r, want)
-				})
+				}
 			}
-		}
+		})
 		for _, action := range []Action{"", "*", "nodes:*", "nodes:delete", "NODES:READ"} {
 			if err := Authorize(row.who, action, Cluster()); !errors.Is(err, ErrDenied) {
 				t.Errorf("%s, unknown action %q: %v", row.who, action, err)
@@ -66,7 +75,7 @@ func check(t *testing.T, p Principal, action Action, r Resource, allowed bool) {
 		want = ErrUnauthenticated
 	}
 	if !errors.Is(err, want) || !strings.Contains(err.Error(), string(action)) {
-		t.Errorf("got %v, want %v with what is missing", err, want)
+		t.Errorf("%s on %+v: got %v, want %v with what is missing", action, r, err, want)
 	}
 }
 

@@ -2,7 +2,7 @@ package auth
 
 import (
 	"fmt"
-	"time"
+	"slices"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -17,6 +17,8 @@ const (
 	KindNode PrincipalKind = "node"
 	// KindAdmin showed an administrator's token.
 	KindAdmin PrincipalKind = "admin"
+	// KindUser showed a key or a session whose role is not admin.
+	KindUser PrincipalKind = "user"
 	// KindLocal came over the local socket: root on this machine.
 	KindLocal PrincipalKind = "local"
 	// KindParent is somebody at the parent of this cluster, who may do the same there.
@@ -27,10 +29,12 @@ const (
 type Principal struct {
 	Kind PrincipalKind `json:"kind"`
 	// ID is the node's id (node, and local: of this machine), the user's name
-	// (admin), or empty.
+	// (admin, user, parent), or empty.
 	ID string `json:"id,omitempty"`
 	// Role is the node's role (node and local).
 	Role topology.Role `json:"role,omitempty"`
+	// Rights are those of a user, and of a parent's user who is no administrator there.
+	Rights *Rights `json:"rights,omitempty"`
 }
 
 // Anonymous is somebody who has shown nothing.
@@ -43,6 +47,14 @@ func Node(id string, role topology.Role) Principal {
 
 // Admin is an administrator.
 func Admin(user string) Principal { return Principal{Kind: KindAdmin, ID: user} }
+
+// Holder is whoever has these rights under this name.
+func Holder(name string, r Rights) Principal {
+	if r.Role == RoleAdmin {
+		return Admin(name)
+	}
+	return Principal{Kind: KindUser, ID: name, Rights: &r}
+}
 
 // Local is root on the machine of this node, over its socket.
 func Local(nodeID string, role topology.Role) Principal {
@@ -64,18 +76,27 @@ func (p Principal) String() string {
 		return "root on " + p.ID
 	case KindParent:
 		return p.ID + " at the parent cluster"
+	case KindUser:
+		return fmt.Sprintf("%s %s", p.column().user, p.ID)
 	case KindNode:
 		return fmt.Sprintf("%s %s (%s)", p.Kind, p.ID, p.Role)
 	}
 	return fmt.Sprintf("%s %s", p.Kind, p.ID)
 }
 
-// AuditEntry is one operation that changed something, or that was denied.
-type AuditEntry struct {
-	At        time.Time `json:"at"`
-	Principal string    `json:"principal"`
-	Action    string    `json:"action"`
-	Resource  string    `json:"resource"`
-	// Outcome is "ok" or the kind of the error.
-	Outcome string `json:"outcome"`
+// User is the name by which the audit is searched: a user's, a node's id, or root.
+func (p Principal) User() string {
+	if p.Kind == KindLocal {
+		return "root"
+	}
+	return p.ID
 }
+
+// Confined reports whether p must not become root on a board.
+func (p Principal) Confined() bool { return p.Rights != nil }
+
+// Limited reports whether p is limited to some apps.
+func (p Principal) Limited() bool { return p.Rights != nil && len(p.Rights.Apps) > 0 }
+
+// Sees reports whether an app is among those of p. What is of no app ("") is seen by those who are not limited.
+func (p Principal) Sees(app string) bool { return !p.Limited() || slices.Contains(p.Rights.Apps, app) }

@@ -130,8 +130,7 @@ type APIRecord struct {
 	ID string `json:"id"`
 	// Hash is HashSecret of the token's secret.
 	Hash string `json:"hash"`
-	// User is whose token it is; today only administrators have one. Users
-	// and roles will be looked up by it.
+	// User is whose token it is.
 	User      string    `json:"user"`
 	CreatedAt time.Time `json:"created_at"`
 	// ExpiresAt is zero for a token that does not expire.

@@ -1,17 +1,25 @@
 package cli
 
 import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
 	ucli "github.com/urfave/cli/v2"
 
+	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 func (a *app) alertCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "alert", Usage: "list and acknowledge alerts",
-		Description: examples("piccolo alert ls", "piccolo alert ack ID"),
-		Subcommands: []*ucli.Command{a.alertListCommand(), a.alertAckCommand()},
+		Name: "alert", Usage: "list, acknowledge and silence alerts, and say whom to tell",
+		Description: examples("piccolo alert ls", "piccolo alert ack ID", "piccolo alert apply alerts.yaml", "piccolo alert test phone"),
+		Subcommands: slices.Concat([]*ucli.Command{a.alertListCommand(), a.alertAckCommand()}, a.silenceCommands(), a.alertConfigCommands()),
 	}
 }
 
@@ -40,6 +48,9 @@ func (a *app) alertTable(alerts []workload.Alert) *grid {
 		if al.Node == "" {
 			node = "cluster"
 		}
+		if al.Silenced != "" {
+			al.Message += " (" + al.Silenced + ")"
+		}
 		row := []string{string(al.Severity), node, al.Message, age(al.RaisedAt, a.now()), al.ID}
 		if a.wide() {
 			row = append(row, al.Hint)
@@ -51,8 +62,81 @@ func (a *app) alertTable(alerts []workload.Alert) *grid {
 
 func (a *app) alertAckCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "ack", Usage: "take away an alert of something that is over", ArgsUsage: "ID",
-		Description: "Other alerts end by themselves, with their cause.\n\n" + examples("piccolo alert ack StoreRestored-n-6763e580b377"),
-		Action:      a.changeAction("ID", (*client.HTTP).AcknowledgeAlert, "acknowledged", "Alert %s is acknowledged.\n"),
+		Name: "ack", Usage: "say that you know of an alert", ArgsUsage: "ID",
+		Description: "An alert of something that is over goes away. Another one ends with its cause, and is not repeated or escalated any more.\n\n" +
+			examples("piccolo alert ack NodeLost-n-6763e580b377"),
+		Action: a.serverAction([]string{"ID"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			answer, err := conn.Acknowledge(c.Context, arg[0])
+			if err != nil {
+				return err
+			}
+			stands := ""
+			if answer.Stands {
+				stands = " It stands until its cause is gone, and nobody is reminded of it."
+			}
+			return a.printLine(done{"acknowledged"}, "Alert %s is acknowledged.%s\n", plain(arg[0]), stands)
+		}),
 	}
+}
+
+func (a *app) silenceCommands() []*ucli.Command {
+	return []*ucli.Command{
+		{
+			Name: "silence", Usage: "send no messages of some alerts, for a time",
+			Description: "It counts for the alerts that match all that is named; for all if nothing is. What still stands at its end is sent then.\n\n" +
+				examples("piccolo alert silence --node roof --for 2h --comment 'new cable'", "piccolo alert silence --app shop --kind AppDown --for 30m"),
+			Flags: []ucli.Flag{
+				&ucli.DurationFlag{Name: "for", Value: time.Hour, Usage: "`DURATION` until it ends"},
+				&ucli.StringFlag{Name: "app", Usage: "only alerts of `APP`"},
+				&ucli.StringFlag{Name: "node", Usage: "only alerts of `NODE`"},
+				&ucli.StringFlag{Name: "kind", Usage: "only alerts of `KIND`, such as NodeLost or Rule/hot"},
+				&ucli.StringFlag{Name: "comment", Usage: "`TEXT` shown in the list"},
+			},
+			Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+				s, err := conn.AddSilence(c.Context, api.SilenceRequest{
+					App: c.String("app"), Node: c.String("node"), Kind: c.String("kind"), For: topology.Duration(c.Duration("for")), Comment: c.String("comment"),
+				})
+				if err != nil {
+					return err
+				}
+				return a.printLine(s, "Silence %s holds for %s, until %s.\n", plain(s.ID), plain(silenced(s)), s.Until.Local().Format(time.DateTime))
+			}),
+		},
+		{
+			Name: "silences", Usage: "list the silences and acknowledgements", Description: examples("piccolo alert silences"), Flags: []ucli.Flag{staleFlag()},
+			Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+				answer, err := look(a, c, conn, (*client.HTTP).Silences)
+				if err != nil {
+					return err
+				}
+				g := &grid{app: a, head: []string{"ID", "FOR", "ENDS", "BY", "COMMENT"}}
+				for _, s := range answer.Value {
+					ends := "with the alert"
+					if s.Alert == "" {
+						ends = ago(s.Until, a.now())
+					}
+					g.add(s.ID, silenced(s), ends, s.By, s.Comment)
+				}
+				return a.printTable(answer.Value, g, "Nothing is silenced.")
+			}),
+		},
+		{
+			Name: "unsilence", Usage: "end a silence, or take an acknowledgement back", ArgsUsage: "ID", Description: examples("piccolo alert unsilence k3m7x2qa"),
+			Action: a.changeAction("ID", (*client.HTTP).RemoveSilence, "removed", "Silence %s has ended.\n"),
+		},
+	}
+}
+
+// silenced says what a silence is for.
+func silenced(s alerting.Silence) string {
+	if s.Alert != "" {
+		return "alert " + s.Alert
+	}
+	var parts []string
+	for _, part := range [][2]string{{"app", s.App}, {"node", s.NodeName}, {"kind", s.Kind}} {
+		if part[1] != "" {
+			parts = append(parts, part[0]+" "+part[1])
+		}
+	}
+	return cmp.Or(strings.Join(parts, ", "), "all alerts")
 }

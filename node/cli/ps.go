@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"slices"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 func (a *app) psCommand() *ucli.Command {
@@ -156,21 +156,27 @@ func (a *app) topCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "top", Aliases: []string{"stats"}, Usage: "show the CPU and memory of what runs, live", ArgsUsage: "[APP[/SERVICE]]",
 		Description: "Shows the containers that piccolo runs, the busiest first, until Ctrl-C; once where the output is no terminal.\n" +
-			"CPU is in percent of one processor.\n\n" + examples("piccolo top", "piccolo top shop/web", "piccolo top --no-stream -o json", "piccolo stats shop"),
+			"CPU is in percent of one processor. --nodes shows the boards instead, and --since how their figures have moved, of one if it is named.\n\n" +
+			examples("piccolo top", "piccolo top shop/web", "piccolo top --nodes", "piccolo top --since 1d", "piccolo top --no-stream -o json", "piccolo stats shop"),
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "no-stream", Usage: "show it once"},
+			&ucli.BoolFlag{Name: "nodes", Usage: "the boards, as their last heartbeats tell them"},
+			&ucli.StringFlag{Name: "since", Usage: "the boards' figures from `TIME` on: how long ago (10m, 2h, 3d), or when"},
 			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "containers that piccolo does not run, too"},
 		},
 		Action: a.serverAction([]string{"[APP[/SERVICE]]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			if c.IsSet("since") {
+				return a.topSince(c, conn, arg[0])
+			}
 			live := !c.Bool("no-stream") && a.terminal(a.streams.Out) && (a.format() == "table" || a.format() == "wide")
 			if live {
 				return a.topLive(c, conn, arg[0])
 			}
-			list, err := a.topLook(c, conn, arg[0])
+			list, g, err := a.topPage(c, conn, arg[0])
 			if err != nil {
 				return err
 			}
-			return a.print(list, func(w io.Writer) { a.topTable(list).write(w) })
+			return a.print(list, g.write)
 		}),
 	}
 }
@@ -180,7 +186,7 @@ func (a *app) topCommand() *ucli.Command {
 func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
 	shown := picture{out: a.streams.Out}
 	for first := true; ; first = false {
-		list, err := a.topLook(c, conn, target)
+		_, g, err := a.topPage(c, conn, target)
 		switch {
 		case c.Context.Err() != nil:
 			return nil // Ctrl-C is how this ends
@@ -191,7 +197,7 @@ func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
 		if err != nil {
 			fmt.Fprintf(&page, "%s: %s\n", a.now().Format(time.TimeOnly), plain(classify(err).Message))
 		} else {
-			a.topTable(list).write(&page)
+			g.write(&page)
 		}
 		if err := shown.draw(page.String(), false); err != nil {
 			return fmt.Errorf("write the answer: %w", err)
@@ -212,6 +218,17 @@ func pause(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 		return false
 	}
+}
+
+// topPage is one picture, for programs and for people.
+func (a *app) topPage(c *ucli.Context, conn *client.HTTP, target string) (any, *grid, error) {
+	if c.Bool("nodes") {
+		answer, err := conn.Stale().Nodes(c.Context)
+		nodes := slices.DeleteFunc(answer.Value, func(n topology.Node) bool { return target != "" && !n.Called(target) && n.Name != target })
+		return nodes, a.nodeUsageTable(nodes), err
+	}
+	list, err := a.topLook(c, conn, target)
+	return list, a.topTable(list), err
 }
 
 // topLook asks for what runs, the busiest first.

@@ -112,7 +112,7 @@ func untilRecovered(ctx context.Context, conn *client.HTTP, epoch uint64) error 
 		return fmt.Errorf("recover: wait until this node is the master: %w; it goes on, and `piccolo status` says how it stands", ctx.Err())
 	}
 	if err != nil {
-		return api.Unavailablef("recover: this node is not the master after %s: %w", recoverPatience, last).WithHint("see its log: `journalctl -u piccolo`; `piccolo status` says how it stands")
+		return api.Unavailablef("recover: this node is not the master after %s: %w", recoverPatience, last).WithHint("see its log: `journalctl --namespace +piccolo -u piccolo`; `piccolo status` says how it stands")
 	}
 	return nil
 }

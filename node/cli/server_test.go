@@ -170,6 +170,9 @@ func (f *fakeServer) handler() http.Handler {
 	answer("GET /api/v1/backups", func() any { return f.backups() })
 	f.backupRoutes(mux)
 	answer("GET /api/v1/alerts", func() any { return f.statusAnswer().Alerts })
+	mux.HandleFunc("POST /api/v1/alerts/{id}/ack", func(w http.ResponseWriter, r *http.Request) { // as a master of format 0
+		f.refuse(w, api.NotFoundf("there is nothing at %s", r.URL.Path))
+	})
 	mux.HandleFunc("DELETE /api/v1/alerts/{id}", func(w http.ResponseWriter, r *http.Request) {
 		switch r.PathValue("id") {
 		case "StoreRestored-n-000000000001":

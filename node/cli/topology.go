@@ -107,6 +107,9 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 	if t.Config.ACMEDirectory != "" {
 		line("ACME", t.Config.ACMEDirectory)
 	}
+	if t.Config.Logs.To != "" {
+		line("Logs", t.Config.Logs.String())
+	}
 	if t.Revision != 0 {
 		line("Revision", fmt.Sprint(t.Revision))
 	}

@@ -10,6 +10,8 @@ import (
 	"piccolo.io/piccolo/node/master/history"
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/monitor"
+	"piccolo.io/piccolo/node/master/notifier"
+	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -22,9 +24,24 @@ func (m *Master) Apps() *apps.Manager { return m.apps }
 func (m *Master) newApps() *apps.Manager {
 	return apps.New(apps.Options{
 		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Leases: m.leases, Sessions: adapters{m}, Contested: m.hasPlanConflict,
-		Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher, Tell: m.log, OnApps: func() { wake.Up(m.trouble); m.clusters.Wake() }, OnImages: m.opts.OnImages, Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
-		Network: m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
+		Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher, Tell: m.log, OnApps: func() { wake.Up(m.trouble); m.clusters.Wake(); m.notifier.Wake() }, OnImages: m.opts.OnImages, Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
+		AlertsUse: func(secret string) bool { return m.notifier.Config().Uses(secret) },
+		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
 	})
+}
+
+// Users are the users and the keys.
+func (m *Master) Users() *users.Manager { return m.users }
+
+// Notifier tells people of alerts.
+func (m *Master) Notifier() *notifier.Manager { return m.notifier }
+
+// Audit is who did what.
+func (m *Master) Audit() *history.Audit { return m.audit }
+
+// UsageSince returns the figures of a node over the last span.
+func (m *Master) UsageSince(node string, span time.Duration) workload.UsageHistory {
+	return m.figures.Since(node, span, time.Since(m.began), m.opts.Now().UTC())
 }
 
 // Clusters is the parent of this cluster, or its children.
@@ -124,6 +141,32 @@ func (p adapters) Raise(ctx context.Context, a workload.Alert) bool { return p.m
 
 func (p adapters) Clear(ctx context.Context, kind, node string) bool {
 	return p.m.clear(ctx, alertID(kind, node))
+}
+
+func (p adapters) Drop(ctx context.Context, id string) bool { return p.m.clear(ctx, id) }
+
+func (p adapters) Name() string {
+	c, _ := p.m.cluster.Get(clusterKey)
+	return c.Value.Name
+}
+
+func (p adapters) Nodes() []topology.Node { return p.m.Nodes() }
+
+func (p adapters) Apps() []workload.AppStatus { return p.m.apps.Apps() }
+
+func (p adapters) Instances() []workload.InstanceStatus { return p.m.apps.Instances("") }
+
+func (p adapters) Alerts() []workload.Alert { return p.m.Alerts() }
+
+func (p adapters) Fresh(ctx context.Context) error { return p.m.Fresh(ctx) }
+
+func (p adapters) ContainerStats(ctx context.Context, node string) (map[string]workload.ContainerStats, error) {
+	return p.m.ContainerStats(ctx, node)
+}
+
+func (p adapters) Secret(name string) ([]byte, bool) {
+	f, err := p.m.apps.File(workload.KindSecret, name)
+	return f.Content, err == nil
 }
 
 func (p adapters) Facts(n topology.Node) topology.Facts {

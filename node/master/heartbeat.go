@@ -123,6 +123,7 @@ func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.He
 		defer wake.Up(m.handOut)
 	}
 	m.stats.heartbeat(h, m.opts.Now())
+	m.figures.Record(h.Node, h.Usage, time.Since(m.began))
 	if n.Format != s.Hello.Format { // a master of format 0 has written the record
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
 			n.Format, n.FormatOf = s.Hello.Format, n.Version

@@ -17,12 +17,15 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/clusters"
+	"piccolo.io/piccolo/node/master/figures"
 	"piccolo.io/piccolo/node/master/history"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/monitor"
+	"piccolo.io/piccolo/node/master/notifier"
 	"piccolo.io/piccolo/node/master/sessions"
+	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -119,7 +122,7 @@ type Master struct {
 	sealed   sealedPlans
 	began    time.Time // monotonic
 	tokens   *store.Collection[auth.JoinRecord]
-	users    *store.Collection[auth.APIRecord]
+	admins   *store.Collection[auth.APIRecord]
 	revoked  *store.Collection[revocation]
 
 	monitor  *monitor.Manager
@@ -128,7 +131,10 @@ type Master struct {
 	seats    *membership.Manager
 	audit    *history.Audit
 	history  *history.History
+	users    *users.Manager
+	notifier *notifier.Manager
 	stats    *runtimeStats
+	figures  figures.History
 	// first and then are all mirrors, in the order in which they are filled.
 	first, then []mirror.Any
 	// fresh makes reads see what other masters have written.
@@ -183,7 +189,7 @@ func New(o Options) (*Master, error) {
 	m := &Master{
 		opts:        o,
 		tokens:      store.NewCollection[auth.JoinRecord](o.Store, "tokens", "token"),
-		users:       store.NewCollection[auth.APIRecord](o.Store, "users", "user"),
+		admins:      store.NewCollection[auth.APIRecord](o.Store, "users", "user"),
 		revoked:     store.NewCollection[revocation](o.Store, "revoked", "revocation"),
 		stats:       newRuntimeStats(),
 		began:       time.Now(),
@@ -205,8 +211,10 @@ func New(o Options) (*Master, error) {
 	m.keyrings = mirror.New(o.Store, o.Logger, "mesh", "keyring", m.keyringChanged)
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { wake.Up(m.announce) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.handOut) })
+	m.users = users.New(users.Options{Store: o.Store, Masters: m.nodes.Masters, Now: o.Now, Logger: o.Logger})
+	m.notifier = notifier.New(notifier.Options{Store: o.Store, Nodes: m.nodes, Cluster: adapters{m}, Now: o.Now, Logger: o.Logger})
 	m.apps, m.seats, m.clusters = m.newApps(), m.newSeats(), m.newClusters()
-	m.audit = history.NewAudit(o.Store, o.Logger)
+	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{
 		Store: o.Store, Nodes: m.nodes, Leading: m.fence, Ready: m.ready, Watchers: o.Publisher, Audit: m.audit, Linger: o.HistoryLinger, Now: o.Now, Logger: o.Logger,
 	})
@@ -214,7 +222,7 @@ func New(o Options) (*Master, error) {
 	m.monitor = m.newMonitor()
 	// Whatever speaks of a node is read after the nodes.
 	m.first = []mirror.Any{m.nodes, m.cluster, m.epochs}
-	m.then = append(slices.Concat(m.apps.Mirrors(), m.clusters.Mirrors()), m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.recovery, m.history.Mirror())
+	m.then = append(slices.Concat(m.apps.Mirrors(), m.clusters.Mirrors(), m.notifier.Mirrors()), m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.recovery, m.history.Mirror())
 	m.fresh = mirror.NewFreshness(o.Store, slices.Concat(m.first, m.then)...)
 	return m, nil
 }
@@ -249,7 +257,7 @@ func (m *Master) Run(ctx context.Context) error {
 func (m *Master) serve(ctx context.Context, g *errgroup.Group) {
 	m.monitor.Begin()
 	close(m.ready)
-	for _, run := range []func(context.Context) error{m.announceViews, m.apps.Run, m.assignBackups, m.audit.Run, m.history.Run, m.monitor.Run} {
+	for _, run := range []func(context.Context) error{m.announceViews, m.apps.Run, m.assignBackups, m.audit.Run, m.history.Run, m.monitor.Run, m.users.Run} {
 		g.Go(func() error { return run(ctx) })
 	}
 	g.Go(func() error { return m.opts.Store.Lead(ctx, m.lead) })
@@ -287,6 +295,7 @@ func (m *Master) clusterChanged(string, *topology.ClusterTopology, *topology.Clu
 	m.publishTopology()
 	m.apps.Replan()
 	wake.Up(m.announce)
+	wake.Up(m.trouble)
 	m.seats.Wake()
 }
 
@@ -297,6 +306,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	wake.Up(m.handOut)
 	wake.Up(m.trouble)
 	m.clusters.Wake()
+	m.notifier.Wake()
 	defer m.publishTopology()
 	if new == nil {
 		m.publishNode(id)
@@ -304,6 +314,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 		m.log("NodeRemoved", old.Name, "removed from the cluster")
 		m.history.Wake() // its history goes, too
 		m.stats.forget(id)
+		m.figures.Forget(id)
 		m.sealed.forget(id)
 		m.returning.Delete(id)
 		m.monitor.Forget(id)
@@ -383,6 +394,7 @@ func (m *Master) reportChanged(id string, old, new *workload.Report) {
 		m.apps.Changed()
 		wake.Up(m.trouble)
 		m.clusters.Wake()
+		m.notifier.Wake()
 	}
 }
 
@@ -392,6 +404,8 @@ func (m *Master) reportChanged(id string, old, new *workload.Report) {
 type leaderTerm struct {
 	m    *Master
 	term store.Term
+	// seen is since when conditions hold that have no time of their own, by their alerts' ids; watchTrouble's.
+	seen map[string]time.Time
 }
 
 // lead works until ctx ends, which is the end of the term or of the master.
@@ -404,7 +418,7 @@ func (m *Master) lead(ctx context.Context, term store.Term) error {
 	for _, run := range []func(context.Context) error{o.keepEpoch, o.rotateKeys, o.watchTrouble} {
 		g.Go(func() error { return run(ctx) })
 	}
-	for _, lead := range []func(context.Context, store.Term) error{m.monitor.Lead, m.apps.Lead, m.seats.Lead, m.clusters.Lead} {
+	for _, lead := range []func(context.Context, store.Term) error{m.monitor.Lead, m.apps.Lead, m.seats.Lead, m.clusters.Lead, m.notifier.Lead} {
 		g.Go(func() error { return lead(ctx, term) })
 	}
 	err := g.Wait()

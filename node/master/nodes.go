@@ -228,6 +228,9 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 			return t, err
 		}
 	}
+	if err := m.checkLogTarget(t.Config.Logs); err != nil {
+		return t, err
+	}
 	if t.Type == topology.TypeMultiCluster || t.Type == topology.TypeGeoDistributed {
 		if err := topology.Understood(m.nodes.Masters(), 1, "type "+string(t.Type)); err != nil {
 			return t, err
@@ -252,4 +255,17 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 		return t, err
 	}
 	return m.withNodes(t, revision), nil
+}
+
+// checkLogTarget refuses one that a node does not understand, or whose secrets are missing.
+func (m *Master) checkLogTarget(t topology.LogTarget) error {
+	if now, _ := m.config(); t.To == "" || t == now.Logs {
+		return nil
+	}
+	for _, name := range []string{t.Secret, t.CA} {
+		if _, err := m.apps.File(workload.KindSecret, name); name != "" && err != nil {
+			return topology.Invalidf("logs: there is no secret %q: `piccolo secret create` makes one", topology.Shorten(name))
+		}
+	}
+	return topology.Understood(m.nodes.Values(), 1, "logs")
 }

@@ -36,7 +36,7 @@ func (m *Master) writeSeed(ctx context.Context) error {
 	}
 	s := m.opts.Seed
 	for _, create := range []func() error{
-		func() error { _, err := m.users.Create(ctx, s.AdminUser.ID, s.AdminUser); return err },
+		func() error { _, err := m.admins.Create(ctx, s.AdminUser.ID, s.AdminUser); return err },
 		func() error { _, err := m.tokens.Create(ctx, s.JoinToken.ID, s.JoinToken); return err },
 		func() error { _, err := m.nodes.Collection.Create(ctx, s.Node.ID, s.Node); return err },
 		func() error {

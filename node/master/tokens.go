@@ -7,18 +7,19 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/store"
 )
 
 // CreateAdminToken keeps a new administrator's token.
 func (m *Master) CreateAdminToken(ctx context.Context, r auth.APIRecord) error {
-	_, err := m.users.Create(ctx, r.ID, r)
+	_, err := m.admins.Create(ctx, r.ID, r)
 	return err
 }
 
 // ListAdminTokens returns all administrators' tokens.
 func (m *Master) ListAdminTokens(ctx context.Context) ([]auth.APIRecord, error) {
-	rows, _, err := m.users.List(ctx)
+	rows, _, err := m.admins.List(ctx)
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
 		return nil, err
 	}
@@ -31,36 +32,33 @@ func (m *Master) ListAdminTokens(ctx context.Context) ([]auth.APIRecord, error) 
 
 // DeleteAdminToken makes an administrator's token worthless.
 func (m *Master) DeleteAdminToken(ctx context.Context, id string) error {
-	if err := m.users.Delete(ctx, id, store.AnyRevision); err != nil {
+	if err := m.admins.Delete(ctx, id, store.AnyRevision); err != nil {
 		return fmt.Errorf("delete administrator's token: %w", err)
 	}
 	return nil
 }
 
-// userPatience is how long the others may take to say what they know of an API
-// token.
-const userPatience = 500 * time.Millisecond
-
-// Authenticate finds the administrator to whom an API token belongs.
+// Authenticate finds who holds an administrator's token, a key or a session.
 func (m *Master) Authenticate(ctx context.Context, bearer string) (auth.Principal, error) {
+	if user, _, ok := auth.ParseSession(bearer); ok {
+		return m.users.CheckSession(ctx, user, bearer)
+	}
 	token, err := auth.ParseAPIToken(bearer)
 	if err != nil {
 		return auth.Principal{}, fmt.Errorf("%w: %w", auth.ErrUnauthenticated, err)
 	}
-	quick, cancel := context.WithTimeout(ctx, userPatience)
-	r, err := m.users.Get(quick, token.ID)
-	cancel()
-	if errors.Is(err, store.ErrNoQuorum) {
-		// Nothing can be changed now, and looking must stay possible.
-		r, err = m.users.GetStale(ctx, token.ID)
+	r, err := users.Credential(ctx, m.admins, token.ID)
+	if err == nil {
+		return r.Check(token, m.opts.Now())
 	}
-	if err != nil {
-		if errors.Is(err, store.ErrNotFound) {
-			return auth.Principal{}, fmt.Errorf("%w: API token %s is not known here", auth.ErrUnauthenticated, token.ID)
-		}
-		return auth.Principal{}, err
+	var p auth.Principal
+	if errors.Is(err, store.ErrNotFound) {
+		p, err = m.users.CheckKey(ctx, token)
 	}
-	return r.Value.Check(token, m.opts.Now())
+	if errors.Is(err, store.ErrNotFound) {
+		return p, fmt.Errorf("%w: API token %s is not known here", auth.ErrUnauthenticated, token.ID)
+	}
+	return p, err
 }
 
 // CreateToken keeps a new join token.

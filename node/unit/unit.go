@@ -133,7 +133,7 @@ func (u *Unit) Install(ctx context.Context) error {
 // longer undo Install either, or the next boot would not start the node.
 func (u *Unit) Start(ctx context.Context) error {
 	if err := u.opts.Manager.Start(ctx, Name); err != nil {
-		return fmt.Errorf("start %s: %w (look with: journalctl -u piccolo -n 50)", Name, err)
+		return fmt.Errorf("start %s: %w (look with: journalctl --namespace +piccolo -u piccolo -n 50)", Name, err)
 	}
 	for _, name := range []string{"", "multi-user.target.wants", Name + ".d", "podman.service.d"} {
 		if err := disk.SyncDir(filepath.Join(u.opts.Root, "etc/systemd/system", name)); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -74,6 +74,25 @@ type Service struct {
 	MoveAfter topology.Duration `json:"move_after"`
 	// Web is nil where no host's name leads to the service.
 	Web *Web `json:"web,omitempty"`
+	// Metrics is nil where the service has none of its own.
+	Metrics *MetricsEndpoint `json:"metrics,omitempty"`
+	// Logs is zero where the cluster's target counts.
+	Logs topology.LogTarget `json:"logs,omitzero"`
+}
+
+// SendsLogs reports whether a service has this target.
+func (a App) SendsLogs(t topology.LogTarget) bool {
+	return slices.ContainsFunc(a.Services, func(s Service) bool { return s.Logs == t })
+}
+
+// HasVolume reports whether one of the app's volumes has this name on the boards.
+func (a App) HasVolume(name string) bool {
+	for key, v := range a.Volumes {
+		if VolumeName(a.Name, key, v) == name {
+			return true
+		}
+	}
+	return false
 }
 
 // Mode is how many instances a service has.

@@ -14,6 +14,8 @@ const (
 	MastersHeader = "Piccolo-Masters"
 	// UserHeader tells a child who asks, at the parent.
 	UserHeader = "Piccolo-User"
+	// RightsHeader has that user's rights as JSON, if he is no administrator.
+	RightsHeader = "Piccolo-Rights"
 )
 
 // ClusterRegistration is how a cluster asks another one to be its parent.

@@ -47,6 +47,12 @@ type File struct {
 }
 
 // fileName is what Compose files call secrets and configs.
+// UsedByAlerts and UsedByLogs stand among File.UsedBy for piccolo itself. No app has such a name.
+const (
+	UsedByAlerts = "(alerts)"
+	UsedByLogs   = "(logs)"
+)
+
 var fileName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,126}[a-zA-Z0-9])?$`)
 
 // ValidateFileName accepts the name of a secret or a config.
@@ -83,6 +89,11 @@ func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []st
 		}
 		if s.Web != nil && s.Web.Secret != "" { // the containers need not know its version
 			fill(KindSecret, []SecretUse{{Name: s.Web.Secret}})
+		}
+		for _, name := range []string{s.Logs.Secret, s.Logs.CA} {
+			if name != "" {
+				fill(KindSecret, []SecretUse{{Name: name}})
+			}
 		}
 		services[n] = s
 	}

@@ -26,11 +26,13 @@ func (r *Requirement) instance(i Instance) {
 	r.need(1, "the options of a tmpfs", slices.ContainsFunc(i.Spec.Mounts, func(m Mount) bool { return len(m.Options) > 0 }))
 	r.need(1, "the cluster's network", i.Spec.OnCluster())
 	r.need(1, "the data that it had on a removed board", i.DataOn != "")
+	r.need(1, "x-piccolo: {logs: …}", i.Logs.To != "")
 }
 
 // service is the same for what masters alone read.
 func (r *Requirement) service(s Service) {
 	r.need(1, "x-piccolo: {host: …}", s.Web != nil)
+	r.need(1, "x-piccolo: {metrics: …}", s.Metrics != nil)
 	r.need(1, "x-piccolo: {site: …}", slices.ContainsFunc(s.Placement.Constraints, func(c Constraint) bool { return c.Key == SiteConstraint }))
 }
 

@@ -51,11 +51,13 @@ type Instance struct {
 	// Lingers is how long an exclusive instance whose place it has taken on its node
 	// may need to end, as long as that may not be over; 0 for none.
 	Lingers topology.Duration `json:"lingers,omitempty"`
+	// Logs is the service's own target. It is no part of Spec: another one restarts nothing.
+	Logs topology.LogTarget `json:"logs,omitzero"`
 }
 
 // Instance is what every instance of a service has of the app's revision.
 func (a App) Instance(s Service) Instance {
-	i := Instance{App: a.Name, Service: s.Name, Revision: a.Revision, Spec: s.Spec, DependsOn: s.DependsOn, Exclusive: s.Exclusive}
+	i := Instance{App: a.Name, Service: s.Name, Revision: a.Revision, Spec: s.Spec, DependsOn: s.DependsOn, Exclusive: s.Exclusive, Logs: s.Logs}
 	for _, m := range s.Spec.Mounts {
 		if v, ok := a.Volumes[m.Source]; ok && m.Type == MountVolume {
 			if i.Volumes == nil {

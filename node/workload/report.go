@@ -83,13 +83,20 @@ type Alert struct {
 	ID   string `json:"id"`
 	Kind string `json:"kind"`
 	// Node is the id of the node that it is about, empty for the cluster.
-	Node     string    `json:"node,omitempty"`
-	NodeName string    `json:"node_name,omitempty"`
+	Node     string `json:"node,omitempty"`
+	NodeName string `json:"node_name,omitempty"`
+	// App that it is about, if it is about one.
+	App      string    `json:"app,omitempty"`
 	Severity Severity  `json:"severity"`
 	Message  string    `json:"message"`
 	Hint     string    `json:"hint,omitempty"`
 	RaisedAt time.Time `json:"raised_at"`
+	// Silenced says in an answer why no channel hears of it now.
+	Silenced string `json:"silenced,omitempty"`
 }
+
+// AlertNodeLost is the kind of the one alert of a node that no master reaches.
+const AlertNodeLost = "NodeLost"
 
 // Report is everything that one node says of itself. It is sent when its
 // content changes; live figures are not content and go with the heartbeat.

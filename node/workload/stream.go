@@ -80,7 +80,8 @@ type StreamRequest struct {
 	Logs *LogRequest  `json:"logs,omitempty"`
 	Exec *ExecRequest `json:"exec,omitempty"`
 	// Free asks whether nobody answers for this address on the node's LAN.
-	Free string `json:"free,omitempty"`
+	Free   string         `json:"free,omitempty"`
+	Scrape *ScrapeRequest `json:"scrape,omitempty"`
 }
 
 // Container that the request is about.
@@ -97,6 +98,12 @@ func (r StreamRequest) Container() string {
 // Validate refuses what cannot be carried out on any node. The error wraps
 // topology.ErrInvalid.
 func (r StreamRequest) Validate() error {
+	if r.Scrape != nil {
+		if err := r.Scrape.Endpoint.Validate(); err != nil || r != (StreamRequest{Scrape: r.Scrape}) {
+			return topology.Invalidf("a scrape names a port and a path, and nothing else")
+		}
+		return nil
+	}
 	if r.Free != "" && r.Logs == nil && r.Exec == nil {
 		if _, err := netip.ParseAddr(r.Free); err != nil {
 			return topology.Invalidf("%w", err)

@@ -112,6 +112,10 @@ func (a App) service(f findings, s Service) {
 	}
 	duration(f, "move_after", s.MoveAfter)
 	s.Web.validate(f.at("host"))
+	f.at("logs").check(s.Logs.Validate())
+	if s.Metrics != nil {
+		f.at("metrics").check(s.Metrics.Validate())
+	}
 	for _, name := range s.Placement.Beside {
 		if a.Service(name) == nil {
 			f.add("placement: there is no service %.70q", name)

@@ -114,7 +114,7 @@ func (c *cluster) clock() {
 	b.WriteFile(dropIn, "[Service]\nExecStartPre=/usr/bin/perl /srv/adjtimex.pl\n")
 	b.Exec("systemctl", "daemon-reload")
 	if _, err := b.TryExec(c.t.Context(), "systemctl", "restart", "piccolo"); err != nil {
-		c.t.Errorf("%v: %s", err, b.Exec("journalctl", "--no-pager", "-u", "piccolo", "-n", "5"))
+		c.t.Errorf("%v: %s", err, b.Exec("journalctl", "--no-pager", "--namespace", "+piccolo", "-u", "piccolo", "-n", "5"))
 	}
 	b.Exec("rm", dropIn)
 	b.Exec("systemctl", "daemon-reload")
@@ -227,7 +227,7 @@ func (c *cluster) hung() {
 	b.Freeze(lab.Piccolo)
 	c.t.Logf("SIGSTOP: NotReady after %v", c.lost(b, 10*time.Second).StatusSince.Sub(at).Round(time.Millisecond))
 	c.t.Logf("SIGSTOP: Ready again after %v", c.ready(b, at, 60*time.Second).StatusSince.Sub(at).Round(time.Millisecond))
-	expect(c.t, "journal", b.Exec("journalctl", "--no-pager", "-u", "piccolo"), "Watchdog timeout")
+	expect(c.t, "journal", b.Exec("journalctl", "--no-pager", "--namespace", "+piccolo", "-u", "piccolo"), "Watchdog timeout")
 }
 
 // stopped: containers belong to Podman and go on without the service, and nobody starts them elsewhere while that restarts.
@@ -274,7 +274,7 @@ func (c *cluster) newer() {
 	c.t.Helper()
 	b := c.Board(2)
 	const file = "/var/lib/piccolo/node.json"
-	out := b.Exec("sh", "-c", `sed -i 's/"version": 1/"version": 2/' `+file+`; systemctl restart piccolo 2>&1; journalctl --no-pager -u piccolo -n 6`)
+	out := b.Exec("sh", "-c", `sed -i 's/"version": 1/"version": 2/' `+file+`; systemctl restart piccolo 2>&1; journalctl --no-pager --namespace +piccolo -u piccolo -n 6`)
 	expect(c.t, "journal", out, "written by a newer piccolo: install that release")
 	if state := property(b, "ActiveState"); state != "failed" {
 		c.t.Errorf("the service is %s on the data of a newer release, want failed", state)

@@ -321,7 +321,7 @@ func (c *HTTP) explain(ctx context.Context, err error) error {
 		e.Hint = "do the masters run, and is this machine on their network?"
 	case errors.Is(err, context.DeadlineExceeded):
 		e.Message = fmt.Sprintf("ask %s: no answer in time", c.name)
-		e.Hint = "try again; on the machine itself, `journalctl -u piccolo` shows what it is doing"
+		e.Hint = "try again; on the machine itself, `journalctl --namespace +piccolo -u piccolo` shows what it is doing"
 	case errors.Is(err, pki.ErrOtherCluster), errors.Is(err, pki.ErrWrongFingerprint):
 		e.Kind = api.KindDenied
 		e.Hint = "the server is not of the cluster that was pinned: if it is another one, or was recreated, `piccolo login` there; if not, somebody else answers there"

@@ -183,6 +183,9 @@ func FromView(v workload.View) *View {
 	x := &View{ClusterId: v.ClusterID, ClusterName: v.ClusterName, Revision: v.Revision, Epoch: FromEpoch(v.Epoch)}
 	if c := v.Config; c != (topology.Config{}) {
 		x.Config = &ClusterConfig{HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval), Masters: count(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory}
+		if c.Logs.To != "" {
+			x.Config.Logs, _ = json.Marshal(c.Logs) // plain values
+		}
 	}
 	for _, n := range v.Nodes {
 		i := &NodeInfo{Id: n.ID, Name: n.Name, Ip: n.IP, Role: string(n.Role), Status: string(n.Status),
@@ -204,6 +207,7 @@ func (x *View) ToView() workload.View {
 	if c := x.GetConfig(); c != nil {
 		v.Config = topology.Config{HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()), LogLevel: c.GetLogLevel(), Approval: topology.Approval(c.GetApproval()),
 			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory()}
+		_ = json.Unmarshal(c.GetLogs(), &v.Config.Logs) // without it there is no target
 	}
 	for _, i := range x.GetNodes() {
 		n := topology.Node{ID: i.GetId(), Name: i.GetName(), IP: i.GetIp(), Role: topology.Role(i.GetRole()),
@@ -625,6 +629,8 @@ func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
 			Container: r.Exec.Container, Command: r.Exec.Command, Env: r.Exec.Env, User: r.Exec.User, WorkDir: r.Exec.WorkDir,
 			Stdin: r.Exec.Stdin, Tty: r.Exec.TTY, Rows: uint32(r.Exec.Rows), Cols: uint32(r.Exec.Cols),
 		}}}
+	case r.Scrape != nil:
+		return &StreamRequest{Request: &StreamRequest_Scrape{&ScrapeRequest{Instance: r.Scrape.Instance, Port: count(r.Scrape.Endpoint.Port), Path: r.Scrape.Endpoint.Path}}}
 	case r.Free != "":
 		return &StreamRequest{Request: &StreamRequest_Free{r.Free}}
 	}
@@ -645,6 +651,9 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 			Container: e.GetContainer(), Command: e.GetCommand(), Env: e.GetEnv(), User: e.GetUser(), WorkDir: e.GetWorkDir(),
 			Stdin: e.GetStdin(), TTY: e.GetTty(), Rows: side(e.GetRows()), Cols: side(e.GetCols()),
 		}}
+	case *StreamRequest_Scrape:
+		s := m.Scrape
+		return workload.StreamRequest{Scrape: &workload.ScrapeRequest{Instance: s.GetInstance(), Endpoint: workload.MetricsEndpoint{Port: int(s.GetPort()), Path: s.GetPath()}}}
 	case *StreamRequest_Free:
 		return workload.StreamRequest{Free: m.Free}
 	}

@@ -2416,6 +2416,7 @@ type ClusterConfig struct {
 	Masters           uint32                 `protobuf:"varint,10,opt,name=masters,proto3" json:"masters,omitempty"`
 	ReplaceAfter      *durationpb.Duration   `protobuf:"bytes,11,opt,name=replace_after,json=replaceAfter,proto3" json:"replace_after,omitempty"`
 	AcmeDirectory     string                 `protobuf:"bytes,12,opt,name=acme_directory,json=acmeDirectory,proto3" json:"acme_directory,omitempty"`
+	Logs              []byte                 `protobuf:"bytes,13,opt,name=logs,proto3" json:"logs,omitempty"` // the cluster's target for logs, as JSON; absent where there is none
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -2490,6 +2491,13 @@ func (x *ClusterConfig) GetAcmeDirectory() string {
 		return x.AcmeDirectory
 	}
 	return ""
+}
+
+func (x *ClusterConfig) GetLogs() []byte {
+	if x != nil {
+		return x.Logs
+	}
+	return nil
 }
 
 type NodeInfo struct {
@@ -3267,6 +3275,7 @@ type StreamRequest struct {
 	//	*StreamRequest_Logs
 	//	*StreamRequest_Exec
 	//	*StreamRequest_Free
+	//	*StreamRequest_Scrape
 	Request       isStreamRequest_Request `protobuf_oneof:"request"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3336,6 +3345,15 @@ func (x *StreamRequest) GetFree() string {
 	return ""
 }
 
+func (x *StreamRequest) GetScrape() *ScrapeRequest {
+	if x != nil {
+		if x, ok := x.Request.(*StreamRequest_Scrape); ok {
+			return x.Scrape
+		}
+	}
+	return nil
+}
+
 type isStreamRequest_Request interface {
 	isStreamRequest_Request()
 }
@@ -3352,11 +3370,78 @@ type StreamRequest_Free struct {
 	Free string `protobuf:"bytes,3,opt,name=free,proto3,oneof"` // is this address of the node's LAN?
 }
 
+type StreamRequest_Scrape struct {
+	Scrape *ScrapeRequest `protobuf:"bytes,4,opt,name=scrape,proto3,oneof"`
+}
+
 func (*StreamRequest_Logs) isStreamRequest_Request() {}
 
 func (*StreamRequest_Exec) isStreamRequest_Request() {}
 
 func (*StreamRequest_Free) isStreamRequest_Request() {}
+
+func (*StreamRequest_Scrape) isStreamRequest_Request() {}
+
+// The own metrics of an instance, on stdout.
+type ScrapeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Instance      string                 `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
+	Port          uint32                 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
+	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScrapeRequest) Reset() {
+	*x = ScrapeRequest{}
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScrapeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScrapeRequest) ProtoMessage() {}
+
+func (x *ScrapeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScrapeRequest.ProtoReflect.Descriptor instead.
+func (*ScrapeRequest) Descriptor() ([]byte, []int) {
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *ScrapeRequest) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *ScrapeRequest) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *ScrapeRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
 
 type LogRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3371,7 +3456,7 @@ type LogRequest struct {
 
 func (x *LogRequest) Reset() {
 	*x = LogRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[36]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3383,7 +3468,7 @@ func (x *LogRequest) String() string {
 func (*LogRequest) ProtoMessage() {}
 
 func (x *LogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[36]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3396,7 +3481,7 @@ func (x *LogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogRequest.ProtoReflect.Descriptor instead.
 func (*LogRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{36}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LogRequest) GetContainer() string {
@@ -3451,7 +3536,7 @@ type ExecRequest struct {
 
 func (x *ExecRequest) Reset() {
 	*x = ExecRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3463,7 +3548,7 @@ func (x *ExecRequest) String() string {
 func (*ExecRequest) ProtoMessage() {}
 
 func (x *ExecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3476,7 +3561,7 @@ func (x *ExecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecRequest.ProtoReflect.Descriptor instead.
 func (*ExecRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{37}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ExecRequest) GetContainer() string {
@@ -3559,7 +3644,7 @@ type StreamPiece struct {
 
 func (x *StreamPiece) Reset() {
 	*x = StreamPiece{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3571,7 +3656,7 @@ func (x *StreamPiece) String() string {
 func (*StreamPiece) ProtoMessage() {}
 
 func (x *StreamPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3584,7 +3669,7 @@ func (x *StreamPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamPiece.ProtoReflect.Descriptor instead.
 func (*StreamPiece) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{38}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StreamPiece) GetOpening() *StreamOpening {
@@ -3647,7 +3732,7 @@ type StreamOpening struct {
 
 func (x *StreamOpening) Reset() {
 	*x = StreamOpening{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3659,7 +3744,7 @@ func (x *StreamOpening) String() string {
 func (*StreamOpening) ProtoMessage() {}
 
 func (x *StreamOpening) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3672,7 +3757,7 @@ func (x *StreamOpening) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOpening.ProtoReflect.Descriptor instead.
 func (*StreamOpening) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{39}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StreamOpening) GetNodeId() string {
@@ -3707,7 +3792,7 @@ type StreamEnd struct {
 
 func (x *StreamEnd) Reset() {
 	*x = StreamEnd{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +3804,7 @@ func (x *StreamEnd) String() string {
 func (*StreamEnd) ProtoMessage() {}
 
 func (x *StreamEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +3817,7 @@ func (x *StreamEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamEnd.ProtoReflect.Descriptor instead.
 func (*StreamEnd) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{40}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StreamEnd) GetExitCode() int32 {
@@ -3766,7 +3851,7 @@ type Keyring struct {
 
 func (x *Keyring) Reset() {
 	*x = Keyring{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3778,7 +3863,7 @@ func (x *Keyring) String() string {
 func (*Keyring) ProtoMessage() {}
 
 func (x *Keyring) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3791,7 +3876,7 @@ func (x *Keyring) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keyring.ProtoReflect.Descriptor instead.
 func (*Keyring) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{41}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Keyring) GetKeys() [][]byte {
@@ -3810,7 +3895,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3907,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +3920,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{42}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RenewRequest) GetCsr() []byte {
@@ -3855,7 +3940,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3867,7 +3952,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3880,7 +3965,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{43}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -3909,7 +3994,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3921,7 +4006,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3934,7 +4019,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{44}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *HistoryRequest) GetNodeId() string {
@@ -3985,7 +4070,7 @@ type Past struct {
 
 func (x *Past) Reset() {
 	*x = Past{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4082,7 @@ func (x *Past) String() string {
 func (*Past) ProtoMessage() {}
 
 func (x *Past) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4095,7 @@ func (x *Past) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Past.ProtoReflect.Descriptor instead.
 func (*Past) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{45}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Past) GetSequence() uint64 {
@@ -4103,7 +4188,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4115,7 +4200,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4128,7 +4213,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{46}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Gap) GetFrom() uint64 {
@@ -4170,7 +4255,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4182,7 +4267,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4195,7 +4280,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{47}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HistoryResponse) GetReceived() uint64 {
@@ -4230,7 +4315,7 @@ type PastBoot struct {
 
 func (x *PastBoot) Reset() {
 	*x = PastBoot{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4242,7 +4327,7 @@ func (x *PastBoot) String() string {
 func (*PastBoot) ProtoMessage() {}
 
 func (x *PastBoot) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4255,7 +4340,7 @@ func (x *PastBoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastBoot.ProtoReflect.Descriptor instead.
 func (*PastBoot) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{48}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PastBoot) GetBoot() string {
@@ -4281,7 +4366,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4293,7 +4378,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4306,7 +4391,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{49}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LeaveRequest) GetNodeId() string {
@@ -4324,7 +4409,7 @@ type LeaveResponse struct {
 
 func (x *LeaveResponse) Reset() {
 	*x = LeaveResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4336,7 +4421,7 @@ func (x *LeaveResponse) String() string {
 func (*LeaveResponse) ProtoMessage() {}
 
 func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4349,7 +4434,7 @@ func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveResponse.ProtoReflect.Descriptor instead.
 func (*LeaveResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{50}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{51}
 }
 
 var File_node_api_piccolov1_nodeagent_proto protoreflect.FileDescriptor
@@ -4602,7 +4687,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\v2\x14.piccolo.v1.NodeInfoR\x05nodes\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x121\n" +
 	"\x06config\x18\x05 \x01(\v2\x19.piccolo.v1.ClusterConfigR\x06config\x12'\n" +
-	"\x05epoch\x18\x10 \x01(\v2\x11.piccolo.v1.EpochR\x05epoch\"\x93\x02\n" +
+	"\x05epoch\x18\x10 \x01(\v2\x11.piccolo.v1.EpochR\x05epoch\"\xa7\x02\n" +
 	"\rClusterConfig\x12H\n" +
 	"\x12heartbeat_interval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11heartbeatInterval\x12\x1b\n" +
 	"\tlog_level\x18\x02 \x01(\tR\blogLevel\x12\x1a\n" +
@@ -4610,7 +4695,8 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\amasters\x18\n" +
 	" \x01(\rR\amasters\x12>\n" +
 	"\rreplace_after\x18\v \x01(\v2\x19.google.protobuf.DurationR\freplaceAfter\x12%\n" +
-	"\x0eacme_directory\x18\f \x01(\tR\racmeDirectory\"\x9b\x06\n" +
+	"\x0eacme_directory\x18\f \x01(\tR\racmeDirectory\x12\x12\n" +
+	"\x04logs\x18\r \x01(\fR\x04logs\"\x9b\x06\n" +
 	"\bNodeInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
@@ -4686,12 +4772,17 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\amessage\"K\n" +
 	"\x04Open\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x123\n" +
-	"\arequest\x18\x02 \x01(\v2\x19.piccolo.v1.StreamRequestR\arequest\"\x8d\x01\n" +
+	"\arequest\x18\x02 \x01(\v2\x19.piccolo.v1.StreamRequestR\arequest\"\xc2\x01\n" +
 	"\rStreamRequest\x12,\n" +
 	"\x04logs\x18\x01 \x01(\v2\x16.piccolo.v1.LogRequestH\x00R\x04logs\x12-\n" +
 	"\x04exec\x18\x02 \x01(\v2\x17.piccolo.v1.ExecRequestH\x00R\x04exec\x12\x14\n" +
-	"\x04free\x18\x03 \x01(\tH\x00R\x04freeB\t\n" +
-	"\arequest\"\xba\x01\n" +
+	"\x04free\x18\x03 \x01(\tH\x00R\x04free\x123\n" +
+	"\x06scrape\x18\x04 \x01(\v2\x19.piccolo.v1.ScrapeRequestH\x00R\x06scrapeB\t\n" +
+	"\arequest\"S\n" +
+	"\rScrapeRequest\x12\x1a\n" +
+	"\binstance\x18\x01 \x01(\tR\binstance\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\rR\x04port\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\"\xba\x01\n" +
 	"\n" +
 	"LogRequest\x12\x1c\n" +
 	"\tcontainer\x18\x01 \x01(\tR\tcontainer\x12\x16\n" +
@@ -4795,7 +4886,7 @@ func file_node_api_piccolov1_nodeagent_proto_rawDescGZIP() []byte {
 	return file_node_api_piccolov1_nodeagent_proto_rawDescData
 }
 
-var file_node_api_piccolov1_nodeagent_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_node_api_piccolov1_nodeagent_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_node_api_piccolov1_nodeagent_proto_goTypes = []any{
 	(*NodeRegistrationRequest)(nil),  // 0: piccolo.v1.NodeRegistrationRequest
 	(*Epoch)(nil),                    // 1: piccolo.v1.Epoch
@@ -4833,137 +4924,139 @@ var file_node_api_piccolov1_nodeagent_proto_goTypes = []any{
 	(*MasterMessage)(nil),            // 33: piccolo.v1.MasterMessage
 	(*Open)(nil),                     // 34: piccolo.v1.Open
 	(*StreamRequest)(nil),            // 35: piccolo.v1.StreamRequest
-	(*LogRequest)(nil),               // 36: piccolo.v1.LogRequest
-	(*ExecRequest)(nil),              // 37: piccolo.v1.ExecRequest
-	(*StreamPiece)(nil),              // 38: piccolo.v1.StreamPiece
-	(*StreamOpening)(nil),            // 39: piccolo.v1.StreamOpening
-	(*StreamEnd)(nil),                // 40: piccolo.v1.StreamEnd
-	(*Keyring)(nil),                  // 41: piccolo.v1.Keyring
-	(*RenewRequest)(nil),             // 42: piccolo.v1.RenewRequest
-	(*RenewResponse)(nil),            // 43: piccolo.v1.RenewResponse
-	(*HistoryRequest)(nil),           // 44: piccolo.v1.HistoryRequest
-	(*Past)(nil),                     // 45: piccolo.v1.Past
-	(*Gap)(nil),                      // 46: piccolo.v1.Gap
-	(*HistoryResponse)(nil),          // 47: piccolo.v1.HistoryResponse
-	(*PastBoot)(nil),                 // 48: piccolo.v1.PastBoot
-	(*LeaveRequest)(nil),             // 49: piccolo.v1.LeaveRequest
-	(*LeaveResponse)(nil),            // 50: piccolo.v1.LeaveResponse
-	nil,                              // 51: piccolo.v1.NodeRegistrationRequest.LabelsEntry
-	nil,                              // 52: piccolo.v1.StatusReport.MetricsEntry
-	nil,                              // 53: piccolo.v1.ContainerStatus.LabelsEntry
-	nil,                              // 54: piccolo.v1.FetchPlansRequest.HaveEntry
-	nil,                              // 55: piccolo.v1.Plan.LabelsEntry
-	nil,                              // 56: piccolo.v1.NodeInfo.LabelsEntry
-	nil,                              // 57: piccolo.v1.StatsAnswer.StatsEntry
-	nil,                              // 58: piccolo.v1.Past.DataEntry
-	(*timestamppb.Timestamp)(nil),    // 59: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 60: google.protobuf.Duration
+	(*ScrapeRequest)(nil),            // 36: piccolo.v1.ScrapeRequest
+	(*LogRequest)(nil),               // 37: piccolo.v1.LogRequest
+	(*ExecRequest)(nil),              // 38: piccolo.v1.ExecRequest
+	(*StreamPiece)(nil),              // 39: piccolo.v1.StreamPiece
+	(*StreamOpening)(nil),            // 40: piccolo.v1.StreamOpening
+	(*StreamEnd)(nil),                // 41: piccolo.v1.StreamEnd
+	(*Keyring)(nil),                  // 42: piccolo.v1.Keyring
+	(*RenewRequest)(nil),             // 43: piccolo.v1.RenewRequest
+	(*RenewResponse)(nil),            // 44: piccolo.v1.RenewResponse
+	(*HistoryRequest)(nil),           // 45: piccolo.v1.HistoryRequest
+	(*Past)(nil),                     // 46: piccolo.v1.Past
+	(*Gap)(nil),                      // 47: piccolo.v1.Gap
+	(*HistoryResponse)(nil),          // 48: piccolo.v1.HistoryResponse
+	(*PastBoot)(nil),                 // 49: piccolo.v1.PastBoot
+	(*LeaveRequest)(nil),             // 50: piccolo.v1.LeaveRequest
+	(*LeaveResponse)(nil),            // 51: piccolo.v1.LeaveResponse
+	nil,                              // 52: piccolo.v1.NodeRegistrationRequest.LabelsEntry
+	nil,                              // 53: piccolo.v1.StatusReport.MetricsEntry
+	nil,                              // 54: piccolo.v1.ContainerStatus.LabelsEntry
+	nil,                              // 55: piccolo.v1.FetchPlansRequest.HaveEntry
+	nil,                              // 56: piccolo.v1.Plan.LabelsEntry
+	nil,                              // 57: piccolo.v1.NodeInfo.LabelsEntry
+	nil,                              // 58: piccolo.v1.StatsAnswer.StatsEntry
+	nil,                              // 59: piccolo.v1.Past.DataEntry
+	(*timestamppb.Timestamp)(nil),    // 60: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 61: google.protobuf.Duration
 }
 var file_node_api_piccolov1_nodeagent_proto_depIdxs = []int32{
 	2,  // 0: piccolo.v1.NodeRegistrationRequest.resources:type_name -> piccolo.v1.ResourceInfo
 	3,  // 1: piccolo.v1.NodeRegistrationRequest.credentials:type_name -> piccolo.v1.Credentials
 	4,  // 2: piccolo.v1.NodeRegistrationRequest.platform:type_name -> piccolo.v1.Platform
-	51, // 3: piccolo.v1.NodeRegistrationRequest.labels:type_name -> piccolo.v1.NodeRegistrationRequest.LabelsEntry
-	59, // 4: piccolo.v1.NodeRegistrationRequest.time:type_name -> google.protobuf.Timestamp
+	52, // 3: piccolo.v1.NodeRegistrationRequest.labels:type_name -> piccolo.v1.NodeRegistrationRequest.LabelsEntry
+	60, // 4: piccolo.v1.NodeRegistrationRequest.time:type_name -> google.protobuf.Timestamp
 	5,  // 5: piccolo.v1.NodeRegistrationRequest.readiness:type_name -> piccolo.v1.Finding
 	1,  // 6: piccolo.v1.NodeRegistrationRequest.epoch:type_name -> piccolo.v1.Epoch
-	59, // 7: piccolo.v1.Epoch.since:type_name -> google.protobuf.Timestamp
-	41, // 8: piccolo.v1.NodeRegistrationResponse.keyring:type_name -> piccolo.v1.Keyring
+	60, // 7: piccolo.v1.Epoch.since:type_name -> google.protobuf.Timestamp
+	42, // 8: piccolo.v1.NodeRegistrationResponse.keyring:type_name -> piccolo.v1.Keyring
 	26, // 9: piccolo.v1.NodeRegistrationResponse.view:type_name -> piccolo.v1.View
 	25, // 10: piccolo.v1.NodeRegistrationResponse.plan:type_name -> piccolo.v1.Plan
-	60, // 11: piccolo.v1.NodeRegistrationResponse.retry_after:type_name -> google.protobuf.Duration
-	59, // 12: piccolo.v1.NodeRegistrationResponse.master_time:type_name -> google.protobuf.Timestamp
-	52, // 13: piccolo.v1.StatusReport.metrics:type_name -> piccolo.v1.StatusReport.MetricsEntry
+	61, // 11: piccolo.v1.NodeRegistrationResponse.retry_after:type_name -> google.protobuf.Duration
+	60, // 12: piccolo.v1.NodeRegistrationResponse.master_time:type_name -> google.protobuf.Timestamp
+	53, // 13: piccolo.v1.StatusReport.metrics:type_name -> piccolo.v1.StatusReport.MetricsEntry
 	9,  // 14: piccolo.v1.StatusReport.containers:type_name -> piccolo.v1.ContainerStatus
 	11, // 15: piccolo.v1.StatusReport.alerts:type_name -> piccolo.v1.AlertInfo
-	59, // 16: piccolo.v1.StatusReport.at:type_name -> google.protobuf.Timestamp
+	60, // 16: piccolo.v1.StatusReport.at:type_name -> google.protobuf.Timestamp
 	2,  // 17: piccolo.v1.StatusReport.resources:type_name -> piccolo.v1.ResourceInfo
 	4,  // 18: piccolo.v1.StatusReport.platform:type_name -> piccolo.v1.Platform
 	8,  // 19: piccolo.v1.StatusReport.instances:type_name -> piccolo.v1.InstanceStatus
-	59, // 20: piccolo.v1.InstanceStatus.since:type_name -> google.protobuf.Timestamp
-	59, // 21: piccolo.v1.InstanceStatus.started_at:type_name -> google.protobuf.Timestamp
-	60, // 22: piccolo.v1.InstanceStatus.healthy_within:type_name -> google.protobuf.Duration
+	60, // 20: piccolo.v1.InstanceStatus.since:type_name -> google.protobuf.Timestamp
+	60, // 21: piccolo.v1.InstanceStatus.started_at:type_name -> google.protobuf.Timestamp
+	61, // 22: piccolo.v1.InstanceStatus.healthy_within:type_name -> google.protobuf.Duration
 	10, // 23: piccolo.v1.ContainerStatus.ports:type_name -> piccolo.v1.Port
-	59, // 24: piccolo.v1.ContainerStatus.created_at:type_name -> google.protobuf.Timestamp
-	59, // 25: piccolo.v1.ContainerStatus.started_at:type_name -> google.protobuf.Timestamp
-	59, // 26: piccolo.v1.ContainerStatus.finished_at:type_name -> google.protobuf.Timestamp
-	53, // 27: piccolo.v1.ContainerStatus.labels:type_name -> piccolo.v1.ContainerStatus.LabelsEntry
-	59, // 28: piccolo.v1.AlertInfo.raised_at:type_name -> google.protobuf.Timestamp
+	60, // 24: piccolo.v1.ContainerStatus.created_at:type_name -> google.protobuf.Timestamp
+	60, // 25: piccolo.v1.ContainerStatus.started_at:type_name -> google.protobuf.Timestamp
+	60, // 26: piccolo.v1.ContainerStatus.finished_at:type_name -> google.protobuf.Timestamp
+	54, // 27: piccolo.v1.ContainerStatus.labels:type_name -> piccolo.v1.ContainerStatus.LabelsEntry
+	60, // 28: piccolo.v1.AlertInfo.raised_at:type_name -> google.protobuf.Timestamp
 	21, // 29: piccolo.v1.HeartbeatRequest.usage:type_name -> piccolo.v1.Usage
 	14, // 30: piccolo.v1.HeartbeatRequest.held:type_name -> piccolo.v1.HeldBackup
-	59, // 31: piccolo.v1.HeldBackup.time:type_name -> google.protobuf.Timestamp
-	54, // 32: piccolo.v1.FetchPlansRequest.have:type_name -> piccolo.v1.FetchPlansRequest.HaveEntry
-	59, // 33: piccolo.v1.Usage.at:type_name -> google.protobuf.Timestamp
-	59, // 34: piccolo.v1.HeartbeatResponse.master_time:type_name -> google.protobuf.Timestamp
-	60, // 35: piccolo.v1.HeartbeatResponse.lease:type_name -> google.protobuf.Duration
-	47, // 36: piccolo.v1.HeartbeatResponse.history:type_name -> piccolo.v1.HistoryResponse
+	60, // 31: piccolo.v1.HeldBackup.time:type_name -> google.protobuf.Timestamp
+	55, // 32: piccolo.v1.FetchPlansRequest.have:type_name -> piccolo.v1.FetchPlansRequest.HaveEntry
+	60, // 33: piccolo.v1.Usage.at:type_name -> google.protobuf.Timestamp
+	60, // 34: piccolo.v1.HeartbeatResponse.master_time:type_name -> google.protobuf.Timestamp
+	61, // 35: piccolo.v1.HeartbeatResponse.lease:type_name -> google.protobuf.Duration
+	48, // 36: piccolo.v1.HeartbeatResponse.history:type_name -> piccolo.v1.HistoryResponse
 	25, // 37: piccolo.v1.ConfigResponse.plan:type_name -> piccolo.v1.Plan
-	55, // 38: piccolo.v1.Plan.labels:type_name -> piccolo.v1.Plan.LabelsEntry
-	60, // 39: piccolo.v1.Plan.heartbeat_interval:type_name -> google.protobuf.Duration
+	56, // 38: piccolo.v1.Plan.labels:type_name -> piccolo.v1.Plan.LabelsEntry
+	61, // 39: piccolo.v1.Plan.heartbeat_interval:type_name -> google.protobuf.Duration
 	28, // 40: piccolo.v1.View.nodes:type_name -> piccolo.v1.NodeInfo
 	27, // 41: piccolo.v1.View.config:type_name -> piccolo.v1.ClusterConfig
 	1,  // 42: piccolo.v1.View.epoch:type_name -> piccolo.v1.Epoch
-	60, // 43: piccolo.v1.ClusterConfig.heartbeat_interval:type_name -> google.protobuf.Duration
-	60, // 44: piccolo.v1.ClusterConfig.replace_after:type_name -> google.protobuf.Duration
+	61, // 43: piccolo.v1.ClusterConfig.heartbeat_interval:type_name -> google.protobuf.Duration
+	61, // 44: piccolo.v1.ClusterConfig.replace_after:type_name -> google.protobuf.Duration
 	2,  // 45: piccolo.v1.NodeInfo.resources:type_name -> piccolo.v1.ResourceInfo
-	56, // 46: piccolo.v1.NodeInfo.labels:type_name -> piccolo.v1.NodeInfo.LabelsEntry
+	57, // 46: piccolo.v1.NodeInfo.labels:type_name -> piccolo.v1.NodeInfo.LabelsEntry
 	4,  // 47: piccolo.v1.NodeInfo.platform:type_name -> piccolo.v1.Platform
-	59, // 48: piccolo.v1.NodeInfo.created_at:type_name -> google.protobuf.Timestamp
-	59, // 49: piccolo.v1.NodeInfo.status_since:type_name -> google.protobuf.Timestamp
-	59, // 50: piccolo.v1.NodeInfo.last_heartbeat:type_name -> google.protobuf.Timestamp
-	59, // 51: piccolo.v1.NodeInfo.lost_since:type_name -> google.protobuf.Timestamp
+	60, // 48: piccolo.v1.NodeInfo.created_at:type_name -> google.protobuf.Timestamp
+	60, // 49: piccolo.v1.NodeInfo.status_since:type_name -> google.protobuf.Timestamp
+	60, // 50: piccolo.v1.NodeInfo.last_heartbeat:type_name -> google.protobuf.Timestamp
+	60, // 51: piccolo.v1.NodeInfo.lost_since:type_name -> google.protobuf.Timestamp
 	30, // 52: piccolo.v1.AgentMessage.hello:type_name -> piccolo.v1.Hello
 	31, // 53: piccolo.v1.AgentMessage.stats:type_name -> piccolo.v1.StatsAnswer
-	59, // 54: piccolo.v1.Hello.time:type_name -> google.protobuf.Timestamp
+	60, // 54: piccolo.v1.Hello.time:type_name -> google.protobuf.Timestamp
 	1,  // 55: piccolo.v1.Hello.epoch:type_name -> piccolo.v1.Epoch
-	57, // 56: piccolo.v1.StatsAnswer.stats:type_name -> piccolo.v1.StatsAnswer.StatsEntry
+	58, // 56: piccolo.v1.StatsAnswer.stats:type_name -> piccolo.v1.StatsAnswer.StatsEntry
 	26, // 57: piccolo.v1.MasterMessage.view:type_name -> piccolo.v1.View
-	41, // 58: piccolo.v1.MasterMessage.keyring:type_name -> piccolo.v1.Keyring
+	42, // 58: piccolo.v1.MasterMessage.keyring:type_name -> piccolo.v1.Keyring
 	34, // 59: piccolo.v1.MasterMessage.open:type_name -> piccolo.v1.Open
 	35, // 60: piccolo.v1.Open.request:type_name -> piccolo.v1.StreamRequest
-	36, // 61: piccolo.v1.StreamRequest.logs:type_name -> piccolo.v1.LogRequest
-	37, // 62: piccolo.v1.StreamRequest.exec:type_name -> piccolo.v1.ExecRequest
-	59, // 63: piccolo.v1.LogRequest.since:type_name -> google.protobuf.Timestamp
-	59, // 64: piccolo.v1.LogRequest.until:type_name -> google.protobuf.Timestamp
-	39, // 65: piccolo.v1.StreamPiece.opening:type_name -> piccolo.v1.StreamOpening
-	40, // 66: piccolo.v1.StreamPiece.end:type_name -> piccolo.v1.StreamEnd
-	35, // 67: piccolo.v1.StreamOpening.request:type_name -> piccolo.v1.StreamRequest
-	45, // 68: piccolo.v1.HistoryRequest.entries:type_name -> piccolo.v1.Past
-	60, // 69: piccolo.v1.Past.up:type_name -> google.protobuf.Duration
-	59, // 70: piccolo.v1.Past.at:type_name -> google.protobuf.Timestamp
-	58, // 71: piccolo.v1.Past.data:type_name -> piccolo.v1.Past.DataEntry
-	46, // 72: piccolo.v1.Past.gap:type_name -> piccolo.v1.Gap
-	48, // 73: piccolo.v1.HistoryResponse.boots:type_name -> piccolo.v1.PastBoot
-	32, // 74: piccolo.v1.StatsAnswer.StatsEntry.value:type_name -> piccolo.v1.ContainerStats
-	0,  // 75: piccolo.v1.NodeAgentService.RegisterNode:input_type -> piccolo.v1.NodeRegistrationRequest
-	7,  // 76: piccolo.v1.NodeAgentService.ReportStatus:input_type -> piccolo.v1.StatusReport
-	13, // 77: piccolo.v1.NodeAgentService.Heartbeat:input_type -> piccolo.v1.HeartbeatRequest
-	23, // 78: piccolo.v1.NodeAgentService.ReceiveConfig:input_type -> piccolo.v1.ConfigRequest
-	29, // 79: piccolo.v1.NodeAgentService.Attach:input_type -> piccolo.v1.AgentMessage
-	42, // 80: piccolo.v1.NodeAgentService.RenewCertificate:input_type -> piccolo.v1.RenewRequest
-	15, // 81: piccolo.v1.NodeAgentService.FetchBackup:input_type -> piccolo.v1.FetchBackupRequest
-	18, // 82: piccolo.v1.NodeAgentService.FetchFile:input_type -> piccolo.v1.FetchFileRequest
-	16, // 83: piccolo.v1.NodeAgentService.FetchPlans:input_type -> piccolo.v1.FetchPlansRequest
-	38, // 84: piccolo.v1.NodeAgentService.Stream:input_type -> piccolo.v1.StreamPiece
-	44, // 85: piccolo.v1.NodeAgentService.SendHistory:input_type -> piccolo.v1.HistoryRequest
-	49, // 86: piccolo.v1.NodeAgentService.Leave:input_type -> piccolo.v1.LeaveRequest
-	6,  // 87: piccolo.v1.NodeAgentService.RegisterNode:output_type -> piccolo.v1.NodeRegistrationResponse
-	12, // 88: piccolo.v1.NodeAgentService.ReportStatus:output_type -> piccolo.v1.StatusAck
-	22, // 89: piccolo.v1.NodeAgentService.Heartbeat:output_type -> piccolo.v1.HeartbeatResponse
-	24, // 90: piccolo.v1.NodeAgentService.ReceiveConfig:output_type -> piccolo.v1.ConfigResponse
-	33, // 91: piccolo.v1.NodeAgentService.Attach:output_type -> piccolo.v1.MasterMessage
-	43, // 92: piccolo.v1.NodeAgentService.RenewCertificate:output_type -> piccolo.v1.RenewResponse
-	20, // 93: piccolo.v1.NodeAgentService.FetchBackup:output_type -> piccolo.v1.BackupPiece
-	19, // 94: piccolo.v1.NodeAgentService.FetchFile:output_type -> piccolo.v1.FetchFileResponse
-	17, // 95: piccolo.v1.NodeAgentService.FetchPlans:output_type -> piccolo.v1.FetchPlansResponse
-	38, // 96: piccolo.v1.NodeAgentService.Stream:output_type -> piccolo.v1.StreamPiece
-	47, // 97: piccolo.v1.NodeAgentService.SendHistory:output_type -> piccolo.v1.HistoryResponse
-	50, // 98: piccolo.v1.NodeAgentService.Leave:output_type -> piccolo.v1.LeaveResponse
-	87, // [87:99] is the sub-list for method output_type
-	75, // [75:87] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	37, // 61: piccolo.v1.StreamRequest.logs:type_name -> piccolo.v1.LogRequest
+	38, // 62: piccolo.v1.StreamRequest.exec:type_name -> piccolo.v1.ExecRequest
+	36, // 63: piccolo.v1.StreamRequest.scrape:type_name -> piccolo.v1.ScrapeRequest
+	60, // 64: piccolo.v1.LogRequest.since:type_name -> google.protobuf.Timestamp
+	60, // 65: piccolo.v1.LogRequest.until:type_name -> google.protobuf.Timestamp
+	40, // 66: piccolo.v1.StreamPiece.opening:type_name -> piccolo.v1.StreamOpening
+	41, // 67: piccolo.v1.StreamPiece.end:type_name -> piccolo.v1.StreamEnd
+	35, // 68: piccolo.v1.StreamOpening.request:type_name -> piccolo.v1.StreamRequest
+	46, // 69: piccolo.v1.HistoryRequest.entries:type_name -> piccolo.v1.Past
+	61, // 70: piccolo.v1.Past.up:type_name -> google.protobuf.Duration
+	60, // 71: piccolo.v1.Past.at:type_name -> google.protobuf.Timestamp
+	59, // 72: piccolo.v1.Past.data:type_name -> piccolo.v1.Past.DataEntry
+	47, // 73: piccolo.v1.Past.gap:type_name -> piccolo.v1.Gap
+	49, // 74: piccolo.v1.HistoryResponse.boots:type_name -> piccolo.v1.PastBoot
+	32, // 75: piccolo.v1.StatsAnswer.StatsEntry.value:type_name -> piccolo.v1.ContainerStats
+	0,  // 76: piccolo.v1.NodeAgentService.RegisterNode:input_type -> piccolo.v1.NodeRegistrationRequest
+	7,  // 77: piccolo.v1.NodeAgentService.ReportStatus:input_type -> piccolo.v1.StatusReport
+	13, // 78: piccolo.v1.NodeAgentService.Heartbeat:input_type -> piccolo.v1.HeartbeatRequest
+	23, // 79: piccolo.v1.NodeAgentService.ReceiveConfig:input_type -> piccolo.v1.ConfigRequest
+	29, // 80: piccolo.v1.NodeAgentService.Attach:input_type -> piccolo.v1.AgentMessage
+	43, // 81: piccolo.v1.NodeAgentService.RenewCertificate:input_type -> piccolo.v1.RenewRequest
+	15, // 82: piccolo.v1.NodeAgentService.FetchBackup:input_type -> piccolo.v1.FetchBackupRequest
+	18, // 83: piccolo.v1.NodeAgentService.FetchFile:input_type -> piccolo.v1.FetchFileRequest
+	16, // 84: piccolo.v1.NodeAgentService.FetchPlans:input_type -> piccolo.v1.FetchPlansRequest
+	39, // 85: piccolo.v1.NodeAgentService.Stream:input_type -> piccolo.v1.StreamPiece
+	45, // 86: piccolo.v1.NodeAgentService.SendHistory:input_type -> piccolo.v1.HistoryRequest
+	50, // 87: piccolo.v1.NodeAgentService.Leave:input_type -> piccolo.v1.LeaveRequest
+	6,  // 88: piccolo.v1.NodeAgentService.RegisterNode:output_type -> piccolo.v1.NodeRegistrationResponse
+	12, // 89: piccolo.v1.NodeAgentService.ReportStatus:output_type -> piccolo.v1.StatusAck
+	22, // 90: piccolo.v1.NodeAgentService.Heartbeat:output_type -> piccolo.v1.HeartbeatResponse
+	24, // 91: piccolo.v1.NodeAgentService.ReceiveConfig:output_type -> piccolo.v1.ConfigResponse
+	33, // 92: piccolo.v1.NodeAgentService.Attach:output_type -> piccolo.v1.MasterMessage
+	44, // 93: piccolo.v1.NodeAgentService.RenewCertificate:output_type -> piccolo.v1.RenewResponse
+	20, // 94: piccolo.v1.NodeAgentService.FetchBackup:output_type -> piccolo.v1.BackupPiece
+	19, // 95: piccolo.v1.NodeAgentService.FetchFile:output_type -> piccolo.v1.FetchFileResponse
+	17, // 96: piccolo.v1.NodeAgentService.FetchPlans:output_type -> piccolo.v1.FetchPlansResponse
+	39, // 97: piccolo.v1.NodeAgentService.Stream:output_type -> piccolo.v1.StreamPiece
+	48, // 98: piccolo.v1.NodeAgentService.SendHistory:output_type -> piccolo.v1.HistoryResponse
+	51, // 99: piccolo.v1.NodeAgentService.Leave:output_type -> piccolo.v1.LeaveResponse
+	88, // [88:100] is the sub-list for method output_type
+	76, // [76:88] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_node_api_piccolov1_nodeagent_proto_init() }
@@ -4991,6 +5084,7 @@ func file_node_api_piccolov1_nodeagent_proto_init() {
 		(*StreamRequest_Logs)(nil),
 		(*StreamRequest_Exec)(nil),
 		(*StreamRequest_Free)(nil),
+		(*StreamRequest_Scrape)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4998,7 +5092,7 @@ func file_node_api_piccolov1_nodeagent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_api_piccolov1_nodeagent_proto_rawDesc), len(file_node_api_piccolov1_nodeagent_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   59,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

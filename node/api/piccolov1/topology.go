@@ -11,12 +11,16 @@ import (
 // FromTopology writes t as a message.
 func FromTopology(t topology.ClusterTopology) *ClusterTopology {
 	c := t.Config
+	var logs *LogTarget
+	if l := c.Logs; l.To != "" {
+		logs = &LogTarget{To: l.To, Url: l.URL, Secret: l.Secret, Ca: l.CA}
+	}
 	return &ClusterTopology{
 		Id: t.ID, Name: t.Name, Type: string(t.Type), MasterNodes: t.MasterNodes, SubNodes: t.SubNodes,
 		ParentCluster: t.ParentCluster, ChildClusters: t.ChildClusters, Revision: t.Revision,
 		Config: &TopologyConfig{
 			HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval),
-			Masters: int32(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory,
+			Masters: int32(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory, Logs: logs,
 		},
 	}
 }
@@ -30,6 +34,7 @@ func (x *ClusterTopology) ToTopology() topology.ClusterTopology {
 		Config: topology.Config{
 			HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()), LogLevel: c.GetLogLevel(), Approval: topology.Approval(c.GetApproval()),
 			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory(),
+			Logs: topology.LogTarget{To: c.GetLogs().GetTo(), URL: c.GetLogs().GetUrl(), Secret: c.GetLogs().GetSecret(), CA: c.GetLogs().GetCa()},
 		},
 	}
 }

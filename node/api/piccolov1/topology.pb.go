@@ -222,6 +222,7 @@ type TopologyConfig struct {
 	Masters           int32                  `protobuf:"varint,4,opt,name=masters,proto3" json:"masters,omitempty"`                  // how many the cluster keeps by itself; 0 for no self-repair
 	ReplaceAfter      *durationpb.Duration   `protobuf:"bytes,5,opt,name=replace_after,json=replaceAfter,proto3" json:"replace_after,omitempty"`
 	AcmeDirectory     string                 `protobuf:"bytes,6,opt,name=acme_directory,json=acmeDirectory,proto3" json:"acme_directory,omitempty"`
+	Logs              *LogTarget             `protobuf:"bytes,7,opt,name=logs,proto3" json:"logs,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -298,6 +299,81 @@ func (x *TopologyConfig) GetAcmeDirectory() string {
 	return ""
 }
 
+func (x *TopologyConfig) GetLogs() *LogTarget {
+	if x != nil {
+		return x.Logs
+	}
+	return nil
+}
+
+type LogTarget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"` // loki, syslog, file or none
+	Url           string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
+	Secret        string                 `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
+	Ca            string                 `protobuf:"bytes,4,opt,name=ca,proto3" json:"ca,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogTarget) Reset() {
+	*x = LogTarget{}
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogTarget) ProtoMessage() {}
+
+func (x *LogTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogTarget.ProtoReflect.Descriptor instead.
+func (*LogTarget) Descriptor() ([]byte, []int) {
+	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *LogTarget) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *LogTarget) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *LogTarget) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *LogTarget) GetCa() string {
+	if x != nil {
+		return x.Ca
+	}
+	return ""
+}
+
 var File_node_api_piccolov1_topology_proto protoreflect.FileDescriptor
 
 const file_node_api_piccolov1_topology_proto_rawDesc = "" +
@@ -316,14 +392,20 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\x0eparent_cluster\x18\x06 \x01(\tR\rparentCluster\x12%\n" +
 	"\x0echild_clusters\x18\a \x03(\tR\rchildClusters\x122\n" +
 	"\x06config\x18\b \x01(\v2\x1a.piccolo.v1.TopologyConfigR\x06config\x12\x1a\n" +
-	"\brevision\x18\t \x01(\x03R\brevision\"\x94\x02\n" +
+	"\brevision\x18\t \x01(\x03R\brevision\"\xbf\x02\n" +
 	"\x0eTopologyConfig\x12H\n" +
 	"\x12heartbeat_interval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11heartbeatInterval\x12\x1b\n" +
 	"\tlog_level\x18\x02 \x01(\tR\blogLevel\x12\x1a\n" +
 	"\bapproval\x18\x03 \x01(\tR\bapproval\x12\x18\n" +
 	"\amasters\x18\x04 \x01(\x05R\amasters\x12>\n" +
 	"\rreplace_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\freplaceAfter\x12%\n" +
-	"\x0eacme_directory\x18\x06 \x01(\tR\racmeDirectory2\xaf\x01\n" +
+	"\x0eacme_directory\x18\x06 \x01(\tR\racmeDirectory\x12)\n" +
+	"\x04logs\x18\a \x01(\v2\x15.piccolo.v1.LogTargetR\x04logs\"U\n" +
+	"\tLogTarget\x12\x0e\n" +
+	"\x02to\x18\x01 \x01(\tR\x02to\x12\x10\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\x12\x16\n" +
+	"\x06secret\x18\x03 \x01(\tR\x06secret\x12\x0e\n" +
+	"\x02ca\x18\x04 \x01(\tR\x02ca2\xaf\x01\n" +
 	"\x0fTopologyService\x12J\n" +
 	"\vGetTopology\x12\x1e.piccolo.v1.GetTopologyRequest\x1a\x1b.piccolo.v1.ClusterTopology\x12P\n" +
 	"\x0eUpdateTopology\x12!.piccolo.v1.UpdateTopologyRequest\x1a\x1b.piccolo.v1.ClusterTopologyB1Z/piccolo.io/piccolo/node/api/piccolov1;piccolov1b\x06proto3"
@@ -340,28 +422,30 @@ func file_node_api_piccolov1_topology_proto_rawDescGZIP() []byte {
 	return file_node_api_piccolov1_topology_proto_rawDescData
 }
 
-var file_node_api_piccolov1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_node_api_piccolov1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_node_api_piccolov1_topology_proto_goTypes = []any{
 	(*GetTopologyRequest)(nil),    // 0: piccolo.v1.GetTopologyRequest
 	(*UpdateTopologyRequest)(nil), // 1: piccolo.v1.UpdateTopologyRequest
 	(*ClusterTopology)(nil),       // 2: piccolo.v1.ClusterTopology
 	(*TopologyConfig)(nil),        // 3: piccolo.v1.TopologyConfig
-	(*durationpb.Duration)(nil),   // 4: google.protobuf.Duration
+	(*LogTarget)(nil),             // 4: piccolo.v1.LogTarget
+	(*durationpb.Duration)(nil),   // 5: google.protobuf.Duration
 }
 var file_node_api_piccolov1_topology_proto_depIdxs = []int32{
 	2, // 0: piccolo.v1.UpdateTopologyRequest.topology:type_name -> piccolo.v1.ClusterTopology
 	3, // 1: piccolo.v1.ClusterTopology.config:type_name -> piccolo.v1.TopologyConfig
-	4, // 2: piccolo.v1.TopologyConfig.heartbeat_interval:type_name -> google.protobuf.Duration
-	4, // 3: piccolo.v1.TopologyConfig.replace_after:type_name -> google.protobuf.Duration
-	0, // 4: piccolo.v1.TopologyService.GetTopology:input_type -> piccolo.v1.GetTopologyRequest
-	1, // 5: piccolo.v1.TopologyService.UpdateTopology:input_type -> piccolo.v1.UpdateTopologyRequest
-	2, // 6: piccolo.v1.TopologyService.GetTopology:output_type -> piccolo.v1.ClusterTopology
-	2, // 7: piccolo.v1.TopologyService.UpdateTopology:output_type -> piccolo.v1.ClusterTopology
-	6, // [6:8] is the sub-list for method output_type
-	4, // [4:6] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	5, // 2: piccolo.v1.TopologyConfig.heartbeat_interval:type_name -> google.protobuf.Duration
+	5, // 3: piccolo.v1.TopologyConfig.replace_after:type_name -> google.protobuf.Duration
+	4, // 4: piccolo.v1.TopologyConfig.logs:type_name -> piccolo.v1.LogTarget
+	0, // 5: piccolo.v1.TopologyService.GetTopology:input_type -> piccolo.v1.GetTopologyRequest
+	1, // 6: piccolo.v1.TopologyService.UpdateTopology:input_type -> piccolo.v1.UpdateTopologyRequest
+	2, // 7: piccolo.v1.TopologyService.GetTopology:output_type -> piccolo.v1.ClusterTopology
+	2, // 8: piccolo.v1.TopologyService.UpdateTopology:output_type -> piccolo.v1.ClusterTopology
+	7, // [7:9] is the sub-list for method output_type
+	5, // [5:7] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_node_api_piccolov1_topology_proto_init() }
@@ -375,7 +459,7 @@ func file_node_api_piccolov1_topology_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_api_piccolov1_topology_proto_rawDesc), len(file_node_api_piccolov1_topology_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

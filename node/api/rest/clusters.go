@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/http"
@@ -21,6 +22,9 @@ import (
 // rootHeader says that a request which one master passes on to another comes from root on its machine. Only a
 // master is believed.
 const rootHeader = "Piccolo-Root"
+
+// fromHeader says from where a request came that is passed on.
+const fromHeader = "Piccolo-From"
 
 // passToLeader passes a request on if another master leads.
 func (h *Handler) passToLeader(c *call) (passed bool, err error) {
@@ -52,6 +56,7 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	relay(*c, leader.Via, func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "https", Host: leader.Address})
 		r.Out.Header.Del(rootHeader)
+		r.Out.Header.Set(fromHeader, api.Origin(ctx))
 		if c.principal.Kind == auth.KindLocal {
 			r.Out.Header.Set(rootHeader, "1")
 		}
@@ -108,10 +113,15 @@ func (h *Handler) askCluster(c call) error {
 			Scheme: "http", Host: "cluster", RawQuery: c.URL.RawQuery,
 			Path: strings.TrimPrefix(c.URL.Path, prefix), RawPath: strings.TrimPrefix(c.URL.RawPath, prefix),
 		}
-		for _, own := range []string{"Authorization", "Cookie", rootHeader} {
+		for _, own := range []string{"Authorization", "Cookie", rootHeader, workload.RightsHeader} {
 			r.Out.Header.Del(own)
 		}
 		r.Out.Header.Set(workload.UserHeader, user)
+		r.Out.Header.Set(fromHeader, api.Origin(c.Context()))
+		if rights := c.principal.Rights; rights != nil {
+			text, _ := json.Marshal(rights) // plain values
+			r.Out.Header.Set(workload.RightsHeader, string(text))
+		}
 	}, "cluster "+name)
 	return nil
 }

@@ -9,8 +9,10 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"net/http"
 	"net/url"
+	"reflect"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -24,6 +26,7 @@ import (
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -182,7 +185,7 @@ func (h *Handler) limitTime(w http.ResponseWriter, r *http.Request) {
 // serve finds out who calls, and lets the route answer.
 func (h *Handler) serve(route route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c := call{Request: r, w: w}
+		c := call{Request: r.WithContext(api.WithOrigin(r.Context(), h.origin(r))), w: w}
 		if !route.open {
 			p, err := h.Principal(r)
 			if err != nil {
@@ -214,9 +217,39 @@ func (h *Handler) serve(route route) http.Handler {
 			w.Header().Set(api.AsOfHeader, asOf.UTC().Format(time.RFC3339Nano))
 		}
 		if err := route.do(c); err != nil {
+			if r.Method == http.MethodGet { // changes are audited where they are made
+				h.opts.Service.RecordRefusal(c.Context(), c.principal, r.URL.Path, err)
+			}
 			writeError(w, r, err)
 		}
 	})
+}
+
+// origin is from where a request comes, for the audit. Only a master is believed when it says so of another.
+func (h *Handler) origin(r *http.Request) string {
+	if _, local := r.Context().Value(localKey{}).(localAddr); local {
+		return h.opts.Service.Self.Status().Name
+	}
+	if from := r.Header.Get(fromHeader); from != "" {
+		if _, parent := r.Context().Value(asKey{}).(auth.Principal); parent {
+			return topology.Shorten(from)
+		}
+		if r.TLS != nil {
+			if peer, err := pki.PeerID(*r.TLS); err == nil && h.opts.Service.RoleOf(peer.ID) == topology.RoleMaster {
+				return topology.Shorten(from)
+			}
+		}
+	}
+	host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for none
+	return host
+}
+
+// sameRights fails if the credential of a call that lasts has other rights now than at its beginning.
+func (c call) sameRights(now auth.Principal) error {
+	if !reflect.DeepEqual(now.Rights, c.principal.Rights) {
+		return fmt.Errorf("%w: %s has other rights now: ask again", auth.ErrDenied, now)
+	}
+	return nil
 }
 
 // checkQuery refuses a parameter that a change does not know: dryrun for dry_run would
@@ -334,6 +367,20 @@ type asKey struct{}
 func (h *Handler) As(p auth.Principal) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), asKey{}, p)))
+	})
+}
+
+// AsParent answers requests as those of a user of the parent cluster, with no more rights than he has there.
+func (h *Handler) AsParent(user string) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		p := auth.Parent(user)
+		if text := r.Header.Get(workload.RightsHeader); text != "" {
+			p.Rights = &auth.Rights{}
+			if json.Unmarshal([]byte(text), p.Rights) != nil {
+				*p.Rights = auth.Rights{} // which are none
+			}
+		}
+		h.As(p).ServeHTTP(w, r)
 	})
 }
 

@@ -153,7 +153,7 @@ func (u unread) Read([]byte) (int, error) {
 func TestStrangersAreNotRead(t *testing.T) {
 	c := resttest.New(t, true)
 	h := c.Handler(t, nil)
-	open := []string{"POST /api/v1/nodes/register", "POST /api/v1/clusters/register", "GET /api/v1/openapi.yaml", "GET /healthz", "GET /readyz"}
+	open := []string{"POST /api/v1/nodes/register", "POST /api/v1/clusters/register", "POST /api/v1/sessions", "GET /api/v1/openapi.yaml", "GET /healthz", "GET /readyz"}
 	for _, route := range h.Routes() {
 		if slices.Contains(open, route) {
 			continue

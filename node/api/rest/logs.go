@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -122,7 +123,7 @@ func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Pr
 		case <-tick.C:
 			p, err := h.Principal(c.Request)
 			if err == nil {
-				err = allowed(p)
+				err = cmp.Or(c.sameRights(p), allowed(p))
 			}
 			if kind := api.Classify(err); err != nil && kind.Kind != api.KindUnavailable {
 				cancel(err)

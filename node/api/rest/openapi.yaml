@@ -33,6 +33,9 @@ tags:
   - {name: containers}
   - {name: apps}
   - {name: tokens}
+  - {name: users}
+  - {name: alerts}
+  - {name: figures}
   - {name: images}
   - {name: backups}
   - {name: server}
@@ -465,6 +468,218 @@ paths:
       description: Only root on a master may, over the local socket.
       responses:
         "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/users:
+    get:
+      tags: [users]
+      operationId: listUsers
+      summary: The users by name
+      responses:
+        "200": {description: The users, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/User"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      tags: [users]
+      operationId: addUser
+      summary: Make a user
+      description: "Only root on a master makes an admin."
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/UserRequest"}}}
+      responses:
+        "201": {description: The user, content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/users/{name}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    patch:
+      tags: [users]
+      operationId: patchUser
+      summary: Replace a user's rights or password
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/UserPatch"}}}
+      responses:
+        "200": {description: The user, content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      tags: [users]
+      operationId: removeUser
+      summary: Remove a user with his keys
+      responses:
+        "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/keys:
+    get:
+      tags: [users]
+      operationId: listKeys
+      summary: The keys without their secrets
+      responses:
+        "200": {description: The keys, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/Key"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      tags: [users]
+      operationId: createKey
+      summary: Make a key
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/KeyRequest"}}}
+      responses:
+        "201": {description: The key. Its token is in this answer and nowhere else., content: {application/json: {schema: {$ref: "#/components/schemas/Key"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/keys/{id}:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    delete:
+      tags: [users]
+      operationId: removeKey
+      summary: Make a key worthless
+      responses:
+        "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/sessions:
+    post:
+      tags: [users]
+      operationId: signIn
+      summary: Get a bearer token for a password
+      description: "After three wrong passwords for a name, or from an address, each further attempt waits longer (429)."
+      security: []
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/SignInRequest"}}}
+      responses:
+        "200": {description: The session, content: {application/json: {schema: {$ref: "#/components/schemas/Session"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/audit:
+    get:
+      tags: [users]
+      operationId: listAudit
+      summary: Who did what
+      parameters:
+        - {name: user, in: query, description: "Only those of a user, a key, or root", schema: {type: string}}
+        - {name: app, in: query, description: "Only those of an app", schema: {type: string}}
+        - {name: since, in: query, description: "Only from this time on", schema: {type: string, format: date-time}}
+        - {name: limit, in: query, description: "Only the newest; 0 for all", schema: {type: integer, minimum: 0}}
+      responses:
+        "200": {description: The entries from the oldest on, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/AuditEntry"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/audit/verify:
+    get:
+      tags: [users]
+      operationId: verifyAudit
+      summary: Whether an entry is missing or was changed
+      responses:
+        "200": {description: The verdict, content: {application/json: {schema: {$ref: "#/components/schemas/AuditVerdict"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/alerts/{id}/ack:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    post:
+      tags: [alerts]
+      operationId: acknowledge
+      summary: Acknowledge an alert
+      description: "One of something that is over goes away. One that stands is not repeated or escalated any more."
+      responses:
+        "200": {description: What has become of it, content: {application/json: {schema: {$ref: "#/components/schemas/Acknowledgement"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/alerting:
+    get:
+      tags: [alerts]
+      operationId: getAlertConfig
+      summary: The channels, rules and routes
+      responses:
+        "200": {description: The configuration, content: {application/json: {schema: {$ref: "#/components/schemas/AlertConfig"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    put:
+      tags: [alerts]
+      operationId: putAlertConfig
+      summary: Replace the channels, rules and routes
+      description: "The detail of a mistake begins with its place, such as rules[0].when."
+      parameters:
+        - {name: dry_run, in: query, description: "Only check it", schema: {enum: ["1", "0", "true", "false"]}}
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/AlertConfig"}}}
+      responses:
+        "200": {description: The configuration, content: {application/json: {schema: {$ref: "#/components/schemas/AlertConfig"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/alerting/channels/{name}/test:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    post:
+      tags: [alerts]
+      operationId: testChannel
+      summary: Have the leader send a message to a channel
+      responses:
+        "200": {description: The other side's answer, content: {application/json: {schema: {$ref: "#/components/schemas/ChannelTest"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/silences:
+    get:
+      tags: [alerts]
+      operationId: listSilences
+      summary: The silences and acknowledgements
+      parameters:
+        - {$ref: "#/components/parameters/Stale"}
+      responses:
+        "200": {description: Those that have not ended, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/Silence"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      tags: [alerts]
+      operationId: addSilence
+      summary: Send no messages of some alerts for a time
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/SilenceRequest"}}}
+      responses:
+        "201": {description: The silence, content: {application/json: {schema: {$ref: "#/components/schemas/Silence"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/silences/{id}:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    delete:
+      tags: [alerts]
+      operationId: removeSilence
+      summary: End a silence
+      responses:
+        "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/health:
+    get:
+      tags: [figures]
+      operationId: getScores
+      summary: The scores of the cluster and of its nodes and apps
+      parameters:
+        - {$ref: "#/components/parameters/Stale"}
+      responses:
+        "200": {description: The scores, content: {application/json: {schema: {$ref: "#/components/schemas/Scores"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/usage:
+    get:
+      tags: [figures]
+      operationId: getUsage
+      summary: The figures of all nodes over time
+      parameters:
+        - {name: last, in: query, description: "How far back, such as 24h; 1h where it is absent, 744h at most", schema: {type: string}}
+      responses:
+        "200": {description: What this master has heard since it started, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/UsageHistory"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/prometheus/targets:
+    get:
+      tags: [figures]
+      operationId: listScrapeTargets
+      summary: The instances with metrics of their own, for Prometheus' HTTP discovery
+      responses:
+        "200": {description: The targets, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/ScrapeTarget"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/nodes/{id}/instances/{instance}/metrics:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+      - {name: instance, in: path, required: true, schema: {type: string}}
+    get:
+      tags: [figures]
+      operationId: scrape
+      summary: The own metrics of an instance
+      responses:
+        "200": {description: What the container answers, content: {text/plain: {schema: {type: string}}}}
         default: {$ref: "#/components/responses/Problem"}
   /api/v1/apps:
     get:
@@ -910,7 +1125,7 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
 components:
   securitySchemes:
-    token: {type: http, scheme: bearer, description: "An administrator's token, as `piccolo init` leaves it in admin.token"}
+    token: {type: http, scheme: bearer, description: "An administrator's token, as `piccolo init` leaves it in admin.token; a key; or a session"}
     certificate: {type: mutualTLS, description: A node's certificate}
   parameters:
     Node: {name: id, in: path, required: true, description: The node's id or name, schema: {type: string}}
@@ -1199,6 +1414,8 @@ components:
         depends_on: {type: array, items: {type: object}}
         exclusive: {type: boolean}
         move_after: {$ref: "#/components/schemas/Duration"}
+        metrics: {$ref: "#/components/schemas/MetricsEndpoint"}
+        logs: {$ref: "#/components/schemas/LogTarget"}
         web:
           type: object
           additionalProperties: false
@@ -1396,6 +1613,8 @@ components:
         message: {type: string}
         hint: {type: string}
         raised_at: {type: string, format: date-time}
+        app: {type: string}
+        silenced: {type: string, description: Why no channel hears of it now}
     Backups:
       type: object
       additionalProperties: false
@@ -1478,6 +1697,7 @@ components:
         approval: {enum: [token, manual]}
         masters: {enum: [0, 1, 3, 5], description: "How many masters self-repair keeps, out of the subs with the label piccolo.io/master-eligible=true; 0 or left out: none"}
         replace_after: {$ref: "#/components/schemas/Duration"}
+        logs: {$ref: "#/components/schemas/LogTarget"}
         acme_directory: {type: string, description: "URL of the ACME directory that signs certificates for the names of hosts; left out: only the cluster does"}
     Topology:
       type: object
@@ -1862,6 +2082,238 @@ components:
               message: {type: string}
               raised_at: {type: string, format: date-time}
         alert_count: {type: integer}
+    Rights:
+      type: object
+      additionalProperties: false
+      required: [role]
+      properties:
+        role: {enum: [metrics, viewer, operator, admin]}
+        apps: {type: array, items: {type: string}, description: "To which the role is limited; left out for all"}
+        exec: {type: boolean, description: "An operator may run commands in containers"}
+    User:
+      type: object
+      additionalProperties: false
+      required: [name, rights, has_password, created_at]
+      properties:
+        name: {type: string}
+        rights: {$ref: "#/components/schemas/Rights"}
+        has_password: {type: boolean}
+        created_at: {type: string, format: date-time}
+    UserRequest:
+      type: object
+      additionalProperties: false
+      required: [name, rights]
+      properties:
+        name: {type: string}
+        rights: {$ref: "#/components/schemas/Rights"}
+    UserPatch:
+      type: object
+      additionalProperties: false
+      properties:
+        rights: {$ref: "#/components/schemas/Rights"}
+        password: {type: string, description: "8 characters or more; empty for none"}
+    KeyRequest:
+      type: object
+      additionalProperties: false
+      required: [name]
+      properties:
+        name: {type: string, description: "Without rights, that of the user whose key it is"}
+        rights: {$ref: "#/components/schemas/Rights"}
+        ttl: {type: string, description: "A year where it is left out, never for 0s"}
+        description: {type: string, maxLength: 200}
+    Key:
+      type: object
+      additionalProperties: false
+      required: [id, name, rights, of_user, created_at]
+      properties:
+        id: {type: string}
+        name: {type: string}
+        rights: {$ref: "#/components/schemas/Rights"}
+        of_user: {type: boolean}
+        created_at: {type: string, format: date-time}
+        expires_at: {type: string, format: date-time}
+        last_used: {type: string, format: date-time}
+        description: {type: string}
+        token: {type: string}
+    SignInRequest:
+      type: object
+      additionalProperties: false
+      required: [name, password]
+      properties:
+        name: {type: string}
+        password: {type: string}
+    Session:
+      type: object
+      additionalProperties: false
+      required: [user, token, expires_at]
+      properties:
+        user: {$ref: "#/components/schemas/User"}
+        token: {type: string}
+        expires_at: {type: string, format: date-time}
+    AuditEntry:
+      type: object
+      additionalProperties: false
+      required: [at, principal, action, resource, outcome]
+      properties:
+        sequence: {type: integer, description: "Left out for an entry of a piccolo of format 0"}
+        at: {type: string, format: date-time}
+        principal: {type: string}
+        user: {type: string}
+        from: {type: string}
+        action: {type: string, description: "The right that was needed"}
+        operation: {type: string}
+        resource: {type: string}
+        app: {type: string}
+        outcome: {type: string, description: "ok, or the kind of the error"}
+        previous: {type: string, description: "The hash of the entry before"}
+        hash: {type: string, description: "SHA-256 of the entry's JSON without it"}
+    AuditVerdict:
+      type: object
+      additionalProperties: false
+      required: [first, last, hash, problems]
+      properties:
+        first: {type: integer}
+        last: {type: integer}
+        hash: {type: string}
+        problems: {type: array, items: {type: string}}
+    Acknowledgement:
+      type: object
+      additionalProperties: false
+      required: [stands]
+      properties:
+        stands: {type: boolean}
+    AlertConfig:
+      type: object
+      additionalProperties: false
+      properties:
+        revision: {type: integer, description: "A change that names one is refused if there is a newer one"}
+        channels: {type: array, items: {$ref: "#/components/schemas/AlertChannel"}}
+        rules: {type: array, items: {$ref: "#/components/schemas/AlertRule"}}
+        routes: {type: array, items: {$ref: "#/components/schemas/AlertRoute"}}
+        gather: {$ref: "#/components/schemas/Duration"}
+        heartbeat: {$ref: "#/components/schemas/AlertHeartbeat"}
+    AlertChannel:
+      type: object
+      additionalProperties: false
+      required: [name, type]
+      properties:
+        name: {type: string}
+        type: {enum: [email, webhook, ntfy, telegram, slack, mattermost, discord, matrix, gotify]}
+        url: {type: string}
+        secret: {type: string}
+        ca: {type: string}
+        from: {type: string}
+        to: {type: array, items: {type: string}}
+    AlertRule:
+      type: object
+      additionalProperties: false
+      required: [name, when]
+      properties:
+        name: {type: string}
+        when: {type: string}
+        for: {$ref: "#/components/schemas/Duration"}
+        clear: {type: string}
+        severity: {enum: [info, warning, error]}
+        message: {type: string}
+        labels: {type: object, additionalProperties: {type: string}}
+    AlertRoute:
+      type: object
+      additionalProperties: false
+      required: [channels]
+      properties:
+        channels: {type: array, items: {type: string}}
+        severity: {enum: [info, warning, error]}
+        apps: {type: array, items: {type: string}}
+        labels: {type: object, additionalProperties: {type: string}}
+        repeat: {$ref: "#/components/schemas/Duration"}
+        escalate: {type: object, additionalProperties: false, required: [after, channels], properties: {after: {$ref: "#/components/schemas/Duration"}, channels: {type: array, items: {type: string}}}}
+    AlertHeartbeat:
+      type: object
+      additionalProperties: false
+      properties:
+        url: {type: string}
+        secret: {type: string}
+        every: {$ref: "#/components/schemas/Duration"}
+    ChannelTest:
+      type: object
+      additionalProperties: false
+      required: [channel, answer]
+      properties:
+        channel: {type: string}
+        answer: {type: string}
+    SilenceRequest:
+      type: object
+      additionalProperties: false
+      required: [for]
+      properties:
+        app: {type: string}
+        node: {type: string}
+        kind: {type: string}
+        for: {$ref: "#/components/schemas/Duration"}
+        comment: {type: string}
+    Silence:
+      type: object
+      additionalProperties: false
+      required: [id, by]
+      properties:
+        id: {type: string}
+        app: {type: string}
+        node: {type: string}
+        node_name: {type: string}
+        kind: {type: string}
+        alert: {type: string, description: "The id of the alert that it acknowledges, with which it ends"}
+        until: {type: string, format: date-time}
+        by: {type: string}
+        comment: {type: string}
+    Scores:
+      type: object
+      additionalProperties: false
+      required: [cluster, nodes, apps]
+      properties:
+        cluster: {$ref: "#/components/schemas/Score"}
+        nodes: {type: array, items: {$ref: "#/components/schemas/Score"}}
+        apps: {type: array, items: {$ref: "#/components/schemas/Score"}}
+    Score:
+      type: object
+      additionalProperties: false
+      required: [name, score, parts]
+      properties:
+        name: {type: string}
+        score: {type: integer, minimum: 0, maximum: 100}
+        parts: {type: array, items: {type: object, additionalProperties: false, required: [points, reason], properties: {points: {type: integer}, reason: {type: string}}}}
+    UsageHistory:
+      type: object
+      additionalProperties: false
+      required: [node, name, from, step_seconds, figures]
+      properties:
+        node: {type: string}
+        name: {type: string}
+        from: {type: string, format: date-time}
+        step_seconds: {type: integer}
+        figures: {type: object, description: "cpu_percent, load1, memory_used (MiB), disk_used_percent, temperature, and in bytes a second network_received, network_sent, disk_written; null where the node was not heard", additionalProperties: {type: array, items: {type: [number, "null"]}}}
+    ScrapeTarget:
+      type: object
+      additionalProperties: false
+      required: [targets, labels]
+      properties:
+        targets: {type: array, items: {type: string}}
+        labels: {type: object, additionalProperties: {type: string}}
+    LogTarget:
+      type: object
+      additionalProperties: false
+      required: [to]
+      properties:
+        to: {enum: [loki, syslog, file, none]}
+        url: {type: string}
+        secret: {type: string}
+        ca: {type: string}
+    MetricsEndpoint:
+      type: object
+      additionalProperties: false
+      required: [port, path]
+      properties:
+        port: {type: integer}
+        path: {type: string}
     AdminToken:
       type: object
       additionalProperties: false

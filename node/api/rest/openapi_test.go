@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/piccolov1"
@@ -155,6 +156,10 @@ func TestDocumentFields(t *testing.T) {
 		"App": workload.App{}, "Service": workload.Service{}, "File": workload.File{}, "Blob": workload.Blob{}, "BlobUpload": api.BlobUpload{}, "BlobSourcesRequest": api.BlobSourcesRequest{}, "BlobSources": api.BlobSources{}, "BlobNode": api.BlobNode{}, "ImageRequest": api.ImageRequest{}, "FileContent": api.FileContent{},
 		"RelatedClusters": api.RelatedClusters{}, "ClusterRegistration": workload.ClusterRegistration{}, "ClusterAdmission": workload.ClusterAdmission{}, "ParentRequest": workload.ParentRequest{}, "ParentCluster": workload.ParentCluster{}, "ChildCluster": workload.ChildCluster{}, "ClusterSummary": workload.ClusterSummary{},
 		"ClusterApp": workload.ClusterApp{}, "ClusterRevision": workload.ClusterRevision{}, "ClusterAppStatus": workload.ClusterAppStatus{},
+		"Rights": auth.Rights{}, "User": api.User{}, "UserRequest": api.UserRequest{}, "UserPatch": api.UserPatch{}, "Key": api.Key{}, "KeyRequest": api.KeyRequest{},
+		"Session": api.Session{}, "AuditEntry": auth.AuditEntry{}, "AuditVerdict": auth.AuditVerdict{}, "AlertConfig": alerting.Config{}, "AlertChannel": alerting.Channel{},
+		"AlertRule": alerting.Rule{}, "AlertRoute": alerting.Route{}, "AlertHeartbeat": alerting.Heartbeat{}, "Silence": alerting.Silence{}, "SilenceRequest": api.SilenceRequest{},
+		"Scores": workload.Health{}, "Score": workload.Score{}, "UsageHistory": workload.UsageHistory{}, "LogTarget": topology.LogTarget{},
 		"Backups": workload.Backups{}, "RecoveryKey": workload.RecoveryKey{}, "RecoveryKeyRequest": api.RecoveryKeyRequest{}, "Snapshot": workload.Snapshot{},
 	} {
 		var fields []string
@@ -227,6 +232,27 @@ func exchanges(t *testing.T) []exchange {
 		{"POST", "/api/v1/admins", "", `{"user":"eve","ttl":"1h"}`, 403},
 		{"GET", "/api/v1/admins", "", "", 200},
 		{"DELETE", "/api/v1/admins/{id}", "/api/v1/admins/nothing", "", 403},
+		{"GET", "/api/v1/users", "", "", 200},
+		{"POST", "/api/v1/users", "", `{"name":"ben","rights":{"role":"operator","apps":["shop"],"exec":true}}`, 201},
+		{"PATCH", "/api/v1/users/{name}", "/api/v1/users/anna", `{"rights":{"role":"viewer"},"password":"long enough"}`, 200},
+		{"DELETE", "/api/v1/users/{name}", "/api/v1/users/nobody", "", 404},
+		{"GET", "/api/v1/keys", "", "", 200},
+		{"POST", "/api/v1/keys", "", `{"name":"ci","rights":{"role":"metrics"},"ttl":"1h"}`, 201},
+		{"DELETE", "/api/v1/keys/{id}", "/api/v1/keys/nothing", "", 404},
+		{"POST", "/api/v1/sessions", "", `{"name":"anna","password":"long enough"}`, 200},
+		{"GET", "/api/v1/audit", "/api/v1/audit?user=anna&limit=5", "", 200},
+		{"GET", "/api/v1/audit/verify", "", "", 200},
+		{"POST", "/api/v1/alerts/{id}/ack", "/api/v1/alerts/a-1/ack", "", 200},
+		{"GET", "/api/v1/alerting", "", "", 200},
+		{"PUT", "/api/v1/alerting", "", `{"channels":[{"name":"phone","type":"ntfy","url":"https://ntfy.example/x"}],"rules":[{"name":"hot","when":"any(nodes, .cpu > 1)","for":"5m"}]}`, 200},
+		{"POST", "/api/v1/alerting/channels/{name}/test", "/api/v1/alerting/channels/phone/test", "", 200},
+		{"GET", "/api/v1/silences", "", "", 200},
+		{"POST", "/api/v1/silences", "", `{"node":"board","for":"1h"}`, 201},
+		{"DELETE", "/api/v1/silences/{id}", "/api/v1/silences/nothing", "", 404},
+		{"GET", "/api/v1/health", "", "", 200},
+		{"GET", "/api/v1/usage", "/api/v1/usage?last=24h", "", 200},
+		{"GET", "/api/v1/prometheus/targets", "", "", 200},
+		{"GET", "/api/v1/nodes/{id}/instances/{instance}/metrics", "/api/v1/nodes/board/instances/nothing/metrics", "", 404},
 		{"GET", "/api/v1/apps", "", "", 200},
 		{"GET", "/api/v1/apps/{app}", "/api/v1/apps/shop", "", 200},
 		{"GET", "/api/v1/apps/{app}", "/api/v1/apps/nothing", "", 404},

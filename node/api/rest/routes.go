@@ -9,7 +9,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
@@ -23,7 +22,7 @@ var openAPI []byte
 // routes is the whole API; openapi.yaml describes the same.
 func (h *Handler) routes() []route {
 	s := h.opts.Service
-	return slices.Concat(h.appRoutes(), h.fileRoutes(), h.imageRoutes(), h.clusterRoutes(), []route{
+	return slices.Concat(h.appRoutes(), h.fileRoutes(), h.imageRoutes(), h.clusterRoutes(), h.operatorRoutes(), []route{
 		{method: "GET", path: "/api/v1/status", do: plainCall(s.Status)},
 		{method: "GET", path: "/api/v1/version", do: h.version},
 		{method: "GET", path: "/api/v1/nodes", do: plainCall(s.Nodes)},
@@ -331,21 +330,11 @@ func (h *Handler) removeFile(c call, kind workload.FileKind) error {
 }
 
 func (h *Handler) events(c call) error {
-	var q api.EventQuery
-	values := c.URL.Query()
-	if text := values.Get("limit"); text != "" {
-		var err error
-		if q.Limit, err = strconv.Atoi(text); err != nil {
-			return api.Invalidf("list events: limit %q is not a whole number", topology.Shorten(text))
-		}
+	limit, since, err := limitAndSince(c, "list events")
+	if err != nil {
+		return err
 	}
-	if text := values.Get("since"); text != "" {
-		var err error
-		if q.Since, err = time.Parse(time.RFC3339, text); err != nil {
-			return api.Invalidf("list events: since %q is not a time such as 2026-05-04T12:00:00Z", topology.Shorten(text))
-		}
-	}
-	q.Node = values.Get("node")
+	q := api.EventQuery{Limit: limit, Since: since, Node: c.URL.Query().Get("node")}
 	list, err := h.opts.Service.Events(c.Context(), c.principal, h.opts.Hub, q)
 	return answer(c, list, err)
 }

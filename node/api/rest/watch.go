@@ -2,6 +2,7 @@ package rest
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/auth"
 )
 
 // streamEvent is the event name of the changes that are about the stream
@@ -32,13 +34,17 @@ func (h *Handler) watch(c call) error {
 	if c.Method == http.MethodHead {
 		return nil
 	}
-	sub, err := h.opts.Hub.Subscribe(c.Context(), kinds, lastEventID(c.Request))
+	last := lastEventID(c.Request)
+	if c.principal.Limited() { // which removals he may hear of follows from what this stream has told him
+		last = ""
+	}
+	sub, err := h.opts.Hub.Subscribe(c.Context(), kinds, last)
 	if err != nil {
 		c.w.Header().Del("Content-Type")
 		return &api.Error{Kind: api.KindUnavailable, Message: err.Error(), Hint: "try again later", Err: err}
 	}
 	defer sub.Close()
-	s := &stream{rc: http.NewResponseController(c.w), out: bufio.NewWriter(c.w), timeout: h.opts.WriteTimeout}
+	s := &stream{rc: http.NewResponseController(c.w), out: bufio.NewWriter(c.w), timeout: h.opts.WriteTimeout, reader: c.principal, told: map[[2]string]bool{}}
 	// Proxies hold answers back to make them smaller, unless told.
 	c.w.Header().Set("X-Accel-Buffering", "no")
 	c.w.WriteHeader(http.StatusOK)
@@ -96,7 +102,7 @@ func (h *Handler) stillAllowed(c call, kinds []string) error {
 	if err != nil {
 		return err
 	}
-	return h.opts.Service.AuthorizeWatch(p, kinds)
+	return cmp.Or(c.sameRights(p), h.opts.Service.AuthorizeWatch(p, kinds))
 }
 
 // watchKinds reads ?kinds=node,alert; none is all.
@@ -129,12 +135,37 @@ type stream struct {
 	rc      *http.ResponseController
 	out     *bufio.Writer
 	timeout time.Duration
+	reader  auth.Principal
+	// told are kind and key of the objects that a reader who is limited to apps knows.
+	told map[[2]string]bool
+}
+
+// visible is a change as the reader may see it; false if he may not.
+func (s *stream) visible(c feed.Change) (feed.Change, bool) {
+	if !s.reader.Confined() || c.Kind == "" {
+		return c, true
+	}
+	key := [2]string{c.Kind, c.Key}
+	if c.Type == feed.TypeDelete {
+		known := s.told[key] || !s.reader.Limited()
+		delete(s.told, key)
+		return c, known
+	}
+	var ok bool
+	if c.Object, ok = api.VisibleObject(s.reader, c.Kind, c.Object); ok && s.reader.Limited() && c.Kind != feed.KindEvent {
+		s.told[key] = true
+	}
+	return c, ok
 }
 
 // send writes changes and flushes once. Each write to the connection must
 // make progress within the timeout.
 func (s *stream) send(changes ...feed.Change) error {
 	for _, c := range changes {
+		c, ok := s.visible(c)
+		if !ok {
+			continue
+		}
 		if err := s.deadline(); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"path"
 	"runtime/debug"
@@ -72,7 +73,8 @@ func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 			strangers.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), refusalKey{}, err)))
 			return
 		}
-		g.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), principalKey{}, p)))
+		from, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for none
+		g.ServeHTTP(w, r.WithContext(context.WithValue(api.WithOrigin(r.Context(), from), principalKey{}, p)))
 	})
 }
 

@@ -63,7 +63,7 @@ func (m *Manager) Revisions(name string) []workload.App {
 // else than what is wanted already makes no new revision; it starts an app that
 // is stopped. What has failed is tried again.
 func (m *Manager) PutApp(ctx context.Context, app workload.App, by, reason string) (workload.App, bool, error) {
-	if err := m.pin(ctx, app, by); err != nil {
+	if err := m.pin(store.WithInterceptor(ctx, nil), app, by); err != nil { // the audit's entry goes with the app
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	return m.putApp(ctx, app.Name, by, reason, true, func() (workload.App, error) { return m.withImages(app) })
@@ -114,6 +114,9 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	old := m.Revisions(app.Name)
+	if err := m.noteHostVolumes(ctx, append(slices.Clip(old), app)...); err != nil {
+		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
+	}
 	rollout, _ := m.rollouts.Get(app.Name)
 	next := workload.AppRecord{Name: app.Name, Generation: record.Value.Generation + 1, Stopped: record.Value.Stopped && !start}
 	if exists {
@@ -213,6 +216,9 @@ func (m *Manager) EditApp(ctx context.Context, name string, edit func(*workload.
 func (m *Manager) RemoveApp(ctx context.Context, name string) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
+	}
+	if err := m.noteHostVolumes(ctx, m.Revisions(name)...); err != nil && !errors.Is(err, store.ErrFull) { // an older piccolo has not
+		return fmt.Errorf("remove app %q: %w", topology.Shorten(name), err)
 	}
 	ops := []store.Op{m.apps.Collection.OpDelete(name, store.AnyRevision)}
 	for _, a := range m.Revisions(name) {

@@ -1,7 +1,10 @@
 package apps
 
 import (
+	"bytes"
 	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
@@ -243,4 +246,24 @@ func (m *Manager) answered(host string, c workload.Challenge) bool {
 func (o *leaderTerm) changeCertificate(ctx context.Context, host string, change func(workload.Certificate) workload.Certificate) error {
 	_, _, err := o.m.certificates.Put(ctx, host, change, []store.Op{o.term.Fence()})
 	return err
+}
+
+// Expiries are when the certificates run out that hosts show, by the host. Those that the cluster signs itself are left out.
+func (m *Manager) Expiries() map[string]time.Time {
+	out := map[string]time.Time{}
+	for _, r := range m.apps.All() {
+		app, _ := m.revisions.Get(revisionKey(r.Key, r.Value.Revision))
+		for _, s := range app.Value.Services {
+			if s.Web == nil || s.Web.Secret == "" {
+				continue
+			}
+			secret, _ := m.filesOf(workload.KindSecret).Get(s.Web.Secret)
+			if block, _ := pem.Decode(secret.Value.Content[max(0, bytes.Index(secret.Value.Content, []byte("-----BEGIN CERTIFICATE"))):]); block != nil {
+				if c, err := x509.ParseCertificate(block.Bytes); err == nil {
+					out[s.Web.Host] = c.NotAfter
+				}
+			}
+		}
+	}
+	return out
 }

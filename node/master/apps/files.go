@@ -53,18 +53,28 @@ func (m *Manager) File(kind workload.FileKind, name string) (workload.File, erro
 	return f, nil
 }
 
-// usersOf are the apps that a file's removal would break.
+// usersOf are the apps that a file's removal would break, and the parts of piccolo.
 func (m *Manager) usersOf(kind workload.FileKind, name string) []string {
 	var out []string
+	config, _ := m.opts.Config()
+	logs := config.Logs.Uses(name)
 	for _, r := range m.apps.All() {
 		rollout, _ := m.rollouts.Get(r.Key)
+		uses := false
 		for _, revision := range []int{r.Value.Revision, rollout.Value.Good} {
-			a, ok := m.revisions.Get(revisionKey(r.Key, revision))
-			if ok && len(a.Value.Uses(kind, name)) > 0 {
-				out = append(out, r.Key)
-				break
-			}
+			a, _ := m.revisions.Get(revisionKey(r.Key, revision))
+			uses = uses || len(a.Value.Uses(kind, name)) > 0
+			logs = logs || slices.ContainsFunc(a.Value.Services, func(s workload.Service) bool { return s.Logs.Uses(name) })
 		}
+		if uses {
+			out = append(out, r.Key)
+		}
+	}
+	if kind == workload.KindSecret && logs {
+		out = append(out, workload.UsedByLogs)
+	}
+	if kind == workload.KindSecret && m.opts.AlertsUse != nil && m.opts.AlertsUse(name) {
+		out = append(out, workload.UsedByAlerts)
 	}
 	return out
 }
@@ -180,7 +190,14 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 	if kind == workload.KindSecret && plan.Value.PullsWith(name, m.opts.Registries) {
 		return m.File(kind, name)
 	}
+	config, _ := m.opts.Config()
+	if kind == workload.KindSecret && config.Logs.Uses(name) {
+		return m.File(kind, name)
+	}
 	for _, i := range plan.Value.Instances {
+		if kind == workload.KindSecret && i.Logs.Uses(name) {
+			return m.File(kind, name)
+		}
 		for _, u := range i.Spec.Files(kind) {
 			if u.Name == name {
 				return m.File(kind, name)

@@ -64,6 +64,8 @@ type Options struct {
 	Watchers Watchers
 	// Tell adds a line to the cluster's log and its history; node is a name.
 	Tell func(kind, node, message string)
+	// AlertsUse reports whether a channel for alerts needs a secret; nil for none.
+	AlertsUse func(secret string) bool
 	// OnApps is told that what people want is something else, and OnImages that the images
 	// of the cluster are others. They must not block.
 	OnApps, OnImages func()
@@ -101,6 +103,8 @@ type Manager struct {
 	secrets, configs *mirror.Table[workload.File]
 	// left is what apps had on nodes that were removed, by their ids.
 	left *mirror.Table[workload.LeftData]
+	// hostVolumes are the names of volumes that were made with a driver or options.
+	hostVolumes *store.Collection[bool]
 	// images that are in the cluster itself.
 	images *mirror.Table[workload.Image]
 	// numbers on the cluster's network: one record.
@@ -128,6 +132,7 @@ func New(o Options) *Manager {
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
 	m.secrets = mirror.New(o.Store, o.Logger, "secrets", "secret", func(string, *workload.File, *workload.File) { m.workChanged() })
 	m.configs = mirror.New(o.Store, o.Logger, "configs", "config", func(string, *workload.File, *workload.File) { m.workChanged() })
+	m.hostVolumes = store.NewCollection[bool](o.Store, "host-volumes", "host-volume")
 	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() })
 	m.numbers = mirror.New(o.Store, o.Logger, "network", "network-numbers", func(string, *addressing.Record, *addressing.Record) { m.workChanged() })
 	m.certificates = mirror.New(o.Store, o.Logger, "certificates", "certificate", func(string, *workload.Certificate, *workload.Certificate) {

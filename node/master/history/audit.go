@@ -2,82 +2,89 @@ package history
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/store"
 )
 
 const (
-	// auditKept is how many entries stay; the oldest go first.
-	auditKept = 1000
-	// auditQueue bounds the entries that wait for the disk. One more is
-	// written to the log only.
+	// auditQueue bounds the entries that wait for the disk. More are counted.
 	auditQueue = 256
-	// deniedEvery is how often what one principal was refused is kept. What
-	// comes between is counted.
+	// deniedEvery is how often what one principal was refused is kept; what comes between is counted. The time doubles
+	// up to deniedMax while the refusals go on: a program with the wrong key never gives up.
 	deniedEvery = time.Minute
-	// maxDenied principals are counted; what one more is refused goes to the
-	// log only.
+	deniedMax   = time.Hour
+	// maxDenied principals are counted; what one more is refused goes to the log only.
 	maxDenied = 64
-	// auditTries bounds the attempts to keep an entry while other masters keep
-	// theirs.
-	auditTries = 32
-	// auditPause is how long a master waits at most after it has lost the first
-	// time, more after each further one: else they go on in step.
-	auditPause = 5 * time.Millisecond
+	// auditAgain is the pause before another attempt to say that entries are missing.
+	auditAgain = 10 * time.Second
 	// auditDrain is how long the end may take to keep what waits.
 	auditDrain = time.Second
 )
 
-// Audit keeps who changed what. Its one goroutine writes, so that nobody
-// waits for the disk.
+// Audit keeps who did what. An entry of a change is written with the change; the others wait in a queue, so that
+// nobody waits for the disk.
 type Audit struct {
-	store   *store.Member
-	entries *store.Collection[auth.AuditEntry]
-	queue   chan auth.AuditEntry
-	kept    int
+	*chain
+	queue chan auth.AuditEntry
+	// lost counts the entries that were not kept, until one says so.
+	lost atomic.Int64
 	// every is deniedEvery, shorter in tests.
 	every  time.Duration
+	now    func() time.Time
 	logger *slog.Logger
 
 	mu sync.Mutex
-	// denied holds who was refused in the last minute.
+	// denied holds who was refused lately.
 	denied map[string]*refusals
 	closed bool
-
-	// keys of what is kept, oldest first, and the number of the newest: the
-	// goroutine's own.
-	keys []string
-	next int
 }
 
 // refusals are what one principal was refused since the last entry.
 type refusals struct {
-	last  auth.AuditEntry
-	count int
-	timer *time.Timer
+	last   auth.AuditEntry
+	count  int
+	window time.Duration
+	timer  *time.Timer
 }
 
 // NewAudit starts nothing.
-func NewAudit(m *store.Member, logger *slog.Logger) *Audit {
+func NewAudit(m *store.Member, now func() time.Time, logger *slog.Logger) *Audit {
 	return &Audit{
-		store: m, entries: store.NewCollection[auth.AuditEntry](m, "audit", "audit"), queue: make(chan auth.AuditEntry, auditQueue),
-		kept: auditKept, every: deniedEvery, logger: logger, denied: map[string]*refusals{},
+		chain: newChain(m), queue: make(chan auth.AuditEntry, auditQueue), every: deniedEvery, now: now, logger: logger, denied: map[string]*refusals{},
 	}
 }
 
-// Record keeps an entry. Of what one principal is refused it keeps one entry
-// a minute: strangers to an operation must not wear out the disk.
+// Attach has e written in the same transaction as the first change that is made with the returned context. detach ends
+// that, and reports whether e was written.
+func (a *Audit) Attach(ctx context.Context, e auth.AuditEntry) (_ context.Context, detach func() (written bool)) {
+	var written, detached atomic.Bool
+	ctx = store.WithInterceptor(ctx, func(ctx context.Context, commit func(...store.Op) (int64, error)) (int64, error) {
+		if written.Load() || detached.Load() {
+			return commit()
+		}
+		revision, err := a.append(ctx, e, commit)
+		if err == nil {
+			written.Store(true)
+		}
+		return revision, err
+	})
+	return ctx, func() bool {
+		detached.Store(true)
+		return written.Load()
+	}
+}
+
+// Record keeps an entry that comes with no change. Of what one principal is refused it keeps one entry a minute at
+// most: strangers to an operation must not wear out the disk.
 func (a *Audit) Record(e auth.AuditEntry) {
-	if e.Outcome != "ok" && (e.Outcome == "denied" || strings.HasPrefix(e.Principal, string(auth.KindNode)+" ")) && !a.first(e) {
+	if e.Outcome != auth.OutcomeOK && (e.Outcome == auth.OutcomeDenied || strings.HasPrefix(e.Principal, string(auth.KindNode)+" ")) && !a.first(e) {
 		return
 	}
 	a.put(e)
@@ -87,12 +94,12 @@ func (a *Audit) put(e auth.AuditEntry) {
 	select {
 	case a.queue <- e:
 	default:
+		a.lost.Add(1)
 		a.logger.Warn("audit entry not kept: too many wait", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome)
 	}
 }
 
-// first reports whether e is the principal's first refusal in a minute; it
-// counts the others.
+// first reports whether e is the principal's first refusal of late; it counts the others.
 func (a *Audit) first(e auth.AuditEntry) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -104,13 +111,12 @@ func (a *Audit) first(e auth.AuditEntry) bool {
 		a.logger.Debug("refusal not kept", "principal", e.Principal, "action", e.Action, "resource", e.Resource)
 		return false
 	}
-	a.denied[e.Principal] = &refusals{timer: time.AfterFunc(a.every, func() { a.minute(e.Principal) })}
+	a.denied[e.Principal] = &refusals{window: a.every, timer: time.AfterFunc(a.every, func() { a.endWindow(e.Principal) })}
 	return true
 }
 
-// minute ends a principal's minute: what was counted becomes one entry, and
-// begins another.
-func (a *Audit) minute(principal string) {
+// endWindow makes one entry of what was counted of a principal, and begins another window.
+func (a *Audit) endWindow(principal string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r := a.denied[principal]
@@ -121,33 +127,48 @@ func (a *Audit) minute(principal string) {
 		delete(a.denied, principal)
 		return
 	}
-	e := r.last
-	e.Resource = fmt.Sprintf("%s (%d refused in a minute, this is the last)", e.Resource, r.count)
-	r.count = 0
-	r.timer.Reset(a.every)
-	a.put(e)
+	a.put(r.summary())
+	r.count, r.window = 0, min(2*r.window, deniedMax)
+	r.timer.Reset(r.window)
 }
 
+func (r *refusals) summary() auth.AuditEntry {
+	e := r.last
+	if r.count > 1 {
+		e.Resource = fmt.Sprintf("%s (%d refused, this is the last)", e.Resource, r.count)
+	}
+	return e
+}
+
+// close queues what is counted.
 func (a *Audit) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.closed = true
 	for _, r := range a.denied {
-		r.timer.Stop()
+		if r.timer.Stop(); r.count > 0 {
+			a.put(r.summary())
+		}
 	}
 }
 
 // Run writes until ctx ends, and then what waits still.
 func (a *Audit) Run(ctx context.Context) error {
-	defer a.close()
-	if err := a.list(ctx); err != nil && ctx.Err() == nil {
-		a.logger.Warn("audit log not read", "error", err)
-	}
 	for {
+		var again <-chan time.Time
+		if !a.writeLosses(ctx) {
+			again = time.After(auditAgain)
+		}
 		select {
 		case e := <-a.queue:
 			a.write(ctx, e)
+		case <-a.full:
+			if err := a.prune(ctx); err != nil && ctx.Err() == nil {
+				a.logger.Warn("old audit entries not removed", "error", err)
+			}
+		case <-again:
 		case <-ctx.Done():
+			a.close()
 			a.drain(context.WithoutCancel(ctx))
 			return nil
 		}
@@ -157,66 +178,29 @@ func (a *Audit) Run(ctx context.Context) error {
 func (a *Audit) drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, auditDrain)
 	defer cancel()
-	for ctx.Err() == nil {
-		select {
-		case e := <-a.queue:
-			a.write(ctx, e)
-		default:
-			return
-		}
+	for len(a.queue) > 0 && ctx.Err() == nil {
+		a.write(ctx, <-a.queue)
 	}
+	a.writeLosses(ctx)
 }
 
-// list finds out what is kept.
-func (a *Audit) list(ctx context.Context) error {
-	rows, _, err := a.entries.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
-		return err
-	}
-	a.keys = nil
-	for _, r := range rows {
-		n := 0
-		if _, err := fmt.Sscanf(r.Key, "%d", &n); err != nil {
-			a.logger.Warn("audit entry with a strange key", "key", r.Key)
-		}
-		a.keys, a.next = append(a.keys, r.Key), max(a.next, n)
-	}
-	return nil
-}
-
-// write keeps one entry. The other masters write too, and under the same
-// numbers: what is kept by now is looked up before each further try. There are
-// more of these where another master was faster, for that can go on for a while.
 func (a *Audit) write(ctx context.Context, e auth.AuditEntry) {
-	err := a.commit(ctx, e)
-	for try := 1; err != nil && try < auditTries; try++ {
-		faster := errors.Is(err, store.ErrExists) || errors.Is(err, store.ErrNotFound)
-		if !faster && try > 1 {
-			break
-		}
-		loop.Sleep(ctx, rand.N(time.Duration(try)*auditPause))
-		if err = a.list(ctx); err == nil {
-			err = a.commit(ctx, e)
-		}
-	}
-	if err != nil {
-		a.logger.Warn("audit entry not kept", "action", e.Action, "resource", e.Resource, "error", err)
+	if err := a.appendAlone(ctx, e); err != nil {
+		a.lost.Add(1)
+		a.logger.Warn("audit entry not kept", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "error", err)
 	}
 }
 
-func (a *Audit) commit(ctx context.Context, e auth.AuditEntry) error {
-	a.next++
-	key := fmt.Sprintf("%012d", a.next)
-	ops := []store.Op{a.entries.OpCreate(key, e)}
-	if len(a.keys) >= a.kept {
-		ops = append(ops, a.entries.OpDelete(a.keys[0], store.AnyRevision))
+// writeLosses says in an entry how many were not kept, once the queue is empty. It is false if that has failed.
+func (a *Audit) writeLosses(ctx context.Context) bool {
+	n := a.lost.Load()
+	if n == 0 || len(a.queue) > 0 {
+		return true
 	}
-	if _, err := a.store.Commit(ctx, ops...); err != nil {
-		return err
+	e := auth.AuditEntry{At: a.now(), Principal: "piccolo", Operation: "lose entries", Resource: fmt.Sprintf("%d that came with no change", n), Outcome: "unavailable"}
+	if a.appendAlone(ctx, e) != nil {
+		return false
 	}
-	a.keys = append(a.keys, key)
-	if len(ops) > 1 {
-		a.keys = a.keys[1:]
-	}
-	return nil
+	a.lost.Add(-n)
+	return true
 }

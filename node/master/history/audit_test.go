@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,48 +13,88 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// TestAuditIsBounded, survives a restart, and never makes anybody wait.
+func resources(t *testing.T, a *Audit) string {
+	t.Helper()
+	entries, err := a.Entries(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out []string
+	for _, e := range entries {
+		out = append(out, e.Resource)
+	}
+	return strings.Join(out, ",")
+}
+
+func verdict(t *testing.T, a *Audit) string {
+	t.Helper()
+	v, err := a.Verify(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprint(v.First, "-", v.Last, v.Problems)
+}
+
+// TestAuditIsBounded: the oldest entries go, and the chain stays whole. What finds the queue full is counted in an entry.
 func TestAuditIsBounded(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	write := func(a *Audit, from, to int) {
-		for i := from; i < to; i++ {
-			a.Record(auth.AuditEntry{At: time.Now(), Principal: "admin", Action: "nodes:write", Resource: fmt.Sprint(i), Outcome: "ok"})
-		}
-	}
-	kept := func(a *Audit) string {
-		rows, _, err := a.entries.List(t.Context())
-		if err != nil {
-			return err.Error()
-		}
-		var out []string
-		for _, r := range rows {
-			out = append(out, r.Value.Resource)
-		}
-		return strings.Join(out, ",")
-	}
-	write(c.opts.Audit, 0, 3)
-	runtest.Eventually(t, "three entries", func() string {
-		if got := kept(c.opts.Audit); got != "0,1,2" {
-			return "they are " + got
-		}
-		return ""
-	})
 	c.stop()
-	next := NewAudit(c.opts.Store, c.opts.Logger)
-	next.kept = 5
-	runtest.Run(t, "the audit", next.Run)
-	write(next, 3, 9)
-	runtest.Eventually(t, "the newest five", func() string {
-		if got := kept(next); got != "4,5,6,7,8" {
+	a := NewAudit(c.opts.Store, time.Now, c.opts.Logger)
+	a.kept, a.queue = 5, make(chan auth.AuditEntry, 70)
+	for i := range 73 {
+		a.Record(auth.AuditEntry{Resource: fmt.Sprint(i + 1), Outcome: "ok"})
+	}
+	runtest.Run(t, "the audit", a.Run)
+	runtest.Eventually(t, "the newest ones", func() string {
+		if got := resources(t, a); got != "65,66,67,68,69,70,3 that came with no change" {
 			return "they are " + got
 		}
 		return ""
 	})
-	idle := NewAudit(c.opts.Store, c.opts.Logger) // nobody takes from its queue
-	write(idle, 0, 3*auditQueue)
-	if len(idle.queue) != auditQueue {
-		t.Errorf("%d entries wait", len(idle.queue))
+	if got := verdict(t, a); got != "65-71 []" {
+		t.Errorf("the verdict is %s", got)
+	}
+}
+
+// TestAuditGoesWithTheChange: one revision of the store has both, and a change that is refused has no entry.
+func TestAuditGoesWithTheChange(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	a, things := c.opts.Audit, store.NewCollection[string](c.opts.Store, "things", "thing")
+	ctx, detach := a.Attach(t.Context(), auth.AuditEntry{Resource: "made", Outcome: "ok"})
+	revision, err := things.Create(ctx, "x", "1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := things.Create(ctx, "y", "1"); err != nil || !detach() {
+		t.Errorf("a second change of the operation: %v", err)
+	}
+	if e, err := a.entries.Get(t.Context(), entryKey(1)); err != nil || e.Revision != revision {
+		t.Errorf("the change is at revision %d, its entry at %d: %v", revision, e.Revision, err)
+	}
+	ctx, detach = a.Attach(t.Context(), auth.AuditEntry{Resource: "refused", Outcome: "ok"})
+	if _, err := things.Create(ctx, "x", "2"); !errors.Is(err, store.ErrExists) || detach() {
+		t.Errorf("a change that is refused: %v", err)
+	}
+	if _, err := things.Create(ctx, "z", "1"); err != nil || resources(t, a) != "made" {
+		t.Errorf("after its end an operation has the entries %s: %v", resources(t, a), err)
+	}
+}
+
+// TestEntriesOfFormat0 are listed by their times, and are no part of the chain.
+func TestEntriesOfFormat0(t *testing.T) {
+	t.Parallel()
+	a := newCluster(t).opts.Audit
+	at := func(hour int) time.Time { return time.Date(2026, 1, 1, hour, 0, 0, 0, time.UTC) }
+	for _, hour := range []int{1, 3} {
+		if _, err := a.unchained.Create(t.Context(), entryKey(uint64(hour)), auth.AuditEntry{At: at(hour), Resource: fmt.Sprint("old", hour)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a.write(t.Context(), auth.AuditEntry{At: at(2), Resource: "new"})
+	if got := resources(t, a) + " " + verdict(t, a); got != "old1,new,old3 1-1 []" {
+		t.Error(got)
 	}
 }
 
@@ -103,87 +144,56 @@ func TestRefusalsInTheAudit(t *testing.T) {
 	c.opts.Audit.mu.Unlock()
 }
 
-// TestAuditAfterALostCommit: what was kept or removed without this master
-// knowing does not stop the log.
-func TestAuditAfterALostCommit(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	c.stop()
-	a := NewAudit(c.opts.Store, c.opts.Logger)
-	a.kept = 2
-	for i := range 2 {
-		a.write(t.Context(), auth.AuditEntry{Resource: fmt.Sprint(i), Outcome: "ok"})
-	}
-	// Done by a commit whose answer was lost.
-	if _, err := a.entries.Create(t.Context(), "000000000003", auth.AuditEntry{Resource: "lost"}); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.entries.Delete(t.Context(), a.keys[0], store.AnyRevision); err != nil {
-		t.Fatal(err)
-	}
-	for i := range 3 {
-		a.Record(auth.AuditEntry{Resource: fmt.Sprint("after ", i), Outcome: "ok"})
-	}
-	a.drain(t.Context()) // as at the end of run
-	rows, _, err := a.entries.List(t.Context())
-	if err != nil || len(rows) != 2 || rows[1].Value.Resource != "after 2" {
-		t.Errorf("%+v, %v", rows, err)
-	}
-}
-
-// TestAuditOfSeveralMasters: they number what they keep together, and nothing is
-// lost by it.
+// TestAuditOfSeveralMasters: they number what they keep together, and no change fails for it.
 func TestAuditOfSeveralMasters(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	const each = 30
-	var logs []*Audit
-	for range 3 {
-		a := NewAudit(c.opts.Store, c.opts.Logger)
-		runtest.Run(t, "the audit log of a master", a.Run)
-		logs = append(logs, a)
+	things := store.NewCollection[int](c.opts.Store, "things", "thing")
+	var all sync.WaitGroup
+	for master := range 3 {
+		a := NewAudit(c.opts.Store, time.Now, c.opts.Logger)
+		all.Go(func() {
+			for i := range 30 {
+				ctx, detach := a.Attach(t.Context(), auth.AuditEntry{At: time.Now(), Outcome: "ok"})
+				if _, err := things.Create(ctx, fmt.Sprint(master, "-", i), i); err != nil || !detach() {
+					t.Errorf("change %d of master %d: %v", i, master, err)
+				}
+			}
+		})
 	}
-	for i := range each {
-		for j, a := range logs {
-			a.put(auth.AuditEntry{At: time.Now(), Principal: "admin", Action: "nodes:write", Resource: fmt.Sprintf("%d of %d", i, j), Outcome: "ok"})
-		}
+	all.Wait()
+	if got := verdict(t, c.opts.Audit); got != "1-90 []" {
+		t.Errorf("the verdict is %s", got)
 	}
-	runtest.Eventually(t, "every entry", func() string {
-		rows, _, err := logs[0].entries.List(t.Context())
-		if err != nil || len(rows) != each*len(logs) {
-			return fmt.Sprintf("%d are kept, %v", len(rows), err)
-		}
-		return ""
-	})
 }
 
-// TestDamagedAudit: one entry that cannot be read keeps no other out.
+// TestDamagedAudit: damage is seen, and keeps no later entry out.
 func TestDamagedAudit(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	entries := func() []store.Record[auth.AuditEntry] {
-		rows, _, err := c.opts.Audit.entries.List(t.Context())
-		if err != nil && !errors.Is(err, store.ErrUnreadable) {
+	rot := func(a *Audit, prefix, key string) error {
+		_, _, err := store.NewCollection[string](a.store, prefix, "rot").Put(t.Context(), key, "rot")
+		return err
+	}
+	for name, x := range map[string]struct {
+		harm func(*Audit) error
+		want string
+	}{
+		"an entry is gone":          {func(a *Audit) error { return a.entries.Delete(t.Context(), entryKey(2), store.AnyRevision) }, "1-4 [entry 2 is missing]"},
+		"the last entry is damaged": {func(a *Audit) error { return rot(a, "audit-chain", entryKey(3)) }, "1-4 [entry 3 is missing]"},
+		"the next number is taken":  {func(a *Audit) error { return rot(a, "audit-chain", entryKey(4)) }, "1-5 [entry 4 is missing]"},
+		"the head is damaged":       {func(a *Audit) error { return rot(a, "audit-head", headKey) }, "1-4 []"},
+		"the head is gone":          {func(a *Audit) error { return a.head.Delete(t.Context(), headKey, store.AnyRevision) }, "1-4 []"},
+	} {
+		a := newCluster(t).opts.Audit
+		for range 3 {
+			a.write(t.Context(), auth.AuditEntry{Outcome: "ok"})
+		}
+		if err := x.harm(a); err != nil {
 			t.Fatal(err)
 		}
-		return rows
-	}
-	c.opts.Audit.Record(auth.AuditEntry{Principal: "admin", Action: "a1", Outcome: "ok"})
-	runtest.Eventually(t, "the first entry", func() string {
-		if len(entries()) == 0 {
-			return "not kept"
+		a.write(t.Context(), auth.AuditEntry{Outcome: "ok"})
+		if got := verdict(t, a); got != x.want {
+			t.Errorf("%s: the verdict is %s, not %s", name, got, x.want)
 		}
-		return ""
-	})
-	if _, _, err := store.NewCollection[string](c.opts.Store, "audit", "rot").Put(t.Context(), entries()[0].Key, "rot"); err != nil {
-		t.Fatal(err)
 	}
-	c.restart()
-	c.opts.Audit.Record(auth.AuditEntry{Principal: "admin", Action: "a2", Outcome: "ok"})
-	runtest.Eventually(t, "the next entry", func() string {
-		if rows := entries(); len(rows) != 1 || rows[0].Value.Action != "a2" {
-			return "not kept"
-		}
-		return ""
-	})
 }

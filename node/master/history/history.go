@@ -74,6 +74,9 @@ type History struct {
 	opts    Options
 	batches *store.Collection[pastBatch]
 	cursors *mirror.Table[pastCursor]
+	// important has what outlives the batches of a node; kept is historyKept, less in tests.
+	important *store.Collection[pastBatch]
+	kept      int
 	// turns has a place for each backlog that is being written; writing is held by
 	// who writes a node's history.
 	turns   chan struct{}
@@ -110,6 +113,7 @@ func New(o Options) *History {
 	}
 	h := &History{
 		opts: o, run: rand.Text(), batches: store.NewCollection[pastBatch](o.Store, "history", "history"), turns: make(chan struct{}, historyTurns),
+		important: store.NewCollection[pastBatch](o.Store, "history-important", "history"), kept: historyKept,
 		wake: make(chan struct{}, 1), pace: rate.NewLimiter(rate.Every(historyEvery), historyBurst),
 		nodes: map[string]*pastNode{}, news: map[string]bool{}, auditing: map[string]*rate.Limiter{},
 	}
@@ -369,6 +373,7 @@ func (h *History) recordAudit(id string, entries []workload.Past) {
 		if e.Kind == workload.PastAudit && h.audits(id).Allow() {
 			h.opts.Audit.put(auth.AuditEntry{
 				At: e.At, Principal: e.Data["principal"] + " on " + n.Value.Name, Action: e.Data["action"], Resource: e.Data["resource"], Outcome: e.Data["outcome"],
+				User: "root", From: n.Value.Name, Operation: e.Data["operation"], App: e.Data["app"],
 			})
 		}
 	}

@@ -47,7 +47,7 @@ func (c *cluster) start(s *store.Member) {
 	nodes := mirror.Nodes{Table: mirror.New(s, logger, "nodes", "node", func(string, *topology.Node, *topology.Node) { h.Wake() })}
 	ready := make(chan struct{})
 	h = New(Options{
-		Store: s, Nodes: nodes, Watchers: c, Audit: NewAudit(s, logger), Linger: time.Hour, Now: time.Now, Logger: logger, // tests count writes
+		Store: s, Nodes: nodes, Watchers: c, Audit: NewAudit(s, time.Now, logger), Linger: time.Hour, Now: time.Now, Logger: logger, // tests count writes
 		Leading: func() (store.Op, bool) { return nodes.Collection.OpCheck("nobody", 0), true },
 		Ready:   ready,
 	})

@@ -246,9 +246,14 @@ func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[past
 		w.ops = append(w.ops, h.batches.OpUpdate(key, revision, batch))
 	}
 	next.Batches = append(next.Batches, pastRef{Number: number, Last: last, Bytes: len(packed)})
-	for sizes(next.Batches) > historyKept && len(next.Batches) > 1 {
-		w.ops = append(w.ops, h.batches.OpDelete(batchKey(w.id, next.Batches[0].Number), store.AnyRevision))
+	var dropped []string
+	for sizes(next.Batches) > h.kept && len(next.Batches) > 1 {
+		key := batchKey(w.id, next.Batches[0].Number)
+		w.ops, dropped = append(w.ops, h.batches.OpDelete(key, store.AnyRevision)), append(dropped, key)
 		next.Batches = next.Batches[1:]
+	}
+	if err := h.keepImportant(ctx, w, dropped); err != nil {
+		return err
 	}
 	next.Writer, next.Sequence, next.Boots = h.run, last, workload.AddBoots(next.Boots, w.entries)
 	w.ops = append(w.ops, h.cursors.OpPut(w.id, c.Revision, next))
@@ -346,6 +351,9 @@ func (h *History) forget(ctx context.Context, fence store.Op) {
 			continue
 		}
 		ops := []store.Op{fence, h.opts.Nodes.Collection.OpCheck(c.Key, 0), h.cursors.Collection.OpDelete(c.Key, c.Revision)}
+		if r, _ := h.important.GetStale(ctx, c.Key); r.Revision != 0 {
+			ops = append(ops, h.important.OpDelete(c.Key, r.Revision))
+		}
 		for _, r := range c.Value.Batches {
 			ops = append(ops, h.batches.OpDelete(batchKey(c.Key, r.Number), store.AnyRevision))
 		}
@@ -450,6 +458,9 @@ func (h *History) Remember(ctx context.Context, node string, since time.Time, li
 		entries, err := h.read(ctx, c, limit)
 		if err != nil {
 			return nil, err
+		}
+		if len(entries) < limit {
+			entries = append(h.readImportant(ctx, c.Key), entries...)
 		}
 		workload.CorrectTimes(entries, workload.Past{})
 		for _, e := range entries {

@@ -134,7 +134,7 @@ func (o *leaderTerm) abandonPromotion(ctx context.Context, n topology.Node) erro
 		return fmt.Errorf("wait no longer for master %s: %w", n.Name, err)
 	}
 	o.joiners.Failed(n.ID)
-	reason := fmt.Sprintf("it has not taken its seat among the masters for %s; its log says why (journalctl -u piccolo)", topology.Roughly(o.m.opts.SeatLimit))
+	reason := fmt.Sprintf("it has not taken its seat among the masters for %s; its log says why (journalctl --namespace +piccolo -u piccolo)", topology.Roughly(o.m.opts.SeatLimit))
 	err := o.giveRole(ctx, n.ID, topology.RoleSub, reason, func(n topology.Node) bool {
 		return n.Role == topology.RoleMaster && n.Seat == topology.SeatJoining
 	})

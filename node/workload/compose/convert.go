@@ -63,6 +63,7 @@ func (p *project) convert(model map[string]any) bool {
 	p.aliases()
 	p.jobs()
 	p.beside()
+	p.appExtension()
 	p.volumes()
 	p.networks()
 	return true

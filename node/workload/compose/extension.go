@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -35,13 +36,16 @@ func (s *service) extension() {
 			bound = m.Source
 		}
 	}
+	if x, _ := s.compose.Extensions[extension].(map[string]any); x["logs"] != nil { // the whole app's
+		s.out.Logs, _ = logTarget(x["logs"]) // appExtension says what is wrong
+	}
 	value, ok := s.in.Extensions[extension]
 	if !ok || value == nil {
 		return
 	}
 	keys, ok := value.(map[string]any)
 	if !ok {
-		s.fail("it is a mapping", "its keys are exclusive, move_after, offline, pin, site, devices and host", extension)
+		s.fail("it is a mapping", "its keys are exclusive, move_after, offline, pin, site, devices, metrics, logs and host", extension)
 		return
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
@@ -78,6 +82,16 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		s.out.Placement.DevicesAlone = len(s.out.Spec.Devices) > 0
 		return s.must(text == "exclusive", "it is exclusive", key) &&
 			s.must(len(s.out.Spec.Devices) > 0, "the service names no devices", key)
+	case "metrics":
+		endpoint, err := workload.ParseMetricsEndpoint(fmt.Sprint(value))
+		if err == nil {
+			s.out.Metrics = &endpoint
+		}
+		return s.must(err == nil, fmt.Sprint(err), key)
+	case "logs":
+		var err error
+		s.out.Logs, err = logTarget(value)
+		return s.must(err == nil, fmt.Sprint(err), key)
 	case "host":
 		if s.out.Web = s.web(text, keys["port"]); s.out.Web == nil {
 			return false
@@ -90,7 +104,7 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "port":
 		return s.must(keys["host"] != nil, "it is of the host that leads here: write host beside it", key)
 	}
-	return s.must(false, "there is no such key: use exclusive, move_after, offline, pin, site, devices, or host, port and certificate", key)
+	return s.must(false, "there is no such key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, or host, port and certificate", key)
 }
 
 // web is the host that leads to the service, with its port there: the one that is given, or the
@@ -168,6 +182,42 @@ func offline(value any) (time.Duration, bool) {
 	}
 	d, err := time.ParseDuration(strings.TrimSpace(text))
 	return d, err == nil && d > 0
+}
+
+// logTarget reads {to: loki, url: …}, or one word for to. It is zero if there is something wrong.
+func logTarget(value any) (topology.LogTarget, error) {
+	keys, ok := value.(map[string]any)
+	if !ok {
+		keys = map[string]any{"to": value}
+	}
+	var t topology.LogTarget
+	fields := map[string]*string{"to": &t.To, "url": &t.URL, "secret": &t.Secret, "ca": &t.CA}
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		if fields[key] == nil {
+			return topology.LogTarget{}, fmt.Errorf("there is no key %q: use to, url, secret and ca", topology.Shorten(key))
+		}
+		*fields[key], _ = keys[key].(string)
+	}
+	if t.To == "" {
+		return topology.LogTarget{}, errors.New("to is missing: use loki, syslog, file or none")
+	}
+	if err := t.Validate(); err != nil {
+		return topology.LogTarget{}, err
+	}
+	return t, nil
+}
+
+// appExtension checks the x-piccolo at the top of the file.
+func (p *project) appExtension() {
+	value, ok := p.compose.Extensions[extension]
+	if !ok {
+		return
+	}
+	if keys, _ := value.(map[string]any); len(keys) != 1 || keys["logs"] == nil {
+		p.fail("belongs to a service or a volume", "only logs may stand here, for all services", extension)
+	} else if _, err := logTarget(keys["logs"]); err != nil {
+		p.fail(err.Error(), "", extension, "logs")
+	}
 }
 
 // volumeExtension reads a volume's x-piccolo: whether it is floating.

@@ -110,6 +110,19 @@ func TestNameOfAnApp(t *testing.T) {
 	}
 }
 
+func TestLogsAndMetrics(t *testing.T) {
+	r := load(t, compose.Options{}, "compose.yaml", `x-piccolo: {logs: {to: loki, url: "http://h:3100", secret: login}}
+services:
+  web: {image: a, x-piccolo: {metrics: 9100}}
+  db: {image: a, x-piccolo: {metrics: "80/stats?text=1", logs: none}}
+`)
+	web, db := service(t, r, "web"), service(t, r, "db")
+	if web.Logs.String() != "loki http://h:3100" || web.Logs.Secret != "login" || *web.Metrics != (workload.MetricsEndpoint{Port: 9100, Path: "/metrics"}) ||
+		db.Logs.To != "none" || db.Metrics.Path != "/stats?text=1" {
+		t.Errorf("web: %v, %v; db: %v, %v", web.Logs, web.Metrics, db.Logs, db.Metrics)
+	}
+}
+
 func TestStandardInput(t *testing.T) {
 	r := load(t, compose.Options{Dir: project(t, ".keep", ""), Files: []string{"-"}, Stdin: strings.NewReader("services: {web: {image: a, attach: true}}")})
 	if len(r.App.Services) != 1 || !strings.HasPrefix(texts(r.Warnings), "standard input:1: services.web.attach: ") {

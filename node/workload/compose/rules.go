@@ -241,7 +241,7 @@ func (p *project) below(rules map[string]rule, m map[string]any, path ...string)
 // apply notes what a rule says of a key and goes on below it.
 func (p *project) apply(r rule, known bool, value any, path ...string) {
 	key := path[len(path)-1]
-	if key == extension && (len(path) != 3 || path[0] != "services" && path[0] != "volumes") {
+	if key == extension && len(path) > 1 && (len(path) != 3 || path[0] != "services" && path[0] != "volumes") {
 		p.fail("belongs to a service or a volume", "", path...)
 		return
 	}

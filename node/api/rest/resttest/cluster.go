@@ -58,6 +58,7 @@ func New(t testing.TB, live bool) *Cluster {
 		o.Plans, o.Clusters = c.State, Clusters{}
 		apps := newApps()
 		o.AppRecords, o.AppStatus, o.FileStore, o.Addresses = apps, apps, apps, apps
+		o.Users, o.Notifier, o.Audit, o.UsageHistory = users{}, notifier{}, audit{}, usage{}
 		images := newImages()
 		o.ImageIndex, o.Blobs = images, images
 	}

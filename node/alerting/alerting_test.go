@@ -1,0 +1,280 @@
+package alerting
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+func parse(t *testing.T, text string) (c Config) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(strings.ReplaceAll(text, "'", `"`)), &c); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestValidate(t *testing.T) {
+	secrets := func(name string) (string, bool) {
+		content, ok := map[string]string{"token": "hunter2", "hook": "https://chat.example/hunter2"}[name]
+		return content, ok
+	}
+	rule := func(when string) string { return `{'rules':[{'name':'r','when':'` + when + `'}]}` }
+	channel := func(fields string) string { return `{'channels':[{'name':'c',` + fields + `}]}` }
+	for text, want := range map[string]string{
+		rule("any(nodes, .temperature > 75)"):                                        "",
+		rule("count(nodes, .lost) > 1 or any(apps, .good < .wanted)"):                "",
+		rule("any(nodes, .temperatur > 75)"):                                         "rules[0].when: column 13: type Node has no field temperatur: it has name, role,",
+		rule("any(boards, .cpu > 1)"):                                                "rules[0].when: column 5: unknown name boards: use nodes, apps or instances",
+		rule("any(nodes, .name > 75)"):                                               "rules[0].when: column 18: invalid operation: > (mismatched types string and int)",
+		rule("len(nodes)"):                                                           "rules[0].when: it is not true or false",
+		rule("any(nodes, .cpu >"):                                                    "rules[0].when: column 17: unexpected token",
+		rule("any(1..99999, # < 0)"):                                                 "rules[0].when: it has ranges",
+		rule("any(nodes, any(nodes, any(nodes, .lost)))"):                            "more than 2 loops",
+		`{'rules':[{'name':'r','when':'true','clear':'1'}]}`:                         "rules[0].clear: ",
+		`{'rules':[{'name':'r','when':'true','severity':'fatal'}]}`:                  "rules[0].severity: there is no severity",
+		`{'rules':[{'name':'r','when':'true'},{'name':'r','when':'true'}]}`:          "rules[1].name: r is there twice",
+		channel(`'type':'slack','secret':'hook'`):                                    "",
+		channel(`'type':'slack','secret':'token'`):                                   "channels[0].secret: it has no URL",
+		channel(`'type':'slack'`):                                                    "channels[0]: secret is missing",
+		channel(`'type':'telegram','secret':'none','to':['1']`):                      "channels[0].secret: there is no secret",
+		channel(`'type':'telegram','secret':'token'`):                                "channels[0]: to is missing",
+		channel(`'type':'pager'`):                                                    "channels[0].type: there is no type",
+		channel(`'type':'ntfy','url':'https://ntfy.sh'`):                             "channels[0].url: it has no URL such as https://ntfy.sh/TOPIC",
+		channel(`'type':'webhook','url':'https://me:hunter2@example.org'`):           "channels[0].url: it has a password",
+		channel(`'type':'email','url':'smtp://me@h','from':'a@b','to':['c@d']`):      "channels[0].url: a user in the url and a secret",
+		channel(`'type':'email','url':'smtp://h','from':'a@b','to':['c@d\r\nX: y']`): "channels[0].to[0]: ",
+		`{'routes':[{'channels':['none']}]}`:                                         "routes[0].channels[0]: there is no channel",
+		`{'heartbeat':{'url':'https://example.org','every':'1s'}}`:                   "heartbeat.every: 1s is out of bounds",
+	} {
+		err := parse(t, text).Validate(secrets)
+		if want == "" && err != nil || want != "" && (!errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2")) {
+			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+}
+
+func at(minute float64) time.Time { return time.Unix(1_800_000_000+int64(minute*60), 0).UTC() }
+
+// TestRule follows one board through a hot day, beside a cool one.
+func TestRule(t *testing.T) {
+	rules := parse(t, `{'rules':[{'name':'hot','when':'any(nodes, .temperature > 75)','clear':'all(nodes, .temperature < 70)','for':'5m'}]}`).Rules
+	e, err := NewEvaluator(rules)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var standing []workload.Alert
+	const hot = "roof: hot (temperature 80)"
+	for _, step := range []struct {
+		minute, temperature float64
+		want, why           string
+	}{
+		{0, 80, "", "not for 5 min yet"}, {4, 74, "", "a break"}, {5, 80, "", "the time begins again"}, {10, 80, hot, "5 min"},
+		{11, 90, hot, "it keeps its words"}, {12, 72, hot, "above the lower bound"}, {13, 0, hot, "a new leader has not heard the board yet"}, {14, 69.5, "", "below it"},
+	} {
+		nodes := []topology.Node{{ID: "n-1", Name: "roof"}, {ID: "n-2", Name: "cellar", Usage: &topology.Usage{Temperature: new(72.0)}}}
+		if step.temperature > 0 {
+			nodes[0].Usage = &topology.Usage{Temperature: &step.temperature}
+		} else if e, err = NewEvaluator(rules); err != nil {
+			t.Fatal(err)
+		}
+		standing = e.Evaluate(FactsOf(nodes, nil, nil, nil), standing, at(step.minute))
+		if got := messages(standing); got != step.want || got != "" && standing[0].Node != "n-1" {
+			t.Errorf("minute %v (%s): %q, want %q", step.minute, step.why, got, step.want)
+		}
+	}
+}
+
+func messages(alerts []workload.Alert) string {
+	var out []string
+	for _, a := range alerts {
+		out = append(out, a.Message)
+	}
+	return strings.Join(out, "; ")
+}
+
+func TestSubjectsOfRules(t *testing.T) {
+	facts := FactsOf([]topology.Node{{ID: "n-1", Name: "roof", Usage: &topology.Usage{}}},
+		[]workload.AppStatus{{Name: "shop", Services: []workload.ServiceStatus{{Wanted: 2, Good: 1}}}},
+		[]workload.InstanceStatus{{App: "shop", Service: "web", Slot: "1", Node: "n-1", Container: "c", Restarts: 4}},
+		map[string]workload.ContainerStats{"c": {MemoryBytes: 300 << 20}})
+	for when, want := range map[string]string{
+		"any(apps, .good < .wanted)":                        "app shop: r (wanted 2, good 1)",
+		"(any(instances, .restarts > 3 and .memory > 200))": "shop/web-1: r (restarts 4, memory 300)",
+		"len(nodes) < 2":                                    "r",
+		"any(nodes, .temperature < 5)":                      "",
+		"nodes[3].lost":                                     "rule r cannot be evaluated: column 6: ",
+	} {
+		e, err := NewEvaluator([]Rule{{Name: "r", When: when, For: new(topology.Duration)}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		due := e.Evaluate(facts, nil, at(0))
+		if got := messages(e.Evaluate(facts, due, at(1))); got != want && !(strings.HasSuffix(want, ": ") && strings.HasPrefix(got, want) && !strings.Contains(got, "; ")) {
+			t.Errorf("%s: %q, want %q", when, got, want)
+		}
+	}
+}
+
+// story is one channel over time. Each of its steps is made by a new leader, who has only what was stored.
+type story struct {
+	Situation
+	config  Config
+	channel string
+	stored  []byte
+	cut     bool
+	heard   []string
+}
+
+func newStory(t *testing.T, config, channel string) *story {
+	return &story{
+		config: parse(t, config), channel: channel, stored: []byte("{}"),
+		Situation: Situation{Now: at(0), Nodes: map[string]topology.Node{"n-1": {Labels: map[string]string{"site": "farm"}}}},
+	}
+}
+
+func (s *story) raise(id, kind string) {
+	s.Alerts = append(s.Alerts, workload.Alert{ID: id, Kind: kind, Node: "n-1", Severity: workload.SeverityError, Message: id, RaisedAt: s.Now})
+}
+
+func (s *story) drop(id string) {
+	s.Alerts = slices.DeleteFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == id })
+}
+
+// until looks only when Update and SendAt have asked for it, and each minute while the link is cut.
+func (s *story) until(minute float64) {
+	for end := at(minute); ; {
+		var o Outbox
+		_ = json.Unmarshal(s.stored, &o)
+		o, next := s.config.Update(s.channel, o, s.Situation)
+		switch send := s.config.SendAt(o, s.Now); {
+		case send.IsZero():
+		case send.After(s.Now):
+			next = send
+		case s.cut:
+			o.Sending()
+			next = s.Now.Add(time.Minute)
+		default:
+			text := s.config.Compose("home", o.Sending(), s.Now).Text
+			s.heard = append(s.heard, fmt.Sprint(s.Now.Sub(at(0)), " ", strings.ReplaceAll(text, "\n", " + ")))
+			o.Delivered(s.Now)
+			next = s.Now
+		}
+		s.stored, _ = json.Marshal(o)
+		if next.IsZero() || next.After(end) {
+			s.Now = end
+			return
+		}
+		s.Now = next
+	}
+}
+
+func (s *story) expect(t *testing.T, want ...string) {
+	t.Helper()
+	if !slices.Equal(s.heard, want) {
+		t.Errorf("heard:\n%s\nwant:\n%s", strings.Join(s.heard, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+func TestGatherRepeatResolve(t *testing.T) {
+	s := newStory(t, "{}", "phone")
+	s.raise("a", "")
+	s.raise("blip", "")
+	s.until(0.1)
+	s.drop("blip")
+	s.raise("b", "")
+	s.until(60)
+	s.drop("b")
+	s.until(80 * 60)
+	s.drop("a")
+	s.until(200 * 60)
+	s.expect(t, "10s error: a + error: b", "1h0m10s over after 59m: b", "4h0m20s still, for 4h: a", "12h0m30s still, for 12h: a", "28h0m40s still, for 28h: a",
+		"52h0m50s still, for 2d: a", "76h1m0s still, for 3d: a", "80h0m10s over after 3d: a")
+	if string(s.stored) != "{}" {
+		t.Errorf("it keeps %s", s.stored)
+	}
+}
+
+// TestLostBoard is one message, and what the board had said is not called over while nobody knows.
+func TestLostBoard(t *testing.T) {
+	s := newStory(t, "{}", "phone")
+	s.raise("voltage", "")
+	s.until(1)
+	s.Nodes["n-1"] = topology.Node{Reasons: topology.Reasons{topology.ReasonUnreachable}}
+	s.drop("voltage")
+	s.raise("link", "DegradedLink")
+	s.raise("lost", workload.AlertNodeLost)
+	s.until(60)
+	s.Nodes["n-1"], s.Alerts = topology.Node{}, nil
+	s.until(70)
+	s.expect(t, "10s error: voltage", "1m10s error: lost", "1h0m10s over after 59m: lost + over after 60m: voltage")
+}
+
+// TestCutUplink: after an hour one message has the newest state of each alert, and says how late it is.
+func TestCutUplink(t *testing.T) {
+	s := newStory(t, "{}", "phone")
+	s.raise("back", "")
+	s.until(1)
+	s.cut = true
+	s.drop("back")
+	s.raise("stands", "")
+	s.raise("came and went", "")
+	s.raise(FailingID("mail"), ChannelFailing)
+	s.until(31)
+	s.raise("back", "")
+	s.drop("came and went")
+	s.drop(FailingID("mail"))
+	s.until(61)
+	s.cut = false
+	s.until(70)
+	s.expect(t, "10s error: back", "1h1m0s error: stands (60m late) + over after 30m: came and went (60m late)")
+}
+
+func TestRoutes(t *testing.T) {
+	const config = `{'routes':[
+		{'channels':['phone'],'labels':{'site':'farm'},'repeat':'0s','escalate':{'after':'30m','channels':['boss']}},
+		{'channels':['shop'],'apps':['shop']},{'channels':['city'],'labels':{'site':'city'}},{'channels':['all'],'severity':'info','repeat':'0s'}]}`
+	for channel, want := range map[string][]string{
+		"phone": {"10s error: a + error: acked"}, "boss": {"30m10s error: a"}, "shop": nil, "city": nil, "all": {"10s error: a + error: acked + info: news"},
+	} {
+		s := newStory(t, config, channel)
+		s.raise("a", "")
+		s.raise("acked", "")
+		s.raise("news", "")
+		s.Alerts[2].Severity = workload.SeverityInfo
+		s.until(10)
+		s.Silences = []Silence{{Alert: "acked"}}
+		s.until(48 * 60)
+		s.expect(t, want...)
+	}
+}
+
+func TestSilences(t *testing.T) {
+	for name, x := range map[string]struct {
+		set  func(*story)
+		want []string
+	}{
+		"of a kind":      {func(s *story) { s.Silences = []Silence{{Kind: "rule", Until: at(20)}} }, []string{"20m10s error: a"}},
+		"of another app": {func(s *story) { s.Silences = []Silence{{Node: "n-1", App: "blog", Until: at(20)}} }, []string{"10s error: a"}},
+		"maintenance":    {func(s *story) { s.Nodes["n-1"] = topology.Node{Status: topology.StatusMaintenance} }, nil},
+		"an update that never ends": {func(s *story) {
+			s.Apps = map[string]workload.AppStatus{"shop": {State: workload.AppDeploying, Since: at(0)}}
+		}, []string{"10m10s error: a"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStory(t, "{}", "phone")
+			s.raise("a", "Rule/hot")
+			s.Alerts[0].App = "shop"
+			x.set(s)
+			s.until(60)
+			s.expect(t, x.want...)
+		})
+	}
+}

@@ -1,0 +1,98 @@
+package channel
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/alerting"
+)
+
+const (
+	// Timeout bounds one attempt.
+	Timeout = 8 * time.Second
+	// maxAnswer bounds what is shown of the other side's answer, in characters.
+	maxAnswer = 300
+)
+
+// Sender is a channel with its secrets.
+type Sender struct {
+	alerting.Channel
+	secret string
+	tls    *tls.Config
+}
+
+// New reads the secrets of a channel.
+func New(c alerting.Channel, secrets alerting.Secrets) (*Sender, error) {
+	s := &Sender{Channel: c, tls: &tls.Config{MinVersion: tls.VersionTLS12}}
+	var ok bool
+	if s.secret, ok = secrets(c.Secret); c.Secret != "" && !ok {
+		return nil, fmt.Errorf("there is no secret %s", c.Secret)
+	}
+	if c.CA != "" {
+		pem, _ := secrets(c.CA)
+		if s.tls.RootCAs = x509.NewCertPool(); !s.tls.RootCAs.AppendCertsFromPEM([]byte(pem)) {
+			return nil, fmt.Errorf("secret %s has no certificate in PEM", c.CA)
+		}
+	}
+	return s, nil
+}
+
+// Send makes one attempt, and returns the other side's answer.
+func (s *Sender) Send(ctx context.Context, m alerting.Message) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	if s.Type == alerting.Email {
+		return s.safely(s.mail(ctx, m))
+	}
+	return s.safely(s.exchange(ctx, s.request(m)))
+}
+
+// Call asks the channel's URL with GET, as a sign of life.
+func (s *Sender) Call(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	_, err := s.safely(s.exchange(ctx, request{method: "GET", url: s.address()}))
+	return err
+}
+
+func (s *Sender) address() string {
+	if s.SecretIsURL() {
+		return s.secret
+	}
+	return s.URL
+}
+
+// safely takes the credentials out of an answer or an error: servers repeat what they were sent.
+func (s *Sender) safely(answer string, err error) (string, error) {
+	var failed *url.Error
+	if errors.As(err, &failed) { // it quotes the URL
+		err = failed.Err
+	}
+	if err != nil {
+		answer = err.Error()
+	}
+	hidden := []string{s.secret, url.PathEscape(s.secret), basic(s.secret)}
+	if u, bad := url.Parse(s.address()); bad == nil { // a path is often all that a stranger needs to send there
+		hidden = append(hidden, u.RawQuery)
+		for part := range strings.SplitSeq(u.Path, "/") {
+			if len(part) >= 12 {
+				hidden = append(hidden, part)
+			}
+		}
+	}
+	for _, text := range hidden {
+		if text != "" {
+			answer = strings.ReplaceAll(answer, text, "[secret]")
+		}
+	}
+	if answer = alerting.Cut(strings.TrimSpace(alerting.OneLine(answer)), maxAnswer); err != nil {
+		return "", errors.New(answer)
+	}
+	return answer, nil
+}

@@ -1,0 +1,113 @@
+package channel
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+
+	"piccolo.io/piccolo/node/alerting"
+)
+
+// request is one call of a service. Users' text is only ever in its body, which is JSON.
+type request struct {
+	method, url string
+	header      map[string]string
+	body        any
+}
+
+type object = map[string]any
+
+// request has a case for each service. The lengths are below theirs, also for characters that count twice.
+func (s *Sender) request(m alerting.Message) request {
+	r := request{method: http.MethodPost, url: s.address()}
+	base, whole := strings.TrimRight(r.url, "/"), m.Title+"\n"+m.Text
+	rank := max(0, m.Severity.Rank())
+	switch s.Type {
+	case alerting.Ntfy:
+		server, topic := path.Split(base)
+		r.url, r.header = server, s.authorization()
+		r.body = object{"topic": topic, "title": m.Title, "message": alerting.Cut(m.Text, 1000), "priority": [...]int{2, 3, 4}[rank]}
+	case alerting.Telegram: // without a parse_mode
+		r.url = cmp.Or(base, "https://api.telegram.org") + "/bot" + url.PathEscape(s.secret) + "/sendMessage"
+		r.body = object{"chat_id": s.To[0], "text": alerting.Cut(whole, 2000), "link_preview_options": object{"is_disabled": true}}
+	case alerting.Slack:
+		r.body = object{"text": strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace(alerting.Cut(whole, 3000)), "mrkdwn": false, "unfurl_links": false}
+	case alerting.Mattermost: // it reads Slack's <…> before it reads Markdown
+		r.body = object{"text": fenced(strings.ReplaceAll(alerting.Cut(whole, 3000), "<", "‹"))}
+	case alerting.Discord:
+		r.body = object{"content": fenced(alerting.Cut(whole, 990)), "allowed_mentions": object{"parse": []string{}}}
+	case alerting.Matrix: // the id keeps a message that is sent twice from being shown twice
+		r.method, r.header = http.MethodPut, s.authorization()
+		r.url = base + "/_matrix/client/v3/rooms/" + url.PathEscape(s.To[0]) + "/send/m.room.message/" + m.ID
+		r.body = object{"msgtype": "m.text", "body": alerting.Cut(whole, 8000), "m.mentions": object{}}
+	case alerting.Gotify:
+		r.url, r.header = base+"/message", map[string]string{"X-Gotify-Key": s.secret}
+		r.body = object{"title": m.Title, "message": m.Text, "priority": [...]int{2, 5, 8}[rank]}
+	default:
+		r.header, r.body = s.authorization(), m
+	}
+	return r
+}
+
+// fenced is a block of code in Markdown, in which there is no markup and nobody is mentioned.
+func fenced(text string) string { return "```\n" + strings.ReplaceAll(text, "`", "'") + "\n```" }
+
+// authorization is by USER:PASSWORD, or by a token.
+func (s *Sender) authorization() map[string]string {
+	switch {
+	case s.secret == "" || s.SecretIsURL():
+		return nil
+	case strings.Contains(s.secret, ":") && s.Type != alerting.Matrix:
+		return map[string]string{"Authorization": "Basic " + basic(s.secret)}
+	}
+	return map[string]string{"Authorization": "Bearer " + s.secret}
+}
+
+func basic(secret string) string { return base64.StdEncoding.EncodeToString([]byte(secret)) }
+
+// exchange follows no redirect: that would take the credential to whomever the answer names.
+func (s *Sender) exchange(ctx context.Context, r request) (string, error) {
+	var body bytes.Buffer
+	if r.body != nil {
+		if err := json.NewEncoder(&body).Encode(r.body); err != nil {
+			return "", err
+		}
+	}
+	out, err := http.NewRequestWithContext(ctx, r.method, r.url, &body)
+	if err != nil {
+		return "", errors.New("its URL is not valid")
+	}
+	out.Header.Set("User-Agent", "piccolo")
+	if r.body != nil {
+		out.Header.Set("Content-Type", "application/json")
+	}
+	for name, value := range r.header {
+		out.Header.Set(name, value)
+	}
+	client := &http.Client{
+		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.tls, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	in, err := client.Do(out)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = in.Body.Close() }()                // only read
+	text, _ := io.ReadAll(io.LimitReader(in.Body, 8<<10)) // the status says what counts
+	answer := strings.TrimSuffix(in.Status+": "+strings.TrimSpace(string(text)), ": ")
+	switch in.StatusCode / 100 {
+	case 2:
+		return answer, nil
+	case 3:
+		return "", errors.New(in.Status + ": piccolo follows no redirect, write the URL that it leads to")
+	}
+	return "", errors.New(answer)
+}

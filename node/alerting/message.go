@@ -1,0 +1,129 @@
+package alerting
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// Message is what a channel is handed; a webhook gets it as it is. Title and Text are plain text.
+type Message struct {
+	// ID is the same if a message is sent twice.
+	ID      string `json:"id"`
+	Cluster string `json:"cluster"`
+	// Severity is the worst of what stands; info if all is over.
+	Severity workload.Severity `json:"severity"`
+	// Title is one line.
+	Title  string         `json:"title"`
+	Text   string         `json:"text"`
+	At     time.Time      `json:"at"`
+	Alerts []MessageAlert `json:"alerts"`
+}
+
+// MessageAlert is one alert of a Message.
+type MessageAlert struct {
+	workload.Alert
+	// State is firing or resolved.
+	State      string    `json:"state"`
+	ResolvedAt time.Time `json:"resolved_at,omitzero"`
+	// LateSeconds is for how long it could not be sent.
+	LateSeconds int `json:"late_seconds,omitempty"`
+}
+
+const (
+	// maxLines bounds the alerts in a text, and maxTitle a title, in characters.
+	maxLines, maxTitle = 20, 120
+	// late is from when on a message says that it is.
+	late = 2 * time.Minute
+)
+
+// Compose makes one message of what is due, which is something.
+func (c Config) Compose(cluster string, due []Notice, now time.Time) Message {
+	m := Message{Cluster: cluster, Severity: workload.SeverityInfo, At: now.UTC()}
+	id := sha256.New()
+	fmt.Fprintln(id, cluster)
+	var lines []string
+	for i, n := range due {
+		fmt.Fprintln(id, n.Alert.ID, n.Due.UnixNano(), n.Count, n.Over.IsZero())
+		a, line := MessageAlert{Alert: n.Alert, State: "firing", ResolvedAt: n.Over}, n.line(now)
+		if !n.Over.IsZero() {
+			a.State = "resolved"
+		} else if a.Severity.Rank() > m.Severity.Rank() {
+			m.Severity = a.Severity
+		}
+		if waited := now.Sub(n.Due) - time.Duration(c.Gather); waited >= late {
+			a.LateSeconds, line = int(waited.Seconds()), line+" ("+topology.Roughly(waited)+" late)"
+		}
+		if m.Alerts = append(m.Alerts, a); i == 0 {
+			m.Title = "[" + OneLine(cluster) + "] " + Cut(line, maxTitle)
+		}
+		if i < maxLines {
+			if lines = append(lines, line); n.Over.IsZero() && a.Hint != "" {
+				lines = append(lines, "  try: "+OneLine(a.Hint))
+			}
+		}
+	}
+	if len(due) > 1 {
+		m.Title += fmt.Sprintf(" (and %d more)", len(due)-1)
+	}
+	if len(due) > maxLines {
+		lines = append(lines, fmt.Sprintf("and %d more: piccolo alert ls", len(due)-maxLines))
+	}
+	m.ID, m.Text = hex.EncodeToString(id.Sum(nil)[:12]), strings.Join(lines, "\n")
+	return m
+}
+
+func (n Notice) line(now time.Time) string {
+	what := OneLine(n.Alert.Message)
+	if name := n.Alert.NodeName; !strings.Contains(what, name) {
+		what = OneLine(name) + ": " + what
+	}
+	switch {
+	case !n.Over.IsZero():
+		return "over after " + topology.Roughly(n.Over.Sub(n.Alert.RaisedAt)) + ": " + what
+	case n.Count > 0:
+		return "still, for " + topology.Roughly(now.Sub(n.Alert.RaisedAt)) + ": " + what
+	}
+	return string(n.Alert.Severity) + ": " + what
+}
+
+// TestMessage is what `piccolo alert test` sends.
+func TestMessage(cluster, by string, now time.Time) Message {
+	return Message{
+		ID: fmt.Sprintf("test-%d", now.UnixNano()), Cluster: cluster, Severity: workload.SeverityInfo, At: now.UTC(), Alerts: []MessageAlert{},
+		Title: "[" + OneLine(cluster) + "] test", Text: "This channel works. The test is by " + OneLine(by) + ".",
+	}
+}
+
+// OneLine is a text without line breaks, and without what could steer a terminal or turn the direction of writing.
+func OneLine(s string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case unicode.IsSpace(r):
+			return ' '
+		case unicode.IsControl(r), unicode.Is(unicode.Cf, r):
+			return -1
+		}
+		return r
+	}, s)
+}
+
+// Cut is a text of so many characters at most.
+func Cut(s string, most int) string {
+	if r := []rune(s); len(r) > most {
+		return string(r[:most-1]) + "…"
+	}
+	return s
+}
+
+// TestResult is what the other side of a channel has answered.
+type TestResult struct {
+	Channel string `json:"channel"`
+	Answer  string `json:"answer"`
+}

@@ -1,0 +1,195 @@
+package alerting
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// Outbox is what one channel has heard and is still to hear, by the ids of the alerts. The leader stores it before it
+// sends and after: its successor forgets nothing, and repeats one message at most.
+type Outbox map[string]Notice
+
+// Notice is the newest state of one alert, for one channel.
+type Notice struct {
+	Alert workload.Alert `json:"alert"`
+	// Due is since when the channel is to hear of it; zero if it has heard all.
+	Due time.Time `json:"due,omitzero"`
+	// Tried: it was in a message that may have arrived.
+	Tried bool `json:"tried,omitempty"`
+	// Count is how often the channel has heard that it stands, and Sent when last.
+	Count int       `json:"count,omitempty"`
+	Sent  time.Time `json:"sent,omitzero"`
+	// Over is when it ended; zero while it stands.
+	Over time.Time `json:"over,omitzero"`
+}
+
+// maxNotices bounds an Outbox. What stands beyond that is told when there is room.
+const maxNotices = 200
+
+// ChannelFailing is the kind of the alert that a channel takes no messages.
+const ChannelFailing = "ChannelFailing"
+
+// FailingID is the id of that alert of a channel.
+func FailingID(channel string) string { return ChannelFailing + "-" + channel }
+
+// delivery is how a channel hears of an alert.
+type delivery struct{ after, repeat time.Duration }
+
+// route is false if the channel is not to hear of the alert. Of several routes the earliest counts.
+func (c Config) route(channel string, a workload.Alert, s Situation) (d delivery, routed bool) {
+	routes := c.Routes
+	if len(routes) == 0 {
+		routes = []Route{{Channels: []string{channel}}}
+	}
+	labels := maps.Collect(maps.All(s.Nodes[a.Node].Labels))
+	if i := slices.IndexFunc(c.Rules, func(r Rule) bool { return RuleKind+r.Name == a.Kind }); i >= 0 {
+		maps.Copy(labels, c.Rules[i].Labels)
+	}
+	for _, r := range routes {
+		own := delivery{repeat: defaultRepeat}
+		switch {
+		case !r.matches(a, labels):
+			continue
+		case slices.Contains(r.Channels, channel):
+		case r.Escalate != nil && slices.Contains(r.Escalate.Channels, channel):
+			own.after = time.Duration(r.Escalate.After)
+		default:
+			continue
+		}
+		if r.Repeat != nil {
+			own.repeat = time.Duration(*r.Repeat)
+		}
+		if routed {
+			own = delivery{min(d.after, own.after), min(cmp.Or(d.repeat, own.repeat), cmp.Or(own.repeat, d.repeat))}
+		}
+		d, routed = own, true
+	}
+	return d, routed && a.ID != FailingID(channel)
+}
+
+func (r Route) matches(a workload.Alert, labels map[string]string) bool {
+	for k, v := range r.Labels {
+		if have, ok := labels[k]; !ok || have != v {
+			return false
+		}
+	}
+	return a.Severity.Rank() >= cmp.Or(r.Severity, workload.SeverityWarning).Rank() && (len(r.Apps) == 0 || slices.Contains(r.Apps, a.App))
+}
+
+// Update is the outbox of a channel as things are now. next is when to ask again though nothing has changed; zero for never.
+func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox, next time.Time) {
+	after = Outbox{}
+	standing := map[string]bool{}
+	for _, a := range s.Alerts {
+		standing[a.ID] = true
+	}
+	for id, n := range before {
+		switch {
+		case standing[id]:
+		case n.Count == 0 && (!n.Tried || n.Alert.Kind == ChannelFailing): // nobody has heard of it
+			continue
+		case !n.Over.IsZero():
+		case s.Eclipsed(n.Alert):
+			n.Due = time.Time{}
+		default:
+			n.Over, n.Due = s.Now, cmp.Or(n.Due, s.Now)
+			if n.Count > 0 {
+				n.Due = s.Now
+			}
+		}
+		after[id] = n
+	}
+	for _, a := range s.Alerts {
+		n, had := after[a.ID]
+		d, routed := c.route(channel, a, s)
+		if delete(after, a.ID); !routed || !had && len(after) >= maxNotices {
+			continue
+		}
+		n, again := n.stands(a, d, s)
+		if n.Count > 0 || n.Tried || !n.Due.IsZero() {
+			after[a.ID] = n
+		}
+		if !again.IsZero() && (next.IsZero() || again.Before(next)) {
+			next = again
+		}
+	}
+	return after, next
+}
+
+// stands is the notice of an alert that stands, and when it becomes due if it is not.
+func (n Notice) stands(a workload.Alert, d delivery, s Situation) (Notice, time.Time) {
+	if !n.Over.IsZero() && n.Count > 0 { // it is back before the channel has heard of its end
+		n.Due = time.Time{}
+	}
+	if n.Count > 0 && a.Severity.Rank() > n.Alert.Severity.Rank() {
+		n.Count, n.Tried = 0, true
+	}
+	n.Alert, n.Over = a, time.Time{}
+	if why, until := s.Silenced(a); why != "" || s.Eclipsed(a) {
+		n.Due = time.Time{}
+		return n, until
+	}
+	at := s.Now
+	switch {
+	case !n.Due.IsZero():
+		return n, time.Time{}
+	case n.Count > 0 && d.repeat == 0:
+		return n, time.Time{}
+	case n.Count > 0:
+		at = n.Sent.Add(min(d.repeat<<min(n.Count-1, 11), maxRepeat))
+	case d.after > 0:
+		at = a.RaisedAt.Add(d.after)
+	}
+	if at.After(s.Now) {
+		return n, at
+	}
+	n.Due = s.Now
+	return n, time.Time{}
+}
+
+// SendAt is when the next message is to go; zero if nothing is due.
+func (c Config) SendAt(o Outbox, now time.Time) (at time.Time) {
+	for _, n := range o {
+		due := n.Due.Add(cmp.Or(time.Duration(c.Gather), defaultGather))
+		if n.Due.After(now) { // the clock was set back
+			due = now
+		}
+		if !n.Due.IsZero() && (at.IsZero() || due.Before(at)) {
+			at = due
+		}
+	}
+	return at
+}
+
+// Sending marks what is due as tried, and returns it, the worst first.
+func (o Outbox) Sending() (due []Notice) {
+	for id, n := range o {
+		if !n.Due.IsZero() {
+			n.Tried = true
+			o[id], due = n, append(due, n)
+		}
+	}
+	slices.SortFunc(due, func(a, b Notice) int {
+		return cmp.Or(a.Over.Compare(b.Over), b.Alert.Severity.Rank()-a.Alert.Severity.Rank(), strings.Compare(a.Alert.ID, b.Alert.ID))
+	})
+	return due
+}
+
+// Delivered notes that the channel has taken all that was due.
+func (o Outbox) Delivered(now time.Time) {
+	for id, n := range o {
+		switch {
+		case n.Due.IsZero():
+		case !n.Over.IsZero():
+			delete(o, id)
+		default:
+			n.Due, n.Count, n.Sent = time.Time{}, n.Count+1, now
+			o[id] = n
+		}
+	}
+}

@@ -1,0 +1,192 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// Notifier tells people of alerts. Only masters have it.
+type Notifier interface {
+	Config() alerting.Config
+	// PutConfig replaces it; with dryRun it only checks it.
+	PutConfig(ctx context.Context, c alerting.Config, dryRun bool) (alerting.Config, error)
+	// Test sends a message to a channel, and returns the answer.
+	Test(ctx context.Context, channel, by string) (string, error)
+	Silences() []alerting.Silence
+	AddSilence(ctx context.Context, s alerting.Silence) (alerting.Silence, error)
+	RemoveSilence(ctx context.Context, id string) error
+	// MarkSilenced says at each of the alerts why it is not sent, if it is not.
+	MarkSilenced(alerts []workload.Alert)
+}
+
+// SilenceRequest asks that the alerts which match all that it names are not sent for a time.
+type SilenceRequest struct {
+	App     string            `json:"app,omitempty"`
+	Node    string            `json:"node,omitempty"`
+	Kind    string            `json:"kind,omitempty"`
+	For     topology.Duration `json:"for"`
+	Comment string            `json:"comment,omitempty"`
+}
+
+// Acknowledgement is what has become of an alert.
+type Acknowledgement struct {
+	// Stands: its cause is still there. It is not repeated or escalated any more.
+	Stands bool `json:"stands"`
+}
+
+// Alerts lists the alerts that stand: errors first, then warnings, the newest first
+// of each.
+func (s *Service) Alerts(ctx context.Context, p auth.Principal) ([]workload.Alert, error) {
+	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
+		return nil, err
+	}
+	return s.sortedAlerts(p), nil
+}
+
+// sortedAlerts has what matters most at the top: a list may be cut.
+func (s *Service) sortedAlerts(p auth.Principal) []workload.Alert {
+	list := visible(p, s.Knowledge.Alerts(), seeAlert)
+	slices.SortFunc(list, func(a, b workload.Alert) int {
+		return cmp.Or(cmp.Compare(b.Severity.Rank(), a.Severity.Rank()), b.RaisedAt.Compare(a.RaisedAt))
+	})
+	if s.Notifier != nil {
+		s.Notifier.MarkSilenced(list)
+	}
+	return list
+}
+
+// AcknowledgeAlert takes an alert away that tells of something that has happened
+// and is over. One whose cause still stands is a conflict.
+func (s *Service) AcknowledgeAlert(ctx context.Context, p auth.Principal, id string) error {
+	_, err := s.acknowledge(ctx, p, id, false)
+	return err
+}
+
+// Acknowledge is AcknowledgeAlert that also takes an alert whose cause stands: nobody is reminded of it any more.
+func (s *Service) Acknowledge(ctx context.Context, p auth.Principal, id string) (Acknowledgement, error) {
+	return s.acknowledge(ctx, p, id, true)
+}
+
+func (s *Service) acknowledge(ctx context.Context, p auth.Principal, id string, standing bool) (out Acknowledgement, err error) {
+	ctx, record := s.audit(ctx, p, auth.AlertsWrite, "acknowledge alert", id)
+	defer record(&err)
+	if err := s.mayChangeOn(ctx, p, auth.AlertsWrite, auth.Filtered()); err != nil {
+		return out, err
+	}
+	alerts, app := s.Knowledge.Alerts(), ""
+	if i := slices.IndexFunc(alerts, func(a workload.Alert) bool { return a.ID == id }); i >= 0 {
+		app = alerts[i].App
+	}
+	if err := auth.Authorize(p, auth.AlertsWrite, auth.OfApp(app)); err != nil {
+		return out, Classify(err)
+	}
+	switch err = s.Alerting.AcknowledgeAlert(ctx, id); {
+	case errors.Is(err, store.ErrNotFound):
+		return out, NotFoundf("no alert %q stands", topology.Shorten(id)).WithHint("`piccolo alert ls` lists them")
+	case errors.Is(err, topology.ErrTransition) && standing:
+		_, err = s.Notifier.AddSilence(ctx, alerting.Silence{Alert: id, App: app, By: p.String()})
+		out.Stands = true
+	case errors.Is(err, topology.ErrTransition):
+		return out, Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).WithHint("`piccolo alert ls` says what to try")
+	}
+	return out, classified(err)
+}
+
+// AlertConfig returns the channels, rules and routes.
+func (s *Service) AlertConfig(ctx context.Context, p auth.Principal) (alerting.Config, error) {
+	if err := s.mayChange(ctx, p, auth.AlertingRead); err != nil {
+		return alerting.Config{}, err
+	}
+	return s.Notifier.Config(), nil
+}
+
+// PutAlertConfig replaces them all; with dryRun it only checks them.
+func (s *Service) PutAlertConfig(ctx context.Context, p auth.Principal, c alerting.Config, dryRun bool) (_ alerting.Config, err error) {
+	if !dryRun {
+		var record func(*error)
+		ctx, record = s.audit(ctx, p, auth.AlertingWrite, "apply", "alert channels and rules")
+		defer record(&err)
+	}
+	if err := s.mayChange(ctx, p, auth.AlertingWrite); err != nil {
+		return c, err
+	}
+	c, err = s.Notifier.PutConfig(ctx, c, dryRun)
+	return c, classified(err)
+}
+
+// TestChannel sends a message to a channel now.
+func (s *Service) TestChannel(ctx context.Context, p auth.Principal, name string) (out alerting.TestResult, err error) {
+	ctx, record := s.audit(ctx, p, auth.AlertingWrite, "test channel", name)
+	defer record(&err)
+	if err := s.mayChange(ctx, p, auth.AlertingWrite); err != nil {
+		return out, err
+	}
+	answer, err := s.Notifier.Test(ctx, name, p.String())
+	if errors.Is(err, store.ErrNotFound) {
+		return out, NotFoundf("there is no channel %q", topology.Shorten(name)).WithHint("`piccolo alert config` shows them")
+	} else if err != nil {
+		return out, Unavailablef("channel %s does not take a message: %w", name, err)
+	}
+	return alerting.TestResult{Channel: name, Answer: answer}, nil
+}
+
+// ListSilences lists those that have not ended, acknowledgements among them.
+func (s *Service) ListSilences(ctx context.Context, p auth.Principal) ([]alerting.Silence, error) {
+	if err := s.mayChangeOn(ctx, p, auth.EventsRead, auth.Filtered()); err != nil {
+		return nil, err
+	}
+	return visible(p, s.Notifier.Silences(), func(p auth.Principal, x *alerting.Silence) bool { return p.Sees(x.App) }), nil
+}
+
+// AddSilence makes one.
+func (s *Service) AddSilence(ctx context.Context, p auth.Principal, r SilenceRequest) (out alerting.Silence, err error) {
+	e := s.entry(ctx, p, auth.AlertsWrite, "silence for "+time.Duration(r.For).String(), cmp.Or(strings.Join(strings.Fields(r.App+" "+r.Node+" "+r.Kind), " "), "all"))
+	e.App = topology.Shorten(r.App)
+	ctx, record := s.begin(ctx, p, e)
+	defer record(&err)
+	if err := s.mayChangeOn(ctx, p, auth.AlertsWrite, auth.OfApp(r.App)); err != nil {
+		return out, err
+	}
+	if d := time.Duration(r.For); d < time.Second || d > alerting.MaxSilence {
+		return out, Invalidf("silence: %s is out of bounds: use 1s to %dh, which is %d days", d, alerting.MaxSilence/time.Hour, alerting.MaxSilence/(24*time.Hour))
+	}
+	if len(r.Comment)+len(r.Kind) > maxDescription {
+		return out, Invalidf("silence: comment and kind have more than %d bytes", maxDescription)
+	}
+	out = alerting.Silence{App: r.App, Kind: r.Kind, Until: s.Now().Add(time.Duration(r.For)).UTC(), By: p.String(), Comment: r.Comment}
+	if _, _, err := s.AppRecords.App(r.App); r.App != "" && err != nil {
+		return out, noApp(r.App, err)
+	}
+	if r.Node != "" {
+		n, err := s.find(r.Node)
+		if err != nil {
+			return out, err
+		}
+		out.Node, out.NodeName = n.ID, n.Name
+	}
+	out, err = s.Notifier.AddSilence(ctx, out)
+	return out, classified(err)
+}
+
+// RemoveSilence ends a silence, or takes an acknowledgement back.
+func (s *Service) RemoveSilence(ctx context.Context, p auth.Principal, id string) (err error) {
+	ctx, record := s.audit(ctx, p, auth.AlertsWrite, "end silence", id)
+	defer record(&err)
+	if err := s.mayChangeOn(ctx, p, auth.AlertsWrite, auth.Filtered()); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(s.Notifier.Silences(), func(x alerting.Silence) bool { return x.ID == id && p.Sees(x.App) }) {
+		return NotFoundf("there is no silence %q", topology.Shorten(id)).WithHint("`piccolo alert silences` lists them")
+	}
+	return classified(s.Notifier.RemoveSilence(ctx, id))
+}

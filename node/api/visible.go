@@ -1,0 +1,98 @@
+package api
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
+)
+
+// This file takes out of an answer what a user may not see: other apps, and for a viewer what containers have written.
+
+func may(p auth.Principal, action auth.Action) bool {
+	return auth.Authorize(p, action, auth.Filtered()) == nil
+}
+
+// visible keeps those of a list that see lets pass, as it has changed them.
+func visible[T any](p auth.Principal, list []T, see func(auth.Principal, *T) bool) []T {
+	if !p.Confined() {
+		return list
+	}
+	out := []T{}
+	for _, x := range list {
+		if see(p, &x) {
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+func seeApp(p auth.Principal, a *workload.AppStatus) bool {
+	if !may(p, auth.LogsRead) {
+		a.Log = nil
+	}
+	return p.Sees(a.Name)
+}
+
+func seeRevision(p auth.Principal, a *workload.App) bool {
+	if !may(p, auth.ConfigsRead) {
+		*a = a.Redacted()
+	}
+	return p.Sees(a.Name)
+}
+
+func seeInstance(p auth.Principal, i *workload.InstanceStatus) bool {
+	if !may(p, auth.LogsRead) {
+		i.Log = nil
+	}
+	return p.Sees(i.App)
+}
+
+func seeContainer(p auth.Principal, c *workload.Container) bool {
+	return p.Sees(c.Labels[workload.LabelApp])
+}
+
+// seeAlert lets everybody see what is about a board, since that is about his apps too.
+func seeAlert(p auth.Principal, a *workload.Alert) bool {
+	return p.Sees(a.App) || a.App == "" && a.Node != ""
+}
+
+func seeEvent(p auth.Principal, e *Event) bool {
+	app := e.Data["app"]
+	if words := strings.Fields(e.Message); e.Kind == "App" && len(words) > 2 { // app NAME: …, or app NAME said: LINE
+		if app = strings.TrimSuffix(words[1], ":"); words[2] == "said:" && !may(p, auth.LogsRead) {
+			return false
+		}
+	}
+	return e.Kind != "Audit" && (p.Sees(app) || slices.Contains([]string{"NodeStatus", "NodeRemoved"}, e.Kind))
+}
+
+// VisibleObject is an object of the watch stream as p may see it; false if he may not.
+func VisibleObject(p auth.Principal, kind string, object json.RawMessage) (json.RawMessage, bool) {
+	switch kind {
+	case "node", "topology":
+		return object, true
+	case "app":
+		return visibleJSON(p, object, seeApp)
+	case "instance":
+		return visibleJSON(p, object, seeInstance)
+	case "container":
+		return visibleJSON(p, object, seeContainer)
+	case "alert":
+		return visibleJSON(p, object, seeAlert)
+	case "event":
+		return visibleJSON(p, object, seeEvent)
+	}
+	return nil, false
+}
+
+func visibleJSON[T any](p auth.Principal, object json.RawMessage, see func(auth.Principal, *T) bool) (json.RawMessage, bool) {
+	var x T
+	if json.Unmarshal(object, &x) != nil || !see(p, &x) {
+		return nil, false
+	}
+	out, err := JSON(x)
+	return out, err == nil
+}

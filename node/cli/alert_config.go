@@ -1,0 +1,188 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	ucli "github.com/urfave/cli/v2"
+	"go.yaml.in/yaml/v3"
+
+	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/topology"
+)
+
+func (a *app) alertConfigCommands() []*ucli.Command {
+	return []*ucli.Command{
+		{
+			Name: "config", Usage: "print the channels, rules and routes, as `alert apply` takes them",
+			Description: examples("piccolo alert config > alerts.yaml"),
+			Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+				config, err := conn.AlertConfig(c.Context)
+				if err != nil {
+					return err
+				}
+				if len(config.Channels) == 0 {
+					a.say("There is no channel, so nobody is told of alerts: see `piccolo alert apply --help`.")
+				}
+				return a.print(config, func(w io.Writer) { _ = writeYAML(w, config) }) // plain values into a buffer
+			}),
+		},
+		{
+			Name: "apply", Usage: "replace the channels, rules and routes by those of a file", ArgsUsage: "FILE",
+			Description: "FILE is YAML; - is the standard input. This one tells a phone of all warnings and errors, and of hot boards:\n\n" +
+				"  channels:\n    - {name: phone, type: ntfy, url: \"https://ntfy.sh/YOUR-TOPIC\"}\n" +
+				"  rules:\n    - name: hot\n      when: any(nodes, .temperature > 75)\n      clear: all(nodes, .temperature < 70)\n      for: 5m\n\n" +
+				examples("piccolo alert apply alerts.yaml", "piccolo alert apply --dry-run alerts.yaml"),
+			Flags:  []ucli.Flag{&ucli.BoolFlag{Name: "dry-run", Usage: "only check the file"}},
+			Action: a.serverAction([]string{"FILE"}, a.applyAlertConfig),
+		},
+		{
+			Name: "test", Usage: "send a message to a channel, and show the answer", ArgsUsage: "CHANNEL", Description: examples("piccolo alert test phone"),
+			Action: a.serverAction([]string{"CHANNEL"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+				r, err := conn.TestChannel(c.Context, arg[0])
+				if err != nil {
+					return err
+				}
+				return a.printLine(r, "Channel %s has taken the message: %s\n", plain(r.Channel), plain(r.Answer))
+			}),
+		},
+	}
+}
+
+func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	file := arg[0]
+	text, err := a.readFile(file)
+	if err != nil {
+		return err
+	}
+	if file == "-" {
+		file = "standard input"
+	}
+	var doc yaml.Node
+	if err := yaml.Unmarshal(text, &doc); err != nil {
+		return api.Invalidf("%w", yamlError(file, text, err))
+	}
+	if len(doc.Content) == 0 {
+		return api.Invalidf("%s is empty", file).WithHint("a file with {} takes all channels and rules away")
+	}
+	var config alerting.Config
+	if err := decodeStrictly(doc.Content[0], reflect.ValueOf(&config).Elem()); err != nil {
+		return api.Invalidf("%s: %w", file, err)
+	}
+	config, err = conn.PutAlertConfig(c.Context, config, c.Bool("dry-run"))
+	if e := (*api.Error)(nil); errors.As(err, &e) && e.Kind == api.KindInvalid {
+		if place := placeOfError.FindString(e.Message); place != "" {
+			return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message), Hint: e.Hint}
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case c.Bool("dry-run"):
+		return a.printLine(config, "%s is valid. Nothing was changed.\n", plain(file))
+	case len(config.Channels) == 0:
+		return a.printLine(config, "It is in force. There is no channel, so nobody is told of alerts.\n")
+	}
+	return a.printLine(config, "It is in force. `piccolo alert test %s` tries a channel.\n", plain(config.Channels[0].Name))
+}
+
+// placeOfError is how a master's error begins, such as "rules[0].when: ".
+var placeOfError = regexp.MustCompile(`^[a-z]+(\[\d+\]|\.[a-z]+)*: `)
+
+// lineAt is the line of such a place, or of the nearest one above it that the file has.
+func lineAt(n *yaml.Node, place string) int {
+	line := n.Line
+	for _, step := range strings.FieldsFunc(place, func(r rune) bool { return strings.ContainsRune("[].: ", r) }) {
+		at, err := strconv.Atoi(step)
+		if err != nil {
+			at = -1
+			for i := 0; i+1 < len(n.Content); i += 2 {
+				if n.Content[i].Value == step {
+					at, line = i+1, n.Content[i].Line
+				}
+			}
+		}
+		if at < 0 || at >= len(n.Content) {
+			break
+		}
+		if n = n.Content[at]; err == nil {
+			line = n.Line
+		}
+	}
+	return line
+}
+
+// decodeStrictly fills v by the JSON names of its fields, and gives each mistake its line. One value stands for a list of
+// one, and a number for its text: ids of chats are written both ways.
+func decodeStrictly(n *yaml.Node, v reflect.Value) error {
+	if n.Kind == yaml.AliasNode {
+		n = n.Alias
+	}
+	wrong := func(what string) error { return fmt.Errorf("line %d: %s is expected here", n.Line, what) }
+	switch kind := v.Kind(); {
+	case n.Tag == "!!null":
+	case kind == reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		return decodeStrictly(n, v.Elem())
+	case kind == reflect.Slice:
+		items := n.Content
+		if n.Kind != yaml.SequenceNode {
+			items = []*yaml.Node{n}
+		}
+		v.Set(reflect.MakeSlice(v.Type(), len(items), len(items)))
+		for i, item := range items {
+			if err := decodeStrictly(item, v.Index(i)); err != nil {
+				return err
+			}
+		}
+	case kind == reflect.Struct && n.Kind == yaml.MappingNode:
+		return decodeFields(n, v)
+	case kind == reflect.Struct, kind == reflect.Map:
+		if n.Kind != yaml.MappingNode || n.Decode(v.Addr().Interface()) != nil {
+			return wrong("KEY: VALUE")
+		}
+	case n.Kind != yaml.ScalarNode:
+		return wrong("one value")
+	case v.Type() == reflect.TypeFor[topology.Duration]():
+		if json.Unmarshal([]byte(strconv.Quote(n.Value)), v.Addr().Interface()) != nil {
+			return wrong("a duration such as 90s, 5m or 24h")
+		}
+	case kind == reflect.String:
+		v.SetString(n.Value)
+	case n.Decode(v.Addr().Interface()) != nil:
+		return wrong("a number")
+	}
+	return nil
+}
+
+func decodeFields(n *yaml.Node, v reflect.Value) error {
+	var names, seen []string
+	for f := range v.Type().Fields() {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		names = append(names, name)
+	}
+	for pair := range slices.Chunk(n.Content, 2) {
+		key := pair[0]
+		i := slices.Index(names, key.Value)
+		switch {
+		case i < 0:
+			return fmt.Errorf("line %d: there is no key %q: use %s", key.Line, topology.Shorten(key.Value), strings.Join(names, ", "))
+		case slices.Contains(seen, key.Value):
+			return fmt.Errorf("line %d: %s is there twice", key.Line, key.Value)
+		}
+		seen = append(seen, key.Value)
+		if err := decodeStrictly(pair[1], v.Field(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

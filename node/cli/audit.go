@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/auth"
+)
+
+// maxExport bounds an export that is verified, in bytes.
+const maxExport = 64 << 20
+
+func (a *app) auditCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "audit", Usage: "show who changed what",
+		Description: examples("piccolo audit ls --user anna --since 3d", "piccolo audit export > audit.jsonl", "piccolo audit verify"),
+		Subcommands: []*ucli.Command{
+			{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list changes and refused attempts, oldest first",
+				Description: examples("piccolo audit ls", "piccolo audit ls --user anna --since 3d", "piccolo audit ls --app shop --limit 0"),
+				Flags: []ucli.Flag{
+					&ucli.StringFlag{Name: "user", Usage: "only those of `NAME`: a user, a key, or root"},
+					&ucli.StringFlag{Name: "app", Usage: "only those of `APP`"},
+					&ucli.StringFlag{Name: "since", Usage: "from `TIME` on: how long ago (10m, 2h, 3d), or when (2026-03-01T12:00:00Z)"},
+					&ucli.IntFlag{Name: "limit", Value: 100, Usage: "only the newest `N`; 0 for all"},
+				},
+				Action: a.serverAction(nil, a.listAudit),
+			},
+			{
+				Name: "export", Usage: "print all entries with their hashes, one JSON object a line",
+				Description: "The cluster keeps the newest 5,000.\n\n" + examples("piccolo audit export > audit.jsonl"),
+				Action:      a.serverAction(nil, a.exportAudit),
+			},
+			{
+				Name: "verify", Usage: "look whether an entry is missing or was changed", ArgsUsage: "[FILE]",
+				Description: "With FILE it looks at an export, and needs no cluster. The exit code is 1 if something is wrong.\n\n" +
+					examples("piccolo audit verify", "piccolo audit verify audit.jsonl"),
+				Action: a.verifyAudit,
+			},
+		},
+	}
+}
+
+func (a *app) listAudit(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	since, err := a.timeFlag(c, "since")
+	if err != nil {
+		return err
+	}
+	list, err := conn.Audit(c.Context, api.AuditQuery{User: c.String("user"), App: c.String("app"), Since: since, Limit: c.Int("limit")})
+	if err != nil {
+		return err
+	}
+	g := &grid{app: a, head: []string{"NO", "TIME", "WHO", "FROM", "WHAT", "OF", "OUTCOME"}}
+	for _, e := range list {
+		number := ""
+		if e.Sequence > 0 {
+			number = strconv.FormatUint(e.Sequence, 10)
+		}
+		g.add(number, e.At.Local().Format(time.DateTime), e.Principal, e.From, cmp.Or(e.Operation, e.Action), e.Resource, e.Outcome)
+	}
+	if len(list) > 0 && len(list) == c.Int("limit") {
+		defer a.say("These are the newest %d: --limit 0 lists all.", len(list))
+	}
+	return a.printTable(list, g, "The audit has no such entry.")
+}
+
+func (a *app) exportAudit(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	list, err := conn.Audit(c.Context, api.AuditQuery{})
+	if err != nil {
+		return err
+	}
+	out := bufio.NewWriter(a.streams.Out)
+	for _, e := range list {
+		if err := encodeJSON(out, e, ""); err != nil {
+			return err
+		}
+	}
+	return out.Flush()
+}
+
+func (a *app) verifyAudit(c *ucli.Context) error {
+	args, err := words(c, "[FILE]")
+	if err != nil {
+		return err
+	}
+	if args[0] != "" {
+		v, err := verifyExport(args[0])
+		if err != nil {
+			return api.Invalidf("read export: %w", err)
+		}
+		return a.printVerdict(v)
+	}
+	return a.ask(c, []string{"[FILE]"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+		v, err := conn.VerifyAudit(c.Context)
+		if err != nil {
+			return err
+		}
+		return a.printVerdict(v)
+	})
+}
+
+// verifyExport takes the file's first and last entry for the chain's: the hash that is printed tells whether they are.
+func verifyExport(file string) (auth.AuditVerdict, error) {
+	text, err := readBounded(file, maxExport)
+	if err != nil {
+		return auth.AuditVerdict{}, err
+	}
+	var entries []auth.AuditEntry
+	var head auth.AuditHead
+	number := 0
+	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\ufeff"))) {
+		var e auth.AuditEntry
+		if number++; len(bytes.TrimSpace(line)) == 0 {
+			continue
+		}
+		if json.Unmarshal(line, &e) != nil || e.Outcome == "" {
+			return auth.AuditVerdict{}, fmt.Errorf("%s: line %d is no entry of `piccolo audit export`", file, number)
+		}
+		if entries = append(entries, e); e.Sequence > head.Last {
+			head = auth.AuditHead{First: cmp.Or(head.First, e.Sequence), Last: e.Sequence, Hash: e.Hash}
+		}
+	}
+	if len(entries) == 0 {
+		return auth.AuditVerdict{}, fmt.Errorf("%s is empty", file)
+	}
+	return head.Verify(entries), nil
+}
+
+func (a *app) printVerdict(v auth.AuditVerdict) error {
+	err := a.print(v, func(w io.Writer) {
+		for _, problem := range v.Problems {
+			fmt.Fprintln(w, plain(problem))
+		}
+		switch {
+		case len(v.Problems) > 0:
+		case v.Last == 0:
+			fmt.Fprintln(w, "The audit has no numbered entry yet.")
+		default:
+			fmt.Fprintf(w, "Entries %d to %d are complete. The last one has the hash %s.\n", v.First, v.Last, plain(v.Hash))
+		}
+	})
+	if err == nil && len(v.Problems) > 0 {
+		return errors.New("the audit is not complete")
+	}
+	return err
+}

@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+func (a *app) healthCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "health", Usage: "score the cluster, its nodes and its apps, and show what each score is made of",
+		Description: "A score is 100 less the points that are listed beside it.\n\n" + examples("piccolo health"),
+		Flags:       []ucli.Flag{staleFlag()},
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			answer, err := look(a, c, conn, (*client.HTTP).Health)
+			if err != nil {
+				return err
+			}
+			g := &grid{app: a, head: []string{"KIND", "NAME", "SCORE", "LESS", "FOR"}}
+			add := func(kind string, scores ...workload.Score) {
+				for _, s := range scores {
+					if len(s.Parts) == 0 {
+						g.add(kind, s.Name, strconv.Itoa(s.Score), "", "")
+					}
+					for i, part := range s.Parts {
+						cells := []string{kind, s.Name, strconv.Itoa(s.Score), strconv.Itoa(part.Points), part.Reason}
+						if i > 0 {
+							cells[0], cells[1], cells[2] = " ", " ", " "
+						}
+						g.add(cells...)
+					}
+				}
+			}
+			add("cluster", answer.Value.Cluster)
+			add("node", answer.Value.Nodes...)
+			add("app", answer.Value.Apps...)
+			return a.print(answer.Value, g.write)
+		}),
+	}
+}
+
+// nodeUsageTable has the figures of each node's last heartbeat.
+func (a *app) nodeUsageTable(nodes []topology.Node) *grid {
+	g := &grid{app: a, head: []string{"NODE", "CPU", "LOAD", "MEMORY", "DISK", "TEMPERATURE", "HEARD"}}
+	for _, n := range nodes {
+		u := n.Usage
+		if u == nil || n.LastHeartbeat == nil {
+			g.add(n.Name, "", "", "", "", "", "")
+			continue
+		}
+		temperature := ""
+		if u.Temperature != nil {
+			temperature = fmt.Sprintf("%.0f °C", *u.Temperature)
+		}
+		g.add(n.Name, fmt.Sprintf("%.0f%%", u.CPUPercent), fmt.Sprintf("%.2f", u.Load1), fmt.Sprintf("%d MB (%.0f%%)", u.MemoryUsed, workload.MemoryPercent(*u)),
+			fmt.Sprintf("%.0f%%", u.DiskUsedPercent), temperature, ago(*n.LastHeartbeat, a.now()))
+	}
+	return g
+}
+
+// topSince shows how the figures of the nodes have moved; of one node if it is named.
+func (a *app) topSince(c *ucli.Context, conn *client.HTTP, node string) error {
+	since, err := a.timeFlag(c, "since")
+	if err != nil {
+		return err
+	}
+	last := a.now().Sub(since).Round(time.Second)
+	if last <= 0 {
+		return api.Invalidf("flag --since: that is not in the past")
+	}
+	list, err := conn.Usage(c.Context, last)
+	if err != nil {
+		return err
+	}
+	if list = slices.DeleteFunc(list, func(h workload.UsageHistory) bool { return node != "" && h.Name != node && h.Node != node }); len(list) == 0 {
+		return api.NotFoundf("node %q is not in this cluster", topology.Shorten(node)).WithHint("--since shows nodes: `piccolo node ls` lists them")
+	}
+	return a.print(list, func(w io.Writer) {
+		g := &grid{app: a, head: []string{"NODE", "FIGURE", "LEAST", "MEAN", "MOST", "SINCE", "COURSE"}}
+		for _, h := range list {
+			rows := len(g.rows)
+			for _, name := range workload.UsageFigures() {
+				if cells := figureCells(name, h.Figures[name]); cells != nil {
+					g.add(slices.Concat([]string{h.Name}, cells, []string{ago(h.From, a.now()), sparkline(h.Figures[name])})...)
+				}
+			}
+			if len(g.rows) == rows {
+				a.say("%s: this master has not heard it in that time", plain(h.Name))
+			}
+		}
+		g.write(w)
+	})
+}
+
+// figureCells are the name of a figure, its least, mean and greatest value; nil if it has none.
+func figureCells(name string, values []*float32) []string {
+	least, most, sum, n := math.Inf(1), math.Inf(-1), 0.0, 0.0
+	for _, v := range values {
+		if v != nil {
+			least, most, sum, n = min(least, float64(*v)), max(most, float64(*v)), sum+float64(*v), n+1
+		}
+	}
+	if n == 0 {
+		return nil
+	}
+	shown := map[string]struct {
+		name, format string
+		unit         float64
+	}{
+		"cpu_percent": {"CPU", "%.0f%%", 1}, "load1": {"load", "%.2f", 1}, "memory_used": {"memory", "%.0f MB", 1}, "disk_used_percent": {"disk", "%.0f%%", 1},
+		"temperature": {"temperature", "%.0f °C", 1}, "network_received": {"received", "%.1f KB/s", 1000}, "network_sent": {"sent", "%.1f KB/s", 1000},
+		"disk_written": {"written", "%.1f KB/s", 1000},
+	}[name]
+	cells := []string{shown.name}
+	for _, v := range []float64{least, sum / n, most} {
+		cells = append(cells, fmt.Sprintf(shown.format, v/shown.unit))
+	}
+	return cells
+}
+
+// sparkWidth bounds a sparkline, in characters.
+const sparkWidth = 40
+
+// sparkline draws the greatest value of each stretch, from 0 to the greatest of all; a dot where there is none.
+func sparkline(values []*float32) string {
+	const bars = "▁▂▃▄▅▆▇█"
+	var peaks []float32
+	for stretch := range slices.Chunk(values, max(1, (len(values)+sparkWidth-1)/sparkWidth)) {
+		peak := float32(-1)
+		for _, v := range stretch {
+			if v != nil {
+				peak = max(peak, *v, 0)
+			}
+		}
+		peaks = append(peaks, peak)
+	}
+	var line strings.Builder
+	for _, peak := range peaks {
+		if peak < 0 {
+			line.WriteRune('·')
+		} else {
+			line.WriteRune([]rune(bars)[int(7*peak/max(slices.Max(peaks), 1e-9)+0.5)])
+		}
+	}
+	return line.String()
+}

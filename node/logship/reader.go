@@ -1,0 +1,138 @@
+package logship
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+const (
+	// blockPatience is how long a reader waits for room with its log open. A log that is cut short meanwhile would not
+	// say so; one that is opened again does.
+	blockPatience = 30 * time.Second
+	// readAgain is the pause after Podman has failed.
+	readAgain = 5 * time.Second
+	// removed stands for the run of a container that is gone.
+	removed = "removed"
+)
+
+var errBlocked = errors.New("the queue is full")
+
+// reader brings the lines of one container into its target's queue.
+type reader struct {
+	*Shipper
+	queue *queue
+	stop  context.CancelFunc
+	// at is the cursor of the last line that is queued.
+	at cursor
+	// news tells that the container was started again, or is gone; seen is the run that was told last.
+	news chan struct{}
+	seen string
+	gone atomic.Bool
+}
+
+func (r *reader) see(run string) {
+	if run != r.seen {
+		r.seen = run
+		r.gone.Store(run == removed)
+		wake.Up(r.news)
+	}
+}
+
+func (r *reader) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		gone := r.gone.Load()
+		var again <-chan time.Time
+		var err error
+		if !gone {
+			err = r.read(ctx)
+		}
+		switch {
+		case gone:
+			end := line{at: r.at, last: true}
+			if !r.at.Complete {
+				end.record = r.gap("the container was removed before all its lines were read")
+			}
+			_ = r.queue.put(ctx, end) // else the next start finds its cursor
+			return
+		case errors.Is(err, errBlocked):
+			r.queue.awaitRoom(ctx)
+			continue
+		case err == nil, errors.Is(err, podman.ErrNoLogs):
+			r.at.Complete = true
+			_ = r.queue.put(ctx, line{at: r.at}) // only at the end
+		case ctx.Err() == nil:
+			r.opts.Logger.Debug("a log is not read, trying again", "container", r.at.Source.Container, "error", err)
+			again = time.After(readAgain)
+		}
+		select {
+		case <-r.news:
+		case <-again:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// read queues the lines behind the cursor until the container has ended.
+func (r *reader) read(ctx context.Context) error {
+	o := podman.LogOptions{Follow: true}
+	from, skip := r.at, r.at.Lines
+	if skip > 0 {
+		o.Since = time.Unix(from.Second-1, 0)
+	}
+	caughtUp := skip == 0
+	return r.opts.Logs(ctx, from.Source.Container, o, func(l podman.LogLine) error {
+		second := l.Time.Unix()
+		switch {
+		case caughtUp:
+		case second < from.Second:
+			return nil
+		case second == from.Second && skip > 0:
+			skip--
+			return nil
+		case skip > 0:
+			// A cursor of no lines keeps the gap from being told twice.
+			at := cursor{Source: from.Source, Second: second}
+			if err := r.put(ctx, line{at: at, record: r.gap("the container's log was cut short before they could be sent")}); err != nil {
+				return err
+			}
+		}
+		caughtUp = true
+		next := cursor{Source: from.Source, Second: second, Lines: 1}
+		if second == r.at.Second {
+			next.Lines += r.at.Lines
+		}
+		if l.Time.Nanosecond() == 0 { // Loki would take equal lines of one second for one
+			l.Time = l.Time.Add(time.Duration(next.Lines))
+		}
+		text := strings.ToValidUTF8(l.Text[:min(len(l.Text), workload.MaxLogText)], "\uFFFD")
+		return r.put(ctx, line{at: next, record: &record{Time: l.Time, Stream: string(l.Stream), Text: text}})
+	})
+}
+
+func (r *reader) put(ctx context.Context, l line) error {
+	if !r.queue.tryPut(l) {
+		patient, cancel := context.WithTimeout(ctx, r.patience)
+		defer cancel()
+		if r.queue.put(patient, l) != nil {
+			r.at.Complete = false
+			return errBlocked
+		}
+	}
+	r.at = l.at
+	return nil
+}
+
+func (r *reader) gap(why string) *record {
+	since := ""
+	if r.at.Lines > 0 {
+		since = " after " + time.Unix(r.at.Second, 0).UTC().Format(time.RFC3339)
+	}
+	return gapRecord("lines" + since + " may be missing: " + why)
+}

@@ -1,0 +1,207 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/store"
+)
+
+const (
+	// auditKept is how many entries stay at least, and auditPruned how many older ones go with one write.
+	auditKept   = 5000
+	auditPruned = 64
+	// auditPause is how long a master waits at most after another one was faster, more after each further time: else
+	// they go on in step.
+	auditPause, auditPauseMax = 5 * time.Millisecond, 50 * time.Millisecond
+	headKey                   = "head"
+)
+
+// chain is the audit in the store. All masters append to it: whoever moves its head has written the next entry.
+type chain struct {
+	store   *store.Member
+	entries *store.Collection[auth.AuditEntry]
+	head    *store.Collection[auth.AuditHead]
+	// unchained are the entries of masters of format 0.
+	unchained *store.Collection[auth.AuditEntry]
+	kept      uint64
+	// turn is held by the one writer of this master; full asks for prune.
+	turn, full chan struct{}
+}
+
+func newChain(m *store.Member) *chain {
+	return &chain{
+		store: m, entries: store.NewCollection[auth.AuditEntry](m, "audit-chain", "audit"), head: store.NewCollection[auth.AuditHead](m, "audit-head", "audit-head"),
+		unchained: store.NewCollection[auth.AuditEntry](m, "audit", "audit"), kept: auditKept, turn: make(chan struct{}, 1), full: make(chan struct{}, 1),
+	}
+}
+
+func entryKey(sequence uint64) string { return fmt.Sprintf("%012d", sequence) }
+
+// append commits e as the next entry, and tries again while other masters are faster.
+func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...store.Op) (int64, error)) (int64, error) {
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	read, before := c.head.GetStale, int64(-1)
+	for try := time.Duration(1); ; try++ {
+		r, err := read(ctx, headKey)
+		if errors.Is(err, store.ErrNotFound) {
+			err = nil
+		}
+		// A head that has not moved though its next entry is there is as damaged as one that cannot be read.
+		if errors.Is(err, store.ErrUnreadable) || err == nil && r.Revision == before {
+			r.Value, err = c.rebuildHead(ctx, r.Value)
+		}
+		if err != nil {
+			return 0, err
+		}
+		next, head := r.Value.Append(e)
+		revision, err := commit(c.entries.OpCreate(entryKey(next.Sequence), next), c.putHead(r.Revision, head))
+		if !errors.Is(err, store.ErrExtraConflict) {
+			if head.Last-head.First >= c.kept+auditPruned {
+				wake.Up(c.full)
+			}
+			return revision, err
+		}
+		if !loop.Sleep(ctx, rand.N(min(try*auditPause, auditPauseMax))) {
+			return 0, ctx.Err()
+		}
+		read, before = c.head.Get, r.Revision
+	}
+}
+
+func (c *chain) putHead(revision int64, head auth.AuditHead) store.Op {
+	if revision == 0 {
+		return c.head.OpCreate(headKey, head)
+	}
+	return c.head.OpUpdate(headKey, revision, head)
+}
+
+// appendAlone writes an entry that comes with no change.
+func (c *chain) appendAlone(ctx context.Context, e auth.AuditEntry) error {
+	ctx = store.WithInterceptor(ctx, func(ctx context.Context, commit func(...store.Op) (int64, error)) (int64, error) {
+		return c.append(ctx, e, commit)
+	})
+	_, err := c.store.Commit(ctx, c.head.OpCheck("none", 0)) // holds always
+	return err
+}
+
+// rebuildHead is the head as the entries tell it: damage must not keep the cluster from being changed. An entry that
+// cannot be read keeps its number, and is missing in each verdict.
+func (c *chain) rebuildHead(ctx context.Context, head auth.AuditHead) (auth.AuditHead, error) {
+	rows, _, err := c.entries.List(ctx)
+	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return head, err
+	}
+	for _, r := range rows {
+		if head.First == 0 {
+			head.First = r.Value.Sequence
+		}
+		if r.Value.Sequence > head.Last {
+			head.Last, head.Hash = r.Value.Sequence, r.Value.Hash
+		}
+	}
+	for {
+		_, err := c.entries.Get(ctx, entryKey(head.Last+1))
+		if errors.Is(err, store.ErrNotFound) {
+			return head, nil
+		}
+		if err != nil && !errors.Is(err, store.ErrUnreadable) {
+			return head, err
+		}
+		head.Last++
+	}
+}
+
+// prune removes the oldest entries. The first one that stays has the hash of the last one that went.
+func (c *chain) prune(ctx context.Context) error {
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	r, err := c.head.GetStale(ctx, headKey)
+	if err != nil || r.Value.Last-r.Value.First < c.kept+auditPruned {
+		return err
+	}
+	var ops []store.Op
+	for range auditPruned {
+		old, err := c.entries.GetStale(ctx, entryKey(r.Value.First))
+		if old.Revision != 0 {
+			ops = append(ops, c.entries.OpDelete(old.Key, old.Revision))
+		} else if !errors.Is(err, store.ErrNotFound) {
+			return err
+		}
+		r.Value.First++
+	}
+	_, err = c.store.Commit(ctx, append(ops, c.putHead(r.Revision, r.Value))...)
+	if errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrNotFound) {
+		return nil // another master has written: the next entry asks again
+	}
+	return err
+}
+
+// Entries returns all that can be read, oldest first.
+func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
+	chained, err := readable(ctx, c.entries)
+	if err != nil {
+		return nil, err
+	}
+	old, err := readable(ctx, c.unchained)
+	if err != nil {
+		return nil, err
+	}
+	// Each keeps its own order, whatever the clocks said.
+	out := make([]auth.AuditEntry, 0, len(chained)+len(old))
+	for _, e := range chained {
+		for len(old) > 0 && !old[0].At.After(e.At) {
+			out, old = append(out, old[0]), old[1:]
+		}
+		out = append(out, e)
+	}
+	return slices.Concat(out, old), nil
+}
+
+func readable(ctx context.Context, c *store.Collection[auth.AuditEntry]) ([]auth.AuditEntry, error) {
+	rows, _, err := c.List(ctx)
+	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return nil, err
+	}
+	out := make([]auth.AuditEntry, len(rows))
+	for i, r := range rows {
+		out[i] = r.Value
+	}
+	return out, nil
+}
+
+// Verify looks whether all entries are there, unchanged.
+func (c *chain) Verify(ctx context.Context) (auth.AuditVerdict, error) {
+	before, err := c.head.Get(ctx, headKey)
+	lost := errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable)
+	if err != nil && !lost {
+		return auth.AuditVerdict{}, err
+	}
+	entries, err := readable(ctx, c.entries)
+	if err != nil {
+		return auth.AuditVerdict{}, err
+	}
+	after, err := c.head.Get(ctx, headKey)
+	before.Value.First = max(before.Value.First, after.Value.First) // old ones may have gone meanwhile
+	v := before.Value.Verify(entries)
+	if lost && err != nil && len(entries) > 0 {
+		v.Problems = append(v.Problems, "the record that says how many entries there are is lost: the next change makes it again")
+	}
+	return v, nil
+}

@@ -1,0 +1,63 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+)
+
+const (
+	// importantKept bounds the entries of one node that outlive their batches.
+	importantKept = 500
+	// importantAlike bounds those of them that say the same: a container that fails for ever is chatter, too.
+	importantAlike = 3
+)
+
+// isImportant holds for errors and alerts, and for what has become of nodes and masters.
+func isImportant(e workload.Past) bool {
+	return e.Severity == string(workload.SeverityError) || e.Kind == workload.PastAlert ||
+		slices.Contains([]string{"Alert", "NodeRemoved", "NodeRole", "BoardReplaced"}, e.Topic)
+}
+
+// keepImportant adds to a write what is to stay of the batches that it drops.
+func (h *History) keepImportant(ctx context.Context, w *pastWrite, dropped []string) error {
+	var more []workload.Past
+	for _, key := range dropped {
+		b, _ := h.batches.GetStale(ctx, key) // what cannot be read cannot be kept
+		entries, _ := unpack(b.Value.Entries)
+		more = append(more, slices.DeleteFunc(entries, func(e workload.Past) bool { return !isImportant(e) })...)
+	}
+	if len(more) == 0 {
+		return nil
+	}
+	have, err := h.important.Get(ctx, w.id)
+	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrUnreadable) {
+		return err
+	}
+	old, _ := unpack(have.Value.Entries) // the same
+	var kept []workload.Past
+	alike := map[string]int{}
+	for _, e := range slices.Backward(append(old, more...)) {
+		if alike[e.Message]++; alike[e.Message] <= importantAlike && len(kept) < importantKept {
+			kept = append(kept, e)
+		}
+	}
+	slices.Reverse(kept)
+	packed, err := pack(kept)
+	if have.Revision == 0 {
+		w.ops = append(w.ops, h.important.OpCreate(w.id, pastBatch{Entries: packed}))
+	} else {
+		w.ops = append(w.ops, h.important.OpUpdate(w.id, have.Revision, pastBatch{Entries: packed}))
+	}
+	return err
+}
+
+// readImportant is what is left of a node's history from before its oldest batch.
+func (h *History) readImportant(ctx context.Context, id string) []workload.Past {
+	b, _ := h.important.GetStale(ctx, id) // most have none
+	entries, _ := unpack(b.Value.Entries)
+	return entries
+}

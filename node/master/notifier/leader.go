@@ -1,0 +1,194 @@
+package notifier
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/alerting/channel"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+)
+
+const (
+	// evaluateEvery is the pace of the heartbeats that bring the figures.
+	evaluateEvery = 10 * time.Second
+	// statsTime bounds the question for the figures of instances.
+	statsTime = 3 * time.Second
+	// lookPause lies between two looks, so that a burst of changes is one.
+	lookPause = 200 * time.Millisecond
+	// storeAgain is the pause after the store has refused something.
+	storeAgain = 5 * time.Second
+)
+
+// leader is one term of this master, under one configuration.
+type leader struct {
+	*Manager
+	term store.Term
+	c    alerting.Config
+}
+
+// Lead works until ctx ends, which is the end of the term. Without a configuration and silences it does nothing.
+func (m *Manager) Lead(ctx context.Context, term store.Term) error {
+	for ctx.Err() == nil {
+		reconfigured := m.reconfigured.next()
+		if m.opts.Cluster.Fresh(ctx) != nil { // what an older view lacks would be called over
+			loop.Sleep(ctx, time.Second)
+			continue
+		}
+		l := &leader{Manager: m, term: term, c: m.Config()}
+		scope, cancel := context.WithCancel(ctx)
+		var all sync.WaitGroup
+		all.Go(func() { l.tidy(scope) })
+		all.Go(func() { l.evaluate(scope) })
+		all.Go(func() { l.beat(scope) })
+		for _, c := range l.c.Channels {
+			// A message that is on its way is not called off for another configuration: it would be sent twice.
+			all.Go(func() { (&courier{leader: l, channel: c}).run(scope, ctx) })
+		}
+		loop.Wait(ctx, reconfigured, 0)
+		cancel()
+		all.Wait()
+	}
+	return nil
+}
+
+// tidy removes silences that have ended, and what is left of channels that are gone.
+func (l *leader) tidy(ctx context.Context) {
+	for l.c.Revision != 0 && l.dropOrphans(ctx) != nil && loop.Sleep(ctx, storeAgain) {
+	}
+	// acknowledged remembers the alerts: that of a lost node is not among those that stand, and is not over.
+	acknowledged := map[string]workload.Alert{}
+	for {
+		changed := l.changed.next()
+		if !loop.Wait(ctx, changed, l.dropSilences(ctx, acknowledged)) || !loop.Sleep(ctx, lookPause) {
+			return
+		}
+	}
+}
+
+func (l *leader) dropOrphans(ctx context.Context) error {
+	rows, _, err := l.outboxes.List(ctx)
+	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return err
+	}
+	for _, r := range rows {
+		if _, ok := l.c.Channel(r.Key); !ok {
+			if err := l.outboxes.Delete(ctx, r.Key, r.Revision, store.WithTerm(l.term)); !gone(err) {
+				return err
+			}
+		}
+	}
+	for _, a := range l.opts.Cluster.Alerts() {
+		name := strings.TrimPrefix(a.ID, alerting.FailingID(""))
+		if _, ok := l.c.Channel(name); a.Kind == alerting.ChannelFailing && !ok && !l.opts.Cluster.Drop(ctx, a.ID) {
+			return store.ErrNoQuorum
+		}
+	}
+	return nil
+}
+
+// dropSilences returns when to look again, 0 for after the next change.
+func (l *leader) dropSilences(ctx context.Context, acknowledged map[string]workload.Alert) (again time.Duration) {
+	rows := l.silences.All()
+	if len(rows) == 0 {
+		clear(acknowledged)
+		return 0
+	}
+	s := l.situation(l.opts.Cluster.Alerts())
+	for _, r := range rows {
+		over := r.Value.Over(s.Now)
+		if i := slices.IndexFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == r.Value.Alert }); i >= 0 {
+			acknowledged[r.Key] = s.Alerts[i]
+		} else if r.Value.Alert != "" {
+			over = !s.Eclipsed(acknowledged[r.Key])
+		}
+		if !over {
+			again = loop.Earlier(again, r.Value.Until.Sub(s.Now))
+			continue
+		}
+		delete(acknowledged, r.Key)
+		if !gone(l.silences.Collection.Delete(ctx, r.Key, r.Revision, store.WithTerm(l.term))) {
+			again = loop.Earlier(again, storeAgain)
+		}
+	}
+	return again
+}
+
+// evaluate keeps the alerts of rules in line with the figures.
+func (l *leader) evaluate(ctx context.Context) {
+	e, err := alerting.NewEvaluator(l.c.Rules)
+	if err != nil { // a newer piccolo has accepted it
+		l.opts.Logger.Error("the alert rules are not run", "error", err)
+		return
+	}
+	for cluster := l.opts.Cluster; ; {
+		standing := slices.DeleteFunc(cluster.Alerts(), func(a workload.Alert) bool { return !strings.HasPrefix(a.Kind, alerting.RuleKind) })
+		if len(standing)+len(l.c.Rules) == 0 {
+			return
+		}
+		nodes := cluster.Nodes()
+		var stats map[string]workload.ContainerStats
+		if e.NeedsStats() {
+			stats = l.stats(ctx)
+		}
+		due := e.Evaluate(alerting.FactsOf(nodes, cluster.Apps(), cluster.Instances(), stats), standing, time.Now())
+		for _, a := range due {
+			cluster.Raise(ctx, a) // the next round tries again
+		}
+		for _, a := range standing {
+			if !slices.ContainsFunc(due, func(d workload.Alert) bool { return d.ID == a.ID }) {
+				cluster.Drop(ctx, a.ID)
+			}
+		}
+		if !loop.Sleep(ctx, evaluateEvery) {
+			return
+		}
+	}
+}
+
+// stats are those of all containers, as far as their nodes answer.
+func (l *leader) stats(ctx context.Context) map[string]workload.ContainerStats {
+	ctx, cancel := context.WithTimeout(ctx, statsTime)
+	defer cancel()
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	out := map[string]workload.ContainerStats{}
+	for _, n := range l.opts.Nodes.Values() {
+		all.Go(func() {
+			stats, _ := l.opts.Cluster.ContainerStats(ctx, n.ID) // without them a rule's alerts stay as they are
+			mu.Lock()
+			defer mu.Unlock()
+			maps.Copy(out, stats)
+		})
+	}
+	all.Wait()
+	return out
+}
+
+// beat gives the sign of life. It says once that this fails.
+func (l *leader) beat(ctx context.Context) {
+	h, failing := l.c.Heartbeat, false
+	for h != nil {
+		s, err := channel.New(alerting.Channel{Type: alerting.Webhook, URL: h.URL, Secret: h.Secret}, l.secret)
+		if err == nil {
+			err = s.Call(ctx)
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			l.opts.Logger.Warn("the outward sign of life does not arrive", "error", err)
+		}
+		wait := h.Interval()
+		if failing = err != nil; failing {
+			wait = min(wait, retryMax)
+		}
+		if !loop.Sleep(ctx, wait) {
+			return
+		}
+	}
+}

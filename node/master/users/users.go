@@ -1,0 +1,255 @@
+package users
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// maxUsers and maxKeys bound a cluster's. A user's keys go in one transaction with him.
+	maxUsers, maxKeys, maxKeysOfUser = 100, 200, 20
+	// usedEvery is how often the use of a key is written: a scraper asks all day.
+	usedEvery = 24 * time.Hour
+	// readPatience is how long the other masters may take to say what they know of a credential.
+	readPatience = 500 * time.Millisecond
+)
+
+// Options of a Manager. All fields are needed.
+type Options struct {
+	Store *store.Member
+	// Masters must all know users and keys before there is one.
+	Masters func() []topology.Node
+	Now     func() time.Time
+	Logger  *slog.Logger
+}
+
+// Manager may be used by many goroutines at once.
+type Manager struct {
+	opts  Options
+	users *store.Collection[auth.UserRecord]
+	keys  *store.Collection[auth.KeyRecord]
+	// hashing is held by who computes the hash of a password.
+	hashing chan struct{}
+	// unwritten has keys whose use is to be written.
+	unwritten *loop.Marks
+
+	mu       sync.Mutex
+	used     map[string]time.Time // by the key's id, on this master
+	failures map[string]failures
+}
+
+// New starts nothing.
+func New(o Options) *Manager {
+	return &Manager{
+		opts: o, users: store.NewCollection[auth.UserRecord](o.Store, "accounts", "account"), keys: store.NewCollection[auth.KeyRecord](o.Store, "keys", "key"),
+		hashing: make(chan struct{}, 1), unwritten: loop.NewMarks(), used: map[string]time.Time{}, failures: map[string]failures{},
+	}
+}
+
+// Run writes when keys were used, until ctx ends.
+func (m *Manager) Run(ctx context.Context) error {
+	for {
+		ids, ok := m.unwritten.Next(ctx)
+		if !ok {
+			return nil
+		}
+		for _, id := range ids {
+			_, _, err := m.keys.Modify(ctx, id, func(k *auth.KeyRecord) error {
+				if now := m.opts.Now().UTC(); now.Sub(k.LastUsed) >= usedEvery {
+					k.LastUsed = now
+				}
+				return nil
+			})
+			if err != nil {
+				m.opts.Logger.Debug("the use of a key is not written", "key", id, "error", err)
+			}
+		}
+	}
+}
+
+func list[T any](ctx context.Context, c *store.Collection[T]) ([]T, int64, error) {
+	rows, revision, err := c.List(ctx)
+	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return nil, 0, err
+	}
+	out := make([]T, len(rows))
+	for i, r := range rows {
+		out[i] = r.Value
+	}
+	return out, revision, nil
+}
+
+// Users lists them by name.
+func (m *Manager) Users(ctx context.Context) ([]auth.UserRecord, error) {
+	all, _, err := list(ctx, m.users)
+	return all, err
+}
+
+// AddUser keeps a new one. store.ErrExists.
+func (m *Manager) AddUser(ctx context.Context, u auth.UserRecord) error {
+	if err := topology.Understood(m.opts.Masters(), 1, "users"); err != nil {
+		return err
+	}
+	all, _, err := list(ctx, m.users)
+	if err != nil {
+		return err
+	}
+	keys, _, err := list(ctx, m.keys)
+	switch {
+	case err != nil:
+		return err
+	case len(all) >= maxUsers:
+		return fmt.Errorf("%w: there are %d users, which is the most", store.ErrConflict, maxUsers)
+	case slices.ContainsFunc(keys, func(k auth.KeyRecord) bool { return k.Token.User == u.Name && k.Rights != nil }):
+		return fmt.Errorf("%w: a key has the name %s, and the audit could not tell the two apart", store.ErrConflict, u.Name)
+	}
+	_, err = m.users.Create(ctx, u.Name, u)
+	return err
+}
+
+// EditUser changes one. edit can be called more than once. store.ErrNotFound.
+func (m *Manager) EditUser(ctx context.Context, name string, edit func(*auth.UserRecord) error) error {
+	_, _, err := m.users.Modify(ctx, name, edit)
+	return err
+}
+
+// RemoveUser takes one away with his keys, if may lets it. store.ErrNotFound.
+func (m *Manager) RemoveUser(ctx context.Context, name string, may func(auth.Rights) error) error {
+	return loop.Retry(func() error {
+		u, err := m.users.Get(ctx, name)
+		if err != nil && !errors.Is(err, store.ErrUnreadable) {
+			return err
+		}
+		if err := may(u.Value.Rights); err != nil {
+			return err
+		}
+		keys, revision, err := list(ctx, m.keys)
+		if err != nil {
+			return err
+		}
+		ops := []store.Op{m.users.OpDelete(name, u.Revision), m.keys.OpCheckAll(revision)}
+		for _, k := range keys {
+			if k.Rights == nil && k.Token.User == name {
+				ops = append(ops, m.keys.OpDelete(k.Token.ID, store.AnyRevision))
+			}
+		}
+		_, err = m.opts.Store.Commit(ctx, ops...)
+		return err
+	}, store.ErrConflict)
+}
+
+// Keys lists them, each with its last use as far as this master knows it.
+func (m *Manager) Keys(ctx context.Context) ([]auth.KeyRecord, error) {
+	all, _, err := list(ctx, m.keys)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i, k := range all {
+		if at := m.used[k.Token.ID]; at.After(k.LastUsed) {
+			all[i].LastUsed = at
+		}
+	}
+	return all, err
+}
+
+// AddKey keeps a new one, if may lets it have its rights, and returns those. store.ErrNotFound: it is to be a user's,
+// and there is none of that name.
+func (m *Manager) AddKey(ctx context.Context, k auth.KeyRecord, may func(auth.Rights) error) (auth.Rights, error) {
+	if err := topology.Understood(m.opts.Masters(), 1, "keys"); err != nil {
+		return auth.Rights{}, err
+	}
+	name := k.Token.User
+	u, err := m.users.Get(ctx, name)
+	rights := u.Value.Rights
+	switch {
+	case k.Rights != nil && err == nil:
+		return rights, fmt.Errorf("%w: %s is a user, whose keys have his rights: leave the role out, or choose another name", store.ErrConflict, name)
+	case k.Rights != nil && errors.Is(err, store.ErrNotFound):
+		rights = *k.Rights
+	case err != nil:
+		return rights, err
+	}
+	if err := may(rights); err != nil {
+		return rights, err
+	}
+	all, _, err := list(ctx, m.keys)
+	if err != nil {
+		return rights, err
+	}
+	if n := len(all); n >= maxKeys || len(slices.DeleteFunc(all, func(o auth.KeyRecord) bool { return o.Token.User != name })) >= maxKeysOfUser {
+		return rights, fmt.Errorf("%w: there are at most %d keys, and %d of one name: `piccolo key rm` removes one", store.ErrConflict, maxKeys, maxKeysOfUser)
+	}
+	_, err = m.opts.Store.Commit(ctx, m.keys.OpCreate(k.Token.ID, k), m.users.OpCheck(name, u.Revision))
+	return rights, err
+}
+
+// RemoveKey makes one worthless, if may lets it. store.ErrNotFound.
+func (m *Manager) RemoveKey(ctx context.Context, id string, may func(auth.Rights) error) error {
+	k, err := m.keys.Get(ctx, id)
+	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return err
+	}
+	rights, err := m.rightsOf(ctx, k.Value)
+	if errors.Is(err, store.ErrNoQuorum) { // without its user it has none
+		return err
+	}
+	if err := may(rights); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	delete(m.used, id)
+	m.mu.Unlock()
+	return m.keys.Delete(ctx, id, store.AnyRevision)
+}
+
+func (m *Manager) rightsOf(ctx context.Context, k auth.KeyRecord) (auth.Rights, error) {
+	if k.Rights != nil {
+		return *k.Rights, nil
+	}
+	u, err := Credential(ctx, m.users, k.Token.User)
+	return u.Rights, err
+}
+
+// Credential reads a record as the majority knows it, and without one as this master does: nothing can be changed
+// then, and looking must stay possible.
+func Credential[T any](ctx context.Context, c *store.Collection[T], key string) (T, error) {
+	quick, cancel := context.WithTimeout(ctx, readPatience)
+	defer cancel()
+	r, err := c.Get(quick, key)
+	if errors.Is(err, store.ErrNoQuorum) {
+		r, err = c.GetStale(ctx, key)
+	}
+	return r.Value, err
+}
+
+// CheckKey finds who holds a key. store.ErrNotFound if there is none with its id.
+func (m *Manager) CheckKey(ctx context.Context, t auth.Token) (auth.Principal, error) {
+	k, err := Credential(ctx, m.keys, t.ID)
+	if err != nil {
+		return auth.Principal{}, err
+	}
+	now := m.opts.Now().UTC()
+	if _, err := k.Token.Check(t, now); err != nil {
+		return auth.Principal{}, err
+	}
+	rights, err := m.rightsOf(ctx, k)
+	if err != nil {
+		return auth.Principal{}, err
+	}
+	m.mu.Lock()
+	m.used[t.ID] = now
+	m.mu.Unlock()
+	if now.Sub(k.LastUsed) >= usedEvery {
+		m.unwritten.Add(t.ID)
+	}
+	return auth.Holder(k.Token.User, rights), nil
+}

@@ -1,0 +1,120 @@
+package workload
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// HostAccess names the first thing by which the app reaches beyond its containers, as its file calls it; empty for
+// none. Whoever may deploy such an app, or run a command in it, can become root on a board.
+func (a App) HostAccess() string {
+	for _, s := range a.Services {
+		if what := s.Spec.hostAccess(); what != "" {
+			return "service " + s.Name + " has " + what
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Volumes)) {
+		switch v := a.Volumes[name]; {
+		case v.OfHost():
+			return "volume " + name + " has a driver or driver_opts"
+		case v.External || v.Name != "": // it may be any volume of the board
+			return "volume " + name + " is external, or has a name of its own"
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Networks)) {
+		switch n := a.Networks[name]; {
+		case n.Driver != "" && n.Driver != "bridge", len(n.DriverOpts) > 0:
+			return "network " + name + " has a driver or driver_opts"
+		case len(n.Subnets) > 0: // the board routes them to the containers
+			return "network " + name + " has a subnet of its own"
+		case n.Name == "host":
+			return "network " + name + " is the board's"
+		}
+	}
+	return ""
+}
+
+// OfHost reports whether the volume may be any directory or device of the board.
+func (v Volume) OfHost() bool { return v.Driver != "" && v.Driver != "local" || len(v.DriverOpts) > 0 }
+
+// sshPort is served by every board for an app that publishes it, in place of the board's own.
+const sshPort = 22
+
+func (s ContainerSpec) hostAccess() string {
+	switch {
+	case s.Privileged:
+		return "privileged"
+	case s.NetworkMode != "" && s.NetworkMode != "none" && s.SharesNetwork() == "":
+		return "network_mode: " + s.NetworkMode
+	case s.PIDMode != "":
+		return "pid: " + s.PIDMode
+	case s.IPCMode != "":
+		return "ipc: " + s.IPCMode
+	case len(s.Devices) > 0:
+		return "the device " + s.Devices[0].Source
+	case len(s.Annotations) > 0: // they steer the runtime and its hooks
+		return "annotations"
+	case s.OOMScoreAdj < 0:
+		return "oom_score_adj below 0"
+	case slices.ContainsFunc(s.Ports, func(p PublishedPort) bool { return p.HostPort == sshPort }):
+		return "port 22 of the boards"
+	}
+	for _, m := range s.Mounts {
+		harmless := m.ReadOnly && m.SELinux == "" && slices.Contains([]string{"/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"}, m.Source)
+		if m.Type == MountBind && !harmless {
+			return "the board's path " + m.Source
+		}
+	}
+	for _, c := range s.CapAdd { // those of every container may follow `cap_drop: [ALL]`
+		usual := []string{"CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"}
+		if !slices.Contains(usual, strings.TrimPrefix(strings.ToUpper(c), "CAP_")) {
+			return "cap_add: " + c
+		}
+	}
+	for _, o := range s.SecurityOpt {
+		if !slices.Contains([]string{"no-new-privileges", "no-new-privileges:true", "no-new-privileges=true"}, o) {
+			return "security_opt: " + o
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Sysctls)) {
+		if !strings.HasPrefix(name, "net.") {
+			return "sysctls: " + name
+		}
+	}
+	if s.Logging != nil {
+		for _, name := range slices.Sorted(maps.Keys(s.Logging.Options)) {
+			if name != "max-size" && name != "max-file" && name != "tag" { // path writes any file
+				return "logging.options: " + name
+			}
+		}
+	}
+	return ""
+}
+
+// Redacted is a copy of the app without what tends to hold passwords: the values of variables, and commands.
+func (a App) Redacted() App {
+	const hidden = "[hidden]"
+	a = a.Clone()
+	for i := range a.Services {
+		s := &a.Services[i].Spec
+		for name := range s.Env {
+			s.Env[name] = hidden
+		}
+		commands := []*[]string{&s.Command, &s.Entrypoint}
+		if s.Health != nil {
+			commands = append(commands, &s.Health.Test)
+		}
+		for _, c := range commands {
+			if len(*c) > 0 {
+				*c = []string{hidden}
+			}
+		}
+	}
+	for _, v := range a.Volumes {
+		for name := range v.DriverOpts {
+			v.DriverOpts[name] = hidden
+		}
+	}
+	return a
+}

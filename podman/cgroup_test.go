@@ -1,0 +1,36 @@
+package podman
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestCgroupStats(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	for path, text := range map[string]string{
+		"proc/meminfo":  "MemTotal:  1024 kB\n",
+		"proc/1/cgroup": "0::/machine.slice/libpod-aa.scope/container\n",
+		"sys/fs/cgroup/machine.slice/libpod-aa.scope/cpu.stat":       "usage_usec 5\nuser_usec 1\n",
+		"sys/fs/cgroup/machine.slice/libpod-aa.scope/memory.current": "9000\n",
+		"sys/fs/cgroup/machine.slice/libpod-aa.scope/memory.stat":    "anon 1\ninactive_file 2000\n",
+		"sys/fs/cgroup/machine.slice/libpod-aa.scope/memory.max":     "max\n",
+		"proc/2/cgroup": "4:memory:/libpod-bb\n3:cpu,cpuacct:/libpod-bb\n0::/\n",
+		"sys/fs/cgroup/cpu,cpuacct/libpod-bb/cpuacct.usage":    "7\n",
+		"sys/fs/cgroup/memory/libpod-bb/memory.usage_in_bytes": "500\n",
+		"sys/fs/cgroup/memory/libpod-bb/memory.limit_in_bytes": "4096\n",
+	} {
+		path = filepath.Join(root, path)
+		if os.MkdirAll(filepath.Dir(path), 0o700) != nil || os.WriteFile(path, []byte(text), 0o600) != nil {
+			t.Fatalf("%s is not written", path)
+		}
+	}
+	got, ok := CgroupStats(t.Context(), root, []Container{{ID: "aa", PID: 1}, {ID: "ended"}, {ID: "bb", PID: 2}})
+	if !ok || len(got) != 2 || got[0] != (Usage{ID: "aa", MemoryBytes: 7000, MemoryLimit: 1 << 20}) || got[1] != (Usage{ID: "bb", MemoryBytes: 500, MemoryLimit: 4096}) {
+		t.Errorf("%+v, %v", got, ok)
+	}
+	if got, ok := CgroupStats(t.Context(), root, []Container{{ID: "cc", PID: 1}}); ok {
+		t.Errorf("the process is another container's by now: %+v", got)
+	}
+}
