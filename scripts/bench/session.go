@@ -92,6 +92,7 @@ func groups() []group {
 		{"disturb", first, measureDisturbed},
 		{"restart", first, measureRestart},
 		{"snapshot", first, measureSnapshot},
+		{"alerts", first, measureAlerts},
 		{"size", first, measureSize},
 		{"serf", first, measureSerf},
 		{"masters", three, measureIdle},

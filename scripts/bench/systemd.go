@@ -207,10 +207,13 @@ func (b *board) whole() (whole, error) {
 		if group, _ := os.ReadFile(filepath.Join(dir, "cgroup")); strings.Contains(string(group), "piccolo-health-") {
 			name = "health checks"
 		}
-		if command, _ := os.ReadFile(filepath.Join(dir, "cmdline")); strings.Contains(string(command), "\x00tunnel\x00") {
+		switch command, _ := os.ReadFile(filepath.Join(dir, "cmdline")); {
+		case strings.Contains(string(command), "\x00tunnel\x00"):
 			name = "tunnel"
+		case strings.HasSuffix(string(command), "systemd-journald\x00piccolo\x00"):
+			name = "journal"
 		}
-		if err != nil || !slices.Contains([]string{"piccolo", "tunnel", "podman", "conmon", "aardvark-dns", "health checks"}, name) {
+		if err != nil || !slices.Contains([]string{"piccolo", "tunnel", "podman", "conmon", "aardvark-dns", "health checks", "journal"}, name) {
 			continue
 		}
 		kb, err := field(filepath.Join(dir, "smaps_rollup"), "Pss:", 1)
