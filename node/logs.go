@@ -52,7 +52,11 @@ func (l *logShipping) setPlan(p workload.Plan) {
 }
 
 func (l *logShipping) sources() (out []logship.Source, known bool) {
-	view, looked, containers := l.d.agent.View(), l.d.agent.Looked(), l.d.agent.Containers()
+	view := l.d.agent.View()
+	containers, complete := l.d.agent.AllContainers()
+	if !complete {
+		return nil, false
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	targets := map[string]topology.LogTarget{}
@@ -65,12 +69,12 @@ func (l *logShipping) sources() (out []logship.Source, known bool) {
 		src := logship.Source{Container: c.ID, App: c.Labels[workload.LabelApp], Service: c.Labels[workload.LabelService], Slot: c.Labels[workload.LabelSlot]}
 		if ok {
 			targets[id] = own
-			src.Target, src.Run = cmp.Or(own, view.Config.Logs), fmt.Sprint(c.StartedAt, c.State == "running")
+			src.Target, src.Run = cmp.Or(own, view.Config.Logs), logship.Run{Start: fmt.Sprint(c.StartedAt), Running: c.State == "running"}
 			out = append(out, src)
 		}
 	}
 	l.targets = targets
-	return out, looked && l.planned != nil && view.Revision > 0
+	return out, l.planned != nil && view.Revision > 0
 }
 
 func (l *logShipping) secret(ctx context.Context, name string) ([]byte, error) {

@@ -176,6 +176,12 @@ func TestOperatorIsNotRoot(t *testing.T) {
 		withSecret("of-system")(a, s)
 		withVolume("a-b", workload.Volume{})(a, s)
 	}))
+	exactly := func(end string) func(*workload.App, *workload.ContainerSpec) {
+		return func(_ *workload.App, s *workload.ContainerSpec) {
+			s.Image, s.Privileged = "localhost/x:1@sha256:"+strings.Repeat("a", 63)+end, end == "a"
+		}
+	}
+	ok(t, deploy(root, "exact", exactly("a")))
 	ok(t, errors.Join(deploy(root, "once", privileged), deploy(root, "once", nil)))
 	ok(t, deploy(root, "gone", withVolume("root", workload.Volume{DriverOpts: map[string]string{"type": "none", "o": "bind", "device": "/"}})))
 	_, err := root.Do(ctx, http.MethodDelete, "/api/v1/apps/gone", nil, nil)
@@ -206,6 +212,7 @@ func TestOperatorIsNotRoot(t *testing.T) {
 		"in app system service web h":  exec(operator, "system"),
 		"in app system service web ha": removed,
 		"in app once":                  post(operator, "apps/once/rollback", `{"revision":1}`),
+		"boards would take image":      deploy(operator, "new", exactly("b")),
 		"of no app":                    exec(operator, ""),
 		"lacks containers:exec":        exec(limited, "shop"),
 		"was made with a driver":       deploy(operator, "gone", withVolume("root", workload.Volume{})),
@@ -301,6 +308,9 @@ func TestUserFromFirstToLast(t *testing.T) {
 			t.Fatalf("wrong password %d: %v", wrong, err)
 		}
 	}
+	if _, err := root.Do(ctx, http.MethodDelete, "/api/v1/tokens/"+key.Token, nil, nil); kindOf(err) != api.KindNotFound || strings.Contains(err.Error(), key.Token[60:70]) {
+		t.Errorf("a whole token in place of an id: %v", err)
+	}
 	ok(t, admin.RemoveUser(ctx, "anna"))
 	for _, conn := range []*client.HTTP{anna, browser} {
 		if _, err := conn.Status(ctx); kindOf(err) != api.KindUnauthenticated {
@@ -325,7 +335,7 @@ func TestUserFromFirstToLast(t *testing.T) {
 	})
 	entries, err := root.Audit(ctx, api.AuditQuery{})
 	ok(t, err)
-	if text := fmt.Sprint(entries); strings.Contains(text, "horse") || strings.Contains(text, key.Token[60:]) {
+	if text := fmt.Sprint(entries); strings.Contains(text, "horse") || strings.Contains(text, key.Token[60:70]) {
 		t.Errorf("the audit has a credential: %s", text)
 	}
 	if v, err := root.VerifyAudit(ctx); err != nil || len(v.Problems) > 0 || v.Last < 10 {

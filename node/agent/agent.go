@@ -313,6 +313,13 @@ func (a *Agent) Containers() []workload.Container {
 	return a.known(a.containers)
 }
 
+// AllContainers is Containers, and whether they are all: not before Podman has answered, nor while it does not.
+func (a *Agent) AllContainers() (_ []workload.Container, complete bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.known(a.containers), a.complete
+}
+
 // FlashMBPerDay is what is written to the disks that hold the data directory,
 // Podman's storage and the journal, by everything on the board, in MB (10^6 bytes)
 // a day, at the pace since the daemon's start; 0 until ten minutes have passed.

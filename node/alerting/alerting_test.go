@@ -217,6 +217,28 @@ func TestLostBoard(t *testing.T) {
 	s.expect(t, "10s error: voltage", "1m10s error: lost", "1h0m10s over after 59m: lost + over after 60m: voltage")
 }
 
+func TestRuleOfALostBoard(t *testing.T) {
+	s := newStory(t, "{}", "phone")
+	s.raise("hot", RuleKind+"hot")
+	s.Nodes["n-1"] = topology.Node{Reasons: topology.Reasons{topology.ReasonUnreachable}, StatusSince: at(1)}
+	s.until(2)
+	s.raise("gone", RuleKind+"gone")
+	s.until(3)
+	s.expect(t, "2m10s error: gone")
+}
+
+// TestEndOfWhatIsNoLongerRouted is told to who has heard of its beginning.
+func TestEndOfWhatIsNoLongerRouted(t *testing.T) {
+	s := newStory(t, `{'routes':[{'channels':['phone'],'severity':'error'}]}`, "phone")
+	s.raise("disk", "")
+	s.until(1)
+	s.Alerts[0].Severity = workload.SeverityWarning
+	s.until(600)
+	s.drop("disk")
+	s.until(601)
+	s.expect(t, "10s error: disk", "10h0m10s over after 10h: disk")
+}
+
 // TestCutUplink: after an hour one message has the newest state of each alert, and says how late it is.
 func TestCutUplink(t *testing.T) {
 	s := newStory(t, "{}", "phone")

@@ -107,6 +107,11 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 	for _, a := range s.Alerts {
 		n, had := after[a.ID]
 		d, routed := c.route(channel, a, s)
+		if !routed && n.Count > 0 { // the channel has heard of it, so it hears of its end
+			n.Due, n.Over = time.Time{}, time.Time{}
+			after[a.ID] = n
+			continue
+		}
 		if delete(after, a.ID); !routed || !had && len(after) >= maxNotices {
 			continue
 		}

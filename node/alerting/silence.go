@@ -74,8 +74,10 @@ func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 	return "", time.Time{}
 }
 
-// Eclipsed reports whether an alert is of a node that is lost, and is not the one that says so. Nothing is known of
+// Eclipsed reports whether an alert is of a node that is lost, and is none that says so. Nothing is known of
 // it: it is neither told, nor called over.
 func (s Situation) Eclipsed(a workload.Alert) bool {
-	return a.Kind != workload.AlertNodeLost && s.Nodes[a.Node].Lost()
+	n := s.Nodes[a.Node]
+	byRule := strings.HasPrefix(a.Kind, RuleKind) && a.App == "" && !a.RaisedAt.Before(n.LostAt()) // such as any(nodes, .lost)
+	return n.Lost() && a.Kind != workload.AlertNodeLost && !byRule
 }

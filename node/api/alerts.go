@@ -83,9 +83,9 @@ func (s *Service) acknowledge(ctx context.Context, p auth.Principal, id string, 
 	if err := s.mayChangeOn(ctx, p, auth.AlertsWrite, auth.Filtered()); err != nil {
 		return out, err
 	}
-	alerts, app := s.Knowledge.Alerts(), ""
+	alerts, app, node := s.Knowledge.Alerts(), "", ""
 	if i := slices.IndexFunc(alerts, func(a workload.Alert) bool { return a.ID == id }); i >= 0 {
-		app = alerts[i].App
+		app, node = alerts[i].App, alerts[i].Node
 	}
 	if err := auth.Authorize(p, auth.AlertsWrite, auth.OfApp(app)); err != nil {
 		return out, Classify(err)
@@ -94,7 +94,7 @@ func (s *Service) acknowledge(ctx context.Context, p auth.Principal, id string, 
 	case errors.Is(err, store.ErrNotFound):
 		return out, NotFoundf("no alert %q stands", topology.Shorten(id)).WithHint("`piccolo alert ls` lists them")
 	case errors.Is(err, topology.ErrTransition) && standing:
-		_, err = s.Notifier.AddSilence(ctx, alerting.Silence{Alert: id, App: app, By: p.String()})
+		_, err = s.Notifier.AddSilence(ctx, alerting.Silence{Alert: id, App: app, Node: node, By: p.String()})
 		out.Stands = true
 	case errors.Is(err, topology.ErrTransition):
 		return out, Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).WithHint("`piccolo alert ls` says what to try")

@@ -256,7 +256,7 @@ func (s *Service) deployable(ctx context.Context, p auth.Principal, app workload
 	if err := app.Validate(); err != nil {
 		return app, Invalidf("deploy %s: %w", topology.Shorten(app.Name), err)
 	}
-	return app, cmp.Or(s.mayRun(ctx, p, app), s.trustedImages(app))
+	return app, s.mayRun(ctx, p, app)
 }
 
 func (s *Service) deployment(app workload.App, changed bool) Deployment {

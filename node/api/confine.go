@@ -8,7 +8,6 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 // This file keeps an operator from becoming root, and from reaching apps that are not his: by what he deploys, and by
@@ -106,12 +105,21 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	return s.mayShare(ctx, p, app, now)
 }
 
-// mayShare refuses volumes and networks of other apps. Their names on the boards can be equal by chance: app a with b-c, and a-b with c.
+// mayShare refuses images, volumes and networks of other apps. Their names on the boards can be equal by chance: app a with b-c, and a-b with c.
 func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.App, now []workload.App) error {
 	var others []workload.App
 	for _, other := range s.AppStatus.Apps() {
 		if s.mayReach(p, other.Name) != nil {
 			others = append(others, s.AppRecords.Revisions(other.Name)...)
+		}
+	}
+	for _, service := range app.Services {
+		image := service.Spec.Image
+		poses := func(o workload.Service) bool { // a board's name for an image has only the beginning of its digest
+			return workload.LocalImage(o.Spec.Image) == workload.LocalImage(image) && digestOf(o.Spec.Image) != digestOf(image)
+		}
+		if slices.ContainsFunc(others, func(a workload.App) bool { return slices.ContainsFunc(a.Services, poses) }) {
+			return beyond(p, "boards would take image %s for another app's", image)
 		}
 	}
 	for key, v := range app.Volumes {
@@ -142,6 +150,11 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 	return nil
 }
 
+func digestOf(image string) string {
+	_, digest, _ := strings.Cut(image, "@")
+	return digest
+}
+
 // mayOwnFile refuses a secret or a config that p may not change, or give to an app.
 func (s *Service) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.File) error {
 	switch {
@@ -149,7 +162,7 @@ func (s *Service) mayOwnFile(p auth.Principal, kind workload.FileKind, f workloa
 		return nil
 	case !p.Sees(f.App):
 		return beyond(p, "%s %s has not come with the files of %s", kind, f.Name, strings.Join(p.Rights.Apps, ", "))
-	case kind == workload.KindSecret && strings.HasPrefix(f.Name, workload.RegistrySecret("")):
+	case kind == workload.KindSecret && f.App == "" && strings.HasPrefix(f.Name, workload.RegistrySecret("")):
 		return beyond(p, "secret %s is a registry's login", f.Name)
 	}
 	for _, user := range append(slices.Clone(f.UsedBy), f.App) {
@@ -189,7 +202,7 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 	if err := s.fresh(ctx); err != nil {
 		return err
 	}
-	if p.Limited() && !slices.ContainsFunc(p.Rights.Apps, func(app string) bool { return ref.Name == app || strings.HasPrefix(ref.Name, app+"-") }) {
+	if p.Limited() && !namedAfterOwnApp(p, ref) {
 		return beyond(p, "the name of an image must begin with that of its app, such as %s-web", p.Rights.Apps[0])
 	}
 	for _, other := range s.AppStatus.Apps() {
@@ -201,6 +214,16 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 	return nil
 }
 
+func namedAfterOwnApp(p auth.Principal, ref workload.ImageRef) bool {
+	return slices.ContainsFunc(p.Rights.Apps, func(app string) bool { return ref.Name == app || strings.HasPrefix(ref.Name, app+"-") })
+}
+
+// seesImage reports whether one of p's apps has an image, or p may have pushed it.
+func seesImage(p auth.Principal, i workload.Image) bool {
+	ref, _ := workload.ParseImageRef(i.Ref)
+	return !p.Limited() || slices.ContainsFunc(i.UsedBy, p.Sees) || len(i.UsedBy) == 0 && namedAfterOwnApp(p, ref)
+}
+
 func imagesOf(a workload.App) (names []string) {
 	for _, service := range a.Services {
 		if ref, err := workload.ParseImageRef(service.Spec.Image); err == nil && ref.Tag != "" {
@@ -208,23 +231,4 @@ func imagesOf(a workload.App) (names []string) {
 		}
 	}
 	return names
-}
-
-// trustedImages refuses, to administrators too, an app that reaches into the board and whose image an operator has
-// pushed: a pushed image takes the place of a registry's of the same name.
-func (s *Service) trustedImages(app workload.App) error {
-	if s.ImageIndex == nil || app.HostAccess() == "" {
-		return nil
-	}
-	for _, i := range s.ImageIndex.Images() {
-		named := func(service workload.Service) bool {
-			ref, err := workload.ParseImageRef(service.Spec.Image)
-			return err == nil && ref.Digest == "" && ref.Tagged() == i.Ref
-		}
-		if i.Newest && i.Registry == "" && strings.HasPrefix(i.By, string(auth.RoleOperator)+" ") && slices.ContainsFunc(app.Services, named) {
-			return Conflictf("deploy %s: it reaches into the board, and %s has pushed its image %s", app.Name, topology.Shorten(i.By), i.Ref).
-				WithHint("push your own, or write %s@%s if you trust this one", i.Ref, i.Digest)
-		}
-	}
-	return nil
 }

@@ -112,7 +112,7 @@ func (s *Service) ListImages(ctx context.Context, p auth.Principal, ref string) 
 	}
 	out := []ImageStatus{}
 	for _, i := range s.ImageIndex.Images() {
-		if ref == "" && (!p.Limited() || slices.ContainsFunc(i.UsedBy, p.Sees)) || ref != "" && i.Newest && i.Ref == r.Tagged() {
+		if ref == "" && seesImage(p, i) || ref != "" && i.Newest && i.Ref == r.Tagged() {
 			out = append(out, s.imageStatus(i))
 		}
 	}
@@ -175,7 +175,7 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 			return ImageStatus{}, Conflictf("push image %s: its blob %s is not here", ref.Tagged(), b.Digest).WithHint("push it again: what has come is kept")
 		}
 	}
-	if i.By = p.String(); p.Confined() && p.Kind == auth.KindParent { // trustedImages knows an operator by this word
+	if i.By = p.String(); p.Confined() && p.Kind == auth.KindParent { // the masters know an operator by this word
 		i.By = string(auth.RoleOperator) + " " + i.By
 	}
 	i, changed, err := s.ImageIndex.PutImage(ctx, i)

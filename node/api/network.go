@@ -108,6 +108,7 @@ func (s *Service) Network(ctx context.Context, p auth.Principal) (Network, error
 	out.Range = n.Range.String()
 	view := networkView{ClusterNetwork: n, serves: serves, nodes: s.nodesBySlot(n), instances: map[string]workload.InstanceStatus{}}
 	for _, i := range s.Knowledge.Instances("") {
+		i.Reason = seeReason(p, i.Reason)
 		view.instances[i.ID] = i
 	}
 	for _, v := range n.Services {

@@ -91,7 +91,7 @@ func (s *Service) DeleteToken(ctx context.Context, p auth.Principal, id string) 
 		return err
 	}
 	if err = s.Tokens.DeleteToken(ctx, id); errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("there is no join token %q", topology.Shorten(id)).WithHint("`piccolo token ls` lists them")
+		return NotFoundf("there is no join token %q", topology.Shorten(auth.Redact(id))).WithHint("`piccolo token ls` lists them")
 	}
 	return classified(err)
 }
@@ -182,7 +182,7 @@ func (s *Service) DeleteAdminToken(ctx context.Context, p auth.Principal, id str
 		return err
 	}
 	if err = s.Tokens.DeleteAdminToken(ctx, id); errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("there is no administrator's token %q", topology.Shorten(id)).WithHint("`piccolo token ls --admin` lists them")
+		return NotFoundf("there is no administrator's token %q", topology.Shorten(auth.Redact(id))).WithHint("`piccolo token ls --admin` lists them")
 	}
 	return classified(err)
 }

@@ -268,7 +268,7 @@ func (s *Service) CreateKey(ctx context.Context, p auth.Principal, r KeyRequest)
 
 // RemoveKey makes a key worthless at once.
 func (s *Service) RemoveKey(ctx context.Context, p auth.Principal, id string) (err error) {
-	if _, bad := auth.ParseAPIToken(id); bad == nil { // before the audit has it
+	if _, bad := auth.ParseAPIToken(id); bad == nil {
 		return Invalidf("remove key: that is the key itself, not its id").WithHint("`piccolo key ls` lists the ids")
 	}
 	ctx, record := s.audit(ctx, p, auth.UsersWrite, "remove key", id)

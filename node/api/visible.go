@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -13,6 +14,17 @@ import (
 
 func may(p auth.Principal, action auth.Action) bool {
 	return auth.Authorize(p, action, auth.Filtered()) == nil
+}
+
+// checkOutput follows the words with which a node tells of a health check.
+var checkOutput = regexp.MustCompile(`(?s)(its health check failed [^:]*): .*`)
+
+// seeReason is a reason without what a health check has written, unless p may read logs.
+func seeReason(p auth.Principal, reason string) string {
+	if !p.Confined() || may(p, auth.LogsRead) {
+		return reason
+	}
+	return checkOutput.ReplaceAllString(reason, "$1")
 }
 
 // visible keeps those of a list that see lets pass, as it has changed them.
@@ -30,7 +42,7 @@ func visible[T any](p auth.Principal, list []T, see func(auth.Principal, *T) boo
 }
 
 func seeApp(p auth.Principal, a *workload.AppStatus) bool {
-	if !may(p, auth.LogsRead) {
+	if a.Reason = seeReason(p, a.Reason); !may(p, auth.LogsRead) {
 		a.Log = nil
 	}
 	return p.Sees(a.Name)
@@ -44,7 +56,7 @@ func seeRevision(p auth.Principal, a *workload.App) bool {
 }
 
 func seeInstance(p auth.Principal, i *workload.InstanceStatus) bool {
-	if !may(p, auth.LogsRead) {
+	if i.Reason = seeReason(p, i.Reason); !may(p, auth.LogsRead) {
 		i.Log = nil
 	}
 	return p.Sees(i.App)
@@ -66,6 +78,7 @@ func seeEvent(p auth.Principal, e *Event) bool {
 			return false
 		}
 	}
+	e.Message = seeReason(p, e.Message)
 	return e.Kind != "Audit" && (p.Sees(app) || slices.Contains([]string{"NodeStatus", "NodeRemoved"}, e.Kind))
 }
 

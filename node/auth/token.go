@@ -69,7 +69,11 @@ var (
 	fingerprintPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
 	idPattern          = regexp.MustCompile(`^[a-z2-7]{10}$`)
 	tokenCharacters    = regexp.MustCompile(`^[a-z0-9.]*$`)
+	tokenInText        = regexp.MustCompile(`([0-9a-f]{32}\.[a-z2-7]{10}\.)[a-z2-7]+`)
 )
+
+// Redact is text without the secrets of the tokens in it.
+func Redact(text string) string { return tokenInText.ReplaceAllString(text, "${1}"+redacted) }
 
 // Token is a parsed or new token: <kind>.<fingerprint>.<id>.<secret>.
 type Token struct {

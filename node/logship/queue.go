@@ -1,11 +1,13 @@
 package logship
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -26,6 +28,8 @@ const (
 	retryMin, retryMax = time.Second, time.Minute
 	// failingPatience is how long a target may fail before that is an alert.
 	failingPatience = 5 * time.Minute
+	// abandonAfter is how long a target may fail that no container has any more: its URL may have been wrong.
+	abandonAfter = 24 * time.Hour
 )
 
 // record is one line as a target gets it.
@@ -62,7 +66,7 @@ type sink interface {
 
 var errRejected = errors.New("the server refuses them")
 
-// queue sends the lines of one target in order, and tries for ever.
+// queue sends the lines of one target in order, and tries for as long as a container has that.
 type queue struct {
 	*Shipper
 	target topology.LogTarget
@@ -70,6 +74,9 @@ type queue struct {
 	room   *semaphore.Weighted
 	filled chan struct{}
 	sink   sink // nil until it is needed, and after it has failed
+	// failingSince is zero while the target takes lines. orphaned: no container has it any more.
+	failingSince time.Time
+	orphaned     atomic.Bool
 
 	linesMu sync.Mutex
 	lines   []line
@@ -153,22 +160,28 @@ func (q *queue) run(ctx context.Context) {
 
 // deliver is false if ctx has ended first.
 func (q *queue) deliver(ctx context.Context, lines []line) bool {
-	began := time.Now()
 	for pause := retryMin; len(lines) > 0; pause = min(2*pause, retryMax) {
+		q.failingSince = cmp.Or(q.failingSince, time.Now())
 		err := q.attempt(ctx, lines)
 		switch {
 		case err == nil:
+			q.failingSince = time.Time{}
 			q.setFailing(q.target, "")
 			return true
 		case ctx.Err() != nil:
 			return false
 		case errors.Is(err, errRejected):
 			q.opts.Logger.Warn("log lines are dropped", "target", q.target.String(), "lines", len(lines), "error", err)
-			lines = rejected(lines, err)
+			if lines = rejected(lines, err); len(lines) == 0 {
+				q.setFailing(q.target, "logs are not sent to "+q.target.String()+": it refuses them")
+			}
 			continue
+		case q.orphaned.Load() && time.Since(q.failingSince) >= q.abandon:
+			q.opts.Logger.Warn("log lines of removed containers are dropped", "target", q.target.String(), "lines", len(lines), "error", err)
+			return true
 		case pause == retryMin:
 			q.opts.Logger.Warn("logs are not sent yet, trying again", "target", q.target.String(), "error", err)
-		case time.Since(began) >= failingPatience:
+		case time.Since(q.failingSince) >= failingPatience:
 			q.setFailing(q.target, "logs are not sent to "+q.target.String()+": they wait")
 		}
 		if q.disconnect(); !sleep(ctx, pause) {

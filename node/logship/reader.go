@@ -18,8 +18,6 @@ const (
 	blockPatience = 30 * time.Second
 	// readAgain is the pause after Podman has failed.
 	readAgain = 5 * time.Second
-	// removed stands for the run of a container that is gone.
-	removed = "removed"
 )
 
 var errBlocked = errors.New("the queue is full")
@@ -33,14 +31,21 @@ type reader struct {
 	at cursor
 	// news tells that the container was started again, or is gone; seen is the run that was told last.
 	news chan struct{}
-	seen string
+	seen Run
 	gone atomic.Bool
+	// unread: it was started since the last read began.
+	unread atomic.Bool
+	// again: its log was opened before.
+	again bool
 }
 
-func (r *reader) see(run string) {
+func (r *reader) see(run Run) {
 	if run != r.seen {
+		if !run.removed && r.seen != (Run{}) && run.Start != r.seen.Start {
+			r.unread.Store(true)
+		}
 		r.seen = run
-		r.gone.Store(run == removed)
+		r.gone.Store(run.removed)
 		wake.Up(r.news)
 	}
 }
@@ -51,12 +56,13 @@ func (r *reader) run(ctx context.Context) {
 		var again <-chan time.Time
 		var err error
 		if !gone {
+			r.unread.Store(false)
 			err = r.read(ctx)
 		}
 		switch {
 		case gone:
 			end := line{at: r.at, last: true}
-			if !r.at.Complete {
+			if !r.at.Complete || r.unread.Load() {
 				end.record = r.gap("the container was removed before all its lines were read")
 			}
 			_ = r.queue.put(ctx, end) // else the next start finds its cursor
@@ -83,9 +89,11 @@ func (r *reader) run(ctx context.Context) {
 func (r *reader) read(ctx context.Context) error {
 	o := podman.LogOptions{Follow: true}
 	from, skip := r.at, r.at.Lines
-	if skip > 0 {
+	// After a power cut the clock may have gone back, and new lines are older than the cursor.
+	if skip > 0 && r.again && time.Now().Unix() >= from.Second {
 		o.Since = time.Unix(from.Second-1, 0)
 	}
+	r.again = true
 	caughtUp := skip == 0
 	return r.opts.Logs(ctx, from.Source.Container, o, func(l podman.LogLine) error {
 		second := l.Time.Unix()
@@ -93,10 +101,11 @@ func (r *reader) read(ctx context.Context) error {
 		case caughtUp:
 		case second < from.Second:
 			return nil
-		case second == from.Second && skip > 0:
+		case second == from.Second:
 			skip--
+			caughtUp = skip == 0
 			return nil
-		case skip > 0:
+		default:
 			// A cursor of no lines keeps the gap from being told twice.
 			at := cursor{Source: from.Source, Second: second}
 			if err := r.put(ctx, line{at: at, record: r.gap("the container's log was cut short before they could be sent")}); err != nil {

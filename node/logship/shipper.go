@@ -29,8 +29,15 @@ type Source struct {
 	Service   string             `json:"service"`
 	Slot      string             `json:"slot"`
 	Target    topology.LogTarget `json:"target"`
-	// Run differs from one start of the container to the next.
-	Run string `json:"-"`
+	Run       Run                `json:"-"`
+}
+
+// Run is the newest one of a container.
+type Run struct {
+	// Start differs from one to the next.
+	Start   string
+	Running bool
+	removed bool
 }
 
 // Options of a Shipper. All fields are needed.
@@ -63,8 +70,8 @@ type cursor struct {
 type Shipper struct {
 	opts    Options
 	changed chan struct{}
-	// patience is blockPatience, shorter in tests.
-	patience time.Duration
+	// patience is blockPatience and abandon is abandonAfter, shorter in tests.
+	patience, abandon time.Duration
 
 	mu      sync.Mutex
 	cursors map[string]cursor // of what has arrived, by the container's id
@@ -75,7 +82,8 @@ type Shipper struct {
 // New starts nothing.
 func New(o Options) *Shipper {
 	return &Shipper{
-		opts: o, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), patience: blockPatience, cursors: map[string]cursor{}, failing: map[topology.LogTarget]string{},
+		opts: o, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), patience: blockPatience, abandon: abandonAfter,
+		cursors: map[string]cursor{}, failing: map[topology.LogTarget]string{},
 	}
 }
 
@@ -195,10 +203,11 @@ func (w *work) reconcile(ctx context.Context, sources []Source) {
 		if w.readers[id] == nil { // it went while the daemon did not run
 			w.readers[id] = w.startReader(ctx, at)
 		}
-		w.readers[id].see(removed)
+		w.readers[id].see(Run{removed: true})
 	}
 	maps.DeleteFunc(w.readers, func(id string, _ *reader) bool { _, ok := w.cursors[id]; return !ok })
 	for target, q := range w.queues {
+		q.orphaned.Store(!slices.ContainsFunc(sources, func(s Source) bool { return s.Target == target }))
 		if !used[target] {
 			q.stop()
 			delete(w.queues, target)

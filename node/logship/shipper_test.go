@@ -2,6 +2,7 @@ package logship
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -35,6 +36,7 @@ type board struct {
 	opts    Options
 	shipper *Shipper
 	stop    func()
+	abandon time.Duration
 
 	mu      sync.Mutex
 	target  topology.LogTarget
@@ -68,7 +70,7 @@ func newBoard(t *testing.T) *board {
 
 func (b *board) start() {
 	b.shipper = New(b.opts)
-	b.shipper.patience = 50 * time.Millisecond
+	b.shipper.patience, b.shipper.abandon = 50*time.Millisecond, cmp.Or(b.abandon, abandonAfter)
 	b.stop = runtest.Run(b.t, "the shipper", b.shipper.Run)
 }
 
@@ -99,7 +101,7 @@ func (b *board) sources() ([]Source, bool) {
 	if b.gone {
 		return nil, true
 	}
-	return []Source{{Container: "c", App: "shop", Service: "web", Slot: "1", Target: b.target, Run: "1"}}, true
+	return []Source{{Container: "c", App: "shop", Service: "web", Slot: "1", Target: b.target, Run: Run{Start: "1"}}}, true
 }
 
 func (b *board) logs(ctx context.Context, _ string, o podman.LogOptions, deliver func(podman.LogLine) error) error {
@@ -208,6 +210,30 @@ func TestNothingIsLostOverACutOrARestart(t *testing.T) {
 	b.write(10, 0)
 	b.start()
 	b.awaitAll(320)
+}
+
+func TestClockGoesBack(t *testing.T) {
+	b := newBoard(t)
+	b.start()
+	b.write(10, 0)
+	b.awaitAll(10)
+	b.stop()
+	b.change(func() { b.log = append(b.log, podman.LogLine{Time: time.Unix(1e9-3600, 0), Text: "10"}) })
+	b.start()
+	b.await("the line that is older, and no other", func() bool { return len(b.got) == 11 && b.got[10] == "10" })
+}
+
+func TestTargetThatNobodyHasIsAbandoned(t *testing.T) {
+	b := newBoard(t)
+	b.abandon = time.Nanosecond
+	b.start()
+	b.cutAndFill()
+	b.change(func() { b.gone = true })
+	runtest.Eventually(t, "the container is forgotten", func() string {
+		b.shipper.mu.Lock()
+		defer b.shipper.mu.Unlock()
+		return strings.Repeat("not yet", len(b.shipper.cursors))
+	})
 }
 
 func TestGaps(t *testing.T) {

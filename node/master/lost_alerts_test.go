@@ -44,6 +44,7 @@ func TestTroubles(t *testing.T) {
 		"an app that has just crashed":      {instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateBackOff, just, 1)}, next: 50 * time.Second},
 		"an app whose next attempt is near": {instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateBackOff, just, 7)}, want: []string{"AppDown-shop"}, next: 50 * time.Second},
 		"an app that fits nowhere":          {instances: []workload.InstanceStatus{instance("shop", "", workload.StatePending, time.Time{}, 0)}, want: []string{"AppDown-shop"}},
+		"it fits nowhere, and a board goes": {nodes: []topology.Node{board("b", just)}, instances: []workload.InstanceStatus{instance("shop", "", workload.StatePending, time.Time{}, 0)}, standing: down, want: []string{"AppDown-shop"}, next: 50 * time.Second},
 		"it is tried again":                 {instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateRunning, just, 7)}, standing: down, want: []string{"AppDown-shop"}},
 		"it runs well again":                {instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateRunning, long, 0)}, standing: down},
 		"it was stopped":                    {instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateStopped, long, 7)}, standing: down},

@@ -100,7 +100,8 @@ func troubles(nodes []topology.Node, instances []workload.InstanceStatus, standi
 	down := map[string]workload.Alert{}
 	for _, i := range workload.Unwell(instances, now) {
 		// What fits nowhere while a node is lost waits for that, and is told with it.
-		if _, known := down[i.App]; known || lost && i.Node == "" {
+		_, stands := standing[alertID(appDown, i.App)]
+		if _, known := down[i.App]; known || lost && i.Node == "" && !stands {
 			continue
 		}
 		down[i.App] = workload.Alert{

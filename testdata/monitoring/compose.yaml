@@ -54,7 +54,7 @@ configs:
         - job_name: apps
           http_sd_configs:
             - url: https://${MASTER}:7443/api/v1/prometheus/targets
-              authorization: {credentials_file: /run/secrets/piccolo-key}
+              authorization: {type: Bearer, credentials_file: /run/secrets/piccolo-key}
               tls_config: {ca_file: /run/secrets/piccolo-ca}
           authorization: {credentials_file: /run/secrets/piccolo-key}
           tls_config: {ca_file: /run/secrets/piccolo-ca}

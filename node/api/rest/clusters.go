@@ -55,6 +55,8 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	c.Request = c.WithContext(ctx)
 	relay(*c, leader.Via, func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "https", Host: leader.Address})
+		// "Connection: Authorization" has removed it, and without it the leader would take the request for this master's own.
+		r.Out.Header["Authorization"] = r.In.Header["Authorization"]
 		r.Out.Header.Del(rootHeader)
 		r.Out.Header.Set(fromHeader, api.Origin(ctx))
 		if c.principal.Kind == auth.KindLocal {

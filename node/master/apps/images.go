@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -204,11 +205,21 @@ func (m *Manager) withImages(app workload.App) (workload.App, error) {
 		}
 	}
 	slices.Sort(archs)
-	app, unfit := app.WithImages(m.finder(app), archs)
+	find := m.finder(app)
+	var untrusted error
+	app, unfit := app.WithImages(func(ref string) (workload.Image, bool) {
+		i, ok := find(ref)
+		// A pushed image takes the place of a registry's of the same name.
+		if ok && i.Registry == "" && strings.HasPrefix(i.By, string(auth.RoleOperator)+" ") && app.HostAccess() != "" {
+			untrusted = topology.Invalidf("deploy %s: it reaches into the board, and %s has pushed its image %s: push your own, or write %s@%s if you trust this one",
+				app.Name, topology.Shorten(i.By), i.Ref, i.Ref, i.Digest)
+		}
+		return i, ok
+	}, archs)
 	if len(unfit) > 0 {
 		return app, topology.Invalidf("deploy %s: image %s: push one that is made for them", app.Name, strings.Join(unfit, "; image "))
 	}
-	return app, nil
+	return app, untrusted
 }
 
 // pruneImages is the leader's loop: it forgets images that were not used for

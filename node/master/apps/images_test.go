@@ -189,6 +189,29 @@ func (c *cluster) another() (m *Manager, follow func(...mirror.Any)) {
 	return New(c.opts), func(mirrors ...mirror.Any) { mirror.Follow(ctx, &g, mirrors...) }
 }
 
+// TestImageOfAnOperator gets into an app that reaches into the board only by its digest.
+func TestImageOfAnOperator(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	pushed := image("app:1", "a")
+	pushed.By = "operator ben"
+	if _, _, err := c.PutImage(t.Context(), pushed); err != nil {
+		t.Fatal(err)
+	}
+	deploy := func(ref string, privileged bool) error {
+		app := appOf("shop", ref)
+		app.Services[0].Spec.Privileged = privileged
+		_, _, err := c.PutApp(t.Context(), app, "root", "deploy")
+		return err
+	}
+	if err := deploy("app:1", true); err == nil || !strings.Contains(err.Error(), "operator ben has pushed its image") {
+		t.Errorf("by its name: %v", err)
+	}
+	if err := errors.Join(deploy("app:1", false), deploy("app:1@"+pushed.Digest, true)); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestPruneDuringDeploy: an image is removed before an app is deployed with it, or not
 // at all.
 func TestPruneDuringDeploy(t *testing.T) {

@@ -146,8 +146,12 @@ func (c *chain) prune(ctx context.Context) error {
 		}
 		r.Value.First++
 	}
-	_, err = c.store.Commit(ctx, append(ops, c.putHead(r.Revision, r.Value))...)
-	if errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrNotFound) {
+	// As an extra the head is written into a full store too.
+	ctx = store.WithInterceptor(ctx, func(_ context.Context, commit func(...store.Op) (int64, error)) (int64, error) {
+		return commit(c.putHead(r.Revision, r.Value))
+	})
+	_, err = c.store.Commit(ctx, append(ops, c.head.OpCheck("none", 0))...)
+	if errors.Is(err, store.ErrExtraConflict) || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrNotFound) {
 		return nil // another master has written: the next entry asks again
 	}
 	return err

@@ -3,6 +3,7 @@ package notifier
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/alerting"
@@ -63,6 +64,11 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	}
 	at := c.c.SendAt(c.outbox, s.Now)
 	if at.IsZero() {
+		// What waited is silenced or over: there is nothing left to fail.
+		id := alerting.FailingID(c.channel.Name)
+		if c.failing = (time.Time{}); slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == id }) && !c.opts.Cluster.Drop(ctx, id) {
+			again = loop.Earlier(again, storeAgain)
+		}
 		return max(again, 0)
 	}
 	if wait := max(at.Sub(s.Now), time.Until(c.retry)); wait > 0 {

@@ -63,11 +63,9 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 func (l *leader) tidy(ctx context.Context) {
 	for l.c.Revision != 0 && l.dropOrphans(ctx) != nil && loop.Sleep(ctx, storeAgain) {
 	}
-	// acknowledged remembers the alerts: that of a lost node is not among those that stand, and is not over.
-	acknowledged := map[string]workload.Alert{}
 	for {
 		changed := l.changed.next()
-		if !loop.Wait(ctx, changed, l.dropSilences(ctx, acknowledged)) || !loop.Sleep(ctx, lookPause) {
+		if !loop.Wait(ctx, changed, l.dropSilences(ctx)) || !loop.Sleep(ctx, lookPause) {
 			return
 		}
 	}
@@ -95,25 +93,21 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 }
 
 // dropSilences returns when to look again, 0 for after the next change.
-func (l *leader) dropSilences(ctx context.Context, acknowledged map[string]workload.Alert) (again time.Duration) {
+func (l *leader) dropSilences(ctx context.Context) (again time.Duration) {
 	rows := l.silences.All()
 	if len(rows) == 0 {
-		clear(acknowledged)
 		return 0
 	}
 	s := l.situation(l.opts.Cluster.Alerts())
 	for _, r := range rows {
 		over := r.Value.Over(s.Now)
-		if i := slices.IndexFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == r.Value.Alert }); i >= 0 {
-			acknowledged[r.Key] = s.Alerts[i]
-		} else if r.Value.Alert != "" {
-			over = !s.Eclipsed(acknowledged[r.Key])
+		if r.Value.Alert != "" { // that of a lost node is not among those that stand, and is not over
+			over = !s.Nodes[r.Value.Node].Lost() && !slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == r.Value.Alert })
 		}
 		if !over {
 			again = loop.Earlier(again, r.Value.Until.Sub(s.Now))
 			continue
 		}
-		delete(acknowledged, r.Key)
 		if !gone(l.silences.Collection.Delete(ctx, r.Key, r.Revision, store.WithTerm(l.term))) {
 			again = loop.Earlier(again, storeAgain)
 		}
