@@ -103,7 +103,7 @@ func actAlone(t *testing.T, sub *nodetest.Node) {
 		t.Errorf("an app that it does not have: %v", err)
 	}
 	for what, try := range map[string]func() error{
-		"change apps, secrets, configs or the cluster's addresses": func() error { _, err := sub.API().Deploy(bounded(t), everywhere("more"), false); return err },
+		"change apps, secrets or configs": func() error { _, err := sub.API().Deploy(bounded(t), everywhere("more"), false); return err },
 		"change the cluster's nodes": func() error {
 			_, err := sub.API().PatchNode(bounded(t), sub.Name, api.NodePatch{Labels: map[string]*string{"a": ptr("b")}})
 			return err

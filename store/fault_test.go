@@ -100,6 +100,13 @@ func walOf(t testing.TB, dir string) string {
 // used is the length of a preallocated log without the zeroes at its end.
 func used(data []byte) int { return len(bytes.TrimRight(data, "\x00")) }
 
+// flipBit damages a key in the middle of a log. Any byte would not do: the padding between records has no checksum.
+func flipBit(b []byte) []byte {
+	rest := b[used(b)/2:]
+	rest[bytes.Index(rest, []byte("fruit"))] ^= 1
+	return b
+}
+
 func TestDamagedDirectory(t *testing.T) {
 	good := goodDir(t)
 	for name, c := range map[string]struct {
@@ -127,7 +134,7 @@ func TestDamagedDirectory(t *testing.T) {
 			}
 		}, store.ErrDamaged, "/wal is missing"},
 		"log with a flipped bit": {func(t *testing.T, dir string) {
-			edit(t, walOf(t, dir), func(b []byte) []byte { b[used(b)/2] ^= 1; return b })
+			edit(t, walOf(t, dir), flipBit)
 		}, store.ErrDamaged, "/wal: "},
 		"log overwritten": {func(t *testing.T, dir string) {
 			edit(t, walOf(t, dir), func(b []byte) []byte { return bytes.Repeat([]byte{0xff}, len(b)) })

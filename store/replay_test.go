@@ -101,7 +101,7 @@ func TestDamagedDatabase(t *testing.T) {
 			edit(t, filepath.Join(dir, "snapshots", filepath.Base(snapshots[1])), func(b []byte) []byte { b[9000] ^= 1; return b })
 		}, writes, writes, "nothing"},
 		"log damaged": {func(t *testing.T, dir string) {
-			edit(t, walOf(t, dir), func(b []byte) []byte { b[used(b)/2] ^= 1; return b })
+			edit(t, walOf(t, dir), flipBit)
 		}, atSnapshot + 1, writes - 1, "cannot be read in the log"},
 		"log without its beginning": {func(t *testing.T, dir string) {
 			edit(t, walOf(t, dir), func(b []byte) []byte { clear(b[:4096]); return b })
