@@ -228,6 +228,7 @@ func TestFromPodman(t *testing.T) {
 func TestStatsFail(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
+	b.podman.Run(t, podmantest.Spec{Name: "web"}) // it has no cgroup, so Podman is asked
 	b.online()
 	b.podman.Fail(podmantest.OpStats, errors.New("no cgroup"))
 	if _, err := b.Stats(t.Context()); err == nil || !strings.Contains(err.Error(), "no cgroup") {
