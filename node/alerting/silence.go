@@ -37,7 +37,8 @@ const rolloutSilence = 10 * time.Minute
 // Over reports whether its time has passed.
 func (s Silence) Over(now time.Time) bool { return s.Alert == "" && !now.Before(s.Until) }
 
-func (s Silence) matches(a workload.Alert) bool {
+// Matches reports whether the alert is one of those that it names.
+func (s Silence) Matches(a workload.Alert) bool {
 	if s.Alert != "" {
 		return s.Alert == a.ID
 	}
@@ -58,7 +59,7 @@ type Situation struct {
 func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 	for _, silence := range s.Silences {
 		switch {
-		case !silence.matches(a) || silence.Over(s.Now):
+		case !silence.Matches(a) || silence.Over(s.Now):
 		case silence.Alert != "":
 			return "acknowledged by " + silence.By, time.Time{}
 		default:

@@ -201,7 +201,23 @@ func Authorize(p Principal, action Action, resource Resource) error {
 	if p.column().kind == KindAnonymous {
 		return fmt.Errorf("%w: %s needs a token or a client certificate", ErrUnauthenticated, action)
 	}
-	return fmt.Errorf("%w: %s lacks %s", ErrDenied, p, action)
+	return fmt.Errorf("%w: %s lacks %s%s", ErrDenied, p, action, whoHas(p, action))
+}
+
+// whoHas tells a user the least role that may do the action.
+func whoHas(p Principal, action Action) string {
+	if p.Kind != KindUser || !p.Confined() {
+		return ""
+	}
+	for _, role := range []Role{RoleViewer, RoleOperator} {
+		if how := permissions[Holder(p.ID, Rights{Role: role}).column()][action]; how == all || how == apps {
+			if action == ContainersExec {
+				return ", which an operator with --exec has"
+			}
+			return ", which the role " + string(role) + " has"
+		}
+	}
+	return ", which only administrators have"
 }
 
 func (p Principal) column() column {

@@ -86,7 +86,7 @@ func (a *app) silenceCommands() []*ucli.Command {
 			Description: "It counts for the alerts that match all that is named; for all if nothing is. What still stands at its end is sent then.\n\n" +
 				examples("piccolo alert silence --node roof --for 2h --comment 'new cable'", "piccolo alert silence --app shop --kind AppDown --for 30m"),
 			Flags: []ucli.Flag{
-				&ucli.DurationFlag{Name: "for", Value: time.Hour, Usage: "`DURATION` until it ends"},
+				&ucli.GenericFlag{Name: "for", Value: new(days(time.Hour)), DefaultText: "1h", Usage: "`DURATION` until it ends"},
 				&ucli.StringFlag{Name: "app", Usage: "only alerts of `APP`"},
 				&ucli.StringFlag{Name: "node", Usage: "only alerts of `NODE`"},
 				&ucli.StringFlag{Name: "kind", Usage: "only alerts of `KIND`, such as NodeLost or Rule/hot"},
@@ -99,7 +99,11 @@ func (a *app) silenceCommands() []*ucli.Command {
 				if err != nil {
 					return err
 				}
-				return a.printLine(s, "Silence %s holds for %s, until %s.\n", plain(s.ID), plain(silenced(s)), s.Until.Local().Format(time.DateTime))
+				unmatched := "" // a kind may be mistyped
+				if standing, err := conn.Alerts(c.Context); err == nil && s.Kind != "" && !slices.ContainsFunc(standing.Value, s.Matches) {
+					unmatched = " No such alert stands now: `piccolo alert ls` shows the kinds of those that do."
+				}
+				return a.printLine(s, "Silence %s holds for %s, until %s.%s\n", plain(s.ID), plain(silenced(s)), s.Until.Local().Format(time.DateTime), unmatched)
 			}),
 		},
 		{

@@ -62,7 +62,7 @@ func (a *app) clusterTokenCommand() *ucli.Command {
 		Name: "token", Usage: "make a token that lets one cluster join, and print the line to type there",
 		Description: examples("piccolo cluster token", "piccolo cluster token --ttl 1h"),
 		Flags: []ucli.Flag{
-			&ucli.DurationFlag{Name: "ttl", Usage: "`DURATION` until it expires, such as 90m", DefaultText: "24h"},
+			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until it expires, such as 90m", DefaultText: "24h"},
 			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list of `piccolo token ls`"},
 		},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {

@@ -84,6 +84,7 @@ func TestBadInput(t *testing.T) {
 		{[]string{"node", "rm", "board-2"}, 2, "nobody is there to confirm it"},
 		{[]string{"token", "create", "--ttl", "soon"}, 2, "soon"},
 		{[]string{"token", "create", "--ttl", "-1h"}, 2, "flag --ttl -1h0m0s is out of bounds: use 1m to 8760h, which is 365 days"},
+		{[]string{"token", "create", "--ttl", "400d"}, 2, "flag --ttl 9600h0m0s is out of bounds"},
 		{[]string{"token", "create", "--ttl", "0s"}, 2, "use 1m to 8760h"},
 		{[]string{"backup", "save", "/nodir/x"}, 2, "save the backup: open /nodir"},
 		{[]string{"token", "create", "--role", "king"}, 2, "flag --role"},

@@ -27,7 +27,7 @@ func (a *app) tokenCreateCommand() *ucli.Command {
 			examples("piccolo token create", "piccolo token create --ttl 1h --description 'boards of the barn'", "piccolo token create --admin --user anna > anna.token"),
 		Flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` that nodes join in: sub or master", DefaultText: "sub"},
-			&ucli.DurationFlag{Name: "ttl", Usage: "`DURATION` until it expires, such as 90m", DefaultText: "24h, or never with --admin"},
+			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until it expires, such as 90m", DefaultText: "24h, or never with --admin"},
 			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list"},
 			adminFlag(),
 			&ucli.StringFlag{Name: "user", Usage: "`NAME` of the administrator, with --admin", DefaultText: "admin"},

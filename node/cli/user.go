@@ -165,9 +165,9 @@ func (a *app) keyCommand() *ucli.Command {
 			{
 				Name: "create", Usage: "make a key and print it", ArgsUsage: "NAME",
 				Description: "Without --role it is a key of the user NAME: it has his rights, and ends with him. The key is shown this once and stored nowhere.\n\n" +
-					rolesHelp + examples("piccolo key create anna > anna.key", "piccolo key create ci --role operator --app shop --ttl 2160h"),
+					rolesHelp + examples("piccolo key create anna > anna.key", "piccolo key create ci --role operator --app shop --ttl 90d"),
 				Flags: append(rightsFlags(),
-					&ucli.DurationFlag{Name: "ttl", Usage: "`DURATION` until it expires, such as 720h; 0 for never", DefaultText: "a year"},
+					&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until it expires, such as 30d; 0 for never", DefaultText: "a year"},
 					&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list"}),
 				Action: a.serverAction([]string{"NAME"}, a.createKey),
 			},

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/alerting"
@@ -73,7 +74,7 @@ func (c *HTTP) VerifyAudit(ctx context.Context) (auth.AuditVerdict, error) {
 // Acknowledge takes an alert away that is over, and ends the reminders of one that stands.
 func (c *HTTP) Acknowledge(ctx context.Context, id string) (api.Acknowledgement, error) {
 	a, err := do[api.Acknowledgement](ctx, c, http.MethodPost, alertsPath+"/"+url.PathEscape(id)+"/ack", nil)
-	if err != nil && api.Classify(err).Kind == api.KindNotFound { // a master of format 0 has only this route
+	if err != nil && api.Classify(err).Kind == api.KindNotFound && !strings.Contains(err.Error(), "no alert") { // a master of format 0 has only this route
 		err = c.AcknowledgeAlert(ctx, id)
 	}
 	return a, err

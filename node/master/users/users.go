@@ -3,7 +3,6 @@ package users
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -109,9 +108,9 @@ func (m *Manager) AddUser(ctx context.Context, u auth.UserRecord) error {
 	case err != nil:
 		return err
 	case len(all) >= maxUsers:
-		return fmt.Errorf("%w: there are %d users, which is the most", store.ErrConflict, maxUsers)
+		return topology.Invalidf("there are %d users, which is the most", maxUsers)
 	case slices.ContainsFunc(keys, func(k auth.KeyRecord) bool { return k.Token.User == u.Name && k.Rights != nil }):
-		return fmt.Errorf("%w: a key has the name %s, and the audit could not tell the two apart", store.ErrConflict, u.Name)
+		return topology.Invalidf("a key has the name %s, and the audit could not tell the two apart", u.Name)
 	}
 	_, err = m.users.Create(ctx, u.Name, u)
 	return err
@@ -172,7 +171,7 @@ func (m *Manager) AddKey(ctx context.Context, k auth.KeyRecord, may func(auth.Ri
 	rights := u.Value.Rights
 	switch {
 	case k.Rights != nil && err == nil:
-		return rights, fmt.Errorf("%w: %s is a user, whose keys have his rights: leave the role out, or choose another name", store.ErrConflict, name)
+		return rights, topology.Invalidf("%s is a user, whose keys have his rights: leave the role out, or choose another name", name)
 	case k.Rights != nil && errors.Is(err, store.ErrNotFound):
 		rights = *k.Rights
 	case err != nil:
@@ -186,7 +185,7 @@ func (m *Manager) AddKey(ctx context.Context, k auth.KeyRecord, may func(auth.Ri
 		return rights, err
 	}
 	if n := len(all); n >= maxKeys || len(slices.DeleteFunc(all, func(o auth.KeyRecord) bool { return o.Token.User != name })) >= maxKeysOfUser {
-		return rights, fmt.Errorf("%w: there are at most %d keys, and %d of one name: `piccolo key rm` removes one", store.ErrConflict, maxKeys, maxKeysOfUser)
+		return rights, topology.Invalidf("there are at most %d keys, and %d of one name: `piccolo key rm` removes one", maxKeys, maxKeysOfUser)
 	}
 	_, err = m.opts.Store.Commit(ctx, m.keys.OpCreate(k.Token.ID, k), m.users.OpCheck(name, u.Revision))
 	return rights, err
