@@ -157,6 +157,11 @@ func (p Plan) PullsWith(secret string, registries func(ImageRef) []string) bool 
 // localPrefix is of the names that piccolo gives images in a node's Podman.
 const localPrefix = "piccolo.internal/"
 
+// PushedByOperator reports whether it comes from somebody who must not become root. By begins with his role.
+func (i Image) PushedByOperator() bool {
+	return i.Registry == "" && strings.HasPrefix(i.By, "operator ")
+}
+
 // LocalImage is the name in a node's Podman of an image of which the exact content
 // is wanted: another content has another one, whatever tags say. A name without a
 // digest stays as it is.

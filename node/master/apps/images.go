@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -210,7 +209,7 @@ func (m *Manager) withImages(app workload.App) (workload.App, error) {
 	app, unfit := app.WithImages(func(ref string) (workload.Image, bool) {
 		i, ok := find(ref)
 		// A pushed image takes the place of a registry's of the same name.
-		if ok && i.Registry == "" && strings.HasPrefix(i.By, string(auth.RoleOperator)+" ") && app.HostAccess() != "" {
+		if ok && i.PushedByOperator() && app.HostAccess() != "" {
 			untrusted = topology.Invalidf("deploy %s: it reaches into the board, and %s has pushed its image %s: push your own, or write %s@%s if you trust this one",
 				app.Name, topology.Shorten(i.By), i.Ref, i.Ref, i.Digest)
 		}
