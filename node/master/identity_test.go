@@ -80,12 +80,7 @@ func TestCardInAnotherBoard(t *testing.T) {
 	if n := c.node(old.id); n.MachineID != "m-spare" || n.IP != "10.0.0.9" {
 		t.Errorf("the record is old: %+v", n)
 	}
-	eventually(t, "the event", func() string {
-		if !c.watchers.heard("BoardReplaced kitchen") {
-			return "nothing of it was said"
-		}
-		return ""
-	})
+	c.waitHeard("BoardReplaced kitchen")
 	if err := old.refused(); !errors.Is(err, topology.ErrIdentityInUse) {
 		t.Errorf("the old board, which is back: %v", err)
 	}

@@ -11,6 +11,17 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// waitHeard waits for an event: watchers are told of a change after it can be read.
+func (c *cluster) waitHeard(event string) {
+	c.t.Helper()
+	eventually(c.t, "the event "+event, func() string {
+		if !c.watchers.heard(event) {
+			return "nobody was told"
+		}
+		return ""
+	})
+}
+
 // degraded reports whether the alert of a bad link stands.
 func (c *cluster) degraded() bool {
 	for _, a := range c.Alerts() {
@@ -33,9 +44,7 @@ func TestProcessDies(t *testing.T) {
 	if writes := c.revision() - before; writes != 1 {
 		t.Errorf("the loss of a node was %d writes", writes)
 	}
-	if !c.watchers.heard("NodeStatus kitchen NotReady: Unreachable") {
-		t.Error("nobody was told why")
-	}
+	c.waitHeard("NodeStatus kitchen NotReady: Unreachable")
 	c.mesh.lose(b.id, nil)
 	b.hello.Instance = "run-2"
 	b.attach()

@@ -35,12 +35,7 @@ func TestMasterMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	at("10.0.0.9")
-	eventually(t, "the event", func() string {
-		if !c.watchers.heard("MasterMoved main is at 10.0.0.9:7443 now, not at 10.0.0.1 any more") {
-			return "nothing of it was said"
-		}
-		return ""
-	})
+	c.waitHeard("MasterMoved main is at 10.0.0.9:7443 now, not at 10.0.0.1 any more")
 	c.watchers.mu.Lock()
 	defer c.watchers.mu.Unlock()
 	if all := strings.Join(c.watchers.lines, "\n"); strings.Count(all, "10.0.0.9") != 1 {

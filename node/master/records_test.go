@@ -166,8 +166,8 @@ func TestAlerts(t *testing.T) {
 	if r, _ := c.alerts.Get("Test-" + b.id); !r.Value.RaisedAt.Equal(first.Value.RaisedAt) || r.Value.NodeName != "kitchen" {
 		t.Errorf("with other words it is another alert: %+v", r.Value)
 	}
-	if !c.watchers.heard("Alert kitchen first") || c.watchers.heard("Alert kitchen second") {
-		t.Error("the log has it never or twice")
+	if c.waitHeard("Alert kitchen first"); c.watchers.heard("Alert kitchen second") {
+		t.Error("the log has it twice")
 	}
 	r := b.report()
 	r.Alerts = []workload.Alert{{ID: "own", Kind: "Own", Message: "hot"}}

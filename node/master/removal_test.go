@@ -44,9 +44,7 @@ func TestRemove(t *testing.T) {
 	if _, err := c.SignalNode(t.Context(), b.id, topology.SignalRemove, "admin"); err == nil {
 		t.Error("it was removed twice")
 	}
-	if !c.watchers.heard("NodeRemoved kitchen") {
-		t.Error("nobody was told")
-	}
+	c.waitHeard("NodeRemoved kitchen")
 	// The name is free again, for another key.
 	c.join("kitchen")
 }

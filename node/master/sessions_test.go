@@ -29,12 +29,7 @@ func TestJoinToReady(t *testing.T) {
 	if n.AppliedRevision != n.PlanRevision || n.PlanRevision == 0 || n.LastHeartbeat == nil || n.Usage == nil || n.Usage.Load1 != 0.5 {
 		t.Errorf("what is only in memory: %+v", n)
 	}
-	eventually(t, "the watchers' event", func() string {
-		if !c.watchers.heard("NodeStatus kitchen Ready") {
-			return "not told"
-		}
-		return ""
-	})
+	c.waitHeard("NodeStatus kitchen Ready")
 	list := c.Containers(b.id)
 	if len(list) != 1 || list[0].NodeName != "kitchen" || len(c.Containers("")) != 1 || len(c.Containers("n-other")) != 0 {
 		t.Errorf("containers: %+v", list)
