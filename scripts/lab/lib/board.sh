@@ -21,7 +21,8 @@ up_options() {
     esac
     shift || usage_error "an option lacks its value"
   done
-  [[ $BASE =~ ^(host|bookworm|trixie|firewalls)$ ]] || usage_error "no base \"$BASE\": host, bookworm, trixie or firewalls"
+  [[ $BASE =~ ^(host|bookworm|trixie|firewalls|bookworm-ssh|trixie-ssh)$ ]] ||
+    usage_error "no base \"$BASE\": host, bookworm, trixie, firewalls, bookworm-ssh or trixie-ssh"
   [[ $SWITCH =~ ^(bridge|tap)$ ]] || usage_error "no switch \"$SWITCH\": bridge or tap"
   # 16 MB is the least on which ext4 makes a journal of any use.
   if [[ ! $DATA_MB =~ ^[1-9][0-9]{0,5}$ ]] || ((DATA_MB < 16)); then usage_error "bad --data-mb \"$DATA_MB\": 16 or more"; fi
