@@ -3,6 +3,7 @@ module piccolo.io/piccolo
 go 1.26.0
 
 require (
+	aead.dev/minisign v0.3.0
 	filippo.io/age v1.3.1
 	github.com/BurntSushi/toml v1.5.0
 	github.com/anishathalye/porcupine v1.1.0

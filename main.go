@@ -8,6 +8,7 @@ import (
 	"os/signal"
 	"runtime"
 	"runtime/debug"
+	"strings"
 	"syscall"
 
 	"piccolo.io/piccolo/node/cli"
@@ -18,6 +19,8 @@ var (
 	version   = "dev"
 	commit    = ""
 	buildTime = ""
+	// releaseKeys are public keys of minisign, joined by commas.
+	releaseKeys = ""
 )
 
 func main() { os.Exit(run()) }
@@ -38,6 +41,9 @@ func run() int {
 // built is what the linker has set, or else what Go notes in a program by itself.
 func built() cli.Build {
 	b := cli.Build{Version: version, Commit: commit, Time: buildTime}
+	if releaseKeys != "" {
+		b.Keys = strings.Split(releaseKeys, ",")
+	}
 	info, ok := debug.ReadBuildInfo()
 	if version != "dev" || !ok {
 		return b

@@ -67,6 +67,7 @@ var imports = []struct {
 	{"node/machine", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki", "node/workload"}, "machine knows only the operating system"},
 	{"node/sealedfiles", []string{"store", "gossip", "podman", "readiness", "topology", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "sealedfiles knows only its files"},
 	{"node/planrelay", []string{"gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth"}, "planrelay knows sealed plans, and whom to ask only by its options"},
+	{"node/release", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "release knows only its files"},
 	{"node/pki", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "pki knows only keys and certificates"},
 }
 
@@ -86,6 +87,7 @@ var owners = []struct {
 	{"github.com/BurntSushi/toml", []string{"node/images"}},
 	{"github.com/expr-lang/expr", []string{"node/alerting"}},
 	{"github.com/wneessen/go-mail", []string{"node/alerting/channel"}},
+	{"aead.dev/minisign", []string{"node/release", "scripts/release"}},
 	{"filippo.io/age", []string{"node/backup"}},
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
 	{"go.yaml.in/yaml/v4", []string{"node/workload/compose"}},

@@ -33,6 +33,8 @@ type Build struct {
 	// Time is when the source was committed, RFC 3339; the lower bound of
 	// every clock reading.
 	Time string
+	// Keys are the public keys whose releases this program trusts.
+	Keys []string
 }
 
 // Environment is what a command knows beside its arguments.

@@ -65,7 +65,8 @@ elif [ "$(id -u)" != 0 ]; then
 fi
 
 bin=$destdir/usr/local/bin/piccolo
-unit=$destdir/etc/systemd/system/piccolo.service
+units=$destdir/etc/systemd/system
+unit=$units/piccolo.service
 podman=$destdir/etc/systemd/system/podman.service.d/10-piccolo.conf
 dropin=$unit.d/machine.conf
 config=$destdir/etc/piccolo/piccolo.yaml
@@ -179,7 +180,7 @@ install_here() {
   if [ -x "$bin" ] && [ -z "$destdir" ]; then old=$("$bin" version 2>/dev/null) || old='a broken one'; fi
   put "$here/piccolo" "$bin" 755
   if [ -n "$destdir" ] || command -v systemctl >/dev/null; then
-    put "$here/piccolo.service" "$unit" 644
+    for file in "$here"/*.service; do put "$file" "$units/${file##*/}" 644; done
     put "$here/podman.service.conf" "$podman" 644
   fi
   start_installed

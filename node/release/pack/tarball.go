@@ -1,0 +1,83 @@
+package pack
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/release"
+)
+
+// SumsFile lists checksums in the form of sha256sum: in a tarball, and beside the tarballs.
+const SumsFile = "SHA256SUMS"
+
+const blockSize = 4096
+
+// Sums is the content of a [SumsFile].
+func (f Files) Sums() []byte {
+	var out []byte
+	for _, name := range slices.Sorted(maps.Keys(f)) {
+		out = fmt.Appendf(out, "%x  %s\n", sha256.Sum256(f[name]), name)
+	}
+	return out
+}
+
+// Tarball writes the files for one processor into dir, compressed at a level of gzip, and
+// adds the tarball to the manifest.
+func Tarball(dir string, m *release.Manifest, arch string, files Files, level int) error {
+	files = maps.Clone(files)
+	files["RELEASE"] = fmt.Appendf(nil, "version=%s\narch=%s\n", m.Version, arch)
+	files[SumsFile] = files.Sums()
+	top := "piccolo-" + m.Version + "-linux-" + arch
+	var packed bytes.Buffer
+	zip, err := gzip.NewWriterLevel(&packed, level)
+	if err != nil {
+		return err
+	}
+	out := tar.NewWriter(zip)
+	unpacked, err := writeTree(out, top, files, m.Time)
+	if err := errors.Join(err, out.Close(), zip.Close()); err != nil {
+		return fmt.Errorf("pack %s: %w", top, err)
+	}
+	m.Tarballs[arch] = release.Tarball{
+		File: top + ".tar.gz", Digest: fmt.Sprintf("sha256:%x", sha256.Sum256(packed.Bytes())), Size: int64(packed.Len()), UnpackedSize: unpacked,
+	}
+	return os.WriteFile(filepath.Join(dir, top+".tar.gz"), packed.Bytes(), 0o644)
+}
+
+// writeTree writes the files below top, each after its directories, and returns the space that they need.
+func writeTree(out *tar.Writer, top string, files Files, at time.Time) (size int64, err error) {
+	entries := Files{}
+	for name, content := range files {
+		entries[top+"/"+name] = content
+		for dir := path.Dir(top + "/" + name); dir != "."; dir = path.Dir(dir) {
+			entries[dir+"/"] = nil
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
+		h := &tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644, Size: int64(len(entries[name])), ModTime: at, Format: tar.FormatGNU}
+		switch {
+		case name[len(name)-1] == '/':
+			h.Typeflag, h.Mode = tar.TypeDir, 0o755
+		case name == top+"/piccolo" || name == top+"/install.sh":
+			h.Mode = 0o755
+		}
+		if err := out.WriteHeader(h); err != nil {
+			return 0, err
+		}
+		if _, err := out.Write(entries[name]); err != nil {
+			return 0, err
+		}
+		size += max(1, (h.Size+blockSize-1)/blockSize) * blockSize
+	}
+	return size, nil
+}

@@ -1,0 +1,3 @@
+// Package releasetest writes signed releases for tests, without compiling: the real
+// installer and units around any program.
+package releasetest
