@@ -9,10 +9,11 @@ usage: sh install.sh [--destdir DIR] [TARBALL]
        sh install.sh --uninstall [--purge] [--destdir DIR]
 
 Run it in the unpacked tarball, or give it the tarball. It checks the checksums
-(of the tarball itself where SHA256SUMS lies beside it) and the architecture,
-and installs the program, the systemd unit, the shell completions and, unless
-there is one, the configuration file. It starts nothing: `piccolo init` and
-`piccolo join` do. Run it again to repair or to upgrade.
+(of the tarball itself where SHA256SUMS lies beside it), the architecture and
+the free space, and installs the program, the systemd units, the shell
+completions and, unless there is one, the configuration file. It starts and
+enables nothing: `piccolo init` and `piccolo join` do. Run it again to repair,
+to upgrade or to go back.
 
   --uninstall    stop the service and remove what was installed; the node's
                  data in /var/lib/piccolo, a configuration that was changed,
@@ -86,17 +87,59 @@ verify() {
     die "the checksum is wrong, download it again: $(printf '%s\n' "$bad" | grep -v ': OK$' | head -n 3)"
 }
 
-# put FILE TO MODE: in one step, so that a power cut leaves the old or the new one.
-put() {
-  if cmp -s "$1" "$2"; then
+# free_kb PATH: the space on the file system where PATH is, or will be.
+free_kb() {
+  at=$1
+  while [ ! -e "$at" ]; do at=$(dirname "$at"); done
+  df -Pk "$at" | awk 'NR == 2 { print $4 }'
+}
+
+# no_room PATH KB
+no_room() {
+  die "not enough space for $1: it needs $((($2 + 1023) / 1024)) MB and $(($(free_kb "$1") / 1024)) MB are free; nothing was changed. Make room (apt-get clean, podman image prune -a) and try again"
+}
+
+# each_file COMMAND: runs COMMAND FROM TO MODE for all that is installed. RELEASE is the
+# last, so that it never names a release that is not all there.
+each_file() {
+  "$1" "$here/piccolo" "$bin" 755
+  if [ -n "$destdir" ] || command -v systemctl >/dev/null; then
+    for file in "$here"/*.service; do
+      "$1" "$file" "$own/${file##*/}" 644 # by this copy --uninstall knows the unit
+      "$1" "$file" "$units/${file##*/}" 644
+    done
+    "$1" "$here/podman.service.conf" "$podman" 644
+  fi
+  "$1" "$here/completions/piccolo.bash" "$bash" 644
+  "$1" "$here/completions/_piccolo" "$zsh" 644
+  "$1" "$here/completions/piccolo.fish" "$fish" 644
+  [ -e "$config" ] || "$1" "$here/piccolo.yaml" "$config" 644
+  for file in docs licenses; do "$1" "$here/$file" "$own/$file" 755; done
+  for file in LICENSE install.sh piccolo.yaml RELEASE; do "$1" "$here/$file" "$own/$file" 644; done
+}
+
+# stage FROM TO MODE: writes TO.new, unless TO is the same already. It is on the card
+# before it is renamed, so that a power cut leaves the old file or the new one.
+stage() {
+  if [ -d "$1" ]; then
+    if diff -r "$1" "$2" >/dev/null 2>&1; then return; fi
+  elif cmp -s "$1" "$2"; then
+    return
+  fi
+  why=$({ mkdir -p "${2%/*}" && cp -R "$1" "$2.new" && chmod "$3" "$2.new" && sync "$2.new"; } 2>&1) ||
+    die "could not write $2, and nothing was changed: $(printf '%s\n' "$why" | head -n 1)"
+}
+
+unstage() { rm -rf "$2.new"; }
+
+# replace FROM TO MODE: puts what was staged in its place.
+replace() {
+  if [ ! -e "$2.new" ]; then
     chmod "$3" "$2"
     return
   fi
-  mkdir -p "${2%/*}"
-  if ! { cp "$1" "$2.new" && chmod "$3" "$2.new" && mv -f "$2.new" "$2"; }; then
-    rm -f "$2.new"
-    die "could not write $2"
-  fi
+  if [ -d "$1" ]; then rm -rf "$2"; fi
+  mv -f "$2.new" "$2"
 }
 
 # board: the tarball that suits this machine.
@@ -127,6 +170,13 @@ install_tarball() {
     [ -n "$sum" ] || die "$dir/SHA256SUMS does not name $file"
     verify "$dir" "$sum"
   fi
+  # The last four bytes of a whole gzip file are its unpacked size.
+  bytes=$(tail -c 4 "$dir/$file" | od -An -tu4)
+  needs=$((${bytes:-0} / 1000 + 2048))
+  if [ "$(free_kb "${TMPDIR:-/tmp}")" -lt $needs ]; then
+    gzip -t "$dir/$file" 2>/dev/null || die "$tarball is no tarball, or is cut off: download it again"
+    no_room "${TMPDIR:-/tmp}" $needs
+  fi
   unpacked=$(mktemp -d)
   trap 'rm -rf "$unpacked"' EXIT
   trap 'exit 1' HUP INT TERM
@@ -153,20 +203,26 @@ clock_reached() {
 start_installed() {
   grep -q '^ExecStart=' "$dropin" 2>/dev/null || return 0
   other=$(sed -n 's/^ExecStart=\(..*\) run$/\1/p' "$dropin")
-  if ! { grep -v '^ExecStart=' "$dropin" >"$dropin.new" && mv -f "$dropin.new" "$dropin"; }; then
+  if ! { grep -v '^ExecStart=' "$dropin" >"$dropin.new" && sync "$dropin.new" && mv -f "$dropin.new" "$dropin"; }; then
     rm -f "$dropin.new"
     die "could not write $dropin"
   fi
   say "the service starts $bin from its next start on, and not $other"
 }
 
+# field NAME DIRECTORY: of the RELEASE there, or nothing.
+field() { sed -n "s/^$1=//p" "$2/RELEASE" 2>/dev/null || true; }
+
+# goes_back: the installed release is not older than this one.
+goes_back() { [ "$(field time "$here")" -le "$(field time "$own")" ] 2>/dev/null; }
+
 install_here() {
   here=$(cd "$(dirname "$0")" && pwd)
   if [ ! -f "$here/RELEASE" ] || [ ! -f "$here/SHA256SUMS" ]; then
     die "this is not an unpacked tarball: give the tarball as the argument" 2
   fi
-  version=$(sed -n 's/^version=//p' "$here/RELEASE")
-  arch=$(sed -n 's/^arch=//p' "$here/RELEASE")
+  version=$(field version "$here")
+  arch=$(field arch "$here")
   verify "$here" "$(cat "$here/SHA256SUMS")"
   suits=$(board)
   case $suits/$arch in
@@ -175,30 +231,23 @@ install_here() {
     *) die "this is the $arch tarball, and $(uname -m) needs the $suits one" ;;
   esac
 
-  if [ -e "$bin" ] || [ -e "$data/node.json" ]; then clock_reached "$here/RELEASE"; fi
-  old=
-  if [ -x "$bin" ] && [ -z "$destdir" ]; then old=$("$bin" version 2>/dev/null) || old='a broken one'; fi
-  put "$here/piccolo" "$bin" 755
-  if [ -n "$destdir" ] || command -v systemctl >/dev/null; then
-    for file in "$here"/*.service; do put "$file" "$units/${file##*/}" 644; done
-    put "$here/podman.service.conf" "$podman" 644
+  each_file unstage # what a power cut has left
+  # The way back is also open with the clock in 1970, and may use the space reserved for root.
+  if ! goes_back; then
+    if [ -e "$bin" ] || [ -e "$data/node.json" ]; then clock_reached "$here/RELEASE"; fi
+    needs=$(du -sk "$here" | cut -f 1)
+    if ! cmp -s "$here/piccolo" "$bin" && [ "$(free_kb "$bin")" -lt "$needs" ]; then no_room "$bin" "$needs"; fi
   fi
+  # The installed program is not asked for its version: it may be one that hangs.
+  old=$(field version "$own")
+  if [ -e "$config" ]; then say "kept $config"; fi
+  trap 'each_file unstage' EXIT
+  trap 'exit 1' HUP INT TERM
+  each_file stage
+  each_file replace
   start_installed
-  put "$here/completions/piccolo.bash" "$bash" 644
-  put "$here/completions/_piccolo" "$zsh" 644
-  put "$here/completions/piccolo.fish" "$fish" 644
-  for file in LICENSE RELEASE install.sh piccolo.yaml; do put "$here/$file" "$own/$file" 644; done
-  for dir in docs licenses; do
-    rm -rf "${own:?}/$dir"
-    cp -R "$here/$dir" "$own/$dir"
-  done
-  if [ -e "$config" ]; then
-    say "kept $config"
-  else
-    put "$here/piccolo.yaml" "$config" 644
-  fi
   sync
-  say "installed piccolo $version ($arch)${old:+; before it was: $old}"
+  say "installed piccolo $version ($arch)${old:+; before it was: piccolo $old}"
   if booted; then
     systemctl daemon-reload
     if systemctl is-active --quiet piccolo.service; then
@@ -223,11 +272,19 @@ cluster() {
   fi
 }
 
+remove_unit() {
+  [ -e "$units/$1" ] || return 0
+  if booted; then systemctl disable --now --quiet "$1" || die "could not stop $1: systemctl status $1"; fi
+  rm -f "$units/$1" "$units"/*.wants/"$1"
+}
+
 uninstall() {
   elsewhere=$(sed -n 's/^data_dir:[[:space:]]*//p' "$config" 2>/dev/null) || elsewhere=
-  if booted && [ -e "$unit" ]; then
-    systemctl disable --now --quiet piccolo.service || die "could not stop piccolo.service: systemctl status piccolo"
-  fi
+  # The other units first: one of them may start piccolo.service.
+  for file in "$own"/*.service; do
+    [ "${file##*/}" = piccolo.service ] || remove_unit "${file##*/}"
+  done
+  remove_unit piccolo.service
   # The process of the tunnel ends with its interface.
   if booted && ip link show piccolo0 >/dev/null 2>&1; then
     nft delete table inet piccolo 2>/dev/null || true
@@ -252,7 +309,7 @@ uninstall() {
   if [ "$(ls -A "$data" 2>/dev/null)" = lock ]; then rm -f "$data/lock"; fi
   rmdir "$data" 2>/dev/null || true
   if [ -n "$purge" ]; then rm -f "$dropin"; fi
-  rm -f "$bin" "$unit" "$podman" "$bash" "$zsh" "$fish"
+  rm -f "$bin" "$podman" "$bash" "$zsh" "$fish"
   rm -rf "$own"
   rmdir "$unit.d" "${podman%/*}" "${config%/*}" 2>/dev/null || true
   if booted; then systemctl daemon-reload; fi

@@ -35,7 +35,7 @@ func (f Files) Sums() []byte {
 // adds the tarball to the manifest.
 func Tarball(dir string, m *release.Manifest, arch string, files Files, level int) error {
 	files = maps.Clone(files)
-	files["RELEASE"] = fmt.Appendf(nil, "version=%s\narch=%s\n", m.Version, arch)
+	files["RELEASE"] = fmt.Appendf(nil, "version=%s\narch=%s\ntime=%d\n", m.Version, arch, m.Time.Unix())
 	files[SumsFile] = files.Sums()
 	top := "piccolo-" + m.Version + "-linux-" + arch
 	var packed bytes.Buffer
