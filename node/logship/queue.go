@@ -116,8 +116,8 @@ func (q *queue) awaitRoom(ctx context.Context) {
 	}
 }
 
-// take removes the next batch; its room is given back when it has arrived.
-func (q *queue) take() (batch []line, cost int64) {
+// popBatch removes the next batch; its room is given back when it has arrived.
+func (q *queue) popBatch() (batch []line, cost int64) {
 	q.linesMu.Lock()
 	defer q.linesMu.Unlock()
 	for len(q.lines) > 0 && cost < batchBytes {
@@ -148,7 +148,7 @@ func (q *queue) run(ctx context.Context) {
 			return
 		}
 		sleep(ctx, linger)
-		for batch, cost := q.take(); len(batch) > 0; batch, cost = q.take() {
+		for batch, cost := q.popBatch(); len(batch) > 0; batch, cost = q.popBatch() {
 			if !q.deliver(ctx, slices.DeleteFunc(slices.Clone(batch), func(l line) bool { return l.record == nil })) {
 				return
 			}

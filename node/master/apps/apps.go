@@ -114,7 +114,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	old := m.Revisions(app.Name)
-	if err := m.noteHostVolumes(ctx, append(slices.Clip(old), app)...); err != nil {
+	if err := m.recordHostVolumes(ctx, append(slices.Clip(old), app)...); err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	rollout, _ := m.rollouts.Get(app.Name)
@@ -217,7 +217,7 @@ func (m *Manager) RemoveApp(ctx context.Context, name string) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
 	}
-	if err := m.noteHostVolumes(ctx, m.Revisions(name)...); err != nil && !errors.Is(err, store.ErrFull) { // an older piccolo has not
+	if err := m.recordHostVolumes(ctx, m.Revisions(name)...); err != nil && !errors.Is(err, store.ErrFull) { // an older piccolo has not
 		return fmt.Errorf("remove app %q: %w", topology.Shorten(name), err)
 	}
 	ops := []store.Op{m.apps.Collection.OpDelete(name, store.AnyRevision)}

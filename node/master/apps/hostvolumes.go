@@ -11,14 +11,14 @@ import (
 // A volume keeps the driver and the options that it was made with, also after its app has changed or gone. The names of
 // such volumes are kept for good, so that nobody reaches a board's files by deploying a plain volume of that name.
 
-// noteHostVolumes keeps the names of the volumes of these revisions that may be any directory of a board.
-func (m *Manager) noteHostVolumes(ctx context.Context, revisions ...workload.App) error {
+// recordHostVolumes stores the names of the volumes of these revisions that may be any directory of a board.
+func (m *Manager) recordHostVolumes(ctx context.Context, revisions ...workload.App) error {
 	ctx = store.WithInterceptor(ctx, nil) // it is not the change that the audit tells of
-	noted := map[string]bool{}
+	stored := map[string]bool{}
 	for _, app := range revisions {
 		for key, v := range app.Volumes {
-			if name := workload.VolumeName(app.Name, key, v); v.OfHost() && !noted[name] && store.ValidateKey(name) == nil {
-				noted[name] = true
+			if name := workload.VolumeName(app.Name, key, v); v.OfHost() && !stored[name] && store.ValidateKey(name) == nil {
+				stored[name] = true
 				if _, _, err := m.hostVolumes.Put(ctx, name, true); err != nil {
 					return err
 				}

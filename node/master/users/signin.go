@@ -77,7 +77,7 @@ func (m *Manager) SignIn(ctx context.Context, name string, password auth.Secret,
 		}
 		defer debug.FreeOSMemory()
 		right := u.HasPassword(password)
-		if m.noteAttempt(who, right); !right {
+		if m.countFailures(who, right); !right {
 			return fmt.Errorf("%w: the name or the password is wrong", auth.ErrUnauthenticated)
 		}
 		return nil
@@ -99,7 +99,8 @@ func (m *Manager) mayTry(who []string) error {
 	return nil
 }
 
-func (m *Manager) noteAttempt(who []string, right bool) {
+// countFailures counts a wrong password against each of who; a right one clears their counts.
+func (m *Manager) countFailures(who []string, right bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, key := range who {

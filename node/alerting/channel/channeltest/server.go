@@ -35,7 +35,7 @@ func (in *Inbox) Gate(f func() error) {
 	in.gate = f
 }
 
-func (in *Inbox) take(head string, r io.Reader) error {
+func (in *Inbox) receive(head string, r io.Reader) error {
 	body, err := io.ReadAll(r)
 	in.mu.Lock()
 	gate := in.gate
@@ -55,7 +55,7 @@ func (in *Inbox) take(head string, r io.Reader) error {
 func HTTP(t testing.TB, l net.Listener) *Inbox {
 	in := &Inbox{}
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := in.take(r.Method+" "+r.RequestURI+" "+r.Header.Get("Authorization")+r.Header.Get("X-Gotify-Key")+" ", r.Body); err != nil {
+		if err := in.receive(r.Method+" "+r.RequestURI+" "+r.Header.Get("Authorization")+r.Header.Get("X-Gotify-Key")+" ", r.Body); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
@@ -89,7 +89,7 @@ func (session) Reset()                               {}
 func (session) Logout() error                        { return nil }
 func (session) Mail(string, *smtp.MailOptions) error { return nil }
 func (session) Rcpt(string, *smtp.RcptOptions) error { return nil }
-func (s session) Data(r io.Reader) error             { return s.in.take("", r) }
+func (s session) Data(r io.Reader) error             { return s.in.receive("", r) }
 func (session) AuthMechanisms() []string             { return []string{sasl.Plain} }
 
 func (session) Auth(string) (sasl.Server, error) {
