@@ -129,15 +129,6 @@ func (q *queue) popBatch() (batch []line, cost int64) {
 	return batch, cost
 }
 
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 func (q *queue) run(ctx context.Context) {
 	defer q.setFailing(q.target, "")
 	defer q.disconnect()
@@ -147,7 +138,7 @@ func (q *queue) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		sleep(ctx, linger)
+		wake.Sleep(ctx, linger)
 		for batch, cost := q.popBatch(); len(batch) > 0; batch, cost = q.popBatch() {
 			if !q.deliver(ctx, slices.DeleteFunc(slices.Clone(batch), func(l line) bool { return l.record == nil })) {
 				return
@@ -184,7 +175,7 @@ func (q *queue) deliver(ctx context.Context, lines []line) bool {
 		case time.Since(q.failingSince) >= failingPatience:
 			q.setFailing(q.target, "logs are not sent to "+q.target.String()+": they wait")
 		}
-		if q.disconnect(); !sleep(ctx, pause) {
+		if q.disconnect(); !wake.Sleep(ctx, pause) {
 			return false
 		}
 	}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/master/apps"
-	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/wake"
@@ -81,7 +80,7 @@ func (m *Master) admitInTime(ctx context.Context, connection string, h workload.
 		if wait > attachMaxLag {
 			return fmt.Errorf("attach node %s: %w", n.Name, topology.ErrTooOften)
 		}
-		if !loop.Sleep(ctx, wait) {
+		if !wake.Sleep(ctx, wait) {
 			return ctx.Err()
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -57,7 +57,7 @@ func (o *leaderTerm) keepEpoch(ctx context.Context) error {
 			return nil // the next term does it
 		}
 		o.m.opts.Logger.Warn("it is not written down yet that a new epoch has begun, trying again", "epoch", e.Number, "error", err)
-		if !loop.Sleep(ctx, epochPause) {
+		if !wake.Sleep(ctx, epochPause) {
 			return nil
 		}
 	}

@@ -266,7 +266,7 @@ func (m *Master) lateReports(ctx context.Context, s *sessions.Session) {
 	for loop.Wait(ctx, s.Overdue, 0) {
 		err := m.keepLate(ctx, s)
 		for errors.Is(err, store.ErrDiskFull) {
-			if !loop.Sleep(ctx, fullAgain) {
+			if !wake.Sleep(ctx, fullAgain) {
 				return
 			}
 			err = m.keepLate(ctx, s)
@@ -291,7 +291,7 @@ func (m *Master) keepLate(ctx context.Context, s *sessions.Session) error {
 		if wait == 0 {
 			break
 		}
-		if !loop.Sleep(ctx, wait) {
+		if !wake.Sleep(ctx, wait) {
 			return nil
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -37,7 +38,7 @@ var troubleKinds = []string{nodeLost, appDown, updateFailed, masterMissing, back
 
 // watchTrouble keeps one alert for each thing that is wrong with the cluster, as long as that is so.
 func (o *leaderTerm) watchTrouble(ctx context.Context) error {
-	for loop.Wait(ctx, o.m.trouble, o.updateTroubleAlerts(ctx)) && loop.Sleep(ctx, troublePause) {
+	for loop.Wait(ctx, o.m.trouble, o.updateTroubleAlerts(ctx)) && wake.Sleep(ctx, troublePause) {
 	}
 	return nil
 }

@@ -216,7 +216,7 @@ func (o *leaderTerm) publish(ctx context.Context, host string, c workload.Challe
 		return err
 	}
 	for began := time.Now(); !o.m.answered(host, c) && time.Since(began) < appliedTime; { // who comes later is not asked, with some luck
-		if !loop.Sleep(ctx, appliedAgain) {
+		if !wake.Sleep(ctx, appliedAgain) {
 			return ctx.Err()
 		}
 	}

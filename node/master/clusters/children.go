@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -340,7 +339,7 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 		if r, ok := m.children.Get(id); ok && m.opts.Now().Sub(r.Value.HeardAt) > rememberEvery {
 			m.remember(ctx, id, s)
 		}
-		if !loop.Sleep(ctx, summaryRate) {
+		if !wake.Sleep(ctx, summaryRate) {
 			return ctx.Err()
 		}
 	}

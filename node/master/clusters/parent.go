@@ -18,6 +18,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -258,7 +259,7 @@ func (m *Manager) streamSummary(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 		}
-		if !loop.Sleep(r.Context(), summaryRate) || !loop.Wait(r.Context(), m.news, 0) { // changes come together
+		if !wake.Sleep(r.Context(), summaryRate) || !loop.Wait(r.Context(), m.news, 0) { // changes come together
 			return
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/store"
 )
@@ -74,7 +73,7 @@ func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...st
 			}
 			return revision, err
 		}
-		if !loop.Sleep(ctx, rand.N(min(try*auditPause, auditPauseMax))) {
+		if !wake.Sleep(ctx, rand.N(min(try*auditPause, auditPauseMax))) {
 			return 0, ctx.Err()
 		}
 		read, before = c.head.Get, r.Revision

@@ -27,16 +27,6 @@ func Wait(ctx context.Context, changed <-chan struct{}, d time.Duration) bool {
 	return true
 }
 
-// Sleep returns after d. It is false if ctx has ended before.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // Earlier is after how long to look again, of two such times. 0 and less are never.
 func Earlier(a, b time.Duration) time.Duration {
 	if b > 0 && (a <= 0 || b < a) {

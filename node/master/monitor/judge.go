@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -103,7 +104,7 @@ func (j *stateJudge) run(ctx context.Context) error {
 			}
 		}
 		if failed {
-			loop.Sleep(ctx, judgeAgain)
+			wake.Sleep(ctx, judgeAgain)
 		}
 	}
 }

@@ -236,7 +236,7 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 // while this master was busy is given the time to arrive.
 func (mo *monitor) leaseExpired(ctx context.Context, n topology.Node) {
 	renewed := func() bool { return mo.m.opts.Leases.Has(n.ID) }
-	if !loop.Sleep(ctx, leaseGrace) || renewed() {
+	if !wake.Sleep(ctx, leaseGrace) || renewed() {
 		return
 	}
 	mo.leader.judge.setVerdict(n.ID, func(v *verdict) { v.missed = true })

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
 )
 
 const (
@@ -43,7 +43,7 @@ func (p *suspendDetector) begin() {
 
 // run beats until ctx ends.
 func (p *suspendDetector) run(ctx context.Context) error {
-	for loop.Sleep(ctx, pulseEvery) {
+	for wake.Sleep(ctx, pulseEvery) {
 		p.check()
 	}
 	return nil

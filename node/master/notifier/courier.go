@@ -8,6 +8,7 @@ import (
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )
@@ -38,13 +39,13 @@ func (c *courier) run(ctx, term context.Context) {
 		if c.outbox = r.Value; err == nil || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable) {
 			break
 		}
-		if !loop.Sleep(ctx, storeAgain) {
+		if !wake.Sleep(ctx, storeAgain) {
 			return
 		}
 	}
 	for {
 		changed := c.changed.next()
-		if !loop.Wait(ctx, changed, c.step(term)) || !loop.Sleep(ctx, lookPause) {
+		if !loop.Wait(ctx, changed, c.step(term)) || !wake.Sleep(ctx, lookPause) {
 			return
 		}
 	}

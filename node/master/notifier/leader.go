@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/alerting/channel"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )
@@ -39,7 +40,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	for ctx.Err() == nil {
 		reconfigured := m.reconfigured.next()
 		if m.opts.Cluster.Fresh(ctx) != nil { // what an older view lacks would be called over
-			loop.Sleep(ctx, time.Second)
+			wake.Sleep(ctx, time.Second)
 			continue
 		}
 		l := &leader{Manager: m, term: term, c: m.Config()}
@@ -61,11 +62,11 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 
 // tidy removes silences that have ended, and what is left of channels that are gone.
 func (l *leader) tidy(ctx context.Context) {
-	for l.c.Revision != 0 && l.dropOrphans(ctx) != nil && loop.Sleep(ctx, storeAgain) {
+	for l.c.Revision != 0 && l.dropOrphans(ctx) != nil && wake.Sleep(ctx, storeAgain) {
 	}
 	for {
 		changed := l.changed.next()
-		if !loop.Wait(ctx, changed, l.dropSilences(ctx)) || !loop.Sleep(ctx, lookPause) {
+		if !loop.Wait(ctx, changed, l.dropSilences(ctx)) || !wake.Sleep(ctx, lookPause) {
 			return
 		}
 	}
@@ -141,7 +142,7 @@ func (l *leader) evaluate(ctx context.Context) {
 				cluster.Drop(ctx, a.ID)
 			}
 		}
-		if !loop.Sleep(ctx, evaluateEvery) {
+		if !wake.Sleep(ctx, evaluateEvery) {
 			return
 		}
 	}
@@ -181,7 +182,7 @@ func (l *leader) beat(ctx context.Context) {
 		if failing = err != nil; failing {
 			wait = min(wait, retryMax)
 		}
-		if !loop.Sleep(ctx, wait) {
+		if !wake.Sleep(ctx, wait) {
 			return
 		}
 	}
