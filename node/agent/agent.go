@@ -308,9 +308,8 @@ func (a *Agent) knownView() workload.View {
 
 // Containers returns what Podman runs on this board.
 func (a *Agent) Containers() []workload.Container {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.known(a.containers)
+	containers, _ := a.AllContainers()
+	return containers
 }
 
 // AllContainers is Containers, and whether they are all: not before Podman has answered, nor while it does not.
