@@ -175,9 +175,7 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 			return ImageStatus{}, Conflictf("push image %s: its blob %s is not here", ref.Tagged(), b.Digest).WithHint("push it again: what has come is kept")
 		}
 	}
-	if i.By = p.String(); p.Confined() && p.Kind == auth.KindParent { // PushedByOperator knows him by this word
-		i.By = string(auth.RoleOperator) + " " + i.By
-	}
+	i.By, i.ByOperator = p.String(), p.Confined()
 	i, changed, err := s.ImageIndex.PutImage(ctx, i)
 	if err != nil {
 		return ImageStatus{}, classified(err)

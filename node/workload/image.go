@@ -38,6 +38,8 @@ type Image struct {
 	// PushedAt is later than that of all that Ref meant before, whatever the clocks said.
 	PushedAt time.Time `json:"pushed_at"`
 	By       string    `json:"by"`
+	// ByOperator: it was pushed by somebody who must not become root.
+	ByOperator bool `json:"by_operator,omitempty"`
 	// Registry that the name means, such as "docker.io", for an image that is not in
 	// the cluster itself: an app was deployed with it, and it was noted what content
 	// its name had then. Size is 0 and Blobs are empty.
@@ -156,11 +158,6 @@ func (p Plan) PullsWith(secret string, registries func(ImageRef) []string) bool 
 
 // localPrefix is of the names that piccolo gives images in a node's Podman.
 const localPrefix = "piccolo.internal/"
-
-// PushedByOperator reports whether it comes from somebody who must not become root. By begins with his role.
-func (i Image) PushedByOperator() bool {
-	return i.Registry == "" && strings.HasPrefix(i.By, "operator ")
-}
 
 // LocalImage is the name in a node's Podman of an image of which the exact content
 // is wanted: another content has another one, whatever tags say. A name without a

@@ -1819,6 +1819,7 @@ components:
         blobs: {type: array, items: {$ref: "#/components/schemas/Blob"}}
         pushed_at: {type: string, format: date-time}
         by: {type: string}
+        by_operator: {type: boolean, description: "An operator has pushed it: an app that reaches into the board gets it only by its digest"}
         newest: {type: boolean, description: The name means this content}
         used_by: {type: array, items: {type: string}, description: Apps of which a kept revision uses it}
         registry: {type: string, description: "The registry that the name means, where the image is not in the cluster and only its content was noted"}

@@ -103,7 +103,7 @@ func (m *Manager) tryPutImage(ctx context.Context, i workload.Image) (workload.I
 		if len(m.appsWith(now)) > 0 {
 			return now, false, nil
 		}
-		now.By = i.By
+		now.By, now.ByOperator = i.By, i.ByOperator
 		i = now // written again, so that whoever is about to remove it leaves it
 	}
 	have, exists := m.images.Get(i.ID())
@@ -209,7 +209,7 @@ func (m *Manager) withImages(app workload.App) (workload.App, error) {
 	app, unfit := app.WithImages(func(ref string) (workload.Image, bool) {
 		i, ok := find(ref)
 		// A pushed image takes the place of a registry's of the same name.
-		if ok && i.PushedByOperator() && app.HostAccess() != "" {
+		if ok && i.ByOperator && app.HostAccess() != "" {
 			untrusted = topology.Invalidf("deploy %s: it reaches into the board, and %s has pushed its image %s: push your own, or write %s@%s if you trust this one",
 				app.Name, topology.Shorten(i.By), i.Ref, i.Ref, i.Digest)
 		}

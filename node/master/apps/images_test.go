@@ -194,7 +194,7 @@ func TestImageOfAnOperator(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	pushed := image("app:1", "a")
-	pushed.By = "operator ben"
+	pushed.By, pushed.ByOperator = "operator ben", true
 	if _, _, err := c.PutImage(t.Context(), pushed); err != nil {
 		t.Fatal(err)
 	}
