@@ -4,14 +4,15 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 const (
@@ -74,10 +75,16 @@ func (c *HTTP) VerifyAudit(ctx context.Context) (auth.AuditVerdict, error) {
 // Acknowledge takes an alert away that is over, and ends the reminders of one that stands.
 func (c *HTTP) Acknowledge(ctx context.Context, id string) (api.Acknowledgement, error) {
 	a, err := do[api.Acknowledgement](ctx, c, http.MethodPost, alertsPath+"/"+url.PathEscape(id)+"/ack", nil)
-	if err != nil && api.Classify(err).Kind == api.KindNotFound && !strings.Contains(err.Error(), "no alert") { // a master of format 0 has only this route
+	if err != nil && api.Classify(err).Kind == api.KindNotFound && c.mayBeFormat0(ctx) { // which has only the other route
 		err = c.AcknowledgeAlert(ctx, id)
 	}
 	return a, err
+}
+
+// mayBeFormat0 is false if every master is known to have a later format.
+func (c *HTTP) mayBeFormat0(ctx context.Context) bool {
+	nodes, err := valueOf(c.Nodes(ctx))
+	return err != nil || slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format == 0 })
 }
 
 // AlertConfig returns the channels, rules and routes.
