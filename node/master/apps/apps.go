@@ -336,6 +336,9 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 	if err := m.allowed(app); err != nil {
 		return placement.Schedule{}, nil, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
+	if _, _, untrusted := m.resolveImages(app); untrusted != nil {
+		return placement.Schedule{}, nil, untrusted
+	}
 	s, missing, err := m.changeApp(app, changes)
 	if err != nil {
 		return placement.Schedule{}, nil, err
@@ -411,7 +414,7 @@ func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situa
 	}
 	record, _ := m.apps.Get(app.Name)
 	rollout, _ := m.rollouts.Get(app.Name)
-	app, _ = m.withImages(app) // what runs nowhere, the schedule says
+	app, _, _ = m.resolveImages(app) // what runs nowhere, the schedule says
 	app.Revision, app.Services = record.Value.Revision+1, slices.Clone(app.Services)
 	for i := range app.Services {
 		app.Services[i].Update = workload.Update{Order: workload.OrderStopFirst, FailureAction: workload.FailureContinue}

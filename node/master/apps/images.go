@@ -194,9 +194,19 @@ func (m *Manager) checkImages(images []store.Record[workload.Image], app workloa
 	return out
 }
 
-// withImages names the content of an app's images that are in the cluster. An
-// image that runs on none of the nodes is refused: nothing has been stopped yet.
+// withImages is resolveImages that refuses an image that runs on none of the nodes, or is
+// not trusted: nothing has been stopped yet.
 func (m *Manager) withImages(app workload.App) (workload.App, error) {
+	app, unfit, untrusted := m.resolveImages(app)
+	if len(unfit) > 0 {
+		return app, topology.Invalidf("deploy %s: image %s: push one that is made for them", app.Name, strings.Join(unfit, "; image "))
+	}
+	return app, untrusted
+}
+
+// resolveImages names the content of an app's images that are in the cluster. It tells which
+// run on none of the nodes, and of one that this app must not get by its name.
+func (m *Manager) resolveImages(app workload.App) (_ workload.App, unfit []string, untrusted error) {
 	var archs []string
 	for _, n := range m.opts.Nodes.All() {
 		if a := n.Value.Platform.Arch; a != "" && !slices.Contains(archs, a) {
@@ -205,8 +215,7 @@ func (m *Manager) withImages(app workload.App) (workload.App, error) {
 	}
 	slices.Sort(archs)
 	find := m.finder(app)
-	var untrusted error
-	app, unfit := app.WithImages(func(ref string) (workload.Image, bool) {
+	app, unfit = app.WithImages(func(ref string) (workload.Image, bool) {
 		i, ok := find(ref)
 		// A pushed image takes the place of a registry's of the same name.
 		if ok && i.ByOperator && app.HostAccess() != "" {
@@ -215,10 +224,7 @@ func (m *Manager) withImages(app workload.App) (workload.App, error) {
 		}
 		return i, ok
 	}, archs)
-	if len(unfit) > 0 {
-		return app, topology.Invalidf("deploy %s: image %s: push one that is made for them", app.Name, strings.Join(unfit, "; image "))
-	}
-	return app, untrusted
+	return app, unfit, untrusted
 }
 
 // pruneImages is the leader's loop: it forgets images that were not used for

@@ -201,7 +201,11 @@ func TestImageOfAnOperator(t *testing.T) {
 	deploy := func(ref string, privileged bool) error {
 		app := appOf("shop", ref)
 		app.Services[0].Spec.Privileged = privileged
+		_, _, dry := c.TryApp(app, nil)
 		_, _, err := c.PutApp(t.Context(), app, "root", "deploy")
+		if (dry == nil) != (err == nil) || err != nil && dry.Error() != err.Error() {
+			t.Errorf("%s: the dry run says %v, the deploy %v", ref, dry, err)
+		}
 		return err
 	}
 	if err := deploy("app:1", true); err == nil || !strings.Contains(err.Error(), "operator ben has pushed its image") {
