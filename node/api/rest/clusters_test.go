@@ -1,6 +1,7 @@
 package rest_test
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/auth"
 )
 
 // leader is another master, which remembers the last request.
@@ -26,7 +28,14 @@ func TestPassedToTheLeader(t *testing.T) {
 		t.Fatal("this test needs root, whom alone the local socket serves")
 	}
 	c, l := resttest.New(t, true), &leader{}
+	const viewersKey = "key-of-anna"
 	h := c.Handler(t, func(o *rest.HandlerOptions) {
+		o.Authenticate = func(ctx context.Context, bearer string) (auth.Principal, error) {
+			if bearer == viewersKey {
+				return auth.Principal{Kind: auth.KindUser, ID: "anna", Rights: &auth.Rights{Role: auth.RoleViewer, Apps: []string{"shop"}}}, nil
+			}
+			return c.Authenticate(ctx, bearer)
+		}
 		o.Leader = func() (rest.Leader, error) { return rest.Leader{Address: "10.0.0.2:7443", Via: l}, nil }
 	})
 	s, socket, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
@@ -44,6 +53,11 @@ func TestPassedToTheLeader(t *testing.T) {
 	forged := header("Piccolo-Root", "1")
 	if r := ask(tlsCaller(t, c, s, nil, true).admin(), forged); r.Header.Get("Piccolo-Root") != "" || r.Header.Get("Authorization") == "" {
 		t.Errorf("an administrator asks as %v", r.Header)
+	}
+	// A proxy drops the headers that Connection names. Without a key the leader would see only this master's certificate.
+	hop := header("Connection", "Authorization")
+	if r := ask(tlsCaller(t, c, s, nil, false).as(viewersKey), hop); r.Header.Get("Authorization") != "Bearer "+viewersKey {
+		t.Errorf("a viewer asks as %v", r.Header)
 	}
 	if r := ask(socketCaller(t, c, socket)); r.Header.Get("Piccolo-Root") == "" {
 		t.Errorf("root asks as %v", r.Header)
