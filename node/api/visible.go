@@ -2,7 +2,6 @@ package api
 
 import (
 	"encoding/json"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -16,15 +15,12 @@ func may(p auth.Principal, action auth.Action) bool {
 	return auth.Authorize(p, action, auth.Filtered()) == nil
 }
 
-// checkOutput follows the words with which a node tells of a health check.
-var checkOutput = regexp.MustCompile(`(?s)(its health check failed [^:]*): .*`)
-
 // seeReason is a reason without what a health check has written, unless p may read logs.
 func seeReason(p auth.Principal, reason string) string {
 	if !p.Confined() || may(p, auth.LogsRead) {
 		return reason
 	}
-	return checkOutput.ReplaceAllString(reason, "$1")
+	return workload.WithoutCheckOutput(reason)
 }
 
 // visible keeps those of a list that see lets pass, as it has changed them.

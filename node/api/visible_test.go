@@ -9,6 +9,9 @@ import (
 
 func TestOutputOfAHealthCheck(t *testing.T) {
 	const told, output = "its health check failed 3 times in a row", ": no answer from db://me:hunter2@db"
+	if now := workload.CheckFailed(3, output[2:]); now != told+output {
+		t.Errorf("a node says %q, one of format 0 %q", now, told+output)
+	}
 	for role, want := range map[auth.Role]string{auth.RoleViewer: told, auth.RoleOperator: told + output} {
 		p := auth.Principal{Kind: auth.KindUser, ID: "anna", Rights: &auth.Rights{Role: role}}
 		app, instance, event := workload.AppStatus{Reason: told + output}, workload.InstanceStatus{Reason: told + output}, Event{Message: told + output}

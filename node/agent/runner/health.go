@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -258,25 +257,10 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 	if f.TimedOut {
 		output = "it took longer than " + time.Duration(c.Timeout).String()
 	}
-	u.illness, u.log = illness(u.failed, output), f.log
+	u.illness, u.log = workload.CheckFailed(u.failed, lastLine(output)), f.log
 	if u.state != workload.StateUnhealthy {
 		w.signal(u, workload.LifeIll, u.illness)
 	}
-}
-
-func illness(bad int, output string) string {
-	s := "its health check failed " + atMostTimes(bad)
-	if line := lastLine(output); line != "" {
-		s += ": " + line
-	}
-	return s
-}
-
-func atMostTimes(n int) string {
-	if n == 1 {
-		return "once"
-	}
-	return fmt.Sprintf("%d times in a row", n)
 }
 
 func lastLine(s string) string {
