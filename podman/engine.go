@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/containers/podman/v5/pkg/bindings"
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -405,18 +404,6 @@ func connect(socket string, listener *atomic.Int32) (*bindings.Connection, *http
 		URI:    &url.URL{Scheme: "unix", Path: socket},
 		Client: &http.Client{Transport: patient{base}},
 	}, base
-}
-
-// peer is the process that listens where conn has connected to; 0 where this machine does not tell.
-func peer(conn net.Conn) int32 {
-	var who *unix.Ucred
-	if raw, err := conn.(*net.UnixConn).SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { who, _ = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-	}
-	if who == nil {
-		return 0
-	}
-	return who.Pid
 }
 
 // patient hands a failed round trip to DoRequest as if it were an answer. DoRequest would else try

@@ -395,7 +395,7 @@ func (h *HealthChecker) started(id string) (*healthShell, string, error) {
 	if err := h.clear(); err != nil {
 		return nil, "", err
 	}
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	pair, err := socketPair()
 	if err != nil {
 		return nil, "", fmt.Errorf("make a socket: %w", err)
 	}
@@ -544,19 +544,4 @@ func killTree(proc string, root int, id string) {
 	for pid := range doomed {
 		_ = SignalProcess(proc, pid, id, unix.SIGKILL) // what cannot be killed is told by whoever waits for its end
 	}
-}
-
-// SignalProcess sends a signal to a process if the number is still that of one of the container.
-func SignalProcess(proc string, pid int, id string, s unix.Signal) error {
-	fd, err := unix.PidfdOpen(pid, 0)
-	if err == nil {
-		defer unix.Close(fd)
-		if InContainer(proc, pid, id) {
-			err = unix.PidfdSendSignal(fd, s, nil, 0)
-		}
-	}
-	if err == nil || errors.Is(err, unix.ESRCH) { // it has ended
-		return nil
-	}
-	return fmt.Errorf("send %s to process %d: %w", unix.SignalName(s), pid, err)
 }

@@ -19,8 +19,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // MaxLogLine is the most bytes of one LogLine; a longer line comes in several.
@@ -492,12 +490,12 @@ type logChanges struct {
 }
 
 func watchLog(path string) (logChanges, error) {
-	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+	fd, err := newInotify()
 	if err != nil {
 		return logChanges{}, fmt.Errorf("watch %s: %w", path, err)
 	}
 	c := logChanges{os.NewFile(uintptr(fd), "inotify"), filepath.Base(path)}
-	if _, err := unix.InotifyAddWatch(fd, filepath.Dir(path), unix.IN_MODIFY|unix.IN_CLOSE_WRITE|unix.IN_MOVED_TO|unix.IN_DELETE); err != nil {
+	if _, err := addWatch(fd, filepath.Dir(path), inModify|inCloseWrite|inMovedTo|inDelete); err != nil {
 		c.Close()
 		return c, fmt.Errorf("watch %s: %w", path, err)
 	}
@@ -523,12 +521,12 @@ func (c logChanges) wait(pauses []time.Duration, until time.Time) (closed bool, 
 		if err != nil {
 			return false, err
 		}
-		for rest := events[:n]; len(rest) >= unix.SizeofInotifyEvent; {
+		for rest := events[:n]; len(rest) >= inEventSize; {
 			mask, size := binary.NativeEndian.Uint32(rest[4:]), binary.NativeEndian.Uint32(rest[12:])
-			name := string(bytes.TrimRight(rest[unix.SizeofInotifyEvent:][:size], "\x00"))
-			rest = rest[unix.SizeofInotifyEvent+size:]
+			name := string(bytes.TrimRight(rest[inEventSize:][:size], "\x00"))
+			rest = rest[inEventSize+size:]
 			// conmon removes a file of its own after it has told Podman of the end.
-			closes := mask&unix.IN_MODIFY == 0 && (name == c.name || mask&unix.IN_CLOSE_WRITE == 0)
+			closes := mask&inModify == 0 && (name == c.name || mask&inCloseWrite == 0)
 			closed = closed || closes
 			changed = changed || closes || name == c.name
 		}

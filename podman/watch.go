@@ -482,7 +482,7 @@ type traces struct {
 
 // watchTraces watches the places where Podman keeps its state by default.
 func watchTraces(root string) (*traces, error) {
-	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+	fd, err := newInotify()
 	if err != nil {
 		return nil, fmt.Errorf("watch Podman's files: %w", err)
 	}
@@ -550,7 +550,7 @@ func (t *traces) add(dirs ...string) (more bool, err error) {
 	defer t.mu.Unlock()
 	known := slices.Collect(maps.Values(t.watched))
 	for _, dir := range dirs {
-		watch, err := unix.InotifyAddWatch(t.fd, filepath.Join(t.root, dir), unix.IN_MODIFY|unix.IN_MOVED_TO|unix.IN_ONLYDIR)
+		watch, err := addWatch(t.fd, filepath.Join(t.root, dir), inModify|inMovedTo|inOnlyDir)
 		switch {
 		case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR):
 		case err != nil:
@@ -571,10 +571,10 @@ func (t *traces) read(m mailbox) error {
 		if err != nil {
 			return fmt.Errorf("watch Podman's files: %w", err)
 		}
-		for b := buffer[:n]; len(b) >= unix.SizeofInotifyEvent; {
+		for b := buffer[:n]; len(b) >= inEventSize; {
 			mask := binary.NativeEndian.Uint32(b[4:])
-			end := unix.SizeofInotifyEvent + int(binary.NativeEndian.Uint32(b[12:]))
-			name, _, _ := bytes.Cut(b[unix.SizeofInotifyEvent:end], []byte{0})
+			end := inEventSize + int(binary.NativeEndian.Uint32(b[12:]))
+			name, _, _ := bytes.Cut(b[inEventSize:end], []byte{0})
 			if err := t.dispatch(mask, string(name), m); err != nil {
 				return err
 			}
@@ -585,13 +585,13 @@ func (t *traces) read(m mailbox) error {
 
 func (t *traces) dispatch(mask uint32, name string, m mailbox) error {
 	switch {
-	case mask&unix.IN_Q_OVERFLOW != 0:
+	case mask&inOverflow != 0:
 		wake(m.changes)
-	case mask&unix.IN_IGNORED != 0:
+	case mask&inIgnored != 0:
 		return errStateMoved
-	case mask&unix.IN_MOVED_TO != 0 && isID(name):
+	case mask&inMovedTo != 0 && isID(name):
 		m.ended(exit{name, time.Now()})
-	case mask&unix.IN_MODIFY != 0 && slices.Contains(databases, name):
+	case mask&inModify != 0 && slices.Contains(databases, name):
 		wake(m.changes)
 	}
 	return nil

@@ -73,7 +73,7 @@ func exchange(made, old string, now time.Time) (Quarantined, error) {
 	if err != nil {
 		return Quarantined{}, err
 	}
-	if err := unix.Renameat2(unix.AT_FDCWD, path, unix.AT_FDCWD, old, unix.RENAME_EXCHANGE); err != nil {
+	if err := swapPaths(path, old); err != nil {
 		err = &os.LinkError{Op: "exchange", Old: path, New: old, Err: err}
 		return Quarantined{}, errors.Join(err, os.Rename(path, made)) // there it is cleared away
 	}

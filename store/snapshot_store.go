@@ -15,8 +15,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"piccolo.io/piccolo/store/cache"
 )
 
@@ -289,7 +287,7 @@ func (s *SnapshotStore) write(ctx context.Context, source Source) (path string, 
 	if err := f.Sync(); err != nil {
 		return "", err
 	}
-	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // so that verifying reads the disk
+	dropCache(f) // so that verifying reads the disk
 	return f.Name(), nil
 }
 

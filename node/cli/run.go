@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -53,6 +54,8 @@ type app struct {
 	env      Environment
 	settings settings
 	machine  machine
+	// system is runtime.GOOS.
+	system string
 	// booted tells whether systemd runs this machine, newUnit makes the
 	// service, root whether the user may do everything.
 	booted  func() bool
@@ -86,7 +89,7 @@ func newApp(s Streams, env Environment) *app {
 		env.Lookup = func(string) (string, bool) { return "", false }
 	}
 	return &app{
-		streams: s, env: env, settings: settings{}, machine: thisMachine(),
+		streams: s, env: env, settings: settings{}, machine: thisMachine(), system: runtime.GOOS,
 		booted:   unit.Booted,
 		newUnit:  func(o unit.Options) (service, error) { return unit.New(o) },
 		root:     func() bool { return os.Geteuid() == 0 },
@@ -192,6 +195,9 @@ func (a *app) finish(commands []*ucli.Command) {
 }
 
 func (a *app) resolve(c *ucli.Context) error {
+	if err := needsLinux(a.system, c.Command.HelpName); err != nil {
+		return err
+	}
 	a.starting.Store(c.Command.Name == "run")
 	dot := c.Command.HelpName == "piccolo topology show" && c.String("output") == formatDot // the only answer that is a graph
 	s, err := resolve(func(name string) (string, bool) { return c.String(name), c.IsSet(name) && !(dot && name == "output") }, a.env.Lookup)

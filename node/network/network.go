@@ -12,6 +12,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/network/endpoints"
 	"piccolo.io/piccolo/node/network/ports"
@@ -249,7 +250,7 @@ func RangeHere() topology.NetworkRange {
 	if err != nil {
 		return topology.NetworkRange{}
 	}
-	own, err := netlink.AddrList(link, netlink.FAMILY_V4)
+	own, err := netlink.AddrList(link, unix.AF_INET)
 	if err != nil || len(own) == 0 {
 		return topology.NetworkRange{}
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/coreos/go-systemd/v22/util"
 	godbus "github.com/godbus/dbus/v5"
 	"github.com/google/renameio/v2"
-	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/disk"
 )
@@ -419,8 +418,9 @@ const startMemory = 64 << 20
 // Start starts a command as a service of its own, which goes on when the daemon ends. It may set up the network, and
 // change no file that lasts.
 func Start(name, description string, command []string) error {
+	const netAdmin = 12 // CAP_NET_ADMIN, which package unix has only for Linux
 	type device struct{ Path, Permissions string }
-	return launch(name, description, command, property("CapabilityBoundingSet", uint64(1<<unix.CAP_NET_ADMIN)), property("NoNewPrivileges", true),
+	return launch(name, description, command, property("CapabilityBoundingSet", uint64(1<<netAdmin)), property("NoNewPrivileges", true),
 		property("ProtectSystem", "full"), property("ProtectHome", "yes"), property("OOMScoreAdjust", int32(-900)),
 		property("DevicePolicy", "closed"), property("DeviceAllow", []device{{"/dev/net/tun", "rw"}}),
 		property("MemoryMax", uint64(startMemory)), property("TasksMax", uint64(64)))

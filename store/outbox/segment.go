@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/google/renameio/v2"
-	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/store/cache"
 )
@@ -49,7 +48,7 @@ func (machineDisk) WriteAt(f *os.File, data []byte, at int64) error {
 	if _, err := f.WriteAt(data, at); err != nil {
 		return err
 	}
-	return unix.Fdatasync(int(f.Fd()))
+	return syncData(f)
 }
 
 func (d machineDisk) Replace(path string, data []byte) error {

@@ -253,7 +253,7 @@ func deviceNumbers(devices []workload.Device) string {
 		_ = filepath.WalkDir(path, func(name string, _ fs.DirEntry, err error) error {
 			var s unix.Stat_t
 			if err == nil && unix.Stat(name, &s) == nil && (s.Mode&unix.S_IFMT == unix.S_IFCHR || s.Mode&unix.S_IFMT == unix.S_IFBLK) {
-				all = append(all, fmt.Sprintf("%d:%d", unix.Major(s.Rdev), unix.Minor(s.Rdev)))
+				all = append(all, fmt.Sprintf("%d:%d", unix.Major(uint64(s.Rdev)), unix.Minor(uint64(s.Rdev))))
 			}
 			return nil
 		})

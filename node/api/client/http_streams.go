@@ -19,7 +19,6 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/tmaxmax/go-sse"
-	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
@@ -212,7 +211,7 @@ func detectLoss(conn net.Conn) error {
 		return err
 	}
 	if e := raw.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(lossTimeout/time.Millisecond))
+		err = setUserTimeout(fd, lossTimeout)
 	}); e != nil {
 		return e
 	}

@@ -22,7 +22,6 @@ import (
 	"github.com/hashicorp/golang-lru/simplelru"
 	"golang.org/x/net/netutil"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
 	"piccolo.io/piccolo/node/api"
@@ -311,7 +310,7 @@ func listenTCP(address string, max, maxPerIP int) (net.Listener, error) {
 		Control: func(_, _ string, c syscall.RawConn) error {
 			var err error
 			if e := c.Control(func(fd uintptr) {
-				err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(userTimeout/time.Millisecond))
+				err = setUserTimeout(fd, userTimeout)
 			}); e != nil {
 				return e
 			}
@@ -493,25 +492,6 @@ type localAddr struct{ uid uint32 }
 
 func (localAddr) Network() string  { return "unix" }
 func (a localAddr) String() string { return fmt.Sprintf("local socket, user %d", a.uid) }
-
-func peerUID(c net.Conn) (uint32, error) {
-	sc, ok := c.(syscall.Conn)
-	if !ok {
-		return 0, errors.New("not a socket")
-	}
-	raw, err := sc.SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	var cred *unix.Ucred
-	if e := raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); e != nil {
-		return 0, e
-	}
-	if err != nil {
-		return 0, err
-	}
-	return cred.Uid, nil
-}
 
 const (
 	// maxClients bounds the limiter's memory. Whoever asked longest ago is

@@ -24,8 +24,6 @@ const (
 	discard = 9
 	// answerTime is how long a neighbour may take to answer.
 	answerTime = 150 * time.Millisecond
-	// missing are the states of a neighbour of which no answer is known.
-	missing = netlink.NUD_INCOMPLETE | netlink.NUD_FAILED
 )
 
 // An address is on lo, whence the kernel answers for it on every link: those who manage the
@@ -66,7 +64,7 @@ func assignedHere() (map[netip.Addr]bool, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := netlink.AddrList(lo, netlink.FAMILY_V4)
+	all, err := netlink.AddrList(lo, unix.AF_INET)
 	if err != nil {
 		return nil, fmt.Errorf("list the addresses of lo: %w", err)
 	}
@@ -107,7 +105,7 @@ func resolve(l netmon.LAN, from, neighbour netip.Addr) error {
 
 // neighbours of a LAN by their addresses, without those of whom no answer is known.
 func neighbours(l netmon.LAN) (map[netip.Addr]string, error) {
-	all, err := netlink.NeighList(l.Interface, netlink.FAMILY_V4)
+	all, err := netlink.NeighList(l.Interface, unix.AF_INET)
 	if err != nil {
 		return nil, fmt.Errorf("list neighbours: %w", err)
 	}

@@ -19,7 +19,6 @@ import (
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/podman"
 )
 
 const (
@@ -425,33 +424,4 @@ func verify(ca *x509.Certificate, message []byte) (report, error) {
 type process struct {
 	pid       int
 	container string
-}
-
-// watch calls exited when the process has ended, which Podman tells seconds later on a busy
-// board. It is not called once the file is closed.
-func (p process) watch(exited func()) (*os.File, error) {
-	fd, err := unix.PidfdOpen(p.pid, unix.PIDFD_NONBLOCK)
-	if err != nil {
-		return nil, fmt.Errorf("open process %d: %w", p.pid, err)
-	}
-	file := os.NewFile(uintptr(fd), "process")
-	if !podman.InContainer("/proc", p.pid, p.container) {
-		file.Close()
-		return nil, fmt.Errorf("process %d is another one's now: %w", p.pid, unix.ESRCH)
-	}
-	conn, err := file.SyscallConn()
-	if err != nil {
-		file.Close()
-		return nil, fmt.Errorf("watch process %d: %w", p.pid, err)
-	}
-	go func() { // ends with the process, or the file
-		err := conn.Read(func(fd uintptr) bool {
-			n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
-			return err == nil && n > 0
-		})
-		if err == nil {
-			exited()
-		}
-	}()
-	return file, nil
 }

@@ -7,15 +7,12 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"os"
 	"runtime/debug"
 	"syscall"
 
-	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/ipc"
-	"golang.zx2c4.com/wireguard/tun"
 
 	"piccolo.io/piccolo/node/machine"
 )
@@ -64,27 +61,6 @@ func Main(ctx context.Context, name string, log *slog.Logger) error {
 	return nil
 }
 
-// openTUN takes one packet at a time: with the library's own batches an idle tunnel holds
-// 128 buffers of 64 KiB.
-func openTUN(name string) (tun.Device, error) {
-	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return nil, err
-	}
-	request, err := unix.NewIfreq(name)
-	if err == nil {
-		request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, request)
-	}
-	if err == nil {
-		err = unix.SetNonblock(fd, true)
-	}
-	if err != nil {
-		return nil, errors.Join(err, unix.Close(fd))
-	}
-	return tun.CreateTUNFromFile(os.NewFile(uintptr(fd), "/dev/net/tun"), MTU)
-}
-
 // socket is a UDP socket that takes one packet at a time, for the same reason.
 type socket struct{ conn *net.UDPConn }
 
@@ -105,7 +81,7 @@ func (s *socket) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
 	listen := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var failed error
 		return errors.Join(raw.Control(func(fd uintptr) {
-			failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT)
+			failed = allowFragments(fd)
 		}), failed)
 	}}
 	l, err := listen.ListenPacket(context.Background(), "udp", fmt.Sprintf(":%d", port))

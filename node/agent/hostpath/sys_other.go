@@ -1,0 +1,9 @@
+//go:build !linux
+
+package hostpath
+
+import (
+	"errors"
+)
+
+func readMounts(string) (mountTable, error) { return nil, errors.ErrUnsupported }

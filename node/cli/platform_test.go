@@ -1,0 +1,21 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestCommandsOnAMac(t *testing.T) {
+	for command, says := range map[string]string{
+		"init": "piccolo init needs Linux", "run": "needs Linux", "backup restore -": "needs Linux", "check --fix": "needs Linux",
+		"init --help": "make a new cluster", "version": "piccolo v1",
+	} {
+		var out strings.Builder
+		a := newApp(Streams{In: strings.NewReader(""), Out: &out, Err: &out}, Environment{Build: Build{Version: "v1"}})
+		a.system, a.machine = "darwin", machine{}
+		code := a.run(t.Context(), strings.Fields("piccolo "+command))
+		if !strings.Contains(out.String(), says) || (code == 2) != strings.Contains(says, "Linux") {
+			t.Errorf("%s: exit code %d: %s", command, code, &out)
+		}
+	}
+}

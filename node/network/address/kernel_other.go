@@ -1,0 +1,6 @@
+//go:build !linux
+
+package address
+
+// Without netlink there are no neighbours to judge.
+const missing = 0

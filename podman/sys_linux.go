@@ -1,0 +1,58 @@
+package podman
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"golang.org/x/sys/unix"
+)
+
+// Of inotify(7).
+const (
+	inModify     = unix.IN_MODIFY
+	inCloseWrite = unix.IN_CLOSE_WRITE
+	inMovedTo    = unix.IN_MOVED_TO
+	inDelete     = unix.IN_DELETE
+	inOnlyDir    = unix.IN_ONLYDIR
+	inOverflow   = unix.IN_Q_OVERFLOW
+	inIgnored    = unix.IN_IGNORED
+	inEventSize  = unix.SizeofInotifyEvent
+)
+
+// peer is the process that listens where conn has connected to; 0 where this machine does not tell.
+func peer(conn net.Conn) int32 {
+	var who *unix.Ucred
+	if raw, err := conn.(*net.UnixConn).SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { who, _ = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	}
+	if who == nil {
+		return 0
+	}
+	return who.Pid
+}
+
+// SignalProcess sends a signal to a process if the number is still that of one of the container.
+func SignalProcess(proc string, pid int, id string, s unix.Signal) error {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err == nil {
+		defer unix.Close(fd)
+		if InContainer(proc, pid, id) {
+			err = unix.PidfdSendSignal(fd, s, nil, 0)
+		}
+	}
+	if err == nil || errors.Is(err, unix.ESRCH) { // it has ended
+		return nil
+	}
+	return fmt.Errorf("send %s to process %d: %w", unix.SignalName(s), pid, err)
+}
+
+func socketPair() ([2]int, error) {
+	return unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+}
+
+func newInotify() (int, error) { return unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK) }
+
+func addWatch(fd int, path string, events uint32) (int, error) {
+	return unix.InotifyAddWatch(fd, path, events)
+}
