@@ -56,7 +56,7 @@ test-unit: ## The tests that need neither root nor Podman, with the race detecto
 	CGO_ENABLED=1 go test -race -tags $(TAGS) -timeout 30m $(LONGEST) $$(go list -tags $(TAGS) ./... | grep -vxF "$$(go list -tags $(TAGS) $(PURE))")
 
 test-lab: build ## The tests with real Podman, systemd and several hosts (root)
-	scripts/deps lab rootfs arm
+	scripts/deps lab rootfs release
 	go test -tags $(TAGS),lab -run '$(call tests_of,$(LAB_FILES))' -timeout 40m -p 2 $$(dirname $(LAB_FILES) | sort -ru)
 
 test-long: build ## What takes too long for every change: ten boards, arm64, going back a release, the measurements, half an hour of chaos (root)
@@ -80,8 +80,8 @@ chaos: build ## Break a cluster in the lab for MINUTES=3, with SEED=n the same w
 	go build -tags $(TAGS) -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -for $(MINUTES)m -seed $(SEED)
 
-release: ## dist/: tarballs for amd64, arm64, armv7, armv6 with SHA256SUMS
-	scripts/release/release $(VERSION)
+release: ## dist/: signed tarballs for all boards and Macs, or for ARCH=arm64; and dist/piccolo for this machine
+	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -tags $(TAGS) -ldflags '$(LDFLAGS)'
 
 proto: ## Generate the code of the wire format
 	scripts/deps proto

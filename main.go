@@ -6,10 +6,12 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"strings"
 	"syscall"
+	"time"
 
 	"piccolo.io/piccolo/node/cli"
 )
@@ -50,6 +52,12 @@ func built() cli.Build {
 	}
 	if v := info.Main.Version; v != "" && v != "(devel)" {
 		b.Version = v
+	}
+	// `go install …@main` has no checkout to ask, but its version names the commit.
+	if m := regexp.MustCompile(`[.-](\d{14})-([0-9a-f]{12})$`).FindStringSubmatch(b.Version); m != nil {
+		if at, err := time.Parse("20060102150405", m[1]); err == nil {
+			b.Time, b.Commit = at.Format(time.RFC3339), m[2]
+		}
 	}
 	for _, s := range info.Settings {
 		switch s.Key {

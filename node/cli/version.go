@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"strings"
 
 	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/release"
 )
 
 // versionAnswer is the shape of `piccolo version -o json`.
@@ -16,6 +19,8 @@ type versionAnswer struct {
 	Go        string `json:"go"`
 	OS        string `json:"os"`
 	Arch      string `json:"arch"`
+	// Keys are the public keys whose releases the program trusts.
+	Keys []string `json:"keys,omitempty"`
 }
 
 func (a *app) versionCommand() *ucli.Command {
@@ -24,11 +29,18 @@ func (a *app) versionCommand() *ucli.Command {
 		Description: examples("piccolo version", "piccolo version -o json"),
 		Action: noArguments(func(c *ucli.Context) error {
 			b := a.env.Build
-			v := versionAnswer{b.Version, b.Commit, b.Time, runtime.Version(), runtime.GOOS, runtime.GOARCH}
+			v := versionAnswer{b.Version, b.Commit, b.Time, runtime.Version(), runtime.GOOS, runtime.GOARCH, b.Keys}
 			return a.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "piccolo %s %s/%s\n", v.Version, v.OS, v.Arch)
 				if a.wide() {
 					fmt.Fprintf(w, "commit %s, built %s, %s\n", orDash(v.Commit), orDash(v.BuildTime), v.Go)
+				}
+				if a.wide() && len(v.Keys) > 0 {
+					var ids []string
+					for _, key := range v.Keys {
+						ids = append(ids, release.KeyID(key))
+					}
+					fmt.Fprintf(w, "trusts releases signed by %s\n", strings.Join(ids, ", "))
 				}
 			})
 		}),

@@ -1,4 +1,4 @@
-//go:build lab
+//go:build lab && long
 
 package release
 
@@ -20,11 +20,6 @@ type armBoard struct {
 	arch     string
 	qemu     []string
 	platform topology.Platform
-}
-
-// weakest is the first Raspberry Pi, and the Zero: what runs on an ARM1176 runs on every later 32-bit one.
-func weakest() armBoard {
-	return armBoard{"armv6", []string{"qemu-arm-static", "-cpu", "arm1176"}, topology.Platform{OS: "linux", Arch: "arm", Variant: "v6"}}
 }
 
 // testARM runs an ARM program of the release: by itself, and as a node

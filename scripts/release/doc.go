@@ -1,8 +1,7 @@
-// Package release is where Piccolo's tarballs are made and tried: the scripts
-// release and install.sh, the configuration template, and the program
-// licenses.
+// Package release is where Piccolo's releases are made and tried: the program build,
+// which is `make release`, the installer install.sh, and the configuration template.
 //
-// Its Go code is tests only. Those behind the build tag "lab" build a real
-// tarball, install it on boards with systemd, and run the ARM binaries under
-// qemu-user; the others need neither root nor Podman.
+// Its Go code is tests only. Those behind the build tag "lab" make a real release and
+// install it on boards with systemd; those behind "long" reproduce it, make it for a Mac,
+// and run the ARM programs under qemu-user. The others need neither root nor Podman.
 package release

@@ -4,7 +4,6 @@ package release
 
 import (
 	"archive/tar"
-	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
 	"errors"
@@ -16,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"piccolo.io/piccolo/node/release"
 )
 
 const testVersion = "v0.0.1-test"
@@ -27,13 +28,21 @@ type releases struct {
 	made map[string]string
 }
 
+// makeRelease is `make release` in the source below root, with a key that only the test has.
+func (r *releases) makeRelease(root, dist string, variables ...string) command {
+	return command{
+		dir: root, env: []string{"MAKEFLAGS=", "PUBLIC_KEYS=", "SIGNING_KEY=" + filepath.Join(r.dir, "key")},
+		// It compiles for minutes, beside other tests that wait for seconds.
+		args: append([]string{"nice", "-n", "5", "make", "release", "VERSION=" + testVersion, "DIST=" + dist}, variables...),
+	}
+}
+
 // tarball returns the path of the tarball for arch.
 func (r *releases) tarball(t *testing.T, arch string) string {
 	t.Helper()
 	if r.made[arch] == "" {
 		dist := filepath.Join(r.dir, arch)
-		// It compiles for minutes, beside other tests that wait for seconds.
-		command{dir: projectRoot(t), env: []string{"DIST=" + dist}, args: []string{"nice", "-n", "5", "scripts/release/release", testVersion, arch}}.must(t)
+		r.makeRelease(projectRoot(t), dist, "ARCH="+arch).must(t)
 		r.made[arch] = filepath.Join(dist, "piccolo-"+testVersion+"-linux-"+arch+".tar.gz")
 	}
 	return r.made[arch]
@@ -58,9 +67,8 @@ func TestRelease(t *testing.T) {
 	t.Setenv("PICCOLO_BIN", "/nonexistent")
 	r := &releases{dir: t.TempDir(), made: map[string]string{}}
 	t.Run("Tarball", r.testTarball)
-	t.Run("Reproducible", r.testReproducible)
+	t.Run("Signed", r.testSigned)
 	t.Run("Systemd", r.testSystemd)
-	t.Run("ARM", func(t *testing.T) { r.testARM(t, weakest()) })
 }
 
 type entry struct {
@@ -176,65 +184,25 @@ func sameLines(a, b string) bool {
 	return slices.Equal(lines(a), lines(b))
 }
 
-// Another directory, time zone, language and umask make no difference.
-func (r *releases) testReproducible(t *testing.T) {
-	first, err := os.ReadFile(r.tarball(t, runtime.GOARCH))
+// testSigned: minisign itself accepts the signatures, and the program trusts their key and the spare.
+func (r *releases) testSigned(t *testing.T) {
+	set, err := release.Open(r.tarball(t, runtime.GOARCH))
 	if err != nil {
 		t.Fatal(err)
 	}
-	root, copied := projectRoot(t), filepath.Join(t.TempDir(), "elsewhere")
-	if err := os.Mkdir(copied, 0o755); err != nil {
-		t.Fatal(err)
+	keys := strings.Fields(command{dir: set.Dir, args: []string{"cat", "KEYS"}}.must(t))
+	if len(keys) != 2 {
+		t.Fatalf("the keys are %q", keys)
 	}
-	const copySource = `cd "$0" && git ls-files -z --cached --others --exclude-standard --deduplicate |
-		xargs -0 sh -c 'for f; do [ ! -e "$f" ] || printf "%s\0" "$f"; done' sh | tar -c --null -T - | tar -x -C "$1"`
-	command{args: []string{"sh", "-c", copySource, root, copied}}.must(t)
-	gitDir := strings.TrimSpace(command{dir: root, args: []string{"git", "rev-parse", "--absolute-git-dir"}}.must(t))
-	dist := filepath.Join(t.TempDir(), "dist")
-	command{
-		dir:  copied,
-		env:  []string{"DIST=" + dist, "GIT_DIR=" + gitDir, "TZ=Asia/Tokyo", "LC_ALL=C.UTF-8"},
-		args: []string{"sh", "-c", "umask 077; exec scripts/release/release " + testVersion + " " + runtime.GOARCH},
-	}.must(t)
-	again := filepath.Join(dist, filepath.Base(r.tarball(t, runtime.GOARCH)))
-	second, err := os.ReadFile(again)
-	if err != nil {
-		t.Fatal(err)
+	if _, err := release.Verify(set.Raw, set.Signature, keys); err != nil {
+		t.Error(err)
 	}
-	if bytes.Equal(first, second) {
-		return
+	if _, err := set.Check(runtime.GOARCH); err != nil {
+		t.Error(err)
 	}
-	t.Errorf("two runs gave different tarballs: %x and %x", sha256.Sum256(first), sha256.Sum256(second))
-	before := map[string]entry{}
-	for _, e := range entries(t, r.tarball(t, runtime.GOARCH)) {
-		before[e.name] = e
+	for _, file := range []string{release.ManifestFile, "SHA256SUMS"} {
+		expect(t, file, command{dir: set.Dir, args: []string{"minisign", "-VHm", file, "-P", keys[0]}}.must(t), "piccolo "+testVersion)
 	}
-	for _, e := range entries(t, again) {
-		if old, ok := before[e.name]; !ok || old.mode != e.mode || !bytes.Equal(old.text, e.text) {
-			t.Errorf("%s differs: %d bytes and mode %o, %d bytes and mode %o", e.name, len(old.text), old.mode, len(e.text), e.mode)
-		}
-	}
-}
-
-func TestReleaseRefusals(t *testing.T) {
-	for _, test := range []struct {
-		args []string
-		says string
-	}{
-		{nil, "usage: scripts/release/release"},
-		{[]string{"v1/../x"}, "bad version"},
-		{[]string{"v1", "sparc"}, `no architecture "sparc"`},
-	} {
-		dist := filepath.Join(t.TempDir(), "dist")
-		r := command{
-			dir: projectRoot(t), env: []string{"DIST=" + dist}, args: append([]string{"scripts/release/release"}, test.args...),
-		}.run(t)
-		if r.code != 2 {
-			t.Errorf("release %v: exit code %d, want 2", test.args, r.code)
-		}
-		expect(t, "message", r.stderr, test.says)
-		if _, err := os.Stat(dist); err == nil {
-			t.Errorf("release %v made its directory", test.args)
-		}
-	}
+	said := command{args: []string{filepath.Join(set.Dir, "piccolo"), "version", "-o", "wide"}}.must(t)
+	expect(t, "version", said, "trusts releases signed by "+release.KeyID(keys[0])+", "+release.KeyID(keys[1]))
 }

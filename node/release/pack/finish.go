@@ -3,6 +3,7 @@ package pack
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -13,8 +14,12 @@ import (
 	"piccolo.io/piccolo/node/release"
 )
 
+// SumsSignatureFile lets a person check, with minisign and sha256sum, also the files that
+// the manifest does not name.
+const SumsSignatureFile = SumsFile + ".minisig"
+
 // Finish writes the manifest, the checksums of all files in dir, and, unless key is nil,
-// the manifest's signature.
+// the signatures of both.
 func Finish(dir string, m release.Manifest, key *minisign.PrivateKey) error {
 	manifest, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
@@ -27,16 +32,24 @@ func Finish(dir string, m release.Manifest, key *minisign.PrivateKey) error {
 	if err := writeSums(dir); err != nil || key == nil {
 		return err
 	}
-	// The reader signs a hash, as minisign itself does. Its own comment would have the time of day.
-	hashed := minisign.NewReader(bytes.NewReader(manifest))
+	return errors.Join(sign(filepath.Join(dir, release.ManifestFile), m.Version, key), sign(filepath.Join(dir, SumsFile), m.Version, key))
+}
+
+// sign signs a hash of the file, as minisign itself does, but without the time of day in the comment.
+func sign(path, version string, key *minisign.PrivateKey) error {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	hashed := minisign.NewReader(bytes.NewReader(content))
 	if _, err := io.Copy(io.Discard, hashed); err != nil {
 		return err
 	}
-	signature := hashed.SignWithComments(*key, "piccolo "+m.Version, fmt.Sprintf("signed with the key %016X", key.ID()))
-	return os.WriteFile(filepath.Join(dir, release.SignatureFile), signature, 0o644)
+	signature := hashed.SignWithComments(*key, "piccolo "+version, fmt.Sprintf("signed with the key %016X", key.ID()))
+	return os.WriteFile(path+".minisig", signature, 0o644)
 }
 
-// writeSums leaves the signature out, so that the list is the same without the private key.
+// writeSums leaves the signatures out, so that the list is the same without the private key.
 func writeSums(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -44,7 +57,7 @@ func writeSums(dir string) error {
 	}
 	var sums []byte
 	for _, e := range entries {
-		if !e.Type().IsRegular() || e.Name() == SumsFile || e.Name() == release.SignatureFile {
+		if !e.Type().IsRegular() || e.Name() == SumsFile || filepath.Ext(e.Name()) == ".minisig" {
 			continue
 		}
 		content, err := os.ReadFile(filepath.Join(dir, e.Name()))

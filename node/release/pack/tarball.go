@@ -31,27 +31,30 @@ func (f Files) Sums() []byte {
 	return out
 }
 
-// Tarball writes the files for one processor into dir, compressed at a level of gzip, and
-// adds the tarball to the manifest.
-func Tarball(dir string, m *release.Manifest, arch string, files Files, level int) error {
+// Tarball writes the files for one kind of board into dir, and adds the tarball to the manifest.
+func Tarball(dir string, m *release.Manifest, arch string, files Files, level int) (err error) {
 	files = maps.Clone(files)
 	files["RELEASE"] = fmt.Appendf(nil, "version=%s\narch=%s\ntime=%d\n", m.Version, arch, m.Time.Unix())
 	files[SumsFile] = files.Sums()
-	top := "piccolo-" + m.Version + "-linux-" + arch
+	m.Tarballs[arch], err = Archive(dir, "piccolo-"+m.Version+"-linux-"+arch, files, m.Time, level)
+	return err
+}
+
+// Archive writes top.tar.gz into dir, compressed at a level of gzip. Its files are below top
+// and have the time at.
+func Archive(dir, top string, files Files, at time.Time, level int) (release.Tarball, error) {
 	var packed bytes.Buffer
 	zip, err := gzip.NewWriterLevel(&packed, level)
 	if err != nil {
-		return err
+		return release.Tarball{}, err
 	}
 	out := tar.NewWriter(zip)
-	unpacked, err := writeTree(out, top, files, m.Time)
+	unpacked, err := writeTree(out, top, files, at)
 	if err := errors.Join(err, out.Close(), zip.Close()); err != nil {
-		return fmt.Errorf("pack %s: %w", top, err)
+		return release.Tarball{}, fmt.Errorf("pack %s: %w", top, err)
 	}
-	m.Tarballs[arch] = release.Tarball{
-		File: top + ".tar.gz", Digest: fmt.Sprintf("sha256:%x", sha256.Sum256(packed.Bytes())), Size: int64(packed.Len()), UnpackedSize: unpacked,
-	}
-	return os.WriteFile(filepath.Join(dir, top+".tar.gz"), packed.Bytes(), 0o644)
+	t := release.Tarball{File: top + ".tar.gz", Digest: fmt.Sprintf("sha256:%x", sha256.Sum256(packed.Bytes())), Size: int64(packed.Len()), UnpackedSize: unpacked}
+	return t, os.WriteFile(filepath.Join(dir, t.File), packed.Bytes(), 0o644)
 }
 
 // writeTree writes the files below top, each after its directories, and returns the space that they need.

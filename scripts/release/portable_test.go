@@ -1,0 +1,70 @@
+//go:build lab
+
+package release
+
+import (
+	"encoding/json"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const buildTags = "remote,containers_image_openpgp"
+
+// TestProgramIsPortable checks the program's types for a Mac and for 32 bits, which takes
+// seconds where compiling takes minutes.
+func TestProgramIsPortable(t *testing.T) {
+	for system, arch := range map[string]string{"darwin": "arm64", "linux": "arm"} {
+		listed := command{dir: projectRoot(t), env: []string{"GOOS=" + system, "GOARCH=" + arch, "CGO_ENABLED=0"},
+			args: []string{"go", "list", "-deps", "-tags", buildTags, "-json=ImportPath,Dir,GoFiles,ImportMap", "."}}.must(t)
+		positions, checked := token.NewFileSet(), map[string]*types.Package{"unsafe": types.Unsafe}
+		for in := json.NewDecoder(strings.NewReader(listed)); in.More(); { // each after what it imports
+			p := listedPackage{checked: checked}
+			if err := in.Decode(&p); err != nil {
+				t.Fatal(err)
+			}
+			if checked[p.ImportPath] != nil {
+				continue
+			}
+			config := types.Config{
+				Importer: p, Sizes: types.SizesFor("gc", arch), IgnoreFuncBodies: !strings.HasPrefix(p.ImportPath, "piccolo.io/"),
+				Error: func(err error) { t.Errorf("%s/%s: %v", system, arch, err) },
+			}
+			checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, p.parse(t, positions), nil) // Error has each one
+		}
+		if checked["piccolo.io/piccolo"] == nil {
+			t.Errorf("%s/%s: the program was not checked", system, arch)
+		}
+	}
+}
+
+// listedPackage is one of `go list -json`.
+type listedPackage struct {
+	ImportPath, Dir string
+	GoFiles         []string
+	ImportMap       map[string]string
+	checked         map[string]*types.Package
+}
+
+func (p listedPackage) Import(path string) (*types.Package, error) {
+	if vendored, ok := p.ImportMap[path]; ok {
+		path = vendored
+	}
+	return p.checked[path], nil
+}
+
+func (p listedPackage) parse(t *testing.T, positions *token.FileSet) (files []*ast.File) {
+	t.Helper()
+	for _, name := range p.GoFiles {
+		f, err := parser.ParseFile(positions, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, f)
+	}
+	return files
+}
