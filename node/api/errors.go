@@ -214,6 +214,7 @@ func kindOf(err error) Kind {
 		{auth.ErrTokenUnknown, KindDenied},
 		{auth.ErrTokenExpired, KindDenied},
 		{auth.ErrTokenRole, KindDenied},
+		{auth.ErrTokenUsed, KindDenied},
 		{backup.ErrNotBundle, KindInvalid},
 		{backup.ErrNewer, KindInvalid},
 		{backup.ErrDamaged, KindInvalid},

@@ -54,7 +54,7 @@ type Alerting interface {
 	AcknowledgeAlert(ctx context.Context, id string) error
 }
 
-// Tokens keeps the join tokens and the administrators'. Only masters have it.
+// Tokens keeps the join tokens, the administrators' and the expected boards. Only masters have it.
 type Tokens interface {
 	CreateToken(ctx context.Context, record auth.JoinRecord) error
 	ListTokens(ctx context.Context) ([]auth.JoinRecord, error)
@@ -62,6 +62,9 @@ type Tokens interface {
 	CreateAdminToken(ctx context.Context, record auth.APIRecord) error
 	ListAdminTokens(ctx context.Context) ([]auth.APIRecord, error)
 	DeleteAdminToken(ctx context.Context, id string) error
+	ExpectNode(ctx context.Context, e topology.ExpectedNode) error
+	ListExpectedNodes(ctx context.Context) ([]topology.ExpectedNode, error)
+	DeleteExpectedNode(ctx context.Context, name string) error
 }
 
 // Figures fetches what is only known on the spot.
@@ -321,6 +324,9 @@ type TokenRequest struct {
 	// TTL until the token expires; 24 h where it is 0, at most a year.
 	TTL         topology.Duration `json:"ttl"`
 	Description string            `json:"description"`
+	// Once and ExpectedOnly are as in auth.JoinRecord.
+	Once         bool `json:"once,omitempty"`
+	ExpectedOnly bool `json:"expected_only,omitempty"`
 }
 
 // TokenCreated is the only answer that ever holds a token's secret.

@@ -193,6 +193,18 @@ func (f *fake) DeleteAdminToken(_ context.Context, id string) error {
 
 func (f *fake) DeleteToken(_ context.Context, id string) error { return f.did("delete token " + id) }
 
+func (f *fake) ExpectNode(_ context.Context, e topology.ExpectedNode) error {
+	return f.did("expect " + e.Name)
+}
+
+func (f *fake) ListExpectedNodes(context.Context) ([]topology.ExpectedNode, error) {
+	return nil, f.did("list expected")
+}
+
+func (f *fake) DeleteExpectedNode(_ context.Context, name string) error {
+	return f.did("delete expected " + name)
+}
+
 func labels(service, slot string) map[string]string {
 	return map[string]string{workload.LabelApp: "shop", workload.LabelService: service, workload.LabelSlot: slot}
 }

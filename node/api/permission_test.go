@@ -105,6 +105,15 @@ func operations() []operation {
 		}, "UDDyyD", true},
 		{"list tokens", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.ListTokens(c, p)) }, "UDDyyD", false},
 		{"delete token", func(c context.Context, s *api.Service, p auth.Principal) error { return s.DeleteToken(c, p, "x") }, "UDDyyD", true},
+		{"expect node", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(s.ExpectNode(c, p, api.ExpectRequest{Name: "kitchen", Serial: "1"}))
+		}, "UDDyyD", true},
+		{"list expected", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(s.ListExpectedNodes(c, p))
+		}, "UDDyyD", false},
+		{"delete expected", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return s.DeleteExpectedNode(c, p, "x")
+		}, "UDDyyD", true},
 		{"create admin", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(s.CreateAdminToken(c, p, api.AdminTokenRequest{}))
 		}, "UDDDyD", true},

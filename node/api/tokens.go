@@ -42,12 +42,18 @@ func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequ
 		return TokenCreated{}, Invalidf("create token: role %q is not valid: use sub, master or cluster", r.Role)
 	case r.Role == auth.RoleCluster && s.Clusters != nil && s.Clusters.Parent() != nil:
 		return TokenCreated{}, Conflictf("this cluster has a parent, and so it can have no children").WithHint("make the token at the parent, %s", s.Clusters.Parent().Name)
+	case r.Once && r.Role == auth.RoleCluster:
+		return TokenCreated{}, Invalidf("create token: one for a cluster cannot be for one use")
+	case r.ExpectedOnly && r.Role != topology.RoleSub:
+		return TokenCreated{}, Invalidf("create token: expected boards join as subs").WithHint("`piccolo node promote` makes one a master later")
 	case ttl < MinTokenTTL || ttl > MaxTokenTTL:
 		return TokenCreated{}, Invalidf("create token: ttl %s is out of bounds: use 1m to %dh, which is %d days", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
 	case len(r.Description) > maxDescription:
 		return TokenCreated{}, Invalidf("create token: the description is %d bytes long: at most %d are allowed", len(r.Description), maxDescription)
 	}
-	token, kept, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: s.Fingerprint, Role: r.Role, TTL: ttl, Now: s.Now(), Description: r.Description})
+	token, kept, err := auth.NewJoinToken(auth.JoinOptions{
+		Fingerprint: s.Fingerprint, Role: r.Role, TTL: ttl, Now: s.Now(), Description: r.Description, Once: r.Once, ExpectedOnly: r.ExpectedOnly,
+	})
 	if err != nil {
 		return TokenCreated{}, Classify(err)
 	}

@@ -28,6 +28,7 @@ var (
 	ErrTokenUnknown = errors.New("the token is not known to this cluster (mistaken, or removed)")
 	ErrTokenExpired = errors.New("the token has expired")
 	ErrTokenRole    = errors.New("the token is for another role")
+	ErrTokenUsed    = errors.New("the token is for one use, and has been used")
 )
 
 // JoinRecord is what the masters keep of a join token.
@@ -40,9 +41,40 @@ type JoinRecord struct {
 	Role      topology.Role `json:"role"`
 	CreatedAt time.Time     `json:"created_at"`
 	ExpiresAt time.Time     `json:"expires_at"`
-	// Uses counts the nodes that have joined with the token; there is no limit.
+	// Uses counts the nodes that have joined with the token.
 	Uses        int    `json:"uses"`
 	Description string `json:"description,omitempty"`
+	// Once: the token lets in one node, which is UsedBy from then on.
+	Once   bool   `json:"once,omitempty"`
+	UsedBy string `json:"used_by,omitempty"`
+	// ExpectedOnly: the token lets in only expected boards, each once.
+	ExpectedOnly bool `json:"expected_only,omitempty"`
+}
+
+// Limited reports whether the token does not let in every board.
+func (r JoinRecord) Limited() bool { return r.Once || r.ExpectedOnly }
+
+// hashed is what Hash is of. A master of format 0 knows no limits and would let everybody
+// in; so the hash of a limited token is one that such a master finds wrong.
+func (r JoinRecord) hashed(s Secret) Secret {
+	if r.Limited() {
+		return "limited." + s
+	}
+	return s
+}
+
+// Use returns the record after a node has joined with the token, or ErrTokenUsed.
+func (r JoinRecord) Use(nodeID string) (JoinRecord, error) {
+	if r.Once && r.UsedBy == nodeID {
+		return r, nil
+	}
+	if r.Once && r.UsedBy != "" {
+		return r, fmt.Errorf("check join token %s: %w (by node %s); make a new one with piccolo card or piccolo token create", r.ID, ErrTokenUsed, r.UsedBy)
+	}
+	if r.Uses++; r.Once {
+		r.UsedBy = nodeID
+	}
+	return r, nil
 }
 
 // JoinOptions says what a new join token is for.
@@ -56,6 +88,8 @@ type JoinOptions struct {
 	// Now is the master's trusted time.
 	Now         time.Time
 	Description string
+	// Once and ExpectedOnly are as in JoinRecord.
+	Once, ExpectedOnly bool
 }
 
 func (o *JoinOptions) validate() error {
@@ -93,14 +127,17 @@ func NewJoinToken(o JoinOptions) (Token, JoinRecord, error) {
 		return Token{}, JoinRecord{}, fmt.Errorf("make join token: %w", err)
 	}
 	now := o.Now.UTC().Round(0)
-	return t, JoinRecord{
-		ID:          t.ID,
-		Hash:        HashSecret(t.Secret),
-		Role:        o.Role,
-		CreatedAt:   now,
-		ExpiresAt:   now.Add(o.TTL),
-		Description: o.Description,
-	}, nil
+	r := JoinRecord{
+		ID:           t.ID,
+		Role:         o.Role,
+		CreatedAt:    now,
+		ExpiresAt:    now.Add(o.TTL),
+		Description:  o.Description,
+		Once:         o.Once,
+		ExpectedOnly: o.ExpectedOnly,
+	}
+	r.Hash = HashSecret(r.hashed(t.Secret))
+	return t, r, nil
 }
 
 // Check reports whether a token lets a node join in a role, by the master's
@@ -108,6 +145,7 @@ func NewJoinToken(o JoinOptions) (Token, JoinRecord, error) {
 // have the secret learns nothing of the other two. The zero record, which
 // stands for a token that was not found, accepts none.
 func (r JoinRecord) Check(t Token, role topology.Role, now time.Time) error {
+	t.Secret = r.hashed(t.Secret)
 	switch {
 	case !matches(t, KindJoin, r.ID, r.Hash):
 		return fmt.Errorf("check join token: %w", ErrTokenUnknown)

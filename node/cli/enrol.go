@@ -496,6 +496,7 @@ func (a *app) joinCommand() *ucli.Command {
 			&ucli.StringFlag{Name: "token", Usage: "join `TOKEN` [$PICCOLO_TOKEN]"},
 			&ucli.StringFlag{Name: "token-file", Usage: "`FILE` with the join token; - is standard input"},
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of this node: sub or master", DefaultText: "sub"},
+			&ucli.BoolFlag{Name: "set-clock", Usage: "take the master's time, for a board that reaches no time service"},
 		),
 		Action: a.joinCluster,
 	}
@@ -516,6 +517,9 @@ func (a *app) joinCluster(c *ucli.Context) error {
 		return err
 	}
 	o.Master = arg[0]
+	if c.Bool("set-clock") {
+		o.SetClock = setup.SetSystemClock
+	}
 	p, err := a.choosePlace(c.Context, c.Bool("foreground"))
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -29,6 +30,8 @@ func (a *app) tokenCreateCommand() *ucli.Command {
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` that nodes join in: sub or master", DefaultText: "sub"},
 			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until it expires, such as 90m", DefaultText: "24h, or never with --admin"},
 			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list"},
+			&ucli.BoolFlag{Name: "once", Usage: "let in one board only"},
+			&ucli.BoolFlag{Name: "expected", Usage: "let in only the boards of \"piccolo node expect\", each once"},
 			adminFlag(),
 			&ucli.StringFlag{Name: "user", Usage: "`NAME` of the administrator, with --admin", DefaultText: "admin"},
 		},
@@ -48,6 +51,7 @@ func (a *app) tokenCreateCommand() *ucli.Command {
 			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 				t, err := conn.CreateToken(c.Context, api.TokenRequest{
 					Role: topology.Role(c.String("role")), TTL: topology.Duration(c.Duration("ttl")), Description: c.String("description"),
+					Once: c.Bool("once"), ExpectedOnly: c.Bool("expected"),
 				})
 				if err != nil {
 					return err
@@ -76,12 +80,22 @@ func (a *app) tokenListCommand() *ucli.Command {
 				}
 				g := &grid{app: a, head: []string{"ID", "ROLE", "EXPIRES", "USES", "AGE", "DESCRIPTION"}}
 				for _, t := range list {
-					g.add(t.ID, string(t.Role), expiry(t.ExpiresAt, a.now()), fmt.Sprint(t.Uses), age(t.CreatedAt, a.now()), t.Description)
+					g.add(t.ID, string(t.Role), expiry(t.ExpiresAt, a.now()), usesCell(t), age(t.CreatedAt, a.now()), t.Description)
 				}
 				return a.printTable(list, g, "There is no join token: `piccolo token create` makes one.")
 			})
 		},
 	}
+}
+
+func usesCell(t auth.JoinRecord) string {
+	switch {
+	case t.Once:
+		return fmt.Sprintf("%d of 1", t.Uses)
+	case t.ExpectedOnly:
+		return fmt.Sprintf("%d, expected boards only", t.Uses)
+	}
+	return fmt.Sprint(t.Uses)
 }
 
 func expiry(t, now time.Time) string {
@@ -111,8 +125,10 @@ func adminFlag() ucli.Flag {
 }
 
 func (a *app) createAdminToken(c *ucli.Context) error {
-	if c.IsSet("role") {
-		return api.Invalidf("flags --admin and --role: an administrator's token lets no node join, use one of them")
+	for _, flag := range []string{"role", "once", "expected"} {
+		if c.IsSet(flag) {
+			return api.Invalidf("flags --admin and --%s: an administrator's token lets no node join, use one of them", flag)
+		}
 	}
 	return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 		t, err := conn.CreateAdminToken(c.Context, api.AdminTokenRequest{

@@ -122,6 +122,7 @@ type Master struct {
 	sealed   sealedPlans
 	began    time.Time // monotonic
 	tokens   *store.Collection[auth.JoinRecord]
+	expected *store.Collection[topology.ExpectedNode]
 	admins   *store.Collection[auth.APIRecord]
 	revoked  *store.Collection[revocation]
 
@@ -189,6 +190,7 @@ func New(o Options) (*Master, error) {
 	m := &Master{
 		opts:        o,
 		tokens:      store.NewCollection[auth.JoinRecord](o.Store, "tokens", "token"),
+		expected:    store.NewCollection[topology.ExpectedNode](o.Store, "expected", "expected-node"),
 		admins:      store.NewCollection[auth.APIRecord](o.Store, "users", "user"),
 		revoked:     store.NewCollection[revocation](o.Store, "revoked", "revocation"),
 		stats:       newRuntimeStats(),

@@ -95,7 +95,7 @@ func (m *Master) inRole(ctx context.Context, n topology.Node, r workload.Registr
 	case c.Value.Config.Approval == topology.ApprovalManual:
 		return n, fmt.Errorf("%w: join with --role sub, then `piccolo node promote %s` on a master", refusal, n.Name)
 	}
-	if _, err := m.checkToken(ctx, r); err != nil {
+	if err := m.useForRole(ctx, r); err != nil {
 		return n, err
 	}
 	return m.changeNode(ctx, n.ID, func(n *topology.Node) error {
@@ -108,12 +108,37 @@ func (m *Master) inRole(ctx context.Context, n topology.Node, r workload.Registr
 	})
 }
 
+// useForRole checks the token with which a sub becomes a master, and uses up one that is for one use.
+func (m *Master) useForRole(ctx context.Context, r workload.Registration) error {
+	token, err := m.checkToken(ctx, r)
+	if err != nil || !token.Value.Once {
+		return err
+	}
+	used, err := token.Value.Use(r.NodeID)
+	if err == nil {
+		_, err = m.tokens.Update(ctx, token.Key, token.Revision, used)
+	}
+	return err
+}
+
 // create makes the record of a new node: requested, and where a token is
 // enough approved in the same write. The token's use is counted with it.
 func (m *Master) create(ctx context.Context, r workload.Registration) (topology.Node, error) {
 	token, err := m.checkToken(ctx, r)
 	if err != nil {
 		return topology.Node{}, err
+	}
+	used, err := token.Value.Use(r.NodeID)
+	if err != nil {
+		return topology.Node{}, err
+	}
+	writes := []store.Op{m.tokens.OpUpdate(token.Key, token.Revision, used)}
+	if used.ExpectedOnly {
+		var claim store.Op
+		if r, claim, err = m.claimExpected(ctx, r); err != nil {
+			return topology.Node{}, err
+		}
+		writes = append(writes, claim)
 	}
 	count := 0
 	for _, other := range m.nodes.All() {
@@ -151,9 +176,7 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 			return n, err
 		}
 	}
-	used := token.Value
-	used.Uses++
-	return n, m.nodes.Commit(ctx, m.revoked.OpCheck(n.ID, 0), m.nodes.Collection.OpCreate(n.ID, n), m.tokens.OpUpdate(token.Key, token.Revision, used))
+	return n, m.nodes.Commit(ctx, append([]store.Op{m.revoked.OpCheck(n.ID, 0), m.nodes.Collection.OpCreate(n.ID, n)}, writes...)...)
 }
 
 // nameTaken refuses the name of another node. One that is lost may be the very board with a new card.

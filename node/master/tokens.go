@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
 )
 
 // CreateAdminToken keeps a new administrator's token.
@@ -63,6 +64,11 @@ func (m *Master) Authenticate(ctx context.Context, bearer string) (auth.Principa
 
 // CreateToken keeps a new join token.
 func (m *Master) CreateToken(ctx context.Context, r auth.JoinRecord) error {
+	if r.Limited() {
+		if err := topology.Understood(m.nodes.Masters(), 1, "a token for one use or for expected boards"); err != nil {
+			return err
+		}
+	}
 	_, err := m.tokens.Create(ctx, r.ID, r)
 	return err
 }

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -89,7 +90,7 @@ func (e *enrolment) register(ctx context.Context, identity *pki.Identity, report
 		switch {
 		case err == nil && a.Status == topology.StatusPending:
 			if !waiting {
-				e.opts.Progress("waiting for an administrator: `piccolo node approve "+e.m.Name+"` on a master", true)
+				e.opts.Progress("waiting for an administrator: `piccolo node approve "+cmp.Or(a.Name, e.m.Name)+"` on a master", true)
 			}
 			waiting = true
 			return a, &backoff.RetryAfterError{Duration: max(a.RetryAfter, time.Second)}

@@ -48,6 +48,8 @@ type JoinOptions struct {
 	Name      string
 	Advertise netip.AddrPort
 	Labels    map[string]string
+	// SetClock, if not nil, is given the master's time if this board's is far from it.
+	SetClock func(time.Time) error
 	// Progress is told, in words for a person, what is being done. patient
 	// says that it may take hours, since somebody else has to act: a person
 	// must see that. It may be nil.
@@ -214,6 +216,9 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 	}
 	masterTime, err := e.meet(ctx)
 	if err != nil {
+		return JoinResult{}, err
+	}
+	if err := e.opts.adoptClock(time.Now(), masterTime); err != nil {
 		return JoinResult{}, err
 	}
 	if err := e.reachable(); err != nil {
@@ -384,7 +389,7 @@ func (e *enrolment) registration(ctx context.Context, report readiness.Report) w
 	r := workload.Registration{
 		NodeID: e.m.ID, Name: e.m.Name, Hostname: host, IP: e.m.Address, Role: e.m.Role, Token: e.token.Reveal(),
 		Resources: agent.Resources(ctx, e.dir.Path()), Platform: machine.Platform(), Labels: e.opts.Labels, Version: e.opts.Version, Format: topology.Format, MachineID: machine.ID(),
-		GossipPort: e.m.GossipPort, APIPort: e.m.APIPort, Time: e.clock.Now(),
+		GossipPort: e.m.GossipPort, APIPort: e.m.APIPort, Time: e.clock.Now(), Hardware: machine.Hardware(),
 	}
 	for _, res := range report.Results {
 		if res.Severity.Bad() {

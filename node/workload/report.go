@@ -269,6 +269,8 @@ type Registration struct {
 	Readiness []Finding `json:"readiness"`
 	// Epoch is the newest one that the node has heard of; zero of a new node.
 	Epoch Epoch `json:"epoch"`
+	// Hardware is what a token for expected boards goes by.
+	Hardware topology.Hardware `json:"hardware,omitzero"`
 }
 
 // Finding is one readiness result that was not in order.

@@ -28,9 +28,10 @@ type Answer[T any] struct {
 }
 
 const (
-	nodesPath  = "/api/v1/nodes"
-	tokensPath = "/api/v1/tokens"
-	alertsPath = "/api/v1/alerts"
+	nodesPath    = "/api/v1/nodes"
+	tokensPath   = "/api/v1/tokens"
+	expectedPath = "/api/v1/expected-nodes"
+	alertsPath   = "/api/v1/alerts"
 )
 
 // Stale is the same client for answers that need not be the newest: a master
@@ -166,6 +167,21 @@ func (c *HTTP) CreateToken(ctx context.Context, r api.TokenRequest) (api.TokenCr
 // DeleteToken makes a join token worthless.
 func (c *HTTP) DeleteToken(ctx context.Context, id string) error {
 	return c.remove(ctx, tokensPath+"/"+url.PathEscape(id))
+}
+
+// ExpectedNodes lists the expected boards, also those that have joined.
+func (c *HTTP) ExpectedNodes(ctx context.Context) ([]topology.ExpectedNode, error) {
+	return valueOf(get[[]topology.ExpectedNode](ctx, c, expectedPath))
+}
+
+// ExpectNode lets a board join once with a token for expected boards.
+func (c *HTTP) ExpectNode(ctx context.Context, r api.ExpectRequest) (topology.ExpectedNode, error) {
+	return do[topology.ExpectedNode](ctx, c, http.MethodPut, expectedPath, r)
+}
+
+// DeleteExpectedNode forgets an expected board.
+func (c *HTTP) DeleteExpectedNode(ctx context.Context, name string) error {
+	return c.remove(ctx, expectedPath+"/"+url.PathEscape(name))
 }
 
 // leaveLimit is what a node may take to leave: its containers end first.

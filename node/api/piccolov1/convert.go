@@ -23,6 +23,7 @@ func FromRegistration(r workload.Registration) *NodeRegistrationRequest {
 		Credentials: &Credentials{Token: r.Token, Csr: r.CSR, Proof: r.Proof},
 		Name:        r.Name, Platform: fromPlatform(r.Platform), Labels: r.Labels, Version: r.Version,
 		MachineId: r.MachineID, GossipPort: count(r.GossipPort), ApiPort: count(r.APIPort), Time: fromTime(r.Time), Epoch: FromEpoch(r.Epoch), Format: count(r.Format),
+		Serial: r.Hardware.Serial, Macs: r.Hardware.MACs,
 	}
 	for _, f := range r.Readiness {
 		x.Readiness = append(x.Readiness, &Finding{Check: f.Check, Severity: string(f.Severity), Found: f.Found, Mend: f.Mend})
@@ -45,7 +46,7 @@ func (x *NodeRegistrationRequest) Registration() (workload.Registration, error) 
 		Role: topology.Role(x.GetRole()), Token: x.GetCredentials().GetToken(), CSR: x.GetCredentials().GetCsr(), Proof: x.GetCredentials().GetProof(),
 		Resources: x.GetResources().resources(), Platform: x.GetPlatform().platform(), Labels: x.GetLabels(),
 		Version: x.GetVersion(), MachineID: x.GetMachineId(), GossipPort: gossip, APIPort: api, Time: toTime(x.GetTime()), Epoch: x.GetEpoch().ToEpoch(),
-		Format: int(x.GetFormat()),
+		Format: int(x.GetFormat()), Hardware: topology.Hardware{Serial: x.GetSerial(), MACs: x.GetMacs()},
 	}
 	for _, f := range x.GetReadiness() {
 		r.Readiness = append(r.Readiness, workload.Finding{Check: f.GetCheck(), Severity: workload.Severity(f.GetSeverity()), Found: f.GetFound(), Mend: f.GetMend()})

@@ -46,6 +46,8 @@ type NodeRegistrationRequest struct {
 	Readiness     []*Finding             `protobuf:"bytes,24,rep,name=readiness,proto3" json:"readiness,omitempty"`
 	Epoch         *Epoch                 `protobuf:"bytes,32,opt,name=epoch,proto3" json:"epoch,omitempty"`    // the newest that the node has heard of
 	Format        uint32                 `protobuf:"varint,33,opt,name=format,proto3" json:"format,omitempty"` // of the node's program; see topology.Format
+	Serial        string                 `protobuf:"bytes,34,opt,name=serial,proto3" json:"serial,omitempty"`  // this and macs: what a board is expected by
+	Macs          []string               `protobuf:"bytes,35,rep,name=macs,proto3" json:"macs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -197,6 +199,20 @@ func (x *NodeRegistrationRequest) GetFormat() uint32 {
 		return x.Format
 	}
 	return 0
+}
+
+func (x *NodeRegistrationRequest) GetSerial() string {
+	if x != nil {
+		return x.Serial
+	}
+	return ""
+}
+
+func (x *NodeRegistrationRequest) GetMacs() []string {
+	if x != nil {
+		return x.Macs
+	}
+	return nil
 }
 
 // Epoch is a part of the cluster's history: see docs/recovery.md. A master
@@ -4442,7 +4458,7 @@ var File_node_api_piccolov1_nodeagent_proto protoreflect.FileDescriptor
 const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\n" +
 	"\"node/api/piccolov1/nodeagent.proto\x12\n" +
-	"piccolo.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd7\x05\n" +
+	"piccolo.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x83\x06\n" +
 	"\x17NodeRegistrationRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x1d\n" +
@@ -4463,7 +4479,9 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x04time\x18\x17 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x121\n" +
 	"\treadiness\x18\x18 \x03(\v2\x13.piccolo.v1.FindingR\treadiness\x12'\n" +
 	"\x05epoch\x18  \x01(\v2\x11.piccolo.v1.EpochR\x05epoch\x12\x16\n" +
-	"\x06format\x18! \x01(\rR\x06format\x1a9\n" +
+	"\x06format\x18! \x01(\rR\x06format\x12\x16\n" +
+	"\x06serial\x18\" \x01(\tR\x06serial\x12\x12\n" +
+	"\x04macs\x18# \x03(\tR\x04macs\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9d\x01\n" +

@@ -314,6 +314,34 @@ paths:
       responses:
         "204": {description: Done}
         default: {$ref: "#/components/responses/Problem"}
+  /api/v1/expected-nodes:
+    get:
+      tags: [tokens]
+      operationId: listExpectedNodes
+      summary: The expected boards, also those that have joined
+      responses:
+        "200": {description: The boards, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/ExpectedNode"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    put:
+      tags: [tokens]
+      operationId: expectNode
+      summary: Expect a board, in place of the one of that name
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/ExpectRequest"}}}
+      responses:
+        "200": {description: The board, content: {application/json: {schema: {$ref: "#/components/schemas/ExpectedNode"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/expected-nodes/{name}:
+    parameters:
+      - {name: name, in: path, required: true, description: The name that the board is expected with, schema: {type: string}}
+    delete:
+      tags: [tokens]
+      operationId: deleteExpectedNode
+      summary: Stop expecting a board
+      responses:
+        "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
   /api/v1/clusters:
     get:
       tags: [cluster]
@@ -1911,6 +1939,9 @@ components:
         expires_at: {type: string, format: date-time}
         uses: {type: integer}
         description: {type: string}
+        once: {type: boolean, description: It lets in one node}
+        expected_only: {type: boolean, description: "It lets in only expected boards, each once"}
+        used_by: {type: string, description: The id of the node that has used a token for one use}
     TokenRequest:
       type: object
       additionalProperties: false
@@ -1918,6 +1949,8 @@ components:
         role: {enum: [master, sub, cluster]}
         ttl: {$ref: "#/components/schemas/Duration"}
         description: {type: string, maxLength: 200}
+        once: {type: boolean, description: It lets in one node}
+        expected_only: {type: boolean, description: "It lets in only expected boards, each once"}
     TokenCreated:
       type: object
       additionalProperties: false
@@ -1931,6 +1964,29 @@ components:
         description: {type: string}
         token: {type: string}
         join_command: {type: string, description: The line to type on the new board}
+        once: {type: boolean, description: It lets in one node}
+        expected_only: {type: boolean, description: "It lets in only expected boards, each once"}
+        used_by: {type: string, description: The id of the node that has used a token for one use}
+    ExpectRequest:
+      type: object
+      additionalProperties: false
+      required: [name]
+      properties:
+        name: {type: string}
+        serial: {type: string, description: Either this or mac says which board it is}
+        mac: {type: string}
+        labels: {type: object, additionalProperties: {type: string}}
+    ExpectedNode:
+      type: object
+      additionalProperties: false
+      required: [name]
+      properties:
+        name: {type: string}
+        serial: {type: string, description: Either this or mac says which board it is}
+        mac: {type: string}
+        labels: {type: object, additionalProperties: {type: string}}
+        created_at: {type: string, format: date-time}
+        node_id: {type: string, description: The node that the board became; absent while it is expected}
     RelatedClusters:
       type: object
       additionalProperties: false
@@ -2370,6 +2426,8 @@ components:
         api_port: {type: integer}
         time: {type: string, format: date-time}
         readiness: {type: array, items: {type: object}}
+        serial: {type: string, description: This and macs are what a board is expected by}
+        macs: {type: array, items: {type: string}}
     Admission:
       type: object
       description: piccolo.v1.NodeRegistrationResponse

@@ -64,6 +64,10 @@ func validPlatform(p topology.Platform) error {
 	return validTexts("platform.os", p.OS, "platform.arch", p.Arch, "platform.variant", p.Variant, "platform.kernel", p.Kernel, "platform.model", p.Model)
 }
 
+func validHardware(h topology.Hardware) error {
+	return validTexts("hardware.serial", h.Serial, "hardware.macs", strings.Join(h.MACs, " "))
+}
+
 func validResources(r topology.Resources) error {
 	if r.CPU < 0 || r.Memory < 0 || r.Disk < 0 {
 		return topology.Invalidf("resources must not be negative")
@@ -204,6 +208,9 @@ func Registration(r workload.Registration) error {
 	}
 	texts := validTexts("hostname", r.Hostname, "version", r.Version, "machine_id", r.MachineID)
 	if err := cmp.Or(validAddress("ip_address", r.IP), texts, validPlatform(r.Platform), validResources(r.Resources)); err != nil {
+		return err
+	}
+	if err := validHardware(r.Hardware); err != nil {
 		return err
 	}
 	if len(r.Readiness) > maxFindings {

@@ -1,0 +1,34 @@
+package machine
+
+import (
+	"bytes"
+	"net"
+	"os"
+	"strings"
+
+	"piccolo.io/piccolo/topology"
+)
+
+// maxMACs leaves out the links of containers, which come after the board's own.
+const maxMACs = 8
+
+// Hardware is what this board is expected by. What cannot be read is left out.
+func Hardware() topology.Hardware {
+	var h topology.Hardware
+	for _, name := range []string{"/sys/firmware/devicetree/base/serial-number", "/sys/class/dmi/id/product_serial"} {
+		b, _ := os.ReadFile(name)
+		// Normalize refuses dummies too: zeros, or "To Be Filled By O.E.M.".
+		e, err := topology.ExpectedNode{Name: "board", Serial: string(bytes.Trim(b, "\x00"))}.Normalize()
+		if err == nil {
+			h.Serial = e.Serial
+			break
+		}
+	}
+	links, _ := net.Interfaces()
+	for _, l := range links {
+		if mac := l.HardwareAddr.String(); len(l.HardwareAddr) == 6 && strings.Trim(mac, "0:") != "" && len(h.MACs) < maxMACs {
+			h.MACs = append(h.MACs, mac)
+		}
+	}
+	return h
+}

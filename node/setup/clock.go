@@ -1,0 +1,30 @@
+package setup
+
+import (
+	"fmt"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// clockSlack is how far a board's clock may be from the master's before a join sets it:
+// above what the answer's Date is exact to, below what the join gate refuses.
+const clockSlack = time.Minute
+
+// SetSystemClock is for JoinOptions.SetClock.
+func SetSystemClock(t time.Time) error {
+	tv := unix.NsecToTimeval(t.UnixNano())
+	return unix.Settimeofday(&tv)
+}
+
+// adoptClock takes the time of a master that has proven to be one.
+func (o JoinOptions) adoptClock(own, master time.Time) error {
+	if o.SetClock == nil || master.Sub(own).Abs() <= clockSlack || master.Before(o.BuildTime) {
+		return nil
+	}
+	if err := o.SetClock(master); err != nil {
+		return fmt.Errorf("set the clock to the master's time: %w", err)
+	}
+	o.Progress("the clock is set to the master's time, "+master.UTC().Format(time.DateTime)+" UTC", true)
+	return nil
+}
