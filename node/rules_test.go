@@ -68,6 +68,7 @@ var imports = []struct {
 	{"node/sealedfiles", []string{"store", "gossip", "podman", "readiness", "topology", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "sealedfiles knows only its files"},
 	{"node/planrelay", []string{"gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth"}, "planrelay knows sealed plans, and whom to ask only by its options"},
 	{"node/release", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "release knows only its files"},
+	{"node/card", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "card knows only files and a release"},
 	{"node/pki", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "pki knows only keys and certificates"},
 }
 

@@ -160,7 +160,7 @@ func (a *app) program() *ucli.App {
 		p.Flags = append(p.Flags, s.flag())
 	}
 	p.Commands = []*ucli.Command{
-		a.initCommand(), a.joinCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
+		a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
 		a.statusCommand(), a.deployCommand(), a.appCommand(), a.secretCommand(), a.configCommand(), a.imageCommand(), a.volumeCommand(), a.networkCommand(), a.addressCommand(), a.nodeCommand(), a.psCommand(), a.topCommand(), a.healthCommand(),
 		a.logsCommand(), a.execCommand(), a.eventsCommand(), a.alertCommand(), a.userCommand(), a.keyCommand(), a.auditCommand(), a.tokenCommand(), a.topologyCommand(), a.clusterCommand(),
 		a.recoverCommand(), a.backupCommand(), a.loginCommand(), a.contextCommand(),

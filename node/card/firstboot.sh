@@ -1,0 +1,232 @@
+#!/bin/sh
+# Written by `piccolo card`: installs Piccolo from this card, joins its cluster, and removes itself.
+#
+#   firstboot.sh [start]   install the unit and start it
+#   firstboot.sh enable    install the unit for the next boot
+#   firstboot.sh run       what the unit runs
+#
+# Power may go at any line, so each step first checks whether it is done.
+# shellcheck disable=SC2317 # the steps are called by name
+set -u
+
+card=$(cd "$(dirname "$0")" && pwd)
+boot=${card%/*}
+root=${boot%/boot/firmware}
+unit='piccolo-firstboot.service'
+state=$root/var/lib/piccolo-firstboot
+data=$root/var/lib/piccolo
+piccolo=$root/usr/local/bin/piccolo
+status=$boot/piccolo-status.txt
+packages='podman netavark aardvark-dns iptables nftables'
+reboot_code=200 # no program that a step runs ends with it
+max_reboots=4
+max_pause=120
+
+# setting KEY: its values, a line each. The file is never run, and may have been through an editor.
+setting() { tr -d '\r' <"$card/settings.txt" | sed -n "s/^$1=//p"; }
+
+is_member() { [ -e "$data/node.json" ]; }
+
+# save NAME VALUE: after all that was written before it.
+save() { sync && printf '%s\n' "$2" >"$state/$1" && sync; }
+
+saved() { cat "$state/$1" 2>/dev/null; }
+
+enable_unit() {
+  target=$root/etc/systemd/system/$unit
+  cmp -s "$card/$unit" "$target" || install -m 644 "$card/$unit" "$target" || return
+  systemctl enable --quiet "$unit" || return
+  sync
+  if grep -q "/${card##*/}/" "$boot/cmdline.txt"; then
+    sed -i -e "s| systemd\.run=[^ ]*/${card##*/}/firstboot\.sh||" -e 's/ systemd\.run_[a-z]*_action=none//g' \
+      -e 's/ systemd\.unit=graphical\.target systemd\.wants=kernel-command-line\.service//' "$boot/cmdline.txt"
+    sync
+  fi
+}
+
+# A reboot must not cut short what the system does at its first boot, such as making the user.
+wait_for_boot() {
+  timeout 120 systemctl is-system-running --wait >/dev/null
+  if [ -e "$root/run/cloud-init/enabled" ]; then timeout 1800 cloud-init status --wait >/dev/null; fi
+}
+
+# A container's clock is its host's.
+clock_is_unset() {
+  ! systemd-detect-virt --container --quiet && [ "$(timedatectl show --property NTPSynchronized --value 2>/dev/null)" != yes ]
+}
+
+# apt and the installer refuse a clock in 1970. Joining sets it exactly.
+advance_clock() {
+  written=$(setting written)
+  if [ "$(date +%s)" -lt "$written" ] && clock_is_unset; then date -s "@$written"; fi
+}
+
+# request_reboot REASON: the caller's attempt ends with the reboot.
+request_reboot() {
+  count=$(saved reboots | sed -n "s/^$(setting written) //p")
+  if [ "${count:-0}" -ge "$max_reboots" ]; then
+    echo "$1, and $max_reboots reboots have not helped: see piccolo check"
+    return 1
+  fi
+  save reboots "$(setting written) $((${count:-0} + 1))" || return
+  echo "$1"
+  return "$reboot_code"
+}
+
+board_id() {
+  for file in "$root/sys/firmware/devicetree/base/serial-number" "$root/sys/class/dmi/id/product_uuid" "$root"/sys/class/net/[ew]*/address; do
+    if [ -r "$file" ]; then
+      tr -d '\000' <"$file"
+      return
+    fi
+  done
+  echo unknown
+}
+
+# An image for many boards may be of a card that has run on another one.
+renew_identity() {
+  [ "$(setting expected)" = true ] && [ "$(saved board)" != "$(board_id)" ] || return 0
+  if is_member; then
+    echo "this card is a copy of one that has joined a cluster: type piccolo reset on this board, or make the image from a card that has never been booted"
+    return 1
+  fi
+  rm -f "$data/node.key"
+  umount "$root/etc/machine-id" 2>/dev/null # systemd mounts it while the root is read-only
+  tr -d - </proc/sys/kernel/random/uuid >"$root/etc/machine-id" || return
+  if [ -f "$root/var/lib/dbus/machine-id" ]; then ln -sf /etc/machine-id "$root/var/lib/dbus/machine-id"; fi
+  save board "$(board_id)" || return
+  request_reboot "this board has a machine-id of its own now"
+}
+
+# A card for a 32-bit system has two tarballs, since it boots on every Raspberry Pi.
+choose_tarball() {
+  for arch in $(setting arch); do
+    [ "$(uname -m)/$arch" = armv6l/armv7 ] || break
+  done
+  echo "$arch.tar.gz"
+}
+
+# A member keeps its program: only an upgrade changes that.
+install_piccolo() {
+  tarball=$(choose_tarball)
+  sum=$(grep " $tarball\$" "$card/SHA256SUMS")
+  if is_member || { [ -x "$piccolo" ] && [ "$(saved installed)" = "$sum" ]; }; then return 0; fi
+  if ! (cd "$card" && printf '%s\n' "$sum" | sha256sum -c --status); then
+    echo "$tarball on the card is damaged: run piccolo card again, and eject the card before you pull it"
+    return 1
+  fi
+  rm -rf "$state/unpacked"
+  mkdir "$state/unpacked" && tar -xzf "$card/$tarball" -C "$state/unpacked" && sh "$state"/unpacked/*/install.sh
+  result=$?
+  rm -rf "$state/unpacked"
+  [ "$result" = 0 ] && save installed "$sum"
+}
+
+install_podman() {
+  command -v apt-get >/dev/null || return 0 # joining says what is missing
+  missing=
+  for package in $packages; do
+    [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing="$missing $package"
+  done
+  [ -n "$missing" ] || return 0
+  export DEBIAN_FRONTEND=noninteractive
+  dpkg --configure -a # after a power cut
+  apt-get -q update
+  # shellcheck disable=SC2086 # a list of words
+  apt-get -qy -o DPkg::Lock::Timeout=300 install --fix-broken $missing && sync
+}
+
+# What stays wrong, joining says.
+fix_board() {
+  if "$piccolo" check --fix -o json | sed -n '/"fixes"/,$p' | grep -q '"reboot_needed": *true'; then
+    request_reboot "what piccolo check --fix has changed needs a reboot"
+  fi
+}
+
+join_cluster() {
+  set -- --token-file "$card/token"
+  while IFS= read -r flag; do
+    if [ -n "$flag" ]; then set -- "$@" "$flag"; fi
+  done <<FLAGS
+$(for key in name role label; do setting "$key" | sed "s/^/--$key=/"; done)
+FLAGS
+  if ! is_member && clock_is_unset; then set -- "$@" --set-clock; fi
+  # The limit lets a wait for approval be reported. The request stands.
+  master=$(setting master)
+  if [ -n "$master" ] && timeout 300 "$piccolo" join "$@" "$master"; then return 0; fi
+  timeout 300 "$piccolo" join "$@"
+}
+
+# attempt: sets step, output and result of the first step that does not succeed.
+attempt() {
+  for step in advance_clock renew_identity install_piccolo install_podman fix_board join_cluster; do
+    case " $announced " in
+      *" $step "*) ;;
+      *)
+        announced="$announced $step"
+        echo "step: $step"
+        ;;
+    esac
+    output=$($step 2>&1)
+    result=$?
+    [ "$result" = 0 ] || return 1
+  done
+}
+
+# report_failure: to the journal when the reason is new, to the card once a boot for each kind of reason.
+report_failure() {
+  reason=$(printf '%s\n' "$output" | tail -n 20)
+  gist=$(printf '%s' "$reason" | tr -d 0-9)
+  [ "$gist" = "$last_gist" ] || printf '%s failed, and is tried again:\n%s\n' "$step" "$reason" >&2
+  last_gist=$gist
+  case " $reported " in *" $step/$result "*) return ;; esac
+  reported="$reported $step/$result"
+  printf '%s\n' "This board has not joined its cluster yet, and goes on trying while it has power." \
+    "On the board, journalctl -u ${unit%.*} shows more." '' "$(date -u '+%F %T') UTC, step $step:" "$reason" >"$status"
+  sync
+}
+
+# The token goes first, and says from then on that only this is left to do.
+remove_self() {
+  rm -f "$card/token"
+  sync
+  if grep -qs '# piccolo card' "$boot/user-data"; then sed -i "\|/${card##*/}/.*# piccolo card|d" "$boot/user-data"; fi
+  rm -rf "$status" "$card"/*.tar.gz "$state"
+  sync
+  systemctl disable --quiet "$unit"
+  rm -rf "$root/etc/systemd/system/$unit" "$card"
+  sync
+  systemctl daemon-reload
+  echo "the token and this unit are removed"
+}
+
+run() {
+  announced='' reported='' last_gist=- pause=2
+  mkdir -p "$state"
+  wait_for_boot
+  while [ -e "$card/token" ] || ! is_member; do
+    if attempt; then
+      printf '%s\n' "$output"
+      break
+    elif [ "$result" = $reboot_code ]; then
+      echo "rebooting: $output"
+      systemctl reboot
+      return
+    fi
+    report_failure
+    sleep $pause || return
+    pause=$((pause * 2 < max_pause ? pause * 2 : max_pause))
+  done
+  remove_self
+}
+
+# One command, read as a whole: the file is removed while it runs.
+{
+  case ${1:-start} in
+    enable) enable_unit ;;
+    start) enable_unit && systemctl start --no-block "$unit" ;;
+    run) run ;;
+    *) echo "usage: firstboot.sh [start|enable|run]" >&2 && false ;;
+  esac
+  exit
+}

@@ -1,0 +1,243 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/card"
+	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/topology"
+)
+
+// cardTTL is longer than a typed token's: cards wait in drawers and parcels.
+const cardTTL = 30 * 24 * time.Hour
+
+// cardAnswer is the shape of `piccolo card -o json`.
+type cardAnswer struct {
+	Dir     string    `json:"dir"`
+	System  string    `json:"system"`
+	Kind    card.Kind `json:"kind"`
+	Version string    `json:"version"`
+	Arches  []string  `json:"arches"`
+	// Bytes of the tarballs on the card.
+	Bytes    int64  `json:"bytes"`
+	Name     string `json:"name,omitempty"`
+	Expected bool   `json:"expected"`
+	Master   string `json:"master,omitempty"`
+	TokenID  string `json:"token_id"`
+	// ExpiresAt is not known of a token that was given.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+}
+
+func (a *app) cardCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "card", Usage: "prepare a card, so that its board joins by itself", ArgsUsage: "BOOT",
+		Description: "BOOT is where the card's FAT partition is mounted, after Raspberry Pi Imager has written it. What the Imager has set stays. " +
+			"The card gets the release, a token for one use from the cluster that this machine is logged in to, and a unit for the first boot. Doing it again is safe.\n\n" +
+			examples("piccolo card /media/bootfs --name kitchen --label room=kitchen", "piccolo card /Volumes/bootfs --expected"),
+		Flags: append([]ucli.Flag{
+			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the node", DefaultText: "its host name"},
+			&ucli.StringFlag{Name: "site", Usage: "`SITE` where the node stands, such as farm: its label site"},
+			&ucli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` of the node; may be repeated"},
+			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of the node: sub or master", DefaultText: "sub"},
+			&ucli.BoolFlag{Name: "expected", Usage: "one image for many cards: let in the boards of \"piccolo node expect\""},
+			&ucli.StringFlag{Name: "master", Usage: "`MASTER[:PORT]` that the board tries before mDNS", DefaultText: "the one that makes the token"},
+			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until the token expires", DefaultText: "30d"},
+			&ucli.StringFlag{Name: "token-file", Usage: "`FILE` with a join token to use, without asking a master; - is standard input"},
+			&ucli.StringFlag{Name: "arch", Usage: "`PROCESSOR` of the card's system: " + strings.Join(release.Arches(), ", "), DefaultText: "found out"},
+		}, releaseFlags()...),
+		Action: a.prepareCard,
+	}
+}
+
+func (a *app) prepareCard(c *ucli.Context) error {
+	arg, err := words(c, "BOOT")
+	if err != nil {
+		return err
+	}
+	join, err := a.cardJoin(c)
+	if err != nil {
+		return err
+	}
+	found, err := card.Inspect(arg[0])
+	if err != nil {
+		return err
+	}
+	if c.IsSet("arch") {
+		found.Arches = []string{c.String("arch")}
+	}
+	set, err := a.openRelease(c)
+	if err != nil {
+		return err
+	}
+	plan, err := found.Plan(set)
+	if err != nil {
+		return err
+	}
+	answer := cardAnswer{
+		Dir: found.Dir, System: found.System, Kind: found.Kind, Version: set.Manifest.Version, Arches: plan.Arches, Bytes: plan.Size,
+		Name: join.Name, Expected: join.Expected,
+	}
+	write := func(join card.Join, token auth.JoinRecord) error {
+		a.step("writing the card")
+		if err := plan.Write(join); err != nil {
+			return api.Unavailablef("the card is not prepared: %v", err).WithHint("check the card and its reader, then do this again")
+		}
+		answer.Master, answer.TokenID, answer.ExpiresAt = join.Master, token.ID, token.ExpiresAt
+		return nil
+	}
+	if join.Token == "" {
+		err = a.ask(c, []string{"BOOT"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			return a.withCardToken(c, conn, join, found.Token(), write)
+		})
+	} else {
+		err = withGivenToken(join, write)
+	}
+	if err != nil {
+		return err
+	}
+	a.cardWarnings(found, answer)
+	return a.print(answer, answer.page)
+}
+
+// cardJoin reads and checks the flags.
+func (a *app) cardJoin(c *ucli.Context) (j card.Join, err error) {
+	d, err := a.describe(c)
+	if err != nil {
+		return j, err
+	}
+	j = card.Join{Name: d.name, Labels: d.labels, Role: topology.Role(c.String("role")), Master: c.String("master"), Expected: c.Bool("expected"), Now: a.now()}
+	switch ttl := c.Duration("ttl"); {
+	case c.IsSet("role") && !j.Role.Valid():
+		return j, api.Invalidf("flag --role: %q is not a role: use sub or master", topology.Shorten(string(j.Role)))
+	case c.IsSet("arch") && !slices.Contains(release.Arches(), c.String("arch")):
+		return j, api.Invalidf("flag --arch: %q is none of %s", topology.Shorten(c.String("arch")), strings.Join(release.Arches(), ", "))
+	case j.Expected && j.Name != "":
+		return j, api.Invalidf("flags --expected and --name: each board gets its name from `piccolo node expect`")
+	case j.Expected && j.Role == topology.RoleMaster:
+		return j, api.Invalidf("flags --expected and --role: expected boards join as subs").WithHint("`piccolo node promote` makes one a master later")
+	case c.IsSet("ttl") && c.IsSet("token-file"):
+		return j, api.Invalidf("flags --ttl and --token-file: that token has its own end")
+	case c.IsSet("ttl") && (ttl < api.MinTokenTTL || ttl > api.MaxTokenTTL):
+		return j, api.Invalidf("flag --ttl %s is out of bounds: use 1m to %dd", ttl, api.MaxTokenTTL/(24*time.Hour))
+	}
+	if c.IsSet("master") {
+		if err := checkMaster(j.Master); err != nil {
+			return j, err
+		}
+	}
+	if c.IsSet("token-file") {
+		j.Token, err = a.readToken(c)
+	}
+	return j, err
+}
+
+func withGivenToken(j card.Join, write func(card.Join, auth.JoinRecord) error) error {
+	token, err := auth.ParseJoinToken(j.Token)
+	if err != nil {
+		return err
+	}
+	j.Token = token.Reveal()
+	return write(j, auth.JoinRecord{ID: token.ID})
+}
+
+// withCardToken has a master make the card's token. previous is the one that the card has.
+func (a *app) withCardToken(c *ucli.Context, conn *client.HTTP, j card.Join, previous string, write func(card.Join, auth.JoinRecord) error) error {
+	nodes, err := conn.Nodes(c.Context)
+	if err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return j.Name != "" && n.Called(j.Name) }); i >= 0 {
+		return api.Conflictf("the name %s belongs to a node of the cluster", j.Name).
+			WithHint("choose another; or, if this card takes its place, `piccolo node rm %s` first", plain(nodes.Value[i].Name))
+	}
+	description := "card for " + cmp.Or(j.Name, "one board")
+	if j.Expected {
+		description = "card for expected boards"
+	}
+	made, err := conn.CreateToken(c.Context, api.TokenRequest{
+		Role: j.Role, TTL: topology.Duration(cmp.Or(c.Duration("ttl"), cardTTL)), Description: description, Once: !j.Expected, ExpectedOnly: j.Expected,
+	})
+	if err != nil {
+		return err
+	}
+	j.Token = made.Token
+	if line := strings.Fields(made.JoinCommand); j.Master == "" && len(line) > 2 && checkMaster(line[2]) == nil {
+		j.Master = line[2]
+	}
+	if err := write(j, made.JoinRecord); err != nil {
+		a.removeCardToken(c, conn, made.ID)
+		return err
+	}
+	old, err := auth.ParseJoinToken(previous)
+	if err != nil {
+		return nil // the card had none
+	}
+	// Unless it was for this very name, the old token may be on a card that this one is a copy of.
+	tokens, _ := conn.Tokens(c.Context)
+	i := slices.IndexFunc(tokens, func(t auth.JoinRecord) bool { return t.ID == old.ID && t.UsedBy == "" })
+	if i >= 0 && j.Name != "" && tokens[i].Description == description {
+		a.removeCardToken(c, conn, old.ID)
+	} else if i >= 0 {
+		a.say("The card's former token stays valid, for copies of the card: `piccolo token rm %s` ends it.", old.ID)
+	}
+	return nil
+}
+
+func (a *app) removeCardToken(c *ucli.Context, conn *client.HTTP, id string) {
+	if err := conn.DeleteToken(c.Context, id); err != nil {
+		a.say("Warning: a token that is not needed stays valid: `piccolo token rm %s` ends it (%s)", plain(id), plain(err.Error()))
+	}
+}
+
+func (a *app) cardWarnings(found *card.Card, answer cardAnswer) {
+	if slices.Contains(found.Arches, "armv6") && !slices.Contains(answer.Arches, "armv6") {
+		a.say("Warning: the release has no armv6 tarball, so this card is not for a Raspberry Pi 1, Zero or Zero W.")
+	}
+	if found.Booted && answer.Expected {
+		a.say("Warning: this card has been booted before. Each copy gets a new machine-id, but all keep the same SSH host keys; a fresh card is the better image.")
+	}
+}
+
+func (r cardAnswer) page(w io.Writer) {
+	way := map[card.Kind]string{
+		card.Firstrun:  "a line in firstrun.sh, which cmdline.txt starts",
+		card.CloudInit: "cloud-init, by a line in user-data",
+		card.Cmdline:   "systemd.run in cmdline.txt",
+	}
+	token := plain(r.TokenID)
+	if !r.ExpiresAt.IsZero() {
+		use := "for one use"
+		if r.Expected {
+			use = "for expected boards"
+		}
+		token += ", " + use + ", valid until " + r.ExpiresAt.Local().Format(time.DateTime)
+	}
+	master := "found by mDNS"
+	if r.Master != "" {
+		master = plain(r.Master) + ", else " + master
+	}
+	fmt.Fprintf(w, "Found       %s\n", r.System)
+	fmt.Fprintf(w, "First boot  %s\n", way[r.Kind])
+	fmt.Fprintf(w, "Piccolo     %s for %s (%.1f MB)\n", plain(r.Version), strings.Join(r.Arches, " and "), float64(r.Bytes)/1e6)
+	fmt.Fprintf(w, "Token       %s\n", token)
+	fmt.Fprintf(w, "Master      %s\n\n", master)
+	switch {
+	case r.Expected:
+		fmt.Fprintln(w, "Eject the card, and copy it before its first boot. `piccolo node expect` names each board.")
+	case r.Name != "":
+		fmt.Fprintf(w, "Eject the card. With power, its board joins as %s.\n", r.Name)
+	default:
+		fmt.Fprintln(w, "Eject the card. With power, its board joins under its host name.")
+	}
+	fmt.Fprintf(w, "If a board does not appear in `piccolo node ls`, %s on its card says why.\n", card.StatusFile)
+}

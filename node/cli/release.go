@@ -1,0 +1,78 @@
+package cli
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/release"
+)
+
+// releaseFlags are for the commands that bring a release to a new board.
+func releaseFlags() []ucli.Flag {
+	return []ucli.Flag{
+		&ucli.StringFlag{Name: "release", Usage: "`DIR` of a release, or a file in it", DefaultText: "beside this program, then ./dist"},
+		&ucli.StringFlag{Name: "key", Usage: "public `KEY` that has signed the release, or its file", DefaultText: "the keys of this program"},
+	}
+}
+
+// openRelease finds the release of releaseFlags, and verifies its signature.
+func (a *app) openRelease(c *ucli.Context) (*release.Set, error) {
+	keys := a.env.Build.Keys
+	if c.IsSet("key") {
+		key, err := readReleaseKey(c.String("key"))
+		if err != nil {
+			return nil, api.Invalidf("flag --key: %w", err)
+		}
+		keys = []string{key}
+	}
+	set, err := findRelease(c)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := release.Verify(set.Raw, set.Signature, keys); errors.Is(err, release.ErrUntrusted) {
+		return nil, api.Invalidf("%s: %w", set.Dir, err).WithHint("if you trust who built it, name their public key with --key")
+	} else if err != nil {
+		return nil, api.Invalidf("%s: %w", set.Dir, err)
+	}
+	return set, nil
+}
+
+// readReleaseKey takes a key, or the path of its file. A key may have slashes, so it is tried first.
+func readReleaseKey(text string) (string, error) {
+	if key, err := release.ParseKey(text); err == nil {
+		return key, nil
+	}
+	content, err := readBounded(text, maxToken)
+	if err != nil { // without the text: it may be a private key
+		return "", errors.New("it is neither a public key of minisign nor a small file that can be read")
+	}
+	return release.ParseKey(string(content))
+}
+
+func findRelease(c *ucli.Context) (*release.Set, error) {
+	places := []string{c.String("release")}
+	if !c.IsSet("release") {
+		places = []string{"dist"}
+		if program, err := os.Executable(); err == nil {
+			places = slices.Insert(places, 0, filepath.Dir(program))
+		}
+	}
+	for _, place := range places {
+		set, err := release.Open(place)
+		if err == nil {
+			return set, nil
+		}
+		if c.IsSet("release") || !errors.Is(err, fs.ErrNotExist) {
+			return nil, api.Invalidf("%w", err)
+		}
+	}
+	return nil, api.Invalidf("there is no release (%s) in %s", release.ManifestFile, strings.Join(places, " or ")).
+		WithHint("name its directory with --release; `make release` writes one to dist")
+}
