@@ -64,15 +64,15 @@ func habits() map[string]string {
 		"service": change, "service ls": apps, "service ps": "`piccolo app show APP` lists its instances", "service create": deploy, "service update": deploy,
 		"service logs": "`piccolo logs APP/SERVICE` shows what a service writes", "service scale": "`piccolo scale APP SERVICE=NUMBER` changes how many there are",
 		"node drain": drain, "node cordon": drain, "node uncordon": "`piccolo node resume NODE` ends a node's maintenance", "node update": board, "node inspect": "`piccolo node show NODE` tells how a node is",
-		"node ps": "`piccolo ps NODE` lists a node's containers", "node add": "`piccolo token create` prints the line to type on the new board",
-		"swarm": both, "swarm init": first, "swarm join": join, "swarm join-token": "`piccolo token create` prints the line to type on a new board",
+		"node ps": "`piccolo ps NODE` lists a node's containers",
+		"swarm":   both, "swarm init": first, "swarm join": join, "swarm join-token": "`piccolo token create` prints the line to type on a new board",
 
 		"compose": "leave out the word compose, as in `piccolo up -d`", "docker": "leave out the word docker, as in `piccolo ps`", "podman": "leave out the word podman, as in `piccolo ps`", "kubectl": "leave out the word kubectl: `piccolo ps` lists the containers", "ls": apps, "container": all, "container ls": all, "containers": all, "pods": all, "nodes": nodes, "apps": apps, "services": apps,
 		"images": "`piccolo image ls` lists the images", "push": "`piccolo image push IMAGE` sends an image into the cluster",
 		"pull": "nodes fetch images by themselves; `piccolo deploy --pull always` asks the registries again", "attach": "`piccolo logs -f APP` follows what an app writes",
 		"build": "`piccolo deploy --build` builds the images of a Compose file",
 
-		"server": first, "agent": join, "install": both, "start-master": first, "uninstall": "docs/install.md says how to remove piccolo from a board", "upgrade": "docs/install.md says how to upgrade",
+		"server": first, "agent": join, "start-master": first, "uninstall": "docs/install.md says how to remove piccolo from a board", "upgrade": "docs/install.md says how to upgrade",
 	}
 }
 

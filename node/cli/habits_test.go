@@ -60,7 +60,7 @@ func TestHabits(t *testing.T) {
 	for typed, want := range map[string]string{
 		"get nodes": "piccolo node ls", "get pods -A": "piccolo ps", "apply -f shop.yaml": "piccolo deploy -f", "stack deploy -c shop.yaml shop": "piccolo deploy -f",
 		"service ls": "piccolo app ls", "node drain board2": "piccolo node maintenance", "cordon board2": "piccolo node maintenance", "push web:1": "piccolo image push",
-		"pull web:1": "--pull always", "images": "piccolo image ls", "server": "piccolo init", "agent --token x": "piccolo join", "install": "piccolo init",
+		"pull web:1": "--pull always", "images": "piccolo image ls", "server": "piccolo init", "agent --token x": "piccolo join",
 	} {
 		if _, err := arrange(testProgram(), append([]string{"piccolo"}, strings.Fields(typed)...)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", typed, err, want)

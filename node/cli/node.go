@@ -41,7 +41,7 @@ func (a *app) nodeCommand() *ucli.Command {
 				"The node restarts as a master. Of two masters the second follows as a standby; of three, all vote."),
 			a.nodeRoleCommand("demote", "make a master a sub", topology.RoleSub,
 				"The node restarts as a sub and forgets what only masters hold. Refused where the cluster would lose its quorum or its data."),
-			a.nodeRemoveCommand(),
+			a.nodeAddCommand(), a.nodeRemoveCommand(),
 		},
 	}
 }

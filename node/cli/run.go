@@ -146,6 +146,8 @@ func (a *app) program() *ucli.App {
 		Usage:     "boards and cloud machines as one container cluster",
 		UsageText: "piccolo [global options] COMMAND [options] [arguments]",
 		Description: "A first cluster:\n" +
+			"  piccolo install pi@10.0.0.11 pi@10.0.0.12    from this machine, over SSH\n\n" +
+			"Or by hand:\n" +
 			"  piccolo init                            on the first board\n" +
 			"  piccolo join 10.0.0.1 --token pic1.…    on every other; init prints the line\n" +
 			"  piccolo status\n\n" +
@@ -160,7 +162,7 @@ func (a *app) program() *ucli.App {
 		p.Flags = append(p.Flags, s.flag())
 	}
 	p.Commands = []*ucli.Command{
-		a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
+		a.installCommand(), a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
 		a.statusCommand(), a.deployCommand(), a.appCommand(), a.secretCommand(), a.configCommand(), a.imageCommand(), a.volumeCommand(), a.networkCommand(), a.addressCommand(), a.nodeCommand(), a.psCommand(), a.topCommand(), a.healthCommand(),
 		a.logsCommand(), a.execCommand(), a.eventsCommand(), a.alertCommand(), a.userCommand(), a.keyCommand(), a.auditCommand(), a.tokenCommand(), a.topologyCommand(), a.clusterCommand(),
 		a.recoverCommand(), a.backupCommand(), a.loginCommand(), a.contextCommand(),

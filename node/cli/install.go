@@ -1,0 +1,316 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	ucli "github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/provision"
+	"piccolo.io/piccolo/topology"
+)
+
+const boardsUsage = "[NAME=][USER@]HOST[:PORT]…"
+
+func provisionFlags() []ucli.Flag {
+	return append([]ucli.Flag{
+		&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` that lists the boards, each with address, name, role, labels"},
+		&ucli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` of each board; may be repeated"},
+		&ucli.BoolFlag{Name: "dry-run", Usage: "log in, inspect the boards and say what would be done; change nothing"},
+		&ucli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` of the private key for ssh"},
+		&ucli.StringFlag{Name: "ssh-config", Usage: "configuration `FILE` of ssh", DefaultText: "~/.ssh/config"},
+		&ucli.StringFlag{Name: "sudo-password-file", Usage: "`FILE` with the password for sudo on the boards; - is standard input", DefaultText: "asked for"},
+	}, releaseFlags()...)
+}
+
+func (a *app) installCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "install", Usage: "make a cluster of bare boards, over SSH", ArgsUsage: boardsUsage,
+		Description: "Logs in to each board with your ssh, installs Podman and piccolo, reboots a board that needs it, and makes the first board the master. " +
+			"Then it logs this machine in, and moves the recovery key here. A board that fails stops no other; the same command again goes on where it stopped. " +
+			"It never resets or upgrades a node.\n\n" +
+			examples("piccolo install pi@10.0.0.11 pi@10.0.0.12 pi@10.0.0.13", "piccolo install --masters 3 kitchen=pi@10.0.0.11 hall=pi@10.0.0.12 attic=pi@10.0.0.13", "piccolo install -f boards.yaml --dry-run"),
+		Flags: append(provisionFlags(),
+			&ucli.IntFlag{Name: "masters", Usage: "`NUMBER` of masters: the first boards", DefaultText: "1"},
+			&ucli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster", DefaultText: "piccolo"},
+		),
+		Action: a.install,
+	}
+}
+
+func (a *app) install(c *ucli.Context) error {
+	if c.IsSet("masters") && c.Int("masters") < 1 {
+		return api.Invalidf("flag --masters: a cluster needs at least one")
+	}
+	if c.IsSet("cluster") {
+		if err := topology.ValidateName(c.String("cluster")); err != nil {
+			return api.Invalidf("flag --cluster: %w", err)
+		}
+	}
+	if a.contextsPath() == "" {
+		return api.Invalidf("HOME is not set, so the login and the recovery key have no place")
+	}
+	known, err := a.readContexts()
+	if err != nil {
+		return err
+	}
+	o, err := a.provisionOptions(c)
+	if err != nil {
+		return err
+	}
+	o.Name, o.Network, o.Masters = c.String("cluster"), c.String("network"), c.Int("masters")
+	o.KnowsClusters, o.KeyDir = len(known.Contexts) > 0, filepath.Dir(a.contextsPath())
+	var answer installAnswer
+	o.Login = func(ctx context.Context, cluster string, m *provision.Master) (err error) {
+		answer.Context, err = a.loginThrough(ctx, cluster, m)
+		return err
+	}
+	if answer.Report, err = provision.Run(c.Context, o); err != nil {
+		return err
+	}
+	return a.printInstalled(answer)
+}
+
+func (a *app) nodeAddCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "add", Usage: "install bare boards over SSH, and bring them into the cluster", ArgsUsage: boardsUsage,
+		Description: "What `piccolo install` does, for the cluster that you are logged in to. Without SSH, `piccolo token create` prints the line to type on a board.\n\n" +
+			examples("piccolo node add pi@10.0.0.14", "piccolo node add --role master --label room=attic attic=pi@10.0.0.15"),
+		Flags: append(provisionFlags(), &ucli.StringFlag{Name: "role", Usage: "`ROLE` of the boards: sub or master", DefaultText: "sub"}),
+		Action: func(c *ucli.Context) error {
+			o, err := a.provisionOptions(c)
+			if err != nil {
+				return err
+			}
+			conn, err := a.dial()
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+			st, err := conn.Status(c.Context)
+			if err == nil {
+				_, err = conn.Tokens(c.Context) // who may not let boards in is told before they are changed
+			}
+			if err != nil {
+				return a.noDaemon(err)
+			}
+			o.Join, o.JoinID, o.Name = joinable{conn}, st.Value.Cluster.ID, st.Value.Cluster.Name
+			report, err := provision.Run(c.Context, o)
+			if err != nil {
+				return err
+			}
+			return a.printInstalled(installAnswer{Report: report})
+		},
+	}
+}
+
+// joinable is the cluster that commands talk to, as a provision.Cluster.
+type joinable struct{ *client.HTTP }
+
+func (j joinable) Nodes(ctx context.Context) ([]topology.Node, error) {
+	nodes, err := j.HTTP.Nodes(ctx)
+	return nodes.Value, err
+}
+
+// provisionOptions reads what install and node add have in common.
+func (a *app) provisionOptions(c *ucli.Context) (o provision.Options, err error) {
+	for _, s := range settingTable() {
+		if s.node && c.IsSet(s.name) && (s.name != "network" || c.Command.Name != "install") && (s.name != "run-dir" || c.Command.Name != "add") {
+			return o, api.Invalidf("flag --%s does not reach the boards", s.name).WithHint("write it into /etc/piccolo/piccolo.yaml there")
+		}
+	}
+	if o.Boards, err = a.listedBoards(c); err != nil {
+		return o, err
+	}
+	if len(o.Boards) == 0 {
+		return o, api.Invalidf("%s: no board is named", c.Command.HelpName).
+			WithHint("name them as in pi@10.0.0.11 pi@10.0.0.12, or with -f boards.yaml; on a board itself, use `piccolo init` or `piccolo join`")
+	}
+	for _, f := range [][2]string{{"identity", "-i"}, {"ssh-config", "-F"}} {
+		if c.IsSet(f[0]) {
+			if _, err := os.Stat(c.String(f[0])); err != nil {
+				return o, api.Invalidf("flag --%s: %w", f[0], err)
+			}
+			o.SSH = append(o.SSH, f[1], c.String(f[0]))
+		}
+	}
+	if o.Release, err = a.openRelease(c); err != nil {
+		return o, err
+	}
+	if c.IsSet("sudo-password-file") {
+		text, err := a.readFile(c.String("sudo-password-file"))
+		if err != nil {
+			return o, err
+		}
+		line, _, _ := bytes.Cut(bytes.TrimPrefix(text, []byte("\ufeff")), []byte("\n"))
+		o.SudoPassword = strings.TrimSuffix(string(line), "\r")
+	}
+	if in, ok := a.streams.In.(*os.File); ok && a.terminal(in) {
+		o.AskPassword = func(ctx context.Context, address string) (string, error) { return a.askSudoPassword(ctx, in, address) }
+	}
+	o.DryRun, o.Progress = c.Bool("dry-run"), a.boardProgress(o.Boards)
+	return o, nil
+}
+
+// listedBoards are those of the file and the arguments, with what the flags say of all.
+func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error) {
+	if c.IsSet("file") {
+		text, err := a.readFile(c.String("file"))
+		if err != nil {
+			return nil, err
+		}
+		if boards, err = provision.ParseFile(c.String("file"), text); err != nil {
+			return nil, err
+		}
+	}
+	for _, word := range c.Args().Slice() {
+		if ext := filepath.Ext(word); ext == ".yaml" || ext == ".yml" {
+			return nil, api.Invalidf("%q is no board", topology.Shorten(word)).WithHint("a file of boards is named with -f")
+		}
+		b, err := provision.ParseBoard(word)
+		if err != nil {
+			return nil, err
+		}
+		boards = append(boards, b)
+	}
+	role := topology.Role(c.String("role"))
+	if c.IsSet("role") && !role.Valid() {
+		return nil, api.Invalidf("flag --role: %q is not a role: use sub or master", topology.Shorten(string(role)))
+	}
+	common, _, err := parseLabels(c.StringSlice("label"), false)
+	if err != nil {
+		return nil, err
+	}
+	for i, b := range boards {
+		labels := maps.Clone(common)
+		maps.Copy(labels, b.Labels)
+		boards[i].Labels, boards[i].Role = labels, cmp.Or(b.Role, role)
+	}
+	return boards, nil
+}
+
+// askSudoPassword ends with the context, which a read from the terminal does not.
+func (a *app) askSudoPassword(ctx context.Context, in *os.File, address string) (string, error) {
+	state, err := term.GetState(int(in.Fd()))
+	if err != nil {
+		return "", fmt.Errorf("read the password: %w", err)
+	}
+	fmt.Fprintf(a.streams.Err, "Password for sudo on %s (the next boards get it too, if they ask): ", address)
+	defer a.say("")
+	var password []byte
+	read := make(chan error, 1)
+	go func() {
+		var err error
+		password, err = term.ReadPassword(int(in.Fd()))
+		read <- err
+	}()
+	select {
+	case err := <-read:
+		return string(password), err
+	case <-ctx.Done():
+		return "", errors.Join(ctx.Err(), term.Restore(int(in.Fd()), state))
+	}
+}
+
+// boardProgress prints a line for each step, unless a program reads stderr.
+func (a *app) boardProgress(boards []provision.Board) func(address, text string) {
+	width := 0
+	for _, b := range boards {
+		width = max(width, len(b.Address))
+	}
+	return func(address, text string) {
+		if a.format() != "json" || a.terminal(a.streams.Err) {
+			a.say("%-*s  %s", width, address, plain(api.Words(text)))
+		}
+	}
+}
+
+// installAnswer is the shape of `piccolo install -o json` and `piccolo node add -o json`.
+type installAnswer struct {
+	provision.Report
+	// Context is the login that has become the current one.
+	Context *contextLine `json:"context,omitempty"`
+}
+
+func (a *app) printInstalled(answer installAnswer) error {
+	if err := a.print(answer, func(w io.Writer) { a.installPage(w, answer) }); err != nil {
+		return err
+	}
+	if f := answer.FirstFailure(); f != nil {
+		return exitCode(f.Kind.Codes().Exit)
+	}
+	return nil
+}
+
+func (a *app) installPage(w io.Writer, answer installAnswer) {
+	colours := map[provision.State]colour{provision.StateReady: green, provision.StateWaiting: yellow, provision.StateRefused: red, provision.StateFailed: red}
+	g := &grid{app: a, head: []string{"BOARD", "NODE", "ROLE", "STATE", "SYSTEM"}, tint: map[int]func(string) colour{3: func(s string) colour { return colours[provision.State(s)] }}}
+	for _, b := range answer.Boards {
+		g.add(b.Address, b.Name, string(b.Role), string(b.State), b.System)
+	}
+	fmt.Fprintln(w)
+	g.write(w)
+	for _, b := range answer.Boards {
+		var lines []string
+		if answer.DryRun {
+			for _, step := range b.Steps {
+				lines = append(lines, "would "+step)
+			}
+		}
+		paragraph(w, b.Address+":\n", "  ", append(lines, problemLines(b.Warnings, b.Failure)...))
+	}
+	lines := problemLines(answer.Warnings, nil)
+	for _, f := range answer.Failures {
+		lines = append(lines, problemLines(nil, &f)...)
+	}
+	if c := answer.Context; c != nil {
+		lines = append(lines, fmt.Sprintf("Logged in to cluster %s at %s; context %s is the current one.", c.Cluster, c.Server, c.Name))
+	}
+	if answer.RecoveryKey != "" {
+		lines = append(lines, fmt.Sprintf("The recovery key was moved to %s. Copy it to a second safe place: no backup opens without it.", answer.RecoveryKey))
+	}
+	switch {
+	case answer.DryRun:
+		lines = append(lines, "Nothing was changed.")
+	case slices.ContainsFunc(answer.Boards, func(b provision.Outcome) bool { return b.Failure != nil }):
+		lines = append(lines, "Not every board is ready. The same command goes on where it stopped.")
+	case answer.Context != nil:
+		lines = append(lines, "Next: `piccolo deploy` runs a Compose file.")
+	}
+	paragraph(w, "", "", lines)
+}
+
+func problemLines(warnings []string, f *provision.Failure) (lines []string) {
+	for _, warning := range warnings {
+		lines = append(lines, "Warning: "+warning)
+	}
+	if f != nil {
+		lines = append(lines, "Error: "+f.Detail)
+	}
+	if f != nil && f.Hint != "" {
+		lines = append(lines, "Hint: "+f.Hint)
+	}
+	return lines
+}
+
+// paragraph writes nothing without lines.
+func paragraph(w io.Writer, head, indent string, lines []string) {
+	if len(lines) > 0 {
+		fmt.Fprint(w, "\n"+head)
+	}
+	for _, line := range lines {
+		fmt.Fprintln(w, indent+plain(line))
+	}
+}

@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/provision"
+	"piccolo.io/piccolo/topology"
+)
+
+// probeTimeout bounds the question whether this machine reaches a master at an address.
+const probeTimeout = 5 * time.Second
+
+// loginThrough makes the cluster of a master the current context. A login that this machine has already is kept.
+func (a *app) loginThrough(ctx context.Context, cluster string, m *provision.Master) (*contextLine, error) {
+	cs, err := a.readContexts()
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := m.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == m.Node })
+	if i < 0 {
+		return nil, api.Conflictf("the cluster has removed its master at %s", m.Host)
+	}
+	port := strconv.Itoa(nodes[i].APIPort)
+	// A machine in a cloud has another address outside than the one that it knows.
+	servers := []string{"https://" + net.JoinHostPort(nodes[i].IP, port), "https://" + net.JoinHostPort(m.Host, port)}
+	s, known := cs.ofCluster(m.Fingerprint)
+	if known {
+		servers = slices.Insert(servers, 0, s.Server)
+	}
+	servers = slices.Compact(servers)
+	var unreached error
+	if known {
+		s.Server, unreached = a.firstAnswering(ctx, servers, s.Token)
+	}
+	if !known || unreached != nil && classify(unreached).Kind == api.KindUnauthenticated {
+		if s.Token, err = m.CreateAdminToken(ctx); err != nil {
+			return nil, err
+		}
+		s.Server, unreached = a.firstAnswering(ctx, servers, s.Token)
+	}
+	s.Cluster, s.Masters = cluster, otherMasters(nodes, s.Server)
+	if !known {
+		s.Name = freeName(cs, s)
+	}
+	cs.put(s)
+	cs.Current = s.Name
+	if err := a.writeContexts(cs); err != nil {
+		return nil, err
+	}
+	if unreached != nil {
+		a.say("Warning: this machine reaches the master by SSH, but not at %s. Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) and add --server https://localhost:%[2]s to commands.", s.Server, port)
+	}
+	return &contextLine{s.Name, s.Server, s.Cluster, true}, nil
+}
+
+// ofCluster finds a login by the fingerprint of the cluster's CA, the current one first.
+func (c contexts) ofCluster(fingerprint string) (savedContext, bool) {
+	current, _ := c.find(c.Current)
+	for _, s := range slices.Insert(slices.Clone(c.Contexts), 0, current) {
+		if t, err := auth.ParseAPIToken(s.Token); err == nil && t.Fingerprint == fingerprint {
+			return s, true
+		}
+	}
+	return savedContext{}, false
+}
+
+// firstAnswering is the first server that is a master of the token's cluster; if none is, the first of all, with an error.
+func (a *app) firstAnswering(ctx context.Context, servers []string, token string) (server string, err error) {
+	for _, server := range servers {
+		if err = a.probe(ctx, server, token); err == nil || classify(err).Kind == api.KindUnauthenticated {
+			return server, err
+		}
+	}
+	return servers[0], err
+}
+
+func (a *app) probe(ctx context.Context, server, token string) error {
+	conn, err := a.dialServer(server, token)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, err = conn.Stale().Status(ctx)
+	return err
+}

@@ -1,0 +1,202 @@
+package provision
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/topology"
+)
+
+// Board is one board as the user lists it.
+type Board struct {
+	// Address is [USER@]HOST[:PORT], where HOST may be a name of the user's ssh configuration.
+	Address string
+	// Name of the node; the board's host name if empty.
+	Name string
+	// Role may be empty: Options.Masters decides then.
+	Role   topology.Role
+	Labels map[string]string
+	// Advertise is IP[:PORT], as for `piccolo join`.
+	Advertise string
+}
+
+// ParseBoard reads [NAME=]ADDRESS.
+func ParseBoard(word string) (Board, error) {
+	b := Board{Address: word}
+	if name, address, named := strings.Cut(word, "="); named {
+		if err := topology.ValidateName(name); err != nil {
+			return b, api.Invalidf("board %q: %w", topology.Shorten(address), err)
+		}
+		b = Board{Address: address, Name: name}
+	}
+	return b, b.validate()
+}
+
+// addressPattern keeps out what ssh would take for an option, or hand to a shell in a ProxyCommand.
+var addressPattern = regexp.MustCompile(`^(?:(\w[\w.@-]*)@)?(?:(\w[\w.-]*)|\[([\w:.%-]+)\])(?::([0-9]{1,5}))?$`)
+
+// sshTarget is the arguments that name the address to ssh.
+func sshTarget(address string) ([]string, error) {
+	text := strings.TrimPrefix(address, "ssh://")
+	at := strings.LastIndexByte(text, '@') + 1
+	if ip, err := netip.ParseAddr(text[at:]); err == nil && ip.Is6() {
+		text = text[:at] + "[" + text[at:] + "]"
+	}
+	m := addressPattern.FindStringSubmatch(text)
+	bad := api.Invalidf("%q is not the address of a board", topology.Shorten(address)).WithHint("write it as pi@10.0.0.11, pi@kitchen.local:2222, or as a Host of your ssh configuration")
+	if m == nil || len(text) > 320 || strings.HasPrefix(m[3], "-") {
+		return nil, bad
+	}
+	var args []string
+	if m[1] != "" {
+		args = append(args, "-l", m[1])
+	}
+	if m[4] != "" {
+		if port, _ := strconv.Atoi(m[4]); port < 1 || port > 65535 {
+			return nil, bad
+		}
+		args = append(args, "-p", m[4])
+	}
+	return append(args, "--", m[2]+m[3]), nil
+}
+
+func (b Board) validate() error {
+	if _, err := sshTarget(b.Address); err != nil {
+		return err
+	}
+	err := topology.ValidateLabels(b.Labels)
+	if err == nil && b.Name != "" {
+		err = topology.ValidateName(b.Name)
+	}
+	if err == nil && b.Role != "" && !b.Role.Valid() {
+		err = fmt.Errorf("%q is not a role: use sub or master", topology.Shorten(string(b.Role)))
+	}
+	if err == nil && b.Advertise != "" {
+		_, noIP := netip.ParseAddr(b.Advertise)
+		if _, noPort := netip.ParseAddrPort(b.Advertise); noIP != nil && noPort != nil {
+			err = fmt.Errorf("advertise: %q is not IP or IP:PORT", topology.Shorten(b.Advertise))
+		}
+	}
+	if err != nil {
+		return api.Invalidf("board %s: %w", b.Address, err)
+	}
+	return nil
+}
+
+// validateBoards refuses a list that contradicts itself.
+func validateBoards(boards []Board) error {
+	if len(boards) == 0 {
+		return api.Invalidf("no board is named").WithHint("name them as in pi@10.0.0.11 pi@10.0.0.12, or with -f boards.yaml")
+	}
+	for i, b := range boards {
+		if err := b.validate(); err != nil {
+			return err
+		}
+		for _, earlier := range boards[:i] {
+			if earlier.Address == b.Address {
+				return api.Invalidf("board %s is named twice", b.Address)
+			}
+			if b.Name != "" && earlier.Name == b.Name {
+				return api.Invalidf("boards %s and %s have the same name, %s", earlier.Address, b.Address, b.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// flags describe the board to `piccolo init` and `piccolo join`.
+func (b Board) flags() []string {
+	flags := []string{"--name=" + b.Name}
+	if b.Advertise != "" {
+		flags = append(flags, "--advertise="+b.Advertise)
+	}
+	for _, key := range slices.Sorted(maps.Keys(b.Labels)) {
+		flags = append(flags, "--label="+key+"="+b.Labels[key])
+	}
+	return flags
+}
+
+// tabIndent is a line that YAML refuses, and that looks right in an editor.
+var tabIndent = regexp.MustCompile(`(?m)^ *\t[ \t]*[^\s#]`)
+
+// ParseFile reads boards.yaml: a list of boards, alone or below the key "boards".
+func ParseFile(name string, text []byte) ([]Board, error) {
+	boards, err := parseFile(text)
+	if err != nil {
+		return nil, api.Invalidf("read %s: %s", name, strings.TrimPrefix(err.Error(), "yaml: ")).
+			WithHint("the file is a list such as: boards: [{address: pi@10.0.0.11, name: kitchen, role: master, labels: {room: kitchen}}]")
+	}
+	return boards, nil
+}
+
+func parseFile(text []byte) ([]Board, error) {
+	var doc, more yaml.Node
+	in := yaml.NewDecoder(bytes.NewReader(text))
+	switch err := in.Decode(&doc); {
+	case errors.Is(err, io.EOF):
+		return nil, errors.New("it is empty")
+	case err != nil:
+		if at := tabIndent.FindIndex(text); at != nil {
+			return nil, fmt.Errorf("line %d is indented with a tab: use spaces", 1+bytes.Count(text[:at[0]], []byte("\n")))
+		}
+		return nil, err
+	}
+	if err := in.Decode(&more); !errors.Is(err, io.EOF) && (err != nil || more.Content[0].Tag != "!!null") {
+		return nil, errors.New("there must be one document in it")
+	}
+	list := doc.Content[0]
+	if list.Kind == yaml.MappingNode && len(list.Content) == 2 && list.Content[0].Value == "boards" {
+		list = list.Content[1]
+	}
+	if list.Kind != yaml.SequenceNode || len(list.Content) == 0 {
+		return nil, fmt.Errorf(`line %d: a list of boards is expected, and no other key than "boards"`, list.Line)
+	}
+	var boards []Board
+	for _, entry := range list.Content {
+		b, err := parseEntry(entry)
+		if err != nil {
+			return nil, fmt.Errorf("line %d: %w", entry.Line, err)
+		}
+		boards = append(boards, b)
+	}
+	return boards, nil
+}
+
+func parseEntry(entry *yaml.Node) (Board, error) {
+	if entry.Kind == yaml.ScalarNode {
+		return ParseBoard(entry.Value)
+	}
+	var b Board
+	var fields map[string]yaml.Node
+	if entry.Decode(&fields) != nil {
+		return b, errors.New("a board is an address, or has each of the keys address, name, role, labels and advertise at most once")
+	}
+	into := map[string]any{"address": &b.Address, "name": &b.Name, "role": &b.Role, "labels": &b.Labels, "advertise": &b.Advertise}
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		value := fields[key]
+		switch {
+		case into[key] == nil:
+			return b, fmt.Errorf("unknown key %q: a board has address, name, role, labels and advertise", topology.Shorten(key))
+		case value.Decode(into[key]) == nil:
+		case key == "labels":
+			return b, errors.New("labels are written as {room: kitchen}, each key once")
+		default:
+			return b, fmt.Errorf("%s must be one word", key)
+		}
+	}
+	if b.Address == "" {
+		return b, errors.New("the board has no address")
+	}
+	return b, b.validate()
+}

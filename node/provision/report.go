@@ -1,0 +1,129 @@
+package provision
+
+import (
+	"fmt"
+	"slices"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/topology"
+)
+
+// State is what became of a board.
+type State string
+
+const (
+	// StateReady is a node that is Ready, or in maintenance.
+	StateReady State = "ready"
+	// StatePlanned and StateMember are of a dry run: the board would be installed, or is a node already.
+	StatePlanned State = "planned"
+	StateMember  State = "member"
+	// StateRefused: nothing was changed on the board.
+	StateRefused State = "refused"
+	// StateFailed: the last of its steps failed.
+	StateFailed State = "failed"
+	// StateWaiting: the board is prepared, and has no master to join.
+	StateWaiting State = "waiting"
+)
+
+// Report is what a run has done, or a dry run would do.
+type Report struct {
+	Release string `json:"release"`
+	DryRun  bool   `json:"dry_run"`
+	// Cluster is the name of the one that was made or continued.
+	Cluster string    `json:"cluster,omitempty"`
+	Boards  []Outcome `json:"boards"`
+	// RecoveryKey is the file to which this run has moved the key.
+	RecoveryKey string   `json:"recovery_key_file,omitempty"`
+	Warnings    []string `json:"warnings,omitempty"`
+	// Failures are those of no single board.
+	Failures []Failure `json:"errors,omitempty"`
+}
+
+// Outcome is one board of a report.
+type Outcome struct {
+	Address  string        `json:"address"`
+	Name     string        `json:"name,omitempty"`
+	Role     topology.Role `json:"role,omitempty"`
+	System   string        `json:"system,omitempty"`
+	State    State         `json:"state"`
+	Steps    []string      `json:"steps,omitempty"`
+	Warnings []string      `json:"warnings,omitempty"`
+	Failure  *Failure      `json:"error,omitempty"`
+}
+
+// Failure is an error for people and programs.
+type Failure struct {
+	Kind   api.Kind `json:"kind"`
+	Detail string   `json:"detail"`
+	Hint   string   `json:"hint,omitempty"`
+}
+
+func failureOf(err error) *Failure {
+	e := api.Classify(err)
+	return &Failure{e.Kind, api.Words(e.Message), e.Hint}
+}
+
+func (r *Report) addFailure(err error) {
+	if err != nil {
+		r.Failures = append(r.Failures, *failureOf(err))
+	}
+}
+
+// FirstFailure is nil if all went well. A board that only waits comes after the one that it waits for.
+func (r Report) FirstFailure() *Failure {
+	for _, states := range [][]State{{StateRefused, StateFailed}, {StateWaiting}} {
+		if i := slices.IndexFunc(r.Boards, func(b Outcome) bool { return slices.Contains(states, b.State) }); i >= 0 {
+			return r.Boards[i].Failure
+		}
+	}
+	if len(r.Failures) > 0 {
+		return &r.Failures[0]
+	}
+	return nil
+}
+
+func (r *run) report(boards []*target) Report {
+	report := Report{Release: r.opts.Release.Manifest.Version, DryRun: r.opts.DryRun, Cluster: r.identity.Cluster}
+	for _, b := range boards {
+		report.Boards = append(report.Boards, r.outcome(b))
+	}
+	if report.FirstFailure() == nil && r.masters < r.opts.Masters {
+		report.Warnings = append(report.Warnings, fmt.Sprintf("the cluster has %d of %d masters, since nodes keep their roles: `piccolo node promote NODE` makes another", r.masters, r.opts.Masters))
+	}
+	return report
+}
+
+func (r *run) outcome(b *target) Outcome {
+	o := Outcome{Address: b.Address, Name: b.Name, Role: b.role, Steps: b.steps, Warnings: b.warnings}
+	if b.facts != nil {
+		o.System = b.facts.system
+	}
+	if m := b.member(); m != nil {
+		o.Name, o.Role = m.Name, m.Role
+		if have, offered := b.facts.program.Version, r.opts.Release.Manifest.Version; b.err == nil && have != offered {
+			o.Warnings = append(o.Warnings, fmt.Sprintf("it keeps piccolo %s: `piccolo upgrade` brings %s to a cluster", have, offered))
+		}
+	}
+	switch {
+	case b.node != nil:
+		o.State, o.Name, o.Role = StateReady, b.node.Name, b.node.Role
+		o.Warnings = append(o.Warnings, differences(b.Board, *b.node)...)
+	case b.waits:
+		o.State, o.Role = StateWaiting, b.Role
+	case b.err != nil && len(b.steps) == 0 && b.nodeID == "":
+		o.State, o.Role = StateRefused, ""
+	case b.err != nil:
+		o.State = StateFailed
+		if b.nodeID == "" {
+			o.Role = ""
+		}
+	case b.member() != nil:
+		o.State = StateMember
+	default:
+		o.State = StatePlanned
+	}
+	if b.err != nil {
+		o.Failure = failureOf(b.err)
+	}
+	return o
+}

@@ -1,0 +1,85 @@
+package provision
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestInterpreter: arguments stay text, the input arrives whole, and a password that sudo did not ask for goes nowhere.
+func TestInterpreter(t *testing.T) {
+	args := []string{"it's", "$(echo no) `echo no`", `\n \\ \0101 \c`, "two\nlines", "", " ü %s "}
+	s := script{text: "printf '<%s>\\n' \"$@\"\ncat", args: args}
+	const input = "\x00\xff binary\n" + marker + "\n"
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", interpreter)
+	cmd.Stdin = strings.NewReader("echo password\n" + s.encode() + input)
+	got, err := cmd.CombinedOutput()
+	if want := "\n" + marker + "\n<" + strings.Join(args, ">\n<") + ">\n" + input; err != nil || string(got) != want {
+		t.Errorf("%v:\n%q\nwant\n%q", err, got, want)
+	}
+}
+
+func TestParseFacts(t *testing.T) {
+	now := time.Unix(1000, 0)
+	f, err := parseFacts("time=1030\npodman=podman version 5.4.2\ndisk_data=yes 2 /dev/sda1\nprogram=Segmentation fault\nnode={\"id\": \nend=yes\n", now, now.Add(time.Minute))
+	if err != nil || f.skew != 0 || f.podman != 5 || f.dataDisk != (volume{"/dev/sda1", 2048, true}) || f.program.Version != "" || f.member != nil || f.leftover != "node.json" {
+		t.Errorf("%+v, %v", f, err)
+	}
+	_, err = parseFacts("time=1030\n", now, now)
+	wantError(t, "cut off", err, "cut off")
+}
+
+func TestFailure(t *testing.T) {
+	for stderr, want := range map[string]string{
+		"Warning: slow\n{\n \"kind\": \"conflict\", \"detail\": \"taken\", \"hint\": \"rename\"\n}\n": "taken (rename)",
+		"1\n2\n\n3\n4\n": "2; 3; 4",
+		"":               "exit code 7",
+	} {
+		if got := (result{code: 7, stderr: stderr}).failure().Error(); got != want {
+			t.Errorf("%q: %q", stderr, got)
+		}
+	}
+}
+
+func TestSocketPathsAreShort(t *testing.T) {
+	long := filepath.Join(t.TempDir(), strings.Repeat("x", 60))
+	t.Setenv("TMPDIR", long)
+	dir, err := socketDir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.Remove(dir)
+	if len(dir+"/199.0123456789abcdef") >= 104 {
+		t.Error(dir)
+	}
+}
+
+func TestSaveKeyReplacesNothing(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "new")
+	for _, c := range [][2]string{{"a", "k.key"}, {"b", "k-2.key"}, {"a", "k.key"}, {"c", "k-3.key"}, {"b", "k-2.key"}} {
+		path, err := saveKey(dir, "k", []byte(c[0]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, _ := os.ReadFile(path)
+		if info, err := os.Stat(path); err != nil || filepath.Base(path) != c[1] || string(text) != c[0] || info.Mode().Perm() != 0o600 {
+			t.Errorf("%v: %s has %q, %v", c, path, text, err)
+		}
+	}
+}
+
+func TestProgressWaitsForAQuestion(t *testing.T) {
+	var screen []string
+	term := &terminal{print: func(_, text string) { screen = append(screen, text) }}
+	_ = term.exclusive(func() error {
+		term.progress("a", "step")
+		screen = append(screen, "answer")
+		return nil
+	})
+	if strings.Join(screen, " ") != "answer step" {
+		t.Error(screen)
+	}
+}

@@ -1,0 +1,235 @@
+package provision
+
+import (
+	"context"
+	_ "embed" // the scripts
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+	"github.com/docker/go-units"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/readiness"
+	"piccolo.io/piccolo/topology"
+)
+
+var (
+	//go:embed packages.sh
+	packagesScript string
+	//go:embed unpack.sh
+	unpackScript string
+)
+
+const (
+	// slowTimeout is for apt and the copy, on the slowest board behind a bad link.
+	slowTimeout   = 45 * time.Minute
+	rebootTimeout = 5 * time.Minute
+	// joinTimeout leaves the time to approve a board, where the cluster asks for that.
+	joinTimeout  = 10 * time.Minute
+	readyTimeout = time.Minute
+	// rebootFlag is in memory: a board that has it has not booted since.
+	rebootFlag = "/run/piccolo-install.reboot"
+)
+
+// prepare brings a board as far as it gets without the others.
+func (r *run) prepare(ctx context.Context, b *target) error {
+	if b.member() != nil {
+		// On a member this starts the service if it does not run, and does nothing else.
+		_, err := b.shell.do(ctx, piccolo("join"))
+		return during("start the node", err)
+	}
+	if packages := b.work.packages; len(packages) > 0 {
+		r.step(b, packagesStep(b))
+		if _, err := b.shell.do(ctx, script{text: packagesScript, args: packages, timeout: slowTimeout}); err != nil {
+			e := api.Classify(during("install packages", err))
+			if e.Hint == "" {
+				e.Hint = "does the board reach its package mirror? /run/piccolo-apt.log there has all that apt said"
+			}
+			return e
+		}
+	}
+	if b.work.arch != "" {
+		r.step(b, r.installStep(b))
+		if err := r.install(ctx, b); err != nil {
+			return during("install piccolo", err)
+		}
+	}
+	r.step(b, checkStep)
+	reboot, err := b.check(ctx, true)
+	if err != nil || !reboot {
+		return err
+	}
+	r.step(b, rebootStep)
+	if err := r.reboot(ctx, b); err != nil {
+		return during("reboot", err)
+	}
+	_, err = b.check(ctx, false)
+	return err
+}
+
+const checkStep, rebootStep = "check the board, and mend what is safe", "reboot"
+
+// plannedSteps are those that prepare would take.
+func (r *run) plannedSteps(b *target) (steps []string) {
+	if len(b.work.packages) > 0 {
+		steps = append(steps, packagesStep(b))
+	}
+	if b.work.arch != "" {
+		steps = append(steps, r.installStep(b))
+	}
+	steps = append(steps, checkStep)
+	if b.facts.memoryCgroupOff {
+		steps = append(steps, rebootStep)
+	}
+	return steps
+}
+
+func packagesStep(b *target) string { return "install " + strings.Join(b.work.packages, ", ") }
+
+func (r *run) installStep(b *target) string {
+	m := r.opts.Release.Manifest
+	return fmt.Sprintf("copy and install piccolo %s for %s (%s)", m.Version, b.work.arch, units.HumanSizeWithPrecision(float64(m.Tarballs[b.work.arch].Size), 3))
+}
+
+func (r *run) install(ctx context.Context, b *target) error {
+	file, err := os.Open(r.tarballs[b.work.arch])
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	t := r.opts.Release.Manifest.Tarballs[b.work.arch]
+	_, err = b.shell.do(ctx, script{text: unpackScript, args: []string{t.Digest, strconv.FormatInt(t.UnpackedSize>>10, 10)}, stdin: file, timeout: slowTimeout})
+	return err
+}
+
+// check runs `piccolo check --fix` and reports whether only a reboot is missing.
+func (b *target) check(ctx context.Context, mayReboot bool) (reboot bool, err error) {
+	res, err := b.shell.try(ctx, piccolo("check", "--fix"))
+	if err != nil {
+		return false, during("check the board", err)
+	}
+	var report struct {
+		Results []readiness.Result `json:"results"`
+	}
+	if json.Unmarshal([]byte(res.stdout), &report) != nil {
+		return false, during("check the board", res.failure())
+	}
+	return judgeCheck(report.Results, mayReboot)
+}
+
+func judgeCheck(results []readiness.Result, mayReboot bool) (reboot bool, err error) {
+	var found, mends []string
+	for _, res := range results {
+		switch {
+		case res.Severity != readiness.SeverityError:
+		case slices.Contains([]string{"hostname", "ports"}, res.Check): // init and join judge these, by the node's name and role
+		case res.RebootNeeded && res.Fix == "" && mayReboot:
+			reboot = true
+		default:
+			found, mends = append(found, res.Check+": "+res.Found), append(mends, res.Mend)
+		}
+	}
+	if len(found) > 0 {
+		return false, api.Unavailablef("the board is not fit: %s", strings.Join(found, "; ")).WithHint("%s", strings.Join(mends, "; "))
+	}
+	return reboot, nil
+}
+
+func (r *run) reboot(ctx context.Context, b *target) error {
+	if _, err := b.shell.do(ctx, script{text: ": >" + rebootFlag + " && sync && systemctl reboot"}); err != nil && !errors.Is(err, errDisconnected) {
+		return err
+	}
+	select { // a login before the board is down would ask for a passphrase in vain
+	case <-b.shell.ended:
+	case <-time.After(time.Minute):
+	case <-ctx.Done():
+	}
+	_, err := backoff.Retry(ctx, func() (string, error) {
+		err := r.terminal.exclusive(func() error { return b.shell.open(ctx) })
+		if errors.Is(err, errHostKey) {
+			return "", backoff.Permanent(err)
+		} else if err != nil {
+			return "", err
+		}
+		return b.shell.do(ctx, script{text: "if [ -e " + rebootFlag + " ]; then echo it has not gone down >&2; exit 1; fi; timeout 60 systemctl is-system-running --wait || :"})
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(2*time.Second)), backoff.WithMaxElapsedTime(rebootTimeout))
+	if err != nil && !errors.Is(err, errHostKey) && ctx.Err() == nil {
+		return api.Unavailablef("the board is not back after %.0f minutes: %s", rebootTimeout.Minutes(), api.Classify(err).Message).
+			WithHint("it may have another address now; the same command goes on when it answers")
+	}
+	return err
+}
+
+// enrolment is what init and join answer.
+type enrolment struct {
+	NodeID   string   `json:"node_id"`
+	Warnings []string `json:"warnings"`
+}
+
+// enrol runs init or join. The origin is written first, so that no member is without it.
+func (r *run) enrol(ctx context.Context, b *target, token string, args ...string) error {
+	var answer enrolment
+	err := b.shell.ask(ctx, script{
+		text: `echo "$1" >/usr/local/share/piccolo/ORIGIN && sync /usr/local/share/piccolo/ORIGIN && shift && piccolo -o json "$@"`,
+		args: slices.Concat([]string{r.origin}, args, b.flags()), stdin: strings.NewReader(token), timeout: joinTimeout,
+		onLine: func(line string) {
+			if strings.HasPrefix(line, "Waiting") { // for an approval, or a busy master
+				r.terminal.progress(b.Address, line)
+			}
+		},
+	}, &answer)
+	b.nodeID = answer.NodeID
+	// The load is that of the installation.
+	b.warnings = slices.DeleteFunc(answer.Warnings, func(w string) bool { return strings.HasPrefix(w, "cpu_load:") })
+	return err
+}
+
+// join enrols a board with a token of its own, which is removed afterwards.
+func (r *run) join(ctx context.Context, b *target, role topology.Role) error {
+	r.step(b, joinStep(role))
+	token, err := r.cluster.CreateToken(ctx, api.TokenRequest{Role: role, TTL: topology.Duration(joinTimeout + 5*time.Minute), Description: "for " + b.Name})
+	if err != nil {
+		return during("make a join token", err)
+	}
+	args := []string{"join", "--token-file=-", "--role=" + string(role)}
+	if words := strings.Fields(token.JoinCommand); len(words) > 2 && !strings.HasPrefix(words[2], "-") {
+		args = append(args, strings.Trim(words[2], "'")) // the master's address
+	}
+	err = r.enrol(ctx, b, token.Token, args...)
+	_ = r.cluster.DeleteToken(ctx, token.ID) // it expires anyway
+	return err
+}
+
+func joinStep(role topology.Role) string { return "join as a " + string(role) }
+
+// awaitReady waits until the masters say that the board's node is Ready.
+func (r *run) awaitReady(ctx context.Context, b *target) error {
+	n, err := backoff.Retry(ctx, func() (topology.Node, error) {
+		nodes, err := r.cluster.Nodes(ctx)
+		if err != nil {
+			return topology.Node{}, during("ask the masters", err)
+		}
+		i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == b.nodeID })
+		if i < 0 {
+			return topology.Node{}, backoff.Permanent(api.Conflictf("the cluster has removed this node").WithHint("`piccolo leave` on the board clears it"))
+		}
+		n := nodes[i]
+		if n.Status != topology.StatusReady && n.Status != topology.StatusMaintenance {
+			return n, api.Unavailablef("node %s is %s", n.Name, strings.TrimSpace(n.Status.Word()+" "+n.Reasons.String())).WithHint("`piccolo node show %s` says more", n.Name)
+		}
+		return n, nil
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(500*time.Millisecond)), backoff.WithMaxElapsedTime(readyTimeout))
+	if err != nil {
+		return err
+	}
+	b.node = &n
+	r.terminal.progress(b.Address, fmt.Sprintf("%s is %s", n.Name, n.Status.Word()))
+	return nil
+}
