@@ -40,7 +40,7 @@ import (
 // build makes every part, and settles whether this master may use its store.
 func (d *daemon) build(ctx context.Context) error {
 	for _, build := range []func(context.Context) error{
-		d.buildIdentity, d.buildFailover, d.buildMesh, d.buildNetwork, d.buildAgent, d.buildMaster, d.buildRenewer, d.buildService,
+		d.buildIdentity, d.buildFailover, d.buildMesh, d.buildNetwork, d.buildAgent, d.buildMaster, d.buildInstaller, d.buildRenewer, d.buildService,
 	} {
 		if err := build(ctx); err != nil {
 			return err
@@ -277,6 +277,7 @@ func (d *daemon) buildMaster(context.Context) error {
 		Peers: d.peers, Parents: parents{d}, Secrets: func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) }, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
 		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, Doubt: d.failover.CheckEpochs, Outrun: d.failover.ReportNewerEpoch, Inherit: d.failover.TakeOver,
 		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: registries,
+		ReleaseKeys: d.opts.ReleaseKeys, Built: d.opts.BuildTime,
 	})
 	if err != nil {
 		return err
@@ -310,7 +311,7 @@ func (d *daemon) buildService(context.Context) error {
 		o.Enrolment, o.Sessions, o.Masters, o.Freshness = d.master, d.master, d.master, d.master
 		o.Streams, o.StreamHub, o.Clusters = d.master, d.master, d.master.Clusters()
 		o.Audit, o.Users, o.Notifier, o.HostVolumes, o.UsageHistory = d.master.Audit(), d.master.Users(), d.master.Notifier(), d.master.Apps(), d.master
-		o.MasterAddress = d.api
+		o.Upgrades, o.MasterAddress = d.master.Upgrades(), d.api
 	} else {
 		o.Knowledge, o.Figures = h, h
 		o.Streams, o.LocalWork, o.Recorder = d.agent, localWork{d.agent}, recorder{d}

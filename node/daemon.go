@@ -26,6 +26,7 @@ import (
 	"piccolo.io/piccolo/node/network/web"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/planrelay"
+	"piccolo.io/piccolo/node/upgrade"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/outbox"
@@ -67,6 +68,7 @@ type daemon struct {
 	logs      *logShipping
 	planRelay *planrelay.Carrier
 	held      *backupreplica.Holder
+	installer *upgrade.Installer
 	hub       *feed.Hub
 	service   *api.Service
 	// containersChanged: containers of this board have changed; capacity 1.

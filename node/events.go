@@ -42,6 +42,7 @@ func (d *daemon) Apply(p workload.Plan) error {
 		d.opts.Logger.Warn("a file of a container that is gone stays in memory", "error", err)
 	}
 	d.images.Obey(p)
+	d.installer.SetOrder(p.Upgrade)
 	d.logs.setPlan(p)
 	if d.network != nil {
 		d.network.SetPlan(p.Network, p.Instances)

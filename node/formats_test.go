@@ -27,7 +27,7 @@ const formatsFile = "testdata/formats.txt"
 
 // keepers are the packages whose structures are stored or sent to other nodes.
 var keepers = []string{
-	"../topology", "../store", "../store/outbox", "../gossip", "agent", "agent/fencer", "alerting", "auth", "logship", "backup", "datadir", "backupreplica", "master", "master/clusters", "master/history", "planrelay", "workload", "workload/addressing",
+	"../topology", "../store", "../store/outbox", "../gossip", "agent", "agent/fencer", "alerting", "auth", "logship", "backup", "datadir", "backupreplica", "master", "master/clusters", "master/history", "planrelay", "upgrade", "workload", "workload/addressing",
 }
 
 // TestFormats: each field that is stored or sent is listed with the format that brought it,

@@ -233,6 +233,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	}
 	s.start("logs", d.logs.Run)
 	s.start("images", d.images.Run)
+	s.start("upgrades", d.asMember.scoped(d.installer.Run))
 	s.start("secrets and configs", d.files.Run)
 	s.start("plans of others", d.asMember.scoped(d.planRelay.Run))
 	s.start("finder", d.finder.Run)

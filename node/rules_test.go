@@ -43,6 +43,8 @@ var imports = []struct {
 	{"node/master/monitor", []string{"podman", "readiness", "node/auth", "node/pki", "node/master/apps", "node/master/history", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
 	{"node/master/membership", []string{"gossip", "podman", "readiness", "node/auth", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/sessions"}, "the masters' rooms meet in package master"},
 	{"node/master/notifier", []string{"gossip", "podman", "readiness", "node/auth", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
+	{"node/master/upgrades", []string{"gossip", "podman", "readiness", "node/auth", "node/upgrade", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
+	{"node/upgrade", []string{"node/agent", "node/master"}, "upgrade asks a daemon only by its API, which every release has"},
 	{"node/master/users", []string{"gossip", "podman", "readiness", "node/workload"}, "users knows only the store and auth"},
 	{"node/alerting", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "alerting knows only words, and its channels"},
 	{"node/logship", []string{"gossip", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "logship knows logs and where they go"},

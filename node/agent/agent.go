@@ -149,6 +149,7 @@ type Agent struct {
 	conditions topology.Reasons
 	findings   []readiness.Result
 	warnings   map[string]warning // by kind
+	upgrade    *workload.UpgradeProgress
 	newestPlan int64
 	// retryPlan is when a refused plan may be tried again, and refusals how long that is each time.
 	retryPlan time.Time

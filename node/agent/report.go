@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -41,7 +42,7 @@ func (a *Agent) report() workload.Report {
 		Node: a.opts.Identity.ID, Sequence: a.reportSeq, At: a.opts.Now(), Conditions: a.conditions, Containers: a.known(a.containers),
 		Complete: a.complete, Alerts: a.alerts(), Resources: a.resources, Platform: a.opts.Identity.Platform,
 		Version: a.opts.Identity.Version, Format: topology.Format, PodmanVersion: a.podmanVer,
-		Instances: a.reportedInstances(), Devices: a.devices.known(), Volumes: a.work.Volumes(), Networks: a.work.Networks(), Subnets: subnets, LANs: lans, Addresses: addresses, Slot: slot,
+		Instances: a.reportedInstances(), Devices: a.devices.known(), Volumes: a.work.Volumes(), Networks: a.work.Networks(), Subnets: subnets, LANs: lans, Addresses: addresses, Slot: slot, Upgrade: a.upgrade,
 	}
 }
 
@@ -234,6 +235,17 @@ func (a *Agent) Warn(kind, message, hint string) {
 	a.mu.Unlock()
 	if changed {
 		a.recordAlerts()
+		wake.Up(a.wake.report)
+	}
+}
+
+// SetUpgrade has the masters told how far this node is with the upgrade in its plan; nil for none.
+func (a *Agent) SetUpgrade(p *workload.UpgradeProgress) {
+	a.mu.Lock()
+	changed := !reflect.DeepEqual(a.upgrade, p)
+	a.upgrade = p
+	a.mu.Unlock()
+	if changed {
 		wake.Up(a.wake.report)
 	}
 }

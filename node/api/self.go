@@ -148,6 +148,7 @@ func refusals() map[auth.Action]string {
 		auth.UsersRead: "list users and keys", auth.UsersWrite: "change users and keys", auth.AuditRead: "tell the audit", auth.ConfigsRead: "tell the cluster's configs",
 		auth.AlertsWrite: "acknowledge or silence alerts", auth.AlertingRead: "tell the channels and rules of alerts", auth.AlertingWrite: "change or test the channels and rules of alerts",
 		auth.TopologyWrite: "change the cluster's topology or addresses", auth.ImagesPush: "change the cluster's images", auth.ImagesWrite: "change the cluster's images", auth.BackupsWrite: "make a backup",
+		auth.UpgradesRead: "tell of upgrades", auth.UpgradesWrite: "upgrade the cluster", auth.UpgradesTrust: "say whose releases are installed",
 	}
 }
 

@@ -54,6 +54,7 @@ type Options struct {
 	Notifier     Notifier
 	HostVolumes  HostVolumes
 	UsageHistory UsageHistory
+	Upgrades     Upgrades
 	// Networking is nil where this node takes no part in the cluster's network.
 	Networking Networking
 	// Fingerprint of the cluster's CA, for join tokens.

@@ -52,9 +52,12 @@ const (
 	ImagesWrite    Action = "images:write" // remove one
 	BackupsRead    Action = "backups:read"
 	BackupsWrite   Action = "backups:write" // make one, name the key that opens them
-	MastersTalk    Action = "masters:talk"  // what masters tell each other
-	SelfRead       Action = "self:read"     // a node's own plan and configuration
-	SelfWrite      Action = "self:write"    // a node's own heartbeat, report, renewal, departure
+	UpgradesRead   Action = "upgrades:read"
+	UpgradesWrite  Action = "upgrades:write" // start, pause, resume, undo
+	UpgradesTrust  Action = "upgrades:trust" // name the keys whose releases are installed
+	MastersTalk    Action = "masters:talk"   // what masters tell each other
+	SelfRead       Action = "self:read"      // a node's own plan and configuration
+	SelfWrite      Action = "self:write"     // a node's own heartbeat, report, renewal, departure
 )
 
 // Actions is the closed list, in the order of the documentation.
@@ -63,7 +66,7 @@ func Actions() []Action {
 		HealthRead, NodesRegister, NodesRead, NodesWrite, ContainersRead, LogsRead, ContainersExec, AppsRead, AppsWrite, ConfigsRead,
 		AlertsWrite, AlertingRead, AlertingWrite, UsersRead, UsersWrite, AuditRead, EventsRead, MetricsRead,
 		TokensRead, TokensWrite, AdminsRead, AdminsWrite, TopologyRead, TopologyWrite, ImagesList, ImagesRead, ImagesPush, ImagesWrite,
-		BackupsRead, BackupsWrite, MastersTalk, SelfRead, SelfWrite,
+		BackupsRead, BackupsWrite, UpgradesRead, UpgradesWrite, UpgradesTrust, MastersTalk, SelfRead, SelfWrite,
 	}
 }
 
@@ -130,18 +133,19 @@ var permissions = map[column]map[Action]grant{
 		NodesRead: all, NodesWrite: all, ContainersRead: all, LogsRead: all, ContainersExec: all, AppsRead: all, ConfigsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
 		AlertsWrite: all, AlertingRead: all, AlertingWrite: all, UsersRead: all, UsersWrite: all, AuditRead: all,
 		TokensRead: all, TokensWrite: all, AdminsRead: all, TopologyRead: all, TopologyWrite: all, ImagesList: all, ImagesRead: all, ImagesPush: all, ImagesWrite: all, BackupsRead: all, BackupsWrite: all,
+		UpgradesRead: all, UpgradesWrite: all,
 	},
 	{kind: KindUser, user: RoleMetrics}: {
 		HealthRead: all, MetricsRead: apps,
 	},
 	// A viewer reads neither logs nor configs: passwords end up in both.
 	{kind: KindUser, user: RoleViewer}: {
-		HealthRead: all, NodesRead: all, TopologyRead: all,
+		HealthRead: all, NodesRead: all, TopologyRead: all, UpgradesRead: all,
 		ContainersRead: apps, AppsRead: apps, EventsRead: apps, MetricsRead: apps, ImagesList: apps, BackupsRead: apps,
 	},
 	// An operator runs commands only with Rights.Exec. Package api keeps what could make him root away from him.
 	{kind: KindUser, user: RoleOperator}: {
-		HealthRead: all, NodesRead: all, TopologyRead: all,
+		HealthRead: all, NodesRead: all, TopologyRead: all, UpgradesRead: all,
 		ContainersRead: apps, AppsRead: apps, EventsRead: apps, MetricsRead: apps, ImagesList: apps, BackupsRead: apps,
 		LogsRead: apps, ConfigsRead: apps, AppsWrite: apps, ImagesPush: apps, AlertsWrite: apps, ContainersExec: apps,
 	},
@@ -152,6 +156,7 @@ var permissions = map[column]map[Action]grant{
 		NodesRead:  all, NodesWrite: all, ContainersRead: all, LogsRead: all, AppsRead: all, ConfigsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
 		AlertsWrite: all, AlertingRead: all, AuditRead: all,
 		TopologyRead: all, TopologyWrite: all, ImagesList: all, ImagesRead: all, ImagesPush: all, ImagesWrite: all, BackupsRead: all,
+		UpgradesRead: all, UpgradesWrite: all,
 	},
 	// Root on a master holds the cluster's keys anyway.
 	{kind: KindLocal, role: topology.RoleMaster}: {
@@ -159,7 +164,7 @@ var permissions = map[column]map[Action]grant{
 		NodesRead: all, NodesWrite: all, ContainersRead: all, LogsRead: all, ContainersExec: all, AppsRead: all, ConfigsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
 		AlertsWrite: all, AlertingRead: all, AlertingWrite: all, UsersRead: all, UsersWrite: all, AuditRead: all,
 		TokensRead: all, TokensWrite: all, AdminsRead: all, AdminsWrite: all, TopologyRead: all, TopologyWrite: all, ImagesList: all, ImagesRead: all, ImagesPush: all, ImagesWrite: all, BackupsRead: all, BackupsWrite: all,
-		SelfRead: own, SelfWrite: own,
+		UpgradesRead: all, UpgradesWrite: all, UpgradesTrust: all, SelfRead: own, SelfWrite: own,
 	},
 	// Root on a sub reads what the sub itself knows, has its containers, and can
 	// let it leave.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"flag"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -95,6 +96,10 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 		return rest[1:], nil
 	}
 	i := slices.IndexFunc(w.commands, func(c *ucli.Command) bool { return c.HasName(arg) })
+	if i < 0 && w.takesPath(arg) {
+		w.commands, w.words = nil, append(w.words, arg)
+		return rest[1:], nil
+	}
 	if i < 0 {
 		return nil, w.unknownCommand(rest)
 	}
@@ -104,6 +109,13 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 	w.flags = append(w.flags, nil)
 	w.path, w.names = append(w.path, arg), append(w.names, c.Name)
 	return rest[1:], nil
+}
+
+// takesPath reports whether a word is the argument of the one command that has both an argument and subcommands, and
+// not a mistyped one of those.
+func (w *walk) takesPath(word string) bool {
+	_, err := os.Stat(word)
+	return slices.Equal(w.names, []string{"upgrade"}) && (err == nil || strings.ContainsAny(word, "./") || word == "dist")
 }
 
 func (w *walk) readFlag(rest []string) ([]string, error) {

@@ -105,6 +105,11 @@ func (a *app) daemonOptions() config.Options {
 		o.Start = unit.Start
 		o.Launch = unit.Launch
 		o.Stopping = unit.Stopping
+		if a.failedStarts() != "" { // it is the service
+			o.BeginUpgrade = func(ctx context.Context, trial []byte) error {
+				return launchUpgrade(ctx, o.WithDefaults().RunDir, trial)
+			}
+		}
 	}
 	return o
 }
@@ -114,6 +119,7 @@ func (a *app) nodeOptions() config.Options {
 	o := a.settings.options()
 	o.Version = a.env.Build.Version
 	o.BuildTime = a.buildTime()
+	o.ReleaseKeys = a.env.Build.Keys
 	return o
 }
 

@@ -165,7 +165,7 @@ func (a *app) program() *ucli.App {
 		a.installCommand(), a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
 		a.statusCommand(), a.deployCommand(), a.appCommand(), a.secretCommand(), a.configCommand(), a.imageCommand(), a.volumeCommand(), a.networkCommand(), a.addressCommand(), a.nodeCommand(), a.psCommand(), a.topCommand(), a.healthCommand(),
 		a.logsCommand(), a.execCommand(), a.eventsCommand(), a.alertCommand(), a.userCommand(), a.keyCommand(), a.auditCommand(), a.tokenCommand(), a.topologyCommand(), a.clusterCommand(),
-		a.recoverCommand(), a.backupCommand(), a.loginCommand(), a.contextCommand(),
+		a.upgradeCommand(), a.upgradeBeginCommand(), a.upgradeWatchCommand(), a.recoverCommand(), a.backupCommand(), a.loginCommand(), a.contextCommand(),
 		a.versionCommand(), a.completionCommand(),
 	}
 	p.Commands = append(p.Commands, a.shortCommands()...)
@@ -227,7 +227,7 @@ func (a *app) resolve(c *ucli.Context) error {
 	if c.IsSet("cluster") && c.String("cluster") == "" {
 		return api.Invalidf("flag --cluster is empty").WithHint("leave it out to ask the cluster itself")
 	}
-	if own := []string{"join", "leave", "reset", "check", "recover", "login", "backup restore"}; s["cluster"] != "" && slices.Contains(own, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
+	if own := []string{"join", "leave", "reset", "check", "recover", "login", "backup restore", "upgrade board"}; s["cluster"] != "" && slices.Contains(own, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
 		return api.Invalidf("%s is about this machine: --cluster does not go with it", c.Command.HelpName).WithHint("run it on a board of cluster %s", s["cluster"])
 	}
 	a.settings = s
@@ -236,7 +236,7 @@ func (a *app) resolve(c *ucli.Context) error {
 
 // tolerant reports whether the command needs no settings.
 func tolerant(c *ucli.Context) bool {
-	return slices.Contains([]string{"version", "completion", "guard"}, c.Command.Name)
+	return slices.Contains([]string{"version", "completion", "guard", "upgrade-begin", "upgrade-watch"}, c.Command.Name)
 }
 
 func usageError(c *ucli.Context, err error, _ bool) error {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -91,6 +92,8 @@ type Options struct {
 	// every clock reading.
 	Version   string
 	BuildTime time.Time
+	// ReleaseKeys are those that this binary trusts.
+	ReleaseKeys []string
 	// Wall reads the machine's clock; time.Now where nil. Only other in tests.
 	Wall func() time.Time
 	// Ready is called once when the node serves, Status whenever what the node
@@ -113,6 +116,9 @@ type Options struct {
 	// Launch starts a command that reads and writes stream, outside of the sandbox of
 	// the daemon. Default: as its child.
 	Launch func(command []string, stream *os.File) error
+	// BeginUpgrade hands a trial of another program, as JSON, to a process outside of the sandbox of the daemon. Default:
+	// this node refuses upgrades.
+	BeginUpgrade func(ctx context.Context, trial []byte) error
 }
 
 // WithDefaults is o with what was left out filled in.

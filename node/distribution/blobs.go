@@ -42,6 +42,22 @@ func (k *Images) OpenBlob(digest string) (io.ReadSeekCloser, error) {
 	return f, nil
 }
 
+// Hold keeps blobs that belong to no image, until release is called.
+func (k *Images) Hold(digests ...string) (release func()) { return k.store.Hold(digests...) }
+
+// Fetch brings a blob that is held from the other nodes, and returns its file.
+func (k *Images) Fetch(ctx context.Context, digest string) (path string, err error) {
+	if err := k.fetch.Fetch(ctx, digest, nil); err != nil {
+		return "", err
+	}
+	k.Wake() // it is to be removed a day after its last use
+	f, _, err := k.store.Open(digest)
+	if err != nil {
+		return "", err
+	}
+	return f.Name(), f.Close()
+}
+
 // Describe tells what an image is made of.
 func (k *Images) Describe(ref, digest string) (workload.Image, error) {
 	i, err := images.Describe(k.store, ref, digest)

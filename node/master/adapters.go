@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/master/notifier"
+	"piccolo.io/piccolo/node/master/upgrades"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -26,7 +27,17 @@ func (m *Master) newApps() *apps.Manager {
 		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Leases: m.leases, Sessions: adapters{m}, Contested: m.hasPlanConflict,
 		Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher, Tell: m.log, OnApps: func() { wake.Up(m.trouble); m.clusters.Wake(); m.notifier.Wake() }, OnImages: m.opts.OnImages, Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
 		AlertsUse: func(secret string) bool { return m.notifier.Config().Uses(secret) },
-		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
+		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey, Upgrade: m.upgrades.Order,
+	})
+}
+
+// Upgrades takes the boards to other releases.
+func (m *Master) Upgrades() *upgrades.Manager { return m.upgrades }
+
+func (m *Master) newUpgrades() *upgrades.Manager {
+	return upgrades.New(upgrades.Options{
+		Store: m.opts.Store, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Keys: m.opts.ReleaseKeys, Built: m.opts.Built,
+		Changed: func() { m.apps.Replan(); wake.Up(m.trouble) }, Tell: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
 	})
 }
 

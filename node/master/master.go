@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/master/notifier"
 	"piccolo.io/piccolo/node/master/sessions"
+	"piccolo.io/piccolo/node/master/upgrades"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/wake"
@@ -101,6 +102,9 @@ type Options struct {
 	// Now is the trusted clock.
 	Now    func() time.Time
 	Logger *slog.Logger
+	// ReleaseKeys and Built are the Keys and Built of [upgrades.Options].
+	ReleaseKeys []string
+	Built       time.Time
 	// Seed of a new cluster; nil once it has been planted.
 	Seed *Seed
 }
@@ -134,6 +138,7 @@ type Master struct {
 	history  *history.History
 	users    *users.Manager
 	notifier *notifier.Manager
+	upgrades *upgrades.Manager
 	stats    *runtimeStats
 	figures  figures.History
 	// first and then are all mirrors, in the order in which they are filled.
@@ -215,6 +220,7 @@ func New(o Options) (*Master, error) {
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.handOut) })
 	m.users = users.New(users.Options{Store: o.Store, Masters: m.nodes.Masters, Now: o.Now, Logger: o.Logger})
 	m.notifier = notifier.New(notifier.Options{Store: o.Store, Nodes: m.nodes, Cluster: adapters{m}, Now: o.Now, Logger: o.Logger})
+	m.upgrades = m.newUpgrades()
 	m.apps, m.seats, m.clusters = m.newApps(), m.newSeats(), m.newClusters()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{
@@ -224,7 +230,7 @@ func New(o Options) (*Master, error) {
 	m.monitor = m.newMonitor()
 	// Whatever speaks of a node is read after the nodes.
 	m.first = []mirror.Any{m.nodes, m.cluster, m.epochs}
-	m.then = append(slices.Concat(m.apps.Mirrors(), m.clusters.Mirrors(), m.notifier.Mirrors()), m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.recovery, m.history.Mirror())
+	m.then = append(slices.Concat(m.apps.Mirrors(), m.clusters.Mirrors(), m.notifier.Mirrors()), m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.recovery, m.history.Mirror(), m.upgrades.Mirror())
 	m.fresh = mirror.NewFreshness(o.Store, slices.Concat(m.first, m.then)...)
 	return m, nil
 }
@@ -309,6 +315,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	wake.Up(m.trouble)
 	m.clusters.Wake()
 	m.notifier.Wake()
+	m.upgrades.Wake()
 	defer m.publishTopology()
 	if new == nil {
 		m.publishNode(id)
@@ -397,6 +404,7 @@ func (m *Master) reportChanged(id string, old, new *workload.Report) {
 		wake.Up(m.trouble)
 		m.clusters.Wake()
 		m.notifier.Wake()
+		m.upgrades.Wake()
 	}
 }
 
@@ -420,7 +428,7 @@ func (m *Master) lead(ctx context.Context, term store.Term) error {
 	for _, run := range []func(context.Context) error{o.keepEpoch, o.rotateKeys, o.watchTrouble} {
 		g.Go(func() error { return run(ctx) })
 	}
-	for _, lead := range []func(context.Context, store.Term) error{m.monitor.Lead, m.apps.Lead, m.seats.Lead, m.clusters.Lead, m.notifier.Lead} {
+	for _, lead := range []func(context.Context, store.Term) error{m.monitor.Lead, m.apps.Lead, m.seats.Lead, m.clusters.Lead, m.notifier.Lead, m.upgrades.Lead} {
 		g.Go(func() error { return lead(ctx, term) })
 	}
 	err := g.Wait()

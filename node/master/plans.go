@@ -27,7 +27,7 @@ func (m *Master) ensurePlan(ctx context.Context, n topology.Node) (workload.Plan
 	var want workload.Plan
 	revision, _, err := m.plans.Put(ctx, n.ID, func(have workload.Plan) workload.Plan {
 		want = workload.PlanFor(c.Value.Config, n)
-		want.Instances, want.Network = have.Instances, have.Network
+		want.Instances, want.Network, want.Upgrade = have.Instances, have.Network, have.Upgrade
 		if want.Network == nil { // it has no place there yet, and looks whether the range suits it
 			want.Network = m.apps.NetworkRange()
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/upgrades"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -34,7 +35,7 @@ const (
 )
 
 // troubleKinds are the alerts that updateTroubleAlerts clears once they are no longer due.
-var troubleKinds = []string{nodeLost, appDown, updateFailed, masterMissing, backupOld, certificateEnding, noCertificate}
+var troubleKinds = []string{nodeLost, appDown, updateFailed, masterMissing, backupOld, certificateEnding, noCertificate, upgrades.AlertKind}
 
 // watchTrouble keeps one alert for each thing that is wrong with the cluster, as long as that is so.
 func (o *leaderTerm) watchTrouble(ctx context.Context) error {
@@ -53,7 +54,7 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	}
 	due, next := troubles(m.nodes.Values(), m.apps.Instances(""), standing, m.opts.Now())
 	lasting, soon := o.lasting(m.conditions(m.opts.Now()), standing, time.Now())
-	due, next = slices.Concat(due, lasting, failedUpdates(m.apps.Apps())), loop.Earlier(troubleEvery, loop.Earlier(next, soon))
+	due, next = slices.Concat(due, lasting, failedUpdates(m.apps.Apps()), m.upgrades.Alerts()), loop.Earlier(troubleEvery, loop.Earlier(next, soon))
 	for host, why := range m.apps.Uncertified() {
 		due = append(due, workload.Alert{
 			ID: alertID(noCertificate, host), Kind: noCertificate, Severity: workload.SeverityWarning, Message: "browsers do not trust " + host + ": " + why,

@@ -433,6 +433,10 @@ func property(name string, value any) dbus.Property {
 func launch(name, description string, command []string, more ...dbus.Property) error {
 	ctx, cancel := context.WithTimeout(context.Background(), launchPatience)
 	defer cancel()
+	return startTransient(ctx, name, description, command, more...)
+}
+
+func startTransient(ctx context.Context, name, description string, command []string, more ...dbus.Property) error {
 	var words []string
 	for _, word := range command {
 		words = append(words, strings.ReplaceAll(word, "$", "$$")) // systemd puts its own variables there

@@ -33,6 +33,8 @@ type Plan struct {
 	Instances []Instance `json:"instances,omitempty"`
 	// Network is the cluster's own, nil where it has none.
 	Network *ClusterNetwork `json:"network,omitempty"`
+	// Upgrade is the node's part in the cluster's, nil for none.
+	Upgrade *UpgradeOrder `json:"upgrade,omitempty"`
 }
 
 // PlanFor computes a node's plan from the cluster's configuration and the

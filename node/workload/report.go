@@ -134,6 +134,8 @@ type Report struct {
 	Key []byte `json:"key,omitempty"`
 	// TunnelKey is the node's public key of WireGuard.
 	TunnelKey []byte `json:"tunnel_key,omitempty"`
+	// Upgrade answers the one in the node's plan, nil for none.
+	Upgrade *UpgradeProgress `json:"upgrade,omitempty"`
 	// Slot is the node's number on the cluster's network, by which its containers have their
 	// addresses. Masters that were restored from an older backup have it from here.
 	Slot int `json:"slot,omitempty"`

@@ -284,7 +284,9 @@ uninstall() {
   for file in "$own"/*.service; do
     [ "${file##*/}" = piccolo.service ] || remove_unit "${file##*/}"
   done
+  remove_unit piccolo-upgrade.service # an upgrade has written it
   remove_unit piccolo.service
+  rm -rf "$destdir/var/lib/piccolo-upgrade"
   # The process of the tunnel ends with its interface.
   if booted && ip link show piccolo0 >/dev/null 2>&1; then
     nft delete table inet piccolo 2>/dev/null || true

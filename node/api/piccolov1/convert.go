@@ -108,6 +108,9 @@ func FromReport(r workload.Report) *StatusReport {
 	}
 	x.Devices, x.Volumes, x.Networks, x.Subnets, x.Key, x.TunnelKey = r.Devices, r.Volumes, r.Networks, r.Subnets, r.Key, r.TunnelKey
 	x.Lans, x.Addresses, x.Slot = r.LANs, r.Addresses, uint32(r.Slot)
+	if u := r.Upgrade; u != nil {
+		x.Upgrade = &UpgradeProgress{Id: u.ID, State: string(u.State), Message: u.Message}
+	}
 	return x
 }
 
@@ -144,6 +147,9 @@ func (x *StatusReport) Report() (workload.Report, error) {
 	}
 	r.Devices, r.Volumes, r.Networks, r.Subnets, r.Key, r.TunnelKey = x.GetDevices(), x.GetVolumes(), x.GetNetworks(), x.GetSubnets(), x.GetKey(), x.GetTunnelKey()
 	r.LANs, r.Addresses, r.Slot = x.GetLans(), x.GetAddresses(), int(x.GetSlot())
+	if u := x.GetUpgrade(); u != nil {
+		r.Upgrade = &workload.UpgradeProgress{ID: u.GetId(), State: workload.StepState(u.GetState()), Message: u.GetMessage()}
+	}
 	return r, nil
 }
 
@@ -386,14 +392,20 @@ func FromPlan(p workload.Plan) *Plan {
 		}
 		x.Instances = append(x.Instances, b)
 	}
-	if p.Network != nil {
-		b, err := json.Marshal(p.Network)
-		if err != nil {
-			panic(err) // a struct of plain values
-		}
-		x.Network = b
-	}
+	x.Network, x.Upgrade = optionalJSON(p.Network), optionalJSON(p.Upgrade)
 	return x
+}
+
+// optionalJSON is nil for nil.
+func optionalJSON[T any](value *T) []byte {
+	if value == nil {
+		return nil
+	}
+	b, err := json.Marshal(value)
+	if err != nil {
+		panic(err) // a struct of plain values
+	}
+	return b
 }
 
 // ToPlan reads a plan; an absent one has revision 0. An instance that cannot be
@@ -414,6 +426,11 @@ func (x *Plan) ToPlan() (workload.Plan, error) {
 	if b := x.GetNetwork(); len(b) > 0 {
 		if err := json.Unmarshal(b, &p.Network); err != nil {
 			return p, fmt.Errorf("plan %d: network: %w: %w", p.Revision, topology.ErrInvalid, err)
+		}
+	}
+	if b := x.GetUpgrade(); len(b) > 0 {
+		if err := json.Unmarshal(b, &p.Upgrade); err != nil {
+			return p, fmt.Errorf("plan %d: upgrade: %w: %w", p.Revision, topology.ErrInvalid, err)
 		}
 	}
 	return p, nil

@@ -717,6 +717,7 @@ type StatusReport struct {
 	Lans          []string               `protobuf:"bytes,32,rep,name=lans,proto3" json:"lans,omitempty"`                            // IPv4 networks that it is in with a working link
 	Addresses     []string               `protobuf:"bytes,33,rep,name=addresses,proto3" json:"addresses,omitempty"`                  // of the cluster, that it holds now
 	Slot          uint32                 `protobuf:"varint,34,opt,name=slot,proto3" json:"slot,omitempty"`                           // its number on the cluster's network
+	Upgrade       *UpgradeProgress       `protobuf:"bytes,35,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                      // absent while its plan has no upgrade
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -917,6 +918,13 @@ func (x *StatusReport) GetSlot() uint32 {
 		return x.Slot
 	}
 	return 0
+}
+
+func (x *StatusReport) GetUpgrade() *UpgradeProgress {
+	if x != nil {
+		return x.Upgrade
+	}
+	return nil
 }
 
 type InstanceStatus struct {
@@ -2236,6 +2244,7 @@ type Plan struct {
 	Instances     [][]byte `protobuf:"bytes,16,rep,name=instances,proto3" json:"instances,omitempty"`
 	Supersedes    int64    `protobuf:"varint,17,opt,name=supersedes,proto3" json:"supersedes,omitempty"` // a plan of a lost part of the history, given up by a person
 	Network       []byte   `protobuf:"bytes,18,opt,name=network,proto3" json:"network,omitempty"`        // the cluster's own network, as JSON; absent where there is none
+	Upgrade       []byte   `protobuf:"bytes,19,opt,name=upgrade,proto3" json:"upgrade,omitempty"`        // the node's part in an upgrade, as JSON; absent for none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2340,6 +2349,73 @@ func (x *Plan) GetNetwork() []byte {
 	return nil
 }
 
+func (x *Plan) GetUpgrade() []byte {
+	if x != nil {
+		return x.Upgrade
+	}
+	return nil
+}
+
+type UpgradeProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // of the order that it answers
+	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeProgress) Reset() {
+	*x = UpgradeProgress{}
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeProgress) ProtoMessage() {}
+
+func (x *UpgradeProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeProgress.ProtoReflect.Descriptor instead.
+func (*UpgradeProgress) Descriptor() ([]byte, []int) {
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *UpgradeProgress) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UpgradeProgress) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *UpgradeProgress) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 type View struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -2354,7 +2430,7 @@ type View struct {
 
 func (x *View) Reset() {
 	*x = View{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[26]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2366,7 +2442,7 @@ func (x *View) String() string {
 func (*View) ProtoMessage() {}
 
 func (x *View) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[26]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2379,7 +2455,7 @@ func (x *View) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use View.ProtoReflect.Descriptor instead.
 func (*View) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{26}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *View) GetClusterId() string {
@@ -2439,7 +2515,7 @@ type ClusterConfig struct {
 
 func (x *ClusterConfig) Reset() {
 	*x = ClusterConfig{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[27]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2451,7 +2527,7 @@ func (x *ClusterConfig) String() string {
 func (*ClusterConfig) ProtoMessage() {}
 
 func (x *ClusterConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[27]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2464,7 +2540,7 @@ func (x *ClusterConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterConfig.ProtoReflect.Descriptor instead.
 func (*ClusterConfig) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{27}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ClusterConfig) GetHeartbeatInterval() *durationpb.Duration {
@@ -2544,7 +2620,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[28]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2632,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[28]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2645,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{28}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NodeInfo) GetId() string {
@@ -2726,7 +2802,7 @@ type AgentMessage struct {
 
 func (x *AgentMessage) Reset() {
 	*x = AgentMessage{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[29]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2738,7 +2814,7 @@ func (x *AgentMessage) String() string {
 func (*AgentMessage) ProtoMessage() {}
 
 func (x *AgentMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[29]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2751,7 +2827,7 @@ func (x *AgentMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentMessage.ProtoReflect.Descriptor instead.
 func (*AgentMessage) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{29}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AgentMessage) GetMessage() isAgentMessage_Message {
@@ -2829,7 +2905,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[30]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +2917,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[30]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +2930,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{30}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Hello) GetNodeId() string {
@@ -2945,7 +3021,7 @@ type StatsAnswer struct {
 
 func (x *StatsAnswer) Reset() {
 	*x = StatsAnswer{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[31]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2957,7 +3033,7 @@ func (x *StatsAnswer) String() string {
 func (*StatsAnswer) ProtoMessage() {}
 
 func (x *StatsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[31]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2970,7 +3046,7 @@ func (x *StatsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsAnswer.ProtoReflect.Descriptor instead.
 func (*StatsAnswer) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{31}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StatsAnswer) GetQuery() uint64 {
@@ -3005,7 +3081,7 @@ type ContainerStats struct {
 
 func (x *ContainerStats) Reset() {
 	*x = ContainerStats{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[32]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3017,7 +3093,7 @@ func (x *ContainerStats) String() string {
 func (*ContainerStats) ProtoMessage() {}
 
 func (x *ContainerStats) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[32]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3030,7 +3106,7 @@ func (x *ContainerStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerStats.ProtoReflect.Descriptor instead.
 func (*ContainerStats) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{32}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ContainerStats) GetCpuPercent() float64 {
@@ -3073,7 +3149,7 @@ type MasterMessage struct {
 
 func (x *MasterMessage) Reset() {
 	*x = MasterMessage{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[33]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3085,7 +3161,7 @@ func (x *MasterMessage) String() string {
 func (*MasterMessage) ProtoMessage() {}
 
 func (x *MasterMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[33]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3098,7 +3174,7 @@ func (x *MasterMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterMessage.ProtoReflect.Descriptor instead.
 func (*MasterMessage) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{33}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MasterMessage) GetMessage() isMasterMessage_Message {
@@ -3242,7 +3318,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[34]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3330,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[34]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3343,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{34}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Open) GetId() uint64 {
@@ -3299,7 +3375,7 @@ type StreamRequest struct {
 
 func (x *StreamRequest) Reset() {
 	*x = StreamRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[35]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3387,7 @@ func (x *StreamRequest) String() string {
 func (*StreamRequest) ProtoMessage() {}
 
 func (x *StreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[35]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3324,7 +3400,7 @@ func (x *StreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRequest.ProtoReflect.Descriptor instead.
 func (*StreamRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{35}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StreamRequest) GetRequest() isStreamRequest_Request {
@@ -3410,7 +3486,7 @@ type ScrapeRequest struct {
 
 func (x *ScrapeRequest) Reset() {
 	*x = ScrapeRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[36]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3422,7 +3498,7 @@ func (x *ScrapeRequest) String() string {
 func (*ScrapeRequest) ProtoMessage() {}
 
 func (x *ScrapeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[36]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3435,7 +3511,7 @@ func (x *ScrapeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrapeRequest.ProtoReflect.Descriptor instead.
 func (*ScrapeRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{36}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ScrapeRequest) GetInstance() string {
@@ -3472,7 +3548,7 @@ type LogRequest struct {
 
 func (x *LogRequest) Reset() {
 	*x = LogRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3484,7 +3560,7 @@ func (x *LogRequest) String() string {
 func (*LogRequest) ProtoMessage() {}
 
 func (x *LogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3497,7 +3573,7 @@ func (x *LogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogRequest.ProtoReflect.Descriptor instead.
 func (*LogRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{37}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LogRequest) GetContainer() string {
@@ -3552,7 +3628,7 @@ type ExecRequest struct {
 
 func (x *ExecRequest) Reset() {
 	*x = ExecRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3564,7 +3640,7 @@ func (x *ExecRequest) String() string {
 func (*ExecRequest) ProtoMessage() {}
 
 func (x *ExecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3577,7 +3653,7 @@ func (x *ExecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecRequest.ProtoReflect.Descriptor instead.
 func (*ExecRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{38}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ExecRequest) GetContainer() string {
@@ -3660,7 +3736,7 @@ type StreamPiece struct {
 
 func (x *StreamPiece) Reset() {
 	*x = StreamPiece{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3672,7 +3748,7 @@ func (x *StreamPiece) String() string {
 func (*StreamPiece) ProtoMessage() {}
 
 func (x *StreamPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3685,7 +3761,7 @@ func (x *StreamPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamPiece.ProtoReflect.Descriptor instead.
 func (*StreamPiece) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{39}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StreamPiece) GetOpening() *StreamOpening {
@@ -3748,7 +3824,7 @@ type StreamOpening struct {
 
 func (x *StreamOpening) Reset() {
 	*x = StreamOpening{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +3836,7 @@ func (x *StreamOpening) String() string {
 func (*StreamOpening) ProtoMessage() {}
 
 func (x *StreamOpening) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +3849,7 @@ func (x *StreamOpening) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOpening.ProtoReflect.Descriptor instead.
 func (*StreamOpening) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{40}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StreamOpening) GetNodeId() string {
@@ -3808,7 +3884,7 @@ type StreamEnd struct {
 
 func (x *StreamEnd) Reset() {
 	*x = StreamEnd{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3820,7 +3896,7 @@ func (x *StreamEnd) String() string {
 func (*StreamEnd) ProtoMessage() {}
 
 func (x *StreamEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3833,7 +3909,7 @@ func (x *StreamEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamEnd.ProtoReflect.Descriptor instead.
 func (*StreamEnd) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{41}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StreamEnd) GetExitCode() int32 {
@@ -3867,7 +3943,7 @@ type Keyring struct {
 
 func (x *Keyring) Reset() {
 	*x = Keyring{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3879,7 +3955,7 @@ func (x *Keyring) String() string {
 func (*Keyring) ProtoMessage() {}
 
 func (x *Keyring) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3892,7 +3968,7 @@ func (x *Keyring) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keyring.ProtoReflect.Descriptor instead.
 func (*Keyring) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{42}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Keyring) GetKeys() [][]byte {
@@ -3911,7 +3987,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3923,7 +3999,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3936,7 +4012,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{43}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RenewRequest) GetCsr() []byte {
@@ -3956,7 +4032,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4044,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4057,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{44}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -4010,7 +4086,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +4098,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4035,7 +4111,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{45}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HistoryRequest) GetNodeId() string {
@@ -4086,7 +4162,7 @@ type Past struct {
 
 func (x *Past) Reset() {
 	*x = Past{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4098,7 +4174,7 @@ func (x *Past) String() string {
 func (*Past) ProtoMessage() {}
 
 func (x *Past) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +4187,7 @@ func (x *Past) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Past.ProtoReflect.Descriptor instead.
 func (*Past) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{46}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Past) GetSequence() uint64 {
@@ -4204,7 +4280,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4216,7 +4292,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4229,7 +4305,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{47}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Gap) GetFrom() uint64 {
@@ -4271,7 +4347,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4283,7 +4359,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4296,7 +4372,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{48}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *HistoryResponse) GetReceived() uint64 {
@@ -4331,7 +4407,7 @@ type PastBoot struct {
 
 func (x *PastBoot) Reset() {
 	*x = PastBoot{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4343,7 +4419,7 @@ func (x *PastBoot) String() string {
 func (*PastBoot) ProtoMessage() {}
 
 func (x *PastBoot) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4356,7 +4432,7 @@ func (x *PastBoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastBoot.ProtoReflect.Descriptor instead.
 func (*PastBoot) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{49}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PastBoot) GetBoot() string {
@@ -4382,7 +4458,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4394,7 +4470,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4407,7 +4483,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{50}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LeaveRequest) GetNodeId() string {
@@ -4425,7 +4501,7 @@ type LeaveResponse struct {
 
 func (x *LeaveResponse) Reset() {
 	*x = LeaveResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4437,7 +4513,7 @@ func (x *LeaveResponse) String() string {
 func (*LeaveResponse) ProtoMessage() {}
 
 func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4450,7 +4526,7 @@ func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveResponse.ProtoReflect.Descriptor instead.
 func (*LeaveResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{51}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{52}
 }
 
 var File_node_api_piccolov1_nodeagent_proto protoreflect.FileDescriptor
@@ -4524,7 +4600,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\vretry_after\x18\x16 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12;\n" +
 	"\vmaster_time\x18\x17 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"masterTime\"\x8a\a\n" +
+	"masterTime\"\xc1\a\n" +
 	"\fStatusReport\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x16\n" +
 	"\x06status\x18\x02 \x01(\tR\x06status\x12?\n" +
@@ -4554,7 +4630,8 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\asubnets\x18\x1f \x03(\tR\asubnets\x12\x12\n" +
 	"\x04lans\x18  \x03(\tR\x04lans\x12\x1c\n" +
 	"\taddresses\x18! \x03(\tR\taddresses\x12\x12\n" +
-	"\x04slot\x18\" \x01(\rR\x04slot\x1a:\n" +
+	"\x04slot\x18\" \x01(\rR\x04slot\x125\n" +
+	"\aupgrade\x18# \x01(\v2\x1b.piccolo.v1.UpgradeProgressR\aupgrade\x1a:\n" +
 	"\fMetricsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc7\x04\n" +
@@ -4681,7 +4758,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\vapply_error\x18\x03 \x01(\tR\n" +
 	"applyError\"6\n" +
 	"\x0eConfigResponse\x12$\n" +
-	"\x04plan\x18\x01 \x01(\v2\x10.piccolo.v1.PlanR\x04plan\"\x8e\x03\n" +
+	"\x04plan\x18\x01 \x01(\v2\x10.piccolo.v1.PlanR\x04plan\"\xa8\x03\n" +
 	"\x04Plan\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x12\n" +
@@ -4694,10 +4771,15 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\n" +
 	"supersedes\x18\x11 \x01(\x03R\n" +
 	"supersedes\x12\x18\n" +
-	"\anetwork\x18\x12 \x01(\fR\anetwork\x1a9\n" +
+	"\anetwork\x18\x12 \x01(\fR\anetwork\x12\x18\n" +
+	"\aupgrade\x18\x13 \x01(\fR\aupgrade\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xec\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
+	"\x0fUpgradeProgress\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\tR\x05state\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\"\xec\x01\n" +
 	"\x04View\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12!\n" +
@@ -4904,7 +4986,7 @@ func file_node_api_piccolov1_nodeagent_proto_rawDescGZIP() []byte {
 	return file_node_api_piccolov1_nodeagent_proto_rawDescData
 }
 
-var file_node_api_piccolov1_nodeagent_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_node_api_piccolov1_nodeagent_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_node_api_piccolov1_nodeagent_proto_goTypes = []any{
 	(*NodeRegistrationRequest)(nil),  // 0: piccolo.v1.NodeRegistrationRequest
 	(*Epoch)(nil),                    // 1: piccolo.v1.Epoch
@@ -4932,149 +5014,151 @@ var file_node_api_piccolov1_nodeagent_proto_goTypes = []any{
 	(*ConfigRequest)(nil),            // 23: piccolo.v1.ConfigRequest
 	(*ConfigResponse)(nil),           // 24: piccolo.v1.ConfigResponse
 	(*Plan)(nil),                     // 25: piccolo.v1.Plan
-	(*View)(nil),                     // 26: piccolo.v1.View
-	(*ClusterConfig)(nil),            // 27: piccolo.v1.ClusterConfig
-	(*NodeInfo)(nil),                 // 28: piccolo.v1.NodeInfo
-	(*AgentMessage)(nil),             // 29: piccolo.v1.AgentMessage
-	(*Hello)(nil),                    // 30: piccolo.v1.Hello
-	(*StatsAnswer)(nil),              // 31: piccolo.v1.StatsAnswer
-	(*ContainerStats)(nil),           // 32: piccolo.v1.ContainerStats
-	(*MasterMessage)(nil),            // 33: piccolo.v1.MasterMessage
-	(*Open)(nil),                     // 34: piccolo.v1.Open
-	(*StreamRequest)(nil),            // 35: piccolo.v1.StreamRequest
-	(*ScrapeRequest)(nil),            // 36: piccolo.v1.ScrapeRequest
-	(*LogRequest)(nil),               // 37: piccolo.v1.LogRequest
-	(*ExecRequest)(nil),              // 38: piccolo.v1.ExecRequest
-	(*StreamPiece)(nil),              // 39: piccolo.v1.StreamPiece
-	(*StreamOpening)(nil),            // 40: piccolo.v1.StreamOpening
-	(*StreamEnd)(nil),                // 41: piccolo.v1.StreamEnd
-	(*Keyring)(nil),                  // 42: piccolo.v1.Keyring
-	(*RenewRequest)(nil),             // 43: piccolo.v1.RenewRequest
-	(*RenewResponse)(nil),            // 44: piccolo.v1.RenewResponse
-	(*HistoryRequest)(nil),           // 45: piccolo.v1.HistoryRequest
-	(*Past)(nil),                     // 46: piccolo.v1.Past
-	(*Gap)(nil),                      // 47: piccolo.v1.Gap
-	(*HistoryResponse)(nil),          // 48: piccolo.v1.HistoryResponse
-	(*PastBoot)(nil),                 // 49: piccolo.v1.PastBoot
-	(*LeaveRequest)(nil),             // 50: piccolo.v1.LeaveRequest
-	(*LeaveResponse)(nil),            // 51: piccolo.v1.LeaveResponse
-	nil,                              // 52: piccolo.v1.NodeRegistrationRequest.LabelsEntry
-	nil,                              // 53: piccolo.v1.StatusReport.MetricsEntry
-	nil,                              // 54: piccolo.v1.ContainerStatus.LabelsEntry
-	nil,                              // 55: piccolo.v1.FetchPlansRequest.HaveEntry
-	nil,                              // 56: piccolo.v1.Plan.LabelsEntry
-	nil,                              // 57: piccolo.v1.NodeInfo.LabelsEntry
-	nil,                              // 58: piccolo.v1.StatsAnswer.StatsEntry
-	nil,                              // 59: piccolo.v1.Past.DataEntry
-	(*timestamppb.Timestamp)(nil),    // 60: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 61: google.protobuf.Duration
+	(*UpgradeProgress)(nil),          // 26: piccolo.v1.UpgradeProgress
+	(*View)(nil),                     // 27: piccolo.v1.View
+	(*ClusterConfig)(nil),            // 28: piccolo.v1.ClusterConfig
+	(*NodeInfo)(nil),                 // 29: piccolo.v1.NodeInfo
+	(*AgentMessage)(nil),             // 30: piccolo.v1.AgentMessage
+	(*Hello)(nil),                    // 31: piccolo.v1.Hello
+	(*StatsAnswer)(nil),              // 32: piccolo.v1.StatsAnswer
+	(*ContainerStats)(nil),           // 33: piccolo.v1.ContainerStats
+	(*MasterMessage)(nil),            // 34: piccolo.v1.MasterMessage
+	(*Open)(nil),                     // 35: piccolo.v1.Open
+	(*StreamRequest)(nil),            // 36: piccolo.v1.StreamRequest
+	(*ScrapeRequest)(nil),            // 37: piccolo.v1.ScrapeRequest
+	(*LogRequest)(nil),               // 38: piccolo.v1.LogRequest
+	(*ExecRequest)(nil),              // 39: piccolo.v1.ExecRequest
+	(*StreamPiece)(nil),              // 40: piccolo.v1.StreamPiece
+	(*StreamOpening)(nil),            // 41: piccolo.v1.StreamOpening
+	(*StreamEnd)(nil),                // 42: piccolo.v1.StreamEnd
+	(*Keyring)(nil),                  // 43: piccolo.v1.Keyring
+	(*RenewRequest)(nil),             // 44: piccolo.v1.RenewRequest
+	(*RenewResponse)(nil),            // 45: piccolo.v1.RenewResponse
+	(*HistoryRequest)(nil),           // 46: piccolo.v1.HistoryRequest
+	(*Past)(nil),                     // 47: piccolo.v1.Past
+	(*Gap)(nil),                      // 48: piccolo.v1.Gap
+	(*HistoryResponse)(nil),          // 49: piccolo.v1.HistoryResponse
+	(*PastBoot)(nil),                 // 50: piccolo.v1.PastBoot
+	(*LeaveRequest)(nil),             // 51: piccolo.v1.LeaveRequest
+	(*LeaveResponse)(nil),            // 52: piccolo.v1.LeaveResponse
+	nil,                              // 53: piccolo.v1.NodeRegistrationRequest.LabelsEntry
+	nil,                              // 54: piccolo.v1.StatusReport.MetricsEntry
+	nil,                              // 55: piccolo.v1.ContainerStatus.LabelsEntry
+	nil,                              // 56: piccolo.v1.FetchPlansRequest.HaveEntry
+	nil,                              // 57: piccolo.v1.Plan.LabelsEntry
+	nil,                              // 58: piccolo.v1.NodeInfo.LabelsEntry
+	nil,                              // 59: piccolo.v1.StatsAnswer.StatsEntry
+	nil,                              // 60: piccolo.v1.Past.DataEntry
+	(*timestamppb.Timestamp)(nil),    // 61: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 62: google.protobuf.Duration
 }
 var file_node_api_piccolov1_nodeagent_proto_depIdxs = []int32{
 	2,  // 0: piccolo.v1.NodeRegistrationRequest.resources:type_name -> piccolo.v1.ResourceInfo
 	3,  // 1: piccolo.v1.NodeRegistrationRequest.credentials:type_name -> piccolo.v1.Credentials
 	4,  // 2: piccolo.v1.NodeRegistrationRequest.platform:type_name -> piccolo.v1.Platform
-	52, // 3: piccolo.v1.NodeRegistrationRequest.labels:type_name -> piccolo.v1.NodeRegistrationRequest.LabelsEntry
-	60, // 4: piccolo.v1.NodeRegistrationRequest.time:type_name -> google.protobuf.Timestamp
+	53, // 3: piccolo.v1.NodeRegistrationRequest.labels:type_name -> piccolo.v1.NodeRegistrationRequest.LabelsEntry
+	61, // 4: piccolo.v1.NodeRegistrationRequest.time:type_name -> google.protobuf.Timestamp
 	5,  // 5: piccolo.v1.NodeRegistrationRequest.readiness:type_name -> piccolo.v1.Finding
 	1,  // 6: piccolo.v1.NodeRegistrationRequest.epoch:type_name -> piccolo.v1.Epoch
-	60, // 7: piccolo.v1.Epoch.since:type_name -> google.protobuf.Timestamp
-	42, // 8: piccolo.v1.NodeRegistrationResponse.keyring:type_name -> piccolo.v1.Keyring
-	26, // 9: piccolo.v1.NodeRegistrationResponse.view:type_name -> piccolo.v1.View
+	61, // 7: piccolo.v1.Epoch.since:type_name -> google.protobuf.Timestamp
+	43, // 8: piccolo.v1.NodeRegistrationResponse.keyring:type_name -> piccolo.v1.Keyring
+	27, // 9: piccolo.v1.NodeRegistrationResponse.view:type_name -> piccolo.v1.View
 	25, // 10: piccolo.v1.NodeRegistrationResponse.plan:type_name -> piccolo.v1.Plan
-	61, // 11: piccolo.v1.NodeRegistrationResponse.retry_after:type_name -> google.protobuf.Duration
-	60, // 12: piccolo.v1.NodeRegistrationResponse.master_time:type_name -> google.protobuf.Timestamp
-	53, // 13: piccolo.v1.StatusReport.metrics:type_name -> piccolo.v1.StatusReport.MetricsEntry
+	62, // 11: piccolo.v1.NodeRegistrationResponse.retry_after:type_name -> google.protobuf.Duration
+	61, // 12: piccolo.v1.NodeRegistrationResponse.master_time:type_name -> google.protobuf.Timestamp
+	54, // 13: piccolo.v1.StatusReport.metrics:type_name -> piccolo.v1.StatusReport.MetricsEntry
 	9,  // 14: piccolo.v1.StatusReport.containers:type_name -> piccolo.v1.ContainerStatus
 	11, // 15: piccolo.v1.StatusReport.alerts:type_name -> piccolo.v1.AlertInfo
-	60, // 16: piccolo.v1.StatusReport.at:type_name -> google.protobuf.Timestamp
+	61, // 16: piccolo.v1.StatusReport.at:type_name -> google.protobuf.Timestamp
 	2,  // 17: piccolo.v1.StatusReport.resources:type_name -> piccolo.v1.ResourceInfo
 	4,  // 18: piccolo.v1.StatusReport.platform:type_name -> piccolo.v1.Platform
 	8,  // 19: piccolo.v1.StatusReport.instances:type_name -> piccolo.v1.InstanceStatus
-	60, // 20: piccolo.v1.InstanceStatus.since:type_name -> google.protobuf.Timestamp
-	60, // 21: piccolo.v1.InstanceStatus.started_at:type_name -> google.protobuf.Timestamp
-	61, // 22: piccolo.v1.InstanceStatus.healthy_within:type_name -> google.protobuf.Duration
-	10, // 23: piccolo.v1.ContainerStatus.ports:type_name -> piccolo.v1.Port
-	60, // 24: piccolo.v1.ContainerStatus.created_at:type_name -> google.protobuf.Timestamp
-	60, // 25: piccolo.v1.ContainerStatus.started_at:type_name -> google.protobuf.Timestamp
-	60, // 26: piccolo.v1.ContainerStatus.finished_at:type_name -> google.protobuf.Timestamp
-	54, // 27: piccolo.v1.ContainerStatus.labels:type_name -> piccolo.v1.ContainerStatus.LabelsEntry
-	60, // 28: piccolo.v1.AlertInfo.raised_at:type_name -> google.protobuf.Timestamp
-	21, // 29: piccolo.v1.HeartbeatRequest.usage:type_name -> piccolo.v1.Usage
-	14, // 30: piccolo.v1.HeartbeatRequest.held:type_name -> piccolo.v1.HeldBackup
-	60, // 31: piccolo.v1.HeldBackup.time:type_name -> google.protobuf.Timestamp
-	55, // 32: piccolo.v1.FetchPlansRequest.have:type_name -> piccolo.v1.FetchPlansRequest.HaveEntry
-	60, // 33: piccolo.v1.Usage.at:type_name -> google.protobuf.Timestamp
-	60, // 34: piccolo.v1.HeartbeatResponse.master_time:type_name -> google.protobuf.Timestamp
-	61, // 35: piccolo.v1.HeartbeatResponse.lease:type_name -> google.protobuf.Duration
-	48, // 36: piccolo.v1.HeartbeatResponse.history:type_name -> piccolo.v1.HistoryResponse
-	25, // 37: piccolo.v1.ConfigResponse.plan:type_name -> piccolo.v1.Plan
-	56, // 38: piccolo.v1.Plan.labels:type_name -> piccolo.v1.Plan.LabelsEntry
-	61, // 39: piccolo.v1.Plan.heartbeat_interval:type_name -> google.protobuf.Duration
-	28, // 40: piccolo.v1.View.nodes:type_name -> piccolo.v1.NodeInfo
-	27, // 41: piccolo.v1.View.config:type_name -> piccolo.v1.ClusterConfig
-	1,  // 42: piccolo.v1.View.epoch:type_name -> piccolo.v1.Epoch
-	61, // 43: piccolo.v1.ClusterConfig.heartbeat_interval:type_name -> google.protobuf.Duration
-	61, // 44: piccolo.v1.ClusterConfig.replace_after:type_name -> google.protobuf.Duration
-	2,  // 45: piccolo.v1.NodeInfo.resources:type_name -> piccolo.v1.ResourceInfo
-	57, // 46: piccolo.v1.NodeInfo.labels:type_name -> piccolo.v1.NodeInfo.LabelsEntry
-	4,  // 47: piccolo.v1.NodeInfo.platform:type_name -> piccolo.v1.Platform
-	60, // 48: piccolo.v1.NodeInfo.created_at:type_name -> google.protobuf.Timestamp
-	60, // 49: piccolo.v1.NodeInfo.status_since:type_name -> google.protobuf.Timestamp
-	60, // 50: piccolo.v1.NodeInfo.last_heartbeat:type_name -> google.protobuf.Timestamp
-	60, // 51: piccolo.v1.NodeInfo.lost_since:type_name -> google.protobuf.Timestamp
-	30, // 52: piccolo.v1.AgentMessage.hello:type_name -> piccolo.v1.Hello
-	31, // 53: piccolo.v1.AgentMessage.stats:type_name -> piccolo.v1.StatsAnswer
-	60, // 54: piccolo.v1.Hello.time:type_name -> google.protobuf.Timestamp
-	1,  // 55: piccolo.v1.Hello.epoch:type_name -> piccolo.v1.Epoch
-	58, // 56: piccolo.v1.StatsAnswer.stats:type_name -> piccolo.v1.StatsAnswer.StatsEntry
-	26, // 57: piccolo.v1.MasterMessage.view:type_name -> piccolo.v1.View
-	42, // 58: piccolo.v1.MasterMessage.keyring:type_name -> piccolo.v1.Keyring
-	34, // 59: piccolo.v1.MasterMessage.open:type_name -> piccolo.v1.Open
-	35, // 60: piccolo.v1.Open.request:type_name -> piccolo.v1.StreamRequest
-	37, // 61: piccolo.v1.StreamRequest.logs:type_name -> piccolo.v1.LogRequest
-	38, // 62: piccolo.v1.StreamRequest.exec:type_name -> piccolo.v1.ExecRequest
-	36, // 63: piccolo.v1.StreamRequest.scrape:type_name -> piccolo.v1.ScrapeRequest
-	60, // 64: piccolo.v1.LogRequest.since:type_name -> google.protobuf.Timestamp
-	60, // 65: piccolo.v1.LogRequest.until:type_name -> google.protobuf.Timestamp
-	40, // 66: piccolo.v1.StreamPiece.opening:type_name -> piccolo.v1.StreamOpening
-	41, // 67: piccolo.v1.StreamPiece.end:type_name -> piccolo.v1.StreamEnd
-	35, // 68: piccolo.v1.StreamOpening.request:type_name -> piccolo.v1.StreamRequest
-	46, // 69: piccolo.v1.HistoryRequest.entries:type_name -> piccolo.v1.Past
-	61, // 70: piccolo.v1.Past.up:type_name -> google.protobuf.Duration
-	60, // 71: piccolo.v1.Past.at:type_name -> google.protobuf.Timestamp
-	59, // 72: piccolo.v1.Past.data:type_name -> piccolo.v1.Past.DataEntry
-	47, // 73: piccolo.v1.Past.gap:type_name -> piccolo.v1.Gap
-	49, // 74: piccolo.v1.HistoryResponse.boots:type_name -> piccolo.v1.PastBoot
-	32, // 75: piccolo.v1.StatsAnswer.StatsEntry.value:type_name -> piccolo.v1.ContainerStats
-	0,  // 76: piccolo.v1.NodeAgentService.RegisterNode:input_type -> piccolo.v1.NodeRegistrationRequest
-	7,  // 77: piccolo.v1.NodeAgentService.ReportStatus:input_type -> piccolo.v1.StatusReport
-	13, // 78: piccolo.v1.NodeAgentService.Heartbeat:input_type -> piccolo.v1.HeartbeatRequest
-	23, // 79: piccolo.v1.NodeAgentService.ReceiveConfig:input_type -> piccolo.v1.ConfigRequest
-	29, // 80: piccolo.v1.NodeAgentService.Attach:input_type -> piccolo.v1.AgentMessage
-	43, // 81: piccolo.v1.NodeAgentService.RenewCertificate:input_type -> piccolo.v1.RenewRequest
-	15, // 82: piccolo.v1.NodeAgentService.FetchBackup:input_type -> piccolo.v1.FetchBackupRequest
-	18, // 83: piccolo.v1.NodeAgentService.FetchFile:input_type -> piccolo.v1.FetchFileRequest
-	16, // 84: piccolo.v1.NodeAgentService.FetchPlans:input_type -> piccolo.v1.FetchPlansRequest
-	39, // 85: piccolo.v1.NodeAgentService.Stream:input_type -> piccolo.v1.StreamPiece
-	45, // 86: piccolo.v1.NodeAgentService.SendHistory:input_type -> piccolo.v1.HistoryRequest
-	50, // 87: piccolo.v1.NodeAgentService.Leave:input_type -> piccolo.v1.LeaveRequest
-	6,  // 88: piccolo.v1.NodeAgentService.RegisterNode:output_type -> piccolo.v1.NodeRegistrationResponse
-	12, // 89: piccolo.v1.NodeAgentService.ReportStatus:output_type -> piccolo.v1.StatusAck
-	22, // 90: piccolo.v1.NodeAgentService.Heartbeat:output_type -> piccolo.v1.HeartbeatResponse
-	24, // 91: piccolo.v1.NodeAgentService.ReceiveConfig:output_type -> piccolo.v1.ConfigResponse
-	33, // 92: piccolo.v1.NodeAgentService.Attach:output_type -> piccolo.v1.MasterMessage
-	44, // 93: piccolo.v1.NodeAgentService.RenewCertificate:output_type -> piccolo.v1.RenewResponse
-	20, // 94: piccolo.v1.NodeAgentService.FetchBackup:output_type -> piccolo.v1.BackupPiece
-	19, // 95: piccolo.v1.NodeAgentService.FetchFile:output_type -> piccolo.v1.FetchFileResponse
-	17, // 96: piccolo.v1.NodeAgentService.FetchPlans:output_type -> piccolo.v1.FetchPlansResponse
-	39, // 97: piccolo.v1.NodeAgentService.Stream:output_type -> piccolo.v1.StreamPiece
-	48, // 98: piccolo.v1.NodeAgentService.SendHistory:output_type -> piccolo.v1.HistoryResponse
-	51, // 99: piccolo.v1.NodeAgentService.Leave:output_type -> piccolo.v1.LeaveResponse
-	88, // [88:100] is the sub-list for method output_type
-	76, // [76:88] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	26, // 20: piccolo.v1.StatusReport.upgrade:type_name -> piccolo.v1.UpgradeProgress
+	61, // 21: piccolo.v1.InstanceStatus.since:type_name -> google.protobuf.Timestamp
+	61, // 22: piccolo.v1.InstanceStatus.started_at:type_name -> google.protobuf.Timestamp
+	62, // 23: piccolo.v1.InstanceStatus.healthy_within:type_name -> google.protobuf.Duration
+	10, // 24: piccolo.v1.ContainerStatus.ports:type_name -> piccolo.v1.Port
+	61, // 25: piccolo.v1.ContainerStatus.created_at:type_name -> google.protobuf.Timestamp
+	61, // 26: piccolo.v1.ContainerStatus.started_at:type_name -> google.protobuf.Timestamp
+	61, // 27: piccolo.v1.ContainerStatus.finished_at:type_name -> google.protobuf.Timestamp
+	55, // 28: piccolo.v1.ContainerStatus.labels:type_name -> piccolo.v1.ContainerStatus.LabelsEntry
+	61, // 29: piccolo.v1.AlertInfo.raised_at:type_name -> google.protobuf.Timestamp
+	21, // 30: piccolo.v1.HeartbeatRequest.usage:type_name -> piccolo.v1.Usage
+	14, // 31: piccolo.v1.HeartbeatRequest.held:type_name -> piccolo.v1.HeldBackup
+	61, // 32: piccolo.v1.HeldBackup.time:type_name -> google.protobuf.Timestamp
+	56, // 33: piccolo.v1.FetchPlansRequest.have:type_name -> piccolo.v1.FetchPlansRequest.HaveEntry
+	61, // 34: piccolo.v1.Usage.at:type_name -> google.protobuf.Timestamp
+	61, // 35: piccolo.v1.HeartbeatResponse.master_time:type_name -> google.protobuf.Timestamp
+	62, // 36: piccolo.v1.HeartbeatResponse.lease:type_name -> google.protobuf.Duration
+	49, // 37: piccolo.v1.HeartbeatResponse.history:type_name -> piccolo.v1.HistoryResponse
+	25, // 38: piccolo.v1.ConfigResponse.plan:type_name -> piccolo.v1.Plan
+	57, // 39: piccolo.v1.Plan.labels:type_name -> piccolo.v1.Plan.LabelsEntry
+	62, // 40: piccolo.v1.Plan.heartbeat_interval:type_name -> google.protobuf.Duration
+	29, // 41: piccolo.v1.View.nodes:type_name -> piccolo.v1.NodeInfo
+	28, // 42: piccolo.v1.View.config:type_name -> piccolo.v1.ClusterConfig
+	1,  // 43: piccolo.v1.View.epoch:type_name -> piccolo.v1.Epoch
+	62, // 44: piccolo.v1.ClusterConfig.heartbeat_interval:type_name -> google.protobuf.Duration
+	62, // 45: piccolo.v1.ClusterConfig.replace_after:type_name -> google.protobuf.Duration
+	2,  // 46: piccolo.v1.NodeInfo.resources:type_name -> piccolo.v1.ResourceInfo
+	58, // 47: piccolo.v1.NodeInfo.labels:type_name -> piccolo.v1.NodeInfo.LabelsEntry
+	4,  // 48: piccolo.v1.NodeInfo.platform:type_name -> piccolo.v1.Platform
+	61, // 49: piccolo.v1.NodeInfo.created_at:type_name -> google.protobuf.Timestamp
+	61, // 50: piccolo.v1.NodeInfo.status_since:type_name -> google.protobuf.Timestamp
+	61, // 51: piccolo.v1.NodeInfo.last_heartbeat:type_name -> google.protobuf.Timestamp
+	61, // 52: piccolo.v1.NodeInfo.lost_since:type_name -> google.protobuf.Timestamp
+	31, // 53: piccolo.v1.AgentMessage.hello:type_name -> piccolo.v1.Hello
+	32, // 54: piccolo.v1.AgentMessage.stats:type_name -> piccolo.v1.StatsAnswer
+	61, // 55: piccolo.v1.Hello.time:type_name -> google.protobuf.Timestamp
+	1,  // 56: piccolo.v1.Hello.epoch:type_name -> piccolo.v1.Epoch
+	59, // 57: piccolo.v1.StatsAnswer.stats:type_name -> piccolo.v1.StatsAnswer.StatsEntry
+	27, // 58: piccolo.v1.MasterMessage.view:type_name -> piccolo.v1.View
+	43, // 59: piccolo.v1.MasterMessage.keyring:type_name -> piccolo.v1.Keyring
+	35, // 60: piccolo.v1.MasterMessage.open:type_name -> piccolo.v1.Open
+	36, // 61: piccolo.v1.Open.request:type_name -> piccolo.v1.StreamRequest
+	38, // 62: piccolo.v1.StreamRequest.logs:type_name -> piccolo.v1.LogRequest
+	39, // 63: piccolo.v1.StreamRequest.exec:type_name -> piccolo.v1.ExecRequest
+	37, // 64: piccolo.v1.StreamRequest.scrape:type_name -> piccolo.v1.ScrapeRequest
+	61, // 65: piccolo.v1.LogRequest.since:type_name -> google.protobuf.Timestamp
+	61, // 66: piccolo.v1.LogRequest.until:type_name -> google.protobuf.Timestamp
+	41, // 67: piccolo.v1.StreamPiece.opening:type_name -> piccolo.v1.StreamOpening
+	42, // 68: piccolo.v1.StreamPiece.end:type_name -> piccolo.v1.StreamEnd
+	36, // 69: piccolo.v1.StreamOpening.request:type_name -> piccolo.v1.StreamRequest
+	47, // 70: piccolo.v1.HistoryRequest.entries:type_name -> piccolo.v1.Past
+	62, // 71: piccolo.v1.Past.up:type_name -> google.protobuf.Duration
+	61, // 72: piccolo.v1.Past.at:type_name -> google.protobuf.Timestamp
+	60, // 73: piccolo.v1.Past.data:type_name -> piccolo.v1.Past.DataEntry
+	48, // 74: piccolo.v1.Past.gap:type_name -> piccolo.v1.Gap
+	50, // 75: piccolo.v1.HistoryResponse.boots:type_name -> piccolo.v1.PastBoot
+	33, // 76: piccolo.v1.StatsAnswer.StatsEntry.value:type_name -> piccolo.v1.ContainerStats
+	0,  // 77: piccolo.v1.NodeAgentService.RegisterNode:input_type -> piccolo.v1.NodeRegistrationRequest
+	7,  // 78: piccolo.v1.NodeAgentService.ReportStatus:input_type -> piccolo.v1.StatusReport
+	13, // 79: piccolo.v1.NodeAgentService.Heartbeat:input_type -> piccolo.v1.HeartbeatRequest
+	23, // 80: piccolo.v1.NodeAgentService.ReceiveConfig:input_type -> piccolo.v1.ConfigRequest
+	30, // 81: piccolo.v1.NodeAgentService.Attach:input_type -> piccolo.v1.AgentMessage
+	44, // 82: piccolo.v1.NodeAgentService.RenewCertificate:input_type -> piccolo.v1.RenewRequest
+	15, // 83: piccolo.v1.NodeAgentService.FetchBackup:input_type -> piccolo.v1.FetchBackupRequest
+	18, // 84: piccolo.v1.NodeAgentService.FetchFile:input_type -> piccolo.v1.FetchFileRequest
+	16, // 85: piccolo.v1.NodeAgentService.FetchPlans:input_type -> piccolo.v1.FetchPlansRequest
+	40, // 86: piccolo.v1.NodeAgentService.Stream:input_type -> piccolo.v1.StreamPiece
+	46, // 87: piccolo.v1.NodeAgentService.SendHistory:input_type -> piccolo.v1.HistoryRequest
+	51, // 88: piccolo.v1.NodeAgentService.Leave:input_type -> piccolo.v1.LeaveRequest
+	6,  // 89: piccolo.v1.NodeAgentService.RegisterNode:output_type -> piccolo.v1.NodeRegistrationResponse
+	12, // 90: piccolo.v1.NodeAgentService.ReportStatus:output_type -> piccolo.v1.StatusAck
+	22, // 91: piccolo.v1.NodeAgentService.Heartbeat:output_type -> piccolo.v1.HeartbeatResponse
+	24, // 92: piccolo.v1.NodeAgentService.ReceiveConfig:output_type -> piccolo.v1.ConfigResponse
+	34, // 93: piccolo.v1.NodeAgentService.Attach:output_type -> piccolo.v1.MasterMessage
+	45, // 94: piccolo.v1.NodeAgentService.RenewCertificate:output_type -> piccolo.v1.RenewResponse
+	20, // 95: piccolo.v1.NodeAgentService.FetchBackup:output_type -> piccolo.v1.BackupPiece
+	19, // 96: piccolo.v1.NodeAgentService.FetchFile:output_type -> piccolo.v1.FetchFileResponse
+	17, // 97: piccolo.v1.NodeAgentService.FetchPlans:output_type -> piccolo.v1.FetchPlansResponse
+	40, // 98: piccolo.v1.NodeAgentService.Stream:output_type -> piccolo.v1.StreamPiece
+	49, // 99: piccolo.v1.NodeAgentService.SendHistory:output_type -> piccolo.v1.HistoryResponse
+	52, // 100: piccolo.v1.NodeAgentService.Leave:output_type -> piccolo.v1.LeaveResponse
+	89, // [89:101] is the sub-list for method output_type
+	77, // [77:89] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_node_api_piccolov1_nodeagent_proto_init() }
@@ -5083,12 +5167,12 @@ func file_node_api_piccolov1_nodeagent_proto_init() {
 		return
 	}
 	file_node_api_piccolov1_nodeagent_proto_msgTypes[21].OneofWrappers = []any{}
-	file_node_api_piccolov1_nodeagent_proto_msgTypes[29].OneofWrappers = []any{
+	file_node_api_piccolov1_nodeagent_proto_msgTypes[30].OneofWrappers = []any{
 		(*AgentMessage_Hello)(nil),
 		(*AgentMessage_Pong)(nil),
 		(*AgentMessage_Stats)(nil),
 	}
-	file_node_api_piccolov1_nodeagent_proto_msgTypes[33].OneofWrappers = []any{
+	file_node_api_piccolov1_nodeagent_proto_msgTypes[34].OneofWrappers = []any{
 		(*MasterMessage_PlanRevision)(nil),
 		(*MasterMessage_View)(nil),
 		(*MasterMessage_StatsQuery)(nil),
@@ -5098,7 +5182,7 @@ func file_node_api_piccolov1_nodeagent_proto_init() {
 		(*MasterMessage_Hold)(nil),
 		(*MasterMessage_Open)(nil),
 	}
-	file_node_api_piccolov1_nodeagent_proto_msgTypes[35].OneofWrappers = []any{
+	file_node_api_piccolov1_nodeagent_proto_msgTypes[36].OneofWrappers = []any{
 		(*StreamRequest_Logs)(nil),
 		(*StreamRequest_Exec)(nil),
 		(*StreamRequest_Free)(nil),
@@ -5110,7 +5194,7 @@ func file_node_api_piccolov1_nodeagent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_api_piccolov1_nodeagent_proto_rawDesc), len(file_node_api_piccolov1_nodeagent_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   60,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -38,6 +38,7 @@ tags:
   - {name: figures}
   - {name: images}
   - {name: backups}
+  - {name: upgrades}
   - {name: server}
 paths:
   /api/v1/status:
@@ -667,6 +668,79 @@ paths:
       tags: [alerts]
       operationId: removeSilence
       summary: End a silence
+      responses:
+        "204": {description: Done}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/upgrade:
+    get:
+      tags: [upgrades]
+      operationId: getUpgrade
+      summary: The newest upgrade
+      responses:
+        "200": {description: The upgrade, content: {application/json: {schema: {$ref: "#/components/schemas/Upgrade"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    put:
+      tags: [upgrades]
+      operationId: startUpgrade
+      summary: Start an upgrade to a signed release
+      description: "The tarballs that a dry run names must have been sent to this master as blobs."
+      parameters:
+        - {name: dry_run, in: query, description: "Only tell the steps", schema: {type: boolean}}
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/UpgradeRequest"}}}
+      responses:
+        "200": {description: The upgrade, content: {application/json: {schema: {$ref: "#/components/schemas/Upgrade"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/upgrade/pause:
+    post:
+      tags: [upgrades]
+      operationId: pauseUpgrade
+      summary: Let no further board begin
+      responses:
+        "200": {description: The upgrade, content: {application/json: {schema: {$ref: "#/components/schemas/Upgrade"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/upgrade/resume:
+    post:
+      tags: [upgrades]
+      operationId: resumeUpgrade
+      summary: Go on with an upgrade that is paused or has stopped
+      responses:
+        "200": {description: The upgrade, content: {application/json: {schema: {$ref: "#/components/schemas/Upgrade"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/upgrade/back:
+    post:
+      tags: [upgrades]
+      operationId: undoUpgrade
+      summary: Return the boards to the programs that they had
+      responses:
+        "200": {description: The way back, content: {application/json: {schema: {$ref: "#/components/schemas/Upgrade"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/upgrade/keys:
+    get:
+      tags: [upgrades]
+      operationId: listReleaseKeys
+      summary: The keys whose releases are installed
+      responses:
+        "200": {description: The keys, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/ReleaseKey"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      tags: [upgrades]
+      operationId: trustKey
+      summary: Trust another key (root on a master)
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/TrustRequest"}}}
+      responses:
+        "201": {description: The key, content: {application/json: {schema: {$ref: "#/components/schemas/ReleaseKey"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/upgrade/keys/{id}:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    delete:
+      tags: [upgrades]
+      operationId: distrustKey
+      summary: No longer trust a key (root on a master)
       responses:
         "204": {description: Done}
         default: {$ref: "#/components/responses/Problem"}
@@ -2322,6 +2396,79 @@ components:
         until: {type: string, format: date-time}
         by: {type: string}
         comment: {type: string}
+    Upgrade:
+      type: object
+      additionalProperties: false
+      required: [id, version, state, steps, gate, voters, by, started_at]
+      properties:
+        id: {type: string, description: Empty in a dry run}
+        version: {type: string}
+        built: {type: string, format: date-time}
+        back: {type: boolean, description: The boards return from this version}
+        state: {enum: [Running, Paused, Stopped, Done]}
+        message: {type: string, description: "Why it has stopped, or what it waits for"}
+        steps: {type: array, items: {$ref: "#/components/schemas/UpgradeStep"}}
+        tarballs: {type: object, description: By processor, additionalProperties: {$ref: "#/components/schemas/UpgradeTarball"}}
+        gate: {$ref: "#/components/schemas/UpgradeGate"}
+        voters: {type: integer, description: No step begins while fewer masters vote}
+        new_store: {type: boolean, description: "The release has another etcd: once all masters run it, only a backup leads back"}
+        by: {type: string}
+        started_at: {type: string, format: date-time}
+        ended_at: {type: string, format: date-time}
+    UpgradeStep:
+      type: object
+      additionalProperties: false
+      required: [node, name, role, from, to, state]
+      properties:
+        node: {type: string}
+        name: {type: string}
+        role: {enum: [master, sub]}
+        arch: {type: string}
+        from: {type: string}
+        to: {type: string}
+        restarts: {type: array, description: Its exclusive instances, items: {type: string}}
+        state: {enum: [Waiting, Fetching, Prepared, Installing, Done, Failed, Skipped]}
+        message: {type: string}
+        attempt: {type: integer}
+        started_at: {type: string, format: date-time}
+        ended_at: {type: string, format: date-time}
+    UpgradeTarball:
+      type: object
+      additionalProperties: false
+      required: [digest, size, unpacked_size]
+      properties:
+        digest: {type: string}
+        size: {type: integer}
+        unpacked_size: {type: integer}
+    UpgradeGate:
+      type: object
+      additionalProperties: false
+      properties:
+        watch: {type: string, description: "How long a board must be well with the new program; 1m where it is absent"}
+        timeout: {type: string, description: "How long it may take to become well; 2m where it is absent"}
+    UpgradeRequest:
+      type: object
+      additionalProperties: false
+      required: [manifest, signature]
+      properties:
+        manifest: {type: string, description: RELEASE.json in base64}
+        signature: {type: string, description: RELEASE.json.minisig in base64}
+        gate: {$ref: "#/components/schemas/UpgradeGate"}
+        except: {type: array, description: Names of boards that are left out, items: {type: string}}
+    ReleaseKey:
+      type: object
+      additionalProperties: false
+      required: [id, key]
+      properties:
+        id: {type: string}
+        key: {type: string}
+        built_in: {type: boolean, description: It is part of the answering master's program}
+    TrustRequest:
+      type: object
+      additionalProperties: false
+      required: [key]
+      properties:
+        key: {type: string, description: A public key of minisign}
     Scores:
       type: object
       additionalProperties: false

@@ -66,6 +66,8 @@ type Options struct {
 	Tell func(kind, node, message string)
 	// AlertsUse reports whether a channel for alerts needs a secret; nil for none.
 	AlertsUse func(secret string) bool
+	// Upgrade is a node's part in the cluster's upgrade, for its plan; nil for none.
+	Upgrade func(topology.Node) *workload.UpgradeOrder
 	// OnApps is told that what people want is something else, and OnImages that the images
 	// of the cluster are others. They must not block.
 	OnApps, OnImages func()

@@ -229,6 +229,9 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		again = loop.Earlier(again, left)
 		want := workload.PlanFor(config, b.Node)
 		want.Instances, want.Network = decided.Plans[b.Node.ID], network.Of(b.Node.ID)
+		if m.opts.Upgrade != nil {
+			want.Upgrade = m.opts.Upgrade(b.Node)
+		}
 		if change := m.planChange(ctx, b, want); change != nil {
 			changes = append(changes, change)
 		}

@@ -155,6 +155,9 @@ func Report(r workload.Report) (workload.Report, error) {
 		tidyContainer(&r.Containers[i])
 	}
 	tidyInstances(&r)
+	if u := r.Upgrade; u != nil {
+		r.Upgrade = &workload.UpgradeProgress{ID: tidy(u.ID, maxString), State: workload.StepState(tidy(string(u.State), maxString)), Message: tidy(u.Message, maxMessage)}
+	}
 	for i := range r.Alerts {
 		a := &r.Alerts[i]
 		a.Kind, a.Node, a.NodeName = tidy(a.Kind, maxString), "", ""

@@ -59,6 +59,7 @@ func New(t testing.TB, live bool) *Cluster {
 		apps := newApps()
 		o.AppRecords, o.AppStatus, o.FileStore, o.Addresses = apps, apps, apps, apps
 		o.Users, o.Notifier, o.Audit, o.UsageHistory = users{}, notifier{}, audit{}, usage{}
+		o.Upgrades = upgrades{}
 		images := newImages()
 		o.ImageIndex, o.Blobs = images, images
 	}

@@ -1,0 +1,28 @@
+package rest
+
+import "piccolo.io/piccolo/node/workload"
+
+func (h *Handler) upgradeRoutes() []route {
+	s := h.opts.Service
+	return []route{
+		{method: "GET", path: "/api/v1/upgrade", do: plainCall(s.Upgrade)},
+		{method: "PUT", path: "/api/v1/upgrade", query: []string{"dry_run"}, do: h.putUpgrade},
+		{method: "POST", path: "/api/v1/upgrade/pause", do: plainCall(s.PauseUpgrade)},
+		{method: "POST", path: "/api/v1/upgrade/resume", do: plainCall(s.ResumeUpgrade)},
+		{method: "POST", path: "/api/v1/upgrade/back", do: plainCall(s.UndoUpgrade)},
+		{method: "GET", path: "/api/v1/upgrade/keys", do: plainCall(s.ReleaseKeys)},
+		{method: "POST", path: "/api/v1/upgrade/keys", do: creating(s.TrustKey, func(k workload.ReleaseKey) string { return k.ID })},
+		{method: "DELETE", path: "/api/v1/upgrade/keys/{id}", do: actOn("id", s.DistrustKey)},
+	}
+}
+
+func (h *Handler) putUpgrade(c call) error {
+	dryRun, err := flag(c.Request, "dry_run")
+	if err != nil {
+		return err
+	}
+	if dryRun {
+		return withBody(h.opts.Service.PlanUpgrade)(c)
+	}
+	return withBody(h.opts.Service.StartUpgrade)(c)
+}

@@ -1,0 +1,233 @@
+package upgrades
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+func manifest() release.Manifest {
+	return release.Manifest{Version: "v2", Tarballs: map[string]release.Tarball{"arm64": {Digest: "64"}, "armv7": {Digest: "7"}}}
+}
+
+// world is a cluster with an upgrade. Boards whose names begin with m are masters, and m1 leads.
+type world struct {
+	cluster
+	u workload.Upgrade
+}
+
+func newWorld(names ...string) *world {
+	w := &world{cluster: cluster{leader: "m1", now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}}
+	for _, name := range names {
+		n := topology.Node{ID: name, Name: name, Role: topology.RoleSub, Version: "v1", Format: 1, Status: topology.StatusReady, Platform: topology.Platform{Arch: "arm64"}}
+		if name[0] == 'm' {
+			n.Role, n.Seat = topology.RoleMaster, topology.SeatVoter
+		}
+		w.boards = append(w.boards, board{Node: n})
+	}
+	return w
+}
+
+func (w *world) get(name string) *board {
+	return &w.boards[slices.IndexFunc(w.boards, func(b board) bool { return b.Name == name })]
+}
+
+func (w *world) lose(name string) {
+	b := w.get(name)
+	b.Status, b.Reasons, b.LostSince = topology.StatusNotReady, topology.Reasons{topology.ReasonUnreachable}, new(w.now)
+}
+
+func (w *world) find(name string) {
+	b := w.get(name)
+	b.Status, b.Reasons, b.LostSince = topology.StatusReady, nil, nil
+}
+
+func (w *world) start(t rapid.TB) *world {
+	t.Helper()
+	var err error
+	if w.u, err = w.plan(manifest(), nil); err != nil {
+		t.Fatal(err)
+	}
+	w.u.Gate = workload.UpgradeGate{Watch: topology.Duration(time.Minute), Timeout: topology.Duration(time.Minute)}
+	for _, b := range w.boards {
+		w.say(b.Name, workload.StepPrepared)
+	}
+	return w
+}
+
+// say has a board answer its order.
+func (w *world) say(name string, state workload.StepState) {
+	b := w.get(name)
+	if o := order(w.u, b.Node); o != nil {
+		if b.progress = (workload.UpgradeProgress{ID: o.ID, State: state, Message: "why"}); state == workload.StepDone {
+			b.Version = o.Version
+		}
+	}
+}
+
+// step advances, and returns who is to install.
+func (w *world) step() string {
+	w.u, _ = w.advance(w.u)
+	s, _ := w.u.Installing()
+	return s.Name
+}
+
+// finish lets each board pass, and returns their order.
+func (w *world) finish() string {
+	var names []string
+	for name := w.step(); name != ""; name = w.step() {
+		names = append(names, name)
+		w.say(name, workload.StepDone)
+	}
+	return strings.Join(names, " ")
+}
+
+func (w *world) is(t *testing.T, installs string, state workload.UpgradeState, message string) {
+	t.Helper()
+	if got := w.step(); got != installs || w.u.State != state || w.u.Message != message {
+		t.Fatalf("%q installs, and it is %s (%s); want %q, %s (%s)", got, w.u.State, w.u.Message, installs, state, message)
+	}
+}
+
+func TestOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, after func(*world)
+		want          string
+	}{
+		"one sub, the masters, the leader, the others": {want: "s1 m2 m3 m1 s2 s3"},
+		"the trial restarts least":                     {before: func(w *world) { w.get("s1").exclusive = []string{"x"} }, want: "s2 m2 m3 m1 s3 s1"},
+		"another master comes to lead":                 {after: func(w *world) { w.leader = "m2" }, want: "s1 m3 m1 m2 s2 s3"},
+		"lost, or there already":                       {before: func(w *world) { w.lose("s1"); w.get("m2").Version = "v2" }, want: "s2 m3 m1 s3"},
+		"a sub is lost for long":                       {after: func(w *world) { w.lose("s2"); w.now = w.now.Add(time.Hour) }, want: "s1 m2 m3 m1 s3"},
+		"a sub leaves":                                 {after: func(w *world) { w.boards = w.boards[:5] }, want: "s1 m2 m3 m1 s2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld("m1", "m2", "m3", "s1", "s2", "s3")
+			if c.before != nil {
+				c.before(w)
+			}
+			if w.start(t); c.after != nil {
+				c.after(w)
+			}
+			if got := w.finish(); got != c.want || w.u.State != workload.UpgradeDone {
+				t.Errorf("%s, and it is %s; want %s", got, w.u.State, c.want)
+			}
+			if o := order(w.u, w.get("m1").Node); o != nil {
+				t.Errorf("an order outlives the upgrade: %+v", o)
+			}
+		})
+	}
+}
+
+func TestPlanRefusals(t *testing.T) {
+	for want, change := range map[string]func(*world, *release.Manifest){
+		"no tarball for armv6, which s1 needs": func(w *world, _ *release.Manifest) {
+			w.get("s1").Platform = topology.Platform{Arch: "arm", Variant: "v6"}
+		},
+		"on s1 is too old to upgrade itself":    func(w *world, _ *release.Manifest) { w.get("s1").Format = 0 },
+		"too old to be upgraded to v2 directly": func(_ *world, m *release.Manifest) { m.OldestFormat = 2 },
+	} {
+		w, m := newWorld("m1", "s1"), manifest()
+		change(w, &m)
+		if _, err := w.plan(m, nil); !errors.Is(err, topology.ErrTransition) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+	if _, err := newWorld("m1").plan(manifest(), []string{"nobody"}); !errors.Is(err, topology.ErrInvalid) {
+		t.Errorf("a board that is none is left out: %v", err)
+	}
+}
+
+func TestWaits(t *testing.T) {
+	w := newWorld("m1", "m2", "m3", "s1").start(t)
+	w.get("m3").progress = workload.UpgradeProgress{}
+	w.is(t, "", workload.UpgradeRunning, "waits for m3 to check the release")
+	w.say("m3", workload.StepFetching)
+	w.say("s1", workload.StepFetching)
+	w.is(t, "", workload.UpgradeRunning, "waits for s1 to fetch the release")
+	w.say("s1", workload.StepPrepared)
+	w.lose("m2")
+	w.is(t, "", workload.UpgradeRunning, "waits for master m2, which is missing")
+	w.find("m2")
+	w.get("m2").Seat = topology.SeatStandby
+	w.is(t, "", workload.UpgradeRunning, "waits for masters: 2 vote, and 3 did at the start")
+	w.u = w.resume(w.u)
+	w.is(t, "s1", workload.UpgradeRunning, "")
+}
+
+func TestFailureResumeAndBack(t *testing.T) {
+	w := newWorld("m1", "s1", "s2").start(t)
+	w.say("s2", workload.StepFailed)
+	w.is(t, "", workload.UpgradeStopped, "s2: why")
+	w.u = w.resume(w.u)
+	w.is(t, "", workload.UpgradeRunning, "waits for s2 to check the release") // not stopped by its old answer
+	w.say("s2", workload.StepPrepared)
+	w.is(t, "s1", workload.UpgradeRunning, "")
+	w.say("s1", workload.StepDone)
+	w.is(t, "m1", workload.UpgradeRunning, "")
+	w.now = w.now.Add(2*time.Minute + answerTime)
+	w.is(t, "", workload.UpgradeStopped, "m1: it does not say how its upgrade has ended")
+	w.say("m1", workload.StepDone)
+	w.is(t, "", workload.UpgradeStopped, "m1: it does not say how its upgrade has ended")
+
+	forward := w.u
+	if forward.NewStore = true; func() error { _, err := w.planBack(forward); return err }() == nil {
+		t.Error("masters go back to an etcd that may not read their data")
+	}
+	var err error
+	if w.u, err = w.planBack(w.u); err != nil {
+		t.Fatal(err)
+	}
+	w.u.ID = "back"
+	w.say("m1", workload.StepPrepared)
+	w.say("s1", workload.StepPrepared)
+	if got := w.finish(); got != "m1 s1" || w.get("m1").Version != "v1" {
+		t.Errorf("back went %q, to %s", got, w.get("m1").Version)
+	}
+}
+
+// TestOneAtATime: whatever happens, one board installs at most, and none begins unless the upgrade runs and all masters are there.
+func TestOneAtATime(t *testing.T) {
+	names := []string{"m1", "m2", "m3", "s1", "s2"}
+	rapid.Check(t, func(t *rapid.T) {
+		w := newWorld(names...).start(t)
+		for range 60 {
+			name := rapid.SampledFrom(names).Draw(t, "board")
+			before, _ := w.u.Installing()
+			rapid.SampledFrom([]func(){
+				func() { w.lose(name) }, func() { w.find(name) }, func() { w.find(name) }, func() { w.find(name) }, func() { w.leader = name },
+				func() { w.say(name, workload.StepFailed) }, func() { w.say(name, workload.StepPrepared) }, func() { w.now = w.now.Add(3 * time.Minute) },
+				func() {
+					if before.Name != "" {
+						w.say(before.Name, workload.StepDone)
+					}
+				},
+				func() {
+					if w.u.State != workload.UpgradeDone {
+						w.u = w.resume(w.u)
+					}
+				},
+			}).Draw(t, "event")()
+			now, installing := w.step(), 0
+			for _, b := range w.boards {
+				if o := order(w.u, b.Node); o != nil && o.Install {
+					installing++
+				}
+				if now != "" && now != before.Name && (b.Role == topology.RoleMaster && b.Lost() || w.u.State != workload.UpgradeRunning) {
+					t.Fatalf("%s begins while the upgrade is %s and %s is %s", now, w.u.State, b.Name, b.Status)
+				}
+			}
+			if installing > 1 {
+				t.Fatalf("%d boards install: %+v", installing, w.u)
+			}
+		}
+	})
+}

@@ -1,0 +1,62 @@
+package upgrades
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// maxKeys bounds the trusted ones.
+const maxKeys = 20
+
+// Keys are those whose releases the cluster installs.
+func (m *Manager) Keys(ctx context.Context) ([]workload.ReleaseKey, error) {
+	out := []workload.ReleaseKey{}
+	for _, key := range m.opts.Keys {
+		out = append(out, workload.ReleaseKey{ID: release.KeyID(key), Key: key, BuiltIn: true})
+	}
+	rows, _, err := m.keys.List(ctx)
+	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return nil, err
+	}
+	for _, r := range rows {
+		out = append(out, r.Value)
+	}
+	return out, nil
+}
+
+// Trust adds a public key of minisign, if it is not trusted yet.
+func (m *Manager) Trust(ctx context.Context, text string) (workload.ReleaseKey, error) {
+	line, err := release.ParseKey(text)
+	if err != nil {
+		return workload.ReleaseKey{}, topology.Invalidf("%w", err)
+	}
+	key := workload.ReleaseKey{ID: release.KeyID(line), Key: line}
+	have, err := m.Keys(ctx)
+	switch {
+	case err != nil || slices.Contains(have, key):
+		return key, err
+	case len(have) >= maxKeys:
+		return key, refusal{fmt.Sprintf("%d keys are trusted, which is the most", len(have)), "`piccolo upgrade distrust ID` removes one"}
+	}
+	if err := topology.Understood(m.opts.Nodes.Masters(), 1, "keys of releases"); err != nil {
+		return key, err
+	}
+	_, err = m.keys.Create(ctx, key.ID, key)
+	return key, err
+}
+
+// Distrust removes a key that Trust has added. store.ErrNotFound.
+func (m *Manager) Distrust(ctx context.Context, id string) error {
+	err := m.keys.Delete(ctx, id, store.AnyRevision)
+	if errors.Is(err, store.ErrNotFound) && slices.ContainsFunc(m.opts.Keys, func(key string) bool { return release.KeyID(key) == id }) {
+		return refusal{"key " + id + " is part of this master's program", "upgrade to a release that is built without it"}
+	}
+	return err
+}

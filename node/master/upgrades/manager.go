@@ -1,0 +1,298 @@
+package upgrades
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// Options of a Manager. All fields are needed.
+type Options struct {
+	Store   *store.Member
+	Nodes   mirror.Nodes
+	Plans   *mirror.Table[workload.Plan]
+	Reports *mirror.Table[workload.Report]
+	// Keys are those in this program, and Built is the time of its source.
+	Keys  []string
+	Built time.Time
+	// Changed is told when the orders or the alert may be others. It must not block.
+	Changed func()
+	// Tell adds a line to the cluster's log and its history; node is a name.
+	Tell   func(kind, node, message string)
+	Now    func() time.Time
+	Logger *slog.Logger
+}
+
+// Manager may be used by many goroutines at once.
+type Manager struct {
+	opts    Options
+	upgrade *mirror.Table[workload.Upgrade]
+	keys    *store.Collection[workload.ReleaseKey]
+	changed chan struct{}
+}
+
+const (
+	// recordKey is that of the one upgrade.
+	recordKey = "newest"
+	// recheck is when a waiting upgrade is decided on again without an event: a lost sub is skipped after a time.
+	recheck = 10 * time.Second
+	// AlertKind is that of the alert of an upgrade that has stopped.
+	AlertKind = "UpgradeStopped"
+)
+
+// New starts nothing.
+func New(o Options) *Manager {
+	m := &Manager{opts: o, keys: store.NewCollection[workload.ReleaseKey](o.Store, "release-keys", "release-key"), changed: make(chan struct{}, 1)}
+	m.upgrade = mirror.New(o.Store, o.Logger, "upgrade", "upgrade", func(string, *workload.Upgrade, *workload.Upgrade) {
+		m.Wake()
+		o.Changed()
+	})
+	return m
+}
+
+// Mirror is what this master has to follow for it.
+func (m *Manager) Mirror() mirror.Any { return m.upgrade }
+
+// Wake says that nodes or their reports have changed. It never blocks.
+func (m *Manager) Wake() { wake.Up(m.changed) }
+
+func (m *Manager) cluster() cluster {
+	c := cluster{leader: m.opts.Store.Leader().Name, now: m.opts.Now().Round(0).UTC()}
+	for _, n := range m.opts.Nodes.Values() {
+		if n.Status == topology.StatusPending || n.Status == topology.StatusTerminating {
+			continue
+		}
+		b := board{Node: n}
+		if r, _ := m.opts.Reports.Get(n.ID); r.Value.Upgrade != nil {
+			b.progress = *r.Value.Upgrade
+		}
+		plan, _ := m.opts.Plans.Get(n.ID)
+		for _, i := range plan.Value.Instances {
+			if i.Exclusive && !i.Stopped {
+				b.exclusive = append(b.exclusive, i.App+"/"+i.Service+"-"+i.Slot)
+			}
+		}
+		c.boards = append(c.boards, b)
+	}
+	return c
+}
+
+// Order is what a node's plan says of the upgrade, nil for nothing.
+func (m *Manager) Order(n topology.Node) *workload.UpgradeOrder {
+	if r, ok := m.upgrade.Get(recordKey); ok {
+		return order(r.Value, n)
+	}
+	return nil
+}
+
+// Alerts has the one of an upgrade that has stopped.
+func (m *Manager) Alerts() []workload.Alert {
+	r, _ := m.upgrade.Get(recordKey)
+	if r.Value.State != workload.UpgradeStopped {
+		return nil
+	}
+	return []workload.Alert{{
+		ID: AlertKind, Kind: AlertKind, Severity: workload.SeverityError, Message: title(r.Value) + " has stopped at " + r.Value.Message,
+		Hint: "`piccolo upgrade resume` tries again; `piccolo upgrade back` undoes it",
+	}}
+}
+
+func title(u workload.Upgrade) string {
+	if u.Back {
+		return "the way back from " + u.Version
+	}
+	return "the upgrade to " + u.Version
+}
+
+var errNone = fmt.Errorf("%w: this cluster has had no upgrade", store.ErrNotFound)
+
+// Upgrade is the newest, with what the waiting boards say. store.ErrNotFound.
+func (m *Manager) Upgrade() (workload.Upgrade, error) {
+	r, ok := m.upgrade.Get(recordKey)
+	if !ok {
+		return r.Value, errNone
+	}
+	u, c := r.Value, m.cluster()
+	u.Steps = slices.Clone(u.Steps)
+	for i, s := range u.Steps {
+		if p := c.progress(u, s); s.State == workload.StepWaiting && (p.State == workload.StepFetching || p.State == workload.StepPrepared) {
+			u.Steps[i].State, u.Steps[i].Message = p.State, p.Message
+		}
+	}
+	return u, nil
+}
+
+// Plan checks a release, and returns the upgrade that Start would begin.
+func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload.Upgrade, error) {
+	gate := workload.UpgradeGate{
+		Watch: cmp.Or(r.Gate.Watch, topology.Duration(workload.DefaultUpgradeWatch)), Timeout: cmp.Or(r.Gate.Timeout, topology.Duration(workload.DefaultUpgradeTimeout)),
+	}
+	if err := gate.Validate(); err != nil {
+		return workload.Upgrade{}, err
+	}
+	manifest, err := m.verify(ctx, r)
+	if err != nil {
+		return workload.Upgrade{}, err
+	}
+	if manifest.Time.Before(m.opts.Built) {
+		return workload.Upgrade{}, refusal{"release " + manifest.Version + " is older than this master's program", "`piccolo upgrade back` undoes the last upgrade"}
+	}
+	u, err := m.cluster().plan(manifest, r.Except)
+	if err != nil {
+		return u, err
+	}
+	u.Gate, u.NewStore = gate, manifest.Store != store.EtcdVersion()
+	return u, topology.Understood(m.opts.Nodes.Masters(), 1, "upgrades")
+}
+
+// Start begins an upgrade that Plan has returned, in place of one that is not running.
+func (m *Manager) Start(ctx context.Context, u workload.Upgrade, by string) (workload.Upgrade, error) {
+	return m.change(ctx, func(have workload.Upgrade) (workload.Upgrade, error) {
+		if have.State == workload.UpgradeRunning {
+			return have, refusal{title(have) + " is running", "`piccolo upgrade status` follows it; after `piccolo upgrade pause` another one can take its place"}
+		}
+		u.ID, u.By = newID(), by
+		return u, notInstalling(have)
+	})
+}
+
+func newID() string { return strings.ToLower(rand.Text()[:10]) }
+
+func notInstalling(u workload.Upgrade) error {
+	if s, busy := u.Installing(); busy {
+		return refusal{s.Name + " is in the middle of " + title(u), "`piccolo upgrade pause`, and try again when `piccolo upgrade status` says that the board is through"}
+	}
+	return nil
+}
+
+// Pause lets no further board begin.
+func (m *Manager) Pause(ctx context.Context) (workload.Upgrade, error) {
+	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
+		if u.State == workload.UpgradeRunning {
+			u.State, u.Message = workload.UpgradePaused, ""
+		}
+		return u, notOver(u)
+	})
+}
+
+// Resume goes on with one that is paused or has stopped.
+func (m *Manager) Resume(ctx context.Context) (workload.Upgrade, error) {
+	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) { return m.cluster().resume(u), notOver(u) })
+}
+
+func notOver(u workload.Upgrade) error {
+	switch u.State {
+	case "":
+		return errNone
+	case workload.UpgradeDone:
+		return refusal{title(u) + " is over", "`piccolo upgrade RELEASE` starts another one"}
+	}
+	return nil
+}
+
+// Back returns the boards that the newest upgrade has reached to the programs that they had.
+func (m *Manager) Back(ctx context.Context, by string) (workload.Upgrade, error) {
+	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
+		if u.State == "" {
+			return u, errNone
+		}
+		back, err := m.cluster().planBack(u)
+		back.ID, back.By = newID(), by
+		return back, cmp.Or(notInstalling(u), err)
+	})
+}
+
+// change replaces the record by what follows from it; there is none if its State is empty.
+func (m *Manager) change(ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error)) (u workload.Upgrade, err error) {
+	var have store.Record[workload.Upgrade]
+	err = loop.Retry(func() error {
+		switch have, err = m.upgrade.Collection.Get(ctx, recordKey); {
+		case errors.Is(err, store.ErrUnreadable):
+			have.Revision = store.AnyRevision
+		case err != nil && !errors.Is(err, store.ErrNotFound):
+			return err
+		}
+		if u, err = next(have.Value); err != nil {
+			return err
+		}
+		return m.upgrade.Commit(ctx, m.upgrade.OpPut(recordKey, have.Revision, u))
+	}, store.ErrConflict, store.ErrExists)
+	if err == nil {
+		m.logChanges(have.Value, u)
+	}
+	return u, err
+}
+
+// Lead advances the upgrade until ctx ends.
+func (m *Manager) Lead(ctx context.Context, term store.Term) error {
+	for loop.Wait(ctx, m.changed, m.advance(ctx, term)) {
+	}
+	return nil
+}
+
+// advance writes what follows now, and returns when to decide again without an event.
+func (m *Manager) advance(ctx context.Context, term store.Term) time.Duration {
+	r, ok := m.upgrade.Get(recordKey)
+	if !ok || r.Value.State == workload.UpgradeDone {
+		return 0
+	}
+	u, next := m.cluster().advance(r.Value)
+	if u.State == workload.UpgradeRunning {
+		next = loop.Earlier(next, recheck)
+	}
+	if reflect.DeepEqual(u, r.Value) {
+		return next
+	}
+	if err := m.upgrade.Commit(ctx, term.Fence(), m.upgrade.OpPut(recordKey, r.Revision, u)); err != nil {
+		m.opts.Logger.Debug("the upgrade is not advanced", "error", err)
+		return time.Second
+	}
+	m.logChanges(r.Value, u)
+	return next
+}
+
+func (m *Manager) logChanges(before, u workload.Upgrade) {
+	for i, s := range u.Steps {
+		if before.ID == u.ID && before.Steps[i].State != s.State {
+			m.opts.Tell("Upgrade", s.Name, strings.TrimSuffix(fmt.Sprintf("%s → %s: %s: %s", s.From, s.To, s.State, s.Message), ": "))
+		}
+	}
+	if before.ID != u.ID || before.State != u.State {
+		m.opts.Tell("Upgrade", "", title(u)+" is "+strings.ToLower(string(u.State)))
+	}
+}
+
+// verify returns the manifest if a trusted key has signed it.
+func (m *Manager) verify(ctx context.Context, r workload.UpgradeRequest) (release.Manifest, error) {
+	trusted, err := m.Keys(ctx)
+	if err != nil {
+		return release.Manifest{}, err
+	}
+	var keys []string
+	for _, k := range trusted {
+		keys = append(keys, k.Key)
+	}
+	manifest, err := release.Verify(r.Manifest, r.Signature, keys)
+	switch {
+	case errors.Is(err, release.ErrUntrusted):
+		return manifest, refusal{err.Error(), "if it is yours: `piccolo upgrade trust KEY.pub`, as root on a master"}
+	case err != nil:
+		return manifest, topology.Invalidf("%w", err)
+	}
+	return manifest, nil
+}

@@ -1,0 +1,181 @@
+package upgrades
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// board is what is known of a node that belongs to the cluster.
+type board struct {
+	topology.Node
+	// progress is what it has reported last.
+	progress workload.UpgradeProgress
+	// exclusive are the names of its exclusive instances.
+	exclusive []string
+}
+
+// cluster is all that is decided on.
+type cluster struct {
+	boards []board
+	// leader is a node's id.
+	leader string
+	now    time.Time
+}
+
+func (c cluster) board(id string) (board, bool) {
+	if i := slices.IndexFunc(c.boards, func(b board) bool { return b.ID == id }); i >= 0 {
+		return c.boards[i], true
+	}
+	return board{}, false
+}
+
+func (c cluster) voters() (n int) {
+	for _, b := range c.boards {
+		if b.Seat == topology.SeatVoter {
+			n++
+		}
+	}
+	return n
+}
+
+// refusal is a request that the cluster's state does not allow.
+type refusal struct{ message, hint string }
+
+func (r refusal) Error() string        { return r.message }
+func (r refusal) Hint() string         { return r.hint }
+func (r refusal) Is(target error) bool { return target == topology.ErrTransition }
+
+// plan is the upgrade to a release; except names the boards that are left out.
+func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, error) {
+	u := workload.Upgrade{
+		Version: m.Version, Built: m.Time, State: workload.UpgradeRunning, Voters: c.voters(), StartedAt: c.now, Tarballs: map[string]workload.UpgradeTarball{},
+	}
+	for _, name := range except {
+		if !slices.ContainsFunc(c.boards, func(b board) bool { return b.Name == name }) {
+			return u, topology.Invalidf("there is no board %q to leave out", topology.Shorten(name))
+		}
+	}
+	var old []string
+	for _, b := range c.boards {
+		s := workload.UpgradeStep{Node: b.ID, Name: b.Name, Role: b.Role, From: b.Version, To: m.Version, State: workload.StepSkipped}
+		switch {
+		case b.Version == m.Version:
+			s.Message = "it has this version"
+		case slices.Contains(except, b.Name):
+			s.Message = "it is left out"
+		case b.Lost() && b.Role != topology.RoleMaster:
+			s.Message = lostMessage
+		case b.Format < 1:
+			old = append(old, b.Name)
+		case b.Format < m.OldestFormat:
+			return u, refusal{fmt.Sprintf("%s on %s is too old to be upgraded to %s directly", b.Version, b.Name, m.Version), "upgrade to a release in between first"}
+		default:
+			arch, t, err := tarballFor(m, b.Node)
+			if err != nil {
+				return u, err
+			}
+			s.State, s.Arch, s.Restarts = workload.StepWaiting, arch, b.exclusive
+			u.Tarballs[arch] = workload.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize}
+		}
+		u.Steps = append(u.Steps, s)
+	}
+	if len(old) > 0 {
+		return u, refusal{"piccolo on " + strings.Join(old, ", ") + " is too old to upgrade itself", "`piccolo upgrade ssh RELEASE USER@BOARD…` upgrades such boards once"}
+	}
+	c.sort(u.Steps)
+	return u, nil
+}
+
+const lostMessage = "it is lost: upgrade again when it is back"
+
+// tarballFor is the one of the kind that the node runs now.
+func tarballFor(m release.Manifest, n topology.Node) (string, release.Tarball, error) {
+	arch := n.Platform.Arch + n.Platform.Variant
+	t, ok := m.Tarballs[arch]
+	if !ok {
+		return "", t, refusal{
+			fmt.Sprintf("release %s has no tarball for %s, which %s needs", m.Version, arch, n.Name), "`make release` builds all; `--except " + n.Name + "` leaves the board out",
+		}
+	}
+	return arch, t, nil
+}
+
+// sort puts one sub first as a trial, then the masters with the leader last, then the other subs. What is skipped
+// comes after all.
+func (c cluster) sort(steps []workload.UpgradeStep) {
+	// The trial is the sub on which a failure costs least.
+	slices.SortFunc(steps, func(a, b workload.UpgradeStep) int {
+		return cmp.Or(cmp.Compare(len(a.Restarts), len(b.Restarts)), strings.Compare(a.Name, b.Name))
+	})
+	trial := ""
+	if i := slices.IndexFunc(steps, func(s workload.UpgradeStep) bool {
+		return s.State == workload.StepWaiting && s.Role == topology.RoleSub
+	}); i >= 0 {
+		trial = steps[i].Node
+	}
+	rank := func(s workload.UpgradeStep) int {
+		return slices.Index([]bool{
+			s.Node == trial,
+			s.State == workload.StepWaiting && s.Role == topology.RoleMaster && s.Node != c.leader,
+			s.State == workload.StepWaiting && s.Role == topology.RoleMaster,
+			s.State == workload.StepWaiting,
+			true,
+		}, true)
+	}
+	slices.SortStableFunc(steps, func(a, b workload.UpgradeStep) int { return cmp.Compare(rank(a), rank(b)) })
+}
+
+// planBack undoes the steps of an upgrade that are done, the last first.
+func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
+	if u.Back {
+		return u, refusal{"the last upgrade is itself the way back from " + u.Version, "`piccolo upgrade resume` goes on with it; `piccolo upgrade RELEASE` goes forward"}
+	}
+	back := workload.Upgrade{Version: u.Version, Back: true, State: workload.UpgradeRunning, Gate: u.Gate, Voters: c.voters(), StartedAt: c.now, Steps: []workload.UpgradeStep{}}
+	for _, s := range slices.Backward(u.Steps) {
+		if b, ok := c.board(s.Node); ok && s.State != workload.StepSkipped && b.Version == s.To {
+			back.Steps = append(back.Steps, workload.UpgradeStep{Node: b.ID, Name: b.Name, Role: b.Role, From: s.To, To: s.From, Restarts: b.exclusive, State: workload.StepWaiting})
+		}
+	}
+	if u.NewStore && !slices.ContainsFunc(c.boards, func(b board) bool { return b.Role == topology.RoleMaster && b.Version != u.Version }) {
+		return u, refusal{
+			"all masters keep their data with the etcd of " + u.Version + ", which the older one may not read",
+			"install the older release by hand, and `piccolo backup restore` a backup from before the upgrade",
+		}
+	}
+	return back, nil
+}
+
+// orderID differs for each attempt at each upgrade.
+func orderID(u workload.Upgrade, s workload.UpgradeStep) string {
+	return fmt.Sprintf("%s-%d", u.ID, s.Attempt)
+}
+
+// order is what a node's plan says of the upgrade, nil for nothing.
+func order(u workload.Upgrade, n topology.Node) *workload.UpgradeOrder {
+	if u.State == workload.UpgradeDone || n.Format < 1 {
+		return nil
+	}
+	var o workload.UpgradeOrder
+	i := slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.Node == n.ID && s.State != workload.StepSkipped })
+	if i >= 0 {
+		s := u.Steps[i]
+		o = workload.UpgradeOrder{ID: orderID(u, s), Version: s.To, Built: u.Built, Tarball: u.Tarballs[s.Arch], Gate: u.Gate, Install: s.State == workload.StepInstalling}
+	}
+	if n.Role == topology.RoleMaster {
+		for _, arch := range slices.Sorted(maps.Keys(u.Tarballs)) {
+			o.Serve = append(o.Serve, u.Tarballs[arch].Digest)
+		}
+	}
+	if o.ID == "" && len(o.Serve) == 0 {
+		return nil
+	}
+	return &o
+}

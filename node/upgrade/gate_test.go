@@ -1,0 +1,65 @@
+package upgrade
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/unit"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestGate has a board that must be well for 60 s, and become so within 120 s. It is well but for what a case does to it
+// between two times.
+func TestGate(t *testing.T) {
+	const ever = 1000
+	for name, c := range map[string]struct {
+		from, to int
+		harm     func(*sample)
+		at       int
+		failure  string
+	}{
+		"well":                 {0, 0, nil, 60, ""},
+		"slow to start":        {0, 119, func(s *sample) { s.unanswered = errors.New("no") }, 179, ""},
+		"a break starts again": {30, 32, func(s *sample) { s.attached = false }, 92, ""},
+		"the old one stops":    {0, 10, func(s *sample) { s.service = unit.Run{Invocation: "old", Ended: "timeout"} }, 70, ""},
+		"an app is removed":    {5, ever, func(s *sample) { s.instances = nil }, 60, ""},
+		"another one is ill":   {0, ever, func(s *sample) { s.instances[0].ID, s.instances[0].State = "new", workload.StateBackOff }, 60, ""},
+		"exits":                {3, ever, func(s *sample) { s.service.Ended = "exit-code" }, 3, "the new program ended"},
+		"exits unseen":         {50, ever, func(s *sample) { s.service.Invocation = "third" }, 50, "the new program ended"},
+		"hangs later":          {40, ever, func(s *sample) { s.service.Ended = "watchdog" }, 40, "the new program hung"},
+		"hangs":                {0, ever, func(s *sample) { s.unanswered = errors.New("no") }, 120, "the new program does not answer"},
+		"never attaches":       {0, ever, func(s *sample) { s.attached = false }, 120, "the new program reaches no master"},
+		"eats memory":          {9, ever, func(s *sample) { s.memory = 300 << 20 }, 9, "the new program took more memory than the service may have"},
+		"is fat":               {0, ever, func(s *sample) { s.memory = 105 << 20 }, 120, "the new program holds 105 MB, and the old one held 20 MB"},
+		"is another":           {0, ever, func(s *sample) { s.version = "v3" }, 120, "the new program says that it is v3, not v2"},
+		"harms a container":    {20, ever, func(s *sample) { s.instances[0].State = workload.StateBackOff }, 120, "with the new program shop/web-1 is BackOff"},
+		"is not ready": {0, ever, func(s *sample) {
+			s.node.Status, s.node.Reasons = topology.StatusNotReady, topology.Reasons{topology.ReasonPodmanDown}
+		}, 120, "with the new program the board is NotReady PodmanDown"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := gate{Trial: Trial{
+				Version: "v2", Gate: workload.UpgradeGate{Watch: topology.Duration(time.Minute), Timeout: topology.Duration(2 * time.Minute)},
+				Before: Baseline{Status: topology.StatusReady, Running: []string{"i"}, Memory: 20 << 20, Invocation: "old"},
+			}}
+			for at := range ever {
+				s := sample{
+					service: unit.Run{Invocation: "new", Active: true}, memory: 30 << 20, version: "v2", attached: true, node: topology.Node{Status: topology.StatusReady},
+					instances: []workload.InstanceStatus{{ID: "i", App: "shop", Service: "web", Slot: "1", State: workload.StateHealthy}},
+				}
+				if at >= c.from && at < c.to {
+					c.harm(&s)
+				}
+				if passed, failure := g.judge(s, time.Duration(at)*time.Second); passed || failure != "" {
+					if at != c.at || failure != c.failure || passed != (c.failure == "") {
+						t.Errorf("after %d s: %v, %q; want %q after %d s", at, passed, failure, c.failure, c.at)
+					}
+					return
+				}
+			}
+			t.Error("it never decides")
+		})
+	}
+}

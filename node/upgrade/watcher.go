@@ -1,0 +1,217 @@
+package upgrade
+
+import (
+	"context"
+	"crypto/rand"
+	_ "embed"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/gofrs/flock"
+
+	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/unit"
+)
+
+const serviceName = "piccolo-upgrade.service"
+
+//go:embed piccolo-upgrade.service
+var serviceFile []byte
+
+const (
+	// sampleEvery is below the pause after which systemd starts a program again: until then it tells why it has ended.
+	sampleEvery = 250 * time.Millisecond
+	// installTime bounds unpacking and installing, on the slowest card.
+	installTime = 3 * time.Minute
+)
+
+// Begin keeps the board's files and hands the trial to piccolo-upgrade.service, which runs a copy of this program. After
+// an error the daemon and its files are as they were.
+func (r Root) Begin(ctx context.Context, t Trial) error {
+	if err := os.MkdirAll(r.path(stateDir), 0o700); err != nil {
+		return err
+	}
+	lock := r.lock()
+	defer lock.Close()
+	held, err := lock.TryLock()
+	last, _ := r.Trial() // one that cannot be read is not running
+	if err != nil {
+		return err
+	} else if !held || last.Active() {
+		return errors.New("another upgrade of this board is under way")
+	}
+	if t.Before, err = baseline(ctx, t.Socket); err != nil {
+		return err
+	}
+	t.Phase, t.Previous, t.Kept = Begun, last.Previous, Kept{Version: t.Before.Version, Dir: keptPrefix + rand.Text()[:8]}
+	if err := r.keepFiles(t); err != nil {
+		return errors.Join(fmt.Errorf("keep the old program: %w", err), r.cleanUp(t.Previous))
+	}
+	if err := unit.Add(ctx, serviceName, serviceFile); err != nil {
+		return errors.Join(err, r.cleanUp(t.Previous))
+	}
+	if err := r.save(t); err != nil {
+		return errors.Join(err, r.cleanUp(t.Previous))
+	}
+	if err := unit.Restart(ctx, serviceName); err != nil {
+		t.Phase, t.Reason = Reverted, err.Error()
+		return errors.Join(err, r.save(t), r.cleanUp(t.Previous))
+	}
+	return nil
+}
+
+// lock is held by whoever writes the state.
+func (r Root) lock() *flock.Flock { return flock.New(r.state("lock")) }
+
+func baseline(ctx context.Context, socket string) (Baseline, error) {
+	s, err := takeSample(ctx, socket)
+	switch {
+	case err != nil:
+		return Baseline{}, err
+	case s.unanswered != nil:
+		return Baseline{}, fmt.Errorf("the daemon does not answer, so that nobody could tell whether the new one does: %w", s.unanswered)
+	case !s.attached:
+		return Baseline{}, errors.New("the board reaches no majority of the masters, so that no new program could pass")
+	}
+	b := Baseline{Version: s.version, Status: s.node.Status, Memory: s.memory, Invocation: s.service.Invocation, Boot: machine.BootID()}
+	for _, i := range s.instances {
+		if isWell(i) {
+			b.Running = append(b.Running, i.ID)
+		}
+	}
+	return b, nil
+}
+
+func (r Root) keepFiles(t Trial) error {
+	self, err := os.Executable()
+	if err == nil {
+		err = r.cleanUp(t.Previous)
+	}
+	if err == nil {
+		err = replaceFile(self, r.state(watcherFile))
+	}
+	if err == nil {
+		err = mirror(string(r), r.state(t.Kept.Dir))
+	}
+	return err
+}
+
+// cleanUp removes what only a running trial needs. The watcher goes last: while it is there, a boot starts it.
+func (r Root) cleanUp(previous Kept) error {
+	entries, err := os.ReadDir(r.path(stateDir))
+	for _, e := range entries {
+		if name := e.Name(); name == unpackDir || strings.HasPrefix(name, keptPrefix) && name != previous.Dir {
+			err = errors.Join(err, os.RemoveAll(r.state(name)))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return os.RemoveAll(r.state(watcherFile))
+}
+
+// Watch carries the board's trial through from wherever it is. A trial that was interrupted, as by a power cut, goes
+// back: the new program may be the cause. After an error it is to be called again.
+func (r Root) Watch(ctx context.Context, logger *slog.Logger) error {
+	lock := r.lock()
+	defer lock.Close()
+	if _, err := lock.TryLockContext(ctx, sampleEvery); err != nil {
+		return err
+	}
+	t, err := r.Trial()
+	if err != nil {
+		return err
+	}
+	switch rebooted := t.Before.Boot != machine.BootID(); {
+	case t.Phase == Begun && !rebooted:
+		t.Phase = Trying
+		logger.Info("upgrading", "from", t.Before.Version, "to", t.Version)
+		t.Reason = r.try(ctx, t)
+		if t.Phase = Passed; t.Reason != "" {
+			t.Phase = Reverting
+		}
+	case (t.Phase == Begun || t.Phase == Trying) && rebooted:
+		t.Phase, t.Reason = Reverting, "the board lost power or rebooted during the upgrade"
+	case t.Phase == Trying:
+		t.Phase, t.Reason = Reverting, serviceName+" was interrupted"
+	}
+	if ctx.Err() != nil { // the board shuts down, and the next boot finds the trial as it is
+		return ctx.Err()
+	}
+	if t.Phase == Reverting {
+		logger.Error("going back", "to", t.Before.Version, "reason", t.Reason)
+		if err := r.revert(ctx, t); err != nil {
+			return fmt.Errorf("go back to %s: %w", t.Before.Version, err)
+		}
+		t.Phase = Reverted
+	}
+	logger.Info("the upgrade has ended", "version", t.Version, "result", t.Phase)
+	return r.finish(t)
+}
+
+// try installs and restarts, and returns why the new program must go; empty if it stays.
+func (r Root) try(ctx context.Context, t Trial) (failure string) {
+	err := r.save(t)
+	if err == nil && t.Tarball == "" {
+		err = r.restore(t.Previous)
+	} else if err == nil {
+		limited, cancel := context.WithTimeout(ctx, installTime)
+		defer cancel()
+		err = r.installTarball(limited, t.Tarball)
+	}
+	if err == nil {
+		err = unit.Restart(ctx, unit.Name)
+	}
+	if err != nil {
+		return "it could not be installed: " + err.Error()
+	}
+	g, restarted := gate{Trial: t}, time.Now()
+	tick := time.NewTicker(sampleEvery)
+	defer tick.Stop()
+	for {
+		s, err := takeSample(ctx, t.Socket)
+		if err != nil {
+			s.unanswered = err
+		}
+		if passed, failure := g.judge(s, time.Since(restarted)); passed || failure != "" {
+			return failure
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ctx.Err().Error()
+		}
+	}
+}
+
+// revert puts the old files back, and the old daemon unless that has never stopped.
+func (r Root) revert(ctx context.Context, t Trial) error {
+	_ = os.RemoveAll(r.state(unpackDir)) // room on a card that has filled up
+	_ = r.save(t)                        // without it a power cut only changes the reason
+	if err := r.restore(t.Kept); err != nil {
+		return err
+	}
+	if run, err := unit.CurrentRun(ctx); err == nil && run.Active && run.Invocation == t.Before.Invocation {
+		return unit.Reload(ctx)
+	}
+	return unit.Restart(ctx, unit.Name)
+}
+
+// finish saves the result. It may be repeated.
+func (r Root) finish(t Trial) error {
+	if t.Phase == Passed && t.Tarball != "" {
+		t.Previous = t.Kept
+	} else if t.Phase == Passed {
+		t.Previous = Kept{}
+	}
+	if t.Phase != "" {
+		if err := r.save(t); err != nil {
+			return err
+		}
+	}
+	return r.cleanUp(t.Previous)
+}

@@ -1,0 +1,27 @@
+package node
+
+import (
+	"context"
+
+	"piccolo.io/piccolo/node/agent"
+	"piccolo.io/piccolo/node/upgrade"
+)
+
+// buildInstaller makes this node's part in upgrades.
+func (d *daemon) buildInstaller(context.Context) error {
+	o := upgrade.Options{
+		Root: "/", Version: d.opts.Version, Built: d.opts.BuildTime, Socket: d.opts.Socket(), Blobs: d.images,
+		Online: func() bool { return d.agent.Status().Mode == agent.ModeOnline }, Report: d.agent.SetUpgrade, Logger: d.opts.Logger,
+	}
+	if d.opts.BeginUpgrade != nil {
+		o.Begin = func(ctx context.Context, t upgrade.Trial) error { return d.opts.BeginUpgrade(ctx, t.Encode()) }
+	}
+	if d.member != nil {
+		o.Snapshot = func(ctx context.Context) error {
+			_, err := d.snapshots.Save(ctx, d.member)
+			return err
+		}
+	}
+	d.installer = upgrade.New(o)
+	return nil
+}
