@@ -94,7 +94,7 @@ func versions(nodes []topology.Node) string {
 	case len(older) > 0:
 		return "An older piccolo is on " + strings.Join(older, ", ") + ": upgrade it there. Until then the services of an app reach each other on one board only; the app's next deploy after that changes it."
 	case differ:
-		return "The nodes have different versions of piccolo (" + strings.Join(have, ", ") + "): upgrade those that are older."
+		return "The nodes have different versions of piccolo (" + strings.Join(have, ", ") + "): `piccolo upgrade RELEASE` brings all to one."
 	}
 	return ""
 }

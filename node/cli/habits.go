@@ -72,7 +72,7 @@ func habits() map[string]string {
 		"pull": "nodes fetch images by themselves; `piccolo deploy --pull always` asks the registries again", "attach": "`piccolo logs -f APP` follows what an app writes",
 		"build": "`piccolo deploy --build` builds the images of a Compose file",
 
-		"server": first, "agent": join, "start-master": first, "uninstall": "docs/install.md says how to remove piccolo from a board", "upgrade": "docs/install.md says how to upgrade",
+		"server": first, "agent": join, "start-master": first, "uninstall": "docs/install.md says how to remove piccolo from a board",
 	}
 }
 

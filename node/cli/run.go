@@ -227,7 +227,7 @@ func (a *app) resolve(c *ucli.Context) error {
 	if c.IsSet("cluster") && c.String("cluster") == "" {
 		return api.Invalidf("flag --cluster is empty").WithHint("leave it out to ask the cluster itself")
 	}
-	if own := []string{"join", "leave", "reset", "check", "recover", "login", "backup restore", "upgrade board"}; s["cluster"] != "" && slices.Contains(own, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
+	if own := []string{"join", "leave", "reset", "check", "recover", "login", "backup restore", "upgrade board", "upgrade ssh"}; s["cluster"] != "" && slices.Contains(own, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
 		return api.Invalidf("%s is about this machine: --cluster does not go with it", c.Command.HelpName).WithHint("run it on a board of cluster %s", s["cluster"])
 	}
 	a.settings = s

@@ -35,7 +35,7 @@ func (a *app) upgradeCommand() *ucli.Command {
 			a.upgradeControl("pause", "let no further board begin", "The board that is being upgraded finishes.", (*client.HTTP).PauseUpgrade, false),
 			a.upgradeControl("resume", "go on with an upgrade that is paused or has stopped", "A board that has failed tries again.", (*client.HTTP).ResumeUpgrade, true),
 			a.upgradeControl("back", "undo the last upgrade, one board at a time", "Each board has kept the program that it had, and passes the same gate with it.", (*client.HTTP).UndoUpgrade, true),
-			a.upgradeTrustCommand(), a.upgradeDistrustCommand(), a.upgradeBoardCommand(),
+			a.upgradeTrustCommand(), a.upgradeDistrustCommand(), a.upgradeSSHCommand(), a.upgradeBoardCommand(),
 		},
 	}
 }
@@ -69,7 +69,7 @@ func (a *app) startUpgrade(c *ucli.Context, conn *client.HTTP, args []string) er
 	}
 	u, err := conn.StartUpgrade(c.Context, request, true)
 	if err != nil && classify(err).Kind == api.KindNotFound {
-		return api.Conflictf("piccolo on this master is too old to upgrade itself").WithHint("`piccolo upgrade ssh RELEASE USER@BOARD…` upgrades such boards once")
+		return api.Conflictf("piccolo on this master is too old to upgrade itself").WithHint("`piccolo upgrade ssh USER@BOARD…` upgrades such boards once")
 	} else if err != nil {
 		return err
 	}

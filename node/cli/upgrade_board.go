@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/unit"
 	"piccolo.io/piccolo/node/upgrade"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 const thisBoard upgrade.Root = "/"
@@ -86,6 +88,9 @@ func (a *app) upgradeBoardCommand() *ucli.Command {
 			if c.Bool("dry-run") { // the parent's flag
 				return a.printLine(done{"checked"}, "This board can install %s.", plain(t.Version))
 			}
+			if err := a.snapshotIfMaster(c.Context); err != nil {
+				return err
+			}
 			if err := thisBoard.Begin(c.Context, t); err != nil {
 				return api.Conflictf("upgrade this board: %w", err)
 			}
@@ -93,6 +98,23 @@ func (a *app) upgradeBoardCommand() *ucli.Command {
 			return a.awaitTrial(c.Context)
 		}),
 	}
+}
+
+// snapshotIfMaster asks for a backup: every release saves a snapshot of its store for that.
+func (a *app) snapshotIfMaster(ctx context.Context) error {
+	conn, err := a.dialLocal()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	status, err := conn.Stale().Status(ctx)
+	if err != nil || status.Value.Self.Role != topology.RoleMaster {
+		return a.noDaemon(err)
+	}
+	if err := conn.SaveBackup(ctx, io.Discard); err != nil {
+		return fmt.Errorf("save a snapshot before the upgrade: %w", err)
+	}
+	return nil
 }
 
 // boardTrial is the one that the flags ask for, if this board can do it.

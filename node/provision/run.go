@@ -89,19 +89,11 @@ func Run(ctx context.Context, o Options) (Report, error) {
 	if err := o.validate(); err != nil {
 		return Report{}, err
 	}
-	dir, err := socketDir()
+	r, listed, closeAll, err := newRun(o)
 	if err != nil {
-		return Report{}, fmt.Errorf("make a directory for ssh's sockets: %w", err)
+		return Report{}, err
 	}
-	defer os.RemoveAll(dir)
-	r := &run{opts: o, terminal: &terminal{print: o.Progress}, tarballs: map[string]string{}, cluster: o.Join}
-	var listed []*target
-	for i, b := range o.Boards {
-		conn := &connection{address: b.Address, options: o.SSH, socket: filepath.Join(dir, strconv.Itoa(i))}
-		defer conn.close()
-		listed = append(listed, &target{candidate: &candidate{Board: b}, shell: &shell{connection: conn}, prepared: make(chan struct{})})
-	}
-	r.boards = slices.SortedStableFunc(slices.Values(listed), func(a, b *target) int { return masterOrder(a.Board, b.Board) })
+	defer closeAll()
 	r.inspect(ctx, listed)
 	r.plan(ctx)
 	if o.DryRun {
@@ -114,6 +106,26 @@ func Run(ctx context.Context, o Options) (Report, error) {
 		r.handOver(ctx, &report)
 	}
 	return report, nil
+}
+
+// newRun logs in nowhere yet. listed are its boards in the user's order.
+func newRun(o Options) (r *run, listed []*target, closeAll func(), err error) {
+	dir, err := socketDir()
+	if err != nil {
+		return nil, nil, nil, fmt.Errorf("make a directory for ssh's sockets: %w", err)
+	}
+	r = &run{opts: o, terminal: &terminal{print: o.Progress}, tarballs: map[string]string{}, cluster: o.Join}
+	for i, b := range o.Boards {
+		conn := &connection{address: b.Address, options: o.SSH, socket: filepath.Join(dir, strconv.Itoa(i))}
+		listed = append(listed, &target{candidate: &candidate{Board: b}, shell: &shell{connection: conn}, prepared: make(chan struct{})})
+	}
+	r.boards = slices.SortedStableFunc(slices.Values(listed), func(a, b *target) int { return masterOrder(a.Board, b.Board) })
+	return r, listed, func() {
+		for _, b := range r.boards {
+			b.shell.close()
+		}
+		_ = os.RemoveAll(dir) // it is empty, and temporary
+	}, nil
 }
 
 func (o *Options) validate() error {

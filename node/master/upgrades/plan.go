@@ -88,7 +88,7 @@ func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, er
 		u.Steps = append(u.Steps, s)
 	}
 	if len(old) > 0 {
-		return u, refusal{"piccolo on " + strings.Join(old, ", ") + " is too old to upgrade itself", "`piccolo upgrade ssh RELEASE USER@BOARD…` upgrades such boards once"}
+		return u, refusal{"piccolo on " + strings.Join(old, ", ") + " is too old to upgrade itself", "`piccolo upgrade ssh USER@BOARD…` upgrades such boards once"}
 	}
 	c.sort(u.Steps)
 	return u, nil

@@ -1,0 +1,140 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	_ "embed" // the script
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/topology"
+)
+
+//go:embed upgrade.sh
+var upgradeScript string
+
+// upgradeTimeout is above the longest gate, with a slow copy before it.
+const upgradeTimeout = 3 * time.Hour
+
+// Upgraded is a board that Upgrade has reached, or would reach.
+type Upgraded struct {
+	Address string        `json:"address"`
+	Name    string        `json:"name"`
+	Role    topology.Role `json:"role"`
+	From    string        `json:"from"`
+	To      string        `json:"to"`
+}
+
+// Upgrade takes nodes that cannot upgrade themselves to o.Release, one at a time and in the order of a rolling upgrade.
+// flags are for `piccolo upgrade board`, which does it on each. Unlike Run it stops at the first board that fails.
+func Upgrade(ctx context.Context, o Options, flags []string) ([]Upgraded, error) {
+	if err := o.validate(); err != nil {
+		return nil, err
+	}
+	r, boards, closeAll, err := newRun(o)
+	if err != nil {
+		return nil, err
+	}
+	defer closeAll()
+	r.inspect(ctx, boards)
+	for _, b := range boards {
+		if err := r.assessUpgrade(b, boards[0]); err != nil {
+			return nil, during(b.Address, err)
+		}
+	}
+	done := []Upgraded{}
+	todo := slices.DeleteFunc(slices.Clone(boards), func(b *target) bool { return b.work.arch == "" })
+	for trial := len(todo) == len(boards); len(todo) > 0; trial = false {
+		leader, err := r.awaitMasters(ctx, boards)
+		if err != nil {
+			return done, err
+		}
+		b := slices.MinFunc(todo, func(a, b *target) int {
+			return cmp.Compare(turn(a.member(), trial, leader), turn(b.member(), trial, leader))
+		})
+		todo = slices.DeleteFunc(todo, func(other *target) bool { return other == b })
+		if !o.DryRun {
+			if err := r.upgrade(ctx, b, flags); err != nil {
+				return done, during(b.Address, err)
+			}
+		}
+		done = append(done, Upgraded{b.Address, b.member().Name, b.member().Role, b.facts.program.Version, o.Release.Manifest.Version})
+	}
+	return done, nil
+}
+
+// turn is lower for a node that goes sooner: one sub as a trial, the masters, their leader, the other subs.
+func turn(m *membership, trial bool, leader string) int {
+	switch {
+	case m.Role != topology.RoleMaster && trial:
+		return 0
+	case m.Role != topology.RoleMaster:
+		return 3
+	case m.Name == leader || m.ID == leader:
+		return 2
+	}
+	return 1
+}
+
+// assessUpgrade chooses a board's tarball, none if it has the version, or says why no board is to change.
+func (r *run) assessUpgrade(b, first *target) (err error) {
+	m := r.opts.Release.Manifest
+	switch {
+	case b.err != nil:
+		return b.err
+	case b.member() == nil:
+		return api.Conflictf("the board belongs to no cluster").WithHint("`piccolo node add` installs it")
+	case b.member().ClusterID != first.member().ClusterID:
+		return api.Conflictf("the board belongs to another cluster than %s", first.Address).WithHint("upgrade one cluster at a time")
+	}
+	if _, err := assess(b.Address, b.facts, m); err != nil || b.facts.program.Version == m.Version {
+		return err
+	}
+	if b.work.arch, err = chooseTarball(b.facts, m); err != nil {
+		return err
+	}
+	if r.tarballs[b.work.arch], err = r.opts.Release.Check(b.work.arch); err != nil {
+		return api.Invalidf("%w", err)
+	}
+	t := m.Tarballs[b.work.arch]
+	return checkSpace(b.facts, t.Size+3*t.UnpackedSize) // the watcher, the unpacked files, and those that are installed
+}
+
+// awaitMasters returns the leader once all masters are there. It asks a master, if one is among the boards.
+func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string, err error) {
+	b := boards[max(0, slices.IndexFunc(boards, func(b *target) bool { return b.member().Role == topology.RoleMaster }))]
+	return backoff.Retry(ctx, func() (string, error) {
+		var nodes []topology.Node
+		var status api.Status
+		if err := cmp.Or(b.shell.ask(ctx, piccolo("node", "ls"), &nodes), b.shell.ask(ctx, piccolo("status"), &status)); err != nil {
+			return "", during("ask "+b.Address+" for the masters", err)
+		}
+		for _, n := range nodes {
+			if n.Role == topology.RoleMaster && n.Lost() {
+				return "", api.Unavailablef("master %s is missing", n.Name).WithHint("the same command goes on when it is back")
+			}
+		}
+		return status.Self.Leader, nil
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(time.Second)), backoff.WithMaxElapsedTime(readyTimeout))
+}
+
+func (r *run) upgrade(ctx context.Context, b *target, flags []string) error {
+	set := r.opts.Release
+	r.step(b, fmt.Sprintf("install piccolo %s, and watch it", set.Manifest.Version))
+	file, err := os.Open(r.tarballs[b.work.arch])
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	args := append([]string{set.Manifest.Tarballs[b.work.arch].File, string(set.Raw), string(set.Signature)}, flags...)
+	if _, err := b.shell.do(ctx, script{text: upgradeScript, args: args, stdin: file, timeout: upgradeTimeout}); err != nil {
+		return err
+	}
+	r.step(b, "runs "+set.Manifest.Version)
+	return nil
+}
