@@ -68,7 +68,7 @@ func assess(address string, f *facts, m release.Manifest) (work, error) {
 	if len(w.packages) > 0 {
 		size += packagesSize
 	}
-	if t := m.Tarballs[arch]; f.tarball != t.Digest || f.program.Version == "" {
+	if t := m.Tarballs[arch]; f.tarball != t.Digest || f.program.Version != m.Version {
 		w.arch = arch
 		size += t.UnpackedSize
 	}

@@ -38,6 +38,7 @@ func TestAssess(t *testing.T) {
 		{"installed", func(f *facts) { f.program, f.tarball = v2, "sha256:64" }, "", ""},
 		{"installed halfway", func(f *facts) { f.program = v2 }, "arm64", ""},
 		{"program removed", func(f *facts) { f.tarball = "sha256:64" }, "arm64", ""},
+		{"replaced by hand", func(f *facts) { f.program, f.tarball = v1, "sha256:64" }, "arm64", ""},
 		{"older program", func(f *facts) { f.program, f.tarball = v1, "sha256:1" }, "arm64", ""},
 		{"newer program", func(f *facts) { f.program = v3 }, "", "v2 is older"},
 		{"a member is not upgraded", func(f *facts) { f.program, f.member = v1, &membership{} }, "", ""},

@@ -103,6 +103,8 @@ func (r *run) outcome(b *target) Outcome {
 		if have, offered := b.facts.program.Version, r.opts.Release.Manifest.Version; b.err == nil && have != offered {
 			o.Warnings = append(o.Warnings, fmt.Sprintf("it keeps piccolo %s: `piccolo upgrade` brings %s to a cluster", have, offered))
 		}
+	} else if offered := r.opts.Release.Manifest.Version; b.err == nil && r.version != "" && r.version != offered {
+		o.Warnings = append(o.Warnings, fmt.Sprintf("it gets piccolo %s, and the masters run %s: `piccolo upgrade` brings all boards to one release", offered, r.version))
 	}
 	switch {
 	case b.node != nil:

@@ -80,6 +80,8 @@ type run struct {
 	master  *Master
 	// masters is how many the cluster has.
 	masters int
+	// version is what a master of an existing cluster runs.
+	version string
 	// noFounding is why no new cluster may be made.
 	noFounding error
 }
@@ -213,6 +215,9 @@ func (r *run) plan(ctx context.Context) {
 		for _, c := range all { // whether the release suits that cluster is not known
 			c.refuse(r.noFounding)
 		}
+	}
+	if i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster }); i >= 0 {
+		r.version = nodes[i].Version
 	}
 	r.masters = max(r.masters, countMasters(nodes))
 	for _, b := range r.boards {

@@ -35,6 +35,9 @@ type shell struct {
 	*connection
 	sudo     string
 	password string
+	// relogin, if set, waits for a board whose connection has ended; gone is its error, after which it is not tried again.
+	relogin func(context.Context) error
+	gone    error
 }
 
 // script is POSIX sh with its arguments and input.
@@ -57,6 +60,12 @@ func (s script) encode() string {
 
 // try runs a script; its exit code is no error.
 func (sh *shell) try(ctx context.Context, s script) (result, error) {
+	if sh.gone == nil && sh.relogin != nil && sh.awaitEnd(ctx, 0) {
+		sh.gone = sh.relogin(ctx)
+	}
+	if sh.gone != nil {
+		return result{}, sh.gone
+	}
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.timeout, commandTimeout))
 	defer cancel()
 	head := s.encode()

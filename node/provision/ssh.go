@@ -136,6 +136,22 @@ func (c *connection) close() {
 	_ = os.Remove(c.socket) // ssh has mostly done so
 }
 
+// awaitEnd reports whether the connection has ended, or does so within the limit.
+func (c *connection) awaitEnd(ctx context.Context, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	select {
+	case <-c.ended:
+	case <-ctx.Done():
+	}
+	select {
+	case <-c.ended:
+		return true
+	default:
+		return false
+	}
+}
+
 // loginError says what ssh's last words mean.
 func loginError(address, stderr string) error {
 	said := strings.TrimPrefix(lastLines(stderr, 2), "ssh: ")
@@ -147,7 +163,7 @@ func loginError(address, stderr string) error {
 		return &api.Error{Kind: api.KindDenied, Err: errHostKey, Message: "ssh does not know the host key",
 			Hint: "run this in a terminal, where ssh asks you, or log in once by hand"}
 	case strings.Contains(stderr, "Permission denied"), strings.Contains(stderr, "Too many authentication failures"):
-		return &api.Error{Kind: api.KindDenied, Message: "the login was refused: " + said,
+		return &api.Error{Kind: api.KindDenied, Message: "the login was refused: " + lastLines(stderr, 1),
 			Hint: "is the user right? `ssh-copy-id` puts your key on the board, and -i FILE names another key"}
 	}
 	return api.Unavailablef("ssh cannot connect: %s", said).WithHint("is %s on, and is SSH switched on there?", address)

@@ -29,8 +29,12 @@ var (
 
 const (
 	// slowTimeout is for apt and the copy, on the slowest board behind a bad link.
-	slowTimeout   = 45 * time.Minute
-	rebootTimeout = 5 * time.Minute
+	slowTimeout = 45 * time.Minute
+	// reloginTimeout is how long a board may take to boot.
+	reloginTimeout = 5 * time.Minute
+	reloginPause   = 2 * time.Second
+	// prepareTries counts the connections that may break while a board is prepared.
+	prepareTries = 3
 	// joinTimeout leaves the time to approve a board, where the cluster asks for that.
 	joinTimeout  = 10 * time.Minute
 	readyTimeout = time.Minute
@@ -40,6 +44,17 @@ const (
 
 // prepare brings a board as far as it gets without the others.
 func (r *run) prepare(ctx context.Context, b *target) error {
+	b.shell.relogin = func(ctx context.Context) error { return r.relogin(ctx, b) }
+	for try := 1; ; try++ {
+		err := r.prepareOnce(ctx, b)
+		if !errors.Is(err, errDisconnected) || try == prepareTries || !b.shell.awaitEnd(ctx, reloginPause) || ctx.Err() != nil {
+			return err
+		}
+		r.terminal.progress(b.Address, errDisconnected.Error())
+	}
+}
+
+func (r *run) prepareOnce(ctx context.Context, b *target) error {
 	if b.member() != nil {
 		// On a member this starts the service if it does not run, and does nothing else.
 		_, err := b.shell.do(ctx, piccolo("join"))
@@ -49,17 +64,19 @@ func (r *run) prepare(ctx context.Context, b *target) error {
 		r.step(b, packagesStep(b))
 		if _, err := b.shell.do(ctx, script{text: packagesScript, args: packages, timeout: slowTimeout}); err != nil {
 			e := api.Classify(during("install packages", err))
-			if e.Hint == "" {
+			if e.Hint == "" && ctx.Err() == nil {
 				e.Hint = "does the board reach its package mirror? /run/piccolo-apt.log there has all that apt said"
 			}
 			return e
 		}
+		b.work.packages = nil
 	}
 	if b.work.arch != "" {
 		r.step(b, r.installStep(b))
 		if err := r.install(ctx, b); err != nil {
 			return during("install piccolo", err)
 		}
+		b.work.arch = ""
 	}
 	r.step(b, checkStep)
 	reboot, err := b.check(ctx, true)
@@ -67,7 +84,7 @@ func (r *run) prepare(ctx context.Context, b *target) error {
 		return err
 	}
 	r.step(b, rebootStep)
-	if err := r.reboot(ctx, b); err != nil {
+	if err := b.reboot(ctx); err != nil {
 		return during("reboot", err)
 	}
 	_, err = b.check(ctx, false)
@@ -142,26 +159,33 @@ func judgeCheck(results []readiness.Result, mayReboot bool) (reboot bool, err er
 	return reboot, nil
 }
 
-func (r *run) reboot(ctx context.Context, b *target) error {
+func (b *target) reboot(ctx context.Context) error {
 	if _, err := b.shell.do(ctx, script{text: ": >" + rebootFlag + " && sync && systemctl reboot"}); err != nil && !errors.Is(err, errDisconnected) {
 		return err
 	}
-	select { // a login before the board is down would ask for a passphrase in vain
-	case <-b.shell.ended:
-	case <-time.After(time.Minute):
-	case <-ctx.Done():
-	}
 	_, err := backoff.Retry(ctx, func() (string, error) {
+		b.shell.awaitEnd(ctx, time.Minute) // the next script then waits for the board
+		out, err := b.shell.do(ctx, script{text: "if [ -e " + rebootFlag + " ]; then echo the board does not go down >&2; exit 1; fi; timeout 60 systemctl is-system-running --wait || :"})
+		if b.shell.gone != nil {
+			return "", backoff.Permanent(err)
+		}
+		return out, err
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(reloginPause)), backoff.WithMaxElapsedTime(reloginTimeout))
+	return err
+}
+
+// relogin waits for a board after a reboot, its own or that of its jump host, or a lost link.
+func (r *run) relogin(ctx context.Context, b *target) error {
+	r.terminal.progress(b.Address, "wait until it answers again")
+	_, err := backoff.Retry(ctx, func() (struct{}, error) {
 		err := r.terminal.exclusive(func() error { return b.shell.open(ctx) })
 		if errors.Is(err, errHostKey) {
-			return "", backoff.Permanent(err)
-		} else if err != nil {
-			return "", err
+			err = backoff.Permanent(err)
 		}
-		return b.shell.do(ctx, script{text: "if [ -e " + rebootFlag + " ]; then echo it has not gone down >&2; exit 1; fi; timeout 60 systemctl is-system-running --wait || :"})
-	}, backoff.WithBackOff(backoff.NewConstantBackOff(2*time.Second)), backoff.WithMaxElapsedTime(rebootTimeout))
+		return struct{}{}, err
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(reloginPause)), backoff.WithMaxElapsedTime(reloginTimeout))
 	if err != nil && !errors.Is(err, errHostKey) && ctx.Err() == nil {
-		return api.Unavailablef("the board is not back after %.0f minutes: %s", rebootTimeout.Minutes(), api.Classify(err).Message).
+		return api.Unavailablef("the board is not back after %.0f minutes: %s", reloginTimeout.Minutes(), api.Classify(err).Message).
 			WithHint("it may have another address now; the same command goes on when it answers")
 	}
 	return err

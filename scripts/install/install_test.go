@@ -38,6 +38,15 @@ func (l *laptop) nodes() map[string]topology.Node {
 	return nodes
 }
 
+// stalled waits until a hook of the test holds a step up.
+func (l *laptop) stalled(b *lab.Board) {
+	flag := fmt.Sprintf("/proc/%d/root/run/stalled", b.InitPID())
+	l.Eventually(5*time.Minute, "the step is half done", func() error {
+		_, err := os.Stat(flag)
+		return err
+	})
+}
+
 // TestFromBareBoardsToAPage also measures what that takes.
 func TestFromBareBoardsToAPage(t *testing.T) {
 	for _, base := range []string{"bookworm", "trixie"} {
@@ -96,6 +105,8 @@ func TestFromBareBoardsToAPage(t *testing.T) {
 			if nodes := l.nodes(); len(nodes) != 4 || nodes["attic"].Labels["room"] != "attic" {
 				t.Errorf("nodes: %v", nodes)
 			}
+			later.Exec("piccolo", "leave", "--yes")
+			l.expect(append(add, "--role", "master"), "ready master")
 		})
 	}
 }
@@ -237,10 +248,7 @@ func TestGoesOn(t *testing.T) {
 	one.Exec("touch", "/run/stall")
 	c := l.start(line...)
 	c.until("copy and install")
-	l.Eventually(3*time.Minute, "dpkg is half done", func() error {
-		_, err := one.TryExec(t.Context(), "test", "-e", "/run/stalled")
-		return err
-	})
+	l.stalled(one)
 	_, err := c.keys.WriteString("\x03")
 	l.check(err)
 	c.exits(130)
@@ -253,14 +261,35 @@ func TestGoesOn(t *testing.T) {
 	}
 }
 
-// TestOnlyByAJumpHost: the laptop reaches no port of the boards, and still gets the cluster, the login and the key.
+// TestPowerCutInAStep: a run outlasts a board that loses power in the middle of a step.
+func TestPowerCutInAStep(t *testing.T) {
+	l := newLaptop(t, "bookworm")
+	b := l.Board(1)
+	// install.sh has put the program in place, and not synced it.
+	b.WriteFile("/usr/local/sbin/sync", "#!/bin/sh\nif [ -e /run/stall ]; then touch /run/stalled; sleep 600; fi\nexec /bin/sync \"$@\"\n")
+	b.Exec("sh", "-c", "chmod +x /usr/local/sbin/sync; /bin/sync -f /.lab/system; touch /run/stall")
+	c := l.start("install", login(b))
+	l.stalled(b)
+	b.PowerCut()
+	b.Start()
+	c.exits(0)
+	l.contains(c.screen, "the connection broke off", "board1 is Ready")
+}
+
+// TestOnlyByAJumpHost: the laptop reaches only port 22 of the first board, whose reboot also cuts off the second.
 func TestOnlyByAJumpHost(t *testing.T) {
 	l := newLaptop(t, "trixie", "bookworm")
-	l.Board(1).Exec("nft", "add table inet lab; add chain inet lab in { type filter hook input priority 0; }; add rule inet lab in ip saddr 10.77.0.1 drop")
-	l.sshConfig(fmt.Sprintf("Host %s\n ProxyJump %s\nHost *\n IdentityFile %s", l.Board(1).Address(), login(l.Board(2)), l.path("plain")))
-	o := l.must("install", login(l.Board(1)))
+	jump, hidden := l.Board(1), l.Board(2)
+	l.makeRaspberry(jump)
+	l.Switch().Exec("nft", "add table inet laptop; add chain inet laptop out { type filter hook output priority 0; }; "+
+		"add rule inet laptop out ip daddr "+hidden.Address()+" drop; add rule inet laptop out ip daddr "+jump.Address()+" tcp dport != 22 drop")
+	l.sshConfig(fmt.Sprintf("Host %s\n ProxyJump %s\nHost *\n IdentityFile %s", hidden.Address(), login(jump), l.path("plain")))
+	if out := l.must("install", login(jump), login(hidden), "--dry-run").Out; strings.Count(out, "would reboot") != 1 {
+		t.Error("the dry run does not tell of one reboot")
+	}
+	o := l.must("install", login(jump), login(hidden))
 	l.contains(o.Err+o.Out, "ssh -N -L 7443:localhost:7443", "recovery-piccolo.key")
-	l.Switch().Exec("ssh", "-F", l.path("ssh_config"), "-f", "-o", "ExitOnForwardFailure=yes", "-M", "-S", l.path("s"), "-E", l.path("log"), "-L", "7443:localhost:7443", login(l.Board(1)), "sleep 60")
+	l.Switch().Exec("sh", "-c", `ssh -F "$1" -f -M -S "$2" -L 7443:localhost:7443 "$3" sleep 120 >/dev/null 2>&1`, "sh", l.path("ssh_config"), l.path("s"), login(jump))
 	defer l.Switch().Do("ssh", "-S", l.path("s"), "-O", "exit", "board")
-	l.contains(l.must("node", "ls", "--server", "https://localhost:7443").Out, "board1")
+	l.contains(l.must("node", "ls", "--server", "https://localhost:7443").Out, "board2")
 }
