@@ -59,7 +59,17 @@ func (b *Board) Spawn(command ...string) {
 }
 
 // Console is what the board's init and spawned commands have written since the lab began.
-func (b *Board) Console() string { b.lab.t.Helper(); return b.lab.mustRun("console", b.Name) }
+func (b *Board) Console() string { b.lab.t.Helper(); return b.stateFile("console.log") }
+
+// stateFile reads one of the board's files in the lab's directory, which spares a test that polls the start of the script.
+func (b *Board) stateFile(name string) string {
+	b.lab.t.Helper()
+	text, err := os.ReadFile(filepath.Join(b.lab.Dir(), "boards", b.Name, name))
+	if err != nil {
+		b.lab.t.Fatalf("%s of %s: %v", name, b.Name, err)
+	}
+	return string(text)
+}
 
 // InitPID is the pid of the board's init as this machine sees it.
 func (b *Board) InitPID() int {
@@ -74,11 +84,7 @@ func (b *Board) InitPID() int {
 // Address is the board's present IP address.
 func (b *Board) Address() string {
 	b.lab.t.Helper()
-	address, err := os.ReadFile(filepath.Join(b.lab.Dir(), "boards", b.Name, "address"))
-	if err != nil {
-		b.lab.t.Fatalf("address of %s: %v", b.Name, err)
-	}
-	return strings.TrimSpace(string(address))
+	return strings.TrimSpace(b.stateFile("address"))
 }
 
 // SetAddress gives the board another address of 10.77.0.0/24.
@@ -170,7 +176,13 @@ func (b *Board) Disk() Disk {
 // Eventually polls until the condition returns nil, and fails the test with its last error after the deadline.
 func (l *Lab) Eventually(deadline time.Duration, what string, condition func() error) {
 	l.t.Helper()
-	if err := Poll(l.t.Context(), deadline, what, condition); err != nil {
+	if err := poll(l.t.Context(), deadline, what, thriftyPause, condition); err != nil {
 		l.t.Fatal(err)
 	}
+}
+
+// thriftyPause leaves the processors to the boards: a condition that starts commands takes a fifth of the time, and is
+// still tried about twice a second.
+func thriftyPause(tryTook time.Duration) time.Duration {
+	return min(max(4*tryTook, pollPause), 500*time.Millisecond)
 }

@@ -192,14 +192,18 @@ func (h *Host) MastersVote(ctx context.Context, limit time.Duration, masters int
 
 // Poll tries until it succeeds, with a deadline: for what has no event outside the cluster.
 func Poll(ctx context.Context, limit time.Duration, what string, try func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	for {
+	return poll(ctx, limit, what, func(time.Duration) time.Duration { return pollPause }, try)
+}
+
+// poll is Poll with a pause that depends on how long the last try took. No pause goes beyond the limit, and a try follows each.
+func poll(ctx context.Context, limit time.Duration, what string, pause func(time.Duration) time.Duration, try func() error) error {
+	for end := time.Now().Add(limit); ; {
+		began := time.Now()
 		err := try()
 		if err == nil {
 			return nil
 		}
-		if Sleep(ctx, pollPause) != nil {
+		if left := time.Until(end); left <= 0 || Sleep(ctx, min(pause(time.Since(began)), left)) != nil {
 			return fmt.Errorf("wait until %s: not within %s: %w", what, limit, err)
 		}
 	}
