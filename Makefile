@@ -31,6 +31,8 @@ export GOFLAGS := -buildvcs=false -trimpath
 export CGO_ENABLED := 0
 # Property tests draw the same cases each time; with 0, others.
 export RAPID_SEED ?= 1
+# A program with the race detector sleeps a second before it exits, and the tests start hundreds of them.
+export GORACE ?= atexit_sleep_ms=10
 
 .PHONY: help build demo test test-unit test-lab test-long lint bench chaos release proto clean
 
