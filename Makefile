@@ -25,6 +25,8 @@ PURE := ./topology ./node/workload/...
 LAB_FILES = $(shell grep -rl --include='*_test.go' '^//go:build lab$$' .)
 LONG_FILES = $(shell grep -rl --include='*_test.go' '^//go:build lab && long$$' .)
 tests_of = ^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(1) | sort -u | paste -sd'|'))$$
+# lint has all of vet. The part that `go test` runs would go through every library again, with and without the race detector.
+GO_TEST := go test -vet=off
 
 # One set for everything, so that what one target has compiled serves the others.
 export GOFLAGS := -buildvcs=false -trimpath
@@ -54,17 +56,17 @@ test: ## Every test, the lab's too, and three minutes of chaos (root; installs w
 	$(MAKE) --no-print-directory chaos MINUTES=3 SEED=1
 
 test-unit: ## The tests that need neither root nor Podman, with the race detector
-	go test -tags $(TAGS) $(PURE) ./gossip # whose longest tests leave the race detector out
-	CGO_ENABLED=1 go test -race -tags $(TAGS) -timeout 30m $(LONGEST) $$(go list -tags $(TAGS) ./... | grep -vxF "$$(go list -tags $(TAGS) $(PURE))")
+	$(GO_TEST) -tags $(TAGS) $(PURE) ./gossip # whose longest tests leave the race detector out
+	CGO_ENABLED=1 $(GO_TEST) -race -tags $(TAGS) -timeout 30m $(LONGEST) $$(go list -tags $(TAGS) ./... | grep -vxF "$$(go list -tags $(TAGS) $(PURE))")
 
 test-lab: build ## The tests with real Podman, systemd and several hosts (root)
 	scripts/deps lab rootfs release
-	go test -tags $(TAGS),lab -run '$(call tests_of,$(LAB_FILES))' -timeout 40m -p 2 $$(dirname $(LAB_FILES) | sort -ru)
+	$(GO_TEST) -tags $(TAGS),lab -run '$(call tests_of,$(LAB_FILES))' -timeout 40m -p 2 $$(dirname $(LAB_FILES) | sort -ru)
 
 test-long: build ## What takes too long for every change: ten boards, arm64, going back a release, the measurements, half an hour of chaos (root)
 	scripts/deps lab rootfs arm
-	RAPID_SEED=0 RAPID_CHECKS=1000 go test -tags $(TAGS) $(PURE)
-	go test -tags $(TAGS),lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 60m -p 1 $$(dirname $(LONG_FILES) | sort -u)
+	RAPID_SEED=0 RAPID_CHECKS=1000 $(GO_TEST) -tags $(TAGS) $(PURE)
+	$(GO_TEST) -tags $(TAGS),lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 60m -p 1 $$(dirname $(LONG_FILES) | sort -u)
 	$(MAKE) --no-print-directory chaos MINUTES=30
 
 lint: ## gofmt, go vet, staticcheck, shellcheck
