@@ -21,6 +21,8 @@ LONGEST := ./store ./node ./gossip ./node/cli
 # Nothing there runs beside anything else (node/rules_test.go), so that the race
 # detector would find nothing and make the property tests six times as slow.
 PURE := ./topology ./node/workload/...
+# Tests that leave the race detector out, in packages whose others run with it.
+NO_RACE_FILES = $(shell grep -rl --include='*_test.go' '^//go:build !race$$' .)
 # The lab's own tests: the others of their packages have run in test-unit.
 LAB_FILES = $(shell grep -rl --include='*_test.go' '^//go:build lab$$' .)
 LONG_FILES = $(shell grep -rl --include='*_test.go' '^//go:build lab && long$$' .)
@@ -56,7 +58,8 @@ test: ## Every test, the lab's too, and three minutes of chaos (root; installs w
 	$(MAKE) --no-print-directory chaos MINUTES=3 SEED=1
 
 test-unit: ## The tests that need neither root nor Podman, with the race detector
-	$(GO_TEST) -tags $(TAGS) $(PURE) ./gossip # whose longest tests leave the race detector out
+	$(GO_TEST) -tags $(TAGS) $(PURE)
+	$(GO_TEST) -tags $(TAGS) -run '$(call tests_of,$(NO_RACE_FILES))' $$(dirname $(NO_RACE_FILES) | sort -u)
 	CGO_ENABLED=1 $(GO_TEST) -race -tags $(TAGS) -timeout 30m $(LONGEST) $$(go list -tags $(TAGS) ./... | grep -vxF "$$(go list -tags $(TAGS) $(PURE))")
 
 test-lab: build ## The tests with real Podman, systemd and several hosts (root)
