@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/runtest"
 	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
@@ -29,15 +30,9 @@ const Patience = 60 * time.Second
 // and the last problem when the deadline is over.
 func Eventually(t testing.TB, deadline time.Duration, reason string, problem func() error) {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	end := time.After(deadline)
-	for err := problem(); err != nil; err = problem() {
-		select {
-		case <-tick.C:
-		case <-end:
-			t.Fatalf("%s: not within %s: %v", reason, deadline, err)
-		}
+	var err error
+	if !runtest.Poll(deadline, 20*time.Millisecond, func() bool { err = problem(); return err == nil }) {
+		t.Fatalf("%s: not within %s: %v", reason, deadline, err)
 	}
 }
 

@@ -16,15 +16,24 @@ const Patience = 30 * time.Second
 // last when Patience is over. What names the thing that is waited for.
 func Eventually(t testing.TB, what string, problem func() string) {
 	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(Patience)
-	for last := problem(); last != ""; last = problem() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("%s: not within %s: %s", what, Patience, last)
+	var last string
+	if !Poll(Patience, 5*time.Millisecond, func() bool { last = problem(); return last == "" }) {
+		t.Fatalf("%s: not within %s: %s", what, Patience, last)
+	}
+}
+
+// Poll reports whether done came true within the limit. Between two tries it pauses for the interval, and for up to
+// 100 ms after one that took long, as with the race detector: what is waited for needs the processor more.
+func Poll(limit, interval time.Duration, done func() bool) bool {
+	for end := time.Now().Add(limit); ; {
+		began := time.Now()
+		if done() {
+			return true
 		}
+		if !time.Now().Before(end) {
+			return false
+		}
+		time.Sleep(min(max(4*time.Since(began), interval), 100*time.Millisecond))
 	}
 }
 
