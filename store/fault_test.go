@@ -98,7 +98,12 @@ func walOf(t testing.TB, dir string) string {
 }
 
 // used is the length of a preallocated log without the zeroes at its end.
-func used(data []byte) int { return len(bytes.TrimRight(data, "\x00")) }
+func used(data []byte) int {
+	for zeroes := make([]byte, 4096); bytes.HasSuffix(data, zeroes); { // byte by byte, megabytes take the race detector long
+		data = data[:len(data)-len(zeroes)]
+	}
+	return len(bytes.TrimRight(data, "\x00"))
+}
 
 // flipBit damages a key in the middle of a log. Any byte would not do: the padding between records has no checksum.
 func flipBit(b []byte) []byte {
