@@ -41,8 +41,16 @@ cgroup_make() {
       dir=$dir/$part
       mkdir -p "$dir"
     done
+    cgroup_prefer "$root/piccolo-lab"
   done < <(hierarchies)
   exec {parent}<&-
+}
+
+# cgroup_prefer DIRECTORY: four times the usual weight. With the usual one all boards of all labs together get no more
+# of a busy processor than one compiler beside them, and masters lose their quorum.
+cgroup_prefer() {
+  if [[ -f $1/cpu.shares ]]; then echo 4096 >"$1/cpu.shares"; fi
+  if [[ -f $1/cpu.weight ]]; then echo 400 >"$1/cpu.weight"; fi
 }
 
 # cgroup_procs [BOARD]: the pids of a board, or of the whole lab.
