@@ -3,9 +3,12 @@
 package system
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
+	"strconv"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -20,6 +23,11 @@ func TestMain(m *testing.M) {
 			fmt.Fprintf(os.Stderr, "build piccolo: %v\n%s", err, out)
 			os.Exit(1)
 		}
+	}
+	flag.Parse()
+	// A lab needs about half a core: it waits for leases and time-outs more than it works.
+	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
+		_ = f.Value.Set(strconv.Itoa(runtime.GOMAXPROCS(0) * 3 / 2))
 	}
 	goleak.VerifyTestMain(m)
 }
