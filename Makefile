@@ -54,7 +54,10 @@ demo: build ## A cluster of NODES=3 boards on this machine, until Ctrl-C (root);
 
 test: ## Every test, the lab's too, and three minutes of chaos (root; installs what it needs)
 	scripts/deps all
-	$(MAKE) --no-print-directory lint test-unit test-lab
+	@# What build compiles lint needs too. Then lint takes the time in which the unit tests wait.
+	$(MAKE) --no-print-directory build
+	$(MAKE) --no-print-directory -j2 lint test-unit NICE='nice -n 19'
+	$(MAKE) --no-print-directory test-lab
 	$(MAKE) --no-print-directory chaos MINUTES=3 SEED=1
 
 test-unit: ## The tests that need neither root nor Podman, with the race detector
@@ -74,8 +77,8 @@ test-long: build ## What takes too long for every change: ten boards, arm64, goi
 
 lint: ## gofmt, go vet, staticcheck, shellcheck
 	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted: gofmt -w them"; exit 1; }
-	go vet -tags $(TAGS),lab,long ./...
-	go run honnef.co/go/tools/cmd/staticcheck@v0.8.2 -tags $(TAGS),lab,long ./...
+	$(NICE) go vet -tags $(TAGS),lab,long ./...
+	$(NICE) go run honnef.co/go/tools/cmd/staticcheck@v0.8.2 -tags $(TAGS),lab,long ./...
 	shellcheck -x $$(git ls-files -co --exclude-standard scripts node .ci node/card | xargs grep -lE '^#!.*(ba)?sh' )
 
 bench: build ## Measure the promises: a table, and bench.json (root)
