@@ -24,10 +24,7 @@ func TestMain(m *testing.M) {
 			os.Exit(1)
 		}
 	}
-	flag.Parse()
-	// A lab needs about half a core: it waits for leases and time-outs more than it works.
-	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
-		_ = f.Value.Set(strconv.Itoa(runtime.GOMAXPROCS(0) * 3 / 2))
-	}
+	// A lab needs about half a core: it waits for leases and time-outs more than it works. The command line is read later.
+	_ = flag.Set("test.parallel", strconv.Itoa(runtime.GOMAXPROCS(0)*3/2))
 	goleak.VerifyTestMain(m)
 }
