@@ -41,6 +41,13 @@ func TestExec(t *testing.T) {
 	}
 	b.WriteFile("/etc/made-here", "x")
 	expect(t, "written file", b.Exec("cat", "/etc/made-here"), "x")
+	b.Spawn("echo", "to the console")
+	l.Eventually(10*time.Second, "lab console has what a detached command wrote", func() error {
+		if out := l.mustRun("console", b.Name); !strings.Contains(out, "to the console") {
+			return errors.New(out)
+		}
+		return nil
+	})
 
 	// A caller that gives up takes its command with it.
 	ctx, cancel := context.WithCancel(t.Context())
