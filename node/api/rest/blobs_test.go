@@ -8,6 +8,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/auth"
 )
 
 // TestBlobsForNeighbours: a sub's door gives blobs to nodes of the cluster, and
@@ -46,5 +47,21 @@ func TestBlobsForNeighbours(t *testing.T) {
 	isProblem(t, node.ask("GET", path, ""), 403, api.KindDenied, "does not know node")
 	if _, err := rest.NewBlobsHandler(rest.BlobsOptions{}); err == nil {
 		t.Error("a handler of nothing was made")
+	}
+}
+
+// TestImageOfAnOperator is marked, also if he is the parent cluster's.
+func TestImageOfAnOperator(t *testing.T) {
+	c, operator := resttest.New(t, true), &auth.Rights{Role: auth.RoleOperator}
+	for p, want := range map[*auth.Principal]bool{
+		{Kind: auth.KindUser, ID: "ben", Rights: operator}:   true,
+		{Kind: auth.KindParent, ID: "ben", Rights: operator}: true,
+		{Kind: auth.KindParent, ID: "anna"}:                  false,
+		{Kind: auth.KindAdmin, ID: "anna"}:                   false,
+	} {
+		i, err := c.Service.PutImage(t.Context(), *p, api.ImageRequest{Ref: "app:1", Digest: resttest.Blob})
+		if err != nil || i.ByOperator != want {
+			t.Errorf("pushed by %s: marked %t, %v", p, i.ByOperator, err)
+		}
 	}
 }
