@@ -79,7 +79,7 @@ lint: ## gofmt, go vet, staticcheck, shellcheck
 	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted: gofmt -w them"; exit 1; }
 	$(NICE) go vet -tags $(TAGS),lab,long ./...
 	$(NICE) go run honnef.co/go/tools/cmd/staticcheck@v0.8.2 -tags $(TAGS),lab,long ./...
-	shellcheck -x $$(git ls-files -co --exclude-standard scripts node .ci node/card | xargs grep -lE '^#!.*(ba)?sh' )
+	shellcheck -x $$(git ls-files -co --exclude-standard scripts node .ci | xargs grep -lE '^#!.*(ba)?sh' )
 
 bench: build ## Measure the promises: a table, and bench.json (root)
 	scripts/deps lab bench
