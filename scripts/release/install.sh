@@ -130,7 +130,7 @@ stage() {
     die "could not write $2, and nothing was changed: $(printf '%s\n' "$why" | head -n 1)"
 }
 
-unstage() { rm -rf "$2.new"; }
+unstage() { [ ! -e "$2.new" ] || rm -rf "$2.new"; }
 
 # replace FROM TO MODE: puts what was staged in its place.
 replace() {

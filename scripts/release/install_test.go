@@ -74,6 +74,7 @@ func onMachine(t *testing.T, machine string) []string {
 	t.Helper()
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "uname"), "#!/bin/sh\necho "+machine+"\n", 0o755)
+	write(t, filepath.Join(dir, "sync"), "#!/bin/sh\n", 0o755) // it waits for whatever other tests write; replace_test.go has the real one
 	return []string{"PATH=" + dir + ":" + os.Getenv("PATH")}
 }
 
