@@ -44,8 +44,24 @@ func newCluster(ctx context.Context, o options) (*cluster, error) {
 	}
 	for i, h := range c.lab.Hosts(o.boards, callTime) {
 		c.boards = append(c.boards, &board{Host: h, master: i < o.masters})
+		if i%2 == 1 && o.older != "" {
+			if err := c.replaceProgram(ctx, h.Name, o.older); err != nil {
+				return c, fmt.Errorf("-older: %w", err)
+			}
+		}
 	}
 	return c, c.found(ctx)
+}
+
+// replaceProgram gives a board another piccolo, which outlasts its power cuts.
+func (c *cluster) replaceProgram(ctx context.Context, board, path string) error {
+	program, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer program.Close()
+	_, err = c.lab.Run(ctx, program, "exec", board, "--", "sh", "-c", "cat >/usr/local/bin/piccolo && sync")
+	return err
 }
 
 // found makes the first board a master, and lets the others join.

@@ -20,13 +20,14 @@ import (
 
 // options are what the flags say.
 type options struct {
-	binary, evidence, network string
-	lab                       lab.Script
-	boards, masters, clients  int
-	time, within              time.Duration
-	seed                      uint64
-	keep, traffic             bool
-	faults                    []string // empty for all
+	binary, older            string
+	evidence, network        string
+	lab                      lab.Script
+	boards, masters, clients int
+	time, within             time.Duration
+	seed                     uint64
+	keep, traffic            bool
+	faults                   []string // empty for all
 }
 
 var (
@@ -57,6 +58,7 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 	f := flag.NewFlagSet("chaos", flag.ContinueOnError)
 	f.SetOutput(talk)
 	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo to break")
+	f.StringVar(&o.older, "older", "", "another piccolo, which every second board runs")
 	f.DurationVar(&o.time, "for", 3*time.Minute, "how long, the start of the cluster not counted")
 	f.Uint64Var(&o.seed, "seed", 0, "which faults and calls; another one each time where 0")
 	f.IntVar(&o.boards, "boards", 5, "how many, 3 to 10")
