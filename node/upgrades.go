@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 
-	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/upgrade"
 )
 
@@ -11,7 +10,7 @@ import (
 func (d *daemon) buildInstaller(context.Context) error {
 	o := upgrade.Options{
 		Root: "/", Version: d.opts.Version, Built: d.opts.BuildTime, Socket: d.opts.Socket(), Blobs: d.images,
-		Online: func() bool { return d.agent.Status().Mode == agent.ModeOnline }, Report: d.agent.SetUpgrade, Logger: d.opts.Logger,
+		Current: d.planIsCurrent, Report: d.agent.SetUpgrade, Logger: d.opts.Logger,
 	}
 	if d.opts.BeginUpgrade != nil {
 		o.Begin = func(ctx context.Context, t upgrade.Trial) error { return d.opts.BeginUpgrade(ctx, t.Encode()) }
@@ -24,4 +23,10 @@ func (d *daemon) buildInstaller(context.Context) error {
 	}
 	d.installer = upgrade.New(o)
 	return nil
+}
+
+// planIsCurrent reports whether the node obeys the newest plan of masters that it reaches now, and these are of the epoch.
+func (d *daemon) planIsCurrent(epoch uint64) bool {
+	s := d.agent.Status()
+	return s.Mode.Attached() && s.PlanConfirmed && s.PlanRevision == s.NewestRevision && s.Contested == 0 && d.agent.Epoch().Known().Number == epoch
 }

@@ -82,6 +82,8 @@ type Status struct {
 	// PlanTrouble says what is wrong with the plan that the node has kept, until a
 	// master has given one; empty where nothing is. A neighbour's does not end it.
 	PlanTrouble string
+	// PlanConfirmed: in the newest session a master has said that it holds no newer plan than the node had then.
+	PlanConfirmed bool
 	// NewestRevision of the plan that the masters hold, as far as they told.
 	NewestRevision int64
 	ApplyError     string

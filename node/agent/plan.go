@@ -100,6 +100,12 @@ func (a *Agent) confirmed() {
 	a.refusals.Reset()
 }
 
+func (a *Agent) setPlanConfirmed(confirmed bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.status.PlanConfirmed = confirmed
+}
+
 // fetchNewerPlan has the plan of this revision fetched, which the masters hold, if it is newer.
 func (a *Agent) fetchNewerPlan(revision int64) {
 	a.mu.Lock()

@@ -56,6 +56,7 @@ func (s *session) markAttached() {
 	select {
 	case <-s.attached:
 	default:
+		s.a.setPlanConfirmed(false)
 		close(s.attached)
 		s.a.applySignal(SignalAttached, s.master, nil)
 	}
@@ -200,6 +201,7 @@ func (s *session) fetchPlan(ctx context.Context) error {
 		}
 		if plan == nil {
 			s.a.confirmed()
+			s.a.setPlanConfirmed(true)
 			return nil
 		}
 		if !s.a.acceptPlan(*plan) {

@@ -207,6 +207,8 @@ func upgradeSummary(u workload.Upgrade) string {
 	}
 	if u.State == workload.UpgradeRunning && u.Message != "" {
 		text += "; it " + u.Message
+	} else if u.State == workload.UpgradePaused && u.Message != "" {
+		text += "; " + u.Message
 	}
 	return plain(text) + "."
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
@@ -133,10 +134,22 @@ func (a *app) boardTrial(c *ucli.Context) (t upgrade.Trial, err error) {
 		return t, err
 	}
 	t.Version = order.Version
-	if err := thisBoard.Check(order, a.buildTime(), time.Now()); err != nil {
+	if err := thisBoard.Check(order, installedBuildTime(c.Context), time.Now()); err != nil {
 		return t, api.Conflictf("upgrade this board: %w", err)
 	}
 	return t, nil
+}
+
+// installedBuildTime is that of the board's program, which need not be this one; zero if it does not say.
+func installedBuildTime(ctx context.Context) time.Time {
+	ctx, cancel := context.WithTimeout(ctx, beginTime)
+	defer cancel()
+	var v versionAnswer
+	if out, err := exec.CommandContext(ctx, unit.DefaultProgram, "version", "-o", "json").Output(); err != nil || json.Unmarshal(out, &v) != nil {
+		return time.Time{}
+	}
+	built, _ := time.Parse(time.RFC3339, v.BuildTime)
+	return built
 }
 
 // boardOrder checks the release, and returns this board's tarball.

@@ -47,6 +47,7 @@ func (k *Images) Hold(digests ...string) (release func()) { return k.store.Hold(
 
 // Fetch brings a blob that is held from the other nodes, and returns its file.
 func (k *Images) Fetch(ctx context.Context, digest string) (path string, err error) {
+	k.store.Verify(digest) // one that the card has damaged comes again
 	if err := k.fetch.Fetch(ctx, digest, nil); err != nil {
 		return "", err
 	}

@@ -36,7 +36,7 @@ func (m *Master) Upgrades() *upgrades.Manager { return m.upgrades }
 
 func (m *Master) newUpgrades() *upgrades.Manager {
 	return upgrades.New(upgrades.Options{
-		Store: m.opts.Store, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Keys: m.opts.ReleaseKeys, Built: m.opts.Built,
+		Store: m.opts.Store, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Keys: m.opts.ReleaseKeys, Built: m.opts.Built, Epoch: m.opts.Epoch.Known().Number,
 		Changed: func() { m.apps.Replan(); wake.Up(m.trouble) }, Tell: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
 	})
 }

@@ -43,6 +43,8 @@ type facts struct {
 	tarball string
 	// origin is the leading board of the list with which an earlier run enrolled this one.
 	origin string
+	// upgrading: its program may be one on trial.
+	upgrading bool
 	// member is nil for a board that belongs to no cluster.
 	member *membership
 	// nodeKey without a membership is what an interrupted join leaves.
@@ -103,7 +105,7 @@ func parseFacts(text string, asked, answered time.Time) (*facts, error) {
 		systemd: v["systemd"] != "", apt: v["apt"] != "", memory: number(v["memory"]) << 10, memoryCgroupOff: v["memory_cgroup"] == "off",
 		missing: strings.Fields(v["missing"]), podman: int(number(podman)),
 		systemDisk: disk(v["disk_system"]), dataDisk: disk(v["disk_data"]), podmanDisk: disk(v["disk_podman"]), dataDir: v["data_dir"],
-		tarball: v["tarball"], origin: v["origin"], nodeKey: v["node_key"] != "", leftover: v["leftover"],
+		tarball: v["tarball"], origin: v["origin"], upgrading: v["upgrading"] != "", nodeKey: v["node_key"] != "", leftover: v["leftover"],
 	}
 	if now := time.Unix(number(v["time"]), 0); now.After(answered) {
 		f.skew = now.Sub(answered)

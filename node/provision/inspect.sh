@@ -60,6 +60,7 @@ disk disk_podman /var/lib/containers/storage
 
 line program "$(piccolo version -o json 2>/dev/null)"
 line tarball "$(cat /usr/local/share/piccolo/TARBALL 2>/dev/null)"
+line upgrading "$(ls /var/lib/piccolo-upgrade/watcher 2>/dev/null)"
 line origin "$(cat /usr/local/share/piccolo/ORIGIN 2>/dev/null)"
 [ ! -e "$data/node.json" ] || line node "$(cat "$data/node.json") "
 [ ! -e "$data/node.key" ] || line node_key yes

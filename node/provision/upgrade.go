@@ -89,6 +89,8 @@ func (r *run) assessUpgrade(b, first *target) (err error) {
 		return b.err
 	case b.member() == nil:
 		return api.Conflictf("the board belongs to no cluster").WithHint("`piccolo node add` installs it")
+	case b.facts.upgrading:
+		return api.Conflictf("an upgrade of the board is under way").WithHint("it ends by itself within minutes; then the same command goes on")
 	case b.member().ClusterID != first.member().ClusterID:
 		return api.Conflictf("the board belongs to another cluster than %s", first.Address).WithHint("upgrade one cluster at a time")
 	}
@@ -115,7 +117,7 @@ func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string
 			return "", during("ask "+b.Address+" for the masters", err)
 		}
 		for _, n := range nodes {
-			if n.Role == topology.RoleMaster && n.Lost() {
+			if n.Role == topology.RoleMaster && (n.Lost() || n.Seat != topology.SeatVoter && n.Seat != topology.SeatStandby) {
 				return "", api.Unavailablef("master %s is missing", n.Name).WithHint("the same command goes on when it is back")
 			}
 		}

@@ -73,7 +73,7 @@ func (s *sample) askDaemon(ctx context.Context, socket string) error {
 		return err
 	}
 	self := status.Value.Self
-	if s.version, s.attached = self.Version, self.Attached; !s.attached {
+	if s.version, s.plan, s.attached = self.Version, self.PlanRevision, self.Attached; !s.attached {
 		return nil
 	}
 	// Not stale: a master that is cut off from the others is attached to itself.

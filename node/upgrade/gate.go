@@ -19,6 +19,7 @@ type sample struct {
 	unanswered error
 	version    string
 	attached   bool
+	plan       int64
 	node       topology.Node
 	instances  []workload.InstanceStatus
 }
@@ -69,6 +70,8 @@ func (g *gate) fatal(s sample) string {
 	switch {
 	case run.Ended == "oom-kill", s.memory > maxMemory:
 		return "the new program took more memory than the service may have"
+	case run.Ended == "signal": // with cgroup v1 systemd does not learn more
+		return "the new program was killed, as when it takes more memory than the service may have"
 	case run.Ended == "watchdog", run.Ended == "timeout":
 		return "the new program hung"
 	case run.Ended != "", run.Invocation != g.invocation:
@@ -93,13 +96,20 @@ func (g *gate) defect(s sample) string {
 	case s.node.Status != topology.StatusReady && s.node.Status != g.Before.Status:
 		return fmt.Sprintf("with the new program the board is %s %s", s.node.Status.Word(), s.node.Reasons)
 	}
-	// One that the plan no longer has, or that a person has stopped, is not the program's fault.
-	for _, i := range s.instances {
-		if slices.Contains(g.Before.Running, i.ID) && !isWell(i) && i.State != workload.StateStopped {
-			return fmt.Sprintf("with the new program %s is %s", i.SlotName(), i.State)
+	for _, id := range g.Before.Running {
+		switch at := slices.IndexFunc(s.instances, func(i workload.InstanceStatus) bool { return i.ID == id }); {
+		case at < 0 && s.plan == g.Before.Plan: // another plan need not have it
+			return "the new program has lost a container of its plan"
+		case at >= 0 && !isWell(s.instances[at]) && !isMeantToRest(s.instances[at]):
+			return fmt.Sprintf("with the new program %s is %s", s.instances[at].SlotName(), s.instances[at].State)
 		}
 	}
 	return ""
+}
+
+// isMeantToRest: it has ended well, or a person has stopped it. An exclusive one without its lease is Stopped, too.
+func isMeantToRest(i workload.InstanceStatus) bool {
+	return i.Halted || i.Completed || i.Reason == workload.StoppedLocally || i.Reason == workload.StoppedInMaintenance
 }
 
 func isWell(i workload.InstanceStatus) bool {

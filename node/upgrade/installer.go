@@ -11,6 +11,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"piccolo.io/piccolo/node/images"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -35,8 +36,8 @@ type Options struct {
 	Begin func(context.Context, Trial) error
 	// Snapshot saves the store on a master.
 	Snapshot func(context.Context) error
-	// Online reports whether a master has said that the plan is the newest.
-	Online func() bool
+	// Current reports whether masters of this epoch say that the node's plan is the newest.
+	Current func(epoch uint64) bool
 	// Report tells the masters; nil when there is no order.
 	Report func(*workload.UpgradeProgress)
 	Logger *slog.Logger
@@ -49,21 +50,30 @@ type Installer struct {
 
 	mu    sync.Mutex
 	order *workload.UpgradeOrder
+	// release ends the hold on the order's blobs.
+	release func()
 	// refused is Run's: an attempt that was refused stays so.
 	refused workload.UpgradeProgress
 }
 
 // New starts nothing.
-func New(o Options) *Installer { return &Installer{opts: o, changed: make(chan struct{}, 1)} }
+func New(o Options) *Installer {
+	return &Installer{opts: o, changed: make(chan struct{}, 1), release: func() {}}
+}
 
 // SetOrder takes that of the node's plan, nil for none.
 func (in *Installer) SetOrder(o *workload.UpgradeOrder) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if !reflect.DeepEqual(in.order, o) {
-		in.order = o
-		wake.Up(in.changed)
+	if reflect.DeepEqual(in.order, o) {
+		return
 	}
+	defer in.release() // after the next hold, so that nothing is evicted in between
+	in.order, in.release = o, func() {}
+	if o != nil {
+		in.release = in.opts.Blobs.Hold(append([]string{o.Tarball.Digest}, o.Serve...)...)
+	}
+	wake.Up(in.changed)
 }
 
 // Run follows the orders until ctx ends.
@@ -78,14 +88,12 @@ func (in *Installer) Run(ctx context.Context) error {
 		in.mu.Unlock()
 		scope, cancel := context.WithCancel(ctx)
 		var work sync.WaitGroup
-		release := func() {}
 		if order == nil || order.ID == "" {
 			in.opts.Report(nil)
 		} else {
 			work.Go(func() { in.follow(scope, *order) })
 		}
 		if order != nil {
-			release = in.opts.Blobs.Hold(append([]string{order.Tarball.Digest}, order.Serve...)...)
 			for _, digest := range order.Serve {
 				work.Go(func() { _, _ = in.fetch(scope, digest, func(error) {}) }) // who lacks it says so
 			}
@@ -96,7 +104,6 @@ func (in *Installer) Run(ctx context.Context) error {
 		}
 		cancel()
 		work.Wait()
-		release()
 	}
 	return nil
 }
@@ -110,9 +117,9 @@ func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
 		in.opts.Report(&workload.UpgradeProgress{ID: o.ID, State: state, Message: message})
 	}
 	for ctx.Err() == nil {
-		t, _ := in.opts.Root.Trial() // one that cannot be read is none
+		t, unread := in.opts.Root.Trial()
 		switch {
-		case t.Active():
+		case t.Active(), unread != nil && in.opts.Root.watched():
 			report(workload.StepInstalling, "")
 			wake.Sleep(ctx, pollEvery)
 			continue
@@ -156,7 +163,7 @@ func (in *Installer) prepare(ctx context.Context, o workload.UpgradeOrder, repor
 	if report(workload.StepPrepared, ""); !o.Install {
 		return false, nil
 	}
-	for !in.opts.Online() { // the plan may be days old
+	for !in.opts.Current(o.Epoch) { // the plan may be days old, or out of a backup
 		if !wake.Sleep(ctx, pollEvery) {
 			return false, ctx.Err()
 		}
@@ -169,9 +176,21 @@ func (in *Installer) prepare(ctx context.Context, o workload.UpgradeOrder, repor
 	return true, in.opts.Begin(ctx, t)
 }
 
-// fetch tries until ctx ends.
+// missingTime is how long a blob may be on no master: they fetch it from each other first.
+const missingTime = 5 * time.Minute
+
+// fetch tries until ctx ends, but for what waiting does not mend.
 func (in *Installer) fetch(ctx context.Context, digest string, failed func(error)) (string, error) {
 	wait := &backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: time.Minute}
-	return backoff.Retry(ctx, func() (string, error) { return in.opts.Blobs.Fetch(ctx, digest) },
-		backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0), backoff.WithNotify(func(err error, _ time.Duration) { failed(err) }))
+	began := time.Now()
+	return backoff.Retry(ctx, func() (string, error) {
+		path, err := in.opts.Blobs.Fetch(ctx, digest)
+		switch {
+		case errors.Is(err, images.ErrFull):
+			err = backoff.Permanent(fmt.Errorf("its card has no room for the tarball: %w", err))
+		case errors.Is(err, images.ErrNotFound) && time.Since(began) > missingTime:
+			err = backoff.Permanent(errors.New("no master has the tarball any more: `piccolo upgrade RELEASE` sends it again"))
+		}
+		return path, err
+	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0), backoff.WithNotify(func(err error, _ time.Duration) { failed(err) }))
 }

@@ -57,13 +57,13 @@ type Kept struct {
 type Baseline struct {
 	Version string              `json:"version"`
 	Status  topology.NodeStatus `json:"status"`
-	// Running are the ids of the instances that were well.
+	// Running are the ids of the instances that were well, under the plan of this revision.
+	Plan    int64    `json:"plan"`
 	Running []string `json:"running,omitempty"`
 	// Memory of the daemon, in bytes.
 	Memory int64 `json:"memory"`
-	// Invocation is systemd's id of the daemon's run, and Boot the kernel's of its own.
+	// Invocation is systemd's id of the daemon's run.
 	Invocation string `json:"invocation"`
-	Boot       string `json:"boot"`
 }
 
 // Encode gives its JSON.
@@ -83,6 +83,9 @@ type Root string
 
 // stateDir is not in the data directory: that may be on a disk which is mounted late, or from which nothing may run.
 const stateDir = "var/lib/piccolo-upgrade"
+
+// bootMark is in memory: a trial that lacks it has begun in an earlier boot.
+const bootMark = "run/piccolo-upgrade"
 
 // What is in stateDir.
 const (
@@ -112,6 +115,12 @@ func (r Root) Trial() (Trial, error) {
 		return Trial{}, fmt.Errorf("read %s: %w", r.state(trialFile), err)
 	}
 	return t, nil
+}
+
+// watched reports whether piccolo-upgrade.service has a trial to carry through.
+func (r Root) watched() bool {
+	_, err := os.Stat(r.state(watcherFile))
+	return err == nil
 }
 
 // save returns when a power cut can no longer undo it.

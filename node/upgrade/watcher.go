@@ -13,7 +13,6 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"piccolo.io/piccolo/node/machine"
 	"piccolo.io/piccolo/node/unit"
 )
 
@@ -77,7 +76,7 @@ func baseline(ctx context.Context, socket string) (Baseline, error) {
 	case !s.attached:
 		return Baseline{}, errors.New("the board reaches no majority of the masters, so that no new program could pass")
 	}
-	b := Baseline{Version: s.version, Status: s.node.Status, Memory: s.memory, Invocation: s.service.Invocation, Boot: machine.BootID()}
+	b := Baseline{Version: s.version, Status: s.node.Status, Plan: s.plan, Memory: s.memory, Invocation: s.service.Invocation}
 	for _, i := range s.instances {
 		if isWell(i) {
 			b.Running = append(b.Running, i.ID)
@@ -89,7 +88,7 @@ func baseline(ctx context.Context, socket string) (Baseline, error) {
 func (r Root) keepFiles(t Trial) error {
 	self, err := os.Executable()
 	if err == nil {
-		err = r.cleanUp(t.Previous)
+		err = errors.Join(r.cleanUp(t.Previous), os.WriteFile(r.path(bootMark), nil, 0o600))
 	}
 	if err == nil {
 		err = replaceFile(self, r.state(watcherFile))
@@ -126,7 +125,8 @@ func (r Root) Watch(ctx context.Context, logger *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	switch rebooted := t.Before.Boot != machine.BootID(); {
+	_, err = os.Stat(r.path(bootMark))
+	switch rebooted := err != nil; {
 	case t.Phase == Begun && !rebooted:
 		t.Phase = Trying
 		logger.Info("upgrading", "from", t.Before.Version, "to", t.Version)
@@ -162,6 +162,11 @@ func (r Root) try(ctx context.Context, t Trial) (failure string) {
 		limited, cancel := context.WithTimeout(ctx, installTime)
 		defer cancel()
 		err = r.installTarball(limited, t.Tarball)
+	}
+	if err == nil {
+		var old unit.Run // it may have restarted since the baseline
+		old, err = unit.CurrentRun(ctx)
+		t.Before.Invocation = old.Invocation
 	}
 	if err == nil {
 		err = unit.Restart(ctx, unit.Name)

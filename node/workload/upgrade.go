@@ -53,6 +53,8 @@ type Upgrade struct {
 	Gate     UpgradeGate               `json:"gate"`
 	// Voters is how many masters voted at the start.
 	Voters int `json:"voters"`
+	// Epoch in which a person has started or resumed it. It pauses in another: the record may be out of a backup.
+	Epoch uint64 `json:"epoch"`
 	// NewStore: the release has another etcd. Once all masters run it, the old one may not read their data.
 	NewStore  bool      `json:"new_store,omitempty"`
 	By        string    `json:"by"`
@@ -124,8 +126,9 @@ type UpgradeOrder struct {
 	Built   time.Time `json:"built,omitzero"`
 	// Tarball is absent if the node is to go back to the program that it has kept.
 	Tarball UpgradeTarball `json:"tarball,omitzero"`
-	// Install: it is this node's turn. Until then it only checks and fetches.
+	// Install: it is this node's turn, if the cluster is still in this epoch. Until then it only checks and fetches.
 	Install bool        `json:"install,omitempty"`
+	Epoch   uint64      `json:"epoch,omitempty"`
 	Gate    UpgradeGate `json:"gate,omitzero"`
 	// Serve are the digests that a master keeps for others.
 	Serve []string `json:"serve,omitempty"`

@@ -71,7 +71,7 @@ func TestUpgradeOfBadPrograms(t *testing.T) {
 		{"refuses the data", "the new program ended", script("", "exit 3")},
 		{"is no program", "the new program ended", releasetest.Options{Files: map[string][]byte{"piccolo": {0x7f, 'E', 'L', 'F'}}}},
 		{"hangs", "the new program does not answer", script("", "trap '' TERM; exec sleep 600")},
-		{"eats memory", "took more memory", script("", "exec dd if=/dev/zero of=/dev/null bs=400M count=2000")},
+		{"eats memory", "more memory than", script("", "exec dd if=/dev/zero of=/dev/null bs=400M count=2000")},
 		{"is another version", "says that it is " + nextVersion, releasetest.Options{Program: program}},
 		{"never attaches", "the new program reaches no master", releasetest.Options{Version: nextVersion, Program: program, Files: map[string][]byte{
 			"piccolo.service": []byte(strings.Replace(service, "[Service]", "[Service]\nPrivateNetwork=yes", 1)),
@@ -130,7 +130,10 @@ func TestUpgradeRefusals(t *testing.T) {
 	dir = f.put(master, script("v98.0.7", "exit 1"))
 	master.Exec("sh", "-c", "truncate -s 1000 "+dir+"/*.tar.gz")
 	f.piccolo(master, fails(2, "is cut off"), "upgrade "+dir)
-	sub.Exec("sh", "-c", "fallocate -l $(( $(df -k --output=avail /var/lib | tail -1) - 20000 ))K /var/lib/filler")
+	const fill = `fallocate -l $(( $(df -k --output=avail $1 | tail -1) - $2 ))K $1/filler`
+	sub.Exec("sh", "-c", fill, "sh", dataDir, "200000")
+	try(fails(1, "has stopped at board2: its card has no room for the tarball"), "v98.0.9", func(*releasetest.Options) {})
+	sub.Exec("sh", "-c", fill, "sh", "/var/lib", "20000")
 	try(fails(1, "has stopped at board2: .* MB free, and the upgrade needs"), "v98.0.8", func(*releasetest.Options) {})
 	f.piccolo(sub, fails(5, "master"), "upgrade status")
 	for _, b := range f.Boards() {
@@ -162,7 +165,7 @@ func TestUpgradeUnderPowerCuts(t *testing.T) {
 			f.Eventually(upgradeTime, "install.sh is half through", func() error { _, err := os.Stat(onBoard(b, "/run/half")); return err })
 		}},
 		{"watched", good, lostPower, nil, func(f *fleet, b *lab.Board) { f.run(nextVersion, b) }},
-		{"going back", good, "the new program ended", nil, func(f *fleet, b *lab.Board) {
+		{"going back", good, "the new program ", nil, func(f *fleet, b *lab.Board) {
 			f.run(nextVersion, b)
 			// A file that cannot be replaced holds the watcher between the first file and the last.
 			b.Exec("sh", "-c", "cd /etc/systemd/system; cp piccolo.service x; mv x piccolo.service; mount --bind piccolo.service piccolo.service; sync")

@@ -2411,6 +2411,7 @@ components:
         tarballs: {type: object, description: By processor, additionalProperties: {$ref: "#/components/schemas/UpgradeTarball"}}
         gate: {$ref: "#/components/schemas/UpgradeGate"}
         voters: {type: integer, description: No step begins while fewer masters vote}
+        epoch: {type: integer, description: "It pauses when the cluster has another, as after a restore"}
         new_store: {type: boolean, description: "The release has another etcd: once all masters run it, only a backup leads back"}
         by: {type: string}
         started_at: {type: string, format: date-time}

@@ -19,6 +19,10 @@ func (c cluster) advance(u workload.Upgrade) (_ workload.Upgrade, next time.Dura
 		return u, 0
 	}
 	u.Steps = slices.Clone(u.Steps)
+	if u.Epoch != c.epoch {
+		u = c.resume(u)
+		u.State, u.Message = workload.UpgradePaused, "the masters were restored or recovered"
+	}
 	for i, before := range u.Steps {
 		s := c.advanceStep(u, before)
 		if s.State == workload.StepFailed && before.State != workload.StepFailed {
@@ -92,16 +96,21 @@ func (c cluster) startNext(u workload.Upgrade) workload.Upgrade {
 	}
 }
 
-// nextStep is the first that waits, but for the leader's while another master's does; -1 for none.
+// nextStep is the first that waits, -1 for none. But a sub is the trial as long as no board has passed, and the leader
+// waits for the other masters.
 func (c cluster) nextStep(u workload.Upgrade) int {
-	first := slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.State == workload.StepWaiting })
-	if first < 0 || u.Steps[first].Node != c.leader {
-		return first
+	waiting := func(also func(workload.UpgradeStep) bool) int {
+		return slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.State == workload.StepWaiting && also(s) })
 	}
-	other := slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool {
-		return s.State == workload.StepWaiting && s.Role == topology.RoleMaster && s.Node != c.leader
-	})
-	return max(first, other)
+	first := waiting(func(workload.UpgradeStep) bool { return true })
+	sub := waiting(func(s workload.UpgradeStep) bool { return s.Role == topology.RoleSub })
+	switch {
+	case sub >= 0 && !slices.ContainsFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.State == workload.StepDone }) && !u.Back:
+		return sub
+	case first >= 0 && u.Steps[first].Node == c.leader:
+		return max(first, waiting(func(s workload.UpgradeStep) bool { return s.Role == topology.RoleMaster && s.Node != c.leader }))
+	}
+	return first
 }
 
 // obstacle says why a step cannot begin now; empty if it can.
@@ -114,17 +123,18 @@ func (c cluster) obstacle(u workload.Upgrade, s workload.UpgradeStep) string {
 	if n := c.voters(); n < u.Voters {
 		return fmt.Sprintf("waits for masters: %d vote, and %d did at the start", n, u.Voters)
 	}
-	// Whatever a board has against the release is told before any board changes.
-	for _, other := range u.Steps {
-		if b, _ := c.board(other.Node); other.State == workload.StepWaiting && !b.Lost() && c.progress(u, other).State == workload.StepWaiting {
-			return "waits for " + other.Name + " to check the release"
-		}
-	}
 	if b, _ := c.board(s.Node); b.Lost() {
 		return "waits for " + s.Name + ", which is lost"
 	}
-	if c.progress(u, s).State != workload.StepPrepared {
-		return "waits for " + s.Name + " to fetch the release"
+	// Whatever a board has against the release is told before any board changes.
+	for _, other := range u.Steps {
+		b, _ := c.board(other.Node)
+		switch state := c.progress(u, other).State; {
+		case state == workload.StepInstalling:
+			return "waits for the end of an earlier upgrade of " + other.Name
+		case state != workload.StepPrepared && other.State == workload.StepWaiting && !b.Lost():
+			return "waits for " + other.Name + " to check and fetch the release"
+		}
 	}
 	return ""
 }
@@ -134,11 +144,12 @@ func (c cluster) resume(u workload.Upgrade) workload.Upgrade {
 	u.State, u.Message, u.Steps = workload.UpgradeRunning, "", slices.Clone(u.Steps)
 	u.Voters = c.voters() // a person who has taken a master away says so by this
 	for i, s := range u.Steps {
-		if s.State == workload.StepFailed {
+		if s.State == workload.StepFailed || s.State == workload.StepInstalling && u.Epoch != c.epoch {
 			s.State, s.Message, s.StartedAt, s.EndedAt = workload.StepWaiting, "", time.Time{}, time.Time{}
 			s.Attempt++
 			u.Steps[i] = s
 		}
 	}
+	u.Epoch = c.epoch
 	return u
 }

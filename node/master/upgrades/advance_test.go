@@ -107,6 +107,7 @@ func TestOrder(t *testing.T) {
 		"another master comes to lead":                 {after: func(w *world) { w.leader = "m2" }, want: "s1 m3 m1 m2 s2 s3"},
 		"lost, or there already":                       {before: func(w *world) { w.lose("s1"); w.get("m2").Version = "v2" }, want: "s2 m3 m1 s3"},
 		"a sub is lost for long":                       {after: func(w *world) { w.lose("s2"); w.now = w.now.Add(time.Hour) }, want: "s1 m2 m3 m1 s3"},
+		"the trial is lost":                            {after: func(w *world) { w.lose("s1"); w.now = w.now.Add(time.Hour) }, want: "s2 m2 m3 m1 s3"},
 		"a sub leaves":                                 {after: func(w *world) { w.boards = w.boards[:5] }, want: "s1 m2 m3 m1 s2"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -149,11 +150,12 @@ func TestPlanRefusals(t *testing.T) {
 func TestWaits(t *testing.T) {
 	w := newWorld("m1", "m2", "m3", "s1").start(t)
 	w.get("m3").progress = workload.UpgradeProgress{}
-	w.is(t, "", workload.UpgradeRunning, "waits for m3 to check the release")
+	w.is(t, "", workload.UpgradeRunning, "waits for m3 to check and fetch the release")
 	w.say("m3", workload.StepFetching)
-	w.say("s1", workload.StepFetching)
-	w.is(t, "", workload.UpgradeRunning, "waits for s1 to fetch the release")
-	w.say("s1", workload.StepPrepared)
+	w.is(t, "", workload.UpgradeRunning, "waits for m3 to check and fetch the release")
+	w.say("m3", workload.StepInstalling)
+	w.is(t, "", workload.UpgradeRunning, "waits for the end of an earlier upgrade of m3")
+	w.say("m3", workload.StepPrepared)
 	w.lose("m2")
 	w.is(t, "", workload.UpgradeRunning, "waits for master m2, which is missing")
 	w.find("m2")
@@ -168,7 +170,7 @@ func TestFailureResumeAndBack(t *testing.T) {
 	w.say("s2", workload.StepFailed)
 	w.is(t, "", workload.UpgradeStopped, "s2: why")
 	w.u = w.resume(w.u)
-	w.is(t, "", workload.UpgradeRunning, "waits for s2 to check the release") // not stopped by its old answer
+	w.is(t, "", workload.UpgradeRunning, "waits for s2 to check and fetch the release") // not stopped by its old answer
 	w.say("s2", workload.StepPrepared)
 	w.is(t, "s1", workload.UpgradeRunning, "")
 	w.say("s1", workload.StepDone)
@@ -191,6 +193,44 @@ func TestFailureResumeAndBack(t *testing.T) {
 	w.say("s1", workload.StepPrepared)
 	if got := w.finish(); got != "m1 s1" || w.get("m1").Version != "v1" {
 		t.Errorf("back went %q, to %s", got, w.get("m1").Version)
+	}
+}
+
+func TestPausesAfterRestore(t *testing.T) {
+	w := newWorld("m1", "s1").start(t)
+	w.is(t, "s1", workload.UpgradeRunning, "")
+	w.epoch++
+	w.is(t, "", workload.UpgradePaused, "the masters were restored or recovered")
+	w.u = w.resume(w.u)
+	w.say("s1", workload.StepPrepared)
+	if got := w.finish(); got != "s1 m1" {
+		t.Errorf("after resume: %q", got)
+	}
+}
+
+// TestBackReachesAll: also a board of an earlier run of the same upgrade, and one that is lost the first time.
+func TestBackReachesAll(t *testing.T) {
+	w := newWorld("m1", "s1", "s2")
+	w.lose("s2")
+	w.start(t).finish()
+	w.find("s2")
+	earlier := w.u
+	w.u = continuing(w.start(t).u, earlier)
+	w.finish()
+	w.lose("s1")
+	w.now = w.now.Add(time.Hour)
+	for _, want := range []string{"s2 m1", "s1", ""} {
+		var err error
+		if w.u, err = w.planBack(w.u); err != nil {
+			t.Fatal(err)
+		}
+		for _, b := range w.boards {
+			w.say(b.Name, workload.StepPrepared)
+		}
+		if got := w.finish(); got != want {
+			t.Errorf("%q went back, want %q", got, want)
+		}
+		w.find("s1")
 	}
 }
 

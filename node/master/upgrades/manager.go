@@ -30,6 +30,8 @@ type Options struct {
 	// Keys are those in this program, and Built is the time of its source.
 	Keys  []string
 	Built time.Time
+	// Epoch that the store is of.
+	Epoch uint64
 	// Changed is told when the orders or the alert may be others. It must not block.
 	Changed func()
 	// Tell adds a line to the cluster's log and its history; node is a name.
@@ -72,7 +74,7 @@ func (m *Manager) Mirror() mirror.Any { return m.upgrade }
 func (m *Manager) Wake() { wake.Up(m.changed) }
 
 func (m *Manager) cluster() cluster {
-	c := cluster{leader: m.opts.Store.Leader().Name, now: m.opts.Now().Round(0).UTC()}
+	c := cluster{leader: m.opts.Store.Leader().Name, epoch: m.opts.Epoch, now: m.opts.Now().Round(0).UTC()}
 	for _, n := range m.opts.Nodes.Values() {
 		if n.Status == topology.StatusPending || n.Status == topology.StatusTerminating {
 			continue
@@ -167,7 +169,7 @@ func (m *Manager) Start(ctx context.Context, u workload.Upgrade, by string) (wor
 			return have, refusal{title(have) + " is running", "`piccolo upgrade status` follows it; after `piccolo upgrade pause` another one can take its place"}
 		}
 		u.ID, u.By = newID(), by
-		return u, notInstalling(have)
+		return continuing(u, have), notInstalling(have)
 	})
 }
 

@@ -27,6 +27,7 @@ type cluster struct {
 	boards []board
 	// leader is a node's id.
 	leader string
+	epoch  uint64
 	now    time.Time
 }
 
@@ -56,7 +57,7 @@ func (r refusal) Is(target error) bool { return target == topology.ErrTransition
 // plan is the upgrade to a release; except names the boards that are left out.
 func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, error) {
 	u := workload.Upgrade{
-		Version: m.Version, Built: m.Time, State: workload.UpgradeRunning, Voters: c.voters(), StartedAt: c.now, Tarballs: map[string]workload.UpgradeTarball{},
+		Version: m.Version, Built: m.Time, State: workload.UpgradeRunning, Voters: c.voters(), Epoch: c.epoch, StartedAt: c.now, Tarballs: map[string]workload.UpgradeTarball{},
 	}
 	for _, name := range except {
 		if !slices.ContainsFunc(c.boards, func(b board) bool { return b.Name == name }) {
@@ -94,7 +95,7 @@ func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, er
 	return u, nil
 }
 
-const lostMessage = "it is lost: upgrade again when it is back"
+const lostMessage = "it is lost: type the command again when it is back"
 
 // tarballFor is the one of the kind that the node runs now.
 func tarballFor(m release.Manifest, n topology.Node) (string, release.Tarball, error) {
@@ -133,16 +134,40 @@ func (c cluster) sort(steps []workload.UpgradeStep) {
 	slices.SortStableFunc(steps, func(a, b workload.UpgradeStep) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// planBack undoes the steps of an upgrade that are done, the last first.
-func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
-	if u.Back {
-		return u, refusal{"the last upgrade is itself the way back from " + u.Version, "`piccolo upgrade resume` goes on with it; `piccolo upgrade RELEASE` goes forward"}
+// continuing is u in place of an earlier upgrade to the same version, whose finished steps it keeps for the way back.
+func continuing(u, earlier workload.Upgrade) workload.Upgrade {
+	if earlier.Back || earlier.Version != u.Version {
+		return u
 	}
-	back := workload.Upgrade{Version: u.Version, Back: true, State: workload.UpgradeRunning, Gate: u.Gate, Voters: c.voters(), StartedAt: c.now, Steps: []workload.UpgradeStep{}}
-	for _, s := range slices.Backward(u.Steps) {
-		if b, ok := c.board(s.Node); ok && s.State != workload.StepSkipped && b.Version == s.To {
-			back.Steps = append(back.Steps, workload.UpgradeStep{Node: b.ID, Name: b.Name, Role: b.Role, From: s.To, To: s.From, Restarts: b.exclusive, State: workload.StepWaiting})
+	rest := slices.Clone(u.Steps)
+	u.Steps, u.NewStore = nil, u.NewStore || earlier.NewStore
+	for _, old := range earlier.Steps {
+		i := slices.IndexFunc(rest, func(s workload.UpgradeStep) bool { return s.Node == old.Node && s.From == s.To })
+		if i >= 0 && old.From != old.To {
+			old.State, old.Message = workload.StepDone, ""
+			u.Steps, rest = append(u.Steps, old), slices.Delete(rest, i, i+1)
 		}
+	}
+	u.Steps = append(u.Steps, rest...)
+	return u
+}
+
+// planBack undoes the steps of an upgrade that are done, the last first. Of a way back it repeats those that are not.
+func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
+	back := workload.Upgrade{
+		Version: u.Version, Back: true, State: workload.UpgradeRunning, Gate: u.Gate, Voters: c.voters(), Epoch: c.epoch, StartedAt: c.now, Steps: []workload.UpgradeStep{},
+	}
+	for _, s := range u.Steps {
+		earlier := s.From
+		if u.Back {
+			earlier = s.To
+		}
+		if b, ok := c.board(s.Node); ok && b.Version == u.Version && earlier != u.Version {
+			back.Steps = append(back.Steps, workload.UpgradeStep{Node: b.ID, Name: b.Name, Role: b.Role, From: u.Version, To: earlier, Restarts: b.exclusive, State: workload.StepWaiting})
+		}
+	}
+	if !u.Back {
+		slices.Reverse(back.Steps)
 	}
 	if u.NewStore && !slices.ContainsFunc(c.boards, func(b board) bool { return b.Role == topology.RoleMaster && b.Version != u.Version }) {
 		return u, refusal{
@@ -167,7 +192,7 @@ func order(u workload.Upgrade, n topology.Node) *workload.UpgradeOrder {
 	i := slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.Node == n.ID && s.State != workload.StepSkipped })
 	if i >= 0 {
 		s := u.Steps[i]
-		o = workload.UpgradeOrder{ID: orderID(u, s), Version: s.To, Built: u.Built, Tarball: u.Tarballs[s.Arch], Gate: u.Gate, Install: s.State == workload.StepInstalling}
+		o = workload.UpgradeOrder{ID: orderID(u, s), Version: s.To, Built: u.Built, Tarball: u.Tarballs[s.Arch], Gate: u.Gate, Epoch: u.Epoch, Install: s.State == workload.StepInstalling}
 	}
 	if n.Role == topology.RoleMaster {
 		for _, arch := range slices.Sorted(maps.Keys(u.Tarballs)) {
