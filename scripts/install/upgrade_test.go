@@ -1,0 +1,79 @@
+//go:build lab && long
+
+package install
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/provision"
+	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/scripts/lab"
+)
+
+// TestUpgradeFromTheFirstRelease: its boards cannot upgrade themselves, and go through the same gate over SSH.
+func TestUpgradeFromTheFirstRelease(t *testing.T) {
+	l := newLaptop(t, "trixie", "bookworm", "trixie")
+	path, err := exec.Command("../lab/build", "piccolo", "0bffca2").Output()
+	l.check(err)
+	old, err := os.ReadFile(strings.TrimSpace(string(path)))
+	l.check(err)
+	master, addresses := l.Board(1), []string{}
+	for _, b := range l.Boards() {
+		b.WriteFile("/usr/local/bin/piccolo", string(old))
+		b.Exec("chmod", "755", "/usr/local/bin/piccolo")
+		b.Containers(0)
+		if addresses = append(addresses, "pi@"+b.Address()); b == master {
+			b.Exec("piccolo", "init")
+		} else {
+			b.Exec(strings.Fields(master.Exec("piccolo", "token", "create"))[:5]...)
+		}
+	}
+	master.WriteFile("/root/compose.yaml", "name: shop\nservices:\n  web:\n    image: localhost/web:1\n    deploy: {mode: global}\n")
+	master.Exec("piccolo", "deploy", "-f", "/root/compose.yaml")
+	each := func(command ...string) (out string) {
+		for _, b := range l.Boards() {
+			out += b.Exec(command...)
+		}
+		return out
+	}
+	containers, versions := each("podman", "ps", "--format", "{{.ID}} {{.StartedAt}}"), each("piccolo", "version")
+	upgrade := func(dir string) lab.Output {
+		return l.run(slices.Concat([]string{"upgrade", "ssh", "--release", dir, "--key", l.release.Key.Public, "--ssh-config", l.path("ssh_config"), "--watch", "5s", "-o", "json"}, addresses)...)
+	}
+
+	releasetest.Write(t, l.path("broken"), releasetest.Options{Version: "v98.0.0", Time: time.Now(), Key: l.release.Key, Program: os.Getenv(programVariable), Files: map[string][]byte{
+		"piccolo.service": []byte("[Service]\nExecStart=/bin/false\nRestart=always\nRestartSec=500ms\n"),
+	}})
+	l.contains(upgrade("broken").Err, addresses[1], "the new program ended, and the board went back")
+	if now := each("piccolo", "version"); now != versions {
+		t.Errorf("after a broken release the boards have %s", now)
+	}
+
+	var done []provision.Upgraded
+	l.decode(upgrade("dist").Out, &done)
+	if len(done) != 3 || done[0].Name != "board2" || done[1].Name != "board1" {
+		t.Errorf("the order was %+v", done)
+	}
+	l.Eventually(time.Minute, "all nodes are of the new version", func() error {
+		if out := master.Exec("piccolo", "node", "ls"); strings.Count(out, l.release.Version) != 3 || strings.Contains(out, "NotReady") {
+			return fmt.Errorf("they are:\n%s", out)
+		}
+		return nil
+	})
+	if l.decode(upgrade("dist").Out, &done); len(done) > 0 {
+		t.Errorf("the same line again upgrades %+v", done)
+	}
+	l.contains(l.Board(3).Exec("piccolo", "upgrade", "board", "--back", "--watch", "5s"), "This board runs")
+	if now := l.Board(3).Exec("piccolo", "version"); !strings.HasSuffix(versions, now) {
+		t.Errorf("board3 went back to %s", now)
+	}
+	if now := each("podman", "ps", "--format", "{{.ID}} {{.StartedAt}}"); now != containers {
+		t.Errorf("containers were\n%sand are\n%s", containers, now)
+	}
+}
