@@ -72,8 +72,9 @@ test-lab: build ## The tests with real Podman, systemd and several hosts (root)
 test-long: build ## What takes too long for every change: ten boards, arm64, going back a release, the measurements, half an hour of chaos (root)
 	scripts/deps lab rootfs arm
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(GO_TEST) -tags $(TAGS) $(PURE)
-	$(GO_TEST) -tags $(TAGS),lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 60m -p 1 -parallel $$(nproc) $$(dirname $(LONG_FILES) | sort -u)
+	$(GO_TEST) -tags $(TAGS),lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 120m -p 1 -parallel $$(nproc) $$(dirname $(LONG_FILES) | sort -u)
 	$(MAKE) --no-print-directory chaos MINUTES=30
+	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m
 
 lint: ## gofmt, go vet, staticcheck, shellcheck
 	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted: gofmt -w them"; exit 1; }

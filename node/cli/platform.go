@@ -9,7 +9,7 @@ import (
 
 // needsLinux refuses, on a laptop with another system, a command that works on the node of this machine.
 func needsLinux(system, command string) error {
-	ofNodes := []string{"init", "join", "run", "guard", "tunnel", "leave", "reset", "check", "recover", "backup restore"}
+	ofNodes := []string{"init", "join", "run", "guard", "tunnel", "leave", "reset", "check", "recover", "backup restore", "upgrade board", "upgrade-begin", "upgrade-watch"}
 	if system == "linux" || !slices.Contains(ofNodes, strings.TrimPrefix(command, "piccolo ")) {
 		return nil
 	}

@@ -104,10 +104,7 @@ no_room() {
 each_file() {
   "$1" "$here/piccolo" "$bin" 755
   if [ -n "$destdir" ] || command -v systemctl >/dev/null; then
-    for file in "$here"/*.service; do
-      "$1" "$file" "$own/${file##*/}" 644 # by this copy --uninstall knows the unit
-      "$1" "$file" "$units/${file##*/}" 644
-    done
+    "$1" "$here/piccolo.service" "$unit" 644
     "$1" "$here/podman.service.conf" "$podman" 644
   fi
   "$1" "$here/completions/piccolo.bash" "$bash" 644
@@ -280,11 +277,7 @@ remove_unit() {
 
 uninstall() {
   elsewhere=$(sed -n 's/^data_dir:[[:space:]]*//p' "$config" 2>/dev/null) || elsewhere=
-  # The other units first: one of them may start piccolo.service.
-  for file in "$own"/*.service; do
-    [ "${file##*/}" = piccolo.service ] || remove_unit "${file##*/}"
-  done
-  remove_unit piccolo-upgrade.service # an upgrade has written it
+  remove_unit piccolo-upgrade.service # an upgrade has written it, and it may start the other one
   remove_unit piccolo.service
   rm -rf "$destdir/var/lib/piccolo-upgrade"
   # The process of the tunnel ends with its interface.

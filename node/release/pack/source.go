@@ -26,7 +26,7 @@ func Source(root string) (Files, error) {
 		"LICENSE":                       "",
 		"scripts/release/install.sh":    "",
 		"scripts/release/piccolo.yaml":  "",
-		"node/unit/*.service":           "",
+		"node/unit/piccolo.service":     "",
 		"node/unit/podman.service.conf": "",
 		"docs/*.md":                     "docs",
 		"docs/dev/*.md":                 "docs/dev",
