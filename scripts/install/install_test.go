@@ -38,6 +38,17 @@ func (l *laptop) nodes() map[string]topology.Node {
 	return nodes
 }
 
+// deploy runs a web page, and returns the time at which it began: after the boards have got the image, in place of a registry.
+func (l *laptop) deploy() time.Time {
+	for _, b := range l.Boards() {
+		b.Containers(0)
+	}
+	l.write("compose.yaml", "name: shop\nservices:\n  web:\n    image: localhost/web:1\n    ports: ['80:8080']\n")
+	began := time.Now()
+	l.must("deploy")
+	return began
+}
+
 // stalled waits until a hook of the test holds a step up.
 func (l *laptop) stalled(b *lab.Board) {
 	flag := fmt.Sprintf("/proc/%d/root/run/stalled", b.InitPID())
@@ -72,11 +83,8 @@ func TestFromBareBoardsToAPage(t *testing.T) {
 			installed := time.Since(began)
 			for i, b := range boards {
 				t.Logf("measured: %s wrote %d MB", b.Name, (l.written(b)-written[i])/1e6)
-				b.Containers(0) // in place of a registry
 			}
-			began = time.Now()
-			l.write("compose.yaml", "name: shop\nservices:\n  web:\n    image: localhost/web:1\n    ports: ['80:8080']\n")
-			l.must("deploy")
+			began = l.deploy()
 			l.contains(l.Switch().Exec("curl", "-fsS", "--noproxy", "*", "--retry", "10", "--retry-all-errors", "http://"+boards[2].Address()+"/healthz"), "ok")
 			t.Logf("measured: install %.1f s, deploy and first page %.1f s", installed.Seconds(), time.Since(began).Seconds())
 
@@ -141,7 +149,11 @@ func TestAtATerminal(t *testing.T) {
 		t.Error("not just the two Raspberry Pis were rebooted")
 	}
 	l.contains(one.Exec("cat", "/boot/firmware/cmdline.txt"), "rootwait cgroup_enable=memory")
-	l.contains(one.Exec("ip", "address"), "inet 10.9.")
+	l.deploy() // the network is made for the first app
+	l.Eventually(time.Minute, "the cluster's network is up, in the range that was asked for", func() error {
+		_, err := one.TryExec(t.Context(), "sh", "-c", "ip address | grep -F 'inet 10.9.'")
+		return err
+	})
 	l.Eventually(time.Minute, "three masters vote", func() error {
 		n := l.nodes()
 		if n["kitchen"].Seat != topology.SeatVoter || n["board2"].Seat != topology.SeatVoter || n["board3"].Seat != topology.SeatVoter ||
