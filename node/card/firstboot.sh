@@ -20,6 +20,7 @@ status=$boot/piccolo-status.txt
 packages='podman netavark aardvark-dns iptables nftables'
 reboot_code=200 # no program that a step runs ends with it
 max_reboots=4
+max_reports=8
 max_pause=120
 
 # setting KEY: its values, a line each. The file is never run, and may have been through an editor.
@@ -153,8 +154,8 @@ FLAGS
   if ! is_member && clock_is_unset; then set -- "$@" --set-clock; fi
   # The limit lets a wait for approval be reported. The request stands.
   master=$(setting master)
-  if [ -n "$master" ] && timeout 300 "$piccolo" join "$@" "$master"; then return 0; fi
-  timeout 300 "$piccolo" join "$@"
+  if [ -n "$master" ] && timeout 180 "$piccolo" join "$@" "$master"; then return 0; fi
+  timeout 180 "$piccolo" join "$@"
 }
 
 # attempt: sets step, output and result of the first step that does not succeed.
@@ -173,14 +174,14 @@ attempt() {
   done
 }
 
-# report_failure: to the journal when the reason is new, to the card once a boot for each kind of reason.
+# report_failure: each reason once a boot, and on the card only the first few. Figures make no new reason.
 report_failure() {
-  reason=$(printf '%s\n' "$output" | tail -n 20)
-  gist=$(printf '%s' "$reason" | tr -d 0-9)
-  [ "$gist" = "$last_gist" ] || printf '%s failed, and is tried again:\n%s\n' "$step" "$reason" >&2
-  last_gist=$gist
-  case " $reported " in *" $step/$result "*) return ;; esac
-  reported="$reported $step/$result"
+  reason=$(printf '%s\n' "$output" | awk '!seen[$0]++' | tail -n 20)
+  gist=$(printf '%s' "$reason" | tr -d 0-9 | cksum | tr ' ' -)
+  case " $reported " in *" $gist "*) return ;; esac
+  reported="$reported $gist" reports=$((reports + 1))
+  printf '%s failed, and is tried again:\n%s\n' "$step" "$reason" >&2
+  [ "$reports" -le "$max_reports" ] || return 0
   printf '%s\n' "This board has not joined its cluster yet, and goes on trying while it has power." \
     "On the board, journalctl -u ${unit%.*} shows more." '' "$(date -u '+%F %T') UTC, step $step:" "$reason" >"$status"
   sync
@@ -201,7 +202,7 @@ remove_self() {
 }
 
 run() {
-  announced='' reported='' last_gist=- pause=2
+  announced='advance_clock renew_identity' reported='' reports=0 pause=2
   mkdir -p "$state"
   wait_for_boot
   while [ -e "$card/token" ] || ! is_member; do

@@ -115,7 +115,7 @@ func TestFirstBoot(t *testing.T) {
 
 	b.write("offline", "")
 	counts(t, b.run("run"), map[string]int{"date -s @1800000000": 1, "arch=arm64": 1, "install --fix-broken podman\n": 3, "failed, and is tried again": 1, "piccolo join": 0})
-	counts(t, b.read("boot/firmware/"+StatusFile), map[string]int{"Temporary failure": 2})
+	counts(t, b.read("boot/firmware/"+StatusFile), map[string]int{"Temporary failure": 1})
 
 	b.remove("offline")
 	b.write("cgroup-off", "")

@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/card"
+	"piccolo.io/piccolo/node/release/releasetest"
+)
+
+// TestCardWithoutCluster: what is refused leaves the card alone, and a token that is given needs no master.
+func TestCardWithoutCluster(t *testing.T) {
+	boot, dist, key := t.TempDir(), t.TempDir(), releasetest.NewKey(t)
+	if err := os.CopyFS(boot, os.DirFS("../card/testdata/trixie")); err != nil {
+		t.Fatal(err)
+	}
+	releasetest.Write(t, dist, releasetest.Options{Key: key, Arches: []string{"arm64"}})
+	token, _, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: strings.Repeat("a", 32), Now: time.Now()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	env := Environment{
+		Build:  Build{Keys: []string{key.Public}},
+		Lookup: from(map[string]string{"PICCOLO_CONFIG": writeFile(t, ""), "PICCOLO_RUN_DIR": t.TempDir(), "HOME": t.TempDir()}),
+	}
+	run := func(args ...string) (int, string) {
+		var out bytes.Buffer
+		in := strings.NewReader("\ufeff" + token.Reveal() + "\r\n")
+		return Run(t.Context(), append([]string{"piccolo"}, args...), Streams{In: in, Out: &out, Err: &out}, env), out.String()
+	}
+	prepare := func(more ...string) []string { return append([]string{"card", boot, "--release", dist}, more...) }
+	for want, args := range map[string][]string{
+		"BOOT is missing":           {"card"},
+		"put it in again":           {"card", filepath.Join(boot, "gone")},
+		"is not a folder":           {"card", filepath.Join(boot, "cmdline.txt")},
+		"not the boot partition":    {"card", dist},
+		"no release":                {"card", boot, "--release", boot},
+		"public key with --key":     prepare("--key", releasetest.NewKey(t).Public),
+		"no tarball for armv6":      prepare("--arch", "armv6"),
+		"is none of":                prepare("--arch", "aarch64"),
+		"flag --name":               prepare("--name", "my kitchen"),
+		"is not valid":              prepare("--label", "room=$(reboot)"),
+		"neither an IP":             prepare("--master", "a\nname=b"),
+		"--expected and --name":     prepare("--expected", "--name", "kitchen"),
+		"join as subs":              prepare("--expected", "--role", "master"),
+		"out of bounds":             prepare("--ttl", "999d"),
+		"either --serial or --mac":  {"node", "expect", "--name", "kitchen"},
+		"is not the MAC of a board": {"node", "expect", "--name", "kitchen", "--mac", "dc:a6"},
+		"is not a serial number":    {"node", "expect", "--name", "kitchen", "--serial", "000"},
+	} {
+		if code, said := run(args...); code != 2 || !strings.Contains(said, want) {
+			t.Errorf("%v: exit code %d, %s", args, code, said)
+		}
+	}
+	if code, said := run(prepare()...); code != 5 {
+		t.Errorf("without a cluster: exit code %d, %s", code, said)
+	}
+	if _, err := os.Stat(filepath.Join(boot, card.Folder)); err == nil {
+		t.Fatal("the card was written")
+	}
+
+	code, said := run(prepare("--token-file", "-")...)
+	written, _ := os.ReadFile(filepath.Join(boot, card.Folder, "token"))
+	if code != 0 || !strings.Contains(said, "Trixie") || strings.Contains(said, token.Secret.Reveal()) || string(written) != token.Reveal()+"\n" {
+		t.Errorf("exit code %d, %s", code, said)
+	}
+}
