@@ -383,7 +383,7 @@ func (a *app) readToken(c *ucli.Context) (string, error) {
 	default:
 		token, _ = a.env.Lookup("PICCOLO_TOKEN")
 	}
-	token = strings.TrimSpace(token)
+	token = strings.TrimSpace(strings.TrimPrefix(token, "\ufeff"))
 	switch {
 	case token == "":
 		return "", api.Invalidf("%w", errNoToken).WithHint("give it with --token T, --token-file FILE (- is standard input) or in PICCOLO_TOKEN")

@@ -1,10 +1,13 @@
 package setup
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/pki"
 )
 
 // clockSlack is how far a board's clock may be from the master's before a join sets it:
@@ -27,4 +30,15 @@ func (o JoinOptions) adoptClock(own, master time.Time) error {
 	}
 	o.Progress("the clock is set to the master's time, "+master.UTC().Format(time.DateTime)+" UTC", true)
 	return nil
+}
+
+// catchUp reports whether a master is worth another try that was refused because its certificate
+// begins after this board's time. The cluster's CA has signed that moment, so it has passed.
+func (e *enrolment) catchUp(err error) bool {
+	var wrong *pki.ClockError
+	if e.opts.SetClock == nil || !errors.As(err, &wrong) || !wrong.Now.Before(wrong.NotBefore) {
+		return false
+	}
+	e.clock.Raise(wrong.NotBefore)
+	return true
 }

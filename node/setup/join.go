@@ -282,6 +282,9 @@ func (e *enrolment) meet(ctx context.Context) (time.Time, error) {
 	var all error
 	for _, e.opts.Master = range masters {
 		at, err := greet(ctx)
+		if e.catchUp(err) {
+			at, err = greet(ctx)
+		}
 		if err == nil {
 			return at, nil
 		}
