@@ -62,13 +62,10 @@ advance_clock() {
   if [ "$(date +%s)" -lt "$written" ] && clock_is_unset; then date -s "@$written"; fi
 }
 
-# request_reboot REASON: the caller's attempt ends with the reboot.
+# request_reboot REASON: ends the attempt, unless reboots have not helped. Then joining says what is wrong.
 request_reboot() {
   count=$(saved reboots | sed -n "s/^$(setting written) //p")
-  if [ "${count:-0}" -ge "$max_reboots" ]; then
-    echo "$1, and $max_reboots reboots have not helped: see piccolo check"
-    return 1
-  fi
+  [ "${count:-0}" -lt "$max_reboots" ] || return 0
   save reboots "$(setting written) $((${count:-0} + 1))" || return
   echo "$1"
   return "$reboot_code"

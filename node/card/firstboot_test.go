@@ -156,11 +156,10 @@ func TestFirstBootRebootsAreBounded(t *testing.T) {
 	b := newFakeBoard(t, "bookworm", nil, Join{})
 	b.write("cgroup-off", "")
 	var all string
-	for range 6 {
+	for range 5 {
 		all += b.run("run")
 	}
-	counts(t, all, map[string]int{"systemctl reboot": 4})
-	counts(t, b.read("boot/firmware/"+StatusFile), map[string]int{"4 reboots have not helped": 1})
+	counts(t, all, map[string]int{"systemctl reboot": 4, "piccolo join": 1})
 }
 
 func TestFirstBootWithDamagedTarball(t *testing.T) {
