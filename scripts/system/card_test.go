@@ -90,18 +90,22 @@ func (d *cardDesk) await(b *lab.Board, what string, condition func() error) {
 	d.t.Helper()
 	d.lab.Eventually(5*time.Minute, what, func() error {
 		_, _ = d.lab.Run(d.t.Context(), nil, "start", b.Name) // fails for a boot without Podman
-		if err := condition(); err != nil {
-			journal, _ := b.TryExec(d.t.Context(), "journalctl", "-n", "40", "-u", "piccolo-firstboot")
-			return fmt.Errorf("%w\n%s", err, journal)
-		}
-		return nil
+		return condition()
 	})
 }
 
+// awaitStatus reads the card from outside: a command on a board that reboots can hang.
 func (d *cardDesk) awaitStatus(b *lab.Board, reason string) {
 	d.t.Helper()
 	d.await(b, "the card says "+reason, func() error {
-		_, err := b.TryExec(d.t.Context(), "grep", reason, "/boot/firmware/piccolo-status.txt")
+		pid, err := d.lab.Run(d.t.Context(), nil, "init-pid", b.Name)
+		if err != nil {
+			return err
+		}
+		status, err := os.ReadFile("/proc/" + strings.TrimSpace(pid) + "/root/boot/firmware/piccolo-status.txt")
+		if err == nil && !strings.Contains(string(status), reason) {
+			return fmt.Errorf("it says: %s", status)
+		}
 		return err
 	})
 	d.t.Log(b.Exec("cat", "/boot/firmware/piccolo-status.txt"))
@@ -115,7 +119,8 @@ func (d *cardDesk) awaitJoin(b *lab.Board, name string, labels map[string]string
 		_, err := b.TryExec(d.t.Context(), "sh", "-ec", `! ls -d /boot/firmware/piccolo* && ! grep -r piccolo /boot/firmware && `+
 			`test ! -e /var/lib/piccolo-firstboot && ! find /etc/systemd/system | grep piccolo-firstboot`)
 		if err != nil {
-			return err
+			journal, _ := b.TryExec(d.t.Context(), "journalctl", "-n", "40", "-t", "piccolo-firstboot")
+			return fmt.Errorf("%w\n%s", err, journal)
 		}
 		var nodes []topology.Node
 		if err := json.Unmarshal([]byte(d.shell("piccolo node ls -o json").Out), &nodes); err != nil {
