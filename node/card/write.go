@@ -84,7 +84,7 @@ func (c *Card) Plan(set *release.Set) (*Plan, error) {
 			free += info.Size()
 		}
 	}
-	if need := p.Size + reserve; free < need {
+	if need := p.Size + reserve; free < need && disk.Blocks > 0 { // some FUSE drivers tell no size
 		return nil, topology.Invalidf("%s is too full: %.1f MB are free, and %.1f MB are needed", c.Dir, float64(free)/1e6, float64(need)/1e6)
 	}
 	return p, nil
