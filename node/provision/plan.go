@@ -176,7 +176,16 @@ func masterOrder(a, b Board) int {
 // existingCluster is the one that the list continues, or nil: that of its leading board, if a master of it is listed,
 // or the one that a run with the same leading board has made. Any other board may be one that was used before, and must not
 // draw the rest into its cluster. name is what the user asked for, if anything.
-func existingCluster(ordered []*candidate, name string) *membership {
+// Of two, it is the one with more of the boards: the leading board may have made its own, and lost power at once.
+func existingCluster(ordered []*candidate, name string) (found *membership) {
+	size := func(m *membership) (n int) {
+		for _, c := range ordered {
+			if m != nil && c.member() != nil && c.member().ClusterID == m.ClusterID {
+				n++
+			}
+		}
+		return n
+	}
 	for i, c := range ordered {
 		m := c.member()
 		if m == nil || name != "" && name != m.Cluster {
@@ -185,11 +194,11 @@ func existingCluster(ordered []*candidate, name string) *membership {
 		masterListed := slices.ContainsFunc(ordered, func(o *candidate) bool {
 			return o.member() != nil && o.member().ClusterID == m.ClusterID && o.member().Role == topology.RoleMaster
 		})
-		if i == 0 && masterListed || c.facts.origin == ordered[0].Address {
-			return m
+		if (i == 0 && masterListed || c.facts.origin == ordered[0].Address) && size(m) > size(found) {
+			found = m
 		}
 	}
-	return nil
+	return found
 }
 
 // refuseStrangers refuses members of other clusters, and boards that are another one of the list.

@@ -100,6 +100,7 @@ func TestExistingCluster(t *testing.T) {
 		{"new x/master", "", "", "b"},
 		{"new x/master/b", "", "", "b"},
 		{"new x/master/a", "", "x", ""},
+		{"x/master/a y/master/a y/sub/a", "", "y", "a"},
 		{"off x/sub/a new", "", "x", ""},
 		{"x/master new", "y", "", "a"},
 		{"x/master y/master/a", "y", "y", "a"},

@@ -33,6 +33,13 @@ func (r *run) moveRecoveryKey(ctx context.Context, b *target) (string, error) {
 	return path, err
 }
 
+// ownIdentity is what inspect.sh would say of this machine.
+func ownIdentity() string {
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // a Mac has neither file
+	machine, _ := os.ReadFile("/etc/machine-id")
+	return string(bytes.TrimSpace(boot)) + string(bytes.TrimSpace(machine))
+}
+
 // saveKey writes NAME.key, or NAME-2.key and so on: it never replaces a file.
 func saveKey(dir, name string, text []byte) (string, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -218,6 +218,14 @@ func (r *run) plan(ctx context.Context) {
 	}
 	if i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster }); i >= 0 {
 		r.version = nodes[i].Version
+		m := r.opts.Release.Manifest
+		for _, c := range all {
+			if err := m.CheckMasters(r.version, nodes[i].Format); err != nil && c.member() == nil {
+				c.refuse(api.Conflictf("%w", err))
+			} else if c.err == nil && c.member() == nil && m.Version != r.version {
+				r.terminal.progress(c.Address, fmt.Sprintf("gets piccolo %s, and the masters run %s", m.Version, r.version))
+			}
+		}
 	}
 	r.masters = max(r.masters, countMasters(nodes))
 	for _, b := range r.boards {
@@ -393,6 +401,10 @@ func (r *run) rehearse() {
 func (r *run) handOver(ctx context.Context, report *Report) {
 	for _, b := range r.boards {
 		if b.nodeID == "" || b.err != nil && b.shell != r.master.shell {
+			continue
+		}
+		if b.facts.identity != "" && b.facts.identity == ownIdentity() { // the key would stay on its card, and its warning end
+			report.Warnings = append(report.Warnings, b.Address+" is this machine: if "+b.facts.dataDir+"/recovery.key is there, move it off the board")
 			continue
 		}
 		path, err := r.moveRecoveryKey(ctx, b)

@@ -72,6 +72,17 @@ func Parse(manifest []byte) (Manifest, error) {
 	return m, nil
 }
 
+// CheckMasters refuses the release for a new board of a cluster whose masters have this version and format.
+func (m Manifest) CheckMasters(version string, format int) error {
+	switch {
+	case m.Format < format:
+		return fmt.Errorf("release %s is older than the masters' %s: name the cluster's release with --release", m.Version, version)
+	case m.OldestFormat > format:
+		return fmt.Errorf("release %s cannot work beside the masters' %s: upgrade the cluster first", m.Version, version)
+	}
+	return nil
+}
+
 func (m Manifest) validate() error {
 	if err := CheckVersion(m.Version); err != nil {
 		return err

@@ -155,3 +155,12 @@ func TestReleaseForTestsInstalls(t *testing.T) {
 		t.Errorf("the installed program says %q, %v", out, err)
 	}
 }
+
+func TestCheckMasters(t *testing.T) {
+	m := release.Manifest{Version: "v2", Format: 2, OldestFormat: 1}
+	for format, suits := range []bool{false, true, true, false} {
+		if err := m.CheckMasters("v", format); (err == nil) != suits {
+			t.Errorf("masters of format %d: %v", format, err)
+		}
+	}
+}

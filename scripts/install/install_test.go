@@ -278,10 +278,11 @@ func TestPowerCutInAStep(t *testing.T) {
 	l := newLaptop(t, "bookworm")
 	b := l.Board(1)
 	// install.sh has put the program in place, and not synced it.
-	b.WriteFile("/usr/local/sbin/sync", "#!/bin/sh\nif [ -e /run/stall ]; then touch /run/stalled; sleep 600; fi\nexec /bin/sync \"$@\"\n")
+	b.WriteFile("/usr/local/sbin/sync", "#!/bin/sh\nif [ $# = 0 ] && [ -e /run/stall ]; then touch /run/stalled; sleep 600; fi\nexec /bin/sync \"$@\"\n")
 	b.Exec("sh", "-c", "chmod +x /usr/local/sbin/sync; /bin/sync -f /.lab/system; touch /run/stall")
 	c := l.start("install", login(b))
 	l.stalled(b)
+	b.Exec("test", "-x", "/usr/local/bin/piccolo")
 	b.PowerCut()
 	b.Start()
 	c.exits(0)
