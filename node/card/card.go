@@ -155,6 +155,8 @@ func (c *Card) identifySystem(p partition, cmdline []string) (cloudInit bool, er
 	cloudInit = p.has(userDataFile) && p.has("meta-data") && !slices.Contains(cmdline, "cloud-init=disabled")
 	issue := regexp.MustCompile(`Raspberry Pi reference (\d{4}-\d\d-\d\d)`).FindStringSubmatch(p["issue.txt"])
 	switch {
+	case issue == nil && p.has("vmlinuz-[45].*") && !p.has("vmlinuz-[6-9].*") && !cloudInit:
+		return false, errors.New("this Debian is 11 or older, whose Podman is too old: write a newer one to the card")
 	case issue == nil && (p.has("sysconf.txt") || p.has("vmlinuz-*")):
 		c.System = "Debian"
 		return cloudInit, nil

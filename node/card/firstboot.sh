@@ -33,15 +33,21 @@ save() { sync && printf '%s\n' "$2" >"$state/$1" && sync; }
 
 saved() { cat "$state/$1" 2>/dev/null; }
 
+# edit FILE ARGUMENT...: sed -i, but a power cut leaves the old text or the new one.
+edit() {
+  file=$1
+  shift
+  sed "$@" "$file" >"$file.new" && sync && mv -f "$file.new" "$file" && sync
+}
+
 enable_unit() {
   target=$root/etc/systemd/system/$unit
   cmp -s "$card/$unit" "$target" || install -m 644 "$card/$unit" "$target" || return
   systemctl enable --quiet "$unit" || return
   sync
   if grep -q "/${card##*/}/" "$boot/cmdline.txt"; then
-    sed -i -e "s| systemd\.run=[^ ]*/${card##*/}/firstboot\.sh||" -e 's/ systemd\.run_[a-z]*_action=none//g' \
-      -e 's/ systemd\.unit=graphical\.target systemd\.wants=kernel-command-line\.service//' "$boot/cmdline.txt"
-    sync
+    edit "$boot/cmdline.txt" -e "s| systemd\.run=[^ ]*/${card##*/}/firstboot\.sh||" -e 's/ systemd\.run_[a-z]*_action=none//g' \
+      -e 's/ systemd\.unit=graphical\.target systemd\.wants=kernel-command-line\.service//'
   fi
 }
 
@@ -81,12 +87,16 @@ board_id() {
   echo unknown
 }
 
-# An image for many boards may be of a card that has run on another one.
+# The card may be a copy of one that has run on another board.
 renew_identity() {
-  [ "$(setting expected)" = true ] && [ "$(saved board)" != "$(board_id)" ] || return 0
+  [ "$(saved board)" != "$(board_id)" ] || return 0
   if is_member; then
-    echo "this card is a copy of one that has joined a cluster: type piccolo reset on this board, or make the image from a card that has never been booted"
+    echo "this card has joined a cluster before, or is a copy of one that has joined: type piccolo reset on this board, or make the image from a card that has never been booted"
     return 1
+  fi
+  if [ "$(setting expected)" != true ] && [ -z "$(saved board)" ]; then
+    save board "$(board_id)"
+    return
   fi
   rm -f "$data/node.key"
   umount "$root/etc/machine-id" 2>/dev/null # systemd mounts it while the root is read-only
@@ -122,16 +132,16 @@ install_piccolo() {
 
 install_podman() {
   command -v apt-get >/dev/null || return 0 # joining says what is missing
+  export DEBIAN_FRONTEND=noninteractive
+  if [ -n "$(dpkg --audit)$(ls -A "$root/var/lib/dpkg/updates" 2>/dev/null)" ]; then dpkg --force-confold --configure -a; fi # after a power cut
   missing=
   for package in $packages; do
     [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing="$missing $package"
   done
   [ -n "$missing" ] || return 0
-  export DEBIAN_FRONTEND=noninteractive
-  dpkg --configure -a # after a power cut
   apt-get -q update
   # shellcheck disable=SC2086 # a list of words
-  apt-get -qy -o DPkg::Lock::Timeout=300 install --fix-broken $missing && sync
+  apt-get -qy --no-remove -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold install --fix-broken $missing && sync
 }
 
 # What stays wrong, joining says.
@@ -188,7 +198,7 @@ report_failure() {
 remove_self() {
   rm -f "$card/token"
   sync
-  if grep -qs '# piccolo card' "$boot/user-data"; then sed -i "\|/${card##*/}/.*# piccolo card|d" "$boot/user-data"; fi
+  if grep -qs '# piccolo card' "$boot/user-data"; then edit "$boot/user-data" "\|/${card##*/}/.*# piccolo card|d"; fi
   rm -rf "$status" "$card"/*.tar.gz "$state"
   sync
   systemctl disable --quiet "$unit"

@@ -194,3 +194,10 @@ func TestFirstBootOfACopy(t *testing.T) {
 		t.Error("a member's key was deleted")
 	}
 }
+
+// A card for one board that is the copy of a member's does not take that node's place.
+func TestFirstBootOfAMembersCopy(t *testing.T) {
+	b := newFakeBoard(t, "trixie", nil, Join{})
+	b.write("var/lib/piccolo/node.json", "{}")
+	counts(t, b.run("run"), map[string]int{"copy of one that has joined": 1, "piccolo join": 0, "are removed": 0})
+}

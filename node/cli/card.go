@@ -97,7 +97,7 @@ func (a *app) prepareCard(c *ucli.Context) error {
 	}
 	if join.Token == "" {
 		err = a.ask(c, []string{"BOOT"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			return a.withCardToken(c, conn, join, found.Token(), write)
+			return a.withCardToken(c, conn, set.Manifest, join, found.Token(), write)
 		})
 	} else {
 		err = withGivenToken(join, write)
@@ -151,7 +151,7 @@ func withGivenToken(j card.Join, write func(card.Join, auth.JoinRecord) error) e
 }
 
 // withCardToken has a master make the card's token. previous is the one that the card has.
-func (a *app) withCardToken(c *ucli.Context, conn *client.HTTP, j card.Join, previous string, write func(card.Join, auth.JoinRecord) error) error {
+func (a *app) withCardToken(c *ucli.Context, conn *client.HTTP, m release.Manifest, j card.Join, previous string, write func(card.Join, auth.JoinRecord) error) error {
 	nodes, err := conn.Nodes(c.Context)
 	if err != nil {
 		return err
@@ -159,6 +159,14 @@ func (a *app) withCardToken(c *ucli.Context, conn *client.HTTP, j card.Join, pre
 	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return j.Name != "" && n.Called(j.Name) }); i >= 0 {
 		return api.Conflictf("the name %s belongs to a node of the cluster", j.Name).
 			WithHint("choose another; or, if this card takes its place, `piccolo node rm %s` first", plain(nodes.Value[i].Name))
+	}
+	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return n.Role == topology.RoleMaster }); i >= 0 {
+		master := nodes.Value[i]
+		if err := m.CheckMasters(master.Version, master.Format); err != nil {
+			return api.Conflictf("%w", err)
+		} else if master.Version != m.Version {
+			a.say("Warning: the board gets piccolo %s, and the masters run %s.", plain(m.Version), plain(master.Version))
+		}
 	}
 	description := "card for " + cmp.Or(j.Name, "one board")
 	if j.Expected {
@@ -203,7 +211,9 @@ func (a *app) cardWarnings(found *card.Card, answer cardAnswer) {
 	if slices.Contains(found.Arches, "armv6") && !slices.Contains(answer.Arches, "armv6") {
 		a.say("Warning: the release has no armv6 tarball, so this card is not for a Raspberry Pi 1, Zero or Zero W.")
 	}
-	if found.Booted && answer.Expected {
+	if found.Booted && !answer.Expected {
+		a.say("Warning: this card has been booted before. If it is a copy, its board shares the machine-id and the SSH host keys of the original.")
+	} else if found.Booted {
 		a.say("Warning: this card has been booted before. Each copy gets a new machine-id, but all keep the same SSH host keys; a fresh card is the better image.")
 	}
 }

@@ -66,6 +66,13 @@ func TestTokenForOneMaster(t *testing.T) {
 		if _, err := c.Register(t.Context(), b.id, r); !errors.Is(err, try.want) {
 			t.Errorf("the %s sub that becomes a master: %v, want %v", try.name, err, try.want)
 		}
+		must[topology.Node](t)(c.changeNode(t.Context(), b.id, func(n *topology.Node) error {
+			n.Role, n.Seat, n.APIPort = topology.RoleSub, topology.SeatNone, 0
+			return nil
+		}))
+		if _, err := c.Register(t.Context(), b.id, r); !errors.Is(err, auth.ErrTokenUsed) {
+			t.Errorf("the %s, as a sub again: %v", try.name, err)
+		}
 	}
 }
 

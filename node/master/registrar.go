@@ -115,6 +115,9 @@ func (m *Master) useForRole(ctx context.Context, r workload.Registration) error 
 		return err
 	}
 	used, err := token.Value.Use(r.NodeID)
+	if err == nil && token.Value.UsedBy != "" { // by this node, which has been demoted since
+		err = fmt.Errorf("check join token %s: %w", token.Value.ID, auth.ErrTokenUsed)
+	}
 	if err == nil {
 		_, err = m.tokens.Update(ctx, token.Key, token.Revision, used)
 	}
