@@ -32,7 +32,7 @@ type ExpectedNode struct {
 	NodeID string `json:"node_id,omitempty"`
 }
 
-const maxSerial = 64
+const minSerial, maxSerial = 6, 64
 
 // Normalize checks e, and returns it with serial number and MAC in one spelling.
 func (e ExpectedNode) Normalize() (ExpectedNode, error) {
@@ -47,7 +47,7 @@ func (e ExpectedNode) Normalize() (ExpectedNode, error) {
 		if mac = canonicalMAC(mac); mac == "" {
 			return e, Invalidf("%q is not the MAC of a board, such as dc:a6:32:01:02:03", Shorten(e.MAC))
 		}
-	case len(serial) > maxSerial, strings.Trim(serial, "0-") == "", strings.ContainsFunc(serial, func(r rune) bool { return r <= ' ' || r > '~' }):
+	case len(serial) > maxSerial, len(serial) < minSerial, strings.Trim(serial, "0-") == "", strings.ContainsFunc(serial, func(r rune) bool { return r <= ' ' || r > '~' }):
 		return e, Invalidf("%q is not a serial number, such as 100000003d1d1c2a", Shorten(e.Serial))
 	}
 	e.Serial, e.MAC = serial, mac

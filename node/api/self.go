@@ -166,6 +166,9 @@ func (s *Service) refusal(action auth.Action) *Error {
 			is = "this master does not use its store now"
 		}
 		e := Unavailablef("%s and cannot %s", is, what)
+		if action == auth.UpgradesTrust {
+			return e.WithHint("run the command as root on a master")
+		}
 		if self.Master != "" {
 			return e.WithHint("ask the master, for example with --server https://%s", self.Master)
 		}

@@ -116,7 +116,7 @@ func (s *Service) TrustKey(ctx context.Context, p auth.Principal, r TrustRequest
 func (s *Service) DistrustKey(ctx context.Context, p auth.Principal, id string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.UpgradesTrust, "distrust key", id)
 	defer record(&err)
-	if err := s.authorizeChange(p, auth.UpgradesTrust); err != nil {
+	if err := s.mayChange(ctx, p, auth.UpgradesTrust); err != nil {
 		return err
 	}
 	if err = s.Upgrades.Distrust(ctx, id); errors.Is(err, store.ErrNotFound) {

@@ -111,7 +111,7 @@ func (a *app) noDaemon(err error) error {
 		return err
 	}
 	return &api.Error{Kind: api.KindUnavailable, Message: known.Message + ": it belongs to no cluster", Err: err,
-		Hint: "`piccolo init` makes a cluster, `piccolo join` enters one, `piccolo login` asks a master from here"}
+		Hint: "`piccolo init` makes a cluster, `piccolo join` enters one, `piccolo login` asks a master from here, `piccolo install` sets up boards over SSH"}
 }
 
 // unanswered reports whether nobody listens on the socket.

@@ -55,6 +55,7 @@ func habits() map[string]string {
 		"get events": "`piccolo events` shows what happened", "get secrets": "`piccolo secret ls` lists the secrets", "get configmaps": "`piccolo config ls` lists the configs",
 		"describe": show, "describe node": "`piccolo node show NODE` tells how a node is", "inspect": show,
 		"apply": deploy, "create": deploy, "delete": change, "kill": change, "edit": deploy,
+		"upgrade rollback": "`piccolo upgrade back` undoes the last upgrade", "upgrade undo": "`piccolo upgrade back` undoes the last upgrade",
 		"rollout": change, "rollout undo": "`piccolo rollback APP` goes back to an older revision", "rollout restart": "`piccolo restart APP` recreates its containers",
 		"rollout history": "`piccolo app history APP` lists the revisions", "history": "`piccolo app history APP` lists the revisions",
 		"drain": drain, "cordon": drain, "uncordon": "`piccolo node resume NODE` ends a node's maintenance",

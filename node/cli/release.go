@@ -26,11 +26,10 @@ func releaseFlags() []ucli.Flag {
 func (a *app) openRelease(c *ucli.Context) (*release.Set, error) {
 	keys := a.env.Build.Keys
 	if c.IsSet("key") {
-		key, err := readReleaseKey(c.String("key"))
-		if err != nil {
+		var err error
+		if keys, err = readReleaseKeys(c.String("key")); err != nil {
 			return nil, api.Invalidf("flag --key: %w", err)
 		}
-		keys = []string{key}
 	}
 	set, err := findRelease(c)
 	if err != nil {
@@ -44,16 +43,26 @@ func (a *app) openRelease(c *ucli.Context) (*release.Set, error) {
 	return set, nil
 }
 
-// readReleaseKey takes a key, or the path of its file. A key may have slashes, so it is tried first.
-func readReleaseKey(text string) (string, error) {
+// readReleaseKeys takes a key, or the path of a file with one or several. A key may have slashes, so it is tried first.
+func readReleaseKeys(text string) (keys []string, err error) {
 	if key, err := release.ParseKey(text); err == nil {
-		return key, nil
+		return []string{key}, nil
 	}
 	content, err := readBounded(text, maxToken)
 	if err != nil { // without the text: it may be a private key
-		return "", errors.New("it is neither a public key of minisign nor a small file that can be read")
+		return nil, errors.New("it is neither a public key of minisign nor a small file that can be read")
 	}
-	return release.ParseKey(string(content))
+	if key, err := release.ParseKey(string(content)); err == nil || len(strings.Fields(string(content))) == 0 {
+		return []string{key}, err
+	}
+	for _, line := range strings.Fields(string(content)) {
+		key, err := release.ParseKey(line)
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
 }
 
 func findRelease(c *ucli.Context) (*release.Set, error) {

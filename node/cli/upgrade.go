@@ -42,8 +42,8 @@ func (a *app) upgradeCommand() *ucli.Command {
 
 func gateFlags() []ucli.Flag {
 	return []ucli.Flag{
-		&ucli.DurationFlag{Name: "watch", Value: workload.DefaultUpgradeWatch, Usage: "a board must be well for this `TIME` with the new program"},
-		&ucli.DurationFlag{Name: "timeout", Value: workload.DefaultUpgradeTimeout, Usage: "a board that is not well this `TIME` after its restart goes back"},
+		&ucli.GenericFlag{Name: "watch", Value: new(days(workload.DefaultUpgradeWatch)), Usage: "a board must be well for this `TIME` with the new program"},
+		&ucli.GenericFlag{Name: "timeout", Value: new(days(workload.DefaultUpgradeTimeout)), Usage: "a board that is not well this `TIME` after its restart goes back"},
 	}
 }
 
@@ -61,9 +61,12 @@ func (a *app) startUpgrade(c *ucli.Context, conn *client.HTTP, args []string) er
 	if err != nil {
 		return api.Invalidf("%w", err)
 	}
-	request := workload.UpgradeRequest{Manifest: set.Raw, Signature: set.Signature, Gate: gate, Except: c.StringSlice("except")}
+	request := workload.UpgradeRequest{Manifest: set.Raw, Signature: set.Signature, Gate: gate, Except: strings.FieldsFunc(strings.Join(c.StringSlice("except"), ","), func(r rune) bool { return r == ',' })}
 	running, err := conn.Upgrade(c.Context)
-	if err == nil && running.State == workload.UpgradeRunning && !running.Back && running.Version == set.Manifest.Version && !c.Bool("dry-run") {
+	if err == nil && running.State == workload.UpgradeRunning && !c.Bool("dry-run") {
+		if running.Back || running.Version != set.Manifest.Version {
+			return api.Conflictf("%s is running", running.Title()).WithHint("after `piccolo upgrade pause` another one can take its place")
+		}
 		a.say("The upgrade to %s is running already.", plain(running.Version))
 		return a.followUpgrade(c, conn, running)
 	}
@@ -99,6 +102,7 @@ func (a *app) startUpgrade(c *ucli.Context, conn *client.HTTP, args []string) er
 
 func (a *app) upgradePlanPage(w io.Writer, u workload.Upgrade) {
 	g, boards, masters := &grid{app: a, head: []string{"BOARD", "ROLE", "FROM", "TO", "RESTARTS"}}, 0, 0
+	masterRestarts := false
 	for _, s := range u.Steps {
 		if s.Role == topology.RoleMaster {
 			masters++
@@ -107,7 +111,7 @@ func (a *app) upgradePlanPage(w io.Writer, u workload.Upgrade) {
 			g.add(s.Name, string(s.Role), s.From, "-", "nothing: "+s.Message)
 			continue
 		}
-		boards++
+		boards, masterRestarts = boards+1, masterRestarts || s.Role == topology.RoleMaster
 		g.add(s.Name, string(s.Role), s.From, s.To, orDash(strings.Join(s.Restarts, ", ")))
 	}
 	g.write(w)
@@ -116,7 +120,10 @@ func (a *app) upgradePlanPage(w io.Writer, u workload.Upgrade) {
 		return
 	}
 	fmt.Fprintf(w, "One board at a time, each watched for %s. All other containers keep running.\n", span(time.Duration(u.Gate.Watch)))
-	if masters < 3 {
+	if u.Message != "" {
+		fmt.Fprintf(w, "It %s.\n", plain(u.Message))
+	}
+	if masterRestarts && masters < 3 {
 		fmt.Fprintln(w, "The cluster takes no changes while its master restarts.")
 	}
 	if u.NewStore {
@@ -161,7 +168,7 @@ func (a *app) followUpgrade(c *ucli.Context, conn *client.HTTP, u workload.Upgra
 		told[""] = u.Message
 	}
 	if u.State == workload.UpgradeStopped {
-		return &api.Error{Kind: api.KindInternal, Message: upgradeTitle(u) + " has stopped at " + u.Message, Hint: stoppedHint}
+		return &api.Error{Kind: api.KindInternal, Message: u.Title() + " has stopped at " + u.Message, Hint: stoppedHint}
 	}
 	return a.print(u, func(w io.Writer) { fmt.Fprintln(w, upgradeSummary(u)) })
 }
@@ -178,13 +185,6 @@ func stepText(s workload.UpgradeStep) string {
 	return strings.TrimSuffix(text+": "+s.Message, ": ")
 }
 
-func upgradeTitle(u workload.Upgrade) string {
-	if u.Back {
-		return "the way back from " + u.Version
-	}
-	return "the upgrade to " + u.Version
-}
-
 func upgradeSummary(u workload.Upgrade) string {
 	var done, wanted int
 	var left []string
@@ -198,7 +198,10 @@ func upgradeSummary(u workload.Upgrade) string {
 			left = append(left, s.Name)
 		}
 	}
-	text := fmt.Sprintf("T%s is %s: %d of %d boards", upgradeTitle(u)[1:], strings.ToLower(string(u.State)), done, wanted)
+	if u.Back && len(u.Steps) == 0 {
+		return "No board has " + plain(u.Version) + " from the last upgrade: there is nothing to undo."
+	}
+	text := fmt.Sprintf("T%s is %s: %d of %d boards", u.Title()[1:], strings.ToLower(string(u.State)), done, wanted)
 	if u.State == workload.UpgradeDone {
 		text += " in " + span(u.EndedAt.Sub(u.StartedAt))
 	}
@@ -263,8 +266,8 @@ func (a *app) upgradeControl(name, usage, description string, do func(*client.HT
 func (a *app) upgradeTrustCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "trust", Usage: "install releases that this key has signed, too (root on a master)", ArgsUsage: "[KEY]",
-		Description: "KEY is a public key of minisign: its file, or its line. Without it, the trusted keys are listed. Those of whoever built the masters' program are always among them.\n\n" +
-			examples("piccolo upgrade trust release.pub", "piccolo upgrade trust"),
+		Description: "KEY is a public key of minisign, its file, or the file KEYS of a release. Without it, the trusted keys are listed. Those of whoever built the masters' program are always among them.\n\n" +
+			examples("piccolo upgrade trust dist/KEYS", "piccolo upgrade trust"),
 		Action: a.serverAction([]string{"[KEY]"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			if args[0] == "" {
 				keys, err := conn.ReleaseKeys(c.Context)
@@ -277,15 +280,23 @@ func (a *app) upgradeTrustCommand() *ucli.Command {
 				}
 				return a.printTable(keys, g, "No key is trusted: `piccolo upgrade trust KEY` adds one.")
 			}
-			line, err := readReleaseKey(args[0]) // a private key does not leave this machine
+			lines, err := readReleaseKeys(args[0]) // a private key does not leave this machine
 			if err != nil {
 				return api.Invalidf("trust key: %w", err)
 			}
-			key, err := conn.TrustKey(c.Context, line)
-			if err != nil {
-				return err
+			var keys []workload.ReleaseKey
+			for _, line := range lines {
+				key, err := conn.TrustKey(c.Context, line)
+				if err != nil {
+					return err
+				}
+				keys = append(keys, key)
 			}
-			return a.printLine(key, "Releases that key %s has signed are trusted.", plain(key.ID))
+			return a.print(keys, func(w io.Writer) {
+				for _, key := range keys {
+					fmt.Fprintf(w, "Releases that key %s has signed are trusted.\n", plain(key.ID))
+				}
+			})
 		}),
 	}
 }
@@ -294,6 +305,6 @@ func (a *app) upgradeDistrustCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "distrust", Usage: "no longer install releases that this key has signed (root on a master)", ArgsUsage: "ID",
 		Description: examples("piccolo upgrade distrust 6A1F0C3E9B27D485"),
-		Action:      a.changeAction("ID", (*client.HTTP).DistrustKey, "distrusted", "Key %s is no longer trusted."),
+		Action:      a.changeAction("ID", (*client.HTTP).DistrustKey, "distrusted", "Key %s is no longer trusted.\n"),
 	}
 }

@@ -87,7 +87,7 @@ func (a *app) upgradeBoardCommand() *ucli.Command {
 				return err
 			}
 			if c.Bool("dry-run") { // the parent's flag
-				return a.printLine(done{"checked"}, "This board can install %s.", plain(t.Version))
+				return a.printLine(done{"checked"}, "This board can install %s.\n", plain(t.Version))
 			}
 			if err := a.snapshotIfMaster(c.Context); err != nil {
 				return err
@@ -174,7 +174,7 @@ func (a *app) awaitTrial(ctx context.Context) error {
 		case err != nil:
 			return err
 		case t.Phase == upgrade.Passed:
-			return a.printLine(done{"upgraded"}, "This board runs %s.", plain(t.Version))
+			return a.printLine(done{"upgraded"}, "This board runs %s.\n", plain(t.Version))
 		case t.Phase == upgrade.Reverted:
 			return &api.Error{
 				Kind: api.KindInternal, Message: fmt.Sprintf("%s, and the board went back to %s", t.Reason, t.Before.Version), Hint: "`journalctl --namespace +piccolo -u piccolo` has its log",

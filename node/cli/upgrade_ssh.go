@@ -52,11 +52,11 @@ func (a *app) upgradeSSHCommand() *ucli.Command {
 
 // signer is the key by which openRelease has accepted a release: the program in it need not have that key.
 func (a *app) signer(c *ucli.Context, set *release.Set) string {
-	for _, key := range a.env.Build.Keys {
+	given, _ := readReleaseKeys(c.String("key")) // openRelease has read them, if there are any
+	for _, key := range append(given, a.env.Build.Keys...) {
 		if _, err := release.Verify(set.Raw, set.Signature, []string{key}); err == nil {
 			return key
 		}
 	}
-	key, _ := readReleaseKey(c.String("key")) // openRelease has read it
-	return key
+	return ""
 }

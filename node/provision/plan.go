@@ -210,7 +210,7 @@ func refuseStrangers(boards []*candidate, clusterID string) {
 		m := c.member()
 		if m != nil && m.ClusterID != clusterID {
 			c.err = api.Conflictf("the board belongs to another cluster: it is node %s of %s (%s)", m.Name, m.Cluster, m.ClusterID).
-				WithHint("`piccolo leave` on the board takes it out; to add boards to that cluster, name its master first")
+				WithHint("`piccolo leave` on the board takes it out; to add boards to that cluster, name its master first, and no other --cluster")
 		}
 		for _, earlier := range boards[:i] {
 			switch {

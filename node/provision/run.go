@@ -148,7 +148,7 @@ func (o *Options) validate() error {
 	case o.Masters < named:
 		return api.Invalidf("--masters is %d, but %d boards have the role master", o.Masters, named)
 	case o.Masters > named+open:
-		return api.Invalidf("--masters is %d, but the boards that can be one are only %d", o.Masters, named+open)
+		return api.Invalidf("--masters is %d, but only %d of the boards can be masters", o.Masters, named+open)
 	}
 	if _, err := exec.LookPath("ssh"); err != nil {
 		return api.Unavailablef("this machine has no ssh").WithHint("install OpenSSH's client: apt-get install openssh-client")

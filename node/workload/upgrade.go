@@ -41,6 +41,8 @@ type Upgrade struct {
 	// Version of the release, and Built the time of its source.
 	Version string    `json:"version"`
 	Built   time.Time `json:"built,omitzero"`
+	// Key is the id of the one that has signed the release.
+	Key string `json:"key,omitempty"`
 	// Back: the boards return from Version to what each had before.
 	Back  bool         `json:"back,omitempty"`
 	State UpgradeState `json:"state"`
@@ -108,6 +110,14 @@ func (g UpgradeGate) Validate() error {
 		return topology.Invalidf("watch (%v) and timeout (%v) must each be between 1s and 1h", time.Duration(g.Watch), time.Duration(g.Timeout))
 	}
 	return nil
+}
+
+// Title names it in a sentence.
+func (u Upgrade) Title() string {
+	if u.Back {
+		return "the way back from " + u.Version
+	}
+	return "the upgrade to " + u.Version
 }
 
 // Installing returns the step that is under way.

@@ -136,6 +136,8 @@ func TestUpgradeRefusals(t *testing.T) {
 	sub.Exec("sh", "-c", fill, "sh", "/var/lib", "20000")
 	try(fails(1, "has stopped at board2: .* MB free, and the upgrade needs"), "v98.0.8", func(*releasetest.Options) {})
 	f.piccolo(sub, fails(5, "master"), "upgrade status")
+	f.piccolo(master, ok(), "upgrade distrust "+release.KeyID(f.key.Public))
+	f.piccolo(master, fails(4, "is not trusted"), "upgrade resume")
 	for _, b := range f.Boards() {
 		if _, err := os.Stat(onBoard(b, trialFile)); err == nil {
 			t.Errorf("%s has begun a trial", b.Name)

@@ -2404,6 +2404,7 @@ components:
         id: {type: string, description: Empty in a dry run}
         version: {type: string}
         built: {type: string, format: date-time}
+        key: {type: string, description: The id of the key that has signed the release}
         back: {type: boolean, description: The boards return from this version}
         state: {enum: [Running, Paused, Stopped, Done]}
         message: {type: string, description: "Why it has stopped, or what it waits for"}

@@ -113,12 +113,20 @@ func (c cluster) nextStep(u workload.Upgrade) int {
 	return first
 }
 
-// obstacle says why a step cannot begin now; empty if it can.
-func (c cluster) obstacle(u workload.Upgrade, s workload.UpgradeStep) string {
+// missingMaster says which one no board begins without; empty if all are there.
+func (c cluster) missingMaster() string {
 	for _, b := range c.boards {
 		if b.Role == topology.RoleMaster && (b.Lost() || b.Seat != topology.SeatVoter && b.Seat != topology.SeatStandby) {
 			return "waits for master " + b.Name + ", which is missing"
 		}
+	}
+	return ""
+}
+
+// obstacle says why a step cannot begin now; empty if it can.
+func (c cluster) obstacle(u workload.Upgrade, s workload.UpgradeStep) string {
+	if missing := c.missingMaster(); missing != "" {
+		return missing
 	}
 	if n := c.voters(); n < u.Voters {
 		return fmt.Sprintf("waits for masters: %d vote, and %d did at the start", n, u.Voters)

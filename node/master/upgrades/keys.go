@@ -52,11 +52,35 @@ func (m *Manager) Trust(ctx context.Context, text string) (workload.ReleaseKey, 
 	return key, err
 }
 
-// Distrust removes a key that Trust has added. store.ErrNotFound.
+// Distrust removes a key that Trust has added, and pauses an upgrade that it has signed. store.ErrNotFound.
 func (m *Manager) Distrust(ctx context.Context, id string) error {
 	err := m.keys.Delete(ctx, id, store.AnyRevision)
 	if errors.Is(err, store.ErrNotFound) && slices.ContainsFunc(m.opts.Keys, func(key string) bool { return release.KeyID(key) == id }) {
 		return refusal{"key " + id + " is part of this master's program", "upgrade to a release that is built without it"}
 	}
+	if r, _ := m.upgrade.Get(recordKey); err == nil && r.Value.Key == id && r.Value.State == workload.UpgradeRunning {
+		_, err = m.Pause(ctx)
+	}
 	return err
+}
+
+// verify returns the manifest, and the id of the trusted key that has signed it.
+func (m *Manager) verify(ctx context.Context, r workload.UpgradeRequest) (release.Manifest, string, error) {
+	trusted, err := m.Keys(ctx)
+	if err != nil {
+		return release.Manifest{}, "", err
+	}
+	_, err = release.Verify(r.Manifest, r.Signature, nil) // what is wrong if no key fits
+	for _, k := range trusted {
+		manifest, refused := release.Verify(r.Manifest, r.Signature, []string{k.Key})
+		if refused == nil {
+			return manifest, k.ID, nil
+		} else if !errors.Is(refused, release.ErrUntrusted) {
+			err = refused
+		}
+	}
+	if errors.Is(err, release.ErrUntrusted) {
+		return release.Manifest{}, "", refusal{err.Error(), "if you trust who built it: `piccolo upgrade trust FILE` with their public keys, as root on a master"}
+	}
+	return release.Manifest{}, "", topology.Invalidf("%w", err)
 }

@@ -14,7 +14,6 @@ import (
 
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/mirror"
-	"piccolo.io/piccolo/node/release"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -109,16 +108,9 @@ func (m *Manager) Alerts() []workload.Alert {
 		return nil
 	}
 	return []workload.Alert{{
-		ID: AlertKind, Kind: AlertKind, Severity: workload.SeverityError, Message: title(r.Value) + " has stopped at " + r.Value.Message,
+		ID: AlertKind, Kind: AlertKind, Severity: workload.SeverityError, Message: r.Value.Title() + " has stopped at " + r.Value.Message,
 		Hint: "`piccolo upgrade resume` tries again; `piccolo upgrade back` undoes it",
 	}}
-}
-
-func title(u workload.Upgrade) string {
-	if u.Back {
-		return "the way back from " + u.Version
-	}
-	return "the upgrade to " + u.Version
 }
 
 var errNone = fmt.Errorf("%w: this cluster has had no upgrade", store.ErrNotFound)
@@ -147,18 +139,19 @@ func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload
 	if err := gate.Validate(); err != nil {
 		return workload.Upgrade{}, err
 	}
-	manifest, err := m.verify(ctx, r)
+	manifest, key, err := m.verify(ctx, r)
 	if err != nil {
 		return workload.Upgrade{}, err
 	}
 	if manifest.Time.Before(m.opts.Built) {
 		return workload.Upgrade{}, refusal{"release " + manifest.Version + " is older than this master's program", "`piccolo upgrade back` undoes the last upgrade"}
 	}
-	u, err := m.cluster().plan(manifest, r.Except)
+	c := m.cluster()
+	u, err := c.plan(manifest, r.Except)
 	if err != nil {
 		return u, err
 	}
-	u.Gate, u.NewStore = gate, manifest.Store != store.EtcdVersion()
+	u.Gate, u.Key, u.NewStore, u.Message = gate, key, manifest.Store != store.EtcdVersion(), c.missingMaster()
 	return u, topology.Understood(m.opts.Nodes.Masters(), 1, "upgrades")
 }
 
@@ -166,7 +159,7 @@ func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload
 func (m *Manager) Start(ctx context.Context, u workload.Upgrade, by string) (workload.Upgrade, error) {
 	return m.change(ctx, func(have workload.Upgrade) (workload.Upgrade, error) {
 		if have.State == workload.UpgradeRunning {
-			return have, refusal{title(have) + " is running", "`piccolo upgrade status` follows it; after `piccolo upgrade pause` another one can take its place"}
+			return have, refusal{have.Title() + " is running", "`piccolo upgrade status` follows it; after `piccolo upgrade pause` another one can take its place"}
 		}
 		u.ID, u.By = newID(), by
 		return continuing(u, have), notInstalling(have)
@@ -177,7 +170,7 @@ func newID() string { return strings.ToLower(rand.Text()[:10]) }
 
 func notInstalling(u workload.Upgrade) error {
 	if s, busy := u.Installing(); busy {
-		return refusal{s.Name + " is in the middle of " + title(u), "`piccolo upgrade pause`, and try again when `piccolo upgrade status` says that the board is through"}
+		return refusal{s.Name + " is in the middle of " + u.Title(), "`piccolo upgrade pause`, and try again when `piccolo upgrade status` says that the board is through"}
 	}
 	return nil
 }
@@ -194,7 +187,17 @@ func (m *Manager) Pause(ctx context.Context) (workload.Upgrade, error) {
 
 // Resume goes on with one that is paused or has stopped.
 func (m *Manager) Resume(ctx context.Context) (workload.Upgrade, error) {
-	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) { return m.cluster().resume(u), notOver(u) })
+	keys, err := m.Keys(ctx)
+	if err != nil {
+		return workload.Upgrade{}, err
+	}
+	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
+		var distrusted error
+		if u.Key != "" && !slices.ContainsFunc(keys, func(k workload.ReleaseKey) bool { return k.ID == u.Key }) {
+			distrusted = refusal{"key " + u.Key + ", which has signed " + u.Version + ", is not trusted", "`piccolo upgrade trust` it, or `piccolo upgrade back`"}
+		}
+		return m.cluster().resume(u), cmp.Or(notOver(u), distrusted)
+	})
 }
 
 func notOver(u workload.Upgrade) error {
@@ -202,7 +205,7 @@ func notOver(u workload.Upgrade) error {
 	case "":
 		return errNone
 	case workload.UpgradeDone:
-		return refusal{title(u) + " is over", "`piccolo upgrade RELEASE` starts another one"}
+		return refusal{u.Title() + " is over", "`piccolo upgrade RELEASE` starts another one"}
 	}
 	return nil
 }
@@ -275,26 +278,6 @@ func (m *Manager) logChanges(before, u workload.Upgrade) {
 		}
 	}
 	if before.ID != u.ID || before.State != u.State {
-		m.opts.Tell("Upgrade", "", title(u)+" is "+strings.ToLower(string(u.State)))
+		m.opts.Tell("Upgrade", "", u.Title()+" is "+strings.ToLower(string(u.State)))
 	}
-}
-
-// verify returns the manifest if a trusted key has signed it.
-func (m *Manager) verify(ctx context.Context, r workload.UpgradeRequest) (release.Manifest, error) {
-	trusted, err := m.Keys(ctx)
-	if err != nil {
-		return release.Manifest{}, err
-	}
-	var keys []string
-	for _, k := range trusted {
-		keys = append(keys, k.Key)
-	}
-	manifest, err := release.Verify(r.Manifest, r.Signature, keys)
-	switch {
-	case errors.Is(err, release.ErrUntrusted):
-		return manifest, refusal{err.Error(), "if it is yours: `piccolo upgrade trust KEY.pub`, as root on a master"}
-	case err != nil:
-		return manifest, topology.Invalidf("%w", err)
-	}
-	return manifest, nil
 }

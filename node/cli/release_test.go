@@ -1,0 +1,28 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"piccolo.io/piccolo/node/release/releasetest"
+)
+
+func TestReadReleaseKeys(t *testing.T) {
+	a, b := releasetest.NewKey(t).Public, releasetest.NewKey(t).Public
+	for content, want := range map[string][]string{
+		"untrusted comment: minisign public key\n" + a + "\n": {a},
+		"\ufeff" + a + "\r\n" + b + "\r\n":                    {a, b},
+		a + "\nsomething else\n":                              nil,
+		"\n":                                                  nil,
+	} {
+		path := filepath.Join(t.TempDir(), "KEYS")
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := readReleaseKeys(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
+			t.Errorf("%q: %v, %v", content, got, err)
+		}
+	}
+}
