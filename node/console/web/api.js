@@ -1,0 +1,52 @@
+// Requests to the API. What fails throws {kind, detail, hint}, as in the API's problems.
+
+export const base = '/api/v1';
+
+// refusals has the event "unauthenticated" whenever the API does not accept the session.
+export const refusals = new EventTarget();
+
+const disconnected = (method) => ({
+  kind: 'disconnected',
+  detail: `${location.host} does not answer`,
+  hint: method === 'GET'
+    ? 'check your connection and the board; the page keeps trying'
+    : 'the change may or may not have been made: check that before you try again',
+});
+
+async function request(method, path, body, signal) {
+  const init = { method, signal, cache: 'no-store', body };
+  if (body !== undefined && !(body instanceof FormData)) {
+    init.body = JSON.stringify(body);
+    init.headers = { 'Content-Type': method === 'PATCH' ? 'application/merge-patch+json' : 'application/json' };
+  }
+  const response = await fetch(base + path, init).catch(() => { throw disconnected(method); });
+  if (response.ok) return response;
+  if (response.status === 401 && path !== '/console/session') refusals.dispatchEvent(new Event('unauthenticated'));
+  const problem = await response.json().catch(() => null);
+  if (problem?.detail) throw problem;
+  throw { ...disconnected(method), detail: `${location.host} answered with HTTP status ${response.status}` }; // a proxy's page
+}
+
+// call sends JSON or FormData to a path below /api/v1 and returns the answer's JSON, or null.
+export async function call(method, path, body, signal) {
+  const response = await request(method, path, body, signal);
+  const text = await response.text().catch(() => { throw disconnected(method); });
+  return text ? JSON.parse(text) : null;
+}
+
+// lines calls onLine with each object of a stream of JSON lines. It returns when the
+// stream ends or the signal aborts it.
+export async function lines(path, onLine, signal) {
+  try {
+    const reader = (await request('GET', path, undefined, signal)).body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let rest = ''; ;) {
+      const { value, done } = await reader.read().catch(() => { throw disconnected('GET'); });
+      const complete = (rest + (done ? '\n' : value)).split('\n');
+      rest = complete.pop();
+      for (const line of complete) if (line.trim()) onLine(JSON.parse(line));
+      if (done) return;
+    }
+  } catch (error) {
+    if (!signal?.aborted) throw error;
+  }
+}

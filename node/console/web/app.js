@@ -1,0 +1,132 @@
+// The frame around the pages: routes, navigation, and what is wrong with the connection.
+import { render, useErrorBoundary } from './vendor/preact.js';
+import { may, signOut, start, useCluster, useLogin } from './state.js';
+import { html, Loading, Page, Problem, useEffect, useRef, useState } from './ui.js';
+import { Banners } from './banners.js';
+
+const pages = [
+  { name: 'overview', path: '', label: 'Overview', needs: 'nodes:read', icon: 'M3 12h4l3-7 4 14 3-7h4' },
+  { name: 'topology', label: 'Topology', needs: 'topology:read', icon: 'M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4' },
+  { name: 'nodes', label: 'Nodes', needs: 'nodes:read', icon: 'M6 6h12v12H6zM10 10h4v4h-4zM9 3v3M15 3v3M9 18v3M15 18v3M3 9h3M3 15h3M18 9h3M18 15h3' },
+  { name: 'apps', label: 'Apps', needs: 'apps:read', icon: 'm12 3 8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9' },
+  { name: 'deploy', label: 'Deploy', needs: 'apps:write', icon: 'M12 16V4M7 9l5-5 5 5M4 16v4h16v-4' },
+  { name: 'logs', label: 'Logs', needs: 'logs:read', icon: 'M4 6h16M4 12h16M4 18h10' },
+  { name: 'terminal', needs: 'containers:exec' },
+  { name: 'events', label: 'Events', needs: 'events:read', icon: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2' },
+  { name: 'alerts', label: 'Alerts', needs: 'nodes:read', icon: 'M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4' },
+  { name: 'users', label: 'Users', needs: 'users:read', icon: 'M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0' },
+  { name: 'audit', label: 'Audit', needs: 'audit:read', icon: 'm12 3 8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4' },
+];
+
+function parseRoute(hash) {
+  const [, path, id, query] = /^#?\/?([^/?]*)\/?([^?]*)\??(.*)$/s.exec(hash);
+  const route = { page: pages.find((p) => (p.path ?? p.name) === path), query: new URLSearchParams(query) };
+  try {
+    return { ...route, id: decodeURIComponent(id) || undefined };
+  } catch {
+    return { ...route, id };
+  }
+}
+
+function useRoute() {
+  const [route, setRoute] = useState(() => parseRoute(location.hash));
+  useEffect(() => {
+    const update = () => setRoute(parseRoute(location.hash));
+    addEventListener('hashchange', update);
+    update();
+    return () => removeEventListener('hashchange', update);
+  }, []);
+  return route;
+}
+
+const focusHeading = () => document.querySelector('main h1')?.focus({ preventScroll: true });
+
+// The first page leaves the focus where the browser puts it.
+let firstPage = true;
+
+// Shown puts the focus on its page's heading, so that a screen reader says where it is.
+function Shown({ children }) {
+  useEffect(() => {
+    if (!firstPage) {
+      scrollTo(0, 0);
+      if (!document.querySelector('main').contains(document.activeElement)) focusHeading();
+    }
+    firstPage = false;
+  }, []);
+  return children;
+}
+
+const Refusal = ({ title, error, children }) => html`<${Shown}><${Page} title=${title}><${Problem} error=${error} />${children}<//><//>`;
+
+// Lazy loads a page's module on first use.
+function Lazy({ name, ...props }) {
+  const [{ View, failed }, setModule] = useState({});
+  const [crash] = useErrorBoundary((error) => console.error(error));
+  useEffect(() => {
+    import(`./pages/${name}.js`).then((module) => setModule({ View: module.default }), (error) => setModule({ failed: error }));
+  }, []);
+  if (failed || crash) {
+    const error = { detail: (failed ?? crash).message, hint: 'reload the page once the board answers' };
+    return html`<${Refusal} title="This page could not be shown" error=${error}><p><button onClick=${() => location.reload()}>Reload</button></p><//>`;
+  }
+  return View ? html`<${Shown}><${View} ...${props} /><//>` : html`<${Loading} />`;
+}
+
+function Content({ route: { page, id, query }, session }) {
+  if (!page) return html`<${Refusal} title="No such page" error=${{ detail: 'the console has no page at this address', hint: 'choose one from the menu' }} />`;
+  if (!may(page.needs)) {
+    return html`<${Refusal} title="Not allowed" error=${{ detail: `the role ${session.role} may not use this page`, hint: `it needs ${page.needs}: ask an administrator, or sign in as somebody else` }} />`;
+  }
+  return html`<${Lazy} name=${page.name} id=${id} query=${query} />`;
+}
+
+function Sidebar({ route, session, onError }) {
+  const { alerts, topology } = useCluster();
+  const [open, setOpen] = useState(false);
+  const menu = useRef();
+  useEffect(() => setOpen(false), [route]);
+  const closeOnEscape = (event) => {
+    if (event.key !== 'Escape' || !open) return;
+    setOpen(false);
+    menu.current.focus();
+  };
+  return html`
+    <header class="sidebar ${open ? 'open' : ''}" onKeyDown=${closeOnEscape}>
+      <a class="brand" href="#/"><img src="icon.svg" alt="" width="32" height="32" /><span><strong>Piccolo</strong> <small>${topology?.name ?? session.cluster}</small></span></a>
+      <button class="menu" ref=${menu} aria-expanded=${String(open)} aria-controls="pages" onClick=${() => setOpen(!open)}>Menu</button>
+      <nav id="pages" aria-label="Pages">
+        <ul>${pages.filter((p) => p.label && may(p.needs)).map((p) => html`
+          <li key=${p.name}><a href="#/${p.path ?? p.name}" aria-current=${p === route.page ? 'page' : null} onClick=${() => setOpen(false)}>
+            <svg viewBox="0 0 24 24" aria-hidden="true"><path d=${p.icon} /></svg>${p.label}
+            ${p.name === 'alerts' && alerts.length > 0 && html` <span class="count">${alerts.length}</span>`}
+          </a></li>`)}
+        </ul>
+      </nav>
+      <div class="account">
+        <p><strong>${session.user}</strong> <small>${session.role} · on ${session.node}</small></p>
+        <button class="small" onClick=${() => signOut().then(() => onError(null), onError)}>Sign out</button>
+      </div>
+    </header>`;
+}
+
+function App() {
+  const { checked, session } = useLogin();
+  const route = useRoute();
+  const [error, setError] = useState(null);
+  useEffect(() => setError(null), [route]);
+  if (!checked) return html`<main class="alone"><${Loading} /></main>`;
+  if (!session) return html`<main class="alone"><${Lazy} name="signin" /></main>`;
+  return html`
+    <div class="shell">
+      <a class="skip" href="#main" onClick=${(event) => { event.preventDefault(); focusHeading(); }}>Skip to the content</a>
+      <${Sidebar} route=${route} session=${session} onError=${setError} />
+      <main id="main">
+        <${Banners} />
+        <${Problem} error=${error} />
+        <${Content} key="${route.page?.name}/${route.id}" route=${route} session=${session} />
+      </main>
+    </div>`;
+}
+
+start();
+render(html`<${App} />`, document.getElementById('app'));

@@ -1,0 +1,40 @@
+// What is wrong between this page and the cluster, shown above every page.
+import { useCluster, useConnection, useSession } from './state.js';
+import { html, span, Words } from './ui.js';
+
+const farOff = 2 * 60 * 1000;
+
+function Lost({ since }) {
+  const { masters } = useSession();
+  const others = (masters ?? []).filter((url) => url.startsWith('https://') && url !== location.origin);
+  return html`
+    <div class="notice bad" id="lost">
+      <p><strong>No connection to ${location.host}.</strong> What you see is from ${new Date(since).toLocaleTimeString()}. The page keeps trying.</p>
+      ${others.length > 0 && html`<p>Other masters: ${others.map((url) => html`<a href="${url}/ui/${location.hash}">${new URL(url).host}</a> `)}</p>`}
+    </div>`;
+}
+
+function Stale() {
+  const { self } = useCluster().status ?? {};
+  return html`
+    <div class="notice warn" id="stale">
+      <p><strong>${self?.store?.state === 'Away' ? 'This master does not use its store.' : 'The masters have no majority.'}</strong>
+        ${' '}You see what ${self?.name} knows, which may be old, and nothing can be changed. Containers go on running.
+        ${' '}<a href="#/">The overview</a> says what to do.</p>
+    </div>`;
+}
+
+const Clock = ({ skew }) => html`
+  <div class="notice warn" id="clock">
+    <p><strong>The cluster's clock is ${span(skew)} ${skew > 0 ? 'ahead of' : 'behind'} this device's.</strong>
+      ${' '}<${Words} text="Times here go by the cluster's clock. Set the one that is wrong; on a board: `timedatectl set-ntp true`." /></p>
+  </div>`;
+
+export function Banners() {
+  const { lostSince, stale, skew } = useConnection();
+  return html`
+    <div class="banners" aria-live="polite">
+      ${lostSince ? html`<${Lost} since=${lostSince} />` : stale && html`<${Stale} />`}
+      ${Math.abs(skew) > farOff && html`<${Clock} skew=${skew} />`}
+    </div>`;
+}

@@ -1,0 +1,204 @@
+// The session and the cluster's live state, which all pages draw from.
+import { useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
+import { base, call, refusals } from './api.js';
+
+// Browsers hide the stream's heartbeats, so only a request finds a master that fell silent.
+const pollEvery = 5000;
+const patience = 6000;
+const maxEvents = 200;
+
+function store(value) {
+  const listeners = new Set();
+  return {
+    get: () => value,
+    set(next) {
+      value = next;
+      listeners.forEach((listener) => listener(value));
+    },
+    use() {
+      const [, redraw] = useState(value);
+      useLayoutEffect(() => {
+        listeners.add(redraw);
+        redraw(value);
+        return () => listeners.delete(redraw);
+      }, []);
+      return value;
+    },
+  };
+}
+
+const empty = { synced: false, topology: null, status: null, nodes: [], containers: [], apps: [], instances: [], alerts: [], events: [] };
+const cluster = store(empty);
+const login = store({ checked: false, session: null, ended: false, error: null });
+const connection = store({ lostSince: null, stale: false, skew: 0 });
+
+// useCluster returns {synced, topology, status, nodes, containers, apps, instances, alerts, events}.
+// The lists hold the API's objects, sorted by name; events are those heard on the stream,
+// newest first; status is GET /status, or null.
+export const useCluster = cluster.use;
+// useSession returns GET /console/session.
+export const useSession = () => login.use().session;
+export const useLogin = login.use;
+// useConnection returns {lostSince, stale, skew}: stale means that the masters have no majority.
+export const useConnection = connection.use;
+
+// now is the cluster's time in milliseconds, whatever this device's clock says.
+export const now = () => Date.now() + connection.get().skew;
+
+// may says whether the session allows an action such as "apps:write", on an app if one is given.
+export function may(action, app) {
+  const { session } = login.get();
+  return !!session?.actions.includes(action) && (!app || !session.apps?.length || session.apps.includes(app));
+}
+
+function setConnection(change) {
+  const old = connection.get();
+  if (Object.keys(change).some((key) => change[key] !== old[key])) connection.set({ ...old, ...change });
+}
+
+function setClock(time) {
+  const skew = Date.parse(time) - Date.now();
+  if (Math.abs(skew - connection.get().skew) > 2000) setConnection({ skew });
+}
+
+// useLoad gets a path, again when deps change or the connection is back. Without a
+// majority it asks for what this master knows. A null path loads nothing.
+export function useLoad(path, deps = []) {
+  const [result, setResult] = useState({});
+  const [round, setRound] = useState(0);
+  const { lostSince, stale } = connection.use();
+  const tried = useRef();
+  useEffect(() => {
+    if (!path || (lostSince && tried.current === path)) return undefined;
+    tried.current = path;
+    const abort = new AbortController();
+    const url = stale ? `${path}${path.includes('?') ? '&' : '?'}stale=1` : path;
+    call('GET', url, undefined, abort.signal).then(
+      (data) => abort.signal.aborted || setResult({ path, data }),
+      (error) => abort.signal.aborted || setResult((old) => ({ path, error, data: old.path === path ? old.data : undefined })),
+    );
+    return () => abort.abort();
+  }, [path, round, stale, !lostSince, ...deps]);
+  const { data, error } = result.path === path ? result : {};
+  return { data, error, reload: () => setRound((n) => n + 1) };
+}
+
+const lists = { node: 'nodes', container: 'containers', app: 'apps', instance: 'instances', alert: 'alerts' };
+const kindNeeds = { topology: 'topology:read', node: 'nodes:read', alert: 'nodes:read', container: 'containers:read', app: 'apps:read', instance: 'apps:read', event: 'events:read' };
+export const byName = (a, b) => (a.name ?? a.id).localeCompare(b.name ?? b.id, 'en', { numeric: true });
+
+// watch fills the cluster's state from the stream. What is shown stays until a new
+// snapshot is complete, and a burst of changes is drawn once.
+function watch(kinds, onChange, onBreak) {
+  const source = new EventSource(`${base}/watch?kinds=${kinds}`);
+  const objects = Object.fromEntries(kinds.map((kind) => [kind, new Map()]));
+  const changed = new Set();
+  let synced = false;
+  let timer;
+  const publish = () => {
+    timer = null;
+    const next = { ...cluster.get(), synced };
+    for (const kind of changed) {
+      const all = [...objects[kind].values()];
+      if (kind === 'topology') next.topology = all[0] ?? null;
+      else if (kind === 'event') next.events = all.reverse();
+      else next[lists[kind]] = all.sort(byName);
+    }
+    changed.clear();
+    cluster.set(next);
+    onChange();
+  };
+  const apply = ({ data, lastEventId }) => {
+    const { type, kind, key, object } = JSON.parse(data);
+    if (type === 'put') objects[kind].set(kind === 'event' ? `${lastEventId} ${key}` : key, object);
+    if (type === 'delete') objects[kind].delete(key);
+    if (kind === 'event' && objects.event.size > maxEvents) objects.event.delete(objects.event.keys().next().value);
+    if (type === 'reset') kinds.forEach((each) => { objects[each].clear(); changed.add(each); });
+    if (kind) changed.add(kind);
+    synced ||= type === 'synced';
+    if (synced) timer ??= setTimeout(publish, type === 'synced' ? 0 : 150);
+  };
+  for (const name of ['stream', ...kinds]) source.addEventListener(name, apply);
+  source.onerror = onBreak;
+  return () => { source.close(); clearTimeout(timer); };
+}
+
+// follow keeps the stream open and the status fresh until the function it returns is called.
+function follow() {
+  const kinds = Object.keys(kindNeeds).filter((kind) => may(kindNeeds[kind]));
+  let closeStream, timer, due, polling, stopped;
+  let heard = now();
+  const pollIn = (delay) => {
+    if (stopped || (timer && due <= performance.now() + delay)) return;
+    clearTimeout(timer);
+    due = performance.now() + delay;
+    timer = setTimeout(poll, delay);
+  };
+  const dropStream = () => { closeStream?.(); closeStream = null; };
+  const openStream = () => {
+    if (kinds.length) closeStream ??= watch(kinds, () => pollIn(1000), () => { dropStream(); pollIn(1000); });
+  };
+  async function poll() {
+    timer = null;
+    if (polling) return;
+    polling = true;
+    try {
+      const path = may('nodes:read') ? '/status?stale=1' : '/console/session';
+      const answer = await call('GET', path, undefined, AbortSignal.timeout(patience));
+      if (stopped) return;
+      setClock(answer.self?.now ?? answer.now);
+      if (answer.self) cluster.set({ ...cluster.get(), status: answer });
+      heard = now();
+      setConnection({ lostSince: null, stale: (answer.self?.store?.state ?? 'Serving') !== 'Serving' });
+      openStream();
+    } catch (error) {
+      if (stopped) return;
+      if (error.kind === 'unauthenticated') return endSession(true);
+      dropStream();
+      setConnection({ lostSince: heard });
+    } finally {
+      polling = false;
+      pollIn(connection.get().lostSince ? 2000 : pollEvery);
+    }
+  }
+  openStream();
+  poll();
+  return () => { stopped = true; clearTimeout(timer); dropStream(); };
+}
+
+let stopFollowing;
+
+function endSession(ended) {
+  stopFollowing?.();
+  login.set({ checked: true, session: null, ended, error: null });
+  cluster.set(empty);
+  setConnection({ lostSince: null, stale: false });
+}
+
+async function beginSession() {
+  const session = await call('GET', '/console/session', undefined, AbortSignal.timeout(3 * patience));
+  stopFollowing?.();
+  setClock(session.now);
+  login.set({ checked: true, session, ended: false, error: null });
+  stopFollowing = follow();
+}
+
+// start continues the session that the browser has, if any.
+export function start() {
+  refusals.addEventListener('unauthenticated', () => login.get().session && endSession(true));
+  beginSession().catch((error) => login.set({ checked: true, session: null, error: error.kind === 'unauthenticated' ? null : error }));
+}
+
+// signIn takes {token} or {name, password}.
+export async function signIn(credential) {
+  await call('POST', '/console/session', credential);
+  await beginSession().catch((error) => {
+    if (error.kind !== 'unauthenticated') throw error;
+    throw { detail: 'the browser did not keep the session', hint: `allow cookies for ${location.host}, and check this device's clock` };
+  });
+}
+
+export async function signOut() {
+  await call('DELETE', '/console/session');
+  endSession(false);
+}

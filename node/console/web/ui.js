@@ -1,0 +1,206 @@
+// The parts that pages are made of. Their classes are in style.css.
+import { html, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
+import { now } from './state.js';
+
+export { html, useCallback, useEffect, useLayoutEffect, useMemo, useReducer, useRef, useState } from './vendor/preact.js';
+
+let lastId = 0;
+export const useId = () => useState(() => `id${++lastId}`)[0];
+
+// announce has a screen reader say a text.
+export function announce(text) {
+  document.getElementById('announcer').textContent = text;
+}
+
+// useTick redraws now and then, and returns a count that can be a dependency of useLoad.
+export function useTick(milliseconds) {
+  const [count, setCount] = useState(0);
+  useEffect(() => {
+    const timer = setInterval(() => document.hidden || setCount((n) => n + 1), milliseconds);
+    return () => clearInterval(timer);
+  }, [milliseconds]);
+  return count;
+}
+
+// useStyle loads a style sheet such as "pages/logs.css" once, and says whether it is there.
+export function useStyle(href) {
+  const find = () => [...document.querySelectorAll('link[rel=stylesheet]')].find((l) => l.href === new URL(href, document.baseURI).href);
+  const [loaded, setLoaded] = useState(() => !!find()?.sheet);
+  useLayoutEffect(() => {
+    const link = find() ?? document.head.appendChild(Object.assign(document.createElement('link'), { rel: 'stylesheet', href }));
+    for (const event of ['load', 'error']) link.addEventListener(event, () => setLoaded(true));
+  }, [href]);
+  return loaded;
+}
+
+// span is a length of time in its largest unit: "40 s", "3 min".
+export function span(milliseconds) {
+  const s = Math.round(Math.abs(milliseconds) / 1000);
+  if (s < 60) return `${s} s`;
+  if (s < 3600) return `${Math.floor(s / 60)} min`;
+  return s < 172800 ? `${Math.floor(s / 3600)} h` : `${Math.floor(s / 86400)} days`;
+}
+
+// ago is "3 min ago" or "in 2 h", by the cluster's clock.
+export function ago(time) {
+  const then = new Date(time).getTime();
+  if (!(then > 0)) return '–';
+  const past = now() - then;
+  if (Math.abs(past) < 5000) return 'just now';
+  return past > 0 ? `${span(past)} ago` : `in ${span(past)}`;
+}
+
+// size is a number of bytes for people.
+export function size(bytes) {
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+  let unit = 0;
+  for (; bytes >= 1024 && unit < units.length - 1; unit++) bytes /= 1024;
+  return `${bytes.toFixed(unit && bytes < 10 ? 1 : 0)} ${units[unit]}`;
+}
+
+export const count = (n, noun) => `${n} ${noun}${n === 1 ? '' : 's'}`;
+
+// link is the address of a page: link('nodes', name), link('logs', {app}).
+export function link(page, part) {
+  if (!part) return `#/${page}`;
+  return typeof part === 'string' ? `#/${page}/${encodeURIComponent(part)}` : `#/${page}?${new URLSearchParams(part)}`;
+}
+
+export function Time({ value }) {
+  useTick(10000);
+  const date = new Date(value);
+  return date > 0 ? html`<time datetime=${date.toISOString()} title=${date.toLocaleString()}>${ago(value)}</time>` : '–';
+}
+
+// Words shows a message of the API, with its `commands` as code.
+export const Words = ({ text }) => String(text ?? '').split(/`([^`]+)`/).map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
+
+// Page is a page's frame. back is {href, label}; lead is a line below the title.
+export function Page({ title, actions, back, lead, children }) {
+  useEffect(() => { document.title = `${title} · Piccolo`; }, [title]);
+  return html`
+    <div class="page-head">
+      <div>
+        ${back && html`<a class="back" href=${back.href}>${back.label}</a>`}
+        <h1 tabindex="-1">${title}</h1>
+        ${lead && html`<div class="lead">${lead}</div>`}
+      </div>
+      ${actions && html`<div class="actions">${actions}</div>`}
+    </div>
+    ${children}`;
+}
+
+export const Section = ({ title, actions, children }) => html`
+  <section>
+    <div class="section-head"><h2>${title}</h2>${actions && html`<div class="actions">${actions}</div>`}</div>
+    ${children}
+  </section>`;
+
+// Facts lists [name, value] pairs, leaving out those without a value.
+export const Facts = ({ items }) => html`
+  <dl class="facts">${items.filter((item) => item && (item[1] || item[1] === 0)).map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+
+export const Loading = () => html`<p class="empty" aria-busy="true">Loading…</p>`;
+
+// Table has columns [{title, cell(row), class}]; the first names the row. Only screen readers
+// get the caption. On a phone each row is a card; the roles keep it a table there.
+// rows is undefined while they load; rowKey(row) is by default the id or name.
+export function Table({ caption, columns, rows, empty, rowKey = (row, i) => row.id ?? row.name ?? i }) {
+  if (!rows) return html`<${Loading} />`;
+  if (!rows.length) return html`<p class="empty">${empty ?? 'None.'}</p>`;
+  const shown = columns.filter(Boolean);
+  return html`
+    <table class="table" role="table">
+      <caption class="sr-only">${caption}</caption>
+      <thead role="rowgroup"><tr role="row">${shown.map((c) => html`<th role="columnheader" scope="col" class=${c.class}>${c.title}</th>`)}</tr></thead>
+      <tbody role="rowgroup">${rows.map((row, i) => html`
+        <tr role="row" key=${rowKey(row, i)}>${shown.map((c, n) => (n
+          ? html`<td role="cell" class=${c.class} data-label=${c.title}><div>${c.cell(row)}</div></td>`
+          : html`<th role="rowheader" scope="row" class=${c.class}>${c.cell(row)}</th>`))}
+        </tr>`)}
+      </tbody>
+    </table>`;
+}
+
+const tones = {
+  ok: 'ready running healthy online serving connected ok',
+  warn: 'degraded warning maintenance paused rolledback suspect terminating',
+  bad: 'notready unhealthy backoff failed lost offline removed error nomajority away disconnected denied',
+  busy: 'pending initializing pulling starting stopping deploying rollingback catchingup info',
+};
+export const toneOf = (value) => Object.keys(tones).find((tone) => tones[tone].split(' ').includes(String(value).toLowerCase())) ?? 'idle';
+
+// State is a word with a shape and a colour. tone (ok, warn, bad, busy, idle) follows from the word unless given.
+export const State = ({ value, tone }) => html`<span class="state ${tone ?? toneOf(value)}">${value}</span>`;
+
+const sentence = (text) => (/^[a-z]+ /.test(text) ? text[0].toUpperCase() + text.slice(1) : text);
+
+// Problem shows what call threw, and nothing without an error.
+export const Problem = ({ error }) => (error ? html`
+  <div class="notice bad" role="alert">
+    <p><strong><${Words} text=${sentence(error.detail ?? error.message ?? String(error))} /></strong></p>
+    ${error.reasons?.length > 1 && html`<ul>${error.reasons.map((reason) => html`<li><${Words} text=${reason} /></li>`)}</ul>`}
+    ${error.hint && html`<p><${Words} text=${sentence(error.hint)} /></p>`}
+  </div>` : null);
+
+// Field labels the control that is its child, or else an <input> that gets the other props.
+export function Field({ label, hint, children, ...input }) {
+  const id = useId();
+  const box = useRef();
+  useLayoutEffect(() => {
+    const control = box.current.querySelector('input, select, textarea');
+    if (!control) return;
+    control.id ||= id;
+    box.current.querySelector('label').htmlFor = control.id;
+    if (hint) control.setAttribute('aria-describedby', `${id}-hint`);
+    else control.removeAttribute('aria-describedby');
+  });
+  return html`
+    <div class="field" ref=${box}>
+      <label>${label}</label>
+      ${children ?? html`<input ...${input} />`}
+      ${hint && html`<small id="${id}-hint">${hint}</small>`}
+    </div>`;
+}
+
+function Confirmation({ label, title, effect, run, danger, children, onClose }) {
+  const id = useId();
+  const dialog = useRef();
+  const [{ busy, error }, setProgress] = useState({});
+  useLayoutEffect(() => dialog.current.showModal(), []);
+  const submit = async (event) => {
+    event.preventDefault();
+    event.stopPropagation();
+    if (busy) return;
+    setProgress({ busy: true });
+    try {
+      await run(new FormData(event.target));
+      dialog.current?.close();
+    } catch (failure) {
+      setProgress({ error: failure });
+    }
+  };
+  return html`
+    <dialog ref=${dialog} aria-labelledby=${id} aria-describedby="${id}-effect" onclose=${onClose}>
+      <form class="stack" onSubmit=${submit}>
+        <h2 id=${id}>${title ?? label}</h2>
+        <div id="${id}-effect" class="stack">${typeof effect === 'string' ? html`<p><${Words} text=${effect} /></p>` : effect}</div>
+        ${children}
+        <${Problem} error=${error} />
+        <div class="actions end">
+          <button type="button" onClick=${() => dialog.current.close()}>Cancel</button>
+          <button type="submit" class=${danger ? 'primary danger' : 'primary'} aria-disabled=${busy ? 'true' : null}>${busy ? 'Working…' : label}</button>
+        </div>
+      </form>
+    </dialog>`;
+}
+
+// ConfirmButton asks before it calls run(formData). effect, a text or markup, says what will
+// happen; children are fields of the dialog. Also: danger, disabled, class, and name, the
+// button's name for screen readers where many have one label.
+export function ConfirmButton(props) {
+  const [open, setOpen] = useState(false);
+  return html`
+    <button type="button" class=${props.class ?? (props.danger ? 'danger' : null)} disabled=${props.disabled} aria-label=${props.name} aria-haspopup="dialog" onClick=${() => setOpen(true)}>${props.label}</button>
+    ${open && html`<${Confirmation} ...${props} onClose=${() => setOpen(false)} />`}`;
+}
