@@ -1,6 +1,6 @@
 // What is wrong between this page and the cluster, shown above every page.
 import { useCluster, useConnection, useSession } from './state.js';
-import { html, span, Words } from './ui.js';
+import { html, span } from './ui.js';
 
 const farOff = 2 * 60 * 1000;
 
@@ -27,7 +27,7 @@ function Stale() {
 const Clock = ({ skew }) => html`
   <div class="notice warn" id="clock">
     <p><strong>The cluster's clock is ${span(skew)} ${skew > 0 ? 'ahead of' : 'behind'} this device's.</strong>
-      ${' '}<${Words} text="Times here go by the cluster's clock. Set the one that is wrong; on a board: `timedatectl set-ntp true`." /></p>
+      ${' '}Times here go by the cluster's clock. Set the one that is wrong; on a board: <code>timedatectl set-ntp true</code></p>
   </div>`;
 
 export function Banners() {

@@ -1,5 +1,5 @@
 import { signIn, useLogin } from '../state.js';
-import { Field, html, Problem, useEffect, useState, Words } from '../ui.js';
+import { Field, html, Problem, useEffect, useState } from '../ui.js';
 
 const Password = () => html`
   <${Field} label="Name" name="name" required autocomplete="username" autocapitalize="none" spellcheck=${false} />
@@ -7,7 +7,7 @@ const Password = () => html`
 
 const Token = () => html`
   <${Field} label="Token" name="token" type="password" required autocomplete="off"
-    hint=${html`<${Words} text="A key, or the administrator's token: `sudo cat /var/lib/piccolo/admin.token` on the first master." />`} />`;
+    hint=${html`A key, or the administrator's token from <code>/var/lib/piccolo/admin.token</code> on the first master.`} />`;
 
 const Certificate = () => html`
   <details>
