@@ -1,0 +1,174 @@
+// Deploy a Compose file: choose it, see the plan, confirm.
+import { call } from '../api.js';
+import { useSession } from '../state.js';
+import { count, Field, html, link, Page, Problem, size, useEffect, useRef, useState, useStyle } from '../ui.js';
+import { Notes, notesOf, Plan } from './apps-plan.js';
+import { checkSize, chosen, defaultName, dropped, quotedLines, readProject } from './deploy-files.js';
+
+const EXAMPLE = 'services:\n  web:\n    image: nginx\n    ports: ["8080:80"]';
+
+function filesOf({ project, text }) {
+  if (project) return project.files;
+  if (!text.trim()) throw { detail: 'There is no Compose file yet.', hint: 'Paste one, or choose its file or folder.' };
+  return [{ path: 'compose.yaml', file: new Blob([text]) }];
+}
+
+function upload(input, limit, dryRun) {
+  const files = [...filesOf(input), ...(input.env.trim() ? [{ path: ':env', file: new Blob([input.env]) }] : [])];
+  checkSize(files, limit);
+  const form = new FormData();
+  for (const { path, file } of files) form.append(path, file, 'file');
+  const query = Object.entries({ dry_run: dryRun && '1', name: input.name.trim(), file: input.project?.main }).filter(([, value]) => value);
+  return call('POST', `/console/deploy?${new URLSearchParams(query)}`, form);
+}
+
+// useDeploy has the input, and the outcome of the newest step: {busy}, {plan} or {error, quotes}.
+// Each edit withdraws the plan, so that only what was shown can be deployed.
+function useDeploy(limit) {
+  const [input, setInput] = useState({ text: '', name: '', env: '', project: null });
+  const [outcome, setOutcome] = useState({});
+  const newest = useRef(0);
+  useEffect(() => () => { newest.current++; }, []);
+  async function step(busy, work) {
+    const id = ++newest.current;
+    const current = () => id === newest.current;
+    setOutcome(busy);
+    const next = await work(current).catch((error) => ({ error }));
+    if (current()) setOutcome(next);
+  }
+  async function tryOut(what) {
+    const files = filesOf(what);
+    try {
+      return { plan: await upload(what, limit, true) };
+    } catch (error) {
+      return { error, quotes: await quotedLines([error.detail, ...(error.reasons ?? [])].join('\n'), files) };
+    }
+  }
+  return {
+    input, outcome,
+    edit(change) { newest.current++; setOutcome({}); setInput((old) => ({ ...old, ...change })); },
+    plan: () => step({ busy: true }, () => tryOut(input)),
+    open: (listing) => step({ busy: true }, async (current) => {
+      const project = await readProject(await listing, limit);
+      const next = { ...input, project, name: project.folder ? await defaultName(project) : input.name };
+      if (!current()) return {};
+      setInput(next);
+      return tryOut(next);
+    }),
+    deploy: () => step({ ...outcome, busy: true }, async (current) => {
+      const { deployment } = await upload(input, limit, false);
+      if (current()) {
+        history.pushState({ notes: notesOf(deployment) }, '', link('apps', deployment.app));
+        dispatchEvent(new Event('hashchange'));
+      }
+      return {};
+    }),
+  };
+}
+
+// useDrop takes files that are dropped anywhere: beside a drop zone the browser would leave the console to show them.
+function useDrop(onFiles) {
+  const [over, setOver] = useState(false);
+  useEffect(() => {
+    const listener = (event) => {
+      if (!event.dataTransfer.types.includes('Files')) return;
+      event.preventDefault();
+      setOver(event.type === 'dragover');
+      if (event.type === 'drop') onFiles(dropped(event.dataTransfer));
+    };
+    const types = ['dragover', 'dragleave', 'drop'];
+    types.forEach((type) => addEventListener(type, listener));
+    return () => types.forEach((type) => removeEventListener(type, listener));
+  });
+  return over;
+}
+
+function Chooser({ label, id, onFiles, ...attributes }) {
+  const input = useRef();
+  const onChange = ({ target }) => {
+    if (target.files.length) onFiles(chosen(target));
+    target.value = ''; // the same file can be chosen again after it was mended
+  };
+  return html`
+    <button type="button" onClick=${() => input.current.click()}>${label}</button>
+    <input type="file" id=${id} hidden ref=${input} onChange=${onChange} ...${attributes} />`;
+}
+
+function Project({ project, edit }) {
+  const { folder, files, bytes, skipped, candidates, standard, main } = project;
+  const forget = () => { document.querySelector('.drop button').focus(); edit({ project: null }); };
+  return html`
+    <div class="section-head">
+      <p><strong>${folder || main || standard}</strong> <span class="muted">${count(files.length, 'file')}, ${size(bytes)}${skipped.length > 0 && `; left out: ${skipped.join(', ')}`}</span></p>
+      <button type="button" class="small" onClick=${forget}>Paste a file instead</button>
+    </div>
+    ${files.length > 1 && html`<details><summary>Files to upload</summary><ul class="mono">${files.map((f) => html`<li>${f.path}</li>`)}</ul></details>`}
+    ${candidates.length > 1 && html`
+      <${Field} label="Compose file">
+        <select value=${main || standard} onChange=${({ target }) => edit({ project: { ...project, main: target.value === standard ? '' : target.value } })}>
+          ${candidates.map((path) => html`<option value=${path}>${path}</option>`)}
+        </select>
+      <//>`}`;
+}
+
+function Outcome({ outcome: { plan, busy, error, quotes }, deploy }) {
+  const heading = useRef();
+  useEffect(() => heading.current?.focus(), [plan]);
+  useEffect(() => document.querySelector('#refusal')?.scrollIntoView({ block: 'nearest' }), [error]);
+  if (error) {
+    return html`
+      <div class="stack" id="refusal">
+        <${Problem} error=${error} />
+        ${quotes?.length > 0 && html`<pre>${quotes.map(([place, line]) => `${place}  ${line}`).join('\n')}</pre>`}
+      </div>`;
+  }
+  if (!plan) return null;
+  const { app, missing } = plan.deployment;
+  const lack = missing?.length > 0 && {
+    detail: `App ${app} needs what is not in the cluster: ${missing.join(', ')}.`,
+    hint: 'Make it with `piccolo secret create` or `piccolo config create`, then show the plan again.',
+  };
+  return html`
+    <section>
+      <h2 tabindex="-1" ref=${heading} id="plan">The plan for ${app}</h2>
+      <${Plan} deployment=${plan.deployment} />
+      <${Notes} notes=${[...new Set([...(plan.notes ?? []), ...notesOf(plan.deployment)])]} />
+      ${lack ? html`<${Problem} error=${lack} />` : html`
+        <div class="actions">
+          <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>
+          <span class="muted">Nothing has changed yet. What the plan does not name goes on running.</span>
+        </div>`}
+    </section>`;
+}
+
+export default function Deploy() {
+  useStyle('pages/deploy.css');
+  const limit = useSession().upload_limit;
+  const { input, outcome, edit, plan, open, deploy } = useDeploy(limit);
+  const over = useDrop(open);
+  const bind = (name) => ({ name, value: input[name], autocapitalize: 'off', autocomplete: 'off', spellcheck: false, onInput: (e) => edit({ [name]: e.target.value }) });
+  const submit = (event) => { event.preventDefault(); if (!outcome.busy) plan(); };
+  return html`
+    <${Page} title="Deploy" lead="Run a Compose file on the cluster, or update what runs. You see the plan first.">
+      <form class="card stack" onSubmit=${submit}>
+        <div class="drop ${over ? 'over' : ''}">
+          <p>Drop a Compose file or its folder here <small>At most ${size(limit)}. Choose the folder if the file names other files.</small></p>
+          <div class="actions">
+            <${Chooser} label="Choose files" id="choose-files" multiple onFiles=${open} />
+            <${Chooser} label="Choose a folder" id="choose-folder" webkitdirectory onFiles=${open} />
+          </div>
+        </div>
+        ${input.project ? html`<${Project} project=${input.project} edit=${edit} />` : html`
+          <${Field} label="Or paste a Compose file"><textarea rows="11" wrap="off" placeholder=${EXAMPLE} ...${bind('text')} /><//>`}
+        <${Field} label="Name of the app" hint="Leave it empty if the file has a name. An app of that name is updated." ...${bind('name')} />
+        <details>
+          <summary>Variables</summary>
+          <${Field} label="Variables for the file" hint="One NAME=value on each line, as in .env."><textarea rows="3" ...${bind('env')} /><//>
+        </details>
+        <div class="actions">
+          <button type="submit" class=${outcome.plan ? '' : 'primary'} aria-disabled=${outcome.busy ? 'true' : null}>${outcome.busy && !outcome.plan ? 'Reading…' : 'Show the plan'}</button>
+        </div>
+      </form>
+      <${Outcome} outcome=${outcome} deploy=${deploy} />
+    <//>`;
+}

@@ -1,0 +1,143 @@
+// What the containers of an app or a service write, or one container.
+import { lines } from '../api.js';
+import { now, useCluster } from '../state.js';
+import { count, Field, html, link, Page, Problem, useEffect, useLayoutEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
+import { clipped, pattern, visible } from './logs-text.js';
+
+const MAX_LINES = 1000;
+const RETRY_AFTER = 3000;
+const SINCE = [['', 'Any time'], ['10', '10 minutes ago'], ['60', '1 hour ago'], ['1440', '1 day ago'], ['time', 'A time…']];
+
+// sourceOf keeps of a query what says whose log it is.
+function sourceOf(query) {
+  const names = query.get('container') ? ['node', 'container'] : ['app', 'service'];
+  return query.get(names[0]) ? Object.fromEntries(names.map((name) => [name, query.get(name)]).filter(([, value]) => value)) : null;
+}
+
+const nameOf = ({ app, service, node, container }) => (container ? `${container} on ${node}` : [app, service].filter(Boolean).join('/'));
+
+// A search reads all lines since the time, and keeps the newest that match.
+function pathOf({ node, container, ...app }, { since, time, search, follow }) {
+  const query = new URLSearchParams({ ...app, follow: Number(follow), tail: search ? -1 : MAX_LINES });
+  const from = new Date(since === 'time' ? time : now() - since * 60000);
+  if (since && from > 0) query.set('since', from.toISOString());
+  return `${container ? `/nodes/${encodeURIComponent(node)}/containers/${encodeURIComponent(container)}` : ''}/logs?${query}`;
+}
+
+const clock = new Intl.DateTimeFormat(undefined, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
+
+function writerOf({ service, slot, container, node_name: node }) {
+  return [service ? service + (slot ? `/${slot}` : '') : container, node].filter(Boolean).join('@');
+}
+
+function Line({ line: { time, stream, text, writer }, found }) {
+  const hue = [...writer].reduce((sum, c) => sum + c.charCodeAt(0), 0) % 4;
+  return html`
+    <div class="line ${stream}">
+      <time datetime=${time}>${clock.format(new Date(time))}</time>
+      ${' '}${writer && html`<span class="writer hue${hue}">${writer}</span>`}
+      ${' '}<span class="text">${stream === 'piccolo' && 'piccolo: '}${found ? text.split(found).map((part, i) => (i % 2 && i < 40 ? html`<mark>${part}</mark>` : part)) : text}</span>
+    </div>`;
+}
+
+// useLog reads a log, and again from the start if the connection breaks while it follows.
+// Each row is made once, so that a new line does not draw the others again.
+function useLog(source, filter) {
+  const [log, setLog] = useState({ rows: [] });
+  useEffect(() => {
+    const abort = new AbortController();
+    const found = pattern(filter.search);
+    let kept, seen, drawTimer, retryTimer;
+    const draw = (end) => {
+      clearTimeout(drawTimer);
+      drawTimer = null;
+      kept = kept.slice(-MAX_LINES);
+      const rows = kept.map((line) => (line.row ??= html`<${Line} key=${line.key} line=${line} found=${found} />`));
+      setLog((old) => ({ rows: end?.error && !rows.length ? old.rows : rows, full: seen >= MAX_LINES, ...end }));
+    };
+    let key = 0;
+    const add = (line) => {
+      const text = visible(line.text), at = found ? text.search(found) : 0;
+      if (at < 0 && line.stream !== 'piccolo') return;
+      seen++;
+      kept.push({ key: key++, time: line.time, stream: line.stream, text: clipped(text, at), writer: source.container ? '' : writerOf(line) });
+      if (kept.length > 2 * MAX_LINES) kept = kept.slice(-MAX_LINES);
+      drawTimer ??= setTimeout(draw, 200);
+    };
+    const read = async () => {
+      [kept, seen] = [[], 0];
+      drawTimer = setTimeout(draw, 500);
+      const error = await lines(pathOf(source, filter), add, abort.signal).catch((failure) => failure);
+      if (abort.signal.aborted) return;
+      draw({ ended: true, error });
+      if (filter.follow && ['disconnected', 'unavailable'].includes(error?.kind)) retryTimer = setTimeout(read, RETRY_AFTER);
+    };
+    setLog({ rows: [] });
+    read();
+    return () => { abort.abort(); clearTimeout(drawTimer); clearTimeout(retryTimer); };
+  }, [filter]);
+  return log;
+}
+
+function Log({ source, filter }) {
+  const { rows, full, ended, error } = useLog(source, filter);
+  const box = useRef();
+  const [atEnd, setAtEnd] = useState(true);
+  const toEnd = () => { box.current.scrollTop = box.current.scrollHeight; };
+  useLayoutEffect(() => { if (atEnd) toEnd(); }, [rows]);
+  const onScroll = ({ target: t }) => setAtEnd(t.scrollHeight - t.scrollTop - t.clientHeight < 40);
+  const amount = `${full ? 'The newest ' : ''}${count(rows.length, 'line')}${filter.search ? ` with “${filter.search}”` : ''}.`;
+  const state = filter.follow ? (ended ? 'The log has ended.' : 'New lines appear as they come.') : !ended && 'Reading…';
+  return html`
+    <${Problem} error=${error} />
+    <div class="stack">
+      <div class="log" role="log" aria-live="off" aria-label="Log of ${nameOf(source)}" tabindex="0" ref=${box} onScroll=${onScroll}>${rows}</div>
+      <div class="section-head log-foot">
+        <p class="muted" id="log-status"><span role=${filter.follow ? null : 'status'}>${amount}</span> ${!error && state}</p>
+        ${!atEnd && html`<button class="small" onClick=${() => { toEnd(); box.current.focus(); }}>Go to the newest line</button>`}
+      </div>
+    </div>`;
+}
+
+function SourceField({ source }) {
+  const { apps, containers } = useCluster();
+  const groups = useMemo(() => [
+    ['Apps and services', apps.flatMap((a) => [{ app: a.name }, ...a.services.map((s) => ({ app: a.name, service: s.name }))])],
+    ['Containers', containers.map((c) => ({ node: c.node_name, container: c.name }))],
+  ].filter(([, sources]) => sources.length), [apps, containers]);
+  const value = link('logs', source);
+  const option = (s) => html`<option key=${link('logs', s)} value=${link('logs', s)} selected=${link('logs', s) === value}>${nameOf(s)}</option>`;
+  const listed = groups.some(([, sources]) => sources.some((s) => link('logs', s) === value));
+  return html`
+    <${Field} label="Log of">
+      <select name="source" onChange=${(e) => location.replace(e.target.value)}>
+        ${!listed && (source ? option(source) : html`<option value=${value} selected>Choose…</option>`)}
+        ${groups.map(([label, sources]) => html`<optgroup key=${label} label=${label}>${sources.map(option)}</optgroup>`)}
+      </select>
+    <//>`;
+}
+
+export default function Logs({ query }) {
+  const styled = useStyle('pages/logs.css');
+  const source = sourceOf(query);
+  const [filter, setFilter] = useState({ since: '', time: '', search: '', follow: true });
+  const change = (part) => setFilter((old) => ({ ...old, ...part }));
+  const [typed, setTyped] = useState('');
+  useEffect(() => {
+    const timer = setTimeout(() => typed === filter.search || change({ search: typed }), 400);
+    return () => clearTimeout(timer);
+  }, [typed]);
+  return html`
+    <${Page} title="Logs" back=${source?.app && { href: link('apps', source.app), label: source.app }}>
+      <div class="row log-filter">
+        <${SourceField} source=${source} />
+        <${Field} label="Search" name="search" type="search" autocapitalize="off" value=${typed} onInput=${(e) => setTyped(e.target.value)} />
+        <${Field} label="Since">
+          <select name="since" value=${filter.since} onChange=${(e) => change({ since: e.target.value })}>${SINCE.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
+        <//>
+        ${filter.since === 'time' && html`<${Field} label="Time" name="time" type="datetime-local" onChange=${(e) => change({ time: e.target.value })} />`}
+        <label class="follow"><input type="checkbox" name="follow" checked=${filter.follow} onChange=${(e) => change({ follow: e.target.checked })} />Follow</label>
+      </div>
+      ${source ? styled && html`<${Log} key=${link('logs', source)} source=${source} filter=${filter} />` : html`<p class="empty">Choose an app, a service or a container.</p>`}
+    <//>`;
+}

@@ -1,0 +1,82 @@
+// An xterm.js screen, connected to a command in a container.
+import { Terminal } from '../vendor/xterm.js';
+import { FitAddon } from '../vendor/xterm-fit.js';
+
+// A browser cannot slow a WebSocket down, so output beyond this that is not drawn yet is dropped.
+const MAX_BACKLOG = 4 << 20;
+const MAX_FRAME = 16 << 10;
+
+// allowStyles lets xterm.js style itself under the content policy, until the returned function is called. It makes
+// <style> elements, which need the nonce, and gives 24-bit colours by style attributes, which only the CSSOM may set.
+function allowStyles() {
+  const nonce = document.querySelector('meta[name="style-nonce"]').content;
+  function setAttribute(name, value) {
+    if (name === 'style') this.style.cssText = value;
+    else Element.prototype.setAttribute.call(this, name, value);
+  }
+  document.createElement = (tag, options) => {
+    const element = Document.prototype.createElement.call(document, tag, options);
+    if (tag === 'style') element.nonce = nonce;
+    if (tag === 'span') element.setAttribute = setAttribute;
+    return element;
+  };
+  return () => delete document.createElement;
+}
+
+// openScreen draws a terminal into parent, and keeps it as large as that is.
+export function openScreen(parent) {
+  const restore = allowStyles();
+  const term = new Terminal({
+    fontFamily: 'ui-monospace, Menlo, Consolas, "DejaVu Sans Mono", monospace', fontSize: parent.clientWidth < 500 ? 12 : 14,
+    scrollback: 2000, minimumContrastRatio: 4.5, theme: { background: '#11151c', foreground: '#e6e9ef' },
+    linkHandler: { activate() {} }, // a container's output opens no page
+  });
+  const fit = new FitAddon();
+  term.loadAddon(fit);
+  term.open(parent);
+  term.attachCustomKeyEventHandler((e) => !(e.key === 'Tab' && e.shiftKey)); // the browser moves the focus out
+  term.textarea.setAttribute('aria-describedby', 'terminal-help');
+  fit.fit();
+  const observer = new ResizeObserver(() => fit.fit());
+  observer.observe(parent);
+  return { term, close() { observer.disconnect(); term.dispose(); restore(); } };
+}
+
+// connect runs a command on the screen. It reports {open}, then once {exit}, {error} or {broken}, and returns the
+// function that hangs up.
+export function connect(term, { node, container, command }, report) {
+  const query = new URLSearchParams([...command.map((word) => ['command', word]), ['rows', term.rows], ['cols', term.cols]]);
+  const path = `/api/v1/nodes/${encodeURIComponent(node)}/containers/${encodeURIComponent(container)}/terminal?${query}`;
+  const socket = new WebSocket(location.origin.replace(/^http/, 'ws') + path);
+  socket.binaryType = 'arraybuffer';
+  let backlog = 0, dropping = false, end = { broken: true };
+  const send = (data) => socket.readyState === WebSocket.OPEN && socket.send(data);
+  const sendSize = () => send(JSON.stringify({ rows: term.rows, cols: term.cols }));
+  const sendBytes = (bytes) => {
+    for (let at = 0; at < bytes.length; at += MAX_FRAME) send(bytes.subarray(at, at + MAX_FRAME));
+  };
+  const listeners = [
+    term.onResize(sendSize),
+    term.onData((text) => sendBytes(new TextEncoder().encode(text))),
+    term.onBinary((text) => sendBytes(Uint8Array.from(text, (c) => c.charCodeAt(0)))),
+  ];
+  socket.onopen = () => { sendSize(); report({ open: true }); };
+  socket.onclose = () => report(end);
+  socket.onmessage = ({ data }) => {
+    if (typeof data === 'string') {
+      end = JSON.parse(data);
+    } else if (backlog < MAX_BACKLOG) {
+      dropping = false;
+      backlog += data.byteLength;
+      term.write(new Uint8Array(data), () => { backlog -= data.byteLength; });
+    } else if (!dropping) {
+      dropping = true;
+      term.write('\r\n[piccolo: output came too fast, and some is left out]\r\n');
+    }
+  };
+  return () => {
+    socket.onopen = socket.onclose = socket.onmessage = null;
+    listeners.forEach((listener) => listener.dispose());
+    socket.close();
+  };
+}

@@ -1,0 +1,107 @@
+// A terminal in a container, as `piccolo exec -it` opens one.
+import { may, useCluster } from '../state.js';
+import { Field, html, link, Loading, Page, Problem, State, Table, useEffect, useRef, useState, useStyle } from '../ui.js';
+import { connect, openScreen } from './terminal-screen.js';
+
+// The keys that a phone's keyboard lacks: label, name, and what they send. Arrows have their last letter only.
+const KEYS = [['Esc', null, '\x1b'], ['Tab', null, '\t'], ['Ctrl-C', null, '\x03'], ['Ctrl-D', null, '\x04'],
+  ['←', 'Left', 'D'], ['↓', 'Down', 'B'], ['↑', 'Up', 'A'], ['→', 'Right', 'C']];
+const READER = 'piccolo.terminal.screenReader';
+
+// words splits a command at spaces outside quotes.
+const words = (text) => (text.match(/(?:"[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, '$1$2'));
+
+function Keys({ term }) {
+  const press = (event, arrow, text) => {
+    term.input(arrow ? `\x1b${term.modes.applicationCursorKeysMode ? 'O' : '['}${text}` : text);
+    if (event.detail) term.focus(); // a tap, not the keyboard
+  };
+  return html`
+    <div class="keys" role="group" aria-label="Keys to send">${KEYS.map(([label, arrow, text]) => html`
+      <button class="small" aria-label=${arrow} onMouseDown=${(e) => e.preventDefault()} onClick=${(e) => press(e, arrow, text)}>${label}</button>`)}
+    </div>`;
+}
+
+function problemOf({ error, broken, exit }, container) {
+  if (error) return error;
+  if (broken) return { detail: `There is no connection to ${container}.`, hint: 'Check that it runs and that its node is Ready, then connect again.' };
+  return exit === 127 && { detail: 'The command was not found.', hint: 'Some images have no shell: try another command.' };
+}
+
+function Progress({ state: { open, exit, error, broken } }) {
+  if (open) return html`<${State} value="Connected" />`;
+  if (exit !== undefined) return html`<${State} value="Ended with exit code ${exit}" tone=${exit ? 'warn' : 'idle'} />`;
+  return html`<${State} value=${error || broken ? 'Disconnected' : 'Connecting'} tone=${error || broken ? 'bad' : 'busy'} />`;
+}
+
+function Session({ node, container }) {
+  const box = useRef();
+  const [term, setTerm] = useState();
+  const [text, setText] = useState('sh');
+  const [command, setCommand] = useState(['sh']);
+  const [state, setState] = useState({});
+  const [reader, setReader] = useState(() => !!localStorage.getItem(READER));
+  useEffect(() => {
+    const screen = openScreen(box.current);
+    setTerm(screen.term);
+    return screen.close;
+  }, []);
+  useEffect(() => {
+    if (!term) return undefined;
+    setState({});
+    term.reset();
+    return connect(term, { node, container, command }, (next) => {
+      setState(next);
+      if (next.open) term.focus();
+      else if (document.activeElement === term.textarea) document.getElementById('connect').focus();
+    });
+  }, [term, command]);
+  useEffect(() => {
+    if (term) term.options.screenReaderMode = reader;
+    if (reader) localStorage.setItem(READER, '1');
+    else localStorage.removeItem(READER);
+  }, [term, reader]);
+  const submit = (event) => { event.preventDefault(); setCommand(words(text)); };
+  return html`
+    <form class="row" onSubmit=${submit}>
+      <${Field} label="Command" name="command" required pattern=".*\\S.*" autocapitalize="off" value=${text} onInput=${(e) => setText(e.target.value)} />
+      <button id="connect" class=${state.open ? '' : 'primary'}>${state.open ? 'Start again' : 'Connect'}</button>
+    </form>
+    <${Problem} error=${problemOf(state, container)} />
+    <div class="stack">
+      <div class="section-head">
+        <div class="row terminal-state">
+          <span role="status" id="terminal-status"><${Progress} state=${state} /></span>
+          <label><input type="checkbox" name="reader" checked=${reader} onChange=${(e) => setReader(e.target.checked)} />Screen reader mode</label>
+        </div>
+        <${Keys} term=${term} />
+      </div>
+      <div class="screen"><div ref=${box} /></div>
+      <p class="muted" id="terminal-help">Shift+Tab leaves the terminal. The audit has who ran which program, never what you type.</p>
+    </div>`;
+}
+
+function Containers() {
+  const { containers, synced } = useCluster();
+  const rows = containers.filter((c) => c.state === 'running' && may('containers:exec', c.labels?.['io.piccolo.app']));
+  return html`
+    <${Page} title="Terminal" lead="Choose a container.">
+      <${Table} caption="Containers" rows=${synced ? rows : undefined} empty="No container runs." columns=${[
+        { title: 'Container', cell: (c) => html`<a href=${link('terminal', { node: c.node_name, container: c.name })}>${c.name}</a>` },
+        { title: 'Node', cell: (c) => c.node_name },
+        { title: 'Image', cell: (c) => c.image },
+      ]} />
+    <//>`;
+}
+
+export default function TerminalPage({ query }) {
+  const styled = [useStyle('vendor/xterm.css'), useStyle('pages/terminal.css')].every(Boolean);
+  const node = query.get('node'), container = query.get('container');
+  const known = useCluster().containers.find((c) => [c.node, c.node_name].includes(node) && [c.id, c.name].includes(container));
+  if (!node || !container) return html`<${Containers} />`;
+  const app = known?.labels?.['io.piccolo.app'];
+  return html`
+    <${Page} title="Terminal" lead="${known?.name ?? container} on ${known?.node_name ?? node}" back=${app && { href: link('apps', app), label: app }}>
+      ${styled ? html`<${Session} key="${node}/${container}" node=${node} container=${container} />` : html`<${Loading} />`}
+    <//>`;
+}
