@@ -1,0 +1,29 @@
+// A small chart of one figure over time. Its caption says in words what the line shows.
+import { html } from './ui.js';
+
+// outline is the line through the values and the area below it, with gaps where they are null.
+function outline(values, top) {
+  const x = (i) => ((100 * i) / values.length).toFixed(2);
+  const y = (value) => (39 - (38 * value) / top).toFixed(2);
+  const runs = [];
+  values.forEach((value, i) => {
+    if (value === null) return;
+    if ((values[i - 1] ?? null) === null) runs.push({ from: x(i), points: `${x(i)} ${y(value)}` });
+    runs.at(-1).points += ` ${x(i + 0.5)} ${y(value)}`;
+    if ((values[i + 1] ?? null) === null) runs.at(-1).points += ` ${x(i + 1)} ${y(value)}`;
+  });
+  return { line: runs.map((run) => `M${run.points}`).join(''), area: runs.map((run) => `M${run.points}V40H${run.from}z`).join('') };
+}
+
+// Chart draws values from 0 to max, or to a little above the highest.
+export function Chart({ title, values, max, format }) {
+  const known = values.filter((value) => value !== null);
+  if (!known.length) return null;
+  const highest = Math.max(...known);
+  const { line, area } = outline(values, Math.max(max ?? highest * 1.2, highest) || 1);
+  return html`
+    <figure class="card chart">
+      <figcaption><span>${title}</span> <strong>${format(known.at(-1))}</strong> <small>lowest ${format(Math.min(...known))}, highest ${format(highest)}</small></figcaption>
+      <svg viewBox="0 0 100 40" preserveAspectRatio="none" aria-hidden="true"><path class="area" d=${area} /><path class="line" d=${line} /></svg>
+    </figure>`;
+}

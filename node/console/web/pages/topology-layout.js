@@ -1,0 +1,62 @@
+// Where the topology's picture has its parts, in pixels: text is never scaled, rows wrap.
+// Each group is a frame with rows of cards. Two rows share a bus between them, each card
+// has a cable to its bus, and a trunk on the left joins the buses if there are several.
+
+export const cardHeight = 74;
+const cable = 34;
+const gap = 12;
+const heading = 42;
+const trunkX = 12;
+
+const chunks = (list, size) => Array.from({ length: Math.ceil(list.length / size) }, (_, i) => list.slice(i * size, (i + 1) * size));
+
+// rowsOf wraps a tier into rows of about equal length.
+const rowsOf = (tier, columns) => (tier.length ? chunks(tier, Math.ceil(tier.length / Math.ceil(tier.length / columns))) : []);
+
+// layout places groups [{tiers: [[card]]}]; each tier begins a new row.
+export function layout(groups, width) {
+  const margin = 2 * trunkX;
+  const room = width - margin - gap;
+  const columns = Math.max(1, Math.floor((room + gap) / (148 + gap)));
+  const rowsByGroup = groups.map((group) => group.tiers.flatMap((tier) => rowsOf(tier, columns)));
+  const longest = Math.max(1, ...rowsByGroup.flat().map((row) => row.length));
+  const cardWidth = Math.min(196, Math.floor((room + gap) / longest - gap));
+  const step = Math.min(cardWidth + 40, (room + gap) / longest);
+  const frames = [];
+  const cards = [];
+  const buses = [];
+  let y = 1;
+  const place = (row, top, bus) => row.forEach((card, i) => {
+    const middle = Math.round(margin + room / 2 + (i - (row.length - 1) / 2) * step);
+    cards.push({ ...card, x: middle - cardWidth / 2, y: top, width: cardWidth, middle, plug: top < bus.y ? top + cardHeight : top, bus: bus.y });
+    bus.from = Math.min(bus.from, middle);
+    bus.to = Math.max(bus.to, middle);
+  });
+  groups.forEach((group, g) => {
+    const top = y;
+    y += heading;
+    for (const pair of chunks(rowsByGroup[g], 2)) {
+      const [above, below] = pair.length === 1 && buses.length ? [null, pair[0]] : pair;
+      const bus = { y: above ? y + cardHeight + cable : y + 4, from: width, to: 0 };
+      if (above) place(above, y, bus);
+      if (below) place(below, bus.y + cable, bus);
+      buses.push(bus);
+      y = bus.y + (below ? cable + cardHeight : 4) + 20;
+    }
+    frames.push({ ...group, y: top, height: y - top });
+    y += gap;
+  });
+  const joined = buses.length > 1;
+  const wires = buses.map((bus) => `M${joined ? trunkX : bus.from - 24} ${bus.y}H${joined ? bus.to : bus.to + 24}`);
+  if (joined) wires.push(`M${trunkX} ${buses[0].y}V${buses.at(-1).y}`);
+  return { frames, cards, wires: wires.join(''), height: y - gap + 1 };
+}
+
+// arc is the path of a bad link between two cards, beside their cables.
+export function arc(a, b) {
+  const [from, to] = a.middle <= b.middle ? [a, b] : [b, a];
+  const bend = (card) => card.plug + (card.bus - card.plug) * 0.8;
+  const x1 = from.middle + (from.middle === to.middle ? -30 : from.width / 2 - 14);
+  const x2 = to.middle - 30;
+  return `M${x1} ${from.plug}C${x1} ${bend(from)} ${x2} ${bend(to)} ${x2} ${to.plug}`;
+}
