@@ -2,7 +2,7 @@
 
 export const base = '/api/v1';
 
-// refusals has the event "unauthenticated" whenever the API does not accept the session.
+// refusals has the event "unauthenticated", with the problem, whenever the API does not accept the session.
 export const refusals = new EventTarget();
 
 const disconnected = (method) => ({
@@ -21,8 +21,8 @@ async function request(method, path, body, signal) {
   }
   const response = await fetch(base + path, init).catch(() => { throw disconnected(method); });
   if (response.ok) return response;
-  if (response.status === 401 && path !== '/console/session') refusals.dispatchEvent(new Event('unauthenticated'));
   const problem = await response.json().catch(() => null);
+  if (response.status === 401 && path !== '/console/session') refusals.dispatchEvent(new CustomEvent('unauthenticated', { detail: problem }));
   if (problem?.detail) throw problem;
   throw { ...disconnected(method), detail: `${location.host} answered with HTTP status ${response.status}` }; // a proxy's page
 }

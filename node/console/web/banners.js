@@ -1,16 +1,29 @@
 // What is wrong between this page and the cluster, shown above every page.
-import { useCluster, useConnection, useSession } from './state.js';
-import { html, span } from './ui.js';
+import { useCluster, useConnection, useLogin, useSession } from './state.js';
+import { html, span, useEffect, useState } from './ui.js';
+import { moveTo, moveWhenPossible, otherMasters } from './failover.js';
 
 const farOff = 2 * 60 * 1000;
 
 function Lost({ since }) {
-  const { masters } = useSession();
-  const others = (masters ?? []).filter((url) => url.startsWith('https://') && url !== location.origin);
+  const session = useSession();
+  const others = otherMasters(session);
+  useEffect(() => moveWhenPossible(session), [session]);
+  const move = (origin) => (event) => { event.preventDefault(); moveTo(origin, session); };
   return html`
     <div class="notice bad" id="lost">
       <p><strong>No connection to ${location.host}.</strong> What you see is from ${new Date(since).toLocaleTimeString()}. The page keeps trying.</p>
-      ${others.length > 0 && html`<p>Other masters: ${others.map((url) => html`<a href="${url}/ui/${location.hash}">${new URL(url).host}</a> `)}</p>`}
+      ${others.length > 0 && html`<p>It goes on with another master if this browser trusts its certificate and no input would be lost. Or go there now:${others.map((origin, i) => html`${i ? ', ' : ' '}<a href="${origin}/ui/${location.hash}" onClick=${move(origin)}>${new URL(origin).host}</a>`)}</p>`}
+    </div>`;
+}
+
+function Moved() {
+  const { moved, session } = useLogin();
+  const [seen, setSeen] = useState(false);
+  return moved && !seen && html`
+    <div class="notice busy section-head" id="moved">
+      <p>The master that served this page did not answer. <strong>You are now on ${session.node}.</strong></p>
+      <button class="small" onClick=${() => setSeen(true)}>Dismiss</button>
     </div>`;
 }
 
@@ -35,6 +48,7 @@ export function Banners() {
   return html`
     <div class="banners" aria-live="polite">
       ${lostSince ? html`<${Lost} since=${lostSince} />` : stale && html`<${Stale} />`}
+      <${Moved} />
       ${Math.abs(skew) > farOff && html`<${Clock} skew=${skew} />`}
     </div>`;
 }

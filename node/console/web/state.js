@@ -1,10 +1,13 @@
 // The session and the cluster's live state, which all pages draw from.
 import { useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { base, call, refusals } from './api.js';
+import { ticketOfArrival } from './failover.js';
 
 // Browsers hide the stream's heartbeats, so only a request finds a master that fell silent.
 const pollEvery = 5000;
 const patience = 6000;
+// A ticket to another master lasts three minutes, and hidden tabs run timers once a minute.
+const renewEvery = 30000;
 const maxEvents = 200;
 
 function store(value) {
@@ -29,7 +32,7 @@ function store(value) {
 
 const empty = { synced: false, topology: null, status: null, nodes: [], containers: [], apps: [], instances: [], alerts: [], events: [] };
 const cluster = store(empty);
-const login = store({ checked: false, session: null, ended: false, error: null });
+const login = store({ checked: false, session: null, moved: false, error: null });
 const connection = store({ lostSince: null, stale: false, skew: 0 });
 
 // useCluster returns {synced, topology, status, nodes, containers, apps, instances, alerts, events}.
@@ -123,11 +126,15 @@ function watch(kinds, onChange, onBreak) {
   return () => { source.close(); clearTimeout(timer); };
 }
 
+const get = (path) => call('GET', path, undefined, AbortSignal.timeout(patience));
+const mastersChanged = (status) => status.cluster.master_nodes.length !== login.get().session?.masters.length;
+
 // follow keeps the stream open and the status fresh until the function it returns is called.
 function follow() {
   const kinds = Object.keys(kindNeeds).filter((kind) => may(kindNeeds[kind]));
   let closeStream, timer, due, polling, stopped;
   let heard = now();
+  let renewed = Date.now();
   const pollIn = (delay) => {
     if (stopped || (timer && due <= performance.now() + delay)) return;
     clearTimeout(timer);
@@ -143,17 +150,22 @@ function follow() {
     if (polling) return;
     polling = true;
     try {
-      const path = may('nodes:read') ? '/status?stale=1' : '/console/session';
-      const answer = await call('GET', path, undefined, AbortSignal.timeout(patience));
+      const status = may('nodes:read') ? await get('/status?stale=1') : null;
+      const renew = !status || !closeStream || Math.abs(Date.now() - renewed) > renewEvery || mastersChanged(status);
+      const session = renew ? await get('/console/session') : null;
       if (stopped) return;
-      setClock(answer.self?.now ?? answer.now);
-      if (answer.self) cluster.set({ ...cluster.get(), status: answer });
+      if (session) {
+        renewed = Date.now();
+        login.set({ ...login.get(), session });
+      }
+      setClock(session?.now ?? status.self.now);
+      cluster.set({ ...cluster.get(), status });
       heard = now();
-      setConnection({ lostSince: null, stale: (answer.self?.store?.state ?? 'Serving') !== 'Serving' });
+      setConnection({ lostSince: null, stale: (status?.self.store?.state ?? 'Serving') !== 'Serving' });
       openStream();
     } catch (error) {
       if (stopped) return;
-      if (error.kind === 'unauthenticated') return endSession(true);
+      if (error.kind === 'unauthenticated') return endSession(error);
       dropStream();
       setConnection({ lostSince: heard });
     } finally {
@@ -168,31 +180,35 @@ function follow() {
 
 let stopFollowing;
 
-function endSession(ended) {
+function endSession(error) {
   stopFollowing?.();
-  login.set({ checked: true, session: null, ended, error: null });
+  login.set({ checked: true, session: null, error });
   cluster.set(empty);
   setConnection({ lostSince: null, stale: false });
 }
 
-async function beginSession() {
+async function beginSession(moved) {
   const session = await call('GET', '/console/session', undefined, AbortSignal.timeout(3 * patience));
   stopFollowing?.();
   setClock(session.now);
-  login.set({ checked: true, session, ended: false, error: null });
+  login.set({ checked: true, session, moved, error: null });
   stopFollowing = follow();
 }
 
-// start continues the session that the browser has, if any.
+// start continues the session that the browser has, or else the one that it brings from a
+// lost master. That order keeps a link from replacing somebody's session.
 export function start() {
-  refusals.addEventListener('unauthenticated', () => login.get().session && endSession(true));
-  beginSession().catch((error) => login.set({ checked: true, session: null, error: error.kind === 'unauthenticated' ? null : error }));
+  const ticket = ticketOfArrival();
+  refusals.addEventListener('unauthenticated', ({ detail }) => login.get().session && endSession(detail));
+  beginSession(!!ticket)
+    .catch((error) => (ticket ? signIn({ ticket }) : Promise.reject(error)))
+    .catch((error) => endSession(error.kind === 'unauthenticated' && !error.detail.includes('session') ? null : error));
 }
 
-// signIn takes {token} or {name, password}.
+// signIn takes {token}, {ticket} or {name, password}.
 export async function signIn(credential) {
   await call('POST', '/console/session', credential);
-  await beginSession().catch((error) => {
+  await beginSession(!!credential.ticket).catch((error) => {
     if (error.kind !== 'unauthenticated') throw error;
     throw { detail: 'the browser did not keep the session', hint: `allow cookies for ${location.host}, and check this device's clock` };
   });
@@ -200,5 +216,5 @@ export async function signIn(credential) {
 
 export async function signOut() {
   await call('DELETE', '/console/session');
-  endSession(false);
+  endSession(null);
 }

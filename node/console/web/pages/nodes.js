@@ -150,7 +150,7 @@ function One({ id, nodes }) {
     <${Page} title=${node.name} back=${back} actions=${html`<${StatusButton} node=${node} nodes=${nodes} instances=${instances} />`}
       lead=${html`<${NodeState} node=${node} /> ${facts} · changed <${Time} value=${node.status_since} />`}>
       <${Troubles} node=${node} />
-      ${may('metrics:read') && html`<${Section} title="The last hour"><${Figures} node=${node} /><//>`}
+      <${Section} title="The last hour"><${Figures} node=${node} /><//>
       <${Work} node=${node} instances=${instances} />
       <${Section} title="About"><${About} node=${node} /><//>
     <//>`;

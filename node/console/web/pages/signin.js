@@ -24,7 +24,7 @@ const Certificate = () => html`
 export default function SignIn() {
   const login = useLogin();
   const [byToken, setByToken] = useState(true);
-  const [{ busy, error }, setProgress] = useState({ error: login.error });
+  const [{ busy, error }, setProgress] = useState({});
   useEffect(() => { document.title = 'Sign in · Piccolo'; }, []);
   const submit = (event) => {
     event.preventDefault();
@@ -38,7 +38,7 @@ export default function SignIn() {
   return html`
     <img src="icon.svg" alt="" width="48" height="48" />
     <h1 tabindex="-1">Sign in to Piccolo</h1>
-    ${login.ended && html`<p class="notice warn" role="alert"><strong>Your session has ended.</strong> It ran out, or its key or password was changed. Sign in again to go on where you were.</p>`}
+    ${!error && html`<${Problem} error=${login.error} />`}
     <form class="card stack" method="post" onSubmit=${submit}>
       <div class="segments" role="group" aria-label="Sign in with">${choice('With a token', true)}${choice('With a password', false)}</div>
       <${byToken ? Token : Password} />
