@@ -139,6 +139,10 @@ func (d *daemon) server() (*rest.Server, error) {
 		if options.Leader, err = d.toLeader(); err != nil {
 			return nil, err
 		}
+		if options.Sealer, err = d.sealer.Derive("console sessions"); err != nil {
+			return nil, err
+		}
+		options.CA = d.ca.PEM()
 	}
 	h, err := rest.NewHandler(options)
 	if err != nil {

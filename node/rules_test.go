@@ -71,6 +71,7 @@ var imports = []struct {
 	{"node/planrelay", []string{"gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth"}, "planrelay knows sealed plans, and whom to ask only by its options"},
 	{"node/release", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "release knows only its files"},
 	{"node/card", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "card knows only files and a release"},
+	{"node/console", []string{"node/agent", "node/master", "node/api/rest"}, "console knows files and cookies, and the API only by its words"},
 	{"node/pki", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "pki knows only keys and certificates"},
 }
 

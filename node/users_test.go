@@ -49,7 +49,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 	// Who is not refused: metrics, viewer, an operator limited to another app, operator, admin. What is not named here is for admins only.
 	may := map[string]string{}
 	for who, routes := range map[string]string{
-		"mvloa": "GET /version, GET /prometheus/targets, GET /nodes/{id}/instances/{instance}/metrics",
+		"mvloa": "GET /version, GET /console/session, GET /prometheus/targets, GET /nodes/{id}/instances/{instance}/metrics",
 		"mvoa":  "GET /metrics",
 		"vloa": "GET /status, GET /nodes, GET /nodes/{id}, GET /nodes/{id}/containers, GET /containers, GET /apps, GET /instances, GET /volumes, GET /network/links, " +
 			"GET /secrets, GET /configs, GET /images, GET /images/{id}, GET /blobs/{digest}/upload, GET /topology, GET /alerts, GET /silences, GET /events, GET /watch, " +
@@ -68,6 +68,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 	apart := []string{
 		"POST /nodes/register", "POST /clusters/register", "GET /clusters/{cluster}/session", "DELETE /clusters/{cluster}/session", "POST /sessions",
 		"GET /openapi.yaml", "GET /healthz", "GET /readyz", "POST /nodes/{id}/containers/{container}/exec", "PATCH /blobs/{digest}",
+		"POST /console/session", "DELETE /console/session",
 	}
 	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
 	page, err := os.ReadFile("../docs/api.md") // a test of package rest holds it to the routes

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
+	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -41,11 +42,13 @@ type Sealer struct {
 	path   string // of the key file; empty if there is none
 	newest keyID
 	keys   map[keyID]cipher.AEAD
+	// secrets are the keys themselves, from the oldest to the newest.
+	secrets [][]byte
 }
 
 // newSealer takes the keys from the oldest to the newest.
 func newSealer(path string, keys [][]byte) (*Sealer, error) {
-	s := &Sealer{path: path, keys: make(map[keyID]cipher.AEAD, len(keys))}
+	s := &Sealer{path: path, keys: make(map[keyID]cipher.AEAD, len(keys)), secrets: keys}
 	for _, key := range keys {
 		block, err := aes.NewCipher(key)
 		if err != nil {
@@ -65,6 +68,18 @@ func newSealer(path string, keys [][]byte) (*Sealer, error) {
 		return nil, fmt.Errorf("no key in it")
 	}
 	return s, nil
+}
+
+// Derive returns a Sealer for what leaves the store. Its keys follow from these, and tell nothing about them.
+func (s *Sealer) Derive(purpose string) (*Sealer, error) {
+	keys := make([][]byte, len(s.secrets))
+	for i, secret := range s.secrets {
+		var err error
+		if keys[i], err = hkdf.Key(sha256.New, secret, nil, "piccolo "+purpose, len(secret)); err != nil {
+			return nil, err
+		}
+	}
+	return newSealer(s.path, keys)
 }
 
 // idOf names a key without telling anything about it.

@@ -113,6 +113,18 @@ type Config struct {
 	ACMEDirectory string `json:"acme_directory,omitempty"`
 	// Logs is where the lines of all services go that name no target of their own.
 	Logs LogTarget `json:"logs,omitzero"`
+	// TrustedOrigins are the reverse proxies in front of the console, such as https://piccolo.example.org, with
+	// commas between them.
+	TrustedOrigins string `json:"trusted_origins,omitempty"`
+}
+
+func (c Config) trustedOrigins() []string {
+	return strings.Fields(strings.ReplaceAll(strings.ToLower(c.TrustedOrigins), ",", " "))
+}
+
+// Trusts reports whether the pages of an origin, as a browser names it, may call the API.
+func (c Config) Trusts(origin string) bool {
+	return slices.ContainsFunc(c.trustedOrigins(), func(o string) bool { return strings.TrimSuffix(strings.TrimSuffix(o, "/"), ":443") == origin })
 }
 
 // ReplacesAfter is ReplaceAfter with its default.
@@ -153,6 +165,14 @@ func (c Config) Validate() error {
 	}
 	if u, err := url.Parse(c.ACMEDirectory); c.ACMEDirectory != "" && (err != nil || u.Scheme != "https" || u.Host == "" || len(c.ACMEDirectory) > maxURL) {
 		return fmt.Errorf("acme_directory %q is not valid: use a URL such as https://acme-v02.api.letsencrypt.org/directory", Shorten(c.ACMEDirectory))
+	}
+	for _, origin := range c.trustedOrigins() {
+		if u, err := url.Parse(origin); err != nil || u.Host == "" || strings.Contains(origin, "*") || strings.TrimSuffix(origin, "/") != "https://"+u.Host {
+			return fmt.Errorf("trusted_origins: %q is not valid: use origins such as https://piccolo.example.org, with commas between them", Shorten(origin))
+		}
+	}
+	if len(c.TrustedOrigins) > maxURL {
+		return fmt.Errorf("trusted_origins is too long: at most %d bytes are allowed", maxURL)
 	}
 	if err := c.Logs.Validate(); err != nil {
 		return fmt.Errorf("logs.%w", err)

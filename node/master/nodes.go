@@ -228,6 +228,11 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 			return t, err
 		}
 	}
+	if t.Config.TrustedOrigins != "" {
+		if err := topology.Understood(m.nodes.Masters(), 1, "trusted_origins"); err != nil {
+			return t, err
+		}
+	}
 	if err := m.checkLogTarget(t.Config.Logs); err != nil {
 		return t, err
 	}

@@ -223,6 +223,7 @@ type TopologyConfig struct {
 	ReplaceAfter      *durationpb.Duration   `protobuf:"bytes,5,opt,name=replace_after,json=replaceAfter,proto3" json:"replace_after,omitempty"`
 	AcmeDirectory     string                 `protobuf:"bytes,6,opt,name=acme_directory,json=acmeDirectory,proto3" json:"acme_directory,omitempty"`
 	Logs              *LogTarget             `protobuf:"bytes,7,opt,name=logs,proto3" json:"logs,omitempty"`
+	TrustedOrigins    string                 `protobuf:"bytes,8,opt,name=trusted_origins,json=trustedOrigins,proto3" json:"trusted_origins,omitempty"` // with commas between them
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -304,6 +305,13 @@ func (x *TopologyConfig) GetLogs() *LogTarget {
 		return x.Logs
 	}
 	return nil
+}
+
+func (x *TopologyConfig) GetTrustedOrigins() string {
+	if x != nil {
+		return x.TrustedOrigins
+	}
+	return ""
 }
 
 type LogTarget struct {
@@ -392,7 +400,7 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\x0eparent_cluster\x18\x06 \x01(\tR\rparentCluster\x12%\n" +
 	"\x0echild_clusters\x18\a \x03(\tR\rchildClusters\x122\n" +
 	"\x06config\x18\b \x01(\v2\x1a.piccolo.v1.TopologyConfigR\x06config\x12\x1a\n" +
-	"\brevision\x18\t \x01(\x03R\brevision\"\xbf\x02\n" +
+	"\brevision\x18\t \x01(\x03R\brevision\"\xe8\x02\n" +
 	"\x0eTopologyConfig\x12H\n" +
 	"\x12heartbeat_interval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11heartbeatInterval\x12\x1b\n" +
 	"\tlog_level\x18\x02 \x01(\tR\blogLevel\x12\x1a\n" +
@@ -400,7 +408,8 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\amasters\x18\x04 \x01(\x05R\amasters\x12>\n" +
 	"\rreplace_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\freplaceAfter\x12%\n" +
 	"\x0eacme_directory\x18\x06 \x01(\tR\racmeDirectory\x12)\n" +
-	"\x04logs\x18\a \x01(\v2\x15.piccolo.v1.LogTargetR\x04logs\"U\n" +
+	"\x04logs\x18\a \x01(\v2\x15.piccolo.v1.LogTargetR\x04logs\x12'\n" +
+	"\x0ftrusted_origins\x18\b \x01(\tR\x0etrustedOrigins\"U\n" +
 	"\tLogTarget\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x16\n" +

@@ -43,6 +43,10 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 			return false, err
 		}
 	}
+	session, err := h.session(c.Request)
+	if err != nil {
+		return false, err
+	}
 	ctx, cancel := context.WithCancel(c.Context())
 	defer cancel()
 	go func() { // a connection to a leader that has lost its power would be silent for long
@@ -57,6 +61,10 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 		r.SetURL(&url.URL{Scheme: "https", Host: leader.Address})
 		// "Connection: Authorization" has removed it, and without it the leader would take the request for this master's own.
 		r.Out.Header["Authorization"] = r.In.Header["Authorization"]
+		if session != nil {
+			r.Out.Header.Set("Authorization", "Bearer "+session.Bearer.Reveal())
+		}
+		dropBrowserHeaders(r.Out.Header)
 		r.Out.Header.Del(rootHeader)
 		r.Out.Header.Set(fromHeader, api.Origin(ctx))
 		if c.principal.Kind == auth.KindLocal {
@@ -110,12 +118,13 @@ func (h *Handler) askCluster(c call) error {
 	if err != nil {
 		return err
 	}
-	relay(c, to, func(r *httputil.ProxyRequest) {
+	relay(c, childAnswers{to}, func(r *httputil.ProxyRequest) {
 		r.Out.URL = &url.URL{
 			Scheme: "http", Host: "cluster", RawQuery: c.URL.RawQuery,
 			Path: strings.TrimPrefix(c.URL.Path, prefix), RawPath: strings.TrimPrefix(c.URL.RawPath, prefix),
 		}
-		for _, own := range []string{"Authorization", "Cookie", rootHeader, workload.RightsHeader} {
+		dropBrowserHeaders(r.Out.Header)
+		for _, own := range []string{"Authorization", rootHeader, workload.RightsHeader} {
 			r.Out.Header.Del(own)
 		}
 		r.Out.Header.Set(workload.UserHeader, user)
@@ -126,6 +135,21 @@ func (h *Handler) askCluster(c call) error {
 		}
 	}, "cluster "+name)
 	return nil
+}
+
+// childAnswers keeps a child from acting in the console's origin: by a page of its own, or by a cookie.
+type childAnswers struct{ http.RoundTripper }
+
+func (t childAnswers) RoundTrip(r *http.Request) (*http.Response, error) {
+	res, err := t.RoundTripper.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	res.Header.Del("Set-Cookie")
+	res.Header.Del("Service-Worker-Allowed")
+	res.Header.Set("X-Content-Type-Options", "nosniff")
+	res.Header.Set("Content-Security-Policy", "sandbox; default-src 'none'")
+	return res, nil
 }
 
 func (h *Handler) registerCluster(c call) error {

@@ -7,7 +7,7 @@
 // gRPC, and the socket for root on the machine; it holds the bounds that keep
 // a board alive whatever talks to it. Only package node uses this package.
 //
-// There are no cookies: a request is believed for a client certificate, a
-// bearer token or the socket that it came through, so that a web page in
-// somebody's browser can do nothing.
+// A request is believed for a client certificate, a bearer token, the console's
+// cookie or the socket that it came through. A web page of another origin can
+// change nothing.
 package rest

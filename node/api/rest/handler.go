@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/console"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -38,6 +39,10 @@ type HandlerOptions struct {
 	Hub *feed.Hub
 	// Authenticate says who holds an API token.
 	Authenticate Authenticate
+	// Sealer seals the console's cookies; without it there are none.
+	Sealer console.Sealer
+	// CA is the certificate that the console offers to browsers, in PEM.
+	CA []byte
 	// Ready returns the reasons why the node is not ready to serve; none when
 	// it is. Always ready where nil.
 	Ready func() []string
@@ -118,6 +123,7 @@ func NewHandler(o HandlerOptions) (*Handler, error) {
 		h.mux.Handle(route.method+" "+route.path, h.serve(route))
 	}
 	h.mux.Handle("/clusters/{cluster}/", h.serve(route{relays: true, leader: true, do: h.askCluster}))
+	h.serveConsole()
 	return h, nil
 }
 
@@ -161,8 +167,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head.Set("Cache-Control", "no-store")
 	head.Set("X-Content-Type-Options", "nosniff")
 	h.limitTime(rec, r)
-	if err := h.browser.Check(r); err != nil {
-		writeError(rec, r, &api.Error{Kind: api.KindDenied, Message: "a web page of another origin may not call this API", Err: err})
+	if err := h.checkOrigin(r); err != nil {
+		writeError(rec, r, err)
 		return
 	}
 	if handler, pattern := h.mux.Handler(r); pattern == "" {
@@ -385,7 +391,7 @@ func (h *Handler) AsParent(user string) http.Handler {
 }
 
 // Principal finds out who makes a request: over the local socket by the
-// kernel's word, else by a bearer token, else by the client certificate. What
+// kernel's word, else by a bearer token, the console's cookie or the client certificate. What
 // was shown and is not good is an error, never anonymous.
 func (h *Handler) Principal(r *http.Request) (auth.Principal, error) {
 	if p, ok := r.Context().Value(asKey{}).(auth.Principal); ok {
@@ -396,6 +402,11 @@ func (h *Handler) Principal(r *http.Request) (auth.Principal, error) {
 	}
 	if values := r.Header.Values("Authorization"); len(values) > 0 {
 		return h.bearer(r.Context(), values)
+	}
+	if s, err := h.session(r); err != nil {
+		return auth.Principal{}, err
+	} else if s != nil {
+		return h.holder(r, *s)
 	}
 	if r.TLS == nil {
 		return auth.Anonymous(), nil

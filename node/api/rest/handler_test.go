@@ -153,7 +153,8 @@ func (u unread) Read([]byte) (int, error) {
 func TestStrangersAreNotRead(t *testing.T) {
 	c := resttest.New(t, true)
 	h := c.Handler(t, nil)
-	open := []string{"POST /api/v1/nodes/register", "POST /api/v1/clusters/register", "POST /api/v1/sessions", "GET /api/v1/openapi.yaml", "GET /healthz", "GET /readyz"}
+	open := []string{"POST /api/v1/nodes/register", "POST /api/v1/clusters/register", "POST /api/v1/sessions", "GET /api/v1/openapi.yaml", "GET /healthz", "GET /readyz",
+		"POST /api/v1/console/session", "DELETE /api/v1/console/session"}
 	for _, route := range h.Routes() {
 		if slices.Contains(open, route) {
 			continue

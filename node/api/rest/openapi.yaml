@@ -27,6 +27,7 @@ servers:
 security:
   - token: []
   - certificate: []
+  - cookie: []
 tags:
   - {name: cluster}
   - {name: nodes}
@@ -577,6 +578,34 @@ paths:
         content: {application/json: {schema: {$ref: "#/components/schemas/SignInRequest"}}}
       responses:
         "200": {description: The session, content: {application/json: {schema: {$ref: "#/components/schemas/Session"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/console/session:
+    post:
+      tags: [users]
+      operationId: openConsoleSession
+      summary: Get the console's cookie
+      description: "The cookie opens all of the API for 12 hours, at every master. Wrong passwords wait as at /api/v1/sessions."
+      security: []
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/ConsoleSignIn"}}}
+      responses:
+        "200": {description: The session, content: {application/json: {schema: {$ref: "#/components/schemas/ConsoleSession"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    get:
+      tags: [users]
+      operationId: getConsoleSession
+      summary: Who asks, and what he may do
+      responses:
+        "200": {description: The session, content: {application/json: {schema: {$ref: "#/components/schemas/ConsoleSession"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      tags: [users]
+      operationId: closeConsoleSession
+      summary: Take the cookie out of the browser
+      security: []
+      responses:
+        "204": {description: It is removed}
         default: {$ref: "#/components/responses/Problem"}
   /api/v1/audit:
     get:
@@ -1228,6 +1257,7 @@ paths:
 components:
   securitySchemes:
     token: {type: http, scheme: bearer, description: "An administrator's token, as `piccolo init` leaves it in admin.token; a key; or a session"}
+    cookie: {type: apiKey, in: cookie, name: __Host-piccolo, description: "The console's session"}
     certificate: {type: mutualTLS, description: A node's certificate}
   parameters:
     Node: {name: id, in: path, required: true, description: The node's id or name, schema: {type: string}}
@@ -1800,6 +1830,7 @@ components:
         masters: {enum: [0, 1, 3, 5], description: "How many masters self-repair keeps, out of the subs with the label piccolo.io/master-eligible=true; 0 or left out: none"}
         replace_after: {$ref: "#/components/schemas/Duration"}
         logs: {$ref: "#/components/schemas/LogTarget"}
+        trusted_origins: {type: string, description: "Origins of reverse proxies in front of the console, with commas between them"}
         acme_directory: {type: string, description: "URL of the ACME directory that signs certificates for the names of hosts; left out: only the cluster does"}
     Topology:
       type: object
@@ -2281,6 +2312,37 @@ components:
         user: {$ref: "#/components/schemas/User"}
         token: {type: string}
         expires_at: {type: string, format: date-time}
+    ConsoleSignIn:
+      type: object
+      additionalProperties: false
+      description: One of a token, a name with its password, and a ticket
+      properties:
+        token: {type: string}
+        name: {type: string}
+        password: {type: string}
+        ticket: {type: string, description: Of a ConsoleSession at another master}
+    ConsoleSession:
+      type: object
+      additionalProperties: false
+      required: [user, role, apps, actions, now, cluster, node, masters, upload_limit]
+      properties:
+        user: {type: string}
+        role: {enum: [metrics, viewer, operator, admin]}
+        apps: {type: array, items: {type: string}, description: To which the actions are limited; none is all}
+        actions: {type: array, items: {type: string}, description: "Such as apps:write"}
+        expires_at: {type: string, format: date-time, description: "Absent without a cookie, as through `piccolo ui`"}
+        ticket:
+          type: string
+          description: |
+            A browser sends a cookie to one host only. For 3 minutes this ticket gets one of the same session at another
+            master, so a page asks for a new one every minute. When its master is lost, it finds one of `masters` whose
+            /healthz answers, and goes to its /ui/ with the ticket in the URL's fragment. The page there removes the
+            ticket from the URL and posts it. Absent without a cookie.
+        now: {type: string, format: date-time, description: "The master's time, by which all others are to be read"}
+        cluster: {type: string, description: Its name}
+        node: {type: string, description: The name of the one that answers}
+        masters: {type: array, items: {type: string}, description: "As https://host:port, those that are lost last"}
+        upload_limit: {type: integer, description: Bytes of a request to /api/v1/console/deploy}
     AuditEntry:
       type: object
       additionalProperties: false

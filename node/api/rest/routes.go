@@ -22,7 +22,7 @@ var openAPI []byte
 // routes is the whole API; openapi.yaml describes the same.
 func (h *Handler) routes() []route {
 	s := h.opts.Service
-	return slices.Concat(h.appRoutes(), h.fileRoutes(), h.imageRoutes(), h.clusterRoutes(), h.operatorRoutes(), h.upgradeRoutes(), []route{
+	return slices.Concat(h.appRoutes(), h.fileRoutes(), h.imageRoutes(), h.clusterRoutes(), h.operatorRoutes(), h.upgradeRoutes(), h.consoleRoutes(), []route{
 		{method: "GET", path: "/api/v1/status", do: plainCall(s.Status)},
 		{method: "GET", path: "/api/v1/version", do: h.version},
 		{method: "GET", path: "/api/v1/nodes", do: plainCall(s.Nodes)},

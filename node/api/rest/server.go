@@ -529,7 +529,8 @@ func (l *limiter) wait(r *http.Request, now time.Time) time.Duration {
 	if _, local := r.Context().Value(localKey{}).(localAddr); local {
 		return 0
 	}
-	if slices.Contains([]string{registerPath, clusterPath, enrolCall, sessionsPath}, r.URL.Path) {
+	if slices.Contains([]string{registerPath, clusterPath, enrolCall, sessionsPath}, r.URL.Path) ||
+		r.Method == http.MethodPost && r.URL.Path == consoleSessionPath {
 		return l.reserve("enrol "+clientNet(r.RemoteAddr).String(), enrolPerSecond, enrolBurst, now)
 	}
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {

@@ -1,0 +1,162 @@
+package rest
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/console"
+	"piccolo.io/piccolo/topology"
+)
+
+// consoleSessionPath is where a browser signs in and out.
+const consoleSessionPath = "/api/v1/console/session"
+
+// consoleRoutes are those that only a browser needs.
+func (h *Handler) consoleRoutes() []route {
+	return []route{
+		{method: "POST", path: consoleSessionPath, open: true, do: h.openSession},
+		{method: "GET", path: consoleSessionPath, do: h.showSession},
+		{method: "DELETE", path: consoleSessionPath, open: true, do: h.closeSession},
+	}
+}
+
+// serveConsole adds the console's files, which are no part of the API.
+func (h *Handler) serveConsole() {
+	h.mux.Handle("GET "+console.Path, console.NewFiles(console.Options{CA: h.opts.CA, Masters: h.opts.Service.MasterOrigins}))
+	for _, pattern := range []string{"GET /{$}", "GET /ui"} {
+		h.mux.Handle(pattern, http.RedirectHandler(console.Path, http.StatusFound))
+	}
+}
+
+func (h *Handler) sessions() console.Sessions {
+	return console.Sessions{Sealer: h.opts.Sealer, Now: h.opts.Service.Now}
+}
+
+// session is that of the request's cookie; nil where it has none, or a bearer token, which counts instead.
+func (h *Handler) session(r *http.Request) (*console.Session, error) {
+	cookie, err := r.Cookie(console.CookieName)
+	if err != nil || h.opts.Sealer == nil || len(r.Header.Values("Authorization")) > 0 {
+		return nil, nil
+	}
+	s, err := h.sessions().OpenCookie(cookie.Value)
+	if err != nil {
+		return nil, err
+	}
+	return &s, nil
+}
+
+// holder finds whose session s is now.
+func (h *Handler) holder(r *http.Request, s console.Session) (auth.Principal, error) {
+	p, err := h.opts.Authenticate(r.Context(), s.Bearer.Reveal())
+	switch {
+	case errors.Is(err, auth.ErrTokenExpired):
+		return p, console.Ended("the session has ended: its token has expired", console.ClockHint(h.opts.Service.Now()))
+	case errors.Is(err, auth.ErrUnauthenticated):
+		return p, console.Ended("the session has ended: its token or user was removed, or the password was changed", "sign in again")
+	}
+	return p, err
+}
+
+func (h *Handler) openSession(c call) error {
+	body, err := readBody(c, maxSignIn, "application/json")
+	if err != nil {
+		return err
+	}
+	var r api.ConsoleSignIn
+	if err := unmarshal(body, &r); err != nil {
+		return err
+	}
+	if h.opts.Sealer == nil {
+		return api.Unavailablef("sign in: this node is no master").WithHint("open the console of a master")
+	}
+	s, err := h.newSession(c, r)
+	if err != nil {
+		return err
+	}
+	if c.principal, err = h.holder(c.Request, s); err != nil {
+		return err
+	}
+	http.SetCookie(c.w, h.sessions().Cookie(s))
+	return h.answerSession(c, &s)
+}
+
+// newSession checks the one credential of r.
+func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, error) {
+	service := h.opts.Service
+	switch given := slices.DeleteFunc([]string{r.Token, r.Ticket, r.Name + r.Password}, func(s string) bool { return s == "" }); {
+	case len(given) != 1:
+		return console.Session{}, api.Invalidf("sign in: give either a token, or a name and a password")
+	case r.Ticket != "":
+		return h.sessions().OpenTicket(r.Ticket)
+	case r.Token == "":
+		s, err := service.SignIn(c.Context(), api.SignInRequest{Name: r.Name, Password: r.Password})
+		return console.Session{Bearer: auth.Secret(s.Token), Until: s.ExpiresAt}, err
+	}
+	token, err := auth.ParseAPIToken(r.Token)
+	if err != nil {
+		return console.Session{}, console.Ended(err.Error(), tokenHint)
+	}
+	p, err := h.opts.Authenticate(c.Context(), token.Reveal())
+	switch {
+	case errors.Is(err, auth.ErrTokenExpired):
+		return console.Session{}, console.Ended("the token has expired", strings.Replace(console.ClockHint(service.Now()), "again", "with another one", 1))
+	case errors.Is(err, auth.ErrUnauthenticated):
+		return console.Session{}, console.Ended("this cluster does not know the token: it was removed, or is another cluster's", tokenHint)
+	case err != nil:
+		return console.Session{}, err
+	}
+	service.RecordSignIn(c.Context(), p)
+	return console.Session{Bearer: auth.Secret(token.Reveal()), Until: service.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second)}, nil
+}
+
+const tokenHint = "`sudo piccolo key create NAME --role admin` on a master makes one"
+
+func (h *Handler) showSession(c call) error {
+	s, err := h.session(c.Request)
+	if err != nil {
+		return err
+	}
+	return h.answerSession(c, s)
+}
+
+func (h *Handler) answerSession(c call, s *console.Session) error {
+	out, err := h.opts.Service.ConsoleSession(c.principal)
+	if s != nil {
+		out.ExpiresAt, out.Ticket = s.Until, h.sessions().Ticket(*s)
+	}
+	return answer(c, out, err)
+}
+
+// closeSession is open to anybody: a cookie whose session has ended must be removable, too.
+func (h *Handler) closeSession(c call) error {
+	http.SetCookie(c.w, console.NoCookie())
+	return noContent(c, nil)
+}
+
+// checkOrigin refuses what a web page of another origin makes a browser send, and that changes something or opens a
+// WebSocket.
+func (h *Handler) checkOrigin(r *http.Request) error {
+	if r.Header.Get("Upgrade") != "" { // a GET, which the check would let pass
+		r = &http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}
+	}
+	err := h.browser.Check(r)
+	origin := r.Header.Get("Origin")
+	if err == nil || h.opts.Service.Knowledge.Topology().Config.Trusts(origin) {
+		return nil
+	}
+	return &api.Error{Kind: api.KindDenied, Message: "a web page of another origin may not call this API", Err: err,
+		Hint: fmt.Sprintf("if %q is your reverse proxy, add it to trusted_origins with `piccolo topology apply`", topology.Shorten(origin))}
+}
+
+// dropBrowserHeaders is for a request that is passed on to another host, when its origin and cookie are checked.
+func dropBrowserHeaders(h http.Header) {
+	for _, name := range []string{"Cookie", "Origin", "Sec-Fetch-Site"} {
+		h.Del(name)
+	}
+}

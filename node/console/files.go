@@ -1,0 +1,149 @@
+package console
+
+import (
+	"bytes"
+	"compress/gzip"
+	"crypto/rand"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"net/http"
+	"path"
+	"strconv"
+	"strings"
+)
+
+//go:embed web
+var web embed.FS
+
+// Path is where the console's files are served.
+const Path = "/ui/"
+
+// Options of Files. Both may be nil.
+type Options struct {
+	// CA is the certificate of the cluster's authority, in PEM.
+	CA []byte
+	// Masters are the origins that the page may try when its own master is lost.
+	Masters func() []string
+}
+
+// Files serves the console's files to anybody. It keeps nothing between two requests.
+type Files struct {
+	opts Options
+	// compressing lets one request at a time have a compressor, which takes about 1 MB.
+	compressing chan struct{}
+}
+
+// NewFiles returns the handler of all that is below Path.
+func NewFiles(o Options) *Files { return &Files{opts: o, compressing: make(chan struct{}, 1)} }
+
+// ServeHTTP answers a GET or a HEAD.
+func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	head := w.Header()
+	head.Set("X-Content-Type-Options", "nosniff")
+	head.Set("Referrer-Policy", "same-origin")
+	head.Set("Cross-Origin-Opener-Policy", "same-origin")
+	head.Set("Cross-Origin-Resource-Policy", "same-origin")
+	head.Set("Content-Security-Policy", closedPolicy)
+	name := strings.TrimPrefix(r.URL.Path, Path)
+	if name == "" {
+		name = "index.html"
+	}
+	content, err := web.ReadFile("web/" + name)
+	if name == "ca.crt" && f.opts.CA != nil {
+		content, err = f.opts.CA, nil
+	}
+	if err != nil {
+		http.Error(w, "The console has no such file. Its first page is "+Path, http.StatusNotFound)
+		return
+	}
+	head.Set("Content-Type", contentType(name))
+	head.Set("Vary", "Accept-Encoding")
+	if name == "index.html" {
+		nonce := rand.Text()
+		content = withNonce(content, nonce)
+		head.Set("Content-Security-Policy", f.pagePolicy(nonce))
+		head.Set("Cache-Control", "no-store")
+	} else {
+		sum := sha256.Sum256(content)
+		tag := fmt.Sprintf(`"%x"`, sum[:12])
+		head.Set("ETag", "W/"+tag) // the same with and without gzip
+		head.Set("Cache-Control", "no-cache")
+		if strings.Contains(r.Header.Get("If-None-Match"), tag) {
+			w.WriteHeader(http.StatusNotModified)
+			return
+		}
+	}
+	if acceptsGzip(r.Header.Get("Accept-Encoding")) {
+		select {
+		case f.compressing <- struct{}{}:
+		case <-r.Context().Done():
+			return
+		}
+		content = compress(content)
+		<-f.compressing
+		head.Set("Content-Encoding", "gzip")
+	}
+	head.Set("Content-Length", strconv.Itoa(len(content)))
+	_, _ = w.Write(content) // a reader that is gone needs no answer
+}
+
+// closedPolicy lets a file that is opened by itself do nothing.
+const closedPolicy = "default-src 'none'; base-uri 'none'; frame-ancestors 'none'"
+
+func (f *Files) pagePolicy(nonce string) string {
+	connect := "'self'"
+	if f.opts.Masters != nil {
+		for _, origin := range f.opts.Masters() {
+			if !strings.Contains(origin, "[") { // a policy cannot name an IPv6 address
+				connect += " " + origin + "/healthz"
+			}
+		}
+	}
+	return closedPolicy + "; script-src 'self'; style-src 'self' 'nonce-" + nonce + "'; img-src 'self' data:; form-action 'self'; connect-src " + connect
+}
+
+// withNonce fills in the page's <meta name="style-nonce">, from which the terminal's style elements take theirs.
+func withNonce(page []byte, nonce string) []byte {
+	const tag = `<meta name="style-nonce"`
+	before, rest, found := bytes.Cut(page, []byte(tag))
+	if !found {
+		return page
+	}
+	_, after, _ := bytes.Cut(rest, []byte(">"))
+	return fmt.Appendf(nil, `%s%s content="%s">%s`, before, tag, nonce, after)
+}
+
+// contentType does not ask package mime, which reads the machine's tables and keeps them.
+func contentType(name string) string {
+	switch path.Ext(name) {
+	case ".html":
+		return "text/html; charset=utf-8"
+	case ".js", ".mjs":
+		return "text/javascript; charset=utf-8"
+	case ".css":
+		return "text/css; charset=utf-8"
+	case ".svg":
+		return "image/svg+xml"
+	case ".crt":
+		return "application/x-x509-ca-cert"
+	}
+	return "text/plain; charset=utf-8"
+}
+
+func acceptsGzip(header string) bool {
+	for coding := range strings.SplitSeq(header, ",") {
+		if name, weight, _ := strings.Cut(strings.ReplaceAll(coding, " ", ""), ";q="); strings.EqualFold(name, "gzip") {
+			return weight == "" || strings.Trim(weight, "0.") != ""
+		}
+	}
+	return false
+}
+
+func compress(content []byte) []byte {
+	var out bytes.Buffer
+	z := gzip.NewWriter(&out)
+	_, _ = z.Write(content) // a buffer takes everything
+	_ = z.Close()
+	return out.Bytes()
+}
