@@ -69,8 +69,8 @@ test-lab: build ## The tests with real Podman, systemd and several hosts (root)
 	scripts/deps lab rootfs release
 	$(GO_TEST) -tags $(TAGS),lab -run '$(call tests_of,$(LAB_FILES))' -timeout 40m -p 2 $$(dirname $(LAB_FILES) | sort -ru)
 
-test-long: build ## What takes too long for every change: ten boards, arm64, going back a release, the measurements, half an hour of chaos (root)
-	scripts/deps lab rootfs arm
+test-long: build ## What takes too long for every change: ten boards, arm64, the console, going back a release, the measurements, half an hour of chaos (root)
+	scripts/deps lab rootfs arm browser
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(GO_TEST) -tags $(TAGS) $(PURE)
 	$(GO_TEST) -tags $(TAGS),lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 120m -p 1 -parallel $$(nproc) $$(dirname $(LONG_FILES) | sort -u)
 	$(MAKE) --no-print-directory chaos MINUTES=30

@@ -96,6 +96,7 @@ var owners = []struct {
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
 	{"go.yaml.in/yaml/v4", []string{"node/workload/compose"}},
 	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent"}},
+	{"github.com/chromedp/", nil}, // for tests only
 	{"github.com/vishvananda/", []string{"node/netmon", "node/network"}},
 }
 

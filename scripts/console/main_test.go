@@ -1,0 +1,29 @@
+//go:build lab && long
+
+package console
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+)
+
+var (
+	screenshots = flag.String("screenshots", "", "`directory` for a picture of each page that is checked")
+	inProcess   = flag.Bool("inprocess", false, "run the cluster in this process, and skip what needs boards")
+)
+
+// TestMain builds the binary that the boards get, unless PICCOLO_BIN names another.
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if os.Getenv("PICCOLO_BIN") == "" && !*inProcess {
+		build := exec.Command("make", "--no-print-directory", "-C", "../..", "build")
+		if out, err := build.CombinedOutput(); err != nil {
+			fmt.Fprintf(os.Stderr, "build piccolo: %v\n%s", err, out)
+			os.Exit(1)
+		}
+	}
+	os.Exit(m.Run())
+}
