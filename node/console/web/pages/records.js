@@ -1,0 +1,65 @@
+// What the pages for events, alerts, users and the audit share.
+import { now } from '../state.js';
+import { Field, html, link, useEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
+
+export const useRecordsStyle = () => useStyle('pages/records.css');
+
+// Select is a labelled choice among [value, text] pairs. A value that is not among them is added.
+export function Select({ label, hint, name, options, initial = options[0][0], onChange }) {
+  const all = options.some(([value]) => value === initial) ? options : [...options, [initial, initial]];
+  return html`
+    <${Field} label=${label} hint=${hint}>
+      <select name=${name} onChange=${onChange}>
+        ${all.map(([value, text]) => html`<option key=${value} value=${value} selected=${value === initial}>${text}</option>`)}
+      </select>
+    <//>`;
+}
+
+export const named = (things) => things.map(({ name }) => [name, name]);
+
+export const filled = (entries) => Object.fromEntries([...entries].filter(([, value]) => value));
+
+// Filter keeps its fields in the page's address, so that a link shows the same.
+export function Filter({ page, children }) {
+  const apply = (event) => {
+    event.preventDefault();
+    location.replace(link(page, filled(new FormData(event.currentTarget))));
+  };
+  return html`<form class="row" role="search" onSubmit=${apply} onChange=${apply}>${children}</form>`;
+}
+
+const spans = [['', 'Any time'], ['10m', '10 minutes ago', 10], ['1h', '1 hour ago', 60], ['1d', '1 day ago', 1440], ['7d', '7 days ago', 10080]];
+
+export const SinceField = ({ query }) => html`<${Select} label="Since" name="since" options=${spans} initial=${query.get('since') ?? ''} />`;
+
+// useSince is the time that SinceField names. It stays the same while the choice does.
+export function useSince(query) {
+  const minutes = spans.find(([value]) => value === query.get('since'))?.[2];
+  return useMemo(() => minutes && new Date(now() - minutes * 60000).toISOString(), [minutes]);
+}
+
+export const LimitField = ({ query }) => html`
+  <${Select} label="Show" name="limit" options=${[['', 'The newest 100'], ['1000', 'The newest 1000']]} initial=${limitOf(query) > 100 ? '1000' : ''} />`;
+
+export const limitOf = (query) => (query.get('limit') === '1000' ? 1000 : 100);
+
+const clock = new Intl.DateTimeFormat(undefined, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
+
+export const Stamp = ({ value }) => html`<time datetime=${value} title=${new Date(value).toLocaleString()}>${clock.format(new Date(value))}</time>`;
+
+// Outcome gets the focus, since the button that led to it may be gone.
+function Outcome({ content, tone }) {
+  const box = useRef();
+  useEffect(() => box.current.focus(), [content]);
+  return html`<div class="notice outcome ${tone}" role="status" tabindex="-1" ref=${box}>${content}</div>`;
+}
+
+// useOutcome returns a notice, and report(content, tone), which says there what a change has done.
+export function useOutcome() {
+  const [outcome, setOutcome] = useState();
+  const report = (content, tone = 'ok') => setOutcome(content && { content: typeof content === 'string' ? html`<p>${content}</p>` : content, tone });
+  return [outcome && html`<${Outcome} ...${outcome} />`, report];
+}
+
+// actionsColumn is a table's last column, of buttons.
+export const actionsColumn = (cell) => ({ title: 'Actions', class: 'tight', cell });
