@@ -170,7 +170,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.images, err = distribution.New(distribution.Options{
 		Self: d.m, Dir: d.dir.Join(datadir.ImagesDir), KeepAll: d.failover.UsesStore(), Port: d.opts.APIPort, Engine: engine, Source: d.source, Clock: d.clock,
 		View: func() workload.View { return d.agent.View() }, Attached: func() string { return d.agent.Status().Master },
-		Secret: d.files.Login, Registries: registries, Logger: d.opts.Logger,
+		Console: d.subConsole(), Secret: d.files.Login, Registries: registries, Logger: d.opts.Logger,
 	})
 	if err != nil {
 		return err

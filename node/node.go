@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/deploy"
 	"piccolo.io/piccolo/node/failover"
 	"piccolo.io/piccolo/node/machine"
 	"piccolo.io/piccolo/node/masterconn"
@@ -143,6 +145,9 @@ func (d *daemon) server() (*rest.Server, error) {
 			return nil, err
 		}
 		options.CA = d.ca.PEM()
+		if len(d.opts.ReadUpload) > 0 {
+			options.Uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, "upload"))
+		}
 	}
 	h, err := rest.NewHandler(options)
 	if err != nil {

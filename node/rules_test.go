@@ -72,6 +72,7 @@ var imports = []struct {
 	{"node/release", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "release knows only its files"},
 	{"node/card", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "card knows only files and a release"},
 	{"node/console", []string{"node/agent", "node/master", "node/api/rest"}, "console knows files and cookies, and the API only by its words"},
+	{"node/deploy", []string{"node/agent", "node/master", "node/api/rest", "node/api/client"}, "deploy knows Compose files, and the API only by its words"},
 	{"node/pki", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "pki knows only keys and certificates"},
 }
 
@@ -85,6 +86,7 @@ var owners = []struct {
 	{"github.com/hashicorp/memberlist", []string{"gossip"}},
 	{"github.com/containers/podman", []string{"podman"}},
 	{"go.podman.io/", []string{"podman"}},
+	{"github.com/coder/websocket", []string{"node/api/rest"}},
 	{"github.com/urfave/", []string{"node/cli"}},
 	{"google.golang.org/grpc", []string{"node/api/rpc", "node/api/client", "node/api/piccolov1", "store"}},
 	{"github.com/google/go-containerregistry", []string{"node/images"}},

@@ -55,7 +55,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 			"GET /secrets, GET /configs, GET /images, GET /images/{id}, GET /blobs/{digest}/upload, GET /topology, GET /alerts, GET /silences, GET /events, GET /watch, " +
 			"GET /health, GET /usage, GET /upgrade, GET /upgrade/keys",
 		"voa": "GET /apps/{app}, GET /apps/{app}/revisions, GET /nodes/{id}/plan, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
-		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}",
+		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}, POST /console/deploy",
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
 			"PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",
 		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /self/leave, GET /self/recovery, POST /self/recovery",
@@ -68,7 +68,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 	apart := []string{
 		"POST /nodes/register", "POST /clusters/register", "GET /clusters/{cluster}/session", "DELETE /clusters/{cluster}/session", "POST /sessions",
 		"GET /openapi.yaml", "GET /healthz", "GET /readyz", "POST /nodes/{id}/containers/{container}/exec", "PATCH /blobs/{digest}",
-		"POST /console/session", "DELETE /console/session",
+		"POST /console/session", "DELETE /console/session", "GET /nodes/{id}/containers/{container}/terminal",
 	}
 	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
 	page, err := os.ReadFile("../docs/api.md") // a test of package rest holds it to the routes

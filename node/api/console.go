@@ -77,3 +77,22 @@ func (s *Service) MasterOrigins() []string {
 func (s *Service) RecordSignIn(ctx context.Context, p auth.Principal) {
 	s.record(p, s.entry(ctx, p, "", "sign in", p.User()), nil)
 }
+
+// UploadDeployment is what has come of a Compose file that was uploaded, or would.
+type UploadDeployment struct {
+	// App is its name.
+	App string `json:"app"`
+	// Notes are those of `piccolo deploy`; the Deployment has the masters' own.
+	Notes      []string   `json:"notes"`
+	Deployment Deployment `json:"deployment"`
+}
+
+// AuthorizeUpload checks that p may deploy some app at least, before the files that say which are read.
+func (s *Service) AuthorizeUpload(ctx context.Context, p auth.Principal, app string) error {
+	err := s.authorizeOn(p, auth.AppsWrite, auth.Filtered())
+	if err != nil {
+		_, record := s.auditApp(ctx, p, "deploy", app)
+		record(&err)
+	}
+	return err
+}

@@ -98,6 +98,10 @@ func (a *app) daemonOptions() config.Options {
 	o.Alive = func() { notify(daemon.SdNotifyWatchdog) }
 	o.Guard = []string{"/proc/self/exe", "guard"} // what runs now, whatever becomes of the file
 	o.Tunnel = []string{"/proc/self/exe", "tunnel"}
+	o.ReadUpload = []string{"/proc/self/exe", "read-upload"}
+	// A further node on a machine leaves the usual port to the first one.
+	filled := o.WithDefaults()
+	o.SubConsole = filled.DataDir == config.DefaultDataDir || filled.APIPort != config.DefaultAPIPort
 	if a.booted() {
 		if self, err := os.Executable(); err == nil { // systemd does not start /proc/self/exe
 			o.Tunnel[0] = self

@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/deploy"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
@@ -74,7 +75,7 @@ func (a *app) deployCommand() *ucli.Command {
 					a.say("note: no registry has told of %s, which this machine has: `piccolo deploy --push` gives it to the cluster", plain(image))
 					continue
 				}
-				a.say("note: the content of %s is not fixed, since its registry could not be asked, so that nodes may run different ones: `piccolo events` tells why; `piccolo deploy --pull always` asks again", plain(image))
+				a.say("note: %s", plain(deploy.LooseNote(image)))
 			}
 			return a.changed(c, conn, d)
 		}),
@@ -117,7 +118,7 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 		return read, homeless
 	}
 	if err != nil {
-		return read, &api.Error{Kind: api.KindInvalid, Message: err.Error(), Hint: "/usr/local/share/piccolo/docs/compose.md on every board has what a Compose file may say", Err: err}
+		return read, &api.Error{Kind: api.KindInvalid, Message: err.Error(), Hint: deploy.ComposeHint, Err: err}
 	}
 	a.notes(read.Warnings)
 	switch policy := workload.PullPolicy(c.String("pull")); policy {
@@ -135,56 +136,25 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 // notes tells what a Compose file has that is different here: a line for each kind, or
 // for each place if the output is wide.
 func (a *app) notes(all []compose.Finding) {
-	var order []string
-	places := map[string][]string{}
-	for _, f := range all {
-		switch kind := f.Kind(); {
-		case a.wide():
+	if a.wide() {
+		for _, f := range all {
 			a.say("note: %s", plain(f.String()))
-		case f.Minor:
-		case places[kind] == nil:
-			order = append(order, kind)
-			places[kind] = []string{f.String()}
-		default:
-			places[kind] = append(places[kind], strings.TrimPrefix(f.Key, "services."))
 		}
+		return
 	}
-	for _, kind := range order {
-		more := ""
-		if others := places[kind][1:]; len(others) > maxAlike {
-			more = fmt.Sprintf(" (and %d more like it: -o wide lists them)", len(others))
-		} else if len(others) > 0 {
-			more = " (" + strings.Join(others, ", ") + " too)"
-		}
-		a.say("note: %s%s", plain(places[kind][0]), plain(more))
+	for _, line := range deploy.Notes(all, ": -o wide lists them") {
+		a.say("note: %s", plain(line))
 	}
 }
-
-// maxAlike is how many notes of one kind are named beside the first.
-const maxAlike = 2
 
 // putFiles keeps the configs and secrets whose content the Compose files give, and
 // returns the app with the names that they have.
 func (a *app) putFiles(c *ucli.Context, conn *client.HTTP, app workload.App, files []compose.File) (workload.App, error) {
-	for _, f := range files {
-		kept, err := conn.PutFile(c.Context, f.Kind, f.Name, contentOf(app, f))
-		if err != nil {
-			return app, err
-		}
-		if kept.Changed {
-			a.step(fmt.Sprintf("the %s %s is kept", f.Kind, f.Name))
-		}
-		app = app.Renamed(f.Kind, f.Name, kept.Name)
+	app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, app, files)
+	for _, f := range changes {
+		a.step("the " + f.What + " is kept")
 	}
-	return app, nil
-}
-
-// contentOf is what the cluster is told of a file.
-func contentOf(app workload.App, f compose.File) api.FileContent {
-	if f.Own {
-		return api.FileContent{Content: f.Content, App: app.Name}
-	}
-	return api.FileContent{Content: f.Content}
+	return app, err
 }
 
 // changed tells what has come of a change: at once with --detach, else when
@@ -353,18 +323,14 @@ func servicesCell(st workload.AppStatus) string {
 // configs are missing that do not come with the app.
 func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, files []compose.File) error {
 	g := &grid{app: a, head: []string{"CHANGE", "WHAT", "FROM", "TO", "WHY"}}
+	app, changed, err := deploy.PutFiles(c.Context, conn.TryFile, app, files)
+	if err != nil {
+		return err
+	}
 	var changes []string
-	for _, f := range files {
-		have, err := conn.TryFile(c.Context, f.Kind, f.Name, contentOf(app, f))
-		if err != nil {
-			return err
-		}
-		if have.Changed {
-			what := string(f.Kind) + " " + f.Name
-			changes = append(changes, what)
-			g.add(fileWord(have), what, "-", "-", fileReason(app, f, have))
-		}
-		app = app.Renamed(f.Kind, f.Name, have.Name)
+	for _, f := range changed {
+		changes = append(changes, f.What)
+		g.add(f.Verb, f.What, "-", "-", f.Why)
 	}
 	d, err := conn.Deploy(c.Context, app, true, changes...)
 	if err != nil {
@@ -375,27 +341,6 @@ func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, fi
 		return err
 	}
 	return api.Invalidf("%s", workload.NotThere(plain(d.App), d.Missing))
-}
-
-// fileWord is what happens to a secret or config.
-func fileWord(have api.FileChanged) string {
-	if have.Version == "" {
-		return "adds"
-	}
-	return "changes"
-}
-
-// fileReason says who is given another content.
-func fileReason(app workload.App, f compose.File, have api.FileChanged) string {
-	why := "for " + strings.Join(app.Uses(f.Kind, f.Name), ", ")
-	if have.Version != "" {
-		why = "another content " + why
-	}
-	others := slices.DeleteFunc(have.UsedBy, func(name string) bool { return name == app.Name })
-	if len(others) > 0 {
-		why += "; and for what uses it in app " + strings.Join(others, ", ")
-	}
-	return why
 }
 
 // dryRunPage adds to g, which has the files that change, what would be done with
@@ -423,9 +368,7 @@ func dryRunPage(w io.Writer, g *grid, d api.Deployment) {
 	g.write(w)
 }
 
-// home tells on which node a service stays that mounts files of a board: where it has
-// been, whoever deploys it, and a new one on this machine, if that is a node. One that
-// has been deployed without that goes on as it is.
+// home is deploy.Home for files that are read on this machine, which may be a node.
 func (a *app) home(ctx context.Context, conn *client.HTTP, app, service string) (compose.Home, error) {
 	self := ""
 	if !a.remote {
@@ -439,28 +382,10 @@ func (a *app) home(ctx context.Context, conn *client.HTTP, app, service string) 
 	if err != nil && classify(err).Kind != api.KindNotFound {
 		return compose.Home{}, err
 	}
-	for _, r := range revisions.Value {
-		i := slices.IndexFunc(r.Services, func(s workload.Service) bool { return s.Name == service })
-		if i < 0 {
-			continue
-		}
-		s := r.Services[i]
-		if s.Placement.Node == "" {
-			return compose.Home{}, nil
-		}
-		node, err := conn.Node(ctx, s.Placement.Node)
-		if err != nil && classify(err).Kind == api.KindNotFound {
-			break // the cluster has lost it for good
-		}
-		home := compose.Home{Node: s.Placement.Node, Here: node.Value.Name == self, Paths: map[string]string{}}
-		for _, m := range s.Spec.Mounts {
-			if m.Type == workload.MountBind {
-				home.Paths[m.Target] = m.Source
-			}
-		}
-		return home, err
-	}
-	return compose.Home{Node: self, Here: self != ""}, nil
+	return deploy.Home(revisions.Value, service, self, func(ref string) (topology.Node, error) {
+		node, err := conn.Node(ctx, ref)
+		return node.Value, err
+	})
 }
 
 // makeDirs makes the directories of this machine that services mount, as Docker

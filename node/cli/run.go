@@ -162,8 +162,8 @@ func (a *app) program() *ucli.App {
 		p.Flags = append(p.Flags, s.flag())
 	}
 	p.Commands = []*ucli.Command{
-		a.installCommand(), a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
-		a.statusCommand(), a.deployCommand(), a.appCommand(), a.secretCommand(), a.configCommand(), a.imageCommand(), a.volumeCommand(), a.networkCommand(), a.addressCommand(), a.nodeCommand(), a.psCommand(), a.topCommand(), a.healthCommand(),
+		a.installCommand(), a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.readUploadCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
+		a.statusCommand(), a.uiCommand(), a.deployCommand(), a.appCommand(), a.secretCommand(), a.configCommand(), a.imageCommand(), a.volumeCommand(), a.networkCommand(), a.addressCommand(), a.nodeCommand(), a.psCommand(), a.topCommand(), a.healthCommand(),
 		a.logsCommand(), a.execCommand(), a.eventsCommand(), a.alertCommand(), a.userCommand(), a.keyCommand(), a.auditCommand(), a.tokenCommand(), a.topologyCommand(), a.clusterCommand(),
 		a.upgradeCommand(), a.upgradeBeginCommand(), a.upgradeWatchCommand(), a.recoverCommand(), a.backupCommand(), a.loginCommand(), a.contextCommand(),
 		a.versionCommand(), a.completionCommand(),
@@ -236,7 +236,7 @@ func (a *app) resolve(c *ucli.Context) error {
 
 // tolerant reports whether the command needs no settings.
 func tolerant(c *ucli.Context) bool {
-	return slices.Contains([]string{"version", "completion", "guard", "upgrade-begin", "upgrade-watch"}, c.Command.Name)
+	return slices.Contains([]string{"version", "completion", "guard", "read-upload", "upgrade-begin", "upgrade-watch"}, c.Command.Name)
 }
 
 func usageError(c *ucli.Context, err error, _ bool) error {

@@ -107,6 +107,10 @@ type Options struct {
 	// Guard is the command of a process that calls guard.Main: it ends exclusive
 	// containers when the daemon is gone or hangs. Default: there is none.
 	Guard []string
+	// ReadUpload is the command of a process that calls deploy.Main. Default: the console cannot deploy.
+	ReadUpload []string
+	// SubConsole has a sub serve the console at APIPort. Default: it opens that port only to pass images on.
+	SubConsole bool
 	// Tunnel is the command of a process that calls tunnel.Main with the name that follows.
 	// Default: this node takes no part in the cluster's network.
 	Tunnel []string

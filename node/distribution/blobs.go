@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -134,7 +135,7 @@ const (
 )
 
 // blobDoor is where a sub serves the blobs of images to its neighbours. It is open
-// while the sub has blobs or fetches some. A master's door is its API.
+// while the sub has blobs or fetches some, and always where the console shares it. A master's door is its API.
 type blobDoor struct {
 	k    *Images
 	port int
@@ -152,7 +153,7 @@ func (d *blobDoor) begin(ctx context.Context) {
 	d.mu.Lock()
 	d.ctx = ctx
 	d.mu.Unlock()
-	if len(d.k.store.Digests()) > 0 { // others may have been told
+	if d.k.opts.Console != nil || len(d.k.store.Digests()) > 0 { // others may have been told
 		d.open()
 	}
 }
@@ -175,16 +176,20 @@ func (d *blobDoor) open() int {
 	}
 	if err := d.serve(); err != nil {
 		d.failed = time.Now()
-		d.k.opts.Logger.Warn("this node does not pass images on to its neighbours, which fetch them from a master", "port", d.port, "error", err)
+		d.k.opts.Logger.Warn("this node serves no console, and does not pass images on to its neighbours, which fetch them from a master", "port", d.port, "error", err)
 		return 0
 	}
 	return d.port
 }
 
 func (d *blobDoor) serve() error {
+	var h http.Handler
 	h, err := rest.NewBlobsHandler(rest.BlobsOptions{Upload: d.k.Upload, Open: d.k.OpenBlob, Member: d.k.member, Logger: d.k.opts.Logger})
 	if err != nil {
 		return err
+	}
+	if d.k.opts.Console != nil {
+		h = d.k.opts.Console(h)
 	}
 	server, err := rest.New(rest.Options{
 		Handler: h, Listen: machine.AnyAddress(uint16(d.port)).String(), TLS: pki.ServerTLS(d.k.opts.Source, d.k.opts.Clock),
@@ -207,7 +212,7 @@ func (d *blobDoor) serve() error {
 
 // tidy closes the door when there is nothing behind it.
 func (d *blobDoor) tidy() {
-	if len(d.k.store.Digests()) == 0 && !d.k.fetch.Busy() {
+	if d.k.opts.Console == nil && len(d.k.store.Digests()) == 0 && !d.k.fetch.Busy() {
 		d.shut()
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -36,7 +37,7 @@ const (
 	knowTime = 10 * time.Second
 )
 
-// Options of a node's Images. All fields are needed.
+// Options of a node's Images. All fields but Console are needed.
 type Options struct {
 	Self datadir.Membership
 	// Dir is the folder of the blobs. With KeepAll nothing in it is removed before
@@ -44,10 +45,12 @@ type Options struct {
 	Dir     string
 	KeepAll bool
 	// Port at which a sub passes blobs on to its neighbours.
-	Port   int
-	Engine *podman.Engine
-	Source *pki.Source
-	Clock  *pki.Clock
+	Port int
+	// Console keeps that port open, and serves browsers there in front of the handler that it is given.
+	Console func(http.Handler) http.Handler
+	Engine  *podman.Engine
+	Source  *pki.Source
+	Clock   *pki.Clock
 	// View is the cluster as this node knows it, and Attached the API address of
 	// the master that it is attached to.
 	View     func() workload.View

@@ -14,15 +14,14 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// consoleSessionPath is where a browser signs in and out.
-const consoleSessionPath = "/api/v1/console/session"
-
 // consoleRoutes are those that only a browser needs.
 func (h *Handler) consoleRoutes() []route {
 	return []route{
-		{method: "POST", path: consoleSessionPath, open: true, do: h.openSession},
-		{method: "GET", path: consoleSessionPath, do: h.showSession},
-		{method: "DELETE", path: consoleSessionPath, open: true, do: h.closeSession},
+		{method: "POST", path: console.SessionPath, open: true, do: h.openSession},
+		{method: "GET", path: console.SessionPath, do: h.showSession},
+		{method: "DELETE", path: console.SessionPath, open: true, do: h.closeSession},
+		{method: "POST", path: "/api/v1/console/deploy", query: []string{"dry_run", "name", "file"}, do: h.deployUpload},
+		{method: "GET", path: "/api/v1/nodes/{id}/containers/{container}/terminal", do: h.terminal},
 	}
 }
 

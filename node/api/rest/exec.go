@@ -39,17 +39,10 @@ func (h *Handler) exec(c call) error {
 		return err
 	}
 	asker := wire.Frames(conn, buffered)
-	allowed := func(p auth.Principal) error {
-		n, err := h.opts.Service.Node(api.AllowStale(c.Context()), p, c.PathValue("id"))
-		if err != nil {
-			return err
-		}
-		return h.opts.Service.AuthorizeExec(p, n.ID)
-	}
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		h.whileAllowed(ctx, c, allowed, func() {}, cancel)
+		h.whileAllowed(ctx, c, h.mayExec(c), func() {}, cancel)
 	}()
 	defer context.AfterFunc(ctx, func() { _ = node.Close() })()
 	doing := "run a command on " + c.PathValue("id")
@@ -63,6 +56,17 @@ func (h *Handler) exec(c call) error {
 	<-watched
 	h.opts.Logger.Debug("a command has ended", "by", c.principal.String(), "from", c.RemoteAddr, "error", err)
 	return nil
+}
+
+// mayExec is asked again and again while the command of a call runs.
+func (h *Handler) mayExec(c call) func(auth.Principal) error {
+	return func(p auth.Principal) error {
+		n, err := h.opts.Service.Node(api.AllowStale(c.Context()), p, c.PathValue("id"))
+		if err != nil {
+			return err
+		}
+		return h.opts.Service.AuthorizeExec(p, n.ID)
+	}
 }
 
 // mayUpgrade refuses a request that does not offer its connection for a protocol.

@@ -26,6 +26,7 @@ import (
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/console"
+	"piccolo.io/piccolo/node/deploy"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -43,6 +44,8 @@ type HandlerOptions struct {
 	Sealer console.Sealer
 	// CA is the certificate that the console offers to browsers, in PEM.
 	CA []byte
+	// Uploads reads the Compose files that the console uploads; without it none are deployed.
+	Uploads *deploy.Reader
 	// Ready returns the reasons why the node is not ready to serve; none when
 	// it is. Always ready where nil.
 	Ready func() []string

@@ -607,6 +607,42 @@ paths:
       responses:
         "204": {description: It is removed}
         default: {$ref: "#/components/responses/Problem"}
+  /api/v1/console/deploy:
+    post:
+      tags: [apps]
+      operationId: deployUpload
+      summary: Deploy a Compose file with its folder
+      description: |
+        At most 4 MiB in 500 files. Only these files are read, and no variable of the master. Images are not built. A
+        relative path that a service writes to is below /srv/piccolo/APP on the boards.
+      parameters:
+        - {name: dry_run, in: query, description: "Only tell what would change: 1 or true", schema: {enum: ["1", "0", "true", "false"]}}
+        - {name: name, in: query, description: "The app's name; needed where neither the file nor its folder within the upload gives one", schema: {type: string}}
+        - {name: file, in: query, description: "The Compose files within the upload; compose.yaml and its kin where absent", schema: {type: array, items: {type: string}}}
+      requestBody:
+        required: true
+        content:
+          multipart/form-data:
+            schema: {type: object, additionalProperties: {type: string}, description: "Each field's name is a file's relative path. The field `:env` has variables that count after those of .env"}
+      responses:
+        "200": {description: What has come of it, content: {application/json: {schema: {$ref: "#/components/schemas/UploadDeployment"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /api/v1/nodes/{id}/containers/{container}/terminal:
+    parameters: [{$ref: "#/components/parameters/Node"}, {$ref: "#/components/parameters/Container"}]
+    get:
+      tags: [containers]
+      operationId: openTerminal
+      summary: Run a command with a terminal, over a WebSocket
+      description: |
+        Rights and audit are those of exec. Binary messages are input and output. Text messages are JSON: `{rows, cols}`
+        from the client; and the server's last one, `{exit}` or `{error}` with a Problem, also where the command is refused.
+      parameters:
+        - {name: command, in: query, description: "The program, and again for each argument; sh where absent", schema: {type: array, items: {type: string}}}
+        - {name: rows, in: query, schema: {type: integer, minimum: 0, maximum: 65535}}
+        - {name: cols, in: query, schema: {type: integer, minimum: 0, maximum: 65535}}
+      responses:
+        "101": {description: The WebSocket}
+        default: {$ref: "#/components/responses/Problem"}
   /api/v1/audit:
     get:
       tags: [users]
@@ -2343,6 +2379,14 @@ components:
         node: {type: string, description: The name of the one that answers}
         masters: {type: array, items: {type: string}, description: "As https://host:port, those that are lost last"}
         upload_limit: {type: integer, description: Bytes of a request to /api/v1/console/deploy}
+    UploadDeployment:
+      type: object
+      additionalProperties: false
+      required: [app, notes, deployment]
+      properties:
+        app: {type: string, description: Its name}
+        notes: {type: array, items: {type: string}, description: "What the files say that is different here; of a dry run also the secrets and configs that would change"}
+        deployment: {$ref: "#/components/schemas/Deployment"}
     AuditEntry:
       type: object
       additionalProperties: false

@@ -25,6 +25,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/console"
 	"piccolo.io/piccolo/node/pki"
 )
 
@@ -530,7 +531,7 @@ func (l *limiter) wait(r *http.Request, now time.Time) time.Duration {
 		return 0
 	}
 	if slices.Contains([]string{registerPath, clusterPath, enrolCall, sessionsPath}, r.URL.Path) ||
-		r.Method == http.MethodPost && r.URL.Path == consoleSessionPath {
+		r.Method == http.MethodPost && r.URL.Path == console.SessionPath {
 		return l.reserve("enrol "+clientNet(r.RemoteAddr).String(), enrolPerSecond, enrolBurst, now)
 	}
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {

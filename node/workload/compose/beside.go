@@ -82,7 +82,7 @@ func (p *project) mounted(spec workload.ContainerSpec) []string {
 		if m.Type != workload.MountBind || onEveryBoard(m.Source) {
 			continue
 		}
-		if info, err := os.Stat(m.Source); err != nil || !info.Mode().IsRegular() || info.Size() > workload.MaxFileBytes {
+		if info, err := p.folder.stat(m.Source); err != nil || !info.Mode().IsRegular() || info.Size() > workload.MaxFileBytes {
 			continue
 		}
 		if b, err := os.ReadFile(m.Source); err == nil {

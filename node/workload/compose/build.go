@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -83,7 +82,7 @@ func (s *service) build() bool {
 	case len(in.Platforms) == 1 && b.Platform == "":
 		b.Platform = in.Platforms[0]
 	}
-	if info, err := os.Stat(b.Context); filepath.IsAbs(b.Context) && (err != nil || !info.IsDir()) {
+	if info, err := s.folder.stat(b.Context); filepath.IsAbs(b.Context) && (err != nil || !info.IsDir()) {
 		s.fail(fmt.Sprintf("there is no directory %s to build in", display(b.Context, s.dir)), "", "build")
 	} else if filepath.IsAbs(b.Context) {
 		s.dockerfile(&b)
@@ -107,11 +106,11 @@ func (s *service) dockerfile(b *Build) {
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(b.Context, path)
 	}
-	_, err := os.Stat(path)
+	_, err := s.folder.stat(path)
 	switch {
 	case err == nil:
 		b.Dockerfile = path
-	case b.Dockerfile == standardFile && exists(filepath.Join(b.Context, "Containerfile")):
+	case b.Dockerfile == standardFile && s.folder.exists(filepath.Join(b.Context, "Containerfile")):
 		b.Dockerfile = filepath.Join(b.Context, "Containerfile")
 	case errors.Is(err, fs.ErrNotExist):
 		s.fail(fmt.Sprintf("there is no file %s to build from", display(path, s.dir)), "", "build")

@@ -272,7 +272,7 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 	}
 	switch {
 	case o.File != "":
-		info, err := os.Stat(o.File)
+		info, err := p.folder.stat(o.File)
 		if err == nil && !info.Mode().IsRegular() {
 			err = fmt.Errorf("%s is no ordinary file", display(o.File, p.dir))
 		} else if errors.Is(err, fs.ErrNotExist) {

@@ -46,6 +46,9 @@ type Options struct {
 	Keep func(app, service string) Home
 	// Build also what names an image.
 	Build bool
+	// Within, unless it is empty, is the only directory in which files are read. It is absolute, has no links, and
+	// holds Dir, EnvFiles and the process's working directory.
+	Within string
 }
 
 // Result is an app and what goes with it.
@@ -84,7 +87,7 @@ var (
 // with all findings; the Result has the warnings then, too.
 func Load(ctx context.Context, o Options) (Result, error) {
 	logrus.SetLevel(logrus.ErrorLevel) // what compose-go warns of is a Finding, or no matter
-	p := &project{keep: o.Keep, buildAll: o.Build, carriedOf: map[string]string{}}
+	p := &project{folder: folder(o.Within), keep: o.Keep, buildAll: o.Build, carriedOf: map[string]string{}}
 	if err := p.prepare(o); errors.As(err, new(*Error)) {
 		return Result{}, err
 	} else if err != nil {
@@ -96,7 +99,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	}
 	if model != nil {
 		p.check(model)
-		if p.convert(model) {
+		if p.staysInside(model) && p.convert(model) {
 			p.validate()
 		}
 	}
@@ -108,6 +111,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 
 // project is what is known while it is being read.
 type project struct {
+	folder   folder
 	dir      string
 	name     string
 	explicit bool // the name, that is
@@ -143,6 +147,9 @@ func (p *project) prepare(o Options) error {
 	if p.dir, err = filepath.Abs(p.dir); err != nil {
 		return err
 	}
+	if err := p.folder.enter(); err != nil {
+		return err
+	}
 	if err := p.environment(o); err != nil {
 		return err
 	}
@@ -161,7 +168,7 @@ func (p *project) prepare(o Options) error {
 		if !s.main {
 			continue
 		}
-		if p.sources, err = p.sources.named(s, p.dir, p.expand); err != nil {
+		if p.sources, err = p.sources.named(s, p.folder, p.dir, p.expand); err != nil {
 			return err
 		}
 	}
@@ -185,7 +192,7 @@ func (p *project) environment(o Options) error {
 	maps.Copy(p.env, o.Env)
 	files := o.EnvFiles
 	if off, _ := strconv.ParseBool(p.env["COMPOSE_DISABLE_ENV_FILE"]); len(files) == 0 && !off {
-		if info, err := os.Stat(filepath.Join(p.dir, ".env")); err == nil && !info.IsDir() {
+		if info, err := p.folder.stat(filepath.Join(p.dir, ".env")); err == nil && !info.IsDir() {
 			files = []string{filepath.Join(p.dir, ".env")}
 		}
 	}
@@ -217,7 +224,7 @@ func (p *project) defaults() ([]string, error) {
 	for _, names := range [][]string{defaultFiles, defaultOverrides} {
 		var there []string
 		for _, n := range names {
-			if _, err := os.Stat(filepath.Join(p.dir, n)); err == nil {
+			if _, err := p.folder.stat(filepath.Join(p.dir, n)); err == nil {
 				there = append(there, n)
 			}
 		}
@@ -245,7 +252,7 @@ func (p *project) open(name string, stdin io.Reader) error {
 		if path, err = filepath.Abs(name); err != nil {
 			return err
 		}
-		info, err := os.Stat(path)
+		info, err := p.folder.stat(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("there is no file %s", name)
 		} else if err == nil && info.IsDir() {
@@ -355,6 +362,9 @@ func (p *project) options(o *loader.Options) {
 	o.Profiles = p.profiles
 	o.SkipConsistencyCheck = true
 	o.Interpolate.Substitute = p.substitute
+	if p.folder != "" {
+		confine(o)
+	}
 	o.ResourceLoaders = append([]loader.ResourceLoader{refuse{}}, o.ResourceLoaders...)
 }
 

@@ -112,7 +112,7 @@ func (s *service) carried(m workload.Mount) bool {
 		return false
 	}
 	shown := display(m.Source, s.dir)
-	info, err := os.Stat(m.Source)
+	info, err := s.folder.stat(m.Source)
 	if shown == m.Source || err != nil || !info.Mode().IsRegular() || info.Size() > workload.MaxFileBytes {
 		return false
 	}
@@ -146,8 +146,8 @@ func (p *project) keyOf(path string) string {
 	return key
 }
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
+func (f folder) exists(path string) bool {
+	_, err := f.stat(path)
 	return err == nil
 }
 
@@ -180,7 +180,7 @@ func (s *service) bind(m *workload.Mount, home Home) {
 	const free = "where every board has it, x-piccolo: {move_after: 1s} lets the service run anywhere"
 	switch {
 	case home.Here:
-		if m.CreatePath && home.Paths[m.Target] != m.Source && !exists(m.Source) { // where it has been, its data are missing
+		if m.CreatePath && home.Paths[m.Target] != m.Source && !s.folder.exists(m.Source) { // where it has been, its data are missing
 			s.dirs = append(s.dirs, m.Source)
 		}
 		s.warnAt(fmt.Sprintf(onlyHere, shown, home.Node), free, "volumes", "~"+m.Target)
@@ -194,7 +194,7 @@ func (s *service) bind(m *workload.Mount, home Home) {
 	}
 	if shown != m.Source {
 		hint := "a named volume keeps what the service writes, configs bring along files that it reads"
-		if info, err := os.Stat(m.Source); err == nil && info.Mode().IsRegular() {
+		if info, err := s.folder.stat(m.Source); err == nil && info.Mode().IsRegular() {
 			m.CreatePath = false // a directory in the place of a file helps nobody
 			if hint = "with :ro after it, it goes to the cluster as a config"; info.Size() > workload.MaxFileBytes {
 				hint = fmt.Sprintf("it is too large for a config, which has at most %d KiB", workload.MaxFileBytes>>10)
@@ -347,7 +347,7 @@ func (s *service) home() Home {
 	}
 	home := s.keep(s.app.Name, s.out.Name)
 	// It belongs to the board that has the device or the address, unless its files are on one already.
-	elsewhere := slices.ContainsFunc(s.out.Spec.Devices, func(d workload.Device) bool { return !exists(d.Source) }) ||
+	elsewhere := slices.ContainsFunc(s.out.Spec.Devices, func(d workload.Device) bool { return !s.folder.exists(d.Source) }) ||
 		slices.ContainsFunc(published, func(ip net.IP) bool { return !isHere(ip) })
 	if elsewhere && (!files || home.Here && home.Paths == nil) {
 		return Home{}

@@ -155,7 +155,7 @@ func (all sources) drop(path []string) bool {
 // named adds the files that a file includes or extends, to find lines in them.
 // What one has that is no Compose file is an error; one that cannot be opened is
 // compose-go's to complain of.
-func (all sources) named(s *source, dir string, expand func(string) string) (sources, error) {
+func (all sources) named(s *source, within folder, dir string, expand func(string) string) (sources, error) {
 	var names []string
 	for _, doc := range s.docs {
 		if include := nodeAt(root(doc), "include"); include != nil {
@@ -188,7 +188,7 @@ func (all sources) named(s *source, dir string, expand func(string) string) (sou
 			if slices.ContainsFunc(all, func(o *source) bool { return o.path == path }) {
 				break
 			}
-			info, err := os.Stat(path)
+			info, err := within.stat(path)
 			if err != nil || !info.Mode().IsRegular() || info.Size() > maxFile {
 				continue
 			}
@@ -200,7 +200,7 @@ func (all sources) named(s *source, dir string, expand func(string) string) (sou
 			if err != nil {
 				return all, err
 			}
-			if all, err = append(sources{other}, all...).named(other, dir, expand); err != nil {
+			if all, err = append(sources{other}, all...).named(other, within, dir, expand); err != nil {
 				return all, err
 			}
 			break

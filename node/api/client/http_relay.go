@@ -1,0 +1,51 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+)
+
+// relayPatience is how long the head of a relayed answer may take: a deploy reads files and asks registries.
+const relayPatience = 3 * time.Minute
+
+// Relay sends somebody else's requests to the server, with the token if there is one. Each has a connection of its
+// own, so that none waits on an old one to a master that has lost its power.
+func (c *HTTP) Relay() http.RoundTripper {
+	t := &http.Transport{DisableKeepAlives: true, DisableCompression: true, ResponseHeaderTimeout: relayPatience, DialContext: c.transport.DialContext}
+	if dial := c.transport.DialTLSContext; dial != nil {
+		t.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
+			defer cancel()
+			conn, err := dial(ctx, network, address)
+			if secure, ok := conn.(*tls.Conn); ok && err == nil {
+				if tcp, ok := secure.NetConn().(*net.TCPConn); ok { // without that, the loss is only noticed later
+					_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 4 * time.Second, Interval: 2 * time.Second, Count: 3})
+				}
+			}
+			return conn, err
+		}
+	}
+	return relay{c, t}
+}
+
+type relay struct {
+	c         *HTTP
+	transport *http.Transport
+}
+
+func (t relay) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.URL.Scheme, r.URL.Host, _ = strings.Cut(t.c.base, "://")
+	if token := t.c.opts.Token; token != "" {
+		r.Header.Set("Authorization", "Bearer "+token.Reveal())
+	}
+	res, err := t.transport.RoundTrip(r)
+	if err != nil {
+		return nil, t.c.explain(r.Context(), err)
+	}
+	return res, nil
+}

@@ -1,0 +1,133 @@
+package rest
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/url"
+	"strconv"
+	"sync"
+
+	"github.com/coder/websocket"
+
+	"piccolo.io/piccolo/node/api"
+	wire "piccolo.io/piccolo/node/stream"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// maxTerminalMessage bounds what is pasted at once, in bytes.
+const maxTerminalMessage = 1 << 20
+
+// terminalEnd is the server's last message, with one of its fields.
+type terminalEnd struct {
+	Exit  *int         `json:"exit,omitempty"`
+	Error *api.Problem `json:"error,omitempty"`
+}
+
+// terminal is exec for a browser. The WebSocket is accepted first: a page cannot read why one was refused.
+func (h *Handler) terminal(c call) error {
+	if err := c.mayUpgrade("websocket", "a terminal"); err != nil {
+		return err
+	}
+	socket, err := websocket.Accept(c.w, c.Request, &websocket.AcceptOptions{InsecureSkipVerify: true}) // checkOrigin has seen it
+	if err != nil {
+		return nil // Accept has answered
+	}
+	socket.SetReadLimit(maxTerminalMessage)
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	var end terminalEnd
+	if code, err := h.runTerminal(c, socket, &reading); err != nil {
+		end.Error = new(api.ProblemOf(api.Classify(err), 0, c.URL.Path))
+	} else {
+		end.Exit = &code
+	}
+	text, _ := json.Marshal(end) // plain values
+	_ = h.writeSocket(socket, websocket.MessageText, text)
+	_ = socket.Close(websocket.StatusNormalClosure, "") // the page may be gone
+	return nil
+}
+
+func (h *Handler) writeSocket(socket *websocket.Conn, kind websocket.MessageType, b []byte) error {
+	ctx, cancel := context.WithTimeout(context.Background(), h.opts.WriteTimeout)
+	defer cancel()
+	return socket.Write(ctx, kind, b)
+}
+
+// runTerminal returns the command's exit code. reading is done once the socket is closed.
+func (h *Handler) runTerminal(c call, socket *websocket.Conn, reading *sync.WaitGroup) (int, error) {
+	r, err := terminalRequest(c.PathValue("container"), c.URL.Query())
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(c.Context()))
+	defer cancel(nil)
+	node, err := h.opts.Service.Exec(ctx, c.principal, c.PathValue("id"), r)
+	if err != nil {
+		return 0, err
+	}
+	command := wire.NewConn(node)
+	context.AfterFunc(ctx, func() { _ = command.Close() })
+	reading.Go(func() { h.whileAllowed(ctx, c, h.mayExec(c), func() {}, cancel) })
+	reading.Go(func() {
+		if err := passInput(socket, command); err != nil {
+			cancel(err)
+		}
+	})
+	doing := "run a command on " + c.PathValue("id")
+	for {
+		piece, err := command.Next()
+		switch {
+		case err != nil && context.Cause(ctx) != nil:
+			return 0, api.LostStream(doing, api.Classify(context.Cause(ctx)))
+		case err != nil:
+			return 0, api.LostStream(doing, err)
+		case piece.Kind == workload.PieceEnd:
+			return piece.End.ExitCode, api.FromStreamEnd(doing, piece.End)
+		case len(piece.Data) > 0:
+			if err := h.writeSocket(socket, websocket.MessageBinary, piece.Data); err != nil {
+				return 0, err
+			}
+		}
+	}
+}
+
+// passInput passes keys and sizes on until the page ends, which is its error, or the command.
+func passInput(socket *websocket.Conn, command *wire.Conn) error {
+	for {
+		kind, b, err := socket.Read(context.Background())
+		if err != nil {
+			return err
+		}
+		var size struct{ Rows, Cols uint16 }
+		switch {
+		case kind == websocket.MessageBinary:
+			err = command.Write(workload.PieceStdin, b)
+		case json.Unmarshal(b, &size) != nil:
+			return api.Invalidf(`a text message is not {"rows": NUMBER, "cols": NUMBER}`)
+		default:
+			err = command.Resize(size.Rows, size.Cols)
+		}
+		if err != nil {
+			return nil // its output tells why
+		}
+	}
+}
+
+func terminalRequest(container string, query url.Values) (workload.ExecRequest, error) {
+	r := workload.ExecRequest{Container: container, Command: query["command"], Env: []string{"TERM=xterm-256color"}, Stdin: true, TTY: true, Rows: 24, Cols: 80}
+	if cmp.Or(r.Command...) == "" {
+		r.Command = []string{"sh"}
+	}
+	for name, field := range map[string]*uint16{"rows": &r.Rows, "cols": &r.Cols} {
+		if text := query.Get(name); text != "" {
+			n, err := strconv.ParseUint(text, 10, 16)
+			if err != nil {
+				return r, api.Invalidf("parameter %s: %q is no size of a terminal", name, topology.Shorten(text))
+			}
+			*field = uint16(n)
+		}
+	}
+	return r, nil
+}
