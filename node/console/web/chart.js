@@ -23,7 +23,7 @@ export function Chart({ title, values, max, format }) {
   const { line, area } = outline(values, Math.max(max ?? highest * 1.2, highest) || 1);
   return html`
     <figure class="card chart">
-      <figcaption><span>${title}</span> <strong>${format(known.at(-1))}</strong> <small>lowest ${format(Math.min(...known))}, highest ${format(highest)}</small></figcaption>
+      <figcaption><span>${title}</span> <strong>${format(known.at(-1))}</strong> <small><span class="sr-only">, ranging from </span>${format(Math.min(...known))} to ${format(highest)}</small></figcaption>
       <svg viewBox="0 0 100 40" preserveAspectRatio="none" aria-hidden="true"><path class="area" d=${area} /><path class="line" d=${line} /></svg>
     </figure>`;
 }

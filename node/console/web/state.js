@@ -202,7 +202,7 @@ export function start() {
   refusals.addEventListener('unauthenticated', ({ detail }) => login.get().session && endSession(detail));
   beginSession(!!ticket)
     .catch((error) => (ticket ? signIn({ ticket }) : Promise.reject(error)))
-    .catch((error) => endSession(error.kind === 'unauthenticated' && !error.detail.includes('session') ? null : error));
+    .catch((error) => endSession(error.kind === 'unauthenticated' && !error.detail.startsWith('the session') ? null : error));
 }
 
 // signIn takes {token}, {ticket} or {name, password}.

@@ -69,7 +69,7 @@ function Troubles({ node }) {
 
 function Figures({ node }) {
   const { data, error } = useLoad('/usage?last=1h', [useTick(30000)]);
-  const figures = data?.find((history) => history.node === node.id)?.figures ?? {};
+  const { figures = {}, step_seconds: step } = data?.find((history) => history.node === node.id) ?? {};
   const percent = (value) => `${Math.round(value)} %`;
   const rate = (value) => `${size(value)}/s`;
   const charts = [
@@ -79,11 +79,15 @@ function Figures({ node }) {
     ['temperature', 'Temperature', (value) => `${Math.round(value)} °C`, 90],
     ['network_received', 'Received', rate],
     ['network_sent', 'Sent', rate],
-    ['disk_written', 'Written to disk', rate],
+    ['disk_written', 'Written', rate],
   ].filter(([key]) => figures[key]?.some((value) => value !== null));
   if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   if (!charts.length) return html`<p class="empty">No figures yet: a master keeps those that it has heard since it started.</p>`;
-  return html`<div class="charts">${charts.map(([key, title, format, max]) => html`<${Chart} key=${key} title=${title} values=${figures[key]} format=${format} max=${max} />`)}</div>`;
+  const finished = (values) => (values.at(-1) === null ? values.slice(0, -1) : values); // the last step may have only begun
+  const covered = 1000 * step * figures[charts[0][0]].length;
+  return html`
+    <div class="charts">${charts.map(([key, title, format, max]) => html`<${Chart} key=${key} title=${title} values=${finished(figures[key])} format=${format} max=${max} />`)}</div>
+    ${covered < 55 * 60000 && html`<small>The charts cover ${span(covered)}: this master has no older figures of the node.</small>`}`;
 }
 
 // toolsColumn has the links to a container's logs and terminal. describe(row) is {container, app, running}.

@@ -83,7 +83,7 @@ export default function Overview() {
       <div class="tiles">
         <${Tile} href="#/nodes" title="Nodes" value=${nodes.filter((n) => n.status === 'Ready').length} of=${nodes.length} word="Ready" />
         <${Tile} href="#/apps" title="Apps" value=${apps.filter((a) => a.state === 'Running').length} of=${apps.length} word="Running" />
-        <${Tile} href="#/nodes" title="Containers" value=${status.running} of=${status.containers} word="running" />
+        <${Tile} href="#/nodes" title="Containers" value=${status.running} of=${status.containers} word="Running" />
         <${Tile} href="#/alerts" title="Alerts" value=${alerts.length} word=${count(alerts.filter((a) => a.severity === 'error').length, 'error')} />
       </div>
       ${alerts.length > 0 && html`<${Alerts} alerts=${alerts} />`}

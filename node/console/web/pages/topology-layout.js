@@ -6,16 +6,15 @@ export const cardHeight = 74;
 const cable = 34;
 const gap = 12;
 const heading = 42;
-const trunkX = 12;
 
 const chunks = (list, size) => Array.from({ length: Math.ceil(list.length / size) }, (_, i) => list.slice(i * size, (i + 1) * size));
 
 // rowsOf wraps a tier into rows of about equal length.
 const rowsOf = (tier, columns) => (tier.length ? chunks(tier, Math.ceil(tier.length / Math.ceil(tier.length / columns))) : []);
 
-// layout places groups [{tiers: [[card]]}]; each tier begins a new row.
+// layout places groups [{title, tiers: [[card]]}]; each tier begins a new row.
 export function layout(groups, width) {
-  const margin = 2 * trunkX;
+  const margin = 2 * gap;
   const room = width - margin - gap;
   const columns = Math.max(1, Math.floor((room + gap) / (148 + gap)));
   const rowsByGroup = groups.map((group) => group.tiers.flatMap((tier) => rowsOf(tier, columns)));
@@ -47,7 +46,9 @@ export function layout(groups, width) {
     y += gap;
   });
   const joined = buses.length > 1;
-  const wires = buses.map((bus) => `M${joined ? trunkX : bus.from - 24} ${bus.y}H${joined ? bus.to : bus.to + 24}`);
+  const beside = Math.min(...cards.map((card) => card.x)) - 2 * margin;
+  const trunkX = groups.every((group) => margin + 10 * group.title.length < beside) ? beside : gap; // not through a heading
+  const wires = buses.map((bus) => `M${joined ? trunkX : bus.from - 24} ${bus.y}H${bus.to + 24}`);
   if (joined) wires.push(`M${trunkX} ${buses[0].y}V${buses.at(-1).y}`);
   return { frames, cards, wires: wires.join(''), height: y - gap + 1 };
 }

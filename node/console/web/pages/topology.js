@@ -64,8 +64,8 @@ function Cable({ card: { middle, plug, bus, cable, delay } }) {
 }
 
 const Card = ({ card }) => html`
-  <a href=${card.href} class="thing ${card.kind} ${card.tone}" aria-label="${card.name}, ${card.role}, ${card.state}">
-    <title>${card.name}</title>
+  <a href=${card.href} class="thing ${card.kind} ${card.tone}">
+    <title>${`${card.name}, ${card.role}, ${card.state}`}</title>
     <g transform="translate(${card.x} ${card.y})">
       <rect width=${card.width} height=${cardHeight} rx=${card.kind === 'cluster' ? 20 : 8} />
       <text class="name" x="12" y="23">${shorten(card.name, card.width - (card.kind === 'leader' ? 40 : 22))}</text>
