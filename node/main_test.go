@@ -1,14 +1,24 @@
 package node
 
 import (
+	"context"
 	"flag"
+	"os"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
+
+	"piccolo.io/piccolo/node/deploy"
 )
 
 func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == "read-upload" { // a master of a test has started this process
+		if deploy.Main(context.Background(), os.Stdin, os.Stdout) != nil {
+			os.Exit(1)
+		}
+		return
+	}
 	flag.Parse()
 	// Whole clusters wait more than they work.
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {

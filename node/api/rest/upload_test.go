@@ -1,0 +1,24 @@
+package rest_test
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/rest"
+	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/deploy"
+)
+
+// TestUploadIsBounded, whether or not it tells its length.
+func TestUploadIsBounded(t *testing.T) {
+	c := resttest.New(t, true)
+	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Uploads = deploy.NewReader(nil, filepath.Join(t.TempDir(), "upload")) })
+	body := "--b\r\nContent-Disposition: form-data; name=\"film\"\r\n\r\n" + strings.Repeat("x", api.MaxUpload) + "\r\n--b--\r\n"
+	for _, length := range []int64{int64(len(body)), -1} {
+		res := ask(t, c, h, "POST", "/api/v1/console/deploy", body, header("Content-Type", "multipart/form-data; boundary=b"), func(r *http.Request) { r.ContentLength = length })
+		isProblem(t, res, 413, api.KindTooLarge, "larger than 4 MiB")
+	}
+}
