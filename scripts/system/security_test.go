@@ -150,7 +150,7 @@ func doors(c *cluster) {
 	for _, test := range []struct {
 		board *lab.Board
 		want  string
-	}{{master, "2380 7443 7946"}, {c.Board(3), "7946"}} {
+	}{{master, "2380 7443 7946"}, {c.Board(3), "7443 7946"}} {
 		got := strings.TrimSpace(test.board.Exec("sh", "-c", `ss -Hltnp | grep '"piccolo"' | sed 's/.*:\([0-9]*\) .*users.*/\1/; s/ .*//' | sort -n | xargs`))
 		if got != test.want {
 			c.t.Errorf("%s listens on TCP ports %q, want %q:\n%s", test.board.Name, got, test.want, test.board.Exec("ss", "-ltnp"))

@@ -325,7 +325,9 @@ func (c *HTTP) explain(ctx context.Context, err error) error {
 	case errors.Is(err, pki.ErrOtherCluster), errors.Is(err, pki.ErrWrongFingerprint):
 		e.Kind = api.KindDenied
 		e.Hint = "the server is not of the cluster that was pinned: if it is another one, or was recreated, `piccolo login` there; if not, somebody else answers there"
-	case errors.Is(err, pki.ErrNotAMaster), errors.Is(err, pki.ErrExpired), errors.Is(err, pki.ErrRevoked), errors.Is(err, pki.ErrBadCertificate):
+	case errors.Is(err, pki.ErrNotAMaster):
+		e.Hint = "give the address of a master"
+	case errors.Is(err, pki.ErrExpired), errors.Is(err, pki.ErrRevoked), errors.Is(err, pki.ErrBadCertificate):
 		e.Kind, e.Hint = api.KindDenied, ""
 	case errors.Is(err, pki.ErrNotPiccolo):
 		e.Hint = "is it the address of a piccolo master? Masters listen on port 7443"
