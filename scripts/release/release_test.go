@@ -131,6 +131,7 @@ func (r *releases) testTarball(t *testing.T) {
 	for _, file := range []string{
 		"piccolo", "install.sh", "piccolo.service", "podman.service.conf", "piccolo.yaml", "docs/install.md", "docs/compose.md", "docs/recovery.md", "docs/dev/offline.md", "LICENSE", "RELEASE",
 		"completions/piccolo.bash", "completions/_piccolo", "completions/piccolo.fish", "licenses/modules.txt",
+		"licenses/console/preact/LICENSE", "licenses/console/xterm/LICENSE",
 	} {
 		e := have[file]
 		want := int64(0o644)

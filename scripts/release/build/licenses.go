@@ -36,6 +36,14 @@ func licenses(t target, tags string) (pack.Files, error) {
 			}
 		}
 	}
+	scripts, _ := filepath.Glob("node/console/web/vendor/*.LICENSE") // only a bad pattern fails
+	for _, path := range scripts {
+		name := "console/" + strings.TrimSuffix(filepath.Base(path), ".LICENSE")
+		index = fmt.Appendln(index, name, "(JavaScript of the web console)")
+		if files["licenses/"+name+"/LICENSE"], err = os.ReadFile(path); err != nil {
+			return nil, err
+		}
+	}
 	files["licenses/modules.txt"] = index
 	return files, nil
 }

@@ -23,6 +23,8 @@ func program(t *testing.T, dependency map[string]string) {
 		"part/go.mod":   "module example.com/part\n",
 		"part/used.go":  "package part\n",
 		"part/unused/x": "",
+
+		"node/console/web/vendor/script.LICENSE": "a script's terms",
 	}
 	for name, text := range dependency {
 		all["part/"+name] = text
@@ -47,7 +49,7 @@ func TestCollects(t *testing.T) {
 	delete(files, "licenses/modules.txt")
 	for name, want := range map[string]string{
 		"example.com/part/inner/COPYING": "inner terms", "example.com/part/LICENSE-MIT.txt": "outer terms", "example.com/part/NOTICE": "notice",
-		"go/LICENSE": "The Go Authors", "golang.org/x/sys/LICENSE": "The Go Authors",
+		"go/LICENSE": "The Go Authors", "golang.org/x/sys/LICENSE": "The Go Authors", "console/script/LICENSE": "a script's terms",
 	} {
 		if text := string(files["licenses/"+name]); text != want {
 			t.Errorf("%s: %q, want %q", name, text, want)
