@@ -57,7 +57,7 @@ func drainAndResume(c *cluster, b *browser) {
 	b.enter(instance.NodeName)
 	b.waitFocusOnHeading(instance.NodeName)
 	b.waitText("site=", "shop/"+instance.Service)
-	b.waitFor(`document.querySelector('.chart figcaption')?.innerText.includes('highest')`)
+	b.waitFor(`document.querySelector('.chart figcaption')?.innerText.includes('% to ')`)
 	b.tabTo("Logs of " + instance.ID)
 	b.tabTo("Terminal of " + instance.ID)
 	b.check("node")
@@ -155,7 +155,7 @@ func TestTopologyLayout(t *testing.T) {
 		const faults = [], some = (n) => Array.from({length: n}, () => ({}));
 		for (const width of [288, 358, 700, 992]) for (let boards = 1; boards <= 30; boards++) for (const sites of [1, 3]) {
 			const masters = Math.min(boards, 3), away = sites > 1 ? (boards - masters) >> 2 : 0;
-			const groups = [{tiers: [some(masters), some(boards - masters - 2 * away)]}, ...some(away && 2).map(() => ({tiers: [[], some(away)]}))];
+			const groups = [{title: 'Site', tiers: [some(masters), some(boards - masters - 2 * away)]}, ...some(away && 2).map(() => ({title: 'Site', tiers: [[], some(away)]}))];
 			const {cards, height} = layout(groups, width);
 			const fits = (c) => c.width >= 148 && c.x >= 0 && c.x + c.width <= width && c.y > 0 && c.y + cardHeight <= height;
 			const overlap = (c, d) => c !== d && Math.abs(c.x - d.x) < c.width && Math.abs(c.y - d.y) < cardHeight;

@@ -117,7 +117,7 @@ func TestMastersDieUnderThePage(t *testing.T) {
 	c.kill(0)
 	b.waitText("You are now on")
 	b.waitFor(`location.hash === '#/topology'`) // and without the ticket
-	b.waitFor(`document.querySelector('.thing.bad')?.ariaLabel.startsWith(` + quote(c.names[0]) + `) && document.querySelector('.thing.leader')`)
+	b.waitFor(`document.querySelector('.thing.bad')?.textContent.startsWith(` + quote(c.names[0]) + `) && document.querySelector('.thing.leader')`)
 	b.check("moved")
 
 	here := slices.Index(c.urls, eval[string](b, "location.origin"))
