@@ -109,13 +109,19 @@ function Sidebar({ route, session, onError }) {
     </header>`;
 }
 
+// Behind `piccolo ui` nobody signs in: its address holds the key, also to the console's files.
+const behindCommand = location.protocol === 'http:' && ['127.0.0.1', 'localhost'].includes(location.hostname);
+
+const SignedOut = ({ error }) => html`
+  <${Refusal} title="Signed out" error=${error}><p>To come back, open the address that <code>piccolo ui</code> has printed.</p><//>`;
+
 function App() {
-  const { checked, session } = useLogin();
+  const { checked, session, error: ended } = useLogin();
   const route = useRoute();
   const [error, setError] = useState(null);
   useEffect(() => setError(null), [route]);
   if (!checked) return html`<main class="alone"><${Loading} /></main>`;
-  if (!session) return html`<main class="alone"><${Lazy} name="signin" /></main>`;
+  if (!session) return html`<main class="alone">${behindCommand ? html`<${SignedOut} error=${ended} />` : html`<${Lazy} name="signin" />`}</main>`;
   return html`
     <div class="shell">
       <a class="skip" href="#main" onClick=${(event) => { event.preventDefault(); focusHeading(); }}>Skip to the content</a>
