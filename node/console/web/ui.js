@@ -75,14 +75,24 @@ export function Time({ value }) {
 // Words shows a message of the API, with its `commands` as code.
 export const Words = ({ text }) => String(text ?? '').split(/`([^`]+)`/).map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
 
+// A page that replaces its placeholder inherits the focus on the heading.
+let headingHadFocus = false;
+
 // Page is a page's frame. back is {href, label}; lead is a line below the title.
 export function Page({ title, actions, back, lead, children }) {
   useEffect(() => { document.title = `${title} · Piccolo`; }, [title]);
+  const heading = useRef();
+  useLayoutEffect(() => {
+    const h1 = heading.current;
+    if (headingHadFocus && document.activeElement === document.body) h1.focus({ preventScroll: true });
+    headingHadFocus = false;
+    return () => { headingHadFocus = document.activeElement === h1; };
+  }, []);
   return html`
     <div class="page-head">
       <div>
         ${back && html`<a class="back" href=${back.href}>${back.label}</a>`}
-        <h1 tabindex="-1">${title}</h1>
+        <h1 tabindex="-1" ref=${heading}>${title}</h1>
         ${lead && html`<div class="lead">${lead}</div>`}
       </div>
       ${actions && html`<div class="actions">${actions}</div>`}
