@@ -57,7 +57,7 @@ func drainAndResume(c *cluster, b *browser) {
 	b.enter(instance.NodeName)
 	b.waitFocusOnHeading(instance.NodeName)
 	b.waitText("site=", "shop/"+instance.Service)
-	b.waitFor(`document.querySelector('.chart figcaption')?.innerText.includes('% to ')`)
+	b.waitFor(`document.querySelector('.chart figcaption')?.innerText.includes('%')`)
 	b.tabTo("Logs of " + instance.ID)
 	b.tabTo("Terminal of " + instance.ID)
 	b.check("node")
@@ -103,7 +103,7 @@ func pullCables(c *cluster, b *browser) {
 	b.waitText("Something is wrong", "board3 is NotReady", "check its power, cable and Wi-Fi")
 	b.check("overview-unplugged")
 	c.lab.Board(3).Plug()
-	b.waitText("3 of 3")
+	b.waitNoText("board3 is NotReady")
 }
 
 func TestChildClusterInTheTopology(t *testing.T) {

@@ -20,10 +20,11 @@ export function Chart({ title, values, max, format }) {
   const known = values.filter((value) => value !== null);
   if (!known.length) return null;
   const highest = Math.max(...known);
+  const [low, high] = [Math.min(...known), highest].map((value) => format(value));
   const { line, area } = outline(values, Math.max(max ?? highest * 1.2, highest) || 1);
   return html`
     <figure class="card chart">
-      <figcaption><span>${title}</span> <strong>${format(known.at(-1))}</strong> <small><span class="sr-only">, ranging from </span>${format(Math.min(...known))} to ${format(highest)}</small></figcaption>
+      <figcaption><span>${title}</span> <strong>${format(known.at(-1))}</strong> <small>${low === high ? 'steady' : html`<span class="sr-only">ranging from </span>${low} to ${high}`}</small></figcaption>
       <svg viewBox="0 0 100 40" preserveAspectRatio="none" aria-hidden="true"><path class="area" d=${area} /><path class="line" d=${line} /></svg>
     </figure>`;
 }

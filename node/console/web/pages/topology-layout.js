@@ -53,11 +53,13 @@ export function layout(groups, width) {
   return { frames, cards, wires: wires.join(''), height: y - gap + 1 };
 }
 
-// arc is the path of a bad link between two cards, beside their cables.
+// arc is the path of a bad link between two cards, clear of their cables.
 export function arc(a, b) {
-  const [from, to] = a.middle <= b.middle ? [a, b] : [b, a];
-  const bend = (card) => card.plug + (card.bus - card.plug) * 0.8;
-  const x1 = from.middle + (from.middle === to.middle ? -30 : from.width / 2 - 14);
-  const x2 = to.middle - 30;
-  return `M${x1} ${from.plug}C${x1} ${bend(from)} ${x2} ${bend(to)} ${x2} ${to.plug}`;
+  const [from, to] = a.y < b.y || (a.y === b.y && a.x < b.x) ? [a, b] : [b, a];
+  if (from.y === to.y) {
+    const [x1, x2, bend] = [from.x + from.width - 14, to.x + 14, (from.plug + 3 * from.bus) / 4];
+    return `M${x1} ${from.plug}C${x1} ${bend} ${x2} ${bend} ${x2} ${to.plug}`;
+  }
+  const [x1, x2, y1] = [from.middle - 30, to.middle - 30, from.y + cardHeight];
+  return `M${x1} ${y1}C${x1} ${y1 + cable} ${x2} ${to.y - cable} ${x2} ${to.y}`;
 }

@@ -94,10 +94,7 @@ function Picture({ groups, bad }) {
         ${frames.map((frame) => html`<rect class="frame" x=".5" y=${frame.y} width=${width - 1} height=${frame.height} rx="10" />`)}
         <path class="wires" d=${wires} />
         ${cards.map((card) => html`<${Cable} key=${card.key} card=${card} />`)}
-        ${bad.filter((l) => node(l.from) && node(l.to)).map((l) => html`
-          <a href=${link('nodes', l.to)} class="bad-link" aria-label="${l.from} gets no answer from ${l.to}">
-            <title>${l.from} gets no answer from ${l.to}</title><path d=${arc(node(l.from), node(l.to))} />
-          </a>`)}
+        ${bad.filter((l) => node(l.from) && node(l.to)).map((l) => html`<path class="bad-link" d=${arc(node(l.from), node(l.to))} />`)}
         ${frames.map((frame) => {
           const title = html`<text class="heading" x="24" y=${frame.y + 27}>${shorten(frame.title, width - 48)}</text>`;
           return html`<g key=${frame.title}>${frame.href ? html`<a href=${frame.href}>${title}</a>` : title}${inside(frame).map((card) => html`<${Card} key=${card.key} card=${card} />`)}</g>`;
@@ -111,10 +108,11 @@ const Legend = () => html`
     <li><svg width="30" height="12" class="cable ${kind}" aria-hidden="true"><path d="M0 6h30" />${kind === 'cut' && html`<path class="cross" d="M10 1l10 10m0-10-10 10" />`}</svg>${word}</li>`)}
   </ul>`;
 
+// Links has the picture's links in words, and opens their ends.
 function Links({ links, bad, error }) {
   if (!links.length && !bad.length && !error) return null;
   const failing = (l) => bad.some((b) => b.from === l.from && b.to === l.to);
-  const rows = [...bad, ...links.filter((l) => !failing(l))];
+  const rows = [...bad, ...links.filter((l) => !failing(l)).sort((a, b) => a.to.localeCompare(b.to, 'en', { numeric: true }))];
   const state = (l) => (!l.round_trip_ms ? ['No answer', 'bad'] : l.loss_percent ? [`${l.loss_percent} % lost`, 'warn'] : ['Answers', 'ok']);
   return html`
     <${Section} title="Links">
@@ -140,6 +138,7 @@ function Cluster({ related }) {
   return html`
     <${Page} title="Topology" lead=${lead.join(' · ')} actions=${html`<${Legend} />`}>
       <${Picture} groups=${groupsOf(nodes, leader, links, related.data ?? { children: [] })} bad=${bad} />
+      <${Problem} error=${!related.data && shown(related.error)} />
       <${Links} links=${links} bad=${bad} error=${shown(probe.error)} />
     <//>`;
 }
