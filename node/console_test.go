@@ -27,13 +27,15 @@ import (
 type browser struct {
 	t *testing.T
 	*http.Client
+	// proof is what the page would keep of its sign-in.
+	proof *string
 }
 
 func newBrowser(t *testing.T) browser {
 	jar, err := cookiejar.New(nil)
 	ok(t, err)
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
-	return browser{t, &http.Client{Jar: jar, Transport: transport}}
+	return browser{t, &http.Client{Jar: jar, Transport: transport}, new(string)}
 }
 
 func originOf(n *nodetest.Node) string { return fmt.Sprintf("https://127.0.0.1:%d", n.Options.APIPort) }
@@ -43,7 +45,7 @@ func (b browser) ask(n *nodetest.Node, method, path, body string, headers ...str
 	b.t.Helper()
 	r, err := http.NewRequestWithContext(bounded(b.t), method, originOf(n)+path, strings.NewReader(body))
 	ok(b.t, err)
-	headers = append([]string{"Content-Type", "application/json", "Origin", originOf(n)}, headers...)
+	headers = append([]string{"Content-Type", "application/json", "Origin", originOf(n), "Piccolo-Proof", *b.proof}, headers...)
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
@@ -53,6 +55,9 @@ func (b browser) ask(n *nodetest.Node, method, path, body string, headers ...str
 	}
 	defer res.Body.Close()
 	text, _ := io.ReadAll(res.Body) // a part is not what is wanted
+	if session := (api.ConsoleSession{}); path == sessionPath && json.Unmarshal(text, &session) == nil && session.Proof != "" {
+		*b.proof = session.Proof
+	}
 	return fmt.Sprint(res.StatusCode, " ", string(text))
 }
 
@@ -98,10 +103,12 @@ func TestConsoleSession(t *testing.T) {
 	stranger.expect(401, "a part is missing", first, "POST", sessionPath, `{"token":"pica.x"}`)
 
 	b, key := signedIn(t, c, sub, "anna", auth.Rights{Role: auth.RoleViewer, Apps: []string{"shop"}})
+	stranger.expect(401, "", sub, "GET", "/api/v1/nodes", "", "Cookie", "__Host-piccolo=x", "Authorization", "Bearer "+key.Token)
 	var session api.ConsoleSession
 	for _, n := range []*nodetest.Node{sub, first, second} {
 		ok(t, json.Unmarshal([]byte(b.expect(200, "", n, "GET", sessionPath, "")), &session))
-		b.expect(403, "anna", n, "GET", "/api/v1/clusters", "") // a master that passes it to the leader may
+		b.expect(401, "", n, "GET", sessionPath, "", "Piccolo-Proof", "") // as an app at another port, which gets the cookie
+		b.expect(403, "anna", n, "GET", "/api/v1/clusters", "")           // a master that passes it to the leader may
 	}
 	if !slices.Contains(session.Actions, auth.AppsRead) || slices.Contains(session.Actions, auth.AppsWrite) || len(session.Masters) != 2 {
 		t.Errorf("%+v", session)
@@ -178,7 +185,7 @@ func TestConsoleDeployAndTerminal(t *testing.T) {
 	terminal := func(b browser, origin, query, typed string) (screen string) {
 		ctx := bounded(t)
 		socket, _, err := websocket.Dial(ctx, originOf(m)+"/api/v1/nodes/"+m.Name+"/containers/"+id+"/terminal?"+query,
-			&websocket.DialOptions{HTTPClient: b.Client, HTTPHeader: http.Header{"Origin": {origin}}})
+			&websocket.DialOptions{HTTPClient: b.Client, HTTPHeader: http.Header{"Origin": {origin}, "Piccolo-Proof": {*b.proof}}})
 		if err != nil {
 			return err.Error()
 		}

@@ -27,9 +27,10 @@ type ConsoleSession struct {
 	// Apps to which the actions are limited; none is all.
 	Apps    []string      `json:"apps"`
 	Actions []auth.Action `json:"actions"`
-	// ExpiresAt and Ticket are absent where the request came without a cookie.
+	// ExpiresAt, Ticket and Proof are absent where the request came without a cookie.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	Ticket    string    `json:"ticket,omitempty"`
+	Proof     string    `json:"proof,omitempty"`
 	Now       time.Time `json:"now"`
 	Cluster   string    `json:"cluster"`
 	// Node is the name of the one that answers.

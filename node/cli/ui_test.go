@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/cookiejar"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -45,10 +44,9 @@ func TestUI(t *testing.T) {
 	if url == "" || !strings.Contains(text, "farm, as anna") {
 		t.Fatalf("it prints %q", text)
 	}
-	jar, _ := cookiejar.New(nil)
-	browser := &http.Client{Jar: jar, Transport: &http.Transport{DisableKeepAlives: true}}
-	bare, _, _ := strings.Cut(url, "?")
-	for _, step := range [][2]string{{bare, "has not shown the key"}, {url, `"/ui/"`}, {bare + "api/v1/nodes", `"/api/v1/nodes"`}} {
+	browser := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	bare, key, _ := strings.Cut(url, "ui/#")
+	for _, step := range [][2]string{{bare + "api/v1/nodes", "needs the key"}, {url, `"/ui/"`}, {bare + "api/v1/nodes?" + key, `"/api/v1/nodes"`}} {
 		res, err := browser.Get(step[0])
 		if err != nil {
 			t.Fatal(err)

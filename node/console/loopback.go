@@ -2,7 +2,6 @@ package console
 
 import (
 	"crypto/rand"
-	"crypto/subtle"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -25,37 +24,26 @@ func NewLoopback(address netip.AddrPort, via http.RoundTripper) *Loopback {
 }
 
 // URL opens the console. It is a secret.
-func (l *Loopback) URL() string { return "http://" + l.address.String() + "/?key=" + l.key }
+func (l *Loopback) URL() string { return "http://" + l.address.String() + Path + "#proof=" + l.key }
 
-func (l *Loopback) isKey(text string) bool {
-	return subtle.ConstantTimeCompare([]byte(text), []byte(l.key)) == 1
-}
-
-// ServeHTTP passes on what has the key's cookie.
+// ServeHTTP passes on requests for the files, and those that have the key as their proof. It sets no cookie: that
+// would go to every port of this machine.
 func (l *Loopback) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	const hint = "open the address that `piccolo ui` has printed"
-	port := strconv.Itoa(int(l.address.Port()))
-	// A browser does not keep the cookies of ports apart. Strict would keep it from the page that a link opens.
-	cookie := &http.Cookie{Name: "piccolo-ui-" + port, Value: l.key, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}
-	shown, err := r.Cookie(cookie.Name)
-	switch site := r.Header.Get("Sec-Fetch-Site"); {
-	case r.Host != l.address.String() && r.Host != "localhost:"+port: // another site's name may lead here, too
+	switch {
+	case r.Host != l.address.String() && r.Host != "localhost:"+strconv.Itoa(int(l.address.Port())): // another site's name may lead here, too
 		refuse(w, r, &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied, Message: "this port answers only as " + l.address.String(), Hint: hint})
-	case r.URL.Path == "/" && l.isKey(r.URL.Query().Get("key")):
-		http.SetCookie(w, cookie)
-		w.Header().Set("Cache-Control", "no-store")
-		http.Redirect(w, r, Path, http.StatusSeeOther)
-	case err != nil || !l.isKey(shown.Value):
-		refuse(w, r, Ended("this browser has not shown the key of `piccolo ui`", hint))
-	case !isFile(r) && (site == "cross-site" || site == "same-site"):
-		refuse(w, r, &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied, Message: "a web page of another origin may not call this API", Hint: hint})
-	case r.Method == http.MethodDelete && r.URL.Path == SessionPath:
-		cookie.Value, cookie.MaxAge = "", -1
-		http.SetCookie(w, cookie)
+	case !isFile(r) && !Proves(r, l.key):
+		refuse(w, r, Ended("the session needs the key of `piccolo ui`", hint))
+	case r.Method == http.MethodDelete && r.URL.Path == SessionPath: // the page forgets the key
 		w.WriteHeader(http.StatusNoContent)
 	default:
 		r = r.Clone(r.Context())
 		r.Header.Del("Cookie")
+		r.Header.Del(ProofHeader)
+		query := r.URL.Query()
+		query.Del("proof")
+		r.URL.RawQuery = query.Encode()
 		l.master.ServeHTTP(w, r)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"strings"
 	"testing"
 )
 
@@ -22,26 +23,21 @@ func (m teapot) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestLoopbackWantsItsKey(t *testing.T) {
 	const here = "http://127.0.0.1:5000"
 	l := NewLoopback(netip.MustParseAddrPort("127.0.0.1:5000"), teapot{t})
-	entered := serve(l, "GET", l.URL())
-	if entered.Header().Get("Location") != Path || len(entered.Result().Cookies()) != 1 {
-		t.Fatalf("the first address: %v", entered.Header())
-	}
-	cookie := entered.Result().Cookies()[0]
-	good := cookie.Name + "=" + cookie.Value
+	_, key, _ := strings.Cut(l.URL(), Path+"#proof=")
 	for name, x := range map[string]struct {
-		target, cookie, site string
-		want                 int
+		target, proof string
+		want          int
 	}{
-		"the page":         {here + "/api/v1/nodes", good, "same-origin", http.StatusTeapot},
-		"a link to it":     {here + Path, good, "cross-site", http.StatusTeapot},
-		"another user":     {here + "/api/v1/nodes", "", "", 401},
-		"a wrong key":      {here + "/?key=x", cookie.Name + "=x", "", 401},
-		"another name":     {"http://example.org:5000/api/v1/nodes", good, "same-origin", 403},
-		"another site":     {here + "/api/v1/nodes", good, "cross-site", 403},
-		"a page next door": {here + "/api/v1/nodes", good, "same-site", 403},
+		"the page":       {here + "/api/v1/nodes", key, http.StatusTeapot},
+		"a stream":       {here + "/api/v1/watch?proof=" + key, "", http.StatusTeapot},
+		"a file":         {here + Path, "", http.StatusTeapot},
+		"another user":   {here + "/api/v1/nodes", "", 401},
+		"past the files": {here + Path + "../api/v1/nodes", "", 401},
+		"a wrong key":    {here + "/api/v1/nodes", "x", 401},
+		"another name":   {"http://example.org:5000/api/v1/nodes", key, 403},
 	} {
-		if got := serve(l, "GET", x.target, "Cookie", x.cookie, "Sec-Fetch-Site", x.site).Code; got != x.want {
-			t.Errorf("%s: %d, want %d", name, got, x.want)
+		if got := serve(l, "GET", x.target, "Cookie", "of=another-port", ProofHeader, x.proof); got.Code != x.want || len(got.Result().Cookies()) > 0 {
+			t.Errorf("%s: %d with %v, want %d", name, got.Code, got.Result().Cookies(), x.want)
 		}
 	}
 }

@@ -7,7 +7,9 @@ import (
 	"log"
 	"net/http"
 	"net/http/httputil"
+	"path"
 	"strings"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
@@ -18,6 +20,9 @@ const SessionPath = "/api/v1/console/session"
 
 // maxRelayed requests at a time leave a sub room for its own connections within what a master takes from one address.
 const maxRelayed = 32
+
+// relayPatience is how long a request waits for its place, and a piece of an answer for its reader.
+const relayPatience = 10 * time.Second
 
 // relay passes requests on to a master. They keep their Host, so that the master judges their origin.
 func relay(via http.RoundTripper, lost func(error) error) http.Handler {
@@ -42,7 +47,7 @@ func refuse(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 func isFile(r *http.Request) bool {
-	return r.URL.Path == "/" || strings.HasPrefix(r.URL.Path+"/", Path)
+	return r.URL.Path == "/" || strings.HasPrefix(path.Clean(r.URL.Path)+"/", Path)
 }
 
 // OnSub serves the console on a node that is no master, by passing browsers' requests on. via must show the master no
@@ -67,8 +72,28 @@ func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler 
 		select {
 		case room <- struct{}{}:
 			defer func() { <-room }()
-			master.ServeHTTP(w, r)
+			r = r.Clone(r.Context())
+			r.Header.Del("Authorization") // tokens are for the masters' own ports
+			master.ServeHTTP(timedWriter{w}, r)
+		case <-time.After(relayPatience):
+			refuse(w, r, api.Unavailablef("%s passes on %d requests already", name, maxRelayed).WithHint("close some pages, or open the console of a master"))
 		case <-r.Context().Done():
 		}
 	})
+}
+
+// timedWriter ends an answer that its reader does not take, so that nobody keeps a place by not reading.
+type timedWriter struct{ http.ResponseWriter }
+
+func (w timedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w timedWriter) Write(p []byte) (int, error) {
+	rc := http.NewResponseController(w.ResponseWriter)
+	_ = rc.SetWriteDeadline(time.Now().Add(relayPatience)) // each server of a node has deadlines
+	n, err := w.ResponseWriter.Write(p)
+	if err == nil {
+		err = rc.Flush()
+	}
+	_ = rc.SetWriteDeadline(time.Time{}) // a stream may be quiet
+	return n, err
 }

@@ -1,6 +1,8 @@
 package console
 
 import (
+	"cmp"
+	"crypto/subtle"
 	"encoding/base64"
 	"encoding/json"
 	"net/http"
@@ -14,6 +16,9 @@ import (
 const (
 	// CookieName has the prefix with which a browser keeps a cookie to one host and to TLS.
 	CookieName = "__Host-piccolo"
+	// ProofHeader, or the parameter proof where a browser can set no header, goes with the cookie. A browser sends a
+	// cookie to every port of its host, also to apps; what the page keeps stays with its own port.
+	ProofHeader = "Piccolo-Proof"
 	// TicketLifetime is how long a ticket takes a session to another master.
 	TicketLifetime = 3 * time.Minute
 	// clockSlack is by how much the clock of the master that has sealed something may be ahead.
@@ -33,6 +38,14 @@ type Sealer interface {
 type Session struct {
 	Bearer auth.Secret
 	Until  time.Time
+	// Proof is what a request must have beside the cookie.
+	Proof string
+}
+
+// Proves reports whether a request has this proof.
+func Proves(r *http.Request, proof string) bool {
+	shown := cmp.Or(r.Header.Get(ProofHeader), r.URL.Query().Get("proof"))
+	return shown != "" && subtle.ConstantTimeCompare([]byte(shown), []byte(proof)) == 1
 }
 
 // Sessions seals and opens cookies and tickets.
@@ -46,6 +59,7 @@ type sealed struct {
 	Bearer string `json:"b"`
 	At     int64  `json:"a"`
 	Until  int64  `json:"u"`
+	Proof  string `json:"p"`
 }
 
 // Cookie keeps s in a browser.
@@ -74,7 +88,7 @@ func (k Sessions) OpenTicket(ticket string) (Session, error) {
 }
 
 func (k Sessions) seal(context string, s Session) string {
-	plain, _ := json.Marshal(sealed{s.Bearer.Reveal(), k.Now().Unix(), s.Until.Unix()}) // plain values
+	plain, _ := json.Marshal(sealed{s.Bearer.Reveal(), k.Now().Unix(), s.Until.Unix(), s.Proof}) // plain values
 	return base64.RawURLEncoding.EncodeToString(k.Sealer.Seal([]byte(context), plain))
 }
 
@@ -96,7 +110,7 @@ func (k Sessions) open(context, text string, lifetime time.Duration) (Session, e
 	case now.After(at.Add(lifetime)):
 		return Session{}, Ended("the session was not taken to this master in time", ClockHint(now))
 	}
-	return Session{auth.Secret(s.Bearer), until}, nil
+	return Session{auth.Secret(s.Bearer), until, s.Proof}, nil
 }
 
 // ClockHint is what to do about an end that only a wrong clock may have brought.

@@ -26,7 +26,7 @@ func TestSessionsEnd(t *testing.T) {
 	}
 	began := time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 	after := func(d time.Duration) Sessions { return Sessions{derived, func() time.Time { return began.Add(d) }} }
-	s := Session{"a token", began.Add(auth.SessionLifetime)}
+	s := Session{"a token", began.Add(auth.SessionLifetime), "proof"}
 	cookie, ticket := after(0).Cookie(s).Value, after(0).Ticket(s)
 	for name, x := range map[string]struct {
 		open       func(string) (Session, error)

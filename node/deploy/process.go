@@ -62,7 +62,10 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 		return err
 	}
 	// What is mounted by a relative path must be the same directory of a board at each deploy, and not another app's.
-	_, err = strings.NewReplacer(inJSON(o.Dir), path.Join(appsDir, read.App.Name), inJSON(string(q.Upload)), "").WriteString(out, string(text)+"\n")
+	home, dir, files := path.Join(appsDir, read.App.Name), inJSON(o.Dir), inJSON(q.Upload.files())
+	_, err = strings.NewReplacer(
+		dir+"/", home+"/", dir+`"`, home+`"`, files+"/", home+"/.above/", files+`"`, home+`/.above"`, inJSON(string(q.Upload)), "",
+	).WriteString(out, string(text)+"\n")
 	return err
 }
 

@@ -72,6 +72,19 @@ secrets: {key: {file: ./key}}
 	}
 }
 
+// TestDataAboveTheFileIsTheAppsOwn: two apps that are uploaded alike share no directory.
+func TestDataAboveTheFileIsTheAppsOwn(t *testing.T) {
+	got, err := read(t, t.TempDir(), Request{Name: "shop", Files: []string{"run/compose.yaml"}}, "run/compose.yaml", web+`    volumes: ["../data:/a", "../run-data:/b"]`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range got.App.Service("web").Spec.Mounts {
+		if want := map[string]string{"/a": "data", "/b": "run-data"}[m.Target]; m.Source != "/srv/piccolo/shop/.above/"+want {
+			t.Errorf("%s is %s", m.Target, m.Source)
+		}
+	}
+}
+
 // TestNothingOfTheMasterIsRead: each way would bring the word into the app or into an error.
 func TestNothingOfTheMasterIsRead(t *testing.T) {
 	const word = "hunter2"

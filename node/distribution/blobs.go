@@ -135,7 +135,7 @@ const (
 )
 
 // blobDoor is where a sub serves the blobs of images to its neighbours. It is open
-// while the sub has blobs or fetches some, and always where the console shares it. A master's door is its API.
+// while the sub has blobs or fetches some, and while the console shares it. A master's door is its API.
 type blobDoor struct {
 	k    *Images
 	port int
@@ -153,7 +153,7 @@ func (d *blobDoor) begin(ctx context.Context) {
 	d.mu.Lock()
 	d.ctx = ctx
 	d.mu.Unlock()
-	if d.k.opts.Console != nil || len(d.k.store.Digests()) > 0 { // others may have been told
+	if len(d.k.store.Digests()) > 0 { // others may have been told
 		d.open()
 	}
 }
@@ -210,9 +210,14 @@ func (d *blobDoor) serve() error {
 	return nil
 }
 
-// tidy closes the door when there is nothing behind it.
+// tidy opens the door for the console, unless a container may need the port, and closes it when there is nothing behind it.
 func (d *blobDoor) tidy() {
-	if d.k.opts.Console == nil && len(d.k.store.Digests()) == 0 && !d.k.fetch.Busy() {
+	d.k.mu.Lock()
+	free := d.k.known && !d.k.portClaimed
+	d.k.mu.Unlock()
+	if d.k.opts.Console != nil && free {
+		d.open()
+	} else if len(d.k.store.Digests()) == 0 && !d.k.fetch.Busy() {
 		d.shut()
 	}
 }

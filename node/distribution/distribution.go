@@ -89,7 +89,9 @@ type Images struct {
 	mu    sync.Mutex
 	refs  []string // of the plan's instances
 	known bool     // refs is of a plan
-	links map[string]*client.HTTP
+	// portClaimed: one of its instances may need the port at which a sub serves.
+	portClaimed bool
+	links       map[string]*client.HTTP
 }
 
 // Engine is Podman as the agent uses it, with images out of the cluster.
@@ -156,8 +158,14 @@ func (k *Images) Obey(p workload.Plan) {
 	}
 	k.mu.Lock()
 	k.refs, k.known = refs, true
+	k.portClaimed = slices.ContainsFunc(p.Instances, func(i workload.Instance) bool { return mayListen(i.Spec, k.opts.Port) })
 	k.mu.Unlock()
 	k.Wake()
+}
+
+// mayListen reports whether a container may want a TCP port of its board. Of one in the board's network nobody knows.
+func mayListen(s workload.ContainerSpec, port int) bool {
+	return s.NetworkMode == "host" || slices.ContainsFunc(s.Ports, func(p workload.PublishedPort) bool { return p.HostPort == port && p.Protocol == "tcp" })
 }
 
 // Wake has what is here looked after: there are other images than before.

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -37,14 +38,14 @@ func (h *Handler) sessions() console.Sessions {
 	return console.Sessions{Sealer: h.opts.Sealer, Now: h.opts.Service.Now}
 }
 
-// session is that of the request's cookie; nil where it has none, or a bearer token, which counts instead.
+// session is that of the request's cookie; nil where it has none, not its proof, or a bearer token, which counts instead.
 func (h *Handler) session(r *http.Request) (*console.Session, error) {
 	cookie, err := r.Cookie(console.CookieName)
 	if err != nil || h.opts.Sealer == nil || len(r.Header.Values("Authorization")) > 0 {
 		return nil, nil
 	}
 	s, err := h.sessions().OpenCookie(cookie.Value)
-	if err != nil {
+	if err != nil || !console.Proves(r, s.Proof) {
 		return nil, err
 	}
 	return &s, nil
@@ -81,6 +82,7 @@ func (h *Handler) openSession(c call) error {
 	if c.principal, err = h.holder(c.Request, s); err != nil {
 		return err
 	}
+	s.Proof = rand.Text()
 	http.SetCookie(c.w, h.sessions().Cookie(s))
 	return h.answerSession(c, &s)
 }
@@ -127,7 +129,7 @@ func (h *Handler) showSession(c call) error {
 func (h *Handler) answerSession(c call, s *console.Session) error {
 	out, err := h.opts.Service.ConsoleSession(c.principal)
 	if s != nil {
-		out.ExpiresAt, out.Ticket = s.Until, h.sessions().Ticket(*s)
+		out.ExpiresAt, out.Ticket, out.Proof = s.Until, h.sessions().Ticket(*s), s.Proof
 	}
 	return answer(c, out, err)
 }
@@ -155,7 +157,7 @@ func (h *Handler) checkOrigin(r *http.Request) error {
 
 // dropBrowserHeaders is for a request that is passed on to another host, when its origin and cookie are checked.
 func dropBrowserHeaders(h http.Header) {
-	for _, name := range []string{"Cookie", "Origin", "Sec-Fetch-Site"} {
+	for _, name := range []string{"Cookie", console.ProofHeader, "Origin", "Sec-Fetch-Site"} {
 		h.Del(name)
 	}
 }

@@ -2374,6 +2374,7 @@ components:
             master, so a page asks for a new one every minute. When its master is lost, it finds one of `masters` whose
             /healthz answers, and goes to its /ui/ with the ticket in the URL's fragment. The page there removes the
             ticket from the URL and posts it. Absent without a cookie.
+        proof: {type: string, description: "The cookie counts only with this in the header Piccolo-Proof, or in the parameter proof of a GET"}
         now: {type: string, format: date-time, description: "The master's time, by which all others are to be read"}
         cluster: {type: string, description: Its name}
         node: {type: string, description: The name of the one that answers}

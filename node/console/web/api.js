@@ -2,6 +2,16 @@
 
 export const base = '/api/v1';
 
+// The cookie also goes to apps at other ports of this host, so it counts only with a proof
+// that this page keeps. `piccolo ui` brings its own in the address.
+const PROOF = 'piccolo-proof';
+export const keepProof = (proof) => (proof ? localStorage.setItem(PROOF, proof) : localStorage.removeItem(PROOF));
+export const proof = () => localStorage.getItem(PROOF) ?? '';
+if (location.protocol === 'http:' && location.hash.startsWith('#proof=')) {
+  keepProof(location.hash.slice('#proof='.length));
+  history.replaceState(null, '', '#/');
+}
+
 // refusals has the event "unauthenticated", with the problem, whenever the API does not accept the session.
 export const refusals = new EventTarget();
 
@@ -14,10 +24,10 @@ const disconnected = (method) => ({
 });
 
 async function request(method, path, body, signal) {
-  const init = { method, signal, cache: 'no-store', body };
+  const init = { method, signal, cache: 'no-store', body, headers: { 'Piccolo-Proof': proof() } };
   if (body !== undefined && !(body instanceof FormData)) {
     init.body = JSON.stringify(body);
-    init.headers = { 'Content-Type': method === 'PATCH' ? 'application/merge-patch+json' : 'application/json' };
+    init.headers['Content-Type'] = method === 'PATCH' ? 'application/merge-patch+json' : 'application/json';
   }
   const response = await fetch(base + path, init).catch(() => { throw disconnected(method); });
   if (response.ok) return response;

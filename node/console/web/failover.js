@@ -1,12 +1,15 @@
 // Going on with another master. A cookie belongs to one host, so the page carries the
 // session's short-lived ticket there, in the part of the address that is never sent.
 
+import { keepProof } from './api.js';
+
 const probeEvery = 3000;
 
 // otherMasters is empty behind `piccolo ui`, which finds another master by itself.
 export const otherMasters = (session) => (location.protocol === 'https:' ? session.masters.filter((origin) => origin.startsWith('https://') && origin !== location.origin) : []);
 
 export function moveTo(origin, { ticket }) {
+  if (ticket) keepProof(null); // the session moves: signing out there must end it here, too
   location.replace(`${origin}/ui/${ticket ? `#${new URLSearchParams({ ticket, route: location.hash.slice(1) })}` : location.hash}`);
 }
 

@@ -1,6 +1,6 @@
 // The session and the cluster's live state, which all pages draw from.
 import { useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
-import { base, call, refusals } from './api.js';
+import { base, call, refusals, keepProof, proof } from './api.js';
 import { ticketOfArrival } from './failover.js';
 
 // Browsers hide the stream's heartbeats, so only a request finds a master that fell silent.
@@ -93,7 +93,7 @@ export const byName = (a, b) => (a.name ?? a.id).localeCompare(b.name ?? b.id, '
 // watch fills the cluster's state from the stream. What is shown stays until a new
 // snapshot is complete, and a burst of changes is drawn once.
 function watch(kinds, onChange, onBreak) {
-  const source = new EventSource(`${base}/watch?kinds=${kinds}`);
+  const source = new EventSource(`${base}/watch?kinds=${kinds}&proof=${proof()}`);
   const objects = Object.fromEntries(kinds.map((kind) => [kind, new Map()]));
   const changed = new Set();
   let synced = false;
@@ -207,7 +207,7 @@ export function start() {
 
 // signIn takes {token}, {ticket} or {name, password}.
 export async function signIn(credential) {
-  await call('POST', '/console/session', credential);
+  keepProof((await call('POST', '/console/session', credential)).proof);
   await beginSession(!!credential.ticket).catch((error) => {
     if (error.kind !== 'unauthenticated') throw error;
     throw { detail: 'the browser did not keep the session', hint: `allow cookies for ${location.host}, and check this device's clock` };
@@ -216,5 +216,6 @@ export async function signIn(credential) {
 
 export async function signOut() {
   await call('DELETE', '/console/session');
+  keepProof(null);
   endSession(null);
 }

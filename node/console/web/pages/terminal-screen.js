@@ -1,4 +1,5 @@
 // An xterm.js screen, connected to a command in a container.
+import { proof } from '../api.js';
 import { Terminal } from '../vendor/xterm.js';
 import { FitAddon } from '../vendor/xterm-fit.js';
 
@@ -45,7 +46,7 @@ export function openScreen(parent) {
 // connect runs a command on the screen. It reports {open}, then once {exit}, {error} or {broken}, and returns the
 // function that hangs up.
 export function connect(term, { node, container, command }, report) {
-  const query = new URLSearchParams([...command.map((word) => ['command', word]), ['rows', term.rows], ['cols', term.cols]]);
+  const query = new URLSearchParams([...command.map((word) => ['command', word]), ['rows', term.rows], ['cols', term.cols], ['proof', proof()]]);
   const path = `/api/v1/nodes/${encodeURIComponent(node)}/containers/${encodeURIComponent(container)}/terminal?${query}`;
   const socket = new WebSocket(location.origin.replace(/^http/, 'ws') + path);
   socket.binaryType = 'arraybuffer';

@@ -38,7 +38,8 @@ function Session({ node, container }) {
   const box = useRef();
   const [term, setTerm] = useState();
   const [text, setText] = useState('sh');
-  const [command, setCommand] = useState(['sh']);
+  // A link from another site starts nothing by itself.
+  const [command, setCommand] = useState(navigator.userActivation?.hasBeenActive ? ['sh'] : null);
   const [state, setState] = useState({});
   const [reader, setReader] = useState(() => !!localStorage.getItem(READER));
   useEffect(() => {
@@ -47,7 +48,7 @@ function Session({ node, container }) {
     return screen.close;
   }, []);
   useEffect(() => {
-    if (!term) return undefined;
+    if (!term || !command) return undefined;
     setState({});
     term.reset();
     return connect(term, { node, container, command }, (next) => {
@@ -71,7 +72,7 @@ function Session({ node, container }) {
     <div class="stack">
       <div class="section-head">
         <div class="row terminal-state">
-          <span role="status" id="terminal-status"><${Progress} state=${state} /></span>
+          <span role="status" id="terminal-status">${command ? html`<${Progress} state=${state} />` : html`<${State} value="Not connected" tone="idle" />`}</span>
           <label><input type="checkbox" name="reader" checked=${reader} onChange=${(e) => setReader(e.target.checked)} />Screen reader mode</label>
         </div>
         <${Keys} term=${term} />
