@@ -65,7 +65,9 @@ func (b browser) ask(n *nodetest.Node, method, path, body string, headers ...str
 func (b browser) expect(status int, says string, n *nodetest.Node, method, path, body string, headers ...string) (answer string) {
 	b.t.Helper()
 	nodetest.Eventually(b.t, nodetest.Patience, method+" "+path, func() error {
-		if answer = b.ask(n, method, path, body, headers...); status != 503 && strings.HasPrefix(answer, "503") || strings.Contains(answer, "connection refused") {
+		answer = b.ask(n, method, path, body, headers...)
+		// A busy master may not have heard of a new key yet.
+		if got := answer[:3]; got != fmt.Sprint(status) && slices.Contains([]string{"401", "429", "503"}, got) || strings.Contains(answer, "connection refused") {
 			return fmt.Errorf("%s", answer)
 		}
 		return nil
