@@ -26,10 +26,10 @@ function verdict({ status, nodes, apps, alerts, lostSince, stale }) {
   return { tone: 'ok', title: 'All is well', findings: [`${count(nodes.filter((n) => n.status === 'Ready').length, 'node')} Ready`, resting, 'no warnings'].filter(Boolean) };
 }
 
-const Verdict = ({ tone, title, findings, advice }) => html`
+const Verdict = ({ tone, title, findings, advice, from }) => html`
   <div class="card verdict ${tone}">
     <div class="headline" role="status"><h2>${title}</h2><p>${findings.join(' · ')}</p></div>
-    ${advice.length > 0 && html`<div class="advice"><h3>Advice</h3><ul>${advice.map((line) => html`<li><${Words} text=${line} /></li>`)}</ul></div>`}
+    ${advice.length > 0 && html`<div class="advice"><h3>Advice from ${from}</h3><ul>${advice.map((line) => html`<li><${Words} text=${line} /></li>`)}</ul></div>`}
   </div>`;
 
 const Tile = ({ href, title, value, of, word }) => html`
@@ -79,7 +79,7 @@ export default function Overview() {
   const { alerts, advice, self, cluster } = status;
   return html`
     <${Page} title="Overview" lead="Cluster ${cluster.name} (${cluster.type})">
-      <${Verdict} ...${verdict({ status, nodes, apps, alerts, ...connection })} advice=${advice} />
+      <${Verdict} ...${verdict({ status, nodes, apps, alerts, ...connection })} advice=${advice} from=${self.name} />
       <div class="tiles">
         <${Tile} href="#/nodes" title="Nodes" value=${nodes.filter((n) => n.status === 'Ready').length} of=${nodes.length} word="Ready" />
         <${Tile} href="#/apps" title="Apps" value=${apps.filter((a) => a.state === 'Running').length} of=${apps.length} word="Running" />

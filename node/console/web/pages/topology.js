@@ -46,7 +46,7 @@ const badLinks = (nodes) => [...new Map(nodes.flatMap((n) => n.degraded ?? []).m
 // shorten cuts out the middle, since boards' names tend to differ at the end.
 function shorten(text, pixels) {
   const letters = [...text];
-  const fit = Math.floor(pixels / 8.6);
+  const fit = Math.floor(pixels / 9.2);
   return letters.length <= fit ? text : `${letters.slice(0, fit - 6).join('')}…${letters.slice(-5).join('')}`;
 }
 
