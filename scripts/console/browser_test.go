@@ -66,7 +66,7 @@ func (c *cluster) browser() *browser {
 		nsenter, err := exec.LookPath("nsenter")
 		c.must(err)
 		options = append(options, chromedp.ModifyCmdFunc(func(cmd *exec.Cmd) {
-			cmd.Path, cmd.Args = nsenter, append([]string{nsenter, "--net=/run/netns/pl-" + c.lab.Name + "-sw", "--"}, cmd.Args...)
+			cmd.Path, cmd.Args = nsenter, append([]string{nsenter, "--net=" + c.switchNamespace(), "--"}, cmd.Args...)
 			cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 		}))
 	}

@@ -113,4 +113,5 @@ func TestChecksCatch(t *testing.T) {
 			return nil
 		})
 	}
+	b.allowError("Content Security Policy") // Chromium may say it more than once
 }

@@ -117,6 +117,9 @@ func (c *cluster) startLocal(nodes, masters int) {
 	c.api, c.caFile = c.local.Master().API(), filepath.Join(c.local.Master().Options.DataDir, pki.CACrtFile)
 }
 
+// switchNamespace is the network from which the boards are reached.
+func (c *cluster) switchNamespace() string { return "/run/netns/pl-" + c.lab.Name + "-sw" }
+
 // needsBoards skips a test that cannot do with a cluster in this process.
 func needsBoards(t *testing.T) {
 	t.Helper()

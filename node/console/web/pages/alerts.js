@@ -1,7 +1,7 @@
 // The alerts that stand, what is silenced, and the channels that hear of alerts.
 import { call } from '../api.js';
 import { may, useCluster, useLoad, useSession } from '../state.js';
-import { ConfirmButton, Field, html, link, Loading, Page, Problem, Section, State, Table, Time, useTick, Words } from '../ui.js';
+import { ConfirmButton, Field, html, link, Loading, Page, Problem, Section, State, Table, Time, useState, useTick, Words } from '../ui.js';
 import { actionsColumn, filled, named, Select, useOutcome, useRecordsStyle } from './records.js';
 
 const durations = [['30m', '30 minutes'], ['1h', '1 hour'], ['2h', '2 hours'], ['8h', '8 hours'], ['24h', '1 day'], ['168h', '7 days'], ['744h', '31 days']];
@@ -50,10 +50,8 @@ function AcknowledgeButton({ alert, done }) {
       effect="An alert of something that is over goes away. Another one ends with its cause, and is not repeated or escalated any more." />`;
 }
 
-function Standing({ alerts, silences, changed }) {
+function Standing({ alerts, silences, outcome, done }) {
   const session = useSession();
-  const [outcome, report] = useOutcome();
-  const done = (text) => { report(text); changed(); };
   const rows = alerts.data;
   const columns = [
     { title: 'Alert', cell: (a) => html`<${Words} text=${a.message} />${a.hint && html`<small>Try: <${Words} text=${a.hint} /></small>`}${a.silenced && html`<small><span class="tag">${a.silenced}</span></small>`}` },
@@ -74,10 +72,8 @@ function Standing({ alerts, silences, changed }) {
     </div>`;
 }
 
-function Silences({ silences: { data, error }, changed }) {
+function Silences({ silences: { data, error }, outcome, done }) {
   const session = useSession();
-  const [outcome, report] = useOutcome();
-  const done = (text) => { report(text); changed(); };
   const end = (s) => async () => {
     await call('DELETE', `/silences/${encodeURIComponent(s.id)}`);
     done(`Silence ${s.id} has ended.`);
@@ -134,12 +130,18 @@ export default function Alerts() {
   const deps = [useCluster().alerts, useTick(10000)];
   const alerts = useLoad('/alerts', deps);
   const silences = useLoad('/silences', deps);
-  const changed = () => { alerts.reload(); silences.reload(); };
+  // One notice for both lists, since a change in one can undo what was said of the other.
+  const [outcome, report] = useOutcome();
+  const [changedIn, setChangedIn] = useState();
+  const changes = (list) => ({
+    outcome: changedIn === list && outcome,
+    done(text) { setChangedIn(list); report(text); alerts.reload(); silences.reload(); },
+  });
   return html`
     <${Page} title="Alerts" lead="An alert stands while something is wrong. Errors come first.">
       ${styled ? html`
-        <${Standing} alerts=${alerts} silences=${silences} changed=${changed} />
-        <${Silences} silences=${silences} changed=${changed} />
+        <${Standing} alerts=${alerts} silences=${silences} ...${changes('alerts')} />
+        <${Silences} silences=${silences} ...${changes('silences')} />
         ${may('alerting:read') && html`<${Channels} />`}` : html`<${Loading} />`}
     <//>`;
 }
