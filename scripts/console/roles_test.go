@@ -159,7 +159,7 @@ func TestHostileInput(t *testing.T) {
 	}
 	text := url.PathEscape(hostile)
 	query := url.Values{}
-	for _, name := range []string{"node", "container", "app", "service", "site", "user", "search", "severity", "since", "limit"} {
+	for _, name := range []string{"node", "container", "app", "service", "site", "user", "search", "kind", "since", "limit"} {
 		query.Set(name, hostile)
 	}
 	for _, route := range []string{"nodes/" + text, "apps/" + text, "topology/" + text, text, "nodes", "logs", "terminal", "events", "audit"} {

@@ -2,7 +2,7 @@
 import { call } from '../api.js';
 import { may, useCluster, useLoad, useSession } from '../state.js';
 import { ConfirmButton, Field, html, link, Loading, Page, Problem, Section, State, Table, Time, useState, useTick, Words } from '../ui.js';
-import { actionsColumn, filled, named, Select, useOutcome, useRecordsStyle } from './records.js';
+import { actionsColumn, filled, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
 
 const durations = [['30m', '30 minutes'], ['1h', '1 hour'], ['2h', '2 hours'], ['8h', '8 hours'], ['24h', '1 day'], ['168h', '7 days'], ['744h', '31 days']];
 
@@ -56,7 +56,7 @@ function Standing({ alerts, silences, outcome, done }) {
   const columns = [
     { title: 'Alert', cell: (a) => html`<${Words} text=${a.message} />${a.hint && html`<small>Try: <${Words} text=${a.hint} /></small>`}${a.silenced && html`<small><span class="tag">${a.silenced}</span></small>`}` },
     { title: 'Severity', class: 'tight', cell: (a) => html`<${State} value=${a.severity} />` },
-    { title: 'About', class: 'word', cell: (a) => html`${a.app ? html`<a href=${link('apps', a.app)}>${a.app}</a>` : a.node_name ? html`<a href=${link('nodes', a.node_name)}>${a.node_name}</a>` : 'cluster'}<small>${a.kind}</small>` },
+    { title: 'About', class: 'word words', cell: (a) => html`${a.app ? html`<a href=${link('apps', a.app)}>${a.app}</a>` : a.node_name ? html`<a href=${link('nodes', a.node_name)}>${a.node_name}</a>` : 'cluster'}<small>${a.kind}</small>` },
     { title: 'Raised', class: 'tight', cell: (a) => html`<${Time} value=${a.raised_at} />` },
     rows?.some((a) => mayQuiet(session, a.app)) && actionsColumn((a) => mayQuiet(session, a.app) && html`
       <div class="actions">
@@ -80,7 +80,7 @@ function Silences({ silences: { data, error }, outcome, done }) {
   };
   const columns = [
     { title: 'For', cell: (s) => html`${subjectOf(s)}<small class="mono">${s.id}</small>` },
-    { title: 'Ends', class: 'tight', cell: (s) => (s.alert ? 'with the alert' : html`<${Time} value=${s.until} />`) },
+    { title: 'Ends', class: 'tight', cell: (s) => (s.alert ? 'with the alert' : html`<${Stamp} value=${s.until} />`) },
     { title: 'By', class: 'word', cell: (s) => s.by },
     { title: 'Comment', cell: (s) => s.comment },
     data?.some((s) => mayQuiet(session, s.app)) && actionsColumn((s) => mayQuiet(session, s.app) && html`

@@ -4,8 +4,6 @@ import { count, Field, html, link, Loading, Page, Problem, State, Table, useEffe
 import { filled, Filter, LimitField, limitOf, named, Select, SinceField, Stamp, useRecordsStyle, useSince } from './records.js';
 
 const MAX_EVENTS = 1000;
-const severities = [['', 'All'], ['warning', 'Warnings and errors'], ['error', 'Errors']];
-const rank = (severity) => ['warning', 'error'].indexOf(severity);
 
 // useThrottled follows a value at most once a second, and not while paused.
 function useThrottled(value, paused) {
@@ -28,7 +26,7 @@ function columnsOf(nodes) {
     { title: 'Node', class: 'word', cell: (e) => node(e.node) },
     {
       title: 'Event',
-      cell: (e) => html`${rank(e.severity) >= 0 && html`<${State} value=${e.severity} />${' '}`}<${Words} text=${e.message} />${e.received_at && html`${' '}<span class="muted">(told later)</span>`}`,
+      cell: (e) => html`${['warning', 'error'].includes(e.severity) && html`<${State} value=${e.severity} />${' '}`}<${Words} text=${e.message} />${e.received_at && html`${' '}<span class="muted">(told later)</span>`}`,
     },
   ];
 }
@@ -37,20 +35,21 @@ export default function Events({ query }) {
   const styled = useRecordsStyle();
   const { nodes, events: heard } = useCluster();
   const [paused, setPaused] = useState(false);
-  const [node, severity, search] = ['node', 'severity', 'search'].map((name) => query.get(name) ?? '');
+  const [node, kind, search] = ['node', 'kind', 'search'].map((name) => query.get(name) ?? '');
   const limit = limitOf(query);
-  const asked = filled(Object.entries({ node, since: useSince(query), limit: severity || search ? MAX_EVENTS : limit }));
+  const asked = filled(Object.entries({ node, since: useSince(query), limit: kind || search ? MAX_EVENTS : limit }));
   // The stream only says when to ask: the list also has what a node tells later, in its place.
   const { data, error } = useLoad(`/events?${new URLSearchParams(asked)}`, [useThrottled(heard, paused)]);
-  const matches = (e) => rank(e.severity) >= rank(severity) && `${e.kind} ${e.node ?? 'cluster'} ${e.message}`.toLowerCase().includes(search.trim().toLowerCase());
+  const matches = (e) => (!kind || e.kind === kind) && `${e.kind} ${e.node ?? 'cluster'} ${e.message}`.toLowerCase().includes(search.trim().toLowerCase());
   const rows = data?.filter(matches).slice(-limit).reverse();
+  const kinds = [...new Set([...(data ?? []), ...heard].map((e) => e.kind))].sort();
   const actions = html`<button onClick=${() => setPaused(!paused)}>${paused ? 'Resume' : 'Pause'}</button>`;
   return html`
     <${Page} title="Events" lead="What happened in the cluster, newest first." actions=${actions}>
       <${Filter} page="events">
         <${Field} label="Search" name="search" type="search" defaultValue=${search} onInput=${(e) => e.target.form.requestSubmit()} />
         <${Select} label="Node" name="node" options=${[['', 'All nodes'], ...named(nodes)]} initial=${node} />
-        <${Select} label="Severity" name="severity" options=${severities} initial=${severity} />
+        <${Select} label="Kind" name="kind" options=${[['', 'All kinds'], ...kinds.map((k) => [k, k])]} initial=${kind} />
         <${SinceField} query=${query} />
         <${LimitField} query=${query} />
       <//>
