@@ -91,7 +91,7 @@ func hostileCluster(t *testing.T) *cluster {
 	c.deploy(shop + "    labels: {title: " + quote(hostile) + "}\n    environment: {TITLE: " + quote(hostile) + "}\n")
 	c.deploy("{name: blog, services: {feed: {image: 'localhost/worker:1'}}}")
 	for _, r := range []api.SilenceRequest{{Kind: hostile}, {App: "shop"}} {
-		r.For, r.Comment = topology.Duration(alerting.MaxSilence), hostile+strings.Repeat("w", 120)
+		r.For, r.Comment = topology.Duration(alerting.MaxSilence), hostile+strings.Repeat("w", 80)
 		_, err := c.api.AddSilence(t.Context(), r)
 		c.must(err)
 	}
