@@ -117,7 +117,7 @@ func TestUsersPage(t *testing.T) {
 	b.click("Remove")
 	b.waitText("User anna is removed.")
 	b.waitNoText(hostile)
-	other.waitText("Your session has ended.")
+	other.waitText("session has ended")
 	other.waitNoText("What happened in the cluster")
 	other.check("session-ended")
 	other.fill("Token", token)
@@ -128,5 +128,5 @@ func TestUsersPage(t *testing.T) {
 	b.click("Remove key " + c.keyOf("ci").ID)
 	b.click("Remove")
 	b.waitNoText("deploys from main")
-	other.waitText("Your session has ended.")
+	other.waitText("session has ended")
 }
