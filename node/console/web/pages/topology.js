@@ -1,4 +1,4 @@
-import { useCluster, useLoad } from '../state.js';
+import { useCluster, useLoad, useSession } from '../state.js';
 import { count, Facts, html, link, Loading, Page, Problem, Section, State, Table, Time, useLayoutEffect, useRef, useState, useStyle, useTick, Words } from '../ui.js';
 import { isDegraded, isLost, NodeLink, roleOf, siteOf, statusOf, toneOfNode, useNodes } from '../boards.js';
 import { arc, cardHeight, layout } from './topology-layout.js';
@@ -176,7 +176,9 @@ function Child({ child }) {
 }
 
 export default function Topology({ id }) {
-  const related = useLoad('/clusters', [useTick(5000), useCluster().topology]);
+  // The list of clusters names the apps of all, so a role that is limited to some may not read it.
+  const limited = useSession().apps?.length > 0;
+  const related = useLoad(limited && !id ? null : '/clusters', [useTick(5000), useCluster().topology]);
   if (!id) return html`<${Cluster} related=${related} />`;
   const { parent, children } = related.data ?? {};
   const child = children?.find((c) => c.name === id);
