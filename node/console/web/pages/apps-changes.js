@@ -7,7 +7,7 @@ export const appPath = (name) => `/apps/${encodeURIComponent(name)}`;
 
 const post = ({ app, onDone }, verb, body = {}) => call('POST', `${appPath(app.name)}/${verb}`, body).then(onDone);
 
-// DryRun shows what the masters would do if spec were wanted. key changes whenever spec does.
+// DryRun shows what the masters would do if spec were wanted. It asks once: give it a new key with a new spec.
 function DryRun({ app, spec }) {
   const [{ deployment, error }, setAnswer] = useState({});
   const stopped = app.state === 'Stopped';

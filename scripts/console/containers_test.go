@@ -1,0 +1,169 @@
+//go:build lab && long
+
+package console
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"piccolo.io/piccolo/node/auth"
+)
+
+// runShell starts a container on the last board that has the board's programs, since the lab's images have no shell.
+func (c *cluster) runShell(name string) {
+	c.t.Helper()
+	command := []string{"podman", "run", "--detach", "--name", name, "--network", "none", "--label", "io.piccolo.app=" + hostile}
+	for _, dir := range []string{"/usr", "/lib", "/lib64"} {
+		if _, err := os.Stat(dir); err == nil {
+			command = append(command, "--volume", dir+":"+dir+":ro")
+		}
+	}
+	c.lab.Board(len(c.names)).Exec(append(command, "localhost/worker:1", "worker", "-every", "1h")...)
+}
+
+// writeLog adds what a script prints to the log of a container of runShell.
+func (c *cluster) writeLog(name, script string, args ...string) {
+	c.t.Helper()
+	c.lab.Board(len(c.names)).Exec(append([]string{"podman", "exec", name, "sh", "-c", "{ " + script + "; } >/proc/1/fd/1", "sh"}, args...)...)
+}
+
+func TestLogsAndTerminalPages(t *testing.T) {
+	needsBoards(t)
+	c := start(t, 2)
+	c.runShell("tools")
+	c.deploy(meterApp)
+	b := c.as(auth.RoleAdmin)
+	readAppLogs(b)
+	readContainerLog(c, b)
+	useTerminal(c, b)
+	endTerminal(c, b)
+	t.Run("operator of one app", func(t *testing.T) {
+		b := c.with(t).browser()
+		b.signIn(c.key(auth.Rights{Role: auth.RoleOperator, Apps: []string{"meter"}, Exec: true}))
+		b.open("#/logs?app=meter")
+		b.waitText("worker: 1")
+		if options := eval[string](b, `document.querySelector('[name=source]').textContent`); strings.Contains(options, "tools") {
+			t.Errorf("the logs to choose from are %s", options)
+		}
+		for _, page := range []string{"logs", "terminal"} {
+			b.open("#/" + page + "?node=board2&container=tools")
+			b.waitFor(`document.querySelector('[role=alert]')`)
+		}
+	})
+}
+
+const logLines = `document.querySelectorAll('.log .line').length`
+
+func readAppLogs(b *browser) {
+	b.open("#/apps/meter")
+	b.enter("Logs of sensor")
+	b.waitText("sensor/1@board", "worker: 1")
+	b.waitFor(fmt.Sprintf("%s > %d", logLines, eval[int](b, logLines)+1))
+	b.check("logs")
+	b.tabTo("Search")
+	b.press("WORKER: 2")
+	b.waitFor(`document.querySelector('.log mark') && [...document.querySelectorAll('.log .text')].every((e) => e.textContent.includes('worker: 2'))`)
+	b.tabTo("Follow")
+	b.press(" ")
+	b.waitNoText("New lines appear")
+	b.tabTo("Follow")
+	b.press(kb.Tab)
+	if got := b.focused(); got != "Log of meter/sensor" {
+		b.t.Errorf("after the last field the focus is on %q", got)
+	}
+	b.choose("Since", "A time…")
+	b.onControl("Since", `function () {
+		const time = document.querySelector('[name=time]');
+		time.value = '2999-01-01T00:00';
+		time.dispatchEvent(new Event('change'));
+	}`, nil)
+	b.waitFor(`/^0 lines with .*\.\s*$/.test(document.getElementById('log-status').textContent)`)
+	b.choose("Since", "1 hour ago")
+	b.waitFor(logLines)
+}
+
+func readContainerLog(c *cluster, b *browser) {
+	b.open("#/logs")
+	b.choose("Log of", "tools on board2")
+	b.waitText("worker: 1")
+	c.writeLog("tools", `echo "$1"; printf '\033[31mred\033[0m \033[2Jbell\007 \342\200\256turned\n'; printf '%06000d\n' 0`, hostile)
+	b.waitText(hostile, "red ␛[2Jbell␇ <U+202E>turned", "(the line has 6000 characters)")
+	b.check("")
+
+	c.writeLog("tools", `seq -f 'line %g.' 20000`)
+	b.waitText("line 20000.", "The newest 1000 lines")
+	if got := eval[int](b, logLines); got != 1000 {
+		c.t.Errorf("the page keeps %d lines", got)
+	}
+	b.fill("Search", "<img src=x")
+	b.waitText(hostile, "1 line with")
+	b.check("")
+
+	b.open("#/logs?node=board2&container=" + strings.ReplaceAll(hostile, "&", "%26"))
+	b.waitFor(`document.querySelector('[role=alert]')`)
+	b.check("")
+}
+
+// waitOnScreen waits until the terminal shows a text.
+func (b *browser) waitOnScreen(text string) {
+	b.t.Helper()
+	b.waitFor(`document.querySelector('.xterm-rows')?.textContent.includes(` + quote(text) + `)`)
+}
+
+func useTerminal(c *cluster, b *browser) {
+	b.open("#/apps/meter")
+	if eval[bool](b, `performance.getEntriesByType('resource').some((e) => e.name.includes('xterm'))`) {
+		c.t.Error("a page without a terminal loads xterm.js")
+	}
+	b.open("#/terminal")
+	b.enter("tools")
+	b.waitText("Connected", hostile)
+	b.waitOnScreen("#")
+	b.press(`printf '\033[38;2;255;170;0m%s\033[0m <b data-%s>\n' $((6*7)) hostile` + kb.Enter)
+	b.waitOnScreen("42 <b data-hostile>")
+	b.waitFor(`getComputedStyle(document.querySelector('.xterm-rows')).fontFamily.includes('monospace')`)
+	b.waitFor(`[...document.querySelectorAll('.xterm-rows span')].some((e) => getComputedStyle(e).color === 'rgb(255, 170, 0)')`)
+	b.check("terminal")
+
+	b.press(`while sleep 0.2; do set -- $(stty size); [ $2 -lt 60 ] && echo narrow$((1+1)) || echo wide$((1+1)); done` + kb.Enter)
+	b.waitOnScreen("wide2")
+	b.view(phone, false)
+	b.waitOnScreen("narrow2")
+	b.click("Ctrl-C")
+	b.waitOnScreen("^C")
+	b.view(desktop, false)
+
+	b.do(chromedp.KeyEvent(kb.Tab, chromedp.KeyModifiers(chromedp.ModifierShift)))
+	if got := b.focused(); got != "Right" {
+		c.t.Errorf("after Shift+Tab the focus is on %q", got)
+	}
+	b.click("Screen reader mode")
+	b.tabTo("Terminal input")
+	b.press("echo spoken$((1+2))" + kb.Enter)
+	b.waitFor(`document.querySelector('.xterm-accessibility-tree')?.textContent.includes('spoken3')`)
+	b.check("")
+}
+
+func endTerminal(c *cluster, b *browser) {
+	b.press("exit 3" + kb.Enter)
+	b.waitText("Ended with exit code 3")
+	b.enter("Connect")
+	b.waitText("Connected")
+	b.fill("Command", `sh -c 'echo "two  words"; exit 4'`)
+	b.press(kb.Enter)
+	b.waitText("Ended with exit code 4")
+	b.waitOnScreen("words")
+
+	b.open("#/apps/meter")
+	b.waitText("sensor/1")
+	instances, err := c.api.Instances(c.t.Context(), "meter")
+	c.must(err)
+	b.click("Terminal of sensor/1 on " + instances.Value[0].NodeName)
+	b.waitFor(`document.querySelector('[role=alert]')`) // the image has no shell
+	b.check("terminal-no-shell")
+}
