@@ -1,7 +1,7 @@
 // What a dry run says, as `piccolo deploy --dry-run` prints it.
 import { html, State, Table, Words } from '../ui.js';
 
-const tones = { starts: 'ok', stops: 'idle', replaces: 'busy', moves: 'busy', changes: 'busy', waits: 'warn' };
+const tones = { starts: 'ok', stops: 'idle', replaces: 'busy', moves: 'busy', waits: 'warn' };
 
 function verb({ from, to }) {
   if (!from) return 'starts';
@@ -9,8 +9,7 @@ function verb({ from, to }) {
   return from === to ? 'replaces' : 'moves';
 }
 
-const steps = ({ changes, moves, pending }) => [
-  ...(changes ?? []).map((what) => ({ change: 'changes', what, why: 'it gets the content of your files' })),
+const steps = ({ moves, pending }) => [
   ...(moves ?? []).map((m) => ({
     change: verb(m), what: m.instance, why: m.why,
     node: [...new Set([m.from_name || m.from, m.to_name || m.to])].filter(Boolean).join(' → '),
@@ -19,16 +18,10 @@ const steps = ({ changes, moves, pending }) => [
 ];
 
 export const Notes = ({ notes }) => notes?.length > 0 && html`
-  <div class="notice warn">
+  <div class="notice">
     <p><strong>Notes</strong></p>
     <ul>${notes.map((text) => html`<li><${Words} text=${text} /></li>`)}</ul>
   </div>`;
-
-// notesOf is what a person may not expect of a deployment.
-export const notesOf = ({ notes, loose }) => [
-  ...(notes ?? []),
-  ...(loose ?? []).map((image) => `the content of ${image} is not fixed, since its registry could not be asked: nodes may run different ones`),
-];
 
 const nothing = (d) => (d.changed ? 'No instance would start, stop or move.' : `App ${d.app} runs like this already: nothing would change.`);
 

@@ -2,10 +2,12 @@
 import { call } from '../api.js';
 import { useSession } from '../state.js';
 import { count, Field, html, link, Page, Problem, size, useEffect, useRef, useState, useStyle } from '../ui.js';
-import { Notes, notesOf, Plan } from './apps-plan.js';
+import { Notes, Plan } from './apps-plan.js';
 import { checkSize, chosen, defaultName, dropped, quotedLines, readProject } from './deploy-files.js';
 
 const EXAMPLE = 'services:\n  web:\n    image: nginx\n    ports: ["8080:80"]';
+
+const notesOf = ({ notes, deployment }) => [...new Set([...(notes ?? []), ...(deployment.notes ?? [])])];
 
 function filesOf({ project, text }) {
   if (project) return project.files;
@@ -56,9 +58,9 @@ function useDeploy(limit) {
       return tryOut(next);
     }),
     deploy: () => step({ ...outcome, busy: true }, async (current) => {
-      const { deployment } = await upload(input, limit, false);
+      const answer = await upload(input, limit, false);
       if (current()) {
-        history.pushState({ notes: notesOf(deployment) }, '', link('apps', deployment.app));
+        history.pushState({ notes: notesOf(answer) }, '', link('apps', answer.app));
         dispatchEvent(new Event('hashchange'));
       }
       return {};
@@ -132,7 +134,7 @@ function Outcome({ outcome: { plan, busy, error, quotes }, deploy }) {
     <section>
       <h2 tabindex="-1" ref=${heading} id="plan">The plan for ${app}</h2>
       <${Plan} deployment=${plan.deployment} />
-      <${Notes} notes=${[...new Set([...(plan.notes ?? []), ...notesOf(plan.deployment)])]} />
+      <${Notes} notes=${notesOf(plan)} />
       ${lack ? html`<${Problem} error=${lack} />` : html`
         <div class="actions">
           <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>
