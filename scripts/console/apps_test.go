@@ -60,6 +60,7 @@ func (b *browser) lacksControls(words ...string) {
 }
 
 func TestAppsPage(t *testing.T) {
+	needsBoards(t)
 	c := start(t, 2)
 	admin := c.as(auth.RoleAdmin)
 	admin.open("#/apps")
@@ -68,9 +69,7 @@ func TestAppsPage(t *testing.T) {
 	c.deploy(meterApp)
 	admin.waitText("web 1/1", "sensor 1/1")
 	admin.waitNoText("Deploying")
-	if c.lab != nil {
-		admin.waitFor(`/\d %/.test(document.querySelector('table').innerText)`)
-	}
+	admin.waitFor(`/\d %/.test(document.querySelector('table').innerText)`)
 	admin.check("apps")
 	changeAppByKeyboard(c, admin)
 

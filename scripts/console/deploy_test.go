@@ -54,6 +54,7 @@ func (b *browser) waitRefusal(texts ...string) {
 }
 
 func TestDeployPage(t *testing.T) {
+	needsBoards(t)
 	c := start(t, 1)
 	b := c.as(auth.RoleAdmin)
 	refuseBadUploads(c, b)
@@ -66,9 +67,9 @@ func refuseBadUploads(c *cluster, b *browser) {
 	b.click("Show the plan")
 	b.waitRefusal("There is no Compose file yet")
 
-	b.fill(pasteField, "name: bad\nservices:\n  web:\n    image: localhost/web:1\n    imagee: "+quote(hostile)+"\n")
+	b.fill(pasteField, "name: bad\nservices:\n  web:\n    image: localhost/web:1\n    imagee: x"+hostile+"\n")
 	b.click("Show the plan")
-	b.waitRefusal("compose.yaml:5", "imagee: "+quote(hostile))
+	b.waitRefusal("compose.yaml:5", "imagee: x"+hostile)
 	b.check("deploy-refused")
 
 	photos := c.projectFolder("photos", map[string]string{"a.png": "\x89PNG\r\n\x1a\n\x00\x00", hostile + ".txt": "Dear diary"})
@@ -122,6 +123,7 @@ func deployFolder(c *cluster, b *browser) {
 	c.must(os.Truncate(filepath.Join(dir, ".git/pack"), 1<<30))
 	b.open("#/deploy")
 	b.chooseFiles("choose-files", filepath.Join(dir, "compose.yaml"), filepath.Join(dir, ".env"))
+	b.waitRefusal("")
 	b.fill("Name of the app", "alone")
 	b.click("Show the plan")
 	b.waitRefusal("beds.txt")
