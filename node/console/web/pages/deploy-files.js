@@ -3,7 +3,7 @@ import { size } from '../ui.js';
 
 const SKIPPED = new Set(['.git', '.hg', '.svn', '.idea', '.vscode', '.venv', 'node_modules', '__pycache__', '.DS_Store', 'Thumbs.db']);
 const STANDARD_NAMES = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml'];
-const MAX_FILES = 1000;
+const MAX_FILES = 500;
 const SMALLER = 'Choose a folder with only the Compose file and the files that it names, or use `piccolo deploy`.';
 
 const invalid = (detail, hint) => ({ kind: 'invalid', detail, hint });
