@@ -167,13 +167,17 @@ func operateOneApp(c *cluster) {
 		}
 		return err
 	})
+	b.waitText("App meter is running")
 
 	b.open("#/deploy")
 	b.fill(pasteField, blogApp)
 	b.click("Show the plan")
 	b.waitFor(`document.querySelector('[role=alert]')`)
 	b.lacksControls("Deploy blog")
-	b.fill(pasteField, meterApp)
+	b.fill(pasteField, meterApp+"    command: ["+quote(hostile)+"]\n")
 	b.click("Show the plan")
-	b.waitText("The plan for meter")
+	b.waitText("The plan for meter", "replaces")
+	b.click("Deploy meter")
+	b.waitText("Revision 2 failed, and revision 1 serves again.")
+	b.check("app-failed")
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
@@ -109,6 +110,19 @@ func readContainerLog(c *cluster, b *browser) {
 	b.check("")
 }
 
+// typeLine types a line as a keyboard does. press would type each letter twice: it sends the letter as an event of its
+// own, also after the terminal has consumed the key.
+func (b *browser) typeLine(line string) {
+	b.t.Helper()
+	for _, letter := range line + kb.Enter {
+		key := kb.Keys[letter]
+		event := input.DispatchKeyEventParams{Type: "keyDown", Key: key.Key, Code: key.Code, Text: key.Text, WindowsVirtualKeyCode: key.Windows}
+		mustCall(b, input.DispatchKeyEvent, event)
+		event.Type, event.Text = "keyUp", ""
+		mustCall(b, input.DispatchKeyEvent, event)
+	}
+}
+
 // waitOnScreen waits until the terminal shows a text.
 func (b *browser) waitOnScreen(text string) {
 	b.t.Helper()
@@ -124,13 +138,13 @@ func useTerminal(c *cluster, b *browser) {
 	b.enter("tools")
 	b.waitText("Connected", hostile)
 	b.waitOnScreen("#")
-	b.press(`printf '\033[38;2;255;170;0m%s\033[0m <b data-%s>\n' $((6*7)) hostile` + kb.Enter)
+	b.typeLine(`printf '\033[38;2;255;170;0m%s\033[0m <b data-%s>\n' $((6*7)) hostile`)
 	b.waitOnScreen("42 <b data-hostile>")
 	b.waitFor(`getComputedStyle(document.querySelector('.xterm-rows')).fontFamily.includes('monospace')`)
 	b.waitFor(`[...document.querySelectorAll('.xterm-rows span')].some((e) => getComputedStyle(e).color === 'rgb(255, 170, 0)')`)
 	b.check("terminal")
 
-	b.press(`while sleep 0.2; do set -- $(stty size); [ $2 -lt 60 ] && echo narrow$((1+1)) || echo wide$((1+1)); done` + kb.Enter)
+	b.typeLine(`while sleep 0.2; do set -- $(stty size); [ $2 -lt 60 ] && echo narrow$((1+1)) || echo wide$((1+1)); done`)
 	b.waitOnScreen("wide2")
 	b.view(phone, false)
 	b.waitOnScreen("narrow2")
@@ -144,13 +158,13 @@ func useTerminal(c *cluster, b *browser) {
 	}
 	b.click("Screen reader mode")
 	b.tabTo("Terminal input")
-	b.press("echo spoken$((1+2))" + kb.Enter)
+	b.typeLine("echo spoken$((1+2))")
 	b.waitFor(`document.querySelector('.xterm-accessibility-tree')?.textContent.includes('spoken3')`)
 	b.check("")
 }
 
 func endTerminal(c *cluster, b *browser) {
-	b.press("exit 3" + kb.Enter)
+	b.typeLine("exit 3")
 	b.waitText("Ended with exit code 3")
 	b.enter("Connect")
 	b.waitText("Connected")
