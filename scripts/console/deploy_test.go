@@ -137,4 +137,8 @@ func deployFolder(c *cluster, b *browser) {
 	b.open("#/deploy")
 	b.chooseFiles("choose-folder", dir)
 	b.waitText("App mygarden runs like this already", "left out: .git")
+	b.click("Paste a file instead")
+	b.fill(pasteField, meterApp)
+	b.click("Show the plan")
+	b.waitText("The plan for meter")
 }

@@ -9,6 +9,9 @@ const EXAMPLE = 'services:\n  web:\n    image: nginx\n    ports: ["8080:80"]';
 
 const notesOf = ({ notes, deployment }) => [...new Set([...(notes ?? []), ...(deployment.notes ?? [])])];
 
+// A folder's name goes with the folder: else the next file would replace that app.
+const keptName = ({ project, name }) => (project?.folder ? '' : name);
+
 function filesOf({ project, text }) {
   if (project) return project.files;
   if (!text.trim()) throw { detail: 'There is no Compose file yet.', hint: 'Paste one, or choose its file or folder.' };
@@ -52,7 +55,7 @@ function useDeploy(limit) {
     plan: () => step({ busy: true }, () => tryOut(input)),
     open: (listing) => step({ busy: true }, async (current) => {
       const project = await readProject(await listing, limit);
-      const next = { ...input, project, name: project.folder ? await defaultName(project) : input.name };
+      const next = { ...input, project, name: project.folder ? await defaultName(project) : keptName(input) };
       if (!current()) return {};
       setInput(next);
       return tryOut(next);
@@ -96,9 +99,10 @@ function Chooser({ label, id, onFiles, ...attributes }) {
     <input type="file" id=${id} hidden ref=${input} onChange=${onChange} ...${attributes} />`;
 }
 
-function Project({ project, edit }) {
+function Project({ input, edit }) {
+  const { project } = input;
   const { folder, files, bytes, skipped, candidates, standard, main } = project;
-  const forget = () => { document.querySelector('.drop button').focus(); edit({ project: null }); };
+  const forget = () => { document.querySelector('.drop button').focus(); edit({ project: null, name: keptName(input) }); };
   return html`
     <div class="section-head">
       <p><strong>${folder || main || standard}</strong> <span class="muted">${count(files.length, 'file')}, ${size(bytes)}${skipped.length > 0 && `; left out: ${skipped.join(', ')}`}</span></p>
@@ -160,7 +164,7 @@ export default function Deploy() {
             <${Chooser} label="Choose a folder" id="choose-folder" webkitdirectory onFiles=${open} />
           </div>
         </div>
-        ${input.project ? html`<${Project} project=${input.project} edit=${edit} />` : html`
+        ${input.project ? html`<${Project} input=${input} edit=${edit} />` : html`
           <${Field} label="Or paste a Compose file"><textarea rows="11" wrap="off" placeholder=${EXAMPLE} ...${bind('text')} /><//>`}
         <${Field} label="Name of the app" hint="Leave it empty if the file has a name. An app of that name is updated." ...${bind('name')} />
         <details>
