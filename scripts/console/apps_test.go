@@ -174,7 +174,7 @@ func operateOneApp(c *cluster) {
 	b.click("Show the plan")
 	b.waitFor(`document.querySelector('[role=alert]')`)
 	b.lacksControls("Deploy blog")
-	b.fill(pasteField, meterApp+"    command: ["+quote(hostile)+"]\n")
+	b.fill(pasteField, strings.Replace(meterApp, "monitor: 1s", "monitor: 1m", 1)+"    command: ["+quote(hostile)+"]\n")
 	b.click("Show the plan")
 	b.waitText("The plan for meter", "replaces")
 	b.click("Deploy meter")

@@ -51,10 +51,12 @@ func TestLogsAndTerminalPages(t *testing.T) {
 		if options := eval[string](b, `document.querySelector('[name=source]').textContent`); strings.Contains(options, "tools") {
 			t.Errorf("the logs to choose from are %s", options)
 		}
-		for _, page := range []string{"logs", "terminal"} {
-			b.open("#/" + page + "?node=board2&container=tools")
-			b.waitFor(`document.querySelector('[role=alert]')`)
-		}
+		b.open("#/logs?node=board2&container=tools")
+		b.waitFor(`document.querySelector('[role=alert]')`)
+		b.open("#/terminal?node=board2&container=tools")
+		b.click("Connect")
+		b.waitText("Disconnected")
+		b.waitFor(`document.querySelector('[role=alert]')`)
 	})
 }
 
