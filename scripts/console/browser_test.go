@@ -239,7 +239,14 @@ func (b *browser) waitNoText(text string) {
 // open loads the console anew at a route such as "#/apps/shop", and waits until the page has loaded its data.
 func (b *browser) open(route string) {
 	b.t.Helper()
-	b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.url+"/ui/"+route))
+	// Chromium drops its requests when it sees the network change, and a page that lacks a module stays empty.
+	for range 3 {
+		b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.url+"/ui/"+route))
+		if empty, _ := evaluate[bool](b, `!document.querySelector('main')`); !empty {
+			break
+		}
+		b.t.Logf("%s stayed empty", route)
+	}
 	b.waitLoaded()
 }
 
