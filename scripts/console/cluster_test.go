@@ -45,7 +45,7 @@ type cluster struct {
 	t     *testing.T
 	lab   *lab.Lab
 	local *nodetest.Cluster
-	// names and urls are those of the nodes, from 0. Only a master answers at its URL.
+	// names and urls are those of the nodes, from 0.
 	names, urls []string
 	// api is the first master's local socket.
 	api    *client.HTTP
