@@ -79,7 +79,7 @@ func TestOptionsAreValidated(t *testing.T) {
 		"named twice":            {Boards: []Board{master, master}},
 		"the same name":          {Boards: []Board{{Address: "a", Name: "x"}, {Address: "b", Name: "x"}}},
 		"needs a master":         {Boards: []Board{sub}},
-		"only 2 of the boards":             {Boards: []Board{master, sub, {Address: "a"}}, Masters: 3},
+		"only 2 of the boards":   {Boards: []Board{master, sub, {Address: "a"}}, Masters: 3},
 		"2 boards have the role": {Boards: []Board{master, {Address: "a", Role: topology.RoleMaster}}, Masters: 1},
 	} {
 		wantError(t, want, o.validate(), want)
