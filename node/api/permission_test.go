@@ -106,7 +106,7 @@ func operations() []operation {
 		{"list tokens", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.ListTokens(c, p)) }, "UDDyyD", false},
 		{"delete token", func(c context.Context, s *api.Service, p auth.Principal) error { return s.DeleteToken(c, p, "x") }, "UDDyyD", true},
 		{"expect node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.ExpectNode(c, p, api.ExpectRequest{Name: "kitchen", Serial: "1"}))
+			return err1(s.ExpectNode(c, p, api.ExpectRequest{Name: "kitchen", Serial: "3d1d1c2a"}))
 		}, "UDDyyD", true},
 		{"list expected", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(s.ListExpectedNodes(c, p))

@@ -116,11 +116,11 @@ func TestExpectedBoards(t *testing.T) {
 		t.Errorf("list: %+v", list)
 	}
 
-	expect(topology.ExpectedNode{Name: "roof", Serial: "77"}, nil)
+	expect(topology.ExpectedNode{Name: "roof", Serial: "77aa77aa"}, nil)
 	if err := c.DeleteExpectedNode(t.Context(), "roof"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := register(topology.Hardware{Serial: "77"}); !errors.Is(err, auth.ErrDenied) {
+	if _, err := register(topology.Hardware{Serial: "77aa77aa"}); !errors.Is(err, auth.ErrDenied) {
 		t.Errorf("a board that is no longer expected: %v", err)
 	}
 }
@@ -135,7 +135,7 @@ func TestLimitsNeedNewMasters(t *testing.T) {
 	for _, err := range []error{
 		c.CreateToken(t.Context(), auth.JoinRecord{ID: "a", Once: true}),
 		c.CreateToken(t.Context(), auth.JoinRecord{ID: "b", ExpectedOnly: true}),
-		c.ExpectNode(t.Context(), topology.ExpectedNode{Name: "kitchen", Serial: "1"}),
+		c.ExpectNode(t.Context(), topology.ExpectedNode{Name: "kitchen", Serial: "3d1d1c2a"}),
 	} {
 		if !errors.Is(err, topology.ErrOutdated) || !strings.Contains(err.Error(), "piccolo on old is") {
 			t.Errorf("got %v", err)
