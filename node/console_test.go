@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -146,6 +147,33 @@ func TestConsoleSession(t *testing.T) {
 	moved.expect(200, "ben", sub, "GET", sessionPath, "")
 	first.Kill()
 	moved.expect(503, "reaches no master", sub, "GET", "/ui/", "")
+}
+
+// TestSubLeavesItsPortToContainers: an app that had the port before there was a console keeps it.
+func TestSubLeavesItsPortToContainers(t *testing.T) {
+	t.Parallel()
+	c := nodetest.New(t, 2)
+	master, sub := c.Master().API(), c.Node(1)
+	port := nodetest.FreePort(t)
+	sub.Options.APIPort, sub.Options.SubConsole = port, true
+	sub.Restart()
+	publishing, inHost := everywhere("publishing"), everywhere("in-host")
+	publishing.Services[0].Spec.Ports = []workload.PublishedPort{{HostPort: port, ContainerPort: 443, Protocol: "tcp", OwnNode: true}}
+	inHost.Services[0].Spec.NetworkMode = "host"
+	b := newBrowser(t)
+	for _, app := range []workload.App{publishing, inHost} {
+		b.expect(200, "style-nonce", sub, "GET", "/ui/", "")
+		_, err := master.Deploy(bounded(t), app, false)
+		ok(t, err)
+		nodetest.Eventually(t, nodetest.Patience, "the port is free for "+app.Name, func() error {
+			if answer := b.ask(sub, "GET", "/ui/", ""); !strings.Contains(answer, "connection refused") {
+				return fmt.Errorf("%.80s", answer)
+			}
+			return nil
+		})
+		ok(t, master.RemoveApp(bounded(t), app.Name))
+	}
+	b.expect(200, "style-nonce", sub, "GET", "/ui/", "")
 }
 
 // TestConsoleDeployAndTerminal: both have the rights and the audit of the command line.
