@@ -48,8 +48,8 @@ func (r Root) Check(o workload.UpgradeOrder, built, now time.Time) error {
 // answerTime bounds the questions of one sample.
 const answerTime = 10 * time.Second
 
-// takeSample asks systemd, the kernel and the daemon. Every release answers these questions.
-func takeSample(ctx context.Context, socket string) (s sample, err error) {
+// sampleBoard asks systemd, the kernel and the daemon. Every release answers these questions.
+func sampleBoard(ctx context.Context, socket string) (s sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	if s.service, err = unit.CurrentRun(ctx); err != nil {

@@ -67,7 +67,7 @@ func (r Root) Begin(ctx context.Context, t Trial) error {
 func (r Root) lock() *flock.Flock { return flock.New(r.state("lock")) }
 
 func baseline(ctx context.Context, socket string) (Baseline, error) {
-	s, err := takeSample(ctx, socket)
+	s, err := sampleBoard(ctx, socket)
 	switch {
 	case err != nil:
 		return Baseline{}, err
@@ -178,7 +178,7 @@ func (r Root) try(ctx context.Context, t Trial) (failure string) {
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
 	for {
-		s, err := takeSample(ctx, t.Socket)
+		s, err := sampleBoard(ctx, t.Socket)
 		if err != nil {
 			s.unanswered = err
 		}
