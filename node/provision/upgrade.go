@@ -12,6 +12,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -54,9 +55,11 @@ func Upgrade(ctx context.Context, o Options, flags []string) ([]Upgraded, error)
 		if err != nil {
 			return done, err
 		}
-		b := slices.MinFunc(todo, func(a, b *target) int {
-			return cmp.Compare(turn(a.member(), trial, leader), turn(b.member(), trial, leader))
-		})
+		rank := func(b *target) int {
+			m := b.member()
+			return workload.UpgradeRank(m.Role, trial, m.Name == leader || m.ID == leader)
+		}
+		b := slices.MinFunc(todo, func(a, b *target) int { return cmp.Compare(rank(a), rank(b)) })
 		todo = slices.DeleteFunc(todo, func(other *target) bool { return other == b })
 		if !o.DryRun {
 			if err := r.upgrade(ctx, b, flags); err != nil {
@@ -66,19 +69,6 @@ func Upgrade(ctx context.Context, o Options, flags []string) ([]Upgraded, error)
 		done = append(done, Upgraded{b.Address, b.member().Name, b.member().Role, b.facts.program.Version, o.Release.Manifest.Version})
 	}
 	return done, nil
-}
-
-// turn is lower for a node that goes sooner: one sub as a trial, the masters, their leader, the other subs.
-func turn(m *membership, trial bool, leader string) int {
-	switch {
-	case m.Role != topology.RoleMaster && trial:
-		return 0
-	case m.Role != topology.RoleMaster:
-		return 3
-	case m.Name == leader || m.ID == leader:
-		return 2
-	}
-	return 1
 }
 
 // assessUpgrade chooses a board's tarball, none if it has the version, or says why no board is to change.

@@ -128,6 +128,20 @@ func (u Upgrade) Installing() (UpgradeStep, bool) {
 	return UpgradeStep{}, false
 }
 
+// UpgradeRank is lower for a board that is upgraded sooner: a sub that may be the trial, the masters that follow, the
+// leader, the other subs.
+func UpgradeRank(role topology.Role, trial, leader bool) int {
+	switch {
+	case role != topology.RoleMaster && trial:
+		return 0
+	case role != topology.RoleMaster:
+		return 3
+	case leader:
+		return 2
+	}
+	return 1
+}
+
 // UpgradeOrder is what a node's plan says of an upgrade.
 type UpgradeOrder struct {
 	// ID differs for each attempt; empty for a master that only passes tarballs on.

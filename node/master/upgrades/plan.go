@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -109,8 +110,7 @@ func tarballFor(m release.Manifest, n topology.Node) (string, release.Tarball, e
 	return arch, t, nil
 }
 
-// sort puts one sub first as a trial, then the masters with the leader last, then the other subs. What is skipped
-// comes after all.
+// sort chooses the trial, and orders the steps by their rank. What is skipped comes after all.
 func (c cluster) sort(steps []workload.UpgradeStep) {
 	// The trial is the sub on which a failure costs least.
 	slices.SortFunc(steps, func(a, b workload.UpgradeStep) int {
@@ -123,13 +123,10 @@ func (c cluster) sort(steps []workload.UpgradeStep) {
 		trial = steps[i].Node
 	}
 	rank := func(s workload.UpgradeStep) int {
-		return slices.Index([]bool{
-			s.Node == trial,
-			s.State == workload.StepWaiting && s.Role == topology.RoleMaster && s.Node != c.leader,
-			s.State == workload.StepWaiting && s.Role == topology.RoleMaster,
-			s.State == workload.StepWaiting,
-			true,
-		}, true)
+		if s.State != workload.StepWaiting {
+			return math.MaxInt
+		}
+		return workload.UpgradeRank(s.Role, s.Node == trial, s.Node == c.leader)
 	}
 	slices.SortStableFunc(steps, func(a, b workload.UpgradeStep) int { return cmp.Compare(rank(a), rank(b)) })
 }
