@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -36,6 +37,27 @@ func lasting(i workload.ContainerSpec, err error) bool {
 // plain is an error as a reason in words.
 func plain(err error) string {
 	return clip(strings.ReplaceAll(podman.Cause(err), "\n", " "), maxReason)
+}
+
+// startFailure is why a container could not be started, as a reason.
+func startFailure(err error, s workload.ContainerSpec) string {
+	if address := missingAddress(err, s); address != "" {
+		return fmt.Sprintf("this board does not have the address %s; try: change or remove it in `ports`, or pin the service to a board that has it", address)
+	}
+	return plain(err)
+}
+
+// missingAddress is the one of a published port at which Podman could not listen, "" for any other error.
+func missingAddress(err error, s workload.ContainerSpec) string {
+	if !errors.Is(err, podman.ErrNoAddress) {
+		return ""
+	}
+	for _, p := range s.Ports {
+		if ip := net.ParseIP(p.HostIP); ip != nil && strings.Contains(err.Error(), " "+net.JoinHostPort(ip.String(), "")) {
+			return p.HostIP
+		}
+	}
+	return ""
 }
 
 // maxReason bounds a reason in bytes.

@@ -208,6 +208,9 @@ func (w *Runner) unstarted(u *unit, err error) {
 			u.refusal = plain(err)
 		}
 	}
+	if u.want != nil && missingAddress(err, u.want.Spec) != "" {
+		u.refusal = startFailure(err, u.want.Spec)
+	}
 	if damaged { // no failure of the instance; if the next one is damaged too, it is the image
 		u.stillborn = maxStillborn
 		u.doubt, u.notBefore = false, 0 // Podman may refuse to tell of it as well
@@ -340,7 +343,7 @@ func (w *Runner) failed(u *unit, err error) {
 	}
 	u.failures++
 	delay := u.delayAfter(err, u.want.Spec)
-	why := plain(err)
+	why := startFailure(err, u.want.Spec)
 	switch {
 	case u.refusal == "":
 	case errors.Is(err, podman.ErrPortInUse): // Podman 4.3 keeps the ports of a start that it has refused, for minutes

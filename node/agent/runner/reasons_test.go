@@ -40,6 +40,34 @@ func TestFirstReasonStays(t *testing.T) {
 	})
 }
 
+// TestMissingAddress: the reason names the address of `ports` that the board lacks, also when Podman 4.3 has kept the
+// other ports of the refused start.
+func TestMissingAddress(t *testing.T) {
+	for address, listen := range map[string]string{"10.0.0.15": "tcp4 10.0.0.15:80", "2001:DB8:0::5": "tcp6 [2001:db8::5]:80"} {
+		t.Run(address, func(t *testing.T) {
+			run(t, func(r *rig) {
+				i := instance("web", func(i *workload.Instance) {
+					i.Spec.Ports = []workload.PublishedPort{
+						{HostIP: "10.0.0.1", HostPort: 70, ContainerPort: 70, Protocol: "tcp"}, {HostIP: address, HostPort: 80, ContainerPort: 80, Protocol: "tcp"},
+					}
+				})
+				refuse := func(err error) { r.engine.edit(func() { r.engine.fails["start "+i.ID] = err }) }
+				reason := "this board does not have the address " + address + "; try: change or remove it in `ports`"
+				refuse(fmt.Errorf("%w: cannot listen on the TCP port: listen %s: bind: cannot assign requested address", podman.ErrNoAddress, listen))
+				r.obey(i)
+				r.after(500 * time.Millisecond)
+				r.want("web", workload.StateBackOff, reason)
+				refuse(fmt.Errorf("%w: listen tcp4 10.0.0.1:70: bind", podman.ErrPortInUse))
+				r.after(5 * time.Second)
+				r.want("web", workload.StateBackOff, reason)
+				refuse(nil)
+				r.after(time.Minute)
+				r.want("web", workload.StateRunning, "")
+			})
+		})
+	}
+}
+
 // TestLinesOfTheUnhealthy: the last lines are told with the state, before the container is stopped: a rollout is judged
 // by it.
 func TestLinesOfTheUnhealthy(t *testing.T) {
