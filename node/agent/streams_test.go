@@ -18,6 +18,9 @@ import (
 type talker struct{}
 
 func (talker) Logs(_ context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error {
+	if id == "mute" {
+		return fmt.Errorf("read the logs of container %s: %w: this container is using the 'none' log driver", id, podman.ErrNoLogs)
+	}
 	if id != "web" {
 		return fmt.Errorf("read the logs of container %s: %w", id, podman.ErrNotFound)
 	}
@@ -87,7 +90,10 @@ func TestStreams(t *testing.T) {
 		"no lines":       {logs("web", 0, false), "", "", workload.StreamEnd{}},
 		"only new lines": {logs("web", 0, true), "tail 0 since true \uFFFD€", "", workload.StreamEnd{}},
 		"all lines":      {logs("web", -1, false), "tail 0 since false", "", workload.StreamEnd{}},
-		"few lines":      {logs("web", 7, false), "tail 7 since false", "", workload.StreamEnd{}},
+		"log driver none": {logs("mute", -1, false), "", "", workload.StreamEnd{
+			Fault: workload.FaultFailed, Message: "the container's log driver keeps no logs: take `logging.driver` out of its service, and deploy again",
+		}},
+		"few lines": {logs("web", 7, false), "tail 7 since false", "", workload.StreamEnd{}},
 	} {
 		w, err := b.OpenStream(t.Context(), "n-1", x.r)
 		if err != nil {
