@@ -258,3 +258,8 @@ var shareFlags = sync.OnceFunc(func() {
 		}
 	}
 })
+
+// isDryRun reports whether the command or one above it was given --dry-run: a command's own flag hides its parent's.
+func isDryRun(c *ucli.Context) bool {
+	return slices.ContainsFunc(c.Lineage(), func(c *ucli.Context) bool { return c.Bool("dry-run") })
+}

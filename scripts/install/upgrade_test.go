@@ -43,8 +43,15 @@ func TestUpgradeFromTheFirstRelease(t *testing.T) {
 		return out
 	}
 	containers, versions := each("podman", "ps", "--format", "{{.ID}} {{.StartedAt}}"), each("piccolo", "version")
-	upgrade := func(dir string) lab.Output {
-		return l.run(slices.Concat([]string{"upgrade", "ssh", "--release", dir, "--key", l.release.Key.Public, "--ssh-config", l.path("ssh_config"), "--watch", "5s", "-o", "json"}, addresses)...)
+	upgrade := func(dir string, before ...string) lab.Output {
+		ssh := []string{"ssh", "--release", dir, "--key", l.release.Key.Public, "--ssh-config", l.path("ssh_config"), "--watch", "5s", "-o", "json"}
+		return l.run(slices.Concat([]string{"upgrade"}, before, ssh, addresses)...)
+	}
+
+	var done []provision.Upgraded
+	l.decode(upgrade("dist", "--dry-run").Out, &done)
+	if now := each("piccolo", "version"); len(done) != 3 || now != versions {
+		t.Fatalf("a dry run has planned %+v, and the boards have %s", done, now)
 	}
 
 	releasetest.Write(t, l.path("broken"), releasetest.Options{Version: "v98.0.0", Time: time.Now(), Key: l.release.Key, Program: os.Getenv(programVariable), Files: map[string][]byte{
@@ -55,7 +62,6 @@ func TestUpgradeFromTheFirstRelease(t *testing.T) {
 		t.Errorf("after a broken release the boards have %s", now)
 	}
 
-	var done []provision.Upgraded
 	l.decode(upgrade("dist").Out, &done)
 	if len(done) != 3 || done[0].Name != "board2" || done[1].Name != "board1" {
 		t.Errorf("the order was %+v", done)
