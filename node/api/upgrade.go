@@ -18,6 +18,7 @@ type Upgrades interface {
 	Start(ctx context.Context, planned workload.Upgrade, by string) (workload.Upgrade, error)
 	Pause(ctx context.Context) (workload.Upgrade, error)
 	Resume(ctx context.Context) (workload.Upgrade, error)
+	PlanBack(ctx context.Context) (workload.Upgrade, error)
 	Back(ctx context.Context, by string) (workload.Upgrade, error)
 	Keys(ctx context.Context) ([]workload.ReleaseKey, error)
 	Trust(ctx context.Context, key string) (workload.ReleaseKey, error)
@@ -76,6 +77,14 @@ func (s *Service) PauseUpgrade(ctx context.Context, p auth.Principal) (workload.
 // ResumeUpgrade goes on with one that is paused or has stopped.
 func (s *Service) ResumeUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
 	return s.changeUpgrade(ctx, p, "resume upgrade", func(ctx context.Context) (workload.Upgrade, error) { return s.Upgrades.Resume(ctx) })
+}
+
+// PlanUndoUpgrade tells what UndoUpgrade would do.
+func (s *Service) PlanUndoUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
+	if err := s.mayChange(ctx, p, auth.UpgradesWrite); err != nil {
+		return workload.Upgrade{}, err
+	}
+	return upgradeAnswer(s.Upgrades.PlanBack(ctx))
 }
 
 // UndoUpgrade returns the boards to the programs that they had before the newest upgrade.

@@ -34,8 +34,7 @@ func (a *app) upgradeCommand() *ucli.Command {
 			a.upgradeStatusCommand(),
 			a.upgradeControl("pause", "let no further board begin", "The board that is being upgraded finishes.", (*client.HTTP).PauseUpgrade, false),
 			a.upgradeControl("resume", "go on with an upgrade that is paused or has stopped", "A board that has failed tries again.", (*client.HTTP).ResumeUpgrade, true),
-			a.upgradeControl("back", "undo the last upgrade, one board at a time", "Each board has kept the program that it had, and passes the same gate with it.", (*client.HTTP).UndoUpgrade, true),
-			a.upgradeTrustCommand(), a.upgradeDistrustCommand(), a.upgradeSSHCommand(), a.upgradeBoardCommand(),
+			a.upgradeBackCommand(), a.upgradeTrustCommand(), a.upgradeDistrustCommand(), a.upgradeSSHCommand(), a.upgradeBoardCommand(),
 		},
 	}
 }
@@ -261,6 +260,40 @@ func (a *app) upgradeControl(name, usage, description string, do func(*client.HT
 		command.Flags = []ucli.Flag{detachFlag()}
 	}
 	return command
+}
+
+func (a *app) upgradeBackCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "back", Usage: "undo the last upgrade, one board at a time",
+		Description: "Each board has kept the program that it had, and passes the same gate with it.\n\n" + examples("piccolo upgrade back --dry-run", "piccolo upgrade back"),
+		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "dry-run", Usage: "only tell who goes back in which order, and what restarts"}},
+		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			if isDryRun(c) {
+				return a.planUpgradeBack(c, conn)
+			}
+			u, err := conn.UndoUpgrade(c.Context)
+			if err != nil {
+				return err
+			}
+			return a.followUpgrade(c, conn, u)
+		}),
+	}
+}
+
+func (a *app) planUpgradeBack(c *ucli.Context, conn *client.HTTP) error {
+	u, err := conn.PlanUndoUpgrade(c.Context)
+	if err != nil && classify(err).Kind == api.KindInvalid { // the request has only that parameter
+		return api.Conflictf("piccolo on this master is too old for a dry run of the way back: nothing was changed").WithHint("`piccolo upgrade status` shows what each board had before")
+	} else if err != nil {
+		return err
+	}
+	return a.print(u, func(w io.Writer) {
+		if len(u.Steps) == 0 {
+			fmt.Fprintln(w, upgradeSummary(u))
+			return
+		}
+		a.upgradePlanPage(w, u)
+	})
 }
 
 func (a *app) upgradeTrustCommand() *ucli.Command {

@@ -213,6 +213,8 @@ func TestRollingUpgrade(t *testing.T) {
 	good := f.put(master, releasetest.Options{Version: nextVersion, Program: program})
 	f.piccolo(master, ok(`board2 +sub.*\n.*board1 +master`), "upgrade --dry-run "+good)
 	f.piccolo(master, ok("The upgrade to "+nextVersion+" is done: 2 of 2 boards"), "upgrade "+good+quickGate)
+	f.piccolo(master, ok(`board1 +master +`+nextVersion+`.*\n.*board2 +sub`), "upgrade back --dry-run")
+	f.piccolo(master, ok("The upgrade to "+nextVersion+" is done"), "upgrade status")
 	f.run(nextVersion, master, sub)
 	f.Eventually(ready, "the alert is gone", func() error {
 		if out := master.Do("piccolo", "alert", "ls"); out.Code != 0 || strings.Contains(out.Out, "UpgradeStopped") {

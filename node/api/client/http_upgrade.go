@@ -37,6 +37,11 @@ func (c *HTTP) UndoUpgrade(ctx context.Context) (workload.Upgrade, error) {
 	return do[workload.Upgrade](ctx, c, http.MethodPost, upgradePath+"/back", nil)
 }
 
+// PlanUndoUpgrade tells what UndoUpgrade would do. A master that does not know the parameter refuses the request.
+func (c *HTTP) PlanUndoUpgrade(ctx context.Context) (workload.Upgrade, error) {
+	return do[workload.Upgrade](ctx, c, http.MethodPost, upgradePath+"/back?dry_run=true", nil)
+}
+
 // ReleaseKeys lists the keys whose releases the cluster installs.
 func (c *HTTP) ReleaseKeys(ctx context.Context) ([]workload.ReleaseKey, error) {
 	return valueOf(get[[]workload.ReleaseKey](ctx, c, upgradePath+"/keys"))

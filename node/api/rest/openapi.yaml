@@ -778,6 +778,8 @@ paths:
       tags: [upgrades]
       operationId: undoUpgrade
       summary: Return the boards to the programs that they had
+      parameters:
+        - {name: dry_run, in: query, description: "Only tell the steps", schema: {type: boolean}}
       responses:
         "200": {description: The way back, content: {application/json: {schema: {$ref: "#/components/schemas/Upgrade"}}}}
         default: {$ref: "#/components/responses/Problem"}

@@ -266,6 +266,7 @@ func exchanges(t *testing.T) []exchange {
 		{"POST", "/api/v1/upgrade/pause", "", "", 200},
 		{"POST", "/api/v1/upgrade/resume", "", "", 200},
 		{"POST", "/api/v1/upgrade/back", "", "", 200},
+		{"POST", "/api/v1/upgrade/back", "/api/v1/upgrade/back?dry_run=1", "", 200},
 		{"GET", "/api/v1/upgrade/keys", "", "", 200},
 		{"POST", "/api/v1/upgrade/keys", "", `{"key":"RW"}`, 403},
 		{"DELETE", "/api/v1/upgrade/keys/{id}", "/api/v1/upgrade/keys/nothing", "", 403},

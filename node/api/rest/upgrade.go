@@ -6,23 +6,26 @@ func (h *Handler) upgradeRoutes() []route {
 	s := h.opts.Service
 	return []route{
 		{method: "GET", path: "/api/v1/upgrade", do: plainCall(s.Upgrade)},
-		{method: "PUT", path: "/api/v1/upgrade", query: []string{"dry_run"}, do: h.putUpgrade},
+		{method: "PUT", path: "/api/v1/upgrade", query: []string{"dry_run"}, do: byDryRun(withBody(s.PlanUpgrade), withBody(s.StartUpgrade))},
 		{method: "POST", path: "/api/v1/upgrade/pause", do: plainCall(s.PauseUpgrade)},
 		{method: "POST", path: "/api/v1/upgrade/resume", do: plainCall(s.ResumeUpgrade)},
-		{method: "POST", path: "/api/v1/upgrade/back", do: plainCall(s.UndoUpgrade)},
+		{method: "POST", path: "/api/v1/upgrade/back", query: []string{"dry_run"}, do: byDryRun(plainCall(s.PlanUndoUpgrade), plainCall(s.UndoUpgrade))},
 		{method: "GET", path: "/api/v1/upgrade/keys", do: plainCall(s.ReleaseKeys)},
 		{method: "POST", path: "/api/v1/upgrade/keys", do: creating(s.TrustKey, func(k workload.ReleaseKey) string { return k.ID })},
 		{method: "DELETE", path: "/api/v1/upgrade/keys/{id}", do: actOn("id", s.DistrustKey)},
 	}
 }
 
-func (h *Handler) putUpgrade(c call) error {
-	dryRun, err := flag(c.Request, "dry_run")
-	if err != nil {
-		return err
+// byDryRun answers with plan if the request has dry_run, and else with change.
+func byDryRun(plan, change func(call) error) func(call) error {
+	return func(c call) error {
+		dryRun, err := flag(c.Request, "dry_run")
+		if err != nil {
+			return err
+		}
+		if dryRun {
+			return plan(c)
+		}
+		return change(c)
 	}
-	if dryRun {
-		return withBody(h.opts.Service.PlanUpgrade)(c)
-	}
-	return withBody(h.opts.Service.StartUpgrade)(c)
 }

@@ -210,16 +210,32 @@ func notOver(u workload.Upgrade) error {
 	return nil
 }
 
+// PlanBack returns the way back that Back would begin.
+func (m *Manager) PlanBack(ctx context.Context) (workload.Upgrade, error) {
+	r, err := m.upgrade.Collection.Get(ctx, recordKey)
+	if err != nil {
+		return r.Value, err
+	}
+	return m.wayBack(r.Value)
+}
+
 // Back returns the boards that the newest upgrade has reached to the programs that they had.
 func (m *Manager) Back(ctx context.Context, by string) (workload.Upgrade, error) {
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
-		if u.State == "" {
-			return u, errNone
-		}
-		back, err := m.cluster().planBack(u)
+		back, err := m.wayBack(u)
 		back.ID, back.By = newID(), by
-		return back, cmp.Or(notInstalling(u), err)
+		return back, err
 	})
+}
+
+func (m *Manager) wayBack(u workload.Upgrade) (workload.Upgrade, error) {
+	if u.State == "" {
+		return u, errNone
+	}
+	c := m.cluster()
+	back, err := c.planBack(u)
+	back.Message = c.missingMaster()
+	return back, cmp.Or(notInstalling(u), err)
 }
 
 // change replaces the record by what follows from it; there is none if its State is empty.

@@ -34,6 +34,7 @@ func (upgrades) Start(_ context.Context, planned workload.Upgrade, _ string) (wo
 
 func (u upgrades) Pause(context.Context) (workload.Upgrade, error)        { return u.Upgrade() }
 func (u upgrades) Resume(context.Context) (workload.Upgrade, error)       { return u.Upgrade() }
+func (u upgrades) PlanBack(context.Context) (workload.Upgrade, error)     { return u.Upgrade() }
 func (u upgrades) Back(context.Context, string) (workload.Upgrade, error) { return u.Upgrade() }
 
 func (upgrades) Keys(context.Context) ([]workload.ReleaseKey, error) {

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"net/http"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestUpgradeBackDryRun: nothing begins, wherever the flag stands, and whether or not the master knows dry runs of it.
+func TestUpgradeBackDryRun(t *testing.T) {
+	b := newBench(t)
+	var older, begun atomic.Bool
+	mux := http.NewServeMux()
+	mux.Handle("/", b.daemon.handler())
+	mux.HandleFunc("POST /api/v1/upgrade/back", func(w http.ResponseWriter, r *http.Request) {
+		if older.Load() && r.URL.RawQuery != "" {
+			b.daemon.refuse(w, api.Invalidf(`unknown parameter "dry_run": nothing was changed`))
+			return
+		}
+		begun.Store(r.URL.Query().Get("dry_run") != "true")
+		b.daemon.write(w, http.StatusOK, "application/json", workload.Upgrade{Version: "v2", Back: true, State: workload.UpgradeRunning, Steps: []workload.UpgradeStep{
+			{Name: "board-2", Role: topology.RoleSub, From: "v2", To: "v1", Restarts: []string{"shop/db-1"}, State: workload.StepWaiting},
+		}})
+	})
+	stop, err := serveAt(filepath.Join(b.dir, "run", "piccolo.sock"), mux)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop()
+
+	for _, args := range [][]string{{"upgrade", "back", "--dry-run", "--detach"}, {"upgrade", "--dry-run", "back", "--detach"}} {
+		if b.want(0, b.do(t.Context(), args...), "shop/db-1", ""); begun.Load() {
+			t.Errorf("%q has begun the way back", args)
+		}
+	}
+	older.Store(true)
+	b.want(4, b.do(t.Context(), "upgrade", "back", "--dry-run"), "", "too old for a dry run")
+	if b.want(0, b.do(t.Context(), "upgrade", "back", "--detach"), "The way back from v2 is running", ""); !begun.Load() {
+		t.Error("an older master does not go back")
+	}
+}
