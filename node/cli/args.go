@@ -103,12 +103,17 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 	if i < 0 {
 		return nil, w.unknownCommand(rest)
 	}
-	c := w.commands[i]
+	c, rest := w.commands[i], rest[1:]
+	// A subcommand would ignore its parent's flags, --dry-run too: it reads them as its own, or refuses them.
+	if parent := len(w.scopes) - 1; parent > 0 {
+		rest = append(w.flags[parent], rest...)
+		w.scopes[parent], w.flags[parent] = nil, nil
+	}
 	w.commands = c.Subcommands
 	w.scopes = append(w.scopes, withHelp(c.Flags))
 	w.flags = append(w.flags, nil)
 	w.path, w.names = append(w.path, arg), append(w.names, c.Name)
-	return rest[1:], nil
+	return rest, nil
 }
 
 // takesPath reports whether a word is the argument of the one command that has both an argument and subcommands, and
@@ -258,8 +263,3 @@ var shareFlags = sync.OnceFunc(func() {
 		}
 	}
 })
-
-// isDryRun reports whether the command or one above it was given --dry-run: a command's own flag hides its parent's.
-func isDryRun(c *ucli.Context) bool {
-	return slices.ContainsFunc(c.Lineage(), func(c *ucli.Context) bool { return c.Bool("dry-run") })
-}

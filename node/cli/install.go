@@ -160,7 +160,7 @@ func (a *app) provisionOptions(c *ucli.Context) (o provision.Options, err error)
 	if in, ok := a.streams.In.(*os.File); ok && a.terminal(in) {
 		o.AskPassword = func(ctx context.Context, address string) (string, error) { return a.askSudoPassword(ctx, in, address) }
 	}
-	o.DryRun, o.Progress = isDryRun(c), a.boardProgress(o.Boards)
+	o.DryRun, o.Progress = c.Bool("dry-run"), a.boardProgress(o.Boards)
 	return o, nil
 }
 

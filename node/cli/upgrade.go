@@ -268,7 +268,7 @@ func (a *app) upgradeBackCommand() *ucli.Command {
 		Description: "Each board has kept the program that it had, and passes the same gate with it.\n\n" + examples("piccolo upgrade back --dry-run", "piccolo upgrade back"),
 		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "dry-run", Usage: "only tell who goes back in which order, and what restarts"}},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			if isDryRun(c) {
+			if c.Bool("dry-run") {
 				return a.planUpgradeBack(c, conn)
 			}
 			u, err := conn.UndoUpgrade(c.Context)
