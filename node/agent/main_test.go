@@ -176,22 +176,17 @@ func (l *fakeLink) History(_ context.Context, h workload.History) (workload.Hist
 	return reply, err
 }
 
-func (l *fakeLink) Report(ctx context.Context, r workload.Report) error {
+func (l *fakeLink) Report(_ context.Context, r workload.Report) error {
 	var hold chan struct{}
 	var err error
 	l.m.edit(func(m *fakeMaster) {
 		m.order = append(m.order, "report")
 		m.reports, hold, err = append(m.reports, r), m.holdSend, m.reportErr
 	})
-	if hold == nil {
-		return err
+	if hold != nil {
+		<-hold // past the call's deadline too, which a busy machine may reach
 	}
-	select {
-	case <-hold:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return err
 }
 
 func (l *fakeLink) Plan(_ context.Context, _ string, applied int64, applyError string) (*workload.Plan, error) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,6 +23,8 @@ func TestReportsCoalesce(t *testing.T) {
 	b := newBoard(t, nil)
 	b.online()
 	hold := make(chan struct{})
+	release := sync.OnceFunc(func() { close(hold) })
+	defer release()
 	before := 0
 	b.master.edit(func(m *fakeMaster) { m.holdSend, before = hold, len(m.reports) })
 	b.podman.Run(t, podmantest.Spec{Name: "first"})
@@ -50,7 +53,7 @@ func TestReportsCoalesce(t *testing.T) {
 		}
 		m.holdSend = nil
 	})
-	close(hold)
+	release()
 	b.waitReport("the newest", func(r workload.Report) string {
 		if len(r.Containers) != more+1 {
 			return fmt.Sprintf("%d containers", len(r.Containers))
