@@ -167,7 +167,7 @@ func Classify(err error) *Error {
 	case errors.Is(err, store.ErrDiskFull):
 		e.Hint = "free space on that disk, for example with `podman image prune --all`, and it goes on by itself; until then a master that has space takes changes, and this one answers what is stored"
 	case errors.Is(err, store.ErrNoQuorum):
-		e.Hint = "too few masters answer: `piccolo status` on a master says which are lost, and what to do"
+		e.Hint = "too few masters answer, or their disks are too busy: `piccolo status` on a master says which are lost, and what to do"
 	}
 	return e
 }

@@ -151,6 +151,11 @@ func (c *HTTP) Close() { c.transport.CloseIdleConnections() }
 // the server cannot answer it now or the connection broke, and anything else when
 // the server says that it has not begun it: a busy one may not hear the others in time.
 func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (*time.Time, error) {
+	return c.call(ctx, method, path, in, out, method == http.MethodGet)
+}
+
+// call is Do. What is idempotent is repeated as a GET is.
+func (c *HTTP) call(ctx context.Context, method, path string, in, out any, idempotent bool) (*time.Time, error) {
 	var body []byte
 	if in != nil {
 		var err error
@@ -167,7 +172,7 @@ func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (*time.
 		if last = err; err == nil {
 			return asOf, nil
 		}
-		if !again.worth || method != http.MethodGet && !again.unbegun {
+		if !again.worth || !idempotent && !again.unbegun {
 			return asOf, backoff.Permanent(err)
 		}
 		if again.after > 0 {

@@ -287,7 +287,10 @@ func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, change
 	if dryRun {
 		path += "?" + url.Values{"dry_run": {"true"}, "changes": changes}.Encode()
 	}
-	return do[api.Deployment](ctx, c, http.MethodPut, path, app)
+	// A card that is busy with the last app's images can make a write late, and the same app twice is one revision.
+	var d api.Deployment
+	_, err := c.call(ctx, http.MethodPut, path, app, &d, true)
+	return d, err
 }
 
 // RollBack makes an older revision the wanted one; 0 is the one before.

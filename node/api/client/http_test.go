@@ -23,6 +23,7 @@ import (
 	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -290,6 +291,11 @@ func TestRepeats(t *testing.T) {
 			isError(t, err, x.kind, "")
 			if got := asked.Swap(0); got != x.put {
 				t.Errorf("a PUT was sent %d times, want %d", got, x.put)
+			}
+			_, err = c.Deploy(t.Context(), workload.App{Name: "shop"}, false)
+			isError(t, err, x.kind, "")
+			if got := asked.Swap(0); got != x.get {
+				t.Errorf("a deploy was sent %d times, want %d", got, x.get)
 			}
 			if until.Store(2); x.recoversFrom {
 				if _, err := c.Nodes(t.Context()); err != nil {
