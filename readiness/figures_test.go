@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -127,4 +129,34 @@ func TestVoltageAlarmIsRemembered(t *testing.T) {
 	alarm("0", "no alarm")
 	alarm("1", "too low now")
 	alarm("0", "too low since piccolo started")
+}
+
+// TestShortVoltageDip: an alarm of 2 s between two checks is seen.
+func TestShortVoltageDip(t *testing.T) {
+	c := boardChecker(t, "pi-4", nil)
+	show := func(alarm string) {
+		if err := os.WriteFile(filepath.Join(c.opts.Root, "sys/class/hwmon/hwmon1/in0_lcrit_alarm"), []byte(alarm), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	show("0")
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		seen := make(chan bool, 1)
+		go func() { seen <- c.AwaitVoltageAlarm(ctx) }()
+		time.Sleep(10500 * time.Millisecond)
+		if len(seen) > 0 {
+			t.Error("the wait ends without an alarm")
+		}
+		show("1")
+		time.Sleep(2 * time.Second)
+		show("0")
+		if !<-seen {
+			t.Error("the dip is not seen")
+		}
+	})
+	if res := find(t, c.Run(t.Context(), GateRunning), "under_voltage"); !strings.Contains(res.Found, "too low since piccolo started") {
+		t.Errorf("after the dip: %+v", res)
+	}
 }

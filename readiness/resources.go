@@ -130,6 +130,27 @@ func (c *Checker) checkVoltage(context.Context, Gate) finding {
 	return ok("the kernel shows no voltage alarm")
 }
 
+// AwaitVoltageAlarm waits until the voltage is too low, and remembers it for the checks. It
+// returns false when ctx ends. The driver shows a dip for only 2 s, so checks alone miss most.
+func (c *Checker) AwaitVoltageAlarm(ctx context.Context) bool {
+	for {
+		alarm, shown := c.voltageAlarm()
+		if alarm {
+			c.undervoltage.Store(true)
+			return true
+		}
+		pause := time.Second
+		if !shown { // no Raspberry Pi, or its driver is not loaded yet
+			pause = time.Minute
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
 // voltageAlarm reads the driver raspberrypi-hwmon (kernel documentation).
 func (c *Checker) voltageAlarm() (alarm, shown bool) {
 	names, err := filepath.Glob(c.path("/sys/class/hwmon/hwmon*/name"))

@@ -62,6 +62,8 @@ type Podman interface {
 // Checker runs the readiness checks that are cheap enough for a running node.
 type Checker interface {
 	Run(ctx context.Context, gate readiness.Gate) readiness.Report
+	// AwaitVoltageAlarm returns true at an alarm, which Run reports from then on, and false when ctx ends.
+	AwaitVoltageAlarm(ctx context.Context) bool
 }
 
 // Status is the agent's state as a person may ask for it.
@@ -244,6 +246,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.devices.watch(ctx, a.devicesChanged) })
 	g.Go(func() error { return a.watchNetworks(ctx) })
 	g.Go(func() error { return a.checkConditions(ctx) })
+	g.Go(func() error { return a.watchVoltage(ctx) })
 	g.Go(func() error { return a.watchDisconnection(ctx.Done()) })
 	g.Go(func() error { return a.stayConnected(ctx) })
 	err := g.Wait()

@@ -2,6 +2,8 @@ package agent
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -81,5 +83,20 @@ func TestPressureEndsSoon(t *testing.T) {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+// TestVoltageDipIsReported: the agent watches the voltage between its checks.
+func TestVoltageDipIsReported(t *testing.T) {
+	t.Parallel()
+	b := newBoard(t, nil)
+	b.checker.dip = make(chan readiness.Result, 1)
+	defer b.online()()
+	b.checker.dip <- readiness.Result{Check: "under_voltage", Severity: readiness.SeverityWarning, Found: "too low"}
+	b.waitReport("the alert", func(r workload.Report) string {
+		if !slices.ContainsFunc(r.Alerts, func(a workload.Alert) bool { return a.Kind == "Readiness/under_voltage" }) {
+			return fmt.Sprintf("the alerts are %+v", r.Alerts)
+		}
+		return ""
 	})
 }

@@ -234,6 +234,18 @@ type checker struct {
 	mu      sync.Mutex
 	results []readiness.Result
 	runs    int
+	// dip gives the findings that a low voltage leaves; only a waiting agent receives them.
+	dip chan readiness.Result
+}
+
+func (c *checker) AwaitVoltageAlarm(ctx context.Context) bool {
+	select {
+	case found := <-c.dip:
+		c.set(found)
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 func (c *checker) Run(_ context.Context, gate readiness.Gate) readiness.Report {

@@ -142,6 +142,14 @@ func (a *Agent) checkConditions(ctx context.Context) error {
 	}
 }
 
+// watchVoltage has the checks run as soon as the voltage has been too low.
+func (a *Agent) watchVoltage(ctx context.Context) error {
+	if a.opts.Checker.AwaitVoltageAlarm(ctx) {
+		wake.Up(a.wake.check)
+	}
+	return nil
+}
+
 // checked takes in what was found, and returns when to look again.
 func (a *Agent) checked(report readiness.Report) time.Duration {
 	var findings []readiness.Result
