@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -41,23 +42,25 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 	// What a sub alone knows of the others, and the others of it, is over.
 	alone := self.Role != topology.RoleMaster && (self.Mode == "Offline" || self.Mode == "Removed")
 	pending := 0
-	for _, n := range nodes {
+	counted := slices.Clone(nodes) // in which a master that restarts is not lost
+	for i, n := range nodes {
 		if n.Contested && n.ID == self.ID && self.Role != topology.RoleMaster { // a master has an alert for it
 			out = append(out, fmt.Sprintf("This node keeps its plan, which the masters have lost, until an administrator chooses: `piccolo node plan %s` on a master.", n.Name))
 		}
 		switch {
 		case alone:
+		case restartsAsMaster(n, nodes, now):
+			out = append(out, n.Name+" restarts to become a master.")
+			counted[i].Reasons, counted[i].Seat = nil, topology.SeatJoining
 		case n.Status == topology.StatusNotReady:
 			out = append(out, notReady(n, now))
 		case n.Status == topology.StatusPending:
 			pending++
 		}
 	}
-	if line := unwell(instances, now); line != "" {
-		out = append(out, line)
-	}
+	out = append(out, unwell(instances, now)...)
 	repair := topology.Repair(topology.KnownFacts(config, nodes, now))
-	survival := topology.Survival(nodes, repair.Words)
+	survival := topology.Survival(counted, repair.Words)
 	if name := unheard(self, nodes); name != "" {
 		survival = "Master " + name + " has not been heard yet since this node started: how many losses the cluster survives is known in a moment."
 	}
@@ -132,6 +135,27 @@ func storeAdvice(self SelfStatus) string {
 	return ""
 }
 
+// restartPatience is how long after its last heartbeat a promoted node is taken to be restarting.
+const restartPatience = 40 * time.Second
+
+// restartsAsMaster reports whether a node is away only for the restart that follows its promotion.
+// Its store starts before the rest of it, so it may be a standby already, whose vote is still due.
+func restartsAsMaster(n topology.Node, nodes []topology.Node, now time.Time) bool {
+	if n.Role != topology.RoleMaster || !n.Lost() || n.LastHeartbeat == nil || now.Sub(*n.LastHeartbeat) >= restartPatience {
+		return false
+	}
+	masters, voters := 0, 0
+	for _, o := range nodes {
+		if o.Role == topology.RoleMaster && o.Seat != topology.SeatNone {
+			masters++
+		}
+		if o.Seat == topology.SeatVoter {
+			voters++
+		}
+	}
+	return n.Seat == topology.SeatJoining || n.Seat == topology.SeatStandby && voters < topology.Voters(masters)
+}
+
 // notReady is one line for one node: for how long, why, and what to try.
 func notReady(n topology.Node, now time.Time) string {
 	since := ""
@@ -153,22 +177,37 @@ func notReady(n topology.Node, now time.Time) string {
 	return fmt.Sprintf("%s is NotReady%s (%s): %s", n.Name, since, strings.ReplaceAll(reasons.String(), ",", ", "), strings.ReplaceAll(strings.Join(remedies, "; "), "NODE", n.Name))
 }
 
-// unwell is one line for all instances that are in trouble, empty where none is.
-func unwell(instances []workload.InstanceStatus, now time.Time) string {
-	list := workload.Unwell(instances, now)
-	if len(list) == 0 {
-		return ""
+// maxUnwellApps bounds the lines of the status about apps.
+const maxUnwellApps = 5
+
+// unwell is one line for each app with instances in trouble, with the reason of the first one.
+func unwell(instances []workload.InstanceStatus, now time.Time) []string {
+	byApp := map[string][]workload.InstanceStatus{}
+	for _, i := range workload.Unwell(instances, now) {
+		byApp[i.App] = append(byApp[i.App], i)
 	}
-	i := list[0]
+	var out []string
+	for _, app := range slices.Sorted(maps.Keys(byApp)) {
+		if len(out) == maxUnwellApps {
+			return append(out, fmt.Sprintf("%d apps in all are not well: `piccolo app ls` shows them", len(byApp)))
+		}
+		line := trouble(byApp[app][0], now)
+		if n := len(byApp[app]); n > 1 {
+			line = fmt.Sprintf("%d instances are not well; %s", n, line)
+		}
+		out = append(out, line)
+	}
+	return out
+}
+
+// trouble says in which state an instance is, since when, and why.
+func trouble(i workload.InstanceStatus, now time.Time) string {
 	name, state := i.SlotName(), string(i.State)
 	if i.Slot == i.Node { // of a service with one on each node
 		name = i.App + "/" + i.Service + " on " + i.NodeName
 	}
 	if i.Node != "" {
 		state += " for " + topology.Roughly(now.Sub(i.Since))
-	}
-	if len(list) > 1 {
-		return fmt.Sprintf("%d instances are not well, such as %s (%s): `piccolo app ls` shows the apps", len(list), name, state)
 	}
 	if i.Reason != "" {
 		state += ": " + i.Reason

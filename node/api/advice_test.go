@@ -38,13 +38,24 @@ func TestAdvice(t *testing.T) {
 		n.Version, n.Format = version, format
 		return n
 	}
+	promoted := func(seat topology.Seat, heard time.Duration) []topology.Node {
+		voter, standby, third := main, node("a", topology.StatusReady), node("b", topology.StatusNotReady, topology.ReasonUnreachable)
+		voter.Seat, standby.Seat, third.Seat = topology.SeatVoter, topology.SeatStandby, seat
+		standby.Role, third.Role, third.LastHeartbeat = topology.RoleMaster, topology.RoleMaster, new(now().Add(-heard))
+		standby.Usage = &topology.Usage{}
+		return []topology.Node{voter, standby, third}
+	}
 	well := []topology.Node{main, node("a", topology.StatusReady), node("b", topology.StatusMaintenance, topology.ReasonUnreachable)}
 	for name, try := range map[string]struct {
 		mode  string
 		nodes []topology.Node
 		want  []string // a part of each line
 	}{
-		"all is well": {"Online", well, []string{"the loss of no master"}},
+		"all is well":                {"Online", well, []string{"the loss of no master"}},
+		"a third master restarts":    {"Online", promoted(topology.SeatJoining, 5*time.Second), []string{"b restarts to become a master", "Another master is joining."}},
+		"its store is there first":   {"Online", promoted(topology.SeatStandby, 5*time.Second), []string{"b restarts to become a master", "Another master is joining."}},
+		"the standby of two is lost": {"Online", slices.Delete(promoted(topology.SeatStandby, 5*time.Second), 1, 2), []string{"b is NotReady", "its standby is lost"}},
+		"a third master stays away":  {"Online", promoted(topology.SeatJoining, 5*time.Minute), []string{"b is NotReady for 5m (Unreachable)", "A third master"}},
 		"lost nodes": {"Online", []topology.Node{main, node("z", topology.StatusNotReady, topology.ReasonHeartbeatMissed, topology.ReasonUnreachable), node("c", topology.StatusNotReady, topology.ReasonPodmanDown)},
 			[]string{"c is NotReady for 5m (PodmanDown): `systemctl status podman.socket` on c", "z is NotReady for 5m (HeartbeatMissed, Unreachable): check its power", "the loss of no master"}},
 		"hot, then lost": {"Online", []topology.Node{main, node("a", topology.StatusNotReady, topology.ReasonCPUPressure, topology.ReasonUnreachable)},
@@ -75,7 +86,7 @@ func TestAdvice(t *testing.T) {
 	}
 }
 
-// TestAdviceOfApps: one line for all that has been in trouble for a while, and none for
+// TestAdviceOfApps: one line for each app that has been in trouble for a while, and none for
 // an update under way or what is stopped.
 func TestAdviceOfApps(t *testing.T) {
 	in := func(slot string, state workload.InstanceState, age time.Duration) workload.InstanceStatus {
@@ -85,6 +96,13 @@ func TestAdviceOfApps(t *testing.T) {
 	nowhere.Node, nowhere.NodeName, unknown.Since = "", "", time.Time{}
 	within := topology.Duration(time.Minute)
 	checked.HealthyWithin = &within
+	var apps []workload.InstanceStatus
+	var lines []string
+	for _, app := range strings.Fields("a b c d e f g") {
+		i := in("1", workload.StatePending, time.Hour)
+		i.App, i.Reason = app, "/mnt/"+app+" is not mounted"
+		apps, lines = append(apps, i), append(lines, app+"/db-1 is Pending for 60m: "+i.Reason+" (`piccolo app show "+app+"`)")
+	}
 	for what, try := range map[string]struct {
 		instances []workload.InstanceStatus
 		want      string
@@ -92,7 +110,9 @@ func TestAdviceOfApps(t *testing.T) {
 		"waits":                 {[]workload.InstanceStatus{in("1", workload.StatePending, 3*time.Hour), in("2", workload.StateRunning, time.Hour)}, "store/db-1 is Pending for 3h: no device (`piccolo app show store`)"},
 		"fits nowhere":          {[]workload.InstanceStatus{nowhere}, "store/db-1 is Pending: no device (`piccolo app show store`)"},
 		"on each node":          {[]workload.InstanceStatus{in("n-sub", workload.StateFailed, time.Hour)}, "store/db on board is Failed for 60m: no device (`piccolo app show store`)"},
-		"several":               {[]workload.InstanceStatus{in("1", workload.StateBackOff, time.Hour), in("2", workload.StateUnhealthy, time.Hour)}, "2 instances are not well, such as store/db-1 (BackOff for 60m): `piccolo app ls` shows the apps"},
+		"several":               {[]workload.InstanceStatus{in("1", workload.StateBackOff, time.Hour), in("2", workload.StateUnhealthy, time.Hour)}, "2 instances are not well; store/db-1 is BackOff for 60m: no device (`piccolo app show store`)"},
+		"two apps":              {apps[:2], "a/db-1 is Pending for 60m: /mnt/a is not mounted (`piccolo app show a`)\nb/db-1 is Pending for 60m: /mnt/b is not mounted (`piccolo app show b`)"},
+		"many apps":             {apps, strings.Join(lines[:5], "\n") + "\n7 apps in all are not well: `piccolo app ls` shows them"},
 		"not for long":          {[]workload.InstanceStatus{in("1", workload.StateBackOff, time.Minute), in("2", workload.StateUnhealthy, time.Second)}, ""},
 		"since when is unknown": {[]workload.InstanceStatus{unknown}, ""},
 		"stopped":               {[]workload.InstanceStatus{in("1", workload.StateStopped, time.Hour)}, ""},

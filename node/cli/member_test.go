@@ -96,6 +96,18 @@ func TestInterruptedRecoveryIsNoFailure(t *testing.T) {
 	}
 }
 
+func TestStatusNamesTheLeader(t *testing.T) {
+	for _, leader := range []string{"board-1", "board-2"} {
+		b := newBench(t)
+		st := b.daemon.statusAnswer()
+		st.Self.Leader = leader
+		b.app(&b.out).statusPage(&b.out, st)
+		if !strings.Contains(b.out.String(), "  leader       "+leader+"\n") {
+			t.Errorf("%s leads, and board-1 says %s", leader, b.out.String())
+		}
+	}
+}
+
 func TestStatusOfAnotherMachine(t *testing.T) {
 	for remote, want := range map[bool]string{false: "This node      board-1", true: "Answered by    board-1"} {
 		b := newBench(t)

@@ -65,7 +65,7 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	switch {
 	case self.Leader != "" && a.wide():
 		line("  leader", "%s, term %d", plain(self.Leader), self.Term)
-	case self.Leader != "" && self.Leader != self.Name:
+	case self.Leader != "":
 		line("  leader", "%s", plain(self.Leader))
 	}
 	if s := self.Store; s != nil && s.State != api.StoreServing {
