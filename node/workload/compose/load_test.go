@@ -330,6 +330,10 @@ func TestLoggingOptions(t *testing.T) {
 			t.Errorf("%q is not in\n%s", want, got)
 		}
 	}
+	r = load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, logging: {driver: json-file}}, db: {image: a, logging: {driver: json-file, options: {max-size: 1m}}}}")
+	if got := texts(r.Warnings); len(r.Warnings) != 1 || !strings.Contains(got, "services.web.logging.driver: a log file without a bound would fill the card: it holds 10 MB") {
+		t.Errorf("without max-size the notes are %q", got)
+	}
 	r = load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, logging: {driver: loki, options: {loki-url: 'http://loki:3100', max-size: 10m}}}}")
 	if l := service(t, r, "web").Spec.Logging; l != nil || !strings.Contains(texts(r.Warnings), "services.web.logging.driver: Podman has no driver loki: its own is used") {
 		t.Errorf("%+v, %s", l, texts(r.Warnings))

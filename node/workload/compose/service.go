@@ -148,6 +148,7 @@ func (s *service) ulimits() {
 
 // logging is with the drivers and options that Podman has.
 func (s *service) logging() {
+	const unboundedLog, boundLog = "a log file without a bound would fill the card: it holds 10 MB", "for another size write max-size under options, such as 100m"
 	if s.in.Logging == nil {
 		return
 	}
@@ -171,7 +172,7 @@ func (s *service) logging() {
 			if !strings.HasSuffix(out.Driver, "-file") {
 				continue
 			}
-			s.warnAt("a log file without a bound would fill the card: it holds 10 MB", "write a size that it may reach, such as 100m", "logging", "options", name)
+			s.warnAt(unboundedLog, boundLog, "logging", "options", name)
 		case name == "max-size" && !isSize(value):
 			s.fail(fmt.Sprintf("%q is not a size", value), "write it as 10m", "logging", "options", name)
 		case name == "max-size", name == "tag":
@@ -179,6 +180,9 @@ func (s *service) logging() {
 		default:
 			s.warnAt("Podman has no such option: it is left out", "", "logging", "options", name)
 		}
+	}
+	if _, bounded := s.in.Logging.Options["max-size"]; !bounded && strings.HasSuffix(out.Driver, "-file") {
+		s.warnAt(unboundedLog, boundLog, "logging", "driver")
 	}
 	if len(options) > 0 {
 		out.Options = options
