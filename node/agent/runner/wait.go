@@ -277,8 +277,11 @@ func (w *Runner) outlasts(u *unit) bool {
 // replaces it and lacks something.
 func (w *Runner) handOver(u, next, lacks *unit) {
 	why := "until the image is here of what replaces it"
-	if lacks.want.Hold != "" {
+	switch {
+	case lacks.want.Hold != "":
 		why = "until what replaces it can start: " + lacks.want.Hold
+	case lacks.state == workload.StatePending && lacks.reason != "": // such as a disk, which is asked for before the image
+		why = "until what replaces it can start: " + lacks.reason
 	}
 	switch {
 	case !u.runs():
