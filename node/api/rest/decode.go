@@ -262,11 +262,19 @@ func explainJSON(err error) error {
 	case errors.As(err, &notBase64):
 		return api.Invalidf("the content is not in base64").WithHint("`base64 -w0 FILE` writes it so")
 	case errors.As(err, &mismatch) && mismatch.Field == "": // the fields of a map have no names for Go
-		return api.Invalidf("a value cannot be a %s: %s is expected", topology.Shorten(mismatch.Value), wanted(mismatch.Type))
+		return api.Invalidf("a value cannot be %s: %s is expected", given(mismatch.Value), wanted(mismatch.Type))
 	case errors.As(err, &mismatch):
-		return api.Invalidf("field %q cannot be a %s: %s is expected", mismatch.Field, topology.Shorten(mismatch.Value), wanted(mismatch.Type))
+		return api.Invalidf("field %q cannot be %s: %s is expected", mismatch.Field, given(mismatch.Value), wanted(mismatch.Type))
 	}
 	return api.Invalidf("the body is not valid: %w", err)
+}
+
+// given is encoding/json's word for a value, with its article.
+func given(value string) string {
+	if value == "object" || value == "array" {
+		return "an " + value
+	}
+	return "a " + topology.Shorten(value)
 }
 
 func wanted(t reflect.Type) string {
