@@ -40,6 +40,7 @@ type browser struct {
 
 	mu      sync.Mutex
 	errors  []string
+	dropped []string // files of the console that did not arrive, and why
 	allowed []*regexp.Regexp
 }
 
@@ -80,6 +81,11 @@ func (c *cluster) browser() *browser {
 		for _, text := range b.drainErrors() {
 			c.t.Errorf("the browser's console: %s", text)
 		}
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		for _, text := range b.dropped {
+			c.t.Log(text)
+		}
 	})
 	c.must(chromedp.Do(ctx))
 	mustCall(b, emulation.SetFocusEmulationEnabled, emulation.SetFocusEmulationEnabledParams{Enabled: true})
@@ -100,6 +106,11 @@ func (b *browser) record(event any) {
 			}
 		}
 	case *log.EventEntryAdded:
+		if strings.Contains(e.Entry.Text, "net::ERR_") && strings.Contains(e.Entry.URL, "/ui/") {
+			b.mu.Lock()
+			b.dropped = append(b.dropped, e.Entry.Text+" "+e.Entry.URL)
+			b.mu.Unlock()
+		}
 		if e.Entry.Level == "error" && (e.Entry.Source != "network" || faultyAnswer(e.Entry.URL, e.Entry.Text)) {
 			text = e.Entry.Text + " " + e.Entry.URL
 		}
@@ -239,13 +250,14 @@ func (b *browser) waitNoText(text string) {
 // open loads the console anew at a route such as "#/apps/shop", and waits until the page has loaded its data.
 func (b *browser) open(route string) {
 	b.t.Helper()
-	// Chromium drops its requests when it sees the network change, and a page that lacks a module stays empty.
+	// The page recovers by itself from a request that Chromium drops, unless that was for its first script. Then it asks
+	// for a reload.
 	for range 3 {
 		b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.url+"/ui/"+route))
-		if empty, _ := evaluate[bool](b, `!document.querySelector('main')`); !empty {
+		if lost, _ := evaluate[bool](b, `!performance.getEntriesByType('resource').some((e) => e.name.endsWith('/boot.js') && e.responseStatus)`); !lost {
 			break
 		}
-		b.t.Logf("%s stayed empty", route)
+		b.t.Logf("%s did not get boot.js", route)
 	}
 	b.waitLoaded()
 }

@@ -1,8 +1,9 @@
 // The frame around the pages: routes, navigation, and what is wrong with the connection.
 import { render, useErrorBoundary } from './vendor/preact.js';
 import { may, signOut, start, useCluster, useLogin } from './state.js';
-import { html, Loading, Page, Problem, useEffect, useRef, useState } from './ui.js';
+import { focusHeading, html, Loading, Page, Problem, useEffect, useRef, useState } from './ui.js';
 import { Banners } from './banners.js';
+import { reloadWhenPossible } from './boot.js';
 
 const pages = [
   { name: 'overview', path: '', label: 'Overview', needs: 'nodes:read', icon: 'M3 12h4l3-7 4 14 3-7h4' },
@@ -28,18 +29,17 @@ function parseRoute(hash) {
   }
 }
 
+// A route is `followed` if it is not the one that the console was opened with.
 function useRoute() {
   const [route, setRoute] = useState(() => parseRoute(location.hash));
   useEffect(() => {
-    const update = () => setRoute(parseRoute(location.hash));
+    const update = (event) => setRoute({ ...parseRoute(location.hash), followed: !!event });
     addEventListener('hashchange', update);
     update();
     return () => removeEventListener('hashchange', update);
   }, []);
   return route;
 }
-
-const focusHeading = () => document.querySelector('main h1')?.focus({ preventScroll: true });
 
 // The first page leaves the focus where the browser puts it.
 let firstPage = true;
@@ -65,19 +65,20 @@ function Lazy({ name, ...props }) {
   useEffect(() => {
     import(`./pages/${name}.js`).then((module) => setModule({ View: module.default }), (error) => setModule({ failed: error }));
   }, []);
+  useEffect(() => failed && reloadWhenPossible(), [failed]);
   if (failed || crash) {
-    const error = { detail: (failed ?? crash).message, hint: 'reload the page once the board answers' };
+    const error = { detail: (failed ?? crash).message, hint: 'if this stays although the board answers, reload the page' };
     return html`<${Refusal} title="This page could not be shown" error=${error}><p><button onClick=${() => location.reload()}>Reload</button></p><//>`;
   }
   return View ? html`<${Shown}><${View} ...${props} /><//>` : html`<${Loading} />`;
 }
 
-function Content({ route: { page, id, query }, session }) {
+function Content({ route: { page, id, query, followed }, session }) {
   if (!page) return html`<${Refusal} title="No such page" error=${{ detail: 'the console has no page at this address', hint: 'choose one from the menu' }} />`;
   if (!may(page.needs)) {
     return html`<${Refusal} title="Not allowed" error=${{ detail: `the role ${session.role} may not use this page`, hint: `it needs ${page.needs}: ask an administrator, or sign in as somebody else` }} />`;
   }
-  return html`<${Lazy} name=${page.name} id=${id} query=${query} />`;
+  return html`<${Lazy} name=${page.name} id=${id} query=${query} followed=${followed} />`;
 }
 
 function Sidebar({ route, session, onError }) {
@@ -136,3 +137,4 @@ function App() {
 
 start();
 render(html`<${App} />`, document.getElementById('app'));
+document.getElementById('starting').remove();

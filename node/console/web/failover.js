@@ -2,6 +2,7 @@
 // session's short-lived ticket there, in the part of the address that is never sent.
 
 import { keepProof } from './api.js';
+import { hasInput } from './boot.js';
 
 const probeEvery = 3000;
 
@@ -20,8 +21,6 @@ export function ticketOfArrival() {
   history.replaceState(null, '', `#${arrival.get('route') || '/'}`);
   return arrival.get('ticket');
 }
-
-const hasInput = () => !!document.querySelector('dialog[open]') || [...document.querySelectorAll('textarea')].some((field) => field.value);
 
 // moveWhenPossible goes to the first other master that answers, until the function it
 // returns is called. The first wait lets a master that only restarts come back.

@@ -5,6 +5,7 @@ import { ticketOfArrival } from './failover.js';
 
 // Browsers hide the stream's heartbeats, so only a request finds a master that fell silent.
 const pollEvery = 5000;
+const retryEvery = 2000;
 const patience = 6000;
 // A ticket to another master lasts three minutes, and hidden tabs run timers once a minute.
 const renewEvery = 30000;
@@ -170,7 +171,7 @@ function follow() {
       setConnection({ lostSince: heard });
     } finally {
       polling = false;
-      pollIn(connection.get().lostSince ? 2000 : pollEvery);
+      pollIn(connection.get().lostSince ? retryEvery : pollEvery);
     }
   }
   openStream();
@@ -200,9 +201,14 @@ async function beginSession(moved) {
 export function start() {
   const ticket = ticketOfArrival();
   refusals.addEventListener('unauthenticated', ({ detail }) => login.get().session && endSession(detail));
-  beginSession(!!ticket)
+  const attempt = () => login.get().session || beginSession(!!ticket)
     .catch((error) => (ticket ? signIn({ ticket }) : Promise.reject(error)))
-    .catch((error) => endSession(error.kind === 'unauthenticated' && !error.detail.startsWith('the session') ? null : error));
+    .catch((error) => {
+      if (login.get().session) return; // somebody has signed in meanwhile
+      endSession(error.kind === 'unauthenticated' && !error.detail.startsWith('the session') ? null : error);
+      if (error.kind === 'disconnected') setTimeout(attempt, retryEvery);
+    });
+  attempt();
 }
 
 // signIn takes {token}, {ticket} or {name, password}.

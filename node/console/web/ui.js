@@ -1,5 +1,6 @@
 // The parts that pages are made of. Their classes are in style.css.
 import { html, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
+import { reloadWhenPossible } from './boot.js';
 import { now } from './state.js';
 
 export { html, useCallback, useEffect, useLayoutEffect, useMemo, useReducer, useRef, useState } from './vendor/preact.js';
@@ -11,6 +12,8 @@ export const useId = () => useState(() => `id${++lastId}`)[0];
 export function announce(text) {
   document.getElementById('announcer').textContent = text;
 }
+
+export const focusHeading = () => document.querySelector('main h1')?.focus({ preventScroll: true });
 
 // useTick redraws now and then, and returns a count that can be a dependency of useLoad.
 export function useTick(milliseconds) {
@@ -29,6 +32,7 @@ export function useStyle(href) {
   useLayoutEffect(() => {
     const link = find() ?? document.head.appendChild(Object.assign(document.createElement('link'), { rel: 'stylesheet', href }));
     for (const event of ['load', 'error']) link.addEventListener(event, () => setLoaded(true));
+    link.onerror = reloadWhenPossible;
   }, [href]);
   return loaded;
 }
@@ -210,7 +214,15 @@ function Confirmation({ label, title, effect, run, danger, children, onClose }) 
 // button's name for screen readers where many have one label.
 export function ConfirmButton(props) {
   const [open, setOpen] = useState(false);
+  const button = useRef();
+  // A button that its own change removes would take the focus along.
+  useLayoutEffect(() => {
+    const self = button.current;
+    return () => {
+      if (self.parentNode?.contains(document.activeElement)) setTimeout(() => document.activeElement === document.body && focusHeading());
+    };
+  }, []);
   return html`
-    <button type="button" class=${props.class ?? (props.danger ? 'danger' : null)} disabled=${props.disabled} aria-label=${props.name} aria-haspopup="dialog" onClick=${() => setOpen(true)}>${props.label}</button>
+    <button type="button" ref=${button} class=${props.class ?? (props.danger ? 'danger' : null)} disabled=${props.disabled} aria-label=${props.name} aria-haspopup="dialog" onClick=${() => setOpen(true)}>${props.label}</button>
     ${open && html`<${Confirmation} ...${props} onClose=${() => setOpen(false)} />`}`;
 }
