@@ -5,6 +5,7 @@ package console
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -43,6 +44,7 @@ func TestLogsAndTerminalPages(t *testing.T) {
 	readContainerLog(c, b)
 	useTerminal(c, b)
 	endTerminal(c, b)
+	followTerminalLink(c, b)
 	t.Run("operator of one app", func(t *testing.T) {
 		b := c.with(t).browser()
 		b.signIn(c.key(auth.Rights{Role: auth.RoleOperator, Apps: []string{"meter"}, Exec: true}))
@@ -182,4 +184,57 @@ func endTerminal(c *cluster, b *browser) {
 	b.click("Terminal of sensor/1 on " + instances.Value[0].NodeName)
 	b.waitFor(`document.querySelector('[role=alert]')`) // the image has no shell
 	b.check("terminal-no-shell")
+}
+
+// followTerminalLink: a link starts no shell, also not when its sign-in has brought clicks.
+func followTerminalLink(c *cluster, b *browser) {
+	const link = "#/terminal?node=board2&container=tools"
+	b.open(link)
+	b.waitText("Not connected")
+	b.click("Sign out")
+	b.waitText("Sign in to Piccolo")
+	b.open(link)
+	b.fill("Token", c.key(auth.Rights{Role: auth.RoleOperator, Exec: true}))
+	b.submitSignIn()
+	b.waitText("Not connected")
+	b.click("Connect")
+	b.waitText("Connected")
+}
+
+// TestLogIsFollowedWhileBoardsDie: a broken stream loses no line and repeats none, and the search moves to another master.
+func TestLogIsFollowedWhileBoardsDie(t *testing.T) {
+	needsBoards(t)
+	c := startMasters(t, 4, 3)
+	c.deploy(strings.Replace(meterApp, "deploy: {", "deploy: {mode: global, ", 1))
+	b := c.as(auth.RoleOperator)
+	b.open("#/logs?app=meter")
+	b.choose("Since", "1 hour ago")
+	b.fill("Search", "worker")
+	b.waitText("with “worker”", "sensor@board4")
+	const lines = `[...document.querySelectorAll('.log .line:not(.piccolo)')].map((e) => e.firstElementChild.dateTime + e.textContent)`
+	goesOn := func() {
+		b.waitText("New lines appear")
+		b.waitFor(fmt.Sprintf("%s.length > %d", lines, len(eval[[]string](b, lines))+3))
+	}
+
+	c.kill(3)
+	b.waitText("piccolo: ")
+	before := eval[[]string](b, lines)
+	b.block("/api/v1/logs")
+	eval[chromedp.Void](b, "stop()") // breaks the stream, as a change of the network does
+	b.waitText("The connection broke: the page keeps trying.")
+	b.block()
+	goesOn()
+	after := eval[[]string](b, lines)
+	if len(after) < len(before) || !slices.Equal(after[:len(before)], before) || len(slices.Compact(slices.Sorted(slices.Values(after)))) != len(after) {
+		t.Errorf("the lines were %q, and are %q", before, after)
+	}
+
+	c.kill(0)
+	b.waitText("You are now on", "with “worker”")
+	goesOn()
+	if search, since := b.value("Search"), b.value("Since"); search != "worker" || since != "60" {
+		t.Errorf("at the other master the search is %q since %q minutes", search, since)
+	}
+	b.check("logs-moved")
 }

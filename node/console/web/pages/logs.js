@@ -1,6 +1,6 @@
 // What the containers of an app or a service write, or one container.
 import { lines } from '../api.js';
-import { now, useCluster } from '../state.js';
+import { now, useCluster, useConnection } from '../state.js';
 import { count, Field, html, link, Page, Problem, useEffect, useLayoutEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
 import { clipped, pattern, visible } from './logs-text.js';
 
@@ -12,6 +12,16 @@ const SINCE = [['', 'Any time'], ['10', '10 minutes ago'], ['60', '1 hour ago'],
 function sourceOf(query) {
   const names = query.get('container') ? ['node', 'container'] : ['app', 'service'];
   return query.get(names[0]) ? Object.fromEntries(names.map((name) => [name, query.get(name)]).filter(([, value]) => value)) : null;
+}
+
+// The filter is in the address too, so that it outlives a reload and the move to another master.
+const filterOf = (query) => ({
+  since: SINCE.find(([value]) => value === query.get('since'))?.[0] ?? '', time: query.get('time') ?? '', search: query.get('search') ?? '', follow: query.get('follow') !== '0',
+});
+
+function addressOf(source, { follow, ...texts }) {
+  const parts = Object.entries({ ...source, ...texts, follow: !follow && '0' }).filter(([, value]) => value);
+  return link('logs', parts.length > 0 && parts);
 }
 
 const nameOf = ({ app, service, node, container }) => (container ? `${container} on ${node}` : [app, service].filter(Boolean).join('/'));
@@ -30,8 +40,7 @@ function writerOf({ service, slot, container, node_name: node }) {
   return [service ? service + (slot ? `/${slot}` : '') : container, node].filter(Boolean).join('@');
 }
 
-function Line({ line: { time, stream, text, writer }, found }) {
-  const hue = [...writer].reduce((sum, c) => sum + c.charCodeAt(0), 0) % 4;
+function Line({ line: { time, stream, text, writer, hue }, found }) {
   return html`
     <div class="line ${stream}">
       <time datetime=${time}>${clock.format(new Date(time))}</time>
@@ -40,37 +49,61 @@ function Line({ line: { time, stream, text, writer }, found }) {
     </div>`;
 }
 
-// useLog reads a log, and again from the start if the connection breaks while it follows.
+// instant is a time of the API as a text that sorts, with the nanoseconds that a Date lacks.
+const instant = (time) => `${new Date(time).toISOString().slice(0, 19)}.${(/\.(\d+)/.exec(time)?.[1] ?? '').padEnd(9, '0')}`;
+
+// newLines returns a test for the lines of one reading that earlier readings did not have.
+// newest has, for each container, the time of its last line and how many lines had that time.
+function newLines(newest) {
+  const before = structuredClone(newest);
+  return ({ node, container, time }) => {
+    const id = `${node}/${container}`, at = instant(time);
+    const had = before.get(id), last = newest.get(id);
+    if (had && (at < had.at || (at === had.at && had.lines-- > 0))) return false;
+    before.delete(id);
+    newest.set(id, { at, lines: last?.at === at ? last.lines + 1 : 1 });
+    return true;
+  };
+}
+
+const isTemporary = (error) => ['disconnected', 'unavailable'].includes(error?.kind);
+
+// useLog reads a log, and again if the connection breaks while it follows. The lines that it
+// has stay then: they may be the last ones of a board that is lost.
 // Each row is made once, so that a new line does not draw the others again.
 function useLog(source, filter) {
   const [log, setLog] = useState({ rows: [] });
   useEffect(() => {
     const abort = new AbortController();
     const found = pattern(filter.search);
-    let kept, seen, drawTimer, retryTimer;
+    const newest = new Map(), hues = new Map();
+    let kept = [], seen = 0, isNew, drawTimer, retryTimer;
     const draw = (end) => {
       clearTimeout(drawTimer);
       drawTimer = null;
       kept = kept.slice(-MAX_LINES);
       const rows = kept.map((line) => (line.row ??= html`<${Line} key=${line.key} line=${line} found=${found} />`));
-      setLog((old) => ({ rows: end?.error && !rows.length ? old.rows : rows, full: seen >= MAX_LINES, ...end }));
+      setLog({ rows, full: seen >= MAX_LINES, ...end });
     };
     let key = 0;
     const add = (line) => {
+      if (line.stream !== 'piccolo' && !isNew(line)) return;
       const text = visible(line.text), at = found ? text.search(found) : 0;
       if (at < 0 && line.stream !== 'piccolo') return;
       seen++;
-      kept.push({ key: key++, time: line.time, stream: line.stream, text: clipped(text, at), writer: source.container ? '' : writerOf(line) });
+      const writer = source.container ? '' : writerOf(line);
+      if (!hues.has(writer)) hues.set(writer, hues.size % 4);
+      kept.push({ key: key++, time: line.time, stream: line.stream, text: clipped(text, at), writer, hue: hues.get(writer) });
       if (kept.length > 2 * MAX_LINES) kept = kept.slice(-MAX_LINES);
       drawTimer ??= setTimeout(draw, 200);
     };
     const read = async () => {
-      [kept, seen] = [[], 0];
+      isNew = newLines(newest);
       drawTimer = setTimeout(draw, 500);
       const error = await lines(pathOf(source, filter), add, abort.signal).catch((failure) => failure);
       if (abort.signal.aborted) return;
       draw({ ended: true, error });
-      if (filter.follow && ['disconnected', 'unavailable'].includes(error?.kind)) retryTimer = setTimeout(read, RETRY_AFTER);
+      if (filter.follow && isTemporary(error)) retryTimer = setTimeout(read, RETRY_AFTER);
     };
     setLog({ rows: [] });
     read();
@@ -88,12 +121,15 @@ function Log({ source, filter }) {
   const onScroll = ({ target: t }) => setAtEnd(t.scrollHeight - t.scrollTop - t.clientHeight < 40);
   const amount = `${full ? 'The newest ' : ''}${count(rows.length, 'line')}${filter.search ? ` with “${filter.search}”` : ''}.`;
   const state = filter.follow ? (ended ? 'The log has ended.' : 'New lines appear as they come.') : !ended && 'Reading…';
+  // A stream also breaks while the board answers; if it does not, the banner says so.
+  const { lostSince } = useConnection();
+  const interrupted = filter.follow && (error ? error.kind === 'disconnected' : !ended && lostSince);
   return html`
-    <${Problem} error=${error} />
+    <${Problem} error=${!interrupted && error} />
     <div class="stack">
       <div class="log" role="log" aria-live="off" aria-label="Log of ${nameOf(source)}" tabindex="0" ref=${box} onScroll=${onScroll}>${rows}</div>
       <div class="section-head log-foot">
-        <p class="muted" id="log-status"><span role=${filter.follow ? null : 'status'}>${amount}</span> ${!error && state}</p>
+        <p class="muted" id="log-status"><span role=${filter.follow ? null : 'status'}>${amount}</span> ${interrupted ? 'The connection broke: the page keeps trying.' : !error && state}</p>
         ${!atEnd && html`<button class="small" onClick=${() => { toEnd(); box.current.focus(); }}>Go to the newest line</button>`}
       </div>
     </div>`;
@@ -120,9 +156,12 @@ function SourceField({ source }) {
 export default function Logs({ query }) {
   const styled = useStyle('pages/logs.css');
   const source = sourceOf(query);
-  const [filter, setFilter] = useState({ since: '', time: '', search: '', follow: true });
+  const [filter, setFilter] = useState(() => filterOf(query));
+  useLayoutEffect(() => {
+    if (location.hash.startsWith('#/logs')) history.replaceState(history.state, '', addressOf(source, filter));
+  }, [query, filter]);
   const change = (part) => setFilter((old) => ({ ...old, ...part }));
-  const [typed, setTyped] = useState('');
+  const [typed, setTyped] = useState(filter.search);
   useEffect(() => {
     const timer = setTimeout(() => typed === filter.search || change({ search: typed }), 400);
     return () => clearTimeout(timer);
@@ -135,7 +174,7 @@ export default function Logs({ query }) {
         <${Field} label="Since">
           <select name="since" value=${filter.since} onChange=${(e) => change({ since: e.target.value })}>${SINCE.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
         <//>
-        ${filter.since === 'time' && html`<${Field} label="Time" name="time" type="datetime-local" onChange=${(e) => change({ time: e.target.value })} />`}
+        ${filter.since === 'time' && html`<${Field} label="Time" name="time" type="datetime-local" defaultValue=${filter.time} onChange=${(e) => change({ time: e.target.value })} />`}
         <label class="follow"><input type="checkbox" name="follow" checked=${filter.follow} onChange=${(e) => change({ follow: e.target.checked })} />Follow</label>
       </div>
       ${source ? styled && html`<${Log} key=${link('logs', source)} source=${source} filter=${filter} />` : html`<p class="empty">Choose an app, a service or a container.</p>`}

@@ -34,12 +34,12 @@ function Progress({ state: { open, exit, error, broken } }) {
   return html`<${State} value=${error || broken ? 'Disconnected' : 'Connecting'} tone=${error || broken ? 'bad' : 'busy'} />`;
 }
 
-function Session({ node, container }) {
+function Session({ node, container, followed }) {
   const box = useRef();
   const [term, setTerm] = useState();
   const [text, setText] = useState('sh');
-  // A link from another site starts nothing by itself.
-  const [command, setCommand] = useState(navigator.userActivation?.hasBeenActive ? ['sh'] : null);
+  // A link from another site starts nothing by itself, also not after the sign-in that it leads to.
+  const [command, setCommand] = useState(followed && navigator.userActivation?.hasBeenActive ? ['sh'] : null);
   const [state, setState] = useState({});
   const [reader, setReader] = useState(() => !!localStorage.getItem(READER));
   useEffect(() => {
@@ -95,7 +95,7 @@ function Containers() {
     <//>`;
 }
 
-export default function TerminalPage({ query }) {
+export default function TerminalPage({ query, followed }) {
   const styled = [useStyle('vendor/xterm.css'), useStyle('pages/terminal.css')].every(Boolean);
   const node = query.get('node'), container = query.get('container');
   const known = useCluster().containers.find((c) => [c.node, c.node_name].includes(node) && [c.id, c.name].includes(container));
@@ -103,6 +103,6 @@ export default function TerminalPage({ query }) {
   const app = known?.labels?.['io.piccolo.app'];
   return html`
     <${Page} title="Terminal" lead="${known?.name ?? container} on ${known?.node_name ?? node}" back=${app && { href: link('apps', app), label: app }}>
-      ${styled ? html`<${Session} key="${node}/${container}" node=${node} container=${container} />` : html`<${Loading} />`}
+      ${styled ? html`<${Session} key="${node}/${container}" node=${node} container=${container} followed=${followed} />` : html`<${Loading} />`}
     <//>`;
 }
