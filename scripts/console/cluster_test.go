@@ -71,6 +71,10 @@ func (c *cluster) startLab(nodes, masters int) {
 	c.t.Helper()
 	ctx := c.t.Context()
 	c.lab = lab.Up(c.t, nodes, lab.Options{})
+	// The lab's boards share this machine's load average, and would raise alerts about work that is not theirs.
+	for _, b := range c.lab.Boards() {
+		b.Exec("sh", "-c", "echo 0.10 0.10 0.10 1/100 1 >/run/loadavg && mount --bind /run/loadavg /proc/loadavg")
+	}
 	first, host := c.lab.Board(1), c.lab.Hosts(1, patience)[0]
 	c.t.Cleanup(host.Close)
 	first.Spawn("piccolo", "init", "--name", first.Name, "--advertise", first.Address(), "--foreground")

@@ -12,6 +12,7 @@ import (
 	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/cdproto/runtime"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 )
 
@@ -141,4 +142,31 @@ func deployFolder(c *cluster, b *browser) {
 	b.fill(pasteField, meterApp)
 	b.click("Show the plan")
 	b.waitText("The plan for meter")
+}
+
+// TestPastedFileOutlivesTheSession: it is there again for who typed it, and for nobody else.
+func TestPastedFileOutlivesTheSession(t *testing.T) {
+	c := withoutBoards(t, 1)
+	password := c.user("anna", auth.Rights{Role: auth.RoleOperator})
+	b := c.browser()
+	b.signInAs("anna", password)
+	b.click("Deploy")
+	b.fill(pasteField, meterApp)
+	password += " is new"
+	_, err := c.api.PatchUser(t.Context(), "anna", api.UserPatch{Password: &password})
+	c.must(err)
+	b.waitText("The session has ended")
+	b.click("With a password")
+	b.fill("Name", "anna")
+	b.fill("Password", password)
+	b.submitSignIn()
+	if got := b.value(pasteField); got != meterApp {
+		t.Errorf("after the sign-in the file is %q", got)
+	}
+	b.click("Sign out")
+	b.fill("Token", c.key(auth.Rights{Role: auth.RoleOperator}))
+	b.submitSignIn()
+	if got := b.value(pasteField); got != "" {
+		t.Errorf("somebody else sees %q", got)
+	}
 }

@@ -3,6 +3,7 @@
 package console
 
 import (
+	"errors"
 	"net/url"
 	"strings"
 	"testing"
@@ -11,9 +12,10 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/nodetest"
+	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology"
 )
 
 func (c *cluster) label(node int, key, value string) {
@@ -31,6 +33,7 @@ func TestOverviewTopologyAndNodes(t *testing.T) {
 	}
 	b := c.as(auth.RoleAdmin)
 	b.waitText("3 of 3", "1 of 1", "The cluster survives the loss of no master")
+	b.waitNoText("cpu_load")
 	b.check("overview")
 
 	b.enter("Topology")
@@ -106,8 +109,45 @@ func pullCables(c *cluster, b *browser) {
 	b.waitNoText("board3 is NotReady")
 }
 
+// TestBoardsThatWait: one is approved and one refused, with the keyboard alone.
+func TestBoardsThatWait(t *testing.T) {
+	c := withoutBoards(t, 1)
+	cluster, err := c.api.Topology(t.Context())
+	c.must(err)
+	cluster.Value.Config.Approval = topology.ApprovalManual
+	_, err = c.api.PutTopology(t.Context(), cluster.Value)
+	c.must(err)
+	b := c.as(auth.RoleAdmin)
+	decide := func(name, button string) error {
+		options, ended := c.local.JoinOptions(c.local.Prepare(name)), make(chan error, 1)
+		go func() {
+			_, err := setup.Join(t.Context(), options)
+			ended <- err
+		}()
+		b.enter("Overview")
+		b.waitText(name + " is waiting for approval")
+		b.enter(name)
+		b.waitText("Asked to join")
+		b.enter(button)
+		b.waitInDialog(button + " " + name + "?")
+		b.check("")
+		b.enter(button)
+		b.waitNoDialog()
+		return <-ended
+	}
+	if err := decide("stranger", "Refuse"); !errors.Is(err, topology.ErrRemoved) {
+		t.Errorf("the board that was refused hears: %v", err)
+	}
+	b.waitFocusOnHeading("Nodes")
+	c.must(decide("kitchen", "Approve"))
+	b.waitFocusOnHeading("kitchen") // the button is gone
+	b.enter("Audit")
+	b.waitFor(`/change node.*\s+kitchen/.test(document.querySelector('table').innerText)`)
+}
+
 func TestChildClusterInTheTopology(t *testing.T) {
-	c, child := withoutBoards(t, 2), nodetest.New(t, 1)
+	c, farm := withoutBoards(t, 2), withoutBoards(t, 1)
+	child := farm.local
 	b := c.as(auth.RoleViewer)
 	b.open("#/topology")
 	token, err := c.api.CreateToken(t.Context(), api.TokenRequest{Role: auth.RoleCluster})
@@ -119,6 +159,15 @@ func TestChildClusterInTheTopology(t *testing.T) {
 	b.enter("farm, cluster, 1 node, Connected")
 	b.waitFocusOnHeading("farm")
 	b.waitText(child.Master().Name)
+
+	below := farm.as(auth.RoleViewer)
+	below.open("#/topology")
+	below.waitText("Parent cluster")
+	below.check("topology-parent")
+	below.enter("home, cluster, Connected")
+	below.waitText("The parent of this cluster", "Connected", "farm")
+	below.check("parent")
+
 	c.must(child.Master().Stop())
 	b.waitText("Disconnected", "what follows is from then")
 	b.check("child")

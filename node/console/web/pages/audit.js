@@ -1,15 +1,21 @@
 // Who changed what, and whether that record is complete.
 import { call } from '../api.js';
-import { useLoad } from '../state.js';
+import { useCluster, useLoad } from '../state.js';
 import { Field, html, Loading, Page, Problem, State, Table, useState } from '../ui.js';
 import { filled, Filter, LimitField, limitOf, SinceField, Stamp, useOutcome, useRecordsStyle, useSince } from './records.js';
+
+// The audit has a node's id, and people know its name.
+function Resource({ resource }) {
+  const node = useCluster().nodes.find((n) => n.id === resource);
+  return node ? html`${node.name} <small>${resource}</small>` : resource;
+}
 
 const columns = [
   { title: 'Time', class: 'stamp', cell: (e) => html`<${Stamp} value=${e.at} />` },
   { title: 'No.', class: 'tight num', cell: (e) => e.sequence },
   { title: 'Who', class: 'word', cell: (e) => html`${e.principal}${e.from && html`<small>from ${e.from}</small>`}` },
   { title: 'What', class: 'word', cell: (e) => e.operation || e.action },
-  { title: 'Of', class: 'word', cell: (e) => e.resource },
+  { title: 'Of', class: 'word', cell: (e) => e.resource && html`<${Resource} resource=${e.resource} />` },
   { title: 'Outcome', class: 'word', cell: (e) => (e.outcome.length > 16 ? e.outcome : html`<${State} value=${e.outcome} tone=${{ ok: 'ok', denied: 'bad' }[e.outcome] ?? 'warn'} />`) },
 ];
 

@@ -1,7 +1,7 @@
 // Deploy a Compose file: choose it, see the plan, confirm.
 import { call } from '../api.js';
 import { useSession } from '../state.js';
-import { count, Field, html, link, Page, Problem, size, useEffect, useRef, useState, useStyle } from '../ui.js';
+import { count, Field, html, link, Page, Problem, size, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
 import { Notes, Plan } from './apps-plan.js';
 import { checkSize, chosen, defaultName, dropped, quotedLines, readProject } from './deploy-files.js';
 
@@ -27,10 +27,15 @@ function upload(input, limit, dryRun) {
   return call('POST', `/console/deploy?${new URLSearchParams(query)}`, form);
 }
 
+// What somebody has typed and not deployed outlives a visit to another page, and a session that ends.
+const drafts = new Map();
+
 // useDeploy has the input, and the outcome of the newest step: {busy}, {plan} or {error, quotes}.
 // Each edit withdraws the plan, so that only what was shown can be deployed.
-function useDeploy(limit) {
-  const [input, setInput] = useState({ text: '', name: '', env: '', project: null });
+function useDeploy({ upload_limit: limit, user, role }) {
+  const owner = `${role} ${user}`;
+  const [input, setInput] = useState(drafts.get(owner) ?? { text: '', name: '', env: '', project: null });
+  useLayoutEffect(() => { drafts.set(owner, { ...input, name: keptName(input), project: null }); }, [input]);
   const [outcome, setOutcome] = useState({});
   const newest = useRef(0);
   useEffect(() => () => { newest.current++; }, []);
@@ -62,6 +67,7 @@ function useDeploy(limit) {
     }),
     deploy: () => step({ ...outcome, busy: true }, async (current) => {
       const answer = await upload(input, limit, false);
+      drafts.delete(owner);
       if (current()) {
         history.pushState({ notes: notesOf(answer) }, '', link('apps', answer.app));
         dispatchEvent(new Event('hashchange'));
@@ -149,8 +155,8 @@ function Outcome({ outcome: { plan, busy, error, quotes }, deploy }) {
 
 export default function Deploy() {
   useStyle('pages/deploy.css');
-  const limit = useSession().upload_limit;
-  const { input, outcome, edit, plan, open, deploy } = useDeploy(limit);
+  const session = useSession();
+  const { input, outcome, edit, plan, open, deploy } = useDeploy(session);
   const over = useDrop(open);
   const bind = (name) => ({ name, value: input[name], autocapitalize: 'off', autocomplete: 'off', spellcheck: false, onInput: (e) => edit({ [name]: e.target.value }) });
   const submit = (event) => { event.preventDefault(); if (!outcome.busy) plan(); };
@@ -158,7 +164,7 @@ export default function Deploy() {
     <${Page} title="Deploy" lead="Run a Compose file on the cluster, or update what runs. You see the plan first.">
       <form class="card stack" onSubmit=${submit}>
         <div class="drop ${over ? 'over' : ''}">
-          <p>Drop a Compose file or its folder here <small>At most ${size(limit)}. Choose the folder if the file names other files.</small></p>
+          <p>Drop a Compose file or its folder here <small>At most ${size(session.upload_limit)}. Choose the folder if the file names other files.</small></p>
           <div class="actions">
             <${Chooser} label="Choose files" id="choose-files" multiple onFiles=${open} />
             <${Chooser} label="Choose a folder" id="choose-folder" webkitdirectory onFiles=${open} />

@@ -55,6 +55,11 @@ function StatusButton({ node, nodes, instances }) {
     run=${() => call('PATCH', `/nodes/${encodeURIComponent(node.id)}`, { status: change.to })} />`;
 }
 
+const Refuse = ({ node }) => node.status === 'Pending' && may('nodes:write') && html`
+  <${ConfirmButton} label="Refuse" title="Refuse ${node.name}?" danger
+    effect="${node.name} at ${node.ip} does not become a member. If you do not know this board, end the join token that it has: \`piccolo token ls\`, \`piccolo token rm\`."
+    run=${() => call('DELETE', `/nodes/${encodeURIComponent(node.id)}`).then(() => location.replace(back.href))} />`;
+
 function Troubles({ node }) {
   const { status, alerts } = useCluster();
   const advice = status?.advice.filter((line) => line.startsWith(`${node.name} is `)) ?? [];
@@ -106,7 +111,7 @@ function Work({ node, instances }) {
   return html`
     <${Section} title="Instances">
       <${Table} caption="Instances on ${node.name}" rows=${instances} empty="No app has an instance on this node." columns=${[
-        { title: 'Instance', cell: (i) => html`<a href=${link('apps', i.app)}>${i.app}/${i.service}${i.slot === node.id ? '' : `.${i.slot}`}</a> <small>${i.image}</small>` },
+        { title: 'Instance', cell: (i) => html`<a href=${link('apps', i.app)}>${i.app}/${i.service}${i.slot === node.id ? '' : `/${i.slot}`}</a> <small>${i.image}</small>` },
         { title: 'State', cell: (i) => html`<${State} value=${i.state} /> <small><${Words} text=${i.reason} /></small>` },
         { title: 'Since', cell: (i) => html`<${Time} value=${i.since} />` },
         { title: 'Restarts', class: 'num', cell: (i) => i.restarts },
@@ -137,7 +142,7 @@ function About({ node }) {
       ['Up for', usage && span(1000 * usage.uptime_seconds)],
       ['Version', node.version],
       ['Last heartbeat', node.last_heartbeat && html`<${Time} value=${node.last_heartbeat} />`],
-      ['Joined', html`<${Time} value=${node.created_at} />`],
+      [node.status === 'Pending' ? 'Asked to join' : 'Joined', html`<${Time} value=${node.created_at} />`],
     ]} /></div>`;
 }
 
@@ -151,7 +156,7 @@ function One({ id, nodes }) {
   const instances = cluster.instances.filter((i) => i.node === node.id);
   const facts = [roleOf(node, cluster.status?.self.leader), ...node.reasons].join(' · ');
   return html`
-    <${Page} title=${node.name} back=${back} actions=${html`<${StatusButton} node=${node} nodes=${nodes} instances=${instances} />`}
+    <${Page} title=${node.name} back=${back} actions=${html`<${StatusButton} node=${node} nodes=${nodes} instances=${instances} /><${Refuse} node=${node} />`}
       lead=${html`<${NodeState} node=${node} /> ${facts} · changed <${Time} value=${node.status_since} />`}>
       <${Troubles} node=${node} />
       <${Section} title="The last hour"><${Figures} node=${node} /><//>
