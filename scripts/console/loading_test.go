@@ -61,7 +61,7 @@ func (b *browser) holdReloads() (release func()) {
 		Source: `addEventListener('DOMContentLoaded', () => { document.body.appendChild(document.createElement('textarea')).value = 'typed'; })`,
 	})
 	return func() {
-		mustCall(b, page.RemoveScriptToEvaluateOnNewDocument, page.RemoveScriptToEvaluateOnNewDocumentParams{Identifier: script.Identifier})
+		mustCall(b, page.RemoveScriptToEvaluateOnNewDocument, page.RemoveScriptToEvaluateOnNewDocumentParams(script))
 		eval[chromedp.Void](b, `document.querySelector('textarea').remove()`)
 	}
 }

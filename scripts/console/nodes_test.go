@@ -194,6 +194,13 @@ func TestHostileTextOnNodePages(t *testing.T) {
 		b.waitText(text)
 		b.check("")
 	}
+
+	b.click("Sign out")
+	b.waitText("Sign in to Piccolo")
+	b.signIn(c.key(auth.Rights{Role: auth.RoleOperator, Exec: true}))
+	b.open("#/nodes/" + c.names[0])
+	b.waitText(hostile)
+	b.lacksControls("Terminal") // only an admin may enter a container of no app
 }
 
 // TestTopologyLayout: at any size the cards are wide enough for their text, inside the picture, and apart.

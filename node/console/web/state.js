@@ -55,6 +55,9 @@ export function may(action, app) {
   return !!session?.actions.includes(action) && (!app || !session.apps?.length || session.apps.includes(app));
 }
 
+// mayEnter says whether the session may open a terminal in a container of this app, or of none.
+export const mayEnter = (app) => may('containers:exec', app) && (login.get().session.role === 'admin' || cluster.get().apps.some((a) => a.name === app));
+
 function setConnection(change) {
   const old = connection.get();
   if (Object.keys(change).some((key) => change[key] !== old[key])) connection.set({ ...old, ...change });

@@ -1,5 +1,5 @@
 import { call } from '../api.js';
-import { may, useCluster, useLoad } from '../state.js';
+import { may, mayEnter, useCluster, useLoad } from '../state.js';
 import { ConfirmButton, count, Facts, html, link, Loading, Page, Problem, Section, size, span, State, Table, Time, useTick, Words } from '../ui.js';
 import { isLost, loadColumns, NodeLink, NodeState, roleOf, siteOf, useNodes } from '../boards.js';
 import { Chart } from '../chart.js';
@@ -102,7 +102,7 @@ const toolsColumn = (node, describe) => (may('logs:read') || may('containers:exe
     const { container, app, running } = describe(row);
     const tool = (label, page) => html`<a class="button" href=${link(page, { node: node.name, container })} aria-label="${label} of ${container}">${label}</a>`;
     if (isLost(node) || !container) return null;
-    return html`<div class="actions">${may('logs:read', app) && tool('Logs', 'logs')}${running && may('containers:exec', app) && tool('Terminal', 'terminal')}</div>`;
+    return html`<div class="actions">${may('logs:read', app) && tool('Logs', 'logs')}${running && mayEnter(app) && tool('Terminal', 'terminal')}</div>`;
   },
 };
 

@@ -1,5 +1,5 @@
 // A terminal in a container, as `piccolo exec -it` opens one.
-import { may, useCluster } from '../state.js';
+import { mayEnter, useCluster } from '../state.js';
 import { Field, html, link, Loading, Page, Problem, State, Table, useEffect, useRef, useState, useStyle } from '../ui.js';
 import { connect, openScreen } from './terminal-screen.js';
 
@@ -84,7 +84,7 @@ function Session({ node, container, followed }) {
 
 function Containers() {
   const { containers, synced } = useCluster();
-  const rows = containers.filter((c) => c.state === 'running' && may('containers:exec', c.labels?.['io.piccolo.app']));
+  const rows = containers.filter((c) => c.state === 'running' && mayEnter(c.labels?.['io.piccolo.app']));
   return html`
     <${Page} title="Terminal" lead="Choose a container.">
       <${Table} caption="Containers" rows=${synced ? rows : undefined} empty="No container runs." columns=${[
