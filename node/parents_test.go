@@ -2,9 +2,12 @@ package node_test
 
 import (
 	"bytes"
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
@@ -44,6 +47,28 @@ func refusedAs(t *testing.T, what string, err error, kind api.Kind, says string)
 	if e := api.Classify(err); e == nil || e.Kind != kind || !strings.Contains(e.Error(), says) {
 		t.Errorf("%s: %v, not %s with %q", what, err, kind, says)
 	}
+}
+
+// TestClustersJoinAtOnce: none is turned away because of the others, and a name still goes to one only.
+func TestClustersJoinAtOnce(t *testing.T) {
+	t.Parallel()
+	parent := nodetest.New(t, 1).Master()
+	var joins []workload.ClusterRegistration
+	for i, name := range []string{"farm", "barn", "mill", "shop", "shop"} {
+		id := fmt.Sprint("cluster-", i)
+		joins = append(joins, workload.ClusterRegistration{ID: id, Name: name, Token: clusterToken(t, parent), Credential: auth.HashSecret(auth.Secret(id))})
+	}
+	errs := make([]error, len(joins))
+	var all sync.WaitGroup
+	for i, r := range joins {
+		all.Go(func() { _, errs[i] = parent.API().RegisterCluster(bounded(t), r) })
+	}
+	all.Wait()
+	ok(t, errors.Join(errs[:3]...))
+	if (errs[3] == nil) == (errs[4] == nil) {
+		t.Fatalf("two of one name: %v", errs[3:])
+	}
+	refusedAs(t, "the second of one name", cmp.Or(errs[3:]...), api.KindConflict, "is called shop")
 }
 
 // TestParentCluster: a cluster joins another one, which sees it, asks it, and loses it again; any master will do.

@@ -7,6 +7,7 @@ import (
 	"maps"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -21,6 +22,10 @@ func (m *Master) ExpectNode(ctx context.Context, e topology.ExpectedNode) error 
 	if err := topology.Understood(m.nodes.Masters(), 1, "expected boards"); err != nil {
 		return err
 	}
+	return loop.Retry(func() error { return m.tryExpectNode(ctx, e) }, store.ErrConflict)
+}
+
+func (m *Master) tryExpectNode(ctx context.Context, e topology.ExpectedNode) error {
 	rows, revision, err := m.expected.List(ctx)
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
 		return err

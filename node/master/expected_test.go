@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
+
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -122,6 +124,20 @@ func TestExpectedBoards(t *testing.T) {
 	}
 	if _, err := register(topology.Hardware{Serial: "77aa77aa"}); !errors.Is(err, auth.ErrDenied) {
 		t.Errorf("a board that is no longer expected: %v", err)
+	}
+}
+
+func TestExpectSeveralBoardsAtOnce(t *testing.T) {
+	t.Parallel()
+	c := newCurrentCluster(t)
+	var all errgroup.Group
+	for _, digit := range []string{"1", "2", "3", "4"} {
+		all.Go(func() error {
+			return c.ExpectNode(t.Context(), topology.ExpectedNode{Name: "room" + digit, Serial: "3d1d1c2" + digit})
+		})
+	}
+	if err := all.Wait(); err != nil {
+		t.Error(err)
 	}
 }
 

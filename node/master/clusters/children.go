@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -61,7 +62,16 @@ func (c *heardConn) Read(b []byte) (int, error) {
 }
 
 // Register makes a cluster a child of this one.
-func (m *Manager) Register(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
+func (m *Manager) Register(ctx context.Context, r workload.ClusterRegistration) (a workload.ClusterAdmission, err error) {
+	err = loop.Retry(func() (err error) {
+		a, err = m.tryRegister(ctx, r)
+		return err
+	}, store.ErrConflict, store.ErrNotFound)
+	return a, err
+}
+
+// tryRegister fails if the token or any child has changed meanwhile.
+func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
 	none := workload.ClusterAdmission{}
 	own, ok := m.opts.Cluster()
 	if !ok {
@@ -89,6 +99,9 @@ func (m *Manager) Register(ctx context.Context, r workload.ClusterRegistration) 
 	if err := checkLabels(r.Labels); err != nil {
 		return none, err
 	}
+	if err := m.opts.Fresh(ctx); err != nil {
+		return none, err
+	}
 	seen := m.children.Seen()
 	for _, c := range m.children.All() {
 		if c.Value.Name == r.Name && c.Key != r.ID {
@@ -104,9 +117,7 @@ func (m *Manager) Register(ctx context.Context, r workload.ClusterRegistration) 
 	}
 	c := child{Name: r.Name, Credential: r.Credential, Labels: r.Labels, Epoch: m.opts.Epoch, JoinedAt: m.opts.Now(), HeardAt: before.Value.HeardAt, Summary: before.Value.Summary}
 	err = m.children.Commit(ctx, m.opts.Tokens.OpDelete(token.Key, token.Revision), m.children.Collection.OpCheckAll(seen), m.children.OpPut(r.ID, before.Revision, c))
-	if errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrConflict) {
-		return none, fmt.Errorf("%w: another cluster joined at the same moment: try again, with a new token if this one is not known any more", topology.ErrTransition)
-	} else if err != nil {
+	if err != nil {
 		return none, err
 	}
 	m.opts.Tell("ClusterJoined", "", "cluster "+r.Name+" has joined as a child")

@@ -48,6 +48,8 @@ type Options struct {
 	// Cluster is the record of this one, false where it cannot be read.
 	Cluster func() (topology.ClusterTopology, bool)
 	Masters func() []topology.Node
+	// Fresh returns when the mirrors hold all that was written before.
+	Fresh func(context.Context) error
 	// Epoch is the number of the one that the store is of.
 	Epoch uint64
 	// Tokens are the join tokens.
