@@ -50,8 +50,9 @@ services:
 
 	written := func(least int) (lines []string) {
 		c.Eventually(2*time.Minute, "the worker writes", func() error {
-			if lines = regexp.MustCompile(`worker: \d+`).FindAllString(c.Board(1).Do("piccolo", "logs", "shop/worker").Out, -1); len(lines) < least {
-				return fmt.Errorf("%d lines", len(lines))
+			logs := c.Board(1).Do("piccolo", "logs", "shop/worker")
+			if lines = regexp.MustCompile(`worker: \d+`).FindAllString(logs.Out, -1); len(lines) < least {
+				return fmt.Errorf("%d lines of %d: %s", len(lines), least, logs.Err)
 			}
 			return nil
 		})
