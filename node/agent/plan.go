@@ -69,7 +69,7 @@ func (a *Agent) loadPlan() {
 // given one.
 func (a *Agent) planTrouble(what, why string) {
 	a.status.PlanTrouble = what
-	a.opts.Logger.Error("the kept plan is damaged", "consequence", what, "reason", why)
+	a.opts.Logger.Error("the kept plan cannot be read", "consequence", what, "reason", why)
 }
 
 func olderTrouble(revision int64) string {

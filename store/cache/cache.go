@@ -116,7 +116,7 @@ func Save[T any](c *Cache, name string, value T) (written bool, err error) {
 	return true, nil
 }
 
-// Load gives the newest value that can be read. ErrNotFound, ErrDamaged.
+// Load gives the newest value that can be read. ErrNotFound, ErrDamaged. What a newer release has written is neither.
 func Load[T any](c *Cache, name string) (Result[T], error) {
 	path, err := c.path(name)
 	if err != nil {
@@ -135,6 +135,8 @@ func Load[T any](c *Cache, name string) (Result[T], error) {
 		return Result[T]{Value: prev, Fallback: true, Reason: newestErr.Error()}, nil
 	case errors.Is(newestErr, fs.ErrNotExist) && errors.Is(prevErr, fs.ErrNotExist):
 		return Result[T]{}, fmt.Errorf("load %s: %w", path, ErrNotFound)
+	case errors.Is(newestErr, errNewer):
+		return Result[T]{}, fmt.Errorf("load %s: %w", path, newestErr)
 	}
 	return Result[T]{}, fmt.Errorf("load %s: %w: newest: %w; previous: %w", path, ErrDamaged, newestErr, prevErr)
 }

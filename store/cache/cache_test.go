@@ -307,4 +307,10 @@ func TestNewer(t *testing.T) {
 	if err != nil || got.Value != (plan{1, "a"}) || !strings.HasSuffix(got.Reason, ": written by a newer piccolo: install that release") {
 		t.Errorf("Load = %+v, %v", got, err)
 	}
+	if err := os.Remove(path + prevSuffix); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Load[plan](c, "plan"); !errors.Is(err, errNewer) || errors.Is(err, ErrDamaged) {
+		t.Errorf("without the one before: %v", err)
+	}
 }
