@@ -94,7 +94,7 @@ func (q question) options() compose.Options {
 func deployable(read compose.Result) error {
 	switch {
 	case read.App.Name == unnamed:
-		return errors.New("the app has no name: give it one, here or with name: in the file")
+		return errors.New("the app has no name with a letter a to z or a digit in it: give it one, here or with name: in the file")
 	case len(read.Builds) > 0:
 		return fmt.Errorf("the image of service %s is to be built, which a master does not do: use `piccolo deploy` on your machine, or name an image", read.Builds[0].Service)
 	}
