@@ -58,7 +58,20 @@ cmd_kill() {
   arguments 1 2 "kill B [PROCESS]" "$@"
   board "$1"
   need_running
+  local pids
+  pids=$(pids_named "${2:-piccolo}")
   signal_named KILL "${2:-piccolo}"
+  # Until then it holds its lock and its ports, and a successor would not start. A frozen one dies when it is thawed.
+  # shellcheck disable=SC2086 # a list of numbers
+  [[ -e $D/frozen ]] || wait_until 30 "${2:-piccolo} on $B ends" ended $pids
+}
+
+# ended PID...: no thread of them has a file open any more.
+ended() {
+  local pid
+  for pid; do
+    if compgen -G "/proc/$pid/task/*/fd/*" >/dev/null; then return 1; fi
+  done
 }
 
 cmd_clock() {
