@@ -265,6 +265,7 @@ func TestMirrorBehind(t *testing.T) {
 	b := c.ready("kitchen")
 	behind := must[*Master](t)(New(c.options(nil))) // it does not run, so its mirrors stay empty
 	behind.fresh = mirror.NewFreshness(c.store)
+	close(behind.ready)
 	if n, err := behind.member(t.Context(), b.id); err != nil || n.Name != "kitchen" {
 		t.Errorf("it is %q: %v", n.Name, err)
 	}

@@ -2,16 +2,32 @@ package master
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
+// readyPatience is how long a read waits for a master whose mirrors are filled to become ready.
+const readyPatience = time.Second
+
 // Fresh returns when the mirrors hold everything that any master had
 // acknowledged before the call. ErrNoQuorum after two seconds without the others.
-func (m *Master) Fresh(ctx context.Context) error { return m.fresh.Pass(ctx) }
+func (m *Master) Fresh(ctx context.Context) error {
+	if err := m.fresh.Pass(ctx); err != nil {
+		return err
+	}
+	// Until then the API answers from the node's cache, which may be old.
+	if loop.Wait(ctx, m.ready, readyPatience); !mirror.Closed(m.ready) {
+		return fmt.Errorf("%w: this master is still starting: %w", topology.ErrBehind, store.ErrNoQuorum)
+	}
+	return nil
+}
 
 // AsOf is when what the mirrors hold was surely the newest, for answers that were
 // not made fresh. Zero where that is not known.

@@ -2,7 +2,9 @@ package master
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -105,4 +107,25 @@ func TestPlanFromAnotherMaster(t *testing.T) {
 			t.Errorf("plan %d counts as %d, not %d: %v", applied, known, want, err)
 		}
 	}
+}
+
+// TestNotFreshBeforeReady: until it is ready a master answers from its node's cache, however full its mirrors are.
+func TestNotFreshBeforeReady(t *testing.T) {
+	t.Parallel()
+	m := must[*Master](t)(New(newCluster(t, nil).options(nil)))
+	var g errgroup.Group
+	t.Cleanup(func() { _ = g.Wait() }) // they end with the test's context
+	if !mirror.Follow(t.Context(), &g, slices.Concat(m.first, m.then)...) {
+		t.Fatal("the mirrors were not filled")
+	}
+	if err := m.Fresh(t.Context()); !errors.Is(err, topology.ErrBehind) {
+		t.Errorf("before it is ready: %v", err)
+	}
+	close(m.ready)
+	eventually(t, "fresh once it is ready", func() string {
+		if err := m.Fresh(t.Context()); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
 }
