@@ -74,6 +74,7 @@ func TestPlanFromAnotherMaster(t *testing.T) {
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
 	late := must[*Master](t)(New(c.options(nil))) // it does not run: its mirrors stand still
+	close(late.ready)
 	follow := func() (stop func()) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var g errgroup.Group
