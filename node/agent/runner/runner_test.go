@@ -118,7 +118,7 @@ func TestAddressesOfAnotherCluster(t *testing.T) {
 			i.Spec.Networks = []workload.NetworkUse{{Name: "net"}}
 			i.Networks = map[string]workload.Network{"net": {Name: "mine", Subnets: []string{"10.9.8.32/27"}}}
 		}))
-		r.after(time.Second)
+		r.after(time.Second / 2) // the second attempt comes after 0.8 s at the earliest
 		r.want("web", workload.StateBackOff, "`podman network rm -f left`")
 	})
 }
