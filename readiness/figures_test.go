@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -131,31 +129,28 @@ func TestVoltageAlarmIsRemembered(t *testing.T) {
 	alarm("0", "too low since piccolo started")
 }
 
-// TestShortVoltageDip: an alarm of 2 s between two checks is seen.
+// TestShortVoltageDip: an alarm between two checks is seen.
 func TestShortVoltageDip(t *testing.T) {
 	c := boardChecker(t, "pi-4", nil)
-	show := func(alarm string) {
-		if err := os.WriteFile(filepath.Join(c.opts.Root, "sys/class/hwmon/hwmon1/in0_lcrit_alarm"), []byte(alarm), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	file := filepath.Join(c.opts.Root, "sys/class/hwmon/hwmon1/in0_lcrit_alarm")
+	if err := os.WriteFile(file, []byte("0\n"), 0o644); err != nil {
+		t.Fatal(err)
 	}
-	show("0")
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		seen := make(chan bool, 1)
-		go func() { seen <- c.AwaitVoltageAlarm(ctx) }()
-		time.Sleep(10500 * time.Millisecond)
-		if len(seen) > 0 {
-			t.Error("the wait ends without an alarm")
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	c.probe.await = awaitContent
+	if c.AwaitVoltageAlarm(ended) {
+		t.Error("the end of the wait counts as an alarm")
+	}
+	c.probe.await = func(_ context.Context, path string, wanted func(string) bool) error {
+		if path != file || wanted("0\n") || !wanted("1\n") {
+			t.Errorf("waits at %s, for 0: %t, for 1: %t", path, wanted("0\n"), wanted("1\n"))
 		}
-		show("1")
-		time.Sleep(2 * time.Second)
-		show("0")
-		if !<-seen {
-			t.Error("the dip is not seen")
-		}
-	})
+		return nil
+	}
+	if !c.AwaitVoltageAlarm(t.Context()) {
+		t.Error("the dip is not seen")
+	}
 	if res := find(t, c.Run(t.Context(), GateRunning), "under_voltage"); !strings.Contains(res.Found, "too low since piccolo started") {
 		t.Errorf("after the dip: %+v", res)
 	}

@@ -3,6 +3,7 @@
 package readiness
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -147,5 +149,42 @@ func TestReadOnlyDisk(t *testing.T) {
 	}
 	if standing = Conditions(standing, expect(t, c, GateRunning, "data_disk", SeverityOK, "MiB", "")); standing.Has(topology.ReasonReadinessFailed) {
 		t.Errorf("after the remount: %s", standing)
+	}
+}
+
+// TestAwaitContent uses a cgroup, whose events the kernel signals as it does a driver's alarms.
+func TestAwaitContent(t *testing.T) {
+	mounts, err := exec.CommandContext(t.Context(), "findmnt", "-nfo", "TARGET", "-t", "cgroup2").Output()
+	if err != nil {
+		t.Skipf("no cgroup2 is mounted: %v", err)
+	}
+	group, err := os.MkdirTemp(strings.TrimSpace(string(mounts)), "piccolo-test-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.Remove(group)
+	events := filepath.Join(group, "cgroup.events")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // only if no signal comes
+	defer cancel()
+
+	reads := 0
+	err = awaitContent(ctx, events, func(content string) bool {
+		if reads++; reads == 1 {
+			if err := os.WriteFile(filepath.Join(group, "cgroup.freeze"), []byte("1"), 0); err != nil {
+				t.Error(err)
+			}
+		}
+		return strings.Contains(content, "frozen 1")
+	})
+	if err != nil || reads < 2 {
+		t.Errorf("a change: %v after %d reads", err, reads)
+	}
+
+	reads = 0
+	quiet, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer stop()
+	err = awaitContent(quiet, events, func(string) bool { reads++; return false })
+	if !errors.Is(err, context.DeadlineExceeded) || reads > 20 { // each of the runtime's signals costs one
+		t.Errorf("no change: %v after %d reads", err, reads)
 	}
 }

@@ -251,6 +251,8 @@ type probe struct {
 	readOnly    func(path string) (bool, error)
 	// fsync measures small safe writes in dir.
 	fsync func(ctx context.Context, dir string) ([]time.Duration, error)
+	// await waits until a file of the kernel has the wanted content.
+	await func(ctx context.Context, path string, wanted func(string) bool) error
 	// netavark asks the program at path for its version, as JSON.
 	netavark func(ctx context.Context, path string) []byte
 	// pageSize is the kernel's, in bytes.
@@ -263,7 +265,7 @@ type probe struct {
 func machineProbe() probe {
 	return probe{
 		now: time.Now, hostname: os.Hostname, machine: unameMachine, clockSynced: ClockSynced,
-		usage: disk.UsageWithContext, readOnly: mountedReadOnly, fsync: timeWrites, netavark: netavarkVersion,
+		usage: disk.UsageWithContext, readOnly: mountedReadOnly, fsync: timeWrites, await: awaitContent, netavark: netavarkVersion,
 		pageSize: os.Getpagesize(), goarch: runtime.GOARCH, goarm: buildSetting("GOARM"),
 	}
 }

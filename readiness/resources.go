@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -110,64 +109,6 @@ func (c *Checker) checkTemperature(ctx context.Context, _ Gate) finding {
 		return warn(mend, "%s, limit %.0f °C", found, temperatureWarn)
 	}
 	return ok("%s", found)
-}
-
-// checkVoltage remembers an alarm: the driver clears the firmware's own memory every 2 s.
-func (c *Checker) checkVoltage(context.Context, Gate) finding {
-	const mend = "use the board's own power supply (5.1 V) and a short, thick cable; low voltage corrupts cards"
-	alarm, shown := c.voltageAlarm()
-	if alarm {
-		c.undervoltage.Store(true)
-	}
-	switch {
-	case alarm:
-		return warn(mend, "the voltage is too low now")
-	case c.undervoltage.Load():
-		return warn(mend, "the voltage was too low since piccolo started")
-	case shown:
-		return ok("no alarm")
-	}
-	return ok("the kernel shows no voltage alarm")
-}
-
-// AwaitVoltageAlarm waits until the voltage is too low, and remembers it for the checks. It
-// returns false when ctx ends. The driver shows a dip for only 2 s, so checks alone miss most.
-func (c *Checker) AwaitVoltageAlarm(ctx context.Context) bool {
-	for {
-		alarm, shown := c.voltageAlarm()
-		if alarm {
-			c.undervoltage.Store(true)
-			return true
-		}
-		pause := time.Second
-		if !shown { // no Raspberry Pi, or its driver is not loaded yet
-			pause = time.Minute
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return false
-		}
-	}
-}
-
-// voltageAlarm reads the driver raspberrypi-hwmon (kernel documentation).
-func (c *Checker) voltageAlarm() (alarm, shown bool) {
-	names, err := filepath.Glob(c.path("/sys/class/hwmon/hwmon*/name"))
-	if err != nil {
-		return false, false
-	}
-	for _, path := range names {
-		name, err := filepath.Rel(c.opts.Root, path)
-		if err != nil || strings.TrimSpace(c.read(name)) != "rpi_volt" {
-			continue
-		}
-		value := strings.TrimSpace(c.read(filepath.Join(filepath.Dir(name), "in0_lcrit_alarm")))
-		if value != "" {
-			return value != "0", true
-		}
-	}
-	return false, false
 }
 
 // diskLimits are the limits of one file system.
