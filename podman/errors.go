@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"net/netip"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -207,6 +209,22 @@ var tells = []struct {
 	{"executable file not found", ErrNoCommand},
 	{"command not found", ErrNoCommand},
 	{noCommand, ErrNoCommand},
+}
+
+// listenAddress is in Go's words for a failed bind, which Podman passes on.
+var listenAddress = regexp.MustCompile(`listen \w+ (\S+): bind`)
+
+// MissingAddress is the address at which Podman could not listen if err is ErrNoAddress, else the zero value.
+func MissingAddress(err error) netip.Addr {
+	if !errors.Is(err, ErrNoAddress) {
+		return netip.Addr{}
+	}
+	m := listenAddress.FindStringSubmatch(err.Error())
+	if m == nil {
+		return netip.Addr{}
+	}
+	at, _ := netip.ParseAddrPort(m[1])
+	return at.Addr()
 }
 
 // noCommand is what Podman adds to the OCI runtime's words.

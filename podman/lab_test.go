@@ -3,7 +3,6 @@
 package podman_test
 
 import (
-	"errors"
 	"os"
 	"os/exec"
 	"slices"
@@ -63,8 +62,8 @@ func TestRealBoot(t *testing.T) {
 				t.Errorf("started again: %+v, %v", c, err)
 			}
 			dns := create(t, e, podman.Spec{Name: "dns", Ports: []podman.Port{{HostIP: "192.0.2.1", HostPort: 53, ContainerPort: 53, Protocol: "udp"}}})
-			if err := e.Start(t.Context(), dns); !errors.Is(err, podman.ErrNoAddress) {
-				t.Errorf("a port at an address that is not here: %v, want ErrNoAddress", err)
+			if err := e.Start(t.Context(), dns); podman.MissingAddress(err).String() != "192.0.2.1" {
+				t.Errorf("a port at an address that is not here: %v, want ErrNoAddress with the address", err)
 			}
 			if c, err := e.Inspect(t.Context(), dns); err != nil || len(c.Ports) != 1 || c.Ports[0].HostIP != "192.0.2.1" {
 				t.Errorf("its ports: %+v, %v", c, err)

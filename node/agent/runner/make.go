@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -49,11 +49,9 @@ func startFailure(err error, s workload.ContainerSpec) string {
 
 // missingAddress is the one of a published port at which Podman could not listen, "" for any other error.
 func missingAddress(err error, s workload.ContainerSpec) string {
-	if !errors.Is(err, podman.ErrNoAddress) {
-		return ""
-	}
+	missing := podman.MissingAddress(err)
 	for _, p := range s.Ports {
-		if ip := net.ParseIP(p.HostIP); ip != nil && strings.Contains(err.Error(), " "+net.JoinHostPort(ip.String(), "")) {
+		if ip, err := netip.ParseAddr(p.HostIP); err == nil && ip.Unmap() == missing {
 			return p.HostIP
 		}
 	}
