@@ -38,7 +38,7 @@ export RAPID_SEED ?= 1
 # A program with the race detector sleeps a second before it exits, and the tests start hundreds of them.
 export GORACE ?= atexit_sleep_ms=10
 
-.PHONY: help build demo test test-unit test-lab test-long lint bench chaos release proto clean
+.PHONY: help build demo test test-in-turn test-unit test-lab test-long lint bench chaos release proto clean
 
 help: ## This page
 	@echo "Piccolo: a container cluster for boards. Targets:"
@@ -54,9 +54,13 @@ demo: build ## A cluster of NODES=3 boards on this machine, until Ctrl-C (root);
 
 test: ## Every test, the lab's too, and three minutes of chaos (root; installs what it needs)
 	scripts/deps all
-	@# What build compiles lint needs too. Then lint takes the time in which the unit tests wait.
+	@# What build compiles lint needs too. Then lint takes the time in which the tests wait.
 	$(MAKE) --no-print-directory build
-	$(MAKE) --no-print-directory -j2 lint test-unit NICE='nice -n 19'
+	$(MAKE) --no-print-directory -j2 lint test-in-turn NICE='nice -n 19'
+
+# Side by side these would take the processors from each other's clusters.
+test-in-turn:
+	$(MAKE) --no-print-directory test-unit
 	$(MAKE) --no-print-directory test-lab
 	$(MAKE) --no-print-directory chaos MINUTES=3 SEED=1
 

@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -171,4 +172,18 @@ func TestKill(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// dumped is what a child has shown.
+func dumped(out []byte) map[string]int {
+	found := map[string]int{}
+	lines := bufio.NewScanner(bytes.NewReader(out))
+	for lines.Scan() {
+		var key string
+		var count int
+		if n, _ := fmt.Sscanf(lines.Text(), "record %s %d", &key, &count); n == 2 && key != "new" {
+			found[key] = count
+		}
+	}
+	return found
 }

@@ -1,7 +1,10 @@
+//go:build !race
+
+// Each try replays a long history in a new process: the race detector would only make that slow.
+
 package store_test
 
 import (
-	"bufio"
 	"bytes"
 	"flag"
 	"fmt"
@@ -50,11 +53,6 @@ var spoils = []struct {
 	{"cut at a sector", true, func(r *rand.Rand, b []byte) []byte { return b[:r.IntN(used(b))&^511] }},
 	{"empty", false, func(_ *rand.Rand, b []byte) []byte { return b[:0] }},
 	{"missing", false, func(*rand.Rand, []byte) []byte { return nil }},
-}
-
-func lose(b []byte, at, n int) []byte {
-	clear(b[at:min(at+n, len(b))])
-	return b
 }
 
 // origin is a directory with a history, after a kill or a stop.
@@ -162,18 +160,4 @@ func (d damage) wantWrites(t *testing.T, out []byte) {
 		return
 	}
 	t.Errorf("%s: found %v after %d writes\n%s", d.name, found, d.writes, out)
-}
-
-// dumped is what a child has shown.
-func dumped(out []byte) map[string]int {
-	found := map[string]int{}
-	lines := bufio.NewScanner(bytes.NewReader(out))
-	for lines.Scan() {
-		var key string
-		var count int
-		if n, _ := fmt.Sscanf(lines.Text(), "record %s %d", &key, &count); n == 2 && key != "new" {
-			found[key] = count
-		}
-	}
-	return found
 }

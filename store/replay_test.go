@@ -146,3 +146,8 @@ func TestDamagedDatabase(t *testing.T) {
 		})
 	}
 }
+
+func lose(b []byte, at, n int) []byte {
+	clear(b[at:min(at+n, len(b))])
+	return b
+}
