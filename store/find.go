@@ -14,11 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
-	"go.etcd.io/raft/v3"
 	"go.uber.org/zap"
 )
 
@@ -38,10 +36,12 @@ type addressOverrides struct {
 	at    map[types.ID]string // "IP:port"
 	told  uint64              // the newest entry that was applied when the transport was told
 	first chan struct{}       // there is one; capacity 1
+	// attempts are the last ones to connect to members that Find has found.
+	attempts map[types.ID]attempt
 }
 
 func newAddressOverrides() *addressOverrides {
-	return &addressOverrides{at: map[types.ID]string{}, first: make(chan struct{}, 1)}
+	return &addressOverrides{at: map[types.ID]string{}, first: make(chan struct{}, 1), attempts: map[types.ID]attempt{}}
 }
 
 func (s *addressOverrides) of(id types.ID) string {
@@ -191,7 +191,7 @@ func (m *Member) identify(ctx context.Context, name, address string) error {
 }
 
 // overrideAddress has raft reach a member at an address from now on; again, if it is not
-// reached at the moment.
+// reached at the moment and the last attempt has had its time.
 func (m *Member) overrideAddress(p *membership.Member, at string) {
 	s, known := m.seen, addressOf(p)
 	s.mu.Lock()
@@ -201,35 +201,17 @@ func (m *Member) overrideAddress(p *membership.Member, at string) {
 	} else {
 		s.at[p.ID] = at
 	}
-	if moved := at != before && (at != known || before != ""); moved || m.transport.ActiveSince(p.ID).IsZero() {
+	if at != before && (at != known || before != "") { // it has moved
+		s.attempts[p.ID] = attempt{}.next(m.deafPatience())
+		m.reconnect(p.ID, at)
+	} else if last := s.attempts[p.ID]; m.transport.ActiveSince(p.ID).IsZero() && !last.pending() {
+		s.attempts[p.ID] = last.next(m.deafPatience())
 		m.reconnect(p.ID, at)
 	}
 	s.mu.Unlock()
 	if before != at && at != known {
 		m.opts.Logger.Info("a member of the store is not where its membership says", "member", p.Name, "membership", known, "reached at", at)
 		wake(s.first)
-	}
-}
-
-// reconnect starts over with a member. A mere other address would not do: what is
-// still on its way to the old one fails later, and then etcd takes the member for
-// unreachable until the next interruption, and refuses changes of the membership.
-// The caller holds seen.mu.
-func (m *Member) reconnect(id types.ID, at string) {
-	defer func() {
-		if p := recover(); p != nil && m.life.Err() == nil { // AddPeer does not expect that the transport has been stopped
-			m.opts.Logger.Debug("etcd has stopped while a member was to be reached", "error", p)
-		}
-	}()
-	m.transport.RemovePeer(id)
-	urls := []string{m.opts.peerURL(at)}
-	m.transport.AddPeer(id, urls)
-	m.transport.UpdatePeer(id, urls) // etcd may have added it in between
-	switch p := m.etcd.Server.Cluster().Member(id); {
-	case p == nil: // removed in between
-		m.transport.RemovePeer(id)
-	case m.seen.at[id] == "" && addressOf(p) != at: // moved in between
-		m.transport.UpdatePeer(id, []string{m.opts.peerURL(addressOf(p))})
 	}
 }
 
@@ -288,73 +270,4 @@ func (m *Member) found(p *membership.Member) string {
 		return ""
 	}
 	return at
-}
-
-const (
-	// deafTime is after how many election timeouts without a leader this member's
-	// connections are taken for dead: an election takes one or two. No connection is
-	// given less time to bring news.
-	deafTime = 4
-	// maxDeafPause lies at most between two attempts to mend that by new ones. Each
-	// costs two TLS handshakes for each member.
-	maxDeafPause = time.Minute
-)
-
-// Reconnect tells that the network may be there again after it was not. A member
-// that hears no leader, or has no vote and would not notice, starts over with all
-// others at once. It does not wait.
-func (m *Member) Reconnect() { wake(m.reachable) }
-
-// keepConnected recreates connections while no leader is heard. One that nothing
-// has passed for some seconds lives on, but TCP tries it again only after as long a
-// time once more (RFC 6298, 5.5), and etcd waits for that.
-func (m *Member) keepConnected() {
-	patience := deafTime * electionTicks * m.opts.Heartbeat
-	pause := &backoff.ExponentialBackOff{InitialInterval: patience, RandomizationFactor: 0.2, Multiplier: 2, MaxInterval: maxDeafPause}
-	due := time.NewTimer(pause.NextBackOff())
-	defer due.Stop()
-	deaf := true
-	var told time.Time // when Reconnect was heeded last
-	for {
-		v, changed := m.leads.get()
-		switch was := deaf; {
-		case v.id != raft.None:
-			deaf = false
-			pause.Reset()
-			due.Stop()
-		case !was:
-			deaf = true
-			due.Reset(pause.NextBackOff())
-		}
-		select {
-		case <-changed:
-			continue
-		case <-due.C:
-		case <-m.reachable:
-			if !deaf && !v.learner || time.Since(told) < patience {
-				continue
-			}
-			told = time.Now()
-			pause.Reset()
-		case <-m.life.Done():
-			return
-		}
-		m.connectAnew(patience)
-		if deaf {
-			due.Reset(pause.NextBackOff())
-		}
-	}
-}
-
-// connectAnew starts over with the other members, but not with one that has been
-// reached for less than young.
-func (m *Member) connectAnew(young time.Duration) {
-	for _, p := range m.others() {
-		if since := m.transport.ActiveSince(p.ID); !since.IsZero() && time.Since(since) < young {
-			continue
-		}
-		m.seen.mu.Lock()
-		m.reconnect(p.ID, cmp.Or(m.seen.at[p.ID], addressOf(p)))
-		m.seen.mu.Unlock()
-	}
 }

@@ -2,8 +2,14 @@ package store_test
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
+	"io"
+	"log"
+	"net/http"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -263,5 +269,36 @@ func TestFoundAgain(t *testing.T) {
 	t.Logf("written %v after the start", time.Since(start))
 	if peers := must[[]store.Peer](t)(b.members[0].Peers(bg())); !slices.ContainsFunc(peers, func(p store.Peer) bool { return p.Found != "" && p.Found != p.Address }) {
 		t.Errorf("nobody was found elsewhere: %+v", peers)
+	}
+}
+
+// TestSlowMemberIsGivenTime: to find a member again and again does not end the connections that it has not answered yet.
+func TestSlowMemberIsGivenTime(t *testing.T) {
+	t.Parallel()
+	b := newBand(t)
+	seeker, slow := b.members[0], b.opts[2]
+	b.stops[2]()
+	cert := must[tls.Certificate](t)(tls.LoadX509KeyPair(slow.PeerTLS.CertFile, slow.PeerTLS.KeyFile))
+	var streams atomic.Int32
+	server := &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/raft/stream/message/") && r.TLS.PeerCertificates[0].Subject.CommonName == "node:"+b.opts[0].Name {
+			streams.Add(1)
+		}
+		<-t.Context().Done()
+	})}
+	listener, err := tls.Listen("tcp", slow.PeerListen, &tls.Config{Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAnyClientCert})
+	if err != nil {
+		t.Fatal(err)
+	}
+	go server.Serve(listener)
+	defer server.Close()
+	eventually(t, "the slow member is asked for a stream", func() bool { return streams.Load() > 0 })
+
+	const finds = 50
+	for range finds {
+		eventually(t, "the slow member is found", func() bool { _, err := seeker.Find(bg(), slow.Name); return err == nil })
+	}
+	if n := streams.Load(); n > finds/5 { // with pauses that double, so many take minutes
+		t.Errorf("%d streams were begun for %d finds", n, finds)
 	}
 }
