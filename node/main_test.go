@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"flag"
 	"os"
 	"testing"
 	"time"
@@ -18,11 +17,6 @@ func TestMain(m *testing.M) {
 			os.Exit(1)
 		}
 		return
-	}
-	flag.Parse()
-	// Whole clusters wait more than they work.
-	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
-		_ = f.Value.Set("4")
 	}
 	goleak.VerifyTestMain(patient{m})
 }
