@@ -29,6 +29,7 @@ LONG_FILES = $(shell grep -rl --include='*_test.go' '^//go:build lab && long$$' 
 tests_of = ^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(1) | sort -u | paste -sd'|'))$$
 # lint has all of vet. The part that `go test` runs would go through every library again, with and without the race detector.
 GO_TEST := go test -vet=off
+STATICCHECK := bin/staticcheck-v0.8.2
 
 # One set for everything, so that what one target has compiled serves the others.
 export GOFLAGS := -buildvcs=false -trimpath
@@ -55,7 +56,7 @@ demo: build ## A cluster of NODES=3 boards on this machine, until Ctrl-C (root);
 test: ## Every test, the lab's too, and three minutes of chaos (root; installs what it needs)
 	scripts/deps all
 	@# What build compiles lint needs too. Then lint takes the time in which the tests wait.
-	$(MAKE) --no-print-directory build
+	$(MAKE) --no-print-directory build $(STATICCHECK)
 	$(MAKE) --no-print-directory -j2 lint test-in-turn NICE='nice -n 19'
 
 # Side by side these would take the processors from each other's clusters.
@@ -80,11 +81,16 @@ test-long: build ## What takes too long for every change: ten boards, arm64, the
 	$(MAKE) --no-print-directory chaos MINUTES=30
 	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m
 
-lint: ## gofmt, go vet, staticcheck, shellcheck
+lint: $(STATICCHECK) ## gofmt, go vet, staticcheck, shellcheck
 	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted: gofmt -w them"; exit 1; }
 	$(NICE) go vet -tags $(TAGS),lab,long ./...
-	$(NICE) go run honnef.co/go/tools/cmd/staticcheck@v0.8.2 -tags $(TAGS),lab,long ./...
+	$(NICE) $(STATICCHECK) -tags $(TAGS),lab,long ./...
 	shellcheck -x $$(git ls-files -co --exclude-standard scripts node .ci | xargs grep -lE '^#!.*(ba)?sh' )
+
+# Not under NICE: on a busy machine the download would then time out.
+bin/staticcheck-%:
+	GOBIN='$(CURDIR)/bin' go install honnef.co/go/tools/cmd/staticcheck@$*
+	mv bin/staticcheck $@
 
 bench: build ## Measure the promises: a table, and bench.json (root)
 	scripts/deps lab bench
