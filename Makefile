@@ -17,7 +17,7 @@ SEED ?= 0
 # Tests begin in the order in which they are named: those that take minutes
 # first, so that no processor waits for them at the end. In the lab that is the
 # alphabet backwards.
-LONGEST := ./store ./node ./gossip ./node/cli
+LONGEST := ./node ./store ./gossip ./node/cli
 # Nothing there runs beside anything else (node/rules_test.go), so that the race
 # detector would find nothing and make the property tests six times as slow.
 PURE := ./topology ./node/workload/...
@@ -68,7 +68,9 @@ test-in-turn:
 test-unit: ## The tests that need neither root nor Podman, with the race detector
 	$(GO_TEST) -tags $(TAGS) $(PURE)
 	$(GO_TEST) -tags $(TAGS) -run '$(call tests_of,$(NO_RACE_FILES))' $$(dirname $(NO_RACE_FILES) | sort -u)
-	CGO_ENABLED=1 $(GO_TEST) -race -tags $(TAGS) -timeout 30m $(LONGEST) $$(go list -tags $(TAGS) ./... | grep -vxF "$$(go list -tags $(TAGS) $(PURE))")
+	CGO_ENABLED=1 $(GO_TEST) -race -tags $(TAGS) -timeout 30m $(LONGEST)
+	@# The others wait about half of their time.
+	CGO_ENABLED=1 $(GO_TEST) -race -tags $(TAGS) -p $$((2 * $$(nproc))) $$(go list -tags $(TAGS) ./... | grep -vxF "$$(go list -tags $(TAGS) $(PURE) $(LONGEST))")
 
 test-lab: build ## The tests with real Podman, systemd and several hosts (root)
 	scripts/deps lab rootfs release
