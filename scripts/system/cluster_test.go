@@ -86,6 +86,17 @@ func (c *cluster) join(b *lab.Board, more ...string) {
 	b.Spawn(append(append(line, "--name", b.Name, "--foreground"), more...)...)
 }
 
+// joined waits for a board's first join. Load images only then: a join refuses a board whose Podman is too busy to answer.
+func (c *cluster) joined(b *lab.Board) {
+	c.t.Helper()
+	c.Eventually(ready, b.Name+" has joined", func() error {
+		if said := b.Console(); !strings.Contains(said, "Ready after") {
+			return fmt.Errorf("its console:\n%s", said)
+		}
+		return nil
+	})
+}
+
 // run starts the daemon of a node that belongs to the cluster.
 func run(b *lab.Board, more ...string) { b.Spawn(append([]string{"piccolo", "run"}, more...)...) }
 

@@ -36,6 +36,7 @@ func TestClusters(t *testing.T) {
 		return err
 	})
 	shed.Spawn(append(line, "--name", shed.Name, "--foreground")...)
+	c.joined(shed)
 	for _, b := range []*lab.Board{barn, shed} {
 		b.Containers(0)
 	}

@@ -56,6 +56,7 @@ func TestExclusive(t *testing.T) {
 	}
 	for _, b := range c.Boards()[3:] {
 		c.join(b)
+		c.joined(b)
 		b.Containers(0)
 		b.Exec(append([]string{"mkdir", "-p"}, exclusivePlaces()...)...)
 	}

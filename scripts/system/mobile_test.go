@@ -18,6 +18,7 @@ func TestMobileSite(t *testing.T) {
 	cloud.Containers(0)
 	for _, b := range farm {
 		c.join(b, "--site", "farm")
+		c.joined(b)
 		b.Containers(0)
 	}
 	reached := func() {

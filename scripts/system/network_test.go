@@ -212,6 +212,7 @@ func TestBehindRouters(t *testing.T) {
 	c.Behind(farm)
 	for _, b := range []*lab.Board{home, farm} {
 		c.join(b)
+		c.joined(b)
 		b.Containers(0)
 	}
 	master.Containers(0)

@@ -37,10 +37,10 @@ func TestSites(t *testing.T) {
 	for _, b := range farm {
 		c.join(b, "--site", "farm")
 	}
+	c.states(ready, isReady, farm...)
 	for _, b := range c.Boards() {
 		b.Containers(0)
 	}
-	c.states(ready, isReady, farm...)
 	c.deploy(strings.Replace(field, "site: cloud", "site: moon", 1), fails(2, "moon", "site"))
 	c.deploy(field, ok("4 of 4 instances are well"))
 	c.farmAnswers(farm[0])
