@@ -226,6 +226,43 @@ func TestBusyBoardMayJoin(t *testing.T) {
 	}
 }
 
+// TestJoinWaitsForBusyPodman, but not for ever, and not where the board is refused anyway.
+func TestJoinWaitsForBusyPodman(t *testing.T) {
+	for name, tc := range map[string]struct {
+		busy    time.Duration
+		node    string
+		refused []string
+		told    []string
+		within  time.Duration
+	}{
+		"idle":          {0, "shed", nil, nil, time.Second},
+		"busy":          {20 * time.Second, "shed", nil, []string{"podman"}, 21 * time.Second},
+		"hung":          {time.Hour, "shed", []string{"podman"}, []string{"podman"}, joinPatience + maxTimeout},
+		"another fault": {time.Hour, "localhost", []string{"podman", "hostname"}, nil, maxTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			c := boardChecker(t, "pi-zero-2", nil)
+			c.opts.Name = tc.node
+			c.opts.PodmanVersion = func(ctx context.Context) (string, error) {
+				select {
+				case <-time.After(tc.busy - time.Since(began)):
+					return "4.3.1", nil
+				case <-ctx.Done():
+					return "", ctx.Err()
+				}
+			}
+			var told, refused []string
+			for _, r := range c.RunJoin(t.Context(), func(checks []string) { told = append(told, checks...) }).Blocking() {
+				refused = append(refused, r.Check)
+			}
+			if took := time.Since(began); !slices.Equal(refused, tc.refused) || !slices.Equal(told, tc.told) || took > tc.within {
+				t.Errorf("%s: refused by %q, told of %q, after %s", name, refused, told, took)
+			}
+		})
+	}
+}
+
 // TestCancelled: a context that has ended gives results at once, not a hang.
 func TestCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())

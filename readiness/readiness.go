@@ -88,12 +88,14 @@ type Options struct {
 }
 
 const (
-	// maxTimeout is the promise of the join command: an answer within 5 s.
+	// maxTimeout is the promise of a gate: an answer within 5 s.
 	maxTimeout = 5 * time.Second
 	minTimeout = time.Second
 	// grace is what a check gets after the end of its context to say in its
 	// own words what didn't answer.
 	grace = 250 * time.Millisecond
+	// joinPatience covers a Podman that starts, or unpacks an image, on a slow card.
+	joinPatience = 30 * time.Second
 )
 
 func (o Options) withDefaults() Options {
@@ -177,6 +179,28 @@ func (c *Checker) Run(ctx context.Context, gate Gate) Report {
 	return report
 }
 
+// RunJoin runs the join gate, and again for up to joinPatience while only checks that
+// timed out refuse the board: it may be busy. waiting is told their names, once.
+func (c *Checker) RunJoin(ctx context.Context, waiting func(checks []string)) Report {
+	began := time.Now()
+	for first := true; ; first = false {
+		report := c.Run(ctx, GateJoin)
+		var late []string
+		for _, r := range report.Blocking() {
+			if !r.timedOut {
+				return report
+			}
+			late = append(late, r.Check)
+		}
+		if len(late) == 0 || ctx.Err() != nil || time.Since(began) >= joinPatience {
+			return report
+		}
+		if first {
+			waiting(late)
+		}
+	}
+}
+
 // start runs one check under its own deadline and always delivers a result.
 func (c *Checker) start(ctx context.Context, gate Gate, s spec) <-chan Result {
 	out := make(chan Result, 1)
@@ -190,7 +214,9 @@ func (c *Checker) start(ctx context.Context, gate Gate, s spec) <-chan Result {
 		began := time.Now()
 		f := c.await(ctx, gate, s)
 		c.opts.Logger.Debug("readiness check done", "check", s.name, "gate", gate, "severity", f.severity, "took", time.Since(began))
-		out <- s.result(gate, f)
+		result := s.result(gate, f)
+		result.timedOut = errors.Is(ctx.Err(), context.DeadlineExceeded)
+		out <- result
 	}()
 	return out
 }

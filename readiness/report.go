@@ -82,6 +82,8 @@ type Result struct {
 	// lies between its two limits. With an empty Condition it means that
 	// nothing could be found out, so everything stays as it was.
 	Hold bool `json:"hold,omitempty"`
+	// timedOut: the check ended at its deadline.
+	timedOut bool
 }
 
 // Report is what one run of a gate found.

@@ -75,29 +75,41 @@ func Check(ctx context.Context, o config.Options, c CheckOptions) (readiness.Rep
 	return report, fixes, err
 }
 
-// runGate runs the checks of a gate. It fails where ctx ends before they do: each that
-// had no time to answer would blame this board.
+// runGate runs the checks of a gate.
 func runGate(ctx context.Context, checker *readiness.Checker, gate readiness.Gate) (readiness.Report, error) {
 	report := checker.Run(ctx, gate)
-	if err := ctx.Err(); err != nil {
-		return readiness.Report{}, fmt.Errorf("check this board: %w", err)
+	if err := interrupted(ctx); err != nil {
+		return readiness.Report{}, err
 	}
 	return report, nil
+}
+
+// interrupted fails where ctx has ended before the checks did: each that had no time to
+// answer would blame this board.
+func interrupted(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("check this board: %w", err)
+	}
+	return nil
 }
 
 // ErrNotReady: the readiness gate refused.
 var ErrNotReady = errors.New("this board is not ready to join")
 
 // Join runs the readiness checks before this machine becomes a node. Only
-// here may they refuse it.
-func Join(ctx context.Context, o config.Options, m datadir.Membership, r readiness.Options) (readiness.Report, error) {
+// here may they refuse it. waiting, if not nil, is told when a busy board makes it take longer.
+func Join(ctx context.Context, o config.Options, m datadir.Membership, r readiness.Options, waiting func(text string)) (readiness.Report, error) {
 	checker, err := newChecker(o, m, r)
 	if err != nil {
 		return readiness.Report{}, err
 	}
-	report, err := runGate(ctx, checker, readiness.GateJoin)
-	if err != nil {
-		return report, err
+	report := checker.RunJoin(ctx, func(checks []string) {
+		if waiting != nil {
+			waiting("this board is slow to answer (" + strings.Join(checks, ", ") + "): checking again; Ctrl-C ends this")
+		}
+	})
+	if err := interrupted(ctx); err != nil {
+		return readiness.Report{}, err
 	}
 	if err := report.Err(); err != nil {
 		return report, gateError{err}

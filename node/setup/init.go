@@ -114,7 +114,7 @@ func (o InitOptions) createFirst(ctx context.Context, keep []string, make func(I
 	if err := dir.Vacant(); err != nil {
 		return nil, err
 	}
-	report, err := preflight.Join(ctx, o.Options, m, readiness.Options{})
+	report, err := preflight.Join(ctx, o.Options, m, readiness.Options{}, nil)
 	if err != nil {
 		return nil, err
 	}

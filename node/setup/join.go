@@ -384,7 +384,7 @@ func (e *enrolment) gate(ctx context.Context, masterTime time.Time) (readiness.R
 	return preflight.Join(ctx, e.opts.Options, e.m, readiness.Options{
 		Master:     e.opts.Master,
 		MasterTime: func(context.Context) (time.Time, error) { return masterTime.Add(time.Since(measured)), nil },
-	})
+	}, func(text string) { e.opts.Progress(text, true) })
 }
 
 func (e *enrolment) registration(ctx context.Context, report readiness.Report) workload.Registration {
