@@ -50,16 +50,31 @@ func (s *Server) Set(t *Table) { s.table.Store(t) }
 
 // Run listens at an address of this node until ctx ends.
 func (s *Server) Run(ctx context.Context, at netip.AddrPort) error {
-	var listen net.ListenConfig
-	udp, err := listen.ListenPacket(ctx, "udp", at.String())
+	udp, tcp, err := listen(ctx, at)
 	if err != nil {
 		return fmt.Errorf("answer questions for names: %w", err)
 	}
+	return s.serve(ctx, udp, tcp)
+}
+
+// listen opens one port for both UDP and TCP.
+func listen(ctx context.Context, at netip.AddrPort) (net.PacketConn, net.Listener, error) {
+	var config net.ListenConfig
+	udp, err := config.ListenPacket(ctx, "udp", at.String())
+	if err != nil {
+		return nil, nil, err
+	}
+	tcp, err := config.Listen(ctx, "tcp", udp.LocalAddr().String())
+	if err != nil {
+		udp.Close()
+		return nil, nil, err
+	}
+	return udp, tcp, nil
+}
+
+// serve answers until ctx ends, and closes both sockets.
+func (s *Server) serve(ctx context.Context, udp net.PacketConn, tcp net.Listener) error {
 	defer udp.Close()
-	tcp, err := listen.Listen(ctx, "tcp", at.String())
-	if err != nil {
-		return fmt.Errorf("answer questions for names: %w", err)
-	}
 	defer tcp.Close()
 	stop := context.AfterFunc(ctx, func() { udp.Close(); tcp.Close() })
 	defer stop()

@@ -2,12 +2,14 @@ package names
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -61,22 +63,24 @@ func TestLookup(t *testing.T) {
 // TestServer asks one server through another, with Go's own resolver, by UDP and TCP.
 func TestServer(t *testing.T) {
 	start := func(s *Server) string {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		anyPort := netip.MustParseAddrPort("127.0.0.1:0")
+		udp, tcp, err := listen(t.Context(), anyPort)
+		for try := 0; errors.Is(err, syscall.EADDRINUSE) && try < 20; try++ { // free for UDP, taken for TCP
+			udp, tcp, err = listen(t.Context(), anyPort)
+		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		at := netip.MustParseAddrPort(l.Addr().String())
-		l.Close()
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := make(chan error, 1)
-		go func() { ended <- s.Run(ctx, at) }()
+		go func() { ended <- s.serve(ctx, udp, tcp) }()
 		t.Cleanup(func() {
 			cancel()
 			if err := <-ended; err != nil {
 				t.Error(err)
 			}
 		})
-		return at.String()
+		return udp.LocalAddr().String()
 	}
 	outer := NewServer(slog.New(slog.DiscardHandler))
 	local := table()
