@@ -222,7 +222,7 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 // Format is what this program understands of what nodes store and tell each other. Each
 // node tells its own; 0 is that of the first release, which tells none. docs/dev/testing.md
 // says when it rises.
-const Format = 1
+const Format = 2
 
 // ErrOutdated is what an [OutdatedError] is.
 var ErrOutdated = errors.New("an older piccolo does not know what is asked for")
