@@ -106,6 +106,20 @@ func TestFollowWhileWritten(t *testing.T) {
 	}
 }
 
+// TestHugeTailMeansAll: Podman allocates for as many lines as it is asked for.
+func TestHugeTailMeansAll(t *testing.T) {
+	for tail, want := range map[int]string{100_000: "100000", 100_001: "", 100_000_000: ""} {
+		asked := make(chan string, 1)
+		socket := serve(t, podmanHeader("4.3.1", func(_ http.ResponseWriter, r *http.Request) { asked <- r.URL.Query().Get("tail") }))
+		if err := engine(t, socket, podman.Timeouts{}).Logs(t.Context(), "c1", podman.LogOptions{Tail: tail}, nil); err != nil {
+			t.Fatal(err)
+		}
+		if got := <-asked; got != want {
+			t.Errorf("tail %d: Podman was asked for %q, want %q", tail, got, want)
+		}
+	}
+}
+
 // TestFollowTail: the last lines are found in a file that is longer than what is searched at once.
 func TestFollowTail(t *testing.T) {
 	c := startConmon(t, "json-file")

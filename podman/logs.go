@@ -24,10 +24,13 @@ import (
 // MaxLogLine is the most bytes of one LogLine; a longer line comes in several.
 const MaxLogLine = 32 << 10
 
+// maxTail is the largest LogOptions.Tail that is passed on. Podman allocates for that many lines, however short the log is.
+const maxTail = 100_000
+
 // LogOptions say which lines of a container's output are wanted.
 type LogOptions struct {
 	Follow bool // go on until the container ends
-	Tail   int  // only so many last lines of what is there; 0: all
+	Tail   int  // only so many last lines of what is there; 0, or more than 100,000: all
 	// Since and Until bound the time of the lines; zero: no bound. Podman before 5.8 knows whole seconds.
 	Since, Until time.Time
 }
@@ -48,6 +51,9 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 	op := "read the logs of container " + id
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if opts.Tail > maxTail {
+		opts.Tail = 0
+	}
 	var source logSource
 	if opts.Follow {
 		var err error
