@@ -44,11 +44,13 @@ type Options struct {
 	Logger         *slog.Logger
 }
 
+const defaultSubscribers = 64
+
 func (o Options) withDefaults() Options {
 	for _, f := range []struct {
 		field *int
 		value int
-	}{{&o.History, 1024}, {&o.Events, 500}, {&o.Queue, 256}, {&o.MaxSubscribers, 64}} {
+	}{{&o.History, 1024}, {&o.Events, 500}, {&o.Queue, 256}, {&o.MaxSubscribers, defaultSubscribers}} {
 		if *f.field == 0 {
 			*f.field = f.value
 		}
