@@ -70,9 +70,9 @@ func (s *session) disturbed(ctx context.Context, c *cluster, d disturbance) erro
 	if err := lab.Sleep(ctx, stallPause); err != nil {
 		return err
 	}
-	f := newFigure(c, "false alarms an hour, "+d.name, "", atMost(0, "none"))
-	f.value(float64(w.falseAlarms("")) / took.Hours())
-	f.note("%d in %s", w.falseAlarms(""), took.Round(time.Second))
+	f := newFigure(c, "false alarms, "+d.name, "", atMost(0, "none"))
+	f.value(float64(w.falseAlarms("")))
+	f.note("observed for %s", took.Round(time.Second))
 	f.add(s)
 	return c.healthy(ctx)
 }

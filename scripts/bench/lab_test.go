@@ -72,7 +72,7 @@ func checkFile(t *testing.T, path string) {
 		"piccolo join → Ready", "kill -9 → NotReady", "SIGSTOP → NotReady", "unplug → NotReady", "unplug: return → Ready",
 		"master, idle: memory (RSS)", "sub, idle: CPU of one core", "master, idle: written to its disk", "container change → in REST",
 		"GET /api/v1/nodes, 50 a second", "configuration changed → confirmed by every node", "master: start → API ready",
-		"sub: start → attached", "nothing goes out → NotReady", "power cut → NotReady", "false alarms an hour, a tenth of all packets lost", "serf: SIGSTOP → failed", "snapshot: its size",
+		"sub: start → attached", "nothing goes out → NotReady", "power cut → NotReady", "false alarms, a tenth of all packets lost", "serf: SIGSTOP → failed", "snapshot: its size",
 		"leader lost by unplug → write accepted", "lost master's seat given to a sub → it votes", "standby: piccolo recover → it is the master", "deploy → running, 1 instance", "deploy → healthy, 3 instances",
 		"podman run at the same time, 3 instances", "board dead → its replica serves elsewhere", "rolling update of 5 replicas: failed requests",
 		"sub, 20 containers: memory (RSS)", "scheduling of 5000 instances, a board is lost", "start of the daemon without a master → 20 containers run", "reconnect → the masters' view is right", "replay: entries a second", "2 nodes return at once → all are Ready", "systemd: piccolo join → Ready", "whole sub, 10 containers: memory", "deploy at the parent → it runs in 2 clusters", "a board on a wan link, idle, both ways", "wifi: unplug → NotReady", "wan: SIGSTOP → NotReady", "binary, linux/" + r.Machine.Arch,

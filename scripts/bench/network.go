@@ -212,7 +212,7 @@ func (a *apps) names(ctx context.Context) error {
 
 // instanceKilled kills one of two instances under requests.
 func (a *apps) instanceKilled(ctx context.Context) error {
-	f := newFigure(a.c, "instance killed → no request fails", "s", atMost(1, "≤ 1 s"))
+	f := newFigure(a.c, "instance killed → last failed request", "s", atMost(1, "≤ 1 s"))
 	for turn := range a.share(3) {
 		list, err := a.c.master().api.Instances(ctx, "parts")
 		if err != nil {
@@ -238,7 +238,7 @@ func (a *apps) instanceKilled(ctx context.Context) error {
 
 // portSurvives cuts the power of a board with one of two instances, and asks another board.
 func (a *apps) portSurvives(ctx context.Context) error {
-	f := newFigure(a.c, "board dead → no request at a published port fails", "s", atMost(1, "≤ 1 s"))
+	f := newFigure(a.c, "board dead → last failed request at a published port", "s", atMost(1, "≤ 1 s"))
 	for range a.share(6) {
 		list, err := a.c.master().api.Instances(ctx, "parts")
 		if err != nil {
@@ -257,7 +257,7 @@ func (a *apps) portSurvives(ctx context.Context) error {
 
 // addressSurvives cuts the power of the board that has the cluster's address.
 func (a *apps) addressSurvives(ctx context.Context) error {
-	f := newFigure(a.c, "board dead → no request at the cluster's address fails", "s", atMost(2, "≤ 2 s"))
+	f := newFigure(a.c, "board dead → last failed request at the cluster's address", "s", atMost(2, "≤ 2 s"))
 	if err := a.c.master().api.AddAddress(ctx, sharedAddress); err != nil {
 		return err
 	}
