@@ -3,9 +3,11 @@
 package system
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -15,60 +17,92 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// released is what a release has stored and answered; its keys and tokens are made for
-// this test.
-func released(t testing.TB, name string) string {
+// released is the commit of a release. testdata/released has what it stored and answered; the keys and tokens there were made for tests.
+type released string
+
+const (
+	format0 released = "0bffca2"
+	format1 released = "e8481b7"
+)
+
+// eachRelease runs a parallel subtest for each release.
+func eachRelease(t *testing.T, test func(*testing.T, released)) {
+	t.Parallel()
+	for _, r := range []released{format0, format1} {
+		t.Run(string(r), func(t *testing.T) {
+			t.Parallel()
+			test(t, r)
+		})
+	}
+}
+
+func (r released) file(t testing.TB, name string) string {
 	t.Helper()
-	b, err := os.ReadFile("../../testdata/released/0bffca2/" + name)
+	b, err := os.ReadFile(filepath.Join("../../testdata/released", string(r), name))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(b)
 }
 
-// moving are the fields of answers that tell of the moment, or of the machine.
-func moving() []string {
-	return []string{"since", "status_since", "last_heartbeat", "resources", "version", "kernel", "plan_revision", "applied_revision", "usage", "link", "sequence"}
+// moving returns the fields of a command's answer that depend on the moment, the machine or the program's version.
+func moving(command string) []string {
+	return append(map[string][]string{
+		"node ls":    {"format", "format_of"},
+		"address ls": {"holder", "nodes"},
+		"network ls": {"endpoints"},
+		"key ls":     {"last_used"},
+		// The child cluster is not running.
+		"cluster ls":     {"connected", "summary"},
+		"cluster app ls": {"clusters"},
+	}[command], "since", "status_since", "last_heartbeat", "resources", "version", "kernel", "plan_revision", "applied_revision", "usage", "link", "sequence")
 }
 
-// answers are the commands whose answers the release has left in expected/, but for what
-// moves. Additions are free.
-func answers() map[string]string {
-	return map[string]string{
-		"app-history-shop": "app history shop", "app-ls": "app ls", "config-ls": "config ls", "config-show-greeting": "config show greeting",
-		"node-ls": "node ls", "secret-ls": "secret ls", "token-ls": "token ls", "token-ls---admin": "token ls --admin", "topology-show": "topology show",
-		"volume-ls": "volume ls",
+// commands returns the commands whose answers in expected/ must still hold. Additions are free.
+func (r released) commands() []string {
+	commands := []string{
+		"app history shop", "app ls", "config ls", "config show greeting", "node ls", "secret ls", "token ls", "token ls --admin",
+		"topology show", "volume ls",
 	}
+	if r == format0 {
+		return commands
+	}
+	return append(commands, "address ls", "alert config", "alert silences", "app history idle", "cluster app ls", "cluster ls",
+		"image ls", "key ls", "network ls", "node expect ls", "upgrade trust", "user ls")
 }
 
-// TestReleasedData: all that a release has stored opens with today's program: a master
-// and a sub go on, its tokens are accepted, and its backup brings the cluster back.
-func TestReleasedData(t *testing.T) {
-	t.Parallel()
+// TestReleasedData checks that everything a release has stored opens with today's program: a master
+// and a sub continue, its tokens are accepted, and its backup restores the cluster.
+func TestReleasedData(t *testing.T) { eachRelease(t, testReleasedData) }
+
+func testReleasedData(t *testing.T, r released) {
 	c := &cluster{Lab: lab.Up(t, 4, lab.Options{}), t: t}
 	master, sub, second, fresh := c.Board(1), c.Board(2), c.Board(3), c.Board(4)
 	for _, b := range c.Boards() {
 		b.Containers(0)
 	}
 	for _, b := range []*lab.Board{master, sub} {
-		c.expectWith(b, released(t, b.Name+".tar.xz"), ok(), "tar", "-xJf", "-", "-C", "/var/lib")
+		c.expectWith(b, r.file(t, b.Name+".tar.xz"), ok(), "tar", "-xJf", "-", "-C", "/var/lib")
 	}
 	sub.Exec("podman", "volume", "create", "piccolo-shop-ledger")
 	run(master)
 	run(sub)
 	c.states(ready, isReady, master, sub)
-	c.shows(master, "app ls", `shop +2 +Running +ledger 1/1, web 1/1`)
-	for name, words := range answers() {
-		c.answers(master, name, words)
+	c.shows(master, "app ls", `shop +\d +Running +ledger 1/1, (meter 1/1, web 2/2|web 1/1)`)
+	for _, command := range r.commands() {
+		c.answers(master, r, command)
 	}
-	c.Eventually(ready, "what has happened is known", func() error { return c.remembers(master) })
+	c.Eventually(ready, "the events are known", func() error { return c.remembers(master, r) })
 	if got := c.where("shop", "ledger"); !slices.Equal(got, []string{"board2"}) {
-		t.Errorf("the ledger, whose data lie on board2, is on %v", got)
+		t.Errorf("the ledger, whose data is on board2, is on %v", got)
 	}
-	c.expectWith(second, released(t, "anna.token"), ok("Logged in to cluster farm"), "piccolo", "login", "https://10.77.0.11", "--token-file", "-")
+	if r == format1 {
+		c.checkFormat1()
+	}
+	c.expectWith(second, r.file(t, "anna.token"), ok("Logged in to cluster farm"), "piccolo", "login", "https://10.77.0.11", "--token-file", "-")
 	c.piccolo(second, ok("board2 +sub"), "node ls")
-	line := append(strings.Fields(released(t, "join-master.txt")), "--name", second.Name, "--foreground")
-	if time.Now().Before(time.Date(2027, 12, 23, 21, 0, 0, 0, time.UTC)) { // the token is good for a year
+	line := append(strings.Fields(r.file(t, "join-master.txt")), "--name", second.Name, "--foreground")
+	if tokens := r.expected(t, "token ls").([]any); !expired(tokens[0]) { // the newest one, valid for a year
 		second.Spawn(line...)
 		c.states(ready, isReady, second)
 	} else {
@@ -77,23 +111,63 @@ func TestReleasedData(t *testing.T) {
 
 	master.PowerCut()
 	second.PowerCut()
-	fresh.WriteFile("/root/farm.piccolo", released(t, "backup.piccolo"))
-	fresh.WriteFile("/root/recovery.key", released(t, "recovery.key"))
+	fresh.WriteFile("/root/farm.piccolo", r.file(t, "backup.piccolo"))
+	fresh.WriteFile("/root/recovery.key", r.file(t, "recovery.key"))
 	fresh.Spawn("piccolo", "backup", "restore", "/root/farm.piccolo", "--key", "/root/recovery.key", "--name", fresh.Name, "--foreground")
 	c.seen(fresh, sub, isReady)
-	for _, name := range []string{"app-history-shop", "config-show-greeting", "secret-ls", "token-ls---admin"} {
-		c.answers(fresh, name, answers()[name])
+	for _, command := range []string{"app history shop", "config show greeting", "secret ls", "token ls --admin"} {
+		c.answers(fresh, r, command)
 	}
 }
 
+// checkFormat1 checks what format 1 added: keys with roles, the audit log, and containers on the cluster's network.
+func (c *cluster) checkFormat1() {
+	master := c.Board(1)
+	// A container's name has the hash of its spec, so another name means that an upgrade would recreate it.
+	running := c.running(master, c.Board(2))
+	for name := range strings.FieldsSeq(format1.file(c.t, "containers.txt")) {
+		if running["board1/"+name] == "" && running["board2/"+name] == "" {
+			c.t.Errorf("%s is not among %v", name, running)
+		}
+	}
+	var audit []any
+	if err := json.Unmarshal([]byte(c.piccolo(master, ok(), "audit ls --limit 0 -o json").Out), &audit); err != nil {
+		c.t.Fatal(err)
+	}
+	want := format1.expected(c.t, "audit ls").([]any)
+	if err := lacks("audit ls", want, audit[:min(len(audit), len(want))], nil); err != nil {
+		c.t.Error(err)
+	}
+	c.piccolo(master, ok(), "audit verify")
+	for _, call := range []struct{ key, path, status string }{
+		{"bea.key", "/api/v1/apps/shop", "200"},
+		{"ci.key", "/api/v1/apps/idle", "200"},
+		{"ci.key", "/api/v1/apps/shop", "40[34]"},
+		{"prometheus.key", "/metrics", "200"},
+		{"gone.key", "/api/v1/apps", "401"},
+	} {
+		c.expect(master, ok("^"+call.status+"$"), "curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--cacert", dataDir+"/ca.crt",
+			"-H", "Authorization: Bearer "+strings.TrimSpace(format1.file(c.t, call.key)), "https://10.77.0.11:7443"+call.path)
+	}
+}
+
+// expected returns what a command printed in the release.
+func (r released) expected(t testing.TB, command string) (answer any) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(r.file(t, "expected/"+strings.ReplaceAll(command, " ", "-")+".json")), &answer); err != nil {
+		t.Fatal(err)
+	}
+	return answer
+}
+
 // remembers says which events that the nodes had noted in the release a board does not know.
-func (c *cluster) remembers(b *lab.Board) error {
+func (c *cluster) remembers(b *lab.Board, r released) error {
 	type event struct {
 		At, Kind, Node, Message string
 		Sequence                int
 	}
 	var want, got []event
-	if err := json.Unmarshal([]byte(released(c.t, "expected/events.json")), &want); err != nil {
+	if err := json.Unmarshal([]byte(r.file(c.t, "expected/events.json")), &want); err != nil {
 		return err
 	}
 	if err := json.Unmarshal([]byte(b.Do("piccolo", "events", "--limit", "0", "-o", "json").Out), &got); err != nil {
@@ -108,40 +182,36 @@ func (c *cluster) remembers(b *lab.Board) error {
 }
 
 // answers holds that a command says on a board what it said in the release.
-func (c *cluster) answers(b *lab.Board, name, words string) {
+func (c *cluster) answers(b *lab.Board, r released, words string) {
 	c.t.Helper()
-	var want any
-	if err := json.Unmarshal([]byte(released(c.t, "expected/"+name+".json")), &want); err != nil {
-		c.t.Fatal(err)
-	}
 	c.Eventually(ready, words+" answers as in the release", func() error {
 		out := b.Do(append([]string{"piccolo"}, append(strings.Fields(words), "-o", "json")...)...)
 		var got any
 		if err := json.Unmarshal([]byte(out.Out), &got); err != nil {
 			return fmt.Errorf("%w: %s%s", err, out.Out, out.Err)
 		}
-		return lacks(words, want, got)
+		return lacks(words, r.expected(c.t, words), got, moving(words))
 	})
 }
 
-// expired: a token that is no more.
+// expired reports whether an entry is a token or a silence that has expired.
 func expired(entry any) bool {
 	fields, _ := entry.(map[string]any)
-	text, _ := fields["expires_at"].(string)
+	text, _ := cmp.Or(fields["expires_at"], fields["until"]).(string)
 	at, err := time.Parse(time.RFC3339, text)
 	return err == nil && at.Before(time.Now())
 }
 
 // lacks says what of want is not in got; objects there may have more.
-func lacks(path string, want, got any) error {
+func lacks(path string, want, got any, ignored []string) error {
 	switch w := want.(type) {
 	case map[string]any:
 		g, _ := got.(map[string]any)
 		for key, value := range w {
-			if slices.Contains(moving(), key) {
+			if slices.Contains(ignored, key) {
 				continue
 			}
-			if err := lacks(path+"."+key, value, g[key]); err != nil {
+			if err := lacks(path+"."+key, value, g[key], ignored); err != nil {
 				return err
 			}
 		}
@@ -152,7 +222,7 @@ func lacks(path string, want, got any) error {
 			return fmt.Errorf("%s has %d entries, not %d", path, len(g), len(w))
 		}
 		for i := range w {
-			if err := lacks(fmt.Sprintf("%s[%d]", path, i), w[i], g[i]); err != nil {
+			if err := lacks(fmt.Sprintf("%s[%d]", path, i), w[i], g[i], ignored); err != nil {
 				return err
 			}
 		}

@@ -12,12 +12,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestGoingBack puts the last release back on boards of a cluster that today's program
+// TestGoingBack puts the first release back on boards of a cluster that today's program
 // has made: a sub, and a master, which is one no longer then.
 func TestGoingBack(t *testing.T) {
 	t.Parallel()
 	l := lab.Up(t, 4, lab.Options{})
-	programs(t, l)
+	programs(t, l, format0)
 	for _, b := range l.Boards() {
 		choose(b, "today")
 	}
@@ -29,7 +29,7 @@ func TestGoingBack(t *testing.T) {
 	m.deploy(steady, ok("5 of 5 instances are well"))
 	m.promoted(first, second, third)
 	m.ran = m.steady()
-	m.install(lastRelease, sub)
+	m.install(string(format0), sub)
 	m.works("a sub is older", first)
 	m.deploy(fmt.Sprintf(later, "node.hostname==board4"), fails(4, "piccolo on board4 is too old for"))
 	m.deploy(fmt.Sprintf(later, "node.hostname!=board1"), ok("2 of 2 instances are well"))
@@ -37,7 +37,7 @@ func TestGoingBack(t *testing.T) {
 		t.Errorf("an older sub runs what it does not know")
 	}
 	m.piccolo(first, ok(), "app rm later")
-	m.install(lastRelease, second) // if it led, it would drop what it does not know
+	m.install(string(format0), second) // if it led, it would drop what it does not know
 	m.Eventually(ready, second.Name+" is a sub", func() error {
 		n, err := m.find(second)
 		if err == nil && n.Role != topology.RoleSub {

@@ -15,9 +15,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// lastRelease is the commit beside whose program today's one must work.
-const lastRelease = "0bffca2"
-
 // steady is an app that nobody touches while nodes change their program.
 const steady = `
 name: steady
@@ -61,12 +58,12 @@ type mixed struct {
 	turn int
 }
 
-// programs puts the last release on all boards of a lab, beside today's program.
-func programs(t testing.TB, l *lab.Lab) {
+// programs puts a release on all boards of a lab, beside today's program.
+func programs(t testing.TB, l *lab.Lab, r released) {
 	t.Helper()
-	out, err := exec.Command("../lab/build", "piccolo", lastRelease).Output()
+	out, err := exec.Command("../lab/build", "piccolo", string(r)).Output()
 	if err != nil {
-		t.Fatalf("build the last release: %v", err)
+		t.Fatalf("build %s: %v", r, err)
 	}
 	old, err := os.ReadFile(strings.TrimSpace(string(out)))
 	if err != nil {
@@ -74,8 +71,8 @@ func programs(t testing.TB, l *lab.Lab) {
 	}
 	for _, b := range l.Boards() {
 		b.Exec("cp", "/usr/local/bin/piccolo", "/root/today")
-		b.WriteFile("/root/"+lastRelease, string(old))
-		choose(b, lastRelease)
+		b.WriteFile("/root/"+string(r), string(old))
+		choose(b, string(r))
 	}
 }
 
@@ -140,12 +137,13 @@ func (m *mixed) formats() {
 	}
 }
 
-// TestUpgrade goes from the last release to today's program board by board: a sub, which
+// TestUpgrade goes from each release to today's program board by board: a sub, which
 // becomes a master then, and the two other masters.
-func TestUpgrade(t *testing.T) {
-	t.Parallel()
+func TestUpgrade(t *testing.T) { eachRelease(t, testUpgrade) }
+
+func testUpgrade(t *testing.T, r released) {
 	l := lab.Up(t, 3, lab.Options{})
-	programs(t, l)
+	programs(t, l, r)
 	m := &mixed{cluster: start(t, l, 3)}
 	first, second, third := m.Board(1), m.Board(2), m.Board(3)
 	for _, b := range m.Boards() {
