@@ -92,9 +92,6 @@ type Deployment struct {
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Bounds of a scale.
-const maxReplicas = 1000
-
 // Apps lists the apps, by name.
 func (s *Service) Apps(ctx context.Context, p auth.Principal) ([]workload.AppStatus, error) {
 	if err := s.mayReadApps(ctx, p, auth.Filtered()); err != nil {
@@ -359,8 +356,8 @@ func scale(app *workload.App, service string, n int) error {
 		return NotFoundf("app %s has no service %q", app.Name, topology.Shorten(service)).WithHint("`piccolo app show %s` lists them", app.Name)
 	case app.Services[i].Mode == workload.ModeGlobal:
 		return Invalidf("scale %s/%s: it is global: it runs once on each node that its constraints allow", app.Name, service)
-	case n < 0 || n > maxReplicas:
-		return Invalidf("scale %s/%s: %d instances are out of bounds: use 0 to %d", app.Name, service, n, maxReplicas)
+	case n < 0 || n > workload.MaxReplicas:
+		return Invalidf("scale %s/%s: %d instances are out of bounds: use 0 to %d", app.Name, service, n, workload.MaxReplicas)
 	}
 	app.Services[i].Replicas = n
 	return nil

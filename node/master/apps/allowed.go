@@ -27,7 +27,7 @@ func refusef(hint, format string, args ...any) error {
 // allowed refuses an app that the nodes do not understand, or that does not fit beside the others
 // on the cluster's network. Nothing has been changed yet.
 func (m *Manager) allowed(app workload.App) error {
-	err := m.understood(app)
+	err := m.plannable(app)
 	if err == nil {
 		err = m.siteKnown(app)
 	}

@@ -108,7 +108,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	}
 	check := m.allowed
 	if record.Value.Stopped && !start {
-		check = m.understood
+		check = m.plannable
 	}
 	if err := check(app); err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
@@ -377,7 +377,7 @@ func (m *Manager) Understandable(app workload.App) (workload.App, []string) {
 	app, notes := m.onNetwork(app)
 	var old *topology.OutdatedError
 	reduced, options := app.WithoutTmpfsOptions()
-	if len(options) == 0 || !errors.As(m.understood(app), &old) || m.understood(reduced) != nil {
+	if len(options) == 0 || !errors.As(m.plannable(app), &old) || m.understood(reduced) != nil {
 		return app, notes
 	}
 	return reduced, append(notes, fmt.Sprintf("%s of a tmpfs is left out, as piccolo on %s is too old for it: upgrade it and deploy again", strings.Join(options, ", "), strings.Join(old.Nodes, ", ")))

@@ -23,6 +23,8 @@ type board struct {
 	has       map[string]bool
 	// claims are the services that may be here and on few other boards.
 	claims int
+	// sizes caches sizeOf.
+	sizes map[definition]int64
 }
 
 // Memory of a node that is for its system and for piccolo, and not for

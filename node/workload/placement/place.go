@@ -227,7 +227,7 @@ func (b *board) short(q ask) string {
 
 // collides says which port or device is taken.
 func (b *board) collides(q ask) string {
-	if why := b.crowded(q); why != "" {
+	if why := cmp.Or(b.crowded(q), b.full(q)); why != "" {
 		return why
 	}
 	for _, p := range q.def.Spec.Ports {

@@ -1,0 +1,54 @@
+package apps
+
+import (
+	"fmt"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// plannable refuses an app that the masters cannot plan. The size comes first: the other checks may plan the app.
+func (m *Manager) plannable(app workload.App) error {
+	if err := m.withinLimits(app); err != nil {
+		return err
+	}
+	return m.understood(app)
+}
+
+// withinLimits refuses a revision that grows the app or the cluster beyond a limit. An app that is stored above one
+// can still be restarted, updated and scaled down. Stopped apps count: their instances stay in the plans.
+func (m *Manager) withinLimits(app workload.App) error {
+	nodes := len(m.opts.Nodes.All())
+	var before, others workload.Footprint
+	for _, r := range m.apps.All() {
+		var largest workload.Footprint
+		for _, revision := range m.current(r.Value) {
+			revision.Revision = app.Revision // its digits are part of the size
+			largest = largest.Max(revision.Footprint(nodes))
+		}
+		if r.Key == app.Name {
+			before = largest
+		} else {
+			others = others.Plus(largest)
+		}
+	}
+	own := app.Footprint(nodes)
+	all := own.Plus(others)
+	more, larger := own.Instances > before.Instances, own.Bytes > before.Bytes
+	const smaller = "use fewer replicas, or move long variables and commands into configs"
+	switch {
+	case more && own.Instances > workload.MaxAppInstances:
+		return refusef("use fewer replicas", "%w", topology.Invalidf("the app would have %d instances: at most %d are allowed", own.Instances, workload.MaxAppInstances))
+	case larger && own.Bytes > workload.MaxAppBytes:
+		return refusef(smaller, "%w", topology.Invalidf("the definitions of its %d instances would have %s", own.Instances, kibOver(own.Bytes, workload.MaxAppBytes)))
+	case more && all.Instances > workload.MaxClusterInstances:
+		return refusef("use fewer replicas, or scale down or remove another app", "%w: it would have %d instances: at most %d are allowed", topology.ErrClusterFull, all.Instances, workload.MaxClusterInstances)
+	case larger && all.Bytes > workload.MaxClusterBytes:
+		return refusef(smaller+", in this app or another", "%w: the definitions of its instances would have %s", topology.ErrClusterFull, kibOver(all.Bytes, workload.MaxClusterBytes))
+	}
+	return nil
+}
+
+func kibOver(size, limit int64) string {
+	return fmt.Sprintf("%d KiB: at most %d KiB are allowed", (size+1023)>>10, limit>>10)
+}

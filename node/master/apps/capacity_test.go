@@ -1,0 +1,92 @@
+package apps
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/workload"
+)
+
+// sized is an app of services with that many replicas, each with a variable of that many bytes.
+func sized(name string, services, replicas, bytes int) workload.App {
+	app := workload.App{Name: name}
+	for n := range services {
+		s := shop("a:1").Services[0]
+		s.Name, s.Replicas, s.Spec.Env = fmt.Sprintf("s%03d", n), replicas, map[string]string{"A": strings.Repeat("x", bytes)}
+		app.Services = append(app.Services, s)
+	}
+	return app
+}
+
+func (c *cluster) scale(name string, replicas int) error {
+	_, _, err := c.ReviseApp(c.t.Context(), name, "admin", "scale", func(app *workload.App) error {
+		app.Services[0].Replicas = replicas
+		return nil
+	})
+	return err
+}
+
+func (c *cluster) setStopped(name string, stopped bool) error {
+	_, err := c.EditApp(c.t.Context(), name, func(r *workload.AppRecord, _ workload.Rollout) error {
+		r.Stopped = stopped
+		return nil
+	})
+	return err
+}
+
+func TestInstanceLimits(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	if err := errors.Join(c.deploy(sized("a", 2, 500, 0)), c.deploy(sized("b", 1, 10, 90<<10)), c.deploy(sized("c", 1, 900, 0)), c.setStopped("c", true)); err != nil {
+		t.Fatal(err)
+	}
+	for want, app := range map[string]workload.App{
+		"the app would have 100000 instances: at most 1000": sized("new", 100, 1000, 0),
+		"at most 1024 KiB":                           sized("new", 1, 40, 30<<10),
+		"it would have 2001 instances: at most 2000": sized("new", 1, 91, 0),
+		"at most 2048 KiB":                           sized("new", 1, 10, 90<<10),
+	} {
+		_, _, tried := c.TryApp(app, nil)
+		for way, err := range map[string]error{"deploy": c.deploy(app), "dry run": tried} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: %v, want %q", way, err, want)
+			}
+		}
+	}
+	for want, err := range map[string]error{"1001 instances": c.scale("a", 501), "2001 instances": c.scale("c", 991)} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("scale: %v, want %q", err, want)
+		}
+	}
+	if err := c.scale("c", 990); err != nil {
+		t.Errorf("scale to the limit: %v", err)
+	}
+}
+
+// TestStoredAboveTheLimits: such an app is planned, and can do everything but grow.
+func TestStoredAboveTheLimits(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	board := c.ready("board")
+	app := sized("old", 3, 700, 400)
+	app.Revision = 1
+	if _, err := c.opts.Store.Commit(t.Context(), c.revisions.Collection.OpCreate(revisionKey("old", 1), app), c.apps.Collection.OpCreate("old", workload.AppRecord{Name: "old", Revision: 1})); err != nil {
+		t.Fatal(err)
+	}
+	runtest.Eventually(t, "a full plan", func() string {
+		if plan, _ := c.opts.Plans.Get(board.ID); len(plan.Value.Instances) != workload.MaxNodeInstances {
+			return fmt.Sprint(len(plan.Value.Instances), " instances")
+		}
+		return ""
+	})
+	app.Revision, app.Services[0].Spec.Image = 0, "a:2"
+	if err := errors.Join(c.setStopped("old", true), c.setStopped("old", false), c.deploy(app), c.scale("old", 699)); err != nil {
+		t.Error(err)
+	}
+	if err := c.scale("old", 701); err == nil {
+		t.Error("it grows further")
+	}
+}
