@@ -38,6 +38,13 @@ type Instance struct {
 	// on another node. It is empty otherwise.
 	DependsOn []Dependency `json:"depends_on,omitempty"`
 	Hold      string       `json:"hold,omitempty"`
+	// NoWait starts the instance regardless of DependsOn: it replaces one that has run,
+	// or replicas on other nodes meet its dependencies. It is cleared once the instance
+	// has started, so that a cold start is ordered again.
+	NoWait bool `json:"no_wait,omitempty"`
+	// Missing lists the direct and indirect dependencies that have no ready instance, while
+	// this instance is failing. Its restart back-off ends when one leaves the list.
+	Missing []string `json:"missing,omitempty"`
 	// DataOn names the node that had its files and was removed: a directory that it
 	// mounts here and that is missing is not made, since its data are there.
 	DataOn string `json:"data_on,omitempty"`

@@ -193,6 +193,47 @@ func TestDependencies(t *testing.T) {
 	})
 }
 
+// TestDependencyIsDown: neither a replacement nor a restart waits for a local dependency.
+func TestDependencyIsDown(t *testing.T) {
+	run(t, func(r *rig) {
+		r.engine.lives["web"] = life{runs: time.Minute, code: 1}
+		db, web := instance("db"), instance("web", needs("db", workload.ConditionStarted))
+		db.Hold = "waits for disk on kitchen to start"
+		r.obey(db, web)
+		r.after(time.Second)
+		r.want("web", workload.StatePending, "waits for db to run")
+		web.NoWait = true
+		r.obey(db, web)
+		r.after(time.Second)
+		r.want("web", workload.StateRunning, "")
+		web.NoWait = false
+		r.obey(db, web)
+		r.after(90 * time.Second)
+		r.want("web", workload.StateRunning, "")
+		if got := strings.Join(r.order("start"), ", "); got != "start web, start web" {
+			t.Error(got)
+		}
+	})
+}
+
+func TestBackOffEndsWhenDependencyReturns(t *testing.T) {
+	run(t, func(r *rig) {
+		r.engine.lives["web"] = life{runs: time.Second, code: 1}
+		web := instance("web", func(i *workload.Instance) { i.Spec.Restart.Delay = topology.Duration(time.Hour) })
+		for _, c := range []struct {
+			missing []string
+			starts  int
+		}{{nil, 1}, {[]string{"db"}, 1}, {[]string{"cache", "db"}, 1}, {[]string{"cache"}, 2}, {[]string{"cache"}, 2}, {nil, 3}} {
+			web.Missing = c.missing
+			r.obey(web)
+			r.after(5 * time.Second)
+			if got := len(r.order("start")); got != c.starts {
+				t.Fatalf("%d starts while %v are missing, want %d", got, c.missing, c.starts)
+			}
+		}
+	})
+}
+
 // TestRing: where two revisions turn a dependency round, both end.
 func TestRing(t *testing.T) {
 	run(t, func(r *rig) {

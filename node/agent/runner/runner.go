@@ -342,6 +342,7 @@ func (w *Runner) plan(instances []workload.Instance) {
 		if u.want == nil || u.want.DataOn != i.DataOn {
 			u.missingAt = -1 // it is looked at again
 		}
+		w.endBackOff(u, i)
 		u.want, u.was = &i, &i
 	}
 	w.markCompleted()

@@ -22,7 +22,7 @@ func (w *Runner) blockedBy(u *unit) string {
 			}
 		}
 	}
-	for _, d := range u.want.DependsOn {
+	for _, d := range u.prerequisites() {
 		if why := w.unmet(u.want.App, d); why != "" && !w.mayStartDuringHandover(u, d) {
 			return why
 		}
@@ -31,6 +31,23 @@ func (w *Runner) blockedBy(u *unit) string {
 		return fmt.Sprintf("waits for %s to run, whose network it uses", name)
 	}
 	return ""
+}
+
+// prerequisites are the dependencies that the unit's next start waits for. They order a
+// deploy and a cold start, not a replacement or the restart after a failure.
+func (u *unit) prerequisites() []workload.Dependency {
+	if u.want.NoWait || u.tended && u.failures > 0 && u.retryAt > 0 {
+		return nil
+	}
+	return u.want.DependsOn
+}
+
+// endBackOff lets a failing unit retry at once if one of its dependencies has returned in
+// next. The failures still count toward max_attempts.
+func (w *Runner) endBackOff(u *unit, next workload.Instance) {
+	if u.want != nil && slices.ContainsFunc(u.want.Missing, func(name string) bool { return !slices.Contains(next.Missing, name) }) {
+		u.retryAt, u.delays = min(u.retryAt, w.now), nil
+	}
 }
 
 // collision says why an instance cannot run beside a unit that is to go.
@@ -242,7 +259,7 @@ func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
 	if !u.fetched || u.want.Hold != "" {
 		return u
 	}
-	for _, d := range u.want.DependsOn {
+	for _, d := range u.prerequisites() {
 		if w.unmet(u.want.App, d) == "" { // one of several is enough
 			continue
 		}

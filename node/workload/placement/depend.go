@@ -7,11 +7,103 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// startOrder returns the instance's Hold and NoWait.
+func (p *planner) startOrder(it *item) (hold string, noWait bool) {
+	if len(it.DependsOn) == 0 || it.slot.service.app.Record.Stopped || it.started() {
+		return "", false
+	}
+	if it.NoWait {
+		return "", true
+	}
+	hold = it.hold()
+	if (it.added || hold != "") && p.replaces(it) || hold == "" && it.metElsewhere() {
+		return "", true
+	}
+	return hold, false
+}
+
+// started reports whether the node has got past the instance's dependencies.
+func (it *item) started() bool {
+	st := it.status
+	return st.State.Runs() || st.Completed || st.Container != "" && st.Failures > 0
+}
+
+// replaces reports whether the instance takes over from an identical one that has run.
+// A job that others wait for does not count: it would only fail without its dependencies.
+func (p *planner) replaces(it *item) bool {
+	s := it.slot.service
+	if s.awaitedJob() {
+		return false
+	}
+	for _, b := range p.boards {
+		if b != it.board && b.Statuses[it.ID].Container != "" && slices.ContainsFunc(b.Assigned, func(i workload.Instance) bool { return i.ID == it.ID }) {
+			return true
+		}
+	}
+	// A removed node leaves no report, but everything in the good revision has run.
+	return s.good != nil && !s.changed && s.def.Mode == workload.ModeReplicated && s.def.Replicas <= s.good.Replicas &&
+		it.Spec.Restart.Policy != workload.RestartNo
+}
+
+// awaitedJob reports whether another service waits for this one to complete.
+func (s *service) awaitedJob() bool {
+	return slices.ContainsFunc(s.app.services, func(o *service) bool {
+		return slices.ContainsFunc(o.def.DependsOn, func(d workload.Dependency) bool {
+			return d.Service == s.name && d.Condition == workload.ConditionCompleted
+		})
+	})
+}
+
+// metElsewhere reports whether the node waits only for local replicas of services that
+// are ready on other boards.
+func (it *item) metElsewhere() bool {
+	if it.status.State != workload.StatePending {
+		return false
+	}
+	found := false
+	for _, d := range it.DependsOn {
+		on := it.slot.service.app.byName[d.Service]
+		local := func(x *item) bool { return x.board == it.board }
+		ready := func(x *item) bool { return x.want && x.board.Returning == 0 && x.meets(d.Condition) }
+		switch {
+		case on == nil, !on.has(local), on.has(func(x *item) bool { return local(x) && ready(x) }):
+		case d.Condition != workload.ConditionCompleted && on.has(ready):
+			found = true
+		default:
+			return false
+		}
+	}
+	return found
+}
+
+// missing returns the instance's Missing. It is empty unless the instance is failing, so that
+// an outage does not rewrite the plans of clients that ride it out.
+func (it *item) missing() []string {
+	if it.status.Failures == 0 || it.toStop() {
+		return nil
+	}
+	var out []string
+	seen := map[string]bool{}
+	for queue := slices.Clone(it.DependsOn); len(queue) > 0; queue = queue[1:] {
+		on := it.slot.service.app.byName[queue[0].Service]
+		if on == nil || seen[on.name] {
+			continue
+		}
+		seen[on.name] = true
+		queue = append(queue, on.def.DependsOn...)
+		if !on.has(func(x *item) bool { return x.serves() || x.finished() }) {
+			out = append(out, on.name)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
 // hold says which dependency on other boards a container that is not there yet
 // waits for. What is on the same board, the node itself sees to.
-func (p *planner) hold(it *item) string {
+func (it *item) hold() string {
 	s := it.slot.service
-	if len(it.DependsOn) == 0 || it.known && (it.status.Container != "" || it.status.Completed) || s.app.Record.Stopped {
+	if it.status.Container != "" {
 		return ""
 	}
 	for _, d := range it.DependsOn {

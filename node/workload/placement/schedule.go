@@ -282,7 +282,8 @@ func (p *planner) result() Schedule {
 			i := it.Instance
 			i.Stopped = it.toStop()
 			i.StopMark = it.stopMark()
-			i.Hold = p.hold(it)
+			i.Hold, i.NoWait = p.startOrder(it)
+			i.Missing = it.missing()
 			i.DataOn = p.dataOn(it.slot)
 			p.reportStop(it, i.Stopped)
 			list = append(list, i)

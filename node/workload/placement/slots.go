@@ -120,6 +120,7 @@ func (s *service) instance(sl *slot, old workload.Instance, def *workload.Servic
 	i := of.Instance(*def)
 	i.App, i.Service, i.Slot, i.ID = s.app.Record.Name, s.name, sl.name, sl.id(s.hash)
 	i.Stopped, i.StopMark, i.Hold, i.Lingers = old.Stopped, old.StopMark, old.Hold, old.Lingers
+	i.NoWait = old.NoWait
 	if def == s.good {
 		i.ID = sl.id(s.goodHash)
 	}
