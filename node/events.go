@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/network/address"
 	"piccolo.io/piccolo/node/network/endpoints"
 	"piccolo.io/piccolo/node/planrelay"
 	"piccolo.io/piccolo/node/wake"
@@ -285,14 +286,17 @@ func (d *daemon) buildPlanRelay(kept *cache.Cache) {
 	d.planRelay = planrelay.New(o)
 }
 
-// onMessage takes a message of another node. Its first byte is the kind: a where a tunnel is, l and w
-// plans of others, p a message to pass on, r that a daemon stops alone, s which instances answer.
+// onMessage takes a message of another node. Its first byte is the kind: a where a tunnel is, h an address
+// of the cluster that is handed over, l and w plans of others, p a message to pass on, r that a daemon stops alone,
+// s which instances answer.
 func (d *daemon) onMessage(message []byte) {
 	switch {
 	case len(message) > 0 && message[0] == returnKind:
 		if d.master != nil {
 			d.master.Returns(string(message[1:]))
 		}
+	case d.network != nil && len(message) > 0 && message[0] == address.Kind:
+		d.addresses.Receive(message)
 	case d.network != nil && d.paths.Receive(message):
 	case len(message) == 0 || message[0] != endpoints.Kind:
 		d.planRelay.Hear(message)

@@ -54,7 +54,7 @@ func (d *daemon) buildNetwork(context.Context) error {
 	d.network = network.New(network.Options{
 		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: d.forward, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken, Logger: d.opts.Logger,
 	})
-	d.addresses = address.New(address.Options{Hears: d.hears, OnChange: d.addressesChanged, Logger: d.opts.Logger})
+	d.addresses = address.New(address.Options{Hears: d.hears, Send: d.mesh.Tell, OnChange: d.addressesChanged, Logger: d.opts.Logger})
 	return nil
 }
 

@@ -33,6 +33,10 @@ type SharedAddress struct {
 	Address netip.Addr `json:"address"`
 	// Nodes on its LAN, by their slots. The first of them that lives holds it.
 	Nodes []int `json:"nodes"`
+	// Follows is the service whose node is to hold it, as APP/SERVICE; empty for none.
+	Follows string `json:"follows,omitempty"`
+	// Serving is how many of Nodes, from the first, run the service that it follows, or serve DNS.
+	Serving int `json:"serving,omitempty"`
 }
 
 // NetworkNode is a node of the cluster's network.
@@ -315,6 +319,9 @@ type ClusterAddress struct {
 	Address   netip.Addr `json:"address"`
 	CreatedAt time.Time  `json:"created_at,omitzero"`
 	By        string     `json:"by,omitempty"`
+	// Follows is the service whose node is to hold it, as APP/SERVICE. Without one it follows the
+	// services that publish port 53.
+	Follows string `json:"follows,omitempty"`
 	// Holder is the name of the node that has it now, empty for none, and Nodes are those that
 	// may have it. Whoever answers fills them in.
 	Holder string   `json:"holder,omitempty"`

@@ -27,6 +27,8 @@ type Facts struct {
 	// Has: this node has the address now.
 	Has    bool
 	Answer Answer
+	// Offered: the holder has handed the address to this node, and the plan does not say so yet.
+	Offered bool
 }
 
 // Step is what a node does next about an address.
@@ -49,13 +51,16 @@ func Decide(f Facts) Step {
 	i := slices.IndexFunc(f.Nodes, func(slot int) bool {
 		return slot == f.Self && f.OnLAN || slot != f.Self && f.Hears(slot)
 	})
-	switch chosen := i >= 0 && f.Nodes[i] == f.Self; {
+	offered := f.Offered && f.OnLAN && slices.Contains(f.Nodes, f.Self)
+	switch chosen := offered || i >= 0 && f.Nodes[i] == f.Self; {
 	case chosen && f.Has:
 		return Renew
 	case f.Has:
 		return Release
 	case !chosen:
 		return Nothing
+	case offered:
+		return Assign
 	case f.Answer == Taken:
 		return Wait
 	case f.Answer == Free:

@@ -145,3 +145,52 @@ func TestTakeover(t *testing.T) {
 	plan.Addresses = nil
 	check("the address is removed", look("board2", 2, true), false)
 }
+
+// TestHandover: the successor has the address before the stopping holder releases it, and keeps it while the plan still
+// names the former holder. A wireless link is promiscuous only while it has the address.
+func TestHandover(t *testing.T) {
+	s := newStreet(t)
+	boards := map[string]*Manager{}
+	reconcile := func(board string) {
+		s.on(board, func() error {
+			_, err := boards[board].reconcile(t.Context(), map[netip.Addr]*wait{})
+			return err
+		})
+	}
+	check := func(when, board string, want bool) {
+		t.Helper()
+		has := strings.Contains(s.ip("-n", s.prefix+board, "addr", "show", "lo"), shop.String())
+		promiscuous := strings.Contains(s.ip("-n", s.prefix+board, "link", "show", "eth0"), "PROMISC")
+		if has != want || promiscuous != want {
+			t.Errorf("%s: %s has the address: %t, is promiscuous: %t, want %t", when, board, has, promiscuous, want)
+		}
+	}
+	for i, board := range []string{"board1", "board2"} {
+		m := New(Options{
+			Hears: func(string) bool { return true }, OnChange: func() {}, Logger: slog.New(slog.DiscardHandler),
+			Send: func(_ context.Context, to string, message []byte) error {
+				boards[to].Receive(message)
+				reconcile(to)
+				check("during the handover", board, true)
+				check("during the handover", to, true)
+				return nil
+			},
+		})
+		m.wireless = func(int) bool { return true }
+		m.SetPlan(&workload.ClusterNetwork{
+			Slot: i + 1, Nodes: []workload.NetworkNode{{ID: "board1", Slot: 1}, {ID: "board2", Slot: 2}},
+			Services:  []workload.NetworkService{{Web: &workload.Web{Host: "shop.local"}}},
+			Addresses: []workload.SharedAddress{{Address: shop, Nodes: []int{1, 2}}},
+		})
+		boards[board] = m
+		reconcile(board)
+	}
+	check("at first", "board1", true)
+	check("at first", "board2", false)
+	s.on("board1", func() error { return boards["board1"].handOver(t.Context()) })
+	check("after the stop", "board1", false)
+	reconcile("board2")
+	reconcile("board1")
+	check("after the restart", "board1", false)
+	check("after the restart", "board2", true)
+}

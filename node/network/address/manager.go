@@ -32,6 +32,8 @@ const (
 type Options struct {
 	// Hears reports whether this node hears another one.
 	Hears func(node string) bool
+	// Send sends another node a message, for its Manager's Receive.
+	Send func(ctx context.Context, node string, message []byte) error
 	// OnChange is called when this node holds other addresses than before. It must not block.
 	OnChange func()
 	Logger   *slog.Logger
@@ -42,15 +44,24 @@ type Options struct {
 type Manager struct {
 	opts Options
 	wake chan struct{} // capacity 1
+	// wireless reports whether an interface is a radio.
+	wireless func(index int) bool
+	// kept has the offered addresses, with the time until which they are kept against the plan, and promiscuous the
+	// links that this Manager has made so. Only Run uses them.
+	kept        map[netip.Addr]time.Time
+	promiscuous map[int]bool
 
 	mu       sync.Mutex
 	plan     workload.ClusterNetwork
 	assigned []netip.Addr
-	rejoined bool // others are heard that were not before
+	rejoined bool         // others are heard that were not before
+	offers   []netip.Addr // received since the last reconcile
 }
 
 // New starts nothing.
-func New(o Options) *Manager { return &Manager{opts: o, wake: make(chan struct{}, 1)} }
+func New(o Options) *Manager {
+	return &Manager{opts: o, wake: make(chan struct{}, 1), wireless: isWireless, kept: map[netip.Addr]time.Time{}, promiscuous: map[int]bool{}}
+}
 
 // SetPlan takes what a plan says of the network; nil where the cluster has none.
 func (m *Manager) SetPlan(plan *workload.ClusterNetwork) {
@@ -81,8 +92,8 @@ func (m *Manager) Assigned() []netip.Addr {
 	return slices.Clone(m.assigned)
 }
 
-// Run works until ctx ends. What the node holds then it keeps for some seconds: its daemon may
-// be about to start again.
+// Run works until ctx ends. It then hands over the addresses that need the daemon, and keeps the
+// others for some seconds: the daemon may be about to start again.
 func (m *Manager) Run(ctx context.Context) error {
 	taken := map[netip.Addr]*wait{}
 	for {
@@ -99,6 +110,9 @@ func (m *Manager) Run(ctx context.Context) error {
 		case <-m.wake:
 		case <-timer:
 		case <-ctx.Done():
+			if err := m.handOver(context.WithoutCancel(ctx)); err != nil {
+				m.opts.Logger.Warn("an address of the cluster was not handed over cleanly", "error", err)
+			}
 			return nil
 		}
 	}
@@ -120,7 +134,7 @@ type observed struct {
 func (m *Manager) decide(s observed, a workload.SharedAddress, answer Answer) Step {
 	_, near := findLAN(s.lans, a.Address)
 	return Decide(Facts{
-		Nodes: a.Nodes, Self: s.plan.Slot, OnLAN: near, Has: s.have[a.Address], Answer: answer,
+		Nodes: a.Nodes, Self: s.plan.Slot, OnLAN: near, Has: s.have[a.Address], Answer: answer, Offered: !m.kept[a.Address].IsZero(),
 		Hears: func(slot int) bool {
 			return slices.ContainsFunc(s.plan.Nodes, func(n workload.NetworkNode) bool { return n.Slot == slot && m.opts.Hears(n.ID) })
 		},
@@ -132,8 +146,12 @@ func (m *Manager) decide(s observed, a workload.SharedAddress, answer Answer) St
 func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (time.Duration, error) {
 	m.mu.Lock()
 	s, rejoined := observed{plan: m.plan}, m.rejoined
-	m.rejoined = false
+	for _, a := range m.offers {
+		m.kept[a] = time.Now().Add(keepTime)
+	}
+	m.rejoined, m.offers = false, nil
 	m.mu.Unlock()
+	defer func() { m.forgetOffers(s) }()
 	var err error
 	if s.have, err = assignedHere(); err != nil || len(s.plan.Addresses)+len(s.have) == 0 {
 		return 0, err
@@ -141,14 +159,20 @@ func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (ti
 	if s.lans, err = netmon.LANs(); err != nil {
 		return 0, err
 	}
+	s.lans = m.cableFirst(s.lans)
 	errs := []error{m.renew(s, rejoined)}
+	for _, a := range s.plan.Addresses {
+		if m.decide(s, a, Unknown) == Assign { // offered, so its holder still answers
+			errs = append(errs, m.take(s, a.Address))
+		}
+	}
 	m.setAssigned(s.have)
 	again, err := m.assignFree(ctx, s, waits)
 	m.setAssigned(s.have)
 	if len(s.have) > 0 && (again == 0 || again > renewAfter) {
 		again = renewAfter
 	}
-	return again, errors.Join(append(errs, err)...)
+	return again, errors.Join(append(errs, err, m.setPromiscuous(s))...)
 }
 
 // renew renews the addresses that this node is to hold on to, and drops the others.
@@ -191,7 +215,7 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 	}
 	var errs []error
 	for _, a := range s.plan.Addresses {
-		l, open := where[a.Address]
+		_, open := where[a.Address]
 		answer := Free
 		if taken[a.Address] != "" {
 			answer = Taken
@@ -215,16 +239,21 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 				m.opts.Logger.Warn("an address of the cluster is in use by another machine", "address", a.Address, "hardware", taken[a.Address])
 			}
 		case Assign:
-			if err := assign(a.Address); err != nil {
-				errs = append(errs, err)
-				continue
-			}
-			s.have[a.Address] = true
-			m.opts.Logger.Info("this board holds an address of the cluster now", "address", a.Address)
-			errs = append(errs, announce(l, a.Address))
+			errs = append(errs, m.take(s, a.Address))
 		}
 	}
 	return again, errors.Join(errs...)
+}
+
+// take assigns an address to this node and announces that on its LAN.
+func (m *Manager) take(s observed, a netip.Addr) error {
+	if err := assign(a); err != nil {
+		return err
+	}
+	s.have[a] = true
+	m.opts.Logger.Info("this board holds an address of the cluster now", "address", a)
+	l, _ := findLAN(s.lans, a)
+	return announce(l, a)
 }
 
 // setAssigned notes what this node holds.

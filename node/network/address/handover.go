@@ -1,0 +1,108 @@
+package address
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+const (
+	// Kind is the first byte of the message that offers an address to another node. The address follows.
+	Kind = 'h'
+	// offerTimeout bounds the sending of all offers: a stop must not wait for a node that is lost.
+	offerTimeout = time.Second
+	// overlap is how long a node keeps an address that it has offered, so that clients always reach one of the two.
+	overlap = 300 * time.Millisecond
+	// keepTime is how long a node keeps an offered address against its plan. By then the masters have usually put it
+	// first; without this the former holder would get the address back as soon as its daemon is up again.
+	keepTime = time.Minute
+)
+
+// Receive accepts another node's offer of an address.
+func (m *Manager) Receive(message []byte) {
+	a, ok := netip.AddrFromSlice(message[1:])
+	m.mu.Lock()
+	if ok && !slices.Contains(m.offers, a) && m.planned(a) {
+		m.offers = append(m.offers, a)
+	}
+	m.mu.Unlock()
+	m.Check()
+}
+
+// planned reports whether the plan has an address. The caller holds mu.
+func (m *Manager) planned(a netip.Addr) bool {
+	return slices.ContainsFunc(m.plan.Addresses, func(x workload.SharedAddress) bool { return x.Address == a })
+}
+
+// successor is the node to which a stopping daemon hands an address; empty where the address stays. Only websites need
+// the daemon. Without any, the address stays, so that open connections to published ports survive a restart.
+func successor(plan workload.ClusterNetwork, a workload.SharedAddress, hears func(node string) bool) string {
+	if len(plan.Hosts()) == 0 {
+		return ""
+	}
+	slots := a.Nodes
+	if a.Serving > 0 {
+		slots = slots[:min(a.Serving, len(slots))]
+	}
+	for _, slot := range slots {
+		for _, n := range plan.Nodes {
+			if n.Slot == slot && slot != plan.Slot && hears(n.ID) {
+				return n.ID
+			}
+		}
+	}
+	return ""
+}
+
+// handOver gives this node's addresses to their successors. One that misses the offer, such as a node of an older
+// release, takes the address over when this node has left the mesh.
+func (m *Manager) handOver(ctx context.Context) error {
+	m.mu.Lock()
+	plan, held := m.plan, m.assigned
+	m.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
+	defer cancel()
+	var offered []netip.Addr
+	var errs []error
+	for _, a := range plan.Addresses {
+		to := successor(plan, a, m.opts.Hears)
+		if to == "" || !slices.Contains(held, a.Address) {
+			continue
+		}
+		if err := m.opts.Send(ctx, to, append([]byte{Kind}, a.Address.AsSlice()...)); err != nil {
+			errs = append(errs, fmt.Errorf("offer %s: %w", a.Address, err))
+		}
+		offered = append(offered, a.Address) // also after an error: the offer may still arrive
+		m.opts.Logger.Info("handing over an address of the cluster", "address", a.Address, "to", to)
+	}
+	if len(offered) == 0 {
+		return nil
+	}
+	time.Sleep(overlap)
+	for _, a := range offered {
+		errs = append(errs, release(a))
+	}
+	have, err := assignedHere()
+	m.setAssigned(have)
+	if err == nil && len(have) == 0 {
+		err = m.setPromiscuous(observed{})
+	}
+	return errors.Join(append(errs, err)...)
+}
+
+// forgetOffers drops the offers that the plan has confirmed, that have expired, or whose address this node does not hold.
+func (m *Manager) forgetOffers(s observed) {
+	for a, until := range m.kept {
+		confirmed := slices.ContainsFunc(s.plan.Addresses, func(x workload.SharedAddress) bool {
+			return x.Address == a && slices.Index(x.Nodes, s.plan.Slot) == 0
+		})
+		if confirmed || !s.have[a] || time.Now().After(until) {
+			delete(m.kept, a)
+		}
+	}
+}
