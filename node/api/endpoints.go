@@ -31,15 +31,19 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 		chosen[c.Node+"/"+c.Name] = c.Ports
 	}
 	var out []Endpoint
-	self := s.Self.Status().ID
+	self, shared := s.Self.Status().ID, s.sharedAddresses()
 	for _, i := range instances {
 		at := slices.IndexFunc(app.Services, func(s workload.Service) bool { return s.Name == i.Service })
 		if at < 0 || !i.State.Runs() || addresses[i.Node] == "" || surplus(app.Services[at], i.Slot) {
 			continue
 		}
+		cluster := addressFor(shared, app.Name+"/"+i.Service)
 		for _, p := range app.Services[at].Spec.Ports {
 			if app.Services[at].Spec.Everywhere(p) { // at this node as well as at any other
 				e := Endpoint{Service: i.Service, URL: address(p, addresses[self])}
+				if cluster.Address.IsValid() {
+					e.URL = address(p, cluster.Address.String())
+				}
 				if !slices.ContainsFunc(out, func(o Endpoint) bool { return o.URL == e.URL }) {
 					out = append(out, e)
 				}
@@ -53,6 +57,9 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 			host := p.HostIP
 			if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
 				host = addresses[i.Node]
+				if follows := cluster.Follows == app.Name+"/"+i.Service || cluster.Follows == "" && p.HostPort == 53; follows && cluster.Holder == i.NodeName && cluster.Address.IsValid() {
+					host = cluster.Address.String()
+				}
 			}
 			if p.HostPort != 0 {
 				out = append(out, Endpoint{Service: i.Service, NodeName: i.NodeName, URL: address(p, host)})
@@ -60,6 +67,31 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 		}
 	}
 	return out
+}
+
+// sharedAddresses are the cluster's own addresses.
+func (s *Service) sharedAddresses() []workload.ClusterAddress {
+	switch {
+	case s.Addresses != nil:
+		return s.Addresses.Addresses()
+	case s.Networking != nil:
+		return s.plannedAddresses()
+	}
+	return nil
+}
+
+// addressFor is the cluster's address that suits a service (APP/SERVICE) best: one that follows it, else one that
+// follows no service, else any. It is the zero value where the cluster has none.
+func addressFor(all []workload.ClusterAddress, service string) workload.ClusterAddress {
+	if len(all) == 0 {
+		return workload.ClusterAddress{}
+	}
+	for _, follows := range []string{service, ""} {
+		if i := slices.IndexFunc(all, func(a workload.ClusterAddress) bool { return a.Follows == follows }); i >= 0 {
+			return all[i]
+		}
+	}
+	return all[0]
 }
 
 // address at which people open a port.
@@ -93,9 +125,13 @@ func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) [
 		if v.Web == nil || !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.Service == v.Name && i.State.Runs() }) {
 			continue
 		}
-		e := Endpoint{Service: v.Name, URL: "http://" + v.Web.Host}
-		if s.Networking != nil && strings.HasSuffix(v.Web.Host, ".local") {
-			if n, _ := s.Networking.Network(); len(n.Addresses) == 0 {
+		e := Endpoint{Service: v.Name, URL: "https://" + v.Web.Host}
+		if s.Networking != nil {
+			n, _ := s.Networking.Network()
+			if !slices.ContainsFunc(n.Hosts(), func(w workload.Web) bool { return w.Host == v.Web.Host && w.Trusted }) && v.Web.Secret == "" {
+				e.Hint = "browsers warn until they trust the cluster's certificate; http://" + v.Web.Host + " works too"
+			}
+			if len(n.Addresses) == 0 && strings.HasSuffix(v.Web.Host, ".local") {
 				e.Hint = "no machine finds this name before the cluster has an address: `piccolo address add`"
 			}
 		}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 
@@ -60,5 +61,48 @@ func TestEndpoints(t *testing.T) {
 	}
 	if want := []string{"http://10.0.0.2:80 ", "http://10.0.0.1:81 one", "http://10.0.0.1:81 one"}; !slices.Equal(got, want) {
 		t.Errorf("on the cluster's network: %q, want %q", got, want)
+	}
+}
+
+// withAddresses is a cluster with two addresses, both on node one, and a website with a trusted certificate.
+type withAddresses struct {
+	addressBook
+	Networking
+}
+
+// addressBook embeds Addresses under another name than that of its method.
+type addressBook = Addresses
+
+func (withAddresses) Addresses() []workload.ClusterAddress {
+	return []workload.ClusterAddress{
+		{Address: netip.MustParseAddr("10.0.0.50"), Holder: "one", Follows: "blog/web"},
+		{Address: netip.MustParseAddr("10.0.0.51"), Holder: "one"},
+	}
+}
+
+func (withAddresses) Network() (workload.ClusterNetwork, func(workload.Endpoint) bool) {
+	return workload.ClusterNetwork{Services: []workload.NetworkService{{Web: &workload.Web{Host: "shop.example.org", Trusted: true}}}}, nil
+}
+
+func (board) Alerts() []workload.Alert { return nil }
+
+// TestEndpointsAtClusterAddress: users are shown the address that outlives a board, and websites with https.
+func TestEndpointsAtClusterAddress(t *testing.T) {
+	s := &Service{Options: Options{Knowledge: board{}, Self: second{}, Addresses: withAddresses{}, Networking: withAddresses{}}}
+	running := []workload.InstanceStatus{{Service: "web", Slot: "1", Node: "n-1", NodeName: "one", State: workload.StateHealthy}}
+	for name, want := range map[string][]string{
+		"shop": {"https://shop.example.org", "http://10.0.0.51:8000", "http://10.0.0.1:81", "udp://10.0.0.51:53"},
+		"blog": {"https://blog.example.org", "http://10.0.0.50:8000", "http://10.0.0.50:81", "udp://10.0.0.50:53"},
+	} {
+		app := publishes(name, workload.PublishedPort{HostPort: 8000}, workload.PublishedPort{HostPort: 81, OwnNode: true}, workload.PublishedPort{HostPort: 53, Protocol: "udp", OwnNode: true})
+		app.Services[0].Spec.Networks, app.Services[0].Web = []workload.NetworkUse{{Cluster: true}}, &workload.Web{Host: name + ".example.org"}
+		all := append(s.hosts(app, running), s.endpoints(app, running)...)
+		var got []string
+		for _, e := range all {
+			got = append(got, e.URL)
+		}
+		if !slices.Equal(got, want) || (all[0].Hint == "") != (name == "shop") {
+			t.Errorf("%s: %q, want %q; hint %q", name, got, want, all[0].Hint)
+		}
 	}
 }
