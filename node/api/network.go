@@ -221,7 +221,8 @@ type Addresses interface {
 	// AddressAllowed refuses what the cluster cannot have, and returns the nodes that can tell
 	// whether the address is free; none where the cluster has it already.
 	AddressAllowed(a netip.Addr) ([]topology.Node, error)
-	AddAddress(ctx context.Context, a netip.Addr, by string) error
+	// PutAddress adds an address, or changes the service that it follows.
+	PutAddress(ctx context.Context, a netip.Addr, follows, by string) error
 	RemoveAddress(ctx context.Context, a netip.Addr) error
 }
 
@@ -245,7 +246,7 @@ func (s *Service) plannedAddresses() []workload.ClusterAddress {
 	nodes := s.nodesBySlot(n)
 	out := []workload.ClusterAddress{}
 	for _, shared := range n.Addresses {
-		a := workload.ClusterAddress{Address: shared.Address}
+		a := workload.ClusterAddress{Address: shared.Address, Follows: shared.Follows}
 		for _, slot := range shared.Nodes {
 			node := nodes[slot]
 			if a.Nodes = append(a.Nodes, node.Name); a.Holder == "" && s.Networking.Hears(node.ID) {
@@ -257,22 +258,32 @@ func (s *Service) plannedAddresses() []workload.ClusterAddress {
 	return out
 }
 
-// AddAddress gives the cluster an address of a LAN that nobody uses.
-func (s *Service) AddAddress(ctx context.Context, p auth.Principal, text string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "add", "address "+text)
+// AddAddress gives the cluster an address of a LAN that nobody uses. follow is the service whose
+// board is to hold it, also of an address that the cluster has: APP/SERVICE, "none", or empty for no change.
+func (s *Service) AddAddress(ctx context.Context, p auth.Principal, text, follow string) (err error) {
+	what := "address " + text
+	if follow != "" {
+		what += " following " + follow
+	}
+	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "add", what)
 	defer record(&err)
 	a, err := s.changedAddress(ctx, p, text)
 	if err != nil {
 		return err
 	}
 	near, err := s.Addresses.AddressAllowed(a)
-	if err != nil || len(near) == 0 {
+	if err != nil || len(near) == 0 && follow == "" {
 		return classified(err)
 	}
-	if err := s.addressFree(ctx, a, near); err != nil {
-		return err
+	if len(near) > 0 {
+		if err := s.addressFree(ctx, a, near); err != nil {
+			return err
+		}
 	}
-	return classified(s.Addresses.AddAddress(ctx, a, p.String()))
+	if follow == "none" {
+		follow = ""
+	}
+	return classified(s.Addresses.PutAddress(ctx, a, follow, p.String()))
 }
 
 // RemoveAddress takes an address from the cluster.

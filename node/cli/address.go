@@ -20,10 +20,17 @@ func (a *app) addressCommand() *ucli.Command {
 func (a *app) addressAddCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "add", Usage: "give the cluster an address of your LAN that nobody uses", ArgsUsage: "ADDRESS",
-		Description: "Choose one that your router gives to no other machine: outside its DHCP range, or reserved there.\n\n" + examples("piccolo address add 192.168.1.50"),
+		Description: "Choose one that your router gives to no other machine: outside its DHCP range, or reserved there.\n\n" + examples("piccolo address add 192.168.1.50", "piccolo address add 192.168.1.50 --follow home/proxy"),
+		Flags:       []ucli.Flag{&ucli.StringFlag{Name: "follow", Usage: "keep the address on a board that runs `APP/SERVICE`; none ends that. It also changes an existing address"}},
 		Action: a.serverAction([]string{"ADDRESS"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			a.step("asking the LAN whether " + arg[0] + " is free")
-			if err := conn.AddAddress(c.Context, arg[0]); err != nil {
+			var err error
+			if follow := c.String("follow"); follow != "" {
+				err = conn.AddAddressFollowing(c.Context, arg[0], follow)
+			} else {
+				err = conn.AddAddress(c.Context, arg[0])
+			}
+			if err != nil {
 				return err
 			}
 			return a.printLine(done{"added"},
@@ -42,7 +49,7 @@ func (a *app) addressListCommand() *ucli.Command {
 			if err != nil {
 				return err
 			}
-			g := &grid{app: a, head: []string{"ADDRESS", "HELD BY", "MAY MOVE TO"}}
+			g := &grid{app: a, head: []string{"ADDRESS", "HELD BY", "MAY MOVE TO", "FOLLOWS"}}
 			for _, x := range answer.Value {
 				var others []string
 				for _, n := range x.Nodes {
@@ -50,7 +57,7 @@ func (a *app) addressListCommand() *ucli.Command {
 						others = append(others, n)
 					}
 				}
-				g.add(x.Address.String(), x.Holder, strings.Join(others, ", "))
+				g.add(x.Address.String(), x.Holder, strings.Join(others, ", "), x.Follows)
 			}
 			return a.printTable(answer.Value, g, "The cluster has no address of its own: `piccolo address add` gives it one.")
 		}),

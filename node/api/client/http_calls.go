@@ -270,6 +270,13 @@ func (c *HTTP) AddAddress(ctx context.Context, address string) error {
 	return err
 }
 
+// AddAddressFollowing is AddAddress for an address that is held where a service runs: APP/SERVICE, or "none". The
+// cluster may have the address already.
+func (c *HTTP) AddAddressFollowing(ctx context.Context, address, service string) error {
+	_, err := c.Do(ctx, http.MethodPut, addressesPath+"/"+url.PathEscape(address)+"?follow="+url.QueryEscape(service), nil, nil)
+	return err
+}
+
 // RemoveAddress takes an address from the cluster.
 func (c *HTTP) RemoveAddress(ctx context.Context, address string) error {
 	return c.remove(ctx, addressesPath+"/"+url.PathEscape(address))

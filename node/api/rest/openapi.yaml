@@ -1023,6 +1023,8 @@ paths:
       operationId: addAddress
       summary: Give the cluster an address that nobody uses
       description: "A board looks whether another machine answers for it, which takes about 2 s."
+      parameters:
+        - {name: follow, in: query, description: "The service whose board is to hold it, as APP/SERVICE, or none. It also changes an address that the cluster has", schema: {type: string}}
       responses:
         "204": {description: The cluster has it}
         default: {$ref: "#/components/responses/Problem"}
@@ -1494,6 +1496,7 @@ components:
         address: {type: string}
         created_at: {type: string, format: date-time}
         by: {type: string, description: Who gave it to the cluster}
+        follows: {type: string, description: "The service whose board is to hold it, as APP/SERVICE"}
         holder: {type: string, description: Name of the node that has it now}
         nodes: {type: array, items: {type: string}, description: Names of the nodes that may have it}
     NetworkLink:

@@ -82,7 +82,7 @@ func (h *Handler) appRoutes() []route {
 		{method: "GET", path: "/api/v1/network", do: plainCall(s.Network)},
 		{method: "GET", path: "/api/v1/network/links", do: plainCall(s.NetworkLinks)},
 		{method: "GET", path: "/api/v1/addresses", do: plainCall(s.ClusterAddresses)},
-		{method: "PUT", path: "/api/v1/addresses/{address}", do: actOn("address", s.AddAddress)},
+		{method: "PUT", path: "/api/v1/addresses/{address}", query: []string{"follow"}, do: h.putAddress},
 		{method: "DELETE", path: "/api/v1/addresses/{address}", do: actOn("address", s.RemoveAddress)},
 	}
 }
@@ -192,6 +192,10 @@ func creating[In, Out any](do func(context.Context, auth.Principal, In) (Out, er
 // actOn carries an operation out on what a part of the path names, and answers without a body.
 func actOn(part string, do func(context.Context, auth.Principal, string) error) func(call) error {
 	return func(c call) error { return noContent(c, do(c.Context(), c.principal, c.PathValue(part))) }
+}
+
+func (h *Handler) putAddress(c call) error {
+	return noContent(c, h.opts.Service.AddAddress(c.Context(), c.principal, c.PathValue("address"), c.URL.Query().Get("follow")))
 }
 
 // answer sends what an operation returned.

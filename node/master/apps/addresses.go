@@ -88,10 +88,25 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 	return near, nil
 }
 
-// AddAddress gives the cluster an address that is free.
-func (m *Manager) AddAddress(ctx context.Context, a netip.Addr, by string) error {
-	address := workload.ClusterAddress{Address: a, CreatedAt: m.opts.Now().UTC(), By: by}
-	if err := m.addresses.Commit(ctx, m.addresses.Collection.OpCreate(a.String(), address)); err != nil {
+// PutAddress gives the cluster an address that is free, or changes which service one follows: APP/SERVICE, or empty
+// for none.
+func (m *Manager) PutAddress(ctx context.Context, a netip.Addr, follows, by string) error {
+	if follows != "" {
+		name, service, _ := strings.Cut(follows, "/")
+		if _, app, err := m.App(name); err != nil || app.Service(service) == nil {
+			return refusef("write APP/SERVICE of a deployed app; `piccolo ps` lists them", "%w", topology.Invalidf("there is no service %q", topology.Shorten(follows)))
+		}
+		if err := topology.Understood(m.opts.Nodes.Masters(), 2, "an address that follows a service"); err != nil {
+			return err
+		}
+	}
+	have, there := m.addresses.Get(a.String())
+	address := have.Value
+	if !there {
+		address = workload.ClusterAddress{Address: a, CreatedAt: m.opts.Now().UTC(), By: by}
+	}
+	address.Follows = follows
+	if err := m.addresses.Commit(ctx, m.addresses.OpPut(a.String(), have.Revision, address)); err != nil {
 		return fmt.Errorf("keep the address %s: %w", a, err)
 	}
 	return nil
@@ -108,37 +123,81 @@ func (m *Manager) RemoveAddress(ctx context.Context, a netip.Addr) error {
 	return nil
 }
 
-// shared is what the nodes are told of the cluster's addresses. The one that has an address
-// comes first, so that one that returns does not take it back.
-func (m *Manager) shared(slots map[string]int) []workload.SharedAddress {
+// shared is what the nodes are told of the cluster's addresses. plans are the instances of each node.
+func (m *Manager) shared(slots map[string]int, plans map[string][]workload.Instance) []workload.SharedAddress {
 	var out []workload.SharedAddress
 	for _, r := range m.addresses.All() {
-		a := r.Value.Address
-		nodes := slices.DeleteFunc(m.onLAN(a), func(n topology.Node) bool { return slots[n.ID] == 0 })
-		before := m.toldNodes(a)
-		rank := func(n topology.Node) int { // those of whom nothing was told come last
-			if i := slices.Index(before, slots[n.ID]); i >= 0 {
-				return i
+		a, before := r.Value, m.toldNodes(r.Value.Address)
+		var all []candidate
+		for _, n := range m.onLAN(a.Address) {
+			c := candidate{slot: slots[n.ID], holds: m.holds(n, a.Address)}
+			if c.rank = slices.Index(before, c.slot); c.rank < 0 {
+				c.rank = topology.MaxSlot + c.slot
 			}
-			return topology.MaxSlot + slots[n.ID]
-		}
-		slices.SortFunc(nodes, func(x, y topology.Node) int {
-			if has := m.holds(x, a); has != m.holds(y, a) {
-				if has {
-					return -1
-				}
-				return 1
+			if !n.Lost() {
+				report, _ := m.opts.Reports.Get(n.ID)
+				c.planned, c.serves = followed(a.Follows, plans[n.ID], report.Value.Instances)
 			}
-			return cmp.Compare(rank(x), rank(y))
-		})
-		address := workload.SharedAddress{Address: a, Nodes: []int{}}
-		for _, n := range nodes {
-			address.Nodes = append(address.Nodes, slots[n.ID])
+			if c.slot > 0 {
+				all = append(all, c)
+			}
 		}
-		out = append(out, address)
+		out = append(out, ordered(a, all))
 	}
 	slices.SortFunc(out, func(a, b workload.SharedAddress) int { return a.Address.Compare(b.Address) })
 	return out
+}
+
+// candidate is a node that may hold an address.
+type candidate struct {
+	slot int
+	// planned: its plan has the service that the address follows; serves: that service runs there.
+	planned, serves bool
+	wired, holds    bool
+	// rank is its place in the order that the nodes have now.
+	rank int
+}
+
+// ordered puts the candidates in the order in which they are to hold an address. Among equals the holder comes first,
+// so that a node that returns does not take the address back.
+func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress {
+	first := func(x, y bool) int {
+		switch {
+		case x == y:
+			return 0
+		case x:
+			return -1
+		}
+		return 1
+	}
+	slices.SortFunc(all, func(x, y candidate) int {
+		return cmp.Or(first(x.serves, y.serves), first(x.planned, y.planned), first(x.wired, y.wired), first(x.holds, y.holds), cmp.Compare(x.rank, y.rank))
+	})
+	out := workload.SharedAddress{Address: a.Address, Follows: a.Follows, Nodes: []int{}}
+	for _, c := range all {
+		if out.Nodes = append(out.Nodes, c.slot); c.serves {
+			out.Serving++
+		}
+	}
+	return out
+}
+
+// followed reports whether a node's plan has the service that an address follows, and whether it runs there. An address
+// that follows none goes where DNS is served: port 53 is published only on the boards that run its service.
+func followed(service string, plan []workload.Instance, reported []workload.InstanceStatus) (planned, serves bool) {
+	dns := func(p workload.PublishedPort) bool {
+		return p.HostPort == 53 && (p.HostIP == "" || p.HostIP == "0.0.0.0")
+	}
+	for _, i := range plan {
+		if wanted := service == i.App+"/"+i.Service || service == "" && slices.ContainsFunc(i.Spec.Ports, dns); !wanted || i.Stopped {
+			continue
+		}
+		planned = true
+		serves = serves || slices.ContainsFunc(reported, func(s workload.InstanceStatus) bool {
+			return s.ID == i.ID && (s.State == workload.StateHealthy || s.State == workload.StateRunning && !s.Checked(nil))
+		})
+	}
+	return planned, serves
 }
 
 // toldNodes are the nodes that may hold an address, as the newest plan has them.

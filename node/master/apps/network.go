@@ -118,7 +118,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 		}
 	}
 	out := next.Network(nodes, running, plans)
-	out.Addresses = m.shared(next.Slots)
+	out.Addresses = m.shared(next.Slots, plans)
 	return &out, nil
 }
 

@@ -188,8 +188,8 @@ func (a *Apps) AddressAllowed(netip.Addr) ([]topology.Node, error) {
 	return []topology.Node{{ID: "board", Name: "board"}}, nil
 }
 
-// AddAddress does nothing.
-func (a *Apps) AddAddress(context.Context, netip.Addr, string) error { return nil }
+// PutAddress does nothing.
+func (a *Apps) PutAddress(context.Context, netip.Addr, string, string) error { return nil }
 
 // RemoveAddress knows the one.
 func (a *Apps) RemoveAddress(_ context.Context, x netip.Addr) error {

@@ -1,0 +1,72 @@
+package apps
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+func TestOrderOfHolders(t *testing.T) {
+	t.Parallel()
+	for _, x := range []struct {
+		name    string
+		all     []candidate
+		want    []int
+		serving int
+	}{
+		{"the holder keeps it", []candidate{{slot: 1}, {slot: 2, rank: 1, holds: true}, {slot: 3, rank: 2}}, []int{2, 1, 3}, 0},
+		{"a cable before Wi-Fi", []candidate{{slot: 1, holds: true}, {slot: 2, rank: 1, wired: true}}, []int{2, 1}, 0},
+		{"the service before a cable", []candidate{{slot: 1, holds: true, wired: true}, {slot: 2, rank: 1, planned: true}}, []int{2, 1}, 0},
+		{"a ready instance first", []candidate{{slot: 1, holds: true, planned: true}, {slot: 2, rank: 1, planned: true, serves: true}}, []int{2, 1}, 1},
+	} {
+		if got := ordered(workload.ClusterAddress{}, x.all); !slices.Equal(got.Nodes, x.want) || got.Serving != x.serving {
+			t.Errorf("%s: %+v, want %v with %d serving", x.name, got, x.want, x.serving)
+		}
+	}
+}
+
+func TestFollowedService(t *testing.T) {
+	t.Parallel()
+	web := workload.Instance{ID: "web", App: "shop", Service: "web"}
+	hole := workload.Instance{ID: "hole", App: "dns", Service: "hole", Spec: workload.ContainerSpec{Ports: tcp(53)}}
+	stopped := hole
+	stopped.Stopped = true
+	reported := []workload.InstanceStatus{{ID: "web", State: workload.StateBackOff}, {ID: "hole", State: workload.StateRunning}}
+	for _, x := range []struct {
+		follows         string
+		instance        workload.Instance
+		planned, serves bool
+	}{
+		{"shop/web", web, true, false}, {"shop/web", hole, false, false}, {"dns/hole", hole, true, true},
+		{"", web, false, false}, {"", hole, true, true}, {"", stopped, false, false},
+	} {
+		if planned, serves := followed(x.follows, []workload.Instance{x.instance}, reported); planned != x.planned || serves != x.serves {
+			t.Errorf("following %q, with %s: planned %t, serves %t", x.follows, x.instance.ID, planned, serves)
+		}
+	}
+}
+
+func TestPutAddress(t *testing.T) {
+	t.Parallel()
+	c, a := networked(t), netip.MustParseAddr("10.0.0.50")
+	if err := c.deploy(named("shop", nil)); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.PutAddress(t.Context(), a, "shop/a", "anna"); !errors.Is(err, topology.ErrOutdated) {
+		t.Errorf("with an older master: %v", err)
+	}
+	c.newNodes()
+	if err := c.PutAddress(t.Context(), a, "shop/b", "anna"); !errors.Is(err, topology.ErrInvalid) || len(c.Addresses()) > 0 {
+		t.Errorf("an unknown service: %v, %v", err, c.Addresses())
+	}
+	for _, follows := range []string{"shop/a", ""} {
+		err := c.PutAddress(t.Context(), a, follows, "anna")
+		if got := c.Addresses(); err != nil || len(got) != 1 || got[0].Follows != follows {
+			t.Errorf("following %q: %+v, %v", follows, got, err)
+		}
+	}
+}
