@@ -102,7 +102,10 @@ func (d *daemon) announceSelf(ctx context.Context) error {
 
 // keepFirewall has Podman make its containers' firewall rules again when somebody has removed them, until ctx ends.
 func (d *daemon) keepFirewall(ctx context.Context) error {
-	return netmon.FirewallLost(ctx, d.opts.Logger, podman.ReloadNetworks)
+	return netmon.FirewallLost(ctx, d.opts.Logger, func(ctx context.Context) error {
+		defer d.agent.NetworksReloaded()
+		return podman.ReloadNetworks(ctx)
+	})
 }
 
 // followCable makes the network useful as soon as its cable is back in, until

@@ -369,11 +369,15 @@ func onOwn(ports []Port, addresses []string) ([]Port, error) {
 }
 
 // ReloadNetworks has Podman make the firewall rules of all running containers again. Podman's API has no such call,
-// so its program is run: by systemd where that runs, since this process may be in a sandbox.
+// so its program is run.
 func ReloadNetworks(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	command := []string{"podman", "network", "reload", "--all"}
+	return runOnHost(ctx, "podman", "network", "reload", "--all")
+}
+
+// runOnHost runs a program as root: by systemd where that runs, since this process may be in a sandbox.
+func runOnHost(ctx context.Context, command ...string) error {
 	if _, err := os.Stat("/run/systemd/system"); !errors.Is(err, fs.ErrNotExist) {
 		command = append([]string{"systemd-run", "--quiet", "--collect", "--service-type=oneshot"}, command...)
 	}

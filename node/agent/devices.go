@@ -161,6 +161,9 @@ func eachChange(ctx context.Context, events *machine.FolderEvents, look func()) 
 	}
 }
 
+// NetworksReloaded is to be called after Podman has attached its containers again, which drops their routes.
+func (a *Agent) NetworksReloaded() { a.work.NetworksChanged() }
+
 // watchNetworks has Podman's networks listed again when a file of one has come or gone, until
 // ctx ends. Podman itself tells nobody, and is not to be woken without need.
 func (a *Agent) watchNetworks(ctx context.Context) error {

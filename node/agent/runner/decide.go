@@ -171,7 +171,7 @@ func (w *Runner) reconcileRunning(u *unit) {
 		w.setState(u, u.state, "")
 	}
 	u.judged, u.verdict, u.ending = time.Time{}, verdictNone, endingNone
-	if w.followLender(u) || w.restarted(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
+	if w.followLender(u) || w.restarted(u) || w.restoreRoutes(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
 		return
 	}
 	ill := w.examine(u)

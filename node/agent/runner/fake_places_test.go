@@ -60,3 +60,15 @@ func (e *engine) Volumes(ctx context.Context) ([]podman.Volume, error) {
 	defer e.mu.Unlock()
 	return slices.Collect(maps.Values(e.volumes)), err
 }
+
+func (e *engine) Init(ctx context.Context, id string) error {
+	err := e.call(ctx, "init", e.named(id).Name)
+	e.mu.Unlock()
+	return err
+}
+
+func (e *engine) Route(ctx context.Context, id string, _ podman.Routes) error {
+	err := e.call(ctx, "route", e.named(id).Name)
+	e.mu.Unlock()
+	return err
+}

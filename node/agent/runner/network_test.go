@@ -1,6 +1,9 @@
 package runner
 
 import (
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,5 +54,38 @@ func TestSharedNetwork(t *testing.T) {
 		if left := r.sight(); len(left) > 0 {
 			t.Errorf("left are %q", left)
 		}
+	})
+}
+
+// TestRoutes: a container on both kinds of network gets its routes before each start, and again after
+// Podman has reloaded its networks. Others cost no call.
+func TestRoutes(t *testing.T) {
+	on := func(uses ...workload.NetworkUse) func(*workload.Instance) {
+		return func(i *workload.Instance) { i.Spec.Networks = uses }
+	}
+	cluster, lan := workload.NetworkUse{Name: "default", Cluster: true, IPv4Address: "10.210.8.34"}, workload.NetworkUse{Name: "lan"}
+	hub := instance("hub", on(lan, cluster))
+	if got, _ := routesOf(hub); got.Default != "piccolo-shop-lan" || got.Via != "piccolo-shop-default" || fmt.Sprint(got.Ranges[0]) != "10.210.0.0/16" {
+		t.Errorf("routes are %+v", got)
+	}
+	run(t, func(r *rig) {
+		want := func(calls string) {
+			t.Helper()
+			r.after(time.Minute)
+			r.want("hub", workload.StateRunning, "")
+			if got := strings.Join(r.order("init", "route", "start"), ", "); got != calls {
+				t.Errorf("calls are %q, want %q", got, calls)
+			}
+			r.engine.edit(func() { r.engine.calls = nil })
+		}
+		r.obey(hub)
+		want("init hub, route hub, start hub")
+		r.obey(hub, instance("db", on(cluster)))
+		want("start db")
+		r.NetworksChanged()
+		want("route hub")
+		r.engine.edit(func() { r.engine.fails["route"] = errors.New("ip: not found") })
+		r.Restart([]string{hub.ID})
+		want("init hub, route hub, start hub")
 	})
 }

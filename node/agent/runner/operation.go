@@ -22,6 +22,7 @@ const (
 	opRemove            = "remove"
 	opCollectExitReason = "exit reason"
 	opLearn             = "learn"
+	opRoute             = "route"
 )
 
 const (
@@ -175,6 +176,9 @@ func (w *Runner) start(u *unit) {
 				return
 			}
 			u.stillborn, u.refusal, u.placeless = 0, "", 0
+			if u.box != nil {
+				u.routed = u.box.StartedAt
+			}
 			if again {
 				u.restarts++
 			}
@@ -189,11 +193,11 @@ func (w *Runner) launch(ctx context.Context, id string, i workload.Instance) err
 		err = w.opts.Files.Provide(ctx, i)
 	}
 	if err == nil {
-		err = w.opts.Podman.Start(ctx, id)
+		err = w.startRouted(ctx, id, i)
 	}
 	if errors.Is(err, podman.ErrNetworkNotFound) { // a power cut has emptied its file
 		if err = w.networks(ctx, i); err == nil {
-			err = w.opts.Podman.Start(ctx, id)
+			err = w.startRouted(ctx, id, i)
 		}
 	}
 	return err

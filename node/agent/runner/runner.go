@@ -23,6 +23,8 @@ import (
 type Podman interface {
 	Inspect(ctx context.Context, id string) (podman.Container, error)
 	Create(ctx context.Context, s podman.Spec) (string, error)
+	Init(ctx context.Context, id string) error
+	Route(ctx context.Context, id string, r podman.Routes) error
 	Start(ctx context.Context, id string) error
 	Stop(ctx context.Context, id string, grace time.Duration) error
 	Remove(ctx context.Context, id string, force, volumes bool) error
@@ -323,6 +325,9 @@ func (w *Runner) read() {
 	}
 	if in.planned && in.snapshot == nil && w.up {
 		w.assign(false)
+	}
+	if in.networks {
+		w.forgetRoutes()
 	}
 	if in.networks && w.up {
 		w.survey()

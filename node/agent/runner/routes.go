@@ -1,0 +1,70 @@
+package runner
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology"
+)
+
+// routesOf returns the routes of an instance. They are needed if it is on the cluster's network and on
+// a network of its node, whose gateway may not lead to the cluster.
+func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
+	local := false
+	for _, use := range i.Spec.Networks {
+		name := workload.NetworkName(i.App, use.Name, i.Networks[use.Name])
+		if r.Default == "" {
+			r.Default = name
+		}
+		local = local || !use.Cluster
+		if a, err := netip.ParseAddr(use.IPv4Address); use.Cluster && err == nil && r.Via == "" {
+			r.Via, r.Ranges = name, []netip.Prefix{topology.RangeOf(a).Prefix}
+		}
+	}
+	return r, local && r.Via != ""
+}
+
+// startRouted starts a container. Its routes are set first, because its process may connect at once.
+func (w *Runner) startRouted(ctx context.Context, id string, i workload.Instance) error {
+	if r, needed := routesOf(i); needed {
+		if err := w.opts.Podman.Init(ctx, id); err != nil {
+			return err
+		}
+		w.route(ctx, i.ID, id, r)
+	}
+	return w.opts.Podman.Start(ctx, id)
+}
+
+// route only logs a failure: the container still works on the node's network.
+func (w *Runner) route(ctx context.Context, instance, id string, r podman.Routes) {
+	if err := w.opts.Podman.Route(ctx, id, r); err != nil && ctx.Err() == nil {
+		w.opts.Logger.Warn("an instance may not reach services on other boards; the board needs the packages iproute2 and util-linux", "instance", instance, "error", err)
+	}
+}
+
+// restoreRoutes sets the routes of a container that this daemon has not started, or whose networks were
+// reloaded. It reports whether that is under way.
+func (w *Runner) restoreRoutes(u *unit) bool {
+	if u.routed.Equal(u.box.StartedAt) {
+		return false
+	}
+	u.routed = u.box.StartedAt
+	r, needed := routesOf(*u.want)
+	if id := u.box.ID; needed {
+		w.operation(u, opRoute, w.looks, patience, func(ctx context.Context) func() {
+			w.route(ctx, u.id, id, r)
+			return func() {}
+		})
+	}
+	return needed
+}
+
+// forgetRoutes has all routes set again.
+func (w *Runner) forgetRoutes() {
+	for _, u := range w.order {
+		u.routed = time.Time{}
+	}
+}

@@ -1,0 +1,86 @@
+package podman
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"strings"
+)
+
+// Routes decide between the networks of a container. Podman gives it a default route and a name server
+// for each network, in random order.
+type Routes struct {
+	// Default is the network with the default route.
+	Default string
+	// Via is the network that carries traffic to and from the Ranges, and whose gateway is the name server.
+	Via    string
+	Ranges []netip.Prefix
+}
+
+// Init sets up a container's networks and mounts without starting its process. That it is initialized or
+// runs already is no error. Errors are those of Start.
+func (e *Engine) Init(ctx context.Context, id string) error {
+	return e.ask(ctx, request{
+		op: "start container " + id, method: http.MethodPost, path: "/containers/%s/init", values: []string{id},
+		limit: e.limits.Act, fine: http.StatusNotModified,
+	})
+}
+
+// Route sets the routes of a container that is initialized or runs; they last until it stops or its networks
+// are reloaded. Podman has static routes only since 4.6, and only for a whole network at its creation, so this
+// runs `nsenter` and `ip`.
+func (e *Engine) Route(ctx context.Context, id string, r Routes) error {
+	op := "set the routes of container " + id
+	c, err := fetch(ctx, e, request{op: op, path: "/containers/%s/json", values: []string{id}, limit: e.limits.Act}, decodeJSON[attached])
+	if err != nil {
+		return err
+	}
+	script, err := c.script(r)
+	if err == nil {
+		err = runOnHost(ctx, "nsenter", "--net="+c.NetworkSettings.SandboxKey, "sh", "-ec", script)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", op, err)
+	}
+	return nil
+}
+
+// attached is what Podman's inspection says of a container's networks.
+type attached struct {
+	ResolvConfPath  string
+	NetworkSettings struct {
+		SandboxKey string // the path of its network namespace
+		Networks   map[string]struct{ Gateway netip.Addr }
+	}
+}
+
+// replyTable is a routing table inside the container.
+const replyTable = "7947"
+
+// script may run any number of times. It has no dollar sign, which systemd would expand.
+func (c attached) script(r Routes) (string, error) {
+	via := c.NetworkSettings.Networks[r.Via].Gateway
+	if !via.IsValid() || c.NetworkSettings.SandboxKey == "" {
+		return "", fmt.Errorf("%w: it is not attached to network %s", ErrNotRunning, r.Via)
+	}
+	var b strings.Builder
+	w := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
+	for _, to := range r.Ranges {
+		w("ip route replace %s via %s", to, via)
+	}
+	if c.ResolvConfPath != "" { // Podman 4.3 lists only the servers under `dns:` if there are any; these stay
+		file := "'" + strings.ReplaceAll(c.ResolvConfPath, "'", `'\''`) + "'"
+		w("if grep -qxF 'nameserver %[1]s' %[2]s; then { grep -v ^nameserver %[2]s || :; echo 'nameserver %[1]s'; } >%[2]s.new; cmp -s %[2]s.new %[2]s || cat %[2]s.new >%[2]s; fi", via, file)
+	}
+	if gateway := c.NetworkSettings.Networks[r.Default].Gateway; gateway.IsValid() {
+		w("ip route replace default via %s metric 10", gateway) // Podman's have 100
+	}
+	// A reply from a published port must return through the board, also to a client on the macvlan's own LAN.
+	w("ip route replace default via %s table %s", via, replyTable)
+	for _, from := range r.Ranges {
+		w("ip route replace throw %s table %s", from, replyTable)
+		w("ip rule list from %[1]s table %[2]s | grep -q . || ip rule add from %[1]s table %[2]s priority 32000", from, replyTable)
+	}
+	return b.String(), nil
+}
