@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"net/netip"
 	"os/exec"
@@ -23,7 +22,6 @@ import (
 	"piccolo.io/piccolo/node/network/ports"
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/network/tunnel"
-	"piccolo.io/piccolo/node/workload"
 )
 
 // nftTime bounds one run of nft.
@@ -42,10 +40,7 @@ type kernel struct {
 	ports  *ports.Ports
 	// taken are published ports that another program of this node has.
 	taken map[ports.Port]bool
-	// led has the endpoints that clients have been led to, and may still have connections to.
-	led map[netip.Addr]workload.Endpoint
-	// silent are those of led that did not run.
-	silent map[netip.Addr]bool
+	conns connections
 	// table as it was loaded last, empty for none.
 	table string
 }
@@ -81,41 +76,9 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 		if err := nft(ctx, table); err != nil {
 			return err
 		}
-		k.table = table
+		k.table, k.conns.checked = table, time.Time{}
 	}
-	return k.end(s)
-}
-
-// end ends what is under way to endpoints that run no more, so that clients turn to others.
-func (k *kernel) end(s rules.State) error {
-	now := s.Leads()
-	f := flows{gone: map[netip.Addr]bool{}, back: map[netip.Addr]bool{}}
-	for a, e := range k.led {
-		_, on := now[a]
-		switch runs := s.Runs(e); {
-		case !runs && !on:
-			f.gone[a] = true
-		case runs && k.silent[a]:
-			f.back[a] = true
-		}
-	}
-	if err := f.end(); err != nil {
-		return err
-	}
-	for a := range f.gone {
-		delete(k.led, a)
-	}
-	maps.Copy(k.led, now)
-	k.silent = map[netip.Addr]bool{}
-	for a, e := range k.led {
-		if !s.Runs(e) {
-			k.silent[a] = true
-		}
-	}
-	if len(f.clients) > 0 {
-		k.opts.Logger.Debug("clients of instances that are gone were told", "connections", len(f.clients))
-	}
-	return nil
+	return k.conns.update(s, time.Now())
 }
 
 // connect has the tunnel lead to the other nodes, and makes it where it is missing: its process
@@ -181,7 +144,7 @@ func handshake(s rules.State) {
 // remove takes away what a plan with a network has left.
 func (k *kernel) remove(ctx context.Context) error {
 	k.close()
-	k.tunnel, k.others, k.table, k.led, k.silent, k.taken = nil, nil, "", map[netip.Addr]workload.Endpoint{}, nil, nil
+	k.tunnel, k.others, k.table, k.conns, k.taken = nil, nil, "", connections{}, nil
 	k.opts.OnPortsTaken(nil)
 	return Remove(ctx)
 }
@@ -268,17 +231,6 @@ func nft(ctx context.Context, script string) error {
 		return fmt.Errorf("load the firewall's rules with nft: %w: %.300s", err, bytes.TrimSpace(out))
 	}
 	return nil
-}
-
-// flow is a TCP connection as its client sees it.
-type flow struct{ client, server netip.AddrPort }
-
-// flows finds the connections that this kernel leads to endpoints which had gone: to those in
-// gone, whose connections are ended, and to those in back, which may have been started again.
-type flows struct {
-	gone, back map[netip.Addr]bool
-	// clients are to find out.
-	clients []flow
 }
 
 // Open has the other firewalls of this machine let containers through: Docker, ufw and firewalld

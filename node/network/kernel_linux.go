@@ -6,8 +6,10 @@ import (
 	"net/netip"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/network/rules"
@@ -56,51 +58,39 @@ func (k *kernel) routes(s rules.State) error {
 	return nil
 }
 
-// MatchConntrackFlow reports whether the kernel is to forget a connection.
-func (f *flows) MatchConntrackFlow(c *netlink.ConntrackFlow) bool {
-	end := address(c.Reverse.SrcIP)
-	if !f.gone[end] && !f.back[end] {
-		return false
-	}
-	if to := address(c.Forward.DstIP); to != end && c.Forward.Protocol == unix.IPPROTO_TCP { // else another node leads it here
-		f.clients = append(f.clients, flow{
-			client: netip.AddrPortFrom(address(c.Forward.SrcIP), c.Forward.SrcPort),
-			server: netip.AddrPortFrom(to, c.Forward.DstPort),
-		})
-	}
-	return f.gone[end]
-}
-
-func address(b []byte) netip.Addr {
-	a, _ := netip.AddrFromSlice(b) // an invalid one is nobody's
-	return a.Unmap()
-}
-
-// end ends the connections to the endpoints in gone. A client that sends is led to another one,
-// which answers with a reset. One that waits for an answer would do so for ever: it is asked
-// whether it is there, and sends.
-func (f *flows) end() error {
-	if len(f.gone)+len(f.back) == 0 {
-		return nil
-	}
-	if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, f); err != nil {
-		return fmt.Errorf("end the connections to instances that are gone: %w", err)
-	}
-	var errs []error
-	for _, c := range f.clients {
-		if err := c.probe(); err != nil {
-			errs = append(errs, err)
-		}
-	}
-	if len(errs) > 0 {
-		return fmt.Errorf("end %d connections to instances that are gone: %w", len(errs), errs[0])
+// forget deletes the connection tracking entries for which match returns true.
+func forget(match func(flow) bool) error {
+	if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, flowFilter(match)); err != nil {
+		return fmt.Errorf("delete outdated connection tracking entries: %w", err)
 	}
 	return nil
 }
 
-// probe sends the client what a server sends whose connection has been idle for long. A socket
-// under repair is connected without a word, and sends that when the repair ends.
-func (c flow) probe() error {
+type flowFilter func(flow) bool
+
+// MatchConntrackFlow reports whether the kernel is to forget a connection.
+func (match flowFilter) MatchConntrackFlow(c *netlink.ConntrackFlow) bool {
+	tcp, _ := c.ProtoInfo.(*netlink.ProtoInfoTCP)
+	return match(flow{
+		ends: ends{
+			client: addrPort(c.Forward.SrcIP, c.Forward.SrcPort), dialed: addrPort(c.Forward.DstIP, c.Forward.DstPort),
+			server: addrPort(c.Reverse.SrcIP, c.Reverse.SrcPort), peer: addrPort(c.Reverse.DstIP, c.Reverse.DstPort),
+		},
+		udp:        c.Forward.Protocol == unix.IPPROTO_UDP,
+		connecting: tcp != nil && tcp.State == nl.TCP_CONNTRACK_SYN_SENT,
+		open:       tcp != nil && tcp.State >= nl.TCP_CONNTRACK_ESTABLISHED && tcp.State <= nl.TCP_CONNTRACK_CLOSE_WAIT,
+		expiresIn:  time.Duration(c.TimeOut) * time.Second,
+	})
+}
+
+func addrPort(ip []byte, port uint16) netip.AddrPort {
+	a, _ := netip.AddrFromSlice(ip) // an invalid address matches nothing
+	return netip.AddrPortFrom(a.Unmap(), port)
+}
+
+// send sends a TCP window probe in the name of c.from. A socket in repair mode connects without a
+// handshake, and sends such a probe when it leaves that mode.
+func (c segment) send() error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return err
@@ -115,15 +105,18 @@ func (c flow) probe() error {
 	set(unix.SOL_SOCKET, unix.SO_MARK, rules.Probe)
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 1)
 	if err == nil {
-		err = unix.Bind(fd, sockaddr(c.server))
+		err = unix.Bind(fd, sockaddr(netip.AddrPortFrom(c.from.Addr(), c.from.Port()^rules.ProbePortMask)))
 	}
 	if err == nil {
-		err = unix.Connect(fd, sockaddr(c.client))
+		err = unix.Connect(fd, sockaddr(c.to))
 	}
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 0)
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 1) // it is closed without a word
 	if errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EHOSTUNREACH) {
-		return nil // the client is gone too
+		return nil // that end is gone
+	}
+	if errors.Is(err, syscall.EADDRNOTAVAIL) {
+		return nil // another socket has these ports
 	}
 	return err
 }

@@ -9,4 +9,5 @@ import (
 )
 
 func (*kernel) routes(rules.State) error { return errors.ErrUnsupported }
-func (*flows) end() error                { return errors.ErrUnsupported }
+func forget(func(flow) bool) error       { return errors.ErrUnsupported }
+func (segment) send() error              { return errors.ErrUnsupported }

@@ -55,6 +55,7 @@ type Network struct {
 	planned bool // a plan is known: what is in the kernel before is of the daemon before
 	plan    workload.ClusterNetwork
 	local   []rules.Container
+	hostUDP []rules.HostPort
 	reload  bool // somebody else has changed the firewall
 	renew   bool // the others may have forgotten this node's tunnels
 }
@@ -74,12 +75,23 @@ func (n *Network) change(f func()) {
 // SetPlan takes what a plan says of the network; nil where the cluster has none.
 func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.Instance) {
 	n.change(func() {
-		n.planned, n.plan, n.local = true, workload.ClusterNetwork{}, nil
+		before := n.plan.Nodes
+		n.planned, n.plan, n.local, n.hostUDP = true, workload.ClusterNetwork{}, nil, nil
 		if plan == nil {
 			return
 		}
 		n.plan = *plan
+		for _, other := range plan.Nodes { // the mesh reports no loss of a node that it has never heard
+			if other.Slot != plan.Slot && !slices.ContainsFunc(before, func(b workload.NetworkNode) bool { return b.ID == other.ID }) {
+				n.opts.Endpoints.Suspect(other.ID)
+			}
+		}
 		for _, i := range instances {
+			for _, p := range i.Spec.Ports {
+				if p.Protocol == "udp" && p.HostPort > 0 && !i.Spec.Everywhere(p) {
+					n.hostUDP = append(n.hostUDP, rules.HostPort{Instance: i.ID, Port: p.HostPort})
+				}
+			}
 			if c := (rules.Container{App: i.App, Host: i.Host}); i.Host > 0 {
 				for _, use := range i.Spec.Networks {
 					if number := i.Networks[use.Name].Number; number > 0 {
@@ -152,7 +164,7 @@ func (n *Network) state() rules.State {
 			answers[e] = n.opts.Endpoints.State(nodes[e.Slot], e.Instance)
 		}
 	}
-	return rules.State{
+	s := rules.State{
 		Network: n.plan, Local: n.local,
 		Serves: func(e workload.Endpoint) bool { return answers[e] == endpoints.Ready },
 		Runs: func(e workload.Endpoint) bool {
@@ -160,12 +172,30 @@ func (n *Network) state() rules.State {
 			return known && n.opts.Endpoints.State(node, e.Instance) != endpoints.Down
 		},
 	}
+	for _, other := range n.plan.Nodes {
+		state := n.opts.Endpoints.NodeState(other.ID)
+		if state < endpoints.Ready {
+			s.Away = append(s.Away, other.Slot)
+		}
+		if state <= endpoints.Unreachable {
+			s.Unreachable = append(s.Unreachable, other.Slot)
+		}
+		if state == endpoints.Lost {
+			s.Lost = append(s.Lost, other.Slot)
+		}
+	}
+	for _, p := range n.hostUDP {
+		if s.Runs(workload.Endpoint{Instance: p.Instance, Slot: n.plan.Slot}) {
+			s.HostUDP = append(s.HostUDP, p)
+		}
+	}
+	return s
 }
 
 // Run keeps the kernel as it is to be until ctx ends, and leaves it so: what is under way goes
 // on while no daemon runs.
 func (n *Network) Run(ctx context.Context) error {
-	k := &kernel{opts: n.opts, names: newResolver(n.opts.Logger), ports: ports.New(n.opts.Logger), led: map[netip.Addr]workload.Endpoint{}}
+	k := &kernel{opts: n.opts, names: newResolver(n.opts.Logger), ports: ports.New(n.opts.Logger)}
 	defer k.close()
 	wait := backoff.NewExponentialBackOff()
 	wait.MaxInterval = time.Minute
@@ -199,8 +229,13 @@ func (n *Network) Run(ctx context.Context) error {
 			continue
 		}
 		wait.Reset()
-		if len(k.taken) > 0 {
+		switch {
+		case len(k.conns.probes) > 0:
+			again = time.After(repeatPause)
+		case len(k.taken) > 0:
 			again = time.After(takenAgain)
+		case s.Network.Slot > 0 && len(s.Network.Services) > 0:
+			again = time.After(time.Until(k.conns.checked.Add(checkEvery)))
 		}
 	}
 }

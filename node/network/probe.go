@@ -12,6 +12,7 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 	"golang.org/x/sys/unix"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -20,6 +21,8 @@ const (
 	probes     = 10
 	probePause = 20 * time.Millisecond
 	probeTime  = time.Second
+	// knockTime lets the kernel repeat a lost SYN once, and is as long as the mesh waits on a slow link.
+	knockTime = 2 * time.Second
 )
 
 // Passage is how packets pass through the tunnel.
@@ -33,6 +36,22 @@ type Passage struct {
 // Probe sends a few packets through the tunnel to the node of a slot.
 func Probe(ctx context.Context, r topology.NetworkRange, slot int) Passage {
 	return probe(ctx, netip.AddrPortFrom(r.Node(slot), NamesPort))
+}
+
+// Knock reports whether a node's kernel answers through the tunnel. It accepts or refuses a
+// connection whatever state the daemon is in.
+func Knock(ctx context.Context, plan workload.ClusterNetwork, node string) bool {
+	at := slices.IndexFunc(plan.Nodes, func(n workload.NetworkNode) bool { return n.ID == node })
+	if at < 0 {
+		return false
+	}
+	dialer := net.Dialer{Timeout: knockTime, LocalAddr: &net.TCPAddr{IP: plan.Range.Node(plan.Slot).AsSlice()}} // fails without the tunnel
+	c, err := dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(plan.Range.Node(plan.Nodes[at].Slot), NamesPort).String())
+	if err != nil {
+		return errors.Is(err, unix.ECONNREFUSED)
+	}
+	c.Close()
+	return true
 }
 
 // probe asks a server of names for the root, which it does not know and has nobody asked for.

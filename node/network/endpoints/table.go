@@ -30,14 +30,21 @@ const (
 	// firstProbePause and maxProbePause lie between two probes of a node that does not answer.
 	firstProbePause = time.Second
 	maxProbePause   = 10 * time.Second
+	// grace is how long a node stays Unreachable before it is Lost: long enough to plug a cable in
+	// again, short enough that clients on a LAN get an error within 5 s.
+	grace = 2500 * time.Millisecond
 )
 
 // State of an instance, or of a node.
 type State int
 
 const (
-	// Down: requests to it hang.
-	Down State = iota
+	// Lost: a node that has been Unreachable for the grace period.
+	Lost State = iota - 2
+	// Unreachable: a node whose kernel does not answer through the tunnel either.
+	Unreachable
+	// Down: it is not known to answer requests.
+	Down
 	// Draining: it finishes the requests that it has, and gets no new ones. Also the state of one of
 	// which nothing is known yet.
 	Draining
@@ -50,8 +57,8 @@ type Options struct {
 	Identity *pki.Identity
 	// Run is what the mesh calls this run of the daemon.
 	Run func() string
-	// Probe asks a node: it is Ready if its daemon answers, and Draining if only its machine does,
-	// or if nothing can be said.
+	// Probe asks a node: it is Ready if its daemon answers, Draining if the daemon is stopped or
+	// nothing can be said, Down if the daemon is silent, and Unreachable if the machine is too.
 	Probe func(ctx context.Context, node string) State
 	// Send sends a node a message.
 	Send func(ctx context.Context, node string, message []byte) error
@@ -235,9 +242,19 @@ func (t *Table) State(id, instance string) State {
 	}
 	r, known := n.reports[n.run]
 	if !known {
-		return min(n.state, Draining)
+		return max(Down, min(n.state, Draining))
 	}
-	return min(n.state, r.state(instance))
+	return max(Down, min(n.state, r.state(instance)))
+}
+
+// NodeState returns the result of a node's last probe; Ready if it has never been suspected.
+func (t *Table) NodeState(id string) State {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n := t.nodes[id]; n != nil {
+		return n.state
+	}
+	return Ready
 }
 
 func (r report) state(instance string) State {
@@ -279,21 +296,34 @@ func (t *Table) Run(ctx context.Context) error {
 // probe probes a node until it answers.
 func (t *Table) probe(ctx context.Context, id string, n *node) {
 	pause := &backoff.ExponentialBackOff{InitialInterval: firstProbePause, Multiplier: 2, MaxInterval: maxProbePause}
-	for again := time.After(0); ; again = time.After(pause.NextBackOff()) {
+	var lostAt time.Time // the end of the grace period
+	for again := time.After(0); ; {
 		select {
 		case <-n.suspected:
 		case <-again:
 		case <-ctx.Done():
 			return
 		}
+		began := time.Now()
 		state := t.opts.Probe(ctx, id)
 		if ctx.Err() != nil {
 			return
 		}
 		t.mu.Lock()
+		if state == Unreachable && n.state > Unreachable {
+			lostAt = began.Add(grace)
+		}
+		if state == Unreachable && !began.Before(lostAt) {
+			state = Lost
+		}
 		changed := n.state != state
 		n.state, n.probing = state, state != Ready
 		t.mu.Unlock()
+		if state == Unreachable {
+			again = time.After(min(firstProbePause/2, time.Until(lostAt)))
+		} else {
+			again = time.After(pause.NextBackOff())
+		}
 		if changed {
 			t.opts.Logger.Debug("a node was probed", "node", id, "state", state)
 			t.opts.OnChange()

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -131,6 +132,40 @@ func TestStates(t *testing.T) {
 	if got := p.two.State(p.one.opts.Identity.ID(), "web"); got != Ready {
 		t.Errorf("after a forged and an old report it is %d", got)
 	}
+}
+
+// TestGrace: a node is lost only if it is unreachable for the whole grace period.
+func TestGrace(t *testing.T) {
+	p, _ := newPair(t)
+	synctest.Test(t, func(t *testing.T) {
+		var answer atomic.Int64
+		table := New(Options{
+			Identity: p.one.opts.Identity, OnChange: func() {}, Logger: slog.New(slog.DiscardHandler),
+			Probe: func(context.Context, string) State { return State(answer.Load()) },
+		})
+		go func() { _ = table.Run(t.Context()) }() // it only returns nil
+		for i, step := range []struct {
+			answer State
+			lasts  time.Duration
+			want   State
+		}{
+			{Unreachable, grace - time.Second, Unreachable}, {Ready, time.Second, Ready},
+			{Down, time.Minute, Down},
+			{Unreachable, grace - time.Millisecond, Unreachable}, {Unreachable, time.Millisecond, Lost}, {Unreachable, time.Minute, Lost},
+			{Ready, 0, Ready},
+		} {
+			answer.Store(int64(step.answer))
+			table.Suspect("n")
+			time.Sleep(step.lasts)
+			synctest.Wait()
+			if got := table.NodeState("n"); got != step.want {
+				t.Errorf("step %d: the node's state is %d, want %d", i, got, step.want)
+			}
+			if got := table.State("n", "web"); got < Down {
+				t.Errorf("step %d: the instance's state is %d", i, got)
+			}
+		}
+	})
 }
 
 // TestProcessEnds: the others learn of the end of a container's process before Podman tells.

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/mesh"
+	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/endpoints"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -79,9 +80,26 @@ func (p *Paths) TunnelAddress(id string) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// Probe asks whether another node answers, or at least its kernel: that still leads to its
-// containers then.
+// Probe asks whether another node's daemon answers, or at least its kernel, which keeps routing to
+// its containers while the daemon is stopped or stalled.
 func (p *Paths) Probe(ctx context.Context, id string) endpoints.State {
+	knocking, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answered := make(chan bool, 1)
+	go func() { answered <- network.Knock(knocking, p.opts.Plan(), id) }()
+	state := p.probeDaemon(ctx, id)
+	// The mesh has no verdict while this node stalls, nor on a node that was lost before this daemon started.
+	lost := state == endpoints.Draining && slices.ContainsFunc(p.opts.View().Nodes, func(n topology.Node) bool { return n.ID == id && n.Lost() })
+	if !lost {
+		cancel() // the kernel has had as much time as the daemon
+	}
+	if !<-answered && (state == endpoints.Down || lost) {
+		return endpoints.Unreachable
+	}
+	return state
+}
+
+func (p *Paths) probeDaemon(ctx context.Context, id string) endpoints.State {
 	for _, m := range p.opts.Mesh.Members() {
 		if m.ID != id {
 			continue

@@ -47,8 +47,8 @@ func TestRemovedNodeIsNotAsked(t *testing.T) {
 		t.Fatal(err)
 	}
 	sees(0)
-	for want, nodes := range map[endpoints.State][]topology.Node{endpoints.Draining: {{ID: "n-2"}}, endpoints.Down: nil} {
-		p := New(Options{Mesh: here, View: func() workload.View { return workload.View{Nodes: nodes} }})
+	for want, nodes := range map[endpoints.State][]topology.Node{endpoints.Draining: {{ID: "n-2"}}, endpoints.Unreachable: nil} {
+		p := New(Options{Mesh: here, View: func() workload.View { return workload.View{Nodes: nodes} }, Plan: func() workload.ClusterNetwork { return workload.ClusterNetwork{} }})
 		if got := p.Probe(t.Context(), "n-2"); got != want {
 			t.Errorf("with %d nodes in the view its state is %d, not %d", len(nodes), got, want)
 		}

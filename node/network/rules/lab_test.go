@@ -124,6 +124,12 @@ func (w *world) container(name string, slot, host int, networks ...int) {
 			w.sh(name, "ip route add default via "+w.r.Container(slot, n, topology.FirstHost-1).String())
 		}
 	}
+	w.serve(name)
+}
+
+// serve starts a server on port 80 of a namespace.
+func (w *world) serve(name string) {
+	w.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, "ip", "netns", "exec", w.prefix+name, os.Args[0])
 	cmd.Env = append(os.Environ(), childEnv+"=serve "+name)
@@ -193,11 +199,12 @@ func TestWays(t *testing.T) {
 		1: {{Host: 2, Networks: []int{1, 2}}, {Host: 3, Networks: []int{2}}, {Host: 4, Networks: []int{3}}},
 		2: {{Host: 2, Networks: []int{2}}, {Host: 3, Networks: []int{2}}},
 	}
+	var unreachable []int
 	apply := func(serves func(workload.Endpoint) bool) {
 		for slot, containers := range local {
 			network.Slot = slot
 			cmd := exec.Command("ip", "netns", "exec", fmt.Sprint(w.prefix, "b", slot), "nft", "-f", "-")
-			cmd.Stdin = strings.NewReader(rules.State{Network: network, Local: containers, Serves: serves}.Table())
+			cmd.Stdin = strings.NewReader(rules.State{Network: network, Local: containers, Serves: serves, Unreachable: unreachable}.Table())
 			if out, err := cmd.CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
@@ -234,4 +241,13 @@ func TestWays(t *testing.T) {
 		apply(func(e workload.Endpoint) bool { return e.Instance != "api2" })
 		w.want("db", "10.210.0.18:80", "api to ")
 	}
+
+	apply(func(workload.Endpoint) bool { return false })
+	w.want("api", "10.210.0.16:80", "db to ") // its state may be outdated
+	w.serve("b1")
+	unreachable = []int{2}
+	apply(func(e workload.Endpoint) bool { return e.Slot != 2 })
+	w.want("api", "10.210.0.16:80", "refused")
+	w.want("api", "10.210.16.66:80", "refused")
+	w.want("b1", "10.210.0.16:80", "refused") // not the board's own port 80
 }

@@ -21,6 +21,9 @@ const (
 	// Probe marks what this node asks clients in a service's place. The kernel is not to take it
 	// for a connection: the answer is to be led to an instance.
 	Probe = 0x00200000
+	// ProbePortMask is XORed into a probe's source port. Its socket thus has another port than the
+	// packet, and does not swallow an answer that arrives before it is closed.
+	ProbePortMask = 1
 )
 
 // State is all that a table depends on.
@@ -33,6 +36,17 @@ type State struct {
 	// Runs reports whether what is under way to an endpoint goes on, also to one that a plan
 	// before had.
 	Runs func(workload.Endpoint) bool
+	// Away are the slots of nodes whose daemon does not answer. Unreachable are those of them whose
+	// kernel does not either, and Lost those that have been unreachable for the grace period.
+	Away, Unreachable, Lost []int
+	// HostUDP are the UDP ports that Podman publishes for this node's running instances.
+	HostUDP []HostPort
+}
+
+// HostPort is a port of this node alone, with the instance that has it.
+type HostPort struct {
+	Instance string
+	Port     int
 }
 
 // Container is one of this node's.
@@ -56,14 +70,18 @@ func (s State) Table() string {
 	return b.String()
 }
 
-// Endpoints are those of a service that clients are led to: those that serve, and where none
-// does, all, since what is known of them may be old.
+// Endpoints returns where new connections to a service go: the endpoints that serve or, if none
+// does, all on reachable nodes, since their state may be outdated. With none, clients are refused.
 func (s State) Endpoints(v workload.NetworkService) []workload.Endpoint {
+	return s.endpoints(v, s.Unreachable)
+}
+
+func (s State) endpoints(v workload.NetworkService, skipSlots []int) []workload.Endpoint {
 	out := slices.DeleteFunc(slices.Clone(v.Endpoints), func(e workload.Endpoint) bool { return !s.Serves(e) })
-	if len(out) == 0 {
-		return v.Endpoints
+	if len(out) > 0 {
+		return out
 	}
-	return out
+	return slices.DeleteFunc(slices.Clone(v.Endpoints), func(e workload.Endpoint) bool { return slices.Contains(skipSlots, e.Slot) })
 }
 
 // services has a chain for each service and each of its networks, which leads to an endpoint.
@@ -111,7 +129,7 @@ func (s State) choice(ends []workload.Endpoint, network int, port string) string
 func (s State) translation(w func(string, ...any)) {
 	w("\tchain to_service {")
 	for _, v := range s.Network.Services {
-		if len(v.Endpoints) == 0 {
+		if len(s.Endpoints(v)) == 0 {
 			continue
 		}
 		to := s.Network.Range.Service(v.Number)
@@ -125,20 +143,21 @@ func (s State) translation(w func(string, ...any)) {
 	w("\t}")
 	w("\tchain to_port {")
 	for _, v := range s.Network.Services {
+		if len(s.Endpoints(v)) == 0 {
+			continue
+		}
 		for _, p := range v.Ports {
-			if len(v.Endpoints) > 0 {
-				w("\t\t%s%s dport %d jump %s", hostIP(p), p.Protocol, p.HostPort, portChain(p))
-			}
+			w("\t\t%s%s dport %d jump %s", hostIP(p), p.Protocol, p.HostPort, portChain(p))
 		}
 	}
 	w("\t}")
 	w("\tchain prerouting {\n\t\ttype nat hook prerouting priority dstnat - 10; policy accept;")
 	w("\t\tip saddr %s ip daddr %s jump to_service", s.Network.Range, s.Network.Range.Services())
 	w("\t\tip daddr != 127.0.0.0/8 fib daddr type local jump to_port\n\t}")
-	w("\tchain probe {\n\t\ttype filter hook output priority raw; policy accept;\n\t\tmeta mark %#x notrack\n\t}", Probe)
+	w("\tchain probe {\n\t\ttype filter hook output priority raw; policy accept;\n\t\tmeta mark %#x notrack tcp sport set tcp sport ^ %d\n\t}", Probe, ProbePortMask)
 	w("\tchain output {\n\t\ttype nat hook output priority -110; policy accept;")
 	for _, v := range s.Network.Services { // the board itself may reach all
-		if len(v.Endpoints) > 0 {
+		if len(s.Endpoints(v)) > 0 {
 			w("\t\tip daddr %s jump %s", s.Network.Range.Service(v.Number), chain(v, v.Networks[0].Number))
 		}
 	}
@@ -214,11 +233,13 @@ func (s State) filter(w func(string, ...any)) {
 		w("\t\tip saddr { %s } ct original ip daddr != %s drop", inside, r)
 		w("\t\tip saddr { %[1]s } meta mark & %[2]s == %[2]s drop", inside, published)
 	}
+	for _, slot := range s.Unreachable { // for clients that use a container's own address
+		reject(w, fmt.Sprintf("iifname != %q ip daddr %s", Tunnel, r.Slot(slot)))
+	}
 	w("\t\tmeta mark & %[1]s == %[1]s accept", published)
 	w("\t\tip daddr %[1]s ct original ip daddr != %[1]s ct status dnat accept", r) // a port that Podman publishes on this board alone
 	w("\t\tip saddr != %[1]s ip daddr %[1]s drop", r)
-	w("\t\tip daddr %s meta l4proto tcp reject with tcp reset", r.Services()) // nobody answers for it now
-	w("\t\tip daddr %s reject", r.Services())
+	reject(w, "ip daddr "+r.Services().String()) // the service has no endpoint
 	s.eachCrossing(func(from netip.Addr, to int, _ netip.Addr) {
 		w("\t\tip saddr %s ip daddr & %s == %s accept", from, topology.AppNetworkMask(), s.piece(to))
 	})
@@ -226,10 +247,20 @@ func (s State) filter(w func(string, ...any)) {
 		w("\t\tip daddr %s ip daddr & %s == %s ip saddr & %s != { %s, %s } drop", r, topology.AppNetworkMask(), s.piece(n.Number), topology.AppNetworkMask(), s.piece(n.Number), s.piece(0))
 	}
 	w("\t}")
+	// Services are routed to lo, where a program of the board would answer for one without endpoints.
+	w("\tchain refuse {\n\t\ttype filter hook output priority filter - 10; policy accept;")
+	reject(w, "ip daddr "+r.Services().String())
+	w("\t}")
 	if inside != "" { // of the board itself they reach only the names
 		w("\tchain input {\n\t\ttype filter hook input priority filter - 10; policy accept;")
 		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ct original proto-dst != 53 drop\n\t}", inside)
 	}
+}
+
+// reject refuses the packets that match, so that their sender gets an error at once.
+func reject(w func(string, ...any), match string) {
+	w("\t\t%s meta l4proto tcp reject with tcp reset", match)
+	w("\t\t%s reject", match)
 }
 
 // inside are the addresses of containers that are on internal networks only.
@@ -250,11 +281,12 @@ func (s State) inside() []string {
 	return out
 }
 
-// Leads has the endpoints that clients are led to, by their addresses.
+// Leads returns, by address, the endpoints that get new connections, and those that would if their
+// node were not in its grace period.
 func (s State) Leads() map[netip.Addr]workload.Endpoint {
 	out := map[netip.Addr]workload.Endpoint{}
 	for _, v := range s.Network.Services {
-		for _, e := range s.Endpoints(v) {
+		for _, e := range s.endpoints(v, s.Lost) {
 			for _, n := range v.Networks {
 				out[s.Network.Address(e, n.Number)] = e
 			}
