@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/topology"
@@ -11,7 +12,7 @@ const (
 	// returnKind begins a message that names a node whose daemon stops alone.
 	returnKind = 'r'
 	// returnTime bounds how long the masters are told: a stop must not wait for one that is lost.
-	returnTime = 500 * time.Millisecond
+	returnTime = 2 * time.Second
 )
 
 // announceReturn tells the masters, when the daemon ends, that this node's containers go on without it, so that nobody
@@ -23,13 +24,17 @@ func (d *daemon) announceReturn(ctx context.Context) error {
 	}
 	told, cancel := context.WithTimeout(context.WithoutCancel(ctx), returnTime)
 	defer cancel()
+	var sending sync.WaitGroup
+	defer sending.Wait()
 	for _, n := range d.agent.View().Nodes {
 		if n.Role != topology.RoleMaster || n.ID == d.m.ID {
 			continue
 		}
-		if err := d.mesh.Tell(told, n.ID, append([]byte{returnKind}, d.m.ID...)); err != nil {
-			d.opts.Logger.Debug("a master is not told that this node returns", "master", n.Name, "error", err)
-		}
+		sending.Go(func() {
+			if err := d.mesh.Tell(told, n.ID, append([]byte{returnKind}, d.m.ID...)); err != nil {
+				d.opts.Logger.Debug("a master is not told that this node returns", "master", n.Name, "error", err)
+			}
+		})
 	}
 	return nil
 }

@@ -130,11 +130,7 @@ func (p adapters) Applied(node string) int64 {
 	return f.applied
 }
 
-func (p adapters) ReturnsBy(node string) time.Time {
-	at, _ := p.m.returning.Load(node)
-	by, _ := at.(time.Time)
-	return by
-}
+func (p adapters) Restarting(node string) bool { return p.m.restarting(node) }
 
 func (p adapters) LastHeard(n topology.Node) *time.Time { return p.m.lastHeard(n) }
 

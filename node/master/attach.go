@@ -39,7 +39,7 @@ func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello
 	defer end(nil)
 	s := sessions.NewSession(h, connection, end, notices{m, h.Node})
 	m.sessions.Put(s)
-	m.returning.Delete(h.Node)
+	m.returned(h.Node)
 	m.sessions.Changed(h.Node)
 	defer m.detach(s)
 	// send may hang on a peer that takes nothing.

@@ -163,7 +163,8 @@ type Master struct {
 	rotate chan struct{}
 	// announce asks for a new view to be sent to all nodes.
 	announce chan struct{}
-	// returning is until when a node that has stopped its daemon alone is expected back, by its id.
+	// returning has the nodes that have announced an orderly stop of their daemon, by id, with the
+	// time at which they attached again; zero until then.
 	returning sync.Map
 	// trouble asks for another look at which nodes are lost and which apps are down.
 	trouble chan struct{}

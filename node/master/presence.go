@@ -42,7 +42,7 @@ func (m *Master) TakePresence(master string, p workload.Presence) {
 	}
 	before := m.sessions.Note(master, p.Node, p.Attached)
 	if p.Attached && !before {
-		m.returning.Delete(p.Node)
+		m.returned(p.Node)
 	}
 	if p.Heard && m.sessions.Get(p.Node) == nil {
 		m.stats.heard(p.Heartbeat, p.HeardAgo, m.opts.Now())
@@ -64,15 +64,24 @@ func (m *Master) LosePresence(master string) { m.monitor.ForgetMaster(master) }
 // Lost is gossip's word that a node is gone.
 func (m *Master) Lost(id string) { m.monitor.Suspect(id, "gossip") }
 
-// returnPatience is how long the daemon of a node may be stopped before others start what runs there: an upgrade on a slow
-// card takes less.
-const returnPatience = 30 * time.Second
+// restartGrace is how long a daemon still counts as restarting after it has attached: on a busy
+// board it stalls while it starts.
+const restartGrace = 30 * time.Second
 
-// Returns is the word of a node whose daemon stops alone, while its containers go on.
+// Returns records that a node stops its daemon while its containers keep running.
 func (m *Master) Returns(id string) {
 	if m.nodes.Has(id) {
-		m.returning.Store(id, time.Now().Add(returnPatience))
+		m.returning.Store(id, time.Time{})
 	}
+}
+
+// returned records that a node has attached.
+func (m *Master) returned(id string) { m.returning.CompareAndSwap(id, time.Time{}, time.Now()) }
+
+func (m *Master) restarting(id string) bool {
+	value, _ := m.returning.Load(id)
+	back, announced := value.(time.Time)
+	return announced && (back.IsZero() || time.Since(back) < restartGrace)
 }
 
 // Departed is the node's own goodbye, which comes while it still answers.

@@ -376,7 +376,7 @@ func (m machineManager) State(ctx context.Context, unit string) (state string, e
 	return state, err
 }
 
-// Stopping reports whether systemd shuts the machine down, and true where that is not known.
+// Stopping reports whether systemd shuts the machine down, and false if it does not answer in time, as on a busy board.
 func Stopping() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -385,7 +385,7 @@ func Stopping() bool {
 		state, err = c.GetManagerProperty("SystemState")
 		return err
 	})
-	return err != nil || strings.Contains(state, "stopping")
+	return err == nil && strings.Contains(state, "stopping")
 }
 
 // launchPatience is how long systemd may take to start a command.

@@ -40,9 +40,9 @@ type cluster struct {
 	mu    sync.Mutex
 	skip  time.Duration // of the clock
 	lines []string      // what the watchers were told
-	// attached, leased and returns are what other parts know of the nodes.
-	attached        map[string]bool
-	leased, returns map[string]time.Time
+	// attached and leased are what other parts know of the nodes.
+	attached map[string]bool
+	leased   map[string]time.Time
 }
 
 func newCluster(t testing.TB, edit ...func(*Options)) *cluster {
@@ -211,10 +211,6 @@ func (c *cluster) Applied(node string) int64 {
 	return plan.Revision
 }
 
-func (c *cluster) ReturnsBy(node string) time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.returns[node]
-}
+func (c *cluster) Restarting(string) bool { return false }
 
 func (c *cluster) LastHeard(topology.Node) *time.Time { return nil }

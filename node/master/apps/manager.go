@@ -32,8 +32,9 @@ type Sessions interface {
 	LeaseTTL() time.Duration
 	// Applied is the revision of the plan that a node obeys, as far as this master knows.
 	Applied(node string) int64
-	// ReturnsBy is until when a node that has stopped its daemon alone is expected back, zero for none.
-	ReturnsBy(node string) time.Time
+	// Restarting reports whether a node has announced an orderly stop of its daemon, and has not
+	// been back for long.
+	Restarting(node string) bool
 	// LastHeard is nil for a node that is heard of now.
 	LastHeard(n topology.Node) *time.Time
 }

@@ -39,14 +39,15 @@ type scheduler struct {
 	lost, unleased map[string]time.Time
 	// back is when a node that was lost has come back, for returnTime.
 	back     map[string]time.Time
+	stopped  *stoppedNodes
 	progress placement.Progress
 }
 
-// returnTime is how long a node that has come back may take to report.
-const returnTime = 2 * time.Second
+// returnTime is how long a node that has come back may take to report once it has attached.
+const returnTime = 5 * time.Second
 
 func newScheduler() *scheduler {
-	return &scheduler{began: time.Now(), lost: map[string]time.Time{}, unleased: map[string]time.Time{}, back: map[string]time.Time{}}
+	return &scheduler{began: time.Now(), lost: map[string]time.Time{}, unleased: map[string]time.Time{}, back: map[string]time.Time{}, stopped: newStoppedNodes()}
 }
 
 // HasExclusive reports whether one of the instances is exclusive.
@@ -78,7 +79,8 @@ func (s *scheduler) observe(m *Manager) {
 	nodes := m.opts.Nodes.All()
 	for _, n := range nodes {
 		leased := m.opts.Leases.Has(n.Key)
-		if _, was := s.lost[n.Key]; was && !n.Value.Lost() {
+		_, wasLost := s.lost[n.Key]
+		if _, back := s.back[n.Key]; !n.Value.Lost() && (wasLost || back && !m.opts.Sessions.Attached(n.Key)) {
 			s.back[n.Key] = time.Now()
 		}
 		note(s.lost, n.Key, n.Value.Lost())
@@ -92,6 +94,7 @@ func (s *scheduler) observe(m *Manager) {
 			}
 		}
 	}
+	s.stopped.track(s.lost, m.opts.Sessions.Restarting)
 }
 
 // released reports whether a node has surely stopped its exclusive instances, and
@@ -154,10 +157,7 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 		}
 		if s != nil {
 			if since, ok := s.lost[n.ID]; ok {
-				if back := m.opts.Sessions.ReturnsBy(n.ID); back.After(since) { // its containers go on meanwhile
-					since = back
-				}
-				b.LostFor = time.Since(since)
+				b.LostFor, b.Answering = time.Since(since), s.stopped.answering(n.ID, b.Assigned)
 			}
 			if at, ok := s.back[n.ID]; ok {
 				b.Returning = max(0, returnTime-time.Since(at))
@@ -378,6 +378,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	o := &leaderTerm{m: m, term: term, scheduler: newScheduler()}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return o.plan(ctx) })
+	g.Go(func() error { return o.probeStopped(ctx) })
 	g.Go(func() error { return o.pruneImages(ctx) })
 	g.Go(func() error { return o.orderCertificates(ctx) })
 	return g.Wait()

@@ -94,7 +94,9 @@ func (p *planner) boardOf(id string) *board {
 // been for long enough. They keep their plan, because they cannot be told.
 func (p *planner) afterLoss(sl *slot) {
 	s := sl.service
-	stays := func(it *item) bool { return it.pinned() || it.finished() }
+	stays := func(it *item) bool {
+		return it.pinned() || it.finished() || it.board.Answering[it.ID] && !it.Exclusive // an exclusive one ends with its lease
+	}
 	if s.def.Mode == workload.ModeGlobal || slices.ContainsFunc(sl.items, stays) {
 		return
 	}

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"strconv"
 	"time"
 
@@ -44,6 +45,28 @@ func (p *planner) runningSince(it *item) time.Duration {
 		return since
 	}
 	return p.Elapsed
+}
+
+// runKey identifies one run of a container, also across a reboot of its board.
+func (it *item) runKey() string {
+	return it.tryKey() + "@" + strconv.FormatInt(it.status.StartedAt.UnixNano(), 10)
+}
+
+// firstSeen is when the leader first saw the container's present run.
+func (p *planner) firstSeen(it *item) time.Duration {
+	if at, ok := p.Progress.Seen[it.runKey()]; ok {
+		return at
+	}
+	return p.Elapsed
+}
+
+// compareAge sorts the container first that has run for longer: it may hold state in memory. The
+// boards' clocks only break ties, because a board that has rebooted may be years behind.
+func (p *planner) compareAge(x, y *item) int {
+	if x.status.StartedAt == nil || y.status.StartedAt == nil {
+		return 0
+	}
+	return cmp.Or(cmp.Compare(p.firstSeen(x), p.firstSeen(y)), x.status.StartedAt.Compare(*y.status.StartedAt))
 }
 
 // good reports whether an instance has proved itself: it is healthy, has run for
@@ -150,6 +173,9 @@ func (it *item) waits() bool {
 func (p *planner) remember(it *item) {
 	if it.serves() {
 		p.out.Progress.Good[it.key()] = p.runningSince(it)
+	}
+	if it.status.StartedAt != nil && (it.board.Lost || len(it.slot.items) > 1) {
+		p.out.Progress.Seen[it.runKey()] = p.firstSeen(it)
 	}
 	a := it.slot.service.app
 	if a.rollout.State != workload.RolloutUpdating || a.Record.Stopped || !it.want || it.waits() || it.idle() || it.serves() && p.good(it) {

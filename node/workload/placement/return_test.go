@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -138,4 +139,62 @@ func names(b *simBoard) string {
 		out = append(out, c.Service)
 	}
 	return strings.Join(out, " ")
+}
+
+// TestOlderCopyStays: a container that has run through the loss of its board is kept, and its
+// replacement goes. One that was started again is the younger one, whatever its board's clock says.
+func TestOlderCopyStays(t *testing.T) {
+	began := time.Unix(1_700_000_000, 0)
+	for name, c := range map[string]struct {
+		rebooted, newLeader bool
+	}{"cable": {}, "cable, new leader": {newLeader: true}, "reboot with the clock behind": {rebooted: true}} {
+		t.Run(name, func(t *testing.T) {
+			s := three()
+			s.deploy(app("cache", service("redis", "v1", 1)))
+			s.turns(10)
+			original := s.on("cache", "redis")
+			home := "n-" + original[len(original)-1:]
+			for _, b := range s.boards {
+				b.startedAt = new(began.Add(time.Hour))
+			}
+			s.boards[home].startedAt = &began
+			s.turn()
+			s.lose(home)
+			s.turns(10)
+			if got := s.on("cache", "redis"); len(strings.Fields(got)) != 2 {
+				t.Fatalf("during the loss: %s", got)
+			}
+			if c.rebooted {
+				s.boards[home].startedAt = new(time.Unix(60, 0))
+			}
+			if c.newLeader {
+				s.progress = placement.Progress{}
+			}
+			s.back(home, false) // it runs by the time of its first report
+			s.turns(10)
+			if got := s.on("cache", "redis"); len(strings.Fields(got)) != 1 || (got == original) == c.rebooted {
+				t.Errorf("it was %s and is %s", original, got)
+			}
+		})
+	}
+}
+
+// TestAnsweringInstanceStays: only what does not answer is replaced.
+func TestAnsweringInstanceStays(t *testing.T) {
+	s := three()
+	s.deploy(app("cache", service("redis", "v1", 1)))
+	s.turns(10)
+	original := s.on("cache", "redis")
+	home := s.boards["n-"+original[len(original)-1:]]
+	home.Answering = map[string]bool{home.plan[0].ID: true}
+	s.lose(home.Node.ID)
+	s.turns(100)
+	if got := s.on("cache", "redis"); got != original {
+		t.Errorf("while it answers: %s", got)
+	}
+	home.Answering = nil
+	s.turn()
+	if got := s.on("cache", "redis"); len(strings.Fields(got)) != 2 {
+		t.Errorf("after it has stopped answering: %s", got)
+	}
 }

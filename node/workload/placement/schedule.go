@@ -145,7 +145,7 @@ func newPlanner(s Situation) *planner {
 	p := &planner{Situation: s, byName: map[string]*app{}}
 	p.out = Schedule{
 		Plans: map[string][]workload.Instance{}, Rollouts: map[string]workload.Rollout{},
-		Progress: Progress{Good: map[string]time.Duration{}, Batch: map[string]time.Duration{}, Trying: map[string]time.Duration{}},
+		Progress: Progress{Good: map[string]time.Duration{}, Batch: map[string]time.Duration{}, Trying: map[string]time.Duration{}, Seen: map[string]time.Duration{}},
 	}
 	sorted := slices.SortedFunc(slices.Values(s.Boards), func(a, b Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
 	for i, b := range sorted {

@@ -115,8 +115,9 @@ func TestLossAndReturn(t *testing.T) {
 		t.Errorf("moves %+v", m)
 	}
 	s.turns(6)
+	stale := s.boards["n-2"].Statuses
 	s.back("n-2", true)
-	s.boards["n-2"].Returning = time.Second
+	s.boards["n-2"].Returning, s.boards["n-2"].Statuses = time.Second, stale
 	if out = s.turn(); len(out.Moves) != 0 || out.Again != time.Second {
 		t.Errorf("before it has reported: moves %+v, again in %v", out.Moves, out.Again)
 	}

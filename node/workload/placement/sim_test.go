@@ -51,6 +51,8 @@ type simBoard struct {
 	// deaf is for how many steps no plan reaches the agent, mute for how many no
 	// report of it reaches the masters.
 	deaf, mute int
+	// startedAt is reported for all its containers.
+	startedAt *time.Time
 }
 
 type simContainer struct {
@@ -256,6 +258,7 @@ func (b *simBoard) report() {
 	}
 	for id, c := range b.runs {
 		st := c.status()
+		st.StartedAt = b.startedAt
 		b.Statuses[id] = st
 		for name, v := range c.Volumes {
 			if n := workload.VolumeName(c.App, name, v); st.Container != "" && !slices.Contains(b.Volumes, n) {

@@ -26,6 +26,9 @@ type Board struct {
 	Lost     bool
 	LostFor  time.Duration
 	Released bool
+	// Answering has the ids of instances that still answer although the node is lost,
+	// because only its daemon was stopped.
+	Answering map[string]bool
 	// Returning is how long the node may still take to report again since it has come back;
 	// until then Statuses may be from before. 0 for others.
 	Returning time.Duration
@@ -65,6 +68,9 @@ type Progress struct {
 	Good   map[string]time.Duration
 	Batch  map[string]time.Duration
 	Trying map[string]time.Duration
+	// Seen is when the present run of a container was first seen, for the slots that
+	// have, or may get, a second copy.
+	Seen map[string]time.Duration
 }
 
 // Schedule is what is to be written.

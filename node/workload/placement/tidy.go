@@ -27,7 +27,7 @@ func (p *planner) tidy(a *app) {
 
 func (p *planner) tidySlot(sl *slot) {
 	for _, it := range sl.items {
-		if left := it.board.Returning; left > 0 && !it.Exclusive && !sl.service.def.Exclusive {
+		if left := it.board.Returning; left > 0 && it.status.State.Runs() && !it.Exclusive && !sl.service.def.Exclusive {
 			p.wake(left) // after a power cut it does not run what it was running
 			return
 		}
@@ -164,6 +164,7 @@ func (p *planner) compare(x, y *item) int {
 	return cmp.Or(
 		cmp.Compare(yes(x.serves()), yes(y.serves())),
 		cmp.Compare(stateRank(x.status.State), stateRank(y.status.State)),
+		p.compareAge(x, y),
 		cmp.Compare(p.runningSince(x), p.runningSince(y)),
 		cmp.Compare(yes(x.def == x.slot.service.good), yes(y.def == y.slot.service.good)),
 		cmp.Compare(x.board.Node.ID, y.board.Node.ID),

@@ -1,0 +1,185 @@
+package apps
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/workload"
+)
+
+const (
+	// probeInterval is the length of one round of probes. Time is counted in rounds, so that a
+	// leader that stalls does not blame the board.
+	probeInterval = 2 * time.Second
+	// probeMisses in a row mean that a board or a container is gone.
+	probeMisses = 3
+	// unseenMisses apply instead to a container that has never answered: it may be starting, or
+	// have a firewall of its own. They cover a restart of the daemon on a slow card.
+	unseenMisses = 15
+	// probePort is the discard service's. A container's kernel normally refuses the connection.
+	probePort = 9
+)
+
+// stoppedNodes tracks the lost nodes whose daemon was stopped in an orderly way. Their containers
+// keep running, and are not replaced while they answer.
+type stoppedNodes struct {
+	added chan struct{} // capacity 1
+
+	mu    sync.Mutex
+	nodes map[string]*stoppedNode
+}
+
+type stoppedNode struct {
+	board     probeState
+	instances map[string]probeState
+}
+
+// probeState counts the rounds since the last answer.
+type probeState struct {
+	seen   bool
+	misses int
+}
+
+func (p probeState) after(answered bool) probeState {
+	if answered {
+		return probeState{seen: true}
+	}
+	return probeState{seen: p.seen, misses: p.misses + 1}
+}
+
+func (p probeState) alive() bool { return p.misses < probeMisses || !p.seen && p.misses < unseenMisses }
+
+func (n *stoppedNode) boardAlive() bool { return n.board.misses < probeMisses }
+
+func newStoppedNodes() *stoppedNodes {
+	return &stoppedNodes{added: make(chan struct{}, 1), nodes: map[string]*stoppedNode{}}
+}
+
+// track starts tracking those lost nodes that have announced a stop, and drops the nodes that are
+// no longer lost.
+func (s *stoppedNodes) track(lost map[string]time.Time, announced func(node string) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.nodes, func(id string, _ *stoppedNode) bool { _, is := lost[id]; return !is })
+	for id := range lost {
+		if s.nodes[id] == nil && announced(id) {
+			s.nodes[id] = &stoppedNode{instances: map[string]probeState{}}
+			wake.Up(s.added)
+		}
+	}
+}
+
+// answering returns the ids of those instances of a node that are still taken to run.
+func (s *stoppedNodes) answering(id string, assigned []workload.Instance) map[string]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.nodes[id]
+	if n == nil || !n.boardAlive() {
+		return nil
+	}
+	out := map[string]bool{}
+	for _, i := range assigned {
+		out[i.ID] = n.instances[i.ID].alive()
+	}
+	return out
+}
+
+// record takes the results of one round, and reports whether something has stopped answering.
+func (s *stoppedNodes) record(n *stoppedNode, board bool, instances map[string]bool) (ended bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n.board = n.board.after(board)
+	for id, answered := range instances {
+		before := n.instances[id]
+		n.instances[id] = before.after(answered)
+		ended = ended || before.alive() && !n.instances[id].alive()
+	}
+	return ended || !n.boardAlive()
+}
+
+// probed returns the nodes to probe. A board that went silent is left out for good: if it answers
+// again it has probably rebooted, and no container runs before its daemon does.
+func (s *stoppedNodes) probed() map[string]*stoppedNode {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out := maps.Clone(s.nodes)
+	maps.DeleteFunc(out, func(_ string, n *stoppedNode) bool { return !n.boardAlive() })
+	return out
+}
+
+// probeStopped probes the stopped nodes until ctx ends. It sleeps while there are none.
+func (o *leaderTerm) probeStopped(ctx context.Context) error {
+	stopped := o.scheduler.stopped
+	for loop.Wait(ctx, stopped.added, 0) {
+		for nodes := stopped.probed(); len(nodes) > 0 && ctx.Err() == nil; nodes = stopped.probed() {
+			round, cancel := context.WithTimeout(ctx, probeInterval)
+			var probes sync.WaitGroup
+			for id, n := range nodes {
+				probes.Go(func() {
+					if board, instances := o.m.probeNode(round, id); stopped.record(n, board, instances) {
+						o.m.Replan()
+					}
+				})
+			}
+			probes.Wait()
+			<-round.Done()
+			cancel()
+		}
+	}
+	return nil
+}
+
+// probeNode reports whether a node's kernel answers, and which of its containers do. Only those on
+// the cluster's network can be probed; the others count as running while their board does.
+func (m *Manager) probeNode(ctx context.Context, id string) (board bool, instances map[string]bool) {
+	node, _ := m.opts.Nodes.Get(id)
+	plan, _ := m.opts.Plans.Get(id)
+	var probes sync.WaitGroup
+	var mu sync.Mutex
+	instances = map[string]bool{}
+	for instance, address := range containerAddresses(plan.Value.Network) {
+		probes.Go(func() {
+			answered := kernelAnswers(ctx, netip.AddrPortFrom(address, probePort))
+			mu.Lock()
+			defer mu.Unlock()
+			instances[instance] = answered
+		})
+	}
+	board = kernelAnswers(ctx, node.Value.GossipAddress())
+	probes.Wait()
+	return board, instances
+}
+
+// containerAddresses returns an address for each of a node's own endpoints, by instance.
+func containerAddresses(n *workload.ClusterNetwork) map[string]netip.Addr {
+	if n == nil {
+		return nil
+	}
+	out := map[string]netip.Addr{}
+	for _, v := range n.Services {
+		for _, e := range v.Endpoints {
+			if e.Slot == n.Slot && len(v.Networks) > 0 {
+				out[e.Instance] = n.Address(e, v.Networks[0].Number)
+			}
+		}
+	}
+	return out
+}
+
+// kernelAnswers reports whether a TCP connection is accepted or refused: either needs a live peer.
+func kernelAnswers(ctx context.Context, to netip.AddrPort) bool {
+	var dialer net.Dialer
+	c, err := dialer.DialContext(ctx, "tcp", to.String())
+	if err == nil {
+		c.Close()
+	}
+	return err == nil || errors.Is(err, syscall.ECONNREFUSED)
+}
