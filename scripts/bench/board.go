@@ -30,6 +30,8 @@ type board struct {
 	link string
 	// disks are the figures that the kernel keeps of all the board's disks.
 	disks []string
+	// returned is when it was last Ready again after a fault.
+	returned time.Time
 }
 
 func (b *board) path(p string) string { return fmt.Sprintf("/proc/%d/root%s", b.init, p) }

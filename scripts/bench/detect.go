@@ -4,9 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
+	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
 )
+
+// recoveryTime is how long after a node's return the masters allow it a longer silence.
+const recoveryTime = 5 * time.Second
 
 // measureDetect loses nodes in every way and waits until the watchers of the
 // master know, and until they know that the node is back.
@@ -29,13 +34,14 @@ func detect(ctx context.Context, s *session, c *cluster, f fault, runs int) erro
 	lost, back, others := newFigure(c, f.name+" → NotReady", "s", f.promise), newFigure(c, f.name+": return → Ready", "s", atMost(1, "≤ 1 s")), 0
 	for i := range runs {
 		b := c.sub(i)
-		if err := pause(ctx); err != nil {
+		if err := errors.Join(lab.Sleep(ctx, recoveryTime-time.Since(b.returned)), pause(ctx)); err != nil {
 			return err
 		}
 		before := w.falseAlarms(b.Name)
 		if err := loseOnce(ctx, c, w, f, b, lost, back); err != nil {
 			return err
 		}
+		b.returned = time.Now()
 		others += w.falseAlarms(b.Name) - before
 	}
 	if others > 0 {

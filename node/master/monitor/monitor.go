@@ -48,6 +48,8 @@ type monitor struct {
 	mu     sync.Mutex
 	timers map[string]stateTimer
 	lost   map[string]bool // the nodes that are Unreachable
+	// recovering are the nodes that have returned after a loss.
+	recovering map[string]recovery
 }
 
 // suspicion is one source's word that a node is lost.
@@ -60,7 +62,7 @@ type suspicion struct {
 func newMonitor(o *leaderTerm) *monitor {
 	return &monitor{
 		leader: o, m: o.m, suspicions: make(chan suspicion, maxSuspicions), due: make(chan string), gone: make(chan struct{}, 1),
-		timers: map[string]stateTimer{}, lost: map[string]bool{},
+		timers: map[string]stateTimer{}, lost: map[string]bool{}, recovering: map[string]recovery{},
 	}
 }
 
@@ -199,6 +201,7 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 	}
 	switch {
 	case err == nil && !mo.m.opts.Prober.Lives(n.ID):
+		mo.answered(n.ID)
 		return "return" // nobody would tell if it went now
 	case err == nil:
 	case errors.Is(err, gossip.ErrDegraded): // of the link, the mesh tells
@@ -216,6 +219,8 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 	case <-answered: // whatever refuses at its address: a printer of the same one, or a firewall
 		mo.m.links.setMute(n.ID, true)
 		wake.Up(mo.gone)
+	case !errors.Is(err, gossip.ErrRefused) && mo.excuses(n.ID): // a refusal proves that the process is gone
+		return "return"
 	default:
 		mo.m.opts.Logger.Info("node lost", "node", n.Name, "source", s.source, "error", err)
 		mo.leader.judge.setVerdict(n.ID, func(v *verdict) { v.unreachable = true })
@@ -224,6 +229,7 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 		}
 		return ""
 	}
+	mo.answered(n.ID)
 	// A node that has no session is going or coming: it is asked again until
 	// it has attached or is gone.
 	if mo.m.opts.Sessions.Attached(n.ID) {
@@ -264,6 +270,7 @@ func (mo *monitor) statusChanged(n topology.Node) {
 	mo.mu.Lock()
 	defer mo.mu.Unlock()
 	if mo.lost[n.ID] && !lost {
+		mo.recovering[n.ID] = recovery{until: time.Now().Add(recoveryTime)}
 		mo.suspect(n.ID, "return")
 	}
 	mo.lost[n.ID] = lost
@@ -288,6 +295,7 @@ func (mo *monitor) forget(id string) {
 	mo.mu.Lock()
 	defer mo.mu.Unlock()
 	delete(mo.lost, id)
+	delete(mo.recovering, id)
 	if t, ok := mo.timers[id]; ok {
 		t.Stop()
 		delete(mo.timers, id)

@@ -1,0 +1,45 @@
+package monitor
+
+import "time"
+
+const (
+	// recoveryTime is how long after its return a node may still be working off a backlog.
+	recoveryTime = 5 * time.Second
+	// recoverySilence is how long a node may fail its checks during that time.
+	recoverySilence = 3 * time.Second
+)
+
+// recovery keeps a slow node that has just returned from flapping between Ready and NotReady.
+type recovery struct {
+	until time.Time
+	// silent is when the present run of failed checks began, zero for none.
+	silent time.Time
+}
+
+// failed returns the state after a failed check, and whether the failure is excused. Each excused
+// failure extends the recovery.
+func (r recovery) failed(now time.Time) (_ recovery, excused bool) {
+	if r.silent.IsZero() {
+		r.silent = now
+	}
+	if now.After(r.until) || now.Sub(r.silent) >= recoverySilence {
+		return recovery{}, false
+	}
+	r.until = now.Add(recoveryTime)
+	return r, true
+}
+
+// excuses records a failed check of a node, and reports whether the node gets more time.
+func (mo *monitor) excuses(id string) (excused bool) {
+	mo.mu.Lock()
+	defer mo.mu.Unlock()
+	mo.recovering[id], excused = mo.recovering[id].failed(time.Now())
+	return excused
+}
+
+// answered records a sign of life of a node.
+func (mo *monitor) answered(id string) {
+	mo.mu.Lock()
+	defer mo.mu.Unlock()
+	mo.recovering[id] = recovery{until: mo.recovering[id].until}
+}

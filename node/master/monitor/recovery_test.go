@@ -1,0 +1,57 @@
+package monitor
+
+import (
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestRecovery: each character is a second after the return, in which a check fails (x), is answered (a)
+// or is not made (.). lost is the second in which the node is lost again.
+func TestRecovery(t *testing.T) {
+	for checks, lost := range map[string]int{"xxxx": 3, "xxaxxaxxaxxa": -1, "......x": 6, "xxa.....x": 8} {
+		back := time.Now()
+		r, got := recovery{until: back.Add(recoveryTime)}, -1
+		for second, check := range checks {
+			excused := true
+			switch check {
+			case 'a':
+				r.silent = time.Time{}
+			case 'x':
+				r, excused = r.failed(back.Add(time.Duration(second) * time.Second))
+			}
+			if !excused {
+				got = second
+				break
+			}
+		}
+		if got != lost {
+			t.Errorf("%s: lost in second %d, want %d", checks, got, lost)
+		}
+	}
+}
+
+// TestSlowNodeDoesNotFlap: one failed check just after a return leaves the node Ready.
+func TestSlowNodeDoesNotFlap(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Second)
+	b := c.ready("kitchen")
+	c.mu.Lock()
+	c.speechless[b] = true
+	c.mu.Unlock()
+	c.lose(b, gossip.ErrUnreachable)
+	c.Suspect(b, "gossip")
+	c.waitStatus(b, topology.StatusNotReady, topology.ReasonUnreachable)
+	c.lose(b, nil)
+	c.waitStatus(b, topology.StatusReady)
+	mo := c.leads().monitor
+	mo.statusChanged(c.node(b)) // the mirror may not have called it yet
+	c.lose(b, gossip.ErrUnreachable)
+	if next := mo.examine(t.Context(), suspicion{b, "gossip"}); next == "" {
+		t.Error("the first failed check was final")
+	}
+	c.Suspect(b, "gossip")
+	c.waitStatus(b, topology.StatusNotReady, topology.ReasonUnreachable)
+}
