@@ -340,3 +340,47 @@ func TestOptions(t *testing.T) {
 		}
 	}
 }
+
+// TestBusyBoardWithCNI: Podman tells its version in time and its network backend only later.
+func TestBusyBoardWithCNI(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		idle := time.Now().Add(10 * time.Second)
+		c := boardChecker(t, "pi-zero-2", func(o *Options, _ *probe) {
+			o.PodmanNetwork = func(ctx context.Context) (string, error) {
+				select {
+				case <-time.After(time.Until(idle)):
+					return "cni", nil
+				case <-ctx.Done():
+					return "", ctx.Err()
+				}
+			}
+		})
+		if res := find(t, c.Run(t.Context(), GateJoin), "podman_network"); res.Severity != SeverityError || !strings.HasPrefix(res.Mend, "the board is busy") {
+			t.Errorf("while it is busy: %+v", res)
+		}
+		if res := find(t, c.RunJoin(t.Context(), func([]string) {}), "podman_network"); res.Severity != SeverityError || !strings.Contains(res.Found, "CNI") {
+			t.Errorf("in the end: %+v", res)
+		}
+	})
+}
+
+// TestMemberWaitsForPodman: `piccolo check` on a member waits for a Podman that is starting.
+func TestMemberWaitsForPodman(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		started := time.Now().Add(10 * time.Second)
+		c := boardChecker(t, "pi-zero-2", func(o *Options, _ *probe) {
+			o.PodmanVersion = func(ctx context.Context) (string, error) {
+				select {
+				case <-time.After(time.Until(started)):
+					return "4.3.1", nil
+				case <-ctx.Done():
+					return "", ctx.Err()
+				}
+			}
+		})
+		var late []string
+		if res := find(t, c.RunPatiently(t.Context(), GateRunning, func(checks []string) { late = checks }), "podman"); res.Severity != SeverityOK || len(late) != 1 {
+			t.Errorf("%+v, after waiting for %v", res, late)
+		}
+	})
+}

@@ -17,7 +17,7 @@ import (
 // minPodman is the first major version that Piccolo works with.
 const minPodman = 4
 
-const podmanHangs = "systemctl restart podman.service (containers go on running); if it hangs again look at 'journalctl -u podman'"
+const podmanHangs = "the board is busy, or Podman is starting: try again; if that does not help, systemctl restart podman.service (containers keep running) and see 'journalctl -u podman'"
 
 func (c *Checker) checkPodman(ctx context.Context, _ Gate) finding {
 	down := func(f finding) finding { return f.raising(topology.ReasonPodmanDown, zoneOver) }
@@ -106,7 +106,11 @@ func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
 	}
 	backend := ""
 	if c.opts.PodmanNetwork != nil {
-		backend, _ = c.opts.PodmanNetwork(ctx) // the check of Podman tells that it does not answer
+		var err error
+		// The check of Podman reports other errors. It may pass where this one, which asks for more, times out.
+		if backend, err = c.opts.PodmanNetwork(ctx); err != nil && ctx.Err() != nil {
+			return fail(podmanHangs, "Podman did not report its network backend in time")
+		}
 	}
 	switch {
 	case backend == "cni" && len(missing) > 0:

@@ -179,14 +179,22 @@ func (c *Checker) Run(ctx context.Context, gate Gate) Report {
 	return report
 }
 
-// RunJoin runs the join gate, and again for up to joinPatience while only checks that
-// timed out refuse the board: it may be busy. waiting is told their names, once.
+// RunJoin is RunPatiently for the join gate.
 func (c *Checker) RunJoin(ctx context.Context, waiting func(checks []string)) Report {
+	return c.RunPatiently(ctx, GateJoin, waiting)
+}
+
+// RunPatiently runs a gate, and again for up to joinPatience while all its errors are
+// timeouts: the board may be busy. waiting is called once, with the names of those checks.
+func (c *Checker) RunPatiently(ctx context.Context, gate Gate, waiting func(checks []string)) Report {
 	began := time.Now()
 	for first := true; ; first = false {
-		report := c.Run(ctx, GateJoin)
+		report := c.Run(ctx, gate)
 		var late []string
-		for _, r := range report.Blocking() {
+		for _, r := range report.Results {
+			if r.Severity != SeverityError {
+				continue
+			}
 			if !r.timedOut {
 				return report
 			}

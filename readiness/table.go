@@ -104,7 +104,7 @@ func (s spec) hung(after time.Duration, why string) finding {
 	if s.computes {
 		return warn("run 'piccolo check' again when the board is less busy", "no answer after %s", after.Round(time.Millisecond))
 	}
-	mend := "look for a dying disk or a dead network mount with 'dmesg | tail' and run 'piccolo check' again"
+	mend := "the board is busy: run 'piccolo check' again; if an idle board does not answer either, 'dmesg | tail' shows disk and mount errors"
 	if s.hangRaises {
 		mend = podmanHangs
 	}

@@ -393,7 +393,7 @@ func (a *app) restoreCluster(c *ucli.Context, file string) error {
 		return err
 	}
 	res, err := a.machine.restore(c.Context, setup.RestoreOptions{
-		InitOptions: setup.InitOptions{Options: a.nodeOptions(), Name: d.name, Advertise: d.advertise, Labels: d.labels},
+		InitOptions: setup.InitOptions{Options: a.nodeOptions(), Name: d.name, Advertise: d.advertise, Labels: d.labels, Waiting: a.waiting},
 		Backup:      in, Key: key, Progress: a.step,
 	})
 	if err != nil {

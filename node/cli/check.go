@@ -40,7 +40,7 @@ func (a *app) checkCommand() *ucli.Command {
 					return err
 				}
 			}
-			report, fixes, err := a.machine.check(c.Context, a.nodeOptions(), preflight.CheckOptions{Master: master, Fix: c.Bool("fix")})
+			report, fixes, err := a.machine.check(c.Context, a.nodeOptions(), preflight.CheckOptions{Master: master, Fix: c.Bool("fix"), Waiting: a.waiting})
 			if err != nil {
 				return err
 			}
@@ -55,6 +55,9 @@ func (a *app) checkCommand() *ucli.Command {
 		}),
 	}
 }
+
+// waiting says why the checks take longer.
+func (a *app) waiting(text string) { a.say("%s", plain(strings.ToUpper(text[:1])+text[1:])) }
 
 // checkMaster accepts HOST, IP, [IP], HOST:PORT and [IP]:PORT.
 func checkMaster(master string) error {

@@ -450,7 +450,7 @@ func (a *app) initCluster(c *ucli.Context) error {
 	}
 	a.step("making the cluster")
 	res, err := a.machine.init(c.Context, setup.InitOptions{
-		Options: a.nodeOptions(), Name: d.name, Cluster: c.String("cluster"), Advertise: d.advertise, Labels: d.labels,
+		Options: a.nodeOptions(), Name: d.name, Cluster: c.String("cluster"), Advertise: d.advertise, Labels: d.labels, Waiting: a.waiting,
 	})
 	if err != nil {
 		return a.nameCluster(c.Context, err)

@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -52,11 +53,25 @@ func (m *Master) writeSeed(ctx context.Context) error {
 		},
 		func() error { _, err := m.cluster.Collection.Create(ctx, clusterKey, s.Cluster); return err },
 	} {
-		if err := create(); err != nil && !errors.Is(err, store.ErrExists) {
+		if err := m.untilAnswered(ctx, create); err != nil && !errors.Is(err, store.ErrExists) && ctx.Err() == nil {
 			return fmt.Errorf("make cluster %s: %w", s.Cluster.Name, err)
 		}
 	}
 	return nil
+}
+
+// seedPause is the pause before a write of the seed is tried again.
+const seedPause = 200 * time.Millisecond
+
+// untilAnswered repeats a write that timed out, as on a busy board, until ctx ends.
+func (m *Master) untilAnswered(ctx context.Context, write func() error) error {
+	for {
+		err := write()
+		if !errors.Is(err, store.ErrNoQuorum) || !wake.Sleep(ctx, seedPause) {
+			return err
+		}
+		m.opts.Logger.Warn("the board is busy: a write of the new cluster timed out, trying again", "error", err)
+	}
 }
 
 // Revival makes a store that was restored from a backup that of a new master.

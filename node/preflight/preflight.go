@@ -25,6 +25,8 @@ type CheckOptions struct {
 	Master string
 	// Fix applies the fixes that are safe.
 	Fix bool
+	// Waiting, if not nil, is called when a busy board makes the checks take longer.
+	Waiting func(text string)
 }
 
 // Check runs the readiness checks and, if asked to, applies what fixes are
@@ -57,13 +59,13 @@ func Check(ctx context.Context, o config.Options, c CheckOptions) (readiness.Rep
 	}
 	run := func() (readiness.Report, error) {
 		if notMember != nil {
-			return runGate(ctx, checker, readiness.GateJoin)
+			return runGate(ctx, checker, readiness.GateJoin, c.Waiting)
 		}
-		report, err := runGate(ctx, checker, readiness.GateRunning)
+		report, err := runGate(ctx, checker, readiness.GateRunning, c.Waiting)
 		if err != nil {
 			return report, err
 		}
-		start, err := runGate(ctx, checker, readiness.GateStart)
+		start, err := runGate(ctx, checker, readiness.GateStart, c.Waiting)
 		return report.Over(start), err
 	}
 	report, err := run()
@@ -75,22 +77,18 @@ func Check(ctx context.Context, o config.Options, c CheckOptions) (readiness.Rep
 	return report, fixes, err
 }
 
-// runGate runs the checks of a gate.
-func runGate(ctx context.Context, checker *readiness.Checker, gate readiness.Gate) (readiness.Report, error) {
-	report := checker.Run(ctx, gate)
-	if err := interrupted(ctx); err != nil {
-		return readiness.Report{}, err
+// runGate runs the checks of a gate, and waits for a busy board. It fails if ctx ends first:
+// each check that had no time to answer would blame this board.
+func runGate(ctx context.Context, checker *readiness.Checker, gate readiness.Gate, waiting func(text string)) (readiness.Report, error) {
+	report := checker.RunPatiently(ctx, gate, func(checks []string) {
+		if waiting != nil {
+			waiting("the board is busy (no answer from " + strings.Join(checks, ", ") + "): checking again for up to 30 s; Ctrl-C ends this")
+		}
+	})
+	if err := ctx.Err(); err != nil {
+		return readiness.Report{}, fmt.Errorf("check this board: %w", err)
 	}
 	return report, nil
-}
-
-// interrupted fails where ctx has ended before the checks did: each that had no time to
-// answer would blame this board.
-func interrupted(ctx context.Context) error {
-	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("check this board: %w", err)
-	}
-	return nil
 }
 
 // ErrNotReady: the readiness gate refused.
@@ -103,13 +101,9 @@ func Join(ctx context.Context, o config.Options, m datadir.Membership, r readine
 	if err != nil {
 		return readiness.Report{}, err
 	}
-	report := checker.RunJoin(ctx, func(checks []string) {
-		if waiting != nil {
-			waiting("this board is slow to answer (" + strings.Join(checks, ", ") + "): checking again; Ctrl-C ends this")
-		}
-	})
-	if err := interrupted(ctx); err != nil {
-		return readiness.Report{}, err
+	report, err := runGate(ctx, checker, readiness.GateJoin, waiting)
+	if err != nil {
+		return report, err
 	}
 	if err := report.Err(); err != nil {
 		return report, gateError{err}

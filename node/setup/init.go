@@ -41,6 +41,8 @@ type InitOptions struct {
 	// A port other than 0 replaces Options.APIPort.
 	Advertise netip.AddrPort
 	Labels    map[string]string
+	// Waiting, if not nil, is called when a busy board makes the checks take longer.
+	Waiting func(text string)
 }
 
 // InitResult is what a person needs after Init.
@@ -114,7 +116,7 @@ func (o InitOptions) createFirst(ctx context.Context, keep []string, make func(I
 	if err := dir.Vacant(); err != nil {
 		return nil, err
 	}
-	report, err := preflight.Join(ctx, o.Options, m, readiness.Options{}, nil)
+	report, err := preflight.Join(ctx, o.Options, m, readiness.Options{}, o.Waiting)
 	if err != nil {
 		return nil, err
 	}
