@@ -266,6 +266,7 @@ func (a *app) appStartCommand() *ucli.Command {
 func (a *app) appRemoveCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "rm", Aliases: []string{"remove"}, Usage: "stop an app and forget it; its volumes stay", ArgsUsage: "APP", Description: examples("piccolo app rm shop"),
+		Flags:  []ucli.Flag{&ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "no effect: this command does not ask"}},
 		Action: a.changeAction("APP", (*client.HTTP).RemoveApp, "removed", "App %s is removed: its containers are being stopped, its volumes stay.\n"),
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -34,5 +35,13 @@ func TestDegradedNodeIsShown(t *testing.T) {
 	}
 	if statusColour(statusWord(n)) != yellow {
 		t.Error("it is painted as if nothing were wrong")
+	}
+}
+
+// TestUnreachableRegistryHint: the file is not to blame.
+func TestUnreachableRegistryHint(t *testing.T) {
+	err := settledError(workload.AppStatus{Name: "shop", State: workload.AppPaused, Reason: "web 1 on board2: BackOff: pull image nginx: the registry cannot be reached"})
+	if hint := classify(err).Hint; !strings.Contains(hint, "network, its DNS") || strings.Contains(hint, "file") {
+		t.Errorf("the hint is %q", hint)
 	}
 }

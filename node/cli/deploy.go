@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/deploy"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -259,7 +260,7 @@ func (a *app) settledLine(w io.Writer, st workload.AppStatus) {
 
 // settledError is nil where the wanted revision runs, or is stopped as wanted.
 func settledError(st workload.AppStatus) error {
-	hint := "`piccolo app show " + st.Name + "` has the details; mend the file and deploy again"
+	hint := "`piccolo app show " + st.Name + "` has the details; " + remedy(st.Reason)
 	said := ""
 	if len(st.Log) > 0 {
 		said = "; the last lines of what failed:\n  " + strings.Join(st.Log, "\n  ")
@@ -274,6 +275,17 @@ func settledError(st workload.AppStatus) error {
 		return &api.Error{Kind: api.KindUnavailable, Hint: "`piccolo app show " + st.Name + "` tells why", Message: fmt.Sprintf("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are well"))}
 	}
 	return nil
+}
+
+// remedy says what to do about a revision that failed for a reason. If a registry is the cause,
+// the file is not.
+func remedy(reason string) string {
+	for _, cause := range []error{podman.ErrNoRegistry, podman.ErrPullLimit, podman.ErrBadTLS} {
+		if strings.Contains(reason, cause.Error()) {
+			return podman.Hint(cause) + "; then deploy again"
+		}
+	}
+	return "fix the cause and deploy again"
 }
 
 // appColour is how a state is painted.

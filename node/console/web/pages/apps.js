@@ -58,7 +58,7 @@ function Status({ app }) {
       <p><strong>${text}</strong></p>
       ${app.reason && html`<p><${Words} text=${app.reason} /></p>`}
       ${app.log?.length > 0 && html`<p>The last lines of what failed:</p><pre>${app.log.map(visible).join('\n')}</pre>`}
-      ${['RolledBack', 'Paused'].includes(app.state) && may('apps:write', app.name) && html`<p>Mend the file and <a href="#/deploy">deploy it again</a>.</p>`}
+      ${['RolledBack', 'Paused'].includes(app.state) && may('apps:write', app.name) && html`<p>Fix the cause and <a href="#/deploy">deploy it again</a>.</p>`}
       ${app.unreachable?.map((line) => html`<p>${line}</p>`)}
     </div>`;
 }
