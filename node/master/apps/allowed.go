@@ -43,6 +43,28 @@ func (m *Manager) allowed(app workload.App) error {
 	return err
 }
 
+// staysWithVolumes refuses placement rules that forbid the board on which a service has its data.
+func (m *Manager) staysWithVolumes(app workload.App) error {
+	before, err := m.standing(app.Name)
+	changed := func(s workload.Service) bool {
+		old := before.Service(s.Name)
+		return old != nil && (old.Spec.Platform != s.Spec.Platform || !sameJSON(old.Placement, s.Placement))
+	}
+	if err != nil || !slices.ContainsFunc(app.Services, changed) { // err: a new app, or an unreadable revision that this one replaces
+		return nil
+	}
+	s, _, err := m.changeApp(app, nil)
+	if err != nil {
+		return err
+	}
+	x := s.Stranded(app.Name, before)
+	if x == nil {
+		return nil
+	}
+	return refusef("allow "+x.Node.Name+` again, or move the data first: see "Moving a volume" in /usr/local/share/piccolo/docs/apps.md`, "%w",
+		topology.Invalidf("%s cannot move: its volume %s is on %s, which %s", x.Service, x.Volume, x.Node.Name, x.Why))
+}
+
 // siteKnown refuses an app for a site at which no board stands.
 func (m *Manager) siteKnown(app workload.App) error {
 	sites := topology.Sites(m.opts.Nodes.Values())

@@ -113,6 +113,9 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	if err := check(app); err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
+	if err := m.staysWithVolumes(app); err != nil {
+		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
+	}
 	old := m.Revisions(app.Name)
 	if err := m.recordHostVolumes(ctx, append(slices.Clip(old), app)...); err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
@@ -336,6 +339,9 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 	if err := m.allowed(app); err != nil {
 		return placement.Schedule{}, nil, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
+	if err := m.staysWithVolumes(app); err != nil {
+		return placement.Schedule{}, nil, fmt.Errorf("deploy %s: %w", app.Name, err)
+	}
 	if _, _, untrusted := m.resolveImages(app); untrusted != nil {
 		return placement.Schedule{}, nil, untrusted
 	}
@@ -343,13 +349,22 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 	if err != nil {
 		return placement.Schedule{}, nil, err
 	}
-	tried := s.Schedule()
+	tried := s.Preview()
 	tried.Moves = slices.DeleteFunc(tried.Moves, func(m placement.Move) bool { return m.App != app.Name })
 	for i, move := range tried.Moves {
 		tried.Moves[i] = m.named(move)
 	}
 	tried.Pending = slices.DeleteFunc(tried.Pending, func(i workload.InstanceStatus) bool { return i.App != app.Name })
 	return tried, missing, nil
+}
+
+// Drain returns what happens to a node's instances if it is put into Maintenance.
+func (m *Manager) Drain(node string) ([]placement.DrainStep, error) {
+	s, err := m.situation(nil)
+	if err != nil {
+		return nil, fmt.Errorf("plan the drain of node %s: %w", m.opts.Nodes.NameOf(node), err)
+	}
+	return s.Drain(node), nil
 }
 
 // understood refuses an app that has what a master, or a node that has to run it, does
@@ -415,10 +430,7 @@ func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situa
 	record, _ := m.apps.Get(app.Name)
 	rollout, _ := m.rollouts.Get(app.Name)
 	app, _, _ = m.resolveImages(app) // what runs nowhere, the schedule says
-	app.Revision, app.Services = record.Value.Revision+1, slices.Clone(app.Services)
-	for i := range app.Services {
-		app.Services[i].Update = workload.Update{Order: workload.OrderStopFirst, FailureAction: workload.FailureContinue}
-	}
+	app.Revision = record.Value.Revision + 1
 	t := placement.Target{Record: workload.AppRecord{Name: app.Name, Revision: app.Revision, Turns: m.nextTurns(record.Value, rollout.Value, app)}, Wanted: app}
 	if i := slices.IndexFunc(s.Targets, func(have placement.Target) bool { return have.Record.Name == app.Name }); i >= 0 {
 		t.Rollout, t.Good = s.Targets[i].Rollout, s.Targets[i].Good

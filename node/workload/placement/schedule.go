@@ -297,11 +297,13 @@ func (p *planner) result() Schedule {
 			p.out.Rollouts[a.Record.Name] = a.rollout
 		}
 	}
-	slices.SortFunc(p.out.Moves, func(x, y Move) int {
-		return cmp.Or(cmp.Compare(x.App, y.App), cmp.Compare(x.Instance, y.Instance), cmp.Compare(x.From, y.From), cmp.Compare(x.To, y.To), cmp.Compare(x.Why, y.Why))
-	})
+	slices.SortFunc(p.out.Moves, Move.compare)
 	slices.SortFunc(p.out.Pending, func(x, y workload.InstanceStatus) int { return cmp.Compare(x.ID, y.ID) })
 	return p.out
+}
+
+func (m Move) compare(o Move) int {
+	return cmp.Or(cmp.Compare(m.App, o.App), cmp.Compare(m.Instance, o.Instance), cmp.Compare(m.From, o.From), cmp.Compare(m.To, o.To), cmp.Compare(m.Why, o.Why))
 }
 
 // toStop reports whether the container is to be there and not to run.

@@ -1,0 +1,252 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// previewRounds bounds the schedules of a preview. A move takes up to three; the rest is for
+// instances that need the room of others.
+const previewRounds = 10
+
+// Preview returns the schedule at which the situation comes to rest if every new instance works.
+// Its Moves are the net changes: an instance that stops on one board and starts on another is one move.
+func (s Situation) Preview() Schedule {
+	before := s.Boards
+	s.Boards, s.Targets = slices.Clone(s.Boards), slices.Clone(s.Targets)
+	for i := range s.Targets {
+		s.Targets[i].unbatch()
+	}
+	var out Schedule
+	why := map[place]string{}
+	for round := range previewRounds {
+		out = s.Schedule()
+		if round > 0 && len(out.Moves) == 0 {
+			break
+		}
+		for _, m := range out.Moves {
+			why[place{m.From, m.Instance}], why[place{m.To, m.Instance}] = m.Why, m.Why
+		}
+		s.advance(out)
+	}
+	out.Moves = netMoves(before, out.Plans, why)
+	return out
+}
+
+// place is an instance on a node, both by id.
+type place struct{ node, instance string }
+
+// unbatch lets all instances of a service change at once, and never rolls back.
+func (t *Target) unbatch() {
+	atOnce := func(a workload.App) workload.App {
+		a.Services = slices.Clone(a.Services)
+		for i := range a.Services {
+			s := &a.Services[i]
+			s.Update = workload.Update{Order: s.Update.Order, FailureAction: workload.FailureContinue}
+			s.Rollback = workload.Update{Order: s.Rollback.Order, FailureAction: workload.FailureContinue}
+		}
+		return a
+	}
+	t.Wanted = atOnce(t.Wanted)
+	if t.Good != nil {
+		t.Good = new(atOnce(*t.Good))
+	}
+}
+
+// advance applies a schedule as if every reachable board had carried it out.
+func (s *Situation) advance(out Schedule) {
+	s.Progress = out.Progress
+	for i := range s.Targets {
+		t := &s.Targets[i]
+		if t.Rollout = out.Rollouts[t.Record.Name]; t.Rollout.Good == t.Record.Revision {
+			t.Good = &t.Wanted
+		}
+	}
+	for i := range s.Boards {
+		b := &s.Boards[i]
+		if b.Assigned = out.Plans[b.Node.ID]; b.Lost {
+			continue
+		}
+		statuses := make(map[string]workload.InstanceStatus, len(b.Assigned))
+		for _, planned := range b.Assigned {
+			statuses[planned.ID] = expected(planned, b.Statuses[planned.ID])
+		}
+		b.Statuses = statuses
+	}
+}
+
+// expected is the status that an instance reaches. One that has finished or fails stays as it is.
+func expected(i workload.Instance, st workload.InstanceStatus) workload.InstanceStatus {
+	stays := []workload.InstanceState{workload.StateStopped, workload.StateFailed, workload.StateBackOff, workload.StateUnhealthy}
+	switch {
+	case i.Stopped:
+		st.State = workload.StateStopped
+	case st.Halted || !slices.Contains(stays, st.State):
+		st.State = workload.StateHealthy
+	}
+	st.ID, st.App, st.Service, st.Slot, st.Revision = i.ID, i.App, i.Service, i.Slot, i.Revision
+	st.Halted, st.StopMark = i.Stopped, i.StopMark
+	return st
+}
+
+// netMoves compares the plans before and after, slot by slot.
+func netMoves(before []Board, after map[string][]workload.Instance, why map[place]string) []Move {
+	var out []Move
+	ending := map[string][]Move{} // by slot
+	var starting []workload.Instance
+	var startsOn []string
+	for _, b := range slices.SortedFunc(slices.Values(before), func(x, y Board) int { return cmp.Compare(x.Node.ID, y.Node.ID) }) {
+		node := b.Node.ID
+		was, is := byID(b.Assigned), byID(after[node])
+		for _, i := range b.Assigned {
+			if now, kept := is[i.ID]; !kept || now.Stopped && !i.Stopped {
+				ending[slotOf(i)] = append(ending[slotOf(i)], Move{App: i.App, Instance: i.ID, From: node, Why: why[place{node, i.ID}]})
+			}
+		}
+		for _, i := range after[node] {
+			if old, had := was[i.ID]; !had || old.Stopped && !i.Stopped {
+				starting, startsOn = append(starting, i), append(startsOn, node)
+			}
+		}
+	}
+	for n, i := range starting {
+		m := Move{App: i.App, Instance: i.ID, To: startsOn[n], Why: why[place{startsOn[n], i.ID}]}
+		if old := ending[slotOf(i)]; len(old) > 0 {
+			m.From, ending[slotOf(i)] = old[0].From, old[1:]
+		}
+		out = append(out, m)
+	}
+	for _, moves := range ending {
+		out = append(out, moves...)
+	}
+	slices.SortFunc(out, Move.compare)
+	return out
+}
+
+func slotOf(i workload.Instance) string { return workload.SlotName(i.App, i.Service, i.Slot) }
+
+func byID(list []workload.Instance) map[string]workload.Instance {
+	out := make(map[string]workload.Instance, len(list))
+	for _, i := range list {
+		out[i.ID] = i
+	}
+	return out
+}
+
+// DrainAction is what happens to an instance when its node goes into Maintenance.
+type DrainAction string
+
+const (
+	// DrainMoves means that the instance starts on another node.
+	DrainMoves DrainAction = "moves"
+	// DrainStops means that it stops until the node resumes.
+	DrainStops DrainAction = "stops"
+	// DrainStays means that it keeps running, because it fits on no other node.
+	DrainStays DrainAction = "stays"
+)
+
+// DrainStep is the effect of a drain on one instance.
+type DrainStep struct {
+	Instance string      `json:"instance"`
+	App      string      `json:"app"`
+	Service  string      `json:"service"`
+	Slot     string      `json:"slot"`
+	Action   DrainAction `json:"action"`
+	// ToName is the name of the node that it moves to.
+	ToName string `json:"to_name,omitempty"`
+	// Why it stops or stays.
+	Why string `json:"why,omitempty"`
+}
+
+// Drain returns what happens to the instances on a node if it is put into Maintenance, or what is
+// left to do if it already is. Finished jobs, stopped instances and those of a lost node are left out.
+func (s Situation) Drain(node string) []DrainStep {
+	out := []DrainStep{}
+	at := slices.IndexFunc(s.Boards, func(b Board) bool { return b.Node.ID == node })
+	if at < 0 || s.Boards[at].Lost {
+		return out
+	}
+	s.Boards = slices.Clone(s.Boards)
+	b := &s.Boards[at]
+	b.Node.Status = topology.StatusMaintenance
+	rest := s.Preview()
+	kept, waiting, elsewhere := map[string]workload.Instance{}, map[string]string{}, map[string]string{}
+	for _, o := range s.Boards {
+		for _, i := range rest.Plans[o.Node.ID] {
+			if o.Node.ID == node {
+				kept[slotOf(i)] = i
+			} else if !o.Lost {
+				elsewhere[slotOf(i)] = o.Node.Name
+			}
+		}
+	}
+	for _, p := range rest.Pending {
+		waiting[workload.SlotName(p.App, p.Service, p.Slot)] = p.Reason
+	}
+	for _, i := range b.Assigned {
+		st, slot := b.Statuses[i.ID], slotOf(i)
+		now, here := kept[slot]
+		step := DrainStep{Instance: i.ID, App: i.App, Service: i.Service, Slot: i.Slot}
+		switch {
+		case !here && elsewhere[slot] != "":
+			step.Action, step.ToName = DrainMoves, elsewhere[slot]
+		case !here, st.Completed, st.Halted && now.Stopped:
+			continue
+		case now.Stopped:
+			step.Action, step.Why = DrainStops, whyBound(i, b.Node)
+		default:
+			step.Action, step.Why = DrainStays, cmp.Or(waiting[slot], "its replacement does not work yet")
+		}
+		out = append(out, step)
+	}
+	return out
+}
+
+// whyBound says why an instance cannot leave its node.
+func whyBound(i workload.Instance, n topology.Node) string {
+	switch volumes := homeVolumes(i.Spec, i.Volumes); {
+	case i.Slot == n.ID:
+		return "it is a global service"
+	case len(volumes) > 0:
+		return "its volume " + volumes[0] + " is on " + n.Name
+	}
+	return "it is bound to " + n.Name
+}
+
+// Stranded is a service that its new placement rules forbid on the node that has its volume.
+type Stranded struct {
+	Service, Volume string
+	Node            topology.Node
+	// Why continues the node's name: "does not meet node.hostname==board2".
+	Why string
+}
+
+// Stranded returns the first service of an app that cannot follow its placement rules without
+// leaving its volume behind, or nil. A conflict that the revision before had too does not count.
+func (s Situation) Stranded(name string, before workload.App) *Stranded {
+	p := newPlanner(s)
+	a := p.byName[name]
+	p.begin(a)
+	for _, sv := range a.services {
+		if sv.def.Mode == workload.ModeGlobal {
+			continue
+		}
+		for _, sl := range sv.wanted {
+			for _, it := range sl.items {
+				why, old := forbids(&sv.def, it.board.Node), before.Service(sv.name)
+				if why == "" || old != nil && forbids(old, it.board.Node) == why {
+					continue
+				}
+				for _, v := range homeVolumes(sv.def.Spec, a.def.Volumes) {
+					if slices.Contains(homeVolumes(it.Spec, it.Volumes), v) {
+						return &Stranded{Service: sv.name, Volume: v, Node: it.board.Node, Why: why}
+					}
+				}
+			}
+		}
+	}
+	return nil
+}
