@@ -211,8 +211,8 @@ func (s *Service) Topology(ctx context.Context, p auth.Principal) (topology.Clus
 	return s.Knowledge.Topology(), nil
 }
 
-// PutTopology replaces name and configuration of the cluster.
-func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.ClusterTopology) (_ topology.ClusterTopology, err error) {
+// PutTopology replaces name and configuration of the cluster, except the settings named in keep; see UnknownSettings.
+func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.ClusterTopology, keep ...string) (_ topology.ClusterTopology, err error) {
 	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "apply topology", t.Name)
 	defer record(&err)
 	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
@@ -233,7 +233,7 @@ func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.
 	if err := t.Validate(); err != nil {
 		return t, Invalidf("change topology: %w", err)
 	}
-	t.ID = now.ID
+	t.ID, t.Config = now.ID, keepSettings(t.Config, now.Config, keep)
 	t, err = s.Administration.PutTopology(ctx, t)
 	return t, classified(err)
 }

@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/topology"
 )
 
 const (
@@ -245,6 +246,7 @@ func (c *HTTP) request(ctx context.Context, method, path string, body io.Reader,
 		return nil, api.Invalidf("ask %s: %w", c.name, err)
 	}
 	r.Header = head
+	r.Header.Set(api.FormatHeader, strconv.Itoa(topology.Format))
 	if c.opts.Token != "" {
 		r.Header.Set("Authorization", "Bearer "+c.opts.Token.Reveal())
 	}

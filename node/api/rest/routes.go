@@ -37,7 +37,7 @@ func (h *Handler) routes() []route {
 		{method: "POST", path: "/api/v1/nodes/{id}/containers/{container}/exec", do: h.exec},
 		{method: "GET", path: "/api/v1/logs", do: h.appLogs},
 		{method: "GET", path: "/api/v1/topology", do: plainCall(s.Topology)},
-		{method: "PUT", path: "/api/v1/topology", do: withBody(s.PutTopology)},
+		{method: "PUT", path: "/api/v1/topology", do: h.putTopology},
 		{method: "GET", path: "/api/v1/alerts", do: plainCall(s.Alerts)},
 		{method: "DELETE", path: "/api/v1/alerts/{id}", do: actOn("id", s.AcknowledgeAlert)},
 		{method: "GET", path: "/api/v1/events", do: h.events},

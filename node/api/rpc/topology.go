@@ -2,6 +2,10 @@ package rpc
 
 import (
 	"context"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc/metadata"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/piccolov1"
@@ -22,6 +26,12 @@ func (s *topologyServer) UpdateTopology(ctx context.Context, x *piccolov1.Update
 	if x.GetTopology().GetConfig() == nil {
 		return nil, api.Invalidf("change topology: config is missing").WithHint("send what GetTopology returns, with your changes")
 	}
-	t, err := s.service.PutTopology(ctx, principal(ctx), x.GetTopology().ToTopology())
+	format, _ := strconv.Atoi(strings.Join(metadata.ValueFromIncomingContext(ctx, api.FormatHeader), "")) // 0 without it
+	config := x.GetTopology().GetConfig().ProtoReflect()
+	keep := api.UnknownSettings(format, func(name string) bool {
+		field := config.Descriptor().Fields().ByTextName(name)
+		return field != nil && config.Has(field)
+	})
+	t, err := s.service.PutTopology(ctx, principal(ctx), x.GetTopology().ToTopology(), keep...)
 	return piccolov1.FromTopology(t), err
 }

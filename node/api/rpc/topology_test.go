@@ -69,3 +69,20 @@ func TestTopologyRefusals(t *testing.T) {
 		t.Errorf("a token in place of a node's certificate: %v", err)
 	}
 }
+
+func TestTopologyKeepsUnknownSettings(t *testing.T) {
+	m := rpctest.New(t)
+	c, admin := piccolov1.NewTopologyServiceClient(connect(t, m, nil)), bearing(t, m.Cluster.Token.Reveal())
+	const origin = "https://piccolo.example.org"
+	for _, step := range []struct {
+		ctx        context.Context
+		send, want string
+	}{{admin, origin, origin}, {admin, "", origin}, {metadata.AppendToOutgoingContext(admin, "piccolo-format", "2"), "", ""}} {
+		next := topology.ClusterTopology{Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()}
+		next.Config.TrustedOrigins = step.send
+		got, err := c.UpdateTopology(step.ctx, &piccolov1.UpdateTopologyRequest{Topology: piccolov1.FromTopology(next)})
+		if err != nil || got.GetConfig().GetTrustedOrigins() != step.want {
+			t.Errorf("%v, %v, want trusted_origins %q", got, err, step.want)
+		}
+	}
+}

@@ -1,0 +1,31 @@
+package rest
+
+import (
+	"encoding/json"
+	"strconv"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/topology"
+)
+
+// putTopology keeps the settings that the client does not know.
+func (h *Handler) putTopology(c call) error {
+	body, err := readBody(c, maxBody, "application/json")
+	if err != nil {
+		return err
+	}
+	var t topology.ClusterTopology
+	if err := unmarshal(body, &t); err != nil {
+		return err
+	}
+	var sent struct {
+		Config map[string]json.RawMessage `json:"config"`
+	}
+	if err := json.Unmarshal(body, &sent); err != nil {
+		return explainJSON(err)
+	}
+	format, _ := strconv.Atoi(c.Header.Get(api.FormatHeader)) // 0 without it
+	unknown := api.UnknownSettings(format, func(name string) bool { return sent.Config[name] != nil })
+	t, err = h.opts.Service.PutTopology(c.Context(), c.principal, t, unknown...)
+	return answer(c, t, err)
+}

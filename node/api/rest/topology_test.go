@@ -1,0 +1,37 @@
+package rest_test
+
+import (
+	"net/http"
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/rest/resttest"
+)
+
+func TestTopologyKeepsUnknownSettings(t *testing.T) {
+	c := resttest.New(t, true)
+	s, _, _ := c.Serve(t, nil)
+	x := tlsCaller(t, c, s, nil, true).admin()
+	put := func(settings string, change ...func(*http.Request)) {
+		t.Helper()
+		body := `{"name":"home","type":"basic","config":{"heartbeat_interval":"10s","log_level":"info","approval":"token"` + settings + `}}`
+		if res := x.ask("PUT", "/api/v1/topology", body, change...); res.StatusCode != http.StatusOK {
+			t.Fatalf("%s: %s", settings, res.Status)
+		}
+	}
+	for _, tc := range []struct {
+		client, format, settings string
+		kept                     bool
+	}{
+		{"of format 0", "", "", true},
+		{"of format 1 that names one of its settings", "", `,"acme_directory":""`, false},
+		{"that states its format", "2", "", false},
+	} {
+		put(`,"logs":{"to":"file"},"trusted_origins":"https://a.example.org","acme_directory":"https://b.example.org"`)
+		put(tc.settings, header(api.FormatHeader, tc.format))
+		got := c.State.Topology().Config
+		if (got.Logs.To != "") != tc.kept || (got.TrustedOrigins != "") != tc.kept || (got.ACMEDirectory != "") != tc.kept {
+			t.Errorf("a client %s leaves %+v", tc.client, got)
+		}
+	}
+}
