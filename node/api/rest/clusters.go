@@ -11,6 +11,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -118,6 +119,18 @@ func (h *Handler) askCluster(c call) error {
 	if err != nil {
 		return err
 	}
+	// The child never sees the credential, so it is checked here for as long as the answer lasts.
+	ctx, cancel := context.WithCancelCause(c.Context())
+	c.Request = c.WithContext(ctx)
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	defer cancel(nil)
+	checking.Go(func() {
+		h.whileAllowed(ctx, c, func(p auth.Principal) error {
+			_, _, err := h.opts.Service.ReachCluster(p, name)
+			return err
+		}, func() {}, cancel)
+	})
 	relay(c, childAnswers{to}, func(r *httputil.ProxyRequest) {
 		r.Out.URL = &url.URL{
 			Scheme: "http", Host: "cluster", RawQuery: c.URL.RawQuery,

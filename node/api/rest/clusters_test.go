@@ -1,12 +1,14 @@
 package rest_test
 
 import (
+	"bufio"
 	"context"
 	"io"
 	"net/http"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
@@ -67,5 +69,45 @@ func TestPassedToTheLeader(t *testing.T) {
 	isProblem(t, tlsCaller(t, c, s, nil, true).ask("GET", "/api/v1/clusters", "", forged), 401, api.KindUnauthenticated, "")
 	if l.asked != nil {
 		t.Errorf("the leader was asked for a sub or a stranger: %v", l.asked.Header)
+	}
+}
+
+// talkative is a child that has written a line, and keeps its answer open.
+type talkative struct {
+	resttest.Clusters
+	ended chan struct{}
+}
+
+func (c talkative) Reach(string) (http.RoundTripper, error) { return c, nil }
+
+func (c talkative) RoundTrip(r *http.Request) (*http.Response, error) {
+	body, w := io.Pipe()
+	go func() {
+		_, _ = io.WriteString(w, "a line\n")
+		<-r.Context().Done()
+		w.CloseWithError(r.Context().Err())
+		close(c.ended)
+	}()
+	return &http.Response{StatusCode: 200, Header: http.Header{}, ContentLength: -1, Body: body, Request: r}, nil
+}
+
+func TestStreamOfAChildEndsWithTheCredential(t *testing.T) {
+	c, child := resttest.New(t, true), talkative{ended: make(chan struct{})}
+	c.Service.Clusters = child
+	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
+	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	res, err := tlsCaller(t, c, s, nil, true).admin().do(t.Context(), "GET", "/clusters/farm/api/v1/logs?app=shop&follow=1", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	if line, err := bufio.NewReader(res.Body).ReadString('\n'); line != "a line\n" {
+		t.Fatalf("%q, %v", line, err)
+	}
+	c.RevokeToken()
+	select {
+	case <-child.ended:
+	case <-time.After(patience):
+		t.Error("the stream outlives the token")
 	}
 }
