@@ -107,7 +107,7 @@ func (s *Service) AuditEntries(ctx context.Context, p auth.Principal, q AuditQue
 	all, err := s.Audit.Entries(ctx)
 	all = slices.DeleteFunc(all, func(e auth.AuditEntry) bool {
 		user, app := q.User == "" || e.User == q.User, q.App == "" || e.App == q.App
-		if e.Sequence == 0 { // it has neither field
+		if e.Sequence == 0 && e.User == "" { // of format 0, which has neither field
 			user = user || e.Principal == auth.Admin(q.User).String() || q.User == "root" && e.Principal == auth.Local("", topology.RoleMaster).String()
 			app = app || e.Action == string(auth.AppsWrite) && e.Resource == q.App
 		}

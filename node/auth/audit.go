@@ -16,7 +16,7 @@ const (
 
 // AuditEntry is one operation that changed something, or that was refused.
 type AuditEntry struct {
-	// Sequence counts from 1 without a gap; 0 for an entry of a piccolo of format 0, which is in no chain.
+	// Sequence counts from 1 without a gap; 0 for an entry that has left the chain, or is of a piccolo of format 0.
 	Sequence  uint64    `json:"sequence,omitempty"`
 	At        time.Time `json:"at"`
 	Principal string    `json:"principal"`

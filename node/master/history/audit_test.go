@@ -57,6 +57,30 @@ func TestAuditIsBounded(t *testing.T) {
 	}
 }
 
+// TestAuditShares: a user who fills the audit pushes out only his own entries.
+func TestAuditShares(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.stop()
+	a := NewAudit(c.opts.Store, time.Now, c.opts.Logger)
+	a.kept = 2 * auditShares
+	for _, resource := range []string{"a", "b", "c"} {
+		a.write(t.Context(), auth.AuditEntry{Principal: "admin anna", Resource: resource})
+	}
+	for range 2*auditPruned + 8 {
+		a.write(t.Context(), auth.AuditEntry{Principal: "operator ci", Resource: "x"})
+	}
+	if err := errors.Join(a.prune(t.Context()), a.prune(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := resources(t, a)+" "+verdict(t, a), "b,c"+strings.Repeat(",x", 11)+" 129-139 []"; got != want {
+		t.Errorf("%s, want %s", got, want)
+	}
+	if entries, err := a.Entries(t.Context()); err != nil || entries[1].Sequence != 0 || entries[2].Sequence != 129 {
+		t.Errorf("an export would have a gap: %+v, %v", entries, err)
+	}
+}
+
 // TestAuditGoesWithTheChange: one revision of the store has both, and a change that is refused has no entry.
 func TestAuditGoesWithTheChange(t *testing.T) {
 	t.Parallel()

@@ -17,6 +17,9 @@ const (
 	// auditKept is how many entries stay at least, and auditPruned how many older ones go with one write.
 	auditKept   = 5000
 	auditPruned = 64
+	// auditShares: the newest auditKept/auditShares entries of each principal outlive the chain, up to auditKept in
+	// all, so that no user can push out those of the others.
+	auditShares = 5
 	// auditPause is how long a master waits at most after another one was faster, more after each further time: else
 	// they go on in step.
 	auditPause, auditPauseMax = 5 * time.Millisecond, 50 * time.Millisecond
@@ -123,8 +126,13 @@ func (c *chain) rebuildHead(ctx context.Context, head auth.AuditHead) (auth.Audi
 	}
 }
 
-// prune removes the oldest entries. The first one that stays has the hash of the last one that went.
+// prune takes the oldest entries out of the chain, and removes those that are not within their principal's share. The
+// first one that stays in the chain has the hash of the last one that left.
 func (c *chain) prune(ctx context.Context) error {
+	rows, _, err := c.entries.List(ctx) // before the turn: changes need not wait for it
+	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return err
+	}
 	select {
 	case c.turn <- struct{}{}:
 		defer func() { <-c.turn }()
@@ -138,13 +146,15 @@ func (c *chain) prune(ctx context.Context) error {
 	var ops []store.Op
 	for range auditPruned {
 		old, err := c.entries.GetStale(ctx, entryKey(r.Value.First))
-		if old.Revision != 0 {
+		if errors.Is(err, store.ErrUnreadable) { // it is not among the rows
 			ops = append(ops, c.entries.OpDelete(old.Key, old.Revision))
-		} else if !errors.Is(err, store.ErrNotFound) {
-			return err
 		}
 		r.Value.First++
 	}
+	for _, old := range c.surplus(rows, r.Value.First) {
+		ops = append(ops, c.entries.OpDelete(old.Key, old.Revision))
+	}
+	ops = ops[:min(len(ops), store.MaxTxnOps-1)] // the rest goes next time
 	// As an extra the head is written into a full store too.
 	ctx = store.WithInterceptor(ctx, func(_ context.Context, commit func(...store.Op) (int64, error)) (int64, error) {
 		return commit(c.putHead(r.Revision, r.Value))
@@ -156,11 +166,34 @@ func (c *chain) prune(ctx context.Context) error {
 	return err
 }
 
-// Entries returns all that can be read, oldest first.
+// surplus returns the rows before the chain's first entry that are not to be kept, oldest first.
+func (c *chain) surplus(rows []store.Record[auth.AuditEntry], first uint64) (out []store.Record[auth.AuditEntry]) {
+	newer, outside := map[string]uint64{}, uint64(0)
+	for _, row := range slices.Backward(rows) {
+		e := row.Value
+		switch newer[e.Principal]++; {
+		case e.Sequence >= first:
+		case newer[e.Principal] <= c.kept/auditShares && outside < c.kept:
+			outside++
+		default:
+			out = append(out, row)
+		}
+	}
+	slices.Reverse(out)
+	return out
+}
+
+// Entries returns all that can be read, oldest first. Those that have left the chain have no number.
 func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
 	chained, err := readable(ctx, c.entries)
 	if err != nil {
 		return nil, err
+	}
+	head, _ := c.head.GetStale(ctx, headKey) // if it is lost, all count as chained
+	for i := range chained {
+		if e := &chained[i]; e.Sequence < head.Value.First {
+			e.Sequence, e.Previous, e.Hash = 0, "", ""
+		}
 	}
 	old, err := readable(ctx, c.unchained)
 	if err != nil {
