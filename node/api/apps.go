@@ -249,7 +249,7 @@ func (s *Service) deployable(ctx context.Context, p auth.Principal, app workload
 	if err := s.authorizeOn(p, auth.AppsWrite, auth.OfApp(app.Name)); err != nil {
 		return app, err
 	}
-	app.Revision, app.By, app.Reason, app.Parent = 0, "", "", ""
+	app = app.WithoutAssigned()
 	if err := app.Validate(); err != nil {
 		return app, Invalidf("deploy %s: %w", topology.Shorten(app.Name), err)
 	}
@@ -319,7 +319,7 @@ func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, repl
 	}
 	services := slices.Sorted(maps.Keys(replicas))
 	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), scaleText(replicas), func(app *workload.App) error {
-		if err := withHostAccess(p, *app); err != nil {
+		if err := s.mayRun(ctx, p, *app); err != nil {
 			return err
 		}
 		for _, service := range services {

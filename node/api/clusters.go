@@ -54,7 +54,7 @@ func (s *Service) ListClusters(ctx context.Context, p auth.Principal) (RelatedCl
 	if err := s.fresh(ctx); err != nil {
 		return RelatedClusters{}, err
 	}
-	return RelatedClusters{Parent: s.Clusters.Parent(), Children: s.Clusters.Children()}, nil
+	return RelatedClusters{Parent: s.Clusters.Parent(), Children: visible(p, s.Clusters.Children(), seeChild)}, nil
 }
 
 // ShowCluster returns one child by its name or id.
@@ -100,7 +100,7 @@ func (s *Service) ListClusterApps(ctx context.Context, p auth.Principal) ([]work
 	if err := s.mayChange(ctx, p, auth.AppsRead); err != nil {
 		return nil, err
 	}
-	return s.Clusters.Apps(), nil
+	return visible(p, s.Clusters.Apps(), seeClusterApp), nil
 }
 
 // PutClusterApp has children run an app, those that match.

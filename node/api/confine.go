@@ -3,11 +3,13 @@ package api
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // This file keeps an operator from becoming root, and from reaching apps that are not his: by what he deploys, and by
@@ -33,29 +35,33 @@ func withHostAccess(p auth.Principal, app workload.App) error {
 	return nil
 }
 
-// inUse are the revisions of an app that are wanted, or run, or would come back after a failure.
-func (s *Service) inUse(name string) []workload.App {
-	var numbers []int
+// usage has the revisions of each app that are wanted, or run, or would come back after a failure.
+type usage map[string][]workload.App
+
+// inUse returns the usage of one app, or of all for "".
+func (s *Service) inUse(name string) usage {
+	numbers := map[string][]int{}
 	for _, a := range s.AppStatus.Apps() {
-		if a.Name == name {
-			numbers = append(numbers, a.Revision, a.Running)
+		if name == "" || a.Name == name {
+			numbers[a.Name] = []int{a.Revision, a.Running}
 		}
 	}
 	for _, i := range s.Knowledge.Instances(name) {
-		numbers = append(numbers, i.Revision)
+		numbers[i.App] = append(numbers[i.App], i.Revision)
 	}
-	return slices.DeleteFunc(s.AppRecords.Revisions(name), func(a workload.App) bool { return !slices.Contains(numbers, a.Revision) })
+	out := usage{}
+	for app, used := range numbers {
+		out[app] = slices.DeleteFunc(s.AppRecords.Revisions(app), func(a workload.App) bool { return !slices.Contains(used, a.Revision) })
+	}
+	return out
 }
 
 // mayReach refuses an app, as it is now, that p may not change or enter.
-func (s *Service) mayReach(p auth.Principal, name string) error {
-	if !p.Confined() {
-		return nil
-	}
+func (u usage) mayReach(p auth.Principal, name string) error {
 	if !p.Sees(name) {
 		return beyond(p, "it concerns an app that is not among %s", strings.Join(p.Rights.Apps, ", "))
 	}
-	for _, app := range s.inUse(name) {
+	for _, app := range u[name] {
 		if err := withHostAccess(p, app); err != nil {
 			return err
 		}
@@ -63,16 +69,47 @@ func (s *Service) mayReach(p auth.Principal, name string) error {
 	return nil
 }
 
-// mayEnter is mayReach for a command in a container. Of one that is of no app, or of one that is being removed, nobody
-// knows what it reaches.
-func (s *Service) mayEnter(p auth.Principal, app string) error {
-	if p.Confined() && len(s.inUse(app)) == 0 {
-		return beyond(p, "the container is of no app")
-	}
-	return s.mayReach(p, app)
+// outOfReach returns the names of the apps that p may not change or enter, sorted.
+func (u usage) outOfReach(p auth.Principal) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(u)), func(name string) bool { return u.mayReach(p, name) == nil })
 }
 
-// mayRun refuses a revision that p may not make the wanted one.
+func (s *Service) mayReach(p auth.Principal, name string) error {
+	if !p.Confined() {
+		return nil
+	}
+	return s.inUse(name).mayReach(p, name)
+}
+
+// mayEnter refuses a command in a container of a node. The container may be left from an earlier app of the same name,
+// so it is judged itself, too.
+func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c workload.Container) error {
+	if !p.Confined() {
+		return nil
+	}
+	app, cluster := c.Labels[workload.LabelApp], c.Labels[workload.LabelCluster]
+	used := s.inUse(app)
+	if len(used[app]) == 0 || cluster != "" && cluster != s.Knowledge.Topology().ID {
+		return beyond(p, "the container is of no app")
+	}
+	if err := used.mayReach(p, app); err != nil {
+		return err
+	}
+	if c.Labels[workload.LabelHostAccess] != "" {
+		return beyond(p, "container %s reaches into the board", c.Name)
+	}
+	// Nodes of format 1 set no such label.
+	plan, err := s.Plans.NodePlan(ctx, node)
+	if err != nil {
+		return Classify(err)
+	}
+	if slices.ContainsFunc(plan.Stop, func(x workload.PlanChange) bool { return x.Instance == c.Labels[workload.LabelInstance] }) {
+		return beyond(p, "container %s is being stopped", c.Name)
+	}
+	return nil
+}
+
+// mayRun refuses a revision that p may not make the wanted one, whether by a deploy, a rollback or a scale.
 func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App) error {
 	if !p.Confined() {
 		return nil
@@ -80,13 +117,14 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	if err := s.fresh(ctx); err != nil {
 		return err
 	}
-	if err := s.mayReach(p, app.Name); err != nil {
+	used := s.inUse("")
+	if err := used.mayReach(p, app.Name); err != nil {
 		return err
 	}
 	if err := withHostAccess(p, app); err != nil {
 		return err
 	}
-	now := s.inUse(app.Name) // what an administrator has given it, it may keep
+	now := used[app.Name] // what an administrator has given it, it may keep
 	for _, service := range app.Services {
 		if service.Logs.Remote() && !slices.ContainsFunc(now, func(a workload.App) bool { return a.SendsLogs(service.Logs) }) {
 			return beyond(p, "service %s has the boards send logs to an address of its own", service.Name)
@@ -96,22 +134,65 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 		for _, f := range s.FileStore.Files(kind) {
 			uses := func(a workload.App) bool { return len(a.Uses(kind, f.Name)) > 0 }
 			if uses(app) && !slices.ContainsFunc(now, uses) {
-				if err := s.mayOwnFile(p, kind, f); err != nil {
+				if err := used.mayOwnFile(p, kind, f); err != nil {
 					return err
 				}
 			}
 		}
 	}
-	return s.mayShare(ctx, p, app, now)
+	if err := s.mayShare(ctx, p, app, used); err != nil {
+		return err
+	}
+	for _, name := range used.outOfReach(p) {
+		for _, other := range used[name] {
+			if err := mayPublish(app, now, other); err != nil {
+				return Classify(fmt.Errorf("deploy %s: %w", app.Name, err)).WithHint("use another one, or ask an administrator")
+			}
+		}
+	}
+	return nil
+}
+
+// mayPublish refuses the ports and host names of another app. Unlike an administrator, an operator does not get them
+// while that app is stopped. now are the app's own revisions in use.
+func mayPublish(app workload.App, now []workload.App, other workload.App) error {
+	held, theirs := portsOf(now...), portsOf(other)
+	for _, port := range portsOf(app) {
+		bothForHosts := len(app.Hosts()) > 0 && len(other.Hosts()) > 0 && slices.ContainsFunc(workload.WebPorts(), port.Meets)
+		// A port of a single board can be used on the others, and placement keeps it for a stopped instance.
+		collides := func(o workload.PublishedPort) bool { return port.Meets(o) && !(port.OwnNode && o.OwnNode) }
+		if slices.ContainsFunc(theirs, collides) && !slices.ContainsFunc(held, port.Meets) && !bothForHosts {
+			return fmt.Errorf("%w: %s belongs to another app", topology.ErrPortTaken, port)
+		}
+	}
+	for _, host := range app.Hosts() {
+		has := func(a workload.App) bool { return slices.Contains(a.Hosts(), host) }
+		if has(other) && !slices.ContainsFunc(now, has) {
+			return fmt.Errorf("%w: %s belongs to another app", topology.ErrHostTaken, host)
+		}
+	}
+	return nil
+}
+
+// portsOf returns the ports that the apps occupy on the boards.
+func portsOf(apps ...workload.App) (ports []workload.PublishedPort) {
+	for _, a := range apps {
+		for _, s := range a.Services {
+			ports = append(ports, s.Spec.Ports...)
+		}
+		if len(a.Hosts()) > 0 {
+			ports = append(ports, workload.WebPorts()...)
+		}
+	}
+	return ports
 }
 
 // mayShare refuses images, volumes and networks of other apps. Their names on the boards can be equal by chance: app a with b-c, and a-b with c.
-func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.App, now []workload.App) error {
+func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.App, used usage) error {
+	now := used[app.Name]
 	var others []workload.App
-	for _, other := range s.AppStatus.Apps() {
-		if s.mayReach(p, other.Name) != nil {
-			others = append(others, s.AppRecords.Revisions(other.Name)...)
-		}
+	for _, name := range used.outOfReach(p) {
+		others = append(others, s.AppRecords.Revisions(name)...)
 	}
 	for _, service := range app.Services {
 		image := service.Spec.Image
@@ -142,7 +223,8 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		case slices.ContainsFunc(others, uses):
 			return beyond(p, "network %s is another app's, too", name)
 		case n.External || n.Name != "": // it may be one that root has made on a board, with any driver
-			if !slices.ContainsFunc(s.AppStatus.Apps(), func(a workload.AppStatus) bool { return slices.ContainsFunc(s.inUse(a.Name), uses) }) && n.External || p.Limited() {
+			known := slices.ContainsFunc(slices.Concat(slices.Collect(maps.Values(used))...), uses)
+			if !known && (n.External || strings.HasPrefix(n.Name, "piccolo-")) || p.Limited() {
 				return beyond(p, "network %s is not the app's own", name)
 			}
 		}
@@ -156,17 +238,18 @@ func digestOf(image string) string {
 }
 
 // mayOwnFile refuses a secret or a config that p may not change, or give to an app.
-func (s *Service) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.File) error {
+func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.File) error {
 	switch {
-	case !p.Confined():
-		return nil
 	case !p.Sees(f.App):
 		return beyond(p, "%s %s has not come with the files of %s", kind, f.Name, strings.Join(p.Rights.Apps, ", "))
 	case kind == workload.KindSecret && f.App == "" && strings.HasPrefix(f.Name, workload.RegistrySecret("")):
 		return beyond(p, "secret %s is a registry's login", f.Name)
 	}
 	for _, user := range append(slices.Clone(f.UsedBy), f.App) {
-		if user == workload.UsedByAlerts || user == workload.UsedByLogs || user != "" && s.mayReach(p, user) != nil {
+		if user == workload.UsedByAlerts || user == workload.UsedByLogs || user != "" && u.mayReach(p, user) != nil {
+			if !p.Sees(user) {
+				user = "another app"
+			}
 			return beyond(p, "%s %s is used by %s", kind, f.Name, user)
 		}
 	}
@@ -186,12 +269,7 @@ func (s *Service) mayChangeFile(ctx context.Context, p auth.Principal, kind work
 	}
 	f, _ := s.FileStore.File(kind, name) // a new one has no users
 	f.Name = name
-	return s.mayOwnFile(p, kind, f)
-}
-
-// seesFile reports whether a secret or a config is of one of p's apps.
-func seesFile(p auth.Principal, f workload.File) bool {
-	return p.Sees(f.App) || slices.ContainsFunc(f.UsedBy, p.Sees)
+	return s.inUse("").mayOwnFile(p, kind, f)
 }
 
 // mayPush refuses a name that an app out of p's reach runs: its next deploy would get p's image.
@@ -205,11 +283,15 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 	if p.Limited() && !namedAfterOwnApp(p, ref) {
 		return beyond(p, "the name of an image must begin with that of its app, such as %s-web", p.Rights.Apps[0])
 	}
-	for _, other := range s.AppStatus.Apps() {
-		runs := func(a workload.App) bool { return slices.Contains(imagesOf(a), ref.Tagged()) }
-		if slices.ContainsFunc(s.inUse(other.Name), runs) && s.mayReach(p, other.Name) != nil {
+	used := s.inUse("")
+	for _, name := range used.outOfReach(p) {
+		if slices.ContainsFunc(used[name], func(a workload.App) bool { return slices.Contains(imagesOf(a), ref.Tagged()) }) {
 			return beyond(p, "image %s is another app's", ref.Tagged())
 		}
+	}
+	pushed := slices.DeleteFunc(s.ImageIndex.Images(), func(i workload.Image) bool { return i.By != p.String() })
+	if p.Limited() && len(pushed) >= workload.MaxImages/auth.Share {
+		return beyond(p, "the cluster has %d images from this user, which is the limit; `piccolo image prune` removes the unused ones", len(pushed))
 	}
 	return nil
 }

@@ -18,8 +18,8 @@ type Files interface {
 	// File returns one with its content.
 	File(kind workload.FileKind, name string) (workload.File, error)
 	PutFile(ctx context.Context, kind workload.FileKind, name string, content []byte, by string) (workload.File, bool, error)
-	// BringFile keeps a content that comes with an app, under a name of its own.
-	BringFile(ctx context.Context, kind workload.FileKind, app, name string, content []byte, by string) (workload.File, bool, error)
+	// BringFile keeps a content that comes with an app, under a name of its own. limited confines the app to its share.
+	BringFile(ctx context.Context, kind workload.FileKind, app, name string, content []byte, by string, limited bool) (workload.File, bool, error)
 	RemoveFile(ctx context.Context, kind workload.FileKind, name string) error
 	// FileFor gives a node a file that an instance of its plan uses.
 	FileFor(ctx context.Context, connection, node string, kind workload.FileKind, name string) (workload.File, error)
@@ -46,7 +46,7 @@ func (s *Service) ListFiles(ctx context.Context, p auth.Principal, kind workload
 	if err := s.mayChangeOn(ctx, p, auth.AppsRead, auth.Filtered()); err != nil {
 		return nil, err
 	}
-	return visible(p, s.FileStore.Files(kind), func(p auth.Principal, f *workload.File) bool { return seesFile(p, *f) }), nil
+	return visible(p, s.FileStore.Files(kind), seeFile), nil
 }
 
 // ShowConfig returns a config with its content. A secret is never shown.
@@ -55,7 +55,7 @@ func (s *Service) ShowConfig(ctx context.Context, p auth.Principal, name string)
 		return workload.File{}, err
 	}
 	f, err := s.FileStore.File(workload.KindConfig, name)
-	if err == nil && !seesFile(p, f) {
+	if err == nil && !seeFile(p, &f) {
 		f, err = workload.File{}, store.ErrNotFound
 	}
 	return f, noFile(workload.KindConfig, name, err)
@@ -76,7 +76,7 @@ func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.F
 	if in.App == "" {
 		f, changed, err = s.FileStore.PutFile(ctx, kind, name, in.Content, p.String())
 	} else {
-		f, changed, err = s.FileStore.BringFile(ctx, kind, in.App, name, in.Content, p.String())
+		f, changed, err = s.FileStore.BringFile(ctx, kind, in.App, name, in.Content, p.String(), p.Limited())
 	}
 	f.Content = nil
 	return FileChanged{f, changed}, classified(err)
@@ -92,7 +92,9 @@ func (s *Service) TryFile(ctx context.Context, p auth.Principal, kind workload.F
 		return FileChanged{}, err
 	}
 	if in.App != "" {
-		return s.tryBrought(kind, name, in)
+		out, err := s.tryBrought(kind, name, in)
+		out.UsedBy = seeApps(p, out.UsedBy)
+		return out, err
 	}
 	f, err := s.FileStore.File(kind, name)
 	if errors.Is(err, store.ErrNotFound) {

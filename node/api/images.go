@@ -113,6 +113,7 @@ func (s *Service) ListImages(ctx context.Context, p auth.Principal, ref string) 
 	out := []ImageStatus{}
 	for _, i := range s.ImageIndex.Images() {
 		if ref == "" && seesImage(p, i) || ref != "" && i.Newest && i.Ref == r.Tagged() {
+			i.UsedBy = seeApps(p, i.UsedBy)
 			out = append(out, s.imageStatus(i))
 		}
 	}

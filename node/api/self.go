@@ -15,9 +15,10 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
 		return Status{}, err
 	}
+	instances := visible(p, s.Knowledge.Instances(""), seeInstance)
 	st := Status{
 		Cluster: s.Knowledge.Topology(),
-		Self:    s.Self.Status(),
+		Self:    seeSelf(p, s.Self.Status(), instances),
 		Nodes:   map[topology.NodeStatus]int{},
 		Alerts:  s.sortedAlerts(p),
 		AsOf:    s.AsOf(ctx),
@@ -40,7 +41,7 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 			st.Self.Leader = n.Name
 		}
 	}
-	st.Advice = advice(st.Self, st.Cluster.Config, nodes, visible(p, s.Knowledge.Instances(""), seeInstance), s.Now())
+	st.Advice = advice(st.Self, st.Cluster.Config, nodes, instances, s.Now())
 	if s.AppStatus != nil {
 		st.Advice = append(st.Advice, unreachable(visible(p, s.AppStatus.Apps(), seeApp))...)
 	}

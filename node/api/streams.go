@@ -63,10 +63,11 @@ func (s *Service) Exec(ctx context.Context, p auth.Principal, ref string, r work
 	if err := request.Validate(); err != nil {
 		return nil, Invalidf("run a command: %w", err)
 	}
-	if c, ok := s.container(n.ID, r.Container); ok {
+	c, ok := s.container(n.ID, r.Container)
+	if ok {
 		r.Container, e.App = c.ID, c.Labels[workload.LabelApp]
 	}
-	if err := s.mayEnter(p, e.App); err != nil {
+	if err := s.mayEnter(ctx, p, n.ID, c); err != nil {
 		return nil, err
 	}
 	s.Logger.Info("a command is run in a container", "by", p.String(), "what", topology.Shorten(resource))

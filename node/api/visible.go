@@ -67,6 +67,48 @@ func seeAlert(p auth.Principal, a *workload.Alert) bool {
 	return p.Sees(a.App) || a.App == "" && a.Node != ""
 }
 
+// seeApps returns those of the names that p may see.
+func seeApps(p auth.Principal, names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !p.Sees(name) })
+}
+
+func seeFile(p auth.Principal, f *workload.File) bool {
+	sees := p.Sees(f.App) || slices.ContainsFunc(f.UsedBy, p.Sees)
+	f.UsedBy = seeApps(p, f.UsedBy)
+	return sees
+}
+
+// seeSelf removes the volumes and instances of other apps from a node's own status.
+func seeSelf(p auth.Principal, self SelfStatus, instances []workload.InstanceStatus) SelfStatus {
+	if !p.Limited() {
+		return self
+	}
+	self.Volumes = slices.DeleteFunc(slices.Clone(self.Volumes), func(v string) bool {
+		app, _, _ := strings.Cut(v, "/")
+		return !p.Sees(app)
+	})
+	self.StoppedLocally = slices.DeleteFunc(slices.Clone(self.StoppedLocally), func(id string) bool {
+		return !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.ID == id && p.Sees(i.App) })
+	})
+	return self
+}
+
+func seeChild(p auth.Principal, c *workload.ChildCluster) bool {
+	c.Summary.Apps = visible(p, c.Summary.Apps, func(p auth.Principal, a *workload.AppSummary) bool {
+		a.Reason = seeReason(p, a.Reason)
+		return true
+	})
+	return true
+}
+
+func seeClusterApp(p auth.Principal, a *workload.ClusterAppStatus) bool {
+	a.Clusters = visible(p, a.Clusters, func(p auth.Principal, c *workload.ClusterAppState) bool {
+		c.Reason = seeReason(p, c.Reason)
+		return true
+	})
+	return true
+}
+
 func seeEvent(p auth.Principal, e *Event) bool {
 	app := e.Data["app"]
 	if words := strings.Fields(e.Message); e.Kind == "App" && len(words) > 2 { // app NAME: …, or app NAME said: LINE

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"testing"
 
 	"piccolo.io/piccolo/node/auth"
@@ -18,5 +19,22 @@ func TestOutputOfAHealthCheck(t *testing.T) {
 		if !seeApp(p, &app) || !seeInstance(p, &instance) || !seeEvent(p, &event) || app.Reason != want || instance.Reason != want || event.Message != want {
 			t.Errorf("a %s sees %q, %q and %q", role, app.Reason, instance.Reason, event.Message)
 		}
+		summary := []workload.AppSummary{{Reason: told + output}}
+		child := workload.ChildCluster{Summary: workload.ClusterSummary{Apps: summary}}
+		given := workload.ClusterAppStatus{Clusters: []workload.ClusterAppState{{Reason: told + output}}}
+		if !seeChild(p, &child) || !seeClusterApp(p, &given) || child.Summary.Apps[0].Reason != want || given.Clusters[0].Reason != want || summary[0].Reason != told+output {
+			t.Errorf("of a child a %s sees %+v and %+v", role, child, given)
+		}
+	}
+}
+
+func TestNamesOfOtherApps(t *testing.T) {
+	p := auth.Holder("ci", auth.Rights{Role: auth.RoleOperator, Apps: []string{"shop"}})
+	self := seeSelf(p, SelfStatus{Volumes: []string{"shop/data", "shop-db/data"}, StoppedLocally: []string{"shop-db-x-1", "shop-web-1"}},
+		[]workload.InstanceStatus{{ID: "shop-db-x-1", App: "shop-db"}, {ID: "shop-web-1", App: "shop"}})
+	file := workload.File{UsedBy: []string{"shop", "vault"}}
+	sees := seeFile(p, &file)
+	if got := fmt.Sprint(self.Volumes, self.StoppedLocally, sees, file.UsedBy); got != "[shop/data] [shop-web-1] true [shop]" {
+		t.Error(got)
 	}
 }

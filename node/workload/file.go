@@ -25,6 +25,9 @@ const (
 	MaxFileName  = maxResource // characters
 	MaxFiles     = 200
 	MaxFilesSize = 4 << 20
+	// MaxAppFiles and MaxAppFilesSize are what a user who is limited to apps may store for each of them.
+	MaxAppFiles     = MaxFiles / 4
+	MaxAppFilesSize = MaxFilesSize / 4
 )
 
 // File is a secret or a config of the cluster, which containers see as a file.

@@ -35,6 +35,20 @@ func (a App) HostAccess() string {
 	return ""
 }
 
+// LabelHostAccess is "true" on the container of an instance with HostAccess. The container may outlive its app.
+const LabelHostAccess = "io.piccolo.host-access"
+
+// HostAccess reports whether the instance reaches beyond its container; see App.HostAccess.
+func (i Instance) HostAccess() bool {
+	networks := map[string]Network{}
+	for _, use := range i.Spec.Networks {
+		if !use.Cluster { // the node itself gives those a subnet and options
+			networks[use.Name] = i.Networks[use.Name]
+		}
+	}
+	return App{Services: []Service{{Spec: i.Spec}}, Volumes: i.Volumes, Networks: networks}.HostAccess() != ""
+}
+
 // OfHost reports whether the volume may be any directory or device of the board.
 func (v Volume) OfHost() bool { return v.Driver != "" && v.Driver != "local" || len(v.DriverOpts) > 0 }
 

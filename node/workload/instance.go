@@ -78,6 +78,7 @@ func (a App) Instance(s Service) Instance {
 			if i.Networks == nil {
 				i.Networks = map[string]Network{}
 			}
+			network.Number = 0 // masters of format 1 stored a client's
 			i.Networks[n.Name] = network
 		}
 	}

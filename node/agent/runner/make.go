@@ -198,13 +198,20 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		return "", err
 	}
 	for name, v := range usedVolumes(i) {
-		if _, err := w.opts.Podman.EnsureVolume(ctx, volumeOf(w.opts.Cluster, i.App, name, v)); err != nil {
+		found, err := w.opts.Podman.EnsureVolume(ctx, volumeOf(w.opts.Cluster, i.App, name, v))
+		if err != nil {
 			return "", err
+		}
+		if v.Name == "" && ofAnotherApp(found.Labels, i.App) {
+			return "", fmt.Errorf("volume %s on this board belongs to another app; rename %s in the Compose file: %w", found.Name, name, errLasting)
 		}
 	}
 	spec, err := specOf(w.opts.Cluster, i, w.opts.Files)
 	if err != nil {
 		return "", err
+	}
+	if i.HostAccess() {
+		spec.Labels[workload.LabelHostAccess] = "true"
 	}
 	if network != "" {
 		spec.NetworkMode, spec.Labels[workload.LabelNetwork] = podman.NetworkOf+network, network
@@ -222,6 +229,13 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		}
 		return id, err
 	}
+}
+
+// ofAnotherApp reports whether the labels of a volume or network name another app. Generated names can collide:
+// db-data of app shop has the same one as data of app shop-db.
+func ofAnotherApp(labels map[string]string, app string) bool {
+	owner := labels[workload.LabelApp]
+	return owner != "" && owner != app
 }
 
 // made finds the container that an earlier attempt has made.

@@ -171,6 +171,9 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) error {
 	for name, n := range usedNetworks(i) {
 		want := networkOf(w.opts.Cluster, i.App, name, n)
 		found, err := w.opts.Podman.EnsureNetwork(ctx, want)
+		if n.Name == "" && ofAnotherApp(found.Labels, i.App) {
+			return fmt.Errorf("network %s on this board belongs to another app; rename %s in the Compose file", want.Name, name)
+		}
 		if replaceable(want, found, err) {
 			switch removed := w.opts.Podman.RemoveNetwork(ctx, want.Name); {
 			case removed == nil:

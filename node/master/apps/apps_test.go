@@ -163,7 +163,7 @@ func TestFilesOfAnApp(t *testing.T) {
 	c := newCluster(t)
 	bring := func(content string) (workload.File, bool) {
 		t.Helper()
-		f, changed, err := c.BringFile(t.Context(), workload.KindConfig, "shop", "shop_conf", []byte(content), "admin")
+		f, changed, err := c.BringFile(t.Context(), workload.KindConfig, "shop", "shop_conf", []byte(content), "admin", false)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -90,3 +90,31 @@ func TestStoredAboveTheLimits(t *testing.T) {
 		t.Error("it grows further")
 	}
 }
+
+// TestShareOfFiles: a limited user's app makes room in its own history, and cannot take the other apps' room.
+func TestShareOfFiles(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	bring := func(app string, n int, limited bool) (workload.File, error) {
+		content := []byte(strings.Repeat(string(rune('a'+n)), workload.MaxFileBytes))
+		f, _, err := c.BringFile(t.Context(), workload.KindSecret, app, "key", content, "ci", limited)
+		return f, err
+	}
+	const fit = workload.MaxAppFilesSize / workload.MaxFileBytes
+	for n := range fit + 2 {
+		f, err := bring("shop", n, true)
+		app := shop("a:1")
+		app.Services[0].Spec.Secrets = []workload.SecretUse{{Name: f.Name, Target: "/key"}}
+		if err != nil || c.deploy(app) != nil {
+			t.Fatalf("deploy %d: %v", n, err)
+		}
+	}
+	for n := range fit + 1 {
+		if _, err := bring("blog", n, true); (err != nil) != (n == fit) {
+			t.Errorf("secret %d of one app: %v", n+1, err)
+		}
+	}
+	if _, err := bring("blog", fit, false); err != nil {
+		t.Errorf("an administrator has no share: %v", err)
+	}
+}

@@ -160,6 +160,21 @@ func (m *Manager) roomFor(kind workload.FileKind, name string, size int, dropped
 	return nil
 }
 
+// roomInShare is roomFor for the share of the app that brings f.
+func (m *Manager) roomInShare(kind workload.FileKind, f workload.File, dropped map[string]bool) error {
+	number, sum := 1, f.Bytes
+	for _, r := range m.filesOf(kind).All() {
+		if r.Value.App == f.App && !dropped[r.Key] {
+			number, sum = number+1, sum+r.Value.Bytes
+		}
+	}
+	if number > workload.MaxAppFiles || sum > workload.MaxAppFilesSize {
+		return refusef("use fewer or smaller ones, or have an administrator deploy the app", "%w", topology.Invalidf(
+			"app %s would have %d %ss of %d bytes together: a user who is limited to apps may store %d of %d bytes for each", f.App, number, kind, sum, workload.MaxAppFiles, workload.MaxAppFilesSize))
+	}
+	return nil
+}
+
 // RemoveFile forgets a file that no app uses.
 func (m *Manager) RemoveFile(ctx context.Context, kind workload.FileKind, name string) error {
 	if err := m.opts.Fresh(ctx); err != nil {
@@ -210,8 +225,8 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 // BringFile keeps a file that comes with an app, under a name of its own that the
 // answer has: each content is another file, so that a revision that comes back has
 // its own content again. One that is there already changes nothing. Where there is no
-// room for it, the app's oldest revisions go.
-func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, name string, content []byte, by string) (workload.File, bool, error) {
+// room for it, the app's oldest revisions go. If limited, the app has only a share of the cluster's room.
+func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, name string, content []byte, by string, limited bool) (workload.File, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.File{}, false, err
 	}
@@ -234,12 +249,18 @@ func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, na
 		}
 		return r.Value, false, t.Wait(ctx, revision)
 	}
-	if err := m.roomFor(kind, f.Name, len(content), idle); err != nil {
+	room := func(dropped map[string]bool) error {
+		if err := m.roomFor(kind, f.Name, len(content), dropped); err != nil || !limited {
+			return err
+		}
+		return m.roomInShare(kind, f, dropped)
+	}
+	if err := room(idle); err != nil {
 		return workload.File{}, false, err
 	}
-	for m.roomFor(kind, f.Name, len(content), nil) != nil {
+	for room(nil) != nil {
 		if dropped, err := m.dropOldest(ctx, app); err != nil || !dropped {
-			return workload.File{}, false, cmp.Or(err, m.roomFor(kind, f.Name, len(content), nil))
+			return workload.File{}, false, cmp.Or(err, room(nil))
 		}
 	}
 	revision, err := t.Collection.Create(ctx, f.Name, f)

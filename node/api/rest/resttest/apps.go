@@ -159,7 +159,7 @@ func (a *Apps) PutFile(_ context.Context, kind workload.FileKind, name string, c
 }
 
 // BringFile adds one, too.
-func (a *Apps) BringFile(ctx context.Context, kind workload.FileKind, _, name string, content []byte, by string) (workload.File, bool, error) {
+func (a *Apps) BringFile(ctx context.Context, kind workload.FileKind, _, name string, content []byte, by string, _ bool) (workload.File, bool, error) {
 	return a.PutFile(ctx, kind, name, content, by)
 }
 

@@ -1,0 +1,30 @@
+package workload
+
+import "time"
+
+// WithoutAssigned returns a copy of the app without the fields that the masters set. They do not accept these from a
+// client: a network's number, for one, decides whose services a container reaches.
+func (a App) WithoutAssigned() App {
+	a = a.Clone()
+	a.Revision, a.CreatedAt, a.By, a.Reason, a.Parent = 0, time.Time{}, "", "", ""
+	for name, n := range a.Networks {
+		n.Number = 0
+		a.Networks[name] = n
+	}
+	for i := range a.Services {
+		s := &a.Services[i]
+		s.Spec.Turn = 0
+		for n := range s.Spec.Networks {
+			s.Spec.Networks[n].Cluster = false
+		}
+		for _, uses := range [][]SecretUse{s.Spec.Secrets, s.Spec.Configs} {
+			for n := range uses {
+				uses[n].Version = ""
+			}
+		}
+		if w := s.Web; w != nil {
+			w.Certificate, w.Trusted, w.Challenge = "", false, nil
+		}
+	}
+	return a
+}
