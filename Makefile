@@ -39,7 +39,7 @@ export RAPID_SEED ?= 1
 # A program with the race detector sleeps a second before it exits, and the tests start hundreds of them.
 export GORACE ?= atexit_sleep_ms=10
 
-.PHONY: help build demo test test-in-turn test-unit test-lab test-long lint bench chaos release proto clean
+.PHONY: help build bin/piccolo-arm64 demo test test-in-turn test-unit test-lab test-long lint bench chaos release proto clean
 
 help: ## This page
 	@echo "Piccolo: a container cluster for boards. Targets:"
@@ -48,6 +48,10 @@ help: ## This page
 
 build: ## bin/piccolo, one static binary
 	go build -tags $(TAGS) -ldflags '$(LDFLAGS)' -o bin/piccolo .
+
+# For the lab's arm64 boards.
+bin/piccolo-arm64:
+	GOARCH=arm64 go build -tags $(TAGS) -ldflags '$(LDFLAGS)' -o $@ .
 
 demo: build ## A cluster of NODES=3 boards on this machine, until Ctrl-C (root); TOPOLOGY=edge-cloud or multi-cluster
 	scripts/deps lab
@@ -76,8 +80,8 @@ test-lab: build ## The tests with real Podman, systemd and several hosts (root)
 	scripts/deps lab rootfs release
 	$(GO_TEST) -tags $(TAGS),lab -run '$(call tests_of,$(LAB_FILES))' -timeout 40m -p 2 $$(dirname $(LAB_FILES) | sort -ru)
 
-test-long: build ## What takes too long for every change: ten boards, arm64, the console, going back a release, the measurements, half an hour of chaos (root)
-	scripts/deps lab rootfs arm browser
+test-long: build bin/piccolo-arm64 ## What takes too long for every change: ten boards, arm64, the console, going back a release, the measurements, half an hour of chaos (root)
+	scripts/deps lab rootfs arm kernel browser
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(GO_TEST) -tags $(TAGS) $(PURE)
 	$(GO_TEST) -tags $(TAGS),lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 120m -p 1 -parallel $$(nproc) $$(dirname $(LONG_FILES) | sort -u)
 	$(MAKE) --no-print-directory chaos MINUTES=30

@@ -123,7 +123,8 @@ func (b *Board) Containers(n int) {
 	b.lab.mustRun("containers", b.Name, strconv.Itoa(n))
 }
 
-// Clock moves the wall clock that the board's piccolo sees, until that ends.
+// Clock moves the wall clock that the board's piccolo sees, until that ends. On an arm64 board it moves the kernel's
+// clock, also for later boots, and the board may be off.
 func (b *Board) Clock(offset time.Duration) {
 	b.lab.t.Helper()
 	b.lab.mustRun("clock", b.Name, offset.String())

@@ -48,6 +48,7 @@ func TestDownLeavesNothing(t *testing.T) {
 			l := Up(t, 2, Options{Switch: "tap"})
 			l.Board(1).Containers(2)
 			l.Board(1).Spawn("sleep", "1004")
+			l.Switch().Spawn("sleep", "1004")
 			if len(leftovers(t, l)) < 5 {
 				t.Error("the search for leftovers does not see a standing lab")
 			}

@@ -13,7 +13,7 @@ import (
 
 // Options say what kind of boards to start. The zero value is boards of this machine's system on a bridge.
 type Options struct {
-	Base   string // "host" (default), "bookworm", "trixie", "firewalls", "bookworm-ssh" or "trixie-ssh"
+	Base   string // "host" (default), "bookworm", "trixie", "firewalls", "bookworm-ssh", "trixie-ssh" or "arm64"
 	Switch string // "bridge" (default), or "tap", which can delay
 	DataMB int    // size of the data disk, at least 16; default 2048
 }

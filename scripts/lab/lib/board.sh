@@ -21,11 +21,19 @@ up_options() {
     esac
     shift || usage_error "an option lacks its value"
   done
-  [[ $BASE =~ ^(host|bookworm|trixie|firewalls|bookworm-ssh|trixie-ssh)$ ]] ||
-    usage_error "no base \"$BASE\": host, bookworm, trixie, firewalls, bookworm-ssh or trixie-ssh"
+  [[ $BASE =~ ^(host|bookworm|trixie|firewalls|bookworm-ssh|trixie-ssh|arm64)$ ]] ||
+    usage_error "no base \"$BASE\": host, bookworm, trixie, firewalls, bookworm-ssh, trixie-ssh or arm64"
   [[ $SWITCH =~ ^(bridge|tap)$ ]] || usage_error "no switch \"$SWITCH\": bridge or tap"
   # 16 MB is the least on which ext4 makes a journal of any use.
   if [[ ! $DATA_MB =~ ^[1-9][0-9]{0,5}$ ]] || ((DATA_MB < 16)); then usage_error "bad --data-mb \"$DATA_MB\": 16 or more"; fi
+}
+
+build_base() {
+  case $BASE in
+    host) ;;
+    arm64) "$here/card" >/dev/null 8>&- ;;
+    *) "$here/rootfs" "$BASE" >/dev/null 8>&- ;;
+  esac
 }
 
 cmd_up() {
@@ -40,7 +48,7 @@ cmd_up() {
     die "namespaces $NS-* exist but $LAB knows nothing of them: another lab of the same name, or what is left of one (end it: lab down)" 4
   fi
   trap 'say "up failed, taking down what there is"; take_down' EXIT
-  if [[ $BASE != host ]]; then "$here/rootfs" "$BASE" >/dev/null 8>&-; fi
+  build_base
   mkdir -p "$LAB/boards"
   echo "$SWITCH" >"$LAB/switch"
   : >"$LAB/faults"
@@ -63,7 +71,7 @@ cmd_add() {
   last=$(board_names | tail -n 1)
   next=$((${last#board} + 1))
   ((next <= MAX_BOARDS)) || die "a lab has at most $MAX_BOARDS boards"
-  if [[ $BASE != host ]]; then "$here/rootfs" "$BASE" >/dev/null 8>&-; fi
+  build_base
   make_board "board$next" "$BASE" "$DATA_MB"
   write_hosts
   boot_begin "board$next"
@@ -78,8 +86,12 @@ make_board() {
   mkdir -p "$dir"
   echo "$2" >"$dir/base"
   echo "$NET.$((10 + ${1#board}))" >"$dir/address"
-  make_disk "$dir/system.img" 8192
-  make_disk "$dir/data.img" "$3"
+  if emulated "$1"; then
+    qemu_make "$1"
+  else
+    make_disk "$dir/system.img" 8192
+    make_disk "$dir/data.img" "$3"
+  fi
   port_make "$1"
   port_address "$1"
 }
@@ -107,6 +119,10 @@ boot_begin() {
   mkdir -p "$dir/mnt"
   port_fresh "$1"
   cgroup_make "$1"
+  if emulated "$1"; then
+    qemu_boot_begin "$1"
+    return
+  fi
   (
     cgroup_enter "$1"
     spawn "$dir/console.log" nsenter --net="/run/netns/$NS-$1" -- \
@@ -124,6 +140,10 @@ podman_ready() { inside "$1" test -S /run/podman/podman.sock; }
 
 boot_end() {
   local dir=$LAB/boards/$1 outer
+  if emulated "$1"; then
+    qemu_boot_end "$1"
+    return
+  fi
   outer=$(<"$dir/outer.pid")
   wait_until 20 "$1 boots" boot_ready "$dir" || true
   if [[ ! -e $dir/up ]]; then
@@ -172,12 +192,16 @@ cmd_reboot() {
 shut_down() {
   running || return 0
   cgroup_thaw "$B"
-  if [[ $(<"$D/base") == host ]]; then
+  local timeout=30
+  if emulated "$B"; then
+    timeout=300
+    (qemu_exec -n 'kill -s RTMIN+4 1') 2>/dev/null || true # the connection may end first
+  elif [[ $(<"$D/base") == host ]]; then
     kill -TERM "$(<"$D/init.pid")"
   else
     kill -s "$(($(kill -l RTMIN) + 4))" "$(<"$D/init.pid")"
   fi
-  wait_until 30 "$B shuts down" not_running || say "$B does not shut down: its power is cut"
+  wait_until "$timeout" "$B shuts down" not_running || say "$B does not shut down: its power is cut"
   board_dead
 }
 
@@ -199,6 +223,10 @@ cmd_power_cut() {
   board "$1"
   lock_lab
   running || return 0
+  if emulated "$B"; then
+    board_dead
+    return
+  fi
   cgroup_freeze "$B"
   port_off "$B"
   local disk
@@ -223,10 +251,19 @@ cmd_exec() {
   (($#)) || usage_error "usage: lab exec [-d] B -- CMD..."
   if [[ $target == switch ]]; then
     need_lab
-    exec nsenter --net="/run/netns/$NS-sw" -- "$@"
+    [[ $detach ]] || exec nsenter --net="/run/netns/$NS-sw" -- "$@"
+    # In the lab's cgroups, so that it ends with the lab.
+    cgroup_make switch
+    cgroup_enter switch
+    spawn "$LAB/switch.log" nsenter --net="/run/netns/$NS-sw" -- "$@"
+    return
   fi
   board "$target"
   need_running
+  if emulated "$B"; then
+    if [[ $detach ]]; then qemu_exec -n "setsid -f ${*@Q} </dev/null >/dev/console 2>&1"; fi
+    qemu_exec -T "exec ${*@Q}"
+  fi
   if [[ $(<"$D/base") == host ]]; then board_env+=("${host_env[@]}"); fi
   local enter=(nsenter -t "$(<"$D/init.pid")" -m -u -i -n -p -C -- env -i "${board_env[@]}" TERM="${TERM:-dumb}")
   if [[ $detach ]]; then
@@ -258,11 +295,19 @@ readonly host_env=(DISABLE_HC_SYSTEMD=true)
 cmd_shell() {
   arguments 1 1 "shell B" "$@"
   if [[ $1 == switch ]]; then cmd_exec switch -- bash; fi
+  board "$1"
+  need_running
+  if emulated "$B"; then qemu_exec -t 'exec bash -l'; fi
   cmd_exec "$1" -- bash -l
 }
 
 cmd_console() {
   arguments 1 1 "console B" "$@"
+  if [[ $1 == switch ]]; then
+    need_lab
+    [[ ! -e $LAB/switch.log ]] || cat "$LAB/switch.log"
+    return
+  fi
   board "$1"
   cat "$D/console.log"
 }

@@ -77,6 +77,10 @@ ended() {
 cmd_clock() {
   arguments 2 2 "clock B OFFSET" "$@"
   board "$1"
+  if emulated "$B"; then
+    qemu_clock "$2"
+    return
+  fi
   need_running
   local pid pids program
   pids=$(pids_named piccolo)
@@ -124,6 +128,11 @@ cmd_load() {
 # load_images [stacks]: from the archive of ../images into board B.
 load_images() {
   local archive
+  if emulated "$B"; then
+    (($# == 0)) || die "load $1 is not supported on $B, an arm64 board under QEMU" 4
+    qemu_load
+    return
+  fi
   archive=$("$here/images" "$@")
   on_board podman load --quiet >/dev/null <"$archive"
 }
@@ -246,6 +255,7 @@ cmd_plug() {
 
 # At the switch's end: the board keeps its address and its routes, and sees "no carrier".
 set_cable() {
+  if emulated "$B" && running; then qemu_cable "$1" "$2"; fi
   if [[ $(switch_kind) == bridge || -e $LAB/boards/$1/router ]]; then
     ip -n "$(port_namespace "$1")" link set "$1" "$2"
   else
