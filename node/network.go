@@ -46,7 +46,8 @@ func (d *daemon) buildNetwork(context.Context) error {
 	view := func() workload.View { return d.agent.View() }
 	d.paths = paths.New(paths.Options{
 		Self: topology.Node{ID: d.m.ID, Name: d.m.Name}, Mesh: d.mesh, View: view, Plan: func() workload.ClusterNetwork { return d.network.State().Network },
-		Refresh: func() { d.network.Refresh() }, Renew: func() { d.network.Renew() }, Logger: d.opts.Logger,
+		Refresh: func() { d.network.Refresh() }, Renew: func() { d.network.Renew() }, Reset: func(node string) { d.network.Reset(node) },
+		Warn: func(message, hint string) { d.agent.Warn(paths.AlertTunnel, message, hint) }, Logger: d.opts.Logger,
 	})
 	d.endpoints = endpoints.New(endpoints.Options{
 		Identity: d.ident, Run: d.mesh.Instance, Probe: d.paths.Probe, Send: d.paths.Send, OnChange: func() { d.network.Refresh() }, Logger: d.opts.Logger,
@@ -181,13 +182,14 @@ func (d *daemon) onNeighbour(e gossip.Event) {
 	}
 	switch e.Kind {
 	case gossip.Joined:
-		d.paths.Changed()
+		d.paths.NodeJoined(e.Member.ID, e.Member.Meta.Instance)
 		d.endpoints.NodeJoined(e.Member.ID, e.Member.Meta.Instance)
 		d.addresses.NodeJoined()
 	case gossip.Rewired:
 		d.paths.Changed()
 		d.network.Refresh()
 	case gossip.Silent, gossip.Died, gossip.Departed:
+		d.paths.Suspect(e.Member.ID)
 		d.endpoints.Suspect(e.Member.ID)
 		d.addresses.Check()
 	}

@@ -274,12 +274,13 @@ func (d *daemon) startNetwork() {
 	s.start("instances that answer", d.endpoints.Run)
 	s.start("rules of the network", d.keepRules)
 	s.start("ways through routers", d.paths.Run)
+	s.start("tunnel watch", d.paths.Watch)
 	s.start("hosts' names", d.web.Run)
 	s.start("addresses of the cluster", d.addresses.Run)
 	s.start("names in .local", d.announceHosts)
 	s.start("containers that ask themselves", d.keepHairpins)
 	s.start("tunnel", func(ctx context.Context) error {
-		return netmon.LinkRemoved(ctx, d.opts.Logger, rules.Tunnel, d.network.Refresh)
+		return netmon.LinkLost(ctx, d.opts.Logger, rules.Tunnel, d.network.Refresh)
 	})
 }
 

@@ -110,6 +110,11 @@ func (c *Checker) checkClusterNetwork(context.Context, Gate) finding {
 	if c.module("wireguard", "CONFIG_WIREGUARD") == featureAbsent && c.module("tun", "CONFIG_TUN") == featureAbsent {
 		return warn("boot a kernel with CONFIG_WIREGUARD or CONFIG_TUN, such as your distribution's", "the kernel has neither WireGuard nor TUN; services reach each other on their own board only")
 	}
+	if c.opts.Diverted != nil {
+		if found := c.opts.Diverted(); found != "" {
+			return warn("'ip rule' shows the rule that comes before Piccolo's: exclude the cluster's range in the VPN that adds it", "%s", found)
+		}
+	}
 	if c.opts.Overlap == nil {
 		return ok("the kernel can join boards")
 	}

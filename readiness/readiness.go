@@ -60,6 +60,8 @@ type Options struct {
 	// Overlap says which of this board's networks the cluster's own overlaps; "" for none. Nil:
 	// not asked.
 	Overlap func() (string, error)
+	// Diverted says where the kernel sends packets for the cluster's network if not into it; "" if it does. Nil: not asked.
+	Diverted func() string
 	// Ports are to be free at the join and the start gate.
 	Ports []Port
 	// Master is "host:port" of the master's API. Empty: not checked.

@@ -165,7 +165,7 @@ func table() []spec {
 			asks: "Does the kernel have a firewall, by which containers are reached?", remedy: "your distribution's kernel"},
 		{name: "podman_network", join: e, start: w, timeout: slow, run: (*Checker).checkPodmanNetwork, limits: "netavark; `nft`, and on Debian 12 `iptables`; aardvark-dns (warning); not CNI",
 			asks: "Can Podman connect containers?", remedy: "`apt-get install -y netavark aardvark-dns iptables nftables`"},
-		{name: "cluster_network", join: w, start: w, running: w, timeout: quick, run: (*Checker).checkClusterNetwork, limits: "WireGuard or TUN in the kernel; once the board is a node: none of its addresses and routes lies in the range of the cluster's network",
+		{name: "cluster_network", join: w, start: w, running: w, timeout: quick, run: (*Checker).checkClusterNetwork, limits: "WireGuard or TUN in the kernel; once the board is a node: none of its addresses and routes lies in the range of the cluster's network, and no routing rule diverts that range",
 			asks: "Can the board take part in [the cluster's network](network.md)?", remedy: "[network.md](network.md#ports-and-firewalls)"},
 		{name: "clock", join: e, start: w, running: w, timeout: slow, run: (*Checker).checkClock, limits: fmt.Sprintf("not more than %s before the build or %d years after it; not more than %s off the master's", shortTime(clockSkew), clockHorizon/year, shortTime(clockSkew)),
 			asks: "Is the clock plausible?", remedy: "`date -s`, then a time service"},

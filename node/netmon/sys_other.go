@@ -20,9 +20,9 @@ func TableThere(string) (bool, error)              { return false, errors.ErrUns
 func Closed() (forward, input []string, err error) { return nil, nil, errors.ErrUnsupported }
 func Marked() ([]string, error)                    { return nil, errors.ErrUnsupported }
 
-func Watch(context.Context, *slog.Logger, func()) error               { return errors.ErrUnsupported }
-func Reconnect(context.Context, *slog.Logger, func(), func()) error   { return errors.ErrUnsupported }
-func LinkRemoved(context.Context, *slog.Logger, string, func()) error { return errors.ErrUnsupported }
+func Watch(context.Context, *slog.Logger, func()) error             { return errors.ErrUnsupported }
+func Reconnect(context.Context, *slog.Logger, func(), func()) error { return errors.ErrUnsupported }
+func LinkLost(context.Context, *slog.Logger, string, func()) error  { return errors.ErrUnsupported }
 func Hairpin(context.Context, *slog.Logger, func(netip.Addr) bool) error {
 	return errors.ErrUnsupported
 }

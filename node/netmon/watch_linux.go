@@ -143,15 +143,15 @@ func Reconnect(ctx context.Context, logger *slog.Logger, changed, back func()) e
 	return persist(ctx, logger, "changes of this machine's links", func() error { return reconnect(ctx, logger, changed, back) }, back)
 }
 
-// LinkRemoved calls removed whenever the interface of that name has been taken away, until ctx ends.
-func LinkRemoved(ctx context.Context, logger *slog.Logger, name string, removed func()) error {
+// LinkLost calls lost whenever the interface of that name is removed or set down, until ctx ends.
+func LinkLost(ctx context.Context, logger *slog.Logger, name string, lost func()) error {
 	return persist(ctx, logger, "changes of "+name, func() error {
 		return followLinks(ctx, false, func(u netlink.LinkUpdate) {
-			if u.Header.Type == unix.RTM_DELLINK && u.Attrs().Name == name {
-				removed()
+			if u.Attrs().Name == name && (u.Header.Type == unix.RTM_DELLINK || u.IfInfomsg.Flags&unix.IFF_UP == 0) {
+				lost()
 			}
 		})
-	}, removed)
+	}, lost)
 }
 
 // followLinks is one subscription to links, which begins with all that are there if existing is set.

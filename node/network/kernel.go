@@ -65,6 +65,9 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 	if err := k.routes(s); err != nil {
 		return err
 	}
+	if err := preferMainTable(s.Network.Range); err != nil {
+		return err
+	}
 	if changed {
 		handshake(s)
 	}
@@ -86,8 +89,8 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 func (k *kernel) connect(ctx context.Context, s rules.State) (changed bool, err error) {
 	peers := k.peers(s)
 	if k.tunnel != nil {
-		_, err := netlink.LinkByName(rules.Tunnel)
-		if err == nil && reflect.DeepEqual(peers, k.others) { // setting them loses packets that are on their way
+		link, err := netlink.LinkByName(rules.Tunnel)
+		if err == nil && link.Attrs().Flags&net.FlagUp != 0 && reflect.DeepEqual(peers, k.others) { // setting them loses packets that are on their way
 			return false, k.tunnel.FitMTU()
 		}
 		if err == nil {
@@ -127,6 +130,22 @@ func (k *kernel) renew() {
 	k.others = nil
 }
 
+// reset starts new sessions with these nodes.
+func (k *kernel) reset(s rules.State, nodes map[string]bool) {
+	if k.tunnel == nil || len(nodes) == 0 {
+		return
+	}
+	for _, n := range s.Network.Nodes {
+		if nodes[n.ID] && len(n.Key) == wgtypes.KeyLen {
+			if err := k.tunnel.Reset(wgtypes.Key(n.Key)); err != nil {
+				k.opts.Logger.Warn("the tunnel to a node was not reset", "node", n.ID, "error", err)
+				k.others = nil // connect sets all peers again
+			}
+		}
+	}
+	handshake(s)
+}
+
 // handshake sends each other node a packet, which has WireGuard agree on new keys. Without it, one that knew this node before it lost its
 // power goes on with the old keys, and is not understood for up to 15 s.
 func handshake(s rules.State) {
@@ -164,7 +183,7 @@ func Remove(ctx context.Context) error {
 		err = nft(ctx, script)
 	}
 	_ = firewalld(ctx, "removeInterface") // it forgets that by itself with the next boot
-	return errors.Join(err, tunnel.Remove(rules.Tunnel))
+	return errors.Join(err, removeRoutingRules(), tunnel.Remove(rules.Tunnel))
 }
 
 // keepAlive is how often a packet goes to a node behind a router, which forgets a way that nobody

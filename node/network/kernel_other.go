@@ -6,8 +6,15 @@ import (
 	"errors"
 
 	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/topology"
 )
 
 func (*kernel) routes(rules.State) error { return errors.ErrUnsupported }
 func forget(func(flow) bool) error       { return errors.ErrUnsupported }
 func (segment) send() error              { return errors.ErrUnsupported }
+
+func preferMainTable(topology.NetworkRange) error { return errors.ErrUnsupported }
+func removeRoutingRules() error                   { return nil }
+
+// Diverted finds nothing where there is no cluster network.
+func Diverted() string { return "" }

@@ -58,11 +58,13 @@ type Network struct {
 	hostUDP []rules.HostPort
 	reload  bool // somebody else has changed the firewall
 	renew   bool // the others may have forgotten this node's tunnels
+
+	reset map[string]bool // nodes whose sessions are to be reset, by id
 }
 
 // New starts nothing.
 func New(o Options) *Network {
-	return &Network{opts: o, wake: make(chan struct{}, 1)}
+	return &Network{opts: o, wake: make(chan struct{}, 1), reset: map[string]bool{}}
 }
 
 func (n *Network) change(f func()) {
@@ -117,6 +119,9 @@ func (n *Network) Refresh() { n.change(func() {}) }
 // Renew has the tunnels to all other nodes opened again: these may have forgotten them, and do not
 // reach this node to do so.
 func (n *Network) Renew() { n.change(func() { n.renew = true }) }
+
+// Reset discards what the tunnel knows of a node's earlier sessions, and starts a new one.
+func (n *Network) Reset(node string) { n.change(func() { n.reset[node] = true }) }
 
 // Contains reports whether an address is one of the cluster's network.
 func (n *Network) Contains(a netip.Addr) bool {
@@ -213,8 +218,8 @@ func (n *Network) Run(ctx context.Context) error {
 			n.mu.Unlock()
 			continue
 		}
-		s, reload, renew := n.state(), n.reload, n.renew
-		n.reload, n.renew = false, false
+		s, reload, renew, reset := n.state(), n.reload, n.renew, n.reset
+		n.reload, n.renew, n.reset = false, false, map[string]bool{}
 		n.mu.Unlock()
 		if reload {
 			k.table = ""
@@ -222,6 +227,7 @@ func (n *Network) Run(ctx context.Context) error {
 		if renew {
 			k.renew()
 		}
+		k.reset(s, reset)
 		if err := k.apply(ctx, s); err != nil && ctx.Err() == nil {
 			pause := wait.NextBackOff()
 			n.opts.Logger.Error("the cluster's network is not as it should be", "error", err, "again_in", pause.Round(time.Second))

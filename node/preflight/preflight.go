@@ -159,6 +159,9 @@ func Checker(o config.Options, m datadir.Membership, r readiness.Options) (*read
 	r.DataDir, r.PodmanRoot = o.DataDir, o.PodmanRoot
 	r.Name, r.BuildTime, r.Logger = m.Name, o.BuildTime, o.Logger
 	r.Ports = nodePorts(m)
+	if r.Overlap != nil { // the board is a node
+		r.Diverted = network.Diverted
+	}
 	return readiness.New(r)
 }
 

@@ -283,6 +283,7 @@ uninstall() {
   # The process of the tunnel ends with its interface.
   if booted && ip link show piccolo0 >/dev/null 2>&1; then
     nft delete table inet piccolo 2>/dev/null || true
+    ip rule delete priority 100 protocol 112 2>/dev/null || true
     ip link delete piccolo0 || say "the interface piccolo0 stays until the next boot"
   fi
   cluster "${elsewhere:-$data}"

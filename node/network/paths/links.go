@@ -80,7 +80,7 @@ func (p *Paths) silent(to topology.Node, l api.NetworkLink, peer bool) string {
 	case slices.Contains(p.opts.Mesh.Links(), gossip.Link{From: p.opts.Self.ID, To: to.ID}):
 		return "both boards live, and do not reach each other: check cables, Wi-Fi and firewalls"
 	case l.HandshakeAt == nil || time.Since(*l.HandshakeAt) > tunnel.SessionTime:
-		return fmt.Sprintf("open UDP port %d on both boards, and between them", config.TunnelPort)
+		return fmt.Sprintf("open UDP port %d on both boards, and between them; if a board's clock was set back, restart piccolo there", config.TunnelPort)
 	}
 	return fmt.Sprintf("open UDP port %d on both boards, and let in there what comes by %s", config.TunnelPort, rules.Tunnel)
 }

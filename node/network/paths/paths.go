@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/config"
@@ -27,7 +28,11 @@ type Options struct {
 	// Refresh is called when the way to a node may be another one, Renew to have the tunnels to all others
 	// opened again.
 	Refresh, Renew func()
-	Logger         *slog.Logger
+	// Reset is called to start a new session with a node.
+	Reset func(node string)
+	// Warn raises the alert about tunnels that lose every packet, or ends it where the message is empty.
+	Warn   func(message, hint string)
+	Logger *slog.Logger
 }
 
 // Paths knows how this node reaches the others: directly, through the routers before them, or by way of a third node.
@@ -38,6 +43,7 @@ type Paths struct {
 	changed, found chan struct{}
 	// passing has a place for each message that is being passed on.
 	passing chan struct{}
+	runs    runs
 
 	mu sync.Mutex
 	// direct are those that this node reaches without a third one: on its LAN, or through both
@@ -47,7 +53,7 @@ type Paths struct {
 
 // New starts nothing.
 func New(o Options) *Paths {
-	return &Paths{opts: o, changed: make(chan struct{}, 1), found: make(chan struct{}, 1), passing: make(chan struct{}, maxPassed), direct: map[string]netip.AddrPort{}, tried: map[string]netip.AddrPort{}}
+	return &Paths{opts: o, changed: make(chan struct{}, 1), found: make(chan struct{}, 1), passing: make(chan struct{}, maxPassed), runs: newRuns(time.Now()), direct: map[string]netip.AddrPort{}, tried: map[string]netip.AddrPort{}}
 }
 
 // BehindNAT reports whether a node is reached only by the tunnels that it opens.

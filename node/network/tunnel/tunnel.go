@@ -54,6 +54,9 @@ func Open(ctx context.Context, name string, key wgtypes.Key, port int, start fun
 	if err != nil {
 		return nil, fmt.Errorf("ask for WireGuard: %w", err)
 	}
+	// The kernel stores the key clamped (RFC 7748, section 5), and ends all sessions if it is given different bytes.
+	key[0] &= 248
+	key[31] = key[31]&127 | 64
 	t := &Tunnel{name: name, client: client, endpoints: map[wgtypes.Key]netip.AddrPort{}}
 	if err := retry(ctx, func() error {
 		return client.ConfigureDevice(name, wgtypes.Config{PrivateKey: &key, ListenPort: &port})
@@ -93,18 +96,18 @@ func ensure(ctx context.Context, name string, start func() error) error {
 		}
 		err = retry(ctx, func() error { _, err := netlink.LinkByName(name); return err })
 	}
-	if err != nil {
-		return err
-	}
-	link, err := netlink.LinkByName(name)
-	if err != nil {
-		return err
-	}
-	return netlink.LinkSetUp(link)
+	return err
 }
 
-// Set has just these peers. What is under way with those that stay is not disturbed.
+// Set sets the interface up, with exactly these peers. Sessions with those that stay are not disturbed.
 func (t *Tunnel) Set(peers []Peer) error {
+	link, err := netlink.LinkByName(t.name)
+	if err == nil {
+		err = netlink.LinkSetUp(link)
+	}
+	if err != nil {
+		return fmt.Errorf("set %s up: %w", t.name, err)
+	}
 	device, err := t.client.Device(t.name)
 	if err != nil {
 		return fmt.Errorf("ask for the peers of %s: %w", t.name, err)
@@ -136,6 +139,27 @@ func (t *Tunnel) Set(peers []Peer) error {
 	}
 	t.endpoints = wanted
 	return t.FitMTU()
+}
+
+// Reset removes a peer and adds it again. That drops its session and the timestamp of its last handshake: WireGuard
+// ignores older handshakes as replays, which locks out a board whose clock went back.
+func (t *Tunnel) Reset(key wgtypes.Key) error {
+	device, err := t.client.Device(t.name)
+	if err != nil {
+		return fmt.Errorf("ask for the peers of %s: %w", t.name, err)
+	}
+	at := slices.IndexFunc(device.Peers, func(p wgtypes.Peer) bool { return p.PublicKey == key })
+	if at < 0 {
+		return nil
+	}
+	p := device.Peers[at] // with the endpoint that WireGuard has learned: behind a router there is no other
+	if err := t.client.ConfigureDevice(t.name, wgtypes.Config{Peers: []wgtypes.PeerConfig{
+		{PublicKey: key, Remove: true},
+		{PublicKey: key, Endpoint: p.Endpoint, AllowedIPs: p.AllowedIPs, PersistentKeepaliveInterval: &p.PersistentKeepaliveInterval},
+	}}); err != nil {
+		return fmt.Errorf("reset a peer of %s: %w", t.name, err)
+	}
+	return nil
 }
 
 // FitMTU has whole packets fit on the links to the peers: a switch loses larger ones without a word.
@@ -175,6 +199,39 @@ func Device(name string) (*wgtypes.Device, error) {
 		return nil, fmt.Errorf("ask for the peers of %s: %w", name, err)
 	}
 	return device, nil
+}
+
+// Monitor reads the peers of an interface repeatedly. It keeps its connection: where the kernel has no WireGuard, each
+// new one runs modprobe. The zero value is ready.
+type Monitor struct{ client *wgctrl.Client }
+
+// Peers returns the peers of an interface by their public keys.
+func (m *Monitor) Peers(name string) (map[wgtypes.Key]wgtypes.Peer, error) {
+	if m.client == nil {
+		client, err := wgctrl.New()
+		if err != nil {
+			return nil, fmt.Errorf("ask for WireGuard: %w", err)
+		}
+		m.client = client
+	}
+	device, err := m.client.Device(name)
+	if err != nil {
+		m.Close() // the kernel's module may not have been loaded yet
+		return nil, fmt.Errorf("ask for the peers of %s: %w", name, err)
+	}
+	peers := map[wgtypes.Key]wgtypes.Peer{}
+	for _, p := range device.Peers {
+		peers[p.PublicKey] = p
+	}
+	return peers, nil
+}
+
+// Close closes the connection.
+func (m *Monitor) Close() {
+	if m.client != nil {
+		_ = m.client.Close() // nothing was written
+		m.client = nil
+	}
 }
 
 // SessionTime is how long WireGuard's keys of a session last without a new handshake; see its paper, section 6.1.

@@ -1,0 +1,74 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/topology"
+)
+
+// Priority and protocol identify Piccolo's routing rule; install.sh removes it by the same numbers. Tailscale's rules
+// begin at 5210, and rtnetlink.h assigns the protocol to no routing daemon.
+const (
+	rulePriority = 100
+	ruleProtocol = 112
+)
+
+// preferMainTable adds a routing rule for the cluster's range, ahead of a VPN that sends everything to its own table.
+func preferMainTable(r topology.NetworkRange) error {
+	rule := netlink.NewRule()
+	rule.Family, rule.Priority, rule.Protocol, rule.Table, rule.Dst = unix.AF_INET, rulePriority, ruleProtocol, unix.RT_TABLE_MAIN, ipNet(r.Prefix)
+	own, err := routingRules()
+	if err == nil && !slices.ContainsFunc(own, func(o netlink.Rule) bool { return o.Dst.String() == rule.Dst.String() }) {
+		err = netlink.RuleAdd(rule)
+	}
+	if err != nil && !errors.Is(err, unix.EOPNOTSUPP) { // a kernel with one routing table needs no rule
+		return fmt.Errorf("add the routing rule for %s: %w", r, err)
+	}
+	return nil
+}
+
+// routingRules returns those that preferMainTable has added.
+func routingRules() ([]netlink.Rule, error) {
+	all, err := netlink.RuleList(unix.AF_INET)
+	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
+		return nil, nil
+	}
+	return slices.DeleteFunc(all, func(r netlink.Rule) bool { return r.Priority != rulePriority || r.Protocol != ruleProtocol }), err
+}
+
+func removeRoutingRules() error {
+	own, err := routingRules()
+	for _, rule := range own {
+		err = errors.Join(err, netlink.RuleDel(&rule))
+	}
+	if err != nil {
+		return fmt.Errorf("remove the routing rule for the cluster's network: %w", err)
+	}
+	return nil
+}
+
+// Diverted reports a route to another node that the kernel does not use, because a routing rule comes first. It returns
+// "" if there is none.
+func Diverted() string {
+	link, err := netlink.LinkByName(rules.Tunnel)
+	if err != nil {
+		return ""
+	}
+	routes, _ := netlink.RouteList(link, unix.AF_INET) // the next check tries again
+	for _, r := range routes {
+		used, err := netlink.RouteGet(r.Dst.IP)
+		if err != nil {
+			return fmt.Sprintf("packets for %s, a part of the cluster's network, are refused: %v", r.Dst, err)
+		}
+		if len(used) > 0 && used[0].LinkIndex != r.LinkIndex {
+			return fmt.Sprintf("packets for %s, a part of the cluster's network, follow routing table %d and bypass %s", r.Dst, used[0].Table, rules.Tunnel)
+		}
+	}
+	return ""
+}
