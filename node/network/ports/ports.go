@@ -1,22 +1,24 @@
 package ports
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
-	"sync"
 	"time"
 
 	"github.com/inetaf/tcpproxy"
-	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 )
 
-// mostConnections to a port at one time: more wait until others have ended.
-const mostConnections = 1000
+const (
+	// maxConnections is how many TCP connections a node relays at a time, for all ports together.
+	// Each takes six file descriptors. Further ones are closed.
+	maxConnections = 1000
+	// acceptPause follows a failed accept, as when the process has no file descriptor left.
+	acceptPause = 100 * time.Millisecond
+)
 
 // Port is a published one.
 type Port struct {
@@ -30,6 +32,9 @@ func (p Port) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol
 type Ports struct {
 	logger *slog.Logger
 	open   map[Port]relay
+	// connections has an element for each relayed TCP connection.
+	connections chan struct{}
+	clients     *clients
 }
 
 // relay serves one port for one target.
@@ -39,7 +44,9 @@ type relay struct {
 }
 
 // New serves nothing yet.
-func New(logger *slog.Logger) *Ports { return &Ports{logger, map[Port]relay{}} }
+func New(logger *slog.Logger) *Ports {
+	return &Ports{logger: logger, open: map[Port]relay{}, connections: make(chan struct{}, maxConnections), clients: newClients()}
+}
 
 // Set serves just these ports, each by leading to its target, and returns those that it cannot
 // have, because another program has them.
@@ -84,9 +91,9 @@ func (p *Ports) serve(port Port, to netip.AddrPort) (closeAll func(), err error)
 			f()
 		}
 	}
-	listen := listenTCP
+	listen := p.listenTCP
 	if port.Protocol == "udp" {
-		listen = listenUDP
+		listen = p.clients.listen
 	}
 	// Somebody may have the port on one address only: this finds that out.
 	probe, err := listen("4", "0.0.0.0", port.Number, to)
@@ -108,91 +115,32 @@ func (p *Ports) serve(port Port, to netip.AddrPort) (closeAll func(), err error)
 	return closeAll, nil
 }
 
-func listenTCP(family, host string, port int, to netip.AddrPort) (end func(), err error) {
+func (p *Ports) listenTCP(family, host string, port int, to netip.AddrPort) (end func(), err error) {
 	l, err := net.Listen("tcp"+family, net.JoinHostPort(host, fmt.Sprint(port)))
 	if err != nil {
 		return nil, err
 	}
-	l = netutil.LimitListener(l, mostConnections)
-	proxy := &tcpproxy.DialProxy{Addr: to.String()}
+	proxy := &tcpproxy.DialProxy{Addr: to.String(), OnDialError: func(c net.Conn, _ error) { c.Close() }} // the service is down
 	go func() {
 		for {
 			c, err := l.Accept()
-			if err != nil {
+			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			go proxy.HandleConn(c)
+			if err != nil {
+				time.Sleep(acceptPause)
+				continue
+			}
+			select {
+			case p.connections <- struct{}{}:
+				go func() {
+					proxy.HandleConn(c) // c is not wrapped: the proxy needs its CloseWrite
+					<-p.connections
+				}()
+			default:
+				c.Close()
+			}
 		}
 	}()
 	return func() { l.Close() }, nil
-}
-
-func listenUDP(family, host string, port int, to netip.AddrPort) (end func(), err error) {
-	c, err := (&net.ListenConfig{}).ListenPacket(context.Background(), "udp"+family, net.JoinHostPort(host, fmt.Sprint(port)))
-	if err != nil {
-		return nil, err
-	}
-	go relayUDP(c.(*net.UDPConn), to)
-	return func() { c.Close() }, nil
-}
-
-const (
-	// mostClients of a UDP port at one time: what others send is dropped, as on a busy network.
-	mostClients = 256
-	// silence after which a client is forgotten: longer than most resend.
-	silence = 90 * time.Second
-	// largest packet of UDP.
-	largest = 64 << 10
-)
-
-// relayUDP passes packets on to a target and its answers back, until front is closed.
-func relayUDP(front *net.UDPConn, to netip.AddrPort) {
-	var mu sync.Mutex
-	clients := map[netip.AddrPort]*net.UDPConn{}
-	defer func() {
-		mu.Lock()
-		defer mu.Unlock()
-		for _, c := range clients {
-			c.Close()
-		}
-	}()
-	packet := make([]byte, largest)
-	for {
-		n, from, err := front.ReadFromUDPAddrPort(packet)
-		if err != nil {
-			return
-		}
-		mu.Lock()
-		c := clients[from]
-		if c == nil && len(clients) < mostClients {
-			if c, err = net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to)); err == nil {
-				clients[from] = c
-				go func() {
-					answer(front, c, from)
-					mu.Lock()
-					delete(clients, from)
-					mu.Unlock()
-				}()
-			}
-		}
-		mu.Unlock()
-		if c != nil {
-			_ = c.SetReadDeadline(time.Now().Add(silence))
-			_, _ = c.Write(packet[:n]) // UDP promises nothing
-		}
-	}
-}
-
-// answer passes on what a target sends to one client, until both are silent.
-func answer(front, c *net.UDPConn, client netip.AddrPort) {
-	defer c.Close()
-	packet := make([]byte, largest)
-	for {
-		n, err := c.Read(packet)
-		if err != nil { // silence, or nobody is there
-			return
-		}
-		_ = c.SetReadDeadline(time.Now().Add(silence))
-		_, _ = front.WriteToUDPAddrPort(packet[:n], client)
-	}
 }

@@ -1,13 +1,18 @@
 package ports
 
 import (
+	"cmp"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
+
+	"piccolo.io/piccolo/node/runtest"
 )
 
 // service answers with what it is sent, and its address.
@@ -110,5 +115,119 @@ func TestPorts(t *testing.T) {
 	theirs.Close()
 	if taken := p.Set(want); len(taken) > 0 {
 		t.Errorf("%v is free, and not served", taken)
+	}
+}
+
+// published serves a free port that leads to a target, and returns its address on localhost.
+func published(t *testing.T, p *Ports, protocol string, to netip.AddrPort) string {
+	t.Helper()
+	t.Cleanup(p.Close)
+	for range 100 {
+		if number := free(t); len(p.Set(map[Port]netip.AddrPort{{protocol, number}: to})) == 0 {
+			return netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(number)).String()
+		}
+	}
+	t.Fatal("no port is free")
+	return ""
+}
+
+func dial(t *testing.T, network, address string) net.Conn {
+	t.Helper()
+	c, err := net.Dial(network, address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	_ = c.SetDeadline(time.Now().Add(time.Minute)) // it is open
+	return c
+}
+
+func echo(c net.Conn) error {
+	if _, err := io.WriteString(c, "x"); err != nil {
+		return err
+	}
+	_, err := c.Read(make([]byte, 1))
+	return err
+}
+
+func TestServerCloses(t *testing.T) {
+	l, err := net.Listen("tcp4", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	client := dial(t, "tcp", published(t, New(slog.New(slog.DiscardHandler)), "tcp", netip.MustParseAddrPort(l.Addr().String())))
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	server.Close()
+	if _, err := client.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+		t.Errorf("after the server has closed, the client reads %v", err)
+	}
+}
+
+func TestTooManyConnections(t *testing.T) {
+	p := New(slog.New(slog.DiscardHandler))
+	p.connections = make(chan struct{}, 1)
+	at := published(t, p, "tcp", service(t))
+	first := dial(t, "tcp", at)
+	if err := echo(first); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := dial(t, "tcp", at).Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+		t.Errorf("a connection past the limit reads %v", err)
+	}
+	first.Close()
+	runtest.Eventually(t, "a closed connection makes room", func() string {
+		if err := echo(dial(t, "tcp", at)); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+}
+
+// TestManyClients: a new UDP client is always served, and a busy one keeps its socket.
+func TestManyClients(t *testing.T) {
+	p := New(slog.New(slog.DiscardHandler))
+	at := published(t, p, "udp", service(t))
+	busy := dial(t, "udp", at)
+	var socket *net.UDPConn
+	for i := range maxClients + 10 {
+		if err := errors.Join(echo(dial(t, "udp", at)), echo(busy)); err != nil {
+			t.Fatalf("client %d: %v", i, err)
+		}
+		p.clients.mu.Lock()
+		for c, s := range p.clients.sessions {
+			if c.from.String() == busy.LocalAddr().String() {
+				if socket = cmp.Or(socket, s.socket); socket != s.socket {
+					t.Errorf("client %d has evicted the busy one", i)
+				}
+			}
+		}
+		if n := len(p.clients.sessions); n > maxClients {
+			t.Errorf("%d clients have a socket", n)
+		}
+		p.clients.mu.Unlock()
+	}
+}
+
+// TestIdlePortsHoldNoBuffers: a range of ports costs a few kilobytes a port.
+func TestIdlePortsHoldNoBuffers(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	const ports = 100
+	to, before := service(t), heap()
+	for range ports {
+		if err := echo(dial(t, "udp", published(t, New(slog.New(slog.DiscardHandler)), "udp", to))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if each := (heap() - before) / ports; each > largest/2 {
+		t.Errorf("a port with one client holds %d bytes", each)
 	}
 }
