@@ -190,7 +190,11 @@ func TestWays(t *testing.T) {
 			{App: "shop", Name: "db", Number: 16, Networks: []workload.ServiceNetwork{{Number: 2}}, Endpoints: []workload.Endpoint{{Slot: 2, Host: 2}}},
 			{App: "shop", Name: "web", Number: 17, Networks: []workload.ServiceNetwork{{Number: 1}, {Number: 2}}, Endpoints: []workload.Endpoint{{Slot: 1, Host: 2}},
 				Ports: []workload.PublishedPort{{HostPort: 8080, ContainerPort: 80, Protocol: "tcp"}}},
-			{App: "shop", Name: "api", Number: 18, Networks: []workload.ServiceNetwork{{Number: 2}}, Endpoints: []workload.Endpoint{{Instance: "api", Slot: 1, Host: 3}, {Instance: "api2", Slot: 2, Host: 3}}},
+			{App: "shop", Name: "api", Number: 18, Networks: []workload.ServiceNetwork{{Number: 2}}, Endpoints: []workload.Endpoint{{Instance: "api", Slot: 1, Host: 3}, {Instance: "api2", Slot: 2, Host: 3}},
+				Ports: []workload.PublishedPort{
+					{HostPort: 9000, ContainerPort: 80, Protocol: "tcp"}, {HostIP: "::", HostPort: 9000, ContainerPort: 81, Protocol: "tcp"}, {HostPort: 9001, ContainerPort: 81, Protocol: "tcp"},
+					{HostPort: 9000, ContainerPort: 80, Protocol: "udp"}, {HostPort: 9000, ContainerPort: 80, Protocol: "sctp"},
+				}},
 			{App: "blog", Name: "blog", Number: 19, Networks: []workload.ServiceNetwork{{Number: 3}}, Endpoints: []workload.Endpoint{{Slot: 1, Host: 4}}},
 			{App: "shop", Name: "none", Number: 20, Networks: []workload.ServiceNetwork{{Number: 2}}},
 		},
@@ -237,13 +241,21 @@ func TestWays(t *testing.T) {
 	w.want("lan", "10.210.8.34:80", "timeout") // no way in by a route
 	w.want("lan", "10.210.0.17:80", "timeout")
 
+	for range 10 { // each board prefers its own instance, which sees the client
+		w.want("lan", "192.168.1.1:9000", "api to 192.168.1.100")
+		w.want("lan", "192.168.1.2:9000", "api2 to 192.168.1.100")
+	}
+	w.want("lan", "192.168.1.1:9001", "refused") // each port has its own target
+
+	apply(func(e workload.Endpoint) bool { return e.Instance != "api2" })
 	for range 20 { // one of two has gone
-		apply(func(e workload.Endpoint) bool { return e.Instance != "api2" })
 		w.want("db", "10.210.0.18:80", "api to ")
 	}
+	w.want("lan", "192.168.1.2:9000", "api to 10.210.16.1")
 
 	apply(func(workload.Endpoint) bool { return false })
 	w.want("api", "10.210.0.16:80", "db to ") // its state may be outdated
+	w.want("lan", "192.168.1.1:9000", " to ")
 	w.serve("b1")
 	unreachable = []int{2}
 	apply(func(e workload.Endpoint) bool { return e.Slot != 2 })

@@ -93,36 +93,66 @@ func (s State) services(w func(string, ...any)) {
 		}
 		for _, n := range v.Networks {
 			w("\tchain %s {", chain(v, n.Number))
-			w("\t\tdnat ip to %s", s.choice(ends, n.Number, ""))
+			w("\t\tdnat ip to %s", s.choice(ends, n.Number))
 			w("\t}")
 		}
-		for _, p := range v.Ports {
-			w("\tchain %s {", portChain(p))
+		ends = s.preferLocal(ends)
+		for _, g := range portGroups(v) {
+			w("\tchain %s {", g.chain)
 			w("\t\tmeta mark set meta mark | %s", published)
-			w("\t\tmeta l4proto %s dnat ip to %s", p.Protocol, s.choice(ends, v.Networks[0].Number, ":"+strconv.Itoa(p.ContainerPort)))
+			w("\t\tmeta l4proto %[1]s dnat ip to %[2]s : %[1]s dport map { %[3]s }", g.protocol, s.choice(ends, v.Networks[0].Number), strings.Join(g.targets, ", "))
 			w("\t}")
 		}
 	}
+}
+
+// preferLocal returns this node's endpoints if one of them serves: only they see the address of a
+// client of a published port.
+func (s State) preferLocal(ends []workload.Endpoint) []workload.Endpoint {
+	local := slices.DeleteFunc(slices.Clone(ends), func(e workload.Endpoint) bool { return e.Slot != s.Network.Slot || !s.Serves(e) })
+	if len(local) == 0 {
+		return ends
+	}
+	return local
 }
 
 func chain(v workload.NetworkService, network int) string {
 	return fmt.Sprintf("service_%d_%d", v.Number, network)
 }
 
-func portChain(p workload.PublishedPort) string {
-	return fmt.Sprintf("port_%s_%d", p.Protocol, p.HostPort)
+// portGroup is a service's published ports of one protocol and address. They share one rule, however
+// many they are.
+type portGroup struct {
+	chain, hostIP, protocol string
+	// ports are the elements of a set, and targets those of a map to the container's ports.
+	ports, targets []string
+}
+
+func portGroups(v workload.NetworkService) []portGroup {
+	var out []portGroup
+	for _, p := range v.Ports {
+		at := slices.IndexFunc(out, func(g portGroup) bool { return g.hostIP == hostIP(p) && g.protocol == p.Protocol })
+		if at < 0 {
+			at = len(out)
+			out = append(out, portGroup{chain: fmt.Sprintf("ports_%d_%d", v.Number, at), hostIP: hostIP(p), protocol: p.Protocol})
+		}
+		if g, port := &out[at], strconv.Itoa(p.HostPort); !slices.Contains(g.ports, port) { // a file may name both 0.0.0.0 and ::
+			g.ports, g.targets = append(g.ports, port), append(g.targets, port+" : "+strconv.Itoa(p.ContainerPort))
+		}
+	}
+	return out
 }
 
 // choice picks one of the endpoints for each new connection.
-func (s State) choice(ends []workload.Endpoint, network int, port string) string {
+func (s State) choice(ends []workload.Endpoint, network int) string {
 	if len(ends) == 1 {
-		return s.Network.Address(ends[0], network).String() + port
+		return s.Network.Address(ends[0], network).String()
 	}
 	rows := make([]string, len(ends))
 	for i, e := range ends {
 		rows[i] = fmt.Sprintf("%d : %s", i, s.Network.Address(e, network))
 	}
-	return fmt.Sprintf("numgen random mod %d map { %s }%s", len(ends), strings.Join(rows, ", "), port)
+	return fmt.Sprintf("numgen random mod %d map { %s }", len(ends), strings.Join(rows, ", "))
 }
 
 // translation leads what is for a service's address or a published port to the chains above.
@@ -146,8 +176,8 @@ func (s State) translation(w func(string, ...any)) {
 		if len(s.Endpoints(v)) == 0 {
 			continue
 		}
-		for _, p := range v.Ports {
-			w("\t\t%s%s dport %d jump %s", hostIP(p), p.Protocol, p.HostPort, portChain(p))
+		for _, g := range portGroups(v) {
+			w("\t\t%s%s dport { %s } jump %s", g.hostIP, g.protocol, strings.Join(g.ports, ", "), g.chain)
 		}
 	}
 	w("\t}")
