@@ -12,7 +12,45 @@ func (m *Manager) plannable(app workload.App) error {
 	if err := m.withinLimits(app); err != nil {
 		return err
 	}
+	if err := m.withinPortLimit(app); err != nil {
+		return err
+	}
 	return m.understood(app)
+}
+
+// maxPorts bounds the ports that every node serves. Each is in every plan, and takes two sockets of every daemon.
+const maxPorts = 2000
+
+// withinPortLimit refuses a revision that adds published ports beyond maxPorts.
+func (m *Manager) withinPortLimit(app workload.App) error {
+	var before, others int
+	for _, r := range m.apps.All() {
+		most := 0
+		for _, revision := range m.current(r.Value) {
+			most = max(most, clusterPorts(revision))
+		}
+		if r.Key == app.Name {
+			before = most
+		} else {
+			others += most
+		}
+	}
+	if own := clusterPorts(app); own > before && own+others > maxPorts {
+		return refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports", "%w: its apps would publish %d ports on every board: at most %d are allowed", topology.ErrClusterFull, own+others, maxPorts)
+	}
+	return nil
+}
+
+// clusterPorts counts the ports of an app that every node serves.
+func clusterPorts(app workload.App) (n int) {
+	for _, s := range app.Services {
+		for _, p := range s.Spec.Ports {
+			if s.Spec.Everywhere(p) {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // withinLimits refuses a revision that grows the app or the cluster beyond a limit. An app that is stored above one
