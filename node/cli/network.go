@@ -107,8 +107,8 @@ func (a *app) networkService(w io.Writer, v api.NetworkService) {
 	for _, n := range v.Networks {
 		fmt.Fprintf(w, "  on %s as %s\n", plain(n.Network), plain(strings.Join(n.Names, ", ")))
 	}
-	for _, p := range v.Ports {
-		fmt.Fprintf(w, "  port %s of every board leads to its port %d\n", portList([]workload.PublishedPort{p}), p.ContainerPort)
+	for _, run := range portRuns(v.Ports) {
+		fmt.Fprintf(w, "  port %s of every board leads to its port %s\n", portList(run), portRange(run[0].ContainerPort, len(run)))
 	}
 	if v.Host != "" {
 		fmt.Fprintf(w, "  http://%s and https://%s lead to it at every board\n", plain(v.Host), plain(v.Host))
@@ -142,11 +142,33 @@ func answering(v api.NetworkService) string {
 	return fmt.Sprintf("%d/%d", yes, len(v.Endpoints))
 }
 
+// portRuns splits ports into the ranges that a Compose file would name.
+func portRuns(ports []workload.PublishedPort) (runs [][]workload.PublishedPort) {
+	var next workload.PublishedPort
+	for i, p := range ports {
+		if i == 0 || p != next {
+			runs = append(runs, nil)
+		}
+		runs[len(runs)-1] = append(runs[len(runs)-1], p)
+		next = p
+		next.HostPort, next.ContainerPort = p.HostPort+1, p.ContainerPort+1
+	}
+	return runs
+}
+
+func portRange(first, count int) string {
+	if count == 1 {
+		return strconv.Itoa(first)
+	}
+	return fmt.Sprintf("%d-%d", first, first+count-1)
+}
+
 // portList names published ports as `docker ps` does.
 func portList(ports []workload.PublishedPort) string {
 	var out []string
-	for _, p := range ports {
-		port := strconv.Itoa(p.HostPort) + "/" + p.Protocol
+	for _, run := range portRuns(ports) {
+		p := run[0]
+		port := portRange(p.HostPort, len(run)) + "/" + p.Protocol
 		if p.HostIP != "" {
 			port = p.HostIP + ":" + port
 		}
