@@ -293,12 +293,25 @@ func (e *Engine) undoPull(ctx context.Context, ref string, had, pulled Image) {
 }
 
 // wanted reads the platform, or asks Podman for this machine's.
-func (e *Engine) wanted(ctx context.Context, platform string) (Platform, error) {
+func (e *Engine) wanted(ctx context.Context, platform string) (want Platform, err error) {
 	if platform != "" {
-		return ParsePlatform(platform)
+		want, err = ParsePlatform(platform)
+	} else {
+		var info Info
+		info, err = e.Info(ctx)
+		want = Platform{OS: info.Host.OS, Architecture: info.Host.Arch, Variant: info.Host.Variant}
 	}
-	info, err := e.Info(ctx)
-	return Platform{OS: info.Host.OS, Architecture: info.Host.Arch, Variant: info.Host.Variant}, err
+	if want.Architecture == "arm" && (platform == "" || want.Variant == "") && e.isARMv6() {
+		want.Variant = "v6"
+	}
+	return want, err
+}
+
+// isARMv6 reports whether this is a Raspberry Pi 1 or Zero, or the like. Their kernel also reports "CPU architecture: 7",
+// for which Podman 4.3 pulls arm/v7 images unless the request has the variant.
+func (e *Engine) isARMv6() bool {
+	cpu, _ := os.ReadFile(filepath.Join(e.root, "proc/cpuinfo")) // without it Podman decides
+	return strings.Contains(string(cpu), "(v6l)")
 }
 
 func fits(ref string, image Image, want Platform) error {
@@ -322,7 +335,7 @@ func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Pl
 	ctx, cancel := context.WithTimeout(parent, e.limits.Transfer)
 	defer cancel()
 	r := request{op: op, method: http.MethodPost, path: "/images/pull", query: url.Values{"reference": {ref}, "policy": {"always"}}}
-	if o.Platform != "" {
+	if o.Platform != "" || want.Variant == "v6" {
 		r.query.Set("OS", want.OS)
 		r.query.Set("Arch", want.Architecture)
 		if want.Variant != "" {
