@@ -49,6 +49,8 @@ type Card struct {
 	Arches []string
 	// Booted: the system has run before, as far as the partition shows.
 	Booted bool
+	// NoUser: it is a Raspberry Pi OS that will ask for a user on its screen.
+	NoUser bool
 	// edits are the system's own files that change, with their new content.
 	edits map[string]string
 }
@@ -171,6 +173,7 @@ func (c *Card) identifySystem(p partition, cmdline []string) (cloudInit bool, er
 	// Both words make the first boot grow the root partition, and are then removed.
 	trixie, bookworm := slices.Contains(cmdline, "resize"), slices.Contains(cmdline, "init=/usr/lib/raspberrypi-sys-mods/firstboot")
 	c.Booted = !trixie && !bookworm
+	c.NoUser = !c.Booted && !slices.ContainsFunc([]string{firstrunFile, "userconf*", "*.toml"}, p.has) && !regexp.MustCompile(`(?m)^users?:`).MatchString(p[userDataFile])
 	switch {
 	case bookworm || issue[1] < firstTrixie:
 		c.System, cloudInit = "Raspberry Pi OS Bookworm", false

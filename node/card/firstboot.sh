@@ -53,8 +53,24 @@ enable_unit() {
 
 # A reboot must not cut short what the system does at its first boot, such as making the user.
 wait_for_boot() {
-  timeout 120 systemctl is-system-running --wait >/dev/null
-  if [ -e "$root/run/cloud-init/enabled" ]; then timeout 1800 cloud-init status --wait >/dev/null; fi
+  wait_for 120 systemctl is-system-running --wait
+  if [ -e "$root/run/cloud-init/enabled" ]; then wait_for 1800 cloud-init status --wait; fi
+}
+
+# wait_for SECONDS COMMAND...: until it ends, or the system asks for a user: then neither the boot nor cloud-init ends.
+wait_for() {
+  left=$1
+  shift
+  while [ "$left" -gt 0 ] && ! asks_for_user; do
+    timeout 30 "$@" >/dev/null
+    [ $? = 124 ] || break
+    left=$((left - 30))
+  done
+}
+
+# Raspberry Pi OS Lite does so on its screen if the card names no user.
+asks_for_user() {
+  [ "$(systemctl is-active userconfig.service)" = activating ] && [ ! -e "$boot/userconf" ] && [ ! -e "$boot/userconf.txt" ]
 }
 
 # A container's clock is its host's.

@@ -23,7 +23,8 @@ import (
 // stubs are the programs' bodies; $R is the board's root.
 func stubs() map[string]string {
 	return map[string]string{
-		"systemctl": "", "sync": "", "umount": "", "dpkg": "", "systemd-detect-virt": "exit 1", "timedatectl": "echo no",
+		"systemctl":  `[ "$1" != is-active ] || cat "$R/userconfig" 2>/dev/null`,
+		"cloud-init": "", "sync": "", "umount": "", "dpkg": "", "systemd-detect-virt": "exit 1", "timedatectl": "echo no",
 		"dpkg-query": `[ "$4" = podman ] && [ ! -e "$R/podman" ] || printf installed`,
 		"apt-get":    `[ ! -e "$R/offline" ] || { echo "Temporary failure resolving"; exit 100; }; touch "$R/podman"`,
 		"date":       `case $1 in +%s) cat "$R/clock" ;; -s) echo "${2#@}" >"$R/clock" ;; esac`,
@@ -133,6 +134,33 @@ func TestFirstBoot(t *testing.T) {
 	}
 	if b.read("etc/systemd/system/piccolo-firstboot.service") != "" || b.read("etc/machine-id") != "copied" {
 		t.Error("the unit is left, or the machine-id was changed")
+	}
+}
+
+// TestFirstBootWithoutUser: cloud-init does not end while Raspberry Pi OS asks for one.
+func TestFirstBootWithoutUser(t *testing.T) {
+	for state, waits := range map[string]int{"activating": 0, "inactive": 1} {
+		b := newFakeBoard(t, "trixie", nil, Join{})
+		b.write("run/cloud-init/enabled", "")
+		b.write("userconfig", state)
+		counts(t, b.run("run"), map[string]int{"cloud-init status --wait": waits, "are removed": 1})
+	}
+}
+
+func TestCardWithoutUser(t *testing.T) {
+	for _, c := range []struct {
+		base    string
+		changes map[string]string
+		want    bool
+	}{
+		{"trixie", nil, false}, {"bookworm", nil, false}, {"debian", nil, false},
+		{"trixie", map[string]string{userDataFile: "#cloud-config\n#users:\n"}, true},
+		{"trixie", map[string]string{userDataFile: "#cloud-config\n", "userconf.txt": "anna:hash"}, false},
+	} {
+		found, err := Inspect(newFakeBoard(t, c.base, c.changes, Join{}).boot)
+		if err != nil || found.NoUser != c.want {
+			t.Errorf("%s with %q: %+v, %v", c.base, c.changes, found, err)
+		}
 	}
 }
 

@@ -211,6 +211,9 @@ func (a *app) cardWarnings(found *card.Card, answer cardAnswer) {
 	if slices.Contains(found.Arches, "armv6") && !slices.Contains(answer.Arches, "armv6") {
 		a.say("Warning: the release has no armv6 tarball, so this card is not for a Raspberry Pi 1, Zero or Zero W.")
 	}
+	if found.NoUser {
+		a.say("Warning: this card sets up no user. The board will join, but you cannot log in to it, and cloud-init does not finish. To add one, write the card again with a user in Raspberry Pi Imager.")
+	}
 	if found.Booted && !answer.Expected {
 		a.say("Warning: this card has been booted before. If it is a copy, its board shares the machine-id and the SSH host keys of the original.")
 	} else if found.Booted {
