@@ -6,6 +6,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -105,6 +106,8 @@ type Sessions interface {
 type Plans interface {
 	// NodePlan tells how what a node runs stands to the masters' plan for it.
 	NodePlan(ctx context.Context, id string) (workload.NodePlan, error)
+	// Drain returns what happens to a node's instances if it is put into Maintenance.
+	Drain(id string) ([]placement.DrainStep, error)
 	// AcceptPlan makes the masters' plan count on a node that keeps its own, which
 	// must be of that revision.
 	AcceptPlan(ctx context.Context, id string, own int64) (topology.Node, error)

@@ -7,6 +7,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -154,6 +155,23 @@ func (s *Service) NodePlan(ctx context.Context, p auth.Principal, ref string) (w
 	}
 	out, err := s.Plans.NodePlan(ctx, n.ID)
 	return out, classified(err)
+}
+
+// Drain returns what happens to a node's instances if it is put into Maintenance, or what is left
+// to do if it already is.
+func (s *Service) Drain(ctx context.Context, p auth.Principal, ref string) ([]placement.DrainStep, error) {
+	if err := auth.Authorize(p, auth.AppsRead, auth.Cluster()); err != nil {
+		return nil, Classify(err)
+	}
+	if s.Plans == nil {
+		return nil, s.notAMaster()
+	}
+	n, err := s.findFresh(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	steps, err := s.Plans.Drain(n.ID)
+	return steps, classified(err)
 }
 
 // acceptPlan makes the masters' plan count on a node that keeps its own.

@@ -34,7 +34,7 @@ func (a *app) nodeCommand() *ucli.Command {
 		Description: "NODE is a name or an id.\n\n" + examples("piccolo node ls", "piccolo node show board-2"),
 		Subcommands: []*ucli.Command{
 			a.nodeListCommand(), a.nodeShowCommand(), a.nodeSetCommand(), a.nodeLabelCommand(), a.nodeRenameCommand(), a.nodeLogLevelCommand(), a.nodePlanCommand(), a.nodeExpectCommand(),
-			status("maintenance", "keep a node out of work", topology.StatusMaintenance, func(topology.Node) string { return "is in maintenance" }),
+			a.nodeMaintenanceCommand(),
 			status("resume", "end a node's maintenance", topology.StatusReady, now("has resumed")),
 			status("approve", "let a pending node in", topology.StatusInitializing, now("is approved")),
 			a.nodeRoleCommand("promote", "make a sub a master", topology.RoleMaster,

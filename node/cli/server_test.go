@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -193,6 +194,15 @@ func (f *fakeServer) handler() http.Handler {
 	mux.HandleFunc("GET /api/v1/nodes/{id}/containers", f.withNode(func(w http.ResponseWriter, _ *http.Request, _ topology.Node) {
 		f.write(w, 200, "application/json", f.containers()[:1])
 	}))
+	answer("GET /api/v1/nodes/n-000000000002/drain", func() any {
+		return []placement.DrainStep{
+			{Instance: "iot-db-1-0123abcd", App: "iot", Service: "db", Slot: "1", Action: placement.DrainStops, Why: "its volume pgdata is on board-2"},
+			{Instance: "iot-web-1-0123abcd", App: "iot", Service: "web", Slot: "1", Action: placement.DrainMoves, ToName: "board-1"},
+		}
+	})
+	mux.HandleFunc("GET /api/v1/nodes/{id}/drain", func(w http.ResponseWriter, r *http.Request) { // as a master of format 1
+		f.refuse(w, api.NotFoundf("there is nothing at %s", r.URL.Path))
+	})
 	mux.HandleFunc("GET /api/v1/nodes/{id}/plan", f.withNode(f.plan))
 	mux.HandleFunc("PATCH /api/v1/nodes/{id}", f.withNode(f.patch))
 	mux.HandleFunc("DELETE /api/v1/nodes/{id}", f.withNode(func(w http.ResponseWriter, _ *http.Request, n topology.Node) {

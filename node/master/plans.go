@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -279,3 +280,6 @@ func (l *sealedPlans) forget(id string) {
 	defer l.mu.Unlock()
 	delete(l.written, id)
 }
+
+// Drain returns what happens to a node's instances if it is put into Maintenance.
+func (m *Master) Drain(id string) ([]placement.DrainStep, error) { return m.apps.Drain(id) }

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -96,6 +97,11 @@ func (c *HTTP) Node(ctx context.Context, ref string) (Answer[topology.Node], err
 // NodePlan tells how what a node runs stands to the masters' plan for it.
 func (c *HTTP) NodePlan(ctx context.Context, ref string) (Answer[workload.NodePlan], error) {
 	return get[workload.NodePlan](ctx, c, nodePath(ref)+"/plan")
+}
+
+// Drain returns what happens to a node's instances if it is put into Maintenance.
+func (c *HTTP) Drain(ctx context.Context, ref string) (Answer[[]placement.DrainStep], error) {
+	return get[[]placement.DrainStep](ctx, c, nodePath(ref)+"/drain")
 }
 
 // PatchNode changes what is set in patch, and returns the node as it is then.

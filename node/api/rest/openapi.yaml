@@ -125,6 +125,16 @@ paths:
       responses:
         "200": {description: How the two plans differ, content: {application/json: {schema: {$ref: "#/components/schemas/NodePlan"}}}}
         default: {$ref: "#/components/responses/Problem"}
+  /api/v1/nodes/{id}/drain:
+    parameters:
+      - {$ref: "#/components/parameters/Node"}
+    get:
+      tags: [nodes]
+      operationId: getNodeDrain
+      summary: What happens to a node's instances if it is put into Maintenance, or what is left to do if it already is
+      responses:
+        "200": {description: One step for each instance, content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/DrainStep"}}}}}
+        default: {$ref: "#/components/responses/Problem"}
   /api/v1/nodes/{id}/containers:
     parameters:
       - {$ref: "#/components/parameters/Node"}
@@ -1725,6 +1735,18 @@ components:
         start: {type: array, items: {$ref: "#/components/schemas/PlanChange"}, description: What would start there by the masters' plan}
         stop: {type: array, items: {$ref: "#/components/schemas/PlanChange"}, description: What would stop}
         same: {type: integer, description: How many containers would stay as they are}
+    DrainStep:
+      type: object
+      additionalProperties: false
+      required: [instance, app, service, slot, action]
+      properties:
+        instance: {type: string}
+        app: {type: string}
+        service: {type: string}
+        slot: {type: string}
+        action: {type: string, enum: [moves, stops, stays], description: "stops: until the node resumes. stays: it keeps running, because it fits on no other node"}
+        to_name: {type: string, description: The node that it moves to}
+        why: {type: string, description: Why it stops or stays}
     PlanChange:
       type: object
       additionalProperties: false

@@ -150,7 +150,7 @@ func TestDocumentFields(t *testing.T) {
 		"Topology": topology.ClusterTopology{}, "TopologyChange": topology.ClusterTopology{}, "Config": topology.Config{},
 		"Container": workload.Container{}, "Port": workload.Port{}, "ContainerStats": workload.ContainerStats{}, "Alert": workload.Alert{},
 		"LogLine": workload.LogLine{}, "ExecRequest": workload.ExecRequest{}, "Event": api.Event{}, "Status": api.Status{}, "Self": api.SelfStatus{}, "Store": api.StoreStatus{}, "RecoveryOutlook": api.RecoveryOutlook{}, "LostMaster": api.LostMaster{}, "Version": api.Version{}, "Problem": api.Problem{},
-		"NodePatch": api.NodePatch{}, "Island": api.ReachableNodes{}, "Neighbour": api.Neighbour{}, "NodePlan": workload.NodePlan{}, "PlanChange": workload.PlanChange{}, "TokenRequest": api.TokenRequest{}, "AdminToken": api.AdminToken{}, "AdminTokenRequest": api.AdminTokenRequest{}, "Change": feed.Change{},
+		"NodePatch": api.NodePatch{}, "Island": api.ReachableNodes{}, "Neighbour": api.Neighbour{}, "NodePlan": workload.NodePlan{}, "DrainStep": placement.DrainStep{}, "PlanChange": workload.PlanChange{}, "TokenRequest": api.TokenRequest{}, "AdminToken": api.AdminToken{}, "AdminTokenRequest": api.AdminTokenRequest{}, "Change": feed.Change{},
 		"AppStatus": workload.AppStatus{}, "ServiceStatus": workload.ServiceStatus{}, "Instance": workload.InstanceStatus{}, "Deployment": api.Deployment{}, "Endpoint": api.Endpoint{}, "Move": placement.Move{}, "Volume": workload.KeptVolume{},
 		"Network": api.Network{}, "AppNetwork": api.AppNetwork{}, "NetworkService": api.NetworkService{}, "ServiceNames": api.ServiceNames{}, "PublishedPort": workload.PublishedPort{}, "ServiceEndpoint": api.ServiceEndpoint{}, "NetworkLink": api.NetworkLink{}, "ClusterAddress": workload.ClusterAddress{},
 		"App": workload.App{}, "Service": workload.Service{}, "File": workload.File{}, "Blob": workload.Blob{}, "BlobUpload": api.BlobUpload{}, "BlobSourcesRequest": api.BlobSourcesRequest{}, "BlobSources": api.BlobSources{}, "BlobNode": api.BlobNode{}, "ImageRequest": api.ImageRequest{}, "FileContent": api.FileContent{},
@@ -191,6 +191,7 @@ func exchanges(t *testing.T) []exchange {
 	}
 	topo := `{"name":"farm","type":"basic","config":{"heartbeat_interval":"20s","log_level":"info","approval":"manual"}}`
 	return []exchange{
+		{"GET", "/api/v1/nodes/{id}/drain", "/api/v1/nodes/board/drain", "", 200},
 		{"GET", "/api/v1/nodes/{id}/plan", "/api/v1/nodes/board/plan", "", 200},
 		{"GET", "/api/v1/nodes/{id}/plan", "/api/v1/nodes/nobody/plan", "", 404},
 		{"GET", "/api/v1/status", "", "", 200},

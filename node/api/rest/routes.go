@@ -31,6 +31,7 @@ func (h *Handler) routes() []route {
 		{method: "PATCH", path: "/api/v1/nodes/{id}", do: h.patchNode},
 		{method: "DELETE", path: "/api/v1/nodes/{id}", do: byPath("id", s.RemoveNode)},
 		{method: "GET", path: "/api/v1/nodes/{id}/plan", do: byPath("id", s.NodePlan)},
+		{method: "GET", path: "/api/v1/nodes/{id}/drain", do: byPath("id", s.Drain)},
 		{method: "GET", path: "/api/v1/nodes/{id}/containers", do: h.containers},
 		{method: "GET", path: "/api/v1/containers", do: h.containers},
 		{method: "GET", path: "/api/v1/nodes/{id}/containers/{container}/logs", do: h.logs},

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -302,6 +303,11 @@ func (enrolment) Renew(context.Context, string, string, []byte) (certificate, ca
 }
 
 func (enrolment) Leave(context.Context, string, string) error { return nil }
+
+// Drain would move one instance.
+func (s *State) Drain(string) ([]placement.DrainStep, error) {
+	return []placement.DrainStep{{Instance: "shop-web-1-0123abcd", App: "shop", Service: "web", Slot: "1", Action: placement.DrainMoves, ToName: "main"}}, nil
+}
 
 // NodePlan of a node that keeps its own plan, of revision 7.
 func (s *State) NodePlan(_ context.Context, id string) (workload.NodePlan, error) {

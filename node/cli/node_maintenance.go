@@ -1,0 +1,208 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/topology"
+)
+
+func (a *app) nodeMaintenanceCommand() *ucli.Command {
+	return &ucli.Command{
+		Name: "maintenance", Usage: "move a node's work away and keep it out of work", ArgsUsage: "NODE",
+		Description: "Lists what moves and what stops. At a terminal it asks first if something stops, and waits until the node is drained.\n\n" +
+			examples("piccolo node maintenance board-2", "piccolo node maintenance board-2 --dry-run", "piccolo node maintenance board-2 --yes --wait"),
+		Flags: []ucli.Flag{
+			&ucli.BoolFlag{Name: "dry-run", Usage: "only list what would move and stop"},
+			&ucli.BoolFlag{Name: "wait", Usage: "wait until the node is drained", DefaultText: "at a terminal"},
+			yesFlag(),
+		},
+		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			return a.maintain(c, conn, arg[0])
+		}),
+	}
+}
+
+func (a *app) maintain(c *ucli.Context, conn *client.HTTP, ref string) error {
+	found, err := conn.Node(c.Context, ref)
+	if err != nil {
+		return err
+	}
+	n, interactive := found.Value, isTerminal(a.streams.In)
+	wait := c.Bool("wait") || interactive && !c.IsSet("wait")
+	answer, err := conn.Drain(c.Context, n.ID)
+	switch {
+	case err == nil:
+	case c.Bool("dry-run") || c.Bool("wait"):
+		return err
+	case classify(err).Kind == api.KindNotFound: // an older master has no such route
+		wait = false
+		a.say("Warning: this master is too old to list what moves and what stops.")
+	case interactive: // without a terminal nothing depends on the list
+		return err
+	}
+	steps := answer.Value
+	if c.Bool("dry-run") {
+		return a.printTable(steps, a.drainTable(steps), "Nothing would move or stop on "+plain(n.Name)+".")
+	}
+	if len(steps) > 0 {
+		a.drainTable(steps).write(a.streams.Err)
+	}
+	if n.Status != topology.StatusMaintenance || !c.Bool("wait") {
+		if stops := servicesThat(steps, placement.DrainStops); stops != "" && interactive {
+			if err := a.confirm(c, fmt.Sprintf("This stops %s on %s until you resume the node. Continue?", stops, plain(n.Name))); err != nil {
+				return err
+			}
+		}
+		if n, err = conn.PatchNode(c.Context, n.ID, api.NodePatch{Status: new(topology.StatusMaintenance)}); err != nil {
+			return err
+		}
+	}
+	if err := a.nodeDone(n, nil, "is in maintenance"); err != nil || !wait {
+		return err
+	}
+	return a.followDrain(c.Context, conn, n, steps)
+}
+
+func (a *app) drainTable(steps []placement.DrainStep) *grid {
+	g := &grid{app: a, head: []string{"CHANGE", "INSTANCE", "TO", "WHY"}}
+	for _, s := range steps {
+		g.add(string(s.Action), s.Instance, s.ToName, s.Why)
+	}
+	return g
+}
+
+// servicesThat lists the services with an instance that the action applies to.
+func servicesThat(steps []placement.DrainStep, action placement.DrainAction) string {
+	var names []string
+	for _, s := range steps {
+		if name := s.App + "/" + s.Service; s.Action == action && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return plain(strings.Join(names, ", "))
+}
+
+// followDrain reports each instance that has moved or stopped, and the end of the drain.
+func (a *app) followDrain(ctx context.Context, conn *client.HTTP, n topology.Node, steps []placement.DrainStep) error {
+	d := &drain{node: n, say: a.say, instances: map[string]workload.InstanceStatus{}, reported: map[string]string{}}
+	d.open = slices.DeleteFunc(slices.Clone(steps), func(s placement.DrainStep) bool { return s.Action == placement.DrainStays })
+	err := conn.Watch(ctx, []string{feed.KindNode, feed.KindInstance}, "", d.change)
+	name := plain(n.Name)
+	again := "`piccolo node maintenance " + name + " --wait` follows it again"
+	switch {
+	case errors.Is(err, errSettled):
+	case ctx.Err() != nil:
+		a.say("The drain continues: %s.", again)
+		return exitCode(exitInterrupted)
+	case err == nil:
+		return api.Unavailablef("the master closed the stream before %s was drained", name).WithHint("%s", again)
+	default:
+		return err
+	}
+	if stays := servicesThat(steps, placement.DrainStays); stays != "" {
+		return api.Unavailablef("%s is not drained: no other board can run %s, which keeps running there", name, stays).
+			WithHint("make room on another board, or stop the app with `piccolo app stop`")
+	}
+	a.say("Node %s is drained. `piccolo node resume %s` puts it back to work.", name, name)
+	return nil
+}
+
+// drain is the progress of one, as the watch stream shows it.
+type drain struct {
+	node topology.Node
+	say  func(format string, args ...any)
+	// open are the steps that are not finished, and reported is the last line of each, by instance.
+	open      []placement.DrainStep
+	reported  map[string]string
+	instances map[string]workload.InstanceStatus
+	synced    bool
+}
+
+// change returns errSettled when all steps are finished.
+func (d *drain) change(ch feed.Change) error {
+	switch {
+	case ch.Type == feed.TypeReset:
+		d.synced = false
+		clear(d.instances)
+	case ch.Type == feed.TypeSynced:
+		d.synced = true
+	case ch.Kind == feed.KindNode && ch.Key == d.node.ID:
+		var n topology.Node
+		if ch.Type == feed.TypeDelete || json.Unmarshal(ch.Object, &n) == nil && n.Status != topology.StatusMaintenance && d.synced {
+			return api.Conflictf("node %s is no longer in maintenance", plain(d.node.Name))
+		}
+	case ch.Kind == feed.KindInstance && ch.Type == feed.TypeDelete:
+		delete(d.instances, ch.Key)
+	case ch.Kind == feed.KindInstance:
+		var i workload.InstanceStatus
+		if err := json.Unmarshal(ch.Object, &i); err != nil {
+			return fmt.Errorf("read instance: %w", err)
+		}
+		d.instances[ch.Key] = i
+	}
+	if !d.synced || len(d.instances) == 0 && len(d.open) > 0 && ch.Type == feed.TypeSynced { // a master that has just started knows none yet
+		return nil
+	}
+	var open []placement.DrainStep
+	for _, s := range d.open {
+		line, finished, err := d.progress(s)
+		if err != nil {
+			return err
+		}
+		if line != "" && line != d.reported[s.Instance] {
+			d.reported[s.Instance] = line
+			d.say("%s", plain(s.Instance+"  "+line))
+		}
+		if !finished {
+			open = append(open, s)
+		}
+	}
+	if d.open = open; len(open) == 0 {
+		return errSettled
+	}
+	return nil
+}
+
+// progress describes how far a step is. It fails if the replacement does not work.
+func (d *drain) progress(s placement.DrainStep) (line string, finished bool, err error) {
+	left, listed := true, false
+	var next *workload.InstanceStatus
+	for _, i := range d.instances {
+		switch {
+		case i.App != s.App || i.Service != s.Service || i.Slot != s.Slot || i.State == workload.StateLost:
+		case i.Node == d.node.ID:
+			left, listed = left && i.Halted, true
+		case next == nil || well(i):
+			next = &i
+		}
+	}
+	switch {
+	case next == nil && left: // one that moves may have to stop before its replacement is placed
+		return "stopped", s.Action == placement.DrainStops || !listed, nil
+	case next == nil:
+		return "", false, nil
+	case next.Node == "":
+		return "waits: " + next.Reason, false, nil
+	case left && (well(*next) || next.Completed || next.Halted):
+		return "moved to " + next.NodeName, true, nil
+	case next.State == workload.StateFailed || next.State == workload.StateBackOff && next.Failures >= drainFailures:
+		return "", false, api.Unavailablef("%s is not drained: %s does not start on %s: %s", plain(d.node.Name), plain(next.ID), plain(next.NodeName), plain(next.Reason)).
+			WithHint("the cluster keeps trying; `piccolo app show %s` has the details", plain(s.App))
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%s on %s: %s", next.State, next.NodeName, next.Reason), ": "), false, nil
+}
+
+// drainFailures in a row of a replacement end the wait for a drain.
+const drainFailures = 3
