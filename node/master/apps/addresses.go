@@ -130,7 +130,7 @@ func (m *Manager) shared(slots map[string]int, plans map[string][]workload.Insta
 		a, before := r.Value, m.toldNodes(r.Value.Address)
 		var all []candidate
 		for _, n := range m.onLAN(a.Address) {
-			c := candidate{slot: slots[n.ID], holds: m.holds(n, a.Address)}
+			c := candidate{slot: slots[n.ID], holds: m.holds(n, a.Address), wired: m.opts.Wired != nil && m.opts.Wired(n.ID)}
 			if c.rank = slices.Index(before, c.slot); c.rank < 0 {
 				c.rank = topology.MaxSlot + c.slot
 			}

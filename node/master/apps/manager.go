@@ -84,6 +84,8 @@ type Options struct {
 	Network  bool
 	Range    topology.NetworkRange
 	OwnPorts []workload.PublishedPort
+	// Wired reports whether a node is known to be on a cable; nil for none.
+	Wired func(node string) bool
 	// SignHost makes a certificate of the cluster's authority for a host, with its key, in PEM.
 	SignHost func(host string) ([]byte, error)
 	// Account is the cluster's key with ACME directories, and ACMEClient reaches those; default:
