@@ -91,6 +91,8 @@ type Node struct {
 	MachineID string `json:"machine_id,omitempty"`
 	// LogLevel overrides the cluster's log level on this node when set.
 	LogLevel string `json:"log_level,omitempty"`
+	// Ports are the published ports that the node offers; empty for all.
+	Ports PortList `json:"ports,omitempty"`
 	// PlanRevision is the newest plan that the masters hold for the node and
 	// AppliedRevision the one that the node has confirmed. Both are answered
 	// from memory.

@@ -1,12 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"net"
 	"slices"
 	"strconv"
 	"strings"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // Endpoint is a published port of a service that runs now.
@@ -31,7 +33,7 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 		chosen[c.Node+"/"+c.Name] = c.Ports
 	}
 	var out []Endpoint
-	self, shared := s.Self.Status().ID, s.sharedAddresses()
+	shared := s.sharedAddresses()
 	for _, i := range instances {
 		at := slices.IndexFunc(app.Services, func(s workload.Service) bool { return s.Name == i.Service })
 		if at < 0 || !i.State.Runs() || addresses[i.Node] == "" || surplus(app.Services[at], i.Slot) {
@@ -40,7 +42,8 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 		cluster := addressFor(shared, app.Name+"/"+i.Service)
 		for _, p := range app.Services[at].Spec.Ports {
 			if app.Services[at].Spec.Everywhere(p) { // at this node as well as at any other
-				e := Endpoint{Service: i.Service, URL: address(p, addresses[self])}
+				host, hint := s.offering(func(l topology.PortList) bool { return l.Has(p.HostPort) })
+				e := Endpoint{Service: i.Service, URL: address(p, host), Hint: hint}
 				if cluster.Address.IsValid() {
 					e.URL = address(p, cluster.Address.String())
 				}
@@ -67,6 +70,27 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 		}
 	}
 	return out
+}
+
+// offering returns the address of a node whose list of ports is open to something, this node's if possible, and a hint
+// that names the nodes where it is closed.
+func (s *Service) offering(open func(topology.PortList) bool) (host, hint string) {
+	self, own := s.Self.Status().ID, ""
+	var closed []string
+	for _, n := range s.Knowledge.Nodes() {
+		if n.ID == self {
+			own = n.IP
+		}
+		if !open(n.Ports) {
+			closed = append(closed, n.Name)
+		} else if host == "" || n.ID == self {
+			host = n.IP
+		}
+	}
+	if len(closed) > 0 {
+		hint = "closed on " + strings.Join(closed, ", ") + " by `piccolo node set --ports`"
+	}
+	return cmp.Or(host, own), hint
 }
 
 // sharedAddresses are the cluster's own addresses.
@@ -134,6 +158,9 @@ func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) [
 			if len(n.Addresses) == 0 && strings.HasSuffix(v.Web.Host, ".local") {
 				e.Hint = "no machine finds this name before the cluster has an address: `piccolo address add`"
 			}
+		}
+		if _, closed := s.offering(topology.PortList.HasWeb); closed != "" {
+			e.Hint = strings.TrimPrefix(e.Hint+"; "+closed, "; ")
 		}
 		for _, a := range s.Knowledge.Alerts() {
 			if a.Kind == workload.AlertHosts {

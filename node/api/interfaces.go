@@ -311,6 +311,8 @@ type NodePatch struct {
 	Labels map[string]*string `json:"labels,omitzero"`
 	// LogLevel: an empty string or null removes the override.
 	LogLevel *string `json:"log_level,omitzero"`
+	// Ports are the published ports that the node offers; an empty string or null stands for all.
+	Ports *topology.PortList `json:"ports,omitzero"`
 	// Role makes a sub a master, or a master a sub.
 	Role *topology.Role `json:"role,omitzero"`
 	// Status asks for a change of state: Maintenance, Ready (resume) or

@@ -32,7 +32,7 @@ func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, p
 	if err != nil {
 		return n, err
 	}
-	if patch.Name != nil || patch.Labels != nil || patch.LogLevel != nil {
+	if patch.edits() {
 		if n, err = s.Administration.EditNode(ctx, n.ID, patch.edit); err != nil {
 			return n, Classify(err)
 		}
@@ -54,7 +54,7 @@ func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, p
 // restarts in its new role.
 func (s *Service) setRole(ctx context.Context, n topology.Node, patch NodePatch) (topology.Node, error) {
 	switch {
-	case patch.Name != nil || patch.Labels != nil || patch.LogLevel != nil || patch.Status != nil || patch.Supersedes != nil:
+	case patch.edits() || patch.Status != nil || patch.Supersedes != nil:
 		return n, Invalidf("change node %s: the role is changed alone", n.Name)
 	case !patch.Role.Valid():
 		return n, Invalidf("change node %s: role %q is not valid: use sub or master", n.Name, *patch.Role)
@@ -63,7 +63,12 @@ func (s *Service) setRole(ctx context.Context, n topology.Node, patch NodePatch)
 	return n, classified(err)
 }
 
-// edit applies name, labels and log level to n.
+// edits reports whether the patch has anything for edit.
+func (patch NodePatch) edits() bool {
+	return patch.Name != nil || patch.Labels != nil || patch.LogLevel != nil || patch.Ports != nil
+}
+
+// edit applies name, labels, log level and ports to n.
 func (patch NodePatch) edit(n *topology.Node) error {
 	if patch.Name != nil {
 		if err := n.Rename(*patch.Name); err != nil {
@@ -90,6 +95,12 @@ func (patch NodePatch) edit(n *topology.Node) error {
 			}
 		}
 		n.LogLevel = *patch.LogLevel
+	}
+	if patch.Ports != nil {
+		if err := patch.Ports.Validate(); err != nil {
+			return Invalidf("change node %s: %w", n.Name, err)
+		}
+		n.Ports = *patch.Ports
 	}
 	return nil
 }
@@ -176,7 +187,7 @@ func (s *Service) Drain(ctx context.Context, p auth.Principal, ref string) ([]pl
 
 // acceptPlan makes the masters' plan count on a node that keeps its own.
 func (s *Service) acceptPlan(ctx context.Context, n topology.Node, patch NodePatch) (topology.Node, error) {
-	if patch.Name != nil || patch.Labels != nil || patch.LogLevel != nil || patch.Status != nil {
+	if patch.edits() || patch.Status != nil {
 		return n, Invalidf("change node %s: supersedes is changed alone", n.Name)
 	}
 	if s.Plans == nil {

@@ -253,6 +253,9 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 	if n.ApplyError != "" {
 		line("Plan error", "%s", n.ApplyError)
 	}
+	if n.Ports != "" {
+		line("Offers", "%s", offeredPorts(n.Ports))
+	}
 	if n.LogLevel != "" {
 		line("Log level", "%s", n.LogLevel)
 	}
@@ -300,21 +303,53 @@ func (a *app) nodeLabelCommand() *ucli.Command {
 
 func (a *app) nodeSetCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "set", Usage: "say at which site a node stands", ArgsUsage: "NODE",
-		Description: "The site is the node's label \"site\". Nothing that runs moves.\n\n" + examples("piccolo node set board-2 --site farm"),
-		Flags:       []ucli.Flag{&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the one of all nodes without a site"}},
+		Name: "set", Usage: "set a node's site, or the published ports that it offers", ArgsUsage: "NODE",
+		Description: "The site is the node's label \"site\". Nothing that runs moves. Websites need both ports 80 and 443.\n\n" +
+			examples("piccolo node set board-2 --site farm", "piccolo node set cloud --ports 80,443"),
+		Flags: []ucli.Flag{
+			&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the one of all nodes without a site"},
+			&ucli.StringFlag{Name: "ports", Usage: "offer only these published `PORTS`, such as 80,443,8000-8010; or none, or all"},
+		},
 		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			if !c.IsSet("site") {
-				return api.Invalidf("%s: there is nothing to set", c.Command.HelpName).WithHint("say --site SITE")
+			var patch api.NodePatch
+			if c.IsSet("site") {
+				patch.Labels = map[string]*string{topology.SiteLabel: nil}
+				if site := c.String("site"); site != "" {
+					patch.Labels[topology.SiteLabel] = &site
+				}
 			}
-			var site *string
-			if text := c.String("site"); text != "" {
-				site = &text
+			switch ports := strings.ReplaceAll(c.String("ports"), " ", ""); {
+			case ports == "all":
+				patch.Ports = new(topology.PortList)
+			case ports != "":
+				patch.Ports = new(topology.PortList(ports))
+			case c.IsSet("ports") || !c.IsSet("site"): // an unset shell variable must not open all ports
+				return api.Invalidf("%s: there is nothing to set", c.Command.HelpName).WithHint("say --site SITE, or --ports with a list, none or all")
 			}
-			n, err := conn.PatchNode(c.Context, args[0], api.NodePatch{Labels: map[string]*string{topology.SiteLabel: site}})
-			return a.nodeDone(n, err, "is at site "+plain(n.Site()))
+			n, err := conn.PatchNode(c.Context, args[0], patch)
+			var done []string
+			if patch.Labels != nil {
+				done = append(done, "is at site "+plain(n.Site()))
+			}
+			if patch.Ports != nil {
+				done = append(done, "offers "+offeredPorts(n.Ports))
+			}
+			return a.nodeDone(n, err, strings.Join(done, " and "))
 		}),
 	}
+}
+
+// offeredPorts describes a node's list of ports.
+func offeredPorts(l topology.PortList) string {
+	switch {
+	case l == "":
+		return "all published ports"
+	case l == topology.NoPorts:
+		return "no published ports and no websites"
+	case !l.HasWeb():
+		return "the published ports " + plain(string(l)) + ", and no websites: they need 80 and 443"
+	}
+	return "the published ports " + plain(string(l))
 }
 
 func (a *app) nodeRenameCommand() *ucli.Command {

@@ -70,7 +70,7 @@ func (m *Master) stampHeartbeat(n *topology.Node) {
 	}
 }
 
-// EditNode changes the name, the labels or the log level of a node.
+// EditNode changes the name, the labels, the log level or the offered ports of a node.
 func (m *Master) EditNode(ctx context.Context, id string, edit func(*topology.Node) error) (topology.Node, error) {
 	return m.changeNode(ctx, id, func(n *topology.Node) error {
 		before := n.Clone()
@@ -80,11 +80,28 @@ func (m *Master) EditNode(ctx context.Context, id string, edit func(*topology.No
 		after := *n
 		*n = before
 		n.Name, n.FormerNames, n.Labels, n.LogLevel = after.Name, after.FormerNames, after.Labels, after.LogLevel
+		if n.Ports = after.Ports; n.Ports != before.Ports {
+			if err := m.mayOffer(*n); err != nil {
+				return err
+			}
+		}
 		if n.Name == before.Name {
 			return nil
 		}
 		return m.mayRename(before, n.Name)
 	})
+}
+
+// mayOffer refuses a list of ports that would not hold: a master would forget it, or a container on the node has
+// another port open itself.
+func (m *Master) mayOffer(n topology.Node) error {
+	plan, _ := m.plans.Get(n.ID)
+	for _, i := range plan.Value.Instances {
+		if p, closed := i.Spec.Unoffered(n.Ports); closed {
+			return topology.Invalidf("%s/%s publishes port %s on %s itself: add the port to the list, or move the service away first", i.App, i.Service, p, n.Name)
+		}
+	}
+	return topology.Understood(m.nodes.Masters(), 2, "a node's list of ports")
 }
 
 // formerNames is the format that has them.

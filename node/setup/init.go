@@ -128,7 +128,7 @@ func (o InitOptions) createFirst(ctx context.Context, keep []string, make func(I
 			err = errors.Join(err, dir.Clear(keep...))
 		}
 	}()
-	return append(preflight.Warnings(report), notOurs(o.Advertise)...), make(o, dir, m)
+	return append(preflight.Warnings(report), append(notOurs(o.Advertise), exposed(m.Name, o.Advertise)...)...), make(o, dir, m)
 }
 
 // membership checks what was asked for and finds out what was not.

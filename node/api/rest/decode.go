@@ -321,6 +321,8 @@ func parsePatch(body []byte) (api.NodePatch, error) {
 		switch field {
 		case "log_level":
 			patch.LogLevel = new(string)
+		case "ports":
+			patch.Ports = new(topology.PortList)
 		case "status":
 			return api.NodePatch{}, api.Invalidf("field \"status\" cannot be null").WithHint("use one of %s, %s, %s", topology.StatusMaintenance, topology.StatusReady, topology.StatusInitializing)
 		default:

@@ -1705,6 +1705,7 @@ components:
         api_port: {type: integer}
         machine_id: {type: string}
         log_level: {$ref: "#/components/schemas/LogLevel"}
+        ports: {type: string, description: "The published ports that the node offers, such as 80,443,8000-8010, or none; left out for all"}
         plan_revision: {type: integer}
         applied_revision: {type: integer}
         apply_error: {type: string}
@@ -1719,6 +1720,7 @@ components:
         name: {type: string, description: Another name; the node still answers to the old one}
         labels: {type: object, additionalProperties: {type: [string, "null"]}, description: A label that is null is removed}
         log_level: {type: [string, "null"], description: Null or empty removes the node's own level}
+        ports: {type: [string, "null"], description: "The published ports that the node offers, such as 80,443,8000-8010, or none; null or empty for all"}
         role: {enum: [sub, master], description: "Makes a sub a master, or a master a sub; changed alone"}
         status: {enum: [Maintenance, Ready, Initializing], description: "Maintenance, Ready to resume, Initializing to approve"}
         supersedes: {type: integer, description: "Makes the masters' plan count on a node that keeps its own, which must be of this revision; changed alone"}

@@ -130,7 +130,7 @@ func (m *Manager) shared(slots map[string]int, plans map[string][]workload.Insta
 		a, before := r.Value, m.toldNodes(r.Value.Address)
 		var all []candidate
 		for _, n := range m.onLAN(a.Address) {
-			c := candidate{slot: slots[n.ID], holds: m.holds(n, a.Address), wired: m.opts.Wired != nil && m.opts.Wired(n.ID)}
+			c := candidate{slot: slots[n.ID], open: n.Ports == "", holds: m.holds(n, a.Address), wired: m.opts.Wired != nil && m.opts.Wired(n.ID)}
 			if c.rank = slices.Index(before, c.slot); c.rank < 0 {
 				c.rank = topology.MaxSlot + c.slot
 			}
@@ -153,7 +153,8 @@ type candidate struct {
 	slot int
 	// planned: its plan has the service that the address follows; serves: that service runs there.
 	planned, serves bool
-	wired, holds    bool
+	// open: it offers all published ports.
+	open, wired, holds bool
 	// rank is its place in the order that the nodes have now.
 	rank int
 }
@@ -171,7 +172,7 @@ func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress 
 		return 1
 	}
 	slices.SortFunc(all, func(x, y candidate) int {
-		return cmp.Or(first(x.serves, y.serves), first(x.planned, y.planned), first(x.wired, y.wired), first(x.holds, y.holds), cmp.Compare(x.rank, y.rank))
+		return cmp.Or(first(x.serves, y.serves), first(x.planned, y.planned), first(x.open, y.open), first(x.wired, y.wired), first(x.holds, y.holds), cmp.Compare(x.rank, y.rank))
 	})
 	out := workload.SharedAddress{Address: a.Address, Follows: a.Follows, Nodes: []int{}}
 	for _, c := range all {

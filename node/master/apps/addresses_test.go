@@ -20,6 +20,7 @@ func TestOrderOfHolders(t *testing.T) {
 	}{
 		{"the holder keeps it", []candidate{{slot: 1}, {slot: 2, rank: 1, holds: true}, {slot: 3, rank: 2}}, []int{2, 1, 3}, 0},
 		{"a cable before Wi-Fi", []candidate{{slot: 1, holds: true}, {slot: 2, rank: 1, wired: true}}, []int{2, 1}, 0},
+		{"all ports before a cable", []candidate{{slot: 1, holds: true, wired: true}, {slot: 2, rank: 1, open: true}}, []int{2, 1}, 0},
 		{"the service before a cable", []candidate{{slot: 1, holds: true, wired: true}, {slot: 2, rank: 1, planned: true}}, []int{2, 1}, 0},
 		{"a ready instance first", []candidate{{slot: 1, holds: true, planned: true}, {slot: 2, rank: 1, planned: true, serves: true}}, []int{2, 1}, 1},
 	} {

@@ -228,7 +228,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		_, left := s.released(m, b.Node, b.Assigned)
 		again = loop.Earlier(again, left)
 		want := workload.PlanFor(config, b.Node)
-		want.Instances, want.Network = decided.Plans[b.Node.ID], network.Of(b.Node.ID)
+		want.Instances, want.Network = decided.Plans[b.Node.ID], network.Of(b.Node.ID).Offering(b.Node.Ports)
 		if m.opts.Upgrade != nil {
 			want.Upgrade = m.opts.Upgrade(b.Node)
 		}

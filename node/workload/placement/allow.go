@@ -23,6 +23,9 @@ func forbids(s *workload.Service, n topology.Node) string {
 	if p := s.Spec.Platform; p != "" && !runsPlatform(n.Platform, p) {
 		return fmt.Sprintf("is %s, the image is for %s", platformName(n.Platform), p)
 	}
+	if p, closed := s.Spec.Unoffered(n.Ports); closed {
+		return fmt.Sprintf("does not offer port %s (`piccolo node set --ports`)", p)
+	}
 	return ""
 }
 

@@ -1,0 +1,28 @@
+package workload
+
+import "testing"
+
+func TestOffering(t *testing.T) {
+	all := &ClusterNetwork{Services: []NetworkService{{Web: &Web{}, Ports: []PublishedPort{{HostPort: 5432}, {HostPort: 1883}}}}}
+	if v := all.Offering("80,443,1883").Services[0]; v.Web == nil || len(v.Ports) != 1 || v.Ports[0].HostPort != 1883 {
+		t.Errorf("with a list: %+v", v)
+	}
+	if v := all.Offering("443").Services[0]; v.Web != nil || len(v.Ports) > 0 {
+		t.Errorf("without port 80: %+v", v)
+	}
+	if v := all.Offering("").Services[0]; v.Web == nil || len(v.Ports) != 2 || v.Ports[0].HostPort != 5432 {
+		t.Errorf("for the other nodes: %+v", v)
+	}
+}
+
+func TestUnoffered(t *testing.T) {
+	for p, want := range map[PublishedPort]bool{
+		{HostPort: 53, OwnNode: true}: true, {ContainerPort: 80}: true,
+		{HostPort: 80, OwnNode: true}: false, {HostPort: 5432}: false, {HostIP: "127.0.0.1", HostPort: 5432, OwnNode: true}: false,
+	} {
+		spec := ContainerSpec{Networks: []NetworkUse{{Cluster: true}}, Ports: []PublishedPort{p}}
+		if _, got := spec.Unoffered("80"); got != want {
+			t.Errorf("%+v: %t, want %t", p, got, want)
+		}
+	}
+}
