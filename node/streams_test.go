@@ -187,8 +187,25 @@ func TestLogsAndExec(t *testing.T) {
 	})
 	t.Run("exec", func(t *testing.T) { execution(t, conn, c.Node(1), web1) })
 	t.Run("exec over the sub's socket", func(t *testing.T) { execution(t, c.Node(1).API(), c.Node(1), web1) })
-	t.Run("bounds", func(t *testing.T) { streamBounds(t, conn, c.Node(1), web1) })
+	t.Run("bounds", func(t *testing.T) { streamBounds(t, c.Master().API(), c.Node(1), web1) }) // over TLS, one address has fewer connections
 	t.Run("a reader that stands still", func(t *testing.T) { stalled(t, conn, c.Node(1), web1) })
+	t.Run("many containers on one board", func(t *testing.T) {
+		var want []string
+		for slot := workload.MaxLogSources; slot > 0; slot-- {
+			instance(t, c.Node(2), "farm", "hen", slot, 100-slot, fmt.Sprint(slot))
+			want = append(want, fmt.Sprint("sub-2 hen stdout ", slot))
+		}
+		nodetest.Eventually(t, nodetest.Patience, "all lines, in order", func() error {
+			got, err := texts(func(d func(workload.LogLine) error) error {
+				_, err := conn.AppLogs(bounded(t), "farm", "", all, d)
+				return err
+			})
+			if err == nil && !slices.Equal(got, want) {
+				err = fmt.Errorf("got %q", got)
+			}
+			return err
+		})
+	})
 }
 
 func run(ctx context.Context, conn *client.HTTP, node string, r workload.ExecRequest, stdin string) (int, string, error) {
@@ -264,7 +281,7 @@ func streamBounds(t *testing.T, conn *client.HTTP, n *nodetest.Node, container s
 	defer all.Wait()
 	defer cancel()
 	hang := workload.ExecRequest{Container: container, Command: []string{"hang"}}
-	for range 16 {
+	for range workload.MaxNodeStreams {
 		all.Go(func() {
 			for range 100 { // an earlier stream may still hold its place, and a busy master may ask to try again
 				_, _, err := run(ctx, conn, n.Name, hang, "")
@@ -278,14 +295,14 @@ func streamBounds(t *testing.T, conn *client.HTTP, n *nodetest.Node, container s
 			}
 		})
 	}
-	nodetest.Eventually(t, nodetest.Patience, "16 streams", func() error {
-		if open, _ := n.Talk.Open(); open != 16 {
+	nodetest.Eventually(t, nodetest.Patience, "all streams", func() error {
+		if open, _ := n.Talk.Open(); open != workload.MaxNodeStreams {
 			return fmt.Errorf("%d are open", open)
 		}
 		return nil
 	})
 	if _, _, err := run(bounded(t), conn, n.Name, hang, ""); api.Classify(err).Kind != api.KindTooMany {
-		t.Errorf("the seventeenth: %v", err)
+		t.Errorf("one more: %v", err)
 	}
 	if list, err := conn.Containers(bounded(t), n.Name, true); err != nil || len(list.Value) == 0 {
 		t.Errorf("the node's other calls meanwhile: %v, %v", list, err)

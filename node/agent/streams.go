@@ -19,7 +19,7 @@ import (
 
 // maxStreams bounds the streams of this board, those of its own operator
 // included.
-const maxStreams = 16
+const maxStreams = workload.MaxNodeStreams
 
 // Streams reach into the board's containers, as podman.Engine does.
 type Streams interface {

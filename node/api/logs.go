@@ -27,9 +27,6 @@ type AppLogRequest struct {
 	Changed <-chan struct{}
 }
 
-// maxLogSources bounds how many containers are read at the same time.
-const maxLogSources = 64
-
 // AppLogs calls deliver for each line of all containers of an app, in the order
 // of their times, as Logs does for one. Following, it goes on with those that
 // come later, until ctx ends. A node that cannot be read is told in a line of
@@ -51,8 +48,8 @@ func (s *Service) AppLogs(ctx context.Context, p auth.Principal, r AppLogRequest
 	switch {
 	case len(list) == 0:
 		return NotFoundf("read logs of %s: no container of it is known", topology.Shorten(what)).WithHint("`piccolo ps -a` lists the containers; those of no app are read with `piccolo logs --node NODE CONTAINER`")
-	case len(list) > maxLogSources:
-		return Invalidf("read logs of %s: %d containers are more than the %d that can be read at once", what, len(list), maxLogSources).WithHint("name one of its services: %s/SERVICE", r.App)
+	case len(list) > workload.MaxLogSources:
+		return Invalidf("read logs of %s: %d containers are more than the %d that can be read at once", what, len(list), workload.MaxLogSources).WithHint("name one of its services: %s/SERVICE", r.App)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -230,7 +227,13 @@ func (m *merge) run(ctx context.Context) error {
 // enqueue keeps an item until it is its turn.
 func (m *merge) enqueue(it item) error {
 	src := it.from
-	if it.at = time.Now(); !it.end {
+	it.at = time.Now()
+	for other := range m.live { // a slow board that is still delivering other logs is not silent
+		if other.c.Node == src.c.Node {
+			other.since = it.at
+		}
+	}
+	if !it.end {
 		src.queue = append(src.queue, it)
 		return nil
 	}
@@ -392,7 +395,7 @@ func (m *merge) rescan(now time.Time) {
 	}
 	for _, c := range m.s.instances(m.r.App, m.r.Service) {
 		p, known := m.past[key(c)]
-		if read[key(c)] || c.State != "running" && !p.broken || c.AsOf != nil || len(m.live) >= maxLogSources {
+		if read[key(c)] || c.State != "running" && !p.broken || c.AsOf != nil || len(m.live) >= workload.MaxLogSources {
 			continue
 		}
 		if pause := restartPause - now.Sub(p.began); known && pause > 0 {

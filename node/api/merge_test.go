@@ -111,6 +111,27 @@ func TestMergeWithFaults(t *testing.T) {
 	})
 }
 
+// TestMergeOfASlowBoard: a board that takes its logs one after the other loses none of them.
+func TestMergeOfASlowBoard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := shop(func(c *stream.Conn, _ string, r workload.StreamRequest) {
+			n := int(r.Logs.Container[1] - '0')
+			select {
+			case <-time.After(time.Duration(n) * 8 * time.Second):
+				write(c, written{-n, r.Logs.Container})
+			case <-c.Done():
+			}
+		})
+		for i := range f.list {
+			f.list[i].Node, f.list[i].NodeName = "n-sub", "sub"
+		}
+		got, err := read(t.Context(), t, f, api.AppLogRequest{})
+		if want := []string{"sub:std:c2", "sub:std:c1", "sub:std:c0"}; err != nil || !slices.Equal(got, want) {
+			t.Errorf("%q, %v", got, err)
+		}
+	})
+}
+
 // TestFollowing puts lines in order that come within the window, waits for no
 // quiet node, and takes up what comes later.
 func TestFollowing(t *testing.T) {

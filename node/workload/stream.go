@@ -15,6 +15,11 @@ const (
 	// MaxLogText bounds the text of one log line, in bytes; longer ones are cut.
 	MaxLogText = 32 << 10
 	maxCommand = 64 << 10 // of an exec with its environment, in bytes
+	// MaxLogSources bounds the containers whose logs one request merges.
+	MaxLogSources = 64
+	// MaxNodeStreams bounds the open streams of one node. Merging by time needs all
+	// logs open at once, and they may all be on one node; the rest is for commands and scrapes.
+	MaxNodeStreams = MaxLogSources + 16
 )
 
 // AllLines as LogRequest.Tail asks for every line that there is.

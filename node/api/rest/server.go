@@ -35,8 +35,8 @@ const (
 	headerTimeout = 5 * time.Second
 	idleTimeout   = 2 * time.Minute
 	maxHeader     = 64 << 10
-	// maxStreams on one HTTP/2 connection.
-	maxStreams = 64
+	// maxStreams on one HTTP/2 connection: a node's log streams, and room for its other calls.
+	maxStreams = 128
 	// pingTimeout after a ping, an HTTP/2 peer that has not answered is gone.
 	pingTimeout = 10 * time.Second
 	// writeStall ends an HTTP/2 connection whose peer takes nothing.

@@ -207,7 +207,8 @@ func (s *stream) flush() error {
 	if err := s.rc.Flush(); err != nil {
 		return fmt.Errorf("write to watcher: %w", err)
 	}
-	return nil
+	// HTTP/2 resets a stream whose deadline passes, even if no write is pending.
+	return s.rc.SetWriteDeadline(time.Time{})
 }
 
 // writeChange writes one event. The id stands before the data, so that

@@ -73,12 +73,14 @@ func must(t testing.TB, err error) {
 	}
 }
 
+// TestWatchHasHeartbeats: over HTTP/2 too, a watch outlives pauses that are longer than a write may take.
 func TestWatchHasHeartbeats(t *testing.T) {
+	t.Parallel()
 	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
+	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat, o.WriteTimeout = 1200*time.Millisecond, time.Second })
 	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
 	ch := messages(t, tlsCaller(t, c, s, nil, true).admin().ask("GET", "/api/v1/watch?kinds=alert", ""))
-	for n := 0; n < 3; {
+	for n := 0; n < 2; {
 		select {
 		case m, open := <-ch:
 			if !open {

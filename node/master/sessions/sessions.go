@@ -17,7 +17,8 @@ import (
 )
 
 // maxQueries bounds the questions that wait to be sent down one session; one more is refused.
-const maxQueries = 16
+// All streams of the node may be requested at once.
+const maxQueries = maxNodeStreams + 16
 
 // ErrReplaced ends a session whose node has opened a newer one.
 var ErrReplaced = errors.New("replaced by a newer session of the same node")

@@ -16,10 +16,10 @@ const (
 	openTimeout = 5 * time.Second
 	// maxNodeStreams and maxStreams bound the open streams of one node's session
 	// and of this master, those to nodes of other masters included. A
-	// connection carries 64 calls at most, and a node's heartbeats must have
+	// connection carries 128 calls at most, and a node's heartbeats must have
 	// their place among them; so must what masters ask each other.
-	maxNodeStreams = 16
-	maxPeerStreams = 32
+	maxNodeStreams = workload.MaxNodeStreams
+	maxPeerStreams = workload.MaxNodeStreams
 	maxStreams     = 128
 )
 

@@ -181,7 +181,15 @@ func tidyContainer(c *workload.Container) {
 		return
 	}
 	labels := map[string]string{}
+	var own, others []string // Piccolo's own labels come first: they assign the container to its app
 	for _, k := range slices.Sorted(maps.Keys(c.Labels)) {
+		if strings.HasPrefix(k, "io.piccolo.") {
+			own = append(own, k)
+		} else {
+			others = append(others, k)
+		}
+	}
+	for _, k := range append(own, others...) {
 		if len(labels) == maxContainerLabels {
 			break
 		}

@@ -1,12 +1,26 @@
 package validate
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"unicode"
 
 	"pgregory.net/rapid"
+
+	"piccolo.io/piccolo/node/workload"
 )
+
+func TestOwnLabelsAreKept(t *testing.T) {
+	c := workload.Container{Labels: map[string]string{workload.LabelApp: "shop", workload.LabelService: "web"}}
+	for i := range 100 {
+		c.Labels[fmt.Sprint("com.example.", i)] = "x"
+	}
+	tidyContainer(&c)
+	if len(c.Labels) != maxContainerLabels || c.Labels[workload.LabelApp] != "shop" || c.Labels[workload.LabelService] != "web" {
+		t.Errorf("%d labels were kept: %v", len(c.Labels), c.Labels)
+	}
+}
 
 // TestTidy: whatever comes, what is kept is short, printable and stays the
 // same when it comes again.
