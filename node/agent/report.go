@@ -301,7 +301,8 @@ func fromPodman(c podman.Container) workload.Container {
 	return out
 }
 
-// known are containers with what Podman does not know of them: the health that piccolo has found, and when they began.
+// known are containers with what Podman does not know of them: the health that piccolo has found, when they began,
+// and the ports that the cluster's network publishes for them. The caller holds mu.
 func (a *Agent) known(list []workload.Container) []workload.Container {
 	health := map[string]podman.Health{}
 	for _, s := range a.work.Statuses() {
@@ -321,7 +322,31 @@ func (a *Agent) known(list []workload.Container) []workload.Container {
 			list[i].Health = string(h)
 		}
 	}
+	addClusterPorts(list, a.plan.Instances)
 	return list
+}
+
+// maxClusterPorts bounds the ports that addClusterPorts adds to one list. All replicas repeat their service's
+// ports, so a range of ports could make a report too large to store.
+const maxClusterPorts = 2000
+
+// addClusterPorts adds the ports that every board forwards to a container's service; Podman does not publish those.
+func addClusterPorts(list []workload.Container, plan []workload.Instance) {
+	left := maxClusterPorts
+	for n := range list {
+		c := &list[n]
+		at := slices.IndexFunc(plan, func(i workload.Instance) bool { return i.ID == c.Labels[workload.LabelInstance] })
+		if at < 0 {
+			continue
+		}
+		c.Ports = slices.Clip(c.Ports) // shared with the agent's own list
+		for _, p := range plan[at].Spec.Ports {
+			port := workload.Port{HostIP: p.HostIP, HostPort: p.HostPort, ContainerPort: p.ContainerPort, Protocol: p.Protocol}
+			if left > 0 && plan[at].Spec.Everywhere(p) && !slices.Contains(c.Ports, port) {
+				c.Ports, left = append(c.Ports, port), left-1
+			}
+		}
+	}
 }
 
 // dated are containers whose runs began when the node's clock says so. Podman goes by

@@ -3,6 +3,7 @@ package agent
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -287,6 +288,24 @@ func TestReportIsBounded(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// TestClusterPortsAreListed: a container's ports include those that every board forwards to it.
+func TestClusterPortsAreListed(t *testing.T) {
+	t.Parallel()
+	own := workload.Port{HostPort: 9000, ContainerPort: 90, Protocol: "udp"}
+	b := newBoard(t, nil)
+	b.start()
+	b.Agent.mu.Lock()
+	defer b.Agent.mu.Unlock()
+	b.Agent.plan.Instances = []workload.Instance{{ID: "web-1", Spec: workload.ContainerSpec{
+		Networks: []workload.NetworkUse{{Name: "default", Cluster: true}},
+		Ports:    []workload.PublishedPort{{HostPort: 80, ContainerPort: 8080, Protocol: "tcp"}, {HostPort: 9000, ContainerPort: 90, Protocol: "udp", OwnNode: true}},
+	}}}
+	got := b.known([]workload.Container{{Labels: map[string]string{workload.LabelInstance: "web-1"}, Ports: []workload.Port{own}}, {Name: "of no app"}})
+	if want := []workload.Port{own, {HostPort: 80, ContainerPort: 8080, Protocol: "tcp"}}; !slices.Equal(got[0].Ports, want) || len(got[1].Ports) > 0 {
+		t.Errorf("ports are %v and %v, want %v and none", got[0].Ports, got[1].Ports, want)
+	}
 }
 
 // TestRunsByTheNodesClock: since when a container runs is right where the machine's
