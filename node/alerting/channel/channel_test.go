@@ -63,7 +63,7 @@ func TestServices(t *testing.T) {
 		{alerting.Channel{Type: "telegram", URL: url, To: []string{"-12"}}, "1:ab", []string{"POST /bot1:ab/sendMessage  {", `"chat_id":"-12"`}},
 		{alerting.Channel{Type: "slack"}, url + "/T1", []string{"POST /T1  {", `"mrkdwn":false`, `\u0026lt;!channel\u0026gt;`}},
 		{alerting.Channel{Type: "mattermost"}, url + "/h", []string{"{\"text\":\"```\\n[home] error: ‹!channel\\u003e ''' @all", "\\n```\"}"}},
-		{alerting.Channel{Type: "discord"}, url + "/d", []string{`"allowed_mentions":{"parse":[]}`, "\"content\":\"```\\n", " ''' @all"}},
+		{alerting.Channel{Type: "discord"}, url + "/d?thread_id=7&wait=false", []string{"POST /d?thread_id=7&wait=true ", `"allowed_mentions":{"parse":[]}`, "\"content\":\"```\\n", " ''' @all"}},
 		{alerting.Channel{Type: "matrix", URL: url + "/", To: []string{"!r:h"}}, "syt", []string{"PUT /_matrix/client/v3/rooms/%21r:h/send/m.room.message/" + hostile().ID + " Bearer syt {", `"m.mentions":{}`}},
 		{alerting.Channel{Type: "gotify", URL: url}, "app", []string{"POST /message app {", `"priority":8`}},
 	} {
@@ -134,5 +134,23 @@ func TestMail(t *testing.T) {
 	c.URL = "smtp://" + plain.Addr().String()
 	if _, err := send(t, c, "", ca); err != nil || len(open.All()) != 1 {
 		t.Errorf("a relay without a password: %v", err)
+	}
+	c.To = []string{"gone@example.org", "anna@example.org"}
+	if answer, err := send(t, c, "", ca); err != nil || len(open.All()) != 2 || !strings.HasPrefix(answer, Partly+"<gone@example.org> (550 ") {
+		t.Errorf("one of two recipients is refused: %q, %v", answer, err)
+	}
+	c.To = c.To[:1]
+	if _, err := send(t, c, "", ca); err == nil || !strings.Contains(err.Error(), "no such user") {
+		t.Errorf("the only recipient is refused: %v", err)
+	}
+	c.To, c.CA = []string{"anna@example.org"}, ""
+	c.URL = "smtp://" + starttls.Addr().String()
+	if _, err := send(t, c, "", ""); err != nil {
+		t.Errorf("a relay with a self-signed certificate: %v", err)
+	}
+	for _, c.URL = range []string{"smtp://me@" + starttls.Addr().String(), "smtps://" + implicit.Addr().String()} {
+		if _, err := send(t, c, "hunter2", ""); err == nil || !strings.Contains(err.Error(), "name that as ca") {
+			t.Errorf("%s with an unknown certificate: %v", c.URL, err)
+		}
 	}
 }

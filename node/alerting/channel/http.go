@@ -43,6 +43,12 @@ func (s *Sender) request(m alerting.Message) request {
 	case alerting.Mattermost: // it reads Slack's <…> before it reads Markdown
 		r.body = object{"text": fenced(strings.ReplaceAll(alerting.Cut(whole, 3000), "<", "‹"))}
 	case alerting.Discord:
+		if u, err := url.Parse(r.url); err == nil { // without wait, Discord reports success for a message that it then drops
+			query := u.Query()
+			query.Set("wait", "true")
+			u.RawQuery = query.Encode()
+			r.url = u.String()
+		}
 		r.body = object{"content": fenced(alerting.Cut(whole, 990)), "allowed_mentions": object{"parse": []string{}}}
 	case alerting.Matrix: // the id keeps a message that is sent twice from being shown twice
 		r.method, r.header = http.MethodPut, s.authorization()

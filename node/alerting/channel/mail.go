@@ -3,11 +3,15 @@ package channel
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
+	"fmt"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"github.com/wneessen/go-mail"
+	"github.com/wneessen/go-mail/smtp"
 
 	"piccolo.io/piccolo/node/alerting"
 )
@@ -22,16 +26,20 @@ func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	s.tls.ServerName = u.Hostname()
-	options := []mail.Option{mail.WithPort(port), mail.WithTimeout(Timeout), mail.WithTLSConfig(s.tls)}
+	config := s.tls.Clone()
+	config.ServerName = u.Hostname()
+	options := []mail.Option{mail.WithPort(port), mail.WithTimeout(Timeout), mail.WithTLSConfig(config)}
 	switch {
 	case u.Scheme == "smtps":
 		options = append(options, mail.WithSSL())
 	case u.User == nil:
+		// This relay would get the message without TLS too, so an unverified certificate loses nothing (RFC 7435).
+		config.InsecureSkipVerify = s.CA == ""
 		options = append(options, mail.WithTLSPolicy(mail.TLSOpportunistic))
 	}
 	if u.User != nil {
-		options = append(options, mail.WithSMTPAuth(mail.SMTPAuthAutoDiscover), mail.WithUsername(u.User.Username()), mail.WithPassword(s.secret))
+		// Servers offer CRAM-MD5 and the like even for accounts whose hashed password cannot answer them.
+		options = append(options, mail.WithOpportunisticSMTPAuth(mail.SMTPAuthPlain, mail.SMTPAuthLogin), mail.WithUsername(u.User.Username()), mail.WithPassword(s.secret))
 	}
 	client, err := mail.NewClient(u.Hostname(), options...)
 	if err != nil {
@@ -46,8 +54,50 @@ func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 	msg.SetMessageIDWithValue(m.ID + "@piccolo.invalid")
 	msg.SetGenHeader("Auto-Submitted", "auto-generated")
 	msg.SetBodyString(mail.TypeTextPlain, m.Text+"\n")
-	if err := client.DialAndSendWithContext(ctx, msg); err != nil && !msg.IsDelivered() {
+	conn, err := client.DialToSMTPClientWithContext(ctx)
+	if errors.As(err, new(*tls.CertificateVerificationError)) {
+		return "", fmt.Errorf("%w: for a self-signed certificate or a private CA, put it into a secret and name that as ca", err)
+	} else if err != nil {
 		return "", err
 	}
-	return msg.ServerResponse(), nil
+	defer func() { _, _ = conn.Quit(), conn.Close() }() // the outcome is known by then
+	return deliver(conn, msg)
+}
+
+// Partly begins the answer for a mail that reached only some of its recipients.
+const Partly = "not delivered to "
+
+// deliver sends to the recipients that the server accepts. The library's Send gives up if it refuses one.
+func deliver(conn *smtp.Client, msg *mail.Msg) (string, error) {
+	from, noSender := msg.GetSender(false)
+	recipients, noRecipients := msg.GetRecipients()
+	if err := errors.Join(noSender, noRecipients, conn.UpdateDeadline(Timeout)); err != nil {
+		return "", err
+	}
+	if err := conn.Mail(from); err != nil {
+		return "", fmt.Errorf("sender %s is refused: %w", from, err)
+	}
+	var refused []string
+	for _, to := range recipients {
+		if err := conn.Rcpt(to); err != nil {
+			refused = append(refused, fmt.Sprintf("%s (%v)", to, err))
+		}
+	}
+	if len(refused) == len(recipients) {
+		return "", errors.New("no recipient is accepted: " + strings.Join(refused, ", "))
+	}
+	body, err := conn.Data()
+	if err == nil {
+		_, err = msg.WriteTo(body)
+	}
+	if err == nil {
+		err = body.Close()
+	}
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("send the message: %w", err)
+	case len(refused) > 0:
+		return Partly + strings.Join(refused, ", ") + "; the others have it", nil
+	}
+	return body.(*smtp.DataCloser).ServerResponse(), nil
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/alerting/channel"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -80,9 +82,13 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	if err := c.save(ctx); errors.Is(err, store.ErrDeposed) || errors.Is(err, store.ErrNoQuorum) || ctx.Err() != nil {
 		return storeAgain
 	}
-	if _, err := c.send(ctx, c.channel, message); err != nil {
+	answer, err := c.send(ctx, c.channel, message)
+	if err != nil {
 		c.failed(ctx, err)
 		return c.pause
+	}
+	if strings.HasPrefix(answer, channel.Partly) {
+		c.opts.Logger.Warn("an alert has not reached all recipients", "channel", c.channel.Name, "answer", answer)
 	}
 	c.outbox.Delivered(s.Now)
 	c.failing, c.retry, c.pause = time.Time{}, time.Time{}, 0

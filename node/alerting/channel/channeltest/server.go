@@ -66,6 +66,7 @@ func HTTP(t testing.TB, l net.Listener) *Inbox {
 }
 
 // SMTP serves until the test ends. With a configuration it offers STARTTLS, and takes the password hunter2.
+// It refuses the recipient gone@example.org.
 func SMTP(t testing.TB, l net.Listener, config *tls.Config) *Inbox {
 	in := &Inbox{}
 	server := smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) { return session{in}, nil }))
@@ -88,11 +89,22 @@ type session struct{ in *Inbox }
 func (session) Reset()                               {}
 func (session) Logout() error                        { return nil }
 func (session) Mail(string, *smtp.MailOptions) error { return nil }
-func (session) Rcpt(string, *smtp.RcptOptions) error { return nil }
 func (s session) Data(r io.Reader) error             { return s.in.receive("", r) }
-func (session) AuthMechanisms() []string             { return []string{sasl.Plain} }
 
-func (session) Auth(string) (sasl.Server, error) {
+// AuthMechanisms offers CRAM-MD5 although Auth refuses it, like a server that keeps hashed passwords.
+func (session) AuthMechanisms() []string { return []string{"CRAM-MD5", sasl.Plain} }
+
+func (session) Rcpt(to string, _ *smtp.RcptOptions) error {
+	if to == "gone@example.org" {
+		return &smtp.SMTPError{Code: 550, Message: "no such user"}
+	}
+	return nil
+}
+
+func (session) Auth(mechanism string) (sasl.Server, error) {
+	if mechanism != sasl.Plain {
+		return nil, smtp.ErrAuthFailed
+	}
 	return sasl.NewPlainServer(func(_, _, password string) error {
 		if password != "hunter2" {
 			return errors.New("the password " + password + " is wrong")
