@@ -146,12 +146,12 @@ func (b *board) push(w http.ResponseWriter, r *http.Request) {
 		if status == http.StatusBadRequest {
 			b.status = 0
 		}
-		http.Error(w, "too old", status)
+		http.Error(w, "timestamp too old", status)
 		return
 	}
 	for _, s := range body.Streams {
 		for _, v := range s.Values {
-			if s.Stream["app"]+s.Stream["node"] != "shoproof" || b.stamps[v[0]] {
+			if s.Stream["app"]+s.Stream["node"]+s.Stream["container_id"] != "shoproofc" || b.stamps[v[0]] {
 				b.t.Errorf("line %.20s of %v has the time of another one, or wrong labels", v[1], s.Stream)
 			}
 			b.got, b.stamps[v[0]] = append(b.got, strings.TrimSpace(v[1])), true
@@ -243,7 +243,7 @@ func TestGaps(t *testing.T) {
 	}{
 		"rotated":  {func(b *board) { b.rotated, b.status = 290, 0 }, "may be missing: the container's log was cut short"},
 		"removed":  {func(b *board) { b.gone, b.status = true, 0 }, "may be missing: the container was removed"},
-		"rejected": {func(b *board) { b.status = http.StatusBadRequest }, "gap: up to 16 lines from 2001-09-09T01:46:40Z on are missing: the server refuses them: too old"},
+		"rejected": {func(b *board) { b.status = http.StatusBadRequest }, "gap: up to 16 lines from 2001-09-09T01:46:40Z on are missing: the server refuses them: timestamp too old"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBoard(t)

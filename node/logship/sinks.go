@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -47,10 +49,7 @@ func (q *queue) connect(ctx context.Context) (sink, error) {
 		return nil, err
 	}
 	if t.To == topology.LogsToLoki {
-		if strings.Trim(u.Path, "/") == "" {
-			u.Path = "/loki/api/v1/push"
-		}
-		return loki{u.String(), strings.TrimSpace(string(secrets[t.Secret])), &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config}}, nil
+		return newLoki(*u, strings.TrimSpace(string(secrets[t.Secret])), config), nil
 	}
 	if t.Secret != "" {
 		pair, err := tls.X509KeyPair(secrets[t.Secret], secrets[t.Secret])
@@ -64,8 +63,28 @@ func (q *queue) connect(ctx context.Context) (sink, error) {
 
 // loki pushes JSON. It follows no redirect.
 type loki struct {
-	url, credential string
-	transport       *http.Transport
+	url, credential, tenant string
+	transport               *http.Transport
+}
+
+// newLoki takes the tenant from the URL's query. Without one it is the user's name, as gateways in front of Loki
+// expect; a gateway derives a token's tenant itself.
+func newLoki(u url.URL, credential string, config *tls.Config) loki {
+	if strings.Trim(u.Path, "/") == "" {
+		u.Path = "/loki/api/v1/push"
+	}
+	query := u.Query()
+	tenant := query.Get("tenant")
+	switch user, _, basic := strings.Cut(credential, ":"); {
+	case tenant != "":
+		query.Del("tenant")
+		u.RawQuery = query.Encode()
+	case basic:
+		tenant = user
+	case credential == "":
+		tenant = "piccolo"
+	}
+	return loki{u.String(), credential, tenant, &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config}}
 }
 
 func (l loki) close() { l.transport.CloseIdleConnections() }
@@ -82,6 +101,8 @@ func (l loki) send(ctx context.Context, cluster, node string, lines []line) erro
 		s := known[src.Container+r.Stream]
 		if s == nil {
 			s = &stream{Stream: map[string]string{"cluster": cluster, "node": node, "app": src.App, "service": src.Service, "slot": src.Slot, "stream": r.Stream}}
+			// Loki refuses lines far behind the newest of their stream, so a container and its successor must not share one.
+			s.Stream["container_id"] = src.Container[:min(len(src.Container), 12)]
 			known[src.Container+r.Stream], streams = s, append(streams, s)
 		}
 		s.Values = append(s.Values, [2]string{strconv.FormatInt(r.Time.UnixNano(), 10), r.Text})
@@ -95,6 +116,9 @@ func (l loki) send(ctx context.Context, cluster, node string, lines []line) erro
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
+	if l.tenant != "" {
+		request.Header.Set("X-Scope-OrgID", l.tenant)
+	}
 	if user, password, basic := strings.Cut(l.credential, ":"); basic {
 		request.SetBasicAuth(user, password)
 	} else if l.credential != "" {
@@ -106,13 +130,29 @@ func (l loki) send(ctx context.Context, cluster, node string, lines []line) erro
 	}
 	defer func() { _ = answer.Body.Close() }()                // only read
 	text, _ := io.ReadAll(io.LimitReader(answer.Body, 4<<10)) // the status says what counts
-	switch answer.StatusCode {
-	case http.StatusOK, http.StatusNoContent:
+	if answer.StatusCode == http.StatusOK || answer.StatusCode == http.StatusNoContent {
 		return nil
-	case http.StatusBadRequest: // too old, or too long: Loki keeps the others
-		return fmt.Errorf("%w: %s", errRejected, topology.Shorten(strings.TrimSpace(string(text))))
 	}
-	return errors.New("the server answers " + answer.Status)
+	if answer.StatusCode == http.StatusBadRequest && aboutLines(string(text)) { // Loki keeps the other lines
+		return fmt.Errorf("%w: %s", errRejected, l.quote(string(text)))
+	}
+	return errors.New(strings.TrimSuffix("the server answers "+answer.Status+": "+l.quote(string(text)), ": "))
+}
+
+// aboutLines reports whether Loki refused lines for their time or size. Any other 400 comes from a wrong setup, such
+// as http:// for a TLS port or a limit on labels, and the lines wait until that is corrected.
+func aboutLines(answer string) bool {
+	reasons := []string{"timestamp too old", "timestamp too new", "too far behind", "out of order", "max entry size"}
+	return slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(strings.ToLower(answer), reason) })
+}
+
+// quote makes one line of an answer, without the credential, which a proxy may repeat.
+func (l loki) quote(answer string) string {
+	password := l.credential[strings.Index(l.credential, ":")+1:]
+	if password != "" {
+		answer = strings.NewReplacer(base64.StdEncoding.EncodeToString([]byte(l.credential)), "[secret]", password, "[secret]").Replace(answer)
+	}
+	return fmt.Sprintf("%.500s", strings.ToValidUTF8(strings.Join(strings.Fields(answer), " "), ""))
 }
 
 // maxFile is the size from which on a file becomes FILE.1, in place of the one before.

@@ -7,10 +7,12 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/url"
 	"os"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 
@@ -24,17 +26,42 @@ type syslog struct {
 	tcp  *net.TCPConn
 }
 
-// ackPause lies between two looks at whether the server's kernel has all that was written. No event tells it.
-const ackPause = 20 * time.Millisecond
+const (
+	// ackPause lies between two looks at whether the server's kernel has all that was written. No event tells it.
+	ackPause = 20 * time.Millisecond
+	// refusalWait, plus the time that the handshake took, is how long a server gets to refuse a new session.
+	refusalWait = time.Second
+	// maxSyslogMessage is below the 8,192 bytes that RFC 5425 asks servers to accept, and rsyslog's default of 8,096.
+	maxSyslogMessage = 8000
+)
 
 func dialSyslog(ctx context.Context, u *url.URL, config *tls.Config) (sink, error) {
+	began := time.Now()
 	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "6514")))
 	if err != nil {
 		return nil, err
 	}
 	s := syslog{conn: conn.(*tls.Conn)}
 	s.tcp = s.conn.NetConn().(*net.TCPConn)
+	// In TLS 1.3 the client's handshake ends before the server has checked its certificate, and the server's kernel
+	// acknowledges what is written meanwhile. Acceptance has no signal, so wait for a refusal.
+	defer context.AfterFunc(ctx, s.close)()
+	if err := s.stillOpen(refusalWait + time.Since(began)); err != nil {
+		s.close()
+		return nil, err
+	}
 	return s, nil
+}
+
+// stillOpen returns an error if the server ends the connection within d.
+func (s syslog) stillOpen(d time.Duration) error {
+	if err := s.conn.SetReadDeadline(time.Now().Add(d)); err != nil {
+		return err
+	}
+	if _, err := io.Copy(io.Discard, s.conn); !errors.Is(err, os.ErrDeadlineExceeded) {
+		return fmt.Errorf("the server has ended the connection: %w", cmp.Or(err, io.EOF))
+	}
+	return nil
 }
 
 // close drops what has not arrived: it is sent again over the next connection.
@@ -48,9 +75,11 @@ func (s syslog) send(ctx context.Context, _, node string, lines []line) error {
 		// The facility is user; the severities are informational, error and warning.
 		priority := cmp.Or(map[string]int{string(podman.StreamErr): 11, workload.FromPiccolo: 12}[l.record.Stream], 14)
 		src := l.at.Source
-		message := fmt.Sprintf("<%d>1 %s %s %.48s %s %s - %s",
-			priority, l.record.Time.UTC().Format("2006-01-02T15:04:05.000000Z"), cmp.Or(node, "-"), src.App+"/"+src.Service, cmp.Or(src.Slot, "-"), l.record.Stream, l.record.Text)
-		fmt.Fprintf(&text, "%d %s", len(message), message)
+		head := fmt.Sprintf("<%d>1 %s %s %.48s %s %s - ",
+			priority, l.record.Time.UTC().Format("2006-01-02T15:04:05.000000Z"), cmp.Or(node, "-"), src.App+"/"+src.Service, cmp.Or(src.Slot, "-"), l.record.Stream)
+		for _, part := range split(l.record.Text, maxSyslogMessage-len(head)) {
+			fmt.Fprintf(&text, "%d %s%s", len(head)+len(part), head, part)
+		}
 	}
 	defer context.AfterFunc(ctx, s.close)()
 	if _, err := text.WriteTo(s.conn); err != nil {
@@ -58,16 +87,25 @@ func (s syslog) send(ctx context.Context, _, node string, lines []line) error {
 	}
 	// Syslog has no answer. A write over a cut link works too, so only TCP's acknowledgement counts.
 	for {
-		if err := s.conn.SetReadDeadline(time.Now().Add(ackPause)); err != nil {
+		if err := s.stillOpen(ackPause); err != nil {
 			return err
-		}
-		if _, err := s.conn.Read(make([]byte, 256)); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-			return fmt.Errorf("the server has ended the connection: %w", err)
 		}
 		if waiting, err := unacknowledged(s.tcp); err != nil || waiting == 0 {
 			return err
 		}
 	}
+}
+
+// split cuts valid UTF-8 between characters into parts of at most size bytes. An empty text is one part.
+func split(text string, size int) (parts []string) {
+	for len(text) > size {
+		end := size
+		for end > size-utf8.UTFMax && !utf8.RuneStart(text[end]) {
+			end--
+		}
+		parts, text = append(parts, text[:end]), text[end:]
+	}
+	return append(parts, text)
 }
 
 // unacknowledged counts the bytes that were written and that the other side's kernel does not have yet.
