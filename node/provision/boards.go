@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
@@ -130,9 +132,29 @@ func (b Board) flags() []string {
 // tabIndent is a line that YAML refuses, and that looks right in an editor.
 var tabIndent = regexp.MustCompile(`(?m)^ *\t[ \t]*[^\s#]`)
 
+// fence is a line that begins or ends a block of code in Markdown.
+var fence = regexp.MustCompile("(?m)^\ufeff?[ \t]*(```|~~~).*$")
+
+// unpasted removes what comes along when a file is copied from a web page or a chat: Markdown's fences, and no-break
+// and zero-width spaces. No value in this file can contain them. Line numbers stay.
+func unpasted(text []byte) []byte {
+	if !utf8.Valid(text) { // UTF-16
+		return text
+	}
+	return fence.ReplaceAll(bytes.Map(func(r rune) rune {
+		switch {
+		case unicode.Is(unicode.Zs, r):
+			return ' '
+		case r == '\u200b':
+			return -1
+		}
+		return r
+	}, text), nil)
+}
+
 // ParseFile reads boards.yaml: a list of boards, alone or below the key "boards".
 func ParseFile(name string, text []byte) ([]Board, error) {
-	boards, err := parseFile(text)
+	boards, err := parseFile(unpasted(text))
 	if err != nil {
 		return nil, api.Invalidf("read %s: %s", name, strings.TrimPrefix(err.Error(), "yaml: ")).
 			WithHint("the file is a list such as: boards: [{address: pi@10.0.0.11, name: kitchen, role: master, labels: {room: kitchen}}]")

@@ -46,6 +46,7 @@ func TestParseFile(t *testing.T) {
 	for name, text := range map[string]string{
 		"plain": text, "Notepad": "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"), "PowerShell": wide, "a bare list": strings.TrimPrefix(text, "boards:\n"),
 		"between dashes": "---\n" + text + "---\n", "tabs after colons": strings.ReplaceAll(text, ": ", ":\t"),
+		"a Markdown fence": "\ufeff```yaml\r\n" + text + "```\r\n", "no-break spaces": strings.ReplaceAll(text, " ", "\u00a0"), "a zero-width space": "\u200b" + text,
 	} {
 		got, err := ParseFile("boards.yaml", []byte(text))
 		if diff := cmp.Diff(want, got); err != nil || diff != "" {
@@ -59,6 +60,7 @@ func TestParseFile(t *testing.T) {
 		"- a\n---\n- b":                        "one document",
 		"boards:\n\t- a":                       "line 2 is indented with a tab",
 		"- a\n- adress: b":                     `line 2: unknown key "adress"`,
+		"```\n- a\n- adress: b\n```":           `line 3: unknown key "adress"`,
 		"- name: a":                            "has no address",
 		"- {address: a, address: b}":           "at most once",
 		"- {address: [a]}":                     "address must be one word",
