@@ -269,6 +269,9 @@ func (f *fakeServer) patch(w http.ResponseWriter, r *http.Request, n topology.No
 		}
 		n.Status = *p.Status
 	}
+	if p.Ports != nil {
+		n.Ports = *p.Ports
+	}
 	for k, v := range p.Labels {
 		if n.Labels == nil {
 			n.Labels = map[string]string{}
