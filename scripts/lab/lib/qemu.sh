@@ -37,6 +37,7 @@ qemu_prepare_card() {
 
 # qemu_bridge BOARD: the namespace gives its address up and only passes frames on.
 qemu_bridge() {
+  # shellcheck disable=SC2016 # the inner shell expands it
   nsenter --net="/run/netns/$NS-$1" sh -c 'for off in /proc/sys/net/bridge/bridge-nf-call-*; do [ ! -e "$off" ] || echo 0 >"$off"; done'
   ip -n "$NS-$1" -batch - <<'BATCH'
 addr flush dev eth0
@@ -107,7 +108,8 @@ qemu_clock() {
     usage_error "bad offset \"$1\": for example -3m, 87600h or 0"
   local seconds=0
   if [[ $1 != 0 ]]; then
-    seconds=$((${BASH_REMATCH[1]}(10#0${BASH_REMATCH[3]} * 3600 + 10#0${BASH_REMATCH[5]} * 60 + 10#0${BASH_REMATCH[7]})))
+    seconds=$((10#0${BASH_REMATCH[3]} * 3600 + 10#0${BASH_REMATCH[5]} * 60 + 10#0${BASH_REMATCH[7]}))
+    if [[ $1 == -* ]]; then seconds=$((-seconds)); fi
   fi
   echo "$seconds" >"$D/clock"
   if running; then on_board date -s "@$((EPOCHSECONDS + seconds))" >/dev/null; fi
