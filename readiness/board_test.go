@@ -119,13 +119,13 @@ func TestBoards(t *testing.T) {
 		}},
 		{board: "pi-4", want: map[string]expect{
 			"cpu_load":      {SeverityWarning, "2.80 per core", "top"},
-			"architecture":  {SeverityWarning, "32-bit userland", "armv7 tarball"},
+			"architecture":  {SeverityError, "32-bit userland", "armv7 tarball"},
 			"temperature":   {SeverityWarning, "83 °C", "fan"},
 			"under_voltage": {SeverityWarning, "too low now", "power supply"},
 		}},
 		{board: "pi-5", change: func(_ *Options, p *probe) { p.pageSize = 16384 }, want: map[string]expect{}},
 		{board: "pi-5", change: func(_ *Options, p *probe) { p.pageSize, p.goarch, p.goarm = 16384, "arm", "6" }, want: map[string]expect{
-			"architecture": {SeverityWarning, "armv6 binary on aarch64, 16 KiB pages", "arm64 tarball"},
+			"architecture": {SeverityError, "armv6 binary on aarch64, 16 KiB pages", "arm64 tarball"},
 		}},
 		{board: "x86-vm", change: func(_ *Options, p *probe) {
 			p.goarch, p.machine = "amd64", func() (string, error) { return "x86_64", nil }

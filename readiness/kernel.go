@@ -139,6 +139,14 @@ func (c *Checker) checkArchitecture(context.Context, Gate) finding {
 // userland tells by the dynamic loader for what the distribution's programs,
 // Podman among them, were built.
 func (c *Checker) userland() int {
+	// A multiarch system has both loaders.
+	if sh, err := os.Open(c.path("/bin/sh")); err == nil {
+		defer sh.Close()
+		var head [5]byte // ELF's magic number and class
+		if _, err := sh.Read(head[:]); err == nil && string(head[:4]) == "\x7fELF" {
+			return 32 * int(head[4])
+		}
+	}
 	for _, loader := range []string{"/lib/ld-linux-aarch64.so.1", "/lib64/ld-linux-x86-64.so.2"} {
 		if _, err := os.Lstat(c.path(loader)); err == nil {
 			return 64
@@ -182,8 +190,11 @@ func judgeArchitecture(goarch, goarm string, b board) finding {
 	switch {
 	case b.pageSize > maxPageSize:
 		return fail("boot a kernel with pages of 4, 16 or 64 KiB", "%s: the pages are too large", says)
+	// SystemCallArchitectures=native in piccolo.service allows only the system calls of systemd's own architecture.
 	case release == "arm64" && b.machine == "aarch64" && b.userland == 32:
-		return warn("install a 64-bit system, or the armv7 tarball", "%s: Podman is 32-bit here and takes arm images, but the node calls itself arm64", says)
+		return fail("install a 64-bit system, or the armv7 tarball", "%s: systemd would kill the service (SIGSYS)", says)
+	case isArm(release) && suits == "arm64" && b.userland == 64:
+		return fail(take, "%s: systemd would kill the service (SIGSYS)", says)
 	case release == "armv7" && suits == "armv6":
 		return fail(take, "%s: the processor lacks what the binary needs", says)
 	case release != suits && isArm(release) && (isArm(suits) || suits == "arm64"):
