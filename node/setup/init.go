@@ -87,6 +87,9 @@ func initialize(ctx context.Context, o InitOptions) (res InitResult, err error) 
 		return err
 	})
 	res.Warnings = append(warned, res.Warnings...)
+	if err == nil {
+		res.Warnings = append(res.Warnings, clearLeftovers(ctx, o.Options, res.ClusterID)...)
+	}
 	return res, err
 }
 

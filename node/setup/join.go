@@ -240,6 +240,7 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 	}
 	res := JoinResult{NodeID: e.m.ID, Name: e.m.Name, Cluster: e.m.Cluster, Role: e.m.Role, Master: e.opts.Master, Warnings: append(preflight.Warnings(report), notOurs(e.opts.Advertise)...)}
 	res.Warnings = append(res.Warnings, exposed(e.m.Name, e.opts.Advertise)...)
+	res.Warnings = append(res.Warnings, clearLeftovers(ctx, e.opts.Options, e.m.ClusterID)...)
 	if admission.Plan.Network != nil {
 		if found, err := preflight.Overlap(admission.Plan.Network.Range); err == nil && found != "" {
 			res.Warnings = append(res.Warnings, found+" ("+readiness.OverlapMend+")")

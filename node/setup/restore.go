@@ -89,6 +89,9 @@ func restore(ctx context.Context, o RestoreOptions) (res RestoreResult, err erro
 		return err
 	})
 	res.Warnings = warned
+	if err == nil {
+		res.Warnings = append(res.Warnings, clearLeftovers(ctx, o.Options, res.ClusterID)...)
+	}
 	return res, err
 }
 
