@@ -90,8 +90,8 @@ func (a *app) daemonOptions() config.Options {
 		if !a.booted() || a.failedStarts() == "" { // not a service
 			return
 		}
-		if err := unit.RestorePodman(); err != nil {
-			o.Logger.Warn("Podman's service keeps its own settings, and logs each request", "error", err)
+		if err := unit.RestoreDropIns(); err != nil {
+			o.Logger.Warn("Piccolo's settings for other systemd units were not written", "error", err)
 		}
 	}
 	o.Status = func(text string) { notify("STATUS=" + plain(text)) }

@@ -36,6 +36,12 @@ const podmanDropIn = "etc/systemd/system/podman.service.d/10-piccolo.conf"
 //go:embed podman.service.conf
 var podman []byte
 
+// journalDropIn is for a unit that newer releases of systemd start for LogNamespace.
+const journalDropIn = "etc/systemd/system/systemd-journald-sync@piccolo.service.d/10-piccolo.conf"
+
+//go:embed journal-sync.service.conf
+var journal []byte
+
 // Booted reports whether systemd is the machine's init, as sd_booted(3) does.
 func Booted() bool { return util.IsRunningSystemd() }
 
@@ -112,7 +118,7 @@ func (u *Unit) Running(ctx context.Context) (bool, error) {
 }
 
 // Install writes the service file, unless a package brought one, the
-// drop-in where one is needed, and Podman's, and lets the service start at boot. Doing it
+// drop-in where one is needed, and those of other units, and lets the service start at boot. Doing it
 // again changes nothing.
 func (u *Unit) Install(ctx context.Context) error {
 	packaged, err := u.packaged()
@@ -120,7 +126,7 @@ func (u *Unit) Install(ctx context.Context) error {
 		err = write(u.path(), service)
 	}
 	if err == nil {
-		err = errors.Join(u.writeDropIn(), write(filepath.Join(u.opts.Root, podmanDropIn), podman))
+		err = errors.Join(u.writeDropIn(), write(filepath.Join(u.opts.Root, podmanDropIn), podman), write(filepath.Join(u.opts.Root, journalDropIn), journal))
 	}
 	if err != nil {
 		return fmt.Errorf("install %s: %w", Name, err)
@@ -398,15 +404,18 @@ func Launch(command []string, stream *os.File) error {
 	return launch("piccolo-health", "Health checks of Piccolo's containers", command, property("StandardInputFileDescriptor", fd), property("StandardOutputFileDescriptor", fd))
 }
 
-// RestorePodman writes what Install adds to podman.service, where that is missing or of another release: a person may
+// RestoreDropIns writes what Install adds to other units, where that is missing or of another release: a person may
 // have replaced the program alone. The daemon may not write there itself.
-func RestorePodman() error {
-	path := "/" + podmanDropIn
-	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, podman) {
+func RestoreDropIns() error {
+	return errors.Join(restore("/"+podmanDropIn, podman), restore("/"+journalDropIn, journal))
+}
+
+func restore(path string, text []byte) error {
+	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, text) {
 		return nil
 	}
 	const script = `mkdir -p "${1%/*}" && printf %s "$2" >"$1.new" && mv "$1.new" "$1" && systemctl daemon-reload`
-	if err := launch("piccolo-podman", "Piccolo's settings for podman.service", []string{"/bin/sh", "-c", script, "sh", path, string(podman)}); err != nil {
+	if err := launch("piccolo-drop-in", "Piccolo's settings for another unit", []string{"/bin/sh", "-c", script, "sh", path, string(text)}); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return nil

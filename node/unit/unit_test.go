@@ -90,6 +90,9 @@ func TestInstallTwiceChangesNothing(t *testing.T) {
 	if text, err := os.ReadFile(path); err != nil || !bytes.Equal(text, service) {
 		t.Errorf("%v: %s", err, text)
 	}
+	if text, err := os.ReadFile(filepath.Join(u.opts.Root, journalDropIn)); err != nil || !bytes.Contains(text, []byte("\nAfter=systemd-journald@piccolo.service\n")) {
+		t.Errorf("the journal is not ordered for shutdown: %v: %s", err, text)
+	}
 }
 
 func TestInstallLeavesAPackagesFile(t *testing.T) {

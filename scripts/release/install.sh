@@ -20,7 +20,8 @@ to upgrade or to go back.
                  and what systemd was told of this node's directories stay
   --purge        with --uninstall: remove these, too
   --destdir DIR  work below DIR, as for an image of a card, and leave this
-                 machine's systemd alone
+                 machine's systemd alone; the tarball must suit the system
+                 in DIR, or this machine if DIR holds none
 HELP
 }
 
@@ -69,6 +70,7 @@ bin=$destdir/usr/local/bin/piccolo
 units=$destdir/etc/systemd/system
 unit=$units/piccolo.service
 podman=$destdir/etc/systemd/system/podman.service.d/10-piccolo.conf
+journal=$units/systemd-journald-sync@piccolo.service.d/10-piccolo.conf
 dropin=$unit.d/machine.conf
 config=$destdir/etc/piccolo/piccolo.yaml
 data=$destdir/var/lib/piccolo
@@ -139,14 +141,32 @@ replace() {
   mv -f "$2.new" "$2"
 }
 
-# board: the tarball that suits this machine.
+# has FILE: in the system that is meant. A link there may lead nowhere on this machine.
+has() { [ -e "$destdir$1" ] || [ -L "$destdir$1" ]; }
+
+# processor: of the system below --destdir, by its dynamic loader; without one, of this machine.
+processor() {
+  if [ -z "$destdir" ]; then
+    uname -m
+  elif has /lib64/ld-linux-x86-64.so.2; then
+    echo x86_64
+  elif has /lib/ld-linux-aarch64.so.1; then
+    echo aarch64
+  elif has /lib/ld-linux-armhf.so.3; then
+    echo armv7l
+  else
+    uname -m
+  fi
+}
+
+# board: the tarball that suits it.
 board() {
-  machine=$(uname -m)
+  machine=$(processor)
   case $machine in
     x86_64) echo amd64 ;;
     aarch64 | arm64)
       # Many a Raspberry Pi runs a 64-bit kernel under a 32-bit system.
-      if [ -e "$destdir/lib/ld-linux-armhf.so.3" ] && [ ! -e "$destdir/lib/ld-linux-aarch64.so.1" ]; then
+      if has /lib/ld-linux-armhf.so.3 && ! has /lib/ld-linux-aarch64.so.1; then
         echo armv7
       else
         echo arm64
@@ -225,7 +245,7 @@ install_here() {
   case $suits/$arch in
     "$arch/$suits") ;;
     armv7/armv6) say "the armv6 tarball works here, the armv7 one is faster" ;;
-    *) die "this is the $arch tarball, and $(uname -m) needs the $suits one" ;;
+    *) die "this is the $arch tarball, and $(processor) needs the $suits one" ;;
   esac
 
   each_file unstage # what a power cut has left
@@ -305,9 +325,9 @@ uninstall() {
   if [ "$(ls -A "$data" 2>/dev/null)" = lock ]; then rm -f "$data/lock"; fi
   rmdir "$data" 2>/dev/null || true
   if [ -n "$purge" ]; then rm -f "$dropin"; fi
-  rm -f "$bin" "$podman" "$bash" "$zsh" "$fish"
+  rm -f "$bin" "$podman" "$journal" "$bash" "$zsh" "$fish"
   rm -rf "$own"
-  rmdir "$unit.d" "${podman%/*}" "${config%/*}" 2>/dev/null || true
+  rmdir "$unit.d" "${podman%/*}" "${journal%/*}" "${config%/*}" 2>/dev/null || true
   if booted; then systemctl daemon-reload; fi
   sync
   say "removed Piccolo"

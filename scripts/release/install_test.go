@@ -223,6 +223,9 @@ func TestInstallArchitecture(t *testing.T) {
 		{machine: "aarch64", loader: "ld-linux-armhf.so.3", arch: "arm64", refusal: "needs the armv7 one"},
 		{machine: "aarch64", arch: "armv7", refusal: "needs the arm64 one"},
 		{machine: "x86_64", arch: "arm64", refusal: "needs the amd64 one"},
+		{machine: "x86_64", loader: "ld-linux-aarch64.so.1", arch: "arm64"},
+		{machine: "x86_64", loader: "ld-linux-armhf.so.3", arch: "armv6"},
+		{machine: "x86_64", loader: "ld-linux-aarch64.so.1", arch: "amd64", refusal: "aarch64 needs the arm64 one"},
 		{machine: "mips", arch: "arm64", refusal: "there is no Piccolo for mips"},
 	} {
 		t.Run(test.arch+" on "+test.machine+" "+test.loader, func(t *testing.T) {
