@@ -71,9 +71,7 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 	if changed {
 		handshake(s)
 	}
-	if err := k.names.set(ctx, s); err != nil {
-		return err
-	}
+	namesErr := k.names.set(ctx, s) // the rest works without it
 	s = k.publish(s)
 	if table := s.Table(); table != k.table {
 		if err := nft(ctx, table); err != nil {
@@ -81,7 +79,7 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 		}
 		k.table, k.conns.checked = table, time.Time{}
 	}
-	return k.conns.update(s, time.Now())
+	return errors.Join(namesErr, k.conns.update(s, time.Now()))
 }
 
 // connect has the tunnel lead to the other nodes, and makes it where it is missing: its process

@@ -94,13 +94,8 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 					n.hostUDP = append(n.hostUDP, rules.HostPort{Instance: i.ID, Port: p.HostPort})
 				}
 			}
-			if c := (rules.Container{App: i.App, Host: i.Host}); i.Host > 0 {
-				for _, use := range i.Spec.Networks {
-					if number := i.Networks[use.Name].Number; number > 0 {
-						c.Networks = append(c.Networks, number)
-					}
-				}
-				n.local = append(n.local, c)
+			if i.Host > 0 {
+				n.local = append(n.local, rules.Container{App: i.App, Host: i.Host, Networks: i.ClusterNetworks(), Instance: &i})
 			}
 		}
 	})

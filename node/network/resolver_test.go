@@ -24,6 +24,7 @@ func TestResolverStartsAgain(t *testing.T) {
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	r := newResolver(slog.New(slog.DiscardHandler))
 	defer r.close()
+	r.loaded = func(string) (bool, error) { return true, nil }
 	s := rules.State{Network: workload.ClusterNetwork{Range: topology.NetworkRanges()[0], Slot: 1}}
 	runtest.Eventually(t, "it is started again", func() string {
 		_ = r.set(t.Context(), s) // the program may have ended before it is spoken to
@@ -32,4 +33,19 @@ func TestResolverStartsAgain(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// TestRejectedDiversion: `nft -i` keeps running after a line that it rejects.
+func TestRejectedDiversion(t *testing.T) {
+	r := newResolver(slog.New(slog.DiscardHandler))
+	for _, loaded := range []bool{false, true} {
+		r.loaded = func(string) (bool, error) { return loaded, nil }
+		stderr := make(firstWrite, 1)
+		_, _ = stderr.Write([]byte("Error: Operation not supported\n"))
+		_, _ = stderr.Write([]byte("table inet\n"))
+		err := r.awaitTable(t.Context(), stderr)
+		if loaded != (err == nil) || err != nil && !strings.HasSuffix(err.Error(), "Operation not supported") {
+			t.Errorf("table loaded: %t, error: %v", loaded, err)
+		}
+	}
 }

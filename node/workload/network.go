@@ -242,16 +242,34 @@ func (p Plan) OnNode() []Instance {
 	return out
 }
 
+// ClusterNetworks are the numbers of the instance's networks that span all nodes.
+func (i Instance) ClusterNetworks() []int {
+	var out []int
+	for _, use := range i.Spec.Networks {
+		if number := i.Networks[use.Name].Number; use.Cluster && number > 0 {
+			out = append(out, number)
+		}
+	}
+	return out
+}
+
 func (n ClusterNetwork) place(i *Instance) {
 	i.Networks, i.Spec.Networks = maps.Clone(i.Networks), slices.Clone(i.Spec.Networks)
-	var joined []int
+	joined := i.ClusterNetworks()
+	if len(joined) > 0 || i.Spec.NetworkMode == "host" {
+		i.Spec.ExtraHosts = n.hosts(*i)
+	}
+	if len(joined) > 0 && len(joined) < len(i.Spec.Networks) { // the first one gets the default route
+		if at := slices.IndexFunc(i.Spec.Networks, func(use NetworkUse) bool { return !i.Networks[use.Name].Internal }); at > 0 {
+			i.Spec.Networks[0], i.Spec.Networks[at] = i.Spec.Networks[at], i.Spec.Networks[0]
+		}
+	}
 	for at := range i.Spec.Networks {
 		use := &i.Spec.Networks[at]
 		number := i.Networks[use.Name].Number
 		if !use.Cluster || number == 0 {
 			continue
 		}
-		joined = append(joined, number)
 		i.Networks[use.Name] = Network{
 			Name: n.podmanName(number), Subnets: []string{n.Range.AppNetwork(n.Slot, number).String()}, DriverOpts: map[string]string{"mtu": tunnelMTU},
 		}
@@ -266,9 +284,6 @@ func (n ClusterNetwork) place(i *Instance) {
 	if len(joined) > 0 {
 		i.Spec.Ports = slices.DeleteFunc(slices.Clone(i.Spec.Ports), func(p PublishedPort) bool { return p.HostPort > 0 && !p.OwnNode })
 	}
-	if len(joined) > 0 || i.Spec.NetworkMode == "host" {
-		i.Spec.ExtraHosts = n.hosts(*i, joined)
-	}
 }
 
 // podmanName of an app's network on every node. Its number is in it, since a network of that
@@ -282,33 +297,17 @@ func (n ClusterNetwork) podmanName(number int) string {
 	return fmt.Sprintf("piccolo-%d", number)
 }
 
-// hosts are the names that an instance knows while nobody answers questions: those of the
-// services on its networks, or of its app where it uses the node's. What its file says comes
-// first.
-func (n ClusterNetwork) hosts(i Instance, joined []int) []string {
+// hosts are the names that an instance knows while no daemon answers queries: those of the
+// services on its networks, or of its app where it uses the node's. Its extra_hosts come first.
+func (n ClusterNetwork) hosts(i Instance) []string {
 	out, known := slices.Clone(i.Spec.ExtraHosts), map[string]bool{}
 	for _, line := range out {
 		name, _, _ := strings.Cut(line, ":")
-		known[name] = true
+		known[strings.ToLower(name)] = true
 	}
-	add := func(name string, v NetworkService) {
-		if !known[name] {
-			out, known[name] = append(out, name+":"+n.Range.Service(v.Number).String()), true
-		}
-	}
-	for _, own := range []bool{true, false} { // a name means the app's own service first
-		for _, v := range n.Services {
-			if (v.App == i.App) != own {
-				continue
-			}
-			for _, at := range v.Networks {
-				if !slices.Contains(joined, at.Number) && !(own && len(joined) == 0) {
-					continue
-				}
-				for _, name := range v.NamesOn(at) {
-					add(name, v)
-				}
-			}
+	for name := range n.Names(i) {
+		if key := strings.ToLower(name.Name); !known[key] {
+			out, known[key] = append(out, name.Name+":"+name.Address.String()), true
 		}
 	}
 	return out

@@ -17,7 +17,10 @@ func TestOnNode(t *testing.T) {
 	}
 	n := &ClusterNetwork{
 		Range: topology.NetworkRanges()[0], Slot: 2, Networks: []AppNetwork{{Number: 3, App: "shop", Name: "default"}},
-		Services: []NetworkService{{App: "shop", Name: "db", Number: 16, Networks: []ServiceNetwork{{Number: 3, Aliases: []string{"database"}}}}},
+		Services: []NetworkService{
+			{App: "shop", Name: "db", Number: 16, Networks: []ServiceNetwork{{Number: 3, Aliases: []string{"database"}}}},
+			{App: "shop", Name: "web", Number: 17, Networks: []ServiceNetwork{{Number: 3}}},
+		},
 	}
 	got := Plan{Network: n, Instances: []Instance{own(2)}}.OnNode()[0]
 	if use := got.Spec.Networks[0]; use.IPv4Address != "10.210.16.98" || use.MACAddress != "02:00:0a:d2:10:62" {
@@ -32,8 +35,13 @@ func TestOnNode(t *testing.T) {
 	if len(got.Spec.Ports) != 1 || got.Spec.Ports[0].HostPort != 81 {
 		t.Errorf("Podman publishes %v", got.Spec.Ports)
 	}
-	if want := []string{"db:10.210.0.16", "db.shop:10.210.0.16", "database:10.210.0.16"}; !slices.Equal(got.Spec.ExtraHosts, want) {
+	if want := []string{"web.shop:10.210.0.17", "db.shop:10.210.0.16", "web:10.210.16.98", "db:10.210.0.16", "database:10.210.0.16"}; !slices.Equal(got.Spec.ExtraHosts, want) {
 		t.Errorf("it knows %v", got.Spec.ExtraHosts)
+	}
+	internal := own(2)
+	internal.Networks["default"] = Network{Number: 3, Internal: true}
+	if got := (Plan{Network: n, Instances: []Instance{internal}}).OnNode()[0]; got.Spec.Networks[0].Name != "lan" {
+		t.Errorf("the default route is on %s, which is internal", got.Spec.Networks[0].Name)
 	}
 	if got := (Plan{Instances: []Instance{own(0)}}).OnNode()[0]; len(got.Spec.Ports) != 2 {
 		t.Errorf("without a network Podman publishes %v", got.Spec.Ports)

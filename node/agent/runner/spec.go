@@ -138,7 +138,7 @@ func labels(cluster string, i workload.Instance) map[string]string {
 // the same with the app's for networks that several apps share, and the file's.
 func aliases(i workload.Instance, n workload.NetworkUse) []string {
 	out := []string{i.Service, i.Service + "." + i.App}
-	for _, a := range n.Aliases {
+	for _, a := range i.Aliases(n) {
 		if !slices.Contains(out, a) {
 			out = append(out, a)
 		}

@@ -59,7 +59,7 @@ func TestSpec(t *testing.T) {
 		},
 		Ports: []podman.Port{{HostIP: "127.0.0.1", HostPort: 8080, ContainerPort: 80, Protocol: "tcp"}},
 		Networks: []podman.NetworkUse{
-			{Name: "piccolo-shop-front", Aliases: []string{"web", "web.shop", "www"}}, {Name: "lan", Aliases: []string{"web", "web.shop"}, IPv4: "10.0.0.7"},
+			{Name: "piccolo-shop-front", Aliases: []string{"web", "web.shop", "www", "shop-web-1"}}, {Name: "lan", Aliases: []string{"web", "web.shop", "shop-web-1"}, IPv4: "10.0.0.7"},
 		},
 		Mounts: []podman.Mount{
 			{Type: podman.MountVolume, Source: "piccolo-shop-data", Target: "/data"},

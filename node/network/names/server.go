@@ -3,46 +3,42 @@ package names
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
-	"os"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
-
-	"piccolo.io/piccolo/node/network/rules"
-	"piccolo.io/piccolo/node/workload"
 )
 
 const (
-	// patience is how long a server outside may take, and mostAtOnce how many questions
-	// wait for one.
-	patience   = 5 * time.Second
+	// mostAtOnce bounds the forwarded queries, and the TCP connections.
 	mostAtOnce = 128
-	// A service keeps its address; the others are those of containers.
-	serviceTTL, taskTTL = 60, 5
-	mostBytes           = 4096
+	// idleTimeout closes a TCP connection without a query.
+	idleTimeout = 10 * time.Second
+	// A service keeps its address; a container does not.
+	serviceTTL, containerTTL = 60, 5
+	// mostBytes bounds a UDP message. Every client accepts one of plainUDP bytes.
+	mostBytes, plainUDP = 4096, 512
 )
 
 // Server answers by UDP and TCP.
 type Server struct {
-	table   atomic.Pointer[Table]
-	logger  *slog.Logger
-	waiting chan struct{}
-	// resolvers are the machine's own; a test has others.
-	resolvers func() []string
+	table    atomic.Pointer[Table]
+	logger   *slog.Logger
+	waiting  chan struct{}
+	upstream upstream
+	// board returns the board's name servers and search domains.
+	board func() resolvConf
 }
 
 // NewServer answers nothing before Set.
 func NewServer(logger *slog.Logger) *Server {
-	return &Server{logger: logger, waiting: make(chan struct{}, mostAtOnce), resolvers: resolvers}
+	return &Server{logger: logger, waiting: make(chan struct{}, mostAtOnce), upstream: upstream{stagger: stagger}, board: boardConf}
 }
 
 // Set takes what names mean from now on.
@@ -117,7 +113,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener) {
 		go func() {
 			defer func() { c.Close(); <-open }()
 			for {
-				_ = c.SetDeadline(time.Now().Add(2 * patience)) // it is open
+				_ = c.SetDeadline(time.Now().Add(idleTimeout)) // it is open
 				question, err := readFrame(c)
 				if err != nil {
 					return
@@ -156,10 +152,14 @@ func (s *Server) answer(ctx context.Context, network string, packet []byte, from
 	}
 	name := question.Name.String()
 	if addresses, known := table.Lookup(name, from); known {
-		reply(found(h, question, addresses))
+		ttl := uint32(containerTTL)
+		if len(addresses) == 1 && table.state.Network.Range.Services().Contains(addresses[0]) {
+			ttl = serviceTTL
+		}
+		reply(found(h, question, addresses, ttl, network == "udp"))
 		return
 	}
-	if table.Inside(from) || !strings.Contains(strings.TrimSuffix(name, "."), ".") {
+	if table.Inside(from) || strings.HasSuffix(strings.ToLower(name), podmanDomain+".") {
 		reply(failure(h, &question, dnsmessage.RCodeNameError))
 		return
 	}
@@ -167,30 +167,52 @@ func (s *Server) answer(ctx context.Context, network string, packet []byte, from
 	case s.waiting <- struct{}{}:
 		go func() {
 			defer func() { <-s.waiting }()
-			answer, err := s.ask(ctx, network, packet)
-			if err != nil {
-				s.logger.Debug("a name is not known here, and nobody else answers", "name", name, "error", err)
-				answer = failure(h, &question, dnsmessage.RCodeServerFailure)
-			}
-			reply(answer)
+			reply(s.forward(ctx, network, h, question, packet, table, from))
 		}()
 	default:
 		reply(failure(h, &question, dnsmessage.RCodeServerFailure))
 	}
 }
 
-func found(h dnsmessage.Header, q dnsmessage.Question, addresses []netip.Addr) []byte {
-	ttl := uint32(serviceTTL)
-	if strings.HasPrefix(strings.ToLower(q.Name.String()), all) {
-		ttl = taskTTL
+// forward answers a query from the container's own name servers, or else from the board's.
+func (s *Server) forward(ctx context.Context, network string, h dnsmessage.Header, q dnsmessage.Question, packet []byte, table *Table, from netip.Addr) []byte {
+	conf := s.board()
+	if own, chosen := table.servers(from); chosen {
+		conf.servers = own
 	}
+	if name := strings.TrimSuffix(q.Name.String(), "."); name != "" && !strings.Contains(name, ".") {
+		return s.upstream.search(ctx, network, conf, h, q)
+	}
+	answer, err := s.upstream.ask(ctx, network, conf.servers, packet)
+	if err != nil {
+		s.logger.Debug("no name server answers", "name", q.Name.String(), "error", err)
+		return failure(h, &q, dnsmessage.RCodeServerFailure)
+	}
+	return answer
+}
+
+// found answers with the addresses of the asked type. A long answer by UDP is truncated, and the
+// client asks again by TCP.
+func found(h dnsmessage.Header, q dnsmessage.Question, addresses []netip.Addr, ttl uint32, udp bool) []byte {
 	m := dnsmessage.Message{Header: response(h, dnsmessage.RCodeSuccess), Questions: []dnsmessage.Question{q}}
 	for _, a := range addresses {
-		if q.Type == dnsmessage.TypeA {
-			m.Answers = append(m.Answers, dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: ttl}, Body: &dnsmessage.AResource{A: a.As4()}})
+		r := dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: ttl}}
+		switch {
+		case q.Type == dnsmessage.TypeA && a.Is4():
+			r.Body = &dnsmessage.AResource{A: a.As4()}
+		case q.Type == dnsmessage.TypeAAAA && a.Is6():
+			r.Body = &dnsmessage.AAAAResource{AAAA: a.As16()}
+		default:
+			continue
 		}
+		m.Answers = append(m.Answers, r)
 	}
-	return pack(m)
+	b := pack(m)
+	for udp && len(b) > plainUDP {
+		m.Truncated, m.Answers = true, m.Answers[:len(m.Answers)*plainUDP/len(b)]
+		b = pack(m)
+	}
+	return b
 }
 
 func failure(h dnsmessage.Header, q *dnsmessage.Question, code dnsmessage.RCode) []byte {
@@ -208,128 +230,4 @@ func response(h dnsmessage.Header, code dnsmessage.RCode) dnsmessage.Header {
 func pack(m dnsmessage.Message) []byte {
 	b, _ := m.Pack() // its names come from a message
 	return b
-}
-
-// ask passes a question on to the machine's own resolvers, one after the other.
-func (s *Server) ask(ctx context.Context, network string, packet []byte) ([]byte, error) {
-	failed := errors.New("this machine has no resolver")
-	for _, server := range s.resolvers() {
-		answer, err := askOne(ctx, network, server, packet)
-		if err == nil {
-			return answer, nil
-		}
-		failed = err
-	}
-	return nil, failed
-}
-
-func askOne(ctx context.Context, network, server string, packet []byte) ([]byte, error) {
-	dialer := net.Dialer{Timeout: patience}
-	c, err := dialer.DialContext(ctx, network, server)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
-		return nil, err
-	}
-	if network == "tcp" {
-		if _, err := c.Write(frame(packet)); err != nil {
-			return nil, err
-		}
-		return readFrame(c)
-	}
-	if _, err := c.Write(packet); err != nil {
-		return nil, err
-	}
-	for answer := make([]byte, mostBytes); ; {
-		n, err := c.Read(answer)
-		if err != nil {
-			return nil, err
-		}
-		if n >= 12 && answer[0] == packet[0] && answer[1] == packet[1] {
-			return answer[:n], nil
-		}
-	}
-}
-
-// resolvers are those of /etc/resolv.conf, read again: DHCP changes it.
-func resolvers() []string {
-	text, _ := os.ReadFile("/etc/resolv.conf") // without one there is nobody to ask
-	var out []string
-	for line := range strings.Lines(string(text)) {
-		if f := strings.Fields(line); len(f) > 1 && f[0] == "nameserver" {
-			out = append(out, net.JoinHostPort(f[1], "53"))
-		}
-	}
-	return out
-}
-
-// Table is what names mean now. It is never changed.
-type Table struct {
-	state rules.State
-	// asker of this node, by each of its addresses.
-	askers map[netip.Addr]rules.Container
-}
-
-// NewTable takes the same state as the kernel's rules.
-func NewTable(s rules.State) *Table {
-	t := &Table{state: s, askers: map[netip.Addr]rules.Container{}}
-	for _, c := range s.Local {
-		for _, n := range c.Networks {
-			t.askers[s.Network.Range.Container(s.Network.Slot, n, c.Host)] = c
-		}
-	}
-	return t
-}
-
-// all is before the name of a service whose instances' own addresses are asked for, as in
-// Docker Swarm.
-const all = "tasks."
-
-// Lookup returns the addresses that a name means to the container at from. known is false for
-// names that are none of the cluster's.
-func (t *Table) Lookup(name string, from netip.Addr) (addresses []netip.Addr, known bool) {
-	name = strings.TrimSuffix(strings.ToLower(strings.TrimSuffix(name, ".")), ".dns.podman")
-	name, each := strings.CutPrefix(name, all)
-	asker := t.askers[from]
-	var found *workload.NetworkService
-	network := 0
-	for i := range t.state.Network.Services {
-		v := &t.state.Network.Services[i]
-		n, ok := meets(*v, name, asker)
-		if ok && (found == nil || v.App == asker.App && found.App != asker.App) { // the asker's own app comes first
-			found, network = v, n
-		}
-	}
-	switch {
-	case found == nil:
-		return nil, false
-	case !each:
-		return []netip.Addr{t.state.Network.Range.Service(found.Number)}, true
-	}
-	for _, e := range t.state.Endpoints(*found) {
-		addresses = append(addresses, t.state.Network.Address(e, network))
-	}
-	return addresses, true
-}
-
-// meets returns a network on which the asker knows a service by that name.
-func meets(v workload.NetworkService, name string, asker rules.Container) (network int, ok bool) {
-	for _, n := range v.Networks {
-		if !slices.Contains(asker.Networks, n.Number) {
-			continue
-		}
-		if name == strings.ToLower(v.Name) || name == strings.ToLower(v.Name+"."+v.App) || slices.ContainsFunc(n.Aliases, func(a string) bool { return strings.EqualFold(a, name) }) {
-			return n.Number, true
-		}
-	}
-	return 0, false
-}
-
-// Inside reports whether the container at from is on internal networks only, and so gets no
-// answers from outside.
-func (t *Table) Inside(from netip.Addr) bool {
-	asker, ok := t.askers[from]
-	return ok && !slices.ContainsFunc(t.state.Network.Networks, func(n workload.AppNetwork) bool { return !n.Internal && slices.Contains(asker.Networks, n.Number) })
 }

@@ -54,6 +54,8 @@ type Container struct {
 	App      string
 	Host     int
 	Networks []int
+	// Instance is for the name server.
+	Instance *workload.Instance
 }
 
 // Table is the whole table, for `nft -f -`: it takes the place of the one before in one
@@ -283,7 +285,8 @@ func (s State) filter(w func(string, ...any)) {
 	w("\t}")
 	if inside != "" { // of the board itself they reach only the names
 		w("\tchain input {\n\t\ttype filter hook input priority filter - 10; policy accept;")
-		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ct original proto-dst != 53 drop\n\t}", inside)
+		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ct original proto-dst != 53 drop", inside)
+		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ip daddr != %s drop\n\t}", inside, r) // a DNS server of the board
 	}
 }
 

@@ -116,3 +116,16 @@ func TestHostsStay(t *testing.T) {
 		}
 	})
 }
+
+func TestImpliedAliases(t *testing.T) {
+	a := workload.App{Name: "tv", Networks: map[string]workload.Network{"default": {}}, Services: []workload.Service{
+		{Name: "db", Replicas: 1, Spec: workload.ContainerSpec{Hostname: "store", Networks: use("default")}},
+		{Name: "web", Replicas: 2, Spec: workload.ContainerSpec{Hostname: "web", Networks: use("default")}},
+	}}
+	networks, services := addressing.Keys([]workload.App{a})
+	r, _ := addressing.Record{}.Update(nil, networks, services)
+	got := r.Network(nil, []workload.App{a}, nil).Services
+	if db, web := got[0].Networks[0].Aliases, got[1].Networks[0].Aliases; !slices.Equal(db, []string{"store", "tv-db-1"}) || len(web) > 0 {
+		t.Errorf("db has the aliases %q, web %q", db, web)
+	}
+}

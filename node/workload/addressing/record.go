@@ -276,7 +276,7 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 				if number == 0 {
 					continue
 				}
-				v.Networks = append(v.Networks, workload.ServiceNetwork{Number: number, Aliases: use.Aliases})
+				v.Networks = append(v.Networks, workload.ServiceNetwork{Number: number, Aliases: aliases(a.Name, s, use)})
 				named := appNetwork(a.Name, use.Name, n, number)
 				named.Internal = n.Internal || networks[number].Internal
 				networks[number] = named
@@ -308,6 +308,16 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 	slices.SortFunc(out.Nodes, func(x, y workload.NetworkNode) int { return cmp.Compare(x.Slot, y.Slot) })
 	slices.SortFunc(out.Services, func(x, y workload.NetworkService) int { return cmp.Compare(x.Number, y.Number) })
 	return out
+}
+
+// aliases are those of the file and those that Compose implies. They are no part of the spec, so
+// that adding one recreates no container.
+func aliases(app string, s workload.Service, use workload.NetworkUse) []string {
+	slot := ""
+	if s.Mode != workload.ModeGlobal && s.Replicas == 1 { // of several, the resolver returns the instance's own address
+		slot = "1"
+	}
+	return workload.Instance{App: app, Service: s.Name, Slot: slot, Spec: s.Spec}.Aliases(use)
 }
 
 // appNetwork is what nodes are told of a network; one with a name of its own is no single app's.

@@ -61,6 +61,7 @@ func (p *project) convert(model map[string]any) bool {
 	slices.SortFunc(p.app.Services, func(a, b workload.Service) int { return strings.Compare(a.Name, b.Name) })
 	p.links()
 	p.aliases()
+	p.hiddenDomains()
 	p.jobs()
 	p.beside()
 	p.appExtension()

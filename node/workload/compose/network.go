@@ -126,3 +126,11 @@ func (s *service) ports() {
 		s.out.Spec.Ports = nil
 	}
 }
+
+// hiddenDomains warns where SERVICE.APP is likely to be a domain of the internet too.
+func (p *project) hiddenDomains() {
+	if workload.LooksLikeDomain(p.app.Name) && len(p.app.Services) > 1 {
+		p.warnAt(fmt.Sprintf("to the other containers, a name such as %s.%s means the service and not the internet's domain", p.app.Services[0].Name, p.app.Name),
+			"if they need that domain, give the app another name", "name")
+	}
+}

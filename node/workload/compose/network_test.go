@@ -113,3 +113,12 @@ func TestPortsOfOwnNode(t *testing.T) {
 		}
 	}
 }
+
+func TestHiddenDomains(t *testing.T) {
+	for app, want := range map[string]bool{"tv": true, "shop": false} {
+		r := load(t, compose.Options{}, "compose.yaml", "name: "+app+"\nservices: {plex: {image: a}, sonarr: {image: a}}")
+		if got := strings.Contains(texts(r.Warnings), "plex."+app+" means the service"); got != want {
+			t.Errorf("app %s: %s", app, texts(r.Warnings))
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package names
+
+import (
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/node/workload"
+)
+
+const (
+	// podmanDomain is the search domain that Podman gives its containers.
+	podmanDomain = ".dns.podman"
+	// podmanNames is where Podman lists the containers of each network for its own resolver.
+	podmanNames = "/run/containers/networks/aardvark-dns"
+)
+
+// Table is what names mean now. It is never changed.
+type Table struct {
+	state rules.State
+	// askers are this node's instances, by each of their addresses.
+	askers    map[netip.Addr]workload.Instance
+	podmanDir string
+}
+
+// NewTable takes the same state as the kernel's rules.
+func NewTable(s rules.State) *Table {
+	t := &Table{state: s, askers: map[netip.Addr]workload.Instance{}, podmanDir: podmanNames}
+	for _, c := range s.Local {
+		for _, n := range c.Networks {
+			t.askers[s.Network.Range.Container(s.Network.Slot, n, c.Host)] = *c.Instance
+		}
+	}
+	return t
+}
+
+// Lookup returns the addresses that a name means to the container at from. known is false for
+// names that are none of the cluster's.
+func (t *Table) Lookup(name string, from netip.Addr) (addresses []netip.Addr, known bool) {
+	asker, ok := t.askers[from]
+	if !ok {
+		return nil, false
+	}
+	name = strings.TrimSuffix(strings.ToLower(strings.TrimSuffix(name, ".")), podmanDomain)
+	service, tasks := strings.CutPrefix(name, workload.TasksPrefix)
+	var each workload.Name
+	for n := range t.state.Network.Names(asker) {
+		if strings.EqualFold(n.Name, name) {
+			return []netip.Addr{n.Address}, true
+		}
+		if tasks && each.Service == nil && strings.EqualFold(n.Name, service) {
+			each = n
+		}
+		if addresses == nil && n.Name == n.Service.Name {
+			addresses = t.replica(n, name)
+		}
+	}
+	if each.Service != nil {
+		return t.tasks(each, asker), true
+	}
+	if addresses == nil {
+		addresses = t.onNode(name, asker)
+	}
+	return addresses, addresses != nil
+}
+
+// replica is the address of the service's instance that Compose would call name: APP-SERVICE-SLOT.
+func (t *Table) replica(n workload.Name, name string) []netip.Addr {
+	for _, e := range n.Service.Endpoints {
+		if at := strings.LastIndexByte(e.Instance, '-'); at > 0 && e.Instance[:at] == name && t.state.Runs(e) {
+			return []netip.Addr{t.state.Network.Address(e, n.Network)}
+		}
+	}
+	return nil
+}
+
+// tasks are the addresses of a service's running instances, healthy or not: peers may need each
+// other to become healthy. While none is ready, they are all that are planned.
+func (t *Table) tasks(n workload.Name, asker workload.Instance) []netip.Addr {
+	var out []netip.Addr
+	starting := !slices.ContainsFunc(n.Service.Endpoints, t.state.Serves)
+	for _, e := range n.Service.Endpoints {
+		if starting || e.Instance == asker.ID || t.state.Runs(e) {
+			out = append(out, t.state.Network.Address(e, n.Network))
+		}
+	}
+	return out
+}
+
+// onNode looks a name up on those of the asker's networks that exist on this node only. Podman
+// assigns their addresses, and lists them before a container starts, in lines of
+// "ID IPV4,… IPV6,… NAME,…".
+func (t *Table) onNode(name string, asker workload.Instance) []netip.Addr {
+	var out []netip.Addr
+	for _, use := range asker.Spec.Networks {
+		if use.Cluster {
+			continue
+		}
+		file := filepath.Join(t.podmanDir, workload.NetworkName(asker.App, use.Name, asker.Networks[use.Name]))
+		text, err := os.ReadFile(file)
+		if err != nil {
+			text, _ = os.ReadFile(file + "%int") // an internal network; a macvlan has no file
+		}
+		for line := range strings.Lines(string(text)) {
+			f := strings.Split(strings.TrimSpace(line), " ")
+			if len(f) < 4 || !slices.Contains(strings.Split(strings.ToLower(f[3]), ","), name) {
+				continue
+			}
+			for address := range strings.SplitSeq(f[1]+","+f[2], ",") {
+				if a, err := netip.ParseAddr(address); err == nil {
+					out = append(out, a)
+				}
+			}
+		}
+	}
+	return out
+}
+
+// Inside reports whether the container at from is on internal networks only, and so gets no
+// answers from outside.
+func (t *Table) Inside(from netip.Addr) bool {
+	asker, ok := t.askers[from]
+	return ok && !slices.ContainsFunc(asker.Spec.Networks, func(use workload.NetworkUse) bool {
+		own := asker.Networks[use.Name]
+		if !use.Cluster {
+			return !own.Internal
+		}
+		return slices.ContainsFunc(t.state.Network.Networks, func(n workload.AppNetwork) bool { return n.Number == own.Number && !n.Internal })
+	})
+}
+
+// servers are those under `dns:` of the container at from; chosen is false if it has none. The
+// board sends the queries, so it leaves out the addresses that only the board may reach.
+func (t *Table) servers(from netip.Addr) (servers []string, chosen bool) {
+	asker := t.askers[from]
+	for _, text := range asker.Spec.DNS {
+		a, err := netip.ParseAddr(text)
+		switch a = a.Unmap(); {
+		case err != nil:
+			continue
+		case a.IsLoopback(), a.IsUnspecified(): // the container itself, as in the usual file of a Pi-hole
+			a = from
+		case t.state.Network.Range.Contains(a) && !t.reaches(asker, a):
+			continue
+		}
+		servers = append(servers, netip.AddrPortFrom(a, 53).String())
+	}
+	return servers, len(asker.Spec.DNS) > 0
+}
+
+// reaches reports whether a is the address of a service on one of the asker's networks.
+func (t *Table) reaches(asker workload.Instance, a netip.Addr) bool {
+	for n := range t.state.Network.Names(asker) {
+		if n.Address == a {
+			return true
+		}
+	}
+	return false
+}
