@@ -227,6 +227,8 @@ type Network struct {
 	Name     string `json:"name,omitempty"`
 	External bool   `json:"external,omitempty"`
 	Internal bool   `json:"internal,omitempty"`
+	// OfApp says that Name is APP_NETWORK, the network of another app. Set by the masters.
+	OfApp bool `json:"of_app,omitempty"`
 	// Driver is bridge where empty.
 	Driver     string            `json:"driver,omitempty"`
 	DriverOpts map[string]string `json:"driver_opts,omitempty"`

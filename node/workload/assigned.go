@@ -8,7 +8,7 @@ func (a App) WithoutAssigned() App {
 	a = a.Clone()
 	a.Revision, a.CreatedAt, a.By, a.Reason, a.Parent = 0, time.Time{}, "", "", ""
 	for name, n := range a.Networks {
-		n.Number = 0
+		n.Number, n.OfApp = 0, false
 		a.Networks[name] = n
 	}
 	for i := range a.Services {

@@ -27,6 +27,7 @@ func (r *Requirement) instance(i Instance) {
 	r.need(1, "the cluster's network", i.Spec.OnCluster())
 	r.need(1, "the data that it had on a removed board", i.DataOn != "")
 	r.need(1, "x-piccolo: {logs: …}", i.Logs.To != "")
+	r.need(2, "the network of another app", slices.ContainsFunc(i.Spec.Networks, func(use NetworkUse) bool { return i.Networks[use.Name].OfApp }))
 }
 
 // service is the same for what masters alone read.

@@ -59,7 +59,7 @@ func TestEveryFieldIsJudged(t *testing.T) {
 			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Restart StopSignal StopGrace StopAfter Turn`,
 		reflect.TypeFor[Mount]():   "Type Source ReadOnly SELinux Target Size Mode Options Propagation CreatePath NoCopy Subpath",
 		reflect.TypeFor[Volume]():  "Name External Driver DriverOpts Labels Floating",
-		reflect.TypeFor[Network](): "Name Driver DriverOpts Subnets External Internal Labels IPv6 Gateways Number",
+		reflect.TypeFor[Network](): "Name Driver DriverOpts Subnets External Internal Labels IPv6 Gateways Number OfApp",
 	} {
 		for f := range structure.Fields() {
 			if !slices.Contains(strings.Fields(known), f.Name) {

@@ -21,18 +21,34 @@ func VolumeName(app, volume string, v Volume) string {
 
 // NetworkName is the name that an app's network has on its nodes.
 func NetworkName(app, network string, n Network) string {
-	return cmp.Or(n.Name, prefix+app+"-"+network)
+	if app, network = n.Owner(app, network); app == "" {
+		return network
+	}
+	return prefix + app + "-" + network
+}
+
+// Owner returns the app that a network of this app and key belongs to, and its key there. A network
+// with a name of its own belongs to no app, and has that name.
+func (n Network) Owner(app, key string) (owner, name string) {
+	if n.Name == "" {
+		return app, key
+	}
+	if owner, name, found := strings.Cut(n.Name, "_"); found && n.OfApp { // no app has _ in its name
+		return owner, name
+	}
+	return "", n.Name
 }
 
 // UsesNetwork reports whether a service of the app is on the network that has a name on the nodes.
 func (a App) UsesNetwork(name string) bool { return a.NetworkNamed(name) != "" }
 
-// NetworkNamed is what the app itself calls the network that has a name on the nodes; empty
-// where no service is on it.
+// NetworkNamed is what the app itself calls the network that has a name on the nodes or in Compose;
+// empty where no service is on it.
 func (a App) NetworkNamed(name string) string {
 	for _, s := range a.Services {
 		for _, use := range s.Spec.Networks {
-			if NetworkName(a.Name, use.Name, a.Networks[use.Name]) == name {
+			n := a.Networks[use.Name]
+			if NetworkName(a.Name, use.Name, n) == name || cmp.Or(n.Name, a.Name+"_"+use.Name) == name {
 				return use.Name
 			}
 		}

@@ -89,3 +89,22 @@ func TestRoutes(t *testing.T) {
 		want("init hub, route hub, start hub")
 	})
 }
+
+// TestMovesToAnotherAppsNetwork: the container is recreated there, and the other app's is not.
+func TestMovesToAnotherAppsNetwork(t *testing.T) {
+	on := func(i workload.Instance, network, address string) workload.Instance {
+		i.Networks = map[string]workload.Network{"default": {Name: network}}
+		i.Spec.Networks = []workload.NetworkUse{{Name: "default", Cluster: true, IPv4Address: address}}
+		return i
+	}
+	run(t, func(r *rig) {
+		db, tool := on(instance("db", func(i *workload.Instance) { i.App = "iot" }), "one", "10.210.8.34"), instance("tool")
+		r.obey(db, on(tool, "two", "10.210.8.66"))
+		r.after(time.Minute)
+		r.obey(db, on(tool, "one", "10.210.8.35"))
+		r.after(time.Minute)
+		if db, tool := r.count("create "+db.ID), r.count("create "+tool.ID); db != 1 || tool != 2 {
+			t.Errorf("db was created %d times, tool %d times", db, tool)
+		}
+	})
+}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,8 +39,15 @@ func definition(n workload.Network) string {
 func (w *Runner) redefineNetworks() {
 	redefined := map[string]string{}
 	for _, u := range w.order {
-		if u.want == nil || u.box == nil {
+		if u.want == nil {
 			continue
+		}
+		had := u.addresses
+		if u.addresses = clusterAddresses(*u.want); u.box == nil {
+			continue
+		}
+		if had != nil && !slices.Equal(had, u.addresses) { // it has moved to another network, which others may be on
+			u.outdated = networkChanged
 		}
 		for name, n := range usedNetworks(*u.want) {
 			key, wanted := u.want.App+"/"+name, networkOf(w.opts.Cluster, u.want.App, name, n).Labels[workload.LabelDefinition]
@@ -50,6 +58,17 @@ func (w *Runner) redefineNetworks() {
 		}
 	}
 	maps.Copy(w.compared, redefined)
+}
+
+// clusterAddresses are the instance's on the cluster's network, sorted.
+func clusterAddresses(i workload.Instance) (out []string) {
+	for _, use := range i.Spec.Networks {
+		if use.Cluster && use.IPv4Address != "" {
+			out = append(out, use.IPv4Address)
+		}
+	}
+	slices.Sort(out)
+	return out
 }
 
 // guest is another app with a container on an app's network; empty where there is none. As long as it is there, Podman

@@ -46,6 +46,8 @@ type unit struct {
 	placeAt time.Duration
 	// joined is since when the container ran, at its own start, whose network it uses.
 	joined time.Time
+	// addresses are those that the plan gave it last on the cluster's network.
+	addresses []string
 	// routed is the start of the run whose routes are set; see restoreRoutes.
 	routed time.Time
 	// placeless is how often in a row it could not start for want of an address.

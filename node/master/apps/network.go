@@ -1,10 +1,12 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
@@ -158,12 +160,13 @@ func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	everywhere := m.opts.Network && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil
 	leads := map[string]bool{}
 	var notes []string
-	for name, n := range app.Networks {
+	for name := range app.Networks {
 		if !everywhere {
 			continue
 		}
+		notes = append(notes, m.joinOwner(app, name)...)
 		var note string
-		if leads[name], note = m.leadsToAllNodes(app, name, n); note != "" {
+		if leads[name], note = m.leadsToAllNodes(app, name, app.Networks[name]); note != "" {
 			notes = append(notes, note)
 		}
 	}
@@ -178,6 +181,37 @@ func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	}
 	slices.Sort(notes)
 	return app, notes
+}
+
+// joinOwner marks a network of app whose name is that of another app's, and returns notes on apps
+// that use the name and do not meet yet. Revisions that run are left as they are.
+func (m *Manager) joinOwner(app workload.App, key string) (notes []string) {
+	n := app.Networks[key]
+	name := cmp.Or(n.Name, app.Name+"_"+key)
+	if app.DefinesNetwork(key) && n.Name != "" || !strings.Contains(name, "_") {
+		return nil
+	}
+	for _, r := range m.apps.All() {
+		revisions := m.current(r.Value)
+		if r.Key == app.Name || len(revisions) == 0 {
+			continue
+		}
+		other := revisions[len(revisions)-1]
+		theirs, uses := other.Networks[other.NetworkNamed(name)]
+		owned := theirs.Name == "" || theirs.OfApp
+		switch {
+		case !uses:
+		case n.Name == "" && !owned:
+			notes = append(notes, fmt.Sprintf("network %s: app %s reaches this one there when it is deployed again", name, r.Key))
+		case n.Name != "" && owned:
+			if err := topology.Understood(m.opts.Nodes.Values(), 2, "joining the network of app "+r.Key); err != nil {
+				return []string{fmt.Sprintf("network %s is a separate one: %v; upgrade it and deploy again", name, err)}
+			}
+			app.Networks[key] = workload.Network{Name: name, External: true, OfApp: true}
+			return nil
+		}
+	}
+	return notes
 }
 
 // ofNode: the port is one of a single node by what it is. Its address is, or the nodes

@@ -219,6 +219,33 @@ func TestSharedNetworks(t *testing.T) {
 	}
 }
 
+// TestNetworkOfAnotherApp: APP_NETWORK is the network of that app, whichever is deployed first.
+func TestNetworkOfAnotherApp(t *testing.T) {
+	t.Parallel()
+	c := networked(t)
+	c.newNodes()
+	tool := named("tool", nil)
+	tool.Networks["default"] = workload.Network{Name: "iot_default", External: true}
+	for _, x := range []struct {
+		app   workload.App
+		joins bool
+		note  string
+	}{
+		{tool, false, "network iot_default is new: no other app is on it yet"},
+		{named("iot", nil), false, "network iot_default: app tool reaches this one there when it is deployed again"},
+		{tool, true, ""},
+		{named("iot", nil), false, ""},
+	} {
+		app, notes := c.Understandable(x.app)
+		if app.Networks["default"].OfApp != x.joins || !app.OnCluster() || strings.Join(notes, "; ") != x.note {
+			t.Errorf("%s: %+v, %q", app.Name, app.Networks, notes)
+		}
+		if err := c.deploy(x.app); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // TestFullNetwork: what has no place on the cluster's network is refused.
 func TestFullNetwork(t *testing.T) {
 	t.Parallel()

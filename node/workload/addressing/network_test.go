@@ -129,3 +129,25 @@ func TestImpliedAliases(t *testing.T) {
 		t.Errorf("db has the aliases %q, web %q", db, web)
 	}
 }
+
+// TestJoinsAnotherApp: APP_NETWORK is that app's network, and its containers keep their addresses.
+func TestJoinsAnotherApp(t *testing.T) {
+	iot := workload.App{Name: "iot", Networks: map[string]workload.Network{"default": {}}, Services: []workload.Service{{Name: "db", Spec: workload.ContainerSpec{Networks: use("default")}}}}
+	r := addressing.Record{Range: topology.NetworkRanges()[0]}
+	var plan []workload.Instance
+	for _, joins := range []bool{false, true} {
+		tool := workload.App{
+			Name: "admin", Networks: map[string]workload.Network{"iot": {Name: "iot_default", External: true, OfApp: joins}},
+			Services: []workload.Service{{Name: "tool", Spec: workload.ContainerSpec{Networks: use("iot")}}},
+		}
+		networks, services := addressing.Keys([]workload.App{iot, tool})
+		r, _ = r.Update([]string{"n"}, networks, services)
+		next := []workload.Instance{instance(tool, "tool", 1), instance(iot, "db", 1)}
+		r.Number(next, plan)
+		plan = next
+		got := r.Network(nil, []workload.App{iot, tool}, nil).Networks
+		if joins && (len(got) != 1 || got[0].App != "iot" || got[0].Name != "default" || plan[0].Host != 3 || plan[1].Host != 2) {
+			t.Errorf("networks %+v; tool has number %d, db %d", got, plan[0].Host, plan[1].Host)
+		}
+	}
+}

@@ -94,8 +94,8 @@ func number(given map[string]int, keys []string, first, last int, what string) (
 // networkKey names a network among all apps: one that has a name of its own is one for all
 // that use this name.
 func networkKey(app, name string, n workload.Network) string {
-	if n.Name != "" {
-		return n.Name
+	if app, name = n.Owner(app, name); app == "" {
+		return name
 	}
 	return app + "/" + name
 }
@@ -185,16 +185,20 @@ func reachedBy(a workload.App, s workload.Service) []workload.NetworkUse {
 // Number gives the instances of a node's next plan their numbers: an instance keeps the one
 // that it has before. Those for which none is left have none, and are returned by their ids.
 func (r Record) Number(next, before []workload.Instance) (full []string) {
-	had, taken := map[string]int{}, hosts{}
+	had, taken := map[string]workload.Instance{}, hosts{}
 	for _, i := range before {
-		had[i.ID] = i.Host
+		had[i.ID] = i
 	}
 	for n := range next {
-		i := &next[n]
-		i.Host = 0
-		r.numberNetworks(i)
-		if host := had[i.ID]; host > 0 && i.Spec.OnCluster() && taken.free(*i, host) {
-			taken.reserve(i, host)
+		next[n].Host = 0
+		r.numberNetworks(&next[n])
+	}
+	for _, stays := range []bool{true, false} { // one that changes networks is recreated, and yields to those that run there
+		for n := range next {
+			i, was := &next[n], had[next[n].ID]
+			if was.Host > 0 && slices.Equal(was.ClusterNetworks(), i.ClusterNetworks()) == stays && i.Spec.OnCluster() && taken.free(*i, was.Host) {
+				taken.reserve(i, was.Host)
+			}
 		}
 	}
 	leaving := hosts{} // their containers are there a little longer
@@ -322,9 +326,7 @@ func aliases(app string, s workload.Service, use workload.NetworkUse) []string {
 
 // appNetwork is what nodes are told of a network; one with a name of its own is no single app's.
 func appNetwork(app, name string, n workload.Network, number int) workload.AppNetwork {
-	if n.Name != "" {
-		return workload.AppNetwork{Number: number, Name: n.Name, Internal: n.Internal}
-	}
+	app, name = n.Owner(app, name)
 	return workload.AppNetwork{Number: number, App: app, Name: name, Internal: n.Internal}
 }
 
