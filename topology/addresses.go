@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 )
 
 // The cluster's own network is one IPv4 range of 16 bits. A node's slot says which part of it
@@ -13,6 +14,9 @@ import (
 //	slot 0            the addresses of services
 //	slot s, piece 0   node s itself
 //	slot s, piece k   the containers of app network k on node s
+//
+// Networks and containers whose numbers do not fit there get addresses of OverflowRange, which is
+// divided in the same way.
 const (
 	// MaxSlot and MaxAppNetwork are the highest numbers of a node and an app's network; both
 	// begin with 1.
@@ -27,6 +31,17 @@ const (
 	// MaxService is the highest number of a service, which begins with FirstService.
 	FirstService = 16
 	MaxService   = 2046
+
+	// MaxOverflowNetwork, LastOverflowHost and MaxOverflowContainers are the limits with OverflowRange.
+	MaxOverflowNetwork    = 1023
+	LastOverflowHost      = 254
+	MaxOverflowContainers = LastOverflowHost - FirstHost + 1
+	// OverflowFormat is the first format that knows OverflowRange. All nodes need it.
+	OverflowFormat = 2
+
+	overflowBits      = 9
+	overflowSlotBits  = 14
+	overflowPieceBits = 24
 
 	rangeBits  = 16
 	slotBits   = 21
@@ -110,17 +125,80 @@ func (r NetworkRange) Slot(slot int) netip.Prefix {
 // Node is the address of a node itself.
 func (r NetworkRange) Node(slot int) netip.Addr { return r.at(uint32(slot)<<slotShift + 1) }
 
-// AppNetwork is the piece of an app's network on a node.
+// AppNetwork is the first piece of an app's network on a node.
 func (r NetworkRange) AppNetwork(slot, network int) netip.Prefix {
+	if Overflows(network, FirstHost) {
+		return r.Piece(slot, network, FirstHost)
+	}
 	return netip.PrefixFrom(r.at(uint32(slot)<<slotShift|uint32(network)<<pieceShift), pieceBits)
 }
 
 // Container is the address of a container in an app's network.
 func (r NetworkRange) Container(slot, network, host int) netip.Addr {
+	if Overflows(network, host) {
+		return overflowAt(slot, network, host)
+	}
 	return r.at(uint32(slot)<<slotShift | uint32(network)<<pieceShift | uint32(host))
 }
 
 // AppNetworkMask leaves of an address in the range what tells its app's network.
 func AppNetworkMask() netip.Addr {
 	return netip.AddrFrom4([4]byte{255, 255, 1<<(slotShift-8) - 1, 256 - 1<<pieceShift})
+}
+
+// OverflowRange is part of 240.0.0.0/4. Linux routes that like any other range, and no LAN uses it, so it
+// needs no choice and is free in existing clusters too. It never leaves the cluster.
+func OverflowRange() netip.Prefix { return netip.PrefixFrom(overflowAt(0, 0, 0), overflowBits) }
+
+func overflowAt(slot, network, host int) netip.Addr {
+	return netip.AddrFrom4([4]byte{244, byte(slot<<2 | network>>8), byte(network), byte(host)})
+}
+
+// Overflows reports whether a container has its address on a network in OverflowRange.
+func Overflows(network, host int) bool { return network > MaxAppNetwork || host > LastHost }
+
+// NetworkLimits returns how many networks apps may have, and how many containers of one a node may have.
+func NetworkLimits(overflow bool) (networks, containers int) {
+	if overflow {
+		return MaxOverflowNetwork, MaxOverflowContainers
+	}
+	return MaxAppNetwork, MaxContainers
+}
+
+// All returns r and OverflowRange.
+func (r NetworkRange) All() []netip.Prefix { return []netip.Prefix{r.Prefix, OverflowRange()} }
+
+// Has reports whether an address is in r or in OverflowRange.
+func (r NetworkRange) Has(a netip.Addr) bool { return r.Contains(a) || OverflowRange().Contains(a) }
+
+// Parts returns a node's part of r and of OverflowRange.
+func (r NetworkRange) Parts(slot int) []netip.Prefix {
+	return []netip.Prefix{r.Slot(slot), netip.PrefixFrom(overflowAt(slot, 0, 0), overflowSlotBits)}
+}
+
+// OnNode reports whether an address is in one of a node's parts.
+func (r NetworkRange) OnNode(slot int, a netip.Addr) bool {
+	parts := r.Parts(slot)
+	return parts[0].Contains(a) || parts[1].Contains(a)
+}
+
+// Piece is the subnet of a container.
+func (r NetworkRange) Piece(slot, network, host int) netip.Prefix {
+	if Overflows(network, host) {
+		return netip.PrefixFrom(overflowAt(slot, network, 0), overflowPieceBits)
+	}
+	return r.AppNetwork(slot, network)
+}
+
+// Pieces returns the one or two subnets of an app's network on a node.
+func (r NetworkRange) Pieces(slot, network int) []netip.Prefix {
+	return slices.Compact([]netip.Prefix{r.Piece(slot, network, FirstHost), r.Piece(slot, network, LastOverflowHost)})
+}
+
+// PieceMask leaves of an address in a piece the address of the same piece in slot 0.
+func PieceMask(piece netip.Prefix) netip.Addr {
+	if piece.Bits() == overflowPieceBits {
+		return netip.AddrFrom4([4]byte{255, 0x83, 255, 0})
+	}
+	return AppNetworkMask()
 }

@@ -1,6 +1,7 @@
 package topology_test
 
 import (
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -61,6 +62,30 @@ func TestAddressesDiffer(t *testing.T) {
 	}
 	if len(pieces) != topology.MaxAppNetwork+1 {
 		t.Errorf("the mask tells %d networks apart", len(pieces))
+	}
+}
+
+// TestOverflow: beyond the range too, addresses differ, and the mask tells a container's network.
+func TestOverflow(t *testing.T) {
+	r := topology.NetworkRanges()[0]
+	if got := fmt.Sprint(r.Container(1, 1, 30), r.Container(1, 1, 31), r.Container(31, 1023, 254), r.Pieces(2, 64), r.Parts(1)); got != "10.210.8.62 244.4.1.31 244.127.255.254 [244.8.64.0/24] [10.210.8.0/21 244.4.0.0/14]" {
+		t.Error(got)
+	}
+	seen := map[netip.Addr]bool{}
+	for slot := 1; slot <= topology.MaxSlot; slot++ {
+		for network := 1; network <= topology.MaxOverflowNetwork; network++ {
+			for _, host := range []int{topology.FirstHost, topology.LastOverflowHost} {
+				a, piece := r.Container(slot, network, host), r.Piece(slot, network, host)
+				masked, mask := a.As4(), topology.PieceMask(piece).As4()
+				for i := range masked {
+					masked[i] &= mask[i]
+				}
+				if seen[a] || !r.Has(a) || !r.OnNode(slot, a) || r.OnNode(slot-1, a) || !piece.Contains(a) || netip.AddrFrom4(masked) != r.Piece(0, network, host).Addr() {
+					t.Fatalf("container %d of network %d in slot %d has %s in %s", host, network, slot, a, piece)
+				}
+				seen[a] = true
+			}
+		}
 	}
 }
 

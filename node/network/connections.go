@@ -134,7 +134,7 @@ func (c *connections) check(r review, local []netip.Addr, now time.Time, forget 
 		if f.udp && r.staleUDP(f, udp, local) {
 			return true
 		}
-		if !r.Network.Range.Contains(f.server.Addr()) {
+		if !r.Network.Range.Has(f.server.Addr()) {
 			return false
 		}
 		ended := r.ended(f)
@@ -172,7 +172,7 @@ func (r review) doubtful(f flow) bool {
 }
 
 func (r review) inSlots(a netip.Addr, slots []int) bool {
-	return slices.ContainsFunc(slots, func(slot int) bool { return r.Network.Range.Slot(slot).Contains(a) })
+	return slices.ContainsFunc(slots, func(slot int) bool { return r.Network.Range.OnNode(slot, a) })
 }
 
 // udpTarget is where a published UDP port leads.
@@ -227,7 +227,7 @@ func (c *connections) probe(r review, e ends, now time.Time) {
 	if c.probes == nil {
 		c.probes = map[segment]schedule{}
 	}
-	if client := e.client.Addr(); !r.Network.Range.Contains(client) || r.Network.Range.Slot(r.Network.Slot).Contains(client) {
+	if client := e.client.Addr(); !r.Network.Range.Has(client) || r.Network.Range.OnNode(r.Network.Slot, client) {
 		c.probes[segment{from: e.dialed, to: e.client}] = schedule{now, repeats}
 	}
 	c.probes[segment{from: e.peer, to: e.server}] = schedule{now.Add(repeatPause), repeats}

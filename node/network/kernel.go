@@ -215,7 +215,7 @@ func (k *kernel) peers(s rules.State) []tunnel.Peer {
 		if by, ok := at[k.opts.Relay(n.ID)]; ok {
 			to = by
 		}
-		out[to].Allowed = append(out[to].Allowed, s.Network.Range.Slot(n.Slot))
+		out[to].Allowed = append(out[to].Allowed, s.Network.Range.Parts(n.Slot)...)
 	}
 	return out
 }

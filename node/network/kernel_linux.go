@@ -32,7 +32,9 @@ func (k *kernel) routes(s rules.State) error {
 	wanted := map[string]netlink.Link{s.Network.Range.Services().String(): lo}
 	for _, n := range s.Network.Nodes {
 		if n.Slot != s.Network.Slot {
-			wanted[s.Network.Range.Slot(n.Slot).String()] = link
+			for _, part := range s.Network.Range.Parts(n.Slot) {
+				wanted[part.String()] = link
+			}
 		}
 	}
 	there, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{LinkIndex: link.Attrs().Index}, netlink.RT_FILTER_OIF)

@@ -122,7 +122,7 @@ func (n *Network) Reset(node string) { n.change(func() { n.reset[node] = true })
 func (n *Network) Contains(a netip.Addr) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.plan.Slot > 0 && n.plan.Range.Contains(a)
+	return n.plan.Slot > 0 && n.plan.Range.Has(a)
 }
 
 // drainTime is what it takes until all nodes lead clients elsewhere.

@@ -3,6 +3,7 @@ package network
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -21,8 +22,12 @@ const (
 
 // preferMainTable adds a routing rule for the cluster's range, ahead of a VPN that sends everything to its own table.
 func preferMainTable(r topology.NetworkRange) error {
+	return errors.Join(addRoutingRule(r.Prefix), addRoutingRule(topology.OverflowRange()))
+}
+
+func addRoutingRule(r netip.Prefix) error {
 	rule := netlink.NewRule()
-	rule.Family, rule.Priority, rule.Protocol, rule.Table, rule.Dst = unix.AF_INET, rulePriority, ruleProtocol, unix.RT_TABLE_MAIN, ipNet(r.Prefix)
+	rule.Family, rule.Priority, rule.Protocol, rule.Table, rule.Dst = unix.AF_INET, rulePriority, ruleProtocol, unix.RT_TABLE_MAIN, ipNet(r)
 	own, err := routingRules()
 	if err == nil && !slices.ContainsFunc(own, func(o netlink.Rule) bool { return o.Dst.String() == rule.Dst.String() }) {
 		err = netlink.RuleAdd(rule)

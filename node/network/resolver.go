@@ -76,7 +76,7 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 		_ = owner.Wait() // it is killed
 	})
 	r.at, r.works, r.stop = at, ctx, func() { cancel(); running.Wait() }
-	if _, err = io.WriteString(input, fmt.Sprintf(diversion, s.Network.Range, at)); err == nil {
+	if _, err = io.WriteString(input, fmt.Sprintf(diversion, s.Ranges(), at)); err == nil {
 		err = r.awaitTable(ctx, complaints)
 	}
 	if err != nil {

@@ -33,6 +33,8 @@ type Instance struct {
 	Networks map[string]Network `json:"networks,omitempty"`
 	// Host is the container's number in its pieces of the cluster's network, 0 for none.
 	Host int `json:"host,omitempty"`
+	// Range of the cluster's network, where the instance is on it. Only its node sets it; see Plan.OnNode.
+	Range topology.NetworkRange `json:"-"`
 	// DependsOn is obeyed by the node for instances of its own plan. Hold says
 	// why a container that is not there yet must not be made yet: a dependency
 	// on another node. It is empty otherwise.

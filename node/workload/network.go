@@ -270,9 +270,11 @@ func (n ClusterNetwork) place(i *Instance) {
 		if !use.Cluster || number == 0 {
 			continue
 		}
-		i.Networks[use.Name] = Network{
-			Name: n.podmanName(number), Subnets: []string{n.Range.AppNetwork(n.Slot, number).String()}, DriverOpts: map[string]string{"mtu": tunnelMTU},
+		name, piece := n.podmanName(number), n.Range.Piece(n.Slot, number, i.Host)
+		if piece != n.Range.AppNetwork(n.Slot, number) { // a second network of Podman, beside the first
+			use.Name, name = use.Name+"/overflow", name+"-overflow"
 		}
+		i.Networks[use.Name] = Network{Name: name, Subnets: []string{piece.String()}, DriverOpts: map[string]string{"mtu": tunnelMTU}}
 		if i.Host > 0 {
 			a := n.Range.Container(n.Slot, number, i.Host)
 			use.IPv4Address = a.String()
@@ -282,6 +284,7 @@ func (n ClusterNetwork) place(i *Instance) {
 		}
 	}
 	if len(joined) > 0 {
+		i.Range = n.Range
 		i.Spec.Ports = slices.DeleteFunc(slices.Clone(i.Spec.Ports), func(p PublishedPort) bool { return p.HostPort > 0 && !p.OwnNode })
 	}
 }

@@ -38,6 +38,10 @@ func TestOnNode(t *testing.T) {
 	if want := []string{"web.shop:10.210.0.17", "db.shop:10.210.0.16", "web:10.210.16.98", "db:10.210.0.16", "database:10.210.0.16"}; !slices.Equal(got.Spec.ExtraHosts, want) {
 		t.Errorf("it knows %v", got.Spec.ExtraHosts)
 	}
+	late := Plan{Network: n, Instances: []Instance{own(31)}}.OnNode()[0]
+	if use := late.Spec.Networks[0]; use.IPv4Address != "244.8.3.31" || use.Name == "default" || late.Networks[use.Name].Name != "piccolo-shop-default-3-overflow" || late.Networks[use.Name].Subnets[0] != "244.8.3.0/24" {
+		t.Errorf("the 30th container is at %+v on %+v", use, late.Networks[use.Name])
+	}
 	internal := own(2)
 	internal.Networks["default"] = Network{Number: 3, Internal: true}
 	if got := (Plan{Network: n, Instances: []Instance{internal}}).OnNode()[0]; got.Spec.Networks[0].Name != "lan" {

@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology"
 )
 
 // TestSharedNetwork: whoever uses another container's network is always in that of its
@@ -61,11 +62,13 @@ func TestSharedNetwork(t *testing.T) {
 // Podman has reloaded its networks. Others cost no call.
 func TestRoutes(t *testing.T) {
 	on := func(uses ...workload.NetworkUse) func(*workload.Instance) {
-		return func(i *workload.Instance) { i.Spec.Networks = uses }
+		return func(i *workload.Instance) {
+			i.Spec.Networks, i.Range = uses, topology.NetworkRanges()[0]
+		}
 	}
 	cluster, lan := workload.NetworkUse{Name: "default", Cluster: true, IPv4Address: "10.210.8.34"}, workload.NetworkUse{Name: "lan"}
 	hub := instance("hub", on(lan, cluster))
-	if got, _ := routesOf(hub); got.Default != "piccolo-shop-lan" || got.Via != "piccolo-shop-default" || fmt.Sprint(got.Ranges[0]) != "10.210.0.0/16" {
+	if got, _ := routesOf(hub); got.Default != "piccolo-shop-lan" || got.Via != "piccolo-shop-default" || fmt.Sprint(got.Ranges) != "[10.210.0.0/16 244.0.0.0/9]" {
 		t.Errorf("routes are %+v", got)
 	}
 	run(t, func(r *rig) {

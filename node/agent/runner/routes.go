@@ -2,12 +2,10 @@ package runner
 
 import (
 	"context"
-	"net/netip"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
-	"piccolo.io/piccolo/topology"
 )
 
 // routesOf returns the routes of an instance. They are needed if it is on the cluster's network and on
@@ -20,8 +18,8 @@ func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
 			r.Default = name
 		}
 		local = local || !use.Cluster
-		if a, err := netip.ParseAddr(use.IPv4Address); use.Cluster && err == nil && r.Via == "" {
-			r.Via, r.Ranges = name, []netip.Prefix{topology.RangeOf(a).Prefix}
+		if use.Cluster && i.Range.IsValid() && r.Via == "" {
+			r.Via, r.Ranges = name, i.Range.All()
 		}
 	}
 	return r, local && r.Via != ""

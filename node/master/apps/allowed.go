@@ -2,6 +2,7 @@ package apps
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -155,10 +156,15 @@ func (m *Manager) roomOnNetwork(app workload.App) error {
 			all = append(all, m.current(r.Value)...)
 		}
 	}
-	const remove = "`piccolo app rm` one that is not needed, or have the services of this one share their networks"
+	remove, spread := "`piccolo app rm` one that is not needed, or have the services of this one share their networks", "put its services on several networks, or add a board"
+	var old *topology.OutdatedError
+	if errors.As(m.overflowUnderstood(), &old) {
+		remove, spread = old.Hint(), old.Hint()
+	}
+	mostNetworks, mostContainers := topology.NetworkLimits(old == nil)
 	networks, services := addressing.Keys(all)
-	if n := len(networks); n > topology.MaxAppNetwork {
-		return refusef(remove, "%w: its network would have %d networks of apps, and has room for %d", topology.ErrClusterFull, n, topology.MaxAppNetwork)
+	if n := len(networks); n > mostNetworks {
+		return refusef(remove, "%w: its network would have %d networks of apps, and has room for %d", topology.ErrClusterFull, n, mostNetworks)
 	}
 	if n, most := len(services), topology.MaxService-topology.FirstService+1; n > most {
 		return refusef("`piccolo app rm` one that is not needed", "%w: its network would have %d services, and has room for %d", topology.ErrClusterFull, n, most)
@@ -167,8 +173,8 @@ func (m *Manager) roomOnNetwork(app workload.App) error {
 		return n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
 	}))
 	for _, name := range networks {
-		if n := addressing.Containers(all, name, boards); n > boards*topology.MaxContainers && addressing.Containers([]workload.App{app}, name, boards) > 0 {
-			return refusef("put its services on several networks, or add a board", "%w: network %s would have %d containers, and a board has room for %d of one network", topology.ErrClusterFull, name, n, topology.MaxContainers)
+		if n := addressing.Containers(all, name, boards); n > boards*mostContainers && addressing.Containers([]workload.App{app}, name, boards) > 0 {
+			return refusef(spread, "%w: network %s would have %d containers, and a board has room for %d of one network", topology.ErrClusterFull, name, n, mostContainers)
 		}
 	}
 	return nil

@@ -100,6 +100,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 		ids[i], slots[n.ID] = n.ID, report.Value.Slot
 	}
 	record := have.Value
+	record.Overflow = m.overflowUnderstood() == nil
 	var err error
 	if record.Range, err = m.networkRange(); err != nil {
 		return nil, fmt.Errorf("choose the range of the cluster's network: %w", err)
@@ -122,6 +123,23 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	out := next.Network(nodes, running, plans)
 	out.Addresses = m.shared(next.Slots, plans)
 	return &out, nil
+}
+
+// overflowUnderstood names the nodes that keep the cluster within its range.
+func (m *Manager) overflowUnderstood() error {
+	return topology.Understood(m.opts.Nodes.Values(), topology.OverflowFormat, "a larger network")
+}
+
+// MayJoinNetwork refuses a node that would compute wrong addresses for containers that run.
+func (m *Manager) MayJoinNetwork(n topology.Node) error {
+	for _, plan := range m.opts.Plans.All() {
+		for _, i := range plan.Value.Instances {
+			if slices.ContainsFunc(i.ClusterNetworks(), func(number int) bool { return topology.Overflows(number, i.Host) }) {
+				return topology.Understood([]topology.Node{n}, topology.OverflowFormat, "the size of this cluster's network")
+			}
+		}
+	}
+	return nil
 }
 
 // networkNodes are those that take part in the cluster's network.

@@ -246,7 +246,7 @@ func TestNetworkOfAnotherApp(t *testing.T) {
 	}
 }
 
-// TestFullNetwork: what has no place on the cluster's network is refused.
+// TestFullNetwork: what has no place on the cluster's network is refused. It grows when all nodes are upgraded.
 func TestFullNetwork(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
@@ -259,16 +259,44 @@ func TestFullNetwork(t *testing.T) {
 		wide.Networks[name] = workload.Network{}
 		wide.Services[0].Spec.Networks = append(wide.Services[0].Spec.Networks, workload.NetworkUse{Name: name})
 	}
-	for want, app := range map[string]workload.App{"59 containers": many, "65 networks": wide} {
+	refused := func(app workload.App, want, advice string) {
+		t.Helper()
 		err := c.deploy(app)
 		var hint interface{ Hint() string }
-		if !errors.Is(err, topology.ErrClusterFull) || !strings.Contains(err.Error(), want) || !errors.As(err, &hint) {
-			t.Errorf("%v, not %q", err, want)
+		if !errors.Is(err, topology.ErrClusterFull) || !strings.Contains(err.Error(), want) || !errors.As(err, &hint) || !strings.Contains(hint.Hint(), advice) {
+			t.Errorf("%v, not %q with the hint %q", err, want, advice)
 		}
 	}
-	many.Services[0].Replicas--
-	if err := c.deploy(many); err != nil {
+	c.change("n-board", func(n *topology.Node) { n.Format = 1 })
+	refused(many, "59 containers", "upgrade piccolo on board")
+	refused(wide, "65 networks", "upgrade piccolo on board")
+	c.change("n-board", func(n *topology.Node) { n.Format = topology.Format })
+	if err := errors.Join(c.deploy(wide), c.deploy(many)); err != nil {
 		t.Error(err)
+	}
+	many.Services[0].Replicas = 2*topology.MaxOverflowContainers + 1
+	refused(many, "507 containers", "add a board")
+}
+
+// TestOldNodeJoinsLargeNetwork: a node of format 1 would take an overflow address for another one.
+func TestOldNodeJoinsLargeNetwork(t *testing.T) {
+	t.Parallel()
+	c := networked(t)
+	app := named("shop", nil)
+	app.Services[0].Spec.Networks[0].Cluster = true
+	for _, host := range []int{topology.LastHost, topology.LastHost + 1} {
+		i := app.Instance(app.Services[0])
+		i.Host, i.Networks["default"] = host, workload.Network{Number: 1}
+		revision, _, err := c.opts.Plans.Collection.Put(t.Context(), "n-other", workload.Plan{Node: "n-other", Instances: []workload.Instance{i}})
+		if err == nil {
+			err = c.opts.Plans.Wait(t.Context(), revision)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if old, current := c.MayJoinNetwork(topology.Node{Format: 1}), c.MayJoinNetwork(topology.Node{Format: topology.Format}); (old != nil) != (host > topology.LastHost) || current != nil {
+			t.Errorf("container number %d: format 1: %v; today's: %v", host, old, current)
+		}
 	}
 }
 

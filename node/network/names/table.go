@@ -143,7 +143,7 @@ func (t *Table) servers(from netip.Addr) (servers []string, chosen bool) {
 			continue
 		case a.IsLoopback(), a.IsUnspecified(): // the container itself, as in the usual file of a Pi-hole
 			a = from
-		case t.state.Network.Range.Contains(a) && !t.reaches(asker, a):
+		case t.state.Network.Range.Has(a) && !t.reaches(asker, a):
 			continue
 		}
 		servers = append(servers, netip.AddrPortFrom(a, 53).String())

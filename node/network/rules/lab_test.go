@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"strings"
@@ -105,10 +106,15 @@ func (w *world) board(slot int, networks ...int) {
 	w.sh("lan", "ip link set "+ns+" master sw")
 	w.sh(ns, fmt.Sprintf("ip addr add 192.168.1.%d/24 dev eth0; echo 1 >/proc/sys/net/ipv4/ip_forward; ip addr add %s/32 dev lo; ip route add %s dev lo src %[2]s", slot, w.r.Node(slot), w.r.Services()))
 	for _, n := range networks {
-		subnet := w.r.AppNetwork(slot, n)
-		w.sh(ns, fmt.Sprintf("ip link add br%d type bridge; ip link set br%[1]d up; ip addr add %s/27 dev br%[1]d", n, w.r.Container(slot, n, topology.FirstHost-1)))
-		w.sh(ns, fmt.Sprintf(`nft 'table ip podman { chain post%d { type nat hook postrouting priority srcnat; ip saddr %s ip daddr != %[2]s masquerade; }; }'`, n, subnet))
+		for _, subnet := range w.r.Pieces(slot, n) {
+			w.sh(ns, fmt.Sprintf("ip link add %s type bridge; ip link set %[1]s up; ip addr add %s/%d dev %[1]s", bridge(n, subnet), subnet.Addr().Next(), subnet.Bits()))
+			w.sh(ns, fmt.Sprintf(`nft 'table ip podman { chain post%d { type nat hook postrouting priority srcnat; ip saddr %s ip daddr != %[2]s masquerade; }; }'`, n, subnet))
+		}
 	}
+}
+
+func bridge(network int, subnet netip.Prefix) string {
+	return fmt.Sprintf("br%d-%d", network, subnet.Bits())
 }
 
 // container is one on a board's networks; the first has its way out.
@@ -116,12 +122,12 @@ func (w *world) container(name string, slot, host int, networks ...int) {
 	w.t.Helper()
 	w.add(name)
 	for i, n := range networks {
-		port := fmt.Sprintf("%s%d", name, n)
+		port, subnet := fmt.Sprintf("%s%d", name, n), w.r.Piece(slot, n, host)
 		w.link(name, fmt.Sprint("eth", i), fmt.Sprint("b", slot), port)
-		w.sh(fmt.Sprint("b", slot), fmt.Sprintf("ip link set %s master br%d; bridge link set dev %[1]s hairpin on", port, n))
-		w.sh(name, fmt.Sprintf("ip addr add %s/27 dev eth%d", w.r.Container(slot, n, host), i))
+		w.sh(fmt.Sprint("b", slot), fmt.Sprintf("ip link set %s master %s; bridge link set dev %[1]s hairpin on", port, bridge(n, subnet)))
+		w.sh(name, fmt.Sprintf("ip addr add %s/%d dev eth%d", w.r.Container(slot, n, host), subnet.Bits(), i))
 		if i == 0 {
-			w.sh(name, "ip route add default via "+w.r.Container(slot, n, topology.FirstHost-1).String())
+			w.sh(name, "ip route add default via "+subnet.Addr().Next().String())
 		}
 	}
 	w.serve(name)
@@ -171,10 +177,12 @@ func TestWays(t *testing.T) {
 	w.add("lan")
 	w.sh("lan", "ip link add sw type bridge; ip link set sw up; ip addr add 192.168.1.100/24 dev sw")
 	w.board(1, 1, 2, 3)
-	w.board(2, 1, 2, 3)
+	w.board(2, 1, 2, 3, 300)
 	w.link("b1", rules.Tunnel, "b2", rules.Tunnel) // it stands for the tunnel
 	for a, b := range map[int]int{1: 2, 2: 1} {
-		w.sh(fmt.Sprint("b", a), fmt.Sprintf("ip route add %s dev %s src %s", w.r.Slot(b), rules.Tunnel, w.r.Node(a)))
+		for _, part := range w.r.Parts(b) {
+			w.sh(fmt.Sprint("b", a), fmt.Sprintf("ip route add %s dev %s src %s", part, rules.Tunnel, w.r.Node(a)))
+		}
 		w.sh(fmt.Sprint("b", a), fmt.Sprintf("echo 1 >/proc/sys/net/ipv4/conf/%s/proxy_arp", rules.Tunnel))
 	}
 	// On networks 1 and 2 (internal) is shop, 3 is another app's.
@@ -183,9 +191,12 @@ func TestWays(t *testing.T) {
 	w.container("api", 1, 3, 2)
 	w.container("api2", 2, 3, 2)
 	w.container("blog", 1, 4, 3)
+	// These two are in the overflow range.
+	w.container("late", 1, 100, 2)
+	w.container("wiki", 2, 2, 300)
 	network := workload.ClusterNetwork{
 		Range:    w.r,
-		Networks: []workload.AppNetwork{{Number: 1, App: "shop"}, {Number: 2, App: "shop", Internal: true}, {Number: 3, App: "blog"}},
+		Networks: []workload.AppNetwork{{Number: 1, App: "shop"}, {Number: 2, App: "shop", Internal: true}, {Number: 3, App: "blog"}, {Number: 300, App: "wiki"}},
 		Services: []workload.NetworkService{
 			{App: "shop", Name: "db", Number: 16, Networks: []workload.ServiceNetwork{{Number: 2}}, Endpoints: []workload.Endpoint{{Slot: 2, Host: 2}}},
 			{App: "shop", Name: "web", Number: 17, Networks: []workload.ServiceNetwork{{Number: 1}, {Number: 2}}, Endpoints: []workload.Endpoint{{Slot: 1, Host: 2}},
@@ -196,12 +207,15 @@ func TestWays(t *testing.T) {
 					{HostPort: 9000, ContainerPort: 80, Protocol: "udp"}, {HostPort: 9000, ContainerPort: 80, Protocol: "sctp"},
 				}},
 			{App: "blog", Name: "blog", Number: 19, Networks: []workload.ServiceNetwork{{Number: 3}}, Endpoints: []workload.Endpoint{{Slot: 1, Host: 4}}},
+			{App: "shop", Name: "late", Number: 30, Networks: []workload.ServiceNetwork{{Number: 2}}, Endpoints: []workload.Endpoint{{Slot: 1, Host: 100}}},
+			{App: "wiki", Name: "wiki", Number: 31, Networks: []workload.ServiceNetwork{{Number: 300}}, Endpoints: []workload.Endpoint{{Slot: 2, Host: 2}},
+				Ports: []workload.PublishedPort{{HostPort: 8300, ContainerPort: 80, Protocol: "tcp"}}},
 			{App: "shop", Name: "none", Number: 20, Networks: []workload.ServiceNetwork{{Number: 2}}},
 		},
 	}
 	local := map[int][]rules.Container{
-		1: {{Host: 2, Networks: []int{1, 2}}, {Host: 3, Networks: []int{2}}, {Host: 4, Networks: []int{3}}},
-		2: {{Host: 2, Networks: []int{2}}, {Host: 3, Networks: []int{2}}},
+		1: {{Host: 2, Networks: []int{1, 2}}, {Host: 3, Networks: []int{2}}, {Host: 4, Networks: []int{3}}, {Host: 100, Networks: []int{2}}},
+		2: {{Host: 2, Networks: []int{2}}, {Host: 3, Networks: []int{2}}, {Host: 2, Networks: []int{300}}},
 	}
 	var unreachable []int
 	apply := func(serves func(workload.Endpoint) bool) {
@@ -234,6 +248,17 @@ func TestWays(t *testing.T) {
 	w.want("db", "192.168.1.2:8080", "timeout")               // internal: not by the board either
 	w.want("db", "192.168.1.2:22", "timeout")                 // nor the board itself
 	w.want("blog", "192.168.1.1:22", "refused")               // which others may ask
+	w.want("db", "192.168.1.2:53", "timeout")                 // internal: nor a DNS server of the board
+
+	w.want("late", "10.210.0.16:80", "db to 244.4.2.100")
+	w.want("db", "10.210.0.30:80", "late to 10.210.16.66")
+	w.want("web", "10.210.0.30:80", "late to 10.210.8.66") // another bridge of the same board
+	w.want("wiki", "10.210.0.31:80", "wiki to ")
+	w.want("lan", "192.168.1.1:8300", "wiki to 10.210.8.1")
+	w.want("wiki", "10.210.16.66:80", "timeout")
+	w.want("blog", "244.4.2.100:80", "timeout")
+	w.want("blog", "244.9.44.2:80", "timeout")
+
 	w.sh("b1", fmt.Sprintf("nft 'table ip podman { chain pre { type nat hook prerouting priority dstnat; ip daddr 192.168.1.1 tcp dport 8082 dnat to %s:80; }; }'", w.r.Container(1, 3, 4)))
 	w.want("lan", "192.168.1.1:8082", "blog to 192.168.1.100") // Podman's own port
 	w.want("api2", "192.168.1.1:8082", "timeout")

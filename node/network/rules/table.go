@@ -169,7 +169,9 @@ func (s State) translation(w func(string, ...any)) {
 			if from := s.clients(v, n.Number); len(from) > 0 { // they have another address first, by which the general rule would not know them
 				w("\t\tip daddr %s ip saddr { %s } jump %s", to, strings.Join(from, ", "), chain(v, n.Number))
 			}
-			w("\t\tip daddr %s ip saddr & %s == %s jump %s", to, topology.AppNetworkMask(), s.piece(n.Number), chain(v, n.Number))
+			for _, from := range s.pieces(n.Number, "==") {
+				w("\t\tip daddr %s ip saddr %s jump %s", to, from, chain(v, n.Number))
+			}
 		}
 	}
 	w("\t}")
@@ -184,7 +186,7 @@ func (s State) translation(w func(string, ...any)) {
 	}
 	w("\t}")
 	w("\tchain prerouting {\n\t\ttype nat hook prerouting priority dstnat - 10; policy accept;")
-	w("\t\tip saddr %s ip daddr %s jump to_service", s.Network.Range, s.Network.Range.Services())
+	w("\t\tip saddr %s ip daddr %s jump to_service", s.Ranges(), s.Network.Range.Services())
 	w("\t\tip daddr != 127.0.0.0/8 fib daddr type local jump to_port\n\t}")
 	w("\tchain probe {\n\t\ttype filter hook output priority raw; policy accept;\n\t\tmeta mark %#x notrack tcp sport set tcp sport ^ %d\n\t}", Probe, ProbePortMask)
 	w("\tchain output {\n\t\ttype nat hook output priority -110; policy accept;")
@@ -203,8 +205,18 @@ func hostIP(p workload.PublishedPort) string {
 	return ""
 }
 
-// piece is a network's address after the mask.
-func (s State) piece(network int) netip.Addr { return s.Network.Range.AppNetwork(0, network).Addr() }
+// pieces compare an address with a network's pieces on all nodes, by == or !=.
+func (s State) pieces(network int, operator string) (out []string) {
+	for _, p := range s.Network.Range.Pieces(0, network) {
+		out = append(out, fmt.Sprintf("& %s %s %s", topology.PieceMask(p), operator, p.Addr()))
+	}
+	return out
+}
+
+// Ranges are all addresses of the cluster's network, as a set of nft.
+func (s State) Ranges() string { return prefixSet(s.Network.Range.All()) }
+
+func prefixSet(two []netip.Prefix) string { return fmt.Sprintf("{ %s, %s }", two[0], two[1]) }
 
 // clients are the addresses of this node's containers that are on a network of a service, and
 // speak first from another one.
@@ -229,26 +241,30 @@ func (s State) source(w func(string, ...any)) {
 	r, own := s.Network.Range, s.Network.Range.Node(s.Network.Slot)
 	w("\tchain postrouting {\n\t\ttype nat hook postrouting priority srcnat - 10; policy accept;")
 	for _, n := range s.Network.Networks {
-		local := r.AppNetwork(s.Network.Slot, n.Number)
-		w("\t\tct status dnat ip saddr %[1]s ip daddr %[1]s masquerade", local) // else the answer passes the board by
+		for _, local := range r.Pieces(s.Network.Slot, n.Number) {
+			w("\t\tct status dnat ip saddr %[1]s ip daddr %[1]s masquerade", local) // else the answer passes the board by
+		}
 	}
 	// A container of this node sees who asks; another node's has to answer by way of this one.
-	w("\t\tmeta mark & %[1]s == %[1]s ip daddr %s ip daddr != %s snat ip to %s", published, r, r.Slot(s.Network.Slot), own)
-	s.eachCrossing(func(from netip.Addr, to int, there netip.Addr) {
-		w("\t\tip saddr %s ip daddr & %s == %s snat ip to %s", from, topology.AppNetworkMask(), s.piece(to), there)
+	w("\t\tmeta mark & %[1]s == %[1]s ip daddr %s ip daddr != %s snat ip to %s", published, s.Ranges(), prefixSet(r.Parts(s.Network.Slot)), own)
+	s.eachCrossing(func(from netip.Addr, to string, there netip.Addr) {
+		w("\t\tip saddr %s ip daddr %s snat ip to %s", from, to, there)
 	})
-	w("\t\tip saddr %[1]s ip daddr %[1]s snat ip to ip saddr\n\t}", r)
+	w("\t\tip saddr %[1]s ip daddr %[1]s snat ip to ip saddr\n\t}", s.Ranges())
 }
 
 // eachCrossing calls f for each way of a container of this node from one of its networks to
 // another one: its packets leave by its first network, whomever they are for. there is its
-// address on the other one.
-func (s State) eachCrossing(f func(from netip.Addr, to int, there netip.Addr)) {
+// address on the other one, and to matches a piece of that.
+func (s State) eachCrossing(f func(from netip.Addr, to string, there netip.Addr)) {
 	for _, c := range s.Local {
 		for _, from := range c.Networks {
 			for _, to := range c.Networks {
-				if from != to {
-					f(s.Network.Range.Container(s.Network.Slot, from, c.Host), to, s.Network.Range.Container(s.Network.Slot, to, c.Host))
+				if from == to {
+					continue
+				}
+				for _, piece := range s.pieces(to, "==") {
+					f(s.Network.Range.Container(s.Network.Slot, from, c.Host), piece, s.Network.Range.Container(s.Network.Slot, to, c.Host))
 				}
 			}
 		}
@@ -257,26 +273,29 @@ func (s State) eachCrossing(f func(from netip.Addr, to int, there netip.Addr)) {
 
 // filter keeps apps from each other, and everybody else out.
 func (s State) filter(w func(string, ...any)) {
-	r, inside := s.Network.Range, strings.Join(s.inside(), ", ")
+	r, all, inside := s.Network.Range, s.Ranges(), strings.Join(s.inside(), ", ")
 	w("\tchain forward {\n\t\ttype filter hook forward priority filter - 10; policy accept;")
 	w("\t\toifname %q tcp flags syn tcp option maxseg size set rt mtu", Tunnel)
 	w("\t\tct state established,related accept")
 	if inside != "" {
-		w("\t\tip saddr { %s } ct original ip daddr != %s drop", inside, r)
+		w("\t\tip saddr { %s } ct original ip daddr != %s drop", inside, all)
 		w("\t\tip saddr { %[1]s } meta mark & %[2]s == %[2]s drop", inside, published)
 	}
 	for _, slot := range s.Unreachable { // for clients that use a container's own address
-		reject(w, fmt.Sprintf("iifname != %q ip daddr %s", Tunnel, r.Slot(slot)))
+		reject(w, fmt.Sprintf("iifname != %q ip daddr %s", Tunnel, prefixSet(r.Parts(slot))))
 	}
 	w("\t\tmeta mark & %[1]s == %[1]s accept", published)
-	w("\t\tip daddr %[1]s ct original ip daddr != %[1]s ct status dnat accept", r) // a port that Podman publishes on this board alone
-	w("\t\tip saddr != %[1]s ip daddr %[1]s drop", r)
+	w("\t\tip daddr %[1]s ct original ip daddr != %[1]s ct status dnat accept", all) // a port that Podman publishes on this board alone
+	w("\t\tip saddr != %[1]s ip daddr %[1]s drop", all)
 	reject(w, "ip daddr "+r.Services().String()) // the service has no endpoint
-	s.eachCrossing(func(from netip.Addr, to int, _ netip.Addr) {
-		w("\t\tip saddr %s ip daddr & %s == %s accept", from, topology.AppNetworkMask(), s.piece(to))
+	s.eachCrossing(func(from netip.Addr, to string, _ netip.Addr) {
+		w("\t\tip saddr %s ip daddr %s accept", from, to)
 	})
 	for _, n := range s.Network.Networks {
-		w("\t\tip daddr %s ip daddr & %s == %s ip saddr & %s != { %s, %s } drop", r, topology.AppNetworkMask(), s.piece(n.Number), topology.AppNetworkMask(), s.piece(n.Number), s.piece(0))
+		strangers := append(s.pieces(n.Number, "!="), s.pieces(0, "!=")[0]) // piece 0 has the nodes themselves
+		for _, to := range s.pieces(n.Number, "==") {
+			w("\t\tip daddr %s ip saddr %s drop", to, strings.Join(strangers, " ip saddr "))
+		}
 	}
 	w("\t}")
 	// Services are routed to lo, where a program of the board would answer for one without endpoints.
@@ -286,7 +305,7 @@ func (s State) filter(w func(string, ...any)) {
 	if inside != "" { // of the board itself they reach only the names
 		w("\tchain input {\n\t\ttype filter hook input priority filter - 10; policy accept;")
 		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ct original proto-dst != 53 drop", inside)
-		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ip daddr != %s drop\n\t}", inside, r) // a DNS server of the board
+		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ip daddr != %s drop\n\t}", inside, all) // a DNS server of the board
 	}
 }
 

@@ -1,7 +1,9 @@
 package addressing_test
 
 import (
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -149,5 +151,49 @@ func TestJoinsAnotherApp(t *testing.T) {
 		if joins && (len(got) != 1 || got[0].App != "iot" || got[0].Name != "default" || plan[0].Host != 3 || plan[1].Host != 2) {
 			t.Errorf("networks %+v; tool has number %d, db %d", got, plan[0].Host, plan[1].Host)
 		}
+	}
+}
+
+// TestOverflow: a full cluster grows beyond its range, and nothing is renumbered.
+func TestOverflow(t *testing.T) {
+	var networks []string
+	for n := range 300 {
+		networks = append(networks, fmt.Sprint("app", n, "/default"))
+	}
+	full, err := addressing.Record{}.Update(nil, networks[:70], nil)
+	if !errors.Is(err, addressing.ErrFull) || len(full.Networks) != topology.MaxAppNetwork {
+		t.Fatalf("%d networks without overflow, %v", len(full.Networks), err)
+	}
+	full.Overflow = true
+	r, err := full.Update(nil, networks, nil)
+	if numbers := slices.Compact(slices.Sorted(maps.Values(r.Networks))); err != nil || len(numbers) != 300 || numbers[299] != 300 {
+		t.Fatalf("numbers %v, %v", numbers, err)
+	}
+	for key, n := range full.Networks {
+		if r.Networks[key] != n {
+			t.Errorf("%s had %d, and has %d", key, n, r.Networks[key])
+		}
+	}
+	networks[0] = "shop/back"
+	if r, _ = r.Update(nil, networks, nil); r.Networks["shop/back"] != full.Networks["app0/default"] {
+		t.Errorf("a new network has number %d, although the range has room", r.Networks["shop/back"])
+	}
+
+	var before []workload.Instance
+	for _, overflow := range []bool{false, true} {
+		var plan []workload.Instance
+		for slot := range 100 {
+			plan = append(plan, instance(shop(), "db", slot))
+		}
+		r.Overflow = overflow
+		if without, want := len(r.Number(plan, before)), map[bool]int{false: 71}[overflow]; without != want {
+			t.Errorf("overflow %t: %d of 100 containers have no number, want %d", overflow, without, want)
+		}
+		for n, i := range before {
+			if i.Host > 0 && i.Host != plan[n].Host {
+				t.Errorf("%s had %d, and has %d", i.ID, i.Host, plan[n].Host)
+			}
+		}
+		before = plan
 	}
 }

@@ -23,6 +23,8 @@ type Record struct {
 	// Networks by networkKey, and Services by APP/SERVICE.
 	Networks map[string]int `json:"networks,omitempty"`
 	Services map[string]int `json:"services,omitempty"`
+	// Overflow allows new numbers in topology.OverflowRange, once the range itself has none left.
+	Overflow bool `json:"-"`
 }
 
 // Known adds the slots that nodes have and the record does not know of, as far as they are free.
@@ -44,10 +46,15 @@ func (r Record) Known(slots map[string]int) Record {
 // Update is the record for just these nodes, networks and services. Who finds no number is
 // named in the error, and has none in the record.
 func (r Record) Update(nodes, networks, services []string) (Record, error) {
-	out := Record{Range: r.Range}
+	out := Record{Range: r.Range, Overflow: r.Overflow}
 	var errs [3]error
 	out.Slots, errs[0] = number(r.Slots, nodes, 1, topology.MaxSlot, "node")
 	out.Networks, errs[1] = number(r.Networks, networks, 1, topology.MaxAppNetwork, "network")
+	if errs[1] != nil && r.Overflow {
+		given := maps.Clone(out.Networks)
+		maps.Copy(given, r.Networks) // with those that have just become free
+		out.Networks, errs[1] = number(given, networks, topology.MaxAppNetwork+1, topology.MaxOverflowNetwork, "network")
+	}
 	out.Services, errs[2] = number(r.Services, services, topology.FirstService, topology.MaxService, "service")
 	return out, errors.Join(errs[:]...)
 }
@@ -60,21 +67,26 @@ func (r Record) Equal(o Record) bool {
 // number gives each key one of first to last. A new one gets the next after the highest, so
 // that what has just become free is not taken for what had it before.
 func number(given map[string]int, keys []string, first, last int, what string) (map[string]int, error) {
-	out, taken, next := map[string]int{}, map[int]bool{}, first
+	out, taken, next, free := map[string]int{}, map[int]bool{}, first, last-first+1
 	for _, key := range keys {
 		if n, ok := given[key]; ok && !taken[n] {
 			out[key], taken[n] = n, true
+			if first <= n && n <= last {
+				free--
+			}
 		}
 	}
 	for _, n := range given {
-		next = max(next, n+1)
+		if n <= last {
+			next = max(next, n+1)
+		}
 	}
 	var without []string
 	for _, key := range slices.Sorted(slices.Values(keys)) {
 		if _, ok := out[key]; ok {
 			continue
 		}
-		if len(taken) > last-first {
+		if free == 0 {
 			without = append(without, key)
 			continue
 		}
@@ -83,7 +95,7 @@ func number(given map[string]int, keys []string, first, last int, what string) (
 				next = first
 			}
 		}
-		out[key], taken[next] = next, true
+		out[key], taken[next], free = next, true, free-1
 	}
 	if len(without) > 0 {
 		return out, fmt.Errorf("%w: it has %d %ss, which is the most; without a number: %s", ErrFull, len(taken), what, without[0])
@@ -201,6 +213,7 @@ func (r Record) Number(next, before []workload.Instance) (full []string) {
 			}
 		}
 	}
+	_, most := topology.NetworkLimits(r.Overflow)
 	leaving := hosts{} // their containers are there a little longer
 	for _, i := range before {
 		if i.Host > 0 && taken.free(i, i.Host) {
@@ -213,7 +226,7 @@ func (r Record) Number(next, before []workload.Instance) (full []string) {
 			continue
 		}
 		var free []int
-		for host := topology.FirstHost; host <= topology.LastHost; host++ {
+		for host := topology.FirstHost; host < topology.FirstHost+most; host++ {
 			if taken.free(*i, host) {
 				free = append(free, host)
 			}

@@ -184,7 +184,7 @@ func (b *board) crowded(q ask) string {
 		if slices.Contains(gone, name) {
 			n--
 		}
-		if n >= topology.MaxContainers {
+		if n >= b.perNetwork {
 			return fmt.Sprintf("has %d containers on network %s, which is the most", n, name)
 		}
 	}

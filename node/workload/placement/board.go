@@ -21,6 +21,8 @@ type board struct {
 	// onNetwork counts the containers of each network that leads to all boards, by its name.
 	onNetwork map[string]int
 	has       map[string]bool
+	// perNetwork is how many containers of one network it has room for.
+	perNetwork int
 	// claims are the services that may be here and on few other boards.
 	claims int
 	// sizes caches sizeOf.

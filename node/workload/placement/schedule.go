@@ -148,8 +148,14 @@ func newPlanner(s Situation) *planner {
 		Progress: Progress{Good: map[string]time.Duration{}, Batch: map[string]time.Duration{}, Trying: map[string]time.Duration{}, Seen: map[string]time.Duration{}},
 	}
 	sorted := slices.SortedFunc(slices.Values(s.Boards), func(a, b Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
+	nodes := make([]topology.Node, len(sorted))
+	for i, b := range sorted {
+		nodes[i] = b.Node
+	}
+	_, perNetwork := topology.NetworkLimits(topology.Understood(nodes, topology.OverflowFormat, "") == nil)
 	for i, b := range sorted {
 		p.boards = append(p.boards, newBoard(i, b))
+		p.boards[i].perNetwork = perNetwork
 	}
 	targets := slices.SortedFunc(slices.Values(s.Targets), func(a, b Target) int { return cmp.Compare(a.Record.Name, b.Record.Name) })
 	for _, t := range targets {
