@@ -42,7 +42,8 @@ type Origin struct {
 
 // Resolve tells which content a name with its tag means, and for which platforms
 // it is. It asks once, for at most five seconds. Errors match ErrNotFound where the
-// registry says that there is none.
+// registry says that there is none. If the tag still means r.Digest, the result has no
+// platforms: the manifest is not fetched, which Docker Hub would count as a pull.
 func (o Origin) Resolve(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
 	out := workload.Image{Ref: r.Tagged(), Registry: r.Host(), Platforms: []string{}, Blobs: []workload.Blob{}}
 	ctx, cancel := context.WithTimeout(ctx, originTime)
@@ -69,7 +70,7 @@ func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.
 	var failed error
 	for _, place := range places {
 		each, cancel := context.WithTimeout(ctx, originTime/time.Duration(len(places)))
-		err := o.ask(each, place, out)
+		err := o.ask(each, place, r.Digest, out)
 		cancel()
 		if err == nil {
 			return nil
@@ -87,7 +88,7 @@ func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.
 
 // ask asks one of the places that have an image. No place is given the login of another
 // registry, whatever registries.conf sends there.
-func (o Origin) ask(ctx context.Context, place podman.Source, out *workload.Image) error {
+func (o Origin) ask(ctx context.Context, place podman.Source, known string, out *workload.Image) error {
 	options := []name.Option{name.StrictValidation}
 	if place.Insecure {
 		options = append(options, name.Insecure)
@@ -110,7 +111,18 @@ func (o Origin) ask(ctx context.Context, place podman.Source, out *workload.Imag
 	if user != "" {
 		auth = &authn.Basic{Username: user, Password: password}
 	}
-	got, err := remote.Get(ref, remote.WithContext(ctx), remote.WithAuth(auth), remote.WithTransport(guarded{way, place.Insecure}), remote.WithRetryPredicate(func(error) bool { return false }))
+	registry, err := remote.NewPuller(remote.WithAuth(auth), remote.WithTransport(guarded{way, place.Insecure}), remote.WithRetryPredicate(func(error) bool { return false }))
+	if err != nil {
+		return err
+	}
+	if known != "" {
+		// A failed HEAD has no explanation, and some registries lack the method: GET decides then.
+		if head, err := registry.Head(ctx, ref); err == nil && head.Digest.String() == known {
+			out.Digest, out.Platforms = known, []string{}
+			return nil
+		}
+	}
+	got, err := registry.Get(ctx, ref)
 	if err != nil {
 		return answerOf(err)
 	}

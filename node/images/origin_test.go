@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -114,6 +115,33 @@ func TestOrigin(t *testing.T) {
 	server.Close()
 	if _, err = resolve("arm"); err == nil || errors.Is(err, ErrNotFound) {
 		t.Errorf("no registry: %v", err)
+	}
+}
+
+// TestUnchangedTagCostsNoPull: Docker Hub counts each GET of a manifest, and no HEAD.
+func TestUnchangedTagCostsNoPull(t *testing.T) {
+	host, origin, server := shop(t)
+	tag, err := name.NewTag(host + "/app:1")
+	must(t, err)
+	r, err := workload.ParseImageRef(tag.String())
+	must(t, err)
+	var pulls atomic.Int64
+	origin.Proxy = func(r *http.Request) (*url.URL, error) {
+		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/manifests/") {
+			pulls.Add(1)
+		}
+		return nil, nil
+	}
+	for n, arch := range []string{"arm64", "amd64"} {
+		must(t, remote.Write(tag, picture(t, arch), remote.WithTransport(server.Client().Transport), remote.WithAuth(&authn.Basic{Username: "eve", Password: "hunter2"})))
+		got, err := origin.Resolve(t.Context(), r)
+		if err != nil || got.Digest == r.Digest || !slices.Equal(got.Platforms, []string{"linux/" + arch}) {
+			t.Fatalf("new content: %+v, %v", got, err)
+		}
+		r.Digest = got.Digest
+		if got, err = origin.Resolve(t.Context(), r); err != nil || got.Digest != r.Digest || pulls.Load() != int64(n+1) {
+			t.Errorf("the same content: %+v, %v, after %d pulls", got, err, pulls.Load())
+		}
 	}
 }
 

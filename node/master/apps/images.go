@@ -302,7 +302,12 @@ func (m *Manager) pin(ctx context.Context, app workload.App, by string) error {
 	g.SetLimit(maxAsked)
 	for text, r := range m.unknown(app) {
 		g.Go(func() error {
+			known, _ := m.FindImage(r.Tagged())
+			r.Digest = known.Digest
 			i, err := m.opts.Origin(asking, r)
+			if i.Digest == known.Digest { // the registry has only confirmed it
+				i.Platforms = known.Platforms
+			}
 			if err != nil {
 				m.opts.Logger.Warn("the content of an image is not noted", "app", app.Name, "image", text, "error", err)
 				m.opts.Watchers.Log("ImageNotFixed", app.Name, err.Error()+"; the nodes take what they have, or what the name means when they pull it")

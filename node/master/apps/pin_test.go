@@ -49,7 +49,7 @@ func TestPinWithoutAnAnswer(t *testing.T) {
 func TestPin(t *testing.T) {
 	t.Parallel()
 	var means atomic.Pointer[workload.Image]
-	var asked atomic.Int64
+	var asked, confirmed atomic.Int64
 	c := newCluster(t)
 	c.opts.Origin = func(_ context.Context, r workload.ImageRef) (workload.Image, error) {
 		asked.Add(1)
@@ -59,6 +59,9 @@ func TestPin(t *testing.T) {
 		}
 		out := *i
 		out.Ref, out.Registry, out.Blobs = r.Tagged(), r.Host(), nil
+		if r.Digest == out.Digest {
+			confirmed.Add(1)
+		}
 		return out, nil
 	}
 	one, two := image("x", "a"), image("x", "b")
@@ -91,6 +94,9 @@ func TestPin(t *testing.T) {
 	c.advance(time.Second)
 	wants("always", "shop", "redis:7", workload.PullAlways, "redis:7@"+two.Digest, true, 1)
 	wants("always, the same content", "shop", "redis:7", workload.PullAlways, "redis:7@"+two.Digest, false, 1)
+	if confirmed.Load() != 1 {
+		t.Error("the registry was not asked with the known digest")
+	}
 	wants("then without always", "shop", "redis:7", "", "redis:7@"+two.Digest, false, 0)
 	wants("on the node", "local", "localhost/redis:7", "", "localhost/redis:7", true, 0)
 	wants("never", "local2", "mine:1", workload.PullNever, "mine:1", true, 0)
