@@ -2,6 +2,7 @@ package compose
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -58,7 +59,7 @@ func parse(path, name string, content []byte) (*source, error) {
 			return nil, unreadable(name, reader, err)
 		}
 		if size(&doc, map[*yaml.Node]int{}) > maxNodes {
-			return nil, fmt.Errorf("%s: its anchors and aliases make more than %d values of it, or refer to themselves", name, maxNodes)
+			return nil, fmt.Errorf("%s: its aliases and port ranges expand to more than %d values, or an alias refers to itself", name, maxNodes)
 		}
 		if n := root(&doc); n.ShortTag() == "!!null" {
 			continue // nothing between two ---
@@ -83,20 +84,41 @@ func spellNulls(n *yaml.Node) {
 }
 
 // size is how many nodes there are with all aliases followed, more than maxNodes
-// for an anchor within itself.
+// for an anchor within itself. A long text counts as several, and so does a range of ports.
 func size(n *yaml.Node, known map[*yaml.Node]int) int {
 	if got, ok := known[n]; ok {
 		return got
 	}
 	known[n] = maxNodes + 1 // until it is known: whoever asks meanwhile is inside
-	total := 1
+	total := 1 + len(n.Value)/bytesPerNode
 	if n.Alias != nil {
 		total += size(n.Alias, known)
 	}
-	for _, c := range n.Content {
+	for i, c := range n.Content {
+		if n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Value == "ports" {
+			total += portsInRanges(c)
+		}
 		total = min(total+size(c, known), maxNodes+1)
 	}
 	known[n] = total
+	return total
+}
+
+// bytesPerNode is how much of a text counts as one more node: each alias of it becomes a copy.
+const bytesPerNode = 256
+
+// containerPorts is the range at the end of a port's short syntax.
+var containerPorts = regexp.MustCompile(`\b(\d{1,5})-(\d{1,5})(?:/\w+)?$`)
+
+// portsInRanges counts the entries that compose-go makes of the ranges in a list of ports.
+func portsInRanges(list *yaml.Node) (total int) {
+	for _, port := range cmp.Or(list.Alias, list).Content {
+		if m := containerPorts.FindStringSubmatch(cmp.Or(port.Alias, port).Value); m != nil {
+			first, _ := strconv.Atoi(m[1])
+			last, _ := strconv.Atoi(m[2])
+			total = min(total+max(last-first, 0), maxNodes+1)
+		}
+	}
 	return total
 }
 
