@@ -57,6 +57,8 @@ type Certificate struct {
 	Until time.Time `json:"until"`
 	// Trusted: an ACME directory has signed it.
 	Trusted bool `json:"trusted,omitempty"`
+	// Directory is that directory's URL. It is empty in a certificate that an older release ordered.
+	Directory string `json:"directory,omitempty"`
 	// Challenge that the host answers now, nil for none.
 	Challenge *Challenge `json:"challenge,omitempty"`
 	// Problem is why no ACME directory has signed a newer one, empty for none.

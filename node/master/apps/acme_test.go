@@ -6,11 +6,15 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/letsencrypt/pebble/v2/ca"
 	"github.com/letsencrypt/pebble/v2/db"
@@ -67,7 +71,10 @@ func TestACME(t *testing.T) {
 		board.ServeHTTP(w, r)
 	}))
 	defer http80.Close()
-	acme := directory(t, int(netip.MustParseAddrPort(http80.Listener.Addr().String()).Port()))
+	port := int(netip.MustParseAddrPort(http80.Listener.Addr().String()).Port())
+	acme, production := directory(t, port), directory(t, port)
+	var chosen atomic.Pointer[httptest.Server]
+	chosen.Store(acme)
 	clock, err := pki.NewClock(pki.ClockOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +87,7 @@ func TestACME(t *testing.T) {
 		o.SignHost, o.ACMEClient, o.Account = own.SignHost, acme.Client(), func() (crypto.Signer, error) { return own.AccountKey() }
 		o.Config = func() (topology.Config, bool) {
 			config := topology.DefaultConfig()
-			config.ACMEDirectory = acme.URL + wfe.DirectoryPath
+			config.ACMEDirectory = chosen.Load().URL + wfe.DirectoryPath
 			return config, true
 		}
 	})
@@ -110,5 +117,39 @@ func TestACME(t *testing.T) {
 	}
 	if why := c.Uncertified(); len(why) > 0 {
 		t.Errorf("it is refused: %v", why)
+	}
+
+	chosen.Store(production)
+	c.Replan()
+	runtest.Eventually(t, "a certificate of the other directory", func() string {
+		have, _ := c.certificates.Get("shop.example.org")
+		if have.Value.Directory != production.URL+wfe.DirectoryPath || have.Value.Version == f.Version {
+			return "it is of " + have.Value.Directory + ": " + have.Value.Problem
+		}
+		return ""
+	})
+	if hosts := c.hostsToOrder(production.URL + wfe.DirectoryPath); len(hosts) > 0 {
+		t.Errorf("%v would be ordered again", hosts)
+	}
+}
+
+// TestFailedOrdersBackOff: with a check every hour, attempts slow down to one a day.
+func TestFailedOrdersBackOff(t *testing.T) {
+	failed, now := failedOrders{}, time.Unix(0, 0)
+	var hours []int
+	for hour := range 100 {
+		if now = now.Add(certificatesEvery); len(failed.due([]string{"shop"}, "staging", now)) > 0 {
+			hours = append(hours, hour)
+			failed.add("shop", "staging", now.Add(orderTime))
+		}
+	}
+	if want := []int{0, 1, 3, 7, 15, 31, 55, 79}; !slices.Equal(hours, want) {
+		t.Errorf("attempts in hours %v, want %v", hours, want)
+	}
+	if len(maps.Clone(failed).due([]string{"shop"}, "production", now)) != 1 {
+		t.Error("the pause holds for another directory too")
+	}
+	if failed.due(nil, "staging", now); len(failed) > 0 {
+		t.Error("the pause outlives its host")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -71,10 +72,9 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 			return 0, fmt.Errorf("keep the certificates of hosts: %w", err)
 		}
 	}
-	if len(used) == 0 {
+	if wake.Up(m.order); len(used) == 0 {
 		return 0, nil
 	}
-	wake.Up(m.order)
 	return certificatesEvery, nil
 }
 
@@ -98,9 +98,11 @@ func (m *Manager) certificateFor(plan workload.Plan, kind workload.FileKind, nam
 const (
 	// orderTime bounds one order, with the wait until the nodes answer its challenge.
 	orderTime = 2 * time.Minute
-	// orderAgain is the pause after an order that failed: directories count failures, and refuse
-	// who has too many. It is over by the next look, after certificatesEvery.
-	orderAgain = certificatesEvery - 5*time.Minute
+	// maxOrderPause is the longest pause after a failed order. Let's Encrypt suspends a name that
+	// keeps failing more often than once a day.
+	maxOrderPause = 24 * time.Hour
+	// orderSlack ends a pause before the check, every certificatesEvery, at which it is due.
+	orderSlack = 5 * time.Minute
 	// appliedTime is how long nodes may take to answer a challenge, of which appliedAgain is between
 	// two looks.
 	appliedTime  = 10 * time.Second
@@ -110,33 +112,59 @@ const (
 // orderCertificates has the ACME directory sign certificates for hosts that have none, or whose
 // run out, one at a time, until ctx ends.
 func (o *leaderTerm) orderCertificates(ctx context.Context) error {
-	failed := map[string]time.Time{} // by host
+	failed := failedOrders{}
 	for loop.Wait(ctx, o.m.order, 0) {
-		for _, host := range o.m.hostsToOrder() {
-			if at, ok := failed[host]; ok && time.Since(at) < orderAgain {
-				continue
-			}
-			err := o.order(ctx, host)
+		config, _ := o.m.opts.Config()
+		for _, host := range failed.due(o.m.hostsToOrder(config.ACMEDirectory), config.ACMEDirectory, time.Now()) {
+			err := o.order(ctx, host, config.ACMEDirectory)
 			if ctx.Err() != nil {
 				return nil
 			}
-			if delete(failed, host); err != nil {
-				failed[host] = time.Now()
+			if err == nil {
+				delete(failed, host)
+				continue
 			}
+			pause := failed.add(host, config.ACMEDirectory, time.Now())
+			o.m.opts.Logger.Warn("the ACME directory has not signed a certificate", "host", host, "again_in", pause, "error", err)
 		}
 	}
 	return nil
 }
 
-// hostsToOrder are the names for which the directory is to sign a certificate.
-func (m *Manager) hostsToOrder() []string {
-	config, _ := m.opts.Config()
-	if config.ACMEDirectory == "" {
+// failedOrders is the back-off of each host whose last order failed.
+type failedOrders map[string]failedOrder
+
+type failedOrder struct {
+	directory string
+	at        time.Time
+	pause     time.Duration
+}
+
+// add records a failure and returns the pause until the next attempt.
+func (f failedOrders) add(host, directory string, now time.Time) time.Duration {
+	f[host] = failedOrder{directory, now, min(max(2*f[host].pause, certificatesEvery), maxOrderPause)}
+	return f[host].pause
+}
+
+// due returns the hosts that are not backing off. It forgets failures at other directories and of other hosts.
+func (f failedOrders) due(hosts []string, directory string, now time.Time) []string {
+	maps.DeleteFunc(f, func(host string, o failedOrder) bool {
+		return o.directory != directory || !slices.Contains(hosts, host)
+	})
+	return slices.DeleteFunc(hosts, func(host string) bool {
+		o, ok := f[host]
+		return ok && now.Sub(o.at) < o.pause-orderSlack
+	})
+}
+
+// hostsToOrder are the names whose certificate is not from this directory, or is due for renewal.
+func (m *Manager) hostsToOrder(directory string) []string {
+	if directory == "" {
 		return nil
 	}
 	var out []string
 	for _, r := range m.certificates.All() {
-		if public(r.Key) && m.shown(r.Key) && (!r.Value.Trusted || !m.opts.Now().Before(r.Value.RenewAt())) {
+		if public(r.Key) && m.shown(r.Key) && (r.Value.Directory != directory || !m.opts.Now().Before(r.Value.RenewAt())) {
 			out = append(out, r.Key)
 		}
 	}
@@ -146,12 +174,10 @@ func (m *Manager) hostsToOrder() []string {
 // Uncertified are the hosts for which the ACME directory has signed nothing, with the reasons.
 func (m *Manager) Uncertified() map[string]string {
 	out := map[string]string{}
-	if config, _ := m.opts.Config(); config.ACMEDirectory == "" {
-		return out
-	}
-	for _, r := range m.certificates.All() {
-		if r.Value.Problem != "" && m.shown(r.Key) {
-			out[r.Key] = r.Value.Problem
+	config, _ := m.opts.Config()
+	for _, host := range m.hostsToOrder(config.ACMEDirectory) {
+		if r, _ := m.certificates.Get(host); r.Value.Problem != "" {
+			out[host] = r.Value.Problem
 		}
 	}
 	return out
@@ -175,17 +201,16 @@ func (m *Manager) shown(host string) bool {
 }
 
 // order has the directory sign one certificate, and keeps that, or why it did not.
-func (o *leaderTerm) order(ctx context.Context, host string) error {
+func (o *leaderTerm) order(ctx context.Context, host, directory string) error {
 	m := o.m
 	ctx, cancel := context.WithTimeout(ctx, orderTime)
 	defer cancel()
-	config, _ := m.opts.Config()
 	account, err := m.opts.Account()
 	if err != nil {
 		return err
 	}
 	text, err := acme.Certificate(ctx, host, acme.Options{
-		Directory: config.ACMEDirectory, Account: account, Client: m.opts.ACMEClient,
+		Directory: directory, Account: account, Client: m.opts.ACMEClient,
 		Publish: func(ctx context.Context, c workload.Challenge) error { return o.publish(ctx, host, c) },
 	})
 	next := workload.Certificate{}
@@ -193,7 +218,6 @@ func (o *leaderTerm) order(ctx context.Context, host string) error {
 		next, err = workload.NewCertificate(text)
 	}
 	if err != nil {
-		m.opts.Logger.Warn("the ACME directory has not signed a certificate", "host", host, "again_in", orderAgain, "error", err)
 		m.opts.Tell("Certificate", "", host+": "+err.Error())
 	}
 	saved := o.changeCertificate(context.WithoutCancel(ctx), host, func(c workload.Certificate) workload.Certificate {
@@ -201,7 +225,7 @@ func (o *leaderTerm) order(ctx context.Context, host string) error {
 			c.Challenge, c.Problem = nil, err.Error()
 			return c
 		}
-		next.Trusted = true
+		next.Trusted, next.Directory = true, directory
 		return next
 	})
 	return errors.Join(err, saved)
