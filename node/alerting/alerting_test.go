@@ -217,6 +217,16 @@ func TestLostBoard(t *testing.T) {
 	s.expect(t, "10s error: voltage", "1m10s error: lost", "1h0m10s over after 59m: lost + over after 60m: voltage")
 }
 
+// TestServiceOnALostBoard: the impact of a loss is sent, and before its cause.
+func TestServiceOnALostBoard(t *testing.T) {
+	s := newStory(t, "{}", "phone")
+	s.Nodes["n-1"] = topology.Node{Reasons: topology.Reasons{topology.ReasonUnreachable}}
+	s.raise("NodeLost", workload.AlertNodeLost)
+	s.raise("AppDown", workload.AlertAppDown)
+	s.until(1)
+	s.expect(t, "10s error: AppDown + error: NodeLost")
+}
+
 func TestRuleOfALostBoard(t *testing.T) {
 	s := newStory(t, "{}", "phone")
 	s.raise("hot", RuleKind+"hot")

@@ -69,7 +69,7 @@ func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 	if s.Nodes[a.Node].Status == topology.StatusMaintenance {
 		return "its node is in maintenance", time.Time{}
 	}
-	if app, ok := s.Apps[a.App]; ok && !app.Settled() && s.Now.Before(app.Since.Add(rolloutSilence)) {
+	if app, ok := s.Apps[a.App]; ok && !app.Settled() && !s.Nodes[a.Node].Lost() && s.Now.Before(app.Since.Add(rolloutSilence)) {
 		return "its app is being updated", app.Since.Add(rolloutSilence)
 	}
 	return "", time.Time{}
@@ -80,5 +80,5 @@ func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 func (s Situation) Eclipsed(a workload.Alert) bool {
 	n := s.Nodes[a.Node]
 	byRule := strings.HasPrefix(a.Kind, RuleKind) && a.App == "" && !a.RaisedAt.Before(n.LostAt()) // such as any(nodes, .lost)
-	return n.Lost() && a.Kind != workload.AlertNodeLost && !byRule
+	return n.Lost() && a.Kind != workload.AlertNodeLost && a.Kind != workload.AlertAppDown && !byRule
 }

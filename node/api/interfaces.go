@@ -269,6 +269,8 @@ type Status struct {
 	Containers int              `json:"containers"`
 	Running    int              `json:"running"`
 	Alerts     []workload.Alert `json:"alerts"`
+	// Down has a sentence for each service without a ready instance.
+	Down []string `json:"down,omitempty"`
 	// AsOf is set where the answer is not live.
 	AsOf *time.Time `json:"as_of,omitempty"`
 	// Advice says in words what is not in order and what to do about it.

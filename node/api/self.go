@@ -43,7 +43,9 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 	}
 	st.Advice = advice(st.Self, st.Cluster.Config, nodes, instances, s.Now())
 	if s.AppStatus != nil {
-		st.Advice = append(st.Advice, unreachable(visible(p, s.AppStatus.Apps(), seeApp))...)
+		apps := visible(p, s.AppStatus.Apps(), seeApp)
+		st.Down = workload.Outages(apps...)
+		st.Advice = append(st.Advice, unreachable(apps)...)
 	}
 	return st, nil
 }

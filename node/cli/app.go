@@ -44,7 +44,7 @@ func (a *app) appListCommand() *ucli.Command {
 			g := &grid{app: a, head: []string{"APP", "REVISION", "STATE", "SERVICES", "AGE", "REASON"}}
 			g.tint = map[int]func(string) colour{2: func(state string) colour { return appColour(workload.AppState(state)) }}
 			for _, s := range answer.Value {
-				g.add(s.Name, strconv.Itoa(s.Revision), string(s.State), servicesCell(s), age(s.CreatedAt, a.now()), clipText(s.Reason, 60))
+				g.add(s.Name, strconv.Itoa(s.Revision), s.Word(), servicesCell(s), age(s.CreatedAt, a.now()), clipText(s.Reason, 80))
 			}
 			return a.printTable(answer.Value, g, "There is no app yet: `piccolo deploy` makes one of a Compose file.")
 		}),
@@ -69,7 +69,7 @@ func (a *app) appShowCommand() *ucli.Command {
 }
 
 func (a *app) appPage(w io.Writer, d api.AppDetail) {
-	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.paint(bold, plain(d.Name)), a.paint(appColour(d.State), string(d.State)), d.Revision, plain(d.By), ago(d.CreatedAt, a.now()))
+	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.paint(bold, plain(d.Name)), a.paint(appColour(d.State), d.Word()), d.Revision, plain(d.By), ago(d.CreatedAt, a.now()))
 	if d.Running > 0 && d.Running != d.Revision {
 		fmt.Fprintf(w, "  revision %d was the last that was well\n", d.Running)
 	}

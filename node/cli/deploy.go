@@ -293,7 +293,7 @@ func appColour(s workload.AppState) colour {
 	switch s {
 	case workload.AppRunning:
 		return green
-	case workload.AppPaused, workload.AppDegraded, workload.AppRolledBack:
+	case workload.AppPaused, workload.AppDegraded, workload.AppRolledBack, "Down":
 		return red
 	case workload.AppStopped:
 		return faint

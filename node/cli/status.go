@@ -42,6 +42,13 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-14s %s\n", name, fmt.Sprintf(format, args...))
 	}
+	for i, outage := range st.Down {
+		if i == maxAlerts && !a.wide() {
+			line("Down", "… and %d more (-o wide)", len(st.Down)-i)
+			break
+		}
+		line("Down", "%s", a.paint(red, plain(outage)))
+	}
 	line("Cluster", "%s (%s)", a.paint(bold, plain(st.Cluster.Name)), orDash(string(st.Cluster.Type)))
 	nodes := a.nodeCounts(st.Nodes)
 	if st.Degraded > 0 {

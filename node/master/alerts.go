@@ -33,8 +33,9 @@ const (
 
 // mayWrite reports whether the alerts of a node may change now. One that may
 // not is left as it is: what raises and clears alerts comes again.
-func (m *Master) mayWrite(node string) bool {
-	return node == "" || m.stats.paces.of(node).alerts.reserve(time.Now(), 1) == 0
+// The outages of a lost board's services are exempt: they would crowd out its own alert.
+func (m *Master) mayWrite(a workload.Alert) bool {
+	return a.Node == "" || a.Kind == appDown || m.stats.paces.of(a.Node).alerts.reserve(time.Now(), 1) == 0
 }
 
 // raise keeps an alert. One that stands already is not written again, unless
@@ -54,7 +55,7 @@ func (m *Master) raise(ctx context.Context, a workload.Alert) (stands bool) {
 		}
 		a.RaisedAt = r.Value.RaisedAt
 	}
-	if a.Kind == monitor.DegradedLink && !m.stats.paces.of(a.Node).links.Allow() || !m.mayWrite(a.Node) {
+	if a.Kind == monitor.DegradedLink && !m.stats.paces.of(a.Node).links.Allow() || !m.mayWrite(a) {
 		m.opts.Logger.Debug("alert not written: its node's alerts change too often", "alert", a.ID)
 		return false
 	}
@@ -94,7 +95,7 @@ func (m *Master) clear(ctx context.Context, id string) (gone bool) {
 	if !ok {
 		return true
 	}
-	if !m.mayWrite(r.Value.Node) {
+	if !m.mayWrite(r.Value) {
 		return false
 	}
 	if err := m.alerts.Collection.Delete(ctx, id, store.AnyRevision); err != nil && !errors.Is(err, store.ErrNotFound) {

@@ -50,7 +50,7 @@ func TestTroubles(t *testing.T) {
 		"it was stopped":                    {instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateStopped, long, 7)}, standing: down},
 		"it was removed":                    {standing: down},
 	} {
-		due, next := troubles(c.nodes, c.instances, c.standing, now)
+		due, next := troubles(c.nodes, nil, c.instances, nil, c.standing, now)
 		var got []string
 		for _, a := range due {
 			got = append(got, a.ID)

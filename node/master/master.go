@@ -417,6 +417,8 @@ type leaderTerm struct {
 	term store.Term
 	// seen is since when conditions hold that have no time of their own, by their alerts' ids; watchTrouble's.
 	seen map[string]time.Time
+	// restarts is watchTrouble's too.
+	restarts restartHistory
 }
 
 // lead works until ctx ends, which is the end of the term or of the master.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -17,7 +18,7 @@ import (
 
 const (
 	nodeLost      = workload.AlertNodeLost
-	appDown       = "AppDown"
+	appDown       = workload.AlertAppDown
 	updateFailed  = "UpdateFailed"
 	masterMissing = "MasterMissing"
 	backupOld     = "BackupOld"
@@ -52,9 +53,13 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 			standing[r.Key] = r.Value
 		}
 	}
-	due, next := troubles(m.nodes.Values(), m.apps.Instances(""), standing, m.opts.Now())
-	lasting, soon := o.lasting(m.conditions(m.opts.Now()), standing, time.Now())
-	due, next = slices.Concat(due, lasting, failedUpdates(m.apps.Apps()), m.upgrades.Alerts()), loop.Earlier(troubleEvery, loop.Earlier(next, soon))
+	apps, instances := m.apps.Overview()
+	restarts, loops, quiet := o.restarts.observe(instances, standing, time.Now())
+	o.restarts = restarts
+	due, next := troubles(m.nodes.Values(), apps, instances, loops, standing, m.opts.Now())
+	lasting, soon := o.lasting(append(m.conditions(m.opts.Now()), outages(apps, instances, standing)...), standing, time.Now())
+	due = slices.Concat(due, lasting, failedUpdates(apps), m.upgrades.Alerts())
+	next = loop.Earlier(loop.Earlier(troubleEvery, quiet), loop.Earlier(next, soon))
 	for host, why := range m.apps.Uncertified() {
 		due = append(due, workload.Alert{
 			ID: alertID(noCertificate, host), Kind: noCertificate, Severity: workload.SeverityWarning, Message: "browsers do not trust " + host + ": " + why,
@@ -79,8 +84,8 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 const alertAgain = 10 * time.Second
 
 // troubles are the alerts that are due, and how long it takes until another one can be,
-// 0 for none. standing are those that there are: they keep their words.
-func troubles(nodes []topology.Node, instances []workload.InstanceStatus, standing map[string]workload.Alert, now time.Time) (due []workload.Alert, next time.Duration) {
+// 0 for none. loops are the alerts of restart loops by app. standing are those that there are: they keep their words.
+func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []workload.InstanceStatus, loops, standing map[string]workload.Alert, now time.Time) (due []workload.Alert, next time.Duration) {
 	soon := func(since time.Time) {
 		next = loop.Earlier(next, since.Add(workload.TroublePatience).Sub(now))
 	}
@@ -99,17 +104,25 @@ func troubles(nodes []topology.Node, instances []workload.InstanceStatus, standi
 			Hint: "check its power, cable and Wi-Fi; `systemctl status piccolo` on it",
 		})
 	}
+	outage := map[string]string{}
+	for _, a := range apps {
+		for _, s := range a.Services {
+			outage[outageID(a.Name, s.Name)] = s.Down
+		}
+	}
 	down := map[string]workload.Alert{}
+	maps.Copy(down, loops)
 	for _, i := range workload.Unwell(instances, now) {
 		// What fits nowhere while a node is lost waits for that, and is told with it.
 		_, stands := standing[alertID(appDown, i.App)]
-		if _, known := down[i.App]; known || lost && i.Node == "" && !stands {
+		_, reported := standing[outageID(i.App, i.Service)]
+		if _, known := down[i.App]; known || reported || lost && i.Node == "" && !stands {
 			continue
 		}
 		down[i.App] = workload.Alert{
 			ID: alertID(appDown, i.App), Kind: appDown, App: i.App, Severity: workload.SeverityError,
-			Message: "app " + i.App + " does not run as it should: " + strings.TrimPrefix(i.SlotName(), i.App+"/") + " is " + string(i.State),
-			Hint:    "`piccolo app show " + i.App + "` says why",
+			Message: cmp.Or(outage[outageID(i.App, i.Service)], "app "+i.App+" does not run as it should: "+strings.TrimPrefix(i.SlotName(), i.App+"/")+" is "+string(i.State)),
+			Hint:    showHint(i.App),
 		}
 	}
 	for _, i := range instances {
@@ -134,7 +147,7 @@ func failedUpdates(apps []workload.AppStatus) (due []workload.Alert) {
 		if what := map[workload.AppState]string{workload.AppRolledBack: "was rolled back", workload.AppPaused: "is paused"}[a.State]; what != "" {
 			due = append(due, workload.Alert{
 				ID: alertID(updateFailed, a.Name), Kind: updateFailed, App: a.Name, Severity: workload.SeverityWarning,
-				Message: fmt.Sprintf("the update of app %s to revision %d %s", a.Name, a.Revision, what), Hint: "`piccolo app show " + a.Name + "` says why",
+				Message: fmt.Sprintf("the update of app %s to revision %d %s", a.Name, a.Revision, what), Hint: showHint(a.Name),
 			})
 		}
 	}

@@ -95,6 +95,9 @@ type Alert struct {
 	Silenced string `json:"silenced,omitempty"`
 }
 
+// AlertAppDown is the kind of the alerts of an app or a service that does not work.
+const AlertAppDown = "AppDown"
+
 // AlertNodeLost is the kind of the one alert of a node that no master reaches.
 const AlertNodeLost = "NodeLost"
 

@@ -99,7 +99,7 @@ func MemoryPercent(u topology.Usage) float64 {
 func appScore(a AppStatus, alerts []Alert) Score {
 	s := newScore(a.Name)
 	wanted, good := a.Counts()
-	s.deduct(good < wanted, (100*(wanted-good)+wanted-1)/max(1, wanted), "%d of %d instances are well", good, wanted)
+	s.deduct(good < wanted, (100*(wanted-good)+wanted-1)/max(1, wanted), "%d of %d instances are ready", good, wanted)
 	s.deductAlerts(alerts, func(alert Alert) bool { return alert.App == a.Name })
 	return s
 }

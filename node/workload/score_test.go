@@ -19,7 +19,7 @@ func TestHealthOf(t *testing.T) {
 		{ID: "c", Severity: SeverityWarning, Message: "no backup"}, {ID: "d", App: "shop", Severity: SeverityInfo, Message: "news"},
 	}
 	const want = "{{home 47 [{30 the nodes have 40 on average} {13 the apps have 75 on average} {10 no backup}]} " +
-		"[{full 80 [{10 95 % of its disk is used} {10 hot}]} {lost 0 [{100 it is lost}]}] [{shop 75 [{25 3 of 4 instances are well}]}]}"
+		"[{full 80 [{10 95 % of its disk is used} {10 hot}]} {lost 0 [{100 it is lost}]}] [{shop 75 [{25 3 of 4 instances are ready}]}]}"
 	if got := fmt.Sprint(HealthOf("home", nodes, apps, alerts)); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

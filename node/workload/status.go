@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -41,6 +42,8 @@ type AppStatus struct {
 	Reason   string          `json:"reason,omitempty"`
 	Log      []string        `json:"log,omitempty"`
 	Services []ServiceStatus `json:"services"`
+	// Down reports that every service is down, except for jobs that have completed.
+	Down bool `json:"down,omitempty"`
 	// Unreachable says which services do not reach others that they name.
 	Unreachable []string `json:"unreachable,omitempty"`
 	// Generation of the record that this tells of.
@@ -62,6 +65,8 @@ type ServiceStatus struct {
 	Wanted int `json:"wanted"`
 	Runs   int `json:"running"`
 	Good   int `json:"good"`
+	// Down is set while the service has no ready instance: a sentence that names it and the cause.
+	Down string `json:"down,omitempty"`
 }
 
 // Settled reports whether nothing is being changed any more.
@@ -81,10 +86,11 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 		s.Previous = rollout.Good
 	}
 	s.Unreachable = shown.unreachable(instances)
-	good, wanted, unwell := 0, 0, 0
+	good, wanted, unwell, serving := 0, 0, 0, false
+	rollingOut := !rollout.of(record) || rollout.State == RolloutUpdating || rollout.State == RolloutRollingBack
 	for _, service := range shown.Services {
 		d := ServiceStatus{Name: service.Name, Image: service.Spec.Image, Mode: service.Mode, Wanted: service.Replicas}
-		slots := map[string]bool{}
+		slots, completed := map[string]bool{}, 0
 		for _, i := range instances {
 			if i.Service != service.Name {
 				continue
@@ -96,6 +102,9 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 			switch {
 			case i.Good(service):
 				d.Good++
+				if !i.State.Runs() {
+					completed++
+				}
 			case !i.onTheWay():
 				unwell++
 			}
@@ -103,14 +112,26 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 		if service.Mode == ModeGlobal {
 			d.Wanted = len(slots)
 		}
+		if d.Wanted > 0 && d.Good == 0 && !record.Stopped {
+			if why := shown.whyDown(service, instances, rollingOut); why != "" {
+				d.Down = record.Name + "/" + service.Name + " is down" + why
+			}
+		}
+		serving = serving || d.Down == "" && d.Wanted > completed
 		d.Good = min(d.Good, d.Wanted) // an update may have more for a while
 		good, wanted = good+d.Good, wanted+d.Wanted
 		s.Services = append(s.Services, d)
 	}
 	slices.SortFunc(s.Services, func(a, b ServiceStatus) int { return cmp.Compare(a.Name, b.Name) })
 	s.State, s.Reason, s.Log = stateOf(record, rollout, wanted-good, unwell), rollout.Reason, rollout.Log
-	if s.State == AppDegraded && s.Reason == "" {
-		s.Reason = fmt.Sprintf("%d of %d instances are not well", wanted-good, wanted)
+	outages := Outages(s)
+	s.Down = len(outages) > 0 && !serving
+	switch {
+	case s.State != AppDegraded:
+	case len(outages) > 0 && s.Reason != "":
+		s.Reason = strings.Join(outages, ". ") + ". " + s.Reason
+	case s.Reason == "":
+		s.Reason = strings.Join(append(outages, fmt.Sprintf("%d of %d instances are ready", good, wanted)), ". ")
 	}
 	return s
 }
@@ -145,6 +166,8 @@ func (i InstanceStatus) Good(s Service) bool {
 		return !i.Checked(s.Spec.Health)
 	case StateStopped:
 		return i.ExitCode == 0 && (s.Spec.Restart.Policy == RestartNo || s.Spec.Restart.Policy == RestartOnFailure)
+	case StateLost:
+		return i.Completed
 	}
 	return false
 }

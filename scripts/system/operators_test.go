@@ -152,6 +152,7 @@ func TestOperators(t *testing.T) {
 	close(killed)
 	c.hears(o.hook, ready, "error: too few boards")
 	run(leader)
+	c.hears(o.hook, ready, "error: shop/web is down and cannot move: it is pinned to board4, which is lost")
 	c.hears(o.hook, workload.TroublePatience+ready, "error: board4 is lost")
 	c.hears(o.mail, soon, "error: board4 is lost")
 	c.piccolo(first, ok("nobody is reminded"), "alert ack Rule-few")
@@ -159,7 +160,7 @@ func TestOperators(t *testing.T) {
 	c.shows(first, "health", `node +board4 +0 +100 +it is lost`)
 	sub.Plug()
 	c.hears(o.hook, ready, `"state":"resolved"`)
-	for text, want := range map[string]int{`"kind":"Rule/few"`: 1, `"kind":"NodeLost"`: 2, `"kind":"AppDown"`: 0} {
+	for text, want := range map[string]int{`"kind":"Rule/few"`: 1, `"kind":"NodeLost"`: 2} {
 		if got := count(o.hook, text); got != want {
 			t.Errorf("%d messages have %s, not %d:\n%s", got, text, want, strings.Join(o.hook.All(), ""))
 		}

@@ -1387,6 +1387,7 @@ components:
         reason: {type: string}
         log: {type: array, items: {type: string}, description: The last lines of what failed}
         services: {type: array, items: {$ref: "#/components/schemas/ServiceStatus"}}
+        down: {type: boolean, description: "Every service is down, except for jobs that have completed"}
         unreachable: {type: array, items: {type: string}, description: "Services that do not reach others that they name, since these are on other nodes"}
         generation: {type: integer, description: Counts the changes of what is wanted}
         since: {type: string, format: date-time}
@@ -1403,6 +1404,7 @@ components:
         wanted: {type: integer}
         running: {type: integer}
         good: {type: integer, description: "Those that run, and are healthy where that is checked"}
+        down: {type: string, description: "Set while it has no ready instance: a sentence that names the service and the cause"}
     Instance:
       type: object
       additionalProperties: false
@@ -2081,6 +2083,7 @@ components:
         running: {type: integer}
         alerts: {type: array, items: {$ref: "#/components/schemas/Alert"}}
         as_of: {type: string, format: date-time}
+        down: {type: array, items: {type: string}, description: A sentence for each service without a ready instance}
         advice: {type: array, items: {type: string}}
     Version:
       type: object

@@ -139,10 +139,13 @@ export function Table({ caption, columns, rows, empty, rowKey = (row, i) => row.
 const tones = {
   ok: 'ready running healthy online serving connected ok',
   warn: 'degraded warning maintenance paused rolledback suspect terminating',
-  bad: 'notready unhealthy backoff failed lost offline removed error nomajority away disconnected denied',
+  bad: 'down notready unhealthy backoff failed lost offline removed error nomajority away disconnected denied',
   busy: 'pending initializing pulling starting stopping deploying rollingback catchingup info',
 };
 export const toneOf = (value) => Object.keys(tones).find((tone) => tones[tone].split(' ').includes(String(value).toLowerCase())) ?? 'idle';
+
+// appState is an app's state as it is shown.
+export const appState = (app) => (app.down && app.state === 'Degraded' ? 'Down' : app.state);
 
 // State is a word with a shape and a colour. tone (ok, warn, bad, busy, idle) follows from the word unless given.
 export const State = ({ value, tone }) => html`<span class="state ${tone ?? toneOf(value)}">${value}</span>`;

@@ -243,6 +243,12 @@ func (m *Manager) RemoveApp(ctx context.Context, name string) error {
 // Apps describes all apps, by name.
 func (m *Manager) Apps() []workload.AppStatus { return m.describeAll(m.Instances("")) }
 
+// Overview returns Apps and the Instances that they were described from.
+func (m *Manager) Overview() ([]workload.AppStatus, []workload.InstanceStatus) {
+	instances := m.Instances("")
+	return m.describeAll(instances), instances
+}
+
 func (m *Manager) describeAll(instances []workload.InstanceStatus) []workload.AppStatus {
 	out := []workload.AppStatus{}
 	for _, r := range m.apps.All() {
@@ -279,7 +285,11 @@ func (m *Manager) Instances(app string) []workload.InstanceStatus {
 	for _, n := range m.opts.Nodes.All() {
 		plan, _ := m.opts.Plans.Get(n.Key)
 		report, reported := m.opts.Reports.Get(n.Key)
+		running := m.outlivingDaemon(n.Value, report.Value)
 		for _, i := range instancesOf(n.Value, plan.Value, report.Value, reported) {
+			if running[i.ID] {
+				i.Reason = workload.DaemonStopped
+			}
 			if i.Reason == notTakenUp && m.opts.Contested(n.Key) {
 				i.Reason = "the node keeps a plan that the masters have lost: see `piccolo node plan " + n.Value.Name + "`"
 			}
@@ -307,8 +317,7 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 	for _, s := range report.Instances {
 		s.Node, s.NodeName, known[s.ID] = n.ID, n.Name, true
 		if lost {
-			s.Reason = "its node is lost; when it was heard of last it was " + string(s.State)
-			s.State = workload.StateLost
+			s.State, s.Since, s.Reason = workload.StateLost, n.LostAt(), "node lost (last state: "+string(s.State)+")"
 		} else if s.Halted && n.Status == topology.StatusMaintenance {
 			s.Reason = workload.StoppedInMaintenance
 		}
@@ -322,7 +331,7 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 			State: workload.StatePending, Reason: notTakenUp, Node: n.ID, NodeName: n.Name}
 		switch {
 		case lost:
-			s.State, s.Reason = workload.StateLost, "its node is lost"
+			s.State, s.Since, s.Reason = workload.StateLost, n.LostAt(), "node lost"
 		case !reported:
 			s.Reason = "the node has reported nothing yet"
 		}

@@ -126,6 +126,8 @@ type Manager struct {
 	imagesUsed chan struct{}
 	// connect: nodes need the cluster's network, though no app does.
 	connect atomic.Bool
+	// stopped has the results of the leader's probes, nil on other masters.
+	stopped atomic.Pointer[stoppedNodes]
 	// tellApps asks for the watchers to be told of the apps.
 	tellApps chan struct{}
 }

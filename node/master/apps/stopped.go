@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 const (
@@ -92,6 +93,27 @@ func (s *stoppedNodes) answering(id string, assigned []workload.Instance) map[st
 	return out
 }
 
+// gone reports whether probes have shown that an instance of a stopped node no longer runs.
+func (s *stoppedNodes) gone(id, instance string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.nodes[id]
+	return n != nil && (!n.boardAlive() || !n.instances[instance].alive())
+}
+
+// outlivingDaemon returns the ids of the instances that keep running on a node whose daemon was
+// stopped. Only the leader probes them; other masters trust the node's announcement.
+func (m *Manager) outlivingDaemon(n topology.Node, report workload.Report) map[string]bool {
+	if !n.Lost() || !m.opts.Sessions.Restarting(n.ID) {
+		return nil
+	}
+	out, probes := map[string]bool{}, m.stopped.Load()
+	for _, i := range report.Instances {
+		out[i.ID] = i.State.Runs() && (probes == nil || !probes.gone(n.ID, i.ID))
+	}
+	return out
+}
+
 // record takes the results of one round, and reports whether something has stopped answering.
 func (s *stoppedNodes) record(n *stoppedNode, board bool, instances map[string]bool) (ended bool) {
 	s.mu.Lock()
@@ -118,6 +140,8 @@ func (s *stoppedNodes) probed() map[string]*stoppedNode {
 // probeStopped probes the stopped nodes until ctx ends. It sleeps while there are none.
 func (o *leaderTerm) probeStopped(ctx context.Context) error {
 	stopped := o.scheduler.stopped
+	o.m.stopped.Store(stopped)
+	defer o.m.stopped.CompareAndSwap(stopped, nil)
 	for loop.Wait(ctx, stopped.added, 0) {
 		for nodes := stopped.probed(); len(nodes) > 0 && ctx.Err() == nil; nodes = stopped.probed() {
 			round, cancel := context.WithTimeout(ctx, probeInterval)
@@ -125,7 +149,7 @@ func (o *leaderTerm) probeStopped(ctx context.Context) error {
 			for id, n := range nodes {
 				probes.Go(func() {
 					if board, instances := o.m.probeNode(round, id); stopped.record(n, board, instances) {
-						o.m.Replan()
+						o.m.workChanged()
 					}
 				})
 			}

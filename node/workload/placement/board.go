@@ -168,19 +168,7 @@ func (it *item) bound() bool {
 	return it.hasData() || s.Placement.Node != "" && forbids(s, it.board.Node) == ""
 }
 
-func (it *item) hasData() bool { return len(homeVolumes(it.Spec, it.Volumes)) > 0 }
-
-// homeVolumes are the named volumes, by their names in the file, that bind a
-// spec to a node.
-func homeVolumes(spec workload.ContainerSpec, volumes map[string]workload.Volume) []string {
-	var out []string
-	for _, m := range spec.Mounts {
-		if m.Type == workload.MountVolume && m.Source != "" && !volumes[m.Source].Floating && !slices.Contains(out, m.Source) {
-			out = append(out, m.Source)
-		}
-	}
-	return out
-}
+func (it *item) hasData() bool { return len(it.Spec.HomeVolumes(it.Volumes)) > 0 }
 
 // findVolumes notes where named volumes lie, or will lie.
 func (p *planner) findVolumes() {
@@ -206,7 +194,7 @@ func (p *planner) addVolume(name string, b *board) {
 }
 
 func (p *planner) addVolumes(it *item) {
-	for _, v := range homeVolumes(it.Spec, it.Volumes) {
+	for _, v := range it.Spec.HomeVolumes(it.Volumes) {
 		p.addVolume(workload.VolumeName(it.App, v, it.Volumes[v]), it.board)
 	}
 }

@@ -74,7 +74,7 @@ func (p *planner) candidates(s *service) []*board {
 func (p *planner) besideVolumes(s *service) func(*board) bool {
 	lies := []map[*board]bool{}
 	if s.def.Mode != workload.ModeGlobal {
-		for _, v := range homeVolumes(s.def.Spec, s.app.def.Volumes) {
+		for _, v := range s.def.Spec.HomeVolumes(s.app.def.Volumes) {
 			if on := p.volumes[workload.VolumeName(s.app.Record.Name, v, s.app.def.Volumes[v])]; len(on) > 0 {
 				lies = append(lies, on)
 			}
@@ -92,7 +92,7 @@ func (p *planner) findClaims() {
 	for _, a := range p.apps {
 		for _, s := range a.services {
 			bound := s.def.Placement.Node != "" || len(s.def.Placement.Constraints) > 0 || len(s.def.Spec.Devices) > 0 || s.def.Spec.Platform != "" ||
-				len(homeVolumes(s.def.Spec, a.def.Volumes)) > 0
+				len(s.def.Spec.HomeVolumes(a.def.Volumes)) > 0
 			if s.gone || !bound {
 				continue
 			}

@@ -309,11 +309,11 @@ func (p *planner) homes(q ask) []home {
 			break
 		}
 	}
-	for _, v := range homeVolumes(q.def.Spec, q.volumes) {
+	for _, v := range q.def.Spec.HomeVolumes(q.volumes) {
 		volume := q.volumes[v]
 		h := home{name: workload.VolumeName(s.app.Record.Name, v, volume), boards: map[*board]bool{}, external: volume.External}
 		for _, it := range q.slot.items {
-			if slices.Contains(homeVolumes(it.Spec, it.Volumes), v) {
+			if slices.Contains(it.Spec.HomeVolumes(it.Volumes), v) {
 				h.boards[it.board] = true
 			}
 		}

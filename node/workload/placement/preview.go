@@ -207,7 +207,7 @@ func (s Situation) Drain(node string) []DrainStep {
 
 // whyBound says why an instance cannot leave its node.
 func whyBound(i workload.Instance, n topology.Node) string {
-	switch volumes := homeVolumes(i.Spec, i.Volumes); {
+	switch volumes := i.Spec.HomeVolumes(i.Volumes); {
 	case i.Slot == n.ID:
 		return "it is a global service"
 	case len(volumes) > 0:
@@ -240,8 +240,8 @@ func (s Situation) Stranded(name string, before workload.App) *Stranded {
 				if why == "" || old != nil && forbids(old, it.board.Node) == why {
 					continue
 				}
-				for _, v := range homeVolumes(sv.def.Spec, a.def.Volumes) {
-					if slices.Contains(homeVolumes(it.Spec, it.Volumes), v) {
+				for _, v := range sv.def.Spec.HomeVolumes(a.def.Volumes) {
+					if slices.Contains(it.Spec.HomeVolumes(it.Volumes), v) {
 						return &Stranded{Service: sv.name, Volume: v, Node: it.board.Node, Why: why}
 					}
 				}

@@ -1,6 +1,6 @@
 // The list of apps, and one app.
 import { may, useCluster, useLoad } from '../state.js';
-import { announce, html, link, Loading, Page, Problem, Section, size, State, Table, Time, useEffect, useState, useStyle, useTick, Words } from '../ui.js';
+import { announce, appState, html, link, Loading, Page, Problem, Section, size, State, Table, Time, useEffect, useState, useStyle, useTick, Words } from '../ui.js';
 import { appPath, Restart, RollBack, Scale, StopOrStart } from './apps-changes.js';
 import { Notes } from './apps-plan.js';
 import { visible } from './logs-text.js';
@@ -29,7 +29,7 @@ function List() {
     <${Page} title="Apps" actions=${deploy && html`<a class="button primary" href="#/deploy">Deploy an app</a>`}>
       <${Table} caption="Apps" rows=${synced ? apps : undefined} empty="There is no app yet${deploy ? ': deploy a Compose file to make one' : ''}." columns=${[
         { title: 'App', cell: (a) => html`<a href=${link('apps', a.name)}>${a.name}</a>` },
-        { title: 'State', cell: (a) => html`<${State} value=${a.state} />${reason(a.reason)}` },
+        { title: 'State', cell: (a) => html`<${State} value=${appState(a)} />${reason(a.reason)}` },
         { title: 'Services', cell: (a) => html`<div class="row">${a.services.map((s) => html`<span class="tag">${s.name} ${s.good}/${s.wanted}</span>`)}</div>` },
         ...figures((a) => stats((c) => c.labels?.['io.piccolo.app'] === a.name)),
         { title: 'Revision', class: 'num', cell: (a) => html`${a.revision} <span class="muted">· <${Time} value=${a.created_at} /></span>` },
@@ -52,7 +52,7 @@ function summary({ name, state, revision, running_revision: good, services }) {
 function Status({ app }) {
   const text = summary(app);
   useEffect(() => announce(text), [text]);
-  const tone = { Running: 'ok', Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
+  const tone = app.down ? 'bad' : { Running: 'ok', Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
   return html`
     <div class="notice ${tone}" id="app-status">
       <p><strong>${text}</strong></p>
@@ -155,7 +155,7 @@ function App({ name }) {
     ${may('logs:read', name) && html`<a class="button" href=${link('logs', { app: name })}>Logs</a>`}
     ${write && live.state !== 'Stopped' && html`<${Restart} ...${change} />`}
     ${write && html`<${StopOrStart} key="power" ...${change} />`}`;
-  const lead = html`<${State} value=${live.state} /> revision ${live.revision} by ${live.by}, <${Time} value=${live.created_at} />`;
+  const lead = html`<${State} value=${appState(live)} /> revision ${live.revision} by ${live.by}, <${Time} value=${live.created_at} />`;
   return html`
     <${Page} title=${name} back=${back} lead=${lead} actions=${actions}>
       <${Status} app=${live} />

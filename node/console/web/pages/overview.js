@@ -1,8 +1,9 @@
 import { may, useCluster, useConnection } from '../state.js';
-import { count, Facts, html, link, Loading, Page, Section, span, State, Time, toneOf, useStyle, Words } from '../ui.js';
+import { appState, count, Facts, html, link, Loading, Page, Section, span, State, Time, toneOf, useStyle, Words } from '../ui.js';
 import { isDegraded, NodeLink, NodeState, roleOf, useNodes } from '../boards.js';
 
 const maxAlerts = 10;
+const maxOutages = 3;
 const inTrouble = (app) => ['warn', 'bad'].includes(toneOf(app.state)) || app.state === 'RollingBack';
 const are = (list, noun, state) => list.length > 0 && `${list.length === 1 ? `${list[0].name} is` : `${list.length} ${noun}s are`} ${state}`;
 
@@ -11,7 +12,10 @@ function verdict({ status, nodes, apps, alerts, lostSince, stale }) {
   if (lostSince) return { tone: 'idle', title: 'The state is not known', findings: ['this page has no connection to the cluster'] };
   const serious = alerts.filter((alert) => alert.severity !== 'info');
   const down = nodes.filter((node) => node.status === 'NotReady');
+  const impact = status.down ?? [];
   const findings = [
+    ...impact.slice(0, maxOutages),
+    impact.length > maxOutages && `${impact.length} services are down in all`,
     stale && 'nothing can be changed',
     status.self.mode !== 'Online' && `${status.self.name}, which answers, is ${status.self.mode}`,
     are(down, 'node', 'NotReady'),
@@ -20,7 +24,7 @@ function verdict({ status, nodes, apps, alerts, lostSince, stale }) {
     are(apps.filter(inTrouble), 'app', 'not as wanted'),
     serious.length > 0 && count(serious.length, 'alert'),
   ].filter(Boolean);
-  if (stale || down.length || serious.some((alert) => alert.severity === 'error')) return { tone: 'bad', title: 'Something is wrong', findings };
+  if (stale || impact.length || down.length || serious.some((alert) => alert.severity === 'error')) return { tone: 'bad', title: 'Something is wrong', findings };
   if (findings.length) return { tone: 'warn', title: 'Something needs attention', findings };
   const resting = are(nodes.filter((node) => node.status === 'Maintenance'), 'node', 'in maintenance');
   return { tone: 'ok', title: 'All is well', findings: [`${count(nodes.filter((n) => n.status === 'Ready').length, 'node')} Ready`, resting, 'no warnings'].filter(Boolean) };
@@ -53,7 +57,7 @@ function Apps({ apps }) {
   if (!apps.length) return html`<p class="empty">Nothing is deployed yet. ${may('apps:write') && html`<a href="#/deploy">Deploy an app</a>`}</p>`;
   return html`
     <ul class="card list">${apps.map((app) => html`
-      <li key=${app.name}><div><a href=${link('apps', app.name)}>${app.name}</a> <small>${app.reason || count(app.services.length, 'service')}</small></div><${State} value=${app.state} /></li>`)}
+      <li key=${app.name}><div><a href=${link('apps', app.name)}>${app.name}</a> <small>${app.reason || count(app.services.length, 'service')}</small></div><${State} value=${appState(app)} /></li>`)}
     </ul>`;
 }
 

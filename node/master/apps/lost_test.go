@@ -1,0 +1,25 @@
+package apps
+
+import (
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestLostSince: an instance is Lost since its node is, whatever the age of its last state.
+func TestLostSince(t *testing.T) {
+	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	n := topology.Node{Reasons: topology.Reasons{topology.ReasonUnreachable}, LostSince: &at}
+	report := workload.Report{Instances: []workload.InstanceStatus{{ID: "reported", State: workload.StateHealthy, Since: at.Add(-time.Hour)}}}
+	got := instancesOf(n, workload.Plan{Instances: []workload.Instance{{ID: "planned"}}}, report, true)
+	if len(got) != 2 {
+		t.Fatalf("%+v", got)
+	}
+	for _, i := range got {
+		if i.State != workload.StateLost || !i.Since.Equal(at) {
+			t.Errorf("%s is %s since %v", i.ID, i.State, i.Since)
+		}
+	}
+}

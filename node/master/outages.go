@@ -1,0 +1,97 @@
+package master
+
+import (
+	"time"
+
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/workload"
+)
+
+const (
+	// outageDelay lets a cable be plugged in again before a service that has no replacement is reported.
+	outageDelay = 5 * time.Second
+	// loopRestarts make a restart loop if each follows the previous one within loopGap.
+	loopRestarts = 5
+	loopGap      = 10 * time.Minute
+)
+
+// outageID names the alert of one service, so that another alert of its app cannot hide it.
+func outageID(app, service string) string { return alertID(appDown, app+"."+service) }
+
+// outages returns a condition for each service that went down with a board. It holds until the
+// service is ready again.
+func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, standing map[string]workload.Alert) (out []condition) {
+	for _, app := range apps {
+		for _, s := range app.Services {
+			if s.Down == "" {
+				continue
+			}
+			c := condition{workload.Alert{
+				ID: outageID(app.Name, s.Name), Kind: appDown, App: app.Name, Severity: workload.SeverityError, Message: s.Down, Hint: showHint(app.Name),
+			}, outageDelay}
+			failing, pending := false, false
+			for _, i := range instances {
+				switch {
+				case i.App != app.Name || i.Service != s.Name:
+				case i.State == workload.StateLost:
+					c.Node, c.Hint = i.Node, "check the power, cable and Wi-Fi of "+i.NodeName+"; "+showHint(app.Name)
+				case i.Node != "":
+					c.patience = workload.TroublePatience // a replacement is on its way
+					failing, pending = failing || i.Failures > 0, pending || i.State == workload.StatePending
+				}
+			}
+			before, active := standing[c.ID]
+			if active && c.Node == "" && !failing && !pending { // the notice of its end names the cause
+				c.Alert = before
+			}
+			if active || c.Node != "" && !failing { // a replacement that crashes has its app's alert
+				out = append(out, c)
+			}
+		}
+	}
+	return out
+}
+
+func showHint(app string) string { return "`piccolo app show " + app + "` says why" }
+
+// restartHistory finds instances that keep restarting although each run is long enough to reset
+// their Failures. It is keyed by node and instance.
+type restartHistory map[[2]string]restartStreak
+
+type restartStreak struct {
+	// restarts is the instance's counter when it was last seen.
+	restarts, count int
+	last            time.Time
+}
+
+// observe returns the history after a look at all instances, one alert for each app with a restart
+// loop, and the time until a loop can end, 0 for none.
+func (h restartHistory) observe(instances []workload.InstanceStatus, standing map[string]workload.Alert, now time.Time) (_ restartHistory, loops map[string]workload.Alert, next time.Duration) {
+	after, loops := restartHistory{}, map[string]workload.Alert{}
+	for _, i := range instances {
+		if i.State == workload.StateLost || i.State == workload.StateStopped || i.Node == "" {
+			continue
+		}
+		alert := workload.Alert{
+			ID: alertID(appDown, i.App), Kind: appDown, App: i.App, Severity: workload.SeverityError,
+			Message: i.App + "/" + i.Service + " keeps restarting on " + i.NodeName, Hint: "`piccolo logs " + i.App + "/" + i.Service + "` shows its output",
+		}
+		key := [2]string{i.Node, i.ID}
+		s, known := h[key]
+		if now.Sub(s.last) >= loopGap {
+			s.count = 0
+		}
+		switch {
+		case h == nil && i.Restarts >= loopRestarts && standing[alert.ID].Message == alert.Message: // the previous leader counted them
+			s.count, s.last = loopRestarts, now
+		case known && i.Restarts > s.restarts && i.Failures <= 1: // failures in a row have an alert that ends with them
+			s.count, s.last = s.count+1, now
+		}
+		s.restarts = i.Restarts
+		after[key] = s
+		if s.count >= loopRestarts {
+			loops[i.App], next = alert, loop.Earlier(next, s.last.Add(loopGap).Sub(now))
+		}
+	}
+	return after, loops, next
+}

@@ -1,0 +1,92 @@
+package master
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+func TestOutages(t *testing.T) {
+	type instances = []workload.InstanceStatus
+	on := func(node string, state workload.InstanceState, failures int) workload.InstanceStatus {
+		return workload.InstanceStatus{App: "iot", Service: "db", Node: node, State: state, Failures: failures}
+	}
+	lost, starting, crashing := on("n-3", workload.StateLost, 0), on("n-1", workload.StateStarting, 0), on("n-1", workload.StateBackOff, 2)
+	active := map[string]workload.Alert{"AppDown-iot.db": {ID: "AppDown-iot.db", Node: "n-3", Message: "before"}}
+	for name, c := range map[string]struct {
+		down      string
+		instances instances
+		standing  map[string]workload.Alert
+		want      string
+	}{
+		"no replacement":          {"now", instances{lost, on("", workload.StatePending, 0)}, nil, "AppDown-iot.db n-3 now 5s"},
+		"a replacement starts":    {"now", instances{lost, starting}, nil, "AppDown-iot.db n-3 now 1m0s"},
+		"the replacement crashes": {"now", instances{lost, crashing}, nil, ""},
+		"no board is lost":        {"now", instances{starting}, nil, ""},
+		"its board is back":       {"now", instances{starting}, active, "AppDown-iot.db n-3 before 1m0s"},
+		"it crashes there":        {"now", instances{crashing}, active, "AppDown-iot.db  now 1m0s"},
+		"it is ready":             {"", instances{lost}, active, ""},
+	} {
+		got := ""
+		for _, o := range outages([]workload.AppStatus{{Name: "iot", Services: []workload.ServiceStatus{{Name: "db", Down: c.down}}}}, c.instances, c.standing) {
+			got += fmt.Sprint(o.ID, " ", o.Node, " ", o.Message, " ", o.patience)
+		}
+		if got != c.want {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestRestartLoop(t *testing.T) {
+	var history restartHistory
+	var standing map[string]workload.Alert
+	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	i := workload.InstanceStatus{ID: "a", App: "crash", Service: "job", Node: "n-1", NodeName: "board1", State: workload.StateRunning, Restarts: 100}
+	look := func(after time.Duration) (next time.Duration) {
+		now = now.Add(after)
+		list := []workload.InstanceStatus{i}
+		var loops map[string]workload.Alert
+		history, loops, next = history.observe(list, standing, now)
+		due, _ := troubles(nil, nil, list, loops, standing, now)
+		standing = map[string]workload.Alert{}
+		for _, a := range due {
+			standing[a.ID] = a
+		}
+		return next
+	}
+	restart := func(times int, every time.Duration, failures int) {
+		for range times {
+			i.Restarts, i.Failures = i.Restarts+1, failures
+			look(every)
+			i.Failures = 0
+			look(0)
+		}
+	}
+	expect := func(when, message string) {
+		t.Helper()
+		if got := standing["AppDown-crash"].Message; got != message || len(standing) > 1 {
+			t.Fatalf("%s: %v, want %q", when, standing, message)
+		}
+	}
+	const message = "crash/job keeps restarting on board1"
+	look(0)
+	restart(10, time.Second, 2)
+	expect("after a burst of failures", "")
+	restart(10, time.Hour, 1)
+	expect("with a restart every hour", "")
+	look(time.Hour)
+	restart(4, 20*time.Second, 1)
+	expect("after four restarts", "")
+	restart(1, 20*time.Second, 1)
+	expect("after five", message)
+	history = nil
+	look(0)
+	if next := look(9 * time.Minute); next != time.Minute {
+		t.Errorf("the next look is after %v", next)
+	}
+	expect("under a new leader", message)
+	look(time.Minute)
+	expect("after ten quiet minutes", "")
+}

@@ -1,0 +1,128 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// DaemonStopped is the reason of a Lost instance whose node stopped only its daemon. Its
+// service does not count as down.
+const DaemonStopped = "its node's daemon is stopped; the container keeps running"
+
+// HomeVolumes returns the named volumes that bind a container to its node, by their names in
+// the app's file.
+func (s ContainerSpec) HomeVolumes(volumes map[string]Volume) []string {
+	var out []string
+	for _, m := range s.Mounts {
+		if m.Type == MountVolume && m.Source != "" && !volumes[m.Source].Floating && !slices.Contains(out, m.Source) {
+			out = append(out, m.Source)
+		}
+	}
+	return out
+}
+
+// cannotMove marks the outages that last until someone acts.
+const cannotMove = " and cannot move: "
+
+// Outages returns one sentence for each service that is down. Those that cannot move come first,
+// because they are the likely cause of the others.
+func Outages(apps ...AppStatus) []string {
+	var stuck, others []string
+	for _, a := range apps {
+		for _, s := range a.Services {
+			if strings.Contains(s.Down, cannotMove) {
+				stuck = append(stuck, s.Down)
+			} else if s.Down != "" {
+				others = append(others, s.Down)
+			}
+		}
+	}
+	return append(stuck, others...)
+}
+
+// Word is the state as people are shown it: "Down" for a Degraded app of which nothing serves.
+func (s AppStatus) Word() string {
+	if s.Down && s.State == AppDegraded {
+		return "Down"
+	}
+	return string(s.State)
+}
+
+// whyDown completes "APP/SERVICE is down" for a service without a ready instance. It returns ""
+// if the service is not known to be down, or is only starting during a rollout. The text reaches
+// viewers and chat rooms, so it never includes the output of a container or a health check.
+func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) string {
+	var absent, unplaced, placed *InstanceStatus
+	troubled := false
+	for n := range instances {
+		i := &instances[n]
+		switch {
+		case i.Service != s.Name:
+			continue
+		case i.Reason == DaemonStopped:
+			return ""
+		case i.State == StateLost, i.Reason == StoppedInMaintenance:
+			absent = i
+		case i.Node == "":
+			unplaced = i
+		case placed == nil || i.Failures > placed.Failures:
+			placed = i
+		}
+		troubled = troubled || !i.onTheWay() || i.Failures > 0
+	}
+	switch {
+	case rollingOut && !troubled:
+		return ""
+	case placed != nil && absent != nil:
+		return fmt.Sprintf(": %s is %s, and %s", absent.NodeName, absent.absence(), placed.progress())
+	case placed != nil:
+		return ": " + placed.progress()
+	case absent != nil:
+		return a.whyStuck(s, *absent, unplaced)
+	case unplaced != nil:
+		return ": it fits on no board: " + unplaced.Reason
+	}
+	return ""
+}
+
+// whyStuck explains why an instance on a board that is lost or in maintenance has no replacement.
+func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) string {
+	board := i.NodeName + ", which is " + i.absence()
+	switch volumes := s.Spec.HomeVolumes(a.Volumes); {
+	case len(volumes) == 1:
+		return cannotMove + "its volume " + volumes[0] + " is on " + board
+	case len(volumes) > 1:
+		return cannotMove + "its volumes " + strings.Join(volumes, ", ") + " are on " + board
+	case s.Placement.Node != "":
+		return cannotMove + "it is pinned to " + board
+	case unplaced != nil:
+		return cannotMove + unplaced.Reason
+	}
+	return ": it is on " + board
+}
+
+func (i InstanceStatus) absence() string {
+	if i.State == StateLost {
+		return "lost"
+	}
+	return "in maintenance"
+}
+
+// progress says what an instance that is not ready is doing on its node.
+func (i InstanceStatus) progress() string {
+	on := " on " + i.NodeName
+	switch {
+	case i.State == StateFailed:
+		return "it has failed" + on
+	case i.State == StateUnhealthy:
+		return "its health check fails" + on
+	case i.State == StateStopped:
+		return "it is stopped" + on
+	case i.State == StateBackOff, i.Failures > 0:
+		return "it keeps failing" + on
+	case i.State == StatePending && i.Reason != "":
+		return "it is pending" + on + ": " + WithoutCheckOutput(i.Reason)
+	}
+	return "it is starting" + on
+}
