@@ -51,7 +51,10 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 		case alone:
 		case restartsAsMaster(n, nodes, now):
 			out = append(out, n.Name+" restarts to become a master.")
-			counted[i].Reasons, counted[i].Seat = nil, topology.SeatJoining
+			counted[i].Reasons = nil
+			if n.Seat != topology.SeatVoter {
+				counted[i].Seat = topology.SeatJoining
+			}
 		case n.Status == topology.StatusNotReady:
 			out = append(out, notReady(n, now))
 		case n.Status == topology.StatusPending:
@@ -139,9 +142,14 @@ func storeAdvice(self SelfStatus) string {
 const restartPatience = 40 * time.Second
 
 // restartsAsMaster reports whether a node is away only for the restart that follows its promotion.
-// Its store starts before the rest of it, so it may be a standby already, whose vote is still due.
+// Its store starts before the rest of it, so it may be a standby or a voter already. Its API port is
+// recorded when it first attaches as a master.
 func restartsAsMaster(n topology.Node, nodes []topology.Node, now time.Time) bool {
-	if n.Role != topology.RoleMaster || !n.Lost() || n.LastHeartbeat == nil || now.Sub(*n.LastHeartbeat) >= restartPatience {
+	heard := n.LostAt()
+	if n.LastHeartbeat != nil { // a sub knows no heartbeats
+		heard = *n.LastHeartbeat
+	}
+	if n.Role != topology.RoleMaster || !n.Lost() || now.Sub(heard) >= restartPatience {
 		return false
 	}
 	masters, voters := 0, 0
@@ -153,7 +161,7 @@ func restartsAsMaster(n topology.Node, nodes []topology.Node, now time.Time) boo
 			voters++
 		}
 	}
-	return n.Seat == topology.SeatJoining || n.Seat == topology.SeatStandby && voters < topology.Voters(masters)
+	return n.APIPort == 0 || n.Seat == topology.SeatJoining || n.Seat == topology.SeatStandby && voters < topology.Voters(masters)
 }
 
 // notReady is one line for one node: for how long, why, and what to try.

@@ -42,9 +42,13 @@ func TestAdvice(t *testing.T) {
 		voter, standby, third := main, node("a", topology.StatusReady), node("b", topology.StatusNotReady, topology.ReasonUnreachable)
 		voter.Seat, standby.Seat, third.Seat = topology.SeatVoter, topology.SeatStandby, seat
 		standby.Role, third.Role, third.LastHeartbeat = topology.RoleMaster, topology.RoleMaster, new(now().Add(-heard))
-		standby.Usage = &topology.Usage{}
+		standby.Usage, third.APIPort = &topology.Usage{}, 7443
 		return []topology.Node{voter, standby, third}
 	}
+	// Before the promoted node attaches as a master, it has no API port.
+	second, voting := slices.Delete(promoted(topology.SeatStandby, 5*time.Second), 1, 2), promoted(topology.SeatVoter, 0)
+	second[1].APIPort, voting[1].Seat = 0, topology.SeatVoter
+	voting[2].APIPort, voting[2].LastHeartbeat, voting[2].LostSince = 0, nil, new(now().Add(-time.Second))
 	well := []topology.Node{main, node("a", topology.StatusReady), node("b", topology.StatusMaintenance, topology.ReasonUnreachable)}
 	for name, try := range map[string]struct {
 		mode  string
@@ -55,6 +59,8 @@ func TestAdvice(t *testing.T) {
 		"a third master restarts":    {"Online", promoted(topology.SeatJoining, 5*time.Second), []string{"b restarts to become a master", "Another master is joining."}},
 		"its store is there first":   {"Online", promoted(topology.SeatStandby, 5*time.Second), []string{"b restarts to become a master", "Another master is joining."}},
 		"the standby of two is lost": {"Online", slices.Delete(promoted(topology.SeatStandby, 5*time.Second), 1, 2), []string{"b is NotReady", "its standby is lost"}},
+		"a second master restarts":   {"Online", second, []string{"b restarts to become a master", "until the other one holds all data"}},
+		"its vote is there first":    {"Online", voting, []string{"b restarts to become a master", "the loss of one more master"}},
 		"a third master stays away":  {"Online", promoted(topology.SeatJoining, 5*time.Minute), []string{"b is NotReady for 5m (Unreachable)", "A third master"}},
 		"lost nodes": {"Online", []topology.Node{main, node("z", topology.StatusNotReady, topology.ReasonHeartbeatMissed, topology.ReasonUnreachable), node("c", topology.StatusNotReady, topology.ReasonPodmanDown)},
 			[]string{"c is NotReady for 5m (PodmanDown): `systemctl status podman.socket` on c", "z is NotReady for 5m (HeartbeatMissed, Unreachable): check its power", "the loss of no master"}},
