@@ -233,6 +233,11 @@ func (s *Service) TryDeploy(ctx context.Context, p auth.Principal, app workload.
 	if err := s.fresh(ctx); err != nil {
 		return Deployment{}, err
 	}
+	s.trying.Lock()
+	defer s.trying.Unlock()
+	if err := ctx.Err(); err != nil {
+		return Deployment{}, Classify(err)
+	}
 	app, notes := s.AppRecords.Understandable(app)
 	tried, missing, err := s.AppStatus.TryApp(app, changes)
 	if err != nil {

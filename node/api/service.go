@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
@@ -70,6 +71,8 @@ type Options struct {
 // by many goroutines at once.
 type Service struct {
 	Options
+	// trying lets one dry run plan at a time: each holds a copy of all plans.
+	trying sync.Mutex
 }
 
 // New checks the options.
