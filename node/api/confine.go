@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -143,48 +144,81 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	if err := s.mayShare(ctx, p, app, used); err != nil {
 		return err
 	}
-	for _, name := range used.outOfReach(p) {
-		for _, other := range used[name] {
-			if err := mayPublish(app, now, other); err != nil {
-				return Classify(fmt.Errorf("deploy %s: %w", app.Name, err)).WithHint("use another one, or ask an administrator")
+	return used.mayClaim(p, app)
+}
+
+// mayClaim refuses the ports, host names and names on shared networks of apps that are out of p's reach. Unlike an
+// administrator, an operator does not get them while that app is stopped. What the app has now, it may keep.
+func (u usage) mayClaim(p auth.Principal, app workload.App) error {
+	now := u[app.Name]
+	claims := slices.DeleteFunc(app.NameClaims(), func(c workload.NameClaim) bool {
+		return slices.ContainsFunc(now, func(a workload.App) bool { return a.Claims(c) })
+	})
+	for _, name := range u.outOfReach(p) {
+		for _, other := range u[name] {
+			if err := cmp.Or(portsFree(app, now, other), hostsFree(app, now, other), namesFree(app, claims, other)); err != nil {
+				return Conflictf("deploy %s: %w", app.Name, err).WithHint("use another one, or ask an administrator")
 			}
 		}
 	}
 	return nil
 }
 
-// mayPublish refuses the ports and host names of another app. Unlike an administrator, an operator does not get them
-// while that app is stopped. now are the app's own revisions in use.
-func mayPublish(app workload.App, now []workload.App, other workload.App) error {
+func portsFree(app workload.App, now []workload.App, other workload.App) error {
 	held, theirs := portsOf(now...), portsOf(other)
-	for _, port := range portsOf(app) {
-		bothForHosts := len(app.Hosts()) > 0 && len(other.Hosts()) > 0 && slices.ContainsFunc(workload.WebPorts(), port.Meets)
-		// A port of a single board can be used on the others, and placement keeps it for a stopped instance.
-		collides := func(o workload.PublishedPort) bool { return port.Meets(o) && !(port.OwnNode && o.OwnNode) }
-		if slices.ContainsFunc(theirs, collides) && !slices.ContainsFunc(held, port.Meets) && !bothForHosts {
-			return fmt.Errorf("%w: %s belongs to another app", topology.ErrPortTaken, port)
-		}
+	if len(other.Hosts()) > 0 {
+		theirs = append(theirs, workload.WebPorts()...)
 	}
-	for _, host := range app.Hosts() {
-		has := func(a workload.App) bool { return slices.Contains(a.Hosts(), host) }
-		if has(other) && !slices.ContainsFunc(now, has) {
-			return fmt.Errorf("%w: %s belongs to another app", topology.ErrHostTaken, host)
+	for _, port := range portsOf(app) {
+		// A port of a single board can be used on the others, and placement keeps it for a stopped instance.
+		collides := func(o workload.PublishedPort) bool { return port.Meets(o) && (!port.OwnNode || !o.OwnNode) }
+		if slices.ContainsFunc(theirs, collides) && !slices.ContainsFunc(held, port.Meets) {
+			return fmt.Errorf("%w: %s belongs to another app", topology.ErrPortTaken, port)
 		}
 	}
 	return nil
 }
 
-// portsOf returns the ports that the apps occupy on the boards.
 func portsOf(apps ...workload.App) (ports []workload.PublishedPort) {
 	for _, a := range apps {
 		for _, s := range a.Services {
 			ports = append(ports, s.Spec.Ports...)
 		}
-		if len(a.Hosts()) > 0 {
-			ports = append(ports, workload.WebPorts()...)
-		}
 	}
 	return ports
+}
+
+func hostsFree(app workload.App, now []workload.App, other workload.App) error {
+	for _, host := range app.Hosts() {
+		has := func(a workload.App) bool { return slices.Contains(a.Hosts(), host) }
+		if slices.ContainsFunc(now, has) {
+			continue
+		}
+		if has(other) {
+			return fmt.Errorf("%w: %s belongs to another app", topology.ErrHostTaken, host)
+		}
+		for _, port := range workload.WebPorts() {
+			if slices.ContainsFunc(portsOf(other), port.Meets) {
+				return fmt.Errorf("%w: %s needs %s, which belongs to another app", topology.ErrPortTaken, host, port)
+			}
+		}
+	}
+	return nil
+}
+
+// namesFree also refuses a name with a dot, which would hide a domain or a SERVICE.APP from the other app.
+func namesFree(app workload.App, claims []workload.NameClaim, other workload.App) error {
+	for _, c := range claims {
+		_, domain, dotted := strings.Cut(c.Name, ".")
+		switch {
+		case !other.UsesNetwork(c.Network):
+		case other.Claims(c):
+			return fmt.Errorf("the name %s belongs to another app on network %s", c.Name, c.Network)
+		case dotted && domain != app.Name:
+			return fmt.Errorf("the name %s would hide a domain or a service from another app on network %s", c.Name, c.Network)
+		}
+	}
+	return nil
 }
 
 // mayShare refuses images, volumes and networks of other apps. Their names on the boards can be equal by chance: app a with b-c, and a-b with c.
@@ -219,7 +253,7 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		name := workload.NetworkName(app.Name, key, n)
 		uses := func(a workload.App) bool { return a.UsesNetwork(name) }
 		switch {
-		case slices.ContainsFunc(now, uses):
+		case slices.ContainsFunc(now, func(a workload.App) bool { return uses(a) && a.Networks[a.NetworkNamed(name)].Name == n.Name }):
 		case slices.ContainsFunc(others, uses):
 			return beyond(p, "network %s is another app's, too", name)
 		case n.External || n.Name != "": // it may be one that root has made on a board, with any driver

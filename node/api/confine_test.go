@@ -166,3 +166,19 @@ func TestContainerOfAFormerApp(t *testing.T) {
 		}
 	}
 }
+
+func TestNamesOnASharedNetwork(t *testing.T) {
+	shared := func(aliases ...string) func(*workload.App, *workload.Service) {
+		return func(a *workload.App, s *workload.Service) {
+			a.Networks["default"], s.Spec.Networks[0].Aliases = workload.Network{Name: "shared"}, aliases
+		}
+	}
+	s, _ := beside(t, newFake(), webApp("shop", shared()), webApp("vault", shared("db")))
+	for alias, want := range map[string]string{
+		"DB": "the name db belongs to another app", "web.vault": "would hide", "api.example.org": "would hide", "store": "", "store.shop": "",
+	} {
+		wantError(t, alias, err1(s.Deploy(t.Context(), shopKey(), webApp("shop", shared(alias)))), want)
+	}
+	hostname := func(_ *workload.App, s *workload.Service) { s.Spec.Hostname = "db" }
+	wantError(t, "a hostname", err1(s.Deploy(t.Context(), shopKey(), webApp("shop", shared(), hostname))), "belongs to another app")
+}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -15,8 +16,14 @@ func may(p auth.Principal, action auth.Action) bool {
 	return auth.Authorize(p, action, auth.Filtered()) == nil
 }
 
-// seeReason is a reason without what a health check has written, unless p may read logs.
+// inTheWay matches where the reason of a pending instance names an instance or a service that may be another app's.
+var inTheWay = regexp.MustCompile(`( is taken) by [^\s;]+|; on \S+ \S+/\S+ reserves [^;]*`)
+
+// seeReason is a reason without what a health check has written, unless p may read logs, and without other apps.
 func seeReason(p auth.Principal, reason string) string {
+	if p.Limited() {
+		reason = inTheWay.ReplaceAllString(reason, "$1")
+	}
 	if !p.Confined() || may(p, auth.LogsRead) {
 		return reason
 	}

@@ -37,4 +37,9 @@ func TestNamesOfOtherApps(t *testing.T) {
 	if got := fmt.Sprint(self.Volumes, self.StoppedLocally, sees, file.UsedBy); got != "[shop/data] [shop-web-1] true [shop]" {
 		t.Error(got)
 	}
+	const pending = "a: port 53/udp is taken by vault-dns-1-0123abcd; b: 9 MB of 512 MB are free, 64 MB are asked for" +
+		"; on b vault/db reserves 300 MB and need not be there: deploy vault with the constraint node.hostname!=b for it"
+	if got := seeReason(p, pending); got != "a: port 53/udp is taken; b: 9 MB of 512 MB are free, 64 MB are asked for" {
+		t.Error(got)
+	}
 }

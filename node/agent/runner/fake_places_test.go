@@ -49,6 +49,9 @@ func (e *engine) RemoveNetwork(ctx context.Context, name string) error {
 func (e *engine) EnsureVolume(ctx context.Context, v podman.Volume) (podman.Volume, error) {
 	err := e.call(ctx, "volume", v.Name)
 	defer e.mu.Unlock()
+	if found, there := e.volumes[v.Name]; there && err == nil {
+		return found, nil
+	}
 	if err == nil {
 		e.volumes[v.Name] = v
 	}

@@ -1,0 +1,51 @@
+package apps
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// namesFree refuses names that the boards would not give to the app, because they are another app's. What the app
+// has now stays allowed.
+func (m *Manager) namesFree(app workload.App) error {
+	var now []workload.App
+	if r, ok := m.apps.Get(app.Name); ok {
+		now = m.current(r.Value)
+	}
+	for _, key := range slices.Sorted(maps.Keys(app.Volumes)) {
+		name := workload.VolumeName(app.Name, key, app.Volumes[key])
+		if app.Volumes[key].Name != "" || slices.ContainsFunc(now, func(a workload.App) bool { return a.HasVolume(name) }) {
+			continue
+		}
+		if other := m.generatesVolume(name, app.Name); other != "" {
+			return refusef("rename the volume; to share it, give it `name: "+name+"`", "%w", topology.Invalidf("volume %s would be %s on the boards, which is a volume of app %s", key, name, other))
+		}
+	}
+	for _, claim := range app.NameClaims() {
+		service, owner, _ := strings.Cut(claim.Name, ".")
+		r, ok := m.apps.Get(owner)
+		if !ok || owner == app.Name || slices.ContainsFunc(now, func(a workload.App) bool { return a.Claims(claim) }) {
+			continue
+		}
+		if slices.ContainsFunc(m.current(r.Value), func(a workload.App) bool { return a.Service(service) != nil && a.UsesNetwork(claim.Network) }) {
+			return refusef("use another alias or hostname", "%w", topology.Invalidf("%s on network %s is the name of service %s of app %s", claim.Name, claim.Network, service, owner))
+		}
+	}
+	return nil
+}
+
+// generatesVolume returns an app other than except of which a kept revision has a volume with this generated name.
+func (m *Manager) generatesVolume(name, except string) string {
+	for _, r := range m.revisions.All() {
+		for key, v := range r.Value.Volumes {
+			if r.Value.Name != except && v.Name == "" && workload.VolumeName(r.Value.Name, key, v) == name {
+				return r.Value.Name
+			}
+		}
+	}
+	return ""
+}

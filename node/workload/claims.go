@@ -1,0 +1,38 @@
+package workload
+
+import "slices"
+
+// NameClaim is a name by which a service wants to be found on a network.
+type NameClaim struct {
+	// Network is its name on the nodes. Name is in lower case, without a final dot.
+	Network, Name string
+}
+
+// NameClaims lists the names, host names and aliases of the app's services on each of their networks.
+func (a App) NameClaims() (out []NameClaim) {
+	for _, s := range a.Services {
+		for _, use := range s.Spec.Networks {
+			for _, name := range namesOf(s, use) {
+				out = append(out, NameClaim{Network: NetworkName(a.Name, use.Name, a.Networks[use.Name]), Name: name})
+			}
+		}
+	}
+	return out
+}
+
+// Claims reports whether a service of the app has that name on that network.
+func (a App) Claims(c NameClaim) bool {
+	key := a.NetworkNamed(c.Network)
+	return slices.ContainsFunc(a.Services, func(s Service) bool {
+		return slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool { return use.Name == key && slices.Contains(namesOf(s, use), c.Name) })
+	})
+}
+
+func namesOf(s Service, use NetworkUse) (out []string) {
+	for _, name := range append([]string{s.Name, s.Spec.Hostname}, use.Aliases...) {
+		if name != "" {
+			out = append(out, CleanHost(name))
+		}
+	}
+	return out
+}
