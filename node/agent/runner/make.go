@@ -203,7 +203,7 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 			return "", err
 		}
 		if v.Name == "" && ofAnotherApp(found.Labels, i.App) {
-			return "", fmt.Errorf("volume %s on this board belongs to another app; rename %s in the Compose file: %w", found.Name, name, errLasting)
+			return "", fmt.Errorf("volume %s on this board belongs to another app; rename %s in the Compose file", found.Name, name)
 		}
 	}
 	spec, err := specOf(w.opts.Cluster, i, w.opts.Files)
