@@ -168,7 +168,7 @@ func (s *Service) AddSilence(ctx context.Context, p auth.Principal, r SilenceReq
 		return out, noApp(r.App, err)
 	}
 	own := slices.DeleteFunc(s.Notifier.Silences(), func(x alerting.Silence) bool { return x.App != r.App })
-	if p.Limited() && len(own) >= alerting.MaxSilences/auth.Share {
+	if p.Limited() && len(own) >= maxOwnSilences {
 		return out, Conflictf("silence: app %s has %d silences, which is its limit", r.App, len(own)).WithHint("`piccolo alert unsilence` ends one")
 	}
 	if r.Node != "" {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -15,6 +16,12 @@ import (
 
 // This file keeps an operator from becoming root, and from reaching apps that are not his: by what he deploys, and by
 // the volumes, networks, files and images that his apps share with others. For administrators all of it returns nil.
+
+// A user who is limited to apps has a share of the cluster's limits, so that he cannot use them up.
+const (
+	maxOwnImages   = workload.MaxImages / 4
+	maxOwnSilences = alerting.MaxSilences / 4
+)
 
 // HostVolumes remembers volumes beyond the apps that made them. Only masters have it.
 type HostVolumes interface {
@@ -324,7 +331,7 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 		}
 	}
 	pushed := slices.DeleteFunc(s.ImageIndex.Images(), func(i workload.Image) bool { return i.By != p.String() })
-	if p.Limited() && len(pushed) >= workload.MaxImages/auth.Share {
+	if p.Limited() && len(pushed) >= maxOwnImages {
 		return beyond(p, "the cluster has %d images from this user, which is the limit; `piccolo image prune` removes the unused ones", len(pushed))
 	}
 	return nil

@@ -98,9 +98,5 @@ func (p Principal) Confined() bool { return p.Rights != nil }
 // Limited reports whether p is limited to some apps.
 func (p Principal) Limited() bool { return p.Rights != nil && len(p.Rights.Apps) > 0 }
 
-// Share divides the cluster's limits on images and silences for a principal that is Limited, so that
-// it cannot use them up.
-const Share = 4
-
 // Sees reports whether an app is among those of p. What is of no app ("") is seen by those who are not limited.
 func (p Principal) Sees(app string) bool { return !p.Limited() || slices.Contains(p.Rights.Apps, app) }

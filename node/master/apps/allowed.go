@@ -38,9 +38,6 @@ func (m *Manager) allowed(app workload.App) error {
 	if err == nil {
 		err = m.hostsFree(app)
 	}
-	if err == nil {
-		err = m.namesFree(app)
-	}
 	if err == nil && app.OnCluster() {
 		err = m.roomOnNetwork(app)
 	}

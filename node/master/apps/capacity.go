@@ -7,12 +7,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// plannable refuses an app that the masters cannot plan. The size comes first: the other checks may plan the app.
+// plannable refuses an app that the masters cannot plan as it is written, whether it runs or is stopped. The size comes
+// first: the other checks may plan the app.
 func (m *Manager) plannable(app workload.App) error {
 	if err := m.withinLimits(app); err != nil {
 		return err
 	}
 	if err := m.withinPortLimit(app); err != nil {
+		return err
+	}
+	if err := m.namesFree(app); err != nil {
 		return err
 	}
 	return m.understood(app)
