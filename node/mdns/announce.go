@@ -127,6 +127,8 @@ type announcer struct {
 	subject  any
 	r        *responder
 	networks []int // interfaces by index
+	// prefixes of each of these interfaces.
+	prefixes map[int][]netip.Prefix
 	conns    []groupConn
 	stop     chan struct{}
 	once     sync.Once
@@ -139,7 +141,10 @@ func listen[S Subject](s S, ifaces []net.Interface) (*announcer, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &announcer{subject: s, r: newResponder(s.zone()), networks: indexes(ifaces), conns: conns, stop: make(chan struct{})}
+	a := &announcer{subject: s, r: newResponder(s.zone()), networks: indexes(ifaces), conns: conns, stop: make(chan struct{}), prefixes: map[int][]netip.Prefix{}}
+	for _, i := range ifaces {
+		a.prefixes[i.Index] = netmon.Prefixes(i)
+	}
 	for _, c := range conns {
 		a.all.Go(func() { a.hear(c) })
 	}
@@ -168,10 +173,17 @@ func (a *announcer) hear(c groupConn) {
 			to := from
 			if r.group {
 				to = &net.UDPAddr{IP: c.group, Port: mdnsPort}
+			} else if !onLink(a.prefixes[network], from.AddrPort().Addr().Unmap()) {
+				continue
 			}
 			_ = c.write(r.packet, network, to) // who asked asks again
 		}
 	}
+}
+
+// onLink reports whether a reply to an address stays on the link that has these prefixes (RFC 6762, 5.5 and 11).
+func onLink(prefixes []netip.Prefix, a netip.Addr) bool {
+	return a.IsLinkLocalUnicast() || slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
 // announce tells every network of the subject.

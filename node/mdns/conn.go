@@ -2,13 +2,18 @@ package mdns
 
 import (
 	"errors"
+	"fmt"
 	"net"
+	"os"
+	"slices"
+	"syscall"
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
+	"golang.org/x/sys/unix"
 )
 
-// groupConn is one socket for all interfaces in one family.
+// groupConn is a socket of one family.
 type groupConn struct {
 	packetConn
 	group net.IP
@@ -25,40 +30,72 @@ type packetConn interface {
 }
 
 var families = []struct {
-	network    string
-	all, group net.IP // all is the prefix of the multicast addresses: a socket bound to it hears no other packets
-	wrap       func(*net.UDPConn) packetConn
+	network string
+	group   net.IP
+	wrap    func(net.PacketConn) packetConn
 }{
-	{"udp4", net.IPv4(224, 0, 0, 0), net.IPv4(224, 0, 0, 251), func(c *net.UDPConn) packetConn { return conn4{ipv4.NewPacketConn(c)} }},
-	{"udp6", net.ParseIP("ff02::"), net.ParseIP("ff02::fb"), func(c *net.UDPConn) packetConn { return conn6{ipv6.NewPacketConn(c)} }},
+	{"udp4", net.IPv4(224, 0, 0, 251), func(c net.PacketConn) packetConn { return conn4{ipv4.NewPacketConn(c)} }},
+	{"udp6", net.ParseIP("ff02::fb"), func(c net.PacketConn) packetConn { return conn6{ipv6.NewPacketConn(c)} }},
 }
 
-// openConns makes one for each family that this machine has. Those that join the groups of interfaces share the port
+// openConns opens sockets for each family that this machine has. Those that join the groups of interfaces share the port
 // with other responders of this machine, as every one does; without any each has a port of its own.
 func openConns(join []net.Interface) ([]groupConn, error) {
 	var out []groupConn
 	var errs error
 	for _, f := range families {
-		var at *net.UDPAddr
-		if len(join) > 0 {
-			at = &net.UDPAddr{IP: f.all, Port: mdnsPort}
+		sets := [][]net.Interface{join}
+		if f.group.To4() == nil && len(join) > 0 { // a socket binds an IPv6 group on one interface only
+			sets = slices.Collect(slices.Chunk(join, 1))
 		}
-		socket, err := net.ListenUDP(f.network, at)
-		if err != nil {
-			errs = errors.Join(errs, err)
-			continue
+		for _, ifaces := range sets {
+			var socket net.PacketConn
+			var err error
+			if len(ifaces) == 0 {
+				socket, err = net.ListenUDP(f.network, nil)
+			} else {
+				socket, err = listenGroup(f.group, ifaces[0].Index)
+			}
+			if err != nil {
+				errs = errors.Join(errs, err)
+				continue
+			}
+			c := groupConn{f.wrap(socket), f.group}
+			if err := errors.Join(c.configure(), c.join(ifaces)); err != nil {
+				errs = errors.Join(errs, err, c.Close())
+				continue
+			}
+			out = append(out, c)
 		}
-		c := groupConn{f.wrap(socket), f.group}
-		if err := errors.Join(c.configure(), c.join(join)); err != nil {
-			errs = errors.Join(errs, err, c.Close())
-			continue
-		}
-		out = append(out, c)
 	}
 	if len(out) == 0 {
 		return nil, errs
 	}
 	return out, nil
+}
+
+// listenGroup binds a socket to the group's address; index is the interface of an IPv6 group. Package net would bind all
+// addresses instead, and so take the unicast packets for avahi and receive queries from other networks.
+func listenGroup(group net.IP, index int) (net.PacketConn, error) {
+	family, at := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: mdnsPort, Addr: [16]byte(group), ZoneId: uint32(index)})
+	if v4 := group.To4(); v4 != nil {
+		family, at = unix.AF_INET, &unix.SockaddrInet4{Port: mdnsPort, Addr: [4]byte(v4)}
+	}
+	syscall.ForkLock.RLock()
+	fd, err := unix.Socket(family, unix.SOCK_DGRAM, 0)
+	if err == nil {
+		unix.CloseOnExec(fd)
+	}
+	syscall.ForkLock.RUnlock()
+	if err != nil {
+		return nil, fmt.Errorf("open a socket for %s: %w", group, err)
+	}
+	file := os.NewFile(uintptr(fd), "mdns")
+	defer file.Close()
+	if err := errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, at)); err != nil {
+		return nil, fmt.Errorf("listen at %s, port %d: %w", group, mdnsPort, err)
+	}
+	return net.FilePacketConn(file)
 }
 
 // join succeeds if the group of one interface at least is joined.

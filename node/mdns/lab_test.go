@@ -18,6 +18,7 @@ import (
 
 	"piccolo.io/piccolo/node/netmon"
 	"piccolo.io/piccolo/node/netmon/wiretest"
+	"piccolo.io/piccolo/node/runtest"
 )
 
 // browse looks around for as long as it takes to find want.
@@ -85,7 +86,7 @@ func TestAnnounceAndBrowse(t *testing.T) {
 // throw sends questions and answers to every responder, broken in all sorts of ways.
 func throw(t *testing.T, whole []byte) {
 	t.Helper()
-	conn, err := net.Dial("udp", "10.9.0.1:5353")
+	conn, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.IPv4(10, 9, 0, 1)}, &net.UDPAddr{IP: families[0].group, Port: mdnsPort})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,5 +179,59 @@ func TestGroupHearsAnswersOnceASecond(t *testing.T) {
 	}
 	if n := <-heard; n < 2 || n > 5 { // with the two announcements
 		t.Errorf("the answer was heard %d times in 3.5 s", n)
+	}
+}
+
+// TestOnlyTheLink: direct queries are left to another responder of the machine, such as avahi, and an address outside the
+// link gets no reply.
+func TestOnlyTheLink(t *testing.T) {
+	wiretest.Wire(t)
+	listen := func(address string) net.PacketConn {
+		c, err := net.ListenPacket("udp4", address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	receives := func(c net.PacketConn, within time.Duration) bool {
+		_ = c.SetReadDeadline(time.Now().Add(within))
+		_, _, err := c.ReadFrom(make([]byte, maxPacket))
+		return err == nil
+	}
+	lo, err := netlink.LinkByName("lo")
+	if err != nil {
+		t.Fatal(err)
+	}
+	wiretest.Address(t, lo, "10.8.0.1/32", netlink.AddrAdd)
+	avahi := listen("224.0.0.0:5353") // package net binds all addresses for this, and shares the port
+	m := sample()
+	m.API = netip.MustParseAddrPort("10.9.0.1:7443")
+	server, err := announce(nil, m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Shutdown()
+	q := asks(t, browsed, dnsmessage.TypePTR, dnsmessage.ClassINET)
+	near, far, direct := listen("10.9.0.1:0"), listen("10.8.0.1:0"), listen("10.9.0.1:0")
+	if _, err := direct.WriteTo(q, &net.UDPAddr{IP: net.IPv4(10, 9, 0, 1), Port: mdnsPort}); err != nil {
+		t.Fatal(err)
+	}
+	_ = avahi.SetReadDeadline(time.Now().Add(runtest.Patience))
+	for from := net.Addr(nil); from == nil || from.String() != direct.LocalAddr().String(); { // it also hears the announcements
+		if _, from, err = avahi.ReadFrom(make([]byte, maxPacket)); err != nil {
+			t.Fatalf("the other responder did not get its query: %v", err)
+		}
+	}
+	for _, c := range []net.PacketConn{far, near} {
+		if err := (groupConn{families[0].wrap(c), families[0].group}).sendToGroup(q, server.networks[0]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !receives(near, runtest.Patience) {
+		t.Error("a query from the link got no reply")
+	}
+	if receives(far, 50*time.Millisecond) { // its query was read first
+		t.Error("an address outside the link got a reply")
 	}
 }
