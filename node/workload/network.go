@@ -74,6 +74,8 @@ type NetworkService struct {
 	Networks []ServiceNetwork `json:"networks"`
 	// Ports are served by each node.
 	Ports []PublishedPort `json:"ports,omitempty"`
+	// DNS is its port 53 at the cluster's addresses. At a board's own addresses Podman publishes it.
+	DNS []PublishedPort `json:"dns,omitempty"`
 	// Web is nil where no host's name leads here.
 	Web       *Web       `json:"web,omitempty"`
 	Endpoints []Endpoint `json:"endpoints,omitempty"`

@@ -17,6 +17,9 @@ func (n *ClusterNetwork) Offering(ports topology.PortList) *ClusterNetwork {
 	for i := range out.Services {
 		v := &out.Services[i]
 		v.Ports = slices.DeleteFunc(slices.Clone(v.Ports), func(p PublishedPort) bool { return !ports.Has(p.HostPort) })
+		if !ports.Has(53) {
+			v.DNS = nil
+		}
 		if !ports.HasWeb() {
 			v.Web = nil
 		}

@@ -3,8 +3,8 @@ package workload
 import "testing"
 
 func TestOffering(t *testing.T) {
-	all := &ClusterNetwork{Services: []NetworkService{{Web: &Web{}, Ports: []PublishedPort{{HostPort: 5432}, {HostPort: 1883}}}}}
-	if v := all.Offering("80,443,1883").Services[0]; v.Web == nil || len(v.Ports) != 1 || v.Ports[0].HostPort != 1883 {
+	all := &ClusterNetwork{Services: []NetworkService{{Web: &Web{}, DNS: []PublishedPort{{HostPort: 53}}, Ports: []PublishedPort{{HostPort: 5432}, {HostPort: 1883}}}}}
+	if v := all.Offering("80,443,1883").Services[0]; v.Web == nil || v.DNS != nil || len(v.Ports) != 1 || v.Ports[0].HostPort != 1883 {
 		t.Errorf("with a list: %+v", v)
 	}
 	if v := all.Offering("443").Services[0]; v.Web != nil || len(v.Ports) > 0 {

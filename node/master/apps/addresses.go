@@ -186,11 +186,8 @@ func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress 
 // followed reports whether a node's plan has the service that an address follows, and whether it runs there. An address
 // that follows none goes where DNS is served: port 53 is published only on the boards that run its service.
 func followed(service string, plan []workload.Instance, reported []workload.InstanceStatus) (planned, serves bool) {
-	dns := func(p workload.PublishedPort) bool {
-		return p.HostPort == 53 && (p.HostIP == "" || p.HostIP == "0.0.0.0")
-	}
 	for _, i := range plan {
-		if wanted := service == i.App+"/"+i.Service || service == "" && slices.ContainsFunc(i.Spec.Ports, dns); !wanted || i.Stopped {
+		if wanted := service == i.App+"/"+i.Service || service == "" && slices.ContainsFunc(i.Spec.Ports, isDNS); !wanted || i.Stopped {
 			continue
 		}
 		planned = true
@@ -199,6 +196,38 @@ func followed(service string, plan []workload.Instance, reported []workload.Inst
 		})
 	}
 	return planned, serves
+}
+
+// isDNS reports whether a port is port 53 at all addresses of its board.
+func isDNS(p workload.PublishedPort) bool {
+	return p.HostPort == 53 && (p.HostIP == "" || p.HostIP == "0.0.0.0")
+}
+
+// routeDNS forwards port 53 of each of the cluster's addresses to the services that publish it, whichever board holds
+// the address. An address that follows one of them leads to that one alone.
+func routeDNS(n *workload.ClusterNetwork, apps []workload.App) {
+	ports := map[string][]workload.PublishedPort{}
+	for _, app := range apps {
+		for _, s := range app.Services {
+			ports[app.Name+"/"+s.Name] = slices.DeleteFunc(slices.Clone(s.Spec.Ports), func(p workload.PublishedPort) bool { return !isDNS(p) })
+		}
+	}
+	for i := range n.Services {
+		v := &n.Services[i]
+		name := v.App + "/" + v.Name
+		for at, a := range n.Addresses {
+			if a.Follows != name && len(ports[a.Follows]) > 0 {
+				continue
+			}
+			for _, p := range ports[name] {
+				p.HostIP = a.Address.String()
+				v.DNS = append(v.DNS, p)
+				if a.Follows == "" { // any board serves it, so any may be handed the address
+					n.Addresses[at].Serving = 0
+				}
+			}
+		}
+	}
 }
 
 // toldNodes are the nodes that may hold an address, as the newest plan has them.

@@ -71,3 +71,28 @@ func TestPutAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestRouteDNS(t *testing.T) {
+	t.Parallel()
+	n := workload.ClusterNetwork{
+		Services: []workload.NetworkService{{App: "dns", Name: "a"}, {App: "dns", Name: "b"}, {App: "dns", Name: "c"}},
+		Addresses: []workload.SharedAddress{
+			{Address: netip.MustParseAddr("10.0.0.50"), Serving: 1},
+			{Address: netip.MustParseAddr("10.0.0.51"), Serving: 1, Follows: "dns/b"},
+			{Address: netip.MustParseAddr("10.0.0.52"), Serving: 1, Follows: "dns/c"},
+		},
+	}
+	routeDNS(&n, []workload.App{named("dns", tcp(53), tcp(53), tcp(80))})
+	for i, want := range [][]string{{"10.0.0.50", "10.0.0.52"}, {"10.0.0.50", "10.0.0.51", "10.0.0.52"}, nil} {
+		var got []string
+		for _, p := range n.Services[i].DNS {
+			got = append(got, p.HostIP)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s answers at %q, want %q", n.Services[i].Name, got, want)
+		}
+	}
+	if n.Addresses[0].Serving != 0 || n.Addresses[1].Serving != 1 {
+		t.Errorf("%+v", n.Addresses)
+	}
+}

@@ -122,6 +122,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	}
 	out := next.Network(nodes, running, plans)
 	out.Addresses = m.shared(next.Slots, plans)
+	routeDNS(&out, running)
 	return &out, nil
 }
 

@@ -132,7 +132,7 @@ type portGroup struct {
 
 func portGroups(v workload.NetworkService) []portGroup {
 	var out []portGroup
-	for _, p := range v.Ports {
+	for _, p := range slices.Concat(v.Ports, v.DNS) {
 		at := slices.IndexFunc(out, func(g portGroup) bool { return g.hostIP == hostIP(p) && g.protocol == p.Protocol })
 		if at < 0 {
 			at = len(out)
