@@ -19,6 +19,11 @@ type Web struct {
 	Host string `json:"host"`
 	// Port of the container, where it speaks HTTP.
 	Port int `json:"port"`
+	// H2C: the service speaks only HTTP/2, without TLS. gRPC requests are sent so in any case.
+	H2C bool `json:"h2c,omitempty"`
+	// TrustedProxies are the addresses and networks whose X-Forwarded headers are believed,
+	// separated by commas. It is no slice so that Web stays comparable.
+	TrustedProxies string `json:"trusted_proxies,omitempty"`
 	// Secret has one's own certificate with its key; empty for the cluster's.
 	Secret string `json:"secret,omitempty"`
 	// Certificate is the version of the one that browsers are shown, empty for none yet, and
@@ -125,6 +130,36 @@ func (w *Web) validate(f findings) {
 	if w.Port < 1 || w.Port > 65535 {
 		f.add("port %d is not from 1 to 65535", w.Port)
 	}
+	_, err := w.Proxies()
+	f.check(err)
+}
+
+// Proxies parses TrustedProxies.
+func (w Web) Proxies() ([]netip.Prefix, error) {
+	if w.TrustedProxies == "" {
+		return nil, nil
+	}
+	var out []netip.Prefix
+	for text := range strings.SplitSeq(w.TrustedProxies, ",") {
+		p, err := netip.ParsePrefix(text)
+		if a, notAddress := netip.ParseAddr(text); notAddress == nil {
+			p, err = a.Prefix(a.BitLen())
+		}
+		if err != nil {
+			return nil, fmt.Errorf("trusted proxy %.70q is neither an address nor a network such as 192.168.1.0/24", text)
+		}
+		out = append(out, p)
+	}
+	return out, nil
+}
+
+// Requires is what a node must understand to answer for the host.
+func (w Web) Requires() Requirement {
+	var r Requirement
+	r.need(1, "x-piccolo: {host: …}", true)
+	r.need(2, "x-piccolo: {protocol: h2c}", w.H2C)
+	r.need(2, "x-piccolo: {trusted_proxies: …}", w.TrustedProxies != "")
+	return r
 }
 
 // hosts are different in one app.

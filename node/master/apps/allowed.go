@@ -220,11 +220,13 @@ func (m *Manager) leadsToHosts(app workload.App) error {
 				return err
 			}
 		}
-		if slices.Contains(reached, addressing.ServiceKey(app.Name, s.Name)) {
+		needs := s.Web.Requires() // every node answers for the host
+		outdated := topology.Understood(m.opts.Nodes.Values(), needs.Format, needs.Key)
+		switch reachable := slices.Contains(reached, addressing.ServiceKey(app.Name, s.Name)); {
+		case outdated != nil && (needs.Format > 1 || !reachable):
+			return outdated
+		case reachable:
 			continue
-		}
-		if err := topology.Understood(m.opts.Nodes.Values(), 1, "x-piccolo: {host: "+s.Web.Host+"}"); err != nil {
-			return err
 		}
 		return refusef("put it on a network without subnet and driver too, or publish a port instead", "%w", topology.Invalidf("host %s leads nowhere: the networks of %s join containers of one board only", s.Web.Host, s.Name))
 	}

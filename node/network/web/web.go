@@ -99,6 +99,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	route, ok := s.routes[name]
 	_, secure := s.certificates[name]
 	s.mu.RUnlock()
+	from := originOf(r, route.Web)
 	switch {
 	case !ok:
 		http.Error(w, "No app has this address.", http.StatusNotFound)
@@ -106,11 +107,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case route.Web.Challenge != nil && r.URL.Path == workload.ChallengePath+route.Web.Challenge.Token:
 		_, _ = io.WriteString(w, route.Web.Challenge.Response) // who asks asks again
 		return
-	case r.TLS == nil && secure && route.Web.Trusted:
+	case from.scheme == "http" && secure && route.Web.Trusted:
 		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect) // a browser would never forget a permanent one
 		return
 	}
-	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, route.To)))
+	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, request{route, from})))
 }
 
 // Run listens while there are routes, until ctx ends.
@@ -163,11 +164,16 @@ type front struct {
 
 func (s *Server) open() *front {
 	base, end := context.WithCancel(context.Background()) // ends what was upgraded, of which the server knows no more
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	protocols.SetHTTP2(true)
+	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
 	return &front{s: s, end: end, server: &http.Server{
 		Handler: s, ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHead,
 		TLSConfig:   &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}, // without h2 here it works only if https is served before http
 		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: streamBuffer * 2, MaxReceiveBufferPerStream: streamBuffer},
 		BaseContext: func(net.Listener) context.Context { return base },
+		Protocols:   protocols,
 		ErrorLog:    slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
 	}}
 }
@@ -286,8 +292,14 @@ const (
 	copyBytes = 32 << 10
 )
 
-// target is the key of a request's service in its context.
+// target is the key of a request in its context.
 type target struct{}
+
+// request is what ServeHTTP has found out about one.
+type request struct {
+	route Route
+	from  origin
+}
 
 // buffers are used again, since each body needs one.
 type buffers struct{ pool sync.Pool }
@@ -305,18 +317,17 @@ func (b *buffers) Put(buf []byte) { b.pool.Put((*[copyBytes]byte)(buf)) }
 func forwarder(logger *slog.Logger) *httputil.ReverseProxy {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			to := r.In.Context().Value(target{}).(netip.AddrPort)
-			r.SetURL(&url.URL{Scheme: "http", Host: to.String()})
+			known := r.In.Context().Value(target{}).(request)
+			r.SetURL(&url.URL{Scheme: "http", Host: known.route.To.String()})
 			r.Out.Host = r.In.Host
 			r.Out.URL.RawQuery = r.In.URL.RawQuery // an app may have its own idea of one
-			r.SetXForwarded()
-			client, _, _ := net.SplitHostPort(r.In.RemoteAddr)
-			r.Out.Header.Set("X-Real-IP", client) // many apps believe this one, too
+			known.from.setHeaders(r.Out.Header)
 		},
-		Transport:     &http.Transport{DialContext: dial, MaxIdleConnsPerHost: mostKept, IdleConnTimeout: keptTime, DisableCompression: true}, // the client and the service agree on it
-		FlushInterval: -1,                                                                                                                     // streams of events are passed on as they come
-		BufferPool:    &buffers{},
-		ErrorLog:      slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
+		Transport:      newTransport(),
+		ModifyResponse: grpcStatusAsTrailer,
+		FlushInterval:  -1, // streams of events are passed on as they come
+		BufferPool:     &buffers{},
+		ErrorLog:       slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			if errors.Is(err, context.Canceled) { // the client has gone
 				return

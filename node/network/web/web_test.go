@@ -192,3 +192,76 @@ func selfSigned(t *testing.T, host string) []byte {
 	}
 	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...)
 }
+
+func TestTrustedProxies(t *testing.T) {
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.Header.Values("X-Forwarded-Proto"), r.Header.Values("X-Forwarded-For"), r.Header.Values("X-Real-IP"))
+	}))
+	defer service.Close()
+	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
+	s.Set(map[string]Route{"shop": {To: netip.MustParseAddrPort(service.Listener.Addr().String()), Web: workload.Web{Trusted: true, TrustedProxies: "10.0.0.2,10.1.0.0/16"}}})
+	s.certificates = map[string]certificate{"shop": {}}
+	for _, c := range []struct{ name, peer, url, proto, chain, want string }{
+		{"a proxy that ends TLS", "10.0.0.2", "http://shop/", "https", "192.0.2.7", "[https] [192.0.2.7] [192.0.2.7]"},
+		{"two proxies and a forged entry", "10.0.0.2", "http://shop/", "https", "10.1.0.9, 192.0.2.7, 10.1.0.1", "[https] [192.0.2.7] [192.0.2.7]"},
+		{"a proxy without headers", "10.0.0.2", "https://shop/", "", "", "[https] [10.0.0.2] [10.0.0.2]"},
+		{"a proxy's client without TLS", "10.0.0.2", "https://shop/", "http", "192.0.2.7", "Temporary Redirect"},
+		{"another machine", "10.0.0.3", "https://shop/", "http", "192.0.2.7", "[https] [10.0.0.3] [10.0.0.3]"},
+		{"another machine without TLS", "10.0.0.3", "http://shop/", "https", "", "Temporary Redirect"},
+	} {
+		r, w := httptest.NewRequest("GET", c.url, nil), httptest.NewRecorder()
+		r.RemoteAddr = c.peer + ":40000"
+		r.Header.Set("X-Forwarded-Proto", c.proto)
+		r.Header.Set("X-Forwarded-For", c.chain)
+		if s.ServeHTTP(w, r); !strings.Contains(w.Body.String(), c.want) {
+			t.Errorf("%s: %q, want %q", c.name, w.Body, c.want)
+		}
+	}
+}
+
+// TestHTTP2Service: gRPC, and any request for a host with H2C, reaches a service that speaks only HTTP/2.
+func TestHTTP2Service(t *testing.T) {
+	h2c := new(http.Protocols)
+	h2c.SetUnencryptedHTTP2(true)
+	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", r.Header.Get("Content-Type"))
+		if r.URL.Path == "/missing" { // gRPC's response without a body
+			w.Header().Set("Grpc-Status", "5")
+			return
+		}
+		fmt.Fprint(w, r.Proto)
+		_ = http.NewResponseController(w).Flush()
+		w.Header().Set(http.TrailerPrefix+"Grpc-Status", "0")
+	}))
+	service.Config.Protocols = h2c
+	service.Start()
+	defer service.Close()
+	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
+	to := netip.MustParseAddrPort(service.Listener.Addr().String())
+	s.Set(map[string]Route{"plain": {To: to}, "h2c": {To: to, Web: workload.Web{H2C: true}}})
+	f := s.open()
+	defer f.close()
+	if err := f.serve(t.Context(), &f.http, "127.0.0.1:0", f.server.Serve); err != nil {
+		t.Fatal(err)
+	}
+	client := &http.Transport{Protocols: h2c}
+	defer client.CloseIdleConnections()
+	for _, c := range []struct{ host, path, kind, body, status string }{
+		{"plain", "/call", "application/grpc+proto", "HTTP/2.0", "0"},
+		{"plain", "/missing", "application/grpc", "", "5"},
+		{"h2c", "/page", "text/plain", "HTTP/2.0", "0"},
+	} {
+		r := httptest.NewRequestWithContext(t.Context(), "POST", "http://"+f.http.Addr().String()+c.path, nil)
+		r.Host = c.host
+		r.Header.Set("Content-Type", c.kind)
+		answer, err := client.RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(answer.Body)
+		answer.Body.Close()
+		if err != nil || string(body) != c.body || answer.Trailer.Get("Grpc-Status") != c.status {
+			t.Errorf("%s%s: %s %q, trailers %v, %v", c.host, c.path, answer.Status, body, answer.Trailer, err)
+		}
+	}
+}

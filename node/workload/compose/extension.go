@@ -97,14 +97,37 @@ func (s *service) setting(key string, keys map[string]any) bool {
 			return false
 		}
 		s.out.Web.Secret, _ = keys["certificate"].(string)
-		return true
+		s.out.Web.H2C = keys["protocol"] == "h2c"
+		return s.trustedProxies(keys["trusted_proxies"])
 	case "certificate":
 		return s.must(text != "", "it is the name of a secret with a certificate and its key", key) &&
 			s.must(keys["host"] != nil, "it is that of the host that leads here: write host beside it", key)
-	case "port":
+	case "protocol":
+		return s.must(text == "http" || text == "h2c", "it is http, or h2c for a service that speaks only HTTP/2", key) &&
+			s.must(keys["host"] != nil, "it is of the host that leads here: write host beside it", key)
+	case "port", "trusted_proxies":
 		return s.must(keys["host"] != nil, "it is of the host that leads here: write host beside it", key)
 	}
-	return s.must(false, "there is no such key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, or host, port and certificate", key)
+	return s.must(false, "there is no such key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, or host, port, certificate, protocol and trusted_proxies", key)
+}
+
+// trustedProxies reads a list of addresses and networks, or a single one, into the service's Web.
+func (s *service) trustedProxies(value any) bool {
+	list, ok := value.([]any)
+	if !ok && value != nil {
+		list = []any{value}
+	}
+	var texts []string
+	for _, item := range list {
+		texts = append(texts, fmt.Sprint(item))
+	}
+	web := *s.out.Web
+	web.TrustedProxies = strings.ReplaceAll(strings.Join(texts, ","), " ", "")
+	_, err := web.Proxies()
+	if err == nil {
+		*s.out.Web = web
+	}
+	return s.must(err == nil, fmt.Sprint(err), "trusted_proxies")
 }
 
 // web is the host that leads to the service, with its port there: the one that is given, or the

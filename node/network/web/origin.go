@@ -1,0 +1,67 @@
+package web
+
+import (
+	"cmp"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// origin describes a request as its client sent it.
+type origin struct {
+	client       netip.Addr
+	scheme, host string
+}
+
+// originOf believes the X-Forwarded headers only of the host's trusted proxies.
+func originOf(r *http.Request, w workload.Web) origin {
+	peer, _ := netip.ParseAddrPort(r.RemoteAddr)
+	o := origin{client: peer.Addr().Unmap().WithZone(""), scheme: "http", host: r.Host}
+	if r.TLS != nil {
+		o.scheme = "https"
+	}
+	proxies, _ := w.Proxies() // the masters have validated them
+	trusted := func() bool {
+		return slices.ContainsFunc(proxies, func(p netip.Prefix) bool { return p.Contains(o.client) })
+	}
+	if !trusted() {
+		return o
+	}
+	if scheme := strings.ToLower(lastValue(r.Header, "X-Forwarded-Proto")); scheme == "http" || scheme == "https" {
+		o.scheme = scheme
+	}
+	o.host = cmp.Or(lastValue(r.Header, "X-Forwarded-Host"), o.host)
+	// Each proxy appends its peer. What stands before the first untrusted one was written by the client.
+	for _, hop := range slices.Backward(listValues(r.Header, "X-Forwarded-For")) {
+		a, err := netip.ParseAddr(hop)
+		if err != nil || !trusted() {
+			break
+		}
+		o.client = a.Unmap().WithZone("")
+	}
+	return o
+}
+
+// listValues are the elements of a header that is a list, on however many lines. A missing header has one empty element.
+func listValues(h http.Header, name string) []string {
+	values := strings.Split(strings.Join(h.Values(name), ","), ",")
+	for i := range values {
+		values[i] = strings.TrimSpace(values[i])
+	}
+	return values
+}
+
+func lastValue(h http.Header, name string) string {
+	values := listValues(h, name)
+	return values[len(values)-1]
+}
+
+func (o origin) setHeaders(h http.Header) {
+	h.Set("X-Forwarded-For", o.client.String())
+	h.Set("X-Real-IP", o.client.String()) // many apps believe this one, too
+	h.Set("X-Forwarded-Proto", o.scheme)
+	h.Set("X-Forwarded-Host", o.host)
+}
