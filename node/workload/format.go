@@ -27,12 +27,16 @@ func (r *Requirement) instance(i Instance) {
 	r.need(1, "the cluster's network", i.Spec.OnCluster())
 	r.need(1, "the data that it had on a removed board", i.DataOn != "")
 	r.need(1, "x-piccolo: {logs: …}", i.Logs.To != "")
+	r.need(2, "a template such as {{.Task.Slot}}", i.Spec.Templates)
 	r.need(2, "the network of another app", slices.ContainsFunc(i.Spec.Networks, func(use NetworkUse) bool { return i.Networks[use.Name].OfApp }))
 }
 
 // service is the same for what masters alone read.
 func (r *Requirement) service(s Service) {
-	r.need(1, "x-piccolo: {host: …}", s.Web != nil)
+	if s.Web != nil {
+		web := s.Web.Requires()
+		r.need(web.Format, web.Key, true)
+	}
 	r.need(1, "x-piccolo: {metrics: …}", s.Metrics != nil)
 	r.need(1, "x-piccolo: {site: …}", slices.ContainsFunc(s.Placement.Constraints, func(c Constraint) bool { return c.Key == SiteConstraint }))
 }

@@ -168,7 +168,7 @@ func (a App) DefinesNetwork(network string) bool {
 // Reaches reports whether two services of the app find each other on whichever nodes they run.
 func (a App) Reaches(s, o Service) bool {
 	ofNode := func(x, y Service) bool { // x has to be where y is
-		return x.Spec.SharesNetwork() == y.Name ||
+		return x.Spec.SharesNetwork() == y.Name || y.Spec.NetworkMode == "host" && x.Spec.UsesHostGateway() ||
 			x.Spec.NetworkMode == "host" && slices.ContainsFunc(y.Spec.Ports, func(p PublishedPort) bool { return p.HostPort > 0 && !y.Spec.Everywhere(p) })
 	}
 	if ofNode(s, o) || ofNode(o, s) {
@@ -179,6 +179,11 @@ func (a App) Reaches(s, o Service) bool {
 		return len(on)+len(to) > 0
 	}
 	return slices.ContainsFunc(on, func(name string) bool { return slices.Contains(to, name) })
+}
+
+// UsesHostGateway reports whether the container reaches its own node by a name such as host.docker.internal.
+func (s ContainerSpec) UsesHostGateway() bool {
+	return slices.ContainsFunc(s.ExtraHosts, func(line string) bool { return strings.HasSuffix(line, ":host-gateway") })
 }
 
 // reachedOn are the networks leading to all nodes that a service is on, by way of another one too.
@@ -234,10 +239,10 @@ const tunnelMTU = "1420"
 // OnNode are the plan's instances as the node runs them: their places on the cluster's network
 // are networks, addresses and names of this node.
 func (p Plan) OnNode() []Instance {
+	out := p.withTemplates()
 	if p.Network == nil || p.Network.Slot == 0 {
-		return p.Instances
+		return out
 	}
-	out := slices.Clone(p.Instances)
 	for n := range out {
 		p.Network.place(&out[n])
 	}

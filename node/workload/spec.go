@@ -36,6 +36,8 @@ type ContainerSpec struct {
 	WorkingDir  string            `json:"working_dir,omitempty"`
 	TTY         bool              `json:"tty,omitempty"`
 	StdinOpen   bool              `json:"stdin_open,omitempty"`
+	// Templates: the node fills in Swarm's placeholders in Env and Hostname; see Placeholders.
+	Templates bool `json:"templates,omitempty"`
 	// Init runs a small init as process 1.
 	Init bool `json:"init,omitempty"`
 

@@ -419,7 +419,7 @@ func (s ContainerSpec) process(f findings) {
 		}
 	}
 	pairs(f, "annotations", s.Annotations)
-	for field, value := range map[string]string{"hostname": s.Hostname, "domainname": s.Domainname} {
+	for field, value := range map[string]string{"hostname": s.sampleHostname(), "domainname": s.Domainname} {
 		if value != "" && (len(value) > topology.MaxNameLength || !hostPattern.MatchString(value)) {
 			f.add("%s: %.70q is not the name of a host", field, value)
 		}

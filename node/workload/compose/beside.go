@@ -41,6 +41,19 @@ func (p *project) beside() {
 		if single {
 			s.Placement.Beside = reached
 		}
+		p.noteHostGateway(*s)
+	}
+}
+
+// noteHostGateway warns where host-gateway may lead to a board without the service that is meant. Only services with one
+// instance each are placed together.
+func (p *project) noteHostGateway(s workload.Service) {
+	for _, o := range p.app.Services {
+		several := s.Mode == workload.ModeGlobal || s.Replicas > 1 || o.Replicas > 1
+		if s.Spec.UsesHostGateway() && o.Spec.NetworkMode == "host" && o.Mode != workload.ModeGlobal && o.Name != s.Name && several {
+			p.warnAt("host-gateway is the board of each instance, where "+o.Name+" may not run", "pin both to one board, or make "+o.Name+" global",
+				"services", p.written(s.Name), "extra_hosts")
+		}
 	}
 }
 
@@ -55,6 +68,11 @@ func (p *project) named(s workload.Service, names map[string]string) []string {
 	for _, link := range p.compose.Services[p.written(s.Name)].Links {
 		target, _, _ := strings.Cut(link, ":")
 		found[p.names[target]] = true
+	}
+	for _, o := range p.app.Services {
+		if o.Spec.NetworkMode == "host" && s.Spec.UsesHostGateway() {
+			found[o.Name] = true
+		}
 	}
 	texts := slices.Concat(slices.Collect(maps.Values(s.Spec.Env)), s.Spec.Command, s.Spec.Entrypoint, p.mounted(s.Spec))
 	for _, text := range texts {
@@ -97,13 +115,14 @@ const hostLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456
 
 // atLocalhost reports whether a service finds another one at the board's own address,
 // since one of the two is on the host's network: one with published ports, which it needs
-// not name, or one that it depends on.
+// not name, one that it depends on, or any that it may reach through host-gateway.
 func atLocalhost(s, to workload.Service) bool {
 	const host = "host"
 	if s.Spec.NetworkMode == host && slices.ContainsFunc(to.Spec.Ports, func(p workload.PublishedPort) bool { return p.HostPort > 0 }) {
 		return true
 	}
-	return to.Spec.NetworkMode == host && s.Spec.NetworkMode != "none" && slices.ContainsFunc(s.DependsOn, func(d workload.Dependency) bool { return d.Service == to.Name })
+	depends := slices.ContainsFunc(s.DependsOn, func(d workload.Dependency) bool { return d.Service == to.Name })
+	return to.Spec.NetworkMode == host && s.Spec.NetworkMode != "none" && (depends || s.Spec.UsesHostGateway())
 }
 
 // joins are the networks that a service is on, by way of another one too.

@@ -37,3 +37,24 @@ configs: {scrape: {content: "targets: ['db_main:9187']"}}
 		t.Errorf("the proxy is beside %q", got)
 	}
 }
+
+// TestHostGateway: a service that reaches its own board by name is placed with the services on the host's network.
+func TestHostGateway(t *testing.T) {
+	r := load(t, compose.Options{}, "compose.yaml", `services:
+  hub: {image: a, network_mode: host}
+  flows: {image: a, extra_hosts: ["host.docker.internal:host-gateway"]}
+  many: {image: a, extra_hosts: ["host.docker.internal:host-gateway"], scale: 2}
+  other: {image: a, extra_hosts: ["printer:10.0.0.9"]}
+`)
+	flows, hub := service(t, r, "flows"), service(t, r, "hub")
+	flows.Spec.Networks[0].Cluster = true
+	if got := strings.Join(flows.Placement.Beside, " "); got != "hub" || r.App.Reaches(flows, hub) {
+		t.Errorf("flows is beside %q; reaches hub from any board: %t", got, r.App.Reaches(flows, hub))
+	}
+	if got := service(t, r, "other").Placement.Beside; len(got) > 0 {
+		t.Errorf("other is beside %q", got)
+	}
+	if len(r.Warnings) != 1 || r.Warnings[0].Key != "services.many.extra_hosts" {
+		t.Errorf("warnings: %v", r.Warnings)
+	}
+}

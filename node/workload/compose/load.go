@@ -196,11 +196,34 @@ func (p *project) environment(o Options) error {
 			files = []string{filepath.Join(p.dir, ".env")}
 		}
 	}
+	for _, file := range files {
+		if err := p.checkLineEnds(file); err != nil {
+			return err
+		}
+	}
 	more, err := dotenv.GetEnvFromFile(p.env, files)
 	if err != nil {
 		return errors.New(inUTF16(err.Error()))
 	}
 	p.env.Merge(more)
+	return nil
+}
+
+// afterCR matches a line of variables that follows a carriage return without a line feed.
+var afterCR = regexp.MustCompile(`\r(#|(export +)?[A-Za-z_][\w.]* *=)`)
+
+// checkLineEnds refuses a file of variables with CR line ends, which compose-go reads as one line. compose-go reports a
+// file that cannot be read.
+func (p *project) checkLineEnds(path string) error {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	if info, err := p.folder.stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxFile { // a pipe can be read only once
+		return nil
+	}
+	if text, _ := os.ReadFile(path); afterCR.Match(text) {
+		return fmt.Errorf("%s has lines that end with CR alone; save it with LF or CRLF line ends", display(path, p.dir))
+	}
 	return nil
 }
 

@@ -129,8 +129,7 @@ func serviceRules() map[string]rule {
 
 func deployRules() map[string]rule {
 	update := used("parallelism", "delay", "failure_action", "monitor", "max_failure_ratio", "order")
-	return with(used("mode", "replicas", "labels"), map[string]rule{
-		"endpoint_mode":   {skip: "does not matter: names lead to the instances themselves"},
+	return with(used("mode", "replicas", "labels", "endpoint_mode"), map[string]rule{
 		"update_config":   {keys: update},
 		"rollback_config": {keys: update},
 		"restart_policy":  {keys: used("condition", "delay", "max_attempts", "window")},

@@ -57,6 +57,7 @@ func (s *service) convert() {
 	s.image()
 	s.process()
 	s.environment()
+	s.templates()
 	s.namespaces()
 	s.ulimits()
 	s.known()
@@ -80,11 +81,12 @@ func (s *service) misspelt() bool {
 
 // process is the command: an empty one is not the same as none.
 func (s *service) process() {
-	if s.in.Entrypoint != nil && len(s.in.Entrypoint) == 0 {
+	noEntrypoint := s.in.Entrypoint != nil && len(s.in.Entrypoint) == 0
+	switch {
+	case noEntrypoint && len(s.in.Command) == 0:
 		s.fail("the image's entrypoint cannot be taken away", "name the program here", "entrypoint")
-	}
-	if s.in.Command != nil && len(s.in.Command) == 0 && len(s.in.Entrypoint) == 0 {
-		s.fail("the image's command cannot be taken away", "name the program with entrypoint", "command")
+	case s.in.Command != nil && len(s.in.Command) == 0 && len(s.in.Entrypoint) == 0:
+		s.warnAt("is empty, so the image's command is used", "to run without it, name the program with entrypoint", "command")
 	}
 	for key, args := range map[string][]string{"command": s.in.Command, "entrypoint": s.in.Entrypoint} {
 		if slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, nonBreaking) }) {
@@ -97,10 +99,38 @@ func (s *service) process() {
 	if len(s.in.Entrypoint) == 0 {
 		s.out.Spec.Entrypoint = nil
 	}
+	if noEntrypoint { // an entrypoint without a command replaces both of the image's
+		s.out.Spec.Entrypoint, s.out.Spec.Command = s.out.Spec.Command, nil
+	}
+}
+
+// templates has nodes fill in Swarm's placeholders, and warns of those that they do not know.
+func (s *service) templates() {
+	check := func(text string, path ...string) {
+		known, unknown := workload.Placeholders(text)
+		s.out.Spec.Templates = s.out.Spec.Templates || len(known) > 0
+		if len(unknown) > 0 {
+			s.warnAt(unknown[0]+" is not filled in", "the placeholders are .Node.ID, .Node.Hostname, .Service.Name, .Task.ID, .Task.Name and .Task.Slot", path...)
+		}
+	}
+	check(s.out.Spec.Hostname, "hostname")
+	for _, name := range slices.Sorted(maps.Keys(s.out.Spec.Env)) {
+		check(s.out.Spec.Env[name], "environment", name)
+	}
+	for _, v := range s.in.Volumes {
+		if known, unknown := workload.Placeholders(v.Source + v.Target); len(known)+len(unknown) > 0 {
+			s.warnAt("a template in a mount is not filled in", "only environment and hostname take templates", "volumes")
+		}
+	}
 }
 
 // environment has the variables that have a value.
 func (s *service) environment() {
+	for _, file := range s.in.EnvFiles {
+		if err := s.checkLineEnds(file.Path); err != nil {
+			s.fail(err.Error(), "", "env_file")
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(s.in.Environment)) {
 		value := s.in.Environment[name]
 		if value == nil {
@@ -328,6 +358,9 @@ func (s *service) deploy() {
 	d := s.in.Deploy
 	if d == nil {
 		d = &types.DeployConfig{}
+	}
+	if d.EndpointMode != "" && d.EndpointMode != "vip" {
+		s.warnAt(d.EndpointMode+" is not carried out: the service's name leads to one address for all instances", "tasks."+s.out.Name+" lists the instances' own addresses", "deploy", "endpoint_mode")
 	}
 	s.mode(d)
 	s.placement(d.Placement)

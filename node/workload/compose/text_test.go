@@ -80,6 +80,8 @@ func TestVariablesInOtherEncodings(t *testing.T) {
 		"UTF-8":             {"PLACE=Köln", "FOOD=Käse", ""},
 		"Windows lines":     {"PLACE=Köln\r\n", "FOOD=Käse\r\n", ""},
 		"UTF-8 with a mark": {"\ufeffPLACE=Köln", "\ufeffFOOD=Käse", ""},
+		"CR in .env":        {"PLACE=Köln\rDAY=Monday\r", "", ".env has lines that end with CR alone"},
+		"CR in env_file":    {"PLACE=Köln", "# food\rFOOD=Käse\r", "web.env has lines that end with CR alone"},
 		"UTF-16 .env":       {utf16("PLACE=Köln"), "", ".env is in UTF-16; save it as text in UTF-8"},
 		"UTF-16 env_file":   {"PLACE=Köln", utf16("FOOD=Käse"), "web.env is in UTF-16; save it as text in UTF-8"},
 		"Latin-1 .env":      {"PLACE=K\xf6ln", "", "PLACE has a letter that is not in UTF-8; save the file that it comes from"},

@@ -1,0 +1,64 @@
+package workload
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+)
+
+// placeholder matches one of Swarm's templates. Other text in braces is left alone: many programs have Go templates of
+// their own in their environment.
+var placeholder = regexp.MustCompile(`\{\{-? *(\.(?:Node|Service|Task)\.[A-Za-z.]+) *-?\}\}`)
+
+// templateValues are what the placeholders stand for in an instance on a node.
+func templateValues(p Plan, i Instance) map[string]string {
+	return map[string]string{
+		".Node.ID": p.Node, ".Node.Hostname": p.Name, ".Service.Name": i.App + "_" + i.Service,
+		".Task.Slot": i.Slot, ".Task.ID": i.ID, ".Task.Name": i.ID,
+	}
+}
+
+// Placeholders returns the Swarm placeholders in a text: those that nodes fill in, and the others.
+func Placeholders(text string) (known, unknown []string) {
+	for _, match := range placeholder.FindAllStringSubmatch(text, -1) {
+		if _, ok := templateValues(Plan{}, Instance{})[match[1]]; ok {
+			known = append(known, match[0])
+		} else {
+			unknown = append(unknown, match[0])
+		}
+	}
+	return known, unknown
+}
+
+func fillIn(text string, values map[string]string) string {
+	return placeholder.ReplaceAllStringFunc(text, func(match string) string {
+		if value, ok := values[placeholder.FindStringSubmatch(match)[1]]; ok {
+			return value
+		}
+		return match
+	})
+}
+
+// withTemplates returns a copy of the plan's instances with their placeholders filled in.
+func (p Plan) withTemplates() []Instance {
+	out := slices.Clone(p.Instances)
+	for n, i := range out {
+		if !i.Spec.Templates {
+			continue
+		}
+		spec, values := &out[n].Spec, templateValues(p, i)
+		spec.Hostname, spec.Env = fillIn(spec.Hostname, values), maps.Clone(spec.Env)
+		for name, value := range spec.Env {
+			spec.Env[name] = fillIn(value, values)
+		}
+	}
+	return out
+}
+
+// sampleHostname is Hostname with short values for its placeholders, for validation.
+func (s ContainerSpec) sampleHostname() string {
+	if !s.Templates {
+		return s.Hostname
+	}
+	return fillIn(s.Hostname, templateValues(Plan{Node: "n", Name: "n"}, Instance{ID: "i", App: "a", Service: "s", Slot: "1"}))
+}
