@@ -1609,6 +1609,8 @@ components:
           properties:
             host: {type: string}
             port: {type: integer, description: "The container's, where it speaks HTTP"}
+            h2c: {type: boolean, description: "It speaks only HTTP/2, without TLS"}
+            trusted_proxies: {type: string, description: "Addresses and networks whose X-Forwarded headers are believed, separated by commas"}
     File:
       type: object
       required: [name, version, bytes, created_at, by]
