@@ -123,6 +123,9 @@ func (b *Board) Containers(n int) {
 	b.lab.mustRun("containers", b.Name, strconv.Itoa(n))
 }
 
+// Load loads the test images. An arm64 board gets only localhost/web:1.
+func (b *Board) Load() { b.lab.t.Helper(); b.lab.mustRun("load", b.Name) }
+
 // Clock moves the wall clock that the board's piccolo sees, until that ends. On an arm64 board it moves the kernel's
 // clock, also for later boots, and the board may be off.
 func (b *Board) Clock(offset time.Duration) {
