@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"embed"
+	"encoding/base64"
 	"fmt"
 	"net/http"
 	"path"
@@ -62,7 +63,7 @@ func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if name == "index.html" {
 		nonce := rand.Text()
 		content = withNonce(content, nonce)
-		head.Set("Content-Security-Policy", f.pagePolicy(nonce))
+		head.Set("Content-Security-Policy", f.pagePolicy(nonce, scriptHash(content)))
 		head.Set("Cache-Control", "no-store")
 	} else {
 		sum := sha256.Sum256(content)
@@ -91,7 +92,7 @@ func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // closedPolicy lets a file that is opened by itself do nothing.
 const closedPolicy = "default-src 'none'; base-uri 'none'; frame-ancestors 'none'"
 
-func (f *Files) pagePolicy(nonce string) string {
+func (f *Files) pagePolicy(nonce, script string) string {
 	connect := "'self'"
 	if f.opts.Masters != nil {
 		for _, origin := range f.opts.Masters() {
@@ -100,7 +101,15 @@ func (f *Files) pagePolicy(nonce string) string {
 			}
 		}
 	}
-	return closedPolicy + "; script-src 'self'; style-src 'self' 'nonce-" + nonce + "'; img-src 'self' data:; form-action 'self'; connect-src " + connect
+	return closedPolicy + "; script-src 'self' '" + script + "'; style-src 'self' 'nonce-" + nonce + "'; img-src 'self' data:; form-action 'self'; connect-src " + connect
+}
+
+// scriptHash is the source expression that allows the page's one inline script.
+func scriptHash(page []byte) string {
+	_, rest, _ := bytes.Cut(page, []byte(`<script type="module">`))
+	script, _, _ := bytes.Cut(rest, []byte("</script>"))
+	sum := sha256.Sum256(script)
+	return "sha256-" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
 // withNonce fills in the page's <meta name="style-nonce">, from which the terminal's style elements take theirs.

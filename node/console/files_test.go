@@ -3,6 +3,8 @@ package console
 import (
 	"bytes"
 	"compress/gzip"
+	"crypto/sha256"
+	"encoding/base64"
 	"io"
 	"io/fs"
 	"net/http"
@@ -29,6 +31,13 @@ func TestPageHasItsPolicy(t *testing.T) {
 	policy := first.Header().Get("Content-Security-Policy")
 	if nonce == nil || !strings.Contains(policy, "'nonce-"+nonce[1]+"'") || strings.Contains(second.Body.String(), nonce[1]) {
 		t.Fatalf("the nonce %q is not that of the policy %q, or is used twice", nonce, policy)
+	}
+	scripts := regexp.MustCompile(`(?s)<script[^>]*>(.*?)</script>`).FindAllStringSubmatch(first.Body.String(), -1)
+	if len(scripts) != 1 {
+		t.Fatalf("the page has %d scripts", len(scripts))
+	}
+	if sum := sha256.Sum256([]byte(scripts[0][1])); !strings.Contains(policy, "script-src 'self' 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"';") {
+		t.Errorf("the policy does not allow the inline script: %s", policy)
 	}
 	if strings.Contains(policy, "unsafe") || !strings.Contains(policy, "frame-ancestors 'none'") || !strings.HasSuffix(policy, "connect-src 'self' https://10.0.0.2:7443/healthz") {
 		t.Errorf("policy: %s", policy)

@@ -250,15 +250,7 @@ func (b *browser) waitNoText(text string) {
 // open loads the console anew at a route such as "#/apps/shop", and waits until the page has loaded its data.
 func (b *browser) open(route string) {
 	b.t.Helper()
-	// The page recovers by itself from a request that Chromium drops, unless that was for its first script. Then it asks
-	// for a reload.
-	for range 3 {
-		b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.url+"/ui/"+route))
-		if lost, _ := evaluate[bool](b, `!performance.getEntriesByType('resource').some((e) => e.name.endsWith('/boot.js') && e.responseStatus)`); !lost {
-			break
-		}
-		b.t.Logf("%s did not get boot.js", route)
-	}
+	b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.url+"/ui/"+route))
 	b.waitLoaded()
 }
 

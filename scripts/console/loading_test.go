@@ -33,6 +33,7 @@ func TestPageRecoversFromALostRequest(t *testing.T) {
 		b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.url+"/ui/#/topology"))
 	}
 	for lost, sign := range map[string]string{
+		"/ui/boot.js":             `document.getElementById('starting') && document.readyState === 'complete'`,
 		"/ui/state.js":            `document.body.innerText.includes('The console could not be loaded')`,
 		"/ui/pages/topology.js":   `document.body.innerText.includes('This page could not be shown')`,
 		"/api/v1/console/session": `document.body.innerText.includes('does not answer')`,
@@ -50,8 +51,6 @@ func TestPageRecoversFromALostRequest(t *testing.T) {
 
 	load("/ui/state.js")
 	b.waitFor(`history.state?.reloads === 3 && document.body.innerText.includes('reload the page, or try')`)
-	load("/ui/boot.js")
-	b.waitText("If this text stays, check your connection and reload the page.")
 }
 
 // holdReloads puts typed text into each page that is loaded, until the function it returns is called.
