@@ -310,6 +310,7 @@ func (m *Master) clusterChanged(string, *topology.ClusterTopology, *topology.Clu
 
 func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	m.apps.Replan()
+	m.apps.Changed() // a loss changes the state of its instances even if no plan changes
 	wake.Up(m.announce)
 	m.seats.Wake()
 	wake.Up(m.handOut)

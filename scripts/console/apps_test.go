@@ -181,3 +181,20 @@ func operateOneApp(c *cluster) {
 	b.waitText("Revision 2 failed, and revision 1 serves again.")
 	b.check("app-failed")
 }
+
+// TestServiceThatIsDown: the overview names the service and the cause, not only the lost board.
+func TestServiceThatIsDown(t *testing.T) {
+	c := withoutBoards(t, 2)
+	c.deploy(`{name: iot, services: {db: {image: "localhost/web:1", volumes: ["pgdata:/data"], x-piccolo: {pin: board2}}}, volumes: {pgdata: {}}}`)
+	c.eventually("iot has settled", func() error {
+		if state := c.appStatus("iot").State; state != workload.AppRunning {
+			return fmt.Errorf("it is %s", state)
+		}
+		return nil
+	})
+	b := c.as(auth.RoleViewer)
+	c.kill(1)
+	b.waitFor(`document.querySelector('.headline p').innerText.startsWith('iot/db is down and cannot move: its volume pgdata is on board2, which is lost')`)
+	b.open("#/apps")
+	b.waitFor(`document.querySelector('td .state.bad')?.innerText === 'Down'`)
+}
