@@ -31,8 +31,8 @@ func TestGoingBack(t *testing.T) {
 	m.ran = m.steady()
 	m.install(string(format0), sub)
 	m.works("a sub is older", first)
-	m.deploy(fmt.Sprintf(later, "node.hostname==board4"), fails(4, "piccolo on board4 is too old for"))
-	m.deploy(fmt.Sprintf(later, "node.hostname!=board1"), ok("2 of 2 instances are well"))
+	m.deploy(fmt.Sprintf(later, "1", "node.hostname==board4"), fails(4, "piccolo on board4 is too old for"))
+	m.deploy(fmt.Sprintf(later, "1", "node.hostname!=board1"), ok("2 of 2 instances are well"))
 	if on := m.where("later", "web"); slices.Contains(on, sub.Name) {
 		t.Errorf("an older sub runs what it does not know")
 	}

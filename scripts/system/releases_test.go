@@ -38,12 +38,13 @@ services:
     deploy: {replicas: 2, update_config: {monitor: 500ms}}
 `
 
-// later is an app with something that the last release does not know.
+// later is an app that needs format 1 for its shared network, and format 2 for the value of SLOT if that is a template.
 const later = `
 name: later
 services:
   web:
     image: localhost/worker:1
+    environment: {SLOT: "%s"}
     deploy: &web {placement: {constraints: [%s]}, update_config: {monitor: 500ms}}
   beside:
     image: localhost/worker:1
@@ -158,9 +159,13 @@ func testUpgrade(t *testing.T, r released) {
 	m.install("today", first) // who led
 	m.works("a master is older", second)
 	m.shows(first, "status", "An older piccolo is on board2: upgrade it")
-	m.deploy(fmt.Sprintf(later, "node.hostname==board1"), fails(4, "piccolo on board2 is too old for network_mode: service:web", "upgrade piccolo on board2"))
+	newer, key := fmt.Sprintf(later, "1", "node.hostname==board1"), "network_mode: service:web"
+	if r == format1 {
+		newer, key = fmt.Sprintf(later, "{{.Task.Slot}}", "node.hostname==board1"), "a template"
+	}
+	m.deploy(newer, fails(4, "piccolo on board2 is too old for "+key, "upgrade piccolo on board2"))
 	m.install("today", second)
 	m.works("all boards have today's program", first)
-	m.deploy(fmt.Sprintf(later, "node.hostname==board1"), ok("2 of 2 instances are well"))
+	m.deploy(newer, ok("2 of 2 instances are well"))
 	m.formats()
 }
