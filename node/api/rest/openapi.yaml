@@ -235,6 +235,8 @@ paths:
       operationId: putTopology
       summary: Replace the cluster's name and configuration
       description: What follows from the nodes may be left out, or sent back as it was read. With `revision` the change is refused when somebody else was faster.
+      parameters:
+        - {name: Piccolo-Format, in: header, schema: {type: integer}, description: "The client's format. Without it, a `config` that has none of `acme_directory`, `logs` and `trusted_origins` keeps all three."}
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/TopologyChange"}}}
