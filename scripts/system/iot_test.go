@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -43,9 +44,9 @@ func TestIoT(t *testing.T) {
 	t.Parallel()
 	b := startBackend(t)
 	b.update()
+	b.drain() // leaves the only Redis on one of the two boards that fail next
 	b.pullCable()
 	b.killLeader()
-	b.drain()
 	b.cutDatabasePower()
 	b.checkRows()
 }
@@ -166,9 +167,11 @@ func (b *backend) update() {
 // pullCable cuts off the broker, which cannot move.
 func (b *backend) pullCable() {
 	board, others := b.Board(2), b.all()[1:]
+	b.t.Logf("before the cable is pulled, board2 runs %v", slices.Sorted(maps.Keys(b.running(board))))
 	board.Unplug()
 	began := time.Now()
 	b.awaitMoved(board)
+	b.t.Logf("pulled cable: all replicas were ready again within %.1f s", time.Since(began).Seconds())
 	b.awaitAnswers(others...)
 	b.report("pulled cable", began, others...)
 	board.Plug()
@@ -209,7 +212,7 @@ func (b *backend) psql(ctx context.Context, query string) (string, error) {
 // cutDatabasePower also takes a replica of nginx, which the drain has left on board3 and which depends on the database.
 func (b *backend) cutDatabasePower() {
 	board := b.Board(3)
-	b.t.Logf("before the power cut, board3 runs %v", b.running(board))
+	b.t.Logf("before the power cut, board3 runs %v", slices.Sorted(maps.Keys(b.running(board))))
 	queryEnded := b.openQuery()
 	board.Unplug() // first, so that the dying kernel closes no connection
 	began := time.Now()
