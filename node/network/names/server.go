@@ -159,7 +159,8 @@ func (s *Server) answer(ctx context.Context, network string, packet []byte, from
 		reply(found(h, question, addresses, ttl, network == "udp"))
 		return
 	}
-	if table.Inside(from) || strings.HasSuffix(strings.ToLower(name), podmanDomain+".") {
+	probe := name == "." && question.Type == dnsmessage.TypeA // another node measures its tunnel
+	if probe || table.Inside(from) || strings.HasSuffix(strings.ToLower(name), podmanDomain+".") {
 		reply(failure(h, &question, dnsmessage.RCodeNameError))
 		return
 	}

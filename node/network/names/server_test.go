@@ -118,6 +118,17 @@ func TestLongAnswer(t *testing.T) {
 	}
 }
 
+// TestTunnelProbe: the answer to a probe of the tunnel does not depend on the board's name servers.
+func TestTunnelProbe(t *testing.T) {
+	s := NewServer(slog.New(slog.DiscardHandler))
+	s.board = func() resolvConf { t.Error("the probe was forwarded"); return resolvConf{} }
+	s.Set(table())
+	root := dnsmessage.Question{Name: dnsmessage.MustNewName("."), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}
+	answered := make(chan struct{})
+	s.answer(t.Context(), "udp", pack(dnsmessage.Message{Questions: []dnsmessage.Question{root}}), netip.MustParseAddr("10.210.16.1"), func([]byte) { close(answered) })
+	<-answered
+}
+
 // TestSilentServer: the next server is asked while the first is silent, and first for a while afterwards.
 func TestSilentServer(t *testing.T) {
 	var servers []string
