@@ -116,6 +116,13 @@ func TestTakeover(t *testing.T) {
 	}
 	s.on("board2", func() error { return Available(t.Context(), shop) })
 	check("board1 is the first", look("board1", 1, true), true)
+	s.on("board1", func() error { // a daemon that has restarted, and has not read its plan yet
+		_, err := New(Options{OnChange: func() {}, Logger: slog.New(slog.DiscardHandler)}).reconcile(t.Context(), nil)
+		if have, _ := assignedHere(); !have[shop] {
+			t.Error("the address was released before the plan was known")
+		}
+		return err
+	})
 	check("board2 hears it", look("board2", 2, true), false)
 	s.ip("netns", "exec", s.prefix+"client", "ping", "-c1", "-W5", shop.String())
 	if got := s.reaches(); !strings.Contains(got, s.hardware("board1")) {

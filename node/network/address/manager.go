@@ -52,6 +52,7 @@ type Manager struct {
 	promiscuous map[int]bool
 
 	mu       sync.Mutex
+	hasPlan  bool // SetPlan was called; until then the previous daemon's addresses stay
 	plan     workload.ClusterNetwork
 	assigned []netip.Addr
 	rejoined bool         // others are heard that were not before
@@ -66,7 +67,7 @@ func New(o Options) *Manager {
 // SetPlan takes what a plan says of the network; nil where the cluster has none.
 func (m *Manager) SetPlan(plan *workload.ClusterNetwork) {
 	m.mu.Lock()
-	m.plan = workload.ClusterNetwork{}
+	m.hasPlan, m.plan = true, workload.ClusterNetwork{}
 	if plan != nil {
 		m.plan = *plan
 	}
@@ -145,6 +146,10 @@ func (m *Manager) decide(s observed, a workload.SharedAddress, answer Answer) St
 // for never.
 func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (time.Duration, error) {
 	m.mu.Lock()
+	if !m.hasPlan {
+		m.mu.Unlock()
+		return 0, nil
+	}
 	s, rejoined := observed{plan: m.plan}, m.rejoined
 	for _, a := range m.offers {
 		m.kept[a] = time.Now().Add(keepTime)
