@@ -208,6 +208,16 @@ func (r review) staleUDP(f flow, targets map[int]udpTarget, local []netip.Addr) 
 	if !slices.Contains(local, to) {
 		return false
 	}
+	servesDNS := func(v workload.NetworkService) bool {
+		return slices.ContainsFunc(v.DNS, func(p workload.PublishedPort) bool {
+			return p.Protocol == "udp" && p.HostPort == port && p.HostIP == to.String()
+		})
+	}
+	if slices.ContainsFunc(r.Network.Services, servesDNS) {
+		return !slices.ContainsFunc(r.Network.Services, func(v workload.NetworkService) bool {
+			return servesDNS(v) && r.isEndpoint(v, f.server.Addr())
+		})
+	}
 	if t, ok := targets[port]; ok {
 		return int(f.server.Port()) != t.port || !r.isEndpoint(*t.service, f.server.Addr())
 	}

@@ -137,4 +137,10 @@ func TestStaleUDP(t *testing.T) {
 	if k.step(t); len(k.table) > 0 {
 		t.Error("an entry still leads to the container that had Podman's port before")
 	}
+	k.state.Network.Services[0].DNS = []workload.PublishedPort{{HostIP: dns.Addr().String(), HostPort: 53, ContainerPort: 53, Protocol: "udp"}}
+	current := flow{ends: ends{k.client, dns, netip.AddrPortFrom(k.server.Addr(), 53), k.client}, udp: true}
+	k.table = []flow{current, {ends: ends{k.client, dns, netip.AddrPortFrom(former.Addr(), 53), k.client}, udp: true}}
+	if k.step(t); len(k.table) != 1 || k.table[0] != current {
+		t.Errorf("DNS at the cluster's address has the entries %v", k.table)
+	}
 }
