@@ -56,7 +56,7 @@ func TestEveryFieldIsJudged(t *testing.T) {
 	for structure, known := range map[reflect.Type]string{
 		reflect.TypeFor[ContainerSpec](): `Privileged NetworkMode PIDMode IPCMode Devices Annotations OOMScoreAdj Ports Mounts CapAdd SecurityOpt Sysctls Logging
 			Image PullPolicy Platform Command Entrypoint Env Labels Hostname Domainname User GroupAdd WorkingDir TTY StdinOpen Init Expose Networks ExtraHosts
-			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Restart StopSignal StopGrace StopAfter Turn`,
+			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Restart StopSignal StopGrace StopAfter Turn Templates`,
 		reflect.TypeFor[Mount]():   "Type Source ReadOnly SELinux Target Size Mode Options Propagation CreatePath NoCopy Subpath",
 		reflect.TypeFor[Volume]():  "Name External Driver DriverOpts Labels Floating",
 		reflect.TypeFor[Network](): "Name Driver DriverOpts Subnets External Internal Labels IPv6 Gateways Number OfApp",

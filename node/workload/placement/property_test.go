@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/node/workload"
@@ -253,7 +254,7 @@ func TestAlwaysLawful(t *testing.T) {
 				in := s.situation()
 				out := s.turn()
 				again := shuffled(in, uint64(len(out.Moves))).Schedule()
-				if diff := cmp.Diff(out, again); diff != "" {
+				if diff := cmp.Diff(out, again, cmpopts.EquateComparable(topology.NetworkRange{})); diff != "" {
 					t.Fatalf("in another order:\n%s", diff)
 				}
 				if err := s.lawful(); err != nil {
