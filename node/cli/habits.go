@@ -89,7 +89,7 @@ func habit(typed []string, known int) string {
 
 // destructive reports whether a command ends or deletes something, so that nobody is led to it by a guess.
 func destructive(c *ucli.Command) bool {
-	return slices.Contains([]string{"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback"}, c.Name)
+	return slices.Contains([]string{"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback", "maintenance"}, c.Name)
 }
 
 // nameDirectoryApp tells of a command without an app which one the Compose file of this directory describes.

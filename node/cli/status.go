@@ -56,7 +56,18 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	}
 	line("Nodes", "%s", nodes)
 	line("Containers", "%d, %d running", st.Containers, st.Running)
-	self := st.Self
+	a.selfLines(line, st.Self, now)
+	a.alertLines(w, st.Alerts, now)
+	if len(st.Advice) > 0 {
+		fmt.Fprintf(w, "\nAdvice:\n")
+		for _, s := range st.Advice {
+			fmt.Fprintf(w, "  %s\n", plain(s))
+		}
+	}
+}
+
+// selfLines describe the node that answered.
+func (a *app) selfLines(line func(name, format string, args ...any), self api.SelfStatus, now time.Time) {
 	who := "This node"
 	if a.remote {
 		who = "Answered by"
@@ -109,13 +120,6 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	}
 	if self.PlanTrouble != "" {
 		line("  plan", "%s", a.paint(red, plain(self.PlanTrouble)))
-	}
-	a.alertLines(w, st.Alerts, now)
-	if len(st.Advice) > 0 {
-		fmt.Fprintf(w, "\nAdvice:\n")
-		for _, s := range st.Advice {
-			fmt.Fprintf(w, "  %s\n", plain(s))
-		}
 	}
 }
 
