@@ -35,7 +35,7 @@ func TestStreamsThroughAnotherMaster(t *testing.T) {
 		execution(t, at, c.Node(1), id)
 		execution(t, at, second, own)
 	}
-	streamBounds(t, conn, c.Node(1), id)
+	streamBounds(t, second.API(), c.Node(1), id) // over TLS, one address has fewer connections
 	stalled(t, conn, c.Node(1), id)
 }
 
