@@ -70,13 +70,10 @@ func (refuseOutside) Load(_ context.Context, path string) (string, error) { retu
 
 func (refuseOutside) Dir(path string) string { return path }
 
-// staysInside reports whether the files that compose-go reads for the model's services are in the folder, and notes
-// those that are not.
-func (p *project) staysInside(model map[string]any) bool {
-	if p.folder == "" {
-		return true
-	}
-	inside := true
+// mayReadFiles reports whether the files that compose-go reads for the model's services are in the folder and small
+// enough, and notes those that are not.
+func (p *project) mayReadFiles(model map[string]any) bool {
+	may := true
 	services, _ := model["services"].(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(services)) {
 		service, _ := services[name].(map[string]any)
@@ -89,14 +86,17 @@ func (p *project) staysInside(model map[string]any) bool {
 				if long, ok := entry.(map[string]any); ok {
 					entry = long["path"]
 				}
-				if path, ok := entry.(string); !ok || !p.folder.has(path) && !leadsDown(path) {
+				if path, ok := entry.(string); p.folder != "" && (!ok || !p.folder.has(path) && !leadsDown(path)) {
 					p.fail("names a file that was not uploaded", outsideHint, "services", name, key)
-					inside = false
+					may = false
+				} else if err := p.checkSize(path); err != nil {
+					p.fail(err.Error(), "", "services", name, key)
+					may = false
 				}
 			}
 		}
 	}
-	return inside
+	return may
 }
 
 // enter checks that relative paths, which compose-go takes from the working directory at times, stay in the folder.

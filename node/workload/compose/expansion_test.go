@@ -11,13 +11,26 @@ import (
 func TestExpansionIsBounded(t *testing.T) {
 	for name, content := range map[string]string{
 		"port ranges":            "services: {a: {image: a, ports: ['1-65535:1-65535', '1-65535:1-65535/udp']}}",
+		"ranges from variables":  "services: {a: {image: a, ports: ['${ALL}:${ALL}', '${ALL}:${ALL}/udp']}}",
 		"aliases of port ranges": "x-one: &one 1-65535\nx-list: &list [*one]\nservices: {a: {image: a, ports: *list}, b: {image: a, ports: *list}}",
 		"aliases of a long text": "x-a: &a " + strings.Repeat("x", 100_000) + "\nservices: {a: {image: a, command: [" + strings.Repeat("*a,", 300) + "]}}",
 	} {
-		_, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", content)})
+		_, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", content, ".env", "ALL=1-65535")})
 		if err == nil || !strings.Contains(err.Error(), "expand to more than 100000 values") {
 			t.Errorf("%s: %.200v", name, err)
 		}
 	}
 	load(t, compose.Options{}, "compose.yaml", "services: {a: {image: a, environment: {TCP: 1-65535, UDP: 1-65535}, ports: ['7000-7009:7000-7009']}}")
+}
+
+func TestFilesOfVariablesAreBounded(t *testing.T) {
+	for file, content := range map[string]string{
+		".env":    "services: {a: {image: a}}",
+		"big.env": "services: {a: {image: a, env_file: big.env}}",
+	} {
+		_, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", content, file, strings.Repeat("#", 1<<20+1))})
+		if err == nil || !strings.Contains(err.Error(), file+" has 1048577 bytes") {
+			t.Errorf("%s: %.200v", file, err)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -99,7 +100,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	}
 	if model != nil {
 		p.check(model)
-		if p.staysInside(model) && p.convert(model) {
+		if p.mayReadFiles(model) && p.convert(model) {
 			p.validate()
 		}
 	}
@@ -172,6 +173,13 @@ func (p *project) prepare(o Options) error {
 			return err
 		}
 	}
+	for _, s := range p.sources {
+		for _, doc := range s.docs {
+			if err := bounded(s.name, doc, p.expand); err != nil {
+				return err
+			}
+		}
+	}
 	p.profiles = o.Profiles
 	if len(p.profiles) == 0 {
 		p.profiles = strings.FieldsFunc(p.env["COMPOSE_PROFILES"], func(r rune) bool { return r == ',' || r == ' ' })
@@ -197,7 +205,7 @@ func (p *project) environment(o Options) error {
 		}
 	}
 	for _, file := range files {
-		if err := p.checkLineEnds(file); err != nil {
+		if err := cmp.Or(p.checkSize(file), p.checkLineEnds(file)); err != nil {
 			return err
 		}
 	}
@@ -206,6 +214,17 @@ func (p *project) environment(o Options) error {
 		return errors.New(inUTF16(err.Error()))
 	}
 	p.env.Merge(more)
+	return nil
+}
+
+// checkSize refuses a file of variables or labels that is too large: compose-go reads it whole.
+func (p *project) checkSize(path string) error {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	if info, err := p.folder.stat(path); err == nil && info.Mode().IsRegular() && info.Size() > maxFile {
+		return fmt.Errorf("%s has %d bytes: at most %d are read", display(path, p.dir), info.Size(), maxFile)
+	}
 	return nil
 }
 

@@ -58,8 +58,8 @@ func parse(path, name string, content []byte) (*source, error) {
 		if err != nil {
 			return nil, unreadable(name, reader, err)
 		}
-		if size(&doc, map[*yaml.Node]int{}) > maxNodes {
-			return nil, fmt.Errorf("%s: its aliases and port ranges expand to more than %d values, or an alias refers to itself", name, maxNodes)
+		if err := bounded(name, &doc, func(text string) string { return text }); err != nil {
+			return nil, err
 		}
 		if n := root(&doc); n.ShortTag() == "!!null" {
 			continue // nothing between two ---
@@ -83,22 +83,30 @@ func spellNulls(n *yaml.Node) {
 	}
 }
 
+// bounded refuses a document that grows beyond maxNodes. expand fills in the variables of a port.
+func bounded(name string, doc *yaml.Node, expand func(string) string) error {
+	if size(doc, map[*yaml.Node]int{}, expand) > maxNodes {
+		return fmt.Errorf("%s: its aliases and port ranges expand to more than %d values, or an alias refers to itself", name, maxNodes)
+	}
+	return nil
+}
+
 // size is how many nodes there are with all aliases followed, more than maxNodes
 // for an anchor within itself. A long text counts as several, and so does a range of ports.
-func size(n *yaml.Node, known map[*yaml.Node]int) int {
+func size(n *yaml.Node, known map[*yaml.Node]int, expand func(string) string) int {
 	if got, ok := known[n]; ok {
 		return got
 	}
 	known[n] = maxNodes + 1 // until it is known: whoever asks meanwhile is inside
 	total := 1 + len(n.Value)/bytesPerNode
 	if n.Alias != nil {
-		total += size(n.Alias, known)
+		total += size(n.Alias, known, expand)
 	}
 	for i, c := range n.Content {
 		if n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Value == "ports" {
-			total += portsInRanges(c)
+			total += portsInRanges(c, expand)
 		}
-		total = min(total+size(c, known), maxNodes+1)
+		total = min(total+size(c, known, expand), maxNodes+1)
 	}
 	known[n] = total
 	return total
@@ -111,9 +119,9 @@ const bytesPerNode = 256
 var containerPorts = regexp.MustCompile(`\b(\d{1,5})-(\d{1,5})(?:/\w+)?$`)
 
 // portsInRanges counts the entries that compose-go makes of the ranges in a list of ports.
-func portsInRanges(list *yaml.Node) (total int) {
+func portsInRanges(list *yaml.Node, expand func(string) string) (total int) {
 	for _, port := range cmp.Or(list.Alias, list).Content {
-		if m := containerPorts.FindStringSubmatch(cmp.Or(port.Alias, port).Value); m != nil {
+		if m := containerPorts.FindStringSubmatch(expand(cmp.Or(port.Alias, port).Value)); m != nil {
 			first, _ := strconv.Atoi(m[1])
 			last, _ := strconv.Atoi(m[2])
 			total = min(total+max(last-first, 0), maxNodes+1)
