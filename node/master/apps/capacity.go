@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/addressing"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -16,6 +17,9 @@ func (m *Manager) plannable(app workload.App) error {
 	if err := m.withinPortLimit(app); err != nil {
 		return err
 	}
+	if err := m.withinAliasLimit(app); err != nil {
+		return err
+	}
 	if err := m.namesFree(app); err != nil {
 		return err
 	}
@@ -25,13 +29,33 @@ func (m *Manager) plannable(app workload.App) error {
 // maxPorts bounds the ports that every node serves. Each is in every plan, and takes two sockets of every daemon.
 const maxPorts = 2000
 
+// maxAliasBytes bounds the aliases of all apps. They are in every plan, and one plan that is too large for the store
+// blocks all others.
+const maxAliasBytes = 128 << 10
+
 // withinPortLimit refuses a revision that adds published ports beyond maxPorts.
 func (m *Manager) withinPortLimit(app workload.App) error {
+	if all, grows := m.totalWith(app, clusterPorts); grows && all > maxPorts {
+		return refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports", "%w: its apps would publish %d ports on every board: at most %d are allowed", topology.ErrClusterFull, all, maxPorts)
+	}
+	return nil
+}
+
+// withinAliasLimit refuses a revision that adds aliases beyond maxAliasBytes.
+func (m *Manager) withinAliasLimit(app workload.App) error {
+	if all, grows := m.totalWith(app, addressing.AliasBytes); grows && all > maxAliasBytes {
+		return refusef("use fewer or shorter aliases, in this app or another", "%w: the network aliases of its apps would have %s", topology.ErrClusterFull, kibOver(int64(all), maxAliasBytes))
+	}
+	return nil
+}
+
+// totalWith sums a measure over all apps, with app as the revision of its name, and reports whether app increases it.
+func (m *Manager) totalWith(app workload.App, measure func(workload.App) int) (all int, grows bool) {
 	var before, others int
 	for _, r := range m.apps.All() {
 		most := 0
 		for _, revision := range m.current(r.Value) {
-			most = max(most, clusterPorts(revision))
+			most = max(most, measure(revision))
 		}
 		if r.Key == app.Name {
 			before = most
@@ -39,10 +63,8 @@ func (m *Manager) withinPortLimit(app workload.App) error {
 			others += most
 		}
 	}
-	if own := clusterPorts(app); own > before && own+others > maxPorts {
-		return refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports", "%w: its apps would publish %d ports on every board: at most %d are allowed", topology.ErrClusterFull, own+others, maxPorts)
-	}
-	return nil
+	own := measure(app)
+	return own + others, own > before
 }
 
 // clusterPorts counts the ports of an app that every node serves.

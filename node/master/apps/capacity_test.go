@@ -66,6 +66,26 @@ func TestInstanceLimits(t *testing.T) {
 	}
 }
 
+func TestAliasLimit(t *testing.T) {
+	t.Parallel()
+	c := networked(t)
+	c.newNodes()
+	aliased := func(name string) workload.App {
+		app := named(name, nil)
+		use := &app.Services[0].Spec.Networks[0]
+		for n := range 400 {
+			use.Aliases = append(use.Aliases, fmt.Sprintf("%s%0200d", name, n))
+		}
+		return app
+	}
+	if err := c.deploy(aliased("one")); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.deploy(aliased("two")); err == nil || !strings.Contains(err.Error(), "at most 128 KiB") {
+		t.Errorf("a second app with 80 KiB of aliases: %v", err)
+	}
+}
+
 // TestStoredAboveTheLimits: such an app is planned, and can do everything but grow.
 func TestStoredAboveTheLimits(t *testing.T) {
 	t.Parallel()

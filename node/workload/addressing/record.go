@@ -2,6 +2,7 @@ package addressing
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -335,6 +336,20 @@ func aliases(app string, s workload.Service, use workload.NetworkUse) []string {
 		slot = "1"
 	}
 	return workload.Instance{App: app, Service: s.Name, Slot: slot, Spec: s.Spec}.Aliases(use)
+}
+
+// AliasBytes is the size of an app's aliases in each node's plan. A service that uses another's
+// network repeats that one's aliases.
+func AliasBytes(a workload.App) (n int) {
+	for _, s := range a.Services {
+		for _, use := range reachedBy(a, s) {
+			if len(use.Aliases) > 0 {
+				b, _ := json.Marshal(use.Aliases) // plain values
+				n += len(b)
+			}
+		}
+	}
+	return n
 }
 
 // appNetwork is what nodes are told of a network; one with a name of its own is no single app's.
