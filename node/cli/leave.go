@@ -30,7 +30,7 @@ type done struct {
 func (a *app) leaveCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "leave", Usage: "take this node out of its cluster",
-		Description: "Asks the daemon on this machine. Containers are stopped and kept, volumes stay; the identity is deleted.\n\n" +
+		Description: "Asks the daemon on this machine. Containers are stopped and kept, volumes stay; the identity is deleted. Entering another cluster removes the containers.\n\n" +
 			examples("piccolo leave", "piccolo leave --yes"),
 		Flags: []ucli.Flag{yesFlag()},
 		Action: noArguments(func(c *ucli.Context) error {
@@ -68,7 +68,7 @@ func (a *app) leaveCommand() *ucli.Command {
 func (a *app) resetCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "reset", Usage: "delete this node's identity, keys and data",
-		Description: "Refuses while a daemon runs. On the only master this is the end of the cluster. Containers and images stay with Podman, the configuration file stays too.\n\n" +
+		Description: "Refuses while a daemon runs. On the only master this is the end of the cluster. Containers and images stay with Podman, the configuration file stays too. Entering another cluster removes the containers.\n\n" +
 			examples("piccolo reset", "systemctl stop piccolo && piccolo reset --yes"),
 		Flags: []ucli.Flag{yesFlag()},
 		Action: noArguments(func(c *ucli.Context) error {
