@@ -21,7 +21,7 @@ type message[M any] interface {
 	proto.Message
 }
 
-var same = cmp.Options{cmpopts.EquateEmpty(), cmpopts.EquateNaNs()}
+var same = cmp.Options{cmpopts.EquateEmpty(), cmpopts.EquateNaNs(), cmpopts.EquateComparable(topology.NetworkRange{})}
 
 // survives sends values through the bytes of the wire and back.
 func survives[T, M any, P message[M]](t *testing.T, values *rapid.Generator[T], from func(T) P, to func(P) (T, error)) {
