@@ -46,10 +46,11 @@ func (m *Manager) setPromiscuous(s observed) error {
 		}
 	}
 	var errs []error
+	var kernel netlink.Handle // its methods, unlike the functions, also compile for a Mac
 	for index := range needed {
 		link, err := netlink.LinkByIndex(index)
 		if err == nil && link.Attrs().RawFlags&unix.IFF_PROMISC == 0 {
-			err = netlink.SetPromiscOn(link)
+			err = kernel.SetPromiscOn(link)
 			m.promiscuous[index] = true
 		}
 		if err != nil {
@@ -62,7 +63,7 @@ func (m *Manager) setPromiscuous(s observed) error {
 		}
 		delete(m.promiscuous, index)
 		if link, err := netlink.LinkByIndex(index); err == nil { // else the link is gone
-			errs = append(errs, netlink.SetPromiscOff(link))
+			errs = append(errs, kernel.SetPromiscOff(link))
 		}
 	}
 	return errors.Join(errs...)
