@@ -218,6 +218,9 @@ func lacks(path string, want, got any, ignored []string) error {
 	case []any:
 		g, _ := got.([]any)
 		w, g = slices.DeleteFunc(w, expired), slices.DeleteFunc(g, expired)
+		if strings.HasSuffix(path, ".names") { // a service may have gained names
+			g = slices.DeleteFunc(g, func(name any) bool { return !slices.Contains(w, name) })
+		}
 		if len(g) != len(w) {
 			return fmt.Errorf("%s has %d entries, not %d", path, len(g), len(w))
 		}
