@@ -1,9 +1,6 @@
 # `make` alone lists what there is.
 SHELL := /bin/bash
 
-# The libraries' own switches: Podman's remote client only, and OpenPGP in Go
-# (mandatory without cgo).
-TAGS := remote,containers_image_openpgp
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 COMMIT ?= $(shell git rev-parse HEAD 2>/dev/null)
 # The commit's time, so that the same source gives the same binary.
@@ -47,11 +44,11 @@ help: ## This page
 	@echo "Variables: NODES=$(NODES) TOPOLOGY=$(TOPOLOGY) (demo), MINUTES=$(MINUTES) SEED=$(SEED) (chaos), VERSION=$(VERSION) (build, release)"
 
 build: ## bin/piccolo, one static binary
-	go build -tags $(TAGS) -ldflags '$(LDFLAGS)' -o bin/piccolo .
+	go build -ldflags '$(LDFLAGS)' -o bin/piccolo .
 
 # For the lab's arm64 boards.
 bin/piccolo-arm64:
-	GOARCH=arm64 go build -tags $(TAGS) -ldflags '$(LDFLAGS)' -o $@ .
+	GOARCH=arm64 go build -ldflags '$(LDFLAGS)' -o $@ .
 
 demo: build ## A cluster of NODES=3 boards on this machine, until Ctrl-C (root); TOPOLOGY=edge-cloud or multi-cluster
 	scripts/deps lab
@@ -70,27 +67,27 @@ test-in-turn:
 	$(MAKE) --no-print-directory chaos MINUTES=3 SEED=1
 
 test-unit: ## The tests that need neither root nor Podman, with the race detector
-	$(GO_TEST) -tags $(TAGS) $(PURE)
-	$(GO_TEST) -tags $(TAGS) -run '$(call tests_of,$(NO_RACE_FILES))' $$(dirname $(NO_RACE_FILES) | sort -u)
-	CGO_ENABLED=1 $(GO_TEST) -race -tags $(TAGS) -timeout 30m $(LONGEST)
+	$(GO_TEST) $(PURE)
+	$(GO_TEST) -run '$(call tests_of,$(NO_RACE_FILES))' $$(dirname $(NO_RACE_FILES) | sort -u)
+	CGO_ENABLED=1 $(GO_TEST) -race -timeout 30m $(LONGEST)
 	@# The others wait about half of their time.
-	CGO_ENABLED=1 $(GO_TEST) -race -tags $(TAGS) -p $$((2 * $$(nproc))) $$(go list -tags $(TAGS) ./... | grep -vxF "$$(go list -tags $(TAGS) $(PURE) $(LONGEST))")
+	CGO_ENABLED=1 $(GO_TEST) -race -p $$((2 * $$(nproc))) $$(go list ./... | grep -vxF "$$(go list $(PURE) $(LONGEST))")
 
 test-lab: build ## The tests with real Podman, systemd and several hosts (root)
 	scripts/deps lab rootfs release
-	$(GO_TEST) -tags $(TAGS),lab -run '$(call tests_of,$(LAB_FILES))' -timeout 40m -p 2 $$(dirname $(LAB_FILES) | sort -ru)
+	$(GO_TEST) -tags lab -run '$(call tests_of,$(LAB_FILES))' -timeout 40m -p 2 $$(dirname $(LAB_FILES) | sort -ru)
 
 test-long: build bin/piccolo-arm64 ## What takes too long for every change: ten boards, arm64, the console, going back a release, the measurements, half an hour of chaos (root)
 	scripts/deps lab rootfs arm kernel browser
-	RAPID_SEED=0 RAPID_CHECKS=1000 $(GO_TEST) -tags $(TAGS) $(PURE)
-	$(GO_TEST) -tags $(TAGS),lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 120m -p 1 -parallel $$(nproc) $$(dirname $(LONG_FILES) | sort -u)
+	RAPID_SEED=0 RAPID_CHECKS=1000 $(GO_TEST) $(PURE)
+	$(GO_TEST) -tags lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 120m -p 1 -parallel $$(nproc) $$(dirname $(LONG_FILES) | sort -u)
 	$(MAKE) --no-print-directory chaos MINUTES=30
 	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m
 
 lint: $(STATICCHECK) ## gofmt, go vet, staticcheck, shellcheck
 	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted: gofmt -w them"; exit 1; }
-	$(NICE) go vet -tags $(TAGS),lab,long ./...
-	$(NICE) $(STATICCHECK) -tags $(TAGS),lab,long ./...
+	$(NICE) go vet -tags lab,long ./...
+	$(NICE) $(STATICCHECK) -tags lab,long ./...
 	shellcheck -x $$(git ls-files -co --exclude-standard scripts node .ci | xargs grep -lE '^#!.*(ba)?sh' )
 
 # Not under NICE: on a busy machine the download would then time out.
@@ -100,15 +97,15 @@ bin/staticcheck-%:
 
 bench: build ## Measure the promises: a table, and bench.json (root)
 	scripts/deps lab bench
-	go run -tags $(TAGS) ./scripts/bench -binary bin/piccolo -json bench.json
+	go run ./scripts/bench -binary bin/piccolo -json bench.json
 
 chaos: build ## Break a cluster in the lab for MINUTES=3, with SEED=n the same way again (root)
 	scripts/deps lab
-	go build -tags $(TAGS) -o bin/chaos ./scripts/chaos
+	go build -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -for $(MINUTES)m -seed $(SEED)
 
 release: ## dist/: signed tarballs for all boards and Macs, or for ARCH=arm64; and dist/piccolo for this machine
-	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -tags $(TAGS) -ldflags '$(LDFLAGS)'
+	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -ldflags '$(LDFLAGS)'
 
 proto: ## Generate the code of the wire format
 	scripts/deps proto

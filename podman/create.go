@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containers/podman/v5/pkg/specgen"
 	"go.podman.io/image/v5/manifest"
 )
 
@@ -210,11 +209,11 @@ func bad(field, format string, args ...any) error {
 }
 
 // generator is the spec in Podman's own words, without the health check.
-func (s Spec) generator() (*specgen.SpecGenerator, error) {
+func (s Spec) generator() (*createRequest, error) {
 	if s.Name == "" || s.Image == "" {
 		return nil, bad("Name, Image", "a container needs both")
 	}
-	g := specgen.NewSpecGenerator(s.Image, false)
+	g := newCreateRequest(s.Image)
 	g.RawImageName = s.Image
 	g.Name, g.RestartPolicy = s.Name, "no"
 	g.Command, g.Entrypoint = s.Command, s.Entrypoint
@@ -223,7 +222,7 @@ func (s Spec) generator() (*specgen.SpecGenerator, error) {
 	g.CreateWorkingDir = yes(s.WorkDir != "") // as Docker does
 	g.Terminal, g.Stdin = yes(s.TTY), yes(s.Stdin)
 	g.Init = yes(s.Init)
-	for _, fill := range []func(*specgen.SpecGenerator) error{
+	for _, fill := range []func(*createRequest) error{
 		s.network, s.mounts, s.devices, s.security, s.resources, s.logging, s.stopping,
 	} {
 		if err := fill(g); err != nil {

@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/containers/podman/v5/pkg/specgen"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"go.podman.io/common/libnetwork/types"
 	"golang.org/x/sys/unix"
@@ -166,7 +165,7 @@ type HealthCheck struct {
 // cpuPeriod in microseconds is the kernel's own default.
 const cpuPeriod = 100_000
 
-func (s Spec) resources(g *specgen.SpecGenerator) error {
+func (s Spec) resources(g *createRequest) error {
 	limits := &specs.LinuxResources{}
 	if s.Limits.CPU > 0 {
 		period, quota := uint64(cpuPeriod), int64(math.Ceil(s.Limits.CPU*cpuPeriod))
@@ -216,17 +215,17 @@ func (s Spec) capabilities() []string {
 	return append(slices.Clone(s.CapAdd), "NET_RAW")
 }
 
-func (s Spec) security(g *specgen.SpecGenerator) error {
+func (s Spec) security(g *createRequest) error {
 	g.Privileged, g.CapAdd, g.CapDrop = yes(s.Privileged), s.capabilities(), s.CapDrop
 	if s.ReadOnly {
 		no := false
 		g.ReadOnlyFilesystem, g.ReadWriteTmpfs = &s.ReadOnly, &no
 	}
 	if s.PIDHost {
-		g.PidNS.NSMode = specgen.Host
+		g.PidNS.NSMode = "host"
 	}
 	if s.IPCHost {
-		g.IpcNS.NSMode = specgen.Host
+		g.IpcNS.NSMode = "host"
 	}
 	g.Sysctl = maps.Clone(s.Sysctls)
 	if s.Domainname != "" {
@@ -240,7 +239,7 @@ func (s Spec) security(g *specgen.SpecGenerator) error {
 	return nil
 }
 
-func securityOption(g *specgen.SpecGenerator, line string) error {
+func securityOption(g *createRequest, line string) error {
 	at := strings.IndexAny(line, "=:")
 	name, value := line, ""
 	if at >= 0 {
@@ -294,14 +293,14 @@ var logDrivers = map[string]bool{"journald": true, "k8s-file": true, "json-file"
 // the machine's own settings hold.
 const maxLogSize = 10 << 20
 
-func (s Spec) logging(g *specgen.SpecGenerator) error {
+func (s Spec) logging(g *createRequest) error {
 	if s.LogDriver == "" && len(s.LogOptions) == 0 {
 		return nil
 	}
 	if _, known := logDrivers[s.LogDriver]; !known && s.LogDriver != "" {
 		return bad("LogDriver", "Podman has no %q; there are %s", s.LogDriver, strings.Join(slices.Sorted(maps.Keys(logDrivers)), ", "))
 	}
-	c := &specgen.LogConfig{Driver: s.LogDriver}
+	c := &logConfig{Driver: s.LogDriver}
 	if s.LogDriver == "json-file" || s.LogDriver == "k8s-file" {
 		c.Size = maxLogSize
 	}
@@ -341,7 +340,7 @@ func sizeOf(text string) (int64, bool) {
 	return int64(size), true
 }
 
-func (s Spec) stopping(g *specgen.SpecGenerator) error {
+func (s Spec) stopping(g *createRequest) error {
 	if s.StopTimeout > 0 {
 		g.StopTimeout = wholeSeconds(s.StopTimeout)
 	}
@@ -392,17 +391,17 @@ func signal(text string) (syscall.Signal, bool) {
 	return 0, false
 }
 
-func (s Spec) network(g *specgen.SpecGenerator) (err error) {
+func (s Spec) network(g *createRequest) (err error) {
 	of, shared := strings.CutPrefix(s.NetworkMode, NetworkOf)
 	switch {
 	case shared && of != "":
-		g.NetNS = specgen.Namespace{NSMode: specgen.FromContainer, Value: of}
+		g.NetNS = namespace{NSMode: "container", Value: of}
 	case s.NetworkMode == NetworkHost:
-		g.NetNS.NSMode = specgen.Host
+		g.NetNS.NSMode = "host"
 	case s.NetworkMode == NetworkNone:
-		g.NetNS.NSMode = specgen.NoNetwork
+		g.NetNS.NSMode = "none"
 	case s.NetworkMode == "":
-		g.NetNS.NSMode = specgen.Bridge
+		g.NetNS.NSMode = "bridge"
 	default:
 		return bad("NetworkMode", "%q is neither host, none nor container:ID", s.NetworkMode)
 	}
@@ -491,14 +490,14 @@ func exposed(lines []string) (map[uint16]string, error) {
 	return ports, nil
 }
 
-func (s Spec) mounts(g *specgen.SpecGenerator) error {
+func (s Spec) mounts(g *createRequest) error {
 	for _, m := range s.Mounts {
 		if !filepath.IsAbs(m.Target) {
 			return bad("Mounts", "the target %q is not an absolute path", m.Target)
 		}
 		switch m.Type {
 		case MountVolume:
-			g.Volumes = append(g.Volumes, &specgen.NamedVolume{
+			g.Volumes = append(g.Volumes, &namedVolume{
 				Name: m.Source, Dest: m.Target, SubPath: m.Subpath, Options: m.options(), IsAnonymous: m.Source == "",
 			})
 		case MountBind:
@@ -546,7 +545,7 @@ func (m Mount) options() []string {
 
 // devices resolves links itself: Podman separates the parts of a device with colons, and links such as
 // those in /dev/v4l/by-path have some in their names.
-func (s Spec) devices(g *specgen.SpecGenerator) error {
+func (s Spec) devices(g *createRequest) error {
 	for _, d := range s.Devices {
 		source, target := d.Source, cmp.Or(d.Target, d.Source)
 		if found, err := filepath.EvalSymlinks(source); err == nil {

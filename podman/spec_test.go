@@ -9,8 +9,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/containers/podman/v5/pkg/specgen"
 )
 
 func TestSignal(t *testing.T) {
@@ -78,9 +76,9 @@ func TestGeneratorLeavesPodmansDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := specgen.NewSpecGenerator("b", false)
+	want := newCreateRequest("b")
 	want.RawImageName, want.Name, want.RestartPolicy = "b", "a", "no"
-	want.NetNS.NSMode, want.CapAdd = specgen.Bridge, []string{"NET_RAW"}
+	want.NetNS.NSMode, want.CapAdd = "bridge", []string{"NET_RAW"}
 	if !reflect.DeepEqual(g, want) {
 		t.Errorf("an empty spec asks for\n%+v, want\n%+v", g, want)
 	}
@@ -146,7 +144,7 @@ func TestExposedAndSecurity(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(ports, map[uint16]string{80: "tcp,udp", 3000: "tcp", 3001: "tcp"}) {
 		t.Errorf("exposed are %v, %v", ports, err)
 	}
-	var g specgen.SpecGenerator
+	var g createRequest
 	for _, line := range []string{"label:disable", "label=type:x", "seccomp=/a:b.json", "unmask=/proc/a:/proc/b", "no-new-privileges:false", "apparmor:unconfined"} {
 		if err := securityOption(&g, line); err != nil {
 			t.Error(err)
@@ -154,7 +152,7 @@ func TestExposedAndSecurity(t *testing.T) {
 	}
 	if !reflect.DeepEqual(g.SelinuxOpts, []string{"disable", "type:x"}) || g.SeccompProfilePath != "/a:b.json" || len(g.Unmask) != 2 ||
 		g.NoNewPrivileges == nil || *g.NoNewPrivileges || g.ApparmorProfile != "unconfined" {
-		t.Errorf("security options are %+v", g.ContainerSecurityConfig)
+		t.Errorf("security options are %+v", g)
 	}
 }
 

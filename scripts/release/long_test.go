@@ -112,7 +112,7 @@ func TestGoInstall(t *testing.T) {
 		command{dir: dir, env: []string{
 			"GOPROXY=file://" + dir + "/proxy,file://" + cache + "/cache/download", "GOSUMDB=off", "GOPRIVATE=", "GONOPROXY=none",
 			"GOMODCACHE=" + dir + "/modules", "GOBIN=" + dir, "GOFLAGS=-modcacherw -trimpath", "CGO_ENABLED=0",
-		}, args: []string{"nice", "-n", "5", "go", "install", "-tags", buildTags, module + "@" + version}}.must(t)
+		}, args: []string{"nice", "-n", "5", "go", "install", module + "@" + version}}.must(t)
 		expect(t, "version", command{args: []string{filepath.Join(dir, "piccolo"), "version", "-o", "wide"}}.must(t), says)
 	}
 }

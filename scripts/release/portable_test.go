@@ -13,14 +13,12 @@ import (
 	"testing"
 )
 
-const buildTags = "remote,containers_image_openpgp"
-
 // TestProgramIsPortable checks the program's types for a Mac and for 32 bits, which takes
 // seconds where compiling takes minutes.
 func TestProgramIsPortable(t *testing.T) {
 	for system, arch := range map[string]string{"darwin": "arm64", "linux": "arm"} {
 		listed := command{dir: projectRoot(t), env: []string{"GOOS=" + system, "GOARCH=" + arch, "CGO_ENABLED=0"},
-			args: []string{"go", "list", "-deps", "-tags", buildTags, "-json=ImportPath,Dir,GoFiles,ImportMap", "."}}.must(t)
+			args: []string{"go", "list", "-deps", "-json=ImportPath,Dir,GoFiles,ImportMap", "."}}.must(t)
 		positions, checked := token.NewFileSet(), map[string]*types.Package{"unsafe": types.Unsafe}
 		for in := json.NewDecoder(strings.NewReader(listed)); in.More(); { // each after what it imports
 			p := listedPackage{checked: checked}

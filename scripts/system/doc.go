@@ -3,7 +3,7 @@
 // send. They are built with the tag lab and need root:
 //
 //	make build
-//	go test -tags lab,remote,containers_image_openpgp ./scripts/system/
+//	go test -tags lab ./scripts/system/
 //
 // Each test has a lab of its own and goes through one story with it; its
 // subtests are the chapters, in their order. Deadlines are generous: how fast

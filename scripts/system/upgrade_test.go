@@ -90,7 +90,7 @@ func (f *fleet) with(t *testing.T) *fleet {
 func nextProgram(t testing.TB) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "piccolo")
-	build := exec.Command("go", "build", "-tags", "remote,containers_image_openpgp", "-ldflags", "-s -w -X main.version="+nextVersion, "-o", path, "../..")
+	build := exec.Command("go", "build", "-ldflags", "-s -w -X main.version="+nextVersion, "-o", path, "../..")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", nextVersion, err, out)
 	}

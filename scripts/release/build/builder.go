@@ -21,11 +21,11 @@ const keysFile = "KEYS"
 
 // builder writes one release into dir.
 type builder struct {
-	tags, ldflags string
-	keys          keys
-	manifest      release.Manifest
-	dir           string
-	log           io.Writer
+	ldflags  string
+	keys     keys
+	manifest release.Manifest
+	dir      string
+	log      io.Writer
 	// programs has this machine's, which is needed twice.
 	programs map[target][]byte
 }
@@ -72,14 +72,14 @@ func (b *builder) compile(t target) ([]byte, error) {
 	}
 	fmt.Fprintf(b.log, "release: compiling for %s\n", t)
 	ldflags := b.ldflags + " -X main.releaseKeys=" + strings.Join(b.keys.public, ",")
-	if _, err := output(t.env(), "go", "build", "-tags", b.tags, "-ldflags", ldflags, "-o", b.programPath(), "."); err != nil {
+	if _, err := output(t.env(), "go", "build", "-ldflags", ldflags, "-o", b.programPath(), "."); err != nil {
 		return nil, err
 	}
 	return os.ReadFile(b.programPath())
 }
 
 func (b *builder) tarball(t target, common pack.Files) error {
-	files, err := licenses(t, b.tags)
+	files, err := licenses(t)
 	if err != nil {
 		return err
 	}

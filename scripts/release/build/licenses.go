@@ -20,8 +20,8 @@ import (
 // licenses collects the licence texts of all that is linked into the program in the working
 // directory: a folder for each module and for Go, and a list of them. A module without a
 // licence is an error, since what may not be passed on must not reach a release.
-func licenses(t target, tags string) (pack.Files, error) {
-	modules, err := linked(t, tags)
+func licenses(t target) (pack.Files, error) {
+	modules, err := linked(t)
 	if err != nil {
 		return nil, fmt.Errorf("collect the licences for %s: %w", t, err)
 	}
@@ -67,8 +67,8 @@ type goPackage struct {
 
 // linked returns the modules of a program in the order of their paths, Go
 // itself included and the program's own module left out.
-func linked(t target, tags string) ([]module, error) {
-	packages, err := list(t, tags)
+func linked(t target) ([]module, error) {
+	packages, err := list(t)
 	if err != nil {
 		return nil, err
 	}
@@ -101,8 +101,8 @@ func linked(t target, tags string) ([]module, error) {
 	return sorted, nil
 }
 
-func list(t target, tags string) ([]goPackage, error) {
-	text, err := output(t.env(), "go", "list", "-deps", "-tags", tags, "-json=Dir,Standard,Module", ".")
+func list(t target) ([]goPackage, error) {
+	text, err := output(t.env(), "go", "list", "-deps", "-json=Dir,Standard,Module", ".")
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,6 @@ func run(args []string, getenv func(string) string, log io.Writer) error {
 	flags.SetOutput(log)
 	version := flags.String("version", "", "`version` of the release")
 	committed := flags.String("time", "", "`time` of the commit, RFC 3339")
-	flags.StringVar(&b.tags, "tags", "", "build `tags`")
 	flags.StringVar(&b.ldflags, "ldflags", "", "`flags` of the linker")
 	if err := flags.Parse(args); err != nil {
 		return err
