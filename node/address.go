@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/failover"
+	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/mdns"
-	"piccolo.io/piccolo/node/netmon"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"

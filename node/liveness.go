@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 )
 
 const (

@@ -16,8 +16,9 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/mdns"
-	"piccolo.io/piccolo/node/netmon"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/address"
 	"piccolo.io/piccolo/node/network/endpoints"
@@ -26,7 +27,6 @@ import (
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/network/web"
 	"piccolo.io/piccolo/node/preflight"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

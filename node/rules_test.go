@@ -57,7 +57,7 @@ var imports = []struct {
 	{"node/images/archive", []string{"podman"}, "archive knows only files"},
 	{"node/backup", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "backup knows only its file"},
 	{"node/auth", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "auth knows only who and what"},
-	{"node/netmon", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "netmon knows only the kernel"},
+	{"node/host/netmon", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "netmon knows only the kernel"},
 	{"node/mdns", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "mdns knows only the network"},
 	{"node/datadir", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "datadir knows only its files and whose they are"},
 	{"node/failover", []string{"node/master", "node/api/rest", "node/api/rpc"}, "failover knows a master only by its interface"},
@@ -66,10 +66,10 @@ var imports = []struct {
 	{"node/files", []string{"gossip", "podman", "node/agent", "node/master"}, "files knows a master only by its interface"},
 	{"node/backupreplica", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "backupreplica knows a master only by its interface"},
 	{"node/mesh", []string{"store", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki", "node/workload"}, "mesh knows only gossip"},
-	{"node/machine", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki", "node/workload"}, "machine knows only the operating system"},
+	{"node/host/machine", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki", "node/workload"}, "machine knows only the operating system"},
 	{"node/sealedfiles", []string{"store", "gossip", "podman", "readiness", "topology", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "sealedfiles knows only its files"},
 	{"node/planrelay", []string{"gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth"}, "planrelay knows sealed plans, and whom to ask only by its options"},
-	{"node/release", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "release knows only its files"},
+	{"node/host/release", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "release knows only its files"},
 	{"node/card", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "card knows only files and a release"},
 	{"node/console", []string{"node/agent", "node/master", "node/api/rest"}, "console knows files and cookies, and the API only by its words"},
 	{"node/deploy", []string{"node/agent", "node/master", "node/api/rest", "node/api/client"}, "deploy knows Compose files, and the API only by its words"},
@@ -93,13 +93,13 @@ var owners = []struct {
 	{"github.com/BurntSushi/toml", []string{"node/images"}},
 	{"github.com/expr-lang/expr", []string{"node/alerting"}},
 	{"github.com/wneessen/go-mail", []string{"node/alerting/channel"}},
-	{"aead.dev/minisign", []string{"node/release", "scripts/release"}},
+	{"aead.dev/minisign", []string{"node/host/release", "scripts/release"}},
 	{"filippo.io/age", []string{"node/backup"}},
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
 	{"go.yaml.in/yaml/v4", []string{"node/workload/compose"}},
 	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent"}},
 	{"github.com/chromedp/", nil}, // for tests only
-	{"github.com/vishvananda/", []string{"node/netmon", "node/network"}},
+	{"github.com/vishvananda/", []string{"node/host/netmon", "node/network"}},
 }
 
 // topLevel is all that may lie in the module's root beside what is built.

@@ -12,7 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/masterconn"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/machine"
-	"piccolo.io/piccolo/node/netmon"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 )
 
 // awayAfter is how long a node's address must be gone before the node takes one of

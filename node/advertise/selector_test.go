@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 )
 
 // places reads "192.168.1.10@eth0 fd00::1@eth0".

@@ -12,7 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/agent/runner"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/readiness"

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"testing"
 
-	"piccolo.io/piccolo/node/runtest"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 // board's devices, as links to one that every machine has.

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/node/agent/runner"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"

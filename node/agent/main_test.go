@@ -15,8 +15,8 @@ import (
 	"go.uber.org/goleak"
 
 	"piccolo.io/piccolo/node/agent/runner"
-	"piccolo.io/piccolo/node/runtest"
-	"piccolo.io/piccolo/node/stream"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/podman/podmantest"

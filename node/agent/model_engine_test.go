@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/agent/runner"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )

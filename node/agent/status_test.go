@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/readiness"

@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/stream"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/stream"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

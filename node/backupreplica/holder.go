@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/backup"
-	"piccolo.io/piccolo/node/disk"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	yaml "go.yaml.in/yaml/v3"
 
-	"piccolo.io/piccolo/node/release"
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 	"piccolo.io/piccolo/topology"
 )
 

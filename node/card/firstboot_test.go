@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 
 // These tests have what the lab cannot: a board whose clock is in 1970, an ARMv6, a kernel

@@ -10,7 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/card"
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 
 // TestCardWithoutCluster: what is refused leaves the card alone, and a token that is given needs no master.

@@ -23,11 +23,11 @@ import (
 	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
 	"piccolo.io/piccolo/node/discovery"
+	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/mdns"
 	"piccolo.io/piccolo/node/network/tunnel"
 	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/node/setup"
-	"piccolo.io/piccolo/node/unit"
 	"piccolo.io/piccolo/readiness"
 )
 

@@ -20,8 +20,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/setup"
-	"piccolo.io/piccolo/node/unit"
 	"piccolo.io/piccolo/topology"
 )
 

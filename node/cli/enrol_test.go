@@ -20,9 +20,9 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/node/setup"
-	"piccolo.io/piccolo/node/unit"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )

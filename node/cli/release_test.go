@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 
 func TestReadReleaseKeys(t *testing.T) {

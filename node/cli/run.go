@@ -14,7 +14,7 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/unit"
+	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/term"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/stream"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 )
 

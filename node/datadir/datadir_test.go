@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -7,8 +7,8 @@ import (
 
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/masterconn"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -19,7 +19,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"piccolo.io/piccolo/node/disk"
+	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
 )
 

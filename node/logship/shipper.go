@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"

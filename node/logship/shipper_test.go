@@ -22,7 +22,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"

@@ -6,6 +6,7 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/clusters"
 	"piccolo.io/piccolo/node/master/history"
@@ -14,7 +15,6 @@ import (
 	"piccolo.io/piccolo/node/master/notifier"
 	"piccolo.io/piccolo/node/master/upgrades"
 	"piccolo.io/piccolo/node/master/users"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"

@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 )
 
 // announcementTTL in seconds is how long others may remember an announcement: RFC 6762's for what depends on addresses.

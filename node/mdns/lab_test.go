@@ -16,9 +16,9 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/netmon"
-	"piccolo.io/piccolo/node/netmon/wiretest"
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/netmon/wiretest"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // browse looks around for as long as it takes to find want.

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 // Mesh is this node's place in gossip. memberlist keeps one address for life,

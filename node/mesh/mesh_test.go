@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // TestMeshMoves: another node sees this one at its new address although it held

@@ -13,8 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/netmon/wiretest"
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/netmon/wiretest"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // run runs a shell's script on the test's own network.

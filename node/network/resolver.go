@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/network/names"
 	"piccolo.io/piccolo/node/network/rules"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/network/rules"
-	"piccolo.io/piccolo/node/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
-	"piccolo.io/piccolo/node/disk"
+	"piccolo.io/piccolo/node/host/disk"
 )
 
 // Names of the files in a data directory. node.crt holds the node's

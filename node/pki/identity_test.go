@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 func TestIdentityLives(t *testing.T) {

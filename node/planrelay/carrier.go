@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 )

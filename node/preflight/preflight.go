@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/readiness"

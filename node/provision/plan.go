@@ -11,7 +11,7 @@ import (
 	"github.com/docker/go-units"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )

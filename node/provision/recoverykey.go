@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"piccolo.io/piccolo/node/backup"
-	"piccolo.io/piccolo/node/disk"
+	"piccolo.io/piccolo/node/host/disk"
 )
 
 // moveRecoveryKey brings the key of the cluster from a board to this machine, and returns its path here; "" if the board

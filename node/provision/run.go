@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/topology"
 )
 

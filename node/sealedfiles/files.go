@@ -15,7 +15,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
-	"piccolo.io/piccolo/node/disk"
+	"piccolo.io/piccolo/node/host/disk"
 )
 
 var (

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 )
 
 // exposed warns that a node with a public address offers the published ports of all apps to the internet.

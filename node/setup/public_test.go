@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 )
 
 func TestPublicAddress(t *testing.T) {

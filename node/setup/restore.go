@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/config"
 	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/disk"
-	"piccolo.io/piccolo/node/unit"
+	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"piccolo.io/piccolo/node/disk"
+	"piccolo.io/piccolo/node/host/disk"
 )
 
 const programPath = "usr/local/bin/piccolo"

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/unit"
+	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
-	"piccolo.io/piccolo/node/disk"
+	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"piccolo.io/piccolo/node/unit"
+	"piccolo.io/piccolo/node/host/unit"
 )
 
 const serviceName = "piccolo-upgrade.service"

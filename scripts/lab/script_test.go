@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/unit"
+	"piccolo.io/piccolo/node/host/unit"
 )
 
 // What install.sh puts on a machine, apart from the licences.

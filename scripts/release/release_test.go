@@ -16,7 +16,7 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 )
 
 const testVersion = "v0.0.1-test"

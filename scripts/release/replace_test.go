@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/release"
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 
 // unpacked is the tree of a release for this machine.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/unit"
+	"piccolo.io/piccolo/node/host/unit"
 )
 
 // TestUninstallOfAMember: the cluster is not told by the removal, so a person

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/release"
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 	"piccolo.io/piccolo/node/upgrade"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/scripts/lab"

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/scripts/lab"
 )

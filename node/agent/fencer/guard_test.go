@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 )
 
 // asGuard makes this test's binary a guard, which notes what it would send.

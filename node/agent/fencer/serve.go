@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/podman"
 )
 

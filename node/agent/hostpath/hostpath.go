@@ -14,8 +14,8 @@ import (
 
 	securejoin "github.com/cyphar/filepath-securejoin"
 
-	"piccolo.io/piccolo/node/machine"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -3,7 +3,7 @@ package runner
 import (
 	"time"
 
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 )
 
 // Clock counts from a moment that does not matter, never jumps, and goes on

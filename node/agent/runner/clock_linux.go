@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 // Alarm is one of timerfd_create(2).

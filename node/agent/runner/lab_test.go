@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/podman/podmantest"

@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"piccolo.io/piccolo/node/agent/hostpath"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )

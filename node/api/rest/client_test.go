@@ -14,8 +14,8 @@ import (
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/runtest"
 )
 
 // patience is how long a test waits for what must come.

@@ -12,7 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
-	wire "piccolo.io/piccolo/node/stream"
+	wire "piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 )
 

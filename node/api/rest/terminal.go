@@ -11,7 +11,7 @@ import (
 	"github.com/coder/websocket"
 
 	"piccolo.io/piccolo/node/api"
-	wire "piccolo.io/piccolo/node/stream"
+	wire "piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

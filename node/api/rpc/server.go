@@ -26,8 +26,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/acme"
 	"piccolo.io/piccolo/node/master/loop"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"

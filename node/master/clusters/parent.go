@@ -17,8 +17,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 // Wait returns when something has changed, or after d at the latest if that is not 0. It is

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/mirror"
-	"piccolo.io/piccolo/node/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/machine"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 

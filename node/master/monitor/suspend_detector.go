@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 const (

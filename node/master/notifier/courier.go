@@ -9,8 +9,8 @@ import (
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/alerting/channel"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )

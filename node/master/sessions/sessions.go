@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/validate"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 )
 

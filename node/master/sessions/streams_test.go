@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"piccolo.io/piccolo/node/stream"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

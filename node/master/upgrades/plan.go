@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

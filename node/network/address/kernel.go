@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/netmon"
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 )
 

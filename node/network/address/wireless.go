@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 )
 
 // isWireless reports whether an interface is a radio. Linux shows one of two entries for that, depending on the driver.

@@ -16,8 +16,8 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"golang.org/x/sys/unix"
 
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -11,10 +11,10 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/mesh"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/endpoints"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

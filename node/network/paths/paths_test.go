@@ -7,9 +7,9 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/gossip/gossiptest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/mesh"
 	"piccolo.io/piccolo/node/network/endpoints"
-	"piccolo.io/piccolo/node/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

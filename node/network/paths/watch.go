@@ -11,10 +11,10 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/network/tunnel"
-	"piccolo.io/piccolo/node/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // service answers with what it is sent, and its address.

@@ -19,7 +19,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"golang.org/x/net/netutil"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 )
 

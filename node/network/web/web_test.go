@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 )
 

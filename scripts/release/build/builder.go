@@ -12,8 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"piccolo.io/piccolo/node/release"
-	"piccolo.io/piccolo/node/release/pack"
+	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/pack"
 )
 
 // keysFile lists the public keys that the programs of a release trust.

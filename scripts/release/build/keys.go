@@ -15,7 +15,7 @@ import (
 	"aead.dev/minisign"
 	"golang.org/x/term"
 
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 )
 
 // The files beside a signing key, by what is added to its name.

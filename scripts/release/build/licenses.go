@@ -14,7 +14,7 @@ import (
 	"slices"
 	"strings"
 
-	"piccolo.io/piccolo/node/release/pack"
+	"piccolo.io/piccolo/node/host/release/pack"
 )
 
 // licenses collects the licence texts of all that is linked into the program in the working

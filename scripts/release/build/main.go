@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"piccolo.io/piccolo/node/release"
-	"piccolo.io/piccolo/node/release/pack"
+	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/pack"
 )
 
 func main() {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 )
 
 // target is a system and a processor, as the names of tarballs have them.

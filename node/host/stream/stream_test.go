@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"piccolo.io/piccolo/node/stream"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 )
 

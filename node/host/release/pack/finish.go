@@ -11,7 +11,7 @@ import (
 
 	"aead.dev/minisign"
 
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 )
 
 // SumsSignatureFile lets a person check, with minisign and sha256sum, also the files that

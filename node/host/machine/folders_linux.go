@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/wake"
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 // FolderEvents tell that something has come into folders or left them, or that files were written, by inotify(7).

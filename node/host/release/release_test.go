@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/release"
-	"piccolo.io/piccolo/node/release/releasetest"
+	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 
 func refused(t *testing.T, what string, err error, says string) {

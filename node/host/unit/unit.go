@@ -18,7 +18,7 @@ import (
 	godbus "github.com/godbus/dbus/v5"
 	"github.com/google/renameio/v2"
 
-	"piccolo.io/piccolo/node/disk"
+	"piccolo.io/piccolo/node/host/disk"
 )
 
 // Name of the service.

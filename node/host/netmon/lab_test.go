@@ -16,8 +16,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"piccolo.io/piccolo/node/netmon/wiretest"
-	"piccolo.io/piccolo/node/runtest"
+	"piccolo.io/piccolo/node/host/netmon/wiretest"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // TestWatch: after what was before it listened, a change of address is told once,

@@ -14,7 +14,7 @@ import (
 	"slices"
 	"time"
 
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 )
 
 // SumsFile lists checksums in the form of sha256sum: in a tarball, and beside the tarballs.

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/netmon"
+	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/topology"
 )
 

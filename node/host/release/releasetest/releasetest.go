@@ -11,8 +11,8 @@ import (
 
 	"aead.dev/minisign"
 
-	"piccolo.io/piccolo/node/release"
-	"piccolo.io/piccolo/node/release/pack"
+	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/pack"
 )
 
 // Key signs releases in one test.

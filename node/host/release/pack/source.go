@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"time"
 
-	"piccolo.io/piccolo/node/release"
+	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -23,13 +23,13 @@ type Files map[string][]byte
 func Source(root string) (Files, error) {
 	source, files := os.DirFS(root), Files{}
 	for pattern, dir := range map[string]string{
-		"LICENSE":                       "",
-		"scripts/release/install.sh":    "",
-		"scripts/release/piccolo.yaml":  "",
-		"node/unit/piccolo.service":     "",
-		"node/unit/podman.service.conf": "",
-		"docs/*.md":                     "docs",
-		"docs/dev/*.md":                 "docs/dev",
+		"LICENSE":                            "",
+		"scripts/release/install.sh":         "",
+		"scripts/release/piccolo.yaml":       "",
+		"node/host/unit/piccolo.service":     "",
+		"node/host/unit/podman.service.conf": "",
+		"docs/*.md":                          "docs",
+		"docs/dev/*.md":                      "docs/dev",
 	} {
 		names, err := fs.Glob(source, pattern)
 		if err != nil || len(names) == 0 {
