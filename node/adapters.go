@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/failover"
+	"piccolo.io/piccolo/node/cluster/failover"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/paths"

@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"piccolo.io/piccolo/node/failover"
+	"piccolo.io/piccolo/node/cluster/failover"
+	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/mdns"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/setup"
 )

@@ -9,8 +9,8 @@ import (
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/mesh"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/mesh"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

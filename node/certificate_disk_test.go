@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/advertise"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/advertise"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/topology"
 )

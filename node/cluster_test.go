@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/setup"

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/workload"

@@ -10,7 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/topology"
 )

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/preflight"

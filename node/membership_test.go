@@ -11,7 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/node/setup"

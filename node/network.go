@@ -15,10 +15,10 @@ import (
 	"golang.org/x/crypto/curve25519"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/mdns"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/address"
 	"piccolo.io/piccolo/node/network/endpoints"

@@ -18,8 +18,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"piccolo.io/piccolo/node"
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/mdns"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"

@@ -14,7 +14,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"

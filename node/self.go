@@ -12,8 +12,8 @@ import (
 
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/host/machine"
-	"piccolo.io/piccolo/node/masterconn"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store"

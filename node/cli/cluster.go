@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

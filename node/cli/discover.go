@@ -6,7 +6,7 @@ import (
 
 	ucli "github.com/urfave/cli/v2"
 
-	"piccolo.io/piccolo/node/discovery"
+	"piccolo.io/piccolo/node/cluster/discovery"
 )
 
 func (a *app) discoverCommand() *ucli.Command {

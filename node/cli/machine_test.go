@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 )
 
 // TestProxyIsForRegistries: the daemon asks registries through the environment's

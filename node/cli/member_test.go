@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )

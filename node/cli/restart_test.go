@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 )
 
 // TestFailedStarts: systemd starts the daemon again only where that can help, and a start that worked ends the row of

@@ -21,7 +21,7 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
 )

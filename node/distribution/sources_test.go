@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

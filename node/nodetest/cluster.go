@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/gossip/gossiptest"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"

@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/gossip/gossiptest"
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/podman/podmantest"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/agent/hostpath"
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/podman"

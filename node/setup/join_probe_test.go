@@ -8,8 +8,8 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/gossip/gossiptest"
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/podman/podmantest"

@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/network"
 )
 

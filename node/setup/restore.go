@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/backup"
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"

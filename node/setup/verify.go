@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"piccolo.io/piccolo/node/backup"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/store"
 )

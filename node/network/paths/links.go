@@ -11,7 +11,7 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/network/tunnel"

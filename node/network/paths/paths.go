@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/mesh"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/mesh"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/endpoints"
 	"piccolo.io/piccolo/node/workload"

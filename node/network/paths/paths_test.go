@@ -7,8 +7,8 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/gossip/gossiptest"
+	"piccolo.io/piccolo/node/cluster/mesh"
 	"piccolo.io/piccolo/node/host/runtest"
-	"piccolo.io/piccolo/node/mesh"
 	"piccolo.io/piccolo/node/network/endpoints"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/node/network/rules"

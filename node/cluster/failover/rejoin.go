@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )

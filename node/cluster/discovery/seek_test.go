@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/mdns"
+	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"

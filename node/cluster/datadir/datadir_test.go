@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/mdns"
+	"piccolo.io/piccolo/node/cluster/mdns"
 )
 
 type members []gossip.Member

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/host/netmon"
 )
 

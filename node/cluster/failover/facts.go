@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
-	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"

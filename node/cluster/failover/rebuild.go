@@ -7,9 +7,9 @@ import (
 	"os"
 	"time"
 
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/datadir"
-	"piccolo.io/piccolo/node/masterconn"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/discovery"
-	"piccolo.io/piccolo/node/masterconn"
-	"piccolo.io/piccolo/node/mdns"
+	"piccolo.io/piccolo/node/cluster/discovery"
+	"piccolo.io/piccolo/node/cluster/masterconn"
+	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/config"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/masterconn"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

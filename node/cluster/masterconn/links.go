@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"

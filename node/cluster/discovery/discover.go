@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"piccolo.io/piccolo/node/mdns"
+	"piccolo.io/piccolo/node/cluster/mdns"
 )
 
 const (

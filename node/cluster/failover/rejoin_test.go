@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/config"
-	"piccolo.io/piccolo/node/datadir"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/host/netmon"
-	"piccolo.io/piccolo/node/mdns"
 )
 
 // TestNearby: only masters of the token's cluster are taken, and what else was
