@@ -10,7 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/backupreplica"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/mesh"

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/console"
+	"piccolo.io/piccolo/node/api/console"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"

@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"piccolo.io/piccolo/node/deploy"
+	"piccolo.io/piccolo/node/api/deploy"
 )
 
 func TestMain(m *testing.M) {

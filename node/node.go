@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/api/rpc"
 	"piccolo.io/piccolo/node/auth"
@@ -20,7 +21,6 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/failover"
 	"piccolo.io/piccolo/node/cluster/masterconn"
-	"piccolo.io/piccolo/node/deploy"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/network/rules"

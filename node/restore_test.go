@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/setup"

@@ -55,7 +55,7 @@ var imports = []struct {
 	{"node/workload/compose", []string{"node/workload/placement"}, "compose knows only workload"},
 	{"node/images", []string{"store", "gossip", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "images knows blobs and Podman"},
 	{"node/images/archive", []string{"podman"}, "archive knows only files"},
-	{"node/backup", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "backup knows only its file"},
+	{"node/api/backup", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "backup knows only its file"},
 	{"node/auth", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "auth knows only who and what"},
 	{"node/host/netmon", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "netmon knows only the kernel"},
 	{"node/cluster/mdns", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "mdns knows only the network"},
@@ -71,8 +71,8 @@ var imports = []struct {
 	{"node/cluster/planrelay", []string{"gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth"}, "planrelay knows sealed plans, and whom to ask only by its options"},
 	{"node/host/release", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "release knows only its files"},
 	{"node/card", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "card knows only files and a release"},
-	{"node/console", []string{"node/agent", "node/master", "node/api/rest"}, "console knows files and cookies, and the API only by its words"},
-	{"node/deploy", []string{"node/agent", "node/master", "node/api/rest", "node/api/client"}, "deploy knows Compose files, and the API only by its words"},
+	{"node/api/console", []string{"node/agent", "node/master", "node/api/rest"}, "console knows files and cookies, and the API only by its words"},
+	{"node/api/deploy", []string{"node/agent", "node/master", "node/api/rest", "node/api/client"}, "deploy knows Compose files, and the API only by its words"},
 	{"node/pki", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "pki knows only keys and certificates"},
 }
 
@@ -94,7 +94,7 @@ var owners = []struct {
 	{"github.com/expr-lang/expr", []string{"node/alerting"}},
 	{"github.com/wneessen/go-mail", []string{"node/alerting/channel"}},
 	{"aead.dev/minisign", []string{"node/host/release", "scripts/release"}},
-	{"filippo.io/age", []string{"node/backup"}},
+	{"filippo.io/age", []string{"node/api/backup"}},
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
 	{"go.yaml.in/yaml/v4", []string{"node/workload/compose"}},
 	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent"}},

@@ -4,8 +4,8 @@ import (
 	"context"
 	"io"
 
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/workload"
 )
 

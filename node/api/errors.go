@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"strings"
 
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )

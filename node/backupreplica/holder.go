@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"

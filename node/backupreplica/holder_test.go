@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/backupreplica"
 )
 

@@ -15,8 +15,8 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/node/workload"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 )
 
 // TestRecoveryKeyStaysWhereItMayCount: the masters may have taken a key although

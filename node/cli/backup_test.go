@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/setup"
 )
 

@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/deploy"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/podman"

@@ -10,8 +10,8 @@ import (
 	"syscall"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/discovery"
 	"piccolo.io/piccolo/node/pki"

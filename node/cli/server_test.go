@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"

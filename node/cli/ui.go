@@ -16,8 +16,8 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/console"
-	"piccolo.io/piccolo/node/deploy"
+	"piccolo.io/piccolo/node/api/console"
+	"piccolo.io/piccolo/node/api/deploy"
 )
 
 func (a *app) uiCommand() *ucli.Command {

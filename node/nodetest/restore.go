@@ -3,7 +3,7 @@ package nodetest
 import (
 	"io"
 
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/setup"
 )
 

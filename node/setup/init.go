@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/masterconn"

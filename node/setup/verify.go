@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/store"

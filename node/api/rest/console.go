@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/console"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/console"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -23,10 +23,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/console"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/console"
-	"piccolo.io/piccolo/node/deploy"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"

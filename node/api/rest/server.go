@@ -25,7 +25,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/console"
+	"piccolo.io/piccolo/node/api/console"
 	"piccolo.io/piccolo/node/pki"
 )
 

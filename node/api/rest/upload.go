@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/deploy"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/api/rest/resttest"
-	"piccolo.io/piccolo/node/deploy"
 )
 
 // TestUploadIsBounded, whether or not it tells its length.

@@ -36,7 +36,7 @@ func licenses(t target) (pack.Files, error) {
 			}
 		}
 	}
-	scripts, _ := filepath.Glob("node/console/web/vendor/*.LICENSE") // only a bad pattern fails
+	scripts, _ := filepath.Glob("node/api/console/web/vendor/*.LICENSE") // only a bad pattern fails
 	for _, path := range scripts {
 		name := "console/" + strings.TrimSuffix(filepath.Base(path), ".LICENSE")
 		index = fmt.Appendln(index, name, "(JavaScript of the web console)")

@@ -24,7 +24,7 @@ func program(t *testing.T, dependency map[string]string) {
 		"part/used.go":  "package part\n",
 		"part/unused/x": "",
 
-		"node/console/web/vendor/script.LICENSE": "a script's terms",
+		"node/api/console/web/vendor/script.LICENSE": "a script's terms",
 	}
 	for name, text := range dependency {
 		all["part/"+name] = text

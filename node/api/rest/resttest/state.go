@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/backup"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"

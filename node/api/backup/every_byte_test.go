@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 )
 
 // TestEveryTruncation and TestEveryFlip: whatever is missing or changed is

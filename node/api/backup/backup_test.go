@@ -14,7 +14,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"piccolo.io/piccolo/node/backup"
+	"piccolo.io/piccolo/node/api/backup"
 )
 
 const fingerprint = "0123456789abcdef0123456789abcdef"
