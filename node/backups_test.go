@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/nodetest"
-	"piccolo.io/piccolo/node/setup"
 )
 
 // TestHeldBackupOfADamagedSnapshot: a snapshot that the card has damaged since it

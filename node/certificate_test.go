@@ -11,8 +11,8 @@ import (
 
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/nodetest"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -19,9 +19,9 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/nodetest"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
 )

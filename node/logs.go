@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"piccolo.io/piccolo/node/agent"
-	"piccolo.io/piccolo/node/logship"
+	"piccolo.io/piccolo/node/feature/logship"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"

@@ -12,9 +12,9 @@ import (
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/install/preflight"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/nodetest"
-	"piccolo.io/piccolo/node/preflight"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/mdns"
+	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network"
@@ -26,7 +27,6 @@ import (
 	"piccolo.io/piccolo/node/network/ports"
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/network/web"
-	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -20,8 +20,8 @@ import (
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/mdns"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/nodetest"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 )
 

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"piccolo.io/piccolo/node/upgrade"
+	"piccolo.io/piccolo/node/feature/upgrade"
 )
 
 // buildInstaller makes this node's part in upgrades.

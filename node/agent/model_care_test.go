@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"piccolo.io/piccolo/node/files"
-	"piccolo.io/piccolo/node/sealedfiles"
+	"piccolo.io/piccolo/node/feature/files"
+	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/files"
+	"piccolo.io/piccolo/node/feature/files"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/store/outbox"

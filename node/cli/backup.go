@@ -17,7 +17,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/setup"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/workload"
 )
 

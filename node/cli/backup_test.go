@@ -11,7 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/backup"
-	"piccolo.io/piccolo/node/setup"
+	"piccolo.io/piccolo/node/feature/install/setup"
 )
 
 // files of a directory, but for those that every bench has.

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/card"
+	"piccolo.io/piccolo/node/feature/install/card"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/topology"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/card"
+	"piccolo.io/piccolo/node/feature/install/card"
 	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 

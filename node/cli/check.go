@@ -9,7 +9,7 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/preflight"
+	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )

@@ -22,8 +22,8 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )
 

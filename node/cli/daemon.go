@@ -24,10 +24,10 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/discovery"
 	"piccolo.io/piccolo/node/cluster/mdns"
+	"piccolo.io/piccolo/node/feature/install/preflight"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/network/tunnel"
-	"piccolo.io/piccolo/node/preflight"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/readiness"
 )
 

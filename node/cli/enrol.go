@@ -20,8 +20,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/unit"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -20,9 +20,9 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/install/preflight"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/unit"
-	"piccolo.io/piccolo/node/preflight"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )

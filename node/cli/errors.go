@@ -14,8 +14,8 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/discovery"
+	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/preflight"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )

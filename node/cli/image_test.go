@@ -24,7 +24,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/rest/resttest"
-	"piccolo.io/piccolo/node/images/archive"
+	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/provision"
+	"piccolo.io/piccolo/node/feature/install/provision"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/provision"
+	"piccolo.io/piccolo/node/feature/install/provision"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/cluster/datadir"
-	"piccolo.io/piccolo/node/setup"
+	"piccolo.io/piccolo/node/feature/install/setup"
 )
 
 func yesFlag() ucli.Flag {

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
-	"piccolo.io/piccolo/node/setup"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/topology"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/host/release"
-	"piccolo.io/piccolo/node/images/archive"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -16,9 +16,9 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/host/unit"
-	"piccolo.io/piccolo/node/upgrade"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )

@@ -8,8 +8,8 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/install/provision"
 	"piccolo.io/piccolo/node/host/release"
-	"piccolo.io/piccolo/node/provision"
 )
 
 func (a *app) upgradeSSHCommand() *ucli.Command {

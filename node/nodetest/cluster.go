@@ -16,8 +16,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/runtest"
-	"piccolo.io/piccolo/node/setup"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
 )

@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"piccolo.io/piccolo/node/api/backup"
-	"piccolo.io/piccolo/node/setup"
+	"piccolo.io/piccolo/node/feature/install/setup"
 )
 
 // Restore brings the cluster back from a backup on a fresh machine, at an

@@ -12,7 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/setup"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"

@@ -20,8 +20,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"piccolo.io/piccolo/node/feature/install/provision"
 	"piccolo.io/piccolo/node/host/release/releasetest"
-	"piccolo.io/piccolo/node/provision"
 	"piccolo.io/piccolo/scripts/lab"
 )
 

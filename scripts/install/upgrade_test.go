@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/feature/install/provision"
 	"piccolo.io/piccolo/node/host/release/releasetest"
-	"piccolo.io/piccolo/node/provision"
 	"piccolo.io/piccolo/scripts/lab"
 )
 

@@ -65,7 +65,7 @@ func (d *cardDesk) must(line string) string {
 // blank makes the folder name, with a boot partition of that kind.
 func (d *cardDesk) blank(name, kind string) {
 	d.t.Helper()
-	if err := os.CopyFS(filepath.Join(d.dir, name), os.DirFS("../../node/card/testdata/"+kind)); err != nil {
+	if err := os.CopyFS(filepath.Join(d.dir, name), os.DirFS("../../node/feature/install/card/testdata/"+kind)); err != nil {
 		d.t.Fatal(err)
 	}
 }

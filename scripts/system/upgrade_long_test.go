@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/host/release/releasetest"
-	"piccolo.io/piccolo/node/upgrade"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"

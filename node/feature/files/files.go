@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/sealedfiles"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/images"
 	"piccolo.io/piccolo/node/workload"
 )
 

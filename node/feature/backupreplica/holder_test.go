@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/backup"
-	"piccolo.io/piccolo/node/backupreplica"
+	"piccolo.io/piccolo/node/feature/backupreplica"
 )
 
 // master gives its backup in pieces, as the network does.

@@ -11,8 +11,8 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
+	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/host/machine"
-	"piccolo.io/piccolo/node/images"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/sealedfiles"
+	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/workload"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/images"
+	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
