@@ -14,7 +14,7 @@ SEED ?= 0
 # Tests begin in the order in which they are named: those that take minutes
 # first, so that no processor waits for them at the end. In the lab that is the
 # alphabet backwards.
-LONGEST := ./node ./store ./gossip ./node/cli
+LONGEST := ./node/daemon ./store ./gossip ./node/cli
 # Nothing there runs beside anything else (node/rules_test.go), so that the race
 # detector would find nothing and make the property tests six times as slow.
 PURE := ./topology ./node/workload/...

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/nodetest"
+	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"

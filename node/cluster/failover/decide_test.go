@@ -14,7 +14,7 @@ import (
 // first two columns.
 func documented(t *testing.T) map[string]Action {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/recovery.md")
+	page, err := os.ReadFile("../../../docs/recovery.md")
 	if err != nil {
 		t.Fatal(err)
 	}

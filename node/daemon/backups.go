@@ -1,0 +1,221 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"piccolo.io/piccolo/node/agent"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/mesh"
+	"piccolo.io/piccolo/node/feature/backupreplica"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/readiness"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// backups is what the API knows of the copies of the cluster's data, and makes
+// of them. On a sub there is only what it holds itself.
+type backups struct {
+	m       datadir.Membership
+	version string
+	dir     *datadir.Dir
+	held    *backupreplica.Holder // on a sub
+	// The rest is a master's.
+	master    *master.Master
+	member    *store.Member
+	snapshots *store.SnapshotStore
+	mesh      *mesh.Mesh
+}
+
+// List tells of the snapshots on this master and of the backups that subs hold;
+// on a sub, of its own.
+func (c *backups) List(context.Context) (workload.Backups, error) {
+	out := workload.Backups{Fingerprint: c.m.Fingerprint, Snapshots: []workload.Snapshot{}, Held: []workload.HeldBackup{}}
+	secret := c.dir.Join(datadir.RecoveryKeyFile)
+	if !fileExists(secret) {
+		secret = ""
+	}
+	if c.master == nil {
+		out.KeyFile = secret
+		if h := c.held.Holds(); h != nil {
+			out.Held = append(out.Held, workload.HeldBackup{Held: *h, Node: c.m.ID, NodeName: c.m.Name, Path: c.held.Path()})
+		}
+		return out, nil
+	}
+	if key, ok := c.master.RecoveryKey(); ok {
+		key.OnMaster = secret
+		out.Key = &key
+	}
+	files, err := c.snapshots.Files()
+	if err != nil {
+		return out, err
+	}
+	for _, f := range files {
+		out.Snapshots = append(out.Snapshots, workload.Snapshot{Path: f.Path, Revision: f.Revision, Time: f.Time, Bytes: f.Bytes})
+	}
+	out.Held = c.master.Held()
+	return out, nil
+}
+
+func fileExists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// SetKey names the key that backups are sealed to.
+func (c *backups) SetKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
+	return c.master.SetRecoveryKey(ctx, recipient, replace)
+}
+
+// Prepare makes a bundle of all that this master knows. Where a majority
+// answers, that is all that was acknowledged before.
+func (c *backups) Prepare(ctx context.Context) (api.Bundle, error) {
+	complete := c.master.Quorum(ctx) == nil
+	b, err := c.prepare(ctx, complete, func() (store.StoredSnapshot, error) {
+		revision, err := c.member.Revision(ctx)
+		if err != nil {
+			return store.StoredSnapshot{}, err
+		}
+		return c.snapshot(ctx, revision)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("make a backup: %w", err)
+	}
+	return b, nil
+}
+
+// snapshot is the newest on this master's disk if it is at least of that revision
+// and still good, or else a new one: whoever gets a bundle cannot look into it.
+func (c *backups) snapshot(ctx context.Context, revision int64) (store.StoredSnapshot, error) {
+	files, err := c.snapshots.Files()
+	if err != nil {
+		return store.StoredSnapshot{}, err
+	}
+	if len(files) > 0 && files[0].Revision >= revision {
+		newest, err := c.snapshots.Newest(ctx)
+		if err == nil && newest.Revision == files[0].Revision {
+			return newest, nil
+		}
+	}
+	return c.snapshots.Save(ctx, c.member)
+}
+
+// HeldBundle makes a bundle of this epoch's newest snapshot on this master's disk.
+func (c *backups) HeldBundle(ctx context.Context, connection, id string) (api.Bundle, error) {
+	if err := c.master.MayHold(ctx, connection, id); err != nil {
+		return nil, err
+	}
+	b, err := c.prepare(ctx, true, func() (store.StoredSnapshot, error) {
+		return c.snapshot(ctx, c.master.EpochRevision())
+	})
+	if err != nil {
+		return nil, fmt.Errorf("make a backup to be held: %w", err)
+	}
+	return b, nil
+}
+
+func (c *backups) prepare(_ context.Context, complete bool, choose func() (store.StoredSnapshot, error)) (*bundle, error) {
+	key, ok := c.master.RecoveryKey()
+	if !ok {
+		return nil, api.Conflictf("the cluster has no recovery key that it could be sealed with").
+			WithHint("`piccolo backup key recovery.key` makes one; keep that file in a safe place")
+	}
+	chosen, err := choose()
+	if err != nil {
+		return nil, err
+	}
+	b := &bundle{m: backup.Manifest{
+		ClusterID: c.m.ClusterID, Cluster: c.m.Cluster, Fingerprint: c.m.Fingerprint, Epoch: c.master.Epoch().Number, Revision: chosen.Revision,
+		Time: chosen.Time, Node: c.m.Name, Version: c.version, Complete: complete, Recipient: key.Recipient,
+	}}
+	for name, part := range map[string]*[]byte{pki.CACrtFile: &b.parts.CACert, pki.CAKeyFile: &b.parts.CAKey, datadir.StoreKeyFile: &b.parts.StoreKey} {
+		if *part, err = c.dir.Read(name); err != nil {
+			return nil, err
+		}
+	}
+	b.parts.GossipKeys = c.mesh.Keys().Encode()
+	if b.file, err = os.Open(chosen.Path); err != nil {
+		return nil, err
+	}
+	info, err := b.file.Stat()
+	if err != nil {
+		return nil, errors.Join(err, b.file.Close())
+	}
+	b.m.SnapshotBytes, b.parts.Snapshot = info.Size(), b.file
+	return b, nil
+}
+
+// bundle is a backup that is about to be written, from a snapshot on the disk.
+type bundle struct {
+	m     backup.Manifest
+	parts backup.Parts
+	file  *os.File
+}
+
+func (b *bundle) Write(w io.Writer) (backup.Info, error) { return backup.Write(w, b.m, b.parts) }
+
+func (b *bundle) Close() error { return b.file.Close() }
+
+// snapshotted tells the control plane of the newest snapshot on the disk.
+func (d *daemon) snapshotted(s store.StoredSnapshot) {
+	d.master.Snapshotted(master.Snapshot{Revision: s.Revision, Time: s.Time})
+}
+
+// runSnapshots takes snapshots until ctx ends.
+func (d *daemon) runSnapshots(ctx context.Context) error {
+	switch files, err := d.snapshots.Files(); {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		d.opts.Logger.Warn("local snapshots cannot be listed", "error", err)
+	case len(files) > 0:
+		d.snapshotted(files[0])
+	}
+	return d.snapshots.Run(ctx, d.member)
+}
+
+// buildHolder returns the running node's checks. On a sub they also say why it
+// holds no newer backup.
+func (d *daemon) buildHolder(board *readiness.Checker) agent.Checker {
+	d.held = backupreplica.New(backupreplica.Options{
+		Dir: d.dir.Join(datadir.HeldDir), Node: d.m.ID, Fingerprint: d.m.Fingerprint, RecoveryKey: d.dir.Join(datadir.RecoveryKeyFile),
+		Master: func() backupreplica.Master {
+			if link := d.links.Current(); link != nil {
+				return link
+			}
+			return nil
+		}, Changed: func() { d.agent.SendHeartbeat() }, Logger: d.opts.Logger,
+	})
+	if d.m.Role == topology.RoleMaster {
+		return board
+	}
+	return holderChecker{board, d.held}
+}
+
+type holderChecker struct {
+	*readiness.Checker
+	held *backupreplica.Holder
+}
+
+func (c holderChecker) Run(ctx context.Context, gate readiness.Gate) readiness.Report {
+	r := c.Checker.Run(ctx, gate)
+	if err := c.held.Refusal(); err != nil {
+		r.Results = append(r.Results, readiness.Result{
+			Check: workload.RecoveryKeyCheck, Severity: readiness.SeverityWarning, Found: err.Error(), Mend: "move the file off the board, to two safe places",
+		})
+	}
+	return r
+}
+
+// HeldBackup is the backup that this node holds for the masters, nil for none.
+func (d *daemon) HeldBackup() *workload.Held { return d.held.Holds() }
+
+// KeepBackup asks for that of a revision of the store.
+func (d *daemon) KeepBackup(revision int64) { d.held.Ask(revision) }

@@ -1,0 +1,328 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/agent"
+	"piccolo.io/piccolo/node/agent/fencer"
+	"piccolo.io/piccolo/node/agent/runner"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/cluster/advertise"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/discovery"
+	"piccolo.io/piccolo/node/cluster/failover"
+	"piccolo.io/piccolo/node/cluster/masterconn"
+	"piccolo.io/piccolo/node/cluster/mdns"
+	"piccolo.io/piccolo/node/cluster/mesh"
+	"piccolo.io/piccolo/node/feature/files"
+	"piccolo.io/piccolo/node/feature/files/sealedfiles"
+	"piccolo.io/piccolo/node/feature/images"
+	"piccolo.io/piccolo/node/feature/images/distribution"
+	"piccolo.io/piccolo/node/feature/install/preflight"
+	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/readiness"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/cache"
+	"piccolo.io/piccolo/topology"
+)
+
+// build makes every part, and settles whether this master may use its store.
+func (d *daemon) build(ctx context.Context) error {
+	for _, build := range []func(context.Context) error{
+		d.buildIdentity, d.buildFailover, d.buildMesh, d.buildNetwork, d.buildAgent, d.buildMaster, d.buildInstaller, d.buildRenewer, d.buildService,
+	} {
+		if err := build(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// buildIdentity makes what says who this node is, and where.
+func (d *daemon) buildIdentity(context.Context) error {
+	var err error
+	if d.clock, err = d.opts.Clock(d.dir); err != nil {
+		return err
+	}
+	if err := d.loadIdentity(); err != nil {
+		return err
+	}
+	if d.source, err = pki.NewSource(d.ident, d.clock); err != nil {
+		return err
+	}
+	if d.address, d.m, err = advertise.Find(d.dir, d.m, d.opts.Logger); err != nil {
+		return d.withHint(datadir.MemberFile, err)
+	}
+	d.hub, err = feed.New(feed.Options{Logger: d.opts.Logger})
+	return err
+}
+
+// buildFailover decides whether this node uses its store.
+func (d *daemon) buildFailover(ctx context.Context) error {
+	d.links = masterconn.New(masterconn.Options{
+		Member: d.m, Source: d.source, Identity: d.ident, Clock: d.clock, Version: d.opts.Version, Logger: d.opts.Logger,
+		OnAttached: d.address.Attached, OnSilence: func() { d.agent.CheckMaster() },
+	})
+	if d.m.Role == topology.RoleMaster {
+		if err := d.openSnapshots(); err != nil {
+			return err
+		}
+	}
+	d.failover = failover.New(failover.Options{
+		Config: d.opts, Dir: d.dir, Membership: d.m, Identity: d.ident, Source: d.source, Clock: d.clock, Links: d.links, Node: failoverNode{d},
+		Sealer: d.sealer, Snapshots: d.snapshots,
+	})
+	var err error
+	d.m, err = d.failover.ChooseStore(ctx)
+	return err
+}
+
+// openSnapshots makes what reads the store's key.
+func (d *daemon) openSnapshots() (err error) {
+	if d.sealer, err = store.LoadKeyFile(d.dir.Join(datadir.StoreKeyFile)); err != nil {
+		return d.withHint(datadir.StoreKeyFile, err)
+	}
+	d.snapshots, err = store.NewSnapshotStore(store.SnapshotStoreOptions{Dir: d.dir.Join(datadir.SnapshotsDir), Sealer: d.sealer, Every: d.opts.SnapshotEvery, Saved: d.snapshotted, Now: d.clock.Now, Logger: d.opts.Logger})
+	return err
+}
+
+func (d *daemon) buildMesh(context.Context) error {
+	keyring, err := gossip.LoadKeyring(d.dir.Join(datadir.GossipFile))
+	if err != nil {
+		return d.withHint(datadir.GossipFile, err)
+	}
+	profile, err := config.LinkProfile(d.m.Link)
+	if err != nil {
+		return fmt.Errorf("link in %s: %w", datadir.MemberFile, err)
+	}
+	port, epoch := uint16(d.m.GossipPort), d.m.Epoch.Known().Number
+	d.mesh, err = mesh.New(d.gossipIP(masterconn.KeptView(d.dir)), func(at netip.Addr) (*gossip.Mesh, error) {
+		profile := profile
+		if profile == "" && at != d.address.Get() { // what is behind the router is not known
+			profile = gossip.ProfileWiFi
+		}
+		meta := gossip.Meta{Role: string(d.m.Role), Version: d.opts.Version, Epoch: epoch}
+		if d.failover.UsesStore() {
+			meta.API = netip.AddrPortFrom(at, uint16(d.m.APIPort))
+		}
+		return gossip.New(gossip.Options{
+			ID: d.m.ID, Bind: machine.AnyAddress(port), Advertise: netip.AddrPortFrom(at, port),
+			Keyring: keyring, Profile: profile, Meta: meta, Hear: d.onMessage, Network: d.opts.Network, Logger: d.opts.Logger,
+		})
+	})
+	return err
+}
+
+func (d *daemon) buildAgent(ctx context.Context) error {
+	engine, err := podman.New(podman.Options{Socket: d.opts.PodmanSocket, Usable: func() error { return preflight.Mounted(d.opts.PodmanRoot) }, Logger: d.opts.Logger})
+	if err != nil {
+		return err
+	}
+	var board readiness.Options
+	if d.m.Role == topology.RoleMaster { // of a sub the masters say it
+		board.ClockDoubt = d.clock.Doubt
+	}
+	board.Overlap = d.overlap
+	checker, err := preflight.Checker(d.opts, d.m, board)
+	if err != nil {
+		return err
+	}
+	kept, err := cache.New(cache.Options{Dir: d.dir.Join(datadir.CacheDir)})
+	if err != nil {
+		return err
+	}
+	d.buildPlanRelay(kept)
+	key, err := d.ident.PublicKey()
+	if err != nil {
+		return err
+	}
+	identity := agent.Identity{
+		ID: d.m.ID, Name: d.m.Name, ClusterID: d.m.ClusterID, GossipPort: d.m.GossipPort, APIPort: d.m.APIPort,
+		Version: d.opts.Version, MachineID: machine.ID(), Instance: d.runID, DataDir: d.dir.Path(), Platform: machine.Platform(),
+		Advertise: d.advertised(), Key: key, TunnelKey: d.tunnelKey,
+	}
+	masters := d.m.Masters
+	d.finder = discovery.NewFinder(d.lookout(), d.links.IsMaster, func() { d.agent.Retry() })
+	if d.failover.UsesStore() {
+		// A master's own agent needs no network to reach it.
+		masters = []string{workload.HostPort("127.0.0.1", d.m.APIPort)}
+	}
+	streams := cmp.Or[agent.Streams](d.opts.Streams, engine)
+	d.buildLogShipping(kept, streams)
+	checks := d.buildHolder(checker)
+	if err := d.buildFiles(engine); err != nil {
+		return err
+	}
+	if d.network != nil {
+		d.buildWeb()
+	}
+	d.images, err = distribution.New(distribution.Options{
+		Self: d.m, Dir: d.dir.Join(datadir.ImagesDir), KeepAll: d.failover.UsesStore(), Port: d.opts.APIPort, Engine: engine, Source: d.source, Clock: d.clock,
+		View: func() workload.View { return d.agent.View() }, Attached: func() string { return d.agent.Status().Master },
+		Console: d.subConsole(), Secret: d.files.Login, Registries: registries, Logger: d.opts.Logger,
+	})
+	if err != nil {
+		return err
+	}
+	if err := d.buildOutbox(); err != nil {
+		return err
+	}
+	d.health = podman.NewHealthChecker(podman.HealthOptions{
+		Dir: filepath.Join(d.opts.RunDir, "health"), Launch: d.opts.Launch, Exec: engine.Exec, Logger: d.opts.Logger,
+	})
+	d.agent, err = agent.New(agent.Options{
+		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
+		Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
+		Settle: func(ctx context.Context) error { return machine.Settle(ctx, d.opts.PodmanRoot, "/etc/containers") }, // the networks are there
+	})
+	return err
+}
+
+// containers are Podman's, with images out of the cluster and health checks that need no Podman.
+type containers struct {
+	distribution.Engine
+	*podman.HealthChecker
+}
+
+// lookout is where this node looks for masters.
+func (d *daemon) lookout() discovery.Options {
+	o := discovery.Options{Mesh: d.mesh, Fingerprint: d.m.Fingerprint, Logger: d.opts.Logger}
+	if !d.address.Get().IsLoopback() && !d.opts.NoDiscovery {
+		o.Browse = mdns.Browse
+	}
+	return o
+}
+
+// guard ends exclusive containers when the daemon is gone, nil for none.
+func (d *daemon) guard() runner.Guard {
+	if len(d.opts.Guard) == 0 {
+		return nil
+	}
+	return fencer.New(filepath.Join(d.opts.RunDir, "guard.sock"), d.opts.Guard...)
+}
+
+// podmanConfig has Podman's registries.conf.
+const podmanConfig = "/etc/containers"
+
+// registries are the hosts that this machine's Podman pulls an image from.
+func registries(r workload.ImageRef) []string { return images.Registries(podmanConfig, r) }
+
+// buildFiles makes the key of the sealed copies from the node's own: it never leaves
+// the board, and a node that has left its cluster has none any more.
+func (d *daemon) buildFiles(engine *podman.Engine) error {
+	key, err := d.ident.Derive("sealed files", sealedfiles.KeyBytes)
+	if err != nil {
+		return err
+	}
+	kept, err := sealedfiles.Open(sealedfiles.Options{Dir: d.dir.Join(datadir.SealedDir), Key: key, MaxBytes: workload.MaxFileBytes})
+	if err != nil {
+		return err
+	}
+	containers := func(ctx context.Context) (out []workload.Instance, err error) {
+		list, err := engine.List(ctx)
+		for _, c := range list {
+			out = append(out, workload.Labelled(c.Labels))
+		}
+		return out, err
+	}
+	d.files = files.New(files.Options{
+		Dir: filepath.Join(d.opts.RunDir, "files"), Node: d.m.ID, Kept: kept, Master: func() files.Master {
+			if link := d.links.Current(); link != nil {
+				return link
+			}
+			return nil
+		}, Containers: containers, Tell: d.recordEvent, Logger: d.opts.Logger,
+		Older: func() bool { return d.agent.Status().PlanTrouble != "" }, Registries: registries,
+	})
+	return nil
+}
+
+func (d *daemon) buildMaster(context.Context) error {
+	if !d.failover.UsesStore() {
+		return nil
+	}
+	d.peers = masterconn.NewPeers(d.links, d.failover.ExchangeEpochs, d.compareClocks)
+	var err error
+	if d.ca, err = pki.LoadCA(d.dir.Path(), d.clock); err != nil {
+		return d.withHint(pki.CAKeyFile, err)
+	}
+	if !d.clock.Now().Before(d.source.Current().NotAfter) || !d.certified() {
+		if err := d.replaceOwn(d.ca); err != nil {
+			return err
+		}
+	}
+	stored := d.failover.StoreOptions()
+	stored.ConfirmLeadership = d.failover.ConfirmLeadership
+	if d.member, err = store.New(stored); err != nil {
+		return err
+	}
+	d.seeker = discovery.NewSeeker(d.lookout(), d.member, d.agent.View, d.failover.CheckEpochs)
+	seed, err := d.seed()
+	if err != nil {
+		return d.withHint(datadir.SeedFile, err)
+	}
+	d.master, err = master.New(master.Options{
+		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Prober: d.mesh, Publisher: publisher{d},
+		Peers: d.peers, Parents: parents{d}, Secrets: func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) }, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
+		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, Doubt: d.failover.CheckEpochs, Outrun: d.failover.ReportNewerEpoch, Inherit: d.failover.TakeOver,
+		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: registries,
+		ReleaseKeys: d.opts.ReleaseKeys, Built: d.opts.BuildTime,
+	})
+	if err != nil {
+		return err
+	}
+	d.failover.Serve(d.member, d.master)
+	d.images.Serve(d.master.Apps())
+	return nil
+}
+
+func (d *daemon) buildRenewer(context.Context) (err error) {
+	renew := d.links.Renew
+	if d.ca != nil {
+		renew = d.signOwn
+	}
+	d.renewer, err = pki.NewRenewer(pki.RenewerOptions{Source: d.source, Clock: d.clock, Renew: renew, Logger: d.opts.Logger})
+	return err
+}
+
+func (d *daemon) buildService(context.Context) error {
+	h := &cachedView{m: d.m, agent: d.agent, mesh: d.mesh}
+	o := api.Options{Self: self{d, h}, Fingerprint: d.m.Fingerprint, Now: d.clock.Now, Logger: d.opts.Logger}
+	o.Recovery, o.EventHistory = d.failover, ownHistory{d}
+	if d.network != nil {
+		o.Networking = networking{d.paths, d.network, d.hears, d.m.ID}
+	}
+	if d.master != nil {
+		k := &knowledge{Master: d.master, before: h, failover: d.failover, self: d.m.ID}
+		o.Knowledge, o.Figures, o.Administration, o.Tokens = k, k, d.master, d.master
+		o.Alerting, o.Plans, o.EventHistory = d.master, d.master, clusterHistory{d.master, ownHistory{d}}
+		o.AppRecords, o.AppStatus, o.FileStore, o.Addresses = d.master.Apps(), d.master.Apps(), d.master.Apps(), d.master.Apps()
+		o.Enrolment, o.Sessions, o.Masters, o.Freshness = d.master, d.master, d.master, d.master
+		o.Streams, o.StreamHub, o.Clusters = d.master, d.master, d.master.Clusters()
+		o.Audit, o.Users, o.Notifier, o.HostVolumes, o.UsageHistory = d.master.Audit(), d.master.Users(), d.master.Notifier(), d.master.Apps(), d.master
+		o.Upgrades, o.MasterAddress = d.master.Upgrades(), d.api
+	} else {
+		o.Knowledge, o.Figures = h, h
+		o.Streams, o.LocalWork, o.Recorder = d.agent, localWork{d.agent}, recorder{d}
+	}
+	c := &backups{m: d.m, version: d.opts.Version, dir: d.dir, held: d.held, master: d.master, member: d.member, snapshots: d.snapshots, mesh: d.mesh}
+	o.Backups = c
+	if d.master != nil {
+		o.HeldBundles = c
+		o.ImageIndex, o.Blobs = d.master.Apps(), d.images
+	}
+	var err error
+	d.service, err = api.New(o)
+	return err
+}

@@ -1,0 +1,171 @@
+package daemon
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/agent"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/mesh"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// cachedView is what a sub knows: its own containers, and the cluster as a
+// master told it last. It lets the local socket answer at any time.
+type cachedView struct {
+	m     datadir.Membership
+	agent *agent.Agent
+	mesh  *mesh.Mesh
+}
+
+func (h *cachedView) Nodes() []topology.Node {
+	v, st := h.agent.View(), h.agent.Status()
+	seen := h.reachedPlans()
+	broken := brokenLinks(h.mesh.Links(), v.Nodes)
+	if !slices.ContainsFunc(v.Nodes, func(n topology.Node) bool { return n.ID == h.m.ID }) { // its view is lost
+		v.Nodes = append(slices.Clone(v.Nodes), topology.Node{ID: h.m.ID, Name: h.m.Name, Role: h.m.Role, IP: h.m.Address, GossipPort: h.m.GossipPort, APIPort: h.m.APIPort, Labels: map[string]string{}})
+	}
+	out := make([]topology.Node, len(v.Nodes))
+	for i, n := range v.Nodes {
+		out[i] = known(n)
+		out[i].Link, out[i].Degraded = string(h.mesh.Profile(n.ID)), broken[n.ID]
+		if n.ID == h.m.ID {
+			out[i].PlanRevision, out[i].AppliedRevision, out[i].ApplyError = st.NewestRevision, st.PlanRevision, st.ApplyError
+			out[i].Contested = st.Contested != 0
+		} else if st.Mode.Allows(agent.OperationNeighbour) {
+			plan, reached := seen[n.ID]
+			out[i].AppliedRevision, out[i].Reached = plan, &reached
+		}
+	}
+	return out
+}
+
+// reachedPlans are the plans that the others obey whom this node reaches itself, by their ids.
+// The mesh also knows of those whom only others reach.
+func (h *cachedView) reachedPlans() map[string]int64 {
+	out := map[string]int64{}
+	for _, m := range h.mesh.Members() {
+		if m.State == gossip.Alive {
+			out[m.ID] = m.Meta.Plan
+		}
+	}
+	for _, l := range h.mesh.Links() {
+		if l.From == h.m.ID {
+			delete(out, l.To)
+		}
+	}
+	return out
+}
+
+// reachableNodes is whom this node sees, where it reaches no master.
+func (h *cachedView) reachableNodes() *api.ReachableNodes {
+	st := h.agent.Status()
+	if !st.Mode.Allows(agent.OperationNeighbour) {
+		return nil
+	}
+	out, seen := &api.ReachableNodes{Nodes: []api.Neighbour{}, NewestPlan: st.PlanRevision}, h.reachedPlans()
+	for _, n := range h.agent.View().Nodes {
+		if plan, ok := seen[n.ID]; ok && n.ID != h.m.ID {
+			out.Nodes = append(out.Nodes, api.Neighbour{ID: n.ID, Name: n.Name, Role: n.Role, PlanRevision: plan})
+			out.NewestPlan = max(out.NewestPlan, plan)
+		}
+	}
+	slices.SortFunc(out.Nodes, func(a, b api.Neighbour) int { return strings.Compare(a.Name, b.Name) })
+	return out
+}
+
+// known is a node without what only the masters know: what they keep in memory
+// is old, or missing, in a view.
+func known(n topology.Node) topology.Node {
+	n = n.Clone()
+	n.LastHeartbeat, n.Usage = nil, nil
+	n.PlanRevision, n.AppliedRevision, n.ApplyError = 0, 0, ""
+	return n
+}
+
+// brokenLinks are the links that do not work, by the id of either end: what every
+// node hears in the mesh.
+func brokenLinks(links []gossip.Link, nodes []topology.Node) map[string][]topology.Link {
+	names, out := map[string]string{}, map[string][]topology.Link{}
+	for _, n := range nodes {
+		names[n.ID] = n.Name
+	}
+	for _, l := range links {
+		if from, to := names[l.From], names[l.To]; from != "" && to != "" {
+			shown := topology.Link{From: from, To: to}
+			out[l.From], out[l.To] = append(out[l.From], shown), append(out[l.To], shown)
+		}
+	}
+	return out
+}
+
+// Containers of other nodes are the masters' to tell.
+func (h *cachedView) Containers(node string) []workload.Container {
+	if node != "" && node != h.m.ID {
+		return []workload.Container{}
+	}
+	list, stopped := append([]workload.Container{}, h.agent.Containers()...), h.agent.StoppedLocally()
+	name := nameIn(h.agent.View(), h.m)
+	for i, c := range list {
+		list[i].NodeName = name
+		if slices.Contains(stopped, c.Labels[workload.LabelInstance]) {
+			list[i].Reason = workload.StoppedLocally
+		}
+	}
+	return list
+}
+
+// Instances of other nodes are the masters' to tell.
+func (h *cachedView) Instances(app string) []workload.InstanceStatus {
+	list := slices.DeleteFunc(h.agent.Instances(), func(i workload.InstanceStatus) bool { return app != "" && i.App != app })
+	name := nameIn(h.agent.View(), h.m)
+	for i := range list {
+		list[i].NodeName = name
+	}
+	slices.SortFunc(list, workload.InstanceStatus.Compare)
+	return list
+}
+
+func (h *cachedView) Topology() topology.ClusterTopology {
+	t := topology.ClusterTopology{ID: h.m.ClusterID, Name: h.m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()}
+	v := h.agent.View()
+	if v.Config.Validate() == nil { // a view of an older master has none
+		t.Config = v.Config
+	}
+	return t.WithNodes(v.Nodes)
+}
+
+func (h *cachedView) Alerts() []workload.Alert {
+	list, name := h.agent.Alerts(), nameIn(h.agent.View(), h.m)
+	for i := range list {
+		list[i].NodeName = name
+	}
+	return list
+}
+
+// AsOf is when a master was heard of last: on a healthy node a heartbeat ago at
+// most.
+func (h *cachedView) AsOf() *time.Time {
+	at := h.agent.View().AsOf
+	return &at
+}
+
+// ContainerStats measures this board's own containers.
+func (h *cachedView) ContainerStats(ctx context.Context, _ string) (map[string]workload.ContainerStats, error) {
+	return h.agent.Stats(ctx)
+}
+
+// nameIn is the node's name as the masters have it.
+func nameIn(v workload.View, m datadir.Membership) string {
+	for _, n := range v.Nodes {
+		if n.ID == m.ID && n.Name != "" {
+			return n.Name
+		}
+	}
+	return m.Name
+}

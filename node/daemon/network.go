@@ -1,0 +1,301 @@
+package daemon
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/crypto/curve25519"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/mdns"
+	"piccolo.io/piccolo/node/feature/install/preflight"
+	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/network"
+	"piccolo.io/piccolo/node/network/address"
+	"piccolo.io/piccolo/node/network/endpoints"
+	"piccolo.io/piccolo/node/network/paths"
+	"piccolo.io/piccolo/node/network/ports"
+	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/node/network/web"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// buildNetwork makes this node's part of the cluster's network, if it takes part in that.
+func (d *daemon) buildNetwork(context.Context) error {
+	if len(d.opts.Tunnel) == 0 {
+		return nil
+	}
+	key, err := d.ident.Derive("tunnel", curve25519.ScalarSize)
+	if err != nil {
+		return err
+	}
+	if d.tunnelKey, err = curve25519.X25519(key, curve25519.Basepoint); err != nil {
+		return err
+	}
+	view := func() workload.View { return d.agent.View() }
+	d.paths = paths.New(paths.Options{
+		Self: topology.Node{ID: d.m.ID, Name: d.m.Name}, Mesh: d.mesh, View: view, Plan: func() workload.ClusterNetwork { return d.network.State().Network },
+		Refresh: func() { d.network.Refresh() }, Renew: func() { d.network.Renew() }, Reset: func(node string) { d.network.Reset(node) },
+		Warn: func(message, hint string) { d.agent.Warn(paths.AlertTunnel, message, hint) }, Logger: d.opts.Logger,
+	})
+	d.endpoints = endpoints.New(endpoints.Options{
+		Identity: d.ident, Run: d.mesh.Instance, Probe: d.paths.Probe, Send: d.paths.Send, OnChange: func() { d.network.Refresh() }, Logger: d.opts.Logger,
+	})
+	d.network = network.New(network.Options{
+		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: d.forward, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken, Logger: d.opts.Logger,
+	})
+	d.addresses = address.New(address.Options{Hears: d.hears, Send: d.mesh.Tell, OnChange: d.addressesChanged, Logger: d.opts.Logger})
+	return nil
+}
+
+// hears reports whether this node hears another one, and the masters do.
+func (d *daemon) hears(id string) bool {
+	return d.mesh.Hears(id) && !slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool { return n.ID == id && n.Lost() })
+}
+
+// addressesChanged is called when this board holds other addresses of the cluster than before.
+func (d *daemon) addressesChanged() {
+	d.agent.ReportSoon()
+	wake.Up(d.hostsChanged)
+}
+
+// onLinkChange is to be called when this board has other links or addresses than before.
+func (d *daemon) onLinkChange() {
+	if d.addresses != nil {
+		d.addresses.Check()
+		d.network.Refresh()
+		d.addressesChanged()
+	}
+}
+
+// LANs are those that this board has a working link to.
+func (d *daemon) LANs() []string {
+	if d.addresses == nil {
+		return nil
+	}
+	all, err := netmon.LANs()
+	if err != nil {
+		d.opts.Logger.Warn("this board's networks are not known", "error", err)
+	}
+	return sortedTexts(all, func(l netmon.LAN) string { return l.Prefix.String() })
+}
+
+// HeldAddresses are those of the cluster that this node has.
+func (d *daemon) HeldAddresses() []string {
+	if d.addresses == nil {
+		return nil
+	}
+	return sortedTexts(d.addresses.Assigned(), netip.Addr.String)
+}
+
+func sortedTexts[T any](all []T, text func(T) string) []string {
+	var out []string
+	for _, x := range all {
+		out = append(out, text(x))
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// CheckAddress refuses an address that is not on this board's LAN, or in use there.
+func (d *daemon) CheckAddress(ctx context.Context, text string) error {
+	a, err := netip.ParseAddr(text)
+	if err != nil {
+		return err
+	}
+	return address.Available(ctx, a)
+}
+
+// ownPorts are those that piccolo uses on each node, beside those that others are told.
+func (d *daemon) ownPorts() []workload.PublishedPort {
+	return []workload.PublishedPort{
+		{HostPort: config.TunnelPort, Protocol: "udp"}, {HostPort: network.NamesPort, Protocol: "udp"}, {HostPort: network.NamesPort}, {HostPort: d.m.EtcdPeerPort},
+	}
+}
+
+// Subnets are those that this board is in or has a route to.
+func (d *daemon) Subnets() []string {
+	if d.network == nil {
+		return nil
+	}
+	all, err := netmon.Subnets()
+	if err != nil {
+		d.opts.Logger.Warn("this board's networks are not known", "error", err)
+	}
+	return sortedTexts(all, netip.Prefix.String)
+}
+
+// overlap says which network of this board the cluster's overlaps; empty for none.
+func (d *daemon) overlap() (string, error) {
+	if d.network == nil {
+		return "", nil
+	}
+	return preflight.Overlap(d.network.Range())
+}
+
+// startTunnel starts the process that has a tunnel's interface where the kernel knows no
+// WireGuard. It outlives this one.
+func (d *daemon) startTunnel(name string) error {
+	command := append(slices.Clone(d.opts.Tunnel), name)
+	if d.opts.Start != nil {
+		return d.opts.Start("piccolo-tunnel", "Piccolo's network between boards", command)
+	}
+	cmd := exec.Command(command[0], command[1:]...)
+	cmd.Dir, cmd.Env, cmd.Stderr, cmd.SysProcAttr = "/", []string{}, os.Stderr, &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	go func() { _ = cmd.Wait() }() // the tunnel says what is wrong
+	return nil
+}
+
+// forward has the kernel pass packets on, as Podman does for its first container.
+func (d *daemon) forward() error {
+	const path = "/proc/sys/net/ipv4/ip_forward"
+	if on, err := os.ReadFile(path); err == nil && bytes.Equal(bytes.TrimSpace(on), []byte("1")) {
+		return nil
+	}
+	if d.opts.Start != nil {
+		return d.opts.Start("piccolo-forward", "Packets for containers are passed on", []string{"/bin/sh", "-c", "echo 1 >" + path})
+	}
+	if err := os.WriteFile(path, []byte("1"), 0o644); err != nil {
+		return fmt.Errorf("have the kernel pass packets on: %w", err)
+	}
+	return nil
+}
+
+// onNeighbour tells the network which nodes the mesh hears.
+func (d *daemon) onNeighbour(e gossip.Event) {
+	if d.network == nil {
+		return
+	}
+	switch e.Kind {
+	case gossip.Joined:
+		d.paths.NodeJoined(e.Member.ID, e.Member.Meta.Instance)
+		d.endpoints.NodeJoined(e.Member.ID, e.Member.Meta.Instance)
+		d.addresses.NodeJoined()
+	case gossip.Rewired:
+		d.paths.Changed()
+		d.network.Refresh()
+	case gossip.Silent, gossip.Died, gossip.Departed:
+		d.paths.Suspect(e.Member.ID)
+		d.endpoints.Suspect(e.Member.ID)
+		d.addresses.Check()
+	}
+}
+
+// ownInstances tells the network how this node's instances are, once that is known.
+func (d *daemon) ownInstances() {
+	if d.network != nil && d.agent.Looked() {
+		d.endpoints.SetLocal(d.agent.Instances())
+	}
+}
+
+// Drain returns when clients are led to others than an instance that is to go.
+func (d *daemon) Drain(ctx context.Context, i workload.Instance) {
+	if d.network != nil {
+		d.network.Drain(ctx, i)
+	}
+}
+
+// keepRules has the network's rules loaded again when somebody has removed them, and other
+// programs' let containers through.
+func (d *daemon) keepRules(ctx context.Context) error {
+	return netmon.FirewallChanged(ctx, d.opts.Logger, func(ctx context.Context) error {
+		if !d.network.Range().IsValid() {
+			return nil
+		}
+		there, err := netmon.TableThere(rules.Name)
+		if err == nil && !there {
+			d.network.RulesRemoved()
+		}
+		return errors.Join(err, network.Open(ctx))
+	})
+}
+
+// keepHairpins has containers reach themselves by their service's address.
+func (d *daemon) keepHairpins(ctx context.Context) error {
+	return netmon.Hairpin(ctx, d.opts.Logger, d.network.Contains)
+}
+
+// portsTaken raises an alert while other programs of this board have published ports.
+func (d *daemon) portsTaken(taken []ports.Port) {
+	if len(taken) == 0 {
+		d.agent.Warn(workload.AlertPorts, "", "")
+		return
+	}
+	d.agent.Warn(workload.AlertPorts, fmt.Sprintf("another program has port %s of this board, which an app publishes: only the other boards lead to the app", taken[0]),
+		"`ss -lntup` on the board names the program: stop it, and this ends by itself")
+}
+
+// buildWeb makes what answers for the names of hosts.
+func (d *daemon) buildWeb() {
+	d.web = web.New(web.Options{HTTP: ":80", HTTPS: ":443", Certificate: d.files.Certificate, OnListen: d.webListens, Logger: d.opts.Logger})
+}
+
+// obeyWeb takes the hosts that a plan has; n is nil where there is no network.
+func (d *daemon) obeyWeb(n *workload.ClusterNetwork) {
+	routes := map[string]web.Route{}
+	if n != nil && n.Slot > 0 {
+		for _, v := range n.Services {
+			if v.Web != nil {
+				routes[v.Web.Host] = web.Route{Web: *v.Web, To: netip.AddrPortFrom(n.Range.Service(v.Number), uint16(v.Web.Port))}
+			}
+		}
+	}
+	d.web.Set(routes)
+	wake.Up(d.hostsChanged)
+}
+
+// localHosts are the names in .local that lead to the cluster's address, while this board has that.
+func (d *daemon) localHosts() mdns.Hosts {
+	held := d.addresses.Assigned()
+	if len(held) == 0 {
+		return mdns.Hosts{}
+	}
+	plan := d.network.State().Network
+	var names []string
+	for _, w := range plan.Hosts() {
+		if strings.HasSuffix(w.Host, ".local") && len(names) < mdns.MaxHosts {
+			names = append(names, w.Host)
+		}
+	}
+	if len(names) == 0 {
+		return mdns.Hosts{}
+	}
+	return mdns.Hosts{Names: strings.Join(names, " "), Address: held[0]}
+}
+
+// announceHosts tells the LAN where names in .local lead, until ctx ends.
+func (d *daemon) announceHosts(ctx context.Context) error {
+	if d.opts.NoDiscovery {
+		<-ctx.Done()
+		return nil
+	}
+	return mdns.Announce(ctx, d.localHosts, d.hostsChanged, func(err error) {
+		d.opts.Logger.Warn("names in .local are not announced on this board's network", "error", err)
+	})
+}
+
+// webListens raises an alert while this board does not answer for hosts.
+func (d *daemon) webListens(err error) {
+	switch {
+	case err == nil:
+		d.agent.Warn(workload.AlertHosts, "", "")
+	case errors.Is(err, syscall.EADDRINUSE):
+		d.agent.Warn(workload.AlertHosts, "another program has port 80 or 443 of this board, so it does not answer for hosts: "+err.Error(), "`ss -ltnp` on the board names the program: stop it, and this ends by itself")
+	default:
+		d.agent.Warn(workload.AlertHosts, "this board does not answer for hosts: "+err.Error(), "install this release of piccolo again: its service must be allowed to use ports 80 and 443")
+	}
+}

@@ -1,0 +1,126 @@
+package daemon_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestColdBootAlone: a sub loses its power and its masters, and comes back with a
+// clock in 1970 and a certificate that has run out. All its work starts, with its
+// secrets; root acts on it on the machine itself; what only masters do is refused by
+// name; and when a master is there again its plan counts.
+func TestColdBootAlone(t *testing.T) {
+	t.Parallel()
+	c := nodetest.With(t, 2, nodetest.Options{Log: true})
+	master, sub := c.Master(), c.Node(1)
+	app := everywhere("shop")
+	app.Services[0].Spec.Secrets = []workload.SecretUse{{Name: "db-password", Target: "/run/secrets/db-password", UID: os.Getuid(), GID: os.Getgid(), Mode: 0o400}}
+	_, err := master.API().PutFile(bounded(t), workload.KindSecret, "db-password", api.FileContent{Content: []byte("hunter2")})
+	ok(t, err)
+	_, err = master.API().Deploy(bounded(t), app, false)
+	ok(t, err)
+	waitRunning(t, sub, "shop")
+	nodetest.Eventually(t, nodetest.Patience, "a sealed copy", func() error {
+		if list, err := filepath.Glob(filepath.Join(sub.Options.DataDir, "sealed", "secret-db-password-*")); err != nil || len(list) != 1 {
+			return fmt.Errorf("%v, %v", list, err)
+		}
+		return nil
+	})
+
+	before, err := sub.API().Containers(bounded(t), sub.Name, false)
+	ok(t, err)
+	master.Kill()
+	sub.Kill()
+	ok(t, os.RemoveAll(filepath.Join(sub.Options.RunDir, "files")))
+	sub.Podman.Drop(before.Value[0].ID)
+	sub.Options.Wall = func() time.Time { return time.Unix(60, 0) }
+	later(sub, 400*24*time.Hour)
+	sub.Start()
+	ok(t, sub.Err())
+	waitRunning(t, sub, "shop")
+	placed, err := filepath.Glob(filepath.Join(sub.Options.RunDir, "files", "secret-db-password-*"))
+	if err != nil || len(placed) != 1 {
+		t.Fatalf("%v, %v", placed, err)
+	}
+	if content, err := os.ReadFile(placed[0]); err != nil || string(content) != "hunter2" {
+		t.Errorf("%q, %v", content, err)
+	}
+	st, err := sub.API().Status(bounded(t))
+	ok(t, err)
+	if s := st.Value.Self; s.Mode != "Offline" || s.Attached || s.PlanRevision == 0 || s.PlanAsOf.IsZero() || s.PlanTrouble != "" || !s.CertificateExpires.Before(s.Now) {
+		t.Errorf("%+v", s)
+	}
+	actAlone(t, sub)
+
+	later(master, 400*24*time.Hour)
+	master.Start()
+	ok(t, master.Err())
+	waitMode(t, sub, "Online", "")
+	waitRunning(t, sub, "shop")
+	c.WaitStatus(sub, topology.StatusReady)
+}
+
+// actAlone is what root does on a sub without masters; it leaves the app stopped.
+func actAlone(t *testing.T, sub *nodetest.Node) {
+	t.Helper()
+	d, err := sub.API().RestartApp(bounded(t), "shop", []string{"web"})
+	if err != nil || d.Node != sub.Name || len(d.Instances) != 1 || !d.Changed {
+		t.Errorf("restart: %+v, %v", d, err)
+	}
+	d, err = sub.API().StopApp(bounded(t), "shop")
+	if err != nil || d.Node != sub.Name || !d.Changed {
+		t.Errorf("stop: %+v, %v", d, err)
+	}
+	nodetest.Eventually(t, nodetest.Patience, "it is stopped", func() error {
+		list, err := sub.API().Instances(bounded(t), "shop")
+		if err != nil {
+			return err
+		}
+		if len(list.Value) != 1 || list.Value[0].State != workload.StateStopped || list.Value[0].Reason != workload.StoppedLocally {
+			return fmt.Errorf("%+v", list.Value)
+		}
+		containers, err := sub.API().Containers(bounded(t), sub.Name, false)
+		if err == nil && (len(containers.Value) != 1 || containers.Value[0].Reason != workload.StoppedLocally) {
+			err = fmt.Errorf("%+v", containers.Value)
+		}
+		return err
+	})
+	st, err := sub.API().Status(bounded(t))
+	if ok(t, err); len(st.Value.Self.StoppedLocally) != 1 {
+		t.Errorf("%+v", st.Value.Self)
+	}
+	if _, err := sub.API().StopApp(bounded(t), "other"); !isKindOf(err, api.KindNotFound) {
+		t.Errorf("an app that it does not have: %v", err)
+	}
+	for what, try := range map[string]func() error{
+		"change apps, secrets or configs": func() error { _, err := sub.API().Deploy(bounded(t), everywhere("more"), false); return err },
+		"change the cluster's nodes": func() error {
+			_, err := sub.API().PatchNode(bounded(t), sub.Name, api.NodePatch{Labels: map[string]*string{"a": ptr("b")}})
+			return err
+		},
+		"make or take back tokens": func() error { _, err := sub.API().CreateToken(bounded(t), api.TokenRequest{}); return err },
+	} {
+		if err := try(); !isKindOf(err, api.KindUnavailable) || !strings.Contains(err.Error(), "reaches no master, and only masters "+what) || !strings.Contains(err.Error(), "piccolo app stop|start|restart") {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	events, err := sub.API().Events(bounded(t), api.EventQuery{})
+	if text := fmt.Sprint(events.Value); err != nil || !strings.Contains(text, "stop shop on "+sub.Name) || strings.Contains(text, "more") {
+		t.Errorf("%v, %s", err, text)
+	}
+}
+
+func isKindOf(err error, kind api.Kind) bool {
+	var e *api.Error
+	return errors.As(err, &e) && e.Kind == kind
+}

@@ -1,0 +1,135 @@
+package daemon_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/topology"
+)
+
+// recoveryKeyOf reads what init left.
+func recoveryKeyOf(t testing.TB, n *nodetest.Node) backup.Key {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(n.Options.DataDir, datadir.RecoveryKeyFile))
+	ok(t, err)
+	key, err := backup.ParseKey(text)
+	ok(t, err)
+	return key
+}
+
+// TestAllMastersLost: the only master burns, and the cluster comes back on a
+// fresh board, at another address, from the backup that a sub holds. The subs
+// find it by themselves.
+func TestAllMastersLost(t *testing.T) {
+	t.Parallel()
+	c := nodetest.With(t, 3, nodetest.Options{Log: true})
+	burnt, subs := c.Master(), []*nodetest.Node{c.Node(1), c.Node(2)}
+	key := recoveryKeyOf(t, burnt)
+	before := c.Init
+	room := "attic"
+	_, err := burnt.API().PatchNode(bounded(t), subs[0].Name, api.NodePatch{Labels: map[string]*string{"room": &room}})
+	ok(t, err)
+
+	var saved bytes.Buffer
+	ok(t, burnt.API().SaveBackup(bounded(t), &saved))
+	v, err := setup.VerifyBackup(t.Context(), bytes.NewReader(saved.Bytes()), &key)
+	ok(t, err)
+	if !v.Opened || v.Records < 5 || !v.Complete || v.ClusterID != before.ClusterID {
+		t.Errorf("the backup is %+v", v)
+	}
+	held := filepath.Join(subs[1].Options.DataDir, "held", "backup.piccolo")
+	nodetest.Eventually(t, nodetest.Patience, "two subs hold a backup", func() error {
+		list, err := burnt.API().Backups(bounded(t))
+		if err == nil && len(list.Value.Held) != 2 {
+			err = fmt.Errorf("they are %v, of snapshots %v", list.Value.Held, list.Value.Snapshots)
+		}
+		return err
+	})
+	own, err := subs[1].API().Backups(bounded(t))
+	ok(t, err)
+	if len(own.Value.Held) != 1 || own.Value.Held[0].Path != held {
+		t.Errorf("the sub says that it holds %v", own.Value.Held)
+	}
+
+	burnt.Kill()
+	ok(t, os.RemoveAll(burnt.Options.DataDir))
+	f, err := os.Open(held)
+	ok(t, err)
+	defer f.Close()
+	fresh, res := c.Restore("fresh", f, key)
+	if res.ClusterID != before.ClusterID || res.Fingerprint != before.Fingerprint || len(res.Subs) != 2 || len(res.Masters) != 1 {
+		t.Errorf("restored is %+v", res)
+	}
+	if _, err := os.Stat(filepath.Join(fresh.Options.DataDir, datadir.RestoreFile)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the backup's snapshot is left: %v", err)
+	}
+	for _, sub := range subs {
+		ask(t, fresh, sub, topology.StatusReady)
+		waitMode(t, sub, "Online", "")
+	}
+	ask(t, fresh, fresh, topology.StatusReady)
+	ask(t, fresh, burnt, topology.StatusNotReady)
+	if _, err := fresh.API().Node(bounded(t), burnt.ID); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestRestoreAgain: the power goes before the end of a restore, and it is done again.
+func TestRestoreAgain(t *testing.T) {
+	t.Parallel()
+	c := nodetest.New(t, 1)
+	var saved bytes.Buffer
+	ok(t, c.Master().API().SaveBackup(bounded(t), &saved))
+	n := c.Prepare("fresh")
+	n.Options.APIPort, n.Options.EtcdPeerPort = nodetest.FreePort(t), nodetest.FreePort(t)
+	for range 2 {
+		_, err := setup.Restore(t.Context(), setup.RestoreOptions{
+			InitOptions: setup.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(saved.Bytes()), Key: recoveryKeyOf(t, c.Master()),
+		})
+		ok(t, err)
+		ok(t, os.Remove(filepath.Join(n.Options.DataDir, datadir.MemberFile))) // it is written last
+	}
+}
+
+// TestRestoreRefuses: nothing is left of a restore that failed.
+func TestRestoreRefuses(t *testing.T) {
+	t.Parallel()
+	c := nodetest.New(t, 1)
+	key := recoveryKeyOf(t, c.Master())
+	var saved bytes.Buffer
+	ok(t, c.Master().API().SaveBackup(bounded(t), &saved))
+	other, err := backup.NewKey(key.Cluster, key.Fingerprint, time.Now())
+	ok(t, err)
+	n := c.Prepare("fresh")
+	n.Options.APIPort, n.Options.EtcdPeerPort = nodetest.FreePort(t), nodetest.FreePort(t)
+	for name, x := range map[string]struct {
+		data []byte
+		key  backup.Key
+		want error
+	}{
+		"truncated":   {saved.Bytes()[:saved.Len()-100], key, backup.ErrDamaged},
+		"another key": {saved.Bytes(), other, backup.ErrWrongKey},
+	} {
+		_, err := setup.Restore(t.Context(), setup.RestoreOptions{InitOptions: setup.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(x.data), Key: x.key})
+		if !errors.Is(err, x.want) {
+			t.Errorf("%s: %v", name, err)
+		}
+		if _, err := os.Stat(n.Options.DataDir); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("%s: something is left in the data directory: %v", name, err)
+		}
+	}
+	_, err = setup.Restore(t.Context(), setup.RestoreOptions{InitOptions: setup.InitOptions{Options: c.Master().Options, Name: "main"}, Backup: bytes.NewReader(saved.Bytes()), Key: key})
+	if !errors.Is(err, datadir.ErrLocked) && !errors.Is(err, datadir.ErrMember) {
+		t.Errorf("on a member: %v", err)
+	}
+}

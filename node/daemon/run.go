@@ -1,0 +1,324 @@
+package daemon
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/api/rest"
+	"piccolo.io/piccolo/node/api/rpc"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/failover"
+	"piccolo.io/piccolo/node/cluster/masterconn"
+	"piccolo.io/piccolo/node/feature/install/preflight"
+	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/network/rules"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// garbage is by how many percent the heap grows before it is collected, half of
+// Go's default: 3 MB less on a master. An idle node makes so little garbage that
+// this costs it one short collection a minute.
+const garbage = 50
+
+// Run is the daemon of a node that belongs to a cluster: it resumes from the
+// data directory and works until ctx ends or the node has left. It needs
+// neither a master nor a network to start. Errors: datadir.ErrLocked,
+// datadir.ErrNotMember, or what kept a part from working.
+func Run(ctx context.Context, o config.Options) (err error) {
+	if err := o.Validate(); err != nil {
+		return fmt.Errorf("run node: %w", err)
+	}
+	o = o.WithDefaults()
+	defer debug.SetGCPercent(debug.SetGCPercent(garbage))
+	switch _, err := datadir.ReadMembership(o.DataDir); {
+	case errors.Is(err, datadir.ErrNotMember):
+		if missing := preflight.Mounted(o.DataDir); missing != nil {
+			return fmt.Errorf("run node: its data in %s: %w", o.DataDir, missing)
+		}
+		return err
+	case errors.Is(err, datadir.ErrNewer), errors.Is(err, datadir.ErrDamaged):
+		return err
+	}
+	dir, err := datadir.Open(o.DataDir)
+	if err != nil {
+		return fmt.Errorf("run node: %w", err)
+	}
+	defer func() { err = errors.Join(err, dir.Close()) }()
+	if err := dir.Remove(datadir.RestoreFile); err != nil { // of the restore that has made this node
+		return fmt.Errorf("run node: %w", err)
+	}
+	o.Ready = sync.OnceFunc(o.Ready)
+	parts := newParts()
+	watched, stop := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		liveness{ask: parts.ask, alive: o.Alive, status: o.Status, logger: o.Logger}.run(watched)
+	})
+	defer func() { stop(); watching.Wait() }()
+	for {
+		err := runAs(ctx, o, dir, parts)
+		if !errors.Is(err, failover.ErrRestart) {
+			return err
+		}
+		if ctx.Err() != nil {
+			return nil // the next start takes what has changed
+		}
+	}
+}
+
+// runAs runs the node in the role that it has now.
+func runAs(ctx context.Context, o config.Options, dir *datadir.Dir, parts *parts) error {
+	m, err := dir.Membership()
+	if err != nil {
+		return fmt.Errorf("run node: %w", err)
+	}
+	m = renamed(o.Logger, dir, m)
+	if m.Role == topology.RoleSub {
+		if err := dir.DropSecrets(); err != nil {
+			return fmt.Errorf("run node: %w", err)
+		}
+	}
+	if o.Link != "" && o.Link != m.Link {
+		m.Link = o.Link
+		if err := dir.Keep(m); err != nil {
+			return fmt.Errorf("run node: keep its link's profile: %w", err)
+		}
+	}
+	d := &daemon{
+		opts: o, dir: dir, m: m, parts: parts, supervisor: newSupervisor(), asMember: newMembershipScope(), started: time.Now(), runID: rand.Text()[:16],
+		announce: make(chan struct{}, 1), hostsChanged: make(chan struct{}, 1), suspectedMaster: make(chan gossip.Member, 1), containersChanged: make(chan struct{}, 1),
+	}
+	if err := d.build(ctx); err != nil {
+		return fmt.Errorf("start node %s: %w", m.Name, err)
+	}
+	if err := d.run(ctx); err != nil {
+		return fmt.Errorf("run node %s: %w", m.Name, err)
+	}
+	return nil
+}
+
+// renamed gives the node the name that the masters told last.
+func renamed(logger *slog.Logger, dir *datadir.Dir, m datadir.Membership) datadir.Membership {
+	if name := nameIn(masterconn.KeptView(dir), m); name != m.Name {
+		m.Name = name
+		if err := dir.Keep(m); err != nil { // the next start tries again
+			logger.Warn("could not save the node's new name", "name", name, "error", err)
+		}
+	}
+	return m
+}
+
+// server makes the API's server: it listens on the local socket, and on a master also on its port.
+func (d *daemon) server() (*rest.Server, error) {
+	metrics, err := newMetrics(d)
+	if err != nil {
+		return nil, err
+	}
+	authenticate := func(context.Context, string) (auth.Principal, error) {
+		return auth.Principal{}, fmt.Errorf("%w: tokens are the masters' to check", auth.ErrUnauthenticated)
+	}
+	if d.master != nil {
+		authenticate = d.master.Authenticate
+	}
+	options := rest.HandlerOptions{Service: d.service, Hub: d.hub, Authenticate: authenticate, Ready: d.notReady, Metrics: metrics, Logger: d.opts.Logger}
+	if d.master != nil {
+		if options.Leader, err = d.toLeader(); err != nil {
+			return nil, err
+		}
+		if options.Sealer, err = d.sealer.Derive("console sessions"); err != nil {
+			return nil, err
+		}
+		options.CA = d.ca.PEM()
+		if len(d.opts.ReadUpload) > 0 {
+			options.Uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, "upload"))
+		}
+	}
+	h, err := rest.NewHandler(options)
+	if err != nil {
+		return nil, err
+	}
+	if d.master != nil {
+		d.master.Clusters().Serve(ownCluster{d, h})
+	}
+	if err := os.MkdirAll(d.opts.RunDir, 0o700); err != nil {
+		return nil, fmt.Errorf("make run directory: %w", err)
+	}
+	o := rest.Options{Handler: h, Socket: d.opts.Socket(), Logger: d.opts.Logger}
+	if d.master != nil {
+		o.Listen, o.TLS, o.GRPC = machine.AnyAddress(uint16(d.m.APIPort)).String(), pki.ServerTLS(d.source, d.clock), rpc.New(d.service, h.Principal, d.opts.Logger)
+	}
+	return rest.New(o)
+}
+
+// errLeft ends the daemon of a node that has left its cluster.
+var errLeft = errors.New("this node has left its cluster")
+
+// run starts the parts in the order in which they lean on one another, and
+// stops them in reverse.
+func (d *daemon) run(ctx context.Context) error {
+	defer d.health.Close()
+	server, err := d.server()
+	if err != nil {
+		return err
+	}
+	if err := d.start(ctx, server); err != nil {
+		return errors.Join(err, d.supervisor.finish())
+	}
+	select {
+	case <-ctx.Done():
+	case <-d.supervisor.ended:
+	}
+	d.parts.set(nil)
+	d.opts.Status("stopping")
+	err = d.supervisor.finish()
+	d.hub.Close()
+	if errors.Is(err, errLeft) {
+		d.opts.Logger.Info("the node has left its cluster; its identity is removed")
+		return setup.Clear(context.WithoutCancel(ctx), d.opts, d.dir)
+	}
+	return err
+}
+
+func (d *daemon) start(ctx context.Context, server *rest.Server) error {
+	s, waiting := d.supervisor, false
+	mesh, renewal := d.asMember.scoped(d.mesh.Run), d.asMember.scoped(d.renewer.Run)
+	d.opts.Status("starting")
+	s.start("board check", func(ctx context.Context) error {
+		if err := preflight.Start(ctx, d.opts, d.m); err != nil {
+			return err
+		}
+		<-ctx.Done()
+		return nil
+	})
+	s.start("role", d.failover.ChangeRole)
+	if d.master != nil {
+		s.start("store", d.failover.RunStore)
+		s.start("control plane", d.runMaster)
+		// The masters may have to find each other before there is a majority.
+		s.start("announcement", d.announceSelf)
+		s.start("masters that have moved", d.seeker.Run)
+		switch ready, alive := s.awaitFor(ctx, storePatience, d.master.Ready()); {
+		case !alive:
+			return server.Close()
+		case !ready:
+			waiting = true
+			d.opts.Logger.Warn("no majority of the masters answers yet: this node serves what it knows")
+		}
+		s.start("other masters", d.afterServing)
+		s.start("majority and epochs", d.failover.WatchEpochs)
+	}
+	if kept := d.agent.View(); d.failover.Away() || waiting || d.master == nil && kept.Revision > 0 {
+		d.SetView(kept) // nobody else will tell for now: those who lost the masters together must find each other
+	}
+	s.start("API", server.Run)
+	s.start("gossip", mesh)
+	s.start("gossip events", func(ctx context.Context) error { return ended(ctx, d.mesh.Follow(ctx, d.onGossipEvent)) })
+	s.start("master's silence", d.askMaster)
+	s.start("agent", func(ctx context.Context) error {
+		err := d.agent.Run(ctx)
+		if err == nil && ctx.Err() == nil {
+			<-ctx.Done() // removed from the cluster: the socket goes on telling so
+		}
+		return err
+	})
+	if d.network != nil {
+		d.startNetwork()
+	}
+	s.start("logs", d.logs.Run)
+	s.start("images", d.images.Run)
+	s.start("upgrades", d.asMember.scoped(d.installer.Run))
+	s.start("secrets and configs", d.files.Run)
+	s.start("plans of others", d.asMember.scoped(d.planRelay.Run))
+	s.start("finder", d.finder.Run)
+	s.start("address", d.followAddress)
+	s.start("cable", d.followCable)
+	if d.opts.PodmanSocket == config.DefaultPodmanSocket { // another one is not that of podman's command
+		s.start("firewall", d.keepFirewall)
+	}
+	if d.failover.Away() {
+		s.start("way back", d.failover.Rejoin)
+	}
+	if d.member != nil {
+		s.start("snapshots", d.runSnapshots)
+	} else {
+		s.start("held backup", d.held.Run)
+	}
+	s.start("certificate renewal", renewal)
+	s.start("memory", d.releaseMemory)
+	s.start("word of a return", d.announceReturn)
+	d.opts.Ready()
+	d.opts.Status(d.summary())
+	d.parts.set(d.summary)
+	return nil
+}
+
+func (d *daemon) startNetwork() {
+	s := d.supervisor
+	s.start("network", d.network.Run)
+	s.start("instances that answer", d.endpoints.Run)
+	s.start("rules of the network", d.keepRules)
+	s.start("ways through routers", d.paths.Run)
+	s.start("tunnel watch", d.paths.Watch)
+	s.start("hosts' names", d.web.Run)
+	s.start("addresses of the cluster", d.addresses.Run)
+	s.start("names in .local", d.announceHosts)
+	s.start("containers that ask themselves", d.keepHairpins)
+	s.start("tunnel", func(ctx context.Context) error {
+		return netmon.LinkLost(ctx, d.opts.Logger, rules.Tunnel, d.network.Refresh)
+	})
+}
+
+// storePatience is how long a start waits for the store. Without a majority of
+// the masters there is none, and the node's user is told so meanwhile.
+const storePatience = 3 * time.Second
+
+// notReady says why the node does not serve fully yet.
+func (d *daemon) notReady() []string {
+	if st := d.agent.Status(); !st.Mode.Attached() {
+		return []string{"agent is " + string(st.Mode) + ": " + st.Reason}
+	}
+	return nil
+}
+
+// runMaster runs the control plane. What the end of the store does to it is the
+// store's to tell.
+func (d *daemon) runMaster(ctx context.Context) error {
+	err := d.master.Run(ctx)
+	if errors.Is(err, store.ErrClosed) {
+		<-ctx.Done()
+		return nil
+	}
+	return err
+}
+
+// afterServing waits until this master serves, then tells what has happened to its
+// store, and takes up what has waited for it.
+func (d *daemon) afterServing(ctx context.Context) error {
+	select {
+	case <-d.master.Ready():
+	case <-ctx.Done():
+		return nil
+	}
+	if err := d.deleteSeed(); err != nil {
+		return err
+	}
+	d.agent.Retry()
+	d.failover.ReportStoreEvents(ctx)
+	return d.peers.Run(ctx, d.master)
+}

@@ -1,0 +1,121 @@
+package daemon_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// TestStreamsThroughAnotherMaster: whichever master is asked, the node's stream
+// comes from the one that it is attached to.
+func TestStreamsThroughAnotherMaster(t *testing.T) {
+	t.Parallel()
+	c := nodetest.New(t, 2)
+	second := c.AddMaster("second")
+	c.WaitStatus(second, topology.StatusReady)
+	id := instance(t, c.Node(1), "shop", "web", 1, 1, "one")
+	own := instance(t, second, "shop", "web", 2, 2, "two")
+	conn := overTLS(t, c, second)
+	seen(t, conn, "sub-1", "second")
+	for _, at := range []*client.HTTP{conn, overTLS(t, c, c.Master())} {
+		got, err := texts(func(d func(workload.LogLine) error) error {
+			_, err := at.AppLogs(bounded(t), "shop", "", all, d)
+			return err
+		})
+		if ok(t, err); strings.Join(got, ",") != "sub-1 web stdout one,second web stdout two" {
+			t.Errorf("%v", got)
+		}
+		execution(t, at, c.Node(1), id)
+		execution(t, at, second, own)
+	}
+	streamBounds(t, second.API(), c.Node(1), id) // over TLS, one address has fewer connections
+	stalled(t, conn, c.Node(1), id)
+}
+
+// TestStreamsAndALostNode: whoever reads or waits is told, and the others' lines
+// go on.
+func TestStreamsAndALostNode(t *testing.T) {
+	t.Parallel()
+	c := nodetest.New(t, 3)
+	conn := c.Master().API()
+	id := instance(t, c.Node(1), "shop", "web", 1, 1, "one")
+	other := instance(t, c.Node(2), "shop", "web", 2, 2, "two")
+	seen(t, conn, "sub-1", "sub-2")
+	r := all
+	r.Follow = true
+	f := follow(t, func(ctx context.Context, d func(workload.LogLine) error) error {
+		_, err := conn.AppLogs(ctx, "shop", "", r, d)
+		return err
+	})
+	f.wait(t, "one")
+	f.wait(t, "two")
+	hanging := make(chan error, 1)
+	go func() {
+		_, _, err := run(bounded(t), conn, "sub-1", workload.ExecRequest{Container: id, Command: []string{"hang"}}, "")
+		hanging <- err
+	}()
+	nodetest.Eventually(t, nodetest.Patience, "the command", func() error {
+		if open, _ := c.Node(1).Talk.Open(); open != 2 {
+			return fmt.Errorf("%d streams are open", open)
+		}
+		return nil
+	})
+	c.Node(1).Kill()
+	if err := <-hanging; api.Classify(err).Kind != api.KindUnavailable {
+		t.Errorf("the command: %v", err)
+	}
+	if l := f.wait(t, "lost"); l.Stream != workload.FromPiccolo || l.NodeName != "sub-1" {
+		t.Errorf("%+v", l)
+	}
+	c.Node(2).Talk.Write(other, line(3, "three"))
+	f.wait(t, "three")
+	c.Node(1).Restart()
+	c.Node(1).Talk.Write(id, line(4, "four"))
+	f.wait(t, "four")
+	late := instance(t, c.Node(2), "shop", "web", 3, 5, "five")
+	if l := f.wait(t, "five"); l.Slot != 3 || late == "" {
+		t.Errorf("%+v", l)
+	}
+	f.mu.Lock()
+	ones := 0
+	for _, l := range f.lines {
+		if l.Text == "one" {
+			ones++
+		}
+	}
+	f.mu.Unlock()
+	if ones != 1 {
+		t.Errorf("the first line came %d times", ones)
+	}
+	f.stop()
+	<-f.ended
+	for _, n := range []*nodetest.Node{c.Node(1), c.Node(2)} {
+		idle(t, n)
+	}
+}
+
+// TestLogsOfASilentNode keep nobody waiting for long.
+func TestLogsOfASilentNode(t *testing.T) {
+	t.Parallel()
+	c := nodetest.New(t, 2)
+	conn := c.Master().API()
+	instance(t, c.Node(1), "shop", "web", 1, 1, "one")
+	instance(t, c.Master(), "shop", "db", 1, 2, "two")
+	seen(t, conn, "sub-1", "main")
+	c.Node(1).Talk.Silence()
+	got, err := texts(func(d func(workload.LogLine) error) error {
+		_, err := conn.AppLogs(bounded(t), "shop", "", all, d)
+		return err
+	})
+	if ok(t, err); len(got) != 2 || !strings.HasPrefix(got[0], "sub-1 web piccolo ") || got[1] != "main db stdout two" {
+		t.Errorf("%q", got)
+	}
+	idle(t, c.Node(1))
+}
