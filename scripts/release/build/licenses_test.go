@@ -41,7 +41,7 @@ func TestCollects(t *testing.T) {
 		"inner/inner.go": "package inner\n", "inner/COPYING": "inner terms", "LICENSE-MIT.txt": "outer terms", "NOTICE": "notice",
 		"unused/LICENSE": "of what is not linked in", "license.go": "package part\n",
 	})
-	files, err := licenses(thisMachine(), "")
+	files, err := licenses(thisMachine())
 	must(t, err)
 	if list := string(files["licenses/modules.txt"]); !strings.Contains(list, "\nexample.com/part v1.2.3\ngo go1.") {
 		t.Errorf("modules.txt: %q", list)
@@ -63,6 +63,6 @@ func TestCollects(t *testing.T) {
 
 func TestModuleWithoutLicence(t *testing.T) {
 	program(t, map[string]string{"inner/inner.go": "package inner\n", "AUTHORS": "somebody"})
-	_, err := licenses(thisMachine(), "")
+	_, err := licenses(thisMachine())
 	refused(t, err, "example.com/part v1.2.3 has no licence")
 }
