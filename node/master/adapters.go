@@ -20,7 +20,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Apps is what people want to run, and where it runs.
+// Apps returns the manager of apps and their placement.
 func (m *Master) Apps() *apps.Manager { return m.apps }
 
 func (m *Master) newApps() *apps.Manager {
@@ -33,7 +33,7 @@ func (m *Master) newApps() *apps.Manager {
 	})
 }
 
-// Upgrades takes the boards to other releases.
+// Upgrades returns the manager of cluster upgrades.
 func (m *Master) Upgrades() *upgrades.Manager { return m.upgrades }
 
 func (m *Master) newUpgrades() *upgrades.Manager {
@@ -43,21 +43,21 @@ func (m *Master) newUpgrades() *upgrades.Manager {
 	})
 }
 
-// Users are the users and the keys.
+// Users returns the manager of users and API keys.
 func (m *Master) Users() *users.Manager { return m.users }
 
-// Notifier tells people of alerts.
+// Notifier returns the manager that sends alert notifications.
 func (m *Master) Notifier() *notifier.Manager { return m.notifier }
 
-// Audit is who did what.
+// Audit returns the audit log.
 func (m *Master) Audit() *history.Audit { return m.audit }
 
-// UsageSince returns the figures of a node over the last span.
+// UsageSince returns a node's usage over the last span.
 func (m *Master) UsageSince(node string, span time.Duration) workload.UsageHistory {
 	return m.figures.Since(node, span, time.Since(m.began), m.opts.Now().UTC())
 }
 
-// Clusters is the parent of this cluster, or its children.
+// Clusters returns the manager of parent and child clusters.
 func (m *Master) Clusters() *clusters.Manager { return m.clusters }
 
 func (m *Master) newClusters() *clusters.Manager {
@@ -78,8 +78,8 @@ func (m *Master) newMonitor() *monitor.Manager {
 	})
 }
 
-// Stopped is when this master noticed last that it had been stopped as a whole,
-// for two seconds or longer. Zero: never since it serves.
+// Stopped returns when this master last noticed that it had stalled for two seconds or more, or the zero time if it has
+// not since it started serving.
 func (m *Master) Stopped() time.Time { return m.monitor.Stopped() }
 
 func (m *Master) newSeats() *membership.Manager {
@@ -89,28 +89,28 @@ func (m *Master) newSeats() *membership.Manager {
 	})
 }
 
-// log adds a line to the cluster's log, and to its history if this master leads.
+// log adds a line to the cluster log, and to the history if this master is the leader.
 func (m *Master) log(kind, node, message string) {
 	m.opts.Publisher.Log(kind, node, message)
 	m.history.Tell(kind, node, message)
 }
 
-// Remember returns what has happened on a node, by its name or id, or everywhere for
-// "", since a time, oldest first; of each node at least the newest limit entries.
+// Remember returns the history since the given time, oldest first. node is a name or ID, or "" for all nodes. The
+// result includes at least the newest limit entries of each node.
 func (m *Master) Remember(ctx context.Context, node string, since time.Time, limit int) ([]history.Remembered, error) {
 	return m.history.Remember(ctx, node, since, limit)
 }
 
-// Record keeps in the audit what was done and by whom. It does not wait for the disk.
+// Record adds an entry to the audit log without waiting for the disk.
 func (m *Master) Record(e auth.AuditEntry) { m.audit.Record(e) }
 
-// config is the cluster's, false where it cannot be read.
+// config returns the cluster configuration, or false if it is unreadable.
 func (m *Master) config() (topology.Config, bool) {
 	c, ok := m.cluster.Get(clusterKey)
 	return c.Value.Config, ok
 }
 
-// adapters is the control plane as its rooms see it: each declares what it needs of it.
+// adapters implements the interfaces that the subpackages need from Master.
 type adapters struct{ m *Master }
 
 func (p adapters) Attends(ctx context.Context, connection, node string) error {
@@ -203,7 +203,7 @@ func (p adapters) MayReturn(node string) bool {
 	return p.m.stats.paces.of(node).returns.reserve(time.Now(), 1) == 0
 }
 
-// notices is what a node is told.
+// notices supplies the view and keys that are sent to one node.
 type notices struct {
 	m    *Master
 	node string
@@ -212,7 +212,7 @@ type notices struct {
 func (n notices) View() workload.View { return n.m.view() }
 
 func (n notices) Keyring() *workload.Keyring {
-	keys := n.m.keyring() // before the look at the node: new keys follow its removal
+	keys := n.m.keyring() // read before the node check, because a rotation follows the removal
 	if r, ok := n.m.nodes.Get(n.node); !ok || r.Value.Status == topology.StatusTerminating {
 		return nil
 	}

@@ -13,8 +13,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// alertID is the same for the same trouble of the same node or app, so that an alert
-// that stands is one record.
+// alertID returns a stable ID for one kind of problem on one node or app, so that an active alert is a single record.
 func alertID(kind, of string) string {
 	if of == "" {
 		return kind
@@ -24,23 +23,22 @@ func alertID(kind, of string) string {
 
 const (
 	identityInUse = "IdentityInUse"
-	// unknownNode: a node with a certificate and without a record wants in.
+	// unknownNode is raised when a node with a certificate but no record tries to attach.
 	unknownNode = "UnknownNode"
-	// identityAlertKept is how long the refusal of a second holder of an
-	// identity is shown at least; the node's next attach after that clears it.
+	// identityAlertKept is the minimum time an identityInUse alert stays active. The node's next attach after that
+	// clears it.
 	identityAlertKept = 24 * time.Hour
 )
 
-// mayWrite reports whether the alerts of a node may change now. One that may
-// not is left as it is: what raises and clears alerts comes again.
-// The outages of a lost board's services are exempt: they would crowd out its own alert.
+// mayWrite reports whether the node's rate limit allows an alert to change now. A skipped change is safe because
+// callers raise and clear alerts repeatedly. AppDown alerts are exempt, or a lost node's outages would crowd out the
+// alert for the node.
 func (m *Master) mayWrite(a workload.Alert) bool {
 	return a.Node == "" || a.Kind == appDown || m.stats.paces.of(a.Node).alerts.reserve(time.Now(), 1) == 0
 }
 
-// raise keeps an alert. One that stands already is not written again, unless
-// its words changed. That of a node's links has a pace of its own. It reports whether the
-// alert stands as it should.
+// raise stores an alert and reports whether the stored alert is up to date. An active alert is rewritten only if its
+// message changed. Link alerts have their own rate limit.
 func (m *Master) raise(ctx context.Context, a workload.Alert) (stands bool) {
 	a.RaisedAt = m.opts.Now()
 	if a.ID == "" {
@@ -56,11 +54,11 @@ func (m *Master) raise(ctx context.Context, a workload.Alert) (stands bool) {
 		a.RaisedAt = r.Value.RaisedAt
 	}
 	if a.Kind == monitor.DegradedLink && !m.stats.paces.of(a.Node).links.Allow() || !m.mayWrite(a) {
-		m.opts.Logger.Debug("alert not written: its node's alerts change too often", "alert", a.ID)
+		m.opts.Logger.Debug("alert not written: node exceeded its alert rate limit", "alert", a.ID)
 		return false
 	}
 	var fences []store.Op
-	if a.Node != "" && a.Kind != unknownNode { // of one that has been removed meanwhile nobody would clear it
+	if a.Node != "" && a.Kind != unknownNode { // nothing would clear the alert of a node that was just removed
 		fences = append(fences, m.nodes.Collection.OpCheck(a.Node, store.AnyRevision))
 	}
 	_, _, err := m.alerts.Put(ctx, a.ID, func(workload.Alert) workload.Alert { return a }, fences)
@@ -68,15 +66,14 @@ func (m *Master) raise(ctx context.Context, a workload.Alert) (stands bool) {
 		return true
 	}
 	if err != nil {
-		m.opts.Logger.Warn("alert not kept", "alert", a.Message, "error", err)
+		m.opts.Logger.Warn("cannot store alert", "alert", a.Message, "error", err)
 		return false
 	}
 	return true
 }
 
-// AcknowledgeAlert takes an alert away that tells of something that has happened
-// and is over, or of a node that has no record any more. One whose cause still stands
-// would only come back: topology.ErrTransition.
+// AcknowledgeAlert deletes an alert about a past event or about a node that no longer has a record. It returns
+// topology.ErrTransition for an alert whose cause persists, because that alert would be raised again.
 func (m *Master) AcknowledgeAlert(ctx context.Context, id string) error {
 	r, ok := m.alerts.Get(id)
 	if !ok && !slices.ContainsFunc(m.Alerts(), func(a workload.Alert) bool { return a.ID == id }) {
@@ -84,12 +81,12 @@ func (m *Master) AcknowledgeAlert(ctx context.Context, id string) error {
 	}
 	orphaned := r.Value.Node != "" && !m.nodes.Has(r.Value.Node) // nothing else clears it
 	if !ok || !orphaned && !slices.Contains([]string{storeRestored, identityInUse, unknownNode}, r.Value.Kind) {
-		return fmt.Errorf("%w: it ends by itself, with its cause", topology.ErrTransition)
+		return fmt.Errorf("%w: this alert clears automatically when its cause is resolved", topology.ErrTransition)
 	}
 	return m.alerts.Collection.Delete(ctx, id, r.Revision)
 }
 
-// clear removes an alert that no longer stands. It reports whether it is gone.
+// clear deletes an alert and reports whether it is gone.
 func (m *Master) clear(ctx context.Context, id string) (gone bool) {
 	r, ok := m.alerts.Get(id)
 	if !ok {
@@ -99,7 +96,7 @@ func (m *Master) clear(ctx context.Context, id string) (gone bool) {
 		return false
 	}
 	if err := m.alerts.Collection.Delete(ctx, id, store.AnyRevision); err != nil && !errors.Is(err, store.ErrNotFound) {
-		m.opts.Logger.Warn("alert not cleared", "alert", id, "error", err)
+		m.opts.Logger.Warn("cannot clear alert", "alert", id, "error", err)
 		return false
 	}
 	return true

@@ -19,9 +19,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Attach keeps the session of one node until ctx ends, the node goes, or a
-// newer session replaces it. connection names what carries it: only calls
-// over the same one are the node's from now on.
+// Attach serves a node's session until ctx is done, the node disconnects, or a newer session replaces it. connection
+// identifies the session's connection. From then on, the node's calls are accepted only on that connection.
 func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello, send func(workload.Notice) error, receive func() (workload.Answer, error)) error {
 	if err := validate.Hello(h); err != nil {
 		return fmt.Errorf("attach node: %w", err)
@@ -42,14 +41,14 @@ func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello
 	m.returned(h.Node)
 	m.sessions.Changed(h.Node)
 	defer m.detach(s)
-	// send may hang on a peer that takes nothing.
+	// send may block on a peer that does not read.
 	defer context.AfterFunc(ctx, func() { m.detach(s) })()
-	// Whoever removed the node since it was admitted did not see this session.
+	// A removal since the node was admitted would have missed this session.
 	if _, err := m.member(ctx, h.Node); err != nil {
 		return err
 	}
 	late.Go(func() { m.lateReports(ctx, s) })
-	go s.Listen(receive) // ends with the connection: receive fails then
+	go s.Listen(receive) // exits when the connection closes and receive fails
 	if err := m.attached(ctx, h); err != nil {
 		return err
 	}
@@ -61,8 +60,8 @@ func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello
 	return s.Serve(ctx, send)
 }
 
-// admitInTime admits a node at its pace. One that comes and goes all the time
-// waits, and is refused when that takes too long.
+// admitInTime admits a node subject to its rate limit. A flapping node is delayed, and rejected if the delay exceeds
+// attachMaxLag.
 func (m *Master) admitInTime(ctx context.Context, connection string, h workload.Hello) error {
 	if err := m.sameHistory(h.Node, h.Epoch); err != nil {
 		m.reportNewerEpoch(h.Node, h.Epoch)
@@ -86,8 +85,7 @@ func (m *Master) admitInTime(ctx context.Context, connection string, h workload.
 	}
 }
 
-// admit refuses nodes that do not belong here and second holders of an
-// identity.
+// admit rejects nodes that are not members and machines that use an identity already in use.
 func (m *Master) admit(ctx context.Context, connection string, h workload.Hello) (topology.Node, error) {
 	n, err := m.member(ctx, h.Node)
 	if errors.Is(err, topology.ErrUnknownNode) {
@@ -99,9 +97,8 @@ func (m *Master) admit(ctx context.Context, connection string, h workload.Hello)
 	if old := m.sessions.Get(h.Node); old != nil && old.Connection == connection {
 		return n, nil
 	}
-	// The same board after a power cut, or in another network, leaves a
-	// session behind that nobody answers on; two boards both answer. What the
-	// hello says of itself proves nothing: others can know it.
+	// A power cut or network change leaves a dead session behind, whereas a second board's session responds. The
+	// contents of the hello prove nothing, because others may know them.
 	if m.sessions.Answers(ctx, h.Node) {
 		return n, m.refuseIdentity(ctx, n, h.IP)
 	}
@@ -111,31 +108,30 @@ func (m *Master) admit(ctx context.Context, connection string, h workload.Hello)
 	return n, nil
 }
 
-// admitBoard admits a node on another board than its last one, which has no session
-// that answers: its card was moved. The old board may be cut off from the masters
-// alone, and run exclusive containers until its lease is over.
+// admitBoard admits a node whose SD card was moved to another board and that has no responding session. The old board
+// may only be partitioned from the masters, and can run exclusive containers until its lease expires.
 func (m *Master) admitBoard(ctx context.Context, n topology.Node, h workload.Hello) error {
-	// At an address that is the new board's too, it would be the new one that answers.
+	// If both boards have the same address, the probe would reach the new one.
 	if h.IP != n.IP && m.monitor.Reaches(ctx, n) {
 		return m.refuseIdentity(ctx, n, h.IP)
 	}
 	if err := m.Fresh(ctx); err != nil {
-		return fmt.Errorf("find out whether the old board of node %s holds a lease: %w", n.Name, err)
+		return fmt.Errorf("check whether the old board of node %s holds a lease: %w", n.Name, err)
 	}
 	if left := m.mayRunExclusive(n.ID); left > 0 {
-		return fmt.Errorf("attach node %s on another board: %w: the old one may run its exclusive containers for %s more; this one tries again by itself",
+		return fmt.Errorf("attach node %s on a different board: %w: the old board may run its exclusive containers for another %s; this board retries automatically",
 			n.Name, topology.ErrTransition, left.Round(time.Second))
 	}
 	return nil
 }
 
-// mayRunExclusive is within which time a node that no master hears any more has surely
-// stopped its exclusive containers, 0 where it has.
+// mayRunExclusive returns how much longer an unreachable node may run its exclusive containers, or 0 if they have
+// certainly stopped.
 func (m *Master) mayRunExclusive(id string) time.Duration {
 	plan, _ := m.plans.Get(id)
 	others := slices.ContainsFunc(m.nodes.Masters(), func(n topology.Node) bool { return n.ID != id })
-	// The only master gives its own node the lease: that of an old board which still ran
-	// would be known to that board alone, and would not end.
+	// A sole master grants its own node's lease. If the old board were still running, only that board would know of the
+	// lease, and it would never expire.
 	if !apps.HasExclusive(plan.Value.Instances) || id == m.opts.Self && !others {
 		return 0
 	}
@@ -144,40 +140,39 @@ func (m *Master) mayRunExclusive(id string) time.Duration {
 	switch {
 	case m.leases.Has(id):
 		leased = time.Now()
-	case leased.IsZero(): // it may have had one until this master began
+	case leased.IsZero(): // it may have held a lease until this master started
 		leased = m.began
 	}
 	return max(0, m.leaseTTL()+apps.StopTime(plan.Value.Instances)-time.Since(leased))
 }
 
-// alertUnknownNode says that a node wants in that holds a certificate and has no record.
-// Only a history that has lost something can have lost a node.
+// alertUnknownNode raises an alert for a node that has a certificate but no record. This can happen only after data was
+// lost, so never in the first epoch.
 func (m *Master) alertUnknownNode(ctx context.Context, h workload.Hello) {
 	if m.Epoch().Known().Number == workload.FirstEpoch().Number {
 		return
 	}
 	m.raise(ctx, workload.Alert{
 		Kind: unknownNode, Node: h.Node, NodeName: h.Node, Severity: workload.SeverityWarning,
-		Message: fmt.Sprintf("node %s at %s belongs to this cluster and is not known: it joined after the backup was made that was restored", h.Node, h.IP),
-		Hint:    "its containers run on; to have it back: `piccolo token create` here, then `systemctl stop piccolo && piccolo reset` and `piccolo join` on it, then `piccolo alert ack " + alertID(unknownNode, h.Node) + "`",
+		Message: fmt.Sprintf("node %s at %s belongs to this cluster but has no record: it joined after the restored backup was taken", h.Node, h.IP),
+		Hint:    "its containers keep running; to rejoin it, run `piccolo token create` here, then `systemctl stop piccolo && piccolo reset` and `piccolo join` on the node, then `piccolo alert ack " + alertID(unknownNode, h.Node) + "`",
 	})
 }
 
 func (m *Master) refuseIdentity(ctx context.Context, n topology.Node, from string) error {
-	hint := "switch off the board that is not to go on: the other one is taken then by itself"
-	if n.Role != topology.RoleMaster { // a master's reset may end the cluster
-		hint += "; to keep both: `systemctl stop piccolo && piccolo reset` on the copy, then join it; if the identity was stolen: `piccolo node rm " + n.Name + "` and join the board again"
+	hint := "turn off the board you do not want to keep, and the other is accepted automatically"
+	if n.Role != topology.RoleMaster { // resetting a master may destroy the cluster
+		hint += "; to keep both, run `systemctl stop piccolo && piccolo reset` on the copy, then join it; if the identity was stolen, run `piccolo node rm " + n.Name + "` and join the board again"
 	}
 	m.raise(ctx, workload.Alert{
 		Kind: identityInUse, Node: n.ID, Severity: workload.SeverityError,
 		Message: fmt.Sprintf("a second machine at %s uses the identity of node %s and was refused", from, n.Name), Hint: hint,
 	})
-	return fmt.Errorf("refuse node %s from %s: %w: when that is off, this one is taken by itself", n.Name, from, topology.ErrIdentityInUse)
+	return fmt.Errorf("refuse node %s from %s: %w: this machine is accepted automatically once the other is off", n.Name, from, topology.ErrIdentityInUse)
 }
 
-// sessionNode returns the record of a node that belongs to the cluster and the
-// session that it has on this connection. A certificate alone is not enough:
-// it may be a copy.
+// sessionNode returns a member's record and its session on the given connection. A certificate alone is not sufficient,
+// because it may have been copied.
 func (m *Master) sessionNode(ctx context.Context, connection, id string) (topology.Node, *sessions.Session, error) {
 	n, err := m.member(ctx, id)
 	if err != nil {
@@ -188,7 +183,7 @@ func (m *Master) sessionNode(ctx context.Context, connection, id string) (topolo
 	case s != nil && s.Connection == connection:
 		return n, s, nil
 	case s == nil || s.Former == connection:
-		return n, nil, fmt.Errorf("call of node %s: %w: it must attach first, over the same connection", n.Name, topology.ErrTransition)
+		return n, nil, fmt.Errorf("call from node %s: %w: the node must first attach on the same connection", n.Name, topology.ErrTransition)
 	}
 	from, _, err := net.SplitHostPort(connection)
 	if err != nil {
@@ -197,7 +192,7 @@ func (m *Master) sessionNode(ctx context.Context, connection, id string) (topolo
 	return n, nil, m.refuseIdentity(ctx, n, from)
 }
 
-// NextPlan is Plan for the node itself, over the connection of its session.
+// NextPlan is like Plan, for calls from the node on the connection of its session.
 func (m *Master) NextPlan(ctx context.Context, connection, id string, applied int64, applyError string) (*workload.Plan, error) {
 	n, _, err := m.sessionNode(ctx, connection, id)
 	if err != nil {
@@ -209,7 +204,7 @@ func (m *Master) NextPlan(ctx context.Context, connection, id string, applied in
 	return m.Plan(ctx, id, applied, validate.Message(applyError))
 }
 
-// History takes what has happened on a node over the connection of its session.
+// History stores history entries that a node sends on the connection of its session.
 func (m *Master) History(ctx context.Context, connection string, in workload.History) (workload.HistoryReply, error) {
 	n, _, err := m.sessionNode(ctx, connection, in.Node)
 	if err != nil {
@@ -223,28 +218,26 @@ func (m *Master) History(ctx context.Context, connection string, in workload.His
 	return m.history.Keep(ctx, n, in)
 }
 
-// member returns the record of a node that belongs to the cluster, or the
-// error that tells the node why not.
+// member returns the record of a cluster member, or an error that explains to the node why it is not one.
 func (m *Master) member(ctx context.Context, id string) (topology.Node, error) {
 	r, ok := m.nodes.Get(id)
 	if !ok {
-		// A master that came up without the others may have an old mirror for a
-		// moment when they are back.
+		// A master that started without a quorum may briefly have a stale mirror after the quorum returns.
 		var err error
 		r, err = m.nodes.Collection.Get(ctx, id)
 		if err != nil && !absent(err) {
-			return topology.Node{}, fmt.Errorf("find out whether node %s belongs here: %w", topology.Shorten(id), err)
+			return topology.Node{}, fmt.Errorf("check membership of node %s: %w", topology.Shorten(id), err)
 		}
 		if ok = err == nil; ok {
 			if err := m.Fresh(ctx); err != nil {
-				return topology.Node{}, fmt.Errorf("find out whether node %s belongs here: %w", topology.Shorten(id), err)
+				return topology.Node{}, fmt.Errorf("check membership of node %s: %w", topology.Shorten(id), err)
 			}
 		}
 	}
 	if ok {
 		switch r.Value.Status {
 		case topology.StatusPending:
-			return r.Value, fmt.Errorf("node %s waits for approval: %w", r.Value.Name, topology.ErrTransition)
+			return r.Value, fmt.Errorf("node %s is awaiting approval: %w", r.Value.Name, topology.ErrTransition)
 		case topology.StatusTerminating:
 			return r.Value, fmt.Errorf("%w: %s is being removed", topology.ErrRemoved, r.Value.Name)
 		}
@@ -255,28 +248,26 @@ func (m *Master) member(ctx context.Context, id string) (topology.Node, error) {
 	case err == nil:
 		return topology.Node{}, revoked.Value.refusal()
 	case !absent(err):
-		return topology.Node{}, fmt.Errorf("find out whether node %s belongs here: %w", topology.Shorten(id), err)
+		return topology.Node{}, fmt.Errorf("check membership of node %s: %w", topology.Shorten(id), err)
 	}
-	// Not ErrRemoved, which ends an agent for good: a store that was lost or
-	// restored from an older copy knows less than the nodes.
+	// Do not return ErrRemoved, which stops the agent permanently. The store may have been lost or restored from an
+	// older backup.
 	return topology.Node{}, fmt.Errorf("node %s: %w: %w", topology.Shorten(id), topology.ErrUnknownNode, store.ErrNotFound)
 }
 
-// absent reports whether a read has told for sure that there is no such record. ErrInvalid is
-// of an id that no node can have.
+// absent reports whether err proves that the record does not exist. ErrInvalid means that no node can have the ID.
 func absent(err error) bool {
 	return errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid)
 }
 
-// attached brings the record up to date with what the node said of itself
-// and clears what its return disproves.
+// attached updates a node's record from its hello and clears the state that no longer applies.
 func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 	r, ok := m.nodes.Get(h.Node)
 	machine := cmp.Or(h.MachineID, r.Value.MachineID)
 	if ok && (r.Value.IP != h.IP || r.Value.GossipPort != h.GossipPort || r.Value.APIPort != h.APIPort || r.Value.Version != h.Version || r.Value.Format != h.Format || r.Value.FormatOf != h.Version || r.Value.MachineID != machine) {
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
 			if n.IP != h.IP {
-				n.TunnelIP = "" // it may be reached there
+				n.TunnelIP = "" // the node may be reachable at its new address
 			}
 			n.IP, n.GossipPort, n.APIPort, n.Version, n.Format, n.FormatOf, n.MachineID = h.IP, h.GossipPort, h.APIPort, h.Version, h.Format, h.Version, machine
 			return nil
@@ -288,8 +279,7 @@ func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 	if a, ok := m.alerts.Get(alertID(identityInUse, h.Node)); ok && m.opts.Now().Sub(a.Value.RaisedAt) > identityAlertKept {
 		m.clear(ctx, a.Key)
 	}
-	// A master that was frozen may take its own old lease for the node's, which another
-	// one has replaced.
+	// A master that was stalled may still see its own old lease after another master has replaced it.
 	if err := m.Fresh(ctx); err != nil {
 		return err
 	}
@@ -301,10 +291,10 @@ func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 	return nil
 }
 
-// detach is the end of a session: a suspicion that costs nothing.
+// detach removes a session and marks its node as suspect, which is cheap.
 func (m *Master) detach(s *sessions.Session) {
 	if !m.sessions.Remove(s) {
-		return // a newer session has taken its place
+		return // a newer session replaced it
 	}
 	m.sessions.Changed(s.Hello.Node)
 	m.monitor.Suspect(s.Hello.Node, "session")

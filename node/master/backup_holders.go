@@ -15,36 +15,34 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Snapshot is the newest one on this master's disk, as far as it matters to
-// those who are to hold a backup of it.
+// Snapshot describes the newest store snapshot on this master's disk.
 type Snapshot struct {
 	Revision int64
 	Time     time.Time
 }
 
-// heldAtLeast is how long a sub keeps one backup before it is asked to fetch
-// another one, but for one that is sealed to another key: it costs flash.
+// heldAtLeast is how long a sub keeps a backup before it is asked to fetch a newer one, to limit flash wear. It does
+// not apply to a backup encrypted to a different key.
 const heldAtLeast = 50 * time.Minute
 
-// askAgain is how long after a sub was asked to hold a backup it is asked again.
+// askAgain is the delay before a sub is asked again to fetch a backup.
 const askAgain = 5 * time.Minute
 
-// Snapshotted tells the master of a new snapshot on its disk. Two subs are then
-// asked to hold a backup of it, by whichever master each is attached to.
+// Snapshotted notifies the master of a new snapshot on its disk. Two subs are then asked to hold a backup, each by the
+// master it is attached to.
 func (m *Master) Snapshotted(s Snapshot) {
 	m.snapshot.Store(&s)
 	wake.Up(m.handOut)
 }
 
-// assignBackups asks the subs that are to hold the newest backup to fetch it. It
-// writes nothing.
+// assignBackups asks the selected subs to fetch the newest backup. It writes nothing.
 func (m *Master) assignBackups(ctx context.Context) error {
 	for loop.Wait(ctx, m.handOut, m.assignBackupsOnce()) {
 	}
 	return nil
 }
 
-// assignBackupsOnce returns when to look again, 0 for when something has changed.
+// assignBackupsOnce returns the delay until the next check, or 0 to wait for a change.
 func (m *Master) assignBackupsOnce() (wait time.Duration) {
 	newest, key := m.snapshot.Load(), workload.RecoveryKey{}
 	if r, ok := m.recovery.Get(recoveryKey); ok {
@@ -56,7 +54,7 @@ func (m *Master) assignBackupsOnce() (wait time.Duration) {
 	for _, id := range m.backupHolders() {
 		s := m.sessions.Get(id)
 		l, ok := m.stats.get(id)
-		if s == nil || !ok || l.at.IsZero() { // another master asks it, or it has not said what it holds
+		if s == nil || !ok || l.at.IsZero() { // attached to another master, or has not reported its backup yet
 			continue
 		}
 		left := time.Duration(0)
@@ -64,7 +62,7 @@ func (m *Master) assignBackupsOnce() (wait time.Duration) {
 			if h.Revision >= newest.Revision {
 				continue
 			}
-			// One of the future was made while a clock was wrong: nobody waits for that.
+			// A backup dated in the future was made with a wrong clock, so do not wait for it to age.
 			if age := newest.Time.Sub(h.Time); age >= 0 {
 				left = m.heldAtLeast - age
 			}
@@ -78,7 +76,7 @@ func (m *Master) assignBackupsOnce() (wait time.Duration) {
 	return wait
 }
 
-// backupHolders are the subs that are to hold the newest backup.
+// backupHolders returns the subs that should hold the newest backup.
 func (m *Master) backupHolders() []string {
 	var subs []string
 	for _, r := range m.nodes.All() {
@@ -91,20 +89,20 @@ func (m *Master) backupHolders() []string {
 	return workload.Holders(subs)
 }
 
-// MayHold refuses whoever was not asked to hold a backup over the connection of
-// its session. One question is one fetch.
+// MayHold returns an error unless the node was asked to hold a backup and calls on the connection of its session. Each
+// request allows one fetch.
 func (m *Master) MayHold(ctx context.Context, connection, id string) error {
 	n, s, err := m.sessionNode(ctx, connection, id)
 	if err != nil {
 		return err
 	}
 	if !s.MayFetch() {
-		return fmt.Errorf("hand a backup to node %s: %w: it was not asked to hold one", n.Name, topology.ErrTransition)
+		return fmt.Errorf("send backup to node %s: %w: the node was not asked to hold one", n.Name, topology.ErrTransition)
 	}
 	return nil
 }
 
-// Held lists the backups that subs hold, as their last heartbeats say.
+// Held returns the backups that subs hold according to their last heartbeats.
 func (m *Master) Held() []workload.HeldBackup {
 	out := []workload.HeldBackup{}
 	for _, r := range m.nodes.All() {
@@ -116,17 +114,16 @@ func (m *Master) Held() []workload.HeldBackup {
 	return out
 }
 
-// recoveryKey is the key of the one record under recovery.
+// recoveryKey is the only key in the recovery collection.
 const recoveryKey = "key"
 
-// RecoveryKey is what backups are sealed with; false where there is none yet.
+// RecoveryKey returns the key that backups are encrypted to, or false if none is set.
 func (m *Master) RecoveryKey() (workload.RecoveryKey, bool) {
 	r, ok := m.recovery.Get(recoveryKey)
 	return r.Value, ok
 }
 
-// SetRecoveryKey names the public half of a recovery key. Where there is
-// another one it takes replace.
+// SetRecoveryKey sets the public recovery key. Overwriting a different key requires replace.
 func (m *Master) SetRecoveryKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
 	key := workload.RecoveryKey{Recipient: recipient, CreatedAt: m.opts.Now().UTC()}
 	old, err := m.recovery.Collection.Get(ctx, recoveryKey)
@@ -138,13 +135,13 @@ func (m *Master) SetRecoveryKey(ctx context.Context, recipient string, replace b
 	case err == nil && old.Value.Recipient == recipient:
 		return old.Value, nil
 	case !replace:
-		return old.Value, fmt.Errorf("set the recovery key: %w: the cluster has one since %s (%s): --replace makes the new one count from now on, and what was sealed to the old one stays so",
+		return old.Value, fmt.Errorf("set recovery key: %w: a key was already set on %s (%s): use --replace to encrypt future backups to the new key; existing backups still need the old key",
 			topology.ErrTransition, old.Value.CreatedAt.Format("2006-01-02"), old.Value.Recipient)
 	default:
 		revision, _, err = m.recovery.Collection.Put(ctx, recoveryKey, key)
 	}
 	if err != nil {
-		return key, fmt.Errorf("set the recovery key: %w", err)
+		return key, fmt.Errorf("set recovery key: %w", err)
 	}
 	return key, m.recovery.Wait(ctx, revision)
 }

@@ -13,21 +13,21 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// epochKey is the key of the one record under epoch.
+// epochKey is the only key in the epoch collection.
 const epochKey = "current"
 
-// epochPause lies between two tries to write the record of an epoch.
+// epochPause is the delay between attempts to write the epoch record.
 const epochPause = time.Second
 
-// statusTimeout is longer than elections take.
+// statusTimeout is longer than an election takes.
 const statusTimeout = 1500 * time.Millisecond
 
-// quorumTimeout bounds it where a leader seems to be there. Whoever asks how this
-// master stands waits a second and a half, and must hear in time that no majority
-// answers: a standby of which the only voter is lost never learns that nobody leads.
+// quorumTimeout bounds the quorum check when there appears to be a leader. Callers of ExchangeStatus wait 1.5 s and
+// must learn within that time that there is no quorum. A standby whose only voter is lost never notices that there is
+// no leader.
 const quorumTimeout = 900 * time.Millisecond
 
-// Epoch is the part of the cluster's history that this master's store is of.
+// Epoch returns the epoch of this master's store.
 func (m *Master) Epoch() workload.Epoch {
 	if r, ok := m.epochs.Get(epochKey); ok && r.Value.Newer(m.opts.Epoch) {
 		return r.Value
@@ -35,14 +35,14 @@ func (m *Master) Epoch() workload.Epoch {
 	return m.opts.Epoch.Known()
 }
 
-// EpochRevision is that of the epoch's record: what is older is of another epoch.
+// EpochRevision returns the revision of the epoch record. Older revisions belong to an earlier epoch.
 func (m *Master) EpochRevision() int64 {
 	r, _ := m.epochs.Get(epochKey)
 	return r.Revision
 }
 
-// keepEpoch writes the record of an epoch that this master has begun: it is
-// what snapshots and later masters know it by. It tries until that is done.
+// keepEpoch records an epoch that this master started, so that snapshots and later masters can identify it. It retries
+// until the write succeeds.
 func (o *leaderTerm) keepEpoch(ctx context.Context) error {
 	e := o.m.opts.Epoch
 	if r, ok := o.m.epochs.Get(epochKey); e.By != o.m.opts.Self || ok && !e.Newer(r.Value) {
@@ -54,35 +54,34 @@ func (o *leaderTerm) keepEpoch(ctx context.Context) error {
 			break
 		}
 		if ctx.Err() != nil || errors.Is(err, store.ErrDeposed) {
-			return nil // the next term does it
+			return nil // the next term retries
 		}
-		o.m.opts.Logger.Warn("it is not written down yet that a new epoch has begun, trying again", "epoch", e.Number, "error", err)
+		o.m.opts.Logger.Warn("cannot record the new epoch, retrying", "epoch", e.Number, "error", err)
 		if !wake.Sleep(ctx, epochPause) {
 			return nil
 		}
 	}
-	o.m.opts.Logger.Warn("a new epoch of the cluster's history has begun", "epoch", e.Number, "reason", e.Reason)
-	o.m.log("EpochBegan", o.m.nodes.NameOf(e.By), fmt.Sprintf("epoch %s of the cluster's history has begun: %s", e, e.Reason))
+	o.m.opts.Logger.Warn("new epoch started", "epoch", e.Number, "reason", e.Reason)
+	o.m.log("EpochBegan", o.m.nodes.NameOf(e.By), fmt.Sprintf("epoch %s started: %s", e, e.Reason))
 	return nil
 }
 
-// sameHistory refuses who knows a newer part of the cluster's history than this
-// master, or another one of the same number.
+// sameHistory rejects a node that knows a newer epoch than this master, or a different epoch with the same number.
 func (m *Master) sameHistory(who string, theirs workload.Epoch) error {
 	mine := m.Epoch()
 	switch {
-	case theirs == (workload.Epoch{}): // it has heard of none yet, or is older than epochs
+	case theirs == (workload.Epoch{}): // the node knows no epoch yet, or its version predates epochs
 		return nil
 	case theirs.Newer(mine):
-		return fmt.Errorf("%w: node %s knows epoch %s, this master leads in epoch %s", topology.ErrSuperseded, m.nodes.NameOf(who), theirs, mine)
+		return fmt.Errorf("%w: node %s is in epoch %s, but this master is in epoch %s", topology.ErrSuperseded, m.nodes.NameOf(who), theirs, mine)
 	case theirs.Rival(mine):
-		return fmt.Errorf("%w: node %s follows another epoch %s than this master: they were begun by two masters that did not hear each other; `piccolo recover` on the one to keep decides", topology.ErrSuperseded, m.nodes.NameOf(who), theirs)
+		return fmt.Errorf("%w: node %s is in a conflicting epoch %s: two masters that could not reach each other each started one; run `piccolo recover` on the master to keep", topology.ErrSuperseded, m.nodes.NameOf(who), theirs)
 	}
 	return nil
 }
 
-// reportNewerEpoch passes on that a node knows a newer epoch than this master. The node must have
-// proven who it is: a person may end this master's time because of that.
+// reportNewerEpoch reports that a node knows a newer epoch than this master. The node must be authenticated, because
+// the user may depose this master based on the report.
 func (m *Master) reportNewerEpoch(node string, theirs workload.Epoch) {
 	if !theirs.Newer(m.Epoch()) {
 		return
@@ -93,9 +92,8 @@ func (m *Master) reportNewerEpoch(node string, theirs workload.Epoch) {
 	}
 }
 
-// ExchangeStatus tells another master how this one stands, and takes note of how that
-// one does. It answers whoever was a master once: one that the cluster has
-// removed must still hear that it is not to lead any more.
+// ExchangeStatus takes another master's status and returns this master's. It also answers removed masters, which must
+// learn that they may no longer lead.
 func (m *Master) ExchangeStatus(ctx context.Context, master string, theirs workload.Standing) (workload.Standing, error) {
 	if theirs.Epoch.Newer(m.Epoch()) {
 		m.opts.Doubt()
@@ -107,7 +105,7 @@ func (m *Master) ExchangeStatus(ctx context.Context, master string, theirs workl
 	}
 	var err error
 	if s.Revision, err = m.opts.Store.Revision(ctx); err != nil {
-		return s, fmt.Errorf("tell master %s how this one stands: %w", m.nodes.NameOf(master), err)
+		return s, fmt.Errorf("send status to master %s: %w", m.nodes.NameOf(master), err)
 	}
 	s.Quorum = m.Quorum(ctx) == nil
 	if heir, err := m.takesOver(ctx, master, theirs, s); err != nil {
@@ -118,9 +116,8 @@ func (m *Master) ExchangeStatus(ctx context.Context, master string, theirs workl
 	return s, nil
 }
 
-// takesOver reports whether this standby is to take over: the only master that
-// votes says itself that its data are damaged, so it does not lead, and what it
-// could bring back is less than what is known here.
+// takesOver reports whether this standby should take over. That is the case when the only voter reports that its own
+// data is damaged, so it cannot lead, and it could recover less than this standby has.
 func (m *Master) takesOver(ctx context.Context, master string, theirs, mine workload.Standing) (bool, error) {
 	if !theirs.Damaged || mine.Quorum || theirs.Revision >= mine.Revision || mine.Epoch.Newer(theirs.Epoch) || mine.Epoch.Rival(theirs.Epoch) {
 		return false, nil
@@ -133,9 +130,8 @@ func (m *Master) takesOver(ctx context.Context, master string, theirs, mine work
 	return len(peers) > len(voters) && len(voters) == 1 && voters[0].Name == master, nil
 }
 
-// Quorum returns nil if a majority of the masters that vote has answered this
-// one just now. It writes nothing. Where nobody has led for longer than elections
-// take, it says so without asking: masters that start wait for its word.
+// Quorum returns nil if a majority of the voters responds. It writes nothing. If there has been no leader for longer
+// than an election takes, it fails immediately, because starting masters wait for the result.
 func (m *Master) Quorum(ctx context.Context) error {
 	if m.opts.Store.Leaderless() > statusTimeout {
 		return store.ErrNoQuorum
@@ -149,16 +145,16 @@ func (m *Master) Quorum(ctx context.Context) error {
 	return err
 }
 
-// storeRestored is the kind of the alert of a master whose store was lost.
+// storeRestored is the alert kind for a master that lost its store.
 const storeRestored = "StoreRestored"
 
-// StoreBack raises an alert with what has happened to this master's store. It stands
-// until it is acknowledged.
+// StoreBack raises an alert that describes what happened to this master's store. The alert stays active until it is
+// acknowledged.
 func (m *Master) StoreBack(ctx context.Context, what string) error {
 	n, _ := m.nodes.Get(m.opts.Self)
 	a := workload.Alert{
 		ID: alertID(storeRestored, m.opts.Self), Kind: storeRestored, Node: m.opts.Self, NodeName: n.Value.Name, Severity: workload.SeverityWarning,
-		Message: what, Hint: "if files were damaged, look at `dmesg` there: the card may be dying; see whether what was changed last is there; then `piccolo alert ack " + alertID(storeRestored, m.opts.Self) + "`", RaisedAt: m.opts.Now(),
+		Message: what, Hint: "if files were damaged, check `dmesg` on that node for a failing SD card; verify that your latest changes are present, then run `piccolo alert ack " + alertID(storeRestored, m.opts.Self) + "`", RaisedAt: m.opts.Now(),
 	}
 	_, _, err := m.alerts.Collection.Put(ctx, a.ID, a)
 	return err

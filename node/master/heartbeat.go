@@ -19,12 +19,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// attachment is the record under leases/<id>: which master a node's
-// heartbeats reach. It disappears with its lease, which every heartbeat keeps
-// alive without a write.
+// attachment is the record under leases/<id> that names the master receiving a node's heartbeats. It is deleted when
+// its lease expires. Each heartbeat renews the lease without a write.
 type attachment struct {
 	Master string `json:"master"`
-	// TTL of the lease in seconds.
+	// TTL is the lease duration in seconds.
 	TTL int `json:"ttl"`
 }
 
@@ -32,17 +31,16 @@ func (m *Master) leaseChanged(id string, _, new *attachment) {
 	if _, ok := m.nodes.Get(id); ok || new != nil {
 		m.stats.edit(id, func(f *nodeStats) { f.leased = time.Now() })
 	}
-	m.apps.Replan() // exclusive instances wait for it
+	m.apps.Replan() // exclusive instances wait for the lease
 	if new == nil {
 		m.monitor.Suspect(id, "lease")
 	}
 }
 
-// leaseSlack is for a heartbeat's way.
+// leaseSlack allows for the transit time of a heartbeat.
 const leaseSlack = time.Second
 
-// leaseTTL is how long a node may be silent: three heartbeats and a second
-// for the way.
+// leaseTTL returns how long a node may be silent: three heartbeat intervals plus leaseSlack.
 func (m *Master) leaseTTL() time.Duration {
 	config, ok := m.config()
 	if !ok {
@@ -51,10 +49,11 @@ func (m *Master) leaseTTL() time.Duration {
 	return topology.MissedHeartbeats*time.Duration(config.HeartbeatInterval) + leaseSlack
 }
 
-// renewLease keeps the node's lease alive, or grants one where there is none
-// or where the heartbeat's interval has changed. It returns how long nobody else
-// runs the node's exclusive instances. A full disk takes no new lease (0), which
-// ends no session: the end of the old one only makes the leader ask the node.
+// renewLease renews a node's lease, or grants a new one if there is none or the heartbeat interval has changed. It
+// returns how long no other node will run the node's exclusive instances.
+//
+// If the disk is too full to grant a lease, it returns 0 and the session continues. Expiry of the old lease only makes
+// the leader probe the node.
 func (m *Master) renewLease(ctx context.Context, id string) (time.Duration, error) {
 	ttl := m.leaseTTL()
 	r, ok := m.leases.Get(id)
@@ -77,19 +76,19 @@ func (m *Master) renewLease(ctx context.Context, id string) (time.Duration, erro
 	}
 	revision, _, err = m.leases.Collection.Put(ctx, id, want, store.WithLease(lease), store.Urgent())
 	if err != nil {
-		return 0, fmt.Errorf("keep lease of node %s: %w", id, err)
+		return 0, fmt.Errorf("store lease of node %s: %w", id, err)
 	}
-	if err := m.leases.Wait(ctx, revision); err != nil { // or the next heartbeat would grant another one
+	if err := m.leases.Wait(ctx, revision); err != nil { // otherwise the next heartbeat would grant another lease
 		return 0, err
 	}
-	// Its exclusive instances may have been given away before this lease: the
-	// plan that says so must be known here when the node is answered.
+	// The node's exclusive instances may have been reassigned before this lease was granted. This master must see that
+	// plan before it replies.
 	return ttl - leaseSlack, m.Fresh(ctx)
 }
 
-// keepLongerLease is how long a node's lease must be though a shorter one was asked for
-// meanwhile, 0 for no longer: until the word that the longer one was given with
-// has surely ended, the node may go by it, because it need not have heard another.
+// keepLongerLease returns the previous lease duration while it must still be honored after the TTL was shortened, and 0
+// otherwise. The node may have missed later replies, so it can rely on the longer lease until that has certainly
+// expired.
 func (m *Master) keepLongerLease(id string, had attachment, ttl time.Duration) time.Duration {
 	before := time.Duration(had.TTL) * time.Second
 	var out time.Duration
@@ -106,8 +105,8 @@ func (m *Master) keepLongerLease(id string, had attachment, ttl time.Duration) t
 	return out
 }
 
-// Heartbeat takes a sign of life over the connection of the node's session.
-// It writes nothing while the node's state does not change.
+// Heartbeat handles a heartbeat sent on the connection of the node's session. It writes nothing unless the node's state
+// changes.
 func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.Heartbeat) (workload.HeartbeatReply, error) {
 	n, s, err := m.sessionNode(ctx, connection, h.Node)
 	if err != nil {
@@ -124,12 +123,12 @@ func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.He
 	}
 	m.stats.heartbeat(h, m.opts.Now())
 	m.figures.Record(h.Node, h.Usage, time.Since(m.began))
-	if n.Format != s.Hello.Format { // a master of format 0 has written the record
+	if n.Format != s.Hello.Format { // a format 0 master wrote the record
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
 			n.Format, n.FormatOf = s.Hello.Format, n.Version
 			return nil
 		}); err != nil {
-			m.opts.Logger.Info("a node's format is not noted: the next heartbeat tries again", "node", n.Name, "error", err)
+			m.opts.Logger.Info("cannot record node format, retrying on the next heartbeat", "node", n.Name, "error", err)
 		}
 	}
 	lease, err := m.renewLease(ctx, h.Node)
@@ -142,21 +141,19 @@ func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.He
 	m.checkPlanConflict(ctx, h.Node)
 	p, ok := m.plans.Get(h.Node)
 	if !ok || !m.mayLease(s, p.Value) {
-		lease = 0 // nobody knows what it may run
+		lease = 0 // it is not known what the node may run
 	}
 	return workload.HeartbeatReply{PlanRevision: p.Revision, MasterTime: m.opts.Now(), Lease: lease, NewestPlan: m.newestPlan(h.Node), History: m.history.Heard(h.Node)}, nil
 }
 
-// reportTries bounds the attempts to write a report while its node's lease changes.
+// reportTries limits the attempts to write a report while the node's lease is changing.
 const reportTries = 3
 
-// fullAgain is the pause before another attempt to keep a report on a disk that was
-// full.
+// fullAgain is the delay before a report is retried on a full disk.
 const fullAgain = time.Second
 
-// maxSkew between a node's clock and this master's before it is an alert. A
-// skewed clock never makes a node NotReady: nothing in Piccolo's ordering or
-// expiry depends on it.
+// maxSkew is the clock difference between a node and this master that raises an alert. Skew never makes a node
+// NotReady, because no ordering or expiry depends on it.
 const maxSkew = 5 * time.Minute
 
 func (m *Master) checkClock(ctx context.Context, h workload.Heartbeat) {
@@ -175,16 +172,15 @@ func (m *Master) checkClock(ctx context.Context, h workload.Heartbeat) {
 	m.raise(ctx, workload.Alert{
 		Kind: "ClockSkew", Node: h.Node, Severity: workload.SeverityWarning,
 		Message: "the node's clock is far " + direction + " the master's",
-		Hint:    "`timedatectl set-ntp true` on the node, or set its clock with `date -s`",
+		Hint:    "run `timedatectl set-ntp true` on the node, or set its clock with `date -s`",
 	})
 }
 
-// Report takes what a node says of itself over the connection of its session
-// and writes it if its content changed. A change above the node's pace waits
-// as a whole, its conditions too, and a newer one takes its place: it is
-// written by the session's own goroutine when the pace allows, or when a full
-// disk has space again. One that waits when the session ends is gone; the node's
-// next session begins with a report.
+// Report handles a report sent on the connection of the node's session, and stores it if its content changed.
+//
+// If the node exceeds its rate limit or the disk is full, the whole report, including its conditions, is queued and
+// later written by the session's goroutine. A newer report replaces a queued one. A report still queued when the
+// session ends is dropped, since every session starts with a new report.
 func (m *Master) Report(ctx context.Context, connection string, r workload.Report) error {
 	n, s, err := m.sessionNode(ctx, connection, r.Node)
 	if err != nil {
@@ -195,7 +191,7 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 	}
 	if old, ok := m.reports.Get(r.Node); ok && !r.Complete {
 		if len(r.Containers) == 0 {
-			r.Containers = old.Value.Containers // what was known last, before Podman and the agent were down
+			r.Containers = old.Value.Containers // keep the last known containers from before Podman and the agent went down
 		}
 		r.Instances = withUnseen(r.Instances, old.Value.Instances)
 	}
@@ -205,7 +201,7 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 		return fmt.Errorf("report of node %s: %w: %w", n.Name, topology.ErrInvalid, err)
 	}
 	m.stats.reports.Add(1)
-	select { // reports of one session are kept in their order
+	select { // keeps the reports of a session in order
 	case s.Reporting <- struct{}{}:
 		defer func() { <-s.Reporting }()
 	case <-ctx.Done():
@@ -231,9 +227,8 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 	return err
 }
 
-// withUnseen adds to the instances of a report those that the node told of before
-// and cannot know of now: an agent that has restarted while Podman does not
-// answer.
+// withUnseen adds the previously reported instances that are missing from told. An agent that restarts while Podman is
+// unresponsive cannot see them.
 func withUnseen(told, before []workload.InstanceStatus) []workload.InstanceStatus {
 	for _, i := range before {
 		if len(told) < validate.MaxInstances && !slices.ContainsFunc(told, func(s workload.InstanceStatus) bool { return s.ID == i.ID }) {
@@ -244,13 +239,13 @@ func withUnseen(told, before []workload.InstanceStatus) []workload.InstanceStatu
 	return told
 }
 
-// reportContent is what makes two reports differ.
+// reportContent encodes a report for comparison, without its sequence number and time.
 func reportContent(r workload.Report) ([]byte, error) {
 	r.Sequence, r.At = 0, time.Time{}
 	return json.Marshal(r)
 }
 
-// stored reports whether this is what the node reported last.
+// stored reports whether content equals the node's stored report.
 func (m *Master) stored(id string, content []byte) bool {
 	r, ok := m.reports.Get(id)
 	if !ok {
@@ -260,8 +255,8 @@ func (m *Master) stored(id string, content []byte) bool {
 	return err == nil && bytes.Equal(old, content)
 }
 
-// lateReports writes what waits in a session, until ctx ends. What cannot be
-// written ends the session, so that the node reports again.
+// lateReports writes a session's queued reports until ctx is done. A failed write ends the session, so that the node
+// reports again.
 func (m *Master) lateReports(ctx context.Context, s *sessions.Session) {
 	for loop.Wait(ctx, s.Overdue, 0) {
 		err := m.keepLate(ctx, s)
@@ -272,7 +267,7 @@ func (m *Master) lateReports(ctx context.Context, s *sessions.Session) {
 			err = m.keepLate(ctx, s)
 		}
 		if err != nil {
-			s.End(fmt.Errorf("keep report: %w", err))
+			s.End(fmt.Errorf("store report: %w", err))
 			return
 		}
 	}
@@ -312,7 +307,7 @@ func (m *Master) keepLate(ctx context.Context, s *sessions.Session) error {
 	return err
 }
 
-// keepReport writes a report and makes the changes of state that follow.
+// keepReport stores a report and makes the resulting state changes.
 func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 	n, err := m.member(ctx, r.Node)
 	if err != nil {
@@ -322,11 +317,11 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 	content.Sequence, content.At = 0, time.Time{}
 	var opts []store.WriteOption
 	if old, ok := m.reports.Get(r.Node); !ok || old.Value.Conditions.String() != r.Conditions.String() {
-		opts = append(opts, store.Urgent()) // a full disk is one of them
+		opts = append(opts, store.Urgent()) // one of the conditions is a full disk
 	}
 	written, err := m.putReport(ctx, content, opts)
 	if err != nil {
-		return fmt.Errorf("keep report of node %s: %w", n.Name, err)
+		return fmt.Errorf("store report of node %s: %w", n.Name, err)
 	}
 	if written {
 		m.stats.written.Add(1)
@@ -343,8 +338,8 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 	return nil
 }
 
-// putReport writes a report unless its node has attached to another master since: what
-// waited here, or in a call that hung, must not replace what the node has said there.
+// putReport writes a report unless the node has since attached to another master. A queued or stalled report must not
+// overwrite a newer one sent there.
 func (m *Master) putReport(ctx context.Context, r workload.Report, opts []store.WriteOption) (written bool, err error) {
 	for try := 1; ; try++ {
 		f, _ := m.stats.get(r.Node)
@@ -361,7 +356,7 @@ func (m *Master) putReport(ctx context.Context, r workload.Report, opts []store.
 			return false, sessions.ErrReplaced
 		}
 		m.stats.edit(r.Node, func(now *nodeStats) {
-			if now.lease == f.lease { // else a heartbeat has renewed it meanwhile
+			if now.lease == f.lease { // otherwise a heartbeat has renewed the lease
 				now.lease = l.Revision
 			}
 		})

@@ -12,40 +12,36 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// keyringKey is the key of the one record under mesh.
+// keyringKey is the only key in the mesh collection.
 const keyringKey = "keyring"
 
-// keyringPause before the rotation tries again when the store did not take a
-// step.
+// keyringPause is the delay before a failed rotation step is retried.
 const keyringPause = 5 * time.Second
 
-// meshKeyring is the record of the gossip mesh's keys. A removed node knows
-// them, so they are replaced after each removal, in steps that leave all nodes
-// able to read each other: everybody learns the new key, everybody encrypts
-// with it, everybody forgets the old one. A node that is away meanwhile needs
-// no old key: it hears of the new ones over its session.
+// meshKeyring is the record of the gossip keys. A removed node knows the keys, so they are rotated after each removal.
+// Three steps keep all nodes able to communicate: distribute the new key, encrypt with it, and drop the old key. A node
+// that misses a rotation receives the new keys over its session.
 type meshKeyring struct {
 	workload.Keyring
 	Step keyringStep `json:"step,omitempty"`
-	// Due: a node that knows the keys was removed.
+	// Due is set when a node that knows the keys was removed.
 	Due bool `json:"due,omitempty"`
 }
 
-// keyringStep is how far a rotation has come.
+// keyringStep is the stage of a key rotation.
 type keyringStep string
 
 const (
-	// keyringSettled: one key.
+	// keyringSettled means that there is one key.
 	keyringSettled keyringStep = ""
-	// keyringAnnounced: the old key encrypts, the new one stands behind it.
+	// keyringAnnounced means that the old key encrypts and the new key is also accepted.
 	keyringAnnounced keyringStep = "announced"
-	// keyringInUse: the new key encrypts, the old one stands behind it.
+	// keyringInUse means that the new key encrypts and the old key is still accepted.
 	keyringInUse keyringStep = "in use"
 )
 
-// next is the keyring one step on. fresh is the key that a new rotation
-// brings. A removal during a rotation is followed by another one: the removed
-// node may have heard of the key that is coming.
+// next returns the keyring after one step. fresh is the key for a new rotation. A removal during a rotation triggers
+// another rotation, because the removed node may have received the new key.
 func (k meshKeyring) next(fresh []byte) meshKeyring {
 	switch k.Step {
 	case keyringAnnounced:
@@ -60,16 +56,15 @@ func (k meshKeyring) next(fresh []byte) meshKeyring {
 	return k
 }
 
-// keyring is the mesh's keys as they are now.
 func (m *Master) keyring() workload.Keyring {
 	r, _ := m.keyrings.Get(keyringKey)
 	return workload.Keyring{Keys: slices.Clone(r.Value.Keys)}
 }
 
-// keyringChanged has the new keys told to every node that still belongs here.
+// keyringChanged sends the new keys to every node that is still a member.
 func (m *Master) keyringChanged(_ string, old, new *meshKeyring) {
 	if old != nil && new != nil && old.Step != keyringSettled && new.Step == keyringSettled {
-		m.log("KeysReplaced", "", "the gossip mesh has a new key; removed nodes cannot read it any more")
+		m.log("KeysReplaced", "", "gossip key rotated; removed nodes can no longer read gossip traffic")
 	}
 	for _, s := range m.sessions.All() {
 		s.TellKeyring()
@@ -77,18 +72,17 @@ func (m *Master) keyringChanged(_ string, old, new *meshKeyring) {
 	wake.Up(m.rotate)
 }
 
-// opKeysDue asks for a rotation, in the write that removes a node.
+// opKeysDue returns an operation that requests a rotation, for the transaction that removes a node.
 func (m *Master) opKeysDue(ctx context.Context) (store.Op, error) {
 	r, err := m.keyrings.Collection.Get(ctx, keyringKey)
 	if err != nil {
-		return store.Op{}, fmt.Errorf("replace the gossip keys: %w", err)
+		return store.Op{}, fmt.Errorf("rotate gossip keys: %w", err)
 	}
 	r.Value.Due = true
 	return m.keyrings.Collection.OpUpdate(keyringKey, r.Revision, r.Value), nil
 }
 
-// rotateKeys carries rotations out, and one that an earlier run of this master
-// has left in the middle.
+// rotateKeys performs key rotations and resumes an interrupted one.
 func (o *leaderTerm) rotateKeys(ctx context.Context) error {
 	m := o.m
 	var failed error
@@ -106,7 +100,7 @@ func (o *leaderTerm) rotateKeys(ctx context.Context) error {
 		select {
 		case <-step:
 			if failed = m.advanceKeys(ctx, o.term); failed != nil && ctx.Err() == nil {
-				m.opts.Logger.Warn("gossip keys not replaced, trying again", "error", failed)
+				m.opts.Logger.Warn("cannot rotate gossip keys, retrying", "error", failed)
 			}
 		case <-m.rotate:
 		case <-ctx.Done():
@@ -116,7 +110,7 @@ func (o *leaderTerm) rotateKeys(ctx context.Context) error {
 }
 
 func (m *Master) advanceKeys(ctx context.Context, term store.Term) error {
-	// Who was removed must be known here before there is a key that it is not to have.
+	// This master must see all removals first, or it could send the new key to a removed node.
 	if err := m.Fresh(ctx); err != nil {
 		return err
 	}

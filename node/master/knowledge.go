@@ -13,33 +13,33 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// readyPatience is how long a read waits for a master whose mirrors are filled to become ready.
+// readyPatience is how long a read waits for the master to become ready once the mirrors are filled.
 const readyPatience = time.Second
 
-// Fresh returns when the mirrors hold everything that any master had
-// acknowledged before the call. ErrNoQuorum after two seconds without the others.
+// Fresh blocks until the mirrors contain every write that any master acknowledged before the call. It returns
+// ErrNoQuorum after two seconds without a quorum.
 func (m *Master) Fresh(ctx context.Context) error {
 	if err := m.fresh.Pass(ctx); err != nil {
 		return err
 	}
-	// Until then the API answers from the node's cache, which may be old.
+	// Until the master is ready, the API answers from the node's cache, which may be stale.
 	if loop.Wait(ctx, m.ready, readyPatience); !mirror.Closed(m.ready) {
 		return fmt.Errorf("%w: this master is still starting: %w", topology.ErrBehind, store.ErrNoQuorum)
 	}
 	return nil
 }
 
-// AsOf is when what the mirrors hold was surely the newest, for answers that were
-// not made fresh. Zero where that is not known.
+// AsOf returns when the mirrors were last known to be current, or the zero time if that is unknown. It dates responses
+// that were served without Fresh.
 func (m *Master) AsOf() *time.Time {
 	at := m.fresh.AsOf()
-	if !at.IsZero() { // the wall clock may have been moved since
+	if !at.IsZero() { // the wall clock may have changed since
 		at = m.opts.Now().Add(-time.Since(at))
 	}
 	return &at
 }
 
-// Nodes returns all nodes with their live figures.
+// Nodes returns all nodes with their current usage.
 func (m *Master) Nodes() []topology.Node {
 	out := m.nodes.Values()
 	for i, n := range out {
@@ -48,7 +48,7 @@ func (m *Master) Nodes() []topology.Node {
 	return out
 }
 
-// withLive adds what is only in memory.
+// withLive adds the state that is kept only in memory.
 func (m *Master) withLive(n topology.Node) topology.Node {
 	n = n.Clone()
 	n.Link, n.Degraded = string(m.opts.Prober.Profile(n.ID)), m.monitor.BadLinks(n.ID)
@@ -65,7 +65,7 @@ func (m *Master) withLive(n topology.Node) topology.Node {
 	return n
 }
 
-// Containers returns what the nodes reported last, of one node or of all.
+// Containers returns the last reported containers of a node, or of all nodes if node is "".
 func (m *Master) Containers(node string) []workload.Container {
 	out := []workload.Container{}
 	for _, r := range m.reports.All() {
@@ -82,8 +82,7 @@ func (m *Master) Containers(node string) []workload.Container {
 	return out
 }
 
-// lastHeard is nil for a node that is heard of, and the time of its last
-// heartbeat for one that is lost.
+// lastHeard returns the time of a lost node's last heartbeat, or nil if the node is not lost.
 func (m *Master) lastHeard(n topology.Node) *time.Time {
 	if !n.Lost() {
 		return nil
@@ -98,7 +97,6 @@ func (m *Master) lastHeard(n topology.Node) *time.Time {
 	return at
 }
 
-// publishContainers tells the watchers which containers of a node changed.
 func (m *Master) publishContainers(id string, old, new *workload.Report) {
 	name, seen := m.nodes.NameOf(id), map[string]bool{}
 	if new != nil {
@@ -117,7 +115,6 @@ func (m *Master) publishContainers(id string, old, new *workload.Report) {
 	}
 }
 
-// publishAlerts tells the watchers which alerts of a node came or went.
 func (m *Master) publishAlerts(id string, old, new *workload.Report) {
 	standing := map[string]bool{}
 	if new != nil {
@@ -142,17 +139,17 @@ func (m *Master) Topology() topology.ClusterTopology {
 	return m.withNodes(r.Value, r.Revision)
 }
 
-// withNodes adds what is not in the cluster's own record.
+// withNodes adds the fields that are not stored in the cluster record.
 func (m *Master) withNodes(t topology.ClusterTopology, revision int64) topology.ClusterTopology {
 	t.Revision = revision
 	t.ParentCluster, t.ChildClusters = m.clusters.Names()
 	return t.WithNodes(m.nodes.Values())
 }
 
-// maxAlertsTold bounds the alerts of a summary.
+// maxAlertsTold limits the number of alerts in a summary.
 const maxAlertsTold = 10
 
-// summary is what the cluster tells its parent of itself.
+// summary returns the status that this cluster reports to its parent.
 func (m *Master) summary() workload.ClusterSummary {
 	r, _ := m.cluster.Get(clusterKey)
 	s := workload.ClusterSummary{Type: r.Value.Type}
@@ -175,8 +172,8 @@ func (m *Master) summary() workload.ClusterSummary {
 	return s
 }
 
-// Alerts returns the masters' own alerts and those that nodes report. What a lost node
-// has said is old, and one alert tells of it.
+// Alerts returns the alerts raised by masters and those reported by nodes. It omits a lost node's reported alerts,
+// which are stale; one NodeLost alert replaces them.
 func (m *Master) Alerts() []workload.Alert {
 	out := m.alerts.Values()
 	for _, r := range m.reports.All() {
@@ -192,7 +189,7 @@ func (m *Master) Alerts() []workload.Alert {
 	return out
 }
 
-// view is what every node is told of the cluster.
+// view returns the cluster view that is sent to every node.
 func (m *Master) view() workload.View {
 	t := m.Topology()
 	v := workload.View{ClusterID: t.ID, ClusterName: t.Name, Config: t.Config, Epoch: m.Epoch()}

@@ -34,83 +34,76 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Prober is the gossip mesh as a master uses it. package gossip has it.
+// Prober is the master's interface to the gossip mesh.
 type Prober interface {
 	monitor.Prober
-	// Profile of a node's link, empty where it is not known.
+	// Profile returns the link profile of a node, or "" if it is unknown.
 	Profile(id string) gossip.Profile
 }
 
-// Publisher tells the watchers of the API what changed.
+// Publisher sends changes to API watchers.
 type Publisher interface {
-	// Publish announces the new value of a key, nil when it is gone.
+	// Publish announces the new value of a key. A nil value means that the key was deleted.
 	Publish(kind, key string, value any)
-	// Log adds one line to the cluster's log; node is a name.
+	// Log adds a line to the cluster log. node is a node name.
 	Log(kind, node, message string)
-	// Past adds what a node remembers; late: it happened before the node was
-	// attached.
+	// Past adds an entry from a node's history. late is true if it happened before the node attached.
 	Past(node string, e workload.Past, late bool)
 }
 
-// Options of a Master. All fields without a stated default are needed.
+// Options configures a Master. Fields without a stated default are required.
 type Options struct {
 	Store *store.Member
 	CA    *pki.CA
-	// Self is the id of the node that this master runs on, and ClusterID that
-	// of its cluster.
+	// Self is the ID of this master's node, and ClusterID is the ID of its cluster.
 	Self      string
 	ClusterID string
 	Prober    Prober
 	Publisher Publisher
-	// Parents is the way to the masters of a parent cluster.
+	// Parents connects to the masters of a parent cluster.
 	Parents clusters.Parents
-	// Peers asks the other masters; nil where there are none.
+	// Peers calls the other masters. It is nil if there are none.
 	Peers sessions.Peers
-	// Epoch that the store is of, as this node knows it. Zero is the first.
+	// Epoch is the store's epoch as known to this node. The zero value is the first epoch.
 	Epoch workload.Epoch
-	// Doubt is told when somebody knows a newer epoch. It must not block, nor may those
-	// that follow.
+	// Doubt is called when another node knows a newer epoch. Doubt, Outrun and Inherit must not block.
 	Doubt func()
-	// Outrun is told of each node of the cluster whose session is refused because it
-	// knows a newer epoch.
+	// Outrun is called for each member whose session is refused because it knows a newer epoch.
 	Outrun func(node string, knows workload.Epoch)
-	// Inherit is told that the only master that votes, which it names, has lost
-	// data that this one has.
+	// Inherit is called with the name of the only voter when that voter has lost data that this master has.
 	Inherit func(from string)
-	// OnImages, Origin, Registries, Network, Range and OwnPorts are those of [apps.Options].
+	// OnImages, Origin, Registries, Network, Range and OwnPorts are passed to [apps.Options].
 	OnImages   func()
 	Origin     func(ctx context.Context, r workload.ImageRef) (workload.Image, error)
 	Registries func(workload.ImageRef) []string
 	Network    bool
 	Range      topology.NetworkRange
 	OwnPorts   []workload.PublishedPort
-	// Secrets reads what a new master is given.
+	// Secrets returns the secrets that a new master receives.
 	Secrets func() (workload.Secrets, error)
-	// Seal makes a sealed plan of a plan, to the key of its node.
+	// Seal encrypts a plan to its node's key.
 	Seal func(key []byte, epoch workload.Epoch, p workload.Plan) ([]byte, error)
-	// KeyringStep is how long the nodes have to hear of each step of a
-	// replacement of the gossip keys. Default 30 s.
+	// KeyringStep is the time that nodes get to receive each step of a gossip key rotation. The default is 30 s.
 	KeyringStep time.Duration
-	// SeatLimit, ReplaceAfter and PairPatience are those of [membership.Options].
+	// SeatLimit, ReplaceAfter and PairPatience are passed to [membership.Options].
 	SeatLimit, ReplaceAfter, PairPatience time.Duration
-	// CertificateLifetime of node certificates; pki's default where 0.
+	// CertificateLifetime is the lifetime of node certificates. Zero selects the default of package pki.
 	CertificateLifetime time.Duration
-	// HistoryLinger is the Linger of [history.Options].
+	// HistoryLinger is passed to [history.Options] as Linger.
 	HistoryLinger time.Duration
-	// Clock is compared with the other masters'. Nil: it is not.
+	// Clock is compared with the clocks of the other masters. Nil disables the comparison.
 	Clock *pki.Clock
-	// Now is the trusted clock.
+	// Now returns the trusted time.
 	Now    func() time.Time
 	Logger *slog.Logger
-	// ReleaseKeys and Built are the Keys and Built of [upgrades.Options].
+	// ReleaseKeys and Built are passed to [upgrades.Options] as Keys and Built.
 	ReleaseKeys []string
 	Built       time.Time
-	// Seed of a new cluster; nil once it has been planted.
+	// Seed is the initial data of a new cluster. It is nil once that data has been written.
 	Seed *Seed
 }
 
-// Master is the control plane on one master. Its exported methods may be
-// called by many goroutines at once.
+// Master is the control plane of one master. Its exported methods are safe for concurrent use.
 type Master struct {
 	opts Options
 
@@ -141,40 +134,38 @@ type Master struct {
 	upgrades *upgrades.Manager
 	stats    *runtimeStats
 	figures  figures.History
-	// first and then are all mirrors, in the order in which they are filled.
+	// first and then together list all mirrors, in the order in which they are filled.
 	first, then []mirror.Any
-	// fresh makes reads see what other masters have written.
+	// fresh lets reads see the writes of other masters.
 	fresh *mirror.Freshness
-	// publishing is held from reading what is told to telling it.
+	// publishing makes reading a value and publishing it atomic.
 	publishing sync.Mutex
 	sessions   *sessions.Sessions
-	// registering has one place: registrations go one after the other, so
-	// that a name is taken once.
+	// registering has capacity 1. It serializes registrations so that node names stay unique.
 	registering chan struct{}
-	// term is set while this master leads.
+	// term is set while this master is the leader.
 	term atomic.Pointer[leaderTerm]
-	// snapshot is the newest on this master's disk; heldAtLeast is the constant
-	// of that name, shorter in tests; handOut asks for another look at who is to
-	// hold a backup.
+	// snapshot is the newest snapshot on this master's disk. heldAtLeast overrides the constant in tests. handOut wakes
+	// assignBackups.
 	snapshot    atomic.Pointer[Snapshot]
 	heldAtLeast time.Duration
 	handOut     chan struct{}
-	// rotate asks for another look at the gossip keys.
+	// rotate wakes rotateKeys.
 	rotate chan struct{}
-	// announce asks for a new view to be sent to all nodes.
+	// announce wakes announceViews.
 	announce chan struct{}
-	// returning has the nodes that have announced an orderly stop of their daemon, by id, with the
-	// time at which they attached again; zero until then.
+	// returning maps the ID of each node that announced a graceful daemon stop to the time it reattached, or to the
+	// zero time until then.
 	returning sync.Map
-	// trouble asks for another look at which nodes are lost and which apps are down.
+	// trouble wakes watchTrouble.
 	trouble chan struct{}
 	ready   chan struct{}
 }
 
-// clusterKey is the key of the one record under cluster.
+// clusterKey is the only key in the cluster collection.
 const clusterKey = "topology"
 
-// New checks the options and starts nothing.
+// New validates the options and returns a Master. Call Run to start it.
 func New(o Options) (*Master, error) {
 	switch {
 	case o.Store == nil:
@@ -229,17 +220,17 @@ func New(o Options) (*Master, error) {
 	})
 	m.sessions = sessions.New(o.Peers, func(node string) time.Duration { return o.Prober.Profile(node).AnswerTime() })
 	m.monitor = m.newMonitor()
-	// Whatever speaks of a node is read after the nodes.
+	// Records that refer to nodes are loaded after the nodes.
 	m.first = []mirror.Any{m.nodes, m.cluster, m.epochs}
 	m.then = append(slices.Concat(m.apps.Mirrors(), m.clusters.Mirrors(), m.notifier.Mirrors()), m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.recovery, m.history.Mirror(), m.upgrades.Mirror())
 	m.fresh = mirror.NewFreshness(o.Store, slices.Concat(m.first, m.then)...)
 	return m, nil
 }
 
-// Ready is closed when the mirror is filled and calls can be answered.
+// Ready returns a channel that is closed once the mirrors are filled and the master can serve calls.
 func (m *Master) Ready() <-chan struct{} { return m.ready }
 
-// Run works until ctx ends. It waits for the store itself.
+// Run waits for the store and then runs the control plane until ctx is done.
 func (m *Master) Run(ctx context.Context) error {
 	outer := ctx
 	if !loop.Wait(ctx, m.opts.Store.Ready(), 0) {
@@ -262,7 +253,7 @@ func (m *Master) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve starts the loops and opens the door.
+// serve marks the master ready and starts its loops.
 func (m *Master) serve(ctx context.Context, g *errgroup.Group) {
 	m.monitor.Begin()
 	close(m.ready)
@@ -272,30 +263,29 @@ func (m *Master) serve(ctx context.Context, g *errgroup.Group) {
 	g.Go(func() error { return m.opts.Store.Lead(ctx, m.lead) })
 }
 
-// checkCluster refuses a store that is empty or another cluster's: its nodes
-// would find themselves unknown. A record that cannot be read is no such thing.
-// Without a majority, as when all boards come back from a power cut and this one is
-// the first, what this member knows by itself will do.
+// checkCluster rejects a store that is empty or belongs to another cluster, because it would not know this cluster's
+// nodes. An unreadable record is accepted. Without a quorum, as when this node boots first after a power cut, the local
+// copy is checked.
 func (m *Master) checkCluster(ctx context.Context) error {
 	c, ok := m.cluster.Get(clusterKey)
 	var err error
-	for !ok { // unreadable, or not there: the mirror does not tell
+	for !ok { // the mirror cannot distinguish unreadable from missing
 		if c, err = m.cluster.Collection.Get(ctx, clusterKey); !errors.Is(err, store.ErrNoQuorum) || ctx.Err() != nil {
 			break
 		}
 		if c, err = m.cluster.Collection.GetStale(ctx, clusterKey); !errors.Is(err, store.ErrNotFound) {
-			break // else it has not caught up yet
+			break // not found may mean that this member has not caught up yet
 		}
 	}
 	switch {
 	case errors.Is(err, store.ErrUnreadable):
 		return nil
 	case errors.Is(err, store.ErrNotFound):
-		return fmt.Errorf("the store is empty, but this node is a master of cluster %s: put the data directory's etcd/ back from a copy; `piccolo reset` gives the cluster up", m.opts.ClusterID)
+		return fmt.Errorf("the store is empty, but this node is a master of cluster %s: restore etcd/ in the data directory from a copy, or run `piccolo reset` to abandon the cluster", m.opts.ClusterID)
 	case err != nil:
-		return fmt.Errorf("read the cluster's record: %w", err)
+		return fmt.Errorf("read cluster record: %w", err)
 	case c.Value.ID != m.opts.ClusterID:
-		return fmt.Errorf("the store belongs to cluster %s (%s), but this node is a master of %s: put the data directory's own etcd/ back", c.Value.Name, c.Value.ID, m.opts.ClusterID)
+		return fmt.Errorf("the store belongs to cluster %s (%s), but this node is a master of %s: restore this node's own etcd/ in the data directory", c.Value.Name, c.Value.ID, m.opts.ClusterID)
 	}
 	return nil
 }
@@ -310,7 +300,7 @@ func (m *Master) clusterChanged(string, *topology.ClusterTopology, *topology.Clu
 
 func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	m.apps.Replan()
-	m.apps.Changed() // a loss changes the state of its instances even if no plan changes
+	m.apps.Changed() // losing a node changes the state of its instances even if no plan changes
 	wake.Up(m.announce)
 	m.seats.Wake()
 	wake.Up(m.handOut)
@@ -321,9 +311,9 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	defer m.publishTopology()
 	if new == nil {
 		m.publishNode(id)
-		m.opts.Logger.Info("node is removed", "node", old.Name)
+		m.opts.Logger.Info("node removed", "node", old.Name)
 		m.log("NodeRemoved", old.Name, "removed from the cluster")
-		m.history.Wake() // its history goes, too
+		m.history.Wake() // deletes the node's history
 		m.stats.forget(id)
 		m.figures.Forget(id)
 		m.sealed.forget(id)
@@ -337,14 +327,14 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	m.publishNode(id)
 	m.monitor.Changed(*new)
 	if old == nil && !mirror.Closed(m.ready) {
-		return // known from an earlier run, and no news
+		return // loaded at startup, not a change
 	}
 	if old == nil || old.Status != new.Status || old.Reasons.String() != new.Reasons.String() {
 		message := new.Status.Word()
 		if len(new.Reasons) > 0 {
 			message += ": " + new.Reasons.String()
 		}
-		m.opts.Logger.Info("node has another state", "node", new.Name, "state", message)
+		m.opts.Logger.Info("node state changed", "node", new.Name, "state", message)
 		m.log("NodeStatus", new.Name, message)
 	}
 	if old != nil {
@@ -357,7 +347,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 		}
 		m.seats.PublishRole(*old, *new)
 		if old.MachineID != "" && old.MachineID != new.MachineID {
-			m.log("BoardReplaced", new.Name, "runs on another board now")
+			m.log("BoardReplaced", new.Name, "moved to a different board")
 		}
 	}
 }
@@ -368,9 +358,8 @@ func (m *Master) publishTopology() {
 	m.opts.Publisher.Publish("topology", "cluster", m.Topology())
 }
 
-// publishNode tells the watchers a node as it is now.
 func (m *Master) publishNode(id string) {
-	m.publishing.Lock() // the last one to tell has read last
+	m.publishing.Lock() // ensures that the newest value is published last
 	defer m.publishing.Unlock()
 	if r, ok := m.nodes.Get(id); ok {
 		m.opts.Publisher.Publish("node", id, m.withLive(r.Value))
@@ -380,7 +369,7 @@ func (m *Master) publishNode(id string) {
 }
 
 func (m *Master) planChanged(id string, _, _ *workload.Plan) {
-	m.apps.Replan() // whoever wrote it may have read an older record
+	m.apps.Replan() // the writer may have read a stale record
 	m.monitor.JudgeSoon(id)
 	if n, ok := m.nodes.Get(id); ok && n.Value.Status == topology.StatusTerminating {
 		m.monitor.Suspect(id, "plan")
@@ -396,7 +385,7 @@ func (m *Master) planChanged(id string, _, _ *workload.Plan) {
 func (m *Master) reportChanged(id string, old, new *workload.Report) {
 	m.monitor.JudgeSoon(id)
 	if _, ok := m.nodes.Get(id); !ok {
-		new = nil // it was written while the node was being removed
+		new = nil // written while the node was being removed
 	}
 	m.publishContainers(id, old, new)
 	m.publishAlerts(id, old, new)
@@ -410,25 +399,23 @@ func (m *Master) reportChanged(id string, old, new *workload.Report) {
 	}
 }
 
-// leaderTerm is one term of this master as the leader. The loops that only a
-// leader may run live in it, and what they write carries its term, but for alerts:
-// the store refuses the late write of one that was deposed without noticing.
+// leaderTerm is one term of this master as leader. The leader-only loops run in it. Their writes, except alerts, carry
+// the term, so the store rejects late writes from a deposed leader.
 type leaderTerm struct {
 	m    *Master
 	term store.Term
-	// seen is since when conditions hold that have no time of their own, by their alerts' ids; watchTrouble's.
-	seen map[string]time.Time
-	// restarts is watchTrouble's too.
+	// seen maps alert IDs to the time each condition was first observed. Only watchTrouble uses seen and restarts.
+	seen     map[string]time.Time
 	restarts restartHistory
 }
 
-// lead works until ctx ends, which is the end of the term or of the master.
+// lead runs the leader's loops until the term ends or the master stops.
 func (m *Master) lead(ctx context.Context, term store.Term) error {
 	o := &leaderTerm{m: m, term: term}
 	g, ctx := errgroup.WithContext(ctx)
 	m.term.Store(o)
 	defer m.term.Store(nil)
-	m.opts.Logger.Info("this master leads", "term", term.Number)
+	m.opts.Logger.Info("became leader", "term", term.Number)
 	for _, run := range []func(context.Context) error{o.keepEpoch, o.rotateKeys, o.watchTrouble} {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -436,11 +423,11 @@ func (m *Master) lead(ctx context.Context, term store.Term) error {
 		g.Go(func() error { return lead(ctx, term) })
 	}
 	err := g.Wait()
-	m.opts.Logger.Info("this master leads no longer", "term", term.Number)
+	m.opts.Logger.Info("stopped being leader", "term", term.Number)
 	return err
 }
 
-// fence is that of this master's term, false where another one leads.
+// fence returns the fence of the current term, or false if this master is not the leader.
 func (m *Master) fence() (store.Op, bool) {
 	if o := m.term.Load(); o != nil {
 		return o.term.Fence(), true

@@ -15,8 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// revocation is what remains of a node that was removed: its key is refused
-// and its owner is told why.
+// revocation is the record of a removed node. It is used to reject the node's key and to explain why.
 type revocation struct {
 	Name string    `json:"name"`
 	At   time.Time `json:"at"`
@@ -24,13 +23,13 @@ type revocation struct {
 	Why  string    `json:"why"`
 }
 
-// refusal is the error that a removed node hears.
+// refusal returns the error that is sent to the removed node.
 func (r revocation) refusal() error {
 	return fmt.Errorf("%w: %s was %s by %s on %s", topology.ErrRemoved, r.Name, r.Why, r.By, r.At.UTC().Format(time.DateTime+" UTC"))
 }
 
-// changeNode is the only writer of a node's record after its creation. It
-// returns once this master's own mirror has the change.
+// changeNode is the only writer of a node record after its creation. It returns once this master's mirror has the
+// change.
 func (m *Master) changeNode(ctx context.Context, id string, change func(*topology.Node) error, opts ...store.WriteOption) (topology.Node, error) {
 	var out topology.Node
 	revision, _, err := m.nodes.Collection.Modify(ctx, id, func(n *topology.Node) error {
@@ -61,8 +60,7 @@ func (m *Master) transition(n *topology.Node, signal topology.Signal, reasons to
 	return nil
 }
 
-// stampHeartbeat takes the live figures of the moment along to the disk, where
-// a change of status goes anyway.
+// stampHeartbeat copies the last heartbeat time into a record that is being written anyway for a status change.
 func (m *Master) stampHeartbeat(n *topology.Node) {
 	if l, ok := m.stats.get(n.ID); ok && !l.at.IsZero() {
 		at := l.at
@@ -92,32 +90,32 @@ func (m *Master) EditNode(ctx context.Context, id string, edit func(*topology.No
 	})
 }
 
-// mayOffer refuses a list of ports that would not hold: a master would forget it, or a container on the node has
-// another port open itself.
+// mayOffer rejects a port list that could not be enforced, because an older master would drop it or a container on the
+// node publishes another port directly.
 func (m *Master) mayOffer(n topology.Node) error {
 	plan, _ := m.plans.Get(n.ID)
 	for _, i := range plan.Value.Instances {
 		if p, closed := i.Spec.Unoffered(n.Ports); closed {
-			return topology.Invalidf("%s/%s publishes port %s on %s itself: add the port to the list, or move the service away first", i.App, i.Service, p, n.Name)
+			return topology.Invalidf("%s/%s publishes port %s directly on %s: add the port to the list, or move the service to another node first", i.App, i.Service, p, n.Name)
 		}
 	}
-	return topology.Understood(m.nodes.Masters(), 2, "a node's list of ports")
+	return topology.Understood(m.nodes.Masters(), 2, "node port lists")
 }
 
-// formerNames is the format that has them.
+// formerNames is the format that introduced Node.FormerNames.
 const formerNames = 1
 
-// mayRename refuses a name that another node has or had, and masters that would forget the old one.
+// mayRename rejects a name that another node has or had. It also fails if a master is too old to store the former name.
 func (m *Master) mayRename(n topology.Node, name string) error {
 	for _, other := range m.nodes.Values() {
 		if other.ID != n.ID && other.Called(name) {
 			return fmt.Errorf("rename node %s: %w: the name %q belongs to node %s (%s)", n.Name, store.ErrExists, name, other.Name, other.ID)
 		}
 	}
-	return topology.Understood(m.nodes.Masters(), formerNames, "another name of a node")
+	return topology.Understood(m.nodes.Masters(), formerNames, "renaming a node")
 }
 
-// SignalNode carries out an administrator's signal.
+// SignalNode applies an administrator's signal to a node.
 func (m *Master) SignalNode(ctx context.Context, id string, signal topology.Signal, by string) (topology.Node, error) {
 	switch signal {
 	case topology.SignalRemove, topology.SignalRejected, topology.SignalExpired:
@@ -126,7 +124,7 @@ func (m *Master) SignalNode(ctx context.Context, id string, signal topology.Sign
 	return m.changeNode(ctx, id, func(n *topology.Node) error { return m.transition(n, signal, n.Reasons) })
 }
 
-// SetRole makes a sub a master, or a master a sub.
+// SetRole promotes a sub to master or demotes a master to sub.
 func (m *Master) SetRole(ctx context.Context, id string, role topology.Role) (topology.Node, error) {
 	n, err := m.seats.SetRole(ctx, id, role)
 	if err != nil {
@@ -135,12 +133,11 @@ func (m *Master) SetRole(ctx context.Context, id string, role topology.Role) (to
 	return m.withLive(n), nil
 }
 
-// removedNotice is how long an agent has to hear that it is removed before its session
-// is ended.
+// removedNotice is the time an agent gets to receive its removal notice before its session is closed.
 const removedNotice = time.Second
 
-// terminate ends a node's membership. Its agent is told to let go; a node that
-// nobody is attached for has let go already.
+// terminate removes a node from the cluster. An attached node is notified first; any other node is released
+// immediately.
 func (m *Master) terminate(ctx context.Context, id string, signal topology.Signal, by string) (topology.Node, error) {
 	n, gone, err := m.revoke(ctx, id, signal, by)
 	if err != nil {
@@ -151,13 +148,12 @@ func (m *Master) terminate(ctx context.Context, id string, signal topology.Signa
 		return n, m.release(ctx, id)
 	}
 	s.Post(workload.Notice{Removed: gone.refusal().Error()})
-	time.AfterFunc(removedNotice, func() { s.End(topology.ErrRemoved) }) // its end, or the grace, releases the node
+	time.AfterFunc(removedNotice, func() { s.End(topology.ErrRemoved) }) // the node is released when the session or the grace period ends
 	return n, nil
 }
 
-// revoke makes a node Terminating: its state, the revocation of its key and the
-// replacement of the gossip keys are one write. A request that nobody decided
-// on leaves no trace, and has never learned a key of the mesh.
+// revoke marks a node Terminating, revokes its key and requests a gossip key rotation in one transaction. An expired
+// join request leaves no revocation, and a pending node needs no rotation because it never received the keys.
 func (m *Master) revoke(ctx context.Context, id string, signal topology.Signal, by string) (topology.Node, revocation, error) {
 	why := map[topology.Signal]string{topology.SignalRemove: "removed", topology.SignalRejected: "rejected"}[signal]
 	var n topology.Node
@@ -196,11 +192,10 @@ func (m *Master) revoke(ctx context.Context, id string, signal topology.Signal, 
 	}
 }
 
-// release removes everything that the cluster keeps of a Terminating node,
-// but for its revocation. One that may still run exclusive instances stays until
-// the scheduler has taken them from it: its lease is over then.
+// release deletes all records of a Terminating node except its revocation. A node that may still run exclusive
+// instances is kept until the scheduler has unassigned them, which happens after its lease expires.
 func (m *Master) release(ctx context.Context, id string, fence ...store.Op) error {
-	// An alert or a report may come or go meanwhile.
+	// An alert or report may be created or deleted concurrently.
 	return loop.Retry(func() error { return m.releaseOnce(ctx, id, fence) }, store.ErrConflict, store.ErrNotFound)
 }
 
@@ -268,7 +263,7 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 		revision, _, err = m.cluster.Collection.Put(ctx, clusterKey, t)
 	}
 	if errors.Is(err, store.ErrConflict) {
-		return t, fmt.Errorf("change topology: %w: it was changed since it was read: read it again, or leave its revision out", topology.ErrTransition)
+		return t, fmt.Errorf("change topology: %w: it has changed since it was read: read it again, or omit the revision", topology.ErrTransition)
 	}
 	if err != nil {
 		return t, fmt.Errorf("change topology: %w", err)
@@ -279,14 +274,14 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 	return m.withNodes(t, revision), nil
 }
 
-// checkLogTarget refuses one that a node does not understand, or whose secrets are missing.
+// checkLogTarget rejects a log target that a node does not support or whose secrets are missing.
 func (m *Master) checkLogTarget(t topology.LogTarget) error {
 	if now, _ := m.config(); t.To == "" || t == now.Logs {
 		return nil
 	}
 	for _, name := range []string{t.Secret, t.CA} {
 		if _, err := m.apps.File(workload.KindSecret, name); name != "" && err != nil {
-			return topology.Invalidf("logs: there is no secret %q: `piccolo secret create` makes one", topology.Shorten(name))
+			return topology.Invalidf("logs: secret %q not found: create it with `piccolo secret create`", topology.Shorten(name))
 		}
 	}
 	return topology.Understood(m.nodes.Values(), 1, "logs")

@@ -8,18 +8,18 @@ import (
 )
 
 const (
-	// outageDelay lets a cable be plugged in again before a service that has no replacement is reported.
+	// outageDelay leaves time to reconnect a cable before a service without a replacement is reported.
 	outageDelay = 5 * time.Second
-	// loopRestarts make a restart loop if each follows the previous one within loopGap.
+	// A restart loop is loopRestarts restarts, each within loopGap of the previous one.
 	loopRestarts = 5
 	loopGap      = 10 * time.Minute
 )
 
-// outageID names the alert of one service, so that another alert of its app cannot hide it.
+// outageID returns the alert ID for one service, so that another alert for its app cannot hide it.
 func outageID(app, service string) string { return alertID(appDown, app+"."+service) }
 
-// outages returns a condition for each service that went down with a board. It holds until the
-// service is ready again.
+// outages returns a condition for each service that went down with a node. The condition holds until the service is
+// ready again.
 func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, standing map[string]workload.Alert) (out []condition) {
 	for _, app := range apps {
 		for _, s := range app.Services {
@@ -36,15 +36,15 @@ func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, sta
 				case i.State == workload.StateLost:
 					c.Node, c.Hint = i.Node, "check the power, cable and Wi-Fi of "+i.NodeName+"; "+showHint(app.Name)
 				case i.Node != "":
-					c.patience = workload.TroublePatience // a replacement is on its way
+					c.patience = workload.TroublePatience // a replacement is starting
 					failing, pending = failing || i.Failures > 0, pending || i.State == workload.StatePending
 				}
 			}
 			before, active := standing[c.ID]
-			if active && c.Node == "" && !failing && !pending { // the notice of its end names the cause
+			if active && c.Node == "" && !failing && !pending { // keep the original cause for the resolved notification
 				c.Alert = before
 			}
-			if active || c.Node != "" && !failing { // a replacement that crashes has its app's alert
+			if active || c.Node != "" && !failing { // a crashing replacement is covered by the app's alert
 				out = append(out, c)
 			}
 		}
@@ -52,7 +52,7 @@ func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, sta
 	return out
 }
 
-func showHint(app string) string { return "`piccolo app show " + app + "` says why" }
+func showHint(app string) string { return "run `piccolo app show " + app + "` for details" }
 
 // restartHistory finds instances that keep restarting although each run is long enough to reset
 // their Failures. It is keyed by node and instance.
@@ -64,8 +64,8 @@ type restartStreak struct {
 	last            time.Time
 }
 
-// observe returns the history after a look at all instances, one alert for each app with a restart
-// loop, and the time until a loop can end, 0 for none.
+// observe returns the updated history, one alert for each app in a restart loop, and the time until a loop can end (0
+// for none).
 func (h restartHistory) observe(instances []workload.InstanceStatus, standing map[string]workload.Alert, now time.Time) (_ restartHistory, loops map[string]workload.Alert, next time.Duration) {
 	after, loops := restartHistory{}, map[string]workload.Alert{}
 	for _, i := range instances {
@@ -74,7 +74,7 @@ func (h restartHistory) observe(instances []workload.InstanceStatus, standing ma
 		}
 		alert := workload.Alert{
 			ID: alertID(appDown, i.App), Kind: appDown, App: i.App, Severity: workload.SeverityError,
-			Message: i.App + "/" + i.Service + " keeps restarting on " + i.NodeName, Hint: "`piccolo logs " + i.App + "/" + i.Service + "` shows its output",
+			Message: i.App + "/" + i.Service + " keeps restarting on " + i.NodeName, Hint: "run `piccolo logs " + i.App + "/" + i.Service + "` to see its output",
 		}
 		key := [2]string{i.Node, i.ID}
 		s, known := h[key]
@@ -84,7 +84,7 @@ func (h restartHistory) observe(instances []workload.InstanceStatus, standing ma
 		switch {
 		case h == nil && i.Restarts >= loopRestarts && standing[alert.ID].Message == alert.Message: // the previous leader counted them
 			s.count, s.last = loopRestarts, now
-		case known && i.Restarts > s.restarts && i.Failures <= 1: // failures in a row have an alert that ends with them
+		case known && i.Restarts > s.restarts && i.Failures <= 1: // consecutive failures have their own alert, which clears when they stop
 			s.count, s.last = s.count+1, now
 		}
 		s.restarts = i.Restarts

@@ -17,9 +17,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// ensurePlan writes the plan of a node that has none yet, or an outdated one,
-// and returns it with its revision. Its instances stay as they are. It writes
-// none for a node that is gone.
+// ensurePlan writes a node's plan if it is missing or outdated, and returns it with its revision. It leaves the
+// instances unchanged and writes nothing for a removed node.
 func (m *Master) ensurePlan(ctx context.Context, n topology.Node) (workload.Plan, error) {
 	c, ok := m.cluster.Get(clusterKey)
 	if !ok {
@@ -29,7 +28,7 @@ func (m *Master) ensurePlan(ctx context.Context, n topology.Node) (workload.Plan
 	revision, _, err := m.plans.Put(ctx, n.ID, func(have workload.Plan) workload.Plan {
 		want = workload.PlanFor(c.Value.Config, n)
 		want.Instances, want.Network, want.Upgrade = have.Instances, have.Network, have.Upgrade
-		if want.Network == nil { // it has no place there yet, and looks whether the range suits it
+		if want.Network == nil { // the node is not on the network yet, and checks the range for conflicts
 			want.Network = m.apps.NetworkRange()
 		}
 		return want
@@ -38,8 +37,7 @@ func (m *Master) ensurePlan(ctx context.Context, n topology.Node) (workload.Plan
 	return want, err
 }
 
-// Plan returns the newest plan of a node, nil when applied is the newest, and
-// takes the node's confirmation.
+// Plan records the revision that a node has applied and returns its newest plan, or nil if the node is up to date.
 func (m *Master) Plan(ctx context.Context, id string, applied int64, applyError string) (*workload.Plan, error) {
 	n, err := m.member(ctx, id)
 	if err != nil {
@@ -60,10 +58,9 @@ func (m *Master) Plan(ctx context.Context, id string, applied int64, applyError 
 	return &p, err
 }
 
-// knownRevision is what the node's word about the plan that it obeys is worth:
-// 0 where it is newer than any plan that the masters have, as after a restore from an
-// older copy. Such a node is given the newest plan that there is. ErrNoQuorum after two
-// seconds where only the others could tell.
+// knownRevision validates the plan revision that a node reports as applied. It returns 0 if the revision is newer than
+// the masters' plan, as after restoring an older backup, so that the node is sent the current plan. If the check needs
+// a quorum and there is none, it returns ErrNoQuorum after two seconds.
 func (m *Master) knownRevision(ctx context.Context, id string, applied int64) (int64, error) {
 	if applied < 0 {
 		return 0, topology.Invalidf("applied_revision %d is negative", applied)
@@ -71,7 +68,7 @@ func (m *Master) knownRevision(ctx context.Context, id string, applied int64) (i
 	if p, _ := m.plans.Get(id); applied <= p.Revision {
 		return applied, nil
 	}
-	// Another master may have given it that plan while this one was frozen or cut off.
+	// Another master may have sent that plan while this master was stalled or partitioned.
 	if err := m.Fresh(ctx); err != nil {
 		return 0, err
 	}
@@ -81,8 +78,7 @@ func (m *Master) knownRevision(ctx context.Context, id string, applied int64) (i
 	return 0, nil
 }
 
-// announceViews tells every attached node what the cluster looks like, each
-// time that changes.
+// announceViews sends the cluster view to every attached node whenever it changes.
 func (m *Master) announceViews(ctx context.Context) error {
 	for loop.Wait(ctx, m.announce, 0) {
 		for _, s := range m.sessions.All() {
@@ -92,35 +88,34 @@ func (m *Master) announceViews(ctx context.Context) error {
 	return nil
 }
 
-// planContested is the kind of the alert of a node that keeps its own plan.
+// planContested is the alert kind for a node that keeps its own plan.
 const planContested = "PlanContested"
 
-// hasPlanConflict reports whether a node obeys a plan of a part of the history that is
-// lost here: it keeps that until an administrator chooses.
+// hasPlanConflict reports whether a node runs a plan from revisions that the masters have lost. The node keeps that
+// plan until an administrator decides.
 func (m *Master) hasPlanConflict(id string) bool {
 	l, ok := m.stats.get(id)
 	return ok && m.Epoch().Gaps.Lost(l.applied)
 }
 
-// checkPlanConflict says that a node keeps its own plan, with what the masters' would
-// change there, as long as that is so.
+// checkPlanConflict raises or clears the alert for a node that keeps its own plan.
 func (m *Master) checkPlanConflict(ctx context.Context, id string) {
 	if !m.hasPlanConflict(id) {
 		m.clear(ctx, alertID(planContested, id))
 		return
 	}
 	p, err := m.NodePlan(ctx, id)
-	if err != nil || len(p.Start)+len(p.Stop) == 0 { // it comes over by itself
+	if err != nil || len(p.Start)+len(p.Stop) == 0 { // the node switches to the masters' plan automatically
 		return
 	}
 	m.raise(ctx, workload.Alert{
 		Kind: planContested, Node: id, Severity: workload.SeverityWarning,
-		Message: fmt.Sprintf("the node keeps its plan (revision %d), which the masters have lost: by theirs %d of its containers would stop, and %d others start", p.Applied, len(p.Stop), len(p.Start)),
-		Hint:    fmt.Sprintf("`piccolo node plan %s` shows which; with --accept the masters' plan counts; or deploy again what is missing, and the node comes over by itself", p.Name),
+		Message: fmt.Sprintf("the node runs a plan (revision %d) that the masters have lost: their plan would stop %d of its containers and start %d", p.Applied, len(p.Stop), len(p.Start)),
+		Hint:    fmt.Sprintf("run `piccolo node plan %s` to see the differences and add --accept to apply the masters' plan; or redeploy the missing apps, and the node switches automatically", p.Name),
 	})
 }
 
-// NodePlan tells how what a node runs stands to the masters' plan for it.
+// NodePlan compares a node's instances with the masters' plan for it.
 func (m *Master) NodePlan(ctx context.Context, id string) (workload.NodePlan, error) {
 	n, err := m.member(ctx, id)
 	if err != nil {
@@ -129,7 +124,7 @@ func (m *Master) NodePlan(ctx context.Context, id string) (workload.NodePlan, er
 	out := workload.NodePlan{Node: id, Name: n.Name, Contested: m.hasPlanConflict(id), Start: []workload.PlanChange{}, Stop: []workload.PlanChange{}}
 	plan, ok := m.plans.Get(id)
 	if !ok {
-		return out, fmt.Errorf("the plan of node %s: %w", n.Name, store.ErrNotFound)
+		return out, fmt.Errorf("plan of node %s: %w", n.Name, store.ErrNotFound)
 	}
 	out.Revision = plan.Revision
 	if l, ok := m.stats.get(id); ok {
@@ -140,11 +135,11 @@ func (m *Master) NodePlan(ctx context.Context, id string) (workload.NodePlan, er
 	return out, nil
 }
 
-// AcceptPlan makes the masters' plan count on a node that keeps its own, which
-// must be of that revision. topology.ErrTransition where it is not.
+// AcceptPlan applies the masters' plan to a node that keeps its own. It returns topology.ErrTransition unless the node
+// keeps a plan of revision own.
 func (m *Master) AcceptPlan(ctx context.Context, id string, own int64) (topology.Node, error) {
 	if l, _ := m.stats.get(id); !m.hasPlanConflict(id) || l.applied != own {
-		return topology.Node{}, fmt.Errorf("make the masters' plan count on %s instead of plan %d: %w: it keeps none of that revision now", m.nodes.NameOf(id), own, topology.ErrTransition)
+		return topology.Node{}, fmt.Errorf("apply the masters' plan on %s instead of plan %d: %w: the node has no conflicting plan of that revision", m.nodes.NameOf(id), own, topology.ErrTransition)
 	}
 	return m.changeNode(ctx, id, func(n *topology.Node) error {
 		n.Supersedes = max(n.Supersedes, own)
@@ -152,14 +147,12 @@ func (m *Master) AcceptPlan(ctx context.Context, id string, own int64) (topology
 	})
 }
 
-// quietWithin is how long after an epoch has begun, by the clock, a master that
-// starts asks whether leases from before are over: an ordinary start later than
-// that costs nobody anything.
+// quietWithin is the wall-clock time after the start of an epoch during which a starting master waits for earlier
+// leases to expire. Later starts are not delayed.
 const quietWithin = 10 * time.Minute
 
-// mayHoldOldLease reports whether a node may still hold a lease of masters whose last
-// decisions this part of the history has lost, so that an exclusive instance of a
-// plan here may run elsewhere.
+// mayHoldOldLease reports whether some node may still hold a lease from masters whose last writes this epoch has lost.
+// If so, an exclusive instance of p may be running elsewhere.
 func (m *Master) mayHoldOldLease(p workload.Plan) bool {
 	e := m.Epoch()
 	if e.By == "" || m.opts.Now().Sub(e.Since) > quietWithin {
@@ -168,8 +161,8 @@ func (m *Master) mayHoldOldLease(p workload.Plan) bool {
 	return time.Since(m.began) < m.leaseTTL()+apps.StopTime(p.Instances)
 }
 
-// mayLease reports whether a node may be given a lease now. In a quiet time only
-// one that runs all its exclusive instances already: it has held the lease.
+// mayLease reports whether a node may get a lease now. While old leases may exist, the node must already run all its
+// exclusive instances, which shows that it held the lease.
 func (m *Master) mayLease(s *sessions.Session, p workload.Plan) bool {
 	if !m.mayHoldOldLease(p) {
 		return true
@@ -183,15 +176,14 @@ func (m *Master) mayLease(s *sessions.Session, p workload.Plan) bool {
 }
 
 const (
-	// maxSealedPlans bounds the bytes of one answer, far below what a message may
-	// have; who is not given all asks again.
+	// maxSealedPlans limits the bytes in one response, well below the maximum message size. A node that gets a partial
+	// response asks again.
 	maxSealedPlans = 4 << 20
-	// maxHave bounds what a node says that it carries.
+	// maxHave limits the number of plans that a node may claim to carry.
 	maxHave = 1000
 )
 
-// sealedPlans are the plans that this master has sealed for others to carry, by the
-// id of their node: several carriers ask for the same.
+// sealedPlans caches sealed plans by node ID, because several nodes request the same plan to relay it.
 type sealedPlans struct {
 	mu      sync.Mutex
 	written map[string]sealedPlan
@@ -203,15 +195,15 @@ type sealedPlan struct {
 	content  []byte
 }
 
-// SealedPlans gives an attached node the newest plans of the others, each sealed to
-// its node, but for those that it has. more: there was no room for all.
+// SealedPlans returns the newest plans of the other nodes for an attached node to relay, except those listed in have.
+// Each plan is encrypted to its node. more is true if some plans did not fit.
 func (m *Master) SealedPlans(ctx context.Context, connection, id string, have map[string]int64) (out [][]byte, more bool, err error) {
 	n, _, err := m.sessionNode(ctx, connection, id)
 	if err != nil {
 		return nil, false, err
 	}
 	if len(have) > maxHave {
-		return nil, false, fmt.Errorf("give the plans of others to node %s: %w", n.Name, topology.Invalidf("it says that it carries %d, at most %d are read", len(have), maxHave))
+		return nil, false, fmt.Errorf("send sealed plans to node %s: %w", n.Name, topology.Invalidf("too many plans listed (%d): the limit is %d", len(have), maxHave))
 	}
 	plans := m.plans.All()
 	slices.SortFunc(plans, func(a, b store.Record[workload.Plan]) int { return cmp.Compare(b.Revision, a.Revision) })
@@ -231,8 +223,8 @@ func (m *Master) SealedPlans(ctx context.Context, connection, id string, have ma
 	return out, false, nil
 }
 
-// SealedPlan is the newest plan of a node for another one to carry, nil where there is
-// none, or where the node has not told its key.
+// SealedPlan returns a node's newest plan, encrypted for another node to relay. It returns nil if there is no plan or
+// the node has not reported its key.
 func (m *Master) SealedPlan(node string) []byte {
 	p, ok := m.plans.Get(node)
 	if !ok || !m.sealable(node) {
@@ -249,22 +241,21 @@ func (m *Master) SealedPlan(node string) []byte {
 	plan.Revision = p.Revision
 	b, err := m.opts.Seal(report.Value.Key, epoch, plan)
 	if err != nil {
-		m.opts.Logger.Warn("a plan cannot be carried by other nodes", "node", m.nodes.NameOf(node), "error", err)
-		b = nil // and is not tried again
+		m.opts.Logger.Warn("cannot seal plan for relaying", "node", m.nodes.NameOf(node), "error", err)
+		b = nil // cached, so it is not retried
 	}
 	m.sealed.written[node] = sealedPlan{p.Revision, epoch.Known().Number, b}
 	return b
 }
 
-// sealable reports whether others may carry a node's plan.
+// sealable reports whether other nodes may relay a node's plan.
 func (m *Master) sealable(node string) bool {
 	n, ok := m.nodes.Get(node)
 	r, reported := m.reports.Get(node)
 	return ok && n.Value.Status != topology.StatusTerminating && reported && len(r.Value.Key) > 0
 }
 
-// newestPlan is the newest revision of any plan that others than id may carry for
-// its node.
+// newestPlan returns the highest revision among the sealable plans of nodes other than id.
 func (m *Master) newestPlan(id string) (newest int64) {
 	for _, p := range m.plans.All() {
 		if p.Key != id && m.sealable(p.Key) {
@@ -274,7 +265,6 @@ func (m *Master) newestPlan(id string) (newest int64) {
 	return newest
 }
 
-// forget drops the sealed plan of a node that is gone.
 func (l *sealedPlans) forget(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,12 +12,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// freshSign is how old a heartbeat may be that another master tells of and that
-// still counts as a sign of life now.
+// freshSign is the maximum age at which a heartbeat relayed by another master proves that the node is alive.
 const freshSign = 2 * time.Second
 
-// FollowPresence tells another master of every node that is attached here, and
-// then of every change.
+// FollowPresence streams the presence of this master's attached nodes to another master, followed by every change.
 func (m *Master) FollowPresence(ctx context.Context, master string, send func(workload.Presence) error) error {
 	if err := m.requireMaster(ctx, master); err != nil {
 		return fmt.Errorf("follow presence: %w", err)
@@ -25,7 +23,6 @@ func (m *Master) FollowPresence(ctx context.Context, master string, send func(wo
 	return m.sessions.Follow(ctx, func(id string) error { return send(m.presence(id)) })
 }
 
-// presence is what this master says of a node.
 func (m *Master) presence(id string) workload.Presence {
 	p := workload.Presence{Node: id, Attached: m.sessions.Get(id) != nil}
 	if l, ok := m.stats.get(id); ok && !l.at.IsZero() && l.own {
@@ -35,7 +32,7 @@ func (m *Master) presence(id string) workload.Presence {
 	return p
 }
 
-// TakePresence takes the word of another master.
+// TakePresence records a presence update from another master.
 func (m *Master) TakePresence(master string, p workload.Presence) {
 	if _, ok := m.nodes.Get(p.Node); !ok {
 		return
@@ -57,18 +54,18 @@ func (m *Master) TakePresence(master string, p workload.Presence) {
 	}
 }
 
-// LosePresence forgets what a master has said that is not heard any more. Its
-// nodes attach elsewhere, or are lost with it.
+// LosePresence discards the presence reported by a master that has become unreachable. Its nodes either attach
+// elsewhere or are lost too.
 func (m *Master) LosePresence(master string) { m.monitor.ForgetMaster(master) }
 
-// Lost is gossip's word that a node is gone.
+// Lost is called when gossip reports that a node is gone.
 func (m *Master) Lost(id string) { m.monitor.Suspect(id, "gossip") }
 
-// restartGrace is how long a daemon still counts as restarting after it has attached: on a busy
-// board it stalls while it starts.
+// restartGrace is how long a daemon still counts as restarting after it attaches. On a busy board it can stall during
+// startup.
 const restartGrace = 30 * time.Second
 
-// Returns records that a node stops its daemon while its containers keep running.
+// Returns records that a node is stopping its daemon while its containers keep running.
 func (m *Master) Returns(id string) {
 	if m.nodes.Has(id) {
 		m.returning.Store(id, time.Time{})
@@ -84,16 +81,16 @@ func (m *Master) restarting(id string) bool {
 	return announced && (back.IsZero() || time.Since(back) < restartGrace)
 }
 
-// Departed is the node's own goodbye, which comes while it still answers.
+// Departed is called when a node announces that it is leaving. The node may still respond at that point.
 func (m *Master) Departed(id string) { m.monitor.Suspect(id, "goodbye") }
 
-// Rewired is gossip's word that other links are broken than before.
+// Rewired is called when gossip reports that the set of broken links has changed.
 func (m *Master) Rewired() { m.monitor.Rewired() }
 
-// Inquire asks a node that is attached here, for another master.
+// Inquire queries a node attached to this master on behalf of another master.
 func (m *Master) Inquire(ctx context.Context, master string, q workload.Inquiry) (*workload.StatsAnswer, error) {
 	if err := m.requireMaster(ctx, master); err != nil {
-		return nil, fmt.Errorf("inquire of node %s: %w", topology.Shorten(q.Node), err)
+		return nil, fmt.Errorf("query node %s: %w", topology.Shorten(q.Node), err)
 	}
 	if q.Stats {
 		stats, err := m.ContainerStats(ctx, q.Node)
@@ -103,18 +100,18 @@ func (m *Master) Inquire(ctx context.Context, master string, q workload.Inquiry)
 		return &workload.StatsAnswer{Stats: stats}, nil
 	}
 	if !m.sessions.Ping(ctx, q.Node) {
-		return nil, fmt.Errorf("inquire of node %s: %w, or does not answer", topology.Shorten(q.Node), sessions.ErrNotAttached)
+		return nil, fmt.Errorf("query node %s: %w, or not responding", topology.Shorten(q.Node), sessions.ErrNotAttached)
 	}
 	return nil, nil
 }
 
-// ContainerStats asks a node for the figures of its containers.
+// ContainerStats requests the resource usage of a node's containers.
 func (m *Master) ContainerStats(ctx context.Context, id string) (map[string]workload.ContainerStats, error) {
 	return m.sessions.ContainerStats(ctx, id)
 }
 
-// OpenStream asks a node for a stream, wherever it is attached. The stream ends
-// with the node's session, and when it is closed.
+// OpenStream opens a stream to a node attached to any master. The stream lasts until it is closed or the node's session
+// ends.
 func (m *Master) OpenStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
 	w, err := m.sessions.Open(ctx, node, r)
 	if err != nil {
@@ -123,8 +120,7 @@ func (m *Master) OpenStream(ctx context.Context, node string, r workload.StreamR
 	return w, nil
 }
 
-// RelayStream opens a stream to a node that is attached here, for another
-// master.
+// RelayStream opens a stream to a node attached to this master on behalf of another master.
 func (m *Master) RelayStream(ctx context.Context, master, node string, r workload.StreamRequest) (workload.Wire, error) {
 	if err := m.requireMaster(ctx, master); err != nil {
 		return nil, fmt.Errorf("relay a stream to node %s: %w", topology.Shorten(node), err)
@@ -135,19 +131,19 @@ func (m *Master) RelayStream(ctx context.Context, master, node string, r workloa
 	return m.OpenStream(ctx, node, r)
 }
 
-// AcceptStream hands the stream that a node has opened to whoever asked for it.
+// AcceptStream passes a stream that a node has opened to the caller that requested it.
 func (m *Master) AcceptStream(ctx context.Context, connection, node string, id uint64, w workload.Wire) error {
 	_, s, err := m.sessionNode(ctx, connection, node)
 	if err != nil {
 		return err
 	}
 	if !s.Accept(id, w) {
-		return fmt.Errorf("open a stream of node %s: nobody waits for it: %w", topology.Shorten(node), store.ErrNotFound)
+		return fmt.Errorf("accept a stream from node %s: no pending request: %w", topology.Shorten(node), store.ErrNotFound)
 	}
 	return nil
 }
 
-// Secrets gives a new master what every master holds.
+// Secrets returns the secrets that all masters share, for a new master.
 func (m *Master) Secrets(ctx context.Context, master string) (workload.Secrets, error) {
 	if err := m.requireMaster(ctx, master); err != nil {
 		return workload.Secrets{}, fmt.Errorf("fetch the masters' secrets: %w", err)
@@ -155,24 +151,23 @@ func (m *Master) Secrets(ctx context.Context, master string) (workload.Secrets, 
 	return m.opts.Secrets()
 }
 
-// TakeSeat makes room for a new master among the members of the store, and returns
-// the peer addresses of the others. lost: it has lost what it knew as a member.
+// TakeSeat adds a master to the store's members and returns the peer addresses of the other members. lost is true if
+// the master was a member but has lost its data.
 func (m *Master) TakeSeat(ctx context.Context, master, peerAddress string, lost bool) ([]string, error) {
 	if err := m.requireMaster(ctx, master); err != nil {
-		return nil, fmt.Errorf("take a seat: %w", err)
+		return nil, fmt.Errorf("add store member: %w", err)
 	}
 	return m.seats.AddMember(ctx, master, peerAddress, lost)
 }
 
-// requireMaster refuses whoever is no master here any more, whatever its certificate
-// says.
+// requireMaster returns an error unless the node is currently a master, regardless of its certificate.
 func (m *Master) requireMaster(ctx context.Context, id string) error {
 	n, err := m.member(ctx, id)
 	if err != nil {
 		return err
 	}
 	if n.Role != topology.RoleMaster {
-		return fmt.Errorf("%w: node %s is no master", auth.ErrDenied, n.Name)
+		return fmt.Errorf("%w: node %s is not a master", auth.ErrDenied, n.Name)
 	}
 	return nil
 }

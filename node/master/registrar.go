@@ -17,19 +17,18 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// approvalRetry is how soon a pending node should ask again.
+// approvalRetry is how long a pending node waits before it retries.
 const approvalRetry = 2 * time.Second
 
-// maxNodes of a cluster that are not on their way out: several times what
-// Piccolo is made for.
+// maxNodes limits the nodes that are not Terminating. It is several times the size Piccolo is designed for.
 const maxNodes = 64
 
-// Register lets a node in. A node is its key: a key that the cluster knows
-// gets a new certificate without a token (a board that was off until its
-// certificate ran out), a key that was removed is refused, and a new key
-// needs a valid join token, as does a known one that wants to be a master and is a
-// sub here. proven is the id whose key the sender has proven to hold on its
-// connection: a request for a certificate can be copied, the key cannot.
+// Register admits a node, which is identified by its key. A known key gets a new certificate without a token, for
+// example after its certificate expired while the board was off. A revoked key is rejected. A new key needs a valid
+// join token, and so does a sub that asks to become a master.
+//
+// proven is the ID of the key that the sender authenticated with on its connection. It is needed because a certificate
+// request can be copied.
 func (m *Master) Register(ctx context.Context, proven string, r workload.Registration) (workload.Admission, error) {
 	if err := validate.Registration(r); err != nil {
 		return workload.Admission{}, fmt.Errorf("register node %q: %w", topology.Shorten(r.Name), err)
@@ -61,7 +60,7 @@ func (m *Master) Register(ctx context.Context, proven string, r workload.Registr
 	case err == nil && known.Value.Status == topology.StatusTerminating:
 		return workload.Admission{}, fmt.Errorf("%w: %s is being removed", topology.ErrRemoved, known.Value.Name)
 	case err == nil && proven != r.NodeID:
-		return workload.Admission{}, fmt.Errorf("register node %s: %w: this key is known here as %s, and the request does not prove that its sender holds it", r.Name, auth.ErrDenied, known.Value.Name)
+		return workload.Admission{}, fmt.Errorf("register node %s: %w: this key belongs to node %s, and the sender did not prove that it holds the key", r.Name, auth.ErrDenied, known.Value.Name)
 	case err == nil:
 		n, err := m.inRole(ctx, known.Value, r)
 		if err != nil {
@@ -78,32 +77,31 @@ func (m *Master) Register(ctx context.Context, proven string, r workload.Registr
 	return m.admission(ctx, n, r)
 }
 
-// inRole returns the record of a known node in the role that it asks for. Who began
-// to join as a master and did not take its seat in time is a sub here, and becomes a
-// master with a token for that. Where an administrator approves each node, the token
-// is not enough.
+// inRole returns the record of a known node with the role it requests. A node that started to join as a master but did
+// not become a store member in time is a sub, and can become a master with a master token. With manual approval, the
+// token is not sufficient.
 func (m *Master) inRole(ctx context.Context, n topology.Node, r workload.Registration) (topology.Node, error) {
 	if n.Status == topology.StatusPending || n.Role == r.Role {
 		return n, nil
 	}
-	refusal := fmt.Errorf("%w: it is a %s here, not a %s", store.ErrConflict, n.Role, r.Role)
+	refusal := fmt.Errorf("%w: the node is registered as a %s, not a %s", store.ErrConflict, n.Role, r.Role)
 	c, ok := m.cluster.Get(clusterKey)
 	switch {
 	case !ok:
 		return n, apps.ErrNoCluster
-	case r.Token == "": // a member that was away
+	case r.Token == "": // a returning member
 		return n, refusal
 	case r.Role == topology.RoleSub:
-		return n, fmt.Errorf("%w: join with --role master, or `piccolo node rm %s` on a master and join as a new node", refusal, n.Name)
+		return n, fmt.Errorf("%w: join with --role master, or run `piccolo node rm %s` on a master and join as a new node", refusal, n.Name)
 	case c.Value.Config.Approval == topology.ApprovalManual:
-		return n, fmt.Errorf("%w: join with --role sub, then `piccolo node promote %s` on a master", refusal, n.Name)
+		return n, fmt.Errorf("%w: join with --role sub, then run `piccolo node promote %s` on a master", refusal, n.Name)
 	}
 	if err := m.useForRole(ctx, r); err != nil {
 		return n, err
 	}
 	return m.changeNode(ctx, n.ID, func(n *topology.Node) error {
 		n.Role, n.RoleReason, n.Seat, n.APIPort = r.Role, "", topology.SeatJoining, r.APIPort
-		if n.Lost() { // it has just been heard: self-repair gives it its whole time again
+		if n.Lost() { // the node just made contact, so restart the self-repair timer
 			now := m.opts.Now()
 			n.LostSince = &now
 		}
@@ -111,14 +109,14 @@ func (m *Master) inRole(ctx context.Context, n topology.Node, r workload.Registr
 	})
 }
 
-// useForRole checks the token with which a sub becomes a master, and uses up one that is for one use.
+// useForRole checks the token with which a sub becomes a master, and consumes it if it is single-use.
 func (m *Master) useForRole(ctx context.Context, r workload.Registration) error {
 	token, err := m.checkToken(ctx, r)
 	if err != nil || !token.Value.Once {
 		return err
 	}
 	used, err := token.Value.Use(r.NodeID)
-	if err == nil && token.Value.UsedBy != "" { // by this node, which has been demoted since
+	if err == nil && token.Value.UsedBy != "" { // used by this node, which was demoted since
 		err = fmt.Errorf("check join token %s: %w", token.Value.ID, auth.ErrTokenUsed)
 	}
 	if err == nil {
@@ -127,8 +125,8 @@ func (m *Master) useForRole(ctx context.Context, r workload.Registration) error 
 	return err
 }
 
-// create makes the record of a new node: requested, and where a token is
-// enough approved in the same write. The token's use is counted with it.
+// create writes the record of a new node and counts the token's use in the same transaction. Unless approval is manual,
+// the node is also approved.
 func (m *Master) create(ctx context.Context, r workload.Registration) (topology.Node, error) {
 	token, err := m.checkToken(ctx, r)
 	if err != nil {
@@ -156,7 +154,7 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 		}
 	}
 	if count >= maxNodes {
-		return topology.Node{}, fmt.Errorf("%w: it has %d nodes, which is the most: `piccolo node rm` makes place", topology.ErrClusterFull, count)
+		return topology.Node{}, fmt.Errorf("%w: the limit of %d nodes is reached: remove one with `piccolo node rm`", topology.ErrClusterFull, count)
 	}
 	c, ok := m.cluster.Get(clusterKey)
 	if !ok {
@@ -185,11 +183,11 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 	return n, m.nodes.Commit(ctx, append([]store.Op{m.revoked.OpCheck(n.ID, 0), m.nodes.Collection.OpCreate(n.ID, n)}, writes...)...)
 }
 
-// nameTaken refuses the name of another node. One that is lost may be the very board with a new card.
+// nameTaken returns the error for a name that n uses. If n is lost, the joining board may be n with a new SD card.
 func nameTaken(n topology.Node, name string) error {
-	remedy := "choose one with --name"
+	remedy := "choose a different name with --name"
 	if n.Lost() && n.Name == name {
-		remedy = fmt.Sprintf("if this board takes its place, `piccolo node rm %s` on a master first; else choose one with --name", name)
+		remedy = fmt.Sprintf("if this board replaces it, run `piccolo node rm %s` on a master first; otherwise choose a different name with --name", name)
 	}
 	return fmt.Errorf("%w: the name %q belongs to another node (%s, %s): %s", store.ErrExists, name, n.ID, n.IP, remedy)
 }
@@ -198,7 +196,7 @@ func nameTaken(n topology.Node, name string) error {
 func (m *Master) checkToken(ctx context.Context, r workload.Registration) (store.Record[auth.JoinRecord], error) {
 	none := store.Record[auth.JoinRecord]{}
 	if r.Token == "" {
-		return none, fmt.Errorf("%w: this key is not known here and there is no join token: `piccolo token create` on a master makes one", auth.ErrUnauthenticated)
+		return none, fmt.Errorf("%w: unknown node key and no join token: run `piccolo token create` on a master to get one", auth.ErrUnauthenticated)
 	}
 	token, err := auth.ParseJoinToken(r.Token)
 	if err != nil {
@@ -207,14 +205,14 @@ func (m *Master) checkToken(ctx context.Context, r workload.Registration) (store
 	record, err := m.tokens.Get(ctx, token.ID)
 	if err != nil {
 		if errors.Is(err, store.ErrNotFound) {
-			return none, fmt.Errorf("%w: join token %s is not known here: it was deleted, or it belongs to another cluster", auth.ErrDenied, token.ID)
+			return none, fmt.Errorf("%w: unknown join token %s: it was deleted or belongs to another cluster", auth.ErrDenied, token.ID)
 		}
 		return none, err
 	}
 	return record, record.Value.Check(token, r.Role, m.opts.Now())
 }
 
-// admission is the answer to a known node.
+// admission builds the response to a registered node.
 func (m *Master) admission(ctx context.Context, n topology.Node, r workload.Registration) (workload.Admission, error) {
 	a := workload.Admission{NodeID: n.ID, Name: n.Name, Status: n.Status, MasterTime: m.opts.Now()}
 	if n.Status == topology.StatusPending {
@@ -232,12 +230,12 @@ func (m *Master) admission(ctx context.Context, n topology.Node, r workload.Regi
 	return a, nil
 }
 
-// sign makes a certificate for the key in csr, which must be the node's own.
+// sign issues a certificate for the key in csr, which must be the node's own.
 func (m *Master) sign(n topology.Node, csr []byte, ip string) ([]byte, error) {
-	report, _ := m.reports.Get(n.ID) // with the key, once the node has been attached
+	report, _ := m.reports.Get(n.ID) // contains the key once the node has attached
 	p := pki.NodeProfile{ID: n.ID, Key: report.Value.Key, Role: n.Role, Lifetime: m.opts.CertificateLifetime}
-	// A sub serves nobody, and its name and address are its own word: they
-	// would make it a server of that name for browsers and curl.
+	// A sub serves no clients, and its name and address are self-reported. Including them would let it pose as that
+	// server to browsers and curl.
 	if addr, err := netip.ParseAddr(ip); err == nil && n.Role == topology.RoleMaster {
 		p.IPs, p.DNSNames = append(p.IPs, addr), []string{n.Name}
 	}
@@ -248,8 +246,7 @@ func (m *Master) sign(n topology.Node, csr []byte, ip string) ([]byte, error) {
 	return chain, err
 }
 
-// Renew signs a new certificate for a node's own key, over the connection of
-// its session.
+// Renew issues a new certificate for a node's key. The call must use the connection of the node's session.
 func (m *Master) Renew(ctx context.Context, connection, id string, csr []byte) (certificate, ca []byte, err error) {
 	n, _, err := m.sessionNode(ctx, connection, id)
 	if err != nil {
@@ -258,14 +255,14 @@ func (m *Master) Renew(ctx context.Context, connection, id string, csr []byte) (
 	if err := validate.CSR(csr); err != nil {
 		return nil, nil, fmt.Errorf("renew certificate of node %s: %w", n.Name, err)
 	}
-	if m.stats.paces.of(id).renewals.reserve(time.Now(), 1) > 0 { // each one may write to this master's card
+	if m.stats.paces.of(id).renewals.reserve(time.Now(), 1) > 0 { // each renewal may write to this master's disk
 		return nil, nil, fmt.Errorf("renew certificate of node %s: %w", n.Name, topology.ErrTooOften)
 	}
 	certificate, err = m.sign(n, csr, n.IP)
 	return certificate, m.opts.CA.PEM(), err
 }
 
-// Leave takes a node out at its own wish, over the connection of its session.
+// Leave removes a node at its own request. The call must use the connection of the node's session.
 func (m *Master) Leave(ctx context.Context, connection, id string) error {
 	if _, _, err := m.sessionNode(ctx, connection, id); err != nil {
 		return err
@@ -274,9 +271,10 @@ func (m *Master) Leave(ctx context.Context, connection, id string) error {
 	if err != nil {
 		return err
 	}
-	// It is out. The leader releases the rest as well, and first ends the store of a master that leaves by itself.
+	// The node is already revoked. If the release fails, the leader completes it: a master that leaves may have its
+	// store stopped first.
 	if err := m.release(ctx, id); err != nil {
-		m.opts.Logger.Info("the leader removes the record of a node that has left", "node", n.Name, "reason", err)
+		m.opts.Logger.Info("node left; the leader will remove its record", "node", n.Name, "reason", err)
 	}
 	return nil
 }

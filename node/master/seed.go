@@ -16,21 +16,20 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Seed is what a new cluster begins with. Planting it twice changes nothing,
-// so that a power cut in the middle does no harm.
+// Seed is the initial data of a new cluster. Writing it is idempotent, so an interruption by a power cut is harmless.
 type Seed struct {
 	Cluster topology.ClusterTopology `json:"cluster"`
-	// Node is the first master itself.
+	// Node is the first master.
 	Node      topology.Node   `json:"node"`
 	AdminUser auth.APIRecord  `json:"admin_user"`
 	JoinToken auth.JoinRecord `json:"join_token"`
-	// Keyring is the gossip mesh's first key.
+	// Keyring holds the initial gossip key.
 	Keyring workload.Keyring `json:"keyring"`
-	// Recovery is the public half of the key that backups are sealed with.
+	// Recovery is the public key that backups are encrypted to.
 	Recovery workload.RecoveryKey `json:"recovery"`
 }
 
-// writeSeed writes the seed where its records do not exist yet.
+// writeSeed creates the seed records that do not exist yet.
 func (m *Master) writeSeed(ctx context.Context) error {
 	if m.opts.Seed == nil {
 		return nil
@@ -45,7 +44,7 @@ func (m *Master) writeSeed(ctx context.Context) error {
 			return err
 		},
 		func() error {
-			if s.Recovery.Recipient == "" { // left by an older version
+			if s.Recovery.Recipient == "" { // the seed was created by an older version
 				return nil
 			}
 			_, err := m.recovery.Collection.Create(ctx, recoveryKey, s.Recovery)
@@ -54,52 +53,49 @@ func (m *Master) writeSeed(ctx context.Context) error {
 		func() error { _, err := m.cluster.Collection.Create(ctx, clusterKey, s.Cluster); return err },
 	} {
 		if err := m.untilAnswered(ctx, create); err != nil && !errors.Is(err, store.ErrExists) && ctx.Err() == nil {
-			return fmt.Errorf("make cluster %s: %w", s.Cluster.Name, err)
+			return fmt.Errorf("create cluster %s: %w", s.Cluster.Name, err)
 		}
 	}
 	return nil
 }
 
-// seedPause is the pause before a write of the seed is tried again.
+// seedPause is the delay before a seed write is retried.
 const seedPause = 200 * time.Millisecond
 
-// untilAnswered repeats a write that timed out, as on a busy board, until ctx ends.
+// untilAnswered retries a write that times out, as it may on a busy board, until ctx is done.
 func (m *Master) untilAnswered(ctx context.Context, write func() error) error {
 	for {
 		err := write()
 		if !errors.Is(err, store.ErrNoQuorum) || !wake.Sleep(ctx, seedPause) {
 			return err
 		}
-		m.opts.Logger.Warn("the board is busy: a write of the new cluster timed out, trying again", "error", err)
+		m.opts.Logger.Warn("write timed out while creating the cluster (the board is busy), retrying", "error", err)
 	}
 }
 
-// Revival makes a store that was restored from a backup that of a new master.
+// Revival describes the new master of a store that was restored from a backup.
 type Revival struct {
-	// ClusterID that the store must be of.
+	// ClusterID is the cluster that the store must belong to.
 	ClusterID string
-	// Node is the new master itself, without its state.
+	// Node is the new master, without a status.
 	Node topology.Node
 	Now  time.Time
 }
 
-// Revived says whom the restored cluster knows. The slices are never nil.
+// Revived lists the nodes of a restored cluster. The slices are never nil.
 type Revived struct {
-	// Replaced is the old master whose name the new one has taken, and which is
-	// no node of the cluster any more; zero for none.
+	// Replaced is the old master that was removed because the new master has its name, or the zero value.
 	Replaced topology.Node
-	// Masters are the other old ones. They count as lost until they are heard.
+	// Masters are the other old masters. They count as lost until they reconnect.
 	Masters []topology.Node
-	// Subs will come back by themselves.
+	// Subs are the subs, which reconnect automatically.
 	Subs []topology.Node
-	// Epoch that the backup was made in, zero for the first.
+	// Epoch is the epoch of the backup. The zero value is the first epoch.
 	Epoch workload.Epoch
 }
 
-// Revive writes the new master into a restored store, whose old masters are
-// gone: one of the same name is removed, the others are NotReady until they
-// come back. Either all of it is written or nothing. store.ErrExists: the name
-// is that of a sub.
+// Revive atomically adds the new master to a restored store. An old master with the same name is removed, and the
+// others are NotReady until they return. It returns store.ErrExists if a sub has the name.
 func Revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 	out, err := revive(ctx, st, r)
 	if err != nil {
@@ -114,13 +110,13 @@ func revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 	c, err := clusters.Get(ctx, clusterKey)
 	switch {
 	case err != nil:
-		return out, fmt.Errorf("read the cluster's record: %w", err)
+		return out, fmt.Errorf("read cluster record: %w", err)
 	case c.Value.ID != r.ClusterID:
-		return out, fmt.Errorf("the store is of cluster %s (%s), not of %s: %w", c.Value.Name, c.Value.ID, r.ClusterID, store.ErrConflict)
+		return out, fmt.Errorf("the store belongs to cluster %s (%s), not %s: %w", c.Value.Name, c.Value.ID, r.ClusterID, store.ErrConflict)
 	}
 	epoch, err := store.NewCollection[workload.Epoch](st, "epoch", "epoch").Get(ctx, epochKey)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrUnreadable) {
-		return out, fmt.Errorf("read the epoch's record: %w", err)
+		return out, fmt.Errorf("read epoch record: %w", err)
 	}
 	out.Epoch = epoch.Value
 	nodes := store.NewCollection[topology.Node](st, "nodes", "node")
@@ -149,13 +145,12 @@ func revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 	return out, err
 }
 
-// classify notes what becomes of one node that the store knows, and returns what is to be
-// written for it.
+// classify adds a node of the restored store to out and returns the writes that it needs.
 func (out *Revived) classify(ctx context.Context, st *store.Member, nodes *store.Collection[topology.Node], old store.Record[topology.Node], r Revival) ([]store.Op, error) {
 	n := old.Value
 	switch {
 	case n.Role != topology.RoleMaster && n.Name == r.Node.Name && n.Status != topology.StatusTerminating:
-		return nil, fmt.Errorf("%w: the name %q is that of a sub (%s, %s): choose one with --name", store.ErrExists, n.Name, n.ID, n.IP)
+		return nil, fmt.Errorf("%w: the name %q belongs to a sub (%s, %s): choose a different name with --name", store.ErrExists, n.Name, n.ID, n.IP)
 	case n.Role != topology.RoleMaster:
 		if n.Status != topology.StatusPending && n.Status != topology.StatusTerminating {
 			out.Subs = append(out.Subs, n)
@@ -165,8 +160,8 @@ func (out *Revived) classify(ctx context.Context, st *store.Member, nodes *store
 		out.Replaced = n
 		revoked := store.NewCollection[revocation](st, "revoked", "revocation")
 		gone := revocation{Name: n.Name, At: r.Now, By: "a restore from a backup, as " + r.Node.ID, Why: "replaced"}
-		// Its plan and report lie there unread: nothing speaks of a node without a
-		// record. Its alerts would be shown for ever.
+		// The node's plan and report can stay, because they are ignored without its record. Its alerts would be shown
+		// forever.
 		ops, err := opsForgetAlerts(ctx, st, n.ID)
 		if err != nil {
 			return nil, err
@@ -189,8 +184,7 @@ func (out *Revived) classify(ctx context.Context, st *store.Member, nodes *store
 	return []store.Op{nodes.OpUpdate(n.ID, old.Revision, lost)}, nil
 }
 
-// opsForgetAlerts deletes the alerts of a node. One that cannot be read is not shown
-// either, and stays.
+// opsForgetAlerts returns operations that delete a node's alerts. It skips unreadable alerts, which are never shown.
 func opsForgetAlerts(ctx context.Context, st *store.Member, node string) ([]store.Op, error) {
 	alerts := store.NewCollection[workload.Alert](st, "alerts", "alert")
 	all, _, err := alerts.List(ctx)

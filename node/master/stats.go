@@ -11,40 +11,39 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// nodeStats of one node that never reach the disk.
+// nodeStats is the state of one node that is kept only in memory.
 type nodeStats struct {
 	at         time.Time // last heartbeat, by this master's clock
-	came       time.Time // when it came, by a clock that never jumps
+	came       time.Time // last heartbeat, by the monotonic clock
 	usage      topology.Usage
 	applied    int64
 	applyError string
 	held       *workload.Held
-	own        bool // it was this master that heard the heartbeat
-	// leased is when this master has known last that the node holds a lease, and
-	// shorter since when its lease is longer than it need be; see renewLease.
+	own        bool // this master received the heartbeat directly
+	// leased is when this master last knew the node to hold a lease. shorter is when a shorter lease was first wanted;
+	// see keepLongerLease.
 	leased, shorter time.Time
-	// lease is the revision of the lease's record by which the node is attached here, 0
-	// for none.
+	// lease is the revision of the lease record that attaches the node to this master, or 0.
 	lease int64
 }
 
 type runtimeStats struct {
 	heartbeats, reports, written atomic.Uint64
-	// paces bound what the nodes can make this master write.
+	// paces limits the writes that nodes can cause.
 	paces *rateLimits
 
 	mu    sync.Mutex
 	nodes map[string]nodeStats
 }
 
-// Counts are figures of this master since its start.
+// Counts holds the counters of a master since it started.
 type Counts struct {
 	Heartbeats, Reports, ReportsWritten uint64
-	// Sessions are the nodes that are attached now.
+	// Sessions is the number of nodes currently attached.
 	Sessions int
 }
 
-// Counts tells how much this master has been told.
+// Counts returns this master's counters.
 func (m *Master) Counts() Counts {
 	return Counts{
 		Heartbeats: m.stats.heartbeats.Load(), Reports: m.stats.reports.Load(), ReportsWritten: m.stats.written.Load(),
@@ -71,7 +70,7 @@ func (l *runtimeStats) edit(id string, edit func(*nodeStats)) {
 	l.nodes[id] = f
 }
 
-// heartbeat takes one that this master has heard itself.
+// heartbeat records a heartbeat that this master received directly.
 func (l *runtimeStats) heartbeat(h workload.Heartbeat, at time.Time) {
 	l.heartbeats.Add(1)
 	l.edit(h.Node, func(f *nodeStats) {
@@ -79,8 +78,8 @@ func (l *runtimeStats) heartbeat(h workload.Heartbeat, at time.Time) {
 	})
 }
 
-// heard takes one that another master tells of, and has heard that long ago. A master that
-// the node has left tells of an older one.
+// heard records a heartbeat that another master received the given time ago. It ignores outdated heartbeats, such as
+// those relayed by the node's previous master.
 func (l *runtimeStats) heard(h workload.Heartbeat, ago time.Duration, now time.Time) {
 	l.edit(h.Node, func(f *nodeStats) {
 		came := time.Now().Add(-ago)
@@ -99,13 +98,12 @@ func (l *runtimeStats) forget(id string) {
 }
 
 const (
-	// quickBurst writes go at once, then one in quickEvery: an honest change
-	// is seen immediately, also when twenty containers start together.
+	// Up to quickBurst writes pass at once, then one per quickEvery. Normal changes appear immediately, even when
+	// twenty containers start together.
 	quickBurst = 60
 	quickEvery = time.Second
-	// steadyBurst and the steady interval bound what goes on for hours, such
-	// as a container that restarts for ever: a put costs 40 KB of flash on
-	// every master.
+	// steadyBurst and the following intervals limit sustained writes, such as those of a container in a restart loop.
+	// Each put writes 40 KB to flash on every master.
 	steadyBurst  = 600
 	reportEvery  = time.Minute
 	attachEvery  = 30 * time.Second
@@ -113,28 +111,26 @@ const (
 	renewEvery   = time.Minute
 	returnEvery  = time.Minute
 	attachMaxLag = time.Minute
-	// A node that was away for long has some dozens of pieces to tell, each of thousands
-	// of entries.
+	// A node that was offline for a long time uploads a few dozen history batches of thousands of entries each.
 	backlogEvery = 200 * time.Millisecond
 	backlogBurst = 100
-	// reportUnit is what one token pays for, in bytes; a larger report costs
-	// more of them.
+	// reportUnit is the number of report bytes that one rate limit token covers.
 	reportUnit = 32 << 10
-	// linkAlertBurst alerts of one node's links go at once, then one in
-	// linkAlertEvery: a bad link comes and goes for weeks.
+	// Up to linkAlertBurst link alerts of a node pass at once, then one per linkAlertEvery. A bad link can flap for
+	// weeks.
 	linkAlertBurst = 10
 	linkAlertEvery = 10 * time.Minute
 )
 
-// rateLimit bounds how often one node can make this master write.
+// rateLimit limits how often one node can cause a write.
 type rateLimit struct{ quick, steady *rate.Limiter }
 
 func newRateLimit(steady time.Duration) *rateLimit {
 	return &rateLimit{quick: rate.NewLimiter(rate.Every(quickEvery), quickBurst), steady: rate.NewLimiter(rate.Every(steady), steadyBurst)}
 }
 
-// reserve pays for a write of this cost and returns 0, or how long to wait when
-// it has taken nothing. A cost above the burst counts as the burst.
+// reserve takes cost tokens and returns 0, or takes none and returns how long to wait. The cost is capped at the burst
+// size.
 func (p *rateLimit) reserve(now time.Time, cost int) time.Duration {
 	cost = max(1, min(cost, p.quick.Burst(), p.steady.Burst()))
 	quick, steady := p.quick.ReserveN(now, cost), p.steady.ReserveN(now, cost)
@@ -146,15 +142,13 @@ func (p *rateLimit) reserve(now time.Time, cost int) time.Duration {
 	return wait
 }
 
-// nodeLimits are the bounds of one node.
 type nodeLimits struct {
 	reports, attaches, alerts, renewals, returns *rateLimit
-	// backlogs are pieces of history that are written before they are answered, links the
-	// alerts of the node's links.
+	// backlogs limits history batches that are written before they are acknowledged. links limits link alerts.
 	backlogs, links *rate.Limiter
 }
 
-// rateLimits holds the bounds of the nodes that belong to the cluster.
+// rateLimits holds the limits of each cluster member.
 type rateLimits struct {
 	mu    sync.Mutex
 	nodes map[string]*nodeLimits

@@ -12,13 +12,13 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// CreateAdminToken keeps a new administrator's token.
+// CreateAdminToken stores a new administrator token.
 func (m *Master) CreateAdminToken(ctx context.Context, r auth.APIRecord) error {
 	_, err := m.admins.Create(ctx, r.ID, r)
 	return err
 }
 
-// ListAdminTokens returns all administrators' tokens.
+// ListAdminTokens returns all administrator tokens.
 func (m *Master) ListAdminTokens(ctx context.Context) ([]auth.APIRecord, error) {
 	rows, _, err := m.admins.List(ctx)
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
@@ -31,15 +31,15 @@ func (m *Master) ListAdminTokens(ctx context.Context) ([]auth.APIRecord, error) 
 	return out, nil
 }
 
-// DeleteAdminToken makes an administrator's token worthless.
+// DeleteAdminToken revokes an administrator token.
 func (m *Master) DeleteAdminToken(ctx context.Context, id string) error {
 	if err := m.admins.Delete(ctx, id, store.AnyRevision); err != nil {
-		return fmt.Errorf("delete administrator's token: %w", err)
+		return fmt.Errorf("delete administrator token: %w", err)
 	}
 	return nil
 }
 
-// Authenticate finds who holds an administrator's token, a key or a session.
+// Authenticate returns the principal for an administrator token, API key or session.
 func (m *Master) Authenticate(ctx context.Context, bearer string) (auth.Principal, error) {
 	if user, _, ok := auth.ParseSession(bearer); ok {
 		return m.users.CheckSession(ctx, user, bearer)
@@ -57,15 +57,15 @@ func (m *Master) Authenticate(ctx context.Context, bearer string) (auth.Principa
 		p, err = m.users.CheckKey(ctx, token)
 	}
 	if errors.Is(err, store.ErrNotFound) {
-		return p, fmt.Errorf("%w: API token %s is not known here", auth.ErrUnauthenticated, token.ID)
+		return p, fmt.Errorf("%w: unknown API token %s", auth.ErrUnauthenticated, token.ID)
 	}
 	return p, err
 }
 
-// CreateToken keeps a new join token.
+// CreateToken stores a new join token.
 func (m *Master) CreateToken(ctx context.Context, r auth.JoinRecord) error {
 	if r.Limited() {
-		if err := topology.Understood(m.nodes.Masters(), 1, "a token for one use or for expected boards"); err != nil {
+		if err := topology.Understood(m.nodes.Masters(), 1, "single-use tokens and tokens for expected boards"); err != nil {
 			return err
 		}
 	}
@@ -74,14 +74,14 @@ func (m *Master) CreateToken(ctx context.Context, r auth.JoinRecord) error {
 }
 
 const (
-	// tokenShown is how long a join token is listed after its end, and tokenKept
-	// how long it is kept: a clock that was wrong may be put right meanwhile.
+	// tokenShown is how long an expired join token is listed, and tokenKept is how long it is stored, in case a wrong
+	// clock is corrected.
 	tokenShown = 24 * time.Hour
 	tokenKept  = 30 * 24 * time.Hour
 )
 
-// ListTokens returns the join tokens, but those that expired more than a day
-// ago. A leader whose clock is believed forgets those that expired long ago.
+// ListTokens returns the join tokens, except those that expired more than a day ago. A leader with a trusted clock also
+// deletes those that expired more than tokenKept ago.
 func (m *Master) ListTokens(ctx context.Context) ([]auth.JoinRecord, error) {
 	rows, _, err := m.tokens.List(ctx)
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
@@ -100,8 +100,7 @@ func (m *Master) ListTokens(ctx context.Context) ([]auth.JoinRecord, error) {
 	return out, nil
 }
 
-// forgetToken deletes a token that has expired. Another master's clock may say
-// otherwise, so it is a leader's whose clock is believed.
+// forgetToken deletes an expired token. Masters' clocks may disagree, so only a leader with a trusted clock does this.
 func (o *leaderTerm) forgetToken(ctx context.Context, r store.Record[auth.JoinRecord]) {
 	m := o.m
 	if m.opts.Clock != nil && !m.opts.Clock.Believed() {
@@ -109,11 +108,11 @@ func (o *leaderTerm) forgetToken(ctx context.Context, r store.Record[auth.JoinRe
 	}
 	_, err := m.opts.Store.Commit(ctx, o.term.Fence(), m.tokens.OpDelete(r.Key, r.Revision))
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrConflict) {
-		m.opts.Logger.Warn("expired join token not forgotten", "token", r.Key, "error", err)
+		m.opts.Logger.Warn("cannot delete expired join token", "token", r.Key, "error", err)
 	}
 }
 
-// DeleteToken makes a join token worthless.
+// DeleteToken revokes a join token.
 func (m *Master) DeleteToken(ctx context.Context, id string) error {
 	if err := m.tokens.Delete(ctx, id, store.AnyRevision); err != nil {
 		return fmt.Errorf("delete token: %w", err)

@@ -22,30 +22,32 @@ const (
 	updateFailed  = "UpdateFailed"
 	masterMissing = "MasterMissing"
 	backupOld     = "BackupOld"
-	// certificateEnding: one that somebody has put into a secret, and that nobody renews.
+	// certificateEnding is raised when a certificate supplied in a secret is about to expire. Such certificates are not
+	// renewed automatically.
 	certificateEnding = "CertificateEnding"
-	// noCertificate: the ACME directory does not sign one for a host.
+	// noCertificate is raised when the ACME server does not issue a certificate for a host.
 	noCertificate = "CertificateRefused"
-	// troublePause lies between two looks, so that a burst of reports is one.
+	// troublePause is the minimum time between checks. It coalesces bursts of reports.
 	troublePause = time.Second
-	// troubleEvery is when to look at the latest: certificates and backups grow old without an event.
+	// troubleEvery is the maximum time between checks. Certificates and backups age without an event.
 	troubleEvery      = time.Hour
 	certificateNotice = 14 * 24 * time.Hour
-	// backupAge is when a backup is old, and backupPatience how long subs have to fetch a newer one then.
+	// backupAge is the age at which a backup is old. backupPatience is the time that subs then get to fetch a newer
+	// one.
 	backupAge, backupPatience = 48 * time.Hour, 3 * time.Hour
 )
 
-// troubleKinds are the alerts that updateTroubleAlerts clears once they are no longer due.
+// troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
 var troubleKinds = []string{nodeLost, appDown, updateFailed, masterMissing, backupOld, certificateEnding, noCertificate, upgrades.AlertKind}
 
-// watchTrouble keeps one alert for each thing that is wrong with the cluster, as long as that is so.
+// watchTrouble maintains one alert for each current problem in the cluster.
 func (o *leaderTerm) watchTrouble(ctx context.Context) error {
 	for loop.Wait(ctx, o.m.trouble, o.updateTroubleAlerts(ctx)) && wake.Sleep(ctx, troublePause) {
 	}
 	return nil
 }
 
-// updateTroubleAlerts raises and clears, and returns when to look again though nothing changes.
+// updateTroubleAlerts raises and clears alerts, and returns the delay until the next check.
 func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	m, standing := o.m, map[string]workload.Alert{}
 	for _, r := range m.alerts.All() {
@@ -63,7 +65,7 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	for host, why := range m.apps.Uncertified() {
 		due = append(due, workload.Alert{
 			ID: alertID(noCertificate, host), Kind: noCertificate, Severity: workload.SeverityWarning, Message: "browsers do not trust " + host + ": " + why,
-			Hint: "have the name lead to the cluster, and your router pass port 80 on to a board: it is tried again each hour",
+			Hint: "point the hostname at the cluster and forward port 80 on your router to a node; the request is retried automatically",
 		})
 	}
 	done := true
@@ -80,11 +82,11 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	return next
 }
 
-// alertAgain is the pause before another attempt at an alert that could not be written.
+// alertAgain is the delay before a failed alert write is retried.
 const alertAgain = 10 * time.Second
 
-// troubles are the alerts that are due, and how long it takes until another one can be,
-// 0 for none. loops are the alerts of restart loops by app. standing are those that there are: they keep their words.
+// troubles returns the alerts for lost nodes and failing apps, and the time until another may be due (0 for none).
+// loops holds the restart loop alerts by app. standing holds the active alerts, whose messages are preserved.
 func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []workload.InstanceStatus, loops, standing map[string]workload.Alert, now time.Time) (due []workload.Alert, next time.Duration) {
 	soon := func(since time.Time) {
 		next = loop.Earlier(next, since.Add(workload.TroublePatience).Sub(now))
@@ -100,8 +102,8 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 			continue
 		}
 		due = append(due, workload.Alert{
-			ID: alertID(nodeLost, n.ID), Kind: nodeLost, Node: n.ID, Severity: workload.SeverityError, Message: n.Name + " is lost: no master reaches it",
-			Hint: "check its power, cable and Wi-Fi; `systemctl status piccolo` on it",
+			ID: alertID(nodeLost, n.ID), Kind: nodeLost, Node: n.ID, Severity: workload.SeverityError, Message: n.Name + " is lost: no master can reach it",
+			Hint: "check the node's power, cable and Wi-Fi, and run `systemctl status piccolo` on it",
 		})
 	}
 	outage := map[string]string{}
@@ -113,7 +115,7 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 	down := map[string]workload.Alert{}
 	maps.Copy(down, loops)
 	for _, i := range workload.Unwell(instances, now) {
-		// What fits nowhere while a node is lost waits for that, and is told with it.
+		// An instance that cannot be placed while a node is lost is covered by that node's alert.
 		_, stands := standing[alertID(appDown, i.App)]
 		_, reported := standing[outageID(i.App, i.Service)]
 		if _, known := down[i.App]; known || reported || lost && i.Node == "" && !stands {
@@ -121,7 +123,7 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 		}
 		down[i.App] = workload.Alert{
 			ID: alertID(appDown, i.App), Kind: appDown, App: i.App, Severity: workload.SeverityError,
-			Message: cmp.Or(outage[outageID(i.App, i.Service)], "app "+i.App+" does not run as it should: "+strings.TrimPrefix(i.SlotName(), i.App+"/")+" is "+string(i.State)),
+			Message: cmp.Or(outage[outageID(i.App, i.Service)], "app "+i.App+" is not healthy: "+strings.TrimPrefix(i.SlotName(), i.App+"/")+" is "+string(i.State)),
 			Hint:    showHint(i.App),
 		}
 	}
@@ -129,7 +131,7 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 		id := alertID(appDown, i.App)
 		a, stands := standing[id]
 		switch {
-		case stands && (i.Failures > 0 && i.State != workload.StateStopped || down[i.App].ID != ""): // one that starts again and again is not well in between
+		case stands && (i.Failures > 0 && i.State != workload.StateStopped || down[i.App].ID != ""): // an instance that keeps crashing does not count as healthy between crashes
 			down[i.App] = a
 		case slices.Contains([]workload.InstanceState{workload.StateBackOff, workload.StateFailed, workload.StateUnhealthy}, i.State):
 			soon(i.Since)
@@ -141,7 +143,7 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 	return due, next
 }
 
-// failedUpdates are the alerts of apps that do not run the revision that is wanted.
+// failedUpdates returns an alert for each app whose update was rolled back or paused.
 func failedUpdates(apps []workload.AppStatus) (due []workload.Alert) {
 	for _, a := range apps {
 		if what := map[workload.AppState]string{workload.AppRolledBack: "was rolled back", workload.AppPaused: "is paused"}[a.State]; what != "" {
@@ -154,13 +156,13 @@ func failedUpdates(apps []workload.AppStatus) (due []workload.Alert) {
 	return due
 }
 
-// condition is an alert that is due once its cause has lasted for a time.
+// condition is an alert that is raised once its cause has lasted for a minimum time.
 type condition struct {
 	workload.Alert
 	patience time.Duration
 }
 
-// conditions are those that hold now.
+// conditions returns the conditions that currently hold.
 func (m *Master) conditions(now time.Time) []condition {
 	config, _ := m.config()
 	out := missingMasters(m.nodes.Masters(), config)
@@ -171,14 +173,14 @@ func (m *Master) conditions(now time.Time) []condition {
 		if until.Sub(now) < certificateNotice {
 			out = append(out, condition{Alert: workload.Alert{
 				ID: alertID(certificateEnding, host), Kind: certificateEnding, Severity: workload.SeverityWarning,
-				Message: "the certificate of " + host + " ends on " + until.UTC().Format(time.DateOnly), Hint: "put a new one into its secret: `piccolo secret create`",
+				Message: "the certificate for " + host + " expires on " + until.UTC().Format(time.DateOnly), Hint: "store a new certificate in its secret with `piccolo secret create`",
 			}})
 		}
 	}
 	return out
 }
 
-// missingMasters holds while fewer masters are there than the cluster has, or is to keep.
+// missingMasters returns a condition if fewer masters are reachable than the cluster has or is configured to keep.
 func missingMasters(masters []topology.Node, config topology.Config) []condition {
 	masters = slices.DeleteFunc(masters, func(n topology.Node) bool {
 		return n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
@@ -190,12 +192,12 @@ func missingMasters(masters []topology.Node, config topology.Config) []condition
 	}
 	return []condition{{workload.Alert{
 		ID: masterMissing, Kind: masterMissing, Severity: workload.SeverityWarning,
-		Message: fmt.Sprintf("the cluster has %d of its %d masters", there, wanted), Hint: "`piccolo status` says what a further loss would cost, and what to do",
+		Message: fmt.Sprintf("the cluster has %d of its %d masters", there, wanted), Hint: "run `piccolo status` to see the effect of another failure and what to do",
 	}, workload.TroublePatience}}
 }
 
-// oldBackups holds while no sub has a backup of the newest snapshot, nor one of the last two days. A cluster in which
-// nothing changes needs no new one.
+// oldBackups returns a condition if no sub holds a backup of the newest snapshot or from the last two days. An
+// unchanged cluster needs no new backup.
 func oldBackups(held []workload.HeldBackup, newest *Snapshot, now time.Time) []condition {
 	if slices.ContainsFunc(held, func(h workload.HeldBackup) bool {
 		return now.Sub(h.Time) < backupAge || newest != nil && h.Revision >= newest.Revision
@@ -204,12 +206,12 @@ func oldBackups(held []workload.HeldBackup, newest *Snapshot, now time.Time) []c
 	}
 	return []condition{{workload.Alert{
 		ID: backupOld, Kind: backupOld, Severity: workload.SeverityWarning,
-		Message: "no sub holds a backup of the last two days", Hint: "`piccolo backup ls` shows what there is; `piccolo backup save` makes one now",
+		Message: "no sub holds a backup from the last two days", Hint: "run `piccolo backup ls` to list the backups, or `piccolo backup save` to create one",
 	}, backupPatience}}
 }
 
-// lasting are the alerts of the conditions that have lasted for long enough, or stand already, and how long it takes
-// until another one has; 0 for none.
+// lasting returns the alerts of the conditions that have lasted long enough or are already active, and the time until
+// the next one is due (0 for none).
 func (o *leaderTerm) lasting(conditions []condition, standing map[string]workload.Alert, now time.Time) (due []workload.Alert, next time.Duration) {
 	seen := map[string]time.Time{}
 	for _, c := range conditions {

@@ -17,22 +17,22 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// errNoHTTP says that the directory accepts no proof that piccolo can give.
-var errNoHTTP = errors.New("the directory does not offer the http-01 challenge")
+// errNoHTTP means that the server offers no challenge type that piccolo supports.
+var errNoHTTP = errors.New("the ACME server does not offer the http-01 challenge")
 
-// Options of Certificate. All but Client are needed.
+// Options configures Certificate. All fields except Client are required.
 type Options struct {
-	// Directory is its URL. To set it means to accept its terms of service.
+	// Directory is the ACME directory URL. Setting it accepts the server's terms of service.
 	Directory string
-	// Account is the cluster's key there.
+	// Account is the cluster's ACME account key.
 	Account crypto.Signer
-	// Publish returns when the host answers the challenge.
+	// Publish blocks until the host serves the challenge.
 	Publish func(ctx context.Context, c workload.Challenge) error
-	// Client reaches the directory. Default: http.DefaultClient.
+	// Client makes the ACME requests. The default is http.DefaultClient.
 	Client *http.Client
 }
 
-// Certificate has the directory sign one for a host, and returns the chain with its new key, in PEM.
+// Certificate orders a certificate for host and returns the chain and its new key in PEM format.
 func Certificate(ctx context.Context, host string, o Options) ([]byte, error) {
 	client := &acme.Client{Key: o.Account, DirectoryURL: o.Directory, HTTPClient: o.Client, UserAgent: "piccolo"}
 	if _, err := client.Register(ctx, &acme.Account{}, acme.AcceptTOS); err != nil && !errors.Is(err, acme.ErrAccountAlreadyExists) {
@@ -44,7 +44,7 @@ func Certificate(ctx context.Context, host string, o Options) ([]byte, error) {
 	}
 	for _, url := range order.AuthzURLs {
 		if err := prove(ctx, client, url, o.Publish); err != nil {
-			return nil, fmt.Errorf("prove that %s leads here: %w", host, err)
+			return nil, fmt.Errorf("validate domain %s: %w", host, err)
 		}
 	}
 	if _, err = client.WaitOrder(ctx, order.URI); err != nil {

@@ -1,2 +1,2 @@
-// Package acme has an ACME directory (RFC 8555) sign certificates for the names of hosts.
+// Package acme obtains host certificates from an ACME server (RFC 8555).
 package acme

@@ -13,10 +13,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// maxAddresses bounds those of a cluster: all of them may move to one node at once.
+// maxAddresses limits the cluster addresses, because all of them may move to one node at once.
 const maxAddresses = 16
 
-// Addresses are those by which people reach the cluster, in order.
+// Addresses returns the shared addresses at which clients reach the cluster, sorted.
 func (m *Manager) Addresses() []workload.ClusterAddress {
 	out := []workload.ClusterAddress{}
 	for _, r := range m.addresses.All() {
@@ -32,7 +32,7 @@ func (m *Manager) Addresses() []workload.ClusterAddress {
 	return out
 }
 
-// onLAN are the nodes whose boards say that they have a link to the LAN of an address.
+// onLAN returns the nodes that report a link to the address's LAN.
 func (m *Manager) onLAN(a netip.Addr) []topology.Node {
 	return slices.DeleteFunc(m.opts.Nodes.Values(), func(n topology.Node) bool {
 		report, _ := m.opts.Reports.Get(n.ID)
@@ -43,30 +43,30 @@ func (m *Manager) onLAN(a netip.Addr) []topology.Node {
 	})
 }
 
-// holds reports whether a node has an address, as far as the masters know.
+// holds reports whether a node holds an address, according to its last report.
 func (m *Manager) holds(n topology.Node, a netip.Addr) bool {
 	report, _ := m.opts.Reports.Get(n.ID)
 	return !n.Lost() && slices.Contains(report.Value.Addresses, a.String())
 }
 
-// AddressAllowed refuses an address that the cluster cannot have, whoever uses it, and returns
-// the nodes that can ask its LAN for it. There are none where the cluster has it already.
+// AddressAllowed validates a new cluster address and returns the nodes that can check whether it is in use on its LAN.
+// It returns no nodes if the cluster already has the address.
 func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 	if _, there := m.addresses.Get(a.String()); there {
 		return nil, nil
 	}
 	if !m.opts.Network {
-		return nil, topology.Invalidf("this cluster has no network of its own")
+		return nil, topology.Invalidf("the cluster network is disabled")
 	}
-	if err := topology.Understood(m.opts.Nodes.Values(), 1, "addresses of the cluster"); err != nil {
+	if err := topology.Understood(m.opts.Nodes.Values(), 1, "cluster addresses"); err != nil {
 		return nil, err
 	}
 	if n := len(m.addresses.All()); n >= maxAddresses {
-		return nil, refusef("`piccolo address rm` one that is not needed", "%w: it has %d addresses, which is the most", topology.ErrClusterFull, n)
+		return nil, refusef("remove an unused address with `piccolo address rm`", "%w: the limit of %d addresses is reached", topology.ErrClusterFull, n)
 	}
 	for _, n := range m.opts.Nodes.Values() {
 		if n.IP == a.String() {
-			return nil, refusef("choose a free one", "%w", topology.Invalidf("%s is %s's own", a, n.Name))
+			return nil, refusef("choose an unused address", "%w", topology.Invalidf("%s is the address of node %s", a, n.Name))
 		}
 	}
 	var lans []string
@@ -78,23 +78,23 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 	lans = slices.Compact(lans)
 	near := m.onLAN(a)
 	if len(near) == 0 {
-		return nil, refusef("choose a free one of "+cmp.Or(strings.Join(lans, ", "), "a board's LAN"), "%w", topology.Invalidf("%s is outside every board's LAN", a))
+		return nil, refusef("choose an unused address in "+cmp.Or(strings.Join(lans, ", "), "a node's LAN"), "%w", topology.Invalidf("%s is outside every node's LAN", a))
 	}
 	for _, text := range lans {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Contains(a) && (a == p.Addr() || !p.Contains(a.Next())) {
-			return nil, refusef("choose another one", "%w", topology.Invalidf("%s is no machine's address in %s", a, p))
+			return nil, refusef("choose a different address", "%w", topology.Invalidf("%s is not a host address in %s", a, p))
 		}
 	}
 	return near, nil
 }
 
-// PutAddress gives the cluster an address that is free, or changes which service one follows: APP/SERVICE, or empty
-// for none.
+// PutAddress adds an unused address to the cluster, or changes the service that an address follows. follows is
+// APP/SERVICE, or empty for none.
 func (m *Manager) PutAddress(ctx context.Context, a netip.Addr, follows, by string) error {
 	if follows != "" {
 		name, service, _ := strings.Cut(follows, "/")
 		if _, app, err := m.App(name); err != nil || app.Service(service) == nil {
-			return refusef("write APP/SERVICE of a deployed app; `piccolo ps` lists them", "%w", topology.Invalidf("there is no service %q", topology.Shorten(follows)))
+			return refusef("specify APP/SERVICE of a deployed app; run `piccolo ps` to list them", "%w", topology.Invalidf("service %q not found", topology.Shorten(follows)))
 		}
 		if err := topology.Understood(m.opts.Nodes.Masters(), 2, "an address that follows a service"); err != nil {
 			return err
@@ -107,23 +107,23 @@ func (m *Manager) PutAddress(ctx context.Context, a netip.Addr, follows, by stri
 	}
 	address.Follows = follows
 	if err := m.addresses.Commit(ctx, m.addresses.OpPut(a.String(), have.Revision, address)); err != nil {
-		return fmt.Errorf("keep the address %s: %w", a, err)
+		return fmt.Errorf("store address %s: %w", a, err)
 	}
 	return nil
 }
 
-// RemoveAddress takes an address from the cluster. Its node lets go of it.
+// RemoveAddress removes an address from the cluster. The node that holds it releases it.
 func (m *Manager) RemoveAddress(ctx context.Context, a netip.Addr) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
 	}
 	if err := m.addresses.Commit(ctx, m.addresses.Collection.OpDelete(a.String(), store.AnyRevision)); err != nil {
-		return fmt.Errorf("remove the address %s: %w", a, err)
+		return fmt.Errorf("remove address %s: %w", a, err)
 	}
 	return nil
 }
 
-// shared is what the nodes are told of the cluster's addresses. plans are the instances of each node.
+// shared returns the cluster addresses as they appear in plans. plans holds the instances of each node.
 func (m *Manager) shared(slots map[string]int, plans map[string][]workload.Instance) []workload.SharedAddress {
 	var out []workload.SharedAddress
 	for _, r := range m.addresses.All() {
@@ -151,16 +151,17 @@ func (m *Manager) shared(slots map[string]int, plans map[string][]workload.Insta
 // candidate is a node that may hold an address.
 type candidate struct {
 	slot int
-	// planned: its plan has the service that the address follows; serves: that service runs there.
+	// planned is true if the node's plan has the service that the address follows, and serves if that service runs
+	// there.
 	planned, serves bool
-	// open: it offers all published ports.
+	// open is true if the node offers all published ports.
 	open, wired, holds bool
-	// rank is its place in the order that the nodes have now.
+	// rank is the node's position in the current order.
 	rank int
 }
 
-// ordered puts the candidates in the order in which they are to hold an address. Among equals the holder comes first,
-// so that a node that returns does not take the address back.
+// ordered sorts the candidates for an address by preference. The current holder wins ties, so that a returning node
+// does not take the address back.
 func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress {
 	first := func(x, y bool) int {
 		switch {
@@ -184,7 +185,7 @@ func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress 
 }
 
 // followed reports whether a node's plan has the service that an address follows, and whether it runs there. An address
-// that follows none goes where DNS is served: port 53 is published only on the boards that run its service.
+// without a service follows DNS, because port 53 is published only on the nodes that run its service.
 func followed(service string, plan []workload.Instance, reported []workload.InstanceStatus) (planned, serves bool) {
 	for _, i := range plan {
 		if wanted := service == i.App+"/"+i.Service || service == "" && slices.ContainsFunc(i.Spec.Ports, isDNS); !wanted || i.Stopped {
@@ -198,13 +199,13 @@ func followed(service string, plan []workload.Instance, reported []workload.Inst
 	return planned, serves
 }
 
-// isDNS reports whether a port is port 53 at all addresses of its board.
+// isDNS reports whether p publishes port 53 on all addresses of its node.
 func isDNS(p workload.PublishedPort) bool {
 	return p.HostPort == 53 && (p.HostIP == "" || p.HostIP == "0.0.0.0")
 }
 
-// routeDNS forwards port 53 of each of the cluster's addresses to the services that publish it, whichever board holds
-// the address. An address that follows one of them leads to that one alone.
+// routeDNS forwards port 53 of each cluster address to the services that publish it, whichever node holds the address.
+// An address that follows one of these services is forwarded only to that service.
 func routeDNS(n *workload.ClusterNetwork, apps []workload.App) {
 	ports := map[string][]workload.PublishedPort{}
 	for _, app := range apps {
@@ -222,7 +223,7 @@ func routeDNS(n *workload.ClusterNetwork, apps []workload.App) {
 			for _, p := range ports[name] {
 				p.HostIP = a.Address.String()
 				v.DNS = append(v.DNS, p)
-				if a.Follows == "" { // any board serves it, so any may be handed the address
+				if a.Follows == "" { // every node serves it, so any node may take over the address
 					n.Addresses[at].Serving = 0
 				}
 			}
@@ -230,7 +231,7 @@ func routeDNS(n *workload.ClusterNetwork, apps []workload.App) {
 	}
 }
 
-// toldNodes are the nodes that may hold an address, as the newest plan has them.
+// toldNodes returns the candidates for an address according to the newest plan.
 func (m *Manager) toldNodes(a netip.Addr) []int {
 	var newest workload.Plan
 	for _, r := range m.opts.Plans.All() {

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// refused is why an app cannot be as it is wanted beside the others, and what to try.
+// refused is an error with a hint for the user.
 type refused struct {
 	error
 	hint string
@@ -25,8 +25,8 @@ func refusef(hint, format string, args ...any) error {
 	return refused{fmt.Errorf(format, args...), hint}
 }
 
-// allowed refuses an app that the nodes do not understand, or that does not fit beside the others
-// on the cluster's network. Nothing has been changed yet.
+// allowed rejects an app that the nodes do not support or that conflicts with other apps on the cluster network. It
+// runs before anything is changed.
 func (m *Manager) allowed(app workload.App) error {
 	err := m.plannable(app)
 	if err == nil {
@@ -44,14 +44,14 @@ func (m *Manager) allowed(app workload.App) error {
 	return err
 }
 
-// staysWithVolumes refuses placement rules that forbid the board on which a service has its data.
+// staysWithVolumes rejects placement rules that exclude the node that holds a service's data.
 func (m *Manager) staysWithVolumes(app workload.App) error {
 	before, err := m.standing(app.Name)
 	changed := func(s workload.Service) bool {
 		old := before.Service(s.Name)
 		return old != nil && (old.Spec.Platform != s.Spec.Platform || !sameJSON(old.Placement, s.Placement))
 	}
-	if err != nil || !slices.ContainsFunc(app.Services, changed) { // err: a new app, or an unreadable revision that this one replaces
+	if err != nil || !slices.ContainsFunc(app.Services, changed) { // err means a new app, or an unreadable revision that this one replaces
 		return nil
 	}
 	s, _, err := m.changeApp(app, nil)
@@ -66,21 +66,21 @@ func (m *Manager) staysWithVolumes(app workload.App) error {
 		topology.Invalidf("%s cannot move: its volume %s is on %s, which %s", x.Service, x.Volume, x.Node.Name, x.Why))
 }
 
-// siteKnown refuses an app for a site at which no board stands.
+// siteKnown rejects an app that requires a site without nodes.
 func (m *Manager) siteKnown(app workload.App) error {
 	sites := topology.Sites(m.opts.Nodes.Values())
 	for _, s := range app.Services {
 		site := s.Placement.Site()
 		if site != "" && !slices.ContainsFunc(sites, func(known string) bool { return strings.EqualFold(known, site) }) {
-			return refusef("`piccolo node set BOARD --site "+site+"` says that one does", "%w", topology.Invalidf("%s is for site %s, and no board stands there: the sites are %s", s.Name, site, strings.Join(sites, ", ")))
+			return refusef("run `piccolo node set BOARD --site "+site+"` to add a node to the site", "%w", topology.Invalidf("%s requires site %s, which has no nodes: the sites are %s", s.Name, site, strings.Join(sites, ", ")))
 		}
 	}
 	return nil
 }
 
-// portsFree refuses ports that every node would serve and somebody else has.
+// portsFree rejects cluster-wide ports that are already in use.
 func (m *Manager) portsFree(app workload.App) error {
-	const another = "publish another port"
+	const another = "publish a different port"
 	for i, s := range app.Services {
 		for _, p := range s.Spec.Ports {
 			if own := m.ownPort(p); own != "" && s.Spec.Everywhere(p) {
@@ -89,7 +89,7 @@ func (m *Manager) portsFree(app workload.App) error {
 		}
 		for _, o := range app.Services[i+1:] {
 			if p, both := s.Spec.Collides(o.Spec); both {
-				return refusef(another+" in one of them", "%w: %s and %s publish %s, and every board serves it for one of them", topology.ErrPortTaken, s.Name, o.Name, p)
+				return refusef(another+" in one of them", "%w: %s and %s both publish %s, but the nodes can forward it to only one service", topology.ErrPortTaken, s.Name, o.Name, p)
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func (m *Manager) portsFree(app workload.App) error {
 		for _, o := range other.Services {
 			for _, s := range app.Services {
 				if p, both := s.Spec.Collides(o.Spec); both {
-					return refusef(fmt.Sprintf("%s, or `piccolo app stop %s`", another, other.Name), "%w: %s belongs to %s of app %s", topology.ErrPortTaken, p, o.Name, other.Name)
+					return refusef(fmt.Sprintf("%s, or run `piccolo app stop %s`", another, other.Name), "%w: %s is used by service %s of app %s", topology.ErrPortTaken, p, o.Name, other.Name)
 				}
 			}
 		}
@@ -105,7 +105,7 @@ func (m *Manager) portsFree(app workload.App) error {
 	return nil
 }
 
-// runningBeside are the revisions of other apps of which something runs, or may again.
+// runningBeside returns the current revisions of all other apps that are not stopped.
 func (m *Manager) runningBeside(app string) []workload.App {
 	var out []workload.App
 	for _, r := range m.apps.All() {
@@ -116,7 +116,7 @@ func (m *Manager) runningBeside(app string) []workload.App {
 	return out
 }
 
-// current are the revisions of an app of which something runs, or may again.
+// current returns the revisions of an app that are running or may run again.
 func (m *Manager) current(record workload.AppRecord) []workload.App {
 	var out []workload.App
 	rollout, _ := m.rollouts.Get(record.Name)
@@ -132,23 +132,23 @@ func (m *Manager) current(record workload.AppRecord) []workload.App {
 	return out
 }
 
-// ownPort says whose port it is where piccolo itself listens there.
+// ownPort returns the owner to name in an error if piccolo listens on p, and "" otherwise.
 func (m *Manager) ownPort(p workload.PublishedPort) string {
 	if slices.ContainsFunc(m.opts.OwnPorts, p.Meets) {
-		return "piccolo itself"
+		return "piccolo"
 	}
 	for _, n := range m.opts.Nodes.Values() {
 		if slices.ContainsFunc(workload.NodePorts(n), p.Meets) {
-			return "piccolo itself, on " + n.Name + ","
+			return "piccolo on " + n.Name
 		}
 	}
 	return ""
 }
 
-// roomOnNetwork refuses an app that has more than the cluster's network has numbers for.
+// roomOnNetwork rejects an app that exceeds the address space of the cluster network.
 func (m *Manager) roomOnNetwork(app workload.App) error {
 	if _, err := m.networkRange(); err != nil {
-		return refusef("write a free one, such as network: 10.9.0.0/16, into /etc/piccolo/config.yaml of each master, and restart piccolo there", "%w", err)
+		return refusef("set an unused range, such as network: 10.9.0.0/16, in /etc/piccolo/config.yaml on each master and restart piccolo", "%w", err)
 	}
 	all := []workload.App{app}
 	for _, r := range m.apps.All() {
@@ -156,7 +156,7 @@ func (m *Manager) roomOnNetwork(app workload.App) error {
 			all = append(all, m.current(r.Value)...)
 		}
 	}
-	remove, spread := "`piccolo app rm` one that is not needed, or have the services of this one share their networks", "put its services on several networks, or add a board"
+	remove, spread := "remove an unused app with `piccolo app rm`, or let this app's services share networks", "put its services on several networks, or add a node"
 	var old *topology.OutdatedError
 	if errors.As(m.overflowUnderstood(), &old) {
 		remove, spread = old.Hint(), old.Hint()
@@ -164,24 +164,24 @@ func (m *Manager) roomOnNetwork(app workload.App) error {
 	mostNetworks, mostContainers := topology.NetworkLimits(old == nil)
 	networks, services := addressing.Keys(all)
 	if n := len(networks); n > mostNetworks {
-		return refusef(remove, "%w: its network would have %d networks of apps, and has room for %d", topology.ErrClusterFull, n, mostNetworks)
+		return refusef(remove, "%w: too many app networks (%d): the limit is %d", topology.ErrClusterFull, n, mostNetworks)
 	}
 	if n, most := len(services), topology.MaxService-topology.FirstService+1; n > most {
-		return refusef("`piccolo app rm` one that is not needed", "%w: its network would have %d services, and has room for %d", topology.ErrClusterFull, n, most)
+		return refusef("remove an unused app with `piccolo app rm`", "%w: too many services on the cluster network (%d): the limit is %d", topology.ErrClusterFull, n, most)
 	}
 	boards := len(slices.DeleteFunc(m.opts.Nodes.Values(), func(n topology.Node) bool {
 		return n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
 	}))
 	for _, name := range networks {
 		if n := addressing.Containers(all, name, boards); n > boards*mostContainers && addressing.Containers([]workload.App{app}, name, boards) > 0 {
-			return refusef(spread, "%w: network %s would have %d containers, and a board has room for %d of one network", topology.ErrClusterFull, name, n, mostContainers)
+			return refusef(spread, "%w: network %s would have %d containers: the limit is %d per node", topology.ErrClusterFull, name, n, mostContainers)
 		}
 	}
 	return nil
 }
 
-// hostsFree refuses a host's name that another app has, or that cannot lead to its service, and
-// whoever publishes a port on which the boards answer for hosts.
+// hostsFree rejects a hostname that another app uses or that cannot be routed to its service. It also rejects published
+// ports that conflict with the ports on which nodes serve hostnames.
 func (m *Manager) hostsFree(app workload.App) error {
 	if err := m.leadsToHosts(app); err != nil {
 		return err
@@ -192,7 +192,7 @@ func (m *Manager) hostsFree(app workload.App) error {
 	for _, other := range m.runningBeside(app.Name) {
 		for _, host := range app.Hosts() {
 			if slices.Contains(other.Hosts(), host) {
-				return refusef(fmt.Sprintf("use another name, or `piccolo app stop %s`", other.Name), "%w: %s belongs to app %s", topology.ErrHostTaken, host, other.Name)
+				return refusef(fmt.Sprintf("use a different hostname, or run `piccolo app stop %s`", other.Name), "%w: %s belongs to app %s", topology.ErrHostTaken, host, other.Name)
 			}
 		}
 		if err := cmp.Or(webPortFree(app, other), webPortFree(other, app)); err != nil {
@@ -202,10 +202,9 @@ func (m *Manager) hostsFree(app workload.App) error {
 	return nil
 }
 
-// leadsToHosts refuses an app of whose services one has a host's name, and is not reached on all
-// boards.
+// leadsToHosts rejects an app if a service with a hostname is not reachable from all nodes.
 func (m *Manager) leadsToHosts(app workload.App) error {
-	for _, n := range m.opts.Nodes.Values() { // masters prove who they are by their names, too
+	for _, n := range m.opts.Nodes.Values() { // masters also authenticate with their node names
 		if slices.Contains(app.Hosts(), n.Name) {
 			return refusef("use a longer name, such as shop.example.org", "%w: %s is the name of a node", topology.ErrHostTaken, n.Name)
 		}
@@ -220,7 +219,7 @@ func (m *Manager) leadsToHosts(app workload.App) error {
 				return err
 			}
 		}
-		needs := s.Web.Requires() // every node answers for the host
+		needs := s.Web.Requires() // every node serves the hostname
 		outdated := topology.Understood(m.opts.Nodes.Values(), needs.Format, needs.Key)
 		switch reachable := slices.Contains(reached, addressing.ServiceKey(app.Name, s.Name)); {
 		case outdated != nil && (needs.Format > 1 || !reachable):
@@ -228,27 +227,26 @@ func (m *Manager) leadsToHosts(app workload.App) error {
 		case reachable:
 			continue
 		}
-		return refusef("put it on a network without subnet and driver too, or publish a port instead", "%w", topology.Invalidf("host %s leads nowhere: the networks of %s join containers of one board only", s.Web.Host, s.Name))
+		return refusef("also attach the service to a network without a subnet or driver, or publish a port instead", "%w", topology.Invalidf("cannot route host %s: the networks of %s are local to one node", s.Web.Host, s.Name))
 	}
 	return nil
 }
 
-// certificatesFit refuses the content of a secret that browsers would not accept for the hosts of an app that
-// shows it as its certificate.
+// certificatesFit rejects secret content that browsers would not accept as the certificate for the app's hosts that use
+// the secret.
 func (m *Manager) certificatesFit(app workload.App, secret string, content []byte) error {
 	for _, s := range app.Services {
 		if s.Web == nil || s.Web.Secret != secret {
 			continue
 		}
 		if err := workload.CheckCertificate(content, s.Web.Host, m.opts.Now()); err != nil {
-			return refusef("`cat fullchain.pem privkey.pem | piccolo secret create "+secret+" -` stores what an ACME client made", "%w", topology.Invalidf("secret %s cannot be shown for %s: %w", secret, s.Web.Host, err))
+			return refusef("run `cat fullchain.pem privkey.pem | piccolo secret create "+secret+" -` to store a certificate from an ACME client", "%w", topology.Invalidf("secret %s is not a valid certificate for %s: %w", secret, s.Web.Host, err))
 		}
 	}
 	return nil
 }
 
-// webPortFree refuses that one app publishes a port on which the boards answer for the other's
-// hosts.
+// webPortFree returns an error if the app publishes uses a port on which nodes serve the hostnames of the app has.
 func webPortFree(publishes, has workload.App) error {
 	hosts := has.Hosts()
 	if len(hosts) == 0 {
@@ -259,11 +257,11 @@ func webPortFree(publishes, has workload.App) error {
 			if !slices.ContainsFunc(workload.WebPorts(), p.Meets) {
 				continue
 			}
-			hint := fmt.Sprintf("have %s publish another port, or give it a host's name as well", s.Name)
+			hint := fmt.Sprintf("publish a different port for %s, or give it a hostname too", s.Name)
 			if publishes.Name == has.Name {
-				hint = "remove the port: the host's name is enough"
+				hint = "remove the port: the hostname is sufficient"
 			}
-			return refusef(hint, "%w: %s of app %s publishes %s, on which every board answers for %s of app %s", topology.ErrPortTaken, s.Name, publishes.Name, p, hosts[0], has.Name)
+			return refusef(hint, "%w: %s of app %s publishes %s, on which every node serves host %s of app %s", topology.ErrPortTaken, s.Name, publishes.Name, p, hosts[0], has.Name)
 		}
 	}
 	return nil

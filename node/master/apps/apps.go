@@ -17,10 +17,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// revisionKey is where a revision of an app is kept under revisions.
 func revisionKey(app string, revision int) string { return app + "/" + strconv.Itoa(revision) }
 
-// App returns what is wanted of an app, and its wanted revision, as copies.
+// App returns copies of an app's record and its desired revision.
 func (m *Manager) App(name string) (workload.AppRecord, workload.App, error) {
 	r, ok := m.apps.Get(name)
 	if !ok {
@@ -28,15 +27,14 @@ func (m *Manager) App(name string) (workload.AppRecord, workload.App, error) {
 	}
 	a, ok := m.revisions.Get(revisionKey(name, r.Value.Revision))
 	if !ok {
-		return r.Value, a.Value, fmt.Errorf("app %s: its revision %d cannot be read: `piccolo deploy` it again", name, r.Value.Revision)
+		return r.Value, a.Value, fmt.Errorf("app %s: cannot read revision %d: redeploy it with `piccolo deploy`", name, r.Value.Revision)
 	}
 	record := r.Value
 	record.Turns = maps.Clone(record.Turns)
 	return record, a.Value.Clone(), nil
 }
 
-// standing returns a copy of an app's wanted revision, or of the one that has come
-// back in its place.
+// standing returns a copy of an app's desired revision, or of the revision it was rolled back to.
 func (m *Manager) standing(name string) (workload.App, error) {
 	record, app, err := m.App(name)
 	if rollout, _ := m.rollouts.Get(name); err == nil && rollout.Value.WentBack(record) {
@@ -47,7 +45,7 @@ func (m *Manager) standing(name string) (workload.App, error) {
 	return app, err
 }
 
-// Revisions returns copies of all kept revisions of an app, the newest first.
+// Revisions returns copies of all stored revisions of an app, newest first.
 func (m *Manager) Revisions(name string) []workload.App {
 	var out []workload.App
 	for _, r := range m.revisions.All() {
@@ -59,20 +57,18 @@ func (m *Manager) Revisions(name string) []workload.App {
 	return out
 }
 
-// PutApp makes app the wanted revision of its name. One that asks for nothing
-// else than what is wanted already makes no new revision; it starts an app that
-// is stopped. What has failed is tried again.
+// PutApp makes app the desired revision and starts the app if it is stopped. An unchanged app creates no new revision,
+// unless its last rollout failed and is retried.
 func (m *Manager) PutApp(ctx context.Context, app workload.App, by, reason string) (workload.App, bool, error) {
-	if err := m.pin(store.WithInterceptor(ctx, nil), app, by); err != nil { // the audit's entry goes with the app
+	if err := m.pin(store.WithInterceptor(ctx, nil), app, by); err != nil { // the audit entry is written with the app
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	return m.putApp(ctx, app.Name, by, reason, true, func() (workload.App, error) { return m.withImages(app) })
 }
 
-// ReviseApp makes a new revision of an app from its wanted one, or from the one that
-// has come back in its place; all that edit leaves as it is stays, images too, and an
-// app that is stopped stays so. edit is called again where somebody else was faster,
-// with what is newest then.
+// ReviseApp creates a revision by applying edit to the app's desired revision, or to the one it was rolled back to.
+// Everything else, including the images, is unchanged, and a stopped app stays stopped. After a write conflict, edit is
+// called again with the newest revision.
 func (m *Manager) ReviseApp(ctx context.Context, name, by, reason string, edit func(*workload.App) error) (workload.App, bool, error) {
 	return m.putApp(ctx, name, by, reason, false, func() (workload.App, error) {
 		app, err := m.standing(name)
@@ -83,7 +79,7 @@ func (m *Manager) ReviseApp(ctx context.Context, name, by, reason string, edit f
 	})
 }
 
-// putApp asks wanted again for each attempt. start: an app that is stopped is started.
+// putApp calls wanted once per attempt. If start is true, it starts a stopped app.
 func (m *Manager) putApp(ctx context.Context, name, by, reason string, start bool, wanted func() (workload.App, error)) (out workload.App, changed bool, err error) {
 	err = loop.Retry(func() (err error) {
 		out, changed, err = m.tryPutApp(ctx, name, by, reason, start, wanted)
@@ -96,8 +92,8 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.App{Name: name}, false, err
 	}
-	others := min(m.apps.Seen(), m.revisions.Seen()) // an app whose revision is not here yet would have no ports
-	record, exists := m.apps.Get(name)               // before wanted looks: whatever changes from here on is a conflict
+	others := min(m.apps.Seen(), m.revisions.Seen()) // the ports of an app whose revision is not mirrored yet would be missed
+	record, exists := m.apps.Get(name)               // read before wanted runs, so that any later change is a conflict
 	images := m.images.All()
 	app, err := wanted()
 	if err != nil {
@@ -124,10 +120,10 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	next := workload.AppRecord{Name: app.Name, Generation: record.Value.Generation + 1, Stopped: record.Value.Stopped && !start}
 	if exists {
 		next.Turns, next.Revision = m.nextTurns(record.Value, rollout.Value, app), record.Value.Revision
-	} else { // the rollout of a removed app of this name may still be there, and must not count for this one
+	} else { // a removed app with this name may have left a rollout, which must not apply to this app
 		next.Revision = max(rollout.Value.Revision, rollout.Value.Good) + 1
 	}
-	// An app that stays stopped tries nothing, but may ask again for what it went back from.
+	// An app that stays stopped does not retry a failed rollout, but may request the rolled-back revision again.
 	again := rollout.Value.WentBack(record.Value) || rollout.Value.Failed(record.Value) && !next.Stopped
 	if i := slices.IndexFunc(old, func(a workload.App) bool { return exists && a.Revision == next.Revision }); i >= 0 && sameApp(old[i], app) && !again {
 		if next.Stopped == record.Value.Stopped {
@@ -141,7 +137,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	}
 	app.Revision, app.CreatedAt, app.By, app.Reason = next.Revision, m.opts.Now().UTC(), by, reason
 	ops := []store.Op{m.revisions.Collection.OpCreate(revisionKey(app.Name, app.Revision), app)}
-	if app.OnCluster() { // another app may have got what was free
+	if app.OnCluster() { // another app may have taken what was free
 		ops = append(ops, m.apps.Collection.OpCheckAll(others))
 	}
 	ops = append(ops, m.apps.OpPut(app.Name, record.Revision, next))
@@ -149,20 +145,20 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 		ops = append(ops, m.revisions.Collection.OpDelete(revisionKey(a.Name, a.Revision), store.AnyRevision))
 	}
 	ops = append(ops, m.checkImages(images, app)...)
-	revision, err := m.opts.Store.Commit(ctx, ops[:min(len(ops), store.MaxTxnOps)]...) // an app can have more images than fit: the last go unchecked
+	revision, err := m.opts.Store.Commit(ctx, ops[:min(len(ops), store.MaxTxnOps)]...) // image checks that do not fit in the transaction are skipped
 	if err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	if err := errors.Join(m.apps.Wait(ctx, revision), m.revisions.Wait(ctx, revision)); err != nil {
 		return app, true, err
 	}
-	if err := m.forgetFiles(ctx, app.Name); err != nil { // the next deployment tries it again
-		m.opts.Logger.Info("files of earlier revisions stay", "app", app.Name, "error", err)
+	if err := m.forgetFiles(ctx, app.Name); err != nil { // the next deploy retries
+		m.opts.Logger.Info("cannot delete files of earlier revisions", "app", app.Name, "error", err)
 	}
 	return app, true, nil
 }
 
-// outdated are the revisions that need not be kept beside a new one.
+// outdated returns the revisions that can be deleted when a new one is added.
 func (m *Manager) outdated(app workload.App, old []workload.App) []workload.App {
 	rollout, _ := m.rollouts.Get(app.Name)
 	kept := 0
@@ -175,7 +171,7 @@ func (m *Manager) outdated(app workload.App, old []workload.App) []workload.App 
 	})
 }
 
-// sameApp reports whether two revisions ask for the same.
+// sameApp reports whether two revisions are equal apart from their metadata.
 func sameApp(a, b workload.App) bool {
 	for _, x := range []*workload.App{&a, &b} {
 		x.Revision, x.CreatedAt, x.By, x.Reason, x.Parent = 0, b.CreatedAt, "", "", ""
@@ -183,7 +179,7 @@ func sameApp(a, b workload.App) bool {
 	return sameJSON(a, b)
 }
 
-// EditApp changes what is wanted of an app; edit is told how far it is.
+// EditApp changes an app's record. edit also receives the current rollout.
 func (m *Manager) EditApp(ctx context.Context, name string, edit func(*workload.AppRecord, workload.Rollout) error) (workload.AppRecord, error) {
 	var out workload.AppRecord
 	revision, _, err := m.apps.Collection.Modify(ctx, name, func(r *workload.AppRecord) error {
@@ -214,13 +210,13 @@ func (m *Manager) EditApp(ctx context.Context, name string, edit func(*workload.
 	return out, m.apps.Wait(ctx, revision)
 }
 
-// RemoveApp forgets an app with all its revisions and the files that came with it.
-// The nodes stop and remove its containers; its volumes stay.
+// RemoveApp deletes an app, its revisions and the files deployed with it. The nodes stop and remove its containers but
+// keep its volumes.
 func (m *Manager) RemoveApp(ctx context.Context, name string) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
 	}
-	if err := m.recordHostVolumes(ctx, m.Revisions(name)...); err != nil && !errors.Is(err, store.ErrFull) { // an older piccolo has not
+	if err := m.recordHostVolumes(ctx, m.Revisions(name)...); err != nil && !errors.Is(err, store.ErrFull) { // older versions did not record them on deploy
 		return fmt.Errorf("remove app %q: %w", topology.Shorten(name), err)
 	}
 	ops := []store.Op{m.apps.Collection.OpDelete(name, store.AnyRevision)}
@@ -228,7 +224,7 @@ func (m *Manager) RemoveApp(ctx context.Context, name string) error {
 		ops = append(ops, m.revisions.Collection.OpDelete(revisionKey(name, a.Revision), store.AnyRevision))
 	}
 	revision, err := m.opts.Store.Commit(ctx, ops...)
-	if errors.Is(err, store.ErrNotFound) { // an interrupted removal may have left some
+	if errors.Is(err, store.ErrNotFound) { // an interrupted removal may have left files
 		err = errors.Join(err, m.forgetFiles(ctx, name))
 	}
 	if err != nil {
@@ -240,10 +236,10 @@ func (m *Manager) RemoveApp(ctx context.Context, name string) error {
 	return m.forgetFiles(ctx, name)
 }
 
-// Apps describes all apps, by name.
+// Apps returns the status of all apps, sorted by name.
 func (m *Manager) Apps() []workload.AppStatus { return m.describeAll(m.Instances("")) }
 
-// Overview returns Apps and the Instances that they were described from.
+// Overview returns the results of Apps and Instances from one snapshot.
 func (m *Manager) Overview() ([]workload.AppStatus, []workload.InstanceStatus) {
 	instances := m.Instances("")
 	return m.describeAll(instances), instances
@@ -258,8 +254,7 @@ func (m *Manager) describeAll(instances []workload.InstanceStatus) []workload.Ap
 	return out
 }
 
-// describe shows the revision that is being put in place: the wanted one, or the
-// one that comes back.
+// describe returns the status of the revision being rolled out, which is the desired revision or the rollback target.
 func (m *Manager) describe(record workload.AppRecord, instances []workload.InstanceStatus) workload.AppStatus {
 	rollout, _ := m.rollouts.Get(record.Name)
 	shown := record.Revision
@@ -273,8 +268,7 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 	return s
 }
 
-// Instances tells of all instances of an app, or of every one for "": what the
-// nodes report, what their plans ask for, and what fits nowhere.
+// Instances returns the reported, planned and unplaced instances of an app, or of all apps if app is "".
 func (m *Manager) Instances(app string) []workload.InstanceStatus {
 	out := []workload.InstanceStatus{}
 	add := func(i workload.InstanceStatus) {
@@ -291,7 +285,7 @@ func (m *Manager) Instances(app string) []workload.InstanceStatus {
 				i.Reason = workload.DaemonStopped
 			}
 			if i.Reason == notTakenUp && m.opts.Contested(n.Key) {
-				i.Reason = "the node keeps a plan that the masters have lost: see `piccolo node plan " + n.Value.Name + "`"
+				i.Reason = "the node runs a plan that the masters have lost: see `piccolo node plan " + n.Value.Name + "`"
 			}
 			add(i)
 		}
@@ -305,11 +299,9 @@ func (m *Manager) Instances(app string) []workload.InstanceStatus {
 	return out
 }
 
-// notTakenUp is why an instance of a node's plan is Pending that the node does not
-// tell of.
-const notTakenUp = "the node has not taken it up yet"
+// notTakenUp is the reason for a planned instance that its node has not reported yet.
+const notTakenUp = "waiting for the node to apply its plan"
 
-// instancesOf are those of one node.
 func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, reported bool) []workload.InstanceStatus {
 	var out []workload.InstanceStatus
 	known := map[string]bool{}
@@ -333,17 +325,15 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 		case lost:
 			s.State, s.Since, s.Reason = workload.StateLost, n.LostAt(), "node lost"
 		case !reported:
-			s.Reason = "the node has reported nothing yet"
+			s.Reason = "waiting for the node's first report"
 		}
 		out = append(out, s)
 	}
 	return out
 }
 
-// TryApp tells what would be placed, moved and taken away if app were wanted, and
-// everything could change at once, after the files in changes, such as "config
-// NAME", had another content; and which of its secrets and configs would not be in
-// the cluster.
+// TryApp previews a deploy of app as if all changes could be made at once. changes lists the files that will have new
+// content, such as "config NAME". It returns the resulting schedule and the secrets and configs that the cluster lacks.
 func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule, []string, error) {
 	if err := m.allowed(app); err != nil {
 		return placement.Schedule{}, nil, fmt.Errorf("deploy %s: %w", app.Name, err)
@@ -376,8 +366,8 @@ func (m *Manager) Drain(node string) ([]placement.DrainStep, error) {
 	return s.Drain(node), nil
 }
 
-// understood refuses an app that has what a master, or a node that has to run it, does
-// not know: it would be lost there without a word.
+// understood rejects an app that uses a feature unknown to a master or to a node that must run it, because the feature
+// would be dropped silently.
 func (m *Manager) understood(app workload.App) error {
 	needs := app.Requires()
 	if err := topology.Understood(m.opts.Nodes.Masters(), needs.Format, needs.Key); err != nil {
@@ -394,9 +384,8 @@ func (m *Manager) understood(app workload.App) error {
 	return topology.Understood(nodes, needs.Format, needs.Key)
 }
 
-// Understandable is the app as the nodes of this cluster can run it, and what a person may not
-// expect of that. The options of a tmpfs are left out where a node is too old for them, as the
-// first release did.
+// Understandable adapts an app to what this cluster's nodes can run, and returns notes for the user about the changes.
+// If a node is too old for tmpfs options, they are dropped, as in the first release.
 func (m *Manager) Understandable(app workload.App) (workload.App, []string) {
 	app, notes := m.onNetwork(app)
 	var old *topology.OutdatedError
@@ -404,19 +393,19 @@ func (m *Manager) Understandable(app workload.App) (workload.App, []string) {
 	if len(options) == 0 || !errors.As(m.plannable(app), &old) || m.understood(reduced) != nil {
 		return app, notes
 	}
-	return reduced, append(notes, fmt.Sprintf("%s of a tmpfs is left out, as piccolo on %s is too old for it: upgrade it and deploy again", strings.Join(options, ", "), strings.Join(old.Nodes, ", ")))
+	return reduced, append(notes, fmt.Sprintf("ignoring tmpfs options (%s) because piccolo on %s is too old: upgrade it and deploy again", strings.Join(options, ", "), strings.Join(old.Nodes, ", ")))
 }
 
-// MayHold says why a node must not be a master: it would drop what its piccolo does not
-// know of the apps, of the data that they miss, and of the nodes.
+// MayHold returns an error if a node is too old to be a master, because it would drop unknown fields of apps, missing
+// data records or nodes.
 func (m *Manager) MayHold(n topology.Node) error {
 	if len(m.left.All()) > 0 {
-		if err := topology.Understood([]topology.Node{n}, 1, "the data of apps on removed nodes"); err != nil {
+		if err := topology.Understood([]topology.Node{n}, 1, "app data on removed nodes"); err != nil {
 			return err
 		}
 	}
 	if slices.ContainsFunc(m.opts.Nodes.All(), func(r store.Record[topology.Node]) bool { return len(r.Value.FormerNames) > 0 }) {
-		if err := topology.Understood([]topology.Node{n}, 1, "the former names of nodes"); err != nil {
+		if err := topology.Understood([]topology.Node{n}, 1, "former node names"); err != nil {
 			return err
 		}
 	}
@@ -429,8 +418,8 @@ func (m *Manager) MayHold(n topology.Node) error {
 	return nil
 }
 
-// changeApp is the situation if app were wanted and the files in changes had another
-// content, and which of its secrets and configs are not in the cluster.
+// changeApp returns the situation after deploying app and updating the files in changes, and the secrets and configs
+// that the cluster lacks.
 func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situation, []string, error) {
 	s, err := m.situation(nil)
 	if err != nil {
@@ -438,7 +427,7 @@ func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situa
 	}
 	record, _ := m.apps.Get(app.Name)
 	rollout, _ := m.rollouts.Get(app.Name)
-	app, _, _ = m.resolveImages(app) // what runs nowhere, the schedule says
+	app, _, _ = m.resolveImages(app) // the schedule reports images that run on no node
 	app.Revision = record.Value.Revision + 1
 	t := placement.Target{Record: workload.AppRecord{Name: app.Name, Revision: app.Revision, Turns: m.nextTurns(record.Value, rollout.Value, app)}, Wanted: app}
 	if i := slices.IndexFunc(s.Targets, func(have placement.Target) bool { return have.Record.Name == app.Name }); i >= 0 {
@@ -456,18 +445,18 @@ func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situa
 	return s, missing, nil
 }
 
-// sameRollout compares all but the time, which is of the write.
+// sameRollout ignores Since, which is the time of the write.
 func sameRollout(a, b workload.Rollout) bool {
 	a.Since = b.Since
 	return reflect.DeepEqual(a, b)
 }
 
-// nextTurns are those of app, the revision that follows what record wants. After a
-// failure a service that is to be again what it was has the turns of what still runs.
-// One that stays what has failed gets new containers, as by a restart: nodes remember how
-// often one has failed as long as its spec stays, and so the next revision would fail
-// before anything was tried. What the failed revision had not changed is left alone,
-// since the next one would have to answer for it.
+// nextTurns returns the restart counters for app, the revision that follows record's. After a failed rollout:
+//
+// A service that reverts to the last good spec gets the counter of the containers that still run. A service that keeps
+// the failed spec gets new containers, as in a restart. Nodes keep the failure count while a spec is unchanged, so the
+// new revision would otherwise fail without an attempt. Services that the failed revision did not change are left
+// alone, because their failures would count against the new revision.
 func (m *Manager) nextTurns(record workload.AppRecord, rollout workload.Rollout, app workload.App) map[string]int {
 	standing := rollout.StandingTurns(record)
 	if !rollout.Failed(record) {
@@ -492,8 +481,8 @@ func (m *Manager) nextTurns(record workload.AppRecord, rollout workload.Rollout,
 	return turns
 }
 
-// hasFailed reports whether a node tells of an instance of the service, in the revision
-// that record wants, that does not work or has failed since it last did.
+// hasFailed reports whether an instance of the service in record's revision is failed or unhealthy, or has failed since
+// it last worked.
 func (m *Manager) hasFailed(record workload.AppRecord, service string) bool {
 	for _, r := range m.opts.Reports.All() {
 		for _, i := range r.Value.Instances {

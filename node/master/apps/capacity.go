@@ -8,8 +8,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// plannable refuses an app that the masters cannot plan as it is written, whether it runs or is stopped. The size comes
-// first: the other checks may plan the app.
+// plannable rejects an app that the masters cannot plan, whether it is running or stopped. The size is checked first
+// because the other checks may plan the app.
 func (m *Manager) plannable(app workload.App) error {
 	if err := m.withinLimits(app); err != nil {
 		return err
@@ -26,17 +26,17 @@ func (m *Manager) plannable(app workload.App) error {
 	return m.understood(app)
 }
 
-// maxPorts bounds the ports that every node serves. Each is in every plan, and takes two sockets of every daemon.
+// maxPorts limits the ports that every node serves. Each port is in every plan and uses two sockets in every daemon.
 const maxPorts = 2000
 
-// maxAliasBytes bounds the aliases of all apps. They are in every plan, and one plan that is too large for the store
-// blocks all others.
+// maxAliasBytes limits the total size of all aliases. They are in every plan, and one plan that is too large for the
+// store blocks all others.
 const maxAliasBytes = 128 << 10
 
 // withinPortLimit refuses a revision that adds published ports beyond maxPorts.
 func (m *Manager) withinPortLimit(app workload.App) error {
 	if all, grows := m.totalWith(app, clusterPorts); grows && all > maxPorts {
-		return refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports", "%w: its apps would publish %d ports on every board: at most %d are allowed", topology.ErrClusterFull, all, maxPorts)
+		return refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports", "%w: its apps would publish %d ports on every node: at most %d are allowed", topology.ErrClusterFull, all, maxPorts)
 	}
 	return nil
 }
@@ -44,12 +44,12 @@ func (m *Manager) withinPortLimit(app workload.App) error {
 // withinAliasLimit refuses a revision that adds aliases beyond maxAliasBytes.
 func (m *Manager) withinAliasLimit(app workload.App) error {
 	if all, grows := m.totalWith(app, addressing.AliasBytes); grows && all > maxAliasBytes {
-		return refusef("use fewer or shorter aliases, in this app or another", "%w: the network aliases of its apps would have %s", topology.ErrClusterFull, kibOver(int64(all), maxAliasBytes))
+		return refusef("use fewer or shorter aliases, in this app or another", "%w: the network aliases of its apps would total %s", topology.ErrClusterFull, kibOver(int64(all), maxAliasBytes))
 	}
 	return nil
 }
 
-// totalWith sums a measure over all apps, with app as the revision of its name, and reports whether app increases it.
+// totalWith sums measure over all apps as if app were deployed, and reports whether app increases the sum.
 func (m *Manager) totalWith(app workload.App, measure func(workload.App) int) (all int, grows bool) {
 	var before, others int
 	for _, r := range m.apps.All() {
@@ -79,15 +79,15 @@ func clusterPorts(app workload.App) (n int) {
 	return n
 }
 
-// withinLimits refuses a revision that grows the app or the cluster beyond a limit. An app that is stored above one
-// can still be restarted, updated and scaled down. Stopped apps count: their instances stay in the plans.
+// withinLimits rejects a revision that grows the app or the cluster beyond a limit. An app that is already above a
+// limit can still be restarted, updated and scaled down. Stopped apps count because their instances stay in the plans.
 func (m *Manager) withinLimits(app workload.App) error {
 	nodes := len(m.opts.Nodes.All())
 	var before, others workload.Footprint
 	for _, r := range m.apps.All() {
 		var largest workload.Footprint
 		for _, revision := range m.current(r.Value) {
-			revision.Revision = app.Revision // its digits are part of the size
+			revision.Revision = app.Revision // the number's digits count toward the size
 			largest = largest.Max(revision.Footprint(nodes))
 		}
 		if r.Key == app.Name {
@@ -104,11 +104,11 @@ func (m *Manager) withinLimits(app workload.App) error {
 	case more && own.Instances > workload.MaxAppInstances:
 		return refusef("use fewer replicas", "%w", topology.Invalidf("the app would have %d instances: at most %d are allowed", own.Instances, workload.MaxAppInstances))
 	case larger && own.Bytes > workload.MaxAppBytes:
-		return refusef(smaller, "%w", topology.Invalidf("the definitions of its %d instances would have %s", own.Instances, kibOver(own.Bytes, workload.MaxAppBytes)))
+		return refusef(smaller, "%w", topology.Invalidf("the definitions of its %d instances would total %s", own.Instances, kibOver(own.Bytes, workload.MaxAppBytes)))
 	case more && all.Instances > workload.MaxClusterInstances:
 		return refusef("use fewer replicas, or scale down or remove another app", "%w: it would have %d instances: at most %d are allowed", topology.ErrClusterFull, all.Instances, workload.MaxClusterInstances)
 	case larger && all.Bytes > workload.MaxClusterBytes:
-		return refusef(smaller+", in this app or another", "%w: the definitions of its instances would have %s", topology.ErrClusterFull, kibOver(all.Bytes, workload.MaxClusterBytes))
+		return refusef(smaller+", in this app or another", "%w: the definitions of its instances would total %s", topology.ErrClusterFull, kibOver(all.Bytes, workload.MaxClusterBytes))
 	}
 	return nil
 }

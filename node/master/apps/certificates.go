@@ -20,12 +20,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// certificatesEvery is the longest time between two looks at when certificates run out: a clock
-// that is set may jump by years.
+// certificatesEvery is the maximum time between expiry checks. Setting the clock can move it by years.
 const certificatesEvery = time.Hour
 
-// certify has the hosts of a network know the newest versions of their certificates, and makes
-// those that are missing or run out. It returns when to look again, 0 for never.
+// certify sets the current certificate version for each host in n, and issues certificates that are missing or
+// expiring. It returns the delay until the next check, or 0 for none.
 func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (time.Duration, error) {
 	m, used := o.m, map[string]bool{}
 	if n == nil {
@@ -51,25 +50,25 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 			continue
 		}
 		text, err := m.opts.SignHost(web.Host)
-		if err != nil { // people still reach it without one
-			m.opts.Logger.Error("a host has no certificate", "error", err)
+		if err != nil { // the host is still reachable without a certificate
+			m.opts.Logger.Error("cannot issue host certificate", "error", err)
 			web.Certificate = have.Value.Version
 			continue
 		}
 		if c, err = workload.NewCertificate(text); err != nil {
-			return 0, fmt.Errorf("make the certificate of %s: %w", web.Host, err)
+			return 0, fmt.Errorf("create certificate for %s: %w", web.Host, err)
 		}
 		web.Certificate = c.Version
 		ops = append(ops, m.certificates.OpPut(web.Host, have.Revision, c))
 	}
 	for _, r := range m.certificates.All() {
-		if !used[r.Key] && !m.opts.Now().Before(r.Value.RenewAt()) { // its app may come back before
+		if !used[r.Key] && !m.opts.Now().Before(r.Value.RenewAt()) { // kept until renewal is due, in case its app returns
 			ops = append(ops, m.certificates.Collection.OpDelete(r.Key, r.Revision))
 		}
 	}
 	for some := range slices.Chunk(ops, plansAtOnce) {
 		if err := m.certificates.Commit(ctx, append([]store.Op{o.term.Fence()}, some...)...); err != nil {
-			return 0, fmt.Errorf("keep the certificates of hosts: %w", err)
+			return 0, fmt.Errorf("store host certificates: %w", err)
 		}
 	}
 	if wake.Up(m.order); len(used) == 0 {
@@ -78,7 +77,7 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 	return certificatesEvery, nil
 }
 
-// certificateFor gives a node what it shows to browsers, if that is what it asks for.
+// certificateFor returns the requested file if it is the certificate of a host in plan.
 func (m *Manager) certificateFor(plan workload.Plan, kind workload.FileKind, name string) (workload.File, bool) {
 	for _, w := range plan.Network.Hosts() {
 		of, use := w.CertificateFile()
@@ -96,21 +95,19 @@ func (m *Manager) certificateFor(plan workload.Plan, kind workload.FileKind, nam
 }
 
 const (
-	// orderTime bounds one order, with the wait until the nodes answer its challenge.
+	// orderTime limits one order, including the wait for the nodes to serve its challenge.
 	orderTime = 2 * time.Minute
 	// maxOrderPause is the longest pause after a failed order. Let's Encrypt suspends a name that
 	// keeps failing more often than once a day.
 	maxOrderPause = 24 * time.Hour
-	// orderSlack ends a pause before the check, every certificatesEvery, at which it is due.
+	// orderSlack shortens a pause so that it ends before the periodic check at which the retry is due.
 	orderSlack = 5 * time.Minute
-	// appliedTime is how long nodes may take to answer a challenge, of which appliedAgain is between
-	// two looks.
+	// appliedTime is how long to wait for the nodes to serve a challenge. appliedAgain is the polling interval.
 	appliedTime  = 10 * time.Second
 	appliedAgain = 200 * time.Millisecond
 )
 
-// orderCertificates has the ACME directory sign certificates for hosts that have none, or whose
-// run out, one at a time, until ctx ends.
+// orderCertificates orders missing and expiring ACME certificates one at a time, until ctx is done.
 func (o *leaderTerm) orderCertificates(ctx context.Context) error {
 	failed := failedOrders{}
 	for loop.Wait(ctx, o.m.order, 0) {
@@ -125,13 +122,13 @@ func (o *leaderTerm) orderCertificates(ctx context.Context) error {
 				continue
 			}
 			pause := failed.add(host, config.ACMEDirectory, time.Now())
-			o.m.opts.Logger.Warn("the ACME directory has not signed a certificate", "host", host, "again_in", pause, "error", err)
+			o.m.opts.Logger.Warn("ACME certificate order failed", "host", host, "again_in", pause, "error", err)
 		}
 	}
 	return nil
 }
 
-// failedOrders is the back-off of each host whose last order failed.
+// failedOrders holds the backoff state of each host whose last order failed.
 type failedOrders map[string]failedOrder
 
 type failedOrder struct {
@@ -146,7 +143,7 @@ func (f failedOrders) add(host, directory string, now time.Time) time.Duration {
 	return f[host].pause
 }
 
-// due returns the hosts that are not backing off. It forgets failures at other directories and of other hosts.
+// due returns the hosts that are not backing off. It drops the failures of other directories and other hosts.
 func (f failedOrders) due(hosts []string, directory string, now time.Time) []string {
 	maps.DeleteFunc(f, func(host string, o failedOrder) bool {
 		return o.directory != directory || !slices.Contains(hosts, host)
@@ -157,7 +154,7 @@ func (f failedOrders) due(hosts []string, directory string, now time.Time) []str
 	})
 }
 
-// hostsToOrder are the names whose certificate is not from this directory, or is due for renewal.
+// hostsToOrder returns the hosts whose certificate is not from this directory or is due for renewal.
 func (m *Manager) hostsToOrder(directory string) []string {
 	if directory == "" {
 		return nil
@@ -171,7 +168,7 @@ func (m *Manager) hostsToOrder(directory string) []string {
 	return out
 }
 
-// Uncertified are the hosts for which the ACME directory has signed nothing, with the reasons.
+// Uncertified returns the hosts whose ACME order failed, with the reason for each.
 func (m *Manager) Uncertified() map[string]string {
 	out := map[string]string{}
 	config, _ := m.opts.Config()
@@ -183,12 +180,12 @@ func (m *Manager) Uncertified() map[string]string {
 	return out
 }
 
-// public reports whether anybody outside may know a host's name.
+// public reports whether a hostname can be a public DNS name.
 func public(host string) bool {
 	return strings.Contains(host, ".") && !strings.HasSuffix(host, ".local") && !strings.HasSuffix(host, ".internal") && !strings.HasSuffix(host, ".home.arpa")
 }
 
-// shown reports whether a node shows the cluster's certificate of a host.
+// shown reports whether a node serves the cluster-managed certificate for a host.
 func (m *Manager) shown(host string) bool {
 	for _, r := range m.opts.Plans.All() {
 		for _, w := range r.Value.Network.Hosts() {
@@ -200,7 +197,7 @@ func (m *Manager) shown(host string) bool {
 	return false
 }
 
-// order has the directory sign one certificate, and keeps that, or why it did not.
+// order requests one certificate and stores either the certificate or the error.
 func (o *leaderTerm) order(ctx context.Context, host, directory string) error {
 	m := o.m
 	ctx, cancel := context.WithTimeout(ctx, orderTime)
@@ -231,7 +228,7 @@ func (o *leaderTerm) order(ctx context.Context, host, directory string) error {
 	return errors.Join(err, saved)
 }
 
-// publish has all nodes answer a challenge, and returns when those do that are heard.
+// publish distributes a challenge and waits up to appliedTime for all Ready nodes to serve it.
 func (o *leaderTerm) publish(ctx context.Context, host string, c workload.Challenge) error {
 	if err := o.changeCertificate(ctx, host, func(have workload.Certificate) workload.Certificate {
 		have.Challenge = &c
@@ -239,7 +236,7 @@ func (o *leaderTerm) publish(ctx context.Context, host string, c workload.Challe
 	}); err != nil {
 		return err
 	}
-	for began := time.Now(); !o.m.answered(host, c) && time.Since(began) < appliedTime; { // who comes later is not asked, with some luck
+	for began := time.Now(); !o.m.answered(host, c) && time.Since(began) < appliedTime; { // on timeout, continue: validation may not reach a slow node
 		if !wake.Sleep(ctx, appliedAgain) {
 			return ctx.Err()
 		}
@@ -247,7 +244,7 @@ func (o *leaderTerm) publish(ctx context.Context, host string, c workload.Challe
 	return nil
 }
 
-// answered reports whether each node that is heard obeys a plan with the challenge.
+// answered reports whether every Ready node has applied a plan with the challenge.
 func (m *Manager) answered(host string, c workload.Challenge) bool {
 	some := false
 	for _, n := range m.opts.Nodes.Values() {
@@ -272,7 +269,7 @@ func (o *leaderTerm) changeCertificate(ctx context.Context, host string, change 
 	return err
 }
 
-// Expiries are when the certificates run out that hosts show, by the host. Those that the cluster signs itself are left out.
+// Expiries returns the expiry time of each certificate supplied in a secret, by host.
 func (m *Manager) Expiries() map[string]time.Time {
 	out := map[string]time.Time{}
 	for _, r := range m.apps.All() {

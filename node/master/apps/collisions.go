@@ -9,8 +9,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// namesFree refuses names that the boards would not give to the app, because they are another app's. What the app
-// has now stays allowed.
+// namesFree rejects volume and network names that collide with another app's. Names that the app already uses stay
+// allowed.
 func (m *Manager) namesFree(app workload.App) error {
 	var now []workload.App
 	if r, ok := m.apps.Get(app.Name); ok {
@@ -22,7 +22,7 @@ func (m *Manager) namesFree(app workload.App) error {
 			continue
 		}
 		if other := m.generatesVolume(name, app.Name); other != "" {
-			return refusef("rename the volume; to share it, give it `name: "+name+"`", "%w", topology.Invalidf("volume %s would be %s on the boards, which is a volume of app %s", key, name, other))
+			return refusef("rename the volume; to share it, give it `name: "+name+"`", "%w", topology.Invalidf("volume %s would be named %s on the nodes, which is a volume of app %s", key, name, other))
 		}
 	}
 	for _, claim := range app.NameClaims() {
@@ -38,7 +38,7 @@ func (m *Manager) namesFree(app workload.App) error {
 	return nil
 }
 
-// generatesVolume returns an app other than except of which a kept revision has a volume with this generated name.
+// generatesVolume returns an app other than except that has a volume with this generated name in a stored revision.
 func (m *Manager) generatesVolume(name, except string) string {
 	for _, r := range m.revisions.All() {
 		for key, v := range r.Value.Volumes {

@@ -1,8 +1,6 @@
-// Package apps keeps what people want to run and has it run: apps with their revisions,
-// the secrets, configs and images that they use, and the plans of the nodes that follow
-// from these.
+// Package apps stores apps with their revisions, secrets, configs and images, and derives the nodes' plans from them.
 //
-// Every master answers and takes changes. Only the leader places instances ([Manager.Lead]):
-// package placement decides on a picture of everything that is known, and what follows is
-// written in one transaction that fails if that picture is old.
+// Every master serves reads and accepts changes. Only the leader places instances ([Manager.Lead]). Package placement
+// computes the plans from a snapshot of the cluster, and they are written in one transaction that fails if the snapshot
+// is stale.
 package apps

@@ -17,7 +17,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// filesOf is the table of a kind.
 func (m *Manager) filesOf(kind workload.FileKind) *mirror.Table[workload.File] {
 	if kind == workload.KindSecret {
 		return m.secrets
@@ -25,13 +24,12 @@ func (m *Manager) filesOf(kind workload.FileKind) *mirror.Table[workload.File] {
 	return m.configs
 }
 
-// fileVersion is the version of a file's content, if it is there.
 func (m *Manager) fileVersion(kind workload.FileKind, name string) (string, bool) {
 	r, ok := m.filesOf(kind).Get(name)
 	return r.Value.Version, ok
 }
 
-// Files lists the files of a kind by name, without what is in them.
+// Files returns the files of a kind, sorted by name and without their content.
 func (m *Manager) Files(kind workload.FileKind) []workload.File {
 	out := []workload.File{}
 	for _, r := range m.filesOf(kind).All() {
@@ -42,7 +40,7 @@ func (m *Manager) Files(kind workload.FileKind) []workload.File {
 	return out
 }
 
-// File returns one with its content.
+// File returns a file with its content.
 func (m *Manager) File(kind workload.FileKind, name string) (workload.File, error) {
 	r, ok := m.filesOf(kind).Get(name)
 	if !ok {
@@ -53,7 +51,7 @@ func (m *Manager) File(kind workload.FileKind, name string) (workload.File, erro
 	return f, nil
 }
 
-// usersOf are the apps that a file's removal would break, and the parts of piccolo.
+// usersOf returns the apps and piccolo features that would break if the file were removed.
 func (m *Manager) usersOf(kind workload.FileKind, name string) []string {
 	var out []string
 	config, _ := m.opts.Config()
@@ -79,8 +77,8 @@ func (m *Manager) usersOf(kind workload.FileKind, name string) []string {
 	return out
 }
 
-// PutFile keeps a file's content. Services that use it are given the new one, as
-// an update. The same content again changes nothing.
+// PutFile stores a file's content and rolls it out to the services that use it. Storing the same content again has no
+// effect.
 func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name string, content []byte, by string) (workload.File, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.File{}, false, err
@@ -91,7 +89,7 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 		return have.Value, false, nil
 	}
 	if exists && have.Value.App != "" {
-		return have.Value, false, topology.Invalidf("keep %s %s: it came with app %s, and stays as it is: deploy that with another one", kind, name, have.Value.App)
+		return have.Value, false, topology.Invalidf("store %s %s: it was deployed with app %s and is read-only: redeploy the app with the new content", kind, name, have.Value.App)
 	}
 	if err := m.roomFor(kind, name, len(content), nil); err != nil {
 		return workload.File{}, false, err
@@ -107,14 +105,14 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 	if !exists {
 		revision, err := t.Collection.Create(ctx, name, f)
 		if err != nil {
-			return f, false, fmt.Errorf("keep %s %s: %w", kind, name, err)
+			return f, false, fmt.Errorf("store %s %s: %w", kind, name, err)
 		}
 		return f, true, t.Wait(ctx, revision)
 	}
 	ops := []store.Op{t.Collection.OpUpdate(name, have.Revision, f)}
 	for _, r := range m.apps.All() {
-		// After a rollback it is the older revision that gets the new content, and the
-		// scheduler sees to that by itself: a turn would try what failed once more.
+		// After a rollback, the scheduler gives the new content to the older revision. Incrementing Turns would retry
+		// the failed revision.
 		if rollout, _ := m.rollouts.Get(r.Key); rollout.Value.WentBack(r.Value) {
 			continue
 		}
@@ -135,9 +133,9 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 	}
 	revision, err := m.opts.Store.Commit(ctx, ops...)
 	if err != nil {
-		return f, false, fmt.Errorf("keep %s %s: %w", kind, name, err)
+		return f, false, fmt.Errorf("store %s %s: %w", kind, name, err)
 	}
-	if len(ops) > 1 { // whoever asks next is told of the turns as well
+	if len(ops) > 1 { // the next read must also see the new Turns
 		if err := m.apps.Wait(ctx, revision); err != nil {
 			return f, true, err
 		}
@@ -145,8 +143,7 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 	return f, true, t.Wait(ctx, revision)
 }
 
-// roomFor refuses what would be more than the masters hold without those that are
-// dropped.
+// roomFor rejects a file that would exceed the cluster's limits, not counting the dropped files.
 func (m *Manager) roomFor(kind workload.FileKind, name string, size int, dropped map[string]bool) error {
 	number, sum := 1, size
 	for _, r := range m.filesOf(kind).All() {
@@ -155,12 +152,12 @@ func (m *Manager) roomFor(kind workload.FileKind, name string, size int, dropped
 		}
 	}
 	if number > workload.MaxFiles || sum > workload.MaxFilesSize {
-		return topology.Invalidf("%d %ss of %d bytes together are more than the %d of %d bytes that a cluster may have: `piccolo %s ls` shows those that no app uses", number, kind, sum, workload.MaxFiles, workload.MaxFilesSize, kind)
+		return topology.Invalidf("the cluster would have %d %ss totaling %d bytes: the limit is %d totaling %d bytes; run `piccolo %s ls` to find unused ones", number, kind, sum, workload.MaxFiles, workload.MaxFilesSize, kind)
 	}
 	return nil
 }
 
-// roomInShare is roomFor for the share of the app that brings f.
+// roomInShare is like roomFor for the quota of the app that f belongs to.
 func (m *Manager) roomInShare(kind workload.FileKind, f workload.File, dropped map[string]bool) error {
 	number, sum := 1, f.Bytes
 	for _, r := range m.filesOf(kind).All() {
@@ -169,13 +166,13 @@ func (m *Manager) roomInShare(kind workload.FileKind, f workload.File, dropped m
 		}
 	}
 	if number > workload.MaxAppFiles || sum > workload.MaxAppFilesSize {
-		return refusef("use fewer or smaller ones, or have an administrator deploy the app", "%w", topology.Invalidf(
-			"app %s would have %d %ss of %d bytes together: a user who is limited to apps may store %d of %d bytes for each", f.App, number, kind, sum, workload.MaxAppFiles, workload.MaxAppFilesSize))
+		return refusef("use fewer or smaller files, or have an administrator deploy the app", "%w", topology.Invalidf(
+			"app %s would have %d %ss totaling %d bytes: for users limited to specific apps, the limit is %d totaling %d bytes per app", f.App, number, kind, sum, workload.MaxAppFiles, workload.MaxAppFilesSize))
 	}
 	return nil
 }
 
-// RemoveFile forgets a file that no app uses.
+// RemoveFile deletes a file that is not in use.
 func (m *Manager) RemoveFile(ctx context.Context, kind workload.FileKind, name string) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
@@ -189,11 +186,9 @@ func (m *Manager) RemoveFile(ctx context.Context, kind workload.FileKind, name s
 	return nil
 }
 
-// errNotYours: a node asks for a file that nothing in its plan uses.
-var errNotYours = errors.New("nothing in this node's plan uses it")
+var errNotYours = errors.New("not used by this node's plan")
 
-// FileFor gives a node a file that an instance of its plan uses, over the
-// connection of its session.
+// FileFor returns a file to a node whose plan uses it. The call must use the connection of the node's session.
 func (m *Manager) FileFor(ctx context.Context, connection, node string, kind workload.FileKind, name string) (workload.File, error) {
 	if err := m.opts.Sessions.Attends(ctx, connection, node); err != nil {
 		return workload.File{}, err
@@ -222,10 +217,9 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 	return workload.File{}, fmt.Errorf("%s %q: %w: %w", kind, topology.Shorten(name), topology.ErrTransition, errNotYours)
 }
 
-// BringFile keeps a file that comes with an app, under a name of its own that the
-// answer has: each content is another file, so that a revision that comes back has
-// its own content again. One that is there already changes nothing. Where there is no
-// room for it, the app's oldest revisions go. If limited, the app has only a share of the cluster's room.
+// BringFile stores a file that is deployed with an app, and returns it with its generated name. Each content gets its
+// own file, so that a rollback restores the old content. An identical existing file is reused. If space is short, the
+// app's oldest revisions are deleted. If limited is true, the per-app quota also applies.
 func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, name string, content []byte, by string, limited bool) (workload.File, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.File{}, false, err
@@ -242,10 +236,10 @@ func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, na
 		if !idle[r.Key] {
 			return r.Value, false, nil
 		}
-		r.Value.CreatedAt = f.CreatedAt // it is not to go with the revisions that had it
+		r.Value.CreatedAt = f.CreatedAt // keeps the file from being deleted with the revisions that used it
 		revision, err := t.Collection.Update(ctx, r.Key, r.Revision, r.Value)
 		if err != nil {
-			return r.Value, false, fmt.Errorf("keep %s %s: %w", kind, name, err)
+			return r.Value, false, fmt.Errorf("store %s %s: %w", kind, name, err)
 		}
 		return r.Value, false, t.Wait(ctx, revision)
 	}
@@ -265,12 +259,12 @@ func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, na
 	}
 	revision, err := t.Collection.Create(ctx, f.Name, f)
 	if err != nil {
-		return f, false, fmt.Errorf("keep %s %s: %w", kind, name, err)
+		return f, false, fmt.Errorf("store %s %s: %w", kind, name, err)
 	}
 	return f, true, t.Wait(ctx, revision)
 }
 
-// needed are the revisions of an app that are wanted, run, or come back after a failure.
+// needed returns an app's desired, running and rollback revisions.
 func (m *Manager) needed(app string) []workload.App {
 	record, _ := m.apps.Get(app)
 	rollout, _ := m.rollouts.Get(app)
@@ -279,8 +273,8 @@ func (m *Manager) needed(app string) []workload.App {
 	})
 }
 
-// idleFiles are those that came with an app and that none of the revisions in kept has.
-// Those made after its newest revision but one may be for one that is being deployed.
+// idleFiles returns the files deployed with an app that no revision in kept uses. It excludes files created after the
+// second-newest revision, which may belong to a deploy in progress.
 func (m *Manager) idleFiles(kind workload.FileKind, app string, kept []workload.App) map[string]bool {
 	all, idle := m.Revisions(app), map[string]bool{}
 	for _, r := range m.filesOf(kind).All() {
@@ -294,8 +288,8 @@ func (m *Manager) idleFiles(kind workload.FileKind, app string, kept []workload.
 	return idle
 }
 
-// dropOldest forgets the oldest revision of an app that need not be kept, with the
-// files that only it has, and reports whether there was one.
+// dropOldest deletes an app's oldest unneeded revision and the files that only it uses. It reports whether there was
+// such a revision.
 func (m *Manager) dropOldest(ctx context.Context, app string) (bool, error) {
 	needed := m.needed(app)
 	for _, a := range slices.Backward(m.Revisions(app)) {
@@ -303,14 +297,14 @@ func (m *Manager) dropOldest(ctx context.Context, app string) (bool, error) {
 			continue
 		}
 		if err := m.revisions.Commit(ctx, m.revisions.Collection.OpDelete(revisionKey(app, a.Revision), store.AnyRevision)); err != nil {
-			return false, fmt.Errorf("forget revision %d of app %s for room: %w", a.Revision, app, err)
+			return false, fmt.Errorf("delete revision %d of app %s to free space: %w", a.Revision, app, err)
 		}
 		return true, m.forgetFiles(ctx, app)
 	}
 	return false, nil
 }
 
-// forgetFiles removes the files that came with an app and that none of its revisions has.
+// forgetFiles deletes the files deployed with an app that none of its revisions uses.
 func (m *Manager) forgetFiles(ctx context.Context, app string) error {
 	for _, kind := range []workload.FileKind{workload.KindSecret, workload.KindConfig} {
 		t := m.filesOf(kind)
@@ -320,7 +314,7 @@ func (m *Manager) forgetFiles(ctx context.Context, app string) error {
 		}
 		for some := range slices.Chunk(ops, store.MaxTxnOps) {
 			if err := t.Commit(ctx, some...); err != nil {
-				return fmt.Errorf("forget the %ss that came with app %s: %w", kind, app, err)
+				return fmt.Errorf("delete the %ss deployed with app %s: %w", kind, app, err)
 			}
 		}
 	}

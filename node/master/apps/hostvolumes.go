@@ -8,12 +8,12 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// A volume keeps the driver and the options that it was made with, also after its app has changed or gone. The names of
-// such volumes are kept for good, so that nobody reaches a board's files by deploying a plain volume of that name.
+// A volume keeps its original driver and options even after its app is changed or removed. The names of such volumes
+// are stored permanently, so that a user cannot reach host files by deploying a plain volume with the same name.
 
-// recordHostVolumes stores the names of the volumes of these revisions that may be any directory of a board.
+// recordHostVolumes stores the names of the revisions' volumes that can refer to any host directory.
 func (m *Manager) recordHostVolumes(ctx context.Context, revisions ...workload.App) error {
-	ctx = store.WithInterceptor(ctx, nil) // it is not the change that the audit tells of
+	ctx = store.WithInterceptor(ctx, nil) // the audit entry belongs to a different write
 	stored := map[string]bool{}
 	for _, app := range revisions {
 		for key, v := range app.Volumes {
@@ -28,7 +28,7 @@ func (m *Manager) recordHostVolumes(ctx context.Context, revisions ...workload.A
 	return nil
 }
 
-// HostVolume reports whether a volume of this name on the boards was ever made with a driver or options.
+// HostVolume reports whether a volume with this Podman name was ever created with a driver or options.
 func (m *Manager) HostVolume(ctx context.Context, name string) (bool, error) {
 	_, err := m.hostVolumes.Get(ctx, name)
 	if errors.Is(err, store.ErrNotFound) {

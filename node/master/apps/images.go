@@ -20,16 +20,14 @@ import (
 )
 
 const (
-	// imageGrace is how long an image stays that no kept revision of an app uses.
+	// imageGrace is how long an image is kept after no stored revision uses it.
 	imageGrace = 7 * 24 * time.Hour
-	// foundGrace is how long at least one stays that a new leader finds unused: since
-	// when it is so is written nowhere. It is short for boards that are switched off
-	// each evening.
+	// foundGrace is the minimum time an image is kept when a new leader finds it unused, since the time it became
+	// unused is not stored. It is short so that pruning also works on boards that are turned off every evening.
 	foundGrace = time.Hour
 )
 
-// Images lists the images that are in the cluster by name, the newest of a name
-// first.
+// Images returns the cluster's images sorted by name, newest first within a name.
 func (m *Manager) Images() []workload.Image {
 	out := []workload.Image{}
 	for _, r := range m.imageRecords() {
@@ -38,7 +36,7 @@ func (m *Manager) Images() []workload.Image {
 	return out
 }
 
-// imageRecords are the Images with their revisions in the store.
+// imageRecords is like Images but includes the store revisions.
 func (m *Manager) imageRecords() []store.Record[workload.Image] {
 	out := m.images.All()
 	slices.SortFunc(out, func(a, b store.Record[workload.Image]) int {
@@ -55,7 +53,7 @@ func newer(a, b workload.Image) int {
 	return cmp.Or(a.PushedAt.Compare(b.PushedAt), strings.Compare(a.Digest, b.Digest))
 }
 
-// FindImage returns what a name with its tag means now.
+// FindImage returns the image that a tagged name currently refers to.
 func (m *Manager) FindImage(ref string) (found workload.Image, ok bool) {
 	for _, r := range m.images.All() {
 		if r.Value.Ref == ref && (!ok || newer(r.Value, found) > 0) {
@@ -65,8 +63,7 @@ func (m *Manager) FindImage(ref string) (found workload.Image, ok bool) {
 	return found, ok
 }
 
-// appsWith are the apps of which a kept revision uses an image. One that names no
-// content uses the newest.
+// appsWith returns the apps that use an image in a stored revision. A reference without a digest uses the newest image.
 func (m *Manager) appsWith(i workload.Image) []string {
 	var out []string
 	for _, r := range m.revisions.All() {
@@ -81,9 +78,9 @@ func (m *Manager) appsWith(i workload.Image) []string {
 	return out
 }
 
-// PutImage makes a name mean an image whose blobs this master has, or which a registry
-// has, and reports whether it meant something else. The same again changes nothing, but
-// that blobs are better than a registry, and that an unused image counts as pushed now.
+// PutImage points a name at an image whose blobs are on this master or in a registry, and reports whether the name
+// changed its target. Repeating the call has no effect, except that local blobs take precedence over a registry and an
+// unused image gets a new push time.
 func (m *Manager) PutImage(ctx context.Context, i workload.Image) (out workload.Image, changed bool, err error) {
 	err = loop.Retry(func() (err error) {
 		out, changed, err = m.tryPutImage(ctx, i)
@@ -104,25 +101,25 @@ func (m *Manager) tryPutImage(ctx context.Context, i workload.Image) (workload.I
 			return now, false, nil
 		}
 		now.By, now.ByOperator = i.By, i.ByOperator
-		i = now // written again, so that whoever is about to remove it leaves it
+		i = now // rewrite it so that a concurrent removal fails
 	}
 	have, exists := m.images.Get(i.ID())
 	if !exists && len(m.images.All()) >= workload.MaxImages {
-		return i, false, fmt.Errorf("keep image %s: %w: there are %d images, which is the most: `piccolo image prune` removes those that no app uses", i.Ref, topology.ErrTransition, workload.MaxImages)
+		return i, false, fmt.Errorf("store image %s: %w: the limit of %d images is reached: run `piccolo image prune` to remove unused images", i.Ref, topology.ErrTransition, workload.MaxImages)
 	}
 	i.PushedAt, i.Newest, i.UsedBy = m.opts.Now().UTC(), false, nil
 	if known && !i.PushedAt.After(now.PushedAt) {
-		// A board without a clock of its own is in the past after a power cut, and
-		// masters' clocks differ: the name means what was pushed last anyway.
+		// The name must refer to the latest push, even though masters' clocks differ and a board without a real-time
+		// clock runs behind after a power cut.
 		i.PushedAt = now.PushedAt.Add(1)
 	}
 	if err := m.images.Commit(ctx, m.images.OpPut(i.ID(), have.Revision, i)); err != nil {
-		return i, false, fmt.Errorf("keep image %s: %w", i.Ref, err)
+		return i, false, fmt.Errorf("store image %s: %w", i.Ref, err)
 	}
 	return i, !same, nil
 }
 
-// RemoveImage forgets an image that no kept revision of an app uses.
+// RemoveImage deletes an image that no stored revision uses.
 func (m *Manager) RemoveImage(ctx context.Context, id string) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
@@ -135,21 +132,21 @@ func (m *Manager) RemoveImage(ctx context.Context, id string) error {
 	return fmt.Errorf("remove image %q: %w", topology.Shorten(id), store.ErrNotFound)
 }
 
-// forgetImage removes an image as it was read. ErrTransition: a kept revision of an app
-// uses it, or it was pushed again since.
+// forgetImage deletes an image. It returns ErrTransition if a stored revision uses the image or it was pushed again
+// since r was read.
 func (m *Manager) forgetImage(ctx context.Context, r store.Record[workload.Image], fence ...store.Op) error {
 	i := r.Value
 	for try := 1; ; try++ {
-		seen := m.revisions.Seen() // before it is asked who uses it: a deployment from here on is a conflict
+		seen := m.revisions.Seen() // read before the usage check, so that any later deploy is a conflict
 		if now, ok := m.images.Get(r.Key); ok && now.Revision != r.Revision {
-			return fmt.Errorf("remove image %s: %w: it was pushed again just now", i.Ref, topology.ErrTransition)
+			return fmt.Errorf("remove image %s: %w: it was just pushed again", i.Ref, topology.ErrTransition)
 		}
 		if used := m.appsWith(i); len(used) > 0 {
-			return fmt.Errorf("remove image %s: %w: revisions of these apps use it: %s", i.Ref, topology.ErrTransition, strings.Join(used, ", "))
+			return fmt.Errorf("remove image %s: %w: in use by revisions of these apps: %s", i.Ref, topology.ErrTransition, strings.Join(used, ", "))
 		}
 		revision, err := m.opts.Store.Commit(ctx, append(fence, m.images.Collection.OpDelete(r.Key, r.Revision), m.revisions.Collection.OpCheckAll(seen))...)
 		if err == nil {
-			m.opts.Logger.Info("image is removed", "image", i.Ref, "digest", i.Digest)
+			m.opts.Logger.Info("image removed", "image", i.Ref, "digest", i.Digest)
 			return m.images.Wait(ctx, revision)
 		}
 		if try == loop.Tries || !errors.Is(err, store.ErrConflict) {
@@ -161,8 +158,8 @@ func (m *Manager) forgetImage(ctx context.Context, r store.Record[workload.Image
 	}
 }
 
-// PruneImages forgets all images that no kept revision of an app uses. What is deployed
-// or pushed again meanwhile stays.
+// PruneImages deletes all images that no stored revision uses. It skips images that are deployed or pushed again
+// concurrently.
 func (m *Manager) PruneImages(ctx context.Context) ([]workload.Image, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return nil, err
@@ -181,8 +178,8 @@ func (m *Manager) PruneImages(ctx context.Context) ([]workload.Image, error) {
 	return out, nil
 }
 
-// checkImages refuses an app's new revision once one of its images is removed that was
-// there when images were read.
+// checkImages returns operations that fail the transaction if one of the app's images has been removed since images was
+// read.
 func (m *Manager) checkImages(images []store.Record[workload.Image], app workload.App) []store.Op {
 	var out []store.Op
 	for _, r := range images {
@@ -194,18 +191,18 @@ func (m *Manager) checkImages(images []store.Record[workload.Image], app workloa
 	return out
 }
 
-// withImages is resolveImages that refuses an image that runs on none of the nodes, or is
-// not trusted: nothing has been stopped yet.
+// withImages is like resolveImages but returns an error for an image that is untrusted or runs on no node. It runs
+// before any container is stopped.
 func (m *Manager) withImages(app workload.App) (workload.App, error) {
 	app, unfit, untrusted := m.resolveImages(app)
 	if len(unfit) > 0 {
-		return app, topology.Invalidf("deploy %s: image %s: push one that is made for them", app.Name, strings.Join(unfit, "; image "))
+		return app, topology.Invalidf("deploy %s: image %s: push an image built for the nodes' architecture", app.Name, strings.Join(unfit, "; image "))
 	}
 	return app, untrusted
 }
 
-// resolveImages names the content of an app's images that are in the cluster. It tells which
-// run on none of the nodes, and of one that this app must not get by its name.
+// resolveImages pins an app's images to the digests known to the cluster. unfit lists the images that run on no node.
+// untrusted is set if the app must not use an image by name.
 func (m *Manager) resolveImages(app workload.App) (_ workload.App, unfit []string, untrusted error) {
 	var archs []string
 	for _, n := range m.opts.Nodes.All() {
@@ -217,9 +214,9 @@ func (m *Manager) resolveImages(app workload.App) (_ workload.App, unfit []strin
 	find := m.finder(app)
 	app, unfit = app.WithImages(func(ref string) (workload.Image, bool) {
 		i, ok := find(ref)
-		// A pushed image takes the place of a registry's of the same name.
+		// A pushed image overrides a registry image with the same name.
 		if ok && i.ByOperator && app.HostAccess() != "" {
-			untrusted = topology.Invalidf("deploy %s: it reaches into the board, and %s has pushed its image %s: push your own, or write %s@%s if you trust this one",
+			untrusted = topology.Invalidf("deploy %s: the app has host access, and %s pushed its image %s: push your own image, or specify %s@%s if you trust this one",
 				app.Name, topology.Shorten(i.By), i.Ref, i.Ref, i.Digest)
 		}
 		return i, ok
@@ -227,8 +224,7 @@ func (m *Manager) resolveImages(app workload.App) (_ workload.App, unfit []strin
 	return app, unfit, untrusted
 }
 
-// pruneImages is the leader's loop: it forgets images that were not used for
-// imageGrace, nor pushed again.
+// pruneImages is the leader's loop that deletes images neither used nor pushed for imageGrace.
 func (o *leaderTerm) pruneImages(ctx context.Context) error {
 	var unused map[string]time.Time
 	for {
@@ -240,10 +236,9 @@ func (o *leaderTerm) pruneImages(ctx context.Context) error {
 	}
 }
 
-// forgetUnused looks at all images once. unused is since when those count as unused
-// that were so at the last look, nil at the first one of a term. It returns the same as
-// of now, and after how long to look again. No image goes within imageGrace of its push:
-// it may wait for its deployment.
+// forgetUnused makes one pass over all images. unused holds the time since which each image has been unused, and is nil
+// on the first pass of a term. It returns the updated map and the delay until the next pass. An image is always kept
+// for imageGrace after its push, because it may be about to be deployed.
 func (o *leaderTerm) forgetUnused(ctx context.Context, unused map[string]time.Time, now time.Time) (map[string]time.Time, time.Duration) {
 	next := imageGrace
 	still := map[string]time.Time{}
@@ -262,7 +257,7 @@ func (o *leaderTerm) forgetUnused(ctx context.Context, unused map[string]time.Ti
 		left := imageGrace - min(now.Sub(since), o.m.opts.Now().Sub(r.Value.PushedAt))
 		if left <= 0 {
 			if err := o.m.forgetImage(ctx, r, o.term.Fence()); err != nil && !errors.Is(err, topology.ErrTransition) && ctx.Err() == nil {
-				o.m.opts.Logger.Warn("an unused image was not removed", "image", r.Value.Ref, "error", err)
+				o.m.opts.Logger.Warn("cannot remove unused image", "image", r.Value.Ref, "error", err)
 			}
 			left = time.Hour
 		}
@@ -271,25 +266,23 @@ func (o *leaderTerm) forgetUnused(ctx context.Context, unused map[string]time.Ti
 	return still, next
 }
 
-// imagesChanged tells this node's store of blobs, and the loop that prunes.
+// imagesChanged notifies this node's blob store and wakes pruneImages.
 func (m *Manager) imagesChanged() {
 	wake.Up(m.imagesUsed)
 	m.opts.OnImages()
 }
 
 const (
-	// maxAsked registries are asked at a time.
+	// maxAsked limits concurrent registry requests.
 	maxAsked = 8
-	// pinTime bounds all questions of a deployment together: whoever asked for it waits
-	// 15 s for the answer.
+	// pinTime limits the total time for a deploy's registry requests. The client waits 15 s for the response.
 	pinTime = 6 * time.Second
 )
 
-// pin notes for the names of an app's images that are in registries what content
-// they mean now, so that all nodes run the same and a restart elsewhere does, too.
-// A name means in the whole cluster what it meant when it was first deployed, until
-// the policy always has it asked for again. What cannot be found out stays as it
-// is: the nodes take what they have, or what the name means when they pull it.
+// pin records the current digests of an app's registry images, so that all nodes run the same content, even after an
+// instance moves. A name keeps the digest from its first deploy across the cluster, until a deploy with pull policy
+// "always" resolves it again. If a lookup fails, nodes use their local image or whatever the name refers to when they
+// pull it.
 func (m *Manager) pin(ctx context.Context, app workload.App, by string) error {
 	if m.opts.Origin == nil {
 		return nil
@@ -305,12 +298,12 @@ func (m *Manager) pin(ctx context.Context, app workload.App, by string) error {
 			known, _ := m.FindImage(r.Tagged())
 			r.Digest = known.Digest
 			i, err := m.opts.Origin(asking, r)
-			if i.Digest == known.Digest { // the registry has only confirmed it
+			if i.Digest == known.Digest { // the registry only confirmed the digest
 				i.Platforms = known.Platforms
 			}
 			if err != nil {
-				m.opts.Logger.Warn("the content of an image is not noted", "app", app.Name, "image", text, "error", err)
-				m.opts.Watchers.Log("ImageNotFixed", app.Name, err.Error()+"; the nodes take what they have, or what the name means when they pull it")
+				m.opts.Logger.Warn("cannot pin image digest", "app", app.Name, "image", text, "error", err)
+				m.opts.Watchers.Log("ImageNotFixed", app.Name, err.Error()+"; the image is not pinned, so each node uses its local copy or pulls the current tag")
 				return ctx.Err()
 			}
 			mu.Lock()
@@ -331,8 +324,7 @@ func (m *Manager) pin(ctx context.Context, app workload.App, by string) error {
 	return nil
 }
 
-// unknown are the names of an app's images, as they are written, that a registry is
-// to be asked for.
+// unknown returns the app's image references that need a registry lookup, keyed by their original text.
 func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
 	out := map[string]workload.ImageRef{}
 	loose := m.loose(app.Name)
@@ -351,9 +343,8 @@ func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
 	return out
 }
 
-// loose are the images of an app's kept revisions whose content is not noted. They
-// stay so while nobody asks for another content: the same file again restarts
-// nothing.
+// loose returns the images that have no digest in an app's stored revisions. They stay unpinned until new content is
+// requested, so that redeploying the same file restarts nothing.
 func (m *Manager) loose(app string) map[string]bool {
 	out := map[string]bool{}
 	for _, a := range m.Revisions(app) {
@@ -366,8 +357,7 @@ func (m *Manager) loose(app string) map[string]bool {
 	return out
 }
 
-// finder tells which image of the cluster, or which noted content, a name of an app
-// means.
+// finder returns a function that resolves an app's image name to a pushed image or a pinned digest.
 func (m *Manager) finder(app workload.App) func(ref string) (workload.Image, bool) {
 	loose, left := m.loose(app.Name), map[string]bool{}
 	for _, s := range app.Services {

@@ -14,19 +14,18 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// OpsLeave writes down what apps have on a node, as part of its removal: they are not to
-// start elsewhere without it. A master that does not know of such data would do that.
+// OpsLeave returns operations that record the app data on a node being removed, so that the apps do not start elsewhere
+// without it. It fails if a remaining master is too old to honor the record.
 func (m *Manager) OpsLeave(n topology.Node) ([]store.Op, error) {
 	left := leaves(n, m.opts.Now(), m.opts.Nodes.All(), newestFirst(m.revisions.All()), values(m.opts.Reports.All()), values(m.opts.Plans.All()))
 	if left.Empty() {
 		return nil, nil
 	}
 	masters := slices.DeleteFunc(m.opts.Nodes.Masters(), func(o topology.Node) bool { return o.ID == n.ID })
-	return []store.Op{m.left.Collection.OpCreate(n.ID, left)}, topology.Understood(masters, 1, "the removal of a node that has data of apps")
+	return []store.Op{m.left.Collection.OpCreate(n.ID, left)}, topology.Understood(masters, 1, "removing a node that has app data")
 }
 
-// OpsLeaveRestored is OpsLeave for a node that a restore from a backup replaces: no master
-// runs on the store yet.
+// OpsLeaveRestored is like OpsLeave for a node that is replaced during a restore, before any master runs on the store.
 func OpsLeaveRestored(ctx context.Context, st *store.Member, n topology.Node, now time.Time) ([]store.Op, error) {
 	nodes, err := listReadable[topology.Node](ctx, st, "nodes", "node")
 	revisions, err2 := listReadable[workload.App](ctx, st, "revisions", "revision")
@@ -42,7 +41,7 @@ func OpsLeaveRestored(ctx context.Context, st *store.Member, n topology.Node, no
 	return []store.Op{store.NewCollection[workload.LeftData](st, "leftdata", "left-data").OpCreate(n.ID, left)}, nil
 }
 
-// listReadable leaves out records that cannot be read: they hold up no restore.
+// listReadable skips unreadable records so that they do not block a restore.
 func listReadable[T any](ctx context.Context, st *store.Member, prefix, kind string) ([]store.Record[T], error) {
 	all, _, err := store.NewCollection[T](st, prefix, kind).List(ctx)
 	if errors.Is(err, store.ErrUnreadable) {
@@ -51,7 +50,6 @@ func listReadable[T any](ctx context.Context, st *store.Member, prefix, kind str
 	return all, err
 }
 
-// values of records by their keys.
 func values[T any](records []store.Record[T]) map[string]T {
 	out := make(map[string]T, len(records))
 	for _, r := range records {
@@ -60,14 +58,13 @@ func values[T any](records []store.Record[T]) map[string]T {
 	return out
 }
 
-// leaves is what apps have on a node. nodes may include it; reports and plans are by the
-// nodes' ids.
+// leaves returns the app data on n. nodes may include n. reports and plans are keyed by node ID.
 func leaves(n topology.Node, at time.Time, nodes []store.Record[topology.Node], revisions []workload.App, reports map[string]workload.Report, plans map[string]workload.Plan) workload.LeftData {
 	planned := plans[n.ID].Instances
 	var others []workload.NodeVolumes
 	for _, o := range nodes {
 		if o.Key != n.ID && o.Value.Status != topology.StatusTerminating {
-			// It may not have made them yet: once it has, they are not those of n.
+			// Include planned volumes, so that they are not mistaken for n's once the node creates them.
 			has := slices.Concat(reports[o.Key].Volumes, workload.MountedVolumes(plans[o.Key].Instances))
 			others = append(others, workload.NodeVolumes{Node: o.Value, Has: has})
 		}
@@ -75,7 +72,7 @@ func leaves(n topology.Node, at time.Time, nodes []store.Record[topology.Node], 
 	return workload.Leaves(n, at.UTC(), workload.KeptVolumes(reports[n.ID].Volumes, revisions, planned), planned, others)
 }
 
-// nodeVolumes are those of the nodes that belong to the cluster.
+// nodeVolumes returns the volumes of each cluster member.
 func (m *Manager) nodeVolumes() []workload.NodeVolumes {
 	var out []workload.NodeVolumes
 	for _, n := range m.opts.Nodes.All() {
@@ -87,7 +84,7 @@ func (m *Manager) nodeVolumes() []workload.NodeVolumes {
 	return out
 }
 
-// missingData is what apps had on removed nodes and has not come back.
+// missingData returns the app data from removed nodes that has not been restored.
 func (m *Manager) missingData() []workload.LeftData {
 	left := m.left.Values()
 	if len(left) == 0 {
@@ -96,7 +93,7 @@ func (m *Manager) missingData() []workload.LeftData {
 	runs := map[string]bool{}
 	for _, r := range m.opts.Plans.All() {
 		if m.left.Has(r.Key) {
-			continue // it ends there
+			continue // the instances on a removed node are stopping
 		}
 		report, _ := m.opts.Reports.Get(r.Key)
 		for _, i := range r.Value.Instances {
@@ -113,8 +110,8 @@ func (m *Manager) missingData() []workload.LeftData {
 	})
 }
 
-// keepLeft writes what is still missing, as found when the records had been seen up to that
-// revision. Where that has changed the error is a conflict: it is looked at again.
+// keepLeft stores the data that is still missing, as computed from the records up to revision seen. If anything
+// changed, it returns a conflict so that the planner runs again.
 func (o *leaderTerm) keepLeft(ctx context.Context, missing []workload.LeftData, seen int64) error {
 	m := o.m
 	ops := []store.Op{o.term.Fence()}
@@ -122,7 +119,7 @@ func (o *leaderTerm) keepLeft(ctx context.Context, missing []workload.LeftData, 
 		have, ok := m.left.Get(d.Node)
 		switch {
 		case !ok:
-		case have.Revision > seen: // somebody has just said that an app may start without
+		case have.Revision > seen: // a user has just allowed an app to start without its data
 			return errBehind
 		case d.Empty():
 			ops = append(ops, m.left.Collection.OpDelete(d.Node, have.Revision))
@@ -135,13 +132,12 @@ func (o *leaderTerm) keepLeft(ctx context.Context, missing []workload.LeftData, 
 		return nil
 	}
 	if err := m.left.Commit(ctx, ops[:min(len(ops), store.MaxTxnOps)]...); err != nil {
-		return fmt.Errorf("keep what removed nodes had: %w", err)
+		return fmt.Errorf("record app data on removed nodes: %w", err)
 	}
 	return errBehind
 }
 
-// StartWithout lets an app start without what it had on removed nodes, and reports whether it
-// missed anything.
+// StartWithout lets an app start without its data from removed nodes, and reports whether any data was missing.
 func (m *Manager) StartWithout(ctx context.Context, app string) (bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return false, err
@@ -158,7 +154,7 @@ func (m *Manager) StartWithout(ctx context.Context, app string) (bool, error) {
 			*d = d.Without(app, volumes)
 			return nil
 		})
-		if errors.Is(err, store.ErrNotFound) { // it has come back in this moment
+		if errors.Is(err, store.ErrNotFound) { // the data has just been restored
 			continue
 		}
 		if err != nil {
@@ -172,7 +168,7 @@ func (m *Manager) StartWithout(ctx context.Context, app string) (bool, error) {
 	return missed, nil
 }
 
-// Volumes are the named volumes of apps, as the nodes reported them last.
+// Volumes returns the apps' named volumes as last reported by the nodes.
 func (m *Manager) Volumes() []workload.KeptVolume {
 	revisions := newestFirst(m.revisions.All())
 	out := []workload.KeptVolume{}
@@ -192,7 +188,6 @@ func (m *Manager) Volumes() []workload.KeptVolume {
 	return out
 }
 
-// newestFirst are the revisions that are kept of all apps.
 func newestFirst(revisions []store.Record[workload.App]) []workload.App {
 	out := make([]workload.App, len(revisions))
 	for i, r := range revisions {

@@ -19,76 +19,74 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Sessions is what the masters know of the nodes beside their records.
+// Sessions provides the state of nodes that is not in their records.
 type Sessions interface {
-	// Attends refuses a call that does not come over the connection of the node's
-	// session.
+	// Attends returns an error unless the call uses the connection of the node's session.
 	Attends(ctx context.Context, connection, node string) error
 	// Attached reports whether a node has a session with any master.
 	Attached(node string) bool
-	// Leased is when this master has known last that a node holds a lease, zero for
-	// never; LeaseTTL is how long one lasts.
+	// Leased returns when this master last knew the node to hold a lease, or the zero time. LeaseTTL returns the
+	// duration of a lease.
 	Leased(node string) time.Time
 	LeaseTTL() time.Duration
-	// Applied is the revision of the plan that a node obeys, as far as this master knows.
+	// Applied returns the last known plan revision that a node has applied.
 	Applied(node string) int64
-	// Restarting reports whether a node has announced an orderly stop of its daemon, and has not
-	// been back for long.
+	// Restarting reports whether a node announced a graceful daemon stop and has not returned, or returned only
+	// recently.
 	Restarting(node string) bool
-	// LastHeard is nil for a node that is heard of now.
+	// LastHeard returns the time of a lost node's last heartbeat, or nil if the node is not lost.
 	LastHeard(n topology.Node) *time.Time
 }
 
-// Watchers are those of the API.
+// Watchers sends changes and log lines to API watchers.
 type Watchers interface {
 	Publish(kind, key string, value any)
 	Log(kind, node, message string)
 }
 
-// Options of a Manager. All fields without a stated default are needed.
+// Options configures a Manager. Fields without a stated default are required.
 type Options struct {
 	Store *store.Member
-	// Config is the cluster's, false where it cannot be read.
+	// Config returns the cluster configuration, or false if it is unreadable.
 	Config func() (config topology.Config, ok bool)
 	Nodes  mirror.Nodes
-	// Plans are written here, but for the first one of a node.
+	// Plans holds the nodes' plans. This package writes all but a node's first plan.
 	Plans    *mirror.Table[workload.Plan]
 	Reports  *mirror.Table[workload.Report]
 	Leases   mirror.Any
 	Sessions Sessions
 	// Contested reports whether a node keeps a plan that the masters have lost.
 	Contested func(node string) bool
-	// Fresh returns when the mirrors hold everything that any master had acknowledged.
+	// Fresh blocks until the mirrors contain every write that any master has acknowledged.
 	Fresh func(ctx context.Context) error
-	// Ready is closed when all mirrors are filled with what was there before.
+	// Ready is closed once all mirrors are filled.
 	Ready    <-chan struct{}
 	Watchers Watchers
-	// Tell adds a line to the cluster's log and its history; node is a name.
+	// Tell adds a line to the cluster log and history. node is a node name.
 	Tell func(kind, node, message string)
-	// AlertsUse reports whether a channel for alerts needs a secret; nil for none.
+	// AlertsUse reports whether a notification channel uses a secret. It may be nil.
 	AlertsUse func(secret string) bool
-	// Upgrade is a node's part in the cluster's upgrade, for its plan; nil for none.
+	// Upgrade returns the upgrade order for a node's plan. It may be nil.
 	Upgrade func(topology.Node) *workload.UpgradeOrder
-	// OnApps is told that what people want is something else, and OnImages that the images
-	// of the cluster are others. They must not block.
+	// OnApps is called when the desired state of apps changes, and OnImages when the cluster's images change. They must
+	// not block.
 	OnApps, OnImages func()
-	// Origin asks an image's registry what content a name means now, and for which
-	// platforms it is; within seconds. Nil: nobody is asked.
+	// Origin asks a registry for an image's current digest and platforms. It must return within seconds. If it is nil,
+	// no registry is queried.
 	Origin func(ctx context.Context, r workload.ImageRef) (workload.Image, error)
-	// Registries are the hosts that an image is pulled from, whose credentials its nodes
-	// are given.
+	// Registries returns the hosts that an image is pulled from. Nodes that run the image receive the credentials for
+	// these hosts.
 	Registries func(workload.ImageRef) []string
-	// Network: nodes join their containers on a network of the cluster. Range is what it is to
-	// have; default: one that no master's board knows otherwise. OwnPorts are those that piccolo
-	// uses on each node, beside those in a node's record.
+	// Network enables the cluster network. Range is its address range; the default is one that overlaps no master's
+	// subnets. OwnPorts lists the ports that piccolo uses on every node, in addition to those in the node's record.
 	Network  bool
 	Range    topology.NetworkRange
 	OwnPorts []workload.PublishedPort
-	// Wired reports whether a node is known to be on a cable; nil for none.
+	// Wired reports whether a node is known to have a wired link. It may be nil.
 	Wired func(node string) bool
-	// SignHost makes a certificate of the cluster's authority for a host, with its key, in PEM.
+	// SignHost issues a host certificate from the cluster CA and returns it with its key in PEM format.
 	SignHost func(host string) ([]byte, error)
-	// Account is the cluster's key with ACME directories, and ACMEClient reaches those; default:
+	// Account returns the cluster's ACME account key. ACMEClient is the client for ACME requests; the default is
 	// http.DefaultClient.
 	Account    func() (crypto.Signer, error)
 	ACMEClient *http.Client
@@ -96,43 +94,40 @@ type Options struct {
 	Logger     *slog.Logger
 }
 
-// Manager keeps what people want to run, and has it run. Its exported methods may be
-// called by many goroutines at once.
+// Manager stores apps and schedules them. Its exported methods are safe for concurrent use.
 type Manager struct {
 	opts Options
-	// apps and revisions are what people want; rollouts how far the scheduler is.
-	apps      *mirror.Table[workload.AppRecord]
-	revisions *mirror.Table[workload.App]
-	rollouts  *mirror.Table[workload.Rollout]
-	// secrets and configs with their content.
+	// apps and revisions hold the desired state, and rollouts holds the scheduler's progress.
+	apps             *mirror.Table[workload.AppRecord]
+	revisions        *mirror.Table[workload.App]
+	rollouts         *mirror.Table[workload.Rollout]
 	secrets, configs *mirror.Table[workload.File]
-	// left is what apps had on nodes that were removed, by their ids.
+	// left holds the app data left on removed nodes, by node ID.
 	left *mirror.Table[workload.LeftData]
-	// hostVolumes are the names of volumes that were made with a driver or options.
+	// hostVolumes holds the names of volumes created with a driver or options.
 	hostVolumes *store.Collection[bool]
-	// images that are in the cluster itself.
-	images *mirror.Table[workload.Image]
-	// numbers on the cluster's network: one record.
+	images      *mirror.Table[workload.Image]
+	// numbers has one record, the address allocations on the cluster network.
 	numbers *mirror.Table[addressing.Record]
-	// certificates of hosts, by their names.
+	// certificates is keyed by hostname.
 	certificates *mirror.Table[workload.Certificate]
-	// addresses by which people reach the cluster.
+	// addresses holds the shared addresses at which clients reach the cluster.
 	addresses *mirror.Table[workload.ClusterAddress]
-	// order: a host may need a certificate from the ACME directory; capacity 1.
+	// order wakes orderCertificates.
 	order chan struct{}
-	// replan asks the planner to look at all plans again.
+	// replan wakes the planner.
 	replan chan struct{}
-	// imagesUsed: other images are used than before, or there are others.
+	// imagesUsed wakes pruneImages.
 	imagesUsed chan struct{}
-	// connect: nodes need the cluster's network, though no app does.
+	// connect is set when nodes need the cluster network even if no app does.
 	connect atomic.Bool
 	// stopped has the results of the leader's probes, nil on other masters.
 	stopped atomic.Pointer[stoppedNodes]
-	// tellApps asks for the watchers to be told of the apps.
+	// tellApps wakes Run.
 	tellApps chan struct{}
 }
 
-// New starts nothing.
+// New returns a Manager without starting it.
 func New(o Options) *Manager {
 	m := &Manager{opts: o, replan: make(chan struct{}, 1), order: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), tellApps: make(chan struct{}, 1)}
 	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", func(string, *workload.AppRecord, *workload.AppRecord) { m.workChanged() })
@@ -152,15 +147,14 @@ func New(o Options) *Manager {
 	return m
 }
 
-// Ready is closed when calls can be answered.
+// Ready returns a channel that is closed once the Manager can serve calls.
 func (m *Manager) Ready() <-chan struct{} { return m.opts.Ready }
 
-// Mirrors are what this master has to follow for it.
+// Mirrors returns the mirrors that the caller must run for the Manager.
 func (m *Manager) Mirrors() []mirror.Any {
 	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.images, m.left, m.numbers, m.certificates, m.addresses}
 }
 
-// workChanged: the scheduler has something to look at.
 func (m *Manager) workChanged() {
 	wake.Up(m.replan)
 	wake.Up(m.imagesUsed)
@@ -168,20 +162,17 @@ func (m *Manager) workChanged() {
 	m.opts.OnApps()
 }
 
-// Replan has the plans looked at again: a node, its lease, a report or the cluster's
-// configuration is another one.
+// Replan wakes the planner after a node, lease, report or the cluster configuration has changed.
 func (m *Manager) Replan() { wake.Up(m.replan) }
 
-// Changed asks for the watchers to be told how the apps and their instances
-// are now.
+// Changed requests that the status of apps and instances be published again.
 func (m *Manager) Changed() {
 	if mirror.Closed(m.opts.Ready) {
 		wake.Up(m.tellApps)
 	}
 }
 
-// Run tells the watchers of apps and instances each time that something about them
-// has changed, until ctx ends. The feed passes on only what differs.
+// Run publishes the status of apps and instances after each change, until ctx is done. The feed drops unchanged values.
 func (m *Manager) Run(ctx context.Context) error {
 	told := map[[2]string]bool{}
 	for {
@@ -209,27 +200,27 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-// publishWork says that an instance was placed, moved or taken away.
+// publishWork logs that an instance was placed, moved or removed.
 func (m *Manager) publishWork(move placement.Move) {
 	move = m.named(move)
 	m.opts.Logger.Info("instance assignment changed", "app", move.App, "instance", move.Instance, "from", move.FromName, "to", move.ToName, "why", move.Why)
 	m.opts.Tell("Placed", move.ToName, moveWords(move))
 }
 
-// moveWords is a move that has its nodes' names, in words.
+// moveWords describes a move whose node names are filled in.
 func moveWords(move placement.Move) string {
 	switch {
 	case move.From == "":
-		return fmt.Sprintf("%s goes to %s: %s", move.Instance, move.ToName, move.Why)
+		return fmt.Sprintf("%s assigned to %s: %s", move.Instance, move.ToName, move.Why)
 	case move.To == "":
-		return fmt.Sprintf("%s leaves %s: %s", move.Instance, move.FromName, move.Why)
+		return fmt.Sprintf("%s removed from %s: %s", move.Instance, move.FromName, move.Why)
 	case move.From == move.To:
-		return fmt.Sprintf("%s replaces another one on %s: %s", move.Instance, move.ToName, move.Why)
+		return fmt.Sprintf("%s replaces an instance on %s: %s", move.Instance, move.ToName, move.Why)
 	}
-	return fmt.Sprintf("%s moves from %s to %s: %s", move.Instance, move.FromName, move.ToName, move.Why)
+	return fmt.Sprintf("%s moved from %s to %s: %s", move.Instance, move.FromName, move.ToName, move.Why)
 }
 
-// named is a move with the names of its nodes, as far as they are known.
+// named fills in the node names of a move.
 func (m *Manager) named(move placement.Move) placement.Move {
 	if move.From != "" {
 		move.FromName = m.opts.Nodes.NameOf(move.From)
@@ -240,7 +231,8 @@ func (m *Manager) named(move placement.Move) placement.Move {
 	return move
 }
 
-// rolloutChanged puts into the events how far an app is, on whichever master they are read.
+// rolloutChanged logs a rollout's progress as events on every master. Package api parses the prefixes "app NAME:" and
+// "app NAME said:" to filter these events.
 func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	m.workChanged()
 	if new == nil || !mirror.Closed(m.opts.Ready) {

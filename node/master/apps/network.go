@@ -15,11 +15,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// numbersKey is the one record of the numbers on the cluster's network.
+// numbersKey is the only key in the network collection.
 const numbersKey = "cluster"
 
-// networkRange is that of the cluster's network: the one that it has, else the one that it was
-// asked to have, else one that no master's board knows otherwise.
+// networkRange returns the address range of the cluster network: the range in use, else the configured range, else one
+// that overlaps no master's subnets.
 func (m *Manager) networkRange() (topology.NetworkRange, error) {
 	have, _ := m.numbers.Get(numbersKey)
 	switch {
@@ -40,8 +40,8 @@ func (m *Manager) networkRange() (topology.NetworkRange, error) {
 	return topology.ChooseNetworkRange(topology.NetworkRanges(), used)
 }
 
-// NetworkRange is what a node without a place on the cluster's network is told of it; nil where
-// there is none.
+// NetworkRange returns the network configuration for a node that has no slot on the cluster network, or nil if there is
+// no such network.
 func (m *Manager) NetworkRange() *workload.ClusterNetwork {
 	have, _ := m.numbers.Get(numbersKey)
 	if len(have.Value.Slots) == 0 {
@@ -50,8 +50,8 @@ func (m *Manager) NetworkRange() *workload.ClusterNetwork {
 	return &workload.ClusterNetwork{Range: have.Value.Range}
 }
 
-// TunnelIP is a node's address on the cluster's network. It is empty if the node has none yet: the
-// planner gives it one then. may is false if the node cannot have any.
+// TunnelIP returns a node's address on the cluster network. If the node has none yet, it returns "" and asks the
+// planner to allocate one. may is false if the node cannot have an address.
 func (m *Manager) TunnelIP(node string) (ip string, may bool) {
 	report, _ := m.opts.Reports.Get(node)
 	if !m.opts.Network || len(report.Value.TunnelKey) == 0 || topology.Understood(m.opts.Nodes.Values(), 1, "") != nil {
@@ -66,8 +66,8 @@ func (m *Manager) TunnelIP(node string) (ip string, may bool) {
 	return "", true
 }
 
-// network gives everything that is to run its numbers, and returns what the nodes are told of
-// the cluster's network: nil where no app has been on it.
+// network allocates network numbers for everything that is to run and returns the network configuration for the nodes,
+// or nil if the cluster network has never been used.
 func (o *leaderTerm) network(ctx context.Context, situation placement.Situation, plans map[string][]workload.Instance) (*workload.ClusterNetwork, error) {
 	m := o.m
 	var apps, running []workload.App
@@ -80,7 +80,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 				runs = *t.Good
 			}
 		}
-		if t.Record.Stopped { // another app may have its ports now
+		if t.Record.Stopped { // another app may now use its ports
 			runs.Services = slices.Clone(runs.Services)
 			for i := range runs.Services {
 				runs.Services[i].Spec.Ports, runs.Services[i].Web = nil, nil
@@ -103,12 +103,12 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	record.Overflow = m.overflowUnderstood() == nil
 	var err error
 	if record.Range, err = m.networkRange(); err != nil {
-		return nil, fmt.Errorf("choose the range of the cluster's network: %w", err)
+		return nil, fmt.Errorf("choose cluster network range: %w", err)
 	}
 	lastNetworks, lastServices := addressing.Planned(plans)
 	next, full := record.Known(slots).Update(ids, append(networks, lastNetworks...), append(services, lastServices...))
 	if full != nil {
-		m.opts.Logger.Error("not everything is reached by its name", "error", full)
+		m.opts.Logger.Error("cluster network is full; some names will not resolve", "error", full)
 	}
 	if !known || !next.Equal(have.Value) {
 		if err := o.keepNumbers(ctx, have.Revision, next); err != nil {
@@ -117,7 +117,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	}
 	for _, b := range situation.Boards {
 		for _, id := range next.Number(plans[b.Node.ID], b.Assigned) {
-			m.opts.Logger.Error("a node's part of the cluster's network is full", "node", b.Node.Name, "without", id)
+			m.opts.Logger.Error("node has no free address on the cluster network", "node", b.Node.Name, "without", id)
 		}
 	}
 	out := next.Network(nodes, running, plans)
@@ -126,12 +126,12 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	return &out, nil
 }
 
-// overflowUnderstood names the nodes that keep the cluster within its range.
+// overflowUnderstood returns an error naming the nodes that are too old for addresses beyond the network's range.
 func (m *Manager) overflowUnderstood() error {
 	return topology.Understood(m.opts.Nodes.Values(), topology.OverflowFormat, "a larger network")
 }
 
-// MayJoinNetwork refuses a node that would compute wrong addresses for containers that run.
+// MayJoinNetwork rejects a node that is too old to compute the addresses of running containers correctly.
 func (m *Manager) MayJoinNetwork(n topology.Node) error {
 	for _, plan := range m.opts.Plans.All() {
 		for _, i := range plan.Value.Instances {
@@ -143,20 +143,20 @@ func (m *Manager) MayJoinNetwork(n topology.Node) error {
 	return nil
 }
 
-// networkNodes are those that take part in the cluster's network.
+// networkNodes returns the nodes that take part in the cluster network.
 func (m *Manager) networkNodes(have addressing.Record) []addressing.Node {
 	var out []addressing.Node
 	for _, n := range m.opts.Nodes.Values() {
 		report, _ := m.opts.Reports.Get(n.ID)
-		if _, has := have.Slots[n.ID]; has || len(report.Value.TunnelKey) > 0 { // else it takes no part, or has told nothing yet
+		if _, has := have.Slots[n.ID]; has || len(report.Value.TunnelKey) > 0 { // otherwise the node does not take part or has not reported yet
 			out = append(out, addressing.Node{ID: n.ID, Key: report.Value.TunnelKey})
 		}
 	}
 	return out
 }
 
-// reserveRange keeps the range that this master was asked to have before any app needs it:
-// another one may lead by then.
+// reserveRange stores this master's configured range before any app needs it, because another master may be the leader
+// by then.
 func (o *leaderTerm) reserveRange(ctx context.Context, have store.Record[addressing.Record]) error {
 	if r := o.m.opts.Range; r.IsValid() && r != have.Value.Range {
 		return o.keepNumbers(ctx, have.Revision, addressing.Record{Range: r})
@@ -166,14 +166,13 @@ func (o *leaderTerm) reserveRange(ctx context.Context, have store.Record[address
 
 func (o *leaderTerm) keepNumbers(ctx context.Context, revision int64, next addressing.Record) error {
 	if err := o.m.numbers.Commit(ctx, o.term.Fence(), o.m.numbers.OpPut(numbersKey, revision, next)); err != nil {
-		return fmt.Errorf("keep the numbers on the cluster's network: %w", err)
+		return fmt.Errorf("store cluster network allocations: %w", err)
 	}
 	return nil
 }
 
-// onNetwork has an app's networks lead to all nodes, where these all know how, and says what a
-// person may not expect of that. Networks that a person has defined further, or made, stay on
-// their nodes.
+// onNetwork makes an app's networks span all nodes if every node supports that, and returns notes for the user.
+// Networks with custom settings and manually created networks stay local to each node.
 func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	app = app.Clone()
 	everywhere := m.opts.Network && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil
@@ -202,8 +201,8 @@ func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	return app, notes
 }
 
-// joinOwner marks a network of app whose name is that of another app's, and returns notes on apps
-// that use the name and do not meet yet. Revisions that run are left as they are.
+// joinOwner marks a network of app that refers to another app's network. It returns notes about apps that use the same
+// name but are not connected yet. Running revisions are not changed.
 func (m *Manager) joinOwner(app workload.App, key string) (notes []string) {
 	n := app.Networks[key]
 	name := cmp.Or(n.Name, app.Name+"_"+key)
@@ -221,10 +220,10 @@ func (m *Manager) joinOwner(app workload.App, key string) (notes []string) {
 		switch {
 		case !uses:
 		case n.Name == "" && !owned:
-			notes = append(notes, fmt.Sprintf("network %s: app %s reaches this one there when it is deployed again", name, r.Key))
+			notes = append(notes, fmt.Sprintf("network %s: redeploy app %s so that it can reach this app", name, r.Key))
 		case n.Name != "" && owned:
 			if err := topology.Understood(m.opts.Nodes.Values(), 2, "joining the network of app "+r.Key); err != nil {
-				return []string{fmt.Sprintf("network %s is a separate one: %v; upgrade it and deploy again", name, err)}
+				return []string{fmt.Sprintf("network %s is not shared: %v; upgrade it and deploy again", name, err)}
 			}
 			app.Networks[key] = workload.Network{Name: name, External: true, OfApp: true}
 			return nil
@@ -233,14 +232,14 @@ func (m *Manager) joinOwner(app workload.App, key string) (notes []string) {
 	return notes
 }
 
-// ofNode: the port is one of a single node by what it is. Its address is, or the nodes
-// themselves most likely serve it: SSH, and names for the containers of each of their networks.
+// ofNode reports whether a port is inherently local to one node: it is bound to a specific address, or the nodes
+// probably serve it themselves (SSH, and DNS for their container networks).
 func ofNode(p workload.PublishedPort) bool {
 	a, err := netip.ParseAddr(p.HostIP)
 	return err == nil && !a.IsUnspecified() || p.HostPort == 22 || p.HostPort == 53
 }
 
-// leadsToAllNodes reports whether an app's network leads to all nodes, and what to tell of it.
+// leadsToAllNodes reports whether an app's network spans all nodes, and returns a note for the user.
 func (m *Manager) leadsToAllNodes(app workload.App, name string, n workload.Network) (bool, string) {
 	if app.DefinesNetwork(name) {
 		return false, ""
@@ -261,21 +260,21 @@ func (m *Manager) leadsToAllNodes(app workload.App, name string, n workload.Netw
 		case joins:
 			joined = true
 		default:
-			note = fmt.Sprintf("network %s: app %s reaches this one there when it is deployed again", n.Name, r.Key)
+			note = fmt.Sprintf("network %s: redeploy app %s so that it can reach this app", n.Name, r.Key)
 		}
 		made = made || !other.Networks[key].External
 	}
 	switch on := m.madeByHand(n.Name); {
 	case !n.External || made || joined:
 	case len(on) > 0:
-		return false, fmt.Sprintf("network %s was made by hand on %s, and joins containers of one board only: `podman network rm %s` there and a new deploy make it one for all boards", n.Name, on[0], n.Name)
+		return false, fmt.Sprintf("network %s was created manually on %s and is local to that node: run `podman network rm %s` there and deploy again to make it span all nodes", n.Name, on[0], n.Name)
 	default:
 		note = fmt.Sprintf("network %s is new: no other app is on it yet", n.Name)
 	}
 	return true, note
 }
 
-// madeByHand are the nodes on which a network of that name has been made.
+// madeByHand returns the nodes on which a network with this name was created manually.
 func (m *Manager) madeByHand(network string) (on []string) {
 	for _, n := range m.opts.Nodes.Values() {
 		if report, _ := m.opts.Reports.Get(n.ID); slices.Contains(report.Value.Networks, network) {

@@ -20,43 +20,40 @@ import (
 )
 
 const (
-	// exclusiveMargin is how long after the end of a node's lease its exclusive
-	// instances may run elsewhere, beside the time that they take to stop: the guard of a
-	// daemon that hangs gives that time, and some seconds for a busy machine.
+	// exclusiveMargin is the wait after a node's lease expires, on top of the stop grace period, before its exclusive
+	// instances may run elsewhere. It covers the fencer stopping them for a hung daemon, plus a few seconds for a busy
+	// machine.
 	exclusiveMargin = 15 * time.Second
-	// maxFences bounds what a write has beside its plans.
+	// maxFences limits the extra checks in a plan transaction.
 	maxFences = 5
-	// plansAtOnce bounds the plans of one write; see store.MaxTxnOps.
+	// plansAtOnce limits the plans in one transaction; see store.MaxTxnOps.
 	plansAtOnce = 40
 )
 
-// scheduler is what a leader remembers to place instances. Its loop alone uses
-// it.
+// scheduler is the leader's placement state. Only the planning loop uses it.
 type scheduler struct {
 	began time.Time
-	// lost and unleased are since when, by the leader's own clock, a node is lost
-	// and holds no lease.
+	// lost and unleased hold the time, by the leader's clock, since which each node has been lost or without a lease.
 	lost, unleased map[string]time.Time
-	// back is when a node that was lost has come back, for returnTime.
+	// back holds the time at which each lost node returned. Entries expire after returnTime.
 	back     map[string]time.Time
 	stopped  *stoppedNodes
 	progress placement.Progress
 }
 
-// returnTime is how long a node that has come back may take to report once it has attached.
+// returnTime is the time a returning node gets to report after it attaches.
 const returnTime = 5 * time.Second
 
 func newScheduler() *scheduler {
 	return &scheduler{began: time.Now(), lost: map[string]time.Time{}, unleased: map[string]time.Time{}, back: map[string]time.Time{}, stopped: newStoppedNodes()}
 }
 
-// HasExclusive reports whether one of the instances is exclusive.
+// HasExclusive reports whether any of the instances is exclusive.
 func HasExclusive(instances []workload.Instance) bool {
 	return slices.ContainsFunc(instances, func(i workload.Instance) bool { return i.Exclusive })
 }
 
-// StopTime is how long after the end of a node's lease its exclusive instances have
-// surely stopped.
+// StopTime returns the time after a node's lease expires by which its exclusive instances have certainly stopped.
 func StopTime(instances []workload.Instance) time.Duration {
 	grace := time.Duration(0)
 	for _, i := range instances {
@@ -67,7 +64,7 @@ func StopTime(instances []workload.Instance) time.Duration {
 	return exclusiveMargin + grace
 }
 
-// observe takes note of which nodes are lost and hold no lease now.
+// observe records which nodes are lost and which hold no lease.
 func (s *scheduler) observe(m *Manager) {
 	note := func(since map[string]time.Time, id string, is bool) {
 		if _, known := since[id]; !is {
@@ -97,10 +94,9 @@ func (s *scheduler) observe(m *Manager) {
 	s.stopped.track(s.lost, m.opts.Sessions.Restarting)
 }
 
-// released reports whether a node has surely stopped its exclusive instances, and
-// otherwise when it will have, 0 for unknown. A lease may have come and gone since
-// observe looked last; and where this master has never seen one, as after a
-// restore, the node may have one from before.
+// released reports whether a node has certainly stopped its exclusive instances. If not, it returns the time remaining,
+// or 0 if unknown. A lease may have been granted and expired since the last observe. If this master has never seen a
+// lease, as after a restore, the node may still hold an earlier one.
 func (s *scheduler) released(m *Manager, n topology.Node, assigned []workload.Instance) (bool, time.Duration) {
 	since, ok := s.unleased[n.ID]
 	if !ok {
@@ -118,11 +114,11 @@ func (s *scheduler) released(m *Manager, n topology.Node, assigned []workload.In
 	return left <= 0, max(left, 0)
 }
 
-// errBehind: a mirror has not seen yet what another one has.
-var errBehind = fmt.Errorf("a mirror of the store is behind: %w", store.ErrConflict)
+// errBehind means that one mirror lags behind another.
+var errBehind = fmt.Errorf("store mirror is out of date: %w", store.ErrConflict)
 
-// situation is what is known now. Without a scheduler, for a look from any
-// master, nodes are lost since now.
+// situation returns the current input for placement. s is nil for read-only use on any master; lost nodes then count as
+// just lost.
 func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 	out := placement.Situation{Now: m.opts.Now(), Left: m.missingData()}
 	if s != nil {
@@ -169,8 +165,8 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 	return out, nil
 }
 
-// target is an app for the scheduler. An app that has none would be taken away,
-// so one whose wanted revision is not known here goes on with the one that it has.
+// target returns the placement target for an app. An app without a target would be removed, so if its desired revision
+// is unreadable, it keeps the revision of its rollout.
 func (m *Manager) target(record store.Record[workload.AppRecord]) (placement.Target, error) {
 	t := placement.Target{Record: record.Value}
 	name := record.Value.Name
@@ -188,15 +184,14 @@ func (m *Manager) target(record store.Record[workload.AppRecord]) (placement.Tar
 	if !ok {
 		t.Record.Revision, t.Record.Turns = t.Rollout.Revision, t.Rollout.Turns
 		if wanted, ok = m.revisions.Get(revisionKey(name, t.Rollout.Revision)); !ok {
-			return t, fmt.Errorf("revision %d of app %s cannot be read, and nothing is placed without it: `piccolo deploy` it again, or `piccolo app rm %s`", record.Value.Revision, name, name)
+			return t, fmt.Errorf("cannot read revision %d of app %s, which blocks all scheduling: redeploy it with `piccolo deploy`, or run `piccolo app rm %s`", record.Value.Revision, name, name)
 		}
 	}
 	t.Wanted, _ = wanted.Value.WithFiles(m.fileVersion)
 	return t, nil
 }
 
-// schedule writes what is to be written now, and returns when to look again
-// though nothing changes; 0 for never.
+// schedule computes and writes the plans. It returns the delay until the next run, or 0 to wait for a change.
 func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	m, s := o.m, o.scheduler
 	config, ok := m.opts.Config()
@@ -248,8 +243,8 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	return again, o.keepRollouts(ctx, decided.Rollouts)
 }
 
-// planChange is what makes a board's plan the one that is wanted, nil if it is so. A plan
-// that cannot be read is replaced.
+// planChange returns the operations that set a node's plan to want, or nil if it is unchanged. An unreadable plan is
+// replaced.
 func (m *Manager) planChange(ctx context.Context, b placement.Board, want workload.Plan) []store.Op {
 	have, ok := m.opts.Plans.Get(b.Node.ID)
 	if ok && samePlan(have.Value, want) {
@@ -257,7 +252,7 @@ func (m *Manager) planChange(ctx context.Context, b placement.Board, want worklo
 	}
 	ops := []store.Op{m.opts.Nodes.Collection.OpCheck(b.Node.ID, store.AnyRevision)}
 	if b.Released && takesExclusive(b.Assigned, want.Instances) {
-		// A node that has come back in this moment holds a lease: it goes on.
+		// If the node has just returned, it holds a lease and keeps its instances.
 		ops = append(ops, m.opts.Leases.OpCheck(b.Node.ID, 0))
 	}
 	if !ok {
@@ -268,9 +263,8 @@ func (m *Manager) planChange(ctx context.Context, b placement.Board, want worklo
 	return append(ops, m.opts.Plans.OpPut(b.Node.ID, have.Revision, want))
 }
 
-// leftRunning fences boards that have let go and whose plan does not have any more
-// what they said last that they run: exclusive instances may be started elsewhere
-// now, and not where such a board has come back in this moment.
+// leftRunning returns lease checks for released nodes that last reported running an instance no longer in their plan.
+// Exclusive instances must not start elsewhere if such a node has just returned.
 func (m *Manager) leftRunning(boards []placement.Board) []store.Op {
 	var ops []store.Op
 	for _, b := range boards {
@@ -303,8 +297,7 @@ func takesExclusive(before, after []workload.Instance) bool {
 	return false
 }
 
-// commitPlans writes plans in as few writes as possible: what is taken from one
-// node and given to another changes together.
+// commitPlans writes plans in as few transactions as possible, so that a move changes both nodes' plans together.
 func (o *leaderTerm) commitPlans(ctx context.Context, changes [][]store.Op, fences ...store.Op) error {
 	for some := range slices.Chunk(changes, plansAtOnce) {
 		ops := append([]store.Op{o.term.Fence()}, fences...)
@@ -315,8 +308,7 @@ func (o *leaderTerm) commitPlans(ctx context.Context, changes [][]store.Op, fenc
 	return nil
 }
 
-// keepRollouts writes the rollouts that have changed, and forgets those of apps
-// that are gone.
+// keepRollouts writes changed rollouts and deletes those of removed apps.
 func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workload.Rollout) error {
 	m := o.m
 	ops := []store.Op{o.term.Fence()}
@@ -338,42 +330,37 @@ func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workl
 	}
 	revision, err := m.opts.Store.Commit(ctx, ops[:min(len(ops), store.MaxTxnOps)]...)
 	if err != nil {
-		return fmt.Errorf("keep how far the apps are: %w", err)
+		return fmt.Errorf("store rollouts: %w", err)
 	}
 	for _, r := range told {
-		m.opts.Logger.Info("app has another state", "app", r.App, "state", r.State, "revision", r.Revision, "reason", r.Reason)
+		m.opts.Logger.Info("app state changed", "app", r.App, "state", r.State, "revision", r.Revision, "reason", r.Reason)
 	}
 	return m.rollouts.Wait(ctx, revision)
 }
 
-// writeConflict reports whether a write failed because something has changed since
-// it was decided on.
+// writeConflict reports whether a write failed because of a concurrent change.
 func writeConflict(err error) bool {
 	return errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrExists) || errors.Is(err, store.ErrNotFound)
 }
 
-// ErrNoCluster: without its configuration nothing is planned and nobody let
-// in; a default in its place would be a change that nobody asked for.
-var ErrNoCluster = errors.New("the cluster's configuration cannot be read")
+// ErrNoCluster means that the cluster configuration is unreadable. Scheduling and joins stop, because falling back to
+// defaults would change the cluster unexpectedly.
+var ErrNoCluster = errors.New("cannot read the cluster configuration")
 
-// replanPause before the planner tries again when the store did not take a
-// plan.
+// replanPause is the delay before the planner retries after an error.
 const replanPause = time.Second
 
-// conflictPause before another look when somebody else has written first and
-// nothing has woken the planner since.
+// conflictPause is the maximum delay before the planner retries after a write conflict.
 const conflictPause = 100 * time.Millisecond
 
-// leaderTerm is one term of this master as the leader; see package master.
+// leaderTerm is one term of this master as leader; see package master.
 type leaderTerm struct {
-	m    *Manager
-	term store.Term
-	// scheduler is the planning loop's.
+	m         *Manager
+	term      store.Term
 	scheduler *scheduler
 }
 
-// Lead does what only the leader may: it writes plans, and forgets unused images. It
-// works until ctx ends, or the term.
+// Lead runs the leader-only loops, such as planning and image pruning, until ctx is done or the term ends.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	o := &leaderTerm{m: m, term: term, scheduler: newScheduler()}
 	g, ctx := errgroup.WithContext(ctx)
@@ -384,16 +371,15 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	return g.Wait()
 }
 
-// plan keeps every node's plan equal to what the cluster's configuration, the
-// node's record and the apps ask for.
+// plan keeps every node's plan in sync with the cluster configuration, the node's record and the apps.
 func (o *leaderTerm) plan(ctx context.Context) error {
 	for {
 		again, err := o.schedule(ctx)
 		switch {
-		case writeConflict(err): // the change that was first wakes this loop, or has
+		case writeConflict(err): // the conflicting change also wakes this loop
 			again = conflictPause
 		case err != nil && ctx.Err() == nil:
-			o.m.opts.Logger.Warn("plans not written, trying again", "error", err)
+			o.m.opts.Logger.Warn("cannot write plans, retrying", "error", err)
 			again = replanPause
 		}
 		if !loop.Wait(ctx, o.m.replan, again) {
@@ -402,13 +388,12 @@ func (o *leaderTerm) plan(ctx context.Context) error {
 	}
 }
 
-// samePlan compares all but the revision, which is the store's.
+// samePlan ignores the revision, which the store assigns.
 func samePlan(a, b workload.Plan) bool {
 	a.Revision, b.Revision = 0, 0
 	return sameJSON(a, b)
 }
 
-// sameJSON reports whether the store would have the same of both.
 func sameJSON(a, b any) bool {
 	left, err := json.Marshal(a)
 	right, err2 := json.Marshal(b)

@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// probeInterval is the length of one round of probes. Time is counted in rounds, so that a
-	// leader that stalls does not blame the board.
+	// probeInterval is the length of one probe round. Time is counted in rounds, so that a stalled leader does not
+	// blame the node.
 	probeInterval = 2 * time.Second
-	// probeMisses in a row mean that a board or a container is gone.
+	// probeMisses is the number of consecutive misses after which a node or container counts as gone.
 	probeMisses = 3
-	// unseenMisses apply instead to a container that has never answered: it may be starting, or
-	// have a firewall of its own. They cover a restart of the daemon on a slow card.
+	// unseenMisses applies instead to a container that has never responded, because it may be starting or have its own
+	// firewall. It covers a daemon restart on a slow SD card.
 	unseenMisses = 15
-	// probePort is the discard service's. A container's kernel normally refuses the connection.
+	// probePort is the discard port. A container's kernel normally refuses the connection.
 	probePort = 9
 )
 
-// stoppedNodes tracks the lost nodes whose daemon was stopped in an orderly way. Their containers
-// keep running, and are not replaced while they answer.
+// stoppedNodes tracks lost nodes whose daemon stopped gracefully. Their containers keep running and are not replaced
+// while they respond to probes.
 type stoppedNodes struct {
 	added chan struct{} // capacity 1
 
@@ -78,7 +78,7 @@ func (s *stoppedNodes) track(lost map[string]time.Time, announced func(node stri
 	}
 }
 
-// answering returns the ids of those instances of a node that are still taken to run.
+// answering returns the IDs of a node's instances that still count as running.
 func (s *stoppedNodes) answering(id string, assigned []workload.Instance) map[string]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,7 +114,7 @@ func (m *Manager) outlivingDaemon(n topology.Node, report workload.Report) map[s
 	return out
 }
 
-// record takes the results of one round, and reports whether something has stopped answering.
+// record stores the results of one round and reports whether anything stopped responding.
 func (s *stoppedNodes) record(n *stoppedNode, board bool, instances map[string]bool) (ended bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,8 +127,8 @@ func (s *stoppedNodes) record(n *stoppedNode, board bool, instances map[string]b
 	return ended || !n.boardAlive()
 }
 
-// probed returns the nodes to probe. A board that went silent is left out for good: if it answers
-// again it has probably rebooted, and no container runs before its daemon does.
+// probed returns the nodes to probe. A node that stopped responding is never probed again: if it comes back it has
+// probably rebooted, and no container runs before its daemon does.
 func (s *stoppedNodes) probed() map[string]*stoppedNode {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,8 +161,8 @@ func (o *leaderTerm) probeStopped(ctx context.Context) error {
 	return nil
 }
 
-// probeNode reports whether a node's kernel answers, and which of its containers do. Only those on
-// the cluster's network can be probed; the others count as running while their board does.
+// probeNode reports whether a node's kernel responds, and which of its containers do. Only containers on the cluster
+// network can be probed; the others count as running while the node responds.
 func (m *Manager) probeNode(ctx context.Context, id string) (board bool, instances map[string]bool) {
 	node, _ := m.opts.Nodes.Get(id)
 	plan, _ := m.opts.Plans.Get(id)

@@ -1,4 +1,4 @@
-// Package figures remembers what the heartbeats of all nodes have said: in steps of 10 s for an hour, of a minute for
-// a day, of an hour for a month. That is 80 KB a node, in the memory of each master: what a board said before it died
-// can still be seen, and nothing is written.
+// Package figures keeps the usage history from all nodes' heartbeats, in steps of 10 s for an hour, one minute for a
+// day, and one hour for a month. It takes 80 KB per node in each master's memory and writes nothing to disk. A node's
+// history stays available after the node fails.
 package figures

@@ -10,33 +10,33 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// sample has the figures in the order of workload.UsageFigures; NaN for one that is not known.
+// sample holds the metrics in the order of workload.UsageFigures. Unknown values are NaN.
 type sample [8]float32
 
-// ring has the means of the newest steps.
+// ring holds the mean of each recent step.
 type ring struct {
 	step time.Duration
 	most int
-	// samples end with that of step number last, which is the mean of count so far.
+	// The final sample belongs to step number last and is the mean of count values.
 	samples     []sample
 	last, count int
 }
 
 type node struct {
 	rings [3]ring
-	// usage is the newest one, which came at that time: rates are from one to the next.
+	// usage is the newest reading and at is its arrival time. Rates are computed between consecutive readings.
 	usage topology.Usage
 	at    time.Duration
 }
 
-// History may be used by many goroutines at once. Its times are durations since any one moment, by a clock that never
-// jumps. The zero History is empty.
+// History holds the usage of all nodes. Its times are monotonic durations since an arbitrary fixed moment. The zero
+// value is empty and ready to use. It is safe for concurrent use.
 type History struct {
 	mu    sync.Mutex
 	nodes map[string]*node
 }
 
-// Record takes the figures of a heartbeat. Those that it has already are passed over.
+// Record adds the usage from a heartbeat. It ignores duplicate and out-of-order readings.
 func (h *History) Record(id string, u topology.Usage, at time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -52,7 +52,7 @@ func (h *History) Record(id string, u topology.Usage, at time.Duration) {
 	}
 	nan := float32(math.NaN())
 	rate := func(now, before uint64) float32 {
-		if n.usage.At.IsZero() || now < before || u.UptimeSeconds < n.usage.UptimeSeconds { // the board has started again
+		if n.usage.At.IsZero() || now < before || u.UptimeSeconds < n.usage.UptimeSeconds { // the node has rebooted
 			return nan
 		}
 		return float32(float64(now-before) / (at - n.at).Seconds())
@@ -106,15 +106,15 @@ func (r *ring) push(s sample) {
 
 func isNaN(v float32) bool { return math.IsNaN(float64(v)) }
 
-// Forget drops those of a node.
+// Forget deletes a node's history.
 func (h *History) Forget(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.nodes, id)
 }
 
-// Since returns the figures of a node over the last span, in the finest steps that reach back so far. They begin
-// where this master has first heard the node. now is the moment at by the wall clock.
+// Since returns a node's usage over the last span, at the finest resolution that covers it. The result starts no
+// earlier than this master's first reading of the node. now is the wall-clock time that corresponds to at.
 func (h *History) Since(id string, span, at time.Duration, now time.Time) workload.UsageHistory {
 	h.mu.Lock()
 	defer h.mu.Unlock()

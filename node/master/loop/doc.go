@@ -1,3 +1,2 @@
-// Package loop is how the masters' loops wait for their next turn, and try again what
-// others were faster with.
+// Package loop provides the wait and retry helpers for the masters' control loops.
 package loop

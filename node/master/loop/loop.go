@@ -11,8 +11,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 )
 
-// Wait returns when something has changed, or after d at the latest if that is not 0. It is
-// false once ctx has ended.
+// Wait blocks until changed fires or d elapses. A d of 0 means no timeout. It returns false when ctx is done.
 func Wait(ctx context.Context, changed <-chan struct{}, d time.Duration) bool {
 	var due <-chan time.Time
 	if d > 0 {
@@ -27,7 +26,7 @@ func Wait(ctx context.Context, changed <-chan struct{}, d time.Duration) bool {
 	return true
 }
 
-// Earlier is after how long to look again, of two such times. 0 and less are never.
+// Earlier returns the shorter of two delays. A delay of 0 or less means never.
 func Earlier(a, b time.Duration) time.Duration {
 	if b > 0 && (a <= 0 || b < a) {
 		return b
@@ -35,10 +34,10 @@ func Earlier(a, b time.Duration) time.Duration {
 	return a
 }
 
-// Tries bounds the attempts at a change that others make, too.
+// Tries limits the attempts at a write that can conflict with others.
 const Tries = 8
 
-// Retry calls f until it fails with none of these errors, Tries times at most.
+// Retry calls f up to Tries times, for as long as it fails with one of the errors in again.
 func Retry(f func() error, again ...error) error {
 	for try := 1; ; try++ {
 		err := f()
@@ -48,17 +47,17 @@ func Retry(f func() error, again ...error) error {
 	}
 }
 
-// Marks are the ids of what a loop is to look at, each once however often it was marked.
+// Marks is a deduplicated set of IDs waiting to be processed by a loop.
 type Marks struct {
 	wake chan struct{}
 	mu   sync.Mutex
 	ids  map[string]bool
 }
 
-// NewMarks has none yet.
+// NewMarks returns an empty set.
 func NewMarks() *Marks { return &Marks{wake: make(chan struct{}, 1), ids: map[string]bool{}} }
 
-// Add marks an id. It never blocks.
+// Add marks an ID. It never blocks.
 func (m *Marks) Add(id string) {
 	m.mu.Lock()
 	m.ids[id] = true
@@ -66,14 +65,14 @@ func (m *Marks) Add(id string) {
 	wake.Up(m.wake)
 }
 
-// Remove takes a mark away.
+// Remove unmarks an ID.
 func (m *Marks) Remove(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.ids, id)
 }
 
-// Next waits until something is marked, and takes all marks. It is false once ctx has ended.
+// Next waits until an ID is marked, then returns and clears all marks. ok is false when ctx is done.
 func (m *Marks) Next(ctx context.Context) (ids []string, ok bool) {
 	if !Wait(ctx, m.wake, 0) {
 		return nil, false

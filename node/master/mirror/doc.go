@@ -1,7 +1,5 @@
-// Package mirror keeps the store's records in the memory of each master: reads cost
-// nothing, and whoever needs to know is told of every change once.
+// Package mirror caches the store's records in each master's memory and reports each change once.
 //
-// A mirror can be late, by a millisecond or, on a master that is cut off, for ever.
-// Who has written waits until it has its own change ([Table.Wait]); who must not
-// read less than others have acknowledged asks them first ([Freshness.Pass]).
+// A mirror can lag, typically by a millisecond but indefinitely on a partitioned master. Use [Table.Wait] to read your
+// own write, and [Freshness.Pass] to read all writes that any master has acknowledged.
 package mirror

@@ -15,46 +15,42 @@ import (
 )
 
 const (
-	// freshPatience is how long a read waits for the others: a new leader
-	// stands after less.
+	// freshPatience is how long a read waits for a quorum. An election takes less.
 	freshPatience = 2 * time.Second
-	// askProgressAgain is how long an answer of the followers may take before they are
-	// asked again. They answer within a millisecond, or not at all.
+	// askProgressAgain is the delay before a progress request is repeated. The reply arrives within a millisecond or
+	// not at all.
 	askProgressAgain = 50 * time.Millisecond
-	// failureHolds is how long a round that failed speaks for later ones: who
-	// repeats a read in vain is told at once.
+	// failureHolds is how long a failed round is cached, so that repeated reads fail immediately.
 	failureHolds = 500 * time.Millisecond
 )
 
-// Freshness lets a read see what any master had acknowledged before it began.
-// The mirrors alone can be late: by a millisecond, or for ever on a master that
-// is cut off.
+// Freshness lets a read see every write that any master acknowledged before the read began. Without it a mirror can
+// lag, indefinitely so on a partitioned master.
 type Freshness struct {
 	store   *store.Member
 	mirrors []Any
 
-	// round is one question to the others for all reads that wait for it.
+	// round shares one quorum read among all waiting callers.
 	round singleflight.Group
-	turn  chan struct{} // held by the round under way
+	turn  chan struct{} // held by the round in progress
 
 	mu     sync.Mutex
-	proven time.Time // when the newest round that went well began
-	failed time.Time // when the newest one that failed ended; zero: it went well
-	cause  error     // of the failure
+	proven time.Time // start of the last successful round
+	failed time.Time // end of the last round if it failed, otherwise zero
+	cause  error     // error of the failed round
 }
 
-// NewFreshness is that of these mirrors.
+// NewFreshness returns a Freshness for the given mirrors.
 func NewFreshness(s *store.Member, mirrors ...Any) *Freshness {
 	return &Freshness{store: s, mirrors: mirrors, turn: make(chan struct{}, 1)}
 }
 
-// Pass returns when the mirrors hold everything that any master had acknowledged
-// before the call. ErrNoQuorum after two seconds without the others.
+// Pass blocks until the mirrors contain every write that any master acknowledged before the call. It returns
+// ErrNoQuorum after two seconds without a quorum.
 func (f *Freshness) Pass(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, freshPatience)
 	defer cancel()
-	// A round that is under way may have asked before this read began: this one
-	// takes part in the next.
+	// A round in progress may have started before this read, so join the next one.
 	round := f.round.DoChan("", func() (any, error) {
 		f.turn <- struct{}{}
 		defer func() { <-f.turn }()
@@ -75,7 +71,7 @@ func (f *Freshness) Pass(ctx context.Context) error {
 	}
 }
 
-// ask is one round. It is nobody's in particular, so it has its own deadline.
+// ask runs one round. The round is shared between callers, so it has its own deadline.
 func (f *Freshness) ask() error {
 	ctx, cancel := context.WithTimeout(context.Background(), freshPatience)
 	defer cancel()
@@ -84,12 +80,12 @@ func (f *Freshness) ask() error {
 		return fmt.Errorf("%w: %w", topology.ErrBehind, err)
 	}
 	if err := f.catchUp(ctx, revision); err != nil {
-		return fmt.Errorf("wait until revision %d is known here: %w", revision, err)
+		return fmt.Errorf("wait for revision %d: %w", revision, err)
 	}
 	return nil
 }
 
-// failure is that of a moment ago, if there was one.
+// failure returns the error of a round that failed within failureHolds, or nil.
 func (f *Freshness) failure() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -99,7 +95,6 @@ func (f *Freshness) failure() error {
 	return f.cause
 }
 
-// recordRound remembers what has become of a round.
 func (f *Freshness) recordRound(began time.Time, err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,8 +106,8 @@ func (f *Freshness) recordRound(began time.Time, err error) error {
 	return nil
 }
 
-// catchUp returns when all mirrors hold the revision. One whose collection has
-// not changed for long does not know that there is nothing to wait for.
+// catchUp blocks until all mirrors have reached revision. A mirror of an idle collection needs a progress notification
+// to advance.
 func (f *Freshness) catchUp(ctx context.Context, revision int64) error {
 	for {
 		behind := slices.DeleteFunc(slices.Clone(f.mirrors), func(t Any) bool { return t.Seen() >= revision })
@@ -133,8 +128,8 @@ func (f *Freshness) catchUp(ctx context.Context, revision int64) error {
 	}
 }
 
-// AsOf is when a round went well, or when the member was still in touch with the
-// majority, whichever is later: it is told everything within a heartbeat then.
+// AsOf returns the time of the last successful round or of the last contact with the quorum, whichever is later. A
+// member in contact receives every write within one heartbeat.
 func (f *Freshness) AsOf() time.Time {
 	contact := f.store.Contact()
 	f.mu.Lock()

@@ -17,17 +17,14 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Table mirrors one collection in memory, so that reads cost nothing and
-// every change is seen once. Its rows are never modified in place.
+// Table mirrors one collection in memory and reports each change once. Its rows are never modified in place.
 type Table[T any] struct {
-	// Collection is what all masters share: writes go there.
+	// Collection is the underlying store collection, which takes the writes.
 	Collection *store.Collection[T]
 	store      *store.Member
-	// changed is called after each change, outside the lock, in the order of
-	// the store: old or new is nil for a row that came or went.
+	// changed is called after each change, in store order and outside the lock.
 	changed func(key string, old, new *T)
-	// damaged is told of a record that is there and cannot be read. Its row
-	// stays as it was: a damaged record is not a removed one.
+	// damaged is called for an unreadable record. The row keeps its previous value, because the record was not deleted.
 	damaged func(key string, err error)
 
 	mu       sync.RWMutex
@@ -37,26 +34,23 @@ type Table[T any] struct {
 	listed   chan struct{} // closed after the first full list
 }
 
-// New mirrors the prefix; kind marks its values on disk. changed is called after
-// each change, in the order of the store: old or new is nil for a row that came or
-// went.
+// New returns a mirror of the collection at prefix. kind tags its values on disk. changed is called after each change,
+// in store order. old is nil for a created row and new is nil for a deleted one.
 func New[T any](s *store.Member, logger *slog.Logger, prefix, kind string, changed func(key string, old, new *T)) *Table[T] {
 	return &Table[T]{
 		Collection: store.NewCollection[T](s, prefix, kind), store: s, changed: changed, rows: map[string]store.Record[T]{},
 		damaged: func(key string, err error) {
-			logger.Error("a record cannot be read; what was known of it stays", "record", prefix+"/"+key, "error", err)
+			logger.Error("cannot read record; keeping its last known value", "record", prefix+"/"+key, "error", err)
 		},
 		advanced: make(chan struct{}), listed: make(chan struct{}),
 	}
 }
 
-// filled is closed after the first full list.
 func (t *Table[T]) filled() <-chan struct{} { return t.listed }
 
-// run follows the collection until ctx ends.
 func (t *Table[T]) run(ctx context.Context) error { return t.Collection.Follow(ctx, t.apply) }
 
-// requestProgress has the mirror learn soon that it has seen everything.
+// requestProgress asks the store for a progress notification, which advances an idle mirror's revision.
 func (t *Table[T]) requestProgress(ctx context.Context) error { return t.Collection.TellProgress(ctx) }
 
 func (t *Table[T]) apply(b store.Batch[T]) error {
@@ -115,7 +109,7 @@ func (t *Table[T]) apply(b store.Batch[T]) error {
 	return nil
 }
 
-// advance notes that nothing has changed up to a revision.
+// advance records that nothing has changed up to revision.
 func (t *Table[T]) advance(revision int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,14 +118,14 @@ func (t *Table[T]) advance(revision int64) {
 	t.advanced = make(chan struct{})
 }
 
-// Seen is the revision of the store that the mirror holds.
+// Seen returns the store revision that the mirror has reached.
 func (t *Table[T]) Seen() int64 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.revision
 }
 
-// Get returns a row as the mirror has it.
+// Get returns the mirrored row for key.
 func (t *Table[T]) Get(key string) (store.Record[T], bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -145,12 +139,12 @@ func (t *Table[T]) Has(key string) bool {
 	return ok
 }
 
-// OpCheck is the collection's.
+// OpCheck calls [store.Collection.OpCheck].
 func (t *Table[T]) OpCheck(key string, revision int64) store.Op {
 	return t.Collection.OpCheck(key, revision)
 }
 
-// OpPut replaces the row that was read at a revision, and makes one where that is 0.
+// OpPut returns an operation that updates the row read at revision, or creates the row if revision is 0.
 func (t *Table[T]) OpPut(key string, revision int64, value T, opts ...store.WriteOption) store.Op {
 	if revision == 0 {
 		return t.Collection.OpCreate(key, value, opts...)
@@ -158,7 +152,7 @@ func (t *Table[T]) OpPut(key string, revision int64, value T, opts ...store.Writ
 	return t.Collection.OpUpdate(key, revision, value, opts...)
 }
 
-// Commit is the store's, and returns once the mirror has seen what was written.
+// Commit commits ops and waits until the mirror has seen the write.
 func (t *Table[T]) Commit(ctx context.Context, ops ...store.Op) error {
 	revision, err := t.store.Commit(ctx, ops...)
 	if err != nil {
@@ -167,7 +161,7 @@ func (t *Table[T]) Commit(ctx context.Context, ops ...store.Op) error {
 	return t.Wait(ctx, revision)
 }
 
-// Values are those of all rows, in the order of their keys.
+// Values returns the values of all rows, sorted by key.
 func (t *Table[T]) Values() []T {
 	rows := t.All()
 	out := make([]T, len(rows))
@@ -177,7 +171,7 @@ func (t *Table[T]) Values() []T {
 	return out
 }
 
-// All returns the rows in the order of their keys.
+// All returns all rows, sorted by key.
 func (t *Table[T]) All() []store.Record[T] {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -188,8 +182,7 @@ func (t *Table[T]) All() []store.Record[T] {
 	return out
 }
 
-// Wait returns when the mirror has seen the revision, so that whoever wrote
-// something can read it back.
+// Wait blocks until the mirror has seen revision, so that a writer can read its own write.
 func (t *Table[T]) Wait(ctx context.Context, revision int64) error {
 	for {
 		t.mu.RLock()
@@ -204,14 +197,12 @@ func (t *Table[T]) Wait(ctx context.Context, revision int64) error {
 	}
 }
 
-// putTries bounds the attempts to write a row that somebody else writes too.
+// putTries limits the attempts to write a row that has concurrent writers.
 const putTries = 3
 
-// Put writes what follows from a row as it is, unless it is there already, and only
-// while the fences hold: what keeps something of a node asks there for the node's
-// record, so that a removal that comes first leaves nothing behind. A row that
-// cannot be read is replaced. It returns the row's revision, which the mirror has
-// seen then, and whether it was written.
+// Put writes the value that next computes from the current row, unless it is unchanged. It replaces an unreadable row.
+// The write succeeds only if the fences hold: callers that store per-node data fence on the node's record, so that a
+// concurrent removal leaves no orphan. Put waits for the mirror, then returns the row's revision and whether it wrote.
 func (t *Table[T]) Put(ctx context.Context, key string, next func(have T) T, fences []store.Op, opts ...store.WriteOption) (int64, bool, error) {
 	have, ok := t.Get(key)
 	for try := 1; ; try++ {
@@ -235,7 +226,7 @@ func (t *Table[T]) Put(ctx context.Context, key string, next func(have T) T, fen
 	}
 }
 
-// Any is a table of any type.
+// Any is a Table of any value type.
 type Any interface {
 	// Has reports whether the mirror has a row.
 	Has(key string) bool
@@ -249,7 +240,7 @@ type Any interface {
 	Wait(ctx context.Context, revision int64) error
 }
 
-// Closed reports whether a channel is, on which nothing is ever sent.
+// Closed reports whether c is closed. Nothing may ever be sent on c.
 func Closed(c <-chan struct{}) bool {
 	select {
 	case <-c:
@@ -259,8 +250,7 @@ func Closed(c <-chan struct{}) bool {
 	}
 }
 
-// Follow starts the mirrors, which work until ctx ends, and waits until each has its
-// first full list; false when ctx has ended before.
+// Follow runs the mirrors until ctx is done and waits for each to be filled. It returns false if ctx is done first.
 func Follow(ctx context.Context, g *errgroup.Group, mirrors ...Any) bool {
 	for _, t := range mirrors {
 		g.Go(func() error { return t.run(ctx) })
@@ -273,10 +263,10 @@ func Follow(ctx context.Context, g *errgroup.Group, mirrors ...Any) bool {
 	return true
 }
 
-// Nodes are the records of the nodes.
+// Nodes is the mirror of the node records.
 type Nodes struct{ *Table[topology.Node] }
 
-// NameOf is a node's name, or its id where it has none here.
+// NameOf returns a node's name, or its ID if the node is unknown.
 func (n Nodes) NameOf(id string) string {
 	if r, ok := n.Get(id); ok {
 		return r.Value.Name
@@ -284,7 +274,7 @@ func (n Nodes) NameOf(id string) string {
 	return id
 }
 
-// Masters are the nodes that are to be masters, whatever their state.
+// Masters returns the nodes with the master role, regardless of their status.
 func (n Nodes) Masters() []topology.Node {
 	return slices.DeleteFunc(n.Values(), func(n topology.Node) bool { return n.Role != topology.RoleMaster })
 }

@@ -1,7 +1,6 @@
-// Package validate checks what nodes and those who want to join say, before a master
-// believes, keeps or repeats any of it. It knows only the words, not the cluster.
+// Package validate checks input from nodes and joining boards before a master trusts, stores or forwards it. It checks
+// only the messages, not the cluster's state.
 //
-// What names something is refused when it is out of bounds; what is meant to be read
-// by people, or was set by somebody else (a container's labels), is made to fit, so
-// that no odd text costs a node its heartbeat.
+// Invalid identifiers are rejected. Human-readable text and third-party values, such as container labels, are sanitized
+// instead, so that odd text cannot make a heartbeat fail.
 package validate

@@ -14,43 +14,42 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Bounds of what nodes say.
+// Limits on input from nodes.
 const (
-	// maxString and maxMessage in bytes.
+	// maxString and maxMessage are in bytes.
 	maxString  = 256
 	maxMessage = 1 << 10
-	// maxContainers bounds a report; a board of this class runs tens.
+	// maxContainers limits a report. A typical board runs tens of containers.
 	maxContainers      = 1000
 	maxContainerLabels = 64
 	maxContainerPorts  = 256
 	maxNodeAlerts      = 64
 	maxFindings        = 64
-	// maxCSR is far above a request for an Ed25519 or RSA key, in bytes.
+	// maxCSR is in bytes, well above the size of a request for an Ed25519 or RSA key.
 	maxCSR = 16 << 10
 )
 
-// validAddress accepts where a node can be reached. Loopback is allowed: a
-// cluster may live on one machine.
+// validAddress checks that a node can be reached at ip. Loopback is allowed because a cluster may run on one machine.
 func validAddress(field, ip string) error {
 	addr, err := netip.ParseAddr(ip)
 	if err != nil || addr.IsUnspecified() || addr.IsMulticast() || validText(field, ip) != nil {
-		return topology.Invalidf("%s %q is not an address at which the node can be reached", field, topology.Shorten(ip))
+		return topology.Invalidf("invalid %s %q: must be a unicast IP address", field, topology.Shorten(ip))
 	}
 	return nil
 }
 
-// validText accepts a short text without control characters.
+// validText checks that s is short and has no control characters.
 func validText(field, s string) error {
 	switch {
 	case len(s) > maxString:
 		return topology.Invalidf("%s has %d bytes, at most %d are allowed", field, len(s), maxString)
 	case s != tidy(s, maxString):
-		return topology.Invalidf("%s %q has characters that it may not have", field, topology.Shorten(s))
+		return topology.Invalidf("%s %q contains invalid characters", field, topology.Shorten(s))
 	}
 	return nil
 }
 
-// validTexts takes pairs of field and text.
+// validTexts validates alternating field names and values.
 func validTexts(pairs ...string) error {
 	for i := 0; i < len(pairs); i += 2 {
 		if err := validText(pairs[i], pairs[i+1]); err != nil {
@@ -75,14 +74,13 @@ func validResources(r topology.Resources) error {
 	return nil
 }
 
-// Message makes what is meant for people fit: at most 1 KiB without control
-// characters.
+// Message sanitizes human-readable text to at most 1 KiB without control characters.
 func Message(s string) string { return tidy(s, maxMessage) }
 
-// tidy makes a text of at most limit bytes without control characters.
+// tidy truncates s to limit bytes and replaces control characters with spaces.
 func tidy(s string, limit int) string {
 	s = strings.Map(func(r rune) rune {
-		// Format characters can turn a line of a terminal around.
+		// Bidirectional controls can reverse a line in a terminal.
 		if unicode.IsControl(r) || r == '\u2028' || r == '\u2029' || unicode.Is(unicode.Bidi_Control, r) {
 			return ' '
 		}
@@ -94,7 +92,7 @@ func tidy(s string, limit int) string {
 	return s
 }
 
-// Hello refuses the first word of a session that names what cannot be.
+// Hello validates the first message of a session.
 func Hello(h workload.Hello) error {
 	if err := validTexts("node_id", h.Node, "instance", h.Instance, "machine_id", h.MachineID, "version", h.Version); err != nil {
 		return err
@@ -102,7 +100,7 @@ func Hello(h workload.Hello) error {
 	return validAddress("ip_address", h.IP)
 }
 
-// Heartbeat refuses figures that are none and makes the message fit.
+// Heartbeat rejects non-finite usage values and sanitizes the error message.
 func Heartbeat(h workload.Heartbeat) (workload.Heartbeat, error) {
 	u := h.Usage
 	figures := []float64{u.CPUPercent, u.Load1, u.DiskUsedPercent, u.FlashMBPerDay}
@@ -111,43 +109,42 @@ func Heartbeat(h workload.Heartbeat) (workload.Heartbeat, error) {
 	}
 	for _, f := range figures {
 		if math.IsNaN(f) || math.IsInf(f, 0) {
-			return h, topology.Invalidf("a figure of its usage is not a number")
+			return h, topology.Invalidf("usage contains a value that is not a finite number")
 		}
 	}
 	h.ApplyError = tidy(h.ApplyError, maxMessage)
 	return h, tidyHeld(h.Held)
 }
 
-// tidyHeld checks what a node says that it holds.
+// tidyHeld validates the description of the backup that a node holds.
 func tidyHeld(h *workload.Held) error {
 	if h == nil {
 		return nil
 	}
 	if h.Revision < 1 || h.Epoch < 1 || h.Bytes < 1 || h.Time.IsZero() || len(h.Recipient) > maxString || !strings.HasPrefix(h.Recipient, "age1") {
-		return topology.Invalidf("what it says of the backup that it holds is not valid")
+		return topology.Invalidf("invalid description of the held backup")
 	}
 	return nil
 }
 
-// Report refuses what no report has and makes the rest fit. It shares no
-// memory that it changes with r.
+// Report rejects a malformed report and returns a sanitized copy of a valid one. It does not modify the caller's data.
 func Report(r workload.Report) (workload.Report, error) {
 	switch {
 	case len(r.Containers) > maxContainers:
-		return r, topology.Invalidf("%d containers are more than the %d that a report may have", len(r.Containers), maxContainers)
+		return r, topology.Invalidf("too many containers in report (%d): the limit is %d", len(r.Containers), maxContainers)
 	case len(r.Alerts) > maxNodeAlerts:
-		return r, topology.Invalidf("%d alerts are more than the %d that a report may have", len(r.Alerts), maxNodeAlerts)
+		return r, topology.Invalidf("too many alerts in report (%d): the limit is %d", len(r.Alerts), maxNodeAlerts)
 	}
 	for _, c := range r.Conditions {
 		if !c.FromNode() {
-			return r, topology.Invalidf("condition %s is the masters' to decide", c)
+			return r, topology.Invalidf("condition %s can only be set by a master", c)
 		}
 	}
 	texts := validTexts("version", r.Version, "podman_version", r.PodmanVersion)
 	if err := cmp.Or(validWork(r), texts, validPlatform(r.Platform), validResources(r.Resources)); err != nil {
 		return r, err
 	}
-	if pki.CheckKey(r.Node, r.Key) != nil { // not a node's that others carry a plan for
+	if pki.CheckKey(r.Node, r.Key) != nil { // without a valid key, other nodes do not relay this node's plan
 		r.Key = nil
 	}
 	r.Containers, r.Alerts = slices.Clone(r.Containers), slices.Clone(r.Alerts)
@@ -161,7 +158,7 @@ func Report(r workload.Report) (workload.Report, error) {
 	for i := range r.Alerts {
 		a := &r.Alerts[i]
 		a.Kind, a.Node, a.NodeName = tidy(a.Kind, maxString), "", ""
-		a.ID = r.Node + "/" + a.Kind // as a container's key: none of another node, none of the masters' own
+		a.ID = r.Node + "/" + a.Kind // the prefix prevents collisions with the alerts of other nodes and of masters
 		a.Severity = workload.Severity(tidy(string(a.Severity), maxString))
 		a.Message, a.Hint = tidy(a.Message, maxMessage), tidy(a.Hint, maxMessage)
 	}
@@ -172,7 +169,7 @@ func tidyContainer(c *workload.Container) {
 	for _, s := range []*string{&c.ID, &c.Name, &c.Image, &c.State, &c.Health} {
 		*s = tidy(*s, maxString)
 	}
-	c.Node, c.NodeName, c.Stats = "", "", nil // whoever answers sets them
+	c.Node, c.NodeName, c.Stats = "", "", nil // set by the master that serves the request
 	c.Ports = slices.Clone(c.Ports[:min(len(c.Ports), maxContainerPorts)])
 	for i := range c.Ports {
 		c.Ports[i].HostIP, c.Ports[i].Protocol = tidy(c.Ports[i].HostIP, maxString), tidy(c.Ports[i].Protocol, maxString)
@@ -198,7 +195,7 @@ func tidyContainer(c *workload.Container) {
 	c.Labels = labels
 }
 
-// Stats makes an answer with figures fit.
+// Stats sanitizes a container usage response.
 func Stats(a *workload.StatsAnswer) {
 	a.Error = tidy(a.Error, maxMessage)
 	for id, s := range a.Stats {
@@ -215,7 +212,7 @@ func Registration(r workload.Registration) error {
 		return topology.Invalidf("%w", err)
 	}
 	if !r.Role.Valid() {
-		return topology.Invalidf("role %q is not valid: use sub or master", topology.Shorten(string(r.Role)))
+		return topology.Invalidf("invalid role %q: use sub or master", topology.Shorten(string(r.Role)))
 	}
 	texts := validTexts("hostname", r.Hostname, "version", r.Version, "machine_id", r.MachineID)
 	if err := cmp.Or(validAddress("ip_address", r.IP), texts, validPlatform(r.Platform), validResources(r.Resources)); err != nil {
@@ -225,7 +222,7 @@ func Registration(r workload.Registration) error {
 		return err
 	}
 	if len(r.Readiness) > maxFindings {
-		return topology.Invalidf("%d readiness findings are too many: at most %d are allowed", len(r.Readiness), maxFindings)
+		return topology.Invalidf("too many readiness findings (%d): the limit is %d", len(r.Readiness), maxFindings)
 	}
 	if err := CSR(r.CSR); err != nil {
 		return err
@@ -240,7 +237,7 @@ func Registration(r workload.Registration) error {
 	return nil
 }
 
-// CSR refuses a request for a certificate that is too large to be one.
+// CSR rejects an oversized certificate request.
 func CSR(csr []byte) error {
 	if len(csr) > maxCSR {
 		return topology.Invalidf("credentials.csr has %d bytes, at most %d are allowed", len(csr), maxCSR)
@@ -248,10 +245,10 @@ func CSR(csr []byte) error {
 	return nil
 }
 
-// MaxInstances bounds those that a report tells of.
+// MaxInstances limits the instances in a report.
 const MaxInstances = 500
 
-// Bounds of what else a report says of a node's work.
+// Limits on the other lists in a report.
 const (
 	maxDevices  = 500
 	maxVolumes  = 1000
@@ -259,14 +256,14 @@ const (
 	maxSubnets  = 500
 )
 
-// validWork refuses what no report has.
+// validWork validates the instances and name lists of a report.
 func validWork(r workload.Report) error {
 	for _, list := range []struct {
 		what       string
 		have, most int
 	}{{"instances", len(r.Instances), MaxInstances}, {"devices", len(r.Devices), maxDevices}, {"volumes", len(r.Volumes), maxVolumes}, {"networks", len(r.Networks), maxNetworks}, {"subnets", len(r.Subnets), maxSubnets}, {"LANs", len(r.LANs), maxSubnets}, {"addresses", len(r.Addresses), maxSubnets}} {
 		if list.have > list.most {
-			return topology.Invalidf("%d %s are more than the %d that a report may have", list.have, list.what, list.most)
+			return topology.Invalidf("too many %s in report (%d): the limit is %d", list.what, list.have, list.most)
 		}
 	}
 	for _, i := range r.Instances {
@@ -284,12 +281,12 @@ func validWork(r workload.Report) error {
 	return nil
 }
 
-// tidyInstances makes what is meant for people fit.
+// tidyInstances sanitizes the human-readable fields of instances.
 func tidyInstances(r *workload.Report) {
 	r.Instances = slices.Clone(r.Instances)
 	for n := range r.Instances {
 		i := &r.Instances[n]
-		i.Node, i.NodeName = "", "" // whoever answers sets them
+		i.Node, i.NodeName = "", "" // set by the master that serves the request
 		i.Image, i.Reason = tidy(i.Image, maxString), tidy(i.Reason, maxMessage)
 		i.Log = slices.Clone(i.Log[:min(len(i.Log), workload.MaxFailureLog)])
 		for l := range i.Log {
