@@ -19,40 +19,36 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Uplink is one connection to one master.
+// Uplink is a connection to one master.
 type Uplink interface {
-	// Attach keeps a session open. It calls notice for each message from the
-	// master, one at a time, and sends what comes from answers. It returns
-	// when ctx ends or the connection does.
+	// Attach keeps a session open until ctx is done or the connection closes. It calls notice for each message from the
+	// master, one at a time, and sends the values received from answers.
 	Attach(ctx context.Context, h workload.Hello, notice func(workload.Notice), answers <-chan workload.Answer) error
 	Heartbeat(ctx context.Context, h workload.Heartbeat) (workload.HeartbeatReply, error)
 	Report(ctx context.Context, r workload.Report) error
-	// History hands over what has happened on the node; without entries it asks how
-	// far the masters have it.
+	// History uploads the node's events. With no entries, it only queries which ones the masters already have.
 	History(ctx context.Context, h workload.History) (workload.HistoryReply, error)
-	// Plan confirms what the node obeys and returns a newer plan, or nil.
+	// Plan confirms the applied revision and returns a newer plan, or nil if there is none.
 	Plan(ctx context.Context, node string, applied int64, applyError string) (*workload.Plan, error)
-	// Stream opens the stream that the master asked for. It lives until ctx ends.
+	// Stream opens a stream that the master requested. The stream stays open until ctx is done.
 	Stream(ctx context.Context, node string, id uint64) (workload.Wire, error)
 	Close() error
 }
 
-// Elsewhere finds masters that have moved while the node heard of none. Whoever
-// is found proves to be a master with its certificate, like any other.
+// Elsewhere discovers masters that changed address while the node was offline. A discovered master must authenticate
+// with its certificate like any other.
 type Elsewhere interface {
-	// Found lists their addresses, host:port, the likeliest first. It must not
-	// block.
+	// Found returns the discovered addresses as host:port, most likely first. It must not block.
 	Found() []string
-	// Seek is called before each attempt to attach to one. It must not block; who
-	// finds one calls Agent.Retry.
+	// Seek is called before each attempt to attach to a master. It must not block. The implementation calls Agent.Retry
+	// when it finds a master.
 	Seek()
 }
 
-// Connector makes an Uplink to the master at address, host:port, and tells
-// the own address that it was made from.
+// Connector connects to the master at address (host:port). It also returns the connection's local address.
 type Connector func(ctx context.Context, address string) (link Uplink, own string, err error)
 
-// Podman is what the agent needs of the engine on its board.
+// Podman is the subset of the container engine that the agent uses.
 type Podman interface {
 	Watch(ctx context.Context, deliver func(podman.Snapshot))
 	Stats(ctx context.Context) ([]podman.Usage, error)
@@ -62,39 +58,38 @@ type Podman interface {
 // Checker runs the readiness checks that are cheap enough for a running node.
 type Checker interface {
 	Run(ctx context.Context, gate readiness.Gate) readiness.Report
-	// AwaitVoltageAlarm returns true at an alarm, which Run reports from then on, and false when ctx ends.
+	// AwaitVoltageAlarm blocks until an undervoltage alarm occurs, which Run then reports. It returns false if ctx is
+	// done first.
 	AwaitVoltageAlarm(ctx context.Context) bool
 }
 
-// Status is the agent's state as a person may ask for it.
+// Status is a snapshot of the agent's state for display.
 type Status struct {
 	Mode   Mode
 	Reason string
-	// Since when it is in the mode; while Online or CatchingUp, since when it is
-	// attached.
+	// Since is when the agent entered Mode. In Online and CatchingUp, it is when the agent attached.
 	Since time.Time
-	// Waiting counts what is to be sent to the masters and is not yet.
+	// Waiting is the number of outbox entries not yet sent to the masters.
 	Waiting int
-	// Master is the address of the master that it is attached to.
+	// Master is the address of the attached master.
 	Master       string
 	PlanRevision int64
-	// PlanAsOf is when a master said last that this is the newest plan, or gave it;
-	// zero where that is not known.
+	// PlanAsOf is when a master last sent the plan or confirmed it as the latest. It is zero if unknown.
 	PlanAsOf time.Time
-	// PlanTrouble says what is wrong with the plan that the node has kept, until a
-	// master has given one; empty where nothing is. A neighbour's does not end it.
+	// PlanTrouble describes a problem with the saved plan, if any. Only a master can clear it; a plan relayed by a
+	// neighbor does not.
 	PlanTrouble string
-	// PlanConfirmed: in the newest session a master has said that it holds no newer plan than the node had then.
+	// PlanConfirmed is true if, in the latest session, a master confirmed that it had no newer plan at that time.
 	PlanConfirmed bool
-	// NewestRevision of the plan that the masters hold, as far as they told.
+	// NewestRevision is the latest plan revision that the masters have announced.
 	NewestRevision int64
 	ApplyError     string
-	// Contested is the masters' plan that this node does not obey because it knows
-	// a newer one than they do; 0 for none. See workload.Plan.Contests.
+	// Contested is the revision of a plan from the masters that this node rejects because its own is more recent, or 0.
+	// See workload.Plan.Contests.
 	Contested int64
 }
 
-// Agent is the NodeAgent. Make it with New and run it once.
+// Agent is the node agent. Create it with New and call Run once.
 type Agent struct {
 	opts    Options
 	figures *boardStats
@@ -105,47 +100,45 @@ type Agent struct {
 		report, plan, doubt, interval, connect, check, moved, silence chan struct{}
 	}
 
-	// watched: Podman has told what runs, or that it is down; examined: the
-	// checks have run.
+	// watched is marked after Podman's first snapshot or failure, examined after the first readiness checks.
 	watched, examined first
-	// streaming has a place for each stream that is open.
+	// streaming is a semaphore that limits the number of open streams.
 	streaming chan struct{}
-	// exitRecords are watchExitRecords'.
+	// exitRecords is owned by watchExitRecords.
 	exitRecords exitRecords
 
-	// taking is held while a plan takes another one's place.
+	// taking is held while the plan is being replaced.
 	taking sync.Mutex
-	// acting is held while what is stopped on the machine itself changes, before mu.
+	// acting is held while local stops change. Acquire it before mu.
 	acting sync.Mutex
-	// telling is held while others are told of the containers, before mu.
+	// telling is held while the container list is published. Acquire it before mu.
 	telling sync.Mutex
 
 	mu     sync.Mutex
 	status Status
-	// since is when what status tells began, attached when the session was opened
-	// that is open.
+	// since is when the current status began; attached is when the current session opened.
 	since, attached moment
 	disconnection   disconnection
-	// leave ends the session that is open; nil before the first.
+	// leave closes the current session. It is nil before the first session.
 	leave context.CancelFunc
-	// advertise is the address that is told; see Identity.Advertise.
+	// advertise is the address reported to the masters; see Identity.Advertise.
 	advertise string
-	// loggedReasons are the kinds of reasons that were said in this mode.
+	// loggedReasons holds the kinds of reasons already logged in the current mode.
 	loggedReasons map[string]bool
 	epoch         workload.Epoch
-	// epochUnkept: SaveEpoch has failed for it.
+	// epochUnkept is true if SaveEpoch failed for epoch.
 	epochUnkept bool
 	plan        workload.Plan
-	stops       map[string]localStop // by instance
-	// stopsUnkept: they are not on the disk.
+	stops       map[string]localStop // by instance ID
+	// stopsUnkept is true if stops could not be saved.
 	stopsUnkept bool
-	takenAt     time.Time // when a master gave the plan
-	// view is what the masters told last; its AsOf is that of heardLast, which is when
-	// one said something last.
+	takenAt     time.Time // when the plan was received from a master
+	// view is the latest view from the masters. Its AsOf comes from heardLast, the time of the last message from a
+	// master.
 	view       workload.View
 	heardLast  moment
 	containers []workload.Container
-	processes  []podman.Container // the same, as Podman tells them
+	processes  []podman.Container // containers, in Podman's representation
 	complete   bool
 	podmanVer  string
 	podmanErr  string
@@ -155,29 +148,27 @@ type Agent struct {
 	warnings   map[string]warning // by kind
 	upgrade    *workload.UpgradeProgress
 	newestPlan int64
-	// retryPlan is when a refused plan may be tried again, and refusals how long that is each time.
+	// retryPlan is when a rejected plan may be retried; refusals is the backoff between retries.
 	retryPlan time.Time
 	refusals  *backoff.ExponentialBackOff
-	// lease is a master's word that counts once its plan is obeyed.
+	// lease is the latest grant from a master. It takes effect once its plan revision is applied.
 	lease leaseGrant
-	// agreed: the masters' plan that this node does not obey has all exclusive
-	// instances of the one that it keeps.
+	// agreed is true if the contested plan contains all exclusive instances of the node's own plan.
 	agreed    bool
 	reportSeq uint64
-	raised    map[string]moment // by kind of alert
+	raised    map[string]moment // by alert kind
 	resources topology.Resources
-	// alerting are the alerts that are kept as raised, by their kinds.
+	// alerting holds the alerts recorded in the outbox as raised, by kind.
 	alerting map[string]workload.Alert
 
-	// received is the newest entry of the outbox that the attached master has, 0
-	// while it is not known.
+	// received is the sequence number of the last outbox entry that the attached master has, or 0 if unknown.
 	received      atomic.Uint64
 	eventLimiters eventLimiters
-	// instances are what was told of them; the loop of the instances owns it.
+	// instances holds the last recorded state of each instance. It is owned by the runner's goroutine.
 	instances map[string]recordedInstance
 }
 
-// New loads the plan and the view that the node kept.
+// New returns an Agent with the plan and view loaded from disk.
 func New(o Options) (*Agent, error) {
 	o.complete()
 	a := &Agent{opts: o, epoch: o.Epoch, loggedReasons: map[string]bool{}, warnings: map[string]warning{}, raised: map[string]moment{}, figures: newBoardStats(o.Identity.DataDir, o.PodmanRoot, o.Now), advertise: o.Identity.Advertise}
@@ -187,7 +178,7 @@ func New(o Options) (*Agent, error) {
 	for _, c := range []*chan struct{}{&a.wake.report, &a.wake.plan, &a.wake.doubt, &a.wake.interval, &a.wake.connect, &a.wake.check, &a.wake.moved, &a.wake.silence} {
 		*c = make(chan struct{}, 1)
 	}
-	a.status = Status{Mode: ModeOffline, Reason: "no master has been reached yet"}
+	a.status = Status{Mode: ModeOffline, Reason: "not connected to a master yet"}
 	a.since = a.moment()
 	a.resources = Resources(context.Background(), o.Identity.DataDir)
 	a.devices = &devices{dir: o.DeviceDir, logger: o.Logger}
@@ -203,7 +194,7 @@ func New(o Options) (*Agent, error) {
 			wake.Up(a.exitRecords.changed)
 			a.recordInstances()
 			wake.Up(a.wake.report)
-			a.publishContainers() // their health
+			a.publishContainers() // container health may have changed
 		},
 	})
 	if err != nil {
@@ -213,9 +204,8 @@ func New(o Options) (*Agent, error) {
 	return a, nil
 }
 
-// Run works until ctx ends. It obeys the plan from the disk before it looks
-// for a master, and looks for none any more once the cluster has removed the
-// node.
+// Run runs the agent until ctx is done. It applies the saved plan before connecting to a master, and stops reconnecting
+// once the node is removed from the cluster.
 func (a *Agent) Run(ctx context.Context) error {
 	kept := a.inForce()
 	switch {
@@ -223,14 +213,14 @@ func (a *Agent) Run(ctx context.Context) error {
 		a.work.Obey(nil, true)
 	case kept.Revision > 0:
 		if err := a.obey(kept); err != nil {
-			a.opts.Logger.Error("the kept plan is not obeyed", "revision", kept.Revision, "error", err)
+			a.opts.Logger.Error("cannot apply the saved plan", "revision", kept.Revision, "error", err)
 			a.mu.Lock()
-			a.plan, a.status.ApplyError = workload.Plan{}, err.Error() // a master sends it again
+			a.plan, a.status.ApplyError = workload.Plan{}, err.Error() // a master will resend it
 			a.mu.Unlock()
 		}
 	}
 	defer a.runOutbox()()
-	a.event("Started", workload.SeverityInfo, fmt.Sprintf("piccolo %s starts on %s, whose machine has been up for %s", a.opts.Identity.Version, a.opts.Identity.Name, a.opts.Clock.Now().Round(time.Second)))
+	a.event("Started", workload.SeverityInfo, fmt.Sprintf("piccolo %s started on %s (system uptime %s)", a.opts.Identity.Version, a.opts.Identity.Name, a.opts.Clock.Now().Round(time.Second)))
 	if trouble := a.Status().PlanTrouble; trouble != "" {
 		a.event("PlanDamaged", workload.SeverityWarning, trouble)
 	}
@@ -251,7 +241,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.stayConnected(ctx) })
 	err := g.Wait()
 	a.saveExitRecords()
-	a.keepView() // what is known now is what a cold start without a master tells
+	a.keepView() // for a cold start without a master
 	if err != nil && outer.Err() == nil {
 		return fmt.Errorf("run agent: %w", err)
 	}
@@ -263,21 +253,21 @@ func (a *Agent) devicesChanged() {
 	wake.Up(a.wake.report)
 }
 
-// runOutbox writes down what happens until the function that it returns is called.
+// runOutbox runs the outbox until stop is called.
 func (a *Agent) runOutbox() (stop func()) {
 	if a.opts.Outbox == nil {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var writing sync.WaitGroup
-	writing.Go(func() { _ = a.opts.Outbox.Run(ctx) }) // it tells of its troubles itself
+	writing.Go(func() { _ = a.opts.Outbox.Run(ctx) }) // the outbox reports its own errors
 	return func() {
 		cancel()
 		writing.Wait()
 	}
 }
 
-// Status tells how the agent stands now.
+// Status returns the agent's current state.
 func (a *Agent) Status() Status {
 	waiting := a.unsent()
 	a.mu.Lock()
@@ -296,15 +286,14 @@ func (a *Agent) Status() Status {
 	return s
 }
 
-// View returns what the node knows of the cluster, and when a master was heard
-// of last.
+// View returns the node's latest view of the cluster. Its AsOf is the time of the last message from a master.
 func (a *Agent) View() workload.View {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.knownView()
 }
 
-// knownView is the view with the time of a master's last word. The caller holds mu.
+// knownView is like View, but the caller must hold mu.
 func (a *Agent) knownView() workload.View {
 	a.heardLast = a.redated(a.heardLast)
 	v := a.view
@@ -312,38 +301,36 @@ func (a *Agent) knownView() workload.View {
 	return v
 }
 
-// Containers returns what Podman runs on this board.
+// Containers returns the Podman containers on this node.
 func (a *Agent) Containers() []workload.Container {
 	containers, _ := a.AllContainers()
 	return containers
 }
 
-// AllContainers is Containers, and whether they are all: not before Podman has answered, nor while it does not.
+// AllContainers is like Containers, but also reports whether the list is complete. It is incomplete until Podman first
+// responds and while Podman is down.
 func (a *Agent) AllContainers() (_ []workload.Container, complete bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.known(a.containers), a.complete
 }
 
-// FlashMBPerDay is what is written to the disks that hold the data directory,
-// Podman's storage and the journal, by everything on the board, in MB (10^6 bytes)
-// a day, at the pace since the daemon's start; 0 until ten minutes have passed.
+// FlashMBPerDay returns the average write rate since the daemon started, in MB (10^6 bytes) per day. It covers all
+// processes on the disks that hold the data directory, Podman's storage and the journal. It is 0 for the first ten
+// minutes.
 func (a *Agent) FlashMBPerDay(ctx context.Context) float64 { return a.figures.FlashMBPerDay(ctx) }
 
-// ProgramMemory is what the programs hold that the board runs to be in a cluster, in
-// bytes, by their names.
+// ProgramMemory returns the memory used by piccolo, Podman and their helper processes, in bytes by process name.
 func (a *Agent) ProgramMemory() map[string]uint64 { return a.figures.programMemory() }
 
-// MemoryOverhead is the sum of ProgramMemory, in MiB.
+// MemoryOverhead returns the sum of ProgramMemory in MiB.
 func (a *Agent) MemoryOverhead() int { return a.figures.memoryOverhead() }
 
-// CheckMaster asks the agent to find out at once whether its master still answers:
-// gossip has lost it.
+// CheckMaster makes the agent probe its master immediately. Call it when the master is suspected to be down.
 func (a *Agent) CheckMaster() { wake.Up(a.wake.doubt) }
 
-// Abandon ends the session with a master, so that another one is looked for:
-// the mesh knows for certain that it is not reached. One with another master
-// goes on.
+// Abandon closes the session with master, which gossip has found unreachable, so that the agent tries another one. It
+// does nothing if the agent is attached to a different master.
 func (a *Agent) Abandon(master string) {
 	a.mu.Lock()
 	leave := a.leave
@@ -356,19 +343,17 @@ func (a *Agent) Abandon(master string) {
 	}
 }
 
-// SendHeartbeat sends a heartbeat now: something that goes with it has changed.
+// SendHeartbeat triggers an immediate heartbeat. Call it when the heartbeat's content has changed.
 func (a *Agent) SendHeartbeat() { wake.Up(a.wake.interval) }
 
-// ReportSoon sends a report soon: something in it has changed.
+// ReportSoon schedules a report. Call it when the report's content has changed.
 func (a *Agent) ReportSoon() { wake.Up(a.wake.report) }
 
-// Retry asks an agent that is waiting to look for a master now: gossip has
-// seen one.
+// Retry skips the current reconnect delay. Call it when a master has been discovered.
 func (a *Agent) Retry() { wake.Up(a.wake.connect) }
 
-// SetAddress says that this node has another address than before: it attaches
-// again and tells advertise, or, where that is empty, the one from which it
-// reaches its master then.
+// SetAddress makes the agent reattach after the node's address has changed. The agent reports advertise as its address
+// or, if that is empty, the local address of the new connection.
 func (a *Agent) SetAddress(advertise string) {
 	a.mu.Lock()
 	a.advertise = advertise

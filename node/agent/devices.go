@@ -16,18 +16,15 @@ import (
 )
 
 const (
-	// maxDevices bounds the paths that are told, maxDeviceDepth how far below /dev
-	// they are looked for, and maxDeviceDirs the folders that are watched.
+	// Limits on the number of reported paths, the search depth below /dev and the number of watched directories.
 	maxDevices     = 500
 	maxDeviceDepth = 3
 	maxDeviceDirs  = 100
-	// folderSettle is how long a change of folders may go on before it is looked at:
-	// what is plugged in makes several names.
+	// folderSettle debounces directory changes, because plugging in a device creates several names.
 	folderSettle = 300 * time.Millisecond
 )
 
-// noDevice are folders and names below /dev that are no device for a container,
-// or change all the time. A name that ends in * stands for all that begin so.
+// noDevice lists glob patterns for entries of /dev that are useless to containers or change constantly.
 var noDevice = []string{
 	"block", "bsg", "char", "console", "core", "fd", "hugepages", "initctl", "log", "loop*", "mqueue",
 	"ptmx", "pts", "shm", "stderr", "stdin", "stdout", "tty?*", "vcs*", "ram*", "dm-*",
@@ -35,11 +32,11 @@ var noDevice = []string{
 	"vga_arbiter", "btrfs-control", "loop-control", "cpu_dma_latency", ".*",
 }
 
-// wholeFolders are told as they are, and not what is in them: a device on the USB
-// has another number each time that it is plugged in, and a disk has many names.
+// wholeFolders are reported without their contents: a USB device gets a new number each time it is plugged in, and a
+// disk has many names.
 var wholeFolders = []string{"bus/usb", "disk/by-uuid", "disk/by-partuuid", "disk/by-partlabel", "disk/by-path", "disk/by-diskseq", "disk/by-loop-inode", "disk/by-loop-ref"}
 
-// wantedTTY are the serial lines among the terminals.
+// wantedTTY matches the terminals that are serial ports.
 var wantedTTY = []string{"ttyUSB*", "ttyACM*", "ttyAMA*", "ttyS*", "ttyTHS*", "ttymxc*", "ttyO*", "ttySC*", "ttyGS*", "ttyrpmsg*"}
 
 func matches(patterns []string, name string) bool {
@@ -49,8 +46,8 @@ func matches(patterns []string, name string) bool {
 	})
 }
 
-// devices finds what containers may ask for below a folder such as /dev: device
-// nodes, links to them, and the folders of both, such as /dev/snd.
+// devices tracks the paths that containers can request below a directory such as /dev: device nodes, symlinks to them,
+// and their parent directories, such as /dev/snd.
 type devices struct {
 	dir    string
 	logger *slog.Logger
@@ -58,22 +55,21 @@ type devices struct {
 	paths  []string
 }
 
-// known lists the paths, as they are named below /dev, sorted.
+// known returns the sorted paths, each starting with /dev.
 func (d *devices) known() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.paths
 }
 
-// rescan lists the paths again, and the folders that they are in. It reports
-// whether they have changed.
+// rescan refreshes the paths. It returns the directories to watch and reports whether the paths changed.
 func (d *devices) rescan() (dirs []string, changed bool) {
 	paths, folders := []string{}, map[string]bool{}
 	err := filepath.WalkDir(d.dir, func(path string, e fs.DirEntry, err error) error {
 		rel, relErr := filepath.Rel(d.dir, path)
 		switch {
 		case err != nil || relErr != nil:
-			return nil //nolint:nilerr // it went away, or is nobody's business
+			return nil //nolint:nilerr // skip entries that vanished or are unreadable
 		case rel == ".":
 			dirs = append(dirs, path)
 			return nil
@@ -99,7 +95,7 @@ func (d *devices) rescan() (dirs []string, changed bool) {
 		return nil
 	})
 	if err != nil {
-		d.logger.Warn("the board's devices cannot be listed", "error", err)
+		d.logger.Warn("cannot list devices", "error", err)
 	}
 	for rel := range folders {
 		paths = append(paths, "/dev/"+rel)
@@ -112,21 +108,21 @@ func (d *devices) rescan() (dirs []string, changed bool) {
 	return dirs, changed
 }
 
-// isDevice reports whether a path is a device or leads to one.
+// isDevice reports whether path is a device or a symlink to one.
 func isDevice(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode()&fs.ModeDevice != 0
 }
 
-// watch calls onChange whenever the paths have changed, until ctx ends. Where the
-// kernel gives no events they stay as they were at the start.
+// watch calls onChange whenever the paths change, until ctx is done. If file system events are unavailable, it scans
+// only once.
 func (d *devices) watch(ctx context.Context, onChange func()) error {
 	if _, err := os.Stat(d.dir); errors.Is(err, fs.ErrNotExist) {
-		return nil // nothing would ever tell that it has come
+		return nil // its creation cannot be watched
 	}
 	events, err := machine.WatchFolders()
 	if err != nil {
-		d.logger.Warn("changes of the board's devices are not seen", "error", err)
+		d.logger.Warn("cannot watch for device changes", "error", err)
 		if _, changed := d.rescan(); changed {
 			onChange()
 		}
@@ -134,7 +130,7 @@ func (d *devices) watch(ctx context.Context, onChange func()) error {
 	}
 	return eachChange(ctx, events, func() {
 		dirs, changed := d.rescan()
-		if events.Follow(dirs) { // a folder may have changed before it was watched
+		if events.Follow(dirs) { // a directory may have changed before the watch began
 			_, again := d.rescan()
 			changed = changed || again
 		}
@@ -144,8 +140,7 @@ func (d *devices) watch(ctx context.Context, onChange func()) error {
 	})
 }
 
-// eachChange calls look at once, and when the folders that it has the events follow have changed and settled, until
-// ctx ends. It closes the events.
+// eachChange calls look immediately and after each debounced event, until ctx is done. It closes events.
 func eachChange(ctx context.Context, events *machine.FolderEvents, look func()) error {
 	defer events.Close()
 	for {
@@ -161,22 +156,22 @@ func eachChange(ctx context.Context, events *machine.FolderEvents, look func()) 
 	}
 }
 
-// NetworksReloaded is to be called after Podman has attached its containers again, which drops their routes.
+// NetworksReloaded must be called after Podman reattaches its containers, which drops their routes.
 func (a *Agent) NetworksReloaded() { a.work.NetworksChanged() }
 
-// watchNetworks has Podman's networks listed again when a file of one has come or gone, until
-// ctx ends. Podman itself tells nobody, and is not to be woken without need.
+// watchNetworks refreshes the list of Podman networks whenever a network file is created or removed, until ctx is done.
+// Podman does not report these changes, and polling would keep waking it.
 func (a *Agent) watchNetworks(ctx context.Context) error {
 	if len(a.opts.NetworkDirs) == 0 {
 		return nil
 	}
 	events, err := machine.WatchFolders()
 	if err != nil {
-		a.opts.Logger.Warn("a network that is made by hand is not noticed before Podman starts again", "error", err)
+		a.opts.Logger.Warn("cannot watch Podman networks; manually created networks are not detected until Podman restarts", "error", err)
 		return nil
 	}
 	var dirs []string
-	for _, dir := range a.opts.NetworkDirs { // Podman makes it with the first network
+	for _, dir := range a.opts.NetworkDirs { // Podman creates dir with the first network
 		dirs = append(dirs, filepath.Dir(dir), dir)
 	}
 	return eachChange(ctx, events, func() {

@@ -9,40 +9,38 @@ import (
 	"piccolo.io/piccolo/store/cache"
 )
 
-// silenceName is what the node keeps while it hears no master.
+// silenceName is the cache entry that holds the disconnectionRecord.
 const silenceName = "silence"
 
-// silenceFirst is how long a silence lasts at least before it is kept: most are
-// over by then, and cost the flash nothing.
+// silenceFirst is how long a disconnection must last before it is saved. Most end sooner and cause no disk write.
 const silenceFirst = 15 * time.Second
 
-// disconnectionRecord is on the disk while no master is heard, so that a reboot does not
-// start the silence over.
+// disconnectionRecord is stored on disk while no master is reachable, so that a reboot does not reset the time spent
+// disconnected.
 type disconnectionRecord struct {
-	// Since when the node is offline, by its own clock, for people.
+	// Since is when the node went offline, by its wall clock. It is for display only.
 	Since time.Time `json:"since"`
-	// Up is Since by the same clock as From; 0 where it was before that run.
+	// Up is Since on the same clock as From, or 0 if Since was in an earlier boot.
 	Up time.Duration `json:"up,omitempty"`
-	// Boot is the machine's run in which the record was written, and From the
-	// clock that counts suspend when a master was heard last: in the same run that
-	// is exact.
+	// Boot is the boot ID when the record was written. From is the last contact with a master on the boot-time clock,
+	// which includes suspend. It is exact within the same boot.
 	Boot string        `json:"boot"`
 	From time.Duration `json:"from"`
-	// Counts is how long the silence has lasted where that run is over: as long as
-	// it could have lasted before the next record.
+	// Counts is the duration to assume after a reboot: the longest that the disconnection could have lasted before the
+	// next record was due.
 	Counts time.Duration `json:"counts"`
 }
 
-// disconnection is since when the node hears no master.
+// disconnection tracks how long the node has been without a master.
 type disconnection struct {
-	from time.Duration // by the clock that counts suspend; negative is before the boot
-	// kept: there is a record; heard: it is of a silence that is over.
+	from time.Duration // on the boot-time clock; negative if before this boot
+	// kept is true if a record exists on disk; heard is true if that disconnection has ended.
 	kept, heard bool
-	due         time.Duration // the length of the silence at the next record, 0 for none
-	counts      time.Duration // the record's
+	due         time.Duration // duration at which the next record is due, or 0 for none
+	counts      time.Duration // Counts of the saved record
 }
 
-// lasted is the length of the silence by a record when the daemon starts.
+// lasted returns the duration of the disconnection at daemon startup.
 func (r disconnectionRecord) lasted(boot string, now time.Duration) time.Duration {
 	if r.Boot == boot && boot != "" && now >= r.From {
 		return now - r.From
@@ -50,12 +48,11 @@ func (r disconnectionRecord) lasted(boot string, now time.Duration) time.Duratio
 	return r.Counts
 }
 
-// following is the length of the silence at the record after one at length, an
-// eighth later: few writes, however long it lasts.
+// following returns the duration at which the next record is due. It grows by an eighth, so that even a long
+// disconnection causes few writes.
 func following(length time.Duration) time.Duration { return length + max(length/8, silenceFirst) }
 
-// loadDisconnection takes up a silence that an earlier daemon has kept, and tells for
-// how long it has lasted.
+// loadDisconnection restores the disconnection saved by a previous daemon and returns its duration.
 func (a *Agent) loadDisconnection() time.Duration {
 	now := a.opts.Clock.Now()
 	a.disconnection = disconnection{from: now, due: silenceFirst}
@@ -64,13 +61,12 @@ func (a *Agent) loadDisconnection() time.Duration {
 	case errors.Is(err, cache.ErrNotFound):
 		return 0
 	case err != nil:
-		a.opts.Logger.Warn("for how long no master has been heard is not known any more; it counts from now on", "error", err)
+		a.opts.Logger.Warn("cannot read the time spent offline; counting from now", "error", err)
 		a.disconnection.kept = true
 		return 0
 	}
 	lasted := r.Value.lasted(a.opts.BootID, now)
-	// A new record is due at once: without it a board that is rebooted again and
-	// again would be silent for as long as it was at the first time.
+	// A new record is due immediately. Otherwise the duration would never grow on a node that reboots repeatedly.
 	a.disconnection = disconnection{from: now - lasted, kept: true, due: lasted, counts: r.Value.Counts}
 	a.since = moment{at: r.Value.Since}
 	if r.Value.Boot == a.opts.BootID && a.opts.BootID != "" {
@@ -79,8 +75,7 @@ func (a *Agent) loadDisconnection() time.Duration {
 	return lasted
 }
 
-// endDisconnection ends the silence: a master has acknowledged a sign of life that was sent
-// at a time.
+// endDisconnection records that a master has acknowledged the heartbeat sent at the given time.
 func (a *Agent) endDisconnection(sent time.Duration) {
 	a.mu.Lock()
 	s := &a.disconnection
@@ -92,8 +87,7 @@ func (a *Agent) endDisconnection(sent time.Duration) {
 	}
 }
 
-// watchDisconnection keeps on the disk for how long no master has been heard, until done
-// ends.
+// watchDisconnection keeps the disconnectionRecord up to date until done is closed.
 func (a *Agent) watchDisconnection(done <-chan struct{}) error {
 	alarm, err := a.opts.Clock.Alarm()
 	if err != nil {
@@ -111,8 +105,8 @@ func (a *Agent) watchDisconnection(done <-chan struct{}) error {
 	}
 }
 
-// recordDisconnection writes or removes the record if that is due, and tells when it is to
-// be called again, 0 for not before something changes.
+// recordDisconnection writes or removes the record if that is due. It returns when to call it again, or 0 to wait for a
+// change.
 func (a *Agent) recordDisconnection() time.Duration {
 	now := a.opts.Clock.Now()
 	a.mu.Lock()
@@ -125,12 +119,12 @@ func (a *Agent) recordDisconnection() time.Duration {
 			a.saveDisconnection(func() error { return a.opts.Cache.Remove(silenceName) }, false, silenceFirst)
 		}
 		return 0
-	case s.kept && !s.heard && s.counts > longest: // nothing depends on more
+	case s.kept && !s.heard && s.counts > longest: // past every instance's StopAfter
 		return 0
 	case length < s.due:
 		return s.from + s.due
 	}
-	if !s.kept || s.heard { // the masters' last word, for a power cut from now on
+	if !s.kept || s.heard { // save the latest view in case of a power cut
 		a.keepView()
 	}
 	r := disconnectionRecord{Since: since.at, Up: since.up, Boot: a.opts.BootID, From: s.from, Counts: following(length)}
@@ -144,13 +138,13 @@ func (a *Agent) saveDisconnection(save func() error, kept bool, due time.Duratio
 	defer a.mu.Unlock()
 	a.disconnection.due = due
 	if err != nil {
-		a.opts.Logger.Warn("for how long no master has been heard is not kept", "error", err)
+		a.opts.Logger.Warn("cannot save the time spent offline", "error", err)
 		return
 	}
 	a.disconnection.kept, a.disconnection.heard, a.disconnection.counts = kept, false, due
 }
 
-// longestStopAfter of the plan's instances. The caller holds mu.
+// longestStopAfter returns the largest StopAfter in the plan. The caller must hold mu.
 func (a *Agent) longestStopAfter() time.Duration {
 	var longest time.Duration
 	for _, i := range a.plan.Instances {
@@ -159,19 +153,18 @@ func (a *Agent) longestStopAfter() time.Duration {
 	return longest
 }
 
-// leaseGrant is a master's acknowledgement of a sign of life that was sent at sent, and
-// how long the node's lease lasts from then on. It counts for a node that obeys
-// the plan of that revision: an earlier one may have exclusive instances that run
-// elsewhere by now.
+// leaseGrant is a master's acknowledgment of a heartbeat. The lease runs for lasts, starting at sent. It is valid only
+// once the node has applied the given plan revision, because an older plan may contain exclusive instances that now run
+// elsewhere.
 type leaseGrant struct {
 	sent, lasts time.Duration
 	revision    int64
 }
 
-// acknowledged takes a master's answer to a sign of life that was sent at sent.
+// acknowledged handles the reply to the heartbeat sent at the given time.
 func (a *Agent) acknowledged(sent time.Duration, reply workload.HeartbeatReply) {
 	a.mu.Lock()
-	if sent >= a.lease.sent { // answers may overtake each other
+	if sent >= a.lease.sent { // replies may arrive out of order
 		a.lease = leaseGrant{sent: sent, lasts: reply.Lease, revision: reply.PlanRevision}
 	}
 	a.mu.Unlock()
@@ -180,9 +173,9 @@ func (a *Agent) acknowledged(sent time.Duration, reply workload.HeartbeatReply) 
 	a.publishLease()
 }
 
-// publishLease tells of the newest word if it counts. A node that keeps a plan which the
-// masters have lost goes by their word as far as theirs has the same exclusive
-// instances: of others they cannot know that nobody else runs them.
+// publishLease passes the latest lease to the runner if it is valid. A node with a contested plan accepts the lease
+// only if the masters' plan contains all of its exclusive instances. The masters cannot guarantee that any others are
+// not running elsewhere.
 func (a *Agent) publishLease() {
 	a.mu.Lock()
 	obeyed := a.plan.Revision

@@ -1,8 +1,6 @@
-// Package agent is the NodeAgent, which runs on every node: it keeps a session
-// with a master, reports what the node is and what Podman runs, and obeys the
-// newest plan.
+// Package agent implements the node agent, which runs on every node. It keeps a session with a master, reports the
+// state of the node and its containers, and applies the latest plan.
 //
-// Its loops do not know whether a master can be reached; they know only the
-// newest plan, which lies on disk before it is obeyed. What it needs of a
-// master it declares as the interface Uplink; package node gives it one.
+// Containers are managed from the latest plan alone, whether or not a master is reachable. A plan is saved to disk
+// before it is applied. The agent talks to a master only through [Uplink].
 package agent

@@ -29,33 +29,30 @@ import (
 
 const mib = 1 << 20
 
-// boardStats reads what the board has and uses. A figure that the board does not
-// give is left zero: it is never a reason to fail.
+// boardStats collects the node's resources and usage. A metric that is unavailable is left zero and is never an error.
 type boardStats struct {
 	dataDir string
-	// written are the directories that are written to: the daemon's, Podman's and the journal's.
+	// written lists the directories that the daemon, Podman and the journal write to.
 	written []string
 	now     func() time.Time
 	started time.Time
-	// base is what had been written at baseAt, when the start settled: the
-	// pace of writing to flash is counted from then on.
+	// base is the number of bytes written as of baseAt, after startup. The write rate is measured from there.
 	mu      sync.Mutex
 	base    uint64
 	baseAt  time.Time
 	process *process.Process
-	// memory is what the cluster's programs held at memoryAt.
+	// memory caches the result of programMemory as of memoryAt.
 	memory   map[string]uint64
 	memoryAt time.Time
 }
 
 const (
-	// settleTime after the start, before the pace of writing is counted.
+	// settleTime is the time after startup that is excluded from the write rate.
 	settleTime = 30 * time.Second
-	// paceTime must pass before a pace is told: a single write in the first
-	// minute would look like a worn card.
+	// paceTime is the minimum period over which the write rate is measured. A single early write would otherwise look
+	// like heavy SD card wear.
 	paceTime = 10 * time.Minute
-	// memoryTime is how old the figure of the programs' memory may be: all processes
-	// are looked at for it.
+	// memoryTime is how long memory usage is cached, because measuring it scans all processes.
 	memoryTime = time.Minute
 )
 
@@ -67,8 +64,8 @@ func newBoardStats(dataDir, podmanRoot string, now func() time.Time) *boardStats
 	return &boardStats{dataDir: dataDir, written: []string{dataDir, cmp.Or(podmanRoot, dataDir), journalDir}, now: now, started: time.Now(), process: p}
 }
 
-// Resources are what this board has: logical processors, memory in MiB, and
-// the size in GiB of the file system that dir is on. What cannot be read is 0.
+// Resources returns the node's logical CPUs, its memory in MiB, and the size in GiB of the file system that contains
+// dir. Values that cannot be read are 0.
 func Resources(ctx context.Context, dir string) topology.Resources {
 	var r topology.Resources
 	if n, err := cpu.CountsWithContext(ctx, true); err == nil {
@@ -118,7 +115,7 @@ func (f *boardStats) usage(ctx context.Context) topology.Usage {
 	return u
 }
 
-// diskWritten is what was written to all the board's disks that the cluster uses, since the board started.
+// diskWritten returns the bytes written since boot to the disks that the cluster uses.
 func (f *boardStats) diskWritten() uint64 {
 	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
@@ -127,7 +124,7 @@ func (f *boardStats) diskWritten() uint64 {
 	return diskWritten(disks("/sys", mounts, f.written...))
 }
 
-// programMemory is at most memoryTime old.
+// programMemory returns memory usage that is at most memoryTime old.
 func (f *boardStats) programMemory() map[string]uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -145,11 +142,8 @@ func (f *boardStats) memoryOverhead() int {
 	return int(sum / mib)
 }
 
-// FlashMBPerDay is what is written to the disks that hold the data directory,
-// Podman's storage and the journal, by everything on this board, in MB (10^6
-// bytes) a day, at the pace since the start settled. Where the kernel does not
-// tell of them it is what this process alone writes. 0 until there is enough to
-// tell.
+// FlashMBPerDay implements Agent.FlashMBPerDay. If the kernel has no statistics for the disks, it counts only this
+// process's writes.
 func (f *boardStats) FlashMBPerDay(ctx context.Context) float64 {
 	written := f.diskWritten()
 	if written == 0 && f.process != nil {
@@ -172,13 +166,13 @@ func (f *boardStats) FlashMBPerDay(ctx context.Context) float64 {
 	return roundTenths(float64(written-f.base) / 1e6 * float64(24*time.Hour) / float64(span))
 }
 
-// roundTenths rounds to one decimal: more digits than that are noise.
+// roundTenths rounds to one decimal place; further digits are noise.
 func roundTenths(x float64) float64 { return math.Round(x*10) / 10 }
 
-// journalDir is where systemd keeps the journal, if it is on a disk at all.
+// journalDir is where systemd stores a persistent journal.
 const journalDir = "/var/log/journal"
 
-// below is the mount that a directory lies on, of all in the order in which they lie on one another.
+// below returns the mount that contains dir. mounts must be in mount order.
 func below(mounts []*mountinfo.Info, dir string) *mountinfo.Info {
 	on := &mountinfo.Info{}
 	for _, m := range mounts {
@@ -189,18 +183,18 @@ func below(mounts []*mountinfo.Info, dir string) *mountinfo.Info {
 	return on
 }
 
-// disks are the physical disks below directories, as directories of sysfs, each once.
+// disks returns the sysfs directories of the physical disks that hold dirs, without duplicates.
 func disks(sys string, mounts []*mountinfo.Info, dirs ...string) []string {
 	found := map[string]bool{}
 	for _, dir := range dirs {
 		m := below(mounts, dir)
-		if m.FSType == "overlay" { // what is written goes to its upper directory
+		if m.FSType == "overlay" { // writes go to the upper directory
 			_, rest, _ := strings.Cut(m.VFSOptions, "upperdir=")
 			upper, _, _ := strings.Cut(rest, ",")
 			m = below(mounts, strings.ReplaceAll(upper, `\040`, " "))
 		}
 		device := filepath.Join(sys, "dev/block", fmt.Sprintf("%d:%d", m.Major, m.Minor))
-		if m.Major == 0 { // btrfs has numbers of its own
+		if m.Major == 0 { // btrfs uses anonymous device numbers
 			if !strings.HasPrefix(m.Source, "/dev/") {
 				continue
 			}
@@ -211,7 +205,7 @@ func disks(sys string, mounts []*mountinfo.Info, dirs ...string) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
-// physical finds the disks that a partition, or a device made of others, is on.
+// physical adds the disks underlying a partition or stacked device to found.
 func physical(device string, found map[string]bool) {
 	device, err := filepath.EvalSymlinks(device)
 	if err != nil {
@@ -229,23 +223,24 @@ func physical(device string, found map[string]bool) {
 	}
 }
 
-// diskWritten is how many bytes were written to disks since the board started.
+// diskWritten returns the bytes written to disks since boot.
 func diskWritten(disks []string) (bytes uint64) {
 	for _, disk := range disks {
 		text, err := os.ReadFile(filepath.Join(disk, "stat"))
 		if fields := strings.Fields(string(text)); err == nil && len(fields) > 6 {
 			sectors, _ := strconv.ParseUint(fields[6], 10, 64)
-			bytes += sectors * 512 // whatever the disk's own are
+			bytes += sectors * 512 // regardless of the disk's sector size
 		}
 	}
 	return bytes
 }
 
-// programs are those that a board runs to be in a cluster: the daemon, Podman's service, what watches each container,
-// and the containers' name server.
+// programs lists the processes that count as cluster overhead: the daemon, the Podman service, the container monitors
+// and the containers' DNS server.
 var programs = []string{"piccolo", "podman", "conmon", "aardvark-dns"}
 
-// programMemory is what the programs hold, in bytes, by their names. What the processes of one program share counts once.
+// programMemory returns the memory used by each of programs, in bytes. File-backed memory shared by processes of the
+// same name is counted once.
 func programMemory(proc string) map[string]uint64 {
 	own, shared := map[string]uint64{}, map[string]uint64{}
 	entries, _ := os.ReadDir(proc)

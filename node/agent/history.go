@@ -19,30 +19,28 @@ import (
 )
 
 const (
-	// tellBurst entries about one thing are kept at once, and then one in
-	// tellEvery: each costs a card some 4.5 KB, so that what never stops, such as a
-	// container that ends again and again, costs 0.25 MB a day. What comes between
-	// is counted, and the next entry says how many there were.
+	// Entries about one subject are limited to a burst of tellBurst, then one per tellEvery. Each writes about 4.5 KB
+	// to the SD card, so a crash loop costs 0.25 MB a day. The next entry reports how many were dropped.
 	tellBurst = 20
 	tellEvery = 30 * time.Minute
-	// maxTellers things have a pace of their own; all others share one.
+	// maxTellers limits the subjects with their own rate limit. Further subjects share one.
 	maxTellers = 600
 )
 
-// eventLimiter bounds how much is kept about one thing.
+// eventLimiter rate-limits the entries about one subject.
 type eventLimiter struct {
 	pace  *rate.Limiter
-	quiet int // not told since
+	quiet int // entries dropped since the last recorded one
 }
 
-// eventLimiters are those of all things. Its methods may be called at any time.
+// eventLimiters holds a limiter per subject. It is safe for concurrent use.
 type eventLimiters struct {
 	mu    sync.Mutex
 	about map[string]*eventLimiter
 }
 
-// allow reports whether an entry about a thing is kept at up, and how many were not
-// since the last one.
+// allow reports whether an entry about a subject may be recorded at uptime up, and returns how many were dropped since
+// the last one.
 func (t *eventLimiters) allow(about string, up time.Duration) (ok bool, quiet int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,8 +63,7 @@ func (t *eventLimiters) allow(about string, up time.Duration) (ok bool, quiet in
 	return true, quiet
 }
 
-// forget lets go of what is known of things that are gone: each revision of an app
-// has instances of other names.
+// forget removes the limiters of subjects that no longer exist. Instance names change with every app revision.
 func (t *eventLimiters) forget(about ...string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -75,7 +72,7 @@ func (t *eventLimiters) forget(about ...string) {
 	}
 }
 
-// record keeps an entry about a thing, at that thing's pace.
+// record adds e to the outbox unless its subject is over the rate limit.
 func (a *Agent) record(about string, e outbox.Entry) {
 	if e.Kind == outbox.KindEvent && e.Topic != topicInstance {
 		a.opts.Node.OnEvent(e.Topic, e.Message)
@@ -88,28 +85,26 @@ func (a *Agent) record(about string, e outbox.Entry) {
 		return
 	}
 	if quiet > 0 {
-		e.Message += fmt.Sprintf(" (%d changes of it before this one were not kept: there are too many)", quiet)
+		e.Message += fmt.Sprintf(" (rate limited: %d earlier changes not recorded)", quiet)
 	}
 	a.opts.Outbox.Add(e)
 }
 
-// event keeps what happened to the node itself.
+// event records an event about the node itself.
 func (a *Agent) event(topic string, severity workload.Severity, message string) {
 	a.record(topic, outbox.Entry{Kind: outbox.KindEvent, Topic: topic, Severity: string(severity), Message: message})
 }
 
 const topicInstance = "Instance"
 
-// recordedInstance is what was said of an instance.
+// recordedInstance is the last recorded state of an instance.
 type recordedInstance struct {
 	state  workload.InstanceState
 	reason string
 }
 
-// recordInstances keeps what became of the instances since it was called last: that
-// one runs, is well or ill, has ended and why, is given up, or is gone. How it gets
-// there, such as that its image is pulled, is not kept. Only the loop of the
-// instances calls it.
+// recordInstances records the instance state changes and removals since the last call. It skips transitional states,
+// such as pulling an image. Only the runner's goroutine may call it.
 func (a *Agent) recordInstances() {
 	now := map[string]recordedInstance{}
 	for _, s := range a.work.Statuses() {
@@ -124,7 +119,7 @@ func (a *Agent) recordInstances() {
 		}
 		about := "instance " + s.ID
 		if s.State == workload.StateFailed {
-			about = "failed " + s.ID // must not be lost among its attempts
+			about = "failed " + s.ID // a separate limit, so that restarts cannot suppress the failure
 		}
 		a.record(about, instanceEntry(s))
 	}
@@ -133,7 +128,7 @@ func (a *Agent) recordInstances() {
 			continue
 		}
 		if a.instances[id].state != "" {
-			a.record("instance "+id, outbox.Entry{Kind: outbox.KindEvent, Topic: topicInstance, Message: id + " is removed", Data: map[string]string{"instance": id}})
+			a.record("instance "+id, outbox.Entry{Kind: outbox.KindEvent, Topic: topicInstance, Message: id + " was removed", Data: map[string]string{"instance": id}})
 		}
 		a.eventLimiters.forget("instance "+id, "failed "+id)
 	}
@@ -164,8 +159,7 @@ func instanceEntry(s workload.InstanceStatus) outbox.Entry {
 	return e
 }
 
-// recordAlerts keeps which of the node's own alerts were raised and cleared since it
-// was called last.
+// recordAlerts records the node's alerts that were raised or cleared since the last call.
 func (a *Agent) recordAlerts() {
 	if a.opts.Outbox == nil {
 		return
@@ -195,21 +189,19 @@ func (a *Agent) recordAlert(alert workload.Alert, what string) {
 }
 
 const (
-	// historyBytes bounds one batch of what has happened.
+	// historyBytes limits the size of one batch of entries.
 	historyBytes = 64 << 10
-	// historyShare: after a batch of the backlog that took t, the link and the
-	// master are left alone for historyShare times t, so that heartbeats, plans and
-	// work have the most of both.
+	// After a backlog batch that took time t, the upload pauses for historyShare*t. This leaves most of the link and
+	// the master to heartbeats, plans and workloads.
 	historyShare = 3
-	// historyPause bounds that pause.
+	// historyPause caps that pause.
 	historyPause = 10 * time.Second
-	// historyRetryMin and Max lie between two attempts while a master takes nothing.
+	// historyRetryMin and historyRetryMax bound the retry delay while the master accepts no entries.
 	historyRetryMin = time.Second
 	historyRetryMax = time.Minute
 )
 
-// unsent counts what the master that is attached to does not have yet, or without
-// one, what no master has.
+// unsent returns the number of entries that the attached master lacks or, when not attached, that no master has.
 func (a *Agent) unsent() int {
 	if a.opts.Outbox == nil {
 		return 0
@@ -221,9 +213,8 @@ func (a *Agent) unsent() int {
 	return s.Waiting
 }
 
-// history sends what has happened: once the newest report and the plan are
-// settled and the master has told the time, first what had waited, in order, then
-// each thing as it comes.
+// history uploads the outbox: first the backlog, in order, then new entries as they arrive. It starts after the first
+// heartbeat reply, report and plan fetch.
 func (s *session) history(ctx context.Context) error {
 	box := s.a.opts.Outbox
 	if box == nil {
@@ -249,7 +240,7 @@ func (s *session) history(ctx context.Context) error {
 	for {
 		entries, err := box.Range(s.a.received.Load(), historyBytes)
 		if err != nil {
-			s.a.opts.Logger.Warn("what happened on this node is not sent, trying again", "error", err)
+			s.a.opts.Logger.Warn("cannot read node events for upload; retrying", "error", err)
 			if err := wait(ctx, historyRetryMax); err != nil {
 				return err
 			}
@@ -270,7 +261,7 @@ func (s *session) history(ctx context.Context) error {
 			return err
 		}
 		before := s.a.received.Load()
-		got := max(before, reply.Received) // a master without room takes a part, or nothing
+		got := max(before, reply.Received) // a master that is short of space accepts only some entries, or none
 		s.a.received.Store(got)
 		box.Ack(reply.Acknowledged)
 		pause := min(historyShare*time.Since(began), historyPause)
@@ -279,7 +270,7 @@ func (s *session) history(ctx context.Context) error {
 			pause = historyRetryMin
 		case got >= backlog:
 			pause = 0
-			s.a.applySignal(SignalCaughtUp, "", nil) // with what had waited; what has come since follows
+			s.a.applySignal(SignalCaughtUp, "", nil) // the backlog is sent; newer entries follow
 		}
 		if err := wait(ctx, pause); err != nil {
 			return err
@@ -287,14 +278,14 @@ func (s *session) history(ctx context.Context) error {
 	}
 }
 
-// sendHistory tries until a master takes the batch or ctx ends. A batch that is
-// not taken for what is in it is left out: it would not be taken a second time.
+// sendHistory retries until the master accepts the batch or ctx is done. It skips a batch that is rejected as invalid,
+// because a retry would fail too.
 func (s *session) sendHistory(ctx context.Context, h workload.History) (workload.HistoryReply, error) {
 	h.Node, h.Log = s.a.opts.Identity.ID, s.a.opts.Outbox.Log()
 	pause := &backoff.ExponentialBackOff{InitialInterval: historyRetryMin, Multiplier: 2, RandomizationFactor: 0.3, MaxInterval: historyRetryMax}
 	for {
 		var reply workload.HistoryReply
-		err := errors.New("the master is being asked whether it still answers")
+		err := errors.New("checking whether the master is still reachable")
 		if s.a.Status().Mode.Allows(OperationHistory) {
 			err = s.call(ctx, func(ctx context.Context) (err error) {
 				reply, err = s.link.History(ctx, h)
@@ -307,35 +298,33 @@ func (s *session) sendHistory(ctx context.Context, h workload.History) (workload
 		case ctx.Err() != nil:
 			return reply, ctx.Err()
 		case errors.Is(err, topology.ErrInvalid):
-			s.a.opts.Logger.Error("the master does not take what happened on this node", "error", err)
+			s.a.opts.Logger.Error("master rejected node events", "error", err)
 			if n := len(h.Entries); n > 0 {
 				reply.Received = h.Entries[n-1].Sequence
 			}
 			return reply, nil
 		}
-		s.a.opts.Logger.Debug("what happened on this node waits", "error", err)
+		s.a.opts.Logger.Debug("cannot send node events; retrying", "error", err)
 		if err := wait(ctx, pause.NextBackOff()); err != nil {
 			return reply, err
 		}
 	}
 }
 
-// acknowledgedHistory takes what a heartbeat's answer says.
+// acknowledgedHistory handles the acknowledgment in a heartbeat reply.
 func (a *Agent) acknowledgedHistory(r workload.HistoryReply) {
 	if a.opts.Outbox != nil && a.received.Load() >= r.Acknowledged {
 		a.opts.Outbox.Ack(r.Acknowledged)
 	}
 }
 
-// past are entries as a master gets them. Those of this boot from before the time
-// was known are dated by how long the machine had run then.
+// past converts entries for upload. Entries written in this boot before the time was known are dated by their uptime.
 func (a *Agent) past(entries []outbox.Entry) []workload.Past {
 	now := a.opts.Moment()
 	return Past(entries, workload.Past{Boot: a.opts.Outbox.Boot(), Up: now.Up, At: now.At, Trusted: now.Trusted})
 }
 
-// Past are entries of an outbox in the words of the cluster, with their times
-// corrected by now; see workload.CorrectTimes.
+// Past converts outbox entries to workload.Past and corrects their times using now; see workload.CorrectTimes.
 func Past(entries []outbox.Entry, now workload.Past) []workload.Past {
 	out := make([]workload.Past, len(entries))
 	for n, e := range entries {

@@ -17,37 +17,35 @@ import (
 )
 
 const (
-	// callTimeout bounds one call to a master.
+	// callTimeout is the timeout for one call to a master.
 	callTimeout = 5 * time.Second
-	// doubtTimeout bounds the call that finds out whether a master still lives.
+	// doubtTimeout is the timeout for probing a suspect master.
 	doubtTimeout = 700 * time.Millisecond
-	// retryMin and retryMax bound the pause between two attempts to reach a
-	// master. Pauses have jitter, so that boards that come back together do
-	// not knock together.
+	// retryMin and retryMax bound the reconnect backoff. It is jittered so that nodes that boot together do not all
+	// connect at once.
 	retryMin = 100 * time.Millisecond
 	retryMax = 2 * time.Second
-	// maxAnswers that wait to be sent up; one more is dropped, and whoever
-	// asked gives up by its own deadline.
+	// maxAnswers limits the answers queued for the master. Further answers are dropped, and their requests time out.
 	maxAnswers = 16
 )
 
-// errMoved ends a session from an address that this node no longer has.
-var errMoved = errors.New("this node's address has changed")
+// errMoved closes a session whose local address is no longer valid.
+var errMoved = errors.New("node address changed")
 
-// errNews ends an attempt to reach a master: others are known now.
-var errNews = errors.New("masters are known now that were not before")
+// errNews aborts a connection attempt because the list of masters has changed.
+var errNews = errors.New("new masters discovered")
 
-// errDoubt ends a session whose master did not answer in time.
-var errDoubt = errors.New("the master does not answer")
+// errDoubt closes a session whose master did not respond in time.
+var errDoubt = errors.New("master is not responding")
 
-// stayConnected keeps one session with one master, whichever can be reached.
+// stayConnected maintains a session with any one reachable master.
 func (a *Agent) stayConnected(ctx context.Context) error {
 	pause := backoff.NewExponentialBackOff()
 	pause.InitialInterval, pause.MaxInterval, pause.RandomizationFactor = retryMin, retryMax, 0.3
 	var word answer
 	for turn := 0; ; turn++ {
 		masters := a.masters()
-		err := errors.New("no master is known")
+		err := errors.New("no known masters")
 		if a.opts.Elsewhere != nil && !a.opts.Only {
 			a.opts.Elsewhere.Seek()
 		}
@@ -58,7 +56,7 @@ func (a *Agent) stayConnected(ctx context.Context) error {
 				pause.Reset()
 			}
 			if a.Status().Mode != ModeOffline {
-				word = answer{} // a master has let this node in meanwhile
+				word = answer{} // a master accepted this node in the meantime
 			}
 		}
 		switch {
@@ -69,12 +67,12 @@ func (a *Agent) stayConnected(ctx context.Context) error {
 			a.opts.Node.Removed(a.Status().Reason)
 			return nil
 		case errors.Is(err, errNews):
-			turn = -1 // the likeliest first
+			turn = -1 // start over with the most likely master
 			continue
 		}
 		a.applySignal(SignalLost, "", word.over(err, len(masters)))
 		if len(masters) > 0 && (turn+1)%len(masters) != 0 {
-			continue // the next one may be well
+			continue // try the next master without a delay
 		}
 		select {
 		case <-time.After(pause.NextBackOff()):
@@ -85,14 +83,14 @@ func (a *Agent) stayConnected(ctx context.Context) error {
 	}
 }
 
-// answer is what a master has said that lets this node not in. It tells more than
-// that others are not reached, for as long as it may be said again.
+// answer remembers that a master rejected this node as unknown. That error is more useful than connection errors from
+// the other masters, so it takes precedence for two rounds of attempts.
 type answer struct {
 	err  error
 	left int
 }
 
-// over is the reason to tell for one more attempt that failed, of so many masters.
+// over returns the error to report for a failed attempt, given the number of masters.
 func (w *answer) over(err error, masters int) error {
 	if errors.Is(err, topology.ErrUnknownNode) {
 		w.err, w.left = err, 2*masters
@@ -105,7 +103,7 @@ func (w *answer) over(err error, masters int) error {
 	return err
 }
 
-// masters to try: what was found elsewhere is newer than the view.
+// masters returns the addresses to try. Discovered ones come first because they are more recent than the view.
 func (a *Agent) masters() []string {
 	if a.opts.Only {
 		return a.opts.Masters
@@ -128,8 +126,7 @@ func (a *Agent) masters() []string {
 	return append(found, out...)
 }
 
-// dial connects to a master, unless others become known meanwhile: one that has
-// moved is waited for at its old address for nothing.
+// dial connects to a master. It gives up early if the list of masters changes, because this master may have moved.
 func (a *Agent) dial(ctx context.Context, master string) (link Uplink, own string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	known := a.masters()
@@ -155,10 +152,10 @@ func (a *Agent) dial(ctx context.Context, master string) (link Uplink, own strin
 	return link, own, err
 }
 
-// session is one connection from dial to end.
+// session connects to a master and runs one session until it ends.
 func (a *Agent) session(ctx context.Context, master string) error {
 	select {
-	case <-a.wake.moved: // this session begins after that
+	case <-a.wake.moved: // this session already uses the new address
 	default:
 	}
 	link, own, err := a.dial(ctx, master)
@@ -167,7 +164,7 @@ func (a *Agent) session(ctx context.Context, master string) error {
 	}
 	defer func() {
 		if err := link.Close(); err != nil {
-			a.opts.Logger.Debug("close connection", "master", master, "error", err)
+			a.opts.Logger.Debug("cannot close connection", "master", master, "error", err)
 		}
 	}()
 	own = a.address(own)
@@ -182,11 +179,11 @@ func (a *Agent) session(ctx context.Context, master string) error {
 	g.Go(func() error {
 		err := link.Attach(ctx, a.hello(own), func(n workload.Notice) { s.onNotice(ctx, n) }, s.answers)
 		if err == nil && ctx.Err() == nil {
-			err = errors.New("the master ended the session")
+			err = errors.New("master closed the session")
 		}
 		return err
 	})
-	g.Go(func() error { // the end of the session tells the master that this node has let go
+	g.Go(func() error { // closing the session acknowledges a removal to the master
 		select {
 		case <-s.removed:
 			return topology.ErrRemoved
@@ -214,7 +211,7 @@ func (a *Agent) session(ctx context.Context, master string) error {
 	return fmt.Errorf("session with master %s: %w", master, err)
 }
 
-// address is the one that is told, given that from which a master was reached.
+// address returns the address to advertise, given the connection's local address.
 func (a *Agent) address(own string) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -237,13 +234,13 @@ type session struct {
 	a        *Agent
 	link     Uplink
 	master   string
-	attached chan struct{} // closed with the first view
+	attached chan struct{} // closed when the first view arrives
 	removed  chan struct{} // capacity 1
 	refused  chan error    // capacity 1
 	answers  chan workload.Answer
-	last     atomic.Uint64 // sequence of the last heartbeat
+	last     atomic.Uint64 // sequence number of the last heartbeat
 	asked    sync.WaitGroup
-	// timed, reported and planned: the master has told the time, the first report was
-	// sent, and the newest plan obeyed or refused.
+	// timed is marked after the first heartbeat reply, reported after the first report, and planned once the latest
+	// plan is applied or rejected.
 	timed, reported, planned first
 }

@@ -13,28 +13,28 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// localName is what the node keeps of what was stopped on the machine itself.
+// localName is the cache entry that holds the local stops.
 const localName = "local"
 
-// ErrNoInstance: the node's plan has no such instance.
-var ErrNoInstance = errors.New("it has no instance on this node")
+// ErrNoInstance is returned if the node's plan has no matching instance.
+var ErrNoInstance = errors.New("no instance on this node")
 
-// localStop is a person's word on the machine itself that an instance is not to
-// run, against the plan.
+// localStop records that the user stopped an instance on the node itself, overriding the plan.
 type localStop struct {
 	At time.Time `json:"at"`
-	// Offline: it was given while no master was reached. The masters' plan counts
-	// again when one is.
+	// Offline is true if no master was reachable at the time. Such a stop ends when a master is reached.
 	Offline bool `json:"offline,omitempty"`
 }
 
-// Act stops, starts or restarts the instances of an app, or of some of its
-// services, of this node's plan, by a person's word on the machine itself. It is on
-// the disk before it counts; a disk that takes nothing is no reason to go on running
-// what may have filled it. A stop holds until a start or a restart, until the masters'
-// plan has the instance no more or stops it itself, and, given while no master was
-// reached, until one is.
-// ErrNoInstance; ErrTransition where the plan says that it is stopped.
+// Act stops, starts or restarts this node's instances of an app, or of some of its services, at the request of a local
+// user. The change is saved before it takes effect. It takes effect even if saving fails, because the app may be what
+// filled the disk.
+//
+// A stop lasts until the instance is started or restarted, or the plan removes or stops it. A stop made while offline
+// also ends when a master is reached.
+//
+// Act returns ErrNoInstance if nothing matches, and topology.ErrTransition on a start or restart of instances that the
+// plan has stopped.
 func (a *Agent) Act(app string, services []string, do workload.LocalAction) (done workload.LocalChange, err error) {
 	a.acting.Lock()
 	defer a.acting.Unlock()
@@ -54,7 +54,7 @@ func (a *Agent) Act(app string, services []string, do workload.LocalAction) (don
 	for _, id := range ids {
 		had, stopped := stops[id]
 		switch {
-		case do == workload.LocalStop && (!stopped || had.Offline && !word.Offline): // one said offline ends with the masters' return
+		case do == workload.LocalStop && (!stopped || had.Offline && !word.Offline): // make an offline stop permanent
 			stops[id] = word
 			changed = append(changed, id)
 		case do != workload.LocalStop && stopped:
@@ -65,20 +65,20 @@ func (a *Agent) Act(app string, services []string, do workload.LocalAction) (don
 		}
 	}
 	if err := a.setLocalStops(stops); err != nil {
-		a.opts.Logger.Warn("what was done on this machine itself ends with the daemon", "error", err)
+		a.opts.Logger.Warn("cannot save the local change; it will be lost when the daemon restarts", "error", err)
 		done.Unkept = err.Error()
 	}
 	if do == workload.LocalRestart {
 		a.work.Restart(ids)
 	}
 	if len(changed) > 0 {
-		a.event("Local", workload.SeverityInfo, fmt.Sprintf("%s on the machine itself: %s", do, strings.Join(changed, ", ")))
+		a.event("Local", workload.SeverityInfo, fmt.Sprintf("local %s: %s", do, strings.Join(changed, ", ")))
 	}
 	done.Instances = slices.DeleteFunc(a.Instances(), func(s workload.InstanceStatus) bool { return !slices.Contains(changed, s.ID) })
 	return done, nil
 }
 
-// localTargets are the instances that a person means.
+// localTargets returns the IDs of the instances that a local action applies to.
 func (a *Agent) localTargets(app string, services []string, do workload.LocalAction) ([]string, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -95,21 +95,20 @@ func (a *Agent) localTargets(app string, services []string, do workload.LocalAct
 	switch {
 	case len(ids)+len(halted) == 0:
 		return nil, ErrNoInstance
-	case len(ids) == 0 && do != workload.LocalStop: // it needs no word of its own, which would end with the next of the plan
-		return nil, fmt.Errorf("%w: the plan says that it is stopped", topology.ErrTransition)
+	case len(ids) == 0 && do != workload.LocalStop: // a stop succeeds without a record, which the next plan would remove
+		return nil, fmt.Errorf("%w: stopped by the cluster's plan", topology.ErrTransition)
 	}
 	return ids, nil
 }
 
-// StoppedLocally are the ids of the instances that were stopped on the machine
-// itself, sorted.
+// StoppedLocally returns the sorted IDs of the locally stopped instances.
 func (a *Agent) StoppedLocally() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Sorted(maps.Keys(a.stops))
 }
 
-// setLocalStops keeps what is stopped, and obeys it in any case. The caller holds acting.
+// setLocalStops saves stops and applies them even if saving fails. The caller must hold acting.
 func (a *Agent) setLocalStops(stops map[string]localStop) error {
 	a.mu.Lock()
 	same := maps.Equal(stops, a.stops) && !a.stopsUnkept
@@ -128,7 +127,7 @@ func (a *Agent) setLocalStops(stops map[string]localStop) error {
 	a.mu.Unlock()
 	a.applyLocalStops(stops)
 	if err != nil {
-		return fmt.Errorf("keep what is stopped on this machine: %w", err)
+		return fmt.Errorf("save local stops: %w", err)
 	}
 	return nil
 }
@@ -141,8 +140,8 @@ func (a *Agent) applyLocalStops(stops map[string]localStop) {
 	a.work.Rest(ids)
 }
 
-// Halt keeps the instances of the plan from running until the daemon ends: a node that
-// leaves would start again what is being stopped.
+// Halt keeps the plan's instances stopped until the daemon exits. Otherwise a node that is leaving would restart the
+// containers being stopped.
 func (a *Agent) Halt() {
 	a.acting.Lock()
 	defer a.acting.Unlock()
@@ -155,8 +154,7 @@ func (a *Agent) Halt() {
 	a.applyLocalStops(stops)
 }
 
-// loadLocalStops takes up what was stopped on the machine itself before the daemon's
-// start.
+// loadLocalStops restores the local stops saved by a previous daemon.
 func (a *Agent) loadLocalStops() {
 	a.stops = map[string]localStop{}
 	stops, err := cache.Load[map[string]localStop](a.opts.Cache, localName)
@@ -164,7 +162,7 @@ func (a *Agent) loadLocalStops() {
 	case errors.Is(err, cache.ErrNotFound):
 		return
 	case err != nil:
-		a.opts.Logger.Error("what was stopped on this machine itself cannot be read any more: the plan counts", "error", err)
+		a.opts.Logger.Error("cannot read local stops; following the plan", "error", err)
 		return
 	}
 	if stops.Value != nil {
@@ -173,9 +171,8 @@ func (a *Agent) loadLocalStops() {
 	a.applyLocalStops(a.stops)
 }
 
-// endLocalStops ends what the masters' plan ends: stops of instances that it has no more
-// or stops itself, and, once a master has confirmed that the plan is the newest,
-// those that were made while none was reached.
+// endLocalStops removes the local stops of instances that the plan has removed or stopped. If a master has confirmed
+// the plan as the latest, it also removes the stops made while offline.
 func (a *Agent) endLocalStops(confirmed bool) {
 	a.acting.Lock()
 	defer a.acting.Unlock()
@@ -195,10 +192,10 @@ func (a *Agent) endLocalStops(confirmed bool) {
 		}
 	}
 	if err := a.setLocalStops(stops); err != nil {
-		a.opts.Logger.Warn("what was stopped on this machine itself is so again after a restart of the daemon, until a master is reached", "error", err)
+		a.opts.Logger.Warn("cannot save local stops; after a daemon restart, the old ones apply until a master is reached", "error", err)
 	}
 	if len(lifted) > 0 {
-		a.opts.Logger.Info("a master is reached: what was stopped on this machine itself runs again, as the plan says", "instances", lifted)
-		a.event("Local", workload.SeverityInfo, "a master is reached, and its plan counts again: start "+strings.Join(lifted, ", "))
+		a.opts.Logger.Info("reconnected to a master; starting locally stopped instances as planned", "instances", lifted)
+		a.event("Local", workload.SeverityInfo, "reconnected to a master; starting locally stopped instances: "+strings.Join(lifted, ", "))
 	}
 }

@@ -14,57 +14,54 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Mode is how the agent stands with the masters. It decides what the node says
-// and what it allows, never what runs on it.
+// Mode is the state of the agent's connection to the masters. It determines what the node reports and allows, never
+// which containers run.
 type Mode string
 
 const (
-	// ModeOnline: attached to a master, which has all that this node had to say.
+	// ModeOnline means that the agent is attached to a master and has no backlog.
 	ModeOnline Mode = "Online"
-	// ModeSuspect: attached to a master that may be gone; it is being asked.
+	// ModeSuspect means that the attached master may be down and is being probed.
 	ModeSuspect Mode = "Suspect"
-	// ModeOffline: no master can be reached; work goes on by the newest plan.
+	// ModeOffline means that no master is reachable. The node keeps running its latest plan.
 	ModeOffline Mode = "Offline"
-	// ModeCatchingUp: attached to a master, which does not have all yet that
-	// happened while there was none.
+	// ModeCatchingUp means that the agent is attached to a master and is uploading its backlog of events.
 	ModeCatchingUp Mode = "CatchingUp"
-	// ModeRemoved: the cluster has removed this node.
+	// ModeRemoved means that the node was removed from the cluster.
 	ModeRemoved Mode = "Removed"
 )
 
 // Attached reports whether a session with a master is open.
 func (m Mode) Attached() bool { return m == ModeOnline || m == ModeCatchingUp || m == ModeSuspect }
 
-// Signal is what changes a Mode.
+// Signal is an event that changes the Mode.
 type Signal string
 
 const (
-	// SignalAttached: a master has opened a session.
+	// SignalAttached means that a master accepted a session.
 	SignalAttached Signal = "attached"
-	// SignalDoubted: the master has been silent for too long, or others lost it.
+	// SignalDoubted means that the master has been silent for too long or other nodes have lost it.
 	SignalDoubted Signal = "doubted"
-	// SignalAssured: a master that was doubted has answered.
+	// SignalAssured means that a suspect master responded.
 	SignalAssured Signal = "assured"
-	// SignalLost: the session has ended, or none can be opened.
+	// SignalLost means that the session ended or none could be opened.
 	SignalLost Signal = "lost"
-	// SignalCaughtUp: nothing waits to be sent any more.
+	// SignalCaughtUp means that the backlog has been sent.
 	SignalCaughtUp Signal = "caughtUp"
-	// SignalRemoved: a master says that the cluster has removed this node.
+	// SignalRemoved means that a master reported this node as removed.
 	SignalRemoved Signal = "removed"
 )
 
-// Transition is one line of the table: from a mode, by a signal, to a mode.
+// Transition is one row of the state transition table.
 type Transition struct {
 	From   Mode
 	Signal Signal
 	To     Mode
-	// Waiting is the mode instead of To while something waits to be sent, where
-	// the two differ.
+	// Waiting, if set, replaces To while there are unsent entries.
 	Waiting Mode
 }
 
-// Transitions returns the whole table. A signal that it does not list changes
-// nothing.
+// Transitions returns the state transition table. Signals that are not listed leave the mode unchanged.
 func Transitions() []Transition {
 	return []Transition{
 		{From: ModeOffline, Signal: SignalAttached, To: ModeOnline, Waiting: ModeCatchingUp},
@@ -82,7 +79,7 @@ func Transitions() []Transition {
 	}
 }
 
-// After is the mode after a signal, given whether something waits to be sent.
+// After returns the mode that follows signal s, given whether there are unsent entries.
 func (m Mode) After(s Signal, waiting bool) Mode {
 	all := Transitions()
 	i := slices.IndexFunc(all, func(t Transition) bool { return t.From == m && t.Signal == s })
@@ -95,18 +92,17 @@ func (m Mode) After(s Signal, waiting bool) Mode {
 	return all[i].To
 }
 
-// Operation is something that a mode allows or does not.
+// Operation is an action that only some modes allow.
 type Operation string
 
 const (
-	// OperationHistory: send a master what happened before. A connection that is
-	// doubted carries nothing that can wait.
+	// OperationHistory uploads events to a master. It is deferred while the master is suspect.
 	OperationHistory Operation = "history"
-	// OperationNeighbour: take a newer plan from a node that is no master.
+	// OperationNeighbour accepts a newer plan from a node that is not a master.
 	OperationNeighbour Operation = "neighbour"
 )
 
-// Allows reports whether the node does an operation in this mode.
+// Allows reports whether op is allowed in mode m.
 func (m Mode) Allows(op Operation) bool {
 	switch op {
 	case OperationHistory:
@@ -117,14 +113,14 @@ func (m Mode) Allows(op Operation) bool {
 	return false
 }
 
-// maxTold bounds how many kinds of reasons are said while the mode stays.
+// maxTold limits the kinds of reasons logged while the mode stays the same.
 const maxTold = 8
 
-// applySignal changes the mode as the table says; an unchanged one keeps its time.
-// master is who gave an attached, why the reason for a lost or a removed. A mode
-// and each kind of reason for it are said once: an agent that cannot attach tries
-// every second or two, for months perhaps. A doubt is over in less than a second,
-// one way or the other, and is not said at all: on a bad link there are many.
+// applySignal performs the transition for s. master is set for SignalAttached, and why for SignalLost and
+// SignalRemoved. An unchanged mode keeps its start time.
+//
+// Each mode and kind of reason is logged once, because an offline agent may retry every second or two for months.
+// ModeSuspect is never logged: it lasts less than a second and is frequent on a poor link.
 func (a *Agent) applySignal(s Signal, master string, why error) {
 	waits := a.unsent() > 0
 	a.mu.Lock()
@@ -149,7 +145,7 @@ func (a *Agent) applySignal(s Signal, master string, why error) {
 	}
 }
 
-// setMode notes the mode and what goes with it. The caller holds mu.
+// setMode updates the mode and the related status fields. The caller must hold mu.
 func (a *Agent) setMode(s Signal, mode Mode, master string, why error) {
 	st, now := &a.status, a.moment()
 	calm := mode == ModeOnline || mode == ModeCatchingUp
@@ -172,26 +168,24 @@ func (a *Agent) setMode(s Signal, mode Mode, master string, why error) {
 	case why != nil:
 		st.Reason = why.Error()
 	case mode == ModeSuspect:
-		st.Reason = "the master is being asked whether it still answers"
+		st.Reason = "checking whether the master is still reachable"
 	}
 }
 
-// moment is when something happened, for people.
+// moment is a timestamp for display that can be corrected after the clock is set.
 type moment struct {
-	// at is the time by the node's clock, which may be set meanwhile.
+	// at is the time on the node's wall clock.
 	at time.Time
-	// up is the same by the clock that counts suspend and that nobody sets; 0 where
-	// it was before this run of the machine.
+	// up is the same instant on the boot-time clock, or 0 if it was in an earlier boot.
 	up time.Duration
 }
 
-// clockStep is how much further than the time that has passed the node's clock has
-// moved when it counts as set.
+// clockStep is how far the wall clock must deviate from elapsed time to count as having been set.
 const clockStep = time.Second
 
 func (a *Agent) moment() moment { return moment{at: a.opts.Now(), up: a.opts.Clock.Now()} }
 
-// redated is m by what the node's clock says now.
+// redated returns m corrected for any change to the wall clock.
 func (a *Agent) redated(m moment) moment {
 	now := a.moment()
 	if at := now.at.Add(m.up - now.up); m.up != 0 && at.Sub(m.at).Abs() > clockStep {
@@ -200,7 +194,7 @@ func (a *Agent) redated(m moment) moment {
 	return m
 }
 
-// logMode tells of a mode or of another reason for it; first: of the mode itself.
+// logMode logs a new mode if first is true, and otherwise a new reason for the current mode.
 func (a *Agent) logMode(st Status, first bool, why error) {
 	is := "agent is "
 	if !first {
@@ -210,13 +204,13 @@ func (a *Agent) logMode(st Status, first bool, why error) {
 	switch {
 	case errors.Is(why, topology.ErrIdentityInUse):
 		level = slog.LevelError
-		attrs = append(attrs, "hint", "`piccolo status` here says what to do")
+		attrs = append(attrs, "hint", "run `piccolo status` on this node for instructions")
 	case st.Mode == ModeOffline:
 		level = slog.LevelWarn
 	}
 	a.opts.Logger.Log(context.Background(), level, is+string(st.Mode), attrs...)
 	if st.Mode == ModeCatchingUp {
-		return // that it is attached is told when it has caught up: each entry costs flash
+		return // save a disk write: the event follows when the agent has caught up
 	}
 	reason := st.Reason
 	if st.Mode.Attached() {
@@ -225,8 +219,7 @@ func (a *Agent) logMode(st Status, first bool, why error) {
 	a.event("Mode", workload.SeverityInfo, string(st.Mode)+": "+reason)
 }
 
-// isNewReason notes a reason and reports whether its kind is new in this mode. The
-// caller holds mu.
+// isNewReason records a reason and reports whether its kind is new in this mode. The caller must hold mu.
 func (a *Agent) isNewReason(reason string) bool {
 	kind := kindOf(reason)
 	if a.loggedReasons[kind] || len(a.loggedReasons) == maxTold {
@@ -236,7 +229,7 @@ func (a *Agent) isNewReason(reason string) bool {
 	return true
 }
 
-// kindOf is a reason without its figures: ports and times differ each time.
+// kindOf strips the digits from a reason, because ports and times differ on each attempt.
 func kindOf(reason string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsDigit(r) {
@@ -246,7 +239,7 @@ func kindOf(reason string) string {
 	}, reason)
 }
 
-// heard notes that a master has just said something.
+// heard records that a message just arrived from a master.
 func (a *Agent) heard() {
 	at := a.moment()
 	a.mu.Lock()

@@ -12,79 +12,72 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Options of an Agent. All fields without a stated default are needed.
+// Options configures an Agent. Fields without a stated default are required.
 type Options struct {
-	// Identity of the node, as far as it does not change while the daemon runs.
+	// Identity holds the node's properties that are fixed while the daemon runs.
 	Identity Identity
-	// Masters to try first, host:port; later the view tells.
+	// Masters lists the initial master addresses as host:port. The view provides more later.
 	Masters []string
-	// Only: no others than those are tried. A master's own agent needs no
-	// network to reach it.
+	// Only restricts the agent to Masters. A master's own agent uses it to connect over loopback.
 	Only bool
-	// Elsewhere knows of masters that neither Masters nor the view names.
-	// Default: none.
+	// Elsewhere discovers masters that are in neither Masters nor the view. Default: none.
 	Elsewhere Elsewhere
 	Connect   Connector
 	Podman    Podman
-	// PodmanRoot is where Podman keeps images and containers, for what is written to
-	// its disk. Default: nowhere else than the daemon writes.
+	// PodmanRoot is Podman's storage directory, used to measure disk writes. Default: the data directory.
 	PodmanRoot string
-	// Streams reach into the containers.
+	// Streams provides container logs and exec.
 	Streams Streams
 	Checker Checker
 	Cache   *cache.Cache
-	// Files of secrets and configs for the plan's instances.
+	// Files provides the secrets and configs for the plan's instances.
 	Files runner.Files
-	// Volumes is the directory in which Podman keeps named volumes. Default: nobody looks
-	// whether the files that instances mount are there.
+	// Volumes is the directory of Podman's named volumes. Default: mount sources are not checked.
 	Volumes string
-	// NetworkDirs are the directories in which Podman keeps its networks. Default: one that is
-	// made by hand is known when Podman starts again.
+	// NetworkDirs lists the directories of Podman's network definitions. Default: manually created networks are not
+	// detected until Podman restarts.
 	NetworkDirs []string
-	// Guard ends exclusive containers when the daemon does not. Default: nobody
-	// does.
+	// Guard stops exclusive containers if the daemon fails to. Default: none.
 	Guard runner.Guard
-	// Settle writes to the disk what Podman has made.
+	// Settle flushes Podman's changes to disk.
 	Settle func(ctx context.Context) error
-	// Clock that counts suspend. Default: the machine's.
+	// Clock is a monotonic clock that includes suspend. Default: the machine's boot-time clock.
 	Clock runner.Clock
-	// BootID is random per run of the machine, empty where that is not known.
+	// BootID is a random ID of the current boot, or empty if unknown.
 	BootID string
-	// DeviceDir is where the board's devices are. Default /dev.
+	// DeviceDir is the directory of device nodes. Default: /dev.
 	DeviceDir string
-	// Node is what this agent works for.
+	// Node receives plans and notifications from the agent.
 	Node Node
-	// Epoch is the newest that the node has heard of. A master of an earlier one
-	// is refused.
+	// Epoch is the latest epoch known to the node. Masters from an earlier epoch are rejected.
 	Epoch workload.Epoch
-	// Outbox keeps what happens until a master has it. The agent runs it. Moment is
-	// what its entries are dated by. Default: nothing is kept.
+	// Outbox stores events until a master has them, and Moment timestamps them. The agent runs the outbox. Default:
+	// events are not stored.
 	Outbox *outbox.Outbox
 	Moment func() outbox.Moment
-	// Now is the trusted clock. Default time.Now.
+	// Now returns the trusted time. Default: time.Now.
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Identity is who the node is.
+// Identity describes the node to the masters.
 type Identity struct {
 	ID, Name  string
 	ClusterID string
-	// Advertise is the address of the node at the start; where it is empty, the
-	// one from which it reaches its master is told. See Agent.SetAddress.
+	// Advertise is the node's address at startup. If empty, the agent reports the local address of its connection to
+	// the master. See Agent.SetAddress.
 	Advertise string
-	// GossipPort and APIPort at which others reach it; APIPort is 0 on a sub.
+	// GossipPort and APIPort are the node's listening ports. APIPort is 0 on a sub.
 	GossipPort, APIPort int
 	Version             string
 	MachineID           string
-	// Instance is random per run of the daemon.
+	// Instance is a random ID of this daemon run.
 	Instance string
 	DataDir  string
 	Platform topology.Platform
-	// Key is the node's public key, PKIX in DER.
+	// Key is the node's public key in PKIX DER form.
 	Key []byte
-	// TunnelKey is the node's public key of WireGuard; empty where it takes no part in the
-	// cluster's network.
+	// TunnelKey is the node's WireGuard public key. It is empty if the node is not part of the cluster network.
 	TunnelKey []byte
 }
 
@@ -104,38 +97,36 @@ func (o *Options) complete() {
 	}
 }
 
-// Node is the rest of the node: it does what the masters say, and knows how the board is connected. Only Apply,
-// SaveEpoch, CheckAddress and Drain may block.
+// Node is the agent's interface to the rest of the daemon. Only Apply, SaveEpoch, CheckAddress and Drain may block.
 type Node interface {
-	// Apply obeys a plan; an error keeps the one before.
+	// Apply applies a plan. On error, the previous plan stays in effect.
 	Apply(p workload.Plan) error
-	// SaveEpoch is told a newer epoch before that counts. After an error it counts too, and each heartbeat tells it
-	// again.
+	// SaveEpoch saves a newer epoch before the agent adopts it. On error, the agent adopts it anyway and retries with
+	// each heartbeat.
 	SaveEpoch(e workload.Epoch) error
-	// SetView, SetKeyring and Removed tell what the masters say.
+	// SetView, SetKeyring and Removed forward notices from the masters.
 	SetView(v workload.View)
 	SetKeyring(k workload.Keyring)
 	Removed(reason string)
-	// SetNewestPlan tells the newest revision of any other node's plan that the masters hold.
+	// SetNewestPlan receives the latest plan revision that the masters have for any other node.
 	SetNewestPlan(revision int64)
-	// SetContainers is told all containers of the board when one has changed.
+	// SetContainers receives all of the node's containers whenever one changes.
 	SetContainers(all []workload.Container)
-	// OnEvent is told in a few words what happened to the node: how it stands with the masters, and whether Podman
-	// answers.
+	// OnEvent receives node-level events, such as mode changes and Podman going down.
 	OnEvent(kind, message string)
-	// ObserveTime is told the masters' time.
+	// ObserveTime receives the master's time.
 	ObserveTime(t time.Time)
-	// HeldBackup is the backup that the node holds for the masters, nil for none. KeepBackup asks it to fetch and keep
-	// that of a revision of the store.
+	// HeldBackup returns the backup that the node holds for the masters, or nil. KeepBackup requests that the node
+	// fetch and hold the backup of a store revision.
 	HeldBackup() *workload.Held
 	KeepBackup(revision int64)
-	// Subnets are those that the board is in or has a route to, LANs those that it has a working link to, and
-	// HeldAddresses the cluster's that it holds.
+	// Subnets returns the subnets that the node is in or has a route to. LANs returns those with a working link.
+	// HeldAddresses returns the cluster addresses assigned to the node.
 	Subnets() []string
 	LANs() []string
 	HeldAddresses() []string
-	// CheckAddress refuses an address that is not on the board's LAN, or in use there.
+	// CheckAddress returns an error if address is outside the node's LAN or already in use.
 	CheckAddress(ctx context.Context, address string) error
-	// Drain returns when clients are led to others than an instance that is to go.
+	// Drain blocks until traffic is routed away from an instance that is about to stop.
 	Drain(ctx context.Context, i workload.Instance)
 }

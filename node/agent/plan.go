@@ -14,32 +14,32 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Names of what the node keeps.
+// Names of cache entries.
 const (
 	planName = "plan"
 	viewName = "view"
 )
 
-// keptPlan is a plan as it lies on the disk.
+// keptPlan is the on-disk form of a plan.
 type keptPlan struct {
 	workload.Plan
-	// TakenAt is when a master gave it, by the node's clock, or signed it for a
-	// neighbour to carry.
+	// TakenAt is when the plan was received from a master, by the node's clock. For a relayed plan, it is when the
+	// master signed it.
 	TakenAt time.Time `json:"taken_at,omitzero"`
-	// Older: the newest plan was damaged, and no master has spoken since. This one may
-	// be older, so what it does not have is left as it is.
+	// Older is true if the latest plan was corrupt and no master has been reached since. This plan may be outdated, so
+	// containers that it does not list are left alone.
 	Older bool `json:"older,omitempty"`
 }
 
-// inForce is the plan that the node obeys; of revision 0 where there is none.
+// inForce returns the applied plan. Its revision is 0 if there is none.
 func (a *Agent) inForce() keptPlan {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return keptPlan{a.plan, a.takenAt, a.status.PlanTrouble != ""}
 }
 
-// loadPlan loads what the node kept. A damaged copy never keeps a node from
-// starting: it says so and goes on with the older copy, or with none.
+// loadPlan loads the saved plan and view. A corrupt plan never prevents startup: loadPlan reports it and continues with
+// the previous copy, or with no plan.
 func (a *Agent) loadPlan() {
 	plan, err := cache.Load[keptPlan](a.opts.Cache, planName)
 	if err == nil {
@@ -48,7 +48,7 @@ func (a *Agent) loadPlan() {
 	switch {
 	case errors.Is(err, cache.ErrNotFound):
 	case err != nil:
-		a.planTrouble("no kept plan can be used: containers are left as they are, and none is started, until a master gives a plan", err.Error())
+		a.planTrouble("no usable saved plan: containers are left unchanged and none are started until a master sends a plan", err.Error())
 	default:
 		if plan.Fallback || plan.Value.Older {
 			a.planTrouble(olderTrouble(plan.Value.Revision), cmp.Or(plan.Reason, "no master has been reached since it was damaged"))
@@ -58,26 +58,25 @@ func (a *Agent) loadPlan() {
 	view, err := cache.Load[workload.View](a.opts.Cache, viewName)
 	if err != nil {
 		if !errors.Is(err, cache.ErrNotFound) {
-			a.opts.Logger.Warn("the kept view of the cluster cannot be read", "error", err)
+			a.opts.Logger.Warn("cannot read the saved cluster view", "error", err)
 		}
 		return
 	}
 	a.view, a.heardLast = view.Value, moment{at: view.Value.AsOf}
 }
 
-// planTrouble notes what is wrong with the kept plan; it stands until a master has
-// given one.
+// planTrouble records a problem with the saved plan. It remains until a master sends or confirms a plan.
 func (a *Agent) planTrouble(what, why string) {
 	a.status.PlanTrouble = what
-	a.opts.Logger.Error("the kept plan cannot be read", "consequence", what, "reason", why)
+	a.opts.Logger.Error("cannot read the saved plan", "consequence", what, "reason", why)
 }
 
 func olderTrouble(revision int64) string {
-	return fmt.Sprintf("the newest kept plan is damaged: revision %d, which may be older, is obeyed until a master gives the newest, and what it does not have is left as it is", revision)
+	return fmt.Sprintf("the latest saved plan is damaged: using revision %d, which may be outdated, until a master sends the latest; containers not in it are left unchanged", revision)
 }
 
-// confirmed: a master holds no newer plan than this node's, which is kept again where
-// it might have been an older one.
+// confirmed handles a master's confirmation that the node has the latest plan. A plan marked Older is saved and applied
+// again without the mark.
 func (a *Agent) confirmed() {
 	a.endLocalStops(true)
 	kept := a.inForce()
@@ -93,7 +92,7 @@ func (a *Agent) confirmed() {
 	defer a.mu.Unlock()
 	if err != nil {
 		a.retryPlan = time.Now().Add(a.refusals.NextBackOff())
-		a.opts.Logger.Warn("the plan is not kept", "revision", kept.Revision, "error", err)
+		a.opts.Logger.Warn("cannot save the plan", "revision", kept.Revision, "error", err)
 		return
 	}
 	a.status.PlanTrouble = ""
@@ -106,11 +105,10 @@ func (a *Agent) setPlanConfirmed(confirmed bool) {
 	a.status.PlanConfirmed = confirmed
 }
 
-// fetchNewerPlan has the plan of this revision fetched, which the masters hold, if it is newer.
+// fetchNewerPlan triggers a fetch if the revision announced by the masters is newer than the applied one.
 func (a *Agent) fetchNewerPlan(revision int64) {
 	a.mu.Lock()
-	// One that was refused, for a full disk perhaps, is tried again, but not
-	// with every heartbeat: each attempt writes to the card.
+	// Retry a rejected plan, since the cause may have been a full disk. Back off, because each attempt writes to disk.
 	again := !time.Now().Before(a.retryPlan)
 	fetch := revision > a.plan.Revision && (revision > a.newestPlan || again && a.status.ApplyError != "") || again && a.status.PlanTrouble != ""
 	a.newestPlan = max(a.newestPlan, revision)
@@ -120,8 +118,8 @@ func (a *Agent) fetchNewerPlan(revision int64) {
 	}
 }
 
-// acceptPlan keeps a master's plan on disk, then obeys it, and reports whether it did.
-// A plan that cannot be obeyed leaves the one before in force, and on the disk.
+// acceptPlan saves and applies a plan from a master and reports whether it succeeded. On failure, the previous plan
+// stays in effect and on disk.
 func (a *Agent) acceptPlan(p workload.Plan) bool {
 	defer a.publishLease()
 	a.taking.Lock()
@@ -132,10 +130,10 @@ func (a *Agent) acceptPlan(p workload.Plan) bool {
 	return a.acceptKnownPlan(keptPlan{Plan: p, TakenAt: a.opts.Now()})
 }
 
-// acceptKnownPlan is acceptPlan without a question. The caller holds taking.
+// acceptKnownPlan is like acceptPlan, but does not check for a contested plan. The caller must hold taking.
 func (a *Agent) acceptKnownPlan(p keptPlan) (obeyed bool) {
 	defer func() {
-		if obeyed && !p.Older { // the newest may have what an older one does not
+		if obeyed && !p.Older { // an outdated plan may lack instances that the latest one has
 			a.endLocalStops(false)
 			a.paths.Retain(p.Instances)
 		}
@@ -149,27 +147,27 @@ func (a *Agent) acceptKnownPlan(p keptPlan) (obeyed bool) {
 	if err != nil {
 		a.status.ApplyError = err.Error()
 		a.retryPlan = time.Now().Add(a.refusals.NextBackOff())
-		a.opts.Logger.Error("plan not obeyed", "revision", p.Revision, "error", err)
-		a.event("PlanRefused", workload.SeverityError, fmt.Sprintf("revision %d is not obeyed: %v", p.Revision, err))
+		a.opts.Logger.Error("cannot apply plan", "revision", p.Revision, "error", err)
+		a.event("PlanRefused", workload.SeverityError, fmt.Sprintf("cannot apply plan %d: %v", p.Revision, err))
 		return false
 	}
-	// A master's word counts, also where it knows less than before.
+	// The master is authoritative, even if its revision is lower than before.
 	a.plan, a.newestPlan, a.status.ApplyError, a.status.PlanTrouble, a.status.Contested = p.Plan, p.Revision, "", "", 0
 	if p.Older {
 		a.status.PlanTrouble = olderTrouble(p.Revision)
 	}
 	a.takenAt = p.TakenAt
 	a.refusals.Reset()
-	a.opts.Logger.Info("plan obeyed", "revision", p.Revision)
-	a.event("Plan", workload.SeverityInfo, fmt.Sprintf("revision %d is obeyed", p.Revision))
-	wake.Up(a.wake.interval) // a changed interval counts from now on
-	wake.Up(a.wake.silence)  // and so does how long an instance may run without a master
+	a.opts.Logger.Info("plan applied", "revision", p.Revision)
+	a.event("Plan", workload.SeverityInfo, fmt.Sprintf("plan %d applied", p.Revision))
+	wake.Up(a.wake.interval) // the heartbeat interval may have changed
+	wake.Up(a.wake.silence)  // so may an instance's StopAfter
 	return true
 }
 
 func (a *Agent) keepAndObey(p keptPlan) error {
 	if _, err := cache.Save(a.opts.Cache, planName, p); err != nil {
-		return fmt.Errorf("keep plan %d: %w", p.Revision, err)
+		return fmt.Errorf("save plan %d: %w", p.Revision, err)
 	}
 	err := a.obey(p)
 	if err == nil {
@@ -179,13 +177,13 @@ func (a *Agent) keepAndObey(p keptPlan) error {
 	if before.Revision == 0 && !before.Older {
 		return errors.Join(err, a.opts.Cache.Remove(planName))
 	}
-	// One of revision 0 is no plan, and says to the next start that there was one.
+	// A saved plan with revision 0 marks for the next start that a plan was lost.
 	_, saveErr := cache.Save(a.opts.Cache, planName, before)
 	return errors.Join(err, saveErr)
 }
 
-// obey has a plan obeyed. Where that may be older than the newest, what only the newest
-// had is left alone, and the node keeps the role that it has.
+// obey applies a plan. If the plan may be outdated, containers that it does not list are left alone and the node keeps
+// its role.
 func (a *Agent) obey(p keptPlan) error {
 	if p.Older {
 		p.Role = ""
@@ -196,13 +194,13 @@ func (a *Agent) obey(p keptPlan) error {
 		err = a.opts.Node.Apply(p.Plan)
 	}
 	if err != nil {
-		return fmt.Errorf("obey plan %d: %w", p.Revision, err)
+		return fmt.Errorf("apply plan %d: %w", p.Revision, err)
 	}
 	a.work.Obey(instances, p.Older)
 	return nil
 }
 
-// interval between two heartbeats.
+// interval returns the heartbeat interval.
 func (a *Agent) interval() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -212,9 +210,8 @@ func (a *Agent) interval() time.Duration {
 	return topology.DefaultHeartbeatInterval
 }
 
-// setView takes the masters' newest view. It goes to disk when somebody came, went
-// or moved; states change all the time, and those that are kept are as old as
-// the file says.
+// setView stores the latest view from the masters. It writes to disk only when the membership changes. Node states
+// change too often, so the saved ones are only as recent as the saved AsOf.
 func (a *Agent) setView(v workload.View) {
 	at := a.moment()
 	v.AsOf = at.at
@@ -228,19 +225,19 @@ func (a *Agent) setView(v workload.View) {
 	a.opts.Node.SetView(v)
 }
 
-// keepView puts the view on disk, with the time of the masters' last word.
+// keepView saves the view with the time of the last message from a master.
 func (a *Agent) keepView() {
 	v := a.View()
 	if v.Revision == 0 {
 		return
 	}
 	if _, err := cache.Save(a.opts.Cache, viewName, v); err != nil {
-		a.opts.Logger.Warn("the view of the cluster is not kept", "error", err)
+		a.opts.Logger.Warn("cannot save the cluster view", "error", err)
 	}
 }
 
-// membership names who is in the cluster, wholly or not yet, and where, and which
-// masters have the data; and where logs go, which needs no master either.
+// membership returns a key over the parts of v that are needed without a master: the nodes, their addresses and roles,
+// whether they are still joining, which masters hold the data, and the log target.
 func membership(v workload.View) string {
 	var b strings.Builder
 	for _, n := range v.Nodes {
@@ -251,18 +248,18 @@ func membership(v workload.View) string {
 	return b.String()
 }
 
-// ErrNotNewer: this node obeys a plan that is as new, or a master is there to ask.
-var ErrNotNewer = errors.New("nothing newer than what this node obeys")
+// ErrNotNewer is returned if a relayed plan is not newer than the applied one, or the node is not offline.
+var ErrNotNewer = errors.New("plan is not newer than the applied plan")
 
-// AcceptFromNeighbour obeys a plan that a neighbour has kept for this node: of the epoch, and
-// genuine, as the caller has found; a master signed it at signed. It gives no lease. ErrNotNewer where there is
-// nothing to do; topology.ErrSuperseded for a plan of another history.
+// AcceptFromNeighbour applies a plan that a neighbor relayed to this node. The caller must have verified that a master
+// of the given epoch signed it at time signed. A relayed plan grants no lease. It returns ErrNotNewer if there is
+// nothing to do, and topology.ErrSuperseded if the plan belongs to a diverged history.
 //
-// Where the node's own newest plan is damaged, the neighbour's may be older than that:
-// what it does not have is left as it is until a master has spoken.
+// If the node's own latest plan is corrupt, the relayed one may be older. Containers that it does not list are then
+// left alone until a master is reached.
 //
-// A plan of a newer epoch is taken only where it undoes nothing that this node
-// knows: otherwise a master must say it, to whom the node can answer.
+// A plan from a newer epoch is accepted only if it reverts nothing in the node's plan. Otherwise it must come directly
+// from a master, so that the node can contest it.
 func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signed time.Time) error {
 	a.taking.Lock()
 	defer a.taking.Unlock()
@@ -271,23 +268,23 @@ func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signe
 	case !alone, p.Revision <= own.Revision:
 		return ErrNotNewer
 	case own.Contests(p, epoch.Gaps):
-		return fmt.Errorf("plan %d from a neighbour: %w: this node knows plan %d of a part of the history that it does not have", p.Revision, topology.ErrSuperseded, own.Revision)
+		return fmt.Errorf("plan %d from a neighbor: %w: this node has plan %d, which is missing from that history", p.Revision, topology.ErrSuperseded, own.Revision)
 	}
 	if err := a.checkEpoch(epoch); err != nil {
-		return fmt.Errorf("plan %d from a neighbour: %w", p.Revision, err)
+		return fmt.Errorf("plan %d from a neighbor: %w", p.Revision, err)
 	}
 	if now := a.opts.Now(); signed.After(now) { // this node's clock may be behind
 		signed = now
 	}
 	if !a.acceptKnownPlan(keptPlan{Plan: p, TakenAt: signed, Older: own.Older}) {
-		return fmt.Errorf("plan %d from a neighbour: %s", p.Revision, a.Status().ApplyError)
+		return fmt.Errorf("plan %d from a neighbor: %s", p.Revision, a.Status().ApplyError)
 	}
-	a.event("PlanFromNeighbour", workload.SeverityInfo, fmt.Sprintf("obeys plan %d, which a neighbour had for it; no master is reached", p.Revision))
+	a.event("PlanFromNeighbour", workload.SeverityInfo, fmt.Sprintf("plan %d applied from a neighbor; no master is reachable", p.Revision))
 	return nil
 }
 
-// keepsOwnPlan reports whether this node keeps its own plan, and says so once. The
-// caller holds taking.
+// keepsOwnPlan reports whether the node contests p and keeps its own plan. It logs the conflict once. The caller must
+// hold taking.
 func (a *Agent) keepsOwnPlan(p workload.Plan) bool {
 	a.mu.Lock()
 	own, before := a.plan, a.status.Contested
@@ -298,49 +295,47 @@ func (a *Agent) keepsOwnPlan(p workload.Plan) bool {
 	}
 	a.mu.Unlock()
 	if contested && before == 0 {
-		message := fmt.Sprintf("keeps plan %d: the masters do not know it any more, and by theirs (%d) other containers would run here; an administrator chooses", own.Revision, p.Revision)
-		a.opts.Logger.Warn("the masters' plan contests this node's", "consequence", message, "hint", "`piccolo node plan "+a.opts.Identity.Name+"` on a master")
+		message := fmt.Sprintf("keeping plan %d: the masters have lost it, and their plan %d would change the containers on this node; an administrator must choose one", own.Revision, p.Revision)
+		a.opts.Logger.Warn("the masters' plan conflicts with this node's plan", "consequence", message, "hint", "run `piccolo node plan "+a.opts.Identity.Name+"` on a master")
 		a.event("PlanContested", workload.SeverityWarning, message)
 	}
 	return contested
 }
 
-// Isolated reports whether no master is reached, so that a neighbour's word counts.
+// Isolated reports whether the node is offline and therefore accepts plans from neighbors.
 func (a *Agent) Isolated() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.status.Mode.Allows(OperationNeighbour)
 }
 
-// Epoch is the newest part of the cluster's history that the node has heard of.
+// Epoch returns the latest epoch known to the node.
 func (a *Agent) Epoch() workload.Epoch {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.epoch
 }
 
-// checkEpoch refuses a master of an earlier epoch than the node has heard of: what
-// it says may have been undone. A newer one is kept before it counts; on a disk that
-// does not take it the node follows it anyway, or no master could reach a node
-// whose disk is full.
+// checkEpoch rejects a master from an earlier epoch, whose state may have been reverted. A newer epoch is saved and
+// then adopted. It is adopted even if saving fails; otherwise no master could reach a node with a full disk.
 func (a *Agent) checkEpoch(theirs workload.Epoch) error {
 	mine := a.Epoch()
 	switch {
 	case theirs.Newer(mine):
 		if err := a.keepEpoch(theirs); err != nil {
-			a.opts.Logger.Warn("it is not written down yet that a newer epoch has begun; each heartbeat tries it again", "epoch", theirs, "error", err)
+			a.opts.Logger.Warn("cannot save the new epoch; retrying with each heartbeat", "epoch", theirs, "error", err)
 		}
-		a.opts.Logger.Warn("a new epoch of the cluster's history has begun", "epoch", theirs.Number, "reason", theirs.Reason)
-		a.event("Epoch", workload.SeverityWarning, fmt.Sprintf("follows epoch %s of the cluster's history: %s", theirs, theirs.Reason))
+		a.opts.Logger.Warn("new cluster epoch", "epoch", theirs.Number, "reason", theirs.Reason)
+		a.event("Epoch", workload.SeverityWarning, fmt.Sprintf("switched to epoch %s: %s", theirs, theirs.Reason))
 	case mine.Newer(theirs):
-		return fmt.Errorf("%w: this node has heard of epoch %s, the master is of epoch %s", topology.ErrSuperseded, mine, theirs)
+		return fmt.Errorf("%w: this node is at epoch %s, but the master is at epoch %s", topology.ErrSuperseded, mine, theirs)
 	case mine.Rival(theirs):
-		return fmt.Errorf("%w: this node follows another epoch %s than the master: they were begun by two masters that did not hear each other; `piccolo recover` on the one to keep decides", topology.ErrSuperseded, theirs)
+		return fmt.Errorf("%w: this node and the master have different versions of epoch %s, started by two masters that could not reach each other; run `piccolo recover` on the master to keep", topology.ErrSuperseded, theirs)
 	}
 	return nil
 }
 
-// keepEpoch has the epoch written down, and follows it then even if that has failed.
+// keepEpoch saves the epoch and adopts it even if saving fails.
 func (a *Agent) keepEpoch(e workload.Epoch) error {
 	err := a.opts.Node.SaveEpoch(e)
 	a.mu.Lock()
@@ -351,7 +346,7 @@ func (a *Agent) keepEpoch(e workload.Epoch) error {
 	return err
 }
 
-// retryEpoch has the epoch written down if that has failed before.
+// retryEpoch saves the epoch if the previous attempt failed.
 func (a *Agent) retryEpoch() {
 	a.mu.Lock()
 	epoch, unkept := a.epoch, a.epochUnkept
@@ -360,6 +355,6 @@ func (a *Agent) retryEpoch() {
 		return
 	}
 	if err := a.keepEpoch(epoch); err != nil {
-		a.opts.Logger.Debug("it is still not written down that a newer epoch has begun", "epoch", epoch, "error", err)
+		a.opts.Logger.Debug("still cannot save the new epoch", "epoch", epoch, "error", err)
 	}
 }

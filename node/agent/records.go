@@ -10,30 +10,29 @@ import (
 	"piccolo.io/piccolo/store/cache"
 )
 
-// What the node keeps of Runner.Unfinished and Runner.Completed.
+// Cache entries for Runner.Unfinished and Runner.Completed.
 const (
 	unfinishedName = "unfinished"
 	completedName  = "completed"
 )
 
-// exitRecords are what the next daemon is to know of work that has ended.
+// exitRecords holds the state of exited containers that must survive a daemon restart.
 type exitRecords struct {
 	changed chan struct{}       // capacity 1
-	kept    map[string][]string // by the name in the cache
+	kept    map[string][]string // by cache entry name
 }
 
-// loadExitRecords reads what the daemon before this one has kept under a name.
+// loadExitRecords reads the cache entry saved by the previous daemon.
 func (a *Agent) loadExitRecords(name string) []string {
 	kept, err := cache.Load[[]string](a.opts.Cache, name)
 	if err != nil && !errors.Is(err, cache.ErrNotFound) {
-		a.opts.Logger.Warn("what is kept of work that has ended cannot be read any more", "name", name, "error", err)
+		a.opts.Logger.Warn("cannot read container exit records", "name", name, "error", err)
 	}
 	a.exitRecords.kept[name] = kept.Value
 	return kept.Value
 }
 
-// watchExitRecords writes them down whenever they change, until ctx ends: the power may go
-// at any time.
+// watchExitRecords saves the records on every change until ctx is done, because power can fail at any time.
 func (a *Agent) watchExitRecords(ctx context.Context) error {
 	for {
 		select {
@@ -60,17 +59,17 @@ func (a *Agent) saveExitRecord(name string, ids []string) {
 	} else {
 		_, err = cache.Save(a.opts.Cache, name, ids)
 	}
-	if err != nil { // it is tried again with the next change
-		a.opts.Logger.Warn("what the next daemon is to know of work that has ended is not kept", "name", name, "error", err)
+	if err != nil { // retried on the next change
+		a.opts.Logger.Warn("cannot save container exit records", "name", name, "error", err)
 		return
 	}
 	a.exitRecords.kept[name] = ids
 }
 
-// pathsName is what the node keeps of the files of its board that apps have had.
+// pathsName is the cache entry that holds the hostpath.Memory.
 const pathsName = "paths"
 
-// openPaths makes what looks after those files; nil where nobody does.
+// openPaths returns the host path checker, or nil if checking is disabled.
 func (a *Agent) openPaths() *hostpath.Paths {
 	if a.opts.Volumes == "" {
 		return nil
@@ -86,12 +85,12 @@ func (a *Agent) openPaths() *hostpath.Paths {
 	case err == nil:
 		opts.Memory = &kept.Value
 	case !errors.Is(err, cache.ErrNotFound):
-		a.opts.Logger.Warn("which files of the board apps have had cannot be read any more: what the plan has counts", "error", err)
+		a.opts.Logger.Warn("cannot read the host paths used by apps; rebuilding the list from the plan", "error", err)
 	}
 	return hostpath.New(opts)
 }
 
-// Volumes are those of the plan's instances that bind them to this node, as APP/VOLUME.
+// Volumes returns the volumes that pin the plan's instances to this node, as APP/VOLUME.
 func (a *Agent) Volumes() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()

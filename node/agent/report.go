@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	// checkInterval lies between two looks at the node's conditions.
+	// checkInterval is the interval between readiness checks.
 	checkInterval = 30 * time.Second
-	// pressedInterval does while one stands, so that its end is known soon. A look
-	// writes nothing.
+	// pressedInterval replaces checkInterval while a condition is active, to detect recovery quickly. Checks do not
+	// write to disk.
 	pressedInterval = 2 * time.Second
 )
 
-// maxReported bounds the containers of one report; the masters take no more.
+// maxReported is the most containers that the masters accept in one report.
 const maxReported = 1000
 
-// report is the newest report.
+// report builds the next report.
 func (a *Agent) report() workload.Report {
 	subnets, lans, addresses := a.opts.Node.Subnets(), a.opts.Node.LANs(), a.opts.Node.HeldAddresses()
 	a.mu.Lock()
@@ -46,9 +46,8 @@ func (a *Agent) report() workload.Report {
 	}
 }
 
-// awaitFirstLook waits until Podman and the board have been looked at for the first
-// time, so that no report says less than the node can know; a check that hangs
-// holds it up for at most callTimeout.
+// awaitFirstLook waits for the first Podman snapshot and the first readiness checks, so that the first report is
+// complete. It waits at most callTimeout in case a check hangs.
 func (a *Agent) awaitFirstLook(ctx context.Context) error {
 	patience := time.After(callTimeout)
 	for _, first := range []<-chan struct{}{a.watched.done, a.examined.done, a.work.Looked()} {
@@ -63,7 +62,7 @@ func (a *Agent) awaitFirstLook(ctx context.Context) error {
 	return nil
 }
 
-// first is closed once something has happened for the first time.
+// first signals a one-time event by closing done.
 type first struct {
 	once sync.Once
 	done chan struct{}
@@ -71,7 +70,7 @@ type first struct {
 
 func (f *first) mark() { f.once.Do(func() { close(f.done) }) }
 
-// podmanChanged takes a new picture of the board's containers.
+// podmanChanged handles a new snapshot of the node's containers.
 func (a *Agent) podmanChanged(s podman.Snapshot) {
 	a.work.See(s)
 	if n := len(s.Containers); n > maxReported {
@@ -88,7 +87,7 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	down := !s.Up
 	toggled := down != a.conditions.Has(topology.ReasonPodmanDown)
 	a.containers, a.processes, a.complete, a.podmanVer = containers, s.Containers, s.Up, s.Version
-	a.podmanErr, a.podmanHint = "", "`systemctl status podman.socket` on the node"
+	a.podmanErr, a.podmanHint = "", "run `systemctl status podman.socket` on the node"
 	if s.Err != nil {
 		a.podmanErr = s.Err.Error()
 	}
@@ -102,10 +101,10 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	}
 	a.mu.Unlock()
 	if toggled {
-		wake.Up(a.wake.check) // its finding should follow at once
-		severity, message := workload.SeverityInfo, "answers again"
+		wake.Up(a.wake.check) // update the readiness finding immediately
+		severity, message := workload.SeverityInfo, "Podman is responding again"
 		if down {
-			severity, message = workload.SeverityError, "does not answer"
+			severity, message = workload.SeverityError, "Podman is not responding"
 		}
 		if down && s.Err != nil {
 			message += ": " + s.Err.Error()
@@ -118,15 +117,14 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	a.publishContainers()
 }
 
-// publishContainers tells the newest list last, whoever calls it.
+// publishContainers passes the container list to the Node. The lock ensures that the latest list arrives last.
 func (a *Agent) publishContainers() {
 	a.telling.Lock()
 	defer a.telling.Unlock()
 	a.opts.Node.SetContainers(a.Containers())
 }
 
-// checkConditions runs the readiness checks from time to time and reports
-// when a condition came or went.
+// checkConditions runs the readiness checks periodically and triggers a report when a condition changes.
 func (a *Agent) checkConditions(ctx context.Context) error {
 	for {
 		report := a.opts.Checker.Run(ctx, readiness.GateRunning)
@@ -142,7 +140,7 @@ func (a *Agent) checkConditions(ctx context.Context) error {
 	}
 }
 
-// watchVoltage has the checks run as soon as the voltage has been too low.
+// watchVoltage triggers the checks on the first undervoltage alarm.
 func (a *Agent) watchVoltage(ctx context.Context) error {
 	if a.opts.Checker.AwaitVoltageAlarm(ctx) {
 		wake.Up(a.wake.check)
@@ -150,7 +148,7 @@ func (a *Agent) watchVoltage(ctx context.Context) error {
 	return nil
 }
 
-// checked takes in what was found, and returns when to look again.
+// checked handles the check results and returns the delay until the next run.
 func (a *Agent) checked(report readiness.Report) time.Duration {
 	var findings []readiness.Result
 	for _, r := range report.Results {
@@ -160,7 +158,7 @@ func (a *Agent) checked(report readiness.Report) time.Duration {
 	}
 	a.mu.Lock()
 	before := a.conditions
-	// Whether Podman answers is the watch's to say: the checks do not ask it.
+	// The PodmanDown condition comes from the Podman watch; the checks do not query Podman.
 	a.conditions = readiness.Conditions(before, report).Without(topology.ReasonPodmanDown)
 	if before.Has(topology.ReasonPodmanDown) {
 		a.conditions = a.conditions.With(topology.ReasonPodmanDown)
@@ -182,8 +180,7 @@ func (a *Agent) checked(report readiness.Report) time.Duration {
 	return checkInterval
 }
 
-// checks names what the findings are about. Their figures always move, so
-// they alone are no change.
+// checks returns the name and severity of each finding. It omits the measured values, which change constantly.
 func checks(findings []readiness.Result) []string {
 	out := make([]string, len(findings))
 	for i, f := range findings {
@@ -192,7 +189,7 @@ func checks(findings []readiness.Result) []string {
 	return out
 }
 
-// alerts are the readiness findings and Podman's trouble. The caller holds mu.
+// alerts returns the node's active alerts. The caller must hold mu.
 func (a *Agent) alerts() []workload.Alert {
 	out := []workload.Alert{}
 	standing := map[string]moment{}
@@ -213,7 +210,7 @@ func (a *Agent) alerts() []workload.Alert {
 	}
 	if a.opts.Outbox != nil {
 		if trouble := a.opts.Outbox.Stats().Trouble; trouble != nil {
-			add("OutboxFailing", workload.SeverityError, "what happens on this node is not kept on its disk: "+trouble.Error(), "`df` and `dmesg` on the node: its disk is full or damaged")
+			add("OutboxFailing", workload.SeverityError, "cannot save node events to disk: "+trouble.Error(), "run `df` and `dmesg` on the node to check for a full or damaged disk")
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(a.warnings)) {
@@ -221,7 +218,7 @@ func (a *Agent) alerts() []workload.Alert {
 	}
 	for _, f := range a.findings {
 		if f.Condition == topology.ReasonPodmanDown {
-			continue // the watch has said so already, and sooner
+			continue // already reported by the Podman watch
 		}
 		add("Readiness/"+f.Check, workload.Severity(f.Severity), f.Check+": "+f.Found, f.Mend)
 	}
@@ -229,10 +226,10 @@ func (a *Agent) alerts() []workload.Alert {
 	return out
 }
 
-// warning is an alert that another part of the node has raised.
+// warning is an alert raised by another component through Warn.
 type warning struct{ message, hint string }
 
-// Warn raises an alert of this node, or ends that of its kind where the message is empty.
+// Warn raises a node alert of the given kind, or clears it if message is empty.
 func (a *Agent) Warn(kind, message, hint string) {
 	a.mu.Lock()
 	before := a.warnings[kind]
@@ -247,7 +244,7 @@ func (a *Agent) Warn(kind, message, hint string) {
 	}
 }
 
-// SetUpgrade has the masters told how far this node is with the upgrade in its plan; nil for none.
+// SetUpgrade reports the progress of the plan's upgrade to the masters. p is nil if there is no upgrade.
 func (a *Agent) SetUpgrade(p *workload.UpgradeProgress) {
 	a.mu.Lock()
 	changed := !reflect.DeepEqual(a.upgrade, p)
@@ -258,7 +255,7 @@ func (a *Agent) SetUpgrade(p *workload.UpgradeProgress) {
 	}
 }
 
-// stats answers a master's question for the figures of all containers.
+// stats answers a master's query for container usage.
 func (a *Agent) stats(ctx context.Context, query uint64) *workload.StatsAnswer {
 	answer := &workload.StatsAnswer{Query: query, Stats: map[string]workload.ContainerStats{}}
 	stats, err := a.Stats(ctx)
@@ -270,7 +267,7 @@ func (a *Agent) stats(ctx context.Context, query uint64) *workload.StatsAnswer {
 	return answer
 }
 
-// Stats measures the running containers of this board, by container id.
+// Stats returns the usage of the node's running containers, by container ID.
 func (a *Agent) Stats(ctx context.Context) (map[string]workload.ContainerStats, error) {
 	a.mu.Lock()
 	processes, complete := a.processes, a.complete
@@ -301,8 +298,8 @@ func fromPodman(c podman.Container) workload.Container {
 	return out
 }
 
-// known are containers with what Podman does not know of them: the health that piccolo has found, when they began,
-// and the ports that the cluster's network publishes for them. The caller holds mu.
+// known returns list with the details that Podman lacks: the health determined by piccolo, corrected start times, and
+// the ports published by the cluster network. The caller must hold mu.
 func (a *Agent) known(list []workload.Container) []workload.Container {
 	health := map[string]podman.Health{}
 	for _, s := range a.work.Statuses() {
@@ -330,7 +327,7 @@ func (a *Agent) known(list []workload.Container) []workload.Container {
 // ports, so a range of ports could make a report too large to store.
 const maxClusterPorts = 2000
 
-// addClusterPorts adds the ports that every board forwards to a container's service; Podman does not publish those.
+// addClusterPorts adds the ports that every node forwards to a container's service. Podman does not publish those.
 func addClusterPorts(list []workload.Container, plan []workload.Instance) {
 	left := maxClusterPorts
 	for n := range list {
@@ -349,10 +346,9 @@ func addClusterPorts(list []workload.Container, plan []workload.Instance) {
 	}
 }
 
-// dated are containers whose runs began when the node's clock says so. Podman goes by
-// the machine's, which may be in 1970, or was then and has been set since: a run that
-// seems older than this boot of the machine counts as begun with it. Whole minutes
-// keep a report the same while no clock is set.
+// dated returns list with start times converted to the node's trusted clock. Podman uses the system clock, which may
+// be, or may have been, in 1970. A start time before the current boot is clamped to the boot time. Corrections are
+// rounded to minutes so that the report is stable unless a clock is set.
 func (a *Agent) dated(list []workload.Container) []workload.Container {
 	now := a.opts.Now()
 	ahead := time.Until(now).Round(time.Minute)
@@ -381,15 +377,14 @@ func pointer(t time.Time) *time.Time {
 	return &t
 }
 
-// Alerts returns what this node itself warns of.
+// Alerts returns the active alerts raised by this node.
 func (a *Agent) Alerts() []workload.Alert {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.alerts()
 }
 
-// Instances is how the instances of the node's plan are, and those that are still
-// being removed, by their ids.
+// Instances returns the status of the plan's instances and of those still being removed, sorted by ID.
 func (a *Agent) Instances() []workload.InstanceStatus {
 	all := a.work.Statuses()
 	out := make([]workload.InstanceStatus, len(all))
@@ -400,8 +395,7 @@ func (a *Agent) Instances() []workload.InstanceStatus {
 	return out
 }
 
-// Looked reports whether Podman has told of this node's containers, or that it does not answer:
-// until then Instances say less than the node can know.
+// Looked reports whether Podman has listed its containers or been found down. Until then, Instances is incomplete.
 func (a *Agent) Looked() bool {
 	select {
 	case <-a.work.Looked():
@@ -411,10 +405,10 @@ func (a *Agent) Looked() bool {
 	}
 }
 
-// maxReportedInstances bounds those of one report; the masters take no more.
+// maxReportedInstances is the most instances that the masters accept in one report.
 const maxReportedInstances = 500
 
-// reportedInstances are as many as a report may have.
+// reportedInstances returns the instance statuses, truncated to fit in a report.
 func (a *Agent) reportedInstances() []workload.InstanceStatus {
 	all := a.work.Statuses()
 	if len(all) > maxReportedInstances {

@@ -15,22 +15,22 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// scrapeTime bounds one scrape; Prometheus gives it 10 s.
+// scrapeTime is the scrape timeout, just below Prometheus's 10 s.
 const scrapeTime = 9 * time.Second
 
-// scrape copies the metrics of an instance.
+// scrape fetches the metrics of an instance and copies them to the writer.
 func (a *Agent) scrape(ctx context.Context, to io.Writer, r workload.ScrapeRequest) error {
 	all := a.Instances()
 	i := slices.IndexFunc(all, func(s workload.InstanceStatus) bool { return s.ID == r.Instance && s.PID > 0 })
 	if i < 0 {
-		return fmt.Errorf("%s does not run: %w", r.Instance, podman.ErrConflict)
+		return fmt.Errorf("%s is not running: %w", r.Instance, podman.ErrConflict)
 	}
-	// The kernel knows the container's address on any kind of network, and does not wake Podman for it.
+	// Reading the address from the kernel works for any network type and avoids waking Podman.
 	trie, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/fib_trie", all[i].PID))
 	if err != nil {
 		return fmt.Errorf("find the address of %s: %w", r.Instance, err)
 	}
-	own, _ := os.ReadFile("/proc/self/net/fib_trie") // else it is not on the board's network
+	own, _ := os.ReadFile("/proc/self/net/fib_trie") // on error, assume that the container is not on the host network
 	address, ok := containerAddress(string(trie), string(own))
 	if !ok {
 		return fmt.Errorf("%s has no IPv4 address: %w", r.Instance, podman.ErrConflict)
@@ -42,23 +42,23 @@ func (a *Agent) scrape(ctx context.Context, to io.Writer, r workload.ScrapeReque
 		return err
 	}
 	request.Header.Set("Accept", "text/plain;version=0.0.4")
-	// Neither a proxy nor a redirect: nobody but the container is asked.
+	// Use the transport directly, so that no proxy or redirect sends the request elsewhere.
 	answer, err := (&http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 16 << 10}).RoundTrip(request)
 	if err != nil {
-		return fmt.Errorf("ask %s for %d%s: %w", r.Instance, r.Endpoint.Port, r.Endpoint.Path, err)
+		return fmt.Errorf("scrape %s at :%d%s: %w", r.Instance, r.Endpoint.Port, r.Endpoint.Path, err)
 	}
-	defer func() { _ = answer.Body.Close() }() // only read
+	defer func() { _ = answer.Body.Close() }()
 	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s answers %d for %s", r.Instance, answer.StatusCode, r.Endpoint.Path)
+		return fmt.Errorf("%s returned status %d for %s", r.Instance, answer.StatusCode, r.Endpoint.Path)
 	}
 	n, err := io.Copy(to, io.LimitReader(answer.Body, workload.MaxScrape+1))
 	if n > workload.MaxScrape {
-		return fmt.Errorf("the metrics of %s have more than %d bytes", r.Instance, workload.MaxScrape)
+		return fmt.Errorf("the metrics of %s exceed %d bytes", r.Instance, workload.MaxScrape)
 	}
 	return err
 }
 
-// containerAddress is where the board reaches a container, by the routing tables of both.
+// containerAddress returns the address at which the host reaches a container, given the routing tables of both.
 func containerAddress(container, board string) (netip.Addr, bool) {
 	theirs := localAddresses(container)
 	if len(theirs) == 0 {
@@ -70,13 +70,13 @@ func containerAddress(container, board string) (netip.Addr, bool) {
 	return theirs[0], true
 }
 
-// localAddresses are those in the text of /proc/net/fib_trie, loopback aside.
+// localAddresses returns the non-loopback local addresses in the contents of /proc/net/fib_trie.
 func localAddresses(trie string) (out []netip.Addr) {
 	var last netip.Addr
 	for line := range strings.Lines(trie) {
 		line = strings.TrimSpace(line)
 		if text, leaf := strings.CutPrefix(line, "|-- "); leaf {
-			last, _ = netip.ParseAddr(text) // an invalid one is left out
+			last, _ = netip.ParseAddr(text) // invalid addresses are skipped below
 		} else if line == "/32 host LOCAL" && last.IsValid() && !last.IsLoopback() {
 			out = append(out, last)
 		}

@@ -11,9 +11,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// onNotice obeys one message of the master. The node counts as attached once it has
-// the first view: that says what part of the history the master is of, and what it
-// has lost, which decides on the master's plan.
+// onNotice handles one message from the master. The node is attached only after the first view, because the view's
+// epoch and gaps determine whether to accept the master's plan.
 func (s *session) onNotice(ctx context.Context, n workload.Notice) {
 	if n.View != nil {
 		if err := s.a.checkEpoch(n.View.Epoch); err != nil {
@@ -39,7 +38,7 @@ func (s *session) onNotice(ctx context.Context, n workload.Notice) {
 	case n.Ping != 0:
 		s.answer(workload.Answer{Pong: n.Ping})
 	case n.StatsQuery != 0:
-		s.asked.Go(func() { // bounded by callTimeout and by the master's own bound of questions
+		s.asked.Go(func() { // bounded by callTimeout and by the master's limit on queries
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
 			s.answer(workload.Answer{Stats: s.a.stats(ctx, n.StatsQuery)})
@@ -51,7 +50,7 @@ func (s *session) onNotice(ctx context.Context, n workload.Notice) {
 	}
 }
 
-// markAttached notes once that the session is one.
+// markAttached marks the session as attached. It is idempotent.
 func (s *session) markAttached() {
 	select {
 	case <-s.attached:
@@ -66,7 +65,7 @@ func (s *session) answer(a workload.Answer) {
 	select {
 	case s.answers <- a:
 	default:
-		s.a.opts.Logger.Warn("answer dropped: too many wait", "master", s.master)
+		s.a.opts.Logger.Warn("dropped a reply to the master: queue is full", "master", s.master)
 	}
 }
 
@@ -82,7 +81,7 @@ func (s *session) ready(ctx context.Context) error {
 	}
 }
 
-// heartbeats sends a sign of life at once and then at the plan's interval.
+// heartbeats sends a heartbeat immediately and then at the plan's interval.
 func (s *session) heartbeats(ctx context.Context) error {
 	for {
 		if err := s.heartbeat(ctx, callTimeout); err != nil {
@@ -97,8 +96,8 @@ func (s *session) heartbeats(ctx context.Context) error {
 	}
 }
 
-// confirmMaster sends a sign of life of its own whenever the master is doubted: the
-// regular one may be on its way already, with all the time in the world.
+// confirmMaster sends an extra heartbeat with a short timeout whenever the master is suspect. A regular heartbeat may
+// already be in flight, but its timeout is much longer.
 func (s *session) confirmMaster(ctx context.Context) error {
 	for {
 		select {
@@ -139,15 +138,14 @@ func (s *session) heartbeat(ctx context.Context, timeout time.Duration) error {
 	s.a.acknowledgedHistory(reply.History)
 	s.a.retryEpoch()
 	s.a.opts.Node.SetNewestPlan(reply.NewestPlan)
-	if set { // the view was kept with a date from before that
+	if set { // the saved view was dated before the clock was set
 		s.a.keepView()
 	}
 	return nil
 }
 
-// reports sends the newest report whenever it changed. One that the master
-// does not take for what is in it would not be taken a second time either: it
-// is said once, and the session goes on.
+// reports sends a report whenever its content changes. A report rejected as invalid is logged but not retried, and the
+// session continues.
 func (s *session) reports(ctx context.Context) error {
 	if err := s.a.awaitFirstLook(ctx); err != nil {
 		return err
@@ -156,10 +154,10 @@ func (s *session) reports(ctx context.Context) error {
 		err := s.call(ctx, func(ctx context.Context) error { return s.link.Report(ctx, s.a.report()) })
 		switch {
 		case errors.Is(err, topology.ErrInvalid):
-			s.a.opts.Logger.Error("the master does not take this node's report", "error", err)
+			s.a.opts.Logger.Error("master rejected the node's report", "error", err)
 		case err != nil:
 			return fmt.Errorf("report: %w", err)
-		case first: // what it says may decide on the lease
+		case first: // the lease may depend on the first report
 			wake.Up(s.a.wake.interval)
 		}
 		s.reported.mark()
@@ -172,7 +170,7 @@ func (s *session) reports(ctx context.Context) error {
 	}
 }
 
-// plans fetches, obeys and confirms.
+// plans fetches, applies and confirms plans.
 func (s *session) plans(ctx context.Context) error {
 	for {
 		if err := s.fetchPlan(ctx); err != nil {
@@ -187,7 +185,7 @@ func (s *session) plans(ctx context.Context) error {
 	}
 }
 
-// fetchPlan ends when there is nothing newer, and has confirmed that.
+// fetchPlan applies plans until the master has no newer one or a plan is rejected.
 func (s *session) fetchPlan(ctx context.Context) error {
 	for {
 		standing := s.a.Status()
@@ -205,8 +203,7 @@ func (s *session) fetchPlan(ctx context.Context) error {
 			return nil
 		}
 		if !s.a.acceptPlan(*plan) {
-			// Refused: the reason goes with this confirmation, and the next
-			// plan is another attempt.
+			// Report why the plan was rejected, and ignore the reply until the next attempt.
 			standing = s.a.Status()
 			return s.call(ctx, func(ctx context.Context) error {
 				_, err := s.link.Plan(ctx, s.a.opts.Identity.ID, standing.PlanRevision, standing.ApplyError)

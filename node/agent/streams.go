@@ -17,50 +17,48 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// maxStreams bounds the streams of this board, those of its own operator
-// included.
+// maxStreams limits the open streams on this node, including those of local users.
 const maxStreams = workload.MaxNodeStreams
 
-// Streams reach into the board's containers, as podman.Engine does.
+// Streams provides container logs and exec. podman.Engine implements it.
 type Streams interface {
 	Logs(ctx context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error
 	Exec(ctx context.Context, id string, o podman.ExecOptions) (int, error)
 }
 
-// OpenStream serves this machine's own operator, like a master that asks for a
-// stream. It lives until the wire is closed.
+// OpenStream opens a stream for a local user, as if a master had requested it. The stream stays open until the returned
+// wire is closed.
 func (a *Agent) OpenStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
 	if node != a.opts.Identity.ID {
-		return nil, fmt.Errorf("open a stream to node %s: %w: this node reaches only itself", node, topology.ErrInvalid)
+		return nil, fmt.Errorf("open a stream to node %s: %w: this node can only open streams to its own containers", node, topology.ErrInvalid)
 	}
 	mine, theirs := stream.Pipe()
-	go a.serve(context.WithoutCancel(ctx), mine, r) // ends with the wire
+	go a.serve(context.WithoutCancel(ctx), mine, r) // exits when the wire is closed
 	return theirs, nil
 }
 
-// openStream dials the stream that the master asked for. It ends with the
-// session.
+// openStream opens a stream that the master requested. The stream ends with the session.
 func (s *session) openStream(ctx context.Context, o workload.Open) {
 	w, err := s.link.Stream(ctx, s.a.opts.Identity.ID, o.ID)
 	if err != nil {
-		s.a.opts.Logger.Warn("a stream was not opened", "master", s.master, "error", err)
+		s.a.opts.Logger.Warn("cannot open stream", "master", s.master, "error", err)
 		return
 	}
 	s.a.serve(ctx, w, o.Request)
 }
 
-// serve does what a stream asks for and closes it.
+// serve handles a stream request and closes the stream.
 func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamRequest) {
 	c := stream.NewConn(w)
-	defer func() { _ = c.Close() }() // it is over either way
+	defer func() { _ = c.Close() }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	gone := make(chan struct{})
-	end := workload.StreamEnd{Fault: workload.FaultTooMany, Message: fmt.Sprintf("%d streams of this node are open already", maxStreams)}
+	end := workload.StreamEnd{Fault: workload.FaultTooMany, Message: fmt.Sprintf("too many open streams on this node: the limit is %d", maxStreams)}
 	select {
 	case a.streaming <- struct{}{}:
-		go func() { // ends with the stream
+		go func() { // exits when the stream ends
 			defer close(gone)
 			select {
 			case <-c.Done():
@@ -73,9 +71,9 @@ func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamReq
 	default:
 		close(gone)
 	}
-	// Once the session has ended the reader is to hear that, and not what it did to the command.
+	// If the session has ended, the reader should see that, not the resulting command error.
 	if ctx.Err() == nil && c.End(end) == nil {
-		select { // what was sent is to arrive
+		select { // wait for the sent data to arrive
 		case <-c.Done():
 		case <-time.After(stream.EndTimeout):
 		case <-ctx.Done():
@@ -85,7 +83,7 @@ func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamReq
 	<-gone
 }
 
-// answer does what is asked for, and says how that ended.
+// answer executes a stream request and returns its outcome.
 func (a *Agent) answer(ctx context.Context, c *stream.Conn, r workload.StreamRequest) workload.StreamEnd {
 	var code int
 	err := r.Validate()
@@ -123,10 +121,10 @@ func faultOf(err error) workload.Fault {
 	return workload.FaultFailed
 }
 
-// logs sends the lines of a container as JSON, one a line.
+// logs sends a container's log as newline-delimited JSON.
 func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest) error {
 	o := podman.LogOptions{Follow: r.Follow, Tail: max(0, r.Tail), Since: r.Since, Until: r.Until}
-	if r.Tail == 0 { // for Podman that is all
+	if r.Tail == 0 { // to Podman, 0 means all lines
 		if !r.Follow {
 			return nil
 		}
@@ -137,7 +135,7 @@ func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest)
 	out := newBatch(func(b []byte) error { return c.Write(workload.PieceStdout, b) })
 	err := a.opts.Streams.Logs(ctx, r.Container, o, func(l podman.LogLine) error {
 		if end := workload.MaxLogText; len(l.Text) > end {
-			for end > workload.MaxLogText-utf8.UTFMax && !utf8.RuneStart(l.Text[end]) { // not within a letter
+			for end > workload.MaxLogText-utf8.UTFMax && !utf8.RuneStart(l.Text[end]) { // do not split a rune
 				end--
 			}
 			l.Text = l.Text[:end] + "…"
@@ -149,16 +147,16 @@ func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest)
 		return out.write(append(b, '\n'))
 	})
 	if errors.Is(err, podman.ErrNoLogs) {
-		err = errors.New("the container's log driver keeps no logs: take `logging.driver` out of its service, and deploy again")
+		err = errors.New("the container's log driver does not store logs: remove `logging.driver` from the service and deploy again")
 	}
 	return errors.Join(err, out.close())
 }
 
-// exec connects a command with the stream.
+// exec runs a command in a container, connected to the stream.
 func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest) (int, error) {
 	in, typed := io.Pipe()
 	sizes := make(chan podman.Size, 1)
-	go func() { // ends with the stream
+	go func() { // exits when the stream ends
 		for {
 			p, err := c.Next()
 			if err != nil {
@@ -167,12 +165,12 @@ func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest
 			}
 			switch p.Kind {
 			case workload.PieceStdin:
-				_, _ = typed.Write(p.Data) // a command that reads no more is its own matter
+				_, _ = typed.Write(p.Data) // the command may have stopped reading
 			case workload.PieceClosed:
 				_ = typed.Close()
 			case workload.PieceResize:
 				select {
-				case <-sizes: // only the newest counts
+				case <-sizes: // keep only the latest size
 				default:
 				}
 				sizes <- podman.Size{Columns: p.Cols, Rows: p.Rows}
@@ -196,8 +194,8 @@ func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest
 	return a.opts.Streams.Exec(ctx, r.Container, o)
 }
 
-// batch gathers what is written while a send is under way, so that many short
-// lines cost few messages and a single one waits for nothing.
+// batch coalesces writes while a send is in progress. Many short lines then need few messages, and a single line is
+// sent without delay.
 type batch struct {
 	send func([]byte) error
 	done chan struct{}
@@ -212,7 +210,7 @@ type batch struct {
 func newBatch(send func([]byte) error) *batch {
 	b := &batch{send: send, done: make(chan struct{})}
 	b.moved = sync.NewCond(&b.mu)
-	go b.run() // ends with close
+	go b.run() // exits on close
 	return b
 }
 
@@ -240,7 +238,7 @@ func (b *batch) run() {
 	}
 }
 
-// write waits while a piece is full.
+// write appends line to the buffer, blocking while the buffer is full.
 func (b *batch) write(line []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -255,7 +253,7 @@ func (b *batch) write(line []byte) error {
 	return nil
 }
 
-// close sends what is left.
+// close flushes the buffer.
 func (b *batch) close() error {
 	b.mu.Lock()
 	b.closed = true

@@ -13,20 +13,20 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Config is the one record that says whom to tell of what.
+// Config is the cluster's alerting configuration.
 type Config struct {
-	// Revision of the record. A change that names one is refused if there is a newer one.
+	// Revision is the revision of the stored record. An update that sets it fails if a newer revision exists.
 	Revision int64     `json:"revision,omitempty"`
 	Channels []Channel `json:"channels,omitempty"`
 	Rules    []Rule    `json:"rules,omitempty"`
-	// Routes: without any, every channel hears of all warnings and errors.
+	// Routes selects the channels for each alert. If it is empty, every channel receives all warnings and errors.
 	Routes []Route `json:"routes,omitempty"`
-	// Gather is how long an alert waits for others to share its message; 10 s where it is 0.
+	// Gather is how long an alert waits to be grouped with others in one message. Default: 10 s.
 	Gather    topology.Duration `json:"gather,omitempty"`
 	Heartbeat *Heartbeat        `json:"heartbeat,omitempty"`
 }
 
-// Types of a Channel.
+// Channel types.
 const (
 	Email      = "email"
 	Webhook    = "webhook"
@@ -39,49 +39,50 @@ const (
 	Gotify     = "gotify"
 )
 
-// Channel is one way to a person. docs/alerts.md says what each type needs.
+// Channel is a destination for notifications. See docs/alerts.md for the fields that each type requires.
 type Channel struct {
 	Name string `json:"name"`
 	Type string `json:"type"`
 	URL  string `json:"url,omitempty"`
-	// Secret names the cluster's secret with the password or token, or with the whole URL where there is none here.
+	// Secret names the cluster secret that holds the password or token or, if URL is empty, the whole URL.
 	Secret string `json:"secret,omitempty"`
-	// CA names a secret with the certificate that has signed the server's, if the boards do not know it.
+	// CA names a secret that holds the server's CA certificate, if the nodes do not already trust it.
 	CA   string `json:"ca,omitempty"`
 	From string `json:"from,omitempty"`
-	// To are addresses of mail, or one chat or room.
+	// To lists email addresses, or a single chat or room.
 	To []string `json:"to,omitempty"`
 }
 
-// Heartbeat is an address that the leader calls regularly: a cluster without power can only tell so by silence.
+// Heartbeat is a URL that the leader requests periodically, so that an external monitor can detect a total outage.
 type Heartbeat struct {
-	// URL, or the Secret that has it.
+	// URL is the address to request. Alternatively, Secret names a secret that holds it.
 	URL    string `json:"url,omitempty"`
 	Secret string `json:"secret,omitempty"`
-	// Every is 5 min where it is 0.
+	// Every is the interval between requests. Default: 5 min.
 	Every topology.Duration `json:"every,omitempty"`
 }
 
-// Route sends the alerts that match all that it names to channels. Every route that matches counts.
+// Route sends the alerts that match all of its conditions to channels. All matching routes apply.
 type Route struct {
 	Channels []string `json:"channels"`
-	// Severity is the least one; warning where it is empty.
+	// Severity is the minimum severity. Default: warning.
 	Severity workload.Severity `json:"severity,omitempty"`
 	Apps     []string          `json:"apps,omitempty"`
-	// Labels are those of the alert's node and of its rule.
+	// Labels must match the labels of the alert's node and rule.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Repeat is the time to the first reminder, which doubles up to a day; 4 h where it is nil, never for 0.
+	// Repeat is the delay before the first reminder. It doubles for each further reminder, up to a day. Nil means 4 h,
+	// and 0 disables reminders.
 	Repeat   *topology.Duration `json:"repeat,omitempty"`
 	Escalate *Escalation        `json:"escalate,omitempty"`
 }
 
-// Escalation tells more channels of an alert that has stood for a time, and that nobody has acknowledged.
+// Escalation notifies additional channels when an alert stays active and unacknowledged for After.
 type Escalation struct {
 	After    topology.Duration `json:"after"`
 	Channels []string          `json:"channels"`
 }
 
-// Bounds and defaults of a Config.
+// Limits and defaults for Config.
 const (
 	maxChannels, maxRules, maxRoutes, maxList, maxText = 16, 64, 64, 32, 1024
 
@@ -91,10 +92,10 @@ const (
 	defaultBeat   = 5 * time.Minute
 )
 
-// Interval between two calls.
+// Interval returns the time between requests.
 func (h Heartbeat) Interval() time.Duration { return cmp.Or(time.Duration(h.Every), defaultBeat) }
 
-// Channel is the one of that name.
+// Channel returns the channel with the given name.
 func (c Config) Channel(name string) (Channel, bool) {
 	i := slices.IndexFunc(c.Channels, func(ch Channel) bool { return ch.Name == name })
 	if i < 0 {
@@ -103,21 +104,23 @@ func (c Config) Channel(name string) (Channel, bool) {
 	return c.Channels[i], true
 }
 
-// Uses reports whether a secret is needed.
+// Uses reports whether the configuration refers to the named secret.
 func (c Config) Uses(secret string) bool {
 	return c.Heartbeat != nil && c.Heartbeat.Secret == secret ||
 		slices.ContainsFunc(c.Channels, func(ch Channel) bool { return ch.Secret == secret || ch.CA == secret })
 }
 
-// invalid begins with the place of a mistake, such as rules[0].when: the command line finds its line by that.
+// invalid returns an error prefixed with a field path, such as rules[0].when. The CLI parses the path to find the line
+// number.
 func invalid(place, format string, args ...any) error {
 	return topology.Invalidf("%s: %s", place, fmt.Sprintf(format, args...))
 }
 
-// Secrets reads one of the cluster; false where there is none.
+// Secrets returns the value of a cluster secret and reports whether it exists.
 type Secrets func(name string) (string, bool)
 
-// Validate returns the first mistake. The error wraps topology.ErrInvalid, and quotes neither a URL nor a secret.
+// Validate returns the first error in c. The error wraps topology.ErrInvalid and never contains a URL or a secret
+// value.
 func (c Config) Validate(secrets Secrets) error {
 	if len(c.Channels) > maxChannels || len(c.Rules) > maxRules || len(c.Routes) > maxRoutes {
 		return topology.Invalidf("at most %d channels, %d rules and %d routes are allowed", maxChannels, maxRules, maxRoutes)
@@ -138,7 +141,7 @@ func (c Config) Validate(secrets Secrets) error {
 	}
 	if h := c.Heartbeat; h != nil {
 		if h.URL != "" && h.Secret != "" {
-			errs = append(errs, invalid("heartbeat.secret", "it has the URL: leave url out"))
+			errs = append(errs, invalid("heartbeat.secret", "cannot be combined with url: the secret holds the URL"))
 		}
 		errs = append(errs, Channel{Type: Webhook, URL: h.URL, Secret: h.Secret}.validate("heartbeat", secrets), between("heartbeat.every", h.Every, 10*time.Second, 24*time.Hour))
 	}
@@ -150,22 +153,22 @@ func validateName(place, name string, taken bool) error {
 		return invalid(place+".name", "%v", err)
 	}
 	if taken {
-		return invalid(place+".name", "%s is there twice", name)
+		return invalid(place+".name", "duplicate name %s", name)
 	}
 	return nil
 }
 
-// between lets 0 pass, which is the default.
+// between checks that d is in range. It accepts 0, which selects the default.
 func between(place string, d topology.Duration, least, most time.Duration) error {
 	if d != 0 && (time.Duration(d) < least || time.Duration(d) > most) {
-		return invalid(place, "%s is out of bounds: use %s to %s", time.Duration(d), least, most)
+		return invalid(place, "invalid duration %s: must be between %s and %s", time.Duration(d), least, most)
 	}
 	return nil
 }
 
 func validateSeverity(place string, s workload.Severity) error {
 	if s != "" && s.Rank() < 0 {
-		return invalid(place+".severity", "there is no severity %.32q: use info, warning or error", s)
+		return invalid(place+".severity", "invalid severity %.32q: must be info, warning or error", s)
 	}
 	return nil
 }
@@ -180,18 +183,18 @@ func validateLabels(place string, labels map[string]string) error {
 func (c Config) validateRoute(place string, r Route) error {
 	known := func(place string, names []string) error {
 		if len(names) == 0 || len(names) > maxChannels {
-			return invalid(place, "name 1 to %d channels", maxChannels)
+			return invalid(place, "must list 1 to %d channels", maxChannels)
 		}
 		for i, name := range names {
 			if _, ok := c.Channel(name); !ok {
-				return invalid(fmt.Sprintf("%s[%d]", place, i), "there is no channel %.64q", name)
+				return invalid(fmt.Sprintf("%s[%d]", place, i), "channel %.64q not found", name)
 			}
 		}
 		return nil
 	}
 	errs := []error{known(place+".channels", r.Channels), validateSeverity(place, r.Severity), validateLabels(place, r.Labels)}
 	if len(r.Apps) > maxList {
-		return invalid(place+".apps", "at most %d are allowed", maxList)
+		return invalid(place+".apps", "too many apps: the limit is %d", maxList)
 	}
 	for i, app := range r.Apps {
 		if err := topology.ValidateName(app); err != nil {
@@ -203,66 +206,66 @@ func (c Config) validateRoute(place string, r Route) error {
 	}
 	if e := r.Escalate; e != nil {
 		if e.After == 0 {
-			errs = append(errs, invalid(place+".escalate", "after is missing, such as after: 30m"))
+			errs = append(errs, invalid(place+".escalate", "after is required, for example after: 30m"))
 		}
 		errs = append(errs, between(place+".escalate.after", e.After, time.Second, 7*24*time.Hour), known(place+".escalate.channels", e.Channels))
 	}
 	return cmp.Or(errs...)
 }
 
-// needs says what a type of channel must have.
+// needs describes the fields that a channel type requires.
 type needs struct {
-	// url is an example; empty where the secret may have the URL, or there is a default.
+	// url is an example URL. It is empty if the URL has a default or may come from the secret.
 	url string
-	// secret says what is in it, and to whom a message goes; empty where there need be none.
+	// secret and to describe the contents of those fields. They are empty if the field is not required.
 	secret, to string
 }
 
 func channelTypes() map[string]needs {
 	const hook = "the URL of the incoming webhook"
 	return map[string]needs{
-		Email:      {url: "smtp://USER@mail.example.org:587", to: "an address"},
+		Email:      {url: "smtp://USER@mail.example.org:587", to: "an email address"},
 		Webhook:    {},
 		Ntfy:       {url: "https://ntfy.sh/TOPIC"},
-		Telegram:   {secret: "the bot's token", to: "the id of a chat"},
+		Telegram:   {secret: "the bot's token", to: "a chat ID"},
 		Slack:      {secret: hook},
 		Mattermost: {secret: hook},
 		Discord:    {secret: hook},
-		Matrix:     {url: "https://matrix.example.org", secret: "the access token", to: "the id of a room"},
+		Matrix:     {url: "https://matrix.example.org", secret: "the access token", to: "a room ID"},
 		Gotify:     {url: "https://gotify.example.org", secret: "the application's token"},
 	}
 }
 
-// SecretIsURL reports whether the channel's secret has the whole URL.
+// SecretIsURL reports whether the channel's secret holds the whole URL.
 func (ch Channel) SecretIsURL() bool { return ch.URL == "" && ch.Type != Telegram }
 
 func (ch Channel) validate(place string, secrets Secrets) error {
 	need, ok := channelTypes()[ch.Type]
 	switch {
 	case !ok:
-		return invalid(place+".type", "there is no type %.32q: use email, webhook, ntfy, telegram, slack, mattermost, discord, matrix or gotify", ch.Type)
+		return invalid(place+".type", "invalid type %.32q: must be email, webhook, ntfy, telegram, slack, mattermost, discord, matrix or gotify", ch.Type)
 	case ch.URL == "" && need.url != "":
-		return invalid(place, "url is missing, such as %s", need.url)
+		return invalid(place, "url is required, for example %s", need.url)
 	case ch.Secret == "" && need.secret != "":
-		return invalid(place, "secret is missing: name one that has %s (`piccolo secret create`)", need.secret)
+		return invalid(place, "secret is required: store %s with `piccolo secret create`", need.secret)
 	case ch.URL == "" && ch.Secret == "":
-		return invalid(place, "url is missing, or a secret that has it")
+		return invalid(place, "url, or a secret that holds the URL, is required")
 	case ch.URL != "" && (ch.Type == Slack || ch.Type == Mattermost || ch.Type == Discord):
-		return invalid(place+".url", "the secret has it: leave url out")
+		return invalid(place+".url", "not allowed for this type: the secret holds the URL")
 	case need.to == "" && len(ch.To) > 0:
-		return invalid(place+".to", "a channel of type %s has none", ch.Type)
+		return invalid(place+".to", "not allowed for type %s", ch.Type)
 	case need.to != "" && (len(ch.To) == 0 || slices.Contains(ch.To, "")):
-		return invalid(place, "to is missing: a list with %s", need.to)
+		return invalid(place, "to is required and must list %s", need.to)
 	case len(ch.To) > maxList, len(ch.To) > 1 && ch.Type != Email:
-		return invalid(place+".to", "these are too many: write another channel")
+		return invalid(place+".to", "too many recipients: add another channel")
 	case ch.From != "" && ch.Type != Email:
-		return invalid(place+".from", "only a channel of type email has one")
+		return invalid(place+".from", "only allowed for type email")
 	case len(ch.URL)+len(ch.From)+len(strings.Join(ch.To, "")) > 4*maxText:
-		return invalid(place, "url, from and to have more than %d bytes", 4*maxText)
+		return invalid(place, "url, from and to together exceed %d bytes", 4*maxText)
 	}
 	for _, s := range [][2]string{{".secret", ch.Secret}, {".ca", ch.CA}} {
 		if content, ok := secrets(s[1]); s[1] != "" && (!ok || content == "") {
-			return invalid(place+s[0], "there is no secret %.64q, or it is empty: `piccolo secret create` makes one", s[1])
+			return invalid(place+s[0], "secret %.64q not found or empty: create it with `piccolo secret create`", s[1])
 		}
 	}
 	return ch.validateURL(place, need, secrets)
@@ -282,23 +285,23 @@ func (ch Channel) validateURL(place string, need needs, secrets Secrets) error {
 	}
 	u, err := url.Parse(text)
 	if err != nil || !slices.Contains(schemes, u.Scheme) || u.Hostname() == "" || ch.Type == Ntfy && strings.Trim(u.Path, "/") == "" {
-		return invalid(at, "it has no URL such as %s", cmp.Or(need.url, "https://example.org/path"))
+		return invalid(at, "invalid URL: expected a URL such as %s", cmp.Or(need.url, "https://example.org/path"))
 	}
 	if _, has := u.User.Password(); has && !ch.SecretIsURL() {
-		return invalid(at, "it has a password: put that into a secret")
+		return invalid(at, "must not contain a password: store the password in a secret")
 	}
 	if ch.Type != Email {
 		return nil
 	}
 	if (u.User != nil) != (ch.Secret != "") {
-		return invalid(at, "a user in the url and a secret with the password go together")
+		return invalid(at, "a user name in url and a password secret must be set together")
 	}
 	if _, err := mail.ParseAddress(ch.From); err != nil {
-		return invalid(place+".from", "write the sender's address, such as piccolo@example.org")
+		return invalid(place+".from", "must be the sender's email address, such as piccolo@example.org")
 	}
 	for i, to := range ch.To {
 		if _, err := mail.ParseAddress(to); err != nil {
-			return invalid(fmt.Sprintf("%s.to[%d]", place, i), "%.64q is no address", to)
+			return invalid(fmt.Sprintf("%s.to[%d]", place, i), "invalid email address %.64q", to)
 		}
 	}
 	return nil

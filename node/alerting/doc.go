@@ -1,4 +1,3 @@
-// Package alerting decides which alerts stand by the rules that people have written, and which channel is to hear of
-// which alert, and when. It is pure: node/master/notifier gathers the facts and keeps the state, and package channel
-// speaks to the outside.
+// Package alerting evaluates user-defined alert rules and decides which channel is notified of which alert, and when.
+// It does no I/O: the caller supplies the facts, stores the state and delivers the messages.
 package alerting

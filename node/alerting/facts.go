@@ -8,14 +8,14 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Facts are what the expression of a Rule can name. A figure that is not known is NaN: no comparison holds for it.
+// Facts is the environment of a rule's expressions. An unknown metric is NaN, so that threshold comparisons are false.
 type Facts struct {
 	Nodes     []Node     `expr:"nodes"`
 	Apps      []App      `expr:"apps"`
 	Instances []Instance `expr:"instances"`
 }
 
-// Node as a rule sees it. Percentages are 0 to 100.
+// Node is a node as seen by rules. Percentages range from 0 to 100.
 type Node struct {
 	Name            string            `expr:"name"`
 	Role            string            `expr:"role"`
@@ -28,12 +28,12 @@ type Node struct {
 	MemoryAvailable float64           `expr:"memory_available"` // MiB
 	Disk            float64           `expr:"disk"`
 	Temperature     float64           `expr:"temperature"`
-	Flash           float64           `expr:"flash"` // MB a day
+	Flash           float64           `expr:"flash"` // MB written per day
 
 	id string
 }
 
-// App as a rule sees it.
+// App is an app as seen by rules.
 type App struct {
 	Name   string `expr:"name"`
 	State  string `expr:"state"`
@@ -41,7 +41,7 @@ type App struct {
 	Good   int    `expr:"good"`
 }
 
-// Instance as a rule sees it.
+// Instance is an instance as seen by rules.
 type Instance struct {
 	App      string  `expr:"app"`
 	Service  string  `expr:"service"`
@@ -49,14 +49,14 @@ type Instance struct {
 	State    string  `expr:"state"`
 	Restarts int     `expr:"restarts"`
 	Failures int     `expr:"failures"`
-	CPU      float64 `expr:"cpu"`    // percent of one processor
+	CPU      float64 `expr:"cpu"`    // percent of one CPU
 	Memory   float64 `expr:"memory"` // MiB
 
 	slot, nodeID string
 	unheard      bool
 }
 
-// FactsOf puts what the masters know into the words of rules. stats are by the container's id; nil if none was asked for.
+// FactsOf converts the cluster state to Facts. stats is keyed by container ID, and is nil if usage was not collected.
 func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workload.InstanceStatus, stats map[string]workload.ContainerStats) Facts {
 	var f Facts
 	nan, lost := math.NaN(), map[string]bool{}
@@ -96,10 +96,10 @@ func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workl
 	return f
 }
 
-// subject is what an alert of a rule is about.
+// subject is the node, app, instance or cluster that a rule's alert is about.
 type subject interface {
 	about() about
-	// unknown: its figures are not heard now, which is no reason to end an alert.
+	// unknown reports whether the subject's metrics are unavailable. Its alerts then stay active.
 	unknown() bool
 }
 
@@ -113,26 +113,27 @@ func (a App) unknown() bool { return false }
 
 func (i Instance) about() about {
 	name := i.App + "/" + i.Service + "-" + i.slot
-	if i.slot == i.nodeID { // of a service with one on each node
+	if i.slot == i.nodeID { // a service with one instance per node
 		name = i.App + "/" + i.Service + " on " + i.Node
 	}
 	return about{key: i.App + ":" + i.Service + ":" + i.slot, name: name, node: i.nodeID, app: i.App}
 }
 func (i Instance) unknown() bool { return i.unheard }
 
-// theCluster is unknown while a master that has just started has not heard all nodes that live.
+// theCluster is the subject of cluster-wide alerts. It is unknown until a newly started master has usage from all live
+// nodes.
 type theCluster struct{ unheard bool }
 
 func (theCluster) about() about    { return about{} }
 func (c theCluster) unknown() bool { return c.unheard }
 
-// failure is the subject of the alert that a rule cannot be evaluated.
+// failure is the subject of the alert raised when a rule cannot be evaluated.
 type failure struct{}
 
 func (failure) about() about  { return about{key: "@failed"} }
 func (failure) unknown() bool { return false }
 
-// subjects are all of a list by its name, and the cluster for "".
+// subjects returns the elements of the named list, or the cluster if list is empty.
 func (f Facts) subjects(list string) []subject {
 	switch list {
 	case "nodes":

@@ -12,38 +12,38 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Message is what a channel is handed; a webhook gets it as it is. Title and Text are plain text.
+// Message is a notification for a channel. A webhook receives it as JSON. Title and Text are plain text.
 type Message struct {
-	// ID is the same if a message is sent twice.
+	// ID stays the same when a message is resent.
 	ID      string `json:"id"`
 	Cluster string `json:"cluster"`
-	// Severity is the worst of what stands; info if all is over.
+	// Severity is the highest severity among the active alerts, or info if all are resolved.
 	Severity workload.Severity `json:"severity"`
-	// Title is one line.
+	// Title is a single line.
 	Title  string         `json:"title"`
 	Text   string         `json:"text"`
 	At     time.Time      `json:"at"`
 	Alerts []MessageAlert `json:"alerts"`
 }
 
-// MessageAlert is one alert of a Message.
+// MessageAlert is an alert in a Message.
 type MessageAlert struct {
 	workload.Alert
-	// State is firing or resolved.
+	// State is "firing" or "resolved".
 	State      string    `json:"state"`
 	ResolvedAt time.Time `json:"resolved_at,omitzero"`
-	// LateSeconds is for how long it could not be sent.
+	// LateSeconds is how long delivery was delayed.
 	LateSeconds int `json:"late_seconds,omitempty"`
 }
 
 const (
-	// maxLines bounds the alerts in a text, and maxTitle a title, in characters.
+	// maxLines limits the alerts listed in a text; maxTitle limits the characters in a title.
 	maxLines, maxTitle = 20, 120
-	// late is from when on a message says that it is.
+	// late is the delay after which an alert is marked as late.
 	late = 2 * time.Minute
 )
 
-// Compose makes one message of what is due, which is something.
+// Compose builds one message from due, which must not be empty.
 func (c Config) Compose(cluster string, due []Notice, now time.Time) Message {
 	m := Message{Cluster: cluster, Severity: workload.SeverityInfo, At: now.UTC()}
 	id := sha256.New()
@@ -86,22 +86,23 @@ func (n Notice) line(now time.Time) string {
 	}
 	switch {
 	case !n.Over.IsZero():
-		return "over after " + topology.Roughly(n.Over.Sub(n.Alert.RaisedAt)) + ": " + what
+		return "resolved after " + topology.Roughly(n.Over.Sub(n.Alert.RaisedAt)) + ": " + what
 	case n.Count > 0:
-		return "still, for " + topology.Roughly(now.Sub(n.Alert.RaisedAt)) + ": " + what
+		return "still active after " + topology.Roughly(now.Sub(n.Alert.RaisedAt)) + ": " + what
 	}
 	return string(n.Alert.Severity) + ": " + what
 }
 
-// TestMessage is what `piccolo alert test` sends.
+// TestMessage returns the message that `piccolo alert test` sends.
 func TestMessage(cluster, by string, now time.Time) Message {
 	return Message{
 		ID: fmt.Sprintf("test-%d", now.UnixNano()), Cluster: cluster, Severity: workload.SeverityInfo, At: now.UTC(), Alerts: []MessageAlert{},
-		Title: "[" + OneLine(cluster) + "] test", Text: "This channel works. The test is by " + OneLine(by) + ".",
+		Title: "[" + OneLine(cluster) + "] test", Text: "This channel works. Test sent by " + OneLine(by) + ".",
 	}
 }
 
-// OneLine is a text without line breaks, and without what could steer a terminal or turn the direction of writing.
+// OneLine replaces line breaks and other whitespace with spaces, and removes control and format characters such as
+// terminal escapes and bidirectional overrides.
 func OneLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -114,7 +115,7 @@ func OneLine(s string) string {
 	}, s)
 }
 
-// Cut is a text of so many characters at most.
+// Cut truncates s to the given number of characters, including an ellipsis.
 func Cut(s string, most int) string {
 	if r := []rune(s); len(r) > most {
 		return string(r[:most-1]) + "…"
@@ -122,7 +123,7 @@ func Cut(s string, most int) string {
 	return s
 }
 
-// TestResult is what the other side of a channel has answered.
+// TestResult is the server's response to a test message.
 type TestResult struct {
 	Channel string `json:"channel"`
 	Answer  string `json:"answer"`

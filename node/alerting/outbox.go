@@ -10,37 +10,37 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Outbox is what one channel has heard and is still to hear, by the ids of the alerts. The leader stores it before it
-// sends and after: its successor forgets nothing, and repeats one message at most.
+// Outbox holds one channel's sent and pending notifications, by alert ID. The leader stores it before and after
+// sending, so a new leader loses nothing and repeats at most one message.
 type Outbox map[string]Notice
 
-// Notice is the newest state of one alert, for one channel.
+// Notice is the notification state of one alert for one channel.
 type Notice struct {
 	Alert workload.Alert `json:"alert"`
-	// Due is since when the channel is to hear of it; zero if it has heard all.
+	// Due is when the pending notification became due, or zero if none is pending.
 	Due time.Time `json:"due,omitzero"`
-	// Tried: it was in a message that may have arrived.
+	// Tried is true if the alert was in a message that may have been delivered.
 	Tried bool `json:"tried,omitempty"`
-	// Count is how often the channel has heard that it stands, and Sent when last.
+	// Count is the number of notifications delivered while the alert was active. Sent is the time of the last one.
 	Count int       `json:"count,omitempty"`
 	Sent  time.Time `json:"sent,omitzero"`
-	// Over is when it ended; zero while it stands.
+	// Over is when the alert was resolved, or zero while it is active.
 	Over time.Time `json:"over,omitzero"`
 }
 
-// maxNotices bounds an Outbox. What stands beyond that is told when there is room.
+// maxNotices limits the size of an Outbox. Further alerts wait until there is space.
 const maxNotices = 200
 
-// ChannelFailing is the kind of the alert that a channel takes no messages.
+// ChannelFailing is the kind of the alert raised when delivery to a channel fails.
 const ChannelFailing = "ChannelFailing"
 
-// FailingID is the id of that alert of a channel.
+// FailingID returns the ID of a channel's ChannelFailing alert.
 func FailingID(channel string) string { return ChannelFailing + "-" + channel }
 
-// delivery is how a channel hears of an alert.
+// delivery holds the initial delay and reminder interval of an alert on one channel.
 type delivery struct{ after, repeat time.Duration }
 
-// route is false if the channel is not to hear of the alert. Of several routes the earliest counts.
+// route reports whether a is routed to channel. If several routes match, the shortest delays apply.
 func (c Config) route(channel string, a workload.Alert, s Situation) (d delivery, routed bool) {
 	routes := c.Routes
 	if len(routes) == 0 {
@@ -81,7 +81,8 @@ func (r Route) matches(a workload.Alert, labels map[string]string) bool {
 	return a.Severity.Rank() >= cmp.Or(r.Severity, workload.SeverityWarning).Rank() && (len(r.Apps) == 0 || slices.Contains(r.Apps, a.App))
 }
 
-// Update is the outbox of a channel as things are now. next is when to ask again though nothing has changed; zero for never.
+// Update returns the channel's outbox for the current situation. next is when to call Update again if nothing changes,
+// or zero for never.
 func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox, next time.Time) {
 	after = Outbox{}
 	standing := map[string]bool{}
@@ -91,7 +92,7 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 	for id, n := range before {
 		switch {
 		case standing[id]:
-		case n.Count == 0 && (!n.Tried || n.Alert.Kind == ChannelFailing): // nobody has heard of it
+		case n.Count == 0 && (!n.Tried || n.Alert.Kind == ChannelFailing): // never sent, so no resolution is needed
 			continue
 		case !n.Over.IsZero():
 		case s.Eclipsed(n.Alert):
@@ -107,7 +108,7 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 	for _, a := range s.Alerts {
 		n, had := after[a.ID]
 		d, routed := c.route(channel, a, s)
-		if !routed && n.Count > 0 { // the channel has heard of it, so it hears of its end
+		if !routed && n.Count > 0 { // already sent, so its resolution must follow
 			n.Due, n.Over = time.Time{}, time.Time{}
 			after[a.ID] = n
 			continue
@@ -126,9 +127,9 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 	return after, next
 }
 
-// stands is the notice of an alert that stands, and when it becomes due if it is not.
+// stands updates the notice of an active alert. If it is not yet due, stands also returns when it will be.
 func (n Notice) stands(a workload.Alert, d delivery, s Situation) (Notice, time.Time) {
-	if !n.Over.IsZero() && n.Count > 0 { // it is back before the channel has heard of its end
+	if !n.Over.IsZero() && n.Count > 0 { // raised again before its resolution was sent
 		n.Due = time.Time{}
 	}
 	if n.Count > 0 && a.Severity.Rank() > n.Alert.Severity.Rank() {
@@ -157,7 +158,7 @@ func (n Notice) stands(a workload.Alert, d delivery, s Situation) (Notice, time.
 	return n, time.Time{}
 }
 
-// SendAt is when the next message is to go; zero if nothing is due.
+// SendAt returns when to send the next message, or zero if nothing is due.
 func (c Config) SendAt(o Outbox, now time.Time) (at time.Time) {
 	for _, n := range o {
 		due := n.Due.Add(cmp.Or(time.Duration(c.Gather), defaultGather))
@@ -171,7 +172,7 @@ func (c Config) SendAt(o Outbox, now time.Time) (at time.Time) {
 	return at
 }
 
-// Sending marks what is due as tried, and returns it, the worst first.
+// Sending marks the due notices as tried and returns them, active before resolved and most severe first.
 func (o Outbox) Sending() (due []Notice) {
 	for id, n := range o {
 		if !n.Due.IsZero() {
@@ -185,7 +186,7 @@ func (o Outbox) Sending() (due []Notice) {
 	return due
 }
 
-// Delivered notes that the channel has taken all that was due.
+// Delivered records that all due notices were delivered.
 func (o Outbox) Delivered(now time.Time) {
 	for id, n := range o {
 		switch {

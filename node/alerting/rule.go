@@ -19,49 +19,50 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Rule is a threshold. One of the form any(nodes|apps|instances, …) makes an alert for each that it holds for; another
-// makes one for the cluster.
+// Rule defines an alert condition. A condition of the form any(nodes|apps|instances, …) raises one alert per matching
+// element. Any other condition raises one alert for the cluster.
 type Rule struct {
 	Name string `json:"name"`
 	When string `json:"when"`
-	// For is how long When must hold without a break; a minute where it is nil.
+	// For is how long When must be continuously true. Nil means one minute.
 	For *topology.Duration `json:"for,omitempty"`
-	// Clear ends the alert; without it that ends when When no longer holds. Of the form all(LIST, …) it counts for each.
+	// Clear is the condition that resolves the alert. By default, the alert resolves when When becomes false. A
+	// condition of the form all(LIST, …) is evaluated per element.
 	Clear string `json:"clear,omitempty"`
-	// Severity is warning where it is empty.
+	// Severity defaults to warning.
 	Severity workload.Severity `json:"severity,omitempty"`
 	Message  string            `json:"message,omitempty"`
 	Labels   map[string]string `json:"labels,omitempty"`
 }
 
-// RuleKind begins the kind of a rule's alerts; its name follows.
+// RuleKind is the prefix of the alert kind for rules. The rule's name follows it.
 const RuleKind = "Rule/"
 
 const (
-	// maxSubjects bounds the alerts of one rule.
+	// maxSubjects limits the alerts per rule.
 	maxSubjects = 50
-	// maxNodes and maxLoops bound the work of an expression: its size, and how deep its loops lie in one another.
+	// maxNodes and maxLoops limit the size and loop nesting of an expression.
 	maxNodes, maxLoops = 300, 2
 )
 
-// compiled is a Rule that can be run.
+// compiled is a Rule with compiled expressions.
 type compiled struct {
 	Rule
 	when, clear expression
 }
 
-// expression is true or false. With a list it is the filter of that list instead.
+// expression is a boolean expression or, if list is set, a filter over that list.
 type expression struct {
 	program *vm.Program
 	list    string
-	// fields that it reads of the list's elements.
+	// fields lists the element fields that the filter reads.
 	fields []string
 }
 
 func (r Rule) compile(place string) (c compiled, err error) {
 	c.Rule = r
 	if r.When == "" {
-		return c, invalid(place, "when is missing, such as when: any(nodes, .temperature > 75)")
+		return c, invalid(place, "when is required, for example when: any(nodes, .temperature > 75)")
 	}
 	if c.when, err = compile(r.When, "any", ""); err != nil {
 		return c, invalid(place+".when", "%v", err)
@@ -72,7 +73,7 @@ func (r Rule) compile(place string) (c compiled, err error) {
 		}
 	}
 	if len(r.Message) > maxText {
-		return c, invalid(place+".message", "it has more than %d bytes", maxText)
+		return c, invalid(place+".message", "too long: the limit is %d bytes", maxText)
 	}
 	if r.For != nil {
 		err = between(place+".for", *r.For, 0, 7*24*time.Hour)
@@ -80,10 +81,10 @@ func (r Rule) compile(place string) (c compiled, err error) {
 	return c, cmp.Or(err, validateSeverity(place, r.Severity), validateLabels(place, r.Labels))
 }
 
-// compile makes a filter of quantifier(LIST, …), for any list or for only one.
+// compile compiles an expression. It turns quantifier(LIST, …) into a filter if only is empty or names LIST.
 func compile(text, quantifier, only string) (e expression, err error) {
 	if len(text) > maxText {
-		return e, fmt.Errorf("it has more than %d bytes", maxText)
+		return e, fmt.Errorf("too long: the limit is %d bytes", maxText)
 	}
 	options := []expr.Option{expr.Env(Facts{}), expr.MaxNodes(maxNodes)}
 	if e.program, err = expr.Compile(text, append(options, expr.AsBool(), expr.WarnOnAny())...); err != nil {
@@ -94,7 +95,7 @@ func compile(text, quantifier, only string) (e expression, err error) {
 		return e, explain(err)
 	}
 	if depth(tree.Node) > maxLoops {
-		return e, fmt.Errorf("it has ranges, or more than %d loops in one another", maxLoops)
+		return e, fmt.Errorf("must not contain ranges or more than %d nested loops", maxLoops)
 	}
 	top, ok := tree.Node.(*ast.BuiltinNode)
 	if !ok || top.Name != quantifier {
@@ -120,7 +121,7 @@ type visitor func(ast.Node)
 
 func (v visitor) Visit(n *ast.Node) { v(*n) }
 
-// depth is how many loops lie in one another; a range counts as too many.
+// depth returns the loop nesting depth. A range counts as exceeding maxLoops.
 func depth(root ast.Node) (deepest int) {
 	ast.Walk(&root, visitor(func(n ast.Node) {
 		switch n := n.(type) {
@@ -137,22 +138,22 @@ func depth(root ast.Node) (deepest int) {
 	return deepest
 }
 
-// explain puts the library's error into one line, with the names that there are.
+// explain rewrites an expr error as one line and lists the valid names.
 func explain(err error) error {
 	var at *file.Error
 	if !errors.As(err, &at) {
 		if err != nil && strings.HasPrefix(err.Error(), "expected bool") {
-			return errors.New("it is not true or false: compare it, such as any(nodes, .temperature > 75)")
+			return errors.New("must be a boolean expression, for example any(nodes, .temperature > 75)")
 		}
 		return err
 	}
 	message := strings.NewReplacer("alerting.", "", "float64", "number").Replace(at.Message)
 	if strings.HasPrefix(message, "unknown name") {
-		message += ": use nodes, apps or instances, and a dot before their fields"
+		message += ": use nodes, apps or instances, and prefix their fields with a dot"
 	}
 	for _, t := range []reflect.Type{reflect.TypeFor[Node](), reflect.TypeFor[App](), reflect.TypeFor[Instance]()} {
 		if strings.Contains(message, t.Name()+" has no field") {
-			message += ": it has " + strings.Join(fieldNames(t), ", ")
+			message += ": valid fields are " + strings.Join(fieldNames(t), ", ")
 		}
 	}
 	return fmt.Errorf("column %d: %s", at.Column+1, message)
@@ -167,7 +168,7 @@ func fieldNames(t reflect.Type) (names []string) {
 	return names
 }
 
-// run returns the subjects for which it is true: some of the list, or the cluster.
+// run returns the subjects for which e is true: elements of its list, or the cluster.
 func (e expression) run(f Facts) ([]subject, error) {
 	out, err := expr.Run(e.program, f)
 	if err != nil {
@@ -186,10 +187,10 @@ func (e expression) run(f Facts) ([]subject, error) {
 	return subjects, nil
 }
 
-// Evaluator runs rules again and again, and remembers since when each holds.
+// Evaluator evaluates rules repeatedly and tracks how long each condition has been true.
 type Evaluator struct {
 	rules []compiled
-	since map[string]time.Time // by the alert's id
+	since map[string]time.Time // by alert ID
 }
 
 // NewEvaluator compiles the rules.
@@ -205,8 +206,7 @@ func NewEvaluator(rules []Rule) (*Evaluator, error) {
 	return e, nil
 }
 
-// NeedsStats reports whether a rule may read the processor time or memory of instances, which costs a question to
-// every node.
+// NeedsStats reports whether a rule may read the CPU or memory usage of instances, which requires querying every node.
 func (e *Evaluator) NeedsStats() bool {
 	return slices.ContainsFunc(e.rules, func(r compiled) bool {
 		text := r.When + r.Clear
@@ -214,8 +214,8 @@ func (e *Evaluator) NeedsStats() bool {
 	})
 }
 
-// Evaluate returns the alerts of rules that are to stand now. standing are those that do: they keep their words, and
-// stay while their subject's figures are not known.
+// Evaluate returns the rule alerts that should be active now, given the currently active ones in standing. Active
+// alerts keep their message and stay active while their subject's metrics are unknown.
 func (e *Evaluator) Evaluate(f Facts, standing []workload.Alert, now time.Time) (due []workload.Alert) {
 	since := map[string]time.Time{}
 	for _, r := range e.rules {
@@ -227,7 +227,7 @@ func (e *Evaluator) Evaluate(f Facts, standing []workload.Alert, now time.Time) 
 		}
 		if err != nil {
 			failed := r.alert(failure{})
-			failed.Message = fmt.Sprintf("rule %s cannot be evaluated: %v", r.Name, err)
+			failed.Message = fmt.Sprintf("cannot evaluate rule %s: %v", r.Name, err)
 			due = append(append(due, slices.DeleteFunc(own, func(a workload.Alert) bool { return a.ID == failed.ID })...), failed)
 			continue
 		}
@@ -250,13 +250,13 @@ func (e *Evaluator) Evaluate(f Facts, standing []workload.Alert, now time.Time) 
 	return due
 }
 
-// ends reports whether an alert of the rule is over.
+// ends reports whether an active alert of the rule is resolved.
 func (r compiled) ends(a workload.Alert, f Facts, holds, cleared []subject) bool {
 	isIt := func(s subject) bool { return r.id(s) == a.ID }
 	all := f.subjects(r.when.list)
 	i := slices.IndexFunc(all, isIt)
 	switch {
-	case i < 0: // its subject is gone
+	case i < 0: // the subject no longer exists
 		return true
 	case slices.ContainsFunc(holds, isIt), all[i].unknown():
 		return false
@@ -264,7 +264,7 @@ func (r compiled) ends(a workload.Alert, f Facts, holds, cleared []subject) bool
 	return r.Clear == "" || r.clear.list == "" && len(cleared) > 0 || slices.ContainsFunc(cleared, isIt)
 }
 
-// id cannot be that of another rule's alert: no name has a colon.
+// id returns the alert ID for s. It is unique across rules because names cannot contain a colon.
 func (r compiled) id(s subject) string {
 	return strings.TrimSuffix("Rule-"+r.Name+":"+s.about().key, ":")
 }
@@ -286,6 +286,6 @@ func (r compiled) alert(s subject) workload.Alert {
 	}
 	return workload.Alert{
 		ID: r.id(s), Kind: RuleKind + r.Name, Node: about.node, App: about.app, Severity: cmp.Or(r.Severity, workload.SeverityWarning),
-		Message: message, Hint: "the rule is " + r.When,
+		Message: message, Hint: "rule condition: " + r.When,
 	}
 }

@@ -9,35 +9,36 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Silence keeps the alerts that match all that it names from being sent. They still stand.
+// Silence suppresses notifications for the alerts that match all of its conditions. The alerts stay active.
 type Silence struct {
 	ID   string `json:"id"`
 	App  string `json:"app,omitempty"`
 	Node string `json:"node,omitempty"`
-	// NodeName is the node's at the time.
+	// NodeName is the node's name when the silence was created.
 	NodeName string `json:"node_name,omitempty"`
-	// Kind is an alert's; "Rule" stands for all that begin with "Rule/".
+	// Kind is an alert kind. "Rule" matches all kinds that begin with "Rule/".
 	Kind string `json:"kind,omitempty"`
-	// Alert makes it the acknowledgement of the alert with this id, which ends with that and has no Until.
+	// Alert, if set, makes the silence an acknowledgment of the alert with this ID. It has no Until and ends with the
+	// alert.
 	Alert   string    `json:"alert,omitempty"`
 	Until   time.Time `json:"until,omitzero"`
 	By      string    `json:"by"`
 	Comment string    `json:"comment,omitempty"`
 }
 
-// MaxSilence is the longest one, and MaxSilences how many there may be.
+// MaxSilence limits the duration of a silence, and MaxSilences the number of silences.
 const (
 	MaxSilence  = 31 * 24 * time.Hour
 	MaxSilences = 200
 )
 
-// rolloutSilence bounds the silence of an app that is being updated: an update may never end.
+// rolloutSilence limits how long an app's alerts are silenced during an update, which may never finish.
 const rolloutSilence = 10 * time.Minute
 
-// Over reports whether its time has passed.
+// Over reports whether the silence has expired.
 func (s Silence) Over(now time.Time) bool { return s.Alert == "" && !now.Before(s.Until) }
 
-// Matches reports whether the alert is one of those that it names.
+// Matches reports whether the silence applies to a.
 func (s Silence) Matches(a workload.Alert) bool {
 	if s.Alert != "" {
 		return s.Alert == a.ID
@@ -46,16 +47,17 @@ func (s Silence) Matches(a workload.Alert) bool {
 	return kind && (s.App == "" || s.App == a.App) && (s.Node == "" || s.Node == a.Node)
 }
 
-// Situation is all that decides who hears of what.
+// Situation is the cluster state that determines which notifications are sent.
 type Situation struct {
 	Alerts   []workload.Alert
 	Silences []Silence
-	Nodes    map[string]topology.Node // by id
+	Nodes    map[string]topology.Node // by ID
 	Apps     map[string]workload.AppStatus
 	Now      time.Time
 }
 
-// Silenced says why an alert is not sent now, empty if it is; and when that ends, if it does by the clock.
+// Silenced returns why notifications for a are suppressed, or "" if they are not. until is when the suppression
+// expires, or zero if it has no fixed end.
 func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 	for _, silence := range s.Silences {
 		switch {
@@ -63,20 +65,20 @@ func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 		case silence.Alert != "":
 			return "acknowledged by " + silence.By, time.Time{}
 		default:
-			return fmt.Sprintf("silence %s of %s", silence.ID, silence.By), silence.Until
+			return fmt.Sprintf("silence %s by %s", silence.ID, silence.By), silence.Until
 		}
 	}
 	if s.Nodes[a.Node].Status == topology.StatusMaintenance {
-		return "its node is in maintenance", time.Time{}
+		return "node is in maintenance", time.Time{}
 	}
 	if app, ok := s.Apps[a.App]; ok && !app.Settled() && !s.Nodes[a.Node].Lost() && s.Now.Before(app.Since.Add(rolloutSilence)) {
-		return "its app is being updated", app.Since.Add(rolloutSilence)
+		return "app is being updated", app.Since.Add(rolloutSilence)
 	}
 	return "", time.Time{}
 }
 
-// Eclipsed reports whether an alert is of a node that is lost, and is none that says so. Nothing is known of
-// it: it is neither told, nor called over.
+// Eclipsed reports whether a belongs to a lost node and is not about the loss itself. The state of such an alert is
+// unknown, so it is neither sent nor resolved.
 func (s Situation) Eclipsed(a workload.Alert) bool {
 	n := s.Nodes[a.Node]
 	byRule := strings.HasPrefix(a.Kind, RuleKind) && a.App == "" && !a.RaisedAt.Before(n.LostAt()) // such as any(nodes, .lost)

@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// localWork is a sub's own instances, for root on its machine.
+// localWork lets root on a sub control the sub's own instances.
 type localWork struct{ agent *agent.Agent }
 
 func (l localWork) Act(app string, services []string, do workload.LocalAction) (workload.LocalChange, error) {
@@ -29,15 +29,15 @@ func (l localWork) Act(app string, services []string, do workload.LocalAction) (
 	return done, err
 }
 
-// recorder keeps what root has done on a sub.
+// recorder audits the actions of root on a sub.
 type recorder struct{ d *daemon }
 
 func (r recorder) Record(e auth.AuditEntry) {
-	r.d.opts.Logger.Info("done on this machine itself", "by", e.Principal, "action", e.Action, "what", e.Resource, "outcome", e.Outcome)
+	r.d.opts.Logger.Info("local action", "by", e.Principal, "action", e.Action, "what", e.Resource, "outcome", e.Outcome)
 	r.d.keepAudit(e)
 }
 
-// networking is what the API tells of the cluster's network.
+// networking exposes the cluster network to the API.
 type networking struct {
 	*paths.Paths
 	network *network.Network
@@ -52,7 +52,7 @@ func (n networking) Network() (workload.ClusterNetwork, func(workload.Endpoint) 
 	return s.Network, s.Serves
 }
 
-// failoverNode is what package failover asks of the other parts.
+// failoverNode gives package failover access to the other components.
 type failoverNode struct{ d *daemon }
 
 func (n failoverNode) Address() netip.Addr             { return n.d.address.Get() }
@@ -88,8 +88,8 @@ func (n failoverNode) LastHeard(master string) (time.Time, bool) {
 	return n.d.peers.LastHeard(master)
 }
 
-// knowledge is what a master tells: the store's content as it is now, and
-// before that is there, or while no majority answers, what it knows, marked.
+// knowledge is the API's source of cluster state on a master. It serves the cached view until the store has loaded.
+// AsOf marks the data as stale until then, and while there is no quorum.
 type knowledge struct {
 	*master.Master
 	before   *cachedView
@@ -97,7 +97,7 @@ type knowledge struct {
 	self     string
 }
 
-// AsOf is when a majority has answered last, nil where one does.
+// AsOf returns when the data was last known to be current, or nil if there is a quorum.
 func (k *knowledge) AsOf() *time.Time {
 	if !k.failover.Live() {
 		return k.before.AsOf()
@@ -105,7 +105,7 @@ func (k *knowledge) AsOf() *time.Time {
 	return k.failover.NoMajoritySince()
 }
 
-// Nodes as far as they are known.
+// Nodes returns the known nodes.
 func (k *knowledge) Nodes() []topology.Node {
 	if !k.failover.Live() {
 		return k.before.Nodes()
@@ -122,8 +122,7 @@ func (k *knowledge) Nodes() []topology.Node {
 	return nodes
 }
 
-// crowded is a master whose disk is so full that not even its state can be
-// written.
+// crowded marks a master as under disk pressure when its disk is too full to store that status.
 func crowded(n topology.Node, since time.Time) topology.Node {
 	if n.Status == topology.StatusReady {
 		n.Status, n.StatusSince = topology.StatusNotReady, since
@@ -132,7 +131,7 @@ func crowded(n topology.Node, since time.Time) topology.Node {
 	return n
 }
 
-// Containers of one node or of all, as far as they are known.
+// Containers returns the known containers of a node, or of all nodes if node is empty.
 func (k *knowledge) Containers(node string) []workload.Container {
 	if !k.failover.Live() {
 		return k.before.Containers(node)
@@ -140,7 +139,7 @@ func (k *knowledge) Containers(node string) []workload.Container {
 	return k.Master.Containers(node)
 }
 
-// Instances of one app or of all, as far as they are known.
+// Instances returns the known instances of an app, or of all apps if app is empty.
 func (k *knowledge) Instances(app string) []workload.InstanceStatus {
 	if !k.failover.Live() {
 		return k.before.Instances(app)
@@ -148,7 +147,7 @@ func (k *knowledge) Instances(app string) []workload.InstanceStatus {
 	return k.Apps().Instances(app)
 }
 
-// Topology of the cluster, as far as it is known.
+// Topology returns the known cluster topology.
 func (k *knowledge) Topology() topology.ClusterTopology {
 	if !k.failover.Live() {
 		return k.before.Topology()
@@ -156,7 +155,7 @@ func (k *knowledge) Topology() topology.ClusterTopology {
 	return k.Master.Topology()
 }
 
-// Alerts that stand, as far as they are known.
+// Alerts returns the known active alerts.
 func (k *knowledge) Alerts() []workload.Alert {
 	if !k.failover.Live() {
 		return k.before.Alerts()
@@ -164,7 +163,7 @@ func (k *knowledge) Alerts() []workload.Alert {
 	return k.Master.Alerts()
 }
 
-// ContainerStats are figures of a node's containers.
+// ContainerStats returns the usage of a node's containers.
 func (k *knowledge) ContainerStats(ctx context.Context, node string) (map[string]workload.ContainerStats, error) {
 	if !k.failover.Live() {
 		return k.before.ContainerStats(ctx, node)

@@ -15,14 +15,14 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// api is the address of this node's API.
+// api returns the address of this node's API.
 func (d *daemon) api() string { return workload.HostPort(d.address.Get().String(), d.m.APIPort) }
 
-// gossipIP is where the others reach this node's gossip.
+// gossipIP returns the IP address that this node advertises for gossip.
 func (d *daemon) gossipIP(v workload.View) netip.Addr {
 	own := d.address.Get()
 	for _, n := range v.Nodes {
-		if n.ID == d.m.ID && n.TunnelIP != "" && n.IP == own.String() { // else it has moved since
+		if n.ID == d.m.ID && n.TunnelIP != "" && n.IP == own.String() { // a different IP means that the view is outdated
 			if at := n.GossipAddress(); at.IsValid() {
 				return at.Addr()
 			}
@@ -31,19 +31,17 @@ func (d *daemon) gossipIP(v workload.View) netip.Addr {
 	return own
 }
 
-// followAddress keeps what others are told of this node's address right until ctx ends.
+// followAddress keeps the advertised address up to date until ctx is done.
 func (d *daemon) followAddress(ctx context.Context) error {
 	return d.address.Follow(ctx, d.announceNewAddress, func() {
 		d.onLinkChange()
-		wake.Up(d.announce) // the same address may be on another interface
-		d.agent.Retry()     // there may be a network now
+		wake.Up(d.announce) // the address may have moved to another interface
+		d.agent.Retry()     // the network may be up now
 	})
 }
 
-// oneOfMasters reports whether other masters hold the store together with this
-// node. etcd's connections between them belong to an address: one from an
-// address that is gone swallows what is written to it, for as long as TCP
-// waits, a quarter of an hour. Only new ones help.
+// oneOfMasters reports whether this node is one of several masters. Such a node must restart when its address changes,
+// because etcd's peer connections from the old address silently drop data until TCP times out after about 15 minutes.
 func (d *daemon) oneOfMasters() bool {
 	if d.m.Role != topology.RoleMaster {
 		return false
@@ -51,28 +49,26 @@ func (d *daemon) oneOfMasters() bool {
 	return slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.ID != d.m.ID })
 }
 
-// announceNewAddress tells everybody that this node is somewhere else now. What fails is said
-// and does not keep the rest from being done: the next start does it again.
+// announceNewAddress propagates a change of this node's address. It logs errors and continues; the next start retries.
 func (d *daemon) announceNewAddress() error {
 	if d.oneOfMasters() {
-		d.opts.Logger.Info("this master's parts restart at its new address")
+		d.opts.Logger.Info("restarting the master on its new address")
 		return failover.ErrRestart
 	}
 	var err error
-	if d.ca != nil { // a master without its store has none
+	if d.ca != nil { // nil on a master that is not using its store
 		err = d.replaceOwn(d.ca)
 	}
-	// The agent first: a master that knows the new address asks there when it
-	// hears the goodbye from the old one.
+	// Update the agent first, so that the master probes the new address when it sees the old one leave gossip.
 	d.agent.SetAddress(d.advertised())
 	if err = errors.Join(err, d.mesh.Move(d.gossipIP(d.agent.View()))); err != nil {
-		d.opts.Logger.Error("the new address is not everywhere", "address", d.address.Get(), "error", err)
+		d.opts.Logger.Error("cannot fully switch to the new address", "address", d.address.Get(), "error", err)
 	}
 	return nil
 }
 
-// advertised is the address that the agent tells; empty where it tells the one
-// from which it has reached its master. A master's own agent cannot know it.
+// advertised returns the address for the agent to report, or "" to use the local address of its connection. A master's
+// agent connects over loopback, so it needs an explicit address.
 func (d *daemon) advertised() string {
 	if d.m.Fixed || d.m.Role == topology.RoleMaster {
 		return d.address.Get().String()
@@ -80,7 +76,7 @@ func (d *daemon) advertised() string {
 	return ""
 }
 
-// announcement is what this master tells its network.
+// announcement returns this master's mDNS record.
 func (d *daemon) announcement() mdns.Master {
 	return mdns.Master{
 		ID: d.m.ID, Name: d.m.Name, Cluster: d.m.Cluster, Fingerprint: d.m.Fingerprint[:min(len(d.m.Fingerprint), mdns.FingerprintPrefix)],
@@ -88,19 +84,19 @@ func (d *daemon) announcement() mdns.Master {
 	}
 }
 
-// announceSelf tells this master's network of it until ctx ends. A cluster that
-// lives on one machine has none, and a person may not want it.
+// announceSelf announces this master over mDNS until ctx is done, unless its address is loopback or discovery is
+// disabled.
 func (d *daemon) announceSelf(ctx context.Context) error {
 	if d.address.Get().IsLoopback() || d.opts.NoDiscovery {
 		<-ctx.Done()
 		return nil
 	}
 	return mdns.Announce(ctx, d.announcement, d.announce, func(err error) {
-		d.opts.Logger.Warn("this master is not announced on its network; `piccolo join` there needs its address", "error", err)
+		d.opts.Logger.Warn("cannot announce this master on the local network; pass its address to `piccolo join`", "error", err)
 	})
 }
 
-// keepFirewall has Podman make its containers' firewall rules again when somebody has removed them, until ctx ends.
+// keepFirewall makes Podman recreate its firewall rules whenever they are removed, until ctx is done.
 func (d *daemon) keepFirewall(ctx context.Context) error {
 	return netmon.FirewallLost(ctx, d.opts.Logger, func(ctx context.Context) error {
 		defer d.agent.NetworksReloaded()
@@ -108,18 +104,17 @@ func (d *daemon) keepFirewall(ctx context.Context) error {
 	})
 }
 
-// followCable makes the network useful as soon as its cable is back in, until
-// ctx ends.
+// followCable restores connections as soon as a network link comes back up, until ctx is done.
 func (d *daemon) followCable(ctx context.Context) error {
 	return netmon.Reconnect(ctx, d.opts.Logger, d.onLinkChange, func() {
 		d.onLinkChange()
 		d.failover.NetworkBack()
 		d.reconnect()
-		wake.Up(d.announce) // an interface that was off has kept its address, and tells nobody
+		wake.Up(d.announce) // an interface that kept its address triggers no address change
 	})
 }
 
-// reconnect has this master's store reach the others again, where it must.
+// reconnect reconnects the store to the other masters if necessary.
 func (d *daemon) reconnect() {
 	if d.member != nil {
 		d.member.Reconnect()

@@ -22,22 +22,20 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// backups is what the API knows of the copies of the cluster's data, and makes
-// of them. On a sub there is only what it holds itself.
+// backups lists and creates cluster backups for the API. On a sub, it only lists the backup held there.
 type backups struct {
 	m       datadir.Membership
 	version string
 	dir     *datadir.Dir
-	held    *backupreplica.Holder // on a sub
-	// The rest is a master's.
+	held    *backupreplica.Holder // used on a sub
+	// The remaining fields are used on a master.
 	master    *master.Master
 	member    *store.Member
 	snapshots *store.SnapshotStore
 	mesh      *mesh.Mesh
 }
 
-// List tells of the snapshots on this master and of the backups that subs hold;
-// on a sub, of its own.
+// List returns this master's snapshots and the backups held by subs. On a sub, it returns only the sub's own backup.
 func (c *backups) List(context.Context) (workload.Backups, error) {
 	out := workload.Backups{Fingerprint: c.m.Fingerprint, Snapshots: []workload.Snapshot{}, Held: []workload.HeldBackup{}}
 	secret := c.dir.Join(datadir.RecoveryKeyFile)
@@ -71,13 +69,12 @@ func fileExists(path string) bool {
 	return err == nil
 }
 
-// SetKey names the key that backups are sealed to.
+// SetKey sets the recovery key that backups are encrypted to.
 func (c *backups) SetKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
 	return c.master.SetRecoveryKey(ctx, recipient, replace)
 }
 
-// Prepare makes a bundle of all that this master knows. Where a majority
-// answers, that is all that was acknowledged before.
+// Prepare creates a backup of this master's store. With a quorum, it includes every acknowledged write.
 func (c *backups) Prepare(ctx context.Context) (api.Bundle, error) {
 	complete := c.master.Quorum(ctx) == nil
 	b, err := c.prepare(ctx, complete, func() (store.StoredSnapshot, error) {
@@ -88,13 +85,13 @@ func (c *backups) Prepare(ctx context.Context) (api.Bundle, error) {
 		return c.snapshot(ctx, revision)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("make a backup: %w", err)
+		return nil, fmt.Errorf("create backup: %w", err)
 	}
 	return b, nil
 }
 
-// snapshot is the newest on this master's disk if it is at least of that revision
-// and still good, or else a new one: whoever gets a bundle cannot look into it.
+// snapshot returns the latest local snapshot if it is valid and has at least the given revision, and otherwise takes a
+// new one. It is verified here because the recipient cannot decrypt the bundle.
 func (c *backups) snapshot(ctx context.Context, revision int64) (store.StoredSnapshot, error) {
 	files, err := c.snapshots.Files()
 	if err != nil {
@@ -109,7 +106,7 @@ func (c *backups) snapshot(ctx context.Context, revision int64) (store.StoredSna
 	return c.snapshots.Save(ctx, c.member)
 }
 
-// HeldBundle makes a bundle of this epoch's newest snapshot on this master's disk.
+// HeldBundle creates a backup for a sub to hold, from the latest local snapshot of the current epoch.
 func (c *backups) HeldBundle(ctx context.Context, connection, id string) (api.Bundle, error) {
 	if err := c.master.MayHold(ctx, connection, id); err != nil {
 		return nil, err
@@ -118,7 +115,7 @@ func (c *backups) HeldBundle(ctx context.Context, connection, id string) (api.Bu
 		return c.snapshot(ctx, c.master.EpochRevision())
 	})
 	if err != nil {
-		return nil, fmt.Errorf("make a backup to be held: %w", err)
+		return nil, fmt.Errorf("create backup for a sub: %w", err)
 	}
 	return b, nil
 }
@@ -126,8 +123,8 @@ func (c *backups) HeldBundle(ctx context.Context, connection, id string) (api.Bu
 func (c *backups) prepare(_ context.Context, complete bool, choose func() (store.StoredSnapshot, error)) (*bundle, error) {
 	key, ok := c.master.RecoveryKey()
 	if !ok {
-		return nil, api.Conflictf("the cluster has no recovery key that it could be sealed with").
-			WithHint("`piccolo backup key recovery.key` makes one; keep that file in a safe place")
+		return nil, api.Conflictf("the cluster has no recovery key to encrypt the backup with").
+			WithHint("run `piccolo backup key recovery.key` to create one, and keep the file in a safe place")
 	}
 	chosen, err := choose()
 	if err != nil {
@@ -154,7 +151,7 @@ func (c *backups) prepare(_ context.Context, complete bool, choose func() (store
 	return b, nil
 }
 
-// bundle is a backup that is about to be written, from a snapshot on the disk.
+// bundle is a prepared backup with its snapshot file open.
 type bundle struct {
 	m     backup.Manifest
 	parts backup.Parts
@@ -165,24 +162,24 @@ func (b *bundle) Write(w io.Writer) (backup.Info, error) { return backup.Write(w
 
 func (b *bundle) Close() error { return b.file.Close() }
 
-// snapshotted tells the control plane of the newest snapshot on the disk.
+// snapshotted notifies the control plane of the latest local snapshot.
 func (d *daemon) snapshotted(s store.StoredSnapshot) {
 	d.master.Snapshotted(master.Snapshot{Revision: s.Revision, Time: s.Time})
 }
 
-// runSnapshots takes snapshots until ctx ends.
+// runSnapshots takes snapshots until ctx is done.
 func (d *daemon) runSnapshots(ctx context.Context) error {
 	switch files, err := d.snapshots.Files(); {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		d.opts.Logger.Warn("local snapshots cannot be listed", "error", err)
+		d.opts.Logger.Warn("cannot list local snapshots", "error", err)
 	case len(files) > 0:
 		d.snapshotted(files[0])
 	}
 	return d.snapshots.Run(ctx, d.member)
 }
 
-// buildHolder returns the running node's checks. On a sub they also say why it
-// holds no newer backup.
+// buildHolder creates the backup holder and returns the node's readiness checker. On a sub, the checker also reports
+// why the holder refuses backups.
 func (d *daemon) buildHolder(board *readiness.Checker) agent.Checker {
 	d.held = backupreplica.New(backupreplica.Options{
 		Dir: d.dir.Join(datadir.HeldDir), Node: d.m.ID, Fingerprint: d.m.Fingerprint, RecoveryKey: d.dir.Join(datadir.RecoveryKeyFile),
@@ -208,14 +205,14 @@ func (c holderChecker) Run(ctx context.Context, gate readiness.Gate) readiness.R
 	r := c.Checker.Run(ctx, gate)
 	if err := c.held.Refusal(); err != nil {
 		r.Results = append(r.Results, readiness.Result{
-			Check: workload.RecoveryKeyCheck, Severity: readiness.SeverityWarning, Found: err.Error(), Mend: "move the file off the board, to two safe places",
+			Check: workload.RecoveryKeyCheck, Severity: readiness.SeverityWarning, Found: err.Error(), Mend: "move the file off the node and keep copies in two safe places",
 		})
 	}
 	return r
 }
 
-// HeldBackup is the backup that this node holds for the masters, nil for none.
+// HeldBackup returns the backup that this node holds for the masters, or nil.
 func (d *daemon) HeldBackup() *workload.Held { return d.held.Holds() }
 
-// KeepBackup asks for that of a revision of the store.
+// KeepBackup requests the backup of a store revision.
 func (d *daemon) KeepBackup(revision int64) { d.held.Ask(revision) }

@@ -37,7 +37,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// build makes every part, and settles whether this master may use its store.
+// build creates all components and decides whether a master may use its store.
 func (d *daemon) build(ctx context.Context) error {
 	for _, build := range []func(context.Context) error{
 		d.buildIdentity, d.buildFailover, d.buildMesh, d.buildNetwork, d.buildAgent, d.buildMaster, d.buildInstaller, d.buildRenewer, d.buildService,
@@ -49,7 +49,7 @@ func (d *daemon) build(ctx context.Context) error {
 	return nil
 }
 
-// buildIdentity makes what says who this node is, and where.
+// buildIdentity sets up the node's clock, identity, address and event hub.
 func (d *daemon) buildIdentity(context.Context) error {
 	var err error
 	if d.clock, err = d.opts.Clock(d.dir); err != nil {
@@ -88,7 +88,7 @@ func (d *daemon) buildFailover(ctx context.Context) error {
 	return err
 }
 
-// openSnapshots makes what reads the store's key.
+// openSnapshots loads the store key and opens the snapshot store.
 func (d *daemon) openSnapshots() (err error) {
 	if d.sealer, err = store.LoadKeyFile(d.dir.Join(datadir.StoreKeyFile)); err != nil {
 		return d.withHint(datadir.StoreKeyFile, err)
@@ -109,7 +109,7 @@ func (d *daemon) buildMesh(context.Context) error {
 	port, epoch := uint16(d.m.GossipPort), d.m.Epoch.Known().Number
 	d.mesh, err = mesh.New(d.gossipIP(masterconn.KeptView(d.dir)), func(at netip.Addr) (*gossip.Mesh, error) {
 		profile := profile
-		if profile == "" && at != d.address.Get() { // what is behind the router is not known
+		if profile == "" && at != d.address.Get() { // behind NAT, the link quality is unknown
 			profile = gossip.ProfileWiFi
 		}
 		meta := gossip.Meta{Role: string(d.m.Role), Version: d.opts.Version, Epoch: epoch}
@@ -130,7 +130,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		return err
 	}
 	var board readiness.Options
-	if d.m.Role == topology.RoleMaster { // of a sub the masters say it
+	if d.m.Role == topology.RoleMaster { // the masters check a sub's clock
 		board.ClockDoubt = d.clock.Doubt
 	}
 	board.Overlap = d.overlap
@@ -155,7 +155,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	masters := d.m.Masters
 	d.finder = discovery.NewFinder(d.lookout(), d.links.IsMaster, func() { d.agent.Retry() })
 	if d.failover.UsesStore() {
-		// A master's own agent needs no network to reach it.
+		// A master's own agent connects over loopback.
 		masters = []string{workload.HostPort("127.0.0.1", d.m.APIPort)}
 	}
 	streams := cmp.Or[agent.Streams](d.opts.Streams, engine)
@@ -184,18 +184,18 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.agent, err = agent.New(agent.Options{
 		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
-		Settle: func(ctx context.Context) error { return machine.Settle(ctx, d.opts.PodmanRoot, "/etc/containers") }, // the networks are there
+		Settle: func(ctx context.Context) error { return machine.Settle(ctx, d.opts.PodmanRoot, "/etc/containers") }, // /etc/containers holds the network definitions
 	})
 	return err
 }
 
-// containers are Podman's, with images out of the cluster and health checks that need no Podman.
+// containers is the Podman engine extended with cluster image distribution and health checks that bypass Podman.
 type containers struct {
 	distribution.Engine
 	*podman.HealthChecker
 }
 
-// lookout is where this node looks for masters.
+// lookout returns the options for discovering masters.
 func (d *daemon) lookout() discovery.Options {
 	o := discovery.Options{Mesh: d.mesh, Fingerprint: d.m.Fingerprint, Logger: d.opts.Logger}
 	if !d.address.Get().IsLoopback() && !d.opts.NoDiscovery {
@@ -204,7 +204,7 @@ func (d *daemon) lookout() discovery.Options {
 	return o
 }
 
-// guard ends exclusive containers when the daemon is gone, nil for none.
+// guard returns the client of the fencing process, or nil if none is configured.
 func (d *daemon) guard() runner.Guard {
 	if len(d.opts.Guard) == 0 {
 		return nil
@@ -212,14 +212,14 @@ func (d *daemon) guard() runner.Guard {
 	return fencer.New(filepath.Join(d.opts.RunDir, "guard.sock"), d.opts.Guard...)
 }
 
-// podmanConfig has Podman's registries.conf.
+// podmanConfig is the directory that contains Podman's registries.conf.
 const podmanConfig = "/etc/containers"
 
-// registries are the hosts that this machine's Podman pulls an image from.
+// registries returns the hosts that the local Podman pulls an image from.
 func registries(r workload.ImageRef) []string { return images.Registries(podmanConfig, r) }
 
-// buildFiles makes the key of the sealed copies from the node's own: it never leaves
-// the board, and a node that has left its cluster has none any more.
+// buildFiles sets up secrets and configs. Their on-disk copies are encrypted with a key derived from the node key,
+// which never leaves the node and is deleted when the node leaves the cluster.
 func (d *daemon) buildFiles(engine *podman.Engine) error {
 	key, err := d.ident.Derive("sealed files", sealedfiles.KeyBytes)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// cachedView is what a sub knows: its own containers, and the cluster as a
-// master told it last. It lets the local socket answer at any time.
+// cachedView serves the node's own containers and the last cluster view from a master, so that the local socket works
+// without a master.
 type cachedView struct {
 	m     datadir.Membership
 	agent *agent.Agent
@@ -27,7 +27,7 @@ func (h *cachedView) Nodes() []topology.Node {
 	v, st := h.agent.View(), h.agent.Status()
 	seen := h.reachedPlans()
 	broken := brokenLinks(h.mesh.Links(), v.Nodes)
-	if !slices.ContainsFunc(v.Nodes, func(n topology.Node) bool { return n.ID == h.m.ID }) { // its view is lost
+	if !slices.ContainsFunc(v.Nodes, func(n topology.Node) bool { return n.ID == h.m.ID }) { // the saved view was lost
 		v.Nodes = append(slices.Clone(v.Nodes), topology.Node{ID: h.m.ID, Name: h.m.Name, Role: h.m.Role, IP: h.m.Address, GossipPort: h.m.GossipPort, APIPort: h.m.APIPort, Labels: map[string]string{}})
 	}
 	out := make([]topology.Node, len(v.Nodes))
@@ -45,8 +45,8 @@ func (h *cachedView) Nodes() []topology.Node {
 	return out
 }
 
-// reachedPlans are the plans that the others obey whom this node reaches itself, by their ids.
-// The mesh also knows of those whom only others reach.
+// reachedPlans returns the applied plan revision of each directly reachable node, by node ID. It omits gossip members
+// that only other nodes can reach.
 func (h *cachedView) reachedPlans() map[string]int64 {
 	out := map[string]int64{}
 	for _, m := range h.mesh.Members() {
@@ -62,7 +62,7 @@ func (h *cachedView) reachedPlans() map[string]int64 {
 	return out
 }
 
-// reachableNodes is whom this node sees, where it reaches no master.
+// reachableNodes returns the nodes that this node can reach, or nil unless it is offline.
 func (h *cachedView) reachableNodes() *api.ReachableNodes {
 	st := h.agent.Status()
 	if !st.Mode.Allows(agent.OperationNeighbour) {
@@ -79,8 +79,7 @@ func (h *cachedView) reachableNodes() *api.ReachableNodes {
 	return out
 }
 
-// known is a node without what only the masters know: what they keep in memory
-// is old, or missing, in a view.
+// known returns n without the fields that masters keep only in memory, which are stale or missing in a view.
 func known(n topology.Node) topology.Node {
 	n = n.Clone()
 	n.LastHeartbeat, n.Usage = nil, nil
@@ -88,8 +87,7 @@ func known(n topology.Node) topology.Node {
 	return n
 }
 
-// brokenLinks are the links that do not work, by the id of either end: what every
-// node hears in the mesh.
+// brokenLinks indexes the broken links reported by gossip by the node ID of each end.
 func brokenLinks(links []gossip.Link, nodes []topology.Node) map[string][]topology.Link {
 	names, out := map[string]string{}, map[string][]topology.Link{}
 	for _, n := range nodes {
@@ -104,7 +102,7 @@ func brokenLinks(links []gossip.Link, nodes []topology.Node) map[string][]topolo
 	return out
 }
 
-// Containers of other nodes are the masters' to tell.
+// Containers returns this node's containers. Only masters know those of other nodes.
 func (h *cachedView) Containers(node string) []workload.Container {
 	if node != "" && node != h.m.ID {
 		return []workload.Container{}
@@ -120,7 +118,7 @@ func (h *cachedView) Containers(node string) []workload.Container {
 	return list
 }
 
-// Instances of other nodes are the masters' to tell.
+// Instances returns this node's instances. Only masters know those of other nodes.
 func (h *cachedView) Instances(app string) []workload.InstanceStatus {
 	list := slices.DeleteFunc(h.agent.Instances(), func(i workload.InstanceStatus) bool { return app != "" && i.App != app })
 	name := nameIn(h.agent.View(), h.m)
@@ -134,7 +132,7 @@ func (h *cachedView) Instances(app string) []workload.InstanceStatus {
 func (h *cachedView) Topology() topology.ClusterTopology {
 	t := topology.ClusterTopology{ID: h.m.ClusterID, Name: h.m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()}
 	v := h.agent.View()
-	if v.Config.Validate() == nil { // a view of an older master has none
+	if v.Config.Validate() == nil { // views from older masters have no config
 		t.Config = v.Config
 	}
 	return t.WithNodes(v.Nodes)
@@ -148,19 +146,18 @@ func (h *cachedView) Alerts() []workload.Alert {
 	return list
 }
 
-// AsOf is when a master was heard of last: on a healthy node a heartbeat ago at
-// most.
+// AsOf returns the time of the last message from a master. On a healthy node, it is at most one heartbeat interval ago.
 func (h *cachedView) AsOf() *time.Time {
 	at := h.agent.View().AsOf
 	return &at
 }
 
-// ContainerStats measures this board's own containers.
+// ContainerStats returns the usage of this node's containers.
 func (h *cachedView) ContainerStats(ctx context.Context, _ string) (map[string]workload.ContainerStats, error) {
 	return h.agent.Stats(ctx)
 }
 
-// nameIn is the node's name as the masters have it.
+// nameIn returns the node's name from the view, falling back to the name in m.
 func nameIn(v workload.View, m datadir.Membership) string {
 	for _, n := range v.Nodes {
 		if n.ID == m.ID && n.Name != "" {

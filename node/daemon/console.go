@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// subConsole puts the console in front of what a sub serves to other nodes; nil where it has none.
+// subConsole returns middleware that adds the console to a sub's HTTP server, or nil if it is disabled.
 func (d *daemon) subConsole() func(http.Handler) http.Handler {
 	if !d.opts.SubConsole {
 		return nil
@@ -20,8 +20,8 @@ func (d *daemon) subConsole() func(http.Handler) http.Handler {
 	return func(nodes http.Handler) http.Handler { return console.OnSub(d.m.Name, toMaster{d}, nodes) }
 }
 
-// toMaster sends a browser's request to the master that this node is attached to, or else to any that answers. It
-// shows no certificate: the request has only the rights of its own cookie.
+// toMaster forwards a browser request to the attached master, falling back to the others. It presents no client
+// certificate, so the request has only the permissions of its own cookie.
 type toMaster struct{ d *daemon }
 
 func (t toMaster) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -35,7 +35,7 @@ func (t toMaster) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 	if len(masters) == 0 {
-		return nil, errors.New("no master is known")
+		return nil, errors.New("no known masters")
 	}
 	config, err := pki.ClientTLS(pki.ClientOptions{Source: t.d.source, Anonymous: true, Clock: t.d.clock})
 	if err != nil {

@@ -32,33 +32,33 @@ import (
 	"piccolo.io/piccolo/store/outbox"
 )
 
-// daemon is all parts of one running node.
+// daemon holds the components of a running node.
 type daemon struct {
 	opts       config.Options
 	dir        *datadir.Dir
 	m          datadir.Membership
 	parts      *parts
 	supervisor *supervisor
-	asMember   *membershipScope // what it does only while it belongs to its cluster
+	asMember   *membershipScope // components that run only while the node is a cluster member
 	started    time.Time
 	runID      string // random for every run
 	leaving    atomic.Bool
 
-	// Who this node is, and where.
+	// Identity and address.
 	ident   *pki.Identity
 	clock   *pki.Clock
 	source  *pki.Source
 	renewer *pki.Renewer
 	address *advertise.Address
 
-	// Whom it knows.
+	// Connections to other nodes.
 	links  *masterconn.Links
 	mesh   *mesh.Mesh
 	finder *discovery.Finder
-	// suspectedMaster is this node's master, when the mesh suspects it; capacity 1.
+	// suspectedMaster receives this node's master when gossip suspects it. Capacity 1.
 	suspectedMaster chan gossip.Member
 
-	// What it does.
+	// Components that run on every node.
 	failover  *failover.Controller
 	agent     *agent.Agent
 	outbox    *outbox.Outbox
@@ -71,20 +71,20 @@ type daemon struct {
 	installer *upgrade.Installer
 	hub       *feed.Hub
 	service   *api.Service
-	// containersChanged: containers of this board have changed; capacity 1.
+	// containersChanged signals that the node's containers changed. Capacity 1.
 	containersChanged chan struct{}
 
-	// Its part of the cluster's network; all are nil if it takes none.
+	// Cluster network. These are nil if the network is disabled on this node.
 	network   *network.Network
 	paths     *paths.Paths
 	endpoints *endpoints.Table
 	addresses *address.Manager
 	web       *web.Server
-	tunnelKey []byte // the public one of this node
-	// hostsChanged: other names in .local may be announced; capacity 1.
+	tunnelKey []byte // this node's WireGuard public key
+	// hostsChanged signals that the .local names to announce may have changed. Capacity 1.
 	hostsChanged chan struct{}
 
-	// Of a master. One that does not use its store has only the first two.
+	// Masters only. A master that is not using its store has only sealer and snapshots.
 	sealer    *store.Sealer
 	snapshots *store.SnapshotStore
 	ca        *pki.CA
@@ -92,6 +92,6 @@ type daemon struct {
 	master    *master.Master
 	peers     *masterconn.Peers
 	seeker    *discovery.Seeker
-	// announce: what this master tells its network has changed; capacity 1.
+	// announce signals that this master's mDNS announcement changed. Capacity 1.
 	announce chan struct{}
 }

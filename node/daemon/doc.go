@@ -1,4 +1,5 @@
-// Package daemon connects the packages of a node. [Run] starts them in order and stops them in reverse.
+// Package daemon wires together the components of a node. [Run] starts them in dependency order and stops them in
+// reverse.
 //
 // It is the only package that imports the agent, the master and the API together.
 package daemon

@@ -17,24 +17,22 @@ import (
 	"piccolo.io/piccolo/store/outbox"
 )
 
-// auditPatience is how long who did something on this node waits for its audit
-// entry to be on the disk.
+// auditPatience is how long a request waits for its audit entry to reach the disk.
 const auditPatience = 2 * time.Second
 
-// buildOutbox opens what this node remembers. Whoever asks it sees what happened
-// before this start.
+// buildOutbox opens the node's event log, which includes the events of earlier runs.
 func (d *daemon) buildOutbox() error {
 	boot := machine.BootID()
 	if boot == "" {
-		boot = d.runID // the times of this run only are comparable
+		boot = d.runID // times are then comparable only within this run
 	}
 	o := outbox.Options{
 		Dir: d.dir.Join(datadir.OutboxDir), Boot: boot, Now: d.moment, OnDurable: d.publishEvents, Logger: d.opts.Logger,
 		OnTrouble: func(err error) {
 			if err != nil {
-				d.opts.Logger.Error("what happens on this node is not kept on its disk", "error", err)
+				d.opts.Logger.Error("cannot save node events to disk", "error", err)
 			} else {
-				d.opts.Logger.Info("what happens on this node is kept on its disk again")
+				d.opts.Logger.Info("node events are being saved to disk again")
 			}
 			d.agent.ReportSoon()
 		},
@@ -43,31 +41,31 @@ func (d *daemon) buildOutbox() error {
 	if d.outbox, err = outbox.New(o); err == nil {
 		return nil
 	}
-	// A worn card must not keep the containers from running for the sake of their history.
+	// An unreadable event log on a worn SD card must not prevent containers from running.
 	aside := o.Dir + ".damaged"
-	d.opts.Logger.Error("what happened on this node cannot be read and is set aside", "kept in", aside, "error", err)
+	d.opts.Logger.Error("cannot read the node's event log; moving it aside", "kept in", aside, "error", err)
 	if failed := errors.Join(os.RemoveAll(aside), os.Rename(o.Dir, aside)); failed != nil {
 		return errors.Join(err, failed)
 	}
 	if d.outbox, err = outbox.New(o); err == nil {
-		d.recordEvent("Outbox", "what happened before could not be read from the disk, and is in "+aside)
+		d.recordEvent("Outbox", "earlier events could not be read and were moved to "+aside)
 	}
 	return err
 }
 
-// moment is now, as this node knows it.
+// moment returns the current time for outbox entries.
 func (d *daemon) moment() outbox.Moment {
 	at, known := d.clock.Date()
 	return outbox.Moment{Up: runner.MachineClock().Now(), At: at, Trusted: known}
 }
 
-// recordEvent keeps what happened to this node, in a few words.
+// recordEvent adds a node event to the outbox.
 func (d *daemon) recordEvent(kind, message string) {
 	d.outbox.Add(outbox.Entry{Kind: outbox.KindEvent, Topic: kind, Message: message})
 }
 
-// keepAudit keeps who did what on this node, on its disk before the answer. The
-// cluster's audit gets it with the node's history.
+// keepAudit writes an audit entry to the outbox and waits for it to reach the disk. It is uploaded to the cluster's
+// audit log with the node's other events.
 func (d *daemon) keepAudit(e auth.AuditEntry) {
 	ctx, cancel := context.WithTimeout(context.Background(), auditPatience)
 	defer cancel()
@@ -76,12 +74,11 @@ func (d *daemon) keepAudit(e auth.AuditEntry) {
 		Data: map[string]string{"principal": e.Principal, "action": e.Action, "resource": e.Resource, "outcome": e.Outcome, "operation": e.Operation, "app": e.App},
 	})
 	if err != nil {
-		d.opts.Logger.Warn("audit entry not kept on the disk yet", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome, "error", err)
+		d.opts.Logger.Warn("audit entry not saved to disk yet", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome, "error", err)
 	}
 }
 
-// publishEvents tells a sub's own watchers what is on the disk; a master's are told by
-// its control plane.
+// publishEvents sends saved entries to a sub's watchers. On a master, the control plane publishes them.
 func (d *daemon) publishEvents(entries []outbox.Entry) {
 	if d.master != nil {
 		return
@@ -96,10 +93,10 @@ func (d *daemon) past(entries []outbox.Entry) []workload.Past {
 	return agent.Past(entries, workload.Past{Boot: d.outbox.Boot(), Up: now.Up, At: now.At, Trusted: now.Trusted})
 }
 
-// ownHistory is what this node's outbox remembers, of this node alone.
+// ownHistory serves this node's events from its outbox.
 type ownHistory struct{ d *daemon }
 
-// Past is api.EventHistory's.
+// Past implements api.EventHistory.
 func (h ownHistory) Past(_ context.Context, node string, since time.Time, limit int) ([]api.Event, error) {
 	name := nameIn(h.d.agent.View(), h.d.m)
 	if node != "" && node != name && node != h.d.m.ID {
@@ -118,14 +115,14 @@ func (h ownHistory) Past(_ context.Context, node string, since time.Time, limit 
 	return out, nil
 }
 
-// clusterHistory is what a master's store remembers, and of this node also what is
-// not in it yet: without a majority nothing is written.
+// clusterHistory serves the events in a master's store. It adds this node's events that are not stored yet, because
+// nothing can be stored without a quorum.
 type clusterHistory struct {
 	master *master.Master
 	own    ownHistory
 }
 
-// Past is api.EventHistory's.
+// Past implements api.EventHistory.
 func (h clusterHistory) Past(ctx context.Context, node string, since time.Time, limit int) ([]api.Event, error) {
 	all, err := h.master.Remember(ctx, node, since, limit)
 	if err != nil {
@@ -148,7 +145,7 @@ func (h clusterHistory) Past(ctx context.Context, node string, since time.Time, 
 	}
 	own, err := h.own.Past(ctx, node, since, limit)
 	for _, e := range own {
-		// What is older than all that the store has is what the store has let go.
+		// Skip events older than the oldest stored one; the store has pruned them.
 		if !stored[key{e.Sequence, e.Node, e.Message}] && (len(all) == 0 || !e.At.Before(all[0].At)) {
 			out = append(out, e)
 		}

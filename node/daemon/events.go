@@ -28,8 +28,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Apply obeys a plan. Another role takes longer: that goes on by itself, and
-// begins again from the kept plan if the power is cut meanwhile.
+// Apply applies a plan. A role change completes asynchronously and resumes from the saved plan after a power cut.
 func (d *daemon) Apply(p workload.Plan) error {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(p.LogLevel)); err != nil {
@@ -40,7 +39,7 @@ func (d *daemon) Apply(p workload.Plan) error {
 		d.failover.WantRole(p.Role)
 	}
 	if err := d.files.Obey(p.Instances, p.Network.Hosts()); err != nil {
-		d.opts.Logger.Warn("a file of a container that is gone stays in memory", "error", err)
+		d.opts.Logger.Warn("cannot remove the in-memory files of a removed container", "error", err)
 	}
 	d.images.Obey(p)
 	d.installer.SetOrder(p.Upgrade)
@@ -51,16 +50,15 @@ func (d *daemon) Apply(p workload.Plan) error {
 		d.addresses.SetPlan(p.Network)
 	}
 	if err := d.mesh.SetPlan(p.Revision); err != nil {
-		d.opts.Logger.Warn("the others do not hear which plan this node obeys", "error", err)
+		d.opts.Logger.Warn("cannot gossip the applied plan revision", "error", err)
 	}
 	return nil
 }
 
-// SaveEpoch keeps a newer epoch of the cluster's history.
+// SaveEpoch saves a newer epoch.
 func (d *daemon) SaveEpoch(e workload.Epoch) error { return d.dir.Hear(e) }
 
-// SetView takes a new view: the mesh is told whom it should know, and a sub's own
-// watchers what changed.
+// SetView updates the gossip peers and other components from a new view. On a sub, it also notifies watchers.
 func (d *daemon) SetView(v workload.View) {
 	d.files.Wake()
 	d.logs.Wake()
@@ -78,7 +76,7 @@ func (d *daemon) SetView(v workload.View) {
 			peers = append(peers, at)
 		}
 	}
-	if d.network != nil { // each node leads its clients away from a lost one
+	if d.network != nil { // every node must detect lost nodes to route around them
 		observers = append(observers, others...)
 		observers = observers[:min(len(observers), gossip.MaxObservers)]
 		d.network.Refresh()
@@ -86,7 +84,7 @@ func (d *daemon) SetView(v workload.View) {
 		d.paths.Changed()
 	}
 	if err := errors.Join(d.mesh.Move(d.gossipIP(v)), d.mesh.SetPeers(peers), d.mesh.SetObservers(observers)); err != nil {
-		d.opts.Logger.Warn("gossip peers not taken", "error", err)
+		d.opts.Logger.Warn("cannot update gossip peers", "error", err)
 	}
 	if d.master == nil {
 		d.logged(d.hub.Replace("node", "", nodes))
@@ -95,8 +93,8 @@ func (d *daemon) SetView(v workload.View) {
 	d.peers.SetMasters(v)
 }
 
-// SetContainers tells a sub's own watchers; a master's are told by its
-// control plane.
+// SetContainers passes container changes to the components and to a sub's watchers. On a master, the control plane
+// notifies watchers.
 func (d *daemon) SetContainers(containers []workload.Container) {
 	wake.Up(d.containersChanged)
 	d.logs.Wake()
@@ -113,23 +111,22 @@ func (d *daemon) SetContainers(containers []workload.Container) {
 
 func (d *daemon) logged(err error) {
 	if err != nil && !errors.Is(err, feed.ErrClosed) {
-		d.opts.Logger.Warn("watchers not told", "error", err)
+		d.opts.Logger.Warn("cannot notify watchers", "error", err)
 	}
 }
 
-// SetKeyring takes new keys of the mesh, on disk first. The keys that it has already
-// cost no write.
+// SetKeyring saves and then installs new gossip keys. It does nothing if the keys are unchanged.
 func (d *daemon) SetKeyring(k workload.Keyring) {
 	keyring, err := masterconn.GossipKeyring(k)
 	if err == nil && !keyring.Equal(d.mesh.Keys()) {
 		err = errors.Join(d.dir.Write(datadir.GossipFile, keyring.Encode()), d.mesh.SetKeys(keyring))
 	}
 	if err != nil {
-		d.opts.Logger.Error("gossip keys not taken", "error", err)
+		d.opts.Logger.Error("cannot update gossip keys", "error", err)
 	}
 }
 
-// OnEvent is told when how this node stands with the masters has changed.
+// OnEvent rechecks gossip members and relayed plans when the agent's mode changes.
 func (d *daemon) OnEvent(kind, _ string) {
 	if kind == "Mode" {
 		d.mesh.CheckMembers()
@@ -137,31 +134,31 @@ func (d *daemon) OnEvent(kind, _ string) {
 	}
 }
 
-// removed: the cluster no longer wants this node. What it does as a member
-// ends. Its work goes on until a person decides; the socket tells why.
+// Removed stops the components that require cluster membership. Containers keep running until the user intervenes, and
+// the local socket reports the reason.
 func (d *daemon) Removed(reason string) {
 	d.asMember.end()
 	if d.leaving.Load() {
-		d.opts.Logger.Info("the cluster has let this node go")
+		d.opts.Logger.Info("the cluster has confirmed that this node is leaving")
 		return
 	}
-	d.opts.Logger.Error("this node was removed from its cluster", "reason", reason, "hint", "`piccolo leave`, then join it again")
+	d.opts.Logger.Error("this node was removed from its cluster", "reason", reason, "hint", "run `piccolo leave`, then join the cluster again")
 	d.opts.Status("removed from the cluster: " + reason)
 }
 
-// ObserveTime takes the master's time as a hint, from an authenticated
-// heartbeat only. Its own time tells a master nothing.
+// ObserveTime passes the master's time to a sub's clock as a hint. t must come from an authenticated heartbeat. A
+// master ignores it, because it is the master's own time.
 func (d *daemon) ObserveTime(t time.Time) {
 	link := d.links.Current()
 	if link == nil || d.master != nil {
 		return
 	}
 	if err := d.clock.Observe(t, link.Master); err != nil {
-		d.opts.Logger.Debug("the master's time was not believed", "time", t, "error", err)
+		d.opts.Logger.Debug("rejected the master's time", "time", t, "error", err)
 	}
 }
 
-// onGossipEvent passes on what the mesh says.
+// onGossipEvent dispatches a gossip event to the components.
 func (d *daemon) onGossipEvent(e gossip.Event) {
 	if d.master != nil {
 		switch e.Kind {
@@ -179,10 +176,10 @@ func (d *daemon) onGossipEvent(e gossip.Event) {
 		d.failover.HeardEpoch(e.Member.Meta.Epoch)
 	}
 	switch e.Kind {
-	case gossip.Asked: // there is a way again
+	case gossip.Asked: // connectivity is back
 		d.reconnect()
 		d.agent.Retry()
-	case gossip.Joined, gossip.Updated: // it is there, or has moved
+	case gossip.Joined, gossip.Updated: // the node is reachable or has moved
 		d.planRelay.Look()
 		if isMaster {
 			d.agent.Retry()
@@ -197,21 +194,19 @@ func (d *daemon) onGossipEvent(e gossip.Event) {
 	}
 }
 
-// doubtMaster has this node's master asked after, if it is the one that the
-// mesh suspects.
+// doubtMaster triggers a probe if o is the attached master.
 func (d *daemon) doubtMaster(o gossip.Member) {
 	at := d.agent.Status().Master
 	if attached, err := netip.ParseAddrPort(at); err != nil || attached != o.Meta.API {
-		return // not this node's, or its address is a name and the connection's own signs of life decide
+		return // another master, or one addressed by name, which is left to the connection's keepalives
 	}
 	select {
 	case d.suspectedMaster <- o:
-	default: // it is being asked
+	default: // a probe is already pending
 	}
 }
 
-// askMaster asks after this node's master whenever that is doubted. One that is
-// not reached from here is left for another.
+// askMaster probes the attached master whenever gossip suspects it, and abandons the session if it is unreachable.
 func (d *daemon) askMaster(ctx context.Context) error {
 	for {
 		var o gossip.Member
@@ -225,12 +220,12 @@ func (d *daemon) askMaster(ctx context.Context) error {
 		if err == nil || errors.Is(err, gossip.ErrNoPath) || errors.Is(err, gossip.ErrNotRunning) || ctx.Err() != nil {
 			continue
 		}
-		d.opts.Logger.Info("this node's master is not reached", "master", at, "error", err)
+		d.opts.Logger.Info("master is unreachable", "master", at, "error", err)
 		d.agent.Abandon(at)
 	}
 }
 
-// publisher is the control plane's way to the watchers.
+// publisher delivers the control plane's changes and events to watchers.
 type publisher struct{ d *daemon }
 
 func (p publisher) Publish(kind, key string, value any) {
@@ -249,31 +244,30 @@ func (p publisher) Past(node string, e workload.Past, late bool) {
 	p.d.logged(p.d.hub.Log(event))
 }
 
-// seed reads what init left for the store; nil once it is planted.
+// seed reads the initial cluster data written by `piccolo init`. It returns nil once the data has been stored.
 func (d *daemon) seed() (*master.Seed, error) {
 	b, err := os.ReadFile(d.dir.Join(datadir.SeedFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the cluster's beginning: %w", err)
+		return nil, fmt.Errorf("read initial cluster data: %w", err)
 	}
 	var s master.Seed
 	if err := json.Unmarshal(b, &s); err != nil {
-		return nil, fmt.Errorf("read the cluster's beginning %s: %w", d.dir.Join(datadir.SeedFile), err)
+		return nil, fmt.Errorf("parse initial cluster data %s: %w", d.dir.Join(datadir.SeedFile), err)
 	}
 	return &s, nil
 }
 
-// deleteSeed forgets the seed.
 func (d *daemon) deleteSeed() error {
 	if err := os.Remove(d.dir.Join(datadir.SeedFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("forget the cluster's beginning: %w", err)
+		return fmt.Errorf("remove initial cluster data: %w", err)
 	}
 	return nil
 }
 
-// buildPlanRelay makes the part that hands plans on where no master is reached.
+// buildPlanRelay creates the component that relays plans between nodes when no master is reachable.
 func (d *daemon) buildPlanRelay(kept *cache.Cache) {
 	o := planrelay.Options{
 		Identity: d.ident, Cache: kept, Fetch: d.fetchPlans, Alone: func() bool { return d.agent.Isolated() }, Obey: d.obeyNeighbour,
@@ -286,9 +280,14 @@ func (d *daemon) buildPlanRelay(kept *cache.Cache) {
 	d.planRelay = planrelay.New(o)
 }
 
-// onMessage takes a message of another node. Its first byte is the kind: a where a tunnel is, h an address
-// of the cluster that is handed over, l and w plans of others, p a message to pass on, r that a daemon stops alone,
-// s which instances answer.
+// onMessage dispatches a message from another node by its first byte:
+//
+//	a     tunnel endpoint
+//	h     cluster address handover
+//	l, w  relayed plan, plan request
+//	p     message to forward
+//	r     daemon is stopping, but its containers keep running
+//	s     ready instances
 func (d *daemon) onMessage(message []byte) {
 	switch {
 	case len(message) > 0 && message[0] == returnKind:
@@ -305,11 +304,11 @@ func (d *daemon) onMessage(message []byte) {
 	}
 }
 
-// fetchPlans gets the plans of other nodes from the master that is attached to.
+// fetchPlans fetches the plans of other nodes from the attached master.
 func (d *daemon) fetchPlans(ctx context.Context, have map[string]int64) ([][]byte, bool, error) {
 	link := d.links.Current()
 	if link == nil {
-		return nil, false, errors.New("no master is reached at the moment")
+		return nil, false, errors.New("no master is reachable")
 	}
 	return link.Plans(ctx, d.m.ID, have)
 }
@@ -321,14 +320,14 @@ func (d *daemon) obeyNeighbour(epoch workload.Epoch, p workload.Plan, signed tim
 	return nil
 }
 
-// SetNewestPlan is told the newest plan of others. A master has them all.
+// SetNewestPlan passes the latest plan revision of other nodes to a sub's plan relay. A master already has all plans.
 func (d *daemon) SetNewestPlan(newest int64) {
 	if d.master == nil {
 		d.planRelay.Newest(newest)
 	}
 }
 
-// seal writes a sealed plan of a plan, on a master.
+// seal prepares a plan for relaying through other nodes. Only masters call it.
 func (d *daemon) seal(key []byte, epoch workload.Epoch, p workload.Plan) ([]byte, error) {
 	return planrelay.Write(d.ident, key, epoch, p, d.clock.Now())
 }
@@ -337,7 +336,7 @@ func (d *daemon) knows(node string) bool {
 	return slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool { return n.ID == node })
 }
 
-// neighbours are the nodes that the mesh sees.
+// neighbours returns the IDs of the live gossip members.
 func (d *daemon) neighbours() []string {
 	var out []string
 	for _, m := range d.mesh.Members() {

@@ -10,20 +10,20 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// fileError is what is wrong with a file of the data directory, and what to try.
+// fileError is an error about a file in the data directory, with a recovery hint.
 type fileError struct {
 	error
 	hint string
 }
 
-// Unwrap returns what is wrong.
+// Unwrap returns the underlying error.
 func (e fileError) Unwrap() error { return e.error }
 
-// Hint says what to try.
+// Hint returns the recovery hint.
 func (e fileError) Hint() string { return e.hint }
 
-// withHint adds to an error with a file what to try. A file that others can read
-// has its own advice in the error.
+// withHint adds the recovery hint for the named file to err. It adds none if other users can access the file, because
+// that error already contains advice.
 func (d *daemon) withHint(name string, err error) error {
 	if err == nil {
 		return nil
@@ -31,29 +31,29 @@ func (d *daemon) withHint(name string, err error) error {
 	if info, stat := os.Stat(d.dir.Join(name)); stat == nil && !info.IsDir() && info.Mode().Perm()&0o077 != 0 {
 		return err
 	}
-	rejoin := "on the master `piccolo node rm " + d.m.Name + "`, here `piccolo reset`, then join again"
+	rejoin := "run `piccolo node rm " + d.m.Name + "` on the master and `piccolo reset` here, then join again"
 	source := "a copy of this node's data directory"
 	switch {
 	case d.m.Role != topology.RoleMaster:
-	case len(masterconn.Known(d.dir, d.m)) > 0: // they hold the same
-		rejoin = "on another master `piccolo node rm " + d.m.Name + "`, here `piccolo reset`, then join again"
+	case len(masterconn.Known(d.dir, d.m)) > 0: // other masters have the same keys
+		rejoin = "run `piccolo node rm " + d.m.Name + "` on another master and `piccolo reset` here, then join again"
 		source = "any other master (mode 0600)"
 	default:
-		rejoin = "without a copy `piccolo reset` ends this cluster"
+		rejoin = "run `piccolo reset`, which deletes this cluster"
 	}
 	hints := map[string]string{
-		pki.NodeKeyFile:      "bring the file back from a copy of this node's data directory; or " + rejoin,
-		pki.NodeCrtFile:      "remove the file: a node with a good " + pki.NodeKeyFile + " gets a new certificate by itself",
-		pki.CACrtFile:        "copy the file from any other node of the cluster (mode 0600); or " + rejoin,
-		datadir.GossipFile:   "copy the file from any other node of the cluster (mode 0600); or " + rejoin,
-		pki.CAKeyFile:        "bring the file back from " + source + ": without it no node can join or renew its certificate; " + rejoin,
-		datadir.StoreKeyFile: "bring the file back from " + source + ": without it nothing in the store can be read; " + rejoin,
-		datadir.SeedFile:     "the cluster had just been made: `piccolo reset`, then `piccolo init` again",
+		pki.NodeKeyFile:      "restore the file from a copy of this node's data directory; otherwise " + rejoin,
+		pki.NodeCrtFile:      "remove the file: a node with a valid " + pki.NodeKeyFile + " gets a new certificate automatically",
+		pki.CACrtFile:        "copy the file from any other node of the cluster (mode 0600); otherwise " + rejoin,
+		datadir.GossipFile:   "copy the file from any other node of the cluster (mode 0600); otherwise " + rejoin,
+		pki.CAKeyFile:        "restore the file from " + source + ", since nodes cannot join or renew certificates without it; otherwise " + rejoin,
+		datadir.StoreKeyFile: "restore the file from " + source + ", since the store cannot be read without it; otherwise " + rejoin,
+		datadir.SeedFile:     "the cluster was only just created: run `piccolo reset`, then `piccolo init` again",
 	}
 	return fileError{err, hints[name]}
 }
 
-// withPKIHint is withHint for an error of package pki, which names its file.
+// withPKIHint is like withHint, but takes the file name from a pki.FileError.
 func (d *daemon) withPKIHint(err error) error {
 	var file *pki.FileError
 	if errors.As(err, &file) {

@@ -14,30 +14,30 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// loadIdentity takes a lost certificate for one that ran out: this node's key
-// is what the cluster knows it by.
+// loadIdentity loads the node's key and certificate. It treats a lost certificate as expired, because the cluster
+// identifies the node by its key.
 func (d *daemon) loadIdentity() error {
 	var lost, err error
 	if d.ident, lost, err = pki.LoadMember(d.dir.Path()); err != nil {
 		return d.withPKIHint(err)
 	}
 	if d.ident.ID() != d.m.ID {
-		return d.withHint(pki.NodeKeyFile, fmt.Errorf("use %s: it is the key of node %s, but %s is of node %s", d.dir.Join(pki.NodeKeyFile), d.ident.ID(), datadir.MemberFile, d.m.ID))
+		return d.withHint(pki.NodeKeyFile, fmt.Errorf("%s is the key of node %s, but %s belongs to node %s", d.dir.Join(pki.NodeKeyFile), d.ident.ID(), datadir.MemberFile, d.m.ID))
 	}
 	if lost != nil {
-		d.opts.Logger.Warn("this node's certificate is lost; its key gets it a new one", "reason", lost)
+		d.opts.Logger.Warn("node certificate is missing or unusable; requesting a new one with the node key", "reason", lost)
 	}
 	return nil
 }
 
-// signOwn makes a new certificate for this master's own key: it holds the CA
-// and needs nobody, so that it comes back from a year in a drawer.
+// signOwn signs this master's certificate with the local CA. It needs no other node, so a master can recover after
+// being powered off for a year.
 func (d *daemon) signOwn(_ context.Context, csr []byte) ([]byte, error) {
 	return d.ca.SignNode(csr, d.profile())
 }
 
-// renewExpired gives this master a new certificate if the one that it has has run out, and
-// reports whether it did. What is wrong with its CA is told where that is needed.
+// renewExpired renews this master's certificate if it has expired, and reports whether it did. Errors loading the CA
+// are reported later, where the CA is required.
 func (d *daemon) renewExpired() (bool, error) {
 	if d.clock.Now().Before(d.source.Current().NotAfter) {
 		return false, nil
@@ -61,7 +61,7 @@ func (d *daemon) replaceOwn(ca *pki.CA) error {
 	return d.source.Renew(chain)
 }
 
-// certified reports whether this master's certificate names its address.
+// certified reports whether this master's certificate contains its current address.
 func (d *daemon) certified() bool {
 	for _, ip := range d.source.Current().IPAddresses {
 		if addr, ok := netip.AddrFromSlice(ip); ok && addr.Unmap() == d.address.Get() {
@@ -71,15 +71,15 @@ func (d *daemon) certified() bool {
 	return false
 }
 
-// profile is what this master's own certificate says.
+// profile returns the contents of this master's certificate.
 func (d *daemon) profile() pki.NodeProfile {
 	return pki.NodeProfile{ID: d.m.ID, Role: d.m.Role, DNSNames: []string{d.m.Name}, IPs: []netip.Addr{d.address.Get()}, Lifetime: d.opts.CertificateLifetime}
 }
 
-// clockEvery is how often a master asks each other one what its clock says.
+// clockEvery is the interval at which masters compare clocks.
 const clockEvery = 30 * time.Second
 
-// confer takes what the master at the other end of link says of its clock.
+// confer compares the local clock with the time reported by the master at the other end of link.
 func (d *daemon) confer(link *client.Agent, s workload.Standing) {
 	if s.Wall.IsZero() || d.m.Role != topology.RoleMaster {
 		return
@@ -92,13 +92,13 @@ func (d *daemon) confer(link *client.Agent, s workload.Standing) {
 	d.clock.Confer(peer.ID, pki.Word{Wall: s.Wall, Sound: s.Sound})
 	switch doubt := d.clock.Doubt(); {
 	case doubt != "" && before == "":
-		d.opts.Logger.Warn("this machine's clock is not believed; the store's connections to other masters go by it anyway", "reason", doubt, "hint", "`timedatectl set-ntp true`, or `date -s`")
+		d.opts.Logger.Warn("system clock is not trusted, but store connections to other masters still depend on it", "reason", doubt, "hint", "run `timedatectl set-ntp true` or `date -s`")
 	case doubt == "" && before != "":
-		d.opts.Logger.Info("this machine's clock is believed again")
+		d.opts.Logger.Info("system clock is trusted again")
 	}
 }
 
-// compareClocks asks a master now and then what its clock says, until ctx ends.
+// compareClocks periodically queries another master's clock until ctx is done.
 func (d *daemon) compareClocks(ctx context.Context, link *client.Agent) {
 	tick := time.NewTicker(clockEvery)
 	defer tick.Stop()
@@ -112,7 +112,7 @@ func (d *daemon) compareClocks(ctx context.Context, link *client.Agent) {
 		s, err := link.Stand(askCtx, workload.Standing{Epoch: d.agent.Epoch()})
 		cancel()
 		if err != nil {
-			d.opts.Logger.Debug("another master does not say what its clock says", "error", err)
+			d.opts.Logger.Debug("cannot query another master's clock", "error", err)
 			continue
 		}
 		d.confer(link, s)

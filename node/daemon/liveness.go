@@ -12,34 +12,32 @@ import (
 )
 
 const (
-	// aliveInterval between two signs that the daemon's own loops turn. systemd's
-	// watchdog must allow several of them.
+	// aliveInterval is the interval between watchdog notifications. systemd's watchdog timeout must be several times
+	// longer.
 	aliveInterval = 4 * time.Second
-	// alivePatience is how long the parts may take to answer. A machine that is busy, or
-	// a card that writes for seconds, makes them slow, and a restart only adds to that.
+	// alivePatience is how long the components may take to respond. It is generous because a busy machine or a slow SD
+	// card delays them, and a restart would only add load.
 	alivePatience = time.Minute
 )
 
-// settleTime after the start, and after its containers changed, the daemon gives
-// back what only that needed, and every settleAgain what rarer work has needed
-// since, such as a change of masters: nothing else ever takes that out of a process.
+// The daemon releases unused memory settleTime after startup or a container change. It does so again every settleAgain
+// to cover rarer work, such as a failover. The process would otherwise keep that memory.
 const (
 	settleTime  = 20 * time.Second
 	settleAgain = 10 * time.Minute
 )
 
-// parts answers for the daemon's parts. While they restart, as for another role or
-// after damage, the answer waits for them: a restart that takes long on a busy machine
-// is no silence, and one that hangs is.
+// parts answers liveness probes for the daemon's components. While they restart, for example after a role change or
+// corruption, a probe waits for them. A slow restart therefore passes, but a hung one trips the watchdog.
 type parts struct {
 	mu      sync.Mutex
-	summary func() string // nil while they do not run
+	summary func() string // nil while the components are not running
 	changed chan struct{}
 }
 
 func newParts() *parts { return &parts{changed: make(chan struct{})} }
 
-// set says how the parts are asked from now on, nil for not at all.
+// set installs the probe function, or removes it if summary is nil.
 func (p *parts) set(summary func() string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,11 +62,10 @@ func (p *parts) ask(ctx context.Context) string {
 	}
 }
 
-// liveness tells systemd regularly that the daemon's parts answer. It asks them in a
-// goroutine of its own: one that is slow holds nothing else up, and only one that hangs
-// ends the signs of life.
+// liveness notifies systemd's watchdog as long as the components respond. It probes them in a separate goroutine, so
+// that only a hung probe, not a slow one, stops the notifications.
 type liveness struct {
-	ask    func(context.Context) string // answers with the node's state in a few words
+	ask    func(context.Context) string // returns a short status line
 	alive  func()
 	status func(string)
 	logger *slog.Logger
@@ -96,7 +93,7 @@ func (l liveness) run(ctx context.Context) {
 				asked, waiting = ask(), true
 			}
 			if late := time.Since(asked); late > alivePatience {
-				l.logger.Error("parts of the daemon do not answer: systemd's watchdog ends it", "for", late.Round(time.Second))
+				l.logger.Error("daemon components are not responding; the systemd watchdog will kill the daemon", "for", late.Round(time.Second))
 				continue
 			}
 			l.alive()
@@ -106,7 +103,7 @@ func (l liveness) run(ctx context.Context) {
 	}
 }
 
-// releaseMemory gives memory back when it is not needed any more.
+// releaseMemory periodically returns unused memory to the operating system.
 func (d *daemon) releaseMemory(ctx context.Context) error {
 	settled := time.NewTimer(settleTime)
 	defer settled.Stop()
@@ -120,7 +117,7 @@ func (d *daemon) releaseMemory(ctx context.Context) error {
 		case <-settled.C:
 			debug.FreeOSMemory()
 			if _, err := machine.ReleaseCode(); err != nil {
-				d.opts.Logger.Debug("memory not given back", "error", err)
+				d.opts.Logger.Debug("cannot release memory", "error", err)
 			}
 			settle(settleAgain)
 		case <-d.containersChanged:
@@ -133,7 +130,7 @@ func (d *daemon) releaseMemory(ctx context.Context) error {
 	}
 }
 
-// summary is the node's state in a few words.
+// summary returns a one-line status of the node.
 func (d *daemon) summary() string {
 	st := d.agent.Status()
 	text := fmt.Sprintf("%s %s of cluster %s: %s", d.m.Role, d.m.Name, d.m.Cluster, st.Mode)

@@ -14,17 +14,17 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// logsDir is the unit's LogsDirectory.
+// logsDir is the LogsDirectory of the systemd unit.
 const logsDir = "/var/log/piccolo"
 
-// logShipping joins what the shipper needs: the plan's targets, the cluster's, and the containers.
+// logShipping supplies the log shipper with the containers and their log targets from the plan or the cluster config.
 type logShipping struct {
 	*logship.Shipper
 	d *daemon
 
 	mu sync.Mutex
-	// planned are the instances of the plan, nil before the first one; and targets those of the instances whose containers
-	// are there, since one that the plan has dropped writes its last lines after that.
+	// planned holds the targets of the plan's instances; it is nil before the first plan. targets holds those of
+	// existing containers, because an instance still logs after the plan drops it. Both are keyed by instance ID.
 	planned, targets map[string]topology.LogTarget
 }
 
@@ -36,7 +36,9 @@ func (d *daemon) buildLogShipping(kept *cache.Cache, streams agent.Streams) {
 			v := d.agent.View()
 			return v.ClusterName, nameIn(v, d.m)
 		},
-		Warn: func(message string) { d.agent.Warn("LogsNotSent", message, "the node's own log says why") },
+		Warn: func(message string) {
+			d.agent.Warn("LogsNotSent", message, "check the daemon log on the node for the cause")
+		},
 	})
 	d.logs = l
 }
@@ -80,7 +82,7 @@ func (l *logShipping) sources() (out []logship.Source, known bool) {
 func (l *logShipping) secret(ctx context.Context, name string) ([]byte, error) {
 	link := l.d.links.Current()
 	if link == nil {
-		return nil, errors.New("no master is reached")
+		return nil, errors.New("no master is reachable")
 	}
 	_, content, err := link.File(ctx, l.d.m.ID, workload.KindSecret, name)
 	return content, err

@@ -12,9 +12,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// newMetrics gathers what /metrics tells: this node's own figures, the Go
-// runtime's, and on a master the cluster's and etcd's. Everything is read at
-// the time of the question; nothing is counted beside.
+// newMetrics returns the gatherer for /metrics: node and Go runtime metrics, plus cluster and etcd metrics on a master.
+// All values are read at scrape time.
 func newMetrics(d *daemon) (prometheus.Gatherer, error) {
 	own := prometheus.NewRegistry()
 	for _, c := range []prometheus.Collector{
@@ -33,13 +32,13 @@ func newMetrics(d *daemon) (prometheus.Gatherer, error) {
 	return prometheus.Gatherers{own, prometheus.GathererFunc(etcdMetrics)}, nil
 }
 
-// etcdMetrics are those that etcd registers for the whole process.
+// etcdMetrics returns the metrics that etcd adds to the default registry.
 func etcdMetrics() ([]*dto.MetricFamily, error) {
 	all, err := prometheus.DefaultGatherer.Gather()
 	return slices.DeleteFunc(all, func(f *dto.MetricFamily) bool { return !strings.HasPrefix(f.GetName(), "etcd_") }), err
 }
 
-// collector reads the parts of one daemon.
+// collector exports the metrics of the daemon's components.
 type collector struct {
 	d     *daemon
 	descs map[string]*prometheus.Desc
@@ -51,42 +50,42 @@ func descriptions() map[string]*prometheus.Desc {
 		name, help string
 		labels     []string
 	}{
-		{"piccolo_info", "1, with the version and role of this node.", []string{"version", "role"}},
-		{"piccolo_online", "1 while the agent is attached to a master.", nil},
-		{"piccolo_program_memory_bytes", "Memory of what the board runs to be in a cluster: piccolo, podman, conmon, aardvark-dns.", []string{"program"}},
-		{"piccolo_flash_mb_per_day", "MB (10^6 bytes) a day written to the disks of the data directory, of Podman's storage and of the journal, by everything on the board; 0 in the first ten minutes.", nil},
-		{"piccolo_plan_revision", "Revision of the plan that this node obeys.", nil},
-		{"piccolo_plans_carried", "Plans of other nodes that this one carries for them.", nil},
-		{"piccolo_plans_carried_revision", "The newest revision among these.", nil},
+		{"piccolo_info", "Always 1, labeled with the version and role of this node.", []string{"version", "role"}},
+		{"piccolo_online", "1 if the agent is attached to a master.", nil},
+		{"piccolo_program_memory_bytes", "Memory used by the cluster's own processes: piccolo, podman, conmon, aardvark-dns.", []string{"program"}},
+		{"piccolo_flash_mb_per_day", "MB (10^6 bytes) written per day by all processes to the disks that hold the data directory, Podman's storage and the journal; 0 for the first ten minutes.", nil},
+		{"piccolo_plan_revision", "Revision of the plan applied on this node.", nil},
+		{"piccolo_plans_carried", "Number of plans that this node stores to relay to other nodes.", nil},
+		{"piccolo_plans_carried_revision", "Latest revision of the plans that this node stores for other nodes.", nil},
 		{"piccolo_containers", "Containers on this node by state.", []string{"state"}},
-		{"piccolo_certificate_expires_seconds", "When this node's certificate runs out, as a Unix time.", nil},
-		{"piccolo_nodes", "Nodes of the cluster by state.", []string{"status"}},
+		{"piccolo_certificate_expires_seconds", "Expiry of this node's certificate, as a Unix timestamp.", nil},
+		{"piccolo_nodes", "Nodes in the cluster by status.", []string{"status"}},
 		{"piccolo_node_heartbeat_age_seconds", "Seconds since a node's last heartbeat.", []string{"node"}},
-		{"piccolo_heartbeats_total", "Heartbeats that this master took.", nil},
-		{"piccolo_reports_total", "Reports that this master took.", nil},
-		{"piccolo_reports_written_total", "Reports whose content changed, so that they were written.", nil},
-		{"piccolo_term", "The leader's term, as this master knows it.", nil},
-		{"piccolo_leading", "1 while this master leads the others.", nil},
+		{"piccolo_heartbeats_total", "Heartbeats received by this master.", nil},
+		{"piccolo_reports_total", "Reports received by this master.", nil},
+		{"piccolo_reports_written_total", "Reports written to the store because their content changed.", nil},
+		{"piccolo_term", "Current leader term as seen by this master.", nil},
+		{"piccolo_leading", "1 if this master is the leader.", nil},
 		{"piccolo_sessions", "Nodes attached to this master.", nil},
 		{"piccolo_gossip_members", "Other members of the gossip mesh by state.", []string{"state"}},
 		{"piccolo_gossip_health", "memberlist's health score of this node; 0 is best.", nil},
-		{"piccolo_gossip_received_bytes_total", "Bytes of gossip that came in, without the headers of IP, UDP and TCP.", nil},
-		{"piccolo_gossip_sent_bytes_total", "Bytes of gossip that went out, without the headers of IP, UDP and TCP.", nil},
-		{"piccolo_gossip_rejoins_total", "Times that the mesh had to dial a known node again.", nil},
+		{"piccolo_gossip_received_bytes_total", "Gossip bytes received, excluding IP, UDP and TCP headers.", nil},
+		{"piccolo_gossip_sent_bytes_total", "Gossip bytes sent, excluding IP, UDP and TCP headers.", nil},
+		{"piccolo_gossip_rejoins_total", "Number of times gossip had to reconnect to a known node.", nil},
 	} {
 		out[m.name] = prometheus.NewDesc(m.name, m.help, m.labels, nil)
 	}
 	return out
 }
 
-// Describe names every figure.
+// Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range c.descs {
 		ch <- d
 	}
 }
 
-// Collect reads every figure.
+// Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(name string, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(c.descs[name], prometheus.GaugeValue, value, labels...)
@@ -106,7 +105,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge("piccolo_plans_carried", float64(carried))
 	gauge("piccolo_plans_carried_revision", float64(newest))
 	gauge("piccolo_certificate_expires_seconds", float64(c.d.source.Current().NotAfter.Unix()))
-	states := map[string]int{"created": 0, "running": 0, "paused": 0, "exited": 0} // a rule sees 0, and not a series that is gone
+	states := map[string]int{"created": 0, "running": 0, "paused": 0, "exited": 0} // export zeros, so that these series do not disappear
 	for _, container := range c.d.agent.Containers() {
 		states[container.State]++
 	}

@@ -31,7 +31,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// buildNetwork makes this node's part of the cluster's network, if it takes part in that.
+// buildNetwork creates the cluster network components, unless the network is disabled on this node.
 func (d *daemon) buildNetwork(context.Context) error {
 	if len(d.opts.Tunnel) == 0 {
 		return nil
@@ -59,18 +59,18 @@ func (d *daemon) buildNetwork(context.Context) error {
 	return nil
 }
 
-// hears reports whether this node hears another one, and the masters do.
+// hears reports whether a node is alive according to both gossip and the masters.
 func (d *daemon) hears(id string) bool {
 	return d.mesh.Hears(id) && !slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool { return n.ID == id && n.Lost() })
 }
 
-// addressesChanged is called when this board holds other addresses of the cluster than before.
+// addressesChanged is called when the cluster addresses assigned to this node change.
 func (d *daemon) addressesChanged() {
 	d.agent.ReportSoon()
 	wake.Up(d.hostsChanged)
 }
 
-// onLinkChange is to be called when this board has other links or addresses than before.
+// onLinkChange must be called when the node's links or addresses change.
 func (d *daemon) onLinkChange() {
 	if d.addresses != nil {
 		d.addresses.Check()
@@ -79,19 +79,19 @@ func (d *daemon) onLinkChange() {
 	}
 }
 
-// LANs are those that this board has a working link to.
+// LANs returns the subnets to which this node has a working link.
 func (d *daemon) LANs() []string {
 	if d.addresses == nil {
 		return nil
 	}
 	all, err := netmon.LANs()
 	if err != nil {
-		d.opts.Logger.Warn("this board's networks are not known", "error", err)
+		d.opts.Logger.Warn("cannot list the node's networks", "error", err)
 	}
 	return sortedTexts(all, func(l netmon.LAN) string { return l.Prefix.String() })
 }
 
-// HeldAddresses are those of the cluster that this node has.
+// HeldAddresses returns the cluster addresses assigned to this node.
 func (d *daemon) HeldAddresses() []string {
 	if d.addresses == nil {
 		return nil
@@ -108,7 +108,7 @@ func sortedTexts[T any](all []T, text func(T) string) []string {
 	return slices.Compact(out)
 }
 
-// CheckAddress refuses an address that is not on this board's LAN, or in use there.
+// CheckAddress returns an error if the address is outside this node's LAN or already in use.
 func (d *daemon) CheckAddress(ctx context.Context, text string) error {
 	a, err := netip.ParseAddr(text)
 	if err != nil {
@@ -117,26 +117,26 @@ func (d *daemon) CheckAddress(ctx context.Context, text string) error {
 	return address.Available(ctx, a)
 }
 
-// ownPorts are those that piccolo uses on each node, beside those that others are told.
+// ownPorts returns the ports that piccolo uses on every node, other than the advertised API and gossip ports.
 func (d *daemon) ownPorts() []workload.PublishedPort {
 	return []workload.PublishedPort{
 		{HostPort: config.TunnelPort, Protocol: "udp"}, {HostPort: network.NamesPort, Protocol: "udp"}, {HostPort: network.NamesPort}, {HostPort: d.m.EtcdPeerPort},
 	}
 }
 
-// Subnets are those that this board is in or has a route to.
+// Subnets returns the subnets that this node is in or has a route to.
 func (d *daemon) Subnets() []string {
 	if d.network == nil {
 		return nil
 	}
 	all, err := netmon.Subnets()
 	if err != nil {
-		d.opts.Logger.Warn("this board's networks are not known", "error", err)
+		d.opts.Logger.Warn("cannot list the node's networks", "error", err)
 	}
 	return sortedTexts(all, netip.Prefix.String)
 }
 
-// overlap says which network of this board the cluster's overlaps; empty for none.
+// overlap returns the local network that overlaps the cluster network, or "" if there is none.
 func (d *daemon) overlap() (string, error) {
 	if d.network == nil {
 		return "", nil
@@ -144,38 +144,37 @@ func (d *daemon) overlap() (string, error) {
 	return preflight.Overlap(d.network.Range())
 }
 
-// startTunnel starts the process that has a tunnel's interface where the kernel knows no
-// WireGuard. It outlives this one.
+// startTunnel starts the userspace tunnel process for kernels without WireGuard. The process outlives the daemon.
 func (d *daemon) startTunnel(name string) error {
 	command := append(slices.Clone(d.opts.Tunnel), name)
 	if d.opts.Start != nil {
-		return d.opts.Start("piccolo-tunnel", "Piccolo's network between boards", command)
+		return d.opts.Start("piccolo-tunnel", "Piccolo cluster network tunnel", command)
 	}
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Dir, cmd.Env, cmd.Stderr, cmd.SysProcAttr = "/", []string{}, os.Stderr, &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	go func() { _ = cmd.Wait() }() // the tunnel says what is wrong
+	go func() { _ = cmd.Wait() }() // the tunnel logs its own errors
 	return nil
 }
 
-// forward has the kernel pass packets on, as Podman does for its first container.
+// forward enables IP forwarding, as Podman does for its first container.
 func (d *daemon) forward() error {
 	const path = "/proc/sys/net/ipv4/ip_forward"
 	if on, err := os.ReadFile(path); err == nil && bytes.Equal(bytes.TrimSpace(on), []byte("1")) {
 		return nil
 	}
 	if d.opts.Start != nil {
-		return d.opts.Start("piccolo-forward", "Packets for containers are passed on", []string{"/bin/sh", "-c", "echo 1 >" + path})
+		return d.opts.Start("piccolo-forward", "Enable IP forwarding for containers", []string{"/bin/sh", "-c", "echo 1 >" + path})
 	}
 	if err := os.WriteFile(path, []byte("1"), 0o644); err != nil {
-		return fmt.Errorf("have the kernel pass packets on: %w", err)
+		return fmt.Errorf("enable IP forwarding: %w", err)
 	}
 	return nil
 }
 
-// onNeighbour tells the network which nodes the mesh hears.
+// onNeighbour passes a gossip event to the network components.
 func (d *daemon) onNeighbour(e gossip.Event) {
 	if d.network == nil {
 		return
@@ -195,22 +194,22 @@ func (d *daemon) onNeighbour(e gossip.Event) {
 	}
 }
 
-// ownInstances tells the network how this node's instances are, once that is known.
+// ownInstances publishes the status of the local instances to the endpoint table, once it is known.
 func (d *daemon) ownInstances() {
 	if d.network != nil && d.agent.Looked() {
 		d.endpoints.SetLocal(d.agent.Instances())
 	}
 }
 
-// Drain returns when clients are led to others than an instance that is to go.
+// Drain blocks until traffic is routed away from an instance that is about to stop.
 func (d *daemon) Drain(ctx context.Context, i workload.Instance) {
 	if d.network != nil {
 		d.network.Drain(ctx, i)
 	}
 }
 
-// keepRules has the network's rules loaded again when somebody has removed them, and other
-// programs' let containers through.
+// keepRules reloads the cluster's firewall rules when they are removed, and makes other firewalls allow container
+// traffic.
 func (d *daemon) keepRules(ctx context.Context) error {
 	return netmon.FirewallChanged(ctx, d.opts.Logger, func(ctx context.Context) error {
 		if !d.network.Range().IsValid() {
@@ -224,27 +223,27 @@ func (d *daemon) keepRules(ctx context.Context) error {
 	})
 }
 
-// keepHairpins has containers reach themselves by their service's address.
+// keepHairpins lets containers reach themselves through their service address.
 func (d *daemon) keepHairpins(ctx context.Context) error {
 	return netmon.Hairpin(ctx, d.opts.Logger, d.network.Contains)
 }
 
-// portsTaken raises an alert while other programs of this board have published ports.
+// portsTaken raises an alert while other processes on this node occupy published ports.
 func (d *daemon) portsTaken(taken []ports.Port) {
 	if len(taken) == 0 {
 		d.agent.Warn(workload.AlertPorts, "", "")
 		return
 	}
-	d.agent.Warn(workload.AlertPorts, fmt.Sprintf("another program has port %s of this board, which an app publishes: only the other boards lead to the app", taken[0]),
-		"`ss -lntup` on the board names the program: stop it, and this ends by itself")
+	d.agent.Warn(workload.AlertPorts, fmt.Sprintf("published port %s is in use by another process on this node: the app is reachable only through other nodes", taken[0]),
+		"run `ss -lntup` on the node to find the process and stop it; the alert then clears automatically")
 }
 
-// buildWeb makes what answers for the names of hosts.
+// buildWeb creates the reverse proxy that serves the apps' host names.
 func (d *daemon) buildWeb() {
 	d.web = web.New(web.Options{HTTP: ":80", HTTPS: ":443", Certificate: d.files.Certificate, OnListen: d.webListens, Logger: d.opts.Logger})
 }
 
-// obeyWeb takes the hosts that a plan has; n is nil where there is no network.
+// obeyWeb updates the proxy routes from a plan. n is nil if there is no cluster network.
 func (d *daemon) obeyWeb(n *workload.ClusterNetwork) {
 	routes := map[string]web.Route{}
 	if n != nil && n.Slot > 0 {
@@ -258,7 +257,7 @@ func (d *daemon) obeyWeb(n *workload.ClusterNetwork) {
 	wake.Up(d.hostsChanged)
 }
 
-// localHosts are the names in .local that lead to the cluster's address, while this board has that.
+// localHosts returns the .local names to announce while this node holds a cluster address.
 func (d *daemon) localHosts() mdns.Hosts {
 	held := d.addresses.Assigned()
 	if len(held) == 0 {
@@ -277,25 +276,25 @@ func (d *daemon) localHosts() mdns.Hosts {
 	return mdns.Hosts{Names: strings.Join(names, " "), Address: held[0]}
 }
 
-// announceHosts tells the LAN where names in .local lead, until ctx ends.
+// announceHosts announces the .local names over mDNS until ctx is done.
 func (d *daemon) announceHosts(ctx context.Context) error {
 	if d.opts.NoDiscovery {
 		<-ctx.Done()
 		return nil
 	}
 	return mdns.Announce(ctx, d.localHosts, d.hostsChanged, func(err error) {
-		d.opts.Logger.Warn("names in .local are not announced on this board's network", "error", err)
+		d.opts.Logger.Warn("cannot announce .local names on the local network", "error", err)
 	})
 }
 
-// webListens raises an alert while this board does not answer for hosts.
+// webListens raises an alert while the reverse proxy cannot listen.
 func (d *daemon) webListens(err error) {
 	switch {
 	case err == nil:
 		d.agent.Warn(workload.AlertHosts, "", "")
 	case errors.Is(err, syscall.EADDRINUSE):
-		d.agent.Warn(workload.AlertHosts, "another program has port 80 or 443 of this board, so it does not answer for hosts: "+err.Error(), "`ss -ltnp` on the board names the program: stop it, and this ends by itself")
+		d.agent.Warn(workload.AlertHosts, "cannot serve host names on this node because another process is using port 80 or 443: "+err.Error(), "run `ss -ltnp` on the node to find the process and stop it; the alert then clears automatically")
 	default:
-		d.agent.Warn(workload.AlertHosts, "this board does not answer for hosts: "+err.Error(), "install this release of piccolo again: its service must be allowed to use ports 80 and 443")
+		d.agent.Warn(workload.AlertHosts, "cannot serve host names on this node: "+err.Error(), "reinstall this release of piccolo so that its service is allowed to use ports 80 and 443")
 	}
 }

@@ -18,10 +18,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// parents is the way to the masters of a parent cluster.
+// parents is the client for the masters of a parent cluster.
 type parents struct{ d *daemon }
 
-// clock judges certificates of another cluster. What it learns from them stays there: their time is not this cluster's.
+// clock returns a separate clock for validating another cluster's certificates, so that they cannot affect this
+// cluster's time.
 func (parents) clock() (*pki.Clock, error) { return pki.NewClock(pki.ClockOptions{}) }
 
 func (p parents) Register(ctx context.Context, master string, token auth.Token, r workload.ClusterRegistration) (workload.ClusterAdmission, []byte, error) {
@@ -43,7 +44,7 @@ func (p parents) Register(ctx context.Context, master string, token auth.Token, 
 	return a, pinned.CAPEM(), err
 }
 
-// dial prepares to talk to a master of the parent, with the credential of this cluster.
+// dial returns a client for a parent master that authenticates with this cluster's credential.
 func (p parents) dial(master string, ca []byte, credential auth.Secret) (*client.HTTP, error) {
 	clock, err := p.clock()
 	if err != nil {
@@ -78,7 +79,8 @@ func (p parents) Leave(ctx context.Context, master string, ca []byte, id string,
 	return refused(c.EndClusterSession(ctx, id))
 }
 
-// refused tells a parent that does not have this cluster from one that is not reached.
+// refused maps a denial to clusters.ErrRefused, to distinguish a parent that rejects this cluster from an unreachable
+// one.
 func refused(err error) error {
 	var known *api.Error
 	if errors.As(err, &known) && known.Kind == api.KindDenied {
@@ -87,16 +89,16 @@ func refused(err error) error {
 	return err
 }
 
-// leaderPatience is how long another master may take to begin its answer.
+// leaderPatience is the timeout for the leader's response headers.
 const leaderPatience = 30 * time.Second
 
-// toLeader is the way to the master that leads.
+// toLeader returns a function that resolves the current leader for request forwarding.
 func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 	config, err := pki.ClientTLS(pki.ClientOptions{Source: d.source, Clock: d.clock})
 	if err != nil {
 		return nil, err
 	}
-	config.NextProtos = []string{"http/1.1"} // a connection can become another protocol's
+	config.NextProtos = []string{"http/1.1"} // protocol upgrades require HTTP/1.1
 	via := &http.Transport{
 		IdleConnTimeout: 30 * time.Second, ResponseHeaderTimeout: leaderPatience,
 		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) { return pki.Dial(ctx, address, config) },
@@ -109,13 +111,13 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 		nodes := d.master.Nodes()
 		i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == leader.Name })
 		if i < 0 {
-			return rest.Leader{}, api.Unavailablef("the masters have no leader now").WithHint("try again in a moment; `piccolo status` says more")
+			return rest.Leader{}, api.Unavailablef("the cluster has no leader").WithHint("try again in a moment, or run `piccolo status` for details")
 		}
 		return rest.Leader{Address: workload.HostPort(nodes[i].IP, nodes[i].APIPort), Via: via, Changed: changed}, nil
 	}, nil
 }
 
-// ownCluster answers the parent cluster.
+// ownCluster serves requests from the parent cluster.
 type ownCluster struct {
 	d   *daemon
 	api *rest.Handler

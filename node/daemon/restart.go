@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	// returnKind begins a message that names a node whose daemon stops alone.
+	// returnKind marks a message with the ID of a node whose daemon is stopping while its containers keep running.
 	returnKind = 'r'
-	// returnTime bounds how long the masters are told: a stop must not wait for one that is lost.
+	// returnTime is the timeout for notifying the masters, so that a lost master cannot delay shutdown.
 	returnTime = 2 * time.Second
 )
 
-// announceReturn tells the masters, when the daemon ends, that this node's containers go on without it, so that nobody
-// starts them elsewhere while the service restarts.
+// announceReturn notifies the masters at shutdown that this node's containers keep running, so that they are not
+// rescheduled while the service restarts.
 func (d *daemon) announceReturn(ctx context.Context) error {
 	<-ctx.Done()
 	if d.opts.Stopping == nil || d.leaving.Load() || d.opts.Stopping() {
@@ -32,7 +32,7 @@ func (d *daemon) announceReturn(ctx context.Context) error {
 		}
 		sending.Go(func() {
 			if err := d.mesh.Tell(told, n.ID, append([]byte{returnKind}, d.m.ID...)); err != nil {
-				d.opts.Logger.Debug("a master is not told that this node returns", "master", n.Name, "error", err)
+				d.opts.Logger.Debug("cannot notify master of the daemon restart", "master", n.Name, "error", err)
 			}
 		})
 	}

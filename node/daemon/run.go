@@ -31,15 +31,13 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// garbage is by how many percent the heap grows before it is collected, half of
-// Go's default: 3 MB less on a master. An idle node makes so little garbage that
-// this costs it one short collection a minute.
+// garbage is the GC target percentage. Half of Go's default saves 3 MB on a master and costs an idle node one short
+// collection per minute.
 const garbage = 50
 
-// Run is the daemon of a node that belongs to a cluster: it resumes from the
-// data directory and works until ctx ends or the node has left. It needs
-// neither a master nor a network to start. Errors: datadir.ErrLocked,
-// datadir.ErrNotMember, or what kept a part from working.
+// Run runs the daemon of a cluster member from its data directory until ctx is done or the node leaves the cluster. It
+// needs neither a master nor a network to start. It returns datadir.ErrLocked, datadir.ErrNotMember, or the error of a
+// failed component.
 func Run(ctx context.Context, o config.Options) (err error) {
 	if err := o.Validate(); err != nil {
 		return fmt.Errorf("run node: %w", err)
@@ -49,7 +47,7 @@ func Run(ctx context.Context, o config.Options) (err error) {
 	switch _, err := datadir.ReadMembership(o.DataDir); {
 	case errors.Is(err, datadir.ErrNotMember):
 		if missing := preflight.Mounted(o.DataDir); missing != nil {
-			return fmt.Errorf("run node: its data in %s: %w", o.DataDir, missing)
+			return fmt.Errorf("run node: data directory %s: %w", o.DataDir, missing)
 		}
 		return err
 	case errors.Is(err, datadir.ErrNewer), errors.Is(err, datadir.ErrDamaged):
@@ -60,7 +58,7 @@ func Run(ctx context.Context, o config.Options) (err error) {
 		return fmt.Errorf("run node: %w", err)
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
-	if err := dir.Remove(datadir.RestoreFile); err != nil { // of the restore that has made this node
+	if err := dir.Remove(datadir.RestoreFile); err != nil { // left over from the restore that created this node
 		return fmt.Errorf("run node: %w", err)
 	}
 	o.Ready = sync.OnceFunc(o.Ready)
@@ -77,12 +75,12 @@ func Run(ctx context.Context, o config.Options) (err error) {
 			return err
 		}
 		if ctx.Err() != nil {
-			return nil // the next start takes what has changed
+			return nil // the next start picks up the change
 		}
 	}
 }
 
-// runAs runs the node in the role that it has now.
+// runAs runs the node in its current role.
 func runAs(ctx context.Context, o config.Options, dir *datadir.Dir, parts *parts) error {
 	m, err := dir.Membership()
 	if err != nil {
@@ -97,7 +95,7 @@ func runAs(ctx context.Context, o config.Options, dir *datadir.Dir, parts *parts
 	if o.Link != "" && o.Link != m.Link {
 		m.Link = o.Link
 		if err := dir.Keep(m); err != nil {
-			return fmt.Errorf("run node: keep its link's profile: %w", err)
+			return fmt.Errorf("run node: save link profile: %w", err)
 		}
 	}
 	d := &daemon{
@@ -113,7 +111,7 @@ func runAs(ctx context.Context, o config.Options, dir *datadir.Dir, parts *parts
 	return nil
 }
 
-// renamed gives the node the name that the masters told last.
+// renamed returns m with the node name from the saved view, and saves a changed name.
 func renamed(logger *slog.Logger, dir *datadir.Dir, m datadir.Membership) datadir.Membership {
 	if name := nameIn(masterconn.KeptView(dir), m); name != m.Name {
 		m.Name = name
@@ -124,14 +122,14 @@ func renamed(logger *slog.Logger, dir *datadir.Dir, m datadir.Membership) datadi
 	return m
 }
 
-// server makes the API's server: it listens on the local socket, and on a master also on its port.
+// server creates the API server. It listens on the local socket and, on a master, on the API port.
 func (d *daemon) server() (*rest.Server, error) {
 	metrics, err := newMetrics(d)
 	if err != nil {
 		return nil, err
 	}
 	authenticate := func(context.Context, string) (auth.Principal, error) {
-		return auth.Principal{}, fmt.Errorf("%w: tokens are the masters' to check", auth.ErrUnauthenticated)
+		return auth.Principal{}, fmt.Errorf("%w: only masters can verify tokens", auth.ErrUnauthenticated)
 	}
 	if d.master != nil {
 		authenticate = d.master.Authenticate
@@ -157,7 +155,7 @@ func (d *daemon) server() (*rest.Server, error) {
 		d.master.Clusters().Serve(ownCluster{d, h})
 	}
 	if err := os.MkdirAll(d.opts.RunDir, 0o700); err != nil {
-		return nil, fmt.Errorf("make run directory: %w", err)
+		return nil, fmt.Errorf("create run directory: %w", err)
 	}
 	o := rest.Options{Handler: h, Socket: d.opts.Socket(), Logger: d.opts.Logger}
 	if d.master != nil {
@@ -166,11 +164,10 @@ func (d *daemon) server() (*rest.Server, error) {
 	return rest.New(o)
 }
 
-// errLeft ends the daemon of a node that has left its cluster.
+// errLeft stops the daemon after the node has left its cluster.
 var errLeft = errors.New("this node has left its cluster")
 
-// run starts the parts in the order in which they lean on one another, and
-// stops them in reverse.
+// run starts the components in dependency order and stops them in reverse.
 func (d *daemon) run(ctx context.Context) error {
 	defer d.health.Close()
 	server, err := d.server()
@@ -189,7 +186,7 @@ func (d *daemon) run(ctx context.Context) error {
 	err = d.supervisor.finish()
 	d.hub.Close()
 	if errors.Is(err, errLeft) {
-		d.opts.Logger.Info("the node has left its cluster; its identity is removed")
+		d.opts.Logger.Info("node has left the cluster; removing its identity")
 		return setup.Clear(context.WithoutCancel(ctx), d.opts, d.dir)
 	}
 	return err
@@ -199,7 +196,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	s, waiting := d.supervisor, false
 	mesh, renewal := d.asMember.scoped(d.mesh.Run), d.asMember.scoped(d.renewer.Run)
 	d.opts.Status("starting")
-	s.start("board check", func(ctx context.Context) error {
+	s.start("preflight checks", func(ctx context.Context) error {
 		if err := preflight.Start(ctx, d.opts, d.m); err != nil {
 			return err
 		}
@@ -210,30 +207,30 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	if d.master != nil {
 		s.start("store", d.failover.RunStore)
 		s.start("control plane", d.runMaster)
-		// The masters may have to find each other before there is a majority.
+		// The masters may need to discover each other before they can form a quorum.
 		s.start("announcement", d.announceSelf)
-		s.start("masters that have moved", d.seeker.Run)
+		s.start("moved master discovery", d.seeker.Run)
 		switch ready, alive := s.awaitFor(ctx, storePatience, d.master.Ready()); {
 		case !alive:
 			return server.Close()
 		case !ready:
 			waiting = true
-			d.opts.Logger.Warn("no majority of the masters answers yet: this node serves what it knows")
+			d.opts.Logger.Warn("no quorum yet; serving cached state")
 		}
-		s.start("other masters", d.afterServing)
-		s.start("majority and epochs", d.failover.WatchEpochs)
+		s.start("master peers", d.afterServing)
+		s.start("quorum and epoch watch", d.failover.WatchEpochs)
 	}
 	if kept := d.agent.View(); d.failover.Away() || waiting || d.master == nil && kept.Revision > 0 {
-		d.SetView(kept) // nobody else will tell for now: those who lost the masters together must find each other
+		d.SetView(kept) // no view will arrive for now, and offline nodes must still find each other
 	}
 	s.start("API", server.Run)
 	s.start("gossip", mesh)
 	s.start("gossip events", func(ctx context.Context) error { return ended(ctx, d.mesh.Follow(ctx, d.onGossipEvent)) })
-	s.start("master's silence", d.askMaster)
+	s.start("master probe", d.askMaster)
 	s.start("agent", func(ctx context.Context) error {
 		err := d.agent.Run(ctx)
 		if err == nil && ctx.Err() == nil {
-			<-ctx.Done() // removed from the cluster: the socket goes on telling so
+			<-ctx.Done() // removed from the cluster: keep running so that the socket can report it
 		}
 		return err
 	})
@@ -244,24 +241,24 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	s.start("images", d.images.Run)
 	s.start("upgrades", d.asMember.scoped(d.installer.Run))
 	s.start("secrets and configs", d.files.Run)
-	s.start("plans of others", d.asMember.scoped(d.planRelay.Run))
-	s.start("finder", d.finder.Run)
-	s.start("address", d.followAddress)
-	s.start("cable", d.followCable)
-	if d.opts.PodmanSocket == config.DefaultPodmanSocket { // another one is not that of podman's command
+	s.start("plan relay", d.asMember.scoped(d.planRelay.Run))
+	s.start("master discovery", d.finder.Run)
+	s.start("address watch", d.followAddress)
+	s.start("link watch", d.followCable)
+	if d.opts.PodmanSocket == config.DefaultPodmanSocket { // the podman command only manages the default socket's engine
 		s.start("firewall", d.keepFirewall)
 	}
 	if d.failover.Away() {
-		s.start("way back", d.failover.Rejoin)
+		s.start("rejoin", d.failover.Rejoin)
 	}
 	if d.member != nil {
 		s.start("snapshots", d.runSnapshots)
 	} else {
-		s.start("held backup", d.held.Run)
+		s.start("backup replica", d.held.Run)
 	}
 	s.start("certificate renewal", renewal)
-	s.start("memory", d.releaseMemory)
-	s.start("word of a return", d.announceReturn)
+	s.start("memory release", d.releaseMemory)
+	s.start("restart notice", d.announceReturn)
 	d.opts.Ready()
 	d.opts.Status(d.summary())
 	d.parts.set(d.summary)
@@ -271,24 +268,24 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 func (d *daemon) startNetwork() {
 	s := d.supervisor
 	s.start("network", d.network.Run)
-	s.start("instances that answer", d.endpoints.Run)
-	s.start("rules of the network", d.keepRules)
-	s.start("ways through routers", d.paths.Run)
+	s.start("endpoints", d.endpoints.Run)
+	s.start("network rules", d.keepRules)
+	s.start("NAT traversal", d.paths.Run)
 	s.start("tunnel watch", d.paths.Watch)
-	s.start("hosts' names", d.web.Run)
-	s.start("addresses of the cluster", d.addresses.Run)
-	s.start("names in .local", d.announceHosts)
-	s.start("containers that ask themselves", d.keepHairpins)
+	s.start("reverse proxy", d.web.Run)
+	s.start("cluster addresses", d.addresses.Run)
+	s.start("mDNS host names", d.announceHosts)
+	s.start("hairpin mode", d.keepHairpins)
 	s.start("tunnel", func(ctx context.Context) error {
 		return netmon.LinkLost(ctx, d.opts.Logger, rules.Tunnel, d.network.Refresh)
 	})
 }
 
-// storePatience is how long a start waits for the store. Without a majority of
-// the masters there is none, and the node's user is told so meanwhile.
+// storePatience is how long startup waits for the store. Without a quorum, the daemon continues so that it can report
+// that to the user.
 const storePatience = 3 * time.Second
 
-// notReady says why the node does not serve fully yet.
+// notReady returns the reasons why the node is not ready.
 func (d *daemon) notReady() []string {
 	if st := d.agent.Status(); !st.Mode.Attached() {
 		return []string{"agent is " + string(st.Mode) + ": " + st.Reason}
@@ -296,8 +293,7 @@ func (d *daemon) notReady() []string {
 	return nil
 }
 
-// runMaster runs the control plane. What the end of the store does to it is the
-// store's to tell.
+// runMaster runs the control plane. It ignores store.ErrClosed, so that the store reports the actual cause.
 func (d *daemon) runMaster(ctx context.Context) error {
 	err := d.master.Run(ctx)
 	if errors.Is(err, store.ErrClosed) {
@@ -307,8 +303,8 @@ func (d *daemon) runMaster(ctx context.Context) error {
 	return err
 }
 
-// afterServing waits until this master serves, then tells what has happened to its
-// store, and takes up what has waited for it.
+// afterServing waits for the control plane to be ready, then reports the store's startup events and connects to the
+// other masters.
 func (d *daemon) afterServing(ctx context.Context) error {
 	select {
 	case <-d.master.Ready():

@@ -20,7 +20,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// self is what the API tells of this node.
+// self exposes this node to the API.
 type self struct {
 	d    *daemon
 	view *cachedView
@@ -34,7 +34,7 @@ func (s self) Status() api.SelfStatus {
 	}
 	name := nameIn(s.d.agent.View(), s.d.m)
 	host, err := machine.HostName()
-	if err != nil || host == name { // a host name that is no node's name is none to tell
+	if err != nil || host == name { // omit a host name that is invalid as a node name or equal to it
 		host = ""
 	}
 	return api.SelfStatus{
@@ -46,13 +46,12 @@ func (s self) Status() api.SelfStatus {
 	}
 }
 
-// Leave takes the node out of its cluster. When it returns, this machine
-// belongs to nothing and says nothing to the cluster any more; the daemon ends
-// and removes the rest. A node that the cluster has removed already has nobody
-// to ask.
+// Leave removes the node from its cluster. After it succeeds, the node is no longer a member and sends nothing to the
+// cluster; the daemon then exits and deletes the remaining data. If the node was already removed, Leave does not
+// contact a master.
 func (s self) Leave(ctx context.Context) error {
 	if !s.d.leaving.CompareAndSwap(false, true) {
-		return api.Conflictf("leave the cluster: this node is leaving already; its daemon ends in a moment")
+		return api.Conflictf("leave the cluster: this node is already leaving; its daemon will exit shortly")
 	}
 	if err := s.leave(ctx); err != nil {
 		s.d.leaving.Store(false)
@@ -65,11 +64,11 @@ func (s self) Leave(ctx context.Context) error {
 func (s self) leave(ctx context.Context) error {
 	st := s.d.agent.Status()
 	if strings.Contains(st.Reason, topology.ErrIdentityInUse.Error()) {
-		e := api.Conflictf("leave the cluster: another machine uses this node's identity, and would be taken out")
-		if s.d.m.Role == topology.RoleMaster { // its store may be the only one
-			return e.WithHint("switch off the one that is not to go on")
+		e := api.Conflictf("leave the cluster: another machine is using this node's identity and would be removed too")
+		if s.d.m.Role == topology.RoleMaster { // its store may be the only copy
+			return e.WithHint("power off the machine that you do not want to keep")
 		}
-		return e.WithHint("if this machine is the copy: `systemctl stop piccolo && piccolo reset` here, and the other one goes on")
+		return e.WithHint("if this machine is the copy, run `systemctl stop piccolo && piccolo reset` here; the other machine stays in the cluster")
 	}
 	if st.Mode != agent.ModeRemoved {
 		if err := s.d.links.Leave(ctx); err != nil && !errors.Is(err, topology.ErrRemoved) {
@@ -83,8 +82,8 @@ func (s self) leave(ctx context.Context) error {
 	return s.d.dir.Forget()
 }
 
-// awaitUnseated keeps a master in the store until the others have removed it
-// there: they may need its vote for that.
+// awaitUnseated waits until the other masters have removed this one from the store, because they may need its vote to
+// do so.
 func (s self) awaitUnseated(ctx context.Context) {
 	if s.d.master == nil {
 		return
@@ -98,27 +97,27 @@ func (s self) awaitUnseated(ctx context.Context) {
 }
 
 const (
-	// haltLimit bounds the end of all containers, whatever grace they have.
+	// haltLimit is the timeout for stopping all containers, regardless of their grace periods.
 	haltLimit = 2 * time.Minute
-	// haltsAtOnce is how many are stopped at a time.
+	// haltsAtOnce limits the number of concurrent container stops.
 	haltsAtOnce = 8
 )
 
-// stopContainers ends the cluster's containers on a board that leaves it: nobody would look
-// after them, and others may take their place. They are kept, with all that is in them.
+// stopContainers stops the cluster's containers when the node leaves, because they would be unmanaged and may be
+// replaced elsewhere. It does not remove them or their data.
 func (d *daemon) stopContainers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, haltLimit)
 	defer cancel()
-	for d.stopRunning(ctx) { // again, for one that was just being started
+	for d.stopRunning(ctx) { // repeat in case a container was just starting
 	}
 }
 
-// stopRunning stops what runs, and reports whether there was something and it could be stopped.
+// stopRunning stops the cluster's running containers. It reports whether there were any and all of them stopped.
 func (d *daemon) stopRunning(ctx context.Context) (stopped bool) {
 	engine := d.images.Engine()
 	list, err := engine.List(ctx)
 	if err != nil {
-		d.opts.Logger.Warn("the containers of this node run on: stop them with podman", "error", err)
+		d.opts.Logger.Warn("cannot list containers; stop them manually with podman", "error", err)
 		return false
 	}
 	var g errgroup.Group
@@ -130,7 +129,7 @@ func (d *daemon) stopRunning(ctx context.Context) (stopped bool) {
 		stopped = true
 		g.Go(func() error {
 			if err := engine.Stop(ctx, c.ID, cmp.Or(c.StopTimeout, 10*time.Second)); err != nil {
-				d.opts.Logger.Warn("a container runs on: stop it with podman", "container", c.Name, "error", err)
+				d.opts.Logger.Warn("cannot stop container; stop it manually with podman", "container", c.Name, "error", err)
 				return err
 			}
 			return nil

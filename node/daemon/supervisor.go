@@ -8,9 +8,7 @@ import (
 	"time"
 )
 
-// supervisor runs parts that lean on one another: each starts after the ones
-// before it and, at the end, stops before them. The first part that ends by
-// itself ends them all.
+// supervisor starts components in order and stops them in reverse. If any component exits on its own, all are stopped.
 type supervisor struct {
 	ended chan struct{}
 	first sync.Once
@@ -20,7 +18,7 @@ type supervisor struct {
 
 func newSupervisor() *supervisor { return &supervisor{ended: make(chan struct{})} }
 
-// start runs a part under its own context.
+// start runs a component with its own context.
 func (s *supervisor) start(name string, run func(context.Context) error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -28,7 +26,7 @@ func (s *supervisor) start(name string, run func(context.Context) error) {
 		defer close(done)
 		err := run(ctx)
 		if err == nil && ctx.Err() == nil {
-			err = errors.New("it ended by itself")
+			err = errors.New("exited unexpectedly")
 		}
 		if err != nil {
 			s.fail(fmt.Errorf("%s: %w", name, err))
@@ -40,7 +38,7 @@ func (s *supervisor) start(name string, run func(context.Context) error) {
 	})
 }
 
-// fail records why, once.
+// fail triggers shutdown with err. Only the first call has an effect.
 func (s *supervisor) fail(err error) {
 	s.first.Do(func() {
 		s.err = err
@@ -48,8 +46,7 @@ func (s *supervisor) fail(err error) {
 	})
 }
 
-// awaitFor returns when ready is closed or limit is over. alive is false when
-// ctx or a part has ended before.
+// awaitFor waits until ready is closed or limit has elapsed. alive is false if ctx is done or a component exits first.
 func (s *supervisor) awaitFor(ctx context.Context, limit time.Duration, ready <-chan struct{}) (isReady, alive bool) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -64,8 +61,7 @@ func (s *supervisor) awaitFor(ctx context.Context, limit time.Duration, ready <-
 	return false, false
 }
 
-// finish stops the parts, the last started first, and returns why the first
-// one ended, nil where ctx did it.
+// finish stops the components in reverse order and returns the first failure, or nil after a clean shutdown.
 func (s *supervisor) finish() error {
 	for i := len(s.stop) - 1; i >= 0; i-- {
 		s.stop[i]()
@@ -74,22 +70,21 @@ func (s *supervisor) finish() error {
 	return s.err
 }
 
-// goodbyeTime bounds the wait for parts to end that a node has as a member of
-// its cluster.
+// goodbyeTime is how long leave waits for the scoped components to exit.
 const goodbyeTime = 2 * time.Second
 
-// membershipScope is the time in which the node belongs to its cluster. Some parts work
-// only as long; the daemon goes on without them.
+// membershipScope stops some components when the node is no longer a cluster member. The daemon keeps running without
+// them.
 type membershipScope struct {
 	over  chan struct{}
 	once  sync.Once
-	parts []chan struct{} // closed when a part has ended
+	parts []chan struct{} // each is closed when its component exits
 }
 
 func newMembershipScope() *membershipScope { return &membershipScope{over: make(chan struct{})} }
 
-// scoped makes run end, in order, with the membership; its stage goes on. All parts
-// are named before one runs.
+// scoped wraps run so that it is canceled when membership ends. The wrapper then blocks until ctx is done, so that the
+// supervisor sees no exit. All calls to scoped must precede the first run.
 func (t *membershipScope) scoped(run func(context.Context) error) func(context.Context) error {
 	done := make(chan struct{})
 	t.parts = append(t.parts, done)
@@ -115,10 +110,10 @@ func (t *membershipScope) scoped(run func(context.Context) error) func(context.C
 	}
 }
 
-// end ends the membership, once.
+// end stops the scoped components. It is idempotent.
 func (t *membershipScope) end() { t.once.Do(func() { close(t.over) }) }
 
-// leave ends the membership and waits until the parts have ended.
+// leave calls end and waits for the scoped components to exit.
 func (t *membershipScope) leave(ctx context.Context) {
 	t.end()
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTime)
@@ -132,7 +127,7 @@ func (t *membershipScope) leave(ctx context.Context) {
 	}
 }
 
-// ended drops the error of a context that was ended on purpose.
+// ended returns err, or nil if ctx is done.
 func ended(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil

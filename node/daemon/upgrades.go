@@ -6,7 +6,7 @@ import (
 	"piccolo.io/piccolo/node/feature/upgrade"
 )
 
-// buildInstaller makes this node's part in upgrades.
+// buildInstaller creates the component that installs upgrades on this node.
 func (d *daemon) buildInstaller(context.Context) error {
 	o := upgrade.Options{
 		Root: "/", Version: d.opts.Version, Built: d.opts.BuildTime, Socket: d.opts.Socket(), Blobs: d.images,
@@ -25,7 +25,7 @@ func (d *daemon) buildInstaller(context.Context) error {
 	return nil
 }
 
-// planIsCurrent reports whether the node obeys the newest plan of masters that it reaches now, and these are of the epoch.
+// planIsCurrent reports whether the node is attached to a master of the given epoch and has applied its latest plan.
 func (d *daemon) planIsCurrent(epoch uint64) bool {
 	s := d.agent.Status()
 	return s.Mode.Attached() && s.PlanConfirmed && s.PlanRevision == s.NewestRevision && s.Contested == 0 && d.agent.Epoch().Known().Number == epoch

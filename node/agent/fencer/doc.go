@@ -1,9 +1,7 @@
-// Package fencer ends exclusive containers when their daemon does not: a small
-// process beside the daemon that is told when the node's lease ends and which
-// containers it holds for. It outlives a daemon that is killed, that hangs, or
-// whose binary is broken, and the next daemon takes it over. It needs neither
-// systemd nor Podman.
+// Package fencer stops exclusive containers when the daemon fails to. The guard is a small separate process that
+// receives the node's lease deadline and the containers that the lease covers. It keeps running if the daemon is
+// killed, hangs or has a broken binary, and the next daemon reconnects to it. It needs neither systemd nor Podman.
 //
-// The daemon's side is Guard, the process's Serve. Nobody is left once both are
-// killed.
+// [Guard] is the daemon's client and [Main] runs the guard process. If both processes are killed, nothing enforces the
+// lease.
 package fencer

@@ -12,26 +12,25 @@ import (
 	"time"
 )
 
-// sayTime bounds one word to a guard, which reads at any time unless it hangs.
+// sayTime is the timeout for connecting or writing to the guard, which always reads unless it hangs.
 const sayTime = time.Second
 
-// Guard is a daemon's side. One goroutine uses it.
+// Guard is the daemon's client for the guard process. It is not safe for concurrent use.
 type Guard struct {
 	socket  string
 	command []string
 	conn    net.Conn
 	child   *exec.Cmd
-	// said: the guard of a daemon before has been looked for.
+	// said is true after the attempt to connect to a previous daemon's guard.
 	said bool
 }
 
-// New starts nothing yet. The guard listens at socket, whose folder is the
-// daemon's own, and is started by command, which must call Main.
+// New returns a Guard without starting the process. The process listens on socket, whose directory must be private to
+// the daemon. It is started with command, which must call Main.
 func New(socket string, command ...string) *Guard { return &Guard{socket: socket, command: command} }
 
-// Hold tells the guard a word. After nil it is obeyed, whatever becomes of this
-// process. A guard that an earlier daemon has left is taken over; where there is
-// none, one is started once there is a target. It ends with the last one.
+// Hold sends a lease to the guard. If Hold returns nil, the lease is enforced even if this process dies. Hold reuses a
+// guard left by a previous daemon, or starts one when there is a target. The guard exits when no targets remain.
 func (g *Guard) Hold(w Word) error {
 	line, err := json.Marshal(w)
 	if err != nil {
@@ -47,7 +46,7 @@ func (g *Guard) Hold(w Word) error {
 		}
 		if g.conn == nil {
 			if err := g.spawn(); err != nil {
-				return fmt.Errorf("start the guard of exclusive containers: %w", err)
+				return fmt.Errorf("start the fencing process: %w", err)
 			}
 		}
 		err := g.send(append(line, '\n'))
@@ -58,7 +57,7 @@ func (g *Guard) Hold(w Word) error {
 			return nil
 		}
 		if try == 2 {
-			return fmt.Errorf("tell the guard of exclusive containers: %w", err)
+			return fmt.Errorf("send the lease to the fencing process: %w", err)
 		}
 	}
 }
@@ -71,8 +70,7 @@ func (g *Guard) send(line []byte) error {
 	return err
 }
 
-// spawn starts a guard of one's own. Its listener is made here, so that it can be
-// reached at once.
+// spawn starts a guard process. It creates the listener itself so that it can connect immediately.
 func (g *Guard) spawn() error {
 	if err := os.Remove(g.socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -89,9 +87,9 @@ func (g *Guard) spawn() error {
 	}
 	defer f.Close()
 	child := exec.Command(g.command[0], g.command[1:]...)
-	child.Args[0] = filepath.Base(os.Args[0]) // what people see
+	child.Args[0] = filepath.Base(os.Args[0]) // the name shown by ps
 	child.Dir, child.Env, child.Stderr, child.ExtraFiles = "/", []string{}, os.Stderr, []*os.File{f}
-	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // a terminal's Ctrl-C is not for it
+	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // do not receive the terminal's Ctrl-C
 	if err := child.Start(); err != nil {
 		return err
 	}
@@ -100,18 +98,18 @@ func (g *Guard) spawn() error {
 	return err
 }
 
-// drop gives up a guard that is gone, or hangs, or has nothing to do any more.
+// drop disconnects from a guard that has exited, hangs or is no longer needed, and kills it if it is a child.
 func (g *Guard) drop() {
 	g.conn.Close()
 	g.conn = nil
 	if g.child != nil {
 		_ = g.child.Process.Kill()
-		_ = g.child.Wait() // it was killed
+		_ = g.child.Wait()
 		g.child = nil
 	}
 }
 
-// Close leaves the guard alone with its last word.
+// Close disconnects from the guard, which continues to enforce the last lease.
 func (g *Guard) Close() {
 	if g.conn != nil {
 		g.conn.Close()

@@ -22,38 +22,37 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// longestWait is how long a guard that has targets does not look at the clock: its
-// timers stand still while the board is suspended, and the lease does not.
+// longestWait is the longest that the guard sleeps between clock checks. Timers pause during suspend, but the lease
+// does not.
 const longestWait = 5 * time.Second
 
-// listenerFD is the descriptor on which a guard's process finds its listener.
+// listenerFD is the file descriptor of the listener that the guard process inherits.
 const listenerFD = 3
 
-// Main is a guard's process. When ctx ends and its daemon is gone, it ends the
-// containers first.
+// Main runs the guard process. If ctx is done and no daemon is connected, it stops the containers before returning.
 func Main(ctx context.Context, log *slog.Logger) error {
 	f := os.NewFile(listenerFD, "listener")
 	l, err := net.FileListener(f)
 	f.Close()
 	if err != nil {
-		return fmt.Errorf("guard: descriptor %d is no listener: %w (the daemon starts it; it is not for people)", listenerFD, err)
+		return fmt.Errorf("guard: descriptor %d is not a listener: %w (this command is for internal use by the daemon)", listenerFD, err)
 	}
 	return serve(ctx, l, &state{signal: signalAll, log: log})
 }
 
-// told is what one connection has brought; a nil word is its end.
+// told is a message received on a connection. A nil word means that the connection closed.
 type told struct {
 	conn *caller
 	word *Word
 }
 
-// caller is a daemon's connection; a later one is of a newer daemon.
+// caller is a connection from a daemon. A higher number means a newer daemon.
 type caller struct {
 	net.Conn
 	number int
 }
 
-// serve works until no daemon is connected and nothing is left to be done.
+// serve runs until no daemon is connected and no containers remain to be stopped.
 func serve(ctx context.Context, l net.Listener, w *state) error {
 	news, done := make(chan told), make(chan struct{})
 	var beside sync.WaitGroup
@@ -73,7 +72,7 @@ func serve(ctx context.Context, l net.Listener, w *state) error {
 	began := time.Now()
 	for {
 		now := machine.Uptime()
-		next, over := w.step(now) // before the first word it is over, too
+		next, over := w.step(now) // over is also true before the first message
 		if over && (newest > 0 || time.Since(began) > longestWait) {
 			return nil
 		}
@@ -121,10 +120,10 @@ func accept(l net.Listener, conns chan<- net.Conn, done <-chan struct{}) {
 	}
 }
 
-// maxWord bounds one word in bytes: a node runs at most some hundred instances.
+// maxWord limits the size of a message in bytes. A node runs a few hundred instances at most.
 const maxWord = 1 << 20
 
-// read passes on the words of one daemon, each of which is a line.
+// read forwards the messages from one daemon, one per line.
 func read(c *caller, news chan<- told, done <-chan struct{}) {
 	pass := func(w *Word) bool {
 		select {
@@ -145,58 +144,55 @@ func read(c *caller, news chan<- told, done <-chan struct{}) {
 	pass(nil)
 }
 
-// Word is what a daemon tells its guard. The newest counts, and what it does not
-// name any more is forgotten.
+// Word is the lease that the daemon sends to the guard. Each one replaces the previous one, including its targets.
 type Word struct {
-	// Until is when the lease ends, by CLOCK_BOOTTIME.
+	// Until is when the lease expires, on CLOCK_BOOTTIME.
 	Until time.Duration `json:"until"`
-	// Targets are the containers that may not run longer.
+	// Targets lists the containers to stop when the lease expires.
 	Targets []Target `json:"charges"`
 }
 
-// Target is one container.
+// Target is a container covered by the lease.
 type Target struct {
-	// Container is Podman's full id.
+	// Container is the full Podman container ID.
 	Container string `json:"container"`
-	// Grace is what it may take to end. Signal asks it to; SIGTERM where empty.
+	// Grace is the stop grace period. Signal is the stop signal; the default is SIGTERM.
 	Grace  time.Duration `json:"grace"`
 	Signal string        `json:"signal,omitempty"`
 }
 
 const (
-	// killAfter is how long after its grace a container is killed. A daemon that
-	// lives does so earlier; the masters wait longer.
+	// killAfter is the delay between the end of the grace period and SIGKILL. A running daemon kills the container
+	// sooner, and the masters wait longer.
 	killAfter = 4 * time.Second
-	// again is the pause between two attempts.
+	// again is the interval between kill attempts.
 	again = time.Second
-	// lateStarts is how long a guard whose daemon is gone waits for a container that
-	// Podman was asked to start, and starts when it goes on.
+	// lateStarts is how long the guard keeps watching after the daemon is gone, in case Podman completes a pending
+	// container start.
 	lateStarts = time.Minute
-	// hurriedGrace bounds the grace when this process is to end, too.
+	// hurriedGrace caps the grace period when the guard itself is shutting down.
 	hurriedGrace = 10 * time.Second
 )
 
-// state is what a guard knows and does.
+// state is the guard's state machine.
 type state struct {
 	word Word
-	// held: the daemon whose word it is lives, as far as is known.
+	// held is true while the daemon that sent word is connected.
 	held bool
-	// hurried is when this process was told to end, 0 for not yet. Without a daemon
-	// the containers end before it.
+	// hurried is when the guard was asked to exit, or 0. If no daemon is connected, it stops the containers first.
 	hurried time.Duration
-	// asked are the containers that were sent their signal.
+	// asked holds the containers that were sent their stop signal.
 	asked map[string]bool
-	// signal sends one to all processes of a container, and returns how many there
-	// are.
+	// signal sends s to all processes of a container and returns their number.
 	signal func(container string, s unix.Signal) (int, error)
 	log    *slog.Logger
 }
 
-// update takes a word.
+// update replaces the lease deadline and its containers.
 func (w *state) update(word Word) { w.word, w.held, w.asked = word, true, map[string]bool{} }
 
-// step does what is due, and returns when to look again, 0 for never, and whether
-// nothing is left to be done. While the daemon lives, asking is its own affair.
+// step sends the signals that are due. It returns when to call it again (0 for never) and reports whether the guard can
+// exit. While the daemon is connected, step leaves the stop signal to it and sends only SIGKILL.
 func (w *state) step(now time.Duration) (time.Duration, bool) {
 	if len(w.word.Targets) == 0 {
 		return 0, !w.held
@@ -234,28 +230,27 @@ func (w *state) send(c Target, s unix.Signal) int {
 	n, err := w.signal(c.Container, s)
 	switch {
 	case err != nil:
-		w.log.Error("an exclusive container cannot be ended", "container", c.Container, "error", err)
+		w.log.Error("cannot stop exclusive container", "container", c.Container, "error", err)
 	case n > 0:
-		w.log.Warn("an exclusive container is ended in place of its daemon", "container", c.Container, "signal", unix.SignalName(s), "processes", n)
+		w.log.Warn("stopping exclusive container on behalf of the daemon", "container", c.Container, "signal", unix.SignalName(s), "processes", n)
 	}
 	return n
 }
 
-// name of a signal as the kernel's headers have it; Compose takes it without SIG.
+// name returns the canonical name of a signal. Compose allows omitting the SIG prefix.
 func name(signal string) string {
 	return "SIG" + strings.TrimPrefix(strings.ToUpper(signal), "SIG")
 }
 
-// signalAll sends a signal to all processes of a container, which are those in its
-// cgroups, and returns how many there are.
+// signalAll sends s to all processes in a container's cgroups and returns their number.
 func signalAll(container string, s unix.Signal) (int, error) {
 	return signalIn("/proc", container, s)
 }
 
-// signalIn is signalAll by what a directory like /proc tells.
+// signalIn is like signalAll, with procfs mounted at proc.
 func signalIn(proc, container string, s unix.Signal) (int, error) {
 	if len(container) < 12 {
-		return 0, fmt.Errorf("%q is not a container's id", container)
+		return 0, fmt.Errorf("invalid container ID %q", container)
 	}
 	files, err := filepath.Glob(filepath.Join(proc, "[0-9]*", "cgroup"))
 	if err != nil {

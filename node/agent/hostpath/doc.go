@@ -1,8 +1,6 @@
-// Package hostpath keeps containers from starting without the files of their board that
-// they mount. A disk that is mounted late leaves an empty directory in its place, or none
-// at all; what a container writes there is hidden as soon as the disk comes.
+// Package hostpath prevents containers from starting without the host files that they mount. Until a disk is mounted,
+// its mount point is empty or missing, and anything that a container writes there is hidden once the disk is mounted.
 //
-// So [Paths.Check] refuses a path at or below a mount point that has no disk: one that
-// /etc/fstab or a unit of systemd's names, or where data of apps have been before. It
-// refuses a path that is missing, too, unless no instance has had it yet.
+// [Paths.Check] therefore rejects a path at or below an unmounted mount point that is listed in /etc/fstab or a systemd
+// unit, or that held app data before. It also rejects a missing path that an instance has used before.
 package hostpath

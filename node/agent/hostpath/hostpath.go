@@ -19,64 +19,62 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// MissingError says why an instance has to wait for its data.
+// MissingError explains why an instance must wait for its data.
 type MissingError struct{ reason string }
 
 func (e *MissingError) Error() string { return e.reason }
 
 func missing(format string, args ...any) error { return &MissingError{fmt.Sprintf(format, args...)} }
 
-// Memory is what has to outlive the daemon.
+// Memory is the state that must survive a daemon restart.
 type Memory struct {
-	// Had are the paths and volumes that instances of the plan have had on this board.
+	// Had lists the paths and volumes that the plan's instances have used on this node.
 	Had []string `json:"had,omitempty"`
-	// Mounts are the mount points below which data of apps have been, without those that the
-	// board's configuration names.
+	// Mounts lists the mount points that have held app data, except those in the node's mount configuration.
 	Mounts []string `json:"mounts,omitempty"`
 }
 
-// volumeDelay is the time that Podman has to list a volume after it has made its directory.
+// volumeDelay is the time allowed for Podman to list a volume after creating its directory.
 const volumeDelay = 5 * time.Second
 
-// maxMounts bounds Memory.Mounts; the oldest go first.
+// maxMounts limits Memory.Mounts. The oldest entries are dropped first.
 const maxMounts = 100
 
-// Options of Paths. All fields without a stated default are needed.
+// Options configures Paths. Fields without a stated default are required.
 type Options struct {
-	// Memory is what Keep was given last, nil where it never was: then an earlier release
-	// has run Plan, and its instances have had all that they mount.
+	// Memory is the value last passed to Keep. If it is nil, an earlier release is assumed to have run Plan, and
+	// everything that its instances mount counts as used.
 	Memory *Memory
 	Plan   []workload.Instance
-	// Keep writes to the disk what is to be remembered.
+	// Keep saves the Memory to disk.
 	Keep func(Memory) error
-	// Volumes is the directory in which Podman keeps named volumes.
+	// Volumes is the directory of Podman's named volumes.
 	Volumes string
-	// Cleared are directories that the system empties by itself. Default: /tmp, /var/tmp
-	// and /run.
+	// Cleared lists directories that the system empties automatically. Default: /tmp, /var/tmp and /run.
 	Cleared []string
-	// Etc has the board's configuration. Default /etc.
+	// Etc is the system configuration directory. Default: /etc.
 	Etc string
-	// Mountinfo is the kernel's list of mounts. Default /proc/self/mountinfo.
+	// Mountinfo is the kernel's mount table. Default: /proc/self/mountinfo.
 	Mountinfo string
 	Logger    *slog.Logger
 }
 
-// Paths are the files of a board. Its methods may be called by several goroutines; a nil
-// one misses nothing.
+// Paths checks the host paths and volumes that instances mount. It is safe for concurrent use. A nil *Paths accepts
+// everything.
 type Paths struct {
 	opts    Options
 	changed chan struct{}
-	later   *time.Timer // notifies volumeDelay after the last change
+	later   *time.Timer // fires volumeDelay after the last change
 
 	mu     sync.Mutex
 	memory Memory
-	unkept bool // it is not on the disk
-	// folders tell of what comes to awaited; nil while Run does not work.
+	unkept bool // memory has not been saved
+	// folders watches the awaited paths. It is nil unless Run is running.
 	folders *machine.FolderEvents
 	awaited []string
 }
 
-// New starts nothing.
+// New returns a Paths. Call Run to watch for changes.
 func New(opts Options) *Paths {
 	if opts.Etc == "" {
 		opts.Etc = "/etc"
@@ -101,11 +99,11 @@ func New(opts Options) *Paths {
 	return p
 }
 
-// adopt takes what the instances of a plan mount for what they have had.
+// adopt marks everything that the plan's instances mount as used.
 func (p *Paths) adopt(plan []workload.Instance) {
 	table, err := readMounts(p.opts.Mountinfo)
 	if err != nil {
-		p.opts.Logger.Warn("which files of the board apps have had is not known", "error", err)
+		p.opts.Logger.Warn("cannot determine the host paths used by apps", "error", err)
 		return
 	}
 	var found Memory
@@ -116,11 +114,11 @@ func (p *Paths) adopt(plan []workload.Instance) {
 			}
 		}
 	}
-	p.memory, p.unkept = found, true // Run writes it, also where it is empty: the next daemon is not the first
+	p.memory, p.unkept = found, true // Run saves it even if empty, so that the next daemon does not adopt again
 }
 
-// neverMade reports whether a source is a volume that Podman has not made: its instance may
-// still wait for its image. Where all volumes are missing, their disk is.
+// neverMade reports whether s is a volume that Podman has not created yet, perhaps because its instance is waiting for
+// an image. If the whole volumes directory is missing, its disk is assumed to be unmounted instead.
 func (p *Paths) neverMade(s source, path string) bool {
 	if s.volume == "" {
 		return false
@@ -130,7 +128,7 @@ func (p *Paths) neverMade(s source, path string) bool {
 	return errors.Is(err, fs.ErrNotExist) && all == nil
 }
 
-// addFound adds that a source has been at a path, unless what lies there does not last.
+// addFound records s and its mount point in found, unless path is on temporary storage.
 func (p *Paths) addFound(found *Memory, s source, path string, table mountTable) {
 	point, kind := table.over(path)
 	if slices.Contains(volatile, kind) || slices.ContainsFunc(p.opts.Cleared, func(dir string) bool { return within(path, dir) }) {
@@ -142,7 +140,7 @@ func (p *Paths) addFound(found *Memory, s source, path string, table mountTable)
 	}
 }
 
-// Changed gets a value when what was missing may have come.
+// Changed returns a channel that receives a value when a missing path may have appeared.
 func (p *Paths) Changed() <-chan struct{} {
 	if p == nil {
 		return nil
@@ -150,10 +148,11 @@ func (p *Paths) Changed() <-chan struct{} {
 	return p.changed
 }
 
-// Check reports what an instance would miss, as a MissingError. volumes are those that
-// Podman has, by name, each with its directory or "" where that need not be there; nil where
-// the container is there and holds them. What is found is remembered: the instance never
-// starts without it again on this board.
+// Check returns a *MissingError if data that the instance mounts is missing. It records the sources that exist, and
+// requires them from then on.
+//
+// volumes maps the names of Podman's volumes to their directories, or to "" if the directory need not exist. It is nil
+// if the container already exists and holds its volumes.
 func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 	if p == nil {
 		return nil
@@ -176,7 +175,7 @@ func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 			return err
 		}
 		if point := table.lacking(path, points); point != "" {
-			p.await(mountConfig(p.opts.Etc)...) // the disk may be taken out of it
+			p.await(mountConfig(p.opts.Etc)...) // the user may remove the disk from the configuration
 			return missing("%s is not mounted", point)
 		}
 		switch there, err := p.exists(s, path, volumes); {
@@ -187,14 +186,14 @@ func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 		case slices.Contains(had, s.key()):
 			return s.gone()
 		case s.volume == "" && i.DataOn != "":
-			return missing("%s was on %s, which was removed: copy it here, or `mkdir -p %s` on this board lets it start empty", s.path, i.DataOn, s.path)
+			return missing("%s was on removed node %s: copy it here, or run `mkdir -p %s` on this node to start with an empty directory", s.path, i.DataOn, s.path)
 		}
 	}
 	p.remember(found)
 	return nil
 }
 
-// resolve is where a source lies, also one that is not there, without symbolic links.
+// resolve returns the path of s with symlinks resolved. The path need not exist.
 func (p *Paths) resolve(s source) (string, error) {
 	path := s.path
 	if s.volume != "" {
@@ -202,13 +201,12 @@ func (p *Paths) resolve(s source) (string, error) {
 	}
 	real, err := securejoin.SecureJoin("/", path)
 	if err != nil {
-		return "", fmt.Errorf("find %s: %w", path, err)
+		return "", fmt.Errorf("resolve %s: %w", path, err)
 	}
 	return real, nil
 }
 
-// exists reports whether a source is there. For one that is not, Changed tells when it
-// comes.
+// exists reports whether s exists. If it does not, Changed fires when it appears.
 func (p *Paths) exists(s source, path string, volumes map[string]string) (bool, error) {
 	if s.volume != "" {
 		dir, there := volumes[s.volume]
@@ -224,12 +222,12 @@ func (p *Paths) exists(s source, path string, volumes map[string]string) (bool, 
 		if there, err := p.exists(source{path: dir}, dir, nil); there || err != nil {
 			return there, err
 		}
-		return false, missing("the files of volume %s are gone: mount their disk, or `mkdir -p %s` on the board lets it start empty", s.volume, dir)
+		return false, missing("the files of volume %s are missing: mount their disk, or run `mkdir -p %s` on the node to start with an empty volume", s.volume, dir)
 	}
 	_, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		p.await(filepath.Dir(path))
-		_, err = os.Stat(path) // it may have come before it was awaited
+		_, err = os.Stat(path) // it may have appeared before the watch began
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -237,14 +235,14 @@ func (p *Paths) exists(s source, path string, volumes map[string]string) (bool, 
 	return err == nil, err
 }
 
-// VolumeDirs are the names of the directories of Podman's volumes, sorted. Changed tells from
-// then on when one is made or removed.
+// VolumeDirs returns the sorted names of Podman's volume directories. After the call, Changed fires when one is created
+// or removed.
 func (p *Paths) VolumeDirs() []string {
 	if p == nil {
 		return nil
 	}
 	p.await(p.opts.Volumes)
-	entries, _ := os.ReadDir(p.opts.Volumes) // without the directory there is none
+	entries, _ := os.ReadDir(p.opts.Volumes) // a missing directory means no volumes
 	var out []string
 	for _, e := range entries {
 		out = append(out, e.Name())
@@ -252,8 +250,8 @@ func (p *Paths) VolumeDirs() []string {
 	return out
 }
 
-// await has Changed tell when something comes into a folder, or into the nearest one above
-// it that is there, or when a file is written.
+// await makes Changed fire when a file in paths is written or an entry is created in a directory in paths. For a
+// missing path, it watches the nearest existing ancestor.
 func (p *Paths) await(paths ...string) {
 	for i, path := range paths {
 		for path != "/" {
@@ -268,12 +266,12 @@ func (p *Paths) await(paths ...string) {
 	defer p.mu.Unlock()
 	p.awaited = union(p.awaited, paths)
 	if p.folders != nil && p.folders.Follow(p.awaited) {
-		p.later.Reset(volumeDelay) // a volume may have come before it was awaited
+		p.later.Reset(volumeDelay) // a volume may have appeared before the watch began
 	}
 }
 
-// remember adds what was found, without the mount points that the board's configuration has:
-// who takes a disk out of it means it.
+// remember adds found to the memory. It omits configured mount points, so that removing a disk from the configuration
+// stops it from being required.
 func (p *Paths) remember(found Memory) {
 	planned := plannedMounts(p.opts.Etc)
 	p.mu.Lock()
@@ -284,9 +282,8 @@ func (p *Paths) remember(found Memory) {
 	p.keep(next)
 }
 
-// keep replaces the memory, and has it on the disk before anything is done by it. A disk
-// that takes nothing is no reason to start nothing: then it is tried again with the next
-// check. The caller holds mu.
+// keep replaces the memory and saves it before it is used. A failed save does not block containers; it is retried on
+// the next check. The caller must hold mu.
 func (p *Paths) keep(next Memory) {
 	if !p.unkept && slices.Equal(next.Had, p.memory.Had) && slices.Equal(next.Mounts, p.memory.Mounts) {
 		return
@@ -294,12 +291,11 @@ func (p *Paths) keep(next Memory) {
 	p.memory = next
 	err := p.opts.Keep(next)
 	if p.unkept = err != nil; p.unkept {
-		p.opts.Logger.Warn("which files of the board apps have had is not known after a restart", "error", err)
+		p.opts.Logger.Warn("cannot save the host paths used by apps", "error", err)
 	}
 }
 
-// Retain forgets what no instance of the plan has any more: who removes such a directory
-// means it. Mount points stay known.
+// Retain forgets the sources that the plan no longer uses, so that the user can delete them. It keeps the mount points.
 func (p *Paths) Retain(plan []workload.Instance) {
 	if p == nil {
 		return
@@ -321,7 +317,7 @@ func (p *Paths) Retain(plan []workload.Instance) {
 	p.keep(next)
 }
 
-// Run tells of changes until ctx ends. Nothing is asked for periodically.
+// Run watches for changes until ctx is done. It does not poll.
 func (p *Paths) Run(ctx context.Context) error {
 	if p == nil {
 		return nil
@@ -329,13 +325,13 @@ func (p *Paths) Run(ctx context.Context) error {
 	p.remember(Memory{})
 	stop, err := watchMounts(p.opts.Mountinfo, p.notify)
 	if err != nil {
-		p.opts.Logger.Warn("a disk that is mounted late is not noticed: restart the app that waits for it", "error", err)
+		p.opts.Logger.Warn("cannot watch mounts; restart a waiting app after mounting its disk", "error", err)
 	} else {
 		defer stop()
 	}
 	folders, err := machine.WatchFolders()
 	if err != nil {
-		p.opts.Logger.Warn("a directory that is made by hand is not noticed: restart the app that waits for it", "error", err)
+		p.opts.Logger.Warn("cannot watch directories; restart a waiting app after creating its directory", "error", err)
 		<-ctx.Done()
 		return nil
 	}
@@ -350,7 +346,7 @@ func (p *Paths) Run(ctx context.Context) error {
 	defer folders.Close()
 	defer p.later.Stop()
 	defer follow(nil)
-	for { // at first, too: something may have come before it was watched
+	for { // notify first: a path may have appeared before the watch began
 		p.notify()
 		p.later.Reset(volumeDelay)
 		select {
@@ -375,11 +371,10 @@ func union(have, more []string) []string {
 	return out
 }
 
-// source is something of the board that an instance mounts: a path, or a named volume by
-// Podman's name.
+// source is a host path or Podman volume name that an instance mounts.
 type source struct{ path, volume string }
 
-// sourcesOf an instance are those that may have data.
+// sourcesOf returns the sources of an instance that may hold data.
 func sourcesOf(i workload.Instance) []source {
 	var out []source
 	for _, m := range i.Spec.Mounts {
@@ -399,7 +394,7 @@ func sourcesOf(i workload.Instance) []source {
 	return out
 }
 
-// key by which the source is remembered.
+// key identifies s in Memory.Had.
 func (s source) key() string {
 	if s.volume != "" {
 		return "volume " + s.volume
@@ -407,10 +402,10 @@ func (s source) key() string {
 	return s.path
 }
 
-// gone is the error for a source that an instance has had.
+// gone returns the error for a previously used source that is now missing.
 func (s source) gone() error {
 	if s.volume != "" {
-		return missing("volume %s is gone: `podman volume create %s` on the board lets it start empty", s.volume, s.volume)
+		return missing("volume %s is missing: run `podman volume create %s` on the node to start with an empty volume", s.volume, s.volume)
 	}
-	return missing("%s is gone: mount its disk, or `mkdir -p %s` on the board lets it start empty", s.path, s.path)
+	return missing("%s is missing: mount its disk, or run `mkdir -p %s` on the node to start with an empty directory", s.path, s.path)
 }

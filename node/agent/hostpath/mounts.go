@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// volatile are file systems whose content is gone after a reboot, or is no data at all.
+// volatile lists file system types that are virtual or lose their contents on reboot.
 var volatile = []string{
 	"tmpfs", "ramfs", "devtmpfs", "devpts", "proc", "sysfs", "cgroup", "cgroup2", "mqueue", "hugetlbfs", "debugfs", "tracefs",
 	"securityfs", "configfs", "bpf", "pstore", "efivarfs", "fusectl", "binfmt_misc", "nsfs",
@@ -27,10 +27,10 @@ func within(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
-// mountTable has what is mounted, by mount point.
+// mountTable maps mount points to mounts.
 type mountTable map[string]*mountinfo.Info
 
-// over returns the mount that a path lies on.
+// over returns the mount that contains path.
 func (t mountTable) over(path string) (point string, fsType string) {
 	for at, m := range t {
 		if within(path, at) && len(at) > len(point) {
@@ -40,8 +40,7 @@ func (t mountTable) over(path string) (point string, fsType string) {
 	return point, fsType
 }
 
-// has reports whether a disk is mounted at a mount point. One that is mounted when
-// somebody looks is, if it can be.
+// has reports whether a disk is mounted at point. An automount counts if it can be mounted.
 func (t mountTable) has(point string) bool {
 	m := t[point]
 	if m != nil && m.FSType == "autofs" {
@@ -51,14 +50,14 @@ func (t mountTable) has(point string) bool {
 	return m != nil
 }
 
-// near is the file system without what lies on disks that a path is not on: one symbolic
-// link asked of a file server that does not answer would hold up every start.
+// near is a view of the file system that hides mounts that do not contain path. Resolving a symlink on an unresponsive
+// file server would otherwise block every container start.
 type near struct {
 	table mountTable
 	path  string
 }
 
-// Lstat finds nothing on other disks, which has securejoin take the name as it is.
+// Lstat returns fs.ErrNotExist for files on other mounts, so that securejoin leaves their names unresolved.
 func (n near) Lstat(name string) (os.FileInfo, error) {
 	name = path.Clean(name)
 	if point, _ := n.table.over(name); !within(n.path, point) {
@@ -69,8 +68,7 @@ func (n near) Lstat(name string) (os.FileInfo, error) {
 
 func (n near) Readlink(name string) (string, error) { return os.Readlink(name) }
 
-// lacking is the first of some mount points at or above a path that has no disk; empty
-// where none is.
+// lacking returns the first of points that is at or above path and not mounted, or "" if there is none.
 func (t mountTable) lacking(path string, points []string) string {
 	for _, point := range points {
 		at, err := securejoin.SecureJoinVFS("/", point, near{t, path})
@@ -81,14 +79,14 @@ func (t mountTable) lacking(path string, points []string) string {
 	return ""
 }
 
-// mountConfig are the files below etc that name mount points, and their folders.
+// mountConfig returns the files below etc that define mount points, and their directories.
 func mountConfig(etc string) []string {
 	units := filepath.Join(etc, "systemd/system")
-	files, _ := filepath.Glob(filepath.Join(units, "*.mount")) // the pattern is right
+	files, _ := filepath.Glob(filepath.Join(units, "*.mount")) // the pattern is valid
 	return append([]string{etc, units, filepath.Join(etc, "fstab")}, files...)
 }
 
-// plannedMounts are the mount points that a board's own configuration below etc names.
+// plannedMounts returns the mount points defined in fstab and systemd mount units below etc.
 func plannedMounts(etc string) []string {
 	var out []string
 	add := func(point string) {
@@ -101,7 +99,7 @@ func plannedMounts(etc string) []string {
 			add(unescape(fields[1]))
 		}
 	})
-	units, _ := filepath.Glob(filepath.Join(etc, "systemd/system/*.mount")) // the pattern is right
+	units, _ := filepath.Glob(filepath.Join(etc, "systemd/system/*.mount")) // the pattern is valid
 	for _, unit := range units {
 		eachLine(unit, func(line string) {
 			if key, value, ok := strings.Cut(line, "="); ok && strings.TrimSpace(key) == "Where" {
@@ -112,8 +110,7 @@ func plannedMounts(etc string) []string {
 	return out
 }
 
-// Unmounted is the mount point at or above a path of this machine that its configuration names
-// and that has no disk; empty where none is.
+// Unmounted returns the configured mount point at or above path that is not mounted, or "" if there is none.
 func Unmounted(path string) string {
 	table, err := readMounts("/proc/self/mountinfo")
 	if err != nil {
@@ -126,7 +123,7 @@ func Unmounted(path string) string {
 	return table.lacking(real, plannedMounts("/etc"))
 }
 
-// eachLine calls f for the lines of a file; for none where it cannot be read.
+// eachLine calls f for each line of a file. It ignores read errors.
 func eachLine(name string, f func(line string)) {
 	text, _ := os.ReadFile(name)
 	for line := range strings.Lines(string(text)) {
@@ -134,13 +131,12 @@ func eachLine(name string, f func(line string)) {
 	}
 }
 
-// unescape undoes what fstab(5) asks for in place of blanks.
+// unescape decodes the octal escapes of fstab(5).
 func unescape(s string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\134`, `\`).Replace(s)
 }
 
-// watchMounts calls changed at once and whenever something is mounted or unmounted, until
-// stop is called.
+// watchMounts calls changed immediately and after every mount or unmount, until stop is called.
 func watchMounts(name string, changed func()) (stop func(), err error) {
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -153,8 +149,8 @@ func watchMounts(name string, changed func()) (stop func(), err error) {
 	}
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		// The kernel wakes it for each change, see proc_pid_mountinfo(5). A second Read would
-		// forget a change that came before it. It ends with an error when f is closed.
+		// The kernel signals each change; see proc_pid_mountinfo(5). Use a single Read, because a second one would miss
+		// changes that came before it. Read returns an error when f is closed.
 		_ = conn.Read(func(uintptr) bool {
 			changed()
 			return false

@@ -14,36 +14,36 @@ import (
 )
 
 const (
-	// Timeout bounds one attempt.
+	// Timeout limits one delivery attempt.
 	Timeout = 8 * time.Second
-	// maxAnswer bounds what is shown of the other side's answer, in characters.
+	// maxAnswer limits the displayed part of a server response, in characters.
 	maxAnswer = 300
 )
 
-// Sender is a channel with its secrets.
+// Sender sends messages to one channel.
 type Sender struct {
 	alerting.Channel
 	secret string
 	tls    *tls.Config
 }
 
-// New reads the secrets of a channel.
+// New returns a Sender for c, with the channel's secrets loaded.
 func New(c alerting.Channel, secrets alerting.Secrets) (*Sender, error) {
 	s := &Sender{Channel: c, tls: &tls.Config{MinVersion: tls.VersionTLS12}}
 	var ok bool
 	if s.secret, ok = secrets(c.Secret); c.Secret != "" && !ok {
-		return nil, fmt.Errorf("there is no secret %s", c.Secret)
+		return nil, fmt.Errorf("secret %s not found", c.Secret)
 	}
 	if c.CA != "" {
 		pem, _ := secrets(c.CA)
 		if s.tls.RootCAs = x509.NewCertPool(); !s.tls.RootCAs.AppendCertsFromPEM([]byte(pem)) {
-			return nil, fmt.Errorf("secret %s has no certificate in PEM", c.CA)
+			return nil, fmt.Errorf("secret %s contains no PEM certificate", c.CA)
 		}
 	}
 	return s, nil
 }
 
-// Send makes one attempt, and returns the other side's answer.
+// Send makes one delivery attempt and returns the server's response.
 func (s *Sender) Send(ctx context.Context, m alerting.Message) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
@@ -53,7 +53,7 @@ func (s *Sender) Send(ctx context.Context, m alerting.Message) (string, error) {
 	return s.safely(s.exchange(ctx, s.request(m)))
 }
 
-// Call asks the channel's URL with GET, as a sign of life.
+// Call sends a heartbeat as a GET request to the channel's URL.
 func (s *Sender) Call(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
@@ -68,17 +68,17 @@ func (s *Sender) address() string {
 	return s.URL
 }
 
-// safely takes the credentials out of an answer or an error: servers repeat what they were sent.
+// safely redacts credentials from a response or error, because servers may echo the request.
 func (s *Sender) safely(answer string, err error) (string, error) {
 	var failed *url.Error
-	if errors.As(err, &failed) { // it quotes the URL
+	if errors.As(err, &failed) { // its text includes the URL
 		err = failed.Err
 	}
 	if err != nil {
 		answer = err.Error()
 	}
 	hidden := []string{s.secret, url.PathEscape(s.secret), basic(s.secret)}
-	if u, bad := url.Parse(s.address()); bad == nil { // a path is often all that a stranger needs to send there
+	if u, bad := url.Parse(s.address()); bad == nil { // the path often acts as a token
 		hidden = append(hidden, u.RawQuery)
 		for part := range strings.SplitSeq(u.Path, "/") {
 			if len(part) >= 12 {

@@ -1,3 +1,3 @@
-// Package channel hands a message to a mail server or a chat service. Whatever is in a message stays text there, and
-// no error or answer has a credential in it.
+// Package channel delivers notifications to mail servers and chat services. Message content is never interpreted as
+// markup, and credentials are redacted from errors and responses.
 package channel

@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/alerting"
 )
 
-// request is one call of a service. Users' text is only ever in its body, which is JSON.
+// request is an HTTP request to a service. User-supplied text appears only in the JSON body.
 type request struct {
 	method, url string
 	header      map[string]string
@@ -25,7 +25,8 @@ type request struct {
 
 type object = map[string]any
 
-// request has a case for each service. The lengths are below theirs, also for characters that count twice.
+// request builds the request for the channel's service. Text is truncated to fit the service's limit, allowing for
+// characters that count twice.
 func (s *Sender) request(m alerting.Message) request {
 	r := request{method: http.MethodPost, url: s.address()}
 	base, whole := strings.TrimRight(r.url, "/"), m.Title+"\n"+m.Text
@@ -35,12 +36,12 @@ func (s *Sender) request(m alerting.Message) request {
 		server, topic := path.Split(base)
 		r.url, r.header = server, s.authorization()
 		r.body = object{"topic": topic, "title": m.Title, "message": alerting.Cut(m.Text, 1000), "priority": [...]int{2, 3, 4}[rank]}
-	case alerting.Telegram: // without a parse_mode
+	case alerting.Telegram: // no parse_mode, so plain text
 		r.url = cmp.Or(base, "https://api.telegram.org") + "/bot" + url.PathEscape(s.secret) + "/sendMessage"
 		r.body = object{"chat_id": s.To[0], "text": alerting.Cut(whole, 2000), "link_preview_options": object{"is_disabled": true}}
 	case alerting.Slack:
 		r.body = object{"text": strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace(alerting.Cut(whole, 3000)), "mrkdwn": false, "unfurl_links": false}
-	case alerting.Mattermost: // it reads Slack's <…> before it reads Markdown
+	case alerting.Mattermost: // Mattermost parses Slack's <…> syntax before Markdown
 		r.body = object{"text": fenced(strings.ReplaceAll(alerting.Cut(whole, 3000), "<", "‹"))}
 	case alerting.Discord:
 		if u, err := url.Parse(r.url); err == nil { // without wait, Discord reports success for a message that it then drops
@@ -50,7 +51,7 @@ func (s *Sender) request(m alerting.Message) request {
 			r.url = u.String()
 		}
 		r.body = object{"content": fenced(alerting.Cut(whole, 990)), "allowed_mentions": object{"parse": []string{}}}
-	case alerting.Matrix: // the id keeps a message that is sent twice from being shown twice
+	case alerting.Matrix: // the ID makes retries idempotent
 		r.method, r.header = http.MethodPut, s.authorization()
 		r.url = base + "/_matrix/client/v3/rooms/" + url.PathEscape(s.To[0]) + "/send/m.room.message/" + m.ID
 		r.body = object{"msgtype": "m.text", "body": alerting.Cut(whole, 8000), "m.mentions": object{}}
@@ -63,10 +64,10 @@ func (s *Sender) request(m alerting.Message) request {
 	return r
 }
 
-// fenced is a block of code in Markdown, in which there is no markup and nobody is mentioned.
+// fenced wraps text in a Markdown code block, which disables markup and mentions.
 func fenced(text string) string { return "```\n" + strings.ReplaceAll(text, "`", "'") + "\n```" }
 
-// authorization is by USER:PASSWORD, or by a token.
+// authorization returns a Basic header for a USER:PASSWORD secret and a Bearer header for a token.
 func (s *Sender) authorization() map[string]string {
 	switch {
 	case s.secret == "" || s.SecretIsURL():
@@ -79,7 +80,7 @@ func (s *Sender) authorization() map[string]string {
 
 func basic(secret string) string { return base64.StdEncoding.EncodeToString([]byte(secret)) }
 
-// exchange follows no redirect: that would take the credential to whomever the answer names.
+// exchange sends r and returns the response. It does not follow redirects, which could leak the credential.
 func (s *Sender) exchange(ctx context.Context, r request) (string, error) {
 	var body bytes.Buffer
 	if r.body != nil {
@@ -89,7 +90,7 @@ func (s *Sender) exchange(ctx context.Context, r request) (string, error) {
 	}
 	out, err := http.NewRequestWithContext(ctx, r.method, r.url, &body)
 	if err != nil {
-		return "", errors.New("its URL is not valid")
+		return "", errors.New("invalid URL")
 	}
 	out.Header.Set("User-Agent", "piccolo")
 	if r.body != nil {
@@ -106,14 +107,14 @@ func (s *Sender) exchange(ctx context.Context, r request) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = in.Body.Close() }()                // only read
-	text, _ := io.ReadAll(io.LimitReader(in.Body, 8<<10)) // the status says what counts
+	defer func() { _ = in.Body.Close() }()
+	text, _ := io.ReadAll(io.LimitReader(in.Body, 8<<10)) // the status alone determines the result
 	answer := strings.TrimSuffix(in.Status+": "+strings.TrimSpace(string(text)), ": ")
 	switch in.StatusCode / 100 {
 	case 2:
 		return answer, nil
 	case 3:
-		return "", errors.New(in.Status + ": piccolo follows no redirect, write the URL that it leads to")
+		return "", errors.New(in.Status + ": redirects are not followed; configure the target URL instead")
 	}
 	return "", errors.New(answer)
 }

@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/alerting"
 )
 
-// mail sends plain text. A password never goes without TLS.
+// mail sends m as a plain-text email. It never sends a password without TLS.
 func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 	u, err := url.Parse(s.URL)
 	if err != nil {
@@ -50,24 +50,24 @@ func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 		return "", err
 	}
 	msg.Subject(m.Title)
-	msg.SetDateWithValue(m.At) // the cluster's time: the board's own may be 1970
+	msg.SetDateWithValue(m.At) // use cluster time: the system clock may be in 1970
 	msg.SetMessageIDWithValue(m.ID + "@piccolo.invalid")
 	msg.SetGenHeader("Auto-Submitted", "auto-generated")
 	msg.SetBodyString(mail.TypeTextPlain, m.Text+"\n")
 	conn, err := client.DialToSMTPClientWithContext(ctx)
 	if errors.As(err, new(*tls.CertificateVerificationError)) {
-		return "", fmt.Errorf("%w: for a self-signed certificate or a private CA, put it into a secret and name that as ca", err)
+		return "", fmt.Errorf("%w: for a self-signed certificate or a private CA, store the certificate in a secret and set ca to its name", err)
 	} else if err != nil {
 		return "", err
 	}
-	defer func() { _, _ = conn.Quit(), conn.Close() }() // the outcome is known by then
+	defer func() { _, _ = conn.Quit(), conn.Close() }() // the result is already known
 	return deliver(conn, msg)
 }
 
-// Partly begins the answer for a mail that reached only some of its recipients.
+// Partly is the prefix of the response for an email that reached only some recipients.
 const Partly = "not delivered to "
 
-// deliver sends to the recipients that the server accepts. The library's Send gives up if it refuses one.
+// deliver sends msg to the recipients that the server accepts. The library's Send fails if any is rejected.
 func deliver(conn *smtp.Client, msg *mail.Msg) (string, error) {
 	from, noSender := msg.GetSender(false)
 	recipients, noRecipients := msg.GetRecipients()
@@ -75,7 +75,7 @@ func deliver(conn *smtp.Client, msg *mail.Msg) (string, error) {
 		return "", err
 	}
 	if err := conn.Mail(from); err != nil {
-		return "", fmt.Errorf("sender %s is refused: %w", from, err)
+		return "", fmt.Errorf("sender %s rejected: %w", from, err)
 	}
 	var refused []string
 	for _, to := range recipients {
@@ -84,7 +84,7 @@ func deliver(conn *smtp.Client, msg *mail.Msg) (string, error) {
 		}
 	}
 	if len(refused) == len(recipients) {
-		return "", errors.New("no recipient is accepted: " + strings.Join(refused, ", "))
+		return "", errors.New("all recipients rejected: " + strings.Join(refused, ", "))
 	}
 	body, err := conn.Data()
 	if err == nil {
@@ -97,7 +97,7 @@ func deliver(conn *smtp.Client, msg *mail.Msg) (string, error) {
 	case err != nil:
 		return "", fmt.Errorf("send the message: %w", err)
 	case len(refused) > 0:
-		return Partly + strings.Join(refused, ", ") + "; the others have it", nil
+		return Partly + strings.Join(refused, ", ") + "; delivered to the other recipients", nil
 	}
 	return body.(*smtp.DataCloser).ServerResponse(), nil
 }
