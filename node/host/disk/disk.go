@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SyncDir makes what was created, renamed and removed in a directory last.
+// SyncDir makes the creation, renaming and removal of a directory's entries durable.
 func SyncDir(path string) error {
 	d, err := os.Open(path)
 	if err != nil {
@@ -17,11 +17,11 @@ func SyncDir(path string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// Space is what is free on a directory's file system, and how large that is, in bytes.
+// Space returns the free and total bytes of the file system that contains dir.
 func Space(dir string) (free, size int64, err error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
-		return 0, 0, fmt.Errorf("ask how much space is free: %w", err)
+		return 0, 0, fmt.Errorf("get free disk space: %w", err)
 	}
 	return int64(st.Bavail) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize), nil
 }

@@ -1,2 +1,2 @@
-// Package disk has what the standard library lacks for files that are to survive a power cut.
+// Package disk provides helpers for syncing directories and measuring disk space.
 package disk

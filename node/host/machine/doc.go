@@ -1,3 +1,3 @@
-// Package machine tells what a node must know of the machine that it runs on:
-// its identity, platform, names and addresses; and it gives memory back to it.
+// Package machine reports the identity, platform, name and addresses of the local machine. It also wraps system calls
+// for syncing file systems, watching directories and releasing memory.
 package machine

@@ -11,21 +11,21 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 )
 
-// FolderEvents tell that something has come into folders or left them, or that files were written, by inotify(7).
+// FolderEvents uses inotify(7) to report when directory entries are added or removed and when files are written.
 type FolderEvents struct {
-	// C gets a value after changes; one stands for all since the last.
+	// C receives a value after a change. Multiple changes are coalesced.
 	C       chan struct{}
 	fd      int
 	file    *os.File
-	watched map[string]int // by path, the watch's number
+	watched map[string]int // watch descriptors by path
 	reader  sync.WaitGroup
 }
 
-// WatchFolders watches no folder yet; see Follow.
+// WatchFolders returns a watcher with no paths. Use Follow to add them.
 func WatchFolders() (*FolderEvents, error) {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
-		return nil, fmt.Errorf("watch folders: %w", err)
+		return nil, fmt.Errorf("watch directories: %w", err)
 	}
 	e := &FolderEvents{fd: fd, file: os.NewFile(uintptr(fd), "inotify"), watched: map[string]int{}, C: make(chan struct{}, 1)}
 	e.reader.Go(func() {
@@ -40,13 +40,13 @@ func WatchFolders() (*FolderEvents, error) {
 	return e, nil
 }
 
-// Follow watches folders and files, and reports whether a new one is among them. Those that
-// are gone the kernel has let go of already.
+// Follow watches the given directories and files and reports whether any watch is new. The kernel drops the watches of
+// deleted paths by itself.
 func (e *FolderEvents) Follow(paths []string) (more bool) {
 	before := e.watched
 	e.watched = map[string]int{}
 	for _, path := range paths {
-		// Watching one again is no second watch.
+		// Adding an existing watch returns the same descriptor.
 		watch, err := unix.InotifyAddWatch(e.fd, path, unix.IN_CREATE|unix.IN_DELETE|unix.IN_MOVED_FROM|unix.IN_MOVED_TO|unix.IN_ONLYDIR)
 		if errors.Is(err, unix.ENOTDIR) {
 			watch, err = unix.InotifyAddWatch(e.fd, path, unix.IN_CLOSE_WRITE)
@@ -55,12 +55,12 @@ func (e *FolderEvents) Follow(paths []string) (more bool) {
 			continue
 		}
 		e.watched[path] = watch
-		more = more || before[path] != watch // also another one of the same name
+		more = more || before[path] != watch // also true if the path was recreated
 	}
 	return more
 }
 
-// Close ends the watch.
+// Close stops the watcher.
 func (e *FolderEvents) Close() {
 	e.file.Close()
 	e.reader.Wait()

@@ -9,15 +9,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// maxMACs leaves out the links of containers, which come after the board's own.
+// maxMACs cuts off container interfaces, which are listed after the board's own.
 const maxMACs = 8
 
-// Hardware is what this board is expected by. What cannot be read is left out.
+// Hardware returns the serial number and MAC addresses used to match this board to an expected node. Unreadable values
+// are omitted.
 func Hardware() topology.Hardware {
 	var h topology.Hardware
 	for _, name := range []string{"/sys/firmware/devicetree/base/serial-number", "/sys/class/dmi/id/product_serial"} {
 		b, _ := os.ReadFile(name)
-		// Normalize refuses dummies too: zeros, or "To Be Filled By O.E.M.".
+		// Normalize also rejects placeholders such as all zeros or "To Be Filled By O.E.M.".
 		e, err := topology.ExpectedNode{Name: "board", Serial: string(bytes.Trim(b, "\x00"))}.Normalize()
 		if err == nil {
 			h.Serial = e.Serial

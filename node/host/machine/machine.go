@@ -21,15 +21,14 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// ID is a hash of the board's own serial number, the same on every start and
-// different on every board. It is empty where the hardware tells none:
-// /etc/machine-id does not serve, since it is copied with the card.
+// ID returns a hash of the board's serial number, which is stable and unique per board, or "" if the hardware has none.
+// It does not use /etc/machine-id, which is copied when an SD card is cloned.
 func ID() string {
 	for _, name := range []string{"/sys/firmware/devicetree/base/serial-number", "/sys/class/dmi/id/product_uuid"} {
 		b, err := os.ReadFile(name)
 		serial := strings.ToLower(string(bytes.Trim(b, "\x00 \n\t")))
 		if err != nil || strings.Trim(serial, "0-") == "" {
-			continue // not there, or a dummy of zeros
+			continue // missing, or an all-zero placeholder
 		}
 		sum := sha256.Sum256([]byte("piccolo machine " + serial))
 		return hex.EncodeToString(sum[:8])
@@ -37,7 +36,7 @@ func ID() string {
 	return ""
 }
 
-// Platform describes what this binary runs on.
+// Platform returns the platform that this binary runs on.
 func Platform() topology.Platform {
 	p := topology.Platform{OS: runtime.GOOS, Arch: runtime.GOARCH, Variant: armVariant()}
 	var u unix.Utsname
@@ -50,32 +49,31 @@ func Platform() topology.Platform {
 	return p
 }
 
-// HostName is the name that a node gets where none is given.
+// HostName returns the default node name, derived from the host name.
 func HostName() (string, error) {
 	h, err := os.Hostname()
 	if err != nil {
-		return "", fmt.Errorf("find out host name: %w", err)
+		return "", fmt.Errorf("get host name: %w", err)
 	}
 	name := topology.NameFrom(h)
 	if err := topology.ValidateName(name); err != nil {
-		return "", fmt.Errorf("host name %q cannot be the node's name: %w; choose one with --name", h, err)
+		return "", fmt.Errorf("host name %q is not a valid node name: %w; choose one with --name", h, err)
 	}
 	return name, nil
 }
 
-// AddressTo is the address of this machine from which to is reached. No
-// packet is sent: the kernel only looks up the route.
+// AddressTo returns the local address used to reach to. It only looks up the route and sends no packet.
 func AddressTo(to string) (netip.Addr, error) {
 	c, err := net.Dial("udp", to)
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("find the way to %s: %w", to, err)
+		return netip.Addr{}, fmt.Errorf("find route to %s: %w", to, err)
 	}
 	addr, err := netip.ParseAddrPort(c.LocalAddr().String())
 	return addr.Addr().Unmap(), errors.Join(err, c.Close())
 }
 
-// Address is the one that the machine would use to leave its network, or else
-// the first one at which others on its networks reach it.
+// Address returns the source address of the default route or, failing that, the first address that other machines on
+// the local networks can reach.
 func Address() (netip.Addr, error) {
 	// 192.0.2.0/24 is reserved for documentation (RFC 5737): a route to it is
 	// the default route.
@@ -87,12 +85,12 @@ func Address() (netip.Addr, error) {
 		return netip.Addr{}, err
 	}
 	if len(own) == 0 {
-		return netip.Addr{}, errors.New("this machine has no network address: bring its network up, or name the address with --advertise")
+		return netip.Addr{}, errors.New("this machine has no network address: connect it to a network, or specify the address with --advertise")
 	}
 	return own[0].Addr, nil
 }
 
-// BootID is the kernel's name of this run of the machine, empty where it tells none.
+// BootID returns the kernel's ID for the current boot, or "" if it is unavailable.
 func BootID() string {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -101,7 +99,7 @@ func BootID() string {
 	return strings.TrimSpace(string(b))
 }
 
-// AnyAddress is every address of this machine, IPv6 too where it has that.
+// AnyAddress returns the wildcard listen address for port. It is dual-stack if IPv6 is available.
 func AnyAddress(port uint16) netip.AddrPort {
 	if _, err := os.Stat("/proc/net/if_inet6"); err == nil {
 		return netip.AddrPortFrom(netip.IPv6Unspecified(), port)
@@ -109,12 +107,11 @@ func AnyAddress(port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(netip.IPv4Unspecified(), port)
 }
 
-// Settle has all that was written to the file systems of these directories put on
-// their disks, whoever wrote it. Missing directories are left out. When ctx ends first
-// the kernel goes on with it.
+// Settle flushes the file systems that contain dirs, including writes by other processes. It skips missing directories.
+// If ctx is done first, Settle returns and the flush continues in the background.
 func Settle(ctx context.Context, dirs ...string) error {
 	done := make(chan error, 1)
-	go func() { // nothing can interrupt the kernel in this; it ends with the writing
+	go func() { // syncfs cannot be interrupted; the goroutine exits when it returns
 		var err error
 		for _, dir := range dirs {
 			err = errors.Join(err, syncFileSystem(dir))
@@ -125,15 +122,13 @@ func Settle(ctx context.Context, dirs ...string) error {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return fmt.Errorf("write %v to the disk: %w", dirs, ctx.Err())
+		return fmt.Errorf("sync %v to disk: %w", dirs, ctx.Err())
 	}
 }
 
-// ReleaseCode gives back the pages of the program's own code and constants
-// that only its start needed. They are unchanged pages of the binary, so the
-// kernel reads those back that are used again; what stays away is what the
-// linked libraries set up once, two thirds of the resident memory of a sub.
-// It returns how many bytes of the binary were given back.
+// ReleaseCode drops the binary's unmodified code and constant pages from memory and returns the number of bytes
+// dropped. The kernel reloads pages on demand, so only those used solely for initialization stay out. They make up two
+// thirds of a sub's resident memory.
 func ReleaseCode() (int, error) {
 	exe, err := os.Executable()
 	if err != nil {
@@ -143,9 +138,9 @@ func ReleaseCode() (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("release code pages: %w", err)
 	}
-	defer func() { _ = smaps.Close() }() // only read
+	defer func() { _ = smaps.Close() }() // read-only
 	released := 0
-	var from, to uintptr // of the mapping that the lines are about; 0 for one that is not ours
+	var from, to uintptr // range of the current mapping; 0 if it is not part of the binary
 	s := bufio.NewScanner(smaps)
 	for s.Scan() {
 		fields := strings.Fields(s.Text())
@@ -158,9 +153,8 @@ func ReleaseCode() (int, error) {
 			if _, err := fmt.Sscanf(fields[0], "%x-%x", &from, &to); err != nil {
 				return released, fmt.Errorf("release code pages: read %q: %w", fields[0], err)
 			}
-		// A mapping that cannot be written now may have been before: the loader
-		// of a dynamically linked binary relocates first and protects then. What
-		// was written is in no file.
+		// Skip mappings with modified pages, which cannot be reloaded from the file. The dynamic loader applies
+		// relocations before it makes a mapping read-only.
 		case to != 0 && len(fields) == 3 && fields[0] == "Anonymous:" && fields[1] == "0":
 			if _, _, errno := unix.Syscall(unix.SYS_MADVISE, from, to-from, unix.MADV_DONTNEED); errno != 0 {
 				return released, fmt.Errorf("release code pages: %w", errno)
@@ -174,7 +168,7 @@ func ReleaseCode() (int, error) {
 	return released, nil
 }
 
-// armVariant is the ARM version that the binary was built for, v6 or v7; empty on anything but 32-bit ARM.
+// armVariant returns the ARM version that the binary was built for, v6 or v7, or "" if it is not 32-bit ARM.
 func armVariant() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

@@ -10,19 +10,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Uptime is how long ago the machine was started.
+// Uptime returns the time since boot.
 func Uptime() time.Duration {
 	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // every system has it
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // available on every system
 	return time.Duration(t.Nano())
 }
 
-// RoundTrip is 0: only Linux tells it.
+// RoundTrip returns 0. It is supported only on Linux.
 func RoundTrip(net.Conn) time.Duration { return 0 }
 
 func syncFileSystem(string) error { return errors.ErrUnsupported }
 
-// FolderEvents need inotify(7).
+// FolderEvents requires inotify(7) and is supported only on Linux.
 type FolderEvents struct{ C chan struct{} }
 
 func WatchFolders() (*FolderEvents, error) { return nil, errors.ErrUnsupported }

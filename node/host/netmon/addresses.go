@@ -9,15 +9,15 @@ import (
 	"slices"
 )
 
-// LAN is an IPv4 network that this machine shares with others by one of its interfaces.
+// LAN is an IPv4 network that this machine is directly connected to.
 type LAN struct {
 	netip.Prefix
-	// Interface by its index, and this machine's address there.
+	// Interface is the interface index, and Own is this machine's address on the network.
 	Interface int
 	Own       netip.Addr
 }
 
-// LANs are those to which there is a link now: the cable is in, or the radio has found its network.
+// LANs returns the networks of the interfaces that currently have a carrier.
 func LANs() ([]LAN, error) {
 	linked, err := interfacesWith(net.FlagUp | net.FlagRunning | net.FlagBroadcast)
 	if err != nil {
@@ -37,12 +37,12 @@ func LANs() ([]LAN, error) {
 // Place is one address of this machine.
 type Place struct {
 	Addr netip.Addr
-	// Interface is the name of the one that has it, empty where that is not known.
+	// Interface is the name of the interface that has the address, or "" if it is unknown.
 	Interface string
 }
 
-// Places are the addresses of this machine at which others on its networks may reach it: none of loopback and link-local
-// ones, nor of networks that are only for containers.
+// Places returns the local addresses that other machines may be able to reach. It excludes loopback and link-local
+// addresses and container networks.
 func Places() ([]Place, error) {
 	up, err := interfacesWith(net.FlagUp)
 	if err != nil {
@@ -56,15 +56,15 @@ func Places() ([]Place, error) {
 			}
 		}
 	}
-	// One interface's own order is kept; a machine that talks IPv4 goes on doing so.
+	// Prefer IPv4, and otherwise preserve the order of the addresses.
 	slices.SortStableFunc(out, func(a, b Place) int { return a.Addr.BitLen() - b.Addr.BitLen() })
 	return out, nil
 }
 
-// ErrNoNetwork says that there is no network on which masters could be looked for.
-var ErrNoNetwork = errors.New("no network interface that is up and knows multicast")
+// ErrNoNetwork means that no interface is available for discovering masters.
+var ErrNoNetwork = errors.New("no network interface is up and supports multicast")
 
-// Interfaces are those on which other machines may be, and be asked.
+// Interfaces returns the multicast interfaces on which other machines can be discovered.
 func Interfaces() ([]net.Interface, error) {
 	out, err := interfacesWith(net.FlagUp | net.FlagMulticast)
 	if err == nil && len(out) == 0 {
@@ -73,7 +73,7 @@ func Interfaces() ([]net.Interface, error) {
 	return out, err
 }
 
-// interfacesWith are those with all these flags on which other machines may be.
+// interfacesWith returns the interfaces that have all of flags, excluding loopback and container interfaces.
 func interfacesWith(flags net.Flags) ([]net.Interface, error) {
 	all, err := net.Interfaces()
 	if err != nil {
@@ -85,7 +85,7 @@ func interfacesWith(flags net.Flags) ([]net.Interface, error) {
 	}), err
 }
 
-// Prefixes are an interface's addresses with their networks; none if it has gone meanwhile.
+// Prefixes returns an interface's addresses with their prefix lengths, or nil if the interface no longer exists.
 func Prefixes(i net.Interface) []netip.Prefix {
 	addrs, _ := i.Addrs()
 	var out []netip.Prefix
@@ -97,7 +97,7 @@ func Prefixes(i net.Interface) []netip.Prefix {
 	return out
 }
 
-// Holder is the interface that has the address.
+// Holder returns the interface that has addr.
 func Holder(ifaces []net.Interface, addr netip.Addr) (net.Interface, bool) {
 	for _, i := range ifaces {
 		if slices.ContainsFunc(Prefixes(i), func(p netip.Prefix) bool { return p.Addr().Unmap() == addr }) {
@@ -107,14 +107,14 @@ func Holder(ifaces []net.Interface, addr netip.Addr) (net.Interface, bool) {
 	return net.Interface{}, false
 }
 
-// engines is how container engines, hypervisors and Piccolo name what they make for containers. A person's own bridge,
-// over a real port, is not among these.
+// engines matches the names of interfaces created by container engines, hypervisors and Piccolo. It does not match a
+// user's own bridge over a physical port.
 var engines = regexp.MustCompile(`^(podman[0-9]+|cni-.+|docker[0-9]+|br-[0-9a-f]{12}|veth.+|virbr.+|piccolo[0-9]+)$`)
 
-// containers reports whether an interface leads only to containers.
+// containers reports whether the named interface connects only to containers.
 func containers(name string) bool { return engines.MatchString(name) }
 
-// Dialable accepts addresses at which another machine may be.
+// Dialable reports whether a is a unicast address that another machine could have.
 func Dialable(a netip.Addr) bool {
 	return a.IsValid() && a.Zone() == "" && !a.Is4In6() && !a.IsUnspecified() && !a.IsMulticast() && !a.IsLoopback() &&
 		!a.IsLinkLocalUnicast() && a != netip.AddrFrom4([4]byte{255, 255, 255, 255})

@@ -17,29 +17,30 @@ import (
 )
 
 const (
-	// reloadTime is what a program may take to load the firewall again; it is judged then.
+	// reloadTime is how long another program gets to finish reloading the firewall before the rules are checked.
 	reloadTime = time.Second
-	// repairPause is the least time between two repairs, so that two programs cannot chase each other.
+	// repairPause is the minimum interval between repairs, which keeps two programs from triggering each other in a
+	// tight loop.
 	repairPause = 10 * time.Second
 
 	nftables = 10 // NFNL_SUBSYS_NFTABLES in linux/netfilter/nfnetlink.h
 )
 
-// FirewallLost calls repair when somebody else has removed the firewall rules by which containers are reached, as
-// "flush ruleset" and "iptables -F" do, until ctx ends. It sleeps until the kernel tells of a change, which it does not
-// for iptables-legacy. It needs CAP_NET_ADMIN; without it nothing is noticed.
+// FirewallLost calls repair whenever another program removes the containers' firewall rules, as "flush ruleset" and
+// "iptables -F" do, until ctx is done. It relies on kernel notifications, so it requires CAP_NET_ADMIN and does not
+// detect changes made with iptables-legacy.
 func FirewallLost(ctx context.Context, logger *slog.Logger, repair func(context.Context) error) error {
 	if _, err := containerRules(); err != nil {
-		logger.Info("changes of the firewall are not noticed", "error", err)
+		logger.Info("cannot watch for firewall changes", "error", err)
 		<-ctx.Done()
 		return nil
 	}
-	return persist(ctx, logger, "changes of this machine's firewall", func() error { return followFirewall(ctx, logger, repair) }, func() {})
+	return persist(ctx, logger, "firewall changes", func() error { return followFirewall(ctx, logger, repair) }, func() {})
 }
 
-// followFirewall is one subscription.
+// followFirewall implements FirewallLost for the lifetime of one subscription.
 func followFirewall(ctx context.Context, logger *slog.Logger, repair func(context.Context) error) error {
-	changes, err := subscribe("the firewall", subscribeFirewall)
+	changes, err := subscribe("firewall changes", subscribeFirewall)
 	if err != nil {
 		return err
 	}
@@ -48,9 +49,9 @@ func followFirewall(ctx context.Context, logger *slog.Logger, repair func(contex
 	if err != nil {
 		return err
 	}
-	lost, none := false, false // none: a repair has brought no rules, as for macvlan or iptables-legacy
+	lost, none := false, false // none: a repair added no rules, as with macvlan or iptables-legacy
 	var repaired time.Time
-	judge := time.After(0) // they may have gone while nobody watched; nil while nothing has changed
+	judge := time.After(0) // check for changes missed while unsubscribed; nil when no check is due
 	for {
 		select {
 		case removed, open := <-changes.updates:
@@ -80,10 +81,10 @@ func followFirewall(ctx context.Context, logger *slog.Logger, repair func(contex
 			lost = lost || !there
 		}
 		if lost {
-			logger.Warn("the firewall was loaded without the containers' rules; Podman adds them again")
+			logger.Warn("container firewall rules were removed, restoring them with Podman")
 			err := repair(ctx)
 			if err != nil && ctx.Err() == nil {
-				logger.Error("containers may be out of reach; try: podman network reload --all", "error", err)
+				logger.Error("containers may be unreachable; try: podman network reload --all", "error", err)
 			}
 			failed := err != nil
 			if now, err = containerRules(); err != nil {
@@ -95,21 +96,21 @@ func followFirewall(ctx context.Context, logger *slog.Logger, repair func(contex
 	}
 }
 
-// subscribeFirewall sends the name of each table that is removed, and "" for other changes.
+// subscribeFirewall sends the name of each deleted table to updates, and "" for other changes.
 func subscribeFirewall(updates chan<- string, done <-chan struct{}, failed func(error)) error {
 	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {
 		return err
 	}
-	go func() { // ends with the subscription
+	go func() { // exits when the subscription is closed
 		<-done
 		socket.Close()
 	}()
-	go func() { // ends with the socket
+	go func() { // exits when the socket is closed
 		defer close(updates)
 		for {
 			messages, _, err := socket.Receive()
-			if err != nil && !errors.Is(err, unix.ENOBUFS) { // more than the kernel keeps: something has changed
+			if err != nil && !errors.Is(err, unix.ENOBUFS) { // a buffer overflow counts as a change
 				failed(err)
 				return
 			}
@@ -134,18 +135,18 @@ func subscribeFirewall(updates chan<- string, done <-chan struct{}, failed func(
 	return nil
 }
 
-// tableName is a table's name with its family, of which each has its own tables.
+// tableName qualifies a table name with its address family, since each family has its own tables.
 func tableName(family byte, name []byte) string {
 	return fmt.Sprintf("%d %s", family, text(name))
 }
 
-// text is a string as the kernel sends it.
+// text converts a NUL-terminated kernel string.
 func text(b []byte) string { return string(bytes.TrimRight(b, "\x00")) }
 
-// ways are the chains of Podman's network program (netavark) that it enters from the kernel's own and never takes out.
+// ways matches the permanent chains of netavark, Podman's network backend, that the base chains jump to.
 var ways = regexp.MustCompile(`NETAVARK(-HOSTPORT-DNAT|[-_](FORWARD|INPUT|ISOLATION))`)
 
-// containerRules gives the rules that lead packets to Podman's own, each with its table.
+// containerRules returns the rules that jump to Podman's chains, each mapped to its table.
 func containerRules() (map[string]string, error) {
 	all, err := listFirewall(unix.NFT_MSG_GETRULE)
 	rules := map[string]string{}
@@ -159,55 +160,55 @@ func containerRules() (map[string]string, error) {
 	return rules, err
 }
 
-// firewallItem is a rule or a chain as the kernel tells it.
+// firewallItem is an nftables rule, chain or table as returned by the kernel.
 type firewallItem struct {
 	family     byte
 	attributes map[uint16]syscall.NetlinkRouteAttr
 }
 
-// listFirewall lists what question asks for, in all tables.
+// listFirewall dumps the objects of all tables. question is the netlink message type.
 func listFirewall(question int) ([]firewallItem, error) {
 	request := nl.NewNetlinkRequest(nftables<<8|question, unix.NLM_F_DUMP)
 	request.AddData(&nl.Nfgenmsg{})
 	rows, err := request.Execute(unix.NETLINK_NETFILTER, 0)
-	for n := 0; errors.Is(err, nl.ErrDumpInterrupted) && n < 10; n++ { // somebody changes it
+	for n := 0; errors.Is(err, nl.ErrDumpInterrupted) && n < 10; n++ { // the ruleset changed during the dump
 		rows, err = request.Execute(unix.NETLINK_NETFILTER, 0)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("list the firewall: %w", err)
+		return nil, fmt.Errorf("list firewall ruleset: %w", err)
 	}
 	var all []firewallItem
 	for _, row := range rows {
 		attributes, err := nl.ParseRouteAttrAsMap(row[nl.SizeofNfgenmsg:])
 		if err != nil {
-			return nil, fmt.Errorf("read the firewall: %w", err)
+			return nil, fmt.Errorf("parse firewall ruleset: %w", err)
 		}
 		all = append(all, firewallItem{row[0], attributes})
 	}
 	return all, nil
 }
 
-// containersConnected reports whether a container has a network of its own.
+// containersConnected reports whether any container has its own network namespace.
 func containersConnected() bool {
 	names, _ := filepath.Glob("/run/netns/netns-*")
 	return len(names) > 0
 }
 
-// changesPause is the least time between two calls of FirewallChanged's changed, so that two
-// programs cannot chase each other.
+// changesPause is the minimum interval between callbacks from FirewallChanged, which keeps two programs from triggering
+// each other in a tight loop.
 const changesPause = time.Second
 
-// FirewallChanged calls changed at the beginning, and whenever the firewall has changed, until ctx
-// ends. An error is logged.
+// FirewallChanged calls changed once at the start and after each firewall change, until ctx is done. Errors from
+// changed are logged.
 func FirewallChanged(ctx context.Context, logger *slog.Logger, changed func(context.Context) error) error {
-	return persist(ctx, logger, "changes of this machine's firewall", func() error {
-		changes, err := subscribe("the firewall", subscribeFirewall)
+	return persist(ctx, logger, "firewall changes", func() error {
+		changes, err := subscribe("firewall changes", subscribeFirewall)
 		if err != nil {
 			return err
 		}
 		defer changes.close()
 		var called time.Time
-		due := time.After(0) // nil while nothing has changed
+		due := time.After(0) // nil when no call is due
 		for {
 			select {
 			case _, open := <-changes.updates:
@@ -220,7 +221,7 @@ func FirewallChanged(ctx context.Context, logger *slog.Logger, changed func(cont
 			case <-due:
 				due, called = nil, time.Now()
 				if err := changed(ctx); err != nil && ctx.Err() == nil {
-					logger.Error("the firewall may stop containers", "error", err)
+					logger.Error("the firewall may block container traffic", "error", err)
 				}
 			case <-ctx.Done():
 				return nil
@@ -229,11 +230,11 @@ func FirewallChanged(ctx context.Context, logger *slog.Logger, changed func(cont
 	}, func() {})
 }
 
-// TableThere reports whether the firewall has the table of that name, of family inet.
+// TableThere reports whether an inet table with the given name exists.
 func TableThere(name string) (bool, error) {
 	all, err := listFirewall(unix.NFT_MSG_GETTABLE)
 	if err != nil {
-		return false, fmt.Errorf("look for a table: %w", err)
+		return false, fmt.Errorf("look up firewall table: %w", err)
 	}
 	for _, table := range all {
 		if table.family == unix.NFPROTO_INET && text(table.attributes[unix.NFTA_TABLE_NAME].Value) == name {
@@ -243,11 +244,11 @@ func TableThere(name string) (bool, error) {
 	return false, nil
 }
 
-// Mark is the comment of the rules that Piccolo adds to chains of others.
+// Mark is the comment on the rules that Piccolo adds to other programs' chains.
 const Mark = "piccolo"
 
-// Closed lists the chains of other programs, as "ip filter FORWARD", that drop what they do not know, as those of Docker
-// and ufw do, and have no rule with Mark yet.
+// Closed returns the chains that have a drop policy, like those of Docker and ufw, and no rule with Mark. Each has the
+// form "ip filter FORWARD".
 func Closed() (forward, input []string, err error) {
 	chains, err := listFirewall(unix.NFT_MSG_GETCHAIN)
 	if err != nil {
@@ -266,7 +267,7 @@ func Closed() (forward, input []string, err error) {
 	for _, c := range chains {
 		hook, err := nl.ParseRouteAttrAsMap(c.attributes[unix.NFTA_CHAIN_HOOK].Value)
 		if err != nil {
-			return nil, nil, fmt.Errorf("read the firewall's chains: %w", err)
+			return nil, nil, fmt.Errorf("parse firewall chains: %w", err)
 		}
 		drops := bytes.Equal(c.attributes[unix.NFTA_CHAIN_POLICY].Value, nl.BEUint32Attr(0)) // NF_DROP
 		chain := chainOf(c, unix.NFTA_CHAIN_TABLE, unix.NFTA_CHAIN_NAME)
@@ -283,7 +284,7 @@ func Closed() (forward, input []string, err error) {
 	return forward, input, nil
 }
 
-// Marked lists the rules with Mark, as "ip filter FORWARD handle 12".
+// Marked returns the rules that have Mark, in the form "ip filter FORWARD handle 12".
 func Marked() ([]string, error) {
 	rules, err := listFirewall(unix.NFT_MSG_GETRULE)
 	var out []string
@@ -295,7 +296,7 @@ func Marked() ([]string, error) {
 	return out, err
 }
 
-// families are those that containers' packets pass.
+// families are the address families that container traffic passes through.
 var families = map[byte]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip"}
 
 func marked(rule firewallItem) bool {

@@ -11,8 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Subnets are the IPv4 networks that this machine is in or has a route to, whatever the table, but
-// for Podman's and the cluster's own.
+// Subnets returns the IPv4 networks that have a route in any routing table, excluding those of Podman and the cluster.
 func Subnets() ([]netip.Prefix, error) {
 	links, err := netlink.LinkList()
 	if err != nil {
@@ -40,10 +39,11 @@ func Subnets() ([]netip.Prefix, error) {
 	return slices.Compact(out), nil
 }
 
-// containerBridges are the bridges, by their index, that have only containers on them: a Compose file may give one any name.
+// containerBridges reports, by interface index, whether a bridge has only container ports. Names are not enough,
+// because a Compose file can give a bridge any name.
 func containerBridges() (map[int]bool, error) {
 	links, err := netlink.LinkList()
-	for n := 0; errors.Is(err, netlink.ErrDumpInterrupted) && n < 10; n++ { // a container starts or ends
+	for n := 0; errors.Is(err, netlink.ErrDumpInterrupted) && n < 10; n++ { // a container started or stopped during the dump
 		links, err = netlink.LinkList()
 	}
 	if err != nil {

@@ -9,10 +9,10 @@ import (
 	"net/netip"
 )
 
-// Mark is the comment of the rules that Piccolo adds to chains of others.
+// Mark is the comment on the rules that Piccolo adds to other programs' chains.
 const Mark = "piccolo"
 
-// Without netlink only the interfaces are known, which is all that `piccolo discover` needs.
+// Without netlink only the interface list is available, which is enough for `piccolo discover`.
 func containerBridges() (map[int]bool, error) { return nil, nil }
 
 func Subnets() ([]netip.Prefix, error)             { return nil, errors.ErrUnsupported }

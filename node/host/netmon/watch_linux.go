@@ -14,21 +14,21 @@ import (
 )
 
 const (
-	// calm is how long addresses must have stayed as they are: a new lease takes the old address away before it brings
-	// the new one, and then its routes.
+	// calm is the debounce interval for address changes. A new DHCP lease removes the old address, adds the new one and
+	// then adds its routes.
 	calm = 200 * time.Millisecond
-	// restless is how long that is waited for at most.
+	// restless is the maximum delay that debouncing may add.
 	restless = 2 * time.Second
 )
 
-// Watch calls changed when addresses of this machine have come or gone, and have settled, and once when it has begun to
-// listen, because of what happened before. It sleeps until the kernel tells; nothing is asked at intervals. It returns
-// nil when ctx ends. When the kernel does not tell any more (its queue was too short, say), Watch starts over.
+// Watch calls changed after this machine's addresses have changed and settled. It also calls changed once after
+// subscribing, to cover earlier changes. It does not poll, and it resubscribes if the netlink subscription fails, for
+// example on a buffer overflow. It returns nil when ctx is done.
 func Watch(ctx context.Context, logger *slog.Logger, changed func()) error {
-	return persist(ctx, logger, "changes of this machine's addresses", func() error { return watch(ctx, changed) }, func() {})
+	return persist(ctx, logger, "address changes", func() error { return watch(ctx, changed) }, func() {})
 }
 
-// persist subscribes again whenever a subscription ends before ctx does, and calls missed then.
+// persist reruns subscription with backoff until ctx is done, and calls missed before each rerun.
 func persist(ctx context.Context, logger *slog.Logger, what string, subscription func() error, missed func()) error {
 	wait := backoff.NewExponentialBackOff()
 	wait.MaxInterval = time.Minute
@@ -38,7 +38,7 @@ func persist(ctx context.Context, logger *slog.Logger, what string, subscription
 		if ctx.Err() != nil {
 			return nil
 		}
-		logger.Warn(what+" are not heard of for a moment", "error", err)
+		logger.Warn("cannot watch "+what+", retrying", "error", err)
 		if time.Since(began) > wait.MaxInterval {
 			wait.Reset()
 		}
@@ -51,14 +51,14 @@ func persist(ctx context.Context, logger *slog.Logger, what string, subscription
 	}
 }
 
-// subscription is what the kernel tells of one kind of thing.
+// subscription is a netlink subscription to updates of type T.
 type subscription[T any] struct {
 	updates chan T
 	failed  chan error
 	done    chan struct{}
 }
 
-// subscribe starts one with a function of netlink's.
+// subscribe creates a subscription using start, a netlink subscribe function.
 func subscribe[T any](what string, start func(updates chan<- T, done <-chan struct{}, failed func(error)) error) (*subscription[T], error) {
 	s := &subscription[T]{make(chan T, 16), make(chan error, 1), make(chan struct{})}
 	err := start(s.updates, s.done, func(err error) {
@@ -73,16 +73,16 @@ func subscribe[T any](what string, start func(updates chan<- T, done <-chan stru
 	return s, nil
 }
 
-// close returns when the subscription has ended altogether.
+// close cancels the subscription and waits for it to end.
 func (s *subscription[T]) close() {
 	close(s.done)
-	for range s.updates { // its sender knows no other end
+	for range s.updates { // drain, or the sender would block forever
 	}
 }
 
-// ended is why there are no more updates.
+// ended returns the reason why the updates channel was closed.
 func (s *subscription[T]) ended() error {
-	err := errors.New("the subscription has ended")
+	err := errors.New("subscription closed")
 	select {
 	case why := <-s.failed:
 		return errors.Join(err, why)
@@ -91,7 +91,7 @@ func (s *subscription[T]) ended() error {
 	}
 }
 
-// watch is one subscription to addresses.
+// watch implements Watch for the lifetime of one subscription.
 func watch(ctx context.Context, changed func()) error {
 	s, err := subscribe("addresses", func(updates chan<- netlink.AddrUpdate, done <-chan struct{}, failed func(error)) error {
 		return netlink.AddrSubscribeWithOptions(updates, done, netlink.AddrSubscribeOptions{ErrorCallback: failed})
@@ -123,29 +123,30 @@ func watch(ctx context.Context, changed func()) error {
 	}
 }
 
-// matters leaves out what comes and goes with every container.
+// matters filters out loopback and link-local addresses, which change with every container.
 func matters(u netlink.AddrUpdate) bool {
-	const lo = 1 // in every network; those of the cluster that this machine holds are there
+	const lo = 1 // index of lo in every namespace; it holds this node's cluster addresses
 	a, ok := netip.AddrFromSlice(u.LinkAddress.IP)
 	return ok && u.LinkIndex != lo && !a.Unmap().IsLoopback() && !a.Unmap().IsLinkLocalUnicast()
 }
 
-// unanswered are the states of a neighbour whose link-layer address the kernel is asking for, or has asked for in vain.
+// unanswered is the set of neighbor states in which address resolution is in progress or has failed.
 const unanswered = netlink.NUD_INCOMPLETE | netlink.NUD_PROBE | netlink.NUD_FAILED
 
-// Reconnect makes a cable that is put back in, or a radio that has found its network again, useful at once, until ctx
-// ends. While there was none the kernel asked for each neighbour's link-layer address in vain, and it asks again once a
-// second only (net.ipv4.neigh.*.retrans_time_ms; RFC 1122, 2.3.2.1); forgotten, the neighbour is asked for with the next
-// packet, and learns from the question where this machine is. It needs CAP_NET_ADMIN; without it nothing is quicker.
-// changed is called when a link has lost its network or takes packets of another size, and back when it has found its
-// network; they must not block.
+// Reconnect speeds up recovery when a link regains its carrier, until ctx is done. The kernel retries failed neighbor
+// resolution only once a second (net.ipv4.neigh.*.retrans_time_ms; RFC 1122, 2.3.2.1). Reconnect deletes the unresolved
+// entries, so that the next packet triggers a new request, which also announces this machine to the neighbor. This
+// requires CAP_NET_ADMIN.
+//
+// changed is called when a link loses its carrier or its MTU changes, and back when the carrier returns. Neither may
+// block.
 func Reconnect(ctx context.Context, logger *slog.Logger, changed, back func()) error {
-	return persist(ctx, logger, "changes of this machine's links", func() error { return reconnect(ctx, logger, changed, back) }, back)
+	return persist(ctx, logger, "link changes", func() error { return reconnect(ctx, logger, changed, back) }, back)
 }
 
-// LinkLost calls lost whenever the interface of that name is removed or set down, until ctx ends.
+// LinkLost calls lost whenever the named interface is removed or set down, until ctx is done.
 func LinkLost(ctx context.Context, logger *slog.Logger, name string, lost func()) error {
-	return persist(ctx, logger, "changes of "+name, func() error {
+	return persist(ctx, logger, "interface "+name, func() error {
 		return followLinks(ctx, false, func(u netlink.LinkUpdate) {
 			if u.Attrs().Name == name && (u.Header.Type == unix.RTM_DELLINK || u.IfInfomsg.Flags&unix.IFF_UP == 0) {
 				lost()
@@ -154,7 +155,8 @@ func LinkLost(ctx context.Context, logger *slog.Logger, name string, lost func()
 	}, lost)
 }
 
-// followLinks is one subscription to links, which begins with all that are there if existing is set.
+// followLinks calls changed for each link update of one subscription. If existing is set, it starts with the current
+// links.
 func followLinks(ctx context.Context, existing bool, changed func(netlink.LinkUpdate)) error {
 	s, err := subscribe("links", func(updates chan<- netlink.LinkUpdate, done <-chan struct{}, failed func(error)) error {
 		return netlink.LinkSubscribeWithOptions(updates, done, netlink.LinkSubscribeOptions{ErrorCallback: failed, ListExisting: existing})
@@ -176,9 +178,9 @@ func followLinks(ctx context.Context, existing bool, changed func(netlink.LinkUp
 	}
 }
 
-// reconnect is one subscription to links.
+// reconnect implements Reconnect for the lifetime of one subscription.
 func reconnect(ctx context.Context, logger *slog.Logger, changed, back func()) error {
-	down, sizes := map[int]bool{}, map[int]int{} // by the links' index
+	down, sizes := map[int]bool{}, map[int]int{} // by link index
 	return followLinks(ctx, false, func(u netlink.LinkUpdate) {
 		link, carrier := int(u.Index), u.IfInfomsg.Flags&unix.IFF_LOWER_UP != 0
 		switch {
@@ -193,7 +195,7 @@ func reconnect(ctx context.Context, logger *slog.Logger, changed, back func()) e
 		case down[link]:
 			delete(down, link)
 			if err := forget(link); err != nil && !errors.Is(err, unix.EPERM) {
-				logger.Debug("neighbours are found again a little later", "interface", u.Attrs().Name, "error", err)
+				logger.Debug("cannot flush unresolved neighbors", "interface", u.Attrs().Name, "error", err)
 			}
 			back()
 		case sizes[link] != u.Attrs().MTU:
@@ -203,33 +205,32 @@ func reconnect(ctx context.Context, logger *slog.Logger, changed, back func()) e
 	})
 }
 
-// forget removes a link's neighbours that have not answered.
+// forget deletes a link's unresolved neighbor entries.
 func forget(link int) error {
 	all, err := netlink.NeighList(link, netlink.FAMILY_ALL)
 	if err != nil {
-		return fmt.Errorf("list neighbours: %w", err)
+		return fmt.Errorf("list neighbors: %w", err)
 	}
 	for _, n := range all {
 		if n.State&unanswered == 0 {
 			continue
 		}
 		if why := netlink.NeighDel(&n); why != nil && !errors.Is(why, unix.ENOENT) {
-			err = errors.Join(err, fmt.Errorf("forget the neighbour %s: %w", n.IP, why))
+			err = errors.Join(err, fmt.Errorf("delete neighbor %s: %w", n.IP, why))
 		}
 	}
 	return err
 }
 
-// Hairpin has each bridge with an address that ours reports to be one of the cluster give
-// packets back to the port that they came from, until ctx ends: a container may be the one
-// that answers for the service that it asks. The kernel tells of new ports.
+// Hairpin enables hairpin mode on the existing and new ports of each bridge that has an address accepted by ours, until
+// ctx is done. A container needs this to reach a service for which it is itself the endpoint.
 func Hairpin(ctx context.Context, logger *slog.Logger, ours func(netip.Addr) bool) error {
-	return persist(ctx, logger, "new containers on this machine's bridges", func() error { return hairpin(ctx, logger, ours) }, func() {})
+	return persist(ctx, logger, "bridge ports", func() error { return hairpin(ctx, logger, ours) }, func() {})
 }
 
-// hairpin is one subscription to links.
+// hairpin implements Hairpin for the lifetime of one subscription.
 func hairpin(ctx context.Context, logger *slog.Logger, ours func(netip.Addr) bool) error {
-	bridges := map[int]int{} // of each port that is set already, by their indexes
+	bridges := map[int]int{} // bridge index by port index, for ports already configured
 	return followLinks(ctx, true, func(u netlink.LinkUpdate) {
 		port, bridge := int(u.Index), u.Attrs().MasterIndex
 		switch {
@@ -238,17 +239,17 @@ func hairpin(ctx context.Context, logger *slog.Logger, ours func(netip.Addr) boo
 		case bridges[port] != bridge && has(bridge, ours):
 			bridges[port] = bridge
 			if err := netlink.LinkSetHairpin(u.Link, true); err != nil {
-				logger.Warn("a container does not reach itself by its service's address", "port", u.Attrs().Name, "error", err)
+				logger.Warn("cannot enable hairpin mode; the container cannot reach itself at its service address", "port", u.Attrs().Name, "error", err)
 			}
 		}
 	})
 }
 
-// has reports whether a link has an address that is one of those.
+// has reports whether a link has an IPv4 address accepted by those.
 func has(link int, those func(netip.Addr) bool) bool {
 	all, err := netlink.AddrList(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: link}}, netlink.FAMILY_V4)
 	if err != nil {
-		return false // it is gone
+		return false // the link was removed
 	}
 	for _, a := range all {
 		if ip, ok := netip.AddrFromSlice(a.IP.To4()); ok && those(ip) {

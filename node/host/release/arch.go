@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// Arches lists the processors for which there are tarballs.
+// Arches returns the architectures for which tarballs are built.
 func Arches() []string { return []string{"amd64", "arm64", "armv7", "armv6"} }
 
-// Arch names the tarball for a board, from what `uname -m` and `getconf LONG_BIT` say
-// there (0 if unknown). Many a Raspberry Pi runs a 32-bit system on a 64-bit kernel.
+// Arch returns a board's tarball architecture, given the output of `uname -m` and `getconf LONG_BIT` (0 if unknown).
+// Many Raspberry Pis run a 32-bit userland on a 64-bit kernel.
 func Arch(machine string, userlandBits int) (string, error) {
 	switch machine = strings.TrimSpace(machine); machine {
 	case "x86_64", "amd64":
 		if userlandBits == 32 {
-			return "", fmt.Errorf("there is no Piccolo for a 32-bit system on %s: install a 64-bit system", machine)
+			return "", fmt.Errorf("32-bit systems are not supported on %s: install a 64-bit system", machine)
 		}
 		return "amd64", nil
 	case "aarch64", "arm64":
@@ -29,10 +29,10 @@ func Arch(machine string, userlandBits int) (string, error) {
 	case "armv6l":
 		return "armv6", nil
 	}
-	return "", fmt.Errorf("there is no Piccolo for the processor %q: only for %s", machine, strings.Join(Arches(), ", "))
+	return "", fmt.Errorf("unsupported architecture %q: must be one of %s", machine, strings.Join(Arches(), ", "))
 }
 
-// OwnArch names the tarball that the running program would be in.
+// OwnArch returns the tarball architecture of the running binary.
 func OwnArch() string {
 	if runtime.GOARCH != "arm" {
 		return runtime.GOARCH

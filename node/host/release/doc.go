@@ -1,4 +1,3 @@
-// Package release reads what `make release` writes: a tarball for each processor, the
-// manifest that names them with their digests, and the manifest's signature in
-// minisign's format. Package pack writes them.
+// Package release reads the output of `make release`: one tarball per architecture, a manifest with their digests, and
+// a minisign signature of the manifest. Package pack writes these files.
 package release

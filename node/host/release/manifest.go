@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// The files beside the tarballs.
+// Names of the files that accompany the tarballs.
 const (
 	ManifestFile  = "RELEASE.json"
 	SignatureFile = "RELEASE.json.minisig"
@@ -20,30 +20,30 @@ const (
 // Manifest describes one release. A later release may add fields, which are ignored.
 type Manifest struct {
 	Version string `json:"version"`
-	// Time is that of the commit. It orders releases.
+	// Time is the commit time, which determines the order of releases.
 	Time time.Time `json:"time"`
-	// Format is the program's topology.Format.
+	// Format is the binary's topology.Format.
 	Format int `json:"format"`
 	// OldestFormat is the lowest format from which a cluster may be upgraded to this release.
 	OldestFormat int `json:"oldest_format"`
 	// Store is the version of etcd, as major.minor.
 	Store string `json:"store"`
-	// Tarballs has the processor as its key: see [Arches].
+	// Tarballs is keyed by architecture; see [Arches].
 	Tarballs map[string]Tarball `json:"tarballs"`
 }
 
-// Tarball is what one kind of board is installed from.
+// Tarball describes the archive for one architecture.
 type Tarball struct {
 	// File is a name in the manifest's directory, never a path.
 	File string `json:"file"`
-	// Digest is "sha256:" and 64 hexadecimal digits.
+	// Digest is "sha256:" followed by 64 hexadecimal digits.
 	Digest string `json:"digest"`
 	Size   int64  `json:"size"`
-	// UnpackedSize is what its files need on a disk with blocks of 4 KiB.
+	// UnpackedSize is the disk space that the files need, assuming 4 KiB blocks.
 	UnpackedSize int64 `json:"unpacked_size"`
 }
 
-// Versions and names become parts of paths and of commands.
+// These patterns are strict because versions and names are used in paths and commands.
 var (
 	versionPattern = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z._+-]{0,63}$`)
 	namePattern    = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z._+-]{0,127}$`)
@@ -51,15 +51,15 @@ var (
 	storePattern   = regexp.MustCompile(`^[0-9]{1,4}\.[0-9]{1,4}$`)
 )
 
-// CheckVersion refuses what cannot be the version of a release.
+// CheckVersion returns an error if version is not a valid release version.
 func CheckVersion(version string) error {
 	if !versionPattern.MatchString(version) {
-		return fmt.Errorf("bad version %q: at most 64 letters, digits and . _ + -", version)
+		return fmt.Errorf("invalid version %q: must be at most 64 letters, digits and . _ + -", version)
 	}
 	return nil
 }
 
-// Parse validates a manifest. It checks no signature: see [Verify].
+// Parse decodes and validates a manifest. It does not check the signature; see [Verify].
 func Parse(manifest []byte) (Manifest, error) {
 	var m Manifest
 	err := json.Unmarshal(bytes.TrimPrefix(manifest, []byte(byteOrderMark)), &m)
@@ -67,18 +67,18 @@ func Parse(manifest []byte) (Manifest, error) {
 		err = m.validate()
 	}
 	if err != nil {
-		return Manifest{}, fmt.Errorf("%s is not the manifest of a release, or is damaged: %w", ManifestFile, err)
+		return Manifest{}, fmt.Errorf("%s is not a valid release manifest: %w", ManifestFile, err)
 	}
 	return m, nil
 }
 
-// CheckMasters refuses the release for a new board of a cluster whose masters have this version and format.
+// CheckMasters returns an error if a node running this release cannot join masters of the given version and format.
 func (m Manifest) CheckMasters(version string, format int) error {
 	switch {
 	case m.Format < format:
-		return fmt.Errorf("release %s is older than the masters' %s: name the cluster's release with --release", m.Version, version)
+		return fmt.Errorf("release %s is older than the masters' version %s: specify the cluster's release with --release", m.Version, version)
 	case m.OldestFormat > format:
-		return fmt.Errorf("release %s cannot work beside the masters' %s: upgrade the cluster first", m.Version, version)
+		return fmt.Errorf("release %s is incompatible with the masters' version %s: upgrade the cluster first", m.Version, version)
 	}
 	return nil
 }
@@ -89,24 +89,24 @@ func (m Manifest) validate() error {
 	}
 	switch {
 	case m.Time.IsZero():
-		return errors.New("it has no time")
+		return errors.New("missing time")
 	case m.OldestFormat < 0 || m.OldestFormat > m.Format:
-		return fmt.Errorf("the oldest format %d is not between 0 and the format %d", m.OldestFormat, m.Format)
+		return fmt.Errorf("invalid oldest format %d: must be between 0 and %d", m.OldestFormat, m.Format)
 	case !storePattern.MatchString(m.Store):
-		return fmt.Errorf("bad version of the store %q", m.Store)
+		return fmt.Errorf("invalid store version %q", m.Store)
 	case len(m.Tarballs) == 0:
-		return errors.New("it names no tarball")
+		return errors.New("no tarballs listed")
 	}
 	for _, arch := range slices.Sorted(maps.Keys(m.Tarballs)) {
 		switch t := m.Tarballs[arch]; {
 		case !namePattern.MatchString(arch):
-			return fmt.Errorf("bad processor %q", arch)
+			return fmt.Errorf("invalid architecture %q", arch)
 		case !namePattern.MatchString(t.File):
-			return fmt.Errorf("bad name of the %s tarball %q", arch, t.File)
+			return fmt.Errorf("%s tarball has invalid file name %q", arch, t.File)
 		case !digestPattern.MatchString(t.Digest):
-			return fmt.Errorf("bad digest of the %s tarball %q", arch, t.Digest)
+			return fmt.Errorf("%s tarball has invalid digest %q", arch, t.Digest)
 		case t.Size <= 0 || t.UnpackedSize <= 0:
-			return fmt.Errorf("the %s tarball has no size", arch)
+			return fmt.Errorf("%s tarball has no size", arch)
 		}
 	}
 	return nil

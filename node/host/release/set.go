@@ -13,20 +13,19 @@ import (
 	"strings"
 )
 
-// maxManifest is far more than a manifest or a signature needs.
+// maxManifest is a generous size limit for a manifest or a signature.
 const maxManifest = 64 << 10
 
-// Set is a release in a directory. Nothing in it is trusted before [Verify] has accepted
-// Raw and Signature.
+// Set is a release in a directory. Its content is untrusted until [Verify] has accepted Raw and Signature.
 type Set struct {
 	Dir      string
 	Manifest Manifest
-	// Raw and Signature are the bytes of the two files. Signature is nil if its file is missing.
+	// Raw and Signature are the contents of the manifest and signature files. Signature is nil if its file is missing.
 	Raw, Signature []byte
 }
 
-// Open reads the release at path: a directory, its manifest, or a tarball in it. The
-// error is fs.ErrNotExist if there is no release.
+// Open reads the release at path, which may be its directory, its manifest or one of its tarballs. The error wraps
+// fs.ErrNotExist if there is no release.
 func Open(path string) (*Set, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -37,7 +36,7 @@ func Open(path string) (*Set, error) {
 		s.Dir = filepath.Dir(path)
 	}
 	if s.Raw, err = readSmall(filepath.Join(s.Dir, ManifestFile)); errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("no release in %s: %s: %w (`make release` writes it beside the tarballs)", s.Dir, ManifestFile, fs.ErrNotExist)
+		return nil, fmt.Errorf("no release in %s: %s: %w (`make release` writes it next to the tarballs)", s.Dir, ManifestFile, fs.ErrNotExist)
 	} else if err != nil {
 		return nil, err
 	}
@@ -48,7 +47,7 @@ func Open(path string) (*Set, error) {
 		return nil, err
 	}
 	if !info.IsDir() && !s.has(filepath.Base(path)) {
-		return nil, fmt.Errorf("%s is not part of the release %s, which %s beside it describes: give each release a directory of its own", path, s.Manifest.Version, ManifestFile)
+		return nil, fmt.Errorf("%s is not part of release %s, described by %s in the same directory: use a separate directory for each release", path, s.Manifest.Version, ManifestFile)
 	}
 	return s, nil
 }
@@ -66,29 +65,28 @@ func readSmall(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.Mode().IsRegular() || info.Size() > maxManifest {
-		return nil, fmt.Errorf("%s is not a file of a release: it is too large, or no regular file", path)
+		return nil, fmt.Errorf("%s is not a release file: too large or not a regular file", path)
 	}
 	return os.ReadFile(path)
 }
 
-// Check returns the path of the tarball for arch, if it has the size and the digest that
-// the manifest gives.
+// Check verifies the size and digest of the tarball for arch against the manifest and returns its path.
 func (s *Set) Check(arch string) (string, error) {
 	t, ok := s.Manifest.Tarballs[arch]
 	if !ok {
 		has := slices.Sorted(maps.Keys(s.Manifest.Tarballs))
-		return "", fmt.Errorf("the release %s in %s has no tarball for %s, only for %s: make release ARCH=%s builds all of these",
+		return "", fmt.Errorf("release %s in %s has no tarball for %s, only for %s: run `make release ARCH=%s` to build them all",
 			s.Manifest.Version, s.Dir, arch, strings.Join(has, ", "), strings.Join(append(has, arch), ","))
 	}
 	path := filepath.Join(s.Dir, t.File)
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("%s is missing: copy it beside %s", path, ManifestFile)
+		return "", fmt.Errorf("%s is missing: copy it next to %s", path, ManifestFile)
 	case err != nil:
 		return "", err
 	case info.Size() < t.Size:
-		return "", fmt.Errorf("%s is cut off: it has %d of %d bytes; copy it again", path, info.Size(), t.Size)
+		return "", fmt.Errorf("%s is truncated (%d of %d bytes): copy it again", path, info.Size(), t.Size)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -100,7 +98,7 @@ func (s *Set) Check(arch string) (string, error) {
 		return "", err
 	}
 	if fmt.Sprintf("sha256:%x", sum.Sum(nil)) != t.Digest {
-		return "", fmt.Errorf("%s was changed or is damaged: its digest is not the one in %s; copy it again", path, ManifestFile)
+		return "", fmt.Errorf("%s is modified or corrupt: its digest does not match %s; copy it again", path, ManifestFile)
 	}
 	return path, nil
 }

@@ -11,13 +11,13 @@ import (
 const byteOrderMark = "\ufeff"
 
 var (
-	// ErrUntrusted means that none of the given keys has made the signature.
-	ErrUntrusted = errors.New("the release is signed with a key that is not trusted")
-	// ErrSignature means that the signature is missing or damaged, or that the manifest was changed.
-	ErrSignature = errors.New("the signature of the release is not valid")
+	// ErrUntrusted means that the signature was not made with any of the given keys.
+	ErrUntrusted = errors.New("the release is signed with an untrusted key")
+	// ErrSignature means that the signature is missing or corrupt, or that the manifest was modified.
+	ErrSignature = errors.New("invalid release signature")
 )
 
-// Verify returns the manifest if one of the keys has signed exactly these bytes.
+// Verify parses and returns the manifest if it has a valid signature from one of the keys.
 func Verify(manifest, signature []byte, keys []string) (Manifest, error) {
 	if len(signature) == 0 {
 		return Manifest{}, fmt.Errorf("%w: %s is missing; copy the whole release", ErrSignature, SignatureFile)
@@ -40,7 +40,7 @@ func Verify(manifest, signature []byte, keys []string) (Manifest, error) {
 	return Manifest{}, err
 }
 
-// ParseKey reads a public key of minisign, the file or its last line, and returns that line.
+// ParseKey parses a minisign public key, given as the whole file or its last line, and returns that line.
 func ParseKey(text string) (string, error) {
 	key, err := publicKey(text)
 	if err != nil {
@@ -49,7 +49,7 @@ func ParseKey(text string) (string, error) {
 	return key.String(), nil
 }
 
-// KeyID is the name that minisign shows for a public key, and empty for what is no key.
+// KeyID returns the ID that minisign shows for a public key, or "" if the key is invalid.
 func KeyID(key string) string {
 	k, err := publicKey(key)
 	if err != nil {
@@ -58,7 +58,7 @@ func KeyID(key string) string {
 	return fmt.Sprintf("%016X", k.ID())
 }
 
-// publicKey never repeats the text in an error: it may be a private key.
+// publicKey parses a public key. Its errors never quote text, which may be a private key.
 func publicKey(text string) (key minisign.PublicKey, err error) {
 	line := strings.TrimSpace(strings.TrimPrefix(text, byteOrderMark))
 	if strings.HasPrefix(line, "untrusted comment:") {
@@ -66,7 +66,7 @@ func publicKey(text string) (key minisign.PublicKey, err error) {
 	}
 	line = strings.TrimSpace(line)
 	if strings.Contains(line, "\n") || key.UnmarshalText([]byte(line)) != nil {
-		return key, errors.New("this is not a public key of minisign: give the .pub file, or its line of 56 characters that begins with RW")
+		return key, errors.New("invalid minisign public key: specify the .pub file, or its 56-character line that starts with RW")
 	}
 	return key, nil
 }

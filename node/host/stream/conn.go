@@ -10,23 +10,21 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Conn is one end of a stream. One goroutine may call Next; the other methods
-// may be called by many.
+// Conn is one end of a stream. Only one goroutine may call Next; the other methods are safe for concurrent use.
 type Conn struct {
 	wire workload.Wire
 	in   *inbox
-	// owed was taken and not yet told; last is what the piece costs that Next
-	// returned last.
+	// owed is the credit not yet returned to the peer. last is the cost of the piece that Next returned last.
 	owed, last int
 
 	sending sync.Mutex
 
 	mu      sync.Mutex
 	credits int
-	changed chan struct{} // closed and recreated with every credit
+	changed chan struct{} // closed and replaced whenever credit arrives
 }
 
-// NewConn makes an end of a stream. Close must follow.
+// NewConn returns one end of a stream over w. The caller must close it.
 func NewConn(w workload.Wire) *Conn {
 	c := &Conn{wire: w, credits: Window, changed: make(chan struct{})}
 	c.in = newInbox(w, c.grant)
@@ -41,9 +39,8 @@ func (c *Conn) grant(n uint32) {
 	c.changed = make(chan struct{})
 }
 
-// Next returns the next piece that is no credit. What it returned before counts
-// as taken. It fails when the stream has ended: with io.EOF after a PieceEnd, or
-// where the other end closed it.
+// Next returns the next piece other than a credit, and marks the previous piece as consumed. It returns io.EOF after a
+// PieceEnd or when the peer has closed the stream.
 func (c *Conn) Next() (workload.Piece, error) {
 	c.owed += c.last
 	if c.last = 0; c.owed >= Window/4 {
@@ -58,7 +55,7 @@ func (c *Conn) Next() (workload.Piece, error) {
 	return p, err
 }
 
-// reason is why the stream ended, rather than what followed from it.
+// reason returns the error that ended the stream, if there is one, in place of the secondary error err.
 func (c *Conn) reason(err error) error {
 	c.in.mu.Lock()
 	defer c.in.mu.Unlock()
@@ -68,7 +65,7 @@ func (c *Conn) reason(err error) error {
 	return err
 }
 
-// Done is closed when the other end sends nothing more.
+// Done returns a channel that is closed when the peer has stopped sending.
 func (c *Conn) Done() <-chan struct{} { return c.in.ended }
 
 func (c *Conn) send(p workload.Piece) error {
@@ -77,7 +74,7 @@ func (c *Conn) send(p workload.Piece) error {
 	return c.wire.Send(p)
 }
 
-// put sends a piece when the other end has room for it.
+// put waits for enough credit and sends a piece.
 func (c *Conn) put(p workload.Piece) error {
 	for n := cost(p); ; {
 		c.mu.Lock()
@@ -98,8 +95,7 @@ func (c *Conn) put(p workload.Piece) error {
 	}
 }
 
-// Write sends data of a kind, in pieces. It waits while the other end does not
-// take it.
+// Write sends data as pieces of the given kind. It blocks while the peer's window is full.
 func (c *Conn) Write(kind workload.PieceKind, data []byte) error {
 	for len(data) > 0 {
 		n := min(len(data), workload.MaxPiece)
@@ -111,7 +107,7 @@ func (c *Conn) Write(kind workload.PieceKind, data []byte) error {
 	return nil
 }
 
-// Writer writes data of a kind.
+// Writer returns an io.Writer that sends pieces of the given kind.
 func (c *Conn) Writer(kind workload.PieceKind) io.Writer { return writer{c, kind} }
 
 type writer struct {
@@ -120,17 +116,17 @@ type writer struct {
 }
 
 func (w writer) Write(b []byte) (int, error) {
-	// Whoever writes may use b again, and a wire may keep what it sends.
+	// Copy b, because the caller may reuse it and the wire may retain it.
 	if err := w.c.Write(w.kind, append([]byte(nil), b...)); err != nil {
 		return 0, err
 	}
 	return len(b), nil
 }
 
-// CloseStdin says that no more stdin comes.
+// CloseStdin signals the end of standard input.
 func (c *Conn) CloseStdin() error { return c.put(workload.Piece{Kind: workload.PieceClosed}) }
 
-// Resize tells the size of the terminal.
+// Resize sends the terminal size.
 func (c *Conn) Resize(rows, cols uint16) error {
 	return c.put(workload.Piece{Kind: workload.PieceResize, Rows: rows, Cols: cols})
 }
@@ -140,25 +136,23 @@ func (c *Conn) End(e workload.StreamEnd) error {
 	return c.send(workload.Piece{Kind: workload.PieceEnd, End: e})
 }
 
-// Close ends the stream for both ends.
+// Close closes both ends of the stream.
 func (c *Conn) Close() error { return c.wire.Close() }
 
 const (
-	// Window is what one end may send before the other end has taken any of it,
-	// in the units of cost.
+	// Window is the flow control window: the total cost of the pieces that one end may send before the peer consumes
+	// any.
 	Window = 128 << 10
-	// pieceCost is what a piece costs beside its data, so that many small ones
-	// are bounded too.
+	// pieceCost is the fixed cost per piece, in addition to its length, which limits the number of small pieces.
 	pieceCost = 64
-	// EndTimeout bounds how long whoever asked may take to close a stream after
-	// its last piece.
+	// EndTimeout is how long the client may take to close a stream after its last piece.
 	EndTimeout = 5 * time.Second
 )
 
-// ErrOverrun ends a stream whose other end has sent more than it was let.
-var ErrOverrun = errors.New("the other end of the stream sends more than it may")
+// ErrOverrun ends a stream whose peer has exceeded the flow control window.
+var ErrOverrun = errors.New("stream peer exceeded the flow control window")
 
-// cost of a piece in the window; 0 where it needs no room.
+// cost returns how much of the window a piece uses. Credit and end pieces are free.
 func cost(p workload.Piece) int {
 	switch p.Kind {
 	case workload.PieceCredit, workload.PieceEnd:
@@ -167,11 +161,10 @@ func cost(p workload.Piece) int {
 	return len(p.Data) + pieceCost
 }
 
-// inbox takes every piece from a wire as soon as it comes.
+// inbox reads pieces from a wire as soon as they arrive and queues them.
 type inbox struct {
 	wire workload.Wire
-	// credit is told of the other end's credits; where it is nil they are
-	// received like other pieces.
+	// credit is called with the peer's credits. If it is nil, credits are queued like other pieces.
 	credit func(uint32)
 	wake   chan struct{} // capacity 1
 	ended  chan struct{}
@@ -184,7 +177,7 @@ type inbox struct {
 
 func newInbox(w workload.Wire, credit func(uint32)) *inbox {
 	b := &inbox{wire: w, credit: credit, wake: make(chan struct{}, 1), ended: make(chan struct{}), room: Window}
-	go b.run() // ends with the wire
+	go b.run() // exits when the wire is closed
 	return b
 }
 
@@ -205,7 +198,7 @@ func (b *inbox) run() {
 			b.mu.Unlock()
 			wake.Up(b.wake)
 			if errors.Is(err, ErrOverrun) {
-				_ = b.wire.Close() // the reader is told
+				_ = b.wire.Close() // the reader gets ErrOverrun
 			}
 			return
 		}
@@ -213,7 +206,7 @@ func (b *inbox) run() {
 	}
 }
 
-// put returns io.EOF after the last piece.
+// put queues a piece. It returns io.EOF after queuing the last piece.
 func (b *inbox) put(p workload.Piece) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -231,14 +224,14 @@ func (b *inbox) put(p workload.Piece) error {
 	return nil
 }
 
-// allow lets the other end send n more.
+// allow adds n to the peer's window.
 func (b *inbox) allow(n uint32) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.room = min(b.room+int(n), Window)
 }
 
-// receive returns the next piece, and the wire's error after the last one.
+// receive returns the next piece, or the wire's error once the queue is empty.
 func (b *inbox) receive() (workload.Piece, error) {
 	for {
 		b.mu.Lock()
@@ -257,9 +250,8 @@ func (b *inbox) receive() (workload.Piece, error) {
 	}
 }
 
-// Bounded passes the pieces of a wire on, for whoever is no end of the stream:
-// what comes is always taken, and what is more than the other side has let come
-// ends the stream. Close must follow.
+// Bounded wraps w for use by a relay. It reads incoming pieces eagerly and ends the stream if the sender exceeds its
+// window. The caller must close the result.
 func Bounded(w workload.Wire) workload.Wire { return &bounded{newInbox(w, nil)} }
 
 type bounded struct{ in *inbox }
@@ -275,17 +267,17 @@ func (b *bounded) Receive() (workload.Piece, error) { return b.in.receive() }
 
 func (b *bounded) Close() error { return b.in.wire.Close() }
 
-// Relay passes pieces on between a node and whoever asked until the node has
-// sent its last one or either side ends. It closes both. Where the node's side
-// ends without a last piece, whoever asked is sent fault's, if there is one.
+// Relay forwards pieces between a node and a client until the node sends its last piece or either side fails, then
+// closes both wires. If the node's side ends without a last piece and fault is not nil, the client receives the
+// StreamEnd that fault returns.
 func Relay(node, asker workload.Wire, fault func(error) workload.StreamEnd) error {
 	n := Bounded(node)
 	asked := make(chan struct{})
 	go func() {
 		defer close(asked)
-		_, _ = pass(asker, n) // the other direction tells why it ended
+		_, _ = pass(asker, n) // the other direction reports the error
 		_ = n.Close()
-		for { // who closes with something unread may undo what it has sent
+		for { // drain, because closing with unread data may discard data already sent
 			if _, err := asker.Receive(); err != nil {
 				return
 			}
@@ -293,18 +285,18 @@ func Relay(node, asker workload.Wire, fault func(error) workload.StreamEnd) erro
 	}()
 	from, to := pass(n, asker)
 	if from != nil && fault != nil {
-		_ = asker.Send(workload.Piece{Kind: workload.PieceEnd, End: fault(from)}) // it may be gone itself
+		_ = asker.Send(workload.Piece{Kind: workload.PieceEnd, End: fault(from)}) // the client may have disconnected too
 	}
 	_ = n.Close()
 	if to == nil {
 		timer := time.NewTimer(EndTimeout)
 		defer timer.Stop()
-		select { // what was sent is to arrive
+		select { // give the sent pieces time to arrive
 		case <-asked:
 		case <-timer.C:
 		}
 	}
-	_ = asker.Close() // it only ends what is over
+	_ = asker.Close() // the stream has already ended
 	<-asked
 	if from == nil {
 		return to
@@ -312,7 +304,7 @@ func Relay(node, asker workload.Wire, fault func(error) workload.StreamEnd) erro
 	return from
 }
 
-// pass returns what ended it, on either side; nothing after the last piece.
+// pass forwards pieces until either side fails. Both errors are nil if it forwarded the last piece.
 func pass(from, to workload.Wire) (fromErr, toErr error) {
 	for {
 		p, err := from.Receive()

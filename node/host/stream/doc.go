@@ -1,10 +1,7 @@
-// Package stream carries the bytes of a log or a command between a node and
-// whoever asked, over whatever passes pieces on.
+// Package stream carries log and exec data between a node and a client, over any transport for pieces.
 //
-// Two ends talk, however many masters pass the pieces on between them. Each may
-// send what a window holds, and then only what the other end has taken:
-// gRPC's own flow control ends at the nearest hop, and a server of net/http
-// reads ahead without bound. So a reader that stands still costs at most a
-// window of memory at each hop, and nothing else on the same connection waits
-// for it.
+// Flow control is end to end, regardless of how many masters relay the stream: each end may have at most one window of
+// unconsumed data in flight. This is needed because gRPC's flow control covers only one hop and a net/http server reads
+// ahead without limit. A stalled reader therefore uses at most one window of memory per hop and does not block other
+// streams on the same connection.
 package stream

@@ -12,19 +12,17 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Protocol is the name of the frames in an Upgrade header.
+// Protocol is the name of the frame protocol in an HTTP Upgrade header.
 const Protocol = "piccolo-exec"
 
-// headSize: one byte for the kind, four for the length of what follows.
+// headSize is the size of a frame header: one byte for the kind and four for the payload length.
 const headSize = 5
 
-// errFrame: the bytes are no frame.
-var errFrame = errors.New("this is no frame of " + Protocol)
+var errFrame = errors.New("invalid " + Protocol + " frame")
 
-// Frames is a wire over a connection that carries bytes: each piece is a byte
-// for its kind, four for the length (big endian), and its content. That is the
-// data as it is; rows and columns of two bytes each; a credit of four; the end
-// as JSON. r may hold bytes of the connection that were read already.
+// Frames returns a wire over a byte stream. Each frame has one byte for the kind, four for the length (big-endian), and
+// a payload. The payload is raw data, rows and columns (two bytes each), a credit (four bytes), or the StreamEnd as
+// JSON. Frames reads from r, which may hold bytes already buffered from c.
 func Frames(c io.ReadWriteCloser, r io.Reader) workload.Wire {
 	return &frames{c: c, r: bufio.NewReaderSize(r, workload.MaxPiece)}
 }
@@ -71,7 +69,7 @@ func encode(p workload.Piece) ([]byte, error) {
 		b = append(b, p.Data...)
 	}
 	if len(b) > headSize+workload.MaxPiece {
-		return nil, fmt.Errorf("%w: it has %d bytes", errFrame, len(b))
+		return nil, fmt.Errorf("%w: too large (%d bytes)", errFrame, len(b))
 	}
 	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-headSize))
 	return b, nil
@@ -85,7 +83,7 @@ func decode(r io.Reader) (p workload.Piece, err error) {
 	p.Kind = workload.PieceKind(head[0])
 	size := binary.BigEndian.Uint32(head[1:])
 	if size > workload.MaxPiece {
-		return p, fmt.Errorf("%w: it has %d bytes", errFrame, size)
+		return p, fmt.Errorf("%w: too large (%d bytes)", errFrame, size)
 	}
 	b := make([]byte, size)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -115,7 +113,7 @@ func decode(r io.Reader) (p workload.Piece, err error) {
 	return p, fmt.Errorf("%w: kind %d with %d bytes", errFrame, p.Kind, len(b))
 }
 
-// Pipe is a wire within this process: what one end sends the other receives.
+// Pipe returns the two ends of an in-process wire.
 func Pipe() (a, b workload.Wire) {
 	there, back, over := make(chan workload.Piece), make(chan workload.Piece), make(chan struct{})
 	end := sync.OnceFunc(func() { close(over) })

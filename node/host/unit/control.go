@@ -15,18 +15,18 @@ import (
 	"piccolo.io/piccolo/node/host/disk"
 )
 
-// Run is one run of piccolo.service, from the start of its program to that of the next.
+// Run describes one invocation of piccolo.service.
 type Run struct {
-	// Invocation differs for each; empty if there has been none.
+	// Invocation is systemd's invocation ID, or "" if the service has never run.
 	Invocation string
 	PID        int
-	// Active: the daemon has said that it serves.
+	// Active is set once the daemon has reported that it is ready.
 	Active bool
-	// Ended is systemd's Result, such as exit-code, oom-kill or watchdog, if the program has ended by itself.
+	// Ended is systemd's Result, such as exit-code, oom-kill or watchdog, if the process exited without being stopped.
 	Ended string
 }
 
-// CurrentRun is the newest.
+// CurrentRun returns the latest invocation of the service.
 func CurrentRun(ctx context.Context) (run Run, err error) {
 	err = machineManager{}.with(ctx, func(c *dbus.Conn) error {
 		p, err := c.GetAllPropertiesContext(ctx, Name)
@@ -41,12 +41,12 @@ func CurrentRun(ctx context.Context) (run Run, err error) {
 		return err
 	})
 	if err != nil {
-		return Run{}, fmt.Errorf("ask systemd for %s: %w", Name, err)
+		return Run{}, fmt.Errorf("query systemd for %s: %w", Name, err)
 	}
 	return run, nil
 }
 
-// Reload makes systemd read its files again.
+// Reload makes systemd reload its unit files.
 func Reload(ctx context.Context) error {
 	if err := (machineManager{}).Reload(ctx); err != nil {
 		return fmt.Errorf("reload systemd: %w", err)
@@ -54,7 +54,7 @@ func Reload(ctx context.Context) error {
 	return nil
 }
 
-// Restart has a service start again as its files describe it now, and does not wait for that.
+// Restart reloads the unit files and restarts a service without waiting for the job to finish.
 func Restart(ctx context.Context, name string) error {
 	if err := Reload(ctx); err != nil {
 		return err
@@ -67,7 +67,7 @@ func Restart(ctx context.Context, name string) error {
 	})
 }
 
-// Add writes the file of another service and lets it start at boot. When it returns, no power cut undoes that.
+// Add installs and enables another service. The change is durable when Add returns.
 func Add(ctx context.Context, name string, text []byte) error {
 	const dir = "/etc/systemd/system"
 	err := write(filepath.Join(dir, name), text)
@@ -83,8 +83,8 @@ func Add(ctx context.Context, name string, text []byte) error {
 	return nil
 }
 
-// RunOnce runs a command as a service of its own, with all rights, and waits for its end. If it fails, the error is what
-// it has written to its standard output, which goes through a file in scratch.
+// RunOnce runs a command as an unrestricted transient service and waits for it to exit. If the command fails, the error
+// is its standard output, which is captured in a temporary file in scratch.
 func RunOnce(ctx context.Context, name, description, scratch string, command []string) error {
 	out, err := os.CreateTemp(scratch, name)
 	if err != nil {

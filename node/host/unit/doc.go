@@ -1,12 +1,7 @@
-// Package unit is Piccolo as a systemd service on this machine: it knows
-// whether systemd is there, holds piccolo.service, and installs, starts, stops
-// and removes it over D-Bus.
+// Package unit embeds piccolo.service and installs, starts, stops and disables it through systemd's D-Bus API. It also
+// runs helper commands as transient services.
 //
-// The service file is the same for everybody, byte for byte the one that a
-// release ships. What differs on one machine (another data directory, another
-// path of the program) goes into the configuration file and, where systemd
-// itself has to know it, into a drop-in beside the service file, which a later
-// release never overwrites.
-//
-// Only package cli uses it.
+// The service file is identical on every machine and matches the one in the release. Machine-specific settings, such as
+// the data directory or the path of the binary, go into the configuration file and, if systemd needs them, into a
+// drop-in that upgrades never overwrite.
 package unit

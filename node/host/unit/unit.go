@@ -21,22 +21,22 @@ import (
 	"piccolo.io/piccolo/node/host/disk"
 )
 
-// Name of the service.
+// Name is the name of the service.
 const Name = "piccolo.service"
 
-// DefaultProgram is the path that the service file names.
+// DefaultProgram is the path of the binary in the service file.
 const DefaultProgram = "/usr/local/bin/piccolo"
 
 //go:embed piccolo.service
 var service []byte
 
-// podmanDropIn is for podman.service. An administrator's own override.conf counts more.
+// podmanDropIn is the drop-in for podman.service. An administrator's override.conf takes precedence.
 const podmanDropIn = "etc/systemd/system/podman.service.d/10-piccolo.conf"
 
 //go:embed podman.service.conf
 var podman []byte
 
-// journalDropIn is for a unit that newer releases of systemd start for LogNamespace.
+// journalDropIn is the drop-in for a unit that newer systemd versions start for LogNamespace.
 const journalDropIn = "etc/systemd/system/systemd-journald-sync@piccolo.service.d/10-piccolo.conf"
 
 //go:embed journal-sync.service.conf
@@ -47,29 +47,28 @@ func Booted() bool { return util.IsRunningSystemd() }
 
 // Manager is the part of systemd that this package needs.
 type Manager interface {
-	// Reload makes systemd read its unit files again, which takes longer than anything else that is done here: 0.2 s.
+	// Reload makes systemd reload its unit files. At about 0.2 s, it is the slowest of these operations.
 	Reload(ctx context.Context) error
-	// Outdated reports whether systemd knows another unit than its files describe, or none.
+	// Outdated reports whether the unit is not loaded or its files have changed since it was loaded.
 	Outdated(ctx context.Context, unit string) (bool, error)
-	// Enable lets the unit start at boot, or no longer.
+	// Enable enables or disables starting the unit at boot.
 	Enable(ctx context.Context, unit string, on bool) error
 	// Start and Stop wait until the job is done.
 	Start(ctx context.Context, unit string) error
 	Stop(ctx context.Context, unit string) error
-	// State is the unit's ActiveState: active, activating, inactive, failed …
+	// State returns the unit's ActiveState, such as active, activating, inactive or failed.
 	State(ctx context.Context, unit string) (string, error)
 }
 
-// Options of a Unit.
+// Options configures a Unit.
 type Options struct {
-	// Program is the absolute path of this binary; DefaultProgram where empty.
+	// Program is the absolute path of this binary. The default is DefaultProgram.
 	Program string
-	// Config, DataDir and RunDir are the node's, absolute; an empty one is the
-	// default of the service file.
+	// Config, DataDir and RunDir are the node's absolute paths. They default to those in the service file.
 	Config, DataDir, RunDir string
-	// Root is where /etc, /usr/lib and /lib are looked for; "/" where empty.
+	// Root is the directory that contains etc, usr/lib and lib. The default is "/".
 	Root string
-	// Manager is systemd; its D-Bus socket on this machine where nil.
+	// Manager controls systemd. The default connects to the local systemd over D-Bus.
 	Manager Manager
 }
 
@@ -87,14 +86,14 @@ func (o Options) validate() error {
 // Unit is piccolo.service on this machine.
 type Unit struct {
 	opts Options
-	// unread: systemd has not read yet what Install has changed.
+	// unread is set until systemd has reloaded the files that Install changed.
 	unread bool
 }
 
-// New checks the options and touches nothing.
+// New validates the options and returns a Unit. It changes nothing on the machine.
 func New(o Options) (*Unit, error) {
 	if err := o.validate(); err != nil {
-		return nil, fmt.Errorf("make unit: %w", err)
+		return nil, fmt.Errorf("invalid unit options: %w", err)
 	}
 	if o.Program == "" {
 		o.Program = DefaultProgram
@@ -108,18 +107,17 @@ func New(o Options) (*Unit, error) {
 	return &Unit{opts: o}, nil
 }
 
-// Running reports whether the service runs or is about to.
+// Running reports whether the service is running or starting.
 func (u *Unit) Running(ctx context.Context) (bool, error) {
 	state, err := u.opts.Manager.State(ctx, Name)
 	if err != nil {
-		return false, fmt.Errorf("ask systemd for %s: %w", Name, err)
+		return false, fmt.Errorf("query systemd for %s: %w", Name, err)
 	}
 	return state == "active" || state == "activating" || state == "reloading", nil
 }
 
-// Install writes the service file, unless a package brought one, the
-// drop-in where one is needed, and those of other units, and lets the service start at boot. Doing it
-// again changes nothing.
+// Install writes the service file, unless a package provides it, and the drop-ins for this and other units. It then
+// enables the service. It is idempotent.
 func (u *Unit) Install(ctx context.Context) error {
 	packaged, err := u.packaged()
 	if err == nil && !packaged {
@@ -134,22 +132,21 @@ func (u *Unit) Install(ctx context.Context) error {
 	return u.enable(ctx, true)
 }
 
-// Start starts the service and waits until the daemon serves. Then a power cut can no
-// longer undo Install either, or the next boot would not start the node.
+// Start starts the service and waits until the daemon is ready. It then syncs the changes made by Install, so that the
+// node still starts after a power failure.
 func (u *Unit) Start(ctx context.Context) error {
 	if err := u.opts.Manager.Start(ctx, Name); err != nil {
-		return fmt.Errorf("start %s: %w (look with: journalctl --namespace +piccolo -u piccolo -n 50)", Name, err)
+		return fmt.Errorf("start %s: %w (for details, run: journalctl --namespace +piccolo -u piccolo -n 50)", Name, err)
 	}
 	for _, name := range []string{"", "multi-user.target.wants", Name + ".d", "podman.service.d"} {
 		if err := disk.SyncDir(filepath.Join(u.opts.Root, "etc/systemd/system", name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("keep %s enabled: %w", Name, err)
+			return fmt.Errorf("sync unit files of %s: %w", Name, err)
 		}
 	}
 	return nil
 }
 
-// Disable stops the service and keeps it from starting at boot. Its files
-// stay. Where it was never installed it does nothing.
+// Disable stops and disables the service but keeps its files. It does nothing if the service is not installed.
 func (u *Unit) Disable(ctx context.Context) error {
 	packaged, err := u.packaged()
 	if err != nil {
@@ -164,10 +161,10 @@ func (u *Unit) Disable(ctx context.Context) error {
 	return u.enable(ctx, false)
 }
 
-// enable also makes systemd read the files again where it has to know of them now, and not only at the next boot.
+// enable enables or disables the service, and reloads systemd if the change must take effect before the next boot.
 func (u *Unit) enable(ctx context.Context, on bool) error {
 	what, reload := "disable", true
-	if on { // it may be started at once; once it is enabled, systemd calls all units outdated
+	if on { // it may be started next; check first, because enabling marks all units as outdated
 		what = "enable"
 		outdated, err := u.opts.Manager.Outdated(ctx, Name)
 		reload = outdated || err != nil
@@ -185,8 +182,8 @@ func (u *Unit) enable(ctx context.Context, on bool) error {
 	return nil
 }
 
-// Reload makes systemd read what Install has changed of other units: Podman's goes on writing each question to the
-// journal until then. The daemon's start need not wait for it.
+// Reload makes systemd load the drop-ins that Install wrote for other units. Until then, Podman logs every request to
+// the journal. The daemon can be started before Reload.
 func (u *Unit) Reload(ctx context.Context) error {
 	if !u.unread {
 		return nil
@@ -200,7 +197,7 @@ func (u *Unit) Reload(ctx context.Context) error {
 
 func (u *Unit) path() string { return filepath.Join(u.opts.Root, "etc/systemd/system", Name) }
 
-// packaged reports whether the service file is where packages put it.
+// packaged reports whether a package has installed the service file.
 func (u *Unit) packaged() (bool, error) {
 	for _, dir := range []string{"usr/lib/systemd/system", "lib/systemd/system"} {
 		_, err := os.Stat(filepath.Join(u.opts.Root, dir, Name))
@@ -214,7 +211,7 @@ func (u *Unit) packaged() (bool, error) {
 	return false, nil
 }
 
-// write replaces a file as a whole, unless it says the same already.
+// write replaces a file atomically, unless its content is unchanged.
 func write(path string, text []byte) error {
 	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, text) {
 		return nil
@@ -232,8 +229,7 @@ const (
 	defaultRunDir  = "/run/piccolo"
 )
 
-// DropIn returns what systemd must know of these options beside
-// piccolo.service, and "" where that is nothing.
+// DropIn returns the drop-in that piccolo.service needs for these options, or "" if it needs none.
 func (o Options) DropIn() string {
 	var lines []string
 	if o.Program != "" && o.Program != DefaultProgram {
@@ -243,7 +239,7 @@ func (o Options) DropIn() string {
 		lines = append(lines, "Environment="+quote("PICCOLO_CONFIG="+o.Config, false))
 	}
 	for _, d := range o.directories() {
-		// What systemd makes itself is there again after a reboot.
+		// systemd recreates the directories that it manages after a reboot.
 		if rest, ok := strings.CutPrefix(filepath.Clean(d.path), d.base+"/"); ok {
 			lines = append(lines, d.key+"="+quote(rest, false))
 			continue
@@ -256,7 +252,7 @@ func (o Options) DropIn() string {
 	return "# Written by piccolo init or join.\n[Service]\n" + strings.Join(lines, "\n") + "\n"
 }
 
-// directory is one that piccolo.service does not name.
+// directory is a data or runtime directory at a non-default path.
 type directory struct{ path, base, key string }
 
 func (o Options) directories() []directory {
@@ -270,8 +266,8 @@ func (o Options) directories() []directory {
 	return out
 }
 
-// quote writes a word as systemd.syntax(7) wants it. In a command line '$'
-// begins a variable; everywhere '%' begins a specifier.
+// quote quotes a word according to systemd.syntax(7). It escapes '%', which starts a specifier, and in commands also
+// '$', which starts a variable.
 func quote(word string, command bool) string {
 	pairs := []string{`\`, `\\`, `"`, `\"`, "%", "%%", "\n", `\n`}
 	if command {
@@ -280,8 +276,8 @@ func quote(word string, command bool) string {
 	return `"` + strings.NewReplacer(pairs...).Replace(word) + `"`
 }
 
-// writeDropIn writes or removes the drop-in. The directories that it names
-// must be there before systemd starts the service.
+// writeDropIn writes or removes the drop-in. It also creates the directories named in it, which must exist before
+// systemd starts the service.
 func (u *Unit) writeDropIn() error {
 	path := filepath.Join(u.opts.Root, "etc/systemd/system", Name+".d", "machine.conf")
 	text := u.opts.DropIn()
@@ -293,15 +289,14 @@ func (u *Unit) writeDropIn() error {
 	}
 	for _, d := range u.opts.directories() {
 		if err := os.MkdirAll(filepath.Join(u.opts.Root, d.path), 0o700); err != nil {
-			return fmt.Errorf("make %s: %w", d.path, err)
+			return fmt.Errorf("create %s: %w", d.path, err)
 		}
 	}
 	return write(path, []byte(text))
 }
 
-// machineManager is the systemd of this machine. Each call has a connection
-// of its own, straight to systemd's private socket: it works for root where
-// no D-Bus daemon runs.
+// machineManager controls the local systemd. Each call opens its own connection to systemd's private socket, which
+// works for root even without a D-Bus daemon.
 type machineManager struct{}
 
 func (machineManager) with(ctx context.Context, do func(*dbus.Conn) error) error {
@@ -362,11 +357,11 @@ func await(ctx context.Context, done <-chan string, err error) error {
 	select {
 	case result := <-done:
 		if result != "done" {
-			return errors.New("systemd says: " + result)
+			return errors.New("systemd job result: " + result)
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("systemd has not finished: %w", ctx.Err())
+		return fmt.Errorf("wait for systemd job: %w", ctx.Err())
 	}
 }
 
@@ -382,7 +377,8 @@ func (m machineManager) State(ctx context.Context, unit string) (state string, e
 	return state, err
 }
 
-// Stopping reports whether systemd shuts the machine down, and false if it does not answer in time, as on a busy board.
+// Stopping reports whether the machine is shutting down. It returns false if systemd does not respond in time, which
+// can happen under load.
 func Stopping() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -397,15 +393,15 @@ func Stopping() bool {
 // launchPatience is how long systemd may take to start a command.
 const launchPatience = 10 * time.Second
 
-// Launch starts a command that reads and writes stream as a service of its own: piccolo.service has few rights, and what
-// it starts itself has no more. systemd forgets the service when the command ends.
+// Launch starts a command as a transient service with stream as its standard input and output. A child process would
+// inherit the restrictions of piccolo.service. systemd removes the service when the command exits.
 func Launch(command []string, stream *os.File) error {
 	fd := godbus.UnixFD(stream.Fd())
 	return launch("piccolo-health", "Health checks of Piccolo's containers", command, property("StandardInputFileDescriptor", fd), property("StandardOutputFileDescriptor", fd))
 }
 
-// RestoreDropIns writes what Install adds to other units, where that is missing or of another release: a person may
-// have replaced the program alone. The daemon may not write there itself.
+// RestoreDropIns rewrites the drop-ins for other units if they are missing or outdated, as when the user has replaced
+// only the binary. It uses a transient service because the daemon cannot write to /etc.
 func RestoreDropIns() error {
 	return errors.Join(restore("/"+podmanDropIn, podman), restore("/"+journalDropIn, journal))
 }
@@ -421,13 +417,13 @@ func restore(path string, text []byte) error {
 	return nil
 }
 
-// startMemory is more than a tunnel takes under load, 20 MB.
+// startMemory is the memory limit for Start. A tunnel uses about 20 MB under load.
 const startMemory = 64 << 20
 
-// Start starts a command as a service of its own, which goes on when the daemon ends. It may set up the network, and
-// change no file that lasts.
+// Start starts a command as a transient service that outlives the daemon. The command may configure the network but
+// cannot modify system files.
 func Start(name, description string, command []string) error {
-	const netAdmin = 12 // CAP_NET_ADMIN, which package unix has only for Linux
+	const netAdmin = 12 // CAP_NET_ADMIN; package unix defines it only on Linux
 	type device struct{ Path, Permissions string }
 	return launch(name, description, command, property("CapabilityBoundingSet", uint64(1<<netAdmin)), property("NoNewPrivileges", true),
 		property("ProtectSystem", "full"), property("ProtectHome", "yes"), property("OOMScoreAdjust", int32(-900)),
@@ -448,7 +444,7 @@ func launch(name, description string, command []string, more ...dbus.Property) e
 func startTransient(ctx context.Context, name, description string, command []string, more ...dbus.Property) error {
 	var words []string
 	for _, word := range command {
-		words = append(words, strings.ReplaceAll(word, "$", "$$")) // systemd puts its own variables there
+		words = append(words, strings.ReplaceAll(word, "$", "$$")) // escape systemd's variable expansion
 	}
 	return machineManager{}.with(ctx, func(c *dbus.Conn) error {
 		done := make(chan string, 1)

@@ -1,3 +1,3 @@
-// Package wake is how a loop is told that something has changed: it looks at all that
-// there is when it wakes, so that any number of changes before are one. Sleep is its pause.
+// Package wake provides coalescing wake-up signals and a cancelable sleep. A loop that rereads all of its state when it
+// wakes needs only one signal for any number of changes.
 package wake

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// Up wakes whoever reads the channel, which has one place; a wake-up that is pending
-// already covers this one. It never blocks.
+// Up signals c, which must have capacity 1, unless a signal is already pending. It never blocks.
 func Up(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -14,7 +13,7 @@ func Up(c chan<- struct{}) {
 	}
 }
 
-// Sleep returns after d. It is false if ctx has ended before.
+// Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

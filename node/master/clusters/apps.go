@@ -20,19 +20,19 @@ import (
 )
 
 const (
-	// appPath is where a child takes its parent's apps.
+	// appPath is the URL prefix at which a child accepts apps from its parent.
 	appPath = "/apps/"
-	// maxApp bounds one of them with its files, in bytes.
+	// maxApp is the maximum size in bytes of an app, including its files.
 	maxApp = store.MaxValueBytes + 1<<10
-	// retryApp is when an app that a child has refused is given to it again, and twice as long after each time, up to
-	// lastRetryApp: it may be large, and the link slow.
+	// An app that a child rejected is sent again after retryApp. The delay doubles up to lastRetryApp, because the app
+	// may be large and the link slow.
 	retryApp     = time.Minute
 	lastRetryApp = time.Hour
-	// giveTimeout is how long a child may take to have an app: it may ask a registry, too.
+	// giveTimeout is how long a child may take to accept an app, which can involve registry requests.
 	giveTimeout = 10 * time.Minute
 )
 
-// Apps tells what the children are to run, and how far they are.
+// Apps returns the apps deployed to child clusters, with their state on each child.
 func (m *Manager) Apps() []workload.ClusterAppStatus {
 	out, children := []workload.ClusterAppStatus{}, m.Children()
 	for _, a := range m.apps.Values() {
@@ -58,19 +58,19 @@ func (m *Manager) appState(a workload.ClusterApp, c workload.ChildCluster) workl
 	st.State = there.State
 	switch refusal := m.refusal(c.ID, a.App.Name); {
 	case st.Current && !runs:
-		st.Reason = "it was removed there"
+		st.Reason = "the app was removed on the child cluster"
 	case st.Current && has.After(a.Revision):
-		st.Reason = "the cluster has a newer revision, which this one has lost: deploy it again"
+		st.Reason = "the child cluster has a newer revision that the parent has lost: deploy the app again"
 	case st.Current && !c.Connected:
-		st.Reason = "the cluster is not connected: so it was last"
+		st.Reason = "the cluster is not connected: showing the last known state"
 	case st.Current:
 		st.Reason = there.Reason
 	case m.lostSince(a, c.ID):
-		st.Reason = "this cluster was restored since: deploy the app again"
+		st.Reason = "the parent cluster was restored after the last deploy: deploy the app again"
 	case keeps(c.Summary, a.App.Name) != "":
 		st.Reason = keeps(c.Summary, a.App.Name)
 	case !c.Connected:
-		st.Reason = "the cluster is not connected, and gets it when it is"
+		st.Reason = "the cluster is not connected: it receives the app when it reconnects"
 	default:
 		st.Reason = refusal
 	}
@@ -85,38 +85,38 @@ func appOf(s workload.ClusterSummary, name string) (workload.AppSummary, bool) {
 	return s.Apps[i], true
 }
 
-// keeps says why a child keeps an app as it is, whatever its parent wants; empty if it does not.
+// keeps returns the reason why a child ignores its parent's changes to an app, or "" if it accepts them.
 func keeps(s workload.ClusterSummary, name string) string {
 	switch app, runs := appOf(s, name); {
 	case runs && app.Own:
-		return "the cluster has an app of its own with this name"
+		return "the cluster has its own app with this name"
 	case runs && app.State == workload.AppStopped:
-		return "it is stopped there, and stays as it is until somebody starts it there"
+		return "the app is stopped on the child cluster and is not updated until it is started there"
 	}
 	return ""
 }
 
-// refusal is why a child has not taken an app, empty for nothing.
+// refusal returns the reason why a child rejected an app, or "" if it did not.
 func (m *Manager) refusal(id, app string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.given[[2]string{id, app}].refusal
 }
 
-// lostSince reports whether a restore lies between what is known here of an app and a child, and now: what was changed
-// between the backup and the restore is lost, so that nothing follows from both.
+// lostSince reports whether the records of both the app and the child predate a restore. Changes made after the backup
+// are lost, so such records must not be acted on.
 func (m *Manager) lostSince(a workload.ClusterApp, id string) bool {
 	c, _ := m.children.Get(id)
 	return a.Revision.Epoch < m.opts.Epoch && c.Value.Epoch < m.opts.Epoch
 }
 
-// PutApp has the children run an app, those that match.
+// PutApp deploys an app to the children that match its selector.
 func (m *Manager) PutApp(ctx context.Context, a workload.ClusterApp, by string) (workload.ClusterAppStatus, error) {
-	if err := topology.Understood(m.opts.Masters(), 1, "an app for other clusters"); err != nil {
+	if err := topology.Understood(m.opts.Masters(), 1, "an app for child clusters"); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
-	if !slices.ContainsFunc(m.children.Values(), func(c child) bool { return a.For(c.Name, c.Labels) }) { // most likely it is mistyped
-		return workload.ClusterAppStatus{}, fmt.Errorf("%w: no cluster below this one matches %s: `piccolo cluster ls` shows their labels", topology.ErrInvalid, workload.SelectorText(a.Selector))
+	if !slices.ContainsFunc(m.children.Values(), func(c child) bool { return a.For(c.Name, c.Labels) }) { // probably a typo in the selector
+		return workload.ClusterAppStatus{}, fmt.Errorf("%w: no child cluster matches %s: run `piccolo cluster ls` to list their labels", topology.ErrInvalid, workload.SelectorText(a.Selector))
 	}
 	if err := m.writeApp(ctx, a, by); err != nil {
 		return workload.ClusterAppStatus{}, err
@@ -124,12 +124,12 @@ func (m *Manager) PutApp(ctx context.Context, a workload.ClusterApp, by string) 
 	list := m.Apps()
 	i := slices.IndexFunc(list, func(s workload.ClusterAppStatus) bool { return s.Name == a.App.Name })
 	if i < 0 {
-		return workload.ClusterAppStatus{}, fmt.Errorf("%w: app %s was removed at the same moment", topology.ErrTransition, a.App.Name)
+		return workload.ClusterAppStatus{}, fmt.Errorf("%w: app %s was removed concurrently", topology.ErrTransition, a.App.Name)
 	}
 	return list[i], nil
 }
 
-// RemoveApp has no child run an app any more.
+// RemoveApp removes an app from all children.
 func (m *Manager) RemoveApp(ctx context.Context, name, by string) error {
 	have, ok := m.apps.Get(name)
 	if !ok || have.Value.Removed {
@@ -147,21 +147,20 @@ func (m *Manager) writeApp(ctx context.Context, a workload.ClusterApp, by string
 	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
 }
 
-// attempt is how a child has taken the newest revision of an app.
+// attempt is the result of sending the latest revision of an app to a child.
 type attempt struct {
 	revision workload.ClusterRevision
 	removed  bool
-	// refusal says why it was not taken; next is when it is given again then, and pause how long that is after the last
-	// time.
+	// refusal is the reason why the child rejected the app. next is the time of the next retry, and pause the current
+	// backoff.
 	refusal string
 	next    time.Time
 	pause   time.Duration
-	// state of the app there at that time: if it is another one, the child may take it.
+	// state is the app's state on the child at the time of the attempt. A change triggers an early retry.
 	state workload.AppState
 }
 
-// handDown gives a child the apps that it is to run, and takes back those that it is not to run any more, until its
-// session ends.
+// handDown deploys apps to a child and removes those it should no longer run, until its session ends.
 func (m *Manager) handDown(ctx context.Context, id string, s *session) {
 	for {
 		next := time.Duration(0)
@@ -173,7 +172,7 @@ func (m *Manager) handDown(ctx context.Context, id string, s *session) {
 			switch wait := time.Until(last.next); {
 			case !again || last.revision != a.Revision || last.removed != a.Removed:
 				last = attempt{revision: a.Revision, removed: a.Removed, pause: retryApp / 2}
-			case last.refusal == "": // its next summary tells of it
+			case last.refusal == "": // accepted; the next summary will confirm it
 				continue
 			case wait > 0 && last.state == m.stateOf(s, a.App.Name):
 				next = loop.Earlier(next, wait)
@@ -181,12 +180,12 @@ func (m *Manager) handDown(ctx context.Context, id string, s *session) {
 			}
 			last.refusal, last.state = "", m.stateOf(s, a.App.Name)
 			if err := s.giveApp(ctx, a); ctx.Err() != nil || s.http.Err() != nil {
-				return // a lost connection is no refusal: the next one gives the app again at once
+				return // not a rejection: the next session resends the app immediately
 			} else if err != nil {
 				last.refusal, last.pause = err.Error(), min(2*last.pause, lastRetryApp)
 				last.next = time.Now().Add(last.pause)
 				next = loop.Earlier(next, last.pause)
-				m.opts.Logger.Info("a child cluster does not take an app", "cluster", m.name(id), "app", a.App.Name, "error", err)
+				m.opts.Logger.Info("child cluster rejected an app", "cluster", m.name(id), "app", a.App.Name, "error", err)
 			}
 			m.mu.Lock()
 			m.given[key] = last
@@ -203,7 +202,7 @@ func (m *Manager) stateOf(s *session, name string) workload.AppState {
 	return app.State
 }
 
-// dueApps are those of which a child does not have the newest revision, or that it has and is not to have.
+// dueApps returns the apps that must be deployed to, updated on or removed from a child.
 func (m *Manager) dueApps(id string, s *session) []workload.ClusterApp {
 	told := m.told(s)
 	c, ok := m.children.Get(id)
@@ -227,7 +226,7 @@ func (m *Manager) dueApps(id string, s *session) []workload.ClusterApp {
 	return out
 }
 
-// giveApp sends one app to the child, or takes it back.
+// giveApp sends an app, or its removal, to the child.
 func (s *session) giveApp(ctx context.Context, a workload.ClusterApp) error {
 	ctx, cancel := context.WithTimeout(ctx, giveTimeout)
 	defer cancel()
@@ -254,14 +253,14 @@ func (s *session) giveApp(ctx context.Context, a workload.ClusterApp) error {
 	return errors.New(string(text))
 }
 
-// maxReason bounds why a child does not take an app, in bytes.
+// maxReason is the maximum length in bytes of a child's rejection message.
 const maxReason = 1 << 10
 
 // receiveApp is the child's side of giveApp.
 func (m *Manager) receiveApp(w http.ResponseWriter, r *http.Request) {
 	var a workload.ClusterApp
 	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxApp))
-	in.DisallowUnknownFields() // what a newer parent asks for must not be left out
+	in.DisallowUnknownFields() // do not silently drop fields from a newer parent
 	err := in.Decode(&a)
 	if err == nil {
 		err = m.obey(r.Context(), a)
@@ -274,7 +273,7 @@ func (m *Manager) receiveApp(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// obey does here what the parent wants of an app, and notes which revision that was.
+// obey deploys or removes an app on behalf of the parent and records the applied revision.
 func (m *Manager) obey(ctx context.Context, a workload.ClusterApp) error {
 	p, ok := m.parent.Get(parentKey)
 	if !ok {

@@ -25,32 +25,31 @@ import (
 )
 
 const (
-	// maxChildren of one parent.
 	maxChildren = 100
-	// maxSummary bounds what one child tells of itself, in bytes.
+	// maxSummary is the maximum size in bytes of a child's summary.
 	maxSummary = 64 << 10
-	// writeTimeout bounds the note of what a child has told last. It is made when a session ends, and of a long one each
-	// rememberEvery, if there is news: a leader that dies notes nothing.
+	// writeTimeout limits the write of a child's latest summary. The summary is stored when the session ends and, in
+	// case the leader crashes, every rememberEvery while new summaries arrive.
 	writeTimeout  = 5 * time.Second
 	rememberEvery = 10 * time.Minute
-	// summaryRate is the time between two summaries at least: others wait in the connection.
+	// summaryRate is the minimum interval between summaries. Further ones stay buffered in the connection.
 	summaryRate = time.Second
 )
 
-// session is the connection of one child.
+// session is the connection from one child.
 type session struct {
 	conn *heardConn
 	http *http.ClientConn
-	// summary is the newest, nil before the first one.
+	// summary is the latest summary, or nil before the first one arrives.
 	summary *workload.ClusterSummary
-	// news: it may have to be given other apps.
+	// news signals that the child's apps may need updating.
 	news chan struct{}
 }
 
-// heardConn knows when something came last, an answer to a ping, too.
+// heardConn records when data was last received, including ping replies.
 type heardConn struct {
 	net.Conn
-	at atomic.Int64 // in ns
+	at atomic.Int64 // Unix time in nanoseconds
 }
 
 func (c *heardConn) Read(b []byte) (int, error) {
@@ -61,7 +60,7 @@ func (c *heardConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Register makes a cluster a child of this one.
+// Register adds a cluster as a child of this one.
 func (m *Manager) Register(ctx context.Context, r workload.ClusterRegistration) (a workload.ClusterAdmission, err error) {
 	err = loop.Retry(func() (err error) {
 		a, err = m.tryRegister(ctx, r)
@@ -70,12 +69,12 @@ func (m *Manager) Register(ctx context.Context, r workload.ClusterRegistration) 
 	return a, err
 }
 
-// tryRegister fails if the token or any child has changed meanwhile.
+// tryRegister makes one attempt, which fails if the token or any child changes concurrently.
 func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
 	none := workload.ClusterAdmission{}
 	own, ok := m.opts.Cluster()
 	if !ok {
-		return none, errors.New("the record of this cluster cannot be read")
+		return none, errors.New("cannot read the cluster record")
 	}
 	if err := topology.Understood(m.opts.Masters(), 1, "a child cluster"); err != nil {
 		return none, err
@@ -85,7 +84,7 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 		return none, err
 	}
 	if _, err := hex.DecodeString(r.Credential); err != nil || len(r.Credential) != len(auth.HashSecret("")) || r.ID == "" {
-		return none, fmt.Errorf("join cluster: %w: its id or credential is not one", topology.ErrInvalid)
+		return none, fmt.Errorf("join cluster: %w: malformed ID or credential", topology.ErrInvalid)
 	}
 	if err := topology.ValidateName(r.Name); err != nil {
 		return none, fmt.Errorf("join cluster: %w: %w", topology.ErrInvalid, err)
@@ -94,7 +93,7 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 		return none, fmt.Errorf("%w: cluster %s cannot be its own parent", topology.ErrInvalid, own.Name)
 	}
 	if p, ok := m.parent.Get(parentKey); ok {
-		return none, fmt.Errorf("%w: cluster %s has a parent itself, %s: join that one", topology.ErrTransition, own.Name, p.Value.Name)
+		return none, fmt.Errorf("%w: cluster %s is itself a child of %s: join that cluster instead", topology.ErrTransition, own.Name, p.Value.Name)
 	}
 	if err := checkLabels(r.Labels); err != nil {
 		return none, err
@@ -105,14 +104,14 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	seen := m.children.Seen()
 	for _, c := range m.children.All() {
 		if c.Value.Name == r.Name && c.Key != r.ID {
-			return none, fmt.Errorf("%w: another cluster of %s is called %s: choose a name with --name, or remove that one there with `piccolo cluster rm %s`", store.ErrExists, own.Name, r.Name, r.Name)
+			return none, fmt.Errorf("%w: %s has a child cluster named %s: choose another name with --name, or run `piccolo cluster rm %s` on the parent", store.ErrExists, own.Name, r.Name, r.Name)
 		}
 	}
 	before, again := m.children.Get(r.ID)
 	if len(m.children.All()) >= maxChildren && !again {
-		return none, fmt.Errorf("%w: it has %d clusters, which is the most", topology.ErrClusterFull, maxChildren)
+		return none, fmt.Errorf("%w: the limit is %d child clusters", topology.ErrClusterFull, maxChildren)
 	}
-	if r.Labels == nil { // it joins again
+	if r.Labels == nil { // a rejoining cluster keeps its labels
 		r.Labels = before.Value.Labels
 	}
 	c := child{Name: r.Name, Credential: r.Credential, Labels: r.Labels, Epoch: m.opts.Epoch, JoinedAt: m.opts.Now(), HeardAt: before.Value.HeardAt, Summary: before.Value.Summary}
@@ -120,13 +119,13 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if err != nil {
 		return none, err
 	}
-	m.opts.Tell("ClusterJoined", "", "cluster "+r.Name+" has joined as a child")
+	m.opts.Tell("ClusterJoined", "", "cluster "+r.Name+" joined as a child")
 	a := workload.ClusterAdmission{ID: own.ID, Name: own.Name}
 	a.Masters = m.masters()
 	return a, nil
 }
 
-// checkToken finds the record of a token that lets a cluster join.
+// checkToken validates a cluster join token and returns its record.
 func (m *Manager) checkToken(ctx context.Context, text string) (store.Record[auth.JoinRecord], error) {
 	none := store.Record[auth.JoinRecord]{}
 	token, err := auth.ParseJoinToken(text)
@@ -135,17 +134,17 @@ func (m *Manager) checkToken(ctx context.Context, text string) (store.Record[aut
 	}
 	r, err := m.opts.Tokens.Get(ctx, token.ID)
 	if errors.Is(err, store.ErrNotFound) {
-		return none, fmt.Errorf("%w: token %s is not known here: each lets one cluster join, and `piccolo cluster token` makes another", auth.ErrDenied, token.ID)
+		return none, fmt.Errorf("%w: unknown token %s: tokens are single-use; run `piccolo cluster token` to create a new one", auth.ErrDenied, token.ID)
 	} else if err != nil {
 		return none, err
 	}
 	if err = r.Value.Check(token, auth.RoleCluster, m.opts.Now()); errors.Is(err, auth.ErrTokenRole) {
-		err = fmt.Errorf("%w: `piccolo cluster token` makes one for a cluster", err)
+		err = fmt.Errorf("%w: run `piccolo cluster token` to create a cluster token", err)
 	}
 	return r, err
 }
 
-// masters of this cluster, as host:port.
+// masters returns this cluster's masters as host:port.
 func (m *Manager) masters() []string {
 	var out []string
 	for _, n := range m.opts.Masters() {
@@ -154,7 +153,7 @@ func (m *Manager) masters() []string {
 	return out
 }
 
-// Children of this cluster, by name, with what they tell now or have told last.
+// Children returns the child clusters with their latest summaries, sorted by name.
 func (m *Manager) Children() []workload.ChildCluster {
 	m.mu.Lock()
 	open := maps.Clone(m.sessions)
@@ -180,7 +179,7 @@ func (m *Manager) told(s *session) *workload.ClusterSummary {
 	return s.summary
 }
 
-// find is a child by its name or id.
+// find looks up a child by name or ID.
 func (m *Manager) find(name string) (store.Record[child], error) {
 	for _, r := range m.children.All() {
 		if r.Value.Name == name || r.Key == name {
@@ -190,7 +189,7 @@ func (m *Manager) find(name string) (store.Record[child], error) {
 	return store.Record[child]{}, fmt.Errorf("cluster %q: %w", topology.Shorten(name), store.ErrNotFound)
 }
 
-// RemoveChild forgets a cluster, and refuses it from then on. What runs there stays.
+// RemoveChild removes a child cluster and rejects its future connections. Its apps keep running.
 func (m *Manager) RemoveChild(ctx context.Context, name string) error {
 	r, err := m.find(name)
 	if err != nil {
@@ -199,7 +198,7 @@ func (m *Manager) RemoveChild(ctx context.Context, name string) error {
 	if err := m.children.Commit(ctx, m.children.Collection.OpDelete(r.Key, store.AnyRevision)); err != nil {
 		return err
 	}
-	m.opts.Tell("ClusterRemoved", "", "cluster "+r.Value.Name+" is no child any more")
+	m.opts.Tell("ClusterRemoved", "", "child cluster "+r.Value.Name+" was removed")
 	return nil
 }
 
@@ -208,12 +207,12 @@ func checkLabels(labels map[string]string) error {
 		return fmt.Errorf("label cluster: %w: %w", topology.ErrInvalid, err)
 	}
 	if _, ok := labels["name"]; ok {
-		return fmt.Errorf("label cluster: %w: the label name is the cluster's own name", topology.ErrInvalid)
+		return fmt.Errorf("label cluster: %w: the label \"name\" is reserved for the cluster's name", topology.ErrInvalid)
 	}
 	return nil
 }
 
-// LabelChild changes labels of a child; nil removes one.
+// LabelChild updates a child's labels. A nil value removes the label.
 func (m *Manager) LabelChild(ctx context.Context, name string, labels map[string]*string) error {
 	r, err := m.find(name)
 	if err != nil {
@@ -239,7 +238,7 @@ func (m *Manager) LabelChild(ctx context.Context, name string, labels map[string
 	return m.children.Wait(ctx, revision)
 }
 
-// childChanged ends the session of a cluster that was removed, or has joined anew.
+// childChanged closes the session of a child that was removed or has rejoined.
 func (m *Manager) childChanged(id string, old, new *child) {
 	if old != nil && (new == nil || new.Credential != old.Credential) {
 		m.mu.Lock()
@@ -252,24 +251,24 @@ func (m *Manager) childChanged(id string, old, new *child) {
 	if old == nil || new == nil || old.Name != new.Name {
 		m.opts.Changed()
 	}
-	m.appChanged("", nil, nil) // its labels may be others
+	m.appChanged("", nil, nil) // the labels may have changed
 }
 
-// Admit says whether a child may open its session, and which masters there are now.
+// Admit authenticates a child that wants to open a session, and returns the current masters.
 func (m *Manager) Admit(id string, credential auth.Secret) (masters []string, err error) {
 	r, ok := m.children.Get(id)
 	if !ok || !auth.Verify(r.Value.Credential, credential) {
-		return nil, fmt.Errorf("%w: no cluster with this credential is known here", auth.ErrDenied)
+		return nil, fmt.Errorf("%w: unknown cluster or wrong credential", auth.ErrDenied)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.sessions == nil {
-		return nil, fmt.Errorf("take the session of a cluster: %w", store.ErrNotLeader)
+		return nil, fmt.Errorf("accept child cluster session: %w", store.ErrNotLeader)
 	}
 	return m.masters(), nil
 }
 
-// Hold keeps the session of a child that was admitted until its connection ends.
+// Hold runs the session of an admitted child until the connection closes.
 func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -279,7 +278,7 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	heard.at.Store(time.Now().UnixNano())
 	over, err := requests(ctx, heard)
 	if err != nil {
-		m.opts.Logger.Info("a child cluster does not take requests", "cluster", m.name(id), "error", err)
+		m.opts.Logger.Info("cannot send requests to child cluster", "cluster", m.name(id), "error", err)
 		return
 	}
 	s := &session{conn: heard, http: over, news: make(chan struct{}, 1)}
@@ -289,13 +288,13 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 		return
 	}
 	if before := m.sessions[id]; before != nil {
-		_ = before.conn.Close() // the child knows better that it is lost
+		_ = before.conn.Close() // the child reconnected, so the old connection is dead
 	}
 	m.sessions[id] = s
-	maps.DeleteFunc(m.given, func(key [2]string, a attempt) bool { return key[0] == id && a.refusal == "" }) // it may have been restored
+	maps.DeleteFunc(m.given, func(key [2]string, a attempt) bool { return key[0] == id && a.refusal == "" }) // the child may have been restored from a backup
 	m.mu.Unlock()
 	name := m.name(id)
-	m.opts.Logger.Info("a child cluster is connected", "cluster", name)
+	m.opts.Logger.Info("child cluster connected", "cluster", name)
 	var giving sync.WaitGroup
 	giving.Go(func() { m.handDown(ctx, id, s) })
 	err = m.listen(ctx, id, s)
@@ -307,22 +306,22 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 		delete(m.sessions, id)
 	}
 	m.mu.Unlock()
-	if next != s && next != nil { // the child has called again
+	if next != s && next != nil { // the child has reconnected
 		return
 	}
-	m.opts.Logger.Info("a child cluster is not connected any more", "cluster", name, "error", err)
-	if m.name(id) != "" { // else it was removed
+	m.opts.Logger.Info("child cluster disconnected", "cluster", name, "error", err)
+	if m.name(id) != "" { // otherwise the child was removed
 		m.remember(context.WithoutCancel(ctx), id, s)
 	}
 }
 
-// name of a child, empty for one that there is not.
+// name returns a child's name, or "" if the child does not exist.
 func (m *Manager) name(id string) string {
 	r, _ := m.children.Get(id)
 	return r.Value.Name
 }
 
-// listen takes what the child tells of itself.
+// listen receives the child's stream of summaries.
 func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cluster"+summaryPath, nil)
 	if err != nil {
@@ -334,7 +333,7 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 	}
 	defer res.Body.Close()
 	if res.StatusCode != http.StatusOK {
-		return fmt.Errorf("it answers %s", res.Status)
+		return fmt.Errorf("unexpected response %s", res.Status)
 	}
 	body := &io.LimitedReader{R: res.Body}
 	for lines := json.NewDecoder(body); ; {
@@ -356,7 +355,7 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 	}
 }
 
-// remember notes what a child has told last: it may be away for long, and the next leader has not heard it.
+// remember stores a child's latest summary, so that the next leader has it even if the child stays disconnected.
 func (m *Manager) remember(ctx context.Context, id string, s *session) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
@@ -369,7 +368,7 @@ func (m *Manager) remember(ctx context.Context, id string, s *session) {
 		return nil
 	})
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
-		m.opts.Logger.Warn("what a cluster has told last is not kept", "cluster", m.name(id), "error", err)
+		m.opts.Logger.Warn("cannot store child cluster summary", "cluster", m.name(id), "error", err)
 	}
 }
 
@@ -382,7 +381,7 @@ func (m *Manager) endSessions() {
 	m.sessions = nil
 }
 
-// Reach is the way to the API of a child, by its name or id.
+// Reach returns a transport to the API of the child with the given name or ID.
 func (m *Manager) Reach(name string) (http.RoundTripper, error) {
 	r, err := m.find(name)
 	if err != nil {
@@ -393,9 +392,9 @@ func (m *Manager) Reach(name string) (http.RoundTripper, error) {
 	if s := m.sessions[r.Key]; s != nil {
 		return s.http, nil
 	}
-	heard := "it was never heard"
+	heard := "never seen"
 	if at := r.Value.HeardAt; !at.IsZero() {
-		heard = "it was heard last at " + at.UTC().Format(time.RFC3339)
+		heard = "last seen at " + at.UTC().Format(time.RFC3339)
 	}
 	return nil, fmt.Errorf("cluster %s is %w: %s", r.Value.Name, topology.ErrNotConnected, heard)
 }

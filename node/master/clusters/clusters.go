@@ -19,112 +19,110 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Parents is the way to another cluster's masters.
+// Parents is a client for the masters of a parent cluster.
 type Parents interface {
-	// Register asks one of them, as host:port, to be the parent. It also returns the parent's CA, which the token pins.
+	// Register registers this cluster as a child with the given master (host:port). It also returns the parent's CA,
+	// which the token pins.
 	Register(ctx context.Context, master string, token auth.Token, r workload.ClusterRegistration) (a workload.ClusterAdmission, ca []byte, err error)
-	// Open makes the connection over which the parent asks this cluster, by its id, and tells which masters the
-	// parent has now. ErrRefused: the parent does not have this cluster.
+	// Open opens the connection over which the parent sends requests to the cluster id, and returns the parent's
+	// current masters. It returns ErrRefused if the cluster is not registered with the parent.
 	Open(ctx context.Context, master string, ca []byte, id string, credential auth.Secret) (conn net.Conn, masters []string, err error)
-	// Leave tells the parent that this cluster is no child of it any more.
+	// Leave notifies the parent that this cluster is no longer its child.
 	Leave(ctx context.Context, master string, ca []byte, id string, credential auth.Secret) error
 }
 
-// Local is this cluster, as its parent's people may use it.
+// Local is the interface that this cluster exposes to its parent.
 type Local interface {
-	// API answers as to a user there.
+	// API returns a handler that serves requests on behalf of a user of the parent.
 	API(user string) http.Handler
-	// Obey runs an app of the parent, which has this id, or removes it. It changes nothing of one that is stopped here, or
-	// is this cluster's own.
+	// Obey deploys or removes an app for the parent with the given ID. It does not change an app that was stopped or
+	// deployed locally.
 	Obey(ctx context.Context, parent string, a workload.ClusterApp) error
 }
 
-// ErrRefused: the parent has removed this cluster, or has never had it.
-var ErrRefused = errors.New("the parent does not know this cluster any more: `piccolo cluster detach`, then join it again")
+// ErrRefused means that the parent has removed this cluster or never registered it.
+var ErrRefused = errors.New("this cluster is no longer registered with its parent: run `piccolo cluster detach`, then join again")
 
-// Options of a Manager. All fields are needed.
+// Options configures a Manager. All fields are required.
 type Options struct {
 	Store *store.Member
-	// Cluster is the record of this one, false where it cannot be read.
+	// Cluster returns this cluster's record, or false if it is unreadable.
 	Cluster func() (topology.ClusterTopology, bool)
 	Masters func() []topology.Node
-	// Fresh returns when the mirrors hold all that was written before.
+	// Fresh blocks until the mirrors reflect all earlier writes.
 	Fresh func(context.Context) error
-	// Epoch is the number of the one that the store is of.
-	Epoch uint64
-	// Tokens are the join tokens.
+	// Epoch is the store's epoch number.
+	Epoch   uint64
 	Tokens  *store.Collection[auth.JoinRecord]
 	Summary func() workload.ClusterSummary
 	Parents Parents
-	// Changed is told that the cluster has another parent, or other children. It must not block.
+	// Changed is called when the parent or the set of children changes. It must not block.
 	Changed func()
-	// Tell adds a line to the cluster's log and its history.
+	// Tell records an event in the cluster's log and history.
 	Tell   func(kind, node, message string)
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// child is the record of a cluster of which this one is the parent, by its id.
+// child is the stored record of a child cluster, keyed by its ID.
 type child struct {
 	Name string `json:"name"`
-	// Credential is the hash of the secret with which the cluster calls.
+	// Credential is the hash of the secret that the child authenticates with.
 	Credential string            `json:"credential"`
 	Labels     map[string]string `json:"labels,omitempty"`
-	// Epoch in which it has joined, or was given labels, last.
+	// Epoch is the epoch in which the child last joined or was labeled.
 	Epoch    uint64    `json:"epoch"`
 	JoinedAt time.Time `json:"joined_at"`
-	// HeardAt is the end of its last session, and Summary what it had told then.
+	// HeardAt is the time of the last recorded contact, and Summary the child's summary at that time.
 	HeardAt time.Time               `json:"heard_at,omitzero"`
 	Summary workload.ClusterSummary `json:"summary,omitzero"`
 }
 
-// parent is the one record of the cluster that is this one's parent.
+// parent is the stored record of this cluster's parent.
 type parent struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
-	// As is what the parent calls this cluster.
+	// As is this cluster's name on the parent.
 	As string `json:"as"`
-	// CA of the parent in PEM, and its Masters as host:port, the one that a person named first.
+	// CA is the parent's CA in PEM. Masters are its masters as host:port, starting with the one the user specified.
 	CA      []byte   `json:"ca"`
 	Masters []string `json:"masters"`
-	// Secret with which this cluster calls. It lets nobody do anything at the parent.
+	// Secret authenticates this cluster to the parent. It grants no permissions there.
 	Secret   string    `json:"secret"`
 	JoinedAt time.Time `json:"joined_at"`
-	// Apps that the parent has given to this cluster, by name.
+	// Apps holds the applied revision of each app from the parent, by app name.
 	Apps map[string]workload.ClusterRevision `json:"apps,omitempty"`
 }
 
-// parentKey is the key of the one record under parent.
+// parentKey is the key of the only record in the parent collection.
 const parentKey = "parent"
 
-// Manager keeps this cluster's parent and children. Its exported methods may be called by many goroutines at
-// once.
+// Manager manages this cluster's parent and children. It is safe for concurrent use.
 type Manager struct {
 	opts     Options
 	children *mirror.Table[child]
 	parent   *mirror.Table[parent]
-	// apps are those that children are to run.
+	// apps are the apps deployed to children.
 	apps *mirror.Table[workload.ClusterApp]
-	// news: the summary may be another one. moved: there is another parent, or none.
+	// news signals that the summary may have changed, and moved that the parent has changed or was removed.
 	news, moved chan struct{}
 
 	mu    sync.Mutex
 	local Local
-	// sessions of the children, by id, while this master leads; else nil.
+	// sessions holds the children's sessions by ID. It is nil unless this master is the leader.
 	sessions map[string]*session
-	// given is how the newest revisions of apps were taken, by the child's id and the app's name.
+	// given holds the latest attempt to send each app, keyed by child ID and app name.
 	given map[[2]string]attempt
-	// link is how this leader stands with the parent.
-	link link
+	link  link
 }
 
-// New starts nothing.
+// New returns a Manager. It starts no goroutines.
 func New(o Options) *Manager {
 	m := &Manager{opts: o, news: make(chan struct{}, 1), moved: make(chan struct{}, 1)}
 	m.children = mirror.New(o.Store, o.Logger, "clusters", "cluster-child", m.childChanged)
 	m.parent = mirror.New(o.Store, o.Logger, "parent", "cluster-parent", func(_ string, old, new *parent) {
 		m.Wake()
-		if old == nil || new == nil || old.Secret != new.Secret { // else only its masters or apps are others
+		if old == nil || new == nil || old.Secret != new.Secret { // otherwise only the masters or apps changed
 			wake.Up(m.moved)
 			o.Changed()
 		}
@@ -133,26 +131,26 @@ func New(o Options) *Manager {
 	return m
 }
 
-// Mirrors are what this master has to follow for it.
+// Mirrors returns the mirrors that the caller must keep in sync.
 func (m *Manager) Mirrors() []mirror.Any { return []mirror.Any{m.children, m.parent, m.apps} }
 
-// Serve tells what answers the parent. It comes before the first Lead.
+// Serve sets the handler for the parent's requests. It must be called before Lead.
 func (m *Manager) Serve(local Local) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.local = local
 }
 
-// Wake has the parent told what is new.
+// Wake schedules an updated summary for the parent.
 func (m *Manager) Wake() { wake.Up(m.news) }
 
-// ParentID is that of the parent, empty for none.
+// ParentID returns the parent's ID, or "" if there is no parent.
 func (m *Manager) ParentID() string {
 	p, _ := m.parent.Get(parentKey)
 	return p.Value.ID
 }
 
-// Names are those of the parent, empty for none, and of the children.
+// Names returns the names of the parent ("" if there is none) and of the children.
 func (m *Manager) Names() (parent string, children []string) {
 	if p, ok := m.parent.Get(parentKey); ok {
 		parent = p.Value.Name
@@ -163,7 +161,7 @@ func (m *Manager) Names() (parent string, children []string) {
 	return parent, children
 }
 
-// Lead takes the children's sessions, and keeps the one with the parent, until the term ends.
+// Lead accepts sessions from children and maintains the session with the parent until the term ends.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	m.mu.Lock()
 	m.sessions, m.given = map[string]*session{}, map[[2]string]attempt{}

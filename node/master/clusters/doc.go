@@ -1,8 +1,8 @@
-// Package clusters is how clusters hang together: a parent looks after others, its children.
+// Package clusters links a parent cluster to the child clusters that it manages.
 //
-// A child's leader dials the parent and keeps that one connection open. Over it HTTP goes the
-// other way: the parent asks, and the child answers what the person who asks may do there. So a
-// child can be behind any router, and neither side holds a key to the other.
+// A child's leader dials the parent and keeps one connection open. HTTP runs over it in reverse: the parent sends
+// requests, and the child authorizes them for the requesting user. A child can therefore be behind NAT, and neither
+// side holds an API key for the other.
 //
-// A cluster with a parent has no children, so that there are no circles.
+// A cluster with a parent cannot have children, which rules out cycles.
 package clusters

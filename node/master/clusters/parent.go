@@ -25,28 +25,28 @@ import (
 )
 
 const (
-	// summaryPath is where a child tells its parent of itself.
+	// summaryPath is the URL path at which a child streams its summaries.
 	summaryPath = "/summary"
-	// summaryBurst summaries can follow one another, and then one each summaryEvery: an app that flaps must not fill a
-	// link that is paid by volume.
+	// Summaries are limited to a burst of summaryBurst, then one per summaryEvery, so that a flapping app cannot flood
+	// a metered link.
 	summaryBurst = 20
 	summaryEvery = 30 * time.Second
-	// firstRetry and lastRetry are the pauses before the parent is dialled again.
+	// firstRetry and lastRetry bound the backoff for redialing the parent.
 	firstRetry = 500 * time.Millisecond
 	lastRetry  = 20 * time.Second
-	// leaveTimeout bounds how long the parent is told that this cluster leaves.
+	// leaveTimeout limits the attempt to notify the parent that this cluster is leaving.
 	leaveTimeout = 5 * time.Second
-	// refusedRetry is the one after the parent has said that it does not have this cluster.
+	// refusedRetry is the delay before redialing after ErrRefused.
 	refusedRetry = 10 * time.Minute
 )
 
-// link is how the leader stands with the parent.
+// link is the state of the leader's connection to the parent.
 type link struct {
 	connected bool
 	trouble   string
 }
 
-// setLink reports whether it was so already.
+// setLink sets the link state and reports whether it was unchanged.
 func (m *Manager) setLink(l link) (same bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -54,7 +54,7 @@ func (m *Manager) setLink(l link) (same bool) {
 	return same
 }
 
-// Parent of this cluster, nil for none. Only the leader knows whether it is connected.
+// Parent returns this cluster's parent, or nil. The connection state is valid only on the leader.
 func (m *Manager) Parent() *workload.ParentCluster {
 	r, ok := m.parent.Get(parentKey)
 	if !ok {
@@ -69,13 +69,13 @@ func (m *Manager) Parent() *workload.ParentCluster {
 func (m *Manager) JoinParent(ctx context.Context, r workload.ParentRequest) (*workload.ParentCluster, error) {
 	own, ok := m.opts.Cluster()
 	if !ok {
-		return nil, errors.New("the record of this cluster cannot be read")
+		return nil, errors.New("cannot read the cluster record")
 	}
 	if p, ok := m.parent.Get(parentKey); ok {
-		return nil, fmt.Errorf("%w: cluster %s has the parent %s: `piccolo cluster detach` ends that", topology.ErrTransition, own.Name, p.Value.Name)
+		return nil, fmt.Errorf("%w: cluster %s is already a child of %s: run `piccolo cluster detach` first", topology.ErrTransition, own.Name, p.Value.Name)
 	}
 	if _, children := m.Names(); len(children) > 0 {
-		return nil, fmt.Errorf("%w: cluster %s is itself the parent of %s: a cluster with a parent has no children", topology.ErrTransition, own.Name, strings.Join(children, ", "))
+		return nil, fmt.Errorf("%w: cluster %s is the parent of %s: a cluster cannot be both a parent and a child", topology.ErrTransition, own.Name, strings.Join(children, ", "))
 	}
 	if err := topology.Understood(m.opts.Masters(), 1, "a parent cluster"); err != nil {
 		return nil, err
@@ -94,18 +94,18 @@ func (m *Manager) JoinParent(ctx context.Context, r workload.ParentRequest) (*wo
 	}
 	p := parent{ID: a.ID, Name: a.Name, As: r.Name, CA: ca, Masters: withFirst(r.Master, a.Masters), Secret: secret.Reveal(), JoinedAt: m.opts.Now()}
 	if err := m.parent.Commit(ctx, m.parent.Collection.OpCreate(parentKey, p)); err != nil {
-		return nil, fmt.Errorf("%s has taken this cluster in, but that could not be stored here: `piccolo cluster join` it again with a new token: %w", a.Name, err)
+		return nil, fmt.Errorf("%s accepted this cluster, but the result could not be stored: run `piccolo cluster join` again with a new token: %w", a.Name, err)
 	}
-	m.opts.Tell("ParentJoined", "", "the parent of this cluster is "+a.Name)
+	m.opts.Tell("ParentJoined", "", "joined parent cluster "+a.Name)
 	return m.Parent(), nil
 }
 
-// withFirst is a list with master at its front, since a person has named that one.
+// withFirst returns masters with master, the address that the user specified, at the front.
 func withFirst(master string, masters []string) []string {
 	return append([]string{master}, slices.DeleteFunc(slices.Clone(masters), func(m string) bool { return m == master })...)
 }
 
-// LeaveParent makes this cluster one without a parent. What runs stays.
+// LeaveParent detaches this cluster from its parent. Its apps keep running.
 func (m *Manager) LeaveParent(ctx context.Context) error {
 	r, ok := m.parent.Get(parentKey)
 	if !ok {
@@ -122,14 +122,14 @@ func (m *Manager) LeaveParent(ctx context.Context) error {
 			if err == nil || errors.Is(err, ErrRefused) {
 				break
 			}
-			m.opts.Logger.Info("the parent is not told that this cluster has left", "master", master, "error", err)
+			m.opts.Logger.Info("cannot notify the parent that this cluster has left", "master", master, "error", err)
 		}
 	}
-	m.opts.Tell("ParentLeft", "", "this cluster has left its parent "+r.Value.Name)
+	m.opts.Tell("ParentLeft", "", "left parent cluster "+r.Value.Name)
 	return nil
 }
 
-// keepParent keeps a session with the parent, if there is one.
+// keepParent maintains a session with the parent, if there is one.
 func (m *Manager) keepParent(ctx context.Context) error {
 	wait := &backoff.ExponentialBackOff{InitialInterval: firstRetry, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: lastRetry}
 	wait.Reset()
@@ -153,10 +153,10 @@ func (m *Manager) keepParent(ctx context.Context) error {
 			continue
 		}
 		level := slog.LevelInfo
-		if m.setLink(link{trouble: err.Error()}) { // the card has that line already
+		if m.setLink(link{trouble: err.Error()}) { // already logged; avoid disk writes
 			level = slog.LevelDebug
 		}
-		m.opts.Logger.Log(ctx, level, "the parent cluster is not reached", "parent", r.Value.Name, "error", err)
+		m.opts.Logger.Log(ctx, level, "cannot reach parent cluster", "parent", r.Value.Name, "error", err)
 		if time.Since(began) > lastRetry {
 			wait.Reset()
 		}
@@ -170,7 +170,7 @@ func (m *Manager) keepParent(ctx context.Context) error {
 	}
 }
 
-// whileParent keeps one session until it ends, or until the cluster has another parent.
+// whileParent runs one session until it ends or the parent changes.
 func (m *Manager) whileParent(ctx context.Context, p parent) (moved bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)
@@ -186,11 +186,11 @@ func (m *Manager) whileParent(ctx context.Context, p parent) (moved bool, err er
 	return moved, err
 }
 
-// call dials the parent's masters in turn, and answers the first that takes the session.
+// call dials the parent's masters in order and serves requests from the first that accepts the session.
 func (m *Manager) call(ctx context.Context, p parent) error {
 	own, ok := m.opts.Cluster()
 	if !ok {
-		return errors.New("the record of this cluster cannot be read")
+		return errors.New("cannot read the cluster record")
 	}
 	var first error
 	for _, master := range p.Masters {
@@ -205,14 +205,14 @@ func (m *Manager) call(ctx context.Context, p parent) error {
 			continue
 		}
 		m.setLink(link{connected: true})
-		m.opts.Logger.Info("the parent cluster is connected", "parent", p.Name, "master", master)
+		m.opts.Logger.Info("connected to parent cluster", "parent", p.Name, "master", master)
 		m.saveMasters(ctx, p, masters)
 		return serve(ctx, conn, m.handler())
 	}
 	return first
 }
 
-// saveMasters stores where the parent's masters are now.
+// saveMasters stores the current addresses of the parent's masters.
 func (m *Manager) saveMasters(ctx context.Context, p parent, masters []string) {
 	now := withFirst(p.Masters[0], masters)
 	if len(masters) == 0 || slices.Equal(now, p.Masters) {
@@ -225,11 +225,11 @@ func (m *Manager) saveMasters(ctx context.Context, p parent, masters []string) {
 		return nil
 	})
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
-		m.opts.Logger.Warn("the new masters of the parent cluster are not kept", "error", err)
+		m.opts.Logger.Warn("cannot store the parent cluster's master addresses", "error", err)
 	}
 }
 
-// handler is what the parent can ask for.
+// handler serves the parent's requests.
 func (m *Manager) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+summaryPath, m.streamSummary)
@@ -245,7 +245,7 @@ func (m *Manager) handler() http.Handler {
 	return mux
 }
 
-// streamSummary sends a summary of this cluster, and again whenever it has changed.
+// streamSummary sends this cluster's summary, and a new one after each change.
 func (m *Manager) streamSummary(w http.ResponseWriter, r *http.Request) {
 	rc, budget := http.NewResponseController(w), rate.NewLimiter(rate.Every(summaryEvery), summaryBurst)
 	for last := []byte(nil); ; {
@@ -259,13 +259,13 @@ func (m *Manager) streamSummary(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 		}
-		if !wake.Sleep(r.Context(), summaryRate) || !loop.Wait(r.Context(), m.news, 0) { // changes come together
+		if !wake.Sleep(r.Context(), summaryRate) || !loop.Wait(r.Context(), m.news, 0) { // coalesce bursts of changes
 			return
 		}
 	}
 }
 
-// summary is a line of JSON.
+// summary returns this cluster's summary as one line of JSON.
 func (m *Manager) summary() []byte {
 	s := m.opts.Summary()
 	if p, ok := m.parent.Get(parentKey); ok {
@@ -273,7 +273,7 @@ func (m *Manager) summary() []byte {
 	}
 	line, err := json.Marshal(s)
 	if err != nil {
-		panic(err) // a struct of plain values
+		panic(err) // a struct of plain values always marshals
 	}
 	return append(line, '\n')
 }

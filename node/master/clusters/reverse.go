@@ -10,24 +10,23 @@ import (
 )
 
 const (
-	// pingEvery is how long a connection between clusters may be silent before the parent pings over it, and
-	// pingTimeout how long the answer may take. Their link may be slow, and paid by volume.
+	// The parent pings a connection that has been idle for pingEvery and waits pingTimeout for the reply. Both are long
+	// because the link may be slow or metered.
 	pingEvery   = 20 * time.Second
 	pingTimeout = 10 * time.Second
-	// maxRequests that one cluster answers at once.
+	// maxRequests limits the concurrent requests that a child serves.
 	maxRequests = 64
 )
 
-// errEnded: the other cluster's connection is no more.
-var errEnded = errors.New("the connection has ended")
+var errEnded = errors.New("connection closed")
 
 func onlyHTTP2() *http.Protocols {
 	p := new(http.Protocols)
-	p.SetUnencryptedHTTP2(true) // the connection below is TLS already
+	p.SetUnencryptedHTTP2(true) // the underlying connection already uses TLS
 	return p
 }
 
-// requests makes requests over a connection that the other side has dialled, and serves. Closing it closes that.
+// requests returns an HTTP client connection over conn, which the peer dialed. Closing the result closes conn.
 func requests(ctx context.Context, conn net.Conn) (*http.ClientConn, error) {
 	t := &http.Transport{
 		Protocols:   onlyHTTP2(),
@@ -37,7 +36,7 @@ func requests(ctx context.Context, conn net.Conn) (*http.ClientConn, error) {
 	return t.NewClientConn(ctx, "http", "cluster:80")
 }
 
-// serve answers requests over a connection that this side has dialled, until it or ctx ends.
+// serve serves HTTP over conn, which this side dialed, until conn is closed or ctx is done.
 func serve(ctx context.Context, conn net.Conn, h http.Handler) error {
 	defer conn.Close()
 	l := &oneConn{conn: make(chan net.Conn, 1), ended: make(chan struct{}), addr: conn.LocalAddr()}
@@ -57,7 +56,7 @@ func serve(ctx context.Context, conn net.Conn, h http.Handler) error {
 	return err
 }
 
-// oneConn is a listener for a connection that is there already. It ends with that.
+// oneConn is a listener that yields one existing connection and ends when that connection is closed.
 type oneConn struct {
 	conn  chan net.Conn
 	ended chan struct{}
@@ -76,8 +75,8 @@ func (l *oneConn) Accept() (net.Conn, error) {
 func (l *oneConn) Close() error   { return nil }
 func (l *oneConn) Addr() net.Addr { return l.addr }
 
-// lastConn tells its listener when it is closed. It also hides that it is TLS: the HTTP server would go by
-// the protocol that was agreed on for the other direction.
+// lastConn notifies its listener when it is closed. It also hides the TLS connection type, because the HTTP server
+// would otherwise use the protocol negotiated for the opposite direction.
 type lastConn struct {
 	net.Conn
 	close func()

@@ -14,39 +14,39 @@ import (
 )
 
 const (
-	// auditQueue bounds the entries that wait for the disk. More are counted.
+	// auditQueue is the capacity of the write queue. Excess entries are dropped and counted.
 	auditQueue = 256
-	// deniedEvery is how often what one principal was refused is kept; what comes between is counted. The time doubles
-	// up to deniedMax while the refusals go on: a program with the wrong key never gives up.
+	// deniedEvery is the minimum interval between stored denials of one principal; those in between are only counted.
+	// It doubles up to deniedMax while denials continue, because a client with a wrong key may retry forever.
 	deniedEvery = time.Minute
 	deniedMax   = time.Hour
-	// maxDenied principals are counted; what one more is refused goes to the log only.
+	// maxDenied limits the principals whose denials are tracked. Denials of further principals are only logged.
 	maxDenied = 64
-	// auditAgain is the pause before another attempt to say that entries are missing.
+	// auditAgain is the retry delay for the entry that reports dropped entries.
 	auditAgain = 10 * time.Second
-	// auditDrain is how long the end may take to keep what waits.
+	// auditDrain limits the time spent flushing the queue at shutdown.
 	auditDrain = time.Second
 )
 
-// Audit keeps who did what. An entry of a change is written with the change; the others wait in a queue, so that
-// nobody waits for the disk.
+// Audit is the audit log. An entry for a change is written in the same transaction as the change. Other entries are
+// queued, so that callers do not wait for the disk.
 type Audit struct {
 	*chain
 	queue chan auth.AuditEntry
-	// lost counts the entries that were not kept, until one says so.
+	// lost counts dropped entries that have not been reported in the log yet.
 	lost atomic.Int64
-	// every is deniedEvery, shorter in tests.
+	// every is deniedEvery, except in tests.
 	every  time.Duration
 	now    func() time.Time
 	logger *slog.Logger
 
 	mu sync.Mutex
-	// denied holds who was refused lately.
+	// denied holds the recently denied principals.
 	denied map[string]*refusals
 	closed bool
 }
 
-// refusals are what one principal was refused since the last entry.
+// refusals tracks the denials of one principal since its last stored entry.
 type refusals struct {
 	last   auth.AuditEntry
 	count  int
@@ -54,15 +54,15 @@ type refusals struct {
 	timer  *time.Timer
 }
 
-// NewAudit starts nothing.
+// NewAudit returns an Audit. It starts no goroutines.
 func NewAudit(m *store.Member, now func() time.Time, logger *slog.Logger) *Audit {
 	return &Audit{
 		chain: newChain(m), queue: make(chan auth.AuditEntry, auditQueue), every: deniedEvery, now: now, logger: logger, denied: map[string]*refusals{},
 	}
 }
 
-// Attach has e written in the same transaction as the first change that is made with the returned context. detach ends
-// that, and reports whether e was written.
+// Attach returns a context whose first store transaction also writes e. Calling detach disables this and reports
+// whether e was written.
 func (a *Audit) Attach(ctx context.Context, e auth.AuditEntry) (_ context.Context, detach func() (written bool)) {
 	var written, detached atomic.Bool
 	ctx = store.WithInterceptor(ctx, func(ctx context.Context, commit func(...store.Op) (int64, error)) (int64, error) {
@@ -81,8 +81,8 @@ func (a *Audit) Attach(ctx context.Context, e auth.AuditEntry) (_ context.Contex
 	}
 }
 
-// Record keeps an entry that comes with no change. Of what one principal is refused it keeps one entry a minute at
-// most: strangers to an operation must not wear out the disk.
+// Record queues an entry that has no associated change. To limit disk wear, it stores at most one denial per principal
+// per minute.
 func (a *Audit) Record(e auth.AuditEntry) {
 	if e.Outcome != auth.OutcomeOK && (e.Outcome == auth.OutcomeDenied || strings.HasPrefix(e.Principal, string(auth.KindNode)+" ")) && !a.first(e) {
 		return
@@ -95,11 +95,11 @@ func (a *Audit) put(e auth.AuditEntry) {
 	case a.queue <- e:
 	default:
 		a.lost.Add(1)
-		a.logger.Warn("audit entry not kept: too many wait", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome)
+		a.logger.Warn("audit entry dropped: queue is full", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome)
 	}
 }
 
-// first reports whether e is the principal's first refusal of late; it counts the others.
+// first reports whether e is the principal's first denial in the current window. Later denials are counted.
 func (a *Audit) first(e auth.AuditEntry) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -108,14 +108,14 @@ func (a *Audit) first(e auth.AuditEntry) bool {
 		return false
 	}
 	if a.closed || len(a.denied) >= maxDenied {
-		a.logger.Debug("refusal not kept", "principal", e.Principal, "action", e.Action, "resource", e.Resource)
+		a.logger.Debug("denial not audited", "principal", e.Principal, "action", e.Action, "resource", e.Resource)
 		return false
 	}
 	a.denied[e.Principal] = &refusals{window: a.every, timer: time.AfterFunc(a.every, func() { a.endWindow(e.Principal) })}
 	return true
 }
 
-// endWindow makes one entry of what was counted of a principal, and begins another window.
+// endWindow queues one entry that summarizes a principal's counted denials, and starts the next window.
 func (a *Audit) endWindow(principal string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -135,12 +135,12 @@ func (a *Audit) endWindow(principal string) {
 func (r *refusals) summary() auth.AuditEntry {
 	e := r.last
 	if r.count > 1 {
-		e.Resource = fmt.Sprintf("%s (%d refused, this is the last)", e.Resource, r.count)
+		e.Resource = fmt.Sprintf("%s (last of %d denied requests)", e.Resource, r.count)
 	}
 	return e
 }
 
-// close queues what is counted.
+// close queues summaries of the denials counted so far.
 func (a *Audit) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -152,7 +152,7 @@ func (a *Audit) close() {
 	}
 }
 
-// Run writes until ctx ends, and then what waits still.
+// Run writes queued entries until ctx is done, then flushes the queue.
 func (a *Audit) Run(ctx context.Context) error {
 	for {
 		var again <-chan time.Time
@@ -164,7 +164,7 @@ func (a *Audit) Run(ctx context.Context) error {
 			a.write(ctx, e)
 		case <-a.full:
 			if err := a.prune(ctx); err != nil && ctx.Err() == nil {
-				a.logger.Warn("old audit entries not removed", "error", err)
+				a.logger.Warn("cannot prune old audit entries", "error", err)
 			}
 		case <-again:
 		case <-ctx.Done():
@@ -187,17 +187,17 @@ func (a *Audit) drain(ctx context.Context) {
 func (a *Audit) write(ctx context.Context, e auth.AuditEntry) {
 	if err := a.appendAlone(ctx, e); err != nil {
 		a.lost.Add(1)
-		a.logger.Warn("audit entry not kept", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "error", err)
+		a.logger.Warn("cannot write audit entry", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "error", err)
 	}
 }
 
-// writeLosses says in an entry how many were not kept, once the queue is empty. It is false if that has failed.
+// writeLosses records the number of dropped entries once the queue is empty. It returns false if that write fails.
 func (a *Audit) writeLosses(ctx context.Context) bool {
 	n := a.lost.Load()
 	if n == 0 || len(a.queue) > 0 {
 		return true
 	}
-	e := auth.AuditEntry{At: a.now(), Principal: "piccolo", Operation: "lose entries", Resource: fmt.Sprintf("%d that came with no change", n), Outcome: "unavailable"}
+	e := auth.AuditEntry{At: a.now(), Principal: "piccolo", Operation: "lose entries", Resource: fmt.Sprintf("%d entries not tied to a change", n), Outcome: "unavailable"}
 	if a.appendAlone(ctx, e) != nil {
 		return false
 	}

@@ -14,27 +14,28 @@ import (
 )
 
 const (
-	// auditKept is how many entries stay at least, and auditPruned how many older ones go with one write.
+	// auditKept is the minimum number of entries retained, and auditPruned the number pruned per write.
 	auditKept   = 5000
 	auditPruned = 64
-	// auditShares: the newest auditKept/auditShares entries of each principal outlive the chain, up to auditKept in
-	// all, so that no user can push out those of the others.
+	// The newest auditKept/auditShares entries of each principal survive pruning, up to auditKept in total, so that one
+	// user cannot evict the entries of others.
 	auditShares = 5
-	// auditPause is how long a master waits at most after another one was faster, more after each further time: else
-	// they go on in step.
+	// After a write conflict a master waits a random time, so that masters do not retry in lockstep. The upper bound
+	// grows by auditPause per attempt, up to auditPauseMax.
 	auditPause, auditPauseMax = 5 * time.Millisecond, 50 * time.Millisecond
 	headKey                   = "head"
 )
 
-// chain is the audit in the store. All masters append to it: whoever moves its head has written the next entry.
+// chain is the hash-chained audit log in the store. Any master can append by advancing the head in the same
+// transaction.
 type chain struct {
 	store   *store.Member
 	entries *store.Collection[auth.AuditEntry]
 	head    *store.Collection[auth.AuditHead]
-	// unchained are the entries of masters of format 0.
+	// unchained holds the entries written by format 0 masters.
 	unchained *store.Collection[auth.AuditEntry]
 	kept      uint64
-	// turn is held by the one writer of this master; full asks for prune.
+	// turn serializes the writers on this master. full requests a prune.
 	turn, full chan struct{}
 }
 
@@ -47,7 +48,7 @@ func newChain(m *store.Member) *chain {
 
 func entryKey(sequence uint64) string { return fmt.Sprintf("%012d", sequence) }
 
-// append commits e as the next entry, and tries again while other masters are faster.
+// append commits e as the next entry, retrying on conflicts with other masters.
 func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...store.Op) (int64, error)) (int64, error) {
 	select {
 	case c.turn <- struct{}{}:
@@ -61,7 +62,7 @@ func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...st
 		if errors.Is(err, store.ErrNotFound) {
 			err = nil
 		}
-		// A head that has not moved though its next entry is there is as damaged as one that cannot be read.
+		// The head is damaged if it is unreadable, or if it has not moved although the next entry exists.
 		if errors.Is(err, store.ErrUnreadable) || err == nil && r.Revision == before {
 			r.Value, err = c.rebuildHead(ctx, r.Value)
 		}
@@ -90,17 +91,17 @@ func (c *chain) putHead(revision int64, head auth.AuditHead) store.Op {
 	return c.head.OpUpdate(headKey, revision, head)
 }
 
-// appendAlone writes an entry that comes with no change.
+// appendAlone writes an entry that has no associated change.
 func (c *chain) appendAlone(ctx context.Context, e auth.AuditEntry) error {
 	ctx = store.WithInterceptor(ctx, func(ctx context.Context, commit func(...store.Op) (int64, error)) (int64, error) {
 		return c.append(ctx, e, commit)
 	})
-	_, err := c.store.Commit(ctx, c.head.OpCheck("none", 0)) // holds always
+	_, err := c.store.Commit(ctx, c.head.OpCheck("none", 0)) // this check always passes
 	return err
 }
 
-// rebuildHead is the head as the entries tell it: damage must not keep the cluster from being changed. An entry that
-// cannot be read keeps its number, and is missing in each verdict.
+// rebuildHead reconstructs the head from the entries, so that a damaged head cannot block changes to the cluster. An
+// unreadable entry keeps its sequence number, and Verify reports it as missing.
 func (c *chain) rebuildHead(ctx context.Context, head auth.AuditHead) (auth.AuditHead, error) {
 	rows, _, err := c.entries.List(ctx)
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
@@ -126,10 +127,10 @@ func (c *chain) rebuildHead(ctx context.Context, head auth.AuditHead) (auth.Audi
 	}
 }
 
-// prune takes the oldest entries out of the chain, and removes those that are not within their principal's share. The
-// first one that stays in the chain has the hash of the last one that left.
+// prune removes the oldest entries from the chain and deletes those that exceed their principal's share. The first
+// remaining entry holds the hash of the last removed one.
 func (c *chain) prune(ctx context.Context) error {
-	rows, _, err := c.entries.List(ctx) // before the turn: changes need not wait for it
+	rows, _, err := c.entries.List(ctx) // outside the lock, so that changes are not delayed
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
 		return err
 	}
@@ -146,7 +147,7 @@ func (c *chain) prune(ctx context.Context) error {
 	var ops []store.Op
 	for range auditPruned {
 		old, err := c.entries.GetStale(ctx, entryKey(r.Value.First))
-		if errors.Is(err, store.ErrUnreadable) { // it is not among the rows
+		if errors.Is(err, store.ErrUnreadable) { // not included in rows
 			ops = append(ops, c.entries.OpDelete(old.Key, old.Revision))
 		}
 		r.Value.First++
@@ -154,19 +155,19 @@ func (c *chain) prune(ctx context.Context) error {
 	for _, old := range c.surplus(rows, r.Value.First) {
 		ops = append(ops, c.entries.OpDelete(old.Key, old.Revision))
 	}
-	ops = ops[:min(len(ops), store.MaxTxnOps-1)] // the rest goes next time
-	// As an extra the head is written into a full store too.
+	ops = ops[:min(len(ops), store.MaxTxnOps-1)] // the next prune deletes the rest
+	// Write the head as an extra operation, which is allowed even when the store is full.
 	ctx = store.WithInterceptor(ctx, func(_ context.Context, commit func(...store.Op) (int64, error)) (int64, error) {
 		return commit(c.putHead(r.Revision, r.Value))
 	})
 	_, err = c.store.Commit(ctx, append(ops, c.head.OpCheck("none", 0))...)
 	if errors.Is(err, store.ErrExtraConflict) || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrNotFound) {
-		return nil // another master has written: the next entry asks again
+		return nil // conflict with another master; the next append triggers a retry
 	}
 	return err
 }
 
-// surplus returns the rows before the chain's first entry that are not to be kept, oldest first.
+// surplus returns the rows before the chain's first entry that should be deleted, oldest first.
 func (c *chain) surplus(rows []store.Record[auth.AuditEntry], first uint64) (out []store.Record[auth.AuditEntry]) {
 	newer, outside := map[string]uint64{}, uint64(0)
 	for _, row := range slices.Backward(rows) {
@@ -183,13 +184,13 @@ func (c *chain) surplus(rows []store.Record[auth.AuditEntry], first uint64) (out
 	return out
 }
 
-// Entries returns all that can be read, oldest first. Those that have left the chain have no number.
+// Entries returns all readable entries, oldest first. Entries pruned from the chain have no sequence number.
 func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
 	chained, err := readable(ctx, c.entries)
 	if err != nil {
 		return nil, err
 	}
-	head, _ := c.head.GetStale(ctx, headKey) // if it is lost, all count as chained
+	head, _ := c.head.GetStale(ctx, headKey) // without a head, all entries count as chained
 	for i := range chained {
 		if e := &chained[i]; e.Sequence < head.Value.First {
 			e.Sequence, e.Previous, e.Hash = 0, "", ""
@@ -199,7 +200,7 @@ func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Each keeps its own order, whatever the clocks said.
+	// Merge by time, but preserve the order within each list, since clocks may be wrong.
 	out := make([]auth.AuditEntry, 0, len(chained)+len(old))
 	for _, e := range chained {
 		for len(old) > 0 && !old[0].At.After(e.At) {
@@ -222,7 +223,7 @@ func readable(ctx context.Context, c *store.Collection[auth.AuditEntry]) ([]auth
 	return out, nil
 }
 
-// Verify looks whether all entries are there, unchanged.
+// Verify checks that no entry is missing or modified.
 func (c *chain) Verify(ctx context.Context) (auth.AuditVerdict, error) {
 	before, err := c.head.Get(ctx, headKey)
 	lost := errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable)
@@ -234,10 +235,10 @@ func (c *chain) Verify(ctx context.Context) (auth.AuditVerdict, error) {
 		return auth.AuditVerdict{}, err
 	}
 	after, err := c.head.Get(ctx, headKey)
-	before.Value.First = max(before.Value.First, after.Value.First) // old ones may have gone meanwhile
+	before.Value.First = max(before.Value.First, after.Value.First) // old entries may have been pruned in the meantime
 	v := before.Value.Verify(entries)
 	if lost && err != nil && len(entries) > 0 {
-		v.Problems = append(v.Problems, "the record that says how many entries there are is lost: the next change makes it again")
+		v.Problems = append(v.Problems, "the audit log's head record is missing or unreadable: the next change recreates it")
 	}
 	return v, nil
 }

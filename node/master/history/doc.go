@@ -1,7 +1,5 @@
-// Package history keeps what has happened: what the nodes remember of themselves and
-// what the leader has to say ([History]), and who changed what ([Audit]).
+// Package history stores the events of the nodes and the leader ([History]) and the audit log ([Audit]).
 //
-// A write costs the flash of every master about the same, whatever is in it. So what
-// happens now is told to the watchers at once and goes to the store together with
-// other things soon after; what a node sends twice has its effect once.
+// A write causes about the same flash wear on every master regardless of its size. Events are therefore published to
+// watchers immediately and written to the store in batches. Entries that a node sends twice are deduplicated.
 package history

@@ -21,92 +21,87 @@ import (
 )
 
 const (
-	// clusterPast stands for a node's id: what the leader has to say.
+	// clusterPast is the pseudo node ID under which the leader's events are stored.
 	clusterPast = "cluster"
-	// historyLinger is how long what happens now waits for more that goes to the
-	// store with it: a put costs 35–40 KB of flash on every master, whatever is in
-	// it. historyBurst such puts go after so long, and then one in historyEvery.
+	// historyLinger is how long live events are buffered, because each put writes 35–40 KB to every master's flash
+	// regardless of its size. Puts are also limited to a burst of historyBurst, then one per historyEvery.
 	historyLinger = 2 * time.Second
 	historyBurst  = 30
 	historyEvery  = time.Minute
-	// auditBurst and auditEvery bound the audit entries of one node.
+	// auditBurst and auditEvery rate-limit the audit entries from one node.
 	auditBurst = 100
 	auditEvery = 10 * time.Minute
-	// historyWait bounds what of one node waits for the store, in bytes.
+	// historyWait is the maximum number of bytes buffered per node.
 	historyWait = 256 << 10
-	// historyTurns is how many nodes' backlogs are written at the same time: ten
-	// nodes that return together must not disturb the leader.
+	// historyTurns limits concurrent backlog writes, so that many nodes reconnecting at once do not overload the
+	// leader.
 	historyTurns = 2
-	// historyAgain is the pause after a write that failed.
+	// historyAgain is the retry delay after a failed write.
 	historyAgain = 5 * time.Second
-	// historyDrain is how long the end may take to keep what waits.
+	// historyDrain limits the time spent flushing buffered entries at shutdown.
 	historyDrain = time.Second
 )
 
-// Watchers are those of the API.
+// Watchers publishes events to API clients.
 type Watchers interface {
-	// Past adds what a node remembers; late: it happened before the node was
-	// attached.
+	// Past publishes a node's history entry. late means that the event occurred before the node attached.
 	Past(node string, e workload.Past, late bool)
 }
 
-// Options of a History. All fields without a stated default are needed.
+// Options configures a History. Fields without a stated default are required.
 type Options struct {
 	Store *store.Member
-	// Nodes that belong to the cluster: only theirs is kept.
+	// Nodes are the cluster's members. History is stored only for them.
 	Nodes mirror.Nodes
-	// Leading gives the fence of this master's term, false where another one leads.
+	// Leading returns the fence of this master's term, or false if it is not the leader.
 	Leading func() (fence store.Op, ok bool)
-	// Ready is closed when all mirrors are filled with what was there before.
+	// Ready is closed once all mirrors have completed their initial sync.
 	Ready    <-chan struct{}
 	Watchers Watchers
-	// Audit gets what was done on a node itself.
+	// Audit receives the operations that were performed locally on a node.
 	Audit *Audit
-	// Linger is how long what happens waits for more that goes to the store with it.
-	// Default 2 s.
+	// Linger is how long events are buffered before they are written. The default is 2 s.
 	Linger time.Duration
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// History keeps what has happened on the nodes and in the cluster.
+// History stores node and cluster events.
 type History struct {
 	opts    Options
 	batches *store.Collection[pastBatch]
 	cursors *mirror.Table[pastCursor]
-	// important has what outlives the batches of a node; kept is historyKept, less in tests.
+	// important holds the entries that outlive a node's batches. kept is historyKept, except in tests.
 	important *store.Collection[pastBatch]
 	kept      int
-	// turns has a place for each backlog that is being written; writing is held by
-	// who writes a node's history.
+	// turns is a semaphore for backlog writes. writing is held during each commit.
 	turns   chan struct{}
 	writing sync.Mutex
-	closing bool   // writing's
-	run     string // random for each start
+	closing bool   // guarded by writing
+	run     string // random ID of this run
 	wake    chan struct{}
 	pace    *rate.Limiter
 
 	mu    sync.Mutex
 	nodes map[string]*pastNode
-	// news are the nodes of whom other masters have written.
+	// news holds the nodes whose history other masters have written.
 	news map[string]bool
-	// auditing has a limit for each node.
+	// auditing holds the audit rate limiter of each node.
 	auditing map[string]*rate.Limiter
 }
 
-// pastNode is what this master has of one node and the store may not have yet.
+// pastNode is this master's buffered history for one node.
 type pastNode struct {
 	log string
-	// received is the newest entry, and told the newest that the watchers here know.
+	// received is the latest sequence number received, and told the latest one published to local watchers.
 	received, told uint64
 	pending        []workload.Past
 	bytes          int
-	// doubt is how far the store was before a write that has failed and may be in it all
-	// the same; nil if there was none.
+	// doubt is the stored sequence number before a failed write that may still have been committed, or nil.
 	doubt *uint64
 }
 
-// New starts nothing.
+// New returns a History. It starts no goroutines.
 func New(o Options) *History {
 	if o.Linger == 0 {
 		o.Linger = historyLinger
@@ -121,13 +116,13 @@ func New(o Options) *History {
 	return h
 }
 
-// Mirror is what this master has to follow for it.
+// Mirror returns the mirror that the caller must keep in sync.
 func (h *History) Mirror() mirror.Any { return h.cursors }
 
-// Wake has what is kept looked at soon: a node may be gone.
+// Wake schedules a check for the history of removed nodes.
 func (h *History) Wake() { wake.Up(h.wake) }
 
-// of is a node's; the caller holds mu.
+// of returns the buffer for a node's log, creating it if needed. The caller must hold mu.
 func (h *History) of(id, log string) *pastNode {
 	n := h.nodes[id]
 	if n == nil || n.log != log {
@@ -137,8 +132,8 @@ func (h *History) of(id, log string) *pastNode {
 	return n
 }
 
-// Keep takes what has happened on a node. The watchers are told at once. What is
-// live goes to the store with others soon; a backlog before the answer.
+// Keep accepts history entries from a node and publishes them to watchers immediately. Live entries are buffered; a
+// backlog is written to the store before Keep returns.
 func (h *History) Keep(ctx context.Context, n topology.Node, in workload.History) (workload.HistoryReply, error) {
 	if err := tidyHistory(&in); err != nil {
 		return workload.HistoryReply{}, fmt.Errorf("history of node %s: %w", n.Name, err)
@@ -157,12 +152,12 @@ func (h *History) Keep(ctx context.Context, n topology.Node, in workload.History
 		return workload.HistoryReply{}, ctx.Err()
 	}
 	if err := h.commit(ctx, in.Node); err != nil {
-		return workload.HistoryReply{}, fmt.Errorf("keep history of node %s: %w", n.Name, err)
+		return workload.HistoryReply{}, fmt.Errorf("store history of node %s: %w", n.Name, err)
 	}
 	return h.reply(in.Node, in.Log), nil
 }
 
-// resume tells a node where to go on, as the majority knows it.
+// resume returns the position from which a node should continue sending, based on a quorum read.
 func (h *History) resume(ctx context.Context, in workload.History) (workload.HistoryReply, error) {
 	c, _, err := h.cursor(ctx, in.Node)
 	if err != nil {
@@ -189,8 +184,7 @@ func (h *History) reply(id, log string) workload.HistoryReply {
 	return workload.HistoryReply{Received: max(h.of(id, log).received, at), Acknowledged: at}
 }
 
-// Heard is how far this node's history is in the store, for the answer to a
-// heartbeat.
+// Heard returns how much of a node's history has been received and stored, for the heartbeat reply.
 func (h *History) Heard(id string) workload.HistoryReply {
 	h.mu.Lock()
 	n := h.nodes[id]
@@ -201,8 +195,7 @@ func (h *History) Heard(id string) workload.HistoryReply {
 	return h.reply(id, n.log)
 }
 
-// receive adds what is new to what waits, and tells the watchers. full: no more may
-// wait.
+// receive buffers new entries and publishes them to watchers. full means that the buffer must be flushed.
 func (h *History) receive(n topology.Node, in workload.History) (full bool) {
 	c, _ := h.cursors.Get(in.Node)
 	h.mu.Lock()
@@ -229,21 +222,21 @@ func (h *History) receive(n topology.Node, in workload.History) (full bool) {
 	return full
 }
 
-// publish tells the watchers; late: of what happened before the node was attached.
+// publish sends entries to watchers. late means that they predate the node's session.
 func (h *History) publish(name string, entries []workload.Past, late bool) {
 	for _, e := range entries {
 		h.opts.Watchers.Past(name, e, late)
 	}
 }
 
-// Tell adds a line to the cluster's own history if this master leads; node is a name.
+// Tell records a cluster event if this master is the leader. node is a node name.
 func (h *History) Tell(kind, node, message string) {
 	if _, leads := h.opts.Leading(); !leads {
 		return
 	}
 	h.mu.Lock()
 	p := h.of(clusterPast, clusterPast)
-	if len(p.pending) < 1000 { // else the store takes nothing, and that is what should be mended
+	if len(p.pending) < 1000 { // a longer queue means that the store is failing
 		e := workload.Past{At: h.opts.Now().Round(0).UTC(), Trusted: true, Kind: workload.PastEvent, Topic: kind, Message: validate.Message(message), Data: map[string]string{"node": node}}
 		p.pending = append(p.pending, e)
 		p.bytes += sizeOf(e)
@@ -252,7 +245,7 @@ func (h *History) Tell(kind, node, message string) {
 	wake.Up(h.wake)
 }
 
-// Run writes what waits until ctx ends, and reads what other masters have written.
+// Run flushes buffered entries and publishes those written by other masters until ctx is done.
 func (h *History) Run(ctx context.Context) error {
 	var due <-chan time.Time
 	for {
@@ -261,7 +254,7 @@ func (h *History) Run(ctx context.Context) error {
 		case <-due:
 			due = nil
 			if err := h.commit(ctx, h.waiting()...); err != nil && ctx.Err() == nil {
-				h.opts.Logger.Debug("history waits", "error", err)
+				h.opts.Logger.Debug("cannot store history, retrying", "error", err)
 				due = time.After(historyAgain)
 			}
 		case <-ctx.Done():
@@ -271,7 +264,7 @@ func (h *History) Run(ctx context.Context) error {
 			h.closing = true
 			h.writing.Unlock()
 			if err := h.commit(ctx, h.waiting()...); err != nil {
-				h.opts.Logger.Debug("history not kept; the nodes send theirs again", "error", err)
+				h.opts.Logger.Debug("cannot flush history; nodes will resend their entries", "error", err)
 			}
 			return nil
 		}
@@ -285,7 +278,7 @@ func (h *History) Run(ctx context.Context) error {
 	}
 }
 
-// waiting are the nodes of whom something waits for the store.
+// waiting returns the IDs of the nodes that have buffered entries.
 func (h *History) waiting() []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -298,7 +291,7 @@ func (h *History) waiting() []string {
 	return out
 }
 
-// moved is told of a cursor that has changed, by whichever master.
+// moved is called when any master changes a cursor.
 func (h *History) moved(id string, _, c *pastCursor) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -307,7 +300,7 @@ func (h *History) moved(id string, _, c *pastCursor) {
 		return
 	}
 	n := h.of(id, c.Log)
-	if !mirror.Closed(h.opts.Ready) { // it was there before
+	if !mirror.Closed(h.opts.Ready) { // initial sync, not new entries
 		n.told = c.Sequence
 	}
 	if id != clusterPast && c.Sequence > n.told {
@@ -316,7 +309,7 @@ func (h *History) moved(id string, _, c *pastCursor) {
 	}
 }
 
-// readNews tells the watchers here what came to other masters.
+// readNews publishes the entries that other masters wrote to local watchers.
 func (h *History) readNews(ctx context.Context) {
 	h.mu.Lock()
 	news := h.news
@@ -327,11 +320,11 @@ func (h *History) readNews(ctx context.Context) {
 		if !known {
 			continue
 		}
-		// A watcher hears of a write a moment before this member can read it. Asking the
-		// majority waits for that.
+		// A watch event arrives slightly before the write is readable on this member. A quorum read waits for the
+		// write.
 		c, ok, err := h.cursor(ctx, id)
 		if err != nil {
-			h.opts.Logger.Debug("what happened on a node is told here later", "node", n.Value.Name, "error", err)
+			h.opts.Logger.Debug("cannot read node history cursor, retrying", "node", n.Value.Name, "error", err)
 			h.mu.Lock()
 			h.news[id] = true
 			h.mu.Unlock()
@@ -347,14 +340,14 @@ func (h *History) readNews(ctx context.Context) {
 		h.mu.Unlock()
 		entries, err := h.present(ctx, c, after)
 		if err != nil {
-			h.opts.Logger.Debug("what happened on a node is not told here", "node", n.Value.Name, "error", err)
+			h.opts.Logger.Debug("cannot read node history for watchers", "node", n.Value.Name, "error", err)
 		}
 		h.publish(n.Value.Name, entries, false)
 	}
 }
 
-// audits bounds what one node can bring into the cluster's audit, which keeps only so
-// many entries. The rest stays in the node's own history.
+// audits returns the limiter that keeps one node from flooding the size-limited audit log. Excess entries remain in the
+// node's own history.
 func (h *History) audits(id string) *rate.Limiter {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -366,7 +359,7 @@ func (h *History) audits(id string) *rate.Limiter {
 	return l
 }
 
-// recordAudit gives the cluster's audit what was done on a node itself.
+// recordAudit copies a node's local audit entries to the cluster's audit log.
 func (h *History) recordAudit(id string, entries []workload.Past) {
 	n, _ := h.opts.Nodes.Get(id)
 	for _, e := range entries {

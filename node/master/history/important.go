@@ -10,23 +10,23 @@ import (
 )
 
 const (
-	// importantKept bounds the entries of one node that outlive their batches.
+	// importantKept limits the entries per node that outlive their batches.
 	importantKept = 500
-	// importantAlike bounds those of them that say the same: a container that fails for ever is chatter, too.
+	// importantAlike limits the important entries with the same message, such as those of a crash-looping container.
 	importantAlike = 3
 )
 
-// isImportant holds for errors and alerts, and for what has become of nodes and masters.
+// isImportant reports whether e is an error, an alert or a membership change.
 func isImportant(e workload.Past) bool {
 	return e.Severity == string(workload.SeverityError) || e.Kind == workload.PastAlert ||
 		slices.Contains([]string{"Alert", "NodeRemoved", "NodeRole", "BoardReplaced"}, e.Topic)
 }
 
-// keepImportant adds to a write what is to stay of the batches that it drops.
+// keepImportant extends w to preserve the important entries of the dropped batches.
 func (h *History) keepImportant(ctx context.Context, w *pastWrite, dropped []string) error {
 	var more []workload.Past
 	for _, key := range dropped {
-		b, _ := h.batches.GetStale(ctx, key) // what cannot be read cannot be kept
+		b, _ := h.batches.GetStale(ctx, key) // skip unreadable batches
 		entries, _ := unpack(b.Value.Entries)
 		more = append(more, slices.DeleteFunc(entries, func(e workload.Past) bool { return !isImportant(e) })...)
 	}
@@ -37,7 +37,7 @@ func (h *History) keepImportant(ctx context.Context, w *pastWrite, dropped []str
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrUnreadable) {
 		return err
 	}
-	old, _ := unpack(have.Value.Entries) // the same
+	old, _ := unpack(have.Value.Entries) // likewise
 	var kept []workload.Past
 	alike := map[string]int{}
 	for _, e := range slices.Backward(append(old, more...)) {
@@ -55,9 +55,9 @@ func (h *History) keepImportant(ctx context.Context, w *pastWrite, dropped []str
 	return err
 }
 
-// readImportant is what is left of a node's history from before its oldest batch.
+// readImportant returns a node's preserved entries that predate its oldest batch.
 func (h *History) readImportant(ctx context.Context, id string) []workload.Past {
-	b, _ := h.important.GetStale(ctx, id) // most have none
+	b, _ := h.important.GetStale(ctx, id) // most nodes have none
 	entries, _ := unpack(b.Value.Entries)
 	return entries
 }

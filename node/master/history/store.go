@@ -21,61 +21,59 @@ import (
 )
 
 const (
-	// historyKept bounds what the store has of one node, packed, in bytes: some
-	// 20 000 entries. The oldest batches go first.
+	// historyKept is the maximum compressed size in bytes of a node's history, about 20,000 entries. The oldest batches
+	// are deleted first.
 	historyKept = 1 << 20
-	// historyBatch is the size, packed, from which on a batch gets no more entries.
+	// historyBatch is the compressed size at which a batch is considered full.
 	historyBatch = 24 << 10
-	// historyNodes bounds how many nodes' batches are written at once.
+	// historyNodes limits the number of nodes per transaction.
 	historyNodes = 16
-	// historyTries bounds the attempts to write while another master does.
+	// historyTries limits the write attempts on conflicts with other masters.
 	historyTries = 4
-	// maxPasts and maxPastBytes bound what a node may send at once.
+	// maxPasts and maxPastBytes limit the size of one request from a node.
 	maxPasts     = 4096
 	maxPastBytes = 1 << 20
-	// maxPastData bounds what one entry has beside its message: every master keeps the
-	// newest ones in memory.
+	// maxPastData limits the data fields per entry, because every master keeps recent entries in memory.
 	maxPastData = 16
-	// maxUnpacked bounds a batch that is read.
+	// maxUnpacked limits the decompressed size of a batch.
 	maxUnpacked = 16 << 20
 )
 
 // pastBatch is a record under history/<node>/<number>.
 type pastBatch struct {
-	// Log is the random name of the outbox that the entries are of.
+	// Log is the random name of the outbox that the entries came from.
 	Log   string `json:"log,omitempty"`
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
-	// Entries as JSON, packed with gzip.
+	// Entries is gzip-compressed JSON.
 	Entries []byte `json:"entries"`
 }
 
-// pastCursor is the record under cursors/<node>: how far the store has a node's
-// history. It is written in one transaction with the batch that it moves for, and
-// only by who has read it: a batch that comes twice has its effect once.
+// pastCursor is the record under cursors/<node> that tracks how much of a node's history is stored. It is updated by
+// compare-and-swap in the same transaction as the batch, which makes writes idempotent.
 type pastCursor struct {
 	// Log is the random name of the node's outbox.
 	Log      string `json:"log"`
 	Sequence uint64 `json:"sequence"`
-	// Writer is the master that has written last, by its run.
+	// Writer is the run ID of the master that wrote last.
 	Writer string `json:"writer,omitempty"`
-	// Boots of the log's entries.
+	// Boots lists the boots that the log's entries belong to.
 	Boots []workload.PastBoot `json:"boots,omitempty"`
-	// Next is the number of the next batch, and Began that of the log's first.
+	// Next is the number of the next batch, and Began the number of the current log's first batch.
 	Next    uint64    `json:"next"`
 	Began   uint64    `json:"began,omitempty"`
 	Batches []pastRef `json:"batches"` // oldest first
 }
 
-// pastRef is a batch that is there.
+// pastRef refers to a stored batch.
 type pastRef struct {
 	Number uint64 `json:"n"`
 	Last   uint64 `json:"last"`
 	Bytes  int    `json:"bytes"`
 }
 
-// of is how far the history of a log is known. A cursor that was recreated from batches
-// of an older version does not say of which log it is: the node's present one.
+// of returns the last stored sequence number of a log. A cursor rebuilt from an older version's batches has no log name
+// and is assumed to refer to the node's current log.
 func (c pastCursor) of(log string) uint64 {
 	if c.Log != "" && c.Log != log {
 		return 0
@@ -85,7 +83,7 @@ func (c pastCursor) of(log string) uint64 {
 
 func batchKey(id string, number uint64) string { return fmt.Sprintf("%s/%012d", id, number) }
 
-// commit writes what waits of these nodes, in one transaction for all of them.
+// commit writes the buffered entries of the given nodes, up to historyNodes nodes per transaction.
 func (h *History) commit(ctx context.Context, ids ...string) error {
 	h.writing.Lock()
 	defer h.writing.Unlock()
@@ -98,14 +96,14 @@ func (h *History) commit(ctx context.Context, ids ...string) error {
 	return nil
 }
 
-// pastWrite is what one transaction does for one node.
+// pastWrite is one node's part of a transaction.
 type pastWrite struct {
 	id      string
 	log     string
-	at      uint64 // how far the store is before
+	at      uint64 // stored sequence number before the write
 	entries []workload.Past
-	landed  []workload.Past // with a write that had failed
-	taken   int             // of what waited
+	landed  []workload.Past // committed by an earlier write that returned an error
+	taken   int             // number of buffered entries consumed
 	ops     []store.Op
 }
 
@@ -129,12 +127,12 @@ func (h *History) commitSome(ctx context.Context, ids []string) error {
 			lost = err
 			switch {
 			case errors.Is(err, store.ErrConflict), errors.Is(err, store.ErrExists), errors.Is(err, store.ErrNotFound):
-				continue // another master was faster, or a node is gone
+				continue // another master wrote first, or a node was removed
 			case err != nil:
 				h.doubt(writes)
 				return err
 			}
-			if !h.closing { // then nobody follows any more
+			if !h.closing { // the mirror no longer updates during shutdown
 				lost = h.cursors.Wait(ctx, revision)
 			}
 		}
@@ -143,10 +141,10 @@ func (h *History) commitSome(ctx context.Context, ids []string) error {
 		}
 		return lost
 	}
-	return fmt.Errorf("%w (%d times)", lost, historyTries)
+	return fmt.Errorf("%w (after %d attempts)", lost, historyTries)
 }
 
-// doubt notes that nobody knows whether these writes are in the store.
+// doubt records that the outcome of these writes is unknown.
 func (h *History) doubt(writes []pastWrite) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -157,11 +155,11 @@ func (h *History) doubt(writes []pastWrite) {
 	}
 }
 
-// dropStored leaves out what is in the store already.
+// dropStored removes from w the entries that are already stored.
 func (h *History) dropStored(ctx context.Context, w *pastWrite, c store.Record[pastCursor], doubt *uint64) error {
 	own := doubt != nil && c.Value.Writer == h.run
 	landed := func(e workload.Past) bool { return own && e.Sequence > *doubt && e.Sequence <= w.at }
-	if w.id == clusterPast && doubt != nil { // its lines have no numbers before they are written
+	if w.id == clusterPast && doubt != nil { // cluster events get sequence numbers only when written
 		have, err := h.present(ctx, c, *doubt)
 		if err != nil {
 			return err
@@ -175,7 +173,8 @@ func (h *History) dropStored(ctx context.Context, w *pastWrite, c store.Record[p
 	return nil
 }
 
-// write prepares what waits of one node; fresh: the mirror may know too little.
+// write prepares the write of one node's buffered entries. If fresh is set, the cursor is read from the store because
+// the mirror may be stale.
 func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, error) {
 	c, _ := h.cursors.Get(id)
 	if fresh {
@@ -187,7 +186,7 @@ func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, 
 	if _, member := h.opts.Nodes.Get(id); !member && id != clusterPast {
 		h.mu.Lock()
 		delete(h.auditing, id)
-		delete(h.nodes, id) // nobody asks for the history of a node that is gone
+		delete(h.nodes, id) // discard the history of a removed node
 		h.mu.Unlock()
 		return pastWrite{}, nil
 	}
@@ -203,7 +202,7 @@ func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, 
 	if err := h.dropStored(ctx, &w, c, doubt); err != nil {
 		return w, err
 	}
-	if id == clusterPast { // each leader goes on with the numbers
+	if id == clusterPast { // continue the previous leader's numbering
 		for k := range w.entries {
 			w.entries[k].Sequence = w.at + 1 + uint64(k)
 		}
@@ -214,8 +213,7 @@ func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, 
 	return w, h.prepare(ctx, &w, c)
 }
 
-// prepare makes the operations: the batch, the cursor, and the end of the oldest
-// batches.
+// prepare builds the operations that write the batch, advance the cursor and delete the oldest batches.
 func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[pastCursor]) error {
 	next := c.Value
 	next.Batches = slices.Clone(next.Batches)
@@ -270,7 +268,7 @@ func sizes(refs []pastRef) (n int) {
 	return n
 }
 
-// written takes what was written out of what waits.
+// written removes committed entries from the buffer.
 func (h *History) written(w pastWrite) {
 	h.mu.Lock()
 	if n := h.nodes[w.id]; n != nil && n.log == w.log {
@@ -300,21 +298,21 @@ func unpack(packed []byte) ([]workload.Past, error) {
 	return out, json.NewDecoder(io.LimitReader(z, maxUnpacked)).Decode(&out)
 }
 
-// tidyHistory bounds what a node says.
+// tidyHistory validates the history that a node sent and truncates long fields.
 func tidyHistory(in *workload.History) error {
 	if in.Log == "" || len(in.Log) > 64 || len(in.Entries) > maxPasts {
-		return topology.Invalidf("a log of %d bytes, %d entries", len(in.Log), len(in.Entries))
+		return topology.Invalidf("invalid log name (%d bytes) or too many entries (%d)", len(in.Log), len(in.Entries))
 	}
 	size, last := 0, uint64(0)
 	for k := range in.Entries {
 		e := &in.Entries[k]
 		if e.Sequence <= last {
-			return topology.Invalidf("entry %d follows %d", e.Sequence, last)
+			return topology.Invalidf("entry %d is out of order: it follows entry %d", e.Sequence, last)
 		}
 		last = e.Sequence
 		e.Message, e.Topic, e.Severity, e.Kind, e.Boot = validate.Message(e.Message), topology.Shorten(e.Topic), topology.Shorten(e.Severity), topology.Shorten(e.Kind), topology.Shorten(e.Boot)
 		if len(e.Data) > maxPastData {
-			return topology.Invalidf("entry %d has %d data, at most %d", e.Sequence, len(e.Data), maxPastData)
+			return topology.Invalidf("entry %d has %d data fields: the limit is %d", e.Sequence, len(e.Data), maxPastData)
 		}
 		data := e.Data
 		e.Data = nil
@@ -330,12 +328,12 @@ func tidyHistory(in *workload.History) error {
 		size += sizeOf(*e)
 	}
 	if size > maxPastBytes {
-		return topology.Invalidf("%d bytes, at most %d", size, maxPastBytes)
+		return topology.Invalidf("entries total %d bytes: the limit is %d", size, maxPastBytes)
 	}
 	return nil
 }
 
-// sizeOf is about what an entry has as JSON.
+// sizeOf estimates the size of an entry as JSON.
 func sizeOf(e workload.Past) int {
 	n := 128 + len(e.Message) + len(e.Topic)
 	for k, v := range e.Data {
@@ -344,7 +342,7 @@ func sizeOf(e workload.Past) int {
 	return n
 }
 
-// forget removes what is left of nodes that are gone. Only the leader does.
+// forget deletes the history of removed nodes. Only the leader calls it.
 func (h *History) forget(ctx context.Context, fence store.Op) {
 	for _, c := range h.cursors.All() {
 		if _, ok := h.opts.Nodes.Get(c.Key); ok || c.Key == clusterPast {
@@ -358,13 +356,13 @@ func (h *History) forget(ctx context.Context, fence store.Op) {
 			ops = append(ops, h.batches.OpDelete(batchKey(c.Key, r.Number), store.AnyRevision))
 		}
 		if _, err := h.opts.Store.Commit(ctx, ops...); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrExists) {
-			h.opts.Logger.Warn("the history of a removed node is not removed", "node", c.Key, "error", err)
+			h.opts.Logger.Warn("cannot delete history of removed node", "node", c.Key, "error", err)
 		}
 	}
 }
 
-// cursor reads a node's cursor as the majority knows it; ok: there is a record. One that
-// cannot be read is recreated from the batches.
+// cursor reads a node's cursor with a quorum read; ok reports whether it exists. An unreadable cursor is rebuilt from
+// the batches.
 func (h *History) cursor(ctx context.Context, id string) (c store.Record[pastCursor], ok bool, err error) {
 	c, err = h.cursors.Collection.Get(ctx, id)
 	switch {
@@ -376,15 +374,14 @@ func (h *History) cursor(ctx context.Context, id string) (c store.Record[pastCur
 	return c, err == nil, err
 }
 
-// rebuild returns what the batches that can be read say of a node's cursor, which was
-// written last at a revision.
+// rebuild reconstructs a node's cursor from its readable batches. revision is the revision of the damaged cursor.
 func (h *History) rebuild(ctx context.Context, id string, revision int64) (pastCursor, error) {
 	rows, _, err := store.NewCollection[pastBatch](h.opts.Store, "history/"+id, "history").List(ctx)
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
-		return pastCursor{}, fmt.Errorf("find out how far the history of node %s is kept: %w", id, err)
+		return pastCursor{}, fmt.Errorf("rebuild history cursor of node %s: %w", id, err)
 	}
-	// Each batch came with a write of the cursor, so all their numbers are below its
-	// revision, also those of batches that cannot be read.
+	// Every batch was written together with the cursor, so all batch numbers, including those of unreadable batches,
+	// are below the cursor's revision.
 	c := pastCursor{Next: uint64(revision)}
 	for _, r := range rows {
 		number, err := strconv.ParseUint(r.Key, 10, 64)
@@ -401,7 +398,7 @@ func (h *History) rebuild(ctx context.Context, id string, revision int64) (pastC
 	return c, nil
 }
 
-// present returns what the store has of a node's present log behind a sequence.
+// present returns the stored entries of a node's current log that follow the sequence number after.
 func (h *History) present(ctx context.Context, c store.Record[pastCursor], after uint64) ([]workload.Past, error) {
 	now := c
 	now.Value.Batches = slices.DeleteFunc(slices.Clone(c.Value.Batches), func(r pastRef) bool { return r.Number < c.Value.Began || r.Last <= after })
@@ -409,10 +406,8 @@ func (h *History) present(ctx context.Context, c store.Record[pastCursor], after
 	return slices.DeleteFunc(entries, func(e workload.Past) bool { return e.Sequence <= after }), err
 }
 
-// read returns what the store has of a node, oldest first: at least the newest limit
-// entries, by whole batches, so that a long history does not fill the memory of who
-// asks for a page of it. A batch that cannot be read is left out: it must not hide the
-// others, nor the history of other nodes.
+// read returns at least the newest limit entries of a node, oldest first. It loads only the batches it needs, to bound
+// memory use. It skips unreadable batches, so that they do not hide the remaining history.
 func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit int) ([]workload.Past, error) {
 	var out []workload.Past
 	for _, r := range slices.Backward(c.Value.Batches) {
@@ -421,14 +416,14 @@ func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit in
 		}
 		b, err := h.batches.GetStale(ctx, batchKey(c.Key, r.Number))
 		if errors.Is(err, store.ErrNotFound) {
-			continue // it went meanwhile
+			continue // deleted concurrently
 		}
 		if err != nil && !errors.Is(err, store.ErrUnreadable) {
 			return out, err
 		}
 		entries, unpackErr := unpack(b.Value.Entries)
 		if err := cmp.Or(err, unpackErr); err != nil {
-			h.opts.Logger.Error("a part of a node's history cannot be read and is left out", "node", c.Key, "last", r.Last, "error", err)
+			h.opts.Logger.Error("skipping unreadable batch of node history", "node", c.Key, "last", r.Last, "error", err)
 			continue
 		}
 		out = append(entries, out...)
@@ -436,15 +431,14 @@ func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit in
 	return out, nil
 }
 
-// Remembered is one thing that happened, and where: the name of a node, or empty.
+// Remembered is a history entry with the name of its node, which is empty for cluster-wide events.
 type Remembered struct {
 	Node string
 	workload.Past
 }
 
-// Remember returns what the store has of a node by its name or id, or of all for
-// "", since a time, oldest first; of each node at least the newest limit entries.
-// Times are corrected as far as is known.
+// Remember returns the stored entries since the given time, oldest first, including at least the newest limit entries
+// of each node. node is a name or ID, or "" for all nodes. Timestamps are corrected where the clock error is known.
 func (h *History) Remember(ctx context.Context, node string, since time.Time, limit int) ([]Remembered, error) {
 	var out []Remembered
 	for _, c := range h.cursors.All() {

@@ -1,8 +1,7 @@
-// Package membership decides which nodes are masters and which of these vote: it keeps the
-// members of the store in line with the nodes' roles, gives a place to who comes, moves
-// who has another address, replaces who is lost, and refuses what would cost the quorum
-// or the data.
+// Package membership decides which nodes are masters and which masters vote. It reconciles the store's members with the
+// nodes' roles: it adds new masters, updates changed addresses, replaces lost masters, and rejects changes that would
+// lose quorum or data.
 //
-// Only the leader changes anything ([Manager.Lead]), one thing at a time, because each
-// change of the members moves the majority that the next one needs.
+// Only the leader changes the membership ([Manager.Lead]). It makes one change at a time, because each change affects
+// the quorum that the next one needs.
 package membership

@@ -13,72 +13,67 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Cluster is what the rest of the control plane does for the masters' seats.
+// Cluster is the part of the control plane that a Manager depends on.
 type Cluster interface {
-	// ChangeNode writes a node's record and returns once the mirror has it.
+	// ChangeNode updates a node's record and waits until the mirror reflects the change.
 	ChangeNode(ctx context.Context, id string, change func(*topology.Node) error, opts ...store.WriteOption) (topology.Node, error)
-	// LastHeard is nil for a node that is heard of now.
+	// LastHeard returns when a node was last seen, or nil if it is currently in contact.
 	LastHeard(n topology.Node) *time.Time
-	// HasBadLinks reports whether the alert of a node's links stands.
+	// HasBadLinks reports whether the node has an active degraded-link alert.
 	HasBadLinks(node string) bool
-	// MayHold says why a node's piccolo is too old for what masters hold.
+	// MayHold returns an error if a node's version is too old for the data that masters store.
 	MayHold(n topology.Node) error
-	// Raise keeps an alert until Clear takes it away.
+	// Raise activates an alert until Clear is called.
 	Raise(ctx context.Context, a workload.Alert) (stands bool)
 	Clear(ctx context.Context, kind, node string) (gone bool)
 }
 
-// Options of a Manager. All fields without a stated default are needed.
+// Options configures a Manager. Fields without a stated default are required.
 type Options struct {
 	Store *store.Member
-	// Config is the cluster's, false where it cannot be read.
+	// Config returns the cluster configuration, or false if it is unreadable.
 	Config  func() (config topology.Config, ok bool)
 	Nodes   mirror.Nodes
 	Cluster Cluster
-	// Fresh returns when the mirrors hold everything that any master had acknowledged.
+	// Fresh blocks until the mirrors reflect every write that any master has acknowledged.
 	Fresh func(ctx context.Context) error
-	// Tell adds a line to the cluster's log and its history; node is a name.
+	// Tell records an event in the cluster's log and history. node is a node name.
 	Tell func(kind, node, message string)
-	// SeatLimit is how long a new master is waited for that does not take its seat.
-	// Default 10 min.
+	// SeatLimit is how long a new master may take to join the store. The default is 10 min.
 	SeatLimit time.Duration
-	// ReplaceAfter stands in the place of the topology's. Only in tests.
+	// ReplaceAfter overrides the topology's setting in tests.
 	ReplaceAfter time.Duration
-	// PairPatience is how long two masters that vote stay so. Default 10 s. Only
-	// in tests.
+	// PairPatience is how long a two-master cluster keeps two voters. The default is 10 s; only tests change it.
 	PairPatience time.Duration
 	Now          func() time.Time
 	Logger       *slog.Logger
 }
 
-// Manager keeps the masters' seats. Its exported methods may be called by many
-// goroutines at once.
+// Manager manages the membership of the store. It is safe for concurrent use.
 type Manager struct {
 	opts Options
-	// wake asks for another look at the store's members.
+	// wake triggers a reconciliation.
 	wake chan struct{}
 }
 
-// New starts nothing.
+// New returns a Manager. It starts no goroutines.
 func New(o Options) *Manager {
 	o.SeatLimit, o.PairPatience = cmp.Or(o.SeatLimit, seatLimit), cmp.Or(o.PairPatience, pairPatience)
 	return &Manager{opts: o, wake: make(chan struct{}, 1)}
 }
 
-// Wake has the leader look at the store's members soon: a node or the cluster's
-// configuration is another one.
+// Wake schedules a reconciliation after a node or the cluster configuration has changed.
 func (m *Manager) Wake() { wake.Up(m.wake) }
 
-// leaderTerm is one term of this master as the leader; see package master.
+// leaderTerm holds the state of one term as leader; see package master.
 type leaderTerm struct {
 	m    *Manager
 	term store.Term
-	// losses is this leader's clock of how long nodes are lost, joiners of how long
-	// masters are waited for, and began when they were set to zero.
+	// losses tracks how long nodes have been lost, and joiners how long new masters have been joining. Both measure
+	// from began.
 	losses  topology.Losses
 	joiners topology.Joiners
 	began   time.Time
-	// pair is since when two masters vote and are all there are, zero if they are
-	// not.
+	// pair is the time since which the cluster has had exactly two masters, both voting, or zero.
 	pair time.Time
 }

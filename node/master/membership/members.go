@@ -16,38 +16,35 @@ import (
 )
 
 const (
-	// membersPause before the leader looks again at members that are on their
-	// way to where they should be: a learner that catches up tells nobody.
+	// membersPause is the polling interval while members are in transition. No event signals that a learner has caught
+	// up.
 	membersPause = time.Second
-	// membersAgain is the pause before a change is tried again that was refused.
+	// membersAgain is the retry delay after a rejected change.
 	membersAgain = 3 * time.Second
-	// seatLimit is how long a new master is waited for: a slow board needs a minute
-	// to fetch all data.
+	// seatLimit is how long a new master may take to join. A slow board needs a minute to fetch all data.
 	seatLimit = 10 * time.Minute
-	// membersTimeout bounds one look and the change that follows.
+	// membersTimeout limits one reconciliation, including its change.
 	membersTimeout = 10 * time.Second
 )
 
-// AddMember makes room for a new master among the members of the store, and
-// returns the peer addresses of the others. It follows as a learner until it
-// has caught up. One that has lost what it knew as a member gives its old seat
-// up first, also where it had not caught up: it would have forgotten what it
-// promised, and the leader counts on what it has acknowledged.
+// AddMember adds a new master to the store as a learner and returns the peer addresses of the other members. If lost is
+// set, the master has lost its data and its old membership is removed first, even that of a learner, because the leader
+// relies on the votes and log entries that the old member acknowledged.
 func (m *Manager) AddMember(ctx context.Context, master, peerAddress string, lost bool) ([]string, error) {
 	if lost {
 		if err := m.opts.Store.Remove(ctx, master); err != nil {
-			return nil, fmt.Errorf("take the seat of %s from it, because its data are lost: %w", m.opts.Nodes.NameOf(master), err)
+			return nil, fmt.Errorf("remove old store membership of %s, which lost its data: %w", m.opts.Nodes.NameOf(master), err)
 		}
 	}
 	err := m.opts.Store.AddLearner(ctx, master, peerAddress)
-	if errors.Is(err, store.ErrConflict) { // the address may be that of a master that is gone
+	if errors.Is(err, store.ErrConflict) { // the address may belong to a former master
 		peers, asked := m.opts.Store.Peers(ctx)
 		if err = errors.Join(asked, m.releaseAddress(ctx, peers, peerAddress, err)); err == nil {
 			err = m.opts.Store.AddLearner(ctx, master, peerAddress)
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("take a seat for %s: %w", m.opts.Nodes.NameOf(master), err)
+		return nil, fmt.Errorf("add %s to the store: %w", m.opts.Nodes.NameOf(master), err)
 	}
 	wake.Up(m.wake)
 	peers, err := m.opts.Store.Peers(ctx)
@@ -63,9 +60,8 @@ func (m *Manager) AddMember(ctx context.Context, master, peerAddress string, los
 	return out, nil
 }
 
-// Lead keeps the store's members in line with the masters, and the masters
-// with what the cluster wants of them, until ctx ends, or the term. One change at a
-// time; what is refused now is tried again.
+// Lead reconciles the store's members with the masters, and the masters with the cluster configuration, until ctx is
+// done or the term ends. It makes one change at a time and retries rejected changes.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	o := &leaderTerm{m: m, term: term, began: time.Now()}
 	told := ""
@@ -78,7 +74,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 			told = ""
 		case ctx.Err() == nil && err.Error() != told:
 			told = err.Error()
-			o.m.opts.Logger.Warn("masters not changed, trying again", "error", err)
+			o.m.opts.Logger.Warn("cannot reconcile masters, retrying", "error", err)
 		}
 		if !loop.Wait(ctx, o.m.wake, again) {
 			return nil
@@ -86,8 +82,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	}
 }
 
-// reconcile makes one change at most, and returns when to look again although nobody
-// asks for it; 0 for never.
+// reconcile makes at most one change. It returns the delay until the next run, or 0 to wait for an event.
 func (o *leaderTerm) reconcile(ctx context.Context) (again time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, membersTimeout)
 	defer cancel()
@@ -96,7 +91,7 @@ func (o *leaderTerm) reconcile(ctx context.Context) (again time.Duration, err er
 		return membersPause, err
 	}
 	if slices.ContainsFunc(peers, func(p store.Peer) bool { return p.Health == nil }) {
-		return membersPause, nil // only who leads hears from them all
+		return membersPause, nil // only the leader has the health of all members
 	}
 	if err := o.updateSeats(ctx, peers); err != nil {
 		return membersAgain, err
@@ -133,11 +128,11 @@ func (o *leaderTerm) reconcile(ctx context.Context) (again time.Duration, err er
 	return again, held
 }
 
-// updateSeats brings the nodes' records in line with the store, and with what their programs understand.
+// updateSeats syncs each node record with the node's store membership and the format that its binary supports.
 func (o *leaderTerm) updateSeats(ctx context.Context, peers []store.Peer) error {
 	for _, r := range o.m.opts.Nodes.All() {
 		seat := seatOf(r.Value, peers)
-		older := r.Value.FormatOf != "" && r.Value.FormatOf != r.Value.Version // and its own master has written that
+		older := r.Value.FormatOf != "" && r.Value.FormatOf != r.Value.Version // an older master on the node itself wrote the record
 		if seat == r.Value.Seat && !older {
 			continue
 		}
@@ -148,13 +143,13 @@ func (o *leaderTerm) updateSeats(ctx context.Context, peers []store.Peer) error 
 			return nil
 		}, store.WithTerm(o.term))
 		if err != nil && !errors.Is(err, store.ErrNotFound) {
-			return fmt.Errorf("tell the seat of %s: %w", r.Value.Name, err)
+			return fmt.Errorf("update membership of %s: %w", r.Value.Name, err)
 		}
 	}
 	return nil
 }
 
-// seatOf is what the store's members say of a node.
+// seatOf derives a node's membership state from the store's members.
 func seatOf(n topology.Node, peers []store.Peer) topology.Seat {
 	i := slices.IndexFunc(peers, func(p store.Peer) bool { return p.Name == n.ID })
 	switch {
@@ -168,9 +163,8 @@ func seatOf(n topology.Node, peers []store.Peer) topology.Seat {
 	return topology.SeatNone
 }
 
-// removeMember takes away the place of one who is no master any more. held is why one of them
-// keeps it for now: while a voter is missing, the others need its vote. So those who do
-// not answer go first.
+// removeMember removes one store member that is no longer a master. Unreachable members are removed first, because the
+// votes of the others are needed while a voter is down. held is the reason why a member cannot be removed yet.
 func (o *leaderTerm) removeMember(ctx context.Context, peers []store.Peer) (did bool, held, err error) {
 	var leaving []store.Peer
 	for _, p := range peers {
@@ -193,15 +187,15 @@ func (o *leaderTerm) removeMember(ctx context.Context, peers []store.Peer) (did 
 			continue
 		}
 		if err == nil {
-			o.m.opts.Logger.Info("a member of the store was no master any more and has gone", "member", p.Name)
+			o.m.opts.Logger.Info("removed former master from the store", "member", p.Name)
 		}
 		return err == nil, nil, err
 	}
 	return false, held, nil
 }
 
-// placeMember gives a learner that has caught up its vote where one is due. settled:
-// nothing is on its way that would tell nobody when it arrives.
+// placeMember promotes a caught-up learner if another voter is needed. settled means that no transition is in progress
+// that would require polling.
 func (o *leaderTerm) placeMember(ctx context.Context, peers []store.Peer) (did, settled bool, err error) {
 	if moved, err := o.moveMember(ctx, peers); moved || err != nil {
 		return true, false, err
@@ -225,17 +219,16 @@ func (o *leaderTerm) placeMember(ctx context.Context, peers []store.Peer) (did, 
 	case errors.Is(err, store.ErrNotCaughtUp):
 		return false, false, nil
 	case errors.Is(err, store.ErrQuorumAtRisk) && voters == 1:
-		return false, !coming, nil // the third one has to catch up first
+		return false, !coming, nil // the third master must catch up first
 	case err != nil:
 		return false, false, err
 	}
-	o.m.opts.Logger.Info("a master has its vote", "node", o.m.opts.Nodes.NameOf(learner), "voters", voters+1)
+	o.m.opts.Logger.Info("master promoted to voter", "node", o.m.opts.Nodes.NameOf(learner), "voters", voters+1)
 	return true, false, nil
 }
 
-// staysMember reports whether a member of the store is to stay one. The mirror of a
-// leader that has just been elected may lack the newest masters, and it lacks those
-// whose record cannot be read: what it says against one is asked again.
+// staysMember reports whether a store member should remain one. A negative result from the mirror is confirmed against
+// the store, because the mirror omits unreadable records and may be stale after an election.
 func (o *leaderTerm) staysMember(ctx context.Context, id string) (bool, error) {
 	if r, ok := o.m.opts.Nodes.Get(id); ok && staysMaster(r.Value) {
 		return true, nil
@@ -251,20 +244,19 @@ func staysMaster(n topology.Node) bool {
 	return n.Role == topology.RoleMaster && n.Status != topology.StatusTerminating
 }
 
-// SetRole makes a sub a master, or a master a sub; a lost master too, which then
-// comes back as one. The node takes its new role when it obeys the plan that
-// follows.
+// SetRole promotes a sub or demotes a master. A lost master can be demoted too, and returns as a sub. The node assumes
+// its new role when it applies its next plan.
 func (m *Manager) SetRole(ctx context.Context, id string, role topology.Role) (n topology.Node, err error) {
 	change := func(n *topology.Node) error {
 		if n.Role == role {
 			return nil
 		}
 		if n.Status != topology.StatusReady && (role == topology.RoleMaster || !n.Lost()) {
-			return fmt.Errorf("make node %s a %s: %w: it is %s, and must be Ready: `piccolo status` says what to do", n.Name, role, topology.ErrTransition, n.Status)
+			return fmt.Errorf("make node %s a %s: %w: the node is %s but must be Ready: run `piccolo status` for details", n.Name, role, topology.ErrTransition, n.Status)
 		}
 		if role == topology.RoleMaster {
 			if n.TunnelIP != "" {
-				return fmt.Errorf("make node %s a master: %w: it is behind a router, and all boards must reach a master", n.Name, topology.ErrTransition)
+				return fmt.Errorf("make node %s a master: %w: the node is behind a router, but a master must be reachable from all nodes", n.Name, topology.ErrTransition)
 			}
 			if err := m.opts.Cluster.MayHold(*n); err != nil {
 				return fmt.Errorf("make node %s a master: %w", n.Name, err)
@@ -283,7 +275,7 @@ func (m *Manager) SetRole(ctx context.Context, id string, role topology.Role) (n
 	return n, err
 }
 
-// demote makes one attempt to write that a master is a sub.
+// demote makes one attempt to change a master's role to sub.
 func (m *Manager) demote(ctx context.Context, id string, change func(*topology.Node) error) (topology.Node, error) {
 	r, err := m.opts.Nodes.Collection.Get(ctx, id)
 	if err != nil {
@@ -300,19 +292,18 @@ func (m *Manager) demote(ctx context.Context, id string, change func(*topology.N
 	return n, m.opts.Nodes.Commit(ctx, append(rest, m.opts.Nodes.Collection.OpUpdate(id, r.Revision, n))...)
 }
 
-// mayStaySub refuses to make a master a sub that self-repair would make a master
-// again at once.
+// mayStaySub rejects the demotion of a master that self-repair would promote again immediately.
 func (m *Manager) mayStaySub(n topology.Node) error {
 	config, _ := m.opts.Config()
 	left := slices.DeleteFunc(m.opts.Nodes.Masters(), func(o topology.Node) bool { return o.ID == n.ID })
 	if n.Role != topology.RoleMaster || n.Labels[topology.MasterEligible] != "true" || len(left) >= config.Masters {
 		return nil
 	}
-	return fmt.Errorf("make node %s a sub: %w: the cluster keeps %d masters and would make it one again: first `piccolo node label %s %s-`, or a smaller `masters` by `piccolo topology apply`",
+	return fmt.Errorf("make node %s a sub: %w: the cluster is configured for %d masters and would promote the node again: first run `piccolo node label %s %s-`, or lower `masters` with `piccolo topology apply`",
 		n.Name, topology.ErrTransition, config.Masters, n.Name, topology.MasterEligible)
 }
 
-// withRole gives n its role; reason is empty where a person has decided it.
+// withRole sets n's role. reason is empty if the user requested the change.
 func withRole(n *topology.Node, role topology.Role, reason string) {
 	n.Role, n.RoleReason = role, reason
 	if role == topology.RoleMaster {
@@ -320,10 +311,10 @@ func withRole(n *topology.Node, role topology.Role, reason string) {
 	}
 }
 
-// PublishRole tells the watchers of every master what a node becomes, and where it is.
+// PublishRole records events for changes to a node's role and membership, and to a master's address.
 func (m *Manager) PublishRole(old, new topology.Node) {
 	if old.Role != new.Role {
-		message := "is to be a " + string(new.Role)
+		message := "role changed to " + string(new.Role)
 		if new.RoleReason != "" {
 			message += ": " + new.RoleReason
 		}
@@ -338,28 +329,27 @@ func (m *Manager) PublishRole(old, new topology.Node) {
 				voters++
 			}
 		}
-		m.opts.Tell("MasterVotes", new.Name, fmt.Sprintf("takes part in the store: %d masters vote", voters))
+		m.opts.Tell("MasterVotes", new.Name, fmt.Sprintf("became a voter (voting masters: %d)", voters))
 	case new.Seat == topology.SeatStandby:
-		m.opts.Tell("MasterFollows", new.Name, "holds all data now, without a vote")
+		m.opts.Tell("MasterFollows", new.Name, "became a standby: it has all data but no vote")
 	}
 	if new.Role == topology.RoleMaster && old.IP != "" && new.IP != old.IP {
-		m.opts.Tell("MasterMoved", new.Name, fmt.Sprintf("is at %s now, not at %s any more", workload.HostPort(new.IP, new.APIPort), old.IP))
+		m.opts.Tell("MasterMoved", new.Name, fmt.Sprintf("address changed to %s (was %s)", workload.HostPort(new.IP, new.APIPort), old.IP))
 	}
 }
 
-// MayRemove refuses the removal of a master without which the store would have no
-// quorum, or no data. rest goes into the write that lets it go: it fails with
-// ErrConflict if one of the masters that are counted on goes at the same time.
+// MayRemove returns an error if removing a master would lose the store's quorum or data. The caller must include rest
+// in the removal transaction, which then fails with ErrConflict if one of the remaining voters is removed concurrently.
 func (m *Manager) MayRemove(ctx context.Context, n topology.Node) (rest []store.Op, err error) {
 	if n.Role != topology.RoleMaster {
 		return nil, nil
 	}
 	if err := m.opts.Fresh(ctx); err != nil {
-		return nil, fmt.Errorf("let master %s go: %w", n.Name, err)
+		return nil, fmt.Errorf("remove master %s: %w", n.Name, err)
 	}
 	peers, err := m.opts.Store.Peers(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("let master %s go: %w", n.Name, err)
+		return nil, fmt.Errorf("remove master %s: %w", n.Name, err)
 	}
 	votes, reached, standby := false, 0, ""
 	for _, p := range peers {
@@ -371,7 +361,7 @@ func (m *Manager) MayRemove(ctx context.Context, n topology.Node) (rest []store.
 			}
 		case p.Name == n.ID:
 			votes = true
-		case ok && staysMaster(r.Value): // others that vote are on their way out
+		case ok && staysMaster(r.Value): // any other voters are being removed
 			rest = append(rest, m.opts.Nodes.Collection.OpCheck(r.Key, r.Revision))
 			if m.opts.Cluster.LastHeard(r.Value) == nil {
 				reached++
@@ -383,26 +373,26 @@ func (m *Manager) MayRemove(ctx context.Context, n topology.Node) (rest []store.
 	case !votes:
 		return nil, nil
 	case left == 0 && standby != "":
-		return nil, fmt.Errorf("let master %s go: %w: its standby %s has no vote: a third master makes it one that can go (`piccolo node promote NODE`)", n.Name, topology.ErrNeeded, standby)
+		return nil, fmt.Errorf("remove master %s: %w: its standby %s has no vote: add a third master first (`piccolo node promote NODE`)", n.Name, topology.ErrNeeded, standby)
 	case left == 0:
-		return nil, fmt.Errorf("let master %s go: %w: it alone holds the cluster's data: `systemctl stop piccolo && piccolo reset` on it ends the cluster; two more masters make it one that can go", n.Name, topology.ErrNeeded)
+		return nil, fmt.Errorf("remove master %s: %w: it has the only copy of the cluster's data: add two more masters first, or run `systemctl stop piccolo && piccolo reset` on it to delete the cluster", n.Name, topology.ErrNeeded)
 	case reached <= left/2:
-		return nil, fmt.Errorf("let master %s go: %w: of the %d others that vote only %d are reached, and %d are needed: bring them back first", n.Name, topology.ErrNeeded, left, reached, left/2+1)
+		return nil, fmt.Errorf("remove master %s: %w: of the %d other voters, only %d can be reached and quorum requires %d: bring the others back online first", n.Name, topology.ErrNeeded, left, reached, left/2+1)
 	}
 	return rest, nil
 }
 
 const (
-	// pairPatience is how long two masters that vote must have been all there are,
-	// and well, before one gives its vote up: another may be on its way.
+	// pairPatience is how long a cluster must have exactly two healthy voters before one becomes a standby. A third
+	// master may be about to join.
 	pairPatience = 10 * time.Second
-	// pairPause before they are looked at again.
+	// pairPause is the polling interval during that time.
 	pairPause = time.Second
 )
 
-// demoteSecondVoter makes the second of two masters a standby: while both vote, neither can be
-// lost. The store removes it, and the node takes a seat again by itself, as a
-// learner. again is when to look again, 0 for never.
+// demoteSecondVoter turns the second of two masters into a standby, because with two voters the loss of either one
+// loses quorum. The master is removed from the store and rejoins by itself as a learner. again is the delay until the
+// next check, or 0 for none.
 func (o *leaderTerm) demoteSecondVoter(ctx context.Context, peers []store.Peer) (again time.Duration, err error) {
 	second, two, well := o.secondOfTwo(peers)
 	switch {
@@ -419,16 +409,16 @@ func (o *leaderTerm) demoteSecondVoter(ctx context.Context, peers []store.Peer) 
 		return pairPause, nil
 	}
 	o.pair = time.Time{}
-	o.m.opts.Logger.Info("of two masters one votes: the other gives its vote up and becomes a standby", "node", o.m.opts.Nodes.NameOf(second))
+	o.m.opts.Logger.Info("demoting second master to standby: a two-master cluster has one voter", "node", o.m.opts.Nodes.NameOf(second))
 	if err := o.m.opts.Store.Remove(ctx, second); err != nil {
 		return 0, fmt.Errorf("make %s a standby: %w", o.m.opts.Nodes.NameOf(second), err)
 	}
-	o.m.opts.Tell("MasterYields", o.m.opts.Nodes.NameOf(second), "gives its vote up and follows as a standby: of two masters that vote neither can be lost")
+	o.m.opts.Tell("MasterYields", o.m.opts.Nodes.NameOf(second), "demoted to standby: with two voters, losing either one would lose quorum")
 	return pairPause, nil
 }
 
-// secondOfTwo is the master that does not lead, where two vote and no other master
-// is there or on its way. well: it answers, and lacks nothing.
+// secondOfTwo returns the follower if the cluster has exactly two masters and both vote. well reports whether the
+// follower is ready and caught up.
 func (o *leaderTerm) secondOfTwo(peers []store.Peer) (id string, two, well bool) {
 	if len(o.m.opts.Nodes.Masters()) != 2 || len(peers) != 2 {
 		return "", false, false
@@ -446,10 +436,8 @@ func (o *leaderTerm) secondOfTwo(peers []store.Peer) (id string, two, well bool)
 	return id, id != "", well
 }
 
-// moveMember tells the store of one master that has another address than the
-// store has for it. The master's own record has it since its agent attached,
-// and its member of the store is reached at the same port as before. moved says
-// that something was, or is, to be done.
+// moveMember updates the store's peer address of one master whose IP address has changed. The new IP address comes from
+// the node record, and the port stays the same. moved reports whether a change was made or is pending.
 func (o *leaderTerm) moveMember(ctx context.Context, peers []store.Peer) (moved bool, err error) {
 	for _, p := range peers {
 		n, ok := o.m.opts.Nodes.Get(p.Name)
@@ -459,13 +447,12 @@ func (o *leaderTerm) moveMember(ctx context.Context, peers []store.Peer) (moved 
 		}
 		to := net.JoinHostPort(n.Value.IP, port)
 		if !answers(p) && o.claimed(peers, p.Name, to) {
-			continue // it had that address; where it is, is not known
+			continue // the record is stale and the current address is unknown
 		}
 		switch err := o.m.opts.Store.Move(ctx, p.Name, to); {
 		case errors.Is(err, store.ErrQuorumAtRisk):
-			// It reaches the others itself meanwhile, which is enough. What is
-			// missing comes back, and then this is done.
-			o.m.opts.Logger.Debug("a master's new address waits until more masters are there", "node", n.Value.Name, "address", to, "error", err)
+			// Until then the master can still dial the others, which is enough. Retry when the missing voters are back.
+			o.m.opts.Logger.Debug("master address change deferred until more masters are reachable", "node", n.Value.Name, "address", to, "error", err)
 			moved = true
 			continue
 		case errors.Is(err, store.ErrConflict):
@@ -473,16 +460,15 @@ func (o *leaderTerm) moveMember(ctx context.Context, peers []store.Peer) (moved 
 		case err != nil:
 			return true, err
 		}
-		o.m.opts.Logger.Info("a master has another address", "node", n.Value.Name, "from", p.Address, "to", to)
+		o.m.opts.Logger.Info("master address changed", "node", n.Value.Name, "from", p.Address, "to", to)
 		return true, nil
 	}
 	return moved, nil
 }
 
-// releaseAddress takes an address from the master that the store has there, for another
-// that has got it: masters may have exchanged their addresses, or one has that of
-// a master which is off. Where that is now, its own record tells when it is there.
-// Two that answer and both claim the address keep things as they are: why says so.
+// releaseAddress frees a peer address that the store has assigned to another master. This is needed when masters swap
+// addresses, or when one receives the address of a master that is powered off. The displaced master's address is
+// updated when it attaches again. If that master is reachable and still claims the address, releaseAddress returns why.
 func (m *Manager) releaseAddress(ctx context.Context, peers []store.Peer, address string, why error) error {
 	i := slices.IndexFunc(peers, func(p store.Peer) bool { return p.Address == address })
 	if i < 0 {
@@ -494,15 +480,15 @@ func (m *Manager) releaseAddress(ctx context.Context, peers []store.Peer, addres
 	if err != nil || ok && n.Value.IP == host && answers(holder) {
 		return why
 	}
-	m.opts.Logger.Info("a master's address is another's now", "node", m.opts.Nodes.NameOf(holder.Name), "address", address)
+	m.opts.Logger.Info("master's address now belongs to another master", "node", m.opts.Nodes.NameOf(holder.Name), "address", address)
 	err = m.opts.Store.Displace(ctx, holder.Name)
 	if errors.Is(err, store.ErrQuorumAtRisk) {
-		return nil // as above
+		return nil // retried later; see moveMember
 	}
 	return err
 }
 
-// claimed reports whether another master's own record has that address of the store.
+// claimed reports whether the node record of another master has the given peer address.
 func (o *leaderTerm) claimed(peers []store.Peer, name, address string) bool {
 	return slices.ContainsFunc(peers, func(p store.Peer) bool {
 		n, ok := o.m.opts.Nodes.Get(p.Name)

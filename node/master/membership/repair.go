@@ -14,18 +14,17 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// silentPause before the leader listens again to a member of the store that it
-// does not hear and that is not lost: its return is told to nobody.
+// silentPause is the polling interval for a store member that is unreachable but not lost. No event signals its return.
 const silentPause = 10 * time.Second
 
-// repairAlert is the kind of the alert that self-repair needs a person.
+// repairAlert is the kind of alert raised when self-repair needs manual intervention.
 const repairAlert = "SelfRepair"
 
-// errOvertaken: what a step was decided on is not so any more.
-var errOvertaken = errors.New("it has changed meanwhile")
+// errOvertaken means that the precondition of a step no longer holds.
+var errOvertaken = errors.New("the node changed concurrently")
 
-// repair does the next step of self-repair, if the cluster wants it, and returns
-// when to look again although nobody asks for it; 0 for never.
+// repair performs the next self-repair step, if self-repair is enabled. It returns the delay until the next check, or 0
+// to wait for an event.
 func (o *leaderTerm) repair(ctx context.Context, peers []store.Peer) (again time.Duration, err error) {
 	config, ok := o.m.opts.Config()
 	if !ok {
@@ -54,8 +53,7 @@ func (o *leaderTerm) repair(ctx context.Context, peers []store.Peer) (again time
 	return again, err
 }
 
-// repairFacts are what the leader knows; silent says whether it does not hear a
-// member of the store.
+// repairFacts collects the input for topology.Repair. silent reports whether any store member is unreachable.
 func (o *leaderTerm) repairFacts(c topology.Config, peers []store.Peer) (f topology.RepairFacts, silent bool) {
 	f = topology.RepairFacts{Masters: c.Masters, After: cmp.Or(o.m.opts.ReplaceAfter, c.ReplacesAfter())}
 	nodes := o.m.opts.Nodes.Values()
@@ -76,12 +74,12 @@ func (o *leaderTerm) repairFacts(c topology.Config, peers []store.Peer) (f topol
 	return f, silent
 }
 
-// reportRepair tells people what is done, and calls for one where nothing can be.
+// reportRepair logs the step, and raises an alert if self-repair is stuck.
 func (o *leaderTerm) reportRepair(ctx context.Context, step topology.RepairStep) {
 	if step.Kind == topology.RepairStuck {
 		o.m.opts.Cluster.Raise(ctx, workload.Alert{
 			Kind: repairAlert, Severity: workload.SeverityWarning, Message: step.Reason,
-			Hint: "`piccolo status` says how many more losses the cluster survives, and what to do",
+			Hint: "run `piccolo status` to see how many more failures the cluster can tolerate and what to do",
 		})
 	} else {
 		o.m.opts.Cluster.Clear(ctx, repairAlert, "")
@@ -92,8 +90,8 @@ func (o *leaderTerm) reportRepair(ctx context.Context, step topology.RepairStep)
 	}
 }
 
-// demoteOutdated makes a master a sub whose piccolo is older than before, and too old for what masters hold: if it led, it
-// would drop that. One that the others cannot do without stays.
+// demoteOutdated demotes a master that was downgraded to a version too old for the stored data, which it would drop if
+// it became leader. A master that cannot be removed safely keeps its role.
 func (o *leaderTerm) demoteOutdated(ctx context.Context) (did bool, err error) {
 	outdated := func(n topology.Node) error {
 		if !staysMaster(n) || n.Lost() {
@@ -114,27 +112,25 @@ func (o *leaderTerm) demoteOutdated(ctx context.Context) (did bool, err error) {
 	return false, nil
 }
 
-// replaceMaster takes a lost master's place in the store first, which is refused
-// where it costs the quorum. If this leader is lost in between, the next one finds
-// a lost master without a place, and ends it.
+// replaceMaster demotes a lost master. It removes the store member first, which fails if quorum would be lost. If the
+// leader fails between the two steps, the next leader completes the demotion.
 func (o *leaderTerm) replaceMaster(ctx context.Context, step topology.RepairStep) error {
 	if err := o.m.opts.Store.Remove(ctx, step.Node.ID); err != nil {
-		return fmt.Errorf("take the seat of master %s: %w", step.Node.Name, err)
+		return fmt.Errorf("remove master %s from the store: %w", step.Node.Name, err)
 	}
 	return o.giveRole(ctx, step.Node.ID, topology.RoleSub, step.Reason, func(n topology.Node) bool {
-		return n.Role == topology.RoleMaster && n.Lost() // one that is back takes a seat again
+		return n.Role == topology.RoleMaster && n.Lost() // a master that has returned rejoins the store
 	})
 }
 
-// abandonPromotion waits no longer for a master that does not take its seat: it is to be a
-// sub again. Nothing is lost with it, because it never had a vote.
+// abandonPromotion demotes a master that has not joined the store in time. This is safe because it never had a vote.
 func (o *leaderTerm) abandonPromotion(ctx context.Context, n topology.Node) error {
-	o.m.opts.Logger.Warn("a master has not taken its seat", "node", n.Name, "waited", o.m.opts.SeatLimit)
+	o.m.opts.Logger.Warn("new master did not join the store in time", "node", n.Name, "waited", o.m.opts.SeatLimit)
 	if err := o.m.opts.Store.Remove(ctx, n.ID); err != nil {
-		return fmt.Errorf("wait no longer for master %s: %w", n.Name, err)
+		return fmt.Errorf("cancel promotion of master %s: %w", n.Name, err)
 	}
 	o.joiners.Failed(n.ID)
-	reason := fmt.Sprintf("it has not taken its seat among the masters for %s; its log says why (journalctl --namespace +piccolo -u piccolo)", topology.Roughly(o.m.opts.SeatLimit))
+	reason := fmt.Sprintf("the node did not join the masters within %s; check its log (journalctl --namespace +piccolo -u piccolo)", topology.Roughly(o.m.opts.SeatLimit))
 	err := o.giveRole(ctx, n.ID, topology.RoleSub, reason, func(n topology.Node) bool {
 		return n.Role == topology.RoleMaster && n.Seat == topology.SeatJoining
 	})
@@ -142,7 +138,7 @@ func (o *leaderTerm) abandonPromotion(ctx context.Context, n topology.Node) erro
 	return err
 }
 
-// giveRole writes a node's role. If it is overtaken, all is looked at again.
+// giveRole sets a node's role if still holds for the node. Otherwise it triggers another reconciliation.
 func (o *leaderTerm) giveRole(ctx context.Context, id string, role topology.Role, reason string, still func(topology.Node) bool) error {
 	_, err := o.m.opts.Cluster.ChangeNode(ctx, id, func(n *topology.Node) error {
 		if !still(*n) {

@@ -13,33 +13,28 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// judgeAgain is the pause before the judge looks again at a node whose new
-// state the store did not take.
+// judgeAgain is the retry delay after a node's state could not be written.
 const judgeAgain = time.Second
 
-// stateJudge is the one who writes the states of nodes, beside administrators and
-// the nodes' own goodbyes. It keeps each state equal to what topology.Judge
-// makes of the facts, and is woken whenever one of them changes: the order in
-// which they arrive does not matter.
+// stateJudge writes node states. The only other writers are administrators and nodes that announce their shutdown. It
+// runs topology.Judge whenever a fact changes, so the order of changes does not matter.
 type stateJudge struct {
 	leader *leaderTerm
-	// dirty are the nodes to look at.
+	// dirty holds the nodes to evaluate.
 	dirty *loop.Marks
 
-	mu sync.Mutex
-	// verdicts are what the monitor has found out.
+	mu       sync.Mutex
 	verdicts map[string]verdict
 }
 
-// verdict is what the monitor has confirmed of a node and no sign of life has
-// disproved.
+// verdict holds the failures of a node that the monitor has confirmed and that no later contact has disproved.
 type verdict struct{ unreachable, missed, late bool }
 
 func newStateJudge(o *leaderTerm) *stateJudge {
 	return &stateJudge{leader: o, dirty: loop.NewMarks(), verdicts: map[string]verdict{}}
 }
 
-// setVerdict keeps a verdict and has the node judged by it.
+// setVerdict updates a node's verdict and schedules its evaluation.
 func (j *stateJudge) setVerdict(id string, change func(*verdict)) {
 	j.mu.Lock()
 	v := j.verdicts[id]
@@ -49,8 +44,8 @@ func (j *stateJudge) setVerdict(id string, change func(*verdict)) {
 	j.dirty.Add(id)
 }
 
-// alive takes a sign of life: what it disproves is forgotten. A node that is
-// lost and back all the time stays lost until its pace allows another change.
+// alive clears the failures that a heartbeat disproves. A flapping node stays lost until its rate limit allows another
+// state change.
 func (j *stateJudge) alive(id string) {
 	j.mu.Lock()
 	v := j.verdicts[id]
@@ -62,8 +57,7 @@ func (j *stateJudge) alive(id string) {
 	j.dirty.Add(id)
 }
 
-// reached takes an answer of the node's machine, which is no heartbeat: what it
-// disproves is that the node cannot be reached.
+// reached handles a probe reply. It clears the unreachable verdict but not a missed heartbeat.
 func (j *stateJudge) reached(id string) {
 	if j.leader.m.opts.Cluster.MayReturn(id) {
 		j.setVerdict(id, func(v *verdict) { v.unreachable = false })
@@ -77,8 +71,7 @@ func (j *stateJudge) forget(id string) {
 	j.dirty.Remove(id)
 }
 
-// run works until ctx ends. A new leader stands by what the one before it has
-// written, until a sign of life disproves it.
+// run evaluates nodes until ctx is done. A new leader keeps its predecessor's verdicts until they are disproved.
 func (j *stateJudge) run(ctx context.Context) error {
 	for _, r := range j.leader.m.opts.Nodes.All() {
 		reasons := r.Value.Reasons
@@ -98,7 +91,7 @@ func (j *stateJudge) run(ctx context.Context) error {
 				if errors.Is(err, store.ErrDeposed) {
 					return err
 				}
-				j.leader.m.opts.Logger.Warn("state of a node not written, trying again", "node", j.leader.m.opts.Nodes.NameOf(id), "error", err)
+				j.leader.m.opts.Logger.Warn("cannot write node state, retrying", "node", j.leader.m.opts.Nodes.NameOf(id), "error", err)
 				j.dirty.Add(id)
 				failed = true
 			}
@@ -109,8 +102,7 @@ func (j *stateJudge) run(ctx context.Context) error {
 	}
 }
 
-// judge brings one node's state in line with the facts. It writes nothing when
-// it is.
+// judge updates a node's state from the current facts. It writes only if the state changes.
 func (j *stateJudge) judge(ctx context.Context, id string) error {
 	m := j.leader.m
 	r, ok := m.opts.Nodes.Get(id)
@@ -133,7 +125,7 @@ func (j *stateJudge) judge(ctx context.Context, id string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("judge node %s: %w", r.Value.Name, err)
+		return fmt.Errorf("update state of node %s: %w", r.Value.Name, err)
 	}
 	return nil
 }

@@ -14,29 +14,27 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// DegradedLink is the kind of the alert of a node's links, the one that flaps by its
-// nature.
+// DegradedLink is the kind of alert raised for a node's broken links. It is prone to flapping.
 const DegradedLink = "DegradedLink"
 
-// links are those between living nodes that do not work, as the mesh tells
-// them now. Nothing of it is stored.
+// links tracks the broken links between live nodes, as reported by gossip. It is kept only in memory.
 type links struct {
 	wake chan struct{} // capacity 1
 
 	mu     sync.Mutex
-	broken map[string][]topology.Link // by the id of either end
-	// muted nodes answer through their sessions, and not by the mesh, since these times.
+	broken map[string][]topology.Link // indexed by the node IDs of both ends
+	// muted holds the time since which each node has responded only over its session and not over gossip.
 	muted map[string]time.Time
 }
 
-// of gives the broken links of a node, sorted.
+// of returns a node's broken links, sorted.
 func (l *links) of(id string) []topology.Link {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.broken[id])
 }
 
-// setMute notes whether a node answers only through its session.
+// setMute records whether a node responds only over its session.
 func (l *links) setMute(id string, is bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +49,7 @@ func (l *links) setMute(id string, is bool) {
 	wake.Up(l.wake)
 }
 
-// muteFor is for how long a node has answered only through its session; 0 if it does not.
+// muteFor returns how long a node has responded only over its session, or 0 if it is not mute.
 func (l *links) muteFor(id string) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,8 +61,7 @@ func (l *links) muteFor(id string) time.Duration {
 
 func (l *links) isMute(id string) bool { return l.muteFor(id) > 0 }
 
-// replace takes in what is broken now and gives the nodes of which that is
-// news.
+// replace sets the broken links and returns the nodes whose links changed.
 func (l *links) replace(now map[string][]topology.Link) (changed []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -82,18 +79,16 @@ func (l *links) replace(now map[string][]topology.Link) (changed []string) {
 	return changed
 }
 
-// BadLinks are the broken links of a node, sorted.
+// BadLinks returns a node's broken links, sorted.
 func (m *Manager) BadLinks(node string) []topology.Link { return m.links.of(node) }
 
-// Rewired is gossip's word that other links are broken than before.
+// Rewired signals that the set of broken links may have changed.
 func (m *Manager) Rewired() { wake.Up(m.links.wake) }
 
-// alertAgain is the pause before another attempt at an alert that could not be
-// written.
+// alertAgain is the retry delay after an alert could not be written.
 const alertAgain = 10 * time.Second
 
-// followLinks keeps what this master tells of broken links up to date, until
-// ctx ends.
+// followLinks keeps the broken links and their alerts up to date until ctx is done.
 func (m *Manager) followLinks(ctx context.Context) error {
 	for {
 		var again time.Duration
@@ -111,7 +106,7 @@ func (m *Manager) followLinks(ctx context.Context) error {
 	}
 }
 
-// brokenLinks asks the mesh. Links of nodes that are no members are left out.
+// brokenLinks returns the currently broken links between cluster members.
 func (m *Manager) brokenLinks() map[string][]topology.Link {
 	now := map[string][]topology.Link{}
 	add := func(from, to string) {
@@ -122,7 +117,7 @@ func (m *Manager) brokenLinks() map[string][]topology.Link {
 			now[from], now[to] = append(now[from], l), append(now[to], l)
 		}
 	}
-	pending := map[string]bool{} // nodes that are about to be reached by their tunnels
+	pending := map[string]bool{} // nodes that are about to switch to their tunnels
 	for _, r := range m.opts.Nodes.All() {
 		switch mute := m.links.muteFor(r.Key); {
 		case mute == 0 || r.Value.Lost():
@@ -143,8 +138,8 @@ func (m *Manager) brokenLinks() map[string][]topology.Link {
 	return now
 }
 
-// alertOfLinks raises the alert of each node that has the fault, and clears it
-// for every other one. It reports whether all are as they should be.
+// alertOfLinks raises the alert for each node that is at fault and clears it for all others. It reports whether all
+// updates succeeded.
 func (m *Manager) alertOfLinks(ctx context.Context) bool {
 	faults, done := m.faultOfLinks(), true
 	for _, r := range m.opts.Nodes.All() {
@@ -156,16 +151,15 @@ func (m *Manager) alertOfLinks(ctx context.Context) bool {
 		}
 		stands = m.opts.Alerts.Raise(ctx, workload.Alert{
 			Kind: DegradedLink, Node: n.ID, Severity: workload.SeverityWarning, Message: linkText(links),
-			Hint: "look at the board's cable, Wi-Fi signal, power supply and firewall (TCP and UDP of the gossip port)",
+			Hint: "check the board's cable, Wi-Fi signal, power supply and firewall (TCP and UDP on the gossip port)",
 		})
 		done = done && stands
 	}
 	return done
 }
 
-// faultOfLinks gives the broken links by the node that they are most likely the
-// fault of: the one with the most of them, a sub rather than a master. A board
-// with a bad cable is one alert, not one of each of its neighbours.
+// faultOfLinks attributes each broken link to the node most likely at fault: the one with the most broken links,
+// preferring subs to masters. A bad cable thus raises one alert instead of one per peer.
 func (m *Manager) faultOfLinks() map[string][]topology.Link {
 	rest := map[string]map[topology.Link]bool{}
 	var ids []string
@@ -178,7 +172,7 @@ func (m *Manager) faultOfLinks() map[string][]topology.Link {
 		}
 		ids = append(ids, r.Key)
 	}
-	rank := func(id string) int { // masters last among equals
+	rank := func(id string) int { // on a tie, masters rank lower
 		n, _ := m.opts.Nodes.Get(id)
 		masters := 0
 		if n.Value.Role == topology.RoleMaster {
@@ -202,17 +196,17 @@ func (m *Manager) faultOfLinks() map[string][]topology.Link {
 	return out
 }
 
-// linkText says who does not reach whom.
+// linkText describes broken links for an alert message.
 func linkText(links []topology.Link) string {
 	var parts []string
 	for _, l := range links {
 		if slices.Contains(links, topology.Link{From: l.To, To: l.From}) {
 			if l.From < l.To {
-				parts = append(parts, l.From+" and "+l.To+" do not reach each other")
+				parts = append(parts, l.From+" and "+l.To+" cannot reach each other")
 			}
 			continue
 		}
-		parts = append(parts, l.From+" gets no answer from "+l.To)
+		parts = append(parts, l.From+" gets no response from "+l.To)
 	}
-	return strings.Join(parts, "; ") + ": the nodes live, a link between them is cut or very bad"
+	return strings.Join(parts, "; ") + ": the nodes are up, but a link between them is down or unreliable"
 }

@@ -18,59 +18,58 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Prober is the gossip mesh. package gossip has it.
+// Prober probes nodes over the gossip mesh. Package gossip implements it.
 type Prober interface {
-	// Reach asks a node whether it lives; nil means that it answered just now.
+	// Reach probes a node and returns nil if it responded.
 	Reach(ctx context.Context, id string, addr netip.AddrPort) error
-	// PingOnce is a light Reach, to be repeated; only nil means anything.
+	// PingOnce is a cheaper Reach for repeated use. An error is inconclusive.
 	PingOnce(ctx context.Context, id string, addr netip.AddrPort) error
-	// Lives reports whether a node takes part in the mesh, which then tells of its loss.
+	// Lives reports whether a node is a live member of the mesh, in which case gossip will report its failure.
 	Lives(id string) bool
-	// Links gives the pairs of living nodes that do not reach each other.
+	// Links returns the pairs of live nodes that cannot reach each other.
 	Links() []gossip.Link
 }
 
-// Sessions of the nodes with the masters. package sessions has them.
+// Sessions gives access to the nodes' sessions with the masters. Package sessions implements it.
 type Sessions interface {
 	// Attached reports whether a node has a session with any master.
 	Attached(node string) bool
-	// Here reports whether this master has that session.
+	// Here reports whether a node has a session with this master.
 	Here(node string) bool
-	// Answers asks a node through its session, wherever that is.
+	// Answers reports whether a node responds to a ping over its session with any master.
 	Answers(ctx context.Context, node string) bool
-	// ForgetPresence forgets what a master has said that is not heard any more, and returns the
-	// nodes that it had.
+	// ForgetPresence discards the sessions reported by an unreachable master and returns their nodes.
 	ForgetPresence(master string) map[string]bool
 }
 
-// Cluster is what the rest of the control plane knows and does.
+// Cluster is the part of the control plane that a Manager depends on.
 type Cluster interface {
-	// Facts are those that the node itself has told.
+	// Facts returns the facts that the node itself has reported.
 	Facts(n topology.Node) topology.Facts
-	// ChangeNode writes a node's record and returns once the mirror has it.
+	// ChangeNode updates a node's record and waits until the mirror reflects the change.
 	ChangeNode(ctx context.Context, id string, change func(*topology.Node) error, opts ...store.WriteOption) (topology.Node, error)
-	// End takes a node out that nobody has decided on in time, or that has let go.
+	// End removes a node whose approval timed out or that has finished terminating.
 	End(ctx context.Context, n topology.Node, fence store.Op) error
-	// MayReturn reports whether a node that was lost may be back now: one that comes
-	// and goes all the time must not wear out the disks.
+	// MayReturn reports whether a lost node may be marked as recovered now. It rate-limits flapping nodes to reduce
+	// disk wear.
 	MayReturn(node string) bool
-	// TunnelIP is a node's address on the cluster's network; empty while it gets one. may is false
-	// if it cannot have any.
+	// TunnelIP returns a node's address on the cluster network, or "" while one is being assigned. may is false if the
+	// node cannot have one.
 	TunnelIP(node string) (ip string, may bool)
-	// LeaseTTL is how long a node may be silent.
+	// LeaseTTL returns how long a node may go without a heartbeat.
 	LeaseTTL() time.Duration
 }
 
-// Alerts that people see.
+// Alerts raises and clears user-visible alerts.
 type Alerts interface {
-	// Raise keeps an alert until Clear takes it away.
+	// Raise activates an alert until Clear is called.
 	Raise(ctx context.Context, a workload.Alert) (stands bool)
 	Clear(ctx context.Context, kind, node string) (gone bool)
 }
 
-// Options of a Manager. All fields are needed.
+// Options configures a Manager. All fields are required.
 type Options struct {
-	// Self is the node that this master runs on.
+	// Self is the ID of the node that this master runs on.
 	Self     string
 	Nodes    mirror.Nodes
 	Leases   mirror.Any
@@ -78,38 +77,36 @@ type Options struct {
 	Sessions Sessions
 	Cluster  Cluster
 	Alerts   Alerts
-	// Publish tells the watchers a node as it is now.
+	// Publish sends a node's current state to watchers.
 	Publish func(node string)
 	Now     func() time.Time
 	Logger  *slog.Logger
 }
 
-// Manager watches the nodes and judges their states. Its exported methods may be
-// called by many goroutines at once, and never block; what only the leader does is
-// nothing on the other masters.
+// Manager monitors the nodes and updates their states. It is safe for concurrent use, and its notification methods
+// never block. Leader-only methods do nothing on other masters.
 type Manager struct {
 	opts    Options
 	links   *links
 	suspend *suspendDetector
 	since   time.Time
-	// term is set while this master leads.
+	// term is non-nil while this master is the leader.
 	term atomic.Pointer[leaderTerm]
 }
 
-// New starts nothing.
+// New returns a Manager. It starts no goroutines.
 func New(o Options) *Manager {
 	l := &links{wake: make(chan struct{}, 1), broken: map[string][]topology.Link{}, muted: map[string]time.Time{}}
 	return &Manager{opts: o, links: l, suspend: newSuspendDetector(machine.Uptime)}
 }
 
-// Begin is called when the nodes can reach this master, before Run and Lead: they have
-// the whole time of their heartbeats from now on.
+// Begin starts a full heartbeat timeout for every node. Call it once nodes can reach this master, before Run and Lead.
 func (m *Manager) Begin() {
 	m.since = time.Now()
 	m.suspend.begin()
 }
 
-// Run watches this master itself, and the links between the nodes, until ctx ends.
+// Run detects suspensions of this master and tracks broken links until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return m.suspend.run(ctx) })
@@ -117,7 +114,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// leaderTerm is one term of this master as the leader; see package master.
+// leaderTerm holds the state of one term as leader; see package master.
 type leaderTerm struct {
 	m       *Manager
 	term    store.Term
@@ -125,45 +122,44 @@ type leaderTerm struct {
 	monitor *monitor
 }
 
-// Lead judges the nodes until ctx ends, or the term.
+// Lead updates node states until ctx is done or the term ends.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	o := &leaderTerm{m: m, term: term}
 	o.judge, o.monitor = newStateJudge(o), newMonitor(o)
 	m.term.Store(o)
 	defer m.term.Store(nil)
-	m.Rewired() // the alerts are this master's now
+	m.Rewired() // this master now owns the link alerts
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return o.judge.run(ctx) })
 	g.Go(func() error { return o.monitor.run(ctx) })
 	return g.Wait()
 }
 
-// leading calls f with the term, if this master leads now.
+// leading calls f with the current term if this master is the leader.
 func (m *Manager) leading(f func(*leaderTerm)) {
 	if o := m.term.Load(); o != nil {
 		f(o)
 	}
 }
 
-// Suspect takes a source's word that a node is lost. source is "session", "gossip",
-// "goodbye", "lease", "plan" or "start".
+// Suspect reports that a node may be lost. source is "session", "gossip", "goodbye", "lease", "plan" or "start".
 func (m *Manager) Suspect(node, source string) {
 	m.leading(func(o *leaderTerm) { o.monitor.suspect(node, source) })
 }
 
-// Reaches asks a node by the mesh, at the address of its record, whether it lives.
+// Reaches reports whether a node responds to a gossip probe at its recorded address.
 func (m *Manager) Reaches(ctx context.Context, n topology.Node) bool {
 	err := m.opts.Prober.Reach(ctx, n.ID, n.GossipAddress())
 	return err == nil || errors.Is(err, gossip.ErrDegraded)
 }
 
-// Alive takes a node's heartbeat.
+// Alive records a heartbeat from a node.
 func (m *Manager) Alive(node string) { m.leading(func(o *leaderTerm) { o.judge.alive(node) }) }
 
-// JudgeSoon has a node judged soon: something that it has told is another.
+// JudgeSoon schedules the evaluation of a node whose reported facts have changed.
 func (m *Manager) JudgeSoon(node string) { m.leading(func(o *leaderTerm) { o.judge.dirty.Add(node) }) }
 
-// Changed takes a node's new record.
+// Changed handles an update to a node's record.
 func (m *Manager) Changed(n topology.Node) {
 	m.leading(func(o *leaderTerm) {
 		o.monitor.statusChanged(n)
@@ -171,7 +167,7 @@ func (m *Manager) Changed(n topology.Node) {
 	})
 }
 
-// Forget drops a node that is gone.
+// Forget discards the state of a removed node.
 func (m *Manager) Forget(node string) {
 	m.leading(func(o *leaderTerm) {
 		o.monitor.forget(node)
@@ -179,15 +175,15 @@ func (m *Manager) Forget(node string) {
 	})
 }
 
-// ForgetMaster forgets what a master has said that is not heard any more. Its nodes attach
-// elsewhere, or are lost with it.
+// ForgetMaster discards the sessions reported by an unreachable master and suspects their nodes, which either attach to
+// another master or are lost too.
 func (m *Manager) ForgetMaster(master string) {
 	for node := range m.opts.Sessions.ForgetPresence(master) {
 		m.Suspect(node, "session")
 	}
 }
 
-// Expire ends the time that a node may spend in its state, as the state's timer does.
+// Expire acts as if the timeout of the node's current state had elapsed.
 func (m *Manager) Expire(ctx context.Context, node string) {
 	m.leading(func(o *leaderTerm) { o.monitor.expire(ctx, node) })
 }

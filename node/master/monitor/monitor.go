@@ -14,45 +14,41 @@ import (
 )
 
 const (
-	// startGrace is how long nodes may take to attach to masters that have just
-	// started before they ask after them.
+	// startGrace is how long a newly started master waits for nodes to attach before it probes them.
 	startGrace = 5 * time.Second
-	// pendingTimeout is how long a node waits for an administrator's decision.
+	// pendingTimeout is how long a node may wait for an administrator's approval.
 	pendingTimeout = time.Hour
-	// leaseGrace is how long a heartbeat may be on its way when its lease has
-	// run out; a master that was itself stalled finds it waiting.
+	// leaseGrace is how long to wait for an in-flight heartbeat after a lease expires. A stalled master may have one
+	// queued.
 	leaseGrace = time.Second
-	// expireAgain is the pause before another attempt at what the store did not
-	// take.
+	// expireAgain is the retry delay after a failed write.
 	expireAgain = 5 * time.Second
-	// reexamineAfter is when a suspicion that could be neither confirmed nor
-	// dropped is looked at again.
+	// reexamineAfter is the delay before an inconclusive suspicion is checked again.
 	reexamineAfter = 500 * time.Millisecond
-	// maxSuspicions that wait to be looked at. More than nodes of a cluster;
-	// one that finds no place is dropped, and the heartbeat's lease decides.
+	// maxSuspicions is the queue capacity, which exceeds the size of a cluster. If the queue is full, the suspicion is
+	// dropped and the heartbeat lease detects the failure.
 	maxSuspicions = 64
 )
 
-// monitor watches whether nodes live. A node is marked lost only after a second check:
-// the end of a session or gossip's verdict is a suspicion, which the monitor
-// confirms by asking the node itself.
+// monitor detects node failures. A closed session or a gossip failure is only a suspicion, which the monitor confirms
+// by probing the node.
 type monitor struct {
 	leader *leaderTerm
 	m      *Manager
-	// suspicions and due are node ids.
+	// due receives the IDs of nodes whose state has timed out.
 	suspicions chan suspicion
 	due        chan string
-	// gone: a node is held for lost; capacity 1.
+	// gone signals that a node is lost or mute. It has capacity 1.
 	gone chan struct{}
 
 	mu     sync.Mutex
 	timers map[string]stateTimer
-	lost   map[string]bool // the nodes that are Unreachable
-	// recovering are the nodes that have returned after a loss.
+	lost   map[string]bool // whether each node is Unreachable
+	// recovering tracks the nodes that have returned after being lost.
 	recovering map[string]recovery
 }
 
-// suspicion is one source's word that a node is lost.
+// suspicion is an unconfirmed report that a node is lost.
 type suspicion struct {
 	node string
 	// source is "session", "gossip", "goodbye", "lease", "start" or "return".
@@ -66,23 +62,21 @@ func newMonitor(o *leaderTerm) *monitor {
 	}
 }
 
-// examined is the end of one look at a node.
+// examined is the result of checking a suspicion.
 type examined struct {
 	suspicion
-	// next is the source for another look, empty where none is needed: it is confirmed,
-	// or has been dropped.
+	// next is the source for a follow-up check, or "" if the suspicion was confirmed or dismissed.
 	next string
 }
 
-// run works until ctx ends. Each suspicion is looked at by a goroutine of its
-// own, one per node at a time, and run waits for them all.
+// run checks suspicions until ctx is done. Each check runs in its own goroutine, at most one per node, and run waits
+// for all of them before it returns.
 func (mo *monitor) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer mo.stopTimers()
-	// busy holds the nodes that are being looked at; one that is suspected
-	// again meanwhile is looked at once more. later holds those that wait for
-	// their next look: a new suspicion does not wait with them.
+	// busy holds the nodes being checked, and again the suspicions that arrived during a check. later holds the timers
+	// for follow-up checks, which do not delay new suspicions.
 	busy, again, later := map[string]bool{}, map[string]suspicion{}, map[string]*time.Timer{}
 	finished := make(chan examined)
 	examine := func(s suspicion) {
@@ -101,8 +95,8 @@ func (mo *monitor) run(ctx context.Context) error {
 		}
 	}()
 	wg.Go(func() { mo.watchReturns(ctx) })
-	// One who takes over from another has heard the nodes all the time, and asks
-	// after all of them at once: what the sources said before was not to it.
+	// A master that takes over leadership needs no grace period. It checks all nodes immediately, because earlier
+	// suspicions went to the previous leader.
 	grace := max(0, startGrace-time.Since(mo.m.since))
 	start := time.NewTimer(grace)
 	defer start.Stop()
@@ -144,17 +138,16 @@ func (mo *monitor) run(ctx context.Context) error {
 	}
 }
 
-// suspect asks for a node to be looked at. It never blocks.
+// suspect queues a check of a node. It never blocks.
 func (mo *monitor) suspect(id, source string) {
 	select {
 	case mo.suspicions <- suspicion{id, source}:
 	default:
-		mo.m.opts.Logger.Warn("suspicion dropped, the heartbeat decides", "node", id, "source", source)
+		mo.m.opts.Logger.Warn("suspicion queue is full, relying on the heartbeat timeout", "node", id, "source", source)
 	}
 }
 
-// examine confirms a suspicion or lets it drop. It returns the source by whom the
-// node is to be looked at again, if it is.
+// examine confirms or dismisses a suspicion. It returns the source for a follow-up check, or "" if none is needed.
 func (mo *monitor) examine(ctx context.Context, s suspicion) (next string) {
 	r, ok := mo.m.opts.Nodes.Get(s.node)
 	if !ok || s.node == mo.m.opts.Self {
@@ -165,14 +158,13 @@ func (mo *monitor) examine(ctx context.Context, s suspicion) (next string) {
 	case topology.StatusPending:
 		return ""
 	case topology.StatusTerminating:
-		if !mo.m.opts.Sessions.Attached(n.ID) { // it has let go, whoever says so
+		if !mo.m.opts.Sessions.Attached(n.ID) { // the node has detached, whatever the source
 			mo.warn(n, "release", mo.m.opts.Cluster.End(ctx, n, mo.leader.term.Fence()))
 		}
 		return ""
 	}
-	// That its lease has run out is a fact, whoever asked for the look. It
-	// says nothing if this master was stopped meanwhile: then the node has the
-	// whole time again.
+	// An expired lease counts regardless of the suspicion's source, unless this master was suspended. In that case the
+	// node gets a full lease period again.
 	leased := mo.m.opts.Leases.Has(n.ID)
 	expired := s.source == "lease" || !leased && !mo.m.opts.Sessions.Attached(n.ID)
 	if expired && mo.m.suspend.graceLeft(mo.m.opts.Cluster.LeaseTTL()) == 0 {
@@ -189,9 +181,8 @@ func (mo *monitor) examine(ctx context.Context, s suspicion) (next string) {
 	return next
 }
 
-// confirm asks the node itself, by the mesh and through its session at the
-// same time: either answer is a sign of life. It returns the source by whom the node is to
-// be asked again, if it is.
+// confirm probes the node over gossip and over its session concurrently. A reply to either shows that the node is
+// alive. It returns the source for a follow-up check, or "" if none is needed.
 func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (next string) {
 	answered := make(chan bool, 1)
 	go func() { answered <- mo.m.opts.Sessions.Answers(ctx, n.ID) }() // bounded by pingTimeout
@@ -202,21 +193,20 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 	switch {
 	case err == nil && !mo.m.opts.Prober.Lives(n.ID):
 		mo.answered(n.ID)
-		return "return" // nobody would tell if it went now
+		return "return" // gossip would not report its failure yet
 	case err == nil:
-	case errors.Is(err, gossip.ErrDegraded): // of the link, the mesh tells
-		if mo.m.mayTunnel(n) && mo.m.opts.Sessions.Here(n.ID) && <-answered { // the node reaches this one, and so may its tunnel
+	case errors.Is(err, gossip.ErrDegraded): // gossip reports the broken link
+		if mo.m.mayTunnel(n) && mo.m.opts.Sessions.Here(n.ID) && <-answered { // the node reaches this master, so a tunnel may work
 			mo.m.links.setMute(n.ID, true)
 			wake.Up(mo.gone)
 		}
 	case ctx.Err() != nil:
 		return ""
 	case errors.Is(err, gossip.ErrNoPath), errors.Is(err, gossip.ErrNotRunning):
-		// This machine's own link is down, or it was stalled: that says nothing
-		// of the node.
-		mo.m.opts.Logger.Debug("cannot confirm a suspicion: this master has no path", "node", n.Name, "error", err)
+		// This master's own link is down or it was stalled, so the result is inconclusive.
+		mo.m.opts.Logger.Debug("cannot confirm a suspicion: this master has no network path", "node", n.Name, "error", err)
 		return "session"
-	case <-answered: // whatever refuses at its address: a printer of the same one, or a firewall
+	case <-answered: // alive, but a firewall or another device at its address blocks gossip
 		mo.m.links.setMute(n.ID, true)
 		wake.Up(mo.gone)
 	case !errors.Is(err, gossip.ErrRefused) && mo.excuses(n.ID): // a refusal proves that the process is gone
@@ -225,42 +215,40 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 		mo.m.opts.Logger.Info("node lost", "node", n.Name, "source", s.source, "error", err)
 		mo.leader.judge.setVerdict(n.ID, func(v *verdict) { v.unreachable = true })
 		if n.Role == topology.RoleMaster {
-			mo.m.ForgetMaster(n.ID) // what it has said of its nodes is old
+			mo.m.ForgetMaster(n.ID) // its list of attached nodes is stale
 		}
 		return ""
 	}
 	mo.answered(n.ID)
-	// A node that has no session is going or coming: it is asked again until
-	// it has attached or is gone.
+	// A node without a session is stopping or starting. Keep checking until it attaches or is lost.
 	if mo.m.opts.Sessions.Attached(n.ID) {
 		return ""
 	}
 	return "session"
 }
 
-// leaseExpired is the slow, certain path. A heartbeat that was on its way
-// while this master was busy is given the time to arrive.
+// leaseExpired handles a missed heartbeat, the slow but reliable way of detecting a failure. It first waits for a
+// heartbeat that may have been delayed while this master was busy.
 func (mo *monitor) leaseExpired(ctx context.Context, n topology.Node) {
 	renewed := func() bool { return mo.m.opts.Leases.Has(n.ID) }
 	if !wake.Sleep(ctx, leaseGrace) || renewed() {
 		return
 	}
 	mo.leader.judge.setVerdict(n.ID, func(v *verdict) { v.missed = true })
-	if renewed() { // its heartbeat came meanwhile
+	if renewed() { // a heartbeat arrived in the meantime
 		mo.leader.judge.alive(n.ID)
 	}
 }
 
-// statusChanged sets the one timer that a state may have. Only a change of
-// the state sets it again. One that has come back is looked at until the mesh and a
-// master have it again.
+// statusChanged resets a node's state timer if its status has changed. A node that has returned is checked until it has
+// rejoined the mesh and attached to a master.
 func (mo *monitor) statusChanged(n topology.Node) {
 	lost := n.Reasons.Has(topology.ReasonUnreachable)
 	if lost {
 		wake.Up(mo.gone)
 	}
 	if mo.m.links.isMute(n.ID) {
-		mo.m.Rewired() // its link counts only while it lives
+		mo.m.Rewired() // broken links count only for live nodes
 	}
 	limits := map[topology.NodeStatus]time.Duration{
 		topology.StatusPending:      pendingTimeout,
@@ -279,7 +267,7 @@ func (mo *monitor) statusChanged(n topology.Node) {
 		return
 	}
 	if ok && t.status == topology.StatusInitializing {
-		mo.suspect(n.ID, "return") // the mesh may not reach it, as behind a router
+		mo.suspect(n.ID, "return") // gossip may not reach the node, for example behind a router
 	}
 	if ok {
 		t.Stop()
@@ -290,7 +278,7 @@ func (mo *monitor) statusChanged(n topology.Node) {
 	}
 }
 
-// forget stops the timer of a node that is gone.
+// forget discards the state and timer of a removed node.
 func (mo *monitor) forget(id string) {
 	mo.mu.Lock()
 	defer mo.mu.Unlock()
@@ -302,18 +290,18 @@ func (mo *monitor) forget(id string) {
 	}
 }
 
-// stateTimer ends the time that a node may spend in a state.
+// stateTimer limits the time that a node may spend in a state.
 type stateTimer struct {
 	*time.Timer
 	status topology.NodeStatus
 }
 
-// after asks run to look at a node whose time is over.
+// after returns a timer that sends id to mo.due after d.
 func (mo *monitor) after(d time.Duration, id string) *time.Timer {
 	return time.AfterFunc(d, func() {
 		select {
 		case mo.due <- id:
-		case <-time.After(time.Second): // run has ended
+		case <-time.After(time.Second): // run has returned
 		}
 	})
 }
@@ -326,7 +314,7 @@ func (mo *monitor) stopTimers() {
 	}
 }
 
-// expire is the end of a state's time.
+// expire handles the timeout of a node's current state.
 func (mo *monitor) expire(ctx context.Context, id string) {
 	r, ok := mo.m.opts.Nodes.Get(id)
 	if !ok {
@@ -343,7 +331,7 @@ func (mo *monitor) expire(ctx context.Context, id string) {
 	if err == nil || ctx.Err() != nil {
 		return
 	}
-	mo.warn(n, "end its time as "+string(n.Status), err)
+	mo.warn(n, "expire state "+string(n.Status), err)
 	mo.mu.Lock()
 	defer mo.mu.Unlock()
 	if t, ok := mo.timers[id]; ok && t.status == n.Status {
@@ -353,16 +341,14 @@ func (mo *monitor) expire(ctx context.Context, id string) {
 
 func (mo *monitor) warn(n topology.Node, what string, err error) {
 	if err != nil {
-		mo.m.opts.Logger.Warn("a node's state is not written", "node", n.Name, "step", what, "error", err)
+		mo.m.opts.Logger.Warn("cannot write node state", "node", n.Name, "step", what, "error", err)
 	}
 }
 
-// returnInterval between two questions to a node that is held for lost.
+// returnInterval is the interval between probes of a lost node.
 const returnInterval = 500 * time.Millisecond
 
-// watchReturns asks the nodes that are held for lost until they answer, and
-// those that the mesh does not reach although their sessions do. It sleeps
-// while there is none.
+// watchReturns probes lost and mute nodes until they respond. It sleeps while there are none.
 func (mo *monitor) watchReturns(ctx context.Context) {
 	for {
 		var asking sync.WaitGroup
@@ -375,16 +361,15 @@ func (mo *monitor) watchReturns(ctx context.Context) {
 			again = returnInterval
 			asking.Go(func() { mo.pingLost(ctx, n) })
 		}
-		asking.Wait() // bounded by the profile's time of an answer
+		asking.Wait() // bounded by the gossip profile's probe timeout
 		if !loop.Wait(ctx, mo.gone, again) {
 			return
 		}
 	}
 }
 
-// pingLost asks one node by the mesh, and through its session where it has one. An
-// answer says that it can be reached; that it has a master again, only its
-// heartbeat says.
+// pingLost probes a node over gossip and, if it has one, over its session. A reply proves only that the node is
+// reachable; it takes a heartbeat to show that the node has a master again.
 func (mo *monitor) pingLost(ctx context.Context, n topology.Node) {
 	answered := make(chan bool, 1)
 	go func() { answered <- mo.m.opts.Sessions.Attached(n.ID) && mo.m.opts.Sessions.Answers(ctx, n.ID) }() // bounded by pingTimeout
@@ -404,14 +389,14 @@ func (mo *monitor) pingLost(ctx context.Context, n topology.Node) {
 }
 
 const (
-	// muteTime is how long a node's gossip may take to start after its session, on a busy board.
+	// muteTime is how long a busy node may take to start gossip after it opens its session.
 	muteTime = 3 * time.Second
-	// tunnelTime is how long it may take until a node is reached by its tunnel.
+	// tunnelTime is how long a node may take to become reachable through its tunnel.
 	tunnelTime = 20 * time.Second
 )
 
-// mayTunnel reports whether a node can be reached by the tunnel that it opens to the others.
-// Masters must reach each other directly.
+// mayTunnel reports whether a node may be reached through a tunnel that it opens. Masters must reach each other
+// directly.
 func (m *Manager) mayTunnel(n topology.Node) bool {
 	if n.Role == topology.RoleMaster {
 		return false
@@ -420,23 +405,22 @@ func (m *Manager) mayTunnel(n topology.Node) bool {
 	return may
 }
 
-// useTunnel has the others reach a node by its tunnel that lives and is not reached at its own
-// address, as behind a router.
+// useTunnel switches a live node to its tunnel address if its own address is unreachable, for example behind a router.
 func (mo *monitor) useTunnel(ctx context.Context, n topology.Node) {
 	mute := mo.m.links.muteFor(n.ID)
 	if mute < muteTime || !mo.m.mayTunnel(n) {
 		return
 	}
 	if ip, _ := mo.m.opts.Cluster.TunnelIP(n.ID); ip != "" && ip != n.TunnelIP {
-		mo.m.opts.Logger.Info("a node is not reached at its address, and by its tunnel from now on", "node", n.Name, "address", n.IP, "tunnel", ip)
+		mo.m.opts.Logger.Info("node is unreachable at its address, switching to its tunnel", "node", n.Name, "address", n.IP, "tunnel", ip)
 		mo.setTunnelIP(ctx, n, ip)
 	}
 	if mute > tunnelTime {
-		mo.m.Rewired() // it is a fault now
+		mo.m.Rewired() // the link now counts as broken
 	}
 }
 
-// leaveTunnel has the others reach a node at its own address again, if it answers there.
+// leaveTunnel switches a node back to its own address if it responds there.
 func (mo *monitor) leaveTunnel(ctx context.Context, n topology.Node) {
 	direct := n
 	direct.TunnelIP = ""
@@ -447,12 +431,12 @@ func (mo *monitor) leaveTunnel(ctx context.Context, n topology.Node) {
 
 func (mo *monitor) setTunnelIP(ctx context.Context, n topology.Node, ip string) {
 	_, err := mo.m.opts.Cluster.ChangeNode(ctx, n.ID, func(now *topology.Node) error {
-		if now.IP == n.IP { // else it has moved meanwhile
+		if now.IP == n.IP { // otherwise its address changed concurrently
 			now.TunnelIP = ip
 		}
 		return nil
 	}, store.WithTerm(mo.leader.term))
 	if ctx.Err() == nil {
-		mo.warn(n, "note how a node is reached", err)
+		mo.warn(n, "set tunnel address", err)
 	}
 }

@@ -12,7 +12,7 @@ const (
 // recovery keeps a slow node that has just returned from flapping between Ready and NotReady.
 type recovery struct {
 	until time.Time
-	// silent is when the present run of failed checks began, zero for none.
+	// silent is the start of the current run of failed checks, or zero.
 	silent time.Time
 }
 
@@ -37,7 +37,7 @@ func (mo *monitor) excuses(id string) (excused bool) {
 	return excused
 }
 
-// answered records a sign of life of a node.
+// answered records a response from a node.
 func (mo *monitor) answered(id string) {
 	mo.mu.Lock()
 	defer mo.mu.Unlock()

@@ -9,23 +9,21 @@ import (
 )
 
 const (
-	// pulseEvery is how often this master looks whether it runs at all.
+	// pulseEvery is how often this master checks whether it was suspended.
 	pulseEvery = time.Second
-	// pulseLate is how late that look may be before the master takes itself for
-	// one that was stopped. A busy board is late by less.
+	// pulseLate is the delay of a check beyond which the master assumes that it was suspended. Load alone causes
+	// shorter delays.
 	pulseLate = time.Second
 )
 
-// suspendDetector notices when this master was stopped as a whole, for however long, be it
-// with its machine, which was suspended: what runs out meanwhile says nothing of the
-// others, who could not reach it.
+// suspendDetector detects that this master's process was stopped or its machine suspended. Timeouts that expire during
+// such a pause are not evidence against other nodes, which could not reach the master.
 type suspendDetector struct {
-	up func() time.Duration // machine.Uptime: Go's time stands still in a suspended machine
+	up func() time.Duration // machine.Uptime, because Go's monotonic clock stops during suspend
 
 	mu   sync.Mutex
-	last time.Duration // by up
-	// woke is when the time of all others began again, and stopped when this master
-	// noticed last that it had been stopped.
+	last time.Duration // value of up at the last check
+	// woke is the start of the current grace period, and stopped is when a suspension was last detected.
 	woke, stopped time.Time
 }
 
@@ -33,15 +31,15 @@ func newSuspendDetector(up func() time.Duration) *suspendDetector {
 	return &suspendDetector{up: up, last: up()}
 }
 
-// begin is a wake: a store that was restored has nobody's lease, and nodes need time to
-// find a master at another address.
+// begin starts a grace period, because a restored store has no leases and nodes need time to find a master whose
+// address has changed.
 func (p *suspendDetector) begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last, p.woke = p.up(), time.Now()
 }
 
-// run beats until ctx ends.
+// run checks periodically until ctx is done.
 func (p *suspendDetector) run(ctx context.Context) error {
 	for wake.Sleep(ctx, pulseEvery) {
 		p.check()
@@ -55,7 +53,7 @@ func (p *suspendDetector) check() {
 	up := p.up()
 	if up-p.last > pulseEvery+pulseLate {
 		now := time.Now()
-		if !p.woke.IsZero() { // else it only has not begun to beat
+		if !p.woke.IsZero() { // otherwise begin has not been called yet
 			p.stopped = now
 		}
 		p.woke = now
@@ -63,10 +61,9 @@ func (p *suspendDetector) check() {
 	p.last = up
 }
 
-// graceLeft is how long is left of a time that starts over for everybody when this
-// master starts or wakes.
+// graceLeft returns the remainder of a grace period of length d that restarts whenever this master starts or resumes.
 func (p *suspendDetector) graceLeft(d time.Duration) time.Duration {
-	p.check() // it may have woken just now
+	p.check() // the master may have just resumed
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.woke.IsZero() {
@@ -75,10 +72,10 @@ func (p *suspendDetector) graceLeft(d time.Duration) time.Duration {
 	return max(0, d-time.Since(p.woke))
 }
 
-// Stopped is when this master noticed last that it had been stopped as a whole,
-// for two seconds or longer. Zero: never since it serves.
+// Stopped returns when this master last detected that it had been suspended for two seconds or more. It returns the
+// zero time if that has not happened since Begin.
 func (m *Manager) Stopped() time.Time {
-	m.suspend.check() // it may have woken just now
+	m.suspend.check() // the master may have just resumed
 	m.suspend.mu.Lock()
 	defer m.suspend.mu.Unlock()
 	return m.suspend.stopped

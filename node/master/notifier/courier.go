@@ -16,25 +16,27 @@ import (
 )
 
 const (
-	// retryMin and retryMax lie between two attempts at a channel.
+	// retryMin and retryMax bound the backoff between delivery attempts.
 	retryMin, retryMax = 2 * time.Second, time.Minute
-	// failingPatience is how long a channel may fail before that is an alert.
+	// failingPatience is how long a channel may fail before an alert is raised.
 	failingPatience = 5 * time.Minute
 )
 
-// courier is the one writer of a channel's outbox. A channel that hangs keeps no other one waiting.
+// courier delivers one channel's notifications and is the only writer of its outbox. Each channel has its own courier,
+// so that a hung channel does not block the others.
 type courier struct {
 	*leader
 	channel alerting.Channel
 	outbox  alerting.Outbox
-	// unsaved: the store does not know yet that a message has arrived.
+	// unsaved is set if the last write of the outbox failed.
 	unsaved bool
-	// failing is since when attempts fail, pause the time after the last one, and retry when the next one may be made.
+	// failing is the time of the first consecutive failure, retry the earliest next attempt, and pause the current
+	// backoff.
 	failing, retry time.Time
 	pause          time.Duration
 }
 
-// run works until ctx ends. An attempt ends only with term.
+// run delivers notifications until ctx is done. Only term cancels an attempt in progress.
 func (c *courier) run(ctx, term context.Context) {
 	for {
 		r, err := c.outboxes.Get(ctx, c.channel.Name)
@@ -53,7 +55,7 @@ func (c *courier) run(ctx, term context.Context) {
 	}
 }
 
-// step sends what is due, and returns when to look again, 0 for after the next change.
+// step sends the notifications that are due. It returns the delay until the next step, or 0 to wait for a change.
 func (c *courier) step(ctx context.Context) time.Duration {
 	if c.unsaved {
 		c.save(ctx)
@@ -67,7 +69,7 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	}
 	at := c.c.SendAt(c.outbox, s.Now)
 	if at.IsZero() {
-		// What waited is silenced or over: there is nothing left to fail.
+		// All pending alerts are silenced or resolved, so the channel no longer counts as failing.
 		id := alerting.FailingID(c.channel.Name)
 		if c.failing = (time.Time{}); slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == id }) && !c.opts.Cluster.Drop(ctx, id) {
 			again = loop.Earlier(again, storeAgain)
@@ -78,7 +80,8 @@ func (c *courier) step(ctx context.Context) time.Duration {
 		return loop.Earlier(again, wait)
 	}
 	message := c.c.Compose(c.opts.Cluster.Name(), c.outbox.Sending(), s.Now)
-	// A full disk is what people must hear of: only a master that may lead no longer keeps quiet.
+	// Send even if the write fails, since a full disk must be reported. Hold back only if this master may no longer be
+	// the leader.
 	if err := c.save(ctx); errors.Is(err, store.ErrDeposed) || errors.Is(err, store.ErrNoQuorum) || ctx.Err() != nil {
 		return storeAgain
 	}
@@ -88,16 +91,16 @@ func (c *courier) step(ctx context.Context) time.Duration {
 		return c.pause
 	}
 	if strings.HasPrefix(answer, channel.Partly) {
-		c.opts.Logger.Warn("an alert has not reached all recipients", "channel", c.channel.Name, "answer", answer)
+		c.opts.Logger.Warn("notification did not reach all recipients", "channel", c.channel.Name, "answer", answer)
 	}
 	c.outbox.Delivered(s.Now)
 	c.failing, c.retry, c.pause = time.Time{}, time.Time{}, 0
-	_ = c.save(ctx) // the next step tries again
+	_ = c.save(ctx) // the next step retries
 	c.opts.Cluster.Drop(ctx, alerting.FailingID(c.channel.Name))
 	return lookPause
 }
 
-// save writes nothing if the outbox is as it was: attempts over a cut link cost no flash.
+// save stores the outbox. An unchanged outbox is not rewritten, so retries cause no flash wear.
 func (c *courier) save(ctx context.Context) error {
 	_, _, err := c.outboxes.Put(ctx, c.channel.Name, c.outbox, store.WithTerm(c.term), store.Urgent())
 	c.unsaved = err != nil
@@ -110,14 +113,14 @@ func (c *courier) failed(ctx context.Context, err error) {
 	}
 	if c.failing.IsZero() {
 		c.failing = time.Now()
-		c.opts.Logger.Warn("an alert is not sent yet, trying again", "channel", c.channel.Name, "error", err)
+		c.opts.Logger.Warn("cannot send notification, retrying", "channel", c.channel.Name, "error", err)
 	}
 	c.pause = min(max(2*c.pause, retryMin), retryMax)
 	c.retry = time.Now().Add(c.pause)
 	if time.Since(c.failing) >= failingPatience {
 		c.opts.Cluster.Raise(ctx, workload.Alert{
 			ID: alerting.FailingID(c.channel.Name), Kind: alerting.ChannelFailing, Severity: workload.SeverityWarning,
-			Message: "channel " + c.channel.Name + " takes no messages: they wait", Hint: "`piccolo alert test " + c.channel.Name + "` shows why",
+			Message: "channel " + c.channel.Name + " is failing: notifications are queued", Hint: "run `piccolo alert test " + c.channel.Name + "` to see the error",
 		})
 	}
 }

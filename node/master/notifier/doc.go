@@ -1,3 +1,4 @@
-// Package notifier tells people of alerts. Every master keeps the channels, rules and silences; the leader runs the
-// rules, sends the messages and gives the sign of life. What is to be sent, and when, package alerting decides.
+// Package notifier sends alert notifications. Every master stores the channels, rules and silences. The leader
+// evaluates the rules, sends the notifications and calls the external heartbeat URL. Package alerting decides what to
+// send and when.
 package notifier

@@ -18,28 +18,29 @@ import (
 )
 
 const (
-	// evaluateEvery is the pace of the heartbeats that bring the figures.
+	// evaluateEvery matches the interval of the node heartbeats, which carry the metrics.
 	evaluateEvery = 10 * time.Second
-	// statsTime bounds the question for the figures of instances.
+	// statsTime is the timeout for fetching container metrics.
 	statsTime = 3 * time.Second
-	// lookPause lies between two looks, so that a burst of changes is one.
+	// lookPause is the minimum interval between passes, which coalesces bursts of changes.
 	lookPause = 200 * time.Millisecond
-	// storeAgain is the pause after the store has refused something.
+	// storeAgain is the retry delay after a store error.
 	storeAgain = 5 * time.Second
 )
 
-// leader is one term of this master, under one configuration.
+// leader holds the state for one term and one configuration.
 type leader struct {
 	*Manager
 	term store.Term
 	c    alerting.Config
 }
 
-// Lead works until ctx ends, which is the end of the term. Without a configuration and silences it does nothing.
+// Lead evaluates rules and sends notifications until ctx is done, which marks the end of the term. It is idle if there
+// is no configuration and no silence.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	for ctx.Err() == nil {
 		reconfigured := m.reconfigured.next()
-		if m.opts.Cluster.Fresh(ctx) != nil { // what an older view lacks would be called over
+		if m.opts.Cluster.Fresh(ctx) != nil { // alerts missing from a stale view would be reported as resolved
 			wake.Sleep(ctx, time.Second)
 			continue
 		}
@@ -50,7 +51,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 		all.Go(func() { l.evaluate(scope) })
 		all.Go(func() { l.beat(scope) })
 		for _, c := range l.c.Channels {
-			// A message that is on its way is not called off for another configuration: it would be sent twice.
+			// A configuration change must not cancel a send in progress, or the message would be sent twice.
 			all.Go(func() { (&courier{leader: l, channel: c}).run(scope, ctx) })
 		}
 		loop.Wait(ctx, reconfigured, 0)
@@ -60,7 +61,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	return nil
 }
 
-// tidy removes silences that have ended, and what is left of channels that are gone.
+// tidy deletes expired silences and the outboxes and alerts of removed channels.
 func (l *leader) tidy(ctx context.Context) {
 	for l.c.Revision != 0 && l.dropOrphans(ctx) != nil && wake.Sleep(ctx, storeAgain) {
 	}
@@ -93,7 +94,7 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 	return nil
 }
 
-// dropSilences returns when to look again, 0 for after the next change.
+// dropSilences deletes expired silences. It returns the delay until the next check, or 0 to wait for a change.
 func (l *leader) dropSilences(ctx context.Context) (again time.Duration) {
 	rows := l.silences.All()
 	if len(rows) == 0 {
@@ -102,7 +103,7 @@ func (l *leader) dropSilences(ctx context.Context) (again time.Duration) {
 	s := l.situation(l.opts.Cluster.Alerts())
 	for _, r := range rows {
 		over := r.Value.Over(s.Now)
-		if r.Value.Alert != "" { // that of a lost node is not among those that stand, and is not over
+		if r.Value.Alert != "" { // a lost node's alerts are not listed, but are not resolved either
 			over = !s.Nodes[r.Value.Node].Lost() && !slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == r.Value.Alert })
 		}
 		if !over {
@@ -116,11 +117,11 @@ func (l *leader) dropSilences(ctx context.Context) (again time.Duration) {
 	return again
 }
 
-// evaluate keeps the alerts of rules in line with the figures.
+// evaluate periodically raises and clears rule alerts based on the current metrics.
 func (l *leader) evaluate(ctx context.Context) {
 	e, err := alerting.NewEvaluator(l.c.Rules)
-	if err != nil { // a newer piccolo has accepted it
-		l.opts.Logger.Error("the alert rules are not run", "error", err)
+	if err != nil { // a newer version accepted these rules
+		l.opts.Logger.Error("cannot evaluate alert rules", "error", err)
 		return
 	}
 	for cluster := l.opts.Cluster; ; {
@@ -135,7 +136,7 @@ func (l *leader) evaluate(ctx context.Context) {
 		}
 		due := e.Evaluate(alerting.FactsOf(nodes, cluster.Apps(), cluster.Instances(), stats), standing, time.Now())
 		for _, a := range due {
-			cluster.Raise(ctx, a) // the next round tries again
+			cluster.Raise(ctx, a) // the next round retries on failure
 		}
 		for _, a := range standing {
 			if !slices.ContainsFunc(due, func(d workload.Alert) bool { return d.ID == a.ID }) {
@@ -148,7 +149,7 @@ func (l *leader) evaluate(ctx context.Context) {
 	}
 }
 
-// stats are those of all containers, as far as their nodes answer.
+// stats returns the container metrics of all nodes that respond.
 func (l *leader) stats(ctx context.Context) map[string]workload.ContainerStats {
 	ctx, cancel := context.WithTimeout(ctx, statsTime)
 	defer cancel()
@@ -157,7 +158,7 @@ func (l *leader) stats(ctx context.Context) map[string]workload.ContainerStats {
 	out := map[string]workload.ContainerStats{}
 	for _, n := range l.opts.Nodes.Values() {
 		all.Go(func() {
-			stats, _ := l.opts.Cluster.ContainerStats(ctx, n.ID) // without them a rule's alerts stay as they are
+			stats, _ := l.opts.Cluster.ContainerStats(ctx, n.ID) // without metrics, a rule's alerts stay unchanged
 			mu.Lock()
 			defer mu.Unlock()
 			maps.Copy(out, stats)
@@ -167,7 +168,7 @@ func (l *leader) stats(ctx context.Context) map[string]workload.ContainerStats {
 	return out
 }
 
-// beat gives the sign of life. It says once that this fails.
+// beat periodically calls the external heartbeat URL. It logs only the first of consecutive failures.
 func (l *leader) beat(ctx context.Context) {
 	h, failing := l.c.Heartbeat, false
 	for h != nil {
@@ -176,7 +177,7 @@ func (l *leader) beat(ctx context.Context) {
 			err = s.Call(ctx)
 		}
 		if err != nil && !failing && ctx.Err() == nil {
-			l.opts.Logger.Warn("the outward sign of life does not arrive", "error", err)
+			l.opts.Logger.Warn("cannot send external heartbeat", "error", err)
 		}
 		wait := h.Interval()
 		if failing = err != nil; failing {

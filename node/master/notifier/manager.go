@@ -19,26 +19,26 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Cluster is what the notifier needs of the control plane.
+// Cluster is the part of the control plane that a Manager depends on.
 type Cluster interface {
 	Name() string
-	// Nodes with their live figures.
+	// Nodes returns the nodes with their current metrics.
 	Nodes() []topology.Node
 	Apps() []workload.AppStatus
 	Instances() []workload.InstanceStatus
-	// ContainerStats asks a node, by its id.
+	// ContainerStats fetches the container metrics of the node with the given ID.
 	ContainerStats(ctx context.Context, node string) (map[string]workload.ContainerStats, error)
-	// Alerts are all that stand. Raise and Drop report whether they have worked.
+	// Alerts returns the active alerts. Raise and Drop report whether they succeeded.
 	Alerts() []workload.Alert
 	Raise(ctx context.Context, a workload.Alert) bool
 	Drop(ctx context.Context, id string) bool
-	// Secret reads one of the cluster.
+	// Secret returns the content of a cluster secret.
 	Secret(name string) ([]byte, bool)
-	// Fresh returns when all that any master has acknowledged is known here.
+	// Fresh blocks until the mirrors reflect every write that any master has acknowledged.
 	Fresh(ctx context.Context) error
 }
 
-// Options of a Manager. All fields are needed.
+// Options configures a Manager. All fields are required.
 type Options struct {
 	Store   *store.Member
 	Nodes   mirror.Nodes
@@ -47,20 +47,20 @@ type Options struct {
 	Logger  *slog.Logger
 }
 
-// Manager may be used by many goroutines at once.
+// Manager manages the alerting configuration and sends notifications. It is safe for concurrent use.
 type Manager struct {
 	opts     Options
 	config   *mirror.Table[alerting.Config]
 	silences *mirror.Table[alerting.Silence]
 	outboxes *store.Collection[alerting.Outbox]
 
-	// changed wakes every loop of the leader; reconfigured ends them.
+	// changed wakes the leader's loops, and reconfigured restarts them.
 	changed, reconfigured broadcast
 }
 
 const configKey = "config"
 
-// New starts nothing.
+// New returns a Manager. It starts no goroutines.
 func New(o Options) *Manager {
 	m := &Manager{opts: o, outboxes: store.NewCollection[alerting.Outbox](o.Store, "notices", "notices")}
 	m.config = mirror.New(o.Store, o.Logger, "alerting", "alerting", func(string, *alerting.Config, *alerting.Config) { m.reconfigured.send() })
@@ -68,13 +68,13 @@ func New(o Options) *Manager {
 	return m
 }
 
-// Mirrors are what this master has to follow for it.
+// Mirrors returns the mirrors that the caller must keep in sync.
 func (m *Manager) Mirrors() []mirror.Any { return []mirror.Any{m.config, m.silences} }
 
-// Wake says that alerts, nodes or apps have changed. It never blocks.
+// Wake signals that alerts, nodes or apps have changed. It never blocks.
 func (m *Manager) Wake() { m.changed.send() }
 
-// broadcast closes a channel for all who have taken it.
+// broadcast wakes all waiters by closing a shared channel.
 type broadcast struct {
 	mu sync.Mutex
 	c  chan struct{}
@@ -98,20 +98,20 @@ func (b *broadcast) send() {
 	}
 }
 
-// Config is the cluster's; empty where nobody has written one.
+// Config returns the alerting configuration, which is empty if none has been set.
 func (m *Manager) Config() alerting.Config {
 	r, _ := m.config.Get(configKey)
 	r.Value.Revision = r.Revision
 	return r.Value
 }
 
-// secret is without the line break that an editor or echo leaves at its end.
+// secret returns a secret without the byte order mark and white space that an editor or echo may add.
 func (m *Manager) secret(name string) (string, bool) {
 	content, ok := m.opts.Cluster.Secret(name)
 	return strings.TrimSpace(strings.TrimPrefix(string(content), "\ufeff")), ok
 }
 
-// PutConfig replaces the configuration; with dryRun it only checks it.
+// PutConfig replaces the configuration. With dryRun it only validates it.
 func (m *Manager) PutConfig(ctx context.Context, c alerting.Config, dryRun bool) (alerting.Config, error) {
 	if err := c.Validate(m.secret); err != nil {
 		return c, err
@@ -123,7 +123,7 @@ func (m *Manager) PutConfig(ctx context.Context, c alerting.Config, dryRun bool)
 	var fences []store.Op
 	if c.Revision != 0 {
 		if c.Revision != have.Revision {
-			return c, fmt.Errorf("%w: the configuration was changed since revision %d: `piccolo alert config` has the newest", store.ErrConflict, c.Revision)
+			return c, fmt.Errorf("%w: the configuration has changed since revision %d: run `piccolo alert config` to get the latest version", store.ErrConflict, c.Revision)
 		}
 		fences = append(fences, m.config.Collection.OpCheckAll(c.Revision))
 	}
@@ -136,7 +136,8 @@ func (m *Manager) PutConfig(ctx context.Context, c alerting.Config, dryRun bool)
 	return c, err
 }
 
-// Test sends a message to a channel, and returns the answer. store.ErrNotFound.
+// Test sends a test message to a channel and returns the response. It returns store.ErrNotFound if the channel does not
+// exist.
 func (m *Manager) Test(ctx context.Context, name, by string) (string, error) {
 	c, ok := m.Config().Channel(name)
 	if !ok {
@@ -153,20 +154,21 @@ func (m *Manager) send(ctx context.Context, c alerting.Channel, message alerting
 	return s.Send(ctx, message)
 }
 
-// Silences are those that have not ended, acknowledgements among them.
+// Silences returns the active silences, including acknowledgments.
 func (m *Manager) Silences() []alerting.Silence {
 	now := m.opts.Now()
 	return slices.DeleteFunc(m.silences.Values(), func(s alerting.Silence) bool { return s.Over(now) })
 }
 
-// AddSilence keeps one under a new id. An alert that is acknowledged already stays so.
+// AddSilence stores a silence under a new ID. If s acknowledges an alert that is already acknowledged, AddSilence
+// returns the existing silence.
 func (m *Manager) AddSilence(ctx context.Context, s alerting.Silence) (alerting.Silence, error) {
 	have := m.Silences()
 	if i := slices.IndexFunc(have, func(o alerting.Silence) bool { return s.Alert != "" && o.Alert == s.Alert }); i >= 0 {
 		return have[i], nil
 	}
 	if len(have) >= alerting.MaxSilences {
-		return s, fmt.Errorf("%w: there are %d silences, which is the most: `piccolo alert unsilence` ends one", store.ErrConflict, len(have))
+		return s, fmt.Errorf("%w: too many silences (%d): run `piccolo alert unsilence` to remove one", store.ErrConflict, len(have))
 	}
 	if err := topology.Understood(m.opts.Nodes.Masters(), 1, "silences"); err != nil {
 		return s, err
@@ -175,7 +177,7 @@ func (m *Manager) AddSilence(ctx context.Context, s alerting.Silence) (alerting.
 	return s, m.silences.Commit(ctx, m.silences.Collection.OpCreate(s.ID, s))
 }
 
-// RemoveSilence ends one. store.ErrNotFound.
+// RemoveSilence deletes a silence, or returns store.ErrNotFound.
 func (m *Manager) RemoveSilence(ctx context.Context, id string) error {
 	return m.silences.Commit(ctx, m.silences.Collection.OpDelete(id, store.AnyRevision))
 }
@@ -195,7 +197,7 @@ func (m *Manager) situation(alerts []workload.Alert) alerting.Situation {
 	return s
 }
 
-// MarkSilenced says at each of the alerts why it is not sent, if it is not.
+// MarkSilenced sets the Silenced field of each alert to the reason why its notifications are suppressed, if any.
 func (m *Manager) MarkSilenced(alerts []workload.Alert) {
 	s := m.situation(alerts)
 	for i, a := range alerts {
@@ -203,7 +205,7 @@ func (m *Manager) MarkSilenced(alerts []workload.Alert) {
 	}
 }
 
-// gone reports whether a delete has failed only because somebody else was faster.
+// gone reports whether a delete succeeded or failed only because of a concurrent change.
 func gone(err error) bool {
 	return err == nil || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrConflict)
 }

@@ -1,7 +1,6 @@
-// Package sessions is how the masters reach the nodes. A node always dials; what it is
-// to be told, what it is asked and the streams that it is to open go down its open
-// session, and those of other masters are asked for the nodes that are attached there.
+// Package sessions manages the connections over which masters reach nodes. The node always dials. Notices, queries and
+// stream requests are sent over its session, through another master if the node is attached there.
 //
-// Nothing of it is stored. What waits for a node has one place for each kind, where the
-// newest replaces the older, so that a slow one costs no memory.
+// Nothing is persisted. Each session holds at most one pending notice of each kind, and a newer notice replaces the
+// older one, so a slow node cannot increase memory use.
 package sessions

@@ -9,27 +9,26 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Peers asks the other masters.
+// Peers is a client for the other masters.
 type Peers interface {
-	// Inquire asks a node through the master that it is attached to.
+	// Inquire queries a node through the master that it is attached to.
 	Inquire(ctx context.Context, master string, q workload.Inquiry) (*workload.StatsAnswer, error)
 	// RelayStream opens a stream to a node through the master that it is attached
 	// to.
 	RelayStream(ctx context.Context, master, node string, r workload.StreamRequest) (workload.Wire, error)
 }
 
-// presenceTable is what the masters tell each other of the nodes that are attached
-// to them, so that each knows of all. Nothing of it is stored.
+// presenceTable tracks which nodes are attached to other masters. Masters exchange this information and keep it only in
+// memory.
 type presenceTable struct {
 	mu sync.Mutex
-	// followers are the other masters that listen here, with the nodes that each is to be
-	// told of.
+	// followers holds the changed nodes to report to each subscribed master.
 	followers map[*loop.Marks]bool
-	// away is where nodes are attached, by master, as the others say.
+	// away holds the attached nodes that each other master has reported.
 	away map[string]map[string]bool
 }
 
-// where is the other master that a node is attached to, empty for none.
+// where returns the other master that a node is attached to, or "".
 func (p *presenceTable) where(id string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -41,7 +40,7 @@ func (p *presenceTable) where(id string) string {
 	return ""
 }
 
-// Changed tells the other masters of a node.
+// Changed notifies the other masters that a node's session has changed.
 func (s *Sessions) Changed(id string) {
 	s.presences.mu.Lock()
 	defer s.presences.mu.Unlock()
@@ -50,8 +49,7 @@ func (s *Sessions) Changed(id string) {
 	}
 }
 
-// Follow tells another master of every node that is attached here, and then of every
-// change, until ctx ends or tell fails.
+// Follow calls tell for every node attached to this master and then for every change, until ctx is done or tell fails.
 func (s *Sessions) Follow(ctx context.Context, tell func(id string) error) error {
 	p, f := s.presences, loop.NewMarks()
 	p.mu.Lock()
@@ -78,8 +76,7 @@ func (s *Sessions) Follow(ctx context.Context, tell func(id string) error) error
 	}
 }
 
-// Note keeps whether a node is attached to another master, and returns whether it
-// was.
+// Note records whether a node is attached to another master and returns the previous value.
 func (s *Sessions) Note(master, id string, attached bool) (before bool) {
 	p := s.presences
 	p.mu.Lock()
@@ -98,8 +95,7 @@ func (s *Sessions) Note(master, id string, attached bool) (before bool) {
 	return before
 }
 
-// ForgetPresence forgets what a master has said that is not heard any more, and returns the
-// nodes that it had.
+// ForgetPresence discards the sessions reported by an unreachable master and returns their nodes.
 func (s *Sessions) ForgetPresence(master string) map[string]bool {
 	p := s.presences
 	p.mu.Lock()
@@ -117,7 +113,7 @@ func (s *Sessions) Attached(id string) bool {
 	return s.Get(id) != nil || s.presences.where(id) != ""
 }
 
-// Answers asks a node through its session, wherever that is. It takes pingTimeout at most.
+// Answers reports whether a node responds within pingTimeout to a ping over its session with any master.
 func (s *Sessions) Answers(ctx context.Context, id string) bool {
 	if s.Get(id) != nil {
 		return s.Ping(ctx, id)
@@ -132,5 +128,5 @@ func (s *Sessions) Answers(ctx context.Context, id string) bool {
 	return err == nil
 }
 
-// ErrNotAttached: the master that was asked has no session of the node.
-var ErrNotAttached = errors.New("it is not attached")
+// ErrNotAttached means that the queried master has no session with the node.
+var ErrNotAttached = errors.New("the node is not attached")

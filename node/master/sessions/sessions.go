@@ -16,8 +16,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// maxQueries bounds the questions that wait to be sent down one session; one more is refused.
-// All streams of the node may be requested at once.
+// maxQueries limits the queued requests per session. It allows all of a node's streams to be requested at once.
 const maxQueries = maxNodeStreams + 16
 
 // ErrReplaced ends a session whose node has opened a newer one.
@@ -35,59 +34,57 @@ type Sessions struct {
 	open map[string]*Session
 }
 
-// New holds none yet. peers is nil where there are no other masters. pingTimeout is how long a node may take to say
-// that it lives, by its link.
+// New returns an empty set of sessions. peers is nil if there are no other masters. pingTimeout returns the ping
+// timeout for a node, which depends on its link.
 func New(peers Peers, pingTimeout func(node string) time.Duration) *Sessions {
 	presences := &presenceTable{followers: map[*loop.Marks]bool{}, away: map[string]map[string]bool{}}
 	return &Sessions{peers: peers, pingTimeout: pingTimeout, streams: newStreams(), presences: presences, open: map[string]*Session{}}
 }
 
-// Session is one node's open connection. What is to be sent waits in a
-// mailbox of one place per kind, where the newest replaces the older, so that
-// a slow node costs no memory.
+// Session is one node's open connection. Outgoing notices wait in a mailbox that keeps only the latest of each kind, so
+// a slow node cannot increase memory use.
 type Session struct {
 	Hello workload.Hello
-	// Connection is the one that carries the session, and Former the one that
-	// carried the session before, whose last calls may still be on their way.
+	// Connection identifies the session's connection. Former identifies that of the previous session, whose last calls
+	// may still be in flight.
 	Connection, Former string
-	// End ends the session for a reason.
+	// End ends the session with the given cause.
 	End context.CancelCauseFunc
-	// Reporting has one place, for whoever keeps a report; Overdue says that
-	// one waits.
+	// Reporting is a semaphore held while a report is stored. Overdue signals that a deferred report is waiting.
 	Reporting, Overdue chan struct{}
 	told               News
 	wake               chan struct{}
 
 	mu sync.Mutex
-	// report waits for its node's pace, at this cost.
+	// report is a report deferred by the node's rate limit, and cost is its charge against that limit.
 	report *workload.Report
 	cost   int
 	plan   int64
-	// view and keyring are to be told, as they are when that is done.
+	// view and keyring mark pending notices, whose content is read when they are sent.
 	view, keyring bool
 	removed       string
-	// holds is the revision of the backup that the node is to be asked to hold,
-	// mayFetch of one that it was asked for and has not fetched; 0 for none.
+	// holds is the backup revision to ask the node to store. mayFetch is the revision that it was asked to store but
+	// has not fetched yet. Zero means none.
 	holds, mayFetch int64
 	queries         []workload.Notice
-	// instances are what the node has reported over this session.
+	// instances are the instances that the node has reported in this session.
 	instances []workload.InstanceStatus
-	// waiting holds who asked, by the question's number.
+	// waiting holds the reply channels by query number.
 	waiting map[uint64]chan workload.Answer
 	opens   pendingStreams
-	// gone is closed, once, by depart when the session has ended.
+	// gone is closed by depart when the session ends.
 	gone   chan struct{}
 	depart func()
 }
 
-// News is what every node is told, as it is now.
+// News provides the current cluster state that is sent to every node.
 type News interface {
 	View() workload.View
-	// Keyring is nil where the node is not to hear of new keys any more.
+	// Keyring returns nil if the node must not receive new keys.
 	Keyring() *workload.Keyring
 }
 
-// NewSession is one that nobody knows yet. connection carries it, and end ends it.
+// NewSession returns an unregistered session on the given connection. Calling end terminates it.
 func NewSession(h workload.Hello, connection string, end context.CancelCauseFunc, told News) *Session {
 	gone := make(chan struct{})
 	return &Session{
@@ -96,7 +93,7 @@ func NewSession(h workload.Hello, connection string, end context.CancelCauseFunc
 	}
 }
 
-// Put makes a session that of its node, and ends the one that it had.
+// Put registers a session and ends the node's previous one.
 func (s *Sessions) Put(n *Session) {
 	s.mu.Lock()
 	old := s.open[n.Hello.Node]
@@ -110,8 +107,8 @@ func (s *Sessions) Put(n *Session) {
 	}
 }
 
-// Remove ends what goes through a session. It reports whether that was still its
-// node's.
+// Remove unregisters a session and cancels its streams and queries. It reports whether the session was still the node's
+// current one.
 func (s *Sessions) Remove(n *Session) bool {
 	n.opens.end()
 	n.depart()
@@ -124,7 +121,7 @@ func (s *Sessions) Remove(n *Session) bool {
 	return true
 }
 
-// Get returns the open session of a node, nil for none here.
+// Get returns a node's session with this master, or nil.
 func (s *Sessions) Get(id string) *Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,8 +135,7 @@ func (s *Sessions) All() []*Session {
 	return slices.Collect(maps.Values(s.open))
 }
 
-// ask sends a question down the node's session and waits for its answer until
-// ctx ends.
+// ask sends a query over the node's session and waits for the reply until ctx is done.
 func (s *Sessions) ask(ctx context.Context, id string, question func(number uint64) workload.Notice) (workload.Answer, error) {
 	open := s.Get(id)
 	if open == nil {
@@ -155,7 +151,7 @@ func (s *Sessions) ask(ctx context.Context, id string, question func(number uint
 		open.mu.Unlock()
 	}()
 	if !open.Post(question(number)) {
-		return workload.Answer{}, fmt.Errorf("%d questions wait already", maxQueries)
+		return workload.Answer{}, fmt.Errorf("too many pending requests to the node: the limit is %d", maxQueries)
 	}
 	select {
 	case a := <-answered:
@@ -167,7 +163,7 @@ func (s *Sessions) ask(ctx context.Context, id string, question func(number uint
 	}
 }
 
-// Ping reports whether the node answers through its open session now.
+// Ping reports whether the node responds over its session with this master.
 func (s *Sessions) Ping(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, s.pingTimeout(id))
 	defer cancel()
@@ -175,29 +171,28 @@ func (s *Sessions) Ping(ctx context.Context, id string) bool {
 	return err == nil
 }
 
-// ContainerStats asks a node for the figures of its containers, wherever it is
-// attached.
+// ContainerStats fetches the container metrics of a node that is attached to any master.
 func (s *Sessions) ContainerStats(ctx context.Context, id string) (map[string]workload.ContainerStats, error) {
 	if master := s.presences.where(id); s.Get(id) == nil && master != "" && s.peers != nil {
 		a, err := s.peers.Inquire(ctx, master, workload.Inquiry{Node: id, Stats: true})
 		if err != nil {
-			return nil, fmt.Errorf("ask node %s for figures: %w", id, err)
+			return nil, fmt.Errorf("get metrics from node %s: %w", id, err)
 		}
 		return a.Stats, nil
 	}
 	a, err := s.ask(ctx, id, func(n uint64) workload.Notice { return workload.Notice{StatsQuery: n} })
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("ask node %s for figures: %w", id, err)
+		return nil, fmt.Errorf("get metrics from node %s: %w", id, err)
 	case a.Stats == nil:
-		return nil, fmt.Errorf("ask node %s for figures: its answer has none", id)
+		return nil, fmt.Errorf("get metrics from node %s: empty response", id)
 	case a.Stats.Error != "":
-		return nil, fmt.Errorf("ask node %s for figures: %s", id, a.Stats.Error)
+		return nil, fmt.Errorf("get metrics from node %s: %s", id, a.Stats.Error)
 	}
 	return a.Stats.Stats, nil
 }
 
-// TellView has the node told what the cluster looks like.
+// TellView schedules sending the cluster view to the node.
 func (s *Session) TellView() {
 	s.mu.Lock()
 	s.view = true
@@ -205,7 +200,7 @@ func (s *Session) TellView() {
 	wake.Up(s.wake)
 }
 
-// TellKeyring has the node told the keys of the mesh.
+// TellKeyring schedules sending the gossip keyring to the node.
 func (s *Session) TellKeyring() {
 	s.mu.Lock()
 	s.keyring = true
@@ -213,7 +208,7 @@ func (s *Session) TellKeyring() {
 	wake.Up(s.wake)
 }
 
-// Post puts a notice into the mailbox; false when it has no place.
+// Post queues a notice. It returns false if the mailbox is full.
 func (s *Session) Post(n workload.Notice) bool {
 	s.mu.Lock()
 	switch {
@@ -232,7 +227,7 @@ func (s *Session) Post(n workload.Notice) bool {
 	return true
 }
 
-// Late replaces the report that waits, by nil too, and returns the old one.
+// Late replaces the deferred report with r, which may be nil, and returns the previous one.
 func (s *Session) Late(r *workload.Report, cost int) *workload.Report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -241,7 +236,7 @@ func (s *Session) Late(r *workload.Report, cost int) *workload.Report {
 	return old
 }
 
-// drain empties the mailbox, the most urgent first.
+// drain empties the mailbox and returns its notices, most urgent first.
 func (s *Session) drain() []workload.Notice {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -273,7 +268,7 @@ func (s *Session) drain() []workload.Notice {
 	return out
 }
 
-// answer hands an answer to whoever asked; nobody waits for a late one.
+// answer delivers a reply to the waiting caller. Late replies are dropped.
 func (s *Session) answer(a workload.Answer) {
 	number := a.Pong
 	if a.Stats != nil {
@@ -288,28 +283,28 @@ func (s *Session) answer(a workload.Answer) {
 	}
 }
 
-// Waits reports whether a report waits, and at what cost.
+// Waits reports whether there is a deferred report, and returns its cost.
 func (s *Session) Waits() (cost int, is bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cost, s.report != nil
 }
 
-// Said notes what the node reports of its instances, over this very session.
+// Said records the instances that the node has reported in this session.
 func (s *Session) Said(instances []workload.InstanceStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.instances = instances
 }
 
-// Runs reports whether the node has said over this session that an instance runs.
+// Runs reports whether the node has reported an instance as running in this session.
 func (s *Session) Runs(instance string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.ContainsFunc(s.instances, func(i workload.InstanceStatus) bool { return i.ID == instance && i.State.Runs() })
 }
 
-// Hold has the node asked to hold a backup.
+// Hold schedules a request for the node to store a backup.
 func (s *Session) Hold(revision int64) {
 	s.mu.Lock()
 	s.holds = revision
@@ -317,8 +312,7 @@ func (s *Session) Hold(revision int64) {
 	wake.Up(s.wake)
 }
 
-// MayFetch reports whether the node was asked to hold a backup. One question is one
-// fetch.
+// MayFetch reports whether the node was asked to store a backup. Each request permits one fetch.
 func (s *Session) MayFetch() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -327,7 +321,7 @@ func (s *Session) MayFetch() bool {
 	return asked
 }
 
-// Serve tells the node all that it is to be told, until ctx ends.
+// Serve sends queued notices to the node until ctx is done.
 func (s *Session) Serve(ctx context.Context, send func(workload.Notice) error) error {
 	for {
 		select {
@@ -348,12 +342,12 @@ func (s *Session) Serve(ctx context.Context, send func(workload.Notice) error) e
 	}
 }
 
-// Listen takes the node's answers until receive fails, which ends the session.
+// Listen dispatches the node's replies until receive fails, which ends the session.
 func (s *Session) Listen(receive func() (workload.Answer, error)) {
 	for {
 		a, err := receive()
 		if err != nil {
-			s.End(fmt.Errorf("connection of node %s ended: %w", s.Hello.Node, err))
+			s.End(fmt.Errorf("connection to node %s closed: %w", s.Hello.Node, err))
 			return
 		}
 		s.answer(a)

@@ -14,39 +14,37 @@ import (
 const (
 	// openTimeout bounds how long a node may take to open a stream.
 	openTimeout = 5 * time.Second
-	// maxNodeStreams and maxStreams bound the open streams of one node's session
-	// and of this master, those to nodes of other masters included. A
-	// connection carries 128 calls at most, and a node's heartbeats must have
-	// their place among them; so must what masters ask each other.
+	// These limit the open streams per session, per peer master and in total, including relayed streams. A connection
+	// carries at most 128 concurrent calls, and some must remain free for heartbeats and for calls between masters.
 	maxNodeStreams = workload.MaxNodeStreams
 	maxPeerStreams = workload.MaxNodeStreams
 	maxStreams     = 128
 )
 
-// streams counts the open ones of this master.
+// streams counts this master's open streams.
 type streams struct {
 	all   atomic.Int64
 	mu    sync.Mutex
-	peers map[string]int // through other masters
+	peers map[string]int // relayed streams per master
 }
 
 func newStreams() *streams { return &streams{peers: map[string]int{}} }
 
-// enter takes one place among all, and returns how to leave it.
+// enter reserves one of maxStreams slots and returns a function that releases it.
 func (s *streams) enter() (leave func(), err error) {
 	if s.all.Add(1) > maxStreams {
 		s.all.Add(-1)
-		return nil, fmt.Errorf("%w: this master has %d streams open", topology.ErrTooOften, maxStreams)
+		return nil, fmt.Errorf("%w: too many open streams on this master: the limit is %d", topology.ErrTooOften, maxStreams)
 	}
 	return sync.OnceFunc(func() { s.all.Add(-1) }), nil
 }
 
-// through takes one place on the connection to another master.
+// through reserves a slot on the connection to another master.
 func (s *streams) through(master string) (leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.peers[master] >= maxPeerStreams {
-		return nil, fmt.Errorf("%w: %d streams are open through the master of the node", topology.ErrTooOften, maxPeerStreams)
+		return nil, fmt.Errorf("%w: too many streams relayed through the node's master: the limit is %d", topology.ErrTooOften, maxPeerStreams)
 	}
 	s.peers[master]++
 	return sync.OnceFunc(func() {
@@ -58,8 +56,8 @@ func (s *streams) through(master string) (leave func(), err error) {
 	}), nil
 }
 
-// Open asks a node for a stream, wherever it is attached. The stream ends with the
-// node's session, and when it is closed.
+// Open opens a stream to a node that is attached to any master. The stream ends when it is closed or the node's session
+// ends.
 func (s *Sessions) Open(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
 	leave, err := s.streams.enter()
 	if err != nil {
@@ -93,33 +91,33 @@ func (s *Sessions) openSomewhere(ctx context.Context, node string, r workload.St
 	return &leased{w, leave}, nil
 }
 
-// ErrAway: no master has a session of the node.
+// ErrAway means that no master has a session with the node.
 var ErrAway error = notAttached{}
 
 type notAttached struct{}
 
-func (notAttached) Error() string { return "it is not attached to any master" }
+func (notAttached) Error() string { return "the node is not attached to any master" }
 func (notAttached) Hint() string {
-	return "`piccolo node ls` says how it stands; a node that comes back attaches by itself"
+	return "run `piccolo node ls` to check its status; a node reattaches automatically when it is back online"
 }
 func (notAttached) Is(target error) bool {
 	return target == context.DeadlineExceeded || target == ErrNotAttached
 }
 
-// pendingStreams are the streams of one session.
+// pendingStreams tracks the streams of one session.
 type pendingStreams struct {
 	mu sync.Mutex
-	// waiting is who asked, by the number of the stream; live are the open ones.
+	// waiting holds the requested streams and live the open ones, by stream ID.
 	waiting map[uint64]chan workload.Wire
 	live    map[uint64]workload.Wire
 	over    bool
 }
 
-// Accept hands a stream that the node has opened to whoever asked for it; false where
-// nobody waits for it.
+// Accept passes a stream that the node has opened to the caller that requested it. It returns false if no caller is
+// waiting.
 func (s *Session) Accept(id uint64, w workload.Wire) bool { return s.opens.hand(id, w) }
 
-// openStream asks the node for a stream and waits for it.
+// openStream requests a stream from the node and waits until the node opens it.
 func (s *Session) openStream(ctx context.Context, id uint64, r workload.StreamRequest) (workload.Wire, error) {
 	handed, err := s.opens.expect(id)
 	if err != nil {
@@ -127,7 +125,7 @@ func (s *Session) openStream(ctx context.Context, id uint64, r workload.StreamRe
 	}
 	if !s.Post(workload.Notice{Open: &workload.Open{ID: id, Request: r}}) {
 		s.opens.forget(id)
-		return nil, fmt.Errorf("%w: %d questions wait already", topology.ErrTooOften, maxQueries)
+		return nil, fmt.Errorf("%w: too many pending requests to the node: the limit is %d", topology.ErrTooOften, maxQueries)
 	}
 	timer := time.NewTimer(openTimeout)
 	defer timer.Stop()
@@ -138,7 +136,7 @@ func (s *Session) openStream(ctx context.Context, id uint64, r workload.StreamRe
 		}
 		return &leased{w, func() { s.opens.forget(id) }}, nil
 	case <-timer.C:
-		err = fmt.Errorf("it has not answered within %s: %w", openTimeout, context.DeadlineExceeded)
+		err = fmt.Errorf("the node did not respond within %s: %w", openTimeout, context.DeadlineExceeded)
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
@@ -146,8 +144,7 @@ func (s *Session) openStream(ctx context.Context, id uint64, r workload.StreamRe
 	return nil, err
 }
 
-// expect takes a place for a stream. The channel is closed when the session is
-// over.
+// expect reserves a slot for a stream. The returned channel is closed if the session ends.
 func (o *pendingStreams) expect(id uint64) (<-chan workload.Wire, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -155,7 +152,7 @@ func (o *pendingStreams) expect(id uint64) (<-chan workload.Wire, error) {
 	case o.over:
 		return nil, ErrAway
 	case len(o.waiting)+len(o.live) >= maxNodeStreams:
-		return nil, fmt.Errorf("%w: %d streams to it are open", topology.ErrTooOften, maxNodeStreams)
+		return nil, fmt.Errorf("%w: too many open streams to the node: the limit is %d", topology.ErrTooOften, maxNodeStreams)
 	case o.waiting == nil:
 		o.waiting, o.live = map[uint64]chan workload.Wire{}, map[uint64]workload.Wire{}
 	}
@@ -164,7 +161,7 @@ func (o *pendingStreams) expect(id uint64) (<-chan workload.Wire, error) {
 	return handed, nil
 }
 
-// hand reports whether somebody waits for the stream and has it now.
+// hand delivers a stream and reports whether a caller was waiting for it.
 func (o *pendingStreams) hand(id uint64, w workload.Wire) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -178,7 +175,7 @@ func (o *pendingStreams) hand(id uint64, w workload.Wire) bool {
 	return true
 }
 
-// forget ends the stream, open or not.
+// forget closes an open stream or cancels a pending one.
 func (o *pendingStreams) forget(id uint64) {
 	o.mu.Lock()
 	w := o.live[id]
@@ -186,11 +183,11 @@ func (o *pendingStreams) forget(id uint64) {
 	delete(o.waiting, id)
 	o.mu.Unlock()
 	if w != nil {
-		_ = w.Close() // it only tells the other end
+		_ = w.Close() // only notifies the peer
 	}
 }
 
-// end ends all of them for good.
+// end closes all streams and rejects new ones.
 func (o *pendingStreams) end() {
 	o.mu.Lock()
 	live, waiting := o.live, o.waiting
@@ -200,17 +197,17 @@ func (o *pendingStreams) end() {
 		close(handed)
 	}
 	for _, w := range live {
-		_ = w.Close() // it only tells the other end
+		_ = w.Close() // only notifies the peer
 	}
 }
 
-// leased is a wire that gives its place back when it is closed.
+// leased is a wire that releases its slot when it is closed.
 type leased struct {
 	workload.Wire
 	leave func()
 }
 
-// Close ends the stream and gives its place back.
+// Close closes the stream and releases its slot.
 func (l *leased) Close() error {
 	l.leave()
 	return l.Wire.Close()

@@ -9,11 +9,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// answerTime is what a board has beside its gate: to unpack and install on a slow card, to go back, and to reboot.
+// answerTime is the time allowed beyond the gate for a node to unpack and install on a slow SD card, roll back and
+// reboot.
 const answerTime = 5 * time.Minute
 
-// advance returns the upgrade with all that follows from the cluster as it is, and how long it takes until something
-// follows from time alone; 0 for never.
+// advance returns u updated for the current cluster state, and the time until the next deadline, or 0 if there is none.
 func (c cluster) advance(u workload.Upgrade) (_ workload.Upgrade, next time.Duration) {
 	if u.State == workload.UpgradeDone {
 		return u, 0
@@ -43,7 +43,7 @@ func deadline(u workload.Upgrade, s workload.UpgradeStep) time.Time {
 	return s.StartedAt.Add(time.Duration(u.Gate.Watch+u.Gate.Timeout) + answerTime)
 }
 
-// progress is what a step's board says of this attempt.
+// progress returns the progress that the step's node has reported for the current attempt.
 func (c cluster) progress(u workload.Upgrade, s workload.UpgradeStep) workload.UpgradeProgress {
 	if b, ok := c.board(s.Node); ok && b.progress.ID == orderID(u, s) {
 		return b.progress
@@ -51,7 +51,7 @@ func (c cluster) progress(u workload.Upgrade, s workload.UpgradeStep) workload.U
 	return workload.UpgradeProgress{State: workload.StepWaiting}
 }
 
-// advanceStep ends a step if its board has said how it ended, or says nothing for too long.
+// advanceStep finishes a step if its node has reported a result or the deadline has passed.
 func (c cluster) advanceStep(u workload.Upgrade, s workload.UpgradeStep) workload.UpgradeStep {
 	if s.State == workload.StepDone || s.State == workload.StepSkipped {
 		return s
@@ -59,7 +59,7 @@ func (c cluster) advanceStep(u workload.Upgrade, s workload.UpgradeStep) workloa
 	_, belongs := c.board(s.Node)
 	switch p := c.progress(u, s); {
 	case !belongs:
-		s.State, s.Message = workload.StepSkipped, "it has left the cluster"
+		s.State, s.Message = workload.StepSkipped, "the node has left the cluster"
 	case p.State == workload.StepDone:
 		s.State, s.Message = workload.StepDone, ""
 	case s.State == workload.StepFailed:
@@ -67,7 +67,7 @@ func (c cluster) advanceStep(u workload.Upgrade, s workload.UpgradeStep) workloa
 	case p.State == workload.StepFailed:
 		s.State, s.Message = workload.StepFailed, p.Message
 	case s.State == workload.StepInstalling && !c.now.Before(deadline(u, s)):
-		s.State, s.Message = workload.StepFailed, "it does not say how its upgrade has ended"
+		s.State, s.Message = workload.StepFailed, "timed out waiting for the node to report the result"
 	default:
 		return s
 	}
@@ -75,7 +75,7 @@ func (c cluster) advanceStep(u workload.Upgrade, s workload.UpgradeStep) workloa
 	return s
 }
 
-// startNext gives the next board its turn, or says what that waits for.
+// startNext starts the next step, or sets the message to the reason why it is blocked.
 func (c cluster) startNext(u workload.Upgrade) workload.Upgrade {
 	for {
 		i := c.nextStep(u)
@@ -84,7 +84,7 @@ func (c cluster) startNext(u workload.Upgrade) workload.Upgrade {
 			return u
 		}
 		s := &u.Steps[i]
-		// A sub may be away for days, and the others do not need it.
+		// Skip a lost sub: it may be down for days, and the other nodes do not depend on it.
 		if b, _ := c.board(s.Node); b.Lost() && b.Role != topology.RoleMaster && c.now.Sub(b.LostAt()) >= workload.TroublePatience {
 			s.State, s.Message, s.EndedAt = workload.StepSkipped, lostMessage, c.now
 			continue
@@ -96,8 +96,8 @@ func (c cluster) startNext(u workload.Upgrade) workload.Upgrade {
 	}
 }
 
-// nextStep is the first that waits, -1 for none. But a sub is the trial as long as no board has passed, and the leader
-// waits for the other masters.
+// nextStep returns the index of the first waiting step, or -1. There are two exceptions: a sub goes first as the canary
+// until one node has succeeded, and the leader goes after the other masters.
 func (c cluster) nextStep(u workload.Upgrade) int {
 	waiting := func(also func(workload.UpgradeStep) bool) int {
 		return slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.State == workload.StepWaiting && also(s) })
@@ -113,44 +113,44 @@ func (c cluster) nextStep(u workload.Upgrade) int {
 	return first
 }
 
-// missingMaster says which one no board begins without; empty if all are there.
+// missingMaster returns a message that names a missing master, which blocks all steps, or "" if none is missing.
 func (c cluster) missingMaster() string {
 	for _, b := range c.boards {
 		if b.Role == topology.RoleMaster && (b.Lost() || b.Seat != topology.SeatVoter && b.Seat != topology.SeatStandby) {
-			return "waits for master " + b.Name + ", which is missing"
+			return "waiting for master " + b.Name + ", which is missing"
 		}
 	}
 	return ""
 }
 
-// obstacle says why a step cannot begin now; empty if it can.
+// obstacle returns the reason why a step cannot start, or "" if it can.
 func (c cluster) obstacle(u workload.Upgrade, s workload.UpgradeStep) string {
 	if missing := c.missingMaster(); missing != "" {
 		return missing
 	}
 	if n := c.voters(); n < u.Voters {
-		return fmt.Sprintf("waits for masters: %d vote, and %d did at the start", n, u.Voters)
+		return fmt.Sprintf("waiting for masters: %d voting now, %d when the upgrade started", n, u.Voters)
 	}
 	if b, _ := c.board(s.Node); b.Lost() {
-		return "waits for " + s.Name + ", which is lost"
+		return "waiting for " + s.Name + ", which is lost"
 	}
-	// Whatever a board has against the release is told before any board changes.
+	// Every node must check the release before any node installs it.
 	for _, other := range u.Steps {
 		b, _ := c.board(other.Node)
 		switch state := c.progress(u, other).State; {
 		case state == workload.StepInstalling:
-			return "waits for the end of an earlier upgrade of " + other.Name
+			return "waiting for an earlier upgrade of " + other.Name + " to finish"
 		case state != workload.StepPrepared && other.State == workload.StepWaiting && !b.Lost():
-			return "waits for " + other.Name + " to check and fetch the release"
+			return "waiting for " + other.Name + " to check and fetch the release"
 		}
 	}
 	return ""
 }
 
-// resume lets an upgrade go on, with another attempt for each board that has failed.
+// resume continues an upgrade and retries each failed step.
 func (c cluster) resume(u workload.Upgrade) workload.Upgrade {
 	u.State, u.Message, u.Steps = workload.UpgradeRunning, "", slices.Clone(u.Steps)
-	u.Voters = c.voters() // a person who has taken a master away says so by this
+	u.Voters = c.voters() // resuming confirms any removal of a master
 	for i, s := range u.Steps {
 		if s.State == workload.StepFailed || s.State == workload.StepInstalling && u.Epoch != c.epoch {
 			s.State, s.Message, s.StartedAt, s.EndedAt = workload.StepWaiting, "", time.Time{}, time.Time{}

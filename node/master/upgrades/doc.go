@@ -1,4 +1,4 @@
-// Package upgrades takes the boards of a cluster to another release, one at a time. plan.go says who goes in which
-// order, and advance.go what happens next; both are pure. The whole state is one record, so that any master that comes
-// to lead goes on with it. What a board does in its turn is in package upgrade, whose DESIGN.md tells the whole.
+// Package upgrades performs rolling upgrades, one node at a time. plan.go orders the nodes and advance.go computes the
+// next state; both are pure. The state is a single record, so any new leader can continue. Package upgrade implements
+// the node's side, and its DESIGN.md describes the whole process.
 package upgrades

@@ -20,26 +20,26 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Options of a Manager. All fields are needed.
+// Options configures a Manager. All fields are required.
 type Options struct {
 	Store   *store.Member
 	Nodes   mirror.Nodes
 	Plans   *mirror.Table[workload.Plan]
 	Reports *mirror.Table[workload.Report]
-	// Keys are those in this program, and Built is the time of its source.
+	// Keys are the release keys built into this binary, and Built is its commit time.
 	Keys  []string
 	Built time.Time
-	// Epoch that the store is of.
+	// Epoch is the store's epoch number.
 	Epoch uint64
-	// Changed is told when the orders or the alert may be others. It must not block.
+	// Changed is called when the upgrade orders or the alert may have changed. It must not block.
 	Changed func()
-	// Tell adds a line to the cluster's log and its history; node is a name.
+	// Tell records an event in the cluster's log and history. node is a node name.
 	Tell   func(kind, node, message string)
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Manager may be used by many goroutines at once.
+// Manager coordinates upgrades. It is safe for concurrent use.
 type Manager struct {
 	opts    Options
 	upgrade *mirror.Table[workload.Upgrade]
@@ -48,15 +48,16 @@ type Manager struct {
 }
 
 const (
-	// recordKey is that of the one upgrade.
+	// recordKey is the key of the only upgrade record.
 	recordKey = "newest"
-	// recheck is when a waiting upgrade is decided on again without an event: a lost sub is skipped after a time.
+	// recheck is the polling interval for a running upgrade. Polling is needed because a lost sub is skipped after a
+	// timeout.
 	recheck = 10 * time.Second
-	// AlertKind is that of the alert of an upgrade that has stopped.
+	// AlertKind is the kind of alert raised when an upgrade stops.
 	AlertKind = "UpgradeStopped"
 )
 
-// New starts nothing.
+// New returns a Manager. It starts no goroutines.
 func New(o Options) *Manager {
 	m := &Manager{opts: o, keys: store.NewCollection[workload.ReleaseKey](o.Store, "release-keys", "release-key"), changed: make(chan struct{}, 1)}
 	m.upgrade = mirror.New(o.Store, o.Logger, "upgrade", "upgrade", func(string, *workload.Upgrade, *workload.Upgrade) {
@@ -66,10 +67,10 @@ func New(o Options) *Manager {
 	return m
 }
 
-// Mirror is what this master has to follow for it.
+// Mirror returns the mirror that the caller must keep in sync.
 func (m *Manager) Mirror() mirror.Any { return m.upgrade }
 
-// Wake says that nodes or their reports have changed. It never blocks.
+// Wake signals that nodes or their reports have changed. It never blocks.
 func (m *Manager) Wake() { wake.Up(m.changed) }
 
 func (m *Manager) cluster() cluster {
@@ -93,7 +94,7 @@ func (m *Manager) cluster() cluster {
 	return c
 }
 
-// Order is what a node's plan says of the upgrade, nil for nothing.
+// Order returns the upgrade order for a node's plan, or nil.
 func (m *Manager) Order(n topology.Node) *workload.UpgradeOrder {
 	if r, ok := m.upgrade.Get(recordKey); ok {
 		return order(r.Value, n)
@@ -101,7 +102,7 @@ func (m *Manager) Order(n topology.Node) *workload.UpgradeOrder {
 	return nil
 }
 
-// Alerts has the one of an upgrade that has stopped.
+// Alerts returns an alert if the upgrade has stopped.
 func (m *Manager) Alerts() []workload.Alert {
 	r, _ := m.upgrade.Get(recordKey)
 	if r.Value.State != workload.UpgradeStopped {
@@ -109,13 +110,13 @@ func (m *Manager) Alerts() []workload.Alert {
 	}
 	return []workload.Alert{{
 		ID: AlertKind, Kind: AlertKind, Severity: workload.SeverityError, Message: r.Value.Title() + " has stopped at " + r.Value.Message,
-		Hint: "`piccolo upgrade resume` tries again; `piccolo upgrade back` undoes it",
+		Hint: "run `piccolo upgrade resume` to retry, or `piccolo upgrade back` to roll back",
 	}}
 }
 
-var errNone = fmt.Errorf("%w: this cluster has had no upgrade", store.ErrNotFound)
+var errNone = fmt.Errorf("%w: this cluster has never been upgraded", store.ErrNotFound)
 
-// Upgrade is the newest, with what the waiting boards say. store.ErrNotFound.
+// Upgrade returns the latest upgrade, including the progress of the waiting nodes, or store.ErrNotFound.
 func (m *Manager) Upgrade() (workload.Upgrade, error) {
 	r, ok := m.upgrade.Get(recordKey)
 	if !ok {
@@ -131,7 +132,7 @@ func (m *Manager) Upgrade() (workload.Upgrade, error) {
 	return u, nil
 }
 
-// Plan checks a release, and returns the upgrade that Start would begin.
+// Plan verifies a release and returns the upgrade that Start would begin.
 func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload.Upgrade, error) {
 	gate := workload.UpgradeGate{
 		Watch: cmp.Or(r.Gate.Watch, topology.Duration(workload.DefaultUpgradeWatch)), Timeout: cmp.Or(r.Gate.Timeout, topology.Duration(workload.DefaultUpgradeTimeout)),
@@ -144,7 +145,7 @@ func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload
 		return workload.Upgrade{}, err
 	}
 	if manifest.Time.Before(m.opts.Built) {
-		return workload.Upgrade{}, refusal{"release " + manifest.Version + " is older than this master's program", "`piccolo upgrade back` undoes the last upgrade"}
+		return workload.Upgrade{}, refusal{"release " + manifest.Version + " is older than this master's binary", "run `piccolo upgrade back` to roll back the last upgrade"}
 	}
 	c := m.cluster()
 	u, err := c.plan(manifest, r.Except)
@@ -155,11 +156,11 @@ func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload
 	return u, topology.Understood(m.opts.Nodes.Masters(), 1, "upgrades")
 }
 
-// Start begins an upgrade that Plan has returned, in place of one that is not running.
+// Start begins an upgrade returned by Plan. It replaces the previous upgrade, which must not be running.
 func (m *Manager) Start(ctx context.Context, u workload.Upgrade, by string) (workload.Upgrade, error) {
 	return m.change(ctx, func(have workload.Upgrade) (workload.Upgrade, error) {
 		if have.State == workload.UpgradeRunning {
-			return have, refusal{have.Title() + " is running", "`piccolo upgrade status` follows it; after `piccolo upgrade pause` another one can take its place"}
+			return have, refusal{have.Title() + " is running", "run `piccolo upgrade status` to follow it, or `piccolo upgrade pause` before starting another upgrade"}
 		}
 		u.ID, u.By = newID(), by
 		return continuing(u, have), notInstalling(have)
@@ -170,12 +171,12 @@ func newID() string { return strings.ToLower(rand.Text()[:10]) }
 
 func notInstalling(u workload.Upgrade) error {
 	if s, busy := u.Installing(); busy {
-		return refusal{s.Name + " is in the middle of " + u.Title(), "`piccolo upgrade pause`, and try again when `piccolo upgrade status` says that the board is through"}
+		return refusal{s.Name + " is in the middle of " + u.Title(), "run `piccolo upgrade pause`, and try again when `piccolo upgrade status` shows that the node has finished"}
 	}
 	return nil
 }
 
-// Pause lets no further board begin.
+// Pause prevents further nodes from starting their upgrade.
 func (m *Manager) Pause(ctx context.Context) (workload.Upgrade, error) {
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
 		if u.State == workload.UpgradeRunning {
@@ -185,7 +186,7 @@ func (m *Manager) Pause(ctx context.Context) (workload.Upgrade, error) {
 	})
 }
 
-// Resume goes on with one that is paused or has stopped.
+// Resume continues a paused or stopped upgrade.
 func (m *Manager) Resume(ctx context.Context) (workload.Upgrade, error) {
 	keys, err := m.Keys(ctx)
 	if err != nil {
@@ -194,7 +195,7 @@ func (m *Manager) Resume(ctx context.Context) (workload.Upgrade, error) {
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
 		var distrusted error
 		if u.Key != "" && !slices.ContainsFunc(keys, func(k workload.ReleaseKey) bool { return k.ID == u.Key }) {
-			distrusted = refusal{"key " + u.Key + ", which has signed " + u.Version + ", is not trusted", "`piccolo upgrade trust` it, or `piccolo upgrade back`"}
+			distrusted = refusal{"key " + u.Key + ", which signed " + u.Version + ", is not trusted", "run `piccolo upgrade trust` to trust it, or `piccolo upgrade back` to roll back"}
 		}
 		return m.cluster().resume(u), cmp.Or(notOver(u), distrusted)
 	})
@@ -205,12 +206,12 @@ func notOver(u workload.Upgrade) error {
 	case "":
 		return errNone
 	case workload.UpgradeDone:
-		return refusal{u.Title() + " is over", "`piccolo upgrade RELEASE` starts another one"}
+		return refusal{u.Title() + " has finished", "run `piccolo upgrade RELEASE` to start a new upgrade"}
 	}
 	return nil
 }
 
-// PlanBack returns the way back that Back would begin.
+// PlanBack returns the rollback that Back would begin.
 func (m *Manager) PlanBack(ctx context.Context) (workload.Upgrade, error) {
 	r, err := m.upgrade.Collection.Get(ctx, recordKey)
 	if err != nil {
@@ -219,7 +220,7 @@ func (m *Manager) PlanBack(ctx context.Context) (workload.Upgrade, error) {
 	return m.wayBack(r.Value)
 }
 
-// Back returns the boards that the newest upgrade has reached to the programs that they had.
+// Back rolls the nodes changed by the latest upgrade back to their previous binaries.
 func (m *Manager) Back(ctx context.Context, by string) (workload.Upgrade, error) {
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
 		back, err := m.wayBack(u)
@@ -238,7 +239,7 @@ func (m *Manager) wayBack(u workload.Upgrade) (workload.Upgrade, error) {
 	return back, cmp.Or(notInstalling(u), err)
 }
 
-// change replaces the record by what follows from it; there is none if its State is empty.
+// change replaces the upgrade record with the result of next. If there is no record, next receives an empty State.
 func (m *Manager) change(ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error)) (u workload.Upgrade, err error) {
 	var have store.Record[workload.Upgrade]
 	err = loop.Retry(func() error {
@@ -259,14 +260,14 @@ func (m *Manager) change(ctx context.Context, next func(workload.Upgrade) (workl
 	return u, err
 }
 
-// Lead advances the upgrade until ctx ends.
+// Lead advances the upgrade until ctx is done.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	for loop.Wait(ctx, m.changed, m.advance(ctx, term)) {
 	}
 	return nil
 }
 
-// advance writes what follows now, and returns when to decide again without an event.
+// advance stores the next state and returns the delay until the next check, or 0 to wait for an event.
 func (m *Manager) advance(ctx context.Context, term store.Term) time.Duration {
 	r, ok := m.upgrade.Get(recordKey)
 	if !ok || r.Value.State == workload.UpgradeDone {
@@ -280,7 +281,7 @@ func (m *Manager) advance(ctx context.Context, term store.Term) time.Duration {
 		return next
 	}
 	if err := m.upgrade.Commit(ctx, term.Fence(), m.upgrade.OpPut(recordKey, r.Revision, u)); err != nil {
-		m.opts.Logger.Debug("the upgrade is not advanced", "error", err)
+		m.opts.Logger.Debug("cannot advance upgrade", "error", err)
 		return time.Second
 	}
 	m.logChanges(r.Value, u)

@@ -14,19 +14,19 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// board is what is known of a node that belongs to the cluster.
+// board is the upgrade-related state of a cluster member.
 type board struct {
 	topology.Node
-	// progress is what it has reported last.
+	// progress is the node's latest reported progress.
 	progress workload.UpgradeProgress
-	// exclusive are the names of its exclusive instances.
+	// exclusive lists the names of the node's exclusive instances.
 	exclusive []string
 }
 
-// cluster is all that is decided on.
+// cluster is the snapshot of cluster state on which decisions are based.
 type cluster struct {
 	boards []board
-	// leader is a node's id.
+	// leader is the leader's node ID.
 	leader string
 	epoch  uint64
 	now    time.Time
@@ -48,21 +48,21 @@ func (c cluster) voters() (n int) {
 	return n
 }
 
-// refusal is a request that the cluster's state does not allow.
+// refusal is the error for a request that the cluster's state does not allow.
 type refusal struct{ message, hint string }
 
 func (r refusal) Error() string        { return r.message }
 func (r refusal) Hint() string         { return r.hint }
 func (r refusal) Is(target error) bool { return target == topology.ErrTransition }
 
-// plan is the upgrade to a release; except names the boards that are left out.
+// plan returns the upgrade to a release. except names the nodes to skip.
 func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, error) {
 	u := workload.Upgrade{
 		Version: m.Version, Built: m.Time, State: workload.UpgradeRunning, Voters: c.voters(), Epoch: c.epoch, StartedAt: c.now, Tarballs: map[string]workload.UpgradeTarball{},
 	}
 	for _, name := range except {
 		if !slices.ContainsFunc(c.boards, func(b board) bool { return b.Name == name }) {
-			return u, topology.Invalidf("there is no board %q to leave out", topology.Shorten(name))
+			return u, topology.Invalidf("cannot exclude node %q: not found", topology.Shorten(name))
 		}
 	}
 	var old []string
@@ -70,15 +70,15 @@ func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, er
 		s := workload.UpgradeStep{Node: b.ID, Name: b.Name, Role: b.Role, From: b.Version, To: m.Version, State: workload.StepSkipped}
 		switch {
 		case b.Version == m.Version:
-			s.Message = "it has this version"
+			s.Message = "already at this version"
 		case slices.Contains(except, b.Name):
-			s.Message = "it is left out"
+			s.Message = "excluded"
 		case b.Lost() && b.Role != topology.RoleMaster:
 			s.Message = lostMessage
 		case b.Format < 1:
 			old = append(old, b.Name)
 		case b.Format < m.OldestFormat:
-			return u, refusal{fmt.Sprintf("%s on %s is too old to be upgraded to %s directly", b.Version, b.Name, m.Version), "upgrade to a release in between first"}
+			return u, refusal{fmt.Sprintf("%s on %s is too old to be upgraded to %s directly", b.Version, b.Name, m.Version), "upgrade to an intermediate release first"}
 		default:
 			arch, t, err := tarballFor(m, b.Node)
 			if err != nil {
@@ -90,29 +90,29 @@ func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, er
 		u.Steps = append(u.Steps, s)
 	}
 	if len(old) > 0 {
-		return u, refusal{"piccolo on " + strings.Join(old, ", ") + " is too old to upgrade itself", "`piccolo upgrade ssh USER@BOARD…` upgrades such boards once"}
+		return u, refusal{"piccolo on " + strings.Join(old, ", ") + " is too old to upgrade itself", "run `piccolo upgrade ssh USER@BOARD…` once to upgrade these nodes"}
 	}
 	c.sort(u.Steps)
 	return u, nil
 }
 
-const lostMessage = "it is lost: type the command again when it is back"
+const lostMessage = "node lost: run the command again when it is back"
 
-// tarballFor is the one of the kind that the node runs now.
+// tarballFor returns the tarball for the architecture of the node's current binary.
 func tarballFor(m release.Manifest, n topology.Node) (string, release.Tarball, error) {
 	arch := n.Platform.Arch + n.Platform.Variant
 	t, ok := m.Tarballs[arch]
 	if !ok {
 		return "", t, refusal{
-			fmt.Sprintf("release %s has no tarball for %s, which %s needs", m.Version, arch, n.Name), "`make release` builds all; `--except " + n.Name + "` leaves the board out",
+			fmt.Sprintf("release %s has no tarball for %s, which %s needs", m.Version, arch, n.Name), "run `make release` to build all architectures, or skip the node with `--except " + n.Name + "`",
 		}
 	}
 	return arch, t, nil
 }
 
-// sort chooses the trial, and orders the steps by their rank. What is skipped comes after all.
+// sort chooses the canary and orders the steps by rank. Skipped steps come last.
 func (c cluster) sort(steps []workload.UpgradeStep) {
-	// The trial is the sub on which a failure costs least.
+	// The canary is the sub with the fewest exclusive instances.
 	slices.SortFunc(steps, func(a, b workload.UpgradeStep) int {
 		return cmp.Or(cmp.Compare(len(a.Restarts), len(b.Restarts)), strings.Compare(a.Name, b.Name))
 	})
@@ -131,7 +131,8 @@ func (c cluster) sort(steps []workload.UpgradeStep) {
 	slices.SortStableFunc(steps, func(a, b workload.UpgradeStep) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// continuing is u in place of an earlier upgrade to the same version, whose finished steps it keeps for the way back.
+// continuing merges the completed steps of an earlier upgrade to the same version into u, so that a rollback includes
+// them.
 func continuing(u, earlier workload.Upgrade) workload.Upgrade {
 	if earlier.Back || earlier.Version != u.Version {
 		return u
@@ -149,7 +150,8 @@ func continuing(u, earlier workload.Upgrade) workload.Upgrade {
 	return u
 }
 
-// planBack undoes the steps of an upgrade that are done, the last first. Of a way back it repeats those that are not.
+// planBack returns a rollback of the completed steps of u, in reverse order. If u is itself a rollback, it repeats the
+// incomplete steps.
 func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
 	back := workload.Upgrade{
 		Version: u.Version, Back: true, State: workload.UpgradeRunning, Gate: u.Gate, Voters: c.voters(), Epoch: c.epoch, StartedAt: c.now, Steps: []workload.UpgradeStep{},
@@ -168,19 +170,19 @@ func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
 	}
 	if u.NewStore && !slices.ContainsFunc(c.boards, func(b board) bool { return b.Role == topology.RoleMaster && b.Version != u.Version }) {
 		return u, refusal{
-			"all masters keep their data with the etcd of " + u.Version + ", which the older one may not read",
-			"install the older release by hand, and `piccolo backup restore` a backup from before the upgrade",
+			"all masters use the etcd version of " + u.Version + ", whose data the older release may be unable to read",
+			"install the older release manually, then run `piccolo backup restore` with a backup from before the upgrade",
 		}
 	}
 	return back, nil
 }
 
-// orderID differs for each attempt at each upgrade.
+// orderID returns an ID that is unique to each attempt of each upgrade.
 func orderID(u workload.Upgrade, s workload.UpgradeStep) string {
 	return fmt.Sprintf("%s-%d", u.ID, s.Attempt)
 }
 
-// order is what a node's plan says of the upgrade, nil for nothing.
+// order returns the upgrade order for a node's plan, or nil.
 func order(u workload.Upgrade, n topology.Node) *workload.UpgradeOrder {
 	if u.State == workload.UpgradeDone || n.Format < 1 {
 		return nil

@@ -1,2 +1,2 @@
-// Package users keeps the users and the keys, and finds out who holds a key, a password or a session.
+// Package users stores users and API keys, and authenticates keys, passwords and sessions.
 package users

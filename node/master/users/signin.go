@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// After freeAttempts wrong passwords for one name, or from one address, the next attempt waits a second, and twice as
-	// long after each further one, up to maxPause.
+	// After freeAttempts wrong passwords for one name or from one address, the next attempt is blocked for a second.
+	// The delay doubles with each further failure, up to maxPause.
 	freeAttempts = 3
 	maxPause     = 15 * time.Minute
-	// maxFailures bounds the names and addresses that are remembered.
+	// maxFailures limits the number of tracked names and addresses.
 	maxFailures = 1024
-	// hashPatience is how long a password waits for its turn.
+	// hashPatience is how long a request may wait for its turn to hash a password.
 	hashPatience = 5 * time.Second
 )
 
@@ -37,20 +37,20 @@ func (f failures) pause() time.Duration {
 	return min(time.Second<<min(f.count-freeAttempts, 10), maxPause) - time.Since(f.last)
 }
 
-// hash does the work of a password, one at a time, and gives its 19 MiB back at once.
+// hash runs work, which hashes a password. Calls are serialized because each hash needs 19 MiB.
 func (m *Manager) hash(ctx context.Context, work func() error) error {
 	select {
 	case m.hashing <- struct{}{}:
 		defer func() { <-m.hashing }()
 		return work()
 	case <-time.After(hashPatience):
-		return fmt.Errorf("%w: too many passwords wait to be checked", topology.ErrTooOften)
+		return fmt.Errorf("%w: too many pending password checks", topology.ErrTooOften)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// HashPassword returns what is stored of one.
+// HashPassword returns the hash to store for a password.
 func (m *Manager) HashPassword(ctx context.Context, p auth.Secret) (hash string, err error) {
 	err = m.hash(ctx, func() error {
 		defer debug.FreeOSMemory()
@@ -60,8 +60,8 @@ func (m *Manager) HashPassword(ctx context.Context, p auth.Secret) (hash string,
 	return hash, err
 }
 
-// SignIn checks a password, and returns its user. With auth.ErrUnauthenticated the user's name is set if there is one
-// of that name, for the audit only.
+// SignIn verifies a password and returns the user. On auth.ErrUnauthenticated the result holds only the name, for the
+// audit log, and only if the user exists.
 func (m *Manager) SignIn(ctx context.Context, name string, password auth.Secret, address string) (auth.UserRecord, error) {
 	u, err := Credential(ctx, m.users, name)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrInvalid) {
@@ -72,13 +72,13 @@ func (m *Manager) SignIn(ctx context.Context, name string, password auth.Secret,
 		return auth.UserRecord{}, err
 	}
 	err = m.hash(ctx, func() error {
-		if err := m.mayTry(who); err != nil { // those that have waited with it count, too
+		if err := m.mayTry(who); err != nil { // other attempts may have failed while this one waited
 			return err
 		}
 		defer debug.FreeOSMemory()
 		right := u.HasPassword(password)
 		if m.countFailures(who, right); !right {
-			return fmt.Errorf("%w: the name or the password is wrong", auth.ErrUnauthenticated)
+			return fmt.Errorf("%w: incorrect user name or password", auth.ErrUnauthenticated)
 		}
 		return nil
 	})
@@ -99,7 +99,7 @@ func (m *Manager) mayTry(who []string) error {
 	return nil
 }
 
-// countFailures counts a wrong password against each of who; a right one clears their counts.
+// countFailures increments the failure count of each key in who, or clears the counts if the password was right.
 func (m *Manager) countFailures(who []string, right bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -108,7 +108,7 @@ func (m *Manager) countFailures(who []string, right bool) {
 		if delete(m.failures, key); right {
 			continue
 		}
-		if len(m.failures) >= maxFailures { // a flood of new names must not wipe out the count of one that is being guessed
+		if len(m.failures) >= maxFailures { // evict the lowest count, so that a flood of new names cannot reset an attacked one
 			delete(m.failures, slices.MinFunc(slices.Collect(maps.Keys(m.failures)), func(a, b string) int { return m.failures[a].count - m.failures[b].count }))
 		}
 		if time.Since(f.last) > 24*time.Hour {
@@ -118,7 +118,7 @@ func (m *Manager) countFailures(who []string, right bool) {
 	}
 }
 
-// CheckSession finds who holds a session of this user.
+// CheckSession validates a user's session token and returns its principal.
 func (m *Manager) CheckSession(ctx context.Context, user, bearer string) (auth.Principal, error) {
 	u, err := Credential(ctx, m.users, user)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {

@@ -15,39 +15,39 @@ import (
 )
 
 const (
-	// maxUsers and maxKeys bound a cluster's. A user's keys go in one transaction with him.
+	// Limits on users and keys. A user's keys must fit in the transaction that deletes the user.
 	maxUsers, maxKeys, maxKeysOfUser = 100, 200, 20
-	// usedEvery is how often the use of a key is written: a scraper asks all day.
+	// usedEvery is how often a key's last use is stored. A metrics scraper uses its key constantly.
 	usedEvery = 24 * time.Hour
-	// readPatience is how long the other masters may take to say what they know of a credential.
+	// readPatience is the timeout for the quorum read of a credential.
 	readPatience = 500 * time.Millisecond
 )
 
-// Options of a Manager. All fields are needed.
+// Options configures a Manager. All fields are required.
 type Options struct {
 	Store *store.Member
-	// Masters must all know users and keys before there is one.
+	// Masters returns the masters. All must support users and keys before one can be created.
 	Masters func() []topology.Node
 	Now     func() time.Time
 	Logger  *slog.Logger
 }
 
-// Manager may be used by many goroutines at once.
+// Manager manages users and keys. It is safe for concurrent use.
 type Manager struct {
 	opts  Options
 	users *store.Collection[auth.UserRecord]
 	keys  *store.Collection[auth.KeyRecord]
-	// hashing is held by who computes the hash of a password.
+	// hashing is a semaphore held while a password is hashed.
 	hashing chan struct{}
-	// unwritten has keys whose use is to be written.
+	// unwritten holds the IDs of the keys whose last use must be stored.
 	unwritten *loop.Marks
 
 	mu       sync.Mutex
-	used     map[string]time.Time // by the key's id, on this master
+	used     map[string]time.Time // last use on this master, by key ID
 	failures map[string]failures
 }
 
-// New starts nothing.
+// New returns a Manager. It starts no goroutines.
 func New(o Options) *Manager {
 	return &Manager{
 		opts: o, users: store.NewCollection[auth.UserRecord](o.Store, "accounts", "account"), keys: store.NewCollection[auth.KeyRecord](o.Store, "keys", "key"),
@@ -55,7 +55,7 @@ func New(o Options) *Manager {
 	}
 }
 
-// Run writes when keys were used, until ctx ends.
+// Run stores the last-use times of keys until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
 	for {
 		ids, ok := m.unwritten.Next(ctx)
@@ -70,7 +70,7 @@ func (m *Manager) Run(ctx context.Context) error {
 				return nil
 			})
 			if err != nil {
-				m.opts.Logger.Debug("the use of a key is not written", "key", id, "error", err)
+				m.opts.Logger.Debug("cannot record key use", "key", id, "error", err)
 			}
 		}
 	}
@@ -88,13 +88,13 @@ func list[T any](ctx context.Context, c *store.Collection[T]) ([]T, int64, error
 	return out, revision, nil
 }
 
-// Users lists them by name.
+// Users returns all users, sorted by name.
 func (m *Manager) Users(ctx context.Context) ([]auth.UserRecord, error) {
 	all, _, err := list(ctx, m.users)
 	return all, err
 }
 
-// AddUser keeps a new one. store.ErrExists.
+// AddUser creates a user. It returns store.ErrExists if the user already exists.
 func (m *Manager) AddUser(ctx context.Context, u auth.UserRecord) error {
 	if err := topology.Understood(m.opts.Masters(), 1, "users"); err != nil {
 		return err
@@ -108,21 +108,22 @@ func (m *Manager) AddUser(ctx context.Context, u auth.UserRecord) error {
 	case err != nil:
 		return err
 	case len(all) >= maxUsers:
-		return topology.Invalidf("there are %d users, which is the most", maxUsers)
+		return topology.Invalidf("too many users: the limit is %d", maxUsers)
 	case slices.ContainsFunc(keys, func(k auth.KeyRecord) bool { return k.Token.User == u.Name && k.Rights != nil }):
-		return topology.Invalidf("a key has the name %s, and the audit could not tell the two apart", u.Name)
+		return topology.Invalidf("a key named %s already exists: a user with the same name would be ambiguous in the audit log", u.Name)
 	}
 	_, err = m.users.Create(ctx, u.Name, u)
 	return err
 }
 
-// EditUser changes one. edit can be called more than once. store.ErrNotFound.
+// EditUser updates a user, or returns store.ErrNotFound. edit may be called more than once.
 func (m *Manager) EditUser(ctx context.Context, name string, edit func(*auth.UserRecord) error) error {
 	_, _, err := m.users.Modify(ctx, name, edit)
 	return err
 }
 
-// RemoveUser takes one away with his keys, if may lets it. store.ErrNotFound.
+// RemoveUser deletes a user and their keys if may accepts the user's rights. It returns store.ErrNotFound if the user
+// does not exist.
 func (m *Manager) RemoveUser(ctx context.Context, name string, may func(auth.Rights) error) error {
 	return loop.Retry(func() error {
 		u, err := m.users.Get(ctx, name)
@@ -147,7 +148,7 @@ func (m *Manager) RemoveUser(ctx context.Context, name string, may func(auth.Rig
 	}, store.ErrConflict)
 }
 
-// Keys lists them, each with its last use as far as this master knows it.
+// Keys returns all keys, with the latest use known to this master.
 func (m *Manager) Keys(ctx context.Context) ([]auth.KeyRecord, error) {
 	all, _, err := list(ctx, m.keys)
 	m.mu.Lock()
@@ -160,8 +161,8 @@ func (m *Manager) Keys(ctx context.Context) ([]auth.KeyRecord, error) {
 	return all, err
 }
 
-// AddKey keeps a new one, if may lets it have its rights, and returns those. store.ErrNotFound: it is to be a user's,
-// and there is none of that name.
+// AddKey creates a key if may accepts its rights, and returns those rights. It returns store.ErrNotFound if the key is
+// for a user who does not exist.
 func (m *Manager) AddKey(ctx context.Context, k auth.KeyRecord, may func(auth.Rights) error) (auth.Rights, error) {
 	if err := topology.Understood(m.opts.Masters(), 1, "keys"); err != nil {
 		return auth.Rights{}, err
@@ -171,7 +172,7 @@ func (m *Manager) AddKey(ctx context.Context, k auth.KeyRecord, may func(auth.Ri
 	rights := u.Value.Rights
 	switch {
 	case k.Rights != nil && err == nil:
-		return rights, topology.Invalidf("%s is a user, whose keys have his rights: leave the role out, or choose another name", name)
+		return rights, topology.Invalidf("%s is a user, and a user's keys inherit the user's rights: omit the role, or choose another name", name)
 	case k.Rights != nil && errors.Is(err, store.ErrNotFound):
 		rights = *k.Rights
 	case err != nil:
@@ -185,20 +186,20 @@ func (m *Manager) AddKey(ctx context.Context, k auth.KeyRecord, may func(auth.Ri
 		return rights, err
 	}
 	if n := len(all); n >= maxKeys || len(slices.DeleteFunc(all, func(o auth.KeyRecord) bool { return o.Token.User != name })) >= maxKeysOfUser {
-		return rights, topology.Invalidf("there are at most %d keys, and %d of one name: `piccolo key rm` removes one", maxKeys, maxKeysOfUser)
+		return rights, topology.Invalidf("too many keys: the limit is %d in total and %d per name; run `piccolo key rm` to remove one", maxKeys, maxKeysOfUser)
 	}
 	_, err = m.opts.Store.Commit(ctx, m.keys.OpCreate(k.Token.ID, k), m.users.OpCheck(name, u.Revision))
 	return rights, err
 }
 
-// RemoveKey makes one worthless, if may lets it. store.ErrNotFound.
+// RemoveKey revokes a key if may accepts its rights. It returns store.ErrNotFound if the key does not exist.
 func (m *Manager) RemoveKey(ctx context.Context, id string, may func(auth.Rights) error) error {
 	k, err := m.keys.Get(ctx, id)
 	if err != nil && !errors.Is(err, store.ErrUnreadable) {
 		return err
 	}
 	rights, err := m.rightsOf(ctx, k.Value)
-	if errors.Is(err, store.ErrNoQuorum) { // without its user it has none
+	if errors.Is(err, store.ErrNoQuorum) { // other errors are ignored: a key without a user has no rights
 		return err
 	}
 	if err := may(rights); err != nil {
@@ -218,8 +219,8 @@ func (m *Manager) rightsOf(ctx context.Context, k auth.KeyRecord) (auth.Rights, 
 	return u.Rights, err
 }
 
-// Credential reads a record as the majority knows it, and without one as this master does: nothing can be changed
-// then, and looking must stay possible.
+// Credential reads a record with a quorum read. Without quorum it falls back to the local copy, so that read access
+// keeps working; nothing can be changed in that state.
 func Credential[T any](ctx context.Context, c *store.Collection[T], key string) (T, error) {
 	quick, cancel := context.WithTimeout(ctx, readPatience)
 	defer cancel()
@@ -230,7 +231,7 @@ func Credential[T any](ctx context.Context, c *store.Collection[T], key string) 
 	return r.Value, err
 }
 
-// CheckKey finds who holds a key. store.ErrNotFound if there is none with its id.
+// CheckKey validates a key and returns its principal. It returns store.ErrNotFound if the key ID is unknown.
 func (m *Manager) CheckKey(ctx context.Context, t auth.Token) (auth.Principal, error) {
 	k, err := Credential(ctx, m.keys, t.ID)
 	if err != nil {

@@ -1,3 +1,3 @@
-// Package pack writes the files of a release, for `make release` and for tests. The same
-// input gives the same bytes. It is not linked into the program.
+// Package pack writes the files of a release, for `make release` and for tests. Its output is reproducible. It is not
+// linked into the piccolo binary.
 package pack

@@ -14,8 +14,8 @@ import (
 	"piccolo.io/piccolo/node/host/release"
 )
 
-// SumsSignatureFile lets a person check, with minisign and sha256sum, also the files that
-// the manifest does not name.
+// SumsSignatureFile is the signature of SumsFile. With minisign and sha256sum, users can also verify the files that the
+// manifest does not list.
 const SumsSignatureFile = SumsFile + ".minisig"
 
 // Finish writes the manifest, the checksums of all files in dir, and, unless key is nil,
@@ -35,7 +35,7 @@ func Finish(dir string, m release.Manifest, key *minisign.PrivateKey) error {
 	return errors.Join(sign(filepath.Join(dir, release.ManifestFile), m.Version, key), sign(filepath.Join(dir, SumsFile), m.Version, key))
 }
 
-// sign signs a hash of the file, as minisign itself does, but without the time of day in the comment.
+// sign writes a prehashed signature like minisign does, but omits the timestamp from the comment.
 func sign(path, version string, key *minisign.PrivateKey) error {
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -49,7 +49,7 @@ func sign(path, version string, key *minisign.PrivateKey) error {
 	return os.WriteFile(path+".minisig", signature, 0o644)
 }
 
-// writeSums leaves the signatures out, so that the list is the same without the private key.
+// writeSums omits signatures, so that the checksum list does not depend on the private key.
 func writeSums(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -13,13 +13,13 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// oldestFormat is the lowest format whose nodes work in one cluster with this source's.
+// oldestFormat is the lowest format that can run in the same cluster as this version.
 const oldestFormat = 0
 
-// Files are the contents of files by their paths, with slashes.
+// Files maps slash-separated paths to file contents.
 type Files map[string][]byte
 
-// Source reads what every tarball has from the source below root.
+// Source reads the files common to all tarballs from the source tree at root.
 func Source(root string) (Files, error) {
 	source, files := os.DirFS(root), Files{}
 	for pattern, dir := range map[string]string{
@@ -33,10 +33,10 @@ func Source(root string) (Files, error) {
 	} {
 		names, err := fs.Glob(source, pattern)
 		if err != nil || len(names) == 0 {
-			return nil, fmt.Errorf("%s is not Piccolo's source: it has no %s", root, pattern)
+			return nil, fmt.Errorf("%s is not a Piccolo source tree: %s not found", root, pattern)
 		}
 		for _, name := range names {
-			if path.Base(name)[0] == '.' { // of an editor, or of macOS
+			if path.Base(name)[0] == '.' { // hidden files from editors or macOS
 				continue
 			}
 			if files[path.Join(dir, path.Base(name))], err = fs.ReadFile(source, name); err != nil {
@@ -49,7 +49,7 @@ func Source(root string) (Files, error) {
 
 var etcd = regexp.MustCompile(`(?m)^\s*go\.etcd\.io/etcd/server/v\d+ v(\d+\.\d+)\.`)
 
-// NewManifest describes a release of the source below root, as yet without tarballs.
+// NewManifest returns a manifest, without tarballs, for the source tree at root.
 func NewManifest(root, version string, committed time.Time) (release.Manifest, error) {
 	if err := release.CheckVersion(version); err != nil {
 		return release.Manifest{}, err
@@ -60,7 +60,7 @@ func NewManifest(root, version string, committed time.Time) (release.Manifest, e
 	}
 	store := etcd.FindSubmatch(modules)
 	if store == nil {
-		return release.Manifest{}, fmt.Errorf("go.mod in %s names no version of etcd", root)
+		return release.Manifest{}, fmt.Errorf("go.mod in %s does not specify an etcd version", root)
 	}
 	return release.Manifest{
 		Version: version, Time: committed.UTC().Truncate(time.Second), Format: topology.Format, OldestFormat: oldestFormat,

@@ -17,12 +17,12 @@ import (
 	"piccolo.io/piccolo/node/host/release"
 )
 
-// SumsFile lists checksums in the form of sha256sum: in a tarball, and beside the tarballs.
+// SumsFile is the name of the checksum list in sha256sum format, both inside each tarball and next to the tarballs.
 const SumsFile = "SHA256SUMS"
 
 const blockSize = 4096
 
-// Sums is the content of a [SumsFile].
+// Sums returns the content of a [SumsFile] for f.
 func (f Files) Sums() []byte {
 	var out []byte
 	for _, name := range slices.Sorted(maps.Keys(f)) {
@@ -31,7 +31,7 @@ func (f Files) Sums() []byte {
 	return out
 }
 
-// Tarball writes the files for one kind of board into dir, and adds the tarball to the manifest.
+// Tarball writes the tarball for one architecture into dir and adds it to the manifest.
 func Tarball(dir string, m *release.Manifest, arch string, files Files, level int) (err error) {
 	files = maps.Clone(files)
 	files["RELEASE"] = fmt.Appendf(nil, "version=%s\narch=%s\ntime=%d\n", m.Version, arch, m.Time.Unix())
@@ -40,8 +40,8 @@ func Tarball(dir string, m *release.Manifest, arch string, files Files, level in
 	return err
 }
 
-// Archive writes top.tar.gz into dir, compressed at a level of gzip. Its files are below top
-// and have the time at.
+// Archive writes top.tar.gz into dir at the given gzip level. The files are placed in the directory top, with
+// modification time at.
 func Archive(dir, top string, files Files, at time.Time, level int) (release.Tarball, error) {
 	var packed bytes.Buffer
 	zip, err := gzip.NewWriterLevel(&packed, level)
@@ -57,7 +57,7 @@ func Archive(dir, top string, files Files, at time.Time, level int) (release.Tar
 	return t, os.WriteFile(filepath.Join(dir, t.File), packed.Bytes(), 0o644)
 }
 
-// writeTree writes the files below top, each after its directories, and returns the space that they need.
+// writeTree writes the files under top, each after its parent directories, and returns their unpacked size.
 func writeTree(out *tar.Writer, top string, files Files, at time.Time) (size int64, err error) {
 	entries := Files{}
 	for name, content := range files {
