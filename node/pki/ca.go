@@ -21,38 +21,34 @@ import (
 
 const (
 	caLifetime = 20 * 365 * 24 * time.Hour
-	// backdate lets boards whose clock is a little behind accept a new
-	// certificate at once. Short-lived certificates are backdated by less.
+	// backdate lets boards whose clock is slightly behind accept a new certificate immediately. Short-lived
+	// certificates are backdated by less.
 	backdate = time.Hour
-	// caCommonName is the subject of every cluster's CA; the cluster's name is
-	// its organisation.
+	// caCommonName is the common name of every cluster's CA. The organization is the cluster name.
 	caCommonName = "piccolo cluster CA"
 )
 
-// CA is a cluster's certificate authority. Only masters have one. It is safe
-// for concurrent use.
+// CA is a cluster's certificate authority. It exists only on masters and is safe for concurrent use.
 type CA struct {
 	cert  *x509.Certificate
 	key   *ecdsa.PrivateKey
 	clock *Clock
 }
 
-// NewCA makes the authority of a new cluster: an ECDSA P-256 key and a
-// certificate of 20 years, which begins at the last time that is proven where the
-// clock is doubted. The name is one that topology.ValidateName accepts. A clock
-// decades in the future is refused with ErrClock; one in the past is corrected by
-// the Clock.
+// NewCA creates the CA of a new cluster: an ECDSA P-256 key and a certificate valid for 20 years. If the system clock
+// is suspect, the validity starts at the last proven time. The cluster name must pass topology.ValidateName. NewCA
+// returns ErrClock if the clock is decades in the future; Clock corrects a clock that is in the past.
 func NewCA(cluster string, clock *Clock) (*CA, error) {
 	if err := topology.ValidateName(cluster); err != nil {
-		return nil, fmt.Errorf("make certificate authority: cluster %w", err)
+		return nil, fmt.Errorf("create certificate authority: cluster %w", err)
 	}
 	now := clock.Now()
 	if !clock.plausible() {
-		return nil, fmt.Errorf("make certificate authority: %w: it says %s; set the clock and try again", ErrClock, stamp(now))
+		return nil, fmt.Errorf("create certificate authority: %w: it reads %s; set the clock and try again", ErrClock, stamp(now))
 	}
 	key, err := newKey()
 	if err != nil {
-		return nil, fmt.Errorf("make certificate authority: %w", err)
+		return nil, fmt.Errorf("create certificate authority: %w", err)
 	}
 	template := &x509.Certificate{
 		Subject:               pkix.Name{CommonName: caCommonName, Organization: []string{cluster}},
@@ -65,19 +61,18 @@ func NewCA(cluster string, clock *Clock) (*CA, error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
 	if err != nil {
-		return nil, fmt.Errorf("make certificate authority: %w", err)
+		return nil, fmt.Errorf("create certificate authority: %w", err)
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, fmt.Errorf("make certificate authority: %w", err)
+		return nil, fmt.Errorf("create certificate authority: %w", err)
 	}
 	clock.Raise(cert.NotBefore)
 	return &CA{cert: cert, key: key, clock: clock}, nil
 }
 
-// LoadCA reads ca.crt and ca.key from a data directory. It fails where the key
-// is open to others (ErrPermissions), damaged (ErrBadKey), or not the
-// certificate's (ErrWrongKey).
+// LoadCA reads ca.crt and ca.key from a data directory. It fails if the key is accessible to other users
+// (ErrPermissions), is corrupt (ErrBadKey) or does not match the certificate (ErrWrongKey).
 func LoadCA(dir string, clock *Clock) (*CA, error) {
 	cert, err := loadCACertificate(filepath.Join(dir, CACrtFile))
 	if err != nil {
@@ -95,8 +90,8 @@ func LoadCA(dir string, clock *Clock) (*CA, error) {
 	return &CA{cert: cert, key: key, clock: clock}, nil
 }
 
-// Save writes ca.key and ca.crt (0600 both) into a data directory. An existing
-// authority with another key is never overwritten: fs.ErrExist.
+// Save writes ca.key and ca.crt to a data directory with mode 0600. It returns fs.ErrExist rather than overwrite a CA
+// with a different key.
 func (ca *CA) Save(dir string) error {
 	keyPath := filepath.Join(dir, CAKeyFile)
 	if _, err := os.Lstat(keyPath); err == nil {
@@ -120,20 +115,19 @@ func (ca *CA) Save(dir string) error {
 	return nil
 }
 
-// Certificate is the CA's own certificate. It must not be changed.
+// Certificate returns the CA certificate. The caller must not modify it.
 func (ca *CA) Certificate() *x509.Certificate { return ca.cert }
 
-// PEM is the CA's own certificate as a PEM block.
+// PEM returns the CA certificate as a PEM block.
 func (ca *CA) PEM() []byte { return encodePEM(ca.cert) }
 
-// Cluster is the name under which the CA was made.
+// Cluster returns the cluster name that the CA was created with.
 func (ca *CA) Cluster() string { return ca.cert.Subject.Organization[0] }
 
-// Fingerprint is what tokens carry to pin this authority.
+// Fingerprint returns the fingerprint that tokens use to pin this CA.
 func (ca *CA) Fingerprint() string { return Fingerprint(ca.cert) }
 
-// Fingerprint is the first 16 bytes of the SHA-256 of a CA's certificate in
-// DER, as 32 hex digits.
+// Fingerprint returns the first 16 bytes of the SHA-256 of a DER-encoded CA certificate, as 32 hex digits.
 func Fingerprint(cert *x509.Certificate) string {
 	sum := sha256.Sum256(cert.Raw)
 	return hex.EncodeToString(sum[:16])
@@ -147,18 +141,18 @@ func encodePEM(certs ...*x509.Certificate) []byte {
 	return out
 }
 
-// parseChain reads PEM certificates: at least one, at most four, nothing else.
+// parseChain parses one to four PEM certificates and rejects any other content.
 func parseChain(b []byte) ([]*x509.Certificate, error) {
 	const most = 4
 	if len(b) > maxPEMFile {
-		return nil, fmt.Errorf("%w: %d bytes are too many", ErrBadCertificate, len(b))
+		return nil, fmt.Errorf("%w: too large (%d bytes)", ErrBadCertificate, len(b))
 	}
 	var certs []*x509.Certificate
 	for rest := bytes.TrimSpace(b); len(rest) > 0; rest = bytes.TrimSpace(rest) {
 		var block *pem.Block
 		block, rest = pem.Decode(rest)
 		if block == nil || block.Type != pemCertificate || len(certs) == most {
-			return nil, fmt.Errorf("%w: 1 to %d PEM blocks of type %q are expected", ErrBadCertificate, most, pemCertificate)
+			return nil, fmt.Errorf("%w: expected 1 to %d PEM blocks of type %q", ErrBadCertificate, most, pemCertificate)
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
@@ -167,19 +161,19 @@ func parseChain(b []byte) ([]*x509.Certificate, error) {
 		certs = append(certs, cert)
 	}
 	if len(certs) == 0 {
-		return nil, fmt.Errorf("%w: it is empty", ErrBadCertificate)
+		return nil, fmt.Errorf("%w: empty input", ErrBadCertificate)
 	}
 	return certs, nil
 }
 
-// ParseCACertificate reads the PEM of a cluster's CA certificate.
+// ParseCACertificate parses a cluster's PEM-encoded CA certificate.
 func ParseCACertificate(b []byte) (*x509.Certificate, error) {
 	certs, err := parseChain(b)
 	if err != nil {
 		return nil, fmt.Errorf("read CA certificate: %w", err)
 	}
 	if len(certs) != 1 {
-		return nil, fmt.Errorf("read CA certificate: %w: there are %d, one is expected", ErrBadCertificate, len(certs))
+		return nil, fmt.Errorf("read CA certificate: %w: expected one certificate, got %d", ErrBadCertificate, len(certs))
 	}
 	if err := checkCA(certs[0]); err != nil {
 		return nil, fmt.Errorf("read CA certificate: %w", err)
@@ -187,11 +181,11 @@ func ParseCACertificate(b []byte) (*x509.Certificate, error) {
 	return certs[0], nil
 }
 
-// checkCA accepts what NewCA makes.
+// checkCA verifies that cert has the form that NewCA produces.
 func checkCA(cert *x509.Certificate) error {
 	if !cert.IsCA || !cert.BasicConstraintsValid || len(cert.Subject.Organization) != 1 ||
 		topology.ValidateName(cert.Subject.Organization[0]) != nil || cert.Subject.CommonName != caCommonName {
-		return fmt.Errorf("%w: it is not a cluster's certificate authority", ErrBadCertificate)
+		return fmt.Errorf("%w: not a cluster CA certificate", ErrBadCertificate)
 	}
 	if _, err := p256(cert.PublicKey); err != nil {
 		return fmt.Errorf("%w: %w", ErrBadCertificate, err)
@@ -202,8 +196,8 @@ func checkCA(cert *x509.Certificate) error {
 	return nil
 }
 
-// verifyIssued checks that ca signed leaf for what its role needs, at whatever
-// time, and returns whom it names.
+// verifyIssued verifies that ca signed leaf with the key usages of its role, and returns the peer that leaf names. It
+// ignores the current time.
 func verifyIssued(leaf, ca *x509.Certificate) (Peer, error) {
 	peer, err := CertificatePeer(leaf)
 	if err != nil {
@@ -211,8 +205,8 @@ func verifyIssued(leaf, ca *x509.Certificate) (Peer, error) {
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
-	// The time is judged by checkTime, which can tell a wrong clock from an
-	// expired certificate; here it must only not stand in the way.
+	// Verify at a time when both certificates are valid. checkTime checks the real time, because it can distinguish a
+	// wrong clock from an expired certificate.
 	at := leaf.NotBefore
 	if at.Before(ca.NotBefore) {
 		at = ca.NotBefore
@@ -229,11 +223,10 @@ func verifyIssued(leaf, ca *x509.Certificate) (Peer, error) {
 	return peer, nil
 }
 
-// checkTime judges a certificate that is known to be genuine and was in use
-// just now. Before its start the clock is wrong, because the CA has signed it
-// already. After its end it has expired; where the clock is further past the
-// end than the certificate was ever valid, the clock is the likelier culprit,
-// since a running master renews at two thirds.
+// checkTime checks the validity period of a verified certificate that a peer has just presented. A time before
+// NotBefore means that the local clock is wrong, because the CA has already signed the certificate. A time after
+// NotAfter means that the certificate has expired, unless it is late by more than the certificate's whole lifetime.
+// Then a wrong clock is more likely, since a running master renews after two thirds of the lifetime.
 func checkTime(leaf *x509.Certificate, now time.Time) error {
 	clock := &ClockError{Now: now, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter}
 	past := now.Sub(leaf.NotAfter)
@@ -245,5 +238,5 @@ func checkTime(leaf *x509.Certificate, now time.Time) error {
 	case past > leaf.NotAfter.Sub(leaf.NotBefore) && past > 24*time.Hour:
 		return clock
 	}
-	return fmt.Errorf("%w: it ended at %s, and this machine's clock says %s", ErrExpired, stamp(leaf.NotAfter), stamp(now))
+	return fmt.Errorf("%w: valid until %s, but this machine's clock reads %s", ErrExpired, stamp(leaf.NotAfter), stamp(now))
 }

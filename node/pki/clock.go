@@ -12,65 +12,56 @@ import (
 )
 
 const (
-	// plausibleSpan bounds how far after its build a binary is believed to
-	// run. A clock beyond it is wrong.
+	// plausibleSpan is how long after its build a binary can plausibly run. A clock beyond that is wrong.
 	plausibleSpan = 30 * 365 * 24 * time.Hour
-	// clockTolerance is the difference up to which this machine's clock and a
-	// master's count as the same time.
+	// clockTolerance is the largest difference at which the system clock and a master's clock still agree.
 	clockTolerance = 5 * time.Minute
-	// maxClockFile bounds the file of the last time seen, in bytes.
+	// maxClockFile is the maximum size of the clock file, in bytes.
 	maxClockFile = 64
 )
 
-// oldestBuild stands for the build time of a binary that does not carry one.
+// oldestBuild is the default for a binary without a build time.
 var oldestBuild = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// ClockOptions says what a Clock knows at its start.
+// ClockOptions configures a Clock.
 type ClockOptions struct {
-	// Build is when the binary was built. Zero means the start of 2026, before
-	// which Piccolo did not exist.
+	// Build is the build time of the binary. Zero means the start of 2026, before which Piccolo did not exist.
 	Build time.Time
-	// Path is the file with the last time seen. Empty: nothing is kept.
+	// Path is the file that stores the last proven time. If empty, nothing is stored.
 	Path string
-	// Wall reads the machine's clock; default time.Now.
+	// Wall reads the system clock. The default is time.Now.
 	Wall func() time.Time
-	// Synced reports whether a time server keeps the machine's clock right.
-	// Default: none does.
+	// Synced reports whether the system clock is synchronized with a time server. The default returns false.
 	Synced func() bool
 }
 
-// Clock tells a time that is never earlier than what is proven to have passed:
-// the build, the issue of a certificate, the last time seen before the reboot,
-// the master's time in this run. Boards without a clock battery start in 1970
-// and must still be able to check certificates. It is safe for concurrent use
-// and writes to disk only when Save is called.
+// Clock provides a time that is never earlier than the floor, the latest time known to have passed. The floor comes
+// from the build time, certificate issue times, the time saved before the last reboot, and the time reported by a
+// master since startup. It lets boards without a clock battery, which boot in 1970, validate certificates. Clock is
+// safe for concurrent use and writes to disk only in Save.
 type Clock struct {
-	build time.Time
-	path  string
-	wall  func() time.Time
-	// synced: a time server keeps wall right.
+	build  time.Time
+	path   string
+	wall   func() time.Time
 	synced func() bool
 
 	mu sync.Mutex
-	// floor was proven to have passed when the monotonic clock stood at
-	// floorAt; it goes on from there with the monotonic clock.
+	// floor is the latest time known to have passed, as of the monotonic time floorAt.
 	floor, floorAt time.Time
-	// proven is what is worth keeping on disk: a time that a certificate
-	// proves, or on which this clock and a master agree.
+	// proven is the time to persist: one that a certificate proves, or on which the system clock and a master agree.
 	proven time.Time
 	saved  time.Time
-	// hint is the master's time when the monotonic clock stood at hintAt.
+	// hint is the master's time, as of the monotonic time hintAt.
 	hint, hintAt time.Time
-	// sure is the newest time on which this machine's clock and a master agreed, or
-	// that of the masters which this one follows, when the monotonic clock stood at
-	// sureAt; zero for never.
+	// sure is the last confirmed time, as of the monotonic time sureAt: either the system clock agreed with a master,
+	// or this master adopted the time of the others. It is zero if neither has happened.
 	sure, sureAt time.Time
-	// words are what the other masters said of their clocks, by id.
+	// words holds the clock readings of the other masters, by node ID.
 	words map[string]word
 }
 
-// NewClock reads the last time seen, if there is one. A damaged or implausible
-// file is ignored, because it can only ever help; an unreadable one is an error.
+// NewClock returns a Clock initialized from the saved time, if any. The file is optional, so corrupt or implausible
+// content is ignored. An unreadable file is an error.
 func NewClock(o ClockOptions) (*Clock, error) {
 	if o.Build.IsZero() || o.Build.Before(oldestBuild) {
 		o.Build = oldestBuild
@@ -88,7 +79,7 @@ func NewClock(o ClockOptions) (*Clock, error) {
 	}
 	seen, err := readClockFile(o.Path)
 	if err != nil {
-		return nil, fmt.Errorf("read last time seen: %w", err)
+		return nil, fmt.Errorf("read saved time: %w", err)
 	}
 	if seen.Before(c.build.Add(plausibleSpan)) {
 		c.Raise(seen)
@@ -97,7 +88,7 @@ func NewClock(o ClockOptions) (*Clock, error) {
 	return c, nil
 }
 
-// readClockFile returns the zero time for a missing or damaged file.
+// readClockFile returns the zero time for a missing or corrupt file.
 func readClockFile(path string) (time.Time, error) {
 	b, err := readBounded(path, maxClockFile)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errTooLarge) {
@@ -113,9 +104,8 @@ func readClockFile(path string) (time.Time, error) {
 	return t, nil
 }
 
-// Now is the machine's clock, or the proven floor where the clock is behind it.
-// A clock that once agreed with a master and has since jumped ahead is not
-// followed until a master agrees again: it goes on with the monotonic clock.
+// Now returns the system time, or the floor if that is later. If the system clock jumps ahead after it has agreed with
+// a master, Now ignores the jump and advances with the monotonic clock until a master agrees again.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -135,13 +125,11 @@ func (c *Clock) now() time.Time {
 	return now
 }
 
-// floorNow lets the floor go on with the monotonic clock, so that time passes
-// on a board whose own clock stands decades behind.
+// floorNow advances the floor with the monotonic clock, so that time passes even if the system clock is decades behind.
 func (c *Clock) floorNow() time.Time { return c.floor.Add(time.Since(c.floorAt)) }
 
-// Raise says that t is proven to have passed: it is the NotBefore of a
-// certificate that the cluster's CA signed. Earlier times than what is
-// already proven are ignored.
+// Raise records that t has provably passed. t must be the NotBefore of a certificate signed by the cluster's CA. Times
+// earlier than the proven time are ignored.
 func (c *Clock) Raise(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -157,16 +145,15 @@ func (c *Clock) raise(t time.Time) {
 	}
 }
 
-// Observe takes a master's time as a hint. Call it only for a connection that
-// ClientTLS has verified, with the certificate that the master showed on it.
-// The hint moves the floor forwards and never backwards, and not further past the
-// start of that certificate than any lives; it is kept on disk only where this machine's own clock
-// agrees. One lying master can thus neither turn a node back nor lock it out
-// for longer than until its next start. A hint outside the certificate's
-// validity is refused with a ClockError.
+// Observe records a master's time as a hint. Call it only for a connection verified by ClientTLS, with the certificate
+// that the master presented. A hint outside that certificate's validity period is rejected with a ClockError.
+//
+// The hint only moves the floor forward, at most to MaxLifetime after the certificate's NotBefore, and is persisted
+// only if the system clock agrees. A single dishonest master therefore cannot set a node's time back, or lock the node
+// out beyond its next restart.
 func (c *Clock) Observe(t time.Time, master *x509.Certificate) error {
 	if t.Before(master.NotBefore) || t.After(master.NotAfter) {
-		return fmt.Errorf("take over the master's time %s: %w", stamp(t),
+		return fmt.Errorf("adopt the master's time %s: %w", stamp(t),
 			&ClockError{Now: c.Now(), NotBefore: master.NotBefore, NotAfter: master.NotAfter})
 	}
 	c.mu.Lock()
@@ -185,12 +172,10 @@ func (c *Clock) Observe(t time.Time, master *x509.Certificate) error {
 	return nil
 }
 
-// agreed reports whether the machine's clock and the newest hint are the same
-// time, within clockTolerance.
+// agreed reports whether the system clock is within clockTolerance of the latest hint.
 func (c *Clock) agreed() bool { return !c.hint.IsZero() && c.skew().Abs() <= clockTolerance }
 
-// skew is how far this machine's clock is ahead of the newest master's hint;
-// negative when it is behind, 0 while there is no hint.
+// skew returns how far the system clock is ahead of the latest hint, or 0 if there is no hint.
 func (c *Clock) skew() time.Duration {
 	if c.hint.IsZero() {
 		return 0
@@ -198,9 +183,8 @@ func (c *Clock) skew() time.Duration {
 	return c.wall().Round(0).Sub(c.hint.Add(time.Since(c.hintAt)))
 }
 
-// Trusted reports whether the machine's own clock can be right: it is not
-// behind what is proven, not decades past the build, and not more than 5
-// minutes away from the newest master's hint.
+// Trusted reports whether the system clock is plausible: it is not behind the floor, not decades past the build time,
+// and within 5 minutes of the latest hint from a master.
 func (c *Clock) Trusted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -214,17 +198,15 @@ func (c *Clock) Trusted() bool {
 	return !wall.Before(c.floorNow().Add(-clockTolerance))
 }
 
-// plausible is false for a clock that is decades past the build.
+// plausible reports false if the time is decades past the build time.
 func (c *Clock) plausible() bool { return c.Now().Before(c.build.Add(plausibleSpan)) }
 
-// Date is the time for people, and whether it is known: what the newest master says
-// or, where none has said anything since the start, what this machine's clock says and
-// nothing disproves. Where it is not known, as on a board without a battery before it
-// has heard a master, it is Now.
+// Date returns the time to show to users, and whether that time is known. It is the time last reported by a master or,
+// if none has reported since startup, the system time unless there is evidence against it. If the time is unknown, as
+// on a board without a battery that has not reached a master yet, Date returns Now.
 //
-// Unlike Now it does not follow a clock that a master finds ahead. It never goes back
-// behind what is proven or what a master said before: a master that restarts with its
-// clock behind makes the time unknown, not wrong.
+// Unlike Now, Date does not follow a system clock that is ahead of a master's. It never goes back behind the proven
+// time or an earlier hint: if a master restarts with its clock behind, the time becomes unknown rather than wrong.
 func (c *Clock) Date() (at time.Time, known bool) {
 	believed := c.Believed()
 	c.mu.Lock()
@@ -234,7 +216,7 @@ func (c *Clock) Date() (at time.Time, known bool) {
 		return now, believed
 	}
 	hint := c.hint.Add(time.Since(c.hintAt))
-	// The floor stands for the hint: it does not go back when one was long on its way.
+	// Use the floor in place of the hint: it does not go back when a hint was delayed in transit.
 	for _, t := range []time.Time{now, c.wall().Round(0), c.floorNow()} {
 		if t.Sub(hint).Abs() <= clockTolerance {
 			return t, true
@@ -243,9 +225,8 @@ func (c *Clock) Date() (at time.Time, known bool) {
 	return now, false
 }
 
-// Save keeps the newest proven time on disk. It belongs beside another write
-// (a certificate, a plan): it is never called by a timer, and does nothing when
-// there is nothing new.
+// Save persists the latest proven time, if it has changed. Call it together with another write (a certificate or a
+// plan), never from a timer.
 func (c *Clock) Save() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -258,31 +239,29 @@ func (c *Clock) Save() error {
 		return nil
 	}
 	if err := writeFile(c.path, []byte(stamp(c.proven)+"\n")); err != nil {
-		return fmt.Errorf("save last time seen: %w", err)
+		return fmt.Errorf("save current time: %w", err)
 	}
 	c.saved = c.proven
 	return nil
 }
 
 const (
-	// maxAbsence is how far ahead of everything that is proven a clock may be
-	// before it is doubted: a board that was off for so long is rarer than one
-	// whose clock is wrong. No certificate lives longer than that.
+	// maxAbsence is how far the system clock may be ahead of the floor before it is suspect. A wrong clock is more
+	// likely than a board that was off for longer than any certificate is valid.
 	maxAbsence = MaxLifetime
-	// wordKept is how long what another master said of its clock counts.
+	// wordKept is how long another master's clock reading stays valid.
 	wordKept = 5 * time.Minute
 )
 
-// Word is what one master tells the others of its own clock.
+// Word is the clock reading that a master sends to the other masters.
 type Word struct {
-	// Wall is what the machine's clock says, whatever the node takes for the
-	// time.
+	// Wall is the uncorrected system time.
 	Wall time.Time
-	// Sound: nothing that the master knows by itself speaks against Wall.
+	// Sound is true if the master has no local evidence that Wall is wrong.
 	Sound bool
 }
 
-// word is one that was heard when the monotonic clock stood at at.
+// word is a Word with the monotonic time at which it was received.
 type word struct {
 	Word
 	at time.Time
@@ -290,15 +269,15 @@ type word struct {
 
 func (w word) now() time.Time { return w.Wall.Add(time.Since(w.at)) }
 
-// Say is what this master tells the others.
+// Say returns the clock reading to send to the other masters.
 func (c *Clock) Say() Word {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return Word{Wall: c.wall().Round(0), Sound: c.sound()}
 }
 
-// sound: the machine's clock is not behind what is proven, and not so far ahead
-// of it that nobody but a time server could confirm it.
+// sound reports whether the system clock is neither behind the floor nor, unless a time server confirms it, more than
+// maxAbsence ahead of it.
 func (c *Clock) sound() bool {
 	wall, floor := c.wall().Round(0), c.floorNow()
 	if wall.After(c.build.Add(plausibleSpan)) || wall.Before(floor.Add(-clockTolerance)) {
@@ -307,11 +286,10 @@ func (c *Clock) sound() bool {
 	return wall.Sub(floor) <= maxAbsence || c.synced()
 }
 
-// Confer takes what another master says of its clock. Two clocks that agree are
-// right. Where no other master agrees with this one, it follows two others that
-// agree with each other, or any sound one if its own clock is not; between two
-// sound clocks alone nobody can decide but a time server, and each master keeps
-// its own.
+// Confer records another master's clock reading. Two clocks that agree are considered correct. If no other master
+// agrees with the local clock, Confer adopts the time of two others that agree with each other or, if the local clock
+// is not sound, of any sound one. If just two sound clocks disagree, only a time server can decide, and each master
+// keeps its own time.
 func (c *Clock) Confer(master string, w Word) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -348,7 +326,7 @@ func (c *Clock) Confer(master string, w Word) {
 	}
 }
 
-// agree takes the machine's own clock for confirmed.
+// agree marks the system clock as confirmed.
 func (c *Clock) agree(wall time.Time) {
 	now := time.Now()
 	c.hint, c.hintAt, c.sure, c.sureAt = wall, now, wall, now
@@ -357,37 +335,34 @@ func (c *Clock) agree(wall time.Time) {
 	}
 }
 
-// follow goes by the others instead of the machine's clock. Nothing of it is
-// kept on disk.
+// follow adopts the time of other masters in place of the system clock. That time is not persisted.
 func (c *Clock) follow(t time.Time) {
 	now := time.Now()
 	c.hint, c.hintAt, c.sure, c.sureAt = t, now, t, now
 	c.raise(t)
 }
 
-// isSuspect: the machine's clock is far ahead of everything that is proven, and
-// nobody confirms it.
+// isSuspect reports whether the system clock is far ahead of the floor and unconfirmed.
 func (c *Clock) isSuspect() bool {
 	return c.sure.IsZero() && c.wall().Round(0).Sub(c.floorNow()) > maxAbsence && !c.synced()
 }
 
-// Doubt says in words why the machine's clock is not believed, empty where it
-// is.
+// Doubt returns the reason why the system clock is not trusted, or "" if there is none.
 func (c *Clock) Doubt() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case c.isSuspect():
-		return fmt.Sprintf("it is %d days ahead of the last time that is proven here, and neither a time server nor another master confirms it", int(c.wall().Round(0).Sub(c.floorNow()).Hours()/24))
+		return fmt.Sprintf("it is %d days ahead of the last verified time, and no time server or other master confirms it", int(c.wall().Round(0).Sub(c.floorNow()).Hours()/24))
 	case !c.hint.IsZero() && c.skew() > clockTolerance:
-		return fmt.Sprintf("it is %s ahead of the other masters'", span(c.skew()))
+		return fmt.Sprintf("it is %s ahead of the other masters' clocks", span(c.skew()))
 	case !c.hint.IsZero() && c.skew() < -clockTolerance:
-		return fmt.Sprintf("it is %s behind the other masters'", span(-c.skew()))
+		return fmt.Sprintf("it is %s behind the other masters' clocks", span(-c.skew()))
 	}
 	return ""
 }
 
-// span is a time as people say it: in days where it is long.
+// span formats a duration, in days if it is long.
 func span(d time.Duration) string {
 	if day := 24 * time.Hour; d >= 2*day {
 		return fmt.Sprintf("%d days", d/day)
@@ -395,13 +370,12 @@ func span(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// Believed reports whether what this clock calls over may be thrown away for
-// good: it is not doubted, and it is the machine's own clock that is followed.
+// Believed reports whether the clock is reliable enough to permanently delete expired data: Doubt is empty and Trusted
+// is true.
 func (c *Clock) Believed() bool { return c.Doubt() == "" && c.Trusted() }
 
-// issueFrom is the time from which on a new certificate may say to be valid. Its
-// start proves to every node that this moment is over, so it must not come from
-// a clock that is doubted.
+// issueFrom returns the time from which a new certificate may be valid. Every node takes NotBefore as proof that this
+// time has passed, so it must not come from a suspect clock.
 func (c *Clock) issueFrom() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -411,9 +385,8 @@ func (c *Clock) issueFrom() time.Time {
 	return c.now()
 }
 
-// maybe reports whether a certificate that ends at t may still be valid: this
-// clock has not been confirmed yet and may be ahead, and t is not proven to have
-// passed.
+// maybe reports whether a certificate that expires at t may still be valid: either t is not in the past, or the clock
+// is unconfirmed and the floor has not passed t.
 func (c *Clock) maybe(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,13 +1,9 @@
-// Package pki is the cluster's identity: its certificate authority, the keys
-// and certificates of nodes, their renewal, the TLS configurations that every
-// connection uses, and a clock that boards without a battery can rely on.
+// Package pki implements cluster identity: the certificate authority, node keys and certificates, certificate renewal,
+// the TLS configurations for all connections, and a clock that works on boards without a battery.
 //
-// A node is its key. The key is made on the node and never leaves it; the
-// node's id is derived from it (NodeID), and the certificate says in a URI
-// which cluster, which node and which role the key speaks for. Host names and
-// addresses are never what a connection is trusted for, because they change.
+// A node is identified by its key, which is generated on the node and never leaves it. The node ID is derived from the
+// key (NodeID), and a URI in the certificate names the cluster, node and role. Host names and addresses change, so they
+// are never used to authenticate a connection.
 //
-// The package knows files, crypto/x509 and crypto/tls, and nothing of the
-// network API, the store or the agent: node wires those to it. Anything under
-// node/ may use it. DESIGN.md in this folder says why it is not simpler.
+// DESIGN.md in this directory explains the design decisions.
 package pki

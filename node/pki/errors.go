@@ -10,63 +10,58 @@ import (
 	"time"
 )
 
-// What can be wrong with a peer, a certificate or a clock. Every error of this
-// package that has one of these causes matches it with errors.Is.
+// Errors about a peer, a certificate or the clock. Test for them with errors.Is.
 var (
-	// ErrWrongFingerprint: the peer is a piccolo master, of another cluster
-	// than the one that the token belongs to.
-	ErrWrongFingerprint = errors.New("the certificate authority's fingerprint is not the one in the token")
-	// ErrOtherCluster: the certificate was not issued by this cluster's CA.
+	// ErrWrongFingerprint means that the peer is a master of a different cluster than the token's.
+	ErrWrongFingerprint = errors.New("the CA fingerprint does not match the token")
+	// ErrOtherCluster means that the certificate was not issued by this cluster's CA.
 	ErrOtherCluster = errors.New("the certificate belongs to another cluster")
-	// ErrNotAMaster: the peer belongs to the cluster, but is not a master.
+	// ErrNotAMaster means that the peer belongs to the cluster but is not a master.
 	ErrNotAMaster = errors.New("the peer is not a master")
-	// ErrNotPiccolo: whatever answers at that address is not piccolo.
-	ErrNotPiccolo = errors.New("the peer is not piccolo")
-	// ErrExpired: the certificate's time is over.
+	// ErrNotPiccolo means that the peer is not a Piccolo node.
+	ErrNotPiccolo = errors.New("the peer is not a piccolo node")
+	// ErrExpired means that the certificate has expired.
 	ErrExpired = errors.New("the certificate has expired")
-	// ErrClock: this machine's clock cannot be right. See ClockError.
+	// ErrClock means that the local clock is wrong. See ClockError.
 	ErrClock = errors.New("this machine's clock is wrong")
-	// ErrRevoked: the node was removed from the cluster.
+	// ErrRevoked means that the node was removed from the cluster.
 	ErrRevoked = errors.New("the node's identity has been revoked")
-	// ErrNoCertificate: the peer, or this node, has no certificate.
+	// ErrNoCertificate means that the peer or this node has no certificate.
 	ErrNoCertificate = errors.New("no certificate")
-	// ErrBadCertificate: bytes or files that are not a certificate of piccolo.
+	// ErrBadCertificate means that the data is not a Piccolo certificate.
 	ErrBadCertificate = errors.New("not a valid piccolo certificate")
-	// ErrBadCSR: a certificate request that is malformed or uses another
-	// kind of key than ECDSA P-256.
+	// ErrBadCSR means that a certificate request is malformed or its key is not ECDSA P-256.
 	ErrBadCSR = errors.New("not a valid certificate request")
-	// ErrBadKey: a key file that holds no ECDSA P-256 key.
+	// ErrBadKey means that a key file does not contain an ECDSA P-256 key.
 	ErrBadKey = errors.New("not a valid private key")
-	// ErrWrongKey: a certificate, or an id, that does not belong to the key.
-	ErrWrongKey = errors.New("it does not belong to this key")
-	// ErrNotProven: a request that was not made by the holder of its key on
-	// the connection that it came over.
+	// ErrWrongKey means that a certificate or node ID does not match the key.
+	ErrWrongKey = errors.New("key mismatch")
+	// ErrNotProven means that a request was not signed with its key for the connection it arrived on.
 	ErrNotProven = errors.New("the sender did not prove that it holds the node's key")
-	// ErrPermissions: a private file that others can read.
-	ErrPermissions = errors.New("the file is open to other users")
+	// ErrPermissions means that a private file is accessible to other users.
+	ErrPermissions = errors.New("the file is accessible to other users")
 )
 
-// ClockError says that a certificate cannot be judged because this machine's
-// clock is evidently wrong. It matches ErrClock.
+// ClockError reports that a certificate cannot be validated because the local clock is clearly wrong. It matches
+// ErrClock.
 type ClockError struct {
-	// Now is what this machine takes the time to be.
+	// Now is the local time.
 	Now time.Time
-	// NotBefore and NotAfter are the bounds of the peer's certificate, which
-	// was in use at this moment.
+	// NotBefore and NotAfter are the validity period of the certificate that the peer presented.
 	NotBefore, NotAfter time.Time
 }
 
 func (e *ClockError) Error() string {
-	return fmt.Sprintf("%v: it says %s, but the peer uses a certificate that is valid from %s to %s; set the clock (timedatectl set-ntp true, or date -s) and try again",
+	return fmt.Sprintf("%v: it reads %s, but the peer's certificate is valid from %s to %s; set the clock (timedatectl set-ntp true, or date -s) and try again",
 		ErrClock, stamp(e.Now), stamp(e.NotBefore), stamp(e.NotAfter))
 }
 
-// Is makes a ClockError match ErrClock.
+// Is reports whether target is ErrClock.
 func (e *ClockError) Is(target error) bool { return target == ErrClock }
 
-// FileError says which file of a data directory cannot be used.
+// FileError identifies an unusable file in a data directory.
 type FileError struct {
-	// Name within the directory.
+	// Name is relative to the directory.
 	Name string
 	Err  error
 }
@@ -78,25 +73,24 @@ func (e *FileError) Unwrap() error { return e.Err }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// alerts are those of RFC 8446 §6 that tell why a peer broke off.
+// alerts maps the TLS alerts of RFC 8446 §6 to this package's errors.
 var alerts = []struct {
 	code  tls.AlertError
 	cause error
 	what  string
 }{
-	{40, ErrNotPiccolo, "it refused the handshake"},
-	{42, ErrBadCertificate, "the peer refused this node's certificate"},
-	{44, ErrRevoked, "the peer refused this node's certificate"},
-	{45, ErrExpired, "the peer refused this node's certificate"},
-	{48, ErrOtherCluster, "the peer does not know who issued this node's certificate"},
-	{70, ErrNotPiccolo, "it does not speak TLS 1.3"},
-	{120, ErrNotPiccolo, "it speaks TLS, but neither h2 nor http/1.1"},
+	{40, ErrNotPiccolo, "handshake rejected"},
+	{42, ErrBadCertificate, "the peer rejected this node's certificate"},
+	{44, ErrRevoked, "the peer rejected this node's certificate"},
+	{45, ErrExpired, "the peer rejected this node's certificate"},
+	{48, ErrOtherCluster, "the peer does not trust the issuer of this node's certificate"},
+	{70, ErrNotPiccolo, "TLS 1.3 is not supported"},
+	{120, ErrNotPiccolo, "it supports TLS, but neither h2 nor http/1.1"},
 }
 
-// Explain gives the errors of crypto/tls and crypto/x509 one of this package's
-// causes where there is one, and returns all others as they are. Under TLS 1.3
-// a server's refusal of the client's certificate arrives with the first read
-// after the handshake, so errors of reads are worth explaining too.
+// Explain wraps an error from crypto/tls or crypto/x509 in the matching error of this package, and returns other errors
+// unchanged. Use it for read errors too: in TLS 1.3, the client learns that its certificate was rejected on the first
+// read after the handshake.
 func Explain(err error) error {
 	var (
 		record  tls.RecordHeaderError
@@ -108,7 +102,7 @@ func Explain(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &record):
-		return fmt.Errorf("%w: it does not speak TLS (is this the API port?): %w", ErrNotPiccolo, err)
+		return fmt.Errorf("%w: it does not use TLS (is this the API port?): %w", ErrNotPiccolo, err)
 	case errors.As(err, &remote) && remote.Op == "remote error":
 		return explainAlert(remote.Err, err)
 	case errors.As(err, &unknown):
@@ -121,8 +115,8 @@ func Explain(err error) error {
 	return err
 }
 
-// explainAlert finds the alert by its text: crypto/tls wraps alerts of a
-// connection in a type that it does not export, whose text is AlertError's.
+// explainAlert matches the alert by its text, because crypto/tls returns alerts as an unexported type with the same
+// text as AlertError.
 func explainAlert(alert, err error) error {
 	for _, a := range alerts {
 		if alert.Error() == a.code.Error() {

@@ -12,8 +12,8 @@ import (
 	"piccolo.io/piccolo/node/host/disk"
 )
 
-// Names of the files in a data directory. node.crt holds the node's
-// certificate and then the CA's, the order that TLS (and etcd's) expects.
+// File names in a data directory. node.crt contains the node certificate followed by the CA certificate, the order that
+// TLS and etcd expect.
 const (
 	NodeKeyFile = "node.key"
 	NodeCrtFile = "node.crt"
@@ -21,19 +21,18 @@ const (
 	CAKeyFile   = "ca.key"
 )
 
-// maxPEMFile bounds a certificate or key file, in bytes.
+// maxPEMFile is the maximum size of a certificate or key file, in bytes.
 const maxPEMFile = 64 << 10
 
 var errTooLarge = errors.New("the file is too large")
 
-// writeFile replaces a file so that after a power cut it is the old one or the
-// new one, whole: renameio syncs the file, and the directory is synced here.
+// writeFile replaces a file atomically and durably. renameio syncs the file but not the directory.
 func writeFile(path string, data []byte) error {
 	if err := renameio.WriteFile(path, data, 0o600, renameio.WithTempDir(filepath.Dir(path)), renameio.WithStaticPermissions(0o600)); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	if err := disk.SyncDir(filepath.Dir(path)); err != nil {
-		return fmt.Errorf("sync folder of %s: %w", path, err)
+		return fmt.Errorf("sync directory of %s: %w", path, err)
 	}
 	return nil
 }
@@ -58,8 +57,8 @@ func readAll(f *os.File, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// readPrivate reads a file that nobody but its owner may be able to read. The
-// check is made on the open file, so that it cannot be exchanged in between.
+// readPrivate reads a file that must be accessible only to its owner. It checks the mode of the open file, so the file
+// cannot be swapped between the check and the read.
 func readPrivate(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -71,7 +70,7 @@ func readPrivate(path string) ([]byte, error) {
 		return nil, err
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return nil, fmt.Errorf("%s: %w (mode %04o): run chmod 600 %s, and consider the key as known to them", path, ErrPermissions, mode, path)
+		return nil, fmt.Errorf("%s: %w (mode %04o): run chmod 600 %s and treat the key as compromised", path, ErrPermissions, mode, path)
 	}
 	return readAll(f, maxPEMFile)
 }

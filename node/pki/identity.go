@@ -17,10 +17,9 @@ import (
 	"sync/atomic"
 )
 
-// Identity is a node's key and, once the node has joined, its certificate and
-// the cluster's CA, in the files node.key, node.crt and ca.crt of a data
-// directory (0600 all). It is safe for concurrent use within one process; the
-// data directory's lock keeps others out.
+// Identity holds a node's key and, once the node has joined, its certificate and the CA certificate. They are stored in
+// a data directory as node.key, node.crt and ca.crt, with mode 0600. Identity is safe for concurrent use within one
+// process; the data directory lock excludes other processes.
 type Identity struct {
 	dir string
 	key *ecdsa.PrivateKey
@@ -29,12 +28,11 @@ type Identity struct {
 	mu   sync.Mutex
 	leaf *x509.Certificate
 	ca   *x509.Certificate
-	// unsaved is why leaf is not in node.crt, nil where it is.
+	// unsaved is the error from writing leaf to node.crt, if any.
 	unsaved error
 }
 
-// CreateKey makes a node's key in a data directory. A directory that has one
-// already is left as it is: fs.ErrExist.
+// CreateKey generates a node key in a data directory. It returns fs.ErrExist if the directory already has one.
 func CreateKey(dir string) (*Identity, error) {
 	path := filepath.Join(dir, NodeKeyFile)
 	if _, err := os.Lstat(path); err == nil {
@@ -56,12 +54,11 @@ func CreateKey(dir string) (*Identity, error) {
 	return newIdentity(dir, key)
 }
 
-// LoadIdentity reads what CreateKey and SaveCertificate have written. Without
-// a key the error matches fs.ErrNotExist; without a certificate the node has
-// not joined yet and Certificate is nil. A key that others can read
-// (ErrPermissions), a damaged file (ErrBadKey, ErrBadCertificate) and a
-// certificate of another key (ErrWrongKey) are refused. An expired certificate
-// is not: the node can still prove who it is. Errors are *FileError.
+// LoadIdentity reads the files written by CreateKey and SaveCertificate. If there is no key, the error matches
+// fs.ErrNotExist. If there is no certificate, the node has not joined yet and Certificate returns nil. LoadIdentity
+// rejects a key that other users can read (ErrPermissions), a corrupt file (ErrBadKey, ErrBadCertificate) and a
+// certificate for a different key (ErrWrongKey). It accepts an expired certificate, because the node can still prove
+// its identity. Errors are of type *FileError.
 func LoadIdentity(dir string) (*Identity, error) {
 	id, err := loadIdentity(dir)
 	if err != nil {
@@ -76,9 +73,8 @@ func LoadIdentity(dir string) (*Identity, error) {
 	return id, id.loadCertificate()
 }
 
-// LoadMember is LoadIdentity for a node that has joined. A certificate that is
-// missing or damaged is not refused, but told as lost: the key and the CA are
-// enough to get another one.
+// LoadMember is like LoadIdentity for a node that has joined. A missing or corrupt certificate is reported in lost
+// instead of err, because the key and the CA certificate are enough to request a new one.
 func LoadMember(dir string) (id *Identity, lost, err error) {
 	if id, err = loadIdentity(dir); err != nil {
 		return nil, nil, err
@@ -106,13 +102,13 @@ func loadIdentity(dir string) (*Identity, error) {
 func (i *Identity) loadCA() error {
 	ca, err := loadCACertificate(filepath.Join(i.dir, CACrtFile))
 	if err != nil {
-		return &FileError{CACrtFile, fmt.Errorf("load cluster's CA: %w", err)}
+		return &FileError{CACrtFile, fmt.Errorf("load cluster CA: %w", err)}
 	}
 	i.ca = ca
 	return nil
 }
 
-// loadCertificate reads node.crt, when the CA is there.
+// loadCertificate reads node.crt. The CA must already be loaded.
 func (i *Identity) loadCertificate() error {
 	crt := filepath.Join(i.dir, NodeCrtFile)
 	chain, err := readBounded(crt, maxPEMFile)
@@ -130,7 +126,7 @@ func (i *Identity) loadCertificate() error {
 func newIdentity(dir string, key *ecdsa.PrivateKey) (*Identity, error) {
 	id, err := NodeID(&key.PublicKey)
 	if err != nil {
-		return nil, fmt.Errorf("derive node id: %w", err)
+		return nil, fmt.Errorf("derive node ID: %w", err)
 	}
 	return &Identity{dir: dir, key: key, id: id}, nil
 }
@@ -147,7 +143,7 @@ func loadCACertificate(path string) (*x509.Certificate, error) {
 	return cert, nil
 }
 
-// check accepts a chain whose leaf is of this key and was issued by ca.
+// check verifies that the leaf of a chain matches the node's key and was issued by ca.
 func (i *Identity) check(chainPEM []byte, ca *x509.Certificate) (*x509.Certificate, error) {
 	chain, err := parseChain(chainPEM)
 	if err != nil {
@@ -163,12 +159,11 @@ func (i *Identity) check(chainPEM []byte, ca *x509.Certificate) (*x509.Certifica
 	return leaf, nil
 }
 
-// ID is the node's id, which is derived from its key.
+// ID returns the node ID, which is derived from the key.
 func (i *Identity) ID() string { return i.id }
 
-// Derive makes a key of n bytes for one purpose from the node's own key. Nobody
-// else can make it, it is the same as long as the node is this node, and it is
-// gone with the node's key.
+// Derive derives an n-byte key for the given purpose from the node's private key. The result is stable for the life of
+// the node key and cannot be computed without it.
 func (i *Identity) Derive(purpose string, n int) ([]byte, error) {
 	secret, err := i.key.Bytes()
 	if err != nil {
@@ -181,43 +176,44 @@ func (i *Identity) Derive(purpose string, n int) ([]byte, error) {
 	return key, nil
 }
 
-// Certificate is the node's certificate, nil before it has one.
+// Certificate returns the node certificate, or nil if there is none yet.
 func (i *Identity) Certificate() *x509.Certificate {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.leaf
 }
 
-// CA is the certificate of the cluster's CA, nil before the node has joined.
+// CA returns the cluster's CA certificate, or nil if the node has not joined.
 func (i *Identity) CA() *x509.Certificate {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.ca
 }
 
-// CSR is a fresh certificate request in DER, signed by the node's key. It asks
-// for nothing: the registrar decides what a certificate says.
+// CSR returns a new DER-encoded certificate request signed with the node's key. It requests no attributes; the
+// registrar decides the content of the certificate.
 func (i *Identity) CSR() ([]byte, error) {
 	template := &x509.CertificateRequest{Subject: pkix.Name{CommonName: commonName(i.id)}}
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, i.key)
 	if err != nil {
-		return nil, fmt.Errorf("make certificate request: %w", err)
+		return nil, fmt.Errorf("create certificate request: %w", err)
 	}
 	return der, nil
 }
 
-// SaveCertificate checks and keeps a new certificate: the node's and the CA's
-// in PEM. It must be of this node's key (ErrWrongKey) and issued by this
-// cluster's CA; a node that has joined never changes its CA (ErrOtherCluster).
-// caPEM may be nil when the node has joined. Each file is replaced atomically,
-// the CA's first, so that a power cut leaves the node either not joined or
-// joined. The CA certificate of a first call must have been pinned (EnrolTLS).
+// SaveCertificate validates and stores a PEM-encoded node certificate and CA certificate. The node certificate must
+// match the node's key (ErrWrongKey) and be issued by the cluster's CA, which never changes once the node has joined
+// (ErrOtherCluster). On the first call the CA certificate must have been pinned with EnrolTLS; afterwards caPEM may be
+// nil.
+//
+// Each file is replaced atomically, the CA certificate first, so a power failure leaves the node either fully joined or
+// not joined.
 func (i *Identity) SaveCertificate(chainPEM, caPEM []byte) error {
 	return i.saveCertificate(chainPEM, caPEM, false)
 }
 
-// saveCertificate is SaveCertificate. With unsaved, a certificate that only could not be written
-// is no error, and the node's anyway.
+// saveCertificate implements SaveCertificate. If unsaved is true, a failure to write node.crt is not an error and the
+// certificate is used anyway.
 func (i *Identity) saveCertificate(chainPEM, caPEM []byte, unsaved bool) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -228,12 +224,12 @@ func (i *Identity) saveCertificate(chainPEM, caPEM []byte, unsaved bool) error {
 			return fmt.Errorf("save node certificate: %w", err)
 		}
 		if ca != nil && !ca.Equal(given) {
-			return fmt.Errorf("save node certificate: a CA with fingerprint %s instead of %s: %w", Fingerprint(given), Fingerprint(ca), ErrOtherCluster)
+			return fmt.Errorf("save node certificate: CA fingerprint is %s, expected %s: %w", Fingerprint(given), Fingerprint(ca), ErrOtherCluster)
 		}
 		ca = given
 	}
 	if ca == nil {
-		return fmt.Errorf("save node certificate: %w of the CA was given", ErrNoCertificate)
+		return fmt.Errorf("save node certificate: %w provided for the CA", ErrNoCertificate)
 	}
 	leaf, err := i.check(chainPEM, ca)
 	if err != nil {
@@ -254,15 +250,14 @@ func (i *Identity) saveCertificate(chainPEM, caPEM []byte, unsaved bool) error {
 	return nil
 }
 
-// notSaved is why the certificate in use is lost with this process, nil where it is not.
+// notSaved returns the error that kept the current certificate from being written to disk, if any.
 func (i *Identity) notSaved() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.unsaved
 }
 
-// tlsCertificate is the certificate with its chain and key; nil before the
-// node has one.
+// tlsCertificate returns the certificate with its chain and key, or nil if there is none yet.
 func (i *Identity) tlsCertificate() *tls.Certificate {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -272,21 +267,19 @@ func (i *Identity) tlsCertificate() *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{i.leaf.Raw, i.ca.Raw}, PrivateKey: i.key, Leaf: i.leaf}
 }
 
-// Source is the certificate that a node shows now. A renewed one takes its
-// place without a restart: it is what the TLS configurations ask at each
-// handshake. Connections that stand keep the certificate they began with. It
-// is safe for concurrent use.
+// Source provides the node's current certificate. The TLS configurations query it on each handshake, so a renewed
+// certificate takes effect without a restart. Established connections keep their original certificate. Source is safe
+// for concurrent use.
 type Source struct {
 	identity *Identity
 	clock    *Clock
 	current  atomic.Pointer[tls.Certificate]
 }
 
-// NewSource starts with the certificate of an enrolled identity;
-// ErrNoCertificate for one that is not. Its NotBefore is proof for the clock.
-// Where the certificate is lost, and only the CA is there, the source begins
-// with an empty one that ended at the zero time: like any other that ran out,
-// it is never shown, and waits for Replace.
+// NewSource returns a Source for an enrolled identity and raises the clock to the certificate's NotBefore. It returns
+// ErrNoCertificate if the identity is not enrolled. If the identity has a CA but lost its certificate, the Source
+// starts with an empty certificate that expired at the zero time. Like any expired certificate, it is never presented
+// and stays until Replace is called.
 func NewSource(identity *Identity, clock *Clock) (*Source, error) {
 	s := &Source{identity: identity, clock: clock}
 	cert := identity.tlsCertificate()
@@ -302,20 +295,19 @@ func NewSource(identity *Identity, clock *Clock) (*Source, error) {
 	return s, nil
 }
 
-// Current is the certificate in use. It must not be changed. NotAfter is zero
-// where it is lost.
+// Current returns the certificate in use. The caller must not modify it. NotAfter is zero if the certificate was lost.
 func (s *Source) Current() *x509.Certificate { return s.current.Load().Leaf }
 
-// CA is the certificate of the cluster's CA.
+// CA returns the cluster's CA certificate.
 func (s *Source) CA() *x509.Certificate { return s.identity.CA() }
 
-// Replace checks a new chain in PEM, keeps it on disk and only then shows it
-// to peers. An error leaves the certificate in use as it was.
+// Replace validates a new PEM chain, writes it to disk and then starts using it. On error the current certificate stays
+// in use.
 func (s *Source) Replace(chainPEM []byte) error { return s.replace(chainPEM, false) }
 
-// Renew is Replace for a node that stays what it is. A full disk does not keep it from
-// its new certificate: where only writing fails it is shown anyway, and the
-// Renewer says so and tries again. What reads node.crt has the old one until then.
+// Renew is like Replace for a renewal that changes nothing else about the node. If only the write fails, for example on
+// a full disk, the new certificate is used anyway, and the Renewer logs the failure and retries. Until then node.crt
+// holds the old certificate.
 func (s *Source) Renew(chainPEM []byte) error { return s.replace(chainPEM, true) }
 
 func (s *Source) replace(chainPEM []byte, unsaved bool) error {
@@ -328,14 +320,14 @@ func (s *Source) replace(chainPEM []byte, unsaved bool) error {
 	return nil
 }
 
-// GetCertificate is for tls.Config of a server.
+// GetCertificate implements tls.Config.GetCertificate.
 func (s *Source) GetCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return s.current.Load(), nil
 }
 
-// GetClientCertificate is for tls.Config of a client. A certificate that has
-// certainly expired is not shown, because a server would break off: the node is then a
-// stranger to the server, which may still renew what belongs to its key.
+// GetClientCertificate implements tls.Config.GetClientCertificate. It withholds a certificate that has definitely
+// expired, because the server would abort the handshake. The node then connects anonymously and can still have the
+// certificate for its key renewed.
 func (s *Source) GetClientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	cert := s.current.Load()
 	if !s.clock.maybe(cert.Leaf.NotAfter) {

@@ -17,8 +17,8 @@ const (
 	pemCertificate = "CERTIFICATE"
 )
 
-// NodeID is the id of the node with this public key: "n-" and the first 12 hex
-// digits of the SHA-256 of its SPKI in DER. Only ECDSA P-256 keys have one.
+// NodeID returns the node ID for a public key: "n-" followed by the first 12 hex digits of the SHA-256 of the
+// DER-encoded SPKI. The key must be ECDSA P-256.
 func NodeID(pub *ecdsa.PublicKey) (string, error) {
 	if err := checkP256(pub); err != nil {
 		return "", err
@@ -31,21 +31,20 @@ func NodeID(pub *ecdsa.PublicKey) (string, error) {
 	return "n-" + hex.EncodeToString(sum[:6]), nil
 }
 
-// p256 returns the key as an ECDSA P-256 key, or says what else it is.
 func p256(pub any) (*ecdsa.PublicKey, error) {
 	k, ok := pub.(*ecdsa.PublicKey)
 	if !ok {
-		return nil, fmt.Errorf("the key is a %T, only ECDSA P-256 is accepted", pub)
+		return nil, fmt.Errorf("unsupported key type %T: must be ECDSA P-256", pub)
 	}
 	return k, checkP256(k)
 }
 
 func checkP256(k *ecdsa.PublicKey) error {
 	if k == nil || k.Curve == nil {
-		return errors.New("there is no key, ECDSA P-256 is needed")
+		return errors.New("missing key: an ECDSA P-256 key is required")
 	}
 	if k.Curve != elliptic.P256() {
-		return fmt.Errorf("the key is on curve %s, only P-256 is accepted", k.Curve.Params().Name)
+		return fmt.Errorf("unsupported curve %s: must be P-256", k.Curve.Params().Name)
 	}
 	return nil
 }
@@ -62,19 +61,19 @@ func encodeKey(k *ecdsa.PrivateKey) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: der}), nil
 }
 
-// parseKey never quotes what it was given.
+// parseKey never includes the input in its errors.
 func parseKey(b []byte) (*ecdsa.PrivateKey, error) {
 	block, rest := pem.Decode(b)
 	if block == nil || block.Type != pemKey || len(rest) > 0 {
-		return nil, fmt.Errorf("%w: one PEM block of type %q is expected", ErrBadKey, pemKey)
+		return nil, fmt.Errorf("%w: expected one PEM block of type %q", ErrBadKey, pemKey)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, fmt.Errorf("%w: it is damaged", ErrBadKey)
+		return nil, fmt.Errorf("%w: corrupt data", ErrBadKey)
 	}
 	k, ok := parsed.(*ecdsa.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("%w: it is a %T, ECDSA P-256 is expected", ErrBadKey, parsed)
+		return nil, fmt.Errorf("%w: unsupported key type %T: must be ECDSA P-256", ErrBadKey, parsed)
 	}
 	if err := checkP256(&k.PublicKey); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadKey, err)

@@ -15,18 +15,16 @@ import (
 )
 
 const (
-	// bindingLabel and bindingSize make the value that only the two ends of
-	// one TLS connection know: tls-exporter of RFC 9266.
+	// bindingLabel and bindingSize select the tls-exporter channel binding of RFC 9266, which only the two ends of a
+	// TLS connection know.
 	bindingLabel = "EXPORTER-Channel-Binding"
 	bindingSize  = 32
-	// proofPurpose keeps a proof from being taken for any other signature of
-	// the same key.
+	// proofPurpose separates proofs from all other signatures made with the same key.
 	proofPurpose = "piccolo: the sender of this registration holds this key\x00"
 )
 
-// Prove shows the other end of a TLS connection that this node's key is at
-// hand now. A certificate request cannot: whoever once saw one can send it
-// again. The proof is worth nothing on any other connection.
+// Prove returns a proof that this node holds its key, valid only on the given TLS connection. A certificate request is
+// not such a proof, because it can be replayed.
 func (i *Identity) Prove(conn tls.ConnectionState) ([]byte, error) {
 	digest, err := proofDigest(conn)
 	if err != nil {
@@ -34,30 +32,29 @@ func (i *Identity) Prove(conn tls.ConnectionState) ([]byte, error) {
 	}
 	proof, err := ecdsa.SignASN1(rand.Reader, i.key, digest)
 	if err != nil {
-		return nil, fmt.Errorf("prove the key of node %s: %w", i.id, err)
+		return nil, fmt.Errorf("sign key proof for node %s: %w", i.id, err)
 	}
 	return proof, nil
 }
 
-// Proven is the id of the node whose key the other end of conn holds: that of
-// the certificate request csr in DER, if proof was made with it by Prove on
-// this connection. ErrBadCSR or ErrNotProven otherwise.
+// Proven verifies that proof was created by Prove on this connection, with the key of the DER-encoded request csr, and
+// returns the node ID of that key. Otherwise it returns ErrBadCSR or ErrNotProven.
 func Proven(conn tls.ConnectionState, csr, proof []byte) (id string, err error) {
 	digest, err := proofDigest(conn)
 	if err != nil {
 		return "", err
 	}
-	// Not parseCSR: the request's own signature is checked where it counts.
+	// parseCSR is not needed: the request's own signature is verified when a certificate is issued.
 	request, err := x509.ParseCertificateRequest(csr)
 	if err != nil {
-		return "", fmt.Errorf("check the proof of a key: %w: %w", ErrBadCSR, err)
+		return "", fmt.Errorf("verify key proof: %w: %w", ErrBadCSR, err)
 	}
 	pub, err := p256(request.PublicKey)
 	if err != nil {
-		return "", fmt.Errorf("check the proof of a key: %w: %w", ErrBadCSR, err)
+		return "", fmt.Errorf("verify key proof: %w: %w", ErrBadCSR, err)
 	}
 	if !ecdsa.VerifyASN1(pub, digest, proof) {
-		return "", fmt.Errorf("check the proof of a key: %w", ErrNotProven)
+		return "", fmt.Errorf("verify key proof: %w", ErrNotProven)
 	}
 	return NodeID(pub)
 }
@@ -65,13 +62,13 @@ func Proven(conn tls.ConnectionState, csr, proof []byte) (id string, err error) 
 func proofDigest(conn tls.ConnectionState) ([]byte, error) {
 	binding, err := conn.ExportKeyingMaterial(bindingLabel, nil, bindingSize)
 	if err != nil {
-		return nil, fmt.Errorf("bind a proof to its connection: %w", err)
+		return nil, fmt.Errorf("export TLS channel binding: %w", err)
 	}
 	digest := sha256.Sum256(append([]byte(proofPurpose), binding...))
 	return digest[:], nil
 }
 
-// PublicKey is the node's public key, PKIX in DER: what SealTo needs.
+// PublicKey returns the node's public key in PKIX DER form, as required by SealTo.
 func (i *Identity) PublicKey() ([]byte, error) {
 	der, err := x509.MarshalPKIXPublicKey(&i.key.PublicKey)
 	if err != nil {
@@ -80,7 +77,7 @@ func (i *Identity) PublicKey() ([]byte, error) {
 	return der, nil
 }
 
-// CheckKey returns nil if key, PKIX in DER, is the public key of the node.
+// CheckKey verifies that key, in PKIX DER form, is the public key of the given node.
 func CheckKey(node string, key []byte) error {
 	_, err := keyOf(node, key)
 	return err
@@ -96,52 +93,52 @@ func keyOf(node string, key []byte) (*ecdsa.PublicKey, error) {
 		return nil, fmt.Errorf("%w: %w", ErrBadKey, err)
 	}
 	if id, err := NodeID(pub); err != nil || id != node {
-		return nil, fmt.Errorf("%w: it is the key of node %s, not of %s", ErrWrongKey, id, node)
+		return nil, fmt.Errorf("%w: the key belongs to node %s, not %s", ErrWrongKey, id, node)
 	}
 	return pub, nil
 }
 
-// SealTo makes content readable for one node alone, whose public key this must be
-// (ErrWrongKey): HPKE of RFC 9180, P-256 and AES-256-GCM. purpose is bound to it.
+// SealTo encrypts content for a single node using HPKE (RFC 9180) with P-256 and AES-256-GCM, and binds it to purpose.
+// It returns ErrWrongKey if key is not that node's public key.
 func SealTo(node string, key []byte, purpose string, content []byte) ([]byte, error) {
 	pub, err := keyOf(node, key)
 	if err != nil {
-		return nil, fmt.Errorf("seal to node %s: %w", node, err)
+		return nil, fmt.Errorf("encrypt for node %s: %w", node, err)
 	}
 	exchange, err := pub.ECDH()
 	if err != nil {
-		return nil, fmt.Errorf("seal to node %s: %w", node, err)
+		return nil, fmt.Errorf("encrypt for node %s: %w", node, err)
 	}
 	recipient, err := hpke.NewDHKEMPublicKey(exchange)
 	if err != nil {
-		return nil, fmt.Errorf("seal to node %s: %w", node, err)
+		return nil, fmt.Errorf("encrypt for node %s: %w", node, err)
 	}
 	sealed, err := hpke.Seal(recipient, hpke.HKDFSHA256(), hpke.AES256GCM(), []byte(purpose), content)
 	if err != nil {
-		return nil, fmt.Errorf("seal to node %s: %w", node, err)
+		return nil, fmt.Errorf("encrypt for node %s: %w", node, err)
 	}
 	return sealed, nil
 }
 
-// Unseal opens what SealTo has made for this node and purpose. ErrWrongKey.
+// Unseal decrypts data that SealTo encrypted for this node and purpose. It returns ErrWrongKey for any other data.
 func (i *Identity) Unseal(purpose string, sealed []byte) ([]byte, error) {
 	exchange, err := i.key.ECDH()
 	if err != nil {
-		return nil, fmt.Errorf("unseal: %w", err)
+		return nil, fmt.Errorf("decrypt: %w", err)
 	}
 	private, err := hpke.NewDHKEMPrivateKey(exchange)
 	if err != nil {
-		return nil, fmt.Errorf("unseal: %w", err)
+		return nil, fmt.Errorf("decrypt: %w", err)
 	}
 	content, err := hpke.Open(private, hpke.HKDFSHA256(), hpke.AES256GCM(), []byte(purpose), sealed)
 	if err != nil {
-		return nil, fmt.Errorf("unseal: %w", ErrWrongKey)
+		return nil, fmt.Errorf("decrypt: %w", ErrWrongKey)
 	}
 	return content, nil
 }
 
-// Sign signs a message for a purpose, and gives the certificate (DER) of the key
-// that it was signed with. ErrNoCertificate before the node has one.
+// Sign signs a message for a purpose and returns the node's DER-encoded certificate with the signature. It returns
+// ErrNoCertificate if the node has no certificate yet.
 func (i *Identity) Sign(purpose string, message []byte) (certificate, signature []byte, err error) {
 	leaf := i.Certificate()
 	if leaf == nil {
@@ -154,30 +151,30 @@ func (i *Identity) Sign(purpose string, message []byte) (certificate, signature 
 	return leaf.Raw, signature, nil
 }
 
-// VerifyMaster returns who has signed a message for a purpose at that time, by the
-// signer's clock: a master of ca's cluster, whose certificate counted then. The
-// own clock is not asked, since it may be in 1970. ErrBadCertificate,
-// ErrOtherCluster, ErrNotAMaster, ErrExpired, ErrNotProven.
+// VerifyMaster verifies that a master of ca's cluster signed message for purpose, and returns that master. The
+// certificate must have been valid at the signing time at, which comes from the signer's clock. The local clock is not
+// used, since it may be in 1970. Errors match ErrBadCertificate, ErrOtherCluster, ErrNotAMaster, ErrExpired or
+// ErrNotProven.
 func VerifyMaster(ca *x509.Certificate, certificate []byte, purpose string, message, signature []byte, at time.Time) (Peer, error) {
 	peer, leaf, err := verifyWord(ca, certificate, purpose, message, signature)
 	switch {
 	case err != nil:
-		return peer, fmt.Errorf("verify a master's word: %w", err)
+		return peer, fmt.Errorf("verify master signature: %w", err)
 	case peer.Role != topology.RoleMaster:
-		return peer, fmt.Errorf("verify a master's word: node %s: %w", peer.ID, ErrNotAMaster)
+		return peer, fmt.Errorf("verify master signature: node %s: %w", peer.ID, ErrNotAMaster)
 	case at.Before(leaf.NotBefore) || at.After(leaf.NotAfter):
-		return peer, fmt.Errorf("verify the word of master %s: %w: it was given at %s", peer.ID, ErrExpired, stamp(at))
+		return peer, fmt.Errorf("verify signature of master %s: %w: signed at %s", peer.ID, ErrExpired, stamp(at))
 	}
 	return peer, nil
 }
 
-// VerifyNode returns which node of ca's cluster has signed a message for a purpose. When its
-// certificate ran out does not count: a node may be without a master for long.
-// ErrBadCertificate, ErrOtherCluster, ErrNotProven.
+// VerifyNode verifies that a node of ca's cluster signed message for purpose, and returns that node. It accepts an
+// expired certificate, because a node may be offline for a long time. Errors match ErrBadCertificate, ErrOtherCluster
+// or ErrNotProven.
 func VerifyNode(ca *x509.Certificate, certificate []byte, purpose string, message, signature []byte) (Peer, error) {
 	peer, _, err := verifyWord(ca, certificate, purpose, message, signature)
 	if err != nil {
-		return peer, fmt.Errorf("verify a node's word: %w", err)
+		return peer, fmt.Errorf("verify node signature: %w", err)
 	}
 	return peer, nil
 }
@@ -201,7 +198,7 @@ func verifyWord(ca *x509.Certificate, certificate []byte, purpose string, messag
 	return peer, leaf, nil
 }
 
-// messageDigest keeps a signature for one purpose from being taken for another's.
+// messageDigest includes purpose so that a signature cannot be reused for a different purpose.
 func messageDigest(purpose string, message []byte) []byte {
 	prefix := binary.AppendUvarint(nil, uint64(len(purpose)))
 	digest := sha256.Sum256(append(append(prefix, purpose...), message...))

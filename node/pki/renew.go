@@ -12,34 +12,34 @@ import (
 )
 
 const (
-	// longestSleep is after how long the renewer looks at the clock again: a
-	// clock that was stepped shifts the due time, and a timer does not notice.
+	// longestSleep is how often the renewer rechecks the clock. A clock step changes the due time, but does not affect
+	// timers.
 	longestSleep = time.Hour
-	// renewTimeout bounds one attempt.
+	// renewTimeout is the timeout for one attempt.
 	renewTimeout = 30 * time.Second
 )
 
-// RenewFunc gets a new certificate for a request in DER, and returns its chain
-// in PEM. It asks a master, or on a master the CA itself.
+// RenewFunc obtains a certificate for a DER-encoded request and returns the PEM chain. It calls a master or, on a
+// master, the CA directly.
 type RenewFunc func(ctx context.Context, csr []byte) (chainPEM []byte, err error)
 
-// RenewerOptions says what a Renewer works with.
+// RenewerOptions configures a Renewer.
 type RenewerOptions struct {
 	Source *Source
 	Clock  *Clock
 	Renew  RenewFunc
-	// Logger; default none.
+	// Logger is optional.
 	Logger *slog.Logger
 }
 
 func (o *RenewerOptions) validate() error {
 	switch {
 	case o.Source == nil:
-		return errors.New("option Source is missing")
+		return errors.New("option Source is required")
 	case o.Clock == nil:
-		return errors.New("option Clock is missing")
+		return errors.New("option Clock is required")
 	case o.Renew == nil:
-		return errors.New("option Renew is missing")
+		return errors.New("option Renew is required")
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -47,21 +47,20 @@ func (o *RenewerOptions) validate() error {
 	return nil
 }
 
-// Renewer replaces a node's certificate at two thirds of its life, and one that is not
-// on the disk as soon as that takes another.
+// Renewer renews a node certificate after two thirds of its lifetime. If the new certificate cannot be written to disk,
+// it keeps renewing until a write succeeds.
 type Renewer struct{ opts RenewerOptions }
 
-// NewRenewer checks the options and starts nothing.
+// NewRenewer validates the options and returns a Renewer. Call Run to start it.
 func NewRenewer(o RenewerOptions) (*Renewer, error) {
 	if err := o.validate(); err != nil {
-		return nil, fmt.Errorf("prepare renewal of certificate: %w", err)
+		return nil, fmt.Errorf("set up certificate renewal: %w", err)
 	}
 	return &Renewer{o}, nil
 }
 
-// Run renews until the context ends, and then returns nil. A failed attempt is
-// repeated with growing, random pauses of at most a tenth of the certificate's
-// life and one hour.
+// Run renews the certificate until ctx is canceled, then returns nil. It retries failures with randomized exponential
+// backoff, capped at a tenth of the certificate's lifetime and at one hour.
 func (r *Renewer) Run(ctx context.Context) error {
 	var next gate
 	pause := r.pauses()
@@ -77,11 +76,11 @@ func (r *Renewer) Run(ctx context.Context) error {
 		if err != nil {
 			d := pause.NextBackOff()
 			next = gate{due: time.Now().Add(d), unsaved: time.Now().Add(d)}
-			r.opts.Logger.Warn("renewal of the certificate has failed, trying again", "error", err, "retry_in", d, "not_after", leaf.NotAfter)
+			r.opts.Logger.Warn("certificate renewal failed, retrying", "error", err, "retry_in", d, "not_after", leaf.NotAfter)
 			continue
 		}
 		if err := r.opts.Clock.Save(); err != nil {
-			r.opts.Logger.Warn("time of renewal was not kept", "error", err)
+			r.opts.Logger.Warn("cannot save the renewal time", "error", err)
 		}
 		pause = r.pauses()
 		next = gate{due: time.Now().Add(r.rest(leaf)), unsaved: time.Now().Add(pause.InitialInterval)}
@@ -89,16 +88,14 @@ func (r *Renewer) Run(ctx context.Context) error {
 	}
 }
 
-// gate is when the next attempt may be made at the earliest, in monotonic time
-// so that no step of the clock shifts it. Without it a clock that runs far
-// ahead would renew again and again: by such a clock each new certificate is
-// due at once. One that is not on the disk is tried again from unsaved on.
+// gate holds the earliest times for the next attempt. They are monotonic, so clock steps do not affect them. Without
+// the gate, a clock that is far ahead would make every new certificate due immediately and renew in a loop. unsaved
+// applies while the certificate is not on disk.
 type gate struct{ due, unsaved time.Time }
 
-// rest is how long a new certificate is left alone: a third of its life. One that a
-// master with a doubted clock has signed begins long before it was made, so that a
-// third of what is left of it counts; an hour at least, because by a clock that is
-// ahead next to nothing is left of any.
+// rest returns the minimum delay before a new certificate is renewed: a third of its lifetime. A master with a suspect
+// clock backdates certificates heavily, so the delay is capped at a third of the remaining validity. The cap is at
+// least an hour, because little validity seems to remain when the local clock is ahead.
 func (r *Renewer) rest(leaf *x509.Certificate) time.Duration {
 	rest := life(leaf) / 3
 	if left := leaf.NotAfter.Sub(r.opts.Clock.Now()); left > 0 {
@@ -107,7 +104,7 @@ func (r *Renewer) rest(leaf *x509.Certificate) time.Duration {
 	return rest
 }
 
-// wait returns when a renewal is due and its gate is open. It is false once ctx has ended.
+// wait blocks until a renewal is due and the gate allows it. It returns false if ctx is canceled.
 func (r *Renewer) wait(ctx context.Context, next gate) bool {
 	for {
 		d := max(r.untilDue(), time.Until(next.due))
@@ -127,11 +124,10 @@ func (r *Renewer) wait(ctx context.Context, next gate) bool {
 	}
 }
 
-// untilDue is computed again from the clock at each look.
 func (r *Renewer) untilDue() time.Duration {
 	leaf := r.opts.Source.Current()
 	if leaf.NotAfter.IsZero() {
-		return longestSleep // a lost one comes back with the next connection
+		return longestSleep // a lost certificate is replaced on the next connection
 	}
 	due := leaf.NotBefore.Add(min(life(leaf), MaxLifetime) * 2 / 3)
 	return due.Sub(r.opts.Clock.Now())
@@ -154,7 +150,7 @@ func (r *Renewer) once(ctx context.Context) error {
 		return fmt.Errorf("renew certificate: %w", err)
 	}
 	if err := r.opts.Source.identity.notSaved(); err != nil {
-		return fmt.Errorf("the new certificate is in use, but lost when this process ends: %w", err)
+		return fmt.Errorf("the new certificate is in use, but was not saved and will be lost on restart: %w", err)
 	}
 	return nil
 }
@@ -162,7 +158,7 @@ func (r *Renewer) once(ctx context.Context) error {
 func (r *Renewer) pauses() *backoff.ExponentialBackOff {
 	l := life(r.opts.Source.Current())
 	if l == 0 {
-		l = DefaultLifetime // a lost one says nothing of its own
+		l = DefaultLifetime // a lost certificate has no lifetime
 	}
 	b := backoff.NewExponentialBackOff()
 	b.InitialInterval = min(max(l/100, time.Second/2), time.Minute)

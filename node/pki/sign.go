@@ -22,50 +22,49 @@ import (
 )
 
 const (
-	// DefaultLifetime is how long a node's certificate is valid.
+	// DefaultLifetime is the default validity period of a node certificate.
 	DefaultLifetime = 90 * 24 * time.Hour
-	// MinLifetime and MaxLifetime bound what SignNode accepts.
+	// MinLifetime and MaxLifetime limit the lifetime that SignNode accepts.
 	MinLifetime = time.Minute
 	MaxLifetime = 366 * 24 * time.Hour
-	// MaxCSR bounds a certificate request, in bytes of DER.
+	// MaxCSR is the maximum size of a DER-encoded certificate request, in bytes.
 	MaxCSR = 4 << 10
-	// maxSANs bounds how many addresses and names a certificate may carry.
+	// maxSANs is the maximum number of addresses and names in a certificate.
 	maxSANs = 32
 )
 
-// dnsPattern is a host name of RFC 1123 labels, without wildcards.
+// dnsPattern matches an RFC 1123 host name without wildcards.
 var dnsPattern = regexp.MustCompile(`^(?i:[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)(\.(?i:[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?))*$`)
 
-// NodeProfile is what the registrar, and never the node's request, puts into
-// a certificate.
+// NodeProfile describes the content of a node certificate. It comes from the registrar, never from the node's request.
 type NodeProfile struct {
-	// ID must be the id of the request's key. Key is that key, PKIX in DER, where it is
-	// known: an id has 48 bits of it only, for which others can be found.
+	// ID must match the request's key. Key is that key in PKIX DER form, if known. It is compared as well, because an
+	// ID covers only 48 bits and a colliding key can be found.
 	ID   string
 	Key  []byte
 	Role topology.Role
-	// IPs and DNSNames are for clients that check addresses, such as browsers;
-	// no node of the cluster relies on them. At most 32 together.
+	// IPs and DNSNames are for clients that verify addresses, such as browsers. Nodes do not rely on them. The combined
+	// limit is 32.
 	IPs      []netip.Addr
 	DNSNames []string
-	// Lifetime from now; 0 means DefaultLifetime. MinLifetime to MaxLifetime.
+	// Lifetime counts from now and must be between MinLifetime and MaxLifetime. Zero means DefaultLifetime.
 	Lifetime time.Duration
 }
 
 func (p NodeProfile) validate() error {
 	switch {
 	case !nodeIDPattern.MatchString(p.ID):
-		return fmt.Errorf("option ID %q is not a node's id", p.ID)
+		return fmt.Errorf("option ID %q is not a node ID", p.ID)
 	case !p.Role.Valid():
-		return fmt.Errorf("option Role %q is neither %q nor %q", p.Role, topology.RoleMaster, topology.RoleSub)
+		return fmt.Errorf("invalid option Role %q: must be %q or %q", p.Role, topology.RoleMaster, topology.RoleSub)
 	case p.Lifetime < MinLifetime || p.Lifetime > MaxLifetime:
-		return fmt.Errorf("option Lifetime %v is not between %v and %v", p.Lifetime, MinLifetime, MaxLifetime)
+		return fmt.Errorf("invalid option Lifetime %v: must be between %v and %v", p.Lifetime, MinLifetime, MaxLifetime)
 	case len(p.IPs)+len(p.DNSNames) > maxSANs:
-		return fmt.Errorf("option IPs and DNSNames: %d are too many, at most %d are allowed", len(p.IPs)+len(p.DNSNames), maxSANs)
+		return fmt.Errorf("too many IPs and DNSNames (%d): the limit is %d", len(p.IPs)+len(p.DNSNames), maxSANs)
 	}
 	for _, ip := range p.IPs {
 		if !ip.IsValid() || ip.IsUnspecified() || ip.IsMulticast() {
-			return fmt.Errorf("option IPs: %v is not the address of a node", ip)
+			return fmt.Errorf("option IPs: %v is not a valid node address", ip)
 		}
 	}
 	for _, name := range p.DNSNames {
@@ -79,18 +78,16 @@ func (p NodeProfile) validate() error {
 func validateDNSName(name string) error {
 	lower := strings.ToLower(name)
 	if len(name) > 253 || !dnsPattern.MatchString(name) {
-		return fmt.Errorf("%.64q is not a host name", name)
+		return fmt.Errorf("%.64q is not a valid host name", name)
 	}
 	if lower == Zone || strings.HasSuffix(lower, "."+Zone) {
-		return fmt.Errorf("%q is within %s, where the authority alone gives names", name, Zone)
+		return fmt.Errorf("%q is in the reserved zone %s", name, Zone)
 	}
 	return nil
 }
 
-// ParseCSR checks a certificate request in DER of at most MaxCSR bytes: it must
-// be signed by the key that it carries, an ECDSA P-256 key. It returns the id
-// of the node with that key. All else that the request says is ignored. Errors
-// match ErrBadCSR.
+// ParseCSR validates a DER-encoded certificate request and returns the node ID of its key. The request must be at most
+// MaxCSR bytes and be signed with its own ECDSA P-256 key. All other fields are ignored. Errors match ErrBadCSR.
 func ParseCSR(der []byte) (id string, err error) {
 	_, id, err = parseCSR(der)
 	return id, err
@@ -98,20 +95,19 @@ func ParseCSR(der []byte) (id string, err error) {
 
 func parseCSR(der []byte) (*x509.CertificateRequest, string, error) {
 	if len(der) == 0 || len(der) > MaxCSR {
-		return nil, "", fmt.Errorf("read certificate request: %w: it has %d bytes, 1 to %d are expected", ErrBadCSR, len(der), MaxCSR)
+		return nil, "", fmt.Errorf("read certificate request: %w: size is %d bytes, must be between 1 and %d", ErrBadCSR, len(der), MaxCSR)
 	}
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
 		return nil, "", fmt.Errorf("read certificate request: %w: %w", ErrBadCSR, err)
 	}
-	// The key's kind first: a signature over an unexpected key is not worth
-	// computing.
+	// Check the key type first, to avoid verifying a signature with an unexpected key.
 	pub, err := p256(csr.PublicKey)
 	if err != nil {
 		return nil, "", fmt.Errorf("read certificate request: %w: %w", ErrBadCSR, err)
 	}
 	if err := csr.CheckSignature(); err != nil {
-		return nil, "", fmt.Errorf("read certificate request: %w: it is not signed by its own key: %w", ErrBadCSR, err)
+		return nil, "", fmt.Errorf("read certificate request: %w: not signed with its own key: %w", ErrBadCSR, err)
 	}
 	id, err := NodeID(pub)
 	if err != nil {
@@ -120,10 +116,10 @@ func parseCSR(der []byte) (*x509.CertificateRequest, string, error) {
 	return csr, id, nil
 }
 
-// SignNode makes a node's certificate for the key of a request (see ParseCSR)
-// and the given profile, and returns it with the CA's behind it, in PEM. A request whose key is not the profile's node gives
-// ErrWrongKey. The certificate is backdated by up to an hour, or to the last time
-// that is proven where this machine's clock is doubted, and never outlives the CA.
+// SignNode issues a node certificate for the key of a request (see ParseCSR) with the given profile. It returns the
+// certificate followed by the CA certificate, in PEM, or ErrWrongKey if the key does not match the profile. The
+// certificate is backdated by up to an hour, or to the last proven time if the system clock is suspect. It never
+// outlives the CA.
 func (ca *CA) SignNode(csrDER []byte, p NodeProfile) ([]byte, error) {
 	if p.Lifetime == 0 {
 		p.Lifetime = DefaultLifetime
@@ -136,10 +132,10 @@ func (ca *CA) SignNode(csrDER []byte, p NodeProfile) ([]byte, error) {
 		return nil, fmt.Errorf("sign certificate of node %.32s: %w", p.ID, err)
 	}
 	if id != p.ID {
-		return nil, fmt.Errorf("sign certificate of node %s: the request is of %s: %w", p.ID, id, ErrWrongKey)
+		return nil, fmt.Errorf("sign certificate of node %s: the request is from %s: %w", p.ID, id, ErrWrongKey)
 	}
 	if len(p.Key) > 0 && !bytes.Equal(csr.RawSubjectPublicKeyInfo, p.Key) {
-		return nil, fmt.Errorf("sign certificate of node %s: the request is of another key with that id: %w", p.ID, ErrWrongKey)
+		return nil, fmt.Errorf("sign certificate of node %s: the request has a different key with the same ID: %w", p.ID, ErrWrongKey)
 	}
 	template, err := ca.template(p)
 	if err != nil {
@@ -153,8 +149,8 @@ func (ca *CA) SignNode(csrDER []byte, p NodeProfile) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
 	}
-	// A master that forgot this time in a power cut would not accept the
-	// certificates that it has issued. The node's record is written anyway.
+	// Persist the time, or after a power failure the master could reject certificates that it issued itself. The node
+	// record is written to disk at this point anyway.
 	ca.clock.Raise(leaf.NotBefore)
 	if err := ca.clock.Save(); err != nil {
 		return nil, fmt.Errorf("sign certificate of node %s: %w", p.ID, err)
@@ -162,8 +158,8 @@ func (ca *CA) SignNode(csrDER []byte, p NodeProfile) ([]byte, error) {
 	return encodePEM(leaf, ca.cert), nil
 }
 
-// usages of a node's certificate: a sub only dials, and must not pass for a
-// server with anybody who trusts the CA.
+// usages returns the extended key usages for a role. A sub is only a client and must not be able to pose as a server to
+// anyone who trusts the CA.
 func usages(r topology.Role) []x509.ExtKeyUsage {
 	if r == topology.RoleMaster {
 		return []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}
@@ -171,11 +167,11 @@ func usages(r topology.Role) []x509.ExtKeyUsage {
 	return []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 }
 
-// validity of a certificate that is made now.
+// validity returns the validity period for a certificate issued now.
 func (ca *CA) validity(lifetime time.Duration) (notBefore, notAfter time.Time, err error) {
 	now := ca.clock.Now()
 	if !ca.clock.plausible() || !now.Before(ca.cert.NotAfter) {
-		return now, now, fmt.Errorf("the certificate authority: %w", &ClockError{Now: now, NotBefore: ca.cert.NotBefore, NotAfter: ca.cert.NotAfter})
+		return now, now, fmt.Errorf("certificate authority: %w", &ClockError{Now: now, NotBefore: ca.cert.NotBefore, NotAfter: ca.cert.NotAfter})
 	}
 	notBefore = ca.clock.issueFrom().Add(-min(backdate, lifetime/10))
 	if notBefore.Before(ca.cert.NotBefore) {
@@ -214,11 +210,11 @@ func (ca *CA) template(p NodeProfile) (*x509.Certificate, error) {
 	}, nil
 }
 
-// HostLifetime is how long a host's certificate is valid.
+// HostLifetime is the validity period of a host certificate.
 const HostLifetime = 90 * 24 * time.Hour
 
-// SignHost makes a key and a certificate for the name of a host that an app has, both in PEM.
-// It is no node's: it bears no id.
+// SignHost generates a key and a certificate for an app's host name and returns both in PEM. The certificate contains
+// no node ID.
 func (ca *CA) SignHost(host string) ([]byte, error) {
 	if err := validateDNSName(host); err != nil {
 		return nil, fmt.Errorf("sign certificate of host: %w", err)
@@ -246,16 +242,16 @@ func (ca *CA) SignHost(host string) ([]byte, error) {
 	return append(encodePEM(&x509.Certificate{Raw: der}), private...), nil
 }
 
-// AccountKey is the cluster's key with ACME directories: each master has the same.
+// AccountKey returns the cluster's ACME account key, which is the same on every master.
 func (ca *CA) AccountKey() (crypto.Signer, error) {
 	secret, err := ca.key.Bytes()
 	if err != nil {
-		return nil, fmt.Errorf("derive the key of the ACME account: %w", err)
+		return nil, fmt.Errorf("derive ACME account key: %w", err)
 	}
-	for n := 0; ; n++ { // not every number is a key, though nearly each is
+	for n := 0; ; n++ { // in rare cases a seed is not a valid key
 		seed, err := hkdf.Key(sha256.New, secret, nil, fmt.Sprintf("piccolo ACME account %d", n), 32)
 		if err != nil {
-			return nil, fmt.Errorf("derive the key of the ACME account: %w", err)
+			return nil, fmt.Errorf("derive ACME account key: %w", err)
 		}
 		if key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), seed); err == nil {
 			return key, nil

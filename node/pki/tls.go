@@ -15,17 +15,15 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// DialTimeout bounds Dial, name resolution and handshake included.
+// DialTimeout is the timeout for Dial, including name resolution and the handshake.
 const DialTimeout = 5 * time.Second
 
-// alpn is what every piccolo port speaks. A fresh slice per configuration,
-// because others may append to it.
+// alpn returns the protocols of every Piccolo port. It returns a new slice because callers may append to it.
 func alpn() []string { return []string{"h2", "http/1.1"} }
 
-// ServerTLS is what a master listens with: TLS 1.3, this node's certificate. A
-// client may come without a certificate, and the API decides what it may do
-// (see PeerID); one that shows a certificate must show a valid one of this
-// cluster, by the trusted clock. A removed node is refused by the API, which tells it why.
+// ServerTLS returns the TLS 1.3 configuration for a master's listener. A client certificate is optional; the API
+// decides what a client without one may do (see PeerID). A presented certificate must belong to this cluster and be
+// valid according to clock. Removed nodes are rejected by the API, which can report the reason.
 func ServerTLS(source *Source, clock *Clock) *tls.Config {
 	pool := x509.NewCertPool()
 	pool.AddCert(source.CA())
@@ -37,8 +35,7 @@ func ServerTLS(source *Source, clock *Clock) *tls.Config {
 		ClientAuth:     tls.VerifyClientCertIfGiven,
 		ClientCAs:      pool,
 		Time:           clock.Now,
-		// Each connection is judged again: a resumed one would carry a decision
-		// from before a removal.
+		// A resumed session could carry over a verification from before the node was removed.
 		SessionTicketsDisabled: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if len(state.PeerCertificates) == 0 {
@@ -56,21 +53,19 @@ func ServerTLS(source *Source, clock *Clock) *tls.Config {
 	}
 }
 
-// ClientOptions says how a master is dialled.
+// ClientOptions configures a connection to a master.
 type ClientOptions struct {
-	// CA is the cluster's authority. Needed where Source is nil: a machine of
-	// an administrator that has pinned it. With a Source its CA is used.
+	// CA is the pinned CA certificate, as on an administrator's machine. It is required if Source is nil; otherwise the
+	// Source's CA is used.
 	CA *x509.Certificate
-	// Source is this node's certificate. Nil: the client shows none.
+	// Source provides the client certificate. If nil, none is presented.
 	Source *Source
-	// Anonymous keeps the Source's certificate back. A node does so when it
-	// returns with an expired one, to have it renewed.
+	// Anonymous withholds the Source's certificate. A node sets it to renew an expired certificate.
 	Anonymous bool
-	// Clock judges the master's certificate, and learns from it.
+	// Clock is used to validate the master's certificate, and is raised to its NotBefore.
 	Clock *Clock
-	// Doubting accepts a master's certificate that has ended by a clock which
-	// nobody has confirmed yet, if its end is not proven to have passed: a master
-	// whose own clock is ahead can only learn that from the others.
+	// Doubting accepts a master certificate that has expired according to an unconfirmed clock, unless the expiry is
+	// proven. A master whose clock is ahead can only detect that by connecting to the others.
 	Doubting bool
 }
 
@@ -80,24 +75,23 @@ func (o *ClientOptions) validate() error {
 	}
 	switch {
 	case o.CA == nil:
-		return errors.New("option CA and Source are both missing")
+		return errors.New("option CA or Source is required")
 	case o.Clock == nil:
-		return errors.New("option Clock is missing")
+		return errors.New("option Clock is required")
 	}
 	return checkCA(o.CA)
 }
 
-// ClientTLS is what a member, or an administrator, dials a master with. The
-// peer must show a certificate of the cluster's CA that names it a master;
-// under which name or address it was dialled does not matter. The handshake
-// fails with ErrNotPiccolo, ErrOtherCluster, ErrNotAMaster, ErrExpired or
-// ErrClock; use Dial, or Explain, for what crypto/tls itself notices.
+// ClientTLS returns the configuration that nodes and administrators use to connect to a master. The peer must present a
+// master certificate issued by the cluster's CA; the dialed name or address is irrelevant. The handshake fails with
+// ErrNotPiccolo, ErrOtherCluster, ErrNotAMaster, ErrExpired or ErrClock. Use Dial or Explain to classify errors from
+// crypto/tls itself.
 //
-// A board whose clock is behind the master's certificate takes its NotBefore
-// as proof of time and goes on: the CA has signed it, so that moment is over.
+// If the clock is behind the certificate's NotBefore, it is raised to that time and the handshake continues: the CA's
+// signature proves that the time has passed.
 func ClientTLS(o ClientOptions) (*tls.Config, error) {
 	if err := o.validate(); err != nil {
-		return nil, fmt.Errorf("prepare TLS to a master: %w", err)
+		return nil, fmt.Errorf("configure TLS for a master connection: %w", err)
 	}
 	c := baseClient()
 	c.Time = o.Clock.Now
@@ -121,10 +115,8 @@ func ClientTLS(o ClientOptions) (*tls.Config, error) {
 	return c, nil
 }
 
-// baseClient leaves the whole verification to VerifyConnection, which each
-// user of it sets: crypto/tls can only verify names and addresses, and those
-// are not what a node is. It still verifies that the peer holds the key of the
-// certificate that it shows.
+// baseClient disables the default verification, which can only check names and addresses. Every caller must set
+// VerifyConnection. crypto/tls still verifies that the peer holds the key of its certificate.
 func baseClient() *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -136,7 +128,7 @@ func baseClient() *tls.Config {
 
 func verifyMaster(state tls.ConnectionState, ca *x509.Certificate) (Peer, error) {
 	if len(state.PeerCertificates) == 0 {
-		return Peer{}, fmt.Errorf("%w: it shows no certificate", ErrNotPiccolo)
+		return Peer{}, fmt.Errorf("%w: no certificate presented", ErrNotPiccolo)
 	}
 	peer, err := verifyIssued(state.PeerCertificates[0], ca)
 	if err != nil {
@@ -148,13 +140,12 @@ func verifyMaster(state tls.ConnectionState, ca *x509.Certificate) (Peer, error)
 	return peer, nil
 }
 
-// Pinned holds the CA that a handshake with EnrolTLS has pinned.
+// Pinned holds the CA certificate pinned by an EnrolTLS handshake.
 type Pinned struct {
 	ca atomic.Pointer[x509.Certificate]
 }
 
-// CAPEM is the cluster's CA certificate as a PEM block, nil before a handshake
-// has succeeded.
+// CAPEM returns the CA certificate as a PEM block, or nil if no handshake has succeeded yet.
 func (p *Pinned) CAPEM() []byte {
 	ca := p.ca.Load()
 	if ca == nil {
@@ -163,18 +154,16 @@ func (p *Pinned) CAPEM() []byte {
 	return encodePEM(ca)
 }
 
-// EnrolTLS is what a machine that knows only a token dials a master with: the
-// chain that the peer shows must contain the CA with the token's fingerprint
-// (see Fingerprint), and that CA must have issued the peer a master's
-// certificate. The handshake fails with ErrNotPiccolo, ErrWrongFingerprint,
-// ErrNotAMaster, ErrExpired or ErrClock. A clock that is wrong is refused here,
-// unlike in ClientTLS, since a person is there to set it.
+// EnrolTLS returns the configuration for connecting to a master with only a token. The peer's chain must contain the CA
+// with the token's fingerprint (see Fingerprint), and that CA must have issued the peer a master certificate. The
+// handshake fails with ErrNotPiccolo, ErrWrongFingerprint, ErrNotAMaster, ErrExpired or ErrClock. Unlike ClientTLS, it
+// does not tolerate a wrong clock, since the user is present to set it.
 func EnrolTLS(fingerprint string, clock *Clock) (*tls.Config, *Pinned, error) {
 	if b, err := hex.DecodeString(fingerprint); err != nil || len(b) != 16 {
 		return nil, nil, fmt.Errorf("pin certificate authority: fingerprint %.40q is not 32 hex digits", fingerprint)
 	}
 	if clock == nil {
-		return nil, nil, errors.New("pin certificate authority: Clock is missing")
+		return nil, nil, errors.New("pin certificate authority: Clock is required")
 	}
 	pinned := new(Pinned)
 	c := baseClient()
@@ -197,10 +186,10 @@ func EnrolTLS(fingerprint string, clock *Clock) (*tls.Config, *Pinned, error) {
 	return c, pinned, nil
 }
 
-// findCA looks for the pinned CA behind the leaf.
+// findCA returns the CA certificate with the given fingerprint from the chain.
 func findCA(chain []*x509.Certificate, fingerprint string) (*x509.Certificate, error) {
 	if len(chain) == 0 {
-		return nil, fmt.Errorf("%w: it shows no certificate", ErrNotPiccolo)
+		return nil, fmt.Errorf("%w: no certificate presented", ErrNotPiccolo)
 	}
 	found := ""
 	for _, cert := range chain[1:] {
@@ -216,17 +205,16 @@ func findCA(chain []*x509.Certificate, fingerprint string) (*x509.Certificate, e
 		return nil, err
 	}
 	if found == "" {
-		return nil, fmt.Errorf("%w: it shows no certificate authority", ErrNotPiccolo)
+		return nil, fmt.Errorf("%w: no CA certificate presented", ErrNotPiccolo)
 	}
-	return nil, fmt.Errorf("%w: the peer's is %s, the token's is %s (a token of another cluster, or somebody in between)", ErrWrongFingerprint, found, fingerprint)
+	return nil, fmt.Errorf("%w: the peer has %s, the token has %s (the token is for another cluster, or the connection is being intercepted)", ErrWrongFingerprint, found, fingerprint)
 }
 
-// knockAgain is when a connection that is not answered is tried again. The kernel
-// itself repeats after one second, then two, then four: too late for a link that
-// is back.
+// knockAgain is the retry interval for an unanswered connection attempt. The kernel retransmits after 1, 2 and 4
+// seconds, which is too slow when a link comes back.
 const knockAgain = 700 * time.Millisecond
 
-// knock connects until ctx ends, or until it is told that nobody is there.
+// knock dials address and retries on timeouts until ctx is done.
 func knock(ctx context.Context, address string) (net.Conn, error) {
 	d := net.Dialer{Timeout: knockAgain}
 	for {
@@ -237,11 +225,11 @@ func knock(ctx context.Context, address string) (net.Conn, error) {
 	}
 }
 
-// ErrSilent: the other side accepts connections and says nothing, as a busy machine does.
-var ErrSilent = errors.New("no answer")
+// ErrSilent means that the peer accepted the connection but did not respond, as happens on an overloaded machine.
+var ErrSilent = errors.New("no response")
 
-// Dial connects and shakes hands within DialTimeout, or sooner if the context
-// ends. Its errors have the causes of this package (see Explain).
+// Dial connects and completes the TLS handshake within DialTimeout or the deadline of ctx. Errors are classified by
+// Explain.
 func Dial(ctx context.Context, address string, config *tls.Config) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
 	defer cancel()
@@ -253,38 +241,37 @@ func Dial(ctx context.Context, address string, config *tls.Config) (*tls.Conn, e
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("shake hands with %s: %w: %w", address, ErrSilent, ctx.Err())
+			return nil, fmt.Errorf("TLS handshake with %s: %w: %w", address, ErrSilent, ctx.Err())
 		}
-		return nil, fmt.Errorf("shake hands with %s: %w", address, Explain(err))
+		return nil, fmt.Errorf("TLS handshake with %s: %w", address, Explain(err))
 	}
 	if conn.ConnectionState().NegotiatedProtocol == "" {
 		raw.Close()
-		return nil, fmt.Errorf("shake hands with %s: %w: it offers neither h2 nor http/1.1", address, ErrNotPiccolo)
+		return nil, fmt.Errorf("TLS handshake with %s: %w: it offers neither h2 nor http/1.1", address, ErrNotPiccolo)
 	}
 	return conn, nil
 }
 
-// NeighbourTLS is what one node dials another with that need not be a master: it
-// must be the node with that id. Source and Clock are needed. Nothing is learned
-// from the other's certificate, unlike from a master's.
+// NeighbourTLS returns the configuration for connecting to the node with the given ID, which need not be a master.
+// Source and Clock are required. Unlike ClientTLS, it does not raise the clock from the peer's certificate.
 func NeighbourTLS(o ClientOptions, id string) (*tls.Config, error) {
 	if err := o.validate(); err != nil {
-		return nil, fmt.Errorf("prepare TLS to a node: %w", err)
+		return nil, fmt.Errorf("configure TLS for a node connection: %w", err)
 	}
 	if o.Source == nil {
-		return nil, errors.New("prepare TLS to a node: option Source is missing")
+		return nil, errors.New("configure TLS for a node connection: option Source is required")
 	}
 	c := baseClient()
 	c.Time = o.Clock.Now
 	c.GetClientCertificate = o.Source.GetClientCertificate
 	c.VerifyConnection = func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
-			return fmt.Errorf("check certificate of node %s: %w: it shows none", id, ErrNotPiccolo)
+			return fmt.Errorf("check certificate of node %s: %w: no certificate presented", id, ErrNotPiccolo)
 		}
 		leaf := state.PeerCertificates[0]
 		peer, err := verifyIssued(leaf, o.CA)
 		if err == nil && peer.ID != id {
-			err = fmt.Errorf("it is that of node %s: %w", peer.ID, ErrWrongKey)
+			err = fmt.Errorf("issued to node %s: %w", peer.ID, ErrWrongKey)
 		}
 		if err == nil {
 			err = checkTime(leaf, o.Clock.Now())

@@ -1,19 +1,14 @@
-// Package backup is the file that brings a cluster back when every master is
-// lost: the bundle, and the recovery key that opens it.
+// Package backup implements the bundle, the backup file that restores a cluster after all masters are lost, and the
+// recovery key that decrypts it.
 //
-// A bundle is, in this order: a line that names its version, the manifest
-// between its length and the rest (for whoever lists bundles without a key), an
-// age file (age-encryption.org/v1) to the cluster's recovery key, and the
-// SHA-256 of all of it. Inside the age file is a tar archive: the same manifest
-// again, the CA's certificate and key, the store's key file, the keys of the
-// gossip mesh, and last a snapshot of the store. Nothing of it is made up here
-// but the frame, so that a person can open a bundle with age and tar.
+// A bundle consists of a version line, the length-prefixed manifest (so that bundles can be listed without a key), an
+// age file (age-encryption.org/v1) encrypted to the cluster's recovery key, and the SHA-256 of all preceding bytes. The
+// age file contains a tar archive with a copy of the manifest, the CA certificate and key, the store key file, the
+// gossip keys and finally a store snapshot. Only the outer framing is custom, so a bundle can be opened with age and
+// tar.
 //
-// The recovery key's public half, its recipient, is what masters seal with; the
-// secret half is only the administrator's, and its file also names the cluster
-// and its CA, so that a bundle that somebody else has made is refused.
+// Masters encrypt with the public recovery key, the recipient. Only the administrator has the private key. The key file
+// also names the cluster and its CA, so a bundle created by anyone else is rejected.
 //
-// Everything is streamed: a bundle of any size takes a few hundred kilobytes of
-// memory. The package knows nothing of the store or of a node; package node
-// fills bundles and unpacks them.
+// Everything is streamed: a bundle of any size needs a few hundred kilobytes of memory.
 package backup

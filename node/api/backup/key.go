@@ -14,28 +14,27 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// MaxKeyFile bounds a recovery key's file, in bytes.
+// MaxKeyFile is the maximum size of a recovery key file, in bytes.
 const MaxKeyFile = 8 << 10
 
-// Key is a recovery key, its secret half included: whoever has it and a bundle
-// has the whole cluster. It never shows its secret but in Encode.
+// Key is a recovery key, including the private key. Together with a bundle it gives full access to the cluster. Only
+// Encode reveals the private key.
 type Key struct {
 	identity *age.X25519Identity
-	// Cluster, ClusterID and Fingerprint are those of the one cluster whose
-	// bundles it opens.
+	// Cluster, ClusterID and Fingerprint identify the cluster whose bundles the key decrypts.
 	Cluster, ClusterID, Fingerprint string
 	Created                         time.Time
 }
 
-// NewKey draws a key for the cluster whose CA has this fingerprint.
+// NewKey generates a key for the cluster with the given CA fingerprint.
 func NewKey(cluster, fingerprint string, now time.Time) (Key, error) {
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
-		return Key{}, fmt.Errorf("make recovery key: %w", err)
+		return Key{}, fmt.Errorf("generate recovery key: %w", err)
 	}
 	k := Key{identity: identity, Cluster: cluster, ClusterID: clusterIDOf(fingerprint), Fingerprint: fingerprint, Created: now.UTC().Truncate(time.Second)}
 	if err := k.validate(); err != nil {
-		return Key{}, fmt.Errorf("make recovery key: %w", err)
+		return Key{}, fmt.Errorf("generate recovery key: %w", err)
 	}
 	return k, nil
 }
@@ -45,12 +44,12 @@ func (k Key) validate() error {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	if !fingerprintPattern.MatchString(k.Fingerprint) || k.ClusterID != clusterIDOf(k.Fingerprint) {
-		return fmt.Errorf("fingerprint %.40q is not that of cluster %.40q", k.Fingerprint, k.ClusterID)
+		return fmt.Errorf("fingerprint %.40q does not match cluster %.40q", k.Fingerprint, k.ClusterID)
 	}
 	return nil
 }
 
-// Recipient is the public half.
+// Recipient returns the public key.
 func (k Key) Recipient() string {
 	if k.identity == nil {
 		return ""
@@ -58,22 +57,21 @@ func (k Key) Recipient() string {
 	return k.identity.Recipient().String()
 }
 
-// String is the public half.
+// String describes the key by its public key.
 func (k Key) String() string { return "recovery key " + k.Recipient() }
 
-// GoString is String, so that no format shows the secret.
+// GoString returns the same as String, so that no format verb reveals the private key.
 func (k Key) GoString() string { return k.String() }
 
-// LogValue is the public half.
+// LogValue returns the same as String, so that logs never contain the private key.
 func (k Key) LogValue() slog.Value { return slog.StringValue(k.String()) }
 
-// Encode is the key's file: an identity as age writes it, under comments that
-// say what it is and whose.
+// Encode returns the content of the key file: an age identity, preceded by comments that identify the cluster.
 func (k Key) Encode() []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "# Recovery key of a Piccolo cluster. Whoever has this file and a backup has\n"+
-		"# the whole cluster; without it no backup can be opened. Keep it in two safe\n"+
-		"# places, neither of them a board of the cluster.\n"+
+	fmt.Fprintf(&b, "# Recovery key of a Piccolo cluster. Anyone with this file and a backup has full\n"+
+		"# access to the cluster. Backups cannot be decrypted without it. Keep it in two\n"+
+		"# safe places outside the cluster.\n"+
 		"# cluster: %s\n# cluster id: %s\n# fingerprint: %s\n# created: %s\n# public key: %s\n%s\n",
 		k.Cluster, k.ClusterID, k.Fingerprint, k.Created.Format(time.RFC3339), k.Recipient(), k.identity)
 	return b.Bytes()
@@ -81,7 +79,7 @@ func (k Key) Encode() []byte {
 
 var commentPattern = regexp.MustCompile(`^# ([a-z ]+): (\S+)$`)
 
-// ParseKey reads what Encode wrote. Its errors never show what is in the file.
+// ParseKey parses the output of Encode. Its errors never include the content of the file.
 func ParseKey(text []byte) (Key, error) {
 	k, err := parseKey(text)
 	if err != nil {
@@ -92,7 +90,7 @@ func ParseKey(text []byte) (Key, error) {
 
 func parseKey(text []byte) (k Key, err error) {
 	if len(text) > MaxKeyFile {
-		return k, fmt.Errorf("it is larger than %d bytes", MaxKeyFile)
+		return k, fmt.Errorf("the file is larger than %d bytes", MaxKeyFile)
 	}
 	public, said := "", map[string]*string{"cluster": &k.Cluster, "cluster id": &k.ClusterID, "fingerprint": &k.Fingerprint}
 	said["public key"], said["created"] = &public, new(string)
@@ -107,30 +105,30 @@ func parseKey(text []byte) (k Key, err error) {
 				*said[m[1]] = m[2]
 			}
 		case k.identity != nil:
-			return Key{}, fmt.Errorf("line %d is a second key: one file holds one", n)
+			return Key{}, fmt.Errorf("line %d has a second key: the file must contain only one", n)
 		default:
 			if k.identity, err = age.ParseX25519Identity(line); err != nil {
-				return Key{}, fmt.Errorf("line %d is no key, or was changed: it begins with AGE-SECRET-KEY-1", n)
+				return Key{}, fmt.Errorf("line %d is not a valid key: a key begins with AGE-SECRET-KEY-1", n)
 			}
 		}
 	}
 	switch {
 	case k.identity == nil:
-		return Key{}, errors.New("there is no line with a key in it")
+		return Key{}, errors.New("no key found in the file")
 	case public != "" && public != k.Recipient():
-		return Key{}, errors.New("its lines do not belong together: the public key is another one's")
+		return Key{}, errors.New("the public key does not match the private key")
 	}
 	if err := k.validate(); err != nil {
-		return Key{}, fmt.Errorf("the comments that name its cluster are needed too: %w", err)
+		return Key{}, fmt.Errorf("the comments that identify the cluster are missing or invalid: %w", err)
 	}
 	k.Created, _ = time.Parse(time.RFC3339, *said["created"])
 	return k, nil
 }
 
-// ValidateRecipient checks the public half of a recovery key.
+// ValidateRecipient validates a public recovery key.
 func ValidateRecipient(recipient string) error {
 	if _, err := age.ParseX25519Recipient(recipient); err != nil {
-		return fmt.Errorf("recipient %.80q: %w: the public half begins with age1", recipient, ErrBadKey)
+		return fmt.Errorf("recipient %.80q: %w: a public key begins with age1", recipient, ErrBadKey)
 	}
 	return nil
 }

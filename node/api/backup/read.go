@@ -12,13 +12,11 @@ import (
 	"filippo.io/age"
 )
 
-// maxRest bounds what may stand behind the last part of the archive, in bytes:
-// tar fills its last block up.
+// maxRest is the maximum number of bytes after the last archive entry, to allow for tar padding.
 const maxRest = 1 << 20
 
-// Check reads a whole bundle without its key: whether it is complete and as it
-// was made, as far as a checksum that anybody can make tells that. Errors:
-// ErrNotBundle, ErrNewer, ErrDamaged, or those of r.
+// Check reads a whole bundle without the key and verifies its checksum. This detects corruption but not tampering. It
+// returns ErrNotBundle, ErrNewer, ErrDamaged or an error from r.
 func Check(r io.Reader) (Info, error) {
 	f := &frame{r: r, sum: sha256.New()}
 	m, _, err := f.head()
@@ -32,11 +30,9 @@ func Check(r io.Reader) (Info, error) {
 	return info, nil
 }
 
-// Open reads a whole bundle with its key and hands each part but the manifest
-// to take, in the order of the archive; what take leaves of a part is passed
-// over. Only when Open returns nil is what take has been given whole, and what
-// the key's cluster has made. Errors: those of Check, ErrWrongKey,
-// ErrOtherCluster, or that of take.
+// Open decrypts a bundle and calls take for each part except the manifest, in archive order. Data that take does not
+// read is skipped. The parts are known to be complete and to come from the key's cluster only if Open succeeds. It
+// returns the errors of Check, ErrWrongKey, ErrOtherCluster or an error from take.
 func Open(r io.Reader, key Key, take func(m Manifest, name string, part io.Reader) error) (Info, error) {
 	f := &frame{r: r, sum: sha256.New()}
 	info, err := f.open(key, take)
@@ -62,33 +58,32 @@ func (f *frame) open(key Key, take func(Manifest, string, io.Reader) error) (Inf
 	case a.refused || f.err != nil:
 		return Info{Manifest: m}, err
 	}
-	// What is wrong inside is best told by the checksum around it.
+	// A checksum mismatch is the better explanation, if there is one.
 	if _, broken := f.finish(m); broken != nil {
 		return Info{Manifest: m}, broken
 	}
-	return Info{Manifest: m}, fmt.Errorf("%w: what is sealed in it is not what piccolo makes: %w", ErrDamaged, err)
+	return Info{Manifest: m}, fmt.Errorf("%w: invalid encrypted content: %w", ErrDamaged, err)
 }
 
-// fits tells from the manifest, which is not proven yet, why a key cannot open
-// the bundle.
+// fits checks the key against the unauthenticated manifest, to give a specific error before decrypting.
 func fits(m Manifest, key Key) error {
 	switch {
 	case key.identity == nil:
 		return ErrBadKey
 	case m.Fingerprint != key.Fingerprint:
-		return fmt.Errorf("%w: the backup is of %s (%s), the key of %s (%s)", ErrOtherCluster, m.Cluster, m.ClusterID, key.Cluster, key.ClusterID)
+		return fmt.Errorf("%w: the backup is from %s (%s), the key is for %s (%s)", ErrOtherCluster, m.Cluster, m.ClusterID, key.Cluster, key.ClusterID)
 	case m.Recipient != key.Recipient():
-		return fmt.Errorf("%w: it is sealed to %s, and this key's public half is %s: look for an older or newer recovery.key of the cluster", ErrWrongKey, m.Recipient, key.Recipient())
+		return fmt.Errorf("%w: the backup is encrypted for public key %s, not %s: try an older or newer recovery.key of the cluster", ErrWrongKey, m.Recipient, key.Recipient())
 	}
 	return nil
 }
 
-// archive is what is sealed in a bundle.
+// archive reads the encrypted part of a bundle.
 type archive struct {
 	m        Manifest
 	manifest []byte
 	take     func(Manifest, string, io.Reader) error
-	// refused: take has returned an error.
+	// refused is true if take returned an error.
 	refused bool
 }
 
@@ -104,14 +99,14 @@ func (a *archive) read(r io.Reader, key Key) error {
 		}
 	}
 	if h, err := entries.Next(); err == nil {
-		return fmt.Errorf("there is a part too many, %.40q", h.Name)
+		return fmt.Errorf("unexpected extra part %.40q", h.Name)
 	} else if !errors.Is(err, io.EOF) {
 		return err
 	}
-	// age proves the end of a file only to who reads it.
+	// age authenticates the end of the file only when it is read.
 	n, err := io.Copy(io.Discard, io.LimitReader(plain, maxRest+1))
 	if err == nil && n > maxRest {
-		err = errors.New("something stands behind the archive")
+		err = errors.New("unexpected data after the archive")
 	}
 	return err
 }
@@ -127,19 +122,19 @@ func (a *archive) part(entries *tar.Reader, name string) error {
 	}
 	switch {
 	case h.Name != name || h.Typeflag != tar.TypeReg:
-		return fmt.Errorf("part %s: %.40q is in its place", name, h.Name)
+		return fmt.Errorf("part %s: found %.40q instead", name, h.Name)
 	case h.Size < 1 || h.Size > limit || name == SnapshotName && h.Size != limit:
-		return fmt.Errorf("part %s: it cannot have %d bytes", name, h.Size)
+		return fmt.Errorf("part %s: invalid size of %d bytes", name, h.Size)
 	}
 	if name == manifestName {
 		inner, err := io.ReadAll(entries)
 		if err == nil && !bytes.Equal(inner, a.manifest) {
-			err = errors.New("the manifest before the seal is another one: it was changed")
+			err = errors.New("the unencrypted manifest was modified: it does not match the encrypted copy")
 		}
 		return err
 	}
 	if err := a.take(a.m, name, entries); err != nil {
-		// An error of reading is not one of the taker's own.
+		// Do not blame take for a read error.
 		if _, broken := io.Copy(io.Discard, entries); broken != nil {
 			return broken
 		}
@@ -150,19 +145,18 @@ func (a *archive) part(entries *tar.Reader, name string) error {
 	return err
 }
 
-// frame reads a bundle but its last bytes, which are the checksum of the
-// others. To its reader the bundle ends where they begin.
+// frame reads and hashes a bundle, and returns io.EOF where the trailing checksum begins.
 type frame struct {
 	r    io.Reader
 	sum  hash.Hash
 	n    int64
 	buf  []byte
-	tail []byte // what may be the checksum, up to sha256.Size bytes; lies in buf
-	err  error  // of r, but for its end
+	tail []byte // the last sha256.Size bytes read, at most; points into buf
+	err  error  // read error from r, other than io.EOF
 	eof  bool
 }
 
-// readSize is how much a frame reads at once, in bytes.
+// readSize is the maximum size of one read, in bytes.
 const readSize = 32 << 10
 
 func (f *frame) Read(b []byte) (int, error) {
@@ -195,8 +189,7 @@ func (f *frame) Read(b []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// head reads the manifest. Of a file that is no longer than a checksum all lies in
-// tail, and that is what it is judged by.
+// head reads the manifest. A file no longer than a checksum is held entirely in tail, so it is parsed from there.
 func (f *frame) head() (Manifest, []byte, error) {
 	m, manifest, err := readHead(f)
 	if err != nil && f.err == nil && len(f.tail) > 0 && f.n == int64(len(f.tail)) {
@@ -205,7 +198,7 @@ func (f *frame) head() (Manifest, []byte, error) {
 	return m, manifest, err
 }
 
-// finish reads what is left and compares the checksum.
+// finish reads the rest of the bundle and verifies the checksum.
 func (f *frame) finish(m Manifest) (Info, error) {
 	if _, err := io.Copy(io.Discard, f); err != nil {
 		return Info{Manifest: m}, err
@@ -213,7 +206,7 @@ func (f *frame) finish(m Manifest) (Info, error) {
 	info := Info{Manifest: m, Bytes: f.n}
 	sum := f.sum.Sum(nil)
 	if !bytes.Equal(sum, f.tail) {
-		return info, fmt.Errorf("%w: its checksum does not match after %d bytes", ErrDamaged, f.n)
+		return info, fmt.Errorf("%w: checksum mismatch after %d bytes", ErrDamaged, f.n)
 	}
 	copy(info.SHA256[:], sum)
 	return info, nil

@@ -11,7 +11,7 @@ import (
 	"filippo.io/age"
 )
 
-// Names of the parts, in their order.
+// Part names, in archive order.
 const (
 	manifestName = "manifest.json"
 	CACertName   = "ca.crt"
@@ -21,27 +21,26 @@ const (
 	SnapshotName = "store.db"
 )
 
-// maxPart bounds every part but the snapshot, in bytes.
+// maxPart is the maximum size of every part except the snapshot, in bytes.
 const maxPart = 128 << 10
 
-// Parts are what a bundle holds beside its manifest.
+// Parts holds the content of a bundle other than the manifest.
 type Parts struct {
-	// CACert and CAKey are PEM, StoreKey and GossipKeys the files of those names.
+	// CACert and CAKey are PEM-encoded. StoreKey and GossipKeys are the content of the corresponding files.
 	CACert, CAKey, StoreKey, GossipKeys []byte
-	// Snapshot has exactly Manifest.SnapshotBytes.
+	// Snapshot must yield exactly Manifest.SnapshotBytes bytes.
 	Snapshot io.Reader
 }
 
-// Info is what is known of a whole bundle.
+// Info describes a complete bundle.
 type Info struct {
 	Manifest
-	// Bytes of the bundle, and its SHA-256 without the last 32 bytes, which are
-	// the same sum again.
+	// Bytes is the size of the bundle. SHA256 is the checksum of all but its last 32 bytes, which store that checksum.
 	Bytes  int64
 	SHA256 [sha256.Size]byte
 }
 
-// Write makes a bundle. After an error what was written is worthless.
+// Write writes a bundle to w. On error the output must be discarded.
 func Write(w io.Writer, m Manifest, p Parts) (Info, error) {
 	info, err := write(w, m, p)
 	if err != nil {
@@ -91,7 +90,7 @@ func writeParts(w io.Writer, m Manifest, manifest []byte, p Parts) error {
 		data []byte
 	}{{manifestName, manifest}, {CACertName, p.CACert}, {CAKeyName, p.CAKey}, {StoreKeyName, p.StoreKey}, {GossipName, p.GossipKeys}} {
 		if len(part.data) == 0 || len(part.data) > maxPart {
-			return fmt.Errorf("part %s has %d bytes: want 1 to %d", part.name, len(part.data), maxPart)
+			return fmt.Errorf("part %s has %d bytes: must be between 1 and %d", part.name, len(part.data), maxPart)
 		}
 		if err := begin(part.name, int64(len(part.data))); err != nil {
 			return err
@@ -107,12 +106,11 @@ func writeParts(w io.Writer, m Manifest, manifest []byte, p Parts) error {
 		return err
 	}
 	if n, err := io.Copy(archive, p.Snapshot); err != nil || n != m.SnapshotBytes {
-		return fmt.Errorf("the snapshot should have %d bytes, %d were written: %w", m.SnapshotBytes, n, errors.Join(err, io.ErrUnexpectedEOF))
+		return fmt.Errorf("expected a snapshot of %d bytes, wrote %d: %w", m.SnapshotBytes, n, errors.Join(err, io.ErrUnexpectedEOF))
 	}
 	return archive.Close()
 }
 
-// counter counts what is written.
 type counter struct {
 	w io.Writer
 	n int64

@@ -26,30 +26,29 @@ import (
 )
 
 const (
-	// keepaliveTime and keepaliveTimeout: a master that does not answer a ping
-	// of the connection is given up. gRPC allows no shorter time than 10 s; who
-	// watches Silence notices a lost master earlier.
+	// keepaliveTime and keepaliveTimeout close the connection if the master does not answer a ping. gRPC's minimum
+	// interval is 10s; polling Silence detects a lost master sooner.
 	keepaliveTime    = 10 * time.Second
 	keepaliveTimeout = 3 * time.Second
-	// window is how many bytes may be on their way. To find that out by itself, gRPC would send a ping after each answer.
+	// window is the fixed flow-control window, in bytes. With a dynamic window, gRPC would send a ping after each
+	// response.
 	window = 1 << 20
 )
 
-// Agent is one connection of a node to one master.
+// Agent is a connection from a node to a master.
 type Agent struct {
 	tls  *tls.Conn
 	in   *listened
 	conn *grpc.ClientConn
 	rpc  piccolov1.NodeAgentServiceClient
-	// Own is the address of this machine that the connection was made from.
+	// Own is the local address of the connection.
 	Own string
-	// Master is the certificate that the master showed.
+	// Master is the certificate that the master presented.
 	Master *x509.Certificate
 }
 
-// DialAgent connects to the master at address, host:port, with the given TLS
-// configuration and within ctx's deadline. Errors are those of pki.Dial.
-// The connection is never recreated: when it ends, so does every call.
+// DialAgent connects to the master at address (host:port) within the deadline of ctx. It returns the errors of
+// pki.Dial. The Agent never reconnects: once the connection is lost, all calls fail.
 func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent, error) {
 	conn, err := pki.Dial(ctx, address, config)
 	if err != nil {
@@ -59,7 +58,7 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	// The handshake is done, so gRPC is handed the connection as it is, once.
+	// The TLS handshake is already done, so give gRPC this connection exactly once.
 	in := listen(conn)
 	only := make(chan net.Conn, 1)
 	only <- in
@@ -68,7 +67,7 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 		case c := <-only:
 			return c, nil
 		default:
-			return nil, errors.New("the connection has ended")
+			return nil, errors.New("the connection is closed")
 		}
 	}
 	g, err := grpc.NewClient("passthrough:///"+address,
@@ -86,19 +85,18 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 	return &Agent{tls: conn, in: in, conn: g, rpc: piccolov1.NewNodeAgentServiceClient(g), Own: own, Master: conn.ConnectionState().PeerCertificates[0]}, nil
 }
 
-// Silence is for how long nothing has come from the master. A living one lets it
-// grow little beyond api.SignOfLife.
+// Silence returns the time since data was last received from the master. With a healthy master it barely exceeds
+// api.SignOfLife.
 func (a *Agent) Silence() time.Duration { return time.Since(a.in.last()) }
 
-// Close ends the connection and every call on it.
+// Close closes the connection and cancels all calls.
 func (a *Agent) Close() error {
 	err := a.conn.Close()
-	_ = a.tls.Close() // gRPC has closed it already, unless it never made a call
+	_ = a.tls.Close() // already closed by gRPC, unless no call was made
 	return err
 }
 
-// Register asks to join, or to come back, as the holder of the identity: it
-// adds the request for a certificate and the proof of the key.
+// Register joins or rejoins the cluster as identity. It adds the certificate request and the key proof to r.
 func (a *Agent) Register(ctx context.Context, identity *pki.Identity, r workload.Registration) (_ workload.Admission, err error) {
 	if r.CSR, err = identity.CSR(); err != nil {
 		return workload.Admission{}, err
@@ -113,8 +111,8 @@ func (a *Agent) Register(ctx context.Context, identity *pki.Identity, r workload
 	return x.Admission()
 }
 
-// Attach keeps a session open. It calls notice for each message, one at a
-// time, and sends what comes from answers, until ctx or the connection ends.
+// Attach runs a session until ctx is canceled or the connection is lost. It calls notice sequentially for each received
+// message, and sends each value from answers.
 func (a *Agent) Attach(ctx context.Context, h workload.Hello, notice func(workload.Notice), answers <-chan workload.Answer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -151,25 +149,25 @@ func (a *Agent) Attach(ctx context.Context, h workload.Hello, notice func(worklo
 	}
 }
 
-// Heartbeat sends a sign of life.
+// Heartbeat sends a heartbeat.
 func (a *Agent) Heartbeat(ctx context.Context, h workload.Heartbeat) (workload.HeartbeatReply, error) {
 	x, err := a.rpc.Heartbeat(ctx, piccolov1.FromHeartbeat(h))
 	return x.Reply(), fromStatus(err)
 }
 
-// Report sends what the node says of itself.
+// Report sends the node's status report.
 func (a *Agent) Report(ctx context.Context, r workload.Report) error {
 	_, err := a.rpc.ReportStatus(ctx, piccolov1.FromReport(r))
 	return fromStatus(err)
 }
 
-// History hands over what has happened on the node.
+// History uploads the node's event history.
 func (a *Agent) History(ctx context.Context, h workload.History) (workload.HistoryReply, error) {
 	x, err := a.rpc.SendHistory(ctx, piccolov1.FromHistory(h))
 	return x.Reply(), fromStatus(err)
 }
 
-// Plan confirms what the node obeys and returns a newer plan, or nil.
+// Plan reports the applied plan revision and returns a newer plan, or nil if there is none.
 func (a *Agent) Plan(ctx context.Context, node string, applied int64, applyError string) (*workload.Plan, error) {
 	x, err := a.rpc.ReceiveConfig(ctx, &piccolov1.ConfigRequest{NodeId: node, AppliedRevision: applied, ApplyError: applyError})
 	if err != nil || x.GetPlan() == nil {
@@ -179,28 +177,27 @@ func (a *Agent) Plan(ctx context.Context, node string, applied int64, applyError
 	return &p, err
 }
 
-// File fetches a secret or a config that an instance of the node's plan uses,
-// with its version.
+// File returns the version and content of a secret or config used by an instance in the node's plan.
 func (a *Agent) File(ctx context.Context, node string, kind workload.FileKind, name string) (version string, content []byte, err error) {
 	x, err := a.rpc.FetchFile(ctx, &piccolov1.FetchFileRequest{NodeId: node, Kind: string(kind), Name: name})
 	return x.GetVersion(), x.GetContent(), fromStatus(err)
 }
 
-// Plans fetches the newest plans of other nodes, each sealed to its node, but for
-// those that the node has, by their nodes' ids. more: there was no room for all.
+// Plans fetches the latest plans of other nodes, each encrypted for its node. It skips the revisions in have, which is
+// keyed by node ID. more is true if not all plans fit in the response.
 func (a *Agent) Plans(ctx context.Context, node string, have map[string]int64) (sealed [][]byte, more bool, err error) {
 	x, err := a.rpc.FetchPlans(ctx, &piccolov1.FetchPlansRequest{NodeId: node, Have: have})
 	return x.GetLetters(), x.GetMore(), fromStatus(err)
 }
 
-// Renew gets a new certificate chain for the caller's own key.
+// Renew requests a new certificate chain for the caller's key.
 func (a *Agent) Renew(ctx context.Context, csr []byte) (certificate []byte, err error) {
 	x, err := a.rpc.RenewCertificate(ctx, &piccolov1.RenewRequest{Csr: csr})
 	return x.GetCertificate(), fromStatus(err)
 }
 
-// FetchBackup writes the backup that the node was asked to hold to w. That it
-// came as a whole is for backup.Check to tell.
+// FetchBackup downloads the backup that the node was asked to store and writes it to w. Use backup.Check to verify that
+// it is complete.
 func (a *Agent) FetchBackup(ctx context.Context, node string, w io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -222,15 +219,14 @@ func (a *Agent) FetchBackup(ctx context.Context, node string, w io.Writer) error
 	}
 }
 
-// Leave takes the calling node out of the cluster.
+// Leave removes the calling node from the cluster.
 func (a *Agent) Leave(ctx context.Context, node string) error {
 	_, err := a.rpc.Leave(ctx, &piccolov1.LeaveRequest{NodeId: node})
 	return fromStatus(err)
 }
 
-// fromStatus makes the error of the other side one of package api again. A
-// removed node's error wraps topology.ErrRemoved, and a second holder's of an
-// identity topology.ErrIdentityInUse.
+// fromStatus converts a gRPC status to an *api.Error. The error wraps topology.ErrRemoved if the node was removed, and
+// topology.ErrIdentityInUse if another machine uses its identity.
 func fromStatus(err error) error {
 	if err == nil {
 		return nil
@@ -253,7 +249,7 @@ func fromStatus(err error) error {
 	}
 	switch e.Kind {
 	case api.KindInvalid, api.KindTooLarge, api.KindTooMany:
-		e.Err = topology.ErrInvalid // sent again it would be refused again
+		e.Err = topology.ErrInvalid // retrying would not help
 	}
 	for _, d := range s.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
@@ -271,11 +267,10 @@ func fromStatus(err error) error {
 	return e
 }
 
-// The calls from here on, but for Stream, are those of one master to another. They
-// need the certificate of a master.
+// The following calls, except Stream, are between masters and require a master certificate.
 
-// FollowPresence calls take with every node that is attached to the master at
-// the other end, and then with every change, until ctx or the connection ends.
+// FollowPresence calls take for every node attached to the remote master, and then for every change, until ctx is
+// canceled or the connection is lost.
 func (a *Agent) FollowPresence(ctx context.Context, take func(workload.Presence)) error {
 	stream, err := piccolov1.NewMasterServiceClient(a.conn).FollowPresence(ctx, &piccolov1.FollowPresenceRequest{})
 	if err != nil {
@@ -290,13 +285,13 @@ func (a *Agent) FollowPresence(ctx context.Context, take func(workload.Presence)
 	}
 }
 
-// Inquire asks a node that is attached to the master at the other end.
+// Inquire queries a node that is attached to the remote master.
 func (a *Agent) Inquire(ctx context.Context, q workload.Inquiry) (*workload.StatsAnswer, error) {
 	x, err := piccolov1.NewMasterServiceClient(a.conn).Inquire(ctx, &piccolov1.Inquiry{NodeId: q.Node, Stats: q.Stats})
 	return x.ToStatsAnswer(), fromStatus(err)
 }
 
-// FetchSecrets gives a new master what every master holds.
+// FetchSecrets fetches the keys shared by all masters, for a new master.
 func (a *Agent) FetchSecrets(ctx context.Context) (workload.Secrets, error) {
 	x, err := piccolov1.NewMasterServiceClient(a.conn).FetchSecrets(ctx, &piccolov1.FetchSecretsRequest{})
 	if err != nil {
@@ -305,30 +300,27 @@ func (a *Agent) FetchSecrets(ctx context.Context) (workload.Secrets, error) {
 	return workload.Secrets{CAKey: x.GetCaKey(), StoreKey: x.GetStoreKey()}, nil
 }
 
-// TakeSeat asks for a place among the members of the store, for the caller's
-// peer port at this address, and returns the addresses of the others. Only the
-// leader can give it. lost: what the caller knew as a member is gone.
+// TakeSeat requests store membership for the caller at peerAddress and returns the peer addresses of the other members.
+// Only the leader can grant it. lost means that the caller has lost its data from an earlier membership.
 func (a *Agent) TakeSeat(ctx context.Context, peerAddress string, lost bool) ([]string, error) {
 	x, err := piccolov1.NewMasterServiceClient(a.conn).TakeSeat(ctx, &piccolov1.TakeSeatRequest{PeerAddress: peerAddress, Lost: lost})
 	return x.GetPeerAddresses(), fromStatus(err)
 }
 
-// Stand tells the master at the other end how this one stands, and returns how
-// that one does.
+// Stand sends this master's state to the remote master and returns the remote master's state.
 func (a *Agent) Stand(ctx context.Context, mine workload.Standing) (workload.Standing, error) {
 	x, err := piccolov1.NewMasterServiceClient(a.conn).Stand(ctx, piccolov1.FromStanding(mine))
 	return x.ToStanding(), fromStatus(err)
 }
 
-// Stream opens the stream that the master asked the node for. It lives until ctx
-// ends or the wire is closed.
+// Stream opens the stream that the master requested from the node. It stays open until ctx is canceled or the wire is
+// closed.
 func (a *Agent) Stream(ctx context.Context, node string, id uint64) (workload.Wire, error) {
 	return opened(ctx, a.rpc.Stream, &piccolov1.StreamOpening{NodeId: node, Id: id})
 }
 
-// RelayStream opens a stream to a node that is attached to the master at the
-// other end. It lives until ctx ends or the wire is closed. What that master
-// refuses the first Receive tells.
+// RelayStream opens a stream to a node that is attached to the remote master. It stays open until ctx is canceled or
+// the wire is closed. If the master rejects the request, the first Receive returns the error.
 func (a *Agent) RelayStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
 	return opened(ctx, piccolov1.NewMasterServiceClient(a.conn).Stream, &piccolov1.StreamOpening{NodeId: node, Request: piccolov1.FromStreamRequest(r)})
 }
@@ -349,7 +341,7 @@ func opened(ctx context.Context, call func(context.Context, ...grpc.CallOption) 
 	return &wire{calls: calls, cancel: cancel}, nil
 }
 
-// wire is the client's end of a call.
+// wire is the client side of a gRPC stream.
 type wire struct {
 	calls  pieces
 	cancel context.CancelFunc
@@ -373,7 +365,7 @@ func (w *wire) Close() error {
 	return nil
 }
 
-// listened is a connection that knows when something came over it last.
+// listened is a connection that records the time of its last successful read.
 type listened struct {
 	net.Conn
 	began time.Time
@@ -390,5 +382,5 @@ func (l *listened) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// last is when something came; the beginning before that.
+// last returns the time of the last read, or the creation time if there was none.
 func (l *listened) last() time.Time { return l.began.Add(time.Duration(l.after.Load())) }

@@ -1,6 +1,5 @@
-// Package client is the other end of both APIs: Agent is a node's connection
-// to a master over gRPC, and HTTP is what commands use over REST, through the
-// local socket or to a master.
+// Package client provides clients for both APIs. Agent is a node's gRPC connection to a master. HTTP is the REST client
+// that commands use, over the local socket or to a master.
 //
-// Errors of the other side come back as those of package api.
+// Server errors are returned as errors of package api.
 package client

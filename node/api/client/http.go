@@ -28,37 +28,35 @@ import (
 )
 
 const (
-	// maxAnswer bounds what is read of one answer, in bytes.
+	// maxAnswer is the maximum size of a response body, in bytes.
 	maxAnswer = 32 << 20
-	// maxProblem bounds what is read of an error.
+	// maxProblem is the maximum size of an error body, in bytes.
 	maxProblem = 64 << 10
-	// maxTries is how often a request is sent when the server is there but cannot
-	// answer it just now.
+	// maxTries is the number of attempts when the server is temporarily unavailable.
 	maxTries = 3
 )
 
-// HTTPOptions of an HTTP client. Exactly one of Socket and Server is needed.
+// HTTPOptions configures an HTTP client. Exactly one of Socket and Server must be set.
 type HTTPOptions struct {
-	// Socket is the path of the local socket of a daemon on this machine.
+	// Socket is the path of the local daemon's socket.
 	Socket string
 	// Server is a master's URL, https://host:port.
 	Server string
-	// Fallbacks are the URLs of the cluster's other masters, https://host:port. They
-	// are dialled in this order where Server does not answer.
+	// Fallbacks are the URLs of the other masters, https://host:port. They are tried in order if Server is unreachable.
 	Fallbacks []string
-	// FellBack, if not nil, hears which master is lost and which one is asked in its
-	// place, as host:port. It is called while a connection is made.
+	// FellBack, if not nil, is called during dialing with the host:port of the unreachable master and of its
+	// replacement.
 	FellBack func(lost, answers string)
-	// TLS is needed with Server: pki.ClientTLS, or pki.EnrolTLS where only
-	// the CA's fingerprint is known. It may hold a client certificate.
+	// TLS is required with Server. Use pki.ClientTLS, or pki.EnrolTLS if only the CA fingerprint is known. It may
+	// include a client certificate.
 	TLS *tls.Config
-	// Token is an API token; empty for none.
+	// Token is an optional API token.
 	Token auth.Secret
-	// Timeout of one call, its repetitions included; not of Watch. Default
-	// 15 s: a list with figures waits up to 5 s for the nodes.
+	// Timeout limits each call except Watch, including retries. The default is 15s, because a list with metrics waits
+	// up to 5s for the nodes.
 	Timeout time.Duration
-	// Silence is how long a watch stream may say nothing before it counts as
-	// lost. Default 40 s; the server gives a sign of life every 15 s.
+	// Silence is how long a stream may be idle before it is considered lost. The default is 40s; the server sends a
+	// keepalive every 15s.
 	Silence time.Duration
 }
 
@@ -71,37 +69,36 @@ func (o *HTTPOptions) validate() error {
 	}
 	switch {
 	case (o.Socket == "") == (o.Server == ""):
-		return errors.New("client: exactly one of Socket and Server is needed")
+		return errors.New("client: exactly one of Socket and Server is required")
 	case o.Timeout < 0 || o.Silence < 0:
 		return errors.New("client: Timeout and Silence must not be negative")
 	case o.Server == "":
 		return nil
 	case o.TLS == nil:
-		return errors.New("client: Server needs TLS")
+		return errors.New("client: Server requires TLS")
 	}
 	for _, server := range append([]string{o.Server}, o.Fallbacks...) {
 		u, err := url.Parse(server)
 		if err != nil || u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.User != nil || u.Fragment != "" {
-			return api.Invalidf("server %.100q is not valid", server).WithHint("write it as https://10.0.0.1:7443")
+			return api.Invalidf("invalid server %.100q", server).WithHint("use the form https://10.0.0.1:7443")
 		}
 	}
 	return nil
 }
 
-// HTTP talks to one server over REST. Its errors are *api.Error, but for the
-// cancellation of the caller's context. Its methods may be called by many
-// goroutines at once.
+// HTTP is a REST client for one server. Its errors are *api.Error, except when the caller's context is canceled. It is
+// safe for concurrent use.
 type HTTP struct {
 	opts HTTPOptions
-	// name is how errors call the server, base what URLs begin with.
+	// name identifies the server in errors. base is the URL prefix.
 	name, base string
 	http       *http.Client
 	transport  *http.Transport
-	// stale: answers need not be the newest.
+	// stale allows stale reads.
 	stale bool
 }
 
-// NewHTTP checks the options. It connects to nothing.
+// NewHTTP validates the options and returns a client. It does not connect.
 func NewHTTP(o HTTPOptions) (*HTTP, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -120,12 +117,11 @@ func NewHTTP(o HTTPOptions) (*HTTP, error) {
 	} else {
 		c.name = strings.TrimRight(o.Server, "/")
 		c.base = c.name
-		// HTTP/1.1, because the transport of HTTP/2 forgets why a connection
-		// ended: that the server refused the certificate, for one.
+		// Use HTTP/1.1, because the HTTP/2 transport hides why a connection was closed, such as a rejected certificate.
 		config := o.TLS.Clone()
 		config.NextProtos = []string{"http/1.1"}
 		d := &dialer{config: config, fellBack: func(lost, answers string) {
-			t.CloseIdleConnections() // all calls are to reach the same master
+			t.CloseIdleConnections() // all calls must go to the same master
 			if o.FellBack != nil {
 				o.FellBack(lost, answers)
 			}
@@ -137,31 +133,32 @@ func NewHTTP(o HTTPOptions) (*HTTP, error) {
 	}
 	c.http = &http.Client{
 		Transport: t,
-		// The API never redirects, and a token must not follow to elsewhere.
+		// The API never redirects, and the token must not be sent to another host.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	return c, nil
 }
 
-// Close lets idle connections go.
+// Close closes idle connections.
 func (c *HTTP) Close() { c.transport.CloseIdleConnections() }
 
-// Do makes one call: path with its query, in as the JSON body where it is not
-// nil, and the answer into out where that is not nil. The time is that of the
-// last word from a master where the answer is not live. A GET is repeated when
-// the server cannot answer it now or the connection broke, and anything else when
-// the server says that it has not begun it: a busy one may not hear the others in time.
+// Do sends a request to path, which may include a query. It sends in as the JSON body and decodes the response into
+// out; either may be nil. If the response is not live, the returned time is that of the server's last contact with a
+// master.
+//
+// A GET is retried if the server is temporarily unavailable or the connection is lost. Other requests are retried only
+// if the server reports that it has not started them, as a busy master may when it cannot reach the others in time.
 func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (*time.Time, error) {
 	return c.call(ctx, method, path, in, out, method == http.MethodGet)
 }
 
-// call is Do. What is idempotent is repeated as a GET is.
+// call implements Do. An idempotent request is retried like a GET.
 func (c *HTTP) call(ctx context.Context, method, path string, in, out any, idempotent bool) (*time.Time, error) {
 	var body []byte
 	if in != nil {
 		var err error
 		if body, err = json.Marshal(in); err != nil {
-			return nil, api.Invalidf("write the request: %w", err)
+			return nil, api.Invalidf("encode the request: %w", err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
@@ -187,16 +184,16 @@ func (c *HTTP) call(ctx context.Context, method, path string, in, out any, idemp
 	return asOf, err
 }
 
-// repeat says whether a failed call may go better the next time.
+// repeat describes whether and when a failed call can be retried.
 type repeat struct {
 	worth bool
-	// unbegun: the server has not begun what it was asked for.
+	// unbegun is true if the server has not started the operation.
 	unbegun bool
-	// after is how many seconds the server asked to wait, 0 for no wish.
+	// after is the Retry-After value in seconds, or 0.
 	after int
 }
 
-// once sends one request and reads its answer.
+// once makes a single attempt.
 func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out any) (*time.Time, repeat, error) {
 	res, again, err := c.send(ctx, method, path, body, http.Header{"Accept": {"application/json"}})
 	if err != nil {
@@ -208,7 +205,7 @@ func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out a
 		return nil, repeat{worth: true}, c.explain(ctx, err)
 	}
 	if len(text) > maxAnswer {
-		return nil, repeat{}, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the answer of %s is larger than %d bytes", c.name, maxAnswer)}
+		return nil, repeat{}, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the response from %s is larger than %d bytes", c.name, maxAnswer)}
 	}
 	asOf := readAsOf(res)
 	if out == nil {
@@ -219,12 +216,12 @@ func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out a
 		return asOf, repeat{}, nil
 	}
 	if err := json.Unmarshal(text, out); err != nil {
-		return nil, repeat{}, c.notPiccolo(fmt.Errorf("its answer cannot be read: %w", err))
+		return nil, repeat{}, c.notPiccolo(fmt.Errorf("cannot decode the response: %w", err))
 	}
 	return asOf, repeat{}, nil
 }
 
-// send returns the answer if it is a good one. The caller closes its body.
+// send sends a request and returns the response if its status is 2xx. The caller must close the body.
 func (c *HTTP) send(ctx context.Context, method, path string, body []byte, head http.Header) (*http.Response, repeat, error) {
 	if body != nil {
 		head.Set("Content-Type", "application/json")
@@ -239,11 +236,11 @@ func (c *HTTP) send(ctx context.Context, method, path string, body []byte, head 
 	return c.exchange(r)
 }
 
-// request is one with the token.
+// request builds a request with the token and format headers.
 func (c *HTTP) request(ctx context.Context, method, path string, body io.Reader, head http.Header) (*http.Request, error) {
 	r, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
 	if err != nil {
-		return nil, api.Invalidf("ask %s: %w", c.name, err)
+		return nil, api.Invalidf("request to %s: %w", c.name, err)
 	}
 	r.Header = head
 	r.Header.Set(api.FormatHeader, strconv.Itoa(topology.Format))
@@ -253,7 +250,7 @@ func (c *HTTP) request(ctx context.Context, method, path string, body io.Reader,
 	return r, nil
 }
 
-// exchange returns the answer to r if it is a good one. The caller closes its body.
+// exchange sends r and returns the response if its status is 2xx. The caller must close the body.
 func (c *HTTP) exchange(r *http.Request) (*http.Response, repeat, error) {
 	res, err := c.http.Do(r)
 	if err != nil {
@@ -275,16 +272,16 @@ func readAsOf(res *http.Response) *time.Time {
 	return &t
 }
 
-// refusal is the error that an answer carries, and whether to ask again.
+// refusal returns the error in a response and whether to retry.
 func (c *HTTP) refusal(res *http.Response) (repeat, error) {
 	text, err := io.ReadAll(io.LimitReader(res.Body, maxProblem))
-	if res.StatusCode == http.StatusRequestedRangeNotSatisfiable { // of http.ServeContent, which writes no Problem
-		return repeat{}, api.Conflictf("ask %s: what it has ends before the part that was asked for", c.name)
+	if res.StatusCode == http.StatusRequestedRangeNotSatisfiable { // sent by http.ServeContent, without a problem document
+		return repeat{}, api.Conflictf("request to %s: the requested range is beyond the end of the data", c.name)
 	}
 	media, _, _ := mime.ParseMediaType(res.Header.Get("Content-Type"))
 	var p api.Problem
 	if err != nil || media != api.ProblemType || json.Unmarshal(text, &p) != nil {
-		return repeat{}, c.notPiccolo(fmt.Errorf("it answered %s", res.Status))
+		return repeat{}, c.notPiccolo(fmt.Errorf("unexpected status %s", res.Status))
 	}
 	p.Status = res.StatusCode
 	again := repeat{worth: res.StatusCode == http.StatusTooManyRequests || res.StatusCode == http.StatusServiceUnavailable}
@@ -295,86 +292,84 @@ func (c *HTTP) refusal(res *http.Response) (repeat, error) {
 	return again, p.Err()
 }
 
-// notPiccolo is for an answer that no Piccolo gives.
+// notPiccolo returns the error for a response that a Piccolo server would not send.
 func (c *HTTP) notPiccolo(cause error) error {
-	return &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("ask %s: this does not look like a piccolo of this version: %v", c.name, cause),
-		Hint: "is it the address of a piccolo master?", Err: cause}
+	return &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("request to %s: not a compatible piccolo server: %v", c.name, cause),
+		Hint: "check that this is the address of a piccolo master", Err: cause}
 }
 
-// broken reports whether a connection that stood was lost, so that another
-// one may carry the same request.
+// broken reports whether an established connection was lost, so that the request can be retried on a new one.
 func broken(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// explain turns a failure to reach the server into words and a kind.
+// explain converts a connection error to an *api.Error with a hint.
 func (c *HTTP) explain(ctx context.Context, err error) error {
-	// The caller's own end is not the server's fault.
+	// Cancellation by the caller is not a server error.
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}
 	var wrapped *url.Error
 	if errors.As(err, &wrapped) {
-		err = wrapped.Err // without the method and a made-up URL
+		err = wrapped.Err // drop the method and the placeholder URL
 	}
 	err = pki.Explain(err)
 	if e := c.explainSocket(err); e != nil {
 		return e
 	}
-	e := &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("ask %s: %v", c.name, err), Err: err,
-		Hint: "is the address right, and does piccolo run there?"}
+	e := &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("request to %s: %v", c.name, err), Err: err,
+		Hint: "check the address and that piccolo is running there"}
 	switch {
 	case errors.Is(err, errNoMaster):
-		e.Hint = "do the masters run, and is this machine on their network?"
+		e.Hint = "check that the masters are running and that this machine is on their network"
 	case errors.Is(err, context.DeadlineExceeded):
-		e.Message = fmt.Sprintf("ask %s: no answer in time", c.name)
-		e.Hint = "try again; on the machine itself, `journalctl --namespace +piccolo -u piccolo` shows what it is doing"
+		e.Message = fmt.Sprintf("request to %s: timed out", c.name)
+		e.Hint = "try again, or run `journalctl --namespace +piccolo -u piccolo` on that node to see its logs"
 	case errors.Is(err, pki.ErrOtherCluster), errors.Is(err, pki.ErrWrongFingerprint):
 		e.Kind = api.KindDenied
-		e.Hint = "the server is not of the cluster that was pinned: if it is another one, or was recreated, `piccolo login` there; if not, somebody else answers there"
+		e.Hint = "the server does not belong to the pinned cluster: run `piccolo login` if this is a different or recreated cluster; otherwise another host is using this address"
 	case errors.Is(err, pki.ErrNotAMaster):
-		e.Hint = "give the address of a master"
+		e.Hint = "use the address of a master"
 	case errors.Is(err, pki.ErrExpired), errors.Is(err, pki.ErrRevoked), errors.Is(err, pki.ErrBadCertificate):
 		e.Kind, e.Hint = api.KindDenied, ""
 	case errors.Is(err, pki.ErrNotPiccolo):
-		e.Hint = "is it the address of a piccolo master? Masters listen on port 7443"
+		e.Hint = "check that this is the address of a piccolo master; masters listen on port 7443"
 	case errors.Is(err, pki.ErrClock):
 		e.Hint = ""
 	}
 	return e
 }
 
-// explainSocket returns nil for what has nothing to do with the local socket.
+// explainSocket explains errors of the local socket and returns nil for all others.
 func (c *HTTP) explainSocket(err error) error {
 	if c.opts.Socket == "" {
 		return nil
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
-		return &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("no piccolo daemon answers on this machine (%s)", c.opts.Socket),
-			Hint: "is piccolo running? `systemctl status piccolo`", Err: err}
+		return &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("cannot connect to the piccolo daemon on this machine (%s)", c.opts.Socket),
+			Hint: "run `systemctl status piccolo` to check that it is running", Err: err}
 	case errors.Is(err, fs.ErrPermission):
-		return &api.Error{Kind: api.KindDenied, Message: fmt.Sprintf("the daemon's socket %s is for root only", c.opts.Socket),
+		return &api.Error{Kind: api.KindDenied, Message: fmt.Sprintf("the daemon's socket %s is accessible only to root", c.opts.Socket),
 			Hint: "use sudo, or `piccolo login` to a master", Err: err}
 	}
 	return nil
 }
 
-// masterPatience bounds the connection to one master where there are others to
-// ask.
+// masterPatience is the dial timeout per master when there are fallbacks.
 const masterPatience = 2 * time.Second
 
-// errNoMaster follows what the first master's silence was.
-var errNoMaster = errors.New("nor can another master be reached")
+// errNoMaster is appended to the error of the first master.
+var errNoMaster = errors.New("no other master is reachable")
 
-// dialer connects to the server, or to the first of the fallbacks that answers.
-// Nothing of a request is sent before that, so that none is sent twice.
+// dialer connects to the server or to the first reachable fallback. Failover happens before a request is written, so no
+// request is sent twice.
 type dialer struct {
 	config    *tls.Config
 	fallbacks []string // host:port
 	fellBack  func(lost, answers string)
-	// last is which answered last, 0 for the server: the next connection begins
-	// there, so that a lost master costs its time only once.
+	// last is the index of the master that was reached last; 0 is the server. The next dial starts there, so an
+	// unreachable master causes only one delay.
 	last atomic.Int64
 }
 
@@ -401,7 +396,7 @@ func (d *dialer) dial(ctx context.Context, _, address string) (net.Conn, error) 
 			return nil, first
 		}
 	}
-	if errors.Is(first, context.DeadlineExceeded) { // on a slow link all are
+	if errors.Is(first, context.DeadlineExceeded) { // on a slow link every master times out, so retry with the full timeout
 		if conn, err := pki.Dial(ctx, address, d.config); err == nil {
 			return conn, nil
 		}
@@ -415,8 +410,7 @@ func (d *dialer) try(ctx context.Context, address string) (net.Conn, error) {
 	return pki.Dial(ctx, address, d.config)
 }
 
-// lost reports whether nobody has answered, or a node of the cluster that is no master
-// any more, rather than somebody wrong.
+// lost reports whether err means that the master is unreachable or no longer a master, as opposed to an untrusted peer.
 func lost(err error) bool {
 	var op *net.OpError
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, pki.ErrNotAMaster) || errors.As(err, &op) && op.Op == "dial"

@@ -19,12 +19,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Answer is what a call returned. AsOf is nil where it is live, else the time
-// of the last word from a master.
+// Answer is the result of a call. AsOf is nil if the result is live, and otherwise the time of the last contact with a
+// master.
 type Answer[T any] struct {
 	Value T
 	AsOf  *time.Time
-	// Stale: it was asked for of a client that takes it so.
+	// Stale is true if the client allowed a stale result.
 	Stale bool
 }
 
@@ -35,16 +35,15 @@ const (
 	alertsPath   = "/api/v1/alerts"
 )
 
-// Stale is the same client for answers that need not be the newest: a master
-// gives them at once, also where no majority of the masters can be reached, and
-// says as of when they are.
+// Stale returns a copy of the client that allows stale reads. A master serves them immediately, even without quorum,
+// and reports how old they are.
 func (c *HTTP) Stale() *HTTP {
 	s := *c
 	s.stale = true
 	return &s
 }
 
-// Below is the same client for a cluster below that of the server, which passes the calls on to it.
+// Below returns a copy of the client for a child cluster. The server forwards the calls.
 func (c *HTTP) Below(cluster string) *HTTP {
 	b := *c
 	b.base += "/clusters/" + url.PathEscape(cluster)
@@ -63,10 +62,10 @@ func get[T any](ctx context.Context, c *HTTP, path string) (a Answer[T], err err
 	return a, err
 }
 
-// valueOf is for an answer that only a master gives, and that is live.
+// valueOf unwraps an Answer that is always live because only masters serve it.
 func valueOf[T any](a Answer[T], err error) (T, error) { return a.Value, err }
 
-// do makes a call that changes something, and returns its answer.
+// do sends a mutating request and returns the decoded response.
 func do[T any](ctx context.Context, c *HTTP, method, path string, in any) (out T, err error) {
 	_, err = c.Do(ctx, method, path, in, &out)
 	return out, err
@@ -79,43 +78,43 @@ func (c *HTTP) remove(ctx context.Context, path string) error {
 
 func nodePath(ref string) string { return nodesPath + "/" + url.PathEscape(ref) }
 
-// Status tells how the cluster and the answering node stand.
+// Status returns the status of the cluster and of the responding node.
 func (c *HTTP) Status(ctx context.Context) (Answer[api.Status], error) {
 	return get[api.Status](ctx, c, "/api/v1/status")
 }
 
-// Nodes lists all nodes by name.
+// Nodes lists all nodes, sorted by name.
 func (c *HTTP) Nodes(ctx context.Context) (Answer[[]topology.Node], error) {
 	return get[[]topology.Node](ctx, c, nodesPath)
 }
 
-// Node returns one node by its id or name.
+// Node returns a node by ID or name.
 func (c *HTTP) Node(ctx context.Context, ref string) (Answer[topology.Node], error) {
 	return get[topology.Node](ctx, c, nodePath(ref))
 }
 
-// NodePlan tells how what a node runs stands to the masters' plan for it.
+// NodePlan compares what a node runs with the masters' plan for it.
 func (c *HTTP) NodePlan(ctx context.Context, ref string) (Answer[workload.NodePlan], error) {
 	return get[workload.NodePlan](ctx, c, nodePath(ref)+"/plan")
 }
 
-// Drain returns what happens to a node's instances if it is put into Maintenance.
+// Drain returns what would happen to a node's instances if it were put into Maintenance.
 func (c *HTTP) Drain(ctx context.Context, ref string) (Answer[[]placement.DrainStep], error) {
 	return get[[]placement.DrainStep](ctx, c, nodePath(ref)+"/drain")
 }
 
-// PatchNode changes what is set in patch, and returns the node as it is then.
+// PatchNode applies patch and returns the updated node.
 func (c *HTTP) PatchNode(ctx context.Context, ref string, patch api.NodePatch) (topology.Node, error) {
 	return do[topology.Node](ctx, c, http.MethodPatch, nodePath(ref), patch)
 }
 
-// RemoveNode takes a node out of the cluster; a pending one is rejected.
+// RemoveNode removes a node from the cluster, or rejects a pending node.
 func (c *HTTP) RemoveNode(ctx context.Context, ref string) (topology.Node, error) {
 	return do[topology.Node](ctx, c, http.MethodDelete, nodePath(ref), nil)
 }
 
-// Containers lists those of one node by its id or name, or all for "". With
-// stats the figures of CPU and memory are fetched from the nodes.
+// Containers lists the containers of a node, given by ID or name, or of all nodes if ref is empty. With stats it also
+// fetches CPU and memory usage from the nodes.
 func (c *HTTP) Containers(ctx context.Context, ref string, stats bool) (Answer[[]workload.Container], error) {
 	path := "/api/v1/containers"
 	if ref != "" {
@@ -127,17 +126,17 @@ func (c *HTTP) Containers(ctx context.Context, ref string, stats bool) (Answer[[
 	return get[[]workload.Container](ctx, c, path)
 }
 
-// Topology returns the cluster as a whole.
+// Topology returns the cluster topology.
 func (c *HTTP) Topology(ctx context.Context) (Answer[topology.ClusterTopology], error) {
 	return get[topology.ClusterTopology](ctx, c, "/api/v1/topology")
 }
 
-// PutTopology replaces name and configuration of the cluster.
+// PutTopology replaces the cluster's name and configuration.
 func (c *HTTP) PutTopology(ctx context.Context, t topology.ClusterTopology) (topology.ClusterTopology, error) {
 	return do[topology.ClusterTopology](ctx, c, http.MethodPut, "/api/v1/topology", t)
 }
 
-// Events lists lines of the cluster's log, oldest first.
+// Events lists cluster events, oldest first.
 func (c *HTTP) Events(ctx context.Context, q api.EventQuery) (Answer[[]api.Event], error) {
 	values := url.Values{"limit": {strconv.Itoa(q.Limit)}}
 	if !q.Since.IsZero() {
@@ -149,12 +148,12 @@ func (c *HTTP) Events(ctx context.Context, q api.EventQuery) (Answer[[]api.Event
 	return get[[]api.Event](ctx, c, "/api/v1/events?"+values.Encode())
 }
 
-// Alerts lists the alerts that stand, errors first.
+// Alerts lists the active alerts, errors first.
 func (c *HTTP) Alerts(ctx context.Context) (Answer[[]workload.Alert], error) {
 	return get[[]workload.Alert](ctx, c, alertsPath)
 }
 
-// AcknowledgeAlert takes an alert away that tells of something that is over.
+// AcknowledgeAlert dismisses an alert about a past event.
 func (c *HTTP) AcknowledgeAlert(ctx context.Context, id string) error {
 	return c.remove(ctx, alertsPath+"/"+url.PathEscape(id))
 }
@@ -164,36 +163,35 @@ func (c *HTTP) Tokens(ctx context.Context) ([]auth.JoinRecord, error) {
 	return valueOf(get[[]auth.JoinRecord](ctx, c, tokensPath))
 }
 
-// CreateToken makes a join token. Its secret is in this answer and nowhere
-// else.
+// CreateToken creates a join token. Its secret is returned only in this response.
 func (c *HTTP) CreateToken(ctx context.Context, r api.TokenRequest) (api.TokenCreated, error) {
 	return do[api.TokenCreated](ctx, c, http.MethodPost, tokensPath, r)
 }
 
-// DeleteToken makes a join token worthless.
+// DeleteToken revokes a join token.
 func (c *HTTP) DeleteToken(ctx context.Context, id string) error {
 	return c.remove(ctx, tokensPath+"/"+url.PathEscape(id))
 }
 
-// ExpectedNodes lists the expected boards, also those that have joined.
+// ExpectedNodes lists the expected boards, including those that have joined.
 func (c *HTTP) ExpectedNodes(ctx context.Context) ([]topology.ExpectedNode, error) {
 	return valueOf(get[[]topology.ExpectedNode](ctx, c, expectedPath))
 }
 
-// ExpectNode lets a board join once with a token for expected boards.
+// ExpectNode allows a board to join once with a token for expected boards.
 func (c *HTTP) ExpectNode(ctx context.Context, r api.ExpectRequest) (topology.ExpectedNode, error) {
 	return do[topology.ExpectedNode](ctx, c, http.MethodPut, expectedPath, r)
 }
 
-// DeleteExpectedNode forgets an expected board.
+// DeleteExpectedNode removes an expected board.
 func (c *HTTP) DeleteExpectedNode(ctx context.Context, name string) error {
 	return c.remove(ctx, expectedPath+"/"+url.PathEscape(name))
 }
 
-// leaveLimit is what a node may take to leave: its containers end first.
+// leaveLimit is the timeout for Leave, which first stops the node's containers.
 const leaveLimit = 3 * time.Minute
 
-// Leave takes the answering node out of its cluster; only over the socket.
+// Leave removes the local node from its cluster. It works only over the local socket.
 func (c *HTTP) Leave(ctx context.Context) error {
 	patient := c.patient(leaveLimit)
 	patient.opts.Timeout = leaveLimit
@@ -203,19 +201,18 @@ func (c *HTTP) Leave(ctx context.Context) error {
 
 const recoveryPath = "/api/v1/self/recovery"
 
-// RecoveryOutlook says what Recover would do; only over the socket.
+// RecoveryOutlook returns what Recover would do. It works only over the local socket.
 func (c *HTTP) RecoveryOutlook(ctx context.Context) (api.RecoveryOutlook, error) {
 	return valueOf(get[api.RecoveryOutlook](ctx, c, recoveryPath))
 }
 
-// Recover has the answering master begin a new epoch; only over the socket. It
-// returns before that is done: the node's parts restart.
+// Recover makes the local master start a new epoch. It works only over the local socket, and returns before the node's
+// components have restarted.
 func (c *HTTP) Recover(ctx context.Context) (api.RecoveryOutlook, error) {
 	return do[api.RecoveryOutlook](ctx, c, http.MethodPost, recoveryPath, nil)
 }
 
-// Ready returns nil when the server is ready to serve, else why not. It asks
-// once: that a server is not ready is an answer too.
+// Ready returns nil if the server is ready to serve, and the reason otherwise. It does not retry.
 func (c *HTTP) Ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
@@ -223,7 +220,7 @@ func (c *HTTP) Ready(ctx context.Context) error {
 	return err
 }
 
-// Metrics returns the server's figures in Prometheus' text format.
+// Metrics returns the server's metrics in the Prometheus text format.
 func (c *HTTP) Metrics(ctx context.Context) ([]byte, error) {
 	return valueOf(get[[]byte](ctx, c, "/metrics"))
 }
@@ -245,98 +242,99 @@ func (c *HTTP) App(ctx context.Context, name string) (Answer[api.AppDetail], err
 	return get[api.AppDetail](ctx, c, appPath(name, ""))
 }
 
-// Instances lists the instances of one app, or of all for "".
+// Instances lists the instances of an app, or of all apps if app is empty.
 func (c *HTTP) Instances(ctx context.Context, app string) (Answer[[]workload.InstanceStatus], error) {
 	return get[[]workload.InstanceStatus](ctx, c, "/api/v1/instances?app="+url.QueryEscape(app))
 }
 
-// Volumes lists the named volumes of one app, or of all for "".
+// Volumes lists the named volumes of an app, or of all apps if app is empty.
 func (c *HTTP) Volumes(ctx context.Context, app string) (Answer[[]workload.KeptVolume], error) {
 	return get[[]workload.KeptVolume](ctx, c, "/api/v1/volumes?app="+url.QueryEscape(app))
 }
 
-// Network describes the cluster's own network.
+// Network describes the cluster network.
 func (c *HTTP) Network(ctx context.Context) (Answer[api.Network], error) {
 	return get[api.Network](ctx, c, "/api/v1/network")
 }
 
-// NetworkLinks has the answering node try its links to the others.
+// NetworkLinks tests the links from the responding node to the other nodes.
 func (c *HTTP) NetworkLinks(ctx context.Context) (Answer[[]api.NetworkLink], error) {
 	return get[[]api.NetworkLink](ctx, c, "/api/v1/network/links")
 }
 
-// Addresses lists those by which people reach the cluster.
+// Addresses lists the addresses at which users reach the cluster.
 func (c *HTTP) Addresses(ctx context.Context) (Answer[[]workload.ClusterAddress], error) {
 	return get[[]workload.ClusterAddress](ctx, c, addressesPath)
 }
 
-// AddAddress gives the cluster an address that is free.
+// AddAddress assigns an unused address to the cluster.
 func (c *HTTP) AddAddress(ctx context.Context, address string) error {
 	_, err := c.Do(ctx, http.MethodPut, addressesPath+"/"+url.PathEscape(address), nil, nil)
 	return err
 }
 
-// AddAddressFollowing is AddAddress for an address that is held where a service runs: APP/SERVICE, or "none". The
-// cluster may have the address already.
+// AddAddressFollowing is like AddAddress, but the address follows a service, given as APP/SERVICE or "none". The
+// cluster may already have the address.
 func (c *HTTP) AddAddressFollowing(ctx context.Context, address, service string) error {
 	_, err := c.Do(ctx, http.MethodPut, addressesPath+"/"+url.PathEscape(address)+"?follow="+url.QueryEscape(service), nil, nil)
 	return err
 }
 
-// RemoveAddress takes an address from the cluster.
+// RemoveAddress removes an address from the cluster.
 func (c *HTTP) RemoveAddress(ctx context.Context, address string) error {
 	return c.remove(ctx, addressesPath+"/"+url.PathEscape(address))
 }
 
-// Revisions lists the kept revisions of an app, the newest first.
+// Revisions lists the stored revisions of an app, newest first.
 func (c *HTTP) Revisions(ctx context.Context, name string) (Answer[[]workload.App], error) {
 	return get[[]workload.App](ctx, c, appPath(name, "/revisions"))
 }
 
-// Deploy makes app the wanted revision of its name, or tells what that would do,
-// then after the files in changes, such as "config NAME", were given another content.
+// Deploy makes app the desired revision. With dryRun it only returns what would happen, assuming that the files in
+// changes, such as "config NAME", have new content.
 func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, changes ...string) (api.Deployment, error) {
 	path := appPath(app.Name, "")
 	if dryRun {
 		path += "?" + url.Values{"dry_run": {"true"}, "changes": changes}.Encode()
 	}
-	// A card that is busy with the last app's images can make a write late, and the same app twice is one revision.
+	// Retry, because an SD card that is busy with image pulls can delay a write. Deploying the same app twice creates
+	// only one revision.
 	var d api.Deployment
 	_, err := c.call(ctx, http.MethodPut, path, app, &d, true)
 	return d, err
 }
 
-// RollBack makes an older revision the wanted one; 0 is the one before.
+// RollBack makes an older revision the desired one. Revision 0 means the previous revision.
 func (c *HTTP) RollBack(ctx context.Context, name string, revision int) (api.Deployment, error) {
 	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/rollback"), map[string]int{"revision": revision})
 }
 
-// Scale changes how many instances services have.
+// Scale sets the replica counts of services.
 func (c *HTTP) Scale(ctx context.Context, name string, replicas map[string]int) (api.Deployment, error) {
 	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/scale"), replicas)
 }
 
-// RestartApp recreates the containers of services; no names are all.
+// RestartApp recreates the containers of the given services, or of all services if none are given.
 func (c *HTTP) RestartApp(ctx context.Context, name string, services []string) (api.Deployment, error) {
 	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/restart"), map[string][]string{"services": services})
 }
 
-// StopApp stops all containers of an app and keeps them.
+// StopApp stops all containers of an app without removing them.
 func (c *HTTP) StopApp(ctx context.Context, name string) (api.Deployment, error) {
 	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/stop"), struct{}{})
 }
 
-// StartApp starts an app that was stopped.
+// StartApp starts a stopped app.
 func (c *HTTP) StartApp(ctx context.Context, name string) (api.Deployment, error) {
 	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/start"), struct{}{})
 }
 
-// StartEmpty starts an app without what it had on nodes that were removed.
+// StartEmpty starts an app without the data it had on removed nodes.
 func (c *HTTP) StartEmpty(ctx context.Context, name string) (api.Deployment, error) {
 	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/start?empty=true"), struct{}{})
 }
 
-// RemoveApp takes an app away. Its volumes stay.
+// RemoveApp removes an app but keeps its volumes.
 func (c *HTTP) RemoveApp(ctx context.Context, name string) error {
 	return c.remove(ctx, appPath(name, ""))
 }
@@ -347,7 +345,7 @@ func filePath(kind workload.FileKind, name string) string {
 	return filesPath(kind) + "/" + url.PathEscape(name)
 }
 
-// Files lists the secrets or the configs, without what is in them.
+// Files lists the secrets or configs, without their content.
 func (c *HTTP) Files(ctx context.Context, kind workload.FileKind) ([]workload.File, error) {
 	return valueOf(get[[]workload.File](ctx, c, filesPath(kind)))
 }
@@ -357,17 +355,17 @@ func (c *HTTP) Config(ctx context.Context, name string) (workload.File, error) {
 	return valueOf(get[workload.File](ctx, c, filePath(workload.KindConfig, name)))
 }
 
-// PutFile keeps a secret or a config.
+// PutFile stores a secret or config.
 func (c *HTTP) PutFile(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
 	return do[api.FileChanged](ctx, c, http.MethodPut, filePath(kind, name), in)
 }
 
-// TryFile tells whether PutFile would change anything, and has nothing done.
+// TryFile is a dry run of PutFile.
 func (c *HTTP) TryFile(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
 	return do[api.FileChanged](ctx, c, http.MethodPut, filePath(kind, name)+"?dry_run=true", in)
 }
 
-// RemoveFile forgets a secret or a config.
+// RemoveFile removes a secret or config.
 func (c *HTTP) RemoveFile(ctx context.Context, kind workload.FileKind, name string) error {
 	return c.remove(ctx, filePath(kind, name))
 }
@@ -377,45 +375,44 @@ const (
 	blobsPath  = "/api/v1/blobs/"
 )
 
-// Images lists the images in the cluster; for a ref, what that name means now.
+// Images lists the images in the cluster or, if ref is set, the image that ref currently resolves to.
 func (c *HTTP) Images(ctx context.Context, ref string) ([]api.ImageStatus, error) {
 	return valueOf(get[[]api.ImageStatus](ctx, c, imagesPath+"?ref="+url.QueryEscape(ref)))
 }
 
-// Image returns one by its id. With here only the master that answers says whether
-// it has all of it, else all do.
+// Image returns an image by ID. If here is true, only the responding master reports whether it has the complete image;
+// otherwise all masters do.
 func (c *HTTP) Image(ctx context.Context, id string, here bool) (api.ImageStatus, error) {
 	return valueOf(get[api.ImageStatus](ctx, c, imagesPath+"/"+url.PathEscape(id)+"?here="+strconv.FormatBool(here)))
 }
 
-// PutImage gives an image its name once all its blobs are uploaded.
+// PutImage tags an image after all its blobs have been uploaded.
 func (c *HTTP) PutImage(ctx context.Context, ref, digest string) (api.ImageStatus, error) {
 	return do[api.ImageStatus](ctx, c, http.MethodPut, imagesPath, api.ImageRequest{Ref: ref, Digest: digest})
 }
 
-// RemoveImage forgets an image.
+// RemoveImage removes an image.
 func (c *HTTP) RemoveImage(ctx context.Context, id string) error {
 	return c.remove(ctx, imagesPath+"/"+url.PathEscape(id))
 }
 
-// PruneImages forgets all images that no kept revision of an app uses.
+// PruneImages removes all images that no stored app revision uses.
 func (c *HTTP) PruneImages(ctx context.Context) ([]api.ImageStatus, error) {
 	return do[[]api.ImageStatus](ctx, c, http.MethodPost, imagesPath+"/prune", nil)
 }
 
-// BlobUpload tells how much of a blob the server has.
+// BlobUpload returns how much of a blob the server has.
 func (c *HTTP) BlobUpload(ctx context.Context, digest string) (api.BlobUpload, error) {
 	return valueOf(get[api.BlobUpload](ctx, c, blobsPath+digest+"/upload"))
 }
 
-// BlobSources asks a master whom this node is to fetch a blob from.
+// BlobSources asks a master which nodes this node should fetch a blob from.
 func (c *HTTP) BlobSources(ctx context.Context, digest string, r api.BlobSourcesRequest) (api.BlobSources, error) {
 	return do[api.BlobSources](ctx, c, http.MethodPost, blobsPath+digest+"/sources", r)
 }
 
-// Blob opens a blob at an offset and tells its whole size. An offset at its end or
-// past it is a conflict. What is read ends with an error when nothing comes for a
-// while.
+// Blob opens a blob at offset and returns its total size. An offset at or past the end is a conflict error. Reads fail
+// if no data arrives for HTTPOptions.Silence.
 func (c *HTTP) Blob(ctx context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	head := http.Header{"Accept": {"application/octet-stream"}}
@@ -430,9 +427,9 @@ func (c *HTTP) Blob(ctx context.Context, digest string, offset int64) (io.ReadCl
 	size, ok := wholeSize(res, offset)
 	if !ok {
 		cancel(nil)
-		return nil, 0, errors.Join(c.notPiccolo(fmt.Errorf("it answered %s for a part of a blob", res.Status)), res.Body.Close())
+		return nil, 0, errors.Join(c.notPiccolo(fmt.Errorf("unexpected status %s for a blob range", res.Status)), res.Body.Close())
 	}
-	silent := &api.Error{Kind: api.KindUnavailable, Message: "fetch a blob from " + c.name + ": nothing more came for " + c.opts.Silence.String()}
+	silent := &api.Error{Kind: api.KindUnavailable, Message: "fetch a blob from " + c.name + ": no data received for " + c.opts.Silence.String()}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
 	return &blobBody{alive: alive{r: res.Body, timer: timer, silence: c.opts.Silence}, ctx: ctx, cancel: cancel, close: res.Body.Close}, size, nil
 }
@@ -467,12 +464,12 @@ func (b *blobBody) Close() error {
 	return b.close()
 }
 
-// WriteBlob sends what comes of a blob from offset on; size is that of the whole.
-// It ends with an error when the server takes nothing for a while.
+// WriteBlob uploads body as the part of a blob that starts at offset. size is the total size of the blob. It fails if
+// the upload stalls for HTTPOptions.Silence.
 func (c *HTTP) WriteBlob(ctx context.Context, digest string, offset, size int64, body io.Reader) (u api.BlobUpload, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := &api.Error{Kind: api.KindUnavailable, Message: "send a blob to " + c.name + ": nothing more was taken for " + c.opts.Silence.String(), Hint: "try again: what has come is kept"}
+	silent := &api.Error{Kind: api.KindUnavailable, Message: "send a blob to " + c.name + ": upload stalled for " + c.opts.Silence.String(), Hint: "try again to resume the upload"}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
 	patient := c.patient(c.opts.Silence)
@@ -500,25 +497,23 @@ func (c *HTTP) WriteBlob(ctx context.Context, digest string, offset, size int64,
 		err = json.Unmarshal(text, &u)
 	}
 	if err != nil {
-		return u, c.notPiccolo(fmt.Errorf("its answer cannot be read: %w", err))
+		return u, c.notPiccolo(fmt.Errorf("cannot decode the response: %w", err))
 	}
 	return u, nil
 }
 
 const (
 	backupsPath = "/api/v1/backups"
-	// snapshotPatience is how long a master may take until a backup begins to
-	// come: it writes and verifies a snapshot before.
+	// snapshotPatience is the timeout for the first byte of a backup. The master writes and verifies a snapshot first.
 	snapshotPatience = 2 * time.Minute
 )
 
-// Backups lists the copies of the cluster's data.
+// Backups lists the cluster's backups.
 func (c *HTTP) Backups(ctx context.Context) (Answer[workload.Backups], error) {
 	return get[workload.Backups](ctx, c, backupsPath)
 }
 
-// SaveBackup makes a backup and streams it to w. That it came as a whole is for
-// backup.Check to tell.
+// SaveBackup creates a backup and streams it to w. Use backup.Check to verify that it is complete.
 func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
 	patient := c.patient(snapshotPatience)
 	defer patient.Close()
@@ -529,7 +524,7 @@ func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer res.Body.Close()
-	silent := &api.Error{Kind: api.KindUnavailable, Message: "fetch the backup from " + c.name + ": nothing more came for " + c.opts.Silence.String(), Hint: "try again"}
+	silent := &api.Error{Kind: api.KindUnavailable, Message: "fetch the backup from " + c.name + ": no data received for " + c.opts.Silence.String(), Hint: "try again"}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
 	own := &ownWriter{w: w}
@@ -543,7 +538,7 @@ func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
 	return c.explain(ctx, err)
 }
 
-// patient is c with more time until an answer begins, and connections of its own.
+// patient returns a copy of c with its own connections and the given response header timeout.
 func (c *HTTP) patient(limit time.Duration) *HTTP {
 	patient := *c
 	patient.transport = c.transport.Clone()
@@ -552,7 +547,7 @@ func (c *HTTP) patient(limit time.Duration) *HTTP {
 	return &patient
 }
 
-// ownWriter tells an error of the writer from one of the connection.
+// ownWriter records write errors, to distinguish them from connection errors.
 type ownWriter struct {
 	w   io.Writer
 	err error
@@ -564,25 +559,24 @@ func (o *ownWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// SetRecoveryKey names the public half of the recovery key.
+// SetRecoveryKey sets the cluster's public recovery key.
 func (c *HTTP) SetRecoveryKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
 	return do[workload.RecoveryKey](ctx, c, http.MethodPut, backupsPath+"/key", api.RecoveryKeyRequest{Recipient: recipient, Replace: replace})
 }
 
 const adminsPath = "/api/v1/admins"
 
-// AdminTokens lists the administrators' tokens, without their secrets.
+// AdminTokens lists the admin tokens, without their secrets.
 func (c *HTTP) AdminTokens(ctx context.Context) ([]api.AdminToken, error) {
 	return valueOf(get[[]api.AdminToken](ctx, c, adminsPath))
 }
 
-// CreateAdminToken makes an administrator's token. Its secret is in this answer
-// and nowhere else.
+// CreateAdminToken creates an admin token. Its secret is returned only in this response.
 func (c *HTTP) CreateAdminToken(ctx context.Context, r api.AdminTokenRequest) (api.AdminTokenCreated, error) {
 	return do[api.AdminTokenCreated](ctx, c, http.MethodPost, adminsPath, r)
 }
 
-// DeleteAdminToken makes an administrator's token worthless.
+// DeleteAdminToken revokes an admin token.
 func (c *HTTP) DeleteAdminToken(ctx context.Context, id string) error {
 	return c.remove(ctx, adminsPath+"/"+url.PathEscape(id))
 }

@@ -23,42 +23,42 @@ const (
 	silencesPath = "/api/v1/silences"
 )
 
-// Users lists them by name.
+// Users lists the users, sorted by name.
 func (c *HTTP) Users(ctx context.Context) ([]api.User, error) {
 	return valueOf(get[[]api.User](ctx, c, usersPath))
 }
 
-// AddUser makes one.
+// AddUser creates a user.
 func (c *HTTP) AddUser(ctx context.Context, r api.UserRequest) (api.User, error) {
 	return do[api.User](ctx, c, http.MethodPost, usersPath, r)
 }
 
-// PatchUser changes the rights or the password of one.
+// PatchUser changes a user's rights or password.
 func (c *HTTP) PatchUser(ctx context.Context, name string, patch api.UserPatch) (api.User, error) {
 	return do[api.User](ctx, c, http.MethodPatch, usersPath+"/"+url.PathEscape(name), patch)
 }
 
-// RemoveUser takes one away with his keys.
+// RemoveUser removes a user and the user's keys.
 func (c *HTTP) RemoveUser(ctx context.Context, name string) error {
 	return c.remove(ctx, usersPath+"/"+url.PathEscape(name))
 }
 
-// Keys lists them without their secrets.
+// Keys lists the API keys, without their secrets.
 func (c *HTTP) Keys(ctx context.Context) ([]api.Key, error) {
 	return valueOf(get[[]api.Key](ctx, c, keysPath))
 }
 
-// CreateKey makes one.
+// CreateKey creates an API key.
 func (c *HTTP) CreateKey(ctx context.Context, r api.KeyRequest) (api.Key, error) {
 	return do[api.Key](ctx, c, http.MethodPost, keysPath, r)
 }
 
-// RemoveKey makes one worthless.
+// RemoveKey revokes an API key.
 func (c *HTTP) RemoveKey(ctx context.Context, id string) error {
 	return c.remove(ctx, keysPath+"/"+url.PathEscape(id))
 }
 
-// Audit lists entries, oldest first.
+// Audit lists audit log entries, oldest first.
 func (c *HTTP) Audit(ctx context.Context, q api.AuditQuery) ([]auth.AuditEntry, error) {
 	values := url.Values{"limit": {strconv.Itoa(q.Limit)}, "user": {q.User}, "app": {q.App}}
 	if !q.Since.IsZero() {
@@ -67,21 +67,21 @@ func (c *HTTP) Audit(ctx context.Context, q api.AuditQuery) ([]auth.AuditEntry, 
 	return valueOf(get[[]auth.AuditEntry](ctx, c, auditPath+"?"+values.Encode()))
 }
 
-// VerifyAudit has a master look whether all entries are there, unchanged.
+// VerifyAudit asks a master to verify that the audit log is complete and unmodified.
 func (c *HTTP) VerifyAudit(ctx context.Context) (auth.AuditVerdict, error) {
 	return valueOf(get[auth.AuditVerdict](ctx, c, auditPath+"/verify"))
 }
 
-// Acknowledge takes an alert away that is over, and ends the reminders of one that stands.
+// Acknowledge dismisses a resolved alert, or stops the reminders for an active one.
 func (c *HTTP) Acknowledge(ctx context.Context, id string) (api.Acknowledgement, error) {
 	a, err := do[api.Acknowledgement](ctx, c, http.MethodPost, alertsPath+"/"+url.PathEscape(id)+"/ack", nil)
-	if err != nil && api.Classify(err).Kind == api.KindNotFound && c.mayBeFormat0(ctx) { // which has only the other route
+	if err != nil && api.Classify(err).Kind == api.KindNotFound && c.mayBeFormat0(ctx) { // format 0 has only the older route
 		err = c.AcknowledgeAlert(ctx, id)
 	}
 	return a, err
 }
 
-// mayBeFormat0 is false if every master is known to have a later format.
+// mayBeFormat0 reports whether any master may still use format 0.
 func (c *HTTP) mayBeFormat0(ctx context.Context) bool {
 	nodes, err := valueOf(c.Nodes(ctx))
 	return err != nil || slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format == 0 })
@@ -92,37 +92,37 @@ func (c *HTTP) AlertConfig(ctx context.Context) (alerting.Config, error) {
 	return valueOf(get[alerting.Config](ctx, c, alertingPath))
 }
 
-// PutAlertConfig replaces them; with dryRun it only checks them.
+// PutAlertConfig replaces the alerting configuration. With dryRun it only validates it.
 func (c *HTTP) PutAlertConfig(ctx context.Context, config alerting.Config, dryRun bool) (alerting.Config, error) {
 	return do[alerting.Config](ctx, c, http.MethodPut, alertingPath+"?dry_run="+strconv.FormatBool(dryRun), config)
 }
 
-// TestChannel has the leader send a message to one.
+// TestChannel asks the leader to send a test notification to a channel.
 func (c *HTTP) TestChannel(ctx context.Context, name string) (alerting.TestResult, error) {
 	return do[alerting.TestResult](ctx, c, http.MethodPost, alertingPath+"/channels/"+url.PathEscape(name)+"/test", nil)
 }
 
-// Silences lists those that have not ended.
+// Silences lists the silences that have not expired.
 func (c *HTTP) Silences(ctx context.Context) (Answer[[]alerting.Silence], error) {
 	return get[[]alerting.Silence](ctx, c, silencesPath)
 }
 
-// AddSilence makes one.
+// AddSilence creates a silence.
 func (c *HTTP) AddSilence(ctx context.Context, r api.SilenceRequest) (alerting.Silence, error) {
 	return do[alerting.Silence](ctx, c, http.MethodPost, silencesPath, r)
 }
 
-// RemoveSilence ends one.
+// RemoveSilence ends a silence.
 func (c *HTTP) RemoveSilence(ctx context.Context, id string) error {
 	return c.remove(ctx, silencesPath+"/"+url.PathEscape(id))
 }
 
-// Health returns the scores of the cluster, its nodes and its apps.
+// Health returns the health scores of the cluster, its nodes and its apps.
 func (c *HTTP) Health(ctx context.Context) (Answer[workload.Health], error) {
 	return get[workload.Health](ctx, c, "/api/v1/health")
 }
 
-// Usage returns the figures of all nodes over the last span.
+// Usage returns the resource usage of all nodes over the last span.
 func (c *HTTP) Usage(ctx context.Context, span time.Duration) ([]workload.UsageHistory, error) {
 	return valueOf(get[[]workload.UsageHistory](ctx, c, "/api/v1/usage?last="+span.String()))
 }

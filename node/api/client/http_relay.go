@@ -9,11 +9,12 @@ import (
 	"time"
 )
 
-// relayPatience is how long the head of a relayed answer may take: a deploy reads files and asks registries.
+// relayPatience is the timeout for the headers of a relayed response. A deploy must first parse files and query
+// registries.
 const relayPatience = 3 * time.Minute
 
-// Relay sends somebody else's requests to the server, with the token if there is one. Each has a connection of its
-// own, so that none waits on an old one to a master that has lost its power.
+// Relay returns a RoundTripper that forwards requests to the server, adding the token if there is one. Each request
+// uses a new connection, so none hangs on an old connection to a master that lost power.
 func (c *HTTP) Relay() http.RoundTripper {
 	t := &http.Transport{DisableKeepAlives: true, DisableCompression: true, ResponseHeaderTimeout: relayPatience, DialContext: c.transport.DialContext}
 	if dial := c.transport.DialTLSContext; dial != nil {
@@ -22,7 +23,7 @@ func (c *HTTP) Relay() http.RoundTripper {
 			defer cancel()
 			conn, err := dial(ctx, network, address)
 			if secure, ok := conn.(*tls.Conn); ok && err == nil {
-				if tcp, ok := secure.NetConn().(*net.TCPConn); ok { // without that, the loss is only noticed later
+				if tcp, ok := secure.NetConn().(*net.TCPConn); ok { // keepalives only speed up the detection of a lost master
 					_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 4 * time.Second, Interval: 2 * time.Second, Count: 3})
 				}
 			}

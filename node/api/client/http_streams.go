@@ -26,16 +26,14 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Logs calls deliver for each line of one container of a node, both by id or
-// name, until there is none any more, and for ever with Follow. It returns the
-// error of deliver as it is. partly: the server is a sub, which knows only its
-// own containers.
+// Logs calls deliver for each log line of a container. The node and container are given by ID or name. It returns at
+// the end of the log unless r.Follow is set. An error from deliver is returned unchanged. partly is true if the server
+// is a sub, which knows only its own containers.
 func (c *HTTP) Logs(ctx context.Context, node string, r workload.LogRequest, deliver func(workload.LogLine) error) (partly bool, err error) {
 	return c.logs(ctx, nodePath(node)+"/containers/"+url.PathEscape(r.Container)+"/logs", url.Values{}, r, deliver)
 }
 
-// AppLogs is Logs for the containers of an app, or of one service of it, in the
-// order of their times.
+// AppLogs is like Logs for all containers of an app or of one of its services, ordered by time.
 func (c *HTTP) AppLogs(ctx context.Context, app, service string, r workload.LogRequest, deliver func(workload.LogLine) error) (partly bool, err error) {
 	q := url.Values{"app": {app}}
 	if service != "" {
@@ -62,7 +60,7 @@ func (c *HTTP) logs(ctx context.Context, path string, q url.Values, r workload.L
 	}
 	defer res.Body.Close()
 	partly = readAsOf(res) != nil
-	silent := &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("read logs from %s: nothing was heard for %s", c.name, c.opts.Silence)}
+	silent := &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("read logs from %s: no data received for %s", c.name, c.opts.Silence)}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
 	in := bufio.NewReader(&alive{r: res.Body, timer: timer, silence: c.opts.Silence})
@@ -74,19 +72,19 @@ func (c *HTTP) logs(ctx context.Context, path string, q url.Values, r workload.L
 		case errors.Is(context.Cause(ctx), silent):
 			return partly, silent
 		case broken(err) && ctx.Err() == nil:
-			return partly, &api.Error{Kind: api.KindUnavailable, Err: err, Message: fmt.Sprintf("read logs from %s: the connection broke off: %v", c.name, err),
-				Hint: "it is also ended where nothing takes the lines for about 20 s; --since goes on from a time"}
+			return partly, &api.Error{Kind: api.KindUnavailable, Err: err, Message: fmt.Sprintf("read logs from %s: connection lost: %v", c.name, err),
+				Hint: "the connection also closes if the output is not read for about 20s; use --since to resume"}
 		case err != nil:
 			return partly, c.explain(ctx, err)
 		}
 		if len(bytes.TrimSpace(line)) == 0 {
-			continue // a sign of life
+			continue // keepalive
 		}
 		var l workload.LogLine
 		if err := json.Unmarshal(line, &l); err != nil {
-			return partly, c.notPiccolo(fmt.Errorf("a log line of it cannot be read: %w", err))
+			return partly, c.notPiccolo(fmt.Errorf("cannot decode a log line: %w", err))
 		}
-		timer.Stop() // the caller's own time is not the server's silence
+		timer.Stop() // time spent in the callback does not count as idle
 		if err := deliver(l); err != nil {
 			return partly, err
 		}
@@ -94,19 +92,17 @@ func (c *HTTP) logs(ctx context.Context, path string, q url.Values, r workload.L
 	}
 }
 
-// Terminal is what a command in a container is connected to.
+// Terminal holds the standard streams of a command in a container.
 type Terminal struct {
-	// Stdin is read where ExecRequest.Stdin is set, and perhaps once more after
-	// Exec has returned.
+	// Stdin is read if ExecRequest.Stdin is set. It may be read once more after Exec returns.
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
-	// Resize tells the sizes that the terminal takes on: rows and columns. Nil for
-	// none.
+	// Resize delivers terminal size changes as rows and columns. It may be nil.
 	Resize <-chan [2]uint16
 }
 
-// Exec runs a command in a container of a node, both by id or name, and returns
-// its exit code after all its output is written.
+// Exec runs a command in a container and returns its exit code after all output is written. The node and container are
+// given by ID or name.
 func (c *HTTP) Exec(ctx context.Context, node string, r workload.ExecRequest, t Terminal) (exitCode int, err error) {
 	doing := fmt.Sprintf("run %.80q in %s on %s", append(r.Command, "")[0], r.Container, node)
 	conn, err := c.openExec(ctx, node, r)
@@ -116,16 +112,16 @@ func (c *HTTP) Exec(ctx context.Context, node string, r workload.ExecRequest, t 
 	s := stream.NewConn(conn)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer func() { _ = s.Close() }() // everything has come
+	defer func() { _ = s.Close() }() // all output has been read
 	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
 	if r.Stdin && t.Stdin != nil {
-		go func() { // ends with its next read
+		go func() { // exits after its next read
 			in := &stdin{r: t.Stdin}
 			_, err := io.Copy(s.Writer(workload.PieceStdin), in)
 			switch {
 			case in.err != nil:
-				// For the command an end of its input would mean that this was all of it.
-				cancel(api.Invalidf("%s: read the standard input: %w", doing, in.err).WithHint("leave -i out where the command reads nothing"))
+				// Cancel instead of closing stdin, or the command would treat partial input as complete.
+				cancel(api.Invalidf("%s: read standard input: %w", doing, in.err).WithHint("omit -i if the command does not read input"))
 			case err == nil:
 				_ = s.CloseStdin()
 			}
@@ -146,7 +142,7 @@ func (c *HTTP) Exec(ctx context.Context, node string, r workload.ExecRequest, t 
 	return c.output(ctx, s, doing, t)
 }
 
-// stdin remembers why it cannot be read, which is no fault of the connection.
+// stdin records read errors, to distinguish them from connection errors.
 type stdin struct {
 	r   io.Reader
 	err error
@@ -160,7 +156,7 @@ func (s *stdin) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// output writes what a command writes until it has ended.
+// output copies the command's output until it exits.
 func (c *HTTP) output(ctx context.Context, s *stream.Conn, doing string, t Terminal) (exitCode int, err error) {
 	for {
 		p, err := s.Next()
@@ -171,7 +167,7 @@ func (c *HTTP) output(ctx context.Context, s *stream.Conn, doing string, t Termi
 		case ctx.Err() != nil:
 			return 0, ctx.Err()
 		case err != nil:
-			return 0, &api.Error{Kind: api.KindUnavailable, Message: doing + ": the connection to " + c.name + " is lost", Err: err}
+			return 0, &api.Error{Kind: api.KindUnavailable, Message: doing + ": the connection to " + c.name + " was lost", Err: err}
 		}
 		switch p.Kind {
 		case workload.PieceStdout:
@@ -187,17 +183,16 @@ func (c *HTTP) output(ctx context.Context, s *stream.Conn, doing string, t Termi
 	}
 }
 
-// lossTimeout is how long nothing may come back on a command's connection, to what
-// was typed or to the kernel's own probes, before it counts as lost.
+// lossTimeout is how long input or keepalive probes may stay unacknowledged before an exec connection is considered
+// lost.
 const lossTimeout = 20 * time.Second
 
-// detectLoss has the kernel end a connection to a master that lost its power or its
-// cable. One whose command reads nothing is not ended: the master takes all that a
-// stream's window lets come.
+// detectLoss makes the kernel close the connection if the master loses power or its link. A command that does not read
+// its input does not trigger this, because the master accepts all data that the stream's window allows.
 func detectLoss(conn net.Conn) error {
 	secure, ok := conn.(*tls.Conn)
 	if !ok {
-		return nil // the socket of this machine
+		return nil // local socket
 	}
 	tcp, ok := secure.NetConn().(*net.TCPConn)
 	if !ok {
@@ -218,12 +213,11 @@ func detectLoss(conn net.Conn) error {
 	return err
 }
 
-// openExec makes the connection that is the command's own. HTTP lets go of it with
-// its answer: from then on ctx does not end it.
+// openExec opens a dedicated connection for the command. After the upgrade, canceling ctx no longer closes it.
 func (c *HTTP) openExec(ctx context.Context, node string, r workload.ExecRequest) (workload.Wire, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
-		return nil, api.Invalidf("write the request: %w", err)
+		return nil, api.Invalidf("encode the request: %w", err)
 	}
 	path := nodePath(node) + "/containers/" + url.PathEscape(r.Container) + "/exec"
 	conn, _, err := c.upgrade(ctx, http.MethodPost, path, stream.Protocol, body)
@@ -237,7 +231,7 @@ func (c *HTTP) openExec(ctx context.Context, node string, r workload.ExecRequest
 	return stream.Frames(conn, conn), nil
 }
 
-// upgradedConn is a connection that HTTP has let go of, with what it had read of it.
+// upgradedConn is a connection after a protocol upgrade, including data that the HTTP transport has buffered.
 type upgradedConn struct {
 	net.Conn
 	both io.ReadWriteCloser
@@ -247,7 +241,7 @@ func (c *upgradedConn) Read(b []byte) (int, error)  { return c.both.Read(b) }
 func (c *upgradedConn) Write(b []byte) (int, error) { return c.both.Write(b) }
 func (c *upgradedConn) Close() error                { return c.both.Close() }
 
-// upgrade asks for a connection of another protocol, and returns it with the head of the answer.
+// upgrade switches a connection to protocol and returns it with the response headers.
 func (c *HTTP) upgrade(ctx context.Context, method, path, protocol string, body []byte) (*upgradedConn, http.Header, error) {
 	var conn net.Conn
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }})
@@ -266,7 +260,7 @@ func (c *HTTP) upgrade(ctx context.Context, method, path, protocol string, body 
 	if res.StatusCode != http.StatusSwitchingProtocols {
 		defer res.Body.Close()
 		if res.StatusCode < 300 {
-			return nil, nil, c.notPiccolo(fmt.Errorf("it answers %s where a connection was to be opened", res.Status))
+			return nil, nil, c.notPiccolo(fmt.Errorf("unexpected status %s for a connection upgrade", res.Status))
 		}
 		_, err := c.refusal(res)
 		return nil, nil, err
@@ -274,22 +268,21 @@ func (c *HTTP) upgrade(ctx context.Context, method, path, protocol string, body 
 	both, ok := res.Body.(io.ReadWriteCloser)
 	if !ok {
 		_ = res.Body.Close()
-		return nil, nil, c.notPiccolo(errors.New("its connection cannot be written to"))
+		return nil, nil, c.notPiccolo(errors.New("the upgraded connection is not writable"))
 	}
 	return &upgradedConn{conn, both}, res.Header, nil
 }
 
-// maxChange bounds one event of the stream, in bytes.
+// maxChange is the maximum size of a watch event, in bytes.
 const maxChange = 4 << 20
 
-// Watch calls on for every change of the kinds (all of them for none), in
-// order, until ctx ends or on returns an error; that error is returned as it
-// is. It goes on after lastID, or with a snapshot for "".
+// Watch calls on for every change of the given kinds, in order. No kinds means all kinds. It resumes after lastID, or
+// starts with a snapshot if lastID is empty. It runs until ctx is canceled or on returns an error, which is returned
+// unchanged.
 //
-// A stream that is lost later is taken up again where it was; on hears a
-// reset when that was not possible. Only when the first attempt fails, or the
-// server refuses for another reason than being busy, Watch returns an
-// *api.Error.
+// Watch resumes a lost stream automatically, and delivers a reset if it cannot continue from the same position. It
+// returns an *api.Error only if the first attempt fails or the server rejects the request for a reason other than being
+// busy.
 func (c *HTTP) Watch(ctx context.Context, kinds []string, lastID string, on func(feed.Change) error) error {
 	w := &watch{c: c, path: "/api/v1/watch?" + url.Values{"kinds": {strings.Join(kinds, ",")}}.Encode(), lastID: lastID, on: on}
 	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, RandomizationFactor: 0.3, MaxInterval: 5 * time.Second}
@@ -319,33 +312,33 @@ func (c *HTTP) Watch(ctx context.Context, kinds []string, lastID string, on func
 	}
 }
 
-// passing reports whether another attempt may go better.
+// passing reports whether err is transient.
 func passing(err error) bool {
 	var e *api.Error
 	return !errors.As(err, &e) || e.Kind == api.KindUnavailable || e.Kind == api.KindTooMany
 }
 
-// callerError carries the error of the caller's own function.
+// callerError wraps an error from the caller's callback.
 type callerError struct{ err error }
 
 func (e *callerError) Error() string { return e.err.Error() }
 
-// watch is the state of one Watch across its connections.
+// watch is the state of a Watch call across reconnects.
 type watch struct {
 	c      *HTTP
 	path   string
 	lastID string
 	on     func(feed.Change) error
-	// began is true once any stream has said anything.
+	// began is true once any event has been received.
 	began bool
 }
 
-// once follows one stream to its end, and reports whether it said anything.
+// once reads one stream to its end and reports whether it received any event.
 func (w *watch) once(ctx context.Context) (heard bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	// The timer also ends a connection attempt that hangs.
-	silent := &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("watch %s: nothing was heard for %s", w.c.name, w.c.opts.Silence)}
+	// The timer also cancels a connection attempt that hangs.
+	silent := &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("watch %s: no data received for %s", w.c.name, w.c.opts.Silence)}
 	timer := time.AfterFunc(w.c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
 	head := http.Header{"Accept": {"text/event-stream"}}
@@ -364,13 +357,13 @@ func (w *watch) once(ctx context.Context) (heard bool, err error) {
 		}
 		change, ok := parseChange(event)
 		if !ok {
-			break // the stream broke off in the middle of an event
+			break // truncated event
 		}
 		heard = true
 		if change.Type == feed.TypeCut {
 			return heard, &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("watch %s: the server ended the stream: %s", w.c.name, change.Reason)}
 		}
-		// The caller's own time is not the server's silence.
+		// Time spent in the callback does not count as idle.
 		timer.Stop()
 		if err := w.on(change); err != nil {
 			return heard, &callerError{err}
@@ -381,8 +374,7 @@ func (w *watch) once(ctx context.Context) (heard bool, err error) {
 	return heard, w.cause(ctx, w.c.explain(ctx, io.ErrUnexpectedEOF))
 }
 
-// cause puts the reason for which once ended the context itself in the place
-// of what followed from it.
+// cause returns the idle timeout error if that canceled ctx, and err otherwise.
 func (w *watch) cause(ctx context.Context, err error) error {
 	var own *api.Error
 	if errors.As(context.Cause(ctx), &own) {
@@ -391,8 +383,7 @@ func (w *watch) cause(ctx context.Context, err error) error {
 	return err
 }
 
-// parseChange reads one event of the stream. Its ID is the last one that the
-// stream gave, which is what to come back with.
+// parseChange decodes an event. The change's ID is the stream's last event ID, which is used to resume.
 func parseChange(event sse.Event) (feed.Change, bool) {
 	var change feed.Change
 	if err := json.Unmarshal([]byte(event.Data), &change); err != nil || change.Type == "" {
@@ -402,7 +393,7 @@ func parseChange(event sse.Event) (feed.Change, bool) {
 	return change, true
 }
 
-// alive winds a timer up whenever anything is read, a heartbeat too.
+// alive resets a timer on every successful read, including keepalives.
 type alive struct {
 	r       io.Reader
 	timer   *time.Timer

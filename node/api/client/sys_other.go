@@ -6,5 +6,5 @@ import (
 	"time"
 )
 
-// setUserTimeout leaves it to the keep-alive probes to notice a lost connection.
+// setUserTimeout does nothing on this platform. Only keepalive probes detect a lost connection.
 func setUserTimeout(uintptr, time.Duration) error { return nil }

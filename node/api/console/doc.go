@@ -1,3 +1,3 @@
-// Package console has the web console: its files, which are in web/ and are served as they are written, and the
-// cookie that keeps a browser signed in. What the pages ask is the REST API of package rest.
+// Package console serves the web console. It provides the static files in web/, which have no build step, and the
+// session cookie that keeps a browser signed in. The pages call the REST API of package rest.
 package console

@@ -17,28 +17,28 @@ import (
 //go:embed web
 var web embed.FS
 
-// Path is where the console's files are served.
+// Path is the URL prefix of the console's files.
 const Path = "/ui/"
 
-// Options of Files. Both may be nil.
+// Options configures Files. Both fields may be nil.
 type Options struct {
-	// CA is the certificate of the cluster's authority, in PEM.
+	// CA is the cluster's CA certificate in PEM.
 	CA []byte
-	// Masters are the origins that the page may try when its own master is lost.
+	// Masters returns the origins that the page may fail over to when its master is unreachable.
 	Masters func() []string
 }
 
-// Files serves the console's files to anybody. It keeps nothing between two requests.
+// Files serves the console's static files without authentication. It caches nothing.
 type Files struct {
 	opts Options
-	// compressing lets one request at a time have a compressor, which takes about 1 MB.
+	// compressing allows one compression at a time, because a compressor uses about 1 MB.
 	compressing chan struct{}
 }
 
-// NewFiles returns the handler of all that is below Path.
+// NewFiles returns the handler for all URLs under Path.
 func NewFiles(o Options) *Files { return &Files{opts: o, compressing: make(chan struct{}, 1)} }
 
-// ServeHTTP answers a GET or a HEAD.
+// ServeHTTP handles GET and HEAD requests.
 func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head := w.Header()
 	head.Set("X-Content-Type-Options", "nosniff")
@@ -55,7 +55,7 @@ func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		content, err = f.opts.CA, nil
 	}
 	if err != nil {
-		http.Error(w, "The console has no such file. Its first page is "+Path, http.StatusNotFound)
+		http.Error(w, "File not found. The console is at "+Path, http.StatusNotFound)
 		return
 	}
 	head.Set("Content-Type", contentType(name))
@@ -68,7 +68,7 @@ func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else {
 		sum := sha256.Sum256(content)
 		tag := fmt.Sprintf(`"%x"`, sum[:12])
-		head.Set("ETag", "W/"+tag) // the same with and without gzip
+		head.Set("ETag", "W/"+tag) // weak, so it is the same with and without gzip
 		head.Set("Cache-Control", "no-cache")
 		if strings.Contains(r.Header.Get("If-None-Match"), tag) {
 			w.WriteHeader(http.StatusNotModified)
@@ -86,17 +86,17 @@ func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		head.Set("Content-Encoding", "gzip")
 	}
 	head.Set("Content-Length", strconv.Itoa(len(content)))
-	_, _ = w.Write(content) // a reader that is gone needs no answer
+	_, _ = w.Write(content) // fails only if the client is gone
 }
 
-// closedPolicy lets a file that is opened by itself do nothing.
+// closedPolicy blocks everything in a file that is opened directly.
 const closedPolicy = "default-src 'none'; base-uri 'none'; frame-ancestors 'none'"
 
 func (f *Files) pagePolicy(nonce, script string) string {
 	connect := "'self'"
 	if f.opts.Masters != nil {
 		for _, origin := range f.opts.Masters() {
-			if !strings.Contains(origin, "[") { // a policy cannot name an IPv6 address
+			if !strings.Contains(origin, "[") { // CSP does not support IPv6 addresses
 				connect += " " + origin + "/healthz"
 			}
 		}
@@ -104,7 +104,7 @@ func (f *Files) pagePolicy(nonce, script string) string {
 	return closedPolicy + "; script-src 'self' '" + script + "'; style-src 'self' 'nonce-" + nonce + "'; img-src 'self' data:; form-action 'self'; connect-src " + connect
 }
 
-// scriptHash is the source expression that allows the page's one inline script.
+// scriptHash returns the CSP source expression that allows the page's single inline script.
 func scriptHash(page []byte) string {
 	_, rest, _ := bytes.Cut(page, []byte(`<script type="module">`))
 	script, _, _ := bytes.Cut(rest, []byte("</script>"))
@@ -112,7 +112,7 @@ func scriptHash(page []byte) string {
 	return "sha256-" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// withNonce fills in the page's <meta name="style-nonce">, from which the terminal's style elements take theirs.
+// withNonce sets the page's <meta name="style-nonce">, which provides the nonce for the terminal's style elements.
 func withNonce(page []byte, nonce string) []byte {
 	const tag = `<meta name="style-nonce"`
 	before, rest, found := bytes.Cut(page, []byte(tag))
@@ -123,7 +123,7 @@ func withNonce(page []byte, nonce string) []byte {
 	return fmt.Appendf(nil, `%s%s content="%s">%s`, before, tag, nonce, after)
 }
 
-// contentType does not ask package mime, which reads the machine's tables and keeps them.
+// contentType avoids package mime, which loads the system's MIME tables and keeps them in memory.
 func contentType(name string) string {
 	switch path.Ext(name) {
 	case ".html":
@@ -152,7 +152,7 @@ func acceptsGzip(header string) bool {
 func compress(content []byte) []byte {
 	var out bytes.Buffer
 	z := gzip.NewWriter(&out)
-	_, _ = z.Write(content) // a buffer takes everything
+	_, _ = z.Write(content) // writing to a buffer cannot fail
 	_ = z.Close()
 	return out.Bytes()
 }

@@ -15,16 +15,17 @@ import (
 	"piccolo.io/piccolo/node/auth"
 )
 
-// SessionPath is where a browser signs in and out.
+// SessionPath is the endpoint for signing in and out.
 const SessionPath = "/api/v1/console/session"
 
-// maxRelayed requests at a time leave a sub room for its own connections within what a master takes from one address.
+// maxRelayed limits concurrent relayed requests, so that a sub's own connections still fit within the master's
+// per-address limit.
 const maxRelayed = 32
 
-// relayPatience is how long a request waits for its place, and a piece of an answer for its reader.
+// relayPatience is how long a request waits for a free slot, and the timeout for each write of the response.
 const relayPatience = 10 * time.Second
 
-// relay passes requests on to a master. They keep their Host, so that the master judges their origin.
+// relay returns a reverse proxy to a master. It preserves the Host header so that the master can check the origin.
 func relay(via http.RoundTripper, lost func(error) error) http.Handler {
 	return &httputil.ReverseProxy{
 		Transport: via, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0), Rewrite: func(*httputil.ProxyRequest) {},
@@ -32,30 +33,30 @@ func relay(via http.RoundTripper, lost func(error) error) http.Handler {
 	}
 }
 
-// refuse answers the page with a problem document, and a person who has typed the address with a text.
+// refuse writes err as a problem document, or as plain text if the browser requested a static file.
 func refuse(w http.ResponseWriter, r *http.Request, err error) {
 	p := api.ProblemOf(api.Classify(err), 0, r.URL.Path)
 	w.Header().Set("Cache-Control", "no-store")
 	if isFile(r) {
-		http.Error(w, fmt.Sprintf("The console cannot be opened: %s.\n\nWhat to do: %s.", p.Detail, p.Hint), p.Status)
+		http.Error(w, fmt.Sprintf("Cannot open the console: %s.\n\nWhat to do: %s.", p.Detail, p.Hint), p.Status)
 		return
 	}
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Content-Type", api.ProblemType)
 	w.WriteHeader(p.Status)
-	_ = json.NewEncoder(w).Encode(p) // a reader that is gone needs no answer
+	_ = json.NewEncoder(w).Encode(p) // fails only if the client is gone
 }
 
 func isFile(r *http.Request) bool {
 	return r.URL.Path == "/" || strings.HasPrefix(path.Clean(r.URL.Path)+"/", Path)
 }
 
-// OnSub serves the console on a node that is no master, by passing browsers' requests on. via must show the master no
-// certificate. What has the certificate of a node goes to nodes.
+// OnSub serves the console on a sub by forwarding browser requests to a master. via must not present a client
+// certificate. Requests with a node certificate are handled by nodes instead.
 func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler {
 	master := relay(via, func(error) error {
-		return api.Unavailablef("%s is a sub, and reaches no master now", name).
-			WithHint("its containers go on; try again in a moment, or run `piccolo status` on %s, which tells why", name)
+		return api.Unavailablef("%s is a sub and cannot reach a master", name).
+			WithHint("its containers keep running; try again in a moment, or run `piccolo status` on %s for details", name)
 	})
 	room := make(chan struct{}, maxRelayed)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -66,34 +67,34 @@ func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler 
 			return
 		case noCookie != nil && !isFile(r) && r.URL.Path != SessionPath:
 			refuse(w, r, &api.Error{Kind: api.KindUnauthenticated, Err: auth.ErrUnauthenticated,
-				Message: name + " is a sub, which serves only the console", Hint: "sign in at " + Path + ", or ask a master"})
+				Message: name + " is a sub and serves only the console", Hint: "sign in at " + Path + ", or send the request to a master"})
 			return
 		}
 		select {
 		case room <- struct{}{}:
 			defer func() { <-room }()
 			r = r.Clone(r.Context())
-			r.Header.Del("Authorization") // tokens are for the masters' own ports
+			r.Header.Del("Authorization") // tokens must be sent directly to a master
 			master.ServeHTTP(timedWriter{w}, r)
 		case <-time.After(relayPatience):
-			refuse(w, r, api.Unavailablef("%s passes on %d requests already", name, maxRelayed).WithHint("close some pages, or open the console of a master"))
+			refuse(w, r, api.Unavailablef("%s is already forwarding %d requests", name, maxRelayed).WithHint("close some pages, or open the console on a master"))
 		case <-r.Context().Done():
 		}
 	})
 }
 
-// timedWriter ends an answer that its reader does not take, so that nobody keeps a place by not reading.
+// timedWriter sets a deadline on each write, so that a client cannot hold a slot by not reading.
 type timedWriter struct{ http.ResponseWriter }
 
 func (w timedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w timedWriter) Write(p []byte) (int, error) {
 	rc := http.NewResponseController(w.ResponseWriter)
-	_ = rc.SetWriteDeadline(time.Now().Add(relayPatience)) // each server of a node has deadlines
+	_ = rc.SetWriteDeadline(time.Now().Add(relayPatience)) // all of a node's servers support deadlines
 	n, err := w.ResponseWriter.Write(p)
 	if err == nil {
 		err = rc.Flush()
 	}
-	_ = rc.SetWriteDeadline(time.Time{}) // a stream may be quiet
+	_ = rc.SetWriteDeadline(time.Time{}) // a stream may be idle between writes
 	return n, err
 }

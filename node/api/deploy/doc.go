@@ -1,6 +1,6 @@
-// Package deploy has the steps between a Compose file and the API that `piccolo deploy` and the console share, and
-// reads the files that a browser has uploaded.
+// Package deploy implements the steps from a Compose file to the API that `piccolo deploy` and the console share, and
+// parses files uploaded by a browser.
 //
-// An upload is somebody else's text on a master. It is read by a process of its own, which has no environment, little
-// memory and little time, and opens only files of the upload.
+// An upload is untrusted input on a master. It is parsed in a separate process that has an empty environment, has
+// limits on memory and time, and opens only the uploaded files.
 package deploy

@@ -18,10 +18,11 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// maxMemory is what the process may take of the daemon's service, which is ended as a whole when that has too much.
+// maxMemory limits the parser process. It runs in the daemon's service, which is killed as a whole if it uses too much
+// memory.
 const maxMemory = 48 << 20
 
-// Main is the process that a Reader starts. The process must end when it returns.
+// Main is the entry point of the parser process that a Reader starts. The process must exit when Main returns.
 func Main(ctx context.Context, in io.Reader, out io.Writer) error {
 	debug.SetMemoryLimit(maxMemory * 2 / 3)
 	done := make(chan error, 1)
@@ -35,7 +36,7 @@ func Main(ctx context.Context, in io.Reader, out io.Writer) error {
 			return err
 		case <-tick.C:
 			if metrics.Read(samples); samples[0].Value.Uint64()-samples[1].Value.Uint64() > maxMemory {
-				return errors.New("the files take too much memory")
+				return errors.New("the files need too much memory")
 			}
 		}
 	}
@@ -44,7 +45,7 @@ func Main(ctx context.Context, in io.Reader, out io.Writer) error {
 func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 	var q question
 	if err := from.Decode(&q); err != nil {
-		return fmt.Errorf("read what the daemon asks: %w", err)
+		return fmt.Errorf("read request from the daemon: %w", err)
 	}
 	var lost error
 	o := q.options()
@@ -61,7 +62,7 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	// What is mounted by a relative path must be the same directory of a board at each deploy, and not another app's.
+	// Map relative bind mounts to a directory on the node that is specific to the app and stable across deploys.
 	home, dir, files := path.Join(appsDir, read.App.Name), inJSON(o.Dir), inJSON(q.Upload.files())
 	_, err = strings.NewReplacer(
 		dir+"/", home+"/", dir+`"`, home+`"`, files+"/", home+"/.above/", files+`"`, home+`/.above"`, inJSON(string(q.Upload)), "",
@@ -70,7 +71,7 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 }
 
 func inJSON(s string) string {
-	quoted, _ := json.Marshal(s) // a text
+	quoted, _ := json.Marshal(s) // cannot fail
 	return string(quoted[1 : len(quoted)-1])
 }
 
@@ -90,13 +91,13 @@ func (q question) options() compose.Options {
 	return o
 }
 
-// deployable refuses what only the command line can deploy.
+// deployable rejects apps that only the command line can deploy.
 func deployable(read compose.Result) error {
 	switch {
 	case read.App.Name == unnamed:
-		return errors.New("the app has no name with a letter a to z or a digit in it: give it one, here or with name: in the file")
+		return errors.New("the app needs a name that contains a letter (a-z) or a digit: enter one here, or set name: in the file")
 	case len(read.Builds) > 0:
-		return fmt.Errorf("the image of service %s is to be built, which a master does not do: use `piccolo deploy` on your machine, or name an image", read.Builds[0].Service)
+		return fmt.Errorf("service %s needs an image build, which a master cannot do: run `piccolo deploy` on your machine, or specify an image", read.Builds[0].Service)
 	}
 	return nil
 }

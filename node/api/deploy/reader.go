@@ -16,47 +16,48 @@ import (
 )
 
 const (
-	// turnPatience is how long an upload waits for the one before it.
+	// turnPatience is how long an upload waits for the previous one to finish.
 	turnPatience = 20 * time.Second
-	// readTime bounds the process that reads one.
+	// readTime is the timeout for the parser process.
 	readTime = time.Minute
 )
 
-// Reader reads uploads, one at a time.
+// Reader parses uploads, one at a time.
 type Reader struct {
 	command []string
 	dir     string
 	turn    chan struct{}
 }
 
-// NewReader returns one that starts command, which calls Main, and keeps an upload in dir while it is read. That
-// directory is the Reader's alone.
+// NewReader returns a Reader that parses each upload by running command, which must call Main. The upload is stored in
+// dir while it is parsed. Nothing else may use dir.
 func NewReader(command []string, dir string) *Reader {
 	return &Reader{command: command, dir: dir, turn: make(chan struct{}, 1)}
 }
 
-// Request says how to read an upload.
+// Request holds the options for parsing an upload.
 type Request struct {
-	// Name of the app; empty for the one that the files give.
+	// Name is the app name. If empty, it is taken from the files.
 	Name string
-	// Files are the Compose files within the upload; none for the usual ones.
+	// Files lists the Compose files in the upload. If empty, the default names are used.
 	Files []string
 }
 
-// question is what the process is told first. It answers with messages, and is sent a compose.Home for each that asks.
+// question is the first input to the parser process. The process replies with messages, and receives a compose.Home for
+// each message that requests one.
 type question struct {
 	Request
 	Upload upload
 }
 
 type message struct {
-	// App and Service ask for a home.
+	// App and Service request the compose.Home of that service.
 	App, Service string
 	Result       *compose.Result
 	Error        string
 }
 
-// Read makes an app of an upload. home says where a service stays that mounts files of a board.
+// Read parses an upload into an app. home returns the node that a service with bind mounts is pinned to.
 func (r *Reader) Read(ctx context.Context, parts *multipart.Reader, request Request, home func(app, service string) (compose.Home, error)) (compose.Result, error) {
 	for _, name := range request.Files {
 		if err := checkPath(name); err != nil {
@@ -67,13 +68,13 @@ func (r *Reader) Read(ctx context.Context, parts *multipart.Reader, request Requ
 	case r.turn <- struct{}{}:
 		defer func() { <-r.turn }()
 	case <-time.After(turnPatience):
-		return compose.Result{}, api.Unavailablef("deploy: this master reads another upload").WithHint("try again in a moment")
+		return compose.Result{}, api.Unavailablef("deploy: this master is busy with another upload").WithHint("try again in a moment")
 	case <-ctx.Done():
 		return compose.Result{}, ctx.Err()
 	}
 	dir, err := filepath.Abs(r.dir)
 	if err == nil {
-		err = os.RemoveAll(dir) // what a killed daemon has left
+		err = os.RemoveAll(dir) // left over if the daemon was killed
 	}
 	if err != nil {
 		return compose.Result{}, err
@@ -93,18 +94,18 @@ func (r *Reader) ask(ctx context.Context, q question, home func(app, service str
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
-		return compose.Result{}, fmt.Errorf("start the reader of Compose files: %w", err)
+		return compose.Result{}, fmt.Errorf("start the Compose file parser: %w", err)
 	}
 	defer func() {
 		cancel()
-		_ = cmd.Wait() // it has answered, or its silence is the error
+		_ = cmd.Wait() // a missing reply is reported below
 	}()
 	to, from := json.NewEncoder(in), json.NewDecoder(out)
 	for next := any(q); ; {
 		var m message
 		if to.Encode(next) != nil || from.Decode(&m) != nil {
-			return compose.Result{}, &api.Error{Kind: api.KindTooLarge, Message: "deploy: reading the Compose files takes more memory or time than a master spares",
-				Hint: "do variables or includes grow without end? `piccolo deploy` reads the files on your machine"}
+			return compose.Result{}, &api.Error{Kind: api.KindTooLarge, Message: "deploy: parsing the Compose files exceeded the master's memory or time limit",
+				Hint: "check for variables or includes that expand endlessly, or run `piccolo deploy` to parse the files on your machine"}
 		}
 		switch {
 		case m.Error != "":
@@ -119,5 +120,5 @@ func (r *Reader) ask(ctx context.Context, q question, home func(app, service str
 	}
 }
 
-// ComposeHint goes with what is wrong in a Compose file.
-const ComposeHint = "/usr/local/share/piccolo/docs/compose.md on every board has what a Compose file may say"
+// ComposeHint is the hint for errors in a Compose file.
+const ComposeHint = "see /usr/local/share/piccolo/docs/compose.md on any node for the supported Compose features"

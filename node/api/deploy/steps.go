@@ -12,11 +12,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// maxAlike is how many notes of one kind are named beside the first.
+// maxAlike is how many further findings of the same kind are listed after the first.
 const maxAlike = 2
 
-// Notes tells what a Compose file has that is different here, in a line for each kind. rest says where those are
-// that a line only counts.
+// Notes summarizes the findings about Compose features that behave differently in Piccolo, one line per kind. If a line
+// only counts further findings, rest is appended to explain where to see them.
 func Notes(all []compose.Finding, rest string) []string {
 	var order []string
 	places := map[string][]string{}
@@ -36,26 +36,26 @@ func Notes(all []compose.Finding, rest string) []string {
 		if others := places[kind][1:]; len(others) > maxAlike {
 			more = fmt.Sprintf(" (and %d more like it%s)", len(others), rest)
 		} else if len(others) > 0 {
-			more = " (" + strings.Join(others, ", ") + " too)"
+			more = " (also " + strings.Join(others, ", ") + ")"
 		}
 		lines = append(lines, places[kind][0]+more)
 	}
 	return lines
 }
 
-// PutFile keeps a secret or a config, or only tells what that would change.
+// PutFile stores a secret or config or, in a dry run, only reports what would change.
 type PutFile func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error)
 
-// FileChange is a secret or a config that gets a content.
+// FileChange describes a secret or config that is added or updated.
 type FileChange struct {
-	// What is its kind and name, as a dry run is told of them.
+	// What is the kind and name, in the form that a dry-run deploy accepts.
 	What string
-	// Verb and Why are right only after a dry run.
+	// Verb and Why are accurate only after a dry run.
 	Verb, Why string
 }
 
-// PutFiles gives put the configs and secrets whose content the Compose files have. It returns the app with the names
-// that they have in the cluster, and those that change, also with an error.
+// PutFiles calls put for each config and secret whose content comes from the Compose files. It returns the app, updated
+// with their names in the cluster, and the list of changes. Both are valid even on error.
 func PutFiles(ctx context.Context, put PutFile, app workload.App, files []compose.File) (workload.App, []FileChange, error) {
 	var changes []FileChange
 	for _, f := range files {
@@ -78,17 +78,17 @@ func PutFiles(ctx context.Context, put PutFile, app workload.App, files []compos
 func fileChange(app workload.App, f compose.File, have api.FileChanged) FileChange {
 	c := FileChange{What: string(f.Kind) + " " + f.Name, Verb: "adds", Why: "for " + strings.Join(app.Uses(f.Kind, f.Name), ", ")}
 	if have.Version != "" {
-		c.Verb, c.Why = "changes", "another content "+c.Why
+		c.Verb, c.Why = "changes", "new content "+c.Why
 	}
 	if others := slices.DeleteFunc(slices.Clone(have.UsedBy), func(name string) bool { return name == app.Name }); len(others) > 0 {
-		c.Why += "; and for what uses it in app " + strings.Join(others, ", ")
+		c.Why += "; also used by app " + strings.Join(others, ", ")
 	}
 	return c
 }
 
-// Home tells on which node a service stays that mounts files of a board: where it has been in the app's revisions,
-// whoever deploys it, and a new one on self, the node on which the files are read, if there is one. One that has been
-// deployed without that goes on as it is.
+// Home returns the node that a service with bind mounts is pinned to. An existing service keeps the node from the app's
+// revisions, no matter where it is deployed from, and stays unpinned if it was deployed that way. A new service is
+// pinned to self, the node where the files are read, if any.
 func Home(revisions []workload.App, service, self string, find func(ref string) (topology.Node, error)) (compose.Home, error) {
 	for _, r := range revisions {
 		s := r.Service(service)
@@ -100,7 +100,7 @@ func Home(revisions []workload.App, service, self string, find func(ref string) 
 		}
 		node, err := find(s.Placement.Node)
 		if err != nil && api.Classify(err).Kind == api.KindNotFound {
-			break // the cluster has lost it for good
+			break // the node was removed from the cluster
 		}
 		home := compose.Home{Node: s.Placement.Node, Here: node.Name == self, Paths: map[string]string{}}
 		for _, m := range s.Spec.Mounts {
@@ -113,8 +113,8 @@ func Home(revisions []workload.App, service, self string, find func(ref string) 
 	return compose.Home{Node: self, Here: self != ""}, nil
 }
 
-// LooseNote tells of an image that a Deployment lists as loose.
+// LooseNote returns the note for an image listed in Deployment.Loose.
 func LooseNote(image string) string {
-	return "the content of " + image + " is not fixed, since its registry could not be asked, so that nodes may run different ones: " +
-		"`piccolo events` tells why; `piccolo deploy --pull always` asks again"
+	return "image " + image + " is not pinned because its registry was unreachable, so nodes may run different versions: " +
+		"run `piccolo events` for details, or `piccolo deploy --pull always` to retry"
 }

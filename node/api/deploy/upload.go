@@ -17,23 +17,23 @@ import (
 )
 
 const (
-	// maxFiles of an upload, and maxPath and maxDepth of each.
+	// Limits on the number of files in an upload, and on the length and depth of each path.
 	maxFiles, maxPath, maxDepth = 500, 255, 12
-	// envField has variables that count after those of .env.
+	// envField is the form field with variables that override those in .env.
 	envField = ":env"
-	// appsDir is where a relative path that a service mounts is on a board: below the app's name.
+	// appsDir is the directory on a node for relative bind mounts, with one subdirectory per app.
 	appsDir = "/srv/piccolo"
-	// unnamed is the upload's directory, and so the name of an app that has no other.
+	// unnamed is the name of the upload directory, and therefore the default app name.
 	unnamed = "unnamed-upload"
 )
 
-// upload is a directory of this machine. It has the uploaded files in appsDir/unnamed, and the variables beside that.
+// upload is a local directory that holds the uploaded files under appsDir/unnamed, and a file with the variables.
 type upload string
 
 func (u upload) files() string     { return filepath.Join(string(u), appsDir, unnamed) }
 func (u upload) variables() string { return filepath.Join(string(u), "variables") }
 
-// save writes the parts as they come. They become ordinary files, so that no link leads out of the directory.
+// save streams the parts to disk. It creates only regular files, so no link can point outside the directory.
 func (u upload) save(parts *multipart.Reader) error {
 	if err := os.MkdirAll(u.files(), 0o700); err != nil {
 		return err
@@ -43,10 +43,10 @@ func (u upload) save(parts *multipart.Reader) error {
 		switch {
 		case err == io.EOF && n == 0:
 			return api.Invalidf("deploy: no file was uploaded").WithHint("paste a Compose file, or choose its folder")
-		case err == io.EOF: // one that is wrapped is of a body that breaks off
+		case err == io.EOF: // a wrapped io.EOF means that the body is truncated
 			return nil
 		case err != nil:
-			return api.Invalidf("deploy: the upload cannot be read: %w", err)
+			return api.Invalidf("deploy: cannot read the upload: %w", err)
 		case n == maxFiles:
 			return &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("deploy: the upload has more than %d files", maxFiles), Hint: TooLargeHint}
 		}
@@ -59,21 +59,21 @@ func (u upload) save(parts *multipart.Reader) error {
 		}
 		switch err := saveFile(path, part); {
 		case errors.Is(err, fs.ErrExist), errors.Is(err, syscall.ENOTDIR):
-			return api.Invalidf("deploy: the upload has %q twice, or as a file and a folder", topology.Shorten(name))
+			return api.Invalidf("deploy: the upload contains %q twice, or as both a file and a folder", topology.Shorten(name))
 		case errors.As(err, new(*fs.PathError)):
-			return api.Unavailablef("deploy: the master cannot keep the upload: %w", err)
+			return api.Unavailablef("deploy: the master cannot store the upload: %w", err)
 		case err != nil:
-			return api.Invalidf("deploy: the upload cannot be read: %w", err)
+			return api.Invalidf("deploy: cannot read the upload: %w", err)
 		}
 	}
 }
 
-// TooLargeHint is what to do about an upload over a limit.
-const TooLargeHint = "choose only the Compose file and the files that it names, or use `piccolo deploy`"
+// TooLargeHint is the hint for an upload that exceeds a limit.
+const TooLargeHint = "choose only the Compose file and the files it references, or use `piccolo deploy`"
 
 func checkPath(name string) error {
 	if !fs.ValidPath(name) || name == "." || len(name) > maxPath || strings.Count(name, "/") >= maxDepth || strings.ContainsRune(name, 0) {
-		return api.Invalidf("deploy: %q is no path within the upload", topology.Shorten(name)).WithHint("name a file from the upload's folder, such as conf/app.env")
+		return api.Invalidf("deploy: %q is not a valid path in the upload", topology.Shorten(name)).WithHint("use a path relative to the uploaded folder, such as conf/app.env")
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func saveFile(path string, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	// A config gets the mode of its file, which a browser does not tell.
+	// A config inherits the mode of its file. Browsers do not send the mode, so guess it.
 	buffered, mode := bufio.NewReader(content), fs.FileMode(0o644)
 	head, err := buffered.Peek(2)
 	if string(head) == "#!" {

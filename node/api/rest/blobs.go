@@ -32,7 +32,7 @@ func (h *Handler) blobUpload(c call) error {
 	return answer(c, u, err)
 }
 
-// blob sends a blob, or with Range a part of it.
+// blob serves a blob and supports Range requests.
 func (h *Handler) blob(c call) error {
 	digest := c.PathValue("digest")
 	f, err := h.opts.Service.OpenBlob(c.principal, digest)
@@ -43,9 +43,9 @@ func (h *Handler) blob(c call) error {
 	return nil
 }
 
-// sendBlob answers with a blob, and closes it.
+// sendBlob serves f and closes it.
 func sendBlob(w http.ResponseWriter, r *http.Request, digest string, f io.ReadSeekCloser, timeout time.Duration) {
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // read-only
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Etag", `"`+digest+`"`)
 	http.ServeContent(&pacedWriter{ResponseWriter: w, rc: http.NewResponseController(w), timeout: timeout}, r, "", time.Time{}, f)
@@ -56,15 +56,15 @@ func (h *Handler) blobSources(c call) error {
 	if err := decodeJSON(c, &request); err != nil {
 		return err
 	}
-	from, _ := netip.ParseAddrPort(c.RemoteAddr) // none over the local socket
+	from, _ := netip.ParseAddrPort(c.RemoteAddr) // zero on the local socket
 	list, err := h.opts.Service.BlobSources(c.principal, c.PathValue("digest"), from.Addr(), request)
 	return answer(c, list, err)
 }
 
-// writeBlob takes a piece of a blob. What has come stays when it breaks off.
+// writeBlob receives a chunk of a blob. If the upload is interrupted, the received data is kept.
 func (h *Handler) writeBlob(c call) error {
 	if media, _, err := mime.ParseMediaType(c.Header.Get("Content-Type")); err != nil || media != "application/octet-stream" {
-		return &statusError{http.StatusUnsupportedMediaType, api.Invalidf("content type %q is not accepted", topology.Shorten(c.Header.Get("Content-Type"))).WithHint("send application/octet-stream")}
+		return &statusError{http.StatusUnsupportedMediaType, api.Invalidf("unsupported content type %q", topology.Shorten(c.Header.Get("Content-Type"))).WithHint("send application/octet-stream")}
 	}
 	var at [2]int64
 	for n, name := range []string{"offset", "size"} {
@@ -79,13 +79,12 @@ func (h *Handler) writeBlob(c call) error {
 	u, err := h.opts.Service.WriteBlob(c.principal, c.PathValue("digest"), at[0], at[1], body)
 	_ = rc.SetWriteDeadline(time.Now().Add(h.opts.WriteTimeout))
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return &statusError{http.StatusRequestTimeout, api.Invalidf("the blob did not go on for %s", h.opts.BodyTimeout)}
+		return &statusError{http.StatusRequestTimeout, api.Invalidf("the blob upload stalled for %s", h.opts.BodyTimeout)}
 	}
 	return answer(c, u, err)
 }
 
-// pacedReader gives each read its own time: a sender may be slow, but not stand
-// still.
+// pacedReader sets a deadline on each read, so a sender may be slow but must not stall.
 type pacedReader struct {
 	r       io.Reader
 	rc      *http.ResponseController
@@ -99,9 +98,9 @@ func (p *pacedReader) Read(b []byte) (int, error) {
 	return p.r.Read(b)
 }
 
-// BlobsOptions of a BlobsHandler.
+// BlobsOptions configures a BlobsHandler.
 type BlobsOptions struct {
-	// Upload tells how much is here of a blob, Open opens one that is whole.
+	// Upload reports how much of a blob is stored locally. Open opens a complete blob.
 	Upload func(digest string) api.BlobUpload
 	Open   func(digest string) (io.ReadSeekCloser, error)
 	// Member reports whether a node belongs to the cluster.
@@ -109,20 +108,19 @@ type BlobsOptions struct {
 	Logger *slog.Logger
 }
 
-// blobTimeout is how long a node may take for one piece of an answer.
+// blobTimeout is the timeout for each write of a response.
 const blobTimeout = 10 * time.Second
 
-// BlobsHandler serves the blobs of images to other nodes of the cluster, with the
-// paths and answers that a Handler has for them, and nothing else.
+// BlobsHandler serves only image blobs, to other nodes of the cluster. It uses the same paths and responses as Handler.
 type BlobsHandler struct {
 	opts BlobsOptions
 	mux  *http.ServeMux
 }
 
-// NewBlobsHandler checks the options.
+// NewBlobsHandler validates the options and returns a BlobsHandler.
 func NewBlobsHandler(o BlobsOptions) (*BlobsHandler, error) {
 	if o.Upload == nil || o.Open == nil || o.Member == nil {
-		return nil, errors.New("rest: Upload, Open and Member are needed")
+		return nil, errors.New("rest: Upload, Open and Member are required")
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -133,7 +131,7 @@ func NewBlobsHandler(o BlobsOptions) (*BlobsHandler, error) {
 	return h, nil
 }
 
-// ServeHTTP answers a node of the cluster, and refuses anybody else.
+// ServeHTTP serves requests from cluster nodes and rejects all others.
 func (h *BlobsHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := h.admit(r); err != nil {
 		writeError(w, r, err)
@@ -152,7 +150,7 @@ func (h *BlobsHandler) admit(r *http.Request) error {
 		return errors.Join(auth.ErrUnauthenticated, err)
 	}
 	if !h.opts.Member(peer.ID) {
-		return &api.Error{Kind: api.KindDenied, Message: "this node does not know node " + peer.ID + " as one of the cluster", Err: auth.ErrDenied}
+		return &api.Error{Kind: api.KindDenied, Message: "node " + peer.ID + " is not a known member of the cluster", Err: auth.ErrDenied}
 	}
 	return nil
 }
@@ -160,7 +158,7 @@ func (h *BlobsHandler) admit(r *http.Request) error {
 func (h *BlobsHandler) blob(w http.ResponseWriter, r *http.Request) {
 	digest := r.PathValue("digest")
 	if !workload.ValidDigest(digest) {
-		writeError(w, r, api.Invalidf("digest %q is not sha256: and 64 hex digits", topology.Shorten(digest)))
+		writeError(w, r, api.Invalidf("invalid digest %q: must be sha256: followed by 64 hex digits", topology.Shorten(digest)))
 		return
 	}
 	f, err := h.opts.Open(digest)
@@ -168,7 +166,7 @@ func (h *BlobsHandler) blob(w http.ResponseWriter, r *http.Request) {
 		writeError(w, r, err)
 		return
 	}
-	h.opts.Logger.Debug("a blob is sent to another node", "digest", digest, "from", r.RemoteAddr)
+	h.opts.Logger.Debug("sending blob to another node", "digest", digest, "from", r.RemoteAddr)
 	sendBlob(w, r, digest, f, blobTimeout)
 }
 
@@ -181,29 +179,27 @@ func (h *BlobsHandler) upload(w http.ResponseWriter, r *http.Request) {
 	writeBytes(w, http.StatusOK, "application/json", append(b, '\n'))
 }
 
-// saveBackup streams a backup. What goes wrong before the first byte is
-// answered; after that only breaking the stream off tells, and the checksum at
-// its end.
+// saveBackup streams a backup. An error before the first byte gets a normal error response. A later error aborts the
+// connection, and the trailing checksum is then missing.
 func (h *Handler) saveBackup(c call) error {
-	// Taking the snapshot has no bound but the caller's patience.
+	// Taking the snapshot has no timeout; the caller can cancel it.
 	rc := http.NewResponseController(c.w)
 	_ = rc.SetWriteDeadline(time.Time{})
 	b, err := h.opts.Service.SaveBackup(c.Context(), c.principal)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = b.Close() }() // only read
+	defer func() { _ = b.Close() }() // read-only
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	c.w.WriteHeader(http.StatusOK)
 	if _, err := b.Write(&pacedWriter{ResponseWriter: c.w, rc: rc, timeout: h.opts.WriteTimeout}); err != nil {
-		h.opts.Logger.Warn("a backup was broken off", "by", c.principal.String(), "from", c.RemoteAddr, "error", err)
+		h.opts.Logger.Warn("backup download aborted", "by", c.principal.String(), "from", c.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler)
 	}
 	return nil
 }
 
-// pacedWriter gives each write its own time: a reader may be slow, but not
-// stand still.
+// pacedWriter sets a deadline on each write, so a client may be slow but must not stall.
 type pacedWriter struct {
 	http.ResponseWriter
 	rc      *http.ResponseController

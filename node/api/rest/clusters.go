@@ -20,14 +20,13 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// rootHeader says that a request which one master passes on to another comes from root on its machine. Only a
-// master is believed.
+// rootHeader marks a forwarded request that came from root on the forwarding master. It is trusted only from masters.
 const rootHeader = "Piccolo-Root"
 
-// fromHeader says from where a request came that is passed on.
+// fromHeader carries the original source of a forwarded request.
 const fromHeader = "Piccolo-From"
 
-// passToLeader passes a request on if another master leads.
+// passToLeader forwards the request if another master is the leader.
 func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	if c.principal.Kind == auth.KindNode && c.principal.Role == topology.RoleMaster && c.Header.Get(rootHeader) != "" {
 		c.principal = auth.Local(c.principal.ID, c.principal.Role)
@@ -39,7 +38,7 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	if err != nil || leader.Address == "" {
 		return false, err
 	}
-	if c.principal.Kind == auth.KindNode { // it would ask there with this master's certificate
+	if c.principal.Kind == auth.KindNode { // the forwarded request would carry this master's certificate
 		if err := auth.Authorize(c.principal, auth.MastersTalk, auth.Cluster()); err != nil {
 			return false, err
 		}
@@ -50,7 +49,7 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	}
 	ctx, cancel := context.WithCancel(c.Context())
 	defer cancel()
-	go func() { // a connection to a leader that has lost its power would be silent for long
+	go func() { // a connection to a leader that lost power would hang for a long time
 		select {
 		case <-leader.Changed:
 			cancel()
@@ -60,7 +59,8 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	c.Request = c.WithContext(ctx)
 	relay(*c, leader.Via, func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "https", Host: leader.Address})
-		// "Connection: Authorization" has removed it, and without it the leader would take the request for this master's own.
+		// Restore the header in case "Connection: Authorization" removed it. Without it, the leader would treat the
+		// request as this master's own.
 		r.Out.Header["Authorization"] = r.In.Header["Authorization"]
 		if session != nil {
 			r.Out.Header.Set("Authorization", "Bearer "+session.Bearer.Reveal())
@@ -71,27 +71,27 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 		if c.principal.Kind == auth.KindLocal {
 			r.Out.Header.Set(rootHeader, "1")
 		}
-	}, "the master that leads")
+	}, "the leader")
 	return true, nil
 }
 
-// relay passes a request on, and the answer back. Both take the time that they need, once it is known who asks.
+// relay proxies a request. It removes the deadlines if the caller is authenticated.
 func relay(c call, via http.RoundTripper, rewrite func(*httputil.ProxyRequest), to string) {
 	if c.principal.Kind != "" {
 		rc := http.NewResponseController(c.w)
 		_, _ = rc.SetReadDeadline(time.Time{}), rc.SetWriteDeadline(time.Time{})
 	}
-	clear(c.w.Header()) // the answer has its own
+	clear(c.w.Header()) // the upstream response has its own headers
 	p := &httputil.ReverseProxy{
 		Transport: via, Rewrite: rewrite, FlushInterval: -1,
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
-			writeError(w, r, &api.Error{Kind: api.KindUnavailable, Message: "ask " + to + ": the connection was lost", Err: err, Hint: "try again in a moment"})
+			writeError(w, r, &api.Error{Kind: api.KindUnavailable, Message: "request to " + to + ": connection lost", Err: err, Hint: "try again in a moment"})
 		},
 	}
 	p.ServeHTTP(&relayWriter{c.w}, c.Request)
 }
 
-// relayWriter lets a connection that the other side has taken over stay for as long as it is used.
+// relayWriter exempts an upgraded connection from deadlines and eviction.
 type relayWriter struct{ http.ResponseWriter }
 
 func (w *relayWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
@@ -105,21 +105,21 @@ func (w *relayWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, buffered, conn.SetDeadline(time.Time{})
 }
 
-// askCluster passes a request on to the API of a child.
+// askCluster forwards a request to the API of a child cluster.
 func (h *Handler) askCluster(c call) error {
 	name := c.PathValue("cluster")
 	prefix := "/clusters/" + name
 	if !strings.HasPrefix(c.URL.Path, prefix+"/api/") {
-		return api.NotFoundf("there is nothing at %s", topology.Shorten(c.URL.Path)).WithHint("GET /clusters/%s/api/v1/status, for one", topology.Shorten(name))
+		return api.NotFoundf("path %s not found", topology.Shorten(c.URL.Path)).WithHint("use an API path such as GET /clusters/%s/api/v1/status", topology.Shorten(name))
 	}
 	if c.Header.Get("Upgrade") != "" {
-		return &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied, Message: "commands in containers run only by a login to the cluster itself", Hint: "`piccolo login` to a master of " + topology.Shorten(name)}
+		return &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied, Message: "running commands in containers requires a direct login to the cluster", Hint: "use `piccolo login` to log in to a master of " + topology.Shorten(name)}
 	}
 	to, user, err := h.opts.Service.ReachCluster(c.principal, name)
 	if err != nil {
 		return err
 	}
-	// The child never sees the credential, so it is checked here for as long as the answer lasts.
+	// The child never sees the credential, so keep rechecking it here until the response ends.
 	ctx, cancel := context.WithCancelCause(c.Context())
 	c.Request = c.WithContext(ctx)
 	var checking sync.WaitGroup
@@ -143,14 +143,14 @@ func (h *Handler) askCluster(c call) error {
 		r.Out.Header.Set(workload.UserHeader, user)
 		r.Out.Header.Set(fromHeader, api.Origin(c.Context()))
 		if rights := c.principal.Rights; rights != nil {
-			text, _ := json.Marshal(rights) // plain values
+			text, _ := json.Marshal(rights) // cannot fail
 			r.Out.Header.Set(workload.RightsHeader, string(text))
 		}
 	}, "cluster "+name)
 	return nil
 }
 
-// childAnswers keeps a child from acting in the console's origin: by a page of its own, or by a cookie.
+// childAnswers prevents a child cluster from running scripts or setting cookies in the console's origin.
 type childAnswers struct{ http.RoundTripper }
 
 func (t childAnswers) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -193,19 +193,19 @@ func (h *Handler) putClusterApp(c call) error {
 		return err
 	}
 	if name := c.PathValue("app"); a.App.Name != name {
-		return api.Invalidf("deploy %.80s: the app in the request is called %.80q", name, a.App.Name)
+		return api.Invalidf("deploy %.80s: the app in the request is named %.80q", name, a.App.Name)
 	}
 	st, err := h.opts.Service.PutClusterApp(c.Context(), c.principal, a)
 	return answer(c, st, err)
 }
 
-// clusterSession keeps the connection over which this cluster asks a child.
+// clusterSession holds the connection over which this cluster sends requests to a child.
 func (h *Handler) clusterSession(c call) error {
 	_, credential, _ := strings.Cut(c.Header.Get("Authorization"), " ")
 	if credential == "" {
-		return fmt.Errorf("%w: a child cluster needs a token or a client certificate", auth.ErrUnauthenticated)
+		return fmt.Errorf("%w: a child cluster requires a token or a client certificate", auth.ErrUnauthenticated)
 	}
-	if err := c.mayUpgrade(workload.ClusterProtocol, "a cluster"); err != nil {
+	if err := c.mayUpgrade(workload.ClusterProtocol, "a cluster session"); err != nil {
 		return err
 	}
 	id := c.PathValue("cluster")
@@ -232,18 +232,18 @@ func (h *Handler) clusterSession(c call) error {
 	return nil
 }
 
-// quiet ends the kernel's own probes, which cost more than those of HTTP/2 on a link that is paid by volume.
+// quiet disables TCP keepalives, which cost more than HTTP/2 pings on a metered link.
 func quiet(conn net.Conn) {
 	if t, ok := conn.(*tls.Conn); ok {
 		if counted, ok := t.NetConn().(*countedConn); ok {
 			if tcp, ok := counted.Conn.(*net.TCPConn); ok {
-				_ = tcp.SetKeepAlive(false) // it works with them, too
+				_ = tcp.SetKeepAlive(false) // best effort
 			}
 		}
 	}
 }
 
-// bufferedConn has what was read already at its front.
+// bufferedConn is a connection whose reads return already buffered data first.
 type bufferedConn struct {
 	net.Conn
 	r *bufio.Reader
@@ -251,11 +251,11 @@ type bufferedConn struct {
 
 func (c *bufferedConn) Read(b []byte) (int, error) { return c.r.Read(b) }
 
-// endClusterSession lets a child go that says so itself.
+// endClusterSession removes a child cluster at its own request.
 func (h *Handler) endClusterSession(c call) error {
 	_, credential, _ := strings.Cut(c.Header.Get("Authorization"), " ")
 	if credential == "" {
-		return fmt.Errorf("%w: a child cluster needs a token or a client certificate", auth.ErrUnauthenticated)
+		return fmt.Errorf("%w: a child cluster requires a token or a client certificate", auth.ErrUnauthenticated)
 	}
 	return noContent(c, h.opts.Service.DismissCluster(c.Context(), c.PathValue("cluster"), auth.Secret(credential)))
 }

@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// consoleRoutes are those that only a browser needs.
+// consoleRoutes returns the routes that only browsers use.
 func (h *Handler) consoleRoutes() []route {
 	return []route{
 		{method: "POST", path: console.SessionPath, open: true, do: h.openSession},
@@ -26,7 +26,7 @@ func (h *Handler) consoleRoutes() []route {
 	}
 }
 
-// serveConsole adds the console's files, which are no part of the API.
+// serveConsole registers the console's static files, which are not part of the API.
 func (h *Handler) serveConsole() {
 	h.mux.Handle("GET "+console.Path, console.NewFiles(console.Options{CA: h.opts.CA, Masters: h.opts.Service.MasterOrigins}))
 	for _, pattern := range []string{"GET /{$}", "GET /ui"} {
@@ -38,7 +38,8 @@ func (h *Handler) sessions() console.Sessions {
 	return console.Sessions{Sealer: h.opts.Sealer, Now: h.opts.Service.Now}
 }
 
-// session is that of the request's cookie; nil where it has none, not its proof, or a bearer token, which counts instead.
+// session returns the session in the request's cookie. It returns nil if there is no cookie, if the proof does not
+// match, or if the request has a bearer token, which takes precedence.
 func (h *Handler) session(r *http.Request) (*console.Session, error) {
 	cookie, err := r.Cookie(console.CookieName)
 	if err != nil || h.opts.Sealer == nil || len(r.Header.Values("Authorization")) > 0 {
@@ -51,7 +52,7 @@ func (h *Handler) session(r *http.Request) (*console.Session, error) {
 	return &s, nil
 }
 
-// holder finds whose session s is now.
+// holder authenticates the credential in s and returns its principal.
 func (h *Handler) holder(r *http.Request, s console.Session) (auth.Principal, error) {
 	p, err := h.opts.Authenticate(r.Context(), s.Bearer.Reveal())
 	switch {
@@ -73,7 +74,7 @@ func (h *Handler) openSession(c call) error {
 		return err
 	}
 	if h.opts.Sealer == nil {
-		return api.Unavailablef("sign in: this node is no master").WithHint("open the console of a master")
+		return api.Unavailablef("sign in: this node is not a master").WithHint("open the console on a master")
 	}
 	s, err := h.newSession(c, r)
 	if err != nil {
@@ -87,12 +88,12 @@ func (h *Handler) openSession(c call) error {
 	return h.answerSession(c, &s)
 }
 
-// newSession checks the one credential of r.
+// newSession verifies the credential in r, which must contain exactly one.
 func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, error) {
 	service := h.opts.Service
 	switch given := slices.DeleteFunc([]string{r.Token, r.Ticket, r.Name + r.Password}, func(s string) bool { return s == "" }); {
 	case len(given) != 1:
-		return console.Session{}, api.Invalidf("sign in: give either a token, or a name and a password")
+		return console.Session{}, api.Invalidf("sign in: provide either a token, or a name and a password")
 	case r.Ticket != "":
 		return h.sessions().OpenTicket(r.Ticket)
 	case r.Token == "":
@@ -106,9 +107,9 @@ func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, erro
 	p, err := h.opts.Authenticate(c.Context(), token.Reveal())
 	switch {
 	case errors.Is(err, auth.ErrTokenExpired):
-		return console.Session{}, console.Ended("the token has expired", strings.Replace(console.ClockHint(service.Now()), "again", "with another one", 1))
+		return console.Session{}, console.Ended("the token has expired", strings.Replace(console.ClockHint(service.Now()), "again", "with another token", 1))
 	case errors.Is(err, auth.ErrUnauthenticated):
-		return console.Session{}, console.Ended("this cluster does not know the token: it was removed, or is another cluster's", tokenHint)
+		return console.Session{}, console.Ended("unknown token: it was removed, or belongs to another cluster", tokenHint)
 	case err != nil:
 		return console.Session{}, err
 	}
@@ -116,7 +117,7 @@ func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, erro
 	return console.Session{Bearer: auth.Secret(token.Reveal()), Until: service.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second)}, nil
 }
 
-const tokenHint = "`sudo piccolo key create NAME --role admin` on a master makes one"
+const tokenHint = "run `sudo piccolo key create NAME --role admin` on a master to create a token"
 
 func (h *Handler) showSession(c call) error {
 	s, err := h.session(c.Request)
@@ -134,16 +135,15 @@ func (h *Handler) answerSession(c call, s *console.Session) error {
 	return answer(c, out, err)
 }
 
-// closeSession is open to anybody: a cookie whose session has ended must be removable, too.
+// closeSession needs no authentication, so that the cookie of an expired session can be removed.
 func (h *Handler) closeSession(c call) error {
 	http.SetCookie(c.w, console.NoCookie())
 	return noContent(c, nil)
 }
 
-// checkOrigin refuses what a web page of another origin makes a browser send, and that changes something or opens a
-// WebSocket.
+// checkOrigin rejects cross-origin browser requests that change something or open a WebSocket.
 func (h *Handler) checkOrigin(r *http.Request) error {
-	if r.Header.Get("Upgrade") != "" { // a GET, which the check would let pass
+	if r.Header.Get("Upgrade") != "" { // check as a POST, because a GET would always pass
 		r = &http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}
 	}
 	err := h.browser.Check(r)
@@ -151,11 +151,11 @@ func (h *Handler) checkOrigin(r *http.Request) error {
 	if err == nil || h.opts.Service.Knowledge.Topology().Config.Trusts(origin) {
 		return nil
 	}
-	return &api.Error{Kind: api.KindDenied, Message: "a web page of another origin may not call this API", Err: err,
+	return &api.Error{Kind: api.KindDenied, Message: "cross-origin requests are not allowed", Err: err,
 		Hint: fmt.Sprintf("if %q is your reverse proxy, add it to trusted_origins with `piccolo topology apply`", topology.Shorten(origin))}
 }
 
-// dropBrowserHeaders is for a request that is passed on to another host, when its origin and cookie are checked.
+// dropBrowserHeaders removes the cookie and origin headers from a request that has been checked and is being forwarded.
 func dropBrowserHeaders(h http.Header) {
 	for _, name := range []string{"Cookie", console.ProofHeader, "Origin", "Sec-Fetch-Site"} {
 		h.Del(name)

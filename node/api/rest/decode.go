@@ -24,21 +24,19 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Bounds of a request's body.
+// Limits on request bodies.
 const (
-	// maxBody and maxRegistration in bytes.
+	// maxBody and maxRegistration are in bytes.
 	maxBody         = 1 << 20
 	maxRegistration = 256 << 10
-	// maxDepth of objects and arrays in each other. What is asked for needs 3.
+	// maxDepth limits the nesting of objects and arrays. Valid requests need 3 levels.
 	maxDepth = 32
-	// maxObjects of a body. Each can take a kilobyte of memory, though it has two
-	// bytes in the body.
+	// maxObjects limits the objects in a body. An object of two bytes can use a kilobyte of memory when decoded.
 	maxObjects = 10_000
 )
 
-// decodeJSON reads the body into into, a pointer to a struct. It refuses more
-// than encoding/json does: unknown, misspelt and repeated fields, deep nesting,
-// NUL, and anything after the object.
+// decodeJSON decodes the body into a pointer to a struct. It is stricter than encoding/json: it rejects unknown,
+// misspelled and duplicate fields, deep nesting, NUL characters and trailing data.
 func decodeJSON(c call, into any) error {
 	body, err := readBody(c, maxBody, "application/json")
 	if err != nil {
@@ -57,13 +55,13 @@ func unmarshal(body []byte, into any) error {
 	return nil
 }
 
-// readBody reads the whole body, within its limits of size and time.
+// readBody reads the whole body, subject to the size and time limits.
 func readBody(c call, limit int64, types ...string) ([]byte, error) {
 	header := c.Header.Get("Content-Type")
 	media, params, err := mime.ParseMediaType(header)
 	if charset := params["charset"]; err != nil || !slices.Contains(types, media) || (charset != "" && !strings.EqualFold(charset, "utf-8")) {
 		return nil, &statusError{http.StatusUnsupportedMediaType,
-			api.Invalidf("content type %q is not accepted", topology.Shorten(header)).WithHint("send %s", strings.Join(types, " or "))}
+			api.Invalidf("unsupported content type %q", topology.Shorten(header)).WithHint("send %s", strings.Join(types, " or "))}
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(c.w, c.Body, limit))
 	var tooLarge *http.MaxBytesError
@@ -71,20 +69,19 @@ func readBody(c call, limit int64, types ...string) ([]byte, error) {
 	case errors.As(err, &tooLarge):
 		return nil, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the body is larger than %d bytes", limit)}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, &statusError{http.StatusRequestTimeout, api.Invalidf("the body did not arrive in time")}
+		return nil, &statusError{http.StatusRequestTimeout, api.Invalidf("timed out reading the body")}
 	case err != nil:
-		return nil, api.Invalidf("the body could not be read: %w", err)
+		return nil, api.Invalidf("cannot read the body: %w", err)
 	}
-	// The answer may take longer than the body was allowed to.
+	// The read deadline must not cut off a slow response.
 	_ = http.NewResponseController(c.w).SetReadDeadline(time.Time{})
 	if len(bytes.TrimSpace(body)) == 0 {
-		return nil, api.Invalidf("the body is empty: a JSON object is expected")
+		return nil, api.Invalidf("the body is empty: expected a JSON object")
 	}
 	return body, nil
 }
 
-// checkJSON looks at body as one JSON object for a struct of type t; nil t
-// knows no fields and accepts all.
+// checkJSON validates body as a single JSON object for a struct of type t. If t is nil, any fields are accepted.
 func checkJSON(body []byte, t reflect.Type) error {
 	if !utf8.Valid(body) {
 		return api.Invalidf("the body is not valid UTF-8")
@@ -103,31 +100,28 @@ func checkJSON(body []byte, t reflect.Type) error {
 		return err
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return api.Invalidf("the body goes on after its JSON object, at byte %d", dec.InputOffset())
+		return api.Invalidf("unexpected data after the JSON object at byte %d", dec.InputOffset())
 	}
 	return nil
 }
 
-// walker goes through a JSON document and, beside it, through the type that
-// it is for.
+// walker traverses a JSON document together with its target type.
 type walker struct {
 	dec *json.Decoder
-	// known are the fields of the structs so far: a body can have a hundred thousand
-	// of one.
+	// known caches the fields of each struct type, since a body can contain very many values of one type.
 	known map[reflect.Type]structFields
-	// objects there are so far.
+	// objects counts the objects seen so far.
 	objects int
 }
 
-// structFields are the names that an object of a type may have, and the type of each.
+// structFields holds the JSON field names of a struct and their types.
 type structFields struct {
 	names []string
 	types map[string]reflect.Type
 }
 
-// value checks the next value.
 func (w *walker) value(t reflect.Type, path string, depth int) error {
-	if of := indirect(t); of != nil && of.Kind() == reflect.Struct { // null takes as much
+	if of := indirect(t); of != nil && of.Kind() == reflect.Struct { // null uses as much memory as an object
 		if w.objects++; w.objects > maxObjects {
 			return api.Invalidf("field %s: more than %d objects in one request", topology.Shorten(path), maxObjects)
 		}
@@ -163,7 +157,7 @@ func (w *walker) value(t reflect.Type, path string, depth int) error {
 	return nil
 }
 
-// object checks the rest of an object whose brace has been read.
+// object validates an object after its opening brace.
 func (w *walker) object(t reflect.Type, path string, depth int) error {
 	if depth > maxDepth {
 		return tooDeep(path)
@@ -181,12 +175,12 @@ func (w *walker) object(t reflect.Type, path string, depth int) error {
 		case strings.ContainsRune(key, 0):
 			return api.Invalidf("field %q contains a NUL character", at)
 		case seen[key]:
-			return api.Invalidf("field %q is there twice", at)
+			return api.Invalidf("duplicate field %q", at)
 		}
 		seen[key] = true
 		next, ok := of(key)
 		if !ok {
-			return api.Invalidf("unknown field %q", at).WithHint("known: %s", strings.Join(known, ", "))
+			return api.Invalidf("unknown field %q", at).WithHint("valid fields: %s", strings.Join(known, ", "))
 		}
 		if err := w.value(next, at, depth); err != nil {
 			return err
@@ -200,8 +194,8 @@ func tooDeep(path string) error {
 	return api.Invalidf("field %s is nested deeper than %d levels", topology.Shorten(path), maxDepth)
 }
 
-// fields returns the names that an object of type t may have and the type of
-// each; what is not a struct may have any.
+// fields returns the field names of t and a function that looks up their types. Types other than structs accept any
+// name.
 func (w *walker) fields(t reflect.Type) ([]string, func(string) (reflect.Type, bool)) {
 	t = indirect(t)
 	switch {
@@ -231,8 +225,7 @@ func fieldsOf(t reflect.Type) structFields {
 	return out
 }
 
-// indirect follows pointers. A type that reads its own JSON has no fields
-// that are known here.
+// indirect dereferences pointer types. It returns nil for a type with a custom unmarshaler, whose fields are unknown.
 func indirect(t reflect.Type) reflect.Type {
 	for t != nil && t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -247,7 +240,7 @@ func indirect(t reflect.Type) reflect.Type {
 	return t
 }
 
-// explainJSON turns an error of encoding/json into words without Go's types.
+// explainJSON converts an encoding/json error to a message that does not mention Go types.
 func explainJSON(err error) error {
 	var syntax *json.SyntaxError
 	var mismatch *json.UnmarshalTypeError
@@ -258,18 +251,18 @@ func explainJSON(err error) error {
 	case errors.As(err, &syntax):
 		return api.Invalidf("the body is not valid JSON: %s, at byte %d", syntax, syntax.Offset)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return api.Invalidf("the body is not valid JSON: it ends in the middle")
+		return api.Invalidf("the body is not valid JSON: unexpected end of input")
 	case errors.As(err, &notBase64):
-		return api.Invalidf("the content is not in base64").WithHint("`base64 -w0 FILE` writes it so")
-	case errors.As(err, &mismatch) && mismatch.Field == "": // the fields of a map have no names for Go
-		return api.Invalidf("a value cannot be %s: %s is expected", given(mismatch.Value), wanted(mismatch.Type))
+		return api.Invalidf("the content is not valid base64").WithHint("encode it with `base64 -w0 FILE`")
+	case errors.As(err, &mismatch) && mismatch.Field == "": // encoding/json reports no field name for map values
+		return api.Invalidf("a value cannot be %s: expected %s", given(mismatch.Value), wanted(mismatch.Type))
 	case errors.As(err, &mismatch):
-		return api.Invalidf("field %q cannot be %s: %s is expected", mismatch.Field, given(mismatch.Value), wanted(mismatch.Type))
+		return api.Invalidf("field %q cannot be %s: expected %s", mismatch.Field, given(mismatch.Value), wanted(mismatch.Type))
 	}
-	return api.Invalidf("the body is not valid: %w", err)
+	return api.Invalidf("invalid body: %w", err)
 }
 
-// given is encoding/json's word for a value, with its article.
+// given adds an article to encoding/json's description of a value.
 func given(value string) string {
 	if value == "object" || value == "array" {
 		return "an " + value
@@ -291,10 +284,10 @@ func wanted(t reflect.Type) string {
 	case reflect.Struct, reflect.Map:
 		return "an object"
 	}
-	return "a whole number within bounds"
+	return "an integer in the valid range"
 }
 
-// decodePatch reads a JSON merge patch (RFC 7396) of a node.
+// decodePatch decodes a JSON merge patch (RFC 7396) for a node.
 func decodePatch(c call) (api.NodePatch, error) {
 	body, err := readBody(c, maxBody, "application/merge-patch+json", "application/json")
 	if err != nil {
@@ -308,8 +301,7 @@ func parsePatch(body []byte) (api.NodePatch, error) {
 	if err := unmarshal(body, &patch); err != nil {
 		return api.NodePatch{}, err
 	}
-	// In a merge patch null takes a field away, which Go's nil cannot tell
-	// from a field that is absent.
+	// In a merge patch, null removes a field. The decoded struct cannot distinguish null from an absent field.
 	var raw map[string]json.RawMessage
 	if err := json.Unmarshal(body, &raw); err != nil {
 		return api.NodePatch{}, explainJSON(err)
@@ -332,14 +324,14 @@ func parsePatch(body []byte) (api.NodePatch, error) {
 	return patch, nil
 }
 
-// registerPath is open to anybody: the request carries its own credential.
+// registerPath needs no authentication, because the request body carries the credential.
 const registerPath = "/api/v1/nodes/register"
 
-// clusterPath is the same for a whole cluster.
+// clusterPath is the equivalent of registerPath for a child cluster.
 const clusterPath = "/api/v1/clusters/register"
 
-// register lets a node in. Request and answer are the messages of the gRPC
-// call RegisterNode in protobuf's JSON with the names of the proto file.
+// register admits a node. The request and response are the messages of the RegisterNode gRPC call, encoded as protobuf
+// JSON with the field names of the proto file.
 func (h *Handler) register(c call) error {
 	body, err := readBody(c, maxRegistration, "application/json")
 	if err != nil {
@@ -359,12 +351,12 @@ func (h *Handler) register(c call) error {
 	}
 	b, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(piccolov1.FromAdmission(admission))
 	if err != nil {
-		return fmt.Errorf("write answer: %w", err)
+		return fmt.Errorf("encode response: %w", err)
 	}
-	// protojson varies its spaces on purpose.
+	// protojson deliberately randomizes its whitespace.
 	var out bytes.Buffer
 	if err := json.Compact(&out, b); err != nil {
-		return fmt.Errorf("write answer: %w", err)
+		return fmt.Errorf("encode response: %w", err)
 	}
 	out.WriteByte('\n')
 	writeBytes(c.w, http.StatusOK, "application/json", out.Bytes())
@@ -377,9 +369,9 @@ func parseRegistration(body []byte) (*piccolov1.NodeRegistrationRequest, error) 
 	}
 	request := new(piccolov1.NodeRegistrationRequest)
 	if err := protojson.Unmarshal(body, request); err != nil {
-		// The text begins with "proto:" and one of two kinds of space.
+		// The message begins with "proto:" and either a normal or a non-breaking space.
 		text := strings.TrimLeft(strings.TrimPrefix(err.Error(), "proto:"), " \u00a0")
-		return nil, api.Invalidf("the body is not a registration: %s", strings.ReplaceAll(text, "\u00a0", " "))
+		return nil, api.Invalidf("invalid registration request: %s", strings.ReplaceAll(text, "\u00a0", " "))
 	}
 	return request, nil
 }

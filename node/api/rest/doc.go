@@ -1,13 +1,10 @@
-// Package rest serves Piccolo's API over HTTP: JSON in snake_case, problem
-// documents for errors (RFC 9457), a watch stream of server-sent events, and
-// the OpenAPI document that describes all of it.
+// Package rest serves Piccolo's API over HTTP: JSON in snake_case, problem documents for errors (RFC 9457), a watch
+// stream of server-sent events, and the OpenAPI document.
 //
-// A Handler translates between HTTP and package api and decides nothing
-// itself but who asks. A Server is the one TLS port that carries REST and
-// gRPC, and the socket for root on the machine; it holds the bounds that keep
-// a board alive whatever talks to it. Only package node uses this package.
+// A Handler authenticates the caller and translates between HTTP and package api, which makes all other decisions. A
+// Server runs the TLS port shared by REST and gRPC, and the local socket for root. It enforces the limits that keep
+// clients from overloading a board.
 //
-// A request is believed for a client certificate, a bearer token, the console's
-// cookie or the socket that it came through. A web page of another origin can
-// change nothing.
+// A request is authenticated by a client certificate, a bearer token, the console cookie or the local socket.
+// Cross-origin browser requests cannot change anything.
 package rest

@@ -16,8 +16,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// exec runs a command in a container. The connection is no longer HTTP's then,
-// and both ends send frames over it: see package stream.
+// exec runs a command in a container. It upgrades the connection from HTTP to the framed protocol of package stream.
 func (h *Handler) exec(c call) error {
 	if err := c.mayUpgrade(wire.Protocol, "a command"); err != nil {
 		return err
@@ -35,7 +34,7 @@ func (h *Handler) exec(c call) error {
 	}
 	conn, buffered, err := h.upgrade(c, wire.Protocol, nil)
 	if err != nil {
-		_ = node.Close() // it was never used
+		_ = node.Close() // never used
 		return err
 	}
 	asker := wire.Frames(conn, buffered)
@@ -54,11 +53,11 @@ func (h *Handler) exec(c call) error {
 	})
 	cancel(nil)
 	<-watched
-	h.opts.Logger.Debug("a command has ended", "by", c.principal.String(), "from", c.RemoteAddr, "error", err)
+	h.opts.Logger.Debug("exec ended", "by", c.principal.String(), "from", c.RemoteAddr, "error", err)
 	return nil
 }
 
-// mayExec is asked again and again while the command of a call runs.
+// mayExec returns the authorization check that is repeated while a command runs.
 func (h *Handler) mayExec(c call) func(auth.Principal) error {
 	return func(p auth.Principal) error {
 		n, err := h.opts.Service.Node(api.AllowStale(c.Context()), p, c.PathValue("id"))
@@ -69,29 +68,29 @@ func (h *Handler) mayExec(c call) func(auth.Principal) error {
 	}
 }
 
-// mayUpgrade refuses a request that does not offer its connection for a protocol.
+// mayUpgrade rejects a request that does not ask to upgrade to protocol.
 func (c call) mayUpgrade(protocol, what string) error {
 	if c.ProtoMajor == 1 && strings.EqualFold(c.Header.Get("Upgrade"), protocol) {
 		return nil
 	}
 	c.w.Header().Set("Upgrade", protocol)
-	return &statusError{http.StatusUpgradeRequired, api.Invalidf("%s needs a connection of its own", what).
-		WithHint("ask over HTTP/1.1 with `Connection: Upgrade` and `Upgrade: %s`", protocol)}
+	return &statusError{http.StatusUpgradeRequired, api.Invalidf("%s requires a connection upgrade", what).
+		WithHint("use HTTP/1.1 with `Connection: Upgrade` and `Upgrade: %s`", protocol)}
 }
 
-// upgrade takes the connection over from HTTP. What is read of it comes from the reader.
+// upgrade hijacks the connection and switches protocols. The caller must read from the returned reader.
 func (h *Handler) upgrade(c call, protocol string, head http.Header) (net.Conn, *bufio.Reader, error) {
 	conn, buffered, err := http.NewResponseController(c.w).Hijack()
 	if err != nil {
-		return nil, nil, fmt.Errorf("take over the connection: %w", err)
+		return nil, nil, fmt.Errorf("upgrade the connection: %w", err)
 	}
 	if rec, ok := c.w.(*recorder); ok {
 		rec.status = http.StatusSwitchingProtocols
 	}
-	if err = conn.SetDeadline(time.Time{}); err == nil { // a terminal may be quiet for ever
+	if err = conn.SetDeadline(time.Time{}); err == nil { // a terminal may be idle indefinitely
 		var answer bytes.Buffer
 		fmt.Fprintf(&answer, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n", protocol)
-		_ = head.Write(&answer) // a buffer takes everything
+		_ = head.Write(&answer) // writing to a buffer cannot fail
 		answer.WriteString("\r\n")
 		_, err = answer.WriteTo(conn)
 	}

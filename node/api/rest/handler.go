@@ -32,44 +32,41 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// HandlerOptions of a Handler.
+// HandlerOptions configures a Handler.
 type HandlerOptions struct {
-	// Service does what is asked.
+	// Service implements the operations.
 	Service *api.Service
-	// Hub is what the watch stream and the list of events tell.
+	// Hub provides the watch stream and the event list.
 	Hub *feed.Hub
-	// Authenticate says who holds an API token.
+	// Authenticate resolves an API token to its principal.
 	Authenticate Authenticate
-	// Sealer seals the console's cookies; without it there are none.
+	// Sealer encrypts console cookies. If nil, cookies are disabled.
 	Sealer console.Sealer
-	// CA is the certificate that the console offers to browsers, in PEM.
+	// CA is the PEM certificate that the console offers for download.
 	CA []byte
-	// Uploads reads the Compose files that the console uploads; without it none are deployed.
+	// Uploads parses Compose files uploaded from the console. If nil, uploads are disabled.
 	Uploads *deploy.Reader
-	// Ready returns the reasons why the node is not ready to serve; none when
-	// it is. Always ready where nil.
+	// Ready returns the reasons why the node is not ready to serve, if any. If nil, the node is always ready.
 	Ready func() []string
-	// Leader finds the master that leads. It fails where none is known. Nil: this node is the only master.
+	// Leader returns the current leader, or an error if it is unknown. If nil, this node is the only master.
 	Leader func() (Leader, error)
-	// Metrics is what /metrics tells; without it there is no /metrics.
+	// Metrics is the source for /metrics. If nil, /metrics is disabled.
 	Metrics prometheus.Gatherer
-	// Heartbeat is how often a quiet watch stream gives a sign of life, and
-	// how often its credential is checked again. Default 15 s.
+	// Heartbeat is the interval for keepalives on an idle watch stream, and for rechecking its credential. The default
+	// is 15s.
 	Heartbeat time.Duration
-	// WriteTimeout is how long a reader may take for one piece of an answer.
-	// Default 10 s.
+	// WriteTimeout is the timeout for each write of a response. The default is 10s.
 	WriteTimeout time.Duration
-	// BodyTimeout is how long a request's body may take to arrive. Default
-	// 10 s.
+	// BodyTimeout is the timeout for reading a request body. The default is 10s.
 	BodyTimeout time.Duration
 	Logger      *slog.Logger
 }
 
-// Leader is the way to the master that leads; zero on that one.
+// Leader describes how to reach the leader. It is the zero value on the leader itself.
 type Leader struct {
 	Address string // host:port
 	Via     http.RoundTripper
-	// Changed is closed when another one leads.
+	// Changed is closed when the leader changes.
 	Changed <-chan struct{}
 }
 
@@ -94,11 +91,11 @@ func (o HandlerOptions) withDefaults() HandlerOptions {
 func (o HandlerOptions) validate() error {
 	switch {
 	case o.Service == nil:
-		return errors.New("rest: Service is missing")
+		return errors.New("rest: Service is required")
 	case o.Hub == nil:
-		return errors.New("rest: Hub is missing")
+		return errors.New("rest: Hub is required")
 	case o.Authenticate == nil:
-		return errors.New("rest: Authenticate is missing")
+		return errors.New("rest: Authenticate is required")
 	case o.Heartbeat < 0, o.WriteTimeout < 0, o.BodyTimeout < 0:
 		return errors.New("rest: Heartbeat, WriteTimeout and BodyTimeout must not be negative")
 	}
@@ -113,7 +110,7 @@ type Handler struct {
 	metrics http.Handler
 }
 
-// NewHandler checks the options.
+// NewHandler validates the options and returns a Handler.
 func NewHandler(o HandlerOptions) (*Handler, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -130,31 +127,29 @@ func NewHandler(o HandlerOptions) (*Handler, error) {
 	return h, nil
 }
 
-// call is one request together with who makes it.
+// call is a request with its response writer and authenticated caller.
 type call struct {
 	*http.Request
 	w         http.ResponseWriter
 	principal auth.Principal
 }
 
-// route is one line of the API.
+// route is one API endpoint.
 type route struct {
 	method, path string
-	// query are the parameters of a route that changes something; it refuses others.
+	// query lists the allowed parameters of a mutating route. Others are rejected.
 	query []string
-	// leader routes need what only the leader knows: another master passes them on.
+	// leader routes need state that only the leader has, so other masters forward them.
 	leader bool
-	// relays: it passes requests on as they are, with any parameters.
+	// relays routes forward requests unchanged and accept any parameters.
 	relays bool
-	// open routes serve anybody, without looking at a credential; all others
-	// need one.
+	// open routes skip authentication.
 	open bool
-	// do answers the call, or returns an error and has answered nothing.
+	// do either writes the response, or returns an error without writing anything.
 	do func(call) error
 }
 
-// ServeHTTP answers one request. Whatever goes wrong is answered with a
-// problem document, a panic too.
+// ServeHTTP handles a request. All errors, including panics, are returned as problem documents.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	rec := &recorder{ResponseWriter: w}
 	began := time.Now()
@@ -162,7 +157,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if p := recover(); p != nil {
 			h.panicked(rec, r, p)
 		}
-		// The query is left out: it may hold what is nobody's business.
+		// Do not log the query, which may contain sensitive data.
 		h.opts.Logger.Debug("request", "method", r.Method, "path", r.URL.Path, "status", rec.status,
 			"bytes", rec.bytes, "took", time.Since(began), "from", r.RemoteAddr, "by", rec.principal)
 	}()
@@ -181,8 +176,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.mux.ServeHTTP(rec, r)
 }
 
-// limitTime bounds how long body and answer may take. The server sets both
-// back before the connection's next request.
+// limitTime sets the read and write deadlines. The server resets both before the next request on the connection.
 func (h *Handler) limitTime(w http.ResponseWriter, r *http.Request) {
 	rc := http.NewResponseController(w)
 	_ = rc.SetWriteDeadline(time.Now().Add(h.opts.BodyTimeout + 3*h.opts.WriteTimeout))
@@ -191,7 +185,7 @@ func (h *Handler) limitTime(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve finds out who calls, and lets the route answer.
+// serve returns a handler that authenticates the caller and runs the route.
 func (h *Handler) serve(route route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c := call{Request: r.WithContext(api.WithOrigin(r.Context(), h.origin(r))), w: w}
@@ -201,8 +195,8 @@ func (h *Handler) serve(route route) http.Handler {
 				writeError(w, r, err)
 				return
 			}
-			if p.Kind == auth.KindAnonymous { // before its body is read
-				writeError(w, r, fmt.Errorf("%w: %s %s needs a token or a client certificate", auth.ErrUnauthenticated, route.method, route.path))
+			if p.Kind == auth.KindAnonymous { // reject before reading the body
+				writeError(w, r, fmt.Errorf("%w: %s %s requires a token or a client certificate", auth.ErrUnauthenticated, route.method, route.path))
 				return
 			}
 			c.principal = p
@@ -226,7 +220,7 @@ func (h *Handler) serve(route route) http.Handler {
 			w.Header().Set(api.AsOfHeader, asOf.UTC().Format(time.RFC3339Nano))
 		}
 		if err := route.do(c); err != nil {
-			if r.Method == http.MethodGet { // changes are audited where they are made
+			if r.Method == http.MethodGet { // the service audits mutations itself
 				h.opts.Service.RecordRefusal(c.Context(), c.principal, r.URL.Path, err)
 			}
 			writeError(w, r, err)
@@ -234,7 +228,8 @@ func (h *Handler) serve(route route) http.Handler {
 	})
 }
 
-// origin is from where a request comes, for the audit. Only a master is believed when it says so of another.
+// origin returns the source of a request for the audit log. fromHeader is trusted only from a master or the parent
+// cluster.
 func (h *Handler) origin(r *http.Request) string {
 	if _, local := r.Context().Value(localKey{}).(localAddr); local {
 		return h.opts.Service.Self.Status().Name
@@ -249,27 +244,27 @@ func (h *Handler) origin(r *http.Request) string {
 			}
 		}
 	}
-	host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for none
+	host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty if there is no address
 	return host
 }
 
-// sameRights fails if the credential of a call that lasts has other rights now than at its beginning.
+// sameRights fails if the caller's rights have changed since a long-running call started.
 func (c call) sameRights(now auth.Principal) error {
 	if !reflect.DeepEqual(now.Rights, c.principal.Rights) {
-		return fmt.Errorf("%w: %s has other rights now: ask again", auth.ErrDenied, now)
+		return fmt.Errorf("%w: the rights of %s have changed: retry the request", auth.ErrDenied, now)
 	}
 	return nil
 }
 
-// checkQuery refuses a parameter that a change does not know: dryrun for dry_run would
-// make the change.
+// checkQuery rejects unknown parameters on a mutating request. Otherwise a typo such as dryrun for dry_run would apply
+// the change.
 func (route route) checkQuery(r *http.Request) error {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead || route.relays {
 		return nil
 	}
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return api.Invalidf("the parameters cannot be read: %w", err)
+		return api.Invalidf("invalid query parameters: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if slices.Contains(route.query, name) {
@@ -285,12 +280,12 @@ func (route route) checkQuery(r *http.Request) error {
 		if len(route.query) == 0 {
 			return refusal.WithHint("%s %s has no parameters", route.method, route.path)
 		}
-		return refusal.WithHint("known: %s", strings.Join(route.query, ", "))
+		return refusal.WithHint("valid parameters: %s", strings.Join(route.query, ", "))
 	}
 	return nil
 }
 
-// readStale reads how new the answer has to be. Only what is read can be old.
+// readStale applies the stale parameter, which only reads support.
 func (c *call) readStale() error {
 	if c.Method != http.MethodGet && c.Method != http.MethodHead {
 		return nil
@@ -302,39 +297,37 @@ func (c *call) readStale() error {
 	return err
 }
 
-// panicked answers without a word of the inside; the log has it.
+// panicked logs a panic and responds without revealing any details.
 func (h *Handler) panicked(w *recorder, r *http.Request, p any) {
 	if p == http.ErrAbortHandler {
 		panic(p)
 	}
 	h.opts.Logger.Error("request panicked", "method", r.Method, "path", r.URL.Path, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 	if w.status != 0 {
-		// The answer has begun: only breaking it off tells that it is wrong.
+		// Headers are already sent, so abort the connection.
 		panic(http.ErrAbortHandler)
 	}
-	writeError(w, r, &api.Error{Kind: api.KindInternal, Message: "the request failed by a fault of piccolo itself"})
+	writeError(w, r, &api.Error{Kind: api.KindInternal, Message: "internal server error"})
 }
 
-// json answers with v.
 func (c call) json(status int, v any) error {
 	b, err := api.JSON(v)
 	if err != nil {
-		return fmt.Errorf("write answer: %w", err)
+		return fmt.Errorf("encode response: %w", err)
 	}
 	writeBytes(c.w, status, "application/json", append(b, '\n'))
 	return nil
 }
 
-// writeBytes answers with b as it is.
 func writeBytes(w http.ResponseWriter, status int, contentType string, b []byte) {
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Content-Length", strconv.Itoa(len(b)))
 	w.WriteHeader(status)
-	// A reader that is gone is nobody's to tell.
+	// The write fails only if the client is gone.
 	_, _ = bytes.NewReader(b).WriteTo(w)
 }
 
-// recorder remembers what was answered.
+// recorder records the response status and size for the log.
 type recorder struct {
 	http.ResponseWriter
 	status    int
@@ -361,41 +354,40 @@ func (r *recorder) Write(b []byte) (int, error) {
 // Unwrap lets http.ResponseController reach the connection.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
-// Authenticate says who holds a bearer token. It gives auth.ErrUnauthenticated
-// for a token that nobody holds, and any other error when that cannot be
-// found out now.
+// Authenticate returns the principal for a bearer token. It returns auth.ErrUnauthenticated for an unknown token. Any
+// other error means that the token cannot be checked right now.
 type Authenticate func(ctx context.Context, bearer string) (auth.Principal, error)
 
-// maxBearer is more than any token of Piccolo, in bytes.
+// maxBearer is the maximum token size, in bytes. All Piccolo tokens are shorter.
 const maxBearer = 1024
 
-// asKey finds the principal whom an answer is for, whoever carries the request.
+// asKey is the context key for a principal that overrides the request's own credentials.
 type asKey struct{}
 
-// As answers requests as those of p.
+// As returns a handler that serves all requests as principal p.
 func (h *Handler) As(p auth.Principal) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), asKey{}, p)))
 	})
 }
 
-// AsParent answers requests as those of a user of the parent cluster, with no more rights than he has there.
+// AsParent returns a handler that serves requests as a user of the parent cluster, limited to that user's rights there.
 func (h *Handler) AsParent(user string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		p := auth.Parent(user)
 		if text := r.Header.Get(workload.RightsHeader); text != "" {
 			p.Rights = &auth.Rights{}
 			if json.Unmarshal([]byte(text), p.Rights) != nil {
-				*p.Rights = auth.Rights{} // which are none
+				*p.Rights = auth.Rights{} // no rights
 			}
 		}
 		h.As(p).ServeHTTP(w, r)
 	})
 }
 
-// Principal finds out who makes a request: over the local socket by the
-// kernel's word, else by a bearer token, the console's cookie or the client certificate. What
-// was shown and is not good is an error, never anonymous.
+// Principal authenticates a request. It uses the peer credentials on the local socket, and otherwise the bearer token,
+// the console cookie or the client certificate. An invalid credential is an error and never falls back to anonymous
+// access.
 func (h *Handler) Principal(r *http.Request) (auth.Principal, error) {
 	if p, ok := r.Context().Value(asKey{}).(auth.Principal); ok {
 		return p, nil
@@ -423,7 +415,7 @@ func (h *Handler) Principal(r *http.Request) (auth.Principal, error) {
 	}
 	role := h.opts.Service.RoleOf(peer.ID)
 	switch {
-	case role == "": // it was removed, and its certificate lives on for a while
+	case role == "": // the node was removed, but its certificate has not expired yet
 		return auth.Anonymous(), nil
 	case role != peer.Role:
 		role = topology.RoleSub
@@ -446,17 +438,16 @@ func (h *Handler) bearer(ctx context.Context, values []string) (auth.Principal, 
 	token = strings.TrimSpace(token)
 	switch {
 	case len(values) > 1:
-		return auth.Principal{}, fmt.Errorf("%w: there are %d Authorization headers, one is expected", auth.ErrUnauthenticated, len(values))
+		return auth.Principal{}, fmt.Errorf("%w: expected one Authorization header, got %d", auth.ErrUnauthenticated, len(values))
 	case !strings.EqualFold(scheme, "Bearer") || token == "":
-		return auth.Principal{}, fmt.Errorf("%w: the Authorization header is not \"Bearer <token>\"", auth.ErrUnauthenticated)
+		return auth.Principal{}, fmt.Errorf("%w: the Authorization header must be \"Bearer <token>\"", auth.ErrUnauthenticated)
 	case len(token) > maxBearer:
-		return auth.Principal{}, fmt.Errorf("%w: the token is %d bytes long, which none is", auth.ErrUnauthenticated, len(token))
+		return auth.Principal{}, fmt.Errorf("%w: the token is too long (%d bytes)", auth.ErrUnauthenticated, len(token))
 	}
 	return h.opts.Authenticate(ctx, token)
 }
 
-// statusError is an error whose HTTP status is not that of its kind: what
-// only HTTP knows, such as a wrong method.
+// statusError overrides the HTTP status of an error's kind, for HTTP-specific failures such as a wrong method.
 type statusError struct {
 	status int
 	cause  *api.Error
@@ -465,7 +456,7 @@ type statusError struct {
 func (e *statusError) Error() string { return e.cause.Error() }
 func (e *statusError) Unwrap() error { return e.cause }
 
-// writeError answers with the problem document of err.
+// writeError writes err as a problem document.
 func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	var special *statusError
 	status := 0
@@ -483,13 +474,13 @@ func writeProblem(w http.ResponseWriter, p api.Problem) {
 	case http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Bearer realm="piccolo"`)
 	case http.StatusRequestTimeout, http.StatusRequestEntityTooLarge:
-		// The rest of the body is still to come and not wanted.
+		// Avoid reading the rest of the body.
 		w.Header().Set("Connection", "close")
 	}
 	var text bytes.Buffer
 	out := json.NewEncoder(&text)
 	out.SetIndent("", "  ")
-	out.SetEscapeHTML(false) // a person reads the commands in it
+	out.SetEscapeHTML(false) // keep the commands in hints readable
 	if err := out.Encode(p); err != nil {
 		http.Error(w, http.StatusText(http.StatusInternalServerError), http.StatusInternalServerError)
 		return
@@ -497,21 +488,21 @@ func writeProblem(w http.ResponseWriter, p api.Problem) {
 	writeBytes(w, p.Status, api.ProblemType, text.Bytes())
 }
 
-// noRoute answers where the mux found no route: handler is the mux's own
-// answer, which knows whether the path or only the method is wrong.
+// noRoute responds to a request that matches no route. It runs handler, the mux's fallback, to find out whether the
+// path or only the method is wrong.
 func noRoute(w http.ResponseWriter, r *http.Request, handler http.Handler) {
 	own := &discard{header: http.Header{}}
 	handler.ServeHTTP(own, r)
 	if own.status != http.StatusMethodNotAllowed {
-		writeError(w, r, api.NotFoundf("there is nothing at %s", topology.Shorten(r.URL.Path)).WithHint("GET /api/v1/openapi.yaml describes the API"))
+		writeError(w, r, api.NotFoundf("path %s not found", topology.Shorten(r.URL.Path)).WithHint("GET /api/v1/openapi.yaml describes the API"))
 		return
 	}
 	allow := own.header.Get("Allow")
 	w.Header().Set("Allow", allow)
-	writeError(w, r, &statusError{http.StatusMethodNotAllowed, api.Invalidf("%s is not possible on %s", topology.Shorten(r.Method), topology.Shorten(r.URL.Path)).WithHint("possible: %s", allow)})
+	writeError(w, r, &statusError{http.StatusMethodNotAllowed, api.Invalidf("method %s is not allowed on %s", topology.Shorten(r.Method), topology.Shorten(r.URL.Path)).WithHint("allowed methods: %s", allow)})
 }
 
-// discard takes an answer and keeps only its head.
+// discard is a ResponseWriter that keeps only the status and headers.
 type discard struct {
 	header http.Header
 	status int

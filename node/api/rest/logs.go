@@ -18,14 +18,13 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// linesType is the media type of log lines: one JSON object a line. An empty
-// line is a sign of life.
+// linesType is the media type of logs: one JSON object per line. An empty line is a keepalive.
 const linesType = "application/x-ndjson"
 
-// firstSign is when an answer without any line begins anyway.
+// firstSign is the delay after which the response starts even if there are no lines yet.
 const firstSign = time.Second
 
-// logs answers with what one container writes.
+// logs streams the logs of one container.
 func (h *Handler) logs(c call) error {
 	r, err := logRequest(c.Request)
 	if err != nil {
@@ -42,7 +41,7 @@ func (h *Handler) logs(c call) error {
 	})
 }
 
-// appLogs answers with what the containers of an app write.
+// appLogs streams the logs of an app's containers.
 func (h *Handler) appLogs(c call) error {
 	r, err := logRequest(c.Request)
 	if err != nil {
@@ -66,7 +65,7 @@ func (h *Handler) appLogs(c call) error {
 	})
 }
 
-// changes tells that something has changed, until sub ends.
+// changes returns a channel that is signaled on changes until sub ends.
 func changes(sub *feed.Subscription, all *sync.WaitGroup) <-chan struct{} {
 	changed := make(chan struct{}, 1)
 	all.Go(func() {
@@ -77,10 +76,9 @@ func changes(sub *feed.Subscription, all *sync.WaitGroup) <-chan struct{} {
 	return changed
 }
 
-// lines answers with lines as they come. A reader that takes nothing keeps the
-// containers' lines waiting where they are, and nothing is gathered for it. What
-// goes wrong before the first line is answered as ever; after it, a line says so
-// and the answer breaks off.
+// lines streams log lines as they arrive. Nothing is buffered: a slow client applies backpressure to the source. An
+// error before the first line gets a normal error response. A later error is sent as a log line, and the connection is
+// aborted.
 func (h *Handler) lines(c call, allowed func(auth.Principal) error, read func(context.Context, func(workload.LogLine) error) error) error {
 	ctx, cancel := context.WithCancelCause(c.Context())
 	w := &lineWriter{w: c.w, rc: http.NewResponseController(c.w)}
@@ -103,14 +101,14 @@ func (h *Handler) lines(c call, allowed func(auth.Principal) error, read func(co
 	case !w.begun():
 		return err
 	case c.Context().Err() != nil:
-		return nil // the reader is gone
+		return nil // the client is gone
 	}
 	_ = w.line(workload.LogLine{Time: time.Now(), Stream: workload.FromPiccolo, Text: api.Classify(err).Error()})
 	panic(http.ErrAbortHandler)
 }
 
-// whileAllowed calls sign regularly until ctx ends, and cancel when whoever asked
-// may no longer: a token may have been removed, a certificate may have run out.
+// whileAllowed calls sign periodically until ctx is done. It calls cancel if the caller loses access, for example
+// because a token was removed or a certificate expired.
 func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Principal) error, sign func(), cancel context.CancelCauseFunc) {
 	first := time.NewTimer(firstSign)
 	defer first.Stop()
@@ -131,7 +129,7 @@ func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Pr
 			}
 			sign()
 		case <-stopping(c.Context()):
-			cancel(api.Unavailablef("the server stops"))
+			cancel(api.Unavailablef("the server is shutting down"))
 			return
 		case <-ctx.Done():
 			return
@@ -139,7 +137,6 @@ func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Pr
 	}
 }
 
-// lineWriter writes log lines.
 type lineWriter struct {
 	w  http.ResponseWriter
 	rc *http.ResponseController
@@ -164,11 +161,11 @@ func (w *lineWriter) line(l workload.LogLine) error {
 	return w.write(append(b, '\n'))
 }
 
-// sign writes an empty line, unless something is being written.
+// sign writes a keepalive, unless a write is in progress.
 func (w *lineWriter) sign() {
 	if w.mu.TryLock() {
 		defer w.mu.Unlock()
-		_ = w.write([]byte("\n")) // the next line's error counts
+		_ = w.write([]byte("\n")) // the next line reports the error
 	}
 }
 
@@ -176,7 +173,7 @@ func (w *lineWriter) write(b []byte) error {
 	if !w.began {
 		w.began = true
 		w.w.Header().Set("Content-Type", linesType)
-		w.w.Header().Set("X-Accel-Buffering", "no") // proxies hold answers back to make them smaller, unless told
+		w.w.Header().Set("X-Accel-Buffering", "no") // disable proxy buffering
 		w.w.WriteHeader(http.StatusOK)
 	}
 	if _, err := w.w.Write(b); err != nil {
@@ -185,7 +182,7 @@ func (w *lineWriter) write(b []byte) error {
 	return w.rc.Flush()
 }
 
-// logRequest reads the parameters of a log.
+// logRequest parses the query parameters of a log request.
 func logRequest(r *http.Request) (l workload.LogRequest, err error) {
 	if l.Follow, err = flag(r, "follow"); err != nil {
 		return l, err
@@ -202,7 +199,7 @@ func logRequest(r *http.Request) (l workload.LogRequest, err error) {
 			continue
 		}
 		if *at, err = time.Parse(time.RFC3339Nano, text); err != nil {
-			return l, api.Invalidf("parameter %s: %q is no time", name, topology.Shorten(text)).WithHint("write it as 2026-03-01T12:00:00Z")
+			return l, api.Invalidf("parameter %s: %q is not a valid time", name, topology.Shorten(text)).WithHint("use the format 2026-03-01T12:00:00Z")
 		}
 	}
 	return l, nil

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// sessionsPath is open to anybody: the request carries a password.
+	// sessionsPath needs no authentication, because the request body carries a password.
 	sessionsPath = "/api/v1/sessions"
-	// maxSignIn bounds that request, in bytes.
+	// maxSignIn is the maximum size of a sign-in request, in bytes.
 	maxSignIn = 4 << 10
 )
 
-// operatorRoutes are for the people who run a cluster: users, audit, alerts and figures.
+// operatorRoutes returns the routes for users, the audit log, alerts and metrics.
 func (h *Handler) operatorRoutes() []route {
 	s := h.opts.Service
 	return []route{
@@ -73,7 +73,7 @@ func (h *Handler) signIn(c call) error {
 
 func (h *Handler) audit(c call) error {
 	values := c.URL.Query()
-	limit, since, err := limitAndSince(c, "list the audit")
+	limit, since, err := limitAndSince(c, "list audit entries")
 	if err != nil {
 		return err
 	}
@@ -81,12 +81,12 @@ func (h *Handler) audit(c call) error {
 	return answer(c, list, err)
 }
 
-// limitAndSince reads these two parameters of a list; each is zero where it is absent.
+// limitAndSince parses the limit and since parameters. Each is zero if absent.
 func limitAndSince(c call, doing string) (limit int, since time.Time, err error) {
 	values := c.URL.Query()
 	if text := values.Get("limit"); text != "" {
 		if limit, err = strconv.Atoi(text); err != nil {
-			return 0, since, api.Invalidf("%s: limit %q is not a whole number", doing, topology.Shorten(text))
+			return 0, since, api.Invalidf("%s: limit %q is not an integer", doing, topology.Shorten(text))
 		}
 	}
 	if text := values.Get("since"); text != "" {
@@ -127,20 +127,20 @@ func (h *Handler) scrapeTargets(c call) error {
 	return answer(c, list, err)
 }
 
-// scrape passes an app's own text on as text, whatever it is.
+// scrape forwards an app's metrics, always as plain text regardless of the content.
 func (h *Handler) scrape(c call) error {
 	out := &lazyText{w: c.w}
 	err := h.opts.Service.Scrape(c.Context(), c.principal, c.PathValue("id"), c.PathValue("instance"), out)
 	switch {
 	case err == nil:
-		_, _ = out.Write(nil) // a reader that is gone is nobody's to tell
+		_, _ = out.Write(nil) // fails only if the client is gone
 	case out.begun:
-		panic(http.ErrAbortHandler) // only that tells Prometheus that it has a part
+		panic(http.ErrAbortHandler) // the only way to signal a partial response to Prometheus
 	}
 	return err
 }
 
-// lazyText begins the answer with its first bytes, so that an error before them can be answered as ever.
+// lazyText delays the headers until the first write, so that an earlier error gets a normal error response.
 type lazyText struct {
 	w     http.ResponseWriter
 	begun bool

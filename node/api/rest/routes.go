@@ -19,7 +19,7 @@ import (
 //go:embed openapi.yaml
 var openAPI []byte
 
-// routes is the whole API; openapi.yaml describes the same.
+// routes returns all API routes. They must match openapi.yaml.
 func (h *Handler) routes() []route {
 	s := h.opts.Service
 	return slices.Concat(h.appRoutes(), h.fileRoutes(), h.imageRoutes(), h.clusterRoutes(), h.operatorRoutes(), h.upgradeRoutes(), h.consoleRoutes(), []route{
@@ -136,9 +136,9 @@ func (h *Handler) imageRoutes() []route {
 	}
 }
 
-// The functions below make a route of an operation that needs nothing else.
+// The following functions adapt service operations to route handlers.
 
-// plainCall answers with what an operation returns.
+// plainCall responds with the result of an operation.
 func plainCall[T any](do func(context.Context, auth.Principal) (T, error)) func(call) error {
 	return func(c call) error {
 		value, err := do(c.Context(), c.principal)
@@ -146,7 +146,7 @@ func plainCall[T any](do func(context.Context, auth.Principal) (T, error)) func(
 	}
 }
 
-// byPath is plainCall for an operation on what a part of the path names.
+// byPath is like plainCall for an operation that takes a path parameter.
 func byPath[T any](part string, do func(context.Context, auth.Principal, string) (T, error)) func(call) error {
 	return func(c call) error {
 		value, err := do(c.Context(), c.principal, c.PathValue(part))
@@ -154,7 +154,7 @@ func byPath[T any](part string, do func(context.Context, auth.Principal, string)
 	}
 }
 
-// byQuery is plainCall for an operation that takes a parameter; without it, "".
+// byQuery is like plainCall for an operation that takes a query parameter, "" if absent.
 func byQuery[T any](parameter string, do func(context.Context, auth.Principal, string) (T, error)) func(call) error {
 	return func(c call) error {
 		value, err := do(c.Context(), c.principal, c.URL.Query().Get(parameter))
@@ -162,7 +162,7 @@ func byQuery[T any](parameter string, do func(context.Context, auth.Principal, s
 	}
 }
 
-// withBody answers with what an operation makes of the body.
+// withBody is like plainCall for an operation that takes the JSON body.
 func withBody[In, Out any](do func(context.Context, auth.Principal, In) (Out, error)) func(call) error {
 	return func(c call) error {
 		var in In
@@ -174,7 +174,7 @@ func withBody[In, Out any](do func(context.Context, auth.Principal, In) (Out, er
 	}
 }
 
-// creating is withBody for an operation that makes something new, with an id.
+// creating is like withBody for an operation that creates a resource. It responds with 201 and a Location header.
 func creating[In, Out any](do func(context.Context, auth.Principal, In) (Out, error), id func(Out) string) func(call) error {
 	return func(c call) error {
 		var in In
@@ -190,7 +190,7 @@ func creating[In, Out any](do func(context.Context, auth.Principal, In) (Out, er
 	}
 }
 
-// actOn carries an operation out on what a part of the path names, and answers without a body.
+// actOn is like byPath for an operation without a result.
 func actOn(part string, do func(context.Context, auth.Principal, string) error) func(call) error {
 	return func(c call) error { return noContent(c, do(c.Context(), c.principal, c.PathValue(part))) }
 }
@@ -199,7 +199,7 @@ func (h *Handler) putAddress(c call) error {
 	return noContent(c, h.opts.Service.AddAddress(c.Context(), c.principal, c.PathValue("address"), c.URL.Query().Get("follow")))
 }
 
-// answer sends what an operation returned.
+// answer returns err if it is not nil, and otherwise responds with value.
 func answer[T any](c call, value T, err error) error {
 	if err != nil {
 		return err
@@ -207,7 +207,7 @@ func answer[T any](c call, value T, err error) error {
 	return c.json(http.StatusOK, value)
 }
 
-// noContent answers without a body, after an operation that returns nothing.
+// noContent returns err if it is not nil, and otherwise responds with 204.
 func noContent(c call, err error) error {
 	if err != nil {
 		return err
@@ -252,7 +252,7 @@ func (h *Handler) putApp(c call) error {
 		return err
 	}
 	if name := c.PathValue("app"); app.Name != name {
-		return api.Invalidf("deploy %.80s: the app in the request is called %.80q", name, app.Name)
+		return api.Invalidf("deploy %.80s: the app in the request is named %.80q", name, app.Name)
 	}
 	if dryRun {
 		d, err := h.opts.Service.TryDeploy(c.Context(), c.principal, app, c.URL.Query()["changes"])
@@ -347,16 +347,16 @@ func (h *Handler) events(c call) error {
 	return answer(c, list, err)
 }
 
-// leave is for root on this machine alone: even the node's own certificate,
-// which would do for package api, may have been copied.
+// leave is restricted to local root. Package api would also accept the node's own certificate, but that may have been
+// copied.
 func (h *Handler) leave(c call) error {
 	if c.principal.Kind != auth.KindLocal {
-		return fmt.Errorf("leave: %w: only root on the machine itself may ask for it, over the local socket", auth.ErrDenied)
+		return fmt.Errorf("leave: %w: allowed only for root on the node itself, over the local socket", auth.ErrDenied)
 	}
 	return noContent(c, h.opts.Service.Leave(c.Context(), c.principal))
 }
 
-// recover is for root on this machine alone, like leave.
+// recover is restricted to local root, like leave.
 func (h *Handler) recover(c call) error {
 	out, err := h.opts.Service.Recover(c.Context(), c.principal)
 	if err != nil {
@@ -391,13 +391,13 @@ func (h *Handler) metricsPage(c call) error {
 		return err
 	}
 	if h.metrics == nil {
-		return api.NotFoundf("this node keeps no metrics")
+		return api.NotFoundf("metrics are not enabled on this node")
 	}
 	h.metrics.ServeHTTP(c.w, c.Request)
 	return nil
 }
 
-// flag reads a yes-or-no parameter; without a value it is yes.
+// flag parses a boolean query parameter. A parameter without a value is true.
 func flag(r *http.Request, name string) (bool, error) {
 	q := r.URL.Query()
 	if !q.Has(name) {
@@ -409,7 +409,7 @@ func flag(r *http.Request, name string) (bool, error) {
 	}
 	v, err := strconv.ParseBool(text)
 	if err != nil {
-		return false, api.Invalidf("parameter %s: %q is neither yes nor no: use 1 or 0", name, topology.Shorten(text))
+		return false, api.Invalidf("parameter %s: %q is not a boolean: use 1 or 0", name, topology.Shorten(text))
 	}
 	return v, nil
 }

@@ -29,51 +29,46 @@ import (
 	"piccolo.io/piccolo/node/pki"
 )
 
-// Limits that need no choice.
+// Fixed limits.
 const (
-	// headerTimeout bounds the TLS handshake and the request's head.
+	// headerTimeout covers the TLS handshake and the request headers.
 	headerTimeout = 5 * time.Second
 	idleTimeout   = 2 * time.Minute
 	maxHeader     = 64 << 10
-	// maxStreams on one HTTP/2 connection: a node's log streams, and room for its other calls.
+	// maxStreams is the limit per HTTP/2 connection. It allows for a node's log streams and its other calls.
 	maxStreams = 128
-	// pingTimeout after a ping, an HTTP/2 peer that has not answered is gone.
+	// pingTimeout is how long an HTTP/2 peer has to answer a ping.
 	pingTimeout = 10 * time.Second
-	// writeStall ends an HTTP/2 connection whose peer takes nothing.
+	// writeStall is how long an HTTP/2 peer may stop reading before its connection is closed.
 	writeStall = 20 * time.Second
-	// callTimeout is how long the message of a gRPC call may take to arrive.
-	// Calls that stay open have their own bound for the first message.
+	// callTimeout is the timeout for receiving the request message of a gRPC call. Long-lived streams have their own
+	// timeout for the first message.
 	callTimeout = 10 * time.Second
-	// shutdownGrace is how long requests that are under way may take when
-	// the server stops; closeGrace is for the rest to notice that it did.
+	// shutdownGrace is how long in-flight requests may run at shutdown. closeGrace is how long the remaining ones have
+	// to return after they are canceled.
 	shutdownGrace = 2 * time.Second
 	closeGrace    = time.Second
 )
 
-// Options of a Server. At least one of Listen and Socket is needed.
+// Options configures a Server. At least one of Listen and Socket is required.
 type Options struct {
 	// Handler serves REST.
 	Handler http.Handler
-	// GRPC serves HTTP/2 requests of content type application/grpc on the
-	// TLS port. Without it there is none.
+	// GRPC serves HTTP/2 requests with content type application/grpc on the TLS port. If nil, gRPC is disabled.
 	GRPC http.Handler
-	// Listen is the host:port of the TLS listener; empty for none.
+	// Listen is the host:port of the TLS listener. If empty, there is no TLS listener.
 	Listen string
-	// TLS is needed with Listen. It must ask for client certificates and
-	// verify the ones that are shown.
+	// TLS is required if Listen is set. It must request client certificates and verify those that are presented.
 	TLS *tls.Config
-	// Socket is the path of the local socket; empty for none.
+	// Socket is the path of the local socket. If empty, there is no socket.
 	Socket string
-	// MaxConnections bounds the open connections of each listener, and
-	// MaxConnectionsPerIP those from one address, beyond which new ones are
-	// closed. Beyond the first, those of the local socket wait, and one of the
-	// TLS port takes the place of the oldest that shows no node's certificate.
-	// Defaults 256 and 64.
+	// MaxConnections limits the open connections of each listener (default 256). At the limit, new connections to the
+	// local socket wait, and a new TLS connection evicts the oldest one without a node certificate. MaxConnectionsPerIP
+	// limits the connections from one address (default 64); further ones are closed.
 	MaxConnections      int
 	MaxConnectionsPerIP int
-	// Rate of requests per second and Burst that one address may make; a
-	// node with its certificate may make ten times as many, and the local
-	// socket has no bound. Defaults 100 and 200.
+	// Rate (requests per second) and Burst limit the requests from one address. The defaults are 100 and 200. A node
+	// with a certificate gets ten times as much, and the local socket is unlimited.
 	Rate   float64
 	Burst  int
 	Logger *slog.Logger
@@ -100,34 +95,32 @@ func (o Options) withDefaults() Options {
 func (o Options) validate() error {
 	switch {
 	case o.Handler == nil:
-		return errors.New("rest: Handler is missing")
+		return errors.New("rest: Handler is required")
 	case o.Listen == "" && o.Socket == "":
-		return errors.New("rest: Listen or Socket is needed")
+		return errors.New("rest: Listen or Socket is required")
 	case o.Listen != "" && o.TLS == nil:
-		return errors.New("rest: Listen needs TLS")
+		return errors.New("rest: Listen requires TLS")
 	case o.MaxConnections < 0, o.MaxConnectionsPerIP < 0, o.Burst < 0, o.Rate < 0:
 		return errors.New("rest: MaxConnections, MaxConnectionsPerIP, Burst and Rate must not be negative")
 	}
 	return nil
 }
 
-// Server is the node's one door: the TLS port and the local socket.
+// Server serves a node's API on the TLS port and the local socket.
 type Server struct {
 	opts    Options
 	limiter *limiter
 	tcp     net.Listener
 	unix    net.Listener
-	// streams ends before base: first what would stay open for ever, then
-	// every request.
+	// At shutdown, streams is canceled first to end long-lived requests, then base to end all others.
 	streams, base       context.Context
 	endStreams, endBase context.CancelFunc
 	active              sync.WaitGroup
-	// head is headerTimeout and call callTimeout, shorter in tests.
+	// head and call are headerTimeout and callTimeout. Tests shorten them.
 	head, call time.Duration
 }
 
-// New checks the options and binds the listeners. Either Run or Close must
-// follow.
+// New validates the options and binds the listeners. The caller must call either Run or Close.
 func New(o Options) (*Server, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -153,7 +146,7 @@ func New(o Options) (*Server, error) {
 	return s, nil
 }
 
-// Addr is the address of the TLS listener, nil where there is none.
+// Addr returns the address of the TLS listener, or nil if there is none.
 func (s *Server) Addr() net.Addr {
 	if s.tcp == nil {
 		return nil
@@ -161,7 +154,7 @@ func (s *Server) Addr() net.Addr {
 	return s.tcp.Addr()
 }
 
-// Close lets the listeners go when Run is never called.
+// Close releases the listeners of a Server that was never run.
 func (s *Server) Close() error {
 	s.endBase()
 	var errs []error
@@ -173,15 +166,14 @@ func (s *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// Run serves until ctx ends or a listener fails. At the end streams are ended
-// first, other requests may take two more seconds, and what is left is cut.
-// It may be called once.
+// Run serves until ctx is canceled or a listener fails. At shutdown it ends streams first, gives other requests two
+// seconds to finish, and then aborts the rest. Run must be called only once.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.endBase()
 	srv := s.httpServer()
 	g, ctx := errgroup.WithContext(ctx)
 	if s.tcp != nil {
-		srv.TLSConfig = s.opts.TLS.Clone() // the server adds to it
+		srv.TLSConfig = s.opts.TLS.Clone() // http.Server modifies the config
 		g.Go(func() error { return serveError("serve on "+s.opts.Listen, srv.ServeTLS(s.tcp, "", "")) })
 	}
 	if s.unix != nil {
@@ -202,7 +194,7 @@ func serveError(what string, err error) error {
 	return fmt.Errorf("%s: %w", what, err)
 }
 
-// shutdown ends everything within shutdownGrace and closeGrace.
+// shutdown stops the server within shutdownGrace plus closeGrace.
 func (s *Server) shutdown(srv *http.Server) {
 	s.endStreams()
 	grace, cancel := context.WithTimeout(context.Background(), shutdownGrace)
@@ -217,7 +209,7 @@ func (s *Server) shutdown(srv *http.Server) {
 	select {
 	case <-done:
 	case <-time.After(closeGrace):
-		s.opts.Logger.Warn("requests did not end in time and were left behind")
+		s.opts.Logger.Warn("timed out waiting for requests to finish at shutdown")
 	}
 }
 
@@ -227,7 +219,7 @@ func (s *Server) httpServer() *http.Server {
 		ReadHeaderTimeout: s.head,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeader,
-		// Handshakes that fail and the like: anybody can cause them.
+		// Any client can cause these errors, such as failed handshakes, so log them at debug level.
 		ErrorLog:    slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context { return context.WithValue(s.base, streamsKey{}, s.streams) },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
@@ -246,7 +238,7 @@ func (s *Server) httpServer() *http.Server {
 	}
 }
 
-// ServeHTTP bounds the rate and hands the request to REST or gRPC.
+// ServeHTTP applies the rate limit and dispatches the request to REST or gRPC.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.active.Add(1)
 	defer s.active.Done()
@@ -258,21 +250,21 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.opts.Handler.ServeHTTP(w, r)
 		return
 	}
-	if r.URL.Path == enrolCall { // the one call that strangers may make; gRPC buffers all that comes
+	if r.URL.Path == enrolCall { // the only unauthenticated call; gRPC buffers all input
 		r.Body = http.MaxBytesReader(w, r.Body, maxRegistration)
 	}
 	if !staysOpen(r.URL.Path) {
-		// It ends with this request's stream.
+		// The deadline applies only to this HTTP/2 stream.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.call))
 	}
-	// A call may stay open for ever, so it ends when the server stops.
+	// A call may stay open indefinitely, so cancel it at shutdown.
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.streams, cancel)()
 	s.opts.GRPC.ServeHTTP(w, r.WithContext(ctx))
 }
 
-// staysOpen reports whether messages of a gRPC call may come at any time.
+// staysOpen reports whether a gRPC method is a long-lived client stream.
 func staysOpen(path string) bool {
 	switch path {
 	case "/piccolo.v1.NodeAgentService/Attach", "/piccolo.v1.NodeAgentService/Stream", "/piccolo.v1.MasterService/Stream":
@@ -281,15 +273,15 @@ func staysOpen(path string) bool {
 	return false
 }
 
-// localKey finds the localAddr of a request that came over the local socket,
-// streamsKey the context that ends when the server begins to stop.
+// Context keys: localKey for the localAddr of a request on the local socket, and streamsKey for the context that is
+// canceled when shutdown begins.
 type (
 	localKey   struct{}
 	streamsKey struct{}
 )
 
-// stopping is closed when the server of this request begins to stop; without
-// a Server it never is.
+// stopping returns a channel that is closed when the request's server begins to shut down, or nil if there is no
+// Server.
 func stopping(ctx context.Context) <-chan struct{} {
 	streams, ok := ctx.Value(streamsKey{}).(context.Context)
 	if !ok {
@@ -298,16 +290,15 @@ func stopping(ctx context.Context) <-chan struct{} {
 	return streams.Done()
 }
 
-// userTimeout is how long data that was sent may stay unacknowledged before
-// the kernel gives a connection up: a peer that lost its power is noticed
-// although there is always something on the way to it.
+// userTimeout is how long sent data may stay unacknowledged before the kernel closes the connection. It detects a peer
+// that lost power even if the connection is never idle.
 const userTimeout = 20 * time.Second
 
-// listenTCP binds address with the bounds on connections in front.
+// listenTCP listens on address and enforces the connection limits.
 func listenTCP(address string, max, maxPerIP int) (net.Listener, error) {
 	config := net.ListenConfig{
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3},
-		// Accepted connections take it over from the listener.
+		// Accepted connections inherit the option from the listener.
 		Control: func(_, _ string, c syscall.RawConn) error {
 			var err error
 			if e := c.Control(func(fd uintptr) {
@@ -321,25 +312,24 @@ func listenTCP(address string, max, maxPerIP int) (net.Listener, error) {
 	l, err := config.Listen(context.Background(), "tcp", address)
 	if err != nil {
 		if errors.Is(err, syscall.EADDRINUSE) {
-			err = fmt.Errorf("%w: does another program use the port? `ss -ltnp` shows it", err)
+			err = fmt.Errorf("%w: run `ss -ltnp` to see which process uses the port", err)
 		}
 		return nil, fmt.Errorf("listen on %s: %w", address, err)
 	}
 	return &boundedListener{Listener: l, max: max, maxPerIP: maxPerIP}, nil
 }
 
-// boundedListener closes a connection at once when its address has maxPerIP of
-// them open already. Where there are max in all, the oldest without a node's
-// certificate makes room: a few machines cannot take all there are.
+// boundedListener closes a new connection if its address already has maxPerIP open. When max connections are open, it
+// evicts the oldest one without a node certificate, so that a few hosts cannot occupy them all.
 type boundedListener struct {
 	net.Listener
 	max, maxPerIP int
 
 	mu   sync.Mutex
-	open []*countedConn // the oldest first
+	open []*countedConn // oldest first
 }
 
-// Accept returns the next connection that is within the bounds.
+// Accept returns the next connection that is within the limits.
 func (l *boundedListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
@@ -371,7 +361,7 @@ func (l *boundedListener) enter(c *countedConn) bool {
 		if i < 0 {
 			return false
 		}
-		_ = l.open[i].Conn.Close() // whoever serves it notices
+		_ = l.open[i].Conn.Close() // its handler sees the error and exits
 		l.open = slices.Delete(l.open, i, i+1)
 	}
 	l.open = append(l.open, c)
@@ -382,7 +372,7 @@ type countedConn struct {
 	net.Conn
 	l  *boundedListener
 	ip netip.Addr
-	// certified: a node has shown its certificate, or a child cluster its credential.
+	// certified is true once a node has presented its certificate, or a child cluster its credential.
 	certified atomic.Bool
 }
 
@@ -393,14 +383,14 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// markCertified is told by the server when a connection is in use.
+// markCertified is the server's ConnState hook. It protects connections with a verified certificate.
 func markCertified(c net.Conn, state http.ConnState) {
 	if t, ok := c.(*tls.Conn); ok && state == http.StateActive && len(t.ConnectionState().VerifiedChains) > 0 {
 		markKnown(t)
 	}
 }
 
-// markKnown keeps a connection from making room for another one.
+// markKnown protects a connection from eviction.
 func markKnown(c net.Conn) {
 	if t, ok := c.(*tls.Conn); ok {
 		if counted, ok := t.NetConn().(*countedConn); ok {
@@ -409,8 +399,8 @@ func markKnown(c net.Conn) {
 	}
 }
 
-// clientNet is what counts as one client: an IPv4 address, or an IPv6
-// network of 64 bits, since whoever has one address there has them all.
+// clientNet returns the address that identifies a client: its IPv4 address or its IPv6 /64, since a host can use any
+// address in its /64.
 func clientNet(hostport string) netip.Addr {
 	ap, err := netip.ParseAddrPort(hostport)
 	if err != nil {
@@ -424,8 +414,8 @@ func clientNet(hostport string) netip.Addr {
 	return ip
 }
 
-// listenUnix binds the local socket at path, for its owner only. A socket
-// that nobody answers at is what a killed daemon left, and is taken away.
+// listenUnix listens on the local socket at path, accessible only to its owner. It removes a stale socket left by a
+// killed daemon.
 func listenUnix(path string, max int) (net.Listener, error) {
 	if err := clearSocket(path); err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
@@ -449,23 +439,23 @@ func clearSocket(path string) error {
 	case err != nil:
 		return err
 	case info.Mode().Type() != os.ModeSocket:
-		return errors.New("there is a file that is not a socket: move it away")
+		return errors.New("the file exists and is not a socket: move or remove it")
 	}
 	c, err := net.DialTimeout("unix", path, time.Second)
 	switch {
 	case err == nil:
 		_ = c.Close()
-		return fmt.Errorf("%w: another piccolo answers there", syscall.EADDRINUSE)
+		return fmt.Errorf("%w: another piccolo daemon is listening on it", syscall.EADDRINUSE)
 	case !errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("%w: whether somebody answers there is not known: %w", syscall.EADDRINUSE, err)
+		return fmt.Errorf("%w: cannot determine whether another process is listening: %w", syscall.EADDRINUSE, err)
 	}
 	return os.Remove(path)
 }
 
-// peerListener asks the kernel who is at the other end.
+// peerListener looks up the peer's user ID for each connection.
 type peerListener struct{ net.Listener }
 
-// Accept returns the next connection whose peer the kernel names.
+// Accept returns the next connection whose peer credentials can be read.
 func (l *peerListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
@@ -479,8 +469,7 @@ func (l *peerListener) Accept() (net.Conn, error) {
 	}
 }
 
-// localConn carries the peer's user as its address, which stays visible
-// through whatever wraps the connection.
+// localConn exposes the peer's user ID as the remote address, which stays accessible when the connection is wrapped.
 type localConn struct {
 	net.Conn
 	addr localAddr
@@ -488,27 +477,27 @@ type localConn struct {
 
 func (c *localConn) RemoteAddr() net.Addr { return c.addr }
 
-// localAddr is the far end of a connection to the local socket.
+// localAddr is the remote address of a connection to the local socket.
 type localAddr struct{ uid uint32 }
 
 func (localAddr) Network() string  { return "unix" }
 func (a localAddr) String() string { return fmt.Sprintf("local socket, user %d", a.uid) }
 
 const (
-	// maxClients bounds the limiter's memory. Whoever asked longest ago is
-	// forgotten first, and begins with a full bucket if it comes back.
+	// maxClients limits the limiter's memory. The least recently seen client is evicted and starts with a full bucket
+	// if it returns.
 	maxClients = 1024
-	// nodeFactor is how much more often a node may ask than anybody else.
+	// nodeFactor multiplies the rate limit for nodes.
 	nodeFactor = 10
-	// enrolPerSecond and enrolBurst bound attempts to join from one address:
-	// enough for ten boards behind one router, too few to try secrets.
+	// enrolPerSecond and enrolBurst limit join attempts from one address. They allow ten boards behind one router, but
+	// not guessing secrets.
 	enrolPerSecond = 2
 	enrolBurst     = 20
-	// enrolCall is the gRPC side of registerPath.
+	// enrolCall is the gRPC equivalent of registerPath.
 	enrolCall = "/piccolo.v1.NodeAgentService/RegisterNode"
 )
 
-// limiter bounds how often each client may ask.
+// limiter is a per-client rate limiter.
 type limiter struct {
 	perSecond rate.Limit
 	burst     int
@@ -525,7 +514,7 @@ func newLimiter(perSecond float64, burst int) (*limiter, error) {
 	return &limiter{perSecond: rate.Limit(perSecond), burst: burst, clients: clients}, nil
 }
 
-// wait returns how long the client must wait before it may ask, 0 for now.
+// wait returns how long the client must wait before retrying, or 0 if the request is allowed.
 func (l *limiter) wait(r *http.Request, now time.Time) time.Duration {
 	if _, local := r.Context().Value(localKey{}).(localAddr); local {
 		return 0
@@ -560,16 +549,16 @@ func (l *limiter) reserve(client string, perSecond rate.Limit, burst int, now ti
 	return delay
 }
 
-// refuse answers a request that came too early.
+// refuse responds to a rate-limited request.
 func refuse(w http.ResponseWriter, r *http.Request, wait time.Duration) {
 	seconds := int(math.Ceil(wait.Seconds()))
 	w.Header().Set("Retry-After", strconv.Itoa(max(seconds, 1)))
 	if isGRPC(r) {
-		// Its clients read the status only.
+		// gRPC clients read only the status.
 		w.WriteHeader(http.StatusTooManyRequests)
 		return
 	}
-	writeError(w, r, &api.Error{Kind: api.KindTooMany, Message: "requests come faster than this server takes them from one client",
+	writeError(w, r, &api.Error{Kind: api.KindTooMany, Message: "too many requests from this client",
 		Hint: fmt.Sprintf("try again in %d s", max(seconds, 1))})
 }
 

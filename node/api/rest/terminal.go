@@ -16,23 +16,24 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// maxTerminalMessage bounds what is pasted at once, in bytes.
+// maxTerminalMessage is the maximum size of one input message, such as a paste, in bytes.
 const maxTerminalMessage = 1 << 20
 
-// terminalEnd is the server's last message, with one of its fields.
+// terminalEnd is the server's last message. Exactly one field is set.
 type terminalEnd struct {
 	Exit  *int         `json:"exit,omitempty"`
 	Error *api.Problem `json:"error,omitempty"`
 }
 
-// terminal is exec for a browser. The WebSocket is accepted first: a page cannot read why one was refused.
+// terminal is exec over a WebSocket. It accepts the socket before starting the command, because a page cannot read why
+// a handshake was rejected.
 func (h *Handler) terminal(c call) error {
 	if err := c.mayUpgrade("websocket", "a terminal"); err != nil {
 		return err
 	}
-	socket, err := websocket.Accept(c.w, c.Request, &websocket.AcceptOptions{InsecureSkipVerify: true}) // checkOrigin has seen it
+	socket, err := websocket.Accept(c.w, c.Request, &websocket.AcceptOptions{InsecureSkipVerify: true}) // checkOrigin already checked the origin
 	if err != nil {
-		return nil // Accept has answered
+		return nil // Accept wrote the response
 	}
 	socket.SetReadLimit(maxTerminalMessage)
 	var reading sync.WaitGroup
@@ -43,9 +44,9 @@ func (h *Handler) terminal(c call) error {
 	} else {
 		end.Exit = &code
 	}
-	text, _ := json.Marshal(end) // plain values
+	text, _ := json.Marshal(end) // cannot fail
 	_ = h.writeSocket(socket, websocket.MessageText, text)
-	_ = socket.Close(websocket.StatusNormalClosure, "") // the page may be gone
+	_ = socket.Close(websocket.StatusNormalClosure, "") // the client may be gone
 	return nil
 }
 
@@ -55,7 +56,7 @@ func (h *Handler) writeSocket(socket *websocket.Conn, kind websocket.MessageType
 	return socket.Write(ctx, kind, b)
 }
 
-// runTerminal returns the command's exit code. reading is done once the socket is closed.
+// runTerminal returns the command's exit code. The goroutines in reading finish once the socket is closed.
 func (h *Handler) runTerminal(c call, socket *websocket.Conn, reading *sync.WaitGroup) (int, error) {
 	r, err := terminalRequest(c.PathValue("container"), c.URL.Query())
 	if err != nil {
@@ -93,7 +94,8 @@ func (h *Handler) runTerminal(c call, socket *websocket.Conn, reading *sync.Wait
 	}
 }
 
-// passInput passes keys and sizes on until the page ends, which is its error, or the command.
+// passInput forwards input and resize messages. It returns an error when the client disconnects, and nil when the
+// command ends.
 func passInput(socket *websocket.Conn, command *wire.Conn) error {
 	for {
 		kind, b, err := socket.Read(context.Background())
@@ -105,12 +107,12 @@ func passInput(socket *websocket.Conn, command *wire.Conn) error {
 		case kind == websocket.MessageBinary:
 			err = command.Write(workload.PieceStdin, b)
 		case json.Unmarshal(b, &size) != nil:
-			return api.Invalidf(`a text message is not {"rows": NUMBER, "cols": NUMBER}`)
+			return api.Invalidf(`a text message must be {"rows": NUMBER, "cols": NUMBER}`)
 		default:
 			err = command.Resize(size.Rows, size.Cols)
 		}
 		if err != nil {
-			return nil // its output tells why
+			return nil // the output stream reports the cause
 		}
 	}
 }
@@ -124,7 +126,7 @@ func terminalRequest(container string, query url.Values) (workload.ExecRequest, 
 		if text := query.Get(name); text != "" {
 			n, err := strconv.ParseUint(text, 10, 16)
 			if err != nil {
-				return r, api.Invalidf("parameter %s: %q is no size of a terminal", name, topology.Shorten(text))
+				return r, api.Invalidf("parameter %s: %q is not a valid terminal size", name, topology.Shorten(text))
 			}
 			*field = uint16(n)
 		}

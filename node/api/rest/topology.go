@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// putTopology keeps the settings that the client does not know.
+// putTopology replaces the topology, but preserves settings that an older client does not know.
 func (h *Handler) putTopology(c call) error {
 	body, err := readBody(c, maxBody, "application/json")
 	if err != nil {
@@ -24,7 +24,7 @@ func (h *Handler) putTopology(c call) error {
 	if err := json.Unmarshal(body, &sent); err != nil {
 		return explainJSON(err)
 	}
-	format, _ := strconv.Atoi(c.Header.Get(api.FormatHeader)) // 0 without it
+	format, _ := strconv.Atoi(c.Header.Get(api.FormatHeader)) // 0 if absent
 	unknown := api.UnknownSettings(format, func(name string) bool { return sent.Config[name] != nil })
 	t, err = h.opts.Service.PutTopology(c.Context(), c.principal, t, unknown...)
 	return answer(c, t, err)

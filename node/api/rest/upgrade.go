@@ -16,7 +16,7 @@ func (h *Handler) upgradeRoutes() []route {
 	}
 }
 
-// byDryRun answers with plan if the request has dry_run, and else with change.
+// byDryRun calls plan if the request sets dry_run, and change otherwise.
 func byDryRun(plan, change func(call) error) func(call) error {
 	return func(c call) error {
 		dryRun, err := flag(c.Request, "dry_run")

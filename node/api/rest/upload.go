@@ -16,10 +16,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// uploadTime is how long an upload may take to arrive, and answerTime until it is answered.
+// uploadTime is the timeout for receiving an upload, and answerTime the timeout for responding to it.
 const uploadTime, answerTime = time.Minute, 3 * time.Minute
 
-// deployUpload does with a browser's files what `piccolo deploy` does with those of a directory.
+// deployUpload is the equivalent of `piccolo deploy` for files uploaded by a browser.
 func (h *Handler) deployUpload(c call) error {
 	dryRun, err := flag(c.Request, "dry_run")
 	if err != nil {
@@ -56,7 +56,7 @@ func (h *Handler) deployUpload(c call) error {
 	return answer(c, out, err)
 }
 
-// readUpload refuses what it can before it reads the body.
+// readUpload parses the upload. It checks authorization, size and content type before reading the body.
 func (h *Handler) readUpload(c call) (read compose.Result, err error) {
 	query := c.URL.Query()
 	request := deploy.Request{Name: query.Get("name")}
@@ -76,10 +76,10 @@ func (h *Handler) readUpload(c call) (read compose.Result, err error) {
 	var parts *multipart.Reader
 	if parts, err = c.MultipartReader(); err != nil {
 		return read, &statusError{http.StatusUnsupportedMediaType,
-			api.Invalidf("content type %q is not accepted", topology.Shorten(c.Header.Get("Content-Type"))).WithHint("send multipart/form-data")}
+			api.Invalidf("unsupported content type %q", topology.Shorten(c.Header.Get("Content-Type"))).WithHint("send multipart/form-data")}
 	}
 	if h.opts.Uploads == nil {
-		return read, api.Unavailablef("deploy: this master reads no uploads").WithHint("use `piccolo deploy`")
+		return read, api.Unavailablef("deploy: this master does not accept uploads").WithHint("use `piccolo deploy`")
 	}
 	rc := http.NewResponseController(c.w)
 	_, _ = rc.SetReadDeadline(time.Now().Add(uploadTime)), rc.SetWriteDeadline(time.Now().Add(answerTime))
@@ -94,9 +94,9 @@ func (h *Handler) readUpload(c call) (read compose.Result, err error) {
 	case errors.As(err, new(*http.MaxBytesError)):
 		return read, tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return read, &statusError{http.StatusRequestTimeout, api.Invalidf("deploy: the upload did not arrive in time").WithHint(deploy.TooLargeHint)}
+		return read, &statusError{http.StatusRequestTimeout, api.Invalidf("deploy: the upload timed out").WithHint(deploy.TooLargeHint)}
 	case err == nil:
-		_ = rc.SetReadDeadline(time.Time{}) // the answer may take longer than the body was allowed to
+		_ = rc.SetReadDeadline(time.Time{}) // the read deadline must not cut off a slow response
 	}
 	return read, err
 }

@@ -16,12 +16,12 @@ import (
 	"piccolo.io/piccolo/node/auth"
 )
 
-// streamEvent is the event name of the changes that are about the stream
-// itself: reset, synced and cut. All others have the name of their kind.
+// streamEvent is the event name for changes about the stream itself: reset, synced and cut. Other events are named
+// after their kind.
 const streamEvent = "stream"
 
-// watch answers with server-sent events until somebody ends it. Every write
-// has its own deadline: a reader that takes nothing is cut.
+// watch streams server-sent events until either side ends the stream. Each write has a deadline, so a client that stops
+// reading is disconnected.
 func (h *Handler) watch(c call) error {
 	kinds, err := watchKinds(c.Request)
 	if err != nil {
@@ -35,7 +35,7 @@ func (h *Handler) watch(c call) error {
 		return nil
 	}
 	last := lastEventID(c.Request)
-	if c.principal.Limited() { // which removals he may hear of follows from what this stream has told him
+	if c.principal.Limited() { // cannot resume: the visible deletions depend on what this stream has already sent
 		last = ""
 	}
 	sub, err := h.opts.Hub.Subscribe(c.Context(), kinds, last)
@@ -45,7 +45,7 @@ func (h *Handler) watch(c call) error {
 	}
 	defer sub.Close()
 	s := &stream{rc: http.NewResponseController(c.w), out: bufio.NewWriter(c.w), timeout: h.opts.WriteTimeout, reader: c.principal, told: map[[2]string]bool{}}
-	// Proxies hold answers back to make them smaller, unless told.
+	// Disable proxy buffering.
 	c.w.Header().Set("X-Accel-Buffering", "no")
 	c.w.WriteHeader(http.StatusOK)
 	err = h.stream(c, kinds, sub, s)
@@ -77,12 +77,12 @@ func (h *Handler) stream(c call, kinds []string, sub *feed.Subscription, s *stre
 				return err
 			}
 		case <-stopping(c.Context()):
-			return s.cut(errors.New("the server stops"))
+			return s.cut(errors.New("the server is shutting down"))
 		}
 	}
 }
 
-// waiting takes what is in the queue already, so that a burst is one write.
+// waiting drains the queued changes, so that a burst is sent in one write.
 func waiting(sub *feed.Subscription) []feed.Change {
 	var out []feed.Change
 	for range len(sub.Changes()) {
@@ -95,8 +95,7 @@ func waiting(sub *feed.Subscription) []feed.Change {
 	return out
 }
 
-// stillAllowed looks at the credential again: a token may have been removed,
-// a certificate may have run out.
+// stillAllowed rechecks the credential, since a token may have been removed or a certificate may have expired.
 func (h *Handler) stillAllowed(c call, kinds []string) error {
 	p, err := h.Principal(c.Request)
 	if err != nil {
@@ -105,7 +104,7 @@ func (h *Handler) stillAllowed(c call, kinds []string) error {
 	return cmp.Or(c.sameRights(p), h.opts.Service.AuthorizeWatch(p, kinds))
 }
 
-// watchKinds reads ?kinds=node,alert; none is all.
+// watchKinds parses ?kinds=node,alert. An empty list means all kinds.
 func watchKinds(r *http.Request) ([]string, error) {
 	var kinds []string
 	for _, list := range r.URL.Query()["kinds"] {
@@ -116,13 +115,13 @@ func watchKinds(r *http.Request) ([]string, error) {
 		}
 	}
 	if len(kinds) > 4*len(feed.Kinds()) {
-		return nil, api.Invalidf("watch: %d kinds are too many", len(kinds))
+		return nil, api.Invalidf("watch: too many kinds (%d)", len(kinds))
 	}
 	return kinds, nil
 }
 
-// lastEventID is what the reader heard last. Browsers send the header when
-// they come back; the parameter is for the first time.
+// lastEventID returns the ID of the last event that the client received. Browsers send the header when they reconnect;
+// the parameter is for the first connection.
 func lastEventID(r *http.Request) string {
 	if id := r.Header.Get("Last-Event-ID"); id != "" {
 		return id
@@ -136,11 +135,11 @@ type stream struct {
 	out     *bufio.Writer
 	timeout time.Duration
 	reader  auth.Principal
-	// told are kind and key of the objects that a reader who is limited to apps knows.
+	// told holds the kind and key of each object sent to a reader that is limited to certain apps.
 	told map[[2]string]bool
 }
 
-// visible is a change as the reader may see it; false if he may not.
+// visible returns the change as the reader may see it, or false if it is hidden from the reader.
 func (s *stream) visible(c feed.Change) (feed.Change, bool) {
 	if !s.reader.Confined() || c.Kind == "" {
 		return c, true
@@ -176,7 +175,7 @@ func (s *stream) send(changes ...feed.Change) error {
 	return s.flush()
 }
 
-// heartbeat is a comment, which readers ignore and proxies do not.
+// heartbeat writes an SSE comment, which clients ignore but which keeps proxies from timing out.
 func (s *stream) heartbeat() error {
 	if err := s.deadline(); err != nil {
 		return err
@@ -187,7 +186,7 @@ func (s *stream) heartbeat() error {
 	return s.flush()
 }
 
-// cut tells the reader, as well as it can, why the stream ends.
+// cut tries to send the client the reason why the stream ends.
 func (s *stream) cut(reason error) error {
 	_ = s.send(feed.Change{Type: feed.TypeCut, Reason: api.Classify(reason).Message})
 	return reason
@@ -195,7 +194,7 @@ func (s *stream) cut(reason error) error {
 
 func (s *stream) deadline() error {
 	if err := s.rc.SetWriteDeadline(time.Now().Add(s.timeout)); err != nil {
-		return fmt.Errorf("limit the time of a write: %w", err)
+		return fmt.Errorf("set write deadline: %w", err)
 	}
 	return nil
 }
@@ -211,15 +210,15 @@ func (s *stream) flush() error {
 	return s.rc.SetWriteDeadline(time.Time{})
 }
 
-// writeChange writes one event. The id stands before the data, so that
-// whoever has the data has the whole id. JSON has no line breaks.
+// writeChange writes one event. The ID precedes the data, so a client that received the data also has the complete ID.
+// The JSON contains no line breaks.
 func writeChange(w io.Writer, c feed.Change) error {
 	name, id := c.Kind, ""
 	if name == "" {
 		name = streamEvent
 	}
 	if c.ID != "" || c.Type == feed.TypeReset {
-		// An empty id takes back the one that the reader has.
+		// An empty ID clears the client's last event ID.
 		id = "id:" + c.ID + "\n"
 	}
 	data, err := json.Marshal(c)
