@@ -11,23 +11,20 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// SignOfLife is how long a master lets a node's connection be silent before it
-// pings over it. A node that hears nothing for longer may doubt it. That a
-// master is gone, the mesh tells within a second; the ping speaks for the very
-// connection, and each costs the master 0.2 KB and a wake-up for every node.
+// SignOfLife is how long a node's connection may be idle before the master pings it. After a longer silence, the node
+// may suspect the connection. Gossip detects a lost master within a second; the ping only checks this connection, and
+// costs the master 0.2 KB and a wake-up per node.
 const SignOfLife = 4 * time.Second
 
-// Caller is a node that calls over one of its connections.
+// Caller identifies a calling node and its connection.
 type Caller struct {
 	auth.Principal
-	// Connection names the connection: all calls over it have the same name,
-	// and no other connection has it at the same time.
+	// Connection identifies the connection. It is unique among open connections.
 	Connection string
 }
 
-// Register lets a node in, or back in. It is the one operation that needs no
-// credential: the registrar itself checks token, key and request. conn is the
-// TLS connection that carries the request, nil over the local socket.
+// Register admits a new or returning node. It is the only operation that needs no credentials, because the registrar
+// verifies the token, key and request itself. conn is the request's TLS connection, or nil for the local socket.
 func (s *Service) Register(ctx context.Context, p auth.Principal, conn *tls.ConnectionState, r workload.Registration) (workload.Admission, error) {
 	if err := auth.Authorize(p, auth.NodesRegister, auth.Cluster()); err != nil {
 		return workload.Admission{}, Classify(err)
@@ -55,7 +52,7 @@ func (s *Service) Renew(ctx context.Context, c Caller, csr []byte) (certificate,
 	return certificate, ca, classified(err)
 }
 
-// LeaveCluster takes the calling node out of the cluster.
+// LeaveCluster removes the calling node from the cluster.
 func (s *Service) LeaveCluster(ctx context.Context, c Caller, node string) (err error) {
 	ctx, record := s.audit(ctx, c.Principal, auth.SelfWrite, "leave", node)
 	defer record(&err)
@@ -73,7 +70,7 @@ func (s *Service) Attach(ctx context.Context, c Caller, h workload.Hello, send f
 	return classified(s.Sessions.Attach(ctx, c.Connection, h, send, receive))
 }
 
-// Heartbeat takes a node's sign of life.
+// Heartbeat handles a node's heartbeat.
 func (s *Service) Heartbeat(ctx context.Context, c Caller, h workload.Heartbeat) (workload.HeartbeatReply, error) {
 	if err := s.authorizeSelf(c.Principal, auth.SelfWrite, h.Node); err != nil {
 		return workload.HeartbeatReply{}, err
@@ -82,7 +79,7 @@ func (s *Service) Heartbeat(ctx context.Context, c Caller, h workload.Heartbeat)
 	return reply, classified(err)
 }
 
-// Report takes what a node says of itself.
+// Report handles a node's status report.
 func (s *Service) Report(ctx context.Context, c Caller, r workload.Report) error {
 	if err := s.authorizeSelf(c.Principal, auth.SelfWrite, r.Node); err != nil {
 		return err
@@ -90,7 +87,7 @@ func (s *Service) Report(ctx context.Context, c Caller, r workload.Report) error
 	return classified(s.Sessions.Report(ctx, c.Connection, r))
 }
 
-// History takes what has happened on a node; see Sessions.
+// History receives a node's events; see Sessions.
 func (s *Service) History(ctx context.Context, c Caller, h workload.History) (workload.HistoryReply, error) {
 	if err := s.authorizeSelf(c.Principal, auth.SelfWrite, h.Node); err != nil {
 		return workload.HistoryReply{}, err
@@ -99,7 +96,7 @@ func (s *Service) History(ctx context.Context, c Caller, h workload.History) (wo
 	return reply, classified(err)
 }
 
-// Plan returns a node's newest plan; see Sessions.
+// Plan returns a node's latest plan; see Sessions.
 func (s *Service) Plan(ctx context.Context, c Caller, node string, applied int64, applyError string) (*workload.Plan, error) {
 	if err := s.authorizeSelf(c.Principal, auth.SelfRead, node); err != nil {
 		return nil, err
@@ -108,7 +105,7 @@ func (s *Service) Plan(ctx context.Context, c Caller, node string, applied int64
 	return plan, classified(err)
 }
 
-// authorizeSelf lets a node do what is its own, on a master.
+// authorizeSelf authorizes a node to act on its own resources. It fails unless this node is a master.
 func (s *Service) authorizeSelf(p auth.Principal, action auth.Action, node string) error {
 	if err := auth.Authorize(p, action, auth.OwnedBy(node)); err != nil {
 		return Classify(err)

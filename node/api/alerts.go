@@ -15,21 +15,21 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Notifier tells people of alerts. Only masters have it.
+// Notifier sends alert notifications. It is available only on masters.
 type Notifier interface {
 	Config() alerting.Config
-	// PutConfig replaces it; with dryRun it only checks it.
+	// PutConfig replaces the configuration. With dryRun it only validates it.
 	PutConfig(ctx context.Context, c alerting.Config, dryRun bool) (alerting.Config, error)
-	// Test sends a message to a channel, and returns the answer.
+	// Test sends a message to a channel and returns the response.
 	Test(ctx context.Context, channel, by string) (string, error)
 	Silences() []alerting.Silence
 	AddSilence(ctx context.Context, s alerting.Silence) (alerting.Silence, error)
 	RemoveSilence(ctx context.Context, id string) error
-	// MarkSilenced says at each of the alerts why it is not sent, if it is not.
+	// MarkSilenced sets the reason on each alert whose notifications are suppressed.
 	MarkSilenced(alerts []workload.Alert)
 }
 
-// SilenceRequest asks that the alerts which match all that it names are not sent for a time.
+// SilenceRequest is a request to suppress notifications temporarily for alerts that match all of its nonempty fields.
 type SilenceRequest struct {
 	App     string            `json:"app,omitempty"`
 	Node    string            `json:"node,omitempty"`
@@ -38,14 +38,13 @@ type SilenceRequest struct {
 	Comment string            `json:"comment,omitempty"`
 }
 
-// Acknowledgement is what has become of an alert.
+// Acknowledgement is the result of acknowledging an alert.
 type Acknowledgement struct {
-	// Stands: its cause is still there. It is not repeated or escalated any more.
+	// Stands reports whether the alert is still active. It is no longer repeated or escalated.
 	Stands bool `json:"stands"`
 }
 
-// Alerts lists the alerts that stand: errors first, then warnings, the newest first
-// of each.
+// Alerts lists the active alerts, errors before warnings and newest first within each severity.
 func (s *Service) Alerts(ctx context.Context, p auth.Principal) ([]workload.Alert, error) {
 	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
 		return nil, err
@@ -53,7 +52,7 @@ func (s *Service) Alerts(ctx context.Context, p auth.Principal) ([]workload.Aler
 	return s.sortedAlerts(p), nil
 }
 
-// sortedAlerts has what matters most at the top: a list may be cut.
+// sortedAlerts puts the most important alerts first, because the list may be truncated.
 func (s *Service) sortedAlerts(p auth.Principal) []workload.Alert {
 	list := visible(p, s.Knowledge.Alerts(), seeAlert)
 	slices.SortFunc(list, func(a, b workload.Alert) int {
@@ -65,14 +64,13 @@ func (s *Service) sortedAlerts(p auth.Principal) []workload.Alert {
 	return list
 }
 
-// AcknowledgeAlert takes an alert away that tells of something that has happened
-// and is over. One whose cause still stands is a conflict.
+// AcknowledgeAlert clears an alert whose cause is no longer present. It returns a conflict if the cause persists.
 func (s *Service) AcknowledgeAlert(ctx context.Context, p auth.Principal, id string) error {
 	_, err := s.acknowledge(ctx, p, id, false)
 	return err
 }
 
-// Acknowledge is AcknowledgeAlert that also takes an alert whose cause stands: nobody is reminded of it any more.
+// Acknowledge is like AcknowledgeAlert but also accepts an alert whose cause persists, and stops its reminders.
 func (s *Service) Acknowledge(ctx context.Context, p auth.Principal, id string) (Acknowledgement, error) {
 	return s.acknowledge(ctx, p, id, true)
 }
@@ -92,12 +90,12 @@ func (s *Service) acknowledge(ctx context.Context, p auth.Principal, id string, 
 	}
 	switch err = s.Alerting.AcknowledgeAlert(ctx, id); {
 	case errors.Is(err, store.ErrNotFound):
-		return out, NotFoundf("no alert %q stands", topology.Shorten(id)).WithHint("`piccolo alert ls` lists them")
+		return out, NotFoundf("active alert %q not found", topology.Shorten(id)).WithHint("run `piccolo alert ls` to list the alerts")
 	case errors.Is(err, topology.ErrTransition) && standing:
 		_, err = s.Notifier.AddSilence(ctx, alerting.Silence{Alert: id, App: app, Node: node, By: p.String()})
 		out.Stands = true
 	case errors.Is(err, topology.ErrTransition):
-		return out, Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).WithHint("`piccolo alert ls` says what to try")
+		return out, Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).WithHint("run `piccolo alert ls` to see how to fix it")
 	}
 	return out, classified(err)
 }
@@ -110,7 +108,7 @@ func (s *Service) AlertConfig(ctx context.Context, p auth.Principal) (alerting.C
 	return s.Notifier.Config(), nil
 }
 
-// PutAlertConfig replaces them all; with dryRun it only checks them.
+// PutAlertConfig replaces the channels, rules and routes. With dryRun it only validates them.
 func (s *Service) PutAlertConfig(ctx context.Context, p auth.Principal, c alerting.Config, dryRun bool) (_ alerting.Config, err error) {
 	if !dryRun {
 		var record func(*error)
@@ -124,7 +122,7 @@ func (s *Service) PutAlertConfig(ctx context.Context, p auth.Principal, c alerti
 	return c, classified(err)
 }
 
-// TestChannel sends a message to a channel now.
+// TestChannel sends a test message to a channel.
 func (s *Service) TestChannel(ctx context.Context, p auth.Principal, name string) (out alerting.TestResult, err error) {
 	ctx, record := s.audit(ctx, p, auth.AlertingWrite, "test channel", name)
 	defer record(&err)
@@ -133,14 +131,14 @@ func (s *Service) TestChannel(ctx context.Context, p auth.Principal, name string
 	}
 	answer, err := s.Notifier.Test(ctx, name, p.String())
 	if errors.Is(err, store.ErrNotFound) {
-		return out, NotFoundf("there is no channel %q", topology.Shorten(name)).WithHint("`piccolo alert config` shows them")
+		return out, NotFoundf("channel %q not found", topology.Shorten(name)).WithHint("run `piccolo alert config` to see the channels")
 	} else if err != nil {
-		return out, Unavailablef("channel %s does not take a message: %w", name, err)
+		return out, Unavailablef("cannot send to channel %s: %w", name, err)
 	}
 	return alerting.TestResult{Channel: name, Answer: answer}, nil
 }
 
-// ListSilences lists those that have not ended, acknowledgements among them.
+// ListSilences lists the active silences, including acknowledgements.
 func (s *Service) ListSilences(ctx context.Context, p auth.Principal) ([]alerting.Silence, error) {
 	if err := s.mayChangeOn(ctx, p, auth.EventsRead, auth.Filtered()); err != nil {
 		return nil, err
@@ -148,7 +146,7 @@ func (s *Service) ListSilences(ctx context.Context, p auth.Principal) ([]alertin
 	return visible(p, s.Notifier.Silences(), func(p auth.Principal, x *alerting.Silence) bool { return p.Sees(x.App) }), nil
 }
 
-// AddSilence makes one.
+// AddSilence creates a silence.
 func (s *Service) AddSilence(ctx context.Context, p auth.Principal, r SilenceRequest) (out alerting.Silence, err error) {
 	e := s.entry(ctx, p, auth.AlertsWrite, "silence for "+time.Duration(r.For).String(), cmp.Or(strings.Join(strings.Fields(r.App+" "+r.Node+" "+r.Kind), " "), "all"))
 	e.App = topology.Shorten(r.App)
@@ -158,10 +156,10 @@ func (s *Service) AddSilence(ctx context.Context, p auth.Principal, r SilenceReq
 		return out, err
 	}
 	if d := time.Duration(r.For); d < time.Second || d > alerting.MaxSilence {
-		return out, Invalidf("silence: %s is out of bounds: use 1s to %dh, which is %d days", d, alerting.MaxSilence/time.Hour, alerting.MaxSilence/(24*time.Hour))
+		return out, Invalidf("invalid silence duration %s: must be between 1s and %dh (%d days)", d, alerting.MaxSilence/time.Hour, alerting.MaxSilence/(24*time.Hour))
 	}
 	if len(r.Comment)+len(r.Kind) > maxDescription {
-		return out, Invalidf("silence: comment and kind have more than %d bytes", maxDescription)
+		return out, Invalidf("silence: comment and kind together exceed %d bytes", maxDescription)
 	}
 	out = alerting.Silence{App: r.App, Kind: r.Kind, Until: s.Now().Add(time.Duration(r.For)).UTC(), By: p.String(), Comment: r.Comment}
 	if _, _, err := s.AppRecords.App(r.App); r.App != "" && err != nil {
@@ -169,7 +167,7 @@ func (s *Service) AddSilence(ctx context.Context, p auth.Principal, r SilenceReq
 	}
 	own := slices.DeleteFunc(s.Notifier.Silences(), func(x alerting.Silence) bool { return x.App != r.App })
 	if p.Limited() && len(own) >= maxOwnSilences {
-		return out, Conflictf("silence: app %s has %d silences, which is its limit", r.App, len(own)).WithHint("`piccolo alert unsilence` ends one")
+		return out, Conflictf("silence: app %s has reached its limit of %d silences", r.App, len(own)).WithHint("remove one with `piccolo alert unsilence`")
 	}
 	if r.Node != "" {
 		n, err := s.find(r.Node)
@@ -182,7 +180,7 @@ func (s *Service) AddSilence(ctx context.Context, p auth.Principal, r SilenceReq
 	return out, classified(err)
 }
 
-// RemoveSilence ends a silence, or takes an acknowledgement back.
+// RemoveSilence removes a silence or withdraws an acknowledgement.
 func (s *Service) RemoveSilence(ctx context.Context, p auth.Principal, id string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.AlertsWrite, "end silence", id)
 	defer record(&err)
@@ -190,7 +188,7 @@ func (s *Service) RemoveSilence(ctx context.Context, p auth.Principal, id string
 		return err
 	}
 	if !slices.ContainsFunc(s.Notifier.Silences(), func(x alerting.Silence) bool { return x.ID == id && p.Sees(x.App) }) {
-		return NotFoundf("there is no silence %q", topology.Shorten(id)).WithHint("`piccolo alert silences` lists them")
+		return NotFoundf("silence %q not found", topology.Shorten(id)).WithHint("run `piccolo alert silences` to list the silences")
 	}
 	return classified(s.Notifier.RemoveSilence(ctx, id))
 }

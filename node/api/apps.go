@@ -17,42 +17,39 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Apps keeps what is wanted of the cluster's apps. Only masters have it.
+// Apps stores the desired state of the cluster's apps. It is available only on masters.
 type Apps interface {
-	// App returns what is wanted of an app and its wanted revision; Revisions all
-	// that are kept, the newest first.
+	// App returns an app's record and desired revision. Revisions returns all retained revisions, newest first.
 	App(name string) (workload.AppRecord, workload.App, error)
 	Revisions(name string) []workload.App
-	// PutApp makes app the wanted revision of its name and reports whether that
-	// changed anything.
+	// PutApp makes app the desired revision and reports whether anything changed.
 	PutApp(ctx context.Context, app workload.App, by, reason string) (workload.App, bool, error)
-	// Understandable is app without what older nodes do not know and it can do without,
-	// and what a person is told of that.
+	// Understandable returns app without the optional settings that older nodes do not support, and notes about that
+	// for the user.
 	Understandable(app workload.App) (workload.App, []string)
-	// ReviseApp does so with what edit makes of the newest wanted revision, or of the
-	// one that has come back in its place, and starts no app that is stopped. edit can
-	// be called more than once.
+	// ReviseApp is like PutApp but applies edit to the desired revision or, after a rollback, to the restored one. It
+	// does not start a stopped app. edit may be called more than once.
 	ReviseApp(ctx context.Context, name, by, reason string, edit func(*workload.App) error) (workload.App, bool, error)
-	// EditApp changes what is wanted; edit is told how far the app is.
+	// EditApp changes an app's record. edit also receives the state of the rollout.
 	EditApp(ctx context.Context, name string, edit func(*workload.AppRecord, workload.Rollout) error) (workload.AppRecord, error)
 	RemoveApp(ctx context.Context, name string) error
-	// StartWithout lets an app start without what it had on removed nodes, and reports
-	// whether it missed anything.
+	// StartWithout allows an app to start without the data that it had on removed nodes, and reports whether any data
+	// was missing.
 	StartWithout(ctx context.Context, name string) (bool, error)
 }
 
-// Work tells how apps are. Only masters have it.
+// Work reports the status of apps. It is available only on masters.
 type Work interface {
-	// Apps describes all apps, by name.
+	// Apps returns the status of all apps, sorted by name.
 	Apps() []workload.AppStatus
-	// Volumes of the apps, ordered by app, name and node.
+	// Volumes returns the apps' volumes, sorted by app, name and node.
 	Volumes() []workload.KeptVolume
-	// TryApp tells what PutApp would do once the files in changes, such as "config
-	// NAME", had another content, and which secrets and configs it would miss.
+	// TryApp returns what PutApp would do if the files in changes, such as "config NAME", had new content. It also
+	// returns the secrets and configs that would be missing.
 	TryApp(app workload.App, changes []string) (placement.Schedule, []string, error)
 }
 
-// AppDetail is one app with its wanted revision and its instances.
+// AppDetail is an app with its desired revision and its instances.
 type AppDetail struct {
 	workload.AppStatus
 	Spec      workload.App              `json:"spec"`
@@ -60,39 +57,37 @@ type AppDetail struct {
 	Endpoints []Endpoint                `json:"endpoints,omitempty"`
 }
 
-// Deployment is the answer to a change of an app.
+// Deployment is the response to a change to an app.
 type Deployment struct {
 	App      string `json:"app"`
 	Revision int    `json:"revision"`
-	// Generation of the app's record: an AppStatus of an older one does not know
-	// of the change yet.
+	// Generation is the generation of the app's record. An AppStatus with an older generation does not reflect the
+	// change yet.
 	Generation int64 `json:"generation,omitempty"`
-	// Changed is false where everything was so already.
+	// Changed is false if the app was already in the requested state.
 	Changed bool `json:"changed"`
-	// Stopped: the app is, and nothing of it runs before it is started.
+	// Stopped is set if the app is stopped. Nothing runs until it is started.
 	Stopped bool `json:"stopped,omitempty"`
-	// DryRun: nothing was done; Moves and Pending are what would be once the files in
-	// Changes, such as "config shop_nginx", had another content. Missing are those
-	// without which it would be refused.
+	// DryRun is set if nothing was applied. Moves and Pending are the expected result if the files in Changes, such as
+	// "config shop_nginx", had new content. Missing lists absent files that would make the deploy fail.
 	DryRun  bool                      `json:"dry_run,omitempty"`
 	Changes []string                  `json:"changes,omitempty"`
 	Missing []string                  `json:"missing,omitempty"`
 	Moves   []placement.Move          `json:"moves,omitempty"`
 	Pending []workload.InstanceStatus `json:"pending,omitempty"`
-	// Node is set where only the instances of this one, a sub, are changed, by root
-	// on its machine. Instances are those.
+	// Node is set if root on a sub changed only that sub's instances, which Instances lists.
 	Node      string                    `json:"node,omitempty"`
 	Instances []workload.InstanceStatus `json:"instances,omitempty"`
-	// Unkept says why that is not on the node's disk: it holds until the daemon ends.
+	// Unkept explains why the local change was not saved to disk. The change then lasts until the daemon exits.
 	Unkept string `json:"unkept,omitempty"`
-	// Loose are the images whose content is not noted, since their registry was not
-	// reached: nodes may run different ones.
+	// Loose lists the images that are not pinned to a digest because their registry was unreachable. Nodes may run
+	// different versions of them.
 	Loose []string `json:"loose,omitempty"`
-	// Notes say what a person may not expect of what was deployed.
+	// Notes describes effects of the deploy that the user may not expect.
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Apps lists the apps, by name.
+// Apps lists the apps, sorted by name.
 func (s *Service) Apps(ctx context.Context, p auth.Principal) ([]workload.AppStatus, error) {
 	if err := s.mayReadApps(ctx, p, auth.Filtered()); err != nil {
 		return nil, err
@@ -100,7 +95,7 @@ func (s *Service) Apps(ctx context.Context, p auth.Principal) ([]workload.AppSta
 	return visible(p, s.AppStatus.Apps(), seeApp), nil
 }
 
-// App returns one app by its name.
+// App returns an app by name.
 func (s *Service) App(ctx context.Context, p auth.Principal, name string) (AppDetail, error) {
 	if err := s.mayReadApps(ctx, p, auth.OfApp(name)); err != nil {
 		return AppDetail{}, err
@@ -119,7 +114,7 @@ func (s *Service) App(ctx context.Context, p auth.Principal, name string) (AppDe
 	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: append(s.hosts(app, instances), s.endpoints(app, instances)...)}, nil
 }
 
-// Instances lists the instances of one app, or of all for "": on a sub its own.
+// Instances lists the instances of an app, or of all apps for "". A sub lists only its own instances.
 func (s *Service) Instances(ctx context.Context, p auth.Principal, app string) ([]workload.InstanceStatus, error) {
 	if err := s.mayReadOn(ctx, p, auth.AppsRead, auth.Filtered()); err != nil {
 		return nil, err
@@ -127,7 +122,7 @@ func (s *Service) Instances(ctx context.Context, p auth.Principal, app string) (
 	return visible(p, s.Knowledge.Instances(app), seeInstance), nil
 }
 
-// Volumes lists the named volumes of one app, or of all for "".
+// Volumes lists the named volumes of an app, or of all apps for "".
 func (s *Service) Volumes(ctx context.Context, p auth.Principal, app string) ([]workload.KeptVolume, error) {
 	if err := s.mayReadApps(ctx, p, auth.Filtered()); err != nil {
 		return nil, err
@@ -135,7 +130,7 @@ func (s *Service) Volumes(ctx context.Context, p auth.Principal, app string) ([]
 	return slices.DeleteFunc(s.AppStatus.Volumes(), func(v workload.KeptVolume) bool { return app != "" && v.App != app || !p.Sees(v.App) }), nil
 }
 
-// Revisions lists the kept revisions of an app, the newest first.
+// Revisions lists the retained revisions of an app, newest first.
 func (s *Service) Revisions(ctx context.Context, p auth.Principal, name string) ([]workload.App, error) {
 	if err := s.mayReadApps(ctx, p, auth.OfApp(name)); err != nil {
 		return nil, err
@@ -147,12 +142,12 @@ func (s *Service) Revisions(ctx context.Context, p auth.Principal, name string) 
 	return visible(p, list, seeRevision), nil
 }
 
-// Deploy makes app the wanted revision of its name.
+// Deploy makes app the desired revision.
 func (s *Service) Deploy(ctx context.Context, p auth.Principal, app workload.App) (_ Deployment, err error) {
 	return s.deploy(ctx, p, app, "")
 }
 
-// deploy is Deploy for an app that a parent cluster has given to this one.
+// deploy implements Deploy. parent is set if a parent cluster deploys the app.
 func (s *Service) deploy(ctx context.Context, p auth.Principal, app workload.App, parent string) (_ Deployment, err error) {
 	ctx, record := s.auditApp(ctx, p, "deploy", app.Name)
 	defer record(&err)
@@ -170,11 +165,11 @@ func (s *Service) deploy(ctx context.Context, p auth.Principal, app workload.App
 	return d, classified(err)
 }
 
-// keptVolumes says which volumes on nodes keep their driver and options, though app, before it is deployed, gives them
-// others: they hold data.
+// keptVolumes returns a note for each existing volume whose driver or options app would change. Such a volume holds
+// data, so it keeps its settings. Call it before deploying app.
 func (s *Service) keptVolumes(app workload.App) []string {
 	_, before, err := s.AppRecords.App(app.Name)
-	if err != nil { // it is new
+	if err != nil { // new app
 		return nil
 	}
 	changed := map[string]bool{}
@@ -191,19 +186,19 @@ func (s *Service) keptVolumes(app workload.App) []string {
 	var notes []string
 	for _, v := range s.AppStatus.Volumes() {
 		if v.App == app.Name && changed[v.Name] {
-			changed[v.Name] = false // it may be on several nodes
-			notes = append(notes, fmt.Sprintf("volume %s keeps its data, and the driver and options that it was made with; to change them: `piccolo app stop %s`, "+
-				"save what is in it, `podman volume rm --force %s` on its board, deploy again", v.Name, app.Name, v.Name))
+			changed[v.Name] = false // the volume may exist on several nodes
+			notes = append(notes, fmt.Sprintf("volume %s keeps its data and its original driver and options; to change them, run `piccolo app stop %s`, "+
+				"back up the data, run `podman volume rm --force %s` on its node, and deploy again", v.Name, app.Name, v.Name))
 		}
 	}
 	return notes
 }
 
-// joinedNetworks says which networks stay as they are for now, though app, before it is deployed, defines them
-// otherwise: containers of another app are on them.
+// joinedNetworks returns a note for each network that app would change but that another app's containers still use.
+// Call it before deploying app.
 func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 	_, before, err := s.AppRecords.App(app.Name)
-	if err != nil || s.AppStatus == nil { // it is new
+	if err != nil || s.AppStatus == nil { // new app
 		return nil
 	}
 	for name, now := range app.Networks {
@@ -215,7 +210,7 @@ func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 		at := workload.NetworkName(app.Name, name, now)
 		for _, other := range s.AppStatus.Apps() {
 			if _, guest, err := s.AppRecords.App(other.Name); err == nil && other.Name != app.Name && guest.UsesNetwork(at) {
-				notes = append(notes, fmt.Sprintf("network %s stays as it is on boards where app %s is on it, too: `piccolo app rm %s` has it changed, then deploy that one again", at, other.Name, other.Name))
+				notes = append(notes, fmt.Sprintf("network %s is not updated on nodes where app %s also uses it; to update it, run `piccolo app rm %s`, then deploy that app again", at, other.Name, other.Name))
 			}
 		}
 	}
@@ -223,8 +218,7 @@ func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 	return notes
 }
 
-// TryDeploy tells what Deploy would do after the files in changes, such as "config
-// NAME", were given another content, and does nothing.
+// TryDeploy is a dry run of Deploy. It assumes that the files in changes, such as "config NAME", have new content.
 func (s *Service) TryDeploy(ctx context.Context, p auth.Principal, app workload.App, changes []string) (Deployment, error) {
 	app, err := s.deployable(ctx, p, app)
 	if err != nil {
@@ -249,7 +243,7 @@ func (s *Service) TryDeploy(ctx context.Context, p auth.Principal, app workload.
 	}, nil
 }
 
-// deployable is an app that p may deploy, without what the masters set.
+// deployable validates app, checks that p may deploy it, and clears the fields that the masters assign.
 func (s *Service) deployable(ctx context.Context, p auth.Principal, app workload.App) (workload.App, error) {
 	if err := s.authorizeOn(p, auth.AppsWrite, auth.OfApp(app.Name)); err != nil {
 		return app, err
@@ -269,8 +263,8 @@ func (s *Service) deployment(app workload.App, changed bool) Deployment {
 	return d
 }
 
-// RollBack makes an older revision of an app the wanted one, as a new revision: a
-// number, or 0 for the newest other one that was good. An app that is stopped stays so.
+// RollBack redeploys an older revision of an app as a new revision. Revision 0 selects the previous healthy revision. A
+// stopped app stays stopped.
 func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, revision int) (_ Deployment, err error) {
 	ctx, record := s.auditApp(ctx, p, strings.TrimSuffix(fmt.Sprint("rollback to ", revision), " to 0"), name)
 	defer record(&err)
@@ -287,10 +281,10 @@ func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, r
 	list := s.AppRecords.Revisions(name)
 	i := slices.IndexFunc(list, func(a workload.App) bool { return a.Revision == revision })
 	if i < 0 && revision == 0 {
-		return Deployment{}, NotFoundf("app %s has no revision that was good before", name).WithHint("`piccolo app history %s` lists all", name)
+		return Deployment{}, NotFoundf("app %s has no earlier healthy revision", name).WithHint("run `piccolo app history %s` to list the revisions", name)
 	}
 	if i < 0 {
-		return Deployment{}, NotFoundf("app %s has no revision %d to go back to", name, revision).WithHint("`piccolo app history %s` lists them", name)
+		return Deployment{}, NotFoundf("app %s has no revision %d to roll back to", name, revision).WithHint("run `piccolo app history %s` to list the revisions", name)
 	}
 	if err := s.mayRun(ctx, p, list[i]); err != nil {
 		return Deployment{}, err
@@ -308,8 +302,8 @@ func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, r
 	return d, nil
 }
 
-// Scale changes how many instances services have, as a new revision. After a
-// rollback it is one of what runs. An app that is stopped stays so.
+// Scale sets the replica counts of services in a new revision. After a rollback, it starts from the running revision. A
+// stopped app stays stopped.
 func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, replicas map[string]int) (_ Deployment, err error) {
 	ctx, record := s.auditApp(ctx, p, scaleText(replicas), name)
 	defer record(&err)
@@ -317,7 +311,7 @@ func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, repl
 		return Deployment{}, err
 	}
 	if len(replicas) == 0 {
-		return Deployment{}, Invalidf("scale %s: no service is named: say SERVICE=NUMBER", name)
+		return Deployment{}, Invalidf("scale %s: no service specified: use SERVICE=NUMBER", name)
 	}
 	if len(replicas) > workload.MaxServices {
 		return Deployment{}, tooManyServices("scale", name, len(replicas))
@@ -342,7 +336,7 @@ func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, repl
 
 func scaleText(replicas map[string]int) string {
 	text := "scale"
-	if len(replicas) <= workload.MaxServices { // else it is refused
+	if len(replicas) <= workload.MaxServices { // Scale rejects more
 		for _, service := range slices.Sorted(maps.Keys(replicas)) {
 			text += fmt.Sprintf(" %s=%d", topology.Shorten(service), replicas[service])
 		}
@@ -351,24 +345,24 @@ func scaleText(replicas map[string]int) string {
 }
 
 func tooManyServices(what, app string, n int) error {
-	return Invalidf("%s %s: %d services are named, and an app has at most %d", what, topology.Shorten(app), n, workload.MaxServices)
+	return Invalidf("%s %s: too many services (%d): the limit is %d", what, topology.Shorten(app), n, workload.MaxServices)
 }
 
 func scale(app *workload.App, service string, n int) error {
 	i := slices.IndexFunc(app.Services, func(have workload.Service) bool { return have.Name == service })
 	switch {
 	case i < 0:
-		return NotFoundf("app %s has no service %q", app.Name, topology.Shorten(service)).WithHint("`piccolo app show %s` lists them", app.Name)
+		return NotFoundf("app %s has no service %q", app.Name, topology.Shorten(service)).WithHint("run `piccolo app show %s` to list the services", app.Name)
 	case app.Services[i].Mode == workload.ModeGlobal:
-		return Invalidf("scale %s/%s: it is global: it runs once on each node that its constraints allow", app.Name, service)
+		return Invalidf("cannot scale %s/%s: a global service runs once on each node that matches its constraints", app.Name, service)
 	case n < 0 || n > workload.MaxReplicas:
-		return Invalidf("scale %s/%s: %d instances are out of bounds: use 0 to %d", app.Name, service, n, workload.MaxReplicas)
+		return Invalidf("scale %s/%s: invalid replica count %d: must be between 0 and %d", app.Name, service, n, workload.MaxReplicas)
 	}
 	app.Services[i].Replicas = n
 	return nil
 }
 
-// RemoveApp takes an app away. Its volumes stay.
+// RemoveApp removes an app but keeps its volumes.
 func (s *Service) RemoveApp(ctx context.Context, p auth.Principal, name string) (err error) {
 	ctx, record := s.auditApp(ctx, p, "remove", name)
 	defer record(&err)
@@ -381,7 +375,7 @@ func (s *Service) RemoveApp(ctx context.Context, p auth.Principal, name string) 
 	return noApp(name, s.AppRecords.RemoveApp(ctx, name))
 }
 
-// StopApp stops all containers of an app and keeps them, or undoes that.
+// StopApp stops an app's containers without removing them, or starts them again if stop is false.
 func (s *Service) StopApp(ctx context.Context, p auth.Principal, name string, stop bool) (_ Deployment, err error) {
 	do := workload.LocalStart
 	if stop {
@@ -405,7 +399,7 @@ func (s *Service) setStopped(ctx context.Context, p auth.Principal, name string,
 	})
 }
 
-// StartEmpty starts an app without what it had on nodes that were removed.
+// StartEmpty starts an app without the data that it had on removed nodes.
 func (s *Service) StartEmpty(ctx context.Context, p auth.Principal, name string) (d Deployment, err error) {
 	ctx, record := s.auditApp(ctx, p, "start without its data", name)
 	defer record(&err)
@@ -424,8 +418,8 @@ func (s *Service) StartEmpty(ctx context.Context, p auth.Principal, name string)
 	return d, err
 }
 
-// RestartApp recreates the containers of some services, as an update does; no
-// names are all of them. After a rollback it is those that run.
+// RestartApp recreates the containers of the given services, or of all services if none are given, as an update does.
+// After a rollback, it restarts the running revision.
 func (s *Service) RestartApp(ctx context.Context, p auth.Principal, name string, services []string) (_ Deployment, err error) {
 	if len(services) > workload.MaxServices {
 		return Deployment{}, tooManyServices("restart", name, len(services))
@@ -458,7 +452,7 @@ func (s *Service) RestartApp(ctx context.Context, p auth.Principal, name string,
 		}
 		for _, w := range wanted {
 			if !slices.Contains(names, w) {
-				return NotFoundf("app %s has no service %q", name, topology.Shorten(w)).WithHint("`piccolo app show %s` lists them", name)
+				return NotFoundf("app %s has no service %q", name, topology.Shorten(w)).WithHint("run `piccolo app show %s` to list the services", name)
 			}
 			turns[w] = max(turns[w], failed[w]) + 1
 		}
@@ -486,7 +480,7 @@ func (s *Service) edit(ctx context.Context, p auth.Principal, name string, edit 
 	return Deployment{App: name, Revision: record.Revision, Generation: record.Generation, Changed: record.Generation != before, Stopped: record.Stopped}, nil
 }
 
-// mayReadApps also refuses what only a master knows.
+// mayReadApps authorizes a read of app state, which only a master can serve.
 func (s *Service) mayReadApps(ctx context.Context, p auth.Principal, resource auth.Resource) error {
 	if err := auth.Authorize(p, auth.AppsRead, resource); err != nil {
 		return Classify(err)
@@ -497,10 +491,10 @@ func (s *Service) mayReadApps(ctx context.Context, p auth.Principal, resource au
 	return s.fresh(ctx)
 }
 
-// noApp says which app is not there; nil for nil.
+// noApp classifies err and names the app in a not-found error. It returns nil for nil.
 func noApp(name string, err error) error {
 	if errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("there is no app %q", topology.Shorten(name)).WithHint("`piccolo app ls` lists them")
+		return NotFoundf("app %q not found", topology.Shorten(name)).WithHint("run `piccolo app ls` to list the apps")
 	}
 	return classified(err)
 }

@@ -10,24 +10,24 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Audit is the cluster's. Only masters have it.
+// Audit is the cluster's audit log. It is available only on masters.
 type Audit interface {
-	// Attach has e written in the same transaction as the first change that is made with the returned context. detach
-	// ends that, and reports whether e was written.
+	// Attach arranges for e to be written in the same transaction as the first change made with the returned context.
+	// detach cancels that and reports whether e was written.
 	Attach(ctx context.Context, e auth.AuditEntry) (_ context.Context, detach func() (written bool))
-	// Entries are all that are kept, oldest first.
+	// Entries returns all retained entries, oldest first.
 	Entries(ctx context.Context) ([]auth.AuditEntry, error)
 	Verify(ctx context.Context) (auth.AuditVerdict, error)
 }
 
 type originKey struct{}
 
-// WithOrigin says from where the calls with this context come: an address, or a board's name for its local socket.
+// WithOrigin returns a context that records where a call comes from: an address, or the node name for the local socket.
 func WithOrigin(ctx context.Context, from string) context.Context {
 	return context.WithValue(ctx, originKey{}, from)
 }
 
-// Origin is what WithOrigin was told.
+// Origin returns the value set by WithOrigin.
 func Origin(ctx context.Context) string {
 	from, _ := ctx.Value(originKey{}).(string)
 	return from
@@ -40,13 +40,13 @@ func (s *Service) entry(ctx context.Context, p auth.Principal, action auth.Actio
 	}
 }
 
-// audit begins an operation that changes something, which it does with the returned context. record is deferred with
-// the operation's error.
+// audit starts auditing a change. The caller makes the change with the returned context and defers record with a
+// pointer to its error.
 func (s *Service) audit(ctx context.Context, p auth.Principal, action auth.Action, operation, resource string) (_ context.Context, record func(*error)) {
 	return s.begin(ctx, p, s.entry(ctx, p, action, operation, resource))
 }
 
-// auditApp is audit for a change of an app.
+// auditApp is like audit for a change to an app.
 func (s *Service) auditApp(ctx context.Context, p auth.Principal, operation, app string) (context.Context, func(*error)) {
 	e := s.entry(ctx, p, auth.AppsWrite, operation, app)
 	e.App = e.Resource
@@ -65,8 +65,8 @@ func (s *Service) begin(ctx context.Context, p auth.Principal, e auth.AuditEntry
 	}
 }
 
-// record keeps an entry that came with no change. Who does not belong here must not be able to write to the flash:
-// neither strangers nor nodes that were removed.
+// record writes an entry that was not committed with a change. It drops failures of unauthenticated callers and removed
+// nodes, so that outsiders cannot cause flash writes.
 func (s *Service) record(p auth.Principal, e auth.AuditEntry, err error) {
 	if err != nil {
 		e.Outcome = string(Classify(err).Kind)
@@ -76,38 +76,38 @@ func (s *Service) record(p auth.Principal, e auth.AuditEntry, err error) {
 	case err != nil && p.Kind == auth.KindNode && !s.belongs(p.ID):
 	case s.Administration != nil:
 		s.Administration.Record(e)
-	case s.Recorder != nil && (err == nil || e.Outcome == auth.OutcomeDenied): // else a sub has refused what only masters do
+	case s.Recorder != nil && (err == nil || e.Outcome == auth.OutcomeDenied): // other errors mean that a sub rejected a master-only operation
 		s.Recorder.Record(e)
 	}
 }
 
-// RecordRefusal keeps that a user was not let read something.
+// RecordRefusal records that a user was denied a read.
 func (s *Service) RecordRefusal(ctx context.Context, p auth.Principal, what string, err error) {
 	if p.Confined() && Classify(err).Kind == KindDenied {
 		s.record(p, s.entry(ctx, p, "", "read", what), err)
 	}
 }
 
-// AuditQuery says which entries are asked for; what is empty leaves none out.
+// AuditQuery filters audit entries. Empty fields match all entries.
 type AuditQuery struct {
 	User, App string
 	Since     time.Time
-	// Limit to the newest.
+	// Limit selects only that many of the newest entries.
 	Limit int
 }
 
-// AuditEntries returns entries of the audit, oldest first.
+// AuditEntries returns the matching audit entries, oldest first.
 func (s *Service) AuditEntries(ctx context.Context, p auth.Principal, q AuditQuery) ([]auth.AuditEntry, error) {
 	if err := s.authorizeChange(p, auth.AuditRead); err != nil {
 		return nil, err
 	}
 	if q.Limit < 0 {
-		return nil, Invalidf("list the audit: limit %d is negative", q.Limit)
+		return nil, Invalidf("list audit entries: limit %d is negative", q.Limit)
 	}
 	all, err := s.Audit.Entries(ctx)
 	all = slices.DeleteFunc(all, func(e auth.AuditEntry) bool {
 		user, app := q.User == "" || e.User == q.User, q.App == "" || e.App == q.App
-		if e.Sequence == 0 && e.User == "" { // of format 0, which has neither field
+		if e.Sequence == 0 && e.User == "" { // format 0 has neither field
 			user = user || e.Principal == auth.Admin(q.User).String() || q.User == "root" && e.Principal == auth.Local("", topology.RoleMaster).String()
 			app = app || e.Action == string(auth.AppsWrite) && e.Resource == q.App
 		}
@@ -116,7 +116,7 @@ func (s *Service) AuditEntries(ctx context.Context, p auth.Principal, q AuditQue
 	return all[max(0, len(all)-cmp.Or(q.Limit, len(all))):], classified(err)
 }
 
-// VerifyAudit looks whether all entries are there, unchanged.
+// VerifyAudit checks that no audit entry is missing or modified.
 func (s *Service) VerifyAudit(ctx context.Context, p auth.Principal) (auth.AuditVerdict, error) {
 	if err := s.authorizeChange(p, auth.AuditRead); err != nil {
 		return auth.AuditVerdict{}, err

@@ -9,39 +9,36 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Backups keeps copies of the cluster's data. List works on every node, the
-// rest on masters only.
+// Backups manages backups of the cluster data. List works on every node, the other methods only on masters.
 type Backups interface {
 	List(ctx context.Context) (workload.Backups, error)
-	// Prepare takes a snapshot for a new bundle, sealed to the recovery key.
+	// Prepare takes a snapshot for a new bundle, encrypted with the recovery key.
 	Prepare(ctx context.Context) (Bundle, error)
-	// SetKey makes recipient the public half of the recovery key. Where there is
-	// another one it takes replace.
+	// SetKey sets the public recovery key to recipient. Overwriting a different key requires replace.
 	SetKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error)
 }
 
-// Bundle is a backup that is ready to be written, once.
+// Bundle is a prepared backup. It can be written only once.
 type Bundle interface {
 	Write(w io.Writer) (backup.Info, error)
 	Close() error
 }
 
-// HeldBundles hands backups to the subs that are to hold them. Only masters
-// have it.
+// HeldBundles provides backups to the subs that hold copies. It is available only on masters.
 type HeldBundles interface {
-	// HeldBundle is the backup that the node was asked to hold, over the
-	// connection of its session.
+	// HeldBundle returns the backup that the node was asked to hold. The call must use the connection of the node's
+	// session.
 	HeldBundle(ctx context.Context, connection, node string) (Bundle, error)
 }
 
-// RecoveryKeyRequest names a new recovery key.
+// RecoveryKeyRequest is a request to set the recovery key.
 type RecoveryKeyRequest struct {
 	Recipient string `json:"recipient"`
-	// Replace the one that there is. What is sealed to that one stays so.
+	// Replace allows overwriting the current key. Existing backups remain encrypted with the old key.
 	Replace bool `json:"replace"`
 }
 
-// ListBackups tells what this node knows of the copies of the cluster's data.
+// ListBackups lists the backups known to this node.
 func (s *Service) ListBackups(ctx context.Context, p auth.Principal) (workload.Backups, error) {
 	if err := auth.Authorize(p, auth.BackupsRead, auth.Cluster()); err != nil {
 		return workload.Backups{}, Classify(err)
@@ -53,9 +50,8 @@ func (s *Service) ListBackups(ctx context.Context, p auth.Principal) (workload.B
 	return list, classified(err)
 }
 
-// SaveBackup prepares a backup of the whole cluster. Whoever can open it has
-// the cluster: it is sealed to the recovery key, and for administrators only.
-// The caller writes and closes it.
+// SaveBackup prepares a backup of the whole cluster. The backup grants full control of the cluster, so it is encrypted
+// with the recovery key and restricted to administrators. The caller writes and closes it.
 func (s *Service) SaveBackup(ctx context.Context, p auth.Principal) (_ Bundle, err error) {
 	ctx, record := s.audit(ctx, p, auth.BackupsWrite, "save backup", "save")
 	defer record(&err)
@@ -66,7 +62,7 @@ func (s *Service) SaveBackup(ctx context.Context, p auth.Principal) (_ Bundle, e
 	return b, classified(err)
 }
 
-// SetRecoveryKey names the key that backups are sealed to from now on.
+// SetRecoveryKey sets the key that encrypts future backups.
 func (s *Service) SetRecoveryKey(ctx context.Context, p auth.Principal, r RecoveryKeyRequest) (key workload.RecoveryKey, err error) {
 	ctx, record := s.audit(ctx, p, auth.BackupsWrite, "set recovery key", "key")
 	defer record(&err)
@@ -80,8 +76,7 @@ func (s *Service) SetRecoveryKey(ctx context.Context, p auth.Principal, r Recove
 	return key, classified(err)
 }
 
-// HoldBackup hands a sub the backup that it was asked to hold. The caller
-// writes and closes it.
+// HoldBackup returns the backup that a sub was asked to hold. The caller writes and closes it.
 func (s *Service) HoldBackup(ctx context.Context, c Caller, node string) (Bundle, error) {
 	if err := auth.Authorize(c.Principal, auth.SelfRead, auth.OwnedBy(node)); err != nil {
 		return nil, Classify(err)

@@ -14,41 +14,41 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Clusters is how this cluster hangs together with others: it has a parent, or children. Only masters have it, and
-// only the leader knows who is connected.
+// Clusters manages this cluster's parent or children. It is available only on masters, and only the leader has the
+// connection state.
 type Clusters interface {
 	Children() []workload.ChildCluster
 	// Register makes a cluster a child of this one.
 	Register(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error)
 	RemoveChild(ctx context.Context, name string) error
-	// Admit says whether a child may open its session, and which masters there are now. Hold keeps it until the
-	// connection ends.
+	// Admit authenticates a child that opens a session and returns the current masters. Hold keeps the session open
+	// until the connection closes.
 	Admit(id string, credential auth.Secret) (masters []string, err error)
 	Hold(ctx context.Context, id string, conn net.Conn)
-	// LabelChild changes labels of a child; nil removes one.
+	// LabelChild changes a child's labels. A nil value removes the label.
 	LabelChild(ctx context.Context, name string, labels map[string]*string) error
-	// Apps are those that children are to run, those that match.
+	// Apps returns the apps that are deployed to matching children.
 	Apps() []workload.ClusterAppStatus
 	PutApp(ctx context.Context, a workload.ClusterApp, by string) (workload.ClusterAppStatus, error)
 	RemoveApp(ctx context.Context, name, by string) error
-	// Reach is the way to the API of a child, by its name or id.
+	// Reach returns a transport to a child's API, by name or ID.
 	Reach(name string) (http.RoundTripper, error)
 
-	// Parent of this cluster, nil for none.
+	// Parent returns this cluster's parent, or nil if it has none.
 	Parent() *workload.ParentCluster
 	JoinParent(ctx context.Context, r workload.ParentRequest) (*workload.ParentCluster, error)
 	LeaveParent(ctx context.Context) error
 }
 
-// RelatedClusters are the parent of a cluster and its children.
+// RelatedClusters holds a cluster's parent and children.
 type RelatedClusters struct {
 	Parent   *workload.ParentCluster `json:"parent,omitempty"`
 	Children []workload.ChildCluster `json:"children"`
 }
 
-// ListClusters tells the parent and the children of this cluster.
+// ListClusters returns this cluster's parent and children.
 func (s *Service) ListClusters(ctx context.Context, p auth.Principal) (RelatedClusters, error) {
-	if err := s.authorizeChange(p, auth.AppsRead); err != nil { // it names the apps of all
+	if err := s.authorizeChange(p, auth.AppsRead); err != nil { // the result names the apps of all children
 		return RelatedClusters{}, err
 	}
 	if err := s.fresh(ctx); err != nil {
@@ -57,7 +57,7 @@ func (s *Service) ListClusters(ctx context.Context, p auth.Principal) (RelatedCl
 	return RelatedClusters{Parent: s.Clusters.Parent(), Children: visible(p, s.Clusters.Children(), seeChild)}, nil
 }
 
-// ShowCluster returns one child by its name or id.
+// ShowCluster returns a child by name or ID.
 func (s *Service) ShowCluster(ctx context.Context, p auth.Principal, name string) (workload.ChildCluster, error) {
 	list, err := s.ListClusters(ctx, p)
 	if err != nil {
@@ -71,12 +71,12 @@ func (s *Service) ShowCluster(ctx context.Context, p auth.Principal, name string
 }
 
 func noCluster(name string) *Error {
-	return NotFoundf("there is no cluster %q below this one", topology.Shorten(name)).WithHint("`piccolo cluster ls` lists them")
+	return NotFoundf("child cluster %q not found", topology.Shorten(name)).WithHint("run `piccolo cluster ls` to list the clusters")
 }
 
-// ClusterPatch is a JSON merge patch (RFC 7396) of a child.
+// ClusterPatch is a JSON merge patch (RFC 7396) for a child cluster.
 type ClusterPatch struct {
-	// Labels: one that is null is removed.
+	// Labels holds the labels to set. A null value removes the label.
 	Labels map[string]*string `json:"labels"`
 }
 
@@ -95,7 +95,7 @@ func (s *Service) PatchCluster(ctx context.Context, p auth.Principal, name strin
 	return s.ShowCluster(ctx, p, name)
 }
 
-// ListClusterApps lists the apps that children are to run, and how far they are.
+// ListClusterApps lists the apps deployed to children, with their progress.
 func (s *Service) ListClusterApps(ctx context.Context, p auth.Principal) ([]workload.ClusterAppStatus, error) {
 	if err := s.mayChange(ctx, p, auth.AppsRead); err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (s *Service) ListClusterApps(ctx context.Context, p auth.Principal) ([]work
 	return visible(p, s.Clusters.Apps(), seeClusterApp), nil
 }
 
-// PutClusterApp has children run an app, those that match.
+// PutClusterApp deploys an app to the children that match its selector.
 func (s *Service) PutClusterApp(ctx context.Context, p auth.Principal, a workload.ClusterApp) (_ workload.ClusterAppStatus, err error) {
 	ctx, record := s.auditApp(ctx, p, "deploy to clusters", a.App.Name)
 	defer record(&err)
@@ -120,7 +120,7 @@ func (s *Service) PutClusterApp(ctx context.Context, p auth.Principal, a workloa
 	return st, classified(err)
 }
 
-// RemoveClusterApp has no child run an app any more.
+// RemoveClusterApp removes an app from all children.
 func (s *Service) RemoveClusterApp(ctx context.Context, p auth.Principal, name string) (err error) {
 	ctx, record := s.auditApp(ctx, p, "remove from clusters", name)
 	defer record(&err)
@@ -128,23 +128,23 @@ func (s *Service) RemoveClusterApp(ctx context.Context, p auth.Principal, name s
 		return err
 	}
 	if err = s.Clusters.RemoveApp(ctx, name, userOf(p)); errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("the clusters below this one have no app %q from here", topology.Shorten(name)).WithHint("`piccolo cluster app ls` lists them")
+		return NotFoundf("app %q is not deployed to child clusters from this cluster", topology.Shorten(name)).WithHint("run `piccolo cluster app ls` to list the apps")
 	}
 	return classified(err)
 }
 
-// Obey does with an app what the parent of this cluster wants, which has this id.
+// Obey deploys or removes an app as requested by the parent cluster with the given ID.
 func (s *Service) Obey(ctx context.Context, p auth.Principal, parent string, a workload.ClusterApp) error {
 	record, now, err := s.AppRecords.App(a.App.Name)
 	switch {
 	case err == nil && now.Parent != parent:
-		return Conflictf("this cluster has an app %s of its own", a.App.Name)
+		return Conflictf("this cluster already has its own app named %s", a.App.Name)
 	case a.Removed && errors.Is(err, store.ErrNotFound):
 		return nil
 	case a.Removed:
 		return s.RemoveApp(ctx, p, a.App.Name)
 	case err == nil && record.Stopped:
-		return Conflictf("app %s is stopped in this cluster, and stays as it is until somebody starts it there", a.App.Name)
+		return Conflictf("app %s is stopped in this cluster and is not updated until it is started there", a.App.Name)
 	}
 	app := a.App
 	for _, f := range a.Files {
@@ -158,7 +158,7 @@ func (s *Service) Obey(ctx context.Context, p auth.Principal, parent string, a w
 	return err
 }
 
-// RegisterCluster lets a cluster in as a child. Its token is its credential.
+// RegisterCluster admits a cluster as a child. The token in r authenticates the request.
 func (s *Service) RegisterCluster(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
 	if s.Clusters == nil {
 		return workload.ClusterAdmission{}, s.notAMaster()
@@ -167,7 +167,7 @@ func (s *Service) RegisterCluster(ctx context.Context, r workload.ClusterRegistr
 	return a, classified(err)
 }
 
-// AdmitCluster says whether a child may open its session; see Clusters.
+// AdmitCluster authenticates a child that opens a session; see Clusters.
 func (s *Service) AdmitCluster(id string, credential auth.Secret) (masters []string, err error) {
 	if s.Clusters == nil {
 		return nil, s.notAMaster()
@@ -176,7 +176,7 @@ func (s *Service) AdmitCluster(id string, credential auth.Secret) (masters []str
 	return masters, classified(err)
 }
 
-// DismissCluster lets a child go that says so itself.
+// DismissCluster removes a child at its own request.
 func (s *Service) DismissCluster(ctx context.Context, id string, credential auth.Secret) error {
 	if _, err := s.AdmitCluster(id, credential); err != nil {
 		return err
@@ -184,7 +184,7 @@ func (s *Service) DismissCluster(ctx context.Context, id string, credential auth
 	return classified(s.Clusters.RemoveChild(ctx, id))
 }
 
-// RemoveCluster makes a child one no more.
+// RemoveCluster detaches a child from this cluster.
 func (s *Service) RemoveCluster(ctx context.Context, p auth.Principal, name string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "remove cluster", name)
 	defer record(&err)
@@ -205,13 +205,13 @@ func (s *Service) JoinParent(ctx context.Context, p auth.Principal, r workload.P
 		return nil, err
 	}
 	if _, _, err := net.SplitHostPort(r.Master); err != nil {
-		return nil, Invalidf("join cluster: master %q is not HOST:PORT", topology.Shorten(r.Master))
+		return nil, Invalidf("join cluster: invalid master address %q: must be HOST:PORT", topology.Shorten(r.Master))
 	}
 	parent, err := s.Clusters.JoinParent(ctx, r)
 	return parent, classified(err)
 }
 
-// LeaveParent makes this cluster one without a parent.
+// LeaveParent detaches this cluster from its parent.
 func (s *Service) LeaveParent(ctx context.Context, p auth.Principal) (err error) {
 	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "leave parent", "parent")
 	defer record(&err)
@@ -224,18 +224,18 @@ func (s *Service) LeaveParent(ctx context.Context, p auth.Principal) (err error)
 	return classified(err)
 }
 
-// authorizeParent: whom a cluster belongs to is its own people's to say.
+// authorizeParent allows only this cluster's own administrators to change its parent.
 func (s *Service) authorizeParent(p auth.Principal) error {
 	if p.Kind == auth.KindParent {
-		return Classify(fmt.Errorf("%w: only the cluster's own administrators choose its parent", auth.ErrDenied))
+		return Classify(fmt.Errorf("%w: only the cluster's own administrators may change its parent", auth.ErrDenied))
 	}
 	return s.authorizeChange(p, auth.TopologyWrite)
 }
 
-// ReachCluster is the way to the API of a child, and the name by which p is known there.
+// ReachCluster returns a transport to a child's API and p's user name there.
 func (s *Service) ReachCluster(p auth.Principal, name string) (to http.RoundTripper, user string, err error) {
 	need := auth.TopologyWrite
-	if p.Kind == auth.KindUser { // the child is told his rights
+	if p.Kind == auth.KindUser { // the user's rights are forwarded to the child
 		need = auth.HealthRead
 	}
 	if err := s.authorizeChange(p, need); err != nil {
@@ -248,7 +248,7 @@ func (s *Service) ReachCluster(p auth.Principal, name string) (to http.RoundTrip
 	return to, userOf(p), classified(err)
 }
 
-// userOf is the name by which p is known to a child.
+// userOf returns p's user name in a child cluster.
 func userOf(p auth.Principal) string {
 	if p.Kind == auth.KindAdmin || p.Kind == auth.KindUser {
 		return p.ID

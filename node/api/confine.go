@@ -14,18 +14,18 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// This file keeps an operator from becoming root, and from reaching apps that are not his: by what he deploys, and by
-// the volumes, networks, files and images that his apps share with others. For administrators all of it returns nil.
+// This file prevents operators from gaining root or accessing other users' apps, whether through what they deploy or
+// through shared volumes, networks, files and images. Administrators pass all of these checks.
 
-// A user who is limited to apps has a share of the cluster's limits, so that he cannot use them up.
+// A user who is limited to some apps gets only a share of the cluster's limits, so that one user cannot exhaust them.
 const (
 	maxOwnImages   = workload.MaxImages / 4
 	maxOwnSilences = alerting.MaxSilences / 4
 )
 
-// HostVolumes remembers volumes beyond the apps that made them. Only masters have it.
+// HostVolumes tracks volumes even after their apps are removed. It is available only on masters.
 type HostVolumes interface {
-	// HostVolume reports whether a volume of this name on the boards was ever made with a driver or options.
+	// HostVolume reports whether a volume with this Podman name was ever created with a driver or options.
 	HostVolume(ctx context.Context, name string) (bool, error)
 }
 
@@ -38,15 +38,15 @@ func withHostAccess(p auth.Principal, app workload.App) error {
 		return nil
 	}
 	if what := app.HostAccess(); what != "" {
-		return beyond(p, "in app %s %s, which reaches into the board", app.Name, what)
+		return beyond(p, "in app %s, %s, which grants host access", app.Name, what)
 	}
 	return nil
 }
 
-// usage has the revisions of each app that are wanted, or run, or would come back after a failure.
+// usage holds each app's revisions that are desired, running, or would be restored after a failure.
 type usage map[string][]workload.App
 
-// inUse returns the usage of one app, or of all for "".
+// inUse returns the usage of an app, or of all apps for "".
 func (s *Service) inUse(name string) usage {
 	numbers := map[string][]int{}
 	for _, a := range s.AppStatus.Apps() {
@@ -64,10 +64,10 @@ func (s *Service) inUse(name string) usage {
 	return out
 }
 
-// mayReach refuses an app, as it is now, that p may not change or enter.
+// mayReach checks that p may change or exec into the app in its current state.
 func (u usage) mayReach(p auth.Principal, name string) error {
 	if !p.Sees(name) {
-		return beyond(p, "it concerns an app that is not among %s", strings.Join(p.Rights.Apps, ", "))
+		return beyond(p, "access is limited to these apps: %s", strings.Join(p.Rights.Apps, ", "))
 	}
 	for _, app := range u[name] {
 		if err := withHostAccess(p, app); err != nil {
@@ -77,7 +77,7 @@ func (u usage) mayReach(p auth.Principal, name string) error {
 	return nil
 }
 
-// outOfReach returns the names of the apps that p may not change or enter, sorted.
+// outOfReach returns the sorted names of the apps that p may not change or exec into.
 func (u usage) outOfReach(p auth.Principal) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(u)), func(name string) bool { return u.mayReach(p, name) == nil })
 }
@@ -89,8 +89,8 @@ func (s *Service) mayReach(p auth.Principal, name string) error {
 	return s.inUse(name).mayReach(p, name)
 }
 
-// mayEnter refuses a command in a container of a node. The container may be left from an earlier app of the same name,
-// so it is judged itself, too.
+// mayEnter checks that p may run a command in a container. It also checks the container itself, which may be left over
+// from an earlier app with the same name.
 func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c workload.Container) error {
 	if !p.Confined() {
 		return nil
@@ -98,15 +98,15 @@ func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c
 	app, cluster := c.Labels[workload.LabelApp], c.Labels[workload.LabelCluster]
 	used := s.inUse(app)
 	if len(used[app]) == 0 || cluster != "" && cluster != s.Knowledge.Topology().ID {
-		return beyond(p, "the container is of no app")
+		return beyond(p, "the container does not belong to an app")
 	}
 	if err := used.mayReach(p, app); err != nil {
 		return err
 	}
 	if c.Labels[workload.LabelHostAccess] != "" {
-		return beyond(p, "container %s reaches into the board", c.Name)
+		return beyond(p, "container %s has host access", c.Name)
 	}
-	// Nodes of format 1 set no such label.
+	// Nodes of format 1 do not set that label.
 	plan, err := s.Plans.NodePlan(ctx, node)
 	if err != nil {
 		return Classify(err)
@@ -117,7 +117,7 @@ func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c
 	return nil
 }
 
-// mayRun refuses a revision that p may not make the wanted one, whether by a deploy, a rollback or a scale.
+// mayRun checks that p may make app the desired revision by a deploy, rollback or scale.
 func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App) error {
 	if !p.Confined() {
 		return nil
@@ -132,10 +132,10 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	if err := withHostAccess(p, app); err != nil {
 		return err
 	}
-	now := used[app.Name] // what an administrator has given it, it may keep
+	now := used[app.Name] // the app may keep what an administrator has granted it
 	for _, service := range app.Services {
 		if service.Logs.Remote() && !slices.ContainsFunc(now, func(a workload.App) bool { return a.SendsLogs(service.Logs) }) {
-			return beyond(p, "service %s has the boards send logs to an address of its own", service.Name)
+			return beyond(p, "service %s sends its logs to a custom address", service.Name)
 		}
 	}
 	for _, kind := range []workload.FileKind{workload.KindSecret, workload.KindConfig} {
@@ -154,8 +154,8 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	return used.mayClaim(p, app)
 }
 
-// mayClaim refuses the ports, host names and names on shared networks of apps that are out of p's reach. Unlike an
-// administrator, an operator does not get them while that app is stopped. What the app has now, it may keep.
+// mayClaim rejects ports, host names and names on shared networks that belong to apps out of p's reach. Unlike an
+// administrator, an operator cannot take them even while that app is stopped. The app may keep what it already has.
 func (u usage) mayClaim(p auth.Principal, app workload.App) error {
 	now := u[app.Name]
 	claims := slices.DeleteFunc(app.NameClaims(), func(c workload.NameClaim) bool {
@@ -164,7 +164,7 @@ func (u usage) mayClaim(p auth.Principal, app workload.App) error {
 	for _, name := range u.outOfReach(p) {
 		for _, other := range u[name] {
 			if err := cmp.Or(portsFree(app, now, other), hostsFree(app, now, other), namesFree(app, claims, other)); err != nil {
-				return Conflictf("deploy %s: %w", app.Name, err).WithHint("use another one, or ask an administrator")
+				return Conflictf("deploy %s: %w", app.Name, err).WithHint("choose a different one, or ask an administrator")
 			}
 		}
 	}
@@ -177,7 +177,7 @@ func portsFree(app workload.App, now []workload.App, other workload.App) error {
 		theirs = append(theirs, workload.WebPorts()...)
 	}
 	for _, port := range portsOf(app) {
-		// A port of a single board can be used on the others, and placement keeps it for a stopped instance.
+		// A port bound to one node is free on the other nodes, and placement reserves it for a stopped instance.
 		collides := func(o workload.PublishedPort) bool { return port.Meets(o) && (!port.OwnNode || !o.OwnNode) }
 		if slices.ContainsFunc(theirs, collides) && !slices.ContainsFunc(held, port.Meets) {
 			return fmt.Errorf("%w: %s belongs to another app", topology.ErrPortTaken, port)
@@ -213,7 +213,7 @@ func hostsFree(app workload.App, now []workload.App, other workload.App) error {
 	return nil
 }
 
-// namesFree also refuses a name with a dot, which would hide a domain or a SERVICE.APP from the other app.
+// namesFree also rejects a dotted name, which would shadow a domain or a SERVICE.APP name for the other app.
 func namesFree(app workload.App, claims []workload.NameClaim, other workload.App) error {
 	for _, c := range claims {
 		_, domain, dotted := strings.Cut(c.Name, ".")
@@ -222,13 +222,14 @@ func namesFree(app workload.App, claims []workload.NameClaim, other workload.App
 		case other.Claims(c):
 			return fmt.Errorf("the name %s belongs to another app on network %s", c.Name, c.Network)
 		case dotted && domain != app.Name:
-			return fmt.Errorf("the name %s would hide a domain or a service from another app on network %s", c.Name, c.Network)
+			return fmt.Errorf("the name %s would shadow a domain or a service for another app on network %s", c.Name, c.Network)
 		}
 	}
 	return nil
 }
 
-// mayShare refuses images, volumes and networks of other apps. Their names on the boards can be equal by chance: app a with b-c, and a-b with c.
+// mayShare rejects images, volumes and networks of other apps. Podman names can collide: "b-c" in app "a" and "c" in
+// app "a-b" get the same name.
 func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.App, used usage) error {
 	now := used[app.Name]
 	var others []workload.App
@@ -237,11 +238,11 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 	}
 	for _, service := range app.Services {
 		image := service.Spec.Image
-		poses := func(o workload.Service) bool { // a board's name for an image has only the beginning of its digest
+		poses := func(o workload.Service) bool { // a local image name contains only a prefix of the digest
 			return workload.LocalImage(o.Spec.Image) == workload.LocalImage(image) && digestOf(o.Spec.Image) != digestOf(image)
 		}
 		if slices.ContainsFunc(others, func(a workload.App) bool { return slices.ContainsFunc(a.Services, poses) }) {
-			return beyond(p, "boards would take image %s for another app's", image)
+			return beyond(p, "image %s has the same local name as another app's image", image)
 		}
 	}
 	for key, v := range app.Volumes {
@@ -251,9 +252,9 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		case err != nil:
 			return Classify(err)
 		case ofHost:
-			return beyond(p, "volume %s was made with a driver or driver_opts, and keeps them", name)
+			return beyond(p, "volume %s was created with a driver or driver_opts, which still apply", name)
 		case slices.ContainsFunc(others, has):
-			return beyond(p, "volume %s is another app's, too", name)
+			return beyond(p, "volume %s is also used by another app", name)
 		}
 	}
 	for key, n := range app.Networks {
@@ -262,11 +263,11 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		switch {
 		case slices.ContainsFunc(now, func(a workload.App) bool { return uses(a) && a.Networks[a.NetworkNamed(name)].Name == n.Name }):
 		case slices.ContainsFunc(others, uses):
-			return beyond(p, "network %s is another app's, too", name)
-		case n.External || n.Name != "": // it may be one that root has made on a board, with any driver
+			return beyond(p, "network %s is also used by another app", name)
+		case n.External || n.Name != "": // root may have created it on a node, with any driver
 			known := slices.ContainsFunc(slices.Concat(slices.Collect(maps.Values(used))...), uses)
 			if !known && (n.External || strings.HasPrefix(n.Name, "piccolo-")) || p.Limited() {
-				return beyond(p, "network %s is not the app's own", name)
+				return beyond(p, "network %s does not belong to the app", name)
 			}
 		}
 	}
@@ -278,13 +279,13 @@ func digestOf(image string) string {
 	return digest
 }
 
-// mayOwnFile refuses a secret or a config that p may not change, or give to an app.
+// mayOwnFile checks that p may change a secret or config, or add it to an app.
 func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.File) error {
 	switch {
 	case !p.Sees(f.App):
-		return beyond(p, "%s %s has not come with the files of %s", kind, f.Name, strings.Join(p.Rights.Apps, ", "))
+		return beyond(p, "%s %s was not deployed with any of these apps: %s", kind, f.Name, strings.Join(p.Rights.Apps, ", "))
 	case kind == workload.KindSecret && f.App == "" && strings.HasPrefix(f.Name, workload.RegistrySecret("")):
-		return beyond(p, "secret %s is a registry's login", f.Name)
+		return beyond(p, "secret %s holds registry credentials", f.Name)
 	}
 	for _, user := range append(slices.Clone(f.UsedBy), f.App) {
 		if user == workload.UsedByAlerts || user == workload.UsedByLogs || user != "" && u.mayReach(p, user) != nil {
@@ -297,7 +298,7 @@ func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.F
 	return nil
 }
 
-// mayChangeFile is mayOwnFile by name; app is the one that brings the file along, if one does.
+// mayChangeFile is like mayOwnFile but takes a name. app is the app whose Compose file defines the file, if any.
 func (s *Service) mayChangeFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name, app string) error {
 	if !p.Confined() {
 		return nil
@@ -305,15 +306,15 @@ func (s *Service) mayChangeFile(ctx context.Context, p auth.Principal, kind work
 	if err := s.fresh(ctx); err != nil {
 		return err
 	}
-	if app != "" { // each content is a file of its own
+	if app != "" { // each version is stored as a separate file
 		return s.mayReach(p, app)
 	}
-	f, _ := s.FileStore.File(kind, name) // a new one has no users
+	f, _ := s.FileStore.File(kind, name) // a new file has no users
 	f.Name = name
 	return s.inUse("").mayOwnFile(p, kind, f)
 }
 
-// mayPush refuses a name that an app out of p's reach runs: its next deploy would get p's image.
+// mayPush rejects an image name used by an app out of p's reach, because that app's next deploy would run p's image.
 func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.ImageRef) error {
 	if !p.Confined() {
 		return nil
@@ -322,17 +323,17 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 		return err
 	}
 	if p.Limited() && !namedAfterOwnApp(p, ref) {
-		return beyond(p, "the name of an image must begin with that of its app, such as %s-web", p.Rights.Apps[0])
+		return beyond(p, "the image name must start with the app name, such as %s-web", p.Rights.Apps[0])
 	}
 	used := s.inUse("")
 	for _, name := range used.outOfReach(p) {
 		if slices.ContainsFunc(used[name], func(a workload.App) bool { return slices.Contains(imagesOf(a), ref.Tagged()) }) {
-			return beyond(p, "image %s is another app's", ref.Tagged())
+			return beyond(p, "image %s belongs to another app", ref.Tagged())
 		}
 	}
 	pushed := slices.DeleteFunc(s.ImageIndex.Images(), func(i workload.Image) bool { return i.By != p.String() })
 	if p.Limited() && len(pushed) >= maxOwnImages {
-		return beyond(p, "the cluster has %d images from this user, which is the limit; `piccolo image prune` removes the unused ones", len(pushed))
+		return beyond(p, "this user has reached the limit of %d images; `piccolo image prune` removes unused images", len(pushed))
 	}
 	return nil
 }
@@ -341,7 +342,7 @@ func namedAfterOwnApp(p auth.Principal, ref workload.ImageRef) bool {
 	return slices.ContainsFunc(p.Rights.Apps, func(app string) bool { return ref.Name == app || strings.HasPrefix(ref.Name, app+"-") })
 }
 
-// seesImage reports whether one of p's apps has an image, or p may have pushed it.
+// seesImage reports whether one of p's apps uses an image, or p could have pushed it.
 func seesImage(p auth.Principal, i workload.Image) bool {
 	ref, _ := workload.ParseImageRef(i.Ref)
 	return !p.Limited() || slices.ContainsFunc(i.UsedBy, p.Sees) || len(i.UsedBy) == 0 && namedAfterOwnApp(p, ref)

@@ -9,10 +9,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// MaxUpload bounds the request that brings a Compose file with its folder, in bytes.
+// MaxUpload is the maximum size, in bytes, of a request that uploads a Compose file with its directory.
 const MaxUpload = 4 << 20
 
-// ConsoleSignIn has one of a token, a name with its password, and a ticket.
+// ConsoleSignIn holds a token, a name and password, or a ticket.
 type ConsoleSignIn struct {
 	Token    string `json:"token,omitempty"`
 	Name     string `json:"name,omitempty"`
@@ -20,29 +20,29 @@ type ConsoleSignIn struct {
 	Ticket   string `json:"ticket,omitempty"`
 }
 
-// ConsoleSession is what the console knows of whoever uses it.
+// ConsoleSession describes the signed-in console user.
 type ConsoleSession struct {
 	User string    `json:"user"`
 	Role auth.Role `json:"role"`
-	// Apps to which the actions are limited; none is all.
+	// Apps lists the apps to which Actions are limited. Empty means all apps.
 	Apps    []string      `json:"apps"`
 	Actions []auth.Action `json:"actions"`
-	// ExpiresAt, Ticket and Proof are absent where the request came without a cookie.
+	// ExpiresAt, Ticket and Proof are omitted if the request had no cookie.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	Ticket    string    `json:"ticket,omitempty"`
 	Proof     string    `json:"proof,omitempty"`
 	Now       time.Time `json:"now"`
 	Cluster   string    `json:"cluster"`
-	// Node is the name of the one that answers.
+	// Node is the name of the responding node.
 	Node        string   `json:"node"`
 	Masters     []string `json:"masters"`
 	UploadLimit int      `json:"upload_limit"`
 }
 
-// ConsoleSession tells p what p may do. It needs no majority: the console must open when that is lost.
+// ConsoleSession returns p's permissions. It needs no quorum, because the console must still open when quorum is lost.
 func (s *Service) ConsoleSession(p auth.Principal) (ConsoleSession, error) {
 	if p.Kind == auth.KindNode {
-		return ConsoleSession{}, &Error{Kind: KindDenied, Err: auth.ErrDenied, Message: "the console is for people, not for nodes"}
+		return ConsoleSession{}, &Error{Kind: KindDenied, Err: auth.ErrDenied, Message: "a node certificate cannot be used for the console"}
 	}
 	out := ConsoleSession{
 		User: p.User(), Role: auth.RoleAdmin, Apps: []string{}, Now: s.Now().UTC(), Cluster: s.Knowledge.Topology().Name,
@@ -59,7 +59,7 @@ func (s *Service) ConsoleSession(p auth.Principal) (ConsoleSession, error) {
 	return out, nil
 }
 
-// MasterOrigins are the masters as a browser names them, those that are lost last.
+// MasterOrigins returns the web origins of the masters, with lost masters last.
 func (s *Service) MasterOrigins() []string {
 	living, lost := []string{}, []string{}
 	for _, n := range s.Knowledge.Nodes() {
@@ -74,21 +74,22 @@ func (s *Service) MasterOrigins() []string {
 	return append(living, lost...)
 }
 
-// RecordSignIn keeps that p has opened the console with a token.
+// RecordSignIn records that p signed in to the console with a token.
 func (s *Service) RecordSignIn(ctx context.Context, p auth.Principal) {
 	s.record(p, s.entry(ctx, p, "", "sign in", p.User()), nil)
 }
 
-// UploadDeployment is what has come of a Compose file that was uploaded, or would.
+// UploadDeployment is the result of deploying an uploaded Compose file, or of a dry run.
 type UploadDeployment struct {
-	// App is its name.
+	// App is the app name.
 	App string `json:"app"`
-	// Notes are those of `piccolo deploy`; the Deployment has the masters' own.
+	// Notes holds the notes that `piccolo deploy` would print. The masters' own notes are in Deployment.
 	Notes      []string   `json:"notes"`
 	Deployment Deployment `json:"deployment"`
 }
 
-// AuthorizeUpload checks that p may deploy some app at least, before the files that say which are read.
+// AuthorizeUpload checks that p may deploy at least one app. It runs before the uploaded files, which name the app, are
+// read.
 func (s *Service) AuthorizeUpload(ctx context.Context, p auth.Principal, app string) error {
 	err := s.authorizeOn(p, auth.AppsWrite, auth.Filtered())
 	if err != nil {

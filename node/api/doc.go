@@ -1,7 +1,6 @@
-// Package api holds every operation of Piccolo once: authorize, validate, do,
-// audit. The adapters below it (rpc, rest) only translate, and this package
-// alone decides what a person sees of an error.
+// Package api implements each Piccolo operation once: it authorizes, validates, performs and audits the request. The
+// rpc and rest adapters only translate, and only this package decides how an error is shown to the user.
 //
-// It never imports the packages agent and master: what it needs of them it
-// declares as small interfaces, and package node wires them together.
+// It never imports the agent and master packages. It declares small interfaces for its dependencies, which the daemon
+// wires up.
 package api

@@ -11,19 +11,19 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Endpoint is a published port of a service that runs now.
+// Endpoint is a published port of a running service.
 type Endpoint struct {
 	Service string `json:"service"`
-	// NodeName is empty where every node answers, but for those in Silent.
+	// NodeName is empty if all nodes serve the endpoint, except those in Silent.
 	NodeName string   `json:"node_name"`
 	Silent   []string `json:"silent,omitempty"`
-	// URL to open. Its scheme is a guess by the container's port, tcp where it is no web page's.
+	// URL is the address to open. Its scheme is guessed from the container port, and is tcp for known non-HTTP ports.
 	URL string `json:"url"`
-	// Hint says what is missing until people can use it, empty for nothing.
+	// Hint describes anything that limits access to the endpoint.
 	Hint string `json:"hint,omitempty"`
 }
 
-// endpoints are those of an app, in the order of its instances.
+// endpoints returns an app's endpoints in the order of its instances.
 func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatus) []Endpoint {
 	addresses, chosen := map[string]string{}, map[string][]workload.Port{}
 	for _, n := range s.Knowledge.Nodes() {
@@ -41,7 +41,7 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 		}
 		cluster := addressFor(shared, app.Name+"/"+i.Service)
 		for _, p := range app.Services[at].Spec.Ports {
-			if app.Services[at].Spec.Everywhere(p) { // at this node as well as at any other
+			if app.Services[at].Spec.Everywhere(p) { // served by every node
 				host, hint := s.offering(func(l topology.PortList) bool { return l.Has(p.HostPort) })
 				e := Endpoint{Service: i.Service, URL: address(p, host), Hint: hint}
 				if cluster.Address.IsValid() {
@@ -52,7 +52,7 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 				}
 				continue
 			}
-			for _, have := range chosen[i.Node+"/"+i.ID] { // Podman has chosen the port
+			for _, have := range chosen[i.Node+"/"+i.ID] { // Podman chose the host port
 				if p.HostPort == 0 && have.ContainerPort == p.ContainerPort && have.Protocol == p.Protocol {
 					p.HostPort = have.HostPort
 				}
@@ -72,8 +72,8 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 	return out
 }
 
-// offering returns the address of a node whose list of ports is open to something, this node's if possible, and a hint
-// that names the nodes where it is closed.
+// offering returns the address of a node whose port list satisfies open, preferring this node, and a hint that names
+// the nodes where the port is closed.
 func (s *Service) offering(open func(topology.PortList) bool) (host, hint string) {
 	self, own := s.Self.Status().ID, ""
 	var closed []string
@@ -93,7 +93,7 @@ func (s *Service) offering(open func(topology.PortList) bool) (host, hint string
 	return cmp.Or(host, own), hint
 }
 
-// sharedAddresses are the cluster's own addresses.
+// sharedAddresses returns the cluster addresses.
 func (s *Service) sharedAddresses() []workload.ClusterAddress {
 	switch {
 	case s.Addresses != nil:
@@ -104,8 +104,8 @@ func (s *Service) sharedAddresses() []workload.ClusterAddress {
 	return nil
 }
 
-// addressFor is the cluster's address that suits a service (APP/SERVICE) best: one that follows it, else one that
-// follows no service, else any. It is the zero value where the cluster has none.
+// addressFor returns the best cluster address for a service (APP/SERVICE): one that follows the service, else one that
+// follows no service, else any. It returns the zero value if there is none.
 func addressFor(all []workload.ClusterAddress, service string) workload.ClusterAddress {
 	if len(all) == 0 {
 		return workload.ClusterAddress{}
@@ -118,18 +118,18 @@ func addressFor(all []workload.ClusterAddress, service string) workload.ClusterA
 	return all[0]
 }
 
-// address at which people open a port.
+// address returns the URL of a published port.
 func address(p workload.PublishedPort, host string) string {
 	return scheme(p) + "://" + net.JoinHostPort(host, strconv.Itoa(p.HostPort))
 }
 
-// surplus reports whether a slot is one that the service has no more: its instance is about to be stopped.
+// surplus reports whether a slot exceeds the service's replica count, so that its instance is about to be stopped.
 func surplus(s workload.Service, slot string) bool {
 	n, err := strconv.Atoi(slot)
 	return err == nil && n > s.Replicas
 }
 
-// scheme is what most likely speaks at a port.
+// scheme guesses the URL scheme of a port.
 func scheme(p workload.PublishedPort) string {
 	switch {
 	case p.Protocol != "" && p.Protocol != "tcp":
@@ -142,7 +142,7 @@ func scheme(p workload.PublishedPort) string {
 	return "http"
 }
 
-// hosts are the names at which people reach an app on every board.
+// hosts returns the endpoints of an app's host names, which every node serves.
 func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) []Endpoint {
 	var out []Endpoint
 	for _, v := range app.Services {
@@ -153,10 +153,10 @@ func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) [
 		if s.Networking != nil {
 			n, _ := s.Networking.Network()
 			if !slices.ContainsFunc(n.Hosts(), func(w workload.Web) bool { return w.Host == v.Web.Host && w.Trusted }) && v.Web.Secret == "" {
-				e.Hint = "browsers warn until they trust the cluster's certificate; http://" + v.Web.Host + " works too"
+				e.Hint = "browsers show a warning until they trust the cluster's certificate; http://" + v.Web.Host + " works too"
 			}
 			if len(n.Addresses) == 0 && strings.HasSuffix(v.Web.Host, ".local") {
-				e.Hint = "no machine finds this name before the cluster has an address: `piccolo address add`"
+				e.Hint = "this name does not resolve until the cluster has an address: run `piccolo address add`"
 			}
 		}
 		if _, closed := s.offering(topology.PortList.HasWeb); closed != "" {

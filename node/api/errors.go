@@ -14,59 +14,59 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Kind is what an error means to whoever made the call.
+// Kind classifies an error for the caller.
 type Kind string
 
 const (
-	// KindInvalid: the request itself is wrong and was not carried out.
+	// KindInvalid means that the request is invalid and had no effect.
 	KindInvalid Kind = "invalid"
-	// KindNotFound: what the request names does not exist.
+	// KindNotFound means that the requested object does not exist.
 	KindNotFound Kind = "not-found"
-	// KindConflict: the request collides with what is there.
+	// KindConflict means that the request conflicts with the current state.
 	KindConflict Kind = "conflict"
-	// KindUnauthenticated: nobody known made the request.
+	// KindUnauthenticated means that the request has no valid credentials.
 	KindUnauthenticated Kind = "unauthenticated"
-	// KindDenied: whoever made the request may not do that.
+	// KindDenied means that the caller lacks permission.
 	KindDenied Kind = "denied"
-	// KindUnavailable: it cannot be done now; later it may.
+	// KindUnavailable means that the request failed but may succeed later.
 	KindUnavailable Kind = "unavailable"
-	// KindTooLarge: the request is over a stated bound.
+	// KindTooLarge means that the request exceeds a size limit.
 	KindTooLarge Kind = "too-large"
-	// KindTooMany: the caller asks more often than allowed.
+	// KindTooMany means that the caller exceeded a rate limit.
 	KindTooMany Kind = "too-many-requests"
-	// KindInternal: a fault of Piccolo itself.
+	// KindInternal means a fault in Piccolo itself.
 	KindInternal Kind = "internal"
 )
 
-// Codes is how one kind of error appears on each side of the API.
+// Codes maps an error kind to its gRPC, HTTP and exit codes.
 type Codes struct {
 	Kind Kind
-	// GRPC is the number of the status code (google.golang.org/grpc/codes).
+	// GRPC is the status code (google.golang.org/grpc/codes).
 	GRPC uint32
-	// HTTP is the status of the answer.
+	// HTTP is the response status.
 	HTTP int
-	// Exit is the exit code of the command line.
+	// Exit is the CLI exit code.
 	Exit int
 	// Title is the problem document's title (RFC 9457).
 	Title string
 }
 
-// Kinds returns the one table from which every adapter takes its codes.
+// Kinds returns the table of codes that all adapters use.
 func Kinds() []Codes {
 	return []Codes{
-		{KindInvalid, 3, 400, 2, "The request is not valid"},
+		{KindInvalid, 3, 400, 2, "Invalid request"},
 		{KindNotFound, 5, 404, 3, "Not found"},
-		{KindConflict, 9, 409, 4, "The request conflicts with the present state"},
-		{KindUnauthenticated, 16, 401, 6, "A credential is needed"},
+		{KindConflict, 9, 409, 4, "The request conflicts with the current state"},
+		{KindUnauthenticated, 16, 401, 6, "Authentication required"},
 		{KindDenied, 7, 403, 6, "Not allowed"},
-		{KindUnavailable, 14, 503, 5, "Not available now"},
+		{KindUnavailable, 14, 503, 5, "Temporarily unavailable"},
 		{KindTooLarge, 11, 413, 2, "The request is too large"},
 		{KindTooMany, 8, 429, 5, "Too many requests"},
 		{KindInternal, 13, 500, 1, "Internal error"},
 	}
 }
 
-// Codes returns the line of the table for k; an unknown kind is internal.
+// Codes returns the codes for k. An unknown kind is treated as KindInternal.
 func (k Kind) Codes() Codes {
 	table := Kinds()
 	for _, c := range table {
@@ -77,8 +77,7 @@ func (k Kind) Codes() Codes {
 	return table[len(table)-1]
 }
 
-// Error is what a person is told: what was being done to what and why it
-// failed (Message), and what to try (Hint).
+// Error is a user-facing error. Message describes what failed and why, and Hint suggests what to try.
 type Error struct {
 	Kind    Kind
 	Message string
@@ -98,16 +97,16 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Invalidf makes an error of KindInvalid.
+// Invalidf returns an error of KindInvalid.
 func Invalidf(format string, args ...any) *Error { return newError(KindInvalid, format, args...) }
 
-// NotFoundf makes an error of KindNotFound.
+// NotFoundf returns an error of KindNotFound.
 func NotFoundf(format string, args ...any) *Error { return newError(KindNotFound, format, args...) }
 
-// Conflictf makes an error of KindConflict.
+// Conflictf returns an error of KindConflict.
 func Conflictf(format string, args ...any) *Error { return newError(KindConflict, format, args...) }
 
-// Unavailablef makes an error of KindUnavailable.
+// Unavailablef returns an error of KindUnavailable.
 func Unavailablef(format string, args ...any) *Error {
 	return newError(KindUnavailable, format, args...)
 }
@@ -123,34 +122,34 @@ func (e *Error) WithHint(format string, args ...any) *Error {
 	return e
 }
 
-// libraryWords are what libraries say, with what it means; the order counts.
+// libraryWords replaces library error text with user-facing text. Order matters.
 var libraryWords = strings.NewReplacer(
-	"context deadline exceeded", "no answer in time",
+	"context deadline exceeded", "timed out",
 	"context canceled", "interrupted",
-	"etcdserver: request timed out", "the masters' store did not answer in time",
-	"etcdserver: no leader", "the masters have no leader now",
+	"etcdserver: request timed out", "the cluster store timed out",
+	"etcdserver: no leader", "the masters have no leader",
 	"etcdserver: ", "",
-	"i/o timeout", "no answer in time",
-	"unexpected EOF", "the connection broke off",
+	"i/o timeout", "timed out",
+	"unexpected EOF", "connection closed unexpectedly",
 )
 
-// statusText is how gRPC begins an error.
+// statusText matches the prefix of a gRPC error.
 var statusText = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
-// Words is a message for a person, without what only whoever knows the libraries understands.
+// Words rewrites an error message for users, replacing or removing library jargon.
 func Words(message string) string {
 	message = statusText.ReplaceAllString(libraryWords.Replace(message), "")
 	if message == "EOF" || strings.HasSuffix(message, ": EOF") {
-		message = strings.TrimSuffix(message, "EOF") + "the connection broke off"
+		message = strings.TrimSuffix(message, "EOF") + "connection closed unexpectedly"
 	}
 	return message
 }
 
-// hinter is an error of a room that knows what to try.
+// hinter is implemented by errors of other packages that carry a hint.
 type hinter interface{ Hint() string }
 
-// Classify turns any error into the one that a person sees. It returns nil
-// for nil and an *Error in the chain as it is.
+// Classify converts any error to a user-facing Error. It returns nil for nil. If err wraps an *Error, Classify returns
+// that error unchanged.
 func Classify(err error) *Error {
 	if err == nil {
 		return nil
@@ -165,9 +164,9 @@ func Classify(err error) *Error {
 	case errors.As(err, &h):
 		e.Hint = h.Hint()
 	case errors.Is(err, store.ErrDiskFull):
-		e.Hint = "free space on that disk, for example with `podman image prune --all`, and it goes on by itself; until then a master that has space takes changes, and this one answers what is stored"
+		e.Hint = "free up space on that disk, for example with `podman image prune --all`, and the master recovers automatically; until then it only serves reads, so make changes on a master with free space"
 	case errors.Is(err, store.ErrNoQuorum):
-		e.Hint = "too few masters answer, or their disks are too busy: `piccolo status` on a master says which are lost, and what to do"
+		e.Hint = "too few masters are reachable, or their disks are too busy; run `piccolo status` on a master to see which are lost and what to do"
 	}
 	return e
 }
@@ -231,38 +230,34 @@ func kindOf(err error) Kind {
 	return KindInternal
 }
 
-// Names of the HTTP side that server and client share.
+// HTTP names shared by server and client.
 const (
 	// ProblemType is the media type of a Problem (RFC 9457).
 	ProblemType = "application/problem+json"
-	// AsOfHeader carries the time (RFC 3339) of the last word from a master
-	// where an answer is not live.
+	// AsOfHeader is set on a stale response. It carries the time (RFC 3339) of the last contact with a master.
 	AsOfHeader = "Piccolo-As-Of"
-	// problemURN begins a problem's type; the kind follows.
+	// problemURN is followed by the kind to form a problem's type.
 	problemURN = "urn:piccolo:problem:"
 )
 
-// Problem is an error as HTTP carries it: RFC 9457, with kind and hint as
-// extensions.
+// Problem is the HTTP form of an error: RFC 9457, with kind and hint as extensions.
 type Problem struct {
 	Type   string `json:"type"`
 	Title  string `json:"title"`
 	Status int    `json:"status"`
-	// Detail is what was being done to what, and why it failed.
+	// Detail describes what failed and why.
 	Detail string `json:"detail"`
-	// Instance is the path of the request, without its query; empty for a
-	// problem that no request has met.
+	// Instance is the request path without the query. It is empty if the problem did not come from a request.
 	Instance string `json:"instance,omitempty"`
 	Kind     Kind   `json:"kind"`
-	// Hint says what to try.
+	// Hint suggests what to try.
 	Hint string `json:"hint,omitempty"`
-	// Reasons lists every one where there are several.
+	// Reasons lists the individual causes if there are several.
 	Reasons []string `json:"reasons,omitempty"`
 }
 
-// ProblemOf makes the problem document of e for the request of a path. A
-// status other than 0 takes the place of the kind's own, together with that
-// status' name as title.
+// ProblemOf returns the problem document for e and a request path. A nonzero status overrides the kind's status and
+// title.
 func ProblemOf(e *Error, status int, path string) Problem {
 	codes := e.Kind.Codes()
 	p := Problem{
@@ -280,8 +275,7 @@ func ProblemOf(e *Error, status int, path string) Problem {
 	return p
 }
 
-// Err turns a problem that was received back into the error. A problem that
-// does not name a known kind gets the kind of its status.
+// Err converts a received problem back to an error. If the kind is unknown, it is derived from the status.
 func (p Problem) Err() *Error {
 	e := &Error{Kind: p.Kind, Message: p.Detail, Hint: p.Hint}
 	if p.Kind.Codes().Kind != p.Kind {
@@ -291,12 +285,12 @@ func (p Problem) Err() *Error {
 		e.Message = strings.TrimSpace(p.Title)
 	}
 	if e.Message == "" {
-		e.Message = "the server answered " + http.StatusText(p.Status)
+		e.Message = "the server returned " + http.StatusText(p.Status)
 	}
 	return e
 }
 
-// KindOfHTTP returns the kind that a bare HTTP status stands for.
+// KindOfHTTP returns the kind that corresponds to an HTTP status.
 func KindOfHTTP(status int) Kind {
 	for _, c := range Kinds() {
 		if c.HTTP == status {

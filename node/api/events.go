@@ -13,33 +13,33 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// MaxEvents bounds how many events one answer holds.
+// MaxEvents is the maximum number of events in a response.
 const MaxEvents = 1000
 
-// EventLog keeps the newest events as JSON.
+// EventLog holds the most recent events as JSON.
 type EventLog interface {
-	// Events returns them, oldest first.
+	// Events returns the events, oldest first.
 	Events() []json.RawMessage
 }
 
-// EventQuery says which lines of the log are asked for.
+// EventQuery filters the event log.
 type EventQuery struct {
-	// Limit to the newest; 0 for all that are kept, at most MaxEvents.
+	// Limit selects only that many of the newest events. Zero means MaxEvents.
 	Limit int
-	// Since leaves out what happened before; zero for nothing.
+	// Since excludes earlier events unless it is zero.
 	Since time.Time
-	// Node is a node's name or id, empty for all.
+	// Node is a node name or ID, or empty for all nodes.
 	Node string
 }
 
-// Events returns lines of the cluster's log, by the time at which they happened,
-// oldest first: what the history has and what was told since.
+// Events returns the matching events from the stored history and the live log, sorted by the time they happened, oldest
+// first.
 func (s *Service) Events(ctx context.Context, p auth.Principal, log EventLog, q EventQuery) ([]Event, error) {
 	if err := auth.Authorize(p, auth.EventsRead, auth.Filtered()); err != nil {
 		return nil, Classify(err)
 	}
 	if q.Limit < 0 || q.Limit > MaxEvents {
-		return nil, Invalidf("list events: limit %d is out of bounds: use 0 (all that are kept) to %d", q.Limit, MaxEvents)
+		return nil, Invalidf("list events: invalid limit %d: must be between 0 (all events) and %d", q.Limit, MaxEvents)
 	}
 	if q.Limit == 0 {
 		q.Limit = MaxEvents
@@ -72,13 +72,13 @@ func (s *Service) Events(ctx context.Context, p auth.Principal, log EventLog, q 
 	return out[max(0, len(out)-q.Limit):], nil
 }
 
-// sameEvent is how far apart two masters can date what both tell.
+// sameEvent is the maximum difference between two masters' timestamps for the same event.
 const sameEvent = 2 * time.Second
 
-// Remembered are events by what they say, so that what is told again can be left out.
+// Remembered indexes events by content, for deduplication.
 type Remembered map[line][]time.Time
 
-// line is an event without what can differ.
+// line holds the fields that identify an event.
 type line struct {
 	sequence            uint64
 	kind, node, message string
@@ -86,7 +86,7 @@ type line struct {
 
 func said(e Event) line { return line{e.Sequence, e.Kind, e.Node, e.Message} }
 
-// Remember notes what the events say.
+// Remember returns an index of the events.
 func Remember(events []Event) Remembered {
 	out := Remembered{}
 	for _, e := range events {
@@ -95,8 +95,8 @@ func Remember(events []Event) Remembered {
 	return out
 }
 
-// Has reports whether the event is among them. What masters tell has no number: each
-// that is remembered stands for one that is told again, and is forgotten then.
+// Has reports whether e is a duplicate. Events from masters have no sequence number, so each indexed one matches at
+// most once and is then removed.
 func (r Remembered) Has(e Event) bool {
 	key := said(e)
 	if e.Sequence > 0 {
@@ -109,7 +109,7 @@ func (r Remembered) Has(e Event) bool {
 	return i >= 0
 }
 
-// EventOf is the line of the log for what happened on a node.
+// EventOf converts an entry of a node's history to an Event.
 func EventOf(node string, p workload.Past) Event {
 	e := Event{At: p.At, Kind: p.Topic, Node: node, Message: p.Message, Severity: p.Severity, Sequence: p.Sequence, ClockUntrusted: !p.Trusted, Data: p.Data}
 	switch {
@@ -127,13 +127,13 @@ func EventOf(node string, p workload.Past) Event {
 	return e
 }
 
-// WatchKinds lists what can be watched.
+// WatchKinds returns the kinds of objects that can be watched.
 func WatchKinds() []string {
 	return []string{"topology", "node", "container", "app", "instance", "alert", "event"}
 }
 
-// AuthorizeWatch checks that p may hear about every one of the kinds, or
-// about all of them for none. VisibleObject leaves out what he may not see of them.
+// AuthorizeWatch checks that p may watch the given kinds, or all kinds if none are given. VisibleObject filters the
+// individual objects.
 func (s *Service) AuthorizeWatch(p auth.Principal, kinds []string) error {
 	if len(kinds) == 0 {
 		kinds = WatchKinds()
@@ -160,13 +160,13 @@ func (s *Service) AuthorizeWatch(p auth.Principal, kinds []string) error {
 	return nil
 }
 
-// Version is the answer of GET /api/v1/version.
+// Version is the response to GET /api/v1/version.
 type Version struct {
-	// Version of the Piccolo that answers.
+	// Version is the server's Piccolo version.
 	Version string `json:"version"`
-	// API lists the versions of the REST API that it speaks.
+	// API lists the supported versions of the REST API.
 	API []string `json:"api"`
-	// Go, OS and Arch are what it was built with and for.
+	// Go, OS and Arch are the Go version and target platform of the build.
 	Go   string `json:"go"`
 	OS   string `json:"os"`
 	Arch string `json:"arch"`

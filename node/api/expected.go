@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Expecting a board lets it in, so it needs the rights for join tokens.
+// Expecting a board allows it to join, so it requires the same permissions as join tokens.
 
-// ExpectRequest says which board is expected, by Serial or by MAC, and what it is to be.
+// ExpectRequest identifies an expected board by Serial or MAC and sets its name and labels.
 type ExpectRequest struct {
 	Name   string            `json:"name"`
 	Serial string            `json:"serial,omitempty"`
@@ -20,7 +20,7 @@ type ExpectRequest struct {
 	Labels map[string]string `json:"labels,omitempty"`
 }
 
-// ExpectNode lets a board join once with a token for expected boards.
+// ExpectNode allows a board to join once with a token for expected boards.
 func (s *Service) ExpectNode(ctx context.Context, p auth.Principal, r ExpectRequest) (_ topology.ExpectedNode, err error) {
 	ctx, record := s.audit(ctx, p, auth.TokensWrite, "expect board", strings.TrimSpace(r.Name+" "+r.Serial+r.MAC))
 	defer record(&err)
@@ -37,7 +37,7 @@ func (s *Service) ExpectNode(ctx context.Context, p auth.Principal, r ExpectRequ
 	return e, nil
 }
 
-// ListExpectedNodes lists the expected boards by name, also those that have joined.
+// ListExpectedNodes lists the expected boards by name, including those that have joined.
 func (s *Service) ListExpectedNodes(ctx context.Context, p auth.Principal) ([]topology.ExpectedNode, error) {
 	if err := s.authorizeChange(p, auth.TokensRead); err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (s *Service) ListExpectedNodes(ctx context.Context, p auth.Principal) ([]to
 	return list, classified(err)
 }
 
-// DeleteExpectedNode forgets an expected board. A node that it became stays.
+// DeleteExpectedNode removes an expected board. If the board has already joined, its node is kept.
 func (s *Service) DeleteExpectedNode(ctx context.Context, p auth.Principal, name string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.TokensWrite, "remove expected board", name)
 	defer record(&err)
@@ -54,7 +54,7 @@ func (s *Service) DeleteExpectedNode(ctx context.Context, p auth.Principal, name
 		return err
 	}
 	if err = s.Tokens.DeleteExpectedNode(ctx, name); errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("no board is expected as %q", topology.Shorten(name)).WithHint("`piccolo node expect ls` lists them")
+		return NotFoundf("expected board %q not found", topology.Shorten(name)).WithHint("run `piccolo node expect ls` to list the expected boards")
 	}
 	return classified(err)
 }

@@ -15,22 +15,23 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// UsageHistory is what the nodes' heartbeats have said. Only masters have it.
+// UsageHistory holds the usage reported in node heartbeats. It is available only on masters.
 type UsageHistory interface {
-	// UsageSince returns the figures of a node, by its id, over the last span.
+	// UsageSince returns a node's usage over the last span. node is a node ID.
 	UsageSince(node string, span time.Duration) workload.UsageHistory
 }
 
-// MaxUsageSpan is how far back the figures reach.
+// MaxUsageSpan is how long usage history is retained.
 const MaxUsageSpan = 31 * 24 * time.Hour
 
-// NodeHistory returns the figures of all nodes over the last span, by name, as this master has heard them since it started.
+// NodeHistory returns the usage of all nodes over the last span, sorted by name. It covers only the heartbeats received
+// since this master started.
 func (s *Service) NodeHistory(_ context.Context, p auth.Principal, span time.Duration) ([]workload.UsageHistory, error) {
 	if err := s.authorizeChange(p, auth.NodesRead); err != nil {
 		return nil, err
 	}
 	if span <= 0 || span > MaxUsageSpan {
-		return nil, Invalidf("figures are kept for 31 days: %s is out of bounds", span)
+		return nil, Invalidf("invalid time span %s: must be positive and at most 31 days", span)
 	}
 	var out []workload.UsageHistory
 	for _, n := range s.Knowledge.Nodes() {
@@ -57,8 +58,8 @@ type ScrapeTarget struct {
 	Labels  map[string]string `json:"labels"`
 }
 
-// ScrapeTargets lists the instances that run and have metrics of their own, each to be asked through the API at host.
-// Like a scrape it needs no majority of the masters: that is when figures are wanted most.
+// ScrapeTargets lists the running instances that expose metrics, to be scraped through the API at host. Like Scrape, it
+// needs no quorum, because metrics matter most during an outage.
 func (s *Service) ScrapeTargets(p auth.Principal, host string) ([]ScrapeTarget, error) {
 	if err := s.authorizeOn(p, auth.MetricsRead, auth.Filtered()); err != nil {
 		return nil, err
@@ -80,7 +81,8 @@ func (s *Service) ScrapeTargets(p auth.Principal, host string) ([]ScrapeTarget, 
 	return out, nil
 }
 
-// metricsOf is the endpoint of an instance, by its own revision or else by the newest; nil for none.
+// metricsOf returns an instance's metrics endpoint, or nil if it has none. It uses the newest revision if the
+// instance's own is not in revisions.
 func metricsOf(revisions []workload.App, i workload.InstanceStatus) *workload.MetricsEndpoint {
 	if len(revisions) == 0 {
 		return nil
@@ -92,7 +94,7 @@ func metricsOf(revisions []workload.App, i workload.InstanceStatus) *workload.Me
 	return nil
 }
 
-// Scrape copies the own metrics of an instance, which its node fetches.
+// Scrape fetches an instance's metrics through its node and copies them to the writer.
 func (s *Service) Scrape(ctx context.Context, p auth.Principal, node, instance string, to io.Writer) error {
 	if err := s.authorizeOn(p, auth.MetricsRead, auth.Filtered()); err != nil {
 		return err
@@ -108,9 +110,9 @@ func (s *Service) Scrape(ctx context.Context, p auth.Principal, node, instance s
 		}
 	}
 	if endpoint == nil {
-		return NotFoundf("node %s has no instance %q with metrics", n.Name, topology.Shorten(instance)).WithHint("GET /api/v1/prometheus/targets lists them")
+		return NotFoundf("node %s has no instance %q with metrics", n.Name, topology.Shorten(instance)).WithHint("see GET /api/v1/prometheus/targets for the targets")
 	}
-	if err := topology.Understood([]topology.Node{n}, 1, "the metrics of apps"); err != nil {
+	if err := topology.Understood([]topology.Node{n}, 1, "app metrics"); err != nil {
 		return Classify(err)
 	}
 	w, err := s.open(ctx, n, workload.StreamRequest{Scrape: &workload.ScrapeRequest{Instance: instance, Endpoint: *endpoint}})
@@ -118,12 +120,12 @@ func (s *Service) Scrape(ctx context.Context, p auth.Principal, node, instance s
 		return err
 	}
 	in := &output{c: stream.NewConn(w)}
-	defer func() { _ = in.c.Close() }() // only read
+	defer func() { _ = in.c.Close() }() // read-only stream
 	defer context.AfterFunc(ctx, func() { _ = in.c.Close() })()
 	if _, err := io.Copy(to, io.LimitReader(in, 2*workload.MaxScrape)); err != nil || !in.ended {
 		return LostStream("scrape "+instance, errors.Join(err, io.ErrUnexpectedEOF))
 	}
-	if in.end.Fault == workload.FaultFailed { // it is the app's fault, not piccolo's
+	if in.end.Fault == workload.FaultFailed { // the app failed, not piccolo
 		in.end.Fault = workload.FaultUnavailable
 	}
 	return FromStreamEnd("scrape "+instance, in.end)

@@ -11,37 +11,38 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Files keeps the cluster's secrets and configs. Only masters have it.
+// Files stores the cluster's secrets and configs. It is available only on masters.
 type Files interface {
-	// Files lists those of a kind by name, without what is in them.
+	// Files lists the files of a kind, sorted by name and without content.
 	Files(kind workload.FileKind) []workload.File
-	// File returns one with its content.
+	// File returns a file with its content.
 	File(kind workload.FileKind, name string) (workload.File, error)
 	PutFile(ctx context.Context, kind workload.FileKind, name string, content []byte, by string) (workload.File, bool, error)
-	// BringFile keeps a content that comes with an app, under a name of its own. limited confines the app to its share.
+	// BringFile stores content deployed with an app under a generated name. limited restricts the app to its share of
+	// the cluster's limits.
 	BringFile(ctx context.Context, kind workload.FileKind, app, name string, content []byte, by string, limited bool) (workload.File, bool, error)
 	RemoveFile(ctx context.Context, kind workload.FileKind, name string) error
-	// FileFor gives a node a file that an instance of its plan uses.
+	// FileFor returns a file to a node whose plan has an instance that uses it.
 	FileFor(ctx context.Context, connection, node string, kind workload.FileKind, name string) (workload.File, error)
 }
 
-// FileContent is the body of a request to keep a secret or a config.
+// FileContent is the body of a request to store a secret or config.
 type FileContent struct {
 	// Content is base64 in JSON.
 	Content []byte `json:"content"`
-	// App is whose Compose file brings it along: each content is then a file of its
-	// own, so that an earlier revision has its own again, and the answer has its name.
+	// App is the app whose Compose file defines the file. If it is set, each version is stored as a separate file, so
+	// that earlier revisions keep their content, and the response has the generated name.
 	App string `json:"app,omitempty"`
 }
 
-// FileChanged is the answer to a change of a secret or a config.
+// FileChanged is the response to a change to a secret or config.
 type FileChanged struct {
 	workload.File
-	// Changed is false where it has this content already.
+	// Changed is false if the file already had this content.
 	Changed bool `json:"changed"`
 }
 
-// ListFiles lists the secrets or the configs, without what is in them.
+// ListFiles lists the secrets or configs without their content.
 func (s *Service) ListFiles(ctx context.Context, p auth.Principal, kind workload.FileKind) ([]workload.File, error) {
 	if err := s.mayChangeOn(ctx, p, auth.AppsRead, auth.Filtered()); err != nil {
 		return nil, err
@@ -49,7 +50,7 @@ func (s *Service) ListFiles(ctx context.Context, p auth.Principal, kind workload
 	return visible(p, s.FileStore.Files(kind), seeFile), nil
 }
 
-// ShowConfig returns a config with its content. A secret is never shown.
+// ShowConfig returns a config with its content. Secrets are never shown.
 func (s *Service) ShowConfig(ctx context.Context, p auth.Principal, name string) (workload.File, error) {
 	if err := s.mayChangeOn(ctx, p, auth.ConfigsRead, auth.Filtered()); err != nil {
 		return workload.File{}, err
@@ -61,8 +62,7 @@ func (s *Service) ShowConfig(ctx context.Context, p auth.Principal, name string)
 	return f, noFile(workload.KindConfig, name, err)
 }
 
-// PutFile keeps a secret or a config. Services that use it are given the new
-// content, as an update.
+// PutFile stores a secret or config. Services that use it are updated with the new content.
 func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (_ FileChanged, err error) {
 	e := s.entry(ctx, p, auth.AppsWrite, "put", string(kind)+" "+name)
 	e.App = topology.Shorten(in.App)
@@ -82,8 +82,8 @@ func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.F
 	return FileChanged{f, changed}, classified(err)
 }
 
-// TryFile tells whether PutFile would change anything, and does nothing. The answer
-// has the file as it is, without a Version where there is none.
+// TryFile is a dry run of PutFile. The result describes the current file, and has no Version if the file does not
+// exist.
 func (s *Service) TryFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
 	if err := s.mayPutFile(ctx, p, kind, name, in); err != nil {
 		return FileChanged{}, err
@@ -105,7 +105,7 @@ func (s *Service) TryFile(ctx context.Context, p auth.Principal, kind workload.F
 	return FileChanged{f, changed}, classified(err)
 }
 
-// tryBrought is TryFile for a file that comes with an app.
+// tryBrought implements TryFile for a file that is deployed with an app.
 func (s *Service) tryBrought(kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
 	out := FileChanged{workload.File{Name: name}, true}
 	for _, have := range s.FileStore.Files(kind) {
@@ -126,23 +126,23 @@ func (s *Service) mayPutFile(ctx context.Context, p auth.Principal, kind workloa
 		return err
 	}
 	if err := workload.ValidateFileName(name); err != nil {
-		return Invalidf("keep %s: %w", kind, err)
+		return Invalidf("save %s: %w", kind, err)
 	}
 	if in.Content == nil {
-		return Invalidf("keep %s %s: the request has no content", kind, name).WithHint(`send {"content":"BASE64"}; "" is an empty one`)
+		return Invalidf("save %s %s: the request has no content", kind, name).WithHint(`send {"content":"BASE64"}; use "" for empty content`)
 	}
 	if len(in.Content) > workload.MaxFileBytes {
-		return Invalidf("keep %s %s: it has %d bytes: at most %d are allowed", kind, name, len(in.Content), workload.MaxFileBytes)
+		return Invalidf("save %s %s: content is too large (%d bytes): the limit is %d", kind, name, len(in.Content), workload.MaxFileBytes)
 	}
 	if in.App != "" {
 		if err := topology.ValidateName(in.App); err != nil {
-			return Invalidf("keep %s %s: %w", kind, name, err)
+			return Invalidf("save %s %s: %w", kind, name, err)
 		}
 	}
 	return s.mayChangeFile(ctx, p, kind, name, in.App)
 }
 
-// RemoveFile forgets a secret or a config that no app uses.
+// RemoveFile removes a secret or config that no app uses.
 func (s *Service) RemoveFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.AppsWrite, "remove", string(kind)+" "+name)
 	defer record(&err)
@@ -155,7 +155,7 @@ func (s *Service) RemoveFile(ctx context.Context, p auth.Principal, kind workloa
 	return noFile(kind, name, s.FileStore.RemoveFile(ctx, kind, name))
 }
 
-// FetchFile gives a node a file that an instance of its plan uses.
+// FetchFile returns a file to a node whose plan has an instance that uses it.
 func (s *Service) FetchFile(ctx context.Context, c Caller, node string, kind workload.FileKind, name string) (workload.File, error) {
 	if err := s.authorizeSelf(c.Principal, auth.SelfRead, node); err != nil {
 		return workload.File{}, err
@@ -164,13 +164,13 @@ func (s *Service) FetchFile(ctx context.Context, c Caller, node string, kind wor
 	return f, classified(err)
 }
 
-// noFile says which secret or config is not there, or is used; nil for nil.
+// noFile classifies the error for a secret or config that is missing or in use. It returns nil for nil.
 func noFile(kind workload.FileKind, name string, err error) error {
 	switch {
 	case errors.Is(err, store.ErrNotFound):
-		return NotFoundf("there is no %s %q", kind, topology.Shorten(name)).WithHint("`piccolo %s ls` lists them", kind)
+		return NotFoundf("%s %q not found", kind, topology.Shorten(name)).WithHint("run `piccolo %s ls` to list them", kind)
 	case errors.Is(err, topology.ErrTransition):
-		return Conflictf("%w", err).WithHint("deploy those apps without it, or remove them, first")
+		return Conflictf("%w", err).WithHint("first redeploy those apps without it, or remove them")
 	}
 	return classified(err)
 }

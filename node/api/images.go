@@ -13,92 +13,89 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Images is the index of the images in the cluster. Only masters have it.
+// Images is the cluster's image index. It is available only on masters.
 type Images interface {
-	// Images lists them by name, the newest of a name first.
+	// Images lists the images, sorted by name and then newest first.
 	Images() []workload.Image
 	PutImage(ctx context.Context, i workload.Image) (workload.Image, bool, error)
 	RemoveImage(ctx context.Context, id string) error
-	// PruneImages removes those that no kept revision of an app uses.
+	// PruneImages removes the images that no retained app revision uses.
 	PruneImages(ctx context.Context) ([]workload.Image, error)
 }
 
-// Blobs is what this node keeps of images. Errors are those of this package.
+// Blobs is this node's store of image blobs. Its methods return this package's errors.
 type Blobs interface {
-	// Upload tells how much is here of a blob.
+	// Upload returns how much of a blob this node has.
 	Upload(digest string) BlobUpload
-	// WriteBlob takes what comes from offset on of a blob of size bytes.
+	// WriteBlob writes r to a blob, starting at offset. size is the blob's total size in bytes.
 	WriteBlob(digest string, offset, size int64, r io.Reader) (BlobUpload, error)
 	OpenBlob(digest string) (io.ReadSeekCloser, error)
-	// Describe tells what an image is made of whose blobs are all here.
+	// Describe returns the metadata of an image. All of its blobs must be on this node.
 	Describe(ref, digest string) (workload.Image, error)
-	// Holders are the masters that have all of an image, by name. With deep the
-	// other ones are asked.
+	// Holders returns the names of the masters that have the complete image. With deep, it also queries the other
+	// masters.
 	Holders(ctx context.Context, i workload.Image, deep bool) []string
-	// Near notes that a node is about to fetch a blob, and names the nodes in its
-	// own place to try first: those that asked before it. from is the address that
-	// it asks from.
+	// Near records that a node is about to fetch a blob, and returns the nodes at the same site that requested it
+	// earlier, to be tried first. from is the source address of the request.
 	Near(digest string, n topology.Node, from netip.Addr, r BlobSourcesRequest) []BlobNode
 }
 
-// BlobSourcesRequest is a node's question whom to fetch a blob from.
+// BlobSourcesRequest is a node's request for peers to fetch a blob from.
 type BlobSourcesRequest struct {
-	// Port at which the node serves blobs to others; 0 where it does not.
+	// Port is the port on which the node serves blobs, or 0 if it serves none.
 	Port int `json:"port"`
-	// Not are the ids of nodes that it does not want to be named, at most
-	// MaxBlobNot.
+	// Not lists the IDs of nodes to exclude, at most MaxBlobNot.
 	Not []string `json:"not,omitempty"`
 }
 
-// MaxBlobNot bounds BlobSourcesRequest.Not.
+// MaxBlobNot is the maximum length of BlobSourcesRequest.Not.
 const MaxBlobNot = 200
 
-// BlobSources are the nodes to fetch a blob from, the best first. None: the
-// answering master is the one to fetch it from.
+// BlobSources lists the nodes to fetch a blob from, best first. If it is empty, the blob is fetched from the responding
+// master.
 type BlobSources struct {
 	Nodes []BlobNode `json:"nodes"`
 }
 
-// BlobNode has a blob, or is getting it.
+// BlobNode is a node that has a blob or is downloading it.
 type BlobNode struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
-	// Address of the port for blobs, host:port.
+	// Address is the host:port of the node's blob server.
 	Address string `json:"address"`
 }
 
-// BlobUpload is how much a node has of a blob.
+// BlobUpload is the progress of a blob on a node.
 type BlobUpload struct {
 	Digest string `json:"digest"`
-	// Offset in bytes where the upload goes on.
+	// Offset is the byte offset at which to resume the upload.
 	Offset int64 `json:"offset"`
-	// Complete: the blob is there.
+	// Complete reports whether the node has the whole blob.
 	Complete bool `json:"complete"`
-	// Coming: the node fetches the rest of it just now.
+	// Coming reports whether the node is downloading the rest.
 	Coming bool `json:"coming,omitempty"`
 }
 
-// ImageRequest gives an image of which all blobs are uploaded its name.
+// ImageRequest is a request to tag an image whose blobs have all been uploaded.
 type ImageRequest struct {
 	Ref    string `json:"ref"`
 	Digest string `json:"digest"`
 }
 
-// ImageStatus is one image, where it lies and where it does not run.
+// ImageStatus describes an image, where it is stored and where it cannot run.
 type ImageStatus struct {
 	workload.Image
-	// ID in the API.
+	// ID identifies the image in the API.
 	ID string `json:"id"`
-	// HeldBy are the masters that have all of it, where that was asked.
+	// HeldBy lists the masters that have the complete image, if requested.
 	HeldBy []string `json:"held_by,omitempty"`
-	// Unfit are the nodes that it is not made for.
+	// Unfit lists the nodes whose architecture the image does not support.
 	Unfit []string `json:"unfit,omitempty"`
-	// Changed is false where the name meant this content already.
+	// Changed is false if the tag already referred to this content.
 	Changed bool `json:"changed,omitempty"`
 }
 
-// ListImages lists the images in the cluster; for a ref, only what that name means
-// now.
+// ListImages lists the cluster's images. If ref is set, it returns only the image that ref currently refers to.
 func (s *Service) ListImages(ctx context.Context, p auth.Principal, ref string) ([]ImageStatus, error) {
 	if err := s.authorizeImages(p, auth.ImagesList); err != nil {
 		return nil, err
@@ -131,8 +128,7 @@ func (s *Service) imageStatus(i workload.Image) ImageStatus {
 	return out
 }
 
-// ShowImage returns one image with the masters that have all of it. With deep the
-// other masters are asked too.
+// ShowImage returns an image and the masters that have all of it. With deep, it also queries the other masters.
 func (s *Service) ShowImage(ctx context.Context, p auth.Principal, id string, deep bool) (ImageStatus, error) {
 	list, err := s.ListImages(ctx, p, "")
 	if err != nil {
@@ -147,7 +143,7 @@ func (s *Service) ShowImage(ctx context.Context, p auth.Principal, id string, de
 	return ImageStatus{}, noImage(id, store.ErrNotFound)
 }
 
-// PutImage gives an image its name. All its blobs must be on this master.
+// PutImage tags an image. All of its blobs must be on this master.
 func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest) (_ ImageStatus, err error) {
 	ctx, record := s.audit(ctx, p, auth.ImagesPush, "push image", r.Ref)
 	defer record(&err)
@@ -162,7 +158,7 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 		return ImageStatus{}, Invalidf("push image: %w", err)
 	}
 	if !workload.ValidDigest(r.Digest) {
-		return ImageStatus{}, Invalidf("push image %s: digest %q is not sha256:…", ref.Tagged(), topology.Shorten(r.Digest))
+		return ImageStatus{}, Invalidf("push image %s: invalid digest %q: must be sha256:…", ref.Tagged(), topology.Shorten(r.Digest))
 	}
 	if err := s.mayPush(ctx, p, ref); err != nil {
 		return ImageStatus{}, err
@@ -173,7 +169,7 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 	}
 	for _, b := range i.Blobs {
 		if u := s.Blobs.Upload(b.Digest); !u.Complete || u.Offset != b.Size {
-			return ImageStatus{}, Conflictf("push image %s: its blob %s is not here", ref.Tagged(), b.Digest).WithHint("push it again: what has come is kept")
+			return ImageStatus{}, Conflictf("push image %s: blob %s is missing on this master", ref.Tagged(), b.Digest).WithHint("push the image again to resume the upload")
 		}
 	}
 	i.By, i.ByOperator = p.String(), p.Confined()
@@ -186,7 +182,7 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 	return out, nil
 }
 
-// RemoveImage forgets an image that no kept revision of an app uses.
+// RemoveImage removes an image that no retained app revision uses.
 func (s *Service) RemoveImage(ctx context.Context, p auth.Principal, id string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.ImagesWrite, "remove image", id)
 	defer record(&err)
@@ -196,7 +192,7 @@ func (s *Service) RemoveImage(ctx context.Context, p auth.Principal, id string) 
 	return noImage(id, s.ImageIndex.RemoveImage(ctx, id))
 }
 
-// PruneImages forgets all images that no kept revision of an app uses.
+// PruneImages removes all images that no retained app revision uses.
 func (s *Service) PruneImages(ctx context.Context, p auth.Principal) (_ []ImageStatus, err error) {
 	ctx, record := s.audit(ctx, p, auth.ImagesWrite, "prune images", "prune")
 	defer record(&err)
@@ -211,7 +207,7 @@ func (s *Service) PruneImages(ctx context.Context, p auth.Principal) (_ []ImageS
 	return out, classified(err)
 }
 
-// BlobUpload tells how much of a blob is on this node.
+// BlobUpload returns how much of a blob this node has.
 func (s *Service) BlobUpload(p auth.Principal, digest string) (BlobUpload, error) {
 	if err := s.authorizeBlob(p, auth.ImagesList, digest); err != nil {
 		return BlobUpload{}, err
@@ -219,7 +215,7 @@ func (s *Service) BlobUpload(p auth.Principal, digest string) (BlobUpload, error
 	return s.Blobs.Upload(digest), nil
 }
 
-// WriteBlob takes a piece of a blob; see Blobs.
+// WriteBlob writes part of a blob; see Blobs.
 func (s *Service) WriteBlob(p auth.Principal, digest string, offset, size int64, r io.Reader) (BlobUpload, error) {
 	if err := s.authorizeBlob(p, auth.ImagesPush, digest); err != nil {
 		return BlobUpload{}, err
@@ -237,22 +233,22 @@ func (s *Service) OpenBlob(p auth.Principal, digest string) (io.ReadSeekCloser, 
 	return f, classified(err)
 }
 
-// BlobSources tells a node whom to fetch a blob from that this master has. What
-// costs no more than the question is the master's to give.
+// BlobSources returns the peers from which a node should fetch a blob that this master has. Small blobs are served by
+// the master itself.
 func (s *Service) BlobSources(p auth.Principal, digest string, from netip.Addr, r BlobSourcesRequest) (BlobSources, error) {
 	out := BlobSources{Nodes: []BlobNode{}}
 	if err := s.authorizeBlob(p, auth.ImagesRead, digest); err != nil {
 		return out, err
 	}
 	if p.Kind != auth.KindNode {
-		return out, Invalidf("only a node is told whom to fetch a blob from")
+		return out, Invalidf("only nodes can request blob sources")
 	}
 	if r.Port < 0 || r.Port > 65535 || len(r.Not) > MaxBlobNot {
-		return out, Invalidf("port %d or the list of %d nodes is out of bounds", r.Port, len(r.Not))
+		return out, Invalidf("invalid port (%d) or too many excluded nodes (%d)", r.Port, len(r.Not))
 	}
 	u := s.Blobs.Upload(digest)
 	if !u.Complete {
-		return out, NotFoundf("blob %s is not here", digest)
+		return out, NotFoundf("blob %s not found", digest)
 	}
 	nodes := s.Knowledge.Nodes()
 	if i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == p.ID }); i >= 0 && u.Offset >= sharedBlob {
@@ -261,8 +257,8 @@ func (s *Service) BlobSources(p auth.Principal, digest string, from netip.Addr, 
 	return out, nil
 }
 
-// sharedBlob in bytes is what a blob must have for neighbours to be asked for it:
-// a smaller one is had sooner than another connection.
+// sharedBlob is the minimum size, in bytes, of a blob that is fetched from peers. A smaller blob downloads faster than
+// a new connection opens.
 const sharedBlob = 32 << 10
 
 func (s *Service) authorizeBlob(p auth.Principal, action auth.Action, digest string) error {
@@ -270,13 +266,12 @@ func (s *Service) authorizeBlob(p auth.Principal, action auth.Action, digest str
 		return err
 	}
 	if !workload.ValidDigest(digest) {
-		return Invalidf("digest %q is not sha256: and 64 hex digits", topology.Shorten(digest))
+		return Invalidf("invalid digest %q: must be sha256: followed by 64 hex digits", topology.Shorten(digest))
 	}
 	return nil
 }
 
-// authorizeImages also refuses a node that was removed: its certificate lives on
-// for a while.
+// authorizeImages also rejects removed nodes, whose certificates remain valid for a while.
 func (s *Service) authorizeImages(p auth.Principal, action auth.Action) error {
 	if err := s.authorizeOn(p, action, auth.Filtered()); err != nil {
 		return err
@@ -290,13 +285,13 @@ func (s *Service) authorizeImages(p auth.Principal, action auth.Action) error {
 	return nil
 }
 
-// noImage says which image is not there, or is used; nil for nil.
+// noImage classifies the error for an image that is missing or in use. It returns nil for nil.
 func noImage(id string, err error) error {
 	switch {
 	case errors.Is(err, store.ErrNotFound):
-		return NotFoundf("there is no image %q", topology.Shorten(id)).WithHint("`piccolo image ls` lists them")
+		return NotFoundf("image %q not found", topology.Shorten(id)).WithHint("run `piccolo image ls` to list the images")
 	case errors.Is(err, topology.ErrTransition):
-		return Conflictf("%w", err).WithHint("remove those apps, or deploy them with another image often enough that no kept revision has it")
+		return Conflictf("%w", err).WithHint("remove those apps, or redeploy them with another image until no retained revision uses this one")
 	}
 	return classified(err)
 }

@@ -5,8 +5,8 @@ import (
 	"reflect"
 )
 
-// JSON writes v in the one form that the API has on every side: arrays and
-// maps are never null. It only reads v, which others may read at the same time.
+// JSON encodes v in the API's canonical form, in which arrays and maps are never null. It does not modify v, so
+// concurrent reads are safe.
 func JSON(v any) ([]byte, error) {
 	if v == nil {
 		return []byte("null"), nil
@@ -14,7 +14,7 @@ func JSON(v any) ([]byte, error) {
 	return json.Marshal(filled(reflect.ValueOf(v)).Addr().Interface())
 }
 
-// filled is a copy of v without nil slices and maps.
+// filled returns a copy of v without nil slices and maps.
 func filled(v reflect.Value) reflect.Value {
 	own := reflect.New(v.Type()).Elem()
 	own.Set(v)
@@ -22,8 +22,8 @@ func filled(v reflect.Value) reflect.Value {
 	return own
 }
 
-// fill replaces nil slices and maps in v, which can be set; what v refers to is
-// copied first. Types that write their own JSON are left alone.
+// fill replaces nil slices and maps in v, which must be settable. It copies referenced values before changing them and
+// skips types that implement json.Marshaler.
 func fill(v reflect.Value) {
 	if _, own := v.Addr().Interface().(json.Marshaler); own {
 		return
@@ -57,8 +57,7 @@ func fill(v reflect.Value) {
 	}
 }
 
-// holdsMore reports whether there may be something to fill in inside a value
-// of this kind.
+// holdsMore reports whether a value of this kind can contain a nil slice or map.
 func holdsMore(k reflect.Kind) bool {
 	switch k {
 	case reflect.Pointer, reflect.Struct, reflect.Slice, reflect.Map, reflect.Interface:

@@ -16,27 +16,25 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// AppLogRequest asks for what the containers of an app wrote.
+// AppLogRequest is a request for the logs of an app's containers.
 type AppLogRequest struct {
 	App string
-	// Service of it, empty for all.
+	// Service selects one service, or all services if empty.
 	Service string
-	// LogRequest without its Container. Tail is of each container.
+	// LogRequest.Container is ignored, and Tail applies to each container.
 	workload.LogRequest
-	// Changed tells that containers may have come or gone; only for Follow.
+	// Changed signals that containers may have been added or removed. It is used only with Follow.
 	Changed <-chan struct{}
 }
 
-// AppLogs calls deliver for each line of all containers of an app, in the order
-// of their times, as Logs does for one. Following, it goes on with those that
-// come later, until ctx ends. A node that cannot be read is told in a line of
-// its own (workload.FromPiccolo), and keeps no other one waiting.
+// AppLogs is like Logs for all containers of an app, merged in time order. With Follow, it also picks up new containers
+// until ctx is done. An unreadable node is reported in a workload.FromPiccolo line and does not block the others.
 func (s *Service) AppLogs(ctx context.Context, p auth.Principal, r AppLogRequest, deliver func(workload.LogLine) error) error {
 	if err := auth.Authorize(p, auth.LogsRead, auth.OfApp(r.App)); err != nil {
 		return Classify(err)
 	}
 	if r.App == "" {
-		return Invalidf("read logs: there is no name of an app")
+		return Invalidf("read logs: an app name is required")
 	}
 	probe := r.LogRequest
 	probe.Container = r.App
@@ -47,9 +45,9 @@ func (s *Service) AppLogs(ctx context.Context, p auth.Principal, r AppLogRequest
 	what := strings.TrimSuffix(r.App+"/"+r.Service, "/")
 	switch {
 	case len(list) == 0:
-		return NotFoundf("read logs of %s: no container of it is known", topology.Shorten(what)).WithHint("`piccolo ps -a` lists the containers; those of no app are read with `piccolo logs --node NODE CONTAINER`")
+		return NotFoundf("read logs of %s: no containers found", topology.Shorten(what)).WithHint("run `piccolo ps -a` to list the containers; for a container outside any app, use `piccolo logs --node NODE CONTAINER`")
 	case len(list) > workload.MaxLogSources:
-		return Invalidf("read logs of %s: %d containers are more than the %d that can be read at once", what, len(list), workload.MaxLogSources).WithHint("name one of its services: %s/SERVICE", r.App)
+		return Invalidf("read logs of %s: too many containers (%d): the limit is %d", what, len(list), workload.MaxLogSources).WithHint("specify a service: %s/SERVICE", r.App)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -61,7 +59,7 @@ func (s *Service) AppLogs(ctx context.Context, p auth.Principal, r AppLogRequest
 	return m.run(ctx)
 }
 
-// instances are the containers of an app, ordered by name.
+// instances returns an app's containers, sorted by name.
 func (s *Service) instances(app, service string) []workload.Container {
 	list := slices.DeleteFunc(s.Knowledge.Containers(""), func(c workload.Container) bool {
 		return c.Labels[workload.LabelApp] != app || service != "" && c.Labels[workload.LabelService] != service
@@ -70,7 +68,6 @@ func (s *Service) instances(app, service string) []workload.Container {
 	return list
 }
 
-// instanceOf reads the labels of an instance's container.
 func instanceOf(c workload.Container) (app, service string, slot int) {
 	slot, err := strconv.Atoi(c.Labels[workload.LabelSlot])
 	if err != nil {
@@ -79,7 +76,7 @@ func instanceOf(c workload.Container) (app, service string, slot int) {
 	return c.Labels[workload.LabelApp], c.Labels[workload.LabelService], slot
 }
 
-// notice is a line of piccolo's own about a container.
+// notice returns a log line from piccolo itself about a container.
 func notice(c workload.Container, at time.Time, format string, args ...any) workload.LogLine {
 	l := workload.LogLine{Node: c.Node, NodeName: c.NodeName, Container: c.Name, Time: at, Stream: workload.FromPiccolo, Text: fmt.Sprintf(format, args...)}
 	l.App, l.Service, l.Slot = instanceOf(c)
@@ -87,44 +84,41 @@ func notice(c workload.Container, at time.Time, format string, args ...any) work
 }
 
 const (
-	// reorderWindow is how long a line that is followed waits for earlier ones of
-	// other containers.
+	// reorderWindow is how long a followed line waits for earlier lines from other containers.
 	reorderWindow = 200 * time.Millisecond
-	// silenceOfNode is how long a node may take for the next line of a log that
-	// has an end.
+	// silenceOfNode is the timeout for a node's next line when not following.
 	silenceOfNode = 10 * time.Second
-	// restartPause is the least time between two attempts to read one container.
+	// restartPause is the minimum interval between attempts to read a container.
 	restartPause = 2 * time.Second
-	// maxWaiting bounds the lines of one container that wait for their turn, in
-	// bytes; each line costs lineCost beside its text.
+	// maxWaiting limits the queued lines of one container, in bytes. Each line counts as its length plus lineCost.
 	maxWaiting = 128 << 10
 	lineCost   = 128
 )
 
-// merge puts the lines of several containers in the order of their times.
+// merge interleaves the logs of several containers in time order.
 type merge struct {
 	s       *Service
 	r       AppLogRequest
 	deliver func(workload.LogLine) error
-	ctx     context.Context // of the readers
+	ctx     context.Context // for the readers
 	items   chan item
 	readers sync.WaitGroup
 
 	live map[*source]bool
 	past map[string]past // by key
-	// again is when to look for containers that are not read; zero for never.
+	// again is the time of the next rescan, or zero if none is scheduled.
 	again time.Time
 	empty *time.Timer
 }
 
-// source is one container that is read.
+// source is a container whose log is being read.
 type source struct {
 	c     workload.Container
 	stop  context.CancelFunc
 	queue []item
 	room  *semaphore.Weighted
 	ended bool
-	// since is when it began to keep the others waiting.
+	// since is when the merge started waiting for this source.
 	since time.Time
 }
 
@@ -137,16 +131,16 @@ type item struct {
 	err  error
 }
 
-// past is what is known of a container that was read.
+// past is the read progress of a container.
 type past struct {
 	c     workload.Container
 	began time.Time
-	last  time.Time // time of its newest line
-	same  int       // how many of its lines have that time
-	told  bool      // why it cannot be read
-	// asked is what its last read was to give.
+	last  time.Time // timestamp of the newest line
+	same  int       // number of lines with that timestamp
+	told  bool      // a read failure has been reported
+	// asked is the request of the last read.
 	asked workload.LogRequest
-	// broken: its node was lost before its end, so that it may have written more.
+	// broken is set if the node was lost during the read, so lines may be missing.
 	broken bool
 }
 
@@ -154,13 +148,13 @@ func newMerge(ctx context.Context, s *Service, r AppLogRequest, deliver func(wor
 	return &merge{s: s, r: r, deliver: deliver, ctx: ctx, items: make(chan item), live: map[*source]bool{}, past: map[string]past{}}
 }
 
-// end waits for the readers.
+// end cancels the readers and waits for them.
 func (m *merge) end(cancel context.CancelFunc) {
 	cancel()
 	m.readers.Wait()
 }
 
-// start reads a container, but for the lines that were read already.
+// start reads a container's log, skipping the lines already read.
 func (m *merge) start(c workload.Container, r workload.LogRequest, read past) {
 	ctx, cancel := context.WithCancel(m.ctx)
 	src := &source{c: c, stop: cancel, room: semaphore.NewWeighted(maxWaiting), since: time.Now()}
@@ -197,7 +191,7 @@ func (m *merge) put(ctx context.Context, it item) error {
 	}
 }
 
-// run delivers until everything is told, ctx ends, or deliver fails.
+// run delivers lines until all sources end, ctx is done, or deliver fails.
 func (m *merge) run(ctx context.Context) error {
 	m.empty = time.NewTimer(time.Hour)
 	defer m.empty.Stop()
@@ -224,11 +218,10 @@ func (m *merge) run(ctx context.Context) error {
 	}
 }
 
-// enqueue keeps an item until it is its turn.
 func (m *merge) enqueue(it item) error {
 	src := it.from
 	it.at = time.Now()
-	for other := range m.live { // a slow board that is still delivering other logs is not silent
+	for other := range m.live { // a slow node that is still sending other logs has not timed out
 		if other.c.Node == src.c.Node {
 			other.since = it.at
 		}
@@ -238,7 +231,7 @@ func (m *merge) enqueue(it item) error {
 		return nil
 	}
 	if !m.live[src] {
-		return nil // it was given up
+		return nil // dropped by giveUp
 	}
 	src.ended = true
 	if m.r.Follow {
@@ -248,7 +241,7 @@ func (m *merge) enqueue(it item) error {
 	p := m.past[key(src.c)]
 	p.broken = problem != nil && (p.broken || problem.Kind == KindUnavailable)
 	if problem == nil && p.asked.Tail > 0 {
-		p.asked.Tail = workload.AllLines // what was there is read: the rest is new
+		p.asked.Tail = workload.AllLines // the tail was read, so all further lines are new
 	}
 	m.past[key(src.c)] = p
 	if problem == nil {
@@ -257,7 +250,7 @@ func (m *merge) enqueue(it item) error {
 	return m.reportOnce(src, problem.Error())
 }
 
-// reportOnce says once why a container cannot be read.
+// reportOnce reports why a container cannot be read, unless that was already reported.
 func (m *merge) reportOnce(src *source, why string) error {
 	p := m.past[key(src.c)]
 	if p.told {
@@ -268,8 +261,7 @@ func (m *merge) reportOnce(src *source, why string) error {
 	return m.deliver(notice(src.c, m.s.Now(), "%s", why))
 }
 
-// emit delivers what can be, and returns how long nothing more can be unless
-// something comes.
+// emit delivers all lines that are ready, and returns how long to wait if no new item arrives.
 func (m *merge) emit() (time.Duration, error) {
 	for {
 		now := time.Now()
@@ -280,7 +272,7 @@ func (m *merge) emit() (time.Duration, error) {
 				return 0, err
 			}
 		}
-		if m.r.Follow && !m.again.IsZero() { // also where the look has asked for another one
+		if m.r.Follow && !m.again.IsZero() { // rescan may have scheduled another rescan
 			wait = m.again.Sub(now)
 		}
 		first, missing := m.earliest()
@@ -312,8 +304,8 @@ func (m *merge) emit() (time.Duration, error) {
 	}
 }
 
-// earliest finds the source of the earliest line, and those that may have an earlier
-// one still. Sources that are through are dropped.
+// earliest returns the source with the earliest queued line, and the sources that may still produce an earlier one. It
+// drops finished sources.
 func (m *merge) earliest() (first *source, missing []*source) {
 	for src := range m.live {
 		switch {
@@ -337,8 +329,8 @@ func before(a, b workload.LogLine) bool {
 	return a.Container < b.Container
 }
 
-// giveUp drops the sources of a log with an end that are silent for too long, and
-// returns how long the others may be; 0 where one was dropped.
+// giveUp drops a source that has timed out and returns 0. Otherwise it returns the time until the next timeout. It is
+// used only when not following.
 func (m *merge) giveUp(missing []*source, now time.Time) (time.Duration, error) {
 	rest := time.Hour
 	for _, src := range missing {
@@ -346,21 +338,20 @@ func (m *merge) giveUp(missing []*source, now time.Time) (time.Duration, error) 
 		if left <= 0 {
 			delete(m.live, src)
 			src.stop()
-			return 0, m.reportOnce(src, "nothing came from node "+src.c.NodeName+" for "+silenceOfNode.String()+": lines are missing here")
+			return 0, m.reportOnce(src, "no response from node "+src.c.NodeName+" for "+silenceOfNode.String()+": some lines are missing")
 		}
 		rest = min(rest, left)
 	}
 	return rest, nil
 }
 
-// next delivers the first line of a source. What the reader takes for it is not
-// the others' silence.
+// next delivers a source's first line. Time spent in deliver does not count toward the other sources' timeouts.
 func (m *merge) next(src *source, missing []*source) error {
 	it := src.queue[0]
 	src.queue = src.queue[1:]
 	p := m.past[key(src.c)]
 	if p.told {
-		if err := m.deliver(notice(src.c, m.s.Now(), "it is reached again: what it wrote meanwhile follows")); err != nil {
+		if err := m.deliver(notice(src.c, m.s.Now(), "reconnected: the missed lines follow")); err != nil {
 			return err
 		}
 		p.told = false
@@ -385,8 +376,8 @@ func (m *merge) next(src *source, missing []*source) error {
 	return err
 }
 
-// rescan reads the containers of the app that are not read: those that have come,
-// those that run again, and those of a node that was lost, whether they run or not.
+// rescan starts reading the app's containers that have no reader: new ones, restarted ones, and those on a previously
+// lost node, even if they are not running.
 func (m *merge) rescan(now time.Time) {
 	m.again = time.Time{}
 	read := map[string]bool{}
@@ -410,12 +401,11 @@ func (m *merge) rescan(now time.Time) {
 	}
 }
 
-// rest asks for what was not read yet of a container that is followed. While no line
-// of it has come, that is what was asked for before.
+// rest returns the request that resumes a followed log. If no line has arrived yet, it repeats the previous request.
 func (p past) rest() workload.LogRequest {
 	r, from := p.asked, p.last
 	if from.IsZero() && r.Tail == 0 {
-		from = p.began // only what is new, also what was written meanwhile
+		from = p.began // only new lines, including those written since the first attempt
 	}
 	if !from.IsZero() {
 		r.Tail = workload.AllLines
@@ -426,8 +416,7 @@ func (p past) rest() workload.LogRequest {
 	return r
 }
 
-// reportRemoved tells of containers that were removed before they could be read to their
-// end: while their node was lost others have taken their places.
+// reportRemoved reports containers that were replaced while their node was lost, before their logs were fully read.
 func (m *merge) reportRemoved() error {
 	there := map[string]bool{}
 	for _, c := range m.s.instances(m.r.App, m.r.Service) {
@@ -446,15 +435,15 @@ func (m *merge) reportRemoved() error {
 		if since.IsZero() {
 			since = p.c.CreatedAt
 		}
-		if err := m.deliver(notice(p.c, m.s.Now(), "it was removed before it could be read again: what it wrote after %s is missing here", since.UTC().Format(time.RFC3339))); err != nil {
+		if err := m.deliver(notice(p.c, m.s.Now(), "container was removed before its log could be read: lines after %s are missing", since.UTC().Format(time.RFC3339))); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// key of a container in the whole cluster.
+// key identifies a container across the cluster.
 func key(c workload.Container) string { return c.Node + "/" + c.ID }
 
-// weight of a line that waits.
+// weight returns how much a queued line counts toward maxWaiting.
 func weight(l workload.LogLine) int64 { return int64(min(len(l.Text)+lineCost, maxWaiting)) }

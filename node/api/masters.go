@@ -7,25 +7,22 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Masters is what one master does for another. Only masters have it; master is
-// the id of the one that asks.
+// Masters serves requests from other masters. It is available only on masters. The master argument is the caller's node
+// ID.
 type Masters interface {
-	// FollowPresence tells of every attached node and then of every change,
-	// until ctx ends or send fails.
+	// FollowPresence sends the presence of every attached node and then every change, until ctx is done or send fails.
 	FollowPresence(ctx context.Context, master string, send func(workload.Presence) error) error
-	// Inquire asks a node that is attached here. Without Inquiry.Stats the
-	// answer is nil.
+	// Inquire queries a node that is attached to this master. The result is nil unless Inquiry.Stats is set.
 	Inquire(ctx context.Context, master string, q workload.Inquiry) (*workload.StatsAnswer, error)
 	Secrets(ctx context.Context, master string) (workload.Secrets, error)
-	// TakeSeat makes room for the caller in the store, and returns the peer
-	// addresses of the others. lost: the caller has lost what it knew as a
-	// member.
+	// TakeSeat adds the caller as a member of the store and returns the peer addresses of the other members. lost means
+	// that the caller was a member but has lost its data.
 	TakeSeat(ctx context.Context, master, peerAddress string, lost bool) ([]string, error)
-	// ExchangeStatus exchanges how two masters stand.
+	// ExchangeStatus receives the caller's status and returns this master's.
 	ExchangeStatus(ctx context.Context, master string, theirs workload.Standing) (workload.Standing, error)
 }
 
-// authorizeMaster lets only other masters in, and only on a master.
+// authorizeMaster checks that both the caller and this node are masters.
 func (s *Service) authorizeMaster(p auth.Principal) error {
 	if err := auth.Authorize(p, auth.MastersTalk, auth.Cluster()); err != nil {
 		return Classify(err)
@@ -36,7 +33,7 @@ func (s *Service) authorizeMaster(p auth.Principal) error {
 	return nil
 }
 
-// FollowPresence is Masters.FollowPresence for another master.
+// FollowPresence serves Masters.FollowPresence to another master.
 func (s *Service) FollowPresence(ctx context.Context, p auth.Principal, send func(workload.Presence) error) error {
 	if err := s.authorizeMaster(p); err != nil {
 		return err
@@ -44,7 +41,7 @@ func (s *Service) FollowPresence(ctx context.Context, p auth.Principal, send fun
 	return classified(s.Masters.FollowPresence(ctx, p.ID, send))
 }
 
-// Inquire is Masters.Inquire for another master.
+// Inquire serves Masters.Inquire to another master.
 func (s *Service) Inquire(ctx context.Context, p auth.Principal, q workload.Inquiry) (*workload.StatsAnswer, error) {
 	if err := s.authorizeMaster(p); err != nil {
 		return nil, err
@@ -53,7 +50,7 @@ func (s *Service) Inquire(ctx context.Context, p auth.Principal, q workload.Inqu
 	return a, classified(err)
 }
 
-// FetchSecrets is Masters.Secrets for another master. It goes into the audit.
+// FetchSecrets serves Masters.Secrets to another master. The call is audited.
 func (s *Service) FetchSecrets(ctx context.Context, p auth.Principal) (out workload.Secrets, err error) {
 	ctx, record := s.audit(ctx, p, auth.MastersTalk, "fetch", "secrets")
 	defer record(&err)
@@ -64,7 +61,7 @@ func (s *Service) FetchSecrets(ctx context.Context, p auth.Principal) (out workl
 	return out, classified(err)
 }
 
-// TakeSeat is Masters.TakeSeat for another master. It goes into the audit.
+// TakeSeat serves Masters.TakeSeat to another master. The call is audited.
 func (s *Service) TakeSeat(ctx context.Context, p auth.Principal, peerAddress string, lost bool) (peers []string, err error) {
 	ctx, record := s.audit(ctx, p, auth.MastersTalk, "take a seat", peerAddress)
 	defer record(&err)
@@ -75,7 +72,7 @@ func (s *Service) TakeSeat(ctx context.Context, p auth.Principal, peerAddress st
 	return peers, classified(err)
 }
 
-// Stand is Masters.ExchangeStatus for another master.
+// Stand serves Masters.ExchangeStatus to another master.
 func (s *Service) Stand(ctx context.Context, p auth.Principal, theirs workload.Standing) (workload.Standing, error) {
 	if err := s.authorizeMaster(p); err != nil {
 		return workload.Standing{}, err

@@ -15,30 +15,29 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Networking is this node's part of the cluster's own network.
+// Networking is this node's part of the cluster network.
 type Networking interface {
-	// Network is what the node was told of it, and serves whether it leads clients to an
-	// endpoint.
+	// Network returns the node's network configuration. serves reports whether the node routes traffic to an endpoint.
 	Network() (n workload.ClusterNetwork, serves func(workload.Endpoint) bool)
-	// Links to the other nodes, each tried now.
+	// Links probes the links to the other nodes.
 	Links(ctx context.Context) ([]NetworkLink, error)
-	// Hears reports whether this node hears another one; it hears itself.
+	// Hears reports whether a node is reachable from this node. It is true for this node itself.
 	Hears(id string) bool
 }
 
-// Network is the cluster's own network, as the answering node sees it.
+// Network is the cluster network as seen by the responding node.
 type Network struct {
-	// Range is empty where no app is on it yet.
+	// Range is empty until an app uses the network.
 	Range    string           `json:"range"`
 	Networks []AppNetwork     `json:"networks"`
 	Services []NetworkService `json:"services"`
 }
 
-// AppNetwork is one that containers on any node share.
+// AppNetwork is a network shared by containers across nodes.
 type AppNetwork struct {
 	Name string   `json:"name"`
 	Apps []string `json:"apps"`
-	// Internal: nobody on it gets out of the cluster's network.
+	// Internal blocks outbound traffic from this network.
 	Internal bool `json:"internal,omitempty"`
 }
 
@@ -47,52 +46,51 @@ type NetworkService struct {
 	App     string `json:"app"`
 	Service string `json:"service"`
 	Address string `json:"address"`
-	// Networks on which it is reached, with its names there.
+	// Networks lists the service's networks and its names on each.
 	Networks []ServiceNames `json:"networks"`
-	// Ports that each node serves, and Host the name by which they lead browsers to it, if it has one.
+	// Ports lists the ports that every node serves. Host is the host name routed to the service, if any.
 	Ports     []workload.PublishedPort `json:"ports"`
 	Host      string                   `json:"host,omitempty"`
 	Endpoints []ServiceEndpoint        `json:"endpoints"`
 }
 
-// ServiceNames are the names that a service has on a network.
+// ServiceNames lists a service's names on a network.
 type ServiceNames struct {
 	Network string   `json:"network"`
 	Names   []string `json:"names"`
 }
 
-// ServiceEndpoint is an instance that may answer for its service.
+// ServiceEndpoint is an instance that can receive traffic for its service.
 type ServiceEndpoint struct {
 	Instance string `json:"instance"`
 	NodeName string `json:"node_name"`
 	Address  string `json:"address"`
-	// Answers: clients are led to it now. Reason says why not.
+	// Answers reports whether traffic is routed to the instance. If not, Reason explains why.
 	Answers bool   `json:"answers"`
 	Reason  string `json:"reason,omitempty"`
 }
 
-// NetworkLink is the way of the cluster's network between two nodes.
+// NetworkLink is the tunnel between two nodes.
 type NetworkLink struct {
 	From string `json:"from"`
 	To   string `json:"to"`
-	// Kind is kernel, or process where the kernel of From has no WireGuard.
+	// Kind is "kernel", or "process" if the kernel on From lacks WireGuard.
 	Kind string `json:"kind"`
-	// Address at which From reaches To; empty where that is not known.
+	// Address is the address at which From reaches To, or empty if unknown.
 	Address string `json:"address,omitempty"`
-	// HandshakeAt is when both proved who they are last; they do so every two minutes
-	// while anything is sent.
+	// HandshakeAt is the time of the last handshake. Handshakes repeat every two minutes while there is traffic.
 	HandshakeAt   *time.Time `json:"handshake_at,omitempty"`
 	BytesReceived int64      `json:"bytes_received"`
 	BytesSent     int64      `json:"bytes_sent"`
-	// RoundTripMS is the shortest of a few packets now, 0 where none came back; LossPercent
-	// of them got no answer.
+	// RoundTripMS is the shortest round trip of a few probe packets, or 0 if all were lost. LossPercent is the
+	// percentage lost.
 	RoundTripMS float64 `json:"round_trip_ms"`
 	LossPercent int     `json:"loss_percent"`
-	// Reason says why nothing comes back, and what to try.
+	// Reason explains why the probes fail and what to try.
 	Reason string `json:"reason,omitempty"`
 }
 
-// Network describes the cluster's own network.
+// Network describes the cluster network.
 func (s *Service) Network(ctx context.Context, p auth.Principal) (Network, error) {
 	out := Network{Networks: []AppNetwork{}, Services: []NetworkService{}}
 	if err := s.mayRead(ctx, p, auth.AppsRead); err != nil {
@@ -124,7 +122,7 @@ func (s *Service) Network(ctx context.Context, p auth.Principal) (Network, error
 	return out, nil
 }
 
-// nodesBySlot are the nodes of a network by their numbers on it.
+// nodesBySlot indexes the nodes by their slot on the network.
 func (s *Service) nodesBySlot(n workload.ClusterNetwork) map[int]topology.Node {
 	out := map[int]topology.Node{}
 	for _, node := range s.Knowledge.Nodes() {
@@ -137,7 +135,7 @@ func (s *Service) nodesBySlot(n workload.ClusterNetwork) map[int]topology.Node {
 	return out
 }
 
-// NetworkLinks tries the links of this node to the others.
+// NetworkLinks probes this node's links to the other nodes.
 func (s *Service) NetworkLinks(ctx context.Context, p auth.Principal) ([]NetworkLink, error) {
 	if err := auth.Authorize(p, auth.NodesRead, auth.Cluster()); err != nil {
 		return nil, Classify(err)
@@ -147,12 +145,12 @@ func (s *Service) NetworkLinks(ctx context.Context, p auth.Principal) ([]Network
 	}
 	links, err := s.Networking.Links(ctx)
 	if err != nil {
-		return nil, Unavailablef("look at the links: %w", err).WithHint("`systemctl restart piccolo` makes the tunnel again")
+		return nil, Unavailablef("check network links: %w", err).WithHint("run `systemctl restart piccolo` to recreate the tunnel")
 	}
 	return append([]NetworkLink{}, links...), nil
 }
 
-// networkView is what is known of a network.
+// networkView joins the network configuration with node and instance state.
 type networkView struct {
 	workload.ClusterNetwork
 	serves    func(workload.Endpoint) bool
@@ -195,12 +193,12 @@ func (w networkView) service(v workload.NetworkService) NetworkService {
 	return out
 }
 
-// silent says why clients are not led to an endpoint, or nothing where they are.
+// silent returns why an endpoint receives no traffic, or "" if it does.
 func (w networkView) silent(e workload.Endpoint) string {
 	i, known := w.instances[e.Instance]
 	switch {
 	case w.nodes[e.Slot].Lost():
-		return "its node is lost"
+		return "node lost"
 	case known && i.State != workload.StateRunning && i.State != workload.StateHealthy:
 		if i.Reason != "" {
 			return string(i.State) + ": " + i.Reason
@@ -208,25 +206,25 @@ func (w networkView) silent(e workload.Endpoint) string {
 		return string(i.State)
 	case w.serves(e):
 	case known && i.Checked(nil):
-		return "its health check has not succeeded yet"
+		return "health check has not passed yet"
 	default:
-		return "its container does not run, or is paused"
+		return "container is not running or is paused"
 	}
 	return ""
 }
 
-// Addresses keeps those by which people reach the cluster. Only masters have it.
+// Addresses stores the cluster addresses, at which clients reach the cluster. It is available only on masters.
 type Addresses interface {
 	Addresses() []workload.ClusterAddress
-	// AddressAllowed refuses what the cluster cannot have, and returns the nodes that can tell
-	// whether the address is free; none where the cluster has it already.
+	// AddressAllowed validates a new cluster address and returns the nodes that can check whether it is free. It
+	// returns no nodes if the cluster already has the address.
 	AddressAllowed(a netip.Addr) ([]topology.Node, error)
 	// PutAddress adds an address, or changes the service that it follows.
 	PutAddress(ctx context.Context, a netip.Addr, follows, by string) error
 	RemoveAddress(ctx context.Context, a netip.Addr) error
 }
 
-// ClusterAddresses lists the addresses by which people reach the cluster.
+// ClusterAddresses lists the addresses at which clients reach the cluster.
 func (s *Service) ClusterAddresses(ctx context.Context, p auth.Principal) ([]workload.ClusterAddress, error) {
 	if err := s.mayRead(ctx, p, auth.AppsRead); err != nil {
 		return nil, err
@@ -240,7 +238,7 @@ func (s *Service) ClusterAddresses(ctx context.Context, p auth.Principal) ([]wor
 	return s.plannedAddresses(), nil
 }
 
-// plannedAddresses are the cluster's addresses as this node's plan has them.
+// plannedAddresses returns the cluster addresses from this node's plan.
 func (s *Service) plannedAddresses() []workload.ClusterAddress {
 	n, _ := s.Networking.Network()
 	nodes := s.nodesBySlot(n)
@@ -258,8 +256,8 @@ func (s *Service) plannedAddresses() []workload.ClusterAddress {
 	return out
 }
 
-// AddAddress gives the cluster an address of a LAN that nobody uses. follow is the service whose
-// board is to hold it, also of an address that the cluster has: APP/SERVICE, "none", or empty for no change.
+// AddAddress adds an unused LAN address to the cluster. follow selects the service whose node holds the address:
+// APP/SERVICE, "none", or empty for no change. It also applies to an existing address.
 func (s *Service) AddAddress(ctx context.Context, p auth.Principal, text, follow string) (err error) {
 	what := "address " + text
 	if follow != "" {
@@ -286,7 +284,7 @@ func (s *Service) AddAddress(ctx context.Context, p auth.Principal, text, follow
 	return classified(s.Addresses.PutAddress(ctx, a, follow, p.String()))
 }
 
-// RemoveAddress takes an address from the cluster.
+// RemoveAddress removes an address from the cluster.
 func (s *Service) RemoveAddress(ctx context.Context, p auth.Principal, text string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "remove", "address "+text)
 	defer record(&err)
@@ -296,7 +294,7 @@ func (s *Service) RemoveAddress(ctx context.Context, p auth.Principal, text stri
 	}
 	err = s.Addresses.RemoveAddress(ctx, a)
 	if errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("the cluster has no address %s", a).WithHint("`piccolo address ls` lists them")
+		return NotFoundf("cluster address %s not found", a).WithHint("run `piccolo address ls` to list the addresses")
 	}
 	return classified(err)
 }
@@ -307,12 +305,12 @@ func (s *Service) changedAddress(ctx context.Context, p auth.Principal, text str
 	}
 	a, err := netip.ParseAddr(text)
 	if err != nil || !a.Is4() {
-		return a, Invalidf("%s is no IPv4 address", topology.Shorten(text)).WithHint("write a free one of your LAN, such as 192.168.1.50")
+		return a, Invalidf("%s is not an IPv4 address", topology.Shorten(text)).WithHint("use a free address on your LAN, such as 192.168.1.50")
 	}
 	return a, s.fresh(ctx)
 }
 
-// addressFree has the first of the nodes that can be asked look whether somebody uses an address.
+// addressFree asks the first reachable node whether an address is in use.
 func (s *Service) addressFree(ctx context.Context, a netip.Addr, near []topology.Node) error {
 	var last error
 	for _, n := range near {
@@ -325,20 +323,20 @@ func (s *Service) addressFree(ctx context.Context, a netip.Addr, near []topology
 		if err == nil {
 			err = FromStreamEnd(a.String()+" is not free", end)
 			if e := Classify(err); e != nil {
-				return e.WithHint("choose an address that no machine has, and that your router gives to none")
+				return e.WithHint("choose an unused address outside your router's DHCP range")
 			}
 			return nil
 		}
-		last = LostStream("ask "+n.Name, err)
+		last = LostStream("query "+n.Name, err)
 	}
 	e := Classify(last)
-	return Unavailablef("no board can tell whether %s is free: %s", a, e.Message).WithHint("%s", e.Hint)
+	return Unavailablef("no node can check whether %s is free: %s", a, e.Message).WithHint("%s", e.Hint)
 }
 
-// endOf waits for the end of a stream that brings nothing else.
+// endOf waits for the final status of a stream that carries no data.
 func endOf(ctx context.Context, w workload.Wire) (workload.StreamEnd, error) {
 	c := stream.NewConn(w)
-	defer func() { _ = c.Close() }() // only read
+	defer func() { _ = c.Close() }() // read-only stream
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	for {
 		if p, err := c.Next(); err != nil || p.Kind == workload.PieceEnd {

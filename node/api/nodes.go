@@ -11,8 +11,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// PatchNode changes name, labels, log level or state of one node. Either all of
-// the patch is carried out or, when a part is not valid, none.
+// PatchNode changes a node's name, labels, log level or state. If any part of the patch is invalid, nothing is applied.
 func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, patch NodePatch) (n topology.Node, err error) {
 	ctx, record := s.audit(ctx, p, auth.NodesWrite, patch.operation(), ref)
 	defer record(&err)
@@ -41,7 +40,7 @@ func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, p
 		return n, nil
 	}
 	now, err := s.Administration.SignalNode(ctx, n.ID, signal, p.String())
-	if errors.Is(err, topology.ErrTransition) { // somebody else was faster
+	if errors.Is(err, topology.ErrTransition) { // the state changed concurrently
 		if now, findErr := s.find(n.ID); findErr == nil {
 			n = now
 		}
@@ -50,20 +49,19 @@ func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, p
 	return now, classified(err)
 }
 
-// setRole changes the role of a node, which is a request of its own: the node
-// restarts in its new role.
+// setRole changes a node's role. It must be the only change in the patch, because the node restarts.
 func (s *Service) setRole(ctx context.Context, n topology.Node, patch NodePatch) (topology.Node, error) {
 	switch {
 	case patch.edits() || patch.Status != nil || patch.Supersedes != nil:
-		return n, Invalidf("change node %s: the role is changed alone", n.Name)
+		return n, Invalidf("change node %s: role cannot be combined with other changes", n.Name)
 	case !patch.Role.Valid():
-		return n, Invalidf("change node %s: role %q is not valid: use sub or master", n.Name, *patch.Role)
+		return n, Invalidf("change node %s: invalid role %q: must be sub or master", n.Name, *patch.Role)
 	}
 	n, err := s.Administration.SetRole(ctx, n.ID, *patch.Role)
 	return n, classified(err)
 }
 
-// edits reports whether the patch has anything for edit.
+// edits reports whether the patch sets a field that edit applies.
 func (patch NodePatch) edits() bool {
 	return patch.Name != nil || patch.Labels != nil || patch.LogLevel != nil || patch.Ports != nil
 }
@@ -105,8 +103,8 @@ func (patch NodePatch) edit(n *topology.Node) error {
 	return nil
 }
 
-// signal is what the wanted status asks for; it checks the table before
-// anything is changed.
+// signal validates the patch and returns the signal for the requested status. It checks the transition before anything
+// is changed.
 func (patch NodePatch) signal(n topology.Node) (topology.Signal, error) {
 	tried := n.Clone()
 	if err := patch.edit(&tried); err != nil {
@@ -122,7 +120,7 @@ func (patch NodePatch) signal(n topology.Node) (topology.Signal, error) {
 	}
 	signal, ok := signals[*patch.Status]
 	if !ok {
-		return "", Invalidf("status %q cannot be asked for: use Maintenance, Ready (to resume) or Initializing (to approve)", *patch.Status)
+		return "", Invalidf("cannot set status %q: use Maintenance, Ready (to resume) or Initializing (to approve)", *patch.Status)
 	}
 	if _, err := topology.Apply(n, signal, n.Reasons, n.StatusSince); err != nil {
 		return "", refused(n, signal)
@@ -130,7 +128,7 @@ func (patch NodePatch) signal(n topology.Node) (topology.Signal, error) {
 	return signal, nil
 }
 
-// refused says why the state of n does not allow an administrator's signal.
+// refused returns the error for a signal that n's state does not allow.
 func refused(n topology.Node, signal topology.Signal) *Error {
 	is := n.Status.Word()
 	if n.Status == topology.StatusMaintenance {
@@ -139,20 +137,20 @@ func refused(n topology.Node, signal topology.Signal) *Error {
 	var e *Error
 	switch signal {
 	case topology.SignalApproved:
-		e = Conflictf("approve node %s: it is %s, and only a Pending node waits for that", n.Name, is)
+		e = Conflictf("cannot approve node %s: it is %s, not Pending", n.Name, is)
 	case topology.SignalResume:
-		e = Conflictf("resume node %s: it is %s, and only a node in Maintenance can resume", n.Name, is)
+		e = Conflictf("cannot resume node %s: it is %s, not in Maintenance", n.Name, is)
 		if n.Status == topology.StatusNotReady {
-			e = e.WithHint("it becomes Ready by itself when %s is gone; `piccolo status` says what to try", n.Reasons)
+			e = e.WithHint("the node becomes Ready automatically once %s clears; run `piccolo status` for advice", n.Reasons)
 		}
 	default:
-		e = Conflictf("put node %s into maintenance: it is %s, and that takes a Ready or NotReady node", n.Name, is)
+		e = Conflictf("cannot put node %s into maintenance: it is %s, but must be Ready or NotReady", n.Name, is)
 	}
 	e.Err = topology.ErrTransition
 	return e
 }
 
-// NodePlan tells how what a node runs stands to the masters' plan for it.
+// NodePlan compares what a node runs with the masters' plan for it.
 func (s *Service) NodePlan(ctx context.Context, p auth.Principal, ref string) (workload.NodePlan, error) {
 	if err := auth.Authorize(p, auth.AppsRead, auth.Cluster()); err != nil {
 		return workload.NodePlan{}, Classify(err)
@@ -185,22 +183,22 @@ func (s *Service) Drain(ctx context.Context, p auth.Principal, ref string) ([]pl
 	return steps, classified(err)
 }
 
-// acceptPlan makes the masters' plan count on a node that keeps its own.
+// acceptPlan applies the masters' plan to a node that has kept its own.
 func (s *Service) acceptPlan(ctx context.Context, n topology.Node, patch NodePatch) (topology.Node, error) {
 	if patch.edits() || patch.Status != nil {
-		return n, Invalidf("change node %s: supersedes is changed alone", n.Name)
+		return n, Invalidf("change node %s: supersedes cannot be combined with other changes", n.Name)
 	}
 	if s.Plans == nil {
 		return n, s.notAMaster()
 	}
 	out, err := s.Plans.AcceptPlan(ctx, n.ID, *patch.Supersedes)
 	if errors.Is(err, topology.ErrTransition) {
-		return n, Conflictf("%w", err).WithHint("`piccolo node plan %s` shows how it stands now", n.Name)
+		return n, Conflictf("%w", err).WithHint("run `piccolo node plan %s` to see the current state", n.Name)
 	}
 	return out, classified(err)
 }
 
-// FetchPlans gives the calling node the plans of others that it is to carry.
+// FetchPlans returns the other nodes' plans for the calling node to relay.
 func (s *Service) FetchPlans(ctx context.Context, c Caller, node string, have map[string]int64) (sealed [][]byte, more bool, err error) {
 	if err := s.authorizeSelf(c.Principal, auth.SelfRead, node); err != nil {
 		return nil, false, err
@@ -212,8 +210,8 @@ func (s *Service) FetchPlans(ctx context.Context, c Caller, node string, have ma
 	return sealed, more, classified(err)
 }
 
-// operation says in the audit what the patch does.
+// operation describes the patch for the audit log.
 func (patch NodePatch) operation() string {
-	text, _ := json.Marshal(patch) // plain values
+	text, _ := json.Marshal(patch) // cannot fail
 	return "change node " + string(text)
 }

@@ -16,8 +16,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Options of a Service. Knowledge and Self are always there; the rest is nil
-// on a sub, where what needs it is refused with the way to a master.
+// Options configures a Service. Knowledge and Self are required. Most other fields are nil on a sub, which rejects the
+// operations that need them and refers the caller to a master.
 type Options struct {
 	Knowledge      Knowledge
 	Freshness      Freshness
@@ -29,7 +29,7 @@ type Options struct {
 	Enrolment      Enrolment
 	Sessions       Sessions
 	Plans          Plans
-	// Streams is on every node, StreamHub on masters.
+	// Streams is set on every node, StreamHub only on masters.
 	Streams     Streams
 	StreamHub   StreamHub
 	Masters     Masters
@@ -37,18 +37,18 @@ type Options struct {
 	HeldBundles HeldBundles
 	AppRecords  Apps
 	AppStatus   Work
-	// LocalWork and Recorder are on subs only.
+	// LocalWork and Recorder are set only on subs.
 	LocalWork  LocalWork
 	Recorder   Recorder
 	FileStore  Files
 	Addresses  Addresses
 	ImageIndex Images
 	Blobs      Blobs
-	// EventHistory is on every node.
+	// EventHistory is set on every node.
 	EventHistory EventHistory
-	// Backups is on every node.
+	// Backups is set on every node.
 	Backups Backups
-	// These are on masters only.
+	// These fields are set only on masters.
 	Clusters     Clusters
 	Audit        Audit
 	Users        Users
@@ -56,26 +56,25 @@ type Options struct {
 	HostVolumes  HostVolumes
 	UsageHistory UsageHistory
 	Upgrades     Upgrades
-	// Networking is nil where this node takes no part in the cluster's network.
+	// Networking is nil if this node is not part of the cluster network.
 	Networking Networking
-	// Fingerprint of the cluster's CA, for join tokens.
+	// Fingerprint is the fingerprint of the cluster CA, for join tokens.
 	Fingerprint string
-	// MasterAddress is the host:port that a join line names now.
+	// MasterAddress returns the host:port to put in a join command.
 	MasterAddress func() string
-	// Now is the trusted clock; time.Now where nil.
+	// Now is the trusted clock. It defaults to time.Now.
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Service is every operation of the API, each once. Its methods may be called
-// by many goroutines at once.
+// Service implements the API operations. It is safe for concurrent use.
 type Service struct {
 	Options
-	// trying lets one dry run plan at a time: each holds a copy of all plans.
+	// trying serializes dry runs, because each one holds a copy of all plans.
 	trying sync.Mutex
 }
 
-// New checks the options.
+// New validates the options and returns a Service.
 func New(o Options) (*Service, error) {
 	switch {
 	case o.Knowledge == nil:
@@ -95,7 +94,7 @@ func New(o Options) (*Service, error) {
 // IsMaster reports whether this node can change the cluster.
 func (s *Service) IsMaster() bool { return s.Administration != nil }
 
-// Nodes lists the nodes that p may see, ordered by name.
+// Nodes lists the nodes that p may see, sorted by name.
 func (s *Service) Nodes(ctx context.Context, p auth.Principal) ([]topology.Node, error) {
 	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
 		return nil, err
@@ -105,7 +104,7 @@ func (s *Service) Nodes(ctx context.Context, p auth.Principal) ([]topology.Node,
 	return nodes, nil
 }
 
-// Node returns one node by its id or name.
+// Node returns a node by ID or name.
 func (s *Service) Node(ctx context.Context, p auth.Principal, ref string) (topology.Node, error) {
 	n, err := s.findFresh(ctx, ref)
 	if err != nil {
@@ -120,7 +119,7 @@ func (s *Service) Node(ctx context.Context, p auth.Principal, ref string) (topol
 	return n, nil
 }
 
-// RemoveNode takes a node out of the cluster; a pending one is rejected.
+// RemoveNode removes a node from the cluster, or rejects it if it is pending.
 func (s *Service) RemoveNode(ctx context.Context, p auth.Principal, ref string) (n topology.Node, err error) {
 	ctx, record := s.audit(ctx, p, auth.NodesWrite, "remove node", ref)
 	defer record(&err)
@@ -138,15 +137,15 @@ func (s *Service) RemoveNode(ctx context.Context, p auth.Principal, ref string) 
 	return n, classified(err)
 }
 
-// Containers lists the containers of one node (by id or name) or of all for
-// "". With stats the figures of CPU and memory are fetched from the nodes.
+// Containers lists the containers of a node (by ID or name), or of all nodes if ref is empty. With stats, it also
+// fetches CPU and memory usage from the nodes.
 func (s *Service) Containers(ctx context.Context, p auth.Principal, ref string, stats bool) ([]workload.Container, error) {
 	id := ""
 	if ref != "" {
 		n, err := s.findFresh(ctx, ref)
 		if err != nil {
 			if denied := auth.Authorize(p, auth.ContainersRead, auth.Filtered()); denied != nil {
-				return nil, Classify(denied) // and nothing of which names there are
+				return nil, Classify(denied) // do not reveal which names exist
 			}
 			return nil, err
 		}
@@ -170,8 +169,7 @@ func (s *Service) Containers(ctx context.Context, p auth.Principal, ref string, 
 	return list, nil
 }
 
-// addStats asks every node that has containers in the list, all at once. A
-// node that does not answer in time leaves its containers without figures.
+// addStats queries the containers' nodes concurrently. If a node times out, its containers get no stats.
 func (s *Service) addStats(ctx context.Context, list []workload.Container) {
 	if s.Figures == nil {
 		return
@@ -191,7 +189,7 @@ func (s *Service) addStats(ctx context.Context, list []workload.Container) {
 		go func() {
 			stats, err := s.Figures.ContainerStats(ctx, id)
 			if err != nil {
-				s.Logger.Info("no container figures", "node", id, "error", err)
+				s.Logger.Info("cannot fetch container stats", "node", id, "error", err)
 			}
 			answers <- answer{id, stats}
 		}()
@@ -206,7 +204,7 @@ func (s *Service) addStats(ctx context.Context, list []workload.Container) {
 	}
 }
 
-// Topology returns the cluster as a whole.
+// Topology returns the cluster topology.
 func (s *Service) Topology(ctx context.Context, p auth.Principal) (topology.ClusterTopology, error) {
 	if err := s.mayRead(ctx, p, auth.TopologyRead); err != nil {
 		return topology.ClusterTopology{}, err
@@ -214,7 +212,7 @@ func (s *Service) Topology(ctx context.Context, p auth.Principal) (topology.Clus
 	return s.Knowledge.Topology(), nil
 }
 
-// PutTopology replaces name and configuration of the cluster, except the settings named in keep; see UnknownSettings.
+// PutTopology replaces the cluster's name and configuration, except for the settings in keep. See UnknownSettings.
 func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.ClusterTopology, keep ...string) (_ topology.ClusterTopology, err error) {
 	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "apply topology", t.Name)
 	defer record(&err)
@@ -224,14 +222,14 @@ func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.
 	now := s.Knowledge.Topology()
 	switch {
 	case t.ID != "" && t.ID != now.ID:
-		return t, Invalidf("change topology: id %q is not this cluster's (%s) and cannot be changed", t.ID, now.ID)
+		return t, Invalidf("change topology: id %q does not match the cluster ID %s, which cannot be changed", t.ID, now.ID)
 	case t.MasterNodes != nil && !slices.Equal(t.MasterNodes, now.MasterNodes),
 		t.SubNodes != nil && !slices.Equal(t.SubNodes, now.SubNodes):
-		return t, Invalidf("change topology: master_nodes and sub_nodes follow from the nodes and cannot be set").
-			WithHint("leave them out; nodes come by `piccolo join` and go by `piccolo node rm`")
+		return t, Invalidf("change topology: master_nodes and sub_nodes are read-only").
+			WithHint("omit them; add nodes with `piccolo join` and remove them with `piccolo node rm`")
 	case t.ParentCluster != "" && t.ParentCluster != now.ParentCluster, t.ChildClusters != nil && !slices.Equal(t.ChildClusters, now.ChildClusters):
-		return t, Invalidf("change topology: parent_cluster and child_clusters need the word of both clusters, and cannot be set here").
-			WithHint("leave them out; `piccolo cluster token` at the parent, then `piccolo cluster join`")
+		return t, Invalidf("change topology: parent_cluster and child_clusters cannot be set here: both clusters must agree").
+			WithHint("omit them; run `piccolo cluster token` on the parent, then `piccolo cluster join`")
 	}
 	if err := t.Validate(); err != nil {
 		return t, Invalidf("change topology: %w", err)
@@ -241,32 +239,32 @@ func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.
 	return t, classified(err)
 }
 
-// authorizeChange also refuses what only a master can do, with the way to
-// one: on a sub even root lacks the permission, and that is no help.
+// authorizeChange authorizes an operation that only a master can perform. On a sub it refers the caller to a master,
+// because "permission denied" would not help root.
 func (s *Service) authorizeChange(p auth.Principal, action auth.Action) error {
 	return s.authorizeOn(p, action, auth.Cluster())
 }
 
-// authorizeOn is authorizeChange for what is not the whole cluster's.
+// authorizeOn is like authorizeChange for a specific resource.
 func (s *Service) authorizeOn(p auth.Principal, action auth.Action, resource auth.Resource) error {
 	err := auth.Authorize(p, action, resource)
 	if !s.IsMaster() && (err == nil || p.Kind == auth.KindLocal) {
 		return s.refusal(action)
 	}
 	if p.Kind == auth.KindParent && !p.Confined() && errors.Is(err, auth.ErrDenied) {
-		return Classify(fmt.Errorf("%w: only the cluster's own administrators may %s", auth.ErrDenied, refusals()[action])).WithHint("`piccolo login` to one of its masters")
+		return Classify(fmt.Errorf("%w: only the cluster's own administrators may %s", auth.ErrDenied, refusals()[action])).WithHint("log in to one of its masters with `piccolo login`")
 	}
 	if p.Kind == auth.KindAdmin && errors.Is(err, auth.ErrDenied) {
-		return Classify(fmt.Errorf("%w: only root on a master may %s", auth.ErrDenied, refusals()[action])).WithHint("run the command there")
+		return Classify(fmt.Errorf("%w: only root on a master may %s", auth.ErrDenied, refusals()[action])).WithHint("run the command as root on a master")
 	}
 	return classified(err)
 }
 
-// belongs reports whether the cluster has this node and wants to keep it.
+// belongs reports whether the node is in the cluster and is not being removed.
 func (s *Service) belongs(id string) bool { return s.RoleOf(id) != "" }
 
-// RoleOf is the role that a node has now, whatever its certificate says; empty for one
-// that the cluster does not have, or removes.
+// RoleOf returns a node's current role, regardless of its certificate. It returns "" if the node is unknown or is being
+// removed.
 func (s *Service) RoleOf(id string) topology.Role {
 	for _, n := range s.Knowledge.Nodes() {
 		if n.ID == id && n.Status != topology.StatusTerminating {
@@ -276,8 +274,7 @@ func (s *Service) RoleOf(id string) topology.Role {
 	return ""
 }
 
-// classified is Classify for a plain error result: a nil *Error must not
-// become a non-nil error.
+// classified is like Classify but returns a plain error, so that a nil *Error does not become a non-nil error.
 func classified(err error) error {
 	if err == nil {
 		return nil
@@ -285,18 +282,18 @@ func classified(err error) error {
 	return Classify(err)
 }
 
-// staleKey marks the context of a call that takes what is known as it is.
+// staleKey is the context key that allows stale reads.
 type staleKey struct{}
 
-// AllowStale lets the reads of a call answer at once with what this node knows,
-// as of Service.AsOf, instead of what is surely the newest.
+// AllowStale returns a context whose reads are served immediately from this node's state, which may be out of date.
+// Service.AsOf reports its age.
 func AllowStale(ctx context.Context) context.Context {
 	return context.WithValue(ctx, staleKey{}, true)
 }
 
 func allowsStale(ctx context.Context) bool { return ctx.Value(staleKey{}) != nil }
 
-// AsOf is nil where the reads of this call are live.
+// AsOf returns the time at which this node's state was last known to be current, or nil if reads with ctx are live.
 func (s *Service) AsOf(ctx context.Context) *time.Time {
 	if s.Freshness != nil && !allowsStale(ctx) {
 		return nil
@@ -304,22 +301,21 @@ func (s *Service) AsOf(ctx context.Context) *time.Time {
 	return s.Knowledge.AsOf()
 }
 
-// fresh comes before every look at the knowledge that a read answers with or a
-// change is decided on: one master sees what another has acknowledged before. A
-// sub has only its own knowledge, and says so.
+// fresh waits until this master has every write that any master has acknowledged. Call it before serving a read or
+// deciding on a change. It does nothing on a sub, whose responses are marked as stale.
 func (s *Service) fresh(ctx context.Context) error {
 	if s.Freshness == nil || allowsStale(ctx) {
 		return nil
 	}
 	err := s.Freshness.Fresh(ctx)
 	if errors.Is(err, store.ErrNoQuorum) {
-		return &Error{Kind: KindUnavailable, Message: fmt.Sprintf("no majority of the masters answers %s", s.Self.Status().Name), Err: err,
-			Hint: "`piccolo status` shows what this master knew last; the API does with ?stale=1"}
+		return &Error{Kind: KindUnavailable, Message: fmt.Sprintf("no quorum: %s cannot reach a majority of the masters", s.Self.Status().Name), Err: err,
+			Hint: "run `piccolo status` to see the last known state, or add ?stale=1 to the API request"}
 	}
 	return classified(err)
 }
 
-// mayRead lets p read what is the cluster's, once what is known is the newest.
+// mayRead authorizes a cluster-wide read and waits until the state is current.
 func (s *Service) mayRead(ctx context.Context, p auth.Principal, action auth.Action) error {
 	return s.mayReadOn(ctx, p, action, auth.Cluster())
 }
@@ -331,7 +327,7 @@ func (s *Service) mayReadOn(ctx context.Context, p auth.Principal, action auth.A
 	return s.fresh(ctx)
 }
 
-// mayChange is authorizeChange for what is decided on the newest that is known.
+// mayChange is like authorizeChange but also waits until the state is current.
 func (s *Service) mayChange(ctx context.Context, p auth.Principal, action auth.Action) error {
 	return s.mayChangeOn(ctx, p, action, auth.Cluster())
 }
@@ -343,7 +339,7 @@ func (s *Service) mayChangeOn(ctx context.Context, p auth.Principal, action auth
 	return s.fresh(ctx)
 }
 
-// findFresh is find among all nodes that there are now.
+// findFresh is like find but first waits until the state is current.
 func (s *Service) findFresh(ctx context.Context, ref string) (topology.Node, error) {
 	if err := s.fresh(ctx); err != nil {
 		return topology.Node{}, err
@@ -351,7 +347,7 @@ func (s *Service) findFresh(ctx context.Context, ref string) (topology.Node, err
 	return s.find(ref)
 }
 
-// find looks a node up by id, then by name, then by an older name.
+// find looks up a node by ID, then by name, then by a former name.
 func (s *Service) find(ref string) (topology.Node, error) {
 	nodes := s.Knowledge.Nodes()
 	for _, meant := range []func(topology.Node) bool{
@@ -363,5 +359,5 @@ func (s *Service) find(ref string) (topology.Node, error) {
 			return nodes[i], nil
 		}
 	}
-	return topology.Node{}, NotFoundf("node %q is not in this cluster", topology.Shorten(ref)).WithHint("`piccolo node ls` lists the nodes")
+	return topology.Node{}, NotFoundf("node %q not found", topology.Shorten(ref)).WithHint("run `piccolo node ls` to list the nodes")
 }

@@ -9,9 +9,9 @@ import (
 // FormatHeader carries the client's topology.Format. Clients of formats 0 and 1 do not send it.
 const FormatHeader = "Piccolo-Format"
 
-// setting is a field of topology.Config that older clients do not know.
+// setting is a field of topology.Config that older clients do not support.
 type setting struct {
-	// name is its key in JSON, and format the first one that has it.
+	// name is the JSON key, and format is the first format that has the field.
 	name   string
 	format int
 	keep   func(next *topology.Config, now topology.Config)
@@ -25,8 +25,8 @@ func laterSettings() []setting {
 	}
 }
 
-// UnknownSettings names the settings that a client may have omitted because it does not know them. format is the one
-// that it states. A client that has sent a setting knows all settings of the same format.
+// UnknownSettings returns the settings that a client may have omitted because it does not support them. format is the
+// client's declared format. A client that sent a setting is assumed to support all settings of that format.
 func UnknownSettings(format int, sent func(name string) bool) (names []string) {
 	for _, s := range laterSettings() {
 		if sent(s.name) {
@@ -41,7 +41,7 @@ func UnknownSettings(format int, sent func(name string) bool) (names []string) {
 	return names
 }
 
-// keepSettings returns next with the named settings as they are now.
+// keepSettings returns next with the named settings copied from now.
 func keepSettings(next, now topology.Config, names []string) topology.Config {
 	for _, s := range laterSettings() {
 		if slices.Contains(names, s.name) {

@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// AcceptStream takes a stream that a node has opened because it was asked to.
+// AcceptStream accepts a stream that a node has opened on request.
 func (s *Service) AcceptStream(ctx context.Context, c Caller, node string, id uint64, w workload.Wire) error {
 	if err := auth.Authorize(c.Principal, auth.SelfWrite, auth.OwnedBy(node)); err != nil {
 		return Classify(err)
@@ -26,8 +26,7 @@ func (s *Service) AcceptStream(ctx context.Context, c Caller, node string, id ui
 	return classified(s.StreamHub.AcceptStream(ctx, c.Connection, node, id, w))
 }
 
-// RelayStream opens a stream to a node that is attached here, for another
-// master, which has asked whether it may be.
+// RelayStream opens a stream to an attached node on behalf of another master, which has already authorized the request.
 func (s *Service) RelayStream(ctx context.Context, p auth.Principal, node string, r workload.StreamRequest) (workload.Wire, error) {
 	if err := auth.Authorize(p, auth.MastersTalk, auth.Cluster()); err != nil {
 		return nil, Classify(err)
@@ -42,8 +41,8 @@ func (s *Service) RelayStream(ctx context.Context, p auth.Principal, node string
 	return w, classified(err)
 }
 
-// Exec runs a command in a container of a node, both by id or name. The audit
-// has the program, never its arguments. Close must follow.
+// Exec runs a command in a container. The node and the container are given by ID or name. The audit log records the
+// command name but never its arguments. The caller must close the stream.
 func (s *Service) Exec(ctx context.Context, p auth.Principal, ref string, r workload.ExecRequest) (_ workload.Wire, err error) {
 	command := ""
 	if len(r.Command) > 0 {
@@ -54,7 +53,7 @@ func (s *Service) Exec(ctx context.Context, p auth.Principal, ref string, r work
 	defer func() { s.record(p, e, err) }()
 	n, err := s.findFresh(ctx, ref)
 	if err := s.AuthorizeExec(p, n.ID); err != nil {
-		return nil, err // and nothing of which names there are
+		return nil, err // do not reveal which names exist
 	}
 	if err != nil {
 		return nil, err
@@ -70,25 +69,22 @@ func (s *Service) Exec(ctx context.Context, p auth.Principal, ref string, r work
 	if err := s.mayEnter(ctx, p, n.ID, c); err != nil {
 		return nil, err
 	}
-	s.Logger.Info("a command is run in a container", "by", p.String(), "what", topology.Shorten(resource))
+	s.Logger.Info("running command in container", "by", p.String(), "what", topology.Shorten(resource))
 	return s.open(ctx, n, request)
 }
 
-// AuthorizeExec checks that p may run commands on a node, in some containers at least.
+// AuthorizeExec checks that p may run commands in at least some containers on a node.
 func (s *Service) AuthorizeExec(p auth.Principal, node string) error {
 	return classified(auth.Authorize(p, auth.ContainersExec, auth.Resource{Owner: node, Filtered: true}))
 }
 
-// AuthorizeLogs checks that p may read what the containers of a node wrote, or
-// those of all for "".
+// AuthorizeLogs checks that p may read container logs on a node, or on all nodes for "".
 func (s *Service) AuthorizeLogs(p auth.Principal, node string) error {
 	return classified(auth.Authorize(p, auth.LogsRead, auth.Resource{Owner: node, Filtered: true}))
 }
 
-// Logs calls deliver for each line of one container of a node, both by id or
-// name, until there is none any more, or ctx ends, or deliver fails. They need
-// not be the newest that any master knows: without a majority of the masters
-// they can be read, too.
+// Logs calls deliver for each log line of a container until the log ends, ctx is done, or deliver fails. The node and
+// the container are given by ID or name and looked up in possibly stale state, so logs are readable without a quorum.
 func (s *Service) Logs(ctx context.Context, p auth.Principal, ref string, r workload.LogRequest, deliver func(workload.LogLine) error) error {
 	n, err := s.find(ref)
 	if err := s.AuthorizeLogs(p, n.ID); err != nil {
@@ -111,7 +107,7 @@ func (s *Service) Logs(ctx context.Context, p auth.Principal, ref string, r work
 	return s.readLog(ctx, n, c, r, deliver)
 }
 
-// container finds one of a node by its id, its name, or how its id begins.
+// container finds a node's container by ID, name or ID prefix.
 func (s *Service) container(node, ref string) (found workload.Container, ok bool) {
 	for _, c := range s.Knowledge.Containers(node) {
 		if c.ID == ref || c.Name == ref {
@@ -124,7 +120,7 @@ func (s *Service) container(node, ref string) (found workload.Container, ok bool
 	return found, ok
 }
 
-// open reaches into a node.
+// open opens a stream to a node.
 func (s *Service) open(ctx context.Context, n topology.Node, r workload.StreamRequest) (workload.Wire, error) {
 	switch {
 	case s.Streams == nil, !s.IsMaster() && n.ID != s.Self.Status().ID:
@@ -142,7 +138,7 @@ func (s *Service) readLog(ctx context.Context, n topology.Node, c workload.Conta
 		return err
 	}
 	in := &output{c: stream.NewConn(w)}
-	defer func() { _ = in.c.Close() }() // only read
+	defer func() { _ = in.c.Close() }() // read-only stream
 	defer context.AfterFunc(ctx, func() { _ = in.c.Close() })()
 	lines := bufio.NewReaderSize(in, workload.MaxPiece)
 	for {
@@ -167,16 +163,16 @@ func (s *Service) readLog(ctx context.Context, n topology.Node, c workload.Conta
 	}
 }
 
-// LostStream is the error of a stream that has ended without a last piece.
+// LostStream returns the error for a stream that closed without a final piece.
 func LostStream(doing string, err error) error {
 	var known *Error
 	if errors.As(err, &known) && known.Kind != KindInternal {
 		return &Error{Kind: known.Kind, Message: doing + ": " + known.Message, Hint: known.Hint, Err: err}
 	}
-	return Unavailablef("%s: the connection to the node is lost", doing)
+	return Unavailablef("%s: lost connection to the node", doing)
 }
 
-// output reads what a stream's node writes to stdout.
+// output reads the stdout of a stream.
 type output struct {
 	c     *stream.Conn
 	rest  []byte
@@ -203,7 +199,7 @@ func (o *output) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// faults are the kinds of a stream's faults.
+// faults maps stream faults to error kinds.
 func faults() map[workload.Fault]Kind {
 	return map[workload.Fault]Kind{
 		workload.FaultInvalid: KindInvalid, workload.FaultNotFound: KindNotFound, workload.FaultConflict: KindConflict,
@@ -211,8 +207,7 @@ func faults() map[workload.Fault]Kind {
 	}
 }
 
-// FromStreamEnd is the error of a stream, nil where the node did what it was
-// asked for.
+// FromStreamEnd converts the end of a stream to an error. It returns nil if the request succeeded.
 func FromStreamEnd(doing string, e workload.StreamEnd) error {
 	if e.Fault == "" {
 		return nil
@@ -224,7 +219,7 @@ func FromStreamEnd(doing string, e workload.StreamEnd) error {
 	return &Error{Kind: kind, Message: doing + ": " + e.Message}
 }
 
-// ToStreamEnd tells an error as the end of a stream.
+// ToStreamEnd converts an error to the end of a stream.
 func ToStreamEnd(err error) workload.StreamEnd {
 	e := Classify(err)
 	end := workload.StreamEnd{Fault: workload.FaultFailed, Message: e.Error()}

@@ -13,17 +13,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Bounds of a join token's life.
+// Default and limits for the lifetime of a join token.
 const (
 	DefaultTokenTTL = 24 * time.Hour
 	MinTokenTTL     = time.Minute
 	MaxTokenTTL     = 365 * 24 * time.Hour
-	// maxDescription bounds a token's description, in bytes.
+	// maxDescription is the maximum length of a token description, in bytes.
 	maxDescription = 200
 )
 
-// CreateToken makes a join token. Its secret is in this answer and nowhere
-// else.
+// CreateToken creates a join token. Its secret appears only in this response.
 func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequest) (_ TokenCreated, err error) {
 	ctx, record := s.audit(ctx, p, auth.TokensWrite, "create join token", r.Description)
 	defer record(&err)
@@ -39,17 +38,17 @@ func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequ
 	}
 	switch {
 	case !r.Role.Valid() && r.Role != auth.RoleCluster:
-		return TokenCreated{}, Invalidf("create token: role %q is not valid: use sub, master or cluster", r.Role)
+		return TokenCreated{}, Invalidf("create token: invalid role %q: must be sub, master or cluster", r.Role)
 	case r.Role == auth.RoleCluster && s.Clusters != nil && s.Clusters.Parent() != nil:
-		return TokenCreated{}, Conflictf("this cluster has a parent, and so it can have no children").WithHint("make the token at the parent, %s", s.Clusters.Parent().Name)
+		return TokenCreated{}, Conflictf("this cluster has a parent, so it cannot have children").WithHint("create the token on the parent cluster, %s", s.Clusters.Parent().Name)
 	case r.Once && r.Role == auth.RoleCluster:
-		return TokenCreated{}, Invalidf("create token: one for a cluster cannot be for one use")
+		return TokenCreated{}, Invalidf("create token: a cluster token cannot be single-use")
 	case r.ExpectedOnly && r.Role != topology.RoleSub:
-		return TokenCreated{}, Invalidf("create token: expected boards join as subs").WithHint("`piccolo node promote` makes one a master later")
+		return TokenCreated{}, Invalidf("create token: expected boards can only join as subs").WithHint("run `piccolo node promote` later to make one a master")
 	case ttl < MinTokenTTL || ttl > MaxTokenTTL:
-		return TokenCreated{}, Invalidf("create token: ttl %s is out of bounds: use 1m to %dh, which is %d days", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
+		return TokenCreated{}, Invalidf("create token: invalid ttl %s: must be between 1m and %dh (%d days)", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
 	case len(r.Description) > maxDescription:
-		return TokenCreated{}, Invalidf("create token: the description is %d bytes long: at most %d are allowed", len(r.Description), maxDescription)
+		return TokenCreated{}, Invalidf("create token: description is too long (%d bytes): the limit is %d", len(r.Description), maxDescription)
 	}
 	token, kept, err := auth.NewJoinToken(auth.JoinOptions{
 		Fingerprint: s.Fingerprint, Role: r.Role, TTL: ttl, Now: s.Now(), Description: r.Description, Once: r.Once, ExpectedOnly: r.ExpectedOnly,
@@ -71,8 +70,7 @@ func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequ
 	return TokenCreated{JoinRecord: kept, Token: token.Reveal(), JoinCommand: line}, nil
 }
 
-// ListTokens lists the join tokens without their secrets, the one that
-// expires last first.
+// ListTokens lists the join tokens without their secrets, latest expiry first.
 func (s *Service) ListTokens(ctx context.Context, p auth.Principal) ([]auth.JoinRecord, error) {
 	if err := s.authorizeChange(p, auth.TokensRead); err != nil {
 		return nil, err
@@ -88,8 +86,7 @@ func (s *Service) ListTokens(ctx context.Context, p auth.Principal) ([]auth.Join
 	return list, nil
 }
 
-// DeleteToken makes a join token worthless at once. Nodes that joined with
-// it stay.
+// DeleteToken revokes a join token immediately. Nodes that joined with it are not affected.
 func (s *Service) DeleteToken(ctx context.Context, p auth.Principal, id string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.TokensWrite, "remove join token", id)
 	defer record(&err)
@@ -97,21 +94,21 @@ func (s *Service) DeleteToken(ctx context.Context, p auth.Principal, id string) 
 		return err
 	}
 	if err = s.Tokens.DeleteToken(ctx, id); errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("there is no join token %q", topology.Shorten(auth.Redact(id))).WithHint("`piccolo token ls` lists them")
+		return NotFoundf("join token %q not found", topology.Shorten(auth.Redact(id))).WithHint("run `piccolo token ls` to list the tokens")
 	}
 	return classified(err)
 }
 
-// AdminTokenRequest asks for an administrator's token.
+// AdminTokenRequest is a request to create an admin token.
 type AdminTokenRequest struct {
-	// User whose token it is; admin where it is empty.
+	// User is the token's owner. It defaults to "admin".
 	User string `json:"user"`
-	// TTL until the token expires, at most a year; 0 is never.
+	// TTL is the token's lifetime, at most one year. Zero means no expiry.
 	TTL         topology.Duration `json:"ttl"`
 	Description string            `json:"description"`
 }
 
-// AdminToken is an administrator's token without its secret.
+// AdminToken is an admin token without its secret.
 type AdminToken struct {
 	ID        string    `json:"id"`
 	User      string    `json:"user"`
@@ -121,7 +118,7 @@ type AdminToken struct {
 	Description string    `json:"description,omitempty"`
 }
 
-// AdminTokenCreated is the only answer that holds the token's secret.
+// AdminTokenCreated is the only response that contains an admin token's secret.
 type AdminTokenCreated struct {
 	AdminToken
 	Token string `json:"token"`
@@ -131,8 +128,8 @@ func showAdmin(r auth.APIRecord) AdminToken {
 	return AdminToken{ID: r.ID, User: r.User, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt, Description: r.Description}
 }
 
-// CreateAdminToken makes a token for an administrator. Only root on a master may:
-// a token that was stolen makes no other.
+// CreateAdminToken creates an admin token. Only root on a master may call it, so that a stolen token cannot create
+// more.
 func (s *Service) CreateAdminToken(ctx context.Context, p auth.Principal, r AdminTokenRequest) (_ AdminTokenCreated, err error) {
 	ctx, record := s.audit(ctx, p, auth.AdminsWrite, "create administrator's token", r.User)
 	defer record(&err)
@@ -142,13 +139,13 @@ func (s *Service) CreateAdminToken(ctx context.Context, p auth.Principal, r Admi
 	r.User = cmp.Or(r.User, "admin")
 	ttl := time.Duration(r.TTL)
 	if err := topology.ValidateName(r.User); err != nil {
-		return AdminTokenCreated{}, Invalidf("create administrator's token: user: %v", err)
+		return AdminTokenCreated{}, Invalidf("create admin token: user: %v", err)
 	}
 	switch {
 	case ttl != 0 && (ttl < MinTokenTTL || ttl > MaxTokenTTL):
-		return AdminTokenCreated{}, Invalidf("create administrator's token: ttl %s is out of bounds: use 1m to %dh, which is %d days, or none", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
+		return AdminTokenCreated{}, Invalidf("create admin token: invalid ttl %s: must be between 1m and %dh (%d days), or omitted", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
 	case len(r.Description) > maxDescription:
-		return AdminTokenCreated{}, Invalidf("create administrator's token: the description is %d bytes long: at most %d are allowed", len(r.Description), maxDescription)
+		return AdminTokenCreated{}, Invalidf("create admin token: description is too long (%d bytes): the limit is %d", len(r.Description), maxDescription)
 	}
 	token, kept, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: s.Fingerprint, User: r.User, TTL: ttl, Now: s.Now(), Description: r.Description})
 	if err != nil {
@@ -160,8 +157,7 @@ func (s *Service) CreateAdminToken(ctx context.Context, p auth.Principal, r Admi
 	return AdminTokenCreated{AdminToken: showAdmin(kept), Token: token.Reveal()}, nil
 }
 
-// ListAdminTokens lists the administrators' tokens without their secrets, the
-// oldest first.
+// ListAdminTokens lists the admin tokens without their secrets, oldest first.
 func (s *Service) ListAdminTokens(ctx context.Context, p auth.Principal) ([]AdminToken, error) {
 	if err := s.authorizeChange(p, auth.AdminsRead); err != nil {
 		return nil, err
@@ -180,7 +176,7 @@ func (s *Service) ListAdminTokens(ctx context.Context, p auth.Principal) ([]Admi
 	return list, nil
 }
 
-// DeleteAdminToken makes an administrator's token worthless at once.
+// DeleteAdminToken revokes an admin token immediately.
 func (s *Service) DeleteAdminToken(ctx context.Context, p auth.Principal, id string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.AdminsWrite, "remove administrator's token", id)
 	defer record(&err)
@@ -188,7 +184,7 @@ func (s *Service) DeleteAdminToken(ctx context.Context, p auth.Principal, id str
 		return err
 	}
 	if err = s.Tokens.DeleteAdminToken(ctx, id); errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("there is no administrator's token %q", topology.Shorten(auth.Redact(id))).WithHint("`piccolo token ls --admin` lists them")
+		return NotFoundf("admin token %q not found", topology.Shorten(auth.Redact(id))).WithHint("run `piccolo token ls --admin` to list the tokens")
 	}
 	return classified(err)
 }

@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Upgrades takes the boards to other releases. Only masters have it.
+// Upgrades moves the nodes to another release. It is available only on masters.
 type Upgrades interface {
-	// Upgrade is the newest; store.ErrNotFound for none.
+	// Upgrade returns the latest upgrade, or store.ErrNotFound if there is none.
 	Upgrade() (workload.Upgrade, error)
 	Plan(ctx context.Context, r workload.UpgradeRequest) (workload.Upgrade, error)
 	Start(ctx context.Context, planned workload.Upgrade, by string) (workload.Upgrade, error)
@@ -25,12 +25,12 @@ type Upgrades interface {
 	Distrust(ctx context.Context, id string) error
 }
 
-// TrustRequest has a public key of minisign: its file, or the last line of that.
+// TrustRequest holds a minisign public key: either the whole key file or its last line.
 type TrustRequest struct {
 	Key string `json:"key"`
 }
 
-// Upgrade returns the cluster's newest.
+// Upgrade returns the cluster's latest upgrade.
 func (s *Service) Upgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
 	if err := s.mayChange(ctx, p, auth.UpgradesRead); err != nil {
 		return workload.Upgrade{}, err
@@ -40,12 +40,12 @@ func (s *Service) Upgrade(ctx context.Context, p auth.Principal) (workload.Upgra
 
 func upgradeAnswer(u workload.Upgrade, err error) (workload.Upgrade, error) {
 	if errors.Is(err, store.ErrNotFound) {
-		return u, NotFoundf("this cluster has had no upgrade").WithHint("`piccolo upgrade RELEASE` starts one")
+		return u, NotFoundf("no upgrade has been started in this cluster").WithHint("run `piccolo upgrade RELEASE` to start one")
 	}
 	return u, classified(err)
 }
 
-// PlanUpgrade tells what StartUpgrade would do, and needs no tarball.
+// PlanUpgrade returns what StartUpgrade would do. It needs no tarballs.
 func (s *Service) PlanUpgrade(ctx context.Context, p auth.Principal, r workload.UpgradeRequest) (workload.Upgrade, error) {
 	if err := s.mayChange(ctx, p, auth.UpgradesWrite); err != nil {
 		return workload.Upgrade{}, err
@@ -53,7 +53,7 @@ func (s *Service) PlanUpgrade(ctx context.Context, p auth.Principal, r workload.
 	return upgradeAnswer(s.Upgrades.Plan(ctx, r))
 }
 
-// StartUpgrade begins one. The tarballs that it needs must be on this master.
+// StartUpgrade starts an upgrade. The required tarballs must be on this master.
 func (s *Service) StartUpgrade(ctx context.Context, p auth.Principal, r workload.UpgradeRequest) (workload.Upgrade, error) {
 	return s.changeUpgrade(ctx, p, "start upgrade", func(ctx context.Context) (workload.Upgrade, error) {
 		u, err := s.Upgrades.Plan(ctx, r)
@@ -62,24 +62,24 @@ func (s *Service) StartUpgrade(ctx context.Context, p auth.Principal, r workload
 		}
 		for arch, t := range u.Tarballs {
 			if blob := s.Blobs.Upload(t.Digest); !blob.Complete {
-				return u, Conflictf("the %s tarball of %s is not on this master", arch, u.Version).WithHint("run the command again: what has come is kept")
+				return u, Conflictf("the %s tarball of %s is not on this master", arch, u.Version).WithHint("run the command again to resume the upload")
 			}
 		}
 		return s.Upgrades.Start(ctx, u, p.String())
 	})
 }
 
-// PauseUpgrade lets no further board begin.
+// PauseUpgrade prevents further nodes from starting their upgrade.
 func (s *Service) PauseUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
 	return s.changeUpgrade(ctx, p, "pause upgrade", func(ctx context.Context) (workload.Upgrade, error) { return s.Upgrades.Pause(ctx) })
 }
 
-// ResumeUpgrade goes on with one that is paused or has stopped.
+// ResumeUpgrade resumes a paused or stopped upgrade.
 func (s *Service) ResumeUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
 	return s.changeUpgrade(ctx, p, "resume upgrade", func(ctx context.Context) (workload.Upgrade, error) { return s.Upgrades.Resume(ctx) })
 }
 
-// PlanUndoUpgrade tells what UndoUpgrade would do.
+// PlanUndoUpgrade returns what UndoUpgrade would do.
 func (s *Service) PlanUndoUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
 	if err := s.mayChange(ctx, p, auth.UpgradesWrite); err != nil {
 		return workload.Upgrade{}, err
@@ -87,7 +87,7 @@ func (s *Service) PlanUndoUpgrade(ctx context.Context, p auth.Principal) (worklo
 	return upgradeAnswer(s.Upgrades.PlanBack(ctx))
 }
 
-// UndoUpgrade returns the boards to the programs that they had before the newest upgrade.
+// UndoUpgrade restores the binaries that the nodes ran before the latest upgrade.
 func (s *Service) UndoUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
 	return s.changeUpgrade(ctx, p, "undo upgrade", func(ctx context.Context) (workload.Upgrade, error) { return s.Upgrades.Back(ctx, p.String()) })
 }
@@ -101,7 +101,7 @@ func (s *Service) changeUpgrade(ctx context.Context, p auth.Principal, operation
 	return upgradeAnswer(do(ctx))
 }
 
-// ReleaseKeys lists the keys whose releases the cluster installs.
+// ReleaseKeys lists the trusted release signing keys.
 func (s *Service) ReleaseKeys(ctx context.Context, p auth.Principal) ([]workload.ReleaseKey, error) {
 	if err := s.authorizeChange(p, auth.UpgradesRead); err != nil {
 		return nil, err
@@ -110,9 +110,9 @@ func (s *Service) ReleaseKeys(ctx context.Context, p auth.Principal) ([]workload
 	return keys, classified(err)
 }
 
-// TrustKey adds one.
+// TrustKey adds a trusted release key.
 func (s *Service) TrustKey(ctx context.Context, p auth.Principal, r TrustRequest) (key workload.ReleaseKey, err error) {
-	ctx, record := s.audit(ctx, p, auth.UpgradesTrust, "trust key", "releases") // not the text: it may be a private key
+	ctx, record := s.audit(ctx, p, auth.UpgradesTrust, "trust key", "releases") // omit the key text, which may be a private key
 	defer record(&err)
 	if err := s.mayChange(ctx, p, auth.UpgradesTrust); err != nil {
 		return key, err
@@ -121,7 +121,7 @@ func (s *Service) TrustKey(ctx context.Context, p auth.Principal, r TrustRequest
 	return key, classified(err)
 }
 
-// DistrustKey removes one that was added.
+// DistrustKey removes a key added by TrustKey.
 func (s *Service) DistrustKey(ctx context.Context, p auth.Principal, id string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.UpgradesTrust, "distrust key", id)
 	defer record(&err)
@@ -129,7 +129,7 @@ func (s *Service) DistrustKey(ctx context.Context, p auth.Principal, id string) 
 		return err
 	}
 	if err = s.Upgrades.Distrust(ctx, id); errors.Is(err, store.ErrNotFound) {
-		return NotFoundf("there is no key %q", topology.Shorten(id)).WithHint("`piccolo upgrade trust` lists them")
+		return NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo upgrade trust` to list the keys")
 	}
 	return classified(err)
 }

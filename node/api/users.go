@@ -13,22 +13,23 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Users keeps the users and the keys. Only masters have it. may is asked with the rights of what is to be changed.
+// Users stores users and keys. It is available only on masters. The may callback authorizes a change, given the rights
+// of the affected user or key.
 type Users interface {
 	Users(ctx context.Context) ([]auth.UserRecord, error)
 	AddUser(ctx context.Context, u auth.UserRecord) error
 	EditUser(ctx context.Context, name string, edit func(*auth.UserRecord) error) error
-	// RemoveUser takes his keys away too.
+	// RemoveUser also removes the user's keys.
 	RemoveUser(ctx context.Context, name string, may func(auth.Rights) error) error
 	Keys(ctx context.Context) ([]auth.KeyRecord, error)
 	AddKey(ctx context.Context, k auth.KeyRecord, may func(auth.Rights) error) (auth.Rights, error)
 	RemoveKey(ctx context.Context, id string, may func(auth.Rights) error) error
 	HashPassword(ctx context.Context, p auth.Secret) (string, error)
-	// SignIn checks a password. With an error the record has only its name, and only if there is such a user.
+	// SignIn verifies a password. On error, the record holds only the name, and only if the user exists.
 	SignIn(ctx context.Context, name string, password auth.Secret, address string) (auth.UserRecord, error)
 }
 
-// User is a person, without his password.
+// User is a user account without its password.
 type User struct {
 	Name        string      `json:"name"`
 	Rights      auth.Rights `json:"rights"`
@@ -36,23 +37,24 @@ type User struct {
 	CreatedAt   time.Time   `json:"created_at"`
 }
 
-// UserRequest asks for a new user.
+// UserRequest is a request to create a user.
 type UserRequest struct {
 	Name   string      `json:"name"`
 	Rights auth.Rights `json:"rights"`
 }
 
-// UserPatch replaces what it has of a user. Another password ends his sessions; an empty one is none.
+// UserPatch replaces the fields of a user that it sets. Changing the password ends the user's sessions; an empty
+// password removes it.
 type UserPatch struct {
 	Rights   *auth.Rights `json:"rights,omitempty"`
 	Password *string      `json:"password,omitempty"`
 }
 
-// KeyRequest asks for a key: with Rights one of a program, else one of the user of this name.
+// KeyRequest is a request to create a key. With Rights it creates a service key; otherwise a key for the named user.
 type KeyRequest struct {
 	Name   string       `json:"name"`
 	Rights *auth.Rights `json:"rights,omitempty"`
-	// TTL until it expires; a year where it is nil, never for 0.
+	// TTL is the key's lifetime. Nil means one year, and zero means no expiry.
 	TTL         *topology.Duration `json:"ttl,omitempty"`
 	Description string             `json:"description,omitempty"`
 }
@@ -62,23 +64,23 @@ type Key struct {
 	ID     string      `json:"id"`
 	Name   string      `json:"name"`
 	Rights auth.Rights `json:"rights"`
-	// OfUser: it has the rights of the user of its name, and ends with him.
+	// OfUser is set if the key has the rights of the named user and is removed with that user.
 	OfUser      bool      `json:"of_user"`
 	CreatedAt   time.Time `json:"created_at"`
 	ExpiresAt   time.Time `json:"expires_at,omitzero"`
 	LastUsed    time.Time `json:"last_used,omitzero"`
 	Description string    `json:"description,omitempty"`
-	// Token is in the answer to a KeyRequest, and nowhere else.
+	// Token is set only in the response to a KeyRequest.
 	Token string `json:"token,omitempty"`
 }
 
-// SignInRequest shows a password.
+// SignInRequest holds a user name and password.
 type SignInRequest struct {
 	Name     string `json:"name"`
 	Password string `json:"password"`
 }
 
-// Session is a bearer token for a time.
+// Session is a bearer token that expires.
 type Session struct {
 	User      User      `json:"user"`
 	Token     string    `json:"token"`
@@ -96,7 +98,7 @@ func showKey(k auth.KeyRecord, rights auth.Rights) Key {
 	}
 }
 
-// rightsText is for the audit.
+// rightsText describes rights for the audit log.
 func rightsText(r *auth.Rights) string {
 	if r == nil {
 		return ""
@@ -111,7 +113,7 @@ func rightsText(r *auth.Rights) string {
 	return text
 }
 
-// mayGrant lets only root on a master make or change administrators: a token that was stolen makes no other.
+// mayGrant allows only root on a master to create or change administrators, so that a stolen token cannot create more.
 func (s *Service) mayGrant(p auth.Principal) func(auth.Rights) error {
 	return func(r auth.Rights) error {
 		if r.Role == auth.RoleAdmin {
@@ -123,12 +125,12 @@ func (s *Service) mayGrant(p auth.Principal) func(auth.Rights) error {
 
 func noUser(name string, err error) error {
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid) {
-		return NotFoundf("there is no user %q", topology.Shorten(name)).WithHint("`piccolo user ls` lists them")
+		return NotFoundf("user %q not found", topology.Shorten(name)).WithHint("run `piccolo user ls` to list the users")
 	}
 	return classified(err)
 }
 
-// ListUsers lists them by name.
+// ListUsers lists the users, sorted by name.
 func (s *Service) ListUsers(ctx context.Context, p auth.Principal) ([]User, error) {
 	if err := s.authorizeChange(p, auth.UsersRead); err != nil {
 		return nil, err
@@ -141,7 +143,7 @@ func (s *Service) ListUsers(ctx context.Context, p auth.Principal) ([]User, erro
 	return out, classified(err)
 }
 
-// AddUser makes a user, who has neither a password nor a key yet.
+// AddUser creates a user without a password or key.
 func (s *Service) AddUser(ctx context.Context, p auth.Principal, r UserRequest) (_ User, err error) {
 	ctx, record := s.audit(ctx, p, auth.UsersWrite, "add user"+rightsText(&r.Rights), r.Name)
 	defer record(&err)
@@ -153,12 +155,12 @@ func (s *Service) AddUser(ctx context.Context, p auth.Principal, r UserRequest) 
 	}
 	u := auth.UserRecord{Name: r.Name, Rights: r.Rights, CreatedAt: s.Now().UTC()}
 	if err = s.Users.AddUser(ctx, u); errors.Is(err, store.ErrExists) {
-		return User{}, Conflictf("there is a user %s already", r.Name).WithHint("`piccolo user set %s --role ROLE` changes the role", r.Name)
+		return User{}, Conflictf("user %s already exists", r.Name).WithHint("run `piccolo user set %s --role ROLE` to change the role", r.Name)
 	}
 	return showUser(u), classified(err)
 }
 
-// PatchUser changes the rights or the password of a user. His keys and sessions have the new rights at once.
+// PatchUser changes a user's rights or password. New rights apply immediately to the user's keys and sessions.
 func (s *Service) PatchUser(ctx context.Context, p auth.Principal, name string, patch UserPatch) (out User, err error) {
 	operation := "change user" + rightsText(patch.Rights)
 	if patch.Password != nil {
@@ -197,7 +199,7 @@ func (s *Service) PatchUser(ctx context.Context, p auth.Principal, name string, 
 	return out, noUser(name, err)
 }
 
-// RemoveUser takes a user away, with his keys and sessions.
+// RemoveUser removes a user, including all keys and sessions.
 func (s *Service) RemoveUser(ctx context.Context, p auth.Principal, name string) (err error) {
 	ctx, record := s.audit(ctx, p, auth.UsersWrite, "remove user", name)
 	defer record(&err)
@@ -207,7 +209,7 @@ func (s *Service) RemoveUser(ctx context.Context, p auth.Principal, name string)
 	return noUser(name, s.Users.RemoveUser(ctx, name, s.mayGrant(p)))
 }
 
-// ListKeys lists them without their secrets, by name.
+// ListKeys lists the keys without their secrets, sorted by name.
 func (s *Service) ListKeys(ctx context.Context, p auth.Principal) ([]Key, error) {
 	users, err := s.ListUsers(ctx, p)
 	if err != nil {
@@ -228,7 +230,7 @@ func (s *Service) ListKeys(ctx context.Context, p auth.Principal) ([]Key, error)
 	return out, classified(err)
 }
 
-// CreateKey makes a key. Its secret is in this answer and nowhere else.
+// CreateKey creates a key. Its secret appears only in this response.
 func (s *Service) CreateKey(ctx context.Context, p auth.Principal, r KeyRequest) (_ Key, err error) {
 	ctx, record := s.audit(ctx, p, auth.UsersWrite, "create key"+rightsText(r.Rights), r.Name)
 	defer record(&err)
@@ -246,9 +248,9 @@ func (s *Service) CreateKey(ctx context.Context, p auth.Principal, r KeyRequest)
 	case invalid != nil:
 		return Key{}, Invalidf("create key: %w", invalid)
 	case ttl != 0 && ttl < MinTokenTTL:
-		return Key{}, Invalidf("create key: ttl %s is too short: use 1m or more, or 0 for one that does not expire", ttl)
+		return Key{}, Invalidf("create key: ttl %s is too short: use 1m or more, or 0 for no expiry", ttl)
 	case len(r.Description) > maxDescription:
-		return Key{}, Invalidf("create key: the description is %d bytes long: at most %d are allowed", len(r.Description), maxDescription)
+		return Key{}, Invalidf("create key: description is too long (%d bytes): the limit is %d", len(r.Description), maxDescription)
 	}
 	token, t, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: s.Fingerprint, User: r.Name, TTL: ttl, Now: s.Now(), Description: r.Description})
 	if err != nil {
@@ -257,7 +259,7 @@ func (s *Service) CreateKey(ctx context.Context, p auth.Principal, r KeyRequest)
 	k := auth.KeyRecord{Token: t, Rights: r.Rights}
 	rights, err := s.Users.AddKey(ctx, k, s.mayGrant(p))
 	if errors.Is(err, store.ErrNotFound) {
-		return Key{}, NotFoundf("there is no user %q", r.Name).WithHint("a program's key has a role of its own: `piccolo key create %s --role ROLE`", r.Name)
+		return Key{}, NotFoundf("user %q not found", r.Name).WithHint("to create a service key with its own role, run `piccolo key create %s --role ROLE`", r.Name)
 	} else if err != nil {
 		return Key{}, Classify(err)
 	}
@@ -266,10 +268,10 @@ func (s *Service) CreateKey(ctx context.Context, p auth.Principal, r KeyRequest)
 	return out, nil
 }
 
-// RemoveKey makes a key worthless at once.
+// RemoveKey revokes a key immediately.
 func (s *Service) RemoveKey(ctx context.Context, p auth.Principal, id string) (err error) {
 	if _, bad := auth.ParseAPIToken(id); bad == nil {
-		return Invalidf("remove key: that is the key itself, not its id").WithHint("`piccolo key ls` lists the ids")
+		return Invalidf("remove key: expected a key ID, not the key itself").WithHint("run `piccolo key ls` to list the IDs")
 	}
 	ctx, record := s.audit(ctx, p, auth.UsersWrite, "remove key", id)
 	defer record(&err)
@@ -277,13 +279,13 @@ func (s *Service) RemoveKey(ctx context.Context, p auth.Principal, id string) (e
 		return err
 	}
 	if err = s.Users.RemoveKey(ctx, id, s.mayGrant(p)); errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid) {
-		return NotFoundf("there is no key %q", topology.Shorten(id)).WithHint("`piccolo key ls` lists them")
+		return NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo key ls` to list the keys")
 	}
 	return classified(err)
 }
 
-// SignIn gives a session for a password. The audit has wrong passwords only for users that there are: what is typed as
-// a name may be a password.
+// SignIn exchanges a password for a session. Failed attempts are audited only for existing users, because an unknown
+// name may be a password typed into the wrong field.
 func (s *Service) SignIn(ctx context.Context, r SignInRequest) (Session, error) {
 	if !s.IsMaster() {
 		return Session{}, s.notAMaster()

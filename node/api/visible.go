@@ -10,16 +10,16 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// This file takes out of an answer what a user may not see: other apps, and for a viewer what containers have written.
+// This file filters responses by the user's rights. It hides other apps and, from viewers, container output.
 
 func may(p auth.Principal, action auth.Action) bool {
 	return auth.Authorize(p, action, auth.Filtered()) == nil
 }
 
-// inTheWay matches where the reason of a pending instance names an instance or a service that may be another app's.
+// inTheWay matches the parts of a pending instance's reason that may name another app's instance or service.
 var inTheWay = regexp.MustCompile(`( is taken) by [^\s;]+|; on \S+ \S+/\S+ reserves [^;]*`)
 
-// seeReason is a reason without what a health check has written, unless p may read logs, and without other apps.
+// seeReason removes other apps from a reason, and also health check output unless p may read logs.
 func seeReason(p auth.Principal, reason string) string {
 	if p.Limited() {
 		reason = inTheWay.ReplaceAllString(reason, "$1")
@@ -30,7 +30,7 @@ func seeReason(p auth.Principal, reason string) string {
 	return workload.WithoutCheckOutput(reason)
 }
 
-// visible keeps those of a list that see lets pass, as it has changed them.
+// visible returns the elements for which see returns true, including any redactions that see makes.
 func visible[T any](p auth.Principal, list []T, see func(auth.Principal, *T) bool) []T {
 	if !p.Confined() {
 		return list
@@ -69,12 +69,12 @@ func seeContainer(p auth.Principal, c *workload.Container) bool {
 	return p.Sees(c.Labels[workload.LabelApp])
 }
 
-// seeAlert lets everybody see what is about a board, since that is about his apps too.
+// seeAlert shows node alerts to all users, because a node's problems affect their apps too.
 func seeAlert(p auth.Principal, a *workload.Alert) bool {
 	return p.Sees(a.App) || a.App == "" && a.Node != ""
 }
 
-// seeApps returns those of the names that p may see.
+// seeApps returns the app names that p may see.
 func seeApps(p auth.Principal, names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !p.Sees(name) })
 }
@@ -127,7 +127,7 @@ func seeEvent(p auth.Principal, e *Event) bool {
 	return e.Kind != "Audit" && (p.Sees(app) || slices.Contains([]string{"NodeStatus", "NodeRemoved"}, e.Kind))
 }
 
-// VisibleObject is an object of the watch stream as p may see it; false if he may not.
+// VisibleObject returns a watch stream object redacted for p, or false if p may not see it.
 func VisibleObject(p auth.Principal, kind string, object json.RawMessage) (json.RawMessage, bool) {
 	switch kind {
 	case "node", "topology":

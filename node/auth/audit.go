@@ -8,44 +8,45 @@ import (
 	"time"
 )
 
-// OutcomeOK and OutcomeDenied are outcomes of an AuditEntry; the others are kinds of errors, too.
+// OutcomeOK and OutcomeDenied are values of AuditEntry.Outcome. The other values are API error kinds.
 const (
 	OutcomeOK     = "ok"
 	OutcomeDenied = "denied"
 )
 
-// AuditEntry is one operation that changed something, or that was refused.
+// AuditEntry records a change or a rejected operation.
 type AuditEntry struct {
-	// Sequence counts from 1 without a gap; 0 for an entry that has left the chain, or is of a piccolo of format 0.
+	// Sequence counts from 1 without gaps. It is 0 for an entry that is no longer in the chain or was written by a node
+	// of format 0.
 	Sequence  uint64    `json:"sequence,omitempty"`
 	At        time.Time `json:"at"`
 	Principal string    `json:"principal"`
-	// User is Principal.User, and From the address that it asked from, or the board.
+	// User is Principal.User. From is the caller's address, or the node name for a local call.
 	User string `json:"user,omitempty"`
 	From string `json:"from,omitempty"`
-	// Action is the right that was needed, Operation what was done with it, such as "scale web=3".
+	// Action is the required permission, and Operation describes the request, such as "scale web=3".
 	Action    string `json:"action"`
 	Operation string `json:"operation,omitempty"`
 	Resource  string `json:"resource"`
 	App       string `json:"app,omitempty"`
 	Outcome   string `json:"outcome"`
-	// Previous is the Hash of the entry before. Hash is the SHA-256 of this entry's JSON without it.
+	// Previous is the Hash of the preceding entry. Hash is the SHA-256 of this entry's JSON without the Hash field.
 	Previous string `json:"previous,omitempty"`
 	Hash     string `json:"hash,omitempty"`
 }
 
-// AuditHead says which entries a chain is to have, so that a loss at either end is seen.
+// AuditHead records the bounds of the chain, so that truncation at either end is detected.
 type AuditHead struct {
-	// First is the oldest one that is kept, Last the newest, and Hash that of the newest.
+	// First and Last are the oldest and newest retained sequence numbers. Hash is the hash of the newest entry.
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
 	Hash  string `json:"hash"`
 }
 
-// Append makes e the next entry of the chain.
+// Append links e to the chain and returns the entry and the new head.
 func (h AuditHead) Append(e AuditEntry) (AuditEntry, AuditHead) {
-	// As it will be read: JSON replaces bytes that are no UTF-8.
-	text, _ := json.Marshal(e) // plain values
+	// Hash the entry as it will be read back: JSON replaces invalid UTF-8.
+	text, _ := json.Marshal(e) // cannot fail
 	_ = json.Unmarshal(text, &e)
 	e.At, e.Sequence, e.Previous = e.At.UTC(), h.Last+1, h.Hash
 	e.Hash = e.sum()
@@ -54,24 +55,24 @@ func (h AuditHead) Append(e AuditEntry) (AuditEntry, AuditHead) {
 
 func (e AuditEntry) sum() string {
 	e.Hash = ""
-	text, _ := json.Marshal(e) // plain values
+	text, _ := json.Marshal(e) // cannot fail
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:])
 }
 
-// AuditVerdict is what a look at a whole chain has found.
+// AuditVerdict is the result of verifying the chain.
 type AuditVerdict struct {
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
 	Hash  string `json:"hash"`
-	// Problems is empty if all entries from First to Last are there, unchanged.
+	// Problems is empty if all entries from First to Last are present and unmodified.
 	Problems []string `json:"problems"`
 }
 
-// maxProblems bounds a verdict.
+// maxProblems is the maximum length of AuditVerdict.Problems.
 const maxProblems = 20
 
-// Verify checks entries, in the order of their numbers. Those outside of the chain are passed over.
+// Verify checks entries, which must be sorted by sequence number. It skips entries outside the chain.
 func (h AuditHead) Verify(entries []AuditEntry) AuditVerdict {
 	v := AuditVerdict{First: h.First, Last: h.Last, Hash: h.Hash, Problems: []string{}}
 	problem := func(format string, args ...any) {
@@ -92,12 +93,12 @@ func (h AuditHead) Verify(entries []AuditEntry) AuditVerdict {
 		case e.Sequence < max(h.First, 1) || e.Sequence > h.Last:
 			continue
 		case e.Sequence < next:
-			problem("entry %d is there twice, or out of order", e.Sequence)
+			problem("entry %d is duplicated or out of order", e.Sequence)
 			continue
 		case e.Sequence > next:
 			missing(next, e.Sequence-1)
 		case previous != "" && e.Previous != previous:
-			problem("entry %d does not follow from entry %d: one of them was replaced", e.Sequence, e.Sequence-1)
+			problem("entry %d does not link to entry %d: one of them was replaced", e.Sequence, e.Sequence-1)
 		}
 		if e.sum() != e.Hash || e.Sequence == h.Last && e.Hash != h.Hash {
 			problem("entry %d was changed", e.Sequence)

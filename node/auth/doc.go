@@ -1,8 +1,6 @@
-// Package auth knows who may do what: principals, actions and the one table
-// that joins them; the tokens with which machines join, the users, keys and
-// passwords with which people and programs come in; and the chain of the audit.
+// Package auth implements authentication and authorization: principals, actions and the permission table; join tokens,
+// users, keys and passwords; and the hash chain of the audit log.
 //
-// It is pure: no network, no store, no clock of its own. Records of tokens are
-// plain structs that others keep; a secret leaves the package only as a hash,
-// or through Reveal. Anything under node/ may use it.
+// It is pure: it uses no network, store or clock. Token records are plain structs that callers store. A secret leaves
+// the package only as a hash or through Reveal.
 package auth

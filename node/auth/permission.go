@@ -9,58 +9,57 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Why an operation is refused.
+// Errors returned by Authorize.
 var (
-	// ErrUnauthenticated: nothing was shown that says who asks.
+	// ErrUnauthenticated means that the caller presented no valid credentials.
 	ErrUnauthenticated = errors.New("not signed in")
-	// ErrDenied: it is known who asks, and that is not enough.
+	// ErrDenied means that the caller is authenticated but lacks permission.
 	ErrDenied = errors.New("permission denied")
 )
 
-// Action is what an operation needs. The list is closed: an action that is not
-// in Actions is denied to everybody.
+// Action is a permission that an operation requires. An action that is not in Actions is always denied.
 type Action string
 
 const (
 	HealthRead     Action = "health:read"
-	NodesRegister  Action = "nodes:register" // the operation itself checks token and request
+	NodesRegister  Action = "nodes:register" // the operation itself verifies the token and request
 	NodesRead      Action = "nodes:read"
 	NodesWrite     Action = "nodes:write"
 	ContainersRead Action = "containers:read"
 	LogsRead       Action = "logs:read"
-	ContainersExec Action = "containers:exec" // run a command in one
+	ContainersExec Action = "containers:exec" // run a command in a container
 	AppsRead       Action = "apps:read"
 	AppsWrite      Action = "apps:write"
-	ConfigsRead    Action = "configs:read" // what is in configs, and the environment and commands of services
+	ConfigsRead    Action = "configs:read" // config contents, and the environment and commands of services
 	AlertsWrite    Action = "alerts:write" // acknowledge, silence
 	AlertingRead   Action = "alerting:read"
 	AlertingWrite  Action = "alerting:write" // rules, channels, routes
 	UsersRead      Action = "users:read"
-	UsersWrite     Action = "users:write" // users and keys that are no administrators
+	UsersWrite     Action = "users:write" // non-admin users and keys
 	AuditRead      Action = "audit:read"
 	EventsRead     Action = "events:read"
 	MetricsRead    Action = "metrics:read"
 	TokensRead     Action = "tokens:read"
 	TokensWrite    Action = "tokens:write"
 	AdminsRead     Action = "admins:read"
-	AdminsWrite    Action = "admins:write" // an administrator's token makes no other
+	AdminsWrite    Action = "admins:write" // not granted to admin tokens, so they cannot create more
 	TopologyRead   Action = "topology:read"
 	TopologyWrite  Action = "topology:write"
 	ImagesList     Action = "images:list"
-	ImagesRead     Action = "images:read" // what they are made of: any node may have to run them
+	ImagesRead     Action = "images:read" // image blobs, which any node may need
 	ImagesPush     Action = "images:push"
-	ImagesWrite    Action = "images:write" // remove one
+	ImagesWrite    Action = "images:write" // remove images
 	BackupsRead    Action = "backups:read"
-	BackupsWrite   Action = "backups:write" // make one, name the key that opens them
+	BackupsWrite   Action = "backups:write" // create backups, set the recovery key
 	UpgradesRead   Action = "upgrades:read"
 	UpgradesWrite  Action = "upgrades:write" // start, pause, resume, undo
-	UpgradesTrust  Action = "upgrades:trust" // name the keys whose releases are installed
-	MastersTalk    Action = "masters:talk"   // what masters tell each other
+	UpgradesTrust  Action = "upgrades:trust" // manage trusted release keys
+	MastersTalk    Action = "masters:talk"   // calls between masters
 	SelfRead       Action = "self:read"      // a node's own plan and configuration
-	SelfWrite      Action = "self:write"     // a node's own heartbeat, report, renewal, departure
+	SelfWrite      Action = "self:write"     // a node's own heartbeat, report, renewal and leave
 )
 
-// Actions is the closed list, in the order of the documentation.
+// Actions returns all actions in the order of the documentation.
 func Actions() []Action {
 	return []Action{
 		HealthRead, NodesRegister, NodesRead, NodesWrite, ContainersRead, LogsRead, ContainersExec, AppsRead, AppsWrite, ConfigsRead,
@@ -70,59 +69,56 @@ func Actions() []Action {
 	}
 }
 
-// Resource is what an action is about.
+// Resource is the target of an action.
 type Resource struct {
-	// Owner is the id of the node that it belongs to; empty for what belongs
-	// to the cluster, lists of everything included.
+	// Owner is the ID of the owning node. It is empty for cluster-wide resources, including lists across all nodes.
 	Owner string
-	// App that it belongs to; empty for none.
+	// App is the owning app, if any.
 	App string
-	// Filtered: the operation itself leaves out what is of apps that the principal does not see.
+	// Filtered is set if the operation itself omits the apps that the principal may not see.
 	Filtered bool
 }
 
-// Cluster is what belongs to no single node.
+// Cluster returns a resource that belongs to no single node.
 func Cluster() Resource { return Resource{} }
 
-// OwnedBy is what belongs to one node.
+// OwnedBy returns a resource that belongs to a node.
 func OwnedBy(nodeID string) Resource { return Resource{Owner: nodeID} }
 
-// OfApp is what belongs to one app.
+// OfApp returns a resource that belongs to an app.
 func OfApp(name string) Resource { return Resource{App: name} }
 
-// Filtered is a list that has only what the principal sees.
+// Filtered returns a resource for a list that contains only what the principal may see.
 func Filtered() Resource { return Resource{Filtered: true} }
 
-// grant is how far a permission reaches.
+// grant is the scope of a permission.
 type grant int
 
 const (
 	none grant = iota
-	own        // only what belongs to the principal's own node
-	apps       // everything, or only what belongs to the apps to which the principal is limited
+	own        // only resources of the principal's own node
+	apps       // the principal's apps, or everything if it is not limited
 	all
 )
 
-// column is a kind of principal in the table of permissions.
+// column is a kind of principal in the permission table.
 type column struct {
 	kind PrincipalKind
-	role topology.Role // of a node; empty for other kinds
-	user Role          // of a user
+	role topology.Role // node role; empty for other kinds
+	user Role          // user role
 }
 
-// permissions is the whole law: what is not listed is denied.
+// permissions is the permission table. Anything not listed is denied.
 var permissions = map[column]map[Action]grant{
 	{kind: KindAnonymous}: {
 		HealthRead: all, NodesRegister: all,
 	},
-	// A sub reads and writes only what is its own. What it must know of the
-	// others reaches it with its configuration.
+	// A sub accesses only its own resources. It receives what it needs about other nodes with its configuration.
 	{kind: KindNode, role: topology.RoleSub}: {
 		HealthRead: all, NodesRegister: all,
 		NodesRead: own, ContainersRead: own, LogsRead: own, ImagesList: all, ImagesRead: all, SelfRead: own, SelfWrite: own,
 	},
-	// Masters agree through the store, so that even a master's certificate
-	// does not administer the cluster.
+	// Masters coordinate through the store, so even a master's certificate cannot administer the cluster.
 	{kind: KindNode, role: topology.RoleMaster}: {
 		HealthRead: all, NodesRegister: all,
 		NodesRead: all, ContainersRead: all, LogsRead: all, AppsRead: all, ConfigsRead: all, EventsRead: all, MetricsRead: all, TopologyRead: all, ImagesList: all, ImagesRead: all,
@@ -138,19 +134,19 @@ var permissions = map[column]map[Action]grant{
 	{kind: KindUser, user: RoleMetrics}: {
 		HealthRead: all, MetricsRead: apps,
 	},
-	// A viewer reads neither logs nor configs: passwords end up in both.
+	// A viewer cannot read logs or configs, because both often contain passwords.
 	{kind: KindUser, user: RoleViewer}: {
 		HealthRead: all, NodesRead: all, TopologyRead: all, UpgradesRead: all,
 		ContainersRead: apps, AppsRead: apps, EventsRead: apps, MetricsRead: apps, ImagesList: apps, BackupsRead: apps,
 	},
-	// An operator runs commands only with Rights.Exec. Package api keeps what could make him root away from him.
+	// An operator needs Rights.Exec to run commands. Package api blocks anything that could give an operator root.
 	{kind: KindUser, user: RoleOperator}: {
 		HealthRead: all, NodesRead: all, TopologyRead: all, UpgradesRead: all,
 		ContainersRead: apps, AppsRead: apps, EventsRead: apps, MetricsRead: apps, ImagesList: apps, BackupsRead: apps,
 		LogsRead: apps, ConfigsRead: apps, AppsWrite: apps, ImagesPush: apps, AlertsWrite: apps, ContainersExec: apps,
 	},
-	// What a cluster does for its parent's administrators. Its keys, tokens and backups stay its own, and nobody
-	// runs commands in its containers from there.
+	// Administrators of the parent cluster cannot manage this cluster's keys, tokens or backups, or run commands in its
+	// containers.
 	{kind: KindParent}: {
 		HealthRead: all,
 		NodesRead:  all, NodesWrite: all, ContainersRead: all, LogsRead: all, AppsRead: all, ConfigsRead: all, AppsWrite: all, EventsRead: all, MetricsRead: all,
@@ -166,8 +162,7 @@ var permissions = map[column]map[Action]grant{
 		TokensRead: all, TokensWrite: all, AdminsRead: all, AdminsWrite: all, TopologyRead: all, TopologyWrite: all, ImagesList: all, ImagesRead: all, ImagesPush: all, ImagesWrite: all, BackupsRead: all, BackupsWrite: all,
 		UpgradesRead: all, UpgradesWrite: all, UpgradesTrust: all, SelfRead: own, SelfWrite: own,
 	},
-	// Root on a sub reads what the sub itself knows, has its containers, and can
-	// let it leave.
+	// Root on a sub can read the sub's local state, exec into its containers and make it leave the cluster.
 	{kind: KindLocal, role: topology.RoleSub}: {
 		HealthRead: all,
 		NodesRead:  all, ContainersRead: all, LogsRead: all, ContainersExec: own, AppsRead: all, ConfigsRead: all, EventsRead: all, MetricsRead: all, TopologyRead: all, ImagesList: all, ImagesRead: all, BackupsRead: all,
@@ -175,13 +170,13 @@ var permissions = map[column]map[Action]grant{
 	},
 }
 
-// Authorize returns nil where the table lets p do the action on the resource,
-// else ErrUnauthenticated (anonymous) or ErrDenied with what is missing.
+// Authorize returns nil if p may perform the action on the resource. Otherwise it returns ErrUnauthenticated for an
+// anonymous caller, or ErrDenied, wrapped with the missing permission.
 func Authorize(p Principal, action Action, resource Resource) error {
 	if !slices.Contains(Actions(), action) {
-		return fmt.Errorf("%w: %.40q is no action that anybody may do", ErrDenied, string(action))
+		return fmt.Errorf("%w: unknown action %.40q", ErrDenied, string(action))
 	}
-	if p.Kind == KindParent && p.Rights != nil { // no more than at home
+	if p.Kind == KindParent && p.Rights != nil { // never more than the user's rights in the parent
 		if err := Authorize(Holder(p.ID, *p.Rights), action, resource); err != nil {
 			return err
 		}
@@ -201,7 +196,7 @@ func Authorize(p Principal, action Action, resource Resource) error {
 		if p.ID != "" && p.ID == resource.Owner {
 			return nil
 		}
-		return fmt.Errorf("%w: %s has %s only for what is its own, %s", ErrDenied, p, action, resource.describe())
+		return fmt.Errorf("%w: %s has %s only for its own resources, and %s", ErrDenied, p, action, resource.describe())
 	}
 	if p.column().kind == KindAnonymous {
 		return fmt.Errorf("%w: %s needs a token or a client certificate", ErrUnauthenticated, action)
@@ -209,7 +204,7 @@ func Authorize(p Principal, action Action, resource Resource) error {
 	return fmt.Errorf("%w: %s lacks %s%s", ErrDenied, p, action, whoHas(p, action))
 }
 
-// whoHas tells a user the least role that may do the action.
+// whoHas returns a message suffix that names the least privileged role with the action.
 func whoHas(p Principal, action Action) string {
 	if p.Kind != KindUser || !p.Confined() {
 		return ""
@@ -217,9 +212,9 @@ func whoHas(p Principal, action Action) string {
 	for _, role := range []Role{RoleViewer, RoleOperator} {
 		if how := permissions[Holder(p.ID, Rights{Role: role}).column()][action]; how == all || how == apps {
 			if action == ContainersExec {
-				return ", which an operator with --exec has"
+				return ", which requires the operator role with --exec"
 			}
-			return ", which the role " + string(role) + " has"
+			return ", which requires the " + string(role) + " role"
 		}
 	}
 	return ", which only administrators have"
@@ -241,7 +236,7 @@ func (p Principal) column() column {
 
 func (r Resource) describe() string {
 	if r.Owner == "" {
-		return "this is the cluster's"
+		return "this resource belongs to the cluster"
 	}
-	return fmt.Sprintf("this is of node %.32s", r.Owner)
+	return fmt.Sprintf("this resource belongs to node %.32s", r.Owner)
 }

@@ -7,48 +7,48 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// PrincipalKind is how somebody came in.
+// PrincipalKind is how a caller was authenticated.
 type PrincipalKind string
 
 const (
-	// KindAnonymous showed nothing. It is also what the zero Principal is.
+	// KindAnonymous is a caller without credentials. The zero Principal is also anonymous.
 	KindAnonymous PrincipalKind = "anonymous"
-	// KindNode showed a node's certificate.
+	// KindNode is a caller with a node certificate.
 	KindNode PrincipalKind = "node"
-	// KindAdmin showed an administrator's token.
+	// KindAdmin is a caller with an admin token.
 	KindAdmin PrincipalKind = "admin"
-	// KindUser showed a key or a session whose role is not admin.
+	// KindUser is a caller with a key or session whose role is not admin.
 	KindUser PrincipalKind = "user"
-	// KindLocal came over the local socket: root on this machine.
+	// KindLocal is root on this machine, calling over the local socket.
 	KindLocal PrincipalKind = "local"
-	// KindParent is somebody at the parent of this cluster, who may do the same there.
+	// KindParent is a user of the parent cluster, who holds the same permissions there.
 	KindParent PrincipalKind = "parent"
 )
 
-// Principal is who asks.
+// Principal identifies a caller.
 type Principal struct {
 	Kind PrincipalKind `json:"kind"`
-	// ID is the node's id (node, and local: of this machine), the user's name
-	// (admin, user, parent), or empty.
+	// ID is the node ID for KindNode and KindLocal, the user name for KindAdmin, KindUser and KindParent, and otherwise
+	// empty.
 	ID string `json:"id,omitempty"`
-	// Role is the node's role (node and local).
+	// Role is the node's role, for KindNode and KindLocal.
 	Role topology.Role `json:"role,omitempty"`
-	// Rights are those of a user, and of a parent's user who is no administrator there.
+	// Rights is set for KindUser, and for a KindParent user who is not an administrator of the parent.
 	Rights *Rights `json:"rights,omitempty"`
 }
 
-// Anonymous is somebody who has shown nothing.
+// Anonymous returns the principal of a caller without credentials.
 func Anonymous() Principal { return Principal{Kind: KindAnonymous} }
 
-// Node is the holder of a node's certificate.
+// Node returns the principal of a node certificate.
 func Node(id string, role topology.Role) Principal {
 	return Principal{Kind: KindNode, ID: id, Role: role}
 }
 
-// Admin is an administrator.
+// Admin returns the principal of an administrator.
 func Admin(user string) Principal { return Principal{Kind: KindAdmin, ID: user} }
 
-// Holder is whoever has these rights under this name.
+// Holder returns the principal of a user or key with the given name and rights.
 func Holder(name string, r Rights) Principal {
 	if r.Role == RoleAdmin {
 		return Admin(name)
@@ -56,15 +56,15 @@ func Holder(name string, r Rights) Principal {
 	return Principal{Kind: KindUser, ID: name, Rights: &r}
 }
 
-// Local is root on the machine of this node, over its socket.
+// Local returns the principal of root on this node's local socket.
 func Local(nodeID string, role topology.Role) Principal {
 	return Principal{Kind: KindLocal, ID: nodeID, Role: role}
 }
 
-// Parent is a user of the parent cluster.
+// Parent returns the principal of a user of the parent cluster.
 func Parent(user string) Principal { return Principal{Kind: KindParent, ID: user} }
 
-// String names the principal for logs and the audit.
+// String describes the principal for logs and the audit log.
 func (p Principal) String() string {
 	switch p.Kind {
 	case "", KindAnonymous:
@@ -84,7 +84,7 @@ func (p Principal) String() string {
 	return fmt.Sprintf("%s %s", p.Kind, p.ID)
 }
 
-// User is the name by which the audit is searched: a user's, a node's id, or root.
+// User returns the name for filtering the audit log: a user name, a node ID or "root".
 func (p Principal) User() string {
 	if p.Kind == KindLocal {
 		return "root"
@@ -92,11 +92,11 @@ func (p Principal) User() string {
 	return p.ID
 }
 
-// Confined reports whether p must not become root on a board.
+// Confined reports whether p must be prevented from gaining root on a node.
 func (p Principal) Confined() bool { return p.Rights != nil }
 
 // Limited reports whether p is limited to some apps.
 func (p Principal) Limited() bool { return p.Rights != nil && len(p.Rights.Apps) > 0 }
 
-// Sees reports whether an app is among those of p. What is of no app ("") is seen by those who are not limited.
+// Sees reports whether p has access to an app. Objects that belong to no app ("") are visible only if p is not limited.
 func (p Principal) Sees(app string) bool { return !p.Limited() || slices.Contains(p.Rights.Apps, app) }

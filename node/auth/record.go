@@ -9,53 +9,51 @@ import (
 )
 
 const (
-	// DefaultJoinTTL is how long a join token is valid.
+	// DefaultJoinTTL is the default lifetime of a join token.
 	DefaultJoinTTL = 24 * time.Hour
-	// MinJoinTTL and MaxJoinTTL bound what NewJoinToken accepts.
+	// MinJoinTTL and MaxJoinTTL are the TTL limits of NewJoinToken.
 	MinJoinTTL = time.Second
 	MaxJoinTTL = 366 * 24 * time.Hour
-	// MaxDescription bounds the description of a token, in bytes.
+	// MaxDescription is the maximum length of a token description, in bytes.
 	MaxDescription = 256
 )
 
-// RoleCluster is that of a token with which a whole cluster joins, as a child.
+// RoleCluster is the role of a token with which a cluster joins as a child.
 const RoleCluster topology.Role = "cluster"
 
-// Why a token that is well formed is not accepted.
+// Errors for a well-formed token that is rejected.
 var (
-	// ErrTokenUnknown: no such token, or its secret is another. Which of the
-	// two is not said.
-	ErrTokenUnknown = errors.New("the token is not known to this cluster (mistaken, or removed)")
+	// ErrTokenUnknown means that the token does not exist or its secret is wrong. It does not reveal which.
+	ErrTokenUnknown = errors.New("the token is not known to this cluster (incorrect or revoked)")
 	ErrTokenExpired = errors.New("the token has expired")
 	ErrTokenRole    = errors.New("the token is for another role")
-	ErrTokenUsed    = errors.New("the token is for one use, and has been used")
+	ErrTokenUsed    = errors.New("the single-use token has already been used")
 )
 
-// JoinRecord is what the masters keep of a join token.
+// JoinRecord is the stored form of a join token.
 type JoinRecord struct {
 	ID string `json:"id"`
-	// Hash is HashSecret of the token's secret; empty where the record is
-	// shown.
+	// Hash is HashSecret of the token's secret. It is empty in API responses.
 	Hash string `json:"hash,omitempty"`
-	// Role is the only role that a node can join in with this token.
+	// Role is the only role in which a node can join with this token.
 	Role      topology.Role `json:"role"`
 	CreatedAt time.Time     `json:"created_at"`
 	ExpiresAt time.Time     `json:"expires_at"`
 	// Uses counts the nodes that have joined with the token.
 	Uses        int    `json:"uses"`
 	Description string `json:"description,omitempty"`
-	// Once: the token lets in one node, which is UsedBy from then on.
+	// Once limits the token to one node, which is then recorded in UsedBy.
 	Once   bool   `json:"once,omitempty"`
 	UsedBy string `json:"used_by,omitempty"`
-	// ExpectedOnly: the token lets in only expected boards, each once.
+	// ExpectedOnly limits the token to expected boards, each of which can join once.
 	ExpectedOnly bool `json:"expected_only,omitempty"`
 }
 
-// Limited reports whether the token does not let in every board.
+// Limited reports whether the token restricts which boards can join.
 func (r JoinRecord) Limited() bool { return r.Once || r.ExpectedOnly }
 
-// hashed is what Hash is of. A master of format 0 knows no limits and would let everybody
-// in; so the hash of a limited token is one that such a master finds wrong.
+// hashed returns the input for Hash. A master of format 0 would ignore a token's limits, so a limited token gets a
+// prefix that makes such a master reject it.
 func (r JoinRecord) hashed(s Secret) Secret {
 	if r.Limited() {
 		return "limited." + s
@@ -69,7 +67,7 @@ func (r JoinRecord) Use(nodeID string) (JoinRecord, error) {
 		return r, nil
 	}
 	if r.Once && r.UsedBy != "" {
-		return r, fmt.Errorf("check join token %s: %w (by node %s); make a new one with piccolo card or piccolo token create", r.ID, ErrTokenUsed, r.UsedBy)
+		return r, fmt.Errorf("check join token %s: %w (by node %s); create a new one with `piccolo card` or `piccolo token create`", r.ID, ErrTokenUsed, r.UsedBy)
 	}
 	if r.Uses++; r.Once {
 		r.UsedBy = nodeID
@@ -77,13 +75,13 @@ func (r JoinRecord) Use(nodeID string) (JoinRecord, error) {
 	return r, nil
 }
 
-// JoinOptions says what a new join token is for.
+// JoinOptions configures a new join token.
 type JoinOptions struct {
-	// Fingerprint of the cluster's CA.
+	// Fingerprint is the fingerprint of the cluster CA.
 	Fingerprint string
-	// Role that nodes join in; default sub.
+	// Role is the role in which nodes join. It defaults to sub.
 	Role topology.Role
-	// TTL from Now on; default DefaultJoinTTL. MinJoinTTL to MaxJoinTTL.
+	// TTL is the lifetime from Now, between MinJoinTTL and MaxJoinTTL. It defaults to DefaultJoinTTL.
 	TTL time.Duration
 	// Now is the master's trusted time.
 	Now         time.Time
@@ -101,7 +99,7 @@ func (o *JoinOptions) validate() error {
 	}
 	switch {
 	case !o.Role.Valid() && o.Role != RoleCluster:
-		return fmt.Errorf("option Role %.32q is neither %q, %q nor %q", o.Role, topology.RoleMaster, topology.RoleSub, RoleCluster)
+		return fmt.Errorf("invalid option Role %.32q: must be %q, %q or %q", o.Role, topology.RoleMaster, topology.RoleSub, RoleCluster)
 	case o.TTL < MinJoinTTL || o.TTL > MaxJoinTTL:
 		return fmt.Errorf("option TTL %v is not between %v and %v", o.TTL, MinJoinTTL, MaxJoinTTL)
 	case o.Now.IsZero():
@@ -117,14 +115,14 @@ func checkDescription(s string) error {
 	return nil
 }
 
-// NewJoinToken draws a token and the record to keep of it.
+// NewJoinToken generates a join token and the record to store for it.
 func NewJoinToken(o JoinOptions) (Token, JoinRecord, error) {
 	if err := o.validate(); err != nil {
-		return Token{}, JoinRecord{}, fmt.Errorf("make join token: %w", err)
+		return Token{}, JoinRecord{}, fmt.Errorf("create join token: %w", err)
 	}
 	t, err := newToken(KindJoin, o.Fingerprint)
 	if err != nil {
-		return Token{}, JoinRecord{}, fmt.Errorf("make join token: %w", err)
+		return Token{}, JoinRecord{}, fmt.Errorf("create join token: %w", err)
 	}
 	now := o.Now.UTC().Round(0)
 	r := JoinRecord{
@@ -140,35 +138,34 @@ func NewJoinToken(o JoinOptions) (Token, JoinRecord, error) {
 	return t, r, nil
 }
 
-// Check reports whether a token lets a node join in a role, by the master's
-// trusted time: ErrTokenUnknown, ErrTokenExpired or ErrTokenRole. Who does not
-// have the secret learns nothing of the other two. The zero record, which
-// stands for a token that was not found, accepts none.
+// Check verifies that t allows a node to join in the given role at the master's trusted time now. It returns
+// ErrTokenUnknown, ErrTokenExpired or ErrTokenRole; a caller without the secret only ever gets ErrTokenUnknown. The
+// zero record, used for a token that was not found, accepts no token.
 func (r JoinRecord) Check(t Token, role topology.Role, now time.Time) error {
 	t.Secret = r.hashed(t.Secret)
 	switch {
 	case !matches(t, KindJoin, r.ID, r.Hash):
 		return fmt.Errorf("check join token: %w", ErrTokenUnknown)
 	case !now.Before(r.ExpiresAt):
-		return fmt.Errorf("check join token %s: %w: it was valid until %s; make a new one with piccolo token create", r.ID, ErrTokenExpired, r.ExpiresAt.UTC().Format(time.RFC3339))
+		return fmt.Errorf("check join token %s: %w: it was valid until %s; create a new one with `piccolo token create`", r.ID, ErrTokenExpired, r.ExpiresAt.UTC().Format(time.RFC3339))
 	case r.Role != role:
 		return fmt.Errorf("check join token %s: %w: it lets nodes join as %s, not as %.32s", r.ID, ErrTokenRole, r.Role, role)
 	}
 	return nil
 }
 
-// matches compares the secret whatever the other parts are.
+// matches always compares the secret, even if the other parts differ.
 func matches(t Token, kind Kind, id, hash string) bool {
 	secret := Verify(hash, t.Secret)
 	return secret && t.Kind == kind && t.ID == id
 }
 
-// APIRecord is what the masters keep of an administrator's token.
+// APIRecord is the stored form of an API token.
 type APIRecord struct {
 	ID string `json:"id"`
 	// Hash is HashSecret of the token's secret.
 	Hash string `json:"hash"`
-	// User is whose token it is.
+	// User is the token's owner.
 	User      string    `json:"user"`
 	CreatedAt time.Time `json:"created_at"`
 	// ExpiresAt is zero for a token that does not expire.
@@ -176,13 +173,13 @@ type APIRecord struct {
 	Description string    `json:"description,omitempty"`
 }
 
-// APIOptions says whose a new API token is.
+// APIOptions configures a new API token.
 type APIOptions struct {
-	// Fingerprint of the cluster's CA.
+	// Fingerprint is the fingerprint of the cluster CA.
 	Fingerprint string
-	// User; default "admin". A name as topology.ValidateName accepts it.
+	// User is the token's owner and must pass topology.ValidateName. It defaults to "admin".
 	User string
-	// TTL from Now on; 0: it does not expire.
+	// TTL is the lifetime from Now. Zero means no expiry.
 	TTL time.Duration
 	// Now is the master's trusted time.
 	Now         time.Time
@@ -205,14 +202,14 @@ func (o *APIOptions) validate() error {
 	return checkDescription(o.Description)
 }
 
-// NewAPIToken draws a token and the record to keep of it.
+// NewAPIToken generates an API token and the record to store for it.
 func NewAPIToken(o APIOptions) (Token, APIRecord, error) {
 	if err := o.validate(); err != nil {
-		return Token{}, APIRecord{}, fmt.Errorf("make API token: %w", err)
+		return Token{}, APIRecord{}, fmt.Errorf("create API token: %w", err)
 	}
 	t, err := newToken(KindAPI, o.Fingerprint)
 	if err != nil {
-		return Token{}, APIRecord{}, fmt.Errorf("make API token: %w", err)
+		return Token{}, APIRecord{}, fmt.Errorf("create API token: %w", err)
 	}
 	r := APIRecord{
 		ID:          t.ID,
@@ -227,8 +224,8 @@ func NewAPIToken(o APIOptions) (Token, APIRecord, error) {
 	return t, r, nil
 }
 
-// Check returns the principal whose token it is, by the master's trusted time,
-// or ErrTokenUnknown or ErrTokenExpired. The zero record accepts no token.
+// Check verifies t at the master's trusted time now and returns the principal of its owner. It fails with
+// ErrTokenUnknown or ErrTokenExpired. The zero record accepts no token.
 func (r APIRecord) Check(t Token, now time.Time) (Principal, error) {
 	switch {
 	case !matches(t, KindAPI, r.ID, r.Hash):

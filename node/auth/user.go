@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Role is a user's column in the table of permissions.
+// Role is a user's role, which selects a column in the permission table.
 type Role string
 
 const (
@@ -17,32 +17,32 @@ const (
 	RoleAdmin    Role = "admin"
 )
 
-// Roles lists them, the weakest first.
+// Roles returns all roles, least privileged first.
 func Roles() []Role { return []Role{RoleMetrics, RoleViewer, RoleOperator, RoleAdmin} }
 
-// maxApps bounds Rights.Apps.
+// maxApps is the maximum length of Rights.Apps.
 const maxApps = 64
 
-// Rights are what a user or a key may do.
+// Rights defines what a user or key may do.
 type Rights struct {
 	Role Role `json:"role"`
-	// Apps to which the role is limited; none is all.
+	// Apps limits the role to these apps. Empty means all apps.
 	Apps []string `json:"apps,omitempty"`
 	// Exec lets an operator run commands in containers.
 	Exec bool `json:"exec,omitempty"`
 }
 
-// Validate says what is wrong. The error wraps topology.ErrInvalid.
+// Validate checks r. The error wraps topology.ErrInvalid.
 func (r Rights) Validate() error {
 	switch {
 	case !slices.Contains(Roles(), r.Role):
-		return topology.Invalidf("there is no role %.32q: use viewer, operator, admin or metrics", r.Role)
+		return topology.Invalidf("invalid role %.32q: must be viewer, operator, admin or metrics", r.Role)
 	case r.Role == RoleAdmin && len(r.Apps) > 0:
-		return topology.Invalidf("an admin is root on every board, and cannot be limited to apps: use operator")
+		return topology.Invalidf("an admin has root access to every node and cannot be limited to apps: use the operator role")
 	case r.Exec && r.Role != RoleOperator:
 		return topology.Invalidf("only an operator can be given exec")
 	case len(r.Apps) > maxApps:
-		return topology.Invalidf("%d apps are named: at most %d are allowed", len(r.Apps), maxApps)
+		return topology.Invalidf("too many apps (%d): the limit is %d", len(r.Apps), maxApps)
 	}
 	for _, app := range r.Apps {
 		if err := topology.ValidateName(app); err != nil {
@@ -52,29 +52,29 @@ func (r Rights) Validate() error {
 	return nil
 }
 
-// UserRecord is what the masters keep of a person.
+// UserRecord is the stored form of a user.
 type UserRecord struct {
 	Name   string `json:"name"`
 	Rights Rights `json:"rights"`
-	// Password is what HashPassword returns; empty for none.
+	// Password is the result of HashPassword, or empty if the user has no password.
 	Password  string    `json:"password,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
 }
 
-// KeyRecord is what the masters keep of a key: an API token with a role. It is kept apart from the administrators'
-// tokens, since a piccolo of format 0 takes each of those for an administrator's.
+// KeyRecord is the stored form of a key, which is an API token with a role. Keys are stored separately from admin
+// tokens, because a node of format 0 grants admin rights to every token stored there.
 type KeyRecord struct {
 	Token APIRecord `json:"token"`
-	// Rights are nil for a key of the user that Token names: it has the user's, and ends with the user.
+	// Rights is nil for a user's key, which has the rights of the user named in Token and is removed with that user.
 	Rights *Rights `json:"rights,omitempty"`
-	// LastUsed is written once a day at most.
+	// LastUsed is updated at most once a day.
 	LastUsed time.Time `json:"last_used,omitzero"`
 }
 
-// ValidateUserName refuses what cannot be the name of a user or a key.
+// ValidateUserName checks the name of a user or key.
 func ValidateUserName(name string) error {
 	if name == "root" {
-		return topology.Invalidf("the name root is that of the boards' own root in the audit: choose another one")
+		return topology.Invalidf("the name root is reserved for the nodes' local root user in the audit log: choose another name")
 	}
 	if err := topology.ValidateName(name); err != nil {
 		return topology.Invalidf("%w", err)

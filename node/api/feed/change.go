@@ -10,82 +10,77 @@ import (
 	"piccolo.io/piccolo/node/api"
 )
 
-// What the feed tells about. The list is closed.
+// The complete list of object kinds in the feed.
 const (
-	// KindTopology has one key, the cluster's id.
+	// KindTopology has a single key, the cluster ID.
 	KindTopology = "topology"
-	// KindNode has a node's id as key.
+	// KindNode is keyed by node ID.
 	KindNode = "node"
-	// KindContainer has "<node id>/<container id>" as key.
+	// KindContainer is keyed by "<node id>/<container id>".
 	KindContainer = "container"
-	// KindApp has an app's name as key, KindInstance "<node id>/<instance id>",
-	// without the node for one that fits nowhere.
+	// KindApp is keyed by app name. KindInstance is keyed by "<node id>/<instance id>", without the node if the
+	// instance cannot be placed.
 	KindApp      = "app"
 	KindInstance = "instance"
-	// KindAlert has an alert's id as key.
+	// KindAlert is keyed by alert ID.
 	KindAlert = "alert"
-	// KindEvent is the cluster's log. It only grows; a reader drops old lines
-	// itself. Keys sort by age.
+	// KindEvent is the cluster's event log. It is append-only, so readers drop old events themselves. Keys sort by age.
 	KindEvent = "event"
 )
 
-// Kinds lists every kind in the order in which a snapshot tells them.
+// Kinds returns all kinds in snapshot order.
 func Kinds() []string {
 	return api.WatchKinds()
 }
 
-// ValidKind reports whether kind is in the list.
+// ValidKind reports whether kind is in Kinds.
 func ValidKind(kind string) bool { return slices.Contains(Kinds(), kind) }
 
-// What a Change does.
+// Values of Change.Type.
 const (
-	// TypePut: Object is what stands under Kind and Key from now on.
+	// TypePut sets the value of Kind and Key to Object.
 	TypePut = "put"
-	// TypeDelete: nothing stands under Kind and Key any more.
+	// TypeDelete removes the value of Kind and Key.
 	TypeDelete = "delete"
-	// TypeReset: forget everything; a snapshot follows. Its ID is empty, so a
-	// reader that is cut in the middle of a snapshot starts afresh.
+	// TypeReset clears the reader's state before a snapshot. Its ID is empty, so a reader that disconnects during a
+	// snapshot starts over.
 	TypeReset = "reset"
-	// TypeSynced ends a snapshot, or what was missed since the last ID: the
-	// reader now knows everything up to the ID.
+	// TypeSynced ends a snapshot or a replay of missed changes. The reader is then current up to its ID.
 	TypeSynced = "synced"
-	// TypeCut is the last word of a stream that the server ends; Reason says
-	// why.
+	// TypeCut is the last message of a stream that the server closes. Reason explains why.
 	TypeCut = "cut"
 )
 
 // Change is one message to a watcher.
 type Change struct {
-	// ID is "<epoch>-<sequence>", and what a reader gives back to resume
-	// after this change. It is empty for the changes of a snapshot.
+	// ID is "<epoch>-<sequence>". A reader sends it back to resume after this change. It is empty for changes in a
+	// snapshot.
 	ID   string `json:"-"`
 	Type string `json:"type"`
 	// Kind and Key are empty for reset, synced and cut.
 	Kind string `json:"kind,omitempty"`
 	Key  string `json:"key,omitempty"`
-	// Object only for put.
+	// Object is set only for put.
 	Object json.RawMessage `json:"object,omitempty"`
-	// Reason only for cut.
+	// Reason is set only for cut.
 	Reason string `json:"reason,omitempty"`
 }
 
-// position is a point in one run of a Hub.
+// position identifies a change within one run of a Hub.
 type position struct {
 	epoch string
 	seq   uint64
 }
 
-// maxID is longer than any id that a Hub makes: 16 digits of epoch, a dash,
-// 20 digits of sequence.
+// maxID is the maximum length of an ID: 16 digits of epoch, a dash and 20 digits of sequence.
 const maxID = 37
 
 func (p position) String() string { return p.epoch + "-" + strconv.FormatUint(p.seq, 10) }
 
-// parseID reads the id of a change. An id of another run is as valid as one
-// of this run; whoever compares must look at the epoch first.
+// parseID parses a change ID. It accepts IDs from other runs, so callers must compare the epoch first.
 func parseID(id string) (position, error) {
 	if len(id) > maxID {
-		return position{}, fmt.Errorf("id of %d bytes is too long: at most %d", len(id), maxID)
+		return position{}, fmt.Errorf("id is too long (%d bytes): the limit is %d", len(id), maxID)
 	}
 	epoch, digits, ok := strings.Cut(id, "-")
 	if !ok || epoch == "" {

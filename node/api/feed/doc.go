@@ -1,12 +1,9 @@
-// Package feed carries what happens in the cluster to everybody who watches:
-// the watch stream of the REST API, and through it the command line.
+// Package feed broadcasts cluster changes to watchers of the REST API's watch stream.
 //
-// The Hub holds the newest state of everything as JSON, so a snapshot and the
-// changes that follow it fit together without a gap, and so that a value that
-// did not change is no event. Only adapters of the API subscribe; the parts
-// that know something publish.
+// The Hub holds the latest state of every object as JSON, so there is no gap between a snapshot and the changes that
+// follow it, and an unchanged value produces no event. Only API adapters subscribe; the components that own the state
+// publish.
 //
-// The Hub has no goroutine: a publisher hands a change to every subscriber's
-// queue itself, under one lock and without ever waiting. That is what keeps a
-// change from standing in line behind a timer or a slow reader.
+// The Hub has no goroutine. A publisher adds each change to every subscriber's queue under one lock and never blocks,
+// so neither a timer nor a slow reader can delay a change.
 package feed

@@ -17,29 +17,27 @@ import (
 	"piccolo.io/piccolo/node/api"
 )
 
-// What ends or refuses a subscription.
+// Errors that end or reject a subscription.
 var (
-	// ErrSlow: the subscriber did not take the changes as fast as they came.
+	// ErrSlow means that the subscriber did not keep up with the changes.
 	ErrSlow = errors.New("the reader is too slow")
-	// ErrFull: the hub has Options.MaxSubscribers already.
+	// ErrFull means that the hub has reached Options.MaxSubscribers.
 	ErrFull = errors.New("too many watchers")
-	// ErrClosed: the hub was closed.
+	// ErrClosed means that the hub was closed.
 	ErrClosed = errors.New("the feed is closed")
-	// ErrKind: a kind that is not in Kinds.
+	// ErrKind means that a kind is not in Kinds.
 	ErrKind = errors.New("unknown kind")
 )
 
-// Options of a Hub.
+// Options configures a Hub.
 type Options struct {
-	// History is how many of the newest changes are kept for readers that
-	// resume. Default 1024.
+	// History is the number of recent changes kept for readers that resume. The default is 1024.
 	History int
-	// Events is how many lines of the log are kept. Default 500.
+	// Events is the number of log events kept. The default is 500.
 	Events int
-	// Queue is how many changes may wait for one subscriber before it is cut.
-	// Default 256.
+	// Queue is the number of changes that may be queued for a subscriber before it is disconnected. The default is 256.
 	Queue int
-	// MaxSubscribers at the same time. Default 64.
+	// MaxSubscribers limits concurrent subscribers. The default is 64.
 	MaxSubscribers int
 	Logger         *slog.Logger
 }
@@ -73,17 +71,16 @@ func (o Options) validate() error {
 	return nil
 }
 
-// Hub holds the newest state and hands every change of it to the subscribers.
-// Its methods may be called by many goroutines at once and never wait for a
-// subscriber.
+// Hub holds the latest state and sends every change to the subscribers. It is safe for concurrent use and never blocks
+// on a subscriber.
 type Hub struct {
 	opts  Options
 	epoch string
 
 	mu sync.Mutex
-	// seq is the number of the newest change; 0 before the first.
+	// seq is the sequence number of the latest change, or 0 before the first.
 	seq uint64
-	// objects by kind and key. Events are in log instead.
+	// objects is indexed by kind and key. Events are stored in log instead.
 	objects map[string]map[string]json.RawMessage
 	log     ring[Change]
 	changes ring[Change]
@@ -91,7 +88,7 @@ type Hub struct {
 	closed  bool
 }
 
-// New checks the options.
+// New validates the options and returns a Hub.
 func New(o Options) (*Hub, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -109,9 +106,8 @@ func New(o Options) (*Hub, error) {
 	}, nil
 }
 
-// Publish sets what stands under kind and key, or removes it for a nil value.
-// A value whose JSON is the same as before is no change. It fails for an
-// unknown kind, for KindEvent (use Log) and for a value that has no JSON.
+// Publish sets the value of kind and key, or removes it if value is nil. It emits no change if the JSON is unchanged.
+// It fails for an unknown kind, for KindEvent (use Log) and for a value that cannot be encoded.
 func (h *Hub) Publish(kind, key string, value any) error {
 	if !ValidKind(kind) || kind == KindEvent {
 		return fmt.Errorf("publish %s %s: %w", kind, key, ErrKind)
@@ -126,9 +122,8 @@ func (h *Hub) Publish(kind, key string, value any) error {
 	return nil
 }
 
-// Replace makes values everything that stands under kind with a key that
-// begins with prefix: what is not in values is removed. All keys must begin
-// with prefix. Either all of it is published or, on an error, nothing.
+// Replace replaces all objects of kind whose key starts with prefix by values. All keys in values must start with
+// prefix. On error, nothing is published.
 func (h *Hub) Replace(kind, prefix string, values map[string]any) error {
 	if !ValidKind(kind) || kind == KindEvent {
 		return fmt.Errorf("replace %s %s: %w", kind, prefix, ErrKind)
@@ -136,7 +131,7 @@ func (h *Hub) Replace(kind, prefix string, values map[string]any) error {
 	objects := make(map[string]json.RawMessage, len(values))
 	for key, value := range values {
 		if !strings.HasPrefix(key, prefix) {
-			return fmt.Errorf("replace %s %s: key %q does not begin with it", kind, prefix, key)
+			return fmt.Errorf("replace %s %s: key %q does not start with the prefix", kind, prefix, key)
 		}
 		object, err := encode(value)
 		if err != nil {
@@ -157,25 +152,24 @@ func (h *Hub) Replace(kind, prefix string, values map[string]any) error {
 	return nil
 }
 
-// Log adds a line to the cluster's log, of which the newest Options.Events
-// are kept.
+// Log appends an event to the event log, which retains the newest Options.Events events.
 func (h *Hub) Log(event any) error {
 	object, err := encode(event)
 	if err != nil {
 		return fmt.Errorf("log event: %w", err)
 	}
 	if object == nil {
-		return errors.New("log event: it is nil")
+		return errors.New("log event: event is nil")
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// The key sorts by age, also beyond the tenth.
+	// Zero padding makes the keys sort by age.
 	key := fmt.Sprintf("%s-%020d", h.epoch, h.seq+1)
 	h.log.push(h.emit(Change{Type: TypePut, Kind: KindEvent, Key: key, Object: object}))
 	return nil
 }
 
-// Events returns the lines of the log, oldest first.
+// Events returns the event log, oldest first.
 func (h *Hub) Events() []json.RawMessage {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -187,13 +181,11 @@ func (h *Hub) Events() []json.RawMessage {
 	return out
 }
 
-// Subscribe begins to hear about the kinds (all of them for none), until ctx
-// ends, the subscriber is too slow or Close is called.
+// Subscribe subscribes to the given kinds, or to all kinds if none are given, until ctx is done, the subscriber falls
+// behind or Close is called.
 //
-// With the ID of a change that this hub still remembers the subscriber hears
-// what it missed; with any other, and with "", it hears a snapshot. The kinds
-// should be those of the first time: the hub does not know what a reader
-// skipped by its own choice.
+// If lastID is still in the hub's history, the subscriber receives the changes that it missed; otherwise it receives a
+// snapshot. Resume with the same kinds as before, because the hub does not track which kinds a reader skipped.
 func (h *Hub) Subscribe(ctx context.Context, kinds []string, lastID string) (*Subscription, error) {
 	for _, k := range kinds {
 		if !ValidKind(k) {
@@ -218,8 +210,8 @@ func (h *Hub) Subscribe(ctx context.Context, kinds []string, lastID string) (*Su
 	return s, nil
 }
 
-// Close ends every subscription with ErrClosed and refuses new ones.
-// Publishing goes on without effect on anybody.
+// Close ends all subscriptions with ErrClosed and rejects new ones. Publishing still succeeds but reaches no
+// subscriber.
 func (h *Hub) Close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -238,7 +230,7 @@ func encode(value any) (json.RawMessage, error) {
 	return object, nil
 }
 
-// set makes one change of the state; the caller holds the lock.
+// set applies one change to the state. The caller holds the lock.
 func (h *Hub) set(kind, key string, object json.RawMessage) {
 	old, was := h.objects[kind][key]
 	switch {
@@ -254,8 +246,7 @@ func (h *Hub) set(kind, key string, object json.RawMessage) {
 	}
 }
 
-// emit numbers a change, remembers it and hands it out; the caller holds the
-// lock.
+// emit numbers a change, adds it to the history and sends it to the subscribers. The caller holds the lock.
 func (h *Hub) emit(c Change) Change {
 	h.seq++
 	c.ID = h.now().String()
@@ -267,8 +258,8 @@ func (h *Hub) emit(c Change) Change {
 		select {
 		case s.queue <- c:
 		default:
-			h.opts.Logger.Info("watcher cut: it does not keep up", "waiting", len(s.queue))
-			h.cut(s, fmt.Errorf("%w: %d changes wait for it", ErrSlow, len(s.queue)))
+			h.opts.Logger.Info("disconnecting slow watcher", "waiting", len(s.queue))
+			h.cut(s, fmt.Errorf("%w: %d events queued", ErrSlow, len(s.queue)))
 		}
 	}
 	return c
@@ -276,7 +267,7 @@ func (h *Hub) emit(c Change) Change {
 
 func (h *Hub) now() position { return position{epoch: h.epoch, seq: h.seq} }
 
-// cut ends one subscription; the caller holds the lock.
+// cut ends a subscription. The caller holds the lock.
 func (h *Hub) cut(s *Subscription, reason error) {
 	if _, there := h.subs[s]; !there {
 		return
@@ -286,8 +277,7 @@ func (h *Hub) cut(s *Subscription, reason error) {
 	close(s.queue)
 }
 
-// missed is what a reader has to hear before the changes that come from now
-// on; the caller holds the lock.
+// missed returns the backlog for a new subscriber. The caller holds the lock.
 func (h *Hub) missed(kinds []string, lastID string) []Change {
 	synced := Change{Type: TypeSynced, ID: h.now().String()}
 	p, err := parseID(lastID)
@@ -314,7 +304,7 @@ func (h *Hub) missed(kinds []string, lastID string) []Change {
 	return append(out, synced)
 }
 
-// Subscription is one reader of a Hub. It is for one goroutine.
+// Subscription is one reader of a Hub. It is not safe for concurrent use.
 type Subscription struct {
 	hub     *Hub
 	kinds   []string
@@ -325,20 +315,18 @@ type Subscription struct {
 	err error
 }
 
-// Backlog returns, once, what comes before the first change of Changes:
-// either a reset and a snapshot or what was missed, and then synced.
+// Backlog returns the messages that precede Changes: a reset and a snapshot, or the missed changes, followed by synced.
+// Later calls return nil.
 func (s *Subscription) Backlog() []Change {
 	b := s.backlog
 	s.backlog = nil
 	return b
 }
 
-// Changes gives every change after the backlog. When it is closed, Err says
-// why.
+// Changes returns the channel of changes after the backlog. Once it is closed, Err returns the reason.
 func (s *Subscription) Changes() <-chan Change { return s.queue }
 
-// Err is valid once Changes is closed: ErrSlow, ErrClosed, or the cause of
-// the end of the context.
+// Err returns ErrSlow, ErrClosed or the context's cause. It is valid once Changes is closed.
 func (s *Subscription) Err() error { return s.err }
 
 // Close ends the subscription. It may be called more than once.
@@ -353,12 +341,11 @@ func (s *Subscription) end(reason error) {
 	s.hub.cut(s, reason)
 }
 
-// ring keeps the newest n values. Its memory grows with what is in it, up to
-// n.
+// ring keeps the newest n values. It allocates on demand.
 type ring[T any] struct {
 	n     int
 	items []T
-	// next is where the next value goes once items is full.
+	// next is the index to overwrite once items is full.
 	next int
 }
 

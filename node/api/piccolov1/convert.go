@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// FromRegistration writes r as a request.
+// FromRegistration converts r to its wire form.
 func FromRegistration(r workload.Registration) *NodeRegistrationRequest {
 	x := &NodeRegistrationRequest{
 		NodeId: r.NodeID, Hostname: r.Hostname, IpAddress: r.IP, Role: string(r.Role),
@@ -31,7 +31,7 @@ func FromRegistration(r workload.Registration) *NodeRegistrationRequest {
 	return x
 }
 
-// Registration reads the request. It fails for values that no node can mean.
+// Registration converts x from its wire form. It fails if a port is out of range.
 func (x *NodeRegistrationRequest) Registration() (workload.Registration, error) {
 	gossip, err := port("gossip_port", x.GetGossipPort())
 	if err != nil {
@@ -54,7 +54,7 @@ func (x *NodeRegistrationRequest) Registration() (workload.Registration, error) 
 	return r, nil
 }
 
-// FromAdmission writes a as the answer to a registration.
+// FromAdmission converts a to a registration response.
 func FromAdmission(a workload.Admission) *NodeRegistrationResponse {
 	x := &NodeRegistrationResponse{
 		NodeId: a.NodeID, Name: a.Name, Status: string(a.Status), Certificate: a.Certificate, Ca: a.CA,
@@ -68,7 +68,7 @@ func FromAdmission(a workload.Admission) *NodeRegistrationResponse {
 	return x
 }
 
-// Admission reads the answer to a registration.
+// Admission converts x from its wire form.
 func (x *NodeRegistrationResponse) Admission() (workload.Admission, error) {
 	plan, err := x.GetPlan().ToPlan()
 	return workload.Admission{
@@ -79,13 +79,13 @@ func (x *NodeRegistrationResponse) Admission() (workload.Admission, error) {
 	}, err
 }
 
-// FromReport writes r as a status report.
+// FromReport converts r to its wire form.
 func FromReport(r workload.Report) *StatusReport {
 	x := &StatusReport{
 		NodeId: r.Node, Status: "ok", Sequence: r.Sequence, At: fromTime(r.At), Complete: r.Complete,
 		Resources: fromResources(r.Resources), Platform: fromPlatform(r.Platform), Version: r.Version, PodmanVersion: r.PodmanVersion, Format: count(r.Format),
-		// For readers of the published contract; live figures go with the
-		// heartbeat, so only what rarely changes is here.
+		// Metrics is for clients of the published contract. It holds only values that rarely change; heartbeats carry
+		// live usage.
 		Metrics: map[string]string{
 			"cpu_cores": strconv.Itoa(r.Resources.CPU), "memory_mb": strconv.Itoa(r.Resources.Memory), "disk_gb": strconv.Itoa(r.Resources.Disk),
 			"containers": strconv.Itoa(len(r.Containers)),
@@ -114,8 +114,8 @@ func FromReport(r workload.Report) *StatusReport {
 	return x
 }
 
-// Report reads a status report. A condition that only a newer node knows is
-// ReadinessFailed: the node is not ready, whatever the condition's name is.
+// Report converts x from its wire form. An unknown condition from a newer node becomes ReadinessFailed, because any
+// condition means that the node is not ready.
 func (x *StatusReport) Report() (workload.Report, error) {
 	r := workload.Report{
 		Node: x.GetNodeId(), Sequence: x.GetSequence(), At: toTime(x.GetAt()), Complete: x.GetComplete(),
@@ -185,13 +185,13 @@ func (x *ContainerStatus) container() (workload.Container, error) {
 	return c, nil
 }
 
-// FromView writes v without its AsOf, which is the reader's own.
+// FromView converts v to its wire form. It omits AsOf, which the receiver sets.
 func FromView(v workload.View) *View {
 	x := &View{ClusterId: v.ClusterID, ClusterName: v.ClusterName, Revision: v.Revision, Epoch: FromEpoch(v.Epoch)}
 	if c := v.Config; c != (topology.Config{}) {
 		x.Config = &ClusterConfig{HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval), Masters: count(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory}
 		if c.Logs.To != "" {
-			x.Config.Logs, _ = json.Marshal(c.Logs) // plain values
+			x.Config.Logs, _ = json.Marshal(c.Logs) // cannot fail
 		}
 	}
 	for _, n := range v.Nodes {
@@ -208,13 +208,13 @@ func FromView(v workload.View) *View {
 	return x
 }
 
-// ToView reads a view; what a newer master may have added is left out.
+// ToView converts x from its wire form, ignoring fields added by newer masters.
 func (x *View) ToView() workload.View {
 	v := workload.View{ClusterID: x.GetClusterId(), ClusterName: x.GetClusterName(), Revision: x.GetRevision(), Epoch: x.GetEpoch().ToEpoch()}
 	if c := x.GetConfig(); c != nil {
 		v.Config = topology.Config{HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()), LogLevel: c.GetLogLevel(), Approval: topology.Approval(c.GetApproval()),
 			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory()}
-		_ = json.Unmarshal(c.GetLogs(), &v.Config.Logs) // without it there is no target
+		_ = json.Unmarshal(c.GetLogs(), &v.Config.Logs) // on error there is no log target
 	}
 	for _, i := range x.GetNodes() {
 		n := topology.Node{ID: i.GetId(), Name: i.GetName(), IP: i.GetIp(), Role: topology.Role(i.GetRole()),
@@ -234,13 +234,13 @@ func (x *View) ToView() workload.View {
 	return v
 }
 
-// FromHello writes h.
+// FromHello converts h to its wire form.
 func FromHello(h workload.Hello) *Hello {
 	return &Hello{NodeId: h.Node, Instance: h.Instance, MachineId: h.MachineID, IpAddress: h.IP, GossipPort: count(h.GossipPort),
 		ApiPort: count(h.APIPort), Version: h.Version, AppliedRevision: h.AppliedRevision, Time: fromTime(h.Time), Epoch: FromEpoch(h.Epoch), Format: count(h.Format)}
 }
 
-// ToHello reads the opening of a session.
+// ToHello converts the first message of a session from its wire form.
 func (x *Hello) ToHello() (workload.Hello, error) {
 	gossip, err := port("gossip_port", x.GetGossipPort())
 	if err != nil {
@@ -251,7 +251,7 @@ func (x *Hello) ToHello() (workload.Hello, error) {
 		GossipPort: gossip, APIPort: api, Version: x.GetVersion(), AppliedRevision: x.GetAppliedRevision(), Time: toTime(x.GetTime()), Epoch: x.GetEpoch().ToEpoch(), Format: int(x.GetFormat())}, err
 }
 
-// FromNotice writes n.
+// FromNotice converts n to its wire form.
 func FromNotice(n workload.Notice) *MasterMessage {
 	switch {
 	case n.View != nil:
@@ -272,8 +272,7 @@ func FromNotice(n workload.Notice) *MasterMessage {
 	return &MasterMessage{Message: &MasterMessage_PlanRevision{n.PlanRevision}}
 }
 
-// Notice reads a message; one of a kind that this version does not know is
-// an empty notice.
+// Notice converts x from its wire form. An unknown message type yields an empty notice.
 func (x *MasterMessage) Notice() workload.Notice {
 	switch m := x.GetMessage().(type) {
 	case *MasterMessage_View:
@@ -297,7 +296,7 @@ func (x *MasterMessage) Notice() workload.Notice {
 	return workload.Notice{}
 }
 
-// FromAnswer writes a.
+// FromAnswer converts a to its wire form.
 func FromAnswer(a workload.Answer) *AgentMessage {
 	if a.Stats == nil {
 		return &AgentMessage{Message: &AgentMessage_Pong{a.Pong}}
@@ -309,7 +308,7 @@ func FromAnswer(a workload.Answer) *AgentMessage {
 	return &AgentMessage{Message: &AgentMessage_Stats{s}}
 }
 
-// Answer reads a message that is not a Hello.
+// Answer converts any message other than a Hello from its wire form.
 func (x *AgentMessage) Answer() workload.Answer {
 	s := x.GetStats()
 	if s == nil {
@@ -338,7 +337,7 @@ func (x *Platform) platform() topology.Platform {
 	return topology.Platform{OS: x.GetOs(), Arch: x.GetArch(), Variant: x.GetVariant(), Kernel: x.GetKernel(), Model: x.GetModel()}
 }
 
-// count writes a number that is never negative; a negative one is 0.
+// count clamps n to the range of uint32.
 func count(n int) uint32 { return uint32(min(uint64(max(n, 0)), math.MaxUint32)) }
 
 func port(field string, p uint32) (int, error) {
@@ -362,7 +361,7 @@ func fromTimePtr(t *time.Time) *timestamppb.Timestamp {
 	return fromTime(*t)
 }
 
-// toTime reads an absent or impossible time as the zero time.
+// toTime returns the zero time for a missing or invalid timestamp.
 func toTime(x *timestamppb.Timestamp) time.Time {
 	if x == nil || x.CheckValid() != nil {
 		return time.Time{}
@@ -378,7 +377,7 @@ func toTimePtr(x *timestamppb.Timestamp) *time.Time {
 	return &t
 }
 
-// FromPlan writes p; a plan without revision is absent on the wire.
+// FromPlan converts p to its wire form. It returns nil for a plan with revision 0.
 func FromPlan(p workload.Plan) *Plan {
 	if p.Revision == 0 {
 		return nil
@@ -388,7 +387,7 @@ func FromPlan(p workload.Plan) *Plan {
 	for _, i := range p.Instances {
 		b, err := json.Marshal(i)
 		if err != nil {
-			panic(err) // a struct of plain values
+			panic(err) // cannot happen for a struct of plain values
 		}
 		x.Instances = append(x.Instances, b)
 	}
@@ -396,20 +395,20 @@ func FromPlan(p workload.Plan) *Plan {
 	return x
 }
 
-// optionalJSON is nil for nil.
+// optionalJSON encodes value as JSON. It returns nil for nil.
 func optionalJSON[T any](value *T) []byte {
 	if value == nil {
 		return nil
 	}
 	b, err := json.Marshal(value)
 	if err != nil {
-		panic(err) // a struct of plain values
+		panic(err) // cannot happen for a struct of plain values
 	}
 	return b
 }
 
-// ToPlan reads a plan; an absent one has revision 0. An instance that cannot be
-// read is an error: obeying the rest would stop its container.
+// ToPlan converts x from its wire form; a nil plan has revision 0. An undecodable instance is an error, because
+// applying the rest of the plan would stop its container.
 func (x *Plan) ToPlan() (workload.Plan, error) {
 	if x == nil {
 		return workload.Plan{}, nil
@@ -470,7 +469,7 @@ func toDurationPtr(x *durationpb.Duration) *topology.Duration {
 	return &d
 }
 
-// FromHeartbeat writes h.
+// FromHeartbeat converts h to its wire form.
 func FromHeartbeat(h workload.Heartbeat) *HeartbeatRequest {
 	u := h.Usage
 	return &HeartbeatRequest{NodeId: h.Node, Sequence: h.Sequence, AppliedRevision: h.AppliedRevision, ApplyError: h.ApplyError, Held: fromHeld(h.Held),
@@ -480,7 +479,7 @@ func FromHeartbeat(h workload.Heartbeat) *HeartbeatRequest {
 			FlashMbPerDay: u.FlashMBPerDay, UptimeSeconds: u.UptimeSeconds, MemoryOverhead: count(u.MemoryOverhead)}}
 }
 
-// Heartbeat reads the request.
+// Heartbeat converts x from its wire form.
 func (x *HeartbeatRequest) Heartbeat() workload.Heartbeat {
 	u := x.GetUsage()
 	usage := topology.Usage{At: toTime(u.GetAt()), CPUPercent: u.GetCpuPercent(), Load1: u.GetLoad1(),
@@ -494,17 +493,17 @@ func (x *HeartbeatRequest) Heartbeat() workload.Heartbeat {
 		AppliedRevision: x.GetAppliedRevision(), ApplyError: x.GetApplyError(), Held: x.GetHeld().toHeld()}
 }
 
-// FromHeartbeatReply writes r.
+// FromHeartbeatReply converts r to its wire form.
 func FromHeartbeatReply(r workload.HeartbeatReply) *HeartbeatResponse {
 	return &HeartbeatResponse{PlanRevision: r.PlanRevision, MasterTime: fromTime(r.MasterTime), Lease: durationpb.New(r.Lease), History: FromHistoryReply(r.History), NewestPlan: r.NewestPlan}
 }
 
-// Reply reads the answer to a heartbeat.
+// Reply converts x from its wire form.
 func (x *HeartbeatResponse) Reply() workload.HeartbeatReply {
 	return workload.HeartbeatReply{PlanRevision: x.GetPlanRevision(), MasterTime: toTime(x.GetMasterTime()), Lease: x.GetLease().AsDuration(), History: x.GetHistory().Reply(), NewestPlan: x.GetNewestPlan()}
 }
 
-// FromHistory writes h.
+// FromHistory converts h to its wire form.
 func FromHistory(h workload.History) *HistoryRequest {
 	x := &HistoryRequest{NodeId: h.Node, Log: h.Log, Live: h.Live}
 	for _, e := range h.Entries {
@@ -520,7 +519,7 @@ func FromHistory(h workload.History) *HistoryRequest {
 	return x
 }
 
-// History reads the request.
+// History converts x from its wire form.
 func (x *HistoryRequest) History() workload.History {
 	h := workload.History{Node: x.GetNodeId(), Log: x.GetLog(), Live: x.GetLive()}
 	for _, p := range x.GetEntries() {
@@ -536,7 +535,7 @@ func (x *HistoryRequest) History() workload.History {
 	return h
 }
 
-// FromHistoryReply writes r.
+// FromHistoryReply converts r to its wire form.
 func FromHistoryReply(r workload.HistoryReply) *HistoryResponse {
 	x := &HistoryResponse{Received: r.Received, Acknowledged: r.Acknowledged}
 	for _, b := range r.Boots {
@@ -545,7 +544,7 @@ func FromHistoryReply(r workload.HistoryReply) *HistoryResponse {
 	return x
 }
 
-// Reply reads the response.
+// Reply converts x from its wire form.
 func (x *HistoryResponse) Reply() workload.HistoryReply {
 	r := workload.HistoryReply{Received: x.GetReceived(), Acknowledged: x.GetAcknowledged()}
 	for _, b := range x.GetBoots() {
@@ -554,7 +553,7 @@ func (x *HistoryResponse) Reply() workload.HistoryReply {
 	return r
 }
 
-// FromPresence writes p as a message to another master.
+// FromPresence converts p to its wire form.
 func FromPresence(p workload.Presence) *Presence {
 	x := &Presence{NodeId: p.Node, Attached: p.Attached}
 	if p.Heard {
@@ -563,7 +562,7 @@ func FromPresence(p workload.Presence) *Presence {
 	return x
 }
 
-// ToPresence reads what another master says of a node.
+// ToPresence converts x from its wire form.
 func (x *Presence) ToPresence() workload.Presence {
 	p := workload.Presence{Node: x.GetNodeId(), Attached: x.GetAttached()}
 	if x.GetHeardAgo() != nil {
@@ -572,8 +571,7 @@ func (x *Presence) ToPresence() workload.Presence {
 	return p
 }
 
-// FromStatsAnswer writes figures as the answer to an inquiry; nil is that the
-// node lives.
+// FromStatsAnswer converts a to the response to an inquiry. A nil a only confirms that the node is alive.
 func FromStatsAnswer(a *workload.StatsAnswer) *StatsAnswer {
 	if a == nil {
 		return &StatsAnswer{}
@@ -581,13 +579,13 @@ func FromStatsAnswer(a *workload.StatsAnswer) *StatsAnswer {
 	return FromAnswer(workload.Answer{Stats: a}).GetStats()
 }
 
-// ToStatsAnswer reads figures.
+// ToStatsAnswer converts x from its wire form.
 func (x *StatsAnswer) ToStatsAnswer() *workload.StatsAnswer {
 	m := &AgentMessage{Message: &AgentMessage_Stats{Stats: x}}
 	return m.Answer().Stats
 }
 
-// FromEpoch writes e; nothing where nothing is known.
+// FromEpoch converts e to its wire form. It returns nil for the zero epoch.
 func FromEpoch(e workload.Epoch) *Epoch {
 	if e == (workload.Epoch{}) {
 		return nil
@@ -595,22 +593,22 @@ func FromEpoch(e workload.Epoch) *Epoch {
 	return &Epoch{Number: e.Number, Id: e.ID, Since: fromTime(e.Since), By: e.By, Reason: e.Reason, Gaps: string(e.Gaps)}
 }
 
-// ToEpoch reads an epoch.
+// ToEpoch converts x from its wire form.
 func (x *Epoch) ToEpoch() workload.Epoch {
 	return workload.Epoch{Number: x.GetNumber(), ID: x.GetId(), Since: toTime(x.GetSince()), By: x.GetBy(), Reason: x.GetReason(), Gaps: workload.Gaps(x.GetGaps())}
 }
 
-// FromStanding writes s.
+// FromStanding converts s to its wire form.
 func FromStanding(s workload.Standing) *Standing {
 	return &Standing{Epoch: FromEpoch(s.Epoch), Revision: s.Revision, Quorum: s.Quorum, Damaged: s.Damaged, Wall: fromTime(s.Wall), Sound: s.Sound}
 }
 
-// ToStanding reads how another master stands.
+// ToStanding converts x from its wire form.
 func (x *Standing) ToStanding() workload.Standing {
 	return workload.Standing{Epoch: x.GetEpoch().ToEpoch(), Revision: x.GetRevision(), Quorum: x.GetQuorum(), Damaged: x.GetDamaged(), Wall: toTime(x.GetWall()), Sound: x.GetSound()}
 }
 
-// MaxPiece bounds the data of a BackupPiece, in bytes.
+// MaxPiece is the maximum size of the data in a BackupPiece, in bytes.
 const MaxPiece = 64 << 10
 
 func fromHeld(h *workload.Held) *HeldBackup {
@@ -635,7 +633,7 @@ func (x *Open) toOpen() *workload.Open {
 	return &workload.Open{ID: x.GetId(), Request: x.GetRequest().ToStreamRequest()}
 }
 
-// FromStreamRequest writes r as a request.
+// FromStreamRequest converts r to its wire form.
 func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
 	switch {
 	case r.Logs != nil:
@@ -655,7 +653,7 @@ func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
 	return &StreamRequest{}
 }
 
-// ToStreamRequest reads a request; one that this version does not know is empty.
+// ToStreamRequest converts x from its wire form. An unknown request type yields an empty request.
 func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 	switch m := x.GetRequest().(type) {
 	case *StreamRequest_Logs:
@@ -678,7 +676,7 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 	return workload.StreamRequest{}
 }
 
-// FromPiece writes p as a message.
+// FromPiece converts p to its wire form.
 func FromPiece(p workload.Piece) *StreamPiece {
 	x := &StreamPiece{Kind: uint32(p.Kind), Data: p.Data, Rows: uint32(p.Rows), Cols: uint32(p.Cols), Credit: p.Credit}
 	if p.Kind == workload.PieceEnd {
@@ -687,7 +685,7 @@ func FromPiece(p workload.Piece) *StreamPiece {
 	return x
 }
 
-// ToPiece reads a message. Its kind is 0 where this version does not know it.
+// ToPiece converts x from its wire form. An unknown kind yields a piece of kind 0.
 func (x *StreamPiece) ToPiece() workload.Piece {
 	if x.GetKind() > uint32(workload.PieceEnd) {
 		return workload.Piece{}
@@ -703,12 +701,12 @@ func side(n uint32) uint16 { return uint16(min(n, math.MaxUint16)) }
 
 func clampInt(n int64) int { return int(min(max(n, math.MinInt32), math.MaxInt32)) }
 
-// Reasons in the details of an error that mean more to a node than the code.
+// Reasons in the details of a gRPC error, for cases that a node must distinguish beyond the status code.
 const (
-	// ReasonRemoved: the node no longer belongs to the cluster.
+	// ReasonRemoved means that the node no longer belongs to the cluster.
 	ReasonRemoved = "removed"
-	// ReasonIdentityInUse: another machine with this identity is attached.
+	// ReasonIdentityInUse means that another machine with this identity is attached.
 	ReasonIdentityInUse = "identity-in-use"
-	// ReasonUnknownNode: the masters have no record of the node.
+	// ReasonUnknownNode means that the masters have no record of the node.
 	ReasonUnknownNode = "unknown-node"
 )

@@ -1,5 +1,4 @@
-// Package piccolov1 is the wire format of the conversation between agents and
-// masters: the code generated from nodeagent.proto, and the conversions to
-// and from the words of topology and workload. Nothing else in Piccolo
-// touches the generated types.
+// Package piccolov1 is the wire format between agents and masters. It holds the code generated from the .proto files
+// and the conversions to and from the topology and workload types. The rest of Piccolo works with those types, not with
+// the generated ones.
 package piccolov1

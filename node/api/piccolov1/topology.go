@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// FromTopology writes t as a message.
+// FromTopology converts t to its wire form.
 func FromTopology(t topology.ClusterTopology) *ClusterTopology {
 	c := t.Config
 	var logs *LogTarget
@@ -26,7 +26,7 @@ func FromTopology(t topology.ClusterTopology) *ClusterTopology {
 	}
 }
 
-// ToTopology reads the message.
+// ToTopology converts x from its wire form.
 func (x *ClusterTopology) ToTopology() topology.ClusterTopology {
 	c := x.GetConfig()
 	return topology.ClusterTopology{

@@ -1,3 +1,2 @@
-// Package rpc serves the gRPC services of piccolo.v1: it translates between the
-// wire and api.Service and decides nothing itself.
+// Package rpc serves the piccolo.v1 gRPC services. It only translates between the wire format and api.Service.
 package rpc

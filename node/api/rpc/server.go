@@ -32,16 +32,15 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// MaxMessage bounds one message from an agent, in bytes: the report of a
-// thousand containers with labels is below it.
+// MaxMessage is the maximum size of a message from an agent, in bytes. It fits a report of a thousand containers with
+// labels.
 const MaxMessage = 4 << 20
 
-// Identify says who makes a request, by a bearer token or a certificate.
+// Identify authenticates a request by its bearer token or certificate.
 type Identify func(*http.Request) (auth.Principal, error)
 
-// New returns the services as a handler for HTTP/2 requests of the content
-// type application/grpc. Nodes are known by the client certificate of the TLS
-// connection, callers of TopologyService by identify.
+// New returns a handler that serves the gRPC services over HTTP/2 (content type application/grpc). Nodes are
+// authenticated by their TLS client certificate, and callers of TopologyService by identify.
 func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
@@ -61,7 +60,8 @@ func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 	piccolov1.RegisterNodeAgentServiceServer(g, &server{service: s})
 	piccolov1.RegisterMasterServiceServer(g, &masters{service: s})
 	piccolov1.RegisterTopologyServiceServer(g, &topologyServer{service: s})
-	// gRPC keeps a call's messages in memory before anybody has looked who calls.
+	// gRPC buffers a call's messages before any handler runs, so unauthenticated calls go to a separate server without
+	// their body.
 	strangers := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		return toStatus(stream.Context().Value(refusalKey{}).(error))
 	}))
@@ -73,18 +73,18 @@ func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 			strangers.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), refusalKey{}, err)))
 			return
 		}
-		from, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for none
+		from, _, _ := net.SplitHostPort(r.RemoteAddr) // empty if there is no address
 		g.ServeHTTP(w, r.WithContext(context.WithValue(api.WithOrigin(r.Context(), from), principalKey{}, p)))
 	})
 }
 
-// principalKey finds who makes a call, refusalKey why it is refused.
+// principalKey and refusalKey are the context keys for the caller and for its authentication error.
 type (
 	principalKey struct{}
 	refusalKey   struct{}
 )
 
-// authenticate says who makes a call. Only a board that joins may be anonymous.
+// authenticate identifies the caller. Only RegisterNode allows anonymous calls.
 func authenticate(r *http.Request, identify Identify) (p auth.Principal, err error) {
 	p, needed := peerOf(r.TLS), "a client certificate"
 	if strings.HasPrefix(r.URL.Path, "/"+piccolov1.TopologyService_ServiceDesc.ServiceName+"/") {
@@ -94,12 +94,12 @@ func authenticate(r *http.Request, identify Identify) (p auth.Principal, err err
 		needed = `the metadata "authorization: Bearer TOKEN"`
 	}
 	if p.Kind == auth.KindAnonymous && r.URL.Path != piccolov1.NodeAgentService_RegisterNode_FullMethodName {
-		return p, fmt.Errorf("%w: %s is needed", auth.ErrUnauthenticated, needed)
+		return p, fmt.Errorf("%w: %s is required", auth.ErrUnauthenticated, needed)
 	}
 	return p, nil
 }
 
-// recovered keeps a fault in one call from ending the master.
+// recovered keeps a panic in one call from crashing the master.
 func recovered(logger *slog.Logger, method string, err *error) {
 	if p := recover(); p != nil {
 		logger.Error("call panicked", "method", method, "panic", p, "stack", string(debug.Stack()))
@@ -107,17 +107,16 @@ func recovered(logger *slog.Logger, method string, err *error) {
 	}
 }
 
-// helloTimeout is how long a new stream may take to say who attaches.
+// helloTimeout is the timeout for the first message of a stream.
 const helloTimeout = 5 * time.Second
 
-// server serves the agents. What a method returns beside an error is never sent.
+// server serves the agents. A response returned together with an error is never sent.
 type server struct {
 	piccolov1.UnimplementedNodeAgentServiceServer
 	service *api.Service
 }
 
-// connection is the TLS connection that carries the call, nil where there is
-// none.
+// connection returns the call's TLS connection state, or nil without TLS.
 func connection(ctx context.Context) *tls.ConnectionState {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -130,10 +129,9 @@ func connection(ctx context.Context) *tls.ConnectionState {
 	return &info.State
 }
 
-// principal is who makes the call.
 func principal(ctx context.Context) auth.Principal { return ctx.Value(principalKey{}).(auth.Principal) }
 
-// peerOf is who holds the key of the client certificate.
+// peerOf returns the principal of the client certificate.
 func peerOf(conn *tls.ConnectionState) auth.Principal {
 	if conn == nil {
 		return auth.Anonymous()
@@ -145,8 +143,8 @@ func peerOf(conn *tls.ConnectionState) auth.Principal {
 	return auth.Node(id.ID, id.Role)
 }
 
-// caller is the principal and the connection that it calls over: the far
-// end's address and port, which two open connections never share.
+// caller returns the principal and its connection, identified by the remote address and port, which are unique among
+// open connections.
 func caller(ctx context.Context) api.Caller {
 	c := api.Caller{Principal: principal(ctx)}
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
@@ -185,14 +183,14 @@ func (s *server) ReceiveConfig(ctx context.Context, x *piccolov1.ConfigRequest) 
 	return &piccolov1.ConfigResponse{Plan: piccolov1.FromPlan(*plan)}, nil
 }
 
-// firstMessage waits helloTimeout: a stream without a word costs memory.
+// firstMessage waits at most helloTimeout, because an idle stream uses memory.
 func firstMessage(stream piccolov1.NodeAgentService_AttachServer) (*piccolov1.AgentMessage, error) {
 	type received struct {
 		m   *piccolov1.AgentMessage
 		err error
 	}
 	first := make(chan received, 1)
-	go func() { // ends with the stream
+	go func() { // exits when the stream closes
 		m, err := stream.Recv()
 		first <- received{m, err}
 	}()
@@ -202,7 +200,7 @@ func firstMessage(stream piccolov1.NodeAgentService_AttachServer) (*piccolov1.Ag
 	case r := <-first:
 		return r.m, r.err
 	case <-timer.C:
-		return nil, api.Invalidf("attach: there was no hello within %s", helloTimeout)
+		return nil, api.Invalidf("attach: no hello received within %s", helloTimeout)
 	case <-stream.Context().Done():
 		return nil, stream.Context().Err()
 	}
@@ -258,7 +256,7 @@ func (s *server) FetchBackup(x *piccolov1.FetchBackupRequest, stream grpc.Server
 	return err
 }
 
-// pieces sends what is written in messages of a bounded size.
+// pieces is a writer that sends its input in messages of at most MaxPiece bytes.
 type pieces struct {
 	stream grpc.ServerStreamingServer[piccolov1.BackupPiece]
 }
@@ -283,7 +281,7 @@ func (s *server) Leave(ctx context.Context, x *piccolov1.LeaveRequest) (*piccolo
 	return &piccolov1.LeaveResponse{}, s.service.LeaveCluster(ctx, caller(ctx), x.GetNodeId())
 }
 
-// toStatus gives the error the code of the one table, and the hint beside it.
+// toStatus converts an error to a gRPC status with the code from api.Kinds and the hint in its details.
 func toStatus(err error) error {
 	if err == nil {
 		return nil
@@ -348,7 +346,7 @@ func (s *masters) Stand(ctx context.Context, x *piccolov1.Standing) (*piccolov1.
 	return piccolov1.FromStanding(mine), err
 }
 
-// Stream carries what was asked of a node, as long as whoever asked wants it.
+// Stream carries a stream that was requested from a node, until the requester closes it.
 func (s *server) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) error {
 	ctx := calls.Context()
 	who := caller(ctx)
@@ -367,7 +365,7 @@ func (s *server) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, pi
 	return nil
 }
 
-// Stream opens a stream to a node that is attached here, for another master.
+// Stream opens a stream to an attached node on behalf of another master.
 func (s *masters) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) error {
 	ctx := calls.Context()
 	who := principal(ctx)
@@ -387,10 +385,10 @@ func (s *masters) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, p
 	return nil
 }
 
-// opened takes the first piece of a stream, which must come in time.
+// opened receives the first piece of a stream, waiting at most helloTimeout.
 func opened(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) (*wire, *piccolov1.StreamOpening, error) {
 	w := &wire{calls: calls, in: make(chan received), over: make(chan struct{})}
-	go w.run() // ends with the call
+	go w.run() // exits when the call ends
 	timer := time.NewTimer(helloTimeout)
 	defer timer.Stop()
 	select {
@@ -399,10 +397,10 @@ func opened(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.Stre
 			return w, r.piece.GetOpening(), r.err
 		}
 		w.close()
-		return nil, nil, api.Invalidf("open a stream: the first piece must say which")
+		return nil, nil, api.Invalidf("open a stream: the first message must identify the stream")
 	case <-timer.C:
 		w.close()
-		return nil, nil, api.Invalidf("open a stream: nothing came within %s", helloTimeout)
+		return nil, nil, api.Invalidf("open a stream: no message received within %s", helloTimeout)
 	}
 }
 
@@ -411,8 +409,8 @@ type received struct {
 	err   error
 }
 
-// wire is the server's end of a call. The call itself ends only when its handler
-// returns, which waits for Close.
+// wire is the server side of a streaming call. The call ends only when its handler returns, and the handler waits for
+// Close.
 type wire struct {
 	calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]
 	in    chan received

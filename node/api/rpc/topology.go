@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/piccolov1"
 )
 
-// topologyServer serves people's programs.
+// topologyServer serves external API clients.
 type topologyServer struct {
 	piccolov1.UnimplementedTopologyServiceServer
 	service *api.Service
@@ -24,9 +24,9 @@ func (s *topologyServer) GetTopology(ctx context.Context, _ *piccolov1.GetTopolo
 
 func (s *topologyServer) UpdateTopology(ctx context.Context, x *piccolov1.UpdateTopologyRequest) (*piccolov1.ClusterTopology, error) {
 	if x.GetTopology().GetConfig() == nil {
-		return nil, api.Invalidf("change topology: config is missing").WithHint("send what GetTopology returns, with your changes")
+		return nil, api.Invalidf("change topology: config is missing").WithHint("send the result of GetTopology with your changes applied")
 	}
-	format, _ := strconv.Atoi(strings.Join(metadata.ValueFromIncomingContext(ctx, api.FormatHeader), "")) // 0 without it
+	format, _ := strconv.Atoi(strings.Join(metadata.ValueFromIncomingContext(ctx, api.FormatHeader), "")) // 0 if the header is absent
 	config := x.GetTopology().GetConfig().ProtoReflect()
 	keep := api.UnknownSettings(format, func(name string) bool {
 		field := config.Descriptor().Fields().ByTextName(name)
