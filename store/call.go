@@ -17,14 +17,13 @@ import (
 )
 
 const (
-	// retryPause lies between two tries.
+	// retryPause is the delay between attempts.
 	retryPause = 20 * time.Millisecond
-	// answerGrace: etcd may still have the answer when a try has been called off.
+	// answerGrace is how long to wait for etcd's response after an attempt is canceled.
 	answerGrace = 20 * time.Millisecond
 )
 
-// wake tells whoever reads a channel with one place that there is something to do. It
-// never waits: a wake-up that is pending covers this one.
+// wake signals a channel of capacity 1 without blocking. Pending signals are coalesced.
 func wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -32,7 +31,7 @@ func wake(c chan<- struct{}) {
 	}
 }
 
-// sleep waits for d. Its error is that of a context that has ended.
+// sleep waits for d or until ctx is done, and returns ctx.Err().
 func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -41,7 +40,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	return ctx.Err()
 }
 
-// isClosed is for channels that are only ever closed.
+// isClosed reports whether c is closed. Nothing may ever be sent on c.
 func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
@@ -51,10 +50,9 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// call runs fn against etcd until it succeeds, fails for good, or the deadline
-// (the caller's or Options.RequestTimeout) has passed. It returns by then even if
-// etcd itself hangs, on a disk for example. fn can be tried several times, and an
-// abandoned try can still be running while the next one begins.
+// call retries fn until it succeeds, fails permanently, or the deadline (the caller's or Options.RequestTimeout)
+// passes. It returns by the deadline even if etcd hangs, for example on the disk. An abandoned attempt may still be
+// running when the next one starts.
 func call[R any](parent context.Context, m *Member, fn func(context.Context, *clientv3.Client) (R, error)) (R, error) {
 	var zero R
 	if m.life.Err() != nil {
@@ -89,9 +87,8 @@ func call[R any](parent context.Context, m *Member, fn func(context.Context, *cl
 	return zero, err
 }
 
-// try runs fn once, in a goroutine of its own that holds a place until fn returns.
-// Nothing outside of such a goroutine may ask etcd anything that takes its locks:
-// a slow disk holds them for long, a failed one for ever.
+// try runs fn once in a new goroutine, which holds a slot in m.calls until fn returns. Any etcd call that takes etcd's
+// locks must run in such a goroutine, because a slow or failed disk can hold those locks indefinitely.
 func try[R any](ctx context.Context, m *Member, fn func(context.Context, *clientv3.Client) (R, error)) (R, error) {
 	var zero R
 	select {
@@ -135,7 +132,7 @@ func try[R any](ctx context.Context, m *Member, fn func(context.Context, *client
 		case res := <-results:
 			return res.r, res.err
 		case <-changed:
-			// What was on its way to a leader that has been replaced is lost.
+			// A proposal sent to the previous leader is lost.
 			var now leaderView
 			if now, changed = m.leads.get(); now.succeeds(asked) {
 				cancel()
@@ -153,15 +150,13 @@ func try[R any](ctx context.Context, m *Member, fn func(context.Context, *client
 	}
 }
 
-// stopping reports whether etcd has begun to stop. Its backend has no guard
-// against being asked after that: it panics.
+// stopping reports whether etcd has begun to stop. Its backend panics if it is used after that.
 func (m *Member) stopping() bool {
 	return isClosed(m.etcd.Server.StoppingNotify()) || m.life.Err() != nil
 }
 
-// readLocal reads a record from this member's own tables, as they are or were at a
-// revision. etcd has no guard against that once it has closed them: it panics with
-// a lock held.
+// readLocal reads a record from this member's local database at a revision (0 for the latest). It checks for shutdown
+// first, because reading a closed database makes etcd panic while holding a lock.
 func (m *Member) readLocal(ctx context.Context, key string, revision int64) (*mvcc.RangeResult, error) {
 	m.tables.RLock()
 	defer m.tables.RUnlock()
@@ -171,16 +166,15 @@ func (m *Member) readLocal(ctx context.Context, key string, revision int64) (*mv
 	return m.etcd.Server.KV().Range(ctx, []byte(key), nil, mvcc.RangeOptions{Rev: revision})
 }
 
-// countVoters notes whether this member is the only one that votes: it has nobody
-// to lose a proposal to.
+// countVoters records whether this member is the only voter, in which case proposals cannot get lost.
 func (m *Member) countVoters() {
 	self := m.etcd.Server.MemberID()
 	m.alone.Store(!slices.ContainsFunc(m.etcd.Server.Cluster().Members(), func(p *membership.Member) bool {
-		return p.IsLearner == (p.ID == self) // another voter, or this one has no vote
+		return p.IsLearner == (p.ID == self) // another voter, or this member is a learner
 	}))
 }
 
-// transientErrors mean: nobody led, or the answer was lost. Another try may succeed.
+// transientErrors indicate a missing leader or a lost response. A retry may succeed.
 var transientErrors = []error{
 	context.DeadlineExceeded, context.Canceled, errMoved,
 	rpctypes.ErrNoLeader, rpctypes.ErrNotLeader, rpctypes.ErrLeaderChanged, rpctypes.ErrTimeout,
@@ -190,7 +184,7 @@ var transientErrors = []error{
 	etcderrors.ErrTimeoutDueToLeaderFail, etcderrors.ErrTimeoutDueToConnectionLost,
 	etcderrors.ErrTimeoutWaitAppliedIndex, etcderrors.ErrUnhealthy, etcderrors.ErrTooManyRequests,
 	lease.ErrNotPrimary,
-	// etcd stops before the member knows: the next try finds the member closed.
+	// etcd stops before the member notices; the retry then finds the member closed.
 	rpctypes.ErrStopped, etcderrors.ErrStopped,
 }
 

@@ -12,29 +12,27 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// modifyTries bounds the read-modify-write rounds of Modify and Put. One record
-// has one writer, so more than two are a sign of two.
+// modifyTries limits the read-modify-write rounds of Modify and Put. Each record should have one writer, so needing
+// more than two rounds suggests a second writer.
 const modifyTries = 8
 
 // Record is a stored value.
 type Record[T any] struct {
 	Key      string // without the collection's prefix
 	Value    T
-	Revision int64   // of its last change; never 0
-	Lease    LeaseID // NoLease if it is attached to none
+	Revision int64   // revision of the last change; never 0
+	Lease    LeaseID // NoLease if not attached to a lease
 }
 
-// Collection is a typed view of the records under one prefix. It is a small
-// value that holds no state of its own; methods are safe for concurrent use.
+// Collection is a typed view of the records under one prefix. It is stateless and safe for concurrent use.
 type Collection[T any] struct {
 	m      *Member
-	prefix string // full, with a trailing slash
+	prefix string // full prefix, with a trailing slash
 	kind   string
 }
 
-// NewCollection is the view of prefix ("nodes") with values of type T, marked on
-// disk as kind ("node"). Every part that uses a prefix must name the same kind. A
-// prefix or kind that ValidateKey refuses is a programming error: it panics.
+// NewCollection returns a view of prefix (such as "nodes") whose values have type T and are tagged on disk with kind
+// (such as "node"). All users of a prefix must pass the same kind. It panics if ValidateKey rejects prefix or kind.
 func NewCollection[T any](m *Member, prefix, kind string) *Collection[T] {
 	for _, s := range []string{prefix, kind} {
 		if err := ValidateKey(s); err != nil {
@@ -44,20 +42,20 @@ func NewCollection[T any](m *Member, prefix, kind string) *Collection[T] {
 	return &Collection[T]{m: m, prefix: root + prefix + "/", kind: kind}
 }
 
-// Get reads one record as the majority knows it. ErrNotFound, ErrUnreadable.
+// Get reads a record with a quorum read. It fails with ErrNotFound or ErrUnreadable.
 func (c *Collection[T]) Get(ctx context.Context, key string) (Record[T], error) {
 	r, _, err := c.get(ctx, key)
 	return r, err
 }
 
-// GetStale reads one record as this member knew it when it last heard the others:
-// for what must go on without a majority. ErrNotFound, ErrUnreadable.
+// GetStale reads a record from this member's local copy, which may be out of date, and works without a quorum. It fails
+// with ErrNotFound or ErrUnreadable.
 func (c *Collection[T]) GetStale(ctx context.Context, key string) (Record[T], error) {
 	r, _, err := c.get(ctx, key, clientv3.WithSerializable())
 	return r, err
 }
 
-// get returns the value's JSON too.
+// get also returns the value's JSON.
 func (c *Collection[T]) get(ctx context.Context, key string, opts ...clientv3.OpOption) (Record[T], []byte, error) {
 	if err := ValidateKey(key); err != nil {
 		return Record[T]{}, nil, fmt.Errorf("get from %s: %w", c.prefix, err)
@@ -75,17 +73,15 @@ func (c *Collection[T]) get(ctx context.Context, key string, opts ...clientv3.Op
 	return c.open(resp.Kvs[0])
 }
 
-// open reads a record as etcd has it, and returns the value's JSON too. Of one that
-// cannot be read it gives all but the value.
+// open decodes an etcd record and also returns the value's JSON. On error, all fields but Value are still set.
 func (c *Collection[T]) open(kv *mvccpb.KeyValue) (Record[T], []byte, error) {
 	value, data, err := decodeRecord[T](c.m.opts.Sealer, string(kv.Key), c.kind, kv.Value)
 	key := strings.TrimPrefix(string(kv.Key), c.prefix)
 	return Record[T]{Key: key, Value: value, Revision: kv.ModRevision, Lease: LeaseID(kv.Lease)}, data, err
 }
 
-// List reads all records, in the order of their keys, and the revision of the
-// whole. If some of them cannot be read it returns the others together with an
-// error that wraps ErrUnreadable and names each.
+// List returns all records in key order, and the store's revision. If some records are unreadable, it returns the rest
+// along with an error that wraps ErrUnreadable and names each of them.
 func (c *Collection[T]) List(ctx context.Context) ([]Record[T], int64, error) {
 	records, unreadable, rev, err := c.list(ctx, false)
 	if err != nil {
@@ -98,7 +94,7 @@ func (c *Collection[T]) List(ctx context.Context) ([]Record[T], int64, error) {
 	return records, rev, errors.Join(errs...)
 }
 
-// list, if stale, is of this member alone: what it knew when it last heard the others.
+// list reads only this member's local copy if stale is set.
 func (c *Collection[T]) list(ctx context.Context, stale bool) ([]Record[T], []Unreadable, int64, error) {
 	opts := []clientv3.OpOption{clientv3.WithPrefix()}
 	if stale {
@@ -123,37 +119,35 @@ func (c *Collection[T]) list(ctx context.Context, stale bool) ([]Record[T], []Un
 	return records, unreadable, resp.Header.Revision, nil
 }
 
-// Create writes a new record and returns its revision. ErrExists.
+// Create writes a new record and returns its revision. It fails with ErrExists if the key is taken.
 func (c *Collection[T]) Create(ctx context.Context, key string, value T, opts ...WriteOption) (int64, error) {
 	return c.m.Commit(ctx, c.OpCreate(key, value, opts...))
 }
 
-// Update replaces the record that the caller has read at revision rev, and
-// returns the new revision. ErrConflict if it has changed since, ErrNotFound.
+// Update replaces the record that the caller read at revision rev and returns the new revision. It fails with
+// ErrConflict if the record has changed since, or with ErrNotFound.
 func (c *Collection[T]) Update(ctx context.Context, key string, rev int64, value T, opts ...WriteOption) (int64, error) {
 	return c.m.Commit(ctx, c.OpUpdate(key, rev, value, opts...))
 }
 
-// Delete removes the record if it is still at revision rev, or AnyRevision.
-// ErrNotFound, ErrConflict.
+// Delete removes the record if it is still at revision rev, which may be AnyRevision. It fails with ErrNotFound or
+// ErrConflict.
 func (c *Collection[T]) Delete(ctx context.Context, key string, rev int64, opts ...WriteOption) error {
 	_, err := c.m.Commit(ctx, c.OpDelete(key, rev, opts...))
 	return err
 }
 
-// Modify reads a record, lets change alter the value, and writes it back if it is
-// another one now. It begins again, at most a few times, if somebody else was
-// faster: change can be called more than once and must not keep the pointer. An
-// error of change ends it. Fields of the record that T does not have, since a newer
-// version of the program has written them, stay as they are; this does not hold for
-// fields of its fields. Returns the record's revision, and whether it was written.
+// Modify reads a record, calls change on its value, and writes the value back if it differs. It returns the record's
+// revision and whether it was written. An error from change aborts the call.
+//
+// Modify retries a few times on conflict, so change may be called more than once and must not retain the pointer.
+// Top-level fields that T lacks because a newer release wrote them are preserved; unknown nested fields are not.
 func (c *Collection[T]) Modify(ctx context.Context, key string, change func(*T) error, opts ...WriteOption) (int64, bool, error) {
 	return c.readModifyWrite(ctx, key, false, change, opts)
 }
 
-// Put creates or replaces a record, and writes nothing if it has this value
-// already. It is for records with one writer. Returns the record's revision, and
-// whether it was written.
+// Put creates or replaces a record, and skips the write if the value is unchanged. It returns the record's revision and
+// whether it was written. Use it only for records with a single writer.
 func (c *Collection[T]) Put(ctx context.Context, key string, value T, opts ...WriteOption) (int64, bool, error) {
 	return c.readModifyWrite(ctx, key, true, func(v *T) error { *v = value; return nil }, opts)
 }
@@ -165,7 +159,7 @@ func (c *Collection[T]) readModifyWrite(ctx context.Context, key string, create 
 	for range modifyTries {
 		r, before, err := c.get(ctx, key)
 		missing := errors.Is(err, ErrNotFound)
-		// Put replaces what cannot be read, too: its revision is known.
+		// Put also replaces an unreadable record, since its revision is known.
 		if err != nil && !(create && (missing || errors.Is(err, ErrUnreadable))) {
 			return 0, false, err
 		}
@@ -176,7 +170,7 @@ func (c *Collection[T]) readModifyWrite(ctx context.Context, key string, create 
 			}
 		}
 		if err := change(&r.Value); err != nil {
-			return 0, false, err // the caller's own
+			return 0, false, err
 		}
 		var value any = r.Value
 		if after, invalid := encodeData(value); err == nil && invalid == nil {
@@ -198,39 +192,39 @@ func (c *Collection[T]) readModifyWrite(ctx context.Context, key string, create 
 			return 0, false, err
 		}
 	}
-	return 0, false, fmt.Errorf("%w (%d times; does it have two writers?)", lost, modifyTries)
+	return 0, false, fmt.Errorf("%w (after %d attempts; the record may have two writers)", lost, modifyTries)
 }
 
-// OpCreate is Create as part of a Commit.
+// OpCreate returns the Commit operation equivalent to Create.
 func (c *Collection[T]) OpCreate(key string, value T, opts ...WriteOption) Op {
 	return c.put("create", key, 0, value, opts)
 }
 
-// OpUpdate is Update as part of a Commit. rev can be AnyRevision.
+// OpUpdate returns the Commit operation equivalent to Update. rev may be AnyRevision.
 func (c *Collection[T]) OpUpdate(key string, rev int64, value T, opts ...WriteOption) Op {
 	op := c.put("update", key, rev, value, opts)
 	if rev == 0 && op.err == nil {
-		op.err = fmt.Errorf("revision 0: a record that does not exist cannot be updated: %w", ErrInvalid)
+		op.err = fmt.Errorf("revision 0: cannot update a record that does not exist: %w", ErrInvalid)
 	}
 	return op
 }
 
-// OpDelete is Delete as part of a Commit.
+// OpDelete returns the Commit operation equivalent to Delete.
 func (c *Collection[T]) OpDelete(key string, rev int64, opts ...WriteOption) Op {
 	op := c.op("delete", key, rev).with(collectOptions(opts))
 	if rev == 0 && op.err == nil {
-		op.err = fmt.Errorf("revision 0: a record that does not exist cannot be deleted: %w", ErrInvalid)
+		op.err = fmt.Errorf("revision 0: cannot delete a record that does not exist: %w", ErrInvalid)
 	}
 	op.act, op.acts = clientv3.OpDelete(op.key), true
 	return op
 }
 
-// OpCheck writes nothing; the Commit is refused unless the record is at revision
-// rev, or exists (AnyRevision), or does not exist (0).
+// OpCheck returns an operation that writes nothing and fails the Commit unless the record is at revision rev.
+// AnyRevision requires that the record exists, and 0 that it does not.
 func (c *Collection[T]) OpCheck(key string, rev int64) Op { return c.op("check", key, rev) }
 
-// OpCheckAll writes nothing; the Commit is refused with ErrConflict if any record of
-// the collection was written after revision rev. Those removed since do not count.
+// OpCheckAll returns an operation that writes nothing and fails the Commit with ErrConflict if any record in the
+// collection was written after revision rev. Records deleted since then are ignored.
 func (c *Collection[T]) OpCheckAll(rev int64) Op {
 	return Op{key: c.prefix, verb: "check all of", rev: rev, all: true}
 }
@@ -238,7 +232,7 @@ func (c *Collection[T]) OpCheckAll(rev int64) Op {
 func (c *Collection[T]) op(verb, key string, rev int64) Op {
 	op := Op{key: c.prefix + key, verb: verb, rev: rev, err: ValidateKey(key)}
 	if op.err != nil {
-		op.key = c.prefix // the key itself is quoted, and cut, in the error
+		op.key = c.prefix // the error already quotes the truncated key
 	} else if rev < AnyRevision {
 		op.err = fmt.Errorf("revision %d: %w", rev, ErrInvalid)
 	}
@@ -266,35 +260,34 @@ func (c *Collection[T]) put(verb, key string, rev int64, value any, opts []Write
 	return op
 }
 
-// Bounds of what is stored.
+// Storage limits.
 const (
-	// MaxKeyBytes bounds a record's key, without the collection's prefix.
+	// MaxKeyBytes is the maximum length of a key, excluding the collection's prefix.
 	MaxKeyBytes = 256
-	// MaxValueBytes bounds one value as JSON: 1 MiB.
+	// MaxValueBytes is the maximum size of a value as JSON: 1 MiB.
 	MaxValueBytes = 1 << 20
-	// MaxTxnOps bounds the operations of one Commit.
+	// MaxTxnOps is the maximum number of operations in a Commit.
 	MaxTxnOps = 100
-	// MaxTxnBytes bounds the values of one Commit together: 4 MiB.
+	// MaxTxnBytes is the maximum total size of the values in a Commit: 4 MiB.
 	MaxTxnBytes = 4 << 20
 )
 
 // root is the prefix of everything that Piccolo stores in etcd.
 const root = "/piccolo/"
 
-// ValidateKey tells whether key can name a record: one or more segments joined
-// by "/", each of letters, digits and ". _ : @ + -", none of them "." or "..",
-// MaxKeyBytes at most. So a key can neither leave its collection nor collide
-// with another one.
+// ValidateKey returns an error unless key is a valid record key: one or more segments joined by "/", at most
+// MaxKeyBytes in total. A segment consists of letters, digits and ". _ : @ + -", and must not be "." or "..". A valid
+// key can neither escape its collection nor collide with another key.
 func ValidateKey(key string) error {
 	if key == "" {
 		return fmt.Errorf("key is empty: %w", ErrInvalid)
 	}
 	if len(key) > MaxKeyBytes {
-		return fmt.Errorf("key %.32q… has %d bytes, at most %d: %w", key, len(key), MaxKeyBytes, ErrInvalid)
+		return fmt.Errorf("key %.32q… is %d bytes long, the limit is %d: %w", key, len(key), MaxKeyBytes, ErrInvalid)
 	}
 	for segment := range strings.SplitSeq(key, "/") {
 		if segment == "" || segment == "." || segment == ".." {
-			return fmt.Errorf("key %q has the segment %q: %w", key, segment, ErrInvalid)
+			return fmt.Errorf("key %q contains the segment %q: %w", key, segment, ErrInvalid)
 		}
 		if i := strings.IndexFunc(segment, notInKey); i >= 0 {
 			return fmt.Errorf("key %q: only letters, digits and . _ : @ + - are allowed in a segment: %w", key, ErrInvalid)

@@ -10,29 +10,27 @@ import (
 )
 
 const (
-	// keepRevisions stay readable behind the newest one, for followers that were
-	// away for a moment; who was away longer lists again. Each snapshot and each backup
-	// has them, too.
+	// keepRevisions is how many revisions of history are kept for briefly disconnected followers. A follower that is
+	// further behind lists again. Snapshots and backups include this history.
 	keepRevisions = 100
-	// crowdedRevisions is the same when the database is more than half full. When it
-	// is full, none stay: history must not be what writes are refused for.
+	// crowdedRevisions replaces keepRevisions when the database is more than half full. A full database keeps no
+	// history, so that history never causes writes to be rejected.
 	crowdedRevisions = 25
 )
 
-// etcd's own compaction runs every few minutes and writes each time that anything
-// has changed. Here a compaction is due when history is twice as long as what is
-// kept, so its cost is spread over a hundred writes, and no clock is involved.
+// etcd's auto compaction runs every few minutes and writes whenever anything has changed. This package instead compacts
+// when history reaches twice the retained length, which spreads the cost over 100 writes and needs no timer.
 
-// compactIfDue is called after each write, with its revision. It asks etcd
-// nothing: after a failure etcd's locks may never be released.
+// compactIfDue is called with the revision of each write. It does not call etcd, whose locks may never be released
+// after a failure.
 func (m *Member) compactIfDue(rev int64) {
 	if rev-m.compacted.Load() >= 2*crowdedRevisions {
 		wake(m.compact)
 	}
 }
 
-// A commit that has found nothing freed is followed by another one after countFirst, then after twice as long each time,
-// up to countLast: the database is full of what is wanted, or somebody was still reading what is not.
+// countFirst and countLast bound the exponential backoff after a commit that freed no space. That happens when the
+// database is full of live data, or when a reader still holds the compacted pages.
 const (
 	countFirst = time.Second
 	countLast  = time.Minute
@@ -48,7 +46,7 @@ func (m *Member) compactLoop(ctx context.Context) {
 		}
 		did, err := call(ctx, m, m.compactHistory)
 		if err != nil && ctx.Err() == nil {
-			m.opts.Logger.Warn("cannot compact the store's history; a later write tries again", "err", err)
+			m.opts.Logger.Warn("cannot compact the store's history; will retry after a later write", "err", err)
 		}
 		if did.compacted {
 			pause, next = countFirst, time.Time{}
@@ -59,10 +57,10 @@ func (m *Member) compactLoop(ctx context.Context) {
 	}
 }
 
-// compaction is what compactHistory has done, and whether the database is full.
+// compaction is the result of compactHistory.
 type compaction struct{ compacted, full bool }
 
-// compactHistory lets go what history need not have.
+// compactHistory discards history that is no longer needed.
 func (m *Member) compactHistory(ctx context.Context, c *clientv3.Client) (did compaction, err error) {
 	kv, used, keep := m.etcd.Server.KV(), m.etcd.Server.Backend().SizeInUse(), int64(keepRevisions)
 	switch {
@@ -75,27 +73,26 @@ func (m *Member) compactHistory(ctx context.Context, c *clientv3.Client) (did co
 	m.compacted.Store(first)
 	if rev > first && rev-first >= 2*keep {
 		var opts []clientv3.CompactOption
-		if did.full { // what it frees is counted next
+		if did.full { // countFreed runs next and must see the freed pages
 			opts = append(opts, clientv3.WithCompactPhysical())
 		}
 		_, err = c.Compact(ctx, rev-keep, opts...)
 		did.compacted = err == nil
 	}
-	if errors.Is(err, rpctypes.ErrCompacted) { // by another member
+	if errors.Is(err, rpctypes.ErrCompacted) { // another member compacted first
 		err = nil
 	}
 	return did, err
 }
 
-// countFreed has the space counted that a compaction has freed. etcd counts it with
-// the commit that follows, and makes none while nothing is written. The pause
-// bounds what refused writes cost the disk: no more than accepted ones would. It
-// reports whether there was any.
+// countFreed forces a commit and reports whether it freed space. etcd accounts for compacted pages only at the next
+// commit, and does not commit while idle. The initial delay ensures that rejected writes cause no more disk writes than
+// accepted ones would.
 func (m *Member) countFreed(ctx context.Context) (freed bool) {
 	if sleep(ctx, batchInterval) != nil {
 		return false
 	}
-	freed, _ = call(ctx, m, func(context.Context, *clientv3.Client) (bool, error) { // the next refused write asks again
+	freed, _ = call(ctx, m, func(context.Context, *clientv3.Client) (bool, error) { // the next rejected write retries
 		m.tables.RLock()
 		defer m.tables.RUnlock()
 		if m.closed || m.stopping() {

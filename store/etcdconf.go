@@ -24,44 +24,41 @@ import (
 )
 
 const (
-	// walSegmentBytes: etcd sets aside two segments on disk; its own 64 MB are much for a card.
+	// walSegmentBytes replaces etcd's 64 MB, which is large for an SD card: etcd preallocates two segments.
 	walSegmentBytes = 8 << 20
-	// mmapBytes: bbolt grows its file to the size of the first mapping and etcd
-	// reads the whole file into memory at start. With etcd's 10 GB the file gets
-	// 16 MB at once and a restarted member holds them all.
+	// mmapBytes is bbolt's initial mapping size. bbolt grows its file based on it, and etcd reads the whole file into
+	// memory at startup. With etcd's 10 GB the file starts at 16 MB, all of which a restarted member holds in memory.
 	mmapBytes = 256 << 10
-	// snapshotEntries: after so many raft entries the log is cut; what is older
-	// need not be replayed at start nor kept in memory. A start reads all that is left
-	// at once, and an entry may have megabytes.
+	// snapshotEntries is the number of Raft entries after which the log is truncated. Startup loads all remaining
+	// entries into memory at once, and an entry can be several megabytes.
 	snapshotEntries = 250
-	// catchUpEntries stay in memory for a member that was away for a moment.
+	// catchUpEntries is the number of entries kept in memory for a briefly disconnected member.
 	catchUpEntries = 200
-	// batchInterval: raft's log is on disk before a write is acknowledged; the
-	// database only repeats it and may collect for a while. After a crash it is
-	// caught up from the log. One commit per burst instead of ten per second.
+	// batchInterval is how often the database commits: once per burst instead of ten times per second. This is safe
+	// because the Raft log is synced before a write is acknowledged and is replayed after a crash.
 	batchInterval = 2 * time.Second
-	// electionTicks is etcd's minimum for a calm cluster.
+	// electionTicks is etcd's minimum for a stable cluster.
 	electionTicks = 5
-	// probeInterval: etcd asks each other member every 4 s for its clock and the
-	// round trip, only to log and count them, and makes a TLS connection each time.
+	// probeInterval replaces etcd's 4 s. Each probe opens a TLS connection to every peer, only to log and count clock
+	// drift and round-trip time.
 	probeInterval = time.Hour
 )
 
-// etcdProbeInterval is etcd's own variable, which it has no option for.
+// etcdProbeInterval is an unexported etcd variable that has no configuration option.
 //
 //go:linkname etcdProbeInterval go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp.proberInterval
 var etcdProbeInterval time.Duration
 
-// tuneEtcd sets the things that etcd keeps in package variables. They must not
-// change while a member runs, so it is done once for the process.
+// tuneEtcd sets etcd's package-level variables. It runs once per process because they must not change while a member is
+// running.
 var tuneEtcd = sync.OnceFunc(func() {
 	wal.SegmentSizeBytes = walSegmentBytes
 	backend.InitialMmapSize = mmapBytes
 	etcdProbeInterval = probeInterval
 })
 
-// etcdConfig expects valid options. joins are all members of the cluster that an
-// empty directory joins, by name; nil: it founds one, or is not empty.
+// etcdConfig expects valid options. joins maps the names of all members of the cluster to join to their addresses. It
+// is nil if the member creates a new cluster or already has data.
 func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Config {
 	c := embed.NewConfig()
 	c.Name = o.Name
@@ -72,8 +69,8 @@ func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Confi
 	c.ListenClientUrls, c.AdvertiseClientUrls = nil, nil // clients are in this process
 	c.InitialClusterToken = "piccolo"
 	if len(o.InitialCluster) == 1 {
-		// etcd makes the cluster's id of this and the address: a cluster that is
-		// founded again in the same place must not be taken for the old one.
+		// etcd derives the cluster ID from the token and the address. A cluster recreated at the same address must get
+		// a different ID.
 		c.InitialClusterToken = rand.Text()
 	}
 	members := o.InitialCluster
@@ -82,7 +79,7 @@ func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Confi
 	}
 	c.InitialCluster = initialCluster(o, members)
 	c.MaxLearners = maxLearners
-	c.PreVote = true // a member that comes back does not unseat a leader that all others hear
+	c.PreVote = true // a returning member must not depose a healthy leader
 	if !o.PeerTLS.empty() {
 		c.PeerTLSInfo = o.PeerTLS.info(lg)
 		c.TlsMinVersion = string(tlsutil.TLSVersion13)
@@ -94,7 +91,7 @@ func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Confi
 	c.SnapshotCatchUpEntries = catchUpEntries
 	c.MaxSnapFiles, c.MaxWalFiles = 2, 2
 	c.BackendBatchInterval = batchInterval
-	c.MaxTxnOps = 2*(MaxTxnOps+MaxExtraOps) + 1 // conditions count too: two for an operation, and the leader's record
+	c.MaxTxnOps = 2*(MaxTxnOps+MaxExtraOps) + 1 // conditions count too: two per operation, plus the leader record
 	c.MaxRequestBytes = MaxTxnBytes + MaxTxnBytes/2
 	c.AutoCompactionRetention = "0" // see compact.go
 	c.WarningApplyDuration = time.Second
@@ -111,11 +108,9 @@ func initialCluster(o Options, members map[string]string) string {
 	return strings.Join(pairs, ",")
 }
 
-// info is how etcd is told to verify. Whoever listens demands a certificate of
-// the CA and looks for AllowedHostnames in it; whoever dials looks for ServerName
-// in the other's, instead of for the address. etcd's own check of the address that
-// a client dials from would ask the network's name server for every name in the
-// certificate: it is left out.
+// info returns etcd's TLS configuration. The server requires a client certificate from the CA that contains
+// AllowedHostnames. The client verifies ServerName instead of the address. etcd's check of the client's source address
+// is disabled because it would send a DNS query for every name in the certificate.
 func (t PeerTLS) info(lg *zap.Logger) transport.TLSInfo {
 	return transport.TLSInfo{
 		CertFile:            t.CertFile,
@@ -130,20 +125,19 @@ func (t PeerTLS) info(lg *zap.Logger) transport.TLSInfo {
 	}
 }
 
-// slogCore hands etcd's log entries from warn upwards to slog. (The libraries
-// that join zap and slog all go the other way.)
+// slogCore forwards etcd's warnings and errors to slog. (Existing zap and slog adapters convert the other way.)
 type slogCore struct {
 	zapcore.LevelEnabler
 	log    *slog.Logger
-	quiet  func() bool // the member is stopping: what breaks now was meant to break
+	quiet  func() bool // reports whether the member is stopping, when errors are expected
 	fields []zapcore.Field
 }
 
-// knownWarnings are about what this room does on purpose, or does not use.
+// knownWarnings are suppressed because they concern deliberate settings or unused features.
 var knownWarnings = map[string]bool{
 	"Running http and grpc server on single port. This is not recommended for production.": true, // there is no client port
-	"simple token is not cryptographically signed":                                         true, // etcd's users are not used
-	// Until the first commit of the database (batchInterval) it lacks what these look for; they look again.
+	"simple token is not cryptographically signed":                                         true, // etcd's authentication is not used
+	// These checks fail until the first database commit (batchInterval), and etcd retries them.
 	"Failed to detect schema version":  true,
 	"failed to update storage version": true,
 	"Failed to detect storage schema version. Please wait till wal snapshot before upgrading cluster.": true,
@@ -188,8 +182,7 @@ func (c slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 // Sync implements zapcore.Core.
 func (c slogCore) Sync() error { return nil }
 
-// deathHook turns what etcd means to be the end of the process (zap's Fatal and
-// Panic) into the end of the goroutine that met it, and reports the reason once.
+// deathHook makes zap's Fatal and Panic report the error and end the calling goroutine instead of the process.
 type deathHook struct{ report func(error) }
 
 // OnWrite implements zapcore.CheckWriteHook.
@@ -204,7 +197,7 @@ func (h deathHook) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 	runtime.Goexit()
 }
 
-// etcdDeath is a last word of etcd and its cause.
+// etcdDeath is a fatal etcd log message and its cause.
 type etcdDeath struct {
 	message string
 	cause   error
@@ -213,14 +206,14 @@ type etcdDeath struct {
 func (e etcdDeath) Error() string { return e.message + ": " + e.cause.Error() }
 func (e etcdDeath) Unwrap() error { return e.cause }
 
-// While a peer is away etcd says so every few seconds, for as long as it takes:
-// of the same warning only so many are kept in each span.
+// etcd warns every few seconds while a peer is unreachable. At most sameWarnings identical warnings are logged per
+// sameWarningsSpan.
 const (
 	sameWarnings     = 10
 	sameWarningsSpan = 10 * time.Minute
 )
 
-// newZap is etcd's logger: warnings to log until quiet, deaths to report.
+// newZap returns a logger for etcd. It sends warnings to log unless quiet returns true, and fatal errors to report.
 func newZap(log *slog.Logger, quiet func() bool, report func(error)) *zap.Logger {
 	hook := deathHook{report}
 	core := zapcore.NewSamplerWithOptions(slogCore{LevelEnabler: zapcore.WarnLevel, log: log, quiet: quiet}, sameWarningsSpan, sameWarnings, 0)

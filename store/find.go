@@ -21,22 +21,20 @@ import (
 )
 
 const (
-	// findTimeout bounds the handshake with one address. Whoever is on the same
-	// network answers in a fraction of it.
+	// findTimeout limits the handshake with one address. A host on the same network responds much sooner.
 	findTimeout = 2 * time.Second
-	// maxAddresses bounds how many addresses are tried for one member.
+	// maxAddresses limits how many addresses are tried for one member.
 	maxAddresses = 8
 )
 
-// addressOverrides are the addresses at which other members have proven to be while the
-// membership names others. raft's messages go there. They are never written down:
-// only the membership is for good.
+// addressOverrides holds verified member addresses that differ from those in the membership. Raft messages are sent to
+// them. They are never persisted.
 type addressOverrides struct {
 	mu    sync.Mutex
 	at    map[types.ID]string // "IP:port"
-	told  uint64              // the newest entry that was applied when the transport was told
-	first chan struct{}       // there is one; capacity 1
-	// attempts are the last ones to connect to members that Find has found.
+	told  uint64              // applied index when the transport was last updated
+	first chan struct{}       // signaled when an override is added; capacity 1
+	// attempts holds the latest connection attempt for each member that Find located.
 	attempts map[types.ID]attempt
 }
 
@@ -50,8 +48,8 @@ func (s *addressOverrides) of(id types.ID) string {
 	return s.at[id]
 }
 
-// nowhere is what stands for the address of a member that cannot be at it: one for
-// each name, with the same port, in the range that routers throw away (RFC 6666).
+// nowhere returns the placeholder address of a displaced member. It is derived from name, keeps the port, and is in the
+// discard-only prefix (RFC 6666).
 func nowhere(address, name string) string {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -64,11 +62,11 @@ func nowhere(address, name string) string {
 	return net.JoinHostPort(netip.AddrFrom16(ip).String(), port)
 }
 
-// Displaced reports whether the membership names no address for p (Displace).
+// Displaced reports whether p has a placeholder address in the membership (see Displace).
 func (p Peer) Displaced() bool { return p.Address == nowhere(p.Address, p.Name) }
 
-// Unreached lists the members, by name, with which this one has no connection now
-// in one direction at least. It asks nobody. Leader and Health are not given.
+// Unreached returns the members to which this member has no connection in at least one direction, sorted by name. It
+// does not contact other members. Leader and Health are not set.
 func (m *Member) Unreached(ctx context.Context) ([]Peer, error) {
 	out, err := call(ctx, m, func(context.Context, *clientv3.Client) (out []Peer, _ error) {
 		for _, p := range m.others() {
@@ -79,12 +77,12 @@ func (m *Member) Unreached(ctx context.Context) ([]Peer, error) {
 		return out, nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("list the store's members that are not reached: %w", err)
+		return nil, fmt.Errorf("list unreachable store members: %w", err)
 	}
 	return out, nil
 }
 
-// others are all members but this one, by name. It takes a lock of etcd's.
+// others returns all other members, sorted by name. It takes an etcd lock.
 func (m *Member) others() []*membership.Member {
 	self := m.etcd.Server.MemberID()
 	all := slices.DeleteFunc(m.etcd.Server.Cluster().Members(), func(p *membership.Member) bool { return p.ID == self })
@@ -92,14 +90,12 @@ func (m *Member) others() []*membership.Member {
 	return all
 }
 
-// Find looks for a member where the membership says that it is and at the
-// addresses given, "IP:port", of which eight are tried at most, and has raft reach
-// it where it proves to be: whoever is there must show the certificate of a master
-// of this cluster that bears the member's own name. Where that comes from does not
-// matter, so a rumour is good enough. It needs no quorum, and holds until this
-// member stops or the membership is changed (Move), which somebody should see to.
+// Find probes a member's address in the membership and the given addresses ("IP:port"), at most eight in total, and
+// routes Raft traffic to the one where the member responds. The peer must present a master certificate of this cluster
+// with the member's name, so the addresses may come from an untrusted source. Find needs no quorum. The override lasts
+// until this member stops or the membership is updated, which the caller should arrange (see Move).
 //
-// It returns the address, or ErrNotFound.
+// Find returns the address, or ErrNotFound.
 func (m *Member) Find(ctx context.Context, name string, addresses ...string) (string, error) {
 	at, err := m.find(ctx, name, addresses)
 	if err != nil {
@@ -115,7 +111,7 @@ func (m *Member) find(ctx context.Context, name string, addresses []string) (str
 	}
 	i := slices.IndexFunc(all, func(p *membership.Member) bool { return p.Name == name })
 	if i < 0 {
-		return "", fmt.Errorf("it is no other member: %w", ErrNotFound)
+		return "", fmt.Errorf("no other member has this name: %w", ErrNotFound)
 	}
 	p := all[i]
 	at, err := m.search(ctx, name, m.candidates(addressOf(p), addresses))
@@ -126,8 +122,7 @@ func (m *Member) find(ctx context.Context, name string, addresses []string) (str
 	return at, nil
 }
 
-// candidates begins with the address that the membership names. This member's own
-// is none.
+// candidates returns the addresses to probe, starting with known and excluding this member's own.
 func (m *Member) candidates(known string, rumoured []string) []string {
 	out := []string{known}
 	for _, a := range rumoured {
@@ -138,7 +133,7 @@ func (m *Member) candidates(known string, rumoured []string) []string {
 	return out
 }
 
-// search asks all at once who they are. The first one that is the member ends it.
+// search probes all addresses concurrently and returns the first at which the member is identified.
 func (m *Member) search(ctx context.Context, name string, addresses []string) (at string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
@@ -160,8 +155,8 @@ func (m *Member) search(ctx context.Context, name string, addresses []string) (a
 	return "", err
 }
 
-// identify returns nil if the member is at address. Without PeerTLS, which is for
-// loopback addresses only, nobody can prove anything, and an answer must do.
+// identify returns nil if the named member is at address. Without PeerTLS (loopback only), identity cannot be verified
+// and any listener is accepted.
 func (m *Member) identify(ctx context.Context, name, address string) error {
 	if m.opts.PeerTLS.empty() {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
@@ -175,7 +170,7 @@ func (m *Member) identify(ctx context.Context, name, address string) error {
 		return fmt.Errorf("option PeerTLS: %w", err)
 	}
 	var leaf *x509.Certificate
-	conf.VerifyConnection = func(s tls.ConnectionState) error { // after the chain and PeerName
+	conf.VerifyConnection = func(s tls.ConnectionState) error { // runs after the chain and PeerName are verified
 		leaf = s.PeerCertificates[0]
 		return nil
 	}
@@ -185,13 +180,13 @@ func (m *Member) identify(ctx context.Context, name, address string) error {
 	}
 	defer conn.Close()
 	if err := leaf.VerifyHostname(m.opts.PeerTLS.nameOf(name)); err != nil {
-		return fmt.Errorf("another master is there: %w", err)
+		return fmt.Errorf("address belongs to a different master: %w", err)
 	}
 	return nil
 }
 
-// overrideAddress has raft reach a member at an address from now on; again, if it is not
-// reached at the moment and the last attempt has had its time.
+// overrideAddress routes Raft traffic for p to at. If the address is unchanged, it reconnects only when p is
+// unreachable and the previous attempt has timed out.
 func (m *Member) overrideAddress(p *membership.Member, at string) {
 	s, known := m.seen, addressOf(p)
 	s.mu.Lock()
@@ -201,7 +196,7 @@ func (m *Member) overrideAddress(p *membership.Member, at string) {
 	} else {
 		s.at[p.ID] = at
 	}
-	if at != before && (at != known || before != "") { // it has moved
+	if at != before && (at != known || before != "") { // the member has moved
 		s.attempts[p.ID] = attempt{}.next(m.deafPatience())
 		m.reconnect(p.ID, at)
 	} else if last := s.attempts[p.ID]; m.transport.ActiveSince(p.ID).IsZero() && !last.pending() {
@@ -210,14 +205,13 @@ func (m *Member) overrideAddress(p *membership.Member, at string) {
 	}
 	s.mu.Unlock()
 	if before != at && at != known {
-		m.opts.Logger.Info("a member of the store is not where its membership says", "member", p.Name, "membership", known, "reached at", at)
+		m.opts.Logger.Info("store member found at an address that differs from the membership", "member", p.Name, "membership", known, "reached at", at)
 		wake(s.first)
 	}
 }
 
-// saveOverrides tells the transport again what etcd makes it forget: whatever of
-// raft's log or of a snapshot names a member brings the membership's address back.
-// It rests while every member is where the membership says.
+// saveOverrides reapplies the overrides to the transport, because any log entry or snapshot that names a member resets
+// its address. It is idle while there are no overrides.
 func (m *Member) saveOverrides() {
 	for {
 		select {
@@ -238,8 +232,7 @@ func (m *Member) saveOverrides() {
 	}
 }
 
-// shareOverrides reports whether there is one still. Nothing is forgotten as long
-// as nothing is applied.
+// shareOverrides reapplies the overrides if an entry was applied since the last call, and reports whether any remain.
 func (m *Member) shareOverrides() bool {
 	applied := m.etcd.Server.AppliedIndex()
 	others := m.others()
@@ -262,8 +255,7 @@ func (m *Member) shareOverrides() bool {
 	return len(left) > 0
 }
 
-// found is where a member has proven to be, if the membership names another
-// address.
+// found returns p's verified address if it differs from the one in the membership, and "" otherwise.
 func (m *Member) found(p *membership.Member) string {
 	at, known := m.seen.of(p.ID), addressOf(p)
 	if at == known {

@@ -19,64 +19,59 @@ const (
 	followMaxPause   = 2 * time.Second
 )
 
-// Batch is what has changed in a collection at once. A record is in it once, as
-// it is at Revision. One without changes says that there are none up to there: see
-// Collection.TellProgress.
+// Batch is a set of changes to a collection. Each record appears at most once, in its state at Revision. An empty Batch
+// means that nothing changed up to Revision; see Collection.TellProgress.
 type Batch[T any] struct {
-	// Reset: Puts (and Unreadable) are all there is; forget what was before.
+	// Reset means that Puts and Unreadable are the complete contents and replace all earlier state.
 	Reset bool
-	// Puts are new or changed records; of a Reset, in the order of their keys.
+	// Puts are new or changed records. With Reset, they are in key order.
 	Puts []Record[T]
 	// Deletes are the keys of removed records.
 	Deletes []string
-	// Unreadable are records that are there and cannot be read. One damaged
-	// record does not hide the others.
+	// Unreadable lists records that exist but cannot be decoded, so that one damaged record does not hide the rest.
 	Unreadable []Unreadable
-	// Revision of the store that this brings the follower to. It only grows.
+	// Revision is the store revision that the follower has reached. It never decreases.
 	Revision int64
 }
 
-// Unreadable is a record that cannot be read, and why (wraps ErrUnreadable).
+// Unreadable identifies a record that cannot be decoded. Err wraps ErrUnreadable.
 type Unreadable struct {
 	Key string
 	Err error
 }
 
-// Follow calls fn with everything in the collection (Reset), then with every
-// change, in order, none missed. Where history has been compacted meanwhile, and
-// only there, it begins again with a Reset. fn runs in the caller's goroutine and
-// should be quick: changes wait in memory meanwhile. A member that cannot reach the
-// others shows what it knew last, and catches up when it can. Follow returns fn's
-// error, nil when ctx ends, and ErrClosed when the member stops; over everything
-// else it tries again with pauses up to two seconds.
+// Follow calls fn with the whole collection (Reset) and then with every change, in order. It sends another Reset only
+// if the history it needs has been compacted. fn runs in the caller's goroutine and should be fast, because changes are
+// buffered in memory meanwhile. A partitioned member delivers its last known state and catches up later.
+//
+// Follow returns fn's error, nil when ctx is done, or ErrClosed when the member stops. It retries after any other
+// error, with a backoff of up to two seconds.
 func (c *Collection[T]) Follow(ctx context.Context, fn func(Batch[T]) error) error {
 	f := follower[T]{c: c, fn: fn, watch: c.watch}
 	return f.run(ctx)
 }
 
-// watch delivers the changes of the collection from revision rev on.
+// watch delivers the collection's changes starting at revision rev.
 func (c *Collection[T]) watch(ctx context.Context, rev int64) clientv3.WatchChan {
 	return c.m.client.Watch(c.stream(ctx), c.prefix, clientv3.WithPrefix(), clientv3.WithRev(rev))
 }
 
-// stream gives the collection's watches a stream of their own. etcd's client and server wait for
-// each other for ever where about twenty watches of one stream end at once: within a process
-// nothing lies between the two that could hold a message.
+// stream gives the collection's watches their own gRPC stream. etcd's in-process client and server have no buffer
+// between them and deadlock when about 20 watches on one stream end at once.
 func (c *Collection[T]) stream(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "collection", c.prefix)
 }
 
-// TellProgress makes every Follow of the collection on this member hand over soon how far it has
-// come, as a Batch of nothing but its Revision where nothing has changed: only so a follower can
-// know that there is nothing that it has not seen. The question is lost while one of them is only
-// beginning, or lags behind: who waits for the answer asks again after a while. Nobody else is
-// asked, nothing is written.
+// TellProgress asks every Follow of the collection on this member to deliver its current revision, as an empty Batch if
+// nothing has changed. This is the only way for a follower to learn that it is up to date. The request is dropped while
+// any of the followers is starting or lagging, so a caller that waits for the result must repeat it. TellProgress
+// neither contacts other members nor writes.
 func (c *Collection[T]) TellProgress(ctx context.Context) error {
 	_, err := call(ctx, c.m, func(ctx context.Context, client *clientv3.Client) (struct{}, error) {
 		return struct{}{}, client.RequestProgress(c.stream(ctx))
 	})
 	if err != nil {
-		return fmt.Errorf("ask the followers of %s for their progress: %w", c.prefix, err)
+		return fmt.Errorf("request watch progress for %s: %w", c.prefix, err)
 	}
 	return nil
 }
@@ -85,11 +80,11 @@ type follower[T any] struct {
 	c     *Collection[T]
 	fn    func(Batch[T]) error
 	watch func(context.Context, int64) clientv3.WatchChan
-	next  int64 // the first revision that fn has not seen; 0: list first
-	moved bool  // fn was called since the last pause
+	next  int64 // first revision not yet delivered to fn; 0 means list first
+	moved bool  // fn was called since the last backoff
 }
 
-// fnError marks an error of the caller's function.
+// fnError wraps an error returned by the caller's function.
 type fnError struct{ error }
 
 func (f *follower[T]) run(parent context.Context) error {
@@ -114,12 +109,12 @@ func (f *follower[T]) run(parent context.Context) error {
 			pauses.Reset()
 		}
 		f.moved = false
-		f.c.m.opts.Logger.Warn("following the store was interrupted; trying again", "prefix", f.c.prefix, "err", err)
+		f.c.m.opts.Logger.Warn("store watch interrupted; retrying", "prefix", f.c.prefix, "err", err)
 		_ = sleep(ctx, pauses.NextBackOff())
 	}
 }
 
-// session lists if it must, and watches until the watch breaks.
+// session lists the collection if necessary, then watches it until the watch fails.
 func (f *follower[T]) session(ctx context.Context) error {
 	for {
 		if f.next == 0 {
@@ -138,9 +133,8 @@ func (f *follower[T]) session(ctx context.Context) error {
 func (f *follower[T]) list(ctx context.Context) error {
 	records, unreadable, rev, err := f.c.list(ctx, false)
 	if errors.Is(err, ErrNoQuorum) {
-		// What was true when this member last heard the others is better than
-		// nothing, and the watch goes on from there. But a new member that has heard
-		// of nothing yet must not say that there is nothing.
+		// Fall back to the local copy and watch from there. Skip this on a new member that has not replicated anything
+		// yet, which would wrongly report an empty collection.
 		if r, u, known, staleErr := f.c.list(ctx, true); staleErr == nil && known > 1 {
 			records, unreadable, rev, err = r, u, known, nil
 		}
@@ -154,8 +148,7 @@ func (f *follower[T]) list(ctx context.Context) error {
 func (f *follower[T]) changes(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// From a revision on that is there already: etcd tells no progress to anybody
-	// while one of the watches waits for a revision to come.
+	// Start at an existing revision: etcd sends no progress notifications while any watch waits for a future one.
 	for resp := range f.watch(ctx, max(1, f.next-1)) {
 		if err := resp.Err(); err != nil {
 			return err
@@ -166,10 +159,10 @@ func (f *follower[T]) changes(ctx context.Context) error {
 			}
 		}
 	}
-	return errors.New("the watch has ended")
+	return errors.New("watch closed")
 }
 
-// news is what fn has not seen, if there is any.
+// news returns the part of resp that fn has not seen, and whether there is any.
 func (f *follower[T]) news(resp clientv3.WatchResponse) (Batch[T], bool) {
 	if resp.IsProgressNotify() {
 		return Batch[T]{Revision: resp.Header.Revision}, resp.Header.Revision >= f.next
@@ -189,8 +182,7 @@ func (f *follower[T]) deliver(b Batch[T]) error {
 	return nil
 }
 
-// batch folds events, which come in the order of their revisions and never with
-// half a transaction, into the newest of each key.
+// batch reduces events to the latest one per key. Events arrive in revision order and never split a transaction.
 func (f *follower[T]) batch(events []*clientv3.Event) Batch[T] {
 	newest := make(map[string]int, len(events))
 	for i, e := range events {

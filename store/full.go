@@ -19,32 +19,30 @@ import (
 )
 
 const (
-	// fullRoot begins the key of the record of each member whose disk is full. No
-	// collection lies there: their keys go on after a slash.
+	// fullRoot is the key prefix of the records that mark a member's disk as full. It cannot collide with a collection,
+	// whose keys continue with a slash.
 	fullRoot = root + "full:"
 	fullKind = "full"
-	// roomLook lies between two looks at the disk: one system call, and a look at
-	// this member's own tables.
+	// roomLook is the interval between free space checks. Each costs one system call and one local read.
 	roomLook = time.Second
 )
 
-// fullRecord is what lies at fullRoot and a member's name.
+// fullRecord is the value stored at fullRoot plus a member's name.
 type fullRecord struct {
 	Label string `json:"label"`
 }
 
-// roomToWrite refuses a write, with ErrDiskFull, while this member's disk, or the
-// leader's, is so full that etcd could fail over it. It is a system call and a look
-// at this member's own tables, a few microseconds.
+// roomToWrite returns ErrDiskFull if this member's disk or the leader's is so full that etcd could fail. It costs one
+// system call and one local read, a few microseconds.
 func (m *Member) roomToWrite(ctx context.Context) error {
 	if err := roomBy(m.opts.FreeSpace, m.opts.Dir); err != nil {
-		return fmt.Errorf("on %s %w", m.opts.Label, err)
+		return fmt.Errorf("%s: %w", m.opts.Label, err)
 	}
 	if err := m.room.toWrite(m.opts.Dir, m.etcd.Server.Backend().Size()); err != nil {
 		return err
 	}
 	l := m.Leader()
-	if l.Name == "" { // nothing is written, and nobody knows of the leader's disk
+	if l.Name == "" { // without a leader nothing can be written, and there is no leader's disk to check
 		return nil
 	}
 	if !l.Self {
@@ -53,15 +51,14 @@ func (m *Member) roomToWrite(ctx context.Context) error {
 			return err
 		}
 		if full {
-			return fmt.Errorf("%s, which leads, has no space for a write on its disk, and no other master can lead in its place; writes are accepted again when there is space: %w", label, ErrDiskFull)
+			return fmt.Errorf("the leader %s is out of disk space and no other master can take over; writes resume when space is freed: %w", label, ErrDiskFull)
 		}
 	}
 	m.room.urgent.Store(0)
 	return nil
 }
 
-// isFull reports whether a member has said that its disk is full, as far as this
-// one knows, and what people call it.
+// isFull reports whether the local database marks the named member's disk as full, and returns the member's label.
 func (m *Member) isFull(ctx context.Context, name string) (full bool, label string, err error) {
 	key := fullRoot + name
 	r, err := m.readLocal(ctx, key, 0)
@@ -69,14 +66,14 @@ func (m *Member) isFull(ctx context.Context, name string) (full bool, label stri
 		return false, name, err
 	}
 	said, _, err := decodeRecord[fullRecord](m.opts.Sealer, key, fullKind, r.KVs[0].Value)
-	if err != nil { // that it is there says enough
+	if err != nil { // the record's existence is enough
 		return true, name, nil
 	}
 	return true, said.Label, nil
 }
 
-// watchRoom tells the others whether this member's disk is full, keeps it from
-// leading then, and sets space aside when there is some, until the member ends.
+// watchRoom runs until the member stops. It publishes whether this member's disk is full, transfers leadership while it
+// is, and reserves space when there is enough.
 func (m *Member) watchRoom() {
 	ctx := m.life
 	select {
@@ -89,7 +86,7 @@ func (m *Member) watchRoom() {
 	for kept := false; ; {
 		full := errors.Is(roomBy(m.opts.FreeSpace, m.opts.Dir), ErrDiskFull)
 		if err := m.writeFullRecord(ctx, full); err != nil && ctx.Err() == nil {
-			m.opts.Logger.Debug("the other members are not told yet about the space on this disk", "full", full, "error", err)
+			m.opts.Logger.Debug("cannot publish the disk space status yet", "full", full, "error", err)
 		}
 		switch {
 		case full:
@@ -106,7 +103,7 @@ func (m *Member) watchRoom() {
 	}
 }
 
-// writeFullRecord writes, or takes away, the record that this member's disk is full.
+// writeFullRecord creates or deletes the record that marks this member's disk as full.
 func (m *Member) writeFullRecord(ctx context.Context, full bool) error {
 	key := fullRoot + m.opts.Name
 	revision, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (int64, error) {
@@ -134,8 +131,7 @@ func (m *Member) writeFullRecord(ctx context.Context, full bool) error {
 	return err
 }
 
-// transferLeadership asks a voter that has space to lead in this one's place. raft may decline;
-// the next look asks again.
+// transferLeadership asks a voter with free space to take over. If Raft declines, the next check retries.
 func (m *Member) transferLeadership(ctx context.Context) {
 	v, _ := m.leads.get()
 	if !v.Self || m.alone.Load() {
@@ -161,13 +157,12 @@ func (m *Member) transferLeadership(ctx context.Context) {
 		}
 	}
 	if heir.Name != "" {
-		m.opts.Logger.Warn("the disk is full: another member is asked to lead", "member", heir.Name)
+		m.opts.Logger.Warn("disk is full; transferring leadership", "member", heir.Name)
 		m.node.TransferLeadership(ctx, v.id, uint64(r.ids[heir.Name]))
 	}
 }
 
-// keepRoom sets space aside if there is enough for that, and reports whether all
-// is done that can be.
+// keepRoom reserves disk space if enough is free. It returns false if it should be called again later.
 func (m *Member) keepRoom() bool {
 	m.tables.RLock()
 	defer m.tables.RUnlock()
@@ -180,47 +175,45 @@ func (m *Member) keepRoom() bool {
 		return false
 	}
 	if err = errors.Join(err, freeErr, keepSpares(m.opts.Dir)); err != nil {
-		m.opts.Logger.Warn("no disk space is set aside", "error", err)
+		m.opts.Logger.Warn("cannot reserve disk space", "error", err)
 	}
 	return true
 }
 
 const (
-	// writeReserveBytes must be free before a write is sent: etcd does not
-	// survive a disk that is full. It is two files of the log, so that what etcd
-	// does by itself still finds its place.
+	// writeReserveBytes must be free before a write is sent, because etcd does not survive a full disk. Two log
+	// segments leave space for etcd's own writes.
 	writeReserveBytes = 2 * walSegmentBytes
-	// headroomBytes are set aside behind the end of the database. What etcd writes
-	// by itself when the disk is full (leases that run out, a new term) goes there, and
-	// what was accepted just before.
+	// headroomBytes is preallocated past the end of the database. On a full disk it absorbs etcd's own writes (lease
+	// expiry, a new term) and writes that were accepted just before.
 	headroomBytes = 2 * MaxTxnBytes
-	// urgentBytes may be written while the disk is full, until there is space
-	// again: the headroom is for more than that.
+	// urgentBytes limits the total size of urgent writes while the disk is full, so that they do not use up the
+	// headroom.
 	urgentBytes = 1 << 20
-	// ballastBytes are given back when a start finds the disk full: even to clear a
-	// file that is there, a file system may need a block.
+	// ballastBytes is released when the disk is full at startup. A file system may need a free block even to clear an
+	// existing file.
 	ballastBytes = 1 << 20
 )
 
 func freeBytes(dir string) (uint64, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
-		return 0, explain(fmt.Errorf("ask for the free space of %s: %w", dir, err), ErrAccess)
+		return 0, explain(fmt.Errorf("check free space in %s: %w", dir, err), ErrAccess)
 	}
 	return s.Bavail * uint64(s.Bsize), nil
 }
 
-// room watches over the disk space of a running member. The zero value is ready.
+// room tracks the disk space of a running member. The zero value is ready to use.
 type room struct {
 	mu sync.Mutex
-	// reserved: the database can grow up to here without new space. Written under mu.
+	// reserved is the size to which the database can grow without allocating. It is written under mu.
 	reserved atomic.Int64
-	// urgent is how much was written although this disk, or the leader's, is full.
+	// urgent counts the bytes written while this disk or the leader's is full.
 	urgent atomic.Int64
 }
 
-// toWrite keeps the headroom behind the database, of which dbBytes is the size.
-// It is one system call for each half of the headroom that the database has grown.
+// toWrite maintains the headroom for a database of size dbBytes. It allocates only each time the database has grown by
+// half of the headroom.
 func (r *room) toWrite(dir string, dbBytes int64) error {
 	if dbBytes+headroomBytes/2 <= r.reserved.Load() {
 		return nil
@@ -237,14 +230,13 @@ func (r *room) toWrite(dir string, dbBytes int64) error {
 	return nil
 }
 
-// toWriteUrgently reports whether an urgent write of so many bytes may be done
-// although the disk is full.
+// toWriteUrgently reports whether an urgent write of this size is allowed on a full disk.
 func (r *room) toWriteUrgently(bytes int) bool {
 	return r.urgent.Add(int64(bytes)) <= urgentBytes
 }
 
-// Room returns ErrDiskFull, with the figures, while the disk on which a member's
-// directory lies is too full for a write. It is one system call.
+// Room returns an error that wraps ErrDiskFull and includes the free space if the disk that holds dir is too full for
+// writes. It makes one system call.
 func Room(dir string) error { return roomBy(freeBytes, dir) }
 
 func roomBy(ask func(string) (uint64, error), dir string) error {
@@ -253,14 +245,13 @@ func roomBy(ask func(string) (uint64, error), dir string) error {
 		return err
 	}
 	if free < writeReserveBytes {
-		return fmt.Errorf("%d KiB are free, writes are refused below %d KiB; they are accepted again when there is space: %w",
+		return fmt.Errorf("only %d KiB free, writes are rejected until at least %d KiB is free: %w",
 			free>>10, writeReserveBytes>>10, ErrDiskFull)
 	}
 	return nil
 }
 
-// prepare makes a good directory ready for etcd. On a disk that is full it gives
-// etcd what keepSpares has kept for that.
+// prepare readies a verified directory for etcd. On a full disk it releases the space that keepSpares reserved.
 func prepare(dir string, log *logState) error {
 	if err := log.mend(); err != nil {
 		return err
@@ -268,7 +259,7 @@ func prepare(dir string, log *logState) error {
 	if err := removeUsedSpares(walDir(dir)); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(dir + restoringSuffix); err != nil { // a Restore that was interrupted
+	if err := os.RemoveAll(dir + restoringSuffix); err != nil { // left by an interrupted Restore
 		return err
 	}
 	free, err := freeBytes(dir)
@@ -290,14 +281,13 @@ func prepare(dir string, log *logState) error {
 func sparePath(dir string) string   { return filepath.Join(dir, "spare.wal") }
 func ballastPath(dir string) string { return filepath.Join(dir, "ballast") }
 
-// keepSpares keeps what a start on a full disk needs. etcd has to make a second
-// log file when it starts. If it cannot, it goes on, and remembers the failure
-// until it needs the file, days later. So there is a spare one, and a ballast.
+// keepSpares creates the spare log file and the ballast that are needed to start on a full disk. etcd creates its next
+// log file at startup; if that fails, it continues and hits the error days later, when it needs the file.
 func keepSpares(dir string) error {
 	return errors.Join(keepFile(sparePath(dir), walSegmentBytes), keepFile(ballastPath(dir), ballastBytes))
 }
 
-// keepFile keeps a file of zeros, and nothing if there is not enough space for it.
+// keepFile preallocates a file of zeros, and removes it if there is not enough space.
 func keepFile(path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -310,9 +300,8 @@ func keepFile(path string, size int64) error {
 	return err
 }
 
-// removeUsedSpares removes files that were to be the log's next ones and were
-// begun: etcd would write a shorter head over a longer one, and take the
-// remainder for a record.
+// removeUsedSpares removes preallocated log files that were partly written. etcd would write a shorter header over a
+// longer one and parse the remainder as a record.
 func removeUsedSpares(dir string) error {
 	spares, err := filepath.Glob(filepath.Join(dir, "*.tmp"))
 	if err != nil {
@@ -335,7 +324,7 @@ func removeUsedSpares(dir string) error {
 	return nil
 }
 
-// keepHeadroom sets space aside behind the end of a database that is there.
+// keepHeadroom preallocates space past the end of the database, if it exists.
 func keepHeadroom(db string) error {
 	f, err := os.OpenFile(db, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -355,7 +344,7 @@ func keepHeadroom(db string) error {
 func preallocate(f *os.File, size int64, extend bool) error {
 	for {
 		err := fileutil.Preallocate(f, size, extend)
-		if !errors.Is(err, unix.EINTR) { // of the runtime's own signals
+		if !errors.Is(err, unix.EINTR) { // caused by the Go runtime's signals
 			return err
 		}
 	}

@@ -24,20 +24,20 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// maxNamed bounds how many damaged records an error names.
+// maxNamed limits how many damaged records an error lists.
 const maxNamed = 5
 
-// dbState is what readDB found in a database of etcd.
+// dbState describes an etcd database, as read by readDB.
 type dbState struct {
-	exists   bool   // with something in it
-	applied  uint64 // the newest log entry that is in it; 0: none was ever noted
-	term     uint64 // of that entry
-	revision int64  // the newest write that is in it
-	history  int    // versions of records, old ones included
-	live     int    // records that are not deleted
+	exists   bool   // the file exists and is not empty
+	applied  uint64 // index of the last applied log entry; 0 if none was recorded
+	term     uint64 // term of that entry
+	revision int64  // revision of the latest write
+	history  int    // number of record versions, including old ones
+	live     int    // number of records that are not deleted
 	members  []memberState
-	broken   []string // live records whose seal does not match, by key
-	foreign  int      // live records sealed with a key that the Sealer does not have
+	broken   []string // keys of live records that fail the integrity check
+	foreign  int      // number of live records sealed with a key that the Sealer lacks
 }
 
 type memberState struct {
@@ -46,7 +46,7 @@ type memberState struct {
 	Name      string `json:"name"`
 }
 
-// voters are the names of the members that vote.
+// voters returns the names of the voting members.
 func (s dbState) voters() []string {
 	var names []string
 	for _, m := range s.members {
@@ -57,14 +57,14 @@ func (s dbState) voters() []string {
 	return names
 }
 
-// holdsData: user records, not only etcd's own bookkeeping.
+// holdsData reports whether the database has records besides etcd's own metadata.
 func (s dbState) holdsData() bool { return s.history > 0 }
 
-// readDB reads a whole database and checks all that etcd relies on; etcd and
-// bbolt panic over most of it, some of it in goroutines that nobody can guard.
-// visit, if there is one, gets every live record, in the order of the keys; a
-// record is valid only during the call. A sealer opens the values of the live
-// records: what does not open is no error, but not sound.
+// readDB reads a whole database and checks every invariant that etcd relies on. etcd and bbolt panic on most
+// violations, sometimes in goroutines where the panic cannot be recovered.
+//
+// If visit is not nil, it is called for every live record in key order; the record is valid only during the call. With
+// a sealer, live records are decrypted, and a corrupt one is reported as not sound instead of as an error.
 func readDB(ctx context.Context, path string, sealer *Sealer, visit visitor) (state dbState, err error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
@@ -73,8 +73,7 @@ func readDB(ctx context.Context, path string, sealer *Sealer, visit visitor) (st
 	if err != nil {
 		return dbState{}, explain(err, ErrAccess)
 	}
-	// A page number that leads out of the file is a memory fault: make it a panic
-	// of this goroutine, and recover.
+	// A page number beyond the end of the file causes a memory fault. Turn it into a recoverable panic.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -84,7 +83,7 @@ func readDB(ctx context.Context, path string, sealer *Sealer, visit visitor) (st
 	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockWait})
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
-		return dbState{}, fmt.Errorf("database %s is locked by another process: is a second piccolo running on this directory?: %w", path, ErrInUse)
+		return dbState{}, fmt.Errorf("database %s is locked by another process, possibly a second piccolo using this directory: %w", path, ErrInUse)
 	case err != nil:
 		return dbState{}, damage(fmt.Errorf("database %s: %w", path, err))
 	}
@@ -94,7 +93,7 @@ func readDB(ctx context.Context, path string, sealer *Sealer, visit visitor) (st
 		return dbState{}, explain(err, ErrAccess)
 	}
 	defer file.Close()
-	r := dbReader{ctx: ctx, file: file, fileBytes: info.Size(), sealer: sealer, visit: visit, state: dbState{exists: true, revision: 1}} // etcd begins at 1
+	r := dbReader{ctx: ctx, file: file, fileBytes: info.Size(), sealer: sealer, visit: visit, state: dbState{exists: true, revision: 1}} // etcd's revisions start at 1
 	err = db.View(r.read)
 	switch {
 	case err == nil:
@@ -115,13 +114,13 @@ type dbReader struct {
 	fileBytes int64
 	sealer    *Sealer
 	visit     visitor
-	visitErr  error // of visit
+	visitErr  error // error returned by visit
 	state     dbState
 }
 
 func (r *dbReader) read(tx *bolt.Tx) error {
 	if tx.Size() > r.fileBytes {
-		return fmt.Errorf("it ends at byte %d of %d", r.fileBytes, tx.Size())
+		return fmt.Errorf("file is truncated at byte %d of %d", r.fileBytes, tx.Size())
 	}
 	if err := r.pages(tx); err != nil {
 		return err
@@ -143,7 +142,7 @@ func (r *dbReader) read(tx *bolt.Tx) error {
 	return r.ctx.Err()
 }
 
-// pages checks bbolt's own structure.
+// pages checks bbolt's page structure.
 func (r *dbReader) pages(tx *bolt.Tx) error {
 	if err := checkPages(r.file, tx); err != nil {
 		return err
@@ -157,14 +156,13 @@ func (r *dbReader) pages(tx *bolt.Tx) error {
 	if err != nil {
 		return err
 	}
-	for e := range tx.Check() { // the list of free pages, if there is one
+	for e := range tx.Check() { // checks the freelist, if there is one
 		err = errors.Join(err, e)
 	}
 	return err
 }
 
-// walk touches every element of b and checks that its keys ascend. etcd never
-// puts a bucket into a bucket.
+// walk reads every element of b and checks that the keys ascend. etcd never nests buckets.
 func walk(ctx context.Context, b *bolt.Bucket) error {
 	var last []byte
 	return b.ForEach(func(k, v []byte) error {
@@ -198,7 +196,7 @@ func (r *dbReader) meta(b *bolt.Bucket) error {
 	}
 	for _, name := range [][]byte{schema.ScheduledCompactKeyName, schema.FinishedCompactKeyName} {
 		if v := b.Get(name); v != nil {
-			// What was compacted away counts: the newest write may have been a delete.
+			// Include the compacted revision, because the latest write may have been a delete.
 			r.state.revision = max(r.state.revision, mvcc.BytesToRev(v).Main)
 		}
 	}
@@ -226,18 +224,18 @@ func (r *dbReader) leases(b *bolt.Bucket) error {
 			return fmt.Errorf("lease %x: %w", k, err)
 		}
 		if len(k) != 8 || binary.BigEndian.Uint64(k) != uint64(l.ID) {
-			return fmt.Errorf("lease %x says that it is %x", k, l.ID)
+			return fmt.Errorf("lease %x has mismatched ID %x", k, l.ID)
 		}
 		return nil
 	})
 }
 
-// records reads history, which lies in the order of its revisions.
+// records reads the history, which is stored in revision order.
 func (r *dbReader) records(b *bolt.Bucket) error {
-	live := map[string][]byte{} // newest version of each key, in the mapped file
+	live := map[string][]byte{} // latest version of each key; points into the mapped file
 	var kv mvccpb.KeyValue
 	err := b.ForEach(func(k, v []byte) error {
-		rev := mvcc.BytesToRev(k) // panics over what is not a revision
+		rev := mvcc.BytesToRev(k) // panics on an invalid revision
 		kv.Reset()
 		if err := proto.Unmarshal(v, &kv); err != nil {
 			return fmt.Errorf("revision %d: %w", rev.Main, err)
@@ -276,7 +274,7 @@ func (r *dbReader) records(b *bolt.Bucket) error {
 	return nil
 }
 
-// unseal reports whether a record is what was written, as far as can be known.
+// unseal returns false if a record is known to be corrupt.
 func (r *dbReader) unseal(kv *mvccpb.KeyValue) bool {
 	if r.sealer == nil {
 		return true
@@ -293,8 +291,8 @@ func (r *dbReader) unseal(kv *mvccpb.KeyValue) bool {
 	return true
 }
 
-// lacksKey reports whether sealed bears the name of a key that is not in the key
-// file: a fault of the file rather than of the value.
+// lacksKey reports whether sealed refers to a key that is not in the key file. That points to a problem with the key
+// file, not the value.
 func (s *Sealer) lacksKey(sealed []byte) bool {
 	if len(sealed) < sealHead || !bytes.HasPrefix(sealed, []byte(sealMagic)) {
 		return false
@@ -303,7 +301,7 @@ func (s *Sealer) lacksKey(sealed []byte) bool {
 	return !has
 }
 
-// namesOf lists some keys for an error.
+// namesOf formats up to maxNamed keys for an error message.
 func namesOf(keys []string) string {
 	slices.Sort(keys)
 	text := strings.Join(keys[:min(len(keys), maxNamed)], ", ")
@@ -313,22 +311,21 @@ func namesOf(keys []string) string {
 	return text
 }
 
-// The parts of a page of bbolt's file, in the byte order of the processor.
+// Layout of a bbolt page. Fields are in native byte order.
 const (
-	pageHead    = 16 // of a page: id, kind, number of elements, number of pages that it goes on for
-	elementHead = 16 // of an element
+	pageHead    = 16 // page header: ID, kind, element count, overflow page count
+	elementHead = 16 // element header
 	branchPage  = 1
 	leafPage    = 2
-	bucketFlag  = 1 // of an element of a leaf: it is a bucket
+	bucketFlag  = 1 // marks a leaf element as a bucket
 )
 
-// pageTree checks how the pages of a database lead to each other. bbolt does that itself, in a
-// goroutine that may end the process if something is wrong: it goes on reading in a transaction that is
-// over. So nothing may be wrong any more when bbolt begins.
+// pageTree validates the page tree of a database. It must run before bbolt's own check, whose goroutine can crash the
+// process on a damaged file by reading from a closed transaction.
 type pageTree struct {
 	file io.ReaderAt
-	size int    // of a page
-	end  uint64 // the first page that is not in use
+	size int    // page size
+	end  uint64 // first unused page
 	seen map[uint64]bool
 }
 
@@ -338,7 +335,7 @@ func checkPages(file io.ReaderAt, tx *bolt.Tx) error {
 	return t.check(uint64(tx.Cursor().Bucket().Root()), nil, nil)
 }
 
-// check reads a page and all below it: its keys begin at from and end before to, where these are given.
+// check validates a page and its descendants. Their keys must be in [from, to); a nil bound is ignored.
 func (t *pageTree) check(id uint64, from, to []byte) error {
 	page, err := t.read(id)
 	if err != nil {
@@ -346,7 +343,7 @@ func (t *pageTree) check(id uint64, from, to []byte) error {
 	}
 	kind, count := binary.NativeEndian.Uint16(page[8:]), int(binary.NativeEndian.Uint16(page[10:]))
 	if kind != branchPage && kind != leafPage || kind == branchPage && count == 0 {
-		return fmt.Errorf("page %d is of kind %#x and has %d elements", id, kind, count)
+		return fmt.Errorf("page %d is invalid: kind %#x with %d elements", id, kind, count)
 	}
 	keys, below := make([][]byte, count), make([]uint64, count)
 	for i := range count {
@@ -359,7 +356,7 @@ func (t *pageTree) check(id uint64, from, to []byte) error {
 	}
 	for i, next := range below {
 		switch {
-		case next == 0: // a record, or a bucket that is small enough for its element
+		case next == 0: // a record or an inline bucket
 		case kind == leafPage:
 			err = t.check(next, nil, nil)
 		case i+1 < count:
@@ -374,9 +371,9 @@ func (t *pageTree) check(id uint64, from, to []byte) error {
 	return nil
 }
 
-var errOutside = errors.New("it leads out of the pages in use")
+var errOutside = errors.New("reference is out of bounds")
 
-// read gives a page with those that it goes on for. Each is read once.
+// read returns a page with its overflow pages. It fails if any of them was read before.
 func (t *pageTree) read(id uint64) ([]byte, error) {
 	if id < 2 || id >= t.end {
 		return nil, errOutside
@@ -386,7 +383,7 @@ func (t *pageTree) read(id uint64) ([]byte, error) {
 		return nil, err
 	}
 	if self := binary.NativeEndian.Uint64(head); self != id {
-		return nil, fmt.Errorf("it says that it is page %d", self)
+		return nil, fmt.Errorf("header has page ID %d", self)
 	}
 	more := uint64(binary.NativeEndian.Uint32(head[12:]))
 	if id+more >= t.end {
@@ -394,7 +391,7 @@ func (t *pageTree) read(id uint64) ([]byte, error) {
 	}
 	for i := id; i <= id+more; i++ {
 		if t.seen[i] {
-			return nil, errors.New("two pages lead to it")
+			return nil, errors.New("referenced more than once")
 		}
 		t.seen[i] = true
 	}
@@ -403,7 +400,7 @@ func (t *pageTree) read(id uint64) ([]byte, error) {
 	return page, err
 }
 
-// element is the key of one, and the page that it leads to, 0 for none.
+// element returns the key of element i and the page that it points to, or 0 if there is none.
 func element(page []byte, kind uint16, i int) (key []byte, below uint64, err error) {
 	at := pageHead + i*elementHead
 	if at+elementHead > len(page) {
@@ -426,7 +423,7 @@ func element(page []byte, kind uint16, i int) (key []byte, below uint64, err err
 			err = errOutside
 		}
 	case word(0)&bucketFlag != 0 && valueBytes < 16:
-		err = errors.New("its bucket has no root")
+		err = errors.New("bucket has no root")
 	case word(0)&bucketFlag != 0:
 		below = binary.NativeEndian.Uint64(e[position+keyBytes:])
 	}

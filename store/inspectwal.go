@@ -22,26 +22,26 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// entryID names an entry of raft's log.
+// entryID identifies a Raft log entry.
 type entryID struct{ index, term uint64 }
 
-// logState is what readLog found in a directory of raft's log.
+// logState describes a Raft log directory, as read by readLog.
 type logState struct {
-	node     uint64 // the member that wrote it
-	commit   uint64 // the newest entry that it knows to be committed
+	node     uint64 // ID of the member that wrote the log
+	commit   uint64 // latest entry known to be committed
 	entries  []entryID
-	snapshot entryID // where the log begins to matter: the database holds what is before
+	snapshot entryID // latest snapshot; the database holds all earlier entries
 	end      logEnd
 
-	// later are the entries after this one, if they are to be kept.
+	// If later is not nil, it collects the entries with an index greater than after.
 	after uint64
 	later map[uint64]*raftpb.Entry
 
 	snapshots []entryID
-	chain     uint32 // checksum, each record's over all before it
+	chain     uint32 // running checksum over all records so far
 }
 
-// last is the newest entry.
+// last returns the latest entry.
 func (s *logState) last() entryID {
 	if n := len(s.entries); n > 0 && s.entries[n-1].index > s.snapshot.index {
 		return s.entries[n-1]
@@ -49,7 +49,7 @@ func (s *logState) last() entryID {
 	return s.snapshot
 }
 
-// termOf is the term of entry i, or 0 if it is not in the log.
+// termOf returns the term of entry i, or 0 if it is not in the log.
 func (s *logState) termOf(i uint64) uint64 {
 	if at, ok := s.find(i); ok {
 		return s.entries[at].term
@@ -61,20 +61,19 @@ func (s *logState) find(i uint64) (at int, ok bool) {
 	return slices.BinarySearchFunc(s.entries, i, func(e entryID, i uint64) int { return cmp.Compare(e.index, i) })
 }
 
-// readLog reads all records of the log in dir with etcd's decoder. etcd itself
-// logs a Fatal over most of what can be wrong, and over some of it cuts off what
-// it cannot read; whether that was ever acknowledged is for checkTail to say.
+// readLog reads all log records in dir with etcd's decoder. etcd itself treats most damage as fatal and truncates the
+// log at other damage. checkTail determines whether the unreadable part was ever acknowledged.
 func readLog(dir string) (*logState, error) { return readLogInto(dir, &logState{}) }
 
-// readLogAfter also keeps what the entries after this one say.
+// readLogAfter is like readLog but also keeps the contents of the entries after entry.
 func readLogAfter(dir string, entry uint64) (*logState, error) {
 	return readLogInto(dir, &logState{after: entry, later: map[uint64]*raftpb.Entry{}})
 }
 
-// readLogInto returns what was read before the damage together with the error.
+// readLogInto returns the state read up to the damage along with the error.
 func readLogInto(dir string, s *logState) (read *logState, err error) {
 	defer func() {
-		if p := recover(); p != nil { // etcd's unmarshalling
+		if p := recover(); p != nil { // etcd's unmarshaling panics on bad data
 			read, err = s, fmt.Errorf("%v", p)
 		}
 	}()
@@ -90,7 +89,7 @@ func readLogInto(dir string, s *logState) (read *logState, err error) {
 	return s, s.verify()
 }
 
-// segments lists the files of the log, the oldest first.
+// segments returns the log files, oldest first.
 func segments(dir string) ([]string, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err != nil || len(files) == 0 {
@@ -100,7 +99,7 @@ func segments(dir string) ([]string, error) {
 	var first, seq, index uint64
 	for i, path := range files {
 		if _, err := fmt.Sscanf(filepath.Base(path), "%016x-%016x.wal", &seq, &index); err != nil {
-			return nil, fmt.Errorf("%s: not the name of a log file: %w", filepath.Base(path), err)
+			return nil, fmt.Errorf("%s: invalid log file name: %w", filepath.Base(path), err)
 		}
 		if i == 0 {
 			first = seq
@@ -127,13 +126,13 @@ func (s *logState) readFile(path string, first, last bool) error {
 	for err = d.Decode(&rec); err == nil; err = d.Decode(&rec) {
 		records++
 		if rec.GetType() == wal.CrcType {
-			// The first record of a file repeats the checksum that the one before ended with.
+			// The first record of a file repeats the final checksum of the previous file.
 			if known := !first || records > 1; known && rec.GetCrc() != s.chain {
-				return fmt.Errorf("record %d: the checksums do not join", records)
+				return fmt.Errorf("record %d: checksum chain is broken", records)
 			}
 			d.UpdateCRC(rec.GetCrc())
 		} else if records == 1 {
-			return errors.New("its head is missing")
+			return errors.New("header is missing")
 		}
 		s.chain = d.LastCRC()
 		if err := s.addRecord(&rec); err != nil {
@@ -143,18 +142,17 @@ func (s *logState) readFile(path string, first, last bool) error {
 	s.end = logEnd{path: path, offset: d.LastOffset(), size: info.Size()}
 	switch {
 	case records == 0:
-		return errors.New("its head is missing")
+		return errors.New("header is missing")
 	case !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
 		return err
 	case !last && s.end.offset != s.end.size:
-		return fmt.Errorf("it breaks at byte %d of %d, and there is a newer file", s.end.offset, s.end.size)
+		return fmt.Errorf("unreadable from byte %d of %d, but a newer file exists", s.end.offset, s.end.size)
 	case !last:
 		return nil
 	}
 	return s.checkTail(f)
 }
 
-// addRecord notes one record.
 func (s *logState) addRecord(rec *walpb.Record) error {
 	switch rec.GetType() {
 	case wal.MetadataType:
@@ -168,7 +166,7 @@ func (s *logState) addRecord(rec *walpb.Record) error {
 		s.node = m.GetNodeID()
 	case wal.EntryType:
 		e := wal.MustUnmarshalEntry(rec.Data)
-		// A new leader writes over what was never committed.
+		// A new leader overwrites uncommitted entries.
 		at, _ := s.find(e.GetIndex())
 		s.entries = append(s.entries[:at], entryID{e.GetIndex(), e.GetTerm()})
 		if s.later != nil && e.GetIndex() > s.after {
@@ -189,7 +187,7 @@ func (s *logState) addRecord(rec *walpb.Record) error {
 	return nil
 }
 
-// verify checks the whole log.
+// verify checks that the log has a starting snapshot and no missing entries.
 func (s *logState) verify() error {
 	found := false
 	for _, snap := range s.snapshots {
@@ -198,7 +196,7 @@ func (s *logState) verify() error {
 		}
 	}
 	if !found {
-		return errors.New("the record that says where it begins is missing")
+		return errors.New("snapshot record is missing")
 	}
 	next := s.snapshot.index + 1
 	for _, e := range s.entries {
@@ -211,45 +209,41 @@ func (s *logState) verify() error {
 		next++
 	}
 	if s.commit >= next {
-		return fmt.Errorf("it ends at entry %d, and entry %d was committed", next-1, s.commit)
+		return fmt.Errorf("ends at entry %d, but entry %d was committed", next-1, s.commit)
 	}
 	return nil
 }
 
-// A power cut leaves the log's newest file with everything up to the last sync,
-// and of what was written after it some sectors and not others. etcd cuts off
-// what it cannot read there, which is right, and does the same over any damage
-// that looks alike, which loses what was acknowledged. The difference:
+// After a power loss, the newest log file holds everything up to the last sync and an arbitrary subset of the sectors
+// written after it. etcd correctly truncates such a torn tail, but it also truncates at corruption that looks similar,
+// which loses acknowledged writes. The two cases can be distinguished:
 //
-//   - a sector (512 bytes) is written whole or not at all, and the file is made
-//     of zeroes before. So a torn record has a sector of zeroes in it. This etcd
-//     checks; but it believes a damaged length, which spans zeroes by mistake;
-//   - etcd syncs after every group of entries, so nothing is written before what
-//     was written earlier is safe. A record that proves itself to be of a later
-//     group than the unreadable one proves damage. Each record's checksum covers
-//     all before it, so two neighbours that fit together are no accident.
+//  - A 512-byte sector is written atomically and the file is preallocated with zeros, so a torn record contains a
+//    zeroed sector. etcd checks this, but it trusts a corrupt length that happens to span zeros.
+//  - etcd syncs after each group of entries, before it writes the next. A valid record from a later group than
+//    the unreadable one therefore proves corruption. Each checksum covers all earlier records, so two adjacent
+//    records with matching checksums are not a coincidence.
 //
-// Whole records missing at the very end leave no trace here. That they were
-// acknowledged is known only from the database, which follows within batchInterval.
+// Whole records missing from the very end cannot be detected here. Only the database, which lags by at most
+// batchInterval, can show that they were acknowledged.
 
-// logEnd is where the newest file of the log stops making sense.
+// logEnd describes where the readable part of the newest log file ends.
 type logEnd struct {
 	path   string
-	offset int64 // of the first byte behind the last record
-	size   int64 // of the file
-	torn   int64 // bytes behind offset, never synced, that etcd has to be spared
-	// promised is the newest entry that the torn bytes call committed. A member
-	// that is alone commits nothing before it is synced.
+	offset int64 // first byte after the last record
+	size   int64 // file size
+	torn   int64 // number of unsynced bytes after offset, to be zeroed before etcd starts
+	// promised is the highest commit index in the torn bytes. A single voter commits an entry only after syncing it.
 	promised uint64
 }
 
-// sectorBytes are written whole or not at all.
+// sectorBytes is the size of an atomic disk write.
 const sectorBytes = 512
 
-// maxRecordBytes is more than any record has.
+// maxRecordBytes is an upper bound on the size of a record.
 const maxRecordBytes = 2 * (MaxTxnBytes + MaxTxnBytes/2)
 
-// checkTail looks at what lies behind the last record that can be read.
+// checkTail checks whether the data after the last readable record is a torn write or corruption.
 func (s *logState) checkTail(f *os.File) error {
 	end := &s.end
 	rest, err := readRest(f, end.offset)
@@ -261,35 +255,35 @@ func (s *logState) checkTail(f *os.File) error {
 	}
 	switch {
 	case end.offset%8 != 0:
-		return broken("records begin at multiples of 8")
+		return broken("offset is not a multiple of 8")
 	case len(rest) == 0:
 		return nil
 	}
 	left := end.size - end.offset
 	switch claim := claimed(rest); {
 	case claim > left && claim > maxRecordBytes:
-		return broken("its length is impossible")
+		return broken("length is too large")
 	case (claim > left || left < 8) && s.wasCut():
-		return broken(fmt.Sprintf("the file was cut at byte %d", end.size))
+		return broken(fmt.Sprintf("the file was truncated at byte %d", end.size))
 	}
 	if intactWithoutLength(rest, s.chain) {
-		return broken("its length")
+		return broken("length field is corrupt")
 	}
 	if s.writtenLater(rest) {
-		return broken("it was synced, for records follow that were written later")
+		return broken("later records show that it was synced")
 	}
 	end.torn = int64(len(rest))
 	return nil
 }
 
-// wasCut reports whether the file is shorter than etcd makes it. Members are
-// never let write to a file that is (see mend), unless etcd itself has cut it.
+// wasCut reports whether the file is shorter than a full segment and etcd did not truncate it. logState.mend ensures
+// that a member never writes to a short file.
 func (s *logState) wasCut() bool {
 	_, err := os.Stat(s.end.path + ".broken")
 	return s.end.size < walSegmentBytes && errors.Is(err, fs.ErrNotExist)
 }
 
-// lastRead is the newest entry that could be read, or that a snapshot stands for.
+// lastRead returns the highest index that was read or is covered by a snapshot.
 func (s *logState) lastRead() (index uint64) {
 	if n := len(s.entries); n > 0 {
 		index = s.entries[n-1].index
@@ -300,14 +294,14 @@ func (s *logState) lastRead() (index uint64) {
 	return index
 }
 
-// readRest reads from offset on, and leaves out all but some of the zeroes at the
-// end of the file: a record may end with a few.
+// readRest reads from offset to the end of the data. It keeps one sector of the trailing zeros, because a record may
+// end in zeros.
 func readRest(f *os.File, offset int64) ([]byte, error) {
 	used := offset
 	block, zeroes := make([]byte, 64<<10), make([]byte, 64<<10)
 	for at := offset; ; {
 		n, err := f.ReadAt(block, at)
-		if !bytes.Equal(block[:n], zeroes[:n]) { // far quicker than to trim, and most blocks are empty
+		if !bytes.Equal(block[:n], zeroes[:n]) { // much faster than trimming, and most blocks are empty
 			used = at + int64(len(bytes.TrimRight(block[:n], "\x00")))
 		}
 		at += int64(n)
@@ -324,7 +318,7 @@ func readRest(f *os.File, offset int64) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(f, offset, used-offset+sectorBytes))
 }
 
-// claimed is the length of the first frame of b, head included, as it says.
+// claimed returns the length, including the header, that the first frame in b declares.
 func claimed(b []byte) int64 {
 	if len(b) < 8 {
 		return 0
@@ -337,8 +331,8 @@ func claimed(b []byte) int64 {
 	return 8 + n
 }
 
-// intactWithoutLength reports whether the first record of b is whole and only
-// its length is wrong. A length of zero may be a sector that was never written.
+// intactWithoutLength reports whether the first record in b is intact except for its length. A zero length does not
+// count, because it may be an unwritten sector.
 func intactWithoutLength(b []byte, chain uint32) bool {
 	if len(b) < 8 || binary.LittleEndian.Uint64(b) == 0 {
 		return false
@@ -347,7 +341,7 @@ func intactWithoutLength(b []byte, chain uint32) bool {
 	return ok && rec.follows(chain)
 }
 
-// record is one that was found without knowing what was before it.
+// record is a log record parsed without the records before it.
 type record struct {
 	kind  int64
 	crc   uint32
@@ -355,16 +349,15 @@ type record struct {
 	bytes int // without padding
 }
 
-// follows reports whether the checksum of all before is chain.
+// follows reports whether r's checksum continues from chain.
 func (r record) follows(chain uint32) bool {
 	return r.kind == wal.CrcType && r.crc == chain || r.kind != wal.CrcType && r.crc == crc32.Update(chain, castagnoli, r.data)
 }
 
-// castagnoli is the polynomial of etcd's log.
+// castagnoli is the CRC table that etcd's log uses.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// parseRecord reads a walpb.Record, whose fields etcd writes in their order,
-// without being told its length.
+// parseRecord parses a walpb.Record of unknown length. It relies on etcd writing the fields in order.
 func parseRecord(b []byte) (r record, ok bool) {
 	kind, n := protowire.ConsumeVarint(skipTag(b, 1, protowire.VarintType))
 	if n < 0 || kind < uint64(wal.MetadataType) || kind > uint64(wal.SnapshotType) {
@@ -383,7 +376,7 @@ func parseRecord(b []byte) (r record, ok bool) {
 	return r, n >= 0 || r.kind == wal.CrcType
 }
 
-// skipTag returns what follows the tag of a field, or nothing if it is another one.
+// skipTag returns the bytes after the given field's tag, or nil if b does not start with that tag.
 func skipTag(b []byte, field protowire.Number, kind protowire.Type) []byte {
 	if tag := protowire.EncodeTag(field, kind); len(b) > 0 && uint64(b[0]) == tag {
 		return b[1:]
@@ -391,7 +384,7 @@ func skipTag(b []byte, field protowire.Number, kind protowire.Type) []byte {
 	return nil
 }
 
-// parseFrame reads the record at the beginning of b and its length in the file.
+// parseFrame returns the record at the start of b and its length in the file.
 func parseFrame(b []byte) (r record, n int, ok bool) {
 	claim := claimed(b)
 	if claim < 8+4 || claim > int64(len(b)) {
@@ -401,15 +394,15 @@ func parseFrame(b []byte) (r record, n int, ok bool) {
 	return r, int(claim), ok && (8+r.bytes+7)&^7 == int(claim)
 }
 
-// writtenLater reports whether rest holds records that were written after those
-// at its beginning had been synced, and notes what the others promise.
+// writtenLater reports whether rest contains records written after its first record was synced. It also updates
+// end.promised.
 func (s *logState) writtenLater(rest []byte) bool {
 	for at := 8; at+8 <= len(rest); at += 8 {
 		first, n, ok := parseFrame(rest[at:])
 		if !ok {
 			continue
 		}
-		var chain []record // proven by their predecessors
+		var chain []record // records whose checksums continue from their predecessors
 		next := at + n
 		for before := first; next < len(rest); {
 			r, n, ok := parseFrame(rest[next:])
@@ -428,10 +421,9 @@ func (s *logState) writtenLater(rest []byte) bool {
 	return false
 }
 
-// provesSync: between two syncs etcd writes what it knows to be committed, any
-// number of times, then entries, then that state once. So there was a sync if
-// anything follows a state that follows an entry; and if anything follows a state
-// that calls an entry committed which was not read: that entry came before it.
+// provesSync reports whether a sync must have happened within chain. Between two syncs, etcd writes any number of hard
+// states, then entries, then one hard state. So a sync happened if any record follows a hard state that either comes
+// after an entry or commits an unread entry (which must have preceded it).
 func (s *logState) provesSync(chain []record) bool {
 	entry := false
 	for i, r := range chain {
@@ -445,7 +437,7 @@ func (s *logState) provesSync(chain []record) bool {
 				return true
 			}
 			s.end.promised = max(s.end.promised, commit)
-		default: // a snapshot or the head of a file is synced at once
+		default: // snapshots and file headers are synced immediately
 			if more {
 				return true
 			}
@@ -454,7 +446,7 @@ func (s *logState) provesSync(chain []record) bool {
 	return false
 }
 
-// commitOf reads a hard state.
+// commitOf returns the commit index of an encoded hard state.
 func commitOf(data []byte) uint64 {
 	var state raftpb.HardState
 	if proto.Unmarshal(data, &state) != nil {
@@ -463,10 +455,9 @@ func commitOf(data []byte) uint64 {
 	return state.GetCommit()
 }
 
-// mend makes the end of the log what etcd can go on with: it takes away what was
-// torn, and gives the file the length that etcd had given it. etcd would cut the
-// file, after having made a copy of it, for which there may be no space; records
-// that are then written behind the end of the file can be torn in other ways.
+// mend zeroes the torn tail and extends the file to a full segment. etcd's own repair first copies the file,
+// for which there may be no space, and then truncates it. Records appended to a truncated file can be torn in other
+// ways.
 func (s *logState) mend() error {
 	end := s.end
 	if end.torn == 0 && end.size >= walSegmentBytes {
@@ -484,7 +475,7 @@ func (s *logState) mend() error {
 	}
 	if end.size < walSegmentBytes {
 		if err := fileutil.Preallocate(f, walSegmentBytes, true); err != nil {
-			return fmt.Errorf("give %s its length of %d KiB: %w", end.path, walSegmentBytes>>10, err)
+			return fmt.Errorf("extend %s to %d KiB: %w", end.path, walSegmentBytes>>10, err)
 		}
 	}
 	return f.Sync()

@@ -6,30 +6,31 @@ import (
 	"fmt"
 )
 
-// MaxExtraOps bounds what an Interceptor adds to one Commit.
+// MaxExtraOps is the maximum number of operations that an Interceptor may add to a Commit.
 const MaxExtraOps = 2
 
-// ErrExtraConflict: the condition of an operation that an Interceptor has added does not hold. All others do.
+// ErrExtraConflict means that only the condition of an operation added by an Interceptor failed.
 var ErrExtraConflict = errors.New("an added operation is outdated")
 
-// An Interceptor adds operations to a Commit, so that both are written or neither. It calls commit with them, again
-// after ErrExtraConflict, and returns what that has returned. They never keep a delete out of a store that is full.
+// An Interceptor adds operations to a Commit, to be written atomically with it. It calls commit with the extra
+// operations, retries on ErrExtraConflict, and returns commit's result. Extra operations never block a delete on a full
+// store.
 type Interceptor func(ctx context.Context, commit func(extra ...Op) (int64, error)) (int64, error)
 
 type interceptorKey struct{}
 
-// WithInterceptor has each Commit with the returned context go through i; through none for nil.
+// WithInterceptor returns a context that routes every Commit through i. A nil i disables interception.
 func WithInterceptor(ctx context.Context, i Interceptor) context.Context {
 	return context.WithValue(ctx, interceptorKey{}, i)
 }
 
-// intercept is Commit for a context that has an Interceptor. All its attempts together have the time of one request.
+// intercept implements Commit for a context with an Interceptor. All attempts share one request timeout.
 func (m *Member) intercept(ctx context.Context, i Interceptor, ops []Op, fence int64) (int64, error) {
 	ctx, cancel := context.WithTimeout(WithInterceptor(ctx, nil), m.opts.RequestTimeout)
 	defer cancel()
 	revision, err := i(ctx, func(extra ...Op) (int64, error) {
 		if len(extra) > MaxExtraOps {
-			return 0, fmt.Errorf("commit: %d added operations, at most %d: %w", len(extra), MaxExtraOps, ErrInvalid)
+			return 0, fmt.Errorf("commit: %d added operations, the limit is %d: %w", len(extra), MaxExtraOps, ErrInvalid)
 		}
 		all := ops[:len(ops):len(ops)]
 		for _, op := range extra {

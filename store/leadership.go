@@ -19,39 +19,36 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// Leader is who leads the members, as one of them knows it.
+// Leader is one member's view of the current leader.
 type Leader struct {
-	// Name of the member that leads. Empty: none is known, because an election is
-	// under way or because this member cannot reach the others. A learner takes no
-	// part in elections: it names the last leader until it hears of another.
+	// Name is the leader's name. It is empty during an election or while this member is partitioned. A learner does not
+	// take part in elections and reports the last leader until it learns of a new one.
 	Name string
-	// Term is raft's. It grows with every election and has at most one leader.
+	// Term is the Raft term. It increases with every election and has at most one leader.
 	Term uint64
-	// Self: it is this member.
+	// Self reports whether this member is the leader.
 	Self bool
 }
 
-// leadership is what one goroutine (watchLeader) learns from raft for everybody
-// else. Reading it asks etcd nothing.
+// leadership caches the Raft state that watchLeader observes. Reading it does not call etcd.
 type leadership struct {
-	heard chan struct{} // raft has said something; capacity 1
+	heard chan struct{} // signaled when Raft logs a message; capacity 1
 
 	mu      sync.Mutex
 	now     leaderView
-	led     time.Time     // when a voter lost the last leader; zero: there was none
+	led     time.Time     // when this voter last lost its leader; zero if it never had one
 	changed chan struct{} // closed at the next change
 }
 
-// leaderView is Leader with raft's own name for the member; 0: none.
+// leaderView is a Leader plus the leader's Raft ID, which is 0 if there is no leader.
 type leaderView struct {
 	Leader
 	id uint64
-	// learner: this member has no vote, and would not notice the leader's end.
+	// learner is true if this member is a learner, which cannot detect the loss of the leader.
 	learner bool
 }
 
-// same reports whether both are of one leader's term, its name apart: that may be
-// learnt later.
+// same reports whether v and w describe the same leader and term. It ignores the name, which may be learned later.
 func (v leaderView) same(w leaderView) bool {
 	return v.id == w.id && v.Term == w.Term && v.Self == w.Self
 }
@@ -65,10 +62,10 @@ func newLeadership() *leadership {
 	return &leadership{heard: make(chan struct{}, 1), changed: make(chan struct{})}
 }
 
-// hear never waits: it is called by raft.
+// hear is called by Raft and must not block.
 func (l *leadership) hear() { wake(l.heard) }
 
-// get returns the present and a channel that is closed when it has passed.
+// get returns the current view and a channel that is closed when it changes.
 func (l *leadership) get() (leaderView, <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -78,7 +75,7 @@ func (l *leadership) get() (leaderView, <-chan struct{}) {
 // leads reports whether there is a leader whose loss this member would notice.
 func (v leaderView) leads() bool { return v.id != raft.None && !v.learner }
 
-// lastLed is when there was one last: now, if there is one.
+// lastLed returns when there last was a leader, or the current time if there is one.
 func (l *leadership) lastLed() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,8 +85,7 @@ func (l *leadership) lastLed() time.Time {
 	return l.led
 }
 
-// leaderless is since when no leader is known; zero while one is, and on a member
-// that has not known any.
+// leaderless returns when the leader was lost. It is zero if there is a leader or there never was one.
 func (l *leadership) leaderless() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,9 +109,8 @@ func (l *leadership) set(v leaderView) {
 	l.changed = make(chan struct{})
 }
 
-// watchLeader looks at raft's state whenever raft has said something, until the
-// member ends. It waits for no disk: a leader that has lost its leadership must learn
-// it even while its card stalls.
+// watchLeader reads Raft's status whenever Raft logs a message, until the member stops. It never waits for the disk,
+// because a deposed leader must find out even while its disk is stalled.
 func (m *Member) watchLeader() {
 	defer m.leads.set(leaderView{})
 	names := make(map[uint64]string)
@@ -138,21 +133,21 @@ func (m *Member) watchLeader() {
 	}
 }
 
-// Leader tells who leads, as this member knows it now: it asks nobody. One that
-// was cut off names the old leader for up to two election timeouts.
+// Leader returns this member's view of the leader without contacting other members. A partitioned member reports the
+// old leader for up to two election timeouts.
 func (m *Member) Leader() Leader {
 	v, _ := m.leads.get()
 	return v.Leader
 }
 
-// LeaderChanged is closed when another member leads than now, or none.
+// LeaderChanged returns a channel that is closed when the leader changes or is lost.
 func (m *Member) LeaderChanged() <-chan struct{} {
 	_, changed := m.leads.get()
 	return changed
 }
 
-// Leaderless is how long this member has known of no leader, after it had one: 0
-// while it knows one, or has not known any since it began. It asks nobody.
+// Leaderless returns how long ago this member lost its leader. It returns 0 if there is a leader or there has been none
+// since startup. It does not contact other members.
 func (m *Member) Leaderless() time.Duration {
 	since := m.leads.leaderless()
 	if since.IsZero() {
@@ -161,57 +156,53 @@ func (m *Member) Leaderless() time.Duration {
 	return time.Since(since)
 }
 
-// leaderKey is the record of who leads. It is written once in each term, by the
-// leader, before it does anything else; every write compares its revision.
+// leaderKey is the key of the leader record. The leader writes it once per term, before anything else, and every write
+// is conditional on its revision.
 const (
 	leaderKey  = root + "leader"
 	leaderKind = "leader"
 )
 
-// leaderRecord is what lies at leaderKey.
+// leaderRecord is the value stored at leaderKey.
 type leaderRecord struct {
-	// Cluster is etcd's. One that was restored from a snapshot counts its terms from one.
+	// Cluster is etcd's cluster ID. A cluster restored from a snapshot may restart its terms at 1.
 	Cluster string `json:"cluster"`
 	Term    uint64 `json:"term"`
 	Member  string `json:"member"`
 }
 
-// Term is one member's time as the leader. Lead makes it.
+// Term is one member's period of leadership. Lead creates it.
 type Term struct {
-	// Number is raft's: higher than that of every leader before.
+	// Number is the Raft term, which is higher than that of every earlier leader.
 	Number uint64
-	fence  int64 // mod revision of the leader's record
+	fence  int64 // mod revision of the leader record
 }
 
-// Fence makes a Commit fail with ErrDeposed, and write nothing, if this term is
-// over. A Commit of nothing else asks whether it is.
+// Fence returns an operation that makes a Commit fail with ErrDeposed, without writing, if the term has ended. Commit
+// it alone to check whether the term is still current.
 func (t Term) Fence() Op {
 	op := Op{key: leaderKey, verb: "fence", fence: t.fence}
 	if t.fence == 0 {
-		op.err = fmt.Errorf("a term that has not begun: %w", ErrInvalid)
+		op.err = fmt.Errorf("term has not started: %w", ErrInvalid)
 	}
 	return op
 }
 
-// WithTerm fences a single write of a Collection in the same way.
+// WithTerm fences a single Collection write, like Term.Fence.
 func WithTerm(t Term) WriteOption {
 	return func(o *writeOptions) { o.term = &t }
 }
 
-// Lead calls work each time that this member has become the leader, with the new
-// term. work's context ends as soon as the member knows that it leads no longer;
-// Lead waits for work to return before it calls it again. Whatever work writes
-// should carry the term (WithTerm, Term.Fence): a leader that was stalled does
-// not know that it has been replaced.
+// Lead calls work with the new term each time this member becomes the leader. work's context is canceled as soon as the
+// member learns that it is no longer the leader, and Lead waits for work to return before calling it again. work should
+// fence all its writes (WithTerm, Term.Fence), because a stalled leader does not know that it was replaced.
 //
-// Lead returns nil when ctx ends, ErrClosed when the member stops, and otherwise
-// the error that work has failed with. What a lost term does to work is no
-// failure: ErrDeposed, or any error of the store or of its context after that has
-// ended. If work returns nil early, it is called again in the next term only. A
-// member has one Lead at a time; a second one is ErrInvalid.
+// Lead returns nil when ctx is done, ErrClosed when the member stops, and otherwise work's error. It ignores errors
+// caused by losing the term: ErrDeposed, and store or context errors after work's context is canceled. If work returns
+// nil early, it is not called again until the next term. A concurrent second call to Lead returns ErrInvalid.
 func (m *Member) Lead(ctx context.Context, work func(ctx context.Context, term Term) error) error {
 	if m.leading.Swap(true) {
-		return fmt.Errorf("lead: a second time at once: %w", ErrInvalid)
+		return fmt.Errorf("lead: already running: %w", ErrInvalid)
 	}
 	defer m.leading.Store(false)
 	for last := uint64(0); ; {
@@ -232,7 +223,7 @@ func (m *Member) Lead(ctx context.Context, work func(ctx context.Context, term T
 	}
 }
 
-// leadTerm returns work's failure, and nil if the term or parent has ended.
+// leadTerm runs work for one term and returns its error, or nil if the term or parent has ended.
 func (m *Member) leadTerm(parent context.Context, v leaderView, work func(context.Context, Term) error) error {
 	ctx, cancel := context.WithCancelCause(parent)
 	watched := make(chan struct{})
@@ -255,7 +246,7 @@ func (m *Member) leadTerm(parent context.Context, v leaderView, work func(contex
 	return err
 }
 
-// untilOver waits for the end of v's term, of the member, or of ctx, and says which.
+// untilOver blocks until v's term ends, the member stops or ctx is done, and returns the cause.
 func (m *Member) untilOver(ctx context.Context, v leaderView) error {
 	for {
 		now, changed := m.leads.get()
@@ -272,8 +263,8 @@ func (m *Member) untilOver(ctx context.Context, v leaderView) error {
 	}
 }
 
-// claim writes the leader's record of this term. It tries until it is written,
-// ctx ends, or a later term is found there (ErrDeposed).
+// claim writes the leader record for this term. It retries until it succeeds, ctx is done, or the record holds a later
+// term (ErrDeposed).
 func (m *Member) claim(ctx context.Context, v leaderView) (Term, error) {
 	record := leaderRecord{Cluster: m.etcd.Server.Cluster().ID().String(), Term: v.Term, Member: m.opts.Name}
 	sealed, err := sealRecord(m.opts.Sealer, leaderKey, leaderKind, record)
@@ -289,14 +280,14 @@ func (m *Member) claim(ctx context.Context, v leaderView) (Term, error) {
 			return Term{}, err
 		}
 		if ctx.Err() == nil && !errors.Is(err, ErrConflict) {
-			m.opts.Logger.Warn("this member was elected and cannot write it down yet; trying again", "term", v.Term, "err", err)
+			m.opts.Logger.Warn("elected leader, but cannot write the leader record yet; retrying", "term", v.Term, "err", err)
 		}
 		_ = sleep(ctx, retryPause)
 	}
 	return Term{}, fmt.Errorf("claim term %d: %w", v.Term, context.Cause(ctx))
 }
 
-// tryClaim returns ErrConflict if the record has changed under its hands.
+// tryClaim returns ErrConflict if the record was modified concurrently.
 func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sealed []byte) (fence int64, err error) {
 	resp, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.GetResponse, error) {
 		return c.Get(ctx, leaderKey)
@@ -307,13 +298,13 @@ func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sealed []byte)
 	var rev int64
 	if len(resp.Kvs) > 0 {
 		kv := resp.Kvs[0]
-		if bytes.Equal(kv.Value, sealed) { // an earlier try has done it
+		if bytes.Equal(kv.Value, sealed) { // written by an earlier attempt
 			return kv.ModRevision, nil
 		}
-		// One that cannot be read is replaced: raft has elected this member.
+		// An unreadable record is overwritten, since Raft has elected this member.
 		last, _, err := decodeRecord[leaderRecord](m.opts.Sealer, leaderKey, leaderKind, kv.Value)
 		if err == nil && last.Cluster == mine.Cluster && (last.Term > mine.Term || last.Term == mine.Term && last.Member != mine.Member) {
-			return 0, fmt.Errorf("claim term %d: %s leads in term %d: %w", mine.Term, last.Member, last.Term, ErrDeposed)
+			return 0, fmt.Errorf("claim term %d: %s is the leader in term %d: %w", mine.Term, last.Member, last.Term, ErrDeposed)
 		}
 		rev = kv.ModRevision
 	}
@@ -330,42 +321,38 @@ func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sealed []byte)
 	return txn.Header.Revision, nil
 }
 
-// raftOf is the raft node of a running etcd. etcd keeps it to itself: what it
-// tells of leadership comes without the loss of a leader, and what it knows of the
-// other members' progress it tells nobody. Only Status and TransferLeadership are
-// called, which take no lock of etcd's.
+// raftOf returns the unexported Raft node of a running etcd. etcd's public API reports neither the loss of a leader nor
+// the other members' progress. Call only methods that take no etcd lock, such as Status and TransferLeadership.
 func raftOf(s *etcdserver.EtcdServer) (raft.Node, error) {
 	return hidden[raft.Node](s, "Node")
 }
 
-// transportOf is how a running etcd reaches the other members. etcd tells it their
-// addresses when the membership changes, and lets nobody else do so. What is called
-// takes no lock of etcd's but the transport's own.
+// transportOf returns the unexported peer transport of a running etcd, which has no public way to set a peer's address
+// outside a membership change. The methods used take only the transport's own lock.
 func transportOf(s *etcdserver.EtcdServer) (rafthttp.Transporter, error) {
 	return hidden[rafthttp.Transporter](s, "transport")
 }
 
-// hidden is what etcd keeps in a field of EtcdServer.r.
+// hidden returns the named field of EtcdServer.r.
 func hidden[T any](s *etcdserver.EtcdServer, name string) (T, error) {
 	field := reflect.ValueOf(s).Elem().FieldByName("r")
 	if field.IsValid() {
 		field = field.FieldByName(name)
 	}
 	if !field.IsValid() || field.Type() != reflect.TypeFor[T]() {
-		return *new(T), fmt.Errorf("this version of etcd keeps its %v elsewhere than in EtcdServer.r.%s", reflect.TypeFor[T](), name)
+		return *new(T), fmt.Errorf("unsupported etcd version: no %v in EtcdServer.r.%s", reflect.TypeFor[T](), name)
 	}
 	return *(*T)(field.Addr().UnsafePointer()), nil
 }
 
-// raftLogHook is a log that calls heard whenever raft says anything. raft does so at
-// every change of its state, and while nothing changes it is silent. What it says
-// does not matter: who hears it looks at the state itself.
+// raftLogHook is a zap core that calls heard for every Raft log message. Raft logs on every state change and is
+// otherwise silent. The message is ignored; the receiver reads Raft's status instead.
 type raftLogHook struct {
 	zapcore.LevelEnabler
 	heard func()
 }
 
-// withRaftLogHook adds the ear to etcd's logger.
+// withRaftLogHook adds a raftLogHook to etcd's logger.
 func withRaftLogHook(lg *zap.Logger, heard func()) *zap.Logger {
 	return lg.WithOptions(zap.WrapCore(func(c zapcore.Core) zapcore.Core {
 		return zapcore.NewTee(c, raftLogHook{zapcore.InfoLevel, heard})
@@ -392,13 +379,12 @@ func (e raftLogHook) Write(zapcore.Entry, []zapcore.Field) error {
 // Sync implements zapcore.Core.
 func (e raftLogHook) Sync() error { return nil }
 
-// contactTicks is how many of raft's ticks a member goes on naming a leader that
-// it has lost: twice the election timeout at most.
+// contactTicks is the maximum number of Raft ticks for which a member still reports a lost leader: two election
+// timeouts.
 const contactTicks = 10
 
-// NewestRevision is that of the whole store. Whatever any member had
-// acknowledged before the call is in it: it takes a majority to answer, which
-// costs a message to each and no write. ErrNoQuorum.
+// NewestRevision returns the cluster's current revision, which includes every write acknowledged by any member before
+// the call. It is a quorum read: one message per member and no write. It fails with ErrNoQuorum.
 func (m *Member) NewestRevision(ctx context.Context) (int64, error) {
 	resp, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.GetResponse, error) {
 		return c.Get(ctx, leaderKey, clientv3.WithCountOnly())
@@ -407,15 +393,14 @@ func (m *Member) NewestRevision(ctx context.Context) (int64, error) {
 		err = m.opts.ConfirmLeadership(ctx)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("ask for the newest revision: %w", err)
+		return 0, fmt.Errorf("read the latest revision: %w", err)
 	}
 	return resp.Header.Revision, nil
 }
 
-// Contact is a moment at which this member was still in touch with a majority:
-// not the last one, but at most two election timeouts before it. It asks nobody.
-// Zero: never, as far as it knows. A learner takes no part in elections and
-// cannot tell; nor can a process that was stopped all the while, at first.
+// Contact returns a time at which this member was in contact with a majority, at most two election timeouts before the
+// last contact, or zero if no contact is known. It does not contact other members. The result is unreliable on a
+// learner, which does not take part in elections, and right after a suspended process resumes.
 func (m *Member) Contact() time.Time {
 	at := m.leads.lastLed()
 	if at.IsZero() {

@@ -15,33 +15,32 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 )
 
-// LeaseID names a lease.
+// LeaseID identifies a lease.
 type LeaseID int64
 
-// NoLease is the lease of a record that stays until it is deleted.
+// NoLease is the LeaseID of a record that does not expire.
 const NoLease LeaseID = 0
 
-// Bounds of a lease's time to live. etcd counts whole seconds, on its own
-// monotonic clock, and looks for expired leases twice a second; a new leader
-// gives every lease its full time again.
+// Limits of a lease's TTL. etcd counts whole seconds on its monotonic clock and checks for expired leases twice a
+// second. A new leader resets every lease to its full TTL.
 const (
 	MinTTL = time.Second
 	MaxTTL = 365 * 24 * time.Hour
 )
 
-// Grant makes a lease, a span of time that must be renewed; ttl is rounded up to whole seconds. When it has
-// passed, every record attached to it (WithLease) is deleted, which Follow shows like any delete. This is a write.
+// Grant creates a lease, which is a write. ttl is rounded up to whole seconds. When the lease expires, all records
+// attached to it (see WithLease) are deleted, and Follow reports them as ordinary deletes.
 func (m *Member) Grant(ctx context.Context, ttl time.Duration) (LeaseID, error) {
 	if ttl < MinTTL || ttl > MaxTTL {
-		return NoLease, fmt.Errorf("grant a lease of %v: want %v to %v: %w", ttl, MinTTL, MaxTTL, ErrInvalid)
+		return NoLease, fmt.Errorf("grant a lease of %v: must be between %v and %v: %w", ttl, MinTTL, MaxTTL, ErrInvalid)
 	}
-	id := LeaseID(randomID()) // chosen here: a second try must not make a second lease
+	id := LeaseID(randomID()) // chosen here so that a retry does not create a second lease
 	_, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (struct{}, error) {
 		err := m.roomToWrite(ctx)
 		if err == nil {
 			_, err = m.etcd.Server.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: int64(math.Ceil(ttl.Seconds()))})
 		}
-		if errors.Is(err, lease.ErrLeaseExists) { // an earlier try has made it
+		if errors.Is(err, lease.ErrLeaseExists) { // created by an earlier attempt
 			err = nil
 		}
 		return struct{}{}, err
@@ -52,14 +51,14 @@ func (m *Member) Grant(ctx context.Context, ttl time.Duration) (LeaseID, error) 
 	return id, nil
 }
 
-// randomID is a positive number that was never used before.
+// randomID returns a random positive ID.
 func randomID() int64 {
 	var b [8]byte
 	rand.Read(b[:]) //nolint:errcheck // never fails: crypto/rand ends the process instead
 	return int64(binary.BigEndian.Uint64(b[:])>>1 | 1)
 }
 
-// KeepAlive renews a lease. It writes nothing, on no member. ErrNotFound: it has expired.
+// KeepAlive renews a lease without writing on any member. It returns ErrNotFound if the lease has expired.
 func (m *Member) KeepAlive(ctx context.Context, id LeaseID) error {
 	seconds, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (int64, error) {
 		return m.etcd.Server.LeaseRenew(ctx, lease.LeaseID(id))

@@ -19,60 +19,58 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// maxCalls bounds the calls under way in etcd, those included whose deadline has
-// passed while etcd still works on them. Further calls wait for a place until
-// their own deadline.
+// maxCalls limits concurrent calls into etcd, including those that timed out but are still running. Further calls wait
+// for a slot until their deadline.
 const maxCalls = 128
 
-// deadStop is how long etcd is given to stop after a failure of its own: mostly
-// it cannot any more, and whoever starts the process again should not wait.
+// deadStop is how long etcd gets to stop after it has failed. It usually cannot, and waiting would delay the restart.
 const deadStop = time.Second
 
-// resignTime is how many election timeouts a leader that stops waits for its heir.
+// resignTime is how many election timeouts a stopping leader waits for its successor.
 const resignTime = 2
 
-// Member is one etcd member in this process. Make it with New, start it with Run.
+// Member is an etcd member in this process. Create it with New and start it with Run.
 type Member struct {
 	opts    Options
 	ran     atomic.Bool
 	started chan struct{} // closed when etcd and client are set
-	ready   chan struct{} // closed when the member serves
-	died    chan error    // etcd's last word, capacity 1
-	calls   chan struct{} // a place for each call under way
-	compact chan struct{} // history may be long, capacity 1
+	ready   chan struct{} // closed when the member starts serving
+	died    chan error    // etcd's fatal error; capacity 1
+	calls   chan struct{} // semaphore for calls in progress
+	compact chan struct{} // signals that compaction may be due; capacity 1
 
-	room room // on the disk
+	room room // disk space
 
-	compacted atomic.Int64 // the first revision of history, as last seen
-	alone     atomic.Bool  // nobody else votes, as last seen
+	compacted atomic.Int64 // oldest retained revision, as last observed
+	alone     atomic.Bool  // this member is the only voter, as last observed
 
 	leads    *leadership
 	leading  atomic.Bool   // Lead is running
-	changing chan struct{} // a place for one change of the membership
+	changing chan struct{} // semaphore that allows one membership change at a time
 
-	life context.Context // ends with the member
+	life context.Context // canceled when the member stops
 	end  context.CancelCauseFunc
 
 	// Set before started is closed, never changed afterwards.
 	etcd   *embed.Etcd
 	client *clientv3.Client
 	node   raft.Node
-	// transport is etcd's way to the others, seen where that must reach them.
+	// transport is etcd's peer transport, and seen holds the address overrides for it.
 	transport rafthttp.Transporter
 	seen      *addressOverrides
-	reachable chan struct{} // the network may be there again; capacity 1
+	reachable chan struct{} // signals that the network may be back; capacity 1
 
-	tables sync.RWMutex // held while this member's own tables are read
-	closed bool         // guarded by tables: etcd closes them
+	tables sync.RWMutex // read-locked while the local database is read
+	closed bool         // etcd is closing the database; guarded by tables
 
-	watches sync.WaitGroup // loops that etcd can hold up for ever, if it has failed
+	watches sync.WaitGroup // background loops, which a failed etcd can block forever
 }
 
-// New checks the options. It touches neither disk nor network.
+// New validates the options and returns a Member. It does not access the disk or the network.
 func New(opts Options) (*Member, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
-		return nil, fmt.Errorf("make store: %w: %w", err, ErrInvalid)
+		return nil, fmt.Errorf("create store: %w: %w", err, ErrInvalid)
 	}
 	m := &Member{
 		opts:    opts,
@@ -92,20 +90,17 @@ func New(opts Options) (*Member, error) {
 	return m, nil
 }
 
-// Ready is closed when the member serves for the first time: there is a leader
-// and this member takes part. Calls made earlier wait for it within their deadline.
+// Ready returns a channel that is closed when the member first serves requests, that is, when it has joined a cluster
+// with a leader. Earlier calls wait until then or until their deadline.
 func (m *Member) Ready() <-chan struct{} { return m.ready }
 
-// Run opens the data directory, runs etcd, and returns nil soon after ctx has
-// ended, with everything stopped. It returns an error if the directory cannot be
-// used (ErrDamaged, ErrInUse, ErrDiskFull, ErrAccess: nothing was changed), if
-// the other members have removed this one (ErrRemoved), if etcd fails, or if it
-// does not stop within Options.StopTimeout. etcd does not clean up after a failure
-// of its own: when Run has returned an error after Ready, end the process. Run can
-// be called once.
+// Run opens the data directory and runs etcd until ctx is done, then stops everything and returns nil. It returns an
+// error if the directory is unusable (ErrDamaged, ErrInUse, ErrDiskFull or ErrAccess; nothing was changed), if this
+// member was removed (ErrRemoved), if etcd fails, or if etcd does not stop within Options.StopTimeout. etcd does not
+// clean up after a failure, so exit the process if Run returns an error after Ready. Run may be called only once.
 func (m *Member) Run(ctx context.Context) error {
 	if m.ran.Swap(true) {
-		return fmt.Errorf("run store in %s: it was run before: %w", m.opts.Dir, ErrInvalid)
+		return fmt.Errorf("run store in %s: Run was already called: %w", m.opts.Dir, ErrInvalid)
 	}
 	defer m.end(ErrClosed)
 	if err := examine(m.opts.Dir, m.opts.Sealer); err != nil {
@@ -117,7 +112,7 @@ func (m *Member) Run(ctx context.Context) error {
 		return fmt.Errorf("open store in %s: %w", m.opts.Dir, err)
 	}
 	if etcd == nil {
-		return nil // ctx has ended
+		return nil // ctx is done
 	}
 	m.etcd = etcd
 	if err = m.begin(); err == nil {
@@ -140,7 +135,7 @@ func (m *Member) Run(ctx context.Context) error {
 	return nil
 }
 
-// begin lets calls reach etcd.
+// begin makes etcd available to calls.
 func (m *Member) begin() (err error) {
 	if m.node, err = raftOf(m.etcd.Server); err != nil {
 		return err
@@ -151,11 +146,11 @@ func (m *Member) begin() (err error) {
 	m.client = v3client.New(m.etcd.Server)
 	m.countVoters()
 	close(m.started)
-	m.leads.hear() // raft spoke before anybody listened
+	m.leads.hear() // pick up Raft state changes from before the watcher started
 	return nil
 }
 
-// report keeps the first cause of death; what follows is only its consequence.
+// report records the first fatal error. Later ones are only its consequences.
 func (m *Member) report(err error) {
 	select {
 	case m.died <- err:
@@ -163,7 +158,7 @@ func (m *Member) report(err error) {
 	}
 }
 
-// start returns nil, nil if ctx ended while etcd was starting.
+// start returns nil, nil if ctx was canceled while etcd was starting.
 func (m *Member) start(ctx context.Context) (*embed.Etcd, error) {
 	joins, err := m.findCluster(ctx)
 	switch {
@@ -192,9 +187,9 @@ func (m *Member) start(ctx context.Context) (*embed.Etcd, error) {
 		case err := <-m.died:
 			return nil, damage(err)
 		case <-timeout.C:
-			return nil, fmt.Errorf("etcd has not started within %v: is the disk failing, or another process using the directory?: %w", m.opts.StartTimeout, ErrAccess)
+			return nil, fmt.Errorf("etcd did not start within %v (the disk may be failing, or another process may be using the directory): %w", m.opts.StartTimeout, ErrAccess)
 		case <-cancelled:
-			cancelled = nil // etcd cannot be interrupted here: let it start, then stop it
+			cancelled = nil // startup cannot be interrupted: let it finish, then stop etcd
 		}
 	}
 }
@@ -204,7 +199,7 @@ type startResult struct {
 	err  error
 }
 
-// startEtcd sends its result, unless etcd has died: that is reported.
+// startEtcd sends its result on results, unless etcd fails fatally, which goes to m.report.
 func (m *Member) startEtcd(joins map[string]string, results chan<- startResult) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -217,7 +212,7 @@ func (m *Member) startEtcd(joins map[string]string, results chan<- startResult) 
 	results <- startResult{etcd, err}
 }
 
-// serve returns when ctx or etcd has ended.
+// serve blocks until ctx is done or etcd stops.
 func (m *Member) serve(ctx context.Context) error {
 	compacted := make(chan struct{})
 	loopCtx, stopLoop := context.WithCancel(m.life)
@@ -230,7 +225,7 @@ func (m *Member) serve(ctx context.Context) error {
 		<-compacted
 	}()
 	serving := make(chan struct{})
-	// They end with the member's life, and stop waits for them.
+	// These loops exit when m.life is canceled, and stop waits for them.
 	m.watches.Go(m.campaignAlone)
 	m.watches.Go(m.watchLeader)
 	m.watches.Go(m.watchRoom)
@@ -242,9 +237,9 @@ func (m *Member) serve(ctx context.Context) error {
 		case <-serving:
 			serving = nil
 			close(m.ready)
-			m.leads.hear()                       // names may be known that were not
-			m.compactIfDue(2 * crowdedRevisions) // of an earlier life
-			debug.FreeOSMemory()                 // replaying the log has left megabytes that are never needed again
+			m.leads.hear()                       // the leader's name may be known now
+			m.compactIfDue(2 * crowdedRevisions) // history may be left from an earlier run
+			debug.FreeOSMemory()                 // log replay leaves megabytes of garbage
 		case <-ctx.Done():
 			return nil
 		case err := <-m.died:
@@ -262,9 +257,9 @@ func (m *Member) serve(ctx context.Context) error {
 	}
 }
 
-// campaignAlone saves the only voter the election timeout at its start. etcd's own way to that
-// may begin the election while the log is replayed and cut: raft panics then, and a sound store
-// looks damaged.
+// campaignAlone starts an election at startup if this member is the only voter, which saves an election timeout. etcd's
+// equivalent can start the election while the log is being replayed and truncated, which makes Raft panic and a healthy
+// store appear damaged.
 func (m *Member) campaignAlone() {
 	const look = 5 * time.Millisecond
 	for sleep(m.life, look) == nil {
@@ -274,15 +269,14 @@ func (m *Member) campaignAlone() {
 		}
 		voters := s.Config.Voters.IDs()
 		if _, votes := voters[s.ID]; votes && len(voters) == 1 && s.RaftState == raft.StateFollower {
-			_ = m.node.Campaign(m.life) // it fails only when the member ends
+			_ = m.node.Campaign(m.life) // fails only when the member stops
 		}
 		return
 	}
 }
 
-// firstRead closes serving when a majority has told this member what is newest and
-// it has that: from then on it serves. etcd itself waits for its own announcement,
-// and for six seconds in vain if a new member is told of that by a snapshot.
+// firstRead closes serving after the first successful quorum read. etcd's own readiness signal waits for the member's
+// announcement to be applied, and stalls for 6 s if a new member receives the announcement in a snapshot.
 func (m *Member) firstRead(serving chan<- struct{}) {
 	for {
 		if _, err := m.NewestRevision(m.life); err == nil {
@@ -295,9 +289,8 @@ func (m *Member) firstRead(serving chan<- struct{}) {
 	}
 }
 
-// resign hands leadership on before the stop, so that nobody waits for an
-// election. etcd does so too, but waits for 6 s for an heir that it does not reach:
-// when this machine has lost its address, or everybody stops at once.
+// resign transfers leadership before stopping, to avoid an election. etcd's own transfer waits 6 s for an unreachable
+// successor, for example when this node has lost its address or all members stop at once.
 func (m *Member) resign() {
 	ctx, cancel := context.WithTimeout(m.life, resignTime*electionTicks*m.opts.Heartbeat)
 	defer cancel()
@@ -307,11 +300,11 @@ func (m *Member) resign() {
 		return
 	}
 	if err := m.handOver(ctx, r); !errors.Is(err, ErrNotLeader) {
-		m.opts.Logger.Debug("the leadership was not handed on", "error", err)
+		m.opts.Logger.Debug("cannot transfer leadership", "error", err)
 	}
 }
 
-// stop ends etcd, or gives up after limit.
+// stop shuts down etcd and gives up after limit.
 func (m *Member) stop(limit time.Duration) error {
 	done := make(chan struct{})
 	go func() {
@@ -322,7 +315,7 @@ func (m *Member) stop(limit time.Duration) error {
 		m.tables.Lock()
 		m.closed = true
 		m.tables.Unlock()
-		m.etcd.Server.HardStop() // or Close would look for an heir once more
+		m.etcd.Server.HardStop() // otherwise Close would attempt another leadership transfer
 		m.etcd.Close()
 		m.watches.Wait()
 	}()
@@ -332,11 +325,11 @@ func (m *Member) stop(limit time.Duration) error {
 	case <-done:
 		return nil
 	case <-timeout.C:
-		return fmt.Errorf("etcd has not stopped within %v: end the process; what was acknowledged is on disk", limit)
+		return fmt.Errorf("etcd did not stop within %v: exit the process; all acknowledged writes are on disk", limit)
 	}
 }
 
-// explain adds the sentinel that fits err, or otherwise.
+// explain wraps err with the matching sentinel error, or with otherwise if none matches.
 func explain(err, otherwise error) error {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):

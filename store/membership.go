@@ -25,48 +25,44 @@ import (
 )
 
 const (
-	// announced stands in the place of an added member's client addresses, which
-	// nobody uses, until the member has started and says that it has none. etcd
-	// itself leaves such a member without a name.
+	// announced is a marker stored in an added member's otherwise unused client URLs. The member clears it when it
+	// starts. etcd marks unstarted members with an empty name instead.
 	announced = "piccolo:announced"
-	// caughtUpEntries: a learner that lacks no more entries than this follows closely.
+	// caughtUpEntries is the maximum lag at which a learner counts as caught up.
 	caughtUpEntries = catchUpEntries / 2
-	// secondLook: a member that was silent for raft is looked at again after so
-	// many heartbeats, because raft forgets who has answered at every election timeout.
+	// secondLook is the number of heartbeats after which an inactive member is checked again. Raft resets its record of
+	// active members at every election timeout.
 	secondLook = 2
 )
 
-// Peer is one member of the cluster, this one included.
+// Peer describes a cluster member, which may be the local one.
 type Peer struct {
 	Name    string
-	Address string // "IP:port" where the others reach it
-	Learner bool   // it follows and answers reads, and has no vote
-	Started bool   // it has run, and had caught up then, since it was added
+	Address string // "IP:port" that other members dial
+	Learner bool   // replicates and serves reads, but does not vote
+	Started bool   // has started and caught up at least once since it was added
 	Leader  bool
-	// Found is the address at which it has proven to this member that it is there
-	// (Find), if that is not Address.
+	// Found is the address at which Find verified the peer, if it differs from Address.
 	Found string
-	// Health is nil unless this member leads: only the leader hears from all.
+	// Health is nil unless this member is the leader, because only the leader is in contact with all members.
 	Health *Health
 }
 
-// Health is what the leader knows of a peer.
+// Health is the leader's view of a peer.
 type Health struct {
-	// Reachable: it has answered within the last election timeout or two.
+	// Reachable reports whether the peer responded within the last one or two election timeouts.
 	Reachable bool
-	// CaughtUp: reachable, and it lacks nothing but what is on its way.
+	// CaughtUp reports whether the peer is reachable and lacks only entries that are in flight.
 	CaughtUp bool
-	// Match is the newest entry of raft's log that is known to be on its disk;
-	// Behind is how many it lacks.
+	// Match is the latest Raft entry known to be on the peer's disk, and Behind is the number of entries it lacks.
 	Match, Behind uint64
 }
 
 func (p Peer) reachable() bool { return p.Health != nil && p.Health.Reachable }
 func (p Peer) ready() bool     { return p.Health != nil && p.Health.CaughtUp }
 
-// Peers lists the members by name, as this member knows them: it needs no
-// quorum, and one that is cut off may be behind. On the leader it may take a few
-// heartbeats, while it listens for those who were silent.
+// Peers returns this member's view of the membership, sorted by name. It needs no quorum, so the result may be stale on
+// a partitioned member. On the leader, it may wait a few heartbeats to recheck inactive members.
 func (m *Member) Peers(ctx context.Context) ([]Peer, error) {
 	r, err := m.roster(ctx, false)
 	if err != nil {
@@ -75,43 +71,41 @@ func (m *Member) Peers(ctx context.Context) ([]Peer, error) {
 	return r.peers, nil
 }
 
-// AddLearner makes room for a new member: an empty directory that is started
-// with this name and address, and told to join. It does nothing if the member is
-// there already. This and the other changes must be asked of the leader
-// (ErrNotLeader), one at a time (ErrChangePending), and are refused if they would
-// endanger the quorum (ErrQuorumAtRisk); ErrConflict if the name has another
-// address, or the address another name.
+// AddLearner adds a learner, which must then be started with this name and address, an empty directory and
+// Options.Join. It does nothing if the member already exists. It returns ErrConflict if the name or the address is used
+// by a different entry in the membership.
+//
+// All membership changes must be made on the leader (ErrNotLeader) and one at a time (ErrChangePending), and are
+// rejected if they would put the quorum at risk (ErrQuorumAtRisk).
 func (m *Member) AddLearner(ctx context.Context, name, address string) error {
 	return m.change(ctx, change{kind: addLearner, name: name, address: address})
 }
 
-// Promote gives a learner a vote. It does nothing if it has one. ErrNotCaughtUp:
-// it is too early; ErrNotFound.
+// Promote makes a learner a voter. It does nothing if the member already votes. It fails with ErrNotCaughtUp or
+// ErrNotFound.
 func (m *Member) Promote(ctx context.Context, name string) error {
 	return m.change(ctx, change{kind: promoteMember, name: name})
 }
 
-// Remove takes a member out of the cluster for good; its Run, if it is running,
-// ends with ErrRemoved. It does nothing if there is none of this name. A leader
-// that is to remove itself hands its leadership on first, and returns ErrNotLeader.
+// Remove permanently removes a member, whose Run then returns ErrRemoved. It does nothing if there is no such member. A
+// leader asked to remove itself transfers leadership and returns ErrNotLeader.
 func (m *Member) Remove(ctx context.Context, name string) error {
 	return m.change(ctx, change{kind: removeMember, name: name})
 }
 
-// Move tells all members a member's new address. It does nothing if that is
-// known. ErrNotFound, ErrConflict.
+// Move changes a member's address in the membership. It does nothing if the address is unchanged. It fails with
+// ErrNotFound or ErrConflict.
 func (m *Member) Move(ctx context.Context, name, address string) error {
 	return m.change(ctx, change{kind: moveMember, name: name, address: address})
 }
 
-// Displace takes a member's address from it, which another member has got: until it
-// is moved again, the membership names one for it at which nobody can be. Those
-// that reach it go on doing so. It does nothing if that is so already. ErrNotFound.
+// Displace frees a member's address for another member by replacing it with an unroutable placeholder until the next
+// Move. Existing connections are kept. It does nothing if the member is already displaced, and fails with ErrNotFound.
 func (m *Member) Displace(ctx context.Context, name string) error {
 	return m.change(ctx, change{kind: displaceMember, name: name})
 }
 
-// change does one change, if no other is under way.
+// change applies c unless another change is in progress.
 func (m *Member) change(ctx context.Context, c change) error {
 	err := c.check()
 	if err == nil {
@@ -154,11 +148,9 @@ func (m *Member) changeNow(ctx context.Context, c change) error {
 	return m.commitNoop(ctx)
 }
 
-// commitNoop returns when a majority knows of the change that was just made. A member
-// obeys a change when it hears that it was decided, which is after the decision:
-// if the leader died in between, the others would wait for votes that the change
-// has made needless, for ever if those are of members that are gone. Whatever is
-// decided later carries that word along, so something is that changes nothing.
+// commitNoop commits an empty transaction so that a majority learns that the preceding change was committed. A member
+// applies a change only once it learns that. If the leader died first, the others would wait for votes that are no
+// longer needed, forever if those members are gone. Any later entry carries the commit index.
 func (m *Member) commitNoop(ctx context.Context) error {
 	_, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (struct{}, error) {
 		never := clientv3.Compare(clientv3.ModRevision(leaderKey), "=", -1)
@@ -170,14 +162,13 @@ func (m *Member) commitNoop(ctx context.Context) error {
 
 func (m *Member) notLeader() error {
 	if l := m.Leader(); l.Name != "" {
-		return fmt.Errorf("%s leads: ask that: %w", l.Name, ErrNotLeader)
+		return fmt.Errorf("send the request to the leader %s: %w", l.Name, ErrNotLeader)
 	}
-	return fmt.Errorf("nobody is known to lead: try again: %w", ErrNotLeader)
+	return fmt.Errorf("no leader is known; try again: %w", ErrNotLeader)
 }
 
-// handOver makes the healthiest other voter the leader: one that removes itself
-// would leave the others without a leader for an election. raft gives up after an
-// election timeout, and is asked again then.
+// handOver transfers leadership to the most up-to-date reachable voter, which avoids an election when the leader
+// leaves. Raft abandons a transfer after an election timeout, so handOver repeats it.
 func (m *Member) handOver(ctx context.Context, r roster) error {
 	var heir Peer
 	for _, p := range r.peers {
@@ -192,22 +183,21 @@ func (m *Member) handOver(ctx context.Context, r roster) error {
 	for {
 		v, changed := m.leads.get()
 		if !v.Self {
-			return fmt.Errorf("the leadership was handed to %s: ask that: %w", heir.Name, ErrNotLeader)
+			return fmt.Errorf("leadership was transferred to %s; send the request there: %w", heir.Name, ErrNotLeader)
 		}
 		m.node.TransferLeadership(ctx, v.id, uint64(r.ids[heir.Name]))
 		select {
 		case <-changed:
 		case <-again.C:
 		case <-ctx.Done():
-			return fmt.Errorf("hand the leadership to %s: %w", heir.Name, ErrNoQuorum)
+			return fmt.Errorf("transfer leadership to %s: %w", heir.Name, ErrNoQuorum)
 		case <-m.life.Done():
 			return ErrClosed
 		}
 	}
 }
 
-// propose asks etcd for the change. It is called again when an answer was lost,
-// and finds out then whether the change was made.
+// propose submits the change to etcd. It is idempotent, so it can be retried after a lost response.
 func (m *Member) propose(ctx context.Context, c change, id types.ID) error {
 	server := m.etcd.Server
 	if m.node.Status().RaftState != raft.StateLeader {
@@ -220,7 +210,7 @@ func (m *Member) propose(ctx context.Context, c change, id types.ID) error {
 			return nil
 		}
 		_, err = server.AddMember(ctx, membership.Member{
-			ID:             types.ID(randomID()), // a removed member's is refused for ever
+			ID:             types.ID(randomID()), // a removed member's ID can never be reused
 			RaftAttributes: membership.RaftAttributes{PeerURLs: []string{m.opts.peerURL(c.address)}, IsLearner: true},
 			Attributes:     membership.Attributes{Name: c.name, ClientURLs: []string{announced}},
 		})
@@ -237,23 +227,23 @@ func (m *Member) propose(ctx context.Context, c change, id types.ID) error {
 	return c.explain(err)
 }
 
-// explain turns etcd's refusals into ours.
+// explain maps etcd's errors to this package's.
 func (c change) explain(err error) error {
 	switch {
 	case errors.Is(err, membership.ErrMemberNotLearner) && c.kind == promoteMember,
 		(errors.Is(err, membership.ErrIDNotFound) || errors.Is(err, membership.ErrIDRemoved)) && c.kind == removeMember:
-		return nil // an earlier try has done it
+		return nil // applied by an earlier attempt
 	case errors.Is(err, membership.ErrIDNotFound), errors.Is(err, membership.ErrIDRemoved):
 		return ErrNotFound
 	case errors.Is(err, membership.ErrPeerURLexists):
-		return fmt.Errorf("%s is the address of another: %w", c.address, ErrConflict)
+		return fmt.Errorf("%s is the address of another member: %w", c.address, ErrConflict)
 	case errors.Is(err, membership.ErrTooManyLearners):
 		return ErrChangePending
 	case errors.Is(err, etcderrors.ErrLearnerNotReady):
 		return ErrNotCaughtUp
 	case errors.Is(err, etcderrors.ErrUnhealthy), errors.Is(err, etcderrors.ErrNotEnoughStartedMembers):
-		// Not %w: ErrUnhealthy would be tried again, and etcd wants seconds of quiet.
-		return fmt.Errorf("%v (for %v at least): %w", err, etcdserver.HealthInterval, ErrQuorumAtRisk)
+		// Not %w: ErrUnhealthy would be retried, but etcd requires several seconds of stable connections.
+		return fmt.Errorf("%v (members must be connected for at least %v): %w", err, etcdserver.HealthInterval, ErrQuorumAtRisk)
 	}
 	return err
 }
@@ -267,7 +257,7 @@ func (c change) check() error {
 	}
 	addr, err := parseAddr(c.address)
 	if err == nil && addr.IP.IsUnspecified() {
-		err = errors.New("others cannot dial an unspecified address")
+		err = errors.New("peers cannot dial an unspecified address")
 	}
 	if err != nil {
 		return fmt.Errorf("address %q: %w: %w", c.address, err, ErrInvalid)
@@ -275,16 +265,16 @@ func (c change) check() error {
 	return nil
 }
 
-// roster is what one member knows of all.
+// roster is one member's view of the membership.
 type roster struct {
-	peers  []Peer // by name
+	peers  []Peer // sorted by name
 	ids    map[string]types.ID
-	leads  bool            // this member
-	active map[uint64]bool // has answered the leader
+	leads  bool            // this member is the leader
+	active map[uint64]bool // members that responded to the leader, by ID
 }
 
-// roster looks at the members, twice if the leader finds one silent. current:
-// with a majority's word that no change has been missed.
+// roster reads the membership, and reads it again if the leader finds a member inactive. If current is set, it uses a
+// quorum read.
 func (m *Member) roster(ctx context.Context, current bool) (roster, error) {
 	r, err := m.readMembership(ctx, current, nil)
 	if err != nil || !slices.ContainsFunc(r.peers, func(p Peer) bool { return p.Health != nil && !p.Health.Reachable }) {
@@ -302,7 +292,7 @@ func (m *Member) roster(ctx context.Context, current bool) (roster, error) {
 	return m.readMembership(ctx, current, r.active)
 }
 
-// readMembership also takes for active who was so at an earlier look.
+// readMembership also counts the members in earlier as active.
 func (m *Member) readMembership(ctx context.Context, current bool, earlier map[uint64]bool) (roster, error) {
 	return call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (roster, error) {
 		members, err := m.etcd.Server.MemberList(ctx, &pb.MemberListRequest{Linearizable: current})
@@ -333,7 +323,7 @@ func healthOf(pr tracker.Progress, newest uint64, active bool) *Health {
 
 func isStarted(p *membership.Member) bool { return !slices.Contains(p.ClientURLs, announced) }
 
-// addressOf is "IP:port"; every member has one address.
+// addressOf returns p's "IP:port". Every member has one address.
 func addressOf(p *membership.Member) string {
 	if len(p.PeerURLs) == 0 {
 		return ""
@@ -346,29 +336,27 @@ func addressOf(p *membership.Member) string {
 }
 
 const (
-	// joinPause lies between two rounds of asking for the members.
+	// joinPause is the delay between attempts to fetch the membership.
 	joinPause = 200 * time.Millisecond
-	// hearsayTime is how long a member may not have heard yet that this one has been
-	// added at another address.
+	// hearsayTime is how long peers may still report an outdated address for the joining member.
 	hearsayTime = 10 * time.Second
-	// askTimeout bounds one question to one peer.
+	// askTimeout limits one request to a peer.
 	askTimeout = 2 * time.Second
-	// maxAnswerBytes bounds the answer.
+	// maxAnswerBytes limits the size of a peer's response.
 	maxAnswerBytes = 1 << 20
-	// notDecided is the version of a cluster that has just been made.
+	// notDecided is the version that a newly created cluster reports.
 	notDecided = "not_decided"
 )
 
-// cluster is what a peer answers when it is asked for the members.
+// cluster is a peer's response to a membership request.
 type cluster struct {
 	id      types.ID
 	members []*membership.Member
 }
 
-// findCluster returns all members of the cluster that this one is to join, by
-// name, or nil if it has been part of one before. etcd asks any one of them again,
-// and gives up if that has not heard yet of what the leader has just decided: so
-// all that answer must agree.
+// findCluster returns the addresses, by name, of all members of the cluster to join, or nil if there is nothing to
+// join. It waits until all responding members agree, because etcd then queries an arbitrary member and fails if that
+// one has not applied the latest change.
 func (m *Member) findCluster(ctx context.Context) (map[string]string, error) {
 	if len(m.opts.Join) == 0 || wal.Exist(walDir(m.opts.Dir)) {
 		return nil, nil
@@ -398,13 +386,12 @@ func (m *Member) findCluster(ctx context.Context) (map[string]string, error) {
 			continue
 		}
 		if sleep(ctx, joinPause) != nil {
-			return nil, fmt.Errorf("join the cluster of %v: %w", asked, err)
+			return nil, fmt.Errorf("join the cluster at %v: %w", asked, err)
 		}
 	}
 }
 
-// agree asks the members at these addresses. Those that answer must name the same
-// members, with room for this one.
+// agree fetches the membership from the given addresses. All responses must match and include this member.
 func (m *Member) agree(ctx context.Context, addresses []string) (members map[string]string, err error) {
 	urls := make([]string, 0, len(addresses))
 	for _, addr := range addresses {
@@ -420,15 +407,15 @@ func (m *Member) agree(ctx context.Context, addresses []string) (members map[str
 			return nil, err
 		}
 		if i > 0 && !maps.Equal(theirs, members) {
-			return nil, errors.New("its members do not agree yet who they are")
+			return nil, errors.New("members do not agree on the membership yet")
 		}
 		members = theirs
 	}
 	return members, m.decided(ctx, urls)
 }
 
-// decided refuses members that are so new that they have not agreed on a version
-// of their data yet: etcd takes them for incompatible.
+// decided returns an error until the members have agreed on a cluster version. Before that, etcd considers them
+// incompatible.
 func (m *Member) decided(ctx context.Context, urls []string) error {
 	client, err := m.peerClient()
 	if err != nil {
@@ -445,24 +432,24 @@ func (m *Member) decided(ctx context.Context, urls []string) error {
 		}
 		err = errors.Join(err, failed)
 	}
-	return errors.Join(errors.New("its members have not agreed on a version yet"), err)
+	return errors.Join(errors.New("members have not agreed on a version yet"), err)
 }
 
-// place is the membership in which there is room for this member.
+// place returns c's addresses by name, and an error unless c expects this member to join.
 func (m *Member) place(c cluster) (map[string]string, error) {
 	all := make(map[string]string, len(c.members))
-	// It was never added, or was removed before it started.
-	err := fmt.Errorf("it has no room for %s: add that as a learner first: %w", m.opts.Name, ErrRemoved)
+	// The member was never added, or was removed before it started.
+	err := fmt.Errorf("%s is not in the membership; add it as a learner first: %w", m.opts.Name, ErrRemoved)
 	for _, p := range c.members {
 		all[p.Name] = addressOf(p)
 		switch {
 		case p.Name != m.opts.Name:
 		case isStarted(p):
-			// It would not know what it has voted for and acknowledged.
-			return nil, fmt.Errorf("join: %s has been a member before, and what it knew is not in %s: "+
+			// With an empty directory, the member would have forgotten its votes and acknowledged entries.
+			return nil, fmt.Errorf("join: %s was a member before, but its data is not in %s; "+
 				"remove it from the cluster and add it again: %w", p.Name, m.opts.Dir, ErrDamaged)
 		case all[p.Name] != m.opts.PeerAdvertise:
-			err = fmt.Errorf("it expects %s at %s, not %s: %w", p.Name, all[p.Name], m.opts.PeerAdvertise, ErrNotJoined)
+			err = fmt.Errorf("the cluster expects %s at %s, not %s: %w", p.Name, all[p.Name], m.opts.PeerAdvertise, ErrNotJoined)
 		default:
 			err = nil
 		}
@@ -470,10 +457,9 @@ func (m *Member) place(c cluster) (map[string]string, error) {
 	return all, err
 }
 
-// whyStopped is the reason why etcd has stopped by itself. It does so only when
-// it is told that it was removed; but it also takes a message that has reached a
-// wrong member, because two have swapped their addresses, for such news. The
-// others know.
+// whyStopped returns the reason why etcd stopped on its own. etcd does so when a peer reports that it was removed, but
+// also when a message reaches the wrong member because two members swapped addresses. Querying the peers distinguishes
+// the two cases.
 func (m *Member) whyStopped(ctx context.Context) error {
 	self := m.etcd.Server.MemberID()
 	if m.etcd.Server.IsIDRemoved(uint64(self)) {
@@ -496,13 +482,12 @@ func (m *Member) whyStopped(ctx context.Context) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("etcd has stopped because a peer has refused it, and no other confirms that it was removed: start it again: %w", err)
+		return fmt.Errorf("etcd stopped because a peer rejected it, but no peer confirms that it was removed; restart it: %w", err)
 	}
-	return errors.New("etcd has stopped because a peer has refused it, but it is a member still: have two members swapped addresses? Start it again")
+	return errors.New("etcd stopped because a peer rejected it, but it is still a member (two members may have swapped addresses); restart it")
 }
 
-// ask asks all at once for the members, and returns the answers and why others
-// gave none.
+// ask fetches the membership from all urls concurrently. It returns the responses and the joined errors of the rest.
 func (m *Member) ask(ctx context.Context, urls []string) ([]cluster, error) {
 	client, err := m.peerClient()
 	if err != nil {
@@ -532,7 +517,7 @@ func (m *Member) ask(ctx context.Context, urls []string) ([]cluster, error) {
 	return found, errors.Join(errs...)
 }
 
-// peerClient verifies whom it asks as etcd does.
+// peerClient returns an HTTP client that verifies peers the same way as etcd.
 func (m *Member) peerClient() (*http.Client, error) {
 	t := &http.Transport{DisableKeepAlives: true}
 	if !m.opts.PeerTLS.empty() {

@@ -5,14 +5,13 @@ import (
 	"slices"
 )
 
-// maxLearners: a standby, and one that is on its way to become a master. etcd
-// wants the same number on every member.
+// maxLearners allows one standby and one member awaiting promotion. etcd requires the same value on every member.
 const maxLearners = 2
 
-// changeKind is what is to be done with one member.
+// changeKind is the type of a membership change.
 type changeKind string
 
-// The kinds, as they stand in errors.
+// These values appear in error messages.
 const (
 	addLearner    changeKind = "add"
 	promoteMember changeKind = "promote"
@@ -22,14 +21,14 @@ const (
 	displaceMember changeKind = "displace"
 )
 
-// change is one step of the membership.
+// change is a single membership change.
 type change struct {
 	kind    changeKind
 	name    string
-	address string // addLearner, moveMember, and of displaceMember once it is complete
+	address string // for addLearner and moveMember; set by complete for displaceMember
 }
 
-// complete names the address that is nobody's.
+// complete fills in the placeholder address of a displaceMember change.
 func (c change) complete(peers []Peer) change {
 	i := slices.IndexFunc(peers, func(p Peer) bool { return p.Name == c.name })
 	if c.kind == displaceMember && i >= 0 {
@@ -38,21 +37,16 @@ func (c change) complete(peers []Peer) change {
 	return c
 }
 
-// decide is the whole judgement on a change, given what the leader knows of the
-// members: whether it is still to be done (false: it is so already), or why it
-// must not be done now. The rules, beside those of etcd's strict reconfiguration
-// check:
+// decide checks a change against the leader's view of the members. It reports whether the change is still needed, or
+// returns an error if it is not allowed now. These rules apply in addition to etcd's strict reconfiguration check:
 //
-//   - nothing is changed without a majority of voters that can be reached, nor so
-//     that there would be none;
-//   - one member is added at a time: the next one waits until it has started;
-//   - a learner votes only when it has caught up, and the second voter only when
-//     a third can follow at once, because of two voters neither can be spared;
-//   - while a voter is missing, no other is taken away if that costs a loss that
-//     could still have been borne. (If none is missing it may: that is how a
-//     cluster is made smaller. The last voter stays.)
-//   - a voter that answers is not given another address if the others need it,
-//     unless it has proven to be there.
+//   - A majority of the voters must be reachable before and after the change.
+//   - Members are added one at a time; the previous one must have started.
+//   - A learner is promoted only when it has caught up. A second voter is promoted only if a third can follow
+//     immediately, because two voters tolerate no failure.
+//   - While a voter is unreachable, a reachable voter cannot be removed if that lowers the failure tolerance. If
+//     all are reachable it can, which is how a cluster shrinks. The last voter is never removed.
+//   - A reachable voter that the quorum depends on can be moved only to an address at which it was verified.
 func decide(peers []Peer, c change) (needed bool, err error) {
 	i := slices.IndexFunc(peers, func(p Peer) bool { return p.Name == c.name })
 	switch c.kind {
@@ -70,7 +64,7 @@ func decide(peers []Peer, c change) (needed bool, err error) {
 func decideAdd(peers []Peer, i int, c change) (bool, error) {
 	if i >= 0 {
 		if peers[i].Address != c.address {
-			return false, fmt.Errorf("it is a member already, at %s: move it: %w", peers[i].Address, ErrConflict)
+			return false, fmt.Errorf("already a member at %s; move it instead: %w", peers[i].Address, ErrConflict)
 		}
 		return false, nil
 	}
@@ -80,14 +74,14 @@ func decideAdd(peers []Peer, i int, c change) (bool, error) {
 	learners := 0
 	for _, p := range peers {
 		if !p.Started {
-			return false, fmt.Errorf("%s was added and has not started yet: start it or remove it: %w", p.Name, ErrChangePending)
+			return false, fmt.Errorf("%s was added but has not started yet; start it or remove it: %w", p.Name, ErrChangePending)
 		}
 		if p.Learner {
 			learners++
 		}
 	}
 	if learners >= maxLearners {
-		return false, fmt.Errorf("%d learners already, at most %d: promote or remove one: %w", learners, maxLearners, ErrChangePending)
+		return false, fmt.Errorf("there are already %d learners, the limit is %d; promote or remove one: %w", learners, maxLearners, ErrChangePending)
 	}
 	err := tally(peers).risk()
 	return err == nil, err
@@ -95,14 +89,14 @@ func decideAdd(peers []Peer, i int, c change) (bool, error) {
 
 func decidePromote(peers []Peer, i int) (bool, error) {
 	if i < 0 {
-		return false, fmt.Errorf("it is no member: add it first: %w", ErrNotFound)
+		return false, fmt.Errorf("not a member; add it first: %w", ErrNotFound)
 	}
 	p := peers[i]
 	if !p.Learner {
 		return false, nil
 	}
 	if !p.Started {
-		return false, fmt.Errorf("it has not started yet: %w", ErrNotCaughtUp)
+		return false, fmt.Errorf("member has not started yet: %w", ErrNotCaughtUp)
 	}
 	v := tally(peers)
 	if err := v.risk(); err != nil {
@@ -110,16 +104,16 @@ func decidePromote(peers []Peer, i int) (bool, error) {
 	}
 	others := slices.ContainsFunc(peers, func(o Peer) bool { return o.Learner && o.ready() && o.Name != p.Name })
 	if v.voters == 1 && !others {
-		return false, fmt.Errorf("with two voting masters the loss of either stops the cluster: "+
-			"let a third one catch up first, then promote both: %w", ErrQuorumAtRisk)
+		return false, fmt.Errorf("with two voting masters, losing either one stops the cluster; "+
+			"wait for a third to catch up, then promote both: %w", ErrQuorumAtRisk)
 	}
-	if !p.reachable() { // last: this passes by itself
-		return false, fmt.Errorf("it does not answer: %w", ErrNotCaughtUp)
+	if !p.reachable() { // checked last because it is transient
+		return false, fmt.Errorf("member is unreachable: %w", ErrNotCaughtUp)
 	}
 	if !p.ready() {
-		return false, fmt.Errorf("it lacks %d entries of the log: %w", p.Health.Behind, ErrNotCaughtUp)
+		return false, fmt.Errorf("member is %d log entries behind: %w", p.Health.Behind, ErrNotCaughtUp)
 	}
-	return true, nil // one more voter, and it is healthy: the majority is no smaller
+	return true, nil // adding a healthy voter cannot lose the quorum
 }
 
 func decideRemove(peers []Peer, i int) (bool, error) {
@@ -132,7 +126,7 @@ func decideRemove(peers []Peer, i int) (bool, error) {
 		return err == nil, err
 	}
 	if before.voters == 1 {
-		return false, fmt.Errorf("it is the only voting master: %w", ErrQuorumAtRisk)
+		return false, fmt.Errorf("cannot remove the only voting master: %w", ErrQuorumAtRisk)
 	}
 	after := before
 	after.voters--
@@ -141,14 +135,14 @@ func decideRemove(peers []Peer, i int) (bool, error) {
 	}
 	missing := slices.IndexFunc(peers, func(o Peer) bool { return !o.Learner && !o.reachable() })
 	if p.reachable() && missing >= 0 && after.spare() < before.spare() {
-		return false, fmt.Errorf("%s does not answer: bring that back, or remove it, first: %w", peers[missing].Name, ErrQuorumAtRisk)
+		return false, fmt.Errorf("%s is unreachable; bring it back or remove it first: %w", peers[missing].Name, ErrQuorumAtRisk)
 	}
 	return true, nil
 }
 
 func decideMove(peers []Peer, i int, c change) (bool, error) {
 	if i < 0 {
-		return false, fmt.Errorf("it is no member: %w", ErrNotFound)
+		return false, fmt.Errorf("not a member: %w", ErrNotFound)
 	}
 	p := peers[i]
 	if p.Address == c.address {
@@ -163,7 +157,7 @@ func decideMove(peers []Peer, i int, c change) (bool, error) {
 	}
 	if !p.Learner && p.reachable() && !p.Leader && p.Found != c.address { // the leader needs no address to reach itself
 		if v.healthy--; v.spare() < 0 {
-			return false, fmt.Errorf("it answers, and the others are no majority without it: %w", ErrQuorumAtRisk)
+			return false, fmt.Errorf("member is still reachable and the others have no quorum without it: %w", ErrQuorumAtRisk)
 		}
 	}
 	return true, nil
@@ -178,7 +172,7 @@ func addressTaken(peers []Peer, c change) error {
 	return nil
 }
 
-// votes is a count of the voters.
+// votes counts all voters and the reachable ones.
 type votes struct{ voters, healthy int }
 
 func tally(peers []Peer) (v votes) {
@@ -196,12 +190,12 @@ func tally(peers []Peer) (v votes) {
 
 func (v votes) quorum() int { return v.voters/2 + 1 }
 
-// spare is how many losses more can be borne; negative: there is no majority.
+// spare returns how many more voters may fail. It is negative if there is no quorum.
 func (v votes) spare() int { return v.healthy - v.quorum() }
 
 func (v votes) risk() error {
 	if v.spare() < 0 {
-		return fmt.Errorf("of %d voting masters %d would answer, a majority is %d: %w", v.voters, v.healthy, v.quorum(), ErrQuorumAtRisk)
+		return fmt.Errorf("only %d of %d voting masters are reachable, %d are required: %w", v.healthy, v.voters, v.quorum(), ErrQuorumAtRisk)
 	}
 	return nil
 }

@@ -13,77 +13,67 @@ import (
 	"time"
 )
 
-// Options of a Member.
+// Options configures a Member.
 type Options struct {
-	// Name of this member, the node's id. Required.
+	// Name is the member's name, which is the node ID. Required.
 	Name string
-	// Dir is etcd's own directory; it is made (0700) if it is missing. Required.
+	// Dir is etcd's data directory. It is created with mode 0700 if missing. Required.
 	Dir string
-	// PeerListen is the "IP:port" where the other masters reach this member. Required.
+	// PeerListen is the "IP:port" on which this member accepts connections from other masters. Required.
 	PeerListen string
-	// PeerAdvertise is the "IP:port" that they are told. Default: PeerListen,
-	// which then must not be an unspecified address.
+	// PeerAdvertise is the "IP:port" that other masters dial. Default: PeerListen, which must then be a specific
+	// address.
 	PeerAdvertise string
 	// PeerTLS is required unless PeerListen is a loopback address.
 	PeerTLS PeerTLS
-	// Join lists "IP:port" of members of a running cluster that this member takes
-	// part in, once AddLearner has made room for its Name and PeerAdvertise there;
-	// one that answers is enough. Empty: this member founds a cluster. Join and
-	// InitialCluster are read only while Dir is empty.
+	// Join lists the "IP:port" addresses of members of an existing cluster; one reachable member is enough. This
+	// member's Name and PeerAdvertise must have been added there with AddLearner. If Join is empty, the member creates
+	// a new cluster. Join and InitialCluster are used only if Dir is empty.
 	Join []string
-	// InitialCluster maps the name of every founding member, this one included,
-	// to its PeerAdvertise, if several found a cluster together. Default: this
-	// member alone.
+	// InitialCluster maps the name of every initial member, including this one, to its PeerAdvertise when several
+	// members create a cluster together. Default: only this member.
 	InitialCluster map[string]string
-	// Sealer encrypts every value. Its key file must lie outside Dir. Required.
+	// Sealer encrypts every value. Its key file must be outside Dir. Required.
 	Sealer *Sealer
 	// Logger receives etcd's warnings and errors. Default: discard.
 	Logger *slog.Logger
-	// RequestTimeout is the deadline of every call that has no earlier one. Default 2 s.
+	// RequestTimeout limits every call that has no earlier deadline. Default 2 s.
 	RequestTimeout time.Duration
-	// TryTimeout bounds one try of a call while others have a vote too: a proposal
-	// that was lost on its way to the leader is made again instead of being waited
-	// for. (When the leader changes, that is done at once.) Default 500 ms. A single
-	// voter has nobody to lose it to and waits.
+	// TryTimeout limits one attempt of a call, so that a proposal lost on its way to the leader is retried. A leader
+	// change triggers a retry immediately. It does not apply to a single voter, which cannot lose proposals. Default
+	// 500 ms.
 	TryTimeout time.Duration
-	// StartTimeout bounds opening the data directory. Default 30 s.
+	// StartTimeout limits how long opening the data directory may take. Default 30 s.
 	StartTimeout time.Duration
-	// StopTimeout bounds the stop. Default 10 s.
+	// StopTimeout limits how long shutdown may take. Default 10 s.
 	StopTimeout time.Duration
-	// Heartbeat is raft's tick; elections take five of them. Default 100 ms.
+	// Heartbeat is the Raft tick interval. The election timeout is five ticks. Default 100 ms.
 	Heartbeat time.Duration
-	// MaxBytes is the size of the database at which writes that add something
-	// are refused with ErrFull. Default 256 MiB.
+	// MaxBytes is the database size above which puts are rejected with ErrFull. Default 256 MiB.
 	MaxBytes int64
-	// Label is what people call this member, in what the others say of it. Default:
-	// Name.
+	// Label is the member's display name, which other members use in their messages. Default: Name.
 	Label string
-	// FreeSpace tells how much space there is for a directory's files. Default: what
-	// the file system says.
+	// FreeSpace returns the bytes available in a directory. Default: query the file system.
 	FreeSpace func(dir string) (uint64, error)
-	// ConfirmLeadership is asked before anybody hears that a write was done, or what the newest
-	// revision is; they hear its error instead. It must come back within
-	// RequestTimeout. Default: nobody is asked.
+	// ConfirmLeadership is called before a successful write or the latest revision is returned to the caller. If it
+	// fails, the caller gets its error instead. It must return within RequestTimeout. Optional.
 	ConfirmLeadership func(ctx context.Context) error
 }
 
-// PeerTLS names the files of the peer port's mutual TLS. Certificate and key are
-// read again for every handshake, so they can be renewed in place; the CA is read
-// once. The member's own certificate is used for dialling too.
+// PeerTLS configures mutual TLS for the peer port. The certificate and key are reloaded on every handshake, so they can
+// be renewed in place; the CA is loaded once. The same certificate is used as the client certificate.
 type PeerTLS struct {
 	CertFile, KeyFile, CAFile string
-	// PeerName is a DNS name that is in the certificates of masters and of nobody
-	// else: every node has a certificate of the same CA, but only masters may speak
-	// to the store. It is asked of whoever dials and of whoever is dialled; nobody
-	// resolves it, and the certificates need no addresses. Required with the files.
+	// PeerName is a DNS name that only master certificates contain. All nodes have certificates from the same CA, but
+	// only masters may access the store. The name is verified in both directions and never resolved, so certificates
+	// need no addresses. Required if the files are set.
 	PeerName string
-	// Zone is the DNS zone in which every node has its own name in its certificate:
-	// NAME.Zone, with the Name of its member. It tells one master from another.
-	// Nobody resolves it either. Required with the files.
+	// Zone is the DNS zone of the per-node name in each certificate, NAME.Zone, where NAME is the member's Name. It
+	// distinguishes one master from another and is never resolved. Required if the files are set.
 	Zone string
 }
 
-// nameOf is what only the certificate of that member bears.
+// nameOf returns the DNS name that is unique to the member's certificate.
 func (t PeerTLS) nameOf(member string) string { return member + "." + t.Zone }
 
 func (t PeerTLS) empty() bool { return t.CertFile == "" && t.KeyFile == "" && t.CAFile == "" }
@@ -110,19 +100,19 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// validate is called with the defaults filled in.
+// validate expects the defaults to be applied.
 func (o Options) validate() error {
 	if err := ValidateKey(o.Name); err != nil || strings.Contains(o.Name, "/") {
-		return fmt.Errorf("option Name %q: want letters, digits and . _ : @ + -", o.Name)
+		return fmt.Errorf("option Name %q: must contain only letters, digits and . _ : @ + -", o.Name)
 	}
 	if !filepath.IsAbs(o.Dir) {
-		return fmt.Errorf("option Dir %q: want an absolute path", o.Dir)
+		return fmt.Errorf("option Dir %q: must be an absolute path", o.Dir)
 	}
 	if o.Sealer == nil {
 		return fmt.Errorf("option Sealer: missing")
 	}
 	if rel, err := filepath.Rel(o.Dir, o.Sealer.path); err == nil && filepath.IsLocal(rel) && o.Sealer.path != "" {
-		return fmt.Errorf("option Sealer: its key file %s lies in Dir %s; keep it outside, or a copy of the data is a copy of the key", o.Sealer.path, o.Dir)
+		return fmt.Errorf("option Sealer: key file %s is inside Dir %s; move it outside so that copies of the data do not include the key", o.Sealer.path, o.Dir)
 	}
 	for _, d := range []struct {
 		name  string
@@ -132,11 +122,11 @@ func (o Options) validate() error {
 		{"StopTimeout", o.StopTimeout}, {"Heartbeat", o.Heartbeat},
 	} {
 		if d.value < time.Millisecond || d.value > 10*time.Minute {
-			return fmt.Errorf("option %s %v: want 1ms to 10m", d.name, d.value)
+			return fmt.Errorf("option %s %v: must be between 1ms and 10m", d.name, d.value)
 		}
 	}
 	if o.MaxBytes < 1<<20 || o.MaxBytes > 2<<30 {
-		return fmt.Errorf("option MaxBytes %d: want 1 MiB to 2 GiB", o.MaxBytes)
+		return fmt.Errorf("option MaxBytes %d: must be between 1 MiB and 2 GiB", o.MaxBytes)
 	}
 	return o.validatePeers()
 }
@@ -148,7 +138,7 @@ func (o Options) validatePeers() error {
 	}
 	advertise, err := parseAddr(o.PeerAdvertise)
 	if err == nil && advertise.IP.IsUnspecified() {
-		err = fmt.Errorf("others cannot dial an unspecified address")
+		err = fmt.Errorf("peers cannot dial an unspecified address")
 	}
 	if err != nil {
 		return fmt.Errorf("option PeerAdvertise %q: %w", o.PeerAdvertise, err)
@@ -164,10 +154,10 @@ func (o Options) validatePeers() error {
 		}
 	}
 	if len(o.Join) > 0 && len(o.InitialCluster) > 1 {
-		return fmt.Errorf("options Join and InitialCluster: a member cannot join one cluster and found another")
+		return fmt.Errorf("options Join and InitialCluster: cannot both join a cluster and create one")
 	}
 	if o.InitialCluster[o.Name] != o.PeerAdvertise {
-		return fmt.Errorf("option InitialCluster: %s must be there with PeerAdvertise %s", o.Name, o.PeerAdvertise)
+		return fmt.Errorf("option InitialCluster: must include %s with PeerAdvertise %s", o.Name, o.PeerAdvertise)
 	}
 	t := o.PeerTLS
 	switch {
@@ -179,7 +169,7 @@ func (o Options) validatePeers() error {
 	return nil
 }
 
-// peerURL is the form in which etcd keeps a member's address.
+// peerURL converts an address to the URL form that etcd stores.
 func (o Options) peerURL(addr string) string {
 	u := o.toURL(addr)
 	return u.String()
@@ -195,7 +185,7 @@ func (o Options) toURL(addr string) url.URL {
 func parseAddr(addr string) (*net.TCPAddr, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || net.ParseIP(host) == nil || port == "0" {
-		return nil, fmt.Errorf("want IP:port")
+		return nil, fmt.Errorf("must be IP:port")
 	}
 	return net.ResolveTCPAddr("tcp", addr)
 }

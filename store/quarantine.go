@@ -15,27 +15,25 @@ import (
 	"piccolo.io/piccolo/store/cache"
 )
 
-// keepAside is how many directories that were set aside stay.
+// keepAside is how many quarantined directories are kept.
 const keepAside = 2
 
-// Quarantined is a directory that was set aside.
+// Quarantined describes a directory that was moved aside.
 type Quarantined struct {
 	Path  string
-	Bytes int64 // on the disk
-	// Removed are older ones that had to go.
+	Bytes int64 // disk usage
+	// Removed lists the older quarantined directories that were deleted.
 	Removed []string
-	// Trouble is what went wrong once the directory could not be used any more: that
-	// it is set aside stands.
+	// Trouble is an error from the cleanup after the move. The directory was moved regardless.
 	Trouble error
 }
 
-// Quarantine renames dir, an etcd directory that must not be used any more, to a
-// numbered and dated name beside it, and removes all but the newest two of those
-// that were set aside. now only dates it. ErrNotFound if there is no dir.
+// Quarantine renames dir, an etcd directory that must no longer be used, to a numbered and timestamped name in the same
+// parent, and keeps only the two newest quarantined directories. now is used only for the name. It returns ErrNotFound
+// if dir does not exist, and ErrInUse if a member is running in it.
 //
-// A member that is run on dir afterwards is a new one. A member that is alone
-// must not be left without a directory, for it would found an empty cluster: use
-// Replace for it. ErrInUse if a member runs on dir.
+// A member started in dir afterward is a new member. Use Replace for a cluster's only member, which would otherwise
+// create an empty cluster.
 func Quarantine(dir string, now time.Time) (Quarantined, error) {
 	dir = filepath.Clean(dir)
 	path, err := quarantineName(dir, now)
@@ -58,10 +56,9 @@ func Quarantine(dir string, now time.Time) (Quarantined, error) {
 	return aside, nil
 }
 
-// exchange puts the directory made in place of the directory old, which is set aside,
-// in one step: a power cut never leaves the old one under a name that is cleared
-// away. One just before the exchange leaves the new one there as if it had been set
-// aside. Without an error they have changed places.
+// exchange atomically swaps the directory made with old, which ends up under a quarantine name. A power loss never
+// leaves the old directory under a name that startup deletes; one just before the swap leaves the new directory under
+// the quarantine name. A nil error means that the swap happened.
 func exchange(made, old string, now time.Time) (Quarantined, error) {
 	path, err := quarantineName(old, now)
 	if err == nil {
@@ -75,27 +72,27 @@ func exchange(made, old string, now time.Time) (Quarantined, error) {
 	}
 	if err := swapPaths(path, old); err != nil {
 		err = &os.LinkError{Op: "exchange", Old: path, New: old, Err: err}
-		return Quarantined{}, errors.Join(err, os.Rename(path, made)) // there it is cleared away
+		return Quarantined{}, errors.Join(err, os.Rename(path, made)) // move it back so that it gets cleaned up
 	}
 	aside, err := tidyQuarantine(old, path)
 	aside.Trouble = err
 	return aside, nil
 }
 
-// idle makes sure that no member runs on dir: it would have locked its database.
+// idle returns ErrInUse if a running member has locked the database in dir.
 func idle(dir string) error {
 	f, err := os.Open(dbPath(dir))
 	if err != nil {
-		return nil // there is nothing to run on
+		return nil // no database, so no member
 	}
 	defer f.Close()
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
-		return fmt.Errorf("a member runs on it: %w", ErrInUse)
+		return fmt.Errorf("a member is running: %w", ErrInUse)
 	}
 	return nil
 }
 
-// quarantineName is the next name for dir.
+// quarantineName returns the next quarantine name for dir.
 func quarantineName(dir string, now time.Time) (string, error) {
 	list, err := quarantined(dir)
 	number := 1
@@ -105,7 +102,7 @@ func quarantineName(dir string, now time.Time) (string, error) {
 	return fmt.Sprintf("%s.aside-%04d-%s", dir, number, now.UTC().Format(snapshotTime)), err
 }
 
-// tidyQuarantine is called when path is there.
+// tidyQuarantine syncs the rename to path and deletes older quarantined directories.
 func tidyQuarantine(dir, path string) (Quarantined, error) {
 	aside := Quarantined{Path: path, Bytes: diskUsage(path)}
 	if err := cache.SyncDir(filepath.Dir(dir)); err != nil {
@@ -127,7 +124,7 @@ type quarantineDir struct {
 	number int
 }
 
-// quarantined lists what was set aside, the newest first.
+// quarantined returns the quarantined copies of dir, newest first.
 func quarantined(dir string) ([]quarantineDir, error) {
 	entries, err := os.ReadDir(filepath.Dir(dir))
 	var list []quarantineDir
@@ -141,7 +138,7 @@ func quarantined(dir string) ([]quarantineDir, error) {
 	return list, err
 }
 
-// diskUsage is what a directory takes on the disk, as far as it can be read.
+// diskUsage returns the disk space used by dir, skipping unreadable entries.
 func diskUsage(dir string) (bytes int64) {
 	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		var s unix.Stat_t
@@ -153,45 +150,43 @@ func diskUsage(dir string) (bytes int64) {
 	return bytes
 }
 
-// Way is what can be done about a data directory that is damaged.
+// Way is a method of recovering a damaged data directory.
 type Way string
 
 const (
-	// WayOwn: the database of the damaged directory can be read as a whole.
+	// WayOwn recovers from the damaged directory's own database, which is fully readable.
 	WayOwn Way = "own database"
-	// WaySnapshot: the newest good snapshot.
+	// WaySnapshot recovers from the newest valid snapshot.
 	WaySnapshot Way = "snapshot"
-	// WayNone: nothing is left on this machine; a backup is needed.
+	// WayNone means that this node has no usable copy and a backup is needed.
 	WayNone Way = "none"
 )
 
-// Remedy is the best that can be done about a damaged directory.
+// Remedy is the best available recovery for a damaged directory.
 type Remedy struct {
 	Way Way
-	// From is for Replace, of WayOwn and WaySnapshot.
+	// From is the source to pass to Replace. It is set for WayOwn and WaySnapshot.
 	From RestoreFrom
-	// Revision is the newest one that will be there again, at least if Complete; what
-	// the log adds is counted by its entries, some of which may have changed nothing.
-	// Newest is the newest one that is known to have been. Both are 0 if nothing is
-	// known.
+	// Revision is the latest revision that will be recovered. If Complete is set it is an estimate, because it counts
+	// log entries that may have changed nothing. Newest is the latest revision known to have existed. Both are 0 if
+	// unknown.
 	Revision, Newest int64
-	// Complete: nothing that this member has written is missing.
+	// Complete reports whether all of this member's writes will be recovered.
 	Complete bool
-	// Taken is when the snapshot was taken, of WaySnapshot.
+	// Taken is when the snapshot was taken. It is set for WaySnapshot.
 	Taken time.Time
-	// Voters are the names of those who had a vote when the copy was made. If that
-	// is this member alone, nobody else can know better.
+	// Voters are the names of the voters when the copy was made. If this member was the only voter, no other member has
+	// newer data.
 	Voters []string
-	// Lost says in words what is lost, for the log and for the person.
+	// Lost describes the lost data, for logs and for the user.
 	Lost string
 }
 
-// FindRemedy reads what is left of the damaged directory dir, and the snapshots,
-// and changes nothing.
+// FindRemedy inspects the damaged directory dir and the snapshots and returns the best recovery. It changes nothing.
 func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Remedy, error) {
 	own, ownErr := readDB(ctx, dbPath(dir), snapshots.opts.Sealer, nil)
 	if ownErr == nil && !own.holdsData() && !logHoldsData(dir, own) {
-		ownErr = errors.New("it is empty or missing")
+		ownErr = errors.New("empty or missing")
 	}
 	snapshot, err := snapshots.Newest(ctx)
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -202,10 +197,10 @@ func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Reme
 	case ownErr == nil && own.revision >= snapshot.Revision:
 		r.Way, r.Voters = WayOwn, own.voters()
 		r.From = RestoreFrom{Directory: dir, Snapshot: snapshot.Path}
-		r.addLog(dir, own, fmt.Sprintf("at most what was written in the last %v before the member stopped, after revision %d", batchInterval, own.revision))
+		r.addLog(dir, own, fmt.Sprintf("at most the writes of the last %v before the member stopped, after revision %d", batchInterval, own.revision))
 		if len(own.broken) > 0 {
 			r.Complete = false
-			r.Lost += "; these records are damaged, and older ones are taken where there are any: " + namesOf(own.broken)
+			r.Lost += "; damaged records, replaced by older versions where available: " + namesOf(own.broken)
 		}
 	case snapshot.Path != "":
 		base, err := readDB(ctx, snapshot.Path, nil, nil)
@@ -214,18 +209,17 @@ func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Reme
 		}
 		r.Way, r.Taken, r.Voters = WaySnapshot, snapshot.Time, snapshot.Voters
 		r.From = RestoreFrom{Snapshot: snapshot.Path, Log: dir}
-		r.addLog(dir, base, fmt.Sprintf("what was written after the snapshot of %s, revision %d, and cannot be read in the log", r.Taken.UTC().Format(time.DateTime+" UTC"), snapshot.Revision))
+		r.addLog(dir, base, fmt.Sprintf("writes after the snapshot of %s (revision %d) that cannot be read from the log", r.Taken.UTC().Format(time.DateTime+" UTC"), snapshot.Revision))
 		if r.Newest > r.Revision {
-			r.Lost += fmt.Sprintf("; revision %d is known to have been there", r.Newest)
+			r.Lost += fmt.Sprintf("; revision %d is known to have existed", r.Newest)
 		}
 	default:
-		r.Way, r.Lost = WayNone, fmt.Sprintf("everything: no snapshot is good, and the database cannot be used (%v)", ownErr)
+		r.Way, r.Lost = WayNone, fmt.Sprintf("everything: there is no valid snapshot, and the database cannot be used (%v)", ownErr)
 	}
 	return r, ctx.Err()
 }
 
-// addLog says what the log in dir adds to a database, and what is lost if that is not
-// all of it.
+// addLog updates r with the writes that the log in dir adds to db. lost describes the loss if the log is incomplete.
 func (r *Remedy) addLog(dir string, db dbState, lost string) {
 	entries, err := unapplied(dir, db)
 	r.Revision, r.Lost, r.Complete = db.revision, "nothing", err == nil
@@ -236,7 +230,7 @@ func (r *Remedy) addLog(dir string, db dbState, lost string) {
 	r.Revision += writes(entries)
 }
 
-// logHoldsData reports whether the log can give the database what it lacks.
+// logHoldsData reports whether the log is intact and has entries that the database lacks.
 func logHoldsData(dir string, own dbState) bool {
 	entries, err := unapplied(dir, own)
 	return err == nil && own.exists && len(entries) > 0

@@ -10,19 +10,17 @@ import (
 )
 
 const (
-	// deafTime is after how many election timeouts without a leader this member's
-	// connections are taken for dead: an election takes one or two. No connection is
-	// given less time to bring news.
+	// deafTime is the number of election timeouts without a leader after which connections are considered dead. An
+	// election takes one or two. It is also the minimum time that a new connection is given.
 	deafTime = 4
-	// maxDeafPause lies at most between two attempts to mend that by new ones. Each
-	// costs two TLS handshakes for each member.
+	// maxDeafPause is the maximum delay between reconnection attempts. Each costs two TLS handshakes per member.
 	maxDeafPause = time.Minute
 )
 
 func (m *Member) deafPatience() time.Duration { return deafTime * electionTicks * m.opts.Heartbeat }
 
-// attempt is a start over with a member that has just proven to be there. It is left alone for a
-// while: busy boards would otherwise keep ending each other's handshakes, and never have a leader.
+// attempt is a reconnection to a member that was just verified. It is not interrupted during its grace period;
+// otherwise busy nodes would keep aborting each other's handshakes and never elect a leader.
 type attempt struct {
 	began time.Time
 	grace time.Duration
@@ -30,7 +28,7 @@ type attempt struct {
 
 func (a attempt) pending() bool { return time.Since(a.began) < a.grace }
 
-// next has twice the time if it follows soon, since a has then not been enough.
+// next returns a new attempt. If it follows a closely, the grace period was too short and is doubled.
 func (a attempt) next(least time.Duration) attempt {
 	if time.Since(a.began) > 4*a.grace {
 		return attempt{time.Now(), least}
@@ -38,21 +36,19 @@ func (a attempt) next(least time.Duration) attempt {
 	return attempt{time.Now(), min(2*a.grace, maxDeafPause)}
 }
 
-// Reconnect tells that the network may be there again after it was not. A member
-// that hears no leader, or has no vote and would not notice, starts over with all
-// others at once. It does not wait.
+// Reconnect signals that the network may be back after an outage. A member without a leader then immediately reconnects
+// to all peers, as does a learner, which cannot detect a missing leader. Reconnect does not block.
 func (m *Member) Reconnect() { wake(m.reachable) }
 
-// keepConnected recreates connections while no leader is heard. One that nothing
-// has passed for some seconds lives on, but TCP tries it again only after as long a
-// time once more (RFC 6298, 5.5), and etcd waits for that.
+// keepConnected recreates connections while there is no leader. After an outage of several seconds, TCP waits about as
+// long again before it retransmits (RFC 6298, 5.5), and etcd would wait for that.
 func (m *Member) keepConnected() {
 	patience := m.deafPatience()
 	pause := &backoff.ExponentialBackOff{InitialInterval: patience, RandomizationFactor: 0.2, Multiplier: 2, MaxInterval: maxDeafPause}
 	due := time.NewTimer(pause.NextBackOff())
 	defer due.Stop()
 	deaf := true
-	var told time.Time // when Reconnect was heeded last
+	var told time.Time // when Reconnect last took effect
 	for {
 		v, changed := m.leads.get()
 		switch was := deaf; {
@@ -75,7 +71,7 @@ func (m *Member) keepConnected() {
 			told = time.Now()
 			pause.Reset()
 			m.seen.mu.Lock()
-			clear(m.seen.attempts) // they went into a network that was not there
+			clear(m.seen.attempts) // made while the network was down
 			m.seen.mu.Unlock()
 		case <-m.life.Done():
 			return
@@ -87,8 +83,7 @@ func (m *Member) keepConnected() {
 	}
 }
 
-// connectAnew starts over with the other members, but not with one that has been
-// reached for less than young, or whose attempt is pending.
+// connectAnew reconnects to all other members, except those connected for less than young or with a pending attempt.
 func (m *Member) connectAnew(young time.Duration) {
 	for _, p := range m.others() {
 		if since := m.transport.ActiveSince(p.ID); !since.IsZero() && time.Since(since) < young {
@@ -102,24 +97,23 @@ func (m *Member) connectAnew(young time.Duration) {
 	}
 }
 
-// reconnect starts over with a member. A mere other address would not do: what is
-// still on its way to the old one fails later, and then etcd takes the member for
-// unreachable until the next interruption, and refuses changes of the membership.
-// The caller holds seen.mu.
+// reconnect removes a member from the transport and adds it again. Updating only the address is not enough: messages in
+// flight to the old address fail later, and etcd then treats the member as unreachable until the next interruption and
+// rejects membership changes. The caller must hold seen.mu.
 func (m *Member) reconnect(id types.ID, at string) {
 	defer func() {
-		if p := recover(); p != nil && m.life.Err() == nil { // AddPeer does not expect that the transport has been stopped
-			m.opts.Logger.Debug("etcd has stopped while a member was to be reached", "error", p)
+		if p := recover(); p != nil && m.life.Err() == nil { // AddPeer panics on a stopped transport
+			m.opts.Logger.Debug("etcd stopped while reconnecting to a member", "error", p)
 		}
 	}()
 	m.transport.RemovePeer(id)
 	urls := []string{m.opts.peerURL(at)}
 	m.transport.AddPeer(id, urls)
-	m.transport.UpdatePeer(id, urls) // etcd may have added it in between
+	m.transport.UpdatePeer(id, urls) // etcd may have added it concurrently
 	switch p := m.etcd.Server.Cluster().Member(id); {
-	case p == nil: // removed in between
+	case p == nil: // removed concurrently
 		m.transport.RemovePeer(id)
-	case m.seen.at[id] == "" && addressOf(p) != at: // moved in between
+	case m.seen.at[id] == "" && addressOf(p) != at: // moved concurrently
 		m.transport.UpdatePeer(id, []string{m.opts.peerURL(addressOf(p))})
 	}
 }

@@ -35,68 +35,61 @@ import (
 )
 
 const (
-	// RevisionBump is what Restore adds to the newest revision of a snapshot: more
-	// writes than any cluster makes in the time that a snapshot may be old, so a
-	// revision that somebody remembers is never seen again with another content.
+	// RevisionBump is added to a snapshot's latest revision by Restore. It exceeds the number of writes that any
+	// cluster makes during a snapshot's lifetime, so a revision is never reused for different content.
 	RevisionBump = 1_000_000_000
-	// termBump is the same for raft's terms.
+	// termBump is the equivalent for Raft terms.
 	termBump = 1_000_000
 
 	restoringSuffix = ".restoring"
 )
 
-// RestoreFrom says where the records of a Restore come from.
+// RestoreFrom specifies the source of a Restore.
 type RestoreFrom struct {
 	// Snapshot is the path of a snapshot.
 	Snapshot string
-	// Directory is the etcd directory of a member that does not run, if its
-	// database can be read as a whole. After a clean stop that knows everything;
-	// otherwise the writes of the last two seconds come from its log, if that can
-	// be read. Records in it that are damaged come from Snapshot, if there is one, or are lost; nothing else of
-	// Snapshot is used then.
+	// Directory is the etcd directory of a stopped member whose database is fully readable. After an unclean stop, the
+	// writes of the last two seconds are replayed from its log, if that is readable. Snapshot is then used only to
+	// replace damaged records; without it they are lost.
 	Directory string
-	// Log is the etcd directory of a member that does not run and whose database is
-	// damaged: what its log has after Snapshot is applied to that.
+	// Log is the etcd directory of a stopped member whose database is damaged. Its log entries after Snapshot are
+	// applied to the snapshot.
 	Log string
-	// MinRevision is the least revision of the new store. It must be above all that
-	// the cluster may have written since the copy was made, in other restored stores
-	// too: each of those begins RevisionBump above its copy. Default: 0.
+	// MinRevision is the minimum revision of the new store. It must exceed every revision that the cluster may have
+	// written since the copy was made, including in other restored stores, each of which starts RevisionBump above its
+	// source. Default: 0.
 	MinRevision int64
 }
 
-// Restored is what Restore has made.
+// Restored is the result of a Restore.
 type Restored struct {
-	// From: every write up to this revision of the old cluster has been restored.
+	// From is the revision of the old cluster up to which all writes were restored.
 	From int64
-	// Revision of all records now, and of the store. It is From + RevisionBump, or
-	// RestoreFrom.MinRevision where that is more.
+	// Revision is the new revision of the store and of all records: the greater of From + RevisionBump and
+	// RestoreFrom.MinRevision.
 	Revision int64
 	Records  int
-	// Leased records are not restored: nobody is there to renew their leases.
+	// Leased is the number of records dropped because they had a lease, which nothing would renew.
 	Leased int
-	// Replaced are keys whose record is an older one, of RestoreFrom.Snapshot;
-	// Lost those of which nothing is left.
+	// Replaced lists the keys of damaged records that were taken from RestoreFrom.Snapshot. Lost lists those that could
+	// not be recovered.
 	Replaced, Lost []string
-	// Replayed entries came from the log of RestoreFrom.Directory or Log, because
-	// the database or the snapshot had not got them yet. Behind says in words why
-	// not all could, if so: what was written after From is lost then.
+	// Replayed is the number of entries applied from the log of RestoreFrom.Directory or Log. If not all entries could
+	// be applied, Behind explains why, and the writes after From are lost.
 	Replayed int
 	Behind   string
-	// ClusterID is another one than before: members of the old cluster cannot
-	// take part in this one.
+	// ClusterID is the new cluster ID. It keeps members of the old cluster from joining.
 	ClusterID uint64
 }
 
-// Restore makes opts.Dir the directory of a new cluster with one member,
-// opts.Name at opts.PeerAdvertise, which holds the records of a snapshot. A
-// member that is run there afterwards finds a cluster of its own, without the
-// members, leases and alarms of the old one. Revisions and terms go on from a
-// much higher number, and all history is compacted: every Follow begins again,
-// and every revision that was read before is refused with ErrConflict.
+// Restore creates in opts.Dir a new cluster that holds the records of a snapshot and has one member, opts.Name at
+// opts.PeerAdvertise. The old cluster's members, leases and alarms are dropped. Revisions and terms continue from a
+// much higher number and all history is compacted, so every Follow restarts and every revision read earlier fails with
+// ErrConflict.
 //
-// The directory is built beside opts.Dir and renamed last: a power cut leaves
-// either nothing there or all of it. ErrExists if opts.Dir has something in it;
-// ErrBadSnapshot, ErrDamaged if the source cannot be used; ErrDiskFull.
+// The directory is built next to opts.Dir and renamed last, so a power loss leaves it either complete or absent.
+// Restore returns ErrExists if opts.Dir is not empty, ErrBadSnapshot or ErrDamaged if the source is unusable, or
+// ErrDiskFull.
 func Restore(ctx context.Context, from RestoreFrom, opts Options) (Restored, error) {
 	r, err := newRestorer(ctx, from, opts)
 	if err == nil {
@@ -111,9 +104,8 @@ func Restore(ctx context.Context, from RestoreFrom, opts Options) (Restored, err
 	return r.done, nil
 }
 
-// Replace is Restore for a directory that is in use but must not be used any
-// more, which is set aside. Both change places at once: after a power cut either
-// the old one is there or the new one. from can name opts.Dir itself.
+// Replace is like Restore, but replaces an existing directory and quarantines it. The swap is atomic, so a power loss
+// leaves either the old or the new directory in place. from may refer to opts.Dir itself.
 func Replace(ctx context.Context, from RestoreFrom, opts Options, now time.Time) (Restored, Quarantined, error) {
 	var aside Quarantined
 	r, err := newRestorer(ctx, from, opts)
@@ -133,10 +125,10 @@ type restorer struct {
 	ctx  context.Context
 	from RestoreFrom
 	opts Options
-	dir  string // is being built
+	dir  string // directory being built
 
-	source string  // the database
-	state  dbState // what is in it
+	source string  // path of the source database
+	state  dbState // contents of the source
 	done   Restored
 }
 
@@ -149,14 +141,14 @@ func newRestorer(ctx context.Context, from RestoreFrom, opts Options) (*restorer
 	return &restorer{ctx: ctx, from: from, opts: opts, dir: opts.Dir + restoringSuffix}, nil
 }
 
-// run builds the directory, and lets moveIn bring it into its place.
+// run builds the directory and calls moveIn to put it in place.
 func (r *restorer) run(moveIn func() error) (err error) {
-	if err := os.RemoveAll(r.dir); err != nil { // an earlier try that was interrupted
+	if err := os.RemoveAll(r.dir); err != nil { // left by an interrupted attempt
 		return err
 	}
 	defer func() {
 		if err != nil {
-			_ = os.RemoveAll(r.dir) // else the next try does
+			_ = os.RemoveAll(r.dir) // on failure, the next attempt removes it
 		}
 	}()
 	if err := r.choose(); err != nil {
@@ -175,7 +167,7 @@ func (r *restorer) run(moveIn func() error) (err error) {
 		return err
 	}
 	if err := examine(r.dir, r.opts.Sealer); err != nil {
-		return fmt.Errorf("what was built is not good: %w", err)
+		return fmt.Errorf("rebuilt store failed verification: %w", err)
 	}
 	for _, dir := range []string{walDir(r.dir), snapDir(r.dir), filepath.Join(r.dir, "member"), r.dir} {
 		if err := cache.SyncDir(dir); err != nil {
@@ -185,7 +177,7 @@ func (r *restorer) run(moveIn func() error) (err error) {
 	return moveIn()
 }
 
-// moveIn brings the new directory to where nothing is.
+// moveIn renames the new directory to opts.Dir, which must be empty or missing.
 func (r *restorer) moveIn() error {
 	if err := os.Remove(r.opts.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -196,7 +188,7 @@ func (r *restorer) moveIn() error {
 	return cache.SyncDir(filepath.Dir(r.opts.Dir))
 }
 
-// vacant refuses a directory with something in it.
+// vacant returns ErrExists if opts.Dir is not empty.
 func (r *restorer) vacant() error {
 	entries, err := os.ReadDir(r.opts.Dir)
 	switch {
@@ -205,12 +197,12 @@ func (r *restorer) vacant() error {
 	case err != nil:
 		return err
 	case len(entries) > 0:
-		return fmt.Errorf("it is not empty; set it aside first: %w", ErrExists)
+		return fmt.Errorf("directory is not empty; move it aside first: %w", ErrExists)
 	}
 	return nil
 }
 
-// choose finds and reads the source before anything is built.
+// choose selects and reads the source before anything is built.
 func (r *restorer) choose() (err error) {
 	if r.from.Snapshot != "" {
 		info, err := VerifySnapshot(r.ctx, r.from.Snapshot, r.opts.Sealer)
@@ -229,7 +221,7 @@ func (r *restorer) choose() (err error) {
 		}
 	}
 	if r.source == "" {
-		return fmt.Errorf("no source was named: %w", ErrInvalid)
+		return fmt.Errorf("no source specified: %w", ErrInvalid)
 	}
 	if r.state, err = readDB(r.ctx, r.source, r.opts.Sealer, nil); err != nil {
 		return err
@@ -242,8 +234,7 @@ func (r *restorer) choose() (err error) {
 	return nil
 }
 
-// bytes is what the new directory needs at most, with what the store then needs
-// to accept writes.
+// bytes returns the maximum size of the new directory plus the free space needed to accept writes.
 func (r *restorer) bytes() uint64 {
 	info, err := os.Stat(r.source)
 	if err != nil {
@@ -252,7 +243,7 @@ func (r *restorer) bytes() uint64 {
 	return newMemberBytes + uint64(info.Size()) + writeReserveBytes
 }
 
-// records hands over what is to be in the new store, in the order of the keys.
+// records calls put for each record of the new store, in key order.
 func (r *restorer) records(put func(key, value []byte) error) error {
 	older := map[string][]byte{}
 	if len(r.state.broken) > 0 && r.from.Snapshot != "" && r.source != r.from.Snapshot {
@@ -290,22 +281,20 @@ func (r *restorer) records(put func(key, value []byte) error) error {
 	return err
 }
 
-// restoreBatchBytes are written to the new database at once.
+// restoreBatchBytes is the size of one write transaction on the new database.
 const restoreBatchBytes = 4 << 20
 
-// build makes what etcd would have left behind, had it founded a cluster and
-// stopped when all the records were in the database: entry 1 of the log adds the
-// one member, a snapshot says that the database holds what is before entry 2.
+// build creates the files that etcd would leave after creating a cluster, storing all records and stopping: log entry 1
+// adds the only member, and a snapshot record marks the database as current up to that entry.
 //
-// etcd's own restore (etcdutl) keeps the records' old revisions, so that a record
-// can go from a revision to a lower one; it keeps the leases; and it begins at
-// term 1, below the terms that records may bear.
+// etcd's own restore (etcdutl) is not used because it keeps old revisions, so a record's revision can go backward. It
+// also keeps leases and restarts at term 1, below terms that records may contain.
 func (r *restorer) build(lg *zap.Logger) error {
 	urls, err := types.NewURLsMap(r.opts.Name + "=" + r.opts.peerURL(r.opts.PeerAdvertise))
 	if err != nil {
 		return err
 	}
-	// The ids of cluster and member are made of the token: they are unlike any others.
+	// The cluster and member IDs are derived from the token, so a random token makes them unique.
 	cluster, err := membership.NewClusterFromURLsMap(lg, "piccolo-"+rand.Text(), urls)
 	if err != nil {
 		return err
@@ -318,7 +307,7 @@ func (r *restorer) build(lg *zap.Logger) error {
 	return r.buildWAL(lg, cluster, member)
 }
 
-// position is entry 1, of a term that is higher than any before.
+// position returns index 1 and a term higher than any earlier one.
 func (r *restorer) position() (index, term uint64) { return 1, r.state.term + termBump }
 
 func confStateOf(member types.ID) *raftpb.ConfState {
@@ -341,7 +330,7 @@ func (r *restorer) buildDB(member *membership.Member) (err error) {
 	return w.commit()
 }
 
-// fillMeta writes everything but the records.
+// fillMeta writes everything except the records.
 func (r *restorer) fillMeta(tx *bolt.Tx, member *membership.Member) error {
 	buckets := map[string]*bolt.Bucket{}
 	for _, b := range schema.AllBuckets {
@@ -372,13 +361,13 @@ func (r *restorer) fillMeta(tx *bolt.Tx, member *membership.Member) error {
 	)
 }
 
-// recordWriter writes records as one transaction of etcd, in several of bbolt.
+// recordWriter writes all records at one etcd revision, using several bbolt transactions.
 type recordWriter struct {
 	db       *bolt.DB
 	revision int64
 	sub      int64
 	tx       *bolt.Tx
-	bytes    int // in tx
+	bytes    int // bytes written in tx
 }
 
 func (w *recordWriter) put(key, value []byte) (err error) {
@@ -436,7 +425,7 @@ func (r *restorer) buildWAL(lg *zap.Logger, cluster *membership.RaftCluster, mem
 	}
 	w, err := wal.Create(lg, walDir(r.dir), metadata)
 	if err != nil {
-		return fmt.Errorf("make log in %s: %w", filepath.Base(r.dir), err)
+		return fmt.Errorf("create log in %s: %w", filepath.Base(r.dir), err)
 	}
 	defer func() { err = errors.Join(err, w.Close()) }()
 	index, term := r.position()
@@ -448,22 +437,20 @@ func (r *restorer) buildWAL(lg *zap.Logger, cluster *membership.RaftCluster, mem
 	return w.SaveSnapshot(&walpb.Snapshot{Index: &index, Term: &term, ConfState: confStateOf(member.ID)})
 }
 
-// replayedDB is the copy of a database that the log was applied to, in the
-// directory that is being built.
+// replayedDB is the temporary database copy, inside the new directory, to which the log is applied.
 const replayedDB = "replayed.db"
 
-// unapplied are the entries of the log in dir that are not in the database: its own,
-// which follows the log within batchInterval, or a snapshot that was taken earlier.
-// All of them count, committed or not, as for a member that is elected: it cannot be
-// known here what the others have acknowledged. An error says why they are not all;
-// those before the damage are good.
+// unapplied returns the entries of the log in dir that db lacks. db is either the member's own database, which lags by
+// at most batchInterval, or an earlier snapshot. Uncommitted entries are included, as on a newly elected leader,
+// because other members may have acknowledged them. An error means that the result is incomplete; the entries returned
+// with it are valid.
 func unapplied(dir string, db dbState) ([]*raftpb.Entry, error) {
 	log, err := readLogAfter(walDir(dir), db.applied)
 	if log == nil || log.node == 0 {
 		return nil, err
 	}
 	if db.applied > 0 && !slices.ContainsFunc(db.members, func(m memberState) bool { return m.ID == log.node }) {
-		return nil, errors.New("it is the log of another store")
+		return nil, errors.New("log belongs to a different store")
 	}
 	if err == nil {
 		err = log.fits(db)
@@ -471,7 +458,7 @@ func unapplied(dir string, db dbState) ([]*raftpb.Entry, error) {
 	if term := log.termOf(db.applied); term != 0 && db.term != 0 && term != db.term {
 		return nil, err
 	}
-	for _, snap := range log.snapshots { // the leader has sent a database in place of entries
+	for _, snap := range log.snapshots { // the leader sent a database snapshot instead of entries
 		if term := log.termOf(snap.index); snap.index > db.applied && term != 0 && term != snap.term {
 			return nil, fmt.Errorf("entry %d is missing", snap.index)
 		}
@@ -492,8 +479,7 @@ func unapplied(dir string, db dbState) ([]*raftpb.Entry, error) {
 	return entries, err
 }
 
-// writes is how many of the entries can have changed records. Each of them has made
-// one revision at most.
+// writes counts the entries that may have changed records. Each created at most one revision.
 func writes(entries []*raftpb.Entry) (n int64) {
 	for _, e := range entries {
 		var r etcdserverpb.InternalRaftRequest
@@ -504,8 +490,8 @@ func writes(entries []*raftpb.Entry) (n int64) {
 	return n
 }
 
-// catchUp makes the source a copy of it to which the rest of the log in dir was
-// applied. If that cannot be done, or not with all of it, done.Behind says so.
+// catchUp applies the rest of the log in dir to a copy of the source and makes that copy the new source. If some or all
+// entries cannot be applied, it sets done.Behind.
 func (r *restorer) catchUp(dir string) error {
 	db, err := readDB(r.ctx, r.source, nil, nil)
 	if err != nil || !db.exists {
@@ -513,7 +499,7 @@ func (r *restorer) catchUp(dir string) error {
 	}
 	entries, err := unapplied(dir, db)
 	if err != nil {
-		r.done.Behind = fmt.Sprintf("its log cannot be read as a whole (%v)", err)
+		r.done.Behind = fmt.Sprintf("the log cannot be read completely (%v)", err)
 	}
 	if len(entries) == 0 {
 		return nil
@@ -526,9 +512,9 @@ func (r *restorer) catchUp(dir string) error {
 	case r.ctx.Err() != nil:
 		return r.ctx.Err()
 	case errors.Is(err, ErrDiskFull):
-		return err // with room it can be done
+		return err // can succeed once space is freed
 	case err != nil:
-		r.done.Behind = fmt.Sprintf("the newest entries of its log could not be applied (%v)", err)
+		r.done.Behind = fmt.Sprintf("the latest log entries could not be applied (%v)", err)
 		return nil
 	}
 	r.source, r.done.Replayed = path, len(entries)
@@ -556,13 +542,12 @@ func (r *restorer) copySource(path string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
-	pages := info.Size() &^ (sectorBytes - 1) // without the checksum of a snapshot
+	pages := info.Size() &^ (sectorBytes - 1) // strips a snapshot's trailing checksum
 	_, err = io.CopyN(&endingWriter{w: to, ends: []context.Context{r.ctx}}, from, pages)
 	return explain(err, nil)
 }
 
-// guardEtcd runs fn, which uses etcd's own functions: over what does not fit they panic,
-// or log a Fatal that ends their goroutine. Either is an error here.
+// guardEtcd runs fn and converts etcd's panics and Fatal logs into errors.
 func guardEtcd(fn func(*zap.Logger) error) error {
 	tuneEtcd()
 	result := make(chan error, 2)
@@ -581,7 +566,7 @@ func guardEtcd(fn func(*zap.Logger) error) error {
 // replay applies entries to the database at path.
 func replay(lg *zap.Logger, path string, entries []*raftpb.Entry) (err error) {
 	config := backend.DefaultBackendConfig(lg)
-	config.Path, config.Timeout, config.UnsafeNoFsync = path, lockWait, true // it is a copy
+	config.Path, config.Timeout, config.UnsafeNoFsync = path, lockWait, true // no fsync needed for a temporary copy
 	db := backend.New(config)
 	defer func() { err = errors.Join(err, db.Close()) }()
 	lessor := lease.NewLessor(lg, db, nil, lease.LessorConfig{})
@@ -602,8 +587,8 @@ func replay(lg *zap.Logger, path string, entries []*raftpb.Entry) (err error) {
 	return nil
 }
 
-// applyEntry does what changes records. What etcd refuses it has refused then,
-// too. Compaction takes away only what is not restored.
+// applyEntry applies a request that changes records or leases. Errors are ignored because etcd rejected the same
+// requests originally. Compactions are skipped because history is not restored.
 func applyEntry(lg *zap.Logger, kv mvcc.KV, lessor lease.Lessor, r *etcdserverpb.InternalRaftRequest) {
 	ctx := context.Background()
 	switch {

@@ -36,17 +36,17 @@ type keyID [keyIDBytes]byte
 
 func (id keyID) String() string { return hex.EncodeToString(id[:]) }
 
-// Sealer encrypts values with AES-256-GCM. It holds several keys: the newest one
-// seals, all of them open. It never shows its keys. Safe for concurrent use.
+// Sealer encrypts values with AES-256-GCM. It encrypts with its newest key and decrypts with any of its keys, and never
+// exposes them. It is safe for concurrent use.
 type Sealer struct {
-	path   string // of the key file; empty if there is none
+	path   string // key file path; empty if there is none
 	newest keyID
 	keys   map[keyID]cipher.AEAD
-	// secrets are the keys themselves, from the oldest to the newest.
+	// secrets are the raw keys, oldest first.
 	secrets [][]byte
 }
 
-// newSealer takes the keys from the oldest to the newest.
+// newSealer expects keys in order from oldest to newest.
 func newSealer(path string, keys [][]byte) (*Sealer, error) {
 	s := &Sealer{path: path, keys: make(map[keyID]cipher.AEAD, len(keys)), secrets: keys}
 	for _, key := range keys {
@@ -65,12 +65,12 @@ func newSealer(path string, keys [][]byte) (*Sealer, error) {
 		s.keys[s.newest] = aead
 	}
 	if len(s.keys) == 0 {
-		return nil, fmt.Errorf("no key in it")
+		return nil, fmt.Errorf("no keys")
 	}
 	return s, nil
 }
 
-// Derive returns a Sealer for what leaves the store. Its keys follow from these, and tell nothing about them.
+// Derive returns a Sealer for data that leaves the store. Its keys are derived from those of s and do not reveal them.
 func (s *Sealer) Derive(purpose string) (*Sealer, error) {
 	keys := make([][]byte, len(s.secrets))
 	for i, secret := range s.secrets {
@@ -82,15 +82,14 @@ func (s *Sealer) Derive(purpose string) (*Sealer, error) {
 	return newSealer(s.path, keys)
 }
 
-// idOf names a key without telling anything about it.
+// idOf returns an identifier for key that does not reveal it.
 func idOf(key []byte) (id keyID) {
 	sum := sha256.Sum256(append([]byte("piccolo store key id\x00"), key...))
 	copy(id[:], sum[:])
 	return id
 }
 
-// Seal encrypts plain. The same context must be given to Open: it binds the
-// sealed value to the place where it lies.
+// Seal encrypts plain. context binds the result to its storage location and must also be passed to Open.
 func (s *Sealer) Seal(context, plain []byte) []byte {
 	aead := s.keys[s.newest]
 	out := make([]byte, 0, sealHead+len(plain)+aead.Overhead())
@@ -99,53 +98,52 @@ func (s *Sealer) Seal(context, plain []byte) []byte {
 	return aead.Seal(out, nil, plain, additional(out, context))
 }
 
-// Open decrypts what Seal made, and fails with ErrUnreadable if a single bit of
-// it, or its context, is another one.
+// Open decrypts the output of Seal. It returns ErrUnreadable if the data was altered or context differs.
 func (s *Sealer) Open(context, sealed []byte) ([]byte, error) {
 	if len(sealed) < sealHead || !bytes.HasPrefix(sealed, []byte(sealMagic)) {
-		return nil, fmt.Errorf("not a sealed value: %w", ErrUnreadable)
+		return nil, fmt.Errorf("not an encrypted value: %w", ErrUnreadable)
 	}
 	var id keyID
 	copy(id[:], sealed[len(sealMagic):])
 	aead, ok := s.keys[id]
 	if !ok {
-		return nil, fmt.Errorf("sealed with key %s, which is not in the key file %s: %w", id, s.path, ErrUnreadable)
+		return nil, fmt.Errorf("encrypted with key %s, which is not in the key file %s: %w", id, s.path, ErrUnreadable)
 	}
 	plain, err := aead.Open(nil, nil, sealed[sealHead:], additional(sealed[:sealHead], context))
 	if err != nil {
-		return nil, fmt.Errorf("seal of key %s does not match: damaged or moved from another record: %w", id, ErrUnreadable)
+		return nil, fmt.Errorf("cannot decrypt with key %s: value is damaged or was moved from another record: %w", id, ErrUnreadable)
 	}
 	return plain, nil
 }
 
-// additional is what a seal covers beside the value: its own head and the context.
+// additional returns the AEAD additional data: the header and the context.
 func additional(head, context []byte) []byte {
 	return append(bytes.Clone(head[:sealHead]), context...)
 }
 
-// String, GoString and LogValue keep the keys out of every log and error.
+// String describes s without its keys, so that they never appear in logs or errors.
 func (s *Sealer) String() string {
 	return fmt.Sprintf("sealer(key %s, %d in all)", s.newest, len(s.keys))
 }
 
-// GoString is String.
+// GoString returns the same text as String.
 func (s *Sealer) GoString() string { return s.String() }
 
-// LogValue is String as a slog.Value.
+// LogValue returns the result of String as a slog.Value.
 func (s *Sealer) LogValue() slog.Value { return slog.StringValue(s.String()) }
 
 const (
-	keyFilePrefix   = "key1 " // one line "key1 <64 hex digits>" for each key, the newest last
-	keyFileComment  = "# Piccolo: the keys that the store is sealed with, the newest last: it seals.\n# Without this file nothing in the store can be read. Keep a copy in a safe place.\n"
+	keyFilePrefix   = "key1 " // one line "key1 <64 hex digits>" per key, newest last
+	keyFileComment  = "# Piccolo: the store's encryption keys, oldest first. The last key encrypts new data.\n# The store cannot be read without this file. Keep a copy in a safe place.\n"
 	maxKeyFileBytes = 64 << 10
 	maxKeys         = 256
 )
 
-// CreateKeyFile makes a key file with one new random key, mode 0600. It refuses
-// to touch a file that is there: without its keys a store is lost.
+// CreateKeyFile creates a key file with mode 0600 and one random key. It never overwrites an existing file, because a
+// store is unreadable without its keys.
 func CreateKeyFile(path string) error {
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("create key file %s: it is there already: %w", path, ErrExists)
+		return fmt.Errorf("create key file %s: %w", path, ErrExists)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("create key file %s: %w", path, err)
 	}
@@ -155,9 +153,8 @@ func CreateKeyFile(path string) error {
 	return nil
 }
 
-// LoadKeyFile reads the keys. The newest, which is the last, seals; the older ones
-// still open what they have sealed. It fails with ErrKeyFile if the file is missing,
-// malformed, or readable by anybody but its owner, and says how to mend it.
+// LoadKeyFile returns a Sealer for the keys in path. The last key encrypts; older keys only decrypt. It returns
+// ErrKeyFile if the file is missing, malformed, or accessible to users other than its owner.
 func LoadKeyFile(path string) (*Sealer, error) {
 	keys, err := readKeys(path)
 	if err != nil {
@@ -187,10 +184,10 @@ func readKeys(path string) ([][]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("it is not a regular file: %w", ErrKeyFile)
+		return nil, fmt.Errorf("not a regular file: %w", ErrKeyFile)
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return nil, fmt.Errorf("others can use it (mode %04o); if nobody has read it, run: chmod 600 %s: %w", mode, path, ErrKeyFile)
+		return nil, fmt.Errorf("file is accessible to other users (mode %04o); if no one else has read it, run: chmod 600 %s: %w", mode, path, ErrKeyFile)
 	}
 	text, err := io.ReadAll(io.LimitReader(f, maxKeyFileBytes+1))
 	if err != nil {
@@ -199,10 +196,10 @@ func readKeys(path string) ([][]byte, error) {
 	return parseKeys(text)
 }
 
-// parseKeys never repeats a line of the file in its errors.
+// parseKeys never includes file contents in its errors.
 func parseKeys(text []byte) ([][]byte, error) {
 	if len(text) > maxKeyFileBytes {
-		return nil, fmt.Errorf("it is larger than %d bytes: %w", maxKeyFileBytes, ErrKeyFile)
+		return nil, fmt.Errorf("file is larger than %d bytes: %w", maxKeyFileBytes, ErrKeyFile)
 	}
 	var keys [][]byte
 	n := 0
@@ -215,12 +212,12 @@ func parseKeys(text []byte) ([][]byte, error) {
 		digits, ok := strings.CutPrefix(line, keyFilePrefix)
 		key, err := hex.DecodeString(digits)
 		if !ok || err != nil || len(key) != keyBytes {
-			return nil, fmt.Errorf("line %d is not %q and %d hex digits: %w", n, strings.TrimSpace(keyFilePrefix), 2*keyBytes, ErrKeyFile)
+			return nil, fmt.Errorf("line %d must be %q followed by %d hex digits: %w", n, strings.TrimSpace(keyFilePrefix), 2*keyBytes, ErrKeyFile)
 		}
 		keys = append(keys, key)
 	}
 	if len(keys) == 0 || len(keys) > maxKeys {
-		return nil, fmt.Errorf("it holds %d keys, want 1 to %d: %w", len(keys), maxKeys, ErrKeyFile)
+		return nil, fmt.Errorf("file has %d keys, must have between 1 and %d: %w", len(keys), maxKeys, ErrKeyFile)
 	}
 	return keys, nil
 }
@@ -238,34 +235,31 @@ func writeKeys(path string, keys [][]byte) error {
 	return cache.SyncDir(dir)
 }
 
-// envelopeVersion is raised when the shape of the envelope changes, not when a
-// type's own JSON does.
+// envelopeVersion is incremented when the envelope format changes, but not when a value's JSON does.
 const envelopeVersion = 1
 
-// envelope is what lies under the seal. Kind keeps a value of one type from
-// being read as another one.
+// envelope is the plaintext of a sealed value. Kind prevents a value from being decoded as the wrong type.
 type envelope struct {
 	V    int             `json:"v"`
 	Kind string          `json:"kind"`
 	Data json.RawMessage `json:"data"`
 }
 
-// encodeData is the JSON that decides whether a value has changed.
+// encodeData returns the JSON of value, which is also used to detect changes.
 func encodeData(value any) ([]byte, error) {
 	data, err := json.Marshal(value)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, ErrInvalid)
 	}
 	if len(data) > MaxValueBytes {
-		return nil, fmt.Errorf("value has %d bytes of JSON, at most %d: %w", len(data), MaxValueBytes, ErrTooLarge)
+		return nil, fmt.Errorf("value is %d bytes as JSON, the limit is %d: %w", len(data), MaxValueBytes, ErrTooLarge)
 	}
 	return data, nil
 }
 
-// keepUnknown returns what to write for after, the JSON of a changed value: together
-// with the fields of before that this program does not know. Those are missing in
-// known, which is before as this program writes it. So is a known field that was
-// empty, and keeping that one changes nothing. Only JSON objects have fields.
+// keepUnknown returns after, the JSON of a modified value, merged with the fields of before that this release does not
+// know. Those are the fields missing from known, which is before as re-encoded by this release. Known fields omitted as
+// empty are kept too, which is harmless. Values that are not JSON objects are returned unchanged.
 func keepUnknown(before, known, after json.RawMessage) any {
 	var fields, ours, changed map[string]json.RawMessage
 	if json.Unmarshal(before, &fields) != nil || json.Unmarshal(known, &ours) != nil || json.Unmarshal(after, &changed) != nil {
@@ -282,7 +276,7 @@ func keepUnknown(before, known, after json.RawMessage) any {
 	return fields
 }
 
-// sealData wraps and seals data for the place fullKey.
+// sealData wraps data in an envelope and seals it for fullKey.
 func sealData(s *Sealer, fullKey, kind string, data []byte) ([]byte, error) {
 	plain, err := json.Marshal(envelope{V: envelopeVersion, Kind: kind, Data: data})
 	if err != nil {
@@ -291,7 +285,7 @@ func sealData(s *Sealer, fullKey, kind string, data []byte) ([]byte, error) {
 	return s.Seal([]byte(fullKey), plain), nil
 }
 
-// sealRecord is encodeData and sealData.
+// sealRecord combines encodeData and sealData.
 func sealRecord(s *Sealer, fullKey, kind string, value any) ([]byte, error) {
 	data, err := encodeData(value)
 	if err != nil {
@@ -315,11 +309,11 @@ func decodeEnvelope(kind string, plain []byte) (json.RawMessage, error) {
 		return nil, fmt.Errorf("envelope: %w: %w", err, ErrUnreadable)
 	}
 	if e.V != envelopeVersion {
-		return nil, fmt.Errorf("envelope has version %d, this program reads version %d (written by a newer piccolo?): %w",
+		return nil, fmt.Errorf("envelope has version %d, but this release reads version %d (it may have been written by a newer piccolo): %w",
 			e.V, envelopeVersion, ErrUnreadable)
 	}
 	if e.Kind != kind {
-		return nil, fmt.Errorf("it is a %q, not a %q: %w", e.Kind, kind, ErrUnreadable)
+		return nil, fmt.Errorf("record has kind %q, expected %q: %w", e.Kind, kind, ErrUnreadable)
 	}
 	if len(e.Data) == 0 {
 		return nil, fmt.Errorf("envelope is empty: %w", ErrUnreadable)
@@ -327,7 +321,7 @@ func decodeEnvelope(kind string, plain []byte) (json.RawMessage, error) {
 	return e.Data, nil
 }
 
-// decodeRecord opens a sealed value into a T and returns its JSON too.
+// decodeRecord decrypts and decodes a sealed value, and also returns its JSON.
 func decodeRecord[T any](s *Sealer, fullKey, kind string, sealed []byte) (value T, data json.RawMessage, err error) {
 	data, err = openData(s, fullKey, kind, sealed)
 	if err == nil {

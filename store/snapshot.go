@@ -16,40 +16,36 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 )
 
-// ErrBadSnapshot: a snapshot is incomplete or damaged.
+// ErrBadSnapshot means that a snapshot is incomplete or damaged.
 var ErrBadSnapshot = errors.New("snapshot cannot be used")
 
-// freezeTimeout bounds the commit that a snapshot begins with.
+// freezeTimeout limits the database commit at the start of a snapshot.
 const freezeTimeout = 30 * time.Second
 
-// SnapshotInfo describes a snapshot: a database of etcd, with the SHA-256 of it
-// as its last 32 bytes, as etcd's own tools write and read it. The values in it
-// are sealed; the keys are not.
+// SnapshotInfo describes a snapshot. A snapshot is an etcd database followed by its 32-byte SHA-256, the format that
+// etcd's own tools use. Its values are encrypted; its keys are not.
 type SnapshotInfo struct {
-	// Revision: every write up to it is inside. Those made while the snapshot was
-	// begun can be inside too; VerifySnapshot knows which one is the newest.
+	// Revision is a revision up to which all writes are included. Writes made while the snapshot was starting may be
+	// included too; VerifySnapshot returns the exact revision.
 	Revision int64
-	Bytes    int64 // of the file, checksum included
+	Bytes    int64 // file size, including the checksum
 	SHA256   [sha256.Size]byte
-	// Records that are there, and how many of them are sealed with a key that the
-	// Sealer does not have. Only VerifySnapshot knows them.
+	// Records is the number of live records, and Foreign is how many of them are sealed with a key that the Sealer
+	// lacks. Only VerifySnapshot sets them.
 	Records, Foreign int
-	// Voters are the names of the members that had a vote. Only VerifySnapshot
-	// knows them.
+	// Voters are the names of the voting members. Only VerifySnapshot sets them.
 	Voters []string
 }
 
-// String is the revision, the size and the first digits of the checksum.
+// String returns the revision, the size and a prefix of the checksum.
 func (i SnapshotInfo) String() string {
 	return fmt.Sprintf("revision %d, %d bytes, sha256 %s…", i.Revision, i.Bytes, hex.EncodeToString(i.SHA256[:4]))
 }
 
-// Snapshot writes all that this member knows to w, in one piece of time. It asks
-// nobody else, so it works on a learner, and without a quorum; what the majority
-// knows beyond it is not inside. It holds nothing in memory. etcd cannot enlarge
-// its database while w is written to, so w must not be slow: a file, not a link.
-// ErrClosed if the member has not started or stops meanwhile. After any error
-// what was written to w is worthless.
+// Snapshot streams a point-in-time copy of this member's database to w. It does not contact other members, so it works
+// on a learner and without a quorum, but may lack recent writes. etcd cannot grow its database meanwhile, so w must be
+// fast: a file, not a network connection. It returns ErrClosed if the member has not started or stops. After any error,
+// discard the data written to w.
 func (m *Member) Snapshot(ctx context.Context, w io.Writer) (SnapshotInfo, error) {
 	info, err := m.snapshot(ctx, w)
 	if err != nil {
@@ -84,15 +80,13 @@ func (m *Member) snapshot(ctx context.Context, w io.Writer) (SnapshotInfo, error
 	return info, nil
 }
 
-// frozen is a database that does not change any more, and the newest revision
-// that is in it for certain.
+// frozen is a read-only view of the database and the latest revision that it is guaranteed to contain.
 type frozen struct {
 	db       backend.Snapshot
 	revision int64
 }
 
-// freeze asks etcd in a goroutine of its own, like call, but there is nobody to
-// try again with, and what comes too late must be closed.
+// freeze calls etcd in a separate goroutine, like call, but does not retry and closes a result that arrives too late.
 func (m *Member) freeze(parent context.Context) (frozen, error) {
 	ctx, cancel := context.WithTimeout(parent, freezeTimeout)
 	defer cancel()
@@ -131,11 +125,11 @@ func (m *Member) freeze(parent context.Context) (frozen, error) {
 		if parent.Err() != nil {
 			return frozen{}, parent.Err()
 		}
-		return frozen{}, fmt.Errorf("the database was not written within %v: is the disk failing?: %w", freezeTimeout, ErrNoQuorum)
+		return frozen{}, fmt.Errorf("database commit timed out after %v (the disk may be failing): %w", freezeTimeout, ErrNoQuorum)
 	}
 }
 
-// Revision is the newest write that this member knows. It asks nobody else.
+// Revision returns this member's latest revision without contacting other members.
 func (m *Member) Revision(ctx context.Context) (int64, error) {
 	rev, err := call(ctx, m, func(context.Context, *clientv3.Client) (int64, error) { return m.etcd.Server.KV().Rev(), nil })
 	if err != nil {
@@ -144,7 +138,7 @@ func (m *Member) Revision(ctx context.Context) (int64, error) {
 	return rev, nil
 }
 
-// Size is that of the database, in bytes. It asks nobody else.
+// Size returns the size of the local database in bytes.
 func (m *Member) Size(ctx context.Context) (int64, error) {
 	size, err := call(ctx, m, func(context.Context, *clientv3.Client) (int64, error) { return m.etcd.Server.Backend().Size(), nil })
 	if err != nil {
@@ -153,8 +147,7 @@ func (m *Member) Size(ctx context.Context) (int64, error) {
 	return size, nil
 }
 
-// endingWriter fails when one of the contexts has ended. It remembers why it
-// failed, for bbolt does not hand on what it is told.
+// endingWriter fails once any of its contexts is done. It records the error because bbolt does not propagate it.
 type endingWriter struct {
 	w    io.Writer
 	ends []context.Context
@@ -173,11 +166,10 @@ func (e *endingWriter) Write(b []byte) (n int, err error) {
 	return n, e.err
 }
 
-// VerifySnapshot reads the whole file and tells what is in it. It fails with
-// ErrBadSnapshot if the checksum does not match, if etcd could not use the
-// database, or if the seal of a record does not match. A nil sealer opens no
-// record. That a record is sealed with a key that the sealer does not have is
-// counted and is no error: the key file is to blame.
+// VerifySnapshot reads the whole file and describes its contents. It returns ErrBadSnapshot if the checksum does not
+// match, if etcd could not use the database, or if a record fails its integrity check. With a nil sealer, records are
+// not decrypted. Records sealed with an unknown key are counted in Foreign and are not an error, because they indicate
+// a problem with the key file.
 func VerifySnapshot(ctx context.Context, path string, sealer *Sealer) (SnapshotInfo, error) {
 	info, err := verifySnapshot(ctx, path, sealer)
 	if err != nil {
@@ -198,13 +190,13 @@ func verifySnapshot(ctx context.Context, path string, sealer *Sealer) (SnapshotI
 	case err != nil:
 		return info, err
 	case len(db.broken) > 0:
-		return info, fmt.Errorf("the seals of these records do not match: %s: %w", namesOf(db.broken), ErrBadSnapshot)
+		return info, fmt.Errorf("records failed the integrity check: %s: %w", namesOf(db.broken), ErrBadSnapshot)
 	}
 	info.Revision, info.Records, info.Foreign, info.Voters = db.revision, db.live, db.foreign, db.voters()
 	return info, nil
 }
 
-// verifyChecksum compares the end of the file with the SHA-256 of the rest.
+// verifyChecksum compares the last 32 bytes of the file with the SHA-256 of the rest.
 func verifyChecksum(ctx context.Context, path string) (info SnapshotInfo, err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -220,7 +212,7 @@ func verifyChecksum(ctx context.Context, path string) (info SnapshotInfo, err er
 	}
 	info.Bytes = stat.Size()
 	if info.Bytes%sectorBytes != sha256.Size || info.Bytes < sectorBytes {
-		return info, fmt.Errorf("%d bytes cannot be a database and its checksum: is the file incomplete?: %w", info.Bytes, ErrBadSnapshot)
+		return info, fmt.Errorf("invalid size of %d bytes (the file may be incomplete): %w", info.Bytes, ErrBadSnapshot)
 	}
 	sum := sha256.New()
 	if _, err := io.CopyN(&endingWriter{w: sum, ends: []context.Context{ctx}}, f, info.Bytes-sha256.Size); err != nil {
@@ -230,13 +222,12 @@ func verifyChecksum(ctx context.Context, path string) (info SnapshotInfo, err er
 		return info, err
 	}
 	if !bytes.Equal(info.SHA256[:], sum.Sum(nil)) {
-		return info, fmt.Errorf("its checksum does not match: %w", ErrBadSnapshot)
+		return info, fmt.Errorf("checksum does not match: %w", ErrBadSnapshot)
 	}
 	return info, nil
 }
 
-// Stopped is the Source of a member that does not run on dir any more: what its
-// database holds.
+// Stopped returns a Source that reads the database of a stopped member in dir.
 func Stopped(dir string, sealer *Sealer) Source { return stopped{dir, sealer} }
 
 type stopped struct {
@@ -244,7 +235,7 @@ type stopped struct {
 	sealer *Sealer
 }
 
-// Revision is the newest write in the database.
+// Revision returns the latest revision in the database.
 func (s stopped) Revision(ctx context.Context) (int64, error) {
 	if err := idle(s.dir); err != nil {
 		return 0, fmt.Errorf("read the store's revision in %s: %w", s.dir, err)
@@ -254,12 +245,12 @@ func (s stopped) Revision(ctx context.Context) (int64, error) {
 	case err != nil:
 		return 0, fmt.Errorf("read the store's revision in %s: %w", s.dir, err)
 	case !db.holdsData():
-		return 0, fmt.Errorf("read the store's revision in %s: it holds nothing: %w", s.dir, ErrNotFound)
+		return 0, fmt.Errorf("read the store's revision in %s: database is empty: %w", s.dir, ErrNotFound)
 	}
 	return db.revision, nil
 }
 
-// Size is that of the database.
+// Size returns the size of the database.
 func (s stopped) Size(context.Context) (int64, error) {
 	info, err := os.Stat(dbPath(s.dir))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -19,76 +19,69 @@ import (
 )
 
 const (
-	// firstSnapshotAfter: how long after its start Run looks for the first time, if a
-	// snapshot is due already. A board has more urgent things to do then.
+	// firstSnapshotAfter is the minimum delay before Run's first snapshot. A starting node has more urgent work.
 	firstSnapshotAfter = time.Minute
-	// newSnapshotAfter is the same for a store of which there is no snapshot yet, because it is
-	// new or was restored: its log does not reach back to what was before.
+	// newSnapshotAfter is that delay for a new or restored store, which has no snapshot yet and whose log does not
+	// cover its earlier contents.
 	newSnapshotAfter = 5 * time.Second
-	// snapshotRetry: how long after a failure. It doubles with each further one, up to
-	// SnapshotStoreOptions.Every: a failure can cost the card a whole snapshot.
+	// snapshotRetry is the initial backoff after a failure. It doubles up to SnapshotStoreOptions.Every, because each
+	// failure can write a whole snapshot to the SD card.
 	snapshotRetry = 5 * time.Minute
-	// snapshotCheck lies between two looks at the free space.
+	// snapshotCheck is the interval between free space checks.
 	snapshotCheck = time.Minute
 
 	snapshotTime = "20060102T150405Z"
 	snapshotTemp = "unfinished-*"
 )
 
-// SnapshotStoreOptions are the options of a SnapshotStore.
+// SnapshotStoreOptions configures a SnapshotStore.
 type SnapshotStoreOptions struct {
-	// Dir holds the snapshots and nothing else; it is made (0700) if it is
-	// missing. Outside etcd's directory. Required.
+	// Dir is a directory outside etcd's that is used only for snapshots. It is created with mode 0700 if missing.
+	// Required.
 	Dir string
-	// Sealer opens the records of a snapshot when it is verified. Required.
+	// Sealer decrypts a snapshot's records during verification. Required.
 	Sealer *Sealer
-	// Keep is how many snapshots stay; of those that are too many the ones that
-	// were taken less than Every after another go first. Default 24.
+	// Keep is the maximum number of snapshots. Those taken less than Every after another are deleted first. Default 24.
 	Keep int
-	// MaxBytes is how much they may take together; the newest one stays in any
-	// case. Default 512 MiB.
+	// MaxBytes limits the total size of the snapshots. The newest is always kept. Default 512 MiB.
 	MaxBytes int64
-	// Every is how often Run looks for a change. Default 1 h.
+	// Every is how often Run checks for changes. Default 1 h.
 	Every time.Duration
-	// FreeSpace tells how much space there is for a directory's files. Default: what
-	// the file system says.
+	// FreeSpace returns the bytes available in a directory. Default: query the file system.
 	FreeSpace func(dir string) (uint64, error)
-	// Now is the time that a snapshot is marked with. Their order does not
-	// depend on it. Default time.Now.
+	// Now returns the timestamp for a snapshot. It does not affect their order. Default time.Now.
 	Now func() time.Time
-	// Saved is told of every snapshot that was taken. It must not block. Default:
-	// nothing.
+	// Saved is called after each snapshot. It must not block. Optional.
 	Saved func(StoredSnapshot)
-	// Logger is told of every snapshot and failure of Run. Default: discard.
+	// Logger receives Run's snapshots and failures. Default: discard.
 	Logger *slog.Logger
 }
 
-// Source is what snapshots are taken of: a Member.
+// Source provides snapshots. Member implements it.
 type Source interface {
 	Snapshot(context.Context, io.Writer) (SnapshotInfo, error)
 	Revision(context.Context) (int64, error)
-	// Size is about what a snapshot takes on the disk, in bytes.
+	// Size returns the approximate size of a snapshot in bytes.
 	Size(context.Context) (int64, error)
 }
 
-// SnapshotStore keeps snapshots on the local disk, for the case that a master that is
-// alone loses its data directory. Methods are safe for concurrent use within one
-// process.
+// SnapshotStore keeps snapshots on the local disk, so that a single master can recover from losing its data directory.
+// It is safe for concurrent use within one process.
 type SnapshotStore struct {
 	opts SnapshotStoreOptions
-	mu   sync.Mutex // one Save at a time
+	mu   sync.Mutex // serializes Save
 }
 
 // StoredSnapshot is a snapshot in a SnapshotStore.
 type StoredSnapshot struct {
 	SnapshotInfo
 	Path string
-	Time time.Time // when it was taken, by the clock of that time
+	Time time.Time // wall-clock time when it was taken
 
-	number int // grows with each snapshot
+	number int // increases with each snapshot
 }
 
-// NewSnapshotStore checks the options. It touches no disk.
+// NewSnapshotStore validates the options and returns a SnapshotStore. It does not access the disk.
 func NewSnapshotStore(opts SnapshotStoreOptions) (*SnapshotStore, error) {
 	opts.Keep = cmp.Or(opts.Keep, 24)
 	opts.MaxBytes = cmp.Or(opts.MaxBytes, 512<<20)
@@ -106,27 +99,25 @@ func NewSnapshotStore(opts SnapshotStoreOptions) (*SnapshotStore, error) {
 	var err error
 	switch {
 	case !filepath.IsAbs(opts.Dir):
-		err = fmt.Errorf("option Dir %q: want an absolute path", opts.Dir)
+		err = fmt.Errorf("option Dir %q: must be an absolute path", opts.Dir)
 	case opts.Sealer == nil:
 		err = errors.New("option Sealer: missing")
 	case opts.Keep < 1 || opts.Keep > 10_000:
-		err = fmt.Errorf("option Keep %d: want 1 to 10000", opts.Keep)
+		err = fmt.Errorf("option Keep %d: must be between 1 and 10000", opts.Keep)
 	case opts.MaxBytes < 0:
-		err = fmt.Errorf("option MaxBytes %d: want more than 0", opts.MaxBytes)
+		err = fmt.Errorf("option MaxBytes %d: must be greater than 0", opts.MaxBytes)
 	case opts.Every < time.Second:
-		err = fmt.Errorf("option Every %v: want 1s at least", opts.Every)
+		err = fmt.Errorf("option Every %v: must be at least 1s", opts.Every)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the store of snapshots: %w: %w", err, ErrInvalid)
+		return nil, fmt.Errorf("open snapshot store: %w: %w", err, ErrInvalid)
 	}
 	return &SnapshotStore{opts: opts}, nil
 }
 
-// Run takes a snapshot every Options.Every, if there was a write since the newest
-// one, and returns nil when ctx ends. Without writes it writes nothing. Failures
-// are logged and tried again. On a disk that becomes full old snapshots go, all but
-// the newest two, before the store has to refuse writes. Of a store that is
-// new or was restored the first one is taken at once.
+// Run takes a snapshot at each interval of Every if the store has changed, and returns nil when ctx is done. A new or
+// restored store gets its first snapshot right away. Failures are logged and retried. When the disk fills up, Run
+// deletes old snapshots, except the newest two, before the store has to reject writes.
 func (s *SnapshotStore) Run(ctx context.Context, source Source) error {
 	due, early, look := time.NewTimer(s.firstWait()), time.NewTimer(newSnapshotAfter), time.NewTicker(snapshotCheck)
 	defer due.Stop()
@@ -152,7 +143,7 @@ func (s *SnapshotStore) Run(ctx context.Context, source Source) error {
 			again = first
 		} else if ctx.Err() == nil {
 			wait, again = again, min(2*again, s.opts.Every)
-			s.opts.Logger.Warn("cannot take a snapshot of the store; it is tried again", "in", wait, "err", err)
+			s.opts.Logger.Warn("cannot take a snapshot of the store; will retry", "in", wait, "err", err)
 		}
 		due.Reset(wait)
 	}
@@ -165,13 +156,13 @@ func (s *SnapshotStore) firstWait() time.Duration {
 		return first
 	}
 	age := s.opts.Now().Sub(list[0].Time)
-	if age < 0 { // the clock was set back, or was wrong then
+	if age < 0 { // the clock was set back, or was wrong at the time
 		return first
 	}
 	return max(first, s.opts.Every-age)
 }
 
-// saveFirst takes a snapshot if there is none of this store.
+// saveFirst takes a snapshot if there is none since the store was created or restored.
 func (s *SnapshotStore) saveFirst(ctx context.Context, source Source) error {
 	revision, err := source.Revision(ctx)
 	if err != nil {
@@ -184,7 +175,7 @@ func (s *SnapshotStore) saveFirst(ctx context.Context, source Source) error {
 	return s.saveChange(ctx, source)
 }
 
-// saveChange takes a snapshot if there was a write since the newest one.
+// saveChange takes a snapshot if the store has changed since the last one.
 func (s *SnapshotStore) saveChange(ctx context.Context, source Source) error {
 	rev, err := source.Revision(ctx)
 	if err != nil {
@@ -198,7 +189,7 @@ func (s *SnapshotStore) saveChange(ctx context.Context, source Source) error {
 		return nil
 	}
 	taken, err := s.Save(ctx, source)
-	debug.FreeOSMemory() // verifying has left what is not needed for an hour
+	debug.FreeOSMemory() // verification leaves garbage that would stay allocated for an hour
 	if err != nil {
 		return err
 	}
@@ -206,10 +197,9 @@ func (s *SnapshotStore) saveChange(ctx context.Context, source Source) error {
 	return nil
 }
 
-// Save takes a snapshot, reads it back from the disk and verifies it, and then
-// removes those that are too many. Nothing half done is left under a good name.
-// Where it lacks space old ones go first, all but the newest two; ErrDiskFull if that
-// is not enough, and then nothing was written.
+// Save takes a snapshot, verifies it by reading it back from disk, and then prunes old snapshots. An incomplete
+// snapshot never gets a valid name. If space is short, Save first deletes old snapshots except the newest two. If that
+// is not enough, it returns ErrDiskFull without writing.
 func (s *SnapshotStore) Save(ctx context.Context, source Source) (StoredSnapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +208,7 @@ func (s *SnapshotStore) Save(ctx context.Context, source Source) (StoredSnapshot
 		err = s.prune()
 	}
 	if err != nil {
-		return taken, fmt.Errorf("put a snapshot into %s: %w", s.opts.Dir, explain(err, nil))
+		return taken, fmt.Errorf("save snapshot in %s: %w", s.opts.Dir, explain(err, nil))
 	}
 	s.opts.Saved(taken)
 	return taken, nil
@@ -246,7 +236,7 @@ func (s *SnapshotStore) save(ctx context.Context, source Source) (StoredSnapshot
 	if err != nil {
 		return StoredSnapshot{}, err
 	}
-	defer os.Remove(temp) // fails if it has its name
+	defer os.Remove(temp) // no effect after the rename
 	taken := StoredSnapshot{Time: s.opts.Now().UTC(), number: 1}
 	if taken.SnapshotInfo, err = verifySnapshot(ctx, temp, s.opts.Sealer); err != nil {
 		return StoredSnapshot{}, err
@@ -261,7 +251,7 @@ func (s *SnapshotStore) save(ctx context.Context, source Source) (StoredSnapshot
 	return taken, cache.SyncDir(s.opts.Dir)
 }
 
-// sweep removes what a power cut has left.
+// sweep removes temporary files left by a power loss.
 func (s *SnapshotStore) sweep() error {
 	old, err := filepath.Glob(filepath.Join(s.opts.Dir, snapshotTemp))
 	for _, path := range old {
@@ -270,9 +260,9 @@ func (s *SnapshotStore) sweep() error {
 	return err
 }
 
-// write makes a file that is on the disk, and out of the memory.
+// write writes a snapshot to a temporary file, syncs it and evicts it from the page cache.
 func (s *SnapshotStore) write(ctx context.Context, source Source) (path string, err error) {
-	f, err := os.CreateTemp(s.opts.Dir, snapshotTemp) // 0600
+	f, err := os.CreateTemp(s.opts.Dir, snapshotTemp) // mode 0600
 	if err != nil {
 		return "", err
 	}
@@ -287,11 +277,11 @@ func (s *SnapshotStore) write(ctx context.Context, source Source) (path string, 
 	if err := f.Sync(); err != nil {
 		return "", err
 	}
-	dropCache(f) // so that verifying reads the disk
+	dropCache(f) // so that verification reads from the disk
 	return f.Name(), nil
 }
 
-// names lists what there is, the newest first, without looking into it.
+// names lists the snapshots, newest first, without reading them.
 func (s *SnapshotStore) names() ([]StoredSnapshot, error) {
 	entries, err := os.ReadDir(s.opts.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -302,7 +292,7 @@ func (s *SnapshotStore) names() ([]StoredSnapshot, error) {
 		one := StoredSnapshot{Path: filepath.Join(s.opts.Dir, e.Name())}
 		var at string
 		if n, _ := fmt.Sscanf(e.Name(), "%d-%16s-%d.db", &one.number, &at, &one.Revision); n != 3 {
-			continue // not ours, or unfinished
+			continue // unrelated or incomplete file
 		}
 		info, err := e.Info()
 		if one.Time, _ = time.Parse(snapshotTime, at); err != nil || one.Time.IsZero() {
@@ -315,31 +305,30 @@ func (s *SnapshotStore) names() ([]StoredSnapshot, error) {
 	return list, nil
 }
 
-// Newest is the newest snapshot that can be used, verified. ErrNotFound.
+// Newest returns the newest snapshot that passes verification, or ErrNotFound.
 func (s *SnapshotStore) Newest(ctx context.Context) (StoredSnapshot, error) {
 	list, err := s.names()
 	for _, one := range list {
 		info, bad := verifySnapshot(ctx, one.Path, s.opts.Sealer)
 		if bad == nil && info.Revision != one.Revision {
-			bad = fmt.Errorf("it is at revision %d, its name says %d: %w", info.Revision, one.Revision, ErrBadSnapshot)
+			bad = fmt.Errorf("snapshot has revision %d, but its file name has %d: %w", info.Revision, one.Revision, ErrBadSnapshot)
 		}
 		switch {
 		case ctx.Err() != nil:
-			return StoredSnapshot{}, fmt.Errorf("find a good snapshot in %s: %w", s.opts.Dir, ctx.Err())
+			return StoredSnapshot{}, fmt.Errorf("find a valid snapshot in %s: %w", s.opts.Dir, ctx.Err())
 		case bad == nil:
 			one.SnapshotInfo = info
 			return one, nil
 		}
-		s.opts.Logger.Warn("snapshot of the store passed over", "path", one.Path, "err", bad)
+		s.opts.Logger.Warn("skipping invalid store snapshot", "path", one.Path, "err", bad)
 	}
 	if err == nil {
-		err = fmt.Errorf("%d are there, none of them good: %w", len(list), ErrNotFound)
+		err = fmt.Errorf("none of the %d snapshots is valid: %w", len(list), ErrNotFound)
 	}
-	return StoredSnapshot{}, fmt.Errorf("find a good snapshot in %s: %w", s.opts.Dir, err)
+	return StoredSnapshot{}, fmt.Errorf("find a valid snapshot in %s: %w", s.opts.Dir, err)
 }
 
-// Files lists the snapshots in the snapshot store, the newest first, by what their names
-// say: nothing is read, so Records means nothing.
+// Files lists the snapshots, newest first. It does not read their contents, so Records is not set.
 func (s *SnapshotStore) Files() ([]StoredSnapshot, error) {
 	list, err := s.names()
 	if err != nil {
@@ -348,10 +337,10 @@ func (s *SnapshotStore) Files() ([]StoredSnapshot, error) {
 	return list, nil
 }
 
-// snapshotReserveBytes stay free: snapshots must not be what stops the writes.
+// snapshotReserveBytes is kept free so that snapshots never cause writes to be rejected.
 const snapshotReserveBytes = 2 * writeReserveBytes
 
-// sparingWriter fails before the disk is full: others write to it, too.
+// sparingWriter checks the free space before each write, because other processes use the disk too.
 type sparingWriter struct {
 	f    *os.File
 	free func(dir string) (uint64, error)
@@ -368,26 +357,26 @@ func (w *sparingWriter) Write(b []byte) (int, error) {
 	return w.f.Write(b)
 }
 
-// spare is ErrDiskFull if so many bytes more would take the store's reserve.
+// spare returns ErrDiskFull if writing bytes would cut into the reserve.
 func spare(free uint64, bytes int64) error {
 	if free >= snapshotReserveBytes+uint64(bytes) {
 		return nil
 	}
-	return fmt.Errorf("%d KiB are free, %d KiB are to be written, and %d KiB are not touched: %w", free>>10, bytes>>10, snapshotReserveBytes>>10, ErrDiskFull)
+	return fmt.Errorf("only %d KiB free, need %d KiB plus a reserve of %d KiB: %w", free>>10, bytes>>10, snapshotReserveBytes>>10, ErrDiskFull)
 }
 
-// evictOldest keeps old snapshots from being what the store refuses writes for.
+// evictOldest deletes old snapshots before they cause the store to reject writes.
 func (s *SnapshotStore) evictOldest() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.makeRoom(0); err != nil && !errors.Is(err, ErrDiskFull) && !errors.Is(err, fs.ErrNotExist) {
-		s.opts.Logger.Warn("cannot look after the space that snapshots take", "dir", s.opts.Dir, "err", err)
+		s.opts.Logger.Warn("cannot free disk space used by snapshots", "dir", s.opts.Dir, "err", err)
 	}
 }
 
-// makeRoom removes snapshots, in the order in which they can go, until so many bytes
-// can be written. The newest two stay: the card may have damaged one. Where all the
-// others would not be enough, they stay too: something else fills the disk. ErrDiskFull.
+// makeRoom deletes snapshots in eviction order until bytes can be written, or returns ErrDiskFull. It keeps the newest
+// two in case one is corrupt. It deletes nothing if deleting all the others would not be enough, since something else
+// is then filling the disk.
 func (s *SnapshotStore) makeRoom(bytes int64) error {
 	list, err := s.names()
 	if err != nil {
@@ -404,7 +393,7 @@ func (s *SnapshotStore) makeRoom(bytes int64) error {
 			return err
 		}
 		full := spare(free, bytes)
-		helps := spare(free+most, bytes) == nil || bytes == 0 && free+most >= writeReserveBytes // which the store itself needs
+		helps := spare(free+most, bytes) == nil || bytes == 0 && free+most >= writeReserveBytes // enough for the store's own writes
 		if full == nil || len(old) == 0 || !helps {
 			return full
 		}
@@ -412,14 +401,13 @@ func (s *SnapshotStore) makeRoom(bytes int64) error {
 		if err := os.Remove(old[0].Path); err != nil {
 			return err
 		}
-		s.opts.Logger.Info("an old snapshot of the store was removed: the disk is nearly full", "path", old[0].Path, "bytes", old[0].Bytes)
+		s.opts.Logger.Info("removed an old store snapshot because the disk is nearly full", "path", old[0].Path, "bytes", old[0].Bytes)
 		old = old[1:]
 	}
 }
 
-// prune removes snapshots until neither Keep nor MaxBytes is exceeded: first those
-// that were taken between the regular ones, so that many of them cost no history,
-// then the oldest. The newest stays.
+// prune deletes snapshots until neither Keep nor MaxBytes is exceeded, always keeping the newest. Extra snapshots taken
+// between the regular ones are deleted first, so that they do not displace older history.
 func (s *SnapshotStore) prune() error {
 	list, err := s.names()
 	if err != nil {
@@ -440,10 +428,10 @@ func (s *SnapshotStore) prune() error {
 	return err
 }
 
-// expendable are all but the newest of a list, in the order in which they can go.
+// expendable returns all but the newest snapshot in list, in eviction order.
 func (s *SnapshotStore) expendable(list []StoredSnapshot) []StoredSnapshot {
 	var between, regular []StoredSnapshot
-	for i := len(list) - 1; i > 0; i-- { // the oldest first
+	for i := len(list) - 1; i > 0; i-- { // oldest first
 		n := len(regular)
 		if n > 0 && list[i].Time.Sub(regular[n-1].Time).Abs() < s.opts.Every*9/10 {
 			between = append(between, list[i])

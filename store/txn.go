@@ -14,21 +14,20 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// AnyRevision, in place of a revision, means: whatever it is now, but it must exist.
+// AnyRevision matches any revision of an existing record.
 const AnyRevision int64 = -1
 
-// Op is one operation of a Commit. Collections make them: OpCreate, OpUpdate,
-// OpDelete, OpCheck, OpCheckAll.
+// Op is one operation of a Commit. Create it with a Collection's OpCreate, OpUpdate, OpDelete, OpCheck or OpCheckAll.
 type Op struct {
-	key    string // full
-	verb   string // what is done, for errors
+	key    string // full key
+	verb   string // operation name for error messages
 	rev    int64  // required mod revision; 0: must not exist; AnyRevision: must exist
-	sealed []byte // what is put
-	size   int    // of the JSON
+	sealed []byte // value to put
+	size   int    // size of the JSON
 	act    clientv3.Op
-	acts   bool  // false: a mere check
-	all    bool  // the check is of all records below key: none was written after rev
-	fence  int64 // mod revision of the leader's record; 0: anybody may do it
+	acts   bool  // false for a check
+	all    bool  // checks that no record under key was written after rev
+	fence  int64 // mod revision of the leader record; 0 if not fenced
 	urgent bool
 	extra  bool // added by an Interceptor
 	err    error
@@ -44,14 +43,14 @@ type writeOptions struct {
 	urgent   bool
 }
 
-// WithLease attaches the record to a lease: it disappears with it. NoLease
-// detaches it. Without this option a record keeps the lease that it has.
+// WithLease attaches the record to a lease, so that it is deleted when the lease expires. NoLease detaches it. Without
+// this option, a record keeps its current lease.
 func WithLease(id LeaseID) WriteOption {
 	return func(o *writeOptions) { o.lease, o.setLease = id, true }
 }
 
-// Urgent lets a write through while the disk is full, if it is small: the news
-// that it is full must be told. So is all that is in the same Commit.
+// Urgent allows a small write while the disk is full, for example to report that condition. It applies to the whole
+// Commit.
 func Urgent() WriteOption {
 	return func(o *writeOptions) { o.urgent = true }
 }
@@ -63,17 +62,15 @@ func collectOptions(opts []WriteOption) (o writeOptions) {
 	return o
 }
 
-// Commit does all operations at once, or none of them. It returns the revision
-// of the write. A condition that does not hold is ErrExists, ErrNotFound or
-// ErrConflict, and the error names the record. ErrDeposed: an operation carries a
-// term (WithTerm, Term.Fence) that is over. At most MaxTxnOps operations, of
-// MaxTxnBytes together, and only one for each record.
+// Commit applies all operations atomically and returns the revision of the write. A failed condition returns ErrExists,
+// ErrNotFound or ErrConflict in an error that names the record. ErrDeposed means that an operation is fenced (WithTerm,
+// Term.Fence) with a term that has ended. A Commit may contain at most MaxTxnOps operations, MaxTxnBytes of values, and
+// one operation per record.
 //
-// Commit is safe to be tried again inside: a try whose answer was lost is
-// recognised by the seal of its values, which is never the same twice. And a try
-// that was held up on its way while the leader changed does nothing when it
-// arrives at last, be it hours later. ErrConflict for AnyRevision: an answer was
-// lost, and somebody has recreated the record since; that one was not touched.
+// Commit retries internally without applying a write twice. It recognizes an attempt whose response was lost by its
+// sealed values, which are unique. An attempt delayed across a leader change has no effect, however late it arrives.
+// With AnyRevision, ErrConflict means that a response was lost and the record has since been recreated; the new record
+// is left unchanged.
 func (m *Member) Commit(ctx context.Context, ops ...Op) (int64, error) {
 	ops, fence, err := splitFence(ops)
 	if err == nil {
@@ -99,7 +96,7 @@ func (m *Member) commit(ctx context.Context, ops []Op, fence int64) (int64, erro
 		}
 		return rev, nil
 	case errors.Is(err, rpctypes.ErrLeaseNotFound):
-		return 0, fmt.Errorf("%s: its lease: %w", describe(ops), ErrNotFound)
+		return 0, fmt.Errorf("%s: lease: %w", describe(ops), ErrNotFound)
 	case errors.Is(err, rpctypes.ErrNoSpace):
 		return 0, fmt.Errorf("%s: %w", describe(ops), ErrFull)
 	case err != nil:
@@ -108,14 +105,14 @@ func (m *Member) commit(ctx context.Context, ops []Op, fence int64) (int64, erro
 	return 0, t.refusal(resp)
 }
 
-// splitFence takes the terms out of the operations.
+// splitFence separates the term fence from the operations.
 func splitFence(all []Op) (ops []Op, fence int64, err error) {
 	for _, op := range all {
 		switch {
 		case op.err != nil:
 			return nil, 0, fmt.Errorf("%s %s: %w", op.verb, op.key, op.err)
 		case op.fence != 0 && fence != 0 && op.fence != fence:
-			return nil, 0, fmt.Errorf("%s %s: of another term than the rest: %w", op.verb, op.key, ErrInvalid)
+			return nil, 0, fmt.Errorf("%s %s: term differs from that of the other operations: %w", op.verb, op.key, ErrInvalid)
 		case op.fence != 0:
 			fence = op.fence
 		}
@@ -126,22 +123,22 @@ func splitFence(all []Op) (ops []Op, fence int64, err error) {
 	return ops, fence, nil
 }
 
-// checkOps refuses what need not be sent.
+// checkOps rejects an invalid Commit before it is sent.
 func checkOps(ops []Op, fence int64) error {
 	if len(ops) == 0 && fence == 0 || len(ops) > MaxTxnOps {
-		return fmt.Errorf("commit: %d operations, want 1 to %d: %w", len(ops), MaxTxnOps, ErrInvalid)
+		return fmt.Errorf("commit: %d operations, must be between 1 and %d: %w", len(ops), MaxTxnOps, ErrInvalid)
 	}
 	size := 0
 	seen := make(map[string]bool, len(ops))
 	for _, op := range ops {
 		if seen[op.key] {
-			return fmt.Errorf("%s %s: a second operation on the same record: %w", op.verb, op.key, ErrInvalid)
+			return fmt.Errorf("%s %s: more than one operation on the same record: %w", op.verb, op.key, ErrInvalid)
 		}
 		seen[op.key] = true
 		size += op.size
 	}
 	if size > MaxTxnBytes {
-		return fmt.Errorf("%s: %d bytes, at most %d: %w", describe(ops), size, MaxTxnBytes, ErrTooLarge)
+		return fmt.Errorf("%s: %d bytes, the limit is %d: %w", describe(ops), size, MaxTxnBytes, ErrTooLarge)
 	}
 	return nil
 }
@@ -156,7 +153,7 @@ func (op Op) guard() clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(op.key), "=", op.rev)
 }
 
-// conditionRead reads what the operation's condition is about.
+// conditionRead returns a read of the records that the operation's condition refers to.
 func (op Op) conditionRead() clientv3.Op {
 	if op.all {
 		return clientv3.OpGet(op.key, clientv3.WithPrefix(), clientv3.WithMinModRev(op.rev+1), clientv3.WithLimit(1), clientv3.WithKeysOnly())
@@ -164,10 +161,10 @@ func (op Op) conditionRead() clientv3.Op {
 	return clientv3.OpGet(op.key)
 }
 
-// actsOnAny reports whether the operation changes a record whatever its revision is.
+// actsOnAny reports whether the operation changes a record regardless of its revision.
 func (op Op) actsOnAny() bool { return op.acts && op.rev == AnyRevision }
 
-// holds tells why the operation's condition does not hold for what is there.
+// holds returns an error if kv does not satisfy the operation's condition.
 func (op Op) holds(kv *mvccpb.KeyValue) error {
 	switch {
 	case op.all && kv != nil:
@@ -181,12 +178,12 @@ func (op Op) holds(kv *mvccpb.KeyValue) error {
 	case kv == nil:
 		return ErrNotFound
 	case op.rev != AnyRevision && kv.ModRevision != op.rev:
-		return fmt.Errorf("it is at revision %d, not %d: %w", kv.ModRevision, op.rev, ErrConflict)
+		return fmt.Errorf("record is at revision %d, not %d: %w", kv.ModRevision, op.rev, ErrConflict)
 	}
 	return nil
 }
 
-// with adds what the options say of the term and of urgency.
+// with applies the term and urgency options.
 func (op Op) with(o writeOptions) Op {
 	op.urgent = o.urgent
 	if o.term == nil {
@@ -213,32 +210,30 @@ func describe(ops []Op) string {
 	return fmt.Sprintf("%s %s and %d more", ops[0].verb, ops[0].key, len(ops)-1)
 }
 
-// errMoved: the try was bound to a leader that has been replaced, or to records as
-// they were before somebody else wrote them.
-var errMoved = errors.New("leader or record has changed on the way")
+// errMoved means that the leader or a record changed after the attempt was bound to it.
+var errMoved = errors.New("leader or record changed during the request")
 
-// txn is one Commit under way. Several of its tries can run at once: see call.
+// txn is a Commit in progress. Several of its attempts may run concurrently; see call.
 type txn struct {
 	m      *Member
 	ops    []Op
-	fence  int64 // of a term; 0: none
+	fence  int64 // fence of the term; 0 if not fenced
 	puts   bool
 	urgent bool
 	size   int
 	guards []clientv3.Cmp
 	acts   []clientv3.Op
-	looks  []clientv3.Op // what is there, if a guard does not hold; the leader's record last
-	// admitted reports whether it is done although the disk is full. It is asked of
-	// the room once, however many tries it takes.
+	looks  []clientv3.Op // reads to run if a guard fails; the leader record is last
+	// admitted reports whether the write is allowed on a full disk. It charges the urgent budget once for all attempts.
 	admitted func() bool
 
-	leader atomic.Int64 // mod revision of the leader's record that tries are bound to; -1: not yet known
-	first  atomic.Int64 // of the store, when the first try was made
-	// since is a revision of the store: what is done to a record at any revision is
-	// done only if it was not written later. So only one of several tries can be done.
+	leader atomic.Int64 // mod revision of the leader record that attempts are bound to; -1 until known
+	first  atomic.Int64 // store revision at the first attempt
+	// since is a store revision. An AnyRevision operation succeeds only if its record was not written after it, so at
+	// most one attempt can succeed.
 	since atomic.Int64
-	open  atomic.Int32 // tries without an answer: each may have been done, or be done yet
-	done  atomic.Int64 // the revision that one of the tries has written; 0: none, as far as known
+	open  atomic.Int32 // attempts without a response, which may have been applied or may still be
+	done  atomic.Int64 // revision written by one of the attempts; 0 if none is known
 }
 
 func newTxn(m *Member, ops []Op, fence int64) *txn {
@@ -260,16 +255,15 @@ func newTxn(m *Member, ops []Op, fence int64) *txn {
 	return t
 }
 
-// try is bound to the leader's record: a proposal that lies in the buffers of a
-// leader while that is frozen would else be done when it wakes up, long after the
-// caller has tried again, or given up, and others have written.
+// try makes one attempt, conditional on the leader record. Otherwise a proposal buffered in a frozen leader could be
+// applied when it resumes, long after the caller has retried or given up and other writes have happened.
 func (t *txn) try(ctx context.Context, c *clientv3.Client) (*clientv3.TxnResponse, error) {
 	if err := t.m.roomToWrite(ctx); err != nil && !(errors.Is(err, ErrDiskFull) && t.admitted()) {
 		return nil, err
 	}
 	if used := t.m.etcd.Server.Backend().SizeInUse(); t.puts && used > t.m.opts.MaxBytes {
 		wake(t.m.compact)
-		return nil, fmt.Errorf("%d bytes are used of %d; delete something, and try again after some seconds: %w", used, t.m.opts.MaxBytes, ErrFull)
+		return nil, fmt.Errorf("%d of %d bytes used; delete some data and try again in a few seconds: %w", used, t.m.opts.MaxBytes, ErrFull)
 	}
 	if err := t.bind(ctx); err != nil {
 		return nil, err
@@ -281,7 +275,7 @@ func (t *txn) try(ctx context.Context, c *clientv3.Client) (*clientv3.TxnRespons
 		return nil, err
 	}
 	if resp.Succeeded {
-		t.done.Store(resp.Header.Revision) // first: this try may have been given up
+		t.done.Store(resp.Header.Revision) // store first, because this attempt may have been abandoned
 	}
 	t.open.Add(-1)
 	if t.done.Load() > 0 {
@@ -303,7 +297,7 @@ func (t *txn) try(ctx context.Context, c *clientv3.Client) (*clientv3.TxnRespons
 	return resp, nil
 }
 
-// bound are the conditions of one try.
+// bound returns the conditions of one attempt.
 func (t *txn) bound(leader, since int64) []clientv3.Cmp {
 	guards := append(slices.Clip(t.guards), clientv3.Compare(clientv3.ModRevision(leaderKey), "=", leader))
 	for _, op := range t.ops {
@@ -314,9 +308,9 @@ func (t *txn) bound(leader, since int64) []clientv3.Cmp {
 	return guards
 }
 
-// moved reports whether a try that was refused is to be made again, bound to what
-// is there now. It is not if a record was recreated since while an answer is
-// missing: that try may have deleted the one before, and this one is not meant.
+// moved reports whether a rejected attempt should be retried against the current state. It returns false if a record
+// was recreated while a response is outstanding: that attempt may have deleted the old record, and the new one must not
+// be touched.
 func (t *txn) moved(resp *clientv3.TxnResponse, leader, since int64) bool {
 	newer := false
 	for i, op := range t.ops {
@@ -329,7 +323,7 @@ func (t *txn) moved(resp *clientv3.TxnResponse, leader, since int64) bool {
 		}
 		newer = true
 	}
-	if newer { // unless another try has bound the next ones already
+	if newer { // the swap fails if another attempt has already advanced since
 		t.since.CompareAndSwap(since, resp.Header.Revision)
 	}
 	now := revisionOf(found(resp, len(t.ops)))
@@ -340,7 +334,7 @@ func (t *txn) moved(resp *clientv3.TxnResponse, leader, since int64) bool {
 	return true
 }
 
-// bind looks up, once, what this member knows already of leader and revision.
+// bind reads the leader record and the store revision from the local database, once.
 func (t *txn) bind(ctx context.Context) error {
 	if t.first.Load() > 0 {
 		return nil
@@ -359,10 +353,9 @@ func (t *txn) bind(ctx context.Context) error {
 	return nil
 }
 
-// doneBefore reports whether an earlier try, whose answer was lost, has done all
-// of it. Others may have written over it since, many times if this member was cut
-// off, so the record's history is looked through, as far as it is kept. One put is
-// enough: it was done with all the others, or not at all.
+// doneBefore reports whether an earlier attempt, whose response was lost, was applied. The record may have been
+// overwritten since, many times if this member was partitioned, so it searches the retained history. Checking one put
+// is enough because the transaction is atomic.
 func (t *txn) doneBefore(ctx context.Context, resp *clientv3.TxnResponse) (rev int64, done bool, err error) {
 	i := slices.IndexFunc(t.ops, func(op Op) bool { return op.sealed != nil })
 	if i < 0 {
@@ -374,9 +367,9 @@ func (t *txn) doneBefore(ctx context.Context, resp *clientv3.TxnResponse) (rev i
 		}
 		r, err := t.m.readLocal(ctx, t.ops[i].key, kv.ModRevision-1)
 		if err != nil {
-			return 0, false, fmt.Errorf("an answer was lost, and the history is too short to tell what has become of it: %w: %w", ErrNoQuorum, err)
+			return 0, false, fmt.Errorf("a response was lost and the history is too short to determine whether the write was applied: %w: %w", ErrNoQuorum, err)
 		}
-		if len(r.KVs) == 0 { // it was not there
+		if len(r.KVs) == 0 { // the record did not exist
 			return 0, false, nil
 		}
 		kv = r.KVs[0]
@@ -384,7 +377,7 @@ func (t *txn) doneBefore(ctx context.Context, resp *clientv3.TxnResponse) (rev i
 	return 0, false, nil
 }
 
-// allDeleted reports whether there are deletes, and nothing is left to delete.
+// allDeleted reports whether the transaction has deletes and all of their records are gone.
 func (t *txn) allDeleted(resp *clientv3.TxnResponse) bool {
 	for i, op := range t.ops {
 		if op.acts && found(resp, i) != nil {
@@ -394,8 +387,7 @@ func (t *txn) allDeleted(resp *clientv3.TxnResponse) bool {
 	return len(t.acts) > 0
 }
 
-// refusal says that the term is over, or names the first operation whose
-// condition did not hold.
+// refusal returns ErrDeposed if the term has ended, or else an error for the first operation whose condition failed.
 func (t *txn) refusal(resp *clientv3.TxnResponse) error {
 	if now := revisionOf(found(resp, len(t.ops))); t.fence != 0 && now != t.fence {
 		return fmt.Errorf("%s: %w", describe(t.ops), ErrDeposed)
@@ -411,7 +403,7 @@ func (t *txn) refusal(resp *clientv3.TxnResponse) error {
 	return fmt.Errorf("%s: %w", describe(t.ops), ErrConflict)
 }
 
-// found is the record that look i has found, or nil.
+// found returns the record read by looks[i], or nil.
 func found(resp *clientv3.TxnResponse, i int) *mvccpb.KeyValue {
 	kvs := resp.Responses[i].GetResponseRange().GetKvs()
 	if len(kvs) == 0 {

@@ -2,5 +2,6 @@ package store
 
 import "go.etcd.io/etcd/api/v3/version"
 
-// EtcdVersion is that of this program, as major.minor. An older one may not read what a newer one has written.
+// EtcdVersion returns the major.minor version of the embedded etcd. An older version may be unable to read data written
+// by a newer one.
 func EtcdVersion() string { return version.Cluster(version.Version) }

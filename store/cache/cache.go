@@ -18,46 +18,45 @@ import (
 )
 
 var (
-	// ErrNotFound: nothing was saved under this name.
+	// ErrNotFound means that nothing was saved under the name.
 	ErrNotFound = errors.New("not found")
-	// ErrDamaged: neither the newest version nor the one before can be read.
+	// ErrDamaged means that neither the latest nor the previous version is readable.
 	ErrDamaged = errors.New("damaged")
-	// ErrTooLarge: the value has more than 16 MiB of JSON.
+	// ErrTooLarge means that the value exceeds 16 MiB as JSON.
 	ErrTooLarge = errors.New("too large")
-	// ErrInvalid: an option or a name is not allowed.
+	// ErrInvalid means that an option or a name is not allowed.
 	ErrInvalid = errors.New("invalid")
 )
 
 const (
 	prevSuffix   = ".prev"
 	maxNameBytes = 64
-	maxBytes     = 16 << 20 // of one value as JSON
+	maxBytes     = 16 << 20 // per value, as JSON
 )
 
-// Options of a Cache.
+// Options configures a Cache.
 type Options struct {
-	// Dir holds the files and nothing else; it is made (0700) if it is missing. Required, absolute.
+	// Dir is the absolute path of a directory used only by the cache. It is created with mode 0700 if missing.
+	// Required.
 	Dir string
-	// Full is asked before each write, and its error refuses it: a disk without room,
-	// for tests. Default: the disk's own word counts.
+	// Full simulates a full disk in tests. It is called before each write, and its error fails the write. Optional.
 	Full func() error
 }
 
-// Cache is one directory of values. Its methods and functions are safe for
-// concurrent use in one process; two processes must not share a directory.
+// Cache is a directory of values. It is safe for concurrent use, but two processes must not share a directory.
 type Cache struct {
 	dir  string
 	full func() error
-	mu   sync.Mutex // one Save or Load at a time
+	mu   sync.Mutex // serializes Save and Load
 }
 
-// New makes the directory and removes what an interrupted Save left there.
+// New creates the directory if needed and removes temporary files left by an interrupted Save.
 func New(opts Options) (*Cache, error) {
 	if opts.Full == nil {
 		opts.Full = func() error { return nil }
 	}
 	if !filepath.IsAbs(opts.Dir) {
-		return nil, fmt.Errorf("make cache: option Dir %q: want an absolute path: %w", opts.Dir, ErrInvalid)
+		return nil, fmt.Errorf("create cache: option Dir %q: must be an absolute path: %w", opts.Dir, ErrInvalid)
 	}
 	if err := os.MkdirAll(opts.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open cache %s: %w", opts.Dir, err)
@@ -74,18 +73,17 @@ func New(opts Options) (*Cache, error) {
 	return &Cache{dir: opts.Dir, full: opts.Full}, nil
 }
 
-// Result is a loaded value and where it comes from.
+// Result is a loaded value and the version that it came from.
 type Result[T any] struct {
 	Value T
-	// Fallback: the newest version could not be read (Reason tells why), this is
-	// the one before. It may be older than what the node has acted upon.
+	// Fallback is true if Value is the previous version because the latest was unreadable, as explained by Reason. The
+	// value may be older than one that the node has already acted on.
 	Fallback bool
 	Reason   string
 }
 
-// Save makes value what Load gives from now on, whatever happens to the power,
-// and reports whether it had to write. name: lower-case letters, digits and "-",
-// 64 bytes at most. If it fails, the value before is still there.
+// Save durably stores value and reports whether it had to write. name consists of at most 64 lowercase letters, digits
+// and hyphens. If Save fails, the previous value remains.
 func Save[T any](c *Cache, name string, value T) (written bool, err error) {
 	path, err := c.path(name)
 	if err != nil {
@@ -96,7 +94,7 @@ func Save[T any](c *Cache, name string, value T) (written bool, err error) {
 		return false, fmt.Errorf("save %s: %w", path, err)
 	}
 	if len(body) > maxBytes {
-		return false, fmt.Errorf("save %s: %d bytes, at most %d: %w", path, len(body), maxBytes, ErrTooLarge)
+		return false, fmt.Errorf("save %s: %d bytes, the limit is %d: %w", path, len(body), maxBytes, ErrTooLarge)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,7 +106,7 @@ func Save[T any](c *Cache, name string, value T) (written bool, err error) {
 	}
 	err = c.replace(path, encode(body), intact)
 	if errors.Is(err, unix.ENOSPC) && intact && os.Remove(path+prevSuffix) == nil {
-		err = c.replace(path, encode(body), intact) // in the room of the one before
+		err = c.replace(path, encode(body), intact) // retry in the space freed by the previous version
 	}
 	if err != nil {
 		return false, fmt.Errorf("save %s: %w", path, err)
@@ -116,7 +114,8 @@ func Save[T any](c *Cache, name string, value T) (written bool, err error) {
 	return true, nil
 }
 
-// Load gives the newest value that can be read. ErrNotFound, ErrDamaged. What a newer release has written is neither.
+// Load returns the latest readable value, or ErrNotFound or ErrDamaged. A file written by a newer release yields a
+// different error.
 func Load[T any](c *Cache, name string) (Result[T], error) {
 	path, err := c.path(name)
 	if err != nil {
@@ -141,7 +140,7 @@ func Load[T any](c *Cache, name string) (Result[T], error) {
 	return Result[T]{}, fmt.Errorf("load %s: %w: newest: %w; previous: %w", path, ErrDamaged, newestErr, prevErr)
 }
 
-// Remove forgets a value and the one before. It is no error if there is none.
+// Remove deletes a value and its previous version. A missing value is not an error.
 func (c *Cache) Remove(name string) error {
 	path, err := c.path(name)
 	if err != nil {
@@ -149,7 +148,7 @@ func (c *Cache) Remove(name string) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, p := range []string{path + prevSuffix, path} { // never leave only the older one
+	for _, p := range []string{path + prevSuffix, path} { // in this order, so that the older version never remains alone
 		if err := os.Remove(p); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove %s: %w", p, err)
 		}
@@ -163,12 +162,12 @@ func (c *Cache) Remove(name string) error {
 func (c *Cache) path(name string) (string, error) {
 	bad := func(r rune) bool { return !(r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '-') }
 	if name == "" || len(name) > maxNameBytes || strings.ContainsFunc(name, bad) {
-		return "", fmt.Errorf("cache name %.80q: want 1 to %d of a-z, 0-9 and -: %w", name, maxNameBytes, ErrInvalid)
+		return "", fmt.Errorf("cache name %.80q: must be 1 to %d characters from a-z, 0-9 and -: %w", name, maxNameBytes, ErrInvalid)
 	}
 	return filepath.Join(c.dir, name), nil
 }
 
-// read returns the checked body and decodes it into value.
+// read decodes the file into value and returns the verified body.
 func (c *Cache) read(path string, value any) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -192,9 +191,8 @@ func (c *Cache) read(path string, value any) ([]byte, error) {
 	return body, nil
 }
 
-// replace keeps an intact file as the previous one and puts data in its place.
-// At each moment one of the two is whole; a damaged file never becomes the
-// previous one.
+// replace writes data to path, keeping the old file as the previous version if it is intact. At least one of the two
+// files is valid at all times.
 func (c *Cache) replace(path string, data []byte, intact bool) error {
 	if err := c.full(); err != nil {
 		return err
@@ -208,7 +206,7 @@ func (c *Cache) replace(path string, data []byte, intact bool) error {
 		return err
 	}
 	if intact {
-		if err := f.Sync(); err != nil { // before the previous one goes
+		if err := f.Sync(); err != nil { // sync before the previous version is deleted
 			return err
 		}
 		if err := keepPrevious(path); err != nil {
@@ -227,12 +225,12 @@ func keepPrevious(path string) error {
 		return err
 	}
 	if err := os.Link(path, prev); err != nil {
-		return os.Rename(path, prev) // a file system without hard links
+		return os.Rename(path, prev) // fallback for file systems without hard links
 	}
 	return nil
 }
 
-// SyncDir makes what was created, renamed and removed in a directory last.
+// SyncDir makes file creations, renames and removals in dir durable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -241,14 +239,14 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// A file is one line, "piccolo-cache 1 <SHA-256 of the body, hex>", and the body.
+// A file consists of the line "piccolo-cache 1 <SHA-256 of the body, hex>" followed by the body.
 const (
 	magic     = "piccolo-cache 1 "
 	headBytes = len(magic) + 2*sha256.Size + 1
 )
 
 var (
-	errNotOurs = errors.New("it does not begin like a cache file")
+	errNotOurs = errors.New("invalid cache file header")
 	errNewer   = errors.New("written by a newer piccolo: install that release")
 )
 
@@ -258,8 +256,7 @@ func encode(body []byte) []byte {
 	return append(out, body...)
 }
 
-// decode returns the body, or an error if a single bit of data is another one
-// than encode has written.
+// decode returns the body, or an error if data differs in any way from what encode wrote.
 func decode(data []byte) ([]byte, error) {
 	version := 0
 	if _, err := fmt.Sscanf(string(data[:min(len(data), headBytes)]), "piccolo-cache %d ", &version); err == nil && version > 1 {
@@ -270,7 +267,7 @@ func decode(data []byte) ([]byte, error) {
 	}
 	body := data[headBytes:]
 	if !bytes.Equal(data[:headBytes], encode(body)[:headBytes]) {
-		return nil, errors.New("its checksum does not match")
+		return nil, errors.New("checksum does not match")
 	}
 	return body, nil
 }

@@ -1,10 +1,7 @@
-// Package cache keeps a node's own small files, such as its newest plan, so that
-// they survive a power cut at any moment and a card that loses bits.
+// Package cache stores a node's small local files, such as its latest plan, so that they survive power loss and SD card
+// corruption.
 //
-// A [Cache] is one directory. [Save] replaces a value atomically and keeps the
-// one before; it writes nothing if the value is the same. [Load] checks the
-// newest and, if it is damaged, gives the one before and says so. Values are
-// JSON under one line with a SHA-256, so a person can read them.
-//
-// The package knows neither etcd nor what it keeps. Every node's agent may use it.
+// A [Cache] is one directory. [Save] replaces a value atomically and keeps the previous version; it skips the write if
+// the value is unchanged. [Load] verifies the latest version and falls back to the previous one if it is damaged. Each
+// file is a header line with a SHA-256 checksum followed by plain JSON.
 package cache

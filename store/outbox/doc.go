@@ -1,12 +1,10 @@
-// Package outbox keeps what happened on a node on its disk until a master has it,
-// and for a while after that.
+// Package outbox stores a node's events, alerts and audit entries on disk until a master has acknowledged them, and for
+// a while afterward.
 //
-// An [Outbox] is one directory. What is added to it gets a sequence number that is
-// never used twice and is on the disk before it counts: see [Outbox.Append] and
-// [Options.OnDurable]. It is bounded by size and by age; what must go is replaced
-// by an entry of [KindGap] that says what is missing. A power cut at any moment
-// loses nothing that was durable, and a damaged place costs what stood there.
+// An [Outbox] is one directory. Each entry gets a sequence number that is never reused, and is published only once it
+// is durable: see [Outbox.Append] and [Options.OnDurable]. The outbox is limited by size and age, and evicted entries
+// are replaced by a [KindGap] entry. A power loss never loses a durable entry, and corruption loses only the affected
+// entries.
 //
-// The package knows neither a network nor who reads. DESIGN.md says why it keeps
-// files of its own.
+// The package does no networking. DESIGN.md explains why it has its own file format.
 package outbox

@@ -12,78 +12,78 @@ import (
 	"time"
 )
 
-// Kind of an Entry.
+// Kind is the type of an Entry.
 type Kind string
 
 const (
-	// KindEvent: something happened.
+	// KindEvent records an event.
 	KindEvent Kind = "event"
-	// KindAlert: an alert was raised or cleared.
+	// KindAlert records that an alert was raised or cleared.
 	KindAlert Kind = "alert"
-	// KindAudit: somebody changed something on the node itself.
+	// KindAudit records a change that a user made locally on the node.
 	KindAudit Kind = "audit"
-	// KindGap: entries are missing; Entry.Gap says which.
+	// KindGap marks missing entries, which Entry.Gap describes.
 	KindGap Kind = "gap"
 )
 
-// kinds in the order of their bytes on the disk.
+// kinds is indexed by the kind byte stored on disk.
 var kinds = []Kind{KindEvent, KindAlert, KindAudit, KindGap}
 
 const (
 	maxMessage = 2 << 10
-	// maxData bounds Entry.Data as JSON; more is left out.
+	// maxData limits Entry.Data as JSON. Larger data is dropped.
 	maxData = 2 << 10
-	// maxWord bounds Topic and Severity.
+	// maxWord limits the length of Topic and Severity.
 	maxWord = 64
 )
 
-// Entry is one thing that happened. Whoever adds it says Kind, Severity, Topic,
-// Message and Data; the outbox adds the rest.
+// Entry is one record in the outbox. The caller sets Kind, Severity, Topic, Message and Data; the outbox sets the rest.
 type Entry struct {
-	// Sequence counts the node's entries, over reboots, and is never used twice.
+	// Sequence numbers the node's entries across reboots and is never reused.
 	Sequence uint64 `json:"-"`
-	// Boot is random for each boot of the machine, and Up how long that had run
-	// (CLOCK_BOOTTIME): they order and date an entry where the clock is wrong.
+	// Boot is a random ID for each boot, and Up is the time since boot (CLOCK_BOOTTIME). They order and date entries
+	// when the wall clock is wrong.
 	Boot string        `json:"b"`
 	Up   time.Duration `json:"u"`
-	// Run is how long the node had run since the outbox was made, over all boots:
-	// what the age of an entry is counted by.
+	// Run is the node's total running time, across boots, since the outbox was created. An entry's age is measured by
+	// it.
 	Run time.Duration `json:"r"`
-	// At is what the clock said, and Trusted whether it was believed. Where it was
-	// not, At is never before that of the entry before.
+	// At is the wall-clock time, and Trusted reports whether the clock was reliable. An untrusted At is never earlier
+	// than that of the previous entry.
 	At       time.Time `json:"t"`
 	Trusted  bool      `json:"ok,omitempty"`
 	Kind     Kind      `json:"-"`
 	Severity string    `json:"s,omitempty"`
-	// Topic says in a word what it is about, such as Podman or Plan.
+	// Topic is a one-word subject, such as Podman or Plan.
 	Topic   string `json:"p,omitempty"`
 	Message string `json:"m,omitempty"`
-	// Data for programs, at most 2 KiB as JSON.
+	// Data holds machine-readable details, at most 2 KiB as JSON.
 	Data map[string]string `json:"d,omitempty"`
-	// Gap of an entry of KindGap.
+	// Gap is set for KindGap.
 	Gap *Gap `json:"g,omitempty"`
 }
 
-// Gap stands for entries that are missing: of those From to To, Count are, and the
-// others are there beside it. The entry's Sequence is To.
+// Gap describes missing entries: Count of the entries from From to To are missing, and the rest are still present. The
+// gap entry's Sequence is To.
 type Gap struct {
 	From uint64 `json:"f"`
 	To   uint64 `json:"to"`
-	// Count is 0 where nobody knows.
+	// Count is 0 if unknown.
 	Count uint64 `json:"c"`
-	// Why in words.
+	// Why is a human-readable reason.
 	Why string `json:"w"`
 }
 
+// Reasons for a gap. Do not reword whyDamaged: it is compared with text stored on disk.
 const (
-	whyFull    = "there was no room for them"
+	whyFull    = "the node ran out of space for them"
 	whyOld     = "they were too old"
 	whyDamaged = "the place where they were kept is damaged"
-	whyTorn    = "the power went, or the disk failed, while the last of them were written"
-	whyGone    = "the masters have lost them, and the node did not keep them any longer"
+	whyTorn    = "a power loss or disk failure interrupted a write"
+	whyGone    = "the masters lost them, and the node no longer has them"
 )
 
-// tidy bounds what others say.
+// tidy enforces the limits on the fields set by the caller.
 func (e *Entry) tidy() {
 	e.Topic, e.Severity, e.Message = clip(e.Topic, maxWord), clip(e.Severity, maxWord), clip(e.Message, maxMessage)
 	if data, err := json.Marshal(e.Data); err != nil || len(data) > maxData {
@@ -94,8 +94,8 @@ func (e *Entry) tidy() {
 	}
 }
 
-// follow makes a time that was not believed the earliest that it can have been, given
-// the entry before: so entries are in order by their times too.
+// follow raises an untrusted timestamp to the earliest time possible after the previous entry, so that timestamps stay
+// in order.
 func (e *Entry) follow(before Entry) {
 	if e.Trusted {
 		return
@@ -116,9 +116,8 @@ func clip(s string, n int) string {
 	return strings.ToValidUTF8(s, "\uFFFD")
 }
 
-// fold leaves out what may go: the events and alerts, and all if everything may.
-// One gap stands for what is left out and for the gaps that were there. Entries
-// are in the order of their sequences, before and after.
+// fold replaces events, alerts and existing gaps with a single gap. If everything is set, it replaces audit entries
+// too. Both input and output are in sequence order.
 func fold(entries []Entry, everything bool, why string) []Entry {
 	var gap *Entry
 	var out []Entry
@@ -148,38 +147,36 @@ func fold(entries []Entry, everything bool, why string) []Entry {
 	return out
 }
 
-// A frame is: the mark, the length of the payload, the CRC-32C of all that
-// follows it, the kind, the sequence, what was acknowledged when it was written,
-// and the payload. Numbers are little-endian. The head alone tells what a scan
-// needs, so that a recovery reads no JSON.
+// A frame consists of the mark, the payload length, a CRC-32C, the kind, the sequence, the acknowledged sequence at the
+// time of writing, and the payload. Numbers are little-endian. The header has everything that a scan needs, so recovery
+// does not parse JSON.
 const (
 	headBytes  = 32
 	maxPayload = 16 << 10
 )
 
-// mark begins each frame. Behind a damaged place the next one is looked for.
+// mark starts each frame. After corrupt data, a scan resumes at the next mark.
 var mark = []byte{0xf1, 'P', 'c', 0x0b}
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// kindHead is that of the frame with which a file begins.
+// kindHead is the kind of the first frame in a file.
 const kindHead = 0xff
 
-// fileHead begins each file.
+// fileHead is the payload of the first frame in a file.
 type fileHead struct {
-	// Log is random for each outbox: a new one counts from 1 again.
+	// Log is the outbox's random ID. A new outbox restarts its sequence at 1.
 	Log string `json:"log"`
-	// Size that the file was made with; a shorter one has lost its end.
+	// Size is the size at creation. A shorter file has been truncated.
 	Size int `json:"size,omitempty"`
-	// Through and Count of the file of what was kept: it has all that was kept of
-	// the entries up to Through, and they are Count.
+	// Through and Count are set in the kept file, which holds the Count remaining entries up to sequence Through.
 	Through uint64 `json:"through,omitempty"`
 	Count   int    `json:"count,omitempty"`
 }
 
-// frame is a whole one as it was found.
+// frame is a valid frame read from a file.
 type frame struct {
-	at, end         int // of the file
+	at, end         int // file offsets
 	kind            byte
 	sequence, acked uint64
 	payload         []byte
@@ -197,12 +194,12 @@ func appendFrame(buf []byte, kind byte, sequence, acked uint64, payload []byte) 
 	return buf
 }
 
-// checksum of a frame, of all but the mark and itself.
+// checksum returns the CRC of a frame, excluding the mark and the CRC field.
 func checksum(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[4:8], castagnoli), castagnoli, b[12:])
 }
 
-// frameAt reads the frame that begins at data[at], if there is a whole one.
+// frameAt returns the frame at data[at], if it is complete and valid.
 func frameAt(data []byte, at int) (frame, bool) {
 	b := data[at:]
 	if len(b) < headBytes || !bytes.Equal(b[:4], mark) {
@@ -222,8 +219,8 @@ func frameAt(data []byte, at int) (frame, bool) {
 	}, true
 }
 
-// scan calls see with each whole frame of a file, in order, and returns where the
-// last of them ends and whether there is anything else than zeroes behind it.
+// scan calls see for each valid frame in order. It returns the end of the last frame and whether nonzero bytes follow
+// it.
 func scan(data []byte, see func(frame)) (end int, torn bool) {
 	for at := 0; at < len(data); {
 		f, ok := frameAt(data, at)
@@ -241,10 +238,10 @@ func scan(data []byte, see func(frame)) (end int, torn bool) {
 	return end, len(bytes.TrimLeft(data[end:], "\x00")) > 0
 }
 
-// encode appends the frame of an entry.
+// encode appends e's frame to buf.
 func (e Entry) encode(buf []byte, acked uint64) []byte {
 	payload, err := json.Marshal(e)
-	if err != nil { // a year beyond 9999: a clock may say anything
+	if err != nil { // a wrong clock can report a year after 9999
 		e.At = time.Time{}
 		payload, _ = json.Marshal(e)
 	}
@@ -252,11 +249,11 @@ func (e Entry) encode(buf []byte, acked uint64) []byte {
 	return appendFrame(buf, byte(kind), e.Sequence, acked, payload)
 }
 
-// entry reads the payload.
+// entry decodes the payload.
 func (f frame) entry() (Entry, error) {
 	var e Entry
 	if int(f.kind) >= len(kinds) {
-		return e, fmt.Errorf("entry %d is of an unknown kind %d", f.sequence, f.kind)
+		return e, fmt.Errorf("entry %d has unknown kind %d", f.sequence, f.kind)
 	}
 	if err := json.Unmarshal(f.payload, &e); err != nil {
 		return e, fmt.Errorf("entry %d: %w", f.sequence, err)

@@ -13,63 +13,60 @@ import (
 )
 
 var (
-	// ErrNotDurable: the disk did not take the entry. It waits in memory.
-	ErrNotDurable = errors.New("not on the disk yet")
-	// ErrClosed: Run has ended.
+	// ErrNotDurable means that the entry could not be written and is queued in memory.
+	ErrNotDurable = errors.New("not yet written to disk")
+	// ErrClosed means that Run has returned.
 	ErrClosed = errors.New("the outbox is closed")
-	// ErrInvalid: an option is not allowed.
+	// ErrInvalid means that an option is not allowed.
 	ErrInvalid = errors.New("invalid")
 )
 
 const (
-	// maxPending entries wait in memory for the disk. Of more, the oldest go, by
-	// the rule of the files: see fold.
+	// maxPending limits the entries queued in memory. Beyond it, the oldest are replaced by a gap; see fold.
 	maxPending = 256
-	// retryMin and retryMax lie between two attempts to write to a disk that
-	// refuses.
+	// retryMin and retryMax bound the backoff after a failed write.
 	retryMin = time.Second
 	retryMax = time.Minute
 )
 
-// Moment is when something happens.
+// Moment is the time of an entry.
 type Moment struct {
-	// Up is the machine's time since its boot, suspend included.
+	// Up is the time since boot, including suspend.
 	Up time.Duration
-	// At is what the clock says, and Trusted whether it is believed.
+	// At is the wall-clock time, and Trusted reports whether the clock is reliable.
 	At      time.Time
 	Trusted bool
 }
 
-// Options of an Outbox. All fields without a stated default are needed.
+// Options configures an Outbox. Dir, Boot and Now are required.
 type Options struct {
-	// Dir holds the files and nothing else; it is made (0700) if it is missing.
+	// Dir is a directory used only by the outbox. It is created with mode 0700 if missing.
 	Dir string
-	// MaxBytes of all files. Default 16 MiB; at least four times SegmentBytes.
+	// MaxBytes limits the total size of all files. Default 16 MiB; at least four times SegmentBytes.
 	MaxBytes int64
-	// SegmentBytes of one file. Default 256 KiB, at least 64 KiB.
+	// SegmentBytes is the size of one file. Default 256 KiB; at least 64 KiB.
 	SegmentBytes int
-	// MaxAge of an entry, by the time that the node has run. Default 30 days.
+	// MaxAge limits an entry's age, measured in node running time. Default 30 days.
 	MaxAge time.Duration
-	// KeepSent is how much of what was acknowledged stays, in bytes. Default 1 MiB.
+	// KeepSent is how many bytes of acknowledged entries are retained. Default 1 MiB.
 	KeepSent int64
-	// Linger is how long entries that nobody waits for are gathered. Default 50 ms.
+	// Linger is how long entries are batched when no caller is waiting. Default 50 ms.
 	Linger time.Duration
-	// Boot names this boot of the machine.
+	// Boot identifies the current boot.
 	Boot string
-	// Now is asked once for each entry.
+	// Now is called once per entry.
 	Now func() Moment
-	// OnDurable is told of entries once they are on the disk, in order. It must
-	// not block. Default: nothing.
+	// OnDurable is called with entries, in order, once they are on disk. It must not block. Optional.
 	OnDurable func([]Entry)
-	// OnTrouble is told when the disk begins to refuse entries, and nil when it
-	// takes them again. It must not block. Default: nothing.
+	// OnTrouble is called with the error when writes start failing, and with nil when they recover. It must not block.
+	// Optional.
 	OnTrouble func(error)
-	// Full is asked before each new file, and its error refuses it: a disk without
-	// room, for tests. Default: the disk's own word counts.
+	// Full simulates a full disk in tests. It is called before each file is created, and its error fails the write.
+	// Optional.
 	Full   func() error
 	Logger *slog.Logger
 
-	// disk stands in for the machine's in tests.
+	// disk replaces the real disk in tests.
 	disk disk
 }
 
@@ -91,11 +88,11 @@ func (o Options) complete() (Options, error) {
 	}
 	switch {
 	case !filepath.IsAbs(o.Dir):
-		return o, fmt.Errorf("option Dir %q: want an absolute path: %w", o.Dir, ErrInvalid)
+		return o, fmt.Errorf("option Dir %q: must be an absolute path: %w", o.Dir, ErrInvalid)
 	case o.SegmentBytes < 64<<10 || o.SegmentBytes > 16<<20:
-		return o, fmt.Errorf("option SegmentBytes %d: want 64 KiB to 16 MiB: %w", o.SegmentBytes, ErrInvalid)
+		return o, fmt.Errorf("option SegmentBytes %d: must be between 64 KiB and 16 MiB: %w", o.SegmentBytes, ErrInvalid)
 	case o.MaxBytes < 4*int64(o.SegmentBytes):
-		return o, fmt.Errorf("option MaxBytes %d: want four segments at least, %d: %w", o.MaxBytes, 4*o.SegmentBytes, ErrInvalid)
+		return o, fmt.Errorf("option MaxBytes %d: must be at least four segments (%d): %w", o.MaxBytes, 4*o.SegmentBytes, ErrInvalid)
 	case o.Boot == "":
 		return o, fmt.Errorf("option Boot is missing: %w", ErrInvalid)
 	case o.Now == nil:
@@ -104,62 +101,59 @@ func (o Options) complete() (Options, error) {
 	return o, nil
 }
 
-// Outbox is one directory of entries. Its methods may be called by many
-// goroutines at once; two processes must not share a directory.
+// Outbox is a directory of entries. It is safe for concurrent use, but two processes must not share a directory.
 type Outbox struct {
 	opts Options
-	// wake asks Run to write; added tells who sends that there is more.
+	// wake signals Run to write; added signals the sender that there are new entries.
 	wake, added chan struct{}
 
-	// io is held while the disk is at work, and never taken by who holds mu.
+	// io is held during disk I/O. It must not be acquired while holding mu.
 	io sync.Mutex
 	mu sync.Mutex
 
-	// These are written with both held, and read with either.
+	// Writing these fields requires both locks; reading requires either.
 
-	// log is the outbox's random name.
+	// log is the outbox's random ID.
 	log string
-	// through and kept: of the entries up to through, kept are all that is left.
+	// The kept file covers the sequences up to through and holds kept entries.
 	through uint64
 	kept    int
-	// keptBytes is the size of that file.
+	// keptBytes is the size of the kept file.
 	keptBytes int64
 	segments  []*segment // oldest first; the last one is written to
 
-	// These are mu's.
+	// These fields are guarded by mu.
 
-	// last is the newest sequence that was given out, and acked the newest that a
-	// master has.
+	// last is the highest assigned sequence, and acked is the highest that a master has acknowledged.
 	last, acked uint64
-	// stored is the newest that was ever in the masters' store. It is above acked while
-	// they lack what they have lost, as after a restore from an older backup.
+	// stored is the highest sequence ever acknowledged. It exceeds acked while the masters are missing entries, for
+	// example after a restore from an older backup.
 	stored uint64
-	// runBase and upBase: the node had run that long at that time since its boot.
+	// runBase is the node's total running time at uptime upBase.
 	runBase, upBase time.Duration
-	newest          Entry // that was added
-	// pending wait for the disk, and writing are on their way to it.
+	newest          Entry // last entry added
+	// pending entries are queued; writing entries are being written.
 	pending, writing []Entry
 	waiting          []waiter
-	urgent           bool // somebody waits
+	urgent           bool // an Append is waiting
 	trouble          error
 	closed           bool
 }
 
-// waiter waits until the entry of a sequence is durable.
+// waiter is an Append waiting for its entry to become durable.
 type waiter struct {
 	sequence uint64
 	done     chan error // capacity 1
 }
 
-// New makes the directory, or reads what is there: a torn end is cut off, and what
-// is too old or too much goes.
+// New creates or opens the outbox directory. It clears a torn tail and evicts entries beyond the age and size limits.
 func New(o Options) (*Outbox, error) {
 	o, err := o.complete()
 	if err != nil {
-		return nil, fmt.Errorf("make outbox: %w", err)
+		return nil, fmt.Errorf("create outbox: %w", err)
 	}
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make outbox: %w", err)
+		return nil, fmt.Errorf("create outbox: %w", err)
 	}
 	b := &Outbox{opts: o, wake: make(chan struct{}, 1), added: make(chan struct{}, 1)}
 	if err := b.load(); err != nil {
@@ -168,30 +162,28 @@ func New(o Options) (*Outbox, error) {
 	return b, nil
 }
 
-// Log is the outbox's random name: that of another one counts from 1 again.
+// Log returns the outbox's random ID. Sequences are comparable only within one ID.
 func (b *Outbox) Log() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.log
 }
 
-// Boot names this boot of the machine.
+// Boot returns the ID of the current boot.
 func (b *Outbox) Boot() string { return b.opts.Boot }
 
-// Added has something when entries have become durable since it was read last.
+// Added returns a channel that is signaled when new entries become durable.
 func (b *Outbox) Added() <-chan struct{} { return b.added }
 
-// Add takes an entry that becomes durable soon, together with others. It never
-// blocks.
+// Add queues an entry to be written with the next batch. It never blocks.
 func (b *Outbox) Add(e Entry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.push(e)
 }
 
-// Append returns when the entry is durable. ErrNotDurable, with the reason, if the
-// disk refuses it: it waits in memory then and is tried again. When ctx ends first
-// it may become durable anyway.
+// Append adds an entry and waits until it is durable. If the write fails, it returns an error that wraps ErrNotDurable
+// and the cause; the entry stays queued and is retried. If ctx is done first, the entry may still become durable.
 func (b *Outbox) Append(ctx context.Context, e Entry) error {
 	b.mu.Lock()
 	if b.closed {
@@ -206,11 +198,11 @@ func (b *Outbox) Append(ctx context.Context, e Entry) error {
 	case err := <-w.done:
 		return err
 	case <-ctx.Done():
-		return fmt.Errorf("keep %s: %w", e.Kind, ctx.Err())
+		return fmt.Errorf("append %s entry: %w", e.Kind, ctx.Err())
 	}
 }
 
-// push numbers and dates an entry. The caller holds mu.
+// push assigns a sequence and timestamps to an entry and queues it. The caller must hold mu.
 func (b *Outbox) push(e Entry) uint64 {
 	now := b.opts.Now()
 	b.last++
@@ -225,10 +217,10 @@ func (b *Outbox) push(e Entry) uint64 {
 	return e.Sequence
 }
 
-// ran is how long the node has run when it is up for so long.
+// ran converts an uptime to the node's total running time.
 func (b *Outbox) ran(up time.Duration) time.Duration { return b.runBase + max(0, up-b.upBase) }
 
-// Run writes until ctx ends, and then what waits still.
+// Run writes entries until ctx is done, then flushes the queue and returns.
 func (b *Outbox) Run(ctx context.Context) error {
 	retry := time.Duration(0)
 	for {
@@ -241,7 +233,7 @@ func (b *Outbox) Run(ctx context.Context) error {
 			b.linger(ctx)
 		case <-again:
 		case <-ctx.Done():
-			_ = b.flush() // told already, as trouble
+			_ = b.flush() // already reported through OnTrouble
 			b.close()
 			return nil
 		}
@@ -253,7 +245,7 @@ func (b *Outbox) Run(ctx context.Context) error {
 	}
 }
 
-// linger gathers entries, unless somebody waits for one.
+// linger waits for more entries to batch, unless an Append is waiting.
 func (b *Outbox) linger(ctx context.Context) {
 	timer := time.NewTimer(b.opts.Linger)
 	defer timer.Stop()
@@ -289,17 +281,17 @@ func (b *Outbox) close() {
 	}
 }
 
-// flush makes everything durable that waits.
+// flush makes all queued entries durable.
 func (b *Outbox) flush() error {
 	b.io.Lock()
 	defer b.io.Unlock()
 	if err := b.pruneSent(); err != nil {
-		b.opts.Logger.Warn("the outbox keeps more than it should", "error", err)
+		b.opts.Logger.Warn("cannot prune the outbox", "error", err)
 	}
 	return b.drain()
 }
 
-// drain is flush; the caller holds io.
+// drain writes all queued entries. The caller must hold io.
 func (b *Outbox) drain() error {
 	var err error
 	for err == nil {
@@ -324,7 +316,7 @@ func (b *Outbox) drain() error {
 	return err
 }
 
-// written takes note of what has become durable of a batch, and of the rest.
+// written records that the first done entries of batch are durable, requeues the rest and notifies waiters.
 func (b *Outbox) written(batch []Entry, done int, err error) {
 	b.mu.Lock()
 	b.writing, b.pending = nil, append(append([]Entry(nil), batch[done:]...), b.pending...)
@@ -358,8 +350,7 @@ func (b *Outbox) written(batch []Entry, done int, err error) {
 	}
 }
 
-// bound lets go of the oldest that wait in memory, if there are too many. The
-// caller holds mu.
+// bound drops the oldest queued entries if there are too many. The caller must hold mu.
 func (b *Outbox) bound() {
 	if len(b.pending) <= maxPending {
 		return
@@ -372,8 +363,7 @@ func (b *Outbox) bound() {
 	b.pending = append(older, b.pending[half:]...)
 }
 
-// trigger wakes whoever reads the channel; a wake-up that is pending already
-// covers this one.
+// trigger signals c without blocking. Pending signals are coalesced.
 func trigger(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

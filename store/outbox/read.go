@@ -11,20 +11,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stats of an Outbox.
+// Stats describes the state of an Outbox.
 type Stats struct {
-	// Waiting entries that no master has acknowledged, and Unwritten those of them
-	// that the disk has not taken yet.
+	// Waiting is the number of unacknowledged entries, and Unwritten is how many of them are not on disk yet.
 	Waiting, Unwritten int
-	// Bytes of all files.
+	// Bytes is the total size of all files.
 	Bytes int64
-	// Acknowledged and Last sequences.
+	// Acknowledged and Last are the highest acknowledged and assigned sequences.
 	Acknowledged, Last uint64
-	// Trouble is why the disk refuses entries, nil while it does not.
+	// Trouble is the current write error, or nil.
 	Trouble error
 }
 
-// Stats costs no look at the disk.
+// Stats returns the current state without accessing the disk.
 func (b *Outbox) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -39,16 +38,15 @@ func (b *Outbox) Stats() Stats {
 	return s
 }
 
-// Ran is how long the node has run since the outbox was made, over all boots.
+// Ran returns the node's total running time, across boots, since the outbox was created.
 func (b *Outbox) Ran() time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.ran(b.opts.Now().Up)
 }
 
-// Ack says that a master has everything up to a sequence. It writes nothing: the
-// next entry on the disk carries it, and until then a restart makes the node send
-// again what the master knows to have.
+// Ack records that a master has all entries up to sequence. It does not write; the acknowledgment is persisted with the
+// next entry. If the node restarts before that, it resends entries that the master already has.
 func (b *Outbox) Ack(sequence uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -56,24 +54,25 @@ func (b *Outbox) Ack(sequence uint64) {
 	b.stored = max(b.stored, sequence)
 	if sequence > b.acked {
 		b.acked = sequence
-		trigger(b.wake) // what was sent may go
+		trigger(b.wake) // acknowledged files can be pruned
 	}
 }
 
-// resumeBytes of entries are compared at once.
+// resumeBytes is how many bytes of entries Resume compares at a time.
 const resumeBytes = 64 << 10
 
-// Resume compares this log with what a master has of it: everything up to a sequence;
-// bootOf says of which boot an entry is there, "" if the master does not know. Where the
-// disk has lost entries that it had called durable, their numbers were given out a second
-// time: what the master cannot have gets new numbers. Where the masters have lost entries
-// that were in their store, these wait again, and where the node did not keep them a gap does.
+// Resume reconciles the outbox with a master that has all entries up to received. bootOf returns the boot ID of the
+// master's entry with a given sequence, or "" if it is unknown.
+//
+// If the disk lost entries that it had reported durable, their sequences were reused, and Resume renumbers the entries
+// that the master cannot have. If the masters lost acknowledged entries, those are sent again, or replaced by a gap if
+// the node no longer has them.
 func (b *Outbox) Resume(received uint64, bootOf func(sequence uint64) string) {
 	b.io.Lock()
 	defer b.io.Unlock()
 	b.mu.Lock()
 	if received < min(b.acked, b.stored) {
-		b.opts.Logger.Warn("the masters have lost entries of the outbox that they had, and get them again", "acknowledged", b.acked, "master", received)
+		b.opts.Logger.Warn("the masters lost acknowledged outbox entries; resending them", "acknowledged", b.acked, "master", received)
 		b.acked = received
 	}
 	b.mu.Unlock()
@@ -83,7 +82,7 @@ func (b *Outbox) Resume(received uint64, bootOf func(sequence uint64) string) {
 			return false
 		}
 		boot := bootOf(e.Sequence)
-		if boot == "" { // what has come since this boot is sent rather twice than never
+		if boot == "" { // for entries of this boot, prefer a duplicate to a loss
 			return last < received && e.Boot == b.opts.Boot
 		}
 		return boot != e.Boot
@@ -92,7 +91,7 @@ func (b *Outbox) Resume(received uint64, bootOf func(sequence uint64) string) {
 	for after := b.Stats().Acknowledged; after < received; {
 		entries, err := b.after(after, resumeBytes)
 		if err != nil {
-			b.opts.Logger.Warn("entries of the outbox are not compared with what a master has", "error", err)
+			b.opts.Logger.Warn("cannot compare outbox entries with the master's", "error", err)
 		}
 		if len(entries) == 0 {
 			break
@@ -109,17 +108,17 @@ func (b *Outbox) Resume(received uint64, bootOf func(sequence uint64) string) {
 	b.pending = slices.DeleteFunc(b.pending, reused)
 	b.last = max(b.last, received)
 	if last < received || len(again) > 0 {
-		b.opts.Logger.Warn("the disk has lost entries of the outbox that a master has", "last", last, "master", received, "numbered again", len(again))
+		b.opts.Logger.Warn("the disk lost outbox entries that a master already received", "last", last, "master", received, "numbered again", len(again))
 		b.acked = max(b.acked, received)
 	}
 	b.mu.Unlock()
 	for some := range slices.Chunk(again, maxPending/2) {
 		b.renumber(some)
-		_ = b.drain() // what the disk refuses waits, and is told as trouble
+		_ = b.drain() // failed writes stay queued and are reported through OnTrouble
 	}
 }
 
-// renumber adds entries once more.
+// renumber queues entries again with new sequences.
 func (b *Outbox) renumber(entries []Entry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -134,9 +133,8 @@ func (b *Outbox) renumber(entries []Entry) {
 	b.bound()
 }
 
-// Range returns the durable entries behind a sequence, oldest first, as many as
-// have at most maxBytes on the disk, and at least one if there is one. Where
-// entries are missing there is one of KindGap in their place.
+// Range returns the durable entries with a sequence greater than after, oldest first. It returns up to maxBytes of
+// entries as stored on disk, but at least one if any exist. Missing entries are represented by a KindGap entry.
 func (b *Outbox) Range(after uint64, maxBytes int) ([]Entry, error) {
 	b.io.Lock()
 	defer b.io.Unlock()
@@ -156,7 +154,7 @@ func (b *Outbox) Range(after uint64, maxBytes int) ([]Entry, error) {
 	return out, nil
 }
 
-// after is Range; the caller holds io.
+// after implements Range. The caller must hold io.
 func (b *Outbox) after(after uint64, maxBytes int) ([]Entry, error) {
 	var out []Entry
 	left := maxBytes
@@ -177,7 +175,7 @@ func (b *Outbox) after(after uint64, maxBytes int) ([]Entry, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !take(fill(kept, after)) { // what was acknowledged is not among them
+		if !take(fill(kept, after)) { // the kept file omits acknowledged entries
 			return out, nil
 		}
 	}
@@ -198,7 +196,7 @@ func (b *Outbox) after(after uint64, maxBytes int) ([]Entry, error) {
 	return out, nil
 }
 
-// size is about what the entry has on the disk.
+// size returns the entry's approximate size on disk.
 func (e Entry) size() int {
 	n := headBytes + len(e.Message) + 160
 	for k, v := range e.Data {
@@ -207,7 +205,7 @@ func (e Entry) size() int {
 	return n
 }
 
-// Newest returns the newest durable entries, at most limit, oldest first.
+// Newest returns up to limit of the latest durable entries, oldest first.
 func (b *Outbox) Newest(limit int) ([]Entry, error) {
 	b.io.Lock()
 	defer b.io.Unlock()
@@ -229,11 +227,11 @@ func (b *Outbox) Newest(limit int) ([]Entry, error) {
 	return out[max(0, len(out)-limit):], nil
 }
 
-// readSegment reads the undamaged entries of one file behind a sequence, and stops
-// when they have maxBytes. whole: it has come to the file's end.
+// readSegment returns up to about maxBytes of the intact entries in s with a sequence greater than after. whole reports
+// whether it reached the end of the file.
 func (b *Outbox) readSegment(s *segment, after uint64, maxBytes int) (out []Entry, whole bool, err error) {
 	data, _, err := b.read(s.path, s.end)
-	if err != nil && !missing(err) { // one that is gone is a gap
+	if err != nil && !missing(err) { // a missing file becomes a gap
 		return nil, false, err
 	}
 	whole = true
@@ -253,17 +251,17 @@ func (b *Outbox) readSegment(s *segment, after uint64, maxBytes int) (out []Entr
 			newest = e.Sequence
 		}
 	})
-	if whole && newest < s.last { // its end cannot be read any more
+	if whole && newest < s.last { // the end of the file is no longer readable
 		out = append(out, lost(newest+1, s.last))
 	}
 	return out, whole, nil
 }
 
-// readBlock is what a card that fails loses at least.
+// readBlock is the smallest unit that a failing SD card loses.
 const readBlock = 4 << 10
 
-// read returns the first n bytes of a file, or as many as there are. What the card cannot
-// read any more is zeroes; the last such place ends at hole, 0 if there is none.
+// read returns up to the first n bytes of a file, with unreadable blocks zeroed. hole is the end of the last such
+// block, or 0 if there is none.
 func (b *Outbox) read(path string, n int) (data []byte, hole int, err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -287,15 +285,14 @@ func (b *Outbox) read(path string, n int) (data []byte, hole int, err error) {
 			return nil, 0, err
 		}
 	}
-	b.opts.Logger.Warn("a part of the outbox cannot be read any more", "file", path)
+	b.opts.Logger.Warn("part of the outbox is unreadable", "file", path)
 	return data, hole, nil
 }
 
-// fill puts a gap wherever sequences are missing behind before, and between the
-// entries.
+// fill inserts a gap entry for each run of missing sequences between before and the last entry.
 func fill(entries []Entry, before uint64) []Entry {
 	out := make([]Entry, 0, len(entries))
-	var gaps []Gap // may stand behind what they are about
+	var gaps []Gap // a gap entry may come after the range that it describes
 	for _, e := range entries {
 		if e.Gap != nil {
 			gaps = append(gaps, *e.Gap)
@@ -309,13 +306,13 @@ func fill(entries []Entry, before uint64) []Entry {
 		told := slices.ContainsFunc(gaps, func(g Gap) bool { return g.From <= before+1 && first-1 <= g.To })
 		if first > before+1 && !told {
 			to := first - 1
-			for _, g := range gaps { // one that begins later tells of the rest
+			for _, g := range gaps { // a gap that starts later covers the rest
 				if g.From > before+1 {
 					to = min(to, g.From-1)
 				}
 			}
 			g := lost(before+1, to)
-			g.Boot, g.Up, g.Run, g.At, g.Trusted = e.Boot, e.Up, e.Run, e.At, e.Trusted // nobody knows better
+			g.Boot, g.Up, g.Run, g.At, g.Trusted = e.Boot, e.Up, e.Run, e.At, e.Trusted // best available estimate
 			out = append(out, g)
 		}
 		before = max(before, e.Sequence)
@@ -324,7 +321,7 @@ func fill(entries []Entry, before uint64) []Entry {
 	return slices.Clip(out)
 }
 
-// lost is the gap for entries that cannot be read.
+// lost returns a gap entry for unreadable entries.
 func lost(from, to uint64) Entry {
 	return Entry{Sequence: to, Kind: KindGap, Gap: &Gap{From: from, To: to, Count: to - from + 1, Why: whyDamaged}}
 }

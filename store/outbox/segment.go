@@ -24,26 +24,25 @@ const (
 	keptFile      = "kept"
 )
 
-// disk is what can fail.
+// disk abstracts the file operations so that tests can inject failures.
 type disk interface {
-	// ReadAt fills data, unless the file ends before.
+	// ReadAt fills data unless it reaches the end of the file.
 	ReadAt(f *os.File, data []byte, at int64) (int, error)
-	// WriteAt writes and makes durable what it wrote.
+	// WriteAt writes data and syncs it.
 	WriteAt(f *os.File, data []byte, at int64) error
-	// Replace puts a file in the place of another, durably.
+	// Replace atomically and durably replaces a file.
 	Replace(path string, data []byte) error
 	Remove(path string) error
 }
 
-// machineDisk is the machine's own; full may be nil. See Options.Full.
+// machineDisk is the real disk. full may be nil; see Options.Full.
 type machineDisk struct{ full func() error }
 
 func (machineDisk) ReadAt(f *os.File, data []byte, at int64) (int, error) {
 	return f.ReadAt(data, at)
 }
 
-// WriteAt does without the file's times: that they are written too makes four
-// times as many bytes.
+// WriteAt does not sync the file's timestamps, which would quadruple the bytes written.
 func (machineDisk) WriteAt(f *os.File, data []byte, at int64) error {
 	if _, err := f.WriteAt(data, at); err != nil {
 		return err
@@ -73,27 +72,27 @@ func (d machineDisk) Replace(path string, data []byte) error {
 
 func (machineDisk) Remove(path string) error { return os.Remove(path) }
 
-// segment is one file of entries. Its full size is written as zeroes when it is
-// made, so that an entry costs the blocks that it lies in and nothing else.
+// segment is one file of entries. It is filled with zeros at creation, so that appending an entry writes only its data
+// blocks.
 type segment struct {
 	path string
-	f    *os.File // of the newest
-	// first and last sequences, and how many entries there are.
+	f    *os.File // open only for the newest segment
+	// first and last are the sequence range, and count is the number of entries.
 	first, last uint64
 	count       int
 	size, end   int
-	// ran is when the newest entry was added, as Entry.Run counts.
+	// ran is the Entry.Run of the latest entry.
 	ran time.Duration
 }
 
 func (s *segment) close() {
 	if s.f != nil {
-		_ = s.f.Close() // everything in it is on the disk
+		_ = s.f.Close() // all data is already synced
 		s.f = nil
 	}
 }
 
-// waiting is how many entries lie behind acked.
+// waiting returns the number of entries after acked.
 func (s *segment) waiting(acked uint64) int {
 	if s.count == 0 || acked >= s.last {
 		return 0
@@ -110,7 +109,7 @@ func (b *Outbox) load() error {
 	var names []string
 	for _, l := range leftovers {
 		switch name := l.Name(); {
-		case strings.HasPrefix(name, "."): // an interrupted Replace
+		case strings.HasPrefix(name, "."): // left by an interrupted Replace
 			err = errors.Join(err, os.Remove(filepath.Join(b.opts.Dir, name)))
 		case strings.HasSuffix(name, segmentSuffix):
 			names = append(names, name)
@@ -135,7 +134,7 @@ func (b *Outbox) load() error {
 	return nil
 }
 
-// loadSegment reads one file; newest is the one that is written to.
+// loadSegment reads one file. newest is true for the file that is being appended to.
 func (b *Outbox) loadSegment(path string, newest bool) error {
 	data, hole, err := b.read(path, math.MaxInt)
 	if err != nil {
@@ -143,7 +142,7 @@ func (b *Outbox) loadSegment(path string, newest bool) error {
 	}
 	s := &segment{path: path, size: len(data)}
 	if _, err := fmt.Sscanf(filepath.Base(path), "%d"+segmentSuffix, &s.first); err != nil {
-		b.opts.Logger.Warn("a strange file in the outbox is left alone", "file", path)
+		b.opts.Logger.Warn("ignoring unexpected file in the outbox", "file", path)
 		return nil
 	}
 	s.last = s.first - 1
@@ -163,7 +162,7 @@ func (b *Outbox) loadSegment(path string, newest bool) error {
 	}
 	torn = torn || hole > end || len(data) < head.Size
 	if s.count == 0 && !torn || s.last <= b.through && s.count > 0 {
-		return b.opts.disk.Remove(path) // made and not used, or all that stays of it is kept
+		return b.opts.disk.Remove(path) // unused, or already merged into the kept file
 	}
 	if e, err := newestFrame.entry(); s.count > 0 && err == nil {
 		s.ran, b.newest = e.Run, e
@@ -180,14 +179,13 @@ func (b *Outbox) loadSegment(path string, newest bool) error {
 	return nil
 }
 
-// cut takes the torn end of the newest file off, or uses the file no more. The entries
-// that stood there, as many as that at most, may have been durable once, and known to a
-// master: their sequences are not used again.
+// cut zeroes the torn tail of the newest file, or retires the file if that fails. It skips the next most sequences,
+// because the lost entries may have been durable and sent to a master.
 func (b *Outbox) cut(s *segment, most int) {
-	b.opts.Logger.Warn("the end of the outbox is torn, and is cut off", "file", s.path, "at", s.end)
+	b.opts.Logger.Warn("discarding a torn write at the end of the outbox", "file", s.path, "at", s.end)
 	if err := b.clearEnd(s); err != nil {
-		b.opts.Logger.Warn("the outbox goes on in another file", "damaged", s.path, "error", err)
-		if s.end = s.size; s.count == 0 { // the next file gets its name
+		b.opts.Logger.Warn("cannot repair the outbox file; continuing in a new file", "damaged", s.path, "error", err)
+		if s.end = s.size; s.count == 0 { // the next file reuses its name
 			b.segments = b.segments[:len(b.segments)-1]
 		}
 	}
@@ -206,7 +204,7 @@ func (b *Outbox) cut(s *segment, most int) {
 
 func (b *Outbox) clearEnd(s *segment) error {
 	if s.end == 0 {
-		return errors.New("nothing of it can be read, nor whose it is")
+		return errors.New("file has no readable header or entries")
 	}
 	f, err := os.OpenFile(s.path, os.O_RDWR, 0)
 	if err != nil {
@@ -223,8 +221,7 @@ func (f frame) head() fileHead {
 	return h
 }
 
-// write makes as many of the entries durable as go into one file, and returns how
-// many. The caller holds io.
+// write durably writes as many entries as fit in one file and returns their number. The caller must hold io.
 func (b *Outbox) write(entries []Entry) (int, error) {
 	b.mu.Lock()
 	acked := b.acked
@@ -250,7 +247,7 @@ func (b *Outbox) write(entries []Entry) (int, error) {
 			return n, nil
 		}
 		if try > 0 {
-			return 0, errors.New("an entry is larger than a file") // the bounds of an entry forbid it
+			return 0, errors.New("an entry is larger than a file") // unreachable given the entry size limits
 		}
 		var err error
 		if s, err = b.roll(entries[0]); err != nil {
@@ -279,7 +276,7 @@ func (b *Outbox) extend(s *segment, buf []byte, entries []Entry) error {
 	return nil
 }
 
-// roll begins a new file with an entry and lets go of what is too much then.
+// roll creates a new file that will start with the given entry, and then prunes.
 func (b *Outbox) roll(with Entry) (*segment, error) {
 	first := with.Sequence
 	if with.Gap != nil {
@@ -290,7 +287,7 @@ func (b *Outbox) roll(with Entry) (*segment, error) {
 	copy(data, head)
 	s := &segment{path: filepath.Join(b.opts.Dir, fmt.Sprintf("%020d", first)+segmentSuffix), first: first, last: first - 1, size: len(data), end: len(head)}
 	if err := b.opts.disk.Replace(s.path, data); err != nil {
-		return nil, fmt.Errorf("begin %s: %w", s.path, err)
+		return nil, fmt.Errorf("create %s: %w", s.path, err)
 	}
 	if n := len(b.segments); n > 0 {
 		b.segments[n-1].close()
@@ -302,15 +299,14 @@ func (b *Outbox) roll(with Entry) (*segment, error) {
 	return s, nil
 }
 
-// missing reports whether err says that there is no such file.
 func missing(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
-// prune lets go of what is too old or too much, the oldest first: what was sent
-// whole, then what waits, of which audit and gaps are kept longest. What cannot be
-// let go of now is tried again with the next file. The caller holds io, or is New.
+// prune enforces the age and size limits, oldest first. It deletes fully acknowledged files, then evicts unacknowledged
+// entries, keeping audit and gap entries longest. Failures are retried when the next file is created. The caller must
+// hold io, except in New.
 func (b *Outbox) prune() {
 	if err := b.pruneSent(); err != nil {
-		b.opts.Logger.Warn("the outbox keeps more than it should", "error", err)
+		b.opts.Logger.Warn("cannot prune the outbox", "error", err)
 	}
 	for len(b.segments) > 1 {
 		why := ""
@@ -324,14 +320,13 @@ func (b *Outbox) prune() {
 			return
 		}
 		if err := b.evict(why); err != nil {
-			b.opts.Logger.Warn("the outbox keeps more than it should", "error", err)
+			b.opts.Logger.Warn("cannot prune the outbox", "error", err)
 			return
 		}
 	}
 }
 
-// pruneSent removes the oldest files of which everything was acknowledged, beyond
-// what may stay. The caller holds io.
+// pruneSent deletes the oldest fully acknowledged files beyond KeepSent. The caller must hold io.
 func (b *Outbox) pruneSent() error {
 	acked := b.Stats().Acknowledged
 	sent := int64(0)
@@ -362,8 +357,8 @@ func (b *Outbox) drop() error {
 	return nil
 }
 
-// evict moves what stays of the oldest file to what is kept. A power cut between
-// the two steps leaves both; load removes the file then.
+// evict moves the retained entries of the oldest file to the kept file, then deletes the oldest file. If a power loss
+// interrupts it in between, load deletes the file.
 func (b *Outbox) evict(why string) error {
 	s := b.segments[0]
 	acked := b.Stats().Acknowledged
@@ -388,7 +383,7 @@ func (b *Outbox) evict(why string) error {
 		data = b.encodeKept(entries, s.last, acked)
 	}
 	if err := b.opts.disk.Replace(filepath.Join(b.opts.Dir, keptFile), data); err != nil {
-		return fmt.Errorf("keep what stays of %s: %w", s.path, err)
+		return fmt.Errorf("save retained entries of %s: %w", s.path, err)
 	}
 	b.mu.Lock()
 	b.through, b.kept, b.keptBytes = s.last, len(entries), int64(len(data))
@@ -404,8 +399,7 @@ func (b *Outbox) encodeKept(entries []Entry, through, acked uint64) []byte {
 	return data
 }
 
-// readKept returns what stayed of the entries up to through. If some of it is
-// damaged, the last entry says so.
+// readKept returns the entries in the kept file. If some are damaged, the last entry is a gap.
 func (b *Outbox) readKept() ([]Entry, error) {
 	if b.through == 0 {
 		return nil, nil
@@ -431,7 +425,7 @@ func (b *Outbox) readKept() ([]Entry, error) {
 	return out, nil
 }
 
-// loadKept reads the head of what is kept.
+// loadKept reads the metadata of the kept file.
 func (b *Outbox) loadKept() error {
 	data, _, err := b.read(filepath.Join(b.opts.Dir, keptFile), math.MaxInt)
 	if missing(err) {
@@ -454,7 +448,7 @@ func (b *Outbox) loadKept() error {
 	return nil
 }
 
-// bytes of all files.
+// bytes returns the total size of all files.
 func (b *Outbox) bytes() int64 {
 	n := b.keptBytes
 	for _, s := range b.segments {
