@@ -9,17 +9,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// App is what a Compose file describes, at one revision: every variable is
-// filled in, and every default that depends on nothing but the file. A revision
-// never changes.
+// App is one immutable revision of a Compose file, with all variables substituted and all defaults applied that depend
+// only on the file.
 type App struct {
-	// Name is a label of RFC 1123, unique in the cluster.
+	// Name is an RFC 1123 label, unique in the cluster.
 	Name string `json:"name"`
-	// Revision counts from 1; 0 before the masters have taken it.
+	// Revision starts at 1. It is 0 until the masters accept the app.
 	Revision int `json:"revision"`
-	// Services are ordered by name.
+	// Services is sorted by name.
 	Services []Service `json:"services"`
-	// Volumes and Networks that services name, by their name in the file.
+	// Volumes and Networks hold those that the services use, keyed by their name in the file.
 	Volumes  map[string]Volume  `json:"volumes,omitempty"`
 	Networks map[string]Network `json:"networks,omitempty"`
 	// CreatedAt, By (a principal) and Reason ("deploy", "rollback to 3", …) are
@@ -27,16 +26,15 @@ type App struct {
 	CreatedAt time.Time `json:"created_at,omitzero"`
 	By        string    `json:"by,omitempty"`
 	Reason    string    `json:"reason,omitempty"`
-	// Parent is the id of the parent cluster that has given the app to this one, empty for one of its own. It is set by
-	// the masters, too.
+	// Parent is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.
 	Parent string `json:"parent,omitempty"`
 }
 
-// Clone shares nothing with a.
+// Clone returns a deep copy of a.
 func (a App) Clone() App {
 	b, err := json.Marshal(a)
 	if err != nil {
-		panic(err) // a struct of plain values
+		panic(err) // plain data always marshals
 	}
 	var out App
 	if err := json.Unmarshal(b, &out); err != nil {
@@ -45,7 +43,7 @@ func (a App) Clone() App {
 	return out
 }
 
-// Service is the one of that name, nil for none.
+// Service returns the named service, or nil.
 func (a App) Service(name string) *Service {
 	if i := slices.IndexFunc(a.Services, func(s Service) bool { return s.Name == name }); i >= 0 {
 		return &a.Services[i]
@@ -53,39 +51,38 @@ func (a App) Service(name string) *Service {
 	return nil
 }
 
-// Service is one entry of an App.
+// Service is one service of an App.
 type Service struct {
 	Name string        `json:"name"`
 	Spec ContainerSpec `json:"spec"`
 	Mode Mode          `json:"mode"`
-	// Replicas of a replicated service; 0 runs none.
+	// Replicas is the number of instances of a replicated service. It may be 0.
 	Replicas  int       `json:"replicas"`
 	Placement Placement `json:"placement,omitzero"`
-	// Update and Rollback say how a new revision and the return to an older one
-	// replace what runs.
+	// Update and Rollback control how instances are replaced by a newer and by an older revision.
 	Update   Update `json:"update"`
 	Rollback Update `json:"rollback"`
-	// DependsOn are services of the same app that come first.
+	// DependsOn lists the services of the same app that must start first.
 	DependsOn []Dependency `json:"depends_on,omitempty"`
-	// Exclusive: of one slot no two instances run at any time, whatever is cut.
+	// Exclusive guarantees that two instances of a slot never run at once, even during a network partition.
 	Exclusive bool `json:"exclusive,omitempty"`
-	// MoveAfter is how long a lost node keeps its instances before they are
-	// started elsewhere; an exclusive service waits for its lease at least.
+	// MoveAfter is how long to wait before rescheduling the instances of a lost node. An exclusive service waits at
+	// least until its lease expires.
 	MoveAfter topology.Duration `json:"move_after"`
-	// Web is nil where no host's name leads to the service.
+	// Web is nil if no hostname is routed to the service.
 	Web *Web `json:"web,omitempty"`
-	// Metrics is nil where the service has none of its own.
+	// Metrics is nil if the service exposes no metrics.
 	Metrics *MetricsEndpoint `json:"metrics,omitempty"`
-	// Logs is zero where the cluster's target counts.
+	// Logs overrides the cluster's log target unless it is zero.
 	Logs topology.LogTarget `json:"logs,omitzero"`
 }
 
-// SendsLogs reports whether a service has this target.
+// SendsLogs reports whether any service sends its logs to t.
 func (a App) SendsLogs(t topology.LogTarget) bool {
 	return slices.ContainsFunc(a.Services, func(s Service) bool { return s.Logs == t })
 }
 
-// HasVolume reports whether one of the app's volumes has this name on the boards.
+// HasVolume reports whether one of the app's volumes has the given name on the nodes.
 func (a App) HasVolume(name string) bool {
 	for key, v := range a.Volumes {
 		if VolumeName(a.Name, key, v) == name {
@@ -95,40 +92,38 @@ func (a App) HasVolume(name string) bool {
 	return false
 }
 
-// Mode is how many instances a service has.
+// Mode determines how many instances a service has.
 type Mode string
 
 const (
-	// ModeReplicated: as many as Replicas says.
+	// ModeReplicated runs Replicas instances.
 	ModeReplicated Mode = "replicated"
-	// ModeGlobal: one on each node that the constraints allow.
+	// ModeGlobal runs one instance on each node that satisfies the constraints.
 	ModeGlobal Mode = "global"
 )
 
-// Placement is where instances may run.
+// Placement restricts where instances may run.
 type Placement struct {
-	// Constraints all hold.
+	// Constraints must all be satisfied.
 	Constraints []Constraint `json:"constraints,omitempty"`
-	// Spread are node labels over whose values instances are spread, the most
-	// important first.
+	// Spread lists the node labels to spread instances across, most important first.
 	Spread []string `json:"spread,omitempty"`
-	// MaxPerNode is 0 for no bound.
+	// MaxPerNode limits the instances per node; 0 means no limit.
 	MaxPerNode int `json:"max_per_node,omitempty"`
-	// Node is the name or id of the only node, empty for any.
+	// Node pins the service to the node with this name or ID; empty means any node.
 	Node string `json:"node,omitempty"`
-	// Beside are services of the same app that this one reaches by name: those of them
-	// that have one instance, as it has itself, are rather placed together. Where no
-	// network of theirs leads to all nodes, it stays where their data lie.
+	// Beside lists the services of the same app that this service connects to by name. If both have a single instance,
+	// the scheduler prefers the same node for them. If they share no cluster-wide network, this service stays on the
+	// node that holds their data.
 	Beside []string `json:"beside,omitempty"`
-	// DevicesAlone: no other service uses one of this service's devices on the
-	// same node.
+	// DevicesAlone keeps other services on the same node from using this service's devices.
 	DevicesAlone bool `json:"devices_alone,omitempty"`
 }
 
-// SiteConstraint is the key of a constraint that holds at one site.
+// SiteConstraint is the constraint key that selects a site.
 const SiteConstraint = "node.site"
 
-// Site is the only one at which the service may run, empty for any.
+// Site returns the site that the service is restricted to, or "" if there is none.
 func (p Placement) Site() string {
 	for _, c := range p.Constraints {
 		if c.Key == SiteConstraint && !c.Not {
@@ -138,17 +133,17 @@ func (p Placement) Site() string {
 	return ""
 }
 
-// Constraint is one of Swarm's, such as node.labels.zone==roof, or of a site.
+// Constraint is a Swarm placement constraint, such as node.labels.zone==roof, or a site constraint.
 type Constraint struct {
 	// Key is node.id, node.hostname, node.role, node.platform.os,
 	// node.platform.arch, SiteConstraint or node.labels.LABEL.
 	Key   string `json:"key"`
 	Value string `json:"value"`
-	// Not: != instead of ==.
+	// Not selects != instead of ==.
 	Not bool `json:"not,omitempty"`
 }
 
-// String is the constraint as it is written in a file.
+// String returns the constraint in Compose syntax.
 func (c Constraint) String() string {
 	if c.Not {
 		return c.Key + "!=" + c.Value
@@ -156,12 +151,12 @@ func (c Constraint) String() string {
 	return c.Key + "==" + c.Value
 }
 
-// Order of an update.
+// Order specifies whether an update starts the new instance or stops the old one first.
 type Order string
 
 const (
-	// OrderAuto is OrderStartFirst where two instances can run beside each other
-	// on one node (no fixed port, device, named volume), else OrderStopFirst.
+	// OrderAuto means OrderStartFirst if two instances can run on one node (no fixed port, device or named volume), and
+	// OrderStopFirst otherwise.
 	OrderAuto       Order = ""
 	OrderStartFirst Order = "start-first"
 	OrderStopFirst  Order = "stop-first"
@@ -176,22 +171,22 @@ const (
 	FailureContinue FailureAction = "continue"
 )
 
-// Update is how instances are replaced by those of another revision.
+// Update configures how instances are replaced by those of another revision.
 type Update struct {
-	// Parallelism is how many are replaced at a time; 0 is all.
+	// Parallelism is the number of instances replaced at a time; 0 means all.
 	Parallelism int `json:"parallelism"`
-	// Delay between one batch and the next.
+	// Delay is the wait between batches.
 	Delay topology.Duration `json:"delay,omitempty"`
-	// Monitor is how long a new instance must run before it counts as good. One
-	// with a health check counts once it is healthy.
+	// Monitor is how long a new instance must run before it counts as ready. An instance with a health check counts as
+	// soon as it is healthy.
 	Monitor topology.Duration `json:"monitor"`
-	// MaxFailureRatio of the new instances that may fail, 0 to 1.
+	// MaxFailureRatio is the fraction of new instances that may fail, from 0 to 1.
 	MaxFailureRatio float64       `json:"max_failure_ratio,omitempty"`
 	FailureAction   FailureAction `json:"failure_action"`
 	Order           Order         `json:"order,omitempty"`
 }
 
-// Condition of a Dependency, in Compose's words.
+// Condition is a Compose depends_on condition.
 type Condition string
 
 const (
@@ -200,50 +195,50 @@ const (
 	ConditionCompleted Condition = "service_completed_successfully"
 )
 
-// Dependency on another service of the app.
+// Dependency is a dependency on another service of the app.
 type Dependency struct {
 	Service   string    `json:"service"`
 	Condition Condition `json:"condition"`
-	// Optional: a missing or failed one is passed over.
+	// Optional ignores the dependency if it is missing or has failed.
 	Optional bool `json:"optional,omitempty"`
 }
 
-// Volume is a named volume of an app. Its data lie on one node.
+// Volume is a named volume of an app. Its data is stored on one node.
 type Volume struct {
-	// Name on the node; piccolo's own choice where empty.
+	// Name is the volume's name on the node. If it is empty, Piccolo generates one.
 	Name string `json:"name,omitempty"`
-	// External ones must be there; piccolo neither makes nor removes them.
+	// External marks a volume that must already exist. Piccolo neither creates nor removes it.
 	External   bool              `json:"external,omitempty"`
 	Driver     string            `json:"driver,omitempty"`
 	DriverOpts map[string]string `json:"driver_opts,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
-	// Floating: an instance may start on another node with an empty volume.
+	// Floating allows an instance to start on another node with an empty volume.
 	Floating bool `json:"floating,omitempty"`
 }
 
-// Network is one that an app's containers on one node share.
+// Network is a network that an app's containers share.
 type Network struct {
-	// Name on the node; piccolo's own choice where empty.
+	// Name is the network's name on the node. If it is empty, Piccolo generates one.
 	Name     string `json:"name,omitempty"`
 	External bool   `json:"external,omitempty"`
 	Internal bool   `json:"internal,omitempty"`
-	// OfApp says that Name is APP_NETWORK, the network of another app. Set by the masters.
+	// OfApp means that Name has the form APP_NETWORK and refers to another app's network. The masters set it.
 	OfApp bool `json:"of_app,omitempty"`
-	// Driver is bridge where empty.
+	// Driver defaults to bridge.
 	Driver     string            `json:"driver,omitempty"`
 	DriverOpts map[string]string `json:"driver_opts,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
-	// IPv6, and Subnets in CIDR form, as the file says. Gateways are those of them that
-	// have another one than their first address.
+	// IPv6 and Subnets (in CIDR notation) come from the file. Gateways lists only the gateways that are not the first
+	// address of their subnet.
 	IPv6     bool     `json:"ipv6,omitempty"`
 	Subnets  []string `json:"subnets,omitempty"`
 	Gateways []string `json:"gateways,omitempty"`
-	// Number on the cluster's network, in a node's plan; 0 for a network of one node.
+	// Number identifies the network within the cluster network. It is set in a node's plan, and is 0 for a node-local
+	// network.
 	Number int `json:"number,omitempty"`
 }
 
-// WithoutTmpfsOptions is a copy of the app without the options of its tmpfs mounts, and what
-// those were.
+// WithoutTmpfsOptions returns a copy of the app without tmpfs mount options, and the options that it removed.
 func (a App) WithoutTmpfsOptions() (App, []string) {
 	var left []string
 	a = a.Clone()
@@ -263,23 +258,21 @@ func (a App) WithoutTmpfsOptions() (App, []string) {
 	return a, left
 }
 
-// AppRecord is what people want of an app: which revision, and whether it runs.
-// The API writes it.
+// AppRecord is the desired state of an app: its revision and whether it runs. The API writes it.
 type AppRecord struct {
 	Name string `json:"name"`
-	// Revision that is wanted.
+	// Revision is the desired revision.
 	Revision int `json:"revision"`
-	// Stopped: its containers are to be stopped, and to stay.
+	// Stopped means that the app's containers should be stopped but not removed.
 	Stopped bool `json:"stopped,omitempty"`
-	// Turns is how often a restart of each service was asked for.
+	// Turns counts the requested restarts of each service.
 	Turns map[string]int `json:"turns,omitempty"`
 	// Generation counts the changes that the API made to the record.
 	Generation int64 `json:"generation,omitempty"`
 }
 
-// TakeBack asks for the revision that runs, where piccolo has gone back to it by
-// itself: who starts or restarts an app does not ask for what failed once more.
-// It reports whether there was one.
+// TakeBack resets the record to the running revision after an automatic rollback, so that starting or restarting the
+// app does not retry the failed revision. It reports whether there was such a rollback.
 func (r *AppRecord) TakeBack(rollout Rollout) bool {
 	if !rollout.WentBack(*r) {
 		return false
@@ -288,53 +281,51 @@ func (r *AppRecord) TakeBack(rollout Rollout) bool {
 	return true
 }
 
-// RevisionsKept of each app, besides the one that runs.
+// RevisionsKept is the number of revisions kept per app, in addition to the running one.
 const RevisionsKept = 10
 
-// RolloutState is where an app's change stands.
+// RolloutState is the state of a Rollout.
 type RolloutState string
 
 const (
-	// RolloutUpdating: instances of Revision are replacing others.
+	// RolloutUpdating means that instances of Revision are replacing the others.
 	RolloutUpdating RolloutState = "Updating"
-	// RolloutDone: all instances are of Revision and good.
+	// RolloutDone means that all instances run Revision and are ready.
 	RolloutDone RolloutState = "Done"
-	// RolloutRollingBack: Revision failed, and Good is coming back. With
-	// RolloutRolledBack it is back.
+	// RolloutRollingBack means that Revision failed and Good is being restored. RolloutRolledBack means that Good has
+	// been restored.
 	RolloutRollingBack RolloutState = "RollingBack"
 	RolloutRolledBack  RolloutState = "RolledBack"
-	// RolloutPaused: Revision failed, and a person decides.
+	// RolloutPaused means that Revision failed and the user must decide how to proceed.
 	RolloutPaused RolloutState = "Paused"
 )
 
-// Rollout is how far the scheduler is with what an AppRecord wants. The
-// scheduler writes it, when its state changes and not for each instance.
+// Rollout is the scheduler's progress toward an AppRecord. The scheduler writes it when State changes, not for each
+// instance.
 type Rollout struct {
 	App string `json:"app"`
-	// Revision that is, or was, put in place, with the Turns of its record.
+	// Revision and Turns are the values of the record that is or was rolled out.
 	Revision int            `json:"revision"`
 	Turns    map[string]int `json:"turns,omitempty"`
 	State    RolloutState   `json:"state"`
-	// Good is the newest revision that was Done and has been seen to run, with its Turns; 0
-	// for none.
+	// Good is the latest revision that reached Done and was seen running, or 0. GoodTurns holds its Turns.
 	Good      int            `json:"good,omitempty"`
 	GoodTurns map[string]int `json:"good_turns,omitempty"`
-	// Before is the revision that was Good before that; 0 for none.
+	// Before is the previous value of Good, or 0.
 	Before int `json:"before,omitempty"`
-	// Reason of a failure in words, and the last lines of what failed.
+	// Reason describes a failure, and Log holds the last output lines of the failed container.
 	Reason string    `json:"reason,omitempty"`
 	Log    []string  `json:"log,omitempty"`
 	Since  time.Time `json:"since"`
 }
 
-// WentBack reports whether what r wants has failed, and an older revision runs or
-// is coming back instead.
+// WentBack reports whether the rollout of r failed and an older revision has been or is being restored.
 func (o Rollout) WentBack(r AppRecord) bool {
 	return o.of(r) && o.Good > 0 && (o.State == RolloutRollingBack || o.State == RolloutRolledBack)
 }
 
-// StandingTurns are those with which the containers of r run: a restart that has failed
-// is no part of what comes next.
+// StandingTurns returns the restart counts that the containers of r run with. A restart that was rolled back is not
+// counted.
 func (o Rollout) StandingTurns(r AppRecord) map[string]int {
 	if o.WentBack(r) {
 		return maps.Clone(o.GoodTurns)
@@ -342,12 +333,12 @@ func (o Rollout) StandingTurns(r AppRecord) map[string]int {
 	return maps.Clone(r.Turns)
 }
 
-// Failed reports whether what r wants has failed and is not being tried any more.
+// Failed reports whether the rollout of r failed and is no longer being attempted.
 func (o Rollout) Failed(r AppRecord) bool {
 	return o.WentBack(r) || o.of(r) && o.State == RolloutPaused
 }
 
-// of reports whether this is the rollout of what r wants.
+// of reports whether o is the rollout of r.
 func (o Rollout) of(r AppRecord) bool {
 	return o.Revision == r.Revision && maps.Equal(o.Turns, r.Turns)
 }

@@ -2,8 +2,8 @@ package workload
 
 import "time"
 
-// WithoutAssigned returns a copy of the app without the fields that the masters set. They do not accept these from a
-// client: a network's number, for one, decides whose services a container reaches.
+// WithoutAssigned returns a copy of the app without the fields that the masters set. Clients must not set these: a
+// network's number, for example, determines which services a container can reach.
 func (a App) WithoutAssigned() App {
 	a = a.Clone()
 	a.Revision, a.CreatedAt, a.By, a.Reason, a.Parent = 0, time.Time{}, "", "", ""

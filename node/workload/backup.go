@@ -7,34 +7,32 @@ import (
 	"time"
 )
 
-// Backups is what one node knows of the copies of the cluster's data.
+// Backups is one node's view of the cluster's backups and snapshots.
 type Backups struct {
-	// Key is what backups are sealed with; absent where there is none yet, or
-	// where a sub answers.
+	// Key is the key that backups are encrypted to. It is nil if there is none yet or if a sub responds.
 	Key *RecoveryKey `json:"key,omitempty"`
-	// KeyFile is the path of the recovery key's secret half, if it lies on the sub
-	// that answers, which was a master once. Key.OnMaster is that of a master.
+	// KeyFile is the path of the private recovery key if it is stored on the responding sub, a former master. On a
+	// master, see Key.OnMaster.
 	KeyFile string `json:"key_file,omitempty"`
-	// Fingerprint of the cluster's CA: a recovery key is of one cluster.
+	// Fingerprint identifies the cluster's CA. A recovery key belongs to one cluster.
 	Fingerprint string `json:"fingerprint"`
-	// Snapshots on the disk of the master that answers, the newest first: they
-	// are for a master that is alone and whose data are damaged.
+	// Snapshots lists the snapshots on the responding master's disk, newest first. A single master recovers from them
+	// when its data is damaged.
 	Snapshots []Snapshot `json:"snapshots"`
-	// Held are the backups that subs hold; of a sub that answers, its own.
+	// Held lists the backups stored on subs. A responding sub lists only its own.
 	Held []HeldBackup `json:"held"`
 }
 
-// RecoveryKey is the public half of the cluster's recovery key.
+// RecoveryKey is the cluster's public recovery key.
 type RecoveryKey struct {
-	// Recipient in age's form: age1…
+	// Recipient is the key in age format (age1…).
 	Recipient string    `json:"recipient"`
 	CreatedAt time.Time `json:"created_at"`
-	// OnMaster is the path of the secret half's file, if it lies on the master
-	// that answers, where it should not stay.
+	// OnMaster is the path of the private key if it is still on the responding master, where it should not be kept.
 	OnMaster string `json:"on_master,omitempty"`
 }
 
-// Snapshot is one of the store, on a master's disk.
+// Snapshot is a snapshot of the store on a master's disk.
 type Snapshot struct {
 	Path     string    `json:"path"`
 	Revision int64     `json:"revision"`
@@ -42,37 +40,34 @@ type Snapshot struct {
 	Bytes    int64     `json:"bytes"`
 }
 
-// Held is the sealed backup that a sub holds.
+// Held describes the encrypted backup that a sub stores.
 type Held struct {
-	// Revision of the store, Epoch of the cluster and Time of the snapshot that
-	// is inside.
+	// Revision, Epoch and Time describe the store snapshot in the backup.
 	Revision int64     `json:"revision"`
 	Epoch    uint64    `json:"epoch"`
 	Time     time.Time `json:"time"`
 	Bytes    int64     `json:"bytes"`
-	// Recipient that it is sealed to.
+	// Recipient is the key that the backup is encrypted to.
 	Recipient string `json:"recipient"`
 }
 
-// HeldBackup is a Held and who holds it.
+// HeldBackup is a backup and the sub that stores it.
 type HeldBackup struct {
 	Held
-	// Node is the sub's id and NodeName its name. Path is where the file lies,
-	// told by the sub itself only.
+	// Node and NodeName are the sub's ID and name. Path is the backup file, and is set only if that sub responds.
 	Node     string `json:"node"`
 	NodeName string `json:"node_name"`
 	Path     string `json:"path,omitempty"`
 }
 
-// RecoveryKeyCheck is the check of a sub that holds no backup, because the key that opens
-// it lies there.
+// RecoveryKeyCheck names the check that reports that a sub stores no backup because it has the private recovery key.
 const RecoveryKeyCheck = "recovery_key"
 
-// HoldersWanted is how many subs hold the newest backup.
+// HoldersWanted is the number of subs that store the latest backup.
 const HoldersWanted = 2
 
-// Holders chooses the subs that are to hold the newest backup: always the same
-// ones while they are there, and when one goes only one other takes its place.
+// Holders selects the subs that store the latest backup. The selection is stable: if one of them leaves, only that sub
+// is replaced.
 func Holders(subs []string) []string {
 	weight := func(id string) string {
 		sum := sha256.Sum256([]byte("piccolo holder of backups " + id))

@@ -5,11 +5,12 @@ import (
 	"strings"
 )
 
-// checkFailed begins the reason of an instance that is ill. Nodes of format 0 write it too, and it is stored within the
-// reasons of rollouts and within events, so that it must stay as it is.
+// checkFailed is the prefix of an unhealthy instance's reason. It must not change: format 0 nodes also write it, and it
+// is stored in rollout reasons and events.
 const checkFailed = "its health check failed "
 
-// CheckFailed is the reason of an instance whose health check has failed so many times in a row, with what the check wrote.
+// CheckFailed returns the reason for an instance whose health check failed the given number of consecutive times,
+// followed by the check's output.
 func CheckFailed(times int, output string) string {
 	reason := checkFailed + "once"
 	if times != 1 {
@@ -21,7 +22,7 @@ func CheckFailed(times int, output string) string {
 	return reason
 }
 
-// WithoutCheckOutput ends a text that has a reason of CheckFailed before what the check wrote.
+// WithoutCheckOutput truncates a text that contains a CheckFailed reason before the check's output.
 func WithoutCheckOutput(text string) string {
 	before, after, found := strings.Cut(text, checkFailed)
 	if !found {

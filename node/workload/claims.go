@@ -2,9 +2,9 @@ package workload
 
 import "slices"
 
-// NameClaim is a name by which a service wants to be found on a network.
+// NameClaim is a DNS name that a service requests on a network.
 type NameClaim struct {
-	// Network is its name on the nodes. Name is in lower case, without a final dot.
+	// Network is the network's name on the nodes. Name is in lower case, without a trailing dot.
 	Network, Name string
 }
 
@@ -20,7 +20,7 @@ func (a App) NameClaims() (out []NameClaim) {
 	return out
 }
 
-// Claims reports whether a service of the app has that name on that network.
+// Claims reports whether a service of the app uses c.Name on c.Network.
 func (a App) Claims(c NameClaim) bool {
 	key := a.NetworkNamed(c.Network)
 	return slices.ContainsFunc(a.Services, func(s Service) bool {

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// ClusterApp is an app that a parent has its children run: those whose labels match.
+// ClusterApp is an app that a parent cluster deploys to the children whose labels match its selector.
 type ClusterApp struct {
 	App App `json:"app"`
-	// Files are the secrets and configs whose content its Compose file gives. Each content is a file of its own in the
-	// child: none there is replaced.
+	// Files holds the secrets and configs whose content comes from the Compose file. The child stores each content as a
+	// separate file and never replaces an existing one.
 	Files []ClusterFile `json:"files,omitempty"`
-	// Selector are labels that a child must have; none: it is for all.
+	// Selector holds the labels that a child must have. An empty selector matches all children.
 	Selector map[string]string `json:"selector,omitempty"`
-	// Removed: no child is to run it any more.
+	// Removed means that no child should run the app anymore.
 	Removed bool `json:"removed,omitempty"`
 	// Revision, By and CreatedAt are set by the parent's masters.
 	Revision  ClusterRevision `json:"revision,omitzero"`
@@ -30,7 +30,8 @@ type ClusterFile struct {
 	Content []byte   `json:"content"`
 }
 
-// For reports whether a child with these labels is to run the app. The label name is the child's name.
+// For reports whether the child with the given name and labels should run the app. The selector key "name" matches the
+// child's name.
 func (a ClusterApp) For(name string, labels map[string]string) bool {
 	for key, value := range a.Selector {
 		if have, ok := labels[key]; key == "name" && value != name || key != "name" && (!ok || have != value) {
@@ -40,7 +41,7 @@ func (a ClusterApp) For(name string, labels map[string]string) bool {
 	return !a.Removed
 }
 
-// SelectorText is a selector as people write it.
+// SelectorText formats a selector as comma-separated key=value pairs, or as AllClusters if it is empty.
 func SelectorText(selector map[string]string) string {
 	if len(selector) == 0 {
 		return AllClusters
@@ -55,8 +56,8 @@ func SelectorText(selector map[string]string) string {
 // AllClusters is the selector that every child matches.
 const AllClusters = "all"
 
-// ClusterRevision orders what a parent has ever wanted of an app. After a restore a new epoch begins: what children
-// have from before, and the parent has lost, stays until somebody deploys the app again.
+// ClusterRevision orders the revisions of a ClusterApp. A restore starts a new epoch. Children keep revisions that the
+// parent lost in the restore until the app is deployed again.
 type ClusterRevision struct {
 	Epoch  uint64 `json:"epoch"`
 	Number int    `json:"number"`
@@ -67,7 +68,7 @@ func (r ClusterRevision) After(o ClusterRevision) bool {
 	return r.Epoch > o.Epoch || r.Epoch == o.Epoch && r.Number > o.Number
 }
 
-// ClusterAppStatus is how far the children are with a ClusterApp.
+// ClusterAppStatus is the rollout status of a ClusterApp across the children.
 type ClusterAppStatus struct {
 	Name      string            `json:"name"`
 	Selector  map[string]string `json:"selector"`
@@ -77,13 +78,13 @@ type ClusterAppStatus struct {
 	Clusters  []ClusterAppState `json:"clusters"`
 }
 
-// ClusterAppState is an app in one child.
+// ClusterAppState is the state of an app in one child.
 type ClusterAppState struct {
 	Cluster string `json:"cluster"`
-	// Current: the child has the newest revision.
+	// Current reports whether the child has the latest revision.
 	Current bool `json:"current"`
-	// State of the app there; empty where it does not run.
+	// State is empty if the child does not run the app.
 	State AppState `json:"state,omitempty"`
-	// Reason in words why it is not as wanted.
+	// Reason explains why the app is not in its desired state.
 	Reason string `json:"reason,omitempty"`
 }

@@ -6,28 +6,29 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Names of HTTP that clusters share.
+// HTTP protocol and header names used between clusters.
 const (
-	// ClusterProtocol is what a child's connection to its parent becomes: HTTP/2, in which the parent asks.
+	// ClusterProtocol is the protocol that a child's connection to its parent is upgraded to: HTTP/2 with the parent as
+	// the client.
 	ClusterProtocol = "piccolo-cluster"
-	// MastersHeader tells a child the parent's masters, as host:port with commas between.
+	// MastersHeader carries the parent's masters as a comma-separated list of host:port.
 	MastersHeader = "Piccolo-Masters"
-	// UserHeader tells a child who asks, at the parent.
+	// UserHeader names the parent's user who made the request.
 	UserHeader = "Piccolo-User"
-	// RightsHeader has that user's rights as JSON, if he is no administrator.
+	// RightsHeader carries that user's rights as JSON, unless the user is an administrator.
 	RightsHeader = "Piccolo-Rights"
 )
 
-// ClusterRegistration is how a cluster asks another one to be its parent.
+// ClusterRegistration is a cluster's request to become the child of another cluster.
 type ClusterRegistration struct {
 	ID string `json:"id"`
-	// Name by which the parent is to call it.
+	// Name is the name that the parent should use for the cluster.
 	Name string `json:"name"`
-	// Token is a join token of the parent, for a cluster. It lets one in.
+	// Token is a cluster join token issued by the parent. It admits one cluster.
 	Token string `json:"token"`
-	// Credential is the hash of the secret with which the cluster calls from then on.
+	// Credential is the hash of the secret that the cluster authenticates with from then on.
 	Credential string `json:"credential"`
-	// Labels by which the parent chooses what the cluster runs.
+	// Labels are matched against the selectors of the parent's apps.
 	Labels map[string]string `json:"labels,omitempty"`
 }
 
@@ -35,57 +36,57 @@ type ClusterRegistration struct {
 type ClusterAdmission struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
-	// Masters of the parent, as host:port.
+	// Masters lists the parent's masters as host:port.
 	Masters []string `json:"masters"`
 }
 
-// ChildCluster is a cluster of which this one is the parent.
+// ChildCluster is a child of this cluster.
 type ChildCluster struct {
 	ID       string    `json:"id"`
 	Name     string    `json:"name"`
 	JoinedAt time.Time `json:"joined_at"`
-	// Labels by which this cluster chooses what it runs.
+	// Labels are matched against the selectors of this cluster's ClusterApps.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Connected: it has a session with this cluster's leader, and Summary is live.
+	// Connected reports whether the child has a session with this cluster's leader, in which case Summary is live.
 	Connected bool `json:"connected"`
-	// AsOf is when the cluster was heard last; absent if it is connected, or never was.
+	// AsOf is when the child was last seen. It is zero if the child is connected or never was.
 	AsOf    time.Time      `json:"as_of,omitzero"`
 	Summary ClusterSummary `json:"summary"`
 }
 
-// ClusterSummary is what a cluster tells its parent of itself. It holds no secret, and no more
-// than fits on a slow link.
+// ClusterSummary is the status that a cluster reports to its parent. It contains no secrets and is small enough for a
+// slow link.
 type ClusterSummary struct {
 	Version string               `json:"version,omitempty"`
 	Type    topology.ClusterType `json:"type,omitempty"`
 	Nodes   []NodeSummary        `json:"nodes,omitempty"`
 	Apps    []AppSummary         `json:"apps,omitempty"`
-	// ParentApps are the newest revisions that the parent has given to the cluster, by the app's name. An app may have
-	// been changed there since, or removed.
+	// ParentApps holds the latest revision received from the parent, by app name. The app may since have been changed
+	// or removed in the child.
 	ParentApps map[string]ClusterRevision `json:"parent_apps,omitempty"`
-	// Alerts that stand, the worst first; AlertCount counts those that are left out, too.
+	// Alerts lists active alerts, most severe first. AlertCount also counts those omitted from the list.
 	Alerts     []AlertSummary `json:"alerts,omitempty"`
 	AlertCount int            `json:"alert_count,omitempty"`
 }
 
-// NodeSummary is a node as the parent of its cluster knows it.
+// NodeSummary describes a node in a ClusterSummary.
 type NodeSummary struct {
 	Name   string              `json:"name"`
 	Role   topology.Role       `json:"role"`
 	Status topology.NodeStatus `json:"status"`
 }
 
-// AppSummary is an app as the parent of its cluster knows it.
+// AppSummary describes an app in a ClusterSummary.
 type AppSummary struct {
 	Name  string   `json:"name"`
 	State AppState `json:"state"`
-	// Reason in words, where it is not as wanted.
+	// Reason explains why the app is not in its desired state.
 	Reason string `json:"reason,omitempty"`
-	// Own: its wanted revision is not from the parent.
+	// Own means that the desired revision did not come from the parent.
 	Own bool `json:"own,omitempty"`
 }
 
-// AlertSummary is an alert as the parent of its cluster knows it.
+// AlertSummary describes an alert in a ClusterSummary.
 type AlertSummary struct {
 	Severity Severity  `json:"severity"`
 	Node     string    `json:"node,omitempty"`
@@ -93,12 +94,12 @@ type AlertSummary struct {
 	RaisedAt time.Time `json:"raised_at"`
 }
 
-// ParentRequest asks a cluster to join another one, as its child.
+// ParentRequest asks a cluster to join another cluster as its child.
 type ParentRequest struct {
-	// Master of the parent, as host:port.
+	// Master is one of the parent's masters, as host:port.
 	Master string `json:"master"`
 	Token  string `json:"token"`
-	// Name by which the parent is to call this cluster; its own where it is empty.
+	// Name is the name that the parent should use for this cluster. It defaults to the cluster's own name.
 	Name   string            `json:"name,omitempty"`
 	Labels map[string]string `json:"labels,omitempty"`
 }
@@ -107,10 +108,10 @@ type ParentRequest struct {
 type ParentCluster struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
-	// As is what the parent calls this cluster.
+	// As is this cluster's name in the parent.
 	As       string    `json:"as"`
 	JoinedAt time.Time `json:"joined_at"`
-	// Connected: this cluster's leader has a session with it. Trouble says why not.
+	// Connected reports whether this cluster's leader has a session with the parent. If not, Trouble explains why.
 	Connected bool   `json:"connected"`
 	Trouble   string `json:"trouble,omitempty"`
 }

@@ -1,7 +1,5 @@
-// Package workload holds what masters and nodes tell each other about work:
-// the Plan that masters own, the Report that nodes own, and the containers
-// that both speak of. Apps, services and instances live here too; where they run,
-// the room placement decides.
+// Package workload defines the types that masters and nodes exchange: the Plan, which masters own, the Report, which
+// nodes own, and the apps, services, instances and containers in them. Package placement decides where instances run.
 //
-// It is pure: no input or output, no goroutine, no library but topology.
+// The package is pure: it does no I/O, starts no goroutines, and imports only topology and the standard library.
 package workload

@@ -10,8 +10,7 @@ import (
 // service does not count as down.
 const DaemonStopped = "its node's daemon is stopped; the container keeps running"
 
-// HomeVolumes returns the named volumes that bind a container to its node, by their names in
-// the app's file.
+// HomeVolumes returns the named volumes that tie a container to its node, by their names in the Compose file.
 func (s ContainerSpec) HomeVolumes(volumes map[string]Volume) []string {
 	var out []string
 	for _, m := range s.Mounts {
@@ -22,7 +21,7 @@ func (s ContainerSpec) HomeVolumes(volumes map[string]Volume) []string {
 	return out
 }
 
-// cannotMove marks the outages that last until someone acts.
+// cannotMove marks outages that last until the user intervenes.
 const cannotMove = " and cannot move: "
 
 // Outages returns one sentence for each service that is down. Those that cannot move come first,
@@ -41,7 +40,7 @@ func Outages(apps ...AppStatus) []string {
 	return append(stuck, others...)
 }
 
-// Word is the state as people are shown it: "Down" for a Degraded app of which nothing serves.
+// Word returns the state to display: "Down" for a Degraded app whose services are all down, otherwise State.
 func (s AppStatus) Word() string {
 	if s.Down && s.State == AppDegraded {
 		return "Down"
@@ -49,9 +48,9 @@ func (s AppStatus) Word() string {
 	return string(s.State)
 }
 
-// whyDown completes "APP/SERVICE is down" for a service without a ready instance. It returns ""
-// if the service is not known to be down, or is only starting during a rollout. The text reaches
-// viewers and chat rooms, so it never includes the output of a container or a health check.
+// whyDown returns the text that follows "APP/SERVICE is down" for a service without a ready instance. It returns "" if
+// the service is not known to be down, or is only starting during a rollout. The text is shown to viewers and sent in
+// notifications, so it never includes container or health check output.
 func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) string {
 	var absent, unplaced, placed *InstanceStatus
 	troubled := false
@@ -81,12 +80,12 @@ func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) str
 	case absent != nil:
 		return a.whyStuck(s, *absent, unplaced)
 	case unplaced != nil:
-		return ": it fits on no board: " + unplaced.Reason
+		return ": no node can run it: " + unplaced.Reason
 	}
 	return ""
 }
 
-// whyStuck explains why an instance on a board that is lost or in maintenance has no replacement.
+// whyStuck explains why an instance on a node that is lost or in maintenance has no replacement.
 func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) string {
 	board := i.NodeName + ", which is " + i.absence()
 	switch volumes := s.Spec.HomeVolumes(a.Volumes); {
@@ -109,14 +108,14 @@ func (i InstanceStatus) absence() string {
 	return "in maintenance"
 }
 
-// progress says what an instance that is not ready is doing on its node.
+// progress describes the state of an instance that is on a node but not ready.
 func (i InstanceStatus) progress() string {
 	on := " on " + i.NodeName
 	switch {
 	case i.State == StateFailed:
 		return "it has failed" + on
 	case i.State == StateUnhealthy:
-		return "its health check fails" + on
+		return "its health check is failing" + on
 	case i.State == StateStopped:
 		return "it is stopped" + on
 	case i.State == StateBackOff, i.Failures > 0:

@@ -8,29 +8,27 @@ import (
 	"time"
 )
 
-// Epoch is a part of the cluster's history. A new one begins whenever somebody
-// makes a new store from a copy of the data: what was acknowledged after the
-// copy was made may be missing in it, and masters of an earlier epoch must not
-// lead any more. The first epoch has number 1 and nothing else.
+// Epoch is a period of the cluster's history. A new epoch starts whenever the store is recreated from a copy of its
+// data. Writes acknowledged after the copy was made may be missing, and masters of an earlier epoch must no longer
+// lead. The first epoch has Number 1 and no other fields set.
 type Epoch struct {
 	Number uint64 `json:"number"`
-	// ID is random: two epochs of one number were begun by two masters that did
-	// not hear each other.
+	// ID is random. It distinguishes epochs with the same number that were started by masters that could not reach each
+	// other.
 	ID string `json:"id,omitempty"`
-	// Since is when it began, by the clock of the node (its id) that began it.
+	// Since is when the epoch started, by the clock of the node that started it. By is that node's ID.
 	Since time.Time `json:"since,omitzero"`
 	By    string    `json:"by,omitempty"`
-	// Reason says in words why it was begun.
+	// Reason explains why the epoch was started.
 	Reason string `json:"reason,omitempty"`
-	// Gaps are the revisions that this and the epochs before it have lost.
+	// Gaps holds the revisions lost in this and earlier epochs.
 	Gaps Gaps `json:"gaps,omitempty"`
 }
 
-// FirstEpoch is the one that a cluster is made with.
+// FirstEpoch returns the epoch of a new cluster.
 func FirstEpoch() Epoch { return Epoch{Number: 1} }
 
-// Known is e, and the first epoch where nothing was said of it: by a record or
-// a node that is older than epochs.
+// Known returns e, or the first epoch if e is unset because it comes from a record or node that predates epochs.
 func (e Epoch) Known() Epoch {
 	if e.Number == 0 {
 		return FirstEpoch()
@@ -38,36 +36,35 @@ func (e Epoch) Known() Epoch {
 	return e
 }
 
-// Newer reports whether e has begun after other.
+// Newer reports whether e started after other.
 func (e Epoch) Newer(other Epoch) bool { return e.Known().Number > other.Known().Number }
 
-// Rival reports whether e and other are two histories, of which neither is the
-// newer one: a person must say which one counts.
+// Rival reports whether e and other are diverged histories with the same number. The user must choose between them.
 func (e Epoch) Rival(other Epoch) bool {
 	return e.Known().Number == other.Known().Number && e.ID != other.ID
 }
 
-// Next is the epoch that the node by begins after e, in a store that has lost
-// every revision between from and to; both 0 where that is not known.
+// Next returns the epoch that node by starts after e, in a store that has lost the revisions between from and to. Both
+// are 0 if the range is unknown.
 func (e Epoch) Next(by, reason string, now time.Time, from, to int64) Epoch {
 	return Epoch{Number: e.Known().Number + 1, ID: rand.Text()[:12], Since: now.UTC(), By: by, Reason: reason, Gaps: e.Gaps.With(from, to)}
 }
 
-// String is the number.
+// String returns the epoch number.
 func (e Epoch) String() string { return fmt.Sprint(e.Known().Number) }
 
-// maxGaps bounds those that are remembered: of more, the oldest are forgotten.
+// maxGaps limits the gaps kept; the oldest are dropped.
 const maxGaps = 16
 
-// Gaps are the revisions that a cluster's history has lost: each time its store
-// was recreated from an older copy, those after the copy's newest revision and
-// before the new store's first one. Who obeys a plan of a revision in a gap knows
-// more than the masters do. It is written as "from-to,from-to", both ends not
-// being lost themselves, the oldest first; a string, so that epochs can be
-// compared.
+// Gaps lists the revision ranges that a cluster has lost. Recreating the store from an older copy loses the revisions
+// after the copy's last one and before the new store's first. A node whose plan revision is in a gap has newer state
+// than the masters.
+//
+// The format is "from-to,from-to", oldest first, with both ends exclusive. Gaps is a string so that Epoch is
+// comparable.
 type Gaps string
 
-// With adds a gap; one that has nothing in it changes nothing.
+// With returns g with a gap added. An empty range is ignored.
 func (g Gaps) With(from, to int64) Gaps {
 	if from < 0 || to <= from {
 		return g
@@ -76,7 +73,7 @@ func (g Gaps) With(from, to int64) Gaps {
 	return Gaps(strings.Join(all[max(0, len(all)-maxGaps):], ","))
 }
 
-// Lost reports whether the revision is in a gap. What cannot be read is none.
+// Lost reports whether the revision is in a gap. Malformed gaps are ignored.
 func (g Gaps) Lost(revision int64) bool {
 	for _, s := range g.list() {
 		a, b, _ := strings.Cut(s, "-")

@@ -8,49 +8,47 @@ import (
 	"time"
 )
 
-// FileKind is what a File is: a secret is never shown, a config is.
+// FileKind is the kind of a File. The content of a config can be displayed; that of a secret cannot.
 type FileKind string
 
 const (
 	KindConfig FileKind = "config"
 	KindSecret FileKind = "secret"
-	// KindCertificate is that of a host; no person sees it.
+	// KindCertificate is a host's TLS certificate. It is not visible to users.
 	KindCertificate FileKind = "certificate"
 )
 
-// Bounds of files in the cluster: each, how many of a kind, and all of a kind
-// together, in bytes. Masters hold them in memory.
+// Limits on files in the cluster: the bytes per file, and the number and total bytes per kind. Masters keep files in
+// memory.
 const (
 	MaxFileBytes = 256 << 10
 	MaxFileName  = maxResource // characters
 	MaxFiles     = 200
 	MaxFilesSize = 4 << 20
-	// MaxAppFiles and MaxAppFilesSize are what a user who is limited to apps may store for each of them.
+	// MaxAppFiles and MaxAppFilesSize are the per-app limits for users who are restricted to specific apps.
 	MaxAppFiles     = MaxFiles / 4
 	MaxAppFilesSize = MaxFilesSize / 4
 )
 
-// File is a secret or a config of the cluster, which containers see as a file.
+// File is a secret or config stored in the cluster and mounted into containers.
 type File struct {
 	Name string `json:"name"`
-	// Version is random, and another one with each change of the content.
+	// Version is random and changes whenever the content does.
 	Version   string    `json:"version"`
 	Bytes     int       `json:"bytes"`
 	CreatedAt time.Time `json:"created_at"`
 	By        string    `json:"by"`
-	// App is whose Compose file brought it along, and Of the name that it has there:
-	// such a file never changes, since another content is another file. Both are
-	// empty for one that was made by itself.
+	// App is the app whose Compose file supplied the content, and Of is the file's name there. Such a file is
+	// immutable: new content creates a new file. Both are empty for a file that was created directly.
 	App string `json:"app,omitempty"`
 	Of  string `json:"of,omitempty"`
-	// UsedBy are the apps whose wanted revision names it; set by whoever answers.
+	// UsedBy lists the apps whose desired revision uses the file. It is set only in API responses.
 	UsedBy []string `json:"used_by,omitempty"`
-	// Content is never in an answer about a secret.
+	// Content is never returned for a secret.
 	Content []byte `json:"content,omitempty"`
 }
 
-// fileName is what Compose files call secrets and configs.
-// UsedByAlerts and UsedByLogs stand among File.UsedBy for piccolo itself. No app has such a name.
+// UsedByAlerts and UsedByLogs appear in File.UsedBy when Piccolo itself uses the file. They are not valid app names.
 const (
 	UsedByAlerts = "(alerts)"
 	UsedByLogs   = "(logs)"
@@ -58,16 +56,16 @@ const (
 
 var fileName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,126}[a-zA-Z0-9])?$`)
 
-// ValidateFileName accepts the name of a secret or a config.
+// ValidateFileName validates the name of a secret or config.
 func ValidateFileName(name string) error {
 	if !fileName.MatchString(name) {
-		return fmt.Errorf("name %.80q is not valid: use 1 to 128 letters, digits, '.', '_' and '-', with a letter or digit at both ends", name)
+		return fmt.Errorf("invalid name %.80q: must be 1 to 128 letters, digits, '.', '_' or '-', and start and end with a letter or digit", name)
 	}
 	return nil
 }
 
-// WithFiles gives an app's specs the versions of the files that they use, and
-// names those that are not there, each once, as "secret NAME" or "config NAME".
+// WithFiles returns the app with the versions of its secrets and configs filled in. It also returns each missing file
+// once, as "secret NAME" or "config NAME".
 func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []string) {
 	var missing []string
 	fill := func(kind FileKind, uses []SecretUse) []SecretUse {
@@ -90,7 +88,7 @@ func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []st
 		if len(s.Spec.Configs) > 0 {
 			s.Spec.Configs = fill(KindConfig, s.Spec.Configs)
 		}
-		if s.Web != nil && s.Web.Secret != "" { // the containers need not know its version
+		if s.Web != nil && s.Web.Secret != "" { // the version is not part of the container spec
 			fill(KindSecret, []SecretUse{{Name: s.Web.Secret}})
 		}
 		for _, name := range []string{s.Logs.Secret, s.Logs.CA} {
@@ -104,13 +102,12 @@ func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []st
 	return a, missing
 }
 
-// NotThere says what to do about files that an app names and the cluster does not
-// have, each as WithFiles names it.
+// NotThere returns the error message for the missing files reported by WithFiles.
 func NotThere(app string, missing []string) string {
-	return fmt.Sprintf("deploy %s: these are not in the cluster: %s: make them with `piccolo secret create` and `piccolo config create`", app, strings.Join(missing, ", "))
+	return fmt.Sprintf("deploy %s: %s not found: run `piccolo secret create` or `piccolo config create` first", app, strings.Join(missing, ", "))
 }
 
-// Files are the secrets or the configs that the container has.
+// Files returns the container's secrets or configs, depending on kind.
 func (s ContainerSpec) Files(kind FileKind) []SecretUse {
 	if kind == KindSecret {
 		return s.Secrets
@@ -118,7 +115,7 @@ func (s ContainerSpec) Files(kind FileKind) []SecretUse {
 	return s.Configs
 }
 
-// Renamed returns the app with another name for a file that it uses.
+// Renamed returns a copy of the app with its references to a file renamed.
 func (a App) Renamed(kind FileKind, from, to string) App {
 	a = a.Clone()
 	for _, s := range a.Services {
@@ -132,7 +129,7 @@ func (a App) Renamed(kind FileKind, from, to string) App {
 	return a
 }
 
-// Uses are the services of the app that name the file.
+// Uses returns the names of the services that refer to the file.
 func (a App) Uses(kind FileKind, name string) []string {
 	var out []string
 	for _, s := range a.Services {
@@ -143,8 +140,8 @@ func (a App) Uses(kind FileKind, name string) []string {
 	return out
 }
 
-// Readers are the services whose containers have a file. Without them are those of which only the boards
-// show it, as a host's certificate.
+// Readers returns the names of the services whose containers mount the file. Unlike Uses, it omits services that use
+// the file only as a host certificate, which the nodes serve.
 func (a App) Readers(kind FileKind, name string) []string {
 	var out []string
 	for _, s := range a.Services {

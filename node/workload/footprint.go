@@ -2,26 +2,26 @@ package workload
 
 import "encoding/json"
 
-// Limits of what the masters plan. Every instance carries a copy of its service's definition, so both the number of
-// instances and their size in bytes are bounded.
+// Scheduling limits. Every instance carries a copy of its service's definition, so both the number of instances and
+// their size in bytes are limited.
 const (
 	MaxAppInstances     = 1000
 	MaxAppBytes         = 1 << 20
 	MaxClusterInstances = 2000
 	MaxClusterBytes     = 2 << 20
-	// A node's plan is one value of the store, at most 1 MiB with the cluster's network, and its report lists at
-	// most 500 instances, including those that are stopping.
+	// A node's plan is a single store value of at most 1 MiB, including the cluster network. Its report lists at most
+	// 500 instances, including those that are stopping.
 	MaxNodeInstances = 400
 	MaxNodeBytes     = 768 << 10
 )
 
-// Footprint is what instances occupy in the plans.
+// Footprint is the number and size of instances in the plans.
 type Footprint struct {
 	Instances int
 	Bytes     int64
 }
 
-// Plus returns the sum of both.
+// Plus returns the sum of f and o.
 func (f Footprint) Plus(o Footprint) Footprint {
 	return Footprint{Instances: f.Instances + o.Instances, Bytes: f.Bytes + o.Bytes}
 }
@@ -31,8 +31,8 @@ func (f Footprint) Max(o Footprint) Footprint {
 	return Footprint{Instances: max(f.Instances, o.Instances), Bytes: max(f.Bytes, o.Bytes)}
 }
 
-// Footprint returns that of all instances of the app in a cluster of that many nodes. A service without instances
-// counts with the size of one, because the masters keep its definition.
+// Footprint returns the app's footprint in a cluster with the given number of nodes. A service without instances counts
+// with the size of one, because the masters store its definition.
 func (a App) Footprint(nodes int) Footprint {
 	var sum Footprint
 	for _, s := range a.Services {
@@ -45,8 +45,8 @@ func (a App) Footprint(nodes int) Footprint {
 	return sum
 }
 
-// Size returns the bytes of the instance as JSON.
+// Size returns the length of the instance's JSON encoding in bytes.
 func (i Instance) Size() int64 {
-	b, _ := json.Marshal(i) // plain values
+	b, _ := json.Marshal(i) // plain data always marshals
 	return int64(len(b))
 }

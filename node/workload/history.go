@@ -5,27 +5,27 @@ import (
 	"time"
 )
 
-// Past is one thing that happened on a node, as its outbox keeps it.
+// Past is one entry in a node's history, as stored in its outbox.
 type Past struct {
-	// Sequence counts the node's entries over reboots and is never used twice.
+	// Sequence numbers the node's entries. It persists across reboots and is never reused.
 	Sequence uint64 `json:"n"`
-	// Boot is random for each boot of the machine, and Up how long that had run.
+	// Boot is a random ID for each boot of the machine, and Up is the uptime at the entry.
 	Boot string        `json:"b"`
 	Up   time.Duration `json:"u"`
-	// At is what the node's clock said, and Trusted whether it was believed.
+	// At is the time by the node's clock, and Trusted reports whether that clock was trusted.
 	At      time.Time `json:"t"`
 	Trusted bool      `json:"ok,omitempty"`
-	// Kind is one of the Past kinds below.
+	// Kind is PastEvent, PastAlert, PastAudit or PastMissing.
 	Kind     string `json:"k"`
 	Severity string `json:"s,omitempty"`
-	// Topic says in a word what it is about.
+	// Topic is a one-word subject.
 	Topic   string            `json:"p,omitempty"`
 	Message string            `json:"m,omitempty"`
 	Data    map[string]string `json:"d,omitempty"`
 	Gap     *PastGap          `json:"g,omitempty"`
 }
 
-// Kinds of a Past.
+// Values of Past.Kind.
 const (
 	PastEvent   = "event"
 	PastAlert   = "alert"
@@ -33,47 +33,46 @@ const (
 	PastMissing = "gap"
 )
 
-// PastGap stands for entries that the node could not keep.
+// PastGap is a placeholder for entries that the node dropped.
 type PastGap struct {
 	From uint64 `json:"f"`
 	To   uint64 `json:"to"`
-	// Count of those From to To that are missing, 0 where nobody knows.
+	// Count is the number of missing entries from From to To, or 0 if unknown.
 	Count uint64 `json:"c"`
 	Why   string `json:"w"`
 }
 
-// History is a piece of what happened on a node, in order.
+// History is an ordered batch of a node's history entries.
 type History struct {
 	Node string
-	// Log is the random name of the node's outbox: another one counts from one.
+	// Log is the random ID of the node's outbox. A new outbox restarts the sequence at 1.
 	Log string
-	// Live entries can wait a while for others that go to the disk with them;
-	// those of a backlog have waited already.
+	// Live allows the master to delay writing the entries in order to batch them. It is false for a backlog, which is
+	// already delayed.
 	Live    bool
 	Entries []Past
 }
 
-// HistoryReply says how far a master has a node's history.
+// HistoryReply reports how much of a node's history a master has.
 type HistoryReply struct {
-	// Received is the newest sequence that need not be sent again over this
-	// connection, and Acknowledged the newest that is in the store: what is not,
-	// may have to be sent to another master.
+	// Received is the highest sequence that need not be resent on this connection. Acknowledged is the highest one in
+	// the store; later entries may have to be resent to another master.
 	Received, Acknowledged uint64
-	// Boots of what was received; only told to a node that asks where to go on.
+	// Boots lists the boots of the received entries. It is set only when the node asks where to resume.
 	Boots []PastBoot
 }
 
-// PastBoot says of which boot the entries of a node's history are, from a sequence on.
+// PastBoot records the first sequence number of a boot in a node's history.
 type PastBoot struct {
 	Boot  string `json:"b"`
 	First uint64 `json:"n"`
 }
 
-// maxPastBoots is how many boots are known of a node's history. More than one matter only
-// where a disk has lost what was sent in several.
+// maxPastBoots is the number of boots tracked per node. More than one is needed only if a disk loses entries that were
+// sent during several boots.
 const maxPastBoots = 4
 
-// AddBoots returns boots, oldest first, with those of entries that follow.
+// AddBoots returns boots extended with the boots of the entries, oldest first.
 func AddBoots(boots []PastBoot, entries []Past) []PastBoot {
 	boots = slices.Clone(boots)
 	for _, e := range entries {
@@ -84,7 +83,7 @@ func AddBoots(boots []PastBoot, entries []Past) []PastBoot {
 	return boots[max(0, len(boots)-maxPastBoots):]
 }
 
-// BootOf returns of which boot the entry of a sequence is, "" where nobody knows.
+// BootOf returns the boot that the entry with the given sequence belongs to, or "" if it is unknown.
 func (r HistoryReply) BootOf(sequence uint64) (boot string) {
 	for _, b := range r.Boots {
 		if b.First <= sequence {
@@ -94,18 +93,18 @@ func (r HistoryReply) BootOf(sequence uint64) (boot string) {
 	return boot
 }
 
-// maxSkew is how far the time of an entry may be from what a later one of the same
-// boot says of it: the clock was set meanwhile if it is more. Less is drift, or a
-// master's word that was long on its way.
+// maxSkew is how far an entry's time may differ from the time derived from a later entry of the same boot. A larger
+// difference means that the clock was set in between. A smaller one is drift or a delayed timestamp from a master.
 const maxSkew = 5 * time.Minute
 
-// CorrectTimes dates entries by the newest moment of the same boot of which the time
-// was trusted: those of which it was not, and those that are more than maxSkew off,
-// because a clock that is wrong is trusted until somebody contradicts it. The newest
-// moment of all is now, when the boot now.Boot had run for now.Up. It marks what it
-// dates as trusted; what it cannot date stays as it is. Entries are of one node, in order.
+// CorrectTimes recomputes entry times from the latest trusted time of the same boot. It corrects untrusted entries, and
+// also trusted entries that are off by more than maxSkew, because a wrong clock stays trusted until it is contradicted.
+// Corrected entries are marked as trusted; entries without a reference time are unchanged.
+//
+// The entries must come from one node, in order. The now argument gives the current time, boot and uptime, and is the
+// latest reference.
 func CorrectTimes(entries []Past, now Past) {
-	began := map[string]time.Time{} // of each boot
+	began := map[string]time.Time{} // start time of each boot
 	for _, e := range append(slices.Clip(entries), now) {
 		if e.Trusted && e.Boot != "" {
 			began[e.Boot] = e.At.Add(-e.Up)

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// HostAccess names the first thing by which the app reaches beyond its containers, as its file calls it; empty for
-// none. Whoever may deploy such an app, or run a command in it, can become root on a board.
+// HostAccess describes the first Compose setting that gives the app access to the host, or returns "" if there is none.
+// A user who can deploy such an app, or run a command in it, can become root on a node.
 func (a App) HostAccess() string {
 	for _, s := range a.Services {
 		if what := s.Spec.hostAccess(); what != "" {
@@ -18,41 +18,42 @@ func (a App) HostAccess() string {
 		switch v := a.Volumes[name]; {
 		case v.OfHost():
 			return "volume " + name + " has a driver or driver_opts"
-		case v.External || v.Name != "": // it may be any volume of the board
-			return "volume " + name + " is external, or has a name of its own"
+		case v.External || v.Name != "": // could be any volume on the node
+			return "volume " + name + " is external or has a custom name"
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.Networks)) {
 		switch n := a.Networks[name]; {
 		case n.Driver != "" && n.Driver != "bridge", len(n.DriverOpts) > 0:
 			return "network " + name + " has a driver or driver_opts"
-		case len(n.Subnets) > 0: // the board routes them to the containers
-			return "network " + name + " has a subnet of its own"
+		case len(n.Subnets) > 0: // the node routes these subnets to the containers
+			return "network " + name + " has a custom subnet"
 		case n.Name == "host":
-			return "network " + name + " is the board's"
+			return "network " + name + " is the host network"
 		}
 	}
 	return ""
 }
 
-// LabelHostAccess is "true" on the container of an instance with HostAccess. The container may outlive its app.
+// LabelHostAccess is "true" on the container of an instance with host access, because the container may outlive its
+// app.
 const LabelHostAccess = "io.piccolo.host-access"
 
-// HostAccess reports whether the instance reaches beyond its container; see App.HostAccess.
+// HostAccess reports whether the instance has access to the host; see App.HostAccess.
 func (i Instance) HostAccess() bool {
 	networks := map[string]Network{}
 	for _, use := range i.Spec.Networks {
-		if !use.Cluster { // the node itself gives those a subnet and options
+		if !use.Cluster { // the node itself sets the subnet and options of cluster networks
 			networks[use.Name] = i.Networks[use.Name]
 		}
 	}
 	return App{Services: []Service{{Spec: i.Spec}}, Volumes: i.Volumes, Networks: networks}.HostAccess() != ""
 }
 
-// OfHost reports whether the volume may be any directory or device of the board.
+// OfHost reports whether the volume could be any directory or device on the node.
 func (v Volume) OfHost() bool { return v.Driver != "" && v.Driver != "local" || len(v.DriverOpts) > 0 }
 
-// sshPort is served by every board for an app that publishes it, in place of the board's own.
+// sshPort counts as host access: if an app publishes it, the app replaces the SSH server on every node.
 const sshPort = 22
 
 func (s ContainerSpec) hostAccess() string {
@@ -67,20 +68,20 @@ func (s ContainerSpec) hostAccess() string {
 		return "ipc: " + s.IPCMode
 	case len(s.Devices) > 0:
 		return "the device " + s.Devices[0].Source
-	case len(s.Annotations) > 0: // they steer the runtime and its hooks
+	case len(s.Annotations) > 0: // annotations control the runtime and its hooks
 		return "annotations"
 	case s.OOMScoreAdj < 0:
 		return "oom_score_adj below 0"
 	case slices.ContainsFunc(s.Ports, func(p PublishedPort) bool { return p.HostPort == sshPort }):
-		return "port 22 of the boards"
+		return "host port 22"
 	}
 	for _, m := range s.Mounts {
 		harmless := m.ReadOnly && m.SELinux == "" && slices.Contains([]string{"/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"}, m.Source)
 		if m.Type == MountBind && !harmless {
-			return "the board's path " + m.Source
+			return "the host path " + m.Source
 		}
 	}
-	for _, c := range s.CapAdd { // those of every container may follow `cap_drop: [ALL]`
+	for _, c := range s.CapAdd { // default capabilities may be added back after `cap_drop: [ALL]`
 		usual := []string{"CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"}
 		if !slices.Contains(usual, strings.TrimPrefix(strings.ToUpper(c), "CAP_")) {
 			return "cap_add: " + c
@@ -98,7 +99,7 @@ func (s ContainerSpec) hostAccess() string {
 	}
 	if s.Logging != nil {
 		for _, name := range slices.Sorted(maps.Keys(s.Logging.Options)) {
-			if name != "max-size" && name != "max-file" && name != "tag" { // path writes any file
+			if name != "max-size" && name != "max-file" && name != "tag" { // the path option can write to any file
 				return "logging.options: " + name
 			}
 		}
@@ -106,7 +107,8 @@ func (s ContainerSpec) hostAccess() string {
 	return ""
 }
 
-// Redacted is a copy of the app without what tends to hold passwords: the values of variables, and commands.
+// Redacted returns a copy of the app without the values that often contain passwords: environment variables, commands
+// and volume driver options.
 func (a App) Redacted() App {
 	const hidden = "[hidden]"
 	a = a.Clone()

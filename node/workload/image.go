@@ -10,63 +10,60 @@ import (
 	"time"
 )
 
-// Bounds of what the cluster keeps of images.
+// Limits on the images stored in the cluster.
 const (
-	// MaxImages that are known at once, old ones under the same name included.
+	// MaxImages limits the number of images, including older ones with the same name.
 	MaxImages = 1000
-	// MaxImageBlobs of one image: manifests, configurations and layers.
+	// MaxImageBlobs limits the manifests, configurations and layers of one image.
 	MaxImageBlobs = 2000
-	// MaxManifest in bytes of an image's manifest or index.
+	// MaxManifest limits the size of an image manifest or index, in bytes.
 	MaxManifest = 4 << 20
 )
 
-// Image is one that lies in the cluster itself, at one content. When a name is
-// pushed again with another content there are two of it, and the newest is what
-// the name means; the older stays while a kept revision of an app uses it.
+// Image is one version of an image stored in the cluster. Pushing different content under the same name adds another
+// Image, and the name then refers to the newest. An older Image is kept while a retained app revision uses it.
 type Image struct {
-	// Ref is the name that people and Compose files use, such as "app:1"; see
-	// ParseImageRef.
+	// Ref is the name used in commands and Compose files, such as "app:1"; see ParseImageRef.
 	Ref string `json:"ref"`
-	// Digest of the manifest or index, "sha256:…".
+	// Digest identifies the manifest or index, as "sha256:…".
 	Digest string `json:"digest"`
-	// Platforms that it runs on, such as "linux/arm64".
+	// Platforms lists the supported platforms, such as "linux/arm64".
 	Platforms []string `json:"platforms"`
-	// Size in bytes of all Blobs together.
+	// Size is the total size of Blobs in bytes.
 	Size int64 `json:"size"`
-	// Blobs are all that it is made of, each once, the manifest first.
+	// Blobs lists the image's blobs without duplicates, starting with the manifest.
 	Blobs []Blob `json:"blobs"`
-	// PushedAt is later than that of all that Ref meant before, whatever the clocks said.
+	// PushedAt is always later than that of earlier images with the same Ref, even if clocks disagree.
 	PushedAt time.Time `json:"pushed_at"`
 	By       string    `json:"by"`
-	// ByOperator: it was pushed by somebody who must not become root.
+	// ByOperator means that the image was pushed by a user who must not gain root access.
 	ByOperator bool `json:"by_operator,omitempty"`
-	// Registry that the name means, such as "docker.io", for an image that is not in
-	// the cluster itself: an app was deployed with it, and it was noted what content
-	// its name had then. Size is 0 and Blobs are empty.
+	// Registry, such as "docker.io", is set for an image that is not stored in the cluster. The record then holds the
+	// digest that the name resolved to when an app was deployed; Size is 0 and Blobs is empty.
 	Registry string `json:"registry,omitempty"`
-	// Newest: Ref means this content. UsedBy are the apps of which a kept revision
-	// uses it. Both are set by whoever answers.
+	// Newest reports whether Ref currently refers to this image. UsedBy lists the apps with a retained revision that
+	// uses it. Both are set only in API responses.
 	Newest bool     `json:"newest,omitempty"`
 	UsedBy []string `json:"used_by,omitempty"`
 }
 
-// Blob is a piece of an image: a manifest, a configuration or a layer.
+// Blob is a manifest, configuration or layer of an image.
 type Blob struct {
 	Digest string `json:"digest"`
-	// Size in bytes.
+	// Size is in bytes.
 	Size int64 `json:"size"`
 }
 
-// ImageID names an Image in the store and in URLs.
+// ImageID returns the ID of an Image, as used in the store and in URLs.
 func ImageID(ref, digest string) string {
 	sum := sha256.Sum256([]byte(ref + "@" + digest))
 	return hex.EncodeToString(sum[:8])
 }
 
-// ID names it in the store and in URLs.
+// ID returns the image's ID; see ImageID.
 func (i Image) ID() string { return ImageID(i.Ref, i.Digest) }
 
-// Architectures of its platforms, each once.
+// Architectures returns the distinct architectures of the image's platforms.
 func (i Image) Architectures() []string {
 	var out []string
 	for _, p := range i.Platforms {
@@ -77,12 +74,11 @@ func (i Image) Architectures() []string {
 	return out
 }
 
-// ImageRef is the name of an image, taken apart.
+// ImageRef is a parsed image reference.
 type ImageRef struct {
-	// Name without what Docker and Podman put before a short one: "app",
-	// "grafana/grafana", "ghcr.io/x/y".
+	// Name omits the prefix that Docker and Podman add to short names: "app", "grafana/grafana", "ghcr.io/x/y".
 	Name string
-	// Tag is empty only beside a Digest.
+	// Tag is empty only if Digest is set.
 	Tag    string
 	Digest string
 }
@@ -93,13 +89,11 @@ var (
 	imageDigest = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
 )
 
-// ValidDigest reports whether text is the digest of a blob, "sha256:" and 64 hex
-// digits.
+// ValidDigest reports whether text is "sha256:" followed by 64 hex digits.
 func ValidDigest(text string) bool { return imageDigest.MatchString(text) }
 
-// ParseImageRef reads a name as Compose files, Docker and Podman write it. What
-// they put before a short name is left out, so that app, localhost/app (Podman)
-// and docker.io/library/app (Docker) mean the same image of the cluster.
+// ParseImageRef parses an image reference. It strips default prefixes, so that app, localhost/app (Podman) and
+// docker.io/library/app (Docker) refer to the same image in the cluster.
 func ParseImageRef(text string) (ImageRef, error) {
 	var r ImageRef
 	rest, digest, digested := strings.Cut(strings.TrimPrefix(text, "docker://"), "@")
@@ -117,16 +111,16 @@ func ParseImageRef(text string) (ImageRef, error) {
 	}
 	switch {
 	case len(text) > 512 || !imageName.MatchString(r.Name):
-		return r, fmt.Errorf("image name %.100q is not valid: write it as app:1 or ghcr.io/owner/app:1", text)
+		return r, fmt.Errorf("invalid image name %.100q: use a name such as app:1 or ghcr.io/owner/app:1", text)
 	case digested && !ValidDigest(r.Digest):
-		return r, fmt.Errorf("image name %.100q: what follows the @ is no digest sha256:…", text)
+		return r, fmt.Errorf("invalid image name %.100q: @ must be followed by a digest (sha256:…)", text)
 	case r.Tag != "" && !imageTag.MatchString(r.Tag), r.Tag == "" && !digested:
-		return r, fmt.Errorf("image name %.100q: its tag is not valid", text)
+		return r, fmt.Errorf("invalid tag in image name %.100q", text)
 	}
 	return r, nil
 }
 
-// Tagged is the name with its tag and without a digest.
+// Tagged returns the name and tag, without the digest.
 func (r ImageRef) Tagged() string {
 	if r.Tag == "" {
 		return r.Name
@@ -134,7 +128,7 @@ func (r ImageRef) Tagged() string {
 	return r.Name + ":" + r.Tag
 }
 
-// Host is the registry that the name means: docker.io where it names none.
+// Host returns the registry host, which defaults to docker.io.
 func (r ImageRef) Host() string {
 	first, _, more := strings.Cut(r.Name, "/")
 	if more && strings.ContainsAny(first, ".:") {
@@ -143,12 +137,12 @@ func (r ImageRef) Host() string {
 	return "docker.io"
 }
 
-// RegistrySecret is the name of the secret with a registry's credentials,
-// USER:PASSWORD, such as registry-ghcr.io or registry-10.0.0.5_5000.
+// RegistrySecret returns the name of the secret that holds a registry's credentials (USER:PASSWORD), such as
+// registry-ghcr.io or registry-10.0.0.5_5000.
 func RegistrySecret(host string) string { return "registry-" + strings.ReplaceAll(host, ":", "_") }
 
-// PullsWith reports whether an instance of the plan has an image that a node gets from the
-// registry that a secret is for. registries are those of an image.
+// PullsWith reports whether any instance in the plan pulls its image from the registry that the secret is for. The
+// registries function returns the registries of an image.
 func (p Plan) PullsWith(secret string, registries func(ImageRef) []string) bool {
 	return slices.ContainsFunc(p.Instances, func(i Instance) bool {
 		r, err := ParseImageRef(i.Spec.Image)
@@ -156,12 +150,11 @@ func (p Plan) PullsWith(secret string, registries func(ImageRef) []string) bool 
 	})
 }
 
-// localPrefix is of the names that piccolo gives images in a node's Podman.
+// localPrefix is the prefix of the image names that Piccolo creates in a node's Podman.
 const localPrefix = "piccolo.internal/"
 
-// LocalImage is the name in a node's Podman of an image of which the exact content
-// is wanted: another content has another one, whatever tags say. A name without a
-// digest stays as it is.
+// LocalImage returns the Podman name of an image that is pinned by digest. Different digests get different names,
+// regardless of the tag. A reference without a digest is returned unchanged.
 func LocalImage(ref string) string {
 	r, err := ParseImageRef(ref)
 	if err != nil || r.Digest == "" {
@@ -177,8 +170,8 @@ func LocalImage(ref string) string {
 	return localPrefix + localPath(r.Name) + ":" + tag + strings.TrimPrefix(r.Digest, "sha256:")[:12]
 }
 
-// LocalMark is one more name of an image that piccolo has fetched under its own
-// name, in a node's Podman: what has no mark is somebody else's.
+// LocalMark returns the extra Podman name that marks an image that Piccolo pulled under its original name. Images
+// without the mark do not belong to Piccolo.
 func LocalMark(ref string) string {
 	r, err := ParseImageRef(ref)
 	if err != nil {
@@ -191,17 +184,16 @@ func LocalMark(ref string) string {
 	return localPrefix + "fetched/" + localPath(r.Name) + ":" + tag
 }
 
-// IsLocalImage reports whether piccolo has given the name, in a node's Podman.
+// IsLocalImage reports whether Piccolo created the given Podman image name.
 func IsLocalImage(name string) bool { return strings.HasPrefix(name, localPrefix) }
 
 func localPath(name string) string {
 	return strings.ToLower(strings.ReplaceAll(name, ":", "_"))
 }
 
-// WithImages names the exact content of each image that is in the cluster now, and
-// keeps services off machines that it does not run on. find is asked for names
-// with their tags. It also names the images that are for none of the
-// architectures of nodes.
+// WithImages returns the app with each image known to the cluster pinned by digest, and with constraints that exclude
+// unsupported architectures. It calls find with name:tag. It also describes the images that support none of the
+// architectures in nodes.
 func (a App) WithImages(find func(ref string) (Image, bool), nodes []string) (App, []string) {
 	var unfit []string
 	services := slices.Clone(a.Services)
@@ -211,15 +203,15 @@ func (a App) WithImages(find func(ref string) (Image, bool), nodes []string) (Ap
 			continue
 		}
 		i, ok := find(r.Tagged())
-		if !ok || i.Registry != "" && (s.Spec.PullPolicy == PullNever || strings.HasPrefix(s.Spec.Image, "localhost/")) { // what the node has is meant
+		if !ok || i.Registry != "" && (s.Spec.PullPolicy == PullNever || strings.HasPrefix(s.Spec.Image, "localhost/")) { // refers to the node's local image
 			continue
 		}
 		archs := i.Architectures()
 		if len(nodes) > 0 && len(archs) > 0 && !slices.ContainsFunc(nodes, func(n string) bool { return slices.Contains(archs, n) }) {
-			unfit = append(unfit, fmt.Sprintf("%s is for %s, and the nodes are %s", i.Ref, strings.Join(i.Platforms, ", "), strings.Join(nodes, ", ")))
+			unfit = append(unfit, fmt.Sprintf("%s is built for %s, but the nodes are %s", i.Ref, strings.Join(i.Platforms, ", "), strings.Join(nodes, ", ")))
 		}
 		s.Spec.Image = r.Tagged() + "@" + i.Digest
-		if s.Spec.PullPolicy == PullAlways { // there is nothing more to ask
+		if s.Spec.PullPolicy == PullAlways { // a pinned image never changes
 			s.Spec.PullPolicy = PullMissing
 		}
 		s.Placement.Constraints = append(slices.Clone(s.Placement.Constraints), notOn(archs)...)
@@ -229,8 +221,8 @@ func (a App) WithImages(find func(ref string) (Image, bool), nodes []string) (Ap
 	return a, unfit
 }
 
-// LooseImages are the app's images that are in registries and of which no content
-// is noted: what runs is what their names mean to whoever pulls them.
+// LooseImages returns the app's registry images that are not pinned by digest. Each node runs whatever the name
+// resolves to when it pulls the image.
 func (a App) LooseImages() []string {
 	var out []string
 	for _, s := range a.Services {
@@ -243,12 +235,12 @@ func (a App) LooseImages() []string {
 	return out
 }
 
-// architectures are those that Linux containers are made for.
+// architectures returns the architectures that Linux images are built for.
 func architectures() []string {
 	return []string{"386", "amd64", "arm", "arm64", "loong64", "mips64le", "ppc64le", "riscv64", "s390x"}
 }
 
-// notOn are the constraints that keep away from machines without an image.
+// notOn returns constraints that exclude nodes whose architecture is not in archs.
 func notOn(archs []string) []Constraint {
 	const key = "node.platform.arch"
 	switch len(archs) {

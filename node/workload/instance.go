@@ -14,57 +14,54 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Instance is one container of a service on one node, as the node's plan asks
-// for it.
+// Instance is one container of a service, as specified in a node's plan.
 type Instance struct {
-	// ID is unique on its node and the container's name there; see InstanceID.
+	// ID is unique on the node and is also the container's name; see InstanceID.
 	ID      string `json:"id"`
 	App     string `json:"app"`
 	Service string `json:"service"`
-	// Slot is "1" to Replicas of a replicated service, and the node's id of a
-	// global one. At rest there is one instance of each slot.
+	// Slot is "1" to Replicas for a replicated service, and the node ID for a global one. In the steady state each slot
+	// has one instance.
 	Slot string `json:"slot"`
-	// Revision of the app that asks for it. An instance that a newer revision
-	// asks for unchanged keeps its ID and its container.
+	// Revision is the app revision. An instance that is unchanged in a newer revision keeps its ID and its container.
 	Revision int           `json:"revision"`
 	Spec     ContainerSpec `json:"spec"`
-	// Volumes and Networks that Spec names.
+	// Volumes and Networks hold the definitions that Spec refers to.
 	Volumes  map[string]Volume  `json:"volumes,omitempty"`
 	Networks map[string]Network `json:"networks,omitempty"`
-	// Host is the container's number in its pieces of the cluster's network, 0 for none.
+	// Host is the container's host number in its subnets of the cluster network, or 0.
 	Host int `json:"host,omitempty"`
-	// Range of the cluster's network, where the instance is on it. Only its node sets it; see Plan.OnNode.
+	// Range is the address range of the cluster network, if the instance is on it. Only the node sets it; see
+	// Plan.OnNode.
 	Range topology.NetworkRange `json:"-"`
-	// DependsOn is obeyed by the node for instances of its own plan. Hold says
-	// why a container that is not there yet must not be made yet: a dependency
-	// on another node. It is empty otherwise.
+	// DependsOn is enforced by the node for the instances in its own plan. Hold, if set, explains why the container
+	// must not be created yet: it waits for a dependency on another node.
 	DependsOn []Dependency `json:"depends_on,omitempty"`
 	Hold      string       `json:"hold,omitempty"`
-	// NoWait starts the instance regardless of DependsOn: it replaces one that has run,
-	// or replicas on other nodes meet its dependencies. It is cleared once the instance
-	// has started, so that a cold start is ordered again.
+	// NoWait starts the instance regardless of DependsOn, because it replaces an instance that has run or because
+	// replicas on other nodes satisfy its dependencies. It is cleared once the instance has started, so that the next
+	// cold start respects the order.
 	NoWait bool `json:"no_wait,omitempty"`
 	// Missing lists the direct and indirect dependencies that have no ready instance, while
 	// this instance is failing. Its restart back-off ends when one leaves the list.
 	Missing []string `json:"missing,omitempty"`
-	// DataOn names the node that had its files and was removed: a directory that it
-	// mounts here and that is missing is not made, since its data are there.
+	// DataOn names the removed node that held the instance's data. While it is set, missing bind mount directories are
+	// not created.
 	DataOn string `json:"data_on,omitempty"`
-	// Exclusive: stopped when the node has not heard a master for the time of its
-	// lease.
+	// Exclusive instances are stopped when the node's lease expires without contact with a master.
 	Exclusive bool `json:"exclusive,omitempty"`
-	// Stopped: the container is to be there and not to run. StopMark tells one word
-	// to stop from another: it is the revision of the last plan that said otherwise.
+	// Stopped means that the container should exist but not run. StopMark distinguishes successive stop requests: it is
+	// the revision of the last plan in which the instance was not stopped.
 	Stopped  bool  `json:"stopped,omitempty"`
 	StopMark int64 `json:"stop_mark,omitempty"`
-	// Lingers is how long an exclusive instance whose place it has taken on its node
-	// may need to end, as long as that may not be over; 0 for none.
+	// Lingers is the time that the exclusive instance replaced by this one on the same node may need to stop. It is 0
+	// if there is none or once that instance is known to be gone.
 	Lingers topology.Duration `json:"lingers,omitempty"`
-	// Logs is the service's own target. It is no part of Spec: another one restarts nothing.
+	// Logs is the service's log target. It is not part of Spec, so changing it restarts nothing.
 	Logs topology.LogTarget `json:"logs,omitzero"`
 }
 
-// Instance is what every instance of a service has of the app's revision.
+// Instance returns an instance with the fields that all instances of s share in this revision.
 func (a App) Instance(s Service) Instance {
 	i := Instance{App: a.Name, Service: s.Name, Revision: a.Revision, Spec: s.Spec, DependsOn: s.DependsOn, Exclusive: s.Exclusive, Logs: s.Logs}
 	for _, m := range s.Spec.Mounts {
@@ -80,22 +77,22 @@ func (a App) Instance(s Service) Instance {
 			if i.Networks == nil {
 				i.Networks = map[string]Network{}
 			}
-			network.Number = 0 // masters of format 1 stored a client's
+			network.Number = 0 // format 1 masters stored the number sent by the client
 			i.Networks[n.Name] = network
 		}
 	}
 	return i
 }
 
-// InstanceID names an instance: app-service-slot and 8 digits that differ for
-// different specs, and for services whose names look the same when they are joined.
+// InstanceID returns app-service-slot followed by 8 hex digits. The digits distinguish different specs, and app and
+// service names that look the same when joined.
 func InstanceID(app, service, slot, hash string) string {
 	sum := sha256.Sum256([]byte(app + "/" + service + "/" + hash))
 	return fmt.Sprintf("%s-%s-%s-%x", app, service, slot, sum[:4])
 }
 
-// Labels of the containers that piccolo makes. A container without LabelCluster
-// and this cluster's id is never touched.
+// Labels on the containers that Piccolo creates. Piccolo never touches a container unless LabelCluster holds this
+// cluster's ID.
 const (
 	LabelCluster  = "io.piccolo.cluster"
 	LabelApp      = "io.piccolo.app"
@@ -104,86 +101,84 @@ const (
 	LabelInstance = "io.piccolo.instance"
 	LabelHash     = "io.piccolo.hash"
 	LabelRevision = "io.piccolo.revision"
-	// LabelExclusive is "true" on the container of an exclusive instance, for a node
-	// whose plan cannot be read.
+	// LabelExclusive is "true" on the container of an exclusive instance. The node uses it if its plan is unreadable.
 	LabelExclusive = "io.piccolo.exclusive"
-	// LabelFiles has the container's secrets and configs as JSON, for a node whose plan
-	// has another one in its place.
+	// LabelFiles holds the container's secrets and configs as JSON. The node uses it after the plan has replaced the
+	// instance.
 	LabelFiles = "io.piccolo.files"
-	// LabelNetwork is the id of the container whose network this one uses.
+	// LabelNetwork is the ID of the container whose network this container shares.
 	LabelNetwork = "io.piccolo.network"
-	// LabelDevices has the kernel's numbers of the container's devices.
+	// LabelDevices holds the major and minor numbers of the container's devices.
 	LabelDevices = "io.piccolo.devices"
-	// LabelDefinition has, on a network, what an app says of it, as JSON.
+	// LabelDefinition is set on networks and holds the app's network definition as JSON.
 	LabelDefinition = "io.piccolo.definition"
 )
 
-// mounted is LabelFiles.
+// mounted is the JSON value of LabelFiles.
 type mounted struct {
 	Secrets []SecretUse `json:"secrets,omitempty"`
 	Configs []SecretUse `json:"configs,omitempty"`
 }
 
-// FilesLabel is LabelFiles of a container with this spec, "" where it has no files.
+// FilesLabel returns the value of LabelFiles, or "" if the container has no secrets or configs.
 func (s ContainerSpec) FilesLabel() string {
 	if len(s.Secrets)+len(s.Configs) == 0 {
 		return ""
 	}
 	b, err := json.Marshal(mounted{s.Secrets, s.Configs})
 	if err != nil {
-		panic(err) // a struct of plain values
+		panic(err) // plain data always marshals
 	}
 	return string(b)
 }
 
-// Labelled is what the labels of a container tell of its instance.
+// Labelled returns a partial Instance reconstructed from a container's labels.
 func Labelled(labels map[string]string) Instance {
 	i := Instance{ID: labels[LabelInstance], App: labels[LabelApp], Service: labels[LabelService], Slot: labels[LabelSlot]}
 	var m mounted
-	if json.Unmarshal([]byte(labels[LabelFiles]), &m) == nil { // else it has no files
+	if json.Unmarshal([]byte(labels[LabelFiles]), &m) == nil { // no valid label means no files
 		i.Spec.Secrets, i.Spec.Configs = m.Secrets, m.Configs
 	}
 	return i
 }
 
-// InstanceState is where an instance stands in its life.
+// InstanceState is the lifecycle state of an instance.
 type InstanceState string
 
 const (
-	// StatePending: not on a node yet, or waiting there for what it needs.
+	// StatePending means that the instance is not yet scheduled, or is waiting on its node for something it needs.
 	StatePending  InstanceState = "Pending"
 	StatePulling  InstanceState = "Pulling"
 	StateStarting InstanceState = "Starting"
-	// StateRunning: it has no health check, or none has passed or failed yet.
+	// StateRunning means that the instance has no health check, or no health check result yet.
 	StateRunning   InstanceState = "Running"
 	StateHealthy   InstanceState = "Healthy"
 	StateUnhealthy InstanceState = "Unhealthy"
-	// StateBackOff: it has ended or could not be started, and is tried again.
+	// StateBackOff means that the container exited or failed to start, and will be retried.
 	StateBackOff  InstanceState = "BackOff"
 	StateStopping InstanceState = "Stopping"
-	// StateStopped: it has ended as it should.
+	// StateStopped means that the container stopped as intended.
 	StateStopped InstanceState = "Stopped"
-	// StateFailed: it has ended and is not started again.
+	// StateFailed means that the container failed and will not be restarted.
 	StateFailed InstanceState = "Failed"
-	// StateLost: its node is, and nobody knows.
+	// StateLost means that the node is lost, so the state is unknown.
 	StateLost InstanceState = "Lost"
 )
 
-// Runs reports whether its container runs, as far as is known.
+// Runs reports whether the container is known to be running.
 func (s InstanceState) Runs() bool {
 	return s == StateRunning || s == StateHealthy || s == StateUnhealthy || s == StateStopping
 }
 
-// Reasons of instances that a person has told something on their machine itself, or
-// whose node is in Maintenance and has what binds them to it.
+// Reasons for instances that the user stopped or restarted directly on their node, or that cannot move off a node in
+// Maintenance.
 const (
 	StoppedLocally       = "stopped locally"
 	RestartedLocally     = "restarted locally"
 	StoppedInMaintenance = "stopped while its node is in Maintenance"
 )
 
-// LocalAction is what a person may do to a node's own instances on the machine
-// itself, with no master.
+// LocalAction is an action that the user can apply to instances directly on their node, without a master.
 type LocalAction string
 
 const (
@@ -192,17 +187,16 @@ const (
 	LocalRestart LocalAction = "restart"
 )
 
-// LocalChange is what a LocalAction has done.
+// LocalChange is the result of a LocalAction.
 type LocalChange struct {
-	// Instances that it has changed, none where all was so already.
+	// Instances lists the changed instances. It is empty if all were already in the requested state.
 	Instances []InstanceStatus
-	// Unkept says why the word is not on the disk, empty where it is: then it holds
-	// until the daemon ends.
+	// Unkept, if set, explains why the change could not be saved to disk. The change then lasts only until the daemon
+	// exits.
 	Unkept string
 }
 
-// InstanceStatus is what a node reports of an instance, or the masters say of
-// one that is on no node.
+// InstanceStatus is the status of an instance as reported by its node, or by the masters if it is unscheduled.
 type InstanceStatus struct {
 	ID       string        `json:"id"`
 	App      string        `json:"app"`
@@ -211,41 +205,42 @@ type InstanceStatus struct {
 	Revision int           `json:"revision"`
 	Image    string        `json:"image"`
 	State    InstanceState `json:"state"`
-	// Reason in words; empty where the state says all.
+	// Reason explains the state. It may be empty.
 	Reason string `json:"reason,omitempty"`
-	// Since is when it came into its state.
+	// Since is when the instance entered its state.
 	Since time.Time `json:"since"`
-	// Halted: the node obeys a plan in which it is Stopped, and knows that its
-	// container does not run. StopMark is that of the plan's word.
+	// Halted confirms that the node has applied a plan that stops the instance, and that the container is not running.
+	// StopMark is the Instance.StopMark of that plan.
 	Halted   bool  `json:"halted,omitempty"`
 	StopMark int64 `json:"stop_mark,omitempty"`
-	// HealthyWithin is the Deadline of the health check that is made of its container,
-	// the file's or the image's; 0 where none is, nil where the node does not say.
+	// HealthyWithin is the Deadline of the container's health check, from the Compose file or the image. It is 0 if
+	// there is no check and nil if the node does not report it.
 	HealthyWithin *topology.Duration `json:"healthy_within,omitempty"`
-	// Container is Podman's id, empty where there is none; StartedAt is of its
-	// present run, and ExitCode of the last one that ended.
+	// Container is the Podman ID, or empty if there is no container. StartedAt refers to the current run, and ExitCode
+	// to the last finished run.
 	Container string `json:"container,omitempty"`
-	// PID of the container's first process while it runs, and whether somebody has paused it, for the node itself.
+	// PID is the container's main process while it runs, and Paused reports whether it is paused. Neither is sent to
+	// the masters.
 	PID       int        `json:"-"`
 	Paused    bool       `json:"-"`
 	StartedAt *time.Time `json:"started_at,omitempty"`
 	ExitCode  int        `json:"exit_code"`
-	// Completed: it ended well and is not started again, also where its container has
-	// been removed since.
+	// Completed means that the container exited successfully and will not be restarted. It stays set after the
+	// container is removed.
 	Completed bool `json:"completed,omitempty"`
-	// Restarts by piccolo since the container was made. Failures are those in a
-	// row, which a healthy time resets.
+	// Restarts counts Piccolo's restarts since the container was created. Failures counts consecutive failures and is
+	// reset after a healthy period.
 	Restarts int `json:"restarts"`
 	Failures int `json:"failures"`
-	// Log is the last lines of a container that failed, at most MaxFailureLog.
+	// Log holds the last lines of a failed container, at most MaxFailureLog.
 	Log []string `json:"log,omitempty"`
-	// Node and NodeName are set by whoever answers for several nodes.
+	// Node and NodeName are set in responses that cover several nodes.
 	Node     string `json:"node,omitempty"`
 	NodeName string `json:"node_name,omitempty"`
 }
 
-// Checked reports whether a health check is made of its container. Where the node does
-// not say, that of the file counts, nil for none.
+// Checked reports whether the container has a health check. If the node does not report this, it falls back to file,
+// the check in the Compose file, which may be nil.
 func (i InstanceStatus) Checked(file *HealthCheck) bool {
 	if i.HealthyWithin != nil {
 		return *i.HealthyWithin > 0
@@ -253,24 +248,24 @@ func (i InstanceStatus) Checked(file *HealthCheck) bool {
 	return file != nil && (len(file.Test) == 0 || file.Test[0] != "NONE")
 }
 
-// Compare orders instances as people read them: by app, service and slot.
+// Compare orders instances for display: by app, service and slot.
 func (i InstanceStatus) Compare(o InstanceStatus) int {
 	number := func(slot string) int { n, _ := strconv.Atoi(slot); return n }
 	return cmp.Or(strings.Compare(i.App, o.App), strings.Compare(i.Service, o.Service), cmp.Compare(number(i.Slot), number(o.Slot)),
 		strings.Compare(i.NodeName, o.NodeName), strings.Compare(i.ID, o.ID))
 }
 
-// MaxFailureLog bounds the lines, and MaxFailureLine the bytes of each, that a
-// report has of a failed container.
+// MaxFailureLog and MaxFailureLine limit the lines, and the bytes per line, that a report includes for a failed
+// container.
 const (
 	MaxFailureLog  = 10
 	MaxFailureLine = 200
 )
 
-// StateNone is before an instance is known to a node and after it is gone.
+// StateNone is the state before a node knows an instance and after the instance is removed.
 const StateNone InstanceState = ""
 
-// InstanceStates lists every state in the order of an instance's life.
+// InstanceStates returns all states in lifecycle order.
 func InstanceStates() []InstanceState {
 	return []InstanceState{
 		StatePending, StatePulling, StateStarting, StateRunning, StateHealthy, StateUnhealthy, StateBackOff, StateStopping,
@@ -278,38 +273,37 @@ func InstanceStates() []InstanceState {
 	}
 }
 
-// LifeSignal is something that happened to an instance.
+// LifeSignal is an event in an instance's lifecycle.
 type LifeSignal string
 
 const (
-	LifePlanned LifeSignal = "planned"   // the node's plan has it, or a container of it was found
-	LifeWaits   LifeSignal = "waits"     // for another instance, a port, a device, a master
-	LifePull    LifeSignal = "pull"      // its image is being fetched
-	LifeStart   LifeSignal = "start"     // its container is being made or started
-	LifeStarted LifeSignal = "started"   // its container runs
-	LifeWell    LifeSignal = "well"      // its health check passed
-	LifeIll     LifeSignal = "ill"       // its health check failed as often as it may
-	LifeRetry   LifeSignal = "retry"     // it ended or could not be started, and is tried again
-	LifeStop    LifeSignal = "stop"      // its container is told to end
-	LifeDone    LifeSignal = "done"      // it ended as it should, or need not run
-	LifeGivenUp LifeSignal = "given up"  // it ended and is not started again
-	LifeGone    LifeSignal = "gone"      // its container is removed
-	LifeLost    LifeSignal = "node lost" // nobody hears its node
-	LifeHeard   LifeSignal = "heard"     // its node tells of it again, at once in what state it is
+	LifePlanned LifeSignal = "planned"   // added to the node's plan, or its container was found
+	LifeWaits   LifeSignal = "waits"     // waiting for another instance, a port, a device or a master
+	LifePull    LifeSignal = "pull"      // pulling the image
+	LifeStart   LifeSignal = "start"     // creating or starting the container
+	LifeStarted LifeSignal = "started"   // the container is running
+	LifeWell    LifeSignal = "well"      // the health check passed
+	LifeIll     LifeSignal = "ill"       // the health check used up its retries
+	LifeRetry   LifeSignal = "retry"     // exited or failed to start; will be retried
+	LifeStop    LifeSignal = "stop"      // stopping the container
+	LifeDone    LifeSignal = "done"      // exited as intended, or does not need to run
+	LifeGivenUp LifeSignal = "given up"  // exited; will not be restarted
+	LifeGone    LifeSignal = "gone"      // the container was removed
+	LifeLost    LifeSignal = "node lost" // the node is unreachable
+	LifeHeard   LifeSignal = "heard"     // the node reports again; the actual state follows immediately
 )
 
-// ErrLife is returned for a signal that the table does not list.
-var ErrLife = errors.New("not possible in this state")
+// ErrLife is returned for a transition that Life does not list.
+var ErrLife = errors.New("invalid state transition")
 
-// LifeStep is one line of an instance's life: in any of the states From, the
-// signal leads to the state To.
+// LifeStep is a state transition: Signal moves an instance from any state in From to state To.
 type LifeStep struct {
 	From   []InstanceState
 	Signal LifeSignal
 	To     InstanceState
 }
 
-// Life returns the whole table. What it does not list is refused.
+// Life returns all valid state transitions.
 func Life() []LifeStep {
 	living := []InstanceState{StateRunning, StateHealthy, StateUnhealthy}
 	resting := []InstanceState{StateBackOff, StateStopped, StateFailed}
@@ -333,8 +327,7 @@ func Life() []LifeStep {
 	}
 }
 
-// Next is the state after a signal. A refused one gives an error that wraps
-// ErrLife, and the state unchanged.
+// Next returns the state that follows a signal. For an invalid transition it returns s and an error that wraps ErrLife.
 func (s InstanceState) Next(signal LifeSignal) (InstanceState, error) {
 	for _, step := range Life() {
 		if step.Signal == signal && slices.Contains(step.From, s) {

@@ -2,47 +2,43 @@ package workload
 
 import "time"
 
-// Presence is what one master tells the others of a node: whether it is
-// attached there, and what its last heartbeat there said.
+// Presence is what a master shares with the other masters about a node: whether the node is attached to it, and the
+// node's last heartbeat.
 type Presence struct {
 	Node     string
 	Attached bool
-	// Heard is false where no heartbeat of the node has reached this master.
-	// HeardAgo is how long the last one was ago when this was said; clocks of
-	// two masters need not agree.
+	// Heard reports whether this master has received a heartbeat from the node. HeardAgo is the age of the last one
+	// when this message was sent. It is relative because the masters' clocks may differ.
 	Heard     bool
 	HeardAgo  time.Duration
 	Heartbeat Heartbeat
 }
 
-// Inquiry is a question of one master to another about a node that is attached
-// there.
+// Inquiry is a request to the master that a node is attached to.
 type Inquiry struct {
 	Node string
-	// Stats asks for the figures of its containers; otherwise the question is
-	// only whether it answers.
+	// Stats requests the node's container stats. Otherwise the inquiry only checks that the node responds.
 	Stats bool
 }
 
-// Secrets is what every master holds and no other node does.
+// Secrets holds the keys that only masters have.
 type Secrets struct {
-	// CAKey is the key of the cluster's CA in PEM, StoreKey the key file of the
-	// store.
+	// CAKey is the cluster's CA key in PEM format. StoreKey is the store's key file.
 	CAKey, StoreKey []byte
 }
 
-// Standing is how one master stands, as it tells the others.
+// Standing is the status that a master reports to the other masters.
 type Standing struct {
 	Epoch Epoch
-	// Revision of the newest write that it knows.
+	// Revision is the latest write known to the master.
 	Revision int64
-	// Quorum: a majority of the masters that vote has answered it just now.
+	// Quorum reports whether a majority of the voters has just responded to the master.
 	Quorum bool
-	// Damaged: its files are damaged, and Revision is what it could still bring
-	// back by itself.
+	// Damaged means that the master's files are damaged. Revision is then the latest one that it could recover on its
+	// own.
 	Damaged bool
-	// Wall is what its own clock says, zero where it does not tell, and Sound
-	// whether nothing that it knows speaks against that.
+	// Wall is the master's wall clock time, or zero if not reported. Sound reports whether that time is consistent with
+	// the master's local evidence.
 	Wall  time.Time
 	Sound bool
 }

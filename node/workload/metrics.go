@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-// MetricsEndpoint is where a service's containers tell their own metrics, over HTTP.
+// MetricsEndpoint is the HTTP endpoint on which a service's containers expose metrics.
 type MetricsEndpoint struct {
 	Port int    `json:"port"`
 	Path string `json:"path"`
 }
 
-// ParseMetricsEndpoint reads PORT or PORT/PATH; the path is /metrics where there is none.
+// ParseMetricsEndpoint parses PORT or PORT/PATH. The path defaults to /metrics.
 func ParseMetricsEndpoint(text string) (MetricsEndpoint, error) {
 	port, path, own := strings.Cut(text, "/")
 	e := MetricsEndpoint{Path: "/metrics"}
-	if e.Port, _ = strconv.Atoi(port); own { // Validate refuses 0
+	if e.Port, _ = strconv.Atoi(port); own { // Validate rejects port 0
 		e.Path = "/" + path
 	}
 	return e, e.Validate()
 }
 
-// Validate says how it is written.
+// Validate checks the port and the path.
 func (e MetricsEndpoint) Validate() error {
 	if _, err := url.ParseRequestURI(e.Path); err != nil || e.Port < 1 || e.Port > 65535 || !strings.HasPrefix(e.Path, "/") || len(e.Path) > 256 || strings.Contains(e.Path, " ") {
-		return errors.New("it is a port of the container with a path, such as 9100/metrics")
+		return errors.New("must be a container port and an optional path, such as 9100/metrics")
 	}
 	return nil
 }
 
-// MaxScrape bounds the metrics of one instance, in bytes.
+// MaxScrape limits the size of one instance's metrics, in bytes.
 const MaxScrape = 8 << 20
 
 // ScrapeRequest asks for the metrics of one instance.
@@ -41,18 +41,20 @@ type ScrapeRequest struct {
 	Endpoint MetricsEndpoint `json:"endpoint"`
 }
 
-// UsageHistory is the figures of one node over time.
+// UsageHistory holds the usage metrics of one node over time.
 type UsageHistory struct {
 	Node string `json:"node"`
 	Name string `json:"name"`
-	// From is the time of the first value of each figure, and StepSeconds the time that one is the mean of.
+	// From is the time of the first value in each series. Each value is the mean over StepSeconds.
 	From        time.Time `json:"from"`
 	StepSeconds int       `json:"step_seconds"`
-	// Figures by the names of UsageFigures. A value is nil where the node was not heard.
+	// Figures holds one series for each name in UsageFigures. A value is nil if the node did not report in that
+	// interval.
 	Figures map[string][]*float32 `json:"figures"`
 }
 
-// UsageFigures names what a UsageHistory has. Memory is in MiB; network and disk_written in bytes a second.
+// UsageFigures returns the names of the series in a UsageHistory. Memory is in MiB; network and disk_written are in
+// bytes per second.
 func UsageFigures() [8]string {
 	return [...]string{"cpu_percent", "load1", "memory_used", "disk_used_percent", "temperature", "network_received", "network_sent", "disk_written"}
 }

@@ -7,21 +7,21 @@ import (
 	"strings"
 )
 
-// TasksPrefix before a service's name asks for the addresses of its instances, as in Docker Swarm.
+// TasksPrefix before a service name resolves to the addresses of the service's instances, as in Docker Swarm.
 const TasksPrefix = "tasks."
 
-// Name is one that a container resolves to a service.
+// Name is a DNS name that resolves to a service inside a container.
 type Name struct {
 	Name    string
 	Service *NetworkService
-	// Network is the number of one that the container shares with the service.
+	// Network is the number of a network that the container shares with the service.
 	Network int
-	// Address is the service's, or the container's own where the service is its own.
+	// Address is the service address, or the container's own address if it belongs to the service.
 	Address netip.Addr
 }
 
-// Aliases are the instance's names on a network beside its service's: those of the file, its
-// hostname, and the name that Compose gives its container.
+// Aliases returns the instance's names on a network other than the service name: the aliases in the Compose file, the
+// hostname, and the container name that Compose would use.
 func (i Instance) Aliases(use NetworkUse) []string {
 	out := slices.Clone(use.Aliases)
 	add := func(name string) {
@@ -38,18 +38,18 @@ func (i Instance) Aliases(use NetworkUse) []string {
 	return out
 }
 
-// LooksLikeDomain reports whether SERVICE.APP is likely to be a domain of the internet too, as plex.tv is.
+// LooksLikeDomain reports whether SERVICE.APP is likely to also be an internet domain, such as plex.tv.
 func LooksLikeDomain(app string) bool {
 	const countries = " ai at be ca cc ch co de eu fm fr gg io it me nl sh to tv uk us "
 	return app == "com" || app == "net" || app == "org" || strings.Contains(countries, " "+app+" ")
 }
 
-// Names lists what an instance of this node resolves, as its plan has it. Of equal names the first
-// counts: SERVICE.APP, then the names and aliases of its own app, then those of other apps.
+// Names yields the names that an instance on this node can resolve. If a name occurs twice, the first wins. The order
+// is SERVICE.APP, the names and aliases of the instance's own app, then those of other apps.
 func (n ClusterNetwork) Names(i Instance) iter.Seq[Name] {
 	return func(yield func(Name) bool) {
 		reached := n.reached(i)
-		// emit gives the instance its own address for its own names, so that it can listen on them.
+		// emit resolves the instance's own names to its own address, so that it can listen on them.
 		emit := func(name string, at Name) bool {
 			at.Name = name
 			if v := at.Service; v.App == i.App && v.Name == i.Service && (i.Host > 0 || i.Spec.NetworkMode == "host") {
@@ -61,7 +61,7 @@ func (n ClusterNetwork) Names(i Instance) iter.Seq[Name] {
 			v := at.Service
 			at.Name = v.Name + "." + v.App
 			if v.App == i.App && v.Name == i.Service && LooksLikeDomain(v.App) {
-				continue // Plex itself means the real plex.tv
+				continue // Plex itself needs the real plex.tv
 			}
 			if !yield(at) {
 				return
@@ -87,8 +87,8 @@ func (n ClusterNetwork) Names(i Instance) iter.Seq[Name] {
 	}
 }
 
-// reached has an entry without a name for each service and each network that it shares with the
-// instance, its own service first. One on the node's own network reaches the services of its app.
+// reached returns an unnamed entry for each service and each network that it shares with the instance, starting with
+// the instance's own service. An instance on the host network reaches all services of its app.
 func (n ClusterNetwork) reached(i Instance) []Name {
 	var own, others []Name
 	joined := i.ClusterNetworks()
@@ -116,7 +116,7 @@ func (v *NetworkService) aliasesOn(network int) []string {
 	return nil
 }
 
-// reserved reports whether a name has a meaning that no alias of another app may change.
+// reserved reports whether an alias of another app must not override the name.
 func (n ClusterNetwork) reserved(name string) bool {
 	name = strings.TrimSuffix(strings.ToLower(name), ".")
 	if strings.HasPrefix(name, TasksPrefix) || strings.HasSuffix(name, ".dns.podman") {

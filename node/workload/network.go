@@ -12,52 +12,52 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// AlertPorts is the kind of alert of a node on which another program has a published port.
+// AlertPorts is the alert kind for a node on which another process is using a published port.
 const AlertPorts = "PortTaken"
 
-// ClusterNetwork is what a node is told of the cluster's own network, on which each service
-// has one address that never changes. All nodes are told the same, but for Slot.
+// ClusterNetwork describes the cluster network, on which each service has a stable address. All nodes receive the same
+// description except for Slot.
 type ClusterNetwork struct {
 	Range topology.NetworkRange `json:"range"`
-	// Slot is the node's own.
+	// Slot is the slot of the receiving node.
 	Slot     int              `json:"slot"`
 	Nodes    []NetworkNode    `json:"nodes"`
 	Networks []AppNetwork     `json:"networks,omitempty"`
 	Services []NetworkService `json:"services,omitempty"`
-	// Addresses that people reach the cluster by.
+	// Addresses lists the shared LAN addresses of the cluster.
 	Addresses []SharedAddress `json:"addresses,omitempty"`
 }
 
-// SharedAddress is one of a LAN that always leads to a living node.
+// SharedAddress is a LAN address that fails over between nodes.
 type SharedAddress struct {
 	Address netip.Addr `json:"address"`
-	// Nodes on its LAN, by their slots. The first of them that lives holds it.
+	// Nodes lists the slots of the nodes on that LAN. The first live node holds the address.
 	Nodes []int `json:"nodes"`
-	// Follows is the service whose node is to hold it, as APP/SERVICE; empty for none.
+	// Follows names the service (APP/SERVICE) whose node should hold the address. It may be empty.
 	Follows string `json:"follows,omitempty"`
-	// Serving is how many of Nodes, from the first, run the service that it follows, or serve DNS.
+	// Serving is the number of leading entries in Nodes that run the followed service or serve DNS.
 	Serving int `json:"serving,omitempty"`
 }
 
-// NetworkNode is a node of the cluster's network.
+// NetworkNode is a node on the cluster network.
 type NetworkNode struct {
 	ID   string `json:"id"`
 	Slot int    `json:"slot"`
-	// Key is the node's public key of WireGuard.
+	// Key is the node's WireGuard public key.
 	Key []byte `json:"key"`
 }
 
-// AppNetwork is a network that containers on any node share.
+// AppNetwork is an app's network that spans all nodes.
 type AppNetwork struct {
 	Number int `json:"number"`
-	// App whose file makes it; empty for one that several join.
+	// App is the app that defines the network. It is empty for a network shared by name between apps.
 	App  string `json:"app,omitempty"`
 	Name string `json:"name"`
-	// Internal: from it nobody gets out of the cluster's network.
+	// Internal blocks outbound traffic from this network.
 	Internal bool `json:"internal,omitempty"`
 }
 
-// FullName tells a network from those of other apps, as Compose does.
+// FullName returns the name prefixed with the app, as in Compose.
 func (n AppNetwork) FullName() string {
 	if n.App == "" {
 		return n.Name
@@ -70,39 +70,39 @@ type NetworkService struct {
 	App    string `json:"app"`
 	Name   string `json:"name"`
 	Number int    `json:"number"`
-	// Networks that it is on.
+	// Networks lists the networks that the service is attached to.
 	Networks []ServiceNetwork `json:"networks"`
-	// Ports are served by each node.
+	// Ports are published on every node.
 	Ports []PublishedPort `json:"ports,omitempty"`
-	// DNS is its port 53 at the cluster's addresses. At a board's own addresses Podman publishes it.
+	// DNS holds the service's port 53 as served on the shared addresses. Podman publishes it on the node's own
+	// addresses.
 	DNS []PublishedPort `json:"dns,omitempty"`
-	// Web is nil where no host's name leads here.
+	// Web is nil if no hostname is routed to the service.
 	Web       *Web       `json:"web,omitempty"`
 	Endpoints []Endpoint `json:"endpoints,omitempty"`
 }
 
-// ServiceNetwork is a service's place on an app's network.
+// ServiceNetwork is a service's attachment to an AppNetwork.
 type ServiceNetwork struct {
 	Number int `json:"number"`
-	// Aliases beside the service's name.
+	// Aliases are names in addition to the service name.
 	Aliases []string `json:"aliases,omitempty"`
 }
 
-// NamesOn are the names by which the service is known on one of its networks.
+// NamesOn returns the service's names on one of its networks.
 func (v NetworkService) NamesOn(at ServiceNetwork) []string {
 	return append([]string{v.Name, v.Name + "." + v.App}, at.Aliases...)
 }
 
-// Endpoint is an instance that may answer for its service.
+// Endpoint is an instance that can receive its service's traffic.
 type Endpoint struct {
 	Instance string `json:"instance"`
 	Slot     int    `json:"slot"`
-	// Host is the container's number in each of its networks; 0 where it uses the node's
-	// own network.
+	// Host is the container's host number in each of its networks, or 0 if it uses the host network.
 	Host int `json:"host,omitempty"`
 }
 
-// Hosts are the names that lead people to services.
+// Hosts returns the Web settings of all services that have a hostname.
 func (n *ClusterNetwork) Hosts() []Web {
 	if n == nil {
 		return nil
@@ -116,7 +116,7 @@ func (n *ClusterNetwork) Hosts() []Web {
 	return out
 }
 
-// Of is what one node is told; nil where there is no network, or no place in it for the node.
+// Of returns the network as sent to the given node. It returns nil if n is nil or the node has no slot.
 func (n *ClusterNetwork) Of(node string) *ClusterNetwork {
 	if n == nil {
 		return nil
@@ -131,32 +131,31 @@ func (n *ClusterNetwork) Of(node string) *ClusterNetwork {
 	return nil
 }
 
-// OnCluster reports whether a container reaches others on all nodes.
+// OnCluster reports whether the container is on the cluster network.
 func (s ContainerSpec) OnCluster() bool {
 	return slices.ContainsFunc(s.Networks, func(n NetworkUse) bool { return n.Cluster })
 }
 
-// OnCluster reports whether one of the app's services is on the cluster's network.
+// OnCluster reports whether any of the app's services is on the cluster network.
 func (a App) OnCluster() bool {
 	return slices.ContainsFunc(a.Services, func(s Service) bool { return s.Spec.OnCluster() })
 }
 
-// JoinsCluster reports whether a service is on a network of the app that leads to all nodes.
+// JoinsCluster reports whether any service uses the named network as a cluster-wide network.
 func (a App) JoinsCluster(network string) bool {
 	return slices.ContainsFunc(a.Services, func(s Service) bool {
 		return slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool { return use.Name == network && use.Cluster })
 	})
 }
 
-// DefinesNetwork reports whether the app says more of a network than one that leads to all
-// nodes can have.
+// DefinesNetwork reports whether the app gives a network settings that a cluster-wide network does not support.
 func (a App) DefinesNetwork(network string) bool {
 	n, there := a.Networks[network]
 	if !there || len(n.Subnets)+len(n.Gateways) > 0 || n.IPv6 || n.Driver != "" && n.Driver != "bridge" {
 		return true
 	}
 	for option := range n.DriverOpts {
-		if !strings.HasSuffix(option, "mtu") { // that is the tunnel's
+		if !strings.HasSuffix(option, "mtu") { // the tunnel determines the MTU
 			return true
 		}
 	}
@@ -165,9 +164,9 @@ func (a App) DefinesNetwork(network string) bool {
 	})
 }
 
-// Reaches reports whether two services of the app find each other on whichever nodes they run.
+// Reaches reports whether two services of the app can reach each other from any pair of nodes.
 func (a App) Reaches(s, o Service) bool {
-	ofNode := func(x, y Service) bool { // x has to be where y is
+	ofNode := func(x, y Service) bool { // x must run on the same node as y
 		return x.Spec.SharesNetwork() == y.Name || y.Spec.NetworkMode == "host" && x.Spec.UsesHostGateway() ||
 			x.Spec.NetworkMode == "host" && slices.ContainsFunc(y.Spec.Ports, func(p PublishedPort) bool { return p.HostPort > 0 && !y.Spec.Everywhere(p) })
 	}
@@ -186,7 +185,7 @@ func (s ContainerSpec) UsesHostGateway() bool {
 	return slices.ContainsFunc(s.ExtraHosts, func(line string) bool { return strings.HasSuffix(line, ":host-gateway") })
 }
 
-// reachedOn are the networks leading to all nodes that a service is on, by way of another one too.
+// reachedOn returns the cluster-wide networks that a service is on, directly or through a shared network namespace.
 func (a App) reachedOn(s Service) []string {
 	if lender := a.Service(s.Spec.SharesNetwork()); lender != nil {
 		s = *lender
@@ -200,12 +199,12 @@ func (a App) reachedOn(s Service) []string {
 	return out
 }
 
-// Everywhere reports whether all nodes serve a port that the container publishes.
+// Everywhere reports whether the port is published on all nodes.
 func (s ContainerSpec) Everywhere(p PublishedPort) bool {
 	return p.HostPort > 0 && !p.OwnNode && s.OnCluster()
 }
 
-// Collides reports whether two containers cannot publish their ports, wherever they run.
+// Collides reports whether the published ports of two containers conflict regardless of where they run.
 func (s ContainerSpec) Collides(o ContainerSpec) (port PublishedPort, collides bool) {
 	for _, p := range s.Ports {
 		for _, q := range o.Ports {
@@ -217,7 +216,7 @@ func (s ContainerSpec) Collides(o ContainerSpec) (port PublishedPort, collides b
 	return PublishedPort{}, false
 }
 
-// Address of an endpoint on one of its service's networks.
+// Address returns the address of an endpoint on one of its service's networks.
 func (n ClusterNetwork) Address(e Endpoint, network int) netip.Addr {
 	if e.Host == 0 {
 		return n.Range.Node(e.Slot)
@@ -225,19 +224,19 @@ func (n ClusterNetwork) Address(e Endpoint, network int) netip.Addr {
 	return n.Range.Container(e.Slot, network, e.Host)
 }
 
-// PodmanSocket is where nodes have it.
+// PodmanSocket is the path of the Podman socket on a node.
 const PodmanSocket = "/run/podman/podman.sock"
 
-// HasPodman reports whether the container is told of the others on its node, and of no more.
+// HasPodman reports whether the container mounts the Podman socket, which shows only the containers on its node.
 func (s ContainerSpec) HasPodman() bool {
 	return slices.ContainsFunc(s.Mounts, func(m Mount) bool { return m.Source == PodmanSocket })
 }
 
-// tunnelMTU is what fits into a packet between nodes; see package tunnel.
+// tunnelMTU is the MTU of the tunnel between nodes; see package tunnel.
 const tunnelMTU = "1420"
 
-// OnNode are the plan's instances as the node runs them: their places on the cluster's network
-// are networks, addresses and names of this node.
+// OnNode returns the plan's instances as the node runs them, with templates expanded and cluster networks translated to
+// node-local networks, addresses and names.
 func (p Plan) OnNode() []Instance {
 	out := p.withTemplates()
 	if p.Network == nil || p.Network.Slot == 0 {
@@ -249,7 +248,7 @@ func (p Plan) OnNode() []Instance {
 	return out
 }
 
-// ClusterNetworks are the numbers of the instance's networks that span all nodes.
+// ClusterNetworks returns the numbers of the instance's networks that span all nodes.
 func (i Instance) ClusterNetworks() []int {
 	var out []int
 	for _, use := range i.Spec.Networks {
@@ -266,7 +265,7 @@ func (n ClusterNetwork) place(i *Instance) {
 	if len(joined) > 0 || i.Spec.NetworkMode == "host" {
 		i.Spec.ExtraHosts = n.hosts(*i)
 	}
-	if len(joined) > 0 && len(joined) < len(i.Spec.Networks) { // the first one gets the default route
+	if len(joined) > 0 && len(joined) < len(i.Spec.Networks) { // the first network gets the default route
 		if at := slices.IndexFunc(i.Spec.Networks, func(use NetworkUse) bool { return !i.Networks[use.Name].Internal }); at > 0 {
 			i.Spec.Networks[0], i.Spec.Networks[at] = i.Spec.Networks[at], i.Spec.Networks[0]
 		}
@@ -278,14 +277,14 @@ func (n ClusterNetwork) place(i *Instance) {
 			continue
 		}
 		name, piece := n.podmanName(number), n.Range.Piece(n.Slot, number, i.Host)
-		if piece != n.Range.AppNetwork(n.Slot, number) { // a second network of Podman, beside the first
+		if piece != n.Range.AppNetwork(n.Slot, number) { // overflow addresses need a second Podman network
 			use.Name, name = use.Name+"/overflow", name+"-overflow"
 		}
 		i.Networks[use.Name] = Network{Name: name, Subnets: []string{piece.String()}, DriverOpts: map[string]string{"mtu": tunnelMTU}}
 		if i.Host > 0 {
 			a := n.Range.Container(n.Slot, number, i.Host)
 			use.IPv4Address = a.String()
-			if use.MACAddress == "" { // the next container at this address is found at once
+			if use.MACAddress == "" { // a stable MAC makes the next container at this address reachable immediately
 				use.MACAddress = net.HardwareAddr(append([]byte{2, 0}, a.AsSlice()...)).String()
 			}
 		}
@@ -296,8 +295,8 @@ func (n ClusterNetwork) place(i *Instance) {
 	}
 }
 
-// podmanName of an app's network on every node. Its number is in it, since a network of that
-// name may be there with another one's addresses.
+// podmanName returns the Podman name of an app's network. It includes the number, because a network with the same name
+// but other addresses may already exist.
 func (n ClusterNetwork) podmanName(number int) string {
 	for _, other := range n.Networks {
 		if other.Number == number {
@@ -307,8 +306,8 @@ func (n ClusterNetwork) podmanName(number int) string {
 	return fmt.Sprintf("piccolo-%d", number)
 }
 
-// hosts are the names that an instance knows while no daemon answers queries: those of the
-// services on its networks, or of its app where it uses the node's. Its extra_hosts come first.
+// hosts returns the instance's /etc/hosts entries, which keep names resolving while the daemon is down. They start with
+// extra_hosts, followed by the services on its networks, or those of its app if it uses the host network.
 func (n ClusterNetwork) hosts(i Instance) []string {
 	out, known := slices.Clone(i.Spec.ExtraHosts), map[string]bool{}
 	for _, line := range out {
@@ -323,16 +322,16 @@ func (n ClusterNetwork) hosts(i Instance) []string {
 	return out
 }
 
-// ClusterAddress is one of a LAN by which people reach the cluster.
+// ClusterAddress is a shared LAN address at which clients reach the cluster.
 type ClusterAddress struct {
 	Address   netip.Addr `json:"address"`
 	CreatedAt time.Time  `json:"created_at,omitzero"`
 	By        string     `json:"by,omitempty"`
-	// Follows is the service whose node is to hold it, as APP/SERVICE. Without one it follows the
-	// services that publish port 53.
+	// Follows names the service (APP/SERVICE) whose node should hold the address. If it is empty, the address follows
+	// the services that publish port 53.
 	Follows string `json:"follows,omitempty"`
-	// Holder is the name of the node that has it now, empty for none, and Nodes are those that
-	// may have it. Whoever answers fills them in.
+	// Holder is the name of the node that currently holds the address, if any, and Nodes lists the eligible nodes. Both
+	// are set only in API responses.
 	Holder string   `json:"holder,omitempty"`
 	Nodes  []string `json:"nodes,omitempty"`
 }

@@ -27,7 +27,7 @@ func (n *ClusterNetwork) Offering(ports topology.PortList) *ClusterNetwork {
 	return &out
 }
 
-// Unoffered returns a port that the container itself would open on a node, although the node's list lacks it.
+// Unoffered returns a port that the container would bind directly on a node but that is not in the node's port list.
 func (s ContainerSpec) Unoffered(ports topology.PortList) (PublishedPort, bool) {
 	for _, p := range s.Ports {
 		if a, _ := netip.ParseAddr(p.HostIP); !ports.Has(p.HostPort) && !s.Everywhere(p) && !a.IsLoopback() {

@@ -10,36 +10,35 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Plan is everything that one node is to run and obey, at one revision. The
-// masters own it; a node keeps its newest plan on disk before it obeys it.
+// Plan is the desired state of one node at one revision. The masters own it. A node saves a plan to disk before
+// applying it.
 type Plan struct {
-	// Node is the id of the node that the plan is for.
+	// Node is the ID of the node that the plan is for.
 	Node string `json:"node"`
-	// Revision rises with every change of the plan; 0 is no plan at all.
+	// Revision increases with every change; 0 means no plan.
 	Revision int64 `json:"revision"`
-	// Name and Labels as the cluster has them.
+	// Name and Labels are those in the node's cluster record.
 	Name   string            `json:"name"`
 	Labels map[string]string `json:"labels"`
-	// Role that the node is to have; empty in a plan of an older master.
+	// Role is the node's desired role. Older masters leave it empty.
 	Role topology.Role `json:"role,omitempty"`
-	// HeartbeatInterval between two signs of life; see topology.Config.
+	// HeartbeatInterval is the time between heartbeats; see topology.Config.
 	HeartbeatInterval topology.Duration `json:"heartbeat_interval"`
-	// LogLevel of the node's daemon.
+	// LogLevel is the daemon's log level.
 	LogLevel string `json:"log_level"`
-	// Supersedes is the newest plan of a lost part of the history that this one
-	// takes the place of at an administrator's word; see Plan.Contests.
+	// Supersedes is the latest plan revision from a lost part of the history that an administrator has allowed this
+	// plan to replace; see Plan.Contests.
 	Supersedes int64 `json:"supersedes,omitempty"`
-	// Instances of apps that the node is to run, ordered by their ids.
+	// Instances lists the instances that the node should run, sorted by ID.
 	Instances []Instance `json:"instances,omitempty"`
-	// Network is the cluster's own, nil where it has none.
+	// Network is the cluster network, or nil if there is none.
 	Network *ClusterNetwork `json:"network,omitempty"`
-	// Upgrade is the node's part in the cluster's, nil for none.
+	// Upgrade is the node's part in a cluster upgrade, or nil.
 	Upgrade *UpgradeOrder `json:"upgrade,omitempty"`
 }
 
-// PlanFor computes a node's plan from the cluster's configuration and the
-// node's own record. Equal input gives an equal plan; Revision is left 0 for
-// the store to set.
+// PlanFor computes a node's plan from the cluster configuration and the node's record. It is deterministic, and leaves
+// Revision 0 for the store to set.
 func PlanFor(config topology.Config, n topology.Node) Plan {
 	level := config.LogLevel
 	if n.LogLevel != "" {
@@ -49,19 +48,18 @@ func PlanFor(config topology.Config, n topology.Node) Plan {
 	maps.Copy(labels, n.Labels)
 	role := n.Role
 	if n.Seat != topology.SeatNone {
-		role = topology.RoleMaster // until its place in the store is gone: the others may need its vote for that
+		role = topology.RoleMaster // until it has left the store's membership, which may need its vote
 	}
 	return Plan{Node: n.ID, Name: n.Name, Role: role, Labels: labels, HeartbeatInterval: config.HeartbeatInterval, LogLevel: level, Supersedes: n.Supersedes}
 }
 
-// Contests reports whether a node that obeys p is to keep it though the masters
-// hold next: they have lost the part of the history that p is of, next would start
-// or stop something, and no administrator has chosen yet.
+// Contests reports whether a node should keep p instead of applying next. That is the case if p is from a part of the
+// history that the masters have lost, next would start or stop a container, and no administrator has accepted next.
 func (p Plan) Contests(next Plan, lost Gaps) bool {
 	return lost.Lost(p.Revision) && next.Supersedes < p.Revision && !sameWork(p.Instances, next.Instances)
 }
 
-// ExclusiveIn reports whether next has all exclusive instances of p too.
+// ExclusiveIn reports whether next also runs all exclusive instances of p.
 func (p Plan) ExclusiveIn(next Plan) bool {
 	there := map[string]bool{}
 	for _, i := range next.Instances {
@@ -75,8 +73,8 @@ func (p Plan) ExclusiveIn(next Plan) bool {
 	return true
 }
 
-// sameWork reports whether both run and stop the same containers. A spec is in
-// the id of its instance.
+// sameWork reports whether a and b run and stop the same containers. Comparing IDs is enough, because an ID includes
+// the hash of the spec.
 func sameWork(a, b []Instance) bool {
 	stopped := make(map[string]bool, len(a))
 	for _, i := range a {
@@ -90,8 +88,7 @@ func sameWork(a, b []Instance) bool {
 	return len(a) == len(b)
 }
 
-// Validate is the node's own guard: it refuses a plan that is not for it or
-// that it could not obey, and keeps the one it has.
+// Validate returns an error if the plan is for another node or cannot be applied. The node then keeps its current plan.
 func (p Plan) Validate(node string) error {
 	if p.Node != node {
 		return fmt.Errorf("plan %d is for node %s, not for this one (%s)", p.Revision, p.Node, node)
@@ -100,7 +97,7 @@ func (p Plan) Validate(node string) error {
 		return fmt.Errorf("plan for node %s has no revision", p.Node)
 	}
 	if p.Role != "" && !p.Role.Valid() {
-		return fmt.Errorf("plan %d asks for role %.32q, which this version does not know", p.Revision, p.Role)
+		return fmt.Errorf("plan %d has role %.32q, which this version does not support", p.Revision, p.Role)
 	}
 	c := topology.Config{HeartbeatInterval: p.HeartbeatInterval, LogLevel: p.LogLevel, Approval: topology.ApprovalToken}
 	if err := c.Validate(); err != nil {
@@ -109,18 +106,18 @@ func (p Plan) Validate(node string) error {
 	return topology.ValidateLabels(p.Labels)
 }
 
-// View is what a node knows of the cluster around it, so that it can answer
-// its own operator and find its peers when no master can be reached.
+// View is a node's cached copy of the cluster's state. It lets the node answer local commands and find its peers when
+// no master is reachable.
 type View struct {
 	ClusterID   string `json:"cluster_id"`
 	ClusterName string `json:"cluster_name"`
-	// Config of the cluster; zero where the master is too old to tell it.
+	// Config is the cluster configuration. It is zero if the master is too old to send it.
 	Config topology.Config `json:"config"`
-	// Nodes without their live figures.
+	// Nodes omits live usage.
 	Nodes []topology.Node `json:"nodes"`
-	// Revision of the newest change in it.
+	// Revision is that of the latest change in the view.
 	Revision int64 `json:"revision"`
-	// Epoch of the masters that say so.
+	// Epoch is the epoch of the masters that sent the view.
 	Epoch Epoch `json:"epoch,omitzero"`
 	// AsOf is when a master last confirmed the view, by the node's clock.
 	AsOf time.Time `json:"as_of"`
@@ -137,18 +134,18 @@ func (v View) Masters() []string {
 	return out
 }
 
-// NodePlan is how what a node runs stands to the plan that the masters hold for it.
+// NodePlan compares what a node runs with the masters' plan for it.
 type NodePlan struct {
 	Node string `json:"node"`
 	Name string `json:"name"`
-	// Revision of the masters' plan, and Applied of the one that the node obeys.
+	// Revision is the revision of the masters' plan, and Applied is the one that the node has applied.
 	Revision int64 `json:"revision"`
 	Applied  int64 `json:"applied_revision"`
-	// Contested: Applied is of a part of the history that the masters have lost,
-	// and the node keeps it until an administrator chooses.
+	// Contested means that Applied is from a part of the history that the masters have lost. The node keeps that plan
+	// until an administrator decides.
 	Contested bool `json:"contested"`
-	// Start and Stop are what the masters' plan would change there; Same counts
-	// what it would leave. The slices are never nil.
+	// Start and Stop list the changes that the masters' plan would make, and are never nil. Same counts the unchanged
+	// instances.
 	Start []PlanChange `json:"start"`
 	Stop  []PlanChange `json:"stop"`
 	Same  int          `json:"same"`
@@ -162,8 +159,7 @@ type PlanChange struct {
 	Image    string `json:"image"`
 }
 
-// Compare fills in what a plan would change on a node that has told these
-// instances.
+// Compare fills in the changes that plan would make on a node that reported the instances in told.
 func (p *NodePlan) Compare(plan []Instance, told []InstanceStatus) {
 	there := make(map[string]InstanceStatus, len(told))
 	for _, s := range told {

@@ -9,36 +9,36 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// HostPort joins an address and a port as the net package writes them.
+// HostPort joins an address and a port, like net.JoinHostPort.
 func HostPort(ip string, port int) string { return net.JoinHostPort(ip, strconv.Itoa(port)) }
 
-// Container is one container on one node, piccolo's own or a foreign one.
+// Container is a container on a node, whether or not Piccolo manages it.
 type Container struct {
-	// ID is Podman's full id, 64 hex digits.
+	// ID is the full Podman ID of 64 hex digits.
 	ID    string `json:"id"`
 	Name  string `json:"name"`
 	Image string `json:"image"`
-	// State in Podman's words: created, running, paused, exited, …
+	// State is the Podman state, such as created, running, paused or exited.
 	State string `json:"state"`
-	// Health is starting, healthy or unhealthy; empty without a check.
+	// Health is starting, healthy or unhealthy, or empty if there is no health check.
 	Health string `json:"health,omitempty"`
-	// ExitCode of the last run; meaningful once the container has exited.
+	// ExitCode is that of the last run. It is meaningful only after the container has exited.
 	ExitCode int `json:"exit_code"`
-	// Restarts that Podman made by its restart policy.
+	// Restarts counts the restarts made by Podman's restart policy.
 	Restarts   int               `json:"restarts"`
 	Ports      []Port            `json:"ports"`
 	CreatedAt  time.Time         `json:"created_at"`
 	StartedAt  *time.Time        `json:"started_at,omitempty"`
 	FinishedAt *time.Time        `json:"finished_at,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
-	// Reason that it does not run, where the node itself has one and is asked.
+	// Reason explains why the container is not running. It is set only when the node is queried directly.
 	Reason string `json:"reason,omitempty"`
-	// Node and NodeName are set by whoever answers for several nodes.
+	// Node and NodeName are set in responses that cover several nodes.
 	Node     string `json:"node,omitempty"`
 	NodeName string `json:"node_name,omitempty"`
-	// AsOf is set while the node is lost: when it was heard of last.
+	// AsOf is when the node was last seen. It is set only while the node is lost.
 	AsOf *time.Time `json:"as_of,omitempty"`
-	// Stats only when they were asked for.
+	// Stats is set only on request.
 	Stats *ContainerStats `json:"stats,omitempty"`
 }
 
@@ -52,16 +52,16 @@ type Port struct {
 	Protocol string `json:"protocol"`
 }
 
-// ContainerStats are figures of one moment.
+// ContainerStats is a sample of a container's resource usage.
 type ContainerStats struct {
-	// CPUPercent of one processor.
+	// CPUPercent is relative to one CPU.
 	CPUPercent float64 `json:"cpu_percent"`
-	// MemoryBytes in use and its limit, 0 for none.
+	// MemoryBytes is the memory in use. MemoryLimit is 0 if there is no limit.
 	MemoryBytes uint64 `json:"memory_bytes"`
 	MemoryLimit uint64 `json:"memory_limit"`
 }
 
-// Severity of an alert.
+// Severity is the severity of an alert.
 type Severity string
 
 const (
@@ -70,140 +70,135 @@ const (
 	SeverityError   Severity = "error"
 )
 
-// Rank is higher for what is worse.
+// Rank returns a number that increases with severity.
 func (s Severity) Rank() int {
 	return slices.Index([]Severity{SeverityInfo, SeverityWarning, SeverityError}, s)
 }
 
-// Alert is something that a person should know and that is not, or not only,
-// a state of a node.
+// Alert is a condition that needs the user's attention and that node states alone do not express.
 type Alert struct {
-	// ID is unique per node and kind, so that an alert that stands is one
-	// record, however often it is raised.
+	// ID is unique per node and kind, so raising an active alert again creates no new record.
 	ID   string `json:"id"`
 	Kind string `json:"kind"`
-	// Node is the id of the node that it is about, empty for the cluster.
+	// Node is the ID of the affected node, or empty for the cluster.
 	Node     string `json:"node,omitempty"`
 	NodeName string `json:"node_name,omitempty"`
-	// App that it is about, if it is about one.
+	// App is the affected app, if any.
 	App      string    `json:"app,omitempty"`
 	Severity Severity  `json:"severity"`
 	Message  string    `json:"message"`
 	Hint     string    `json:"hint,omitempty"`
 	RaisedAt time.Time `json:"raised_at"`
-	// Silenced says in an answer why no channel hears of it now.
+	// Silenced explains why notifications are currently suppressed. It is set only in API responses.
 	Silenced string `json:"silenced,omitempty"`
 }
 
-// AlertAppDown is the kind of the alerts of an app or a service that does not work.
+// AlertAppDown is the alert kind for an app or service that is not working.
 const AlertAppDown = "AppDown"
 
-// AlertNodeLost is the kind of the one alert of a node that no master reaches.
+// AlertNodeLost is the alert kind for a node that no master can reach.
 const AlertNodeLost = "NodeLost"
 
-// Report is everything that one node says of itself. It is sent when its
-// content changes; live figures are not content and go with the heartbeat.
+// Report is the observed state of one node. It is sent whenever it changes. Live usage is sent with the heartbeat
+// instead.
 type Report struct {
 	Node string `json:"node"`
-	// Sequence rises by one with every report of one run of the daemon.
+	// Sequence increases by one with each report during one run of the daemon.
 	Sequence uint64    `json:"sequence"`
 	At       time.Time `json:"at"`
 	// Conditions are the reasons that the node itself raises; see
 	// topology.Reason.FromNode.
 	Conditions topology.Reasons `json:"conditions"`
 	Containers []Container      `json:"containers"`
-	// Complete is false while Podman does not answer: Containers is then what
-	// was known last.
+	// Complete is false while Podman is not responding. Containers then holds the last known list.
 	Complete bool    `json:"complete"`
 	Alerts   []Alert `json:"alerts"`
-	// Instances of the node's plan, and those that it is still stopping.
+	// Instances covers the instances in the node's plan and those that it is still stopping.
 	Instances []InstanceStatus `json:"instances,omitempty"`
-	// Devices are paths below /dev that containers may ask for, links among them;
-	// Volumes are the names of Podman's volumes. Both sorted.
+	// Devices lists the paths under /dev that containers may request, including symlinks. Volumes lists the names of
+	// Podman's volumes. Both are sorted.
 	Devices []string `json:"devices,omitempty"`
 	Volumes []string `json:"volumes,omitempty"`
-	// Networks are the names of Podman's networks, sorted. Podman always has one: without any
-	// they are not known, as those of an older node.
+	// Networks lists the names of Podman's networks, sorted. Podman always has one, so an empty list means unknown, as
+	// with an older node.
 	Networks  []string           `json:"networks,omitempty"`
 	Resources topology.Resources `json:"resources"`
 	Platform  topology.Platform  `json:"platform"`
 	Version   string             `json:"version"`
-	// PodmanVersion as Podman tells it, empty while it does not answer.
+	// PodmanVersion is empty while Podman is not responding.
 	PodmanVersion string `json:"podman_version"`
-	// Format of the node's program; see topology.Format.
+	// Format is the format of the node's binary; see topology.Format.
 	Format int `json:"format,omitempty"`
-	// Key is the node's public key, PKIX in DER, to which others seal what is for
-	// this node alone. Its id is made of it, so nobody else's can be in its place.
+	// Key is the node's public key in PKIX DER form, used to encrypt data for this node. The node ID is derived from
+	// it, so no other key can be substituted.
 	Key []byte `json:"key,omitempty"`
-	// TunnelKey is the node's public key of WireGuard.
+	// TunnelKey is the node's WireGuard public key.
 	TunnelKey []byte `json:"tunnel_key,omitempty"`
-	// Upgrade answers the one in the node's plan, nil for none.
+	// Upgrade is the progress of the upgrade order in the node's plan, or nil.
 	Upgrade *UpgradeProgress `json:"upgrade,omitempty"`
-	// Slot is the node's number on the cluster's network, by which its containers have their
-	// addresses. Masters that were restored from an older backup have it from here.
+	// Slot is the node's number on the cluster network, which determines its containers' addresses. Masters restored
+	// from an older backup recover it from here.
 	Slot int `json:"slot,omitempty"`
-	// Subnets that the node's board has an address in or a route to, but for containers'.
+	// Subnets lists the subnets that the node has an address in or a route to, excluding container subnets.
 	Subnets []string `json:"subnets,omitempty"`
-	// LANs are the IPv4 networks that the board is in with a working link, and Addresses those
-	// of the cluster that it holds now.
+	// LANs lists the IPv4 networks to which the node has a working link. Addresses lists the shared cluster addresses
+	// that it currently holds.
 	LANs      []string `json:"lans,omitempty"`
 	Addresses []string `json:"addresses,omitempty"`
 }
 
-// Heartbeat is a node's sign of life with its live figures.
+// Heartbeat is a node's periodic liveness message, with its current usage.
 type Heartbeat struct {
 	Node     string         `json:"node"`
 	Sequence uint64         `json:"sequence"`
 	Usage    topology.Usage `json:"usage"`
-	// AppliedRevision of the plan; ApplyError says why the newest one could
-	// not be applied.
+	// AppliedRevision is the revision of the applied plan. ApplyError explains why the latest plan could not be
+	// applied.
 	AppliedRevision int64  `json:"applied_revision"`
 	ApplyError      string `json:"apply_error,omitempty"`
-	// Held is the backup that a sub holds, nil for none.
+	// Held is the backup that a sub stores, or nil.
 	Held *Held `json:"held,omitempty"`
 }
 
-// HeartbeatReply is the master's answer.
+// HeartbeatReply is a master's response to a Heartbeat.
 type HeartbeatReply struct {
-	// PlanRevision is the newest plan that the masters hold for the node.
+	// PlanRevision is the revision of the node's latest plan.
 	PlanRevision int64 `json:"plan_revision"`
-	// MasterTime is a hint for boards without a clock battery.
+	// MasterTime is a time hint for boards without a battery-backed clock.
 	MasterTime time.Time `json:"master_time"`
-	// Lease is how long, from the moment at which the heartbeat was sent, nobody
-	// else runs the node's exclusive instances; 0 from an older master.
+	// Lease is how long no other node will run this node's exclusive instances, measured from when the heartbeat was
+	// sent. Older masters send 0.
 	Lease time.Duration `json:"lease"`
-	// History is how far the masters have what happened on the node.
+	// History reports how much of the node's history the masters have.
 	History HistoryReply `json:"-"`
-	// NewestPlan is the newest revision of any other node's plan; 0 from an older
-	// master.
+	// NewestPlan is the latest revision of any other node's plan. Older masters send 0.
 	NewestPlan int64 `json:"newest_plan"`
 }
 
-// Hello opens a session of a node with a master.
+// Hello opens a node's session with a master.
 type Hello struct {
 	Node string `json:"node"`
-	// Instance is random per run of the daemon; with MachineID it tells a
-	// node that comes back from a copy of its identity.
+	// Instance is random for each run of the daemon. Together with MachineID it distinguishes a reconnecting node from
+	// a clone of its identity.
 	Instance  string `json:"instance"`
 	MachineID string `json:"machine_id"`
-	// IP and the ports at which the node can be reached now.
+	// IP and the ports are the node's current addresses.
 	IP         string `json:"ip"`
 	GossipPort int    `json:"gossip_port"`
 	APIPort    int    `json:"api_port"`
 	Version    string `json:"version"`
-	// Format of the node's program; see topology.Format.
+	// Format is the format of the node's binary; see topology.Format.
 	Format int `json:"format,omitempty"`
-	// AppliedRevision of the plan that the node obeys.
+	// AppliedRevision is the revision of the plan that the node has applied.
 	AppliedRevision int64     `json:"applied_revision"`
 	Time            time.Time `json:"time"`
-	// Epoch is the newest one that the node has heard of.
+	// Epoch is the latest epoch known to the node.
 	Epoch Epoch `json:"epoch"`
 }
 
-// Notice is what a master sends down a node's session. Exactly one field is
-// set.
+// Notice is a message from a master to a node over its session. Exactly one field is set.
 type Notice struct {
-	// PlanRevision: a newer plan is there to be fetched.
+	// PlanRevision announces a newer plan for the node to fetch.
 	PlanRevision int64
 	// View replaces the node's view of the cluster.
 	View *View
@@ -213,53 +208,50 @@ type Notice struct {
 	Ping uint64
 	// Keyring replaces the keys of the gossip mesh.
 	Keyring *Keyring
-	// Removed tells the node that it no longer belongs to the cluster.
+	// Removed notifies the node that it was removed from the cluster.
 	Removed string
-	// Hold asks a sub to fetch the backup of this revision of the store and to
-	// keep it.
+	// Hold asks a sub to fetch and store the backup of this store revision.
 	Hold int64
-	// Open asks for a stream, which the node opens.
+	// Open asks the node to open a stream.
 	Open *Open
 }
 
-// Answer is what a node sends up its session. Exactly one field is set.
+// Answer is a message from a node to a master over its session. Exactly one field is set.
 type Answer struct {
 	Pong  uint64
 	Stats *StatsAnswer
 }
 
-// StatsAnswer carries figures by container id.
+// StatsAnswer carries container stats, keyed by container ID.
 type StatsAnswer struct {
 	Query uint64
 	Stats map[string]ContainerStats
-	// Error says why there are none.
+	// Error explains why there are no stats.
 	Error string
 }
 
-// Keyring is the keys of the gossip mesh; the first one encrypts. The keys
-// never appear in logs.
+// Keyring holds the keys of the gossip mesh. The first key encrypts. The keys never appear in logs.
 type Keyring struct {
 	Keys [][]byte `json:"keys"`
 }
 
-// ClientAddressHeader of a master's answer has the address and port that the request came
-// from. It is not the client's own if a router between them translates addresses.
+// ClientAddressHeader is the response header in which a master returns the source address and port of the request.
+// Behind NAT, they differ from the client's own.
 const ClientAddressHeader = "Piccolo-Client-Address"
 
-// Registration is a node's request to join or to come back.
+// Registration is a node's request to join or rejoin the cluster.
 type Registration struct {
-	// NodeID must be the id of the key in CSR.
+	// NodeID must be the ID of the key in CSR.
 	NodeID   string        `json:"node_id"`
 	Name     string        `json:"name"`
 	Hostname string        `json:"hostname"`
 	IP       string        `json:"ip"`
 	Role     topology.Role `json:"role"`
-	// Token is the join token; empty for a node that comes back with the key
-	// that the cluster knows.
+	// Token is the join token. It is empty for a node that rejoins with a known key.
 	Token string `json:"-"`
 	CSR   []byte `json:"csr"`
-	// Proof that the sender holds the key of CSR, bound to the connection; a
-	// node that the cluster knows is let in by it. See pki.Identity.Prove.
+	// Proof shows that the sender holds the private key of CSR, and is bound to the connection. It authenticates a node
+	// that the cluster already knows. See pki.Identity.Prove.
 	Proof      []byte             `json:"-"`
 	Resources  topology.Resources `json:"resources"`
 	Platform   topology.Platform  `json:"platform"`
@@ -270,15 +262,15 @@ type Registration struct {
 	GossipPort int                `json:"gossip_port"`
 	APIPort    int                `json:"api_port"`
 	Time       time.Time          `json:"time"`
-	// Readiness is the outcome of the join gate.
+	// Readiness holds the findings of the readiness checks that run before joining.
 	Readiness []Finding `json:"readiness"`
-	// Epoch is the newest one that the node has heard of; zero of a new node.
+	// Epoch is the latest epoch known to the node. It is zero for a new node.
 	Epoch Epoch `json:"epoch"`
-	// Hardware is what a token for expected boards goes by.
+	// Hardware identifies the board when the token admits only expected boards.
 	Hardware topology.Hardware `json:"hardware,omitzero"`
 }
 
-// Finding is one readiness result that was not in order.
+// Finding is a readiness check that did not pass.
 type Finding struct {
 	Check    string   `json:"check"`
 	Severity Severity `json:"severity"`
@@ -291,13 +283,13 @@ type Admission struct {
 	NodeID string              `json:"node_id"`
 	Name   string              `json:"name"`
 	Status topology.NodeStatus `json:"status"`
-	// Certificate and CA in PEM; empty while Status is Pending.
+	// Certificate and CA are in PEM format. They are empty while Status is Pending.
 	Certificate []byte  `json:"certificate,omitempty"`
 	CA          []byte  `json:"ca,omitempty"`
 	Keyring     Keyring `json:"-"`
 	View        View    `json:"view"`
 	Plan        Plan    `json:"plan"`
-	// RetryAfter says when to ask again while Status is Pending.
+	// RetryAfter is how long to wait before retrying while Status is Pending.
 	RetryAfter time.Duration `json:"-"`
 	MasterTime time.Time     `json:"master_time"`
 }

@@ -8,20 +8,20 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Score says in one number how well something is: 100 less its parts, and at least 0.
+// Score is a health score: 100 minus the points of its parts, and at least 0.
 type Score struct {
 	Name  string      `json:"name"`
 	Score int         `json:"score"`
 	Parts []ScorePart `json:"parts"`
 }
 
-// ScorePart is one reason for which a Score is below 100.
+// ScorePart is one deduction from a Score.
 type ScorePart struct {
 	Points int    `json:"points"`
 	Reason string `json:"reason"`
 }
 
-// Health is the scores of a cluster, its nodes, and those of its apps that are not stopped.
+// Health holds the scores of a cluster, its nodes, and its apps that are not stopped.
 type Health struct {
 	Cluster Score   `json:"cluster"`
 	Nodes   []Score `json:"nodes"`
@@ -43,7 +43,7 @@ func (s *Score) deductAlerts(alerts []Alert, own func(Alert) bool) {
 	}
 }
 
-// HealthOf scores a cluster. docs/monitoring.md has the points.
+// HealthOf scores a cluster. The deductions are listed in docs/monitoring.md.
 func HealthOf(cluster string, nodes []topology.Node, apps []AppStatus, alerts []Alert) Health {
 	h := Health{Cluster: newScore(cluster), Nodes: []Score{}, Apps: []Score{}}
 	alerts = slices.SortedFunc(slices.Values(alerts), func(a, b Alert) int { return cmp.Compare(a.ID, b.ID) })
@@ -67,7 +67,7 @@ func HealthOf(cluster string, nodes []topology.Node, apps []AppStatus, alerts []
 			lost += 100 - s.Score
 		}
 		if n := len(half.scores); lost > 0 {
-			h.Cluster.deduct(true, (lost+2*n-1)/(2*n), "the %s have %d on average", half.what, 100-(lost+n-1)/n)
+			h.Cluster.deduct(true, (lost+2*n-1)/(2*n), "the %s have an average score of %d", half.what, 100-(lost+n-1)/n)
 		}
 	}
 	h.Cluster.deductAlerts(alerts, func(a Alert) bool { return a.Node == "" && a.App == "" })
@@ -77,21 +77,21 @@ func HealthOf(cluster string, nodes []topology.Node, apps []AppStatus, alerts []
 func nodeScore(n topology.Node, alerts []Alert) Score {
 	s := newScore(n.Name)
 	if n.Lost() {
-		s.deduct(true, 100, "it is lost")
+		s.deduct(true, 100, "node is lost")
 		return s
 	}
-	s.deduct(n.Status == topology.StatusNotReady, 40, "it is NotReady: %s", n.Reasons)
+	s.deduct(n.Status == topology.StatusNotReady, 40, "node is NotReady: %s", n.Reasons)
 	if u := n.Usage; u != nil {
 		memory := MemoryPercent(*u)
-		s.deduct(memory > 90, 10, "%.0f %% of its memory is used", memory)
-		s.deduct(u.DiskUsedPercent > 90, 10, "%.0f %% of its disk is used", u.DiskUsedPercent)
-		s.deduct(u.CPUPercent > 90, 10, "its processors are %.0f %% busy", u.CPUPercent)
+		s.deduct(memory > 90, 10, "memory usage is %.0f%%", memory)
+		s.deduct(u.DiskUsedPercent > 90, 10, "disk usage is %.0f%%", u.DiskUsedPercent)
+		s.deduct(u.CPUPercent > 90, 10, "CPU usage is %.0f%%", u.CPUPercent)
 	}
 	s.deductAlerts(alerts, func(a Alert) bool { return a.Node == n.ID && a.App == "" })
 	return s
 }
 
-// MemoryPercent is how much of a node's memory is used, 0 to 100.
+// MemoryPercent returns a node's memory usage, from 0 to 100.
 func MemoryPercent(u topology.Usage) float64 {
 	return 100 * float64(u.MemoryUsed) / float64(max(1, u.MemoryUsed+u.MemoryAvailable))
 }
@@ -104,7 +104,7 @@ func appScore(a AppStatus, alerts []Alert) Score {
 	return s
 }
 
-// Counts are how many instances the app is to have, and how many of them are well.
+// Counts returns the app's desired and ready instance counts.
 func (s AppStatus) Counts() (wanted, good int) {
 	for _, service := range s.Services {
 		wanted, good = wanted+service.Wanted, good+service.Good

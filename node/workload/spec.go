@@ -13,12 +13,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// ContainerSpec is what a container of a service is made with, wherever it runs.
-// Two equal ones have equal hashes, and a container whose spec has not changed is
-// never recreated.
+// ContainerSpec is the node-independent configuration of a service's container. Equal specs have equal hashes, and a
+// container is never recreated while its spec is unchanged.
 //
-// A field that is added must have omitempty (or omitzero), since another hash makes
-// every container again. An older program would drop it: see Requirement.
+// New fields must be tagged omitempty or omitzero, because a changed hash recreates every container. Older binaries
+// drop unknown fields; see Requirement.
 type ContainerSpec struct {
 	Image      string            `json:"image"`
 	PullPolicy PullPolicy        `json:"pull_policy,omitempty"`
@@ -27,7 +26,7 @@ type ContainerSpec struct {
 	Entrypoint []string          `json:"entrypoint,omitempty"`
 	Env        map[string]string `json:"env,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
-	// Annotations are not Compose's labels: Podman keeps them apart.
+	// Annotations are OCI annotations, which Podman keeps separate from labels.
 	Annotations map[string]string `json:"annotations,omitempty"`
 	Hostname    string            `json:"hostname,omitempty"`
 	Domainname  string            `json:"domainname,omitempty"`
@@ -36,18 +35,18 @@ type ContainerSpec struct {
 	WorkingDir  string            `json:"working_dir,omitempty"`
 	TTY         bool              `json:"tty,omitempty"`
 	StdinOpen   bool              `json:"stdin_open,omitempty"`
-	// Templates: the node fills in Swarm's placeholders in Env and Hostname; see Placeholders.
+	// Templates makes the node expand Swarm placeholders in Env and Hostname; see Placeholders.
 	Templates bool `json:"templates,omitempty"`
-	// Init runs a small init as process 1.
+	// Init runs a minimal init process as PID 1.
 	Init bool `json:"init,omitempty"`
 
 	Ports  []PublishedPort `json:"ports,omitempty"`
 	Expose []string        `json:"expose,omitempty"`
-	// Networks by their name in the file. Where there are none NetworkMode is "host",
-	// "none", or "service:NAME": the network of that service's container.
+	// Networks refers to networks by their name in the Compose file. If it is empty, NetworkMode is "host", "none", or
+	// "service:NAME" to share the network of that service's container.
 	Networks    []NetworkUse `json:"networks,omitempty"`
 	NetworkMode string       `json:"network_mode,omitempty"`
-	// ExtraHosts are lines NAME:ADDRESS; ADDRESS may be host-gateway.
+	// ExtraHosts entries have the form NAME:ADDRESS. ADDRESS may be host-gateway.
 	ExtraHosts []string `json:"extra_hosts,omitempty"`
 	DNS        []string `json:"dns,omitempty"`
 	DNSSearch  []string `json:"dns_search,omitempty"`
@@ -69,7 +68,7 @@ type ContainerSpec struct {
 	Sysctls map[string]string `json:"sysctls,omitempty"`
 	Ulimits map[string]Ulimit `json:"ulimits,omitempty"`
 	ShmSize int64             `json:"shm_size,omitempty"` // bytes
-	// OOMScoreAdj is -1000 to 1000.
+	// OOMScoreAdj ranges from -1000 to 1000.
 	OOMScoreAdj int `json:"oom_score_adj,omitempty"`
 
 	Limits       Amount `json:"limits,omitzero"`
@@ -78,19 +77,16 @@ type ContainerSpec struct {
 	Health  *HealthCheck `json:"health,omitempty"`
 	Restart Restart      `json:"restart"`
 	Logging *Logging     `json:"logging,omitempty"`
-	// StopSignal is the image's where empty; StopGrace is the time from it to
-	// SIGKILL.
+	// StopSignal defaults to the image's. StopGrace is the time between that signal and SIGKILL.
 	StopSignal string            `json:"stop_signal,omitempty"`
 	StopGrace  topology.Duration `json:"stop_grace"`
-	// StopAfter is how long a node that reaches no master lets the container run;
-	// 0 is for ever.
+	// StopAfter is how long an offline node keeps the container running; 0 means forever.
 	StopAfter topology.Duration `json:"stop_after,omitempty"`
-	// Turn rises when a person asks for a restart of the service.
+	// Turn increases each time the user restarts the service.
 	Turn int `json:"turn,omitempty"`
 }
 
-// SharesNetwork is the service of the app whose container's network this one uses, empty
-// for none.
+// SharesNetwork returns the service whose network namespace the container shares, or "".
 func (s ContainerSpec) SharesNetwork() string {
 	name, ok := strings.CutPrefix(s.NetworkMode, "service:")
 	if !ok {
@@ -99,17 +95,17 @@ func (s ContainerSpec) SharesNetwork() string {
 	return name
 }
 
-// Hash names the spec: 12 hex digits of the SHA-256 of its JSON.
+// Hash returns the first 12 hex digits of the SHA-256 of the spec's JSON encoding.
 func (s ContainerSpec) Hash() string {
 	b, err := json.Marshal(s)
 	if err != nil {
-		panic(err) // a struct of plain values
+		panic(err) // plain data always marshals
 	}
 	sum := sha256.Sum256(b)
 	return hex.EncodeToString(sum[:6])
 }
 
-// PullPolicy is when an image is fetched.
+// PullPolicy determines when an image is pulled.
 type PullPolicy string
 
 const (
@@ -119,7 +115,7 @@ const (
 	PullNever   PullPolicy = "never"
 )
 
-// PublishedPort is a port of the container on its node.
+// PublishedPort maps a host port to a container port.
 type PublishedPort struct {
 	// HostIP is empty for all addresses. HostPort 0 lets Podman choose.
 	HostIP        string `json:"host_ip,omitempty"`
@@ -127,11 +123,11 @@ type PublishedPort struct {
 	ContainerPort int    `json:"container_port"`
 	// Protocol is tcp, udp or sctp.
 	Protocol string `json:"protocol"`
-	// OwnNode: only the node that the container runs on serves it (Compose's mode: host).
+	// OwnNode publishes the port only on the node that runs the container (mode: host in Compose).
 	OwnNode bool `json:"own_node,omitempty"`
 }
 
-// Meets reports whether both cannot be published at one place.
+// Meets reports whether p and o would conflict on the same node.
 func (p PublishedPort) Meets(o PublishedPort) bool {
 	every := func(ip string) bool { return slices.Contains([]string{"", "0.0.0.0", "::", "[::]"}, ip) }
 	protocol := func(p PublishedPort) string { return cmp.Or(p.Protocol, "tcp") }
@@ -139,12 +135,12 @@ func (p PublishedPort) Meets(o PublishedPort) bool {
 		(every(p.HostIP) || every(o.HostIP) || p.HostIP == o.HostIP)
 }
 
-// NodePorts are those that piccolo itself uses on a node.
+// NodePorts returns the ports that Piccolo itself uses on a node.
 func NodePorts(n topology.Node) []PublishedPort {
 	return []PublishedPort{{HostPort: n.GossipPort}, {HostPort: n.GossipPort, Protocol: "udp"}, {HostPort: n.APIPort}}
 }
 
-// String is PORT/PROTOCOL, as people write it.
+// String returns the host port as PORT/PROTOCOL.
 func (p PublishedPort) String() string {
 	return strconv.Itoa(p.HostPort) + "/" + cmp.Or(p.Protocol, "tcp")
 }
@@ -152,17 +148,16 @@ func (p PublishedPort) String() string {
 // NetworkUse attaches a container to a network of its app.
 type NetworkUse struct {
 	Name string `json:"name"`
-	// Aliases beside the service's name.
+	// Aliases are names in addition to the service name.
 	Aliases     []string `json:"aliases,omitempty"`
 	IPv4Address string   `json:"ipv4_address,omitempty"`
 	IPv6Address string   `json:"ipv6_address,omitempty"`
 	MACAddress  string   `json:"mac_address,omitempty"`
-	// Cluster: it is a piece of the cluster's own network, and leads to containers on all
-	// nodes. Set by the masters.
+	// Cluster means that the network is part of the cluster network and spans all nodes. The masters set it.
 	Cluster bool `json:"cluster,omitempty"`
 }
 
-// MountType is where the content of a Mount comes from.
+// MountType is the type of a Mount.
 type MountType string
 
 const (
@@ -171,89 +166,87 @@ const (
 	MountTmpfs  MountType = "tmpfs"
 )
 
-// Mount is one of a container's file systems.
+// Mount is a file system mounted into a container.
 type Mount struct {
 	Type MountType `json:"type"`
-	// Source is a volume's name in the file (empty for a nameless one), or an
-	// absolute path of the node.
+	// Source is a volume's name in the Compose file (empty for an anonymous volume) or an absolute host path.
 	Source   string `json:"source,omitempty"`
 	Target   string `json:"target"`
 	ReadOnly bool   `json:"read_only,omitempty"`
-	// Size of a tmpfs in bytes, 0 for none; Mode of its root.
+	// Size is the size of a tmpfs in bytes, or 0 if unset. Mode is the file mode of its root.
 	Size int64  `json:"size,omitempty"`
 	Mode uint32 `json:"mode,omitempty"`
-	// Options of a tmpfs, such as "noexec".
+	// Options are tmpfs options, such as "noexec".
 	Options []string `json:"options,omitempty"`
-	// Propagation of a bind, and SELinux "z" or "Z".
+	// Propagation is the bind propagation mode. SELinux is "z", "Z" or empty.
 	Propagation string `json:"propagation,omitempty"`
 	SELinux     string `json:"selinux,omitempty"`
-	// CreatePath makes a bind's source, a directory, where there is none.
+	// CreatePath creates a missing bind source as a directory.
 	CreatePath bool `json:"create_path,omitempty"`
 	// NoCopy leaves a new volume empty.
 	NoCopy  bool   `json:"no_copy,omitempty"`
 	Subpath string `json:"subpath,omitempty"`
 }
 
-// Device is a device node of the board.
+// Device is a host device passed to a container.
 type Device struct {
-	// Source is a path below /dev, which may be a link such as
-	// /dev/serial/by-id/….
+	// Source is a path under /dev. It may be a symlink such as /dev/serial/by-id/….
 	Source string `json:"source"`
 	Target string `json:"target"`
-	// Permissions out of r, w, m.
+	// Permissions is a combination of r, w and m.
 	Permissions string `json:"permissions"`
 }
 
 // SecretUse mounts a secret or a config of the cluster as a file.
 type SecretUse struct {
-	// Name in the cluster and the absolute Target in the container.
+	// Name is the file's name in the cluster, and Target is its absolute path in the container.
 	Name   string `json:"name"`
 	Target string `json:"target"`
 	UID    int    `json:"uid,omitempty"`
 	GID    int    `json:"gid,omitempty"`
 	Mode   uint32 `json:"mode"`
-	// Version of the content, set by the masters: another content is another
-	// spec.
+	// Version identifies the content, so that new content changes the spec. The masters set it.
 	Version string `json:"version,omitempty"`
 }
 
-// Ulimit is a resource limit of the kernel's; -1 is none.
+// Ulimit is a kernel resource limit; -1 means unlimited.
 type Ulimit struct {
 	Soft int64 `json:"soft"`
 	Hard int64 `json:"hard"`
 }
 
-// Amount of a node's resources; 0 is none.
+// Amount is a quantity of node resources; 0 means unset.
 type Amount struct {
-	// CPU in processors, such as 0.5.
+	// CPU is a number of CPUs, such as 0.5.
 	CPU float64 `json:"cpu,omitempty"`
-	// Memory in bytes.
+	// Memory is in bytes.
 	Memory int64 `json:"memory,omitempty"`
-	// PIDs is how many processes there may be: 0 is Podman's default, -1 no limit.
+	// PIDs limits the number of processes; 0 means Podman's default and -1 means unlimited.
 	PIDs int64 `json:"pids,omitempty"`
 }
 
-// HealthCheck is a command that tells whether a container is well.
+// HealthCheck is a command that checks whether a container is healthy.
 type HealthCheck struct {
-	// Test is Compose's: CMD and arguments, CMD-SHELL and a line, or NONE, which
-	// takes the image's check away. Empty: the image's.
+	// Test uses Compose syntax: CMD and arguments, CMD-SHELL and a command line, or NONE to disable the image's check.
+	// If it is empty, the image's test is used.
 	Test     []string          `json:"test,omitempty"`
 	Interval topology.Duration `json:"interval,omitempty"`
 	Timeout  topology.Duration `json:"timeout,omitempty"`
 	Retries  int               `json:"retries,omitempty"`
-	// StartPeriod in which failures do not count, and the interval in it.
+	// StartPeriod is the initial period in which failures do not count. StartInterval is the interval during that
+	// period.
 	StartPeriod   topology.Duration `json:"start_period,omitempty"`
 	StartInterval topology.Duration `json:"start_interval,omitempty"`
 }
 
-// Deadline is how long after its start a container has passed the check, or failed it as
-// often as it may: from a second to a year.
+// Deadline returns the time after its start by which a container has either passed the check or used up its retries.
+// The result is between one second and one year.
 func (h HealthCheck) Deadline() topology.Duration {
-	d := float64(h.StartPeriod) + float64(h.Interval)*float64(h.Retries) // an image may say anything
+	d := float64(h.StartPeriod) + float64(h.Interval)*float64(h.Retries) // image values are unvalidated and may overflow
 	return topology.Duration(min(max(d, float64(time.Second)), float64(maxDuration)))
 }
 
-// RestartPolicy is when a container that has ended is started again.
+// RestartPolicy determines when an exited container is restarted.
 type RestartPolicy string
 
 const (
@@ -263,14 +256,12 @@ const (
 	RestartUnlessStopped RestartPolicy = "unless-stopped"
 )
 
-// Restart of a container that has ended. The pause before it grows with each
-// attempt.
+// Restart configures how an exited container is restarted. The delay grows with each attempt.
 type Restart struct {
 	Policy RestartPolicy `json:"policy"`
-	// MaxAttempts within Window; 0 is no bound.
+	// MaxAttempts limits the attempts within Window; 0 means no limit.
 	MaxAttempts int `json:"max_attempts,omitempty"`
-	// Delay is the first pause. Window is how long a container must run for its
-	// attempts to be forgotten.
+	// Delay is the initial backoff. Window is how long a container must run to reset the attempt count.
 	Delay  topology.Duration `json:"delay,omitempty"`
 	Window topology.Duration `json:"window,omitempty"`
 }
@@ -281,8 +272,7 @@ type Logging struct {
 	Options map[string]string `json:"options,omitempty"`
 }
 
-// OnEveryBoard reports whether each board has this path by itself, as a part of its
-// system: no data of a service lie there.
+// OnEveryBoard reports whether path is a system path that exists on every node and holds no service data.
 func OnEveryBoard(path string) bool {
 	below := []string{"/dev", "/etc/group", "/etc/hostname", "/etc/hosts", "/etc/localtime", "/etc/machine-id", "/etc/os-release", "/etc/passwd",
 		"/etc/resolv.conf", "/etc/ssl/certs", "/etc/timezone", "/lib/modules", "/proc", "/run/dbus", "/run/podman", "/run/systemd", "/run/udev",

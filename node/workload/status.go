@@ -8,48 +8,46 @@ import (
 	"time"
 )
 
-// AppState is how an app is as a whole.
+// AppState is the overall state of an app.
 type AppState string
 
 const (
-	// AppRunning: everything that is wanted is good.
+	// AppRunning means that all desired instances are ready.
 	AppRunning AppState = "Running"
-	// AppDeploying: a revision is being put in place, or instances start.
+	// AppDeploying means that a revision is being rolled out or instances are starting.
 	AppDeploying AppState = "Deploying"
-	// AppDegraded: something that is wanted is not good.
+	// AppDegraded means that a desired instance is not ready and is not simply starting.
 	AppDegraded AppState = "Degraded"
-	// AppRollingBack: the wanted revision failed, and the last good one returns;
-	// with AppRolledBack it has.
+	// AppRollingBack means that the desired revision failed and the last good one is being restored. AppRolledBack
+	// means that it has been restored.
 	AppRollingBack AppState = "RollingBack"
 	AppRolledBack  AppState = "RolledBack"
-	// AppPaused: the wanted revision failed, and there is none to go back to, or a
-	// person decides.
+	// AppPaused means that the desired revision failed, and either there is no revision to roll back to or the user
+	// must decide.
 	AppPaused  AppState = "Paused"
 	AppStopped AppState = "Stopped"
 )
 
-// AppStatus is what people see of an app.
+// AppStatus is the status of an app as shown to users.
 type AppStatus struct {
 	Name string `json:"name"`
-	// Revision that is wanted, and the one that runs: they differ after a
-	// rollback that piccolo made by itself.
+	// Revision is the desired revision and Running is the running one. They differ after an automatic rollback.
 	Revision int `json:"revision"`
 	Running  int `json:"running_revision"`
-	// Previous is what a rollback without a number goes back to; 0 for none.
+	// Previous is the default target of a rollback, or 0 if there is none.
 	Previous int      `json:"previous_revision,omitempty"`
 	State    AppState `json:"state"`
-	// Reason in words, and the last lines of what failed.
+	// Reason explains the state, and Log holds the last output lines of the failed container.
 	Reason   string          `json:"reason,omitempty"`
 	Log      []string        `json:"log,omitempty"`
 	Services []ServiceStatus `json:"services"`
 	// Down reports that every service is down, except for jobs that have completed.
 	Down bool `json:"down,omitempty"`
-	// Unreachable says which services do not reach others that they name.
+	// Unreachable describes the services that cannot reach a service that they refer to.
 	Unreachable []string `json:"unreachable,omitempty"`
-	// Generation of the record that this tells of.
+	// Generation is that of the AppRecord that this status describes.
 	Generation int64 `json:"generation,omitempty"`
-	// Since is when the rollout came into its state. CreatedAt and By are of the
-	// wanted revision.
+	// Since is when the rollout entered its state. CreatedAt and By refer to the desired revision.
 	Since     time.Time `json:"since"`
 	CreatedAt time.Time `json:"created_at"`
 	By        string    `json:"by"`
@@ -60,22 +58,21 @@ type ServiceStatus struct {
 	Name  string `json:"name"`
 	Image string `json:"image"`
 	Mode  Mode   `json:"mode"`
-	// Wanted instances, those whose container runs, and those that are good: they
-	// run, and are healthy where that is checked.
+	// Wanted, Runs and Good count the desired, running and ready instances. An instance is ready if it is running and
+	// passes its health check, if any.
 	Wanted int `json:"wanted"`
 	Runs   int `json:"running"`
 	Good   int `json:"good"`
-	// Down is set while the service has no ready instance: a sentence that names it and the cause.
+	// Down is a sentence that names the service and the cause. It is set while no instance is ready.
 	Down string `json:"down,omitempty"`
 }
 
-// Settled reports whether nothing is being changed any more.
+// Settled reports whether no deploy or rollback is in progress.
 func (s AppStatus) Settled() bool {
 	return s.State != AppDeploying && s.State != AppRollingBack
 }
 
-// Describe tells how an app is. instances are all that there are of it, those
-// that are placed nowhere included.
+// Describe computes the status of an app. The instances must include all of the app's, even unscheduled ones.
 func Describe(record AppRecord, shown App, rollout Rollout, instances []InstanceStatus) AppStatus {
 	s := AppStatus{
 		Name: record.Name, Revision: record.Revision, Running: rollout.Good, Services: []ServiceStatus{},
@@ -118,7 +115,7 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 			}
 		}
 		serving = serving || d.Down == "" && d.Wanted > completed
-		d.Good = min(d.Good, d.Wanted) // an update may have more for a while
+		d.Good = min(d.Good, d.Wanted) // an update may briefly run extra instances
 		good, wanted = good+d.Good, wanted+d.Wanted
 		s.Services = append(s.Services, d)
 	}
@@ -148,7 +145,7 @@ func stateOf(record AppRecord, rollout Rollout, missing, unwell int) AppState {
 		return AppPaused
 	case missing > 0 && unwell > 0:
 		return AppDegraded
-	case missing > 0: // started again, say
+	case missing > 0: // for example, after a restart
 		return AppDeploying
 	case rollout.State == RolloutRolledBack:
 		return AppRolledBack
@@ -156,8 +153,7 @@ func stateOf(record AppRecord, rollout Rollout, missing, unwell int) AppState {
 	return AppRunning
 }
 
-// Good reports whether an instance is as its service wants it. One that has done
-// its work, and is not to be started again, is.
+// Good reports whether the instance is ready. A job that has completed and will not be restarted counts as ready.
 func (i InstanceStatus) Good(s Service) bool {
 	switch i.State {
 	case StateHealthy:
@@ -172,12 +168,11 @@ func (i InstanceStatus) Good(s Service) bool {
 	return false
 }
 
-// onTheWay reports whether an instance that is not good yet may become so without
-// anything else happening.
+// onTheWay reports whether an instance that is not ready can become ready without intervention.
 func (i InstanceStatus) onTheWay() bool {
 	switch i.State {
 	case StatePending:
-		return i.Node != "" // else it fits nowhere
+		return i.Node != "" // otherwise no node can run it
 	case StateStopped:
 		return i.Reason != StoppedLocally && i.Reason != StoppedInMaintenance
 	case StatePulling, StateStarting, StateRunning, StateStopping:
@@ -186,13 +181,13 @@ func (i InstanceStatus) onTheWay() bool {
 	return false
 }
 
-// unreachable says which services do not reach others that they name, since these are on
-// other nodes and no network of theirs leads there.
+// unreachable describes the services that cannot reach a service that they refer to, because the two run on different
+// nodes and share no cluster-wide network.
 func (a App) unreachable(instances []InstanceStatus) (out []string) {
 	at := map[string]string{}
 	for _, s := range a.Services {
 		if s.Mode != ModeReplicated || s.Replicas != 1 {
-			continue // several are spread, and some of them reach it
+			continue // replicas are spread out, so some of them can reach the other service
 		}
 		for _, i := range instances {
 			if i.Service == s.Name && i.State.Runs() && i.NodeName != "" {
@@ -204,28 +199,28 @@ func (a App) unreachable(instances []InstanceStatus) (out []string) {
 		for _, o := range a.Services {
 			parted := at[s.Name] != "" && at[o.Name] != "" && at[s.Name] != at[o.Name]
 			if parted && slices.Contains(s.Placement.Beside, o.Name) && !a.Reaches(s, o) {
-				out = append(out, fmt.Sprintf("%s on %s does not reach %s, which is on %s", s.Name, at[s.Name], o.Name, at[o.Name]))
+				out = append(out, fmt.Sprintf("%s on %s cannot reach %s on %s", s.Name, at[s.Name], o.Name, at[o.Name]))
 			}
 		}
 	}
 	return out
 }
 
-// TroublePatience is how long a node or an instance may be in trouble before somebody
-// is told: most of it passes by itself.
+// TroublePatience is how long a node or instance may be unhealthy before an alert is raised. Most problems clear up
+// within that time.
 const TroublePatience = time.Minute
 
-// troubleFailures in a row take about TroublePatience with the default pauses between
-// attempts. Each attempt begins a new state.
+// troubleFailures consecutive failures take about TroublePatience with the default backoff. They are counted because
+// each attempt resets Since.
 const troubleFailures = 7
 
-// SlotName is the name of an instance's place: a new container for it has the same.
+// SlotName returns the name of the instance's slot, which stays the same when the container is replaced.
 func (i InstanceStatus) SlotName() string { return i.App + "/" + i.Service + "-" + i.Slot }
 
-// Unwell are the instances that are in trouble for longer than TroublePatience.
+// Unwell returns the instances that have been failing or stuck for longer than TroublePatience.
 func Unwell(instances []InstanceStatus, now time.Time) []InstanceStatus {
-	// What is Pending is no trouble while something of its app is on the way, which it
-	// may wait for, or while the one that it is to replace runs.
+	// A Pending instance is fine while another instance of its app is in transition, since it may be waiting for that
+	// one, or while the instance that it replaces is running.
 	fine := map[string]bool{}
 	for _, i := range instances {
 		switch i.State {
@@ -233,7 +228,7 @@ func Unwell(instances []InstanceStatus, now time.Time) []InstanceStatus {
 			fine[i.App] = true
 		case StateRunning, StateHealthy:
 			fine[i.SlotName()] = true
-			if i.State == StateRunning && i.Checked(nil) { // its health is not known yet
+			if i.State == StateRunning && i.Checked(nil) { // no health check result yet
 				fine[i.App] = true
 			}
 		}
@@ -251,7 +246,7 @@ func Unwell(instances []InstanceStatus, now time.Time) []InstanceStatus {
 		default:
 			return true
 		}
-		// Since when one fits on no node is not known.
+		// There is no record of how long an instance has been unschedulable.
 		return i.Node != "" && (i.Since.IsZero() || now.Sub(i.Since) <= TroublePatience)
 	})
 }

@@ -8,88 +8,84 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Bounds of what is asked of a node about its containers.
+// Limits on log and exec streams.
 const (
-	// MaxPiece bounds the data of one piece of a stream, in bytes.
+	// MaxPiece limits the data in one Piece, in bytes.
 	MaxPiece = 32 << 10
-	// MaxLogText bounds the text of one log line, in bytes; longer ones are cut.
+	// MaxLogText limits the text of one log line, in bytes. Longer lines are truncated.
 	MaxLogText = 32 << 10
-	maxCommand = 64 << 10 // of an exec with its environment, in bytes
-	// MaxLogSources bounds the containers whose logs one request merges.
+	maxCommand = 64 << 10 // bytes in an exec command and its environment
+	// MaxLogSources limits the number of containers whose logs one request merges.
 	MaxLogSources = 64
-	// MaxNodeStreams bounds the open streams of one node. Merging by time needs all
-	// logs open at once, and they may all be on one node; the rest is for commands and scrapes.
+	// MaxNodeStreams limits the open streams per node. Merging logs by time needs all of them open at once, possibly on
+	// one node. The remaining streams are for commands and scrapes.
 	MaxNodeStreams = MaxLogSources + 16
 )
 
-// AllLines as LogRequest.Tail asks for every line that there is.
+// AllLines is the LogRequest.Tail value that requests the whole log.
 const AllLines = -1
 
-// LogRequest asks for what a container wrote.
+// LogRequest requests a container's logs.
 type LogRequest struct {
-	// Container is its id or name.
+	// Container is the container's ID or name.
 	Container string `json:"container"`
-	// Follow goes on with what it writes from now on, until it ends.
+	// Follow streams new output until the container exits.
 	Follow bool `json:"follow,omitempty"`
-	// Tail is how many of the newest lines to begin with, AllLines for all.
+	// Tail is the number of most recent lines to start with, or AllLines.
 	Tail int `json:"tail"`
-	// Since and Until bound the time of the lines; zero for no bound.
+	// Since and Until limit the time range; zero means no limit.
 	Since time.Time `json:"since,omitzero"`
 	Until time.Time `json:"until,omitzero"`
 }
 
-// LogLine is one line that a container wrote, or one of piccolo's own among
-// them.
+// LogLine is one line of container output, or a notice that Piccolo inserted.
 type LogLine struct {
 	Node      string `json:"node,omitempty"`
 	NodeName  string `json:"node_name,omitempty"`
 	Container string `json:"container,omitempty"`
-	// App, Service and Slot of the instance, where it is one of an app.
+	// App, Service and Slot are set if the container belongs to an app.
 	App     string `json:"app,omitempty"`
 	Service string `json:"service,omitempty"`
 	Slot    int    `json:"slot,omitempty"`
-	// Time by the clock of the container's node.
+	// Time comes from the clock of the container's node.
 	Time time.Time `json:"time"`
 	// Stream is stdout, stderr, or FromPiccolo.
 	Stream string `json:"stream"`
-	// Text without the line break, valid UTF-8.
+	// Text is valid UTF-8 without the trailing newline.
 	Text string `json:"text"`
 }
 
-// FromPiccolo as LogLine.Stream marks a line that no container wrote: it says
-// why lines are missing.
+// FromPiccolo is the LogLine.Stream of a notice from Piccolo that explains why lines are missing.
 const FromPiccolo = "piccolo"
 
 // ExecRequest asks to run a command in a running container.
 type ExecRequest struct {
-	// Container is its id or name.
+	// Container is the container's ID or name.
 	Container string `json:"container"`
 	// Command is the program and its arguments.
 	Command []string `json:"command"`
-	// Env adds variables, NAME=value.
+	// Env holds additional variables as NAME=value.
 	Env []string `json:"env,omitempty"`
-	// User is NAME[:GROUP] or their numbers; WorkDir an absolute path. Both empty
-	// for the container's own.
+	// User is NAME[:GROUP], by name or number. WorkDir is an absolute path. Both default to the container's settings.
 	User    string `json:"user,omitempty"`
 	WorkDir string `json:"work_dir,omitempty"`
-	// Stdin: there is input. TTY gives the command a terminal of Rows and Cols,
-	// whose output is all on stdout.
+	// Stdin attaches standard input. TTY allocates a terminal of size Rows by Cols, which sends all output to stdout.
 	Stdin bool   `json:"stdin,omitempty"`
 	TTY   bool   `json:"tty,omitempty"`
 	Rows  uint16 `json:"rows,omitempty"`
 	Cols  uint16 `json:"cols,omitempty"`
 }
 
-// StreamRequest is what a stream to a node is for. Exactly one field is set.
+// StreamRequest specifies the purpose of a stream to a node. Exactly one field is set.
 type StreamRequest struct {
 	Logs *LogRequest  `json:"logs,omitempty"`
 	Exec *ExecRequest `json:"exec,omitempty"`
-	// Free asks whether nobody answers for this address on the node's LAN.
+	// Free asks the node to check that this address is unused on its LAN.
 	Free   string         `json:"free,omitempty"`
 	Scrape *ScrapeRequest `json:"scrape,omitempty"`
 }
 
-// Container that the request is about.
+// Container returns the container that a logs or exec request refers to.
 func (r StreamRequest) Container() string {
 	switch {
 	case r.Logs != nil:
@@ -100,12 +96,11 @@ func (r StreamRequest) Container() string {
 	return ""
 }
 
-// Validate refuses what cannot be carried out on any node. The error wraps
-// topology.ErrInvalid.
+// Validate rejects requests that no node could serve. The error wraps topology.ErrInvalid.
 func (r StreamRequest) Validate() error {
 	if r.Scrape != nil {
 		if err := r.Scrape.Endpoint.Validate(); err != nil || r != (StreamRequest{Scrape: r.Scrape}) {
-			return topology.Invalidf("a scrape names a port and a path, and nothing else")
+			return topology.Invalidf("a scrape request must have a valid port and path, and no other fields")
 		}
 		return nil
 	}
@@ -117,11 +112,11 @@ func (r StreamRequest) Validate() error {
 	}
 	switch {
 	case (r.Logs == nil) == (r.Exec == nil), r.Free != "":
-		return topology.Invalidf("a stream is either for logs or for a command")
+		return topology.Invalidf("a stream must request either logs or a command")
 	case r.Container() == "" || len(r.Container()) > 256 || strings.ContainsAny(r.Container(), "/\x00"):
-		return topology.Invalidf("%.80q is no container's id or name", r.Container())
+		return topology.Invalidf("invalid container name or ID %.80q", r.Container())
 	case r.Logs != nil && r.Logs.Tail < AllLines:
-		return topology.Invalidf("tail %d is out of bounds: use %d (all lines) or more", r.Logs.Tail, AllLines)
+		return topology.Invalidf("invalid tail %d: must be %d (all lines) or greater", r.Logs.Tail, AllLines)
 	case r.Exec != nil:
 		return r.Exec.validate()
 	}
@@ -130,18 +125,18 @@ func (r StreamRequest) Validate() error {
 
 func (r ExecRequest) validate() error {
 	if len(r.Command) == 0 || r.Command[0] == "" {
-		return topology.Invalidf("there is no command to run")
+		return topology.Invalidf("no command specified")
 	}
 	size := len(r.User) + len(r.WorkDir)
 	for _, text := range append(append([]string{r.User, r.WorkDir}, r.Command...), r.Env...) {
 		if strings.ContainsRune(text, 0) {
-			return topology.Invalidf("a command cannot hold a NUL character")
+			return topology.Invalidf("the command must not contain a NUL character")
 		}
 		size += len(text)
 	}
 	for _, v := range r.Env {
 		if name, _, ok := strings.Cut(v, "="); !ok || name == "" {
-			return topology.Invalidf("an environment variable is not NAME=value")
+			return topology.Invalidf("invalid environment variable: must be NAME=value")
 		}
 	}
 	switch {
@@ -153,22 +148,21 @@ func (r ExecRequest) validate() error {
 	return nil
 }
 
-// PieceKind is what a piece of a stream holds.
+// PieceKind is the type of a Piece.
 type PieceKind uint8
 
 const (
-	// PieceStdin, PieceStdout and PieceStderr hold Data. Log lines are JSON, one
-	// a line, on stdout.
+	// PieceStdin, PieceStdout and PieceStderr carry Data. Logs are sent on stdout as newline-delimited JSON.
 	PieceStdin  PieceKind = 1
 	PieceStdout PieceKind = 2
 	PieceStderr PieceKind = 3
-	// PieceClosed: stdin ends here.
+	// PieceClosed marks the end of stdin.
 	PieceClosed PieceKind = 4
-	// PieceResize: the terminal has other Rows and Cols.
+	// PieceResize sets the terminal size to Rows and Cols.
 	PieceResize PieceKind = 5
-	// PieceCredit lets the other end send Credit more; see package stream.
+	// PieceCredit increases the peer's send window by Credit; see package stream.
 	PieceCredit PieceKind = 6
-	// PieceEnd is the last one of a node.
+	// PieceEnd is the last piece that a node sends.
 	PieceEnd PieceKind = 7
 )
 
@@ -181,25 +175,24 @@ type Piece struct {
 	End        StreamEnd
 }
 
-// StreamEnd is how what was asked for ended.
+// StreamEnd is the result of a stream request.
 type StreamEnd struct {
-	// ExitCode of the command.
+	// ExitCode is the command's exit code.
 	ExitCode int `json:"exit_code"`
-	// Fault is empty where the node did what was asked for, and Message says in
-	// words why it did not.
+	// Fault is empty on success. Otherwise Message describes the failure.
 	Fault   Fault  `json:"fault,omitempty"`
 	Message string `json:"message,omitempty"`
 }
 
-// Fault is why a node did not do what a stream asked for.
+// Fault classifies the failure of a stream request.
 type Fault string
 
 const (
 	FaultInvalid     Fault = "invalid"
-	FaultNotFound    Fault = "not-found"   // no such container, or command in it
-	FaultConflict    Fault = "conflict"    // the container does not run
-	FaultTooMany     Fault = "too-many"    // streams at the same time
-	FaultUnavailable Fault = "unavailable" // Podman does not answer
+	FaultNotFound    Fault = "not-found"   // no such container, or no such command in it
+	FaultConflict    Fault = "conflict"    // the container is not running
+	FaultTooMany     Fault = "too-many"    // too many concurrent streams
+	FaultUnavailable Fault = "unavailable" // Podman is not responding
 	FaultFailed      Fault = "failed"
 )
 
@@ -207,15 +200,13 @@ const (
 // send while another one receives.
 type Wire interface {
 	Send(Piece) error
-	// Receive fails when the stream has ended, with io.EOF where the other end
-	// closed it.
+	// Receive returns an error once the stream has ended: io.EOF if the peer closed it.
 	Receive() (Piece, error)
-	// Close ends the stream for both ends. It may be called more than once, and
-	// while Send or Receive wait.
+	// Close closes the stream at both ends. It is idempotent and may be called while Send or Receive is blocked.
 	Close() error
 }
 
-// Open asks a node to open the stream of this number.
+// Open asks a node to open the stream with the given ID.
 type Open struct {
 	ID      uint64
 	Request StreamRequest

@@ -6,11 +6,10 @@ import (
 	"slices"
 )
 
-// placeholder matches one of Swarm's templates. Other text in braces is left alone: many programs have Go templates of
-// their own in their environment.
+// placeholder matches a Swarm template. It ignores other text in braces, because many programs have their own Go
+// templates in their environment.
 var placeholder = regexp.MustCompile(`\{\{-? *(\.(?:Node|Service|Task)\.[A-Za-z.]+) *-?\}\}`)
 
-// templateValues are what the placeholders stand for in an instance on a node.
 func templateValues(p Plan, i Instance) map[string]string {
 	return map[string]string{
 		".Node.ID": p.Node, ".Node.Hostname": p.Name, ".Service.Name": i.App + "_" + i.Service,
@@ -18,7 +17,7 @@ func templateValues(p Plan, i Instance) map[string]string {
 	}
 }
 
-// Placeholders returns the Swarm placeholders in a text: those that nodes fill in, and the others.
+// Placeholders returns the supported and unsupported Swarm placeholders in text.
 func Placeholders(text string) (known, unknown []string) {
 	for _, match := range placeholder.FindAllStringSubmatch(text, -1) {
 		if _, ok := templateValues(Plan{}, Instance{})[match[1]]; ok {
@@ -55,7 +54,7 @@ func (p Plan) withTemplates() []Instance {
 	return out
 }
 
-// sampleHostname is Hostname with short values for its placeholders, for validation.
+// sampleHostname returns Hostname with short sample values for its placeholders, for validation.
 func (s ContainerSpec) sampleHostname() string {
 	if !s.Templates {
 		return s.Hostname

@@ -18,20 +18,19 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Bounds of an App.
+// Limits on an App.
 const (
 	MaxServices = 100
 	MaxReplicas = 1000
-	// MaxAppSize is of an App's JSON, in bytes.
+	// MaxAppSize limits an App's JSON encoding, in bytes.
 	MaxAppSize = 512 << 10
-	// maxEntries bounds a list, maxText a text, in bytes.
-	maxEntries = 500
-	maxText    = 32 << 10
-	// maxDuration bounds every duration.
+	// maxEntries limits the length of a list, and maxText the bytes in a string.
+	maxEntries  = 500
+	maxText     = 32 << 10
 	maxDuration = 365 * 24 * time.Hour
 )
 
-// findings gathers what is wrong, each with the place it is at.
+// findings collects validation errors, each prefixed with its location.
 type findings struct {
 	where string
 	all   *[]error
@@ -45,24 +44,26 @@ func (f findings) add(format string, args ...any) {
 	*f.all = append(*f.all, errors.New(f.where+fmt.Sprintf(format, args...)))
 }
 
-// check adds an error that a check has found.
+// check adds err unless it is nil.
 func (f findings) check(err error) {
 	if err != nil {
 		f.add("%v", err)
 	}
 }
 
-// Validate is the masters' guard for whatever a client may send: an App that it
-// takes can be placed and obeyed. All that is wrong is told at once.
+// Validate checks an app received from a client. A valid app can be scheduled and run. The error lists all problems at
+// once.
+//
+// Package compose parses the messages, which have the form "KIND NAME: FIELD: problem".
 func (a App) Validate() error {
 	var all []error
 	f := findings{all: &all}
 	f.at("app").check(topology.ValidateName(a.Name))
 	if len(a.Services) == 0 || len(a.Services) > MaxServices {
-		f.add("app: %d services: 1 to %d are allowed", len(a.Services), MaxServices)
+		f.add("app: has %d services: must have between 1 and %d", len(a.Services), MaxServices)
 	}
 	if b, err := json.Marshal(a); err != nil || len(b) > MaxAppSize {
-		f.add("app: it is %d bytes large: at most %d are allowed", len(b), MaxAppSize)
+		f.add("app: too large (%d bytes): the limit is %d", len(b), MaxAppSize)
 	}
 	if len(all) > 0 {
 		return errors.Join(all...)
@@ -70,10 +71,10 @@ func (a App) Validate() error {
 	seen := map[string]bool{}
 	for i, s := range a.Services {
 		if seen[s.Name] {
-			f.add("service %s: it is there twice", s.Name)
+			f.add("service %s: is defined twice", s.Name)
 		}
 		if i > 0 && s.Name < a.Services[i-1].Name {
-			f.add("service %s: services are not ordered by name", s.Name)
+			f.add("service %s: services must be sorted by name", s.Name)
 		}
 		seen[s.Name] = true
 		a.service(f.at("service %.70s", s.Name), s)
@@ -90,25 +91,24 @@ func (a App) Validate() error {
 	return errors.Join(all...)
 }
 
-// service is all of one entry.
 func (a App) service(f findings, s Service) {
 	f.check(topology.ValidateName(s.Name))
 	switch {
 	case s.Mode == ModeGlobal && s.Replicas != 0:
-		f.add("replicas: a global service has none")
+		f.add("replicas: cannot be set for a global service")
 	case s.Mode != ModeGlobal && s.Mode != ModeReplicated:
-		f.add("mode: %.32q is neither replicated nor global", s.Mode)
+		f.add("mode: invalid value %.32q: must be replicated or global", s.Mode)
 	case s.Replicas < 0 || s.Replicas > MaxReplicas:
-		f.add("replicas: %d is not from 0 to %d", s.Replicas, MaxReplicas)
+		f.add("replicas: invalid value %d: must be between 0 and %d", s.Replicas, MaxReplicas)
 	}
 	s.Placement.validate(f.at("placement"))
 	if s.Placement.DevicesAlone && len(s.Spec.Devices) == 0 {
-		f.add("placement: devices for it alone, and it names none")
+		f.add("placement: exclusive device access requires at least one device")
 	}
 	s.Update.validate(f.at("update"), FailureRollback, FailurePause, FailureContinue)
 	s.Rollback.validate(f.at("rollback"), FailurePause, FailureContinue)
 	if s.Exclusive && (s.Update.Order == OrderStartFirst || s.Rollback.Order == OrderStartFirst) {
-		f.add("update: an exclusive service never runs twice, so it cannot be start-first")
+		f.add("update: an exclusive service cannot use start-first, which runs two instances at once")
 	}
 	duration(f, "move_after", s.MoveAfter)
 	s.Web.validate(f.at("host"))
@@ -118,22 +118,22 @@ func (a App) service(f findings, s Service) {
 	}
 	for _, name := range s.Placement.Beside {
 		if a.Service(name) == nil {
-			f.add("placement: there is no service %.70q", name)
+			f.add("placement: undefined service %.70q", name)
 		}
 	}
 	waits := map[string]bool{}
 	for _, d := range s.DependsOn {
 		switch {
 		case d.Service == s.Name:
-			f.add("depends_on: itself")
+			f.add("depends_on: a service cannot depend on itself")
 		case waits[d.Service]:
-			f.add("depends_on: %s is there twice", d.Service)
+			f.add("depends_on: %s is listed twice", d.Service)
 		case a.Service(d.Service) == nil:
-			f.add("depends_on: there is no service %.70q", d.Service)
+			f.add("depends_on: undefined service %.70q", d.Service)
 		}
 		waits[d.Service] = true
 		if d.Condition != ConditionStarted && d.Condition != ConditionHealthy && d.Condition != ConditionCompleted {
-			f.add("depends_on: %s: condition %.40q is not known", d.Service, d.Condition)
+			f.add("depends_on: %s: unknown condition %.40q", d.Service, d.Condition)
 		}
 	}
 	s.Spec.validate(f)
@@ -141,21 +141,21 @@ func (a App) service(f findings, s Service) {
 	a.sharedNetwork(f, s)
 }
 
-// references are the volumes and networks that a service names.
+// references checks that the volumes and networks that a service uses are defined.
 func (a App) references(f findings, s ContainerSpec) {
 	for _, m := range s.Mounts {
 		if _, ok := a.Volumes[m.Source]; m.Type == MountVolume && m.Source != "" && !ok {
-			f.add("mounts: there is no volume %.70q", m.Source)
+			f.add("mounts: undefined volume %.70q", m.Source)
 		}
 	}
 	for _, n := range s.Networks {
 		if _, ok := a.Networks[n.Name]; !ok {
-			f.add("networks: there is no network %.70q", n.Name)
+			f.add("networks: undefined network %.70q", n.Name)
 		}
 	}
 }
 
-// sharedNetwork is that of another service, which runs as often and has one of its own.
+// sharedNetwork validates network_mode: service:NAME.
 func (a App) sharedNetwork(f findings, s Service) {
 	name := s.Spec.SharesNetwork()
 	if name == "" {
@@ -164,15 +164,15 @@ func (a App) sharedNetwork(f findings, s Service) {
 	lender := a.Service(name)
 	switch {
 	case lender == nil || name == s.Name:
-		f.add("network_mode: there is no other service %.70q", name)
+		f.add("network_mode: undefined service %.70q: must be another service in the app", name)
 	case lender.Spec.NetworkMode != "":
 		f.add("network_mode: %s has no network of its own to share", name)
 	case s.Mode != lender.Mode || s.Mode == ModeReplicated && (s.Replicas > 1 || lender.Replicas > 1):
-		f.add("network_mode: both it and %s run once, or both are global", name)
+		f.add("network_mode: this service and %s must both have at most one replica, or both be global", name)
 	}
 }
 
-// cycles are services that wait for each other.
+// cycles reports dependency cycles.
 func (a App) cycles(f findings) {
 	waits := map[string][]string{}
 	for _, s := range a.Services {
@@ -187,7 +187,7 @@ func (a App) cycles(f findings) {
 	var visit func(name string)
 	visit = func(name string) {
 		if i := slices.Index(way, name); i >= 0 {
-			f.add("service %s: depends_on: %s wait for each other", name, strings.Join(append(slices.Clone(way[i:]), name), " → "))
+			f.add("service %s: depends_on: dependency cycle detected: %s", name, strings.Join(append(slices.Clone(way[i:]), name), " → "))
 			return
 		}
 		if done[name] {
@@ -213,9 +213,9 @@ func (p Placement) validate(f findings) {
 		case isLabel:
 			f.at("constraints").check(topology.ValidateLabel(label, ""))
 		case c.Key == "node.role" && !topology.Role(c.Value).Valid():
-			f.add("constraints: %.32q is no role: use master or sub", c.Value)
+			f.add("constraints: invalid role %.32q: must be master or sub", c.Value)
 		case !slices.Contains([]string{"node.id", "node.hostname", "node.role", "node.platform.os", "node.platform.arch", SiteConstraint}, c.Key):
-			f.add("constraints: %.70q is not known of a node", c.Key)
+			f.add("constraints: unknown node attribute %.70q", c.Key)
 		}
 	}
 	entries(f, "spread", len(p.Spread))
@@ -233,13 +233,13 @@ func (u Update) validate(f findings, actions ...FailureAction) {
 	duration(f, "delay", u.Delay)
 	duration(f, "monitor", u.Monitor)
 	if !(u.MaxFailureRatio >= 0 && u.MaxFailureRatio <= 1) {
-		f.add("max_failure_ratio: %g is not from 0 to 1", u.MaxFailureRatio)
+		f.add("max_failure_ratio: invalid value %g: must be between 0 and 1", u.MaxFailureRatio)
 	}
 	if !slices.Contains(actions, u.FailureAction) {
-		f.add("failure_action: %.32q is not one of %v", u.FailureAction, actions)
+		f.add("failure_action: invalid value %.32q: must be one of %v", u.FailureAction, actions)
 	}
 	if u.Order != OrderAuto && u.Order != OrderStartFirst && u.Order != OrderStopFirst {
-		f.add("order: %.32q is neither start-first nor stop-first", u.Order)
+		f.add("order: invalid value %.32q: must be start-first or stop-first", u.Order)
 	}
 }
 
@@ -258,91 +258,86 @@ func (n Network) validate(f findings, key string) {
 	entries(f, "subnets", len(n.Subnets))
 	for _, s := range n.Subnets {
 		if _, err := netip.ParsePrefix(s); err != nil {
-			f.add("subnets: %.50q is no network such as 10.1.0.0/24", s)
+			f.add("subnets: invalid subnet %.50q: use CIDR notation, such as 10.1.0.0/24", s)
 		}
 	}
 	entries(f, "gateways", len(n.Gateways))
 	for _, g := range n.Gateways {
 		if !slices.ContainsFunc(n.Subnets, func(s string) bool { return Within(g, s) }) {
-			f.add("gateways: %.50q is no address in one of the subnets", g)
+			f.add("gateways: %.50q is not an address in any of the subnets", g)
 		}
 	}
 }
 
-// Within reports whether an address lies in a subnet.
+// Within reports whether the address is in the subnet.
 func Within(address, subnet string) bool {
 	a, err := netip.ParseAddr(address)
 	s, wrong := netip.ParsePrefix(subnet)
 	return err == nil && wrong == nil && s.Contains(a)
 }
 
-// resource is the name of a volume or network: in the file, and on the node.
+// resource validates the names of a volume or network: its key in the file and its name on the node.
 func resource(f findings, key, name string) {
 	for _, n := range []string{key, name} {
 		if n != "" && !resourceName(n) || key == "" {
-			f.add("name %.70q is not valid: use 1 to %d letters, digits, '.', '_' and '-', a letter or digit first", n, maxResource)
+			f.add("invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', starting with a letter or digit", n, maxResource)
 		}
 	}
 }
 
-// number is one within bounds.
 func number(f findings, field string, n, least, most int) {
 	if n < least || n > most {
-		f.add("%s: %d is not from %d to %d", field, n, least, most)
+		f.add("%s: invalid value %d: must be between %d and %d", field, n, least, most)
 	}
 }
 
-// duration is none that is negative or longer than a year.
 func duration(f findings, field string, d topology.Duration) {
 	if d < 0 || time.Duration(d) > maxDuration {
-		f.add("%s: %v is not from 0 to %v", field, time.Duration(d), maxDuration)
+		f.add("%s: invalid duration %v: must be between 0 and %v", field, time.Duration(d), maxDuration)
 	}
 }
 
-// entries bounds the length of a list.
 func entries(f findings, field string, n int) {
 	if n > maxEntries {
-		f.add("%s: %d entries: at most %d are allowed", field, n, maxEntries)
+		f.add("%s: too many entries (%d): the limit is %d", field, n, maxEntries)
 	}
 }
 
-// text bounds a text and refuses what no system call takes.
+// text limits the length of a string and rejects NUL bytes, which system calls do not accept.
 func text(f findings, field, s string) {
 	if len(s) > maxText {
-		f.add("%s: %d bytes: at most %d are allowed", field, len(s), maxText)
+		f.add("%s: too long (%d bytes): the limit is %d", field, len(s), maxText)
 	}
 	if strings.ContainsRune(s, 0) {
-		f.add("%s: it has a zero byte", field)
+		f.add("%s: must not contain a NUL byte", field)
 	}
 }
 
-// pairs bounds a mapping; its keys are not empty.
 func pairs(f findings, field string, m map[string]string) {
 	entries(f, field, len(m))
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if k == "" {
-			f.add("%s: a name is empty", field)
+			f.add("%s: names must not be empty", field)
 		}
 		text(f, field, k)
 		text(f, field, m[k])
 	}
 }
 
-// list bounds a list of texts, none of them empty.
 func list(f findings, field string, all []string) {
 	entries(f, field, len(all))
 	for _, s := range all {
 		if s == "" {
-			f.add("%s: an entry is empty", field)
+			f.add("%s: entries must not be empty", field)
 		}
 		text(f, field, s)
 	}
 }
 
 const (
-	// maxResource is the length of a volume's, network's, secret's or config's name.
+	// maxResource limits the name length of a volume, network, secret or config.
 	maxResource = 128
-	// maxNumber: an int has 32 bits on some boards, which would refuse a plan with more.
+	// maxNumber fits a 32-bit int. A 32-bit node would reject a plan with a larger value.
 	maxNumber = math.MaxInt32
 )
 
@@ -356,10 +351,9 @@ var (
 
 func resourceName(s string) bool { return len(s) <= maxResource && resourcePattern.MatchString(s) }
 
-// absolute is a clean path from the root.
+// absolute reports whether s is a clean absolute path.
 func absolute(s string) bool { return strings.HasPrefix(s, "/") && path.Clean(s) == s && len(s) < 4096 }
 
-// validate is what one container is made with.
 func (s ContainerSpec) validate(f findings) {
 	s.process(f)
 	s.network(f)
@@ -376,29 +370,29 @@ func (s ContainerSpec) validate(f findings) {
 	s.Limits.validate(f.at("limits"))
 	s.Reservations.validate(f.at("reservations"))
 	if s.Limits.CPU > 0 && s.Reservations.CPU > s.Limits.CPU {
-		f.add("reservations: more CPU is reserved than allowed: %g, %g", s.Reservations.CPU, s.Limits.CPU)
+		f.add("reservations: the CPU reservation (%g) exceeds the limit (%g)", s.Reservations.CPU, s.Limits.CPU)
 	}
 	if s.Limits.Memory > 0 && s.Reservations.Memory > s.Limits.Memory {
-		f.add("reservations: more memory is reserved than allowed: %d, %d bytes", s.Reservations.Memory, s.Limits.Memory)
+		f.add("reservations: the memory reservation (%d bytes) exceeds the limit (%d bytes)", s.Reservations.Memory, s.Limits.Memory)
 	}
 	duration(f, "stop_grace", s.StopGrace)
 	duration(f, "stop_after", s.StopAfter)
 	if s.StopSignal != "" && !signalPattern.MatchString(s.StopSignal) {
-		f.add("stop_signal: %.32q is not a signal", s.StopSignal)
+		f.add("stop_signal: invalid signal %.32q", s.StopSignal)
 	}
 	number(f, "turn", s.Turn, 0, maxNumber)
 }
 
-// process is the image and what runs in it.
+// process validates the image and the process settings.
 func (s ContainerSpec) process(f findings) {
 	if s.Image == "" || len(s.Image) > 512 || strings.ContainsAny(s.Image, " \t\n\x00") {
-		f.add("image: %.80q is not the name of an image", s.Image)
+		f.add("image: invalid image name %.80q", s.Image)
 	}
 	if !slices.Contains([]PullPolicy{"", PullMissing, PullAlways, PullNever}, s.PullPolicy) {
-		f.add("pull_policy: %.32q is not always, missing or never", s.PullPolicy)
+		f.add("pull_policy: invalid value %.32q: must be always, missing or never", s.PullPolicy)
 	}
 	if s.Platform != "" && !platformPattern.MatchString(s.Platform) {
-		f.add("platform: %.64q is not OS/ARCHITECTURE[/VARIANT]", s.Platform)
+		f.add("platform: invalid value %.64q: must be OS/ARCHITECTURE[/VARIANT]", s.Platform)
 	}
 	for field, all := range map[string][]string{"command": s.Command, "entrypoint": s.Entrypoint} {
 		entries(f, field, len(all))
@@ -409,42 +403,42 @@ func (s ContainerSpec) process(f findings) {
 	pairs(f, "environment", s.Env)
 	for _, k := range slices.Sorted(maps.Keys(s.Env)) {
 		if strings.Contains(k, "=") {
-			f.add("environment: the name %.70q has an =", k)
+			f.add("environment: invalid name %.70q: must not contain '='", k)
 		}
 	}
 	pairs(f, "labels", s.Labels)
 	for _, k := range slices.Sorted(maps.Keys(s.Labels)) {
 		if strings.HasPrefix(k, "io.piccolo.") {
-			f.add("labels: %.70q is piccolo's own", k)
+			f.add("labels: %.70q is reserved for piccolo", k)
 		}
 	}
 	pairs(f, "annotations", s.Annotations)
 	for field, value := range map[string]string{"hostname": s.sampleHostname(), "domainname": s.Domainname} {
 		if value != "" && (len(value) > topology.MaxNameLength || !hostPattern.MatchString(value)) {
-			f.add("%s: %.70q is not the name of a host", field, value)
+			f.add("%s: invalid hostname %.70q", field, value)
 		}
 	}
 	text(f, "user", s.User)
 	list(f, "group_add", s.GroupAdd)
 	if s.WorkingDir != "" && !strings.HasPrefix(s.WorkingDir, "/") {
-		f.add("working_dir: %.80q does not begin with /", s.WorkingDir)
+		f.add("working_dir: %.80q is not an absolute path", s.WorkingDir)
 	}
 	text(f, "working_dir", s.WorkingDir)
 }
 
-// network is ports, names and addresses.
+// network validates ports, networks and DNS settings.
 func (s ContainerSpec) network(f findings) {
 	entries(f, "ports", len(s.Ports))
 	taken := map[PublishedPort]bool{}
 	for _, p := range s.Ports {
 		if p.HostPort < 0 || p.HostPort > 65535 || p.ContainerPort < 1 || p.ContainerPort > 65535 {
-			f.add("ports: %d:%d is not within 1 to 65535", p.HostPort, p.ContainerPort)
+			f.add("ports: invalid mapping %d:%d: ports must be between 1 and 65535", p.HostPort, p.ContainerPort)
 		}
 		if p.Protocol != "tcp" && p.Protocol != "udp" && p.Protocol != "sctp" {
-			f.add("ports: protocol %.32q is not tcp, udp or sctp", p.Protocol)
+			f.add("ports: invalid protocol %.32q: must be tcp, udp or sctp", p.Protocol)
 		}
 		if p.HostIP != "" && net.ParseIP(p.HostIP) == nil {
-			f.add("ports: %.50q is not an address", p.HostIP)
+			f.add("ports: invalid IP address %.50q", p.HostIP)
 		}
 		key := PublishedPort{HostIP: p.HostIP, HostPort: p.HostPort, Protocol: p.Protocol}
 		if p.HostPort != 0 && taken[key] {
@@ -455,23 +449,23 @@ func (s ContainerSpec) network(f findings) {
 	entries(f, "expose", len(s.Expose))
 	for _, e := range s.Expose {
 		if !exposed(e) {
-			f.add("expose: %.32q is not PORT[-PORT][/PROTOCOL]", e)
+			f.add("expose: invalid value %.32q: must be PORT[-PORT][/PROTOCOL]", e)
 		}
 	}
 	if s.NetworkMode != "" && s.NetworkMode != "host" && s.NetworkMode != "none" && s.SharesNetwork() == "" {
-		f.add("network_mode: %.80q is neither host, none nor service:NAME", s.NetworkMode)
+		f.add("network_mode: invalid value %.80q: must be host, none or service:NAME", s.NetworkMode)
 	}
 	if shared := s.SharesNetwork(); shared != "" && len(s.Ports)+len(s.ExtraHosts)+len(s.DNS)+len(s.DNSSearch)+len(s.DNSOptions) > 0 {
-		f.add("network_mode: ports, extra_hosts and dns belong to %.70s, whose network it is", shared)
+		f.add("network_mode: ports, extra_hosts and dns must be set on %.70s, which owns the network", shared)
 	}
 	if s.NetworkMode != "" && len(s.Networks) > 0 {
-		f.add("networks: none are joined with network_mode %s", s.NetworkMode)
+		f.add("networks: cannot be combined with network_mode %s", s.NetworkMode)
 	}
 	entries(f, "networks", len(s.Networks))
 	joined := map[string]bool{}
 	for _, n := range s.Networks {
 		if joined[n.Name] {
-			f.add("networks: %.70q is joined twice", n.Name)
+			f.add("networks: %.70q is listed twice", n.Name)
 		}
 		joined[n.Name] = true
 		n.validate(f.at("networks"))
@@ -480,13 +474,13 @@ func (s ContainerSpec) network(f findings) {
 	for _, line := range s.ExtraHosts {
 		name, address, _ := strings.Cut(line, ":")
 		if name == "" || address != "host-gateway" && net.ParseIP(address) == nil {
-			f.add("extra_hosts: %.80q is not NAME:ADDRESS", line)
+			f.add("extra_hosts: invalid value %.80q: must be NAME:ADDRESS", line)
 		}
 	}
 	list(f, "dns", s.DNS)
 	for _, a := range s.DNS {
 		if net.ParseIP(a) == nil {
-			f.add("dns: %.50q is not an address", a)
+			f.add("dns: invalid IP address %.50q", a)
 		}
 	}
 	list(f, "dns_search", s.DNSSearch)
@@ -497,17 +491,17 @@ func (n NetworkUse) validate(f findings) {
 	list(f, "aliases", n.Aliases)
 	for _, a := range []string{n.IPv4Address, n.IPv6Address} {
 		if a != "" && net.ParseIP(a) == nil {
-			f.add("%.50q is not an address", a)
+			f.add("invalid IP address %.50q", a)
 		}
 	}
 	if n.MACAddress != "" {
 		if _, err := net.ParseMAC(n.MACAddress); err != nil {
-			f.add("%.50q is not a MAC address", n.MACAddress)
+			f.add("invalid MAC address %.50q", n.MACAddress)
 		}
 	}
 }
 
-// exposed is PORT[-PORT][/PROTOCOL].
+// exposed reports whether s has the form PORT[-PORT][/PROTOCOL].
 func exposed(s string) bool {
 	ports, protocol, ok := strings.Cut(s, "/")
 	if ok && protocol != "tcp" && protocol != "udp" && protocol != "sctp" {
@@ -522,7 +516,7 @@ func exposed(s string) bool {
 	return errLow == nil && errHigh == nil && a > 0 && a <= b
 }
 
-// files are mounts, devices, secrets and configs: one target is used once.
+// files validates mounts, devices, secrets and configs. Mount targets must be unique.
 func (s ContainerSpec) files(f findings) {
 	taken := map[string]bool{}
 	target := func(field, t string) {
@@ -541,10 +535,10 @@ func (s ContainerSpec) files(f findings) {
 	entries(f, "devices", len(s.Devices))
 	for _, d := range s.Devices {
 		if !absolute(d.Source) || !strings.HasPrefix(d.Source, "/dev/") || !absolute(d.Target) {
-			f.add("devices: %.80q:%.80q is not a path below /dev and an absolute one", d.Source, d.Target)
+			f.add("devices: invalid mapping %.80q:%.80q: the source must be under /dev and the target must be absolute", d.Source, d.Target)
 		}
 		if d.Permissions == "" || strings.Trim(d.Permissions, "rwm") != "" || len(d.Permissions) > 3 {
-			f.add("devices: permissions %.32q are not out of r, w and m", d.Permissions)
+			f.add("devices: invalid permissions %.32q: must be a combination of r, w and m", d.Permissions)
 		}
 	}
 	for field, all := range map[string][]SecretUse{"secrets": s.Secrets, "configs": s.Configs} {
@@ -552,7 +546,7 @@ func (s ContainerSpec) files(f findings) {
 		for _, use := range all {
 			target(field, use.Target)
 			if !resourceName(use.Name) {
-				f.add("%s: name %.70q is not valid: use 1 to %d letters, digits, '.', '_' and '-', a letter or digit first", field, use.Name, maxResource)
+				f.add("%s: invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', starting with a letter or digit", field, use.Name, maxResource)
 			}
 			if use.UID < 0 || use.UID > maxNumber || use.GID < 0 || use.GID > maxNumber || use.Mode > 0o7777 {
 				f.add("%s: %.70s: uid, gid or mode is out of range", field, use.Name)
@@ -562,7 +556,7 @@ func (s ContainerSpec) files(f findings) {
 	}
 }
 
-// TmpfsOptions are those that a Mount may have.
+// TmpfsOptions returns the valid values of Mount.Options.
 func TmpfsOptions() []string { return []string{"noexec", "exec", "nosuid", "suid", "nodev", "dev"} }
 
 func (m Mount) validate(f findings) {
@@ -570,46 +564,46 @@ func (m Mount) validate(f findings) {
 	case m.Type == MountBind && !absolute(m.Source):
 		f.add("source %.80q is not an absolute path", m.Source)
 	case m.Type == MountVolume && m.Source != "" && !resourceName(m.Source):
-		f.add("source %.80q is not the name of a volume", m.Source)
+		f.add("invalid volume name %.80q", m.Source)
 	case m.Type == MountTmpfs && m.Source != "":
-		f.add("a tmpfs has no source")
+		f.add("a tmpfs mount must not have a source")
 	case m.Type != MountBind && m.Type != MountVolume && m.Type != MountTmpfs:
-		f.add("type %.32q is not volume, bind or tmpfs", m.Type)
+		f.add("invalid type %.32q: must be volume, bind or tmpfs", m.Type)
 	}
 	if m.Size < 0 || m.Mode > 0o7777 {
 		f.add("%.80s: size or mode is out of range", m.Target)
 	}
 	if !slices.Contains([]string{"", "private", "rprivate", "shared", "rshared", "slave", "rslave"}, m.Propagation) {
-		f.add("%.80s: propagation %.32q is not known", m.Target, m.Propagation)
+		f.add("%.80s: unknown propagation %.32q", m.Target, m.Propagation)
 	}
 	if m.SELinux != "" && m.SELinux != "z" && m.SELinux != "Z" {
-		f.add("%.80s: selinux is z or Z", m.Target)
+		f.add("%.80s: selinux must be z or Z", m.Target)
 	}
 	if m.Subpath != "" && (strings.HasPrefix(m.Subpath, "/") || slices.Contains(strings.Split(m.Subpath, "/"), "..")) {
-		f.add("%.80s: subpath %.80q leads out of the volume", m.Target, m.Subpath)
+		f.add("%.80s: subpath %.80q is outside the volume", m.Target, m.Subpath)
 	}
 	text(f, "subpath", m.Subpath)
 	for _, option := range m.Options {
 		if m.Type != MountTmpfs || !slices.Contains(TmpfsOptions(), option) {
-			f.add("%.80s: %.40q is no option of a tmpfs", m.Target, option)
+			f.add("%.80s: invalid tmpfs option %.40q", m.Target, option)
 		}
 	}
 }
 
-// kernel is capabilities, namespaces and limits of the kernel's.
+// kernel validates capabilities, namespaces and kernel limits.
 func (s ContainerSpec) kernel(f findings) {
 	for field, all := range map[string][]string{"cap_add": s.CapAdd, "cap_drop": s.CapDrop} {
 		entries(f, field, len(all))
 		for _, c := range all {
 			if !capPattern.MatchString(c) {
-				f.add("%s: %.64q is not a capability", field, c)
+				f.add("%s: invalid capability %.64q", field, c)
 			}
 		}
 	}
 	list(f, "security_opt", s.SecurityOpt)
 	for field, mode := range map[string]string{"pid_mode": s.PIDMode, "ipc_mode": s.IPCMode} {
 		if mode != "" && mode != "host" {
-			f.add("%s: %.32q is not host", field, mode)
+			f.add("%s: invalid value %.32q: only host is supported", field, mode)
 		}
 	}
 	pairs(f, "sysctls", s.Sysctls)
@@ -617,24 +611,24 @@ func (s ContainerSpec) kernel(f findings) {
 	for _, name := range slices.Sorted(maps.Keys(s.Ulimits)) {
 		u := s.Ulimits[name]
 		if name == "" || u.Soft < -1 || u.Hard < -1 || u.Hard != -1 && (u.Soft == -1 || u.Soft > u.Hard) {
-			f.add("ulimits: %.32s: soft %d, hard %d", name, u.Soft, u.Hard)
+			f.add("ulimits: %.32s: invalid limits (soft %d, hard %d)", name, u.Soft, u.Hard)
 		}
 	}
 	if s.ShmSize < 0 {
-		f.add("shm_size: it is negative")
+		f.add("shm_size: must not be negative")
 	}
 	number(f, "oom_score_adj", s.OOMScoreAdj, -1000, 1000)
 }
 
 func (a Amount) validate(f findings) {
 	if !(a.CPU >= 0 && a.CPU <= 4096) {
-		f.add("cpu: %g is not from 0 to 4096", a.CPU)
+		f.add("cpu: invalid value %g: must be between 0 and 4096", a.CPU)
 	}
 	if a.Memory < 0 {
-		f.add("memory: it is negative")
+		f.add("memory: must not be negative")
 	}
 	if a.PIDs < -1 {
-		f.add("pids: %d is neither a number of processes nor -1, which is no limit", a.PIDs)
+		f.add("pids: invalid value %d: must be a number of processes, or -1 for no limit", a.PIDs)
 	}
 }
 
@@ -648,7 +642,7 @@ func (h HealthCheck) validate(f findings) {
 	case h.Test[0] == "NONE" && len(h.Test) == 1:
 	case (h.Test[0] == "CMD" || h.Test[0] == "CMD-SHELL") && len(h.Test) > 1:
 	default:
-		f.add("test: it is CMD or CMD-SHELL and a command, or NONE")
+		f.add("test: must be CMD or CMD-SHELL followed by a command, or NONE")
 	}
 	duration(f, "interval", h.Interval)
 	duration(f, "timeout", h.Timeout)
@@ -659,7 +653,7 @@ func (h HealthCheck) validate(f findings) {
 
 func (r Restart) validate(f findings) {
 	if !slices.Contains([]RestartPolicy{RestartAlways, RestartOnFailure, RestartNo, RestartUnlessStopped}, r.Policy) {
-		f.add("policy %.32q is not known", r.Policy)
+		f.add("unknown policy %.32q", r.Policy)
 	}
 	number(f, "max_attempts", r.MaxAttempts, 0, maxNumber)
 	duration(f, "delay", r.Delay)

@@ -11,15 +11,15 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// prefix begins the names of volumes and networks that piccolo chooses.
+// prefix starts the volume and network names that Piccolo generates.
 const prefix = "piccolo-"
 
-// VolumeName is the name that an app's volume has on its nodes.
+// VolumeName returns the name of an app's volume on the nodes.
 func VolumeName(app, volume string, v Volume) string {
 	return cmp.Or(v.Name, prefix+app+"-"+volume)
 }
 
-// NetworkName is the name that an app's network has on its nodes.
+// NetworkName returns the name of an app's network on the nodes.
 func NetworkName(app, network string, n Network) string {
 	if app, network = n.Owner(app, network); app == "" {
 		return network
@@ -27,23 +27,23 @@ func NetworkName(app, network string, n Network) string {
 	return prefix + app + "-" + network
 }
 
-// Owner returns the app that a network of this app and key belongs to, and its key there. A network
-// with a name of its own belongs to no app, and has that name.
+// Owner resolves the network that app declares under key to its owning app and its key there. For a network with a
+// custom name it returns an empty owner and that name.
 func (n Network) Owner(app, key string) (owner, name string) {
 	if n.Name == "" {
 		return app, key
 	}
-	if owner, name, found := strings.Cut(n.Name, "_"); found && n.OfApp { // no app has _ in its name
+	if owner, name, found := strings.Cut(n.Name, "_"); found && n.OfApp { // app names never contain an underscore
 		return owner, name
 	}
 	return "", n.Name
 }
 
-// UsesNetwork reports whether a service of the app is on the network that has a name on the nodes.
+// UsesNetwork reports whether any service of the app is on the named network; see NetworkNamed.
 func (a App) UsesNetwork(name string) bool { return a.NetworkNamed(name) != "" }
 
-// NetworkNamed is what the app itself calls the network that has a name on the nodes or in Compose;
-// empty where no service is on it.
+// NetworkNamed returns the app's key for the network with the given node-level or Compose name, or "" if no service
+// uses that network.
 func (a App) NetworkNamed(name string) string {
 	for _, s := range a.Services {
 		for _, use := range s.Spec.Networks {
@@ -56,8 +56,7 @@ func (a App) NetworkNamed(name string) string {
 	return ""
 }
 
-// Bound is the path of the board that the volume really is, by its driver_opts; empty for
-// any other.
+// Bound returns the host path that the volume's driver_opts bind mount, or "" for other volumes.
 func (v Volume) Bound() string {
 	options := strings.Split(v.DriverOpts["o"], ",")
 	if device := v.DriverOpts["device"]; device != "" && (slices.Contains(options, "bind") || slices.Contains(options, "rbind")) {
@@ -66,25 +65,25 @@ func (v Volume) Bound() string {
 	return ""
 }
 
-// KeptVolume is a named volume that lies on a node.
+// KeptVolume is a named volume stored on a node.
 type KeptVolume struct {
-	// Name is Podman's; App and Volume are its name in an app's file, empty where
-	// no revision of any app has it any more.
+	// Name is the Podman name. App and Volume identify the volume in a Compose file, and are empty if no app revision
+	// defines it anymore.
 	Name     string `json:"name"`
 	App      string `json:"app,omitempty"`
 	Volume   string `json:"volume,omitempty"`
 	External bool   `json:"external,omitempty"`
-	// Floating: its service may start elsewhere with an empty one.
+	// Floating means that the service may start on another node with an empty volume.
 	Floating bool   `json:"floating,omitempty"`
 	Node     string `json:"node"`
 	NodeName string `json:"node_name"`
-	// AsOf is set while the node is lost: when it was heard of last.
+	// AsOf is when the node was last seen. It is set only while the node is lost.
 	AsOf *time.Time `json:"as_of,omitempty"`
-	// UsedBy are the instances of the node's plan that mount it.
+	// UsedBy lists the instances in the node's plan that mount the volume.
 	UsedBy []string `json:"used_by,omitempty"`
 }
 
-// MountedVolumes are Podman's names of the volumes that instances mount.
+// MountedVolumes returns the Podman names of the volumes that the instances mount.
 func MountedVolumes(instances []Instance) []string {
 	var names []string
 	for _, i := range instances {
@@ -97,9 +96,9 @@ func MountedVolumes(instances []Instance) []string {
 	return names
 }
 
-// KeptVolumes are those of a node's volumes (Podman's names) that apps name, and
-// those that were made for apps that are no more. revisions are all that are kept
-// of all apps, the newest of an app first; planned is what the node is to run.
+// KeptVolumes returns the volumes among names, a node's Podman volumes, that an app defines or that Piccolo created for
+// an app that no longer exists. The revisions are all retained app revisions, newest first for each app, and planned
+// holds the instances in the node's plan.
 func KeptVolumes(names []string, revisions []App, planned []Instance) []KeptVolume {
 	owners := map[string][]KeptVolume{}
 	for _, a := range revisions {
@@ -133,7 +132,7 @@ func KeptVolumes(names []string, revisions []App, planned []Instance) []KeptVolu
 	return out
 }
 
-// Compare orders volumes by app, name and node; those of no app come last.
+// Compare orders volumes by app, name and node. Volumes without an app come last.
 func (v KeptVolume) Compare(o KeptVolume) int {
 	last := func(v KeptVolume) int {
 		if v.App == "" {
@@ -144,38 +143,37 @@ func (v KeptVolume) Compare(o KeptVolume) int {
 	return cmp.Or(cmp.Compare(last(v), last(o)), strings.Compare(v.App, o.App), strings.Compare(v.Name, o.Name), strings.Compare(v.NodeName, o.NodeName))
 }
 
-// LeftData is what apps had on a node that was removed from the cluster. Whoever needs it
-// waits until it is back, or until somebody says that it may start without.
+// LeftData records the app data on a node that was removed from the cluster. Instances that need the data wait until it
+// returns or the user lets them start without it.
 type LeftData struct {
 	Node string    `json:"node"`
 	Name string    `json:"name"`
 	At   time.Time `json:"at"`
-	// Volumes by Podman's names.
+	// Volumes is keyed by Podman name.
 	Volumes map[string]LeftVolume `json:"volumes,omitempty"`
-	// Slots are those that wrote to paths of the board; see SlotName.
+	// Slots lists the slots that had writable bind mounts; see SlotName.
 	Slots []string `json:"slots,omitempty"`
 }
 
-// LeftVolume tells which other volumes of the same name are not this one.
+// LeftVolume lists the nodes whose volume of the same name is not the missing one.
 type LeftVolume struct {
-	// Others are the nodes that had one when the node was removed: another instance's, or
-	// an older one. Returned are those that have come with one since, in which other left
-	// data were found.
+	// Others lists the nodes that already had such a volume at the removal, an older one or another instance's.
+	// Returned lists the nodes that brought one later that was matched to another LeftData.
 	Others   []string `json:"others,omitempty"`
 	Returned []string `json:"returned,omitempty"`
 }
 
-// SlotName names a slot among all apps.
+// SlotName returns the cluster-wide name of a slot.
 func SlotName(app, service, slot string) string { return app + "/" + service + "/" + slot }
 
-// NodeVolumes are the names of the volumes on a node.
+// NodeVolumes lists the names of the volumes on a node.
 type NodeVolumes struct {
 	Node topology.Node
 	Has  []string
 }
 
-// Leaves is what the removal of a node takes from apps: the volumes in kept and those that
-// planned mounts. nodes are all others.
+// Leaves returns the data that apps lose when n is removed: the volumes in kept, and the volumes and host paths that
+// the planned instances mount. The nodes are the remaining nodes.
 func Leaves(n topology.Node, at time.Time, kept []KeptVolume, planned []Instance, nodes []NodeVolumes) LeftData {
 	d := LeftData{Node: n.ID, Name: n.Name, At: at, Volumes: map[string]LeftVolume{}}
 	note := func(name string) {
@@ -204,8 +202,8 @@ func Leaves(n topology.Node, at time.Time, kept []KeptVolume, planned []Instance
 	return d
 }
 
-// StillMissing is what of left data no node has brought back. found reports whether a slot
-// has its files again, or is no more.
+// StillMissing returns left without the data that a node has brought back. The found function reports whether a slot
+// has its files again or no longer exists.
 func StillMissing(left []LeftData, nodes []NodeVolumes, found func(slot string) bool) []LeftData {
 	out := slices.Clone(left)
 	for i := range out {
@@ -214,7 +212,7 @@ func StillMissing(left []LeftData, nodes []NodeVolumes, found func(slot string) 
 	}
 	for _, n := range nodes {
 		if slices.ContainsFunc(left, func(d LeftData) bool { return d.Node == n.Node.ID }) {
-			continue // it is being removed, and was seen before that
+			continue // stale view of a node that is being removed
 		}
 		for _, name := range n.Has {
 			bringBack(out, n.Node, name)
@@ -223,8 +221,8 @@ func StillMissing(left []LeftData, nodes []NodeVolumes, found func(slot string) 
 	return out
 }
 
-// bringBack takes a node's volume out of the left data that it is: one volume is one node's,
-// and most likely that of the node that had the same name.
+// bringBack removes a node's volume from the entry of left that it came from. A volume matches only one entry,
+// preferably that of a removed node with the same name.
 func bringBack(left []LeftData, n topology.Node, volume string) {
 	var of []int
 	for i, d := range left {
@@ -251,8 +249,7 @@ func bringBack(left []LeftData, n topology.Node, volume string) {
 	}
 }
 
-// Without is d once an app may start without what it had there. volumes are the names of
-// the app's.
+// Without returns d without the data of app, whose volume names are given in volumes.
 func (d LeftData) Without(app string, volumes []string) LeftData {
 	d.Volumes = maps.Clone(d.Volumes)
 	maps.DeleteFunc(d.Volumes, func(name string, _ LeftVolume) bool { return slices.Contains(volumes, name) })
@@ -260,5 +257,5 @@ func (d LeftData) Without(app string, volumes []string) LeftData {
 	return d
 }
 
-// Empty reports whether nobody waits for it.
+// Empty reports whether no data is missing.
 func (d LeftData) Empty() bool { return len(d.Volumes)+len(d.Slots) == 0 }

@@ -13,37 +13,37 @@ import (
 	"time"
 )
 
-// Web is how people reach a service by the name of a host: every node answers for it.
+// Web routes HTTP requests for a hostname to a service. Every node serves the hostname.
 type Web struct {
-	// Host is a name such as shop.example.org, in lower case.
+	// Host is a lowercase hostname such as shop.example.org.
 	Host string `json:"host"`
-	// Port of the container, where it speaks HTTP.
+	// Port is the container's HTTP port.
 	Port int `json:"port"`
-	// H2C: the service speaks only HTTP/2, without TLS. gRPC requests are sent so in any case.
+	// H2C means that the service accepts only cleartext HTTP/2. gRPC requests always use it.
 	H2C bool `json:"h2c,omitempty"`
-	// TrustedProxies are the addresses and networks whose X-Forwarded headers are believed,
-	// separated by commas. It is no slice so that Web stays comparable.
+	// TrustedProxies is a comma-separated list of the addresses and networks whose X-Forwarded headers are trusted. It
+	// is a string so that Web stays comparable.
 	TrustedProxies string `json:"trusted_proxies,omitempty"`
-	// Secret has one's own certificate with its key; empty for the cluster's.
+	// Secret names a secret with a custom certificate and key. If it is empty, the cluster provides the certificate.
 	Secret string `json:"secret,omitempty"`
-	// Certificate is the version of the one that browsers are shown, empty for none yet, and
-	// Trusted says that they know who signed it. Both are set by the masters.
+	// Certificate is the version of the certificate being served, or empty if there is none yet. Trusted reports
+	// whether browsers trust its issuer. The masters set both.
 	Certificate string `json:"certificate,omitempty"`
 	Trusted     bool   `json:"trusted,omitempty"`
-	// Challenge is one that every node answers, nil for none. The masters set it.
+	// Challenge is the pending ACME challenge that every node answers, or nil. The masters set it.
 	Challenge *Challenge `json:"challenge,omitempty"`
 }
 
-// ChallengePath is where a host answers a challenge, before its token.
+// ChallengePath is the URL path of an ACME challenge, without the token.
 const ChallengePath = "/.well-known/acme-challenge/"
 
-// Challenge of an ACME directory, which proves that a host leads to this cluster.
+// Challenge is an ACME challenge, which proves that a hostname points to this cluster.
 type Challenge struct {
 	Token    string `json:"token"`
 	Response string `json:"response"`
 }
 
-// CertificateFile is what a node asks for to have the certificate with its key.
+// CertificateFile returns the file that a node fetches to get the certificate and its key.
 func (w Web) CertificateFile() (FileKind, SecretUse) {
 	if w.Secret != "" {
 		return KindSecret, SecretUse{Name: w.Secret, Version: w.Certificate}
@@ -51,26 +51,26 @@ func (w Web) CertificateFile() (FileKind, SecretUse) {
 	return KindCertificate, SecretUse{Name: w.Host, Version: w.Certificate}
 }
 
-// Certificate is that of a host, as the masters keep it.
+// Certificate is a host's TLS certificate as stored by the masters.
 type Certificate struct {
-	// Version is another one with each certificate.
+	// Version differs for each certificate.
 	Version string `json:"version"`
-	// PEM has the chain and the key.
+	// PEM holds the chain and the key.
 	PEM []byte `json:"pem"`
-	// From and Until when it is valid.
+	// From and Until are the validity period.
 	From  time.Time `json:"from"`
 	Until time.Time `json:"until"`
-	// Trusted: an ACME directory has signed it.
+	// Trusted means that an ACME server issued the certificate.
 	Trusted bool `json:"trusted,omitempty"`
-	// Directory is that directory's URL. It is empty in a certificate that an older release ordered.
+	// Directory is the ACME directory URL. It is empty if an older release ordered the certificate.
 	Directory string `json:"directory,omitempty"`
-	// Challenge that the host answers now, nil for none.
+	// Challenge is the host's pending challenge, or nil.
 	Challenge *Challenge `json:"challenge,omitempty"`
-	// Problem is why no ACME directory has signed a newer one, empty for none.
+	// Problem, if set, explains why a newer ACME certificate could not be obtained.
 	Problem string `json:"problem,omitempty"`
 }
 
-// NewCertificate reads a chain with its key, both in PEM.
+// NewCertificate parses a PEM certificate chain and key.
 func NewCertificate(text []byte) (Certificate, error) {
 	pair, err := tls.X509KeyPair(text, text)
 	if err != nil {
@@ -80,44 +80,45 @@ func NewCertificate(text []byte) (Certificate, error) {
 	return Certificate{Version: hex.EncodeToString(sum[:6]), PEM: text, From: pair.Leaf.NotBefore, Until: pair.Leaf.NotAfter}, nil
 }
 
-// CheckCertificate refuses a chain with its key, both in PEM, that browsers would not accept for a host.
+// CheckCertificate returns an error unless text holds a PEM certificate chain and key that are valid for host and have
+// not expired.
 func CheckCertificate(text []byte, host string, now time.Time) error {
 	pair, err := tls.X509KeyPair(text, text)
 	if err != nil {
-		return errors.New("it needs the certificate, those of its issuers, and the key, in PEM one after the other")
+		return errors.New("must contain the certificate, its intermediate certificates and the private key in PEM format")
 	}
 	if err := pair.Leaf.VerifyHostname(host); err != nil {
-		return fmt.Errorf("its certificate is for %s, not for %s", strings.Join(pair.Leaf.DNSNames, ", "), host)
+		return fmt.Errorf("certificate is valid for %s, not %s", strings.Join(pair.Leaf.DNSNames, ", "), host)
 	}
 	if now.After(pair.Leaf.NotAfter) {
-		return fmt.Errorf("its certificate ran out on %s", pair.Leaf.NotAfter.Format(time.DateOnly))
+		return fmt.Errorf("certificate expired on %s", pair.Leaf.NotAfter.Format(time.DateOnly))
 	}
 	return nil
 }
 
-// RenewAt is when a third of its time is left.
+// RenewAt returns the time at which a third of the validity period remains.
 func (c Certificate) RenewAt() time.Time { return c.Until.Add(-c.Until.Sub(c.From) / 3) }
 
-// AlertHosts is the kind of alert of a node that does not answer for hosts.
+// AlertHosts is the alert kind for a node that cannot serve hostnames.
 const AlertHosts = "HostsUnanswered"
 
-// WebPorts are those on which every node answers for hosts.
+// WebPorts returns the ports on which every node serves hostnames.
 func WebPorts() []PublishedPort {
 	return []PublishedPort{{HostPort: 80, Protocol: "tcp"}, {HostPort: 443, Protocol: "tcp"}}
 }
 
-// maxHost is less than the name system allows: a file has the name, too.
+// maxHost is below the DNS limit because the hostname is also used in a file name.
 const maxHost = 160
 
 var webHostPattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$`)
 
-// ValidateHost checks the name of a host that people type into a browser.
+// ValidateHost validates the hostname of a website.
 func ValidateHost(name string) error {
 	if _, err := netip.ParseAddr(name); err == nil {
-		return fmt.Errorf("%s is an address: use a name such as shop.example.org", name)
+		return fmt.Errorf("%s is an IP address: use a hostname such as shop.example.org", name)
 	}
 	if len(name) > maxHost || !webHostPattern.MatchString(name) {
-		return fmt.Errorf("%.70q is no host's name: use a-z, 0-9, '-' and '.', as in shop.example.org", name)
+		return fmt.Errorf("invalid hostname %.70q: use a-z, 0-9, '-' and '.', as in shop.example.org", name)
 	}
 	return nil
 }
@@ -128,7 +129,7 @@ func (w *Web) validate(f findings) {
 	}
 	f.check(ValidateHost(w.Host))
 	if w.Port < 1 || w.Port > 65535 {
-		f.add("port %d is not from 1 to 65535", w.Port)
+		f.add("invalid port %d: must be between 1 and 65535", w.Port)
 	}
 	_, err := w.Proxies()
 	f.check(err)
@@ -146,14 +147,14 @@ func (w Web) Proxies() ([]netip.Prefix, error) {
 			p, err = a.Prefix(a.BitLen())
 		}
 		if err != nil {
-			return nil, fmt.Errorf("trusted proxy %.70q is neither an address nor a network such as 192.168.1.0/24", text)
+			return nil, fmt.Errorf("invalid trusted proxy %.70q: must be an IP address or a network such as 192.168.1.0/24", text)
 		}
 		out = append(out, p)
 	}
 	return out, nil
 }
 
-// Requires is what a node must understand to answer for the host.
+// Requires returns the format that a node must support to serve the host.
 func (w Web) Requires() Requirement {
 	var r Requirement
 	r.need(1, "x-piccolo: {host: …}", true)
@@ -162,7 +163,7 @@ func (w Web) Requires() Requirement {
 	return r
 }
 
-// hosts are different in one app.
+// hosts checks that no two services of the app use the same hostname.
 func (a App) hosts(f findings) {
 	of := map[string]string{}
 	for _, s := range a.Services {
@@ -170,13 +171,13 @@ func (a App) hosts(f findings) {
 			continue
 		}
 		if other := of[s.Web.Host]; other != "" {
-			f.add("service %s: host %.70s is that of %s, too", s.Name, s.Web.Host, other)
+			f.add("service %s: host %.70s is already used by service %s", s.Name, s.Web.Host, other)
 		}
 		of[s.Web.Host] = s.Name
 	}
 }
 
-// Hosts are the names of hosts that the app's services have, in order.
+// Hosts returns the sorted hostnames of the app's services.
 func (a App) Hosts() []string {
 	var out []string
 	for _, s := range a.Services {
@@ -188,5 +189,5 @@ func (a App) Hosts() []string {
 	return out
 }
 
-// CleanHost is a host's name as it is compared.
+// CleanHost normalizes a hostname for comparison.
 func CleanHost(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }

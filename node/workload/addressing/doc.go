@@ -1,3 +1,3 @@
-// Package addressing gives nodes, networks, services and containers their numbers on the
-// cluster's own network, and tells each node what is there. It is pure.
+// Package addressing assigns numbers on the cluster network to nodes, networks, services and containers, and builds the
+// network description that each node receives. It is pure.
 package addressing

@@ -12,23 +12,23 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// ErrFull says that the cluster's network has no number left.
-var ErrFull = errors.New("the cluster's network is full")
+// ErrFull is returned when the cluster network has no free number.
+var ErrFull = errors.New("the cluster network is full")
 
-// Record is which numbers are given, as the masters keep it. What has a number keeps it as
-// long as it is there.
+// Record holds the assigned numbers, as stored by the masters. A node, network or service keeps its number for as long
+// as it exists.
 type Record struct {
 	Range topology.NetworkRange `json:"range"`
-	// Slots of nodes by their ids.
+	// Slots is keyed by node ID.
 	Slots map[string]int `json:"slots,omitempty"`
-	// Networks by networkKey, and Services by APP/SERVICE.
+	// Networks is keyed by networkKey, and Services by APP/SERVICE.
 	Networks map[string]int `json:"networks,omitempty"`
 	Services map[string]int `json:"services,omitempty"`
-	// Overflow allows new numbers in topology.OverflowRange, once the range itself has none left.
+	// Overflow allows allocating from topology.OverflowRange once Range is exhausted.
 	Overflow bool `json:"-"`
 }
 
-// Known adds the slots that nodes have and the record does not know of, as far as they are free.
+// Known returns r with the slots that nodes report but r lacks, unless they are already assigned.
 func (r Record) Known(slots map[string]int) Record {
 	out := maps.Clone(r.Slots)
 	if out == nil {
@@ -44,8 +44,8 @@ func (r Record) Known(slots map[string]int) Record {
 	return r
 }
 
-// Update is the record for just these nodes, networks and services. Who finds no number is
-// named in the error, and has none in the record.
+// Update returns a record with exactly the given nodes, networks and services. If the numbers run out, the remaining
+// keys are omitted from the record and the error wraps ErrFull.
 func (r Record) Update(nodes, networks, services []string) (Record, error) {
 	out := Record{Range: r.Range, Overflow: r.Overflow}
 	var errs [3]error
@@ -53,20 +53,20 @@ func (r Record) Update(nodes, networks, services []string) (Record, error) {
 	out.Networks, errs[1] = number(r.Networks, networks, 1, topology.MaxAppNetwork, "network")
 	if errs[1] != nil && r.Overflow {
 		given := maps.Clone(out.Networks)
-		maps.Copy(given, r.Networks) // with those that have just become free
+		maps.Copy(given, r.Networks) // include the numbers that were just released
 		out.Networks, errs[1] = number(given, networks, topology.MaxAppNetwork+1, topology.MaxOverflowNetwork, "network")
 	}
 	out.Services, errs[2] = number(r.Services, services, topology.FirstService, topology.MaxService, "service")
 	return out, errors.Join(errs[:]...)
 }
 
-// Equal reports whether both give the same numbers.
+// Equal reports whether r and o assign the same numbers.
 func (r Record) Equal(o Record) bool {
 	return r.Range == o.Range && maps.Equal(r.Slots, o.Slots) && maps.Equal(r.Networks, o.Networks) && maps.Equal(r.Services, o.Services)
 }
 
-// number gives each key one of first to last. A new one gets the next after the highest, so
-// that what has just become free is not taken for what had it before.
+// number assigns each key a number from first to last. A new key gets the next number after the highest in use, so that
+// a recently released number is not confused with its previous owner.
 func number(given map[string]int, keys []string, first, last int, what string) (map[string]int, error) {
 	out, taken, next, free := map[string]int{}, map[int]bool{}, first, last-first+1
 	for _, key := range keys {
@@ -99,13 +99,12 @@ func number(given map[string]int, keys []string, first, last int, what string) (
 		out[key], taken[next], free = next, true, free-1
 	}
 	if len(without) > 0 {
-		return out, fmt.Errorf("%w: it has %d %ss, which is the most; without a number: %s", ErrFull, len(taken), what, without[0])
+		return out, fmt.Errorf("%w: the limit of %d %ss is reached; cannot add %s", ErrFull, len(taken), what, without[0])
 	}
 	return out, nil
 }
 
-// networkKey names a network among all apps: one that has a name of its own is one for all
-// that use this name.
+// networkKey returns the cluster-wide key of a network. All apps that use the same custom name share one network.
 func networkKey(app, name string, n workload.Network) string {
 	if app, name = n.Owner(app, name); app == "" {
 		return name
@@ -113,11 +112,11 @@ func networkKey(app, name string, n workload.Network) string {
 	return app + "/" + name
 }
 
-// ServiceKey names a service among all apps.
+// ServiceKey returns the cluster-wide key of a service.
 func ServiceKey(app, service string) string { return app + "/" + service }
 
-// Keys are what needs a number for these revisions of apps: their networks that lead to all
-// nodes, and the services that are reached by them.
+// Keys returns the keys that need a number for the given app revisions: the cluster-wide networks and the services
+// reachable on them.
 func Keys(apps []workload.App) (networks, services []string) {
 	all, served := map[string]bool{}, map[string]bool{}
 	for _, a := range apps {
@@ -130,8 +129,8 @@ func Keys(apps []workload.App) (networks, services []string) {
 	return slices.Sorted(maps.Keys(all)), slices.Sorted(maps.Keys(served))
 }
 
-// Planned are the networks and services of the nodes' plans, to be given to Record.Update beside
-// Keys: an app that was removed keeps its numbers until its instances have ended.
+// Planned returns the network and service keys in the nodes' plans. Pass them to Record.Update along with Keys, so that
+// a removed app keeps its numbers until its instances have stopped.
 func Planned(plans map[string][]workload.Instance) (networks, services []string) {
 	for _, plan := range plans {
 		for _, i := range plan {
@@ -146,8 +145,8 @@ func Planned(plans map[string][]workload.Instance) (networks, services []string)
 	return networks, services
 }
 
-// Containers counts those that a network may have at one time, on so many nodes; apps can have
-// several revisions of one.
+// Containers returns the maximum number of concurrent containers on a network in a cluster with the given number of
+// nodes. The apps may include several revisions of one app.
 func Containers(apps []workload.App, network string, nodes int) int {
 	most := map[string]int{}
 	for _, a := range apps {
@@ -170,8 +169,9 @@ func Containers(apps []workload.App, network string, nodes int) int {
 	return sum
 }
 
-// reachedBy are the cluster's networks from which a service is reached. One on the network of
-// its node is reached by all of its app, and one that uses another's network where that is.
+// reachedBy returns the cluster-wide networks from which a service is reachable. A service on the host network is
+// reachable from all of its app's. A service that shares another service's network is reachable wherever that service
+// is.
 func reachedBy(a workload.App, s workload.Service) []workload.NetworkUse {
 	local := func(n workload.NetworkUse) bool { return !n.Cluster }
 	if name := s.Spec.SharesNetwork(); name != "" {
@@ -195,8 +195,8 @@ func reachedBy(a workload.App, s workload.Service) []workload.NetworkUse {
 	return out
 }
 
-// Number gives the instances of a node's next plan their numbers: an instance keeps the one
-// that it has before. Those for which none is left have none, and are returned by their ids.
+// Number assigns host numbers to the instances of a node's next plan. An instance keeps the number it has in before.
+// Number returns the IDs of the instances for which no number is left.
 func (r Record) Number(next, before []workload.Instance) (full []string) {
 	had, taken := map[string]workload.Instance{}, hosts{}
 	for _, i := range before {
@@ -206,7 +206,7 @@ func (r Record) Number(next, before []workload.Instance) (full []string) {
 		next[n].Host = 0
 		r.numberNetworks(&next[n])
 	}
-	for _, stays := range []bool{true, false} { // one that changes networks is recreated, and yields to those that run there
+	for _, stays := range []bool{true, false} { // an instance that changes networks is recreated, so those already there go first
 		for n := range next {
 			i, was := &next[n], had[next[n].ID]
 			if was.Host > 0 && slices.Equal(was.ClusterNetworks(), i.ClusterNetworks()) == stays && i.Spec.OnCluster() && taken.free(*i, was.Host) {
@@ -215,7 +215,7 @@ func (r Record) Number(next, before []workload.Instance) (full []string) {
 		}
 	}
 	_, most := topology.NetworkLimits(r.Overflow)
-	leaving := hosts{} // their containers are there a little longer
+	leaving := hosts{} // these containers still exist for a short time
 	for _, i := range before {
 		if i.Host > 0 && taken.free(i, i.Host) {
 			leaving.reserve(&i, i.Host)
@@ -242,7 +242,7 @@ func (r Record) Number(next, before []workload.Instance) (full []string) {
 	return full
 }
 
-// numberNetworks has the instance's networks know their numbers.
+// numberNetworks fills in the numbers of the instance's cluster networks.
 func (r Record) numberNetworks(i *workload.Instance) {
 	i.Networks = maps.Clone(i.Networks)
 	for _, use := range i.Spec.Networks {
@@ -253,7 +253,7 @@ func (r Record) numberNetworks(i *workload.Instance) {
 	}
 }
 
-// hosts are the numbers that are taken on a node, by network.
+// hosts is the set of (network, host number) pairs in use on a node.
 type hosts map[[2]int]bool
 
 func (h hosts) free(i workload.Instance, host int) bool {
@@ -269,14 +269,14 @@ func (h hosts) reserve(i *workload.Instance, host int) {
 	}
 }
 
-// Node is one that is on the cluster's network, with its public key of WireGuard.
+// Node is a node on the cluster network, with its WireGuard public key.
 type Node struct {
 	ID  string
 	Key []byte
 }
 
-// Network is what all nodes are told, but for their own slots. apps has the revision of each
-// that is to run, plans the instances of each node by its id.
+// Network builds the description that all nodes receive, with Slot unset. The apps are the desired revision of each
+// app, and plans holds the instances by node ID.
 func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]workload.Instance) workload.ClusterNetwork {
 	out := workload.ClusterNetwork{Range: r.Range}
 	for _, n := range nodes {
@@ -311,7 +311,7 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 			out.Services = append(out.Services, v)
 		}
 	}
-	for _, plan := range plans { // of an app that was removed, whose last instances have not ended
+	for _, plan := range plans { // networks of removed apps whose instances are still running
 		for _, i := range plan {
 			for _, use := range i.Spec.Networks {
 				n := i.Networks[use.Name]
@@ -328,23 +328,23 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 	return out
 }
 
-// aliases are those of the file and those that Compose implies. They are no part of the spec, so
-// that adding one recreates no container.
+// aliases returns the aliases in the Compose file and those that Compose implies. The implied ones are not part of the
+// spec, so adding one recreates no container.
 func aliases(app string, s workload.Service, use workload.NetworkUse) []string {
 	slot := ""
-	if s.Mode != workload.ModeGlobal && s.Replicas == 1 { // of several, the resolver returns the instance's own address
+	if s.Mode != workload.ModeGlobal && s.Replicas == 1 { // with several replicas, the resolver returns the instance's own address
 		slot = "1"
 	}
 	return workload.Instance{App: app, Service: s.Name, Slot: slot, Spec: s.Spec}.Aliases(use)
 }
 
-// AliasBytes is the size of an app's aliases in each node's plan. A service that uses another's
-// network repeats that one's aliases.
+// AliasBytes returns the size of an app's aliases in each node's plan. A service that shares another service's network
+// repeats that service's aliases.
 func AliasBytes(a workload.App) (n int) {
 	for _, s := range a.Services {
 		for _, use := range reachedBy(a, s) {
 			if len(use.Aliases) > 0 {
-				b, _ := json.Marshal(use.Aliases) // plain values
+				b, _ := json.Marshal(use.Aliases) // plain data always marshals
 				n += len(b)
 			}
 		}
@@ -352,13 +352,13 @@ func AliasBytes(a workload.App) (n int) {
 	return n
 }
 
-// appNetwork is what nodes are told of a network; one with a name of its own is no single app's.
+// appNetwork describes a network for the nodes. A network with a custom name belongs to no app.
 func appNetwork(app, name string, n workload.Network, number int) workload.AppNetwork {
 	app, name = n.Owner(app, name)
 	return workload.AppNetwork{Number: number, App: app, Name: name, Internal: n.Internal}
 }
 
-// endpoints are the instances of a service that may answer for it.
+// endpoints returns the instances that can receive a service's traffic.
 func (r Record) endpoints(app string, s workload.Service, plans map[string][]workload.Instance) []workload.Endpoint {
 	var out []workload.Endpoint
 	for node, plan := range plans {

@@ -9,10 +9,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// beside notes for each service which others it reaches, so that they are rather on one
-// node. These are the services that it depends on or links to, and whose names its
-// environment, its command or a file of the project that it mounts has. On the host's
-// network it reaches at localhost what publishes a port there.
+// beside sets Placement.Beside, so that services that communicate are preferably placed on the same node. A service is
+// assumed to connect to the services that it depends on or links to, and to those named in its environment, command or
+// mounted project files. On the host network it also reaches published ports through localhost.
 func (p *project) beside() {
 	names := map[string]string{}
 	for _, s := range p.app.Services {
@@ -29,7 +28,7 @@ func (p *project) beside() {
 		s := &p.app.Services[i]
 		single := s.Mode == workload.ModeReplicated && s.Replicas <= 1
 		named := p.named(*s, names)
-		if single && (s.Spec.HasPodman() || s.Spec.NetworkMode == "host") { // either leads to those of its own board
+		if single && (s.Spec.HasPodman() || s.Spec.NetworkMode == "host") { // both give access only to containers on the same node
 			named = slices.Sorted(maps.Values(p.names))
 		}
 		var reached []string
@@ -45,23 +44,23 @@ func (p *project) beside() {
 	}
 }
 
-// noteHostGateway warns where host-gateway may lead to a board without the service that is meant. Only services with one
-// instance each are placed together.
+// noteHostGateway warns if host-gateway may point to a node that does not run the intended service. Only
+// single-instance services are placed together.
 func (p *project) noteHostGateway(s workload.Service) {
 	for _, o := range p.app.Services {
 		several := s.Mode == workload.ModeGlobal || s.Replicas > 1 || o.Replicas > 1
 		if s.Spec.UsesHostGateway() && o.Spec.NetworkMode == "host" && o.Mode != workload.ModeGlobal && o.Name != s.Name && several {
-			p.warnAt("host-gateway is the board of each instance, where "+o.Name+" may not run", "pin both to one board, or make "+o.Name+" global",
+			p.warnAt("host-gateway points to each instance's own node, where "+o.Name+" may not be running", "pin both services to one node, or make "+o.Name+" global",
 				"services", p.written(s.Name), "extra_hosts")
 		}
 	}
 }
 
-// named are the services that one names, in order. names has whom a name means.
+// named returns the sorted services that s refers to. The names map resolves names and aliases to services.
 func (p *project) named(s workload.Service, names map[string]string) []string {
 	found := map[string]bool{}
 	for _, d := range s.DependsOn {
-		if d.Condition != workload.ConditionCompleted { // it is gone by then
+		if d.Condition != workload.ConditionCompleted { // a completed job has exited by the time s starts
 			found[d.Service] = true
 		}
 	}
@@ -85,8 +84,7 @@ func (p *project) named(s workload.Service, names map[string]string) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
-// mounted are the texts of the configs that come with the app, and of the files on
-// this machine, that a container sees.
+// mounted returns the contents of the app's configs and of the local files that a container mounts.
 func (p *project) mounted(spec workload.ContainerSpec) []string {
 	var out []string
 	for _, use := range spec.Configs {
@@ -110,12 +108,11 @@ func (p *project) mounted(spec workload.ContainerSpec) []string {
 	return out
 }
 
-// hostLetters are those of which the names of services are made.
+// hostLetters are the characters allowed in service names.
 const hostLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_."
 
-// atLocalhost reports whether a service finds another one at the board's own address,
-// since one of the two is on the host's network: one with published ports, which it needs
-// not name, one that it depends on, or any that it may reach through host-gateway.
+// atLocalhost reports whether s reaches to through the node's own address. That is the case if s is on the host network
+// and to publishes a port, or if to is on the host network and s depends on it or uses host-gateway.
 func atLocalhost(s, to workload.Service) bool {
 	const host = "host"
 	if s.Spec.NetworkMode == host && slices.ContainsFunc(to.Spec.Ports, func(p workload.PublishedPort) bool { return p.HostPort > 0 }) {
@@ -125,7 +122,7 @@ func atLocalhost(s, to workload.Service) bool {
 	return to.Spec.NetworkMode == host && s.Spec.NetworkMode != "none" && (depends || s.Spec.UsesHostGateway())
 }
 
-// joins are the networks that a service is on, by way of another one too.
+// joins returns the networks that a service is on, directly or through a shared network namespace.
 func (p *project) joins(s workload.Service) []workload.NetworkUse {
 	if host := p.app.Service(s.Spec.SharesNetwork()); host != nil {
 		return host.Spec.Networks

@@ -13,51 +13,50 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Build is an image to be built on this machine and given to the cluster before the app.
+// Build is an image to build on this machine and push to the cluster before the app is deployed.
 type Build struct {
 	Service string
-	// Image is the name that the app has for it.
+	// Image is the name by which the app refers to the image.
 	Image string
-	// Context is a directory of this machine, or whatever else the builder takes for one.
+	// Context is a local directory or any other build context that the builder accepts.
 	Context string
-	// Dockerfile is a path, and Inline the text in its place. With neither the builder finds
-	// the one in the context.
+	// Dockerfile is the path of the Dockerfile; Inline is its content instead. If both are empty, the builder uses the
+	// one in the context.
 	Dockerfile, Inline string
-	// Platform is the service's, such as linux/arm64; empty for this machine's own.
+	// Platform is the service's platform, such as linux/arm64. Empty means this machine's platform.
 	Platform string
 	Target   string
 	Network  string
 	Args     map[string]string
 	Labels   map[string]string
-	// Contexts are further ones, by name.
+	// Contexts holds additional build contexts by name.
 	Contexts      map[string]string
 	ExtraHosts    []string
 	NoCache, Pull bool
 }
 
-// buildRules are the keys of build.
 func buildRules() map[string]rule {
-	const own = "build the image with these, and give it to the cluster with piccolo image push"
+	const own = "build the image yourself and upload it with `piccolo image push`"
 	return with(used("context", "dockerfile", "dockerfile_inline", "args", "target", "labels", "network", "platforms",
 		"additional_contexts", "extra_hosts", "no_cache", "pull"), map[string]rule{
-		"cache_from": {skip: "does not matter: the builder has a cache of its own"},
-		"cache_to":   {skip: "does not matter: the builder has a cache of its own"},
-		"tags":       {skip: "does not matter: the service uses one name"},
+		"cache_from": {skip: "is ignored: the builder uses its own cache"},
+		"cache_to":   {skip: "is ignored: the builder uses its own cache"},
+		"tags":       {skip: "is ignored: the service uses only one image name"},
 		"provenance": {skip: leftOut}, "sbom": {skip: leftOut}, "shm_size": {skip: leftOut}, "ulimits": {skip: leftOut},
-		"no_cache_filter": {skip: leftOut, hint: "no_cache: true builds everything again"},
+		"no_cache_filter": {skip: leftOut, hint: "use no_cache: true to rebuild everything"},
 		"secrets":         {no: noRoom, hint: own},
 		"ssh":             {no: noRoom, hint: own},
 		"privileged":      {no: noRoom, hint: own},
 		"entitlements":    {no: noRoom, hint: own},
-		"isolation":       {no: "is for Windows"},
+		"isolation":       {no: "is supported only on Windows"},
 	})
 }
 
-// isBuilt reports whether the build of a service is done: that of an image without a
-// name, and of one with a name where that is asked for.
+// isBuilt reports whether a service's build section is used: always if the service names no image, otherwise only with
+// Options.Build.
 func (p *project) isBuilt(image string) bool { return image == "" || p.buildAll }
 
-// build notes an image that is to be built. It reports whether it is.
+// build records the service's image build, and reports whether there is one.
 func (s *service) build() bool {
 	in := s.in.Build
 	if in == nil || !s.isBuilt(s.in.Image) {
@@ -78,25 +77,25 @@ func (s *service) build() bool {
 	}
 	switch {
 	case len(in.Platforms) > 1:
-		s.fail("an image for several platforms is not built by a deploy", "docker buildx build writes one into a file, which piccolo image push gives to the cluster", "build", "platforms")
+		s.fail("deploy cannot build multi-platform images", "export the image to a file with `docker buildx build` and upload it with `piccolo image push`", "build", "platforms")
 	case len(in.Platforms) == 1 && b.Platform == "":
 		b.Platform = in.Platforms[0]
 	}
 	if info, err := s.folder.stat(b.Context); filepath.IsAbs(b.Context) && (err != nil || !info.IsDir()) {
-		s.fail(fmt.Sprintf("there is no directory %s to build in", display(b.Context, s.dir)), "", "build")
+		s.fail(fmt.Sprintf("build context directory %s not found", display(b.Context, s.dir)), "", "build")
 	} else if filepath.IsAbs(b.Context) {
 		s.dockerfile(&b)
 	} else if b.Dockerfile == standardFile {
-		b.Dockerfile = "" // a builder would look for it on this machine
+		b.Dockerfile = "" // otherwise the builder would look for a local file
 	}
 	s.builds = append(s.builds, b)
 	return true
 }
 
-// standardFile is what compose-go fills in.
+// standardFile is the default that compose-go sets.
 const standardFile = "Dockerfile"
 
-// dockerfile finds the file of a build whose context is a directory of this machine.
+// dockerfile locates the Dockerfile of a build with a local context.
 func (s *service) dockerfile(b *Build) {
 	if b.Inline != "" {
 		b.Dockerfile = ""
@@ -113,22 +112,22 @@ func (s *service) dockerfile(b *Build) {
 	case b.Dockerfile == standardFile && s.folder.exists(filepath.Join(b.Context, "Containerfile")):
 		b.Dockerfile = filepath.Join(b.Context, "Containerfile")
 	case errors.Is(err, fs.ErrNotExist):
-		s.fail(fmt.Sprintf("there is no file %s to build from", display(path, s.dir)), "", "build")
+		s.fail(fmt.Sprintf("Dockerfile %s not found", display(path, s.dir)), "", "build")
 	default:
 		s.fail(strings.TrimPrefix(err.Error(), "stat "), "", "build")
 	}
 }
 
-// image is what runs, and when it is fetched.
+// image converts the image and the pull policy.
 func (s *service) image() {
 	built := s.build()
 	switch {
 	case built:
 		s.out.Spec.Image = s.builds[len(s.builds)-1].Image
 	case s.in.Image == "" && s.in.Provider == nil && !s.misspelt():
-		s.fail("there is no image", "name it with image:, or build: where it is built")
+		s.fail("no image specified", "add image: or build:")
 	case s.in.Build != nil:
-		s.warnAt("is done only with piccolo deploy --build: the image is taken from the cluster, or its registry", "", "build")
+		s.warnAt("is ignored without `piccolo deploy --build`: the image is pulled from the cluster or its registry", "", "build")
 	}
 	switch s.in.PullPolicy {
 	case "", types.PullPolicyMissing, types.PullPolicyIfNotPresent, types.PullPolicyBuild:

@@ -15,7 +15,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/tree"
 )
 
-// folder is the only directory in which files are read; empty for the whole machine.
+// folder is the directory that file reads are confined to. Empty means no restriction.
 type folder string
 
 func (f folder) has(path string) bool {
@@ -23,7 +23,7 @@ func (f folder) has(path string) bool {
 	return f == "" || err == nil && filepath.IsLocal(rel)
 }
 
-// stat is os.Stat, for which nothing is outside of the folder. It comes before each read of a file.
+// stat is like os.Stat, but reports paths outside the folder as missing. It must be called before every file read.
 func (f folder) stat(path string) (fs.FileInfo, error) {
 	if !f.has(path) {
 		return nil, &fs.PathError{Op: "stat", Path: path, Err: fs.ErrNotExist}
@@ -31,23 +31,23 @@ func (f folder) stat(path string) (fs.FileInfo, error) {
 	return os.Stat(path)
 }
 
-// leadsDown reports whether a path stays below whichever directory it is taken from.
+// leadsDown reports whether a path stays inside its base directory, whatever that is.
 func leadsDown(path string) bool {
 	return path == "" || filepath.IsLocal(path) && !strings.HasPrefix(path, "~")
 }
 
-const outsideHint = "only what is uploaded is read: use paths without .. that begin at the file's folder, or `piccolo deploy`"
+const outsideHint = "only uploaded files can be read: use paths without .. relative to the Compose file, or run `piccolo deploy`"
 
 func outside(path string) error {
-	return fmt.Errorf("%s is outside of the file's folder; %s", path, outsideHint)
+	return fmt.Errorf("%s is outside the Compose file's directory; %s", path, outsideHint)
 }
 
-// confine keeps compose-go from opening files outside of the folder while it makes the model. It does not tell from
-// which directory it takes a path, so none may lead up.
+// confine keeps compose-go from opening files outside the folder while it builds the model. compose-go does not expose
+// the base directory of a path, so every path that leaves its base directory is rejected.
 func confine(o *loader.Options) {
 	o.ResourceLoaders = append([]loader.ResourceLoader{refuseOutside{}}, o.ResourceLoaders...)
 	casts := maps.Clone(o.Interpolate.TypeCastMapping)
-	// Every text of an include is a path, and its keys are read in any spelling.
+	// Every string in an include is a path, and compose-go matches its keys case-insensitively.
 	for _, pattern := range []tree.Path{"include.*", "include.*.*", "include.*.*.*"} {
 		casts[pattern] = func(path string) (any, error) {
 			if !leadsDown(path) {
@@ -56,12 +56,12 @@ func confine(o *loader.Options) {
 			return path, nil
 		}
 	}
-	// Nothing is watched, and compose-go would follow the path's links.
+	// Watch is unsupported, and compose-go would resolve symlinks in the path.
 	casts["services.*.develop.watch.*.path"] = func(string) (any, error) { return ".", nil }
 	o.Interpolate.TypeCastMapping = casts
 }
 
-// refuseOutside is the loader of the files that are included or extended by a path that leads elsewhere.
+// refuseOutside is a resource loader that rejects included or extended files outside the base directory.
 type refuseOutside struct{}
 
 func (refuseOutside) Accept(path string) bool { return !leadsDown(path) }
@@ -70,8 +70,8 @@ func (refuseOutside) Load(_ context.Context, path string) (string, error) { retu
 
 func (refuseOutside) Dir(path string) string { return path }
 
-// mayReadFiles reports whether the files that compose-go reads for the model's services are in the folder and small
-// enough, and notes those that are not.
+// mayReadFiles reports whether all env and label files of the model's services are inside the folder and within the
+// size limit. It records an error for each that is not.
 func (p *project) mayReadFiles(model map[string]any) bool {
 	may := true
 	services, _ := model["services"].(map[string]any)
@@ -87,7 +87,7 @@ func (p *project) mayReadFiles(model map[string]any) bool {
 					entry = long["path"]
 				}
 				if path, ok := entry.(string); p.folder != "" && (!ok || !p.folder.has(path) && !leadsDown(path)) {
-					p.fail("names a file that was not uploaded", outsideHint, "services", name, key)
+					p.fail("refers to a file that was not uploaded", outsideHint, "services", name, key)
 					may = false
 				} else if err := p.checkSize(path); err != nil {
 					p.fail(err.Error(), "", "services", name, key)
@@ -99,10 +99,11 @@ func (p *project) mayReadFiles(model map[string]any) bool {
 	return may
 }
 
-// enter checks that relative paths, which compose-go takes from the working directory at times, stay in the folder.
+// enter checks that the working directory is inside the folder, because compose-go resolves some relative paths against
+// it.
 func (f folder) enter() error {
 	if here, err := os.Getwd(); f != "" && (err != nil || !f.has(here)) {
-		return errors.New("the working directory is outside of the folder that may be read")
+		return errors.New("the working directory is outside the allowed directory")
 	}
 	return nil
 }

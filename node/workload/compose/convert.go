@@ -17,8 +17,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// convert makes the app of the merged files. What cannot be made is noted; it
-// reports whether there is an app at all.
+// convert builds the app from the merged model and records any findings. It reports whether it produced an app.
 func (p *project) convert(model map[string]any) bool {
 	err := guarded(func() (err error) {
 		p.compose, err = loader.ModelToProject(model, p.opts, p.details)
@@ -32,7 +31,7 @@ func (p *project) convert(model map[string]any) bool {
 		Name: strings.Trim(strings.ReplaceAll(p.compose.Name, "_", "-"), "-"), Volumes: map[string]workload.Volume{}, Networks: map[string]workload.Network{},
 	}
 	if err := topology.ValidateName(p.app.Name); err != nil {
-		p.errors = append(p.errors, Finding{Message: fmt.Sprintf("the app has no usable name: %v", err), Hint: "give it one with -p or with name: in the file"})
+		p.errors = append(p.errors, Finding{Message: fmt.Sprintf("cannot determine the app name: %v", err), Hint: "set it with -p or with name: in the file"})
 	}
 	switch {
 	case len(p.compose.Services) > 0:
@@ -40,7 +39,7 @@ func (p *project) convert(model map[string]any) bool {
 		p.errors = append(p.errors, Finding{Message: "no service is enabled", Hint: "enable a profile with --profile"})
 		return false
 	default:
-		p.errors = append(p.errors, Finding{Message: "there is no service"})
+		p.errors = append(p.errors, Finding{Message: "no services defined"})
 		return false
 	}
 	p.names = map[string]string{}
@@ -48,7 +47,7 @@ func (p *project) convert(model map[string]any) bool {
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		name := p.serviceName(written)
 		if other, ok := taken[name]; ok {
-			p.fail(fmt.Sprintf("its name becomes %s, as that of %s does", name, other), "rename one of them", "services", written)
+			p.fail(fmt.Sprintf("is renamed to %s, which conflicts with service %s", name, other), "rename one of them", "services", written)
 		}
 		p.names[written], taken[name] = name, written
 	}
@@ -70,16 +69,16 @@ func (p *project) convert(model map[string]any) bool {
 	return true
 }
 
-// serviceName is a service's name in the cluster.
+// serviceName returns the cluster name for a service name in the file.
 func (p *project) serviceName(written string) string {
 	name := strings.Trim(strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(written)), "-")
 	if name != written {
-		p.warnAt(fmt.Sprintf("is named %s in the cluster; containers reach it by both names", name), "", "services", written)
+		p.warnAt(fmt.Sprintf("is named %s in the cluster; containers can use either name", name), "", "services", written)
 	}
 	return name
 }
 
-// links gives services the aliases by which others link to them.
+// links adds the aliases from links entries to the linked services.
 func (p *project) links() {
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		for _, link := range p.compose.Services[written].Links {
@@ -91,8 +90,7 @@ func (p *project) links() {
 	}
 }
 
-// aliases leaves out those that are no names of hosts: Podman's resolver would take
-// what follows a space for something else.
+// aliases drops aliases that are not valid hostnames. Podman's resolver would misinterpret the text after a space.
 func (p *project) aliases() {
 	for _, s := range p.app.Services {
 		for i := range s.Spec.Networks {
@@ -100,7 +98,7 @@ func (p *project) aliases() {
 			use.Aliases = slices.DeleteFunc(use.Aliases, func(alias string) bool {
 				bad := strings.Trim(alias, hostLetters) != ""
 				if bad {
-					p.warnAt(fmt.Sprintf("%q is no name of a host, and left out", alias), "use letters, digits and -", "services", p.written(s.Name))
+					p.warnAt(fmt.Sprintf("%q is not a valid hostname and is ignored", alias), "use letters, digits and -", "services", p.written(s.Name))
 				}
 				return bad
 			})
@@ -108,7 +106,7 @@ func (p *project) aliases() {
 	}
 }
 
-// aliased adds an alias to each network, once.
+// aliased adds an alias to each network that does not have it yet.
 func aliased(networks []workload.NetworkUse, alias string) []workload.NetworkUse {
 	for i := range networks {
 		if alias != "" && !slices.Contains(networks[i].Aliases, alias) {
@@ -118,8 +116,7 @@ func aliased(networks []workload.NetworkUse, alias string) []workload.NetworkUse
 	return networks
 }
 
-// jobs are the services that others wait for to complete: they do not restart
-// once they have.
+// jobs makes on-failure the default restart policy of services that other services wait for to complete.
 func (p *project) jobs() {
 	for _, s := range p.app.Services {
 		for _, d := range s.DependsOn {
@@ -131,13 +128,13 @@ func (p *project) jobs() {
 			if written.Restart == "" && (written.Deploy == nil || written.Deploy.RestartPolicy == nil) {
 				job.Spec.Restart.Policy = workload.RestartOnFailure
 			} else if job.Spec.Restart.Policy == workload.RestartAlways || job.Spec.Restart.Policy == workload.RestartUnlessStopped {
-				p.warnAt(fmt.Sprintf("restarts always and so never completes, which %s waits for", s.Name), "use restart: on-failure", "services", written.Name, "restart")
+				p.warnAt(fmt.Sprintf("the service always restarts, but %s waits for it to complete", s.Name), "use restart: on-failure", "services", written.Name, "restart")
 			}
 		}
 	}
 }
 
-// written is the name in the file of a service.
+// written returns the name that a service has in the file.
 func (p *project) written(name string) string {
 	for written, n := range p.names {
 		if n == name {
@@ -147,7 +144,7 @@ func (p *project) written(name string) string {
 	return name
 }
 
-// volumes are those that services use.
+// volumes adds the volumes that the services use to the app.
 func (p *project) volumes() {
 	floating := map[string]bool{}
 	for _, key := range slices.Sorted(maps.Keys(p.compose.Volumes)) {
@@ -160,7 +157,7 @@ func (p *project) volumes() {
 			}
 			v, ok := p.compose.Volumes[m.Source]
 			if !ok {
-				p.fail(fmt.Sprintf("the volume %s is not defined", m.Source), fmt.Sprintf("add %q below volumes", m.Source+":"), "services", p.written(s.Name), "volumes", "~"+m.Source)
+				p.fail(fmt.Sprintf("undefined volume %s", m.Source), fmt.Sprintf("add %q under the top-level volumes key", m.Source+":"), "services", p.written(s.Name), "volumes", "~"+m.Source)
 				continue
 			}
 			p.app.Volumes[m.Source] = workload.Volume{
@@ -171,7 +168,7 @@ func (p *project) volumes() {
 	}
 }
 
-// ownName is a name that the file itself gives, empty for compose-go's default.
+// ownName returns the custom name set in the file, or "" if name is compose-go's default.
 func (p *project) ownName(name, key string, external bool) string {
 	if !external && name == p.compose.Name+"_"+key {
 		return ""
@@ -179,7 +176,7 @@ func (p *project) ownName(name, key string, external bool) string {
 	return name
 }
 
-// networks are those that services use.
+// networks adds the networks that the services use to the app.
 func (p *project) networks() {
 	for _, s := range p.app.Services {
 		for _, use := range s.Spec.Networks {
@@ -188,7 +185,7 @@ func (p *project) networks() {
 			}
 			n, ok := p.compose.Networks[use.Name]
 			if !ok {
-				p.fail(fmt.Sprintf("the network %s is not defined", use.Name), fmt.Sprintf("add %q below networks", use.Name+":"), "services", p.written(s.Name), "networks", use.Name)
+				p.fail(fmt.Sprintf("undefined network %s", use.Name), fmt.Sprintf("add %q under the top-level networks key", use.Name+":"), "services", p.written(s.Name), "networks", use.Name)
 				continue
 			}
 			p.app.Networks[use.Name] = p.network(use.Name, n)
@@ -202,16 +199,16 @@ func (p *project) network(key string, n types.NetworkConfig) workload.Network {
 		Driver: n.Driver, DriverOpts: n.DriverOpts, Labels: n.Labels, IPv6: n.EnableIPv6 != nil && *n.EnableIPv6,
 	}
 	if out.External && (out.Name == "host" || out.Name == "none") {
-		p.fail("is no network here", "use network_mode: "+out.Name+" in the service", "networks", key)
+		p.fail("is not supported as a network", "use network_mode: "+out.Name+" in the service", "networks", key)
 	}
 	if n.EnableIPv4 != nil && !*n.EnableIPv4 {
 		p.fail(noRoom, "", "networks", key, "enable_ipv4")
 	}
 	switch out.Driver {
 	case "overlay":
-		out.Driver, out.DriverOpts = "", nil // every network leads to all nodes
+		out.Driver, out.DriverOpts = "", nil // every network already spans all nodes
 	case "host", "none", "null":
-		p.fail("is no network here", "use network_mode: "+strings.Replace(out.Driver, "null", "none", 1)+" in the service", "networks", key, "driver")
+		p.fail("is not supported as a network driver", "use network_mode: "+strings.Replace(out.Driver, "null", "none", 1)+" in the service", "networks", key, "driver")
 	case "bridge":
 		out.Driver = ""
 	}
@@ -224,15 +221,15 @@ func (p *project) network(key string, n types.NetworkConfig) workload.Network {
 			out.Subnets = append(out.Subnets, pool.Subnet)
 		}
 		switch {
-		case pool.Gateway == "" || isFirst(pool.Gateway, pool.Subnet): // which Podman takes
+		case pool.Gateway == "" || isFirst(pool.Gateway, pool.Subnet): // Podman's default
 		case workload.Within(pool.Gateway, pool.Subnet):
 			out.Gateways = append(out.Gateways, pool.Gateway)
 		default:
-			p.fail("is no address of the subnet", "", "networks", key, "ipam", "config", index(i), "gateway")
+			p.fail("is not an address in the subnet", "", "networks", key, "ipam", "config", index(i), "gateway")
 		}
 		if pool.IPRange != "" && !p.addressed(key) {
-			p.fail("is not supported where Podman chooses addresses",
-				"give each service on the network an ipv4_address; or make the network on the boards with podman network create, and name it here as external", "networks", key, "ipam", "config", index(i), "ip_range")
+			p.fail("is not supported when Podman assigns the addresses",
+				"set ipv4_address for every service on the network, or run `podman network create` on the nodes and mark the network as external", "networks", key, "ipam", "config", index(i), "ip_range")
 		}
 	}
 	return out
@@ -245,7 +242,7 @@ func isFirst(address, subnet string) bool {
 	return err == nil && wrong == nil && a == s.Masked().Addr().Next()
 }
 
-// addressed reports whether all services on a network have their addresses from the file.
+// addressed reports whether all services on a network have a static IPv4 address.
 func (p *project) addressed(network string) bool {
 	for _, s := range p.app.Services {
 		for _, use := range s.Spec.Networks {
@@ -257,8 +254,8 @@ func (p *project) addressed(network string) bool {
 	return true
 }
 
-// object is the name in the cluster of a config or secret that a service uses.
-// One whose content the files give is added to the result.
+// object returns the cluster name of a config or secret that a service uses. Unless it is external, its content is
+// added to the result.
 func (p *project) object(kind workload.FileKind, key string, o types.FileObjectConfig) (string, bool) {
 	section := string(kind) + "s"
 	if o.External {
@@ -275,13 +272,13 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 	case o.File != "":
 		info, err := p.folder.stat(o.File)
 		if err == nil && !info.Mode().IsRegular() {
-			err = fmt.Errorf("%s is no ordinary file", display(o.File, p.dir))
+			err = fmt.Errorf("%s is not a regular file", display(o.File, p.dir))
 		} else if errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("there is no file %s", display(o.File, p.dir))
+			err = fmt.Errorf("file %s not found", display(o.File, p.dir))
 		} else if err == nil && info.Size() <= workload.MaxFileBytes {
 			f.Content, err = os.ReadFile(o.File)
 		} else if err == nil {
-			err = fmt.Errorf("%s has %d bytes: at most %d are kept", display(o.File, p.dir), info.Size(), workload.MaxFileBytes)
+			err = fmt.Errorf("%s is too large (%d bytes): the limit is %d", display(o.File, p.dir), info.Size(), workload.MaxFileBytes)
 		}
 		if err != nil {
 			p.fail(err.Error(), "", section, key, "file")
@@ -293,7 +290,7 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 			value, ok = o.Content, true
 		}
 		if !ok {
-			p.fail(fmt.Sprintf("the variable %s is not set", o.Environment), "", section, key, "environment")
+			p.fail(fmt.Sprintf("variable %s is not set", o.Environment), "", section, key, "environment")
 			return "", false
 		}
 		f.Content = []byte(value)
@@ -301,7 +298,7 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 		f.Content = []byte(o.Content)
 	}
 	if len(f.Content) > workload.MaxFileBytes {
-		p.fail(fmt.Sprintf("it has %d bytes: at most %d are kept", len(f.Content), workload.MaxFileBytes), "", section, key)
+		p.fail(fmt.Sprintf("is too large (%d bytes): the limit is %d", len(f.Content), workload.MaxFileBytes), "", section, key)
 		return "", false
 	}
 	p.files = append(p.files, f)

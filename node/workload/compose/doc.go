@@ -1,6 +1,5 @@
-// Package compose reads Compose files, through compose-go, into a workload.App.
+// Package compose converts Compose files to a workload.App, using compose-go.
 //
-// What the files use and piccolo cannot do is an error, what cannot matter is a
-// warning; both name the file, the line and the key. It reads the files that it
-// is given and those that they name, and never the network.
+// An unsupported feature is an error, and a setting that can safely be ignored is a warning. Both include the file,
+// line and key. The package reads only the given files and the files that they refer to, and never uses the network.
 package compose

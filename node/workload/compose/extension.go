@@ -13,17 +13,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// extension is the key of what only piccolo knows.
+// extension is the key for Piccolo-specific settings.
 const extension = "x-piccolo"
 
 const (
-	// moveStateless and moveVolumes are how long a lost node keeps the instances
-	// of services without and with named volumes.
+	// moveStateless and moveVolumes are the default move_after for services without and with named volumes.
 	moveStateless = time.Second
 	moveVolumes   = 5 * time.Minute
 )
 
-// extension reads the service's x-piccolo.
+// extension converts the service's x-piccolo settings.
 func (s *service) extension() {
 	s.out.MoveAfter = topology.Duration(moveStateless)
 	bound := ""
@@ -36,8 +35,8 @@ func (s *service) extension() {
 			bound = m.Source
 		}
 	}
-	if x, _ := s.compose.Extensions[extension].(map[string]any); x["logs"] != nil { // the whole app's
-		s.out.Logs, _ = logTarget(x["logs"]) // appExtension says what is wrong
+	if x, _ := s.compose.Extensions[extension].(map[string]any); x["logs"] != nil { // app-wide default
+		s.out.Logs, _ = logTarget(x["logs"]) // appExtension reports the error
 	}
 	value, ok := s.in.Extensions[extension]
 	if !ok || value == nil {
@@ -45,17 +44,17 @@ func (s *service) extension() {
 	}
 	keys, ok := value.(map[string]any)
 	if !ok {
-		s.fail("it is a mapping", "its keys are exclusive, move_after, offline, pin, site, devices, metrics, logs and host", extension)
+		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, site, devices, metrics, logs and host", extension)
 		return
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if s.setting(key, keys) && key == "move_after" && bound != "" {
-			s.warnAt(fmt.Sprintf("the service does not move: its volume %s is on one node", bound), "x-piccolo: {floating: true} at the volume lets it start elsewhere with an empty one", extension, key)
+			s.warnAt(fmt.Sprintf("the service cannot move: its volume %s is stored on one node", bound), "set x-piccolo: {floating: true} on the volume to let the service start elsewhere with an empty volume", extension, key)
 		}
 	}
 }
 
-// setting is one key of the service's x-piccolo; it reports whether that is good.
+// setting converts one key of the service's x-piccolo and reports whether it is valid.
 func (s *service) setting(key string, keys map[string]any) bool {
 	value := keys[key]
 	text, _ := value.(string)
@@ -63,25 +62,25 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "exclusive":
 		on, ok := boolean(value)
 		s.out.Exclusive = on
-		return s.must(ok, "it is true or false", key)
+		return s.must(ok, "must be true or false", key)
 	case "move_after":
 		d, err := time.ParseDuration(text)
 		s.out.MoveAfter = topology.Duration(d)
-		return s.must(err == nil && d >= 0, "it is a duration such as 2s", key)
+		return s.must(err == nil && d >= 0, "must be a duration such as 2s", key)
 	case "offline":
 		after, ok := offline(value)
 		s.out.Spec.StopAfter = topology.Duration(after)
-		return s.must(ok, "it is keep, or {stop_after: 10m}", key)
+		return s.must(ok, "must be keep or {stop_after: 10m}", key)
 	case "pin":
 		s.out.Placement.Node = text
-		return s.must(text != "", "it is a node's name or id", key)
+		return s.must(text != "", "must be a node name or ID", key)
 	case "site":
 		s.out.Placement.Constraints = append(s.out.Placement.Constraints, workload.Constraint{Key: workload.SiteConstraint, Value: text})
-		return s.must(text != "" && topology.ValidateLabel(topology.SiteLabel, text) == nil, "it is a site's name: letters, digits, '.', '_' and '-'", key)
+		return s.must(text != "" && topology.ValidateLabel(topology.SiteLabel, text) == nil, "must be a site name (letters, digits, '.', '_' and '-')", key)
 	case "devices":
 		s.out.Placement.DevicesAlone = len(s.out.Spec.Devices) > 0
-		return s.must(text == "exclusive", "it is exclusive", key) &&
-			s.must(len(s.out.Spec.Devices) > 0, "the service names no devices", key)
+		return s.must(text == "exclusive", `must be "exclusive"`, key) &&
+			s.must(len(s.out.Spec.Devices) > 0, "the service has no devices", key)
 	case "metrics":
 		endpoint, err := workload.ParseMetricsEndpoint(fmt.Sprint(value))
 		if err == nil {
@@ -100,18 +99,18 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		s.out.Web.H2C = keys["protocol"] == "h2c"
 		return s.trustedProxies(keys["trusted_proxies"])
 	case "certificate":
-		return s.must(text != "", "it is the name of a secret with a certificate and its key", key) &&
-			s.must(keys["host"] != nil, "it is that of the host that leads here: write host beside it", key)
+		return s.must(text != "", "must be the name of a secret that contains a certificate and its key", key) &&
+			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	case "protocol":
-		return s.must(text == "http" || text == "h2c", "it is http, or h2c for a service that speaks only HTTP/2", key) &&
-			s.must(keys["host"] != nil, "it is of the host that leads here: write host beside it", key)
+		return s.must(text == "http" || text == "h2c", "must be http, or h2c for a service that supports only HTTP/2", key) &&
+			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	case "port", "trusted_proxies":
-		return s.must(keys["host"] != nil, "it is of the host that leads here: write host beside it", key)
+		return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	}
-	return s.must(false, "there is no such key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, or host, port, certificate, protocol and trusted_proxies", key)
+	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, host, port, certificate, protocol or trusted_proxies", key)
 }
 
-// trustedProxies reads a list of addresses and networks, or a single one, into the service's Web.
+// trustedProxies parses an address or network, or a list of them, into the service's Web.
 func (s *service) trustedProxies(value any) bool {
 	list, ok := value.([]any)
 	if !ok && value != nil {
@@ -130,8 +129,7 @@ func (s *service) trustedProxies(value any) bool {
 	return s.must(err == nil, fmt.Sprint(err), "trusted_proxies")
 }
 
-// web is the host that leads to the service, with its port there: the one that is given, or the
-// only one that the file names. It is nil if there is something wrong.
+// web returns the service's Web for host, or nil on error. The port defaults to the service's only TCP port.
 func (s *service) web(host string, port any) *workload.Web {
 	out := &workload.Web{Host: workload.CleanHost(host)}
 	if err := workload.ValidateHost(out.Host); err != nil {
@@ -140,7 +138,7 @@ func (s *service) web(host string, port any) *workload.Web {
 	}
 	if port != nil {
 		n, err := strconv.Atoi(fmt.Sprint(port))
-		if out.Port = n; !s.must(err == nil && n > 0 && n < 1<<16, "it is the port of the container, from 1 to 65535", "port") {
+		if out.Port = n; !s.must(err == nil && n > 0 && n < 1<<16, "must be a container port between 1 and 65535", "port") {
 			return nil
 		}
 		return out
@@ -162,13 +160,13 @@ func (s *service) web(host string, port any) *workload.Web {
 			continue
 		}
 		if err != nil || out.Port > 0 {
-			s.fail("the service has several ports", "write the one that speaks HTTP beside it, such as port: 8080", extension, "host")
+			s.fail("the service has several ports", "set the HTTP port next to host, such as port: 8080", extension, "host")
 			return nil
 		}
 		out.Port = n
 	}
 	if out.Port == 0 {
-		s.fail("the file names no port of the service", "write the one that speaks HTTP beside it, such as port: 8080", extension, "host")
+		s.fail("the service declares no TCP port", "set the HTTP port next to host, such as port: 8080", extension, "host")
 		return nil
 	}
 	return out
@@ -181,7 +179,7 @@ func (s *service) must(ok bool, message, key string) bool {
 	return ok
 }
 
-// boolean is true or false, also as a text that a variable gave.
+// boolean parses a boolean. It also accepts the strings "true" and "false", which variable substitution produces.
 func boolean(value any) (on, ok bool) {
 	switch v := value.(type) {
 	case bool:
@@ -192,7 +190,7 @@ func boolean(value any) (on, ok bool) {
 	return false, false
 }
 
-// offline is how long a service runs without a master; 0 is for ever.
+// offline parses how long a service keeps running without a master; 0 means forever.
 func offline(value any) (time.Duration, bool) {
 	text, _ := value.(string)
 	if text == "keep" {
@@ -207,7 +205,7 @@ func offline(value any) (time.Duration, bool) {
 	return d, err == nil && d > 0
 }
 
-// logTarget reads {to: loki, url: …}, or one word for to. It is zero if there is something wrong.
+// logTarget parses {to: loki, url: …}, or a single word as the value of to. It returns the zero value on error.
 func logTarget(value any) (topology.LogTarget, error) {
 	keys, ok := value.(map[string]any)
 	if !ok {
@@ -217,12 +215,12 @@ func logTarget(value any) (topology.LogTarget, error) {
 	fields := map[string]*string{"to": &t.To, "url": &t.URL, "secret": &t.Secret, "ca": &t.CA}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if fields[key] == nil {
-			return topology.LogTarget{}, fmt.Errorf("there is no key %q: use to, url, secret and ca", topology.Shorten(key))
+			return topology.LogTarget{}, fmt.Errorf("unknown key %q: use to, url, secret or ca", topology.Shorten(key))
 		}
 		*fields[key], _ = keys[key].(string)
 	}
 	if t.To == "" {
-		return topology.LogTarget{}, errors.New("to is missing: use loki, syslog, file or none")
+		return topology.LogTarget{}, errors.New(`missing key "to": use loki, syslog, file or none`)
 	}
 	if err := t.Validate(); err != nil {
 		return topology.LogTarget{}, err
@@ -230,20 +228,20 @@ func logTarget(value any) (topology.LogTarget, error) {
 	return t, nil
 }
 
-// appExtension checks the x-piccolo at the top of the file.
+// appExtension validates the top-level x-piccolo.
 func (p *project) appExtension() {
 	value, ok := p.compose.Extensions[extension]
 	if !ok {
 		return
 	}
 	if keys, _ := value.(map[string]any); len(keys) != 1 || keys["logs"] == nil {
-		p.fail("belongs to a service or a volume", "only logs may stand here, for all services", extension)
+		p.fail("must be set on a service or volume", "only logs is allowed at the top level, where it applies to all services", extension)
 	} else if _, err := logTarget(keys["logs"]); err != nil {
 		p.fail(err.Error(), "", extension, "logs")
 	}
 }
 
-// volumeExtension reads a volume's x-piccolo: whether it is floating.
+// volumeExtension parses a volume's x-piccolo and reports whether the volume is floating.
 func (p *project) volumeExtension(name string, extensions map[string]any) (floating bool) {
 	value, ok := extensions[extension]
 	if !ok || value == nil {
@@ -251,15 +249,15 @@ func (p *project) volumeExtension(name string, extensions map[string]any) (float
 	}
 	keys, ok := value.(map[string]any)
 	if !ok {
-		p.fail("it is a mapping", "its key is floating", "volumes", name, extension)
+		p.fail("must be a mapping", "the only valid key is floating", "volumes", name, extension)
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		on, good := boolean(keys[key])
 		switch {
 		case key != "floating":
-			p.fail("there is no such key: use floating", "", "volumes", name, extension, key)
+			p.fail("unknown key: use floating", "", "volumes", name, extension, key)
 		case !good:
-			p.fail("it is true or false", "", "volumes", name, extension, key)
+			p.fail("must be true or false", "", "volumes", name, extension, key)
 		default:
 			floating = on
 		}

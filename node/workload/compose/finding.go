@@ -7,23 +7,23 @@ import (
 	"strings"
 )
 
-// Finding is something in a Compose file that people must or should know.
+// Finding is an error or warning about a Compose file.
 type Finding struct {
-	// File as it was named, and Line from 1; empty and 0 where neither is known.
+	// File is the file name as given, and Line starts at 1. They are empty and 0 if unknown.
 	File string `json:"file,omitempty"`
 	Line int    `json:"line,omitempty"`
-	// Service is empty for what belongs to none.
+	// Service is empty if the finding is not about a service.
 	Service string `json:"service,omitempty"`
 	// Key is the path in the file, such as services.web.gpus.
 	Key string `json:"key,omitempty"`
-	// Message says what is wrong, and Hint the way around where there is one.
+	// Message describes the problem, and Hint suggests a fix if there is one.
 	Message string `json:"message"`
 	Hint    string `json:"hint,omitempty"`
-	// Minor: nothing is different for it.
+	// Minor marks a finding that has no effect on the app.
 	Minor bool `json:"minor,omitempty"`
 }
 
-// Kind is the same for findings that say the same of other places.
+// Kind returns a key that groups findings that report the same problem in different places.
 func (f Finding) Kind() string {
 	path := strings.Split(f.Key, ".")
 	if len(path) > 2 {
@@ -32,11 +32,11 @@ func (f Finding) Kind() string {
 	if f.Hint != "" {
 		return path[0] + ": " + f.Hint
 	}
-	words := strings.Fields(f.Message) // the last ones name nothing
+	words := strings.Fields(f.Message) // warnings without a hint must end in three words that contain no name
 	return path[0] + ": " + strings.Join(words[max(0, len(words)-3):], " ")
 }
 
-// String is one line: place, key, message and hint.
+// String formats the finding as one line: location, key, message and hint.
 func (f Finding) String() string {
 	var b strings.Builder
 	if f.File != "" {
@@ -56,12 +56,12 @@ func (f Finding) String() string {
 	return b.String()
 }
 
-// Error is all that makes Compose files unusable, ordered by place.
+// Error lists all errors in the Compose files, sorted by location.
 type Error struct {
 	Findings []Finding
 }
 
-// Error has a line for each finding.
+// Error returns one line for each finding.
 func (e *Error) Error() string {
 	lines := make([]string, len(e.Findings))
 	for i, f := range e.Findings {
@@ -70,7 +70,7 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// tidy orders findings by place and drops repeats.
+// tidy sorts findings by location and removes duplicates.
 func tidy(all []Finding) []Finding {
 	slices.SortStableFunc(all, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Message, b.Message))

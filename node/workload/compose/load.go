@@ -24,70 +24,64 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Options say what to read.
+// Options configures Load.
 type Options struct {
-	// Files are merged in their order; "-" is Stdin. None: what COMPOSE_FILE in
-	// Env names, else compose.yaml, compose.yml, docker-compose.yml or
-	// docker-compose.yaml in Dir, with its override file.
+	// Files are merged in order; "-" means Stdin. The default is COMPOSE_FILE in Env, or else compose.yaml,
+	// compose.yml, docker-compose.yml or docker-compose.yaml in Dir, plus its override file.
 	Files []string
 	Stdin io.Reader
-	// Dir is the project's directory; that of the first file where empty.
+	// Dir is the project directory. It defaults to the directory of the first file.
 	Dir string
 	// ProjectName overrides COMPOSE_PROJECT_NAME, the file's "name" and the
 	// directory's name.
 	ProjectName string
-	// EnvFiles replace .env in Dir. A variable of Env, the caller's environment,
-	// wins over them.
+	// EnvFiles replace .env in Dir. Env, the caller's environment, takes precedence over them.
 	EnvFiles []string
 	Env      map[string]string
-	// Profiles to enable; those of COMPOSE_PROFILES where empty.
+	// Profiles lists the profiles to enable. It defaults to COMPOSE_PROFILES.
 	Profiles []string
-	// Keep is asked where a service that mounts files of a board is to stay. Nil:
-	// nowhere.
+	// Keep returns the node to pin a service with bind mounts to. If Keep is nil, no service is pinned automatically.
 	Keep func(app, service string) Home
-	// Build also what names an image.
+	// Build also builds services that specify an image.
 	Build bool
-	// Within, unless it is empty, is the only directory in which files are read. It is absolute, has no links, and
-	// holds Dir, EnvFiles and the process's working directory.
+	// Within, if set, confines file reads to this directory. It must be absolute and free of symlinks, and contain Dir,
+	// EnvFiles and the process's working directory.
 	Within string
 }
 
-// Result is an app and what goes with it.
+// Result is an app and everything needed to deploy it.
 type Result struct {
 	App workload.App
-	// Warnings ordered by place.
+	// Warnings is sorted by location.
 	Warnings []Finding
-	// Files are the configs and secrets whose content the Compose files give, to
-	// be made in the cluster before the app; ordered by kind and name.
+	// Files holds the configs and secrets to create in the cluster before the app, sorted by kind and name.
 	Files []File
-	// Dirs are to be made on this machine before the app: a service that stays on
-	// it mounts them.
+	// Dirs lists the directories to create on this machine before the app, because a service pinned here mounts them.
 	Dirs []string
-	// Builds are the images to be built before, ordered by service.
+	// Builds lists the images to build first, sorted by service.
 	Builds []Build
 }
 
 // File is a config or a secret that comes with an app.
 type File struct {
 	Kind workload.FileKind
-	// Name in the cluster: APP_KEY, or what the file says.
+	// Name is the name in the cluster: APP_KEY, or the custom name set in the Compose file.
 	Name string
-	// Own: the app has it for itself. One whose name the file says may be another
-	// app's, too.
+	// Own means that the file is private to the app. A file with a custom name may be shared with other apps.
 	Own     bool
 	Content []byte
 }
 
-// defaultFiles and defaultOverrides are looked for in this order.
+// defaultFiles and defaultOverrides are in search order.
 var (
 	defaultFiles     = []string{"compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"}
 	defaultOverrides = []string{"compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"}
 )
 
-// Load reads Compose files as compose-go does. What cannot be used is an *Error
-// with all findings; the Result has the warnings then, too.
+// Load reads Compose files as compose-go does. If the files are invalid, it returns an *Error with all findings, and
+// the Result still holds the warnings.
 func Load(ctx context.Context, o Options) (Result, error) {
-	logrus.SetLevel(logrus.ErrorLevel) // what compose-go warns of is a Finding, or no matter
+	logrus.SetLevel(logrus.ErrorLevel) // compose-go's relevant warnings are reported as Findings
 	p := &project{folder: folder(o.Within), keep: o.Keep, buildAll: o.Build, carriedOf: map[string]string{}}
 	if err := p.prepare(o); errors.As(err, new(*Error)) {
 		return Result{}, err
@@ -110,12 +104,12 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	return Result{App: p.app, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Builds: p.builds}, nil
 }
 
-// project is what is known while it is being read.
+// project holds the state of one Load call.
 type project struct {
 	folder   folder
 	dir      string
 	name     string
-	explicit bool // the name, that is
+	explicit bool // name was set explicitly
 	profiles []string
 	env      types.Mapping
 	sources  sources
@@ -123,10 +117,10 @@ type project struct {
 	details  types.ConfigDetails
 
 	compose *types.Project
-	names   map[string]string // of services: in the file to in the cluster
+	names   map[string]string // service name in the file → name in the cluster
 	app     workload.App
 	files   []File
-	// carriedOf has the files of the project that go along as configs, by key.
+	// carriedOf maps a config key to the project file that is uploaded under it.
 	carriedOf map[string]string
 	keep      func(app, service string) Home
 	dirs      []string
@@ -134,11 +128,11 @@ type project struct {
 	builds    []Build
 	errors    []Finding
 	warnings  []Finding
-	// partial: something was taken out of the files that the rest may need.
+	// partial means that invalid parts were dropped from the files, and the rest may depend on them.
 	partial bool
 }
 
-// prepare finds directory, environment, files and name, in compose-go's order.
+// prepare determines the directory, environment, files and name, in the same order as compose-go.
 func (p *project) prepare(o Options) error {
 	p.dir = o.Dir
 	if p.dir == "" && len(o.Files) > 0 && o.Files[0] != "-" {
@@ -194,7 +188,7 @@ func (p *project) prepare(o Options) error {
 	return nil
 }
 
-// environment is the caller's over that of the files.
+// environment loads the env files. The caller's environment takes precedence.
 func (p *project) environment(o Options) error {
 	p.env = types.Mapping{}
 	maps.Copy(p.env, o.Env)
@@ -217,22 +211,22 @@ func (p *project) environment(o Options) error {
 	return nil
 }
 
-// checkSize refuses a file of variables or labels that is too large: compose-go reads it whole.
+// checkSize rejects an oversized env or label file, because compose-go reads it into memory.
 func (p *project) checkSize(path string) error {
 	if abs, err := filepath.Abs(path); err == nil {
 		path = abs
 	}
 	if info, err := p.folder.stat(path); err == nil && info.Mode().IsRegular() && info.Size() > maxFile {
-		return fmt.Errorf("%s has %d bytes: at most %d are read", display(path, p.dir), info.Size(), maxFile)
+		return fmt.Errorf("%s is too large (%d bytes): the limit is %d", display(path, p.dir), info.Size(), maxFile)
 	}
 	return nil
 }
 
-// afterCR matches a line of variables that follows a carriage return without a line feed.
+// afterCR matches an env file line that follows a carriage return without a line feed.
 var afterCR = regexp.MustCompile(`\r(#|(export +)?[A-Za-z_][\w.]* *=)`)
 
-// checkLineEnds refuses a file of variables with CR line ends, which compose-go reads as one line. compose-go reports a
-// file that cannot be read.
+// checkLineEnds rejects an env file with CR line endings, which compose-go reads as one line. Read errors are left for
+// compose-go to report.
 func (p *project) checkLineEnds(path string) error {
 	if abs, err := filepath.Abs(path); err == nil {
 		path = abs
@@ -241,12 +235,12 @@ func (p *project) checkLineEnds(path string) error {
 		return nil
 	}
 	if text, _ := os.ReadFile(path); afterCR.Match(text) {
-		return fmt.Errorf("%s has lines that end with CR alone; save it with LF or CRLF line ends", display(path, p.dir))
+		return fmt.Errorf("%s has CR line endings; save it with LF or CRLF line endings", display(path, p.dir))
 	}
 	return nil
 }
 
-// defaults are the files to read where none was named.
+// defaults returns the files to read if none was specified.
 func (p *project) defaults() ([]string, error) {
 	if list := p.env["COMPOSE_FILE"]; list != "" {
 		separator := p.env["COMPOSE_PATH_SEPARATOR"]
@@ -271,21 +265,21 @@ func (p *project) defaults() ([]string, error) {
 			}
 		}
 		if len(there) > 1 {
-			p.warnings = append(p.warnings, Finding{File: there[0], Message: "is used, " + strings.Join(there[1:], ", ") + " beside it is not"})
+			p.warnings = append(p.warnings, Finding{File: there[0], Message: "is used instead of " + strings.Join(there[1:], ", ") + " in the same directory"})
 		}
 		if len(there) > 0 {
 			files = append(files, filepath.Join(p.dir, there[0]))
 		} else if len(files) == 0 {
-			return nil, fmt.Errorf("%s has no %s: name the file with -f", p.dir, strings.Join(defaultFiles, ", "))
+			return nil, fmt.Errorf("no Compose file found in %s (tried %s): specify one with -f", p.dir, strings.Join(defaultFiles, ", "))
 		}
 	}
 	return files, nil
 }
 
-// open reads one file of the command line.
+// open reads a file given on the command line.
 func (p *project) open(name string, stdin io.Reader) error {
 	if remote(name) {
-		return fmt.Errorf("%s: remote files are not fetched: save it here first", name)
+		return fmt.Errorf("%s: remote files are not supported: download the file first", name)
 	}
 	path, shown := name, "standard input"
 	var r io.Reader = stdin
@@ -296,9 +290,9 @@ func (p *project) open(name string, stdin io.Reader) error {
 		}
 		info, err := p.folder.stat(path)
 		if errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("there is no file %s", name)
+			return fmt.Errorf("file %s not found", name)
 		} else if err == nil && info.IsDir() {
-			return fmt.Errorf("%s is a directory: name the file in it, or use --project-directory", name)
+			return fmt.Errorf("%s is a directory: specify a file, or use --project-directory", name)
 		}
 		f, err := os.Open(path)
 		if err != nil {
@@ -307,7 +301,7 @@ func (p *project) open(name string, stdin io.Reader) error {
 		defer f.Close()
 		r, shown = f, display(path, p.dir)
 	} else if stdin == nil {
-		return errors.New("standard input cannot be read here")
+		return errors.New("standard input is not available")
 	}
 	b, err := io.ReadAll(io.LimitReader(r, maxFile+1))
 	if err != nil {
@@ -325,7 +319,7 @@ func (p *project) open(name string, stdin io.Reader) error {
 	return nil
 }
 
-// expand fills in the variables of a text, as far as that works.
+// expand substitutes the variables in s. On error it returns s unchanged.
 func (p *project) expand(s string) string {
 	out, err := template.SubstituteWithOptions(s, p.env.Resolve, template.WithoutLogging)
 	if err != nil {
@@ -334,9 +328,8 @@ func (p *project) expand(s string) string {
 	return out
 }
 
-// model is the merged content of all files. What compose-go refuses is noted
-// and taken out until it refuses no more, so that people see all of it at once;
-// nil where that cannot be.
+// model returns the merged content of all files, or nil if they are invalid. It records each part that compose-go
+// rejects, drops that part and retries, so that the user sees all errors at once.
 func (p *project) model(ctx context.Context) (map[string]any, error) {
 	for _, s := range p.sources {
 		p.version(s)
@@ -374,22 +367,21 @@ func (p *project) model(ctx context.Context) (map[string]any, error) {
 	}
 }
 
-// guarded calls compose-go, which takes the values of an extended file for what
-// they should be, and panics where they are not.
+// guarded recovers from panics in compose-go, which does not check the types of values in an extended file.
 func guarded(call func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("a file that is included or extended has a value of the wrong kind: %v", r)
+			err = fmt.Errorf("an included or extended file has a value of the wrong type: %v", r)
 		}
 	}()
 	return call()
 }
 
-// version notes the key of that name, and takes it out.
+// version warns about the obsolete version key and drops it.
 func (p *project) version(s *source) {
 	for _, doc := range s.docs {
 		if key, _ := child(root(doc), "version", 0); key != nil {
-			p.warnings = append(p.warnings, Finding{File: s.name, Line: key.Line, Key: "version", Message: "means nothing any more", Minor: true})
+			p.warnings = append(p.warnings, Finding{File: s.name, Line: key.Line, Key: "version", Message: "is obsolete and is ignored", Minor: true})
 		}
 	}
 	if s.main {
@@ -397,8 +389,8 @@ func (p *project) version(s *source) {
 	}
 }
 
-// options are compose-go's. The checks of consistency are convert's, which
-// tells all that is wrong.
+// options configures compose-go. Its consistency check is skipped, because convert does the same checks and reports all
+// errors.
 func (p *project) options(o *loader.Options) {
 	o.SetProjectName(p.name, p.explicit)
 	o.Profiles = p.profiles
@@ -410,14 +402,14 @@ func (p *project) options(o *loader.Options) {
 	o.ResourceLoaders = append([]loader.ResourceLoader{refuse{}}, o.ResourceLoaders...)
 }
 
-// substitute fills in variables and notes those that have no value.
+// substitute substitutes variables and warns about unset ones.
 func (p *project) substitute(text string, env template.Mapping) (string, error) {
 	return template.SubstituteWithOptions(text, env, template.WithReplacementFunction(
 		func(part string, env template.Mapping, c *template.Config) (string, error) {
 			value, set, err := template.DefaultReplacementAppliedFunc(part, env, c)
 			if name := strings.Trim(part, "${}"); err == nil && !set && variableName.MatchString(name) {
 				file, line := p.sources.variable(name)
-				p.warn(Finding{File: file, Line: line, Message: fmt.Sprintf("the variable %s is not set: it is taken as empty", name)})
+				p.warn(Finding{File: file, Line: line, Message: fmt.Sprintf("variable %s is not set: defaulting to an empty string", name)})
 			}
 			return value, err
 		}), template.WithoutLogging)
@@ -425,25 +417,25 @@ func (p *project) substitute(text string, env template.Mapping) (string, error) 
 
 var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-// warn notes a warning once.
+// warn records a warning unless it is a duplicate.
 func (p *project) warn(f Finding) {
 	if !slices.Contains(p.warnings, f) {
 		p.warnings = append(p.warnings, f)
 	}
 }
 
-// remote reports whether a file is somewhere else than on this machine.
+// remote reports whether name refers to a remote file.
 func remote(name string) bool {
 	return strings.Contains(name, "://") || strings.HasPrefix(name, "git@") || strings.HasPrefix(name, "github.com/") || strings.HasPrefix(name, "oci:")
 }
 
-// refuse is the loader of remote files: there is none.
+// refuse is a resource loader that rejects remote files.
 type refuse struct{}
 
 func (refuse) Accept(path string) bool { return remote(path) }
 
 func (refuse) Load(_ context.Context, path string) (string, error) {
-	return "", fmt.Errorf("%s: remote files are not fetched: save it beside the Compose file and include that", path)
+	return "", fmt.Errorf("%s: remote files are not supported: save the file next to the Compose file and include the copy", path)
 }
 
 func (refuse) Dir(path string) string { return path }

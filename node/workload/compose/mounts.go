@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// mounts are volumes, binds and tmpfs.
+// mounts converts volume, bind and tmpfs mounts.
 func (s *service) mounts() {
 	for _, in := range s.in.Volumes {
 		in, ok := s.driveless(in)
@@ -42,7 +42,7 @@ func (s *service) mounts() {
 				out.Size, out.Mode = int64(in.Tmpfs.Size), in.Tmpfs.Mode
 			}
 		default:
-			s.fail(fmt.Sprintf("a mount of type %q is not supported", in.Type), "use volume, bind or tmpfs; files of your own are configs", "volumes", "~"+in.Target)
+			s.fail(fmt.Sprintf("mount type %q is not supported", in.Type), "use volume, bind or tmpfs, or configs for your own files", "volumes", "~"+in.Target)
 			continue
 		}
 		s.out.Spec.Mounts = append(s.out.Spec.Mounts, out)
@@ -52,7 +52,7 @@ func (s *service) mounts() {
 	}
 }
 
-// clean is a path without what means nothing in it, such as a slash at its end; an empty one stays empty.
+// clean is like path.Clean, but leaves an empty path empty.
 func clean(p string) string {
 	if p == "" {
 		return ""
@@ -60,8 +60,8 @@ func clean(p string) string {
 	return path.Clean(p)
 }
 
-// driveless undoes what compose-go makes of d:/data, the volume d at /data: it
-// takes d: for a drive of Windows. Paths that do begin with one are refused.
+// driveless fixes mounts such as d:/data (volume d at /data), in which compose-go mistakes d: for a Windows drive. Real
+// Windows paths are rejected.
 func (s *service) driveless(in types.ServiceVolumeConfig) (types.ServiceVolumeConfig, bool) {
 	text := in.Target
 	if in.Source != "" {
@@ -71,7 +71,7 @@ func (s *service) driveless(in types.ServiceVolumeConfig) (types.ServiceVolumeCo
 		return in, true
 	}
 	if strings.HasPrefix(in.Target, "/") {
-		s.fail(fmt.Sprintf("%s is a path of Windows, and boards run Linux", in.Source), "use a named volume, or a path of the boards", "volumes", "~"+in.Target)
+		s.fail(fmt.Sprintf("%s is a Windows path, but nodes run Linux", in.Source), "use a named volume or a path on the nodes", "volumes", "~"+in.Target)
 		return in, false
 	}
 	const longer = "volume-"
@@ -88,8 +88,7 @@ func hasDrive(path string) bool {
 	return len(path) > 2 && path[1] == ':' && strings.ContainsRune(`/\\`, rune(path[2])) && (path[0]|0x20) >= 'a' && (path[0]|0x20) <= 'z'
 }
 
-// binds says of the paths of boards that the service mounts which they are, and
-// keeps it on the board whose they are.
+// binds warns about the host paths that the service mounts, and pins the service to the node that has them.
 func (s *service) binds() {
 	s.out.Spec.Mounts = slices.DeleteFunc(s.out.Spec.Mounts, s.carried)
 	home := s.home()
@@ -105,8 +104,8 @@ func (s *service) binds() {
 	s.out.Placement.Node = cmp.Or(s.out.Placement.Node, home.Node)
 }
 
-// carried makes a config of a file of the project that the service only reads: the
-// boards have it not. It reports whether it did.
+// carried converts a read-only bind mount of a project file to a config, because the nodes do not have the file. It
+// reports whether it did so.
 func (s *service) carried(m workload.Mount) bool {
 	if m.Type != workload.MountBind || !m.ReadOnly || onEveryBoard(m.Source) {
 		return false
@@ -125,13 +124,12 @@ func (s *service) carried(m workload.Mount) bool {
 		return false
 	}
 	s.out.Spec.Configs = append(s.out.Spec.Configs, workload.SecretUse{Name: name, Target: m.Target, Mode: uint32(info.Mode().Perm() | 0o444)})
-	s.warnAt(fmt.Sprintf("%s goes to the cluster as the config %s", written(shown), name), "deploy again when it has changed", "volumes", "~"+m.Target)
+	s.warnAt(fmt.Sprintf("%s is uploaded to the cluster as config %s", written(shown), name), "deploy again after changing the file", "volumes", "~"+m.Target)
 	return true
 }
 
-// keyOf is the key of the config that a file of the project becomes, by its path
-// there: one that no other file has, nor a config that the Compose file names. Empty:
-// the path has nothing for one.
+// keyOf returns a config key for the project file at path that no other file or declared config uses. It returns "" if
+// the path has no usable characters.
 func (p *project) keyOf(path string) string {
 	base := strings.Trim(regexp.MustCompile(`[^a-zA-Z0-9._-]+`).ReplaceAllString(path, "-"), "-._")
 	key := base
@@ -157,16 +155,16 @@ func isDockerSocket(path string) bool {
 	return path == "/var/run/docker.sock" || path == "/run/docker.sock"
 }
 
-// What is said of a path of the board.
+// Messages about host paths.
 const (
-	onlyHere = "%s is on this board, so the service runs only here, on %s"
-	onEach   = " must be there on every board that the service may run on"
+	onlyHere = "%s is on this node, so the service is pinned to %s"
+	onEach   = " must exist on every node that can run the service"
 )
 
-// bind warns of a path that a board has not by itself.
+// bind warns about a bind mount whose source does not exist on every node.
 func (s *service) bind(m *workload.Mount, home Home) {
 	if isDockerSocket(m.Source) {
-		s.warnAt("Podman's socket is mounted in the place of Docker's: it tells of the containers of its own board", "", "volumes", "~"+m.Source)
+		s.warnAt("the Podman socket is mounted instead of the Docker socket: it shows only the containers on the same node", "", "volumes", "~"+m.Source)
 		m.Source, m.CreatePath = workload.PodmanSocket, false
 		return
 	}
@@ -177,47 +175,46 @@ func (s *service) bind(m *workload.Mount, home Home) {
 	if shown != m.Source {
 		shown = written(shown)
 	}
-	const free = "where every board has it, x-piccolo: {move_after: 1s} lets the service run anywhere"
+	const free = "if the path exists on every node, set x-piccolo: {move_after: 1s} to let the service run anywhere"
 	switch {
 	case home.Here:
-		if m.CreatePath && home.Paths[m.Target] != m.Source && !s.folder.exists(m.Source) { // where it has been, its data are missing
+		if m.CreatePath && home.Paths[m.Target] != m.Source && !s.folder.exists(m.Source) { // do not recreate a path that was mounted before: its data is missing
 			s.dirs = append(s.dirs, m.Source)
 		}
 		s.warnAt(fmt.Sprintf(onlyHere, shown, home.Node), free, "volumes", "~"+m.Target)
 		return
 	case home.Node != "":
 		if kept := home.Paths[m.Target]; kept != "" && (shown != m.Source || isPersonal(m.Source) && path.Base(kept) == path.Base(m.Source)) {
-			m.Source = kept // the board has it elsewhere
+			m.Source = kept // the node has the files at a different path
 		}
-		s.warnAt(fmt.Sprintf("%s is %s on %s, where the service stays", shown, m.Source, home.Node), free+"; x-piccolo: {pin: NODE} moves it without its files", "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf("%s refers to %s on %s, which the service is pinned to", shown, m.Source, home.Node), free+"; set x-piccolo: {pin: NODE} to move it without its files", "volumes", "~"+m.Target)
 		return
 	}
 	if shown != m.Source {
-		hint := "a named volume keeps what the service writes, configs bring along files that it reads"
+		hint := "use a named volume for data that the service writes, and configs for files that it reads"
 		if info, err := s.folder.stat(m.Source); err == nil && info.Mode().IsRegular() {
-			m.CreatePath = false // a directory in the place of a file helps nobody
-			if hint = "with :ro after it, it goes to the cluster as a config"; info.Size() > workload.MaxFileBytes {
-				hint = fmt.Sprintf("it is too large for a config, which has at most %d KiB", workload.MaxFileBytes>>10)
+			m.CreatePath = false // do not create a directory in place of a file
+			if hint = "append :ro to upload it to the cluster as a config"; info.Size() > workload.MaxFileBytes {
+				hint = fmt.Sprintf("the file is too large for a config: the limit is %d KiB", workload.MaxFileBytes>>10)
 			}
 		}
-		s.warnAt(fmt.Sprintf("%s is %s on every board that the service may run on, not the one of this machine", shown, m.Source), hint, "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf("%s refers to %s on the node that runs the service, not on this machine", shown, m.Source), hint, "volumes", "~"+m.Target)
 		return
 	}
-	hint := "a named volume, or x-piccolo: {pin: NODE}"
+	hint := "use a named volume or x-piccolo: {pin: NODE}"
 	if s.out.Placement.Node != "" {
 		hint = ""
 	}
 	s.warnAt(m.Source+onEach, hint, "volumes", "~"+m.Target)
 }
 
-// isPersonal reports whether a path is below the home directory of whoever deploys, as
-// ~/data is.
+// isPersonal reports whether a path, such as ~/data, is under the current user's home directory.
 func isPersonal(path string) bool {
 	home, err := os.UserHomeDir()
 	return err == nil && home != "/" && display(path, home) != path
 }
 
-// written is a path below the project's directory as Compose files have it.
+// written formats a project-relative path as in a Compose file.
 func written(path string) string {
 	if path == "." {
 		return path
@@ -225,7 +222,7 @@ func written(path string) string {
 	return "./" + path
 }
 
-// tmpfs is Compose's short form, PATH[:OPTIONS].
+// tmpfs converts the short syntax PATH[:OPTIONS].
 func (s *service) tmpfs(line string) {
 	target, options, _ := strings.Cut(line, ":")
 	out := workload.Mount{Type: workload.MountTmpfs, Target: path.Clean(target)}
@@ -247,22 +244,21 @@ func (s *service) tmpfs(line string) {
 				out.Options = append(out.Options, key)
 				continue
 			}
-			s.warnAt(fmt.Sprintf("the option %s is left out", key), "", "tmpfs", "~"+target)
+			s.warnAt(fmt.Sprintf("%s is not a supported option and is ignored", key), "", "tmpfs", "~"+target)
 		}
 		if err != nil {
-			s.fail(fmt.Sprintf("%q is not valid", option), "", "tmpfs", "~"+target)
+			s.fail(fmt.Sprintf("invalid option %q", option), "", "tmpfs", "~"+target)
 			return
 		}
 	}
 	s.out.Spec.Mounts = append(s.out.Spec.Mounts, out)
 }
 
-// devices are the board's, by path.
 func (s *service) devices() {
 	for _, in := range s.in.Devices {
 		out := workload.Device{Source: clean(in.Source), Target: clean(in.Target), Permissions: in.Permissions}
 		if !strings.HasPrefix(out.Source, "/dev/") {
-			s.fail(fmt.Sprintf("%q is not a path below /dev", in.Source), "name the device's path on the board, such as /dev/ttyUSB0", "devices", "~"+in.Source)
+			s.fail(fmt.Sprintf("%q is not a path under /dev", in.Source), "use the device's path on the node, such as /dev/ttyUSB0", "devices", "~"+in.Source)
 			continue
 		}
 		if out.Target == "" {
@@ -275,18 +271,16 @@ func (s *service) devices() {
 	}
 }
 
-// Home is the node on which a service stays, since files of its board are mounted;
-// none where Node is empty.
+// Home is the node that a service with bind mounts is pinned to. An empty Node means that it is not pinned.
 type Home struct {
 	Node string
-	// Here: it is this machine.
+	// Here reports whether the node is this machine.
 	Here bool
-	// Paths of the board that it mounts there, by where it sees them.
+	// Paths maps each mount target to the host path mounted on that node.
 	Paths map[string]string
 }
 
-// boardAddresses are those at which the service publishes ports and that lead to one
-// board only, such as 127.0.0.1.
+// boardAddresses returns the node-specific addresses, such as 127.0.0.1, on which the service publishes ports.
 func (s *service) boardAddresses() []net.IP {
 	var out []net.IP
 	for _, p := range s.out.Spec.Ports {
@@ -297,7 +291,7 @@ func (s *service) boardAddresses() []net.IP {
 	return out
 }
 
-// isHere reports whether an address is one of this machine's.
+// isHere reports whether ip is an address of this machine.
 func isHere(ip net.IP) bool {
 	if ip.IsLoopback() {
 		return true
@@ -309,28 +303,28 @@ func isHere(ip net.IP) bool {
 	})
 }
 
-// portNotes tell where ports answer that are published at an address of one board.
+// portNotes warns about ports that are published on a node-specific address.
 func (s *service) portNotes(home Home) {
 	for _, ip := range s.boardAddresses() {
-		message, hint := fmt.Sprintf("%s leads to the board that the service runs on, whichever that is", ip), "x-piccolo: {pin: NODE} keeps it on one; without the address every board's is used"
+		message, hint := fmt.Sprintf("%s refers to whichever node runs the service", ip), "set x-piccolo: {pin: NODE} to pin the service, or remove the address to publish the port on every node"
 		switch {
 		case home.Node != "" && !isHere(ip):
-			message, hint = fmt.Sprintf("%s must be an address of %s, where the service stays", ip, home.Node), ""
+			message, hint = fmt.Sprintf("%s must be an address of %s, which the service is pinned to", ip, home.Node), ""
 		case home.Here:
-			message, hint = fmt.Sprintf(onlyHere, ip, home.Node), "without the address it may run anywhere"
+			message, hint = fmt.Sprintf(onlyHere, ip, home.Node), "remove the address to let the service run anywhere"
 		case home.Node != "":
-			message, hint = fmt.Sprintf("%s is on %s, where the service stays", ip, home.Node), ""
+			message, hint = fmt.Sprintf("%s is on %s, which the service is pinned to", ip, home.Node), ""
 		case s.out.Placement.Node != "":
 			continue
 		case !ip.IsLoopback():
-			message = fmt.Sprintf("only a board with the address %s can run the service", ip)
+			message = fmt.Sprintf("only a node with the address %s can run the service", ip)
 		}
 		s.warnAt(message, hint, "ports", "~"+ip.String())
 	}
 }
 
-// home is where the service is to stay: it mounts a path that not every board has, or
-// publishes a port at an address that leads to one board, and the file says nothing else of where it runs or moves.
+// home returns the node to pin the service to. A service is pinned if it mounts a node-specific path or publishes a
+// port on a node-specific address, unless the file sets its placement or move_after.
 func (s *service) home() Home {
 	at := s.out.Placement
 	x, _ := s.in.Extensions[extension].(map[string]any)
@@ -346,7 +340,7 @@ func (s *service) home() Home {
 		return Home{}
 	}
 	home := s.keep(s.app.Name, s.out.Name)
-	// It belongs to the board that has the device or the address, unless its files are on one already.
+	// The service belongs on the node that has the device or address, unless its files are already on a node.
 	elsewhere := slices.ContainsFunc(s.out.Spec.Devices, func(d workload.Device) bool { return !s.folder.exists(d.Source) }) ||
 		slices.ContainsFunc(published, func(ip net.IP) bool { return !isHere(ip) })
 	if elsewhere && (!files || home.Here && home.Paths == nil) {
@@ -355,8 +349,8 @@ func (s *service) home() Home {
 	return home
 }
 
-// bound is the path of the board that a named volume really is, by its driver_opts;
-// empty for any other mount, and where every board has the path or the volume floats.
+// bound returns the host path that a named volume's driver_opts bind mount. It returns "" for other mounts, for paths
+// that exist on every node, and for floating volumes.
 func (s *service) bound(m workload.Mount) string {
 	if m.Type != workload.MountVolume {
 		return ""
@@ -370,14 +364,14 @@ func (s *service) bound(m workload.Mount) string {
 	return path
 }
 
-// boundNote tells of a path that a named volume is where the service runs for it.
+// boundNote warns about a named volume that bind mounts a host path.
 func (s *service) boundNote(path, target string, home Home) {
-	message, hint := path+onEach, "x-piccolo: {pin: NODE} keeps the service on one"
-	switch free := "where every board has it, x-piccolo: {floating: true} at the volume lets the service run anywhere"; {
+	message, hint := path+onEach, "set x-piccolo: {pin: NODE} to pin the service to one node"
+	switch free := "if the path exists on every node, set x-piccolo: {floating: true} on the volume to let the service run anywhere"; {
 	case home.Here:
 		message, hint = fmt.Sprintf(onlyHere, path, home.Node), free
 	case home.Node != "":
-		message, hint = fmt.Sprintf("%s is on %s, where the service stays", path, home.Node), free
+		message, hint = fmt.Sprintf("%s is on %s, which the service is pinned to", path, home.Node), free
 	case s.out.Placement.Node != "":
 		hint = ""
 	}

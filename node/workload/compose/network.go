@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// networking is ports, networks, names and hosts.
+// networking converts ports, networks, aliases and extra hosts.
 func (s *service) networking() {
 	spec := &s.out.Spec
 	spec.ExtraHosts = s.in.ExtraHosts.AsList(":")
@@ -20,11 +20,11 @@ func (s *service) networking() {
 	switch mode := s.in.NetworkMode; {
 	case mode == "":
 	case len(s.in.Networks) > 0:
-		s.fail("network_mode and networks exclude each other", "remove one", "network_mode")
+		s.fail("network_mode and networks are mutually exclusive", "remove one", "network_mode")
 	case mode == "host", mode == "none":
 		spec.NetworkMode = mode
 	case mode == "bridge", mode == "default":
-		s.warnAt("the app's own network is used", "", "network_mode")
+		s.warnAt("the app's default network is used instead", "", "network_mode")
 		spec.Networks = []workload.NetworkUse{{Name: "default"}}
 		if _, ok := s.compose.Networks["default"]; !ok {
 			s.app.Networks["default"] = workload.Network{}
@@ -32,7 +32,7 @@ func (s *service) networking() {
 	case strings.HasPrefix(mode, "service:"), strings.HasPrefix(mode, "container:"):
 		spec.NetworkMode = s.sharedNetwork()
 	default:
-		s.fail(fmt.Sprintf("%q is not supported", mode), "use host, none or service:NAME; a network is named under networks", "network_mode")
+		s.fail(fmt.Sprintf("%q is not supported", mode), "use host, none or service:NAME, or list the network under networks", "network_mode")
 	}
 	for _, name := range s.in.NetworksByPriority() {
 		use := workload.NetworkUse{Name: name}
@@ -45,8 +45,8 @@ func (s *service) networking() {
 	s.ports()
 }
 
-// sharedNetwork is the network mode of a service that uses the network of another one,
-// which may have it from a third.
+// sharedNetwork returns the network mode of a service that shares another service's network, following chains of such
+// references.
 func (s *service) sharedNetwork() string {
 	mode, name := s.in.NetworkMode, ""
 	for range s.compose.Services {
@@ -59,14 +59,14 @@ func (s *service) sharedNetwork() string {
 		}
 		host, ok := s.compose.Services[name]
 		if !ok {
-			s.fail(fmt.Sprintf("there is no service for %q", s.in.NetworkMode), "the other one must be in the same file", "network_mode")
+			s.fail(fmt.Sprintf("no service matches %q", s.in.NetworkMode), "define that service in the same file", "network_mode")
 			return ""
 		}
 		mode = host.NetworkMode
 	}
 	for key, has := range map[string]bool{"ports": len(s.in.Ports) > 0, "extra_hosts": len(s.in.ExtraHosts) > 0, "dns": len(s.in.DNS) > 0, "dns_search": len(s.in.DNSSearch) > 0, "dns_opt": len(s.in.DNSOpts) > 0} {
 		if has && name != s.written {
-			s.fail(fmt.Sprintf("belongs to the service %s, whose network this one uses", name), "write it there", key)
+			s.fail(fmt.Sprintf("must be set on service %s, whose network this service shares", name), "move it there", key)
 		}
 	}
 	if mode == "host" || mode == "none" {
@@ -75,7 +75,7 @@ func (s *service) sharedNetwork() string {
 	return "service:" + s.names[name]
 }
 
-// contained is the service with a container_name.
+// contained returns the service with the given container_name, or name if there is none.
 func (p *project) contained(name string) string {
 	for written, s := range p.compose.Services {
 		if s.ContainerName == name {
@@ -85,7 +85,7 @@ func (p *project) contained(name string) string {
 	return name
 }
 
-// otherNames are the other names that a service is known by, and its MAC address.
+// otherNames adds the service's implicit aliases and its MAC address.
 func (s *service) otherNames() {
 	spec := &s.out.Spec
 	if s.written != s.out.Name {
@@ -98,13 +98,13 @@ func (s *service) otherNames() {
 		return
 	}
 	if len(spec.Networks) != 1 {
-		s.fail("needs exactly one network", "put it below the network", "mac_address")
+		s.fail("requires exactly one network", "set it under one of the service's networks", "mac_address")
 		return
 	}
 	spec.Networks[0].MACAddress = s.in.MacAddress
 }
 
-// ports are served by every node, or with mode: host by those that the service runs on.
+// ports converts published ports. They are served on every node or, with mode: host, only where the service runs.
 func (s *service) ports() {
 	for _, in := range s.in.Ports {
 		out := workload.PublishedPort{HostIP: in.HostIP, ContainerPort: int(in.Target), Protocol: strings.ToLower(in.Protocol), OwnNode: in.Mode == "host"}
@@ -114,7 +114,7 @@ func (s *service) ports() {
 		if in.Published != "" {
 			n, err := strconv.Atoi(in.Published)
 			if err != nil {
-				s.fail(fmt.Sprintf("%q is a range for one port", in.Published), "give one port", "ports", "~"+in.Published)
+				s.fail(fmt.Sprintf("cannot publish one container port on the range %q", in.Published), "specify a single port", "ports", "~"+in.Published)
 				continue
 			}
 			out.HostPort = n
@@ -122,15 +122,15 @@ func (s *service) ports() {
 		s.out.Spec.Ports = append(s.out.Spec.Ports, out)
 	}
 	if len(s.out.Spec.Ports) > 0 && s.out.Spec.NetworkMode == "host" {
-		s.warnAt("with network_mode: host the container's ports are the node's: these are left out", "", "ports")
+		s.warnAt("is ignored with network_mode: host, because the container uses the node's ports directly", "", "ports")
 		s.out.Spec.Ports = nil
 	}
 }
 
-// hiddenDomains warns where SERVICE.APP is likely to be a domain of the internet too.
+// hiddenDomains warns if SERVICE.APP is likely to shadow an internet domain.
 func (p *project) hiddenDomains() {
 	if workload.LooksLikeDomain(p.app.Name) && len(p.app.Services) > 1 {
-		p.warnAt(fmt.Sprintf("to the other containers, a name such as %s.%s means the service and not the internet's domain", p.app.Services[0].Name, p.app.Name),
-			"if they need that domain, give the app another name", "name")
+		p.warnAt(fmt.Sprintf("in other containers, a name such as %s.%s resolves to the service instead of the internet domain", p.app.Services[0].Name, p.app.Name),
+			"rename the app if they need that domain", "name")
 	}
 }

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// maxRefused bounds how many complaints of compose-go are gathered.
+	// maxRefused limits the number of compose-go errors collected.
 	maxRefused = 50
-	noSuchKey  = "Compose has no such key"
+	noSuchKey  = "is not a valid Compose key"
 )
 
-// refused notes what compose-go complains of, with the place if it names one,
-// and takes that out of the files. It reports whether another try may tell more.
+// refused records the errors in a compose-go error, with their locations if known, and drops the offending parts from
+// the files. It reports whether loading again may reveal more errors.
 func (p *project) refused(err error) (again bool) {
 	for _, text := range complaints(err.Error()) {
 		again = p.complaint(text) || again
@@ -25,20 +25,20 @@ func (p *project) refused(err error) (again bool) {
 	return again
 }
 
-// complaint is one of refused's.
+// complaint handles a single compose-go error for refused.
 func (p *project) complaint(text string) (again bool) {
 	for _, s := range p.sources {
 		text = strings.TrimPrefix(text, "validating "+s.path+": ")
 	}
 	path := p.pathIn(text)
 	f := Finding{Message: strings.ReplaceAll(strings.ReplaceAll(text, p.dir+"/", ""), "\n", " ")}
-	f.Message = inUTF16(noSuchFile.ReplaceAllString(f.Message, "there is no file $1"))
-	f.Message = noSuchPort.ReplaceAllString(f.Message, "port $1 is not from 1 to 65535")
+	f.Message = inUTF16(noSuchFile.ReplaceAllString(f.Message, "file $1 not found"))
+	f.Message = noSuchPort.ReplaceAllString(f.Message, "invalid port $1: must be between 1 and 65535")
 	f.Message = noSuchValue.ReplaceAllString(f.Message, `"$1" is not a number`)
-	f.Message = noSuchBoolean.ReplaceAllString(f.Message, `"$1" is neither true nor false`)
+	f.Message = noSuchBoolean.ReplaceAllString(f.Message, `invalid boolean "$1": must be true or false`)
 	unknown := unknownKeys.FindStringSubmatch(f.Message)
 	if f.Message == "empty compose file" && len(p.errors) > 0 {
-		return false // what was in it is told of and taken out
+		return false // all of its content was already reported and dropped
 	}
 	if len(path) == 0 && unknown == nil {
 		f.File, f.Line = p.sources.mention(f.Message)
@@ -52,18 +52,18 @@ func (p *project) complaint(text string) (again bool) {
 	f.Message = strings.TrimLeft(strings.Replace(strings.TrimPrefix(f.Message, "error while interpolating "), f.Key, "", 1), " .:")
 	f.Message = strings.TrimPrefix(f.Message, "[]: ")
 	if unknown == nil && slices.ContainsFunc(p.errors, func(other Finding) bool { return strings.HasPrefix(other.Key, f.Key+".") }) {
-		return p.sources.drop(path) // it lacks what was wrong in it and is taken out
+		return p.sources.drop(path) // caused by dropping an invalid nested key
 	}
 	value := p.sources.value(path)
 	switch {
-	case strings.HasSuffix(f.Key, ".oom_score_adj") && f.Message == "must be a string": // compose-go's word for a number out of bounds
-		f.Message = "it is a number from -1000 to 1000"
+	case strings.HasSuffix(f.Key, ".oom_score_adj") && f.Message == "must be a string": // compose-go's message for a number out of range
+		f.Message = "must be a number between -1000 and 1000"
 	case strings.HasSuffix(f.Key, ".pull_policy") && value != nil:
 		f.Message, f.Hint = fmt.Sprintf("%q is not supported", value.Value), "use always, missing or never"
 	case strings.HasPrefix(f.Message, "must be a ") && value != nil && value.Tag == "!!null":
-		f.Message, f.Hint = "has no value", "give it one, or remove the line"
+		f.Message, f.Hint = "has no value", "set a value or remove the line"
 	case strings.HasPrefix(f.Message, "invalid interpolation format"):
-		f.Message, f.Hint = "it is no variable", "write $$ for a $ of its own"
+		f.Message, f.Hint = "invalid variable reference", "write $$ for a literal $"
 	case f.Message == "must be a mapping":
 		f.Hint = "write KEY: VALUE, with a space after the colon"
 		if value == nil {
@@ -74,7 +74,7 @@ func (p *project) complaint(text string) (again bool) {
 			f.Line = value.Line
 		}
 	case f.Message == "must be a string":
-		f.Hint = "write it in quotes, or with its unit, such as 30s or 512M"
+		f.Hint = "quote the value or add a unit, such as 30s or 512M"
 	case f.Message == "must be a array":
 		f.Message, f.Hint = "must be a list", "write it in brackets: [VALUE]"
 	}
@@ -93,7 +93,7 @@ func (p *project) complaint(text string) (again bool) {
 		}
 		hint := meant(full)
 		if len(path) == 0 && hint == "" {
-			hint = "services stand below services:"
+			hint = "define services under services:"
 		}
 		p.fail(noSuchKey, hint, full...)
 		again = p.sources.drop(full) || again
@@ -102,22 +102,22 @@ func (p *project) complaint(text string) (again bool) {
 	return again && len(p.errors) < maxRefused
 }
 
-// unknownKeys is how compose-go complains of keys that it does not know.
+// unknownKeys matches compose-go's error for unknown keys.
 var unknownKeys = regexp.MustCompile(`additional propert(?:y|ies) (.*) not allowed$`)
 
-// noSuchFile is how it says that a file is missing.
+// noSuchFile matches compose-go's error for a missing file.
 var noSuchFile = regexp.MustCompile(`(?:env file \S+ not found: )?(?:open|stat) (\S+): no such file or directory`)
 
-// noSuchPort is how it says that a number is no port's.
+// noSuchPort matches compose-go's error for an invalid port.
 var noSuchPort = regexp.MustCompile(`^[Ii]nvalid (?:hostPort|containerPort): (\S+)$`)
 
-// noSuchValue and noSuchBoolean are how it says that a value is of another kind.
+// noSuchValue and noSuchBoolean match compose-go's errors for a value of the wrong type.
 var (
 	noSuchValue   = regexp.MustCompile(`(?:failed to cast to expected type: )?strconv\.\w+: parsing "(.*)": invalid syntax$`)
 	noSuchBoolean = regexp.MustCompile(`failed to cast to expected type: invalid boolean: (.*)$`)
 )
 
-// complaints are those of one error of compose-go.
+// complaints splits a compose-go error into individual errors.
 func complaints(text string) []string {
 	rest, several := strings.CutPrefix(text, "decoding failed due to the following error(s):")
 	if !several {
@@ -132,10 +132,10 @@ func complaints(text string) []string {
 	return out
 }
 
-// bracketed is how some of compose-go's complaints name a place.
+// bracketed matches the location syntax in some compose-go errors.
 var bracketed = regexp.MustCompile(`'(\w+)\[([^\]]+)\]\.([^\s']+)'`)
 
-// meant is the key that a misspelt one may have been.
+// meant returns a hint that suggests the closest valid key for a misspelled one, or "".
 func meant(path []string) string {
 	rules := map[string]rule{"services": each(serviceRules())}
 	for _, name := range path[:len(path)-1] {
@@ -159,8 +159,8 @@ func meant(path []string) string {
 	return "did you mean " + best + "?"
 }
 
-// pathIn is the path in the files that a complaint names: the longest that is
-// there, because names may have dots.
+// pathIn returns the key path that an error message refers to. Names may contain dots, so it picks the longest path
+// that exists in the files.
 func (p *project) pathIn(text string) []string {
 	words := regexp.MustCompile(`(?:^|\s)((?:services|volumes|networks|secrets|configs)\.[^\s:,]+)`).FindAllStringSubmatch(text, -1)
 	for _, w := range words {
@@ -179,7 +179,7 @@ func (p *project) pathIn(text string) []string {
 	return nil
 }
 
-// joined takes the second and third element as one name with a dot.
+// joined joins the second and third elements into one dotted name.
 func joined(parts []string) []string {
 	if len(parts) < 3 {
 		return parts
@@ -187,7 +187,7 @@ func joined(parts []string) []string {
 	return append([]string{parts[0], parts[1] + "." + parts[2]}, parts[3:]...)
 }
 
-// validate adds what the app's own check says, with the place.
+// validate records the errors of App.Validate with their locations.
 func (p *project) validate() {
 	err := p.app.Validate()
 	list, ok := err.(interface{ Unwrap() []error })
@@ -197,15 +197,14 @@ func (p *project) validate() {
 	told := len(p.errors) > 0
 	for _, e := range list.Unwrap() {
 		f := p.placed(e.Error())
-		if told && (f.Key == "" || f.Message == "it is there twice" || strings.HasPrefix(f.Message, "there is no ") || strings.HasSuffix(f.Key, ".image")) {
-			continue // a consequence of what was found before
+		if told && (f.Key == "" || f.Message == "is defined twice" || strings.HasPrefix(f.Message, "undefined ") || strings.HasSuffix(f.Key, ".image")) {
+			continue // follows from an earlier error
 		}
 		p.errors = append(p.errors, f)
 	}
 }
 
-// placed is a finding of the app's own check, KIND NAME: FIELD: …, as one of the
-// file.
+// placed converts an App.Validate message of the form "KIND NAME: FIELD: …" to a Finding with a location.
 func (p *project) placed(text string) Finding {
 	head, rest, ok := strings.Cut(text, ": ")
 	kind, name, named := strings.Cut(head, " ")
@@ -226,7 +225,7 @@ func (p *project) placed(text string) Finding {
 	return p.finding(rest, "", path[:2]...)
 }
 
-// keyOf is where a field of a service is set in a file.
+// keyOf returns the Compose key path of a service field.
 func keyOf(field string) []string {
 	switch field {
 	case "mounts":

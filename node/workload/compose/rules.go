@@ -9,19 +9,20 @@ import (
 	"strings"
 )
 
-// rule is what is done with a key.
+// rule specifies how a Compose key is handled.
 type rule struct {
-	// no: why it is an error; skip: why it is a warning. Neither: it is used.
+	// no is the error message for a rejected key, and skip the warning for an ignored one. If both are empty, the key
+	// is supported.
 	no, skip string
-	// same is a value that changes nothing and is taken.
+	// same is a value that is accepted because it has no effect.
 	same string
-	// hint is the way around.
+	// hint suggests a workaround.
 	hint string
-	// keys below it, by name or "*" for any; nil takes all.
+	// keys holds the rules for nested keys; "*" matches any key. If it is nil, all are accepted.
 	keys map[string]rule
 }
 
-// used is the table of keys that are all used.
+// used returns a table of supported keys.
 func used(names ...string) map[string]rule {
 	m := map[string]rule{}
 	for _, n := range names {
@@ -30,21 +31,20 @@ func used(names ...string) map[string]rule {
 	return m
 }
 
-// with adds rules to a table.
 func with(m map[string]rule, more map[string]rule) map[string]rule {
 	maps.Copy(m, more)
 	return m
 }
 
-// each is a table of people's own names, all with the same keys.
+// each returns a rule for a mapping of user-defined names that all have the same keys.
 func each(keys map[string]rule) rule { return rule{keys: map[string]rule{"*": {keys: keys}}} }
 
 const (
 	noRoom  = "is not supported"
-	leftOut = "is not supported, and left out"
+	leftOut = "is not supported and is ignored"
 )
 
-// topRules are the keys of a file.
+// topRules returns the rules for top-level keys.
 func topRules() map[string]rule {
 	return with(used("name", "services"), map[string]rule{
 		"include":  {},
@@ -63,22 +63,22 @@ func networkRules() map[string]rule {
 	}
 	return with(used("name", "driver", "external", "internal", "labels", "enable_ipv6"), map[string]rule{
 		"driver_opts": {keys: options},
-		"attachable":  {skip: "does not matter: only containers of the app use its networks"},
+		"attachable":  {skip: "is ignored: only the app's containers use its networks"},
 		"enable_ipv4": {},
 		"ipam": {keys: map[string]rule{
-			"driver":  {skip: "does not matter: Podman assigns the addresses"},
+			"driver":  {skip: "is ignored: Podman assigns the addresses"},
 			"options": {no: noRoom},
 			"config": {keys: map[string]rule{
 				"subnet":        {},
 				"gateway":       {},
 				"ip_range":      {},
-				"aux_addresses": {no: noRoom, hint: "give the services addresses with ipv4_address"},
+				"aux_addresses": {no: noRoom, hint: "assign service addresses with ipv4_address"},
 			}},
 		}},
 	})
 }
 
-// bridgeDefaults are options of Docker's bridges that Podman does not have, with the value that changes nothing.
+// bridgeDefaults returns the Docker bridge options that Podman lacks, each with the value that has no effect.
 func bridgeDefaults() map[string]string {
 	return map[string]string{
 		"com.docker.network.bridge.enable_icc":           "true",
@@ -89,13 +89,12 @@ func bridgeDefaults() map[string]string {
 
 func fileRules() map[string]rule {
 	return with(used("name", "file", "environment", "content", "external", "labels"), map[string]rule{
-		"driver":          {no: noRoom, hint: "piccolo keeps it itself"},
+		"driver":          {no: noRoom, hint: "remove it: piccolo stores the content itself"},
 		"driver_opts":     {no: noRoom},
-		"template_driver": {no: noRoom, hint: "fill in the content before, with variables of the Compose file"},
+		"template_driver": {no: noRoom, hint: "use Compose variables in the content instead"},
 	})
 }
 
-// serviceRules are the keys of a service.
 func serviceRules() map[string]rule {
 	m := used("annotations", "cap_add", "cap_drop", "command", "configs", "cpu_period", "cpu_quota", "cpus", "devices", "dns", "dns_opt", "dns_search",
 		"domainname", "entrypoint", "env_file", "environment", "expose", "extends", "extra_hosts", "group_add",
@@ -107,16 +106,16 @@ func serviceRules() map[string]rule {
 	m["depends_on"] = each(used("condition", "required", "restart"))
 	m["networks"] = each(with(used("aliases", "ipv4_address", "ipv6_address", "mac_address", "priority"), map[string]rule{
 		"interface_name": {no: noRoom}, "link_local_ips": {no: noRoom}, "driver_opts": {no: noRoom},
-		"gw_priority": {no: noRoom, hint: "the first network by priority has the gateway"},
+		"gw_priority": {no: noRoom, hint: "use priority: the first network provides the default gateway"},
 	}))
 	m["ports"] = rule{keys: with(used("mode", "host_ip", "target", "published", "protocol"), map[string]rule{
-		"name":         {skip: "does not matter"},
-		"app_protocol": {skip: "does not matter"},
+		"name":         {skip: "has no effect"},
+		"app_protocol": {skip: "has no effect"},
 	})}
 	m["volumes"] = rule{keys: with(used("type", "source", "target", "read_only"), map[string]rule{
-		"consistency": {skip: "does not matter on Linux"},
-		"bind":        {keys: with(used("propagation", "create_host_path", "selinux"), map[string]rule{"recursive": {no: noRoom, hint: "it is rbind"}})},
-		"volume":      {keys: with(used("nocopy", "subpath"), map[string]rule{"labels": {no: noRoom, hint: "name the volume and label it under volumes"}})},
+		"consistency": {skip: "has no effect on Linux"},
+		"bind":        {keys: with(used("propagation", "create_host_path", "selinux"), map[string]rule{"recursive": {no: noRoom, hint: "bind mounts are always recursive"}})},
+		"volume":      {keys: with(used("nocopy", "subpath"), map[string]rule{"labels": {no: noRoom, hint: "use a named volume and set its labels under the top-level volumes key"}})},
 		"tmpfs":       {keys: used("size", "mode")},
 		"image":       {},
 	})}
@@ -139,56 +138,56 @@ func deployRules() map[string]rule {
 		"resources": {keys: map[string]rule{
 			"limits": {keys: used("cpus", "memory", "pids")},
 			"reservations": {keys: with(used("cpus", "memory"), map[string]rule{
-				"devices":           {no: noRoom, hint: "name the board's devices under devices, such as /dev/dri/renderD128"},
-				"generic_resources": {no: noRoom, hint: "label the nodes that have it and use a constraint node.labels.…"},
+				"devices":           {no: noRoom, hint: "list the node's devices under devices, such as /dev/dri/renderD128"},
+				"generic_resources": {no: noRoom, hint: "label the nodes that have the resource and use a node.labels.… constraint"},
 			})},
 		}},
 	})
 }
 
-// skippedRules are keys that do not matter here.
+// skippedRules returns the rules for service keys that Piccolo does not need.
 func skippedRules() map[string]rule {
 	return map[string]rule{
-		"attach":         {skip: "does not matter: piccolo logs shows what you ask for"},
-		"container_name": {skip: "is an alias on the networks only: containers are named APP-SERVICE-SLOT-HASH"},
-		"develop":        {skip: "is for docker compose watch"},
-		"links":          {skip: "are not needed: services find each other by name"},
+		"attach":         {skip: "is ignored: use `piccolo logs` to view the output"},
+		"container_name": {skip: "is used only as a network alias: containers are named APP-SERVICE-SLOT-HASH"},
+		"develop":        {skip: "is used only by docker compose watch"},
+		"links":          {skip: "are not needed: services reach each other by name"},
 	}
 }
 
-// refusedRules are keys that would change what runs, and cannot be obeyed.
+// refusedRules returns the rules for unsupported service keys that would affect how a container runs.
 func refusedRules() map[string]rule {
-	const gpu = "name the board's devices under devices, such as /dev/dri/renderD128"
+	const gpu = "list the node's devices under devices, such as /dev/dri/renderD128"
 	return map[string]rule{
 		"blkio_config":        {skip: leftOut},
-		"cgroup":              {no: noRoom, same: "private", hint: "remove it: each container has a cgroup namespace of its own"},
+		"cgroup":              {no: noRoom, same: "private", hint: "remove it: each container has its own cgroup namespace"},
 		"cgroup_parent":       {skip: leftOut},
 		"cpu_count":           {no: noRoom, hint: "use cpus"},
 		"cpu_percent":         {no: noRoom, hint: "use cpus"},
 		"cpu_rt_period":       {no: noRoom},
 		"cpu_rt_runtime":      {no: noRoom},
-		"cpu_shares":          {skip: leftOut, hint: "deploy.resources.reservations.cpus keeps processors for the service"},
-		"cpuset":              {skip: leftOut, hint: "cpus limits how much it uses"},
-		"credential_spec":     {no: "is for Windows"},
-		"device_cgroup_rules": {skip: leftOut, hint: "name the devices under devices; privileged: true opens those that are plugged in later, too"},
-		"external_links":      {no: noRoom, hint: "join an external network that both use"},
+		"cpu_shares":          {skip: leftOut, hint: "use deploy.resources.reservations.cpus to reserve CPU for the service"},
+		"cpuset":              {skip: leftOut, hint: "use cpus to limit CPU usage"},
+		"credential_spec":     {no: "is supported only on Windows"},
+		"device_cgroup_rules": {skip: leftOut, hint: "list the devices under devices, or set privileged: true to also allow devices that are plugged in later"},
+		"external_links":      {no: noRoom, hint: "attach both containers to an external network"},
 		"gpus":                {no: noRoom, hint: gpu},
-		"isolation":           {no: "is for Windows"},
+		"isolation":           {no: "is supported only on Windows"},
 		"mem_swappiness":      {skip: leftOut},
-		"memswap_limit":       {skip: leftOut, hint: "mem_limit holds without it"},
+		"memswap_limit":       {skip: leftOut, hint: "mem_limit still applies"},
 		"models":              {no: noRoom, hint: "run the model as a service"},
-		"oom_kill_disable":    {skip: leftOut, hint: "oom_score_adj makes it the last to be killed"},
-		"post_start":          {no: noRoom, hint: "use a service of its own with depends_on"},
-		"pre_start":           {no: noRoom, hint: "use a service of its own, and depends_on with condition: service_completed_successfully"},
+		"oom_kill_disable":    {skip: leftOut, hint: "use oom_score_adj to make the container the last to be killed"},
+		"post_start":          {no: noRoom, hint: "use a separate service with depends_on"},
+		"pre_start":           {no: noRoom, hint: "use a separate service and depends_on with condition: service_completed_successfully"},
 		"pre_stop":            {no: noRoom, hint: "handle stop_signal in the container within stop_grace_period"},
 		"provider":            {no: noRoom, hint: "run it as a service"},
 		"pull_refresh_after":  {no: noRoom, hint: "use pull_policy: always"},
-		"runtime":             {no: noRoom, same: "runc", hint: "set it in the board's containers.conf"},
+		"runtime":             {no: noRoom, same: "runc", hint: "set it in the node's containers.conf"},
 		"storage_opt":         {no: noRoom},
 		"use_api_socket":      {no: noRoom, hint: "mount /run/podman/podman.sock"},
-		"userns_mode":         {no: noRoom, same: "host", hint: "use user"},
+		"userns_mode":         {no: noRoom, same: "host", hint: "set user instead"},
 		"uts":                 {no: noRoom, hint: "use hostname"},
-		"volumes_from":        {no: noRoom, hint: "name the volumes under volumes in both services"},
+		"volumes_from":        {no: noRoom, hint: "mount the same named volumes in both services"},
 	}
 }
 
@@ -226,7 +225,7 @@ func (p *project) active(service map[string]any) bool {
 	})
 }
 
-// below applies a table to all keys of a mapping.
+// below applies the rules to every key of a mapping.
 func (p *project) below(rules map[string]rule, m map[string]any, path ...string) {
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		r, known := rules[key]
@@ -237,11 +236,11 @@ func (p *project) below(rules map[string]rule, m map[string]any, path ...string)
 	}
 }
 
-// apply notes what a rule says of a key and goes on below it.
+// apply records the finding for a key, if any, and recurses into its value.
 func (p *project) apply(r rule, known bool, value any, path ...string) {
 	key := path[len(path)-1]
 	if key == extension && len(path) > 1 && (len(path) != 3 || path[0] != "services" && path[0] != "volumes") {
-		p.fail("belongs to a service or a volume", "", path...)
+		p.fail("must be set on a service or volume", "", path...)
 		return
 	}
 	switch {
@@ -278,7 +277,7 @@ func (p *project) apply(r rule, known bool, value any, path ...string) {
 
 func index(i int) string { return strconv.Itoa(i) }
 
-// finding is about a path, with its place.
+// finding returns a Finding for path, with its file and line.
 func (p *project) finding(message, hint string, path ...string) Finding {
 	shown := slices.DeleteFunc(slices.Clone(path), func(s string) bool { return strings.HasPrefix(s, "~") })
 	f := Finding{Key: strings.Join(shown, "."), Message: message, Hint: hint}
@@ -289,8 +288,8 @@ func (p *project) finding(message, hint string, path ...string) Finding {
 	return f
 }
 
-// fail notes an error, note a warning. An element of the path that begins with
-// '~' finds the item of a list that has the text after it.
+// fail records an error. A path element that starts with '~' selects the list item that contains the text after the
+// '~'.
 func (p *project) fail(message, hint string, path ...string) {
 	p.errors = append(p.errors, p.finding(message, hint, path...))
 }
@@ -299,8 +298,8 @@ func (p *project) warnAt(message, hint string, path ...string) {
 	p.warn(p.finding(message, hint, path...))
 }
 
-// What the kernel and Podman know by name. A word that they do not would be found out by the node only, when the
-// container is made.
+// Names that the kernel and Podman accept. Without these lists, an invalid name would fail only when the node creates
+// the container.
 var (
 	capabilities = strings.Fields(`ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BPF CHECKPOINT_RESTORE CHOWN DAC_OVERRIDE DAC_READ_SEARCH
 		FOWNER FSETID IPC_LOCK IPC_OWNER KILL LEASE LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST NET_RAW
@@ -311,40 +310,40 @@ var (
 		TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ`)
 	security = strings.Fields("apparmor label mask no-new-privileges proc-opts seccomp unmask")
 
-	// otherSignal is one by its number, or a real-time one. What is no word at all is refused elsewhere.
+	// otherSignal matches numeric and real-time signals. App.Validate rejects malformed names.
 	otherSignal = regexp.MustCompile(`^([0-9]+|(SIG)?RTM(IN|AX)([+-][0-9]+)?)$`)
 	word        = regexp.MustCompile(`^[A-Z0-9]+$`)
 )
 
-// known refuses what Linux and Podman have no such thing of.
+// known rejects capabilities, ulimits, signals and security options that Linux or Podman does not have.
 func (s *service) known() {
 	for key, list := range map[string][]string{"cap_add": s.in.CapAdd, "cap_drop": s.in.CapDrop} {
 		for _, name := range list {
 			if !slices.Contains(capabilities, strings.TrimPrefix(strings.ToUpper(name), "CAP_")) {
-				s.fail(fmt.Sprintf("%q is not a capability of Linux", name), "", key, "~"+name)
+				s.fail(fmt.Sprintf("unknown capability %q", name), "", key, "~"+name)
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.in.Ulimits)) {
 		if !slices.Contains(limits, strings.ToLower(name)) {
-			s.fail("Linux has no such limit", "there are "+strings.Join(limits, ", "), "ulimits", name)
+			s.fail("unknown ulimit", "use one of "+strings.Join(limits, ", "), "ulimits", name)
 		}
 	}
 	signal := strings.ToUpper(s.in.StopSignal)
 	if word.MatchString(signal) && !otherSignal.MatchString(signal) && !slices.Contains(signals, strings.TrimPrefix(signal, "SIG")) {
-		s.fail(fmt.Sprintf("%q is not a signal of Linux", s.in.StopSignal), "", "stop_signal")
+		s.fail(fmt.Sprintf("unknown signal %q", s.in.StopSignal), "", "stop_signal")
 	}
 	for _, line := range s.in.SecurityOpt {
 		name := line
 		if at := strings.IndexAny(line, "=:"); at >= 0 {
 			name = line[:at]
 		}
-		hint := "there are " + strings.Join(security, ", ")
+		hint := "use one of " + strings.Join(security, ", ")
 		if name == "systempaths" {
 			hint = "use unmask=ALL"
 		}
 		if !slices.Contains(security, name) {
-			s.fail(fmt.Sprintf("Podman has no %q", name), hint, "security_opt", "~"+line)
+			s.fail(fmt.Sprintf("Podman does not support %q", name), hint, "security_opt", "~"+line)
 		}
 	}
 }

@@ -17,10 +17,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// defaultGrace is Compose's time between the stop signal and SIGKILL.
+// defaultGrace is Compose's default time between the stop signal and SIGKILL.
 const defaultGrace = 10 * time.Second
 
-// service is one that is being converted.
+// service holds the state for converting one service.
 type service struct {
 	*project
 	written string
@@ -47,7 +47,7 @@ func (s *service) convert() {
 		ReadOnly: in.ReadOnly, Sysctls: in.Sysctls, Ulimits: map[string]workload.Ulimit{}, ShmSize: int64(in.ShmSize), OOMScoreAdj: int(in.OomScoreAdj),
 		StopSignal: in.StopSignal, StopGrace: topology.Duration(defaultGrace),
 	}
-	if in.Deploy != nil && len(in.Deploy.Labels) > 0 { // a proxy such as Traefik looks for them at the containers
+	if in.Deploy != nil && len(in.Deploy.Labels) > 0 { // proxies such as Traefik read these labels from the containers
 		spec.Labels = maps.Clone(in.Deploy.Labels)
 		maps.Copy(spec.Labels, in.Labels)
 	}
@@ -73,24 +73,23 @@ func (s *service) convert() {
 	s.binds()
 }
 
-// misspelt reports whether the service has a key that Compose does not know: the
-// image's, perhaps.
+// misspelt reports whether the service has an unknown key, which may be a misspelling of image.
 func (s *service) misspelt() bool {
 	return slices.ContainsFunc(s.errors, func(f Finding) bool { return f.Service == s.written && f.Message == noSuchKey })
 }
 
-// process is the command: an empty one is not the same as none.
+// process converts command and entrypoint, for which an empty list differs from an absent key.
 func (s *service) process() {
 	noEntrypoint := s.in.Entrypoint != nil && len(s.in.Entrypoint) == 0
 	switch {
 	case noEntrypoint && len(s.in.Command) == 0:
-		s.fail("the image's entrypoint cannot be taken away", "name the program here", "entrypoint")
+		s.fail("the image's entrypoint cannot be cleared", "specify the executable to run", "entrypoint")
 	case s.in.Command != nil && len(s.in.Command) == 0 && len(s.in.Entrypoint) == 0:
-		s.warnAt("is empty, so the image's command is used", "to run without it, name the program with entrypoint", "command")
+		s.warnAt("is empty, so the image's command is used", "set entrypoint to run without the image's command", "command")
 	}
 	for key, args := range map[string][]string{"command": s.in.Command, "entrypoint": s.in.Entrypoint} {
 		if slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, nonBreaking) }) {
-			s.warnAt("has a non-breaking space, as web pages have them, which separates no words", "type an ordinary one", key)
+			s.warnAt("contains a non-breaking space, which does not separate arguments", "replace it with a regular space", key)
 		}
 	}
 	if len(s.in.Command) == 0 {
@@ -99,18 +98,18 @@ func (s *service) process() {
 	if len(s.in.Entrypoint) == 0 {
 		s.out.Spec.Entrypoint = nil
 	}
-	if noEntrypoint { // an entrypoint without a command replaces both of the image's
+	if noEntrypoint { // setting only the entrypoint overrides the image's entrypoint and command
 		s.out.Spec.Entrypoint, s.out.Spec.Command = s.out.Spec.Command, nil
 	}
 }
 
-// templates has nodes fill in Swarm's placeholders, and warns of those that they do not know.
+// templates enables the expansion of Swarm placeholders and warns about unsupported ones.
 func (s *service) templates() {
 	check := func(text string, path ...string) {
 		known, unknown := workload.Placeholders(text)
 		s.out.Spec.Templates = s.out.Spec.Templates || len(known) > 0
 		if len(unknown) > 0 {
-			s.warnAt(unknown[0]+" is not filled in", "the placeholders are .Node.ID, .Node.Hostname, .Service.Name, .Task.ID, .Task.Name and .Task.Slot", path...)
+			s.warnAt(unknown[0]+" is not expanded", "the supported placeholders are .Node.ID, .Node.Hostname, .Service.Name, .Task.ID, .Task.Name and .Task.Slot", path...)
 		}
 	}
 	check(s.out.Spec.Hostname, "hostname")
@@ -119,12 +118,12 @@ func (s *service) templates() {
 	}
 	for _, v := range s.in.Volumes {
 		if known, unknown := workload.Placeholders(v.Source + v.Target); len(known)+len(unknown) > 0 {
-			s.warnAt("a template in a mount is not filled in", "only environment and hostname take templates", "volumes")
+			s.warnAt("templates in mounts are not expanded", "only environment and hostname support templates", "volumes")
 		}
 	}
 }
 
-// environment has the variables that have a value.
+// environment converts the environment, omitting variables without a value.
 func (s *service) environment() {
 	for _, file := range s.in.EnvFiles {
 		if err := s.checkLineEnds(file.Path); err != nil {
@@ -134,32 +133,32 @@ func (s *service) environment() {
 	for _, name := range slices.Sorted(maps.Keys(s.in.Environment)) {
 		value := s.in.Environment[name]
 		if value == nil {
-			s.warnAt(fmt.Sprintf("%s has no value here and is left out", name), "", "environment", name)
+			s.warnAt(fmt.Sprintf("%s has no value and is omitted", name), "", "environment", name)
 			continue
 		}
 		if !utf8.ValidString(*value) {
-			s.fail(fmt.Sprintf("%s has a letter that is not in UTF-8", name), "save the file that it comes from as text in UTF-8", "environment", name)
+			s.fail(fmt.Sprintf("%s contains invalid UTF-8", name), "save the file that sets it as UTF-8 text", "environment", name)
 			continue
 		}
 		s.out.Spec.Env[name] = *value
 	}
 }
 
-// namespaces are the container's own or the node's.
+// namespaces converts the PID and IPC modes.
 func (s *service) namespaces() {
 	switch s.in.Pid {
 	case "":
 	case "host":
 		s.out.Spec.PIDMode = "host"
 	default:
-		s.fail(fmt.Sprintf("%q is not supported", s.in.Pid), "only host is", "pid")
+		s.fail(fmt.Sprintf("%q is not supported", s.in.Pid), "use host or remove the key", "pid")
 	}
 	switch s.in.Ipc {
 	case "", "private", "shareable":
 	case "host":
 		s.out.Spec.IPCMode = "host"
 	default:
-		s.fail(fmt.Sprintf("%q is not supported", s.in.Ipc), "only host is", "ipc")
+		s.fail(fmt.Sprintf("%q is not supported", s.in.Ipc), "use host or remove the key", "ipc")
 	}
 }
 
@@ -176,9 +175,9 @@ func (s *service) ulimits() {
 	}
 }
 
-// logging is with the drivers and options that Podman has.
+// logging converts the log drivers and options that Podman supports.
 func (s *service) logging() {
-	const unboundedLog, boundLog = "a log file without a bound would fill the card: it holds 10 MB", "for another size write max-size under options, such as 100m"
+	const unboundedLog, boundLog = "the log file is limited to 10 MB so that it cannot fill the disk", "set max-size under options to change the limit, such as 100m"
 	if s.in.Logging == nil {
 		return
 	}
@@ -187,28 +186,28 @@ func (s *service) logging() {
 	case "", "json-file", "k8s-file", "journald", "none", "passthrough":
 	case "local":
 		out.Driver = ""
-		s.warnAt("local is Docker's: Podman's own driver is used", "", "logging", "driver")
+		s.warnAt("local is a Docker-only driver: using Podman's default driver", "", "logging", "driver")
 	default:
-		s.warnAt(fmt.Sprintf("Podman has no driver %s: its own is used", out.Driver), "a collector finds the logs in the journal with driver: journald", "logging", "driver")
-		return // its options mean nothing to another one
+		s.warnAt(fmt.Sprintf("Podman does not support the %s driver: using its default driver", out.Driver), "use driver: journald to let a collector read the logs from the journal", "logging", "driver")
+		return // the options are specific to that driver
 	}
 	options := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(s.in.Logging.Options)) {
 		value := s.in.Logging.Options[name]
 		switch {
 		case name == "tag" && out.Driver != "journald":
-			s.warnAt("only Podman's driver journald has one: it is left out", "", "logging", "options", name)
-		case name == "max-size" && value == "-1": // Docker's word for no bound
+			s.warnAt("is supported only by the journald driver and is ignored", "", "logging", "options", name)
+		case name == "max-size" && value == "-1": // unlimited in Docker
 			if !strings.HasSuffix(out.Driver, "-file") {
 				continue
 			}
 			s.warnAt(unboundedLog, boundLog, "logging", "options", name)
 		case name == "max-size" && !isSize(value):
-			s.fail(fmt.Sprintf("%q is not a size", value), "write it as 10m", "logging", "options", name)
+			s.fail(fmt.Sprintf("invalid size %q", value), "use a value such as 10m", "logging", "options", name)
 		case name == "max-size", name == "tag":
 			options[name] = value
 		default:
-			s.warnAt("Podman has no such option: it is left out", "", "logging", "options", name)
+			s.warnAt("is not supported by Podman and is ignored", "", "logging", "options", name)
 		}
 	}
 	if _, bounded := s.in.Logging.Options["max-size"]; !bounded && strings.HasSuffix(out.Driver, "-file") {
@@ -227,8 +226,8 @@ func isSize(text string) bool {
 	return err == nil && n > 0
 }
 
-// health is the file's check with Compose's defaults, or what changes of the
-// image's.
+// health converts the health check. A check with a test gets Compose's defaults. One without a test only overrides
+// settings of the image's check.
 func (s *service) health() {
 	in := s.in.HealthCheck
 	if in == nil {
@@ -241,7 +240,7 @@ func (s *service) health() {
 	out := &workload.HealthCheck{Test: in.Test, StartPeriod: length(in.StartPeriod)}
 	if len(in.Test) > 0 {
 		if in.Test[0] != "CMD" && in.Test[0] != "CMD-SHELL" || len(in.Test) < 2 {
-			s.fail("it is CMD or CMD-SHELL and a command, or NONE", "", "healthcheck", "test")
+			s.fail("must be CMD or CMD-SHELL followed by a command, or NONE", "", "healthcheck", "test")
 			return
 		}
 		out.Interval, out.Timeout = topology.Duration(30*time.Second), topology.Duration(30*time.Second)
@@ -268,7 +267,7 @@ func length(d *types.Duration) topology.Duration {
 	return topology.Duration(*d)
 }
 
-// dependencies are by name.
+// dependencies converts depends_on, sorted by service name.
 func (s *service) dependencies() {
 	for _, written := range slices.Sorted(maps.Keys(s.in.DependsOn)) {
 		d := s.in.DependsOn[written]
@@ -280,12 +279,12 @@ func (s *service) dependencies() {
 			case disabled:
 				s.fail(fmt.Sprintf("%s is not enabled", written), "use --profile "+strings.Join(off.Profiles, " or "), "depends_on", written)
 			default:
-				s.fail(fmt.Sprintf("there is no service %s", written), "", "depends_on", written)
+				s.fail(fmt.Sprintf("undefined service %s", written), "", "depends_on", written)
 			}
 			continue
 		}
 		if _, _, own := s.sources.at("services", s.written, "depends_on", written, "restart"); d.Restart && own {
-			s.warnAt("is not done: what depends on a service stays when that is restarted", "", "depends_on", written, "restart")
+			s.warnAt("is ignored: restarting a service does not restart its dependents", "", "depends_on", written, "restart")
 		}
 		out := workload.Dependency{Service: name, Condition: workload.Condition(d.Condition), Optional: !d.Required}
 		if out.Condition == "" {
@@ -296,7 +295,7 @@ func (s *service) dependencies() {
 	slices.SortFunc(s.out.DependsOn, func(a, b workload.Dependency) int { return strings.Compare(a.Service, b.Service) })
 }
 
-// secrets are mounted as files, configs as well.
+// secrets converts secrets and configs.
 func (s *service) secrets() {
 	for _, use := range s.in.Secrets {
 		o, defined := s.compose.Secrets[use.Source]
@@ -315,7 +314,7 @@ func (s *service) secrets() {
 func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o types.FileObjectConfig, defined bool, below string) (workload.SecretUse, bool) {
 	section := string(kind) + "s"
 	if !defined {
-		s.fail(fmt.Sprintf("the %s %s is not defined", kind, use.Source), "define it below "+section+"; one that the cluster has is external: true", section, "~"+use.Source)
+		s.fail(fmt.Sprintf("undefined %s %s", kind, use.Source), "define it under the top-level "+section+" key, with external: true if it already exists in the cluster", section, "~"+use.Source)
 		return workload.SecretUse{}, false
 	}
 	name, ok := s.object(kind, use.Source, o)
@@ -339,7 +338,7 @@ func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o 
 		}
 		n, err := strconv.Atoi(id.text)
 		if err != nil || n < 0 {
-			s.fail(fmt.Sprintf("%s %q is not a number", id.key, id.text), "use the number that the user has in the image", section, "~"+use.Source)
+			s.fail(fmt.Sprintf("%s %q is not a number", id.key, id.text), "use the numeric ID from the image", section, "~"+use.Source)
 			continue
 		}
 		*id.to = n
@@ -347,20 +346,20 @@ func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o 
 	return out, ok
 }
 
-// defaultPeriod is the kernel's, in microseconds, of which a quota of a processor is a part.
+// defaultPeriod is the kernel's default CPU quota period, in microseconds.
 const defaultPeriod = 100_000
 
-// defaultMonitor is Swarm's time that a new instance must run.
+// defaultMonitor is Swarm's default for update_config.monitor.
 const defaultMonitor = 5 * time.Second
 
-// deploy is how many instances there are, where, and how they are replaced.
+// deploy converts the deploy section.
 func (s *service) deploy() {
 	d := s.in.Deploy
 	if d == nil {
 		d = &types.DeployConfig{}
 	}
 	if d.EndpointMode != "" && d.EndpointMode != "vip" {
-		s.warnAt(d.EndpointMode+" is not carried out: the service's name leads to one address for all instances", "tasks."+s.out.Name+" lists the instances' own addresses", "deploy", "endpoint_mode")
+		s.warnAt(d.EndpointMode+" is ignored: the service name resolves to one address for all instances", "use tasks."+s.out.Name+" to look up the addresses of the instances", "deploy", "endpoint_mode")
 	}
 	s.mode(d)
 	s.placement(d.Placement)
@@ -376,24 +375,24 @@ func (s *service) mode(d *types.DeployConfig) {
 	case "", "replicated":
 		s.out.Replicas = s.in.GetScale()
 		if s.in.Scale != nil && d.Replicas != nil && *s.in.Scale != *d.Replicas {
-			s.fail(fmt.Sprintf("scale is %d and deploy.replicas is %d", *s.in.Scale, *d.Replicas), "remove one", "scale")
+			s.fail(fmt.Sprintf("scale is %d but deploy.replicas is %d", *s.in.Scale, *d.Replicas), "remove one", "scale")
 		}
 		if s.out.Replicas > 1 && s.in.ContainerName != "" {
-			s.warnAt(fmt.Sprintf("the alias leads to all %d instances", s.out.Replicas), "", "container_name")
+			s.warnAt(fmt.Sprintf("the alias refers to all %d instances", s.out.Replicas), "", "container_name")
 		}
 	case "global":
 		s.out.Mode = workload.ModeGlobal
 		if s.in.Scale != nil || d.Replicas != nil {
-			s.fail("a global service has one instance on each node, not a number of them", "remove replicas, or the mode", "deploy", "mode")
+			s.fail("a global service runs one instance per node and cannot set replicas", "remove replicas or mode", "deploy", "mode")
 		}
 	case "replicated-job", "global-job":
-		s.fail(fmt.Sprintf("%q is not supported", d.Mode), "use restart: on-failure: a service that has ended well stays so", "deploy", "mode")
+		s.fail(fmt.Sprintf("%q is not supported", d.Mode), "use restart: on-failure, which does not restart a service that exits successfully", "deploy", "mode")
 	default:
 		s.fail(fmt.Sprintf("%q is not supported", d.Mode), "use replicated or global", "deploy", "mode")
 	}
 }
 
-// placement is in Swarm's words.
+// placement converts Swarm constraints and preferences.
 func (s *service) placement(in types.Placement) {
 	for _, text := range in.Constraints {
 		c, err := constraint(text)
@@ -412,7 +411,7 @@ func (s *service) placement(in types.Placement) {
 			label, ok = topology.SiteLabel, true
 		}
 		if !ok || label == "" {
-			s.fail(fmt.Sprintf("spread %q is not supported", pref.Spread), "spread goes over nodes by itself, and over a label with node.labels.LABEL", "deploy", "placement", "preferences")
+			s.fail(fmt.Sprintf("spread %q is not supported", pref.Spread), "use node.labels.LABEL; instances are always spread across nodes", "deploy", "placement", "preferences")
 			continue
 		}
 		s.out.Placement.Spread = append(s.out.Placement.Spread, label)
@@ -420,7 +419,7 @@ func (s *service) placement(in types.Placement) {
 	s.out.Placement.MaxPerNode = int(min(in.MaxReplicas, 1<<30))
 }
 
-// constraint reads one of Swarm's: KEY==VALUE or KEY!=VALUE.
+// constraint parses a Swarm constraint: KEY==VALUE or KEY!=VALUE.
 func constraint(text string) (workload.Constraint, error) {
 	key, value, ok := strings.Cut(text, "==")
 	not := false
@@ -429,13 +428,13 @@ func constraint(text string) (workload.Constraint, error) {
 	}
 	c := workload.Constraint{Key: strings.TrimSpace(key), Value: strings.TrimSpace(value), Not: not}
 	if !ok {
-		return c, fmt.Errorf("constraint %q is neither KEY==VALUE nor KEY!=VALUE", text)
+		return c, fmt.Errorf("invalid constraint %q: must be KEY==VALUE or KEY!=VALUE", text)
 	}
 	switch c.Key {
 	case "node.role":
 		role := map[string]string{"manager": "master", "worker": "sub", "master": "master", "sub": "sub"}[c.Value]
 		if role == "" {
-			return c, fmt.Errorf("constraint %q: a role is master (Swarm's manager) or sub (worker)", text)
+			return c, fmt.Errorf("invalid constraint %q: the role must be master (manager in Swarm) or sub (worker)", text)
 		}
 		c.Value = role
 	case "node.platform.arch":
@@ -446,16 +445,16 @@ func constraint(text string) (workload.Constraint, error) {
 	default:
 		label, ok := strings.CutPrefix(c.Key, "node.labels.")
 		if engine, old := strings.CutPrefix(c.Key, "engine.labels."); old {
-			return c, fmt.Errorf("constraint %q: nodes have no engine's labels: use node.labels.%s", text, engine)
+			return c, fmt.Errorf("invalid constraint %q: engine labels are not supported: use node.labels.%s", text, engine)
 		}
 		if !ok || label == "" {
-			return c, fmt.Errorf("constraint %q: the key is node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.site or node.labels.LABEL", text)
+			return c, fmt.Errorf("invalid constraint %q: the key must be node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.site or node.labels.LABEL", text)
 		}
 	}
 	return c, nil
 }
 
-// resources are Swarm's, or Compose's older keys.
+// resources converts deploy.resources and the equivalent older Compose keys.
 func (s *service) resources(r types.Resources) {
 	limits, reservations := &s.out.Spec.Limits, &s.out.Spec.Reservations
 	if r.Limits != nil {
@@ -464,7 +463,7 @@ func (s *service) resources(r types.Resources) {
 	if r.Reservations != nil {
 		*reservations = workload.Amount{CPU: exact(r.Reservations.NanoCPUs.Value()), Memory: int64(r.Reservations.MemoryBytes)}
 	}
-	if s.in.CPUS == 0 && s.in.CPUQuota > 0 { // Docker's older way to say the same
+	if s.in.CPUS == 0 && s.in.CPUQuota > 0 { // cpu_quota is the older equivalent of cpus
 		s.in.CPUS = float32(s.in.CPUQuota) / float32(cmp.Or(s.in.CPUPeriod, defaultPeriod))
 	}
 	if cpu := exact(s.in.CPUS); cpu != 0 {
@@ -492,13 +491,13 @@ func (s *service) resources(r types.Resources) {
 	}
 }
 
-// exact is the decimal number that was written, which compose-go keeps in 32 bits.
+// exact recovers the decimal number in the file from compose-go's float32.
 func exact(f float32) float64 {
-	d, _ := strconv.ParseFloat(strconv.FormatFloat(float64(f), 'g', -1, 32), 64) // what was formatted can be parsed
+	d, _ := strconv.ParseFloat(strconv.FormatFloat(float64(f), 'g', -1, 32), 64) // a formatted float always parses
 	return d
 }
 
-// restart is always where the file says nothing: a service heals.
+// restart converts the restart policy. It defaults to always, so that services recover on their own.
 func (s *service) restart(policy *types.RestartPolicy) {
 	out := &s.out.Spec.Restart
 	out.Policy = workload.RestartAlways
@@ -508,12 +507,12 @@ func (s *service) restart(policy *types.RestartPolicy) {
 	case "no", "always", "on-failure", "unless-stopped":
 		out.Policy = workload.RestartPolicy(name)
 	default:
-		s.fail(fmt.Sprintf("%q is not a policy", s.in.Restart), `use "no", always, on-failure[:ATTEMPTS] or unless-stopped`, "restart")
+		s.fail(fmt.Sprintf("invalid restart policy %q", s.in.Restart), `use "no", always, on-failure[:ATTEMPTS] or unless-stopped`, "restart")
 	}
 	if counted {
 		n, err := strconv.Atoi(attempts)
 		if err != nil || n < 0 || name != "on-failure" {
-			s.fail(fmt.Sprintf("%q is not a policy", s.in.Restart), "a number of attempts goes with on-failure", "restart")
+			s.fail(fmt.Sprintf("invalid restart policy %q", s.in.Restart), "use on-failure:ATTEMPTS to limit the attempts", "restart")
 		}
 		out.MaxAttempts = min(n, 1<<30)
 	}
@@ -521,7 +520,7 @@ func (s *service) restart(policy *types.RestartPolicy) {
 		return
 	}
 	switch policy.Condition {
-	case "", "any", "always": // Docker Compose takes the words of restart, too
+	case "", "any", "always": // Docker Compose also accepts the values of the restart key
 		out.Policy, out.MaxAttempts = workload.RestartAlways, 0
 	case "unless-stopped":
 		out.Policy, out.MaxAttempts = workload.RestartUnlessStopped, 0
@@ -530,7 +529,7 @@ func (s *service) restart(policy *types.RestartPolicy) {
 	case "on-failure":
 		out.Policy, out.MaxAttempts = workload.RestartOnFailure, 0
 	default:
-		s.fail(fmt.Sprintf("%q is not a condition", policy.Condition), "use any, on-failure or none", "deploy", "restart_policy", "condition")
+		s.fail(fmt.Sprintf("invalid condition %q", policy.Condition), "use any, on-failure or none", "deploy", "restart_policy", "condition")
 	}
 	if policy.MaxAttempts != nil {
 		out.MaxAttempts = int(min(*policy.MaxAttempts, 1<<30))
@@ -538,7 +537,7 @@ func (s *service) restart(policy *types.RestartPolicy) {
 	out.Delay, out.Window = length(policy.Delay), length(policy.Window)
 }
 
-// update is with Swarm's defaults, but for the failure's action.
+// update converts update_config or rollback_config. It uses Swarm's defaults, except for the failure action.
 func (s *service) update(in *types.UpdateConfig, action workload.FailureAction, key string) workload.Update {
 	out := workload.Update{Parallelism: 1, Monitor: topology.Duration(defaultMonitor), FailureAction: action}
 	if in == nil {
@@ -563,7 +562,7 @@ func (s *service) update(in *types.UpdateConfig, action workload.FailureAction, 
 	case "", workload.OrderStartFirst, workload.OrderStopFirst:
 		out.Order = o
 	default:
-		s.fail(fmt.Sprintf("%q is not an order", in.Order), "use start-first or stop-first", "deploy", key, "order")
+		s.fail(fmt.Sprintf("invalid order %q", in.Order), "use start-first or stop-first", "deploy", key, "order")
 	}
 	return out
 }

@@ -18,31 +18,30 @@ import (
 )
 
 const (
-	// maxFile bounds a Compose file, and maxNodes what its anchors may make of it.
+	// maxFile limits the size of a Compose file, and maxNodes the number of YAML nodes after alias expansion.
 	maxFile  = 1 << 20
 	maxNodes = 100_000
-	// maxFiles bounds how many files are read to find lines in, maxDepth how deep
-	// one may extend another.
+	// maxFiles limits the files read to look up line numbers, and maxDepth the nesting of extends and merges.
 	maxFiles = 100
 	maxDepth = 8
 )
 
-// source is one Compose file as it is written.
+// source is a parsed Compose file, before interpolation and merging.
 type source struct {
 	path string // absolute, "-" for standard input
-	name string // as people are told
+	name string // for display
 	docs []*yaml.Node
-	// main: named on the command line, not by another file.
+	// main means that the file was given on the command line, not referenced by another file.
 	main bool
 }
 
-// sources are the files of an app, those that override others later.
+// sources holds the files of an app. Later files override earlier ones.
 type sources []*source
 
-// parse reads the YAML of a file and refuses what would grow without bound.
+// parse parses a YAML file and rejects one that would expand beyond the limits.
 func parse(path, name string, content []byte) (*source, error) {
 	if len(content) > maxFile {
-		return nil, fmt.Errorf("%s: the file has %d bytes: at most %d are read", name, len(content), maxFile)
+		return nil, fmt.Errorf("%s: the file is too large (%d bytes): the limit is %d", name, len(content), maxFile)
 	}
 	if err := noText(name, content); err != nil {
 		return nil, err
@@ -62,7 +61,7 @@ func parse(path, name string, content []byte) (*source, error) {
 			return nil, err
 		}
 		if n := root(&doc); n.ShortTag() == "!!null" {
-			continue // nothing between two ---
+			continue // empty document
 		}
 		if err := shapeless(name, &doc); err != nil {
 			return nil, err
@@ -72,8 +71,8 @@ func parse(path, name string, content []byte) (*source, error) {
 	}
 }
 
-// spellNulls writes out values that are left out, as in {data: }: the encoder makes
-// an empty text of them within braces.
+// spellNulls makes implicit nulls explicit, as in {data: }. The encoder would otherwise write them as empty strings in
+// flow style.
 func spellNulls(n *yaml.Node) {
 	if n.Kind == yaml.ScalarNode && n.Value == "" && n.ShortTag() == "!!null" {
 		n.Value = "null"
@@ -83,21 +82,21 @@ func spellNulls(n *yaml.Node) {
 	}
 }
 
-// bounded refuses a document that grows beyond maxNodes. expand fills in the variables of a port.
+// bounded rejects a document that expands beyond maxNodes. The expand function substitutes variables in ports.
 func bounded(name string, doc *yaml.Node, expand func(string) string) error {
 	if size(doc, map[*yaml.Node]int{}, expand) > maxNodes {
-		return fmt.Errorf("%s: its aliases and port ranges expand to more than %d values, or an alias refers to itself", name, maxNodes)
+		return fmt.Errorf("%s: aliases and port ranges expand to more than %d values, or an alias refers to itself", name, maxNodes)
 	}
 	return nil
 }
 
-// size is how many nodes there are with all aliases followed, more than maxNodes
-// for an anchor within itself. A long text counts as several, and so does a range of ports.
+// size returns the number of nodes after alias expansion, or more than maxNodes for a recursive anchor. Long strings
+// and port ranges count as several nodes.
 func size(n *yaml.Node, known map[*yaml.Node]int, expand func(string) string) int {
 	if got, ok := known[n]; ok {
 		return got
 	}
-	known[n] = maxNodes + 1 // until it is known: whoever asks meanwhile is inside
+	known[n] = maxNodes + 1 // placeholder that detects cycles
 	total := 1 + len(n.Value)/bytesPerNode
 	if n.Alias != nil {
 		total += size(n.Alias, known, expand)
@@ -112,13 +111,13 @@ func size(n *yaml.Node, known map[*yaml.Node]int, expand func(string) string) in
 	return total
 }
 
-// bytesPerNode is how much of a text counts as one more node: each alias of it becomes a copy.
+// bytesPerNode is the string length that counts as one extra node, because each alias copies the string.
 const bytesPerNode = 256
 
-// containerPorts is the range at the end of a port's short syntax.
+// containerPorts matches the range at the end of a port's short syntax.
 var containerPorts = regexp.MustCompile(`\b(\d{1,5})-(\d{1,5})(?:/\w+)?$`)
 
-// portsInRanges counts the entries that compose-go makes of the ranges in a list of ports.
+// portsInRanges counts the entries that compose-go creates for the ranges in a list of ports.
 func portsInRanges(list *yaml.Node, expand func(string) string) (total int) {
 	for _, port := range cmp.Or(list.Alias, list).Content {
 		if m := containerPorts.FindStringSubmatch(expand(cmp.Or(port.Alias, port).Value)); m != nil {
@@ -130,8 +129,7 @@ func portsInRanges(list *yaml.Node, expand func(string) string) (total int) {
 	return total
 }
 
-// content is what compose-go is given of the file: all but "version", of which
-// it would complain by itself.
+// content encodes the file for compose-go, without the parts that were dropped.
 func (s *source) content() ([]byte, error) {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
@@ -143,7 +141,7 @@ func (s *source) content() ([]byte, error) {
 	return out.Bytes(), encoder.Close()
 }
 
-// root is the mapping that a document holds, nil for none.
+// root returns the top-level node of a document.
 func root(doc *yaml.Node) *yaml.Node {
 	if doc.Kind == yaml.DocumentNode && len(doc.Content) == 1 {
 		return doc.Content[0]
@@ -151,8 +149,7 @@ func root(doc *yaml.Node) *yaml.Node {
 	return doc
 }
 
-// drop takes a path out of the files of the command line, so that what else is
-// wrong comes to light.
+// drop removes a path from the main files, so that further errors can be found. It reports whether it removed anything.
 func (all sources) drop(path []string) bool {
 	if len(path) < 1 {
 		return false
@@ -182,9 +179,8 @@ func (all sources) drop(path []string) bool {
 	return done
 }
 
-// named adds the files that a file includes or extends, to find lines in them.
-// What one has that is no Compose file is an error; one that cannot be opened is
-// compose-go's to complain of.
+// named adds the files that s includes or extends, for line number lookups. An invalid file is an error. A file that
+// cannot be opened is left for compose-go to report.
 func (all sources) named(s *source, within folder, dir string, expand func(string) string) (sources, error) {
 	var names []string
 	for _, doc := range s.docs {
@@ -239,8 +235,7 @@ func (all sources) named(s *source, within folder, dir string, expand func(strin
 	return all, nil
 }
 
-// display is a path as people read it: from the project's directory where it is
-// below that.
+// display returns path relative to dir if it is under dir, and unchanged otherwise.
 func display(path, dir string) string {
 	if rel, err := filepath.Rel(dir, path); err == nil && !strings.HasPrefix(rel, "..") {
 		return rel
@@ -248,9 +243,8 @@ func display(path, dir string) string {
 	return path
 }
 
-// child is a key of a mapping, merged ones included, or an item of a sequence:
-// by its index, or the first with a text after '~'. The key's node is nil for an
-// item.
+// child looks up a key in a mapping, including merged keys, or an item in a sequence. An item is selected by index, or
+// by "~text" for the first item that contains the text. For an item, key is nil.
 func child(n *yaml.Node, name string, depth int) (key, value *yaml.Node) {
 	if n.Kind == yaml.AliasNode && n.Alias != nil {
 		n = n.Alias
@@ -290,7 +284,7 @@ func child(n *yaml.Node, name string, depth int) (key, value *yaml.Node) {
 	return nil, nil
 }
 
-// holds reports whether an item, or one of its values, has a text.
+// holds reports whether a scalar contains text, or a mapping has a key or value equal to text.
 func holds(n *yaml.Node, text string) bool {
 	if n.Kind == yaml.ScalarNode {
 		return strings.Contains(n.Value, text)
@@ -300,8 +294,7 @@ func holds(n *yaml.Node, text string) bool {
 	})
 }
 
-// descend follows a path as far as it goes: the line it ends at and how many
-// elements were found.
+// descend follows a path as far as possible. It returns the line reached and the number of elements found.
 func descend(n *yaml.Node, path []string) (line, found int) {
 	for _, name := range path {
 		key, value := child(n, name, 0)
@@ -316,8 +309,8 @@ func descend(n *yaml.Node, path []string) (line, found int) {
 	return line, found
 }
 
-// at is where a path is written: in the last file that has it whole, else in a
-// service that its service extends, else where the most of it is.
+// at returns the location of a path. It prefers the last file that has the whole path, then an extended service that
+// has it, and then the longest partial match.
 func (all sources) at(path ...string) (file string, line int, whole bool) {
 	best := 0
 	for depth := range maxDepth {
@@ -341,7 +334,7 @@ func (all sources) at(path ...string) (file string, line int, whole bool) {
 	return file, line, false
 }
 
-// nodeAt is what is written at a path below a node, nil where nothing is.
+// nodeAt returns the node at path under n, or nil.
 func nodeAt(n *yaml.Node, path ...string) *yaml.Node {
 	for _, name := range path {
 		if _, n = child(n, name, 0); n == nil {
@@ -351,7 +344,7 @@ func nodeAt(n *yaml.Node, path ...string) *yaml.Node {
 	return n
 }
 
-// value is what is written at a path, nil where nothing is.
+// value returns the node at path in the last file that has it, or nil.
 func (all sources) value(path []string) *yaml.Node {
 	for _, s := range slices.Backward(all) {
 		for _, doc := range s.docs {
@@ -363,7 +356,7 @@ func (all sources) value(path []string) *yaml.Node {
 	return nil
 }
 
-// extended is the service that the service of a path extends, empty for none.
+// extended returns the service that the service in path extends, or "".
 func (all sources) extended(path []string) string {
 	if len(path) < 3 || path[0] != "services" {
 		return ""
@@ -385,14 +378,14 @@ func (all sources) extended(path []string) string {
 	return ""
 }
 
-// variable is where a variable is first used.
+// variable returns the location of a variable's first use.
 func (all sources) variable(name string) (file string, line int) {
 	use := regexp.MustCompile(`\$\{?` + regexp.QuoteMeta(name) + `\b`)
 	return all.first(use.MatchString)
 }
 
-// mention is where something is written that a complaint repeats: its longest
-// word that is more than letters.
+// mention guesses the location of an error by searching the files for the longest word of the message that looks like a
+// value, such as a number or path.
 func (all sources) mention(complaint string) (file string, line int) {
 	words := strings.Fields(complaint)
 	slices.SortStableFunc(words, func(a, b string) int { return len(b) - len(a) })
@@ -407,7 +400,7 @@ func (all sources) mention(complaint string) (file string, line int) {
 	return "", 0
 }
 
-// first is the first value that is good.
+// first returns the location of the first scalar that satisfies good.
 func (all sources) first(good func(string) bool) (file string, line int) {
 	var find func(n *yaml.Node) int
 	find = func(n *yaml.Node) int {
@@ -431,9 +424,8 @@ func (all sources) first(good func(string) bool) (file string, line int) {
 	return "", 0
 }
 
-// bytewise hands out a file byte by byte, so that its reader has taken hardly
-// more than it understood when it fails: the parser itself tells only where the
-// mapping begins in which something is wrong.
+// bytewise returns a file one byte at a time, so that the read offset approximates the position of a syntax error. The
+// parser itself reports only the start of the enclosing mapping.
 type bytewise struct {
 	content []byte
 	taken   int
@@ -448,8 +440,8 @@ func (r *bytewise) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// webSpace is the nearest line, up to the one that was being read, with a space of a web
-// page after a key's colon: to YAML that is one word, and what is wrong shows later.
+// webSpace returns the nearest line, at or before the current one, with a non-breaking space after a key's colon. YAML
+// reads such a line as one word, so the error appears on a later line.
 func (r *bytewise) webSpace() (line int, key string) {
 	last, _ := r.line()
 	for i, text := range slices.Backward(strings.SplitN(string(r.content), "\n", last+1)[:last]) {
@@ -460,10 +452,10 @@ func (r *bytewise) webSpace() (line int, key string) {
 	return 0, ""
 }
 
-// afterKey is a key with a non-breaking space after its colon.
+// afterKey matches a key with a non-breaking space after its colon.
 var afterKey = regexp.MustCompile(`^[\s-]*([\w.-]+:)` + nonBreaking)
 
-// line is the number of the one that was being read, from 1, and its text.
+// line returns the 1-based number and the text of the line being read.
 func (r *bytewise) line() (int, string) {
 	before := strings.TrimRight(string(r.content[:r.taken]), " \r\n")
 	start := strings.LastIndexByte(before, '\n') + 1
@@ -471,35 +463,34 @@ func (r *bytewise) line() (int, string) {
 	return strings.Count(before, "\n") + 1, strings.TrimRight(text, "\r")
 }
 
-// noText is why a file cannot be one of YAML whatever it says, nil where it may.
-// UTF-16 is read where it begins with its mark.
+// noText returns an error unless content is UTF-8 text or starts with a UTF-16 byte order mark.
 func noText(name string, content []byte) error {
 	if bytes.HasPrefix(content, []byte{0xff, 0xfe}) || bytes.HasPrefix(content, []byte{0xfe, 0xff}) {
 		return nil
 	}
 	if bytes.IndexByte(content, 0) >= 0 {
-		return wrong(Finding{File: name, Message: "is no text, or one in UTF-16 or UTF-32 without its mark", Hint: saveAsUTF8})
+		return wrong(Finding{File: name, Message: "is a binary file, or UTF-16 or UTF-32 without a byte order mark", Hint: saveAsUTF8})
 	}
 	line := 0
 	for text := range bytes.Lines(content) {
 		if line++; !utf8.Valid(text) {
-			return wrong(Finding{File: name, Line: line, Message: "a letter here is not in UTF-8", Hint: saveAsUTF8})
+			return wrong(Finding{File: name, Line: line, Message: "invalid UTF-8", Hint: saveAsUTF8})
 		}
 	}
 	return nil
 }
 
-// inUTF16 says in people's words that a file of variables is in UTF-16, as PowerShell writes it.
+// inUTF16 rewrites the error for an env file in UTF-16, which PowerShell writes, as a readable message.
 func inUTF16(complaint string) string {
-	return markUTF16.ReplaceAllString(complaint, "$1 is in UTF-16; "+saveAsUTF8)
+	return markUTF16.ReplaceAllString(complaint, "$1 is encoded in UTF-16; "+saveAsUTF8)
 }
 
-// markUTF16 is how compose-go complains of the mark with which such a file begins.
+// markUTF16 matches compose-go's error for a UTF-16 byte order mark in an env file.
 var markUTF16 = regexp.MustCompile(`failed to read (.+): line 1: unexpected character .* in variable name "(?:\\xff\\xfe|\\xfe\\xff).*`)
 
-const saveAsUTF8 = "save it as text in UTF-8"
+const saveAsUTF8 = "save it as UTF-8 text"
 
-// SyntaxError says in people's words why a file is no YAML, nil for one that is.
+// SyntaxError returns a user-friendly error if content is not valid YAML, and nil otherwise.
 func SyntaxError(name string, content []byte) error {
 	if err := noText(name, content); err != nil {
 		return err
@@ -515,14 +506,14 @@ func SyntaxError(name string, content []byte) error {
 	}
 }
 
-// unreadable says in people's words why a file is no YAML.
+// unreadable converts a YAML parser error to a user-friendly one.
 func unreadable(name string, r *bytewise, err error) error {
 	line, text := r.line()
 	f := Finding{File: name, Line: line, Message: strings.TrimPrefix(err.Error(), "yaml: ")}
 	var at *yaml.ParserError
 	if !errors.As(err, &at) {
 		if strings.Contains(f.Message, "unknown anchor") {
-			f.Hint = "define it further up in the same file, with & and its name"
+			f.Hint = "define the anchor with &NAME earlier in the same file"
 		}
 		return wrong(f)
 	}
@@ -536,30 +527,29 @@ func unreadable(name string, r *bytewise, err error) error {
 	}
 	switch {
 	case strings.HasPrefix(text, "```"):
-		f.Message, f.Hint = "the line is Markdown's, which a page has around a file", "remove it"
+		f.Message, f.Hint = "the line is a Markdown code fence", "remove it"
 	case strings.Contains(indent(text), "\t"):
-		f.Message, f.Hint = "the line is indented with a tab", "YAML takes only spaces there"
+		f.Message, f.Hint = "the line is indented with a tab", "indent with spaces"
 	case strings.Contains(indent(text), nonBreaking):
 		f.Message, f.Hint = webSpaces, typeOrdinary
 	case strings.Contains(at.Message, "cannot start any token") && value != "":
 		f.Message, f.Hint = fmt.Sprintf("a value cannot begin with %c", []rune(value)[0]), "put it in quotes"
 	case strings.Contains(at.Message, "mapping values are not allowed"):
-		f.Message, f.Hint = "there is a \": \" too many, or the line above has no \":\"", "put a value that has one in quotes; keys of one mapping begin in the same column"
+		f.Message, f.Hint = "unexpected \": \", or missing \":\" on the previous line", "quote values that contain a colon, and align the keys of a mapping"
 	case strings.Contains(at.Message, "unexpected end of stream"):
-		f.Line, f.Message = max(at.Line, 1), "the quote that begins here does not end"
+		f.Line, f.Message = max(at.Line, 1), "unterminated quoted string"
 	case strings.Contains(at.Message, "expected ',' or"):
-		f.Message = "the brackets that are open here lack a comma or their end"
+		f.Message = "missing comma or closing bracket"
 	case strings.Contains(at.Message, "did not find expected"):
-		f.Message, f.Hint = "the line does not fit those above it", "keys of one mapping, and items of one list, begin in the same column; or there is text after a closing quote above it"
+		f.Message, f.Hint = "unexpected indentation or text", "align the keys of a mapping and the items of a list, and check for text after a closing quote above this line"
 	}
 	return wrong(f)
 }
 
-// shapeless is why a document, which is YAML, is none of a Compose file: it is no
-// mapping, or has keys that cannot be meant.
+// shapeless returns an error if a YAML document cannot be a Compose file, because it is not a mapping or has bad keys.
 func shapeless(name string, doc *yaml.Node) error {
 	if n := root(doc); n.Kind != yaml.MappingNode {
-		return wrong(Finding{File: name, Line: max(n.Line, 1), Message: "this is no Compose file", Hint: "one begins with services: on a line of its own"})
+		return wrong(Finding{File: name, Line: max(n.Line, 1), Message: "not a Compose file", Hint: "start the file with services: on a line of its own"})
 	}
 	if wrong := badKeys(name, doc, nil); len(wrong) > 0 {
 		return &Error{Findings: wrong}
@@ -567,8 +557,7 @@ func shapeless(name string, doc *yaml.Node) error {
 	return nil
 }
 
-// badKeys adds to found the keys that a mapping has more than once, and those
-// that are indented with what is no space to YAML.
+// badKeys appends findings for duplicate keys and for keys indented with non-breaking spaces.
 func badKeys(name string, n *yaml.Node, found []Finding) []Finding {
 	first := map[string]int{}
 	for i, c := range n.Content {
@@ -576,9 +565,9 @@ func badKeys(name string, n *yaml.Node, found []Finding) []Finding {
 		if n.Kind != yaml.MappingNode || i%2 == 1 || c.Kind != yaml.ScalarNode {
 			continue
 		}
-		f := Finding{File: name, Line: c.Line, Message: fmt.Sprintf("%s is there already, on line %d", c.Value, first[c.Value]), Hint: "remove one"}
+		f := Finding{File: name, Line: c.Line, Message: fmt.Sprintf("%s is already defined on line %d", c.Value, first[c.Value]), Hint: "remove one"}
 		if c.Value == "<<" {
-			f.Hint = "merge several in one list: <<: [*a, *b]"
+			f.Hint = "merge several anchors with one list: <<: [*a, *b]"
 		}
 		_, again := first[c.Value]
 		if strings.HasPrefix(c.Value, nonBreaking) && c.Style == 0 {
@@ -593,23 +582,23 @@ func badKeys(name string, n *yaml.Node, found []Finding) []Finding {
 	return found
 }
 
-// Web pages have this space, which YAML takes for a letter.
+// Text copied from web pages often contains non-breaking spaces, which YAML does not treat as whitespace.
 const (
 	nonBreaking  = "\u00a0"
-	webSpaces    = "the line is indented with non-breaking spaces, as web pages have them"
-	typeOrdinary = "type ordinary ones"
+	webSpaces    = "the line is indented with non-breaking spaces, probably copied from a web page"
+	typeOrdinary = "replace them with regular spaces"
 )
 
-// webSpaceAfter says that a key is followed by such a space.
+// webSpaceAfter returns f with the message for a non-breaking space after key.
 func webSpaceAfter(f Finding, key string) Finding {
-	f.Message, f.Hint = fmt.Sprintf("there is a non-breaking space after %q, as web pages have them", key), "type an ordinary one"
+	f.Message, f.Hint = fmt.Sprintf("non-breaking space after %q, probably copied from a web page", key), "replace it with a regular space"
 	return f
 }
 
-// indent is what a line has before its first letter.
+// indent returns the leading whitespace of a line, including non-breaking spaces.
 func indent(line string) string {
 	return line[:len(line)-len(strings.TrimLeft(line, " \t"+nonBreaking))]
 }
 
-// wrong is the error of a file of which no more can be told than this.
+// wrong returns an *Error with a single finding.
 func wrong(f Finding) error { return &Error{Findings: []Finding{f}} }
