@@ -16,7 +16,7 @@ import (
 // TestCardWithoutCluster: what is refused leaves the card alone, and a token that is given needs no master.
 func TestCardWithoutCluster(t *testing.T) {
 	boot, dist, key := t.TempDir(), t.TempDir(), releasetest.NewKey(t)
-	if err := os.CopyFS(boot, os.DirFS("../card/testdata/trixie")); err != nil {
+	if err := os.CopyFS(boot, os.DirFS("../feature/install/card/testdata/trixie")); err != nil {
 		t.Fatal(err)
 	}
 	releasetest.Write(t, dist, releasetest.Options{Key: key, Arches: []string{"arm64"}})
