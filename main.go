@@ -1,5 +1,4 @@
-// Command piccolo is the whole of Piccolo: the daemon of a node and the
-// command line that talks to it.
+// Command piccolo is both the node daemon and the command-line client of Piccolo.
 package main
 
 import (
@@ -16,23 +15,23 @@ import (
 	"piccolo.io/piccolo/node/cli"
 )
 
-// Set by the linker: -ldflags "-X main.version=…". buildTime is RFC 3339.
+// These variables are set by the linker: -ldflags "-X main.version=…". buildTime is in RFC 3339 format.
 var (
 	version   = "dev"
 	commit    = ""
 	buildTime = ""
-	// releaseKeys are public keys of minisign, joined by commas.
+	// releaseKeys is a comma-separated list of minisign public keys.
 	releaseKeys = ""
 )
 
 func main() { os.Exit(run()) }
 
 func run() int {
-	// Nobody can ask for a profile of the memory, whose table grows to 1.5 MB.
+	// Memory profiles are never served, and the profiling table grows to 1.5 MB.
 	runtime.MemProfileRate = 0
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// A second signal ends the process at once.
+	// Restore the default handlers, so that a second signal terminates the process.
 	context.AfterFunc(ctx, stop)
 	return cli.Run(ctx, os.Args, cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}, cli.Environment{
 		Lookup: os.LookupEnv, All: os.Environ,
@@ -40,7 +39,7 @@ func run() int {
 	})
 }
 
-// built is what the linker has set, or else what Go notes in a program by itself.
+// built returns the values set by the linker, falling back to the build information that Go embeds.
 func built() cli.Build {
 	b := cli.Build{Version: version, Commit: commit, Time: buildTime}
 	if releaseKeys != "" {
@@ -53,7 +52,7 @@ func built() cli.Build {
 	if v := info.Main.Version; v != "" && v != "(devel)" {
 		b.Version = v
 	}
-	// `go install …@main` has no checkout to ask, but its version names the commit.
+	// `go install …@main` embeds no VCS information, but the pseudo-version contains the commit.
 	if m := regexp.MustCompile(`[.-](\d{14})-([0-9a-f]{12})$`).FindStringSubmatch(b.Version); m != nil {
 		if at, err := time.Parse("20060102150405", m[1]); err == nil {
 			b.Time, b.Commit = at.Format(time.RFC3339), m[2]

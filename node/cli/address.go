@@ -10,8 +10,8 @@ import (
 
 func (a *app) addressCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "address", Usage: "give the cluster an address that outlives any board",
-		Description: "One board holds it, and another one takes it over within 2 s when that dies. Every published port answers there.\n\n" +
+		Name: "address", Usage: "manage the cluster's floating IP addresses",
+		Description: "One node holds each address. If that node fails, another takes over within 2 s. All published ports are reachable at the address.\n\n" +
 			examples("piccolo address add 192.168.1.50", "piccolo address ls", "piccolo address rm 192.168.1.50"),
 		Subcommands: []*ucli.Command{a.addressAddCommand(), a.addressListCommand(), a.addressRemoveCommand()},
 	}
@@ -19,11 +19,11 @@ func (a *app) addressCommand() *ucli.Command {
 
 func (a *app) addressAddCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "add", Usage: "give the cluster an address of your LAN that nobody uses", ArgsUsage: "ADDRESS",
-		Description: "Choose one that your router gives to no other machine: outside its DHCP range, or reserved there.\n\n" + examples("piccolo address add 192.168.1.50", "piccolo address add 192.168.1.50 --follow home/proxy"),
-		Flags:       []ucli.Flag{&ucli.StringFlag{Name: "follow", Usage: "keep the address on a board that runs `APP/SERVICE`; none ends that. It also changes an existing address"}},
+		Name: "add", Usage: "add an unused LAN address to the cluster", ArgsUsage: "ADDRESS",
+		Description: "Choose an address that your router will not assign to another machine: one outside its DHCP range, or a reserved one.\n\n" + examples("piccolo address add 192.168.1.50", "piccolo address add 192.168.1.50 --follow home/proxy"),
+		Flags:       []ucli.Flag{&ucli.StringFlag{Name: "follow", Usage: "keep the address on a node that runs `APP/SERVICE`, or none to stop following; also updates an existing address"}},
 		Action: a.serverAction([]string{"ADDRESS"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			a.step("asking the LAN whether " + arg[0] + " is free")
+			a.step("checking whether " + arg[0] + " is free")
 			var err error
 			if follow := c.String("follow"); follow != "" {
 				err = conn.AddAddressFollowing(c.Context, arg[0], follow)
@@ -34,14 +34,14 @@ func (a *app) addressAddCommand() *ucli.Command {
 				return err
 			}
 			return a.printLine(done{"added"},
-				"The cluster has the address %s. `piccolo address ls` tells which board holds it.\n", plain(arg[0]))
+				"Address %s added. Run `piccolo address ls` to see which node holds it.\n", plain(arg[0]))
 		}),
 	}
 }
 
 func (a *app) addressListCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list the cluster's addresses, and which board holds each",
+		Name: "ls", Aliases: []string{"list"}, Usage: "list the cluster's addresses and the nodes that hold them",
 		Description: examples("piccolo address ls", "piccolo address ls -o json"),
 		Flags:       []ucli.Flag{staleFlag()},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -59,14 +59,14 @@ func (a *app) addressListCommand() *ucli.Command {
 				}
 				g.add(x.Address.String(), x.Holder, strings.Join(others, ", "), x.Follows)
 			}
-			return a.printTable(answer.Value, g, "The cluster has no address of its own: `piccolo address add` gives it one.")
+			return a.printTable(answer.Value, g, "No addresses found. Run `piccolo address add` to add one.")
 		}),
 	}
 }
 
 func (a *app) addressRemoveCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: "take an address from the cluster", ArgsUsage: "ADDRESS", Description: examples("piccolo address rm 192.168.1.50"),
-		Action: a.changeAction("ADDRESS", (*client.HTTP).RemoveAddress, "removed", "The address %s is removed.\n"),
+		Name: "rm", Aliases: []string{"remove"}, Usage: "remove an address from the cluster", ArgsUsage: "ADDRESS", Description: examples("piccolo address rm 192.168.1.50"),
+		Action: a.changeAction("ADDRESS", (*client.HTTP).RemoveAddress, "removed", "Address %s removed.\n"),
 	}
 }

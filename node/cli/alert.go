@@ -17,7 +17,7 @@ import (
 
 func (a *app) alertCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "alert", Usage: "list, acknowledge and silence alerts, and say whom to tell",
+		Name: "alert", Usage: "manage alerts, silences and notifications",
 		Description: examples("piccolo alert ls", "piccolo alert ack ID", "piccolo alert apply alerts.yaml", "piccolo alert test phone"),
 		Subcommands: slices.Concat([]*ucli.Command{a.alertListCommand(), a.alertAckCommand()}, a.silenceCommands(), a.alertConfigCommands()),
 	}
@@ -25,15 +25,15 @@ func (a *app) alertCommand() *ucli.Command {
 
 func (a *app) alertListCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list the alerts that stand, errors first",
-		Description: "With -o wide also what to try. A sub lists its own.\n\n" + examples("piccolo alert ls", "piccolo alert ls -o wide"),
+		Name: "ls", Aliases: []string{"list"}, Usage: "list active alerts, errors first",
+		Description: "Use -o wide to show suggested fixes. A sub lists only its own alerts.\n\n" + examples("piccolo alert ls", "piccolo alert ls -o wide"),
 		Flags:       []ucli.Flag{staleFlag()},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			answer, err := look(a, c, conn, (*client.HTTP).Alerts)
 			if err != nil {
 				return err
 			}
-			return a.printTable(answer.Value, a.alertTable(answer.Value), "No alert stands.")
+			return a.printTable(answer.Value, a.alertTable(answer.Value), "No active alerts.")
 		}),
 	}
 }
@@ -62,8 +62,8 @@ func (a *app) alertTable(alerts []workload.Alert) *grid {
 
 func (a *app) alertAckCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "ack", Usage: "say that you know of an alert", ArgsUsage: "ID",
-		Description: "An alert of something that is over goes away. Another one ends with its cause, and is not repeated or escalated any more.\n\n" +
+		Name: "ack", Usage: "acknowledge an alert", ArgsUsage: "ID",
+		Description: "An alert about a past event is removed. Any other alert stays active until its cause is resolved, but is no longer repeated or escalated.\n\n" +
 			examples("piccolo alert ack NodeLost-n-6763e580b377"),
 		Action: a.serverAction([]string{"ID"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			answer, err := conn.Acknowledge(c.Context, arg[0])
@@ -72,9 +72,9 @@ func (a *app) alertAckCommand() *ucli.Command {
 			}
 			stands := ""
 			if answer.Stands {
-				stands = " It stands until its cause is gone, and nobody is reminded of it."
+				stands = " It stays active until its cause is resolved, but no reminders are sent."
 			}
-			return a.printLine(done{"acknowledged"}, "Alert %s is acknowledged.%s\n", plain(arg[0]), stands)
+			return a.printLine(done{"acknowledged"}, "Alert %s acknowledged.%s\n", plain(arg[0]), stands)
 		}),
 	}
 }
@@ -82,14 +82,14 @@ func (a *app) alertAckCommand() *ucli.Command {
 func (a *app) silenceCommands() []*ucli.Command {
 	return []*ucli.Command{
 		{
-			Name: "silence", Usage: "send no messages of some alerts, for a time",
-			Description: "It counts for the alerts that match all that is named; for all if nothing is. What still stands at its end is sent then.\n\n" +
+			Name: "silence", Usage: "mute notifications for matching alerts temporarily",
+			Description: "A silence applies to alerts that match all given filters, or to all alerts if there are no filters. Alerts that are still active when it expires are sent then.\n\n" +
 				examples("piccolo alert silence --node roof --for 2h --comment 'new cable'", "piccolo alert silence --app shop --kind AppDown --for 30m"),
 			Flags: []ucli.Flag{
-				&ucli.GenericFlag{Name: "for", Value: new(days(time.Hour)), DefaultText: "1h", Usage: "`DURATION` until it ends"},
-				&ucli.StringFlag{Name: "app", Usage: "only alerts of `APP`"},
-				&ucli.StringFlag{Name: "node", Usage: "only alerts of `NODE`"},
-				&ucli.StringFlag{Name: "kind", Usage: "only alerts of `KIND`, such as NodeLost or Rule/hot"},
+				&ucli.GenericFlag{Name: "for", Value: new(days(time.Hour)), DefaultText: "1h", Usage: "`DURATION` of the silence"},
+				&ucli.StringFlag{Name: "app", Usage: "match only alerts for `APP`"},
+				&ucli.StringFlag{Name: "node", Usage: "match only alerts for `NODE`"},
+				&ucli.StringFlag{Name: "kind", Usage: "match only alerts of `KIND`, such as NodeLost or Rule/hot"},
 				&ucli.StringFlag{Name: "comment", Usage: "`TEXT` shown in the list"},
 			},
 			Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -99,11 +99,11 @@ func (a *app) silenceCommands() []*ucli.Command {
 				if err != nil {
 					return err
 				}
-				unmatched := "" // a kind may be mistyped
+				unmatched := "" // warn about a possibly mistyped kind
 				if standing, err := conn.Alerts(c.Context); err == nil && s.Kind != "" && !slices.ContainsFunc(standing.Value, s.Matches) {
-					unmatched = " No such alert stands now: `piccolo alert ls` shows the kinds of those that do."
+					unmatched = " No active alert matches it. Run `piccolo alert ls` to see the kinds of the active alerts."
 				}
-				return a.printLine(s, "Silence %s holds for %s, until %s.%s\n", plain(s.ID), plain(silenced(s)), s.Until.Local().Format(time.DateTime), unmatched)
+				return a.printLine(s, "Silence %s created for %s, until %s.%s\n", plain(s.ID), plain(silenced(s)), s.Until.Local().Format(time.DateTime), unmatched)
 			}),
 		},
 		{
@@ -121,17 +121,17 @@ func (a *app) silenceCommands() []*ucli.Command {
 					}
 					g.add(s.ID, silenced(s), ends, s.By, s.Comment)
 				}
-				return a.printTable(answer.Value, g, "Nothing is silenced.")
+				return a.printTable(answer.Value, g, "No silences found.")
 			}),
 		},
 		{
-			Name: "unsilence", Usage: "end a silence, or take an acknowledgement back", ArgsUsage: "ID", Description: examples("piccolo alert unsilence k3m7x2qa"),
-			Action: a.changeAction("ID", (*client.HTTP).RemoveSilence, "removed", "Silence %s has ended.\n"),
+			Name: "unsilence", Usage: "remove a silence or an acknowledgement", ArgsUsage: "ID", Description: examples("piccolo alert unsilence k3m7x2qa"),
+			Action: a.changeAction("ID", (*client.HTTP).RemoveSilence, "removed", "Silence %s removed.\n"),
 		},
 	}
 }
 
-// silenced says what a silence is for.
+// silenced describes the alerts that s matches.
 func silenced(s alerting.Silence) string {
 	if s.Alert != "" {
 		return "alert " + s.Alert

@@ -23,7 +23,7 @@ import (
 func (a *app) alertConfigCommands() []*ucli.Command {
 	return []*ucli.Command{
 		{
-			Name: "config", Usage: "print the channels, rules and routes, as `alert apply` takes them",
+			Name: "config", Usage: "print the channels, rules and routes as input for `alert apply`",
 			Description: examples("piccolo alert config > alerts.yaml"),
 			Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 				config, err := conn.AlertConfig(c.Context)
@@ -31,28 +31,28 @@ func (a *app) alertConfigCommands() []*ucli.Command {
 					return err
 				}
 				if len(config.Channels) == 0 {
-					a.say("There is no channel, so nobody is told of alerts: see `piccolo alert apply --help`.")
+					a.say("No channels are configured, so no notifications are sent. See `piccolo alert apply --help`.")
 				}
-				return a.print(config, func(w io.Writer) { _ = writeYAML(w, config) }) // plain values into a buffer
+				return a.print(config, func(w io.Writer) { _ = writeYAML(w, config) }) // encoding plain values to a buffer cannot fail
 			}),
 		},
 		{
-			Name: "apply", Usage: "replace the channels, rules and routes by those of a file", ArgsUsage: "FILE",
-			Description: "FILE is YAML; - is the standard input. This one tells a phone of all warnings and errors, and of hot boards:\n\n" +
+			Name: "apply", Usage: "replace the channels, rules and routes from a file", ArgsUsage: "FILE",
+			Description: "FILE is a YAML file, or - for standard input. This example notifies a phone of all warnings and errors, and of overheating nodes:\n\n" +
 				"  channels:\n    - {name: phone, type: ntfy, url: \"https://ntfy.sh/YOUR-TOPIC\"}\n" +
 				"  rules:\n    - name: hot\n      when: any(nodes, .temperature > 75)\n      clear: all(nodes, .temperature < 70)\n      for: 5m\n\n" +
 				examples("piccolo alert apply alerts.yaml", "piccolo alert apply --dry-run alerts.yaml"),
-			Flags:  []ucli.Flag{&ucli.BoolFlag{Name: "dry-run", Usage: "only check the file"}},
+			Flags:  []ucli.Flag{&ucli.BoolFlag{Name: "dry-run", Usage: "validate the file without applying it"}},
 			Action: a.serverAction([]string{"FILE"}, a.applyAlertConfig),
 		},
 		{
-			Name: "test", Usage: "send a message to a channel, and show the answer", ArgsUsage: "CHANNEL", Description: examples("piccolo alert test phone"),
+			Name: "test", Usage: "send a test notification to a channel and show the response", ArgsUsage: "CHANNEL", Description: examples("piccolo alert test phone"),
 			Action: a.serverAction([]string{"CHANNEL"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 				r, err := conn.TestChannel(c.Context, arg[0])
 				if err != nil {
 					return err
 				}
-				return a.printLine(r, "Channel %s has taken the message: %s\n", plain(r.Channel), plain(r.Answer))
+				return a.printLine(r, "Channel %s accepted the notification: %s\n", plain(r.Channel), plain(r.Answer))
 			}),
 		},
 	}
@@ -72,7 +72,7 @@ func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string)
 		return api.Invalidf("%w", yamlError(file, text, err))
 	}
 	if len(doc.Content) == 0 {
-		return api.Invalidf("%s is empty", file).WithHint("a file with {} takes all channels and rules away")
+		return api.Invalidf("%s is empty", file).WithHint("to remove all channels and rules, apply a file that contains {}")
 	}
 	var config alerting.Config
 	if err := decodeStrictly(doc.Content[0], reflect.ValueOf(&config).Elem()); err != nil {
@@ -90,15 +90,15 @@ func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string)
 	case c.Bool("dry-run"):
 		return a.printLine(config, "%s is valid. Nothing was changed.\n", plain(file))
 	case len(config.Channels) == 0:
-		return a.printLine(config, "It is in force. There is no channel, so nobody is told of alerts.\n")
+		return a.printLine(config, "Configuration applied. It has no channels, so no notifications are sent.\n")
 	}
-	return a.printLine(config, "It is in force. `piccolo alert test %s` tries a channel.\n", plain(config.Channels[0].Name))
+	return a.printLine(config, "Configuration applied. Run `piccolo alert test %s` to test a channel.\n", plain(config.Channels[0].Name))
 }
 
-// placeOfError is how a master's error begins, such as "rules[0].when: ".
+// placeOfError matches the field path that starts a master's validation error, such as "rules[0].when: ".
 var placeOfError = regexp.MustCompile(`^[a-z]+(\[\d+\]|\.[a-z]+)*: `)
 
-// lineAt is the line of such a place, or of the nearest one above it that the file has.
+// lineAt returns the line number of the field path place, or of its nearest ancestor in the file.
 func lineAt(n *yaml.Node, place string) int {
 	line := n.Line
 	for _, step := range strings.FieldsFunc(place, func(r rune) bool { return strings.ContainsRune("[].: ", r) }) {
@@ -121,13 +121,13 @@ func lineAt(n *yaml.Node, place string) int {
 	return line
 }
 
-// decodeStrictly fills v by the JSON names of its fields, and gives each mistake its line. One value stands for a list of
-// one, and a number for its text: ids of chats are written both ways.
+// decodeStrictly decodes n into v by JSON field names, and reports errors with line numbers. It accepts a single value
+// as a one-element list, and a number as a string, because chat IDs are written both ways.
 func decodeStrictly(n *yaml.Node, v reflect.Value) error {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	wrong := func(what string) error { return fmt.Errorf("line %d: %s is expected here", n.Line, what) }
+	wrong := func(what string) error { return fmt.Errorf("line %d: expected %s", n.Line, what) }
 	switch kind := v.Kind(); {
 	case n.Tag == "!!null":
 	case kind == reflect.Pointer:
@@ -151,7 +151,7 @@ func decodeStrictly(n *yaml.Node, v reflect.Value) error {
 			return wrong("KEY: VALUE")
 		}
 	case n.Kind != yaml.ScalarNode:
-		return wrong("one value")
+		return wrong("a single value")
 	case v.Type() == reflect.TypeFor[topology.Duration]():
 		if json.Unmarshal([]byte(strconv.Quote(n.Value)), v.Addr().Interface()) != nil {
 			return wrong("a duration such as 90s, 5m or 24h")
@@ -175,9 +175,9 @@ func decodeFields(n *yaml.Node, v reflect.Value) error {
 		i := slices.Index(names, key.Value)
 		switch {
 		case i < 0:
-			return fmt.Errorf("line %d: there is no key %q: use %s", key.Line, topology.Shorten(key.Value), strings.Join(names, ", "))
+			return fmt.Errorf("line %d: unknown key %q: must be one of %s", key.Line, topology.Shorten(key.Value), strings.Join(names, ", "))
 		case slices.Contains(seen, key.Value):
-			return fmt.Errorf("line %d: %s is there twice", key.Line, key.Value)
+			return fmt.Errorf("line %d: duplicate key %s", key.Line, key.Value)
 		}
 		seen = append(seen, key.Value)
 		if err := decodeStrictly(pair[1], v.Field(i)); err != nil {

@@ -19,7 +19,7 @@ import (
 
 func (a *app) appCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "app", Usage: "list, show and change what `piccolo deploy` has made",
+		Name: "app", Usage: "manage deployed apps",
 		Description: examples("piccolo app ls", "piccolo app show shop", "piccolo app scale shop web=3", "piccolo app rollback shop"),
 		Subcommands: []*ucli.Command{
 			a.appListCommand(), a.appShowCommand(), a.appHistoryCommand(), a.appScaleCommand(), a.appRollbackCommand(),
@@ -29,7 +29,7 @@ func (a *app) appCommand() *ucli.Command {
 }
 
 func detachFlag() ucli.Flag {
-	return &ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until it is done"}
+	return &ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait for completion"}
 }
 
 func (a *app) appListCommand() *ucli.Command {
@@ -46,14 +46,14 @@ func (a *app) appListCommand() *ucli.Command {
 			for _, s := range answer.Value {
 				g.add(s.Name, strconv.Itoa(s.Revision), s.Word(), servicesCell(s), age(s.CreatedAt, a.now()), clipText(s.Reason, 80))
 			}
-			return a.printTable(answer.Value, g, "There is no app yet: `piccolo deploy` makes one of a Compose file.")
+			return a.printTable(answer.Value, g, "No apps found. Run `piccolo deploy` to deploy a Compose file.")
 		}),
 	}
 }
 
 func (a *app) appShowCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "show", Usage: "show an app with its instances, and why they are as they are", ArgsUsage: "APP",
+		Name: "show", Usage: "show the status of an app and its instances", ArgsUsage: "APP",
 		Description: examples("piccolo app show shop", "piccolo app show shop -o yaml"),
 		Flags:       []ucli.Flag{staleFlag()},
 		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -71,7 +71,7 @@ func (a *app) appShowCommand() *ucli.Command {
 func (a *app) appPage(w io.Writer, d api.AppDetail) {
 	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.paint(bold, plain(d.Name)), a.paint(appColour(d.State), d.Word()), d.Revision, plain(d.By), ago(d.CreatedAt, a.now()))
 	if d.Running > 0 && d.Running != d.Revision {
-		fmt.Fprintf(w, "  revision %d was the last that was well\n", d.Running)
+		fmt.Fprintf(w, "  last healthy revision: %d\n", d.Running)
 	}
 	if d.Reason != "" {
 		fmt.Fprintf(w, "  %s\n", plain(d.Reason))
@@ -84,10 +84,10 @@ func (a *app) appPage(w io.Writer, d api.AppDetail) {
 	a.unreachableWarnings(d.AppStatus)
 }
 
-// maxEndpoints keeps the page on one screen.
+// maxEndpoints limits the list so that the page fits on one screen.
 const maxEndpoints = 10
 
-// endpointLines tell where an app can be reached.
+// endpointLines prints the URLs of an app.
 func (a *app) endpointLines(w io.Writer, list []api.Endpoint) {
 	for i, e := range list {
 		if i == maxEndpoints && !a.wide() {
@@ -96,10 +96,10 @@ func (a *app) endpointLines(w io.Writer, list []api.Endpoint) {
 		}
 		on := e.NodeName
 		if on == "" {
-			on = "every board"
+			on = "every node"
 		}
 		if len(e.Silent) > 0 {
-			on += " but " + strings.Join(e.Silent, ", ") + ": `piccolo status` says why"
+			on += " except " + strings.Join(e.Silent, ", ") + " (see `piccolo status`)"
 		}
 		fmt.Fprintf(w, "%s  %s on %s\n", a.paint(bold, plain(e.URL)), plain(e.Service), plain(on))
 		if e.Hint != "" {
@@ -108,7 +108,7 @@ func (a *app) endpointLines(w io.Writer, list []api.Endpoint) {
 	}
 }
 
-// appChange is a command that changes an app and waits until that is done.
+// appChange runs a command that changes an app, and waits for the change to complete.
 func (a *app) appChange(c *ucli.Context, names []string, change func(conn *client.HTTP, arg []string) (api.Deployment, error)) error {
 	return a.ask(c, names, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 		d, err := change(conn, arg)
@@ -124,8 +124,8 @@ func (a *app) appChange(c *ucli.Context, names []string, change func(conn *clien
 
 func (a *app) appScaleCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "scale", Usage: "change how many instances a service has", ArgsUsage: "[APP] SERVICE=NUMBER…",
-		Description: "Makes a new revision: the next deploy of the file sets its own numbers again. A stopped app stays stopped. The app can be left out where no other has a service of that name.\n\n" + examples("piccolo app scale shop web=3", "piccolo app scale shop web=3 worker=0"),
+		Name: "scale", Usage: "set the number of replicas of a service", ArgsUsage: "[APP] SERVICE=NUMBER…",
+		Description: "Creates a new revision. The next deploy resets the replica counts to those in the Compose file. A stopped app stays stopped. APP is optional if only one app has a service with that name.\n\n" + examples("piccolo app scale shop web=3", "piccolo app scale shop web=3 worker=0"),
 		Flags:       []ucli.Flag{detachFlag()},
 		Action: func(c *ucli.Context) error {
 			return a.appChange(c, []string{"APP", "[SERVICE=NUMBER…]"}, func(conn *client.HTTP, arg []string) (api.Deployment, error) {
@@ -149,8 +149,8 @@ func (a *app) appScaleCommand() *ucli.Command {
 
 func (a *app) appRollbackCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "rollback", Usage: "go back to an older revision", ArgsUsage: "APP [REVISION]",
-		Description: "Makes the older revision a new one; without a number it is the one before. A stopped app stays stopped.\n\n" + examples("piccolo app rollback shop", "piccolo app rollback shop 3"),
+		Name: "rollback", Usage: "roll back to an earlier revision", ArgsUsage: "APP [REVISION]",
+		Description: "Deploys a copy of REVISION, by default the previous one, as a new revision. A stopped app stays stopped.\n\n" + examples("piccolo app rollback shop", "piccolo app rollback shop 3"),
 		Flags:       []ucli.Flag{detachFlag()},
 		Action: func(c *ucli.Context) error {
 			return a.appChange(c, []string{"APP", "[REVISION]"}, func(conn *client.HTTP, arg []string) (api.Deployment, error) {
@@ -158,7 +158,7 @@ func (a *app) appRollbackCommand() *ucli.Command {
 				if arg[1] != "" {
 					n, err := strconv.Atoi(arg[1])
 					if err != nil || n < 1 {
-						return api.Deployment{}, api.Invalidf("%q is not a revision's number: `piccolo app history %s` lists them", topology.Shorten(arg[1]), topology.Shorten(arg[0]))
+						return api.Deployment{}, api.Invalidf("invalid revision %q: run `piccolo app history %s` to list the revisions", topology.Shorten(arg[1]), topology.Shorten(arg[0]))
 					}
 					revision = n
 				}
@@ -171,8 +171,8 @@ func (a *app) appRollbackCommand() *ucli.Command {
 func (a *app) appRestartCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "restart", Usage: "recreate the containers of an app, or of some services", ArgsUsage: "APP [SERVICE…] | SERVICE…",
-		Description: "One after the other, as an update does, and where a board has fewer containers, there: that is how work spreads again after a board came back. What has data, or is exclusive, stays where it is. What was written in the old containers is gone, also in nameless volumes, such as a VOLUME of the image where the file mounts nothing: to keep it, mount a named volume at that path. On a sub it starts that node's own containers again, also while no master is reached.\n\n" + examples("piccolo app restart shop", "piccolo app restart shop web", "piccolo app restart --all"),
-		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "every app that is not stopped, one after the other"}},
+		Description: "Replaces the containers one at a time, like an update. New containers go to the nodes with the fewest containers, so a restart rebalances the app after a node returns. Instances that have data or are exclusive stay on their node. Data written inside the old containers is lost, including anonymous volumes such as an image's VOLUME; mount a named volume at that path to keep it. On a sub, restarts only the local containers, even if no master is reachable.\n\n" + examples("piccolo app restart shop", "piccolo app restart shop web", "piccolo app restart --all"),
+		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"}},
 		Action: func(c *ucli.Context) error {
 			if c.Bool("all") {
 				return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error { return a.restartAll(c, conn) })
@@ -194,7 +194,7 @@ func (a *app) appRestartCommand() *ucli.Command {
 	}
 }
 
-// restartAll ends with the first app that does not come back well: the next one might not either.
+// restartAll stops at the first app that does not become healthy, because the next one might fail too.
 func (a *app) restartAll(c *ucli.Context, conn *client.HTTP) error {
 	apps, err := conn.Apps(c.Context)
 	if err != nil {
@@ -211,7 +211,7 @@ func (a *app) restartAll(c *ucli.Context, conn *client.HTTP) error {
 		}
 		if !c.Bool("detach") {
 			if app, err = a.followApp(c.Context, conn, d); errors.Is(err, errDetached) {
-				a.say("App %s goes on restarting without this terminal; the apps after it were not restarted.", plain(d.App))
+				a.say("App %s continues restarting in the background. The remaining apps were not restarted.", plain(d.App))
 				return exitCode(exitInterrupted)
 			} else if err != nil {
 				return err
@@ -226,13 +226,13 @@ func (a *app) restartAll(c *ucli.Context, conn *client.HTTP) error {
 		restarted = append(restarted, app)
 	}
 	return a.printLine(restarted,
-		"Restarted apps: %d. `piccolo app ls` shows how they are.\n", len(restarted))
+		"Restarted apps: %d. Run `piccolo app ls` to see their status.\n", len(restarted))
 }
 
 func (a *app) appStopCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "stop", Usage: "stop an app and keep its containers", ArgsUsage: "APP",
-		Description: "On a sub it stops that node's own containers, also while no master is reached: until `piccolo app start` there, or until the masters' plan counts again.\n\n" + examples("piccolo app stop shop"),
+		Description: "On a sub, stops only the local containers, even if no master is reachable. They stay stopped until you run `piccolo app start` there or the masters' plan applies again.\n\n" + examples("piccolo app stop shop"),
 		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			d, err := conn.StopApp(c.Context, arg[0])
 			switch {
@@ -242,16 +242,16 @@ func (a *app) appStopCommand() *ucli.Command {
 				return a.changedLocally(d)
 			}
 			return a.printLine(d,
-				"App %s is being stopped; `piccolo app start %s` starts it.\n", plain(d.App), plain(d.App))
+				"App %s is stopping. Run `piccolo app start %s` to start it again.\n", plain(d.App), plain(d.App))
 		}),
 	}
 }
 
 func (a *app) appStartCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "start", Usage: "start an app that was stopped", ArgsUsage: "APP",
-		Description: "On a sub it starts those of that node's own containers that were stopped there. --empty also starts what waits for data that were on a removed board: without them.\n\n" + examples("piccolo app start shop", "piccolo app start shop --empty"),
-		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that were on a removed board"}},
+		Name: "start", Usage: "start a stopped app", ArgsUsage: "APP",
+		Description: "On a sub, starts only the containers that were stopped locally. With --empty, instances that are waiting for data on a removed node start without that data.\n\n" + examples("piccolo app start shop", "piccolo app start shop --empty"),
+		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"}},
 		Action: func(c *ucli.Context) error {
 			return a.appChange(c, []string{"APP"}, func(conn *client.HTTP, arg []string) (api.Deployment, error) {
 				if c.Bool("empty") {
@@ -265,13 +265,12 @@ func (a *app) appStartCommand() *ucli.Command {
 
 func (a *app) appRemoveCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: "stop an app and forget it; its volumes stay", ArgsUsage: "APP", Description: examples("piccolo app rm shop"),
-		Flags:  []ucli.Flag{&ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "no effect: this command does not ask"}},
-		Action: a.changeAction("APP", (*client.HTTP).RemoveApp, "removed", "App %s is removed: its containers are being stopped, its volumes stay.\n"),
+		Name: "rm", Aliases: []string{"remove"}, Usage: "stop and remove an app, keeping its volumes", ArgsUsage: "APP", Description: examples("piccolo app rm shop"),
+		Flags:  []ucli.Flag{&ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "ignored: this command does not prompt"}},
+		Action: a.changeAction("APP", (*client.HTTP).RemoveApp, "removed", "App %s removed. Its containers are stopping; its volumes are kept.\n"),
 	}
 }
 
-// instanceTable shows instances of one app.
 func (a *app) instanceTable(list []workload.InstanceStatus) *grid {
 	g := &grid{app: a, head: []string{"SERVICE", "SLOT", "NODE", "STATE", "REVISION", "RESTARTS", "SINCE", "REASON"}}
 	for _, i := range list {
@@ -284,9 +283,8 @@ func (a *app) instanceTable(list []workload.InstanceStatus) *grid {
 	return g
 }
 
-// ownInstances shows people the instances of the answering node where it is a sub,
-// which knows no others and no apps; refusal is what it said about those, and all
-// that a program is told.
+// ownInstances is the fallback for a sub, which cannot list apps: it prints the sub's local instances. refusal is the
+// error of the original request. It is returned if the fallback does not apply, and always for JSON and YAML output.
 func (a *app) ownInstances(c *ucli.Context, conn *client.HTTP, app string, refusal error) error {
 	if f := a.format(); classify(refusal).Kind != api.KindUnavailable || f == "json" || f == "yaml" {
 		return refusal
@@ -296,7 +294,7 @@ func (a *app) ownInstances(c *ucli.Context, conn *client.HTTP, app string, refus
 		return refusal
 	}
 	a.markStale(answer.AsOf)
-	a.say("a sub lists its own instances only: ask a master for the apps and the instances of the others")
+	a.say("a sub lists only its own instances; query a master to see all apps and instances")
 	g := a.instanceTable(answer.Value)
 	g.head = append([]string{"APP"}, g.head...)
 	for n, i := range answer.Value {
@@ -307,7 +305,7 @@ func (a *app) ownInstances(c *ucli.Context, conn *client.HTTP, app string, refus
 
 func (a *app) appHistoryCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "history", Usage: "list the revisions of an app, the newest first", ArgsUsage: "APP", Description: examples("piccolo app history shop", "piccolo app history shop -o wide"),
+		Name: "history", Usage: "list the revisions of an app, newest first", ArgsUsage: "APP", Description: examples("piccolo app history shop", "piccolo app history shop -o wide"),
 		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			answer, err := conn.Revisions(c.Context, arg[0])
 			if err != nil {
@@ -338,17 +336,17 @@ func (a *app) appHistoryCommand() *ucli.Command {
 	}
 }
 
-// changedLocally tells what was done to the instances of this node alone.
+// changedLocally prints the result of a change that affected only this node's instances.
 func (a *app) changedLocally(d api.Deployment) error {
 	if d.Unkept != "" {
-		a.say("Warning: this holds only until the daemon or the board restarts: %s; `piccolo check` shows what is wrong with this machine, such as a full disk", plain(d.Unkept))
+		a.say("Warning: this change will be lost when the daemon or the node restarts: %s; run `piccolo check` to look for problems such as a full disk", plain(d.Unkept))
 	}
 	return a.print(d, func(w io.Writer) {
 		if !d.Changed {
-			fmt.Fprintf(w, "Nothing to change on %s: `piccolo app show %s` tells how its containers of app %s are, and why.\n", plain(d.Node), plain(d.App), plain(d.App))
+			fmt.Fprintf(w, "Nothing to change on %s. Run `piccolo app show %s` to see the status of the local containers of app %s.\n", plain(d.Node), plain(d.App), plain(d.App))
 			return
 		}
-		fmt.Fprintf(w, "Done on %s alone, because it is a sub: its containers of app %s (%d). `piccolo app show %s` tells how they are; a master does it on all nodes.\n",
+		fmt.Fprintf(w, "Applied only on %s, which is a sub, to its containers of app %s (%d). Run `piccolo app show %s` to see their status. To change all nodes, run the command on a master.\n",
 			plain(d.Node), plain(d.App), len(d.Instances), plain(d.App))
 		for _, i := range d.Instances {
 			fmt.Fprintf(w, "  %s\n", plain(i.ID))

@@ -13,14 +13,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// arrange puts arguments in the order that urfave/cli can read: global flags,
-// the command's path, its flags, "--", what remains. A flag may stand anywhere
-// after the command that knows it, a global one anywhere at all, until "--" or the
-// program that exec is to run.
+// arrange reorders args as urfave/cli requires: global flags, the command path, the command's flags, "--", positional
+// arguments. A command's flag may appear anywhere after the command, and a global flag anywhere, up to "--" or the
+// program name of exec.
 //
-// args[0] is the program. An unknown flag or command is an error with a
-// suggestion. Nothing is ever dropped or changed, but that "-ojson" becomes
-// "-o json" and the word help a flag.
+// args[0] is the binary name. An unknown flag or command is an error with a suggestion. No argument is dropped or
+// changed, except that "-ojson" becomes "-o json" and "help" becomes "--help".
 func arrange(root *ucli.App, args []string) ([]string, error) {
 	if len(args) == 0 {
 		return args, nil
@@ -32,7 +30,7 @@ func arrange(root *ucli.App, args []string) ([]string, error) {
 			return nil, err
 		}
 	}
-	// Help is about the innermost command, wherever it was asked for.
+	// --help applies to the innermost command, wherever it appears.
 	last := len(w.flags) - 1
 	w.flags[last] = append(w.flags[last], w.help...)
 	out := []string{args[0]}
@@ -58,25 +56,23 @@ func newWalk(root *ucli.App) *walk {
 	return w
 }
 
-// walk is where arrange has got to. scopes, flags and path have one entry per
-// level: the program first, the innermost command last.
+// walk is the parser state of arrange. scopes, flags and path have one entry per command level, root first.
 type walk struct {
 	commands []*ucli.Command
 	scopes   [][]ucli.Flag
 	flags    [][]string
 	path     []string
-	// names are those of the path's commands, whatever alias was typed.
+	// names is the command path with aliases resolved.
 	names []string
 	words []string
 	help  []string
 }
 
-// readArg reads one argument, with its value where it is a flag that has one,
-// and returns what is left.
+// readArg consumes one argument, or a flag and its value, and returns the remaining arguments.
 func (w *walk) readArg(rest []string) ([]string, error) {
 	arg := rest[0]
 	switch {
-	case len(w.words) > 1 && slices.Equal(w.names, []string{"exec"}): // CONTAINER PROGRAM: what follows is the program's
+	case len(w.words) > 1 && slices.Equal(w.names, []string{"exec"}): // everything after CONTAINER PROGRAM is passed to the program
 		w.words = append(w.words, rest...)
 		return nil, nil
 	case arg == "--":
@@ -104,7 +100,7 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 		return nil, w.unknownCommand(rest)
 	}
 	c, rest := w.commands[i], rest[1:]
-	// A subcommand would ignore its parent's flags, --dry-run too: it reads them as its own, or refuses them.
+	// A subcommand would silently ignore its parent's flags, even --dry-run, so parse them again as its own.
 	if parent := len(w.scopes) - 1; parent > 0 {
 		rest = append(w.flags[parent], rest...)
 		w.scopes[parent], w.flags[parent] = nil, nil
@@ -116,8 +112,8 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 	return rest, nil
 }
 
-// takesPath reports whether a word is the argument of the one command that has both an argument and subcommands, and
-// not a mistyped one of those.
+// takesPath reports whether word is the RELEASE argument of upgrade rather than a mistyped subcommand. No other command
+// has both an argument and subcommands.
 func (w *walk) takesPath(word string) bool {
 	_, err := os.Stat(word)
 	return slices.Equal(w.names, []string{"upgrade"}) && (err == nil || strings.ContainsAny(word, "./") || word == "dist")
@@ -153,9 +149,8 @@ func takesValue(f ucli.Flag) bool {
 	return !isBool
 }
 
-// unglue parts a flag of one letter from the value that follows it at once, or
-// several switches of one letter from each other, and returns nil where arg is
-// neither.
+// unglue splits "-ojson" into a flag and its value, or "-it" into separate boolean flags. It returns nil if arg has
+// neither form.
 func (w *walk) unglue(arg string) []string {
 	if len(arg) < 3 || arg[0] != '-' || arg[1] == '-' {
 		return nil
@@ -177,7 +172,7 @@ func (w *walk) unglue(arg string) []string {
 	return out
 }
 
-// global is the value of one of the program's own flags.
+// global returns the value of a global flag.
 func (w *walk) global(name string) (string, bool) {
 	value, found := "", false
 	for i := 0; i < len(w.flags[0]); i++ {
@@ -197,7 +192,7 @@ func (w *walk) global(name string) (string, bool) {
 	return value, found
 }
 
-// lookup finds the innermost flag of that name.
+// lookup returns the innermost flag with the given name, and its depth.
 func (w *walk) lookup(name string) (int, ucli.Flag) {
 	for depth := len(w.scopes) - 1; depth >= 0; depth-- {
 		for _, f := range w.scopes[depth] {
@@ -246,11 +241,10 @@ func (w *walk) unknownCommand(rest []string) error {
 	return e.WithHint("%s", w.helpHint())
 }
 
-// sharedFlag is one of the library's own, --help or --version, which all programs of this process
-// share: it writes into a copy.
+// sharedFlag wraps the library's global --help or --version flag, which all apps in the process share.
 type sharedFlag struct{ *ucli.BoolFlag }
 
-// Apply adds the flag to the set.
+// Apply adds a copy of the flag to set, so that the shared flag is never modified.
 func (f sharedFlag) Apply(set *flag.FlagSet) error {
 	own := *f.BoolFlag
 	return own.Apply(set)

@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 )
 
-// maxExport bounds an export that is verified, in bytes.
+// maxExport is the maximum size in bytes of an export to verify.
 const maxExport = 64 << 20
 
 func (a *app) auditCommand() *ucli.Command {
@@ -27,24 +27,24 @@ func (a *app) auditCommand() *ucli.Command {
 		Description: examples("piccolo audit ls --user anna --since 3d", "piccolo audit export > audit.jsonl", "piccolo audit verify"),
 		Subcommands: []*ucli.Command{
 			{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list changes and refused attempts, oldest first",
+				Name: "ls", Aliases: []string{"list"}, Usage: "list changes and denied requests, oldest first",
 				Description: examples("piccolo audit ls", "piccolo audit ls --user anna --since 3d", "piccolo audit ls --app shop --limit 0"),
 				Flags: []ucli.Flag{
-					&ucli.StringFlag{Name: "user", Usage: "only those of `NAME`: a user, a key, or root"},
-					&ucli.StringFlag{Name: "app", Usage: "only those of `APP`"},
-					&ucli.StringFlag{Name: "since", Usage: "from `TIME` on: how long ago (10m, 2h, 3d), or when (2026-03-01T12:00:00Z)"},
-					&ucli.IntFlag{Name: "limit", Value: 100, Usage: "only the newest `N`; 0 for all"},
+					&ucli.StringFlag{Name: "user", Usage: "show only entries by `NAME`: a user, a key or root"},
+					&ucli.StringFlag{Name: "app", Usage: "show only entries for `APP`"},
+					&ucli.StringFlag{Name: "since", Usage: "show entries since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z)"},
+					&ucli.IntFlag{Name: "limit", Value: 100, Usage: "show the newest `N` entries; 0 for all"},
 				},
 				Action: a.serverAction(nil, a.listAudit),
 			},
 			{
-				Name: "export", Usage: "print all entries with their hashes, one JSON object a line",
-				Description: "The cluster keeps the newest 5,000.\n\n" + examples("piccolo audit export > audit.jsonl"),
+				Name: "export", Usage: "print all entries with their hashes, one JSON object per line",
+				Description: "The cluster keeps the newest 5,000 entries.\n\n" + examples("piccolo audit export > audit.jsonl"),
 				Action:      a.serverAction(nil, a.exportAudit),
 			},
 			{
-				Name: "verify", Usage: "look whether an entry is missing or was changed", ArgsUsage: "[FILE]",
-				Description: "With FILE it looks at an export, and needs no cluster. The exit code is 1 if something is wrong.\n\n" +
+				Name: "verify", Usage: "check the audit log for missing or modified entries", ArgsUsage: "[FILE]",
+				Description: "With FILE, verifies an export without contacting the cluster. Exits with 1 if verification fails.\n\n" +
 					examples("piccolo audit verify", "piccolo audit verify audit.jsonl"),
 				Action: a.verifyAudit,
 			},
@@ -70,9 +70,9 @@ func (a *app) listAudit(c *ucli.Context, conn *client.HTTP, _ []string) error {
 		g.add(number, e.At.Local().Format(time.DateTime), e.Principal, e.From, cmp.Or(e.Operation, e.Action), e.Resource, e.Outcome)
 	}
 	if len(list) > 0 && len(list) == c.Int("limit") {
-		defer a.say("These are the newest %d: --limit 0 lists all.", len(list))
+		defer a.say("Showing the newest %d entries. Use --limit 0 to list all.", len(list))
 	}
-	return a.printTable(list, g, "The audit has no such entry.")
+	return a.printTable(list, g, "No matching audit entries found.")
 }
 
 func (a *app) exportAudit(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -97,7 +97,7 @@ func (a *app) verifyAudit(c *ucli.Context) error {
 	if args[0] != "" {
 		v, err := verifyExport(args[0])
 		if err != nil {
-			return api.Invalidf("read export: %w", err)
+			return api.Invalidf("cannot read export: %w", err)
 		}
 		return a.printVerdict(v)
 	}
@@ -110,7 +110,7 @@ func (a *app) verifyAudit(c *ucli.Context) error {
 	})
 }
 
-// verifyExport takes the file's first and last entry for the chain's: the hash that is printed tells whether they are.
+// verifyExport assumes that the file contains the whole hash chain. The user can confirm that from the printed hash.
 func verifyExport(file string) (auth.AuditVerdict, error) {
 	text, err := readBounded(file, maxExport)
 	if err != nil {
@@ -125,7 +125,7 @@ func verifyExport(file string) (auth.AuditVerdict, error) {
 			continue
 		}
 		if json.Unmarshal(line, &e) != nil || e.Outcome == "" {
-			return auth.AuditVerdict{}, fmt.Errorf("%s: line %d is no entry of `piccolo audit export`", file, number)
+			return auth.AuditVerdict{}, fmt.Errorf("%s: line %d is not an entry from `piccolo audit export`", file, number)
 		}
 		if entries = append(entries, e); e.Sequence > head.Last {
 			head = auth.AuditHead{First: cmp.Or(head.First, e.Sequence), Last: e.Sequence, Hash: e.Hash}
@@ -145,13 +145,13 @@ func (a *app) printVerdict(v auth.AuditVerdict) error {
 		switch {
 		case len(v.Problems) > 0:
 		case v.Last == 0:
-			fmt.Fprintln(w, "The audit has no numbered entry yet.")
+			fmt.Fprintln(w, "The audit log has no numbered entries yet.")
 		default:
-			fmt.Fprintf(w, "Entries %d to %d are complete. The last one has the hash %s.\n", v.First, v.Last, plain(v.Hash))
+			fmt.Fprintf(w, "Entries %d to %d are intact. The hash of the last entry is %s.\n", v.First, v.Last, plain(v.Hash))
 		}
 	})
 	if err == nil && len(v.Problems) > 0 {
-		return errors.New("the audit is not complete")
+		return errors.New("audit log failed verification")
 	}
 	return err
 }

@@ -23,21 +23,21 @@ import (
 
 func (a *app) backupCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "backup", Usage: "make, list, check and restore backups of the whole cluster",
-		Description: "A backup brings the cluster back when every master is lost. It is sealed: only the recovery key opens it, which `piccolo init` leaves as recovery.key beside admin.token. " +
-			"Move that file off the board, to two safe places. Two subs always hold the newest hourly backup too.\n\n" +
+		Name: "backup", Usage: "create, list, verify and restore cluster backups",
+		Description: "A backup restores the cluster after all masters are lost. It is encrypted with the recovery key, which `piccolo init` saves as recovery.key next to admin.token. " +
+			"Move that file off the node and keep it in two safe places. Two subs also hold the latest hourly backup.\n\n" +
 			examples("piccolo backup save farm.piccolo", "piccolo backup ls", "piccolo backup verify farm.piccolo --key recovery.key", "piccolo backup restore farm.piccolo --key recovery.key"),
 		Subcommands: []*ucli.Command{a.backupSaveCommand(), a.backupListCommand(), a.backupVerifyCommand(), a.backupRestoreCommand(), a.backupKeyCommand()},
 	}
 }
 
-// backupAnswer is the shape of save and verify.
+// backupAnswer is the JSON output of backup save and backup verify.
 type backupAnswer struct {
 	backup.Manifest
 	File   string `json:"file"`
 	Bytes  int64  `json:"bytes"`
 	SHA256 string `json:"sha256"`
-	// Opened: it was opened with its key, and Records are in it.
+	// Opened reports whether the backup was decrypted. Records is set only if it was.
 	Opened  bool `json:"opened"`
 	Records int  `json:"records"`
 }
@@ -48,13 +48,13 @@ func answerOf(info backup.Info, file string) backupAnswer {
 
 func (b backupAnswer) lines(w io.Writer, now time.Time) {
 	fmt.Fprintf(w, "Cluster     %s (%s)\n", b.Cluster, b.ClusterID)
-	fmt.Fprintf(w, "Taken       %s (%s) by %s, piccolo %s\n", b.Time.Local().Format(time.DateTime), ago(b.Time, now), plain(b.Node), plain(b.Version))
+	fmt.Fprintf(w, "Created     %s (%s) by %s, piccolo %s\n", b.Time.Local().Format(time.DateTime), ago(b.Time, now), plain(b.Node), plain(b.Version))
 	fmt.Fprintf(w, "Revision    %d of epoch %d\n", b.Revision, b.Epoch)
 	fmt.Fprintf(w, "Size        %s\n", size(b.Bytes))
-	fmt.Fprintf(w, "Sealed to   %s\n", b.Recipient)
+	fmt.Fprintf(w, "Public key  %s\n", b.Recipient)
 }
 
-// size writes a number of bytes for a person.
+// size formats a byte count.
 func size(n int64) string {
 	switch {
 	case n < 10_000:
@@ -67,8 +67,8 @@ func size(n int64) string {
 
 func (a *app) backupSaveCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "save", Usage: "make a backup of the whole cluster", ArgsUsage: "FILE|-",
-		Description: "Everything that was acknowledged until now is inside. A file of that name is replaced once the new one is complete; - is standard output.\n\n" +
+		Name: "save", Usage: "create a backup of the whole cluster", ArgsUsage: "FILE|-",
+		Description: "The backup contains every change acknowledged so far. An existing FILE is replaced only after the new backup is complete. Use - for standard output.\n\n" +
 			examples("piccolo backup save farm.piccolo", "piccolo backup save - | ssh nas 'cat > farm.piccolo'", "piccolo --server https://10.0.0.1:7443 backup save farm.piccolo"),
 		Action: a.serverAction([]string{"FILE|-"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			return a.saveBackup(c.Context, conn, args[0])
@@ -79,7 +79,7 @@ func (a *app) backupSaveCommand() *ucli.Command {
 func (a *app) saveBackup(ctx context.Context, conn *client.HTTP, file string) error {
 	if file == "-" {
 		if a.terminal(a.streams.Out) {
-			return api.Invalidf("a backup is no text for a terminal").WithHint("name a file, or direct standard output to one")
+			return api.Invalidf("refusing to write a backup to a terminal").WithHint("specify a file, or redirect standard output")
 		}
 		info, err := a.fetchBackup(ctx, conn, a.streams.Out)
 		if err != nil {
@@ -91,15 +91,15 @@ func (a *app) saveBackup(ctx context.Context, conn *client.HTTP, file string) er
 	}
 	out, err := renameio.NewPendingFile(file, renameio.WithStaticPermissions(0o600))
 	if err != nil {
-		return api.Invalidf("save the backup: %w", err)
+		return api.Invalidf("cannot save the backup: %w", err)
 	}
-	defer func() { _ = out.Cleanup() }() // does nothing after the replacement
+	defer func() { _ = out.Cleanup() }() // no-op after a successful replace
 	info, err := a.fetchBackup(ctx, conn, out)
 	if err != nil {
 		return err
 	}
 	if err := out.CloseAtomicallyReplace(); err != nil {
-		return fmt.Errorf("save the backup: %w", err)
+		return fmt.Errorf("cannot save the backup: %w", err)
 	}
 	a.warnIncomplete(info)
 	answer := answerOf(info, file)
@@ -111,13 +111,13 @@ func (a *app) saveBackup(ctx context.Context, conn *client.HTTP, file string) er
 
 func (a *app) warnIncomplete(info backup.Info) {
 	if !info.Complete {
-		a.say("Warning: no majority of the masters answered the one that made this backup: what was changed last may be missing.")
+		a.say("Warning: the master that created this backup had no quorum, so the latest changes may be missing.")
 	}
 }
 
-// fetchBackup streams a backup to out and checks that it came as a whole.
+// fetchBackup streams a backup to out and verifies its checksum.
 func (a *app) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer) (backup.Info, error) {
-	a.step("the master takes a snapshot")
+	a.step("taking a snapshot on the master")
 	r, w := io.Pipe()
 	type checked struct {
 		info backup.Info
@@ -126,7 +126,7 @@ func (a *app) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer)
 	done := make(chan checked, 1)
 	go func() {
 		info, err := backup.Check(r)
-		_, _ = io.Copy(io.Discard, r) // what a damaged one has left
+		_, _ = io.Copy(io.Discard, r) // drain the rest of a damaged backup
 		done <- checked{info, err}
 	}()
 	p := &progress{a: a, w: out, now: a.now}
@@ -135,12 +135,12 @@ func (a *app) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer)
 	p.end()
 	result := <-done
 	if err == nil && errors.Is(result.err, backup.ErrDamaged) {
-		err = api.Unavailablef("fetch the backup: it did not come as a whole: %w", result.err).WithHint("try again; what was written of it is worthless")
+		err = api.Unavailablef("the backup download is incomplete or corrupt: %w", result.err).WithHint("discard the partial output and try again")
 	}
 	return result.info, errors.Join(err, ifNot(err, result.err))
 }
 
-// ifNot is second where there is no first error: that would be its consequence.
+// ifNot returns second only if first is nil, because second would otherwise be a consequence of first.
 func ifNot(first, second error) error {
 	if first != nil {
 		return nil
@@ -148,7 +148,7 @@ func ifNot(first, second error) error {
 	return second
 }
 
-// progress shows on a terminal how much was written.
+// progress is a writer that shows the number of bytes written on a terminal.
 type progress struct {
 	a     *app
 	w     io.Writer
@@ -176,7 +176,7 @@ func (p *progress) end() {
 func (a *app) backupListCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list local snapshots and the backups that subs hold",
-		Description: "Snapshots lie on the disk of the master that answers. Backups are sealed; on a sub this lists the one that it holds, and where.\n\n" + examples("piccolo backup ls", "piccolo backup ls -o json"),
+		Description: "Snapshots are stored on the disk of the queried master. Backups are encrypted. On a sub, lists the backup that the sub holds and its path.\n\n" + examples("piccolo backup ls", "piccolo backup ls -o json"),
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			answer, err := conn.Backups(c.Context)
 			if err != nil {
@@ -190,20 +190,21 @@ func (a *app) backupListCommand() *ucli.Command {
 	}
 }
 
-// adviseBackups says what is wrong with the backups. alone: the master that answers has no majority, and may not know all.
+// adviseBackups prints warnings about the backups. alone means that the queried master has no quorum, so list may be
+// incomplete.
 func (a *app) adviseBackups(list workload.Backups, sub, alone bool) {
 	if list.KeyFile != "" {
-		a.say("Warning: a recovery key lies on this board, to which no backup is fetched while it does: move %s off it, to two safe places.", plain(list.KeyFile))
+		a.say("Warning: this node receives no backups while a recovery key is stored on it. Move %s off the node and keep it in two safe places.", plain(list.KeyFile))
 	}
 	switch {
 	case sub:
-		a.say("a sub lists only the backup that it holds itself")
+		a.say("a sub lists only the backup that it holds")
 	case list.Key == nil && alone:
-		a.say("It is not known at present whether the cluster has a recovery key: no majority of the masters answers.")
+		a.say("Cannot determine whether the cluster has a recovery key: the masters have no quorum.")
 	case list.Key == nil:
-		a.say("Warning: this cluster has no recovery key, so that no backup can be made: piccolo backup key recovery.key")
+		a.say("Warning: backups are disabled because this cluster has no recovery key. To create one, run: piccolo backup key recovery.key")
 	case list.Key.OnMaster != "":
-		a.say("Warning: the recovery key lies on this master: move %s off the board, to two safe places.", plain(list.Key.OnMaster))
+		a.say("Warning: the recovery key is stored on this master. Move %s off the node and keep it in two safe places.", plain(list.Key.OnMaster))
 	}
 }
 
@@ -220,17 +221,17 @@ func (a *app) backupTable(list workload.Backups) *grid {
 
 func (a *app) backupKeyCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "key", Usage: "make the recovery key, for a cluster that has none or lost it", ArgsUsage: "FILE",
-		Description: "The key is made here and only its public half is sent to the masters. What was sealed to an older key is still opened by that one only.\n\n" +
+		Name: "key", Usage: "create a recovery key, or replace a lost one", ArgsUsage: "FILE",
+		Description: "The key is generated on this machine, and only its public part is sent to the masters. Existing backups still require the key they were encrypted with.\n\n" +
 			examples("piccolo backup key recovery.key", "piccolo backup key --replace recovery-2.key"),
-		Flags: []ucli.Flag{&ucli.BoolFlag{Name: "replace", Usage: "although the cluster has one"}},
+		Flags: []ucli.Flag{&ucli.BoolFlag{Name: "replace", Usage: "replace the cluster's existing key"}},
 		Action: a.serverAction([]string{"FILE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			return a.makeRecoveryKey(c, conn, args[0])
 		}),
 	}
 }
 
-// keyAnswer is the shape of `piccolo backup key -o json`.
+// keyAnswer is the output of `piccolo backup key -o json`.
 type keyAnswer struct {
 	workload.RecoveryKey
 	File string `json:"file"`
@@ -246,8 +247,8 @@ func (a *app) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, file string) e
 		return err
 	}
 	if have := list.Value.Key; have != nil && !c.Bool("replace") {
-		return api.Conflictf("the cluster has a recovery key since %s (%s)", have.CreatedAt.Local().Format(time.DateOnly), plain(have.Recipient)).
-			WithHint("--replace makes a new one, where that is lost; backups that were made until now need the old one")
+		return api.Conflictf("the cluster already has a recovery key, created %s (%s)", have.CreatedAt.Local().Format(time.DateOnly), plain(have.Recipient)).
+			WithHint("use --replace if that key is lost; existing backups still require the old key")
 	}
 	key, err := backup.NewKey(st.Value.Cluster.Name, list.Value.Fingerprint, a.now())
 	if err != nil {
@@ -255,7 +256,7 @@ func (a *app) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, file string) e
 	}
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return api.Invalidf("write the recovery key: %w", err)
+		return api.Invalidf("cannot write the recovery key: %w", err)
 	}
 	_, err = f.Write(key.Encode())
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
@@ -266,29 +267,28 @@ func (a *app) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, file string) e
 		return keyNotSet(err, key, file)
 	}
 	return a.printLine(keyAnswer{set, file},
-		"Recovery key %s of cluster %s is in %s.\nKeep it in two safe places, none of them a board: without it no backup can be opened.\n", set.Recipient, st.Value.Cluster.Name, file)
+		"Recovery key %s of cluster %s saved to %s.\nKeep it in two safe places, not on a node. Backups cannot be decrypted without it.\n", set.Recipient, st.Value.Cluster.Name, file)
 }
 
-// keyNotSet removes the file of a key that the masters have refused. Where it is
-// not known whether they have taken it, the file may be all that opens the next
-// backups, and stays.
+// keyNotSet removes the file of a key that the masters rejected. If the outcome is unknown, it keeps the file, which
+// may be the only key for future backups.
 func keyNotSet(err error, key backup.Key, file string) error {
 	switch e := classify(err); e.Kind {
 	case api.KindUnavailable, api.KindInternal:
-		return &api.Error{Kind: e.Kind, Err: err, Message: fmt.Sprintf("%s; it is not known whether the new key counts, so %s stays", e.Message, file),
-			Hint: fmt.Sprintf("`piccolo backup ls -o json` tells the recipient that counts: if it is %s keep the file, else remove it and try again", key.Recipient())}
+		return &api.Error{Kind: e.Kind, Err: err, Message: fmt.Sprintf("%s; the new key may already be active, so %s was kept", e.Message, file),
+			Hint: fmt.Sprintf("run `piccolo backup ls -o json` to see the active recipient; if it is %s, keep the file; otherwise delete it and try again", key.Recipient())}
 	}
 	return errors.Join(err, os.Remove(file))
 }
 
 func keyFlag() ucli.Flag {
-	return &ucli.StringFlag{Name: "key", Usage: "`FILE` of the cluster's recovery key"}
+	return &ucli.StringFlag{Name: "key", Usage: "`FILE` containing the cluster's recovery key"}
 }
 
 func (a *app) backupVerifyCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "verify", Usage: "check a backup, and open it where its key is there", ArgsUsage: "FILE|-",
-		Description: "Needs no cluster. Without --key only the checksum around the backup is checked; with it everything inside, each record of the store too.\n\n" +
+		Name: "verify", Usage: "verify the integrity of a backup", ArgsUsage: "FILE|-",
+		Description: "Does not require a cluster. Without --key, verifies only the outer checksum. With --key, decrypts the backup and verifies its contents, including every store record.\n\n" +
 			examples("piccolo backup verify farm.piccolo", "piccolo backup verify farm.piccolo --key recovery.key"),
 		Flags: []ucli.Flag{keyFlag()},
 		Action: func(c *ucli.Context) error {
@@ -308,7 +308,7 @@ func (a *app) backupVerifyCommand() *ucli.Command {
 			if err != nil {
 				return err
 			}
-			defer func() { _ = in.Close() }() // only read
+			defer func() { _ = in.Close() }() // read-only
 			v, err := setup.VerifyBackup(c.Context, in, key)
 			if err != nil {
 				return err
@@ -317,9 +317,9 @@ func (a *app) backupVerifyCommand() *ucli.Command {
 			answer.Opened, answer.Records = v.Opened, v.Records
 			return a.print(answer, func(w io.Writer) {
 				if v.Opened {
-					fmt.Fprintf(w, "Good: it was opened, and all %d records in it are whole.\n", v.Records)
+					fmt.Fprintf(w, "Backup is valid: it was decrypted, and all %d records are intact.\n", v.Records)
 				} else {
-					fmt.Fprintln(w, "Complete as far as can be seen without its key: its checksum matches. --key FILE opens it.")
+					fmt.Fprintln(w, "The checksum matches. Use --key FILE to decrypt the backup and verify its contents.")
 				}
 				answer.lines(w, a.now())
 			})
@@ -327,14 +327,14 @@ func (a *app) backupVerifyCommand() *ucli.Command {
 	}
 }
 
-// openBackup opens the file that a person named.
+// openBackup opens the named file, or stdin for "-".
 func (a *app) openBackup(name string) (io.ReadCloser, error) {
 	if name == "-" {
 		return io.NopCloser(a.streams.In), nil
 	}
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, api.NotFoundf("open backup: %w", err)
+		return nil, api.NotFoundf("cannot open backup: %w", err)
 	}
 	return f, err
 }
@@ -347,7 +347,7 @@ func readRecoveryKey(file string) (backup.Key, error) {
 	return backup.ParseKey(text)
 }
 
-// restoreAnswer is the shape of `piccolo backup restore -o json`.
+// restoreAnswer is the output of `piccolo backup restore -o json`.
 type restoreAnswer struct {
 	setup.RestoreResult
 	readyAfter
@@ -355,10 +355,10 @@ type restoreAnswer struct {
 
 func (a *app) backupRestoreCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "restore", Usage: "bring the cluster back on this board, when every master is lost", ArgsUsage: "FILE|-",
-		Description: "For a board that belongs to no cluster. It becomes the only master of the same cluster, with the same certificates, as it was when the backup was made. " +
-			"A board that was a sub of it needs another name: --name. Subs come back by themselves: at once where this board has a master's old address, otherwise by gossip. " +
-			"Do this only if no master lives: what they have acknowledged since the backup is undone.\n\n" +
+		Name: "restore", Usage: "restore the cluster on this board after all masters are lost", ArgsUsage: "FILE|-",
+		Description: "Run this on a board that is not in a cluster. It becomes the only master of the original cluster, with the same certificates and the state at the time of the backup. " +
+			"A former sub of the cluster needs a new name (--name). Subs reconnect automatically: immediately if this board has the address of a former master, otherwise through gossip. " +
+			"Restore only if no master is running: all changes made since the backup are lost.\n\n" +
 			examples("piccolo backup restore farm.piccolo --key recovery.key", "piccolo backup restore - --key recovery.key --name board-1 --advertise 10.0.0.1 < farm.piccolo"),
 		Flags: append(machineFlags(), keyFlag()),
 		Action: func(c *ucli.Context) error {
@@ -373,7 +373,7 @@ func (a *app) backupRestoreCommand() *ucli.Command {
 
 func (a *app) restoreCluster(c *ucli.Context, file string) error {
 	if !c.IsSet("key") {
-		return api.Invalidf("the recovery key is missing").WithHint("--key FILE: `piccolo init` left it as recovery.key beside admin.token")
+		return api.Invalidf("a recovery key is required").WithHint("use --key FILE; `piccolo init` saved the key as recovery.key next to admin.token")
 	}
 	d, err := a.describe(c)
 	if err != nil {
@@ -387,7 +387,7 @@ func (a *app) restoreCluster(c *ucli.Context, file string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = in.Close() }() // only read
+	defer func() { _ = in.Close() }() // read-only
 	p, err := a.choosePlace(c.Context, c.Bool("foreground"))
 	if err != nil {
 		return err
@@ -415,19 +415,19 @@ func (a *app) restoredPage(w io.Writer, res setup.RestoreResult, took time.Durat
 		}
 		return plain(strings.Join(out, ", "))
 	}
-	fmt.Fprintf(w, "Cluster %s (%s) is back, as it was on %s (%s); this machine is its master %s (%s).\n",
+	fmt.Fprintf(w, "Cluster %s (%s) restored to its state of %s (%s). This machine is its master %s (%s).\n",
 		res.Cluster, res.ClusterID, res.BackupTime.Local().Format(time.DateTime), ago(res.BackupTime, a.now()), res.Name, res.NodeID)
 	readyLine(w, took)
 	fmt.Fprintf(w, "API address   https://%s\n", res.API)
-	fmt.Fprintf(w, "Restored      %d records; epoch %d begins\n", res.Records, res.Epoch)
+	fmt.Fprintf(w, "Restored      %d records; starting epoch %d\n", res.Records, res.Epoch)
 	if len(res.Subs) > 0 {
-		fmt.Fprintf(w, "Subs          %s: they come back by themselves\n", names(res.Subs))
+		fmt.Fprintf(w, "Subs          %s: they reconnect automatically\n", names(res.Subs))
 	}
 	if len(res.Masters) > 0 {
-		fmt.Fprintf(w, "Lost masters  %s: one that comes back rejoins; `piccolo node rm` forgets it\n", names(res.Masters))
+		fmt.Fprintf(w, "Lost masters  %s: they rejoin if they return; run `piccolo node rm` to remove them\n", names(res.Masters))
 	}
 	if r := res.Replaced; r != nil {
-		fmt.Fprintf(w, "Replaced      %s (%s): this board has its name; if that board lives, `systemctl stop piccolo && piccolo reset` on it\n", plain(r.Name), r.ID)
+		fmt.Fprintf(w, "Replaced      %s (%s): this node took its name; if it is still running, run `systemctl stop piccolo && piccolo reset` on it\n", plain(r.Name), r.ID)
 	}
-	fmt.Fprintln(w, "\nWhat was changed after the backup is lost: nodes that joined since must join again, nodes that were removed since must be removed again. `piccolo backup save` makes a new backup.")
+	fmt.Fprintln(w, "\nChanges made after the backup are lost: nodes that joined since then must join again, and nodes that were removed must be removed again. Run `piccolo backup save` to create a new backup.")
 }

@@ -18,42 +18,42 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// cardTTL is longer than a typed token's: cards wait in drawers and parcels.
+// cardTTL is longer than the default token lifetime, because a card may be stored or shipped before its first boot.
 const cardTTL = 30 * 24 * time.Hour
 
-// cardAnswer is the shape of `piccolo card -o json`.
+// cardAnswer is the output of `piccolo card -o json`.
 type cardAnswer struct {
 	Dir     string    `json:"dir"`
 	System  string    `json:"system"`
 	Kind    card.Kind `json:"kind"`
 	Version string    `json:"version"`
 	Arches  []string  `json:"arches"`
-	// Bytes of the tarballs on the card.
+	// Bytes is the total size of the tarballs on the card.
 	Bytes    int64  `json:"bytes"`
 	Name     string `json:"name,omitempty"`
 	Expected bool   `json:"expected"`
 	Master   string `json:"master,omitempty"`
 	TokenID  string `json:"token_id"`
-	// ExpiresAt is not known of a token that was given.
+	// ExpiresAt is zero if the token came from --token-file.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
 func (a *app) cardCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "card", Usage: "prepare a card, so that its board joins by itself", ArgsUsage: "BOOT",
-		Description: "BOOT is where the card's FAT partition is mounted, after Raspberry Pi Imager has written it. What the Imager has set stays. " +
-			"The card gets the release, a token for one use from the cluster that this machine is logged in to, and a unit for the first boot. Doing it again is safe.\n\n" +
+		Name: "card", Usage: "prepare an SD card so that its board joins automatically", ArgsUsage: "BOOT",
+		Description: "BOOT is the mount point of the card's FAT partition, as written by Raspberry Pi Imager. The Imager's settings are preserved. " +
+			"Writes the release, a single-use token for the cluster you are logged in to, and a first-boot unit to the card. It is safe to run again.\n\n" +
 			examples("piccolo card /media/bootfs --name kitchen --label room=kitchen", "piccolo card /Volumes/bootfs --expected"),
 		Flags: append([]ucli.Flag{
-			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the node", DefaultText: "its host name"},
-			&ucli.StringFlag{Name: "site", Usage: "`SITE` where the node stands, such as farm: its label site"},
-			&ucli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` of the node; may be repeated"},
+			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the node", DefaultText: "the host name"},
+			&ucli.StringFlag{Name: "site", Usage: "`SITE` of the node, such as farm; sets the site label"},
+			&ucli.StringSliceFlag{Name: "label", Usage: "node label as `KEY=VALUE`; may be repeated"},
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of the node: sub or master", DefaultText: "sub"},
-			&ucli.BoolFlag{Name: "expected", Usage: "one image for many cards: let in the boards of \"piccolo node expect\""},
-			&ucli.StringFlag{Name: "master", Usage: "`MASTER[:PORT]` that the board tries before mDNS", DefaultText: "the one that makes the token"},
+			&ucli.BoolFlag{Name: "expected", Usage: "prepare one image for many cards; admits only the boards listed with \"piccolo node expect\""},
+			&ucli.StringFlag{Name: "master", Usage: "`MASTER[:PORT]` that the board tries before mDNS", DefaultText: "the master that creates the token"},
 			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until the token expires", DefaultText: "30d"},
-			&ucli.StringFlag{Name: "token-file", Usage: "`FILE` with a join token to use, without asking a master; - is standard input"},
-			&ucli.StringFlag{Name: "arch", Usage: "`PROCESSOR` of the card's system: " + strings.Join(release.Arches(), ", "), DefaultText: "found out"},
+			&ucli.StringFlag{Name: "token-file", Usage: "use the join token in `FILE` instead of creating one; - for standard input"},
+			&ucli.StringFlag{Name: "arch", Usage: "`ARCH` of the card's operating system: " + strings.Join(release.Arches(), ", "), DefaultText: "detected"},
 		}, releaseFlags()...),
 		Action: a.prepareCard,
 	}
@@ -90,7 +90,7 @@ func (a *app) prepareCard(c *ucli.Context) error {
 	write := func(join card.Join, token auth.JoinRecord) error {
 		a.step("writing the card")
 		if err := plan.Write(join); err != nil {
-			return api.Unavailablef("the card is not prepared: %v", err).WithHint("check the card and its reader, then do this again")
+			return api.Unavailablef("cannot prepare the SD card: %v", err).WithHint("check the card and its reader, then try again")
 		}
 		answer.Master, answer.TokenID, answer.ExpiresAt = join.Master, token.ID, token.ExpiresAt
 		return nil
@@ -109,7 +109,7 @@ func (a *app) prepareCard(c *ucli.Context) error {
 	return a.print(answer, answer.page)
 }
 
-// cardJoin reads and checks the flags.
+// cardJoin parses and validates the flags.
 func (a *app) cardJoin(c *ucli.Context) (j card.Join, err error) {
 	d, err := a.describe(c)
 	if err != nil {
@@ -118,17 +118,17 @@ func (a *app) cardJoin(c *ucli.Context) (j card.Join, err error) {
 	j = card.Join{Name: d.name, Labels: d.labels, Role: topology.Role(c.String("role")), Master: c.String("master"), Expected: c.Bool("expected"), Now: a.now()}
 	switch ttl := c.Duration("ttl"); {
 	case c.IsSet("role") && !j.Role.Valid():
-		return j, api.Invalidf("flag --role: %q is not a role: use sub or master", topology.Shorten(string(j.Role)))
+		return j, api.Invalidf("flag --role: invalid role %q: must be sub or master", topology.Shorten(string(j.Role)))
 	case c.IsSet("arch") && !slices.Contains(release.Arches(), c.String("arch")):
-		return j, api.Invalidf("flag --arch: %q is none of %s", topology.Shorten(c.String("arch")), strings.Join(release.Arches(), ", "))
+		return j, api.Invalidf("flag --arch: invalid architecture %q: must be one of %s", topology.Shorten(c.String("arch")), strings.Join(release.Arches(), ", "))
 	case j.Expected && j.Name != "":
-		return j, api.Invalidf("flags --expected and --name: each board gets its name from `piccolo node expect`")
+		return j, api.Invalidf("flags --expected and --name cannot be combined: each board gets its name from `piccolo node expect`")
 	case j.Expected && j.Role == topology.RoleMaster:
-		return j, api.Invalidf("flags --expected and --role: expected boards join as subs").WithHint("`piccolo node promote` makes one a master later")
+		return j, api.Invalidf("flags --expected and --role master cannot be combined: expected boards join as subs").WithHint("run `piccolo node promote` after the board has joined")
 	case c.IsSet("ttl") && c.IsSet("token-file"):
-		return j, api.Invalidf("flags --ttl and --token-file: that token has its own end")
+		return j, api.Invalidf("flags --ttl and --token-file cannot be combined: an existing token has its own expiry")
 	case c.IsSet("ttl") && (ttl < api.MinTokenTTL || ttl > api.MaxTokenTTL):
-		return j, api.Invalidf("flag --ttl %s is out of bounds: use 1m to %dd", ttl, api.MaxTokenTTL/(24*time.Hour))
+		return j, api.Invalidf("flag --ttl %s is out of range: must be between 1m and %dd", ttl, api.MaxTokenTTL/(24*time.Hour))
 	}
 	if c.IsSet("master") {
 		if err := checkMaster(j.Master); err != nil {
@@ -150,22 +150,22 @@ func withGivenToken(j card.Join, write func(card.Join, auth.JoinRecord) error) e
 	return write(j, auth.JoinRecord{ID: token.ID})
 }
 
-// withCardToken has a master make the card's token. previous is the one that the card has.
+// withCardToken creates a join token on a master and passes it to write. previous is the token already on the card.
 func (a *app) withCardToken(c *ucli.Context, conn *client.HTTP, m release.Manifest, j card.Join, previous string, write func(card.Join, auth.JoinRecord) error) error {
 	nodes, err := conn.Nodes(c.Context)
 	if err != nil {
 		return err
 	}
 	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return j.Name != "" && n.Called(j.Name) }); i >= 0 {
-		return api.Conflictf("the name %s belongs to a node of the cluster", j.Name).
-			WithHint("choose another; or, if this card takes its place, `piccolo node rm %s` first", plain(nodes.Value[i].Name))
+		return api.Conflictf("a node named %s already exists", j.Name).
+			WithHint("choose another name, or run `piccolo node rm %s` first if this card replaces that node", plain(nodes.Value[i].Name))
 	}
 	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return n.Role == topology.RoleMaster }); i >= 0 {
 		master := nodes.Value[i]
 		if err := m.CheckMasters(master.Version, master.Format); err != nil {
 			return api.Conflictf("%w", err)
 		} else if master.Version != m.Version {
-			a.say("Warning: the board gets piccolo %s, and the masters run %s.", plain(m.Version), plain(master.Version))
+			a.say("Warning: the card will install piccolo %s, but the masters run %s.", plain(m.Version), plain(master.Version))
 		}
 	}
 	description := "card for " + cmp.Or(j.Name, "one board")
@@ -188,48 +188,48 @@ func (a *app) withCardToken(c *ucli.Context, conn *client.HTTP, m release.Manife
 	}
 	old, err := auth.ParseJoinToken(previous)
 	if err != nil {
-		return nil // the card had none
+		return nil // the card had no token
 	}
-	// Unless it was for this very name, the old token may be on a card that this one is a copy of.
+	// Keep the old token unless it was issued for this node name: this card may be a copy of one that still needs it.
 	tokens, _ := conn.Tokens(c.Context)
 	i := slices.IndexFunc(tokens, func(t auth.JoinRecord) bool { return t.ID == old.ID && t.UsedBy == "" })
 	if i >= 0 && j.Name != "" && tokens[i].Description == description {
 		a.removeCardToken(c, conn, old.ID)
 	} else if i >= 0 {
-		a.say("The card's former token stays valid, for copies of the card: `piccolo token rm %s` ends it.", old.ID)
+		a.say("The card's previous token stays valid for copies of the card. Run `piccolo token rm %s` to revoke it.", old.ID)
 	}
 	return nil
 }
 
 func (a *app) removeCardToken(c *ucli.Context, conn *client.HTTP, id string) {
 	if err := conn.DeleteToken(c.Context, id); err != nil {
-		a.say("Warning: a token that is not needed stays valid: `piccolo token rm %s` ends it (%s)", plain(id), plain(err.Error()))
+		a.say("Warning: cannot revoke an unused token; run `piccolo token rm %s` to revoke it (%s)", plain(id), plain(err.Error()))
 	}
 }
 
 func (a *app) cardWarnings(found *card.Card, answer cardAnswer) {
 	if slices.Contains(found.Arches, "armv6") && !slices.Contains(answer.Arches, "armv6") {
-		a.say("Warning: the release has no armv6 tarball, so this card is not for a Raspberry Pi 1, Zero or Zero W.")
+		a.say("Warning: the release has no armv6 tarball, so this card will not work in a Raspberry Pi 1, Zero or Zero W.")
 	}
 	if found.NoUser {
-		a.say("Warning: this card sets up no user. The board will join, but you cannot log in to it, and cloud-init does not finish. To add one, write the card again with a user in Raspberry Pi Imager.")
+		a.say("Warning: this card sets up no user. The board will join, but you cannot log in to it, and cloud-init will not finish. To add one, write the card again with a user in Raspberry Pi Imager.")
 	}
 	if found.Booted && !answer.Expected {
 		a.say("Warning: this card has been booted before. If it is a copy, its board shares the machine-id and the SSH host keys of the original.")
 	} else if found.Booted {
-		a.say("Warning: this card has been booted before. Each copy gets a new machine-id, but all keep the same SSH host keys; a fresh card is the better image.")
+		a.say("Warning: this card has been booted before. Each copy gets a new machine-id, but all copies share the same SSH host keys. Use a freshly written card as the image instead.")
 	}
 }
 
 func (r cardAnswer) page(w io.Writer) {
 	way := map[card.Kind]string{
-		card.Firstrun:  "a line in firstrun.sh, which cmdline.txt starts",
-		card.CloudInit: "cloud-init, by a line in user-data",
+		card.Firstrun:  "a line in firstrun.sh, started from cmdline.txt",
+		card.CloudInit: "cloud-init, via a line in user-data",
 		card.Cmdline:   "systemd.run in cmdline.txt",
 	}
 	token := plain(r.TokenID)
 	if !r.ExpiresAt.IsZero() {
-		use := "for one use"
+		use := "single use"
 		if r.Expected {
 			use = "for expected boards"
 		}
@@ -237,7 +237,7 @@ func (r cardAnswer) page(w io.Writer) {
 	}
 	master := "found by mDNS"
 	if r.Master != "" {
-		master = plain(r.Master) + ", else " + master
+		master = plain(r.Master) + ", otherwise " + master
 	}
 	fmt.Fprintf(w, "Found       %s\n", r.System)
 	fmt.Fprintf(w, "First boot  %s\n", way[r.Kind])
@@ -246,11 +246,11 @@ func (r cardAnswer) page(w io.Writer) {
 	fmt.Fprintf(w, "Master      %s\n\n", master)
 	switch {
 	case r.Expected:
-		fmt.Fprintln(w, "Eject the card, and copy it before its first boot. `piccolo node expect` names each board.")
+		fmt.Fprintln(w, "Eject the card and copy it before its first boot. Run `piccolo node expect` to name each board.")
 	case r.Name != "":
-		fmt.Fprintf(w, "Eject the card. With power, its board joins as %s.\n", r.Name)
+		fmt.Fprintf(w, "Eject the card. When powered on, the board joins as %s.\n", r.Name)
 	default:
-		fmt.Fprintln(w, "Eject the card. With power, its board joins under its host name.")
+		fmt.Fprintln(w, "Eject the card. When powered on, the board joins under its host name.")
 	}
-	fmt.Fprintf(w, "If a board does not appear in `piccolo node ls`, %s on its card says why.\n", card.StatusFile)
+	fmt.Fprintf(w, "If a board does not appear in `piccolo node ls`, see %s on its card for the reason.\n", card.StatusFile)
 }

@@ -14,24 +14,23 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// checkAnswer is the shape of `piccolo check -o json`.
+// checkAnswer is the output of `piccolo check -o json`.
 type checkAnswer struct {
 	readiness.Report
-	// Ready is false where the join gate would refuse this board, and for a
-	// member where something keeps it from being Ready.
+	// Ready is false if an error prevents this board from joining or, if it has joined, from being Ready.
 	Ready bool `json:"ready"`
-	// Fixes only with --fix.
+	// Fixes is set only with --fix.
 	Fixes []readiness.FixResult `json:"fixes,omitempty"`
 }
 
 func (a *app) checkCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "check", Usage: "check whether this board is fit to join and to run",
-		Description: "An error keeps a board from joining, and a member from being Ready; a warning does neither. Exits with 5 if there is an error.\n\n" +
+		Name: "check", Usage: "check whether this machine meets the requirements for a node",
+		Description: "Errors prevent a board from joining and a node from being Ready; warnings do not. Exits with 5 if there is an error.\n\n" +
 			examples("piccolo check", "piccolo check --master 10.0.0.1", "piccolo check --fix", "piccolo check -o json"),
 		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "fix", Usage: "mend what can be mended safely"},
-			&ucli.StringFlag{Name: "master", Usage: "`MASTER[:PORT]` that this board is to reach"},
+			&ucli.BoolFlag{Name: "fix", Usage: "apply the fixes that are safe"},
+			&ucli.StringFlag{Name: "master", Usage: "also check that `MASTER[:PORT]` is reachable"},
 		},
 		Action: noArguments(func(c *ucli.Context) error {
 			master := c.String("master")
@@ -56,16 +55,16 @@ func (a *app) checkCommand() *ucli.Command {
 	}
 }
 
-// waiting says why the checks take longer.
+// waiting prints the reason why the checks are delayed.
 func (a *app) waiting(text string) { a.say("%s", plain(strings.ToUpper(text[:1])+text[1:])) }
 
 // checkMaster accepts HOST, IP, [IP], HOST:PORT and [IP]:PORT.
 func checkMaster(master string) error {
 	bad := func(why string) error {
-		return api.Invalidf("master %q: %s", topology.Shorten(master), why).WithHint("write it as 10.0.0.1, board-1.lan or 10.0.0.1:7443")
+		return api.Invalidf("invalid master %q: %s", topology.Shorten(master), why).WithHint("use an address such as 10.0.0.1, board-1.lan or 10.0.0.1:7443")
 	}
 	if strings.Contains(master, "/") {
-		return bad("a host is needed, not a URL")
+		return bad("must be a host, not a URL")
 	}
 	host, port := master, ""
 	if h, p, err := net.SplitHostPort(master); err == nil {
@@ -82,13 +81,13 @@ func checkMaster(master string) error {
 	case host == "":
 		return bad("the host is missing")
 	case len(host) > 253:
-		return bad("a host name has at most 253 characters")
+		return bad("the host name is longer than 253 characters")
 	case net.ParseIP(strings.SplitN(host, "%", 2)[0]) != nil:
 		return nil
 	case strings.ContainsFunc(host, func(r rune) bool {
 		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '.' || r == '_')
 	}):
-		return bad("it is neither an IP address nor a host name")
+		return bad("must be an IP address or a host name")
 	}
 	return nil
 }
@@ -103,17 +102,17 @@ func (a *app) checkPage(w io.Writer, answer checkAnswer) {
 	told := false
 	for _, f := range answer.Fixes {
 		if f.Outcome != readiness.OutcomeApplied && f.Outcome != readiness.OutcomeFailed {
-			continue // what a person has to do stands above
+			continue // manual fixes are listed above
 		}
 		told = true
 		line := fmt.Sprintf("%s: %s", f.Outcome, f.Detail)
 		if f.RebootNeeded {
-			line += " (works after a reboot)"
+			line += " (takes effect after a reboot)"
 		}
 		fmt.Fprintf(w, "Fix %s: %s\n", f.Check, plain(line))
 	}
 	if !told && len(answer.Fixes) > 0 {
-		fmt.Fprintln(w, "Nothing of it can be mended without you.")
+		fmt.Fprintln(w, "None of these problems can be fixed automatically.")
 		told = true
 	}
 	if told {
@@ -122,20 +121,20 @@ func (a *app) checkPage(w io.Writer, answer checkAnswer) {
 	member := answer.Gate == readiness.GateRunning
 	switch {
 	case !answer.Ready && member:
-		fmt.Fprintln(w, a.paint(red, "This node is NotReady until the errors are mended."))
+		fmt.Fprintln(w, a.paint(red, "This node is NotReady until the errors are fixed."))
 	case !answer.Ready:
 		fmt.Fprintln(w, a.paint(red, "This board cannot join yet."))
 	case !answer.Worst().Bad():
-		fmt.Fprintln(w, a.paint(green, "This board is fit."))
+		fmt.Fprintln(w, a.paint(green, "All checks passed."))
 	case member:
-		fmt.Fprintln(w, a.paint(yellow, "This board is fit to go on; look at the warnings."))
+		fmt.Fprintln(w, a.paint(yellow, "This node can keep running, but review the warnings."))
 	default:
-		fmt.Fprintln(w, a.paint(yellow, "This board can join; look at the warnings."))
+		fmt.Fprintln(w, a.paint(yellow, "This board can join, but review the warnings."))
 	}
 }
 
 func (a *app) mends(w io.Writer, answer checkAnswer) {
-	head := "\nTo mend:\n"
+	head := "\nTo fix:\n"
 	fixable := false
 	for _, r := range answer.Results {
 		if !r.Severity.Bad() || r.Mend == "" {
@@ -150,7 +149,7 @@ func (a *app) mends(w io.Writer, answer checkAnswer) {
 		fixable = fixable || r.Fix != ""
 	}
 	if fixable && answer.Fixes == nil {
-		fmt.Fprintln(w, "  (`piccolo check --fix` does what is safe)")
+		fmt.Fprintln(w, "  (run `piccolo check --fix` to apply the safe fixes)")
 	}
 	fmt.Fprintln(w)
 }

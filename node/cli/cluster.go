@@ -20,17 +20,17 @@ import (
 
 func (a *app) clusterCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "cluster", Usage: "look after other clusters, as their parent",
-		Description: "Each cluster goes on alone while it does not reach its parent. --cluster NAME with another command asks that cluster.\n\n" +
-			examples("piccolo cluster token            # at the parent: prints the line to type at the other cluster", "piccolo cluster ls", "piccolo --cluster farm status"),
+		Name: "cluster", Usage: "manage parent and child clusters",
+		Description: "A child cluster keeps running on its own while its parent is unreachable. Add --cluster NAME to another command to run it against that child.\n\n" +
+			examples("piccolo cluster token            # on the parent: prints the command to run on the child", "piccolo cluster ls", "piccolo --cluster farm status"),
 		Subcommands: []*ucli.Command{
 			a.clusterTokenCommand(), a.clusterJoinCommand(), a.clusterLabelCommand(), a.clusterAppCommand(),
 			{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list the clusters below this one", Description: examples("piccolo cluster ls"),
+				Name: "ls", Aliases: []string{"list"}, Usage: "list the child clusters", Description: examples("piccolo cluster ls"),
 				Action: a.serverAction(nil, a.listClusters),
 			},
 			{
-				Name: "show", Usage: "show one of them, as it is or was heard last", ArgsUsage: "NAME", Description: examples("piccolo cluster show farm"),
+				Name: "show", Usage: "show the last known status of a child cluster", ArgsUsage: "NAME", Description: examples("piccolo cluster show farm"),
 				Action: a.serverAction([]string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 					child, err := conn.ChildCluster(c.Context, arg[0])
 					if err != nil {
@@ -40,17 +40,17 @@ func (a *app) clusterCommand() *ucli.Command {
 				}),
 			},
 			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "look after a cluster no more", ArgsUsage: "NAME",
-				Description: "It goes on by itself, with all that runs there.\n\n" + examples("piccolo cluster rm farm"),
-				Action:      a.changeAction("NAME", (*client.HTTP).RemoveCluster, "removed", "Cluster %s is no child any more. It goes on by itself.\n"),
+				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a child cluster", ArgsUsage: "NAME",
+				Description: "The cluster and its apps keep running independently.\n\n" + examples("piccolo cluster rm farm"),
+				Action:      a.changeAction("NAME", (*client.HTTP).RemoveCluster, "removed", "Cluster %s is no longer a child. It keeps running independently.\n"),
 			},
 			{
-				Name: "detach", Usage: "leave this cluster's parent", Description: "Everything goes on running.\n\n" + examples("piccolo cluster detach"),
+				Name: "detach", Usage: "detach this cluster from its parent", Description: "All apps keep running.\n\n" + examples("piccolo cluster detach"),
 				Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 					if err := conn.LeaveParent(c.Context); err != nil {
 						return err
 					}
-					return a.printLine(done{"detached"}, "This cluster has no parent any more.\n")
+					return a.printLine(done{"detached"}, "This cluster is detached from its parent.\n")
 				}),
 			},
 		},
@@ -59,11 +59,11 @@ func (a *app) clusterCommand() *ucli.Command {
 
 func (a *app) clusterTokenCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "token", Usage: "make a token that lets one cluster join, and print the line to type there",
+		Name: "token", Usage: "create a join token for one child cluster and print the join command",
 		Description: examples("piccolo cluster token", "piccolo cluster token --ttl 1h"),
 		Flags: []ucli.Flag{
-			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until it expires, such as 90m", DefaultText: "24h"},
-			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list of `piccolo token ls`"},
+			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until the token expires, such as 90m", DefaultText: "24h"},
+			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown by `piccolo token ls`"},
 		},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			t, err := conn.CreateToken(c.Context, api.TokenRequest{Role: auth.RoleCluster, TTL: topology.Duration(c.Duration("ttl")), Description: c.String("description")})
@@ -71,7 +71,7 @@ func (a *app) clusterTokenCommand() *ucli.Command {
 				return err
 			}
 			return a.print(t, func(w io.Writer) {
-				a.say("Token %s for one cluster, valid until %s. On a master of that cluster:", t.ID, t.ExpiresAt.Local().Format(time.DateTime))
+				a.say("Token %s for one cluster, valid until %s. Run this on a master of that cluster:", t.ID, t.ExpiresAt.Local().Format(time.DateTime))
 				fmt.Fprintln(w, plain(t.JoinCommand))
 			})
 		}),
@@ -80,15 +80,15 @@ func (a *app) clusterTokenCommand() *ucli.Command {
 
 func (a *app) clusterJoinCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "join", Usage: "make another cluster the parent of this one", ArgsUsage: "MASTER[:PORT]",
-		Description: "MASTER is one of the parent's, which this cluster's masters must reach; the parent need not reach them. " +
-			"The administrators there can then do here what they can do there, but for commands in containers, tokens, saving backups and choosing a parent.\n\n" +
+		Name: "join", Usage: "join a parent cluster as its child", ArgsUsage: "MASTER[:PORT]",
+		Description: "MASTER is a master of the parent cluster. This cluster's masters must be able to reach it; the parent does not need to reach them. " +
+			"The parent's administrators get the same permissions in this cluster, except for running commands in containers, managing tokens, saving backups and changing the parent.\n\n" +
 			examples("piccolo cluster join hq.example.org --token pic1.…", "piccolo cluster join 10.0.0.1 --token-file parent.token --name farm"),
 		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "token", Usage: "`TOKEN` of `piccolo cluster token` [$PICCOLO_TOKEN]"},
-			&ucli.StringFlag{Name: "token-file", Usage: "`FILE` with the token; - is standard input"},
-			&ucli.StringFlag{Name: "name", Usage: "`NAME` by which the parent calls this cluster", DefaultText: "its own"},
-			&ucli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` by which the parent chooses what this cluster runs, such as site=farm"},
+			&ucli.StringFlag{Name: "token", Usage: "`TOKEN` from `piccolo cluster token` [$PICCOLO_TOKEN]"},
+			&ucli.StringFlag{Name: "token-file", Usage: "read the token from `FILE`; - for standard input"},
+			&ucli.StringFlag{Name: "name", Usage: "`NAME` of this cluster in the parent", DefaultText: "the cluster's name"},
+			&ucli.StringSliceFlag{Name: "label", Usage: "cluster label as `KEY=VALUE`, such as site=farm; the parent assigns apps by label"},
 		},
 		Action: a.joinParent,
 	}
@@ -120,14 +120,14 @@ func (a *app) joinParent(c *ucli.Context) error {
 		return err
 	}
 	if _, err := auth.ParseJoinToken(token); err != nil {
-		return api.Invalidf("%w", err).WithHint("`piccolo cluster token` at the parent makes one")
+		return api.Invalidf("%w", err).WithHint("run `piccolo cluster token` on the parent to create a token")
 	}
 	return a.ask(c, []string{"MASTER[:PORT]"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 		p, err := conn.JoinParent(c.Context, workload.ParentRequest{Master: master, Token: token, Name: c.String("name"), Labels: labels})
 		if err != nil {
 			return err
 		}
-		return a.printLine(p, "Cluster %s is the parent of this one now, and calls it %s.\n", plain(p.Name), plain(p.As))
+		return a.printLine(p, "Joined parent cluster %s as %s.\n", plain(p.Name), plain(p.As))
 	})
 }
 
@@ -136,9 +136,9 @@ func (a *app) listClusters(c *ucli.Context, conn *client.HTTP, _ []string) error
 	if err != nil {
 		return err
 	}
-	none := "There is no cluster below this one: `piccolo cluster token` lets one join."
+	none := "No child clusters found. Run `piccolo cluster token` to add one."
 	if p := list.Parent; p != nil {
-		none = fmt.Sprintf("The parent of this cluster is %s, which calls it %s: ", plain(p.Name), plain(p.As))
+		none = fmt.Sprintf("This cluster is a child of %s, under the name %s: ", plain(p.Name), plain(p.As))
 		if p.Connected {
 			none += "connected."
 		} else {
@@ -156,7 +156,7 @@ func (a *app) clusterTable(children []workload.ChildCluster) *grid {
 	return g
 }
 
-// prefixed is text behind a prefix, or nothing.
+// prefixed returns prefix+text, or "" if text is empty.
 func prefixed(prefix, text string) string {
 	if text == "" {
 		return ""
@@ -169,12 +169,11 @@ func (a *app) clusterState(c workload.ChildCluster) string {
 	case c.Connected:
 		return "connected"
 	case c.AsOf.IsZero():
-		return "never heard"
+		return "never connected"
 	}
-	return "away for " + age(c.AsOf, a.now())
+	return "disconnected for " + age(c.AsOf, a.now())
 }
 
-// readyOf counts the nodes that are ready, of all.
 func readyOf(s workload.ClusterSummary) string {
 	ready := 0
 	for _, n := range s.Nodes {

@@ -15,29 +15,29 @@ import (
 
 func (a *app) clusterAppCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "app", Usage: "the apps that `piccolo deploy --clusters` has given to the clusters below this one",
+		Name: "app", Usage: "manage apps deployed to child clusters with `piccolo deploy --clusters`",
 		Description: examples("piccolo deploy --clusters site=farm shop.yaml", "piccolo cluster app ls", "piccolo cluster app rm shop"),
 		Subcommands: []*ucli.Command{
 			{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list them, and how far each cluster is", Description: examples("piccolo cluster app ls"),
+				Name: "ls", Aliases: []string{"list"}, Usage: "list the apps and their status in each child cluster", Description: examples("piccolo cluster app ls"),
 				Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 					list, err := conn.ClusterApps(c.Context)
 					if err != nil {
 						return err
 					}
-					return a.printTable(list, a.clusterAppTable(list...), "There is no app for other clusters: `piccolo deploy --clusters SELECTOR` makes one.")
+					return a.printTable(list, a.clusterAppTable(list...), "No apps for child clusters found. Run `piccolo deploy --clusters SELECTOR` to deploy one.")
 				}),
 			},
 			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "remove an app from all of them", ArgsUsage: "APP",
-				Description: "Their volumes stay, as with `piccolo app rm`.\n\n" + examples("piccolo cluster app rm shop"),
-				Action:      a.changeAction("APP", (*client.HTTP).RemoveClusterApp, "removed", "App %s goes from the clusters below this one, from those that are away when they are back.\n"),
+				Name: "rm", Aliases: []string{"remove"}, Usage: "remove an app from all child clusters", ArgsUsage: "APP",
+				Description: "Volumes are kept, as with `piccolo app rm`.\n\n" + examples("piccolo cluster app rm shop"),
+				Action:      a.changeAction("APP", (*client.HTTP).RemoveClusterApp, "removed", "App %s is being removed from the child clusters. Disconnected clusters remove it when they reconnect.\n"),
 			},
 		},
 	}
 }
 
-// clusterAppTable has a line for each cluster of each app.
+// clusterAppTable returns a table with one row per app and cluster.
 func (a *app) clusterAppTable(list ...workload.ClusterAppStatus) *grid {
 	g := &grid{app: a, head: []string{"APP", "FOR", "CLUSTER", "REVISION", "STATE", "WHY"}}
 	for _, s := range list {
@@ -60,8 +60,8 @@ func (a *app) clusterAppTable(list ...workload.ClusterAppStatus) *grid {
 
 func (a *app) clusterLabelCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "label", Usage: "set or remove labels of a cluster below this one", ArgsUsage: "NAME KEY=VALUE… KEY-…",
-		Description: "KEY=VALUE sets a label, KEY- removes it. Apps that match go there, and those that match no more go.\n\n" + examples("piccolo cluster label farm site=barn", "piccolo cluster label farm site-"),
+		Name: "label", Usage: "set or remove labels of a child cluster", ArgsUsage: "NAME KEY=VALUE… KEY-…",
+		Description: "KEY=VALUE sets a label and KEY- removes it. Apps that now match the cluster are deployed to it, and apps that no longer match are removed.\n\n" + examples("piccolo cluster label farm site=barn", "piccolo cluster label farm site-"),
 		Action: a.serverAction([]string{"NAME", "KEY=VALUE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			set, remove, err := parseLabels(args[1:], true)
 			if err != nil {
@@ -76,11 +76,11 @@ func (a *app) clusterLabelCommand() *ucli.Command {
 	}
 }
 
-// deployBelow gives an app to the clusters below this one.
+// deployBelow deploys an app to the child clusters.
 func (a *app) deployBelow(c *ucli.Context, conn *client.HTTP, files []string) error {
 	for _, other := range []string{"dry-run", "build", "push"} {
 		if c.IsSet(other) {
-			return api.Invalidf("flags --clusters and --%s do not go together", other).WithHint("`piccolo --cluster NAME deploy --%s` does it in one cluster", other)
+			return api.Invalidf("flags --clusters and --%s cannot be combined", other).WithHint("run `piccolo --cluster NAME deploy --%s` for a single cluster", other)
 		}
 	}
 	selector := map[string]string{}
@@ -95,12 +95,12 @@ func (a *app) deployBelow(c *ucli.Context, conn *client.HTTP, files []string) er
 		return err
 	}
 	if len(read.Builds) > 0 {
-		return api.Invalidf("service %s is built from a directory, which only this machine has", read.Builds[0].Service).WithHint("give it an image that the clusters can pull")
+		return api.Invalidf("service %s is built from a directory that exists only on this machine", read.Builds[0].Service).WithHint("use an image that the child clusters can pull")
 	}
 	app := workload.ClusterApp{App: read.App, Selector: selector}
 	for _, f := range read.Files {
 		if !f.Own {
-			return api.Invalidf("the %s %s has a name of its own in the file, and could replace another one in the clusters", f.Kind, f.Name).WithHint("leave its `name:` out, or make it in each: `piccolo --cluster NAME %s create`", f.Kind)
+			return api.Invalidf("%s %s has an explicit name in the Compose file and could overwrite an existing one in the child clusters", f.Kind, f.Name).WithHint("remove its `name:`, or create it in each cluster with `piccolo --cluster NAME %s create`", f.Kind)
 		}
 		app.Files = append(app.Files, workload.ClusterFile{Kind: f.Kind, Name: f.Name, Content: f.Content})
 	}
@@ -115,12 +115,12 @@ func (a *app) deployBelow(c *ucli.Context, conn *client.HTTP, files []string) er
 	for _, old := range before {
 		for _, was := range old.Clusters {
 			if old.Name == st.Name && !slices.ContainsFunc(st.Clusters, func(c workload.ClusterAppState) bool { return c.Cluster == was.Cluster }) {
-				a.say("Warning: %s does not match any more, and removes the app; its volumes stay", plain(was.Cluster))
+				a.say("Warning: cluster %s no longer matches and will remove the app; its volumes are kept", plain(was.Cluster))
 			}
 		}
 	}
 	return a.print(st, func(w io.Writer) {
 		a.clusterAppTable(st).write(w)
-		fmt.Fprintln(w, "\n`piccolo cluster app ls` tells how far they are.")
+		fmt.Fprintln(w, "\nRun `piccolo cluster app ls` to see the progress.")
 	})
 }

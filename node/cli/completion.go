@@ -16,16 +16,15 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// completionFlag is what the shells' completion scripts append.
+// completionFlag is appended to the command line by the completion scripts.
 const completionFlag = "--generate-bash-completion"
 
-// filesWanted is the answer that tells a shell to offer its files.
+// filesWanted is the response that makes the shell complete file names.
 const filesWanted = ":files"
 
-// The scripts ask the program itself: they hand it the complete words, then
-// the one under the cursor where that begins with a dash, or else an empty
-// one. They choose from its answer, one word a line, and need no library of
-// their shell.
+// The scripts run piccolo with the completed words, followed by the word at the cursor if it starts with a dash, or
+// else an empty word. The response has one candidate per line, which the scripts filter. They need no shell completion
+// library.
 const (
 	bashCompletion = `# piccolo completion bash
 _piccolo_completion() {
@@ -84,12 +83,11 @@ complete -c piccolo -f -a '(__piccolo_completion)'
 `
 )
 
-// shells are those that there is a script for.
 func shells() []string { return []string{"bash", "zsh", "fish"} }
 
 func (a *app) completionCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "completion", Usage: "print a shell's completion script", ArgsUsage: strings.Join(shells(), "|"),
+		Name: "completion", Usage: "print a shell completion script", ArgsUsage: strings.Join(shells(), "|"),
 		Description: examples("source <(piccolo completion bash)", "piccolo completion zsh > /usr/share/zsh/site-functions/_piccolo",
 			"piccolo completion fish > ~/.config/fish/completions/piccolo.fish"),
 		Action: func(c *ucli.Context) error {
@@ -99,7 +97,7 @@ func (a *app) completionCommand() *ucli.Command {
 			}
 			script, ok := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}[shell[0]]
 			if !ok {
-				return api.Invalidf("there is no completion for %q", topology.Shorten(shell[0])).WithHint("use bash, zsh or fish")
+				return api.Invalidf("unsupported shell %q", topology.Shorten(shell[0])).WithHint("use bash, zsh or fish")
 			}
 			_, err = fmt.Fprint(a.streams.Out, script)
 			return err
@@ -107,9 +105,8 @@ func (a *app) completionCommand() *ucli.Command {
 	}
 }
 
-// complete writes what may stand at the cursor, one word a line. typed is the
-// line without the program, as the scripts hand it over. Nobody who presses
-// Tab wants to wait or to read an error.
+// complete prints the candidates at the cursor, one per line. typed is the command line without the binary name.
+// Completion must be fast and never prints errors.
 func (a *app) complete(ctx context.Context, program *ucli.App, typed []string) {
 	cur := ""
 	if n := len(typed); n > 0 && (typed[n-1] == "" || typed[n-1][0] == '-') {
@@ -159,7 +156,7 @@ func (a *app) offer(found []string) {
 	}
 }
 
-// waiting returns the flag that the last word is, where its value is missing.
+// waiting returns the flag named by the last word if that flag still needs a value.
 func (w *walk) waiting(rest []string) ucli.Flag {
 	if len(rest) != 1 || len(rest[0]) < 2 || rest[0][0] != '-' || strings.Contains(rest[0], "=") {
 		return nil
@@ -171,7 +168,7 @@ func (w *walk) waiting(rest []string) ucli.Flag {
 	return flag
 }
 
-// visibleFlags are those that may stand here, the innermost command's first.
+// visibleFlags returns the flags that are valid at this position, innermost command first.
 func (w *walk) visibleFlags() []string {
 	var out []string
 	for _, scope := range slices.Backward(w.scopes) {
@@ -184,7 +181,7 @@ func (w *walk) visibleFlags() []string {
 	return out
 }
 
-// valuesOf are the values that a flag may have, as far as they are known.
+// valuesOf returns the completion candidates for the value of a flag.
 func valuesOf(flag string) []string {
 	switch flag {
 	case "config", "data-dir", "run-dir", "podman-socket", "podman-root", "file", "f", "token-file", "env-file", "project-directory":
@@ -202,7 +199,7 @@ func valuesOf(flag string) []string {
 	return nil
 }
 
-// argumentsOf are the words that a command may take next.
+// argumentsOf returns the completion candidates for the command's next argument.
 func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
 	at := len(w.words)
 	switch strings.Join(w.names, " ") {
@@ -250,7 +247,7 @@ func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
 	return nil
 }
 
-// wordsOfApp are those that a command takes after an app's name: its services.
+// wordsOfApp returns the app's service names, for the commands that accept them after the app name.
 func (a *app) wordsOfApp(ctx context.Context, w *walk) []string {
 	command := w.names[len(w.names)-1]
 	if command != "restart" && command != "scale" {
@@ -269,13 +266,13 @@ func (a *app) wordsOfApp(ctx context.Context, w *walk) []string {
 	})
 }
 
-// completionPatience is how long a person who presses Tab may wait.
+// completionPatience is the timeout of a completion request.
 const completionPatience = time.Second
 
-// offered is what a shell may be given.
+// offered matches the names that are safe to pass to a shell.
 var offered = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._/-]*=?$`)
 
-// known asks the cluster for words.
+// known fetches completion candidates from the cluster.
 func (a *app) known(ctx context.Context, w *walk, ask func(context.Context, *client.HTTP) ([]string, error)) []string {
 	s, err := resolve(w.global, a.env.Lookup)
 	if err != nil {

@@ -27,8 +27,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// dial prepares to talk to the server that was chosen, or to the cluster below it that
-// --cluster names. It connects to nothing.
+// dial returns a client for the selected server, or for its child cluster if --cluster is set. It does not connect.
 func (a *app) dial() (*client.HTTP, error) {
 	c, err := a.dialChosen()
 	if below := a.settings["cluster"]; err == nil && below != "" {
@@ -37,7 +36,7 @@ func (a *app) dial() (*client.HTTP, error) {
 	return c, err
 }
 
-// dialChosen is for --server, else the current context, else the socket on this machine.
+// dialChosen returns a client for --server, the current context or the local socket, in that order of precedence.
 func (a *app) dialChosen() (*client.HTTP, error) {
 	server := a.settings["server"]
 	if path, ok := strings.CutPrefix(server, "unix://"); ok {
@@ -59,14 +58,14 @@ func (a *app) dialChosen() (*client.HTTP, error) {
 		token = contexts.tokenFor(server)
 	}
 	if token == "" {
-		return nil, &api.Error{Kind: api.KindUnauthenticated, Message: "there is no credential for " + server,
-			Hint: fmt.Sprintf("piccolo login %s --token-file F, or an API token in PICCOLO_TOKEN", server)}
+		return nil, &api.Error{Kind: api.KindUnauthenticated, Message: "not logged in to " + server,
+			Hint: fmt.Sprintf("run `piccolo login %s --token-file FILE`, or set PICCOLO_TOKEN to an API token", server)}
 	}
 	return a.dialServer(server, token)
 }
 
-// dialServer prepares to talk to a master, or to another one where it does not
-// answer; the token pins the cluster's CA for all of them.
+// dialServer returns a client for server that falls back to the other masters. The token pins the cluster's CA for all
+// of them.
 func (a *app) dialServer(server, token string, others ...string) (*client.HTTP, error) {
 	t, err := auth.ParseAPIToken(token)
 	if err != nil {
@@ -74,7 +73,7 @@ func (a *app) dialServer(server, token string, others ...string) (*client.HTTP, 
 	}
 	clock, err := pki.NewClock(pki.ClockOptions{Build: a.buildTime()})
 	if err != nil {
-		return nil, fmt.Errorf("read the clock: %w", err)
+		return nil, fmt.Errorf("cannot read the clock: %w", err)
 	}
 	a.remote = true
 	config, _, err := pki.EnrolTLS(t.Fingerprint, clock)
@@ -84,12 +83,12 @@ func (a *app) dialServer(server, token string, others ...string) (*client.HTTP, 
 	return client.NewHTTP(client.HTTPOptions{
 		Server: withPort(server), Fallbacks: others, TLS: config, Token: auth.Secret(t.Reveal()),
 		FellBack: func(lost, answers string) {
-			a.say("https://%s does not answer as a master; asked https://%s", lost, answers)
+			a.say("master https://%s is unavailable; using https://%s", lost, answers)
 		},
 	})
 }
 
-// withPort adds the API's port where a server has none.
+// withPort adds the default API port to server if it has no port.
 func withPort(server string) string {
 	u, err := url.Parse(server)
 	if err != nil || u.Port() != "" {
@@ -98,31 +97,30 @@ func withPort(server string) string {
 	return "https://" + u.Host + ":" + strconv.Itoa(config.DefaultAPIPort)
 }
 
-// dialLocal prepares to talk to the daemon on this machine.
+// dialLocal returns a client for the local daemon.
 func (a *app) dialLocal() (*client.HTTP, error) {
 	return client.NewHTTP(client.HTTPOptions{Socket: a.settings.options().Socket()})
 }
 
-// noDaemon says how a machine gets a daemon that has none because it belongs
-// to no cluster. Other errors stay as they are.
+// noDaemon adds a hint to err if no daemon is running because this machine is not in a cluster. It returns other errors
+// unchanged.
 func (a *app) noDaemon(err error) error {
 	var known *api.Error
 	if a.remote || !errors.As(err, &known) || !unanswered(err) || !errors.Is(setup.Member(a.nodeOptions()), datadir.ErrNotMember) {
 		return err
 	}
-	return &api.Error{Kind: api.KindUnavailable, Message: known.Message + ": it belongs to no cluster", Err: err,
-		Hint: "`piccolo init` makes a cluster, `piccolo join` enters one, `piccolo login` asks a master from here, `piccolo install` sets up boards over SSH"}
+	return &api.Error{Kind: api.KindUnavailable, Message: known.Message + ": this machine is not in a cluster", Err: err,
+		Hint: "run `piccolo init` to create a cluster, `piccolo join` to join one, `piccolo login` to manage one remotely, or `piccolo install` to set up boards over SSH"}
 }
 
-// unanswered reports whether nobody listens on the socket.
+// unanswered reports whether err means that nothing is listening on the socket.
 func unanswered(err error) bool {
 	return classify(err).Kind == api.KindUnavailable && (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist))
 }
 
 var errFound = errors.New("found")
 
-// untilNode waits until a node of the watch stream is what match wants. A
-// daemon that does not answer yet is waited for.
+// untilNode watches the nodes until one satisfies match. It retries while the daemon is unavailable.
 func untilNode(ctx context.Context, c *client.HTTP, match func(topology.Node) bool) error {
 	wait := &backoff.ExponentialBackOff{InitialInterval: 20 * time.Millisecond, Multiplier: 1.5, MaxInterval: 500 * time.Millisecond}
 	_, err := backoff.Retry(ctx, func() (struct{}, error) {
@@ -144,18 +142,18 @@ func untilNode(ctx context.Context, c *client.HTTP, match func(topology.Node) bo
 	return err
 }
 
-// staleFlag is of the commands that show what a master knows.
+// staleFlag is shared by the commands that read cluster state.
 func staleFlag() ucli.Flag {
-	return &ucli.BoolFlag{Name: "stale", Usage: "what the answering node knows, at once; without it, also where no majority of the masters answers"}
+	return &ucli.BoolFlag{Name: "stale", Usage: "return the queried node's cached state immediately (the fallback when the masters have no quorum)"}
 }
 
-// look asks for what is shown. Without a majority of the masters it is what the
-// answering one knew last: better than nothing, and said aloud.
+// look runs a read request. If the masters have no quorum, it falls back to the queried node's cached state and prints
+// a notice.
 func look[T any](a *app, c *ucli.Context, conn *client.HTTP, ask func(*client.HTTP, context.Context) (client.Answer[T], error)) (client.Answer[T], error) {
 	if c.Bool("stale") {
 		answer, err := ask(conn.Stale(), c.Context)
 		if err == nil {
-			a.markKnown(answer.AsOf, "what the answering node knew")
+			a.markKnown(answer.AsOf, "cached state of the queried node")
 		}
 		return answer, err
 	}
@@ -163,7 +161,7 @@ func look[T any](a *app, c *ucli.Context, conn *client.HTTP, ask func(*client.HT
 	if err != nil && classify(err).Kind == api.KindUnavailable {
 		if stale, staleErr := ask(conn.Stale(), c.Context); staleErr == nil {
 			a.say("not live: %s", plain(classify(err).Message))
-			a.markKnown(stale.AsOf, "what the answering node knew last; nothing can be changed now")
+			a.markKnown(stale.AsOf, "last known state of the queried node; changes are not possible now")
 			return stale, nil
 		}
 	}
@@ -173,16 +171,16 @@ func look[T any](a *app, c *ucli.Context, conn *client.HTTP, ask func(*client.HT
 	return answer, err
 }
 
-// markStale says on stderr that an answer is that of a sub.
+// markStale prints a notice to stderr if a response came from a sub.
 func (a *app) markStale(asOf *time.Time) {
 	if asOf != nil && asOf.IsZero() {
-		a.say("not live: this node has not heard a master yet since it started")
+		a.say("not live: this node has not reached a master since it started")
 		return
 	}
-	a.markKnown(asOf, "what this node knows; a master knows the whole cluster")
+	a.markKnown(asOf, "this node's local view; query a master to see the whole cluster")
 }
 
-// markKnown says on stderr until when an answer was the newest.
+// markKnown prints to stderr the time at which a response was last up to date.
 func (a *app) markKnown(asOf *time.Time, what string) {
 	switch {
 	case asOf == nil:
@@ -197,7 +195,7 @@ func (a *app) markKnown(asOf *time.Time, what string) {
 	}
 }
 
-// ask checks the arguments and lets do talk to the chosen server.
+// ask validates the arguments and calls do with a client for the selected server.
 func (a *app) ask(c *ucli.Context, names []string, do func(*ucli.Context, *client.HTTP, []string) error) error {
 	ofApp := len(names) > 0 && strings.HasPrefix(names[0], "APP")
 	args, err := words(c, names...)
@@ -218,13 +216,13 @@ func (a *app) ask(c *ucli.Context, names []string, do func(*ucli.Context, *clien
 	return a.noDaemon(err)
 }
 
-// serverAction is an action that only asks the server; names are as in words.
+// serverAction returns an action that calls ask. See words for the meaning of names.
 func (a *app) serverAction(names []string, do func(*ucli.Context, *client.HTTP, []string) error) ucli.ActionFunc {
 	return func(c *ucli.Context) error { return a.ask(c, names, do) }
 }
 
-// changeAction is an action that does one thing to what its argument names: did is the answer
-// for programs, line the one for people.
+// changeAction returns an action that calls do with the command's only argument. did is the result in JSON and YAML
+// output, and line is the format of the text output.
 func (a *app) changeAction(argument string, do func(*client.HTTP, context.Context, string) error, did, line string) ucli.ActionFunc {
 	return a.serverAction([]string{argument}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 		if err := do(conn, c.Context, arg[0]); err != nil {
@@ -234,12 +232,11 @@ func (a *app) changeAction(argument string, do func(*client.HTTP, context.Contex
 	})
 }
 
-// clockPatience bounds the question for a node's clock.
+// clockPatience is the timeout for reading a node's clock.
 const clockPatience = 2 * time.Second
 
-// nodeClock is the clock of the node that conn reaches, by which the times that it
-// tells are to be read: a board's may be anywhere. It is asked for when it is needed
-// first; own goes on from there, and alone where the node does not say.
+// nodeClock returns the clock of the node behind conn. A node's clock may be far off, so its timestamps must be
+// compared with that clock. The offset from own is fetched on first use, and is zero if the request fails.
 func nodeClock(ctx context.Context, conn *client.HTTP, own func() time.Time) func() time.Time {
 	ahead := sync.OnceValue(func() time.Duration {
 		ctx, cancel := context.WithTimeout(ctx, clockPatience)

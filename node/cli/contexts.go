@@ -23,11 +23,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// contexts is ~/.config/piccolo/config.yaml: the clusters that this user has
-// logged in to.
+// contexts is the content of ~/.config/piccolo/config.yaml: the clusters that the user has logged in to.
 type contexts struct {
-	// Current is the name of the one that commands talk to; empty for the
-	// daemon on this machine.
+	// Current is the name of the active context, or empty for the local daemon.
 	Current  string         `yaml:"current"`
 	Contexts []savedContext `yaml:"contexts"`
 }
@@ -35,16 +33,15 @@ type contexts struct {
 type savedContext struct {
 	Name   string `yaml:"name"`
 	Server string `yaml:"server"`
-	// Masters are the URLs of the cluster's other masters, which are asked where
-	// Server does not answer.
+	// Masters lists the URLs of the other masters, which are tried if Server is unavailable.
 	Masters []string `yaml:"masters,omitempty"`
-	// Cluster as the master called it at the login.
+	// Cluster is the cluster's name at the time of login.
 	Cluster string `yaml:"cluster"`
-	// Token carries the fingerprint of the cluster's CA.
+	// Token includes the fingerprint of the cluster's CA.
 	Token string `yaml:"token"`
 }
 
-// localContext is the name that stands for the daemon on this machine.
+// localContext is the reserved context name for the local daemon.
 const localContext = "local"
 
 func (c contexts) find(name string) (savedContext, bool) {
@@ -55,9 +52,8 @@ func (c contexts) find(name string) (savedContext, bool) {
 	return c.Contexts[i], true
 }
 
-// tokenFor returns the credential for a server, the current context's first. A
-// server that no context knows may be of the current one's cluster: if it is not,
-// the CA that the token pins ends the connection before the token is sent.
+// tokenFor returns the token for server, preferring the current context. An unknown server also gets the current token.
+// That is safe: if the server is in another cluster, CA pinning fails the handshake before the token is sent.
 func (c contexts) tokenFor(server string) string {
 	server = withPort(server)
 	if cur, ok := c.find(c.Current); ok && withPort(cur.Server) == server {
@@ -77,7 +73,7 @@ func (c contexts) tokenFor(server string) string {
 	return cur.Token
 }
 
-// put adds a context, or replaces the one of that name.
+// put adds a context or replaces the one with the same name.
 func (c *contexts) put(s savedContext) {
 	if i := slices.IndexFunc(c.Contexts, func(o savedContext) bool { return o.Name == s.Name }); i >= 0 {
 		c.Contexts[i] = s
@@ -86,8 +82,8 @@ func (c *contexts) put(s savedContext) {
 	c.Contexts = append(c.Contexts, s)
 }
 
-// contextsPath is $XDG_CONFIG_HOME/piccolo/config.yaml, ~/.config where that
-// is not set; empty for a user without a home.
+// contextsPath returns $XDG_CONFIG_HOME/piccolo/config.yaml, defaulting to ~/.config, or "" if the user has no home
+// directory.
 func (a *app) contextsPath() string {
 	dir, _ := a.env.Lookup("XDG_CONFIG_HOME")
 	if !filepath.IsAbs(dir) {
@@ -110,7 +106,7 @@ func (a *app) readContexts() (c contexts, err error) {
 		return c, nil
 	}
 	if err != nil {
-		return c, api.Invalidf("read contexts: %w", err)
+		return c, api.Invalidf("cannot read contexts: %w", err)
 	}
 	return parseContexts(path, text)
 }
@@ -119,13 +115,13 @@ func parseContexts(path string, text []byte) (c contexts, err error) {
 	d := yaml.NewDecoder(strings.NewReader(string(text)))
 	d.KnownFields(true)
 	if err := d.Decode(&c); err != nil && !errors.Is(err, io.EOF) {
-		// yaml's message may quote a value, and one of them is a secret.
-		return contexts{}, api.Invalidf("read contexts %s: it is not as `piccolo login` writes it%s", path, lineOf(err)).
-			WithHint("delete it and log in again")
+		// Do not include err: it may quote a token.
+		return contexts{}, api.Invalidf("cannot read contexts from %s: invalid format%s", path, lineOf(err)).
+			WithHint("delete the file and log in again")
 	}
 	for _, s := range c.Contexts {
 		if checkServer(s.Server) != nil || s.Server == "" || s.Name == "" {
-			return contexts{}, api.Invalidf("read contexts %s: context %q has no valid server", path, topology.Shorten(s.Name)).WithHint("delete it and log in again")
+			return contexts{}, api.Invalidf("cannot read contexts from %s: context %q has no valid server", path, topology.Shorten(s.Name)).WithHint("delete the file and log in again")
 		}
 	}
 	return c, nil
@@ -133,7 +129,7 @@ func parseContexts(path string, text []byte) (c contexts, err error) {
 
 var yamlLine = regexp.MustCompile(`line \d+`)
 
-// lineOf takes only the line number out of a message of yaml.
+// lineOf extracts only the line number from a YAML error.
 func lineOf(err error) string {
 	if m := yamlLine.FindString(err.Error()); m != "" {
 		return " (" + m + ")"
@@ -144,22 +140,22 @@ func lineOf(err error) string {
 func (a *app) writeContexts(c contexts) error {
 	path := a.contextsPath()
 	if path == "" {
-		return api.Invalidf("write contexts: HOME is not set")
+		return api.Invalidf("cannot write contexts: HOME is not set")
 	}
 	text, err := yaml.Marshal(c)
 	if err != nil {
-		return fmt.Errorf("write contexts: %w", err)
+		return fmt.Errorf("cannot write contexts: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("write contexts: %w", err)
+		return fmt.Errorf("cannot write contexts: %w", err)
 	}
 	if err := renameio.WriteFile(path, text, 0o600, renameio.WithTempDir(filepath.Dir(path)), renameio.WithStaticPermissions(0o600)); err != nil {
-		return fmt.Errorf("write contexts: %w", err)
+		return fmt.Errorf("cannot write contexts: %w", err)
 	}
 	return nil
 }
 
-// contextLine is the shape of `piccolo context ls -o json`: no secret.
+// contextLine is an entry of `piccolo context ls -o json`. It must not contain the token.
 type contextLine struct {
 	Name    string `json:"name"`
 	Server  string `json:"server"`
@@ -169,17 +165,17 @@ type contextLine struct {
 
 func (a *app) contextCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "context", Usage: "choose between the clusters that you have logged in to",
+		Name: "context", Usage: "switch between the clusters that you have logged in to",
 		Description: examples("piccolo context ls", "piccolo context use farm", "piccolo context use local    # the daemon on this machine"),
 		Subcommands: []*ucli.Command{
 			{Name: "ls", Aliases: []string{"list"}, Usage: "list the contexts", Description: examples("piccolo context ls"), Action: noArguments(a.listContexts)},
-			{Name: "use", Usage: "talk to this one from now on", ArgsUsage: "NAME", Description: examples("piccolo context use farm"),
+			{Name: "use", Usage: "set the current context", ArgsUsage: "NAME", Description: examples("piccolo context use farm"),
 				Action: func(c *ucli.Context) error {
-					return a.changeContexts(c, "uses context", func(cs *contexts, name string) { cs.Current = name })
+					return a.changeContexts(c, "Switched to context", func(cs *contexts, name string) { cs.Current = name })
 				}},
-			{Name: "rm", Aliases: []string{"remove"}, Usage: "forget one and its credential", ArgsUsage: "NAME", Description: examples("piccolo context rm farm"),
+			{Name: "rm", Aliases: []string{"remove"}, Usage: "remove a context and its credential", ArgsUsage: "NAME", Description: examples("piccolo context rm farm"),
 				Action: func(c *ucli.Context) error {
-					return a.changeContexts(c, "has forgotten context", func(cs *contexts, name string) {
+					return a.changeContexts(c, "Removed context", func(cs *contexts, name string) {
 						cs.Contexts = slices.DeleteFunc(cs.Contexts, func(s savedContext) bool { return s.Name == name })
 						if cs.Current == name {
 							cs.Current = ""
@@ -207,7 +203,7 @@ func (a *app) listContexts(c *ucli.Context) error {
 		}
 		g.add(mark, l.Name, l.Server, l.Cluster)
 	}
-	return a.printTable(list, g, "There is no context: commands go to this machine. `piccolo login` makes one.")
+	return a.printTable(list, g, "No contexts found; commands use the local daemon. Run `piccolo login` to add a context.")
 }
 
 func (a *app) changeContexts(c *ucli.Context, did string, change func(*contexts, string)) error {
@@ -223,24 +219,24 @@ func (a *app) changeContexts(c *ucli.Context, did string, change func(*contexts,
 	if name == localContext && c.Command.Name == "use" {
 		name = ""
 	} else if _, ok := cs.find(name); !ok {
-		return api.NotFoundf("there is no context %q", topology.Shorten(name)).WithHint("`piccolo context ls` lists them, `piccolo login` makes one")
+		return api.NotFoundf("context %q not found", topology.Shorten(name)).WithHint("run `piccolo context ls` to list the contexts, or `piccolo login` to add one")
 	}
 	change(&cs, name)
 	if err := a.writeContexts(cs); err != nil {
 		return err
 	}
-	return a.printLine(done{c.Command.Name}, "piccolo %s %s.\n", did, arg[0])
+	return a.printLine(done{c.Command.Name}, "%s %s.\n", did, arg[0])
 }
 
 func (a *app) loginCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "login", Usage: "talk to a cluster from this machine", ArgsUsage: "MASTER[:PORT]",
-		Description: "The API token pins the cluster's CA: no other server is ever believed. The first one is in admin.token in the first master's data directory. " +
-			"The credential is tried, then written to ~/.config/piccolo/config.yaml for you alone.\n\n" +
+		Name: "login", Usage: "log in to a cluster from this machine", ArgsUsage: "MASTER[:PORT]",
+		Description: "The API token pins the cluster's CA, so no other server is trusted. The initial token is in admin.token in the first master's data directory. " +
+			"The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.\n\n" +
 			examples("piccolo login 10.0.0.1 --token-file admin.token", "ssh root@10.0.0.1 cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm"),
 		Flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "token", Usage: "API `TOKEN` [$PICCOLO_TOKEN]"},
-			&ucli.StringFlag{Name: "token-file", Usage: "`FILE` with the API token; - is standard input"},
+			&ucli.StringFlag{Name: "token-file", Usage: "read the API token from `FILE`; - for standard input"},
 			&ucli.StringFlag{Name: "context", Usage: "`NAME` of the context", DefaultText: "the cluster's name"},
 		},
 		Action: a.login,
@@ -253,19 +249,19 @@ func (a *app) login(c *ucli.Context) error {
 		return err
 	}
 	server := arg[0]
-	if !strings.Contains(server, "://") && checkMaster(server) == nil { // as `piccolo join` takes it
+	if !strings.Contains(server, "://") && checkMaster(server) == nil { // the form that `piccolo join` accepts
 		if master := strings.Trim(server, "[]"); strings.Count(master, ":") > 1 && !strings.HasPrefix(server, "[") {
 			server = "[" + server + "]"
 		}
 		server = "https://" + server
 	}
 	if u, err := url.Parse(server); err != nil || u.Scheme != "https" || checkServer(server) != nil {
-		return api.Invalidf("%q is not a server", topology.Shorten(server)).WithHint("write it as https://10.0.0.1:7443")
+		return api.Invalidf("invalid server %q", topology.Shorten(server)).WithHint("use an address such as https://10.0.0.1:7443")
 	}
 	server = withPort(server)
 	if name := c.String("context"); c.IsSet("context") {
 		if err := topology.ValidateName(name); err != nil || name == localContext {
-			return api.Invalidf("flag --context: %q cannot be the name of a context", topology.Shorten(name)).WithHint("use a-z, 0-9 and '-'")
+			return api.Invalidf("flag --context: invalid context name %q", topology.Shorten(name)).WithHint("use a-z, 0-9 and '-'")
 		}
 	}
 	text, err := a.readToken(c)
@@ -292,7 +288,7 @@ func (a *app) login(c *ucli.Context) error {
 	return a.saveLogin(c.String("context"), savedContext{Server: server, Masters: otherMasters(nodes.Value, server), Cluster: st.Value.Cluster.Name, Token: token.Reveal()})
 }
 
-// otherMasters are the URLs of the masters among nodes, but for server.
+// otherMasters returns the URLs of all masters except server.
 func otherMasters(nodes []topology.Node, server string) (masters []string) {
 	for _, n := range nodes {
 		master := "https://" + net.JoinHostPort(n.IP, strconv.Itoa(n.APIPort))
@@ -303,7 +299,7 @@ func otherMasters(nodes []topology.Node, server string) (masters []string) {
 	return masters
 }
 
-// renewMasters keeps in the context that is used which masters there are now.
+// renewMasters updates the list of masters in the context in use.
 func (a *app) renewMasters(nodes []topology.Node) {
 	cs, err := a.readContexts()
 	s, ok := cs.find(a.context)
@@ -317,11 +313,11 @@ func (a *app) renewMasters(nodes []topology.Node) {
 	s.Masters = masters
 	cs.put(s)
 	if err := a.writeContexts(cs); err != nil {
-		a.say("Warning: the cluster's masters have changed, and context %s does not know it: %v", s.Name, err)
+		a.say("Warning: the cluster's masters have changed, but context %s could not be updated: %v", s.Name, err)
 	}
 }
 
-// saveLogin makes a context and the current one of it.
+// saveLogin saves s and makes it the current context.
 func (a *app) saveLogin(name string, s savedContext) error {
 	cs, err := a.readContexts()
 	if err != nil {
@@ -336,11 +332,10 @@ func (a *app) saveLogin(name string, s savedContext) error {
 		return err
 	}
 	return a.printLine(contextLine{s.Name, s.Server, s.Cluster, true},
-		"Logged in to cluster %s at %s; context %s is the current one.\n", plain(s.Cluster), s.Server, s.Name)
+		"Logged in to cluster %s at %s; the current context is %s.\n", plain(s.Cluster), s.Server, s.Name)
 }
 
-// freeName is the cluster's name, with a number where another cluster's
-// context has it already.
+// freeName returns the cluster's name, with a numeric suffix if a context for another cluster already uses it.
 func freeName(cs contexts, s savedContext) string {
 	base := s.Cluster
 	if topology.ValidateName(base) != nil || base == localContext {

@@ -33,8 +33,8 @@ import (
 
 func (a *app) runCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "run", Usage: "run this node's daemon (what the systemd unit does)",
-		Description: "Resumes from the data directory, with or without a network, and works until SIGINT or SIGTERM. The log goes to stderr.\n\n" +
+		Name: "run", Usage: "run this node's daemon (used by the systemd unit)",
+		Description: "Starts from the state in the data directory, with or without a network, and runs until SIGINT or SIGTERM. Logs are written to stderr.\n\n" +
 			examples("piccolo run", "piccolo run --data-dir /srv/p1 --run-dir /run/p1 --log-level debug"),
 		Action: noArguments(func(c *ucli.Context) error {
 			return a.machine.run(c.Context, a.daemonOptions())
@@ -42,22 +42,22 @@ func (a *app) runCommand() *ucli.Command {
 	}
 }
 
-// guardCommand is for daemonOptions' Guard alone.
+// guardCommand is run only by the daemon, through Options.Guard.
 func (a *app) guardCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "guard", Usage: "end exclusive containers when the daemon does not (the daemon starts it)", Hidden: true,
-		Description: "Reads from the daemon how long the node's lease lasts and which containers it holds for.\n\n" + examples("piccolo guard"),
+		Name: "guard", Usage: "stop exclusive containers if the daemon fails to (started by the daemon)", Hidden: true,
+		Description: "Receives the node's lease deadline and the containers that it covers from the daemon.\n\n" + examples("piccolo guard"),
 		Action: func(c *ucli.Context) error {
 			return fencer.Main(c.Context, logger(a.streams.Err, a.settings["log-format"], slog.LevelInfo))
 		},
 	}
 }
 
-// tunnelCommand is for daemonOptions' Tunnel alone.
+// tunnelCommand is run only by the daemon, through Options.Tunnel.
 func (a *app) tunnelCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "tunnel", Usage: "join this board's containers with others', where the kernel has no WireGuard (the daemon starts it)", Hidden: true,
-		ArgsUsage: "INTERFACE", Description: "Works until its interface is removed.\n\n" + examples("piccolo tunnel piccolo0"),
+		Name: "tunnel", Usage: "run the tunnel in user space if the kernel has no WireGuard (started by the daemon)", Hidden: true,
+		ArgsUsage: "INTERFACE", Description: "Runs until its interface is removed.\n\n" + examples("piccolo tunnel piccolo0"),
 		Action: func(c *ucli.Context) error {
 			name, err := words(c, "INTERFACE")
 			if err != nil {
@@ -68,48 +68,47 @@ func (a *app) tunnelCommand() *ucli.Command {
 	}
 }
 
-// daemonOptions are the node's options with the daemon's log, and systemd
-// (where it waits for that) told of every step.
+// daemonOptions extends nodeOptions with the daemon's logger and the systemd integration.
 func (a *app) daemonOptions() config.Options {
 	o := a.nodeOptions()
-	o.Level = new(slog.LevelVar) // follows the plan
+	o.Level = new(slog.LevelVar) // set from the plan
 	var level slog.Leveler = o.Level
 	var own slog.Level
 	if own.UnmarshalText([]byte(a.settings["log-level"])) == nil {
-		level = own // whoever sits at this board wants to see it, whatever the plan says
+		level = own // a locally configured level overrides the plan
 	}
 	o.Logger = slog.New(withoutRepeated(logger(a.streams.Err, a.settings["log-format"], level).Handler()))
 	notify := func(state string) {
 		if _, err := daemon.SdNotify(false, state); err != nil {
-			o.Logger.Warn("systemd was not told", "state", state, "error", err)
+			o.Logger.Warn("cannot notify systemd", "state", state, "error", err)
 		}
 	}
 	o.Ready = func() {
 		a.started()
 		notify(daemon.SdNotifyReady)
-		if !a.booted() || a.failedStarts() == "" { // not a service
+		if !a.booted() || a.failedStarts() == "" { // not running as a service
 			return
 		}
 		if err := unit.RestoreDropIns(); err != nil {
-			o.Logger.Warn("Piccolo's settings for other systemd units were not written", "error", err)
+			o.Logger.Warn("cannot write drop-ins for other systemd units", "error", err)
 		}
 	}
 	o.Status = func(text string) { notify("STATUS=" + plain(text)) }
 	o.Alive = func() { notify(daemon.SdNotifyWatchdog) }
-	o.Guard = []string{"/proc/self/exe", "guard"} // what runs now, whatever becomes of the file
+	o.Guard = []string{"/proc/self/exe", "guard"} // the running binary, even if its file is replaced
 	o.Tunnel = []string{"/proc/self/exe", "tunnel"}
 	o.ReadUpload = []string{"/proc/self/exe", "read-upload"}
-	// A further node on a machine leaves the usual port to the first one.
+	// An additional node on the same machine leaves the default port to the first node.
 	filled := o.WithDefaults()
 	o.SubConsole = filled.DataDir == config.DefaultDataDir || filled.APIPort != config.DefaultAPIPort
 	if a.booted() {
-		if self, err := os.Executable(); err == nil { // systemd does not start /proc/self/exe
+		if self, err := os.Executable(); err == nil { // systemd cannot start /proc/self/exe
 			o.Tunnel[0] = self
 		}
 		o.Start = unit.Start
 		o.Launch = unit.Launch
 		o.Stopping = unit.Stopping
-		if a.failedStarts() != "" { // it is the service
+		if a.failedStarts() != "" { // running as a service
 			o.BeginUpgrade = func(ctx context.Context, trial []byte) error {
 				return launchUpgrade(ctx, o.WithDefaults().RunDir, trial)
 			}
@@ -118,7 +117,7 @@ func (a *app) daemonOptions() config.Options {
 	return o
 }
 
-// nodeOptions are the node's options without a daemon's.
+// nodeOptions returns the node's options without the daemon-only ones.
 func (a *app) nodeOptions() config.Options {
 	o := a.settings.options()
 	o.Version = a.env.Build.Version
@@ -127,7 +126,7 @@ func (a *app) nodeOptions() config.Options {
 	return o
 }
 
-// buildTime is zero where the binary does not carry it.
+// buildTime returns the build time of the binary, or the zero time if it is unknown.
 func (a *app) buildTime() time.Time {
 	t, _ := time.Parse(time.RFC3339, a.env.Build.Time)
 	return t
@@ -141,9 +140,8 @@ func logger(w io.Writer, format string, level slog.Leveler) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, o))
 }
 
-// runHere runs the daemon in this terminal and calls ready, beside it, once
-// it serves. What ready returns is told, and the daemon goes on, unless the
-// cluster has removed the node.
+// runHere runs the daemon in the foreground and calls ready concurrently once the daemon is serving. If ready fails,
+// the error is printed and the daemon keeps running, unless the node was removed from the cluster.
 func (a *app) runHere(ctx context.Context, ready func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -173,15 +171,15 @@ func (a *app) runHere(ctx context.Context, ready func(context.Context) error) er
 	return errors.Join(gone, err)
 }
 
-// exitForGood keeps systemd from starting the daemon again; see piccolo.service.
+// exitForGood is the exit code that stops systemd from restarting the daemon; see piccolo.service.
 const exitForGood = 3
 
-// maxStartPause is below the service's TimeoutStartSec.
+// maxStartPause must be less than the service's TimeoutStartSec.
 const maxStartPause = time.Minute
 
-// startFailed returns the exit code of a daemon that did not come to serve. systemd would start it again half a second
-// later, for ever: it does not if only a person can help, and waits longer each time for what may pass, such as a disk
-// that is mounted late.
+// startFailed returns the exit code of a daemon that failed to start. systemd would restart it every half second
+// indefinitely, so errors that need the user's intervention return exitForGood. For other errors, which may be
+// transient (such as a disk that is mounted late), it sleeps with exponential backoff.
 func (a *app) startFailed(ctx context.Context, err error, code int) int {
 	record := a.failedStarts()
 	switch {
@@ -191,22 +189,22 @@ func (a *app) startFailed(ctx context.Context, err error, code int) int {
 		return exitForGood
 	}
 	if wait := startPause(countFailure(record)); wait > 0 {
-		a.say("The next attempt begins in %v.", wait)
+		a.say("Retrying in %v.", wait)
 		pause(ctx, wait)
 	}
 	return code
 }
 
-// started ends a row of failed starts.
+// started resets the count of failed starts.
 func (a *app) started() {
 	a.starting.Store(false)
 	if record := a.failedStarts(); record != "" {
-		_ = os.Remove(record) // mostly it is not there
+		_ = os.Remove(record) // usually does not exist
 	}
 }
 
-// failedStarts is the file in memory that outlives the daemon while systemd starts it again and again; empty without
-// systemd.
+// failedStarts returns the path of the in-memory file that counts failed starts across restarts, or "" if the daemon is
+// not run by systemd.
 func (a *app) failedStarts() string {
 	dirs, _ := a.env.Lookup("RUNTIME_DIRECTORY")
 	dir, _, _ := strings.Cut(dirs, ":")
@@ -216,7 +214,7 @@ func (a *app) failedStarts() string {
 	return filepath.Join(dir, "failed-starts")
 }
 
-// countFailure adds one to the starts in a row that have failed, a byte for each.
+// countFailure records a failed start by appending one byte to record, and returns the number of consecutive failures.
 func countFailure(record string) (failures int) {
 	f, err := os.OpenFile(record, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
@@ -233,7 +231,7 @@ func countFailure(record string) (failures int) {
 	return int(info.Size())
 }
 
-// startPause is how long to wait after that many failed starts in a row.
+// startPause returns the backoff after the given number of consecutive failed starts.
 func startPause(failures int) time.Duration {
 	if failures < 2 {
 		return 0
@@ -241,18 +239,17 @@ func startPause(failures int) time.Duration {
 	return min(time.Second<<min(failures-2, 10), maxStartPause)
 }
 
-// machine is what package node does to this machine, as functions so that a
-// test can stand in for each.
+// machine holds the operations on the local machine, so that tests can replace them.
 type machine struct {
 	init    func(context.Context, setup.InitOptions) (setup.InitResult, error)
 	restore func(context.Context, setup.RestoreOptions) (setup.RestoreResult, error)
 	join    func(context.Context, setup.JoinOptions) (setup.JoinResult, error)
 	run     func(context.Context, config.Options) error
 	reset   func(context.Context, config.Options) error
-	// traces reports whether a reset would find anything.
+	// traces reports whether a reset would delete anything.
 	traces func(config.Options) (bool, error)
 	check  func(context.Context, config.Options, preflight.CheckOptions) (readiness.Report, []readiness.FixResult, error)
-	// discover asks this machine's networks for masters.
+	// discover searches the local networks for masters.
 	discover func(context.Context, func(mdns.Master)) ([]mdns.Master, error)
 }
 
@@ -260,7 +257,7 @@ func thisMachine() machine {
 	return machine{init: setup.Init, restore: setup.Restore, join: setup.Join, run: runNode, reset: setup.Reset, traces: setup.Traces, check: preflight.Check, discover: discovery.Discover}
 }
 
-// runNode runs the daemon with the environment's proxy.
+// runNode runs the daemon, using the environment's proxy settings for registries.
 func runNode(ctx context.Context, o config.Options) error {
 	var err error
 	if o.RegistryProxy, err = proxyFromEnvironment(); err != nil {
@@ -272,19 +269,18 @@ func runNode(ctx context.Context, o config.Options) error {
 	return node.Run(ctx, o)
 }
 
-// proxyFromEnvironment gives the proxy that the environment names (HTTPS_PROXY, HTTP_PROXY,
-// NO_PROXY), and hides it from the rest of this process: etcd would reach the other
-// masters through it, has no option against that, and a proxy seldom lets it through.
-// Go reads the environment at the first request and never again: call it before that.
+// proxyFromEnvironment returns the proxy set by HTTPS_PROXY, HTTP_PROXY and NO_PROXY, and disables it for the rest of
+// the process. Otherwise etcd would connect to the other masters through the proxy, which rarely works and cannot be
+// turned off. Call it before the first HTTP request, because Go reads these variables only once.
 func proxyFromEnvironment() (func(*http.Request) (*url.URL, error), error) {
 	proxy := httpproxy.FromEnvironment().ProxyFunc()
 	if err := os.Setenv("NO_PROXY", "*"); err != nil {
-		return nil, fmt.Errorf("keep the masters' connections from the proxy: %w", err)
+		return nil, fmt.Errorf("cannot disable the proxy for connections between masters: %w", err)
 	}
 	return func(r *http.Request) (*url.URL, error) { return proxy(r.URL) }, nil
 }
 
-// service is piccolo.service on this machine.
+// service controls the local piccolo.service.
 type service interface {
 	Running(ctx context.Context) (bool, error)
 	Install(ctx context.Context) error

@@ -25,22 +25,22 @@ import (
 
 func (a *app) deployCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "deploy", Aliases: []string{"up"}, Usage: "run a Compose file on the cluster, or update what runs", ArgsUsage: "[FILE…|DIR]",
-		Description: "Reads the Compose file of this directory, or those that are named, and makes it a revision of its app.\n" +
-			"What has not changed goes on running. A revision that fails is rolled back.\n\n" +
+		Name: "deploy", Aliases: []string{"up"}, Usage: "deploy or update an app from a Compose file", ArgsUsage: "[FILE…|DIR]",
+		Description: "Reads the given Compose files, or the one in the current directory, and deploys them as a new revision of the app.\n" +
+			"Unchanged services keep running. A revision that fails is rolled back.\n\n" +
 			examples("piccolo deploy", "piccolo deploy shop.yaml", "piccolo up -d", "piccolo deploy -f compose.yaml -f compose.prod.yaml", "piccolo deploy --dry-run", "piccolo deploy -p shop --detach < compose.yaml -f -"),
 		Flags: []ucli.Flag{
-			&ucli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, Usage: "Compose `FILE`, several are merged in their order; - is the standard input"},
-			&ucli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "`NAME` of the app", DefaultText: "the file's, or the directory's"},
-			&ucli.StringFlag{Name: "project-directory", Usage: "`DIR` to which the file's paths are relative", DefaultText: "the first file's"},
-			&ucli.StringSliceFlag{Name: "env-file", Usage: "`FILE` with variables, instead of .env"},
-			&ucli.StringSliceFlag{Name: "profile", Usage: "`PROFILE` of services to deploy, too"},
-			&ucli.StringFlag{Name: "pull", Usage: "when to fetch images: `POLICY` never, missing or always, which asks registries again what their tags mean", DefaultText: "the file's pull_policy, or missing"},
-			&ucli.BoolFlag{Name: "build", Usage: "build also images that have a name in the file"},
-			&ucli.BoolFlag{Name: "push", Usage: "send the images that were built on this machine into the cluster before"},
-			&ucli.BoolFlag{Name: "dry-run", Usage: "tell what would start, stop and move, and do nothing"},
-			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until it runs"},
-			&ucli.StringFlag{Name: "clusters", Usage: "run it by the clusters below this one whose labels match the `SELECTOR`, such as site=farm, name=farm or all"},
+			&ucli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, Usage: "Compose `FILE`; multiple files are merged in order; - for standard input"},
+			&ucli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "`NAME` of the app", DefaultText: "from the file, or the directory name"},
+			&ucli.StringFlag{Name: "project-directory", Usage: "base `DIR` for relative paths in the file", DefaultText: "the directory of the first file"},
+			&ucli.StringSliceFlag{Name: "env-file", Usage: "read variables from `FILE` instead of .env"},
+			&ucli.StringSliceFlag{Name: "profile", Usage: "also deploy the services in `PROFILE`"},
+			&ucli.StringFlag{Name: "pull", Usage: "image pull `POLICY`: never, missing or always (resolves tags in the registry again)", DefaultText: "the file's pull_policy, or missing"},
+			&ucli.BoolFlag{Name: "build", Usage: "also build services that have an image name in the file"},
+			&ucli.BoolFlag{Name: "push", Usage: "push locally built images to the cluster first"},
+			&ucli.BoolFlag{Name: "dry-run", Usage: "show what would start, stop and move without changing anything"},
+			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the app is running"},
+			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
 			orphansFlag(),
 		},
 		Action: a.serverAction([]string{"[FILE…]"}, func(c *ucli.Context, conn *client.HTTP, files []string) error {
@@ -53,7 +53,7 @@ func (a *app) deployCommand() *ucli.Command {
 			}
 			if c.Bool("dry-run") {
 				for _, b := range read.Builds {
-					a.say("note: the image of %s would be built before, and another one replaces what runs", plain(b.Service))
+					a.say("note: the image of %s would be built first; if it changes, the running instances are replaced", plain(b.Service))
 				}
 				return a.tryDeploy(c, conn, read.App, read.Files)
 			}
@@ -73,7 +73,7 @@ func (a *app) deployCommand() *ucli.Command {
 			}
 			for _, image := range d.Loose {
 				if a.engineWith(c.Context, image) != nil {
-					a.say("note: no registry has told of %s, which this machine has: `piccolo deploy --push` gives it to the cluster", plain(image))
+					a.say("note: cannot resolve %s in a registry, but it exists on this machine; run `piccolo deploy --push` to push it to the cluster", plain(image))
 					continue
 				}
 				a.say("note: %s", plain(deploy.LooseNote(image)))
@@ -83,7 +83,6 @@ func (a *app) deployCommand() *ucli.Command {
 	}
 }
 
-// environment is that of the command, by name.
 func (a *app) environment() map[string]string {
 	env := map[string]string{}
 	for _, line := range a.env.All() {
@@ -93,8 +92,7 @@ func (a *app) environment() map[string]string {
 	return env
 }
 
-// readCompose reads the files that the command line names into an app. It says what the
-// files have that does not matter here.
+// readCompose loads the Compose files named on the command line and prints their warnings.
 func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (compose.Result, error) {
 	dir, files := c.String("project-directory"), append(c.StringSlice("file"), files...)
 	if info, err := os.Stat(strings.Join(files, "")); len(files) == 1 && err == nil && info.IsDir() && dir == "" {
@@ -115,7 +113,7 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 			return home
 		},
 	})
-	if homeless != nil { // it would be moved away from its files
+	if homeless != nil { // continuing could move a service away from its bind mounts
 		return read, homeless
 	}
 	if err != nil {
@@ -129,13 +127,12 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 			read.App.Services[i].Spec.PullPolicy = policy
 		}
 	default:
-		return read, api.Invalidf("flag --pull: %q is not a policy: use never, missing or always", topology.Shorten(string(policy)))
+		return read, api.Invalidf("flag --pull: invalid policy %q: must be never, missing or always", topology.Shorten(string(policy)))
 	}
 	return read, nil
 }
 
-// notes tells what a Compose file has that is different here: a line for each kind, or
-// for each place if the output is wide.
+// notes prints the warnings about a Compose file: one line per kind, or one per occurrence with -o wide.
 func (a *app) notes(all []compose.Finding) {
 	if a.wide() {
 		for _, f := range all {
@@ -143,23 +140,21 @@ func (a *app) notes(all []compose.Finding) {
 		}
 		return
 	}
-	for _, line := range deploy.Notes(all, ": -o wide lists them") {
+	for _, line := range deploy.Notes(all, "; use -o wide to list them") {
 		a.say("note: %s", plain(line))
 	}
 }
 
-// putFiles keeps the configs and secrets whose content the Compose files give, and
-// returns the app with the names that they have.
+// putFiles stores the configs and secrets defined in the Compose files, and returns app with their stored names.
 func (a *app) putFiles(c *ucli.Context, conn *client.HTTP, app workload.App, files []compose.File) (workload.App, error) {
 	app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, app, files)
 	for _, f := range changes {
-		a.step("the " + f.What + " is kept")
+		a.step("saved " + f.What)
 	}
 	return app, err
 }
 
-// changed tells what has come of a change: at once with --detach, else when
-// nothing changes any more.
+// changed prints the result of a change. Unless --detach is set, it first waits for the app to settle.
 func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) error {
 	a.warnings(d.Notes)
 	if c.Bool("detach") {
@@ -168,9 +163,9 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 			case d.Stopped:
 				stoppedLine(w, d.App, d.Revision)
 			case d.Changed:
-				fmt.Fprintf(w, "App %s: revision %d is wanted. `piccolo app show %s` tells how far it is.\n", plain(d.App), d.Revision, plain(d.App))
+				fmt.Fprintf(w, "App %s: revision %d submitted. Run `piccolo app show %s` to see the progress.\n", plain(d.App), d.Revision, plain(d.App))
 			default:
-				fmt.Fprintf(w, "App %s is wanted like this already: revision %d.\n", plain(d.App), d.Revision)
+				fmt.Fprintf(w, "App %s is unchanged: revision %d.\n", plain(d.App), d.Revision)
 			}
 		})
 	}
@@ -186,14 +181,14 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 	st, err := a.followApp(c.Context, conn, d)
 	switch {
 	case errors.Is(err, errDetached):
-		a.say("The cluster goes on without this terminal: `piccolo app show %s` tells how far it is.", plain(d.App))
+		a.say("The deployment continues in the background. Run `piccolo app show %s` to see the progress.", plain(d.App))
 		return exitCode(exitInterrupted)
 	case err != nil:
 		return err
 	}
 	err = a.print(st, func(w io.Writer) {
 		a.settledLine(w, st)
-		if now, err := conn.App(c.Context, st.Name); err == nil && st.State == workload.AppRunning { // else the change is told without
+		if now, err := conn.App(c.Context, st.Name); err == nil && st.State == workload.AppRunning { // on error, omit the endpoints
 			a.endpointLines(w, now.Value.Endpoints)
 		}
 	})
@@ -204,25 +199,25 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 	return settledError(st)
 }
 
-// unreachableWarnings tells which services of an app do not reach each other.
+// unreachableWarnings warns about services of an app that cannot reach each other.
 func (a *app) unreachableWarnings(st workload.AppStatus) {
 	for _, text := range st.Unreachable {
-		a.say("Warning: %s: their network stays on one board until piccolo is upgraded on all and the app is deployed again without a subnet of its own", plain(text))
+		a.say("Warning: %s: their network is limited to one node until piccolo is upgraded on all nodes and the app is redeployed without a custom subnet", plain(text))
 	}
 }
 
-// unchanged tells how an app is of which nothing was changed.
+// unchanged prints the status of an app after a request that changed nothing.
 func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 	st := now.AppStatus
 	err := a.print(st, func(w io.Writer) {
 		switch st.State {
 		case workload.AppRunning:
-			fmt.Fprintf(w, "App %s runs like this already: revision %d.\n", plain(d.App), d.Revision)
+			fmt.Fprintf(w, "App %s is up to date: revision %d.\n", plain(d.App), d.Revision)
 			a.endpointLines(w, now.Endpoints)
 		case workload.AppStopped:
-			fmt.Fprintf(w, "App %s is like this already, and stopped: `piccolo app start %s` starts it.\n", plain(d.App), plain(d.App))
+			fmt.Fprintf(w, "App %s is unchanged and stopped. Run `piccolo app start %s` to start it.\n", plain(d.App), plain(d.App))
 		default:
-			fmt.Fprintf(w, "App %s is like this already: revision %d, %s.\n", plain(d.App), d.Revision, a.paint(appColour(st.State), string(st.State)))
+			fmt.Fprintf(w, "App %s is unchanged: revision %d, %s.\n", plain(d.App), d.Revision, a.paint(appColour(st.State), string(st.State)))
 		}
 	})
 	if err != nil {
@@ -238,9 +233,8 @@ func (a *app) warnings(notes []string) {
 	}
 }
 
-// stoppedLine tells what was changed of an app that stays stopped.
 func stoppedLine(w io.Writer, app string, revision int) {
-	fmt.Fprintf(w, "App %s is stopped: `piccolo app start %s` starts it, with revision %d.\n", plain(app), plain(app), revision)
+	fmt.Fprintf(w, "App %s is stopped. Run `piccolo app start %s` to start it at revision %d.\n", plain(app), plain(app), revision)
 }
 
 func (a *app) settledLine(w io.Writer, st workload.AppStatus) {
@@ -250,35 +244,35 @@ func (a *app) settledLine(w io.Writer, st workload.AppStatus) {
 	}
 	switch st.State {
 	case workload.AppRunning:
-		fmt.Fprintf(w, "App %s is running: revision %d, %d of %d instances are well.\n", plain(st.Name), st.Revision, good, wanted)
+		fmt.Fprintf(w, "App %s is running: revision %d, %d of %d instances are ready.\n", plain(st.Name), st.Revision, good, wanted)
 	case workload.AppStopped:
 		stoppedLine(w, st.Name, st.Revision)
 	default:
-		fmt.Fprintf(w, "App %s: %s, %d of %d instances are well.\n", plain(st.Name), a.paint(appColour(st.State), string(st.State)), good, wanted)
+		fmt.Fprintf(w, "App %s: %s, %d of %d instances are ready.\n", plain(st.Name), a.paint(appColour(st.State), string(st.State)), good, wanted)
 	}
 }
 
-// settledError is nil where the wanted revision runs, or is stopped as wanted.
+// settledError returns an error if the app's rollout failed or the app is degraded.
 func settledError(st workload.AppStatus) error {
-	hint := "`piccolo app show " + st.Name + "` has the details; " + remedy(st.Reason)
+	hint := "run `piccolo app show " + st.Name + "` for details; " + remedy(st.Reason)
 	said := ""
 	if len(st.Log) > 0 {
-		said = "; the last lines of what failed:\n  " + strings.Join(st.Log, "\n  ")
+		said = "; last log lines of the failed container:\n  " + strings.Join(st.Log, "\n  ")
 	}
 	switch st.State {
 	case workload.AppRolledBack:
 		return &api.Error{Kind: api.KindConflict, Hint: hint,
-			Message: fmt.Sprintf("revision %d of app %s failed, and revision %d serves again: %s%s", st.Revision, st.Name, st.Running, st.Reason, said)}
+			Message: fmt.Sprintf("revision %d of app %s failed and was rolled back to revision %d: %s%s", st.Revision, st.Name, st.Running, st.Reason, said)}
 	case workload.AppPaused:
 		return &api.Error{Kind: api.KindConflict, Hint: hint, Message: fmt.Sprintf("revision %d of app %s failed: %s%s", st.Revision, st.Name, st.Reason, said)}
 	case workload.AppDegraded:
-		return &api.Error{Kind: api.KindUnavailable, Hint: "`piccolo app show " + st.Name + "` tells why", Message: fmt.Sprintf("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are well"))}
+		return &api.Error{Kind: api.KindUnavailable, Hint: "run `piccolo app show " + st.Name + "` for details", Message: fmt.Sprintf("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are ready"))}
 	}
 	return nil
 }
 
-// remedy says what to do about a revision that failed for a reason. If a registry is the cause,
-// the file is not.
+// remedy returns the hint for a failed revision. Registry errors get their own hint, because the Compose file is not at
+// fault.
 func remedy(reason string) string {
 	for _, cause := range []error{podman.ErrNoRegistry, podman.ErrPullLimit, podman.ErrBadTLS} {
 		if strings.Contains(reason, cause.Error()) {
@@ -288,7 +282,6 @@ func remedy(reason string) string {
 	return "fix the cause and deploy again"
 }
 
-// appColour is how a state is painted.
 func appColour(s workload.AppState) colour {
 	switch s {
 	case workload.AppRunning:
@@ -301,24 +294,24 @@ func appColour(s workload.AppState) colour {
 	return yellow
 }
 
-// scaleArgs reads SERVICE=NUMBER words.
+// scaleArgs parses SERVICE=NUMBER arguments.
 func scaleArgs(words []string) (map[string]int, error) {
 	out := map[string]int{}
 	for _, w := range words {
 		name, text, ok := strings.Cut(w, "=")
 		var n int
 		if _, err := fmt.Sscanf(text, "%d", &n); !ok || err != nil || fmt.Sprint(n) != text || name == "" {
-			return nil, api.Invalidf("%q is not SERVICE=NUMBER, such as web=3", topology.Shorten(w))
+			return nil, api.Invalidf("invalid argument %q: must be SERVICE=NUMBER, such as web=3", topology.Shorten(w))
 		}
 		out[name] = n
 	}
 	if len(out) == 0 {
-		return nil, api.Invalidf("no service is named: say SERVICE=NUMBER, such as web=3")
+		return nil, api.Invalidf("no service specified: use SERVICE=NUMBER, such as web=3")
 	}
 	return out, nil
 }
 
-// servicesCell has the services of an app's status.
+// servicesCell formats the ready and desired instance counts of each service.
 func servicesCell(st workload.AppStatus) string {
 	byName := map[string]string{}
 	for _, s := range st.Services {
@@ -331,8 +324,8 @@ func servicesCell(st workload.AppStatus) string {
 	return strings.Join(cells, ", ")
 }
 
-// tryDeploy tells what a deployment would do, and ends as it would where secrets or
-// configs are missing that do not come with the app.
+// tryDeploy prints what a deployment would change. Like a real deployment, it fails if the app uses secrets or configs
+// that neither exist nor are defined in its files.
 func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, files []compose.File) error {
 	g := &grid{app: a, head: []string{"CHANGE", "WHAT", "FROM", "TO", "WHY"}}
 	app, changed, err := deploy.PutFiles(c.Context, conn.TryFile, app, files)
@@ -355,11 +348,10 @@ func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, fi
 	return api.Invalidf("%s", workload.NotThere(plain(d.App), d.Missing))
 }
 
-// dryRunPage adds to g, which has the files that change, what would be done with
-// instances.
+// dryRunPage appends the instance changes to g, which already lists the changed secrets and configs, and writes it.
 func dryRunPage(w io.Writer, g *grid, d api.Deployment) {
 	if !d.Changed && len(d.Pending) == 0 {
-		fmt.Fprintf(w, "App %s runs like this already: nothing would change.\n", plain(d.App))
+		fmt.Fprintf(w, "App %s is up to date: nothing would change.\n", plain(d.App))
 		return
 	}
 	for _, m := range d.Moves {
@@ -380,7 +372,7 @@ func dryRunPage(w io.Writer, g *grid, d api.Deployment) {
 	g.write(w)
 }
 
-// home is deploy.Home for files that are read on this machine, which may be a node.
+// home calls deploy.Home for Compose files read on this machine, which may itself be a node.
 func (a *app) home(ctx context.Context, conn *client.HTTP, app, service string) (compose.Home, error) {
 	self := ""
 	if !a.remote {
@@ -400,15 +392,15 @@ func (a *app) home(ctx context.Context, conn *client.HTTP, app, service string) 
 	})
 }
 
-// makeDirs makes the directories of this machine that services mount, as Docker
-// Compose does; none in the place of a disk that is not mounted.
+// makeDirs creates the local directories that services bind-mount, as Docker Compose does. It skips paths on disks that
+// are not mounted.
 func makeDirs(dirs []string) error {
 	for _, dir := range dirs {
 		if hostpath.Unmounted(dir) != "" {
 			continue
 		}
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return &api.Error{Kind: api.KindInvalid, Message: fmt.Sprintf("make the directory %s, which a service mounts: %v", dir, err), Err: err}
+			return &api.Error{Kind: api.KindInvalid, Message: fmt.Sprintf("cannot create bind mount directory %s: %v", dir, err), Err: err}
 		}
 	}
 	return nil

@@ -17,8 +17,7 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// build makes the images that an app's file says how to build, and gives them to the
-// cluster.
+// build builds the images of an app and pushes them to the cluster.
 func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Build) error {
 	if len(builds) == 0 {
 		return nil
@@ -35,7 +34,7 @@ func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Bui
 	for _, n := range nodes.Value {
 		archs = append(archs, n.Platform.Arch)
 	}
-	for _, b := range builds { // before the first one, which may take long
+	for _, b := range builds { // validate all builds first, because each may be slow
 		if err := fitsNodes(b, archs); err != nil {
 			return err
 		}
@@ -50,7 +49,7 @@ func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Bui
 		if err := c.Run(); ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil {
-			return api.Invalidf("build the image of %s: %s build failed: %w", b.Service, program, err).WithHint("what it says stands above; nothing was deployed")
+			return api.Invalidf("cannot build the image of %s: %s build failed: %w", b.Service, program, err).WithHint("see the build output above; nothing was deployed")
 		}
 		if _, err := p.push(ctx, b.Image); err != nil {
 			return err
@@ -59,18 +58,18 @@ func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Bui
 	return nil
 }
 
-// builder is the program of this machine that builds images.
+// builder returns the local command that builds images.
 func builder() (string, error) {
 	for _, program := range []string{"podman", "docker"} {
 		if _, err := exec.LookPath(program); err == nil {
 			return program, nil
 		}
 	}
-	return "", api.Invalidf("the file has images to be built, and there is neither podman nor docker on this machine").
-		WithHint("deploy from a machine that has one; or build them there, `piccolo image push NAME`, and image: NAME in the place of build:")
+	return "", api.Invalidf("cannot build the images in the Compose file: neither podman nor docker is installed").
+		WithHint("deploy from a machine with Podman or Docker; or build there, run `piccolo image push NAME`, and replace build: with image: NAME")
 }
 
-// fitsNodes refuses to build an image that none of the nodes can run.
+// fitsNodes returns an error if no node could run the image that b builds.
 func fitsNodes(b compose.Build, archs []string) error {
 	platform := b.Platform
 	if platform == "" {
@@ -78,17 +77,17 @@ func fitsNodes(b compose.Build, archs []string) error {
 	}
 	_, arch, _ := strings.Cut(platform, "/")
 	arch, _, _ = strings.Cut(arch, "/")
-	archs = slices.DeleteFunc(slices.Clone(archs), func(a string) bool { return a == "" }) // not known yet
+	archs = slices.DeleteFunc(slices.Clone(archs), func(a string) bool { return a == "" }) // not reported yet
 	if len(archs) == 0 || slices.Contains(archs, arch) {
 		return nil
 	}
 	slices.Sort(archs)
-	return api.Invalidf("the image of %s would be built for %s, and the nodes are linux/%s", b.Service, platform, strings.Join(slices.Compact(archs), ", linux/")).
-		WithHint("add platform: linux/%s to the service; a Dockerfile that runs programs needs qemu-user-static here then", archs[0])
+	return api.Invalidf("the image of %s would be built for %s, but the nodes are linux/%s", b.Service, platform, strings.Join(slices.Compact(archs), ", linux/")).
+		WithHint("add platform: linux/%s to the service; RUN instructions then require qemu-user-static on this machine", archs[0])
 }
 
-// fitsEnvironment reports whether a program can be given a build argument as a variable:
-// one that means nothing to the program itself.
+// fitsEnvironment reports whether a build argument can be passed as an environment variable without affecting the
+// builder itself.
 func fitsEnvironment(name string) bool {
 	return variable.MatchString(name) && !meaningful.MatchString(name)
 }
@@ -101,8 +100,8 @@ var (
 		`(BUILDAH|BUILDKIT|BUILDX|CONTAINERS?|DBUS|DOCKER|LC|LD|LISTEN|NETAVARK|OTEL|PODMAN|SSH|SSL|XDG)_.*)$`)
 )
 
-// buildArgs are the same for both programs, but that Podman would leave out health checks.
-// env has the values of build arguments: every user of this machine can read a command line.
+// buildArgs returns the arguments and environment of a build. Podman needs --format docker to keep health checks.
+// Values of build arguments go in env where possible, because all local users can read a command line.
 func buildArgs(program string, b compose.Build) (args, env []string) {
 	args = []string{"build", "--tag", b.Image}
 	if program == "podman" {
@@ -145,7 +144,7 @@ func buildArgs(program string, b compose.Build) (args, env []string) {
 	return append(args, b.Context), env
 }
 
-// engineWith is the engine of this machine that has an image, nil for none.
+// engineWith returns the local engine that has image, or nil.
 func (a *app) engineWith(ctx context.Context, image string) engine {
 	for _, e := range a.engines() {
 		if e.has(ctx, image) == nil {
@@ -155,8 +154,7 @@ func (a *app) engineWith(ctx context.Context, image string) engine {
 	return nil
 }
 
-// pushBuilt gives the cluster the images of an app that were built on this machine, and
-// those that it was given before.
+// pushBuilt pushes the app's images that were built locally or were pushed before.
 func (a *app) pushBuilt(ctx context.Context, conn *client.HTTP, app workload.App) error {
 	done := map[string]bool{}
 	for _, s := range app.Services {
@@ -188,8 +186,8 @@ func (a *app) pushFrom(ctx context.Context, conn *client.HTTP, e engine, image s
 	return err
 }
 
-// deployPushed deploys an app. With push it sends what no registry has told of and this
-// machine has, and deploys again.
+// deployPushed deploys an app. If push is set, it also pushes local images that no registry could resolve, and then
+// deploys again.
 func (a *app) deployPushed(ctx context.Context, conn *client.HTTP, app workload.App, push bool) (api.Deployment, error) {
 	if push {
 		if err := a.pushBuilt(ctx, conn, app); err != nil {
@@ -215,15 +213,14 @@ func (a *app) deployPushed(ctx context.Context, conn *client.HTTP, app workload.
 	return conn.Deploy(ctx, app, false)
 }
 
-// notFetched reports whether an instance's reason is that its image came from nowhere.
+// notFetched reports whether an instance's reason is a failed image pull.
 func notFetched(reason string) bool {
 	return slices.ContainsFunc([]error{podman.ErrImageNotFound, podman.ErrUnauthorized, podman.ErrNoRegistry}, func(e error) bool {
 		return strings.Contains(reason, e.Error())
 	})
 }
 
-// onlyHere is the error of an instance whose node does not get its image, which was
-// built on this machine and no registry has; nil where it waits for anything else.
+// onlyHere returns an error if i cannot pull its image because the image was built locally and is in no registry.
 func (a *app) onlyHere(ctx context.Context, d api.Deployment, i workload.InstanceStatus) error {
 	r, err := workload.ParseImageRef(i.Image)
 	unknown := slices.Contains(d.Loose, i.Image) || strings.HasPrefix(i.Image, "localhost/")
@@ -231,10 +228,9 @@ func (a *app) onlyHere(ctx context.Context, d api.Deployment, i workload.Instanc
 		!slices.ContainsFunc(a.engines(), func(e engine) bool { return e.built(ctx, i.Image) }) {
 		return nil
 	}
-	return api.NotFoundf("%s is only on this machine: `piccolo image push %s`", plain(i.Image), plain(i.Image)).
-		WithHint("`piccolo deploy --push` does both")
+	return api.NotFoundf("image %s exists only on this machine: run `piccolo image push %s`", plain(i.Image), plain(i.Image)).
+		WithHint("run `piccolo deploy --push` to push and deploy in one step")
 }
 
-// hasLocalName reports whether an image has a name of no registry, as Podman gives one
-// that it builds.
+// hasLocalName reports whether tags includes a localhost/ name, which Podman gives to the images that it builds.
 func hasLocalName(tags []byte) bool { return bytes.Contains(tags, []byte(`"localhost/`)) }

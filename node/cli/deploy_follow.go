@@ -21,39 +21,37 @@ import (
 )
 
 var (
-	// errDetached: a person has let go (Ctrl-C) of what goes on by itself.
+	// errDetached means that the user pressed Ctrl-C while the operation continues in the cluster.
 	errDetached = errors.New("detached")
 	errSettled  = errors.New("settled")
 )
 
-// redrawPause is the least time between two pictures of the live table.
+// redrawPause is the minimum interval between redraws of the live table.
 const redrawPause = 100 * time.Millisecond
 
-// restartPatience is how long a master may be there and answer nothing: a board has
-// started in less, and the other masters may have to.
+// restartPatience is how long to retry an unavailable master. It is long enough for the other masters to reboot.
 const restartPatience = 5 * time.Minute
 
-// following is what is known of an app while it changes.
+// following tracks the state of an app during a rollout.
 type following struct {
 	app *app
-	// there returns nil if the master has the app.
+	// there returns nil if the app exists on the master.
 	there func() error
-	// lacksImage is an error for an instance that waits for an image which only this
-	// machine has.
+	// lacksImage returns an error if an instance is waiting for an image that exists only on this machine.
 	lacksImage func(i workload.InstanceStatus) error
 	want       api.Deployment
 	status     workload.AppStatus
 	known      bool
 	synced     bool
 	instances  map[string]workload.InstanceStatus
-	// shown is on the terminal since drawn.
+	// shown is the live table, and drawn is the time of its last redraw.
 	shown picture
 	drawn time.Time
 	told  map[string]workload.InstanceState
 }
 
-// followApp shows how an app changes until nothing does any more: a live table on
-// a terminal, else a line for each change.
+// followApp shows the progress of an app until it settles: as a live table on a terminal, otherwise as one line per
+// change.
 func (a *app) followApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (workload.AppStatus, error) {
 	f := &following{app: a, want: d, instances: map[string]workload.InstanceStatus{}, told: map[string]workload.InstanceState{}, shown: picture{out: a.streams.Err}}
 	f.there = func() error {
@@ -69,7 +67,7 @@ func (a *app) followApp(ctx context.Context, conn *client.HTTP, d api.Deployment
 	case ctx.Err() != nil:
 		return f.status, errDetached
 	case err == nil:
-		err = errors.New("the master has ended the stream: `piccolo app show " + d.App + "` tells how far it is")
+		err = errors.New("the master closed the stream: run `piccolo app show " + d.App + "` to see the progress")
 	}
 	return f.status, err
 }
@@ -83,7 +81,7 @@ func (f *following) change(ch feed.Change) error {
 		if f.known {
 			break
 		}
-		// A master that has just started tells of no app yet.
+		// A master that has just started may not list any apps yet.
 		if err := f.there(); err != nil && classify(err).Kind == api.KindNotFound {
 			return f.removed()
 		} else if err != nil {
@@ -95,14 +93,14 @@ func (f *following) change(ch feed.Change) error {
 		}
 		f.known, f.status = true, workload.AppStatus{}
 		if err := json.Unmarshal(ch.Object, &f.status); err != nil {
-			return fmt.Errorf("read app: %w", err)
+			return fmt.Errorf("cannot decode app: %w", err)
 		}
 	case ch.Kind == feed.KindInstance && ch.Type == feed.TypeDelete:
 		delete(f.instances, ch.Key)
 	case ch.Kind == feed.KindInstance:
 		var i workload.InstanceStatus
 		if err := json.Unmarshal(ch.Object, &i); err != nil {
-			return fmt.Errorf("read instance: %w", err)
+			return fmt.Errorf("cannot decode instance: %w", err)
 		}
 		if i.App == f.want.App {
 			f.instances[ch.Key] = i
@@ -116,11 +114,11 @@ func (f *following) change(ch feed.Change) error {
 		return nil
 	}
 	switch {
-	case f.status.Generation < f.want.Generation: // told before the change
-	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()): // it has waited for this
+	case f.status.Generation < f.want.Generation: // the status predates our change
+	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()): // the parent cluster's revision was waiting for this change
 		f.want.Revision = f.status.Revision
 	case f.status.Revision != f.want.Revision:
-		return &api.Error{Kind: api.KindConflict, Message: fmt.Sprintf("somebody asked for revision %d of app %s meanwhile", f.status.Revision, f.want.App)}
+		return &api.Error{Kind: api.KindConflict, Message: fmt.Sprintf("revision %d of app %s was deployed in the meantime", f.status.Revision, f.want.App)}
 	case f.status.Settled():
 		return errSettled
 	}
@@ -129,10 +127,10 @@ func (f *following) change(ch feed.Change) error {
 }
 
 func (f *following) removed() error {
-	return &api.Error{Kind: api.KindNotFound, Message: fmt.Sprintf("app %s was removed meanwhile", f.want.App)}
+	return &api.Error{Kind: api.KindNotFound, Message: fmt.Sprintf("app %s was removed in the meantime", f.want.App)}
 }
 
-// untilAnswered asks again what a master cannot answer just now, as after a restart.
+// untilAnswered retries ask while the master is unavailable, for example after a restart.
 func untilAnswered[T any](ctx context.Context, ask func() (T, error)) (T, error) {
 	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, MaxInterval: 5 * time.Second}
 	return backoff.Retry(ctx, func() (T, error) {
@@ -144,10 +142,10 @@ func untilAnswered[T any](ctx context.Context, ask func() (T, error)) (T, error)
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(restartPatience))
 }
 
-// printChange writes a line for a change, where nobody sees a table.
+// printChange prints a line for an instance's state change, unless the live table is shown.
 func (f *following) printChange(i workload.InstanceStatus) {
 	news := i.State
-	if news == workload.StatePending { // what it waits for is news, too
+	if news == workload.StatePending { // a new reason also counts as a change
 		news += workload.InstanceState(i.Reason)
 	}
 	if f.live() || f.told[i.Node+i.ID] == news || i.Revision != f.want.Revision {
@@ -163,7 +161,7 @@ func (f *following) printChange(i workload.InstanceStatus) {
 
 func (f *following) live() bool { return f.app.terminal(f.app.streams.Err) }
 
-// draw replaces the picture on the terminal.
+// draw redraws the live table.
 func (f *following) draw(last bool) {
 	if !f.live() || !last && time.Since(f.drawn) < redrawPause {
 		return
@@ -176,7 +174,7 @@ func (f *following) draw(last bool) {
 	}
 	crowded := f.shown.rows() > 0 && len(list)+2 > f.shown.rows()
 	slices.SortFunc(list, func(a, b workload.InstanceStatus) int {
-		if crowded && !last && well(a) != well(b) { // what is still to come, before what is well and may be cut off
+		if crowded && !last && well(a) != well(b) { // list ready instances last, where truncation may hide them
 			if well(b) {
 				return -1
 			}
@@ -190,15 +188,15 @@ func (f *following) draw(last bool) {
 	var page bytes.Buffer
 	fmt.Fprintf(&page, "%s: revision %d is %s\n", plain(f.want.App), f.want.Revision, f.status.State)
 	g.write(&page)
-	_ = f.shown.draw(page.String(), last) // a terminal that is gone ends nothing
+	_ = f.shown.draw(page.String(), last) // a closed terminal must not abort the wait
 }
 
-// well reports whether an instance is as it is to be.
+// well reports whether an instance is ready: healthy, or running without a health check.
 func well(i workload.InstanceStatus) bool {
 	return i.State == workload.StateHealthy || i.State == workload.StateRunning && !i.Checked(nil)
 }
 
-// slotText leaves a node's id out, which the node's name says better.
+// slotText returns the slot to display. It hides slots that are node IDs, because the node name is already shown.
 func slotText(i workload.InstanceStatus) string {
 	if i.Slot == i.Node {
 		return "-"
@@ -206,7 +204,7 @@ func slotText(i workload.InstanceStatus) string {
 	return i.Slot
 }
 
-// clipText cuts a text for a narrow column.
+// clipText truncates s to the given number of characters.
 func clipText(s string, most int) string {
 	if r := []rune(s); len(r) > most {
 		return string(r[:most-1]) + "…"

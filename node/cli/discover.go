@@ -12,8 +12,8 @@ import (
 func (a *app) discoverCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "discover", Usage: "list the masters on this network",
-		Description: "Asks every network of this machine by mDNS, for " + discovery.AnswerTime.String() + ". What masters say of themselves there proves nothing: " +
-			"`piccolo join` checks the fingerprint in its token.\n\n" + examples("piccolo discover", "piccolo discover -o json"),
+		Description: "Sends mDNS queries on every network of this machine for " + discovery.AnswerTime.String() + ". The responses are not authenticated; " +
+			"`piccolo join` verifies the fingerprint in its token.\n\n" + examples("piccolo discover", "piccolo discover -o json"),
 		Action: noArguments(a.discover),
 	}
 }
@@ -26,7 +26,7 @@ func (a *app) discover(c *ucli.Context) error {
 	}
 	return a.print(masters, func(w io.Writer) {
 		if len(masters) == 0 {
-			fmt.Fprintln(w, "No master answers on this network.")
+			fmt.Fprintln(w, "No masters found on this network.")
 			return
 		}
 		g := &grid{app: a, head: []string{"CLUSTER", "NAME", "ADDRESS", "FINGERPRINT", "ID"}}

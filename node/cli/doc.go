@@ -1,11 +1,7 @@
-// Package cli is the command line: it turns arguments, environment and the
-// configuration file into one call of package node or of the API, and the
-// answer into a table, JSON or YAML.
+// Package cli implements the piccolo command line. It turns arguments, environment variables and the configuration file
+// into calls to package node or the API, and prints the result as a table, JSON or YAML.
 //
-// stdout is the answer and stderr the talk. The exit code is the one that
-// package api's table gives to the kind of the error. There is one file per
-// noun; args.go puts the arguments in order before urfave/cli sees them,
-// because that library stops looking for flags at the first argument.
-//
-// Only main uses it.
+// Results go to stdout; progress, warnings and errors go to stderr. Package api maps the kind of an error to the exit
+// code. There is one file per noun. args.go reorders the arguments first, because urfave/cli stops parsing flags at the
+// first positional argument.
 package cli

@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	// dumpLines bounds what a daemon that was found hanging leaves in the journal;
-	// Go's own dump of a master has thousands of lines.
+	// dumpLines limits the dump that a hung daemon writes to the journal. Go's default dump of a master has thousands
+	// of lines.
 	dumpLines = 120
-	// dumpFrames bounds the calls of one goroutine.
+	// dumpFrames limits the stack frames shown per goroutine.
 	dumpFrames = 12
 	dumpBytes  = 4 << 20
 )
 
-// dumpWhenHung ends the process at SIGABRT, which systemd's watchdog sends, and says
-// what the daemon waits for.
+// dumpWhenHung installs a handler for SIGABRT, which systemd's watchdog sends. The handler writes a short goroutine
+// dump to w and exits.
 func dumpWhenHung(ctx context.Context, w io.Writer) {
 	abort := make(chan os.Signal, 1)
 	signal.Notify(abort, syscall.SIGABRT)
@@ -36,9 +36,9 @@ func dumpWhenHung(ctx context.Context, w io.Writer) {
 			return
 		}
 		all := make([]byte, dumpBytes)
-		fmt.Fprintln(w, "SIGABRT: this is what the daemon was doing:")
+		fmt.Fprintln(w, "SIGABRT: goroutine dump of the daemon:")
 		fmt.Fprint(w, shortDump(string(all[:runtime.Stack(all, true)])))
-		os.Exit(2) // like Go's own
+		os.Exit(2) // the exit code that the Go runtime uses
 	}()
 }
 
@@ -48,7 +48,7 @@ var (
 	dumpOffset    = regexp.MustCompile(` \+0x[0-9a-f]+$`)
 )
 
-// stuck are goroutines that wait for the same thing in the same place.
+// stuck is a group of goroutines with the same state and stack.
 type stuck struct {
 	state   string
 	frames  string
@@ -56,8 +56,8 @@ type stuck struct {
 	count   int
 }
 
-// rank is lower for what tells more: who waits for a lock or the disk hangs, most of
-// the others wait for work.
+// rank orders groups by relevance, lowest first. Goroutines blocked on a lock or on I/O probably caused the hang; most
+// others are idle.
 func (s stuck) rank() int {
 	switch {
 	case strings.HasPrefix(s.state, "sync.Mutex"), strings.HasPrefix(s.state, "sync.RWMutex"), s.state == "semacquire":
@@ -68,7 +68,7 @@ func (s stuck) rank() int {
 	return 2
 }
 
-// shortDump makes a few lines of Go's dump of all goroutines.
+// shortDump summarizes the output of runtime.Stack for all goroutines.
 func shortDump(all string) string {
 	var list []*stuck
 	for block := range strings.SplitSeq(strings.TrimSpace(all), "\n\n") {
@@ -78,7 +78,7 @@ func shortDump(all string) string {
 			continue
 		}
 		one := stuck{state: head[1], frames: dumpCalls(lines[1:]), count: 1}
-		_, _ = fmt.Sscan(head[2], &one.minutes) // it has none in the first minute
+		_, _ = fmt.Sscan(head[2], &one.minutes) // absent during the first minute
 		if i := slices.IndexFunc(list, func(s *stuck) bool { return s.state == one.state && s.frames == one.frames }); i >= 0 {
 			list[i].count++
 			list[i].minutes = max(list[i].minutes, one.minutes)
@@ -92,7 +92,7 @@ func shortDump(all string) string {
 	for i, s := range list {
 		text := fmt.Sprintf("%d × %s, for %d min\n%s", s.count, s.state, s.minutes, s.frames)
 		if lines += strings.Count(text, "\n"); lines >= dumpLines {
-			fmt.Fprintf(&out, "and %d more kinds\n", len(list)-i)
+			fmt.Fprintf(&out, "and %d more stacks\n", len(list)-i)
 			break
 		}
 		out.WriteString(text)
@@ -100,7 +100,7 @@ func shortDump(all string) string {
 	return out.String()
 }
 
-// dumpCalls has a line for each call, the innermost first.
+// dumpCalls formats a stack with one line per frame, innermost first.
 func dumpCalls(lines []string) string {
 	var out strings.Builder
 	for i := 0; i+1 < len(lines) && i < 2*dumpFrames; i += 2 {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// days is the value of a flag for a long time, which may be given in days. Context.Duration reads it.
+// days is a duration flag that also accepts days, such as "30d". Read it with Context.Duration.
 type days time.Duration
 
 func (d *days) String() string { return time.Duration(*d).String() }
@@ -19,7 +19,7 @@ func (d *days) Set(text string) error {
 	}
 	value, err := time.ParseDuration(text)
 	if err != nil {
-		return errors.New("write a time such as 90m, 12h or 30d")
+		return errors.New("must be a duration such as 90m, 12h or 30d")
 	}
 	*d = days(value)
 	return nil

@@ -25,38 +25,35 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// The commands init and join, and what they have in common: the flags that
-// describe this machine, and bringing its daemon up.
+// This file implements init and join, and their shared flags and daemon startup.
 
 const (
-	// readyTimeout is the requirement's own limit for a join.
+	// readyTimeout is the time limit for a join, as set by the requirements.
 	readyTimeout = 30 * time.Second
-	// notReadyPatience is how long a reason for NotReady may stand before the
-	// command ends with it.
+	// notReadyPatience is how long a node may stay NotReady for the same reason before the command fails.
 	notReadyPatience = 5 * time.Second
-	// startTimeout bounds what systemd does; it has TimeoutStartSec=90s.
+	// startTimeout limits installing and starting the service, which has TimeoutStartSec=90s.
 	startTimeout = 100 * time.Second
 )
 
 func machineFlags() []ucli.Flag {
 	return []ucli.Flag{
 		&ucli.StringFlag{Name: "name", Usage: "`NAME` of this node", DefaultText: "the host name"},
-		&ucli.StringFlag{Name: "advertise", Usage: "`IP[:PORT]` at which other nodes reach this one", DefaultText: "found out"},
-		&ucli.StringFlag{Name: "site", Usage: "`SITE` where this node stands, such as farm: its label site"},
-		&ucli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` of this node; may be repeated"},
+		&ucli.StringFlag{Name: "advertise", Usage: "`IP[:PORT]` at which other nodes reach this one", DefaultText: "detected"},
+		&ucli.StringFlag{Name: "site", Usage: "`SITE` of this node, such as farm; sets the site label"},
+		&ucli.StringSliceFlag{Name: "label", Usage: "node label as `KEY=VALUE`; may be repeated"},
 		&ucli.BoolFlag{Name: "foreground", Usage: "run the daemon in this terminal instead of under systemd"},
 	}
 }
 
-// described is what the machine flags say.
+// described holds the values of machineFlags.
 type described struct {
 	name      string
 	advertise netip.AddrPort
 	labels    map[string]string
 }
 
-// describe reads and checks the machine flags. An advertised port is this
-// node's API port from now on.
+// describe parses and validates machineFlags. A port in --advertise overrides the api-port setting.
 func (a *app) describe(c *ucli.Context) (d described, err error) {
 	d.name = c.String("name")
 	if c.IsSet("name") {
@@ -88,7 +85,7 @@ func parseAdvertise(s string) (netip.AddrPort, error) {
 	if err != nil || ap.Port() == 0 {
 		addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(s, "["), "]"))
 		if err != nil {
-			return ap, api.Invalidf("flag --advertise: %q is not IP or IP:PORT", topology.Shorten(s)).WithHint("names are not taken here, for example: --advertise 10.0.0.1")
+			return ap, api.Invalidf("flag --advertise: invalid address %q: must be IP or IP:PORT", topology.Shorten(s)).WithHint("use an IP address instead of a host name, for example: --advertise 10.0.0.1")
 		}
 		ap = netip.AddrPortFrom(addr, 0)
 	}
@@ -98,7 +95,7 @@ func parseAdvertise(s string) (netip.AddrPort, error) {
 	return ap, nil
 }
 
-// labelPatch is a merge patch of labels.
+// labelPatch returns a JSON merge patch for labels.
 func labelPatch(set map[string]string, remove []string) map[string]*string {
 	patch := map[string]*string{}
 	for key, value := range set {
@@ -110,8 +107,7 @@ func labelPatch(set map[string]string, remove []string) map[string]*string {
 	return patch
 }
 
-// parseLabels reads KEY=VALUE words, and KEY- for a label to be removed
-// where that is allowed.
+// parseLabels parses KEY=VALUE arguments. If removal is true, it also accepts KEY- to remove a label.
 func parseLabels(list []string, removal bool) (set map[string]string, remove []string, err error) {
 	set = map[string]string{}
 	for _, w := range list {
@@ -124,19 +120,19 @@ func parseLabels(list []string, removal bool) (set map[string]string, remove []s
 			continue
 		}
 		if !ok {
-			return nil, nil, api.Invalidf("label %q is not KEY=VALUE", topology.Shorten(w))
+			return nil, nil, api.Invalidf("invalid label %q: must be KEY=VALUE", topology.Shorten(w))
 		}
 		if err := topology.ValidateLabel(key, value); err != nil {
 			return nil, nil, api.Invalidf("%w", err)
 		}
 		if _, twice := set[key]; twice || slices.Contains(remove, key) {
-			return nil, nil, api.Invalidf("label %q is given twice", key)
+			return nil, nil, api.Invalidf("duplicate label %q", key)
 		}
 		set[key] = value
 	}
 	for _, key := range remove {
 		if _, both := set[key]; both {
-			return nil, nil, api.Invalidf("label %q is given twice", key)
+			return nil, nil, api.Invalidf("duplicate label %q", key)
 		}
 	}
 	if err := topology.ValidateLabels(maps.Clone(set)); err != nil {
@@ -145,21 +141,20 @@ func parseLabels(list []string, removal bool) (set map[string]string, remove []s
 	return set, remove, nil
 }
 
-// place is where this node's daemon is to run.
+// place describes where the daemon runs: under systemd or in the foreground.
 type place struct {
-	// service is nil where it is this terminal.
+	// service is nil if the daemon runs in the foreground.
 	service service
-	// why it is this terminal, for a person who did not ask for that.
+	// why explains running in the foreground without --foreground.
 	why string
 }
 
-// choosePlace finds out where the daemon is to run.
 func (a *app) choosePlace(ctx context.Context, foreground bool) (place, error) {
 	if foreground {
 		return place{}, nil
 	}
 	if !a.booted() || !a.root() {
-		why := "systemd does not run this machine"
+		why := "this machine does not use systemd"
 		if a.booted() {
 			why = "only root can install the service"
 		}
@@ -174,24 +169,24 @@ func (a *app) choosePlace(ctx context.Context, foreground bool) (place, error) {
 		return place{}, err
 	}
 	if have := a.fileDataDir(); running && have != a.settings["data-dir"] {
-		return place{}, api.Conflictf("%s runs a node already, with its data in %s", unit.Name, have).
-			WithHint("a second node on this machine needs --foreground, with its own --run-dir and ports")
+		return place{}, api.Conflictf("%s is already running a node, with its data in %s", unit.Name, have).
+			WithHint("to run a second node on this machine, use --foreground with a separate --run-dir and ports")
 	}
 	return place{service: u}, nil
 }
 
-// unit is piccolo.service with this run's settings.
+// unit returns piccolo.service configured with the current settings.
 func (a *app) unit() (service, error) {
 	program, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("find the path of this program: %w", err)
+		return nil, fmt.Errorf("cannot find the path of this binary: %w", err)
 	}
 	return a.newUnit(unit.Options{
 		Program: program, Config: a.settings["config"], DataDir: a.settings["data-dir"], RunDir: a.settings["run-dir"],
 	})
 }
 
-// fileDataDir is the data directory that a service would find in the file.
+// fileDataDir returns the data directory that the service would use according to the configuration file.
 func (a *app) fileDataDir() string {
 	file, err := readFile(a.settings["config"], false)
 	if e, ok := file["data_dir"]; ok && err == nil {
@@ -200,9 +195,8 @@ func (a *app) fileDataDir() string {
 	return config.DefaultDataDir
 }
 
-// bringUp starts the daemon in its place, waits until the node is Ready, and
-// calls announce with the time since the command began, 0
-// if the node did not become Ready.
+// bringUp starts the daemon and waits until the node is Ready. It calls announce with the time since the command
+// started, or 0 if the node did not become Ready.
 func (a *app) bringUp(ctx context.Context, p place, nodeID string, announce func(time.Duration) error) error {
 	whenServed := func(ctx context.Context) error {
 		a.step("waiting until the node is Ready")
@@ -218,7 +212,7 @@ func (a *app) bringUp(ctx context.Context, p place, nodeID string, announce func
 	}
 	if p.service == nil {
 		if p.why != "" {
-			a.say("The daemon runs in this terminal, because %s.", p.why)
+			a.say("The daemon runs in this terminal because %s.", p.why)
 		}
 		return a.runHere(ctx, whenServed)
 	}
@@ -227,7 +221,7 @@ func (a *app) bringUp(ctx context.Context, p place, nodeID string, announce func
 	}
 	err := whenServed(ctx)
 	if late := p.service.Reload(ctx); late != nil {
-		a.say("Warning: Podman writes to the journal for each question until the next boot: %v (or type `systemctl daemon-reload`)", late)
+		a.say("Warning: Podman will log every request to the journal until the next boot: %v (run `systemctl daemon-reload` to fix this)", late)
 	}
 	return err
 }
@@ -245,7 +239,7 @@ func (a *app) startService(ctx context.Context, u service) error {
 	return u.Start(ctx)
 }
 
-// waitReady waits until the node itself says that it is Ready.
+// waitReady waits until the local node reports that it is Ready.
 func (a *app) waitReady(ctx context.Context, nodeID string) error {
 	return a.waitReadyFor(ctx, nodeID, readyTimeout)
 }
@@ -255,7 +249,7 @@ func (a *app) waitReadyFor(ctx context.Context, nodeID string, limit time.Durati
 	defer cancel()
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
-	// A node that says why it is not Ready will say so in 30 s too.
+	// Fail early if the node keeps reporting the same reason for NotReady; waiting longer would not help.
 	patience := time.AfterFunc(limit, func() { giveUp(errNotReadyInTime) })
 	defer patience.Stop()
 	conn, err := a.dialLocal()
@@ -267,17 +261,17 @@ func (a *app) waitReadyFor(ctx context.Context, nodeID string, limit time.Durati
 	defer beside.Wait()
 	defer giveUp(nil)
 	beside.Go(func() {
-		// A node that was removed is in no list that could be watched.
+		// Poll for removal, because a removed node does not appear in the watch stream.
 		if self, err := a.untilSelf(ctx, removalPause, func(self api.SelfStatus) bool { return self.Mode == modeRemoved }); err == nil {
 			giveUp(errRemoved(self))
 		}
 	})
-	last, began := "it has not answered", time.Now()
+	last, began := "the daemon has not responded", time.Now()
 	err = untilNode(ctx, conn, func(n topology.Node) bool {
 		if n.ID != nodeID {
 			return false
 		}
-		now := "it is " + n.Status.Word()
+		now := "status is " + n.Status.Word()
 		if len(n.Reasons) > 0 {
 			now += " (" + n.Reasons.String() + ")"
 		}
@@ -291,7 +285,7 @@ func (a *app) waitReadyFor(ctx context.Context, nodeID string, limit time.Durati
 		return n.Status == topology.StatusReady
 	})
 	if err == nil {
-		// What is known of it may be no more than what it remembers.
+		// The Ready status may be cached, so also wait for a session with a master.
 		_, err = a.untilSelf(ctx, onlinePause, func(self api.SelfStatus) bool { return self.Attached })
 	}
 	if errors.Is(context.Cause(ctx), errGone) {
@@ -304,14 +298,13 @@ func (a *app) waitReadyFor(ctx context.Context, nodeID string, limit time.Durati
 }
 
 const (
-	// removalPause between two questions whether the cluster has removed the
-	// node.
+	// removalPause is the interval for polling whether the node was removed.
 	removalPause = 300 * time.Millisecond
-	// onlinePause between two questions whether the node hears a master.
+	// onlinePause is the interval for polling whether the node is connected to a master.
 	onlinePause = 50 * time.Millisecond
 )
 
-// untilSelf asks the daemon on this machine until it says of itself what is wanted.
+// untilSelf polls the local daemon until its status satisfies wanted.
 func (a *app) untilSelf(ctx context.Context, pause time.Duration, wanted func(api.SelfStatus) bool) (api.SelfStatus, error) {
 	tick := time.NewTicker(pause)
 	defer tick.Stop()
@@ -328,18 +321,18 @@ func (a *app) untilSelf(ctx context.Context, pause time.Duration, wanted func(ap
 	}
 }
 
-// notInTime says what a node is instead of Ready. One that hears no master
-// knows that itself.
+// notInTime returns the error for a node that did not become Ready in time. If the node is not connected to a master,
+// its mode is reported instead of last.
 func (a *app) notInTime(ctx context.Context, took time.Duration, last string) error {
 	if self, err := a.askSelf(context.WithoutCancel(ctx)); err == nil && !self.Attached {
-		last = "it is " + self.Mode + ": " + plain(self.ModeReason)
+		last = "mode is " + self.Mode + ": " + plain(self.ModeReason)
 	}
-	return api.Unavailablef("the node runs, but was not Ready after %s: %s", took.Round(time.Second), strings.TrimSuffix(last, ": ")).
-		WithHint("`piccolo status` and `piccolo check` say more; it goes on trying")
+	return api.Unavailablef("the node is running but not Ready after %s: %s", took.Round(time.Second), strings.TrimSuffix(last, ": ")).
+		WithHint("the node keeps trying; run `piccolo status` and `piccolo check` for details")
 }
 
-// nameCluster says to which cluster a machine belongs whose daemon holds the
-// data directory; only that daemon can tell.
+// nameCluster replaces datadir.ErrLocked with an error that names the node and its cluster. Only the daemon that holds
+// the lock can provide those names.
 func (a *app) nameCluster(ctx context.Context, err error) error {
 	if !errors.Is(err, datadir.ErrLocked) {
 		return err
@@ -355,13 +348,12 @@ func (a *app) nameCluster(ctx context.Context, err error) error {
 	if askErr != nil {
 		return err
 	}
-	return fmt.Errorf("%w: it runs as node %s of cluster %s", datadir.ErrMember, plain(st.Value.Self.Name), plain(st.Value.Cluster.Name))
+	return fmt.Errorf("%w: it is running as node %s of cluster %s", datadir.ErrMember, plain(st.Value.Self.Name), plain(st.Value.Cluster.Name))
 }
 
 var errNotReadyInTime = errors.New("not Ready in time")
 
-// readToken takes a credential from --token, --token-file or the
-// environment. "-" as the file is standard input.
+// readToken reads a token from --token, --token-file or PICCOLO_TOKEN. The file "-" is standard input.
 func (a *app) readToken(c *ucli.Context) (string, error) {
 	token, file := c.String("token"), c.String("token-file")
 	switch {
@@ -371,7 +363,7 @@ func (a *app) readToken(c *ucli.Context) (string, error) {
 	case file == "-":
 		text, err := readAll(a.streams.In, "standard input", maxToken)
 		if err != nil {
-			return "", api.Invalidf("read the token: %w", err)
+			return "", api.Invalidf("cannot read the token: %w", err)
 		}
 		token = string(text)
 	case c.IsSet("token-file"):
@@ -386,38 +378,38 @@ func (a *app) readToken(c *ucli.Context) (string, error) {
 	token = strings.TrimSpace(strings.TrimPrefix(token, "\ufeff"))
 	switch {
 	case token == "":
-		return "", api.Invalidf("%w", errNoToken).WithHint("give it with --token T, --token-file FILE (- is standard input) or in PICCOLO_TOKEN")
+		return "", api.Invalidf("%w", errNoToken).WithHint("use --token TOKEN or --token-file FILE (- for standard input), or set PICCOLO_TOKEN")
 	case len(token) > maxToken, strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }):
-		return "", api.Invalidf("the token is damaged: it is one word of letters, digits and dots").WithHint("copy it again, as a whole")
+		return "", api.Invalidf("malformed token: must be a single word of letters, digits and dots").WithHint("copy the whole token again")
 	}
 	return token, nil
 }
 
-// readSecret reads a file that mostly only root can read.
+// readSecret reads a file that is usually readable only by root.
 func readSecret(what, file string, limit int64) ([]byte, error) {
 	text, err := readBounded(file, limit)
 	if err == nil {
 		return text, nil
 	}
-	e := api.Invalidf("read the %s: %w", what, err)
+	e := api.Invalidf("cannot read the %s: %w", what, err)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, e.WithHint("run this as root")
 	}
 	return nil, e
 }
 
-var errNoToken = errors.New("a token is missing")
+var errNoToken = errors.New("a token is required")
 
-// maxToken bounds a token, in bytes.
+// maxToken is the maximum size of a token in bytes.
 const maxToken = 4096
 
-// readyAfter is part of the answer of each command that begins a node's life.
+// readyAfter is embedded in the output of init, join and backup restore.
 type readyAfter struct {
-	// ReadySeconds from the start of the command, 0 if the node did not become Ready.
+	// ReadySeconds is the time from the start of the command until the node was Ready, or 0 if it never was.
 	ReadySeconds float64 `json:"ready_seconds"`
 }
 
-// initAnswer is the shape of `piccolo init -o json`.
+// initAnswer is the output of `piccolo init -o json`.
 type initAnswer struct {
 	setup.InitResult
 	readyAfter
@@ -425,9 +417,9 @@ type initAnswer struct {
 
 func (a *app) initCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "init", Usage: "make a new cluster, with this machine as its master",
-		Description: "As root where systemd runs the machine, the daemon is installed as piccolo.service; otherwise it runs in this terminal. " +
-			"The line that begins with \"piccolo join\" is what to type on the other boards.\n\n" +
+		Name: "init", Usage: "create a cluster with this machine as its master",
+		Description: "When run as root on a machine with systemd, installs the daemon as piccolo.service; otherwise the daemon runs in this terminal. " +
+			"Prints a \"piccolo join\" command to run on the other boards.\n\n" +
 			examples("piccolo init", "piccolo init --name board-1 --cluster farm --advertise 10.0.0.1", "piccolo init --foreground --data-dir /srv/p1 --run-dir /run/p1"),
 		Flags:  append(machineFlags(), &ucli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster", DefaultText: "piccolo"}),
 		Action: noArguments(a.initCluster),
@@ -448,7 +440,7 @@ func (a *app) initCluster(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	a.step("making the cluster")
+	a.step("creating the cluster")
 	res, err := a.machine.init(c.Context, setup.InitOptions{
 		Options: a.nodeOptions(), Name: d.name, Cluster: c.String("cluster"), Advertise: d.advertise, Labels: d.labels, Waiting: a.waiting,
 	})
@@ -460,24 +452,23 @@ func (a *app) initCluster(c *ucli.Context) error {
 	}
 	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
 		return a.print(initAnswer{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
-			fmt.Fprintf(w, "Cluster %s is made; this machine is its master %s (%s).\n", res.Cluster, res.Name, res.NodeID)
+			fmt.Fprintf(w, "Cluster %s created. This machine is its master %s (%s).\n", res.Cluster, res.Name, res.NodeID)
 			readyLine(w, took)
 			fmt.Fprintf(w, "API address   https://%s\n", res.API)
 			fmt.Fprintf(w, "Admin token   %s (keep it secret; for `piccolo login` on another machine)\n", res.AdminToken)
-			fmt.Fprintf(w, "Recovery key  %s (move it off this board, to two safe places: it opens the backups)\n\n", res.RecoveryKey)
-			fmt.Fprintf(w, "Type this on every other board, as root, within 24 hours:\n\n%s\n", res.JoinCommand)
+			fmt.Fprintf(w, "Recovery key  %s (decrypts backups; move it off this node and keep it in two safe places)\n\n", res.RecoveryKey)
+			fmt.Fprintf(w, "Run this on every other board, as root, within 24 hours:\n\n%s\n", res.JoinCommand)
 		})
 	})
 }
 
-// readyLine says how long it took.
 func readyLine(w io.Writer, took time.Duration) {
 	if took > 0 {
 		fmt.Fprintf(w, "Ready after %.1f s.\n", took.Seconds())
 	}
 }
 
-// joinAnswer is the shape of `piccolo join -o json`.
+// joinAnswer is the output of `piccolo join -o json`.
 type joinAnswer struct {
 	setup.JoinResult
 	readyAfter
@@ -485,18 +476,18 @@ type joinAnswer struct {
 
 func (a *app) joinCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "join", Usage: "bring this board into a cluster", ArgsUsage: "[MASTER[:PORT]]",
-		Description: "`piccolo init` prints the line to type, `piccolo token create` makes another. " +
-			"Without an address it looks for a master of the token's cluster on this board's network (`piccolo discover` lists them all). " +
-			"A token on the command line can be seen by every user of the machine while the command runs; --token-file and PICCOLO_TOKEN avoid that. " +
-			"Doing it again changes nothing, goes on with a join that was interrupted, and brings up a daemon that does not run; a member needs no token for that. " +
-			"A master joins with --role master and a token for that role (`piccolo token create --role master`).\n\n" +
+		Name: "join", Usage: "join this board to a cluster", ArgsUsage: "[MASTER[:PORT]]",
+		Description: "`piccolo init` prints the join command, and `piccolo token create` prints a new one. " +
+			"Without an address, searches the local network for a master of the token's cluster (`piccolo discover` lists all masters). " +
+			"A token on the command line is visible to all local users while the command runs; use --token-file or PICCOLO_TOKEN to avoid that. " +
+			"It is safe to run again: it resumes an interrupted join and starts the daemon if needed. A node that has already joined needs no token. " +
+			"To join as a master, use --role master with a token from `piccolo token create --role master`.\n\n" +
 			examples("piccolo join --token pic1.…", "piccolo join 10.0.0.1 --token pic1.…", "piccolo join master.lan:7443 --token-file - --name board-2 --label site=barn < token"),
 		Flags: append(machineFlags(),
 			&ucli.StringFlag{Name: "token", Usage: "join `TOKEN` [$PICCOLO_TOKEN]"},
-			&ucli.StringFlag{Name: "token-file", Usage: "`FILE` with the join token; - is standard input"},
+			&ucli.StringFlag{Name: "token-file", Usage: "read the join token from `FILE`; - for standard input"},
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of this node: sub or master", DefaultText: "sub"},
-			&ucli.BoolFlag{Name: "set-clock", Usage: "take the master's time, for a board that reaches no time service"},
+			&ucli.BoolFlag{Name: "set-clock", Usage: "set the clock from the master, for a board without access to a time server"},
 		),
 		Action: a.joinCluster,
 	}
@@ -547,7 +538,7 @@ func (a *app) joinOptions(c *ucli.Context) (o setup.JoinOptions, err error) {
 		return o, api.Invalidf("flag --role: %q is not a role: use sub or master", topology.Shorten(string(role)))
 	}
 	token, err := a.readToken(c)
-	if err != nil && !(errors.Is(err, errNoToken) && setup.Member(a.nodeOptions()) == nil) { // a member needs none
+	if err != nil && !(errors.Is(err, errNoToken) && setup.Member(a.nodeOptions()) == nil) { // a node that has joined needs no token
 		return o, err
 	}
 	return setup.JoinOptions{
@@ -565,56 +556,54 @@ func (a *app) joinOptions(c *ucli.Context) (o setup.JoinOptions, err error) {
 func (a *app) announceJoin(res setup.JoinResult) func(time.Duration) error {
 	return func(took time.Duration) error {
 		return a.print(joinAnswer{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
-			fmt.Fprintf(w, "%s (%s) is a %s of cluster %s, by way of master %s.\n", res.Name, res.NodeID, res.Role, res.Cluster, res.Master)
+			fmt.Fprintf(w, "%s (%s) is a %s of cluster %s, joined through master %s.\n", res.Name, res.NodeID, res.Role, res.Cluster, res.Master)
 			readyLine(w, took)
 		})
 	}
 }
 
-// joinedAlready says so, and brings up the daemon of a member where none
-// answers.
+// joinedAlready handles a join on a node that has already joined, and starts its daemon if it is not running.
 func (a *app) joinedAlready(c *ucli.Context, p place, res setup.JoinResult) error {
 	self, err := a.askSelf(c.Context)
 	switch {
 	case err != nil && classify(err).Kind != api.KindUnavailable:
 		return err
 	case err != nil:
-		a.say("This machine belongs to cluster %s already, but its daemon does not answer; it is started now.", res.Cluster)
+		a.say("This machine is already in cluster %s, but its daemon is not responding. Starting it now.", res.Cluster)
 		return a.bringUp(c.Context, p, res.NodeID, a.announceJoin(res))
 	case self.ID != res.NodeID:
-		return api.Conflictf("%s is another node's: %s", a.settings.options().Socket(), plain(self.Name)).
-			WithHint("name this node's own run directory with --run-dir")
+		return api.Conflictf("%s belongs to another node: %s", a.settings.options().Socket(), plain(self.Name)).
+			WithHint("use --run-dir to specify this node's run directory")
 	case self.Mode == modeRemoved:
 		return errRemoved(self)
 	}
-	a.say("This machine belongs to cluster %s already; nothing was changed, and %s was not asked.", res.Cluster, cmp.Or(plain(res.Master), "no master"))
+	a.say("This machine is already in cluster %s. Nothing was changed, and %s was not contacted.", res.Cluster, cmp.Or(plain(res.Master), "the master"))
 	if len(c.StringSlice("label")) > 0 {
-		a.say("Labels of a member are changed with: piccolo node label %s KEY=VALUE", res.Name)
+		a.say("To change the node's labels, run: piccolo node label %s KEY=VALUE", res.Name)
 	}
 	return a.printLine(joinAnswer{JoinResult: res},
 		"%s (%s) is a %s of cluster %s.\n", res.Name, res.NodeID, res.Role, res.Cluster)
 }
 
-// What a node says of itself that hears a master, that hears none, and that its
-// cluster has removed.
+// Modes that a node reports: connected to a master, not connected, and removed from its cluster.
 const (
 	modeOnline  = "Online"
 	modeOffline = "Offline"
 	modeRemoved = "Removed"
 )
 
-// errGone: the cluster has removed this node.
+// errGone means that this node was removed from its cluster.
 var errGone = errors.New("this machine is no longer a node of its cluster")
 
 func errRemoved(self api.SelfStatus) error {
 	return &api.Error{Kind: api.KindConflict, Message: errGone.Error() + ": " + plain(self.ModeReason), Err: errGone,
-		Hint: "`piccolo leave` clears it (`piccolo reset`, where its daemon does not run); then join again"}
+		Hint: "run `piccolo leave` (or `piccolo reset` if the daemon is not running), then join again"}
 }
 
-// selfPatience bounds the question to the daemon on this machine.
+// selfPatience is the timeout of a status request to the local daemon.
 const selfPatience = 2 * time.Second
 
-// askSelf asks the daemon on this machine who it is.
+// askSelf returns the status of the local daemon.
 func (a *app) askSelf(ctx context.Context) (api.SelfStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, selfPatience)
 	defer cancel()

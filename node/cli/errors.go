@@ -20,18 +20,18 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// classify says what an error means to a person.
+// classify converts err to an API error with a kind and a hint for the user.
 func classify(err error) *api.Error {
 	e := classifyCause(err)
 	var dns *net.DNSError
 	if errors.As(err, &dns) && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
 		local := *e
-		return local.WithHint("names in .local are not resolved here: use the IP address, which `piccolo discover` shows; `piccolo join` without an address finds the master itself")
+		return local.WithHint(".local names cannot be resolved here; use the IP address from `piccolo discover`, or run `piccolo join` without an address to find the master automatically")
 	}
 	return e
 }
 
-// classifyCause is api.Classify with the sentinels of the node as a whole.
+// classifyCause extends api.Classify with the sentinel errors of the node packages.
 func classifyCause(err error) *api.Error {
 	var known *api.Error
 	if errors.As(err, &known) {
@@ -51,34 +51,34 @@ func classifyCause(err error) *api.Error {
 		}
 	}
 	if network(err) {
-		return &api.Error{Kind: api.KindUnavailable, Message: err.Error(), Hint: "is the address right, and does a master run there?", Err: err}
+		return &api.Error{Kind: api.KindUnavailable, Message: err.Error(), Hint: "check the address, and that a master is running there", Err: err}
 	}
 	return api.Classify(err)
 }
 
-// badToken tells what is wrong with a token's text, and once that it is wrong.
+// badToken describes a malformed token. It strips the ErrBadToken prefix, which would repeat the message.
 func badToken(err error) *api.Error {
 	e := &api.Error{Kind: api.KindInvalid, Message: strings.Replace(err.Error(), auth.ErrBadToken.Error()+": ", "", 1), Err: err}
 	if errors.Is(err, auth.ErrTokenKind) {
-		return e.WithHint("`piccolo token create` on a master makes a join token; an API token is for `piccolo login`")
+		return e.WithHint("run `piccolo token create` on a master to get a join token; API tokens are for `piccolo login`")
 	}
-	return e.WithHint("copy the token again, as a whole; `piccolo token create` on a master makes another")
+	return e.WithHint("copy the whole token again, or run `piccolo token create` on a master to get a new one")
 }
 
-// badAPIToken is badToken for a login.
+// badAPIToken is like badToken, with a hint for API tokens.
 func badAPIToken(err error) *api.Error {
-	return badToken(err).WithHint("copy it again, as a whole; the first one is in admin.token in the first master's data directory, and `piccolo token create --admin` on a master makes another")
+	return badToken(err).WithHint("copy the whole token again (the initial token is in admin.token in the first master's data directory), or run `piccolo token create --admin` on a master to get a new one")
 }
 
-// network reports whether err came from the network. net.Error does not tell:
-// every error of the system matches it, that of a file too.
+// network reports whether err is a network error. Checking for net.Error is not enough, because every system call error
+// implements it, including file errors.
 func network(err error) bool {
 	var op *net.OpError
 	var dns *net.DNSError
 	return errors.As(err, &op) || errors.As(err, &dns) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// cause is a sentinel of a room below, with what it means to a person.
+// cause maps a sentinel error of another package to an error kind and a hint.
 type cause struct {
 	target error
 	kind   api.Kind
@@ -86,41 +86,41 @@ type cause struct {
 }
 
 func causes() []cause {
-	const check = "`piccolo check` shows every check, `piccolo check --fix` mends what is safe"
+	const check = "run `piccolo check` to see all checks, or `piccolo check --fix` to apply the safe fixes"
 	return []cause{
-		{datadir.ErrMember, api.KindConflict, "`piccolo status` shows it; `piccolo leave` takes this machine out of it"},
+		{datadir.ErrMember, api.KindConflict, "run `piccolo status` to see the cluster, or `piccolo leave` to leave it"},
 		{datadir.ErrLocked, api.KindConflict, ""},
 		{datadir.ErrNotMember, api.KindNotFound, ""},
-		{datadir.ErrNewer, api.KindInternal, "after that: systemctl restart piccolo"},
-		{discovery.ErrNoneFound, api.KindUnavailable, "does a master run, is this board on its network, and does that pass multicast? (`piccolo discover` shows every master that answers.) With an address it works anywhere: piccolo join MASTER"},
-		{backup.ErrNotBundle, api.KindInvalid, "a backup is what `piccolo backup save` makes, or backup.piccolo in a sub's data directory under held/"},
-		{backup.ErrDamaged, api.KindInvalid, "copy it again, or take another one: `piccolo backup ls` on each sub shows which it holds"},
+		{datadir.ErrNewer, api.KindInternal, "then run `systemctl restart piccolo`"},
+		{discovery.ErrNoneFound, api.KindUnavailable, "check that a master is running on this network and that multicast is allowed (`piccolo discover` lists the masters), or specify the address: piccolo join MASTER"},
+		{backup.ErrNotBundle, api.KindInvalid, "use a file created by `piccolo backup save`, or held/backup.piccolo from a sub's data directory"},
+		{backup.ErrDamaged, api.KindInvalid, "copy the file again, or use another backup; run `piccolo backup ls` on each sub to see which one it holds"},
 		{preflight.ErrNotReady, api.KindUnavailable, check},
 		{readiness.ErrNotReady, api.KindUnavailable, check},
-		{pki.ErrWrongFingerprint, api.KindDenied, "the token belongs to another cluster than the one at this address"},
-		{pki.ErrOtherCluster, api.KindDenied, "the credential belongs to another cluster than the one at this address"},
-		{pki.ErrRevoked, api.KindDenied, "this node was removed: `piccolo leave` on it, then join it again"},
-		{pki.ErrNotAMaster, api.KindUnavailable, "give the address of a master"},
-		{pki.ErrNotPiccolo, api.KindUnavailable, "is the address right? Masters listen on port 7443"},
+		{pki.ErrWrongFingerprint, api.KindDenied, "check the address: the token belongs to a different cluster"},
+		{pki.ErrOtherCluster, api.KindDenied, "check the address: the credential belongs to a different cluster"},
+		{pki.ErrRevoked, api.KindDenied, "this node was removed; run `piccolo leave` on it, then join again"},
+		{pki.ErrNotAMaster, api.KindUnavailable, "specify the address of a master"},
+		{pki.ErrNotPiccolo, api.KindUnavailable, "check the address; masters listen on port 7443"},
 		{pki.ErrClock, api.KindUnavailable, "set the clock: timedatectl set-ntp true"},
 		{pki.ErrExpired, api.KindUnavailable, ""},
 		{fs.ErrPermission, api.KindDenied, "run this as root"},
-		{syscall.EROFS, api.KindUnavailable, "`piccolo check` says how to make it writable again"},
+		{syscall.EROFS, api.KindUnavailable, "run `piccolo check` to see how to make the file system writable again"},
 		{topology.ErrInvalid, api.KindInvalid, ""},
 	}
 }
 
-// exitInterrupted is what shells call a program that SIGINT ended.
+// exitInterrupted is the conventional exit code after SIGINT.
 const exitInterrupted = 130
 
-// interrupted tells what a person broke off with Ctrl-C.
+// interrupted prints the error of a command that the user canceled with Ctrl-C, and returns the exit code.
 func (a *app) interrupted(err error) int {
 	if silent := exitCode(0); errors.As(err, &silent) {
 		return exitInterrupted
 	}
 	e := *classify(err)
 	told := strings.ReplaceAll(e.Message, context.Canceled.Error(), "interrupted")
-	if told == e.Message { // such as of a program that was ended with this one
+	if told == e.Message { // for example, a child process received the signal too
 		told = "interrupted: " + told
 	}
 	e.Message = told
@@ -128,7 +128,7 @@ func (a *app) interrupted(err error) int {
 	return exitInterrupted
 }
 
-// fail tells an error on stderr and returns the exit code.
+// fail prints err to stderr and returns the exit code.
 func (a *app) fail(err error) int {
 	var silent exitCode
 	if errors.As(err, &silent) {
@@ -147,12 +147,12 @@ func (a *app) fail(err error) int {
 	return codes.Exit
 }
 
-// exitCode ends a command that has said all there is to say.
+// exitCode is an error that sets the exit code without printing a message.
 type exitCode int
 
 func (c exitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
 
-// plainLines is plain for a message of several lines.
+// plainLines is like plain but preserves line breaks.
 func plainLines(s string) string {
 	lines := strings.Split(s, "\n")
 	for i := range lines {

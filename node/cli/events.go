@@ -17,20 +17,20 @@ import (
 
 func (a *app) eventsCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "events", Usage: "show what happened in the cluster",
-		Description: "On a master: what all nodes and the masters have told, also while a node was cut off, by the time at which it happened. On another node: what that node remembers itself.\n" +
-			"A ~ behind a time: the node did not know the time then, and it is the earliest that it can have been.\n" +
-			"With -o json and --follow, one JSON object per line.\n\n" + examples("piccolo events", "piccolo events -f", "piccolo events --limit 20", "piccolo events --since 3h --node roof"),
+		Name: "events", Usage: "show cluster events",
+		Description: "A master shows the events of all nodes in chronological order, including those recorded while a node was offline. A sub shows only its own events.\n" +
+			"A ~ after a time means that the node's clock was not reliable; the time shown is the earliest possible.\n" +
+			"With -o json and --follow, prints one JSON object per line.\n\n" + examples("piccolo events", "piccolo events -f", "piccolo events --limit 20", "piccolo events --since 3h --node roof"),
 		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on with what happens from now on, until Ctrl-C"},
-			&ucli.IntFlag{Name: "limit", Usage: "at most the newest `N`, 0 for as many as one answer can have (1000)", Value: 100},
-			&ucli.StringFlag{Name: "since", Usage: "from `TIME` on: how long ago (10m, 2h, 3d), or when (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
-			&ucli.StringFlag{Name: "node", Usage: "only of the `NODE`, by its name or id"},
+			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new events until Ctrl-C"},
+			&ucli.IntFlag{Name: "limit", Usage: "show the newest `N` events; 0 for the maximum (1000)", Value: 100},
+			&ucli.StringFlag{Name: "since", Usage: "show events since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
+			&ucli.StringFlag{Name: "node", Usage: "show only events of `NODE` (name or ID)"},
 		},
 		Action: func(c *ucli.Context) error {
 			q := api.EventQuery{Limit: c.Int("limit"), Node: c.String("node")}
 			if q.Limit < 0 || q.Limit > api.MaxEvents {
-				return api.Invalidf("flag --limit: %d is out of bounds: use 0 to %d", q.Limit, api.MaxEvents)
+				return api.Invalidf("flag --limit: %d is out of range: must be between 0 and %d", q.Limit, api.MaxEvents)
 			}
 			var err error
 			if q.Since, err = a.timeFlag(c, "since"); err != nil {
@@ -55,8 +55,7 @@ func (a *app) eventsCommand() *ucli.Command {
 	}
 }
 
-// listEvents asks for what has happened. An event bears its node's name, which takes
-// the place of an id in q.
+// listEvents fetches events. It replaces a node ID in q with the node's name, because events refer to nodes by name.
 func listEvents(ctx context.Context, conn *client.HTTP, q *api.EventQuery) (client.Answer[[]api.Event], error) {
 	var unknown error
 	if q.Node != "" {
@@ -66,7 +65,7 @@ func listEvents(ctx context.Context, conn *client.HTTP, q *api.EventQuery) (clie
 		}
 	}
 	list, err := conn.Events(ctx, *q)
-	if err == nil && len(list.Value) == 0 { // of a node that was removed there may be some
+	if err == nil && len(list.Value) == 0 { // an unknown node is not an error if it has events: it was removed
 		err = unknown
 	}
 	return list, err
@@ -82,32 +81,32 @@ func (a *app) eventLine(w io.Writer, e api.Event) {
 		mark = "~"
 	}
 	if e.ReceivedAt != nil {
-		message += a.paint(faint, " (told later)")
+		message += a.paint(faint, " (reported later)")
 	}
 	fmt.Fprintf(w, "%s%s %-12s %-16s %s\n", a.paint(faint, e.At.Local().Format(time.DateTime)), mark, plain(e.Kind), plain(node), message)
 }
 
-// followEvents prints what was asked for and then each event as it comes.
+// followEvents prints the matching events and then streams new ones.
 func (a *app) followEvents(c *ucli.Context, conn *client.HTTP, q api.EventQuery) error {
 	t := &eventTail{app: a, conn: conn, query: q}
 	err := conn.Watch(c.Context, []string{feed.KindEvent}, "", func(ch feed.Change) error { return t.change(c.Context, ch) })
 	if c.Context.Err() != nil {
-		return nil // Ctrl-C is how this ends
+		return nil // Ctrl-C is the normal way to stop
 	}
 	return err
 }
 
-// eventTail prints each event once. A stream that starts over, as after the master's
-// restart, tells much again and may lack what happened meanwhile: the list has that.
+// eventTail prints each event exactly once. A restarted stream, for example after a master restart, repeats events and
+// may miss others, so eventTail also fetches the list each time.
 type eventTail struct {
 	app   *app
 	conn  *client.HTTP
 	query api.EventQuery
-	// synced: the stream's snapshot has ended; until the list is there, it is in snapshot.
+	// synced is set when the stream's initial snapshot ends. snapshot buffers its events until the list is fetched.
 	synced   bool
 	snapshot []api.Event
-	// listed: the first list is printed. shown are the newest events that were printed
-	// or were there before; told are those of them that the stream may tell again.
+	// listed is set after the first list. shown holds the newest events that were printed or skipped, and told holds
+	// those that the stream may still repeat.
 	listed bool
 	shown  []api.Event
 	told   api.Remembered
@@ -125,7 +124,7 @@ func (t *eventTail) change(ctx context.Context, ch feed.Change) error {
 	case feed.TypePut:
 		var e api.Event
 		if err := json.Unmarshal(ch.Object, &e); err != nil {
-			return fmt.Errorf("read event: %w", err)
+			return fmt.Errorf("cannot decode event: %w", err)
 		}
 		if !t.synced {
 			t.snapshot = append(t.snapshot, e)
@@ -137,7 +136,7 @@ func (t *eventTail) change(ctx context.Context, ch feed.Change) error {
 	return nil
 }
 
-// list prints what there is and was not shown: at first the newest, up to the limit.
+// list fetches the events and prints those not shown yet. The limit applies only to the first call.
 func (t *eventTail) list(ctx context.Context) error {
 	limit := t.query.Limit
 	t.query.Limit = 0
@@ -156,7 +155,7 @@ func (t *eventTail) list(ctx context.Context) error {
 	news := slices.DeleteFunc(list.Value, shown.Has)
 	t.keep(news...)
 	t.told, t.listed = api.Remember(t.shown), true
-	for _, e := range t.snapshot { // what the stream has told already, it does not tell again
+	for _, e := range t.snapshot { // the stream will not repeat these, so consume their entries
 		t.told.Has(e)
 	}
 	t.snapshot = nil
@@ -171,7 +170,7 @@ func (t *eventTail) list(ctx context.Context) error {
 	return nil
 }
 
-// keep remembers events. No list has more than api.MaxEvents, the newest.
+// keep records events as shown. Only the newest api.MaxEvents are needed, because no list is longer.
 func (t *eventTail) keep(events ...api.Event) {
 	t.shown = append(t.shown, events...)
 	if len(t.shown) > 2*api.MaxEvents {
@@ -180,7 +179,7 @@ func (t *eventTail) keep(events ...api.Event) {
 	}
 }
 
-// followed writes one event of an endless answer.
+// followed prints one streamed event.
 func (a *app) followed(e api.Event) error {
 	program, err := a.printNext(e)
 	if !program {

@@ -21,15 +21,15 @@ import (
 
 func (a *app) execCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "exec", Usage: "run a command in a container, on whichever node", ArgsUsage: "CONTAINER|SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]",
-		Description: "Ends with the command's own exit code. A service needs its app's name only where several apps have one of that name. Without a slot the lowest one that runs is taken; that of a global service is its node.\n" +
-			"The audit has who ran which program where, never its arguments.\n\n" +
+		Name: "exec", Usage: "run a command in a container on any node", ArgsUsage: "CONTAINER|SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]",
+		Description: "Exits with the command's exit code. APP is required only if several apps have a service with that name. SLOT defaults to the lowest running slot; for a global service, it is the node name.\n" +
+			"The audit log records the user, program and container, but never the arguments.\n\n" +
 			examples("piccolo exec -it shop/web -- sh", "piccolo exec shop/db/1 -- pg_dump shop > shop.sql", "piccolo exec -i shop/db -- psql shop < shop.sql", "piccolo exec --node board-2 mosquitto -- cat /etc/hosts"),
 		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "the command reads what is typed, or piped, here"},
-			&ucli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "the command has a terminal: this one"},
-			&ucli.StringFlag{Name: "node", Usage: "the container runs on `NODE`"},
-			&ucli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "one more variable `NAME=VALUE`, as often as wanted"},
+			&ucli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
+			&ucli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal for the command"},
+			&ucli.StringFlag{Name: "node", Usage: "`NODE` that runs the container"},
+			&ucli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `NAME=VALUE`; may be repeated"},
 			&ucli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `NAME[:GROUP]`"},
 			&ucli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in `DIRECTORY`"},
 		},
@@ -42,7 +42,7 @@ func (a *app) execCommand() *ucli.Command {
 			case len(words) == 1:
 				return api.Invalidf("%s: COMMAND is missing", c.Command.HelpName).WithHint("%s", hint)
 			case c.Bool("tty") && !a.terminal(a.streams.In):
-				return api.Invalidf("flag --tty: what is read here is no terminal").WithHint("leave -t out")
+				return api.Invalidf("flag --tty: standard input is not a terminal").WithHint("omit -t")
 			}
 			conn, err := a.dial()
 			if err != nil {
@@ -54,7 +54,7 @@ func (a *app) execCommand() *ucli.Command {
 	}
 }
 
-// exec runs a command in a container and ends with its exit code.
+// exec runs a command in a container. It returns a nonzero exit status as an exitCode error.
 func (a *app) exec(c *ucli.Context, conn *client.HTTP, target string, command []string) error {
 	node, container, err := a.target(c.Context, conn, c.String("node"), target)
 	if err != nil {
@@ -79,12 +79,11 @@ func (a *app) exec(c *ucli.Context, conn *client.HTTP, target string, command []
 	return err
 }
 
-// rawTerminal hands this terminal to the command: each key goes to it, and each
-// change of size. restore gives it back.
+// rawTerminal puts the terminal in raw mode and forwards size changes to the command. restore undoes both.
 func (a *app) rawTerminal(ctx context.Context, r *workload.ExecRequest, t *client.Terminal) (restore func(), err error) {
 	in, ok := a.streams.In.(*os.File)
 	if !ok {
-		return nil, api.Invalidf("flag --tty: what is read here is no terminal")
+		return nil, api.Invalidf("flag --tty: standard input is not a terminal")
 	}
 	fd := int(in.Fd())
 	size := func() [2]uint16 {
@@ -98,7 +97,7 @@ func (a *app) rawTerminal(ctx context.Context, r *workload.ExecRequest, t *clien
 	r.Rows, r.Cols = now[0], now[1]
 	before, err := term.MakeRaw(fd)
 	if err != nil {
-		return nil, fmt.Errorf("take over the terminal: %w", err)
+		return nil, fmt.Errorf("cannot put the terminal in raw mode: %w", err)
 	}
 	changed, sizes := make(chan os.Signal, 1), make(chan [2]uint16)
 	signal.Notify(changed, syscall.SIGWINCH)
@@ -124,11 +123,11 @@ func (a *app) rawTerminal(ctx context.Context, r *workload.ExecRequest, t *clien
 		signal.Stop(changed)
 		cancel()
 		<-gone
-		_ = term.Restore(fd, before) // there is nothing else to try
+		_ = term.Restore(fd, before) // best effort
 	}, nil
 }
 
-// target finds the container that a person means.
+// target resolves the user's argument to a node and a container.
 func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string) (nodeID, container string, err error) {
 	instance := strings.Contains(target, "/")
 	if node != "" && !instance {
@@ -159,28 +158,28 @@ func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string
 		name := strings.TrimPrefix(target, "/")
 		for _, c := range list.Value {
 			if app, service := c.Labels[workload.LabelApp], c.Labels[workload.LabelService]; app == name && service != "" {
-				return "", "", api.Invalidf("%s is an app", topology.Shorten(name)).WithHint("name a service of it too, such as %s/%s", app, service)
+				return "", "", api.Invalidf("%s is an app", topology.Shorten(name)).WithHint("specify one of its services, such as %s/%s", app, service)
 			}
 		}
-		return "", "", api.NotFoundf("no container %q runs", topology.Shorten(name)).WithHint("`piccolo ps` lists what runs")
+		return "", "", api.NotFoundf("no running container %q found", topology.Shorten(name)).WithHint("run `piccolo ps` to list the running containers")
 	case len(found) > 1:
-		a.say("piccolo: %d of them run; this is %s on %s", len(found), plain(found[0].Name), plain(found[0].NodeName))
+		a.say("piccolo: %d instances are running; using %s on %s", len(found), plain(found[0].Name), plain(found[0].NodeName))
 	}
 	return found[0].Node, found[0].ID, nil
 }
 
-// slotIs reports whether a person means a container by its slot. That of a global service is its node, which people know
-// by name.
+// slotIs reports whether c is in the given slot. The slot of a global service is a node ID, so the node name matches
+// too.
 func slotIs(c workload.Container, slot string) bool {
 	l := c.Labels[workload.LabelSlot]
 	return l == slot || l == c.Node && c.NodeName == slot
 }
 
-// instances are the running ones that APP/SERVICE[/SLOT] means, by slot.
+// instances returns the running containers that match APP/SERVICE[/SLOT], sorted by slot.
 func instances(list []workload.Container, target string) ([]workload.Container, error) {
 	parts := strings.Split(target, "/")
 	if len(parts) > 3 || slices.Contains(parts, "") {
-		return nil, api.Invalidf("%q is no instance of an app", topology.Shorten(target)).WithHint("write APP/SERVICE or APP/SERVICE/SLOT")
+		return nil, api.Invalidf("invalid instance %q", topology.Shorten(target)).WithHint("use APP/SERVICE or APP/SERVICE/SLOT")
 	}
 	var out []workload.Container
 	for _, c := range list {

@@ -19,8 +19,8 @@ import (
 
 func (a *app) healthCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "health", Usage: "score the cluster, its nodes and its apps, and show what each score is made of",
-		Description: "A score is 100 less the points that are listed beside it.\n\n" + examples("piccolo health"),
+		Name: "health", Usage: "show the health scores of the cluster, its nodes and its apps",
+		Description: "Each score is 100 minus the deductions listed next to it.\n\n" + examples("piccolo health"),
 		Flags:       []ucli.Flag{staleFlag()},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			answer, err := look(a, c, conn, (*client.HTTP).Health)
@@ -50,7 +50,7 @@ func (a *app) healthCommand() *ucli.Command {
 	}
 }
 
-// nodeUsageTable has the figures of each node's last heartbeat.
+// nodeUsageTable returns a table of the metrics in each node's last heartbeat.
 func (a *app) nodeUsageTable(nodes []topology.Node) *grid {
 	g := &grid{app: a, head: []string{"NODE", "CPU", "LOAD", "MEMORY", "DISK", "TEMPERATURE", "HEARD"}}
 	for _, n := range nodes {
@@ -69,7 +69,7 @@ func (a *app) nodeUsageTable(nodes []topology.Node) *grid {
 	return g
 }
 
-// topSince shows how the figures of the nodes have moved; of one node if it is named.
+// topSince prints the usage history of node, or of all nodes if node is empty.
 func (a *app) topSince(c *ucli.Context, conn *client.HTTP, node string) error {
 	since, err := a.timeFlag(c, "since")
 	if err != nil {
@@ -77,14 +77,14 @@ func (a *app) topSince(c *ucli.Context, conn *client.HTTP, node string) error {
 	}
 	last := a.now().Sub(since).Round(time.Second)
 	if last <= 0 {
-		return api.Invalidf("flag --since: that is not in the past")
+		return api.Invalidf("flag --since: must be in the past")
 	}
 	list, err := conn.Usage(c.Context, last)
 	if err != nil {
 		return err
 	}
 	if list = slices.DeleteFunc(list, func(h workload.UsageHistory) bool { return node != "" && h.Name != node && h.Node != node }); len(list) == 0 {
-		return api.NotFoundf("node %q is not in this cluster", topology.Shorten(node)).WithHint("--since shows nodes: `piccolo node ls` lists them")
+		return api.NotFoundf("node %q not found", topology.Shorten(node)).WithHint("with --since, the argument must be a node; run `piccolo node ls` to list the nodes")
 	}
 	return a.print(list, func(w io.Writer) {
 		g := &grid{app: a, head: []string{"NODE", "FIGURE", "LEAST", "MEAN", "MOST", "SINCE", "COURSE"}}
@@ -96,14 +96,14 @@ func (a *app) topSince(c *ucli.Context, conn *client.HTTP, node string) error {
 				}
 			}
 			if len(g.rows) == rows {
-				a.say("%s: this master has not heard it in that time", plain(h.Name))
+				a.say("%s: this master received no heartbeats in that period", plain(h.Name))
 			}
 		}
 		g.write(w)
 	})
 }
 
-// figureCells are the name of a figure, its least, mean and greatest value; nil if it has none.
+// figureCells returns a metric's display name, minimum, mean and maximum, or nil if it has no values.
 func figureCells(name string, values []*float32) []string {
 	least, most, sum, n := math.Inf(1), math.Inf(-1), 0.0, 0.0
 	for _, v := range values {
@@ -129,10 +129,10 @@ func figureCells(name string, values []*float32) []string {
 	return cells
 }
 
-// sparkWidth bounds a sparkline, in characters.
+// sparkWidth is the maximum width of a sparkline in characters.
 const sparkWidth = 40
 
-// sparkline draws the greatest value of each stretch, from 0 to the greatest of all; a dot where there is none.
+// sparkline draws the peak of each interval, scaled from 0 to the overall peak. A dot marks an interval without data.
 func sparkline(values []*float32) string {
 	const bars = "▁▂▃▄▅▆▇█"
 	var peaks []float32

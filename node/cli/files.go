@@ -16,8 +16,8 @@ import (
 
 func (a *app) secretCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "secret", Usage: "keep what containers may read and nobody else",
-		Description: "A secret is sealed in the store, goes only to nodes that run a container which names it, and lies there in memory.\n\n" +
+		Name: "secret", Usage: "manage secrets for containers",
+		Description: "A secret is encrypted in the store and sent only to nodes whose containers use it, where it is mounted from memory.\n\n" +
 			examples("piccolo secret create db-password < password.txt", "piccolo secret ls", "piccolo secret rm db-password"),
 		Subcommands: []*ucli.Command{a.fileCreateCommand(workload.KindSecret), a.fileListCommand(workload.KindSecret), a.fileRemoveCommand(workload.KindSecret)},
 	}
@@ -25,7 +25,7 @@ func (a *app) secretCommand() *ucli.Command {
 
 func (a *app) configCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "config", Usage: "keep files that containers read",
+		Name: "config", Usage: "manage configuration files for containers",
 		Description: examples("piccolo config create nginx-conf nginx.conf", "piccolo config ls", "piccolo config show nginx-conf"),
 		Subcommands: []*ucli.Command{
 			a.fileCreateCommand(workload.KindConfig), a.fileListCommand(workload.KindConfig), a.configShowCommand(), a.fileRemoveCommand(workload.KindConfig),
@@ -35,8 +35,8 @@ func (a *app) configCommand() *ucli.Command {
 
 func (a *app) fileCreateCommand(kind workload.FileKind) *ucli.Command {
 	return &ucli.Command{
-		Name: "create", Usage: fmt.Sprintf("keep a %s, or give it another content", kind), ArgsUsage: "NAME [FILE]",
-		Description: fmt.Sprintf("Reads FILE, or the standard input, at most %d KiB. Services that use the %s are given the new content, as an update.\n\n", workload.MaxFileBytes>>10, kind) +
+		Name: "create", Usage: fmt.Sprintf("create or update a %s", kind), ArgsUsage: "NAME [FILE]",
+		Description: fmt.Sprintf("Reads up to %d KiB from FILE or standard input. Services that use the %s are updated with the new content.\n\n", workload.MaxFileBytes>>10, kind) +
 			examples(fmt.Sprintf("piccolo %s create NAME FILE", kind), fmt.Sprintf("printf %%s hunter2 | piccolo %s create NAME", kind)),
 		Action: a.serverAction([]string{"NAME", "[FILE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			content, err := a.readFile(arg[1])
@@ -49,17 +49,16 @@ func (a *app) fileCreateCommand(kind workload.FileKind) *ucli.Command {
 			}
 			return a.print(f, func(w io.Writer) {
 				if f.Changed {
-					fmt.Fprintf(w, "The %s %s is kept (%d bytes).\n", kind, plain(f.Name), f.Bytes)
+					fmt.Fprintf(w, "Saved %s %s (%d bytes).\n", kind, plain(f.Name), f.Bytes)
 				} else {
-					fmt.Fprintf(w, "The %s %s has this content already.\n", kind, plain(f.Name))
+					fmt.Fprintf(w, "The %s %s is unchanged.\n", kind, plain(f.Name))
 				}
 			})
 		}),
 	}
 }
 
-// readFile reads a file, or the standard input for "" and "-", up to the bound of
-// what the cluster keeps.
+// readFile reads a file, or stdin for "" and "-". It fails if the content is empty or exceeds workload.MaxFileBytes.
 func (a *app) readFile(path string) ([]byte, error) {
 	in := a.streams.In
 	if path != "" && path != "-" {
@@ -70,17 +69,17 @@ func (a *app) readFile(path string) ([]byte, error) {
 		defer f.Close()
 		in = f
 	} else if a.terminal(a.streams.In) {
-		a.say("reading the standard input: end it with Ctrl-D")
+		a.say("reading from standard input; press Ctrl-D to finish")
 	}
 	if in == nil {
-		return nil, errors.New("there is no standard input")
+		return nil, errors.New("standard input is not available")
 	}
 	content, err := io.ReadAll(io.LimitReader(in, workload.MaxFileBytes+1))
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("read %s: %w", orDash(path), err)
+		return nil, fmt.Errorf("cannot read %s: %w", orDash(path), err)
 	case len(content) > workload.MaxFileBytes:
-		return nil, api.Invalidf("%s has more than %d bytes, which is the most that the cluster keeps in a file", orDash(path), workload.MaxFileBytes)
+		return nil, api.Invalidf("%s is too large: the limit is %d bytes", orDash(path), workload.MaxFileBytes)
 	case len(content) == 0:
 		return nil, api.Invalidf("%s is empty", orDash(path))
 	}
@@ -89,7 +88,7 @@ func (a *app) readFile(path string) ([]byte, error) {
 
 func (a *app) fileListCommand(kind workload.FileKind) *ucli.Command {
 	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: fmt.Sprintf("list the %ss, without what is in them", kind), Description: examples(fmt.Sprintf("piccolo %s ls", kind)),
+		Name: "ls", Aliases: []string{"list"}, Usage: fmt.Sprintf("list the %ss without their content", kind), Description: examples(fmt.Sprintf("piccolo %s ls", kind)),
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			list, err := conn.Files(c.Context, kind)
 			if err != nil {
@@ -99,7 +98,7 @@ func (a *app) fileListCommand(kind workload.FileKind) *ucli.Command {
 			for _, f := range list {
 				g.add(f.Name, fmt.Sprint(f.Bytes), age(f.CreatedAt, a.now()), f.By, strings.Join(f.UsedBy, ", "))
 			}
-			return a.printTable(list, g, fmt.Sprintf("There is no %[1]s yet: `piccolo %[1]s create` makes one.", kind))
+			return a.printTable(list, g, fmt.Sprintf("No %[1]ss found. Run `piccolo %[1]s create` to create one.", kind))
 		}),
 	}
 }
@@ -112,19 +111,19 @@ func (a *app) configShowCommand() *ucli.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(f, func(w io.Writer) { _, _ = w.Write(f.Content) }) // a buffer
+			return a.print(f, func(w io.Writer) { _, _ = w.Write(f.Content) }) // writing to a buffer cannot fail
 		}),
 	}
 }
 
 func (a *app) fileRemoveCommand(kind workload.FileKind) *ucli.Command {
 	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: fmt.Sprintf("forget a %s that no app uses", kind), ArgsUsage: "NAME", Description: examples(fmt.Sprintf("piccolo %s rm NAME", kind)),
+		Name: "rm", Aliases: []string{"remove"}, Usage: fmt.Sprintf("remove a %s that no app uses", kind), ArgsUsage: "NAME", Description: examples(fmt.Sprintf("piccolo %s rm NAME", kind)),
 		Action: a.serverAction([]string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			if err := conn.RemoveFile(c.Context, kind, arg[0]); err != nil {
 				return err
 			}
-			return a.printLine(done{"removed"}, "The %s %s is removed.\n", kind, plain(arg[0]))
+			return a.printLine(done{"removed"}, "Removed %s %s.\n", kind, plain(arg[0]))
 		}),
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// shortCommands are commands of `piccolo app` without that word, as in Docker Compose.
+// shortCommands returns the top-level aliases of `piccolo app` subcommands, as in Docker Compose.
 func (a *app) shortCommands() []*ucli.Command {
 	down := a.appRemoveCommand()
 	down.Aliases = append(down.Aliases, "down")
@@ -18,66 +18,66 @@ func (a *app) shortCommands() []*ucli.Command {
 	remove := down.Action
 	down.Action = func(c *ucli.Context) error {
 		if c.Bool("volumes") {
-			return api.Invalidf("piccolo deletes no volumes").
-				WithHint("leave --volumes out; `piccolo volume ls` tells which board has a volume, and `podman volume rm` there deletes it")
+			return api.Invalidf("piccolo does not delete volumes").
+				WithHint("omit --volumes; to delete a volume, find its node with `piccolo volume ls` and run `podman volume rm` there")
 		}
 		return remove(c)
 	}
 	list := []*ucli.Command{a.appRestartCommand(), a.appStopCommand(), a.appStartCommand(), a.appScaleCommand(), a.appRollbackCommand(), down}
 	for _, c := range list {
-		c.Category = "Short for `piccolo app …`"
+		c.Category = "Shortcuts for `piccolo app …`"
 		c.Description = strings.ReplaceAll(c.Description, "piccolo app "+c.Name, "piccolo "+c.Name)
 	}
 	return list
 }
 
-// orphansFlag is Docker Compose's, for what is done anyway: a service that the file does not have goes.
+// orphansFlag exists for compatibility with Docker Compose and has no effect: orphaned services are always removed.
 func orphansFlag() ucli.Flag { return &ucli.BoolFlag{Name: "remove-orphans", Hidden: true} }
 
-// habits are what people type who know Docker, Swarm, Kubernetes or k3s, with what does that here.
+// habits maps Docker, Swarm, Kubernetes and k3s commands to hints that name the Piccolo equivalent.
 func habits() map[string]string {
 	const (
-		apps   = "`piccolo app ls` lists the apps"
-		nodes  = "`piccolo node ls` lists the nodes"
-		all    = "`piccolo ps` lists the containers"
-		show   = "`piccolo app show APP` tells how an app is, `piccolo node show NODE` how a node is"
-		deploy = "`piccolo deploy -f compose.yaml` runs a Compose file"
+		apps   = "run `piccolo app ls` to list the apps"
+		nodes  = "run `piccolo node ls` to list the nodes"
+		all    = "run `piccolo ps` to list the containers"
+		show   = "run `piccolo app show APP` or `piccolo node show NODE` to see the details"
+		deploy = "run `piccolo deploy -f compose.yaml` to deploy a Compose file"
 		change = "see: piccolo app --help"
 		board  = "see: piccolo node --help"
-		drain  = "`piccolo node maintenance NODE` moves the work away, `piccolo node resume NODE` ends that"
-		first  = "`piccolo init` makes a cluster with this machine as its master"
-		join   = "`piccolo join` brings this machine into a cluster"
-		both   = "`piccolo init` on the first board and `piccolo join` on the others install the service"
+		drain  = "run `piccolo node maintenance NODE` to drain a node, and `piccolo node resume NODE` to undo that"
+		first  = "run `piccolo init` to create a cluster with this machine as its master"
+		join   = "run `piccolo join` to join this machine to a cluster"
+		both   = "run `piccolo init` on the first board and `piccolo join` on the others"
 	)
 	return map[string]string{
 		"get": apps, "get all": apps, "get deploy": apps, "get deployment": apps, "get deployments": apps, "get service": apps, "get services": apps, "get svc": apps,
 		"get node": nodes, "get nodes": nodes, "get no": nodes, "get pod": all, "get pods": all, "get po": all,
-		"get events": "`piccolo events` shows what happened", "get secrets": "`piccolo secret ls` lists the secrets", "get configmaps": "`piccolo config ls` lists the configs",
-		"describe": show, "describe node": "`piccolo node show NODE` tells how a node is", "inspect": show,
+		"get events": "run `piccolo events` to list the events", "get secrets": "run `piccolo secret ls` to list the secrets", "get configmaps": "run `piccolo config ls` to list the configs",
+		"describe": show, "describe node": "run `piccolo node show NODE` to see a node's details", "inspect": show,
 		"apply": deploy, "create": deploy, "delete": change, "kill": change, "edit": deploy,
-		"upgrade rollback": "`piccolo upgrade back` undoes the last upgrade", "upgrade undo": "`piccolo upgrade back` undoes the last upgrade",
-		"rollout": change, "rollout undo": "`piccolo rollback APP` goes back to an older revision", "rollout restart": "`piccolo restart APP` recreates its containers",
-		"rollout history": "`piccolo app history APP` lists the revisions", "history": "`piccolo app history APP` lists the revisions",
-		"drain": drain, "cordon": drain, "uncordon": "`piccolo node resume NODE` ends a node's maintenance",
-		"cluster-info": "`piccolo status` shows how the cluster is", "info": "`piccolo status` shows how the cluster is",
+		"upgrade rollback": "run `piccolo upgrade back` to undo the last upgrade", "upgrade undo": "run `piccolo upgrade back` to undo the last upgrade",
+		"rollout": change, "rollout undo": "run `piccolo rollback APP` to roll back to an earlier revision", "rollout restart": "run `piccolo restart APP` to recreate an app's containers",
+		"rollout history": "run `piccolo app history APP` to list the revisions", "history": "run `piccolo app history APP` to list the revisions",
+		"drain": drain, "cordon": drain, "uncordon": "run `piccolo node resume NODE` to end a node's maintenance",
+		"cluster-info": "run `piccolo status` to see the cluster's status", "info": "run `piccolo status` to see the cluster's status",
 
-		"stack": change, "stack deploy": deploy, "stack up": deploy, "stack ls": apps, "stack ps": "`piccolo app show APP` lists its instances", "stack services": "`piccolo app show APP` lists its instances",
-		"service": change, "service ls": apps, "service ps": "`piccolo app show APP` lists its instances", "service create": deploy, "service update": deploy,
-		"service logs": "`piccolo logs APP/SERVICE` shows what a service writes", "service scale": "`piccolo scale APP SERVICE=NUMBER` changes how many there are",
-		"node drain": drain, "node cordon": drain, "node uncordon": "`piccolo node resume NODE` ends a node's maintenance", "node update": board, "node inspect": "`piccolo node show NODE` tells how a node is",
-		"node ps": "`piccolo ps NODE` lists a node's containers",
-		"swarm":   both, "swarm init": first, "swarm join": join, "swarm join-token": "`piccolo token create` prints the line to type on a new board",
+		"stack": change, "stack deploy": deploy, "stack up": deploy, "stack ls": apps, "stack ps": "run `piccolo app show APP` to list an app's instances", "stack services": "run `piccolo app show APP` to list an app's instances",
+		"service": change, "service ls": apps, "service ps": "run `piccolo app show APP` to list an app's instances", "service create": deploy, "service update": deploy,
+		"service logs": "run `piccolo logs APP/SERVICE` to see a service's logs", "service scale": "run `piccolo scale APP SERVICE=NUMBER` to set the number of replicas",
+		"node drain": drain, "node cordon": drain, "node uncordon": "run `piccolo node resume NODE` to end a node's maintenance", "node update": board, "node inspect": "run `piccolo node show NODE` to see a node's details",
+		"node ps": "run `piccolo ps NODE` to list a node's containers",
+		"swarm":   both, "swarm init": first, "swarm join": join, "swarm join-token": "run `piccolo token create` to get the join command for a new board",
 
-		"compose": "leave out the word compose, as in `piccolo up -d`", "docker": "leave out the word docker, as in `piccolo ps`", "podman": "leave out the word podman, as in `piccolo ps`", "kubectl": "leave out the word kubectl: `piccolo ps` lists the containers", "ls": apps, "container": all, "container ls": all, "containers": all, "pods": all, "nodes": nodes, "apps": apps, "services": apps,
-		"images": "`piccolo image ls` lists the images", "push": "`piccolo image push IMAGE` sends an image into the cluster",
-		"pull": "nodes fetch images by themselves; `piccolo deploy --pull always` asks the registries again", "attach": "`piccolo logs -f APP` follows what an app writes",
-		"build": "`piccolo deploy --build` builds the images of a Compose file",
+		"compose": "omit the word compose, as in `piccolo up -d`", "docker": "omit the word docker, as in `piccolo ps`", "podman": "omit the word podman, as in `piccolo ps`", "kubectl": "omit the word kubectl; run `piccolo ps` to list the containers", "ls": apps, "container": all, "container ls": all, "containers": all, "pods": all, "nodes": nodes, "apps": apps, "services": apps,
+		"images": "run `piccolo image ls` to list the images", "push": "run `piccolo image push IMAGE` to push an image to the cluster",
+		"pull": "nodes pull images automatically; run `piccolo deploy --pull always` to check the registries for updates", "attach": "run `piccolo logs -f APP` to follow an app's logs",
+		"build": "run `piccolo deploy --build` to build the images of a Compose file",
 
-		"server": first, "agent": join, "start-master": first, "uninstall": "docs/install.md says how to remove piccolo from a board",
+		"server": first, "agent": join, "start-master": first, "uninstall": "see docs/install.md for how to remove piccolo from a board",
 	}
 }
 
-// habit is what to use instead of typed, of whose words the first known ones are commands; "" where nobody has that habit.
+// habit returns the hint for the typed words, or "" if there is none. The first known words are valid commands.
 func habit(typed []string, known int) string {
 	for n := min(len(typed), 2); n > known; n-- {
 		if hint := habits()[strings.Join(typed[:n], " ")]; hint != "" {
@@ -87,16 +87,17 @@ func habit(typed []string, known int) string {
 	return ""
 }
 
-// destructive reports whether a command ends or deletes something, so that nobody is led to it by a guess.
+// destructive reports whether c stops or deletes something. Such commands are never suggested for a typo.
 func destructive(c *ucli.Command) bool {
 	return slices.Contains([]string{"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback", "maintenance"}, c.Name)
 }
 
-// nameDirectoryApp tells of a command without an app which one the Compose file of this directory describes.
+// nameDirectoryApp adds a hint to the error for a missing APP argument, naming the app of the Compose file in the
+// current directory.
 func (a *app) nameDirectoryApp(c *ucli.Context, missing error) error {
 	read, err := compose.Load(c.Context, compose.Options{Dir: ".", Env: a.environment()})
 	if err != nil || read.App.Name == "" {
 		return missing
 	}
-	return classify(missing).WithHint("the Compose file here is of app %s: %s %s", read.App.Name, c.Command.HelpName, read.App.Name)
+	return classify(missing).WithHint("the Compose file in this directory defines app %s; try: %s %s", read.App.Name, c.Command.HelpName, read.App.Name)
 }

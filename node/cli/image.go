@@ -29,9 +29,9 @@ import (
 
 func (a *app) imageCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "image", Usage: "bring images into the cluster, without a registry",
-		Description: "Masters keep what is pushed, and nodes fetch it from them when they need it. Images that the cluster does not have come from the registry that their name means; " +
-			"credentials for one are a secret: printf USER:PASSWORD | piccolo secret create " + workload.RegistrySecret("ghcr.io") + "\n\n" +
+		Name: "image", Usage: "manage images stored in the cluster, without a registry",
+		Description: "Masters store pushed images, and nodes fetch them on demand. All other images are pulled from their registry. " +
+			"Store registry credentials as a secret: printf USER:PASSWORD | piccolo secret create " + workload.RegistrySecret("ghcr.io") + "\n\n" +
 			examples("piccolo image push app:1", "docker save app:1 | piccolo image push -", "piccolo image ls", "piccolo image prune"),
 		Subcommands: []*ucli.Command{a.imagePushCommand(), a.imageListCommand(), a.imageRemoveCommand(), a.imagePruneCommand()},
 	}
@@ -40,13 +40,13 @@ func (a *app) imageCommand() *ucli.Command {
 func (a *app) imageListCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the images in the cluster",
-		Description: "An older content of a name is listed while a kept revision of an app uses it. An image with a registry for its size is not in the cluster: nodes pull it from there, at the content that its name had when an app was deployed with it.\n\n" + examples("piccolo image ls", "piccolo image ls -o json"),
+		Description: "Older versions of a tag are listed as long as a retained app revision uses them. If SIZE shows a registry, the image is not stored in the cluster: nodes pull it from there, at the digest that the tag had when the app was deployed.\n\n" + examples("piccolo image ls", "piccolo image ls -o json"),
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			list, err := conn.Images(c.Context, "")
 			if err != nil {
 				return err
 			}
-			return a.printTable(list, a.imageTable(list), "The cluster has no image of its own: `piccolo image push IMAGE` sends one.")
+			return a.printTable(list, a.imageTable(list), "No images found. Run `piccolo image push IMAGE` to push one.")
 		}),
 	}
 }
@@ -63,7 +63,7 @@ func (a *app) imageTable(list []api.ImageStatus) *grid {
 	return g
 }
 
-// imagePlace is how large an image is that is in the cluster, or where another one is.
+// imagePlace returns the size of an image stored in the cluster, or the registry of any other image.
 func imagePlace(i api.ImageStatus) string {
 	if i.Registry != "" {
 		return "at " + plain(i.Registry)
@@ -80,8 +80,8 @@ func shortDigest(d string) string {
 
 func (a *app) imageRemoveCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: "forget images that no kept revision of an app uses", ArgsUsage: "IMAGE…",
-		Description: "IMAGE is a name, or a digest as `piccolo image ls` shows it.\n\n" + examples("piccolo image rm app:1", "piccolo image rm 3f9c2a71d04e"),
+		Name: "rm", Aliases: []string{"remove"}, Usage: "remove images that no retained app revision uses", ArgsUsage: "IMAGE…",
+		Description: "IMAGE is a name, or a digest as shown by `piccolo image ls`.\n\n" + examples("piccolo image rm app:1", "piccolo image rm 3f9c2a71d04e"),
 		Action: a.serverAction([]string{"IMAGE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			list, err := conn.Images(c.Context, "")
 			if err != nil {
@@ -95,14 +95,14 @@ func (a *app) imageRemoveCommand() *ucli.Command {
 				if err != nil {
 					return err
 				}
-				a.say("The image %s (%s) is removed.", plain(i.Ref), shortDigest(i.Digest))
+				a.say("Image %s (%s) removed.", plain(i.Ref), shortDigest(i.Digest))
 			}
 			return a.print(done{"removed"}, func(io.Writer) {})
 		}),
 	}
 }
 
-// chooseImage finds the one that a person means.
+// chooseImage returns the only image that matches arg by name or digest.
 func chooseImage(list []api.ImageStatus, arg string) (api.ImageStatus, error) {
 	ref, err := workload.ParseImageRef(arg)
 	var found []api.ImageStatus
@@ -115,17 +115,17 @@ func chooseImage(list []api.ImageStatus, arg string) (api.ImageStatus, error) {
 	}
 	switch len(found) {
 	case 0:
-		return api.ImageStatus{}, api.NotFoundf("there is no image %q in the cluster", arg).WithHint("`piccolo image ls` lists them")
+		return api.ImageStatus{}, api.NotFoundf("image %q not found in the cluster", arg).WithHint("run `piccolo image ls` to list the images")
 	case 1:
 		return found[0], nil
 	}
-	return api.ImageStatus{}, api.Invalidf("%q is more than one image", arg).WithHint("give more of the digest that `piccolo image ls` shows")
+	return api.ImageStatus{}, api.Invalidf("%q matches more than one image", arg).WithHint("use a longer prefix of the digest shown by `piccolo image ls`")
 }
 
 func (a *app) imagePruneCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "prune", Usage: "forget all images that no kept revision of an app uses, now",
-		Description: "Without it they go after a week. Of each app the newest ten revisions are kept. Nodes remove what they have of them within a day.\n\n" + examples("piccolo image prune"),
+		Name: "prune", Usage: "remove all images that no retained app revision uses",
+		Description: "Unused images are otherwise removed after a week. The newest ten revisions of each app are retained. Nodes delete their local copies within a day.\n\n" + examples("piccolo image prune"),
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			list, err := conn.PruneImages(c.Context)
 			if err != nil {
@@ -136,7 +136,7 @@ func (a *app) imagePruneCommand() *ucli.Command {
 					fmt.Fprintf(w, "%s (%s, %s)\n", plain(i.Ref), shortDigest(i.Digest), imagePlace(i))
 				}
 				if len(list) == 0 {
-					fmt.Fprintln(w, "Every image is used.")
+					fmt.Fprintln(w, "No unused images found.")
 				}
 			})
 		}),
@@ -144,33 +144,32 @@ func (a *app) imagePruneCommand() *ucli.Command {
 }
 
 const (
-	// copyPatience is how long a push waits until a second master has the image.
+	// copyPatience is how long a push waits for a second master to replicate the image.
 	copyPatience = 2 * time.Minute
-	// sendTries in a row that bring nothing forward give up. sendPause follows the
-	// first of them.
+	// sendTries limits consecutive upload attempts without progress. sendPause is the initial backoff.
 	sendTries = 6
 	sendPause = 200 * time.Millisecond
-	// checkPatience is how long a master may take for a blob that came as a whole: a
-	// board reads all of a large one again to compare it, and its card may be slow.
+	// checkPatience is how long a master may take to verify a fully uploaded blob. Rereading a large blob from an SD
+	// card can be slow.
 	checkPatience = 5 * time.Minute
 )
 
 func (a *app) imagePushCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "push", Usage: "send images into the cluster", ArgsUsage: "IMAGE…",
-		Description: "IMAGE is an image of the local Podman or Docker, or an archive: a file that `podman save`, `docker save` or a builder wrote (docker-archive or oci-archive), or - for the standard input. " +
-			"Only what the cluster lacks is sent; a push that broke off goes on where it was. For boards of several architectures build one oci-archive for all: " +
+		Name: "push", Usage: "push images to the cluster", ArgsUsage: "IMAGE…",
+		Description: "IMAGE is a local Podman or Docker image, an archive from `podman save`, `docker save` or a builder (docker-archive or oci-archive), or - for standard input. " +
+			"Only missing layers are uploaded, and an interrupted push resumes. If the nodes have different architectures, build a multi-platform oci-archive: " +
 			"docker buildx build --platform linux/arm64,linux/amd64 -o type=oci,dest=app.tar .\n\n" +
 			examples("piccolo image push app:1", "piccolo image push --from docker app:1 db:1", "piccolo image push app.tar --name app:1", "docker save app:1 | ssh board piccolo image push -"),
 		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "from", Usage: "`SOURCE` of the images: podman, docker or archive (default: the first that has IMAGE, of an archive, Podman and Docker)"},
-			&ucli.StringFlag{Name: "platform", Usage: "of an image for several, only this `OS/ARCH`"},
-			&ucli.StringFlag{Name: "name", Usage: "the `NAME` that the image gets in the cluster (default: its own)"},
-			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until a second master has it"},
+			&ucli.StringFlag{Name: "from", Usage: "`SOURCE` of the images: podman, docker or archive (default: tries archive, podman, then docker)"},
+			&ucli.StringFlag{Name: "platform", Usage: "push only the `OS/ARCH` variant of a multi-platform image"},
+			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the image in the cluster (default: its current name)"},
+			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until a second master has the image"},
 		},
 		Action: a.serverAction([]string{"IMAGE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			if c.String("name") != "" && len(args) > 1 {
-				return api.Invalidf("--name is for one image, and there are %d", len(args))
+				return api.Invalidf("--name requires a single image, but %d were given", len(args))
 			}
 			p := &pusher{a: a, conn: conn, from: c.String("from"), platform: c.String("platform"), name: c.String("name"), detach: c.Bool("detach"), pause: sendPause}
 			out := []api.ImageStatus{}
@@ -186,23 +185,23 @@ func (a *app) imagePushCommand() *ucli.Command {
 	}
 }
 
-// pusher sends images of this machine into the cluster.
+// pusher uploads local images to the cluster.
 type pusher struct {
 	a                    *app
 	conn                 *client.HTTP
 	from, platform, name string
 	detach               bool
-	// pause is as sendPause; shorter in tests.
+	// pause is sendPause, or shorter in tests.
 	pause time.Duration
 }
 
-// push sends one image, or all of an archive.
+// push uploads one image, or all images in an archive.
 func (p *pusher) push(ctx context.Context, arg string) ([]api.ImageStatus, error) {
-	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-push-*") // /tmp may be memory
+	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-push-*") // /tmp may be a tmpfs
 	if err != nil {
-		return nil, fmt.Errorf("push %s: %w", arg, err)
+		return nil, fmt.Errorf("cannot push %s: %w", arg, err)
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // of the temporary directory
+	defer func() { _ = os.RemoveAll(dir) }() // best effort
 	file, own, err := p.archive(ctx, arg, dir)
 	if err != nil {
 		return nil, err
@@ -210,16 +209,16 @@ func (p *pusher) push(ctx context.Context, arg string) ([]api.ImageStatus, error
 	p.a.step("reading " + arg)
 	list, err := archive.Unpack(ctx, file, dir, p.platform)
 	if err != nil {
-		return nil, api.Invalidf("push %s: %w", arg, err)
+		return nil, api.Invalidf("cannot push %s: %w", arg, err)
 	}
 	if p.name != "" && len(list) > 1 {
-		return nil, api.Invalidf("push %s: --name is for one image, and there are %d in it", arg, len(list))
+		return nil, api.Invalidf("cannot push %s: --name requires a single image, but the archive contains %d", arg, len(list))
 	}
 	var out []api.ImageStatus
 	for _, i := range list {
 		names, err := p.names(i, own)
 		if err != nil {
-			return nil, api.Invalidf("push %s: %w", arg, err)
+			return nil, api.Invalidf("cannot push %s: %w", arg, err)
 		}
 		for _, n := range names {
 			status, err := p.send(ctx, n, i)
@@ -232,7 +231,7 @@ func (p *pusher) push(ctx context.Context, arg string) ([]api.ImageStatus, error
 	return out, nil
 }
 
-// names that an image gets in the cluster.
+// names returns the names that an image gets in the cluster.
 func (p *pusher) names(i archive.Image, own string) ([]string, error) {
 	names := i.Names
 	switch {
@@ -241,7 +240,7 @@ func (p *pusher) names(i archive.Image, own string) ([]string, error) {
 	case own != "":
 		names = []string{own}
 	case len(names) == 0:
-		return nil, errors.New("the image in it has no name: give it one with --name")
+		return nil, errors.New("the image in the archive has no name: set one with --name")
 	}
 	var out []string
 	for _, n := range names {
@@ -250,7 +249,7 @@ func (p *pusher) names(i archive.Image, own string) ([]string, error) {
 			return nil, err
 		}
 		if r.Tag == "" {
-			return nil, fmt.Errorf("%s has no tag: give it one with --name", n)
+			return nil, fmt.Errorf("%s has no tag: set one with --name", n)
 		}
 		if !slices.Contains(out, r.Tagged()) {
 			out = append(out, r.Tagged())
@@ -259,8 +258,7 @@ func (p *pusher) names(i archive.Image, own string) ([]string, error) {
 	return out, nil
 }
 
-// archive gives the file with the image, and the name under which a local engine
-// had it.
+// archive returns the path of an archive that contains the image. name is set if a local engine exported it.
 func (p *pusher) archive(ctx context.Context, arg, dir string) (file, name string, err error) {
 	engines := p.a.engines()
 	switch info, err := os.Stat(arg); {
@@ -269,39 +267,39 @@ func (p *pusher) archive(ctx context.Context, arg, dir string) (file, name strin
 	case p.from != "":
 		engines = slices.DeleteFunc(engines, func(e engine) bool { return e.name() != p.from })
 		if len(engines) == 0 {
-			return "", "", api.Invalidf("--from %q is neither podman, docker nor archive", p.from)
+			return "", "", api.Invalidf("invalid --from %q: must be podman, docker or archive", p.from)
 		}
 	}
 	var looked []string
 	for _, e := range engines {
-		p.a.step("asking " + e.name() + " for " + arg)
+		p.a.step("searching " + e.name() + " for " + arg)
 		if err := e.has(ctx, arg); err != nil {
 			looked = append(looked, err.Error())
 			continue
 		}
 		if file, err = saveTo(dir, func(w io.Writer) error { return e.save(ctx, arg, w) }); err != nil {
-			return "", "", api.Invalidf("push %s: %w", arg, err)
+			return "", "", api.Invalidf("cannot push %s: %w", arg, err)
 		}
 		return file, arg, nil
 	}
 	if p.from == "" {
-		looked = append([]string{"there is no file of that name"}, looked...)
+		looked = append([]string{"no such file"}, looked...)
 	}
-	return "", "", api.NotFoundf("push %s: there is no such image: %s", arg, strings.Join(looked, "; ")).
-		WithHint("from the engine of another user or machine: podman save %s | piccolo image push -", arg)
+	return "", "", api.NotFoundf("cannot push %s: image not found: %s", arg, strings.Join(looked, "; ")).
+		WithHint("to push an image of another user or machine, run: podman save %s | piccolo image push -", arg)
 }
 
-// file is an archive that is there, or one from the standard input.
+// file returns the path of the archive arg. For "-", it first saves stdin to a file in dir.
 func (p *pusher) file(ctx context.Context, arg, dir string) (file, name string, err error) {
 	if arg != "-" {
 		return arg, "", nil
 	}
 	if p.a.terminal(p.a.streams.In) {
-		return "", "", api.Invalidf("an archive is no text from a terminal").WithHint("docker save app:1 | piccolo image push -")
+		return "", "", api.Invalidf("refusing to read an archive from a terminal").WithHint("docker save app:1 | piccolo image push -")
 	}
 	file, err = saveTo(dir, func(w io.Writer) error {
 		copied := make(chan error, 1)
-		go func() { // a read that waits cannot be interrupted
+		go func() { // a blocked read cannot be interrupted
 			_, err := io.Copy(w, p.a.streams.In)
 			copied <- err
 		}()
@@ -309,7 +307,7 @@ func (p *pusher) file(ctx context.Context, arg, dir string) (file, name string, 
 		case err := <-copied:
 			return err
 		case <-ctx.Done():
-			return fmt.Errorf("read the standard input: %w", ctx.Err())
+			return fmt.Errorf("cannot read standard input: %w", ctx.Err())
 		}
 	})
 	return file, "", err
@@ -323,7 +321,7 @@ func saveTo(dir string, fill func(io.Writer) error) (string, error) {
 	return f.Name(), errors.Join(fill(f), f.Close())
 }
 
-// send brings an image into the cluster under a name.
+// send uploads an image and registers it under name.
 func (p *pusher) send(ctx context.Context, name string, i archive.Image) (status api.ImageStatus, err error) {
 	sent, all := int64(0), i.Size()
 	for try := 1; ; try++ {
@@ -334,19 +332,19 @@ func (p *pusher) send(ctx context.Context, name string, i archive.Image) (status
 		if err == nil {
 			break
 		}
-		// The master that took the first blobs may be lost, and another one lack them.
+		// Retry on conflict: after a failover, the new master may lack the blobs uploaded so far.
 		if try == sendTries || classify(err).Kind != api.KindConflict {
-			return status, fmt.Errorf("push %s: %w", name, err)
+			return status, fmt.Errorf("cannot push %s: %w", name, err)
 		}
 	}
-	p.a.step(fmt.Sprintf("%s: %s of %s were sent, the rest was there", name, size(sent), size(all)))
+	p.a.step(fmt.Sprintf("%s: uploaded %s of %s; the rest was already in the cluster", name, size(sent), size(all)))
 	if !p.detach {
 		p.awaitCopy(ctx, &status)
 	}
 	return status, nil
 }
 
-// sendBlobs sends what the cluster lacks of an image, and tells how much that was.
+// sendBlobs uploads the missing blobs of an image and returns the number of bytes sent.
 func (p *pusher) sendBlobs(ctx context.Context, i archive.Image) (sent int64, err error) {
 	bar := &progress{a: p.a, w: io.Discard, now: p.a.now}
 	defer bar.end()
@@ -359,17 +357,16 @@ func (p *pusher) sendBlobs(ctx context.Context, i archive.Image) (sent int64, er
 	return sent, nil
 }
 
-// sendBlob sends what the cluster lacks of a blob, and goes on where a connection
-// broke. It tells how much that was.
+// sendBlob uploads the missing part of a blob, resuming after connection errors. It returns the number of bytes sent.
 func (p *pusher) sendBlob(ctx context.Context, b archive.Blob, bar *progress) (sent int64, err error) {
 	f, err := os.Open(b.Path)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // read-only
 	wait := &backoff.ExponentialBackOff{InitialInterval: p.pause, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: 25 * p.pause}
 	last, idle := int64(-1), 0
-	var moved time.Time // when last grew
+	var moved time.Time // time of the last progress
 	for {
 		u, err := p.conn.BlobUpload(ctx, b.Digest)
 		if err == nil && u.Complete {
@@ -396,14 +393,14 @@ func (p *pusher) sendBlob(ctx context.Context, b archive.Blob, bar *progress) (s
 	}
 }
 
-// worthAgain reports whether an upload may go on after an error: the connection
-// broke, or the server still had the last one.
+// worthAgain reports whether a request may be retried after err: the connection broke, or the server is still busy with
+// the previous one.
 func worthAgain(err error) bool {
 	kind := classify(err).Kind
 	return kind == api.KindUnavailable || kind == api.KindConflict || kind == api.KindTooMany
 }
 
-// awaitCopy waits until the loss of one master loses nothing.
+// awaitCopy waits until two masters have the image, if the cluster has that many.
 func (p *pusher) awaitCopy(ctx context.Context, status *api.ImageStatus) {
 	st, err := p.conn.Status(ctx)
 	want := 1
@@ -413,13 +410,13 @@ func (p *pusher) awaitCopy(ctx context.Context, status *api.ImageStatus) {
 	if len(status.HeldBy) >= want {
 		return
 	}
-	p.a.step("waiting until a second master has it")
+	p.a.step("waiting until a second master has the image")
 	ctx, cancel := context.WithTimeout(ctx, copyPatience)
 	defer cancel()
 	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 1.5, MaxInterval: 2 * time.Second}
 	for len(status.HeldBy) < want {
 		if !pause(ctx, wait.NextBackOff()) {
-			p.a.say("Warning: only %s has %s so far. The other masters go on fetching it; until then its loss is the image's.", strings.Join(status.HeldBy, ", "), plain(status.Ref))
+			p.a.say("Warning: only %s has %s so far. The other masters are still fetching it; until they finish, losing that master loses the image.", strings.Join(status.HeldBy, ", "), plain(status.Ref))
 			return
 		}
 		if now, err := p.conn.Image(ctx, status.ID, false); err == nil {
@@ -432,44 +429,43 @@ func (p *pusher) page(w io.Writer, list []api.ImageStatus) {
 	for _, i := range list {
 		word := "is in the cluster"
 		if !i.Changed {
-			word = "is in the cluster already"
+			word = "is already in the cluster"
 		}
 		fmt.Fprintf(w, "%s %s: %s, %s, for %s, on %s.\n", plain(i.Ref), word, shortDigest(i.Digest), size(i.Size), strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))
 		if len(i.Unfit) > 0 {
-			fmt.Fprintf(w, "It cannot run on %s, which %s of another architecture.\n", plain(strings.Join(i.Unfit, ", ")), map[bool]string{true: "is", false: "are"}[len(i.Unfit) == 1])
+			fmt.Fprintf(w, "It cannot run on %s, which %s a different architecture.\n", plain(strings.Join(i.Unfit, ", ")), map[bool]string{true: "has", false: "have"}[len(i.Unfit) == 1])
 		}
 	}
 }
 
-// dockerPatience is how long Docker may take to say whether it has an image.
+// dockerPatience is the timeout for inspecting an image in Docker.
 const dockerPatience = 10 * time.Second
 
-// engine has images on this machine.
+// engine is a local container engine that stores images.
 type engine interface {
 	name() string
-	// has is nil where the engine has an image, else it says in words why not.
+	// has returns nil if the engine has the image, or else an error that explains why not.
 	has(ctx context.Context, image string) error
-	// built reports whether the engine has an image that it was not given by a registry.
+	// built reports whether the engine has the image and did not pull it from a registry.
 	built(ctx context.Context, image string) bool
-	// save writes an image as an archive.
+	// save exports an image as an archive.
 	save(ctx context.Context, image string, w io.Writer) error
 }
 
-// engines of this machine, in the order in which they are asked.
+// engines returns the local engines in search order.
 func (a *app) engines() []engine {
 	list := []engine{podmanCommand{}}
 	if host, _ := a.env.Lookup("DOCKER_HOST"); host != "" {
 		return append(list, newDocker(host))
 	}
 	list = append(list, newDocker("unix:///var/run/docker.sock"))
-	if dir, _ := a.env.Lookup("XDG_RUNTIME_DIR"); dir != "" { // where Docker runs without root
+	if dir, _ := a.env.Lookup("XDG_RUNTIME_DIR"); dir != "" { // rootless Docker
 		list = append(list, newDocker("unix://"+filepath.Join(dir, "docker.sock")))
 	}
 	return list
 }
 
-// podmanCommand is Podman's command line: a user's own images are not behind any
-// socket that is sure to be there.
+// podmanCommand uses the podman CLI, because the user's Podman socket may not be enabled.
 type podmanCommand struct{}
 
 func (podmanCommand) name() string { return "podman" }
@@ -479,9 +475,9 @@ func (p podmanCommand) has(ctx context.Context, image string) error {
 	var ended *exec.ExitError
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
-		return errors.New("there is no podman on this machine")
+		return errors.New("podman is not installed")
 	case errors.As(err, &ended) && ended.ExitCode() == 1:
-		return errors.New("this user's Podman does not have it")
+		return errors.New("not in this user's Podman storage")
 	}
 	return err
 }
@@ -505,9 +501,9 @@ func (podmanCommand) run(ctx context.Context, w io.Writer, args ...string) error
 	return nil
 }
 
-// docker is a Docker Engine at a socket, or whatever speaks its API there.
+// docker is a client for the Docker Engine API on a Unix socket.
 type docker struct {
-	host, path string // path of the socket, empty where host is none
+	host, path string // path is empty if host is not a Unix socket
 	client     *http.Client
 }
 
@@ -536,7 +532,7 @@ func (d docker) built(ctx context.Context, image string) bool {
 
 func (d docker) inspect(ctx context.Context, image string, w io.Writer) error {
 	if d.path == "" {
-		return fmt.Errorf("DOCKER_HOST=%s is no unix socket, and no other is asked", d.host)
+		return fmt.Errorf("DOCKER_HOST=%s is not supported: it must be a Unix socket", d.host)
 	}
 	ctx, cancel := context.WithTimeout(ctx, dockerPatience)
 	defer cancel()
@@ -547,7 +543,7 @@ func (d docker) save(ctx context.Context, image string, w io.Writer) error {
 	return d.get(ctx, image, "get", w)
 }
 
-// get writes what the engine answers about an image.
+// get copies the response of an image endpoint to w.
 func (d docker) get(ctx context.Context, image, what string, w io.Writer) error {
 	u := url.URL{Scheme: "http", Host: "docker", Path: "/images/" + image + "/" + what}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
@@ -557,21 +553,21 @@ func (d docker) get(ctx context.Context, image, what string, w io.Writer) error 
 	answer, err := d.client.Do(request)
 	if err != nil {
 		if dial := new(net.OpError); errors.As(err, &dial) {
-			err = dial.Err // without the path once more
+			err = dial.Err // avoid repeating the path
 		}
-		return fmt.Errorf("no Docker answers at %s: %w", d.path, err)
+		return fmt.Errorf("cannot connect to Docker at %s: %w", d.path, err)
 	}
-	defer func() { _ = answer.Body.Close() }() // only read
+	defer func() { _ = answer.Body.Close() }() // read-only
 	switch answer.StatusCode {
 	case http.StatusOK:
 		if _, err := io.Copy(w, answer.Body); err != nil {
-			return fmt.Errorf("read it from Docker at %s: %w", d.path, err)
+			return fmt.Errorf("cannot read the image from Docker at %s: %w", d.path, err)
 		}
 		return nil
 	case http.StatusNotFound:
-		return fmt.Errorf("the Docker at %s does not have it", d.path)
+		return fmt.Errorf("not in Docker at %s", d.path)
 	}
 	var problem struct{ Message string }
-	_ = json.NewDecoder(io.LimitReader(answer.Body, 64<<10)).Decode(&problem) // the status tells enough
-	return fmt.Errorf("the Docker at %s says %s", d.path, cmp.Or(problem.Message, answer.Status))
+	_ = json.NewDecoder(io.LimitReader(answer.Body, 64<<10)).Decode(&problem) // on error, use the HTTP status
+	return fmt.Errorf("error from Docker at %s: %s", d.path, cmp.Or(problem.Message, answer.Status))
 }

@@ -27,23 +27,23 @@ const boardsUsage = "[NAME=][USER@]HOST[:PORT]…"
 func provisionFlags() []ucli.Flag {
 	return append([]ucli.Flag{
 		&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` that lists the boards, each with address, name, role, labels"},
-		&ucli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` of each board; may be repeated"},
-		&ucli.BoolFlag{Name: "dry-run", Usage: "log in, inspect the boards and say what would be done; change nothing"},
-		&ucli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` of the private key for ssh"},
-		&ucli.StringFlag{Name: "ssh-config", Usage: "configuration `FILE` of ssh", DefaultText: "~/.ssh/config"},
-		&ucli.StringFlag{Name: "sudo-password-file", Usage: "`FILE` with the password for sudo on the boards; - is standard input", DefaultText: "asked for"},
+		&ucli.StringSliceFlag{Name: "label", Usage: "label for every board as `KEY=VALUE`; may be repeated"},
+		&ucli.BoolFlag{Name: "dry-run", Usage: "inspect the boards and show what would be done without changing anything"},
+		&ucli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "SSH private key `FILE`"},
+		&ucli.StringFlag{Name: "ssh-config", Usage: "SSH configuration `FILE`", DefaultText: "~/.ssh/config"},
+		&ucli.StringFlag{Name: "sudo-password-file", Usage: "read the boards' sudo password from `FILE`; - for standard input", DefaultText: "prompt"},
 	}, releaseFlags()...)
 }
 
 func (a *app) installCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "install", Usage: "make a cluster of bare boards, over SSH", ArgsUsage: boardsUsage,
-		Description: "Logs in to each board with your ssh, installs Podman and piccolo, reboots a board that needs it, and makes the first board the master. " +
-			"Then it logs this machine in, and moves the recovery key here. A board that fails stops no other; the same command again goes on where it stopped. " +
-			"It never resets or upgrades a node.\n\n" +
+		Name: "install", Usage: "create a cluster from new boards over SSH", ArgsUsage: boardsUsage,
+		Description: "Connects to each board with your ssh client, installs Podman and piccolo, reboots the board if necessary, and makes the first board the master. " +
+			"Then logs this machine in to the cluster and moves the recovery key here. A failure on one board does not stop the others; run the same command again to resume. " +
+			"Existing nodes are never reset or upgraded.\n\n" +
 			examples("piccolo install pi@10.0.0.11 pi@10.0.0.12 pi@10.0.0.13", "piccolo install --masters 3 kitchen=pi@10.0.0.11 hall=pi@10.0.0.12 attic=pi@10.0.0.13", "piccolo install -f boards.yaml --dry-run"),
 		Flags: append(provisionFlags(),
-			&ucli.IntFlag{Name: "masters", Usage: "`NUMBER` of masters: the first boards", DefaultText: "1"},
+			&ucli.IntFlag{Name: "masters", Usage: "`NUMBER` of masters; the first boards listed become masters", DefaultText: "1"},
 			&ucli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster", DefaultText: "piccolo"},
 		),
 		Action: a.install,
@@ -52,7 +52,7 @@ func (a *app) installCommand() *ucli.Command {
 
 func (a *app) install(c *ucli.Context) error {
 	if c.IsSet("masters") && c.Int("masters") < 1 {
-		return api.Invalidf("flag --masters: a cluster needs at least one")
+		return api.Invalidf("flag --masters: must be at least 1")
 	}
 	if c.IsSet("cluster") {
 		if err := topology.ValidateName(c.String("cluster")); err != nil {
@@ -60,7 +60,7 @@ func (a *app) install(c *ucli.Context) error {
 		}
 	}
 	if a.contextsPath() == "" {
-		return api.Invalidf("HOME is not set, so the login and the recovery key have no place")
+		return api.Invalidf("cannot save the login and the recovery key: HOME is not set")
 	}
 	known, err := a.readContexts()
 	if err != nil {
@@ -85,8 +85,8 @@ func (a *app) install(c *ucli.Context) error {
 
 func (a *app) nodeAddCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "add", Usage: "install bare boards over SSH, and bring them into the cluster", ArgsUsage: boardsUsage,
-		Description: "What `piccolo install` does, for the cluster that you are logged in to. Without SSH, `piccolo token create` prints the line to type on a board.\n\n" +
+		Name: "add", Usage: "set up new boards over SSH and add them to the cluster", ArgsUsage: boardsUsage,
+		Description: "Works like `piccolo install`, for the cluster that you are logged in to. Without SSH, run `piccolo token create` to get a join command for the board.\n\n" +
 			examples("piccolo node add pi@10.0.0.14", "piccolo node add --role master --label room=attic attic=pi@10.0.0.15"),
 		Flags: append(provisionFlags(), &ucli.StringFlag{Name: "role", Usage: "`ROLE` of the boards: sub or master", DefaultText: "sub"}),
 		Action: func(c *ucli.Context) error {
@@ -101,7 +101,7 @@ func (a *app) nodeAddCommand() *ucli.Command {
 			defer conn.Close()
 			st, err := conn.Status(c.Context)
 			if err == nil {
-				_, err = conn.Tokens(c.Context) // who may not let boards in is told before they are changed
+				_, err = conn.Tokens(c.Context) // check the permission to add nodes before changing any board
 			}
 			if err != nil {
 				return a.noDaemon(err)
@@ -116,7 +116,7 @@ func (a *app) nodeAddCommand() *ucli.Command {
 	}
 }
 
-// joinable is the cluster that commands talk to, as a provision.Cluster.
+// joinable adapts the API client to provision.Cluster.
 type joinable struct{ *client.HTTP }
 
 func (j joinable) Nodes(ctx context.Context) ([]topology.Node, error) {
@@ -124,19 +124,19 @@ func (j joinable) Nodes(ctx context.Context) ([]topology.Node, error) {
 	return nodes.Value, err
 }
 
-// provisionOptions reads what install and node add have in common.
+// provisionOptions parses the flags and arguments shared by install and node add.
 func (a *app) provisionOptions(c *ucli.Context) (o provision.Options, err error) {
 	for _, s := range settingTable() {
 		if s.node && c.IsSet(s.name) && (s.name != "network" || c.Command.Name != "install") && (s.name != "run-dir" || c.Command.Name != "add") {
-			return o, api.Invalidf("flag --%s does not reach the boards", s.name).WithHint("write it into /etc/piccolo/piccolo.yaml there")
+			return o, api.Invalidf("flag --%s is not passed to the boards", s.name).WithHint("set it in /etc/piccolo/piccolo.yaml on each board")
 		}
 	}
 	if o.Boards, err = a.listedBoards(c); err != nil {
 		return o, err
 	}
 	if len(o.Boards) == 0 {
-		return o, api.Invalidf("%s: no board is named", c.Command.HelpName).
-			WithHint("name them as in pi@10.0.0.11 pi@10.0.0.12, or with -f boards.yaml; on a board itself, use `piccolo init` or `piccolo join`")
+		return o, api.Invalidf("%s: no boards specified", c.Command.HelpName).
+			WithHint("list the boards, as in pi@10.0.0.11 pi@10.0.0.12, or use -f boards.yaml; on the board itself, run `piccolo init` or `piccolo join`")
 	}
 	for _, f := range [][2]string{{"identity", "-i"}, {"ssh-config", "-F"}} {
 		if c.IsSet(f[0]) {
@@ -164,7 +164,7 @@ func (a *app) provisionOptions(c *ucli.Context) (o provision.Options, err error)
 	return o, nil
 }
 
-// listedBoards are those of the file and the arguments, with what the flags say of all.
+// listedBoards returns the boards from --file and the arguments, with --label and --role applied as defaults.
 func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error) {
 	if c.IsSet("file") {
 		text, err := a.readFile(c.String("file"))
@@ -177,7 +177,7 @@ func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error
 	}
 	for _, word := range c.Args().Slice() {
 		if ext := filepath.Ext(word); ext == ".yaml" || ext == ".yml" {
-			return nil, api.Invalidf("%q is no board", topology.Shorten(word)).WithHint("a file of boards is named with -f")
+			return nil, api.Invalidf("invalid board %q", topology.Shorten(word)).WithHint("use -f to read the boards from a file")
 		}
 		b, err := provision.ParseBoard(word)
 		if err != nil {
@@ -187,7 +187,7 @@ func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error
 	}
 	role := topology.Role(c.String("role"))
 	if c.IsSet("role") && !role.Valid() {
-		return nil, api.Invalidf("flag --role: %q is not a role: use sub or master", topology.Shorten(string(role)))
+		return nil, api.Invalidf("flag --role: invalid role %q: must be sub or master", topology.Shorten(string(role)))
 	}
 	common, _, err := parseLabels(c.StringSlice("label"), false)
 	if err != nil {
@@ -201,13 +201,13 @@ func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error
 	return boards, nil
 }
 
-// askSudoPassword ends with the context, which a read from the terminal does not.
+// askSudoPassword prompts for a password. Unlike a plain terminal read, it returns when ctx is canceled.
 func (a *app) askSudoPassword(ctx context.Context, in *os.File, address string) (string, error) {
 	state, err := term.GetState(int(in.Fd()))
 	if err != nil {
-		return "", fmt.Errorf("read the password: %w", err)
+		return "", fmt.Errorf("cannot read the password: %w", err)
 	}
-	fmt.Fprintf(a.streams.Err, "Password for sudo on %s (the next boards get it too, if they ask): ", address)
+	fmt.Fprintf(a.streams.Err, "Password for sudo on %s (also used for the remaining boards): ", address)
 	defer a.say("")
 	var password []byte
 	read := make(chan error, 1)
@@ -224,7 +224,8 @@ func (a *app) askSudoPassword(ctx context.Context, in *os.File, address string) 
 	}
 }
 
-// boardProgress prints a line for each step, unless a program reads stderr.
+// boardProgress returns a function that prints each step. It is silent if the output is JSON and stderr is not a
+// terminal.
 func (a *app) boardProgress(boards []provision.Board) func(address, text string) {
 	width := 0
 	for _, b := range boards {
@@ -237,10 +238,10 @@ func (a *app) boardProgress(boards []provision.Board) func(address, text string)
 	}
 }
 
-// installAnswer is the shape of `piccolo install -o json` and `piccolo node add -o json`.
+// installAnswer is the output of `piccolo install -o json` and `piccolo node add -o json`.
 type installAnswer struct {
 	provision.Report
-	// Context is the login that has become the current one.
+	// Context is the new current context.
 	Context *contextLine `json:"context,omitempty"`
 }
 
@@ -276,18 +277,18 @@ func (a *app) installPage(w io.Writer, answer installAnswer) {
 		lines = append(lines, problemLines(nil, &f)...)
 	}
 	if c := answer.Context; c != nil {
-		lines = append(lines, fmt.Sprintf("Logged in to cluster %s at %s; context %s is the current one.", c.Cluster, c.Server, c.Name))
+		lines = append(lines, fmt.Sprintf("Logged in to cluster %s at %s; the current context is %s.", c.Cluster, c.Server, c.Name))
 	}
 	if answer.RecoveryKey != "" {
-		lines = append(lines, fmt.Sprintf("The recovery key was moved to %s. Copy it to a second safe place: no backup opens without it.", answer.RecoveryKey))
+		lines = append(lines, fmt.Sprintf("The recovery key was moved to %s. Copy it to a second safe place: backups cannot be decrypted without it.", answer.RecoveryKey))
 	}
 	switch {
 	case answer.DryRun:
 		lines = append(lines, "Nothing was changed.")
 	case slices.ContainsFunc(answer.Boards, func(b provision.Outcome) bool { return b.Failure != nil }):
-		lines = append(lines, "Not every board is ready. The same command goes on where it stopped.")
+		lines = append(lines, "Some boards are not ready. Run the same command again to resume.")
 	case answer.Context != nil:
-		lines = append(lines, "Next: `piccolo deploy` runs a Compose file.")
+		lines = append(lines, "Next, run `piccolo deploy` to deploy a Compose file.")
 	}
 	paragraph(w, "", "", lines)
 }
@@ -305,7 +306,7 @@ func problemLines(warnings []string, f *provision.Failure) (lines []string) {
 	return lines
 }
 
-// paragraph writes nothing without lines.
+// paragraph writes head and lines, or nothing if there are no lines.
 func paragraph(w io.Writer, head, indent string, lines []string) {
 	if len(lines) > 0 {
 		fmt.Fprint(w, "\n"+head)

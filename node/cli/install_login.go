@@ -13,10 +13,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// probeTimeout bounds the question whether this machine reaches a master at an address.
+// probeTimeout limits the check whether a master is reachable at an address.
 const probeTimeout = 5 * time.Second
 
-// loginThrough makes the cluster of a master the current context. A login that this machine has already is kept.
+// loginThrough makes the cluster of m the current context, reusing an existing login if possible.
 func (a *app) loginThrough(ctx context.Context, cluster string, m *provision.Master) (*contextLine, error) {
 	cs, err := a.readContexts()
 	if err != nil {
@@ -28,10 +28,10 @@ func (a *app) loginThrough(ctx context.Context, cluster string, m *provision.Mas
 	}
 	i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == m.Node })
 	if i < 0 {
-		return nil, api.Conflictf("the cluster has removed its master at %s", m.Host)
+		return nil, api.Conflictf("the master at %s was removed from its cluster", m.Host)
 	}
 	port := strconv.Itoa(nodes[i].APIPort)
-	// A machine in a cloud has another address outside than the one that it knows.
+	// Also try the SSH host, because a cloud machine's public address differs from its local one.
 	servers := []string{"https://" + net.JoinHostPort(nodes[i].IP, port), "https://" + net.JoinHostPort(m.Host, port)}
 	s, known := cs.ofCluster(m.Fingerprint)
 	if known {
@@ -58,12 +58,12 @@ func (a *app) loginThrough(ctx context.Context, cluster string, m *provision.Mas
 		return nil, err
 	}
 	if unreached != nil {
-		a.say("Warning: this machine reaches the master by SSH, but not at %s. Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) and add --server https://localhost:%[2]s to commands.", s.Server, port)
+		a.say("Warning: this machine can reach the master over SSH but not at %s. Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) and add --server https://localhost:%[2]s to commands.", s.Server, port)
 	}
 	return &contextLine{s.Name, s.Server, s.Cluster, true}, nil
 }
 
-// ofCluster finds a login by the fingerprint of the cluster's CA, the current one first.
+// ofCluster returns the context with the given CA fingerprint, preferring the current context.
 func (c contexts) ofCluster(fingerprint string) (savedContext, bool) {
 	current, _ := c.find(c.Current)
 	for _, s := range slices.Insert(slices.Clone(c.Contexts), 0, current) {
@@ -74,7 +74,8 @@ func (c contexts) ofCluster(fingerprint string) (savedContext, bool) {
 	return savedContext{}, false
 }
 
-// firstAnswering is the first server that is a master of the token's cluster; if none is, the first of all, with an error.
+// firstAnswering returns the first server that is a master of the token's cluster. If there is none, it returns
+// servers[0] and an error.
 func (a *app) firstAnswering(ctx context.Context, servers []string, token string) (server string, err error) {
 	for _, server := range servers {
 		if err = a.probe(ctx, server, token); err == nil || classify(err).Kind == api.KindUnauthenticated {

@@ -19,18 +19,18 @@ import (
 )
 
 func yesFlag() ucli.Flag {
-	return &ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}
+	return &ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not prompt for confirmation"}
 }
 
-// done is the shape of an answer that says only what was done.
+// done is the JSON output of a command that has no other result.
 type done struct {
 	Done string `json:"done"`
 }
 
 func (a *app) leaveCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "leave", Usage: "take this node out of its cluster",
-		Description: "Asks the daemon on this machine. Containers are stopped and kept, volumes stay; the identity is deleted. Entering another cluster removes the containers.\n\n" +
+		Name: "leave", Usage: "remove this node from its cluster",
+		Description: "Requires the local daemon. Stops the containers and deletes the node's identity. Containers and volumes are kept, but joining another cluster removes the containers.\n\n" +
 			examples("piccolo leave", "piccolo leave --yes"),
 		Flags: []ucli.Flag{yesFlag()},
 		Action: noArguments(func(c *ucli.Context) error {
@@ -43,14 +43,14 @@ func (a *app) leaveCommand() *ucli.Command {
 			if err != nil {
 				return a.notMember(err)
 			}
-			a.warnOfKey("`piccolo backup key --replace FILE` on a master that stays makes another one for the backups to come")
+			a.warnOfKey("run `piccolo backup key --replace FILE` on a remaining master to create a key for future backups")
 			awaited := awaitedVolumes(st.Value.Self.Volumes)
-			if err := a.confirm(c, "This node leaves its cluster, and its containers are stopped; to come back it must join again."+awaited+" Go on?"); err != nil {
+			if err := a.confirm(c, "This node will leave its cluster, and its containers will be stopped. To return, it must join again."+awaited+" Continue?"); err != nil {
 				return err
 			}
-			text := "This node has left its cluster: its containers are stopped, its volumes stay, and its identity is deleted." + awaited
+			text := "This node has left its cluster: its containers are stopped, its volumes are kept, and its identity is deleted." + awaited
 			if st.Value.Self.Mode == modeRemoved {
-				text = "The cluster has removed this node already: its identity is deleted here now."
+				text = "This node was already removed from its cluster. Its local identity is now deleted."
 			}
 			if err := conn.Leave(c.Context); err != nil {
 				return err
@@ -59,7 +59,7 @@ func (a *app) leaveCommand() *ucli.Command {
 				return err
 			}
 			return a.print(done{"left"}, func(w io.Writer) {
-				fmt.Fprintln(w, text, "`piccolo join` brings it into one again.")
+				fmt.Fprintln(w, text, "Run `piccolo join` to join a cluster again.")
 			})
 		}),
 	}
@@ -68,7 +68,7 @@ func (a *app) leaveCommand() *ucli.Command {
 func (a *app) resetCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "reset", Usage: "delete this node's identity, keys and data",
-		Description: "Refuses while a daemon runs. On the only master this is the end of the cluster. Containers and images stay with Podman, the configuration file stays too. Entering another cluster removes the containers.\n\n" +
+		Description: "The daemon must be stopped first. Resetting the only master destroys the cluster. Containers, images and the configuration file are kept, but joining another cluster removes the containers.\n\n" +
 			examples("piccolo reset", "systemctl stop piccolo && piccolo reset --yes"),
 		Flags: []ucli.Flag{yesFlag()},
 		Action: noArguments(func(c *ucli.Context) error {
@@ -78,15 +78,15 @@ func (a *app) resetCommand() *ucli.Command {
 				return err
 			case !traces:
 				return a.printLine(done{"nothing"},
-					"There is no node in %s: nothing was deleted. This machine belongs to no cluster.\n", dir)
+					"No node found in %s; nothing was deleted. This machine is not in a cluster.\n", dir)
 			}
-			question := fmt.Sprintf("Everything in %s is deleted: the node's identity and keys and, on a master, the cluster's data. Go on?", dir)
+			question := fmt.Sprintf("Everything in %s will be deleted: the node's identity and keys and, on a master, the cluster's data. Continue?", dir)
 			a.warnOfKey("copy it first")
 			if err := a.confirm(c, question); err != nil {
 				return err
 			}
 			o := a.nodeOptions()
-			if a.root() && a.fileDataDir() == dir { // not of a second node on this machine
+			if a.root() && a.fileDataDir() == dir { // skip for an additional node on this machine
 				o.Tunnel = a.daemonOptions().Tunnel
 			}
 			if err := a.machine.reset(c.Context, o); err != nil {
@@ -96,31 +96,31 @@ func (a *app) resetCommand() *ucli.Command {
 				return err
 			}
 			return a.printLine(done{"reset"},
-				"Deleted the node in %s. This machine belongs to no cluster.\n", dir)
+				"Deleted the node in %s. This machine is no longer in a cluster.\n", dir)
 		}),
 	}
 }
 
-// awaitedVolumes says what becomes of services whose volumes, as APP/VOLUME, are on a node
-// that goes; empty for none.
+// awaitedVolumes returns a warning about the volumes (APP/VOLUME) on a node that is being removed, or "" if there are
+// none.
 func awaitedVolumes(volumes []string) string {
 	if len(volumes) == 0 {
 		return ""
 	}
 	app, _, _ := strings.Cut(volumes[0], "/")
-	return fmt.Sprintf(" Volumes on it: %s. Their services wait until it is back, or until `piccolo app start %s --empty`.", plain(strings.Join(volumes, ", ")), plain(app))
+	return fmt.Sprintf(" Volumes on the node: %s. Their services will wait until it returns or you run `piccolo app start %s --empty`.", plain(strings.Join(volumes, ", ")), plain(app))
 }
 
-// warnOfKey says that the recovery key goes with what else lies here.
+// warnOfKey warns if the data directory contains the recovery key, which would be deleted with it.
 func (a *app) warnOfKey(remedy string) {
 	path := filepath.Join(a.settings["data-dir"], datadir.RecoveryKeyFile)
 	if _, err := os.Lstat(path); err == nil {
-		a.say("Warning: %s is deleted too: without a copy of it no backup of its cluster can ever be opened (%s).", path, remedy)
+		a.say("Warning: %s will be deleted too. Without a copy, the cluster's backups can never be decrypted (%s).", path, remedy)
 	}
 }
 
-// notMember is what kept the daemon from being asked: where this machine
-// belongs to no cluster that is the reason, as it is for `piccolo run`.
+// notMember returns datadir.ErrNotMember, like `piccolo run`, if the daemon is unreachable because this machine is not
+// in a cluster. Otherwise it returns err.
 func (a *app) notMember(err error) error {
 	if member := setup.Member(a.nodeOptions()); unanswered(err) && errors.Is(member, datadir.ErrNotMember) {
 		return member
@@ -128,7 +128,7 @@ func (a *app) notMember(err error) error {
 	return err
 }
 
-// disableService stops piccolo.service, if it is this node's.
+// disableService stops and disables piccolo.service if the service runs this node.
 func (a *app) disableService(ctx context.Context) error {
 	if !a.booted() || !a.root() || a.fileDataDir() != a.settings["data-dir"] {
 		return nil
@@ -142,17 +142,17 @@ func (a *app) disableService(ctx context.Context) error {
 	return u.Disable(ctx)
 }
 
-// confirm asks on a terminal; without one --yes is needed.
+// confirm prompts for confirmation. Without a terminal, --yes is required.
 func (a *app) confirm(c *ucli.Context, question string) error {
 	if c.Bool("yes") {
 		return nil
 	}
 	if !isTerminal(a.streams.In) {
-		return api.Invalidf("%s: nobody is there to confirm it", c.Command.HelpName).WithHint("say --yes if it is meant")
+		return api.Invalidf("%s: cannot prompt for confirmation without a terminal", c.Command.HelpName).WithHint("use --yes to confirm")
 	}
 	fmt.Fprintf(a.streams.Err, "%s [y/N] ", question)
 	answer := make(chan string, 1)
-	go func() { // a read of the terminal cannot be interrupted
+	go func() { // a terminal read cannot be interrupted
 		line, _ := bufio.NewReader(io.LimitReader(a.streams.In, 64)).ReadString('\n')
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()

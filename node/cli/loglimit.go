@@ -11,20 +11,19 @@ import (
 )
 
 const (
-	// logGap: a warning that comes again within this time is the same trouble.
+	// logGap is the longest interval at which a recurring warning counts as a repeat.
 	logGap = 5 * time.Minute
-	// logAgain is how often a trouble that lasts is told.
+	// logAgain is how often a repeating warning is logged.
 	logAgain = time.Hour
-	// logKinds bounds how many different warnings are remembered.
+	// logKinds limits the number of distinct warnings that are tracked.
 	logKinds = 200
 )
 
-// repeated drops warnings that come again and again, as from a loop that tries
-// something until it succeeds: each is told once, and then once an hour with how often
-// it came.
+// repeated is a log handler that suppresses repeated warnings, such as those of a retry loop. It logs each warning
+// once, and then hourly with the number of repeats.
 type repeated struct {
 	slog.Handler
-	with string // the attributes of the logger
+	with string // the logger's attributes
 	seen *seenWarnings
 }
 
@@ -46,13 +45,13 @@ func (h repeated) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level < slog.LevelWarn {
 		return h.Handler.Handle(ctx, r)
 	}
-	var attrs []string // in any order, as etcd gives them
+	var attrs []string // sorted below, because etcd's attribute order varies
 	r.Attrs(func(a slog.Attr) bool {
 		attrs = append(attrs, kindOf(a))
 		return true
 	})
 	slices.Sort(attrs)
-	// Libraries write whole sentences.
+	// Mask numbers in the message too, because libraries format values into it.
 	dropped, tell := h.seen.record(h.with+figures.ReplaceAllString(r.Message, "#")+strings.Join(attrs, ""), r.Time)
 	if !tell {
 		return nil
@@ -76,7 +75,7 @@ func (h repeated) WithGroup(name string) slog.Handler {
 	return repeated{h.Handler.WithGroup(name), h.with + name + ".", h.seen}
 }
 
-// record reports whether a warning is to be told, and how many like it were not.
+// record reports whether to log a warning, and how many repeats were suppressed since it was last logged.
 func (s *seenWarnings) record(kind string, now time.Time) (dropped int, tell bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +95,7 @@ func (s *seenWarnings) record(kind string, now time.Time) (dropped int, tell boo
 	return dropped, true
 }
 
-// makeRoom forgets what is over, or the one that is silent for longest. The caller
-// holds mu.
+// makeRoom evicts expired entries if the table is full, or else the least recently seen one. The caller must hold mu.
 func (s *seenWarnings) makeRoom(now time.Time) {
 	if len(s.kinds) < logKinds {
 		return
@@ -115,10 +113,11 @@ func (s *seenWarnings) makeRoom(now time.Time) {
 	}
 }
 
-// figures are what differs between errors of one kind: ports, times, sizes.
+// figures matches the numbers that vary between errors of the same kind: ports, times and sizes.
 var figures = regexp.MustCompile(`[0-9][0-9.:]*(ns|µs|ms|s|m|h)?`)
 
-// kindOf leaves the figures of an attribute out, but not those in names.
+// kindOf returns the deduplication key of an attribute. It ignores numeric values and numbers in errors, but keeps
+// digits in other strings, such as names.
 func kindOf(a slog.Attr) string {
 	value := a.Value.Resolve()
 	text := ""

@@ -21,17 +21,17 @@ import (
 
 func (a *app) logsCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "logs", Usage: "show what containers write", ArgsUsage: "APP[/SERVICE] | SERVICE | CONTAINER",
-		Description: "Shows the lines of all containers of an app, or of one of its services, in the order of their times, wherever they run, or those of any one container, named as `piccolo ps` does.\n" +
-			"With -o json, one JSON object per line.\n\n" +
+		Name: "logs", Usage: "show container logs", ArgsUsage: "APP[/SERVICE] | SERVICE | CONTAINER",
+		Description: "Shows the logs of an app or service from all nodes, merged by time, or the logs of a single container as named by `piccolo ps`.\n" +
+			"With -o json, prints one JSON object per line.\n\n" +
 			examples("piccolo logs shop", "piccolo logs -f --tail 20 shop/web", "piccolo logs --since 10m -t shop", "piccolo logs --since 2026-03-01T12:00:00Z --until 2026-03-01T13:00:00Z shop", "piccolo logs -f mosquitto"),
 		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on with what is written from now on, until Ctrl-C"},
-			&ucli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "begin with the newest `N` lines of each container", DefaultText: "all"},
-			&ucli.StringFlag{Name: "since", Usage: "only lines after `TIME`: how long ago (10m, 2h, 3d), or when (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
-			&ucli.StringFlag{Name: "until", Usage: "only lines before `TIME`, as with --since"},
-			&ucli.BoolFlag{Name: "timestamps", Aliases: []string{"t"}, Usage: "the time in front of each line, by the clock of its node"},
-			&ucli.StringFlag{Name: "node", Usage: "the argument is a container on `NODE`, by its name or id; needed where several nodes have one of that name"},
+			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new lines until Ctrl-C"},
+			&ucli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "show the last `N` lines of each container", DefaultText: "all"},
+			&ucli.StringFlag{Name: "since", Usage: "show lines since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
+			&ucli.StringFlag{Name: "until", Usage: "show lines before `TIME`, in the same format as --since"},
+			&ucli.BoolFlag{Name: "timestamps", Aliases: []string{"t"}, Usage: "show timestamps, from the clock of each node"},
+			&ucli.StringFlag{Name: "node", Usage: "treat the argument as a container on `NODE` (name or ID); required if several nodes have a container with that name"},
 		},
 		Action: func(c *ucli.Context) error {
 			r, err := a.logRequest(c)
@@ -49,7 +49,7 @@ func (a *app) logRequest(c *ucli.Context) (r workload.LogRequest, err error) {
 	r = workload.LogRequest{Follow: c.Bool("follow"), Tail: workload.AllLines}
 	if text := c.String("tail"); text != "" && text != "all" {
 		if r.Tail, err = strconv.Atoi(text); err != nil || r.Tail < 0 {
-			return r, api.Invalidf("flag --tail: %q is no number of lines", topology.Shorten(text)).WithHint("use 0 or more, or all")
+			return r, api.Invalidf("flag --tail: invalid number of lines %q", topology.Shorten(text)).WithHint("use 0 or more, or all")
 		}
 	}
 	if r.Since, err = a.timeFlag(c, "since"); err != nil {
@@ -59,17 +59,17 @@ func (a *app) logRequest(c *ucli.Context) (r workload.LogRequest, err error) {
 	return r, err
 }
 
-// timeFlag reads a flag that is a time; zero where it is not given.
+// timeFlag parses a time flag. It returns the zero time if the flag is not set.
 func (a *app) timeFlag(c *ucli.Context, name string) (at time.Time, err error) {
 	if text := c.String(name); text != "" {
 		if at, err = parseWhen(text, a.now()); err != nil {
-			return at, api.Invalidf("flag --%s: %w", name, err).WithHint("write 10m, 2h, 3d, 2026-03-01T12:00:00Z or \"2026-03-01 12:00\"")
+			return at, api.Invalidf("flag --%s: %w", name, err).WithHint("use a value such as 10m, 2h, 3d, 2026-03-01T12:00:00Z or \"2026-03-01 12:00\"")
 		}
 	}
 	return at, nil
 }
 
-// parseWhen reads a time, or how long ago it was.
+// parseWhen parses an absolute time, or a duration before now.
 func parseWhen(text string, now time.Time) (time.Time, error) {
 	if days, ok := strings.CutSuffix(text, "d"); ok {
 		if n, err := strconv.ParseUint(days, 10, 16); err == nil {
@@ -87,10 +87,10 @@ func parseWhen(text string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("%q is no time", topology.Shorten(text))
+	return time.Time{}, fmt.Errorf("invalid time %q", topology.Shorten(text))
 }
 
-// logs writes the lines of an app or a container.
+// logs prints the logs of an app, service or container.
 func (a *app) logs(c *ucli.Context, conn *client.HTTP, target string, r workload.LogRequest) error {
 	p := &logPrinter{a: a, times: c.Bool("timestamps")}
 	var partly bool
@@ -101,7 +101,7 @@ func (a *app) logs(c *ucli.Context, conn *client.HTTP, target string, r workload
 	} else {
 		app, service, _ := strings.Cut(target, "/")
 		if app == "" || strings.Contains(service, "/") {
-			return api.Invalidf("%q is no app or service", topology.Shorten(target)).WithHint("write APP or APP/SERVICE, or a container with --node")
+			return api.Invalidf("invalid app or service %q", topology.Shorten(target)).WithHint("use APP or APP/SERVICE, or a container with --node")
 		}
 		p.prefix = true
 		partly, err = conn.AppLogs(c.Context, app, service, r, p.line)
@@ -110,15 +110,16 @@ func (a *app) logs(c *ucli.Context, conn *client.HTTP, target string, r workload
 		}
 	}
 	if r.Follow && c.Context.Err() != nil && (err == nil || errors.Is(err, c.Context.Err())) {
-		return nil // Ctrl-C is how this ends
+		return nil // Ctrl-C is the normal way to stop
 	}
 	if partly && err == nil {
-		a.say("a sub reads its own containers only: ask a master for those of the others")
+		a.say("a sub shows only the logs of its own containers; query a master to see all logs")
 	}
 	return err
 }
 
-// otherLogs are those of a container, or of a service, where no app has the name; none is what was said about that.
+// otherLogs prints the logs of the container or service with the given name, after no app was found with that name. It
+// returns none if nothing matches.
 func (a *app) otherLogs(c *ucli.Context, conn *client.HTTP, name string, r workload.LogRequest, p *logPrinter, none error) (partly bool, err error) {
 	list, err := conn.Containers(c.Context, "", false)
 	if err != nil {
@@ -141,10 +142,10 @@ func (a *app) otherLogs(c *ucli.Context, conn *client.HTTP, name string, r workl
 	return conn.AppLogs(c.Context, app, name, r, p.line)
 }
 
-// logPrinter writes lines as they come.
+// logPrinter prints log lines as they arrive.
 type logPrinter struct {
 	a *app
-	// times before each line; prefix says whose it is.
+	// times adds a timestamp to each line, and prefix adds the instance name.
 	times, prefix bool
 	width         int
 }
@@ -180,7 +181,7 @@ func (p *logPrinter) line(l workload.LogLine) error {
 	return err
 }
 
-// instanceName is how a person tells an instance from the others of its app.
+// instanceName returns a name that identifies an instance within its app.
 func instanceName(l workload.LogLine) string {
 	name := l.Container
 	if l.Service != "" {
@@ -192,7 +193,7 @@ func instanceName(l workload.LogLine) string {
 	return name + "@" + l.NodeName
 }
 
-// hue gives each name a colour of its own, the same each time.
+// hue returns a stable color for name.
 func hue(name string) colour {
 	hues := []colour{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
 	h := fnv.New32a()
@@ -202,8 +203,7 @@ func hue(name string) colour {
 
 var colours = regexp.MustCompile("\x1b\\[[0-9;]*m")
 
-// harmless takes out of a container's line what could steer a terminal, but for
-// colours.
+// harmless strips terminal control characters from a log line, but keeps color codes.
 func harmless(s string) string {
 	strip := func(s string) string {
 		return strings.Map(func(r rune) rune {

@@ -17,7 +17,7 @@ import (
 
 func (a *app) networkCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "network", Usage: "see how services reach each other on all boards",
+		Name: "network", Usage: "inspect the cluster network",
 		Description: examples("piccolo network ls", "piccolo network show shop/web", "piccolo network ls --links"),
 		Subcommands: []*ucli.Command{a.networkListCommand(), a.networkShowCommand()},
 	}
@@ -25,23 +25,23 @@ func (a *app) networkCommand() *ucli.Command {
 
 func (a *app) networkListCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list the networks, the services on them, and how many instances answer for each",
-		Description: "A service has one address, which never changes. PORTS are those that every board serves.\n\n" +
+		Name: "ls", Aliases: []string{"list"}, Usage: "list networks, their services and how many instances are serving",
+		Description: "Each service has a fixed address. PORTS lists the ports published on every node.\n\n" +
 			examples("piccolo network ls", "piccolo network ls --links", "piccolo network ls -o json"),
-		Flags: []ucli.Flag{&ucli.BoolFlag{Name: "links", Usage: "try the links of the answering board to the others instead"}, staleFlag()},
+		Flags: []ucli.Flag{&ucli.BoolFlag{Name: "links", Usage: "test the links from the queried node to the other nodes instead"}, staleFlag()},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			if c.Bool("links") {
 				links, err := conn.NetworkLinks(c.Context)
 				if err != nil {
 					return err
 				}
-				return a.printTable(links.Value, a.linkTable(links.Value), "No board to reach: the cluster's network begins with the first app.")
+				return a.printTable(links.Value, a.linkTable(links.Value), "No links found. The cluster network is created when the first app is deployed.")
 			}
 			answer, err := look(a, c, conn, (*client.HTTP).Network)
 			if err != nil {
 				return err
 			}
-			return a.printTable(answer.Value, a.networkTable(answer.Value), "No app is on the cluster's network yet.")
+			return a.printTable(answer.Value, a.networkTable(answer.Value), "No apps are on the cluster network yet.")
 		}),
 	}
 }
@@ -76,7 +76,7 @@ func (a *app) linkTable(links []api.NetworkLink) *grid {
 
 func (a *app) networkShowCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "show", Usage: "show by which names and ports services are reached, and who answers for them now", ArgsUsage: "NETWORK|APP|SERVICE|APP/SERVICE",
+		Name: "show", Usage: "show the names, ports and endpoints of services", ArgsUsage: "NETWORK|APP|SERVICE|APP/SERVICE",
 		Description: examples("piccolo network show shop/web", "piccolo network show shop", "piccolo network show shop_default", "piccolo network show shop/web -o json"),
 		Flags:       []ucli.Flag{staleFlag()},
 		Action: a.serverAction([]string{"NETWORK|APP|SERVICE|APP/SERVICE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -88,7 +88,7 @@ func (a *app) networkShowCommand() *ucli.Command {
 				return !slices.Contains([]string{v.App, v.Service, v.App + "/" + v.Service}, arg[0]) && !on(v, arg[0])
 			})
 			if len(services) == 0 {
-				return api.NotFoundf("no network, app or service %s is on the cluster's network", topology.Shorten(arg[0])).WithHint("`piccolo network ls` lists them")
+				return api.NotFoundf("network, app or service %s not found on the cluster network", topology.Shorten(arg[0])).WithHint("run `piccolo network ls` to list them")
 			}
 			return a.print(services, func(w io.Writer) {
 				for n, v := range services {
@@ -108,13 +108,13 @@ func (a *app) networkService(w io.Writer, v api.NetworkService) {
 		fmt.Fprintf(w, "  on %s as %s\n", plain(n.Network), plain(strings.Join(n.Names, ", ")))
 	}
 	for _, run := range portRuns(v.Ports) {
-		fmt.Fprintf(w, "  port %s of every board leads to its port %s\n", portList(run), portRange(run[0].ContainerPort, len(run)))
+		fmt.Fprintf(w, "  port %s on every node forwards to container port %s\n", portList(run), portRange(run[0].ContainerPort, len(run)))
 	}
 	if v.Host != "" {
-		fmt.Fprintf(w, "  http://%s and https://%s lead to it at every board\n", plain(v.Host), plain(v.Host))
+		fmt.Fprintf(w, "  http://%s and https://%s route to this service on every node\n", plain(v.Host), plain(v.Host))
 	}
 	if len(v.Endpoints) == 0 {
-		fmt.Fprintln(w, "  no instance runs or is about to")
+		fmt.Fprintln(w, "  no instances are running or starting")
 		return
 	}
 	g := &grid{app: a, head: []string{"  INSTANCE", "NODE", "ADDRESS", "ANSWERS", "REASON"}}
@@ -142,7 +142,7 @@ func answering(v api.NetworkService) string {
 	return fmt.Sprintf("%d/%d", yes, len(v.Endpoints))
 }
 
-// portRuns splits ports into the ranges that a Compose file would name.
+// portRuns groups consecutive ports into ranges.
 func portRuns(ports []workload.PublishedPort) (runs [][]workload.PublishedPort) {
 	var next workload.PublishedPort
 	for i, p := range ports {
@@ -163,7 +163,7 @@ func portRange(first, count int) string {
 	return fmt.Sprintf("%d-%d", first, first+count-1)
 }
 
-// portList names published ports as `docker ps` does.
+// portList formats published ports like `docker ps`.
 func portList(ports []workload.PublishedPort) string {
 	var out []string
 	for _, run := range portRuns(ports) {

@@ -27,26 +27,26 @@ func (a *app) nodeCommand() *ucli.Command {
 		}
 	}
 	now := func(did string) func(topology.Node) string {
-		return func(n topology.Node) string { return did + "; it is " + n.Status.Word() + " now" }
+		return func(n topology.Node) string { return did + "; its status is " + n.Status.Word() }
 	}
 	return &ucli.Command{
-		Name: "node", Usage: "list and change nodes",
-		Description: "NODE is a name or an id.\n\n" + examples("piccolo node ls", "piccolo node show board-2"),
+		Name: "node", Usage: "manage nodes",
+		Description: "NODE is a name or an ID.\n\n" + examples("piccolo node ls", "piccolo node show board-2"),
 		Subcommands: []*ucli.Command{
 			a.nodeListCommand(), a.nodeShowCommand(), a.nodeSetCommand(), a.nodeLabelCommand(), a.nodeRenameCommand(), a.nodeLogLevelCommand(), a.nodePlanCommand(), a.nodeExpectCommand(),
 			a.nodeMaintenanceCommand(),
-			status("resume", "end a node's maintenance", topology.StatusReady, now("has resumed")),
-			status("approve", "let a pending node in", topology.StatusInitializing, now("is approved")),
-			a.nodeRoleCommand("promote", "make a sub a master", topology.RoleMaster,
-				"The node restarts as a master. Of two masters the second follows as a standby; of three, all vote."),
-			a.nodeRoleCommand("demote", "make a master a sub", topology.RoleSub,
-				"The node restarts as a sub and forgets what only masters hold. Refused where the cluster would lose its quorum or its data."),
+			status("resume", "end a node's maintenance", topology.StatusReady, now("resumed")),
+			status("approve", "approve a pending node", topology.StatusInitializing, now("approved")),
+			a.nodeRoleCommand("promote", "promote a sub to master", topology.RoleMaster,
+				"The node restarts as a master. With two masters, the second is a standby; with three, all are voters."),
+			a.nodeRoleCommand("demote", "demote a master to sub", topology.RoleSub,
+				"The node restarts as a sub and deletes its master data. The command fails if the cluster would lose its quorum or its data."),
 			a.nodeAddCommand(), a.nodeRemoveCommand(),
 		},
 	}
 }
 
-// nodeDone tells what became of a node.
+// nodeDone prints the result of a change to a node.
 func (a *app) nodeDone(n topology.Node, err error, did string) error {
 	if err != nil {
 		return err
@@ -71,7 +71,7 @@ func (a *app) nodeListCommand() *ucli.Command {
 	}
 }
 
-// leader is the name of the master that leads the others; empty where there are none, or it is not known.
+// leader returns the name of the leader, or "" if it is unknown or there is only one master.
 func (a *app) leader(c *ucli.Context, conn *client.HTTP, nodes []topology.Node) string {
 	masters := 0
 	for _, n := range nodes {
@@ -83,7 +83,7 @@ func (a *app) leader(c *ucli.Context, conn *client.HTTP, nodes []topology.Node) 
 		return ""
 	}
 	st, err := conn.Stale().Status(c.Context)
-	if err != nil { // the list is told without
+	if err != nil { // list the nodes without marking the leader
 		return ""
 	}
 	return st.Value.Self.Leader
@@ -120,7 +120,7 @@ func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
 	return g
 }
 
-// reachedWord says whether the node that answers, without a master, sees another.
+// reachedWord formats whether the queried node can reach n while it is offline.
 func reachedWord(n topology.Node) string {
 	switch {
 	case n.Reached == nil:
@@ -138,8 +138,8 @@ func planWord(n topology.Node) string {
 	return fmt.Sprint(n.AppliedRevision)
 }
 
-// roleOf is a node's role, with what it is in the store where that is not what
-// one would think: a master that has no vote, a sub that has one still.
+// roleOf formats a node's role, adding its store membership if that is unusual: a master that does not vote, or a sub
+// that is still a member.
 func roleOf(n topology.Node) string {
 	usual := topology.SeatNone
 	if n.Role == topology.RoleMaster {
@@ -151,7 +151,7 @@ func roleOf(n topology.Node) string {
 	return fmt.Sprintf("%s (%s)", n.Role, n.Seat)
 }
 
-// degradedWord stands beside the status of a node that some do not reach.
+// degradedWord follows the status of a node that some other nodes cannot reach.
 const degradedWord = "(degraded)"
 
 func statusWord(n topology.Node) string {
@@ -192,7 +192,7 @@ func labelText(labels map[string]string) string {
 
 func (a *app) nodeShowCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "show", Usage: "show one node", ArgsUsage: "NODE", Description: examples("piccolo node show board-2", "piccolo node show board-2 -o yaml"),
+		Name: "show", Usage: "show the details of a node", ArgsUsage: "NODE", Description: examples("piccolo node show board-2", "piccolo node show board-2 -o yaml"),
 		Flags: []ucli.Flag{staleFlag()},
 		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			n, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[topology.Node], error) {
@@ -216,7 +216,7 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 	if n.RoleReason != "" {
 		line("Reason", "%s", n.RoleReason)
 	}
-	fmt.Fprintf(w, "%-12s %s since %s\n", "Status", a.paint(statusColour(string(n.Status)), n.Status.Word()), age(n.StatusSince, a.now()))
+	fmt.Fprintf(w, "%-12s %s for %s\n", "Status", a.paint(statusColour(string(n.Status)), n.Status.Word()), age(n.StatusSince, a.now()))
 	if len(n.Reasons) > 0 {
 		line("Reasons", "%s", n.Reasons)
 	}
@@ -224,14 +224,14 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 		line("Lost", "%s", ago(n.LostAt(), a.now()))
 	}
 	for _, l := range n.Degraded {
-		line("Degraded", "%s gets no answer from %s", l.From, l.To)
+		line("Degraded", "%s gets no response from %s", l.From, l.To)
 	}
 	if n.Link != "" {
 		line("Link", "%s", n.Link)
 	}
 	line("Address", "%s (gossip port %d)", n.IP, n.GossipPort)
 	if n.TunnelIP != "" {
-		line("", "behind a router or firewall: the other nodes reach it at %s, by its tunnel", n.TunnelIP)
+		line("", "behind a router or firewall: other nodes reach it through its tunnel at %s", n.TunnelIP)
 	}
 	if n.APIPort > 0 {
 		line("API port", "%d", n.APIPort)
@@ -244,11 +244,11 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 	if n.LastHeartbeat != nil {
 		line("Heartbeat", "%s", ago(*n.LastHeartbeat, a.now()))
 	}
-	if n.PlanRevision != 0 { // a sub does not know the plans of others
+	if n.PlanRevision != 0 { // a sub does not have the plans of other nodes
 		line("Plan", "revision %d of %d applied", n.AppliedRevision, n.PlanRevision)
 	}
 	if n.Contested {
-		line("", "which the masters have lost; it is kept until you choose: piccolo node plan %s", n.Name)
+		line("", "the masters have lost this plan; the node keeps it until you resolve the conflict: piccolo node plan %s", n.Name)
 	}
 	if n.ApplyError != "" {
 		line("Plan error", "%s", n.ApplyError)
@@ -263,14 +263,14 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 		line("CPU", "%.1f %% in use, load %.2f", u.CPUPercent, u.Load1)
 		memory := fmt.Sprintf("%d MB in use, %d MB available", u.MemoryUsed, u.MemoryAvailable)
 		if u.MemoryOverhead > 0 {
-			memory += fmt.Sprintf("; piccolo and Podman hold %d MB", u.MemoryOverhead)
+			memory += fmt.Sprintf("; piccolo and Podman use %d MB", u.MemoryOverhead)
 		}
 		line("Memory", "%s", memory)
-		flash := "-" // not known yet, or nothing
+		flash := "-" // unknown or zero
 		if u.FlashMBPerDay > 0 {
 			flash = fmt.Sprintf("%.1f", u.FlashMBPerDay)
 		}
-		line("Disk", "%.0f %% in use, %s MB/day written to its disks", u.DiskUsedPercent, flash)
+		line("Disk", "%.0f %% in use, %s MB/day written", u.DiskUsedPercent, flash)
 		if u.Temperature != nil {
 			line("Temperature", "%.0f °C", *u.Temperature)
 		}
@@ -280,7 +280,7 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 func (a *app) nodeLabelCommand() *ucli.Command {
 	return &ucli.Command{
 		Name: "label", Usage: "set or remove labels of a node", ArgsUsage: "NODE KEY=VALUE… KEY-…",
-		Description: "KEY=VALUE sets a label, KEY- removes it.\n\n" + examples("piccolo node label board-2 site=barn", "piccolo node label board-2 site-"),
+		Description: "KEY=VALUE sets a label and KEY- removes it.\n\n" + examples("piccolo node label board-2 site=barn", "piccolo node label board-2 site-"),
 		Action: a.serverAction([]string{"NODE", "KEY=VALUE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			set, remove, err := parseLabels(args[1:], true)
 			if err != nil {
@@ -303,12 +303,12 @@ func (a *app) nodeLabelCommand() *ucli.Command {
 
 func (a *app) nodeSetCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "set", Usage: "set a node's site, or the published ports that it offers", ArgsUsage: "NODE",
-		Description: "The site is the node's label \"site\". Nothing that runs moves. Websites need both ports 80 and 443.\n\n" +
+		Name: "set", Usage: "set a node's site or the ports that it publishes", ArgsUsage: "NODE",
+		Description: "The site is stored in the node's \"site\" label. Running containers are not moved. Websites require both ports 80 and 443.\n\n" +
 			examples("piccolo node set board-2 --site farm", "piccolo node set cloud --ports 80,443"),
 		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the one of all nodes without a site"},
-			&ucli.StringFlag{Name: "ports", Usage: "offer only these published `PORTS`, such as 80,443,8000-8010; or none, or all"},
+			&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the default site"},
+			&ucli.StringFlag{Name: "ports", Usage: "publish only these `PORTS` on the node: a list such as 80,443,8000-8010, none or all"},
 		},
 		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			var patch api.NodePatch
@@ -324,7 +324,7 @@ func (a *app) nodeSetCommand() *ucli.Command {
 			case ports != "":
 				patch.Ports = new(topology.PortList(ports))
 			case c.IsSet("ports") || !c.IsSet("site"): // an unset shell variable must not open all ports
-				return api.Invalidf("%s: there is nothing to set", c.Command.HelpName).WithHint("say --site SITE, or --ports with a list, none or all")
+				return api.Invalidf("%s: nothing to set", c.Command.HelpName).WithHint("use --site SITE, or --ports with a list, none or all")
 			}
 			n, err := conn.PatchNode(c.Context, args[0], patch)
 			var done []string
@@ -347,15 +347,15 @@ func offeredPorts(l topology.PortList) string {
 	case l == topology.NoPorts:
 		return "no published ports and no websites"
 	case !l.HasWeb():
-		return "the published ports " + plain(string(l)) + ", and no websites: they need 80 and 443"
+		return "the published ports " + plain(string(l)) + ", but no websites (they require ports 80 and 443)"
 	}
 	return "the published ports " + plain(string(l))
 }
 
 func (a *app) nodeRenameCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "rename", Usage: "give a node another name", ArgsUsage: "NODE NAME",
-		Description: "Nothing restarts. Apps that are bound to the node by its old name stay there, and no other node can get that name.\n\n" + examples("piccolo node rename board-2 kitchen"),
+		Name: "rename", Usage: "rename a node", ArgsUsage: "NODE NAME",
+		Description: "Nothing is restarted. Apps pinned to the node by its old name stay on it, and no other node can take that name.\n\n" + examples("piccolo node rename board-2 kitchen"),
 		Action: a.serverAction([]string{"NODE", "NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			before, err := conn.Node(c.Context, arg[0])
 			if err != nil {
@@ -366,15 +366,15 @@ func (a *app) nodeRenameCommand() *ucli.Command {
 				return err
 			}
 			return a.printLine(n,
-				"Node %s is called %s now.\n", plain(before.Value.Name), plain(n.Name))
+				"Node %s renamed to %s.\n", plain(before.Value.Name), plain(n.Name))
 		}),
 	}
 }
 
 func (a *app) nodeLogLevelCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "log-level", Usage: "set a node's own log level", ArgsUsage: "NODE LEVEL",
-		Description: "LEVEL is debug, info, warn or error, or default for the cluster's. A node that has a log_level in its own configuration keeps that.\n\n" + examples("piccolo node log-level board-2 debug", "piccolo node log-level board-2 default"),
+		Name: "log-level", Usage: "set a node's log level", ArgsUsage: "NODE LEVEL",
+		Description: "LEVEL is debug, info, warn, error, or default to use the cluster's level. A log_level in the node's configuration file takes precedence.\n\n" + examples("piccolo node log-level board-2 debug", "piccolo node log-level board-2 default"),
 		Action: a.serverAction([]string{"NODE", "LEVEL"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			level := arg[1]
 			if level == "default" {
@@ -383,15 +383,15 @@ func (a *app) nodeLogLevelCommand() *ucli.Command {
 				return api.Invalidf("%w", err)
 			}
 			n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{LogLevel: &level})
-			return a.nodeDone(n, err, "logs at level "+arg[1])
+			return a.nodeDone(n, err, "now logs at level "+arg[1])
 		}),
 	}
 }
 
 func (a *app) nodeRemoveCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: "take a node out of the cluster, or reject a pending one", ArgsUsage: "NODE",
-		Description: "Its certificate is worthless from then on; its containers run on, but for exclusive ones, until `piccolo leave` there. Services whose volumes are on it wait until it is back.\n\n" + examples("piccolo node rm board-2", "piccolo node rm board-2 --yes"),
+		Name: "rm", Aliases: []string{"remove"}, Usage: "remove a node from the cluster, or reject a pending one", ArgsUsage: "NODE",
+		Description: "Revokes the node's certificate. Its containers, except exclusive ones, keep running until you run `piccolo leave` on it. Services with volumes on the node wait until it returns.\n\n" + examples("piccolo node rm board-2", "piccolo node rm board-2 --yes"),
 		Flags:       []ucli.Flag{yesFlag()},
 		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			found, err := conn.Node(c.Context, arg[0])
@@ -403,7 +403,7 @@ func (a *app) nodeRemoveCommand() *ucli.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.confirm(c, fmt.Sprintf("Node %s (%s) is taken out of the cluster; to come back it must join again.%s Go on?", plain(n.Name), n.ID, awaited)); err != nil {
+			if err := a.confirm(c, fmt.Sprintf("Node %s (%s) will be removed from the cluster. To return, it must join again.%s Continue?", plain(n.Name), n.ID, awaited)); err != nil {
 				return err
 			}
 			before := n.Status
@@ -412,14 +412,14 @@ func (a *app) nodeRemoveCommand() *ucli.Command {
 				return err
 			}
 			if before != topology.StatusPending {
-				a.say("Then, on the board: `piccolo leave`, which stops its containers (or `piccolo reset`, where its daemon does not run).%s", awaited)
+				a.say("Next, run `piccolo leave` on the node to stop its containers (or `piccolo reset` if its daemon is not running).%s", awaited)
 			}
 			return nil
 		}),
 	}
 }
 
-// volumesOn says what becomes of the services whose volumes are on a node that goes.
+// volumesOn returns the awaitedVolumes warning for n.
 func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node) (string, error) {
 	if n.Status == topology.StatusPending {
 		return "", nil
@@ -437,7 +437,7 @@ func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node)
 	return awaitedVolumes(names), nil
 }
 
-// nodeRoleCommand gives a node another role.
+// nodeRoleCommand returns a command that changes a node's role.
 func (a *app) nodeRoleCommand(name, usage string, role topology.Role, what string) *ucli.Command {
 	return &ucli.Command{
 		Name: name, Usage: usage, ArgsUsage: "NODE", Description: what + "\n\n" + examples("piccolo node "+name+" board-2"),
@@ -446,14 +446,14 @@ func (a *app) nodeRoleCommand(name, usage string, role topology.Role, what strin
 			if err != nil {
 				return err
 			}
-			did := "becomes a " + string(role) + "; it restarts for that"
+			did := "is restarting as a " + string(role)
 			if before.Value.Role == role {
-				did = "is a " + string(role) + " already; nothing was changed"
+				did = "is already a " + string(role) + "; nothing was changed"
 			}
 			n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Role: &role})
 			if err == nil && role == topology.RoleMaster {
 				if nodes, err := conn.Nodes(c.Context); err == nil && topology.MastersApart(nodes.Value) != "" {
-					a.say("Warning: %s (`piccolo node demote %s` undoes it).", plain(topology.MastersApart(nodes.Value)), plain(n.Name))
+					a.say("Warning: %s (run `piccolo node demote %s` to undo).", plain(topology.MastersApart(nodes.Value)), plain(n.Name))
 				}
 			}
 			return a.nodeDone(n, err, did)
@@ -463,14 +463,14 @@ func (a *app) nodeRoleCommand(name, usage string, role topology.Role, what strin
 
 func (a *app) nodePlanCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "plan", Usage: "show what the masters' plan would change on a node, and choose where they differ", ArgsUsage: "NODE",
-		Description: "After a restore from an older backup a node may run what the masters have lost. It keeps that, and says so, until you choose:\n" +
-			"--accept makes the masters' plan count. To keep what the node runs instead, deploy the missing app again and remove what is\n" +
-			"not to come back: as soon as both say the same, the node comes over by itself, and nothing restarts.\n\n" +
+		Name: "plan", Usage: "compare a node's plan with the masters' plan, and resolve conflicts", ArgsUsage: "NODE",
+		Description: "After a restore from an older backup, a node may be running apps that the masters have lost. It keeps them and reports a conflict.\n" +
+			"Use --accept to apply the masters' plan. To keep the apps instead, deploy them again and remove any that you no longer want.\n" +
+			"Once both plans match, the node adopts the masters' plan automatically, without restarting anything.\n\n" +
 			examples("piccolo node plan board-2", "piccolo node plan board-2 --accept", "piccolo node plan --all --accept --yes"),
 		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "all", Usage: "all nodes that keep their own plan"},
-			&ucli.BoolFlag{Name: "accept", Usage: "make the masters' plan count there"},
+			&ucli.BoolFlag{Name: "all", Usage: "select all nodes with a conflicting plan"},
+			&ucli.BoolFlag{Name: "accept", Usage: "apply the masters' plan"},
 			yesFlag(),
 		},
 		Action: func(c *ucli.Context) error {
@@ -495,7 +495,7 @@ func (a *app) nodePlanCommand() *ucli.Command {
 	}
 }
 
-// nodePlans are those of the nodes that were named, or of all that keep their own.
+// nodePlans returns the plans of the named nodes or, without names, of all nodes with a conflicting plan.
 func nodePlans(c *ucli.Context, conn *client.HTTP, names []string) ([]workload.NodePlan, error) {
 	if len(names) == 0 {
 		nodes, err := conn.Nodes(c.Context)
@@ -521,23 +521,23 @@ func nodePlans(c *ucli.Context, conn *client.HTTP, names []string) ([]workload.N
 
 func (a *app) planPages(w io.Writer, plans []workload.NodePlan) {
 	if len(plans) == 0 {
-		fmt.Fprintln(w, "No node keeps a plan of its own.")
+		fmt.Fprintln(w, "No node has a conflicting plan.")
 	}
 	for _, p := range plans {
 		switch {
 		case p.Contested:
-			fmt.Fprintf(w, "Node %s keeps its plan, revision %d, which the masters have lost. By theirs, revision %d:\n", plain(p.Name), p.Applied, p.Revision)
+			fmt.Fprintf(w, "Node %s is keeping plan revision %d, which the masters have lost. The masters' plan, revision %d, would make these changes:\n", plain(p.Name), p.Applied, p.Revision)
 		case p.Applied == p.Revision:
-			fmt.Fprintf(w, "Node %s obeys the masters' plan, revision %d.\n", plain(p.Name), p.Revision)
+			fmt.Fprintf(w, "Node %s has applied the masters' plan, revision %d.\n", plain(p.Name), p.Revision)
 			continue
 		default:
-			fmt.Fprintf(w, "Node %s has not obeyed the masters' plan yet: revision %d instead of %d.\n", plain(p.Name), p.Applied, p.Revision)
+			fmt.Fprintf(w, "Node %s has not applied the masters' plan yet: revision %d instead of %d.\n", plain(p.Name), p.Applied, p.Revision)
 		}
 		a.planLines(w, "start", p.Start)
 		a.planLines(w, "stop", p.Stop)
-		fmt.Fprintf(w, "  %d would stay as they are\n", p.Same)
+		fmt.Fprintf(w, "  %d unchanged\n", p.Same)
 		if p.Contested {
-			fmt.Fprintf(w, "`piccolo node plan %s --accept` makes the masters' plan count.\n", plain(p.Name))
+			fmt.Fprintf(w, "Run `piccolo node plan %s --accept` to apply the masters' plan.\n", plain(p.Name))
 		}
 	}
 }
@@ -548,18 +548,18 @@ func (*app) planLines(w io.Writer, verb string, list []workload.PlanChange) {
 	}
 }
 
-// acceptPlans makes the masters' plans count on nodes that keep their own.
+// acceptPlans applies the masters' plans to nodes with a conflicting plan.
 func (a *app) acceptPlans(c *ucli.Context, conn *client.HTTP, plans []workload.NodePlan) error {
 	for _, p := range plans {
 		if !p.Contested {
-			return api.Conflictf("make the masters' plan count on %s: it keeps none of its own (it obeys revision %d, theirs is %d)", p.Name, p.Applied, p.Revision)
+			return api.Conflictf("node %s has no conflicting plan (applied revision %d, masters' revision %d)", p.Name, p.Applied, p.Revision)
 		}
 	}
 	if len(plans) > 0 {
-		var page strings.Builder // it is what is asked about, not the answer
+		var page strings.Builder // goes to stderr as part of the prompt
 		a.planPages(&page, plans)
 		a.say("%s", strings.TrimRight(page.String(), "\n"))
-		if err := a.confirm(c, fmt.Sprintf("The masters' plan counts on %s from now on. Go on?", nodesOf(plans))); err != nil {
+		if err := a.confirm(c, fmt.Sprintf("The masters' plan will be applied to %s. Continue?", nodesOf(plans))); err != nil {
 			return err
 		}
 	}
@@ -568,17 +568,16 @@ func (a *app) acceptPlans(c *ucli.Context, conn *client.HTTP, plans []workload.N
 			return err
 		}
 	}
-	return a.printLine(plans, "The masters' plan counts on %s.\n", nodesOf(plans))
+	return a.printLine(plans, "The masters' plan now applies to %s.\n", nodesOf(plans))
 }
 
-// nodesOf names the nodes of plans.
 func nodesOf(plans []workload.NodePlan) string {
 	var names []string
 	for _, p := range plans {
 		names = append(names, plain(p.Name))
 	}
 	if len(names) == 0 {
-		return "no node: none keeps its own"
+		return "no nodes: none has a conflicting plan"
 	}
 	return strings.Join(names, ", ")
 }

@@ -15,15 +15,15 @@ import (
 
 func (a *app) nodeExpectCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "expect", Usage: "give name and labels to a board that is yet to join, by its serial number or MAC",
-		Description: "A card from `piccolo card --expected` lets in only these boards, each once. The same name again replaces what was said of it.\n\n" +
+		Name: "expect", Usage: "preregister a board by serial number or MAC address, with a name and labels",
+		Description: "A card prepared with `piccolo card --expected` admits only these boards, once each. Using the same name again replaces the entry.\n\n" +
 			examples("piccolo node expect --serial 100000003d1d1c2a --name kitchen --label room=kitchen", "piccolo node expect --mac dc:a6:32:01:02:03 --name barn", "piccolo node expect ls"),
 		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "serial", Usage: "serial `NUMBER` of the board; of a Raspberry Pi the last 8 digits are enough"},
-			&ucli.StringFlag{Name: "mac", Usage: "`MAC` of one of the board's network interfaces"},
+			&ucli.StringFlag{Name: "serial", Usage: "serial `NUMBER` of the board; for a Raspberry Pi, the last 8 digits are enough"},
+			&ucli.StringFlag{Name: "mac", Usage: "`MAC` address of one of the board's network interfaces"},
 			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the node"},
-			&ucli.StringFlag{Name: "site", Usage: "`SITE` where the node stands, such as farm: its label site"},
-			&ucli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` of the node; may be repeated"},
+			&ucli.StringFlag{Name: "site", Usage: "`SITE` of the node, such as farm; sets the site label"},
+			&ucli.StringSliceFlag{Name: "label", Usage: "node label as `KEY=VALUE`; may be repeated"},
 		},
 		Action: a.expectNode,
 		Subcommands: []*ucli.Command{
@@ -33,7 +33,7 @@ func (a *app) nodeExpectCommand() *ucli.Command {
 			},
 			{
 				Name: "rm", Aliases: []string{"remove"}, Usage: "stop expecting a board", ArgsUsage: "NAME",
-				Description: "A node that it became stays.\n\n" + examples("piccolo node expect rm kitchen"),
+				Description: "If the board has already joined, it stays in the cluster.\n\n" + examples("piccolo node expect rm kitchen"),
 				Action:      a.changeAction("NAME", (*client.HTTP).DeleteExpectedNode, "removed", "Board %s is no longer expected.\n"),
 			},
 		},
@@ -42,7 +42,7 @@ func (a *app) nodeExpectCommand() *ucli.Command {
 
 func (a *app) expectNode(c *ucli.Context) error {
 	if !c.IsSet("name") || c.IsSet("serial") == c.IsSet("mac") {
-		return api.Invalidf("%s needs --name, and either --serial or --mac", c.Command.HelpName).WithHint("see: %s --help", c.Command.HelpName)
+		return api.Invalidf("%s requires --name and either --serial or --mac", c.Command.HelpName).WithHint("see: %s --help", c.Command.HelpName)
 	}
 	d, err := a.describe(c)
 	if err != nil {
@@ -57,7 +57,7 @@ func (a *app) expectNode(c *ucli.Context) error {
 		if err != nil {
 			return err
 		}
-		return a.printLine(e, "Board %s is expected: it joins as %s with a card from `piccolo card --expected`.\n", plain(e.Serial+e.MAC), plain(e.Name))
+		return a.printLine(e, "Board %s is expected: it will join as %s with a card from `piccolo card --expected`.\n", plain(e.Serial+e.MAC), plain(e.Name))
 	})
 }
 
@@ -78,5 +78,5 @@ func (a *app) listExpected(c *ucli.Context, conn *client.HTTP, _ []string) error
 		}
 		g.add(e.Name, cmp.Or(e.Serial, e.MAC), state, age(e.CreatedAt, a.now()), strings.Join(labels, ","))
 	}
-	return a.printTable(list, g, "No board is expected: `piccolo node expect --serial NUMBER --name NAME` adds one.")
+	return a.printTable(list, g, "No expected boards found. Run `piccolo node expect --serial NUMBER --name NAME` to add one.")
 }

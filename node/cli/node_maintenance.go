@@ -20,12 +20,12 @@ import (
 
 func (a *app) nodeMaintenanceCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "maintenance", Usage: "move a node's work away and keep it out of work", ArgsUsage: "NODE",
-		Description: "Lists what moves and what stops. At a terminal it asks first if something stops, and waits until the node is drained.\n\n" +
+		Name: "maintenance", Usage: "drain a node and stop scheduling instances on it", ArgsUsage: "NODE",
+		Description: "Lists the instances that will move or stop. On a terminal, prompts for confirmation if any will stop, and waits until the node is drained.\n\n" +
 			examples("piccolo node maintenance board-2", "piccolo node maintenance board-2 --dry-run", "piccolo node maintenance board-2 --yes --wait"),
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "dry-run", Usage: "only list what would move and stop"},
-			&ucli.BoolFlag{Name: "wait", Usage: "wait until the node is drained", DefaultText: "at a terminal"},
+			&ucli.BoolFlag{Name: "wait", Usage: "wait until the node is drained", DefaultText: "on a terminal"},
 			yesFlag(),
 		},
 		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -46,10 +46,10 @@ func (a *app) maintain(c *ucli.Context, conn *client.HTTP, ref string) error {
 	case err == nil:
 	case c.Bool("dry-run") || c.Bool("wait"):
 		return err
-	case classify(err).Kind == api.KindNotFound: // an older master has no such route
+	case classify(err).Kind == api.KindNotFound: // older masters do not have this route
 		wait = false
-		a.say("Warning: this master is too old to list what moves and what stops.")
-	case interactive: // without a terminal nothing depends on the list
+		a.say("Warning: this master is too old to list the instances that will move or stop.")
+	case interactive: // only the confirmation prompt needs the list
 		return err
 	}
 	steps := answer.Value
@@ -100,7 +100,7 @@ func (a *app) followDrain(ctx context.Context, conn *client.HTTP, n topology.Nod
 	d.open = slices.DeleteFunc(slices.Clone(steps), func(s placement.DrainStep) bool { return s.Action == placement.DrainStays })
 	err := conn.Watch(ctx, []string{feed.KindNode, feed.KindInstance}, "", d.change)
 	name := plain(n.Name)
-	again := "`piccolo node maintenance " + name + " --wait` follows it again"
+	again := "run `piccolo node maintenance " + name + " --wait` to keep watching"
 	switch {
 	case errors.Is(err, errSettled):
 	case ctx.Err() != nil:
@@ -112,18 +112,18 @@ func (a *app) followDrain(ctx context.Context, conn *client.HTTP, n topology.Nod
 		return err
 	}
 	if stays := servicesThat(steps, placement.DrainStays); stays != "" {
-		return api.Unavailablef("%s is not drained: no other board can run %s, which keeps running there", name, stays).
-			WithHint("make room on another board, or stop the app with `piccolo app stop`")
+		return api.Unavailablef("%s is not drained: no other node can run %s, which keeps running there", name, stays).
+			WithHint("free up capacity on another node, or stop the app with `piccolo app stop`")
 	}
-	a.say("Node %s is drained. `piccolo node resume %s` puts it back to work.", name, name)
+	a.say("Node %s is drained. Run `piccolo node resume %s` to return it to service.", name, name)
 	return nil
 }
 
-// drain is the progress of one, as the watch stream shows it.
+// drain tracks the progress of a drain from the watch stream.
 type drain struct {
 	node topology.Node
 	say  func(format string, args ...any)
-	// open are the steps that are not finished, and reported is the last line of each, by instance.
+	// open holds the unfinished steps. reported maps each instance to the last line printed for it.
 	open      []placement.DrainStep
 	reported  map[string]string
 	instances map[string]workload.InstanceStatus
@@ -148,11 +148,11 @@ func (d *drain) change(ch feed.Change) error {
 	case ch.Kind == feed.KindInstance:
 		var i workload.InstanceStatus
 		if err := json.Unmarshal(ch.Object, &i); err != nil {
-			return fmt.Errorf("read instance: %w", err)
+			return fmt.Errorf("cannot decode instance: %w", err)
 		}
 		d.instances[ch.Key] = i
 	}
-	if !d.synced || len(d.instances) == 0 && len(d.open) > 0 && ch.Type == feed.TypeSynced { // a master that has just started knows none yet
+	if !d.synced || len(d.instances) == 0 && len(d.open) > 0 && ch.Type == feed.TypeSynced { // a master that has just started lists no instances yet
 		return nil
 	}
 	var open []placement.DrainStep
@@ -175,7 +175,7 @@ func (d *drain) change(ch feed.Change) error {
 	return nil
 }
 
-// progress describes how far a step is. It fails if the replacement does not work.
+// progress describes the state of a step. It returns an error if the replacement instance fails.
 func (d *drain) progress(s placement.DrainStep) (line string, finished bool, err error) {
 	left, listed := true, false
 	var next *workload.InstanceStatus
@@ -189,20 +189,20 @@ func (d *drain) progress(s placement.DrainStep) (line string, finished bool, err
 		}
 	}
 	switch {
-	case next == nil && left: // one that moves may have to stop before its replacement is placed
+	case next == nil && left: // a moving instance may have to stop before its replacement is placed
 		return "stopped", s.Action == placement.DrainStops || !listed, nil
 	case next == nil:
 		return "", false, nil
 	case next.Node == "":
-		return "waits: " + next.Reason, false, nil
+		return "waiting: " + next.Reason, false, nil
 	case left && (well(*next) || next.Completed || next.Halted):
 		return "moved to " + next.NodeName, true, nil
 	case next.State == workload.StateFailed || next.State == workload.StateBackOff && next.Failures >= drainFailures:
-		return "", false, api.Unavailablef("%s is not drained: %s does not start on %s: %s", plain(d.node.Name), plain(next.ID), plain(next.NodeName), plain(next.Reason)).
-			WithHint("the cluster keeps trying; `piccolo app show %s` has the details", plain(s.App))
+		return "", false, api.Unavailablef("%s is not drained: %s fails to start on %s: %s", plain(d.node.Name), plain(next.ID), plain(next.NodeName), plain(next.Reason)).
+			WithHint("the cluster keeps trying; run `piccolo app show %s` for details", plain(s.App))
 	}
 	return strings.TrimSuffix(fmt.Sprintf("%s on %s: %s", next.State, next.NodeName, next.Reason), ": "), false, nil
 }
 
-// drainFailures in a row of a replacement end the wait for a drain.
+// drainFailures is the number of consecutive failures of a replacement instance that ends the wait for a drain.
 const drainFailures = 3

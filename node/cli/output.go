@@ -19,7 +19,7 @@ import (
 	"golang.org/x/term"
 )
 
-// colour is an ANSI colour.
+// colour is an ANSI color code.
 type colour string
 
 const (
@@ -31,14 +31,12 @@ const (
 	bold     colour = "1"
 )
 
-// isTerminal reports whether a stream is one.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// paint colours s for stdout: on a terminal that knows colours only, and where
-// NO_COLOR (no-color.org) is not set.
+// paint colors s if stdout is a color terminal and NO_COLOR (no-color.org) is not set.
 func (a *app) paint(c colour, s string) string {
 	noColor, _ := a.env.Lookup("NO_COLOR")
 	terminal, _ := a.env.Lookup("TERM")
@@ -48,24 +46,24 @@ func (a *app) paint(c colour, s string) string {
 	return "\x1b[" + string(c) + "m" + s + "\x1b[0m"
 }
 
-// say writes one line of talk to stderr.
+// say prints a line to stderr.
 func (a *app) say(format string, args ...any) {
 	fmt.Fprintf(a.streams.Err, format+"\n", args...)
 }
 
-// step tells what is being done, to a person who waits.
+// step prints a progress line if stderr is a terminal.
 func (a *app) step(text string) {
 	if a.terminal(a.streams.Err) {
 		a.say("· %s", plain(text))
 	}
 }
 
-// formatDot is Graphviz's, for what is a graph.
+// formatDot is the Graphviz output format.
 const formatDot = "dot"
 
 func (a *app) wide() bool { return a.format() == "wide" }
 
-// format of the answer; table before the settings are known.
+// format returns the output format, or "table" until the settings are resolved.
 func (a *app) format() string {
 	if f := a.settings["output"]; f != "" {
 		return f
@@ -73,7 +71,7 @@ func (a *app) format() string {
 	return "table"
 }
 
-// print writes an answer: value as JSON or YAML, or what page draws.
+// print writes a result to stdout: value for JSON and YAML output, otherwise the text that page writes.
 func (a *app) print(value any, page func(io.Writer)) error {
 	var text bytes.Buffer
 	switch a.format() {
@@ -89,18 +87,17 @@ func (a *app) print(value any, page func(io.Writer)) error {
 		page(&text)
 	}
 	if _, err := a.streams.Out.Write(text.Bytes()); err != nil {
-		return fmt.Errorf("write the answer: %w", err)
+		return fmt.Errorf("cannot write output: %w", err)
 	}
 	return nil
 }
 
-// printLine is print for an answer that people are told in one sentence.
+// printLine is like print for a result whose text form is a single message.
 func (a *app) printLine(value any, format string, args ...any) error {
 	return a.print(value, func(w io.Writer) { fmt.Fprintf(w, format, args...) })
 }
 
-// printNext writes one of an endless row of answers if a program reads them, and
-// reports whether one does.
+// printNext writes one item of a stream if the output format is JSON or YAML, and reports whether it is.
 func (a *app) printNext(value any) (program bool, err error) {
 	switch a.format() {
 	case "json":
@@ -118,7 +115,7 @@ func writeJSON(w io.Writer, value any) error {
 	return encodeJSON(w, value, "  ")
 }
 
-// encodeJSON escapes in texts what could steer a terminal; whoever reads the JSON gets the same text.
+// encodeJSON writes value as JSON, escaping terminal control characters. The decoded strings are unchanged.
 func encodeJSON(w io.Writer, value any, indent string) error {
 	var text bytes.Buffer
 	e := json.NewEncoder(&text)
@@ -131,7 +128,7 @@ func encodeJSON(w io.Writer, value any, indent string) error {
 	return err
 }
 
-// escape writes what matches, in strings of JSON or quoted ones of YAML, by its number.
+// escape replaces each match with a \uXXXX escape, which is valid in JSON strings and double-quoted YAML strings.
 func escape(what *regexp.Regexp, text []byte) []byte {
 	return what.ReplaceAllFunc(text, func(b []byte) []byte {
 		r, _ := utf8.DecodeRune(b)
@@ -140,17 +137,16 @@ func escape(what *regexp.Regexp, text []byte) []byte {
 }
 
 var (
-	// steering is what could steer a terminal: DEL, the control characters of C1, and marks of direction.
+	// steering matches characters that can control a terminal: DEL, C1 controls and bidirectional marks.
 	steering = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
-	// unreadable is what YAML does not take as it is, or takes for the end of a line, and
-	// JSON does: DEL, the control characters of C1 and what is no character.
+	// unreadable matches characters that JSON allows but YAML rejects or treats as line breaks: DEL, C1 controls and
+	// noncharacters.
 	unreadable = regexp.MustCompile(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)
-	// oldWord is a string that readers of YAML 1.1 take for a truth value or, as 12:30, for
-	// a number to the base of 60.
+	// oldWord matches strings that YAML 1.1 parses as a boolean or as a base-60 number, such as 12:30.
 	oldWord = regexp.MustCompile(`^(?:(?i:y|n|yes|no|on|off)|[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?)$`)
 )
 
-// writeYAML writes the JSON shape as YAML, the fields in the same order.
+// writeYAML writes the JSON representation of value as YAML, preserving the field order.
 func writeYAML(w io.Writer, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
@@ -172,7 +168,7 @@ func writeYAML(w io.Writer, value any) error {
 	return err
 }
 
-// blockStyle drops JSON's braces and the quotes that YAML does not need.
+// blockStyle converts n to block style and removes unnecessary quotes.
 func blockStyle(n *yaml.Node) {
 	if n.Kind == yaml.ScalarNode && !oldWord.MatchString(n.Value) || len(n.Content) > 0 {
 		n.Style = 0
@@ -185,7 +181,7 @@ func blockStyle(n *yaml.Node) {
 	}
 }
 
-// printTable is print for a list, which says so to a person where it is empty.
+// printTable is like print for a list. If the table is empty, it also prints none to stderr.
 func (a *app) printTable(value any, g *grid, none string) error {
 	err := a.print(value, g.write)
 	if f := a.format(); err == nil && len(g.rows) == 0 && f != "json" && f != "yaml" {
@@ -194,12 +190,12 @@ func (a *app) printTable(value any, g *grid, none string) error {
 	return err
 }
 
-// grid is a table for a person.
+// grid is a text table.
 type grid struct {
 	app  *app
 	head []string
 	rows [][]string
-	// tint gives the colour of a cell, by its column; others have none.
+	// tint maps a column index to the function that colors its cells.
 	tint map[int]func(value string) colour
 }
 
@@ -210,7 +206,7 @@ func (g *grid) add(cells ...string) {
 	g.rows = append(g.rows, cells)
 }
 
-// write draws the table without borders, as kubectl and docker do.
+// write renders the table without borders, like kubectl and docker.
 func (g *grid) write(w io.Writer) {
 	t := table.NewWriter()
 	style := table.StyleDefault
@@ -236,15 +232,14 @@ func (g *grid) write(w io.Writer) {
 	}
 }
 
-// nearest returns the known word that a person most likely meant by word, or
-// "" where none is like it.
+// nearest returns the entry of known that is most similar to word, or "" if none is close.
 func nearest(word string, known []string) string {
 	best, score := "", 0.75
 	for _, k := range known {
 		if len(k) < 2 {
 			continue
 		}
-		// The parameters are urfave/cli's own.
+		// These are the parameters that urfave/cli uses.
 		if s := smetrics.JaroWinkler(strings.ToLower(word), k, 0.7, 4); s > score {
 			best, score = k, s
 		}
@@ -252,8 +247,7 @@ func nearest(word string, known []string) string {
 	return best
 }
 
-// plain takes out of s what could steer a terminal: names and messages come
-// from other machines.
+// plain strips terminal control characters from s. Names and messages from other machines are untrusted.
 func plain(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -266,7 +260,7 @@ func plain(s string) string {
 	}, s)
 }
 
-// span writes a duration as a person says it, in its largest unit.
+// span formats d in a single unit, such as "90s" or "3d".
 func span(d time.Duration) string {
 	switch {
 	case d < 0:
@@ -283,7 +277,7 @@ func span(d time.Duration) string {
 	return fmt.Sprintf("%dd", d/(24*time.Hour))
 }
 
-// ago writes how long t is past at now, and "-" for no time.
+// ago formats t relative to now, such as "5m ago". It returns "-" for the zero time.
 func ago(t, now time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -298,7 +292,7 @@ func ago(t, now time.Time) string {
 	}
 }
 
-// age is ago without the word, for a column named AGE.
+// age is like ago without the suffix, for AGE columns.
 func age(t, now time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -306,7 +300,6 @@ func age(t, now time.Time) string {
 	return span(max(now.Sub(t), 0))
 }
 
-// orDash is s, or "-" where it is empty.
 func orDash(s string) string {
 	if s == "" {
 		return "-"

@@ -10,15 +10,15 @@ import (
 	"golang.org/x/term"
 )
 
-// picture is a page on a terminal that the next one is drawn over. The cursor goes up by the terminal's own lines and no
-// further than its top, so a page is cut where it would take more of them than it has lines, or than there are.
+// picture redraws a page in place on a terminal. The cursor moves by screen rows and cannot go above the top, so pages
+// are truncated to the terminal's width and height.
 type picture struct {
 	out io.Writer
-	// lines of the page that is there.
+	// lines is the height of the current page.
 	lines int
 }
 
-// draw puts a page in the place of the one before. The last page is not cut: nothing is drawn over it.
+// draw replaces the previous page. The last page is not truncated, because it is never redrawn.
 func (p *picture) draw(page string, last bool) error {
 	columns, rows := sizeOf(p.out)
 	if !last {
@@ -29,13 +29,13 @@ func (p *picture) draw(page string, last bool) error {
 	return err
 }
 
-// rows is how many lines a page may have, 0 where that is not known.
+// rows returns the maximum height of a page, or 0 if it is unknown.
 func (p *picture) rows() int {
 	_, rows := sizeOf(p.out)
-	return max(rows-1, 0) // the cursor stands below the page
+	return max(rows-1, 0) // the cursor needs a row below the page
 }
 
-// sizeOf a terminal, 0 where it is not known.
+// sizeOf returns the size of a terminal, or zeros if it is unknown.
 func sizeOf(out any) (columns, rows int) {
 	f, ok := out.(*os.File)
 	if !ok {
@@ -48,7 +48,7 @@ func sizeOf(out any) (columns, rows int) {
 	return columns, rows
 }
 
-// cut makes a page fit a terminal; a size of 0 is no bound.
+// cut truncates page to fit a terminal. A size of 0 means no limit.
 func cut(page string, columns, rows int) string {
 	lines := strings.Split(strings.TrimSuffix(page, "\n"), "\n")
 	if most := rows - 1; rows > 0 && len(lines) > most && most > 1 {
@@ -62,7 +62,7 @@ func cut(page string, columns, rows int) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// over moves the cursor up over some lines and takes them away.
+// over returns the escape sequence that erases the given number of lines above the cursor.
 func over(lines int) string {
 	return strings.Repeat(text.CursorUp.Sprint()+text.EraseLine.Sprint(), lines)
 }

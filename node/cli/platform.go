@@ -7,12 +7,12 @@ import (
 	"piccolo.io/piccolo/node/api"
 )
 
-// needsLinux refuses, on a laptop with another system, a command that works on the node of this machine.
+// needsLinux returns an error if command operates on the local node and system is not Linux.
 func needsLinux(system, command string) error {
 	ofNodes := []string{"init", "join", "run", "guard", "tunnel", "leave", "reset", "check", "recover", "backup restore", "upgrade board", "upgrade-begin", "upgrade-watch"}
 	if system == "linux" || !slices.Contains(ofNodes, strings.TrimPrefix(command, "piccolo ")) {
 		return nil
 	}
-	return api.Invalidf("%s needs Linux, and this machine runs %s", command, system).
-		WithHint("type it on a board; from here, `piccolo install` sets boards up and `piccolo login` reaches their cluster")
+	return api.Invalidf("%s requires Linux, but this machine runs %s", command, system).
+		WithHint("run it on a board; from this machine, use `piccolo install` to set up boards and `piccolo login` to manage their cluster")
 }

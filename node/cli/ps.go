@@ -20,12 +20,12 @@ import (
 
 func (a *app) psCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "ps", Usage: "list the containers of all nodes, or of one", ArgsUsage: "[NODE]",
-		Description: "Lists what runs; with -a what has stopped too.\n\n" + examples("piccolo ps", "piccolo ps -a board-2", "piccolo ps --app shop/web", "piccolo ps --stats -o wide"),
+		Name: "ps", Usage: "list the containers on all nodes or on one node", ArgsUsage: "[NODE]",
+		Description: "Lists running containers. Use -a to include stopped ones.\n\n" + examples("piccolo ps", "piccolo ps -a board-2", "piccolo ps --app shop/web", "piccolo ps --stats -o wide"),
 		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "containers that do not run, too"},
-			&ucli.StringFlag{Name: "app", Usage: "only those of `APP[/SERVICE]`"},
-			&ucli.BoolFlag{Name: "stats", Usage: "CPU and memory, asked from the nodes now"},
+			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include stopped containers"},
+			&ucli.StringFlag{Name: "app", Usage: "show only containers of `APP[/SERVICE]`"},
+			&ucli.BoolFlag{Name: "stats", Usage: "show current CPU and memory usage"},
 			staleFlag(),
 		},
 		Action: a.serverAction([]string{"[NODE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -40,18 +40,18 @@ func (a *app) psCommand() *ucli.Command {
 				list = alive(list)
 			}
 			if answer.AsOf != nil && !answer.Stale {
-				a.say("a sub lists its own containers only: ask a master for those of the others")
+				a.say("a sub lists only its own containers; query a master to see all containers")
 			}
-			none := "No container runs here: `piccolo deploy` starts an app."
+			none := "No containers are running. Run `piccolo deploy` to start an app."
 			if len(answer.Value) > 0 {
-				none = "No such container runs: `piccolo ps -a` lists those that have stopped, too."
+				none = "No matching containers are running. Run `piccolo ps -a` to include stopped ones."
 			}
 			return a.printTable(list, a.containerTable(list, c.Bool("stats")), none)
 		}),
 	}
 }
 
-// ofApp keeps the containers of an app or of one of its services; "" keeps all.
+// ofApp returns the containers that match APP[/SERVICE], or all of them if want is empty.
 func ofApp(list []workload.Container, want string) []workload.Container {
 	if want == "" {
 		return list
@@ -66,7 +66,7 @@ func ofApp(list []workload.Container, want string) []workload.Container {
 	return out
 }
 
-// alive keeps the containers that have a process, or would have one but for a person.
+// alive returns the containers that have a process or that need the user's intervention to run.
 func alive(list []workload.Container) []workload.Container {
 	out := []workload.Container{}
 	for _, c := range list {
@@ -74,7 +74,7 @@ func alive(list []workload.Container) []workload.Container {
 		case "running", "paused", "stopping", "restarting":
 			out = append(out, c)
 		default:
-			if c.Reason != "" { // it would run but for a person
+			if c.Reason != "" { // should be running, but needs the user's intervention
 				out = append(out, c)
 			}
 		}
@@ -100,7 +100,7 @@ func (a *app) containerTable(list []workload.Container, stats bool) *grid {
 		if c.Reason != "" {
 			state += " (" + c.Reason + ")"
 		}
-		if c.AsOf != nil { // its board is lost: that was so when it was heard of last
+		if c.AsOf != nil { // the node is lost; this is the last known state
 			state += "?"
 			started = "as of " + ago(*c.AsOf, a.now())
 		}
@@ -148,21 +148,20 @@ func statText(s *workload.ContainerStats) []string {
 
 func megabytes(bytes uint64) string { return fmt.Sprintf("%.1f MB", float64(bytes)/(1<<20)) }
 
-// topPause lies between two pictures: boards should not be busy with telling how
-// busy they are.
+// topPause is the refresh interval of top. It keeps the load of collecting metrics low.
 const topPause = 2 * time.Second
 
 func (a *app) topCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "top", Aliases: []string{"stats"}, Usage: "show the CPU and memory of what runs, live", ArgsUsage: "[APP[/SERVICE]]",
-		Description: "Shows the containers that piccolo runs, the busiest first, until Ctrl-C; once where the output is no terminal.\n" +
-			"CPU is in percent of one processor. --nodes shows the boards instead, and --since how their figures have moved, of one if it is named.\n\n" +
+		Name: "top", Aliases: []string{"stats"}, Usage: "show live CPU and memory usage", ArgsUsage: "[APP[/SERVICE]]",
+		Description: "Shows the containers managed by piccolo, busiest first, until Ctrl-C. If the output is not a terminal, prints them once.\n" +
+			"CPU is a percentage of one core. --nodes shows nodes instead, and --since shows their usage history. With either flag, the argument selects a node.\n\n" +
 			examples("piccolo top", "piccolo top shop/web", "piccolo top --nodes", "piccolo top --since 1d", "piccolo top --no-stream -o json", "piccolo stats shop"),
 		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "no-stream", Usage: "show it once"},
-			&ucli.BoolFlag{Name: "nodes", Usage: "the boards, as their last heartbeats tell them"},
-			&ucli.StringFlag{Name: "since", Usage: "the boards' figures from `TIME` on: how long ago (10m, 2h, 3d), or when"},
-			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "containers that piccolo does not run, too"},
+			&ucli.BoolFlag{Name: "no-stream", Usage: "print once and exit"},
+			&ucli.BoolFlag{Name: "nodes", Usage: "show node usage from the latest heartbeats"},
+			&ucli.StringFlag{Name: "since", Usage: "show node usage since `TIME`: relative (10m, 2h, 3d) or absolute"},
+			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include containers not managed by piccolo"},
 		},
 		Action: a.serverAction([]string{"[APP[/SERVICE]]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			if c.IsSet("since") {
@@ -181,15 +180,14 @@ func (a *app) topCommand() *ucli.Command {
 	}
 }
 
-// topLive draws a picture over the last one until Ctrl-C. What fails on the way is
-// shown, and tried again.
+// topLive redraws the table until Ctrl-C. After the first refresh, errors are displayed and the request is retried.
 func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
 	shown := picture{out: a.streams.Out}
 	for first := true; ; first = false {
 		_, g, err := a.topPage(c, conn, target)
 		switch {
 		case c.Context.Err() != nil:
-			return nil // Ctrl-C is how this ends
+			return nil // Ctrl-C is the normal way to stop
 		case err != nil && first:
 			return err
 		}
@@ -200,7 +198,7 @@ func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
 			g.write(&page)
 		}
 		if err := shown.draw(page.String(), false); err != nil {
-			return fmt.Errorf("write the answer: %w", err)
+			return fmt.Errorf("cannot write output: %w", err)
 		}
 		if !pause(c.Context, topPause) {
 			return nil
@@ -208,7 +206,7 @@ func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
 	}
 }
 
-// pause waits and reports whether ctx is still there.
+// pause sleeps for d. It returns false if ctx is done first.
 func pause(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -220,7 +218,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// topPage is one picture, for programs and for people.
+// topPage returns one sample, both as a value and as a table.
 func (a *app) topPage(c *ucli.Context, conn *client.HTTP, target string) (any, *grid, error) {
 	if c.Bool("nodes") {
 		answer, err := conn.Stale().Nodes(c.Context)
@@ -231,7 +229,7 @@ func (a *app) topPage(c *ucli.Context, conn *client.HTTP, target string) (any, *
 	return list, a.topTable(list), err
 }
 
-// topLook asks for what runs, the busiest first.
+// topLook returns the running containers, busiest first.
 func (a *app) topLook(c *ucli.Context, conn *client.HTTP, target string) ([]workload.Container, error) {
 	answer, err := conn.Containers(c.Context, "", true)
 	if err != nil {

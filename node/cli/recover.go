@@ -13,22 +13,22 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 )
 
-// recoverPatience is how long a node may take to become the master: it restarts
-// its parts, and copies its store.
+// recoverPatience is how long a node may take to become the active master, which involves restarting its components and
+// copying its store.
 const recoverPatience = 30 * time.Second
 
-// recovered is the answer of a recovery.
+// recovered is the output of `piccolo recover -o json`.
 type recovered struct {
 	api.RecoveryOutlook
-	// Seconds until the node served as the master.
+	// Seconds is the time until the node was serving as the master.
 	Seconds float64 `json:"seconds"`
 }
 
 func (a *app) recoverCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "recover", Usage: "make this master the one that counts, after the others are lost",
-		Description: "For a standby whose active master is lost for good, or the last of three masters. Asks the daemon on this machine.\n" +
-			"It says first what it cannot know. All nodes come over by themselves; a lost master that comes back follows as a standby.\n\n" +
+		Name: "recover", Usage: "make this master the active one after the others are lost",
+		Description: "Run this on a standby whose active master is permanently lost, or on the last of three masters. Requires the local daemon.\n" +
+			"Warns about possibly missing data first. All nodes reconnect automatically, and a lost master that returns becomes a standby.\n\n" +
 			examples("piccolo recover", "piccolo recover --yes -o json"),
 		Flags:  []ucli.Flag{yesFlag()},
 		Action: noArguments(a.recover),
@@ -46,7 +46,7 @@ func (a *app) recover(c *ucli.Context) error {
 		return a.notRunning(err)
 	}
 	a.outlookPage(outlook)
-	if err := a.confirm(c, fmt.Sprintf("%s becomes the master, with what it knows. Go on?", plain(outlook.Node))); err != nil {
+	if err := a.confirm(c, fmt.Sprintf("%s will become the active master, using its copy of the data. Continue?", plain(outlook.Node))); err != nil {
 		return err
 	}
 	began := a.now()
@@ -58,38 +58,38 @@ func (a *app) recover(c *ucli.Context) error {
 	}
 	done := recovered{outlook, a.now().Sub(began).Seconds()}
 	return a.printLine(done,
-		"%s is the master now, in epoch %d of the cluster's history, after %.1f s. The nodes come over by themselves.\n", plain(done.Node), done.Epoch, done.Seconds)
+		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n", plain(done.Node), done.Epoch, done.Seconds)
 }
 
-// notRunning says what to do about a daemon that does not run.
+// notRunning adds a hint to err if the daemon is not running.
 func (a *app) notRunning(err error) error {
 	err = a.notMember(err)
 	var known *api.Error
 	if errors.As(err, &known) && unanswered(err) {
-		return &api.Error{Kind: known.Kind, Message: known.Message, Err: err, Hint: "the daemon does it: `systemctl start piccolo` (or `piccolo run`), then again"}
+		return &api.Error{Kind: known.Kind, Message: known.Message, Err: err, Hint: "start the daemon with `systemctl start piccolo` (or `piccolo run`), then try again"}
 	}
 	return err
 }
 
-// outlookPage goes to stderr: it is what is asked about, not the answer.
+// outlookPage writes to stderr, because it is part of the prompt.
 func (a *app) outlookPage(o api.RecoveryOutlook) {
 	newest := fmt.Sprintf("revision %d", o.Revision)
 	if !o.RevisionAt.IsZero() {
-		newest += fmt.Sprintf(", of %s (%s)", o.RevisionAt.Local().Format(time.DateTime), ago(o.RevisionAt, a.now()))
+		newest += fmt.Sprintf(", from %s (%s)", o.RevisionAt.Local().Format(time.DateTime), ago(o.RevisionAt, a.now()))
 	}
-	a.say("%s would begin epoch %d of the cluster's history with what it knows. Its newest write is %s.", plain(o.Node), o.Epoch, newest)
+	a.say("%s would start epoch %d from its copy of the data. Its latest write is %s.", plain(o.Node), o.Epoch, newest)
 	for _, w := range o.Warnings {
 		a.say("  - %s", plain(w))
 	}
 }
 
-// untilRecovered waits until the node serves in the epoch. Its socket is away
-// for a moment meanwhile. Before that it is not asked for what is surely the
-// newest: such a question waits for the lost masters, and the node's stop for it.
+// untilRecovered waits until the node is serving in epoch. Its socket is briefly unavailable in between. Until the
+// epoch starts, only stale reads are used: a consistent read would block on the lost masters and delay the node's
+// restart.
 func untilRecovered(ctx context.Context, conn *client.HTTP, epoch uint64) error {
 	patient, cancel := context.WithTimeout(ctx, recoverPatience)
 	defer cancel()
-	last := errors.New("it has not answered")
+	last := errors.New("the daemon has not responded")
 	_, err := backoff.Retry(patient, func() (struct{}, error) {
 		st, err := conn.Stale().Status(patient)
 		if err == nil && st.Value.Self.Epoch >= epoch {
@@ -99,7 +99,7 @@ func untilRecovered(ctx context.Context, conn *client.HTTP, epoch uint64) error 
 		case err != nil:
 			last = err
 		case st.Value.Self.Epoch < epoch || st.AsOf != nil || st.Value.AsOf != nil:
-			last = errors.New("it does not lead yet")
+			last = errors.New("it is not the leader yet")
 			if s := st.Value.Self.Store; s != nil && s.Reason != "" {
 				last = errors.New(s.Reason)
 			}
@@ -109,10 +109,10 @@ func untilRecovered(ctx context.Context, conn *client.HTTP, epoch uint64) error 
 		return struct{}{}, last
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(100*time.Millisecond)), backoff.WithMaxElapsedTime(0))
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("recover: wait until this node is the master: %w; it goes on, and `piccolo status` says how it stands", ctx.Err())
+		return fmt.Errorf("stopped waiting for this node to become the master: %w; the recovery continues, run `piccolo status` to see the progress", ctx.Err())
 	}
 	if err != nil {
-		return api.Unavailablef("recover: this node is not the master after %s: %w", recoverPatience, last).WithHint("see its log: `journalctl --namespace +piccolo -u piccolo`; `piccolo status` says how it stands")
+		return api.Unavailablef("this node did not become the master within %s: %w", recoverPatience, last).WithHint("run `piccolo status`, and check the log with `journalctl --namespace +piccolo -u piccolo`")
 	}
 	return nil
 }

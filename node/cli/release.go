@@ -14,15 +14,15 @@ import (
 	"piccolo.io/piccolo/node/host/release"
 )
 
-// releaseFlags are for the commands that bring a release to a new board.
+// releaseFlags returns the flags of the commands that install a release on a board.
 func releaseFlags() []ucli.Flag {
 	return []ucli.Flag{
-		&ucli.StringFlag{Name: "release", Usage: "`DIR` of a release, or a file in it", DefaultText: "beside this program, then ./dist"},
-		&ucli.StringFlag{Name: "key", Usage: "public `KEY` that has signed the release, or its file", DefaultText: "the keys of this program"},
+		&ucli.StringFlag{Name: "release", Usage: "`DIR` of a release, or a file in it", DefaultText: "next to this binary, then ./dist"},
+		&ucli.StringFlag{Name: "key", Usage: "public `KEY` that signed the release, or a file containing it", DefaultText: "the built-in keys"},
 	}
 }
 
-// openRelease finds the release of releaseFlags, and verifies its signature.
+// openRelease opens the release selected by releaseFlags and verifies its signature.
 func (a *app) openRelease(c *ucli.Context) (*release.Set, error) {
 	keys := a.env.Build.Keys
 	if c.IsSet("key") {
@@ -36,21 +36,22 @@ func (a *app) openRelease(c *ucli.Context) (*release.Set, error) {
 		return nil, err
 	}
 	if _, err := release.Verify(set.Raw, set.Signature, keys); errors.Is(err, release.ErrUntrusted) {
-		return nil, api.Invalidf("%s: %w", set.Dir, err).WithHint("if you trust who built it, name their public key with --key")
+		return nil, api.Invalidf("%s: %w", set.Dir, err).WithHint("if you trust the release's publisher, pass their public key with --key")
 	} else if err != nil {
 		return nil, api.Invalidf("%s: %w", set.Dir, err)
 	}
 	return set, nil
 }
 
-// readReleaseKeys takes a key, or the path of a file with one or several. A key may have slashes, so it is tried first.
+// readReleaseKeys parses text as a public key, or else as the path of a key file. The key is tried first because it may
+// contain slashes.
 func readReleaseKeys(text string) (keys []string, err error) {
 	if key, err := release.ParseKey(text); err == nil {
 		return []string{key}, nil
 	}
 	content, err := readBounded(text, maxToken)
-	if err != nil { // without the text: it may be a private key
-		return nil, errors.New("it is neither a public key of minisign nor a small file that can be read")
+	if err != nil { // do not echo text: it may be a private key
+		return nil, errors.New("must be a minisign public key or a small, readable key file")
 	}
 	if key, err := release.ParseKey(string(content)); err == nil || len(strings.Fields(string(content))) == 0 {
 		return []string{key}, err
@@ -82,6 +83,6 @@ func findRelease(c *ucli.Context) (*release.Set, error) {
 			return nil, api.Invalidf("%w", err)
 		}
 	}
-	return nil, api.Invalidf("there is no release (%s) in %s", release.ManifestFile, strings.Join(places, " or ")).
-		WithHint("name its directory with --release; `make release` writes one to dist")
+	return nil, api.Invalidf("no release (%s) found in %s", release.ManifestFile, strings.Join(places, " or ")).
+		WithHint("specify the release directory with --release, or run `make release` to build one in dist")
 }

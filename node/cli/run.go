@@ -18,37 +18,36 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Streams are where a command reads and writes. Colour and progress appear
-// where Out and Err are terminals.
+// Streams holds the standard streams of a command. Color and progress output are enabled when Out and Err are
+// terminals.
 type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
 }
 
-// Build says what this binary is.
+// Build describes the build of this binary.
 type Build struct {
-	// Version is a release's, such as "v1.2.0", or "dev".
+	// Version is a release version, such as "v1.2.0", or "dev".
 	Version string
-	// Commit is the revision of the source, empty where it is not known.
+	// Commit is the source revision, or empty if unknown.
 	Commit string
-	// Time is when the source was committed, RFC 3339; the lower bound of
-	// every clock reading.
+	// Time is the commit time in RFC 3339 format. It is the lower bound for every clock reading.
 	Time string
-	// Keys are the public keys whose releases this program trusts.
+	// Keys are the public keys that this binary trusts to sign releases.
 	Keys []string
 }
 
-// Environment is what a command knows beside its arguments.
+// Environment holds the inputs of a command other than its arguments.
 type Environment struct {
-	// Lookup reads an environment variable; nil is an empty environment.
+	// Lookup reads an environment variable. If Lookup is nil, the environment is empty.
 	Lookup func(name string) (string, bool)
-	// All lists the environment as NAME=VALUE, for the variables of Compose files;
-	// nil is an empty one.
+	// All returns the environment as NAME=VALUE pairs, for interpolation in Compose files. If All is nil, the
+	// environment is empty.
 	All   func() []string
 	Build Build
 }
 
-// app is one run of the command line.
+// app holds the state of one CLI invocation.
 type app struct {
 	streams  Streams
 	env      Environment
@@ -56,26 +55,25 @@ type app struct {
 	machine  machine
 	// system is runtime.GOOS.
 	system string
-	// booted tells whether systemd runs this machine, newUnit makes the
-	// service, root whether the user may do everything.
+	// booted reports whether the machine runs systemd, newUnit creates the service, and root reports whether the user
+	// is root.
 	booted  func() bool
 	newUnit func(unit.Options) (service, error)
 	root    func() bool
-	// starting: this is the daemon, and it does not serve yet.
+	// starting is true in the daemon until it is serving.
 	starting atomic.Bool
-	// remote tells, after dial, that another machine answers.
+	// remote is set by dial if the server is another machine.
 	remote bool
-	// context is the name of the one that dial has chosen, empty for none.
+	// context is the name of the context that dial selected, if any.
 	context string
-	// terminal tells whether a stream is one.
+	// terminal reports whether a stream is a terminal.
 	terminal func(stream any) bool
 	now      func() time.Time
 	began    time.Time
 }
 
-// Run carries out one command line, args[0] being the program, and returns
-// the exit code: 0, 1 other, 2 usage or invalid, 3 not found, 4 conflict,
-// 5 unavailable, 6 denied, 130 interrupted.
+// Run executes a command line, where args[0] is the binary name. It returns the exit code: 0 success, 1 other error, 2
+// invalid usage or input, 3 not found, 4 conflict, 5 unavailable, 6 denied, 130 interrupted.
 func Run(ctx context.Context, args []string, s Streams, env Environment) int {
 	a := newApp(s, env)
 	return a.run(ctx, args)
@@ -117,7 +115,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 		if a.settings["output"] == "" {
 			a.guessFormat(args)
 		}
-		if errors.Is(ctx.Err(), context.Canceled) { // whatever followed from it
+		if errors.Is(ctx.Err(), context.Canceled) { // err is then a consequence of the interrupt
 			return a.interrupted(err)
 		}
 		return a.startFailed(ctx, err, a.fail(err))
@@ -125,8 +123,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	return 0
 }
 
-// guessFormat lets an error in the arguments themselves be told in the form
-// that they ask for.
+// guessFormat looks for -o json in args, so that argument errors are printed in the requested format.
 func (a *app) guessFormat(args []string) {
 	for i, arg := range args {
 		switch {
@@ -139,20 +136,20 @@ func (a *app) guessFormat(args []string) {
 	}
 }
 
-// program is the tree of commands.
+// program returns the command tree.
 func (a *app) program() *ucli.App {
 	p := &ucli.App{
 		Name: "piccolo", HelpName: "piccolo", Version: a.env.Build.Version,
-		Usage:     "boards and cloud machines as one container cluster",
+		Usage:     "run a container cluster on boards and cloud machines",
 		UsageText: "piccolo [global options] COMMAND [options] [arguments]",
-		Description: "A first cluster:\n" +
+		Description: "Create a cluster:\n" +
 			"  piccolo install pi@10.0.0.11 pi@10.0.0.12    from this machine, over SSH\n\n" +
-			"Or by hand:\n" +
+			"Or manually:\n" +
 			"  piccolo init                            on the first board\n" +
-			"  piccolo join 10.0.0.1 --token pic1.…    on every other; init prints the line\n" +
+			"  piccolo join 10.0.0.1 --token pic1.…    on each other board; init prints this command\n" +
 			"  piccolo status\n\n" +
 			"Every global option can also be set in the environment (PICCOLO_…) and in the configuration file (key: value). " +
-			"Options win over the environment, and that over the file.",
+			"Flags override the environment, which overrides the file.",
 		Writer: a.streams.Out, ErrWriter: a.streams.Err, Reader: a.streams.In,
 		HideHelpCommand: true, DisableSliceFlagSeparator: true,
 		ExitErrHandler: func(*ucli.Context, error) {},
@@ -173,15 +170,15 @@ func (a *app) program() *ucli.App {
 	return p
 }
 
-// finish gives every command what they all have. The settings are resolved
-// when a command is about to act: its help does not need them.
+// finish applies the behavior common to all commands. Settings are resolved just before an action runs, so that help
+// works without them.
 func (a *app) finish(commands []*ucli.Command) {
 	for _, c := range commands {
 		c.HideHelpCommand = true
 		c.OnUsageError = usageError
 		for _, f := range c.Flags {
 			if b, ok := f.(*ucli.BoolFlag); ok {
-				b.DisableDefaultText = true // a switch that is not there is off
+				b.DisableDefaultText = true // boolean flags always default to false
 			}
 		}
 		if act := c.Action; act != nil {
@@ -201,20 +198,20 @@ func (a *app) resolve(c *ucli.Context) error {
 		return err
 	}
 	a.starting.Store(c.Command.Name == "run")
-	dot := c.Command.HelpName == "piccolo topology show" && c.String("output") == formatDot // the only answer that is a graph
+	dot := c.Command.HelpName == "piccolo topology show" && c.String("output") == formatDot // the only command with graph output
 	s, err := resolve(func(name string) (string, bool) { return c.String(name), c.IsSet(name) && !(dot && name == "output") }, a.env.Lookup)
 	if err != nil && tolerant(c) {
-		// What only prints something works whatever the file says.
+		// These commands must work even if the configuration is invalid.
 		a.settings = settings{"output": c.String("output")}
 		return nil
 	}
 	var unknown unknownKeys
 	if errors.As(err, &unknown) && c.Command.Name == "run" {
-		// The file may be a newer release's: a board that went back to this one works on.
+		// The file may be from a newer release, and a node that was rolled back must still start.
 		a.settings = s
 		log := a.daemonOptions().Logger
 		for _, e := range unknown {
-			log.Warn("part of the configuration has no effect", "error", e.Message)
+			log.Warn("ignoring unknown configuration key", "error", e.Message)
 		}
 		return nil
 	}
@@ -225,10 +222,10 @@ func (a *app) resolve(c *ucli.Context) error {
 		s["output"] = formatDot
 	}
 	if c.IsSet("cluster") && c.String("cluster") == "" {
-		return api.Invalidf("flag --cluster is empty").WithHint("leave it out to ask the cluster itself")
+		return api.Invalidf("flag --cluster is empty").WithHint("omit the flag to use the current cluster")
 	}
 	if own := []string{"join", "leave", "reset", "check", "recover", "login", "backup restore", "upgrade board", "upgrade ssh"}; s["cluster"] != "" && slices.Contains(own, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
-		return api.Invalidf("%s is about this machine: --cluster does not go with it", c.Command.HelpName).WithHint("run it on a board of cluster %s", s["cluster"])
+		return api.Invalidf("%s acts on this machine and cannot be used with --cluster", c.Command.HelpName).WithHint("run it on a node of cluster %s", s["cluster"])
 	}
 	a.settings = s
 	return nil
@@ -243,8 +240,8 @@ func usageError(c *ucli.Context, err error, _ bool) error {
 	return api.Invalidf("%w", err).WithHint("see: %s --help", c.Command.HelpName)
 }
 
-// words checks the number of arguments; names are what they are called in
-// the help, an optional one in brackets. The last may stand for any number (…).
+// words validates the number of positional arguments and returns them, padded with "" for omitted ones. names are their
+// names in the help text. Optional names are in brackets, and the last may be variadic (…).
 func words(c *ucli.Context, names ...string) ([]string, error) {
 	least := 0
 	for _, n := range names {
@@ -264,7 +261,7 @@ func words(c *ucli.Context, names ...string) ([]string, error) {
 	if many && len(got) >= len(names) {
 		return got, nil
 	}
-	if many { // none of the last
+	if many { // no variadic arguments were given
 		names = names[:len(names)-1]
 	}
 	if len(got) > len(names) {
@@ -273,7 +270,7 @@ func words(c *ucli.Context, names ...string) ([]string, error) {
 	return append(got, make([]string, len(names)-len(got))...), nil
 }
 
-// noArguments is an action without arguments.
+// noArguments wraps act to reject positional arguments.
 func noArguments(act ucli.ActionFunc) ucli.ActionFunc {
 	return func(c *ucli.Context) error {
 		if _, err := words(c); err != nil {
@@ -283,7 +280,7 @@ func noArguments(act ucli.ActionFunc) ucli.ActionFunc {
 	}
 }
 
-// examples writes the part of a help page that a person reads first.
+// examples formats the examples section of a help page.
 func examples(lines ...string) string {
 	out := "Examples:"
 	for _, l := range lines {

@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// appWith finds the one app that has a service of that name, as far as the answering node knows.
+// appWith returns the only app that has the named service, according to the queried node.
 func appWith(ctx context.Context, conn *client.HTTP, service string) (string, error) {
 	var apps []string
 	add := func(app, has string) {
@@ -25,7 +25,7 @@ func appWith(ctx context.Context, conn *client.HTTP, service string) (string, er
 			add(app.Name, s.Name)
 		}
 	}
-	if err != nil && classify(err).Kind == api.KindUnavailable { // a sub knows its own instances
+	if err != nil && classify(err).Kind == api.KindUnavailable { // a sub can still list its own instances
 		var own client.Answer[[]workload.InstanceStatus]
 		own, err = conn.Instances(ctx, "")
 		for _, i := range own.Value {
@@ -36,27 +36,26 @@ func appWith(ctx context.Context, conn *client.HTTP, service string) (string, er
 	case err != nil:
 		return "", err
 	case len(apps) == 0:
-		return "", api.NotFoundf("there is no app or service %q", topology.Shorten(service)).WithHint("`piccolo app ls` lists them")
+		return "", api.NotFoundf("app or service %q not found", topology.Shorten(service)).WithHint("run `piccolo app ls` to list the apps")
 	case len(apps) > 1:
-		return "", api.Conflictf("apps %s have a service %s each", strings.Join(apps, ", "), service).WithHint("name the app too, as in %s/%s", apps[0], service)
+		return "", api.Conflictf("apps %s each have a service named %s", strings.Join(apps, ", "), service).WithHint("specify the app, as in %s/%s", apps[0], service)
 	}
 	return apps[0], nil
 }
 
-// hasApp reports whether there is an app of that name, as far as the answering node knows.
+// hasApp reports whether the named app exists, according to the queried node.
 func hasApp(ctx context.Context, conn *client.HTTP, name string) bool {
 	_, err := conn.App(ctx, name)
-	if err != nil && classify(err).Kind == api.KindUnavailable { // a sub knows its own instances
+	if err != nil && classify(err).Kind == api.KindUnavailable { // a sub can still list its own instances
 		own, err := conn.Instances(ctx, name)
 		return err != nil || len(own.Value) > 0
 	}
 	return !notFound(err)
 }
 
-// notFound reports whether err says that what was named does not exist.
 func notFound(err error) bool { return err != nil && classify(err).Kind == api.KindNotFound }
 
-// explainApp tells of a word that is no app, but a service of one.
+// explainApp adds a hint to a not-found error if word names a service instead of an app.
 func explainApp(ctx context.Context, conn *client.HTTP, word string, err error) error {
 	if !notFound(err) || word == "" || strings.Contains(word, "/") {
 		return err
@@ -69,7 +68,7 @@ func explainApp(ctx context.Context, conn *client.HTTP, word string, err error) 
 	return e.WithHint("%s is a service of app %s", word, app)
 }
 
-// restartTarget tells which services of which app a person means by names that are no app's: SERVICE…, or APP/SERVICE.
+// restartTarget resolves arguments of the form SERVICE… or APP/SERVICE to an app and its services.
 func restartTarget(ctx context.Context, conn *client.HTTP, names []string) (app string, services []string, err error) {
 	if app, service, ok := strings.Cut(names[0], "/"); ok {
 		return app, append([]string{service}, names[1:]...), nil
@@ -78,8 +77,8 @@ func restartTarget(ctx context.Context, conn *client.HTTP, names []string) (app 
 	return app, names, err
 }
 
-// named are the containers of that name, or whose id begins with it. Compose would call
-// the running one APP-SERVICE-SLOT.
+// named returns the containers that match word by name, by ID prefix or, if running, by the Compose-style name
+// APP-SERVICE-SLOT.
 func named(list []workload.Container, word string) (found []workload.Container) {
 	for _, c := range list {
 		app, inCompose := c.Labels[workload.LabelApp], c.Labels[workload.LabelApp]+"-"+c.Labels[workload.LabelService]+"-"+c.Labels[workload.LabelSlot]
@@ -90,7 +89,7 @@ func named(list []workload.Container, word string) (found []workload.Container) 
 	return found
 }
 
-// theOne refuses a name that containers on several nodes have.
+// theOne returns an error if word matched more than one container.
 func theOne(found []workload.Container, word string) error {
 	if len(found) < 2 {
 		return nil
@@ -99,5 +98,5 @@ func theOne(found []workload.Container, word string) error {
 	for _, c := range found {
 		nodes = append(nodes, c.NodeName)
 	}
-	return api.Conflictf("there is a container %s on each of %s", topology.Shorten(word), strings.Join(nodes, ", ")).WithHint("say which with --node")
+	return api.Conflictf("container %s exists on several nodes: %s", topology.Shorten(word), strings.Join(nodes, ", ")).WithHint("select one with --node")
 }

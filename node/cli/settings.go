@@ -26,21 +26,20 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// setting is one global option: --name, PICCOLO_NAME, and name in the file
-// with '_' for '-'.
+// setting is a global option. It is set by --name, by PICCOLO_NAME, or in the configuration file with '_' instead of
+// '-'.
 type setting struct {
 	name, alias, usage, value string
 	check                     func(string) error
-	// words are all that may be said, where there are only a few.
+	// words lists the allowed values of an enumeration.
 	words []string
-	// node settings are the daemon's too: init and join write those that
-	// differ from the default into the file.
+	// node marks a daemon setting. init and join save such settings to the file if they differ from the default.
 	node bool
-	// hidden ones are for tests and demonstrations.
+	// hidden marks a setting for tests and demos.
 	hidden bool
 }
 
-// settingTable is the one list of global options.
+// settingTable returns all global options.
 func settingTable() []setting {
 	port := func(name, usage string, value int) setting {
 		return setting{name: name, usage: usage, value: strconv.Itoa(value), check: checkPort, node: true}
@@ -51,23 +50,23 @@ func settingTable() []setting {
 	}
 	return []setting{
 		{name: "config", usage: "configuration `FILE`", value: config.DefaultConfigFile, check: checkPath},
-		{name: "data-dir", usage: "`DIR` of the node's identity and data", value: config.DefaultDataDir, check: checkPath, node: true},
-		{name: "run-dir", usage: "`DIR` of the local socket", value: config.DefaultRunDir, check: checkPath, node: true},
+		{name: "data-dir", usage: "`DIR` for the node's identity and data", value: config.DefaultDataDir, check: checkPath, node: true},
+		{name: "run-dir", usage: "`DIR` for the local socket", value: config.DefaultRunDir, check: checkPath, node: true},
 		{name: "podman-socket", usage: "`PATH` of Podman's socket", value: config.DefaultPodmanSocket, check: checkPath, node: true},
 		port("api-port", "`PORT` of the API (TCP)", config.DefaultAPIPort),
 		port("gossip-port", "`PORT` of the gossip mesh (TCP and UDP)", config.DefaultGossipPort),
-		port("etcd-peer-port", "`PORT` of a master's etcd for other masters (TCP)", config.DefaultEtcdPeerPort),
-		choice(setting{name: "link", usage: "`PROFILE` of this node's link: lan, wifi, wan, or auto (found out); of a member, from its daemon's next start", node: true},
+		port("etcd-peer-port", "`PORT` for etcd traffic between masters (TCP)", config.DefaultEtcdPeerPort),
+		choice(setting{name: "link", usage: "network link `PROFILE` of this node: lan, wifi, wan or auto (detected); a change takes effect when the daemon restarts", node: true},
 			string(gossip.ProfileLAN), string(gossip.ProfileWiFi), string(gossip.ProfileWAN), config.LinkAuto),
-		choice(setting{name: "discovery", usage: "`SWITCH`, on or off: whether a master announces itself on its network (mDNS) and nodes look there for one that has moved", value: "on", node: true}, "on", "off"),
-		{name: "network", usage: "`RANGE` of the cluster's own network, a private /16 such as 10.9.0.0/16, for a new cluster; without it a free one is chosen", check: checkRange, node: true},
-		{name: "server", usage: "`URL` of a master (https://HOST:7443) or of a socket (unix:///PATH) to talk to", check: checkServer},
-		{name: "cluster", usage: "`NAME` of a cluster below the one that is asked, which is to answer in its place (piccolo cluster ls)", check: checkCluster},
-		choice(setting{name: "output", alias: "o", usage: "`FORMAT` of the answer: table, wide, json, yaml", value: "table"}, "table", "wide", "json", "yaml"),
-		choice(setting{name: "log-level", usage: "`LEVEL` of this node's log: debug, info, warn or error; without it the cluster decides (piccolo node log-level)", node: true}, logLevels()...),
-		choice(setting{name: "log-format", usage: "`FORMAT` of the log: text or json", value: "text", node: true}, "text", "json"),
+		choice(setting{name: "discovery", usage: "mDNS discovery `MODE`, on or off: masters announce themselves, so that nodes can find a master whose address changed", value: "on", node: true}, "on", "off"),
+		{name: "network", usage: "address `RANGE` of a new cluster's network, a private /16 such as 10.9.0.0/16; by default a free range is chosen", check: checkRange, node: true},
+		{name: "server", usage: "`URL` of the master (https://HOST:7443) or socket (unix:///PATH) to connect to", check: checkServer},
+		{name: "cluster", usage: "`NAME` of the child cluster to run the command against (see piccolo cluster ls)", check: checkCluster},
+		choice(setting{name: "output", alias: "o", usage: "output `FORMAT`: table, wide, json, yaml", value: "table"}, "table", "wide", "json", "yaml"),
+		choice(setting{name: "log-level", usage: "log `LEVEL` of this node: debug, info, warn or error; overrides the level set in the cluster (see piccolo node log-level)", node: true}, logLevels()...),
+		choice(setting{name: "log-format", usage: "log `FORMAT`: text or json", value: "text", node: true}, "text", "json"),
 		{name: "podman-root", usage: "`DIR` of Podman's storage", value: "/var/lib/containers/storage", check: checkPath, node: true, hidden: true},
-		{name: "certificate-lifetime", usage: "`DURATION` of the node certificates a master signs", value: "0s", check: checkLifetime, node: true, hidden: true},
+		{name: "certificate-lifetime", usage: "validity `DURATION` of the node certificates that a master signs", value: "0s", check: checkLifetime, node: true, hidden: true},
 	}
 }
 
@@ -86,12 +85,12 @@ func (s setting) flag() ucli.Flag {
 	return f
 }
 
-// settings are the values of the table after flags, environment and file.
+// settings maps the name of each global option to its resolved value.
 type settings map[string]string
 
-// resolve finds every setting: flag says what the command line has, lookup
-// what the environment has. The file may be missing only where nobody named
-// it. Where the error is unknownKeys, the settings are there anyway.
+// resolve determines each setting from the command line (flag), the environment (lookup) and the configuration file, in
+// that order of precedence. A missing file is an error only if its path was set explicitly. If the error is
+// unknownKeys, the returned settings are still valid.
 func resolve(flag, lookup func(string) (string, bool)) (settings, error) {
 	table := settingTable()
 	out := settings{}
@@ -128,7 +127,7 @@ func resolve(flag, lookup func(string) (string, bool)) (settings, error) {
 	return out, err
 }
 
-// options are what package node needs of the settings; all were checked.
+// options converts the validated settings to node options.
 func (s settings) options() config.Options {
 	number := func(name string) int { n, _ := strconv.Atoi(s[name]); return n }
 	lifetime, _ := time.ParseDuration(s["certificate-lifetime"])
@@ -140,8 +139,7 @@ func (s settings) options() config.Options {
 	}
 }
 
-// changed returns the node settings that differ from their default, by the
-// file's keys.
+// changed returns the node settings that differ from their defaults, keyed as in the configuration file.
 func (s settings) changed() map[string]string {
 	out := map[string]string{}
 	for _, t := range settingTable() {
@@ -154,7 +152,7 @@ func (s settings) changed() map[string]string {
 
 func checkPort(v string) error {
 	if n, err := strconv.Atoi(v); err != nil || n < 1 || n > 65535 {
-		return fmt.Errorf("%q is not a port: use 1 to 65535", topology.Shorten(v))
+		return fmt.Errorf("invalid port %q: must be between 1 and 65535", topology.Shorten(v))
 	}
 	return nil
 }
@@ -179,16 +177,16 @@ func checkPath(v string) error {
 	case !filepath.IsAbs(v):
 		return fmt.Errorf("%q is not an absolute path", topology.Shorten(v))
 	case strings.ContainsFunc(v, func(r rune) bool { return r < ' ' || r == 0x7f }):
-		return fmt.Errorf("%q has a control character in it", topology.Shorten(v))
+		return fmt.Errorf("%q contains a control character", topology.Shorten(v))
 	case len(v) > 1024:
-		return fmt.Errorf("the path is %d bytes long: at most 1024 are allowed", len(v))
+		return fmt.Errorf("the path is too long (%d bytes): the limit is 1024", len(v))
 	}
 	return nil
 }
 
 func checkLifetime(v string) error {
 	if d, err := time.ParseDuration(v); err != nil || d < 0 {
-		return fmt.Errorf("%q is not a duration such as 10m", topology.Shorten(v))
+		return fmt.Errorf("invalid duration %q: use a value such as 10m", topology.Shorten(v))
 	}
 	return nil
 }
@@ -201,54 +199,54 @@ func checkServer(v string) error {
 	u, err := url.Parse(v)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%q is not a URL: use https://HOST:%d", topology.Shorten(v), config.DefaultAPIPort)
+		return fmt.Errorf("invalid URL %q: use https://HOST:%d", topology.Shorten(v), config.DefaultAPIPort)
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return fmt.Errorf("a server has no user, query or fragment: use https://HOST:%d", config.DefaultAPIPort)
+		return fmt.Errorf("a server URL must not contain a user, query or fragment: use https://HOST:%d", config.DefaultAPIPort)
 	case u.Scheme == "unix" && u.Host == "" && filepath.IsAbs(u.Path):
 		return nil
 	case u.Scheme != "https" || u.Hostname() == "" || strings.Trim(u.Path, "/") != "":
-		return fmt.Errorf("%q is not a server: use https://HOST:%d or unix:///PATH", topology.Shorten(v), config.DefaultAPIPort)
+		return fmt.Errorf("invalid server %q: use https://HOST:%d or unix:///PATH", topology.Shorten(v), config.DefaultAPIPort)
 	case u.Port() != "":
 		return checkPort(u.Port())
 	}
 	return nil
 }
 
-// oneOf takes these words, and the default, which may be none of them.
+// oneOf returns a validator that accepts words and the default value, which need not be among them.
 func oneOf(value string, words ...string) func(string) error {
 	return func(v string) error {
 		if v == value || slices.Contains(words, v) {
 			return nil
 		}
-		return fmt.Errorf("%q is not one of %s", topology.Shorten(v), strings.Join(words, ", "))
+		return fmt.Errorf("invalid value %q: must be one of %s", topology.Shorten(v), strings.Join(words, ", "))
 	}
 }
 
-// maxFile bounds a configuration file, in bytes.
+// maxFile is the maximum size of a configuration file in bytes.
 const maxFile = 64 << 10
 
-// entry is one line of the configuration file.
+// entry is a value in the configuration file.
 type entry struct {
 	value string
 	line  int
 }
 
-// unknownKeys are those keys of a file that this release does not know, at least one. It
-// comes with everything else that the file says: a daemon works with that.
+// unknownKeys is the error for one or more configuration keys that this release does not recognize. It is returned
+// together with the valid entries, so that the daemon can still start.
 type unknownKeys []*api.Error
 
 func (u unknownKeys) Error() string { return u[0].Error() }
 func (u unknownKeys) Unwrap() error { return u[0] }
 
-// readFile reads the configuration file. A missing one is empty unless
-// somebody named it. The error may be unknownKeys.
+// readFile reads the configuration file. A missing file counts as empty unless named is true. The error may be
+// unknownKeys.
 func readFile(path string, named bool) (map[string]entry, error) {
 	text, err := readBounded(path, maxFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !named:
 		return nil, nil
 	case err != nil:
-		return nil, api.Invalidf("read configuration: %w", err)
+		return nil, api.Invalidf("cannot read configuration: %w", err)
 	}
 	return parseFile(path, text)
 }
@@ -262,7 +260,7 @@ func readBounded(path string, limit int64) ([]byte, error) {
 	return readAll(f, path, limit)
 }
 
-// readAll refuses what is larger than limit bytes.
+// readAll reads r and fails if it has more than limit bytes.
 func readAll(r io.Reader, name string, limit int64) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err != nil {
@@ -274,8 +272,7 @@ func readAll(r io.Reader, name string, limit int64) ([]byte, error) {
 	return text, nil
 }
 
-// parseFile reads "key: value" lines; errors name file, line and key. The error may be
-// unknownKeys.
+// parseFile parses "key: value" lines. Errors include the file, line and key, and may be unknownKeys.
 func parseFile(path string, text []byte) (map[string]entry, error) {
 	var doc yaml.Node
 	in := yaml.NewDecoder(bytes.NewReader(text))
@@ -283,19 +280,19 @@ func parseFile(path string, text []byte) (map[string]entry, error) {
 	case errors.Is(err, io.EOF):
 		return nil, nil
 	case err != nil:
-		return nil, api.Invalidf("read configuration: %w", yamlError(path, text, err))
+		return nil, api.Invalidf("cannot read configuration: %w", yamlError(path, text, err))
 	case len(doc.Content) == 0:
 		return nil, nil
 	}
 	if err := in.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, api.Invalidf("read configuration %s: there must be one document in it", path)
+		return nil, api.Invalidf("cannot read configuration %s: it must contain a single YAML document", path)
 	}
 	m := doc.Content[0]
 	if m.Kind == yaml.ScalarNode && m.Tag == "!!null" {
 		return nil, nil
 	}
 	if m.Kind != yaml.MappingNode {
-		return nil, api.Invalidf("%s:%d: the file must be lines of key: value", path, m.Line)
+		return nil, api.Invalidf("%s:%d: the file must consist of key: value lines", path, m.Line)
 	}
 	known := fileKeys()
 	out := map[string]entry{}
@@ -307,13 +304,13 @@ func parseFile(path string, text []byte) (map[string]entry, error) {
 			continue
 		}
 		if _, twice := out[key.Value]; twice {
-			return nil, api.Invalidf("%s:%d: key %q is there twice", path, key.Line, key.Value)
+			return nil, api.Invalidf("%s:%d: duplicate key %q", path, key.Line, key.Value)
 		}
 		if value.Kind != yaml.ScalarNode {
 			return nil, api.Invalidf("%s:%d: %s must be a single value", path, value.Line, key.Value)
 		}
 		if value.Tag == "!!null" {
-			continue // "key:" says nothing, as a commented line does
+			continue // a key without a value counts as unset
 		}
 		out[key.Value] = entry{value: value.Value, line: value.Line}
 	}
@@ -328,10 +325,10 @@ func unknownKey(path string, key *yaml.Node, known []string) *api.Error {
 	if near := nearest(strings.ReplaceAll(key.Value, "-", "_"), known); near != "" {
 		return e.WithHint("did you mean %q?", near)
 	}
-	return e.WithHint("known keys are: %s", strings.Join(known, ", "))
+	return e.WithHint("valid keys are: %s", strings.Join(known, ", "))
 }
 
-// yamlError is a mistake in the writing of a file, with its line.
+// yamlError describes a YAML syntax error, with its line number if possible.
 func yamlError(path string, text []byte, err error) error {
 	if inWords := compose.SyntaxError(path, text); inWords != nil {
 		return inWords
@@ -339,7 +336,7 @@ func yamlError(path string, text []byte, err error) error {
 	return fmt.Errorf("%s: %w", path, err)
 }
 
-// fileKeys are the keys that a configuration file may have.
+// fileKeys returns the valid keys of the configuration file.
 func fileKeys() []string {
 	var out []string
 	for _, s := range settingTable() {
@@ -350,7 +347,7 @@ func fileKeys() []string {
 	return out
 }
 
-// keyLine writes one line of the file; numbers stay numbers.
+// keyLine formats a line of the configuration file, leaving numbers unquoted.
 func keyLine(key, value string) (string, error) {
 	if n, err := strconv.Atoi(value); err == nil && strconv.Itoa(n) == value {
 		return key + ": " + value, nil
@@ -359,7 +356,7 @@ func keyLine(key, value string) (string, error) {
 	return strings.TrimRight(string(quoted), "\n"), err
 }
 
-// listOf writes settings as a person reads them.
+// listOf formats settings for a message.
 func listOf(set map[string]string) string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(set)) {
@@ -368,31 +365,30 @@ func listOf(set map[string]string) string {
 	return strings.Join(out, ", ")
 }
 
-// updateFile sets keys in the configuration file and keeps everything else,
-// comments too. Where nothing is to be changed the file is not touched.
+// updateFile sets keys in the configuration file and preserves everything else, including comments. It does not write
+// the file if nothing changes.
 func updateFile(path string, set map[string]string) error {
 	text, err := readBounded(path, maxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("write configuration: %w", err)
+		return fmt.Errorf("cannot write configuration: %w", err)
 	}
 	updated, err := setKeys(text, set)
 	if err != nil {
-		return fmt.Errorf("write configuration %s: %w", path, err)
+		return fmt.Errorf("cannot write configuration %s: %w", path, err)
 	}
 	if bytes.Equal(updated, text) {
 		return nil
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fmt.Errorf("write configuration: %w", err)
+		return fmt.Errorf("cannot write configuration: %w", err)
 	}
 	if err := renameio.WriteFile(path, updated, 0o644); err != nil {
-		return fmt.Errorf("write configuration: %w", err)
+		return fmt.Errorf("cannot write configuration: %w", err)
 	}
 	return nil
 }
 
-// setKeys edits lines instead of printing a parsed document again, which
-// would move a person's comments about.
+// setKeys edits text line by line, because re-encoding the parsed document would move the user's comments.
 func setKeys(text []byte, set map[string]string) ([]byte, error) {
 	have, err := parseFile("configuration", text)
 	if err != nil {
@@ -426,11 +422,11 @@ func setKeys(text []byte, set map[string]string) ([]byte, error) {
 	updated := []byte(strings.Join(lines, "\n") + "\n")
 	after, err := parseFile("configuration", updated)
 	if err != nil {
-		return nil, fmt.Errorf("its form is too unusual to be edited: set %s by hand: %w", listOf(set), err)
+		return nil, fmt.Errorf("the file cannot be edited automatically: set %s manually: %w", listOf(set), err)
 	}
 	for key, value := range set {
 		if after[key].value != value {
-			return nil, fmt.Errorf("its form is too unusual to be edited: set %s to %q by hand", key, value)
+			return nil, fmt.Errorf("the file cannot be edited automatically: set %s to %q manually", key, value)
 		}
 	}
 	return updated, nil

@@ -16,8 +16,8 @@ import (
 
 func (a *app) statusCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "status", Usage: "show how the cluster and this node stand",
-		Description: "Answers on every node, with no master too; what is not live is marked.\n\n" + examples("piccolo status", "piccolo status -o json"),
+		Name: "status", Usage: "show the status of the cluster and this node",
+		Description: "Works on every node, even without a master. Cached information is marked as such.\n\n" + examples("piccolo status", "piccolo status -o json"),
 		Flags:       []ucli.Flag{staleFlag()},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			answer, err := look(a, c, conn, (*client.HTTP).Status)
@@ -30,8 +30,7 @@ func (a *app) statusCommand() *ucli.Command {
 	}
 }
 
-// flashPatience after the daemon's start, before what it has written is told
-// as a pace per day: of a minute, it would be nonsense.
+// flashPatience is the uptime required before the daily write rate is shown. A shorter sample would be misleading.
 const flashPatience = 10 * time.Minute
 
 func (a *app) statusPage(w io.Writer, st api.Status) {
@@ -66,15 +65,15 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	}
 }
 
-// selfLines describe the node that answered.
+// selfLines prints the status of the queried node.
 func (a *app) selfLines(line func(name, format string, args ...any), self api.SelfStatus, now time.Time) {
 	who := "This node"
 	if a.remote {
 		who = "Answered by"
 	}
 	line(who, "%s (%s, %s)", a.paint(bold, plain(self.Name)), self.Role, self.ID)
-	if self.Hostname != "" && !strings.Contains(self.ModeReason, topology.ErrIdentityInUse.Error()) { // the name would be taken from the other machine
-		line("  host name", "%s (`piccolo node rename %s %s` gives it to the node)", plain(self.Hostname), plain(self.Name), plain(self.Hostname))
+	if self.Hostname != "" && !strings.Contains(self.ModeReason, topology.ErrIdentityInUse.Error()) { // renaming would take the name from the other machine
+		line("  host name", "%s (run `piccolo node rename %s %s` to use it as the node name)", plain(self.Hostname), plain(self.Name), plain(self.Hostname))
 	}
 	a.modeLines(line, self, now)
 	if self.Master != "" && self.Role != topology.RoleMaster {
@@ -89,7 +88,7 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 	if s := self.Store; s != nil && s.State != api.StoreServing {
 		store := a.paint(red, string(s.State))
 		if s.Since != nil {
-			store += " since " + age(*s.Since, now)
+			store += " for " + age(*s.Since, now)
 		}
 		line("  store", "%s", store)
 	}
@@ -102,9 +101,9 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 	}
 	line("  version", "%s, up %s", orDash(plain(self.Version)), span(up))
 	if up < flashPatience {
-		line("  flash", "- (a pace is known %s after the start)", span(flashPatience))
+		line("  flash", "- (available %s after startup)", span(flashPatience))
 	} else {
-		line("  flash", "%.1f MB/day written to its disks", self.FlashMBPerDay)
+		line("  flash", "%.1f MB/day written to disk", self.FlashMBPerDay)
 	}
 	if self.MemoryOverhead > 0 {
 		line("  memory", "%d MB for piccolo and Podman", self.MemoryOverhead)
@@ -123,16 +122,16 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 	}
 }
 
-// modeLines tell how the node stands with the masters. Without one it matters what
-// it goes by, and what they do not know.
+// modeLines prints the state of the node's connection to the masters. For an offline node, it adds the plan in use and
+// the number of undelivered events.
 func (a *app) modeLines(line func(name, format string, args ...any), self api.SelfStatus, now time.Time) {
 	mode := a.paint(modeColour(self.Mode), orDash(self.Mode))
 	switch {
 	case self.Since.IsZero():
-	case self.Since.Sub(now) > time.Second: // see before
+	case self.Since.Sub(now) > time.Second: // the clock is behind; see clockBehind
 		mode += " since " + self.Since.Local().Format(time.DateTime)
 	default:
-		mode += " since " + age(self.Since, now)
+		mode += " for " + age(self.Since, now)
 	}
 	if !self.Attached && self.PlanRevision > 0 {
 		mode += fmt.Sprintf(", plan revision %d", self.PlanRevision)
@@ -152,7 +151,7 @@ func (a *app) modeLines(line func(name, format string, args ...any), self api.Se
 	a.reachedLine(line, self.ReachableNodes)
 }
 
-// reachedLine names the nodes that have lost the masters together.
+// reachedLine lists the other offline nodes that this node can reach.
 func (a *app) reachedLine(line func(name, format string, args ...any), reached *api.ReachableNodes) {
 	if reached == nil {
 		return
@@ -172,11 +171,11 @@ func (a *app) reachedLine(line func(name, format string, args ...any), reached *
 	line("  reached", "%s; the newest plan among them is %d", strings.Join(names, ", "), reached.NewestPlan)
 }
 
-// clockBehind is said of a board that was cut off without a battery for its clock, and
-// may be behind what it has written down.
-const clockBehind = "this node's clock is behind that"
+// clockBehind annotates a recorded time that is in the future. A board without a clock battery can be behind after a
+// power loss.
+const clockBehind = "this node's clock is behind"
 
-// before is ago for what is over.
+// before is like ago for a time that is known to be in the past.
 func before(t, now time.Time) string {
 	if t.Sub(now) > time.Second {
 		return t.Local().Format(time.DateTime) + " (" + clockBehind + ")"
@@ -184,8 +183,7 @@ func before(t, now time.Time) string {
 	return ago(t, now)
 }
 
-// nodeCounts says how many nodes are in each state, in the order of a node's
-// life.
+// nodeCounts formats the number of nodes in each status, in lifecycle order.
 func (a *app) nodeCounts(counts map[topology.NodeStatus]int) string {
 	total, parts := 0, []string{}
 	for _, s := range topology.Statuses() {
@@ -200,7 +198,7 @@ func (a *app) nodeCounts(counts map[topology.NodeStatus]int) string {
 	return fmt.Sprintf("%d: %s", total, strings.Join(parts, ", "))
 }
 
-// maxAlerts keeps the page on one screen.
+// maxAlerts limits the list so that the page fits on one screen.
 const maxAlerts = 10
 
 func (a *app) alertLines(w io.Writer, alerts []workload.Alert, now time.Time) {

@@ -15,7 +15,7 @@ import (
 
 func (a *app) tokenCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "token", Usage: "make and remove tokens, for boards to join and for administrators",
+		Name: "token", Usage: "manage join tokens and admin tokens",
 		Description: examples("piccolo token create", "piccolo token create --admin", "piccolo token ls", "piccolo token rm ID"),
 		Subcommands: []*ucli.Command{a.tokenCreateCommand(), a.tokenListCommand(), a.tokenRemoveCommand()},
 	}
@@ -23,30 +23,30 @@ func (a *app) tokenCommand() *ucli.Command {
 
 func (a *app) tokenCreateCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "create", Usage: "make a join token and print the line to type",
-		Description: "The token is shown this once and stored nowhere. With --admin it is one for `piccolo login`, which only root on a master may make.\n\n" +
+		Name: "create", Usage: "create a join token and print the join command",
+		Description: "The token is shown only once and is not stored. With --admin, creates a token for `piccolo login`; this requires root on a master.\n\n" +
 			examples("piccolo token create", "piccolo token create --ttl 1h --description 'boards of the barn'", "piccolo token create --admin --user anna > anna.token"),
 		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "role", Usage: "`ROLE` that nodes join in: sub or master", DefaultText: "sub"},
-			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until it expires, such as 90m", DefaultText: "24h, or never with --admin"},
+			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of the joining nodes: sub or master", DefaultText: "sub"},
+			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until the token expires, such as 90m", DefaultText: "24h, or never with --admin"},
 			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list"},
-			&ucli.BoolFlag{Name: "once", Usage: "let in one board only"},
-			&ucli.BoolFlag{Name: "expected", Usage: "let in only the boards of \"piccolo node expect\", each once"},
+			&ucli.BoolFlag{Name: "once", Usage: "admit only one board"},
+			&ucli.BoolFlag{Name: "expected", Usage: "admit only the boards listed with \"piccolo node expect\", once each"},
 			adminFlag(),
 			&ucli.StringFlag{Name: "user", Usage: "`NAME` of the administrator, with --admin", DefaultText: "admin"},
 		},
 		Action: func(c *ucli.Context) error {
 			if ttl := c.Duration("ttl"); c.IsSet("ttl") && (ttl < api.MinTokenTTL || ttl > api.MaxTokenTTL) {
-				return api.Invalidf("flag --ttl %s is out of bounds: use 1m to %dh, which is %d days", ttl, api.MaxTokenTTL/time.Hour, api.MaxTokenTTL/(24*time.Hour))
+				return api.Invalidf("flag --ttl %s is out of range: must be between 1m and %dh (%d days)", ttl, api.MaxTokenTTL/time.Hour, api.MaxTokenTTL/(24*time.Hour))
 			}
 			if c.Bool("admin") {
 				return a.createAdminToken(c)
 			}
 			if c.IsSet("user") {
-				return api.Invalidf("flag --user goes with --admin: a join token is nobody's")
+				return api.Invalidf("flag --user requires --admin: join tokens do not belong to a user")
 			}
 			if role := topology.Role(c.String("role")); c.IsSet("role") && !role.Valid() {
-				return api.Invalidf("flag --role: %q is not a role: use sub or master", topology.Shorten(string(role)))
+				return api.Invalidf("flag --role: invalid role %q: must be sub or master", topology.Shorten(string(role)))
 			}
 			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 				t, err := conn.CreateToken(c.Context, api.TokenRequest{
@@ -57,7 +57,7 @@ func (a *app) tokenCreateCommand() *ucli.Command {
 					return err
 				}
 				return a.print(t, func(w io.Writer) {
-					a.say("Token %s for role %s, valid until %s. On the new board, as root:", t.ID, t.Role, t.ExpiresAt.Local().Format(time.DateTime))
+					a.say("Token %s for role %s, valid until %s. Run this on the new board as root:", t.ID, t.Role, t.ExpiresAt.Local().Format(time.DateTime))
 					fmt.Fprintln(w, plain(t.JoinCommand))
 				})
 			})
@@ -82,7 +82,7 @@ func (a *app) tokenListCommand() *ucli.Command {
 				for _, t := range list {
 					g.add(t.ID, string(t.Role), expiry(t.ExpiresAt, a.now()), usesCell(t), age(t.CreatedAt, a.now()), t.Description)
 				}
-				return a.printTable(list, g, "There is no join token: `piccolo token create` makes one.")
+				return a.printTable(list, g, "No join tokens found. Run `piccolo token create` to create one.")
 			})
 		},
 	}
@@ -107,27 +107,27 @@ func expiry(t, now time.Time) string {
 
 func (a *app) tokenRemoveCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: "make a token worthless", ArgsUsage: "ID",
-		Description: "Nodes that joined with it stay.\n\n" + examples("piccolo token rm abcdefghij", "piccolo token rm --admin klmnopqrst"),
+		Name: "rm", Aliases: []string{"remove"}, Usage: "revoke a token", ArgsUsage: "ID",
+		Description: "Nodes that joined with the token stay in the cluster.\n\n" + examples("piccolo token rm abcdefghij", "piccolo token rm --admin klmnopqrst"),
 		Flags:       []ucli.Flag{adminFlag()},
 		Action: a.serverAction([]string{"ID"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			if err := removeToken(c, conn, arg[0]); err != nil {
 				return err
 			}
-			return a.printLine(done{"removed"}, "Token %s is removed.\n", plain(arg[0]))
+			return a.printLine(done{"removed"}, "Token %s removed.\n", plain(arg[0]))
 		}),
 	}
 }
 
-// adminFlag turns a command about join tokens into one about administrators'.
+// adminFlag makes a token command operate on admin tokens instead of join tokens.
 func adminFlag() ucli.Flag {
-	return &ucli.BoolFlag{Name: "admin", Usage: "an administrator's token, for \"piccolo login\", instead of a join token"}
+	return &ucli.BoolFlag{Name: "admin", Usage: "operate on admin tokens (for \"piccolo login\") instead of join tokens"}
 }
 
 func (a *app) createAdminToken(c *ucli.Context) error {
 	for _, flag := range []string{"role", "once", "expected"} {
 		if c.IsSet(flag) {
-			return api.Invalidf("flags --admin and --%s: an administrator's token lets no node join, use one of them", flag)
+			return api.Invalidf("flags --admin and --%s cannot be combined: an admin token cannot be used to join", flag)
 		}
 	}
 	return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -138,11 +138,11 @@ func (a *app) createAdminToken(c *ucli.Context) error {
 			return err
 		}
 		return a.print(t, func(w io.Writer) {
-			until := "it does not expire"
+			until := "never expires"
 			if !t.ExpiresAt.IsZero() {
 				until = "valid until " + t.ExpiresAt.Local().Format(time.DateTime)
 			}
-			a.say("Administrator's token %s for %s, %s. It is shown this once: keep it secret, for `piccolo login`.", t.ID, plain(t.User), until)
+			a.say("Admin token %s for %s, %s. Use it with `piccolo login`. It is shown only once; keep it secret.", t.ID, plain(t.User), until)
 			fmt.Fprintln(w, plain(t.Token))
 		})
 	})
@@ -168,7 +168,7 @@ func (a *app) listAdminTokens(c *ucli.Context) error {
 	})
 }
 
-// removeToken removes a token of either kind.
+// removeToken removes a join token, or an admin token with --admin.
 func removeToken(c *ucli.Context, conn *client.HTTP, id string) error {
 	if c.Bool("admin") {
 		return conn.DeleteAdminToken(c.Context, id)

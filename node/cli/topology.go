@@ -22,23 +22,23 @@ import (
 
 func (a *app) topologyCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "topology", Usage: "show and change the cluster as a whole",
+		Name: "topology", Usage: "show and change the cluster configuration",
 		Description: examples("piccolo topology show -o yaml > cluster.yaml", "piccolo topology apply -f cluster.yaml"),
 		Subcommands: []*ucli.Command{
 			{
-				Name: "show", Usage: "show configuration, sites and nodes, and how the answering node reaches the others",
-				Description: "-o dot writes a picture for Graphviz.\n\n" + examples("piccolo topology show", "piccolo topology show -o yaml", "piccolo topology show -o dot | dot -Tsvg > cluster.svg"),
-				Flags:       []ucli.Flag{staleFlag(), &ucli.BoolFlag{Name: "all", Usage: "with -o json or yaml: sites, links and children too, which apply does not take"}},
+				Name: "show", Usage: "show the configuration, sites, nodes and the queried node's links",
+				Description: "Use -o dot to write a Graphviz graph.\n\n" + examples("piccolo topology show", "piccolo topology show -o yaml", "piccolo topology show -o dot | dot -Tsvg > cluster.svg"),
+				Flags:       []ucli.Flag{staleFlag(), &ucli.BoolFlag{Name: "all", Usage: "with -o json or yaml, include sites, links and child clusters (not accepted by apply)"}},
 				Action:      a.serverAction(nil, a.showTopology),
 			},
 			{
-				Name: "apply", Usage: "set name and configuration from a file", ArgsUsage: "[FILE]",
-				Description: "The file is what `topology show -o yaml` prints, YAML or JSON. A revision in it makes sure that nobody changed the cluster in between. " +
-					"The lists of nodes in it are not looked at: nodes come and go by `piccolo join` and `piccolo leave`.\n\n" +
+				Name: "apply", Usage: "set the cluster's name and configuration from a file", ArgsUsage: "[FILE]",
+				Description: "The file is YAML or JSON, as printed by `topology show -o yaml`. If it contains a revision, the command fails when the cluster has changed since then. " +
+					"The node lists in the file are ignored; use `piccolo join` and `piccolo leave` to add and remove nodes.\n\n" +
 					examples("piccolo topology apply cluster.yaml --dry-run", "piccolo topology apply cluster.yaml", "piccolo topology apply -f - < cluster.json"),
 				Flags: []ucli.Flag{
-					&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`; - is standard input"},
-					&ucli.BoolFlag{Name: "dry-run", Usage: "check the file and say what would change"},
+					&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` to apply; - for standard input"},
+					&ucli.BoolFlag{Name: "dry-run", Usage: "validate the file and show what would change"},
 				},
 				Action: a.applyTopology,
 			},
@@ -51,7 +51,7 @@ func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error
 	if err != nil {
 		return err
 	}
-	if slices.Contains([]string{"json", "yaml"}, a.format()) && !c.Bool("all") { // scripts edit this and send it back
+	if slices.Contains([]string{"json", "yaml"}, a.format()) && !c.Bool("all") { // keep the output valid as input for apply
 		return a.print(t.Value, nil)
 	}
 	nodes, err := conn.Stale().Nodes(c.Context)
@@ -62,14 +62,14 @@ func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error
 	if len(m.nodes) > 1 {
 		links, err := conn.NetworkLinks(c.Context)
 		if err != nil {
-			a.say("The links are not known: %s", plain(err.Error()))
+			a.say("Cannot get the links: %s", plain(err.Error()))
 		}
 		m.links = links.Value
 	}
 	if len(t.Value.ChildClusters) > 0 {
 		related, err := conn.Clusters(c.Context)
 		if err != nil {
-			a.say("The clusters below this one are not known: %s", plain(err.Error()))
+			a.say("Cannot list the child clusters: %s", plain(err.Error()))
 		}
 		m.children = related.Children
 	}
@@ -82,7 +82,7 @@ func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error
 		fmt.Fprintln(w)
 		m.draw(a, w)
 		if len(m.children) > 0 {
-			fmt.Fprintln(w, "\nClusters below this one:")
+			fmt.Fprintln(w, "\nChild clusters:")
 			a.clusterTable(m.children).write(w)
 		}
 	})
@@ -102,7 +102,7 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 	line("Log level", t.Config.LogLevel)
 	line("Approval", string(t.Config.Approval))
 	if t.Config.Masters > 0 {
-		line("Self-repair", fmt.Sprintf("keeps %d masters, replaces one that is lost for %s", t.Config.Masters, t.Config.ReplacesAfter()))
+		line("Self-repair", fmt.Sprintf("keeps %d masters, replaces a lost master after %s", t.Config.Masters, t.Config.ReplacesAfter()))
 	}
 	if t.Config.TrustedOrigins != "" {
 		line("Origins", t.Config.TrustedOrigins)
@@ -125,7 +125,7 @@ func (a *app) applyTopology(c *ucli.Context) error {
 	}
 	file := cmp.Or(c.String("file"), args[0])
 	if args[0] != "" && c.IsSet("file") {
-		return api.Invalidf("%s: %s and --file both name one", c.Command.HelpName, topology.Shorten(args[0]))
+		return api.Invalidf("%s: argument %s and --file cannot be combined", c.Command.HelpName, topology.Shorten(args[0]))
 	}
 	if file == "" {
 		return api.Invalidf("%s: --file is missing", c.Command.HelpName).WithHint("see: %s --help", c.Command.HelpName)
@@ -138,7 +138,7 @@ func (a *app) applyTopology(c *ucli.Context) error {
 		text, err = readBounded(file, maxFile)
 	}
 	if err != nil {
-		return api.Invalidf("read topology: %w", err)
+		return api.Invalidf("cannot read topology: %w", err)
 	}
 	t, err := parseTopology(file, text)
 	if err != nil {
@@ -157,7 +157,7 @@ func (a *app) applyTopology(c *ucli.Context) error {
 	})
 }
 
-// compareTopology says what a file would change.
+// compareTopology prints the changes that applying t would make.
 func (a *app) compareTopology(ctx context.Context, conn *client.HTTP, t topology.ClusterTopology) error {
 	answer, err := conn.Topology(ctx)
 	if err != nil {
@@ -166,9 +166,9 @@ func (a *app) compareTopology(ctx context.Context, conn *client.HTTP, t topology
 	now := answer.Value
 	switch {
 	case t.ID != "" && t.ID != now.ID:
-		return api.Invalidf("id %q is not this cluster's, which is %s", topology.Shorten(t.ID), now.ID)
+		return api.Invalidf("ID %q does not match this cluster's ID %s", topology.Shorten(t.ID), now.ID)
 	case t.Revision != 0 && t.Revision != now.Revision:
-		return api.Conflictf("the cluster was changed since revision %d: it is at %d", t.Revision, now.Revision).WithHint("`piccolo topology show -o yaml` has the newest")
+		return api.Conflictf("the cluster has changed since revision %d: the current revision is %d", t.Revision, now.Revision).WithHint("run `piccolo topology show -o yaml` to get the current configuration")
 	}
 	t.ID, t.MasterNodes, t.SubNodes, t.Revision = now.ID, now.MasterNodes, now.SubNodes, now.Revision
 	return a.print(t, func(w io.Writer) {
@@ -194,40 +194,38 @@ func (a *app) compareTopology(ctx context.Context, conn *client.HTTP, t topology
 	})
 }
 
-// parseTopology reads YAML or JSON, and names a field that there is not. The
-// lists of nodes are what the cluster says, not what it is told.
+// parseTopology parses YAML or JSON and rejects unknown fields. It drops the node lists, which are read-only.
 func parseTopology(file string, text []byte) (t topology.ClusterTopology, err error) {
 	var doc yaml.Node
 	var any map[string]any
 	if err := yaml.Unmarshal(text, &doc); err != nil {
-		return t, api.Invalidf("read topology: %w", yamlError(file, text, err))
+		return t, api.Invalidf("cannot read topology: %w", yamlError(file, text, err))
 	}
 	if err := doc.Decode(&any); len(doc.Content) > 0 && err != nil {
-		return t, api.Invalidf("read topology %s: %w", file, err)
+		return t, api.Invalidf("cannot read topology %s: %w", file, err)
 	}
 	if len(any) == 0 {
-		return t, api.Invalidf("read topology %s: it is empty", file)
+		return t, api.Invalidf("cannot read topology %s: the file is empty", file)
 	}
 	j, err := json.Marshal(any)
 	if err != nil {
-		return t, api.Invalidf("read topology %s: %w", file, err)
+		return t, api.Invalidf("cannot read topology %s: %w", file, err)
 	}
 	d := json.NewDecoder(bytes.NewReader(j))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&t); err != nil {
-		return t, api.Invalidf("read topology %s: %s", file, fieldError(&doc, err))
+		return t, api.Invalidf("cannot read topology %s: %s", file, fieldError(&doc, err))
 	}
 	t.MasterNodes, t.SubNodes = nil, nil
 	if err := t.Validate(); err != nil {
-		return t, api.Invalidf("read topology %s: %w", file, err)
+		return t, api.Invalidf("invalid topology %s: %w", file, err)
 	}
 	return t, nil
 }
 
 var unknownField = regexp.MustCompile(`unknown field "(.*)"$`)
 
-// fieldError is a mistake in a field, with its line where it has a name that
-// no field has.
+// fieldError formats a decoding error, adding the line number of an unknown field.
 func fieldError(doc *yaml.Node, err error) string {
 	text := strings.TrimPrefix(err.Error(), "json: ")
 	if m := unknownField.FindStringSubmatch(text); m != nil {
@@ -238,7 +236,7 @@ func fieldError(doc *yaml.Node, err error) string {
 	return text
 }
 
-// keyOf is the first line with that key, 0 where there is none.
+// keyOf returns the first line that contains key, or 0 if there is none.
 func keyOf(n *yaml.Node, key string) int {
 	for i, inner := range n.Content {
 		if n.Kind == yaml.MappingNode && i%2 == 0 {

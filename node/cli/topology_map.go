@@ -12,17 +12,17 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// siteMap is the cluster as a picture: its sites, their nodes, and the way there.
+// siteMap is the cluster's layout: its sites, their nodes and the links to them.
 type siteMap struct {
 	cluster topology.ClusterTopology
 	nodes   []topology.Node
-	// links are those of the answering node.
+	// links are measured from the queried node.
 	links    []api.NetworkLink
 	leader   string
 	children []workload.ChildCluster
 }
 
-// document is the picture for programs.
+// document returns the map for JSON and YAML output.
 func (m siteMap) document() any {
 	sites := map[string][]topology.Node{}
 	for _, site := range topology.Sites(m.nodes) {
@@ -36,11 +36,11 @@ func (m siteMap) document() any {
 	}{m.cluster, sites, append([]api.NetworkLink{}, m.links...), append([]workload.ChildCluster{}, m.children...)}
 }
 
-// at are the nodes of a site, masters first.
+// at returns the nodes of a site, masters first.
 func (m siteMap) at(site string) []topology.Node {
 	out := slices.DeleteFunc(slices.Clone(m.nodes), func(n topology.Node) bool { return n.Site() != site })
 	slices.SortFunc(out, func(a, b topology.Node) int {
-		return cmp.Or(cmp.Compare(a.Role, b.Role), cmp.Compare(a.Name, b.Name)) // "master" comes before "sub"
+		return cmp.Or(cmp.Compare(a.Role, b.Role), cmp.Compare(a.Name, b.Name)) // "master" sorts before "sub"
 	})
 	return out
 }
@@ -52,7 +52,7 @@ func (m siteMap) role(n topology.Node) string {
 	return roleOf(n)
 }
 
-// link says how the answering node reaches another one; empty where nothing is known.
+// link describes the link from the queried node to n, or returns "" if there is no data.
 func (m siteMap) link(n topology.Node) string {
 	i := slices.IndexFunc(m.links, func(l api.NetworkLink) bool { return l.To == n.Name })
 	if i < 0 {
@@ -60,7 +60,7 @@ func (m siteMap) link(n topology.Node) string {
 	}
 	l := m.links[i]
 	if l.RoundTripMS == 0 {
-		return "no answer"
+		return "no response"
 	}
 	text := fmt.Sprintf("%.1f ms", l.RoundTripMS)
 	if l.LossPercent > 0 {
@@ -72,7 +72,7 @@ func (m siteMap) link(n topology.Node) string {
 	return text
 }
 
-// draw writes the picture as a tree.
+// draw writes the map as a tree.
 func (m siteMap) draw(a *app, w io.Writer) {
 	g := &grid{app: a, head: []string{"SITE", "ROLE", "STATUS", "LINK"}, tint: map[int]func(string) colour{2: statusColour}}
 	for _, site := range topology.Sites(m.nodes) {
@@ -93,7 +93,7 @@ func (m siteMap) draw(a *app, w io.Writer) {
 	g.write(w)
 }
 
-// dot writes the picture for Graphviz.
+// dot writes the map in Graphviz format.
 func (m siteMap) dot(w io.Writer) {
 	quoted := func(s string) string {
 		return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(plain(s)) + `"`

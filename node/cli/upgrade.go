@@ -21,19 +21,19 @@ import (
 
 func (a *app) upgradeCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "upgrade", Usage: "take all boards to another release, one at a time", ArgsUsage: "RELEASE",
-		Description: "RELEASE is the directory of a signed release, or a tarball in it. The boards fetch it from each other. One sub goes first, then the masters with the leader last, then the others. " +
-			"Containers keep running, except exclusive ones. A board on which the new program fails goes back by itself, and the upgrade stops there.\n\n" +
+		Name: "upgrade", Usage: "upgrade all nodes to another release, one at a time", ArgsUsage: "RELEASE",
+		Description: "RELEASE is the directory of a signed release, or a tarball in it. Nodes fetch the release from each other. One sub is upgraded first, then the masters with the leader last, then the remaining subs. " +
+			"Containers keep running, except exclusive ones. If the new version fails on a node, that node rolls back automatically and the upgrade stops.\n\n" +
 			examples("piccolo upgrade dist --dry-run", "piccolo upgrade dist", "piccolo upgrade status", "piccolo upgrade back"),
 		Flags: append(gateFlags(), detachFlag(),
-			&ucli.BoolFlag{Name: "dry-run", Usage: "only tell who is upgraded in which order, and what restarts"},
-			&ucli.StringSliceFlag{Name: "except", Usage: "leave this `BOARD` out; may be repeated"},
+			&ucli.BoolFlag{Name: "dry-run", Usage: "only show the upgrade order and what would restart"},
+			&ucli.StringSliceFlag{Name: "except", Usage: "skip `NODE`; may be repeated"},
 		),
 		Action: a.serverAction([]string{"RELEASE"}, a.startUpgrade),
 		Subcommands: []*ucli.Command{
 			a.upgradeStatusCommand(),
-			a.upgradeControl("pause", "let no further board begin", "The board that is being upgraded finishes.", (*client.HTTP).PauseUpgrade, false),
-			a.upgradeControl("resume", "go on with an upgrade that is paused or has stopped", "A board that has failed tries again.", (*client.HTTP).ResumeUpgrade, true),
+			a.upgradeControl("pause", "pause the upgrade", "The node that is being upgraded finishes, but no further node starts.", (*client.HTTP).PauseUpgrade, false),
+			a.upgradeControl("resume", "resume a paused or stopped upgrade", "A node that failed is retried.", (*client.HTTP).ResumeUpgrade, true),
 			a.upgradeBackCommand(), a.upgradeTrustCommand(), a.upgradeDistrustCommand(), a.upgradeSSHCommand(), a.upgradeBoardCommand(),
 		},
 	}
@@ -41,8 +41,8 @@ func (a *app) upgradeCommand() *ucli.Command {
 
 func gateFlags() []ucli.Flag {
 	return []ucli.Flag{
-		&ucli.GenericFlag{Name: "watch", Value: new(days(workload.DefaultUpgradeWatch)), Usage: "a board must be well for this `TIME` with the new program"},
-		&ucli.GenericFlag{Name: "timeout", Value: new(days(workload.DefaultUpgradeTimeout)), Usage: "a board that is not well this `TIME` after its restart goes back"},
+		&ucli.GenericFlag{Name: "watch", Value: new(days(workload.DefaultUpgradeWatch)), Usage: "`TIME` for which a node must stay healthy on the new version"},
+		&ucli.GenericFlag{Name: "timeout", Value: new(days(workload.DefaultUpgradeTimeout)), Usage: "roll back a node that is not healthy within `TIME` of its restart"},
 	}
 }
 
@@ -64,14 +64,14 @@ func (a *app) startUpgrade(c *ucli.Context, conn *client.HTTP, args []string) er
 	running, err := conn.Upgrade(c.Context)
 	if err == nil && running.State == workload.UpgradeRunning && !c.Bool("dry-run") {
 		if running.Back || running.Version != set.Manifest.Version {
-			return api.Conflictf("%s is running", running.Title()).WithHint("after `piccolo upgrade pause` another one can take its place")
+			return api.Conflictf("%s is in progress", running.Title()).WithHint("run `piccolo upgrade pause` before starting a different upgrade")
 		}
-		a.say("The upgrade to %s is running already.", plain(running.Version))
+		a.say("The upgrade to %s is already in progress.", plain(running.Version))
 		return a.followUpgrade(c, conn, running)
 	}
 	u, err := conn.StartUpgrade(c.Context, request, true)
 	if err != nil && classify(err).Kind == api.KindNotFound {
-		return api.Conflictf("piccolo on this master is too old to upgrade itself").WithHint("`piccolo upgrade ssh USER@BOARD…` upgrades such boards once")
+		return api.Conflictf("piccolo on this master is too old to upgrade itself").WithHint("run `piccolo upgrade ssh USER@BOARD…` once to upgrade such nodes")
 	} else if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (a *app) startUpgrade(c *ucli.Context, conn *client.HTTP, args []string) er
 	a.upgradePlanPage(a.streams.Err, u)
 	p := &pusher{a: a, conn: conn, pause: sendPause}
 	if _, err := p.sendBlobs(c.Context, archive.Image{Blobs: tarballs}); err != nil {
-		return fmt.Errorf("send release %s: %w", u.Version, err)
+		return fmt.Errorf("cannot upload release %s: %w", u.Version, err)
 	}
 	if u, err = conn.StartUpgrade(c.Context, request, false); err != nil {
 		return err
@@ -115,29 +115,30 @@ func (a *app) upgradePlanPage(w io.Writer, u workload.Upgrade) {
 	}
 	g.write(w)
 	if boards == 0 {
-		fmt.Fprintf(w, "No board is to be upgraded to %s.\n", plain(u.Version))
+		fmt.Fprintf(w, "No nodes to upgrade to %s.\n", plain(u.Version))
 		return
 	}
-	fmt.Fprintf(w, "One board at a time, each watched for %s. All other containers keep running.\n", span(time.Duration(u.Gate.Watch)))
+	fmt.Fprintf(w, "Nodes are upgraded one at a time, and each is monitored for %s. All other containers keep running.\n", span(time.Duration(u.Gate.Watch)))
 	if u.Message != "" {
-		fmt.Fprintf(w, "It %s.\n", plain(u.Message))
+		fmt.Fprintf(w, "Status: %s.\n", plain(u.Message))
 	}
 	if masterRestarts && masters < 3 {
-		fmt.Fprintln(w, "The cluster takes no changes while its master restarts.")
+		fmt.Fprintln(w, "The cluster cannot accept changes while its master restarts.")
 	}
 	if u.NewStore {
-		fmt.Fprintln(w, "This release has another etcd: once all masters have it, only a backup leads back. `piccolo backup save` makes one.")
+		fmt.Fprintln(w, "This release has a different etcd version. Once all masters run it, going back requires a backup. Run `piccolo backup save` to create one.")
 	}
 }
 
 const (
-	// upgradePoll lies between two questions: a stream would break with each master's restart.
+	// upgradePoll is the status polling interval. A stream would break whenever a master restarts.
 	upgradePoll = time.Second
-	// upgradeSilence is for how long no master may answer beyond the gate's timeout: the only one may have to go back.
+	// upgradeSilence is how long the masters may be unavailable beyond the gate's timeout, which allows a single master
+	// to roll back.
 	upgradeSilence = 3 * time.Minute
 )
 
-// followUpgrade tells each change until the upgrade is no longer running. The cluster goes on without it.
+// followUpgrade prints the progress until the upgrade is no longer running. Interrupting it does not stop the upgrade.
 func (a *app) followUpgrade(c *ucli.Context, conn *client.HTTP, u workload.Upgrade) error {
 	told, heard := map[string]string{}, time.Now()
 	for _, s := range u.Steps {
@@ -145,7 +146,7 @@ func (a *app) followUpgrade(c *ucli.Context, conn *client.HTTP, u workload.Upgra
 	}
 	for !c.Bool("detach") && u.State == workload.UpgradeRunning {
 		if !pause(c.Context, upgradePoll) {
-			a.say("The upgrade goes on: `piccolo upgrade pause` holds it.")
+			a.say("The upgrade continues in the background. Run `piccolo upgrade pause` to pause it.")
 			return c.Context.Err()
 		}
 		now, err := conn.Upgrade(c.Context)
@@ -162,21 +163,21 @@ func (a *app) followUpgrade(c *ucli.Context, conn *client.HTTP, u workload.Upgra
 			}
 		}
 		if told[""] != u.Message && u.Message != "" && u.State == workload.UpgradeRunning {
-			a.say("The upgrade %s.", plain(u.Message))
+			a.say("Status: %s.", plain(u.Message))
 		}
 		told[""] = u.Message
 	}
 	if u.State == workload.UpgradeStopped {
-		return &api.Error{Kind: api.KindInternal, Message: u.Title() + " has stopped at " + u.Message, Hint: stoppedHint}
+		return &api.Error{Kind: api.KindInternal, Message: u.Title() + " stopped at " + u.Message, Hint: stoppedHint}
 	}
 	return a.print(u, func(w io.Writer) { fmt.Fprintln(w, upgradeSummary(u)) })
 }
 
-const stoppedHint = "`piccolo upgrade resume` tries again; `piccolo upgrade back` undoes it"
+const stoppedHint = "run `piccolo upgrade resume` to retry, or `piccolo upgrade back` to roll back"
 
 func stepText(s workload.UpgradeStep) string {
 	text := map[workload.StepState]string{
-		workload.StepFetching: "fetches the release", workload.StepPrepared: "is prepared", workload.StepInstalling: "installs " + s.To + ", and is watched", workload.StepDone: "runs " + s.To,
+		workload.StepFetching: "fetching the release", workload.StepPrepared: "prepared", workload.StepInstalling: "installing and monitoring " + s.To, workload.StepDone: "running " + s.To,
 	}[s.State]
 	if text == "" {
 		text = strings.ToLower(string(s.State))
@@ -198,18 +199,16 @@ func upgradeSummary(u workload.Upgrade) string {
 		}
 	}
 	if u.Back && len(u.Steps) == 0 {
-		return "No board has " + plain(u.Version) + " from the last upgrade: there is nothing to undo."
+		return "No node runs " + plain(u.Version) + " from the last upgrade: nothing to roll back."
 	}
-	text := fmt.Sprintf("T%s is %s: %d of %d boards", u.Title()[1:], strings.ToLower(string(u.State)), done, wanted)
+	text := fmt.Sprintf("T%s is %s: %d of %d nodes", u.Title()[1:], strings.ToLower(string(u.State)), done, wanted)
 	if u.State == workload.UpgradeDone {
 		text += " in " + span(u.EndedAt.Sub(u.StartedAt))
 	}
 	if len(left) > 0 {
-		text += "; not " + strings.Join(left, ", ")
+		text += "; skipped: " + strings.Join(left, ", ")
 	}
-	if u.State == workload.UpgradeRunning && u.Message != "" {
-		text += "; it " + u.Message
-	} else if u.State == workload.UpgradePaused && u.Message != "" {
+	if (u.State == workload.UpgradeRunning || u.State == workload.UpgradePaused) && u.Message != "" {
 		text += "; " + u.Message
 	}
 	return plain(text) + "."
@@ -217,7 +216,7 @@ func upgradeSummary(u workload.Upgrade) string {
 
 func (a *app) upgradeStatusCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "status", Usage: "tell how far the last upgrade is", Description: examples("piccolo upgrade status", "piccolo upgrade status -o json"),
+		Name: "status", Usage: "show the progress of the latest upgrade", Description: examples("piccolo upgrade status", "piccolo upgrade status -o json"),
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			u, err := conn.Upgrade(c.Context)
 			if err != nil {
@@ -238,13 +237,14 @@ func (a *app) upgradeStatusCommand() *ucli.Command {
 	}
 }
 
-// upgradeControl is a command that changes the course of the cluster's upgrade; with follow it waits for the end.
+// upgradeControl returns a command that pauses or resumes the upgrade. If follow is true, the command waits for the
+// upgrade to end.
 func (a *app) upgradeControl(name, usage, description string, do func(*client.HTTP, context.Context) (workload.Upgrade, error), follow bool) *ucli.Command {
 	command := &ucli.Command{
 		Name: name, Usage: usage, Description: description + "\n\n" + examples("piccolo upgrade "+name),
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			if c.Bool("dry-run") { // the parent's flag
-				return api.Invalidf("%s has no --dry-run", c.Command.HelpName).WithHint("`piccolo upgrade status` shows the boards")
+			if c.Bool("dry-run") { // inherited from the parent command
+				return api.Invalidf("%s does not support --dry-run", c.Command.HelpName).WithHint("run `piccolo upgrade status` to see the state of each node")
 			}
 			u, err := do(conn, c.Context)
 			if err != nil {
@@ -264,9 +264,9 @@ func (a *app) upgradeControl(name, usage, description string, do func(*client.HT
 
 func (a *app) upgradeBackCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "back", Usage: "undo the last upgrade, one board at a time",
-		Description: "Each board has kept the program that it had, and passes the same gate with it.\n\n" + examples("piccolo upgrade back --dry-run", "piccolo upgrade back"),
-		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "dry-run", Usage: "only tell who goes back in which order, and what restarts"}},
+		Name: "back", Usage: "roll back the last upgrade, one node at a time",
+		Description: "Each node reinstalls its previous binary and must pass the same health checks as in an upgrade.\n\n" + examples("piccolo upgrade back --dry-run", "piccolo upgrade back"),
+		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "dry-run", Usage: "only show the rollback order and what would restart"}},
 		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			if c.Bool("dry-run") {
 				return a.planUpgradeBack(c, conn)
@@ -282,8 +282,8 @@ func (a *app) upgradeBackCommand() *ucli.Command {
 
 func (a *app) planUpgradeBack(c *ucli.Context, conn *client.HTTP) error {
 	u, err := conn.PlanUndoUpgrade(c.Context)
-	if err != nil && classify(err).Kind == api.KindInvalid { // the request has only that parameter
-		return api.Conflictf("piccolo on this master is too old for a dry run of the way back: nothing was changed").WithHint("`piccolo upgrade status` shows what each board had before")
+	if err != nil && classify(err).Kind == api.KindInvalid { // the master rejected the request's only parameter
+		return api.Conflictf("piccolo on this master is too old for a dry run of a rollback; nothing was changed").WithHint("run `piccolo upgrade status` to see each node's previous version")
 	} else if err != nil {
 		return err
 	}
@@ -298,8 +298,8 @@ func (a *app) planUpgradeBack(c *ucli.Context, conn *client.HTTP) error {
 
 func (a *app) upgradeTrustCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "trust", Usage: "install releases that this key has signed, too (root on a master)", ArgsUsage: "[KEY]",
-		Description: "KEY is a public key of minisign, its file, or the file KEYS of a release. Without it, the trusted keys are listed. Those of whoever built the masters' program are always among them.\n\n" +
+		Name: "trust", Usage: "trust a release signing key (requires root on a master)", ArgsUsage: "[KEY]",
+		Description: "KEY is a minisign public key, a key file, or the KEYS file of a release. Without KEY, lists the trusted keys. The keys built into the masters' binary are always trusted.\n\n" +
 			examples("piccolo upgrade trust dist/KEYS", "piccolo upgrade trust"),
 		Action: a.serverAction([]string{"[KEY]"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
 			if args[0] == "" {
@@ -309,13 +309,13 @@ func (a *app) upgradeTrustCommand() *ucli.Command {
 				}
 				g := &grid{app: a, head: []string{"ID", "KEY", "FROM"}}
 				for _, k := range keys {
-					g.add(k.ID, k.Key, map[bool]string{true: "the program", false: "upgrade trust"}[k.BuiltIn])
+					g.add(k.ID, k.Key, map[bool]string{true: "built-in", false: "upgrade trust"}[k.BuiltIn])
 				}
-				return a.printTable(keys, g, "No key is trusted: `piccolo upgrade trust KEY` adds one.")
+				return a.printTable(keys, g, "No trusted keys found. Run `piccolo upgrade trust KEY` to add one.")
 			}
-			lines, err := readReleaseKeys(args[0]) // a private key does not leave this machine
+			lines, err := readReleaseKeys(args[0]) // validate locally, so that a private key is never sent
 			if err != nil {
-				return api.Invalidf("trust key: %w", err)
+				return api.Invalidf("invalid key: %w", err)
 			}
 			var keys []workload.ReleaseKey
 			for _, line := range lines {
@@ -327,7 +327,7 @@ func (a *app) upgradeTrustCommand() *ucli.Command {
 			}
 			return a.print(keys, func(w io.Writer) {
 				for _, key := range keys {
-					fmt.Fprintf(w, "Releases that key %s has signed are trusted.\n", plain(key.ID))
+					fmt.Fprintf(w, "Releases signed by key %s are now trusted.\n", plain(key.ID))
 				}
 			})
 		}),
@@ -336,7 +336,7 @@ func (a *app) upgradeTrustCommand() *ucli.Command {
 
 func (a *app) upgradeDistrustCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "distrust", Usage: "no longer install releases that this key has signed (root on a master)", ArgsUsage: "ID",
+		Name: "distrust", Usage: "stop trusting a release signing key (requires root on a master)", ArgsUsage: "ID",
 		Description: examples("piccolo upgrade distrust 6A1F0C3E9B27D485"),
 		Action:      a.changeAction("ID", (*client.HTTP).DistrustKey, "distrusted", "Key %s is no longer trusted.\n"),
 	}

@@ -25,10 +25,10 @@ import (
 
 const thisBoard upgrade.Root = "/"
 
-// beginTime bounds keeping the old files, which are copied if they are on another file system.
+// beginTime is the timeout for saving the old files, which must be copied if they are on another file system.
 const beginTime = 2 * time.Minute
 
-// launchUpgrade runs upgradeBeginCommand with the rights that the daemon lacks.
+// launchUpgrade runs upgradeBeginCommand with privileges that the daemon lacks.
 func launchUpgrade(ctx context.Context, runDir string, trial []byte) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -36,13 +36,13 @@ func launchUpgrade(ctx context.Context, runDir string, trial []byte) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, beginTime)
 	defer cancel()
-	return unit.RunOnce(ctx, "piccolo-upgrade-begin", "Piccolo keeps its files before an upgrade", runDir, []string{self, "upgrade-begin", string(trial)})
+	return unit.RunOnce(ctx, "piccolo-upgrade-begin", "Save Piccolo's files before an upgrade", runDir, []string{self, "upgrade-begin", string(trial)})
 }
 
-// upgradeBeginCommand is for launchUpgrade alone.
+// upgradeBeginCommand is run only by launchUpgrade.
 func (a *app) upgradeBeginCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "upgrade-begin", Usage: "keep this board's program, and start piccolo-upgrade.service (the daemon starts it)", Hidden: true, ArgsUsage: "TRIAL",
+		Name: "upgrade-begin", Usage: "save the current binary and start piccolo-upgrade.service (started by the daemon)", Hidden: true, ArgsUsage: "TRIAL",
 		Description: "TRIAL is JSON.\n\n" + examples("piccolo upgrade-begin TRIAL"),
 		Action: func(c *ucli.Context) error {
 			args, err := words(c, "TRIAL")
@@ -54,17 +54,17 @@ func (a *app) upgradeBeginCommand() *ucli.Command {
 				err = thisBoard.Begin(c.Context, t)
 			}
 			if err != nil {
-				fmt.Fprintln(a.streams.Out, err) // for the daemon
+				fmt.Fprintln(a.streams.Out, err) // the daemon reads the error from stdout
 			}
 			return err
 		},
 	}
 }
 
-// upgradeWatchCommand is for piccolo-upgrade.service alone.
+// upgradeWatchCommand is run only by piccolo-upgrade.service.
 func (a *app) upgradeWatchCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "upgrade-watch", Usage: "install a new program, and the old one again if that fails (piccolo-upgrade.service starts it)", Hidden: true,
+		Name: "upgrade-watch", Usage: "install a new binary and roll back if it fails (started by piccolo-upgrade.service)", Hidden: true,
 		Description: examples("piccolo upgrade-watch"),
 		Action: noArguments(func(c *ucli.Context) error {
 			return thisBoard.Watch(c.Context, logger(a.streams.Err, a.settings["log-format"], slog.LevelInfo))
@@ -74,34 +74,34 @@ func (a *app) upgradeWatchCommand() *ucli.Command {
 
 func (a *app) upgradeBoardCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "board", Usage: "upgrade only this board, with the same gate and way back (root)",
-		Description: "For a board whose piccolo is too old to upgrade itself: run the new release's program there. It does not ask whether the cluster can spare the board now.\n\n" +
+		Name: "board", Usage: "upgrade only this node, with the same health checks and rollback (requires root)",
+		Description: "Use this on a node whose piccolo is too old to upgrade itself, by running the new release's binary there. It does not check whether the cluster can tolerate the node's restart.\n\n" +
 			examples("piccolo upgrade board --release /root/dist", "piccolo upgrade board --back"),
-		Flags: slices.Concat(releaseFlags(), gateFlags(), []ucli.Flag{&ucli.BoolFlag{Name: "back", Usage: "return to the program that the last upgrade has replaced"}}),
+		Flags: slices.Concat(releaseFlags(), gateFlags(), []ucli.Flag{&ucli.BoolFlag{Name: "back", Usage: "roll back to the binary that the last upgrade replaced"}}),
 		Action: noArguments(func(c *ucli.Context) error {
 			if !a.root() || !a.booted() {
-				return &api.Error{Kind: api.KindDenied, Message: "upgrading a board needs root and systemd", Hint: "run it with sudo; without systemd, use install.sh"}
+				return &api.Error{Kind: api.KindDenied, Message: "upgrading a node requires root and systemd", Hint: "run it with sudo; without systemd, use install.sh"}
 			}
 			t, err := a.boardTrial(c)
 			if err != nil {
 				return err
 			}
-			if c.Bool("dry-run") { // the parent's flag
-				return a.printLine(done{"checked"}, "This board can install %s.\n", plain(t.Version))
+			if c.Bool("dry-run") { // inherited from the parent command
+				return a.printLine(done{"checked"}, "This node can install %s.\n", plain(t.Version))
 			}
 			if err := a.snapshotIfMaster(c.Context); err != nil {
 				return err
 			}
 			if err := thisBoard.Begin(c.Context, t); err != nil {
-				return api.Conflictf("upgrade this board: %w", err)
+				return api.Conflictf("cannot upgrade this node: %w", err)
 			}
-			a.say("Installing %s. The board must be well with it for %s.", plain(t.Version), span(time.Duration(t.Gate.Watch)))
+			a.say("Installing %s. The node must stay healthy for %s.", plain(t.Version), span(time.Duration(t.Gate.Watch)))
 			return a.awaitTrial(c.Context)
 		}),
 	}
 }
 
-// snapshotIfMaster asks for a backup: every release saves a snapshot of its store for that.
+// snapshotIfMaster requests and discards a backup, which makes a master of any release save a snapshot of its store.
 func (a *app) snapshotIfMaster(ctx context.Context) error {
 	conn, err := a.dialLocal()
 	if err != nil {
@@ -113,12 +113,12 @@ func (a *app) snapshotIfMaster(ctx context.Context) error {
 		return a.noDaemon(err)
 	}
 	if err := conn.SaveBackup(ctx, io.Discard); err != nil {
-		return fmt.Errorf("save a snapshot before the upgrade: %w", err)
+		return fmt.Errorf("cannot save a snapshot before the upgrade: %w", err)
 	}
 	return nil
 }
 
-// boardTrial is the one that the flags ask for, if this board can do it.
+// boardTrial builds the upgrade trial from the flags and checks that this node can run it.
 func (a *app) boardTrial(c *ucli.Context) (t upgrade.Trial, err error) {
 	t = upgrade.Trial{ID: rand.Text()[:10], Socket: a.settings.options().WithDefaults().Socket()}
 	if t.Gate, err = gateOf(c); err != nil {
@@ -128,19 +128,20 @@ func (a *app) boardTrial(c *ucli.Context) (t upgrade.Trial, err error) {
 	if c.Bool("back") {
 		last, err := thisBoard.Trial()
 		if order.Version = last.Previous.Version; err != nil || order.Version == "" {
-			return t, api.Conflictf("this board has kept no earlier program").WithHint("install.sh installs any release")
+			return t, api.Conflictf("this node has no previous binary to roll back to").WithHint("use install.sh to install any release")
 		}
 	} else if order, t.Tarball, err = a.boardOrder(c); err != nil {
 		return t, err
 	}
 	t.Version = order.Version
 	if err := thisBoard.Check(order, installedBuildTime(c.Context), time.Now()); err != nil {
-		return t, api.Conflictf("upgrade this board: %w", err)
+		return t, api.Conflictf("cannot upgrade this node: %w", err)
 	}
 	return t, nil
 }
 
-// installedBuildTime is that of the board's program, which need not be this one; zero if it does not say.
+// installedBuildTime returns the build time of the installed binary, which may not be the running one. It returns the
+// zero time if that is unknown.
 func installedBuildTime(ctx context.Context) time.Time {
 	ctx, cancel := context.WithTimeout(ctx, beginTime)
 	defer cancel()
@@ -152,7 +153,7 @@ func installedBuildTime(ctx context.Context) time.Time {
 	return built
 }
 
-// boardOrder checks the release, and returns this board's tarball.
+// boardOrder verifies the release and returns the upgrade order and the tarball for this node.
 func (a *app) boardOrder(c *ucli.Context) (o workload.UpgradeOrder, tarball string, err error) {
 	set, err := a.openRelease(c)
 	if err != nil {
@@ -167,17 +168,17 @@ func (a *app) boardOrder(c *ucli.Context) (o workload.UpgradeOrder, tarball stri
 	return o, tarball, err
 }
 
-// awaitTrial waits for the end of this board's, which goes on without this command.
+// awaitTrial waits for this node's upgrade trial to end. Interrupting it does not stop the trial.
 func (a *app) awaitTrial(ctx context.Context) error {
 	for pause(ctx, upgradePoll/4) {
 		switch t, err := thisBoard.Trial(); {
 		case err != nil:
 			return err
 		case t.Phase == upgrade.Passed:
-			return a.printLine(done{"upgraded"}, "This board runs %s.\n", plain(t.Version))
+			return a.printLine(done{"upgraded"}, "This node now runs %s.\n", plain(t.Version))
 		case t.Phase == upgrade.Reverted:
 			return &api.Error{
-				Kind: api.KindInternal, Message: fmt.Sprintf("%s, and the board went back to %s", t.Reason, t.Before.Version), Hint: "`journalctl --namespace +piccolo -u piccolo` has its log",
+				Kind: api.KindInternal, Message: fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version), Hint: "run `journalctl --namespace +piccolo -u piccolo` to see the log",
 			}
 		}
 	}

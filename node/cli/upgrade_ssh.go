@@ -15,16 +15,16 @@ import (
 func (a *app) upgradeSSHCommand() *ucli.Command {
 	flags := slices.DeleteFunc(provisionFlags(), func(f ucli.Flag) bool { return f.Names()[0] == "label" })
 	return &ucli.Command{
-		Name: "ssh", Usage: "upgrade boards whose piccolo is too old to upgrade itself, over SSH", ArgsUsage: "[USER@]HOST[:PORT]…",
-		Description: "Logs in as `piccolo install` does, and runs `piccolo upgrade board` on one board after the other, in the order of an upgrade. " +
-			"It stops at a board that fails; the same command again goes on.\n\n" + examples("piccolo upgrade ssh pi@10.0.0.11 pi@10.0.0.12 --release dist"),
+		Name: "ssh", Usage: "upgrade nodes over SSH if their piccolo is too old to upgrade itself", ArgsUsage: "[USER@]HOST[:PORT]…",
+		Description: "Connects like `piccolo install` and runs `piccolo upgrade board` on one node at a time, in the usual upgrade order. " +
+			"Stops at the first node that fails; run the same command again to resume.\n\n" + examples("piccolo upgrade ssh pi@10.0.0.11 pi@10.0.0.12 --release dist"),
 		Flags: append(flags, gateFlags()...),
 		Action: func(c *ucli.Context) error {
 			if _, err := gateOf(c); err != nil {
 				return err
 			}
-			if c.IsSet("except") { // the parent's flag
-				return api.Invalidf("%s has no --except", c.Command.HelpName).WithHint("name only the boards that are to be upgraded")
+			if c.IsSet("except") { // inherited from the parent command
+				return api.Invalidf("%s does not support --except", c.Command.HelpName).WithHint("list only the nodes to upgrade")
 			}
 			o, err := a.provisionOptions(c)
 			if err != nil {
@@ -43,16 +43,17 @@ func (a *app) upgradeSSHCommand() *ucli.Command {
 					g.write(w)
 				}
 				if len(done) == 0 || !o.DryRun {
-					fmt.Fprintf(w, "These boards run %s. From now on `piccolo upgrade RELEASE` upgrades them.\n", plain(o.Release.Manifest.Version))
+					fmt.Fprintf(w, "These nodes run %s. Use `piccolo upgrade RELEASE` for future upgrades.\n", plain(o.Release.Manifest.Version))
 				}
 			})
 		},
 	}
 }
 
-// signer is the key by which openRelease has accepted a release: the program in it need not have that key.
+// signer returns the key that openRelease verified the release with. The release's own binary may not have that key
+// built in.
 func (a *app) signer(c *ucli.Context, set *release.Set) string {
-	given, _ := readReleaseKeys(c.String("key")) // openRelease has read them, if there are any
+	given, _ := readReleaseKeys(c.String("key")) // already validated by openRelease, if set
 	for _, key := range append(given, a.env.Build.Keys...) {
 		if _, err := release.Verify(set.Raw, set.Signature, []string{key}); err == nil {
 			return key

@@ -17,33 +17,33 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-const rolesHelp = "A viewer reads, but no logs and no configs. An operator also reads those, deploys, scales and restarts, but nothing that reaches into a board. " +
-	"metrics reads figures only. An admin may do everything, and only root on a master makes one.\n\n"
+const rolesHelp = "A viewer has read-only access, excluding logs and configs. An operator can also read those, and can deploy, scale and restart apps that need no host access. " +
+	"The metrics role can only read metrics. An admin has full access; only root on a master can create one.\n\n"
 
 func (a *app) userCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "user", Usage: "let people in, each with a role",
+		Name: "user", Usage: "manage users and their roles",
 		Description: rolesHelp + examples("piccolo user add anna --role viewer", "piccolo key create anna > anna.key", "piccolo user ls"),
 		Subcommands: []*ucli.Command{
 			{
-				Name: "add", Aliases: []string{"create"}, Usage: "make a user", ArgsUsage: "NAME", Flags: rightsFlags(),
+				Name: "add", Aliases: []string{"create"}, Usage: "create a user", ArgsUsage: "NAME", Flags: rightsFlags(),
 				Description: rolesHelp + examples("piccolo user add anna --role viewer", "piccolo user add ben --role operator --app shop --exec"),
 				Action:      a.serverAction([]string{"NAME"}, a.addUser),
 			},
 			{
-				Name: "set", Usage: "give a user other rights, in place of all that he had", ArgsUsage: "NAME", Flags: rightsFlags(),
-				Description: "His keys and sessions have them at once.\n\n" + examples("piccolo user set anna --role operator --app shop"),
+				Name: "set", Usage: "replace a user's permissions", ArgsUsage: "NAME", Flags: rightsFlags(),
+				Description: "The change applies immediately to the user's keys and sessions.\n\n" + examples("piccolo user set anna --role operator --app shop"),
 				Action:      a.serverAction([]string{"NAME"}, a.setUser),
 			},
 			{
-				Name: "passwd", Usage: "give a user a password, for a browser", ArgsUsage: "NAME",
-				Description: "Asks for it, or reads one line of the standard input. His sessions end.\n\n" + examples("piccolo user passwd anna"),
+				Name: "passwd", Usage: "set a user's password for the web console", ArgsUsage: "NAME",
+				Description: "Prompts for the password, or reads one line from standard input. Ends the user's existing sessions.\n\n" + examples("piccolo user passwd anna"),
 				Action:      a.serverAction([]string{"NAME"}, a.setPassword),
 			},
 			{Name: "ls", Aliases: []string{"list"}, Usage: "list the users", Description: examples("piccolo user ls"), Action: a.serverAction(nil, a.listUsers)},
 			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a user with his keys", ArgsUsage: "NAME", Description: examples("piccolo user rm anna"),
-				Action: a.changeAction("NAME", (*client.HTTP).RemoveUser, "removed", "User %s is removed.\n"),
+				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a user and their keys", ArgsUsage: "NAME", Description: examples("piccolo user rm anna"),
+				Action: a.changeAction("NAME", (*client.HTTP).RemoveUser, "removed", "User %s removed.\n"),
 			},
 		},
 	}
@@ -52,7 +52,7 @@ func (a *app) userCommand() *ucli.Command {
 func rightsFlags() []ucli.Flag {
 	return []ucli.Flag{
 		&ucli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator, admin or metrics"},
-		&ucli.StringSliceFlag{Name: "app", Usage: "only for `APP`; may be given several times", DefaultText: "all apps"},
+		&ucli.StringSliceFlag{Name: "app", Usage: "restrict access to `APP`; may be repeated", DefaultText: "all apps"},
 		&ucli.BoolFlag{Name: "exec", Usage: "let an operator run commands in containers"},
 	}
 }
@@ -70,7 +70,7 @@ func rightsOf(c *ucli.Context) (auth.Rights, error) {
 	return r, r.Validate()
 }
 
-// rightsCells are the columns ROLE and APPS.
+// rightsCells returns the ROLE and APPS columns.
 func rightsCells(r auth.Rights) (role, apps string) {
 	if role, apps = string(r.Role), strings.Join(r.Apps, ", "); r.Exec {
 		role += " with exec"
@@ -90,7 +90,7 @@ func (a *app) addUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	if err != nil {
 		return err
 	}
-	return a.printLine(u, "User %s is made, as %s. `piccolo key create %[1]s` gives a key for `piccolo login`.\n", plain(u.Name), plain(string(u.Rights.Role)))
+	return a.printLine(u, "User %s created with role %s. Run `piccolo key create %[1]s` to create a key for `piccolo login`.\n", plain(u.Name), plain(string(u.Rights.Role)))
 }
 
 func (a *app) setUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -103,7 +103,7 @@ func (a *app) setUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
 		return err
 	}
 	role, apps := rightsCells(u.Rights)
-	return a.printLine(u, "User %s is %s; apps: %s.\n", plain(u.Name), plain(role), plain(apps))
+	return a.printLine(u, "User %s now has role %s; apps: %s.\n", plain(u.Name), plain(role), plain(apps))
 }
 
 func (a *app) setPassword(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -118,10 +118,10 @@ func (a *app) setPassword(c *ucli.Context, conn *client.HTTP, arg []string) erro
 	if err != nil {
 		return err
 	}
-	return a.printLine(u, "User %s has a new password.\n", plain(u.Name))
+	return a.printLine(u, "Password of user %s updated.\n", plain(u.Name))
 }
 
-// readPassword asks twice on a terminal, without an echo.
+// readPassword prompts twice without echo on a terminal. Otherwise it reads the first line of stdin.
 func (a *app) readPassword() (string, error) {
 	f, ok := a.streams.In.(*os.File)
 	if !ok || !a.terminal(f) {
@@ -130,16 +130,16 @@ func (a *app) readPassword() (string, error) {
 		return strings.TrimSuffix(line, "\r"), err
 	}
 	var typed [2]string
-	for i, prompt := range []string{"Password: ", "Again: "} {
+	for i, prompt := range []string{"Password: ", "Confirm password: "} {
 		fmt.Fprint(a.streams.Err, prompt)
 		text, err := term.ReadPassword(int(f.Fd()))
 		if a.say(""); err != nil {
-			return "", fmt.Errorf("read the password: %w", err)
+			return "", fmt.Errorf("cannot read the password: %w", err)
 		}
 		typed[i] = string(text)
 	}
 	if typed[0] != typed[1] {
-		return "", api.Invalidf("the two passwords differ")
+		return "", api.Invalidf("passwords do not match")
 	}
 	return typed[0], nil
 }
@@ -154,27 +154,27 @@ func (a *app) listUsers(c *ucli.Context, conn *client.HTTP, _ []string) error {
 		role, apps := rightsCells(u.Rights)
 		g.add(u.Name, role, apps, map[bool]string{true: "yes"}[u.HasPassword], age(u.CreatedAt, a.now()))
 	}
-	return a.printTable(list, g, "There is no user: `piccolo user add` makes one.")
+	return a.printTable(list, g, "No users found. Run `piccolo user add` to create one.")
 }
 
 func (a *app) keyCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "key", Usage: "make and remove API tokens with a role, for users and programs",
+		Name: "key", Usage: "manage API keys for users and programs",
 		Description: examples("piccolo key create anna", "piccolo key create prometheus --role metrics", "piccolo key ls", "piccolo key rm ID"),
 		Subcommands: []*ucli.Command{
 			{
-				Name: "create", Usage: "make a key and print it", ArgsUsage: "NAME",
-				Description: "Without --role it is a key of the user NAME: it has his rights, and ends with him. The key is shown this once and stored nowhere.\n\n" +
+				Name: "create", Usage: "create a key and print it", ArgsUsage: "NAME",
+				Description: "Without --role, the key belongs to the user NAME: it has that user's permissions and is removed with the user. The key is shown only once and is not stored.\n\n" +
 					rolesHelp + examples("piccolo key create anna > anna.key", "piccolo key create ci --role operator --app shop --ttl 90d"),
 				Flags: append(rightsFlags(),
-					&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until it expires, such as 30d; 0 for never", DefaultText: "a year"},
+					&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until the key expires, such as 30d; 0 for never", DefaultText: "a year"},
 					&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list"}),
 				Action: a.serverAction([]string{"NAME"}, a.createKey),
 			},
-			{Name: "ls", Aliases: []string{"list"}, Usage: "list the keys, and when each was used last", Description: examples("piccolo key ls"), Action: a.serverAction(nil, a.listKeys)},
+			{Name: "ls", Aliases: []string{"list"}, Usage: "list the keys and when each was last used", Description: examples("piccolo key ls"), Action: a.serverAction(nil, a.listKeys)},
 			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "make a key worthless", ArgsUsage: "ID", Description: examples("piccolo key rm abcdefghij"),
-				Action: a.changeAction("ID", (*client.HTTP).RemoveKey, "removed", "Key %s is removed.\n"),
+				Name: "rm", Aliases: []string{"remove"}, Usage: "revoke a key", ArgsUsage: "ID", Description: examples("piccolo key rm abcdefghij"),
+				Action: a.changeAction("ID", (*client.HTTP).RemoveKey, "removed", "Key %s removed.\n"),
 			},
 		},
 	}
@@ -197,11 +197,11 @@ func (a *app) createKey(c *ucli.Context, conn *client.HTTP, arg []string) error 
 		return err
 	}
 	return a.print(k, func(w io.Writer) {
-		until := "it does not expire"
+		until := "never expires"
 		if !k.ExpiresAt.IsZero() {
 			until = "valid until " + k.ExpiresAt.Local().Format(time.DateTime)
 		}
-		a.say("Key %s for %s, as %s, %s. It is shown this once: keep it secret.", plain(k.ID), plain(k.Name), plain(string(k.Rights.Role)), until)
+		a.say("Key %s for %s with role %s, %s. It is shown only once; keep it secret.", plain(k.ID), plain(k.Name), plain(string(k.Rights.Role)), until)
 		fmt.Fprintln(w, plain(k.Token))
 	})
 }
@@ -223,5 +223,5 @@ func (a *app) listKeys(c *ucli.Context, conn *client.HTTP, _ []string) error {
 		role, apps := rightsCells(k.Rights)
 		g.add(k.ID, k.Name, role, apps, expires, used, k.Description)
 	}
-	return a.printTable(list, g, "There is no key: `piccolo key create` makes one.")
+	return a.printTable(list, g, "No keys found. Run `piccolo key create` to create one.")
 }

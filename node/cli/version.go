@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/node/host/release"
 )
 
-// versionAnswer is the shape of `piccolo version -o json`.
+// versionAnswer is the output of `piccolo version -o json`.
 type versionAnswer struct {
 	Version   string `json:"version"`
 	Commit    string `json:"commit"`
@@ -19,13 +19,13 @@ type versionAnswer struct {
 	Go        string `json:"go"`
 	OS        string `json:"os"`
 	Arch      string `json:"arch"`
-	// Keys are the public keys whose releases the program trusts.
+	// Keys are the public keys that the binary trusts to sign releases.
 	Keys []string `json:"keys,omitempty"`
 }
 
 func (a *app) versionCommand() *ucli.Command {
 	return &ucli.Command{
-		Name: "version", Usage: "print what this program is",
+		Name: "version", Usage: "print version information",
 		Description: examples("piccolo version", "piccolo version -o json"),
 		Action: noArguments(func(c *ucli.Context) error {
 			b := a.env.Build
