@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs Piccolo on this machine, or removes it. POSIX sh: boards may have no bash.
+# Installs or removes Piccolo on this machine. Written in POSIX sh because boards may not have bash.
 set -eu
 umask 022
 
@@ -8,20 +8,20 @@ usage() {
 usage: sh install.sh [--destdir DIR] [TARBALL]
        sh install.sh --uninstall [--purge] [--destdir DIR]
 
-Run it in the unpacked tarball, or give it the tarball. It checks the checksums
-(of the tarball itself where SHA256SUMS lies beside it), the architecture and
-the free space, and installs the program, the systemd units, the shell
-completions and, unless there is one, the configuration file. It starts and
-enables nothing: `piccolo init` and `piccolo join` do. Run it again to repair,
-to upgrade or to go back.
+Run this script in the unpacked tarball, or pass the tarball as an argument. It
+verifies the checksums (also the tarball's, if SHA256SUMS is next to it), the
+architecture and the free space. It then installs the binary, the systemd units,
+the shell completions and, if there is none yet, the configuration file. It does
+not start or enable the service: `piccolo init` and `piccolo join` do that. Run
+it again to repair, upgrade or roll back.
 
-  --uninstall    stop the service and remove what was installed; the node's
-                 data in /var/lib/piccolo, a configuration that was changed,
-                 and what systemd was told of this node's directories stay
-  --purge        with --uninstall: remove these, too
-  --destdir DIR  work below DIR, as for an image of a card, and leave this
-                 machine's systemd alone; the tarball must suit the system
-                 in DIR, or this machine if DIR holds none
+  --uninstall    stop the service and remove the installed files, but keep the
+                 node's data in /var/lib/piccolo, a modified configuration and
+                 the systemd drop-in for this node's directories
+  --purge        with --uninstall, remove those too
+  --destdir DIR  work under DIR, such as an SD card image, without changing this
+                 machine's systemd; the tarball must match the system in DIR, or
+                 this machine if DIR contains no system
 HELP
 }
 
@@ -52,16 +52,16 @@ while [ $# -gt 0 ]; do
       ;;
     -*) die "unknown option \"$1\" (see --help)" 2 ;;
     *)
-      [ -z "$tarball" ] || die "one tarball is enough: \"$1\"" 2
+      [ -z "$tarball" ] || die "only one tarball can be given: \"$1\"" 2
       tarball=$1
       ;;
   esac
   shift
 done
-if [ $action = install ] && [ -n "$purge" ]; then die "--purge goes with --uninstall" 2; fi
+if [ $action = install ] && [ -n "$purge" ]; then die "--purge requires --uninstall" 2; fi
 if [ $action = uninstall ] && [ -n "$tarball" ]; then die "--uninstall takes no tarball" 2; fi
 if [ -n "$destdir" ]; then
-  [ -d "$destdir" ] || die "no directory $destdir" 2
+  [ -d "$destdir" ] || die "no such directory: $destdir" 2
 elif [ "$(id -u)" != 0 ]; then
   die "needs root: run it with sudo"
 fi
@@ -80,16 +80,16 @@ bash=$share/bash-completion/completions/piccolo
 zsh=$share/zsh/site-functions/_piccolo
 fish=$share/fish/vendor_completions.d/piccolo.fish
 
-# systemd runs this machine, and this machine is the one that is meant.
+# booted succeeds if the target is this machine and it is running systemd.
 booted() { [ -z "$destdir" ] && [ -d /run/systemd/system ]; }
 
-# verify DIRECTORY LIST: fails unless every file has the checksum of the list.
+# verify DIRECTORY LIST fails unless every file matches its checksum in LIST.
 verify() {
   bad=$(cd "$1" && printf '%s\n' "$2" | sha256sum -c - 2>&1) ||
-    die "the checksum is wrong, download it again: $(printf '%s\n' "$bad" | grep -v ': OK$' | head -n 3)"
+    die "checksum mismatch, download the release again: $(printf '%s\n' "$bad" | grep -v ': OK$' | head -n 3)"
 }
 
-# free_kb PATH: the space on the file system where PATH is, or will be.
+# free_kb PATH prints the free space of the file system that contains, or will contain, PATH.
 free_kb() {
   at=$1
   while [ ! -e "$at" ]; do at=$(dirname "$at"); done
@@ -98,11 +98,11 @@ free_kb() {
 
 # no_room PATH KB
 no_room() {
-  die "not enough space for $1: it needs $((($2 + 1023) / 1024)) MB and $(($(free_kb "$1") / 1024)) MB are free; nothing was changed. Make room (apt-get clean, podman image prune -a) and try again"
+  die "not enough space for $1: it needs $((($2 + 1023) / 1024)) MB and $(($(free_kb "$1") / 1024)) MB are free; nothing was changed. Free some space (apt-get clean, podman image prune -a) and try again"
 }
 
-# each_file COMMAND: runs COMMAND FROM TO MODE for all that is installed. RELEASE is the
-# last, so that it never names a release that is not all there.
+# each_file COMMAND runs COMMAND FROM TO MODE for every installed file. RELEASE comes
+# last, so that it never names an incomplete installation.
 each_file() {
   "$1" "$here/piccolo" "$bin" 755
   if [ -n "$destdir" ] || command -v systemctl >/dev/null; then
@@ -117,8 +117,8 @@ each_file() {
   for file in LICENSE install.sh piccolo.yaml RELEASE; do "$1" "$here/$file" "$own/$file" 644; done
 }
 
-# stage FROM TO MODE: writes TO.new, unless TO is the same already. It is on the card
-# before it is renamed, so that a power cut leaves the old file or the new one.
+# stage FROM TO MODE writes TO.new, unless TO is already identical. The file is synced
+# before it is renamed, so that a power cut leaves either the old file or the new one.
 stage() {
   if [ -d "$1" ]; then
     if diff -r "$1" "$2" >/dev/null 2>&1; then return; fi
@@ -131,7 +131,7 @@ stage() {
 
 unstage() { [ ! -e "$2.new" ] || rm -rf "$2.new"; }
 
-# replace FROM TO MODE: puts what was staged in its place.
+# replace FROM TO MODE moves the staged file into place.
 replace() {
   if [ ! -e "$2.new" ]; then
     chmod "$3" "$2"
@@ -141,10 +141,10 @@ replace() {
   mv -f "$2.new" "$2"
 }
 
-# has FILE: in the system that is meant. A link there may lead nowhere on this machine.
+# has FILE succeeds if FILE exists in the target system. Its symlinks may dangle on this machine.
 has() { [ -e "$destdir$1" ] || [ -L "$destdir$1" ]; }
 
-# processor: of the system below --destdir, by its dynamic loader; without one, of this machine.
+# processor prints the CPU type of the --destdir system, based on its dynamic loader, or else of this machine.
 processor() {
   if [ -z "$destdir" ]; then
     uname -m
@@ -159,13 +159,13 @@ processor() {
   fi
 }
 
-# board: the tarball that suits it.
+# board prints the tarball architecture for the target system.
 board() {
   machine=$(processor)
   case $machine in
     x86_64) echo amd64 ;;
     aarch64 | arm64)
-      # Many a Raspberry Pi runs a 64-bit kernel under a 32-bit system.
+      # A Raspberry Pi often runs a 32-bit system on a 64-bit kernel.
       if has /lib/ld-linux-armhf.so.3 && ! has /lib/ld-linux-aarch64.so.1; then
         echo armv7
       else
@@ -174,32 +174,32 @@ board() {
       ;;
     armv7l | armv8l) echo armv7 ;;
     armv6l) echo armv6 ;;
-    *) die "there is no Piccolo for $machine: amd64, arm64, armv7 and armv6 only" ;;
+    *) die "unsupported architecture $machine: Piccolo supports amd64, arm64, armv7 and armv6" ;;
   esac
 }
 
 install_tarball() {
-  [ -f "$tarball" ] || die "no file $tarball" 2
+  [ -f "$tarball" ] || die "no such file: $tarball" 2
   dir=$(cd "$(dirname "$tarball")" && pwd)
   file=$(basename "$tarball")
   if [ -f "$dir/SHA256SUMS" ]; then
     sum=$(awk -v file="$file" '$2 == file' "$dir/SHA256SUMS")
-    [ -n "$sum" ] || die "$dir/SHA256SUMS does not name $file"
+    [ -n "$sum" ] || die "$dir/SHA256SUMS does not list $file"
     verify "$dir" "$sum"
   fi
-  # The last four bytes of a whole gzip file are its unpacked size.
+  # The last four bytes of a complete gzip file hold its unpacked size.
   bytes=$(tail -c 4 "$dir/$file" | od -An -tu4)
   needs=$((${bytes:-0} / 1000 + 2048))
   if [ "$(free_kb "${TMPDIR:-/tmp}")" -lt $needs ]; then
-    gzip -t "$dir/$file" 2>/dev/null || die "$tarball is no tarball, or is cut off: download it again"
+    gzip -t "$dir/$file" 2>/dev/null || die "$tarball is not a tarball or is truncated: download it again"
     no_room "${TMPDIR:-/tmp}" $needs
   fi
   unpacked=$(mktemp -d)
   trap 'rm -rf "$unpacked"' EXIT
   trap 'exit 1' HUP INT TERM
-  tar -xzf "$dir/$file" -C "$unpacked" || die "$tarball is no tarball, or is cut off: download it again"
+  tar -xzf "$dir/$file" -C "$unpacked" || die "$tarball is not a tarball or is truncated: download it again"
   set -- "$unpacked"/*/install.sh
-  [ -f "$1" ] || die "$tarball is no tarball of Piccolo"
+  [ -f "$1" ] || die "$tarball is not a Piccolo tarball"
   if [ -n "$destdir" ]; then
     sh "$1" --destdir "$destdir"
   else
@@ -207,16 +207,16 @@ install_tarball() {
   fi
 }
 
-# clock_reached FILE: fails where this machine's clock is before the time of the build, which
-# the files of a tarball carry. An upgraded master takes that time for proven and signs from
-# it on; the other masters, by their clocks, refuse what it signs.
+# clock_reached FILE fails if the clock is earlier than the build time, which is the mtime of
+# the tarball's files. An upgraded master trusts the build time and signs certificates valid
+# from then on, which the other masters would reject as not yet valid.
 clock_reached() {
   [ "$(date +%s)" -ge "$(date -r "$1" +%s)" ] ||
-    die "the clock is before the build of this release: set it first, on every master: it says $(date -u '+%F %T') UTC, and the build is of $(date -u -r "$1" '+%F %T') (timedatectl set-ntp true, or date -s)"
+    die "the clock ($(date -u '+%F %T') UTC) is earlier than this release's build time ($(date -u -r "$1" '+%F %T') UTC): set it first, on every master (timedatectl set-ntp true, or date -s)"
 }
 
-# start_installed: `piccolo init` and `piccolo join` that ran from another path made the
-# service start that program; it is to start the one that was installed.
+# start_installed points the service at the installed binary. If `piccolo init` or
+# `piccolo join` ran from another path, the drop-in refers to that path.
 start_installed() {
   grep -q '^ExecStart=' "$dropin" 2>/dev/null || return 0
   other=$(sed -n 's/^ExecStart=\(..*\) run$/\1/p' "$dropin")
@@ -224,19 +224,19 @@ start_installed() {
     rm -f "$dropin.new"
     die "could not write $dropin"
   fi
-  say "the service starts $bin from its next start on, and not $other"
+  say "after its next restart, the service will run $bin instead of $other"
 }
 
-# field NAME DIRECTORY: of the RELEASE there, or nothing.
+# field NAME DIRECTORY prints a field of DIRECTORY/RELEASE, or nothing.
 field() { sed -n "s/^$1=//p" "$2/RELEASE" 2>/dev/null || true; }
 
-# goes_back: the installed release is not older than this one.
+# goes_back succeeds if the installed release is not older than this one.
 goes_back() { [ "$(field time "$here")" -le "$(field time "$own")" ] 2>/dev/null; }
 
 install_here() {
   here=$(cd "$(dirname "$0")" && pwd)
   if [ ! -f "$here/RELEASE" ] || [ ! -f "$here/SHA256SUMS" ]; then
-    die "this is not an unpacked tarball: give the tarball as the argument" 2
+    die "this is not an unpacked tarball: pass the tarball as an argument" 2
   fi
   version=$(field version "$here")
   arch=$(field arch "$here")
@@ -244,18 +244,18 @@ install_here() {
   suits=$(board)
   case $suits/$arch in
     "$arch/$suits") ;;
-    armv7/armv6) say "the armv6 tarball works here, the armv7 one is faster" ;;
-    *) die "this is the $arch tarball, and $(processor) needs the $suits one" ;;
+    armv7/armv6) say "the armv6 tarball works here, but the armv7 one is faster" ;;
+    *) die "this is the $arch tarball, but $(processor) needs the $suits one" ;;
   esac
 
-  each_file unstage # what a power cut has left
-  # The way back is also open with the clock in 1970, and may use the space reserved for root.
+  each_file unstage # files left by a power cut
+  # A rollback must work even with the clock in 1970, and may use the space reserved for root.
   if ! goes_back; then
     if [ -e "$bin" ] || [ -e "$data/node.json" ]; then clock_reached "$here/RELEASE"; fi
     needs=$(du -sk "$here" | cut -f 1)
     if ! cmp -s "$here/piccolo" "$bin" && [ "$(free_kb "$bin")" -lt "$needs" ]; then no_room "$bin" "$needs"; fi
   fi
-  # The installed program is not asked for its version: it may be one that hangs.
+  # Do not run the installed binary to get its version: it may hang.
   old=$(field version "$own")
   if [ -e "$config" ]; then say "kept $config"; fi
   trap 'each_file unstage' EXIT
@@ -264,47 +264,47 @@ install_here() {
   each_file replace
   start_installed
   sync
-  say "installed piccolo $version ($arch)${old:+; before it was: piccolo $old}"
+  say "installed piccolo $version ($arch)${old:+; previous version: $old}"
   if booted; then
     systemctl daemon-reload
     if systemctl is-active --quiet piccolo.service; then
-      say "the service still runs the program as it was: systemctl restart piccolo"
+      say "the service is still running the old binary: run systemctl restart piccolo"
       return
     elif [ -e "$data/node.json" ] && systemctl is-failed --quiet piccolo.service; then
-      say "the service has ended with an error: systemctl restart piccolo"
+      say "the service has failed: run systemctl restart piccolo"
       return
     fi
   fi
   [ -n "$destdir" ] || say "next: piccolo check, then piccolo init or piccolo join"
 }
 
-# cluster: what the cluster has to be told, while node.json still says it.
+# cluster prints how to remove the node from its cluster. It must run before node.json is deleted.
 cluster() {
   name=$(sed -n 's/^  "name": "\(.*\)",$/\1/p' "$1/node.json" 2>/dev/null) || name=
   [ -n "$name" ] || return 0
   if grep -q '"role": "master"' "$1/node.json"; then
-    say "where the cluster has other masters, they still list this node: piccolo node rm $name on one of them, if the board does not come back"
+    say "any other masters still list this node: if the board will not return, run piccolo node rm $name on one of them"
   else
-    say "the cluster still lists this node: piccolo node rm $name on its master, if the board does not come back"
+    say "the cluster still lists this node: if the board will not return, run piccolo node rm $name on a master"
   fi
 }
 
 remove_unit() {
   [ -e "$units/$1" ] || return 0
-  if booted; then systemctl disable --now --quiet "$1" || die "could not stop $1: systemctl status $1"; fi
+  if booted; then systemctl disable --now --quiet "$1" || die "could not stop $1: see systemctl status $1"; fi
   rm -f "$units/$1" "$units"/*.wants/"$1"
 }
 
 uninstall() {
   elsewhere=$(sed -n 's/^data_dir:[[:space:]]*//p' "$config" 2>/dev/null) || elsewhere=
-  remove_unit piccolo-upgrade.service # an upgrade has written it, and it may start the other one
+  remove_unit piccolo-upgrade.service # written by an upgrade; it could restart piccolo.service
   remove_unit piccolo.service
   rm -rf "$destdir/var/lib/piccolo-upgrade"
-  # The process of the tunnel ends with its interface.
+  # The tunnel process exits when its interface is deleted.
   if booted && ip link show piccolo0 >/dev/null 2>&1; then
     nft delete table inet piccolo 2>/dev/null || true
     ip rule delete priority 100 protocol 112 2>/dev/null || true
-    ip link delete piccolo0 || say "the interface piccolo0 stays until the next boot"
+    ip link delete piccolo0 || say "the interface piccolo0 remains until the next boot"
   fi
   cluster "${elsewhere:-$data}"
   if [ -f "$config" ] && { [ -n "$purge" ] || cmp -s "$config" "$own/piccolo.yaml"; }; then
@@ -314,14 +314,14 @@ uninstall() {
     if [ -f "$data/recovery.key" ]; then
       key="$destdir/root/piccolo-recovery-$(date +%Y%m%d-%H%M%S).key"
       mkdir -p "$destdir/root"
-      cp -p "$data/recovery.key" "$key" || die "could not save $data/recovery.key, without which no backup of the cluster opens"
-      say "kept the recovery key as $key: without it no backup of the cluster opens"
+      cp -p "$data/recovery.key" "$key" || die "could not save $data/recovery.key, which is required to decrypt the cluster's backups"
+      say "kept the recovery key as $key: it is required to decrypt the cluster's backups"
     fi
-    # What is in it: the directory may be a file system of its own.
+    # Delete the content first: the directory may be a mount point.
     find "$data" -xdev -mindepth 1 -delete
     rmdir "$data" 2>/dev/null || true
   fi
-  # A node that has left its cluster leaves only this.
+  # After a node has left its cluster, only the lock file remains.
   if [ "$(ls -A "$data" 2>/dev/null)" = lock ]; then rm -f "$data/lock"; fi
   rmdir "$data" 2>/dev/null || true
   if [ -n "$purge" ]; then rm -f "$dropin"; fi
@@ -332,12 +332,12 @@ uninstall() {
   sync
   say "removed Piccolo"
   if [ -f "$config" ]; then say "kept $config, because it was changed"; fi
-  if [ -f "$dropin" ]; then say "kept $dropin, with which the service finds this node again"; fi
+  if [ -f "$dropin" ]; then say "kept $dropin, which the service needs to find this node's data after a reinstall"; fi
   if [ -z "$purge" ] && [ -n "$(ls -A "$data" 2>/dev/null)" ]; then
     say "kept the node's identity and data in $data (--uninstall --purge removes them)"
   fi
-  if [ -n "$elsewhere" ]; then say "kept the data in $elsewhere, which the configuration named"; fi
-  say "containers belong to Podman and were left alone; nothing leads to their published ports any more"
+  if [ -n "$elsewhere" ]; then say "kept the data in $elsewhere, the configured data_dir"; fi
+  say "containers belong to Podman and were left alone; their published ports are no longer reachable"
 }
 
 if [ $action = uninstall ]; then

@@ -1,3 +1,3 @@
-// Package backupreplica keeps the newest backup of the cluster on a sub, for the day on which
-// all masters are lost.
+// Package backupreplica stores the latest cluster backup on a sub, so that the cluster can be restored if all masters
+// are lost.
 package backupreplica

@@ -22,56 +22,50 @@ import (
 )
 
 const (
-	// heldFile is the backup, and heldTemp one that is on its way.
+	// heldFile is the name of the backup; heldTemp matches downloads in progress.
 	heldFile = "backup.piccolo"
 	heldTemp = "unfinished-*"
-	// maxHeld bounds a backup that a sub holds, in bytes: several times what a
-	// master's store may hold.
+	// maxHeld is the maximum backup size in bytes, several times the size limit of the store.
 	maxHeld = 1 << 30
-	// heldReserve stays free on the file system, in bytes: a backup must not be
-	// what keeps the node itself from working.
+	// heldReserve is the disk space in bytes that a backup must leave free for the node itself.
 	heldReserve = 128 << 20
-	// holdTimeout bounds one fetch.
 	holdTimeout = 10 * time.Minute
 )
 
-// Master gives backups.
+// Master serves backups.
 type Master interface {
-	// FetchBackup writes the newest backup to w, for the node with that id.
+	// FetchBackup writes the latest backup to w on behalf of the node with the given ID.
 	FetchBackup(ctx context.Context, node string, w io.Writer) error
 }
 
-// Options of a Holder. All fields but FreeSpace are needed.
+// Options configures a Holder. All fields except FreeSpace are required.
 type Options struct {
-	// Dir is the folder of the backup.
+	// Dir is the directory that holds the backup.
 	Dir string
-	// Node is this one's id, Fingerprint that of the cluster's CA.
+	// Node is this node's ID, and Fingerprint is the fingerprint of the cluster's CA.
 	Node, Fingerprint string
-	// RecoveryKey is where the key that opens the backup may lie, on a board that
-	// was a master once.
+	// RecoveryKey is the path where a former master may still have the key that decrypts backups.
 	RecoveryKey string
-	// Master is the one that is attached to, nil between two.
+	// Master returns the master that the node is attached to, or nil if there is none.
 	Master func() Master
-	// Changed is called when another backup is held.
+	// Changed is called when the stored backup changes.
 	Changed func()
-	// FreeSpace tells how much space there is for a folder's files, in bytes. Default:
-	// what the file system says.
+	// FreeSpace returns the bytes available in dir. The default queries the file system.
 	FreeSpace func(dir string) (int64, error)
 	Logger    *slog.Logger
 }
 
-// Holder keeps the newest backup of the cluster on a sub's disk, one at a time.
-// It is sealed: the sub cannot read it.
+// Holder stores the latest cluster backup on a sub's disk. The backup is encrypted, and the sub cannot read it.
 type Holder struct {
 	opts Options
-	// asked for a backup; capacity 1.
+	// asked signals a request to fetch a backup. Its capacity is 1.
 	asked chan struct{}
 
 	mu   sync.Mutex
 	have *workload.Held
 }
 
-// New makes a Holder; Run finds out what it holds.
+// New returns a Holder. An existing backup is not detected until Run is called.
 func New(o Options) *Holder {
 	if o.FreeSpace == nil {
 		o.FreeSpace = func(dir string) (int64, error) { free, _, err := disk.Space(dir); return free, err }
@@ -79,34 +73,34 @@ func New(o Options) *Holder {
 	return &Holder{opts: o, asked: make(chan struct{}, 1)}
 }
 
-// Path of the backup.
+// Path returns the path of the backup file.
 func (h *Holder) Path() string { return filepath.Join(h.opts.Dir, heldFile) }
 
-// Holds is the backup that is there, nil for none.
+// Holds returns the stored backup, or nil if there is none.
 func (h *Holder) Holds() *workload.Held {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.have
 }
 
-// Refusal is why no backup is fetched to this board, nil where one is: the key that
-// opens it lies here, and whoever takes the board would have both.
+// Refusal returns an error if this node must not fetch backups because it has the recovery key. Anyone who stole the
+// board would get both the backup and its key.
 func (h *Holder) Refusal() error {
 	if _, err := os.Lstat(h.opts.RecoveryKey); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if h.Holds() != nil {
-		return fmt.Errorf("the recovery key lies on this board, in %s, beside a backup, in %s: whoever takes the board has both", h.opts.RecoveryKey, h.Path())
+		return fmt.Errorf("this node has both the recovery key (%s) and a backup (%s): anyone who steals the board can decrypt the backup", h.opts.RecoveryKey, h.Path())
 	}
-	return fmt.Errorf("the recovery key lies on this board, in %s: no backup is fetched to it, because whoever takes the board would have both", h.opts.RecoveryKey)
+	return fmt.Errorf("this node has the recovery key (%s), so it stores no backup: anyone who stole the board could decrypt it", h.opts.RecoveryKey)
 }
 
-// Ask has the newest backup fetched, soon.
+// Ask schedules a fetch of the latest backup.
 func (h *Holder) Ask(int64) {
 	wake.Up(h.asked)
 }
 
-// Run fetches whenever it is asked, until ctx ends.
+// Run fetches a backup after each call to Ask, until ctx is done.
 func (h *Holder) Run(ctx context.Context) error {
 	h.findKept()
 	for {
@@ -119,15 +113,14 @@ func (h *Holder) Run(ctx context.Context) error {
 		case err == nil:
 			h.opts.Changed()
 			have := h.Holds()
-			h.opts.Logger.Info("a backup of the cluster is held here", "path", h.Path(), "revision", have.Revision, "bytes", have.Bytes)
+			h.opts.Logger.Info("stored a cluster backup", "path", h.Path(), "revision", have.Revision, "bytes", have.Bytes)
 		case ctx.Err() == nil:
-			h.opts.Logger.Info("the backup that this node is to hold has not come yet; the master asks again", "error", err)
+			h.opts.Logger.Info("cannot fetch the backup; the master will retry", "error", err)
 		}
 	}
 }
 
-// findKept finds out what lies there since an earlier run. What is damaged is
-// removed: a master sends it again.
+// findKept loads the backup left by an earlier run. It removes a damaged backup, which a master then sends again.
 func (h *Holder) findKept() {
 	err := h.sweep()
 	var info backup.Info
@@ -140,13 +133,13 @@ func (h *Holder) findKept() {
 		h.opts.Changed()
 	case errors.Is(err, fs.ErrNotExist):
 	case errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrNotBundle), errors.Is(err, backup.ErrOtherCluster):
-		h.opts.Logger.Warn("the backup that is held here cannot be used and is removed", "path", h.Path(), "error", err, "removed", os.Remove(h.Path()) == nil)
+		h.opts.Logger.Warn("removing unusable backup", "path", h.Path(), "error", err, "removed", os.Remove(h.Path()) == nil)
 	default:
-		h.opts.Logger.Warn("the backup that is held here cannot be read", "path", h.Path(), "error", err)
+		h.opts.Logger.Warn("cannot read the stored backup", "path", h.Path(), "error", err)
 	}
 }
 
-// sweep removes what a power cut has left.
+// sweep removes partial downloads left by a power cut.
 func (h *Holder) sweep() error {
 	old, err := filepath.Glob(filepath.Join(h.opts.Dir, heldTemp))
 	for _, path := range old {
@@ -155,18 +148,18 @@ func (h *Holder) sweep() error {
 	return err
 }
 
-// check reads a whole file; it must be a backup of this node's own cluster.
+// check reads the whole file and verifies that it is a backup of this node's cluster.
 func (h *Holder) check(path string) (info backup.Info, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return info, err
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // read-only
 	if info, err = backup.Check(f); err != nil {
 		return info, err
 	}
 	if info.Fingerprint != h.opts.Fingerprint {
-		return info, fmt.Errorf("%w: it is of %s (%s)", backup.ErrOtherCluster, info.Cluster, info.ClusterID)
+		return info, fmt.Errorf("%w: the backup is from cluster %s (%s)", backup.ErrOtherCluster, info.Cluster, info.ClusterID)
 	}
 	return info, nil
 }
@@ -177,7 +170,7 @@ func (h *Holder) keep(info backup.Info) {
 	h.have = &workload.Held{Revision: info.Revision, Epoch: info.Epoch, Time: info.Time, Bytes: info.Bytes, Recipient: info.Recipient}
 }
 
-// fetch replaces the backup by the newest one, at once or not at all.
+// fetch atomically replaces the stored backup with the latest one.
 func (h *Holder) fetch(ctx context.Context) error {
 	if err := h.Refusal(); err != nil {
 		return err
@@ -186,7 +179,7 @@ func (h *Holder) fetch(ctx context.Context) error {
 	defer cancel()
 	from := h.opts.Master()
 	if from == nil {
-		return errors.New("no master is reached at the moment")
+		return errors.New("no master is reachable")
 	}
 	if err := os.MkdirAll(h.opts.Dir, 0o700); err != nil {
 		return err
@@ -198,7 +191,7 @@ func (h *Holder) fetch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(temp) }() // fails if it has its name
+	defer func() { _ = os.Remove(temp) }() // fails after a successful rename
 	info, err := h.check(temp)
 	if err != nil {
 		return err
@@ -210,7 +203,7 @@ func (h *Holder) fetch(ctx context.Context) error {
 	return disk.SyncDir(h.opts.Dir)
 }
 
-// download makes a file that is on the disk.
+// download writes the backup to a temporary file and syncs it.
 func (h *Holder) download(ctx context.Context, from Master) (path string, err error) {
 	f, err := os.CreateTemp(h.opts.Dir, heldTemp) // 0600
 	if err != nil {
@@ -227,31 +220,31 @@ func (h *Holder) download(ctx context.Context, from Master) (path string, err er
 	return f.Name(), f.Sync()
 }
 
-// boundedFile refuses to grow without bound, and to fill the disk: before anything is
-// written, for what is written in vain wears the card each time that the node is asked.
+// boundedFile rejects a backup that is too large or would fill the disk. It checks before the first write, because a
+// download that fails late would wear the SD card on every retry.
 type boundedFile struct {
 	f    *os.File
 	free func(dir string) (int64, error)
-	n    int64 // bytes that are written
-	size int64 // of the whole, at least, as its manifest says
+	n    int64 // bytes written
+	size int64 // minimum total size, according to the manifest
 }
 
 func (b *boundedFile) Write(p []byte) (int, error) {
-	if b.n == 0 { // the manifest comes in one piece; what is none is found out by check
+	if b.n == 0 { // the manifest arrives in one write; check rejects an invalid one later
 		if m, err := backup.ReadManifest(bytes.NewReader(p)); err == nil {
 			b.size = m.SnapshotBytes
 		}
 	}
 	free, err := b.free(filepath.Dir(b.f.Name()))
 	if err != nil {
-		return 0, fmt.Errorf("ask how much space is free: %w", err)
+		return 0, fmt.Errorf("get free disk space: %w", err)
 	}
 	size := max(b.size, b.n+int64(len(p)))
 	switch more := size - b.n; {
 	case size > maxHeld:
-		return 0, fmt.Errorf("it is larger than %d MiB", maxHeld>>20)
+		return 0, fmt.Errorf("backup is too large: the limit is %d MiB", maxHeld>>20)
 	case free < heldReserve+more:
-		return 0, fmt.Errorf("%d MiB are free on the disk, %d KiB are to come, and %d MiB are not touched for it: %w", free>>20, more>>10, heldReserve>>20, unix.ENOSPC)
+		return 0, fmt.Errorf("the disk has %d MiB free, the backup needs %d KiB more, and %d MiB must stay free: %w", free>>20, more>>10, heldReserve>>20, unix.ENOSPC)
 	}
 	n, err := b.f.Write(p)
 	b.n += int64(n)

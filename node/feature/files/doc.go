@@ -1,3 +1,3 @@
-// Package files gives containers their secrets and configs as files in memory, and
-// keeps sealed copies of them on the node's disk (package sealedfiles).
+// Package files provides secrets and configs to containers as files in memory, and caches encrypted copies on the
+// node's disk (see package sealedfiles).
 package files

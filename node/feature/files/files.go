@@ -18,55 +18,54 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Options of Files. All fields are needed.
+// Options configures Files. All fields are required.
 type Options struct {
-	// Dir is in RAM.
+	// Dir is the directory for the plaintext files. It must be in RAM.
 	Dir string
-	// Node is this one's id.
+	// Node is this node's ID.
 	Node string
-	// Kept are the node's own sealed copies.
+	// Kept stores the node's encrypted copies.
 	Kept *sealedfiles.Store
-	// Master is the one that is attached to, nil between two.
+	// Master returns the master that the node is attached to, or nil if there is none.
 	Master func() Master
-	// Older reports whether the plan in force may be older than the node's newest.
+	// Older reports whether the applied plan may be older than the node's latest plan.
 	Older func() bool
-	// Containers tells of all that this machine has by their labels (workload.Labelled).
+	// Containers lists all containers on this machine, as described by their labels (see workload.Labelled).
 	Containers func(ctx context.Context) ([]workload.Instance, error)
-	// Registries are the hosts that an image is pulled from.
+	// Registries returns the hosts that an image is pulled from.
 	Registries func(workload.ImageRef) []string
-	// Tell says what a person should know of: a damaged copy. It must not block.
+	// Tell notifies the user of a damaged copy. It must not block.
 	Tell   func(kind, message string)
 	Logger *slog.Logger
 }
 
-// Files gives this node's instances their secrets and configs: in a directory in
-// RAM, from the node's own sealed copies or from the masters. The copies let an
-// instance start after a reboot with no master.
+// Files provides secrets and configs to this node's instances in a directory in RAM. It reads them from the node's
+// encrypted copies or fetches them from a master. The copies let an instance start after a reboot without a master.
 type Files struct {
 	opts Options
-	// changed: another plan, or a master is there; capacity 1.
+	// changed signals a new plan or a newly attached master. Its capacity is 1.
 	changed chan struct{}
 
 	mu        sync.Mutex
 	instances []workload.Instance
 	hosts     []workload.Web
-	plan      int             // counts them; 0 before the first
-	told      map[string]bool // damaged copies that were told of
-	whole     bool            // all that is used is kept
+	plan      int             // number of plans applied
+	told      map[string]bool // damaged copies already reported
+	whole     bool            // every file in use has a local copy
 }
 
-// New makes a node's Files; Run looks after the copies.
+// New returns the Files of a node. Call Run to maintain the local copies.
 func New(o Options) *Files {
 	return &Files{opts: o, changed: make(chan struct{}, 1), told: map[string]bool{}}
 }
 
-// Master gives files.
+// Master serves secrets, configs and certificates.
 type Master interface {
-	// File gives the newest content of a file and its version.
+	// File returns the latest version of a file and its content.
 	File(ctx context.Context, node string, kind workload.FileKind, name string) (version string, content []byte, err error)
 }
 
-// filesAgain is the pause before what a master did not give is asked for again.
+// filesAgain is the retry interval for files that could not be fetched.
 const filesAgain = time.Minute
 
 // fileUse is a file that an instance uses.
@@ -75,7 +74,7 @@ type fileUse struct {
 	workload.SecretUse
 }
 
-// certificatesOf are those that are there.
+// certificatesOf returns the certificate files of the hosts that have one.
 func certificatesOf(hosts []workload.Web) []fileUse {
 	var out []fileUse
 	for _, w := range hosts {
@@ -86,7 +85,7 @@ func certificatesOf(hosts []workload.Web) []fileUse {
 	return out
 }
 
-// Certificate gives that of a host with its key, in PEM.
+// Certificate returns a host's certificate and key in PEM format.
 func (f *Files) Certificate(ctx context.Context, w workload.Web) ([]byte, error) {
 	kind, use := w.CertificateFile()
 	return f.content(ctx, fileUse{kind, use})
@@ -103,13 +102,13 @@ func usesOf(i workload.Instance) []fileUse {
 	return out
 }
 
-// entry is the name of the node's own copy.
+// entry returns the name of the local copy.
 func (u fileUse) entry() string {
 	return fmt.Sprintf("%s-%s-%s", u.kind, u.Name, filepath.Base(u.Version))
 }
 
-// Path names a file by what is in it and who may read it, so that another content
-// is another file.
+// Path returns the path of a file in RAM. The name includes the version, owner and mode, so changing any of them
+// creates a new file.
 func (f *Files) Path(kind workload.FileKind, u workload.SecretUse) (string, error) {
 	if err := workload.ValidateFileName(u.Name); err != nil {
 		return "", err
@@ -117,7 +116,7 @@ func (f *Files) Path(kind workload.FileKind, u workload.SecretUse) (string, erro
 	return filepath.Join(f.opts.Dir, fmt.Sprintf("%s-%d-%d-%o", fileUse{kind, u}.entry(), u.UID, u.GID, u.Mode)), nil
 }
 
-// Provide puts in place what is not there.
+// Provide creates any missing secret and config files of an instance.
 func (f *Files) Provide(ctx context.Context, i workload.Instance) error {
 	for _, u := range usesOf(i) {
 		path, err := f.Path(u.kind, u.SecretUse)
@@ -146,16 +145,16 @@ func (f *Files) place(ctx context.Context, path string, u fileUse) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(temp.Name()) }() // fails if it has its name
+	defer func() { _ = os.Remove(temp.Name()) }() // fails after a successful rename
 	_, err = temp.Write(content)
-	// The daemon may give files away, and not change those of others: its service lacks CAP_FOWNER.
+	// Chmod must precede Chown: the service lacks CAP_FOWNER, so it cannot change another user's file.
 	if err := errors.Join(err, temp.Chmod(os.FileMode(u.Mode).Perm()), temp.Chown(u.UID, u.GID), temp.Close()); err != nil {
 		return err
 	}
 	return os.Rename(temp.Name(), path)
 }
 
-// content is the node's own copy, or else what the masters give, which is kept.
+// content returns the local copy, or else fetches the file from a master and caches it.
 func (f *Files) content(ctx context.Context, u fileUse) ([]byte, error) {
 	content, lost := f.copy(u)
 	if lost == nil {
@@ -168,11 +167,11 @@ func (f *Files) content(ctx context.Context, u fileUse) ([]byte, error) {
 	return content, err
 }
 
-// fetch asks the masters for what this node has no copy of, for the reason lost.
+// fetch gets a file from a master. lost is the reason why the local copy cannot be used.
 func (f *Files) fetch(ctx context.Context, u fileUse, lost error) ([]byte, error) {
 	link := f.opts.Master()
 	if link == nil {
-		return nil, fmt.Errorf("%w, and no master is reached that would give it", lost)
+		return nil, fmt.Errorf("%w, and no master is reachable", lost)
 	}
 	version, content, err := link.File(ctx, f.opts.Node, u.kind, u.Name)
 	if err != nil {
@@ -185,14 +184,14 @@ func (f *Files) fetch(ctx context.Context, u fileUse, lost error) ([]byte, error
 }
 
 var (
-	errNoCopy      = errors.New("this node has no copy of it")
-	errSuperseded  = errors.New("the masters have another content now: a newer plan is on its way")
-	errUnconfirmed = errors.New("no master has said yet that the plan is the newest")
-	// errOlder: all that the plan needs is kept, and perhaps more.
-	errOlder = errors.New("containers of an earlier plan may use others")
+	errNoCopy      = errors.New("this node has no local copy")
+	errSuperseded  = errors.New("the content has changed on the masters: waiting for a newer plan")
+	errUnconfirmed = errors.New("no master has confirmed yet that the plan is current")
+	// errOlder means that every file of the plan is cached, but files of an earlier plan cannot be removed yet.
+	errOlder = errors.New("containers of an earlier plan may still use other files")
 )
 
-// copy is the node's own. A damaged one is told of once.
+// copy returns the local copy of a file. It reports each damaged copy once.
 func (f *Files) copy(u fileUse) ([]byte, error) {
 	entry := u.entry()
 	content, err := f.opts.Kept.Get(entry)
@@ -209,13 +208,13 @@ func (f *Files) copy(u fileUse) ([]byte, error) {
 	f.told[entry] = true
 	f.mu.Unlock()
 	if first {
-		f.opts.Logger.Error("this node's copy of a file is damaged; it is asked for again as soon as a master is reached", "kind", u.kind, "name", u.Name, "error", err)
-		f.opts.Tell("FileDamaged", fmt.Sprintf("this node's copy of %s %s is damaged: it is asked for again as soon as a master is reached", u.kind, u.Name))
+		f.opts.Logger.Error("local copy of a file is damaged; it will be fetched again when a master is reachable", "kind", u.kind, "name", u.Name, "error", err)
+		f.opts.Tell("FileDamaged", fmt.Sprintf("this node's copy of %s %s is damaged: it will be fetched again when a master is reachable", u.kind, u.Name))
 	}
-	return nil, fmt.Errorf("this node's copy of it is %w", sealedfiles.ErrDamaged)
+	return nil, fmt.Errorf("this node's copy is %w", sealedfiles.ErrDamaged)
 }
 
-// keep makes a sealed copy.
+// keep stores an encrypted copy.
 func (f *Files) keep(u fileUse, content []byte) error {
 	_, err := f.opts.Kept.Put(u.entry(), content)
 	if err == nil {
@@ -226,21 +225,19 @@ func (f *Files) keep(u fileUse, content []byte) error {
 	return err
 }
 
-// tryKeep is keep for what is used in any case: without a copy the instance needs a
-// master after the next reboot.
+// tryKeep is like keep but only logs a failure. The instance can still start, but needs a master after the next reboot.
 func (f *Files) tryKeep(u fileUse, content []byte) {
 	if err := f.keep(u, content); err != nil {
-		f.opts.Logger.Warn("no copy of a file is kept: what uses it will not start after a reboot without a master", "kind", u.kind, "name", u.Name, "error", err)
+		f.opts.Logger.Warn("cannot cache file: instances that use it will need a master to start after a reboot", "kind", u.kind, "name", u.Name, "error", err)
 	}
 }
 
-// credentials of a registry have no version in a plan: the newest count.
+// credentials returns the fileUse for registry credentials. Plans do not version them, so the latest are used.
 func credentials(secret string) fileUse {
 	return fileUse{workload.KindSecret, workload.SecretUse{Name: secret, Version: "newest"}}
 }
 
-// Login is a registry's credentials, nil for none. Without a master it is what this
-// node was given last.
+// Login returns a registry's credentials, or nil if there are none. Without a master it returns the cached copy.
 func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 	u := credentials(secret)
 	link := f.opts.Master()
@@ -253,7 +250,7 @@ func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 	}
 	_, content, err := link.File(ctx, f.opts.Node, workload.KindSecret, secret)
 	var answer *api.Error
-	// A master that pulls this node's images from elsewhere does not give it.
+	// A master that pulls this node's images from another registry withholds the credentials.
 	if errors.As(err, &answer) && (answer.Kind == api.KindNotFound || answer.Kind == api.KindConflict) {
 		return nil, nil
 	}
@@ -263,8 +260,7 @@ func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 	return content, err
 }
 
-// Obey takes the instances that the node is to run, and the hosts that it is to answer for. It
-// removes from RAM what no instance uses.
+// Obey sets the instances that the node runs and the hosts that it serves. It removes unused files from RAM.
 func (f *Files) Obey(instances []workload.Instance, hosts []workload.Web) error {
 	f.mu.Lock()
 	f.instances, f.hosts, f.plan, f.whole = instances, hosts, f.plan+1, false
@@ -291,7 +287,7 @@ func (f *Files) Obey(instances []workload.Instance, hosts []workload.Web) error 
 	return err
 }
 
-// Wake has the copies looked after, if that is not done already.
+// Wake makes Run update the local copies, unless they are already complete.
 func (f *Files) Wake() {
 	f.mu.Lock()
 	whole := f.whole
@@ -302,14 +298,14 @@ func (f *Files) Wake() {
 	wake.Up(f.changed)
 }
 
-// Run keeps copies of all that the plan's instances and the containers use, and of
-// nothing else, until ctx ends: also for those that wait for their image, or run already.
+// Run caches every file used by the plan's instances or by existing containers, and removes all other copies, until ctx
+// is done. This includes instances that are waiting for their image or are already running.
 func (f *Files) Run(ctx context.Context) error {
 	for {
 		var again <-chan time.Time
-		if err := f.gather(ctx); err != nil && ctx.Err() == nil && f.opts.Master() != nil { // Wake tells of a master
+		if err := f.gather(ctx); err != nil && ctx.Err() == nil && f.opts.Master() != nil { // Wake is called when a master is attached
 			if !errors.Is(err, errOlder) {
-				f.opts.Logger.Info("not all secrets and configs are kept on this node yet", "error", err)
+				f.opts.Logger.Info("some secrets or configs are not cached on this node yet", "error", err)
 			}
 			again = time.After(filesAgain)
 		}
@@ -322,7 +318,7 @@ func (f *Files) Run(ctx context.Context) error {
 	}
 }
 
-// secure makes sure that this node has a copy.
+// secure fetches and caches a file unless the node already has a valid copy.
 func (f *Files) secure(ctx context.Context, u fileUse) error {
 	_, lost := f.copy(u)
 	if lost == nil {
@@ -335,8 +331,8 @@ func (f *Files) secure(ctx context.Context, u fileUse) error {
 	return f.keep(u, content)
 }
 
-// mounted adds to names what containers have that the plan has not, and reports whether
-// there is any: until what replaces them can run, they may have to start again.
+// mounted adds to names the files that existing containers use, and reports whether any of them is not in the plan.
+// Such a container may have to restart before its replacement can run.
 func (f *Files) mounted(ctx context.Context, names map[string]bool) (older bool, err error) {
 	containers, err := f.opts.Containers(ctx)
 	for _, i := range containers {
@@ -348,15 +344,15 @@ func (f *Files) mounted(ctx context.Context, names map[string]bool) (older bool,
 	return older, err
 }
 
-// gather removes nothing while no master is reached, nor before that has given the newest
-// plan: one that is older than what is kept may be in force, because the newest is damaged.
+// gather caches missing files and removes unused copies. It removes nothing until a master has confirmed that the plan
+// is current, because the node may have fallen back to an older plan after the latest one was damaged.
 func (f *Files) gather(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, filesAgain)
 	defer cancel()
 	f.mu.Lock()
 	instances, hosts, plan := f.instances, f.hosts, f.plan
 	f.mu.Unlock()
-	if plan == 0 { // the node has lost its plan; the masters' may need what is kept
+	if plan == 0 { // no plan yet, or it was lost; the next plan may need the copies
 		return nil
 	}
 	var missing error
@@ -396,6 +392,6 @@ func (f *Files) gather(ctx context.Context) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.whole = f.plan == plan // another one may have come meanwhile
+	f.whole = f.plan == plan // a newer plan may have arrived
 	return nil
 }

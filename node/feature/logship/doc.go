@@ -1,8 +1,8 @@
-// Package logship sends what a node's containers write to Loki, a syslog server or a file. It needs no master, but to
-// get a target's secrets.
+// Package logship sends the logs of a node's containers to Loki, a syslog server or a file. It needs a master only to
+// fetch a target's secrets.
 //
-// A reader for each container feeds a small queue for each target. The containers' own logs are the buffer: if a queue
-// stays full, its readers stop, and go on later from their cursors. A cursor moves only when the target has taken the
-// lines, so that a line may arrive twice and never not at all; if a log no longer has the lines behind its cursor, a gap
-// record says so.
+// One reader per container feeds a small queue per target. The containers' own logs act as the buffer: if a queue stays
+// full, its readers stop and later resume from their cursors. A cursor advances only after the target has accepted the
+// lines, so delivery is at least once. If a log no longer has the lines that follow its cursor, a gap record is sent
+// instead.
 package logship

@@ -18,21 +18,21 @@ import (
 )
 
 const (
-	// queueBytes bounds what waits for one target, and batchBytes what is sent at once; each line costs lineCost beside
-	// its text.
+	// queueBytes limits the queue of one target, and batchBytes limits one batch. Each line counts as lineCost plus the
+	// length of its text.
 	queueBytes, batchBytes, lineCost = 1 << 20, 128 << 10, 256
-	// linger is how long a line waits for others to share its request.
+	// linger is how long to collect lines before sending a batch.
 	linger = time.Second
-	// sendTime bounds one attempt; retryMin and retryMax lie between two.
+	// sendTime is the timeout of one attempt. retryMin and retryMax bound the backoff between attempts.
 	sendTime           = 20 * time.Second
 	retryMin, retryMax = time.Second, time.Minute
-	// failingPatience is how long a target may fail before that is an alert.
+	// failingPatience is how long a target may fail before an alert is raised.
 	failingPatience = 5 * time.Minute
-	// abandonAfter is how long a target may fail that no container has any more: its URL may have been wrong.
+	// abandonAfter is how long to retry a target that no container uses anymore. Its URL may have been wrong.
 	abandonAfter = 24 * time.Hour
 )
 
-// record is one line as a target gets it.
+// record is a log line as it is sent to a target.
 type record struct {
 	Time         time.Time
 	Stream, Text string
@@ -42,11 +42,11 @@ func gapRecord(text string) *record {
 	return &record{Time: time.Now(), Stream: workload.FromPiccolo, Text: "gap: " + text}
 }
 
-// line is a place in a queue. One without a record only moves the cursor.
+// line is a queue entry. An entry without a record only advances the cursor.
 type line struct {
 	record *record
 	at     cursor
-	// last: nothing of this container follows.
+	// last marks the container's final entry.
 	last bool
 }
 
@@ -57,24 +57,24 @@ func (l line) cost() int64 {
 	return int64(lineCost + len(l.record.Text))
 }
 
-// sink is the way to a target. All lines that it is given have a record.
+// sink is a connection to a target. Every line passed to it has a record.
 type sink interface {
-	// send returns nil if the target has all lines, and errRejected if it will never take them.
+	// send returns nil if the target accepted all lines, and errRejected if it rejected them permanently.
 	send(ctx context.Context, cluster, node string, lines []line) error
 	close()
 }
 
-var errRejected = errors.New("the server refuses them")
+var errRejected = errors.New("rejected by the server")
 
-// queue sends the lines of one target in order, and tries for as long as a container has that.
+// queue sends the lines of one target in order, and retries as long as any container uses the target.
 type queue struct {
 	*Shipper
 	target topology.LogTarget
 	stop   context.CancelFunc
 	room   *semaphore.Weighted
 	filled chan struct{}
-	sink   sink // nil until it is needed, and after it has failed
-	// failingSince is zero while the target takes lines. orphaned: no container has it any more.
+	sink   sink // nil before first use and after a failure
+	// failingSince is zero while the target accepts lines. orphaned is set when no container uses the target.
 	failingSince time.Time
 	orphaned     atomic.Bool
 
@@ -109,14 +109,14 @@ func (q *queue) add(l line) {
 	wake.Up(q.filled)
 }
 
-// awaitRoom returns when a batch has gone, or ctx has ended.
+// awaitRoom blocks until the queue has room for a batch or ctx is done.
 func (q *queue) awaitRoom(ctx context.Context) {
 	if q.room.Acquire(ctx, batchBytes) == nil {
 		q.room.Release(batchBytes)
 	}
 }
 
-// popBatch removes the next batch; its room is given back when it has arrived.
+// popBatch removes the next batch. The caller releases its cost after delivery.
 func (q *queue) popBatch() (batch []line, cost int64) {
 	q.linesMu.Lock()
 	defer q.linesMu.Unlock()
@@ -149,7 +149,7 @@ func (q *queue) run(ctx context.Context) {
 	}
 }
 
-// deliver is false if ctx has ended first.
+// deliver sends lines, with retries. It returns false if ctx is done first.
 func (q *queue) deliver(ctx context.Context, lines []line) bool {
 	for pause := retryMin; len(lines) > 0; pause = min(2*pause, retryMax) {
 		q.failingSince = cmp.Or(q.failingSince, time.Now())
@@ -162,18 +162,18 @@ func (q *queue) deliver(ctx context.Context, lines []line) bool {
 		case ctx.Err() != nil:
 			return false
 		case errors.Is(err, errRejected):
-			q.opts.Logger.Warn("log lines are dropped", "target", q.target.String(), "lines", len(lines), "error", err)
+			q.opts.Logger.Warn("dropping log lines", "target", q.target.String(), "lines", len(lines), "error", err)
 			if lines = rejected(lines, err); len(lines) == 0 {
-				q.setFailing(q.target, "logs are not sent to "+q.target.String()+": it refuses them")
+				q.setFailing(q.target, "cannot send logs to "+q.target.String()+": the server rejects them")
 			}
 			continue
 		case q.orphaned.Load() && time.Since(q.failingSince) >= q.abandon:
-			q.opts.Logger.Warn("log lines of removed containers are dropped", "target", q.target.String(), "lines", len(lines), "error", err)
+			q.opts.Logger.Warn("dropping log lines of removed containers", "target", q.target.String(), "lines", len(lines), "error", err)
 			return true
 		case pause == retryMin:
-			q.opts.Logger.Warn("logs are not sent yet, trying again", "target", q.target.String(), "error", err)
+			q.opts.Logger.Warn("cannot send logs, retrying", "target", q.target.String(), "error", err)
 		case time.Since(q.failingSince) >= failingPatience:
-			q.setFailing(q.target, "logs are not sent to "+q.target.String()+": they wait")
+			q.setFailing(q.target, "cannot send logs to "+q.target.String()+": still retrying")
 		}
 		if q.disconnect(); !wake.Sleep(ctx, pause) {
 			return false
@@ -182,7 +182,7 @@ func (q *queue) deliver(ctx context.Context, lines []line) bool {
 	return true
 }
 
-// rejected are the gap records that take the place of lines, one for each container; none for gap records.
+// rejected returns one gap record per container to replace the rejected lines. Gap records are not replaced.
 func rejected(lines []line, why error) (gaps []line) {
 	counts := map[string]int{}
 	for _, l := range lines {
@@ -194,7 +194,7 @@ func rejected(lines []line, why error) (gaps []line) {
 		}
 	}
 	for i, l := range gaps {
-		gaps[i].record = gapRecord(fmt.Sprintf("up to %d lines from %s on are missing: %v", counts[l.at.Source.Container], l.record.Time.UTC().Format(time.RFC3339), why))
+		gaps[i].record = gapRecord(fmt.Sprintf("up to %d lines starting at %s are missing: %v", counts[l.at.Source.Container], l.record.Time.UTC().Format(time.RFC3339), why))
 	}
 	return gaps
 }

@@ -13,29 +13,29 @@ import (
 )
 
 const (
-	// blockPatience is how long a reader waits for room with its log open. A log that is cut short meanwhile would not
-	// say so; one that is opened again does.
+	// blockPatience is how long a reader keeps its log open while the queue is full. Truncation of a log is detected
+	// only when the log is reopened.
 	blockPatience = 30 * time.Second
-	// readAgain is the pause after Podman has failed.
+	// readAgain is the retry interval after a Podman error.
 	readAgain = 5 * time.Second
 )
 
 var errBlocked = errors.New("the queue is full")
 
-// reader brings the lines of one container into its target's queue.
+// reader copies the log lines of one container to its target's queue.
 type reader struct {
 	*Shipper
 	queue *queue
 	stop  context.CancelFunc
-	// at is the cursor of the last line that is queued.
+	// at is the cursor of the last queued line.
 	at cursor
-	// news tells that the container was started again, or is gone; seen is the run that was told last.
+	// news signals that the container was restarted or removed. seen is the last run passed to see.
 	news chan struct{}
 	seen Run
 	gone atomic.Bool
-	// unread: it was started since the last read began.
+	// unread is set if the container was started after the last read began.
 	unread atomic.Bool
-	// again: its log was opened before.
+	// again is set once the log has been opened.
 	again bool
 }
 
@@ -65,16 +65,16 @@ func (r *reader) run(ctx context.Context) {
 			if !r.at.Complete || r.unread.Load() {
 				end.record = r.gap("the container was removed before all its lines were read")
 			}
-			_ = r.queue.put(ctx, end) // else the next start finds its cursor
+			_ = r.queue.put(ctx, end) // on failure the cursor remains for the next daemon start
 			return
 		case errors.Is(err, errBlocked):
 			r.queue.awaitRoom(ctx)
 			continue
 		case err == nil, errors.Is(err, podman.ErrNoLogs):
 			r.at.Complete = true
-			_ = r.queue.put(ctx, line{at: r.at}) // only at the end
+			_ = r.queue.put(ctx, line{at: r.at}) // fails only if ctx is done
 		case ctx.Err() == nil:
-			r.opts.Logger.Debug("a log is not read, trying again", "container", r.at.Source.Container, "error", err)
+			r.opts.Logger.Debug("cannot read container log, retrying", "container", r.at.Source.Container, "error", err)
 			again = time.After(readAgain)
 		}
 		select {
@@ -85,11 +85,11 @@ func (r *reader) run(ctx context.Context) {
 	}
 }
 
-// read queues the lines behind the cursor until the container has ended.
+// read queues the lines after the cursor until the container exits.
 func (r *reader) read(ctx context.Context) error {
 	o := podman.LogOptions{Follow: true}
 	from, skip := r.at, r.at.Lines
-	// After a power cut the clock may have gone back, and new lines are older than the cursor.
+	// After a power cut the clock may have jumped back, which makes new lines older than the cursor.
 	if skip > 0 && r.again && time.Now().Unix() >= from.Second {
 		o.Since = time.Unix(from.Second-1, 0)
 	}
@@ -106,9 +106,9 @@ func (r *reader) read(ctx context.Context) error {
 			caughtUp = skip == 0
 			return nil
 		default:
-			// A cursor of no lines keeps the gap from being told twice.
+			// A cursor with zero lines prevents reporting the gap twice.
 			at := cursor{Source: from.Source, Second: second}
-			if err := r.put(ctx, line{at: at, record: r.gap("the container's log was cut short before they could be sent")}); err != nil {
+			if err := r.put(ctx, line{at: at, record: r.gap("the container's log was truncated before they could be sent")}); err != nil {
 				return err
 			}
 		}
@@ -117,7 +117,7 @@ func (r *reader) read(ctx context.Context) error {
 		if second == r.at.Second {
 			next.Lines += r.at.Lines
 		}
-		if l.Time.Nanosecond() == 0 { // Loki would take equal lines of one second for one
+		if l.Time.Nanosecond() == 0 { // Loki would deduplicate identical lines with the same timestamp
 			l.Time = l.Time.Add(time.Duration(next.Lines))
 		}
 		text := strings.ToValidUTF8(l.Text[:min(len(l.Text), workload.MaxLogText)], "\uFFFD")

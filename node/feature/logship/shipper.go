@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// saveEvery is how often cursors that have moved are written, beside at the daemon's end. After a power cut the
-	// lines since then are sent again.
+	// saveEvery is how often changed cursors are saved. They are also saved at shutdown. After a power cut, the lines
+	// since the last save are sent again.
 	saveEvery   = 10 * time.Minute
 	cursorsName = "log-cursors"
 )
 
-// Source is a container whose lines are to be sent.
+// Source is a container whose logs are shipped.
 type Source struct {
 	Container string             `json:"container"`
 	App       string             `json:"app"`
@@ -32,54 +32,56 @@ type Source struct {
 	Run       Run                `json:"-"`
 }
 
-// Run is the newest one of a container.
+// Run describes the latest run of a container.
 type Run struct {
-	// Start differs from one to the next.
+	// Start identifies the run. It changes each time the container starts.
 	Start   string
 	Running bool
 	removed bool
 }
 
-// Options of a Shipper. All fields are needed.
+// Options configures a Shipper. All fields are required.
 type Options struct {
-	// Sources are all containers of apps, with a zero target where nothing is to be sent; false while they are not known.
+	// Sources returns all app containers, or false if they are not known yet. A container whose logs are not shipped
+	// has a zero target.
 	Sources func() ([]Source, bool)
-	// Names are those of the cluster and of this node.
+	// Names returns the names of the cluster and of this node.
 	Names func() (cluster, node string)
 	Logs  func(ctx context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error
-	// Secret fetches one of the cluster.
+	// Secret fetches a cluster secret.
 	Secret func(ctx context.Context, name string) ([]byte, error)
-	// Cache keeps the cursors; Dir has the files.
+	// Cache stores the cursors. Dir is the directory for file targets.
 	Cache *cache.Cache
 	Dir   string
-	// Warn says why logs are not sent, and "" when they are again.
+	// Warn is called with the reason why logs cannot be sent, and with "" when sending recovers.
 	Warn   func(message string)
 	Logger *slog.Logger
 }
 
-// cursor is how far a container's lines have come. Older Podmans tell whole seconds, so lines are counted within one.
+// cursor is a position in a container's log. Older Podman versions report whole seconds, so Lines counts the lines
+// within Second.
 type cursor struct {
 	Source Source `json:"source"`
 	Second int64  `json:"second"`
 	Lines  int    `json:"lines"`
-	// Complete: the container had ended, and these were all its lines.
+	// Complete is set if the container had exited and all its lines were read.
 	Complete bool `json:"complete,omitempty"`
 }
 
-// Shipper does nothing, and writes nothing, while no container has a target.
+// Shipper sends container logs to their targets. It is idle and writes nothing while no container has a target.
 type Shipper struct {
 	opts    Options
 	changed chan struct{}
-	// patience is blockPatience and abandon is abandonAfter, shorter in tests.
+	// patience and abandon are blockPatience and abandonAfter, except in tests.
 	patience, abandon time.Duration
 
 	mu      sync.Mutex
-	cursors map[string]cursor // of what has arrived, by the container's id
+	cursors map[string]cursor // last delivered position, by container ID
 	moved   chan struct{}
 	failing map[topology.LogTarget]string
 }
 
-// New starts nothing.
+// New returns a Shipper. Call Run to start it.
 func New(o Options) *Shipper {
 	return &Shipper{
 		opts: o, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), patience: blockPatience, abandon: abandonAfter,
@@ -87,16 +89,16 @@ func New(o Options) *Shipper {
 	}
 }
 
-// Wake says that the sources may have changed. It never blocks.
+// Wake signals that the sources may have changed. It never blocks.
 func (s *Shipper) Wake() { wake.Up(s.changed) }
 
-// Run works until ctx ends.
+// Run ships logs until ctx is done.
 func (s *Shipper) Run(ctx context.Context) error {
 	switch kept, err := cache.Load[map[string]cursor](s.opts.Cache, cursorsName); {
 	case err == nil:
 		maps.Copy(s.cursors, kept.Value)
 	case !errors.Is(err, cache.ErrNotFound):
-		s.opts.Logger.Warn("it is not known how far logs were sent: they are sent from their beginning", "error", err)
+		s.opts.Logger.Warn("cannot load log cursors, sending logs from the beginning", "error", err)
 	}
 	w := &work{Shipper: s, readers: map[string]*reader{}, queues: map[topology.LogTarget]*queue{}}
 	var due <-chan time.Time
@@ -127,11 +129,11 @@ func (s *Shipper) save() {
 	cursors := maps.Clone(s.cursors)
 	s.mu.Unlock()
 	if _, err := cache.Save(s.opts.Cache, cursorsName, cursors); err != nil {
-		s.opts.Logger.Warn("could not save how far logs were sent", "error", err)
+		s.opts.Logger.Warn("cannot save log cursors", "error", err)
 	}
 }
 
-// arrived moves the cursors of lines that a target has taken.
+// arrived advances the cursors past the lines that a target has accepted.
 func (s *Shipper) arrived(lines []line) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,13 +144,13 @@ func (s *Shipper) arrived(lines []line) {
 		}
 		if s.cursors[id] = l.at; l.last {
 			delete(s.cursors, id)
-			s.Wake() // its queue may be needed no more
+			s.Wake() // the queue may now be unused
 		}
 	}
 	wake.Up(s.moved)
 }
 
-// setFailing tells why a target takes nothing; "" if it does.
+// setFailing records why a target is failing. An empty reason clears the failure.
 func (s *Shipper) setFailing(t topology.LogTarget, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,11 +163,11 @@ func (s *Shipper) setFailing(t topology.LogTarget, why string) {
 	s.opts.Warn(append(slices.Sorted(maps.Values(s.failing)), "")[0])
 }
 
-// work is the readers and queues of one Run.
+// work holds the readers and queues of one call to Run.
 type work struct {
 	*Shipper
 	all     sync.WaitGroup
-	readers map[string]*reader // by the container's id
+	readers map[string]*reader // by container ID
 	queues  map[topology.LogTarget]*queue
 }
 
@@ -178,7 +180,7 @@ func (w *work) reconcile(ctx context.Context, sources []Source) {
 		id := src.Container
 		there[id] = true
 		at, known := w.cursors[id]
-		if known && at.Source.Target != src.Target { // another target gets what is new
+		if known && at.Source.Target != src.Target { // the new target gets only the lines not yet delivered
 			if r := w.readers[id]; r != nil {
 				r.stop()
 			}
@@ -200,7 +202,7 @@ func (w *work) reconcile(ctx context.Context, sources []Source) {
 		if used[at.Source.Target] = true; there[id] {
 			continue
 		}
-		if w.readers[id] == nil { // it went while the daemon did not run
+		if w.readers[id] == nil { // removed while the daemon was down
 			w.readers[id] = w.startReader(ctx, at)
 		}
 		w.readers[id].see(Run{removed: true})

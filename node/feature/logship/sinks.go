@@ -22,7 +22,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// connect makes the way to the queue's target, with the secrets as they are now.
+// connect opens a sink for the queue's target, using the current secrets.
 func (q *queue) connect(ctx context.Context) (sink, error) {
 	t := q.target
 	if t.To == topology.LogsToFile {
@@ -41,7 +41,7 @@ func (q *queue) connect(ctx context.Context) (sink, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if t.CA != "" {
 		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(secrets[t.CA]) {
-			return nil, fmt.Errorf("secret %s has no certificate in PEM", t.CA)
+			return nil, fmt.Errorf("secret %s contains no PEM certificate", t.CA)
 		}
 	}
 	u, err := url.Parse(t.URL)
@@ -54,21 +54,21 @@ func (q *queue) connect(ctx context.Context) (sink, error) {
 	if t.Secret != "" {
 		pair, err := tls.X509KeyPair(secrets[t.Secret], secrets[t.Secret])
 		if err != nil {
-			return nil, fmt.Errorf("secret %s has no certificate with its key in PEM", t.Secret)
+			return nil, fmt.Errorf("secret %s must contain a certificate and its key in PEM format", t.Secret)
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}
 	return dialSyslog(ctx, u, config)
 }
 
-// loki pushes JSON. It follows no redirect.
+// loki sends lines to Loki's JSON push API. It does not follow redirects.
 type loki struct {
 	url, credential, tenant string
 	transport               *http.Transport
 }
 
-// newLoki takes the tenant from the URL's query. Without one it is the user's name, as gateways in front of Loki
-// expect; a gateway derives a token's tenant itself.
+// newLoki reads the tenant from the URL's query. The tenant defaults to the user name, as Loki gateways expect. With a
+// token, the gateway derives the tenant itself.
 func newLoki(u url.URL, credential string, config *tls.Config) loki {
 	if strings.Trim(u.Path, "/") == "" {
 		u.Path = "/loki/api/v1/push"
@@ -101,7 +101,7 @@ func (l loki) send(ctx context.Context, cluster, node string, lines []line) erro
 		s := known[src.Container+r.Stream]
 		if s == nil {
 			s = &stream{Stream: map[string]string{"cluster": cluster, "node": node, "app": src.App, "service": src.Service, "slot": src.Slot, "stream": r.Stream}}
-			// Loki refuses lines far behind the newest of their stream, so a container and its successor must not share one.
+			// Loki rejects lines much older than the newest in their stream, so each container needs its own stream.
 			s.Stream["container_id"] = src.Container[:min(len(src.Container), 12)]
 			known[src.Container+r.Stream], streams = s, append(streams, s)
 		}
@@ -128,25 +128,25 @@ func (l loki) send(ctx context.Context, cluster, node string, lines []line) erro
 	if err != nil {
 		return err
 	}
-	defer func() { _ = answer.Body.Close() }()                // only read
-	text, _ := io.ReadAll(io.LimitReader(answer.Body, 4<<10)) // the status says what counts
+	defer func() { _ = answer.Body.Close() }()                // read-only
+	text, _ := io.ReadAll(io.LimitReader(answer.Body, 4<<10)) // the status code decides the result
 	if answer.StatusCode == http.StatusOK || answer.StatusCode == http.StatusNoContent {
 		return nil
 	}
-	if answer.StatusCode == http.StatusBadRequest && aboutLines(string(text)) { // Loki keeps the other lines
+	if answer.StatusCode == http.StatusBadRequest && aboutLines(string(text)) { // Loki accepts the other lines
 		return fmt.Errorf("%w: %s", errRejected, l.quote(string(text)))
 	}
-	return errors.New(strings.TrimSuffix("the server answers "+answer.Status+": "+l.quote(string(text)), ": "))
+	return errors.New(strings.TrimSuffix("the server returned "+answer.Status+": "+l.quote(string(text)), ": "))
 }
 
-// aboutLines reports whether Loki refused lines for their time or size. Any other 400 comes from a wrong setup, such
-// as http:// for a TLS port or a limit on labels, and the lines wait until that is corrected.
+// aboutLines reports whether Loki rejected lines because of their timestamp or size. Any other 400 indicates a
+// configuration error, such as http:// on a TLS port or a label limit, and is retried until that is fixed.
 func aboutLines(answer string) bool {
 	reasons := []string{"timestamp too old", "timestamp too new", "too far behind", "out of order", "max entry size"}
 	return slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(strings.ToLower(answer), reason) })
 }
 
-// quote makes one line of an answer, without the credential, which a proxy may repeat.
+// quote formats a response body as one line and redacts the credential, which a proxy may echo.
 func (l loki) quote(answer string) string {
 	password := l.credential[strings.Index(l.credential, ":")+1:]
 	if password != "" {
@@ -155,10 +155,10 @@ func (l loki) quote(answer string) string {
 	return fmt.Sprintf("%.500s", strings.ToValidUTF8(strings.Join(strings.Fields(answer), " "), ""))
 }
 
-// maxFile is the size from which on a file becomes FILE.1, in place of the one before.
+// maxFile is the size at which a file is rotated to FILE.1, replacing the previous FILE.1.
 const maxFile = 10 << 20
 
-// files appends JSON lines to a file for each app.
+// files appends JSON lines to one file per app.
 type files struct{ dir string }
 
 func (files) close() {}
@@ -167,7 +167,7 @@ func (f files) send(_ context.Context, _, node string, lines []line) error {
 	texts := map[string][]byte{}
 	for _, l := range lines {
 		src := l.at.Source
-		slot, _ := strconv.Atoi(src.Slot) // a global service has none
+		slot, _ := strconv.Atoi(src.Slot) // a global service has no slot
 		text, err := json.Marshal(workload.LogLine{NodeName: node, App: src.App, Service: src.Service, Slot: slot, Time: l.record.Time, Stream: l.record.Stream, Text: l.record.Text})
 		if err != nil {
 			return err

@@ -20,18 +20,19 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// syslog speaks RFC 5424 over TLS, framed as in RFC 5425.
+// syslog sends RFC 5424 messages over TLS, with RFC 5425 framing.
 type syslog struct {
 	conn *tls.Conn
 	tcp  *net.TCPConn
 }
 
 const (
-	// ackPause lies between two looks at whether the server's kernel has all that was written. No event tells it.
+	// ackPause is the interval for polling whether the server has acknowledged all data. The kernel has no event for
+	// it.
 	ackPause = 20 * time.Millisecond
-	// refusalWait, plus the time that the handshake took, is how long a server gets to refuse a new session.
+	// refusalWait plus the duration of the handshake is how long to wait for the server to reject a new session.
 	refusalWait = time.Second
-	// maxSyslogMessage is below the 8,192 bytes that RFC 5425 asks servers to accept, and rsyslog's default of 8,096.
+	// maxSyslogMessage is below both the 8,192 bytes that RFC 5425 recommends and rsyslog's default limit of 8,096.
 	maxSyslogMessage = 8000
 )
 
@@ -43,8 +44,8 @@ func dialSyslog(ctx context.Context, u *url.URL, config *tls.Config) (sink, erro
 	}
 	s := syslog{conn: conn.(*tls.Conn)}
 	s.tcp = s.conn.NetConn().(*net.TCPConn)
-	// In TLS 1.3 the client's handshake ends before the server has checked its certificate, and the server's kernel
-	// acknowledges what is written meanwhile. Acceptance has no signal, so wait for a refusal.
+	// In TLS 1.3 the client completes its handshake before the server has verified the client certificate, and the
+	// server's kernel acknowledges data written in the meantime. Acceptance is not signaled, so wait for a rejection.
 	defer context.AfterFunc(ctx, s.close)()
 	if err := s.stillOpen(refusalWait + time.Since(began)); err != nil {
 		s.close()
@@ -53,20 +54,20 @@ func dialSyslog(ctx context.Context, u *url.URL, config *tls.Config) (sink, erro
 	return s, nil
 }
 
-// stillOpen returns an error if the server ends the connection within d.
+// stillOpen returns an error if the server closes the connection within d.
 func (s syslog) stillOpen(d time.Duration) error {
 	if err := s.conn.SetReadDeadline(time.Now().Add(d)); err != nil {
 		return err
 	}
 	if _, err := io.Copy(io.Discard, s.conn); !errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("the server has ended the connection: %w", cmp.Or(err, io.EOF))
+		return fmt.Errorf("the server closed the connection: %w", cmp.Or(err, io.EOF))
 	}
 	return nil
 }
 
-// close drops what has not arrived: it is sent again over the next connection.
+// close discards unacknowledged data, which is resent on the next connection.
 func (s syslog) close() {
-	_, _ = s.tcp.SetLinger(0), s.tcp.Close() // it is over either way
+	_, _ = s.tcp.SetLinger(0), s.tcp.Close() // the connection is abandoned either way
 }
 
 func (s syslog) send(ctx context.Context, _, node string, lines []line) error {
@@ -85,7 +86,7 @@ func (s syslog) send(ctx context.Context, _, node string, lines []line) error {
 	if _, err := text.WriteTo(s.conn); err != nil {
 		return err
 	}
-	// Syslog has no answer. A write over a cut link works too, so only TCP's acknowledgement counts.
+	// Syslog has no responses, and a write succeeds even on a broken link, so wait for the TCP acknowledgment.
 	for {
 		if err := s.stillOpen(ackPause); err != nil {
 			return err
@@ -96,7 +97,7 @@ func (s syslog) send(ctx context.Context, _, node string, lines []line) error {
 	}
 }
 
-// split cuts valid UTF-8 between characters into parts of at most size bytes. An empty text is one part.
+// split splits valid UTF-8 at character boundaries into parts of at most size bytes. Empty text yields one part.
 func split(text string, size int) (parts []string) {
 	for len(text) > size {
 		end := size
@@ -108,7 +109,7 @@ func split(text string, size int) (parts []string) {
 	return append(parts, text)
 }
 
-// unacknowledged counts the bytes that were written and that the other side's kernel does not have yet.
+// unacknowledged returns the number of written bytes that the peer has not acknowledged yet.
 func unacknowledged(c *net.TCPConn) (n int, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {

@@ -17,38 +17,38 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// spareRoom stays free on a card: a master's store refuses writes on a full one.
+// spareRoom is the disk space that must stay free: a master's store rejects writes on a full disk.
 const spareRoom = 32 << 20
 
-// Check says what keeps this board from installing a release, and changes nothing. built is the time of the running
-// program's source.
+// Check returns an error if this node cannot install the release. It changes nothing. built is the source timestamp of
+// the running binary.
 func (r Root) Check(o workload.UpgradeOrder, built, now time.Time) error {
 	if o.Tarball.Digest == "" {
 		t, err := r.Trial()
 		if err == nil && (t.Previous.Version != o.Version || !r.has(t.Previous)) {
-			err = fmt.Errorf("it has not kept %s: install that with install.sh", o.Version)
+			err = fmt.Errorf("the node has no saved copy of %s: install that version with install.sh", o.Version)
 		}
 		return err
 	}
 	if o.Built.Before(built) {
-		return fmt.Errorf("%s is older than its program: `piccolo upgrade back` undoes the last upgrade", o.Version)
+		return fmt.Errorf("%s is older than the installed version: run `piccolo upgrade back` to undo the last upgrade", o.Version)
 	}
 	if now.Before(o.Built) {
-		return fmt.Errorf("its clock says %s, which is before the release was made: set it with `timedatectl set-ntp true` or `date -s`", now.UTC().Format(time.DateTime))
+		return fmt.Errorf("the node's clock (%s) is earlier than the release's build time: set it with `timedatectl set-ntp true` or `date -s`", now.UTC().Format(time.DateTime))
 	}
-	// The tarball, what is in it, and that once more as it is installed.
+	// Space is needed for the tarball, its unpacked content and the installed copy.
 	for dir, need := range map[string]int64{"var/lib": o.Tarball.Size + 2*o.Tarball.UnpackedSize, filepath.Dir(programPath): o.Tarball.UnpackedSize} {
 		if free, _, err := disk.Space(r.path(dir)); err == nil && free < need+spareRoom {
-			return fmt.Errorf("/%s has %d MB free, and the upgrade needs %d MB: `podman image prune --all` frees some", dir, free>>20, (need+spareRoom)>>20)
+			return fmt.Errorf("/%s has %d MB free, and the upgrade needs %d MB: run `podman image prune --all` to free space", dir, free>>20, (need+spareRoom)>>20)
 		}
 	}
 	return nil
 }
 
-// answerTime bounds the questions of one sample.
+// answerTime is the timeout for collecting one sample.
 const answerTime = 10 * time.Second
 
-// sampleBoard asks systemd, the kernel and the daemon. Every release answers these questions.
+// sampleBoard queries systemd, the kernel and the daemon. It uses only requests that every release supports.
 func sampleBoard(ctx context.Context, socket string) (s sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
@@ -56,7 +56,7 @@ func sampleBoard(ctx context.Context, socket string) (s sample, err error) {
 		return s, err
 	}
 	s.memory = memoryOf(s.service.PID)
-	if s.unanswered = errors.New(unit.Name + " does not run"); s.service.Active {
+	if s.unanswered = errors.New(unit.Name + " is not running"); s.service.Active {
 		s.unanswered = s.askDaemon(ctx, socket)
 	}
 	return s, nil
@@ -76,7 +76,7 @@ func (s *sample) askDaemon(ctx context.Context, socket string) error {
 	if s.version, s.plan, s.attached = self.Version, self.PlanRevision, self.Attached; !s.attached {
 		return nil
 	}
-	// Not stale: a master that is cut off from the others is attached to itself.
+	// Use a consistent read: a master that is cut off from the others is still attached to itself.
 	node, err := conn.Node(ctx, self.ID)
 	if s.node, s.attached = node.Value, err == nil; !s.attached {
 		return nil
@@ -86,7 +86,7 @@ func (s *sample) askDaemon(ctx context.Context, socket string) error {
 	return err
 }
 
-// memoryOf is what a process holds beside its files, in bytes; 0 if it is gone.
+// memoryOf returns the resident memory of a process in bytes, excluding file-backed pages, or 0 if it has exited.
 func memoryOf(pid int) int64 {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
 	var size, resident, shared int64
@@ -96,7 +96,7 @@ func memoryOf(pid int) int64 {
 	return (resident - shared) * int64(os.Getpagesize())
 }
 
-// installTarball runs the installer of a release: its program and its unit belong together.
+// installTarball runs the release's own installer, so that the binary and its unit file match.
 func (r Root) installTarball(ctx context.Context, tarball string) error {
 	dir := r.state(unpackDir)
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
@@ -109,10 +109,10 @@ func (r Root) installTarball(ctx context.Context, tarball string) error {
 	return run(ctx, "sh", filepath.Join(dir, "install.sh"))
 }
 
-// run fails with the last line that the command has written.
+// run runs a command. On failure, the error is the last line of its output.
 func run(ctx context.Context, command ...string) error {
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.WaitDelay = time.Second // a child that hangs keeps the output open
+	cmd.WaitDelay = time.Second // a hung child process would keep the output open
 	out, err := cmd.CombinedOutput()
 	if text := strings.TrimSpace(string(out)); err != nil && text != "" {
 		return errors.New(text[strings.LastIndex(text, "\n")+1:])

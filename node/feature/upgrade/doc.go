@@ -1,5 +1,5 @@
-// Package upgrade replaces the program of one board, and puts the old one back if the new one fails.
+// Package upgrade replaces the binary on one node and rolls back if the new binary fails.
 //
-// The [Installer] is part of the daemon: it follows the order in the node's plan, and reports. [Begin] and [Watch] run
-// outside of the daemon, in a copy of the program that is known to work. DESIGN.md tells the whole.
+// The [Installer] runs in the daemon: it executes the order in the node's plan and reports progress. [Begin] and
+// [Watch] run outside the daemon, in a copy of the binary that is known to work. See DESIGN.md for details.
 package upgrade

@@ -14,7 +14,8 @@ import (
 
 const programPath = "usr/local/bin/piccolo"
 
-// installed is all that install.sh replaces, from the root. The program comes first: it matters most on a full card.
+// installed returns the paths that install.sh replaces, relative to the root. The binary comes first because it matters
+// most if the disk is full.
 func installed() []string {
 	return []string{
 		programPath,
@@ -28,22 +29,22 @@ func installed() []string {
 	}
 }
 
-// has reports whether the files are still there. Without it, restoring them would only remove those that are installed.
+// has reports whether the saved files still exist. Restoring from a missing directory would delete the installed files.
 func (r Root) has(k Kept) bool {
 	_, err := os.Stat(r.state(k.Dir))
 	return k.Dir != "" && err == nil
 }
 
-// restore installs files that were kept.
+// restore reinstalls saved files.
 func (r Root) restore(k Kept) error {
 	if !r.has(k) {
-		return fmt.Errorf("the files of %s are gone from %s", k.Version, r.path(stateDir))
+		return fmt.Errorf("the saved files of %s are missing from %s", k.Version, r.path(stateDir))
 	}
 	return mirror(r.state(k.Dir), string(r))
 }
 
-// mirror makes the installed files below to what they are below from, also those that are absent. Each file changes in
-// one step, and all of it lasts when mirror returns.
+// mirror makes the installed paths under to match those under from, and removes any that from lacks. Each file is
+// replaced atomically, and all changes are durable when mirror returns.
 func mirror(from, to string) error {
 	changed := map[string]bool{} // directories
 	for _, name := range installed() {
@@ -76,7 +77,7 @@ func mirrorTree(from, to string, changed map[string]bool) error {
 	if err != nil {
 		return err
 	}
-	have, _ := os.ReadDir(to) // mostly it is not there
+	have, _ := os.ReadDir(to) // usually does not exist
 	for _, entry := range slices.Concat(wanted, have) {
 		if err := mirrorTree(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name()), changed); err != nil {
 			return err
@@ -85,8 +86,8 @@ func mirrorTree(from, to string, changed map[string]bool) error {
 	return nil
 }
 
-// replaceFile puts a hard link in place, which costs the card nothing, or else a copy. install.sh never writes into a
-// file, so that a link keeps the old content.
+// replaceFile replaces to with a hard link to from, which avoids writing the data again, or else with a copy.
+// install.sh never modifies a file in place, so a link keeps the old content.
 func replaceFile(from, to string) error {
 	source, err := os.Lstat(from)
 	if err != nil {

@@ -10,12 +10,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// sample is how the board is at one moment.
+// sample is the state of the node at one moment.
 type sample struct {
 	service unit.Run
-	// memory of the daemon's process, in bytes.
+	// memory is the daemon's memory usage in bytes.
 	memory int64
-	// unanswered says why the daemon has not told the rest.
+	// unanswered is the error from querying the daemon for the fields below.
 	unanswered error
 	version    string
 	attached   bool
@@ -25,24 +25,25 @@ type sample struct {
 }
 
 const (
-	// spareMemory is what a new program may hold beyond twice as much as the old one.
+	// spareMemory is how much memory the new binary may use beyond twice the old binary's usage.
 	spareMemory = 64 << 20
-	// maxMemory is piccolo.service's MemoryMax, which nothing enforces on a kernel without the memory cgroup.
+	// maxMemory is the MemoryMax of piccolo.service. A kernel without the memory cgroup does not enforce it.
 	maxMemory = 256 << 20
 )
 
-// gate decides whether a new program stays.
+// gate decides whether to keep the new binary.
 type gate struct {
 	Trial
-	// invocation is that of the new program's first run.
+	// invocation is the systemd invocation ID of the new binary's first run.
 	invocation string
-	// well is since when nothing has been wrong, if isWell; wrong is what was wrong last.
+	// well is when the node last became healthy, and is valid only if isWell is set. wrong is the latest problem.
 	well   time.Duration
 	isWell bool
 	wrong  string
 }
 
-// judge takes a sample from a time after the restart. With neither answer, it needs more.
+// judge evaluates a sample taken at the given time after the restart. If it returns neither passed nor a failure, more
+// samples are needed.
 func (g *gate) judge(s sample, at time.Duration) (passed bool, failure string) {
 	if failure := g.fatal(s); failure != "" {
 		return false, failure
@@ -52,13 +53,13 @@ func (g *gate) judge(s sample, at time.Duration) (passed bool, failure string) {
 	} else if !g.isWell {
 		g.isWell, g.well = true, at
 	}
-	if !g.isWell && at >= time.Duration(g.Gate.Timeout) { // no time is left to be well for long enough
+	if !g.isWell && at >= time.Duration(g.Gate.Timeout) { // too late to stay healthy for long enough
 		return false, g.wrong
 	}
 	return g.isWell && at-g.well >= time.Duration(g.Gate.Watch), ""
 }
 
-// fatal is what waiting does not mend.
+// fatal returns a failure that waiting cannot fix, or "" if there is none.
 func (g *gate) fatal(s sample) string {
 	run := s.service
 	if run.Invocation == "" || run.Invocation == g.Before.Invocation {
@@ -69,45 +70,46 @@ func (g *gate) fatal(s sample) string {
 	}
 	switch {
 	case run.Ended == "oom-kill", s.memory > maxMemory:
-		return "the new program took more memory than the service may have"
-	case run.Ended == "signal": // with cgroup v1 systemd does not learn more
-		return "the new program was killed, as when it takes more memory than the service may have"
+		return "the new binary exceeded the service's memory limit"
+	case run.Ended == "signal": // with cgroup v1, systemd cannot detect an OOM kill
+		return "the new binary was killed, possibly for exceeding the service's memory limit"
 	case run.Ended == "watchdog", run.Ended == "timeout":
-		return "the new program hung"
+		return "the new binary hung"
 	case run.Ended != "", run.Invocation != g.invocation:
-		return "the new program ended"
+		return "the new binary exited"
 	}
 	return ""
 }
 
-// defect is what keeps the board from being as well as before; empty for nothing.
+// defect describes how the node is less healthy than before the upgrade, or returns "" if it is not.
 func (g *gate) defect(s sample) string {
 	switch {
 	case s.service.Invocation == g.Before.Invocation:
-		return "the old program does not stop"
+		return "the old binary did not stop"
 	case s.unanswered != nil:
-		return "the new program does not answer"
+		return "the new binary is not responding"
 	case s.version != g.Version:
-		return fmt.Sprintf("the new program says that it is %s, not %s", s.version, g.Version)
+		return fmt.Sprintf("the new binary reports version %s instead of %s", s.version, g.Version)
 	case s.memory > 2*g.Before.Memory+spareMemory:
-		return fmt.Sprintf("the new program holds %d MB, and the old one held %d MB", s.memory>>20, g.Before.Memory>>20)
+		return fmt.Sprintf("the new binary uses %d MB of memory, but the old one used %d MB", s.memory>>20, g.Before.Memory>>20)
 	case !s.attached:
-		return "the new program reaches no master"
+		return "the new binary cannot reach a master"
 	case s.node.Status != topology.StatusReady && s.node.Status != g.Before.Status:
-		return fmt.Sprintf("with the new program the board is %s %s", s.node.Status.Word(), s.node.Reasons)
+		return fmt.Sprintf("with the new binary, the node is %s %s", s.node.Status.Word(), s.node.Reasons)
 	}
 	for _, id := range g.Before.Running {
 		switch at := slices.IndexFunc(s.instances, func(i workload.InstanceStatus) bool { return i.ID == id }); {
-		case at < 0 && s.plan == g.Before.Plan: // another plan need not have it
-			return "the new program has lost a container of its plan"
+		case at < 0 && s.plan == g.Before.Plan: // a newer plan may have removed the instance
+			return "with the new binary, a container in the node's plan is missing"
 		case at >= 0 && !isWell(s.instances[at]) && !isMeantToRest(s.instances[at]):
-			return fmt.Sprintf("with the new program %s is %s", s.instances[at].SlotName(), s.instances[at].State)
+			return fmt.Sprintf("with the new binary, %s is %s", s.instances[at].SlotName(), s.instances[at].State)
 		}
 	}
 	return ""
 }
 
-// isMeantToRest: it has ended well, or a person has stopped it. An exclusive one without its lease is Stopped, too.
+// isMeantToRest reports whether an instance completed or was stopped by the user. The state alone is not enough: an
+// exclusive instance without its lease is also Stopped.
 func isMeantToRest(i workload.InstanceStatus) bool {
 	return i.Halted || i.Completed || i.Reason == workload.StoppedLocally || i.Reason == workload.StoppedInMaintenance
 }

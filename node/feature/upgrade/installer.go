@@ -16,52 +16,52 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Blobs is the store that images use.
+// Blobs is the blob store, which is shared with images.
 type Blobs interface {
-	// Hold keeps blobs, also those that are still to come, until release is called.
+	// Hold protects blobs from eviction, including blobs not fetched yet, until release is called.
 	Hold(digests ...string) (release func())
-	// Fetch brings one from the other nodes, and returns its file.
+	// Fetch downloads a blob from other nodes and returns its path.
 	Fetch(ctx context.Context, digest string) (path string, err error)
 }
 
-// Options of an Installer. All fields are needed, but for Begin and Snapshot.
+// Options configures an Installer. All fields except Begin and Snapshot are required.
 type Options struct {
 	Root Root
-	// Version of this program, and Built the time of its source.
+	// Version is the version of this binary, and Built is its source timestamp.
 	Version string
 	Built   time.Time
 	Socket  string
 	Blobs   Blobs
-	// Begin runs [Root.Begin] outside of the daemon's sandbox. Nil if systemd does not run the daemon.
+	// Begin runs [Root.Begin] outside the daemon's sandbox. It is nil if the daemon does not run under systemd.
 	Begin func(context.Context, Trial) error
-	// Snapshot saves the store on a master.
+	// Snapshot saves a snapshot of the store on a master.
 	Snapshot func(context.Context) error
-	// Current reports whether masters of this epoch say that the node's plan is the newest.
+	// Current reports whether masters of the given epoch have confirmed that the node's plan is current.
 	Current func(epoch uint64) bool
-	// Report tells the masters; nil when there is no order.
+	// Report sends progress to the masters. The argument is nil when there is no order.
 	Report func(*workload.UpgradeProgress)
 	Logger *slog.Logger
 }
 
-// Installer is the daemon's part in an upgrade.
+// Installer is the part of an upgrade that runs in the daemon.
 type Installer struct {
 	opts    Options
 	changed chan struct{}
 
 	mu    sync.Mutex
 	order *workload.UpgradeOrder
-	// release ends the hold on the order's blobs.
+	// release releases the hold on the order's blobs.
 	release func()
-	// refused is Run's: an attempt that was refused stays so.
+	// refused is the last attempt that was refused, which is never retried. Only Run accesses it.
 	refused workload.UpgradeProgress
 }
 
-// New starts nothing.
+// New returns an Installer. Call Run to start it.
 func New(o Options) *Installer {
 	return &Installer{opts: o, changed: make(chan struct{}, 1), release: func() {}}
 }
 
-// SetOrder takes that of the node's plan, nil for none.
+// SetOrder sets the upgrade order from the node's plan. o is nil if the plan has none.
 func (in *Installer) SetOrder(o *workload.UpgradeOrder) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -76,11 +76,11 @@ func (in *Installer) SetOrder(o *workload.UpgradeOrder) {
 	wake.Up(in.changed)
 }
 
-// Run follows the orders until ctx ends.
+// Run executes upgrade orders until ctx is done.
 func (in *Installer) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		select {
-		case <-in.changed: // the order is read next
+		case <-in.changed: // drain the signal; the order is read below
 		default:
 		}
 		in.mu.Lock()
@@ -95,7 +95,7 @@ func (in *Installer) Run(ctx context.Context) error {
 		}
 		if order != nil {
 			for _, digest := range order.Serve {
-				work.Go(func() { _, _ = in.fetch(scope, digest, func(error) {}) }) // who lacks it says so
+				work.Go(func() { _, _ = in.fetch(scope, digest, func(error) {}) }) // nodes that need the blob report the error
 			}
 		}
 		select {
@@ -108,10 +108,10 @@ func (in *Installer) Run(ctx context.Context) error {
 	return nil
 }
 
-// pollEvery is how often the daemon reads what the watcher writes, during a trial only.
+// pollEvery is how often the daemon reads the watcher's state during a trial.
 const pollEvery = 500 * time.Millisecond
 
-// follow carries an order out as far as it goes, and reports each step.
+// follow executes an order as far as possible and reports each step.
 func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
 	report := func(state workload.StepState, message string) {
 		in.opts.Report(&workload.UpgradeProgress{ID: o.ID, State: state, Message: message})
@@ -124,7 +124,7 @@ func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
 			wake.Sleep(ctx, pollEvery)
 			continue
 		case t.ID == o.ID && t.Phase == Reverted:
-			report(workload.StepFailed, fmt.Sprintf("%s, and the board went back to %s", t.Reason, t.Before.Version))
+			report(workload.StepFailed, fmt.Sprintf("%s; rolled back to %s", t.Reason, t.Before.Version))
 		case in.opts.Version == o.Version:
 			report(workload.StepDone, "")
 		case in.refused.ID == o.ID:
@@ -132,7 +132,7 @@ func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
 		default:
 			began, err := in.prepare(ctx, o, report)
 			if err != nil && ctx.Err() == nil {
-				in.opts.Logger.Warn("this board is not upgraded", "version", o.Version, "error", err)
+				in.opts.Logger.Warn("cannot upgrade this node", "version", o.Version, "error", err)
 				in.refused = workload.UpgradeProgress{ID: o.ID, Message: err.Error()}
 			}
 			if began || err != nil {
@@ -143,10 +143,10 @@ func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
 	}
 }
 
-// prepare checks and fetches, and begins the trial if it is this node's turn.
+// prepare checks the node and fetches the tarball. If it is this node's turn, it also begins the trial.
 func (in *Installer) prepare(ctx context.Context, o workload.UpgradeOrder, report func(workload.StepState, string)) (began bool, err error) {
 	if in.opts.Begin == nil {
-		return false, errors.New("its daemon does not run as piccolo.service: upgrade it with install.sh")
+		return false, errors.New("the daemon is not running as piccolo.service: upgrade the node with install.sh")
 	}
 	if err := in.opts.Root.Check(o, in.opts.Built, time.Now()); err != nil {
 		return false, err
@@ -163,23 +163,23 @@ func (in *Installer) prepare(ctx context.Context, o workload.UpgradeOrder, repor
 	if report(workload.StepPrepared, ""); !o.Install {
 		return false, nil
 	}
-	for !in.opts.Current(o.Epoch) { // the plan may be days old, or out of a backup
+	for !in.opts.Current(o.Epoch) { // the plan may be days old or restored from a backup
 		if !wake.Sleep(ctx, pollEvery) {
 			return false, ctx.Err()
 		}
 	}
 	if in.opts.Snapshot != nil {
 		if err := in.opts.Snapshot(ctx); err != nil {
-			return false, fmt.Errorf("no snapshot of its store could be saved: %w", err)
+			return false, fmt.Errorf("cannot save a snapshot of the store: %w", err)
 		}
 	}
 	return true, in.opts.Begin(ctx, t)
 }
 
-// missingTime is how long a blob may be on no master: they fetch it from each other first.
+// missingTime is how long to retry a blob that is not found. The masters first have to fetch it from each other.
 const missingTime = 5 * time.Minute
 
-// fetch tries until ctx ends, but for what waiting does not mend.
+// fetch downloads a blob. It retries until ctx is done or the error is permanent.
 func (in *Installer) fetch(ctx context.Context, digest string, failed func(error)) (string, error) {
 	wait := &backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: time.Minute}
 	began := time.Now()
@@ -187,9 +187,9 @@ func (in *Installer) fetch(ctx context.Context, digest string, failed func(error
 		path, err := in.opts.Blobs.Fetch(ctx, digest)
 		switch {
 		case errors.Is(err, images.ErrFull):
-			err = backoff.Permanent(fmt.Errorf("its card has no room for the tarball: %w", err))
+			err = backoff.Permanent(fmt.Errorf("not enough disk space for the tarball: %w", err))
 		case errors.Is(err, images.ErrNotFound) && time.Since(began) > missingTime:
-			err = backoff.Permanent(errors.New("no master has the tarball any more: `piccolo upgrade RELEASE` sends it again"))
+			err = backoff.Permanent(errors.New("no master has the tarball anymore: run `piccolo upgrade RELEASE` to upload it again"))
 		}
 		return path, err
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0), backoff.WithNotify(func(err error, _ time.Duration) { failed(err) }))

@@ -15,62 +15,62 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Phase is how far a trial is. Each is on the disk before anything of it is done.
+// Phase is the stage of a trial. Each phase is saved to disk before its work begins.
 type Phase string
 
 const (
-	// Begun: the old files are kept, and nothing has changed yet.
+	// Begun means that the old files are saved and nothing has changed yet.
 	Begun Phase = "begun"
-	// Trying: the new files are being installed, or the new program is watched.
+	// Trying means that the new files are being installed or the new binary is being monitored.
 	Trying    Phase = "trying"
 	Reverting Phase = "reverting"
 	Passed    Phase = "passed"
 	Reverted  Phase = "reverted"
 )
 
-// Trial is one attempt to run another program on this board. The old program writes it, and the new one reads it.
+// Trial is one attempt to run a different binary on this node. The old binary writes it, and the new one reads it.
 type Trial struct {
 	ID      string `json:"id"`
 	Version string `json:"version"`
-	// Tarball is a path; empty to go back to the files that the last upgrade has replaced.
+	// Tarball is the path of the release. It is empty for a rollback to the files that the last upgrade replaced.
 	Tarball string               `json:"tarball,omitempty"`
 	Gate    workload.UpgradeGate `json:"gate"`
-	// Socket is the daemon's.
+	// Socket is the path of the daemon's socket.
 	Socket string `json:"socket"`
 
 	Phase Phase `json:"phase,omitempty"`
-	// Reason that it has failed.
+	// Reason explains why the trial failed.
 	Reason string   `json:"reason,omitempty"`
 	Before Baseline `json:"before,omitzero"`
-	// Kept are the files as this trial has found them, and Previous those that the last upgrade has replaced.
+	// Kept holds the files installed before this trial, and Previous holds the files that the last upgrade replaced.
 	Kept     Kept `json:"kept,omitzero"`
 	Previous Kept `json:"previous,omitzero"`
 }
 
-// Kept is a directory with the installed files of a version.
+// Kept is a directory with a saved copy of one version's installed files.
 type Kept struct {
 	Version string `json:"version"`
 	Dir     string `json:"dir"`
 }
 
-// Baseline is how the board was before a trial.
+// Baseline is the state of the node before a trial.
 type Baseline struct {
 	Version string              `json:"version"`
 	Status  topology.NodeStatus `json:"status"`
-	// Running are the ids of the instances that were well, under the plan of this revision.
+	// Plan is the plan revision, and Running lists the IDs of the instances that were healthy under that plan.
 	Plan    int64    `json:"plan"`
 	Running []string `json:"running,omitempty"`
-	// Memory of the daemon, in bytes.
+	// Memory is the daemon's memory usage in bytes.
 	Memory int64 `json:"memory"`
-	// Invocation is systemd's id of the daemon's run.
+	// Invocation is the daemon's systemd invocation ID.
 	Invocation string `json:"invocation"`
 }
 
-// Encode gives its JSON.
+// Encode returns the trial as JSON.
 func (t Trial) Encode() []byte {
 	b, err := json.Marshal(t)
 	if err != nil {
-		panic(err) // a struct of plain values
+		panic(err) // unreachable: the struct holds only plain values
 	}
 	return b
 }
@@ -78,16 +78,16 @@ func (t Trial) Encode() []byte {
 // Active reports whether the trial has begun and not ended.
 func (t Trial) Active() bool { return t.Phase == Begun || t.Phase == Trying || t.Phase == Reverting }
 
-// Root is where a board's files are: "/", but in tests.
+// Root is the root of the node's file system. It is "/" except in tests.
 type Root string
 
-// stateDir is not in the data directory: that may be on a disk which is mounted late, or from which nothing may run.
+// stateDir is outside the data directory, which may be on a disk that is mounted late or with noexec.
 const stateDir = "var/lib/piccolo-upgrade"
 
-// bootMark is in memory: a trial that lacks it has begun in an earlier boot.
+// bootMark is on a tmpfs. If it is missing, the trial began before the last reboot.
 const bootMark = "run/piccolo-upgrade"
 
-// What is in stateDir.
+// Entries of stateDir.
 const (
 	trialFile   = "trial.json"
 	watcherFile = "watcher"
@@ -101,7 +101,7 @@ func (r Root) path(names ...string) string {
 
 func (r Root) state(name string) string { return r.path(stateDir, name) }
 
-// Trial is the board's newest; the zero value if it has had none.
+// Trial returns the node's latest trial, or the zero value if there has been none.
 func (r Root) Trial() (Trial, error) {
 	var t Trial
 	b, err := os.ReadFile(r.state(trialFile))
@@ -117,20 +117,20 @@ func (r Root) Trial() (Trial, error) {
 	return t, nil
 }
 
-// watched reports whether piccolo-upgrade.service has a trial to carry through.
+// watched reports whether piccolo-upgrade.service has a trial to complete.
 func (r Root) watched() bool {
 	_, err := os.Stat(r.state(watcherFile))
 	return err == nil
 }
 
-// save returns when a power cut can no longer undo it.
+// save writes the trial durably.
 func (r Root) save(t Trial) error {
 	err := renameio.WriteFile(r.state(trialFile), t.Encode(), 0o600, renameio.WithTempDir(r.path(stateDir)))
 	if err == nil {
 		err = disk.SyncDir(r.path(stateDir))
 	}
 	if err != nil {
-		return fmt.Errorf("save the state of the upgrade: %w", err)
+		return fmt.Errorf("save upgrade state: %w", err)
 	}
 	return nil
 }

@@ -22,14 +22,15 @@ const serviceName = "piccolo-upgrade.service"
 var serviceFile []byte
 
 const (
-	// sampleEvery is below the pause after which systemd starts a program again: until then it tells why it has ended.
+	// sampleEvery is shorter than systemd's restart delay, because systemd reports the exit reason only until the
+	// restart.
 	sampleEvery = 250 * time.Millisecond
-	// installTime bounds unpacking and installing, on the slowest card.
+	// installTime is the timeout for unpacking and installing. It allows for the slowest SD card.
 	installTime = 3 * time.Minute
 )
 
-// Begin keeps the board's files and hands the trial to piccolo-upgrade.service, which runs a copy of this program. After
-// an error the daemon and its files are as they were.
+// Begin saves the installed files and hands the trial to piccolo-upgrade.service, which runs a copy of this binary. If
+// Begin fails, the daemon and its files are unchanged.
 func (r Root) Begin(ctx context.Context, t Trial) error {
 	if err := os.MkdirAll(r.path(stateDir), 0o700); err != nil {
 		return err
@@ -37,18 +38,18 @@ func (r Root) Begin(ctx context.Context, t Trial) error {
 	lock := r.lock()
 	defer lock.Close()
 	held, err := lock.TryLock()
-	last, _ := r.Trial() // one that cannot be read is not running
+	last, _ := r.Trial() // an unreadable trial counts as inactive
 	if err != nil {
 		return err
 	} else if !held || last.Active() {
-		return errors.New("another upgrade of this board is under way")
+		return errors.New("another upgrade of this node is in progress")
 	}
 	if t.Before, err = baseline(ctx, t.Socket); err != nil {
 		return err
 	}
 	t.Phase, t.Previous, t.Kept = Begun, last.Previous, Kept{Version: t.Before.Version, Dir: keptPrefix + rand.Text()[:8]}
 	if err := r.keepFiles(t); err != nil {
-		return errors.Join(fmt.Errorf("keep the old program: %w", err), r.cleanUp(t.Previous))
+		return errors.Join(fmt.Errorf("save the old binary: %w", err), r.cleanUp(t.Previous))
 	}
 	if err := unit.Add(ctx, serviceName, serviceFile); err != nil {
 		return errors.Join(err, r.cleanUp(t.Previous))
@@ -63,7 +64,7 @@ func (r Root) Begin(ctx context.Context, t Trial) error {
 	return nil
 }
 
-// lock is held by whoever writes the state.
+// lock returns the file lock that must be held to write the state.
 func (r Root) lock() *flock.Flock { return flock.New(r.state("lock")) }
 
 func baseline(ctx context.Context, socket string) (Baseline, error) {
@@ -72,9 +73,9 @@ func baseline(ctx context.Context, socket string) (Baseline, error) {
 	case err != nil:
 		return Baseline{}, err
 	case s.unanswered != nil:
-		return Baseline{}, fmt.Errorf("the daemon does not answer, so that nobody could tell whether the new one does: %w", s.unanswered)
+		return Baseline{}, fmt.Errorf("the daemon is not responding, so the new binary could not be verified: %w", s.unanswered)
 	case !s.attached:
-		return Baseline{}, errors.New("the board reaches no majority of the masters, so that no new program could pass")
+		return Baseline{}, errors.New("the node cannot reach a majority of the masters, so the new binary could not be verified")
 	}
 	b := Baseline{Version: s.version, Status: s.node.Status, Plan: s.plan, Memory: s.memory, Invocation: s.service.Invocation}
 	for _, i := range s.instances {
@@ -99,7 +100,8 @@ func (r Root) keepFiles(t Trial) error {
 	return err
 }
 
-// cleanUp removes what only a running trial needs. The watcher goes last: while it is there, a boot starts it.
+// cleanUp removes the files that only an active trial needs. It removes the watcher last, because the unit starts at
+// boot as long as that file exists.
 func (r Root) cleanUp(previous Kept) error {
 	entries, err := os.ReadDir(r.path(stateDir))
 	for _, e := range entries {
@@ -113,8 +115,8 @@ func (r Root) cleanUp(previous Kept) error {
 	return os.RemoveAll(r.state(watcherFile))
 }
 
-// Watch carries the board's trial through from wherever it is. A trial that was interrupted, as by a power cut, goes
-// back: the new program may be the cause. After an error it is to be called again.
+// Watch runs the node's trial to completion from its current phase. It rolls back a trial that was interrupted, for
+// example by a power cut, because the new binary may be the cause. After an error, call Watch again.
 func (r Root) Watch(ctx context.Context, logger *slog.Logger) error {
 	lock := r.lock()
 	defer lock.Close()
@@ -135,25 +137,26 @@ func (r Root) Watch(ctx context.Context, logger *slog.Logger) error {
 			t.Phase = Reverting
 		}
 	case (t.Phase == Begun || t.Phase == Trying) && rebooted:
-		t.Phase, t.Reason = Reverting, "the board lost power or rebooted during the upgrade"
+		t.Phase, t.Reason = Reverting, "the node lost power or rebooted during the upgrade"
 	case t.Phase == Trying:
 		t.Phase, t.Reason = Reverting, serviceName+" was interrupted"
 	}
-	if ctx.Err() != nil { // the board shuts down, and the next boot finds the trial as it is
+	if ctx.Err() != nil { // shutting down; the next boot handles the trial
 		return ctx.Err()
 	}
 	if t.Phase == Reverting {
-		logger.Error("going back", "to", t.Before.Version, "reason", t.Reason)
+		logger.Error("rolling back", "to", t.Before.Version, "reason", t.Reason)
 		if err := r.revert(ctx, t); err != nil {
-			return fmt.Errorf("go back to %s: %w", t.Before.Version, err)
+			return fmt.Errorf("roll back to %s: %w", t.Before.Version, err)
 		}
 		t.Phase = Reverted
 	}
-	logger.Info("the upgrade has ended", "version", t.Version, "result", t.Phase)
+	logger.Info("upgrade finished", "version", t.Version, "result", t.Phase)
 	return r.finish(t)
 }
 
-// try installs and restarts, and returns why the new program must go; empty if it stays.
+// try installs the new binary, restarts the daemon and monitors it. It returns the reason to roll back, or "" on
+// success.
 func (r Root) try(ctx context.Context, t Trial) (failure string) {
 	err := r.save(t)
 	if err == nil && t.Tarball == "" {
@@ -164,7 +167,7 @@ func (r Root) try(ctx context.Context, t Trial) (failure string) {
 		err = r.installTarball(limited, t.Tarball)
 	}
 	if err == nil {
-		var old unit.Run // it may have restarted since the baseline
+		var old unit.Run // the daemon may have restarted since the baseline
 		old, err = unit.CurrentRun(ctx)
 		t.Before.Invocation = old.Invocation
 	}
@@ -172,7 +175,7 @@ func (r Root) try(ctx context.Context, t Trial) (failure string) {
 		err = unit.Restart(ctx, unit.Name)
 	}
 	if err != nil {
-		return "it could not be installed: " + err.Error()
+		return "installation failed: " + err.Error()
 	}
 	g, restarted := gate{Trial: t}, time.Now()
 	tick := time.NewTicker(sampleEvery)
@@ -193,10 +196,10 @@ func (r Root) try(ctx context.Context, t Trial) (failure string) {
 	}
 }
 
-// revert puts the old files back, and the old daemon unless that has never stopped.
+// revert restores the old files and restarts the daemon, unless the old daemon never stopped.
 func (r Root) revert(ctx context.Context, t Trial) error {
-	_ = os.RemoveAll(r.state(unpackDir)) // room on a card that has filled up
-	_ = r.save(t)                        // without it a power cut only changes the reason
+	_ = os.RemoveAll(r.state(unpackDir)) // free space in case the disk is full
+	_ = r.save(t)                        // if this fails, a power cut only changes the reported reason
 	if err := r.restore(t.Kept); err != nil {
 		return err
 	}
@@ -206,7 +209,7 @@ func (r Root) revert(ctx context.Context, t Trial) error {
 	return unit.Restart(ctx, unit.Name)
 }
 
-// finish saves the result. It may be repeated.
+// finish saves the result and cleans up. It is idempotent.
 func (r Root) finish(t Trial) error {
 	if t.Phase == Passed && t.Tarball != "" {
 		t.Previous = t.Kept

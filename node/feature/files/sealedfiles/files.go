@@ -19,45 +19,44 @@ import (
 )
 
 var (
-	// ErrNotFound: nothing is kept under this name.
-	ErrNotFound = errors.New("not kept")
-	// ErrDamaged: what is kept cannot be read, or was sealed by another node.
-	ErrDamaged = errors.New("damaged, or sealed by another node")
+	// ErrNotFound means that no file has the given name.
+	ErrNotFound = errors.New("not found")
+	// ErrDamaged means that a file is corrupt or was encrypted by another node.
+	ErrDamaged = errors.New("damaged or encrypted by another node")
 )
 
 const (
-	// KeyBytes of a key.
+	// KeyBytes is the length of a key.
 	KeyBytes = 32
-	// A sealed file is: magic, nonce (12 bytes), ciphertext, tag (16 bytes).
+	// A sealed file consists of magic, a nonce (12 bytes), the ciphertext and a tag (16 bytes).
 	magic = "PV\x01"
-	// head begins what the seal covers beside the content; the name follows, so
-	// that no file can be put in another's place.
+	// head followed by the file name is the additional authenticated data, so that files cannot be swapped.
 	head = "piccolo vault 1\x00"
-	// overhead is more than a seal adds.
+	// overhead is an upper bound on the bytes that encryption adds.
 	overhead = 64
 	maxName  = 200
 )
 
-// Options of a Store; all are needed.
+// Options configures a Store. All fields are required.
 type Options struct {
-	// Dir holds the files and nothing else; it is made (0700) with the first.
+	// Dir holds the files and nothing else. The first Put creates it with mode 0700.
 	Dir string
-	// Key has KeyBytes.
+	// Key is the encryption key. It must be KeyBytes long.
 	Key []byte
-	// MaxBytes bounds one file's content.
+	// MaxBytes is the maximum content size of one file.
 	MaxBytes int
 }
 
-// Store is one directory of sealed files. Its methods are safe for concurrent
-// use; two processes must not share a directory.
+// Store is a directory of encrypted files. Its methods are safe for concurrent use, but two processes must not share a
+// directory.
 type Store struct {
 	dir  string
 	max  int
 	aead cipher.AEAD
-	mu   sync.Mutex // one change at a time
+	mu   sync.Mutex // serializes writes
 }
 
-// Open checks the options. It touches no file.
+// Open validates the options and returns a Store. It does not access the disk.
 func Open(o Options) (*Store, error) {
 	switch {
 	case !filepath.IsAbs(o.Dir):
@@ -78,7 +77,7 @@ func Open(o Options) (*Store, error) {
 	return &Store{dir: o.Dir, max: o.MaxBytes, aead: aead}, nil
 }
 
-// Get returns what is kept under a name. ErrNotFound, ErrDamaged.
+// Get returns the content of the named file. Errors include ErrNotFound and ErrDamaged.
 func (s *Store) Get(name string) ([]byte, error) {
 	path, err := s.path(name)
 	if err != nil {
@@ -89,12 +88,12 @@ func (s *Store) Get(name string) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %w", name, ErrNotFound)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read what is kept: %w", err)
+		return nil, fmt.Errorf("read encrypted file: %w", err)
 	}
 	defer f.Close()
 	sealed, err := io.ReadAll(io.LimitReader(f, int64(s.max+overhead)))
 	if err != nil {
-		return nil, fmt.Errorf("read what is kept: %w", err)
+		return nil, fmt.Errorf("read encrypted file: %w", err)
 	}
 	rest, ok := bytes.CutPrefix(sealed, []byte(magic))
 	if !ok {
@@ -107,16 +106,15 @@ func (s *Store) Get(name string) ([]byte, error) {
 	return content, nil
 }
 
-// Put keeps content under a name, whatever happens to the power afterwards, and
-// reports whether it had to write. A name is 1 to 200 bytes, none of them "/", and
-// does not begin with ".".
+// Put durably stores content under a name and reports whether it had to write. A name is 1 to 200 bytes long, contains
+// no "/" and does not begin with ".".
 func (s *Store) Put(name string, content []byte) (written bool, err error) {
 	path, err := s.path(name)
 	if err != nil {
 		return false, err
 	}
 	if len(content) > s.max {
-		return false, fmt.Errorf("keep %s: it has %d bytes, at most %d are kept", name, len(content), s.max)
+		return false, fmt.Errorf("store %s: too large (%d bytes): the limit is %d", name, len(content), s.max)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,7 +122,7 @@ func (s *Store) Put(name string, content []byte) (written bool, err error) {
 		return false, nil
 	}
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
-		return false, fmt.Errorf("keep %s: %w", name, err)
+		return false, fmt.Errorf("store %s: %w", name, err)
 	}
 	sealed := s.aead.Seal([]byte(magic), nil, content, []byte(head+name))
 	err = renameio.WriteFile(path, sealed, 0o600, renameio.WithTempDir(s.dir), renameio.WithStaticPermissions(0o600), renameio.IgnoreUmask())
@@ -132,12 +130,12 @@ func (s *Store) Put(name string, content []byte) (written bool, err error) {
 		err = disk.SyncDir(s.dir)
 	}
 	if err != nil {
-		return false, fmt.Errorf("keep %s: %w", name, err)
+		return false, fmt.Errorf("store %s: %w", name, err)
 	}
 	return true, nil
 }
 
-// Keep removes all but the named files, and what an interrupted Put has left.
+// Keep removes all files except the named ones, including those left by an interrupted Put.
 func (s *Store) Keep(names map[string]bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,7 +153,7 @@ func (s *Store) Keep(names map[string]bool) error {
 		err = errors.Join(err, disk.SyncDir(s.dir))
 	}
 	if err != nil {
-		return fmt.Errorf("remove what is not used any more: %w", err)
+		return fmt.Errorf("remove unused files: %w", err)
 	}
 	return nil
 }

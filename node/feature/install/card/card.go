@@ -13,11 +13,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Names on the boot partition, and where the board has it.
+// File names on the boot partition, and the script's path on the running board.
 const (
-	// Folder holds all that is added.
+	// Folder is the directory that holds all added files.
 	Folder = "piccolo-firstboot"
-	// StatusFile is where a board that has not joined leaves the reason.
+	// StatusFile is the file in which a board records why it has not joined.
 	StatusFile = "piccolo-status.txt"
 
 	cmdlineFile  = "cmdline.txt"
@@ -27,35 +27,35 @@ const (
 	boardScript  = "/boot/firmware/" + Folder + "/" + scriptFile
 )
 
-// Kind is the way in which a card's system is made to run the script.
+// Kind is the mechanism that makes the card's operating system run the script.
 type Kind string
 
 const (
-	// Firstrun is a line in the firstrun.sh of Raspberry Pi Imager, which cmdline.txt names.
+	// Firstrun adds a line to Raspberry Pi Imager's firstrun.sh, which cmdline.txt refers to.
 	Firstrun Kind = "firstrun.sh"
-	// CloudInit is a bootcmd in user-data.
+	// CloudInit adds a bootcmd to user-data.
 	CloudInit Kind = "cloud-init"
-	// Cmdline is systemd.run in cmdline.txt, which every system with systemd obeys.
+	// Cmdline adds systemd.run to cmdline.txt, which works on any system with systemd.
 	Cmdline Kind = "cmdline.txt"
 )
 
-// Card is what was found on a boot partition.
+// Card describes the boot partition of an SD card.
 type Card struct {
 	Dir string
-	// System is the operating system, for a person.
+	// System is the display name of the operating system.
 	System string
 	Kind   Kind
-	// Arches are the tarballs that the system may need, the better one first. Empty: it does not show.
+	// Arches lists the architectures that the system may need, best first. It is empty if they cannot be detected.
 	Arches []string
-	// Booted: the system has run before, as far as the partition shows.
+	// Booted is set if the partition shows that the system has booted before.
 	Booted bool
-	// NoUser: it is a Raspberry Pi OS that will ask for a user on its screen.
+	// NoUser is set for a Raspberry Pi OS that will prompt on its screen to create a user.
 	NoUser bool
-	// edits are the system's own files that change, with their new content.
+	// edits maps the system files that must change to their new content.
 	edits map[string]string
 }
 
-// partition is the names at the top of a boot partition, with the text of the files that say how it boots.
+// partition maps the top-level names on a boot partition to their content. Only boot configuration files are read.
 type partition map[string]string
 
 func (p partition) has(pattern string) bool {
@@ -81,14 +81,14 @@ func Inspect(dir string) (*Card, error) {
 	return c, nil
 }
 
-// maxText is far more than any of the files that say how a card boots.
+// maxText is the size limit for a boot configuration file, far above any real one.
 const maxText = 4 << 20
 
 func readPartition(dir string) (partition, error) {
 	if info, err := os.Stat(dir); err != nil {
-		return nil, topology.Invalidf("%s: %w: name the folder where the card's boot partition is mounted; Raspberry Pi Imager ejects a card, so put it in again", dir, errors.Unwrap(err))
+		return nil, topology.Invalidf("%s: %w: specify the directory where the card's boot partition is mounted; if Raspberry Pi Imager ejected the card, reinsert it", dir, errors.Unwrap(err))
 	} else if !info.IsDir() {
-		return nil, topology.Invalidf("%s is not a folder: mount the first partition of the card or image, and name that folder", dir)
+		return nil, topology.Invalidf("%s is not a directory: mount the first partition of the card or image and specify its mount point", dir)
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -96,7 +96,7 @@ func readPartition(dir string) (partition, error) {
 	}
 	p := partition{}
 	for _, e := range entries {
-		name := strings.ToLower(e.Name()) // as FAT does
+		name := strings.ToLower(e.Name()) // FAT is case-insensitive
 		p[name] = ""
 		if slices.Contains([]string{cmdlineFile, firstrunFile, userDataFile, "config.txt", "issue.txt"}, name) {
 			if p[name], err = readText(filepath.Join(dir, e.Name())); err != nil {
@@ -113,24 +113,24 @@ func readText(path string) (string, error) {
 		return "", err
 	}
 	if !info.Mode().IsRegular() || info.Size() > maxText {
-		return "", fmt.Errorf("%s is too large, or no regular file", path)
+		return "", fmt.Errorf("%s is too large or is not a regular file", path)
 	}
 	b, err := os.ReadFile(path)
 	if err == nil && slices.Contains(b, 0) {
-		err = &fs.PathError{Op: "read", Path: path, Err: errors.New("it is no text that the board can read: save it as UTF-8")}
+		err = &fs.PathError{Op: "read", Path: path, Err: errors.New("unsupported text encoding: save it as UTF-8")}
 	}
 	return string(b), err
 }
 
-// identify decides what a card is, and how its files change.
+// identify detects the card's operating system and computes the edits to its files.
 func identify(p partition) (*Card, error) {
 	switch {
 	case p.has("etc") && p.has("usr"):
-		return nil, errors.New("this is a system's root partition: name the card's small FAT partition, bootfs")
+		return nil, errors.New("this is a root partition: specify the card's small FAT partition, bootfs")
 	case !p.has(cmdlineFile) || !p.has("config.txt"):
-		return nil, errors.New("this is not the boot partition of a Raspberry Pi: it has no cmdline.txt and config.txt")
+		return nil, errors.New("this is not the boot partition of a Raspberry Pi: cmdline.txt or config.txt is missing")
 	}
-	// Without what an earlier run has added, which may have been another way.
+	// Remove hooks added by an earlier run, which may have used a different Kind.
 	clean := map[string]string{cmdlineFile: unhookCmdline(p[cmdlineFile]), firstrunFile: unhook(p[firstrunFile]), userDataFile: unhook(p[userDataFile])}
 	words := strings.Fields(clean[cmdlineFile])
 	c := &Card{Arches: arches(p), edits: map[string]string{}}
@@ -149,7 +149,7 @@ func identify(p partition) (*Card, error) {
 	return c, nil
 }
 
-// firstTrixie is the date of the first Raspberry Pi OS of Debian 13. None before it has cloud-init.
+// firstTrixie is the date of the first Raspberry Pi OS based on Debian 13. Earlier releases have no cloud-init.
 const firstTrixie = "2025-10-01"
 
 // identifySystem sets System and Booted, and reports whether cloud-init will read user-data.
@@ -158,7 +158,7 @@ func (c *Card) identifySystem(p partition, cmdline []string) (cloudInit bool, er
 	issue := regexp.MustCompile(`Raspberry Pi reference (\d{4}-\d\d-\d\d)`).FindStringSubmatch(p["issue.txt"])
 	switch {
 	case issue == nil && p.has("vmlinuz-[45].*") && !p.has("vmlinuz-[6-9].*") && !cloudInit:
-		return false, errors.New("this Debian is 11 or older, whose Podman is too old: write a newer one to the card")
+		return false, errors.New("this is Debian 11 or older, whose Podman is too old: write a newer release to the card")
 	case issue == nil && (p.has("sysconf.txt") || p.has("vmlinuz-*")):
 		c.System = "Debian"
 		return cloudInit, nil
@@ -166,11 +166,11 @@ func (c *Card) identifySystem(p partition, cmdline []string) (cloudInit bool, er
 		c.System = "a system with cloud-init"
 		return true, nil
 	case issue == nil:
-		return false, errors.New("the system on this card is not known: it is not Raspberry Pi OS or Debian, and has no cloud-init; use `piccolo install` over SSH")
+		return false, errors.New("unsupported operating system on this card: expected Raspberry Pi OS, Debian or a system with cloud-init; use `piccolo install` over SSH")
 	case !p.has("initramfs*") && !strings.Contains(p["config.txt"], "auto_initramfs"):
-		return false, fmt.Errorf("this Raspberry Pi OS of %s is Bullseye or older, whose Podman is too old: write a newer one to the card", issue[1])
+		return false, fmt.Errorf("this Raspberry Pi OS (%s) is Bullseye or older, whose Podman is too old: write a newer release to the card", issue[1])
 	}
-	// Both words make the first boot grow the root partition, and are then removed.
+	// Either parameter makes the first boot grow the root partition, and is removed afterward.
 	trixie, bookworm := slices.Contains(cmdline, "resize"), slices.Contains(cmdline, "init=/usr/lib/raspberrypi-sys-mods/firstboot")
 	c.Booted = !trixie && !bookworm
 	c.NoUser = !c.Booted && !slices.ContainsFunc([]string{firstrunFile, "userconf*", "*.toml"}, p.has) && !regexp.MustCompile(`(?m)^users?:`).MatchString(p[userDataFile])
@@ -183,11 +183,11 @@ func (c *Card) identifySystem(p partition, cmdline []string) (cloudInit bool, er
 		c.System = "Raspberry Pi OS"
 	}
 	c.System += " (" + issue[1] + ")"
-	// After its first boot cloud-init goes by its own copy of user-data.
+	// After the first boot, cloud-init uses its cached copy of user-data.
 	return cloudInit && !c.Booted, nil
 }
 
-// arches goes by the kernels' names. A 32-bit Raspberry Pi OS has the 64-bit kernel too.
+// arches infers the architectures from the kernel file names. A 32-bit Raspberry Pi OS also has the 64-bit kernel.
 func arches(p partition) []string {
 	switch {
 	case p.has("kernel.img"):

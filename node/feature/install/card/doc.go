@@ -1,8 +1,6 @@
-// Package card prepares the boot partition of a card, so that its board joins a cluster by
-// itself.
+// Package card prepares the boot partition of an SD card so that the board joins a cluster automatically.
 //
-// [Inspect] finds out how the card's system can be made to run a script, [Card.Plan] checks
-// the rest, and only [Plan.Write] changes the card. What happens on the board is in
-// firstboot.sh. It uses only commands that people use too, so the release on the card need
-// not be that of this program.
+// [Inspect] detects how to make the card's operating system run a script, [Card.Plan] performs the remaining checks,
+// and only [Plan.Write] modifies the card. firstboot.sh runs on the board. It uses only public commands, so the release
+// on the card may differ from the version of this binary.
 package card

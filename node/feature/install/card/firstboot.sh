@@ -3,9 +3,9 @@
 #
 #   firstboot.sh [start]   install the unit and start it
 #   firstboot.sh enable    install the unit for the next boot
-#   firstboot.sh run       what the unit runs
+#   firstboot.sh run       install and join (run by the unit)
 #
-# Power may go at any line, so each step first checks whether it is done.
+# Power can fail at any point, so each step first checks whether it is already done.
 # shellcheck disable=SC2317 # the steps are called by name
 set -u
 
@@ -18,22 +18,22 @@ data=$root/var/lib/piccolo
 piccolo=$root/usr/local/bin/piccolo
 status=$boot/piccolo-status.txt
 packages='podman netavark aardvark-dns iptables nftables'
-reboot_code=200 # no program that a step runs ends with it
+reboot_code=200 # no command that a step runs exits with this code
 max_reboots=4
 max_reports=8
 max_pause=120
 
-# setting KEY: its values, a line each. The file is never run, and may have been through an editor.
+# setting KEY prints the values of KEY, one per line. The file is never executed, and may have CRLF line endings.
 setting() { tr -d '\r' <"$card/settings.txt" | sed -n "s/^$1=//p"; }
 
 is_member() { [ -e "$data/node.json" ]; }
 
-# save NAME VALUE: after all that was written before it.
+# save NAME VALUE stores a value durably, after syncing all earlier writes.
 save() { sync && printf '%s\n' "$2" >"$state/$1" && sync; }
 
 saved() { cat "$state/$1" 2>/dev/null; }
 
-# edit FILE ARGUMENT...: sed -i, but a power cut leaves the old text or the new one.
+# edit FILE ARGUMENT... is like sed -i, but atomic across a power cut.
 edit() {
   file=$1
   shift
@@ -51,13 +51,13 @@ enable_unit() {
   fi
 }
 
-# A reboot must not cut short what the system does at its first boot, such as making the user.
+# A reboot must not interrupt the system's first-boot tasks, such as creating the user.
 wait_for_boot() {
   wait_for 120 systemctl is-system-running --wait
   if [ -e "$root/run/cloud-init/enabled" ]; then wait_for 1800 cloud-init status --wait; fi
 }
 
-# wait_for SECONDS COMMAND...: until it ends, or the system asks for a user: then neither the boot nor cloud-init ends.
+# wait_for SECONDS COMMAND... waits for the command, unless the prompt for a user blocks the boot and cloud-init.
 wait_for() {
   left=$1
   shift
@@ -68,23 +68,23 @@ wait_for() {
   done
 }
 
-# Raspberry Pi OS Lite does so on its screen if the card names no user.
+# Raspberry Pi OS Lite prompts for a user on its screen if the card does not define one.
 asks_for_user() {
   [ "$(systemctl is-active userconfig.service)" = activating ] && [ ! -e "$boot/userconf" ] && [ ! -e "$boot/userconf.txt" ]
 }
 
-# A container's clock is its host's.
+# A container shares its host's clock.
 clock_is_unset() {
   ! systemd-detect-virt --container --quiet && [ "$(timedatectl show --property NTPSynchronized --value 2>/dev/null)" != yes ]
 }
 
-# apt and the installer refuse a clock in 1970. Joining sets it exactly.
+# apt and the installer fail if the clock is in 1970. Joining sets the exact time later.
 advance_clock() {
   written=$(setting written)
   if [ "$(date +%s)" -lt "$written" ] && clock_is_unset; then date -s "@$written"; fi
 }
 
-# request_reboot REASON: ends the attempt, unless reboots have not helped. Then joining says what is wrong.
+# request_reboot REASON ends the attempt with a reboot. After too many reboots, it lets the join report the problem.
 request_reboot() {
   count=$(saved reboots | sed -n "s/^$(setting written) //p")
   [ "${count:-0}" -lt "$max_reboots" ] || return 0
@@ -103,11 +103,11 @@ board_id() {
   echo unknown
 }
 
-# The card may be a copy of one that has run on another board.
+# The card may be a copy of one that was booted on another board.
 renew_identity() {
   [ "$(saved board)" != "$(board_id)" ] || return 0
   if is_member; then
-    echo "this card has joined a cluster before, or is a copy of one that has joined: type piccolo reset on this board, or make the image from a card that has never been booted"
+    echo "this card has joined a cluster before, or is a copy of one that has joined: run piccolo reset on this board, or create the image from a card that has never been booted"
     return 1
   fi
   if [ "$(setting expected)" != true ] && [ -z "$(saved board)" ]; then
@@ -119,10 +119,10 @@ renew_identity() {
   tr -d - </proc/sys/kernel/random/uuid >"$root/etc/machine-id" || return
   if [ -f "$root/var/lib/dbus/machine-id" ]; then ln -sf /etc/machine-id "$root/var/lib/dbus/machine-id"; fi
   save board "$(board_id)" || return
-  request_reboot "this board has a machine-id of its own now"
+  request_reboot "generated a new machine-id for this board"
 }
 
-# A card for a 32-bit system has two tarballs, since it boots on every Raspberry Pi.
+# A card with a 32-bit system has two tarballs, because it boots on every Raspberry Pi.
 choose_tarball() {
   for arch in $(setting arch); do
     [ "$(uname -m)/$arch" = armv6l/armv7 ] || break
@@ -130,13 +130,13 @@ choose_tarball() {
   echo "$arch.tar.gz"
 }
 
-# A member keeps its program: only an upgrade changes that.
+# Never replace the binary of an existing node: only an upgrade does that.
 install_piccolo() {
   tarball=$(choose_tarball)
   sum=$(grep " $tarball\$" "$card/SHA256SUMS")
   if is_member || { [ -x "$piccolo" ] && [ "$(saved installed)" = "$sum" ]; }; then return 0; fi
   if ! (cd "$card" && printf '%s\n' "$sum" | sha256sum -c --status); then
-    echo "$tarball on the card is damaged: run piccolo card again, and eject the card before you pull it"
+    echo "$tarball on the card is damaged: run piccolo card again, and eject the card before removing it"
     return 1
   fi
   rm -rf "$state/unpacked"
@@ -147,7 +147,7 @@ install_piccolo() {
 }
 
 install_podman() {
-  command -v apt-get >/dev/null || return 0 # joining says what is missing
+  command -v apt-get >/dev/null || return 0 # the join reports missing packages
   export DEBIAN_FRONTEND=noninteractive
   if [ -n "$(dpkg --audit)$(ls -A "$root/var/lib/dpkg/updates" 2>/dev/null)" ]; then dpkg --force-confold --configure -a; fi # after a power cut
   missing=
@@ -160,10 +160,10 @@ install_podman() {
   apt-get -qy --no-remove -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold install --fix-broken $missing && sync
 }
 
-# What stays wrong, joining says.
+# The join reports any remaining problems.
 fix_board() {
   if "$piccolo" check --fix -o json | sed -n '/"fixes"/,$p' | grep -q '"reboot_needed": *true'; then
-    request_reboot "what piccolo check --fix has changed needs a reboot"
+    request_reboot "the changes made by piccolo check --fix require a reboot"
   fi
 }
 
@@ -175,13 +175,13 @@ join_cluster() {
 $(for key in name role label; do setting "$key" | sed "s/^/--$key=/"; done)
 FLAGS
   if ! is_member && clock_is_unset; then set -- "$@" --set-clock; fi
-  # The limit lets a wait for approval be reported. The request stands.
+  # The timeout allows a wait for approval to be reported. The request stays pending.
   master=$(setting master)
   if [ -n "$master" ] && timeout 180 "$piccolo" join "$@" "$master"; then return 0; fi
   timeout 180 "$piccolo" join "$@"
 }
 
-# attempt: sets step, output and result of the first step that does not succeed.
+# attempt runs the steps in order, and sets step, output and result for the first one that fails.
 attempt() {
   for step in advance_clock renew_identity install_piccolo install_podman fix_board join_cluster; do
     case " $announced " in
@@ -197,20 +197,20 @@ attempt() {
   done
 }
 
-# report_failure: each reason once a boot, and on the card only the first few. Figures make no new reason.
+# report_failure logs each reason once per boot, ignoring digits, and writes the first few to the card.
 report_failure() {
   reason=$(printf '%s\n' "$output" | awk '!seen[$0]++' | tail -n 20)
   gist=$(printf '%s' "$reason" | tr -d 0-9 | cksum | tr ' ' -)
   case " $reported " in *" $gist "*) return ;; esac
   reported="$reported $gist" reports=$((reports + 1))
-  printf '%s failed, and is tried again:\n%s\n' "$step" "$reason" >&2
+  printf '%s failed, retrying:\n%s\n' "$step" "$reason" >&2
   [ "$reports" -le "$max_reports" ] || return 0
-  printf '%s\n' "This board has not joined its cluster yet, and goes on trying while it has power." \
-    "On the board, journalctl -u ${unit%.*} shows more." '' "$(date -u '+%F %T') UTC, step $step:" "$reason" >"$status"
+  printf '%s\n' "This board has not joined its cluster yet. It keeps retrying while it is powered on." \
+    "For details, run journalctl -u ${unit%.*} on the board." '' "$(date -u '+%F %T') UTC, step $step:" "$reason" >"$status"
   sync
 }
 
-# The token goes first, and says from then on that only this is left to do.
+# The token is removed first. Its absence shows that only this cleanup remains.
 remove_self() {
   rm -f "$card/token"
   sync
@@ -221,7 +221,7 @@ remove_self() {
   rm -rf "$root/etc/systemd/system/$unit" "$card"
   sync
   systemctl daemon-reload
-  echo "the token and this unit are removed"
+  echo "removed the token and this unit"
 }
 
 run() {
@@ -244,7 +244,7 @@ run() {
   remove_self
 }
 
-# One command, read as a whole: the file is removed while it runs.
+# The braces make the shell read the whole block first, because this file is removed while it runs.
 {
   case ${1:-start} in
     enable) enable_unit ;;

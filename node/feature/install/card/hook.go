@@ -9,21 +9,21 @@ import (
 	yaml "go.yaml.in/yaml/v3"
 )
 
-// A hook is one added line or a few added words, so that every other byte of what a person or
-// Raspberry Pi Imager wrote stays, and the board can take the hook out again with sed.
+// A hook is one added line or a few added parameters. Everything that the user or Raspberry Pi Imager wrote is
+// preserved, and the board can remove the hook with sed.
 
 const (
 	marker = " # piccolo card"
 	bom    = "\ufeff"
-	// cmdlineWords run the script beside a normal boot. The usual systemd.run has a boot of its
-	// own, which would use up the first boot that units with ConditionFirstBoot wait for.
+	// cmdlineWords run the script during a normal boot. By default systemd.run uses a separate boot, which would
+	// consume the first boot that units with ConditionFirstBoot depend on.
 	cmdlineWords = " systemd.run=" + boardScript + " systemd.run_success_action=none systemd.run_failure_action=none" +
 		" systemd.unit=graphical.target systemd.wants=kernel-command-line.service"
-	// cloudCommand outlives the script in cloud-init's copy of user-data.
+	// cloudCommand checks that the script exists, because the command remains in cloud-init's cached user-data.
 	cloudCommand = `[sh, -c, "test ! -f ` + boardScript + ` || sh ` + boardScript + `"]`
 )
 
-// hook sets Kind, and returns the files with the hook in one of them.
+// hook sets Kind and returns the files with the hook added to one of them.
 func (c *Card) hook(files map[string]string, cmdline []string, cloudInit bool) (map[string]string, error) {
 	runs := func(suffix string) bool {
 		return slices.ContainsFunc(cmdline, func(w string) bool { return strings.HasPrefix(w, "systemd.run=") && strings.HasSuffix(w, suffix) })
@@ -42,7 +42,7 @@ func (c *Card) hook(files map[string]string, cmdline []string, cloudInit bool) (
 		}
 	}
 	if runs("") || slices.ContainsFunc(cmdline, func(w string) bool { return strings.HasPrefix(w, "systemd.unit=") }) {
-		return nil, errors.New("cmdline.txt has a systemd.run or systemd.unit that is not for a firstrun.sh on this card: remove these words, or write the card again")
+		return nil, errors.New("cmdline.txt has a systemd.run or systemd.unit parameter that does not refer to a firstrun.sh on this card: remove it, or rewrite the card")
 	}
 	c.Kind = Cmdline
 	files[cmdlineFile], err = hookCmdline(files[cmdlineFile])
@@ -61,7 +61,7 @@ func unhook(text string) string {
 
 func unhookCmdline(text string) string { return strings.ReplaceAll(text, cmdlineWords, "") }
 
-// hookCmdline adds to the first line: the firmware reads no other.
+// hookCmdline appends to the first line, the only one that the firmware reads.
 func hookCmdline(text string) (string, error) {
 	text = strings.TrimPrefix(text, bom)
 	end := strings.IndexAny(text, "\r\n")
@@ -69,15 +69,15 @@ func hookCmdline(text string) (string, error) {
 		end = len(text)
 	}
 	if !strings.Contains(text[:end], "root=") {
-		return "", errors.New("the first line of cmdline.txt has no root=, so this card does not boot: write it again")
+		return "", errors.New("the first line of cmdline.txt has no root=, so this card cannot boot: rewrite the card")
 	}
 	return text[:end] + cmdlineWords + text[end:], nil
 }
 
-// hookFirstrun adds to the top: Raspberry Pi OS cuts off the script's end before it runs it.
-// The unit starts after the reboot that follows the script.
+// hookFirstrun inserts the hook at the top, because Raspberry Pi OS truncates the script before running it. The unit
+// starts after the reboot that follows the script.
 func hookFirstrun(text string) (string, error) {
-	// With a BOM or CRLF from an editor the kernel could not start the script.
+	// The kernel cannot execute a script that an editor saved with a BOM or CRLF.
 	first, rest, _ := strings.Cut(strings.ReplaceAll(strings.TrimPrefix(text, bom), "\r\n", "\n"), "\n")
 	if !strings.HasPrefix(first, "#!") || !slices.ContainsFunc(strings.Fields(first), func(w string) bool { return strings.HasSuffix(w, "sh") }) {
 		return "", errors.New("firstrun.sh is not a shell script: its first line must be #!/bin/sh or #!/bin/bash")
@@ -85,10 +85,10 @@ func hookFirstrun(text string) (string, error) {
 	return first + "\nsh " + boardScript + " enable" + marker + "\n" + rest, nil
 }
 
-// hookUserData adds a bootcmd. A runcmd would be lost if power went in the first boot: cloud-init
-// tries it once. ok is false for user-data that one more line cannot extend, such as a script.
+// hookUserData adds a bootcmd. cloud-init tries a runcmd only once, so a power cut during the first boot would lose it.
+// ok is false if the user-data cannot be extended by one line, for example because it is a script.
 func hookUserData(text string) (_ string, ok bool, _ error) {
-	text = strings.TrimPrefix(text, bom) // with it cloud-init ignores the file
+	text = strings.TrimPrefix(text, bom) // cloud-init ignores a file with a BOM
 	if strings.TrimSpace(text) == "" {
 		text = "#cloud-config\n"
 	}
@@ -97,7 +97,7 @@ func hookUserData(text string) (_ string, ok bool, _ error) {
 	}
 	key, list, err := bootcmd(text)
 	if err != nil {
-		return "", false, fmt.Errorf("user-data is not valid, so the board would get no user from it either: %w", err)
+		return "", false, fmt.Errorf("invalid user-data (cloud-init could not create a user from it either): %w", err)
 	}
 	eol := "\n"
 	if strings.Contains(text, "\r\n") {
@@ -116,7 +116,7 @@ func hookUserData(text string) (_ string, ok bool, _ error) {
 	return text, err == nil && list != nil && list.Kind == yaml.SequenceNode && len(list.Content) == items+1, nil
 }
 
-// bootcmd finds that key and its value. Of several cloud-init takes the last.
+// bootcmd returns the bootcmd key and its value. Like cloud-init, it uses the last of duplicate keys.
 func bootcmd(text string) (key, value *yaml.Node, err error) {
 	var doc yaml.Node
 	if err := yaml.Unmarshal([]byte(text), &doc); err != nil || len(doc.Content) == 0 || doc.Content[0].Tag == "!!null" {
@@ -124,7 +124,7 @@ func bootcmd(text string) (key, value *yaml.Node, err error) {
 	}
 	top := doc.Content[0]
 	if top.Kind != yaml.MappingNode {
-		return nil, nil, errors.New("it does not consist of lines such as `hostname: kitchen`")
+		return nil, nil, errors.New("expected a YAML mapping with lines such as `hostname: kitchen`")
 	}
 	for pair := range slices.Chunk(top.Content, 2) {
 		if pair[0].Value == "bootcmd" {

@@ -27,40 +27,41 @@ var unit string
 
 const (
 	tokenFile = "token"
-	// reserve is left beside the tarballs: for the small files, and for what the first boot writes there.
+	// reserve is the space needed in addition to the tarballs, for the small files and for writes during the first
+	// boot.
 	reserve = 1 << 20
 )
 
-// Join says how the board is to join.
+// Join specifies how the board joins the cluster.
 type Join struct {
 	Token string
-	// Master is tried first, then mDNS. It may be empty.
+	// Master is the optional address to try before mDNS discovery.
 	Master string
-	// Name is empty for the board's host name, or the name that it is expected with.
+	// Name is the node name. If empty, the board uses its host name or the name under which the cluster expects it.
 	Name   string
 	Role   topology.Role
 	Labels map[string]string
-	// Expected: the card is an image for many boards.
+	// Expected is set if the card is an image for many boards.
 	Expected bool
-	// Now is the earliest time that the board will believe.
+	// Now is the earliest time that the board accepts for its clock.
 	Now time.Time
 }
 
-// Plan is a card and a release that suit each other.
+// Plan pairs a card with a compatible release.
 type Plan struct {
 	card *Card
 	set  *release.Set
-	// Arches are those of the tarballs that go on the card.
+	// Arches lists the architectures of the tarballs to write.
 	Arches []string
-	// Size of these tarballs, in bytes.
+	// Size is the total size of those tarballs in bytes.
 	Size int64
 }
 
-// Plan checks the tarballs, and that the card can take them. It writes nothing. The caller has
-// verified the release's signature.
+// Plan verifies the tarballs and checks that the card is writable and has enough space. It writes nothing. The caller
+// must have verified the release's signature.
 func (c *Card) Plan(set *release.Set) (*Plan, error) {
 	if len(c.Arches) == 0 {
-		return nil, topology.Invalidf("%s does not show which processor its system is for: name it with --arch", c.Dir)
+		return nil, topology.Invalidf("cannot detect the architecture of the system in %s: specify it with --arch", c.Dir)
 	}
 	p := &Plan{card: c, set: set, Arches: chooseArches(c.Arches, set.Manifest)}
 	for _, arch := range p.Arches {
@@ -72,11 +73,11 @@ func (c *Card) Plan(set *release.Set) (*Plan, error) {
 	if err := unix.Access(c.Dir, unix.W_OK); errors.Is(err, unix.EROFS) {
 		return nil, topology.Invalidf("%s is read-only: check the lock switch of the card or its adapter, and mount it again", c.Dir)
 	} else if err != nil {
-		return nil, topology.Invalidf("%s cannot be written: %w: mount it as this user", c.Dir, err)
+		return nil, topology.Invalidf("cannot write to %s: %w: mount it as this user", c.Dir, err)
 	}
 	var disk unix.Statfs_t
 	if err := unix.Statfs(c.Dir, &disk); err != nil {
-		return nil, fmt.Errorf("find the free space of %s: %w", c.Dir, err)
+		return nil, fmt.Errorf("get the free space of %s: %w", c.Dir, err)
 	}
 	free := int64(disk.Bavail) * int64(disk.Bsize)
 	for _, path := range c.tarballs() {
@@ -84,26 +85,26 @@ func (c *Card) Plan(set *release.Set) (*Plan, error) {
 			free += info.Size()
 		}
 	}
-	if need := p.Size + reserve; free < need && disk.Blocks > 0 { // some FUSE drivers tell no size
-		return nil, topology.Invalidf("%s is too full: %.1f MB are free, and %.1f MB are needed", c.Dir, float64(free)/1e6, float64(need)/1e6)
+	if need := p.Size + reserve; free < need && disk.Blocks > 0 { // some FUSE drivers report no size
+		return nil, topology.Invalidf("not enough space in %s: %.1f MB free, %.1f MB needed", c.Dir, float64(free)/1e6, float64(need)/1e6)
 	}
 	return p, nil
 }
 
-// chooseArches returns those of wanted that the release has. Without any it returns the
-// best, whose check then says what is missing.
+// chooseArches returns the wanted architectures that the release has. If there are none, it returns the preferred one,
+// so that the caller's check reports it as missing.
 func chooseArches(wanted []string, m release.Manifest) []string {
 	missing := func(arch string) bool { return m.Tarballs[arch].File == "" }
 	if have := slices.DeleteFunc(slices.Clone(wanted), missing); len(have) > 0 {
 		return have
 	}
 	if wanted[0] == "armv7" && !missing("armv6") {
-		return []string{"armv6"} // slower, but it runs
+		return []string{"armv6"} // slower, but compatible
 	}
 	return wanted[:1]
 }
 
-// tarballs are those of an earlier run.
+// tarballs returns the paths of the tarballs written by an earlier run.
 func (c *Card) tarballs() []string {
 	var paths []string
 	entries, _ := os.ReadDir(filepath.Join(c.Dir, Folder))
@@ -115,14 +116,13 @@ func (c *Card) tarballs() []string {
 	return paths
 }
 
-// Token is the one that an earlier run has left on the card, or empty.
+// Token returns the token that an earlier run wrote to the card, or "" if there is none.
 func (c *Card) Token() string {
 	text, _ := readText(filepath.Join(c.Dir, Folder, tokenFile))
 	return strings.TrimSpace(text)
 }
 
-// Write prepares the card. The system's own files change last, so a card that is pulled too
-// early boots as before.
+// Write prepares the card. It edits the system's files last, so a card that is removed too early boots as before.
 func (p *Plan) Write(j Join) error {
 	folder := filepath.Join(p.card.Dir, Folder)
 	if err := os.MkdirAll(folder, 0o755); err != nil {
@@ -148,7 +148,7 @@ func (p *Plan) Write(j Join) error {
 	return writeTexts(p.card.Dir, p.card.edits)
 }
 
-// settings has a value a line. Names, labels and addresses have no line breaks.
+// settings returns the content of settings.txt, one value per line. Names, labels and addresses contain no newlines.
 func (p *Plan) settings(j Join) string {
 	var out strings.Builder
 	add := func(key, value string) {
@@ -183,7 +183,7 @@ func writeTexts(dir string, files map[string]string) error {
 			return err
 		}
 	}
-	if d, err := os.Open(dir); err == nil { // not every driver for FAT can sync a folder
+	if d, err := os.Open(dir); err == nil { // not every FAT driver can sync a directory
 		_ = d.Sync()
 		return d.Close()
 	}
@@ -199,8 +199,7 @@ func copyFile(to, from string) error {
 	return replaceFile(to, f, 0o644)
 }
 
-// replaceFile leaves the old file or the new one. Unlike renameio it does not set the mode
-// afterwards, which FAT refuses.
+// replaceFile replaces a file atomically. Unlike renameio it does not call chmod, which FAT rejects.
 func replaceFile(path string, content io.Reader, mode fs.FileMode) error {
 	temporary := path + ".piccolo-new"
 	f, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)

@@ -19,20 +19,19 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// CheckOptions of Check.
+// CheckOptions configures Check.
 type CheckOptions struct {
-	// Master, host or host:port, is tried where it is given.
+	// Master is an optional host or host:port whose reachability is checked.
 	Master string
-	// Fix applies the fixes that are safe.
+	// Fix enables the safe automatic fixes.
 	Fix bool
-	// Waiting, if not nil, is called when a busy board makes the checks take longer.
+	// Waiting, if not nil, is called when the checks are delayed because the board is busy.
 	Waiting func(text string)
 }
 
-// Check runs the readiness checks and, if asked to, applies what fixes are
-// safe; it changes nothing else. A machine that belongs to no cluster is
-// judged by the join gate. For a member the running gate is asked, and the
-// start gate for what that does not look at.
+// Check runs the readiness checks and, if c.Fix is set, applies the safe fixes. It changes nothing else. On a machine
+// that is not in a cluster it runs the join gate. On a node it runs the running gate, plus the start gate for the
+// remaining checks.
 func Check(ctx context.Context, o config.Options, c CheckOptions) (readiness.Report, []readiness.FixResult, error) {
 	if err := o.Validate(); err != nil {
 		return readiness.Report{}, nil, err
@@ -50,7 +49,7 @@ func Check(ctx context.Context, o config.Options, c CheckOptions) (readiness.Rep
 	if notMember != nil {
 		m = datadir.Membership{Role: topology.RoleMaster, APIPort: o.APIPort, GossipPort: o.GossipPort, EtcdPeerPort: o.EtcdPeerPort}
 	} else {
-		m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0 // its own daemon holds them
+		m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0 // in use by the node's own daemon
 		r.Overlap = func() (string, error) { return Overlap(network.RangeHere()) }
 	}
 	checker, err := newChecker(o, m, r)
@@ -77,12 +76,12 @@ func Check(ctx context.Context, o config.Options, c CheckOptions) (readiness.Rep
 	return report, fixes, err
 }
 
-// runGate runs the checks of a gate, and waits for a busy board. It fails if ctx ends first:
-// each check that had no time to answer would blame this board.
+// runGate runs the checks of a gate and retries while the board is busy. It returns an error if ctx is done first,
+// because the interrupted checks would report false failures.
 func runGate(ctx context.Context, checker *readiness.Checker, gate readiness.Gate, waiting func(text string)) (readiness.Report, error) {
 	report := checker.RunPatiently(ctx, gate, func(checks []string) {
 		if waiting != nil {
-			waiting("the board is busy (no answer from " + strings.Join(checks, ", ") + "): checking again for up to 30 s; Ctrl-C ends this")
+			waiting("the board is busy (no answer from " + strings.Join(checks, ", ") + "): retrying for up to 30 s; press Ctrl-C to cancel")
 		}
 	})
 	if err := ctx.Err(); err != nil {
@@ -91,11 +90,11 @@ func runGate(ctx context.Context, checker *readiness.Checker, gate readiness.Gat
 	return report, nil
 }
 
-// ErrNotReady: the readiness gate refused.
+// ErrNotReady means that the board failed the join gate.
 var ErrNotReady = errors.New("this board is not ready to join")
 
-// Join runs the readiness checks before this machine becomes a node. Only
-// here may they refuse it. waiting, if not nil, is told when a busy board makes it take longer.
+// Join runs the readiness checks before this machine becomes a node. This is the only point at which they can reject
+// it. waiting, if not nil, is called when the checks are delayed because the board is busy.
 func Join(ctx context.Context, o config.Options, m datadir.Membership, r readiness.Options, waiting func(text string)) (readiness.Report, error) {
 	checker, err := newChecker(o, m, r)
 	if err != nil {
@@ -111,39 +110,37 @@ func Join(ctx context.Context, o config.Options, m datadir.Membership, r readine
 	return report, nil
 }
 
-// gateError is the join gate's refusal. It says by itself what ErrNotReady
-// says.
+// gateError is a join gate failure. It matches ErrNotReady without repeating its text.
 type gateError struct{ error }
 
 func (g gateError) Unwrap() error        { return g.error }
 func (g gateError) Is(target error) bool { return target == ErrNotReady }
 
-// startDelay leaves processor and disk to the start itself. It ends before
-// Podman's service, which the start has woken, sleeps again.
+// startDelay keeps the checks from competing with daemon startup for CPU and disk. It expires before the Podman
+// service, which startup activates, exits again.
 const startDelay = 3 * time.Second
 
-// Start tells what is wrong with this board when its daemon has started. It
-// never keeps a node from its work.
+// Start logs failed readiness checks after the daemon has started. A failed check never stops the node.
 func Start(ctx context.Context, o config.Options, m datadir.Membership) error {
 	select {
 	case <-time.After(startDelay):
 	case <-ctx.Done():
 		return nil
 	}
-	m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0 // they are being bound at the same time
+	m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0 // the daemon is binding them concurrently
 	checker, err := newChecker(o, m, readiness.Options{})
 	if err != nil {
 		return err
 	}
 	for _, r := range checker.Run(ctx, readiness.GateStart).Results {
 		if r.Severity.Bad() {
-			o.Logger.Warn("this board is not in order", "check", r.Check, "found", r.Found, "mend", r.Mend)
+			o.Logger.Warn("readiness check failed", "check", r.Check, "found", r.Found, "mend", r.Mend)
 		}
 	}
 	return nil
 }
 
-// newChecker is Checker, and asks Podman too.
+// newChecker is like Checker but also queries Podman.
 func newChecker(o config.Options, m datadir.Membership, r readiness.Options) (*readiness.Checker, error) {
 	engine, err := podman.New(podman.Options{Socket: o.PodmanSocket, Logger: o.Logger})
 	if err != nil {
@@ -154,19 +151,20 @@ func newChecker(o config.Options, m datadir.Membership, r readiness.Options) (*r
 	return Checker(o, m, r)
 }
 
-// Checker adds to r what is known of this node. It leaves Podman's service alone, which it would wake.
+// Checker returns a readiness checker configured with r and this node's settings. The checker does not query Podman,
+// which would activate its service.
 func Checker(o config.Options, m datadir.Membership, r readiness.Options) (*readiness.Checker, error) {
 	r.DataDir, r.PodmanRoot = o.DataDir, o.PodmanRoot
 	r.Name, r.BuildTime, r.Logger = m.Name, o.BuildTime, o.Logger
 	r.Ports = nodePorts(m)
-	if r.Overlap != nil { // the board is a node
+	if r.Overlap != nil { // the board is already a node
 		r.Diverted = network.Diverted
 	}
 	return readiness.New(r)
 }
 
-// podmanVersion asks Podman for its version. The check that asks says itself
-// what is being done and what to try, so an error is only what is wrong.
+// podmanVersion returns a function that queries Podman's version. Its errors state only the cause, because the
+// readiness check adds the context and the hint.
 func podmanVersion(engine *podman.Engine, socket string) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		version, err := engine.Version(ctx)
@@ -179,7 +177,7 @@ func podmanVersion(engine *podman.Engine, socket string) func(context.Context) (
 	}
 }
 
-// podmanError is an error of package podman in fewer words.
+// podmanError wraps an error from package podman with a shorter message.
 type podmanError struct {
 	error
 	text string
@@ -189,7 +187,7 @@ func (e podmanError) Error() string { return e.text }
 func (e podmanError) Unwrap() error { return e.error }
 func (e podmanError) Hint() string  { return podman.Hint(e.error) }
 
-// nodePorts are those that the node is going to listen on.
+// nodePorts returns the ports that the node will listen on.
 func nodePorts(m datadir.Membership) []readiness.Port {
 	var out []readiness.Port
 	add := func(name, network string, port int) {
@@ -204,19 +202,19 @@ func nodePorts(m datadir.Membership) []readiness.Port {
 	return out
 }
 
-// Overlap says which network of this board a range of addresses overlaps; empty for none.
+// Overlap returns a message naming the local network that overlaps r, or "" if there is none.
 func Overlap(r topology.NetworkRange) (string, error) {
 	if !r.IsValid() {
 		return "", nil
 	}
 	used, err := netmon.Subnets()
 	if at := r.Conflict(used); err == nil && at != nil {
-		return fmt.Sprintf("the cluster's network %s overlaps %s, which this board is in or has a route to", r, at), nil
+		return fmt.Sprintf("the cluster's network %s overlaps %s, a local or routed network of this board", r, at), nil
 	}
 	return "", err
 }
 
-// Mounted fails where the disk that a directory belongs on is not mounted.
+// Mounted returns an error if the disk configured for dir is not mounted.
 func Mounted(dir string) error {
 	if point := hostpath.Unmounted(dir); point != "" {
 		return fmt.Errorf("%s is not mounted", point)
@@ -224,7 +222,7 @@ func Mounted(dir string) error {
 	return nil
 }
 
-// Warnings are the gate's results that did not refuse the board.
+// Warnings formats the problems in a report that did not prevent the board from joining.
 func Warnings(r readiness.Report) []string {
 	out := []string{}
 	for _, res := range r.Results {

@@ -20,20 +20,20 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Board is one board as the user lists it.
+// Board is a board as specified by the user.
 type Board struct {
-	// Address is [USER@]HOST[:PORT], where HOST may be a name of the user's ssh configuration.
+	// Address is [USER@]HOST[:PORT]. HOST may be an alias from the user's ssh configuration.
 	Address string
-	// Name of the node; the board's host name if empty.
+	// Name is the node name. It defaults to the board's host name.
 	Name string
-	// Role may be empty: Options.Masters decides then.
+	// Role is optional. If it is empty, Options.Masters determines the role.
 	Role   topology.Role
 	Labels map[string]string
 	// Advertise is IP[:PORT], as for `piccolo join`.
 	Advertise string
 }
 
-// ParseBoard reads [NAME=]ADDRESS.
+// ParseBoard parses [NAME=]ADDRESS.
 func ParseBoard(word string) (Board, error) {
 	b := Board{Address: word}
 	if name, address, named := strings.Cut(word, "="); named {
@@ -45,10 +45,10 @@ func ParseBoard(word string) (Board, error) {
 	return b, b.validate()
 }
 
-// addressPattern keeps out what ssh would take for an option, or hand to a shell in a ProxyCommand.
+// addressPattern rejects input that ssh would parse as an option or pass to a shell in a ProxyCommand.
 var addressPattern = regexp.MustCompile(`^(?:(\w[\w.@-]*)@)?(?:(\w[\w.-]*)|\[([\w:.%-]+)\])(?::([0-9]{1,5}))?$`)
 
-// sshTarget is the arguments that name the address to ssh.
+// sshTarget returns the ssh arguments for an address.
 func sshTarget(address string) ([]string, error) {
 	text := strings.TrimPrefix(address, "ssh://")
 	at := strings.LastIndexByte(text, '@') + 1
@@ -56,7 +56,7 @@ func sshTarget(address string) ([]string, error) {
 		text = text[:at] + "[" + text[at:] + "]"
 	}
 	m := addressPattern.FindStringSubmatch(text)
-	bad := api.Invalidf("%q is not the address of a board", topology.Shorten(address)).WithHint("write it as pi@10.0.0.11, pi@kitchen.local:2222, or as a Host of your ssh configuration")
+	bad := api.Invalidf("invalid board address %q", topology.Shorten(address)).WithHint("use a form such as pi@10.0.0.11 or pi@kitchen.local:2222, or a Host from your ssh configuration")
 	if m == nil || len(text) > 320 || strings.HasPrefix(m[3], "-") {
 		return nil, bad
 	}
@@ -82,12 +82,12 @@ func (b Board) validate() error {
 		err = topology.ValidateName(b.Name)
 	}
 	if err == nil && b.Role != "" && !b.Role.Valid() {
-		err = fmt.Errorf("%q is not a role: use sub or master", topology.Shorten(string(b.Role)))
+		err = fmt.Errorf("invalid role %q: must be sub or master", topology.Shorten(string(b.Role)))
 	}
 	if err == nil && b.Advertise != "" {
 		_, noIP := netip.ParseAddr(b.Advertise)
 		if _, noPort := netip.ParseAddrPort(b.Advertise); noIP != nil && noPort != nil {
-			err = fmt.Errorf("advertise: %q is not IP or IP:PORT", topology.Shorten(b.Advertise))
+			err = fmt.Errorf("invalid advertise address %q: must be IP or IP:PORT", topology.Shorten(b.Advertise))
 		}
 	}
 	if err != nil {
@@ -96,10 +96,10 @@ func (b Board) validate() error {
 	return nil
 }
 
-// validateBoards refuses a list that contradicts itself.
+// validateBoards rejects an empty list, invalid boards and duplicates.
 func validateBoards(boards []Board) error {
 	if len(boards) == 0 {
-		return api.Invalidf("no board is named").WithHint("name them as in pi@10.0.0.11 pi@10.0.0.12, or with -f boards.yaml")
+		return api.Invalidf("no boards specified").WithHint("list them as arguments, such as pi@10.0.0.11 pi@10.0.0.12, or use -f boards.yaml")
 	}
 	for i, b := range boards {
 		if err := b.validate(); err != nil {
@@ -107,7 +107,7 @@ func validateBoards(boards []Board) error {
 		}
 		for _, earlier := range boards[:i] {
 			if earlier.Address == b.Address {
-				return api.Invalidf("board %s is named twice", b.Address)
+				return api.Invalidf("board %s is listed twice", b.Address)
 			}
 			if b.Name != "" && earlier.Name == b.Name {
 				return api.Invalidf("boards %s and %s have the same name, %s", earlier.Address, b.Address, b.Name)
@@ -117,7 +117,7 @@ func validateBoards(boards []Board) error {
 	return nil
 }
 
-// flags describe the board to `piccolo init` and `piccolo join`.
+// flags returns the board's flags for `piccolo init` and `piccolo join`.
 func (b Board) flags() []string {
 	flags := []string{"--name=" + b.Name}
 	if b.Advertise != "" {
@@ -129,14 +129,14 @@ func (b Board) flags() []string {
 	return flags
 }
 
-// tabIndent is a line that YAML refuses, and that looks right in an editor.
+// tabIndent matches a line indented with a tab, which YAML rejects but which looks correct in an editor.
 var tabIndent = regexp.MustCompile(`(?m)^ *\t[ \t]*[^\s#]`)
 
-// fence is a line that begins or ends a block of code in Markdown.
+// fence matches a Markdown code fence.
 var fence = regexp.MustCompile("(?m)^\ufeff?[ \t]*(```|~~~).*$")
 
-// unpasted removes what comes along when a file is copied from a web page or a chat: Markdown's fences, and no-break
-// and zero-width spaces. No value in this file can contain them. Line numbers stay.
+// unpasted removes artifacts of copying from a web page or chat: Markdown fences, no-break spaces and zero-width
+// spaces. No valid value contains them. Line numbers are preserved.
 func unpasted(text []byte) []byte {
 	if !utf8.Valid(text) { // UTF-16
 		return text
@@ -152,12 +152,12 @@ func unpasted(text []byte) []byte {
 	}, text), nil)
 }
 
-// ParseFile reads boards.yaml: a list of boards, alone or below the key "boards".
+// ParseFile parses boards.yaml, a list of boards at the top level or under the key "boards".
 func ParseFile(name string, text []byte) ([]Board, error) {
 	boards, err := parseFile(unpasted(text))
 	if err != nil {
 		return nil, api.Invalidf("read %s: %s", name, strings.TrimPrefix(err.Error(), "yaml: ")).
-			WithHint("the file is a list such as: boards: [{address: pi@10.0.0.11, name: kitchen, role: master, labels: {room: kitchen}}]")
+			WithHint("write the file as a list such as: boards: [{address: pi@10.0.0.11, name: kitchen, role: master, labels: {room: kitchen}}]")
 	}
 	return boards, nil
 }
@@ -167,7 +167,7 @@ func parseFile(text []byte) ([]Board, error) {
 	in := yaml.NewDecoder(bytes.NewReader(text))
 	switch err := in.Decode(&doc); {
 	case errors.Is(err, io.EOF):
-		return nil, errors.New("it is empty")
+		return nil, errors.New("the file is empty")
 	case err != nil:
 		if at := tabIndent.FindIndex(text); at != nil {
 			return nil, fmt.Errorf("line %d is indented with a tab: use spaces", 1+bytes.Count(text[:at[0]], []byte("\n")))
@@ -175,14 +175,14 @@ func parseFile(text []byte) ([]Board, error) {
 		return nil, err
 	}
 	if err := in.Decode(&more); !errors.Is(err, io.EOF) && (err != nil || more.Content[0].Tag != "!!null") {
-		return nil, errors.New("there must be one document in it")
+		return nil, errors.New("the file must contain exactly one YAML document")
 	}
 	list := doc.Content[0]
 	if list.Kind == yaml.MappingNode && len(list.Content) == 2 && list.Content[0].Value == "boards" {
 		list = list.Content[1]
 	}
 	if list.Kind != yaml.SequenceNode || len(list.Content) == 0 {
-		return nil, fmt.Errorf(`line %d: a list of boards is expected, and no other key than "boards"`, list.Line)
+		return nil, fmt.Errorf(`line %d: expected a list of boards, at the top level or under the single key "boards"`, list.Line)
 	}
 	var boards []Board
 	for _, entry := range list.Content {
@@ -202,19 +202,19 @@ func parseEntry(entry *yaml.Node) (Board, error) {
 	var b Board
 	var fields map[string]yaml.Node
 	if entry.Decode(&fields) != nil {
-		return b, errors.New("a board is an address, or has each of the keys address, name, role, labels and advertise at most once")
+		return b, errors.New("a board must be an address, or a mapping with the keys address, name, role, labels and advertise, each at most once")
 	}
 	into := map[string]any{"address": &b.Address, "name": &b.Name, "role": &b.Role, "labels": &b.Labels, "advertise": &b.Advertise}
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
 		value := fields[key]
 		switch {
 		case into[key] == nil:
-			return b, fmt.Errorf("unknown key %q: a board has address, name, role, labels and advertise", topology.Shorten(key))
+			return b, fmt.Errorf("unknown key %q: valid keys are address, name, role, labels and advertise", topology.Shorten(key))
 		case value.Decode(into[key]) == nil:
 		case key == "labels":
-			return b, errors.New("labels are written as {room: kitchen}, each key once")
+			return b, errors.New("labels must be a mapping with unique keys, such as {room: kitchen}")
 		default:
-			return b, fmt.Errorf("%s must be one word", key)
+			return b, fmt.Errorf("%s must be a single value", key)
 		}
 	}
 	if b.Address == "" {

@@ -9,21 +9,21 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Cluster is what boards join.
+// Cluster is the cluster that boards join.
 type Cluster interface {
 	Nodes(ctx context.Context) ([]topology.Node, error)
 	CreateToken(ctx context.Context, r api.TokenRequest) (api.TokenCreated, error)
 	DeleteToken(ctx context.Context, id string) error
 }
 
-// Master is a cluster as root on one of its masters sees it: this machine needs no other way there than ssh.
+// Master implements Cluster by running commands as root on a master, so this machine needs only ssh access.
 type Master struct {
-	// Fingerprint of the cluster's CA.
+	// Fingerprint is the fingerprint of the cluster's CA.
 	Fingerprint string
-	// Node is the master's id, and Host what ssh dials to reach it.
+	// Node is the master's node ID, and Host is the host that ssh connects to.
 	Node, Host string
 
-	mu    sync.Mutex // sshd allows ten commands on a connection
+	mu    sync.Mutex // sshd allows ten sessions per connection
 	shell *shell
 }
 
@@ -33,13 +33,13 @@ func (m *Master) ask(ctx context.Context, answer any, args ...string) error {
 	return m.shell.ask(ctx, piccolo(args...), answer)
 }
 
-// Nodes of the cluster.
+// Nodes returns the nodes of the cluster.
 func (m *Master) Nodes(ctx context.Context) (nodes []topology.Node, err error) {
 	err = m.ask(ctx, &nodes, "node", "ls")
 	return nodes, err
 }
 
-// CreateToken makes a join token.
+// CreateToken creates a join token.
 func (m *Master) CreateToken(ctx context.Context, r api.TokenRequest) (t api.TokenCreated, err error) {
 	err = m.ask(ctx, &t, "token", "create", "--role="+string(r.Role), "--ttl="+time.Duration(r.TTL).String(), "--description="+r.Description)
 	return t, err
@@ -50,7 +50,7 @@ func (m *Master) DeleteToken(ctx context.Context, id string) error {
 	return m.ask(ctx, new(any), "token", "rm", "--", id)
 }
 
-// CreateAdminToken makes a token for `piccolo login`.
+// CreateAdminToken creates a token for `piccolo login`.
 func (m *Master) CreateAdminToken(ctx context.Context) (string, error) {
 	var t struct {
 		Token string `json:"token"`

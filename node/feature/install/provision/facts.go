@@ -16,14 +16,14 @@ import (
 //go:embed inspect.sh
 var inspectScript string
 
-// facts are what a board says of itself.
+// facts is the result of inspecting a board.
 type facts struct {
 	kernel, machine string
 	bits            int
 	hostname        string
-	// identity is the same only where two addresses lead to one board.
+	// identity is equal for two addresses only if they refer to the same board.
 	identity string
-	// system is for people; systemID and systemVersion are those of os-release.
+	// system is the display name of the OS. systemID and systemVersion come from os-release.
 	system, systemID string
 	systemVersion    int
 	systemd, apt     bool
@@ -31,25 +31,25 @@ type facts struct {
 	memoryCgroupOff  bool
 	// skew is how far the board's clock is ahead of this machine's.
 	skew time.Duration
-	// missing are Debian's names of the packages that it lacks.
+	// missing lists the Debian names of the packages that the board lacks.
 	missing []string
-	// podman is the major version, 0 if there is none.
+	// podman is Podman's major version, or 0 if it is not installed.
 	podman                           int
 	systemDisk, dataDisk, podmanDisk volume
 	dataDir                          string
-	// program is the installed piccolo; its Version is empty if none runs.
+	// program is the installed piccolo binary. Its Version is empty if it is missing or does not run.
 	program program
-	// tarball is the digest of the one that an earlier run installed to the end.
+	// tarball is the digest of the tarball that an earlier run installed completely.
 	tarball string
-	// origin is the leading board of the list with which an earlier run enrolled this one.
+	// origin is the address of the first board in the earlier run that enrolled this board.
 	origin string
-	// upgrading: its program may be one on trial.
+	// upgrading is set during an upgrade, when the installed binary may still be rolled back.
 	upgrading bool
-	// member is nil for a board that belongs to no cluster.
+	// member is nil if the board is not in a cluster.
 	member *membership
-	// nodeKey without a membership is what an interrupted join leaves.
+	// nodeKey is set if node.key exists. Without a membership, it indicates an interrupted join.
 	nodeKey bool
-	// leftover names a cluster's data in dataDir.
+	// leftover names a file or directory in dataDir that holds cluster data.
 	leftover string
 }
 
@@ -64,7 +64,7 @@ type program struct {
 	Built   string `json:"build_time"`
 }
 
-// membership is the part of node.json that says whose a board is.
+// membership is the part of node.json that identifies the node and its cluster.
 type membership struct {
 	ID          string        `json:"id"`
 	Name        string        `json:"name"`
@@ -83,19 +83,19 @@ func (sh *shell) inspect(ctx context.Context) (*facts, error) {
 	return parseFacts(text, asked, time.Now())
 }
 
-// parseFacts reads what inspect.sh printed between two times of this machine.
+// parseFacts parses the output of inspect.sh. asked and answered are the local times before and after the script ran.
 func parseFacts(text string, asked, answered time.Time) (*facts, error) {
 	v := keyValues(text, "=")
 	if v["end"] == "" {
-		return nil, api.Unavailablef("inspect the board: its answer is cut off")
+		return nil, api.Unavailablef("inspect the board: the output is truncated")
 	}
 	number := func(s string) int64 {
-		n, _ := strconv.ParseInt(s, 10, 64) // 0 is unknown
+		n, _ := strconv.ParseInt(s, 10, 64) // 0 means unknown
 		return n
 	}
 	disk := func(s string) (d volume) {
 		var writable string
-		_, _ = fmt.Sscan(s, &writable, &d.free, &d.device) // what is missing counts as no space
+		_, _ = fmt.Sscan(s, &writable, &d.free, &d.device) // missing fields count as no free space
 		return volume{d.device, d.free << 10, writable == "yes"}
 	}
 	podman, _, _ := strings.Cut(strings.TrimPrefix(v["podman"], "podman version "), ".")
@@ -112,7 +112,7 @@ func parseFacts(text string, asked, answered time.Time) (*facts, error) {
 	} else if now.Before(asked) {
 		f.skew = now.Sub(asked)
 	}
-	_ = json.Unmarshal([]byte(v["program"]), &f.program) // a broken program is none
+	_ = json.Unmarshal([]byte(v["program"]), &f.program) // a broken binary counts as not installed
 	if text, there := v["node"]; there {
 		var m membership
 		if json.Unmarshal([]byte(text), &m) == nil && m.ClusterID != "" {
@@ -124,7 +124,7 @@ func parseFacts(text string, asked, answered time.Time) (*facts, error) {
 	return f, nil
 }
 
-// during says in which step an error came about, and keeps its kind and hint.
+// during prefixes an error with the step in which it occurred, and preserves its kind and hint.
 func during(step string, err error) error {
 	if err == nil {
 		return nil

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints what a board is and has, as KEY=VALUE. It changes nothing.
+# Prints facts about a board as KEY=VALUE lines. It changes nothing.
 has() { command -v "$1" >/dev/null; }
 line() { printf '%s=%s\n' "$1" "$(printf %s "$2" | tr -d '\n')"; }
 
@@ -16,7 +16,7 @@ line memory "$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)"
 ! has apt-get || line apt yes
 grep -qsw memory /sys/fs/cgroup/cgroup.controllers || grep -q '^[^ ]* [^ ]* cgroup .*\bmemory\b' /proc/self/mounts || line memory_cgroup off
 
-# need PACKAGE FILE...: the package is missing unless one of the programs is there, or if apt was interrupted at it.
+# need PACKAGE FILE... marks the package as missing if none of the files exists or its installation was interrupted.
 missing=
 need() {
   package=$1
@@ -32,7 +32,7 @@ need() {
   missing="$missing $package"
 }
 need podman podman
-if has apt-get; then # elsewhere `piccolo check` says what else is missing
+if has apt-get; then # without apt, `piccolo check` reports the other missing packages
   need crun crun runc
   need netavark netavark
   need aardvark-dns aardvark-dns
@@ -67,6 +67,6 @@ line origin "$(cat /usr/local/share/piccolo/ORIGIN 2>/dev/null)"
 for name in etcd snapshots held restore.db; do
   [ ! -e "$data/$name" ] || line leftover "$name"
 done
-# Beside a seed it is the key of a cluster that was never made.
+# If seed.json exists, the recovery key belongs to a cluster that was never fully created.
 [ ! -e "$data/recovery.key" ] || [ -e "$data/seed.json" ] || line leftover recovery.key
 line end yes

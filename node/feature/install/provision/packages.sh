@@ -1,12 +1,12 @@
 #!/bin/sh
-# Installs the packages that are its arguments. apt writes to a file, so that it finishes even if the connection breaks.
+# Installs the packages given as arguments. apt writes to a file, so that it finishes even if the connection breaks.
 export DEBIAN_FRONTEND=noninteractive
 log=/run/piccolo-apt.log
 {
   flock 9
   : >$log
   if [ -n "$(dpkg --audit)$(ls -A /var/lib/dpkg/updates)" ]; then dpkg --force-confold --configure -a || :; fi
-  # The lists that the board has may do.
+  # If the update fails, the existing package lists may be sufficient.
   apt-get -q update || :
   apt-get -q -y --no-install-recommends --no-remove --fix-broken -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold \
     -o APT::Keep-Downloaded-Packages=false install "$@" 9>&-

@@ -15,42 +15,43 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// The limits of `piccolo check`, which can only be asked when the board has been changed already.
+// These limits duplicate those of `piccolo check`, which cannot run until the board has been modified.
 const (
 	minMemory     = 384 << 20
 	minDataDisk   = 256 << 20
 	minPodmanDisk = 512 << 20
 	minPodman     = 4
-	// minDebian is the first with such a Podman.
+	// minDebian is the first Debian release that ships minPodman.
 	minDebian = 12
-	// maxSkew from this machine keeps any two boards within the five minutes that a join allows.
+	// maxSkew is the maximum clock offset from this machine. It keeps any two boards within the five minutes that a
+	// join allows.
 	maxSkew = 2 * time.Minute
-	// packagesSize is Podman with all that it needs, downloaded and unpacked.
+	// packagesSize is the space needed to download and unpack Podman and its dependencies.
 	packagesSize = 300 << 20
 )
 
-// work is what a board that belongs to no cluster needs before it can join one.
+// work lists what must be installed on a board before it can join a cluster.
 type work struct {
 	packages []string
-	// arch names the tarball to install; empty if that is done.
+	// arch selects the tarball to install. It is empty if the release is already installed.
 	arch string
 }
 
-// assess decides what a board needs, or why it must be left alone.
+// assess returns the work that a board needs, or an error if the board must not be changed.
 func assess(address string, f *facts, m release.Manifest) (work, error) {
 	if built, err := time.Parse(time.RFC3339, f.program.Built); err == nil && f.program.Version != m.Version && built.After(m.Time) {
 		return work{}, api.Conflictf("the board has piccolo %s, and release %s is older", f.program.Version, m.Version).
-			WithHint("name that release or a newer one with --release")
+			WithHint("specify that release or a newer one with --release")
 	}
 	switch {
 	case f.member != nil && f.program.Version == "":
 		return work{}, api.Conflictf("the board is node %s of cluster %s, but /usr/local/bin/piccolo does not run", f.member.Name, f.member.Cluster).
-			WithHint("install the cluster's release there with install.sh")
+			WithHint("install the cluster's release on the board with install.sh")
 	case f.member != nil:
 		return work{}, nil
 	case f.leftover != "":
-		return work{}, api.Conflictf("%s holds data of an earlier cluster (%s)", f.dataDir, f.leftover).
-			WithHint("save what you need of it; `piccolo reset` on the board deletes it")
+		return work{}, api.Conflictf("%s contains data from an earlier cluster (%s)", f.dataDir, f.leftover).
+			WithHint("save any data that you need, then run `piccolo reset` on the board to delete it")
 	}
 	if err := checkSystem(f); err != nil {
 		return work{}, err
@@ -61,7 +62,7 @@ func assess(address string, f *facts, m release.Manifest) (work, error) {
 	}
 	if f.skew.Abs() > maxSkew {
 		return work{}, api.Unavailablef("the board's clock is %s this machine's", describeSkew(f.skew)).
-			WithHint("wait until it has the time from the network, or set it: ssh -t %s sudo date -s @$(date +%%s)", sshAddress(address))
+			WithHint("wait for the clock to synchronize, or set it: ssh -t %s sudo date -s @$(date +%%s)", sshAddress(address))
 	}
 	w := work{packages: f.missing}
 	var size int64
@@ -75,7 +76,7 @@ func assess(address string, f *facts, m release.Manifest) (work, error) {
 	return w, checkSpace(f, size)
 }
 
-// sshAddress is the address as a person gives it to ssh.
+// sshAddress formats an address for the ssh command line.
 func sshAddress(address string) string {
 	if args, _ := sshTarget(address); slices.Contains(args, "-p") {
 		return "ssh://" + strings.TrimPrefix(address, "ssh://")
@@ -98,12 +99,12 @@ func checkSystem(f *facts) error {
 	case f.kernel != "Linux" || !f.systemd:
 		return api.Invalidf("%s is not Linux with systemd", system).WithHint(newer)
 	case f.podman > 0 && f.podman < minPodman, f.podman == 0 && debian && f.systemVersion > 0 && f.systemVersion < minDebian:
-		return api.Invalidf("the Podman of %s is older than %d.0", system, minPodman).WithHint(newer)
+		return api.Invalidf("the Podman version in %s is older than %d.0", system, minPodman).WithHint(newer)
 	case len(f.missing) > 0 && !f.apt:
-		return api.Invalidf("Podman is missing, and %s has no apt-get", system).WithHint("install podman, netavark, aardvark-dns and nftables there")
+		return api.Invalidf("Podman is missing, and %s has no apt-get", system).WithHint("install podman, netavark, aardvark-dns and nftables on the board")
 	case f.memory < minMemory:
 		return api.Invalidf("the board has %s of memory, and needs %s", units.BytesSize(float64(f.memory)), units.BytesSize(minMemory)).
-			WithHint("a smaller gpu_mem in config.txt, or a larger board")
+			WithHint("reduce gpu_mem in config.txt, or use a board with more memory")
 	}
 	return nil
 }
@@ -123,11 +124,11 @@ func chooseTarball(f *facts, m release.Manifest) (string, error) {
 	if f.bits == 32 && strings.HasSuffix(f.machine, "64") {
 		why = "it runs a 32-bit system on a 64-bit kernel"
 	}
-	return "", api.NotFoundf("the board needs the %s tarball (%s), and release %s has none", arch, why, m.Version).
-		WithHint("`make release ARCH=%s` builds it, too", strings.Join(append(slices.Sorted(maps.Keys(m.Tarballs)), arch), ","))
+	return "", api.NotFoundf("the board needs the %s tarball (%s), which release %s does not include", arch, why, m.Version).
+		WithHint("run `make release ARCH=%s` to include it", strings.Join(append(slices.Sorted(maps.Keys(m.Tarballs)), arch), ","))
 }
 
-// checkSpace refuses a board that would fail `piccolo check` once size bytes are installed.
+// checkSpace returns an error if the board would fail `piccolo check` after size more bytes are installed.
 func checkSpace(f *facts, size int64) error {
 	for _, d := range []struct {
 		path string
@@ -138,23 +139,23 @@ func checkSpace(f *facts, size int64) error {
 			d.need += size
 		}
 		if !d.writable {
-			return api.Unavailablef("%s cannot be written", d.path).WithHint("is the card damaged, or mounted read-only? `dmesg` there tells")
+			return api.Unavailablef("%s is not writable", d.path).WithHint("run `dmesg` on the board to check whether the SD card is damaged or mounted read-only")
 		}
 		if d.free < d.need {
-			return api.Unavailablef("the card is too full: %s has %s free, and needs %s", d.path, units.BytesSize(float64(d.free)), units.BytesSize(float64(d.need))).
-				WithHint("free some space, or use a larger card")
+			return api.Unavailablef("not enough disk space: %s has %s free, and needs %s", d.path, units.BytesSize(float64(d.free)), units.BytesSize(float64(d.need))).
+				WithHint("free some space, or use a larger SD card")
 		}
 	}
 	return nil
 }
 
-// candidate is a board with what is known and decided about it.
+// candidate is a board with its inspection results and planned work.
 type candidate struct {
 	Board
-	// facts are nil if it could not be inspected.
+	// facts is nil if the board could not be inspected.
 	facts *facts
 	work  work
-	// err is why it is refused, or has failed.
+	// err is the reason why the board was refused or failed.
 	err error
 }
 
@@ -167,16 +168,18 @@ func (c *candidate) member() *membership {
 
 func (c *candidate) refuse(err error) { c.err = cmp.Or(c.err, err) }
 
-// masterOrder is the order in which boards become masters: those that are to be one, those that may, the subs.
+// masterOrder sorts boards in the order in which they become masters: explicit masters, boards without a role, subs.
 func masterOrder(a, b Board) int {
 	rank := map[topology.Role]int{topology.RoleMaster: 0, "": 1, topology.RoleSub: 2}
 	return rank[a.Role] - rank[b.Role]
 }
 
-// existingCluster is the one that the list continues, or nil: that of its leading board, if a master of it is listed,
-// or the one that a run with the same leading board has made. Any other board may be one that was used before, and must not
-// draw the rest into its cluster. name is what the user asked for, if anything.
-// Of two, it is the one with more of the boards: the leading board may have made its own, and lost power at once.
+// existingCluster returns the cluster that this run continues, or nil. That is either the first board's cluster, if one
+// of its masters is listed, or a cluster created by a run with the same first board. Any other board may have been used
+// elsewhere, and must not pull the rest into its cluster. name is the requested cluster name, if any.
+//
+// If two clusters qualify, the one with more listed boards wins: the first board may have created its own cluster and
+// lost power immediately.
 func existingCluster(ordered []*candidate, name string) (found *membership) {
 	size := func(m *membership) (n int) {
 		for _, c := range ordered {
@@ -201,7 +204,7 @@ func existingCluster(ordered []*candidate, name string) (found *membership) {
 	return found
 }
 
-// refuseStrangers refuses members of other clusters, and boards that are another one of the list.
+// refuseStrangers refuses members of other clusters and duplicates of boards earlier in the list.
 func refuseStrangers(boards []*candidate, clusterID string) {
 	for i, c := range boards {
 		if c.facts == nil {
@@ -210,21 +213,21 @@ func refuseStrangers(boards []*candidate, clusterID string) {
 		m := c.member()
 		if m != nil && m.ClusterID != clusterID {
 			c.err = api.Conflictf("the board belongs to another cluster: it is node %s of %s (%s)", m.Name, m.Cluster, m.ClusterID).
-				WithHint("`piccolo leave` on the board takes it out; to add boards to that cluster, name its master first, and no other --cluster")
+				WithHint("run `piccolo leave` on the board to remove it; to add boards to that cluster instead, list its master first and do not set a different --cluster")
 		}
 		for _, earlier := range boards[:i] {
 			switch {
 			case earlier.facts == nil:
 			case c.facts.identity != "" && c.facts.identity == earlier.facts.identity:
-				c.refuse(api.Invalidf("this is the same board as %s", earlier.Address).WithHint("name it once"))
+				c.refuse(api.Invalidf("this is the same board as %s", earlier.Address).WithHint("list it only once"))
 			case m != nil && earlier.member() != nil && m.ID == earlier.member().ID:
-				c.refuse(api.Conflictf("the card is a copy of that of %s: both are node %s", earlier.Address, m.Name).WithHint("`piccolo reset` on the copy clears it"))
+				c.refuse(api.Conflictf("the SD card is a copy of the one in %s: both are node %s", earlier.Address, m.Name).WithHint("run `piccolo reset` on the copy"))
 			}
 		}
 	}
 }
 
-// assignNames gives each board its node's name, and refuses those whose name another board or one of the nodes has.
+// assignNames sets each board's node name, and refuses boards whose name is used by another board or an existing node.
 func assignNames(boards []*candidate, nodes []topology.Node) {
 	var fresh []*candidate
 	unnamed := map[*candidate]bool{}
@@ -236,22 +239,22 @@ func assignNames(boards []*candidate, nodes []topology.Node) {
 		}
 	}
 	for _, c := range fresh {
-		hint := fmt.Sprintf("give it a name of its own: write NAME=%s, or name: in the file", c.Address)
+		hint := fmt.Sprintf("give the board a unique name: use NAME=%s, or set name: in the file", c.Address)
 		twin := slices.IndexFunc(fresh, func(o *candidate) bool { return o != c && o.Name == c.Name })
 		taken := slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Name == c.Name || slices.Contains(n.FormerNames, c.Name) })
 		switch {
 		case unnamed[c] && (topology.ValidateName(c.Name) != nil || c.Name == "localhost"):
-			c.refuse(api.Invalidf("the host name %q cannot be a node's name", topology.Shorten(c.facts.hostname)).WithHint("%s", hint))
+			c.refuse(api.Invalidf("the host name %q is not a valid node name", topology.Shorten(c.facts.hostname)).WithHint("%s", hint))
 		case unnamed[c] && twin >= 0:
-			c.refuse(api.Conflictf("the board is called %s, and so is %s", c.Name, fresh[twin].Address).WithHint("%s", hint))
-		case taken && !c.facts.nodeKey: // else the node may be this board, whose join was interrupted
-			c.refuse(api.Conflictf("the cluster has a node called %s already", c.Name).
-				WithHint("%s; if it was this board before its card was written anew: piccolo node rm %s", hint, c.Name))
+			c.refuse(api.Conflictf("the name %s is also used by %s", c.Name, fresh[twin].Address).WithHint("%s", hint))
+		case taken && !c.facts.nodeKey: // with a key, the node may be this board after an interrupted join
+			c.refuse(api.Conflictf("a node named %s already exists", c.Name).
+				WithHint("%s; if that node was this board before its SD card was rewritten, run `piccolo node rm %s`", hint, c.Name))
 		}
 	}
 }
 
-// roleFor is the role of a board that joins while the cluster has so many masters.
+// roleFor returns the role of a joining board, given the current and wanted numbers of masters.
 func roleFor(b Board, masters, wanted int) topology.Role {
 	if b.Role == "" && masters < wanted {
 		return topology.RoleMaster
@@ -259,14 +262,14 @@ func roleFor(b Board, masters, wanted int) topology.Role {
 	return cmp.Or(b.Role, topology.RoleSub)
 }
 
-// differences are what the user asked for and a member has not: a run changes no member.
+// differences returns a warning for each requested setting that an existing node lacks. A run never changes a node.
 func differences(b Board, n topology.Node) (warnings []string) {
 	if b.Name != "" && b.Name != n.Name {
-		warnings = append(warnings, fmt.Sprintf("it keeps its name: `piccolo node rename %s %s` changes that", n.Name, b.Name))
+		warnings = append(warnings, fmt.Sprintf("the node keeps its name: run `piccolo node rename %s %s` to change it", n.Name, b.Name))
 	}
 	if b.Role != "" && b.Role != n.Role {
 		verb := map[topology.Role]string{topology.RoleMaster: "promote", topology.RoleSub: "demote"}[b.Role]
-		warnings = append(warnings, fmt.Sprintf("it stays a %s: `piccolo node %s %s` changes that", n.Role, verb, n.Name))
+		warnings = append(warnings, fmt.Sprintf("the node remains a %s: run `piccolo node %s %s` to change its role", n.Role, verb, n.Name))
 	}
 	var labels []string
 	for key, value := range b.Labels {
@@ -275,7 +278,7 @@ func differences(b Board, n topology.Node) (warnings []string) {
 		}
 	}
 	if slices.Sort(labels); len(labels) > 0 {
-		warnings = append(warnings, fmt.Sprintf("it keeps its labels: `piccolo node label %s %s` changes that", n.Name, strings.Join(labels, " ")))
+		warnings = append(warnings, fmt.Sprintf("the node keeps its labels: run `piccolo node label %s %s` to change them", n.Name, strings.Join(labels, " ")))
 	}
 	return warnings
 }

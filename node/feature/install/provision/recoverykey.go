@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/node/host/disk"
 )
 
-// moveRecoveryKey brings the key of the cluster from a board to this machine, and returns its path here; "" if the board
-// has none. The board's copy is deleted only when this one is safe on the disk.
+// moveRecoveryKey moves the cluster's recovery key from a board to this machine and returns the local path, or "" if
+// the board has no key. It deletes the board's copy only after the local copy is synced to disk.
 func (r *run) moveRecoveryKey(ctx context.Context, b *target) (string, error) {
 	there := []string{b.facts.dataDir + "/recovery.key"}
 	text, err := b.shell.do(ctx, script{text: `[ ! -e "$1" ] || cat "$1"`, args: there})
@@ -33,14 +33,14 @@ func (r *run) moveRecoveryKey(ctx context.Context, b *target) (string, error) {
 	return path, err
 }
 
-// ownIdentity is what inspect.sh would say of this machine.
+// ownIdentity returns the identity that inspect.sh would report for this machine.
 func ownIdentity() string {
-	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // a Mac has neither file
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // macOS has neither file
 	machine, _ := os.ReadFile("/etc/machine-id")
 	return string(bytes.TrimSpace(boot)) + string(bytes.TrimSpace(machine))
 }
 
-// saveKey writes NAME.key, or NAME-2.key and so on: it never replaces a file.
+// saveKey writes the key to NAME.key, or to NAME-2.key and so on. It never overwrites a file.
 func saveKey(dir, name string, text []byte) (string, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err

@@ -8,38 +8,38 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// State is what became of a board.
+// State is the result of a run for one board.
 type State string
 
 const (
-	// StateReady is a node that is Ready, or in maintenance.
+	// StateReady means that the node is Ready or in maintenance.
 	StateReady State = "ready"
-	// StatePlanned and StateMember are of a dry run: the board would be installed, or is a node already.
+	// StatePlanned and StateMember occur in a dry run: the board would be installed, or is already a node.
 	StatePlanned State = "planned"
 	StateMember  State = "member"
-	// StateRefused: nothing was changed on the board.
+	// StateRefused means that the board was rejected and not changed.
 	StateRefused State = "refused"
-	// StateFailed: the last of its steps failed.
+	// StateFailed means that the last of the board's steps failed.
 	StateFailed State = "failed"
-	// StateWaiting: the board is prepared, and has no master to join.
+	// StateWaiting means that the board is prepared but has no master to join.
 	StateWaiting State = "waiting"
 )
 
-// Report is what a run has done, or a dry run would do.
+// Report describes what a run did, or what a dry run would do.
 type Report struct {
 	Release string `json:"release"`
 	DryRun  bool   `json:"dry_run"`
-	// Cluster is the name of the one that was made or continued.
+	// Cluster is the name of the cluster that was created or extended.
 	Cluster string    `json:"cluster,omitempty"`
 	Boards  []Outcome `json:"boards"`
-	// RecoveryKey is the file to which this run has moved the key.
+	// RecoveryKey is the local file to which this run moved the recovery key.
 	RecoveryKey string   `json:"recovery_key_file,omitempty"`
 	Warnings    []string `json:"warnings,omitempty"`
-	// Failures are those of no single board.
+	// Failures lists the errors that are not specific to one board.
 	Failures []Failure `json:"errors,omitempty"`
 }
 
-// Outcome is one board of a report.
+// Outcome is the result for one board.
 type Outcome struct {
 	Address  string        `json:"address"`
 	Name     string        `json:"name,omitempty"`
@@ -51,7 +51,7 @@ type Outcome struct {
 	Failure  *Failure      `json:"error,omitempty"`
 }
 
-// Failure is an error for people and programs.
+// Failure is an error in a form suitable for display and for JSON output.
 type Failure struct {
 	Kind   api.Kind `json:"kind"`
 	Detail string   `json:"detail"`
@@ -69,7 +69,8 @@ func (r *Report) addFailure(err error) {
 	}
 }
 
-// FirstFailure is nil if all went well. A board that only waits comes after the one that it waits for.
+// FirstFailure returns the first failure, or nil if there is none. Refused and failed boards take precedence over
+// boards that are waiting for them.
 func (r Report) FirstFailure() *Failure {
 	for _, states := range [][]State{{StateRefused, StateFailed}, {StateWaiting}} {
 		if i := slices.IndexFunc(r.Boards, func(b Outcome) bool { return slices.Contains(states, b.State) }); i >= 0 {
@@ -88,7 +89,7 @@ func (r *run) report(boards []*target) Report {
 		report.Boards = append(report.Boards, r.outcome(b))
 	}
 	if report.FirstFailure() == nil && r.masters < r.opts.Masters {
-		report.Warnings = append(report.Warnings, fmt.Sprintf("the cluster has %d of %d masters, since nodes keep their roles: `piccolo node promote NODE` makes another", r.masters, r.opts.Masters))
+		report.Warnings = append(report.Warnings, fmt.Sprintf("the cluster has %d of %d masters, because existing nodes keep their roles: run `piccolo node promote NODE` to add one", r.masters, r.opts.Masters))
 	}
 	return report
 }
@@ -101,10 +102,10 @@ func (r *run) outcome(b *target) Outcome {
 	if m := b.member(); m != nil {
 		o.Name, o.Role = m.Name, m.Role
 		if have, offered := b.facts.program.Version, r.opts.Release.Manifest.Version; b.err == nil && have != offered {
-			o.Warnings = append(o.Warnings, fmt.Sprintf("it keeps piccolo %s: `piccolo upgrade` brings %s to a cluster", have, offered))
+			o.Warnings = append(o.Warnings, fmt.Sprintf("the node keeps piccolo %s: run `piccolo upgrade` to upgrade the cluster to %s", have, offered))
 		}
 	} else if offered := r.opts.Release.Manifest.Version; b.err == nil && r.version != "" && r.version != offered {
-		o.Warnings = append(o.Warnings, fmt.Sprintf("it gets piccolo %s, and the masters run %s: `piccolo upgrade` brings all boards to one release", offered, r.version))
+		o.Warnings = append(o.Warnings, fmt.Sprintf("the board gets piccolo %s, but the masters run %s: run `piccolo upgrade` to bring all nodes to the same release", offered, r.version))
 	}
 	switch {
 	case b.node != nil:

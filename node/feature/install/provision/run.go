@@ -16,77 +16,79 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Options of a run.
+// Options configures a run.
 type Options struct {
 	Boards []Board
-	// Release is what boards get. The caller has verified its signature.
+	// Release is the release to install. The caller must have verified its signature.
 	Release *release.Set
 	DryRun  bool
-	// SSH are options for the program ssh.
+	// SSH holds extra arguments for ssh.
 	SSH []string
-	// SudoPassword is tried on each board whose sudo asks for one.
+	// SudoPassword is tried on each board where sudo requires a password.
 	SudoPassword string
-	// AskPassword asks a person for the password of sudo on a board; nil if there is nobody.
+	// AskPassword prompts the user for a board's sudo password. It is nil in a non-interactive run.
 	AskPassword func(ctx context.Context, address string) (string, error)
-	// Progress gets a line for each step of a board, one at a time.
+	// Progress is called with one line for each step of a board. Calls are serialized.
 	Progress func(address, text string)
 
-	// Join is the cluster that the boards are added to, and JoinID its id. Without it they make a cluster, or continue theirs.
+	// Join is the cluster to add the boards to, and JoinID is its ID. If Join is nil, the boards create a cluster or
+	// continue their existing one.
 	Join   Cluster
 	JoinID string
-	// Name of the cluster; it may be empty for a new one.
+	// Name is the cluster name. It may be empty for a new cluster.
 	Name string
 
-	// The rest counts without Join only.
+	// The remaining fields apply only if Join is nil.
 
-	// Network is the range of a new cluster, or empty.
+	// Network is the optional address range of a new cluster.
 	Network string
-	// Masters is how many the cluster is to have; 0 is those that Boards name, or else one.
+	// Masters is the wanted number of masters. If 0, it is the number of Boards with the master role, and at least one.
 	Masters int
-	// KnowsClusters: this machine has logged in to a cluster before, so a master that does not answer may well have one.
+	// KnowsClusters is set if this machine has logged in to a cluster before. An unreachable master may then already
+	// have a cluster.
 	KnowsClusters bool
-	// Login logs this machine in.
+	// Login logs this machine in to the cluster.
 	Login func(ctx context.Context, cluster string, m *Master) error
-	// KeyDir is where the recovery key is kept.
+	// KeyDir is the directory in which the recovery key is saved.
 	KeyDir string
 }
 
-// target is a board during a run. One goroutine at a time works on it.
+// target is the state of a board during a run. Only one goroutine uses it at a time.
 type target struct {
 	*candidate
 	shell    *shell
 	prepared chan struct{}
 	nodeID   string
-	// node is set when it is Ready.
+	// node is set once the node is Ready.
 	node            *topology.Node
 	role            topology.Role
 	steps, warnings []string
-	// waits: nothing is wrong with the board, but it has no master.
+	// waits is set if the board is prepared but has no master to join.
 	waits bool
 }
 
 type run struct {
 	opts     Options
 	terminal *terminal
-	// boards are in masterOrder.
+	// boards is sorted by masterOrder.
 	boards []*target
-	// tarballs are the paths of those that were checked.
+	// tarballs maps architectures to the paths of verified tarballs.
 	tarballs map[string]string
 	origin   string
-	// identity of the cluster; its ClusterID is empty until there is one.
+	// identity identifies the cluster. Its ClusterID is empty until the cluster exists.
 	identity membership
-	// cluster is nil while no master can be asked; master is the same, if it is asked by ssh.
+	// cluster is nil while no master is available. master is the same value if the cluster is accessed over ssh.
 	cluster Cluster
 	master  *Master
-	// masters is how many the cluster has.
+	// masters is the current number of masters.
 	masters int
-	// version is what a master of an existing cluster runs.
+	// version is the version that a master of the existing cluster runs.
 	version string
-	// noFounding is why no new cluster may be made.
+	// noFounding is the reason why a new cluster must not be created.
 	noFounding error
 }
 
-// Run makes nodes of the boards. An error means that no board was touched; what became of each is in the report.
+// Run turns the boards into nodes and reports the result for each. If it returns an error, no board was changed.
 func Run(ctx context.Context, o Options) (Report, error) {
 	if err := o.validate(); err != nil {
 		return Report{}, err
@@ -110,11 +112,11 @@ func Run(ctx context.Context, o Options) (Report, error) {
 	return report, nil
 }
 
-// newRun logs in nowhere yet. listed are its boards in the user's order.
+// newRun prepares a run without connecting to any board. listed holds the boards in the user's order.
 func newRun(o Options) (r *run, listed []*target, closeAll func(), err error) {
 	dir, err := socketDir()
 	if err != nil {
-		return nil, nil, nil, fmt.Errorf("make a directory for ssh's sockets: %w", err)
+		return nil, nil, nil, fmt.Errorf("create a directory for ssh control sockets: %w", err)
 	}
 	r = &run{opts: o, terminal: &terminal{print: o.Progress}, tarballs: map[string]string{}, cluster: o.Join}
 	for i, b := range o.Boards {
@@ -126,7 +128,7 @@ func newRun(o Options) (r *run, listed []*target, closeAll func(), err error) {
 		for _, b := range r.boards {
 			b.shell.close()
 		}
-		_ = os.RemoveAll(dir) // it is empty, and temporary
+		_ = os.RemoveAll(dir) // an empty temporary directory
 	}, nil
 }
 
@@ -142,7 +144,7 @@ func (o *Options) validate() error {
 	switch {
 	case o.Join != nil:
 	case named+open == 0:
-		return api.Invalidf("every board is to be a sub, and a cluster needs a master").WithHint("`piccolo node add` adds boards to a cluster that is there")
+		return api.Invalidf("all boards have the role sub, but a cluster needs a master").WithHint("run `piccolo node add` to add boards to an existing cluster")
 	case o.Masters == 0:
 		o.Masters = max(named, 1)
 	case o.Masters < named:
@@ -151,12 +153,12 @@ func (o *Options) validate() error {
 		return api.Invalidf("--masters is %d, but only %d of the boards can be masters", o.Masters, named+open)
 	}
 	if _, err := exec.LookPath("ssh"); err != nil {
-		return api.Unavailablef("this machine has no ssh").WithHint("install OpenSSH's client: apt-get install openssh-client")
+		return api.Unavailablef("ssh is not installed on this machine").WithHint("install the OpenSSH client: apt-get install openssh-client")
 	}
 	return nil
 }
 
-// inspect logs in to one board after the other, since each login may ask a question.
+// inspect logs in to the boards one at a time, because each login may prompt the user.
 func (r *run) inspect(ctx context.Context, boards []*target) {
 	p := &passwords{ask: r.opts.AskPassword}
 	if r.opts.SudoPassword != "" {
@@ -178,7 +180,7 @@ func (r *run) inspect(ctx context.Context, boards []*target) {
 	}
 }
 
-// plan refuses what can be refused before anything changes.
+// plan validates the boards and decides their work before anything is changed.
 func (r *run) plan(ctx context.Context) {
 	var all []*candidate
 	for _, b := range r.boards {
@@ -208,11 +210,11 @@ func (r *run) plan(ctx context.Context) {
 	}
 	var nodes []topology.Node
 	if r.cluster != nil {
-		nodes, _ = r.cluster.Nodes(ctx) // its daemon may have to be started first; a join refuses a name that is taken, too
+		nodes, _ = r.cluster.Nodes(ctx) // the daemon may not be running yet; join also rejects a duplicate name
 	}
 	assignNames(all, nodes)
 	if r.cluster == nil && r.identity.ClusterID != "" {
-		for _, c := range all { // whether the release suits that cluster is not known
+		for _, c := range all { // cannot check that the release is compatible with that cluster
 			c.refuse(r.noFounding)
 		}
 	}
@@ -223,21 +225,22 @@ func (r *run) plan(ctx context.Context) {
 			if err := m.CheckMasters(r.version, nodes[i].Format); err != nil && c.member() == nil {
 				c.refuse(api.Conflictf("%w", err))
 			} else if c.err == nil && c.member() == nil && m.Version != r.version {
-				r.terminal.progress(c.Address, fmt.Sprintf("gets piccolo %s, and the masters run %s", m.Version, r.version))
+				r.terminal.progress(c.Address, fmt.Sprintf("gets piccolo %s, but the masters run %s", m.Version, r.version))
 			}
 		}
 	}
 	r.masters = max(r.masters, countMasters(nodes))
 	for _, b := range r.boards {
 		if b.err != nil {
-			r.terminal.progress(b.Address, "left as it is: "+api.Classify(b.err).Message)
+			r.terminal.progress(b.Address, "skipped: "+api.Classify(b.err).Message)
 		} else if m := b.member(); m != nil {
 			b.nodeID = m.ID
 		}
 	}
 }
 
-// findMaster chooses the board through which an existing cluster is asked, or says why no new one may be made.
+// findMaster selects the board through which an existing cluster is accessed, and records any reason not to create a
+// new cluster.
 func (r *run) findMaster(all []*candidate) {
 	for _, b := range r.boards {
 		m := b.member()
@@ -252,10 +255,10 @@ func (r *run) findMaster(all []*candidate) {
 	silent := slices.IndexFunc(all[:r.opts.Masters], func(c *candidate) bool { return c.facts == nil })
 	switch {
 	case r.identity.ClusterID != "":
-		r.noFounding = api.Unavailablef("no master of cluster %s could be used", r.identity.Cluster).WithHint("the same command goes on when one can")
+		r.noFounding = api.Unavailablef("no master of cluster %s is available", r.identity.Cluster).WithHint("rerun the command when a master is available")
 	case silent >= 0 && r.opts.KnowsClusters:
-		r.noFounding = api.Unavailablef("%s may be the master of a cluster already, so no new one is made", all[silent].Address).
-			WithHint("the same command goes on when that board can be used; or leave it out")
+		r.noFounding = api.Unavailablef("%s may already be the master of a cluster, so no new cluster is created", all[silent].Address).
+			WithHint("rerun the command when that board is available, or omit the board")
 	}
 }
 
@@ -279,7 +282,7 @@ func (r *run) step(b *target, text string) {
 	r.terminal.progress(b.Address, text)
 }
 
-// fail keeps a board's error, and reports whether it has one.
+// fail records err for a board, and reports whether the board has failed.
 func (r *run) fail(b *target, err error) bool {
 	if err != nil {
 		b.err = err
@@ -288,8 +291,8 @@ func (r *run) fail(b *target, err error) bool {
 	return b.err != nil
 }
 
-// carryOut prepares all boards side by side. Masters enrol one after the other, as the store takes them; a sub joins as
-// soon as it is prepared.
+// carryOut prepares all boards in parallel. Masters enroll one at a time, as the store requires. A sub joins as soon as
+// it is prepared.
 func (r *run) carryOut(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -303,10 +306,10 @@ func (r *run) carryOut(ctx context.Context) {
 	}
 	for _, b := range r.boards {
 		if b.member() != nil {
-			<-b.prepared // no token can be made before the masters run
+			<-b.prepared // creating a token requires running masters
 		}
 	}
-	// In masterOrder no new master follows a new sub, so that r.cluster stays as it is once a sub has been started.
+	// In masterOrder no new master follows a new sub, so r.cluster does not change once a sub's goroutine has started.
 	for _, b := range r.boards {
 		if b.member() != nil {
 			continue
@@ -318,7 +321,7 @@ func (r *run) carryOut(ctx context.Context) {
 		if <-b.prepared; b.err == nil && r.cluster == nil && r.noFounding == nil {
 			r.fail(b, r.found(ctx, b))
 		}
-		// The place of a board that the user has chosen stays free for it.
+		// A board that the user chose as a master counts even if it failed, so that no other board replaces it.
 		if r.finish(ctx, b); b.nodeID != "" || b.Role == topology.RoleMaster {
 			r.masters++
 		}
@@ -330,7 +333,7 @@ func (r *run) carryOut(ctx context.Context) {
 	}
 }
 
-// finish makes a Ready node of a board when it is prepared.
+// finish waits until a board is prepared, joins it if necessary, and waits until its node is Ready.
 func (r *run) finish(ctx context.Context, b *target) {
 	<-b.prepared
 	switch {
@@ -345,12 +348,12 @@ func (r *run) finish(ctx context.Context, b *target) {
 
 func (r *run) wait(b *target) {
 	b.waits = true
-	b.err = cmp.Or[error](r.noFounding, api.Unavailablef("the cluster has no master yet").WithHint("the same command goes on when a master can be made"))
+	b.err = cmp.Or[error](r.noFounding, api.Unavailablef("the cluster has no master yet").WithHint("rerun the command when a board can become the master"))
 }
 
-const foundStep = "make the cluster"
+const foundStep = "create the cluster"
 
-// found makes the cluster. If that fails, the next board may try only when this one is known to have none.
+// found creates the cluster on b. After a failure, the next board may try only if b is known to have no cluster.
 func (r *run) found(ctx context.Context, b *target) error {
 	r.step(b, foundStep)
 	args := []string{"init"}
@@ -365,12 +368,12 @@ func (r *run) found(ctx context.Context, b *target) error {
 	if err == nil && unknown == nil && f.member != nil {
 		r.useMaster(b, f.member)
 	} else if unknown != nil || f.member != nil {
-		r.noFounding = api.Unavailablef("%s has begun to make the cluster, and failed", b.Address).WithHint("the same command goes on when that board is well")
+		r.noFounding = api.Unavailablef("%s failed while creating the cluster", b.Address).WithHint("fix that board and rerun the command")
 	}
 	return cmp.Or(err, unknown)
 }
 
-// rehearse lists the steps that carryOut would take.
+// rehearse records the steps that carryOut would perform.
 func (r *run) rehearse() {
 	founded := r.cluster != nil
 	for _, b := range r.boards {
@@ -397,14 +400,14 @@ func (r *run) rehearse() {
 	}
 }
 
-// handOver gives this machine what belongs to the cluster's owner.
+// handOver moves the recovery key to this machine and logs this machine in.
 func (r *run) handOver(ctx context.Context, report *Report) {
 	for _, b := range r.boards {
 		if b.nodeID == "" || b.err != nil && b.shell != r.master.shell {
 			continue
 		}
-		if b.facts.identity != "" && b.facts.identity == ownIdentity() { // the key would stay on its card, and its warning end
-			report.Warnings = append(report.Warnings, b.Address+" is this machine: if "+b.facts.dataDir+"/recovery.key is there, move it off the board")
+		if b.facts.identity != "" && b.facts.identity == ownIdentity() { // moving the key would silence its warning but leave it on the same SD card
+			report.Warnings = append(report.Warnings, b.Address+" is this machine: if "+b.facts.dataDir+"/recovery.key exists, move it off the board")
 			continue
 		}
 		path, err := r.moveRecoveryKey(ctx, b)

@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// marker ends what comes before a script: on stdin a password that sudo did not ask for, on stdout what the user's
-	// login files print.
+	// marker precedes a script's input and output. It separates them from a password that sudo did not read (stdin) and
+	// from the output of the user's login files (stdout).
 	marker = "--piccolo--"
-	// interpreter is the only command line that a board sees, and every login shell reads it alike. The script is one
-	// line of stdin; the rest of stdin is the script's own.
+	// interpreter is the only command line sent to a board, and every login shell parses it the same way. It reads the
+	// script as one line of stdin and leaves the rest of stdin to the script.
 	interpreter = `sh -c 'until [ "$l" = ` + marker + ` ]; do read -r l || exit 1; done; IFS= read -r s || exit 1; unset l; echo; echo ` + marker + `; eval "$(printf %b "$s")"'`
-	// preamble gives every script the same environment. Without a home piccolo has no context, and asks the board's own daemon.
+	// preamble gives every script the same environment. Without HOME, piccolo has no context and uses the local daemon.
 	preamble = `export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C; umask 022; cd /
 piccolo() { env -i PATH="$PATH" /usr/local/bin/piccolo "$@"; }
 `
@@ -30,17 +30,17 @@ piccolo() { env -i PATH="$PATH" /usr/local/bin/piccolo "$@"; }
 	passwordTries  = 3
 )
 
-// shell runs scripts on a board, as root once becomeRoot has found out how.
+// shell runs scripts on a board. They run as root after becomeRoot has succeeded.
 type shell struct {
 	*connection
 	sudo     string
 	password string
-	// relogin, if set, waits for a board whose connection has ended; gone is its error, after which it is not tried again.
+	// relogin, if set, reconnects after the connection has closed. gone holds its error and prevents further attempts.
 	relogin func(context.Context) error
 	gone    error
 }
 
-// script is POSIX sh with its arguments and input.
+// script is a POSIX shell script with its arguments and input.
 type script struct {
 	text    string
 	args    []string
@@ -49,7 +49,7 @@ type script struct {
 	onLine  func(string)
 }
 
-// encode is what the interpreter reads.
+// encode returns the script in the form that interpreter reads.
 func (s script) encode() string {
 	text := preamble + "set --"
 	for _, arg := range s.args {
@@ -58,7 +58,7 @@ func (s script) encode() string {
 	return marker + "\n" + strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(text+"\n"+s.text) + "\n"
 }
 
-// try runs a script; its exit code is no error.
+// try runs a script. A nonzero exit code is not an error.
 func (sh *shell) try(ctx context.Context, s script) (result, error) {
 	if sh.gone == nil && sh.relogin != nil && sh.awaitEnd(ctx, 0) {
 		sh.gone = sh.relogin(ctx)
@@ -82,7 +82,7 @@ func (sh *shell) try(ctx context.Context, s script) (result, error) {
 	}
 	_, stdout, began := strings.Cut(res.stdout, "\n"+marker+"\n")
 	if !began {
-		return res, api.Unavailablef("the board runs no command: %s", lastLines(res.stdout+"\n"+res.stderr, 2))
+		return res, api.Unavailablef("cannot run commands on the board: %s", lastLines(res.stdout+"\n"+res.stderr, 2))
 	}
 	res.stdout = stdout
 	return res, nil
@@ -97,22 +97,22 @@ func (sh *shell) do(ctx context.Context, s script) (string, error) {
 	return res.stdout, err
 }
 
-// piccolo is the board's program with an answer in JSON.
+// piccolo returns a script that runs the board's binary with JSON output.
 func piccolo(args ...string) script { return script{text: `piccolo -o json "$@"`, args: args} }
 
-// ask runs a script that answers in JSON.
+// ask runs a script and decodes its JSON output into answer.
 func (sh *shell) ask(ctx context.Context, s script, answer any) error {
 	stdout, err := sh.do(ctx, s)
 	if err != nil {
 		return err
 	}
 	if err := json.Unmarshal([]byte(stdout), answer); err != nil {
-		return fmt.Errorf("read the answer of the board's piccolo: %w", err)
+		return fmt.Errorf("parse the output of piccolo on the board: %w", err)
 	}
 	return nil
 }
 
-// failure is the problem document that piccolo wrote, or else the last words of whatever failed.
+// failure returns the problem document that piccolo wrote to stderr, or else the last lines of stderr, as an error.
 func (r result) failure() error {
 	var p api.Problem
 	if at := strings.LastIndex("\n"+r.stderr, "\n{"); at >= 0 && json.NewDecoder(strings.NewReader(r.stderr[at:])).Decode(&p) == nil && p.Detail != "" {
@@ -121,13 +121,13 @@ func (r result) failure() error {
 	return api.Unavailablef("%s", cmp.Or(lastLines(r.stderr, 3), fmt.Sprintf("exit code %d", r.code)))
 }
 
-// passwords are those that sudo has taken so far: boards mostly share one.
+// passwords remembers the passwords that sudo has accepted, because boards usually share one.
 type passwords struct {
 	known []string
 	ask   func(ctx context.Context, address string) (string, error)
 }
 
-// becomeRoot finds out whether scripts need sudo, and sudo a password.
+// becomeRoot determines whether scripts need sudo and whether sudo needs a password.
 func (sh *shell) becomeRoot(ctx context.Context, p *passwords) error {
 	sh.sudo = ""
 	who, err := sh.do(ctx, script{text: `if [ "$(id -u)" = 0 ]; then echo root; elif command -v sudo >/dev/null; then echo sudo; fi`})
@@ -136,7 +136,7 @@ func (sh *shell) becomeRoot(ctx context.Context, p *passwords) error {
 		return err
 	case who != "sudo":
 		return &api.Error{Kind: api.KindDenied, Message: "the board has no sudo, and the user is not root",
-			Hint: "log in as root, or as root there: apt-get install sudo; adduser USER sudo"}
+			Hint: "log in as root, or run as root on the board: apt-get install sudo; adduser USER sudo"}
 	}
 	if ok, err := sh.trySudo(ctx, sudoWithout, ""); ok || err != nil {
 		return err
@@ -147,7 +147,7 @@ func (sh *shell) becomeRoot(ctx context.Context, p *passwords) error {
 		}
 	}
 	if p.ask == nil && len(p.known) == 0 {
-		return &api.Error{Kind: api.KindDenied, Message: "sudo asks for a password", Hint: "run this in a terminal, or give --sudo-password-file FILE"}
+		return &api.Error{Kind: api.KindDenied, Message: "sudo requires a password", Hint: "run this in a terminal, or use --sudo-password-file FILE"}
 	}
 	for try := 0; p.ask != nil && try < passwordTries; try++ {
 		password, err := p.ask(ctx, sh.address)
@@ -162,10 +162,11 @@ func (sh *shell) becomeRoot(ctx context.Context, p *passwords) error {
 			return err
 		}
 	}
-	return &api.Error{Kind: api.KindDenied, Message: "sudo does not take the password", Hint: "it is the password of the user on the board"}
+	return &api.Error{Kind: api.KindDenied, Message: "sudo rejected the password", Hint: "use the password of the user on the board"}
 }
 
-// trySudo keeps this way to root if it works. It is an error if no password would help.
+// trySudo tests a sudo command and password, and uses them from then on if they work. It returns an error if no
+// password would help.
 func (sh *shell) trySudo(ctx context.Context, sudo, password string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -180,6 +181,6 @@ func (sh *shell) trySudo(ctx context.Context, sudo, password string) (bool, erro
 	case strings.Contains(said, "password"), strings.Contains(said, "authentication"):
 		return false, nil
 	}
-	return false, &api.Error{Kind: api.KindDenied, Message: "the user may not use sudo: " + lastLines(res.stderr, 2),
-		Hint: "log in as root, or as root there: adduser USER sudo"}
+	return false, &api.Error{Kind: api.KindDenied, Message: "the user is not allowed to use sudo: " + lastLines(res.stderr, 2),
+		Hint: "log in as root, or run as root on the board: adduser USER sudo"}
 }

@@ -16,32 +16,32 @@ import (
 )
 
 const (
-	// loginTimeout leaves a person the time to answer ssh's questions.
+	// loginTimeout gives the user time to answer ssh's prompts.
 	loginTimeout = 5 * time.Minute
-	// sshFailed is the exit code of ssh's own failures.
+	// sshFailed is the exit code with which ssh reports its own errors.
 	sshFailed = 255
-	// maxOutput bounds what is kept of a command's output.
+	// maxOutput limits how much of a command's output is retained.
 	maxOutput = 4 << 20
 )
 
 var (
 	errHostKey      = errors.New("host key")
-	errDisconnected = errors.New("the connection broke off")
+	errDisconnected = errors.New("connection lost")
 )
 
-// connection is the one login on a board, which all commands share: a control master of ssh.
+// connection is an ssh control master that all commands on a board share.
 type connection struct {
 	address string
-	options []string // the user's
+	options []string // supplied by the user
 	socket  string
-	// host is what ssh dials, after its configuration was applied.
+	// host is the host name after the ssh configuration is applied.
 	host  string
 	stop  context.CancelFunc
 	ended chan struct{}
 }
 
-// socketDir makes a private directory for control sockets. Their paths may have 104 bytes on a Mac, of which ssh adds
-// 17, and ssh expands some characters in them.
+// socketDir creates a private directory for control sockets. macOS limits a socket path to 104 bytes, including 17 that
+// ssh appends, and ssh expands some characters in the path.
 func socketDir() (string, error) {
 	parent := os.TempDir()
 	if len(parent) > 50 || strings.ContainsAny(parent, "%$~ ") {
@@ -50,7 +50,7 @@ func socketDir() (string, error) {
 	return os.MkdirTemp(parent, "piccolo-ssh-")
 }
 
-// open logs in. ssh asks its questions on the terminal.
+// open logs in to the board. ssh may prompt on the terminal.
 func (c *connection) open(ctx context.Context) error {
 	c.close()
 	args, err := c.masterArgs(ctx)
@@ -68,14 +68,14 @@ func (c *connection) open(ctx context.Context) error {
 	ended := make(chan struct{})
 	c.stop, c.ended = stop, ended
 	go func() {
-		_ = cmd.Wait() // stderr says why
+		_ = cmd.Wait() // the reason is in stderr
 		close(ended)
 	}()
 	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for { // ssh makes the socket when it is logged in
+	for { // ssh creates the socket after a successful login
 		select {
 		case <-ended:
 			return loginError(c.address, stderr.String())
@@ -90,7 +90,8 @@ func (c *connection) open(ctx context.Context) error {
 	}
 }
 
-// masterArgs leave the user's configuration as it is, but for what a shared connection needs.
+// masterArgs returns the arguments for the control master. They override the user's configuration only where a shared
+// connection requires it.
 func (c *connection) masterArgs(ctx context.Context) ([]string, error) {
 	target, err := sshTarget(c.address)
 	if err != nil {
@@ -111,7 +112,7 @@ func (c *connection) masterArgs(ctx context.Context) ([]string, error) {
 	if config["serveraliveinterval"] == "0" {
 		args = append(args, "-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=12")
 	}
-	// Behind a jump host this limit would also count the time in which a person types the passphrase for that host.
+	// With a jump host, the timeout would include the time that the user takes to type that host's passphrase.
 	if config["connecttimeout"] == "none" && config["proxyjump"] == "" && config["proxycommand"] == "" {
 		args = append(args, "-o", "ConnectTimeout=10")
 	}
@@ -120,7 +121,7 @@ func (c *connection) masterArgs(ctx context.Context) ([]string, error) {
 
 func sshCommand(ctx context.Context, args []string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "ssh", args...)
-	// Not killed: ssh restores the terminal and ends its jump.
+	// Use SIGTERM so that ssh restores the terminal and stops its jump connection.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 2 * time.Second
 	return cmd
@@ -133,10 +134,10 @@ func (c *connection) close() {
 	c.stop()
 	<-c.ended
 	c.stop = nil
-	_ = os.Remove(c.socket) // ssh has mostly done so
+	_ = os.Remove(c.socket) // ssh usually removes it
 }
 
-// awaitEnd reports whether the connection has ended, or does so within the limit.
+// awaitEnd reports whether the connection is closed or closes within limit.
 func (c *connection) awaitEnd(ctx context.Context, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -152,32 +153,32 @@ func (c *connection) awaitEnd(ctx context.Context, limit time.Duration) bool {
 	}
 }
 
-// loginError says what ssh's last words mean.
+// loginError converts ssh's error output to an error with a hint.
 func loginError(address, stderr string) error {
 	said := strings.TrimPrefix(lastLines(stderr, 2), "ssh: ")
 	switch {
 	case strings.Contains(stderr, "IDENTIFICATION HAS CHANGED"):
-		return &api.Error{Kind: api.KindDenied, Err: errHostKey, Message: "the host key is not the one that ssh knows",
-			Hint: "if you wrote the card anew, `ssh-keygen -R HOST` forgets the old key; if not, another machine answers at this address"}
+		return &api.Error{Kind: api.KindDenied, Err: errHostKey, Message: "the host key has changed",
+			Hint: "if you rewrote the SD card, run `ssh-keygen -R HOST` to remove the old key; otherwise a different machine is using this address"}
 	case strings.Contains(stderr, "Host key verification failed"):
-		return &api.Error{Kind: api.KindDenied, Err: errHostKey, Message: "ssh does not know the host key",
-			Hint: "run this in a terminal, where ssh asks you, or log in once by hand"}
+		return &api.Error{Kind: api.KindDenied, Err: errHostKey, Message: "the host key is unknown",
+			Hint: "run this in a terminal, where ssh can ask for confirmation, or log in manually once"}
 	case strings.Contains(stderr, "Permission denied"), strings.Contains(stderr, "Too many authentication failures"):
 		return &api.Error{Kind: api.KindDenied, Message: "the login was refused: " + lastLines(stderr, 1),
-			Hint: "is the user right? `ssh-copy-id` puts your key on the board, and -i FILE names another key"}
+			Hint: "check the user name, run `ssh-copy-id` to install your key on the board, or select another key with -i FILE"}
 	}
-	return api.Unavailablef("ssh cannot connect: %s", said).WithHint("is %s on, and is SSH switched on there?", address)
+	return api.Unavailablef("ssh cannot connect: %s", said).WithHint("check that %s is powered on and has SSH enabled", address)
 }
 
-// result is how a command on a board ended.
+// result holds the exit code and output of a remote command.
 type result struct {
 	code           int
 	stdout, stderr string
 }
 
-// run has the board's login shell run a command. onLine, which may be nil, gets each line of stderr as it comes.
+// run runs a command in the board's login shell. onLine, if not nil, is called for each line of stderr as it arrives.
 func (c *connection) run(ctx context.Context, command string, stdin io.Reader, onLine func(string)) (result, error) {
-	// Without the socket ssh would log in anew; ProxyCommand=false makes it fail instead.
+	// If the socket is gone, ssh would open a new connection. ProxyCommand=false makes it fail instead.
 	cmd := sshCommand(ctx, []string{"-F", os.DevNull, "-T", "-S", c.socket, "-o", "ProxyCommand=false", "--", "board", command})
 	stdout, stderr := output{}, output{onLine: onLine}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &stdout, &stderr
@@ -189,16 +190,16 @@ func (c *connection) run(ctx context.Context, command string, stdin io.Reader, o
 	case err != nil && !errors.As(err, &exit):
 		return result{}, err
 	case exit != nil && (exit.ExitCode() == sshFailed || !exit.Exited()):
-		return result{}, api.Unavailablef("%w", errDisconnected).WithHint("the same command goes on when the board is back")
+		return result{}, api.Unavailablef("%w", errDisconnected).WithHint("rerun the command when the board is reachable again")
 	}
 	return result{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}, nil
 }
 
-// output keeps the first maxOutput bytes that are written to it.
+// output retains the first maxOutput bytes written to it.
 type output struct {
 	text   []byte
 	onLine func(string)
-	passed int // bytes that onLine has had
+	passed int // bytes already passed to onLine
 }
 
 func (o *output) Write(p []byte) (int, error) {
@@ -216,7 +217,7 @@ func (o *output) Write(p []byte) (int, error) {
 
 func (o *output) String() string { return string(o.text) }
 
-// lastLines joins the last n lines that are not empty.
+// lastLines joins the last n nonempty lines.
 func lastLines(text string, n int) string {
 	var lines []string
 	for line := range strings.Lines(text) {

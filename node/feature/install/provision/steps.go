@@ -28,21 +28,21 @@ var (
 )
 
 const (
-	// slowTimeout is for apt and the copy, on the slowest board behind a bad link.
+	// slowTimeout is the timeout for apt and for copying the tarball. It allows for the slowest board on a poor link.
 	slowTimeout = 45 * time.Minute
 	// reloginTimeout is how long a board may take to boot.
 	reloginTimeout = 5 * time.Minute
 	reloginPause   = 2 * time.Second
-	// prepareTries counts the connections that may break while a board is prepared.
+	// prepareTries is the number of attempts to prepare a board if its connection breaks.
 	prepareTries = 3
-	// joinTimeout leaves the time to approve a board, where the cluster asks for that.
+	// joinTimeout leaves time to approve a board if the cluster requires approval.
 	joinTimeout  = 10 * time.Minute
 	readyTimeout = time.Minute
-	// rebootFlag is in memory: a board that has it has not booted since.
+	// rebootFlag is on a tmpfs, so it exists only until the board reboots.
 	rebootFlag = "/run/piccolo-install.reboot"
 )
 
-// prepare brings a board as far as it gets without the others.
+// prepare performs the steps that do not depend on other boards.
 func (r *run) prepare(ctx context.Context, b *target) error {
 	b.shell.relogin = func(ctx context.Context) error { return r.relogin(ctx, b) }
 	for try := 1; ; try++ {
@@ -56,7 +56,7 @@ func (r *run) prepare(ctx context.Context, b *target) error {
 
 func (r *run) prepareOnce(ctx context.Context, b *target) error {
 	if b.member() != nil {
-		// On a member this starts the service if it does not run, and does nothing else.
+		// On an existing node, join only starts the service if it is not running.
 		_, err := b.shell.do(ctx, piccolo("join"))
 		return during("start the node", err)
 	}
@@ -65,7 +65,7 @@ func (r *run) prepareOnce(ctx context.Context, b *target) error {
 		if _, err := b.shell.do(ctx, script{text: packagesScript, args: packages, timeout: slowTimeout}); err != nil {
 			e := api.Classify(during("install packages", err))
 			if e.Hint == "" && ctx.Err() == nil {
-				e.Hint = "does the board reach its package mirror? /run/piccolo-apt.log there has all that apt said"
+				e.Hint = "check that the board can reach its package mirror; see /run/piccolo-apt.log on the board for apt's output"
 			}
 			return e
 		}
@@ -91,9 +91,9 @@ func (r *run) prepareOnce(ctx context.Context, b *target) error {
 	return err
 }
 
-const checkStep, rebootStep = "check the board, and mend what is safe", "reboot"
+const checkStep, rebootStep = "check the board and apply safe fixes", "reboot"
 
-// plannedSteps are those that prepare would take.
+// plannedSteps returns the steps that prepare would perform.
 func (r *run) plannedSteps(b *target) (steps []string) {
 	if len(b.work.packages) > 0 {
 		steps = append(steps, packagesStep(b))
@@ -126,7 +126,7 @@ func (r *run) install(ctx context.Context, b *target) error {
 	return err
 }
 
-// check runs `piccolo check --fix` and reports whether only a reboot is missing.
+// check runs `piccolo check --fix` and reports whether a reboot is the only remaining step.
 func (b *target) check(ctx context.Context, mayReboot bool) (reboot bool, err error) {
 	res, err := b.shell.try(ctx, piccolo("check", "--fix"))
 	if err != nil {
@@ -146,7 +146,7 @@ func judgeCheck(results []readiness.Result, mayReboot bool) (reboot bool, err er
 	for _, res := range results {
 		switch {
 		case res.Severity != readiness.SeverityError:
-		case slices.Contains([]string{"hostname", "ports"}, res.Check): // init and join judge these, by the node's name and role
+		case slices.Contains([]string{"hostname", "ports"}, res.Check): // init and join check these with the node's name and role
 		case res.RebootNeeded && res.Fix == "" && mayReboot:
 			reboot = true
 		default:
@@ -154,7 +154,7 @@ func judgeCheck(results []readiness.Result, mayReboot bool) (reboot bool, err er
 		}
 	}
 	if len(found) > 0 {
-		return false, api.Unavailablef("the board is not fit: %s", strings.Join(found, "; ")).WithHint("%s", strings.Join(mends, "; "))
+		return false, api.Unavailablef("the board is not ready: %s", strings.Join(found, "; ")).WithHint("%s", strings.Join(mends, "; "))
 	}
 	return reboot, nil
 }
@@ -164,8 +164,8 @@ func (b *target) reboot(ctx context.Context) error {
 		return err
 	}
 	_, err := backoff.Retry(ctx, func() (string, error) {
-		b.shell.awaitEnd(ctx, time.Minute) // the next script then waits for the board
-		out, err := b.shell.do(ctx, script{text: "if [ -e " + rebootFlag + " ]; then echo the board does not go down >&2; exit 1; fi; timeout 60 systemctl is-system-running --wait || :"})
+		b.shell.awaitEnd(ctx, time.Minute) // the next script then reconnects
+		out, err := b.shell.do(ctx, script{text: "if [ -e " + rebootFlag + " ]; then echo the board did not reboot >&2; exit 1; fi; timeout 60 systemctl is-system-running --wait || :"})
 		if b.shell.gone != nil {
 			return "", backoff.Permanent(err)
 		}
@@ -174,9 +174,9 @@ func (b *target) reboot(ctx context.Context) error {
 	return err
 }
 
-// relogin waits for a board after a reboot, its own or that of its jump host, or a lost link.
+// relogin reconnects to a board after a lost link or a reboot of the board or its jump host.
 func (r *run) relogin(ctx context.Context, b *target) error {
-	r.terminal.progress(b.Address, "wait until it answers again")
+	r.terminal.progress(b.Address, "wait for the board to reconnect")
 	_, err := backoff.Retry(ctx, func() (struct{}, error) {
 		err := r.terminal.exclusive(func() error { return b.shell.open(ctx) })
 		if errors.Is(err, errHostKey) {
@@ -185,42 +185,42 @@ func (r *run) relogin(ctx context.Context, b *target) error {
 		return struct{}{}, err
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(reloginPause)), backoff.WithMaxElapsedTime(reloginTimeout))
 	if err != nil && !errors.Is(err, errHostKey) && ctx.Err() == nil {
-		return api.Unavailablef("the board is not back after %.0f minutes: %s", reloginTimeout.Minutes(), api.Classify(err).Message).
-			WithHint("it may have another address now; the same command goes on when it answers")
+		return api.Unavailablef("the board is still unreachable after %.0f minutes: %s", reloginTimeout.Minutes(), api.Classify(err).Message).
+			WithHint("check whether its address has changed, and rerun the command when it is reachable")
 	}
 	return err
 }
 
-// enrolment is what init and join answer.
+// enrolment is the JSON output of init and join.
 type enrolment struct {
 	NodeID   string   `json:"node_id"`
 	Warnings []string `json:"warnings"`
 }
 
-// enrol runs init or join. The origin is written first, so that no member is without it.
+// enrol runs init or join. It writes the origin first, so that every enrolled board has one.
 func (r *run) enrol(ctx context.Context, b *target, token string, args ...string) error {
 	var answer enrolment
 	err := b.shell.ask(ctx, script{
 		text: `echo "$1" >/usr/local/share/piccolo/ORIGIN && sync /usr/local/share/piccolo/ORIGIN && shift && piccolo -o json "$@"`,
 		args: slices.Concat([]string{r.origin}, args, b.flags()), stdin: strings.NewReader(token), timeout: joinTimeout,
 		onLine: func(line string) {
-			if strings.HasPrefix(line, "Waiting") { // for an approval, or a busy master
+			if strings.HasPrefix(line, "Waiting") { // for approval or for a busy master
 				r.terminal.progress(b.Address, line)
 			}
 		},
 	}, &answer)
 	b.nodeID = answer.NodeID
-	// The load is that of the installation.
+	// The installation itself causes the CPU load.
 	b.warnings = slices.DeleteFunc(answer.Warnings, func(w string) bool { return strings.HasPrefix(w, "cpu_load:") })
 	return err
 }
 
-// join enrols a board with a token of its own, which is removed afterwards.
+// join enrolls a board with a dedicated token and deletes the token afterward.
 func (r *run) join(ctx context.Context, b *target, role topology.Role) error {
 	r.step(b, joinStep(role))
 	token, err := r.cluster.CreateToken(ctx, api.TokenRequest{Role: role, TTL: topology.Duration(joinTimeout + 5*time.Minute), Description: "for " + b.Name})
 	if err != nil {
-		return during("make a join token", err)
+		return during("create a join token", err)
 	}
 	args := []string{"join", "--token-file=-", "--role=" + string(role)}
 	if words := strings.Fields(token.JoinCommand); len(words) > 2 && !strings.HasPrefix(words[2], "-") {
@@ -233,20 +233,20 @@ func (r *run) join(ctx context.Context, b *target, role topology.Role) error {
 
 func joinStep(role topology.Role) string { return "join as a " + string(role) }
 
-// awaitReady waits until the masters say that the board's node is Ready.
+// awaitReady waits until the masters report the board's node as Ready.
 func (r *run) awaitReady(ctx context.Context, b *target) error {
 	n, err := backoff.Retry(ctx, func() (topology.Node, error) {
 		nodes, err := r.cluster.Nodes(ctx)
 		if err != nil {
-			return topology.Node{}, during("ask the masters", err)
+			return topology.Node{}, during("query the masters", err)
 		}
 		i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == b.nodeID })
 		if i < 0 {
-			return topology.Node{}, backoff.Permanent(api.Conflictf("the cluster has removed this node").WithHint("`piccolo leave` on the board clears it"))
+			return topology.Node{}, backoff.Permanent(api.Conflictf("this node was removed from the cluster").WithHint("run `piccolo leave` on the board to clear its state"))
 		}
 		n := nodes[i]
 		if n.Status != topology.StatusReady && n.Status != topology.StatusMaintenance {
-			return n, api.Unavailablef("node %s is %s", n.Name, strings.TrimSpace(n.Status.Word()+" "+n.Reasons.String())).WithHint("`piccolo node show %s` says more", n.Name)
+			return n, api.Unavailablef("node %s is %s", n.Name, strings.TrimSpace(n.Status.Word()+" "+n.Reasons.String())).WithHint("run `piccolo node show %s` for details", n.Name)
 		}
 		return n, nil
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(500*time.Millisecond)), backoff.WithMaxElapsedTime(readyTimeout))

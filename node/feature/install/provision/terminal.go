@@ -2,7 +2,7 @@ package provision
 
 import "sync"
 
-// terminal keeps progress out of the questions that ssh and sudo ask a person, and these out of each other.
+// terminal serializes the prompts of ssh and sudo, and keeps progress output from interrupting them.
 type terminal struct {
 	print func(address, text string)
 
@@ -12,7 +12,7 @@ type terminal struct {
 	held [][2]string // a few lines per board
 }
 
-// exclusive runs what may ask a question. Progress is printed afterwards.
+// exclusive runs a function that may prompt the user. Progress output is buffered until it returns.
 func (t *terminal) exclusive(do func() error) error {
 	t.turn.Lock()
 	defer t.turn.Unlock()

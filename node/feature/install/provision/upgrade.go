@@ -19,10 +19,10 @@ import (
 //go:embed upgrade.sh
 var upgradeScript string
 
-// upgradeTimeout is above the longest gate, with a slow copy before it.
+// upgradeTimeout allows for a slow copy followed by the longest upgrade gate.
 const upgradeTimeout = 3 * time.Hour
 
-// Upgraded is a board that Upgrade has reached, or would reach.
+// Upgraded describes a node that Upgrade has upgraded, or would upgrade in a dry run.
 type Upgraded struct {
 	Address string        `json:"address"`
 	Name    string        `json:"name"`
@@ -31,8 +31,8 @@ type Upgraded struct {
 	To      string        `json:"to"`
 }
 
-// Upgrade takes nodes that cannot upgrade themselves to o.Release, one at a time and in the order of a rolling upgrade.
-// flags are for `piccolo upgrade board`, which does it on each. Unlike Run it stops at the first board that fails.
+// Upgrade installs o.Release on nodes that cannot upgrade themselves, one at a time and in rolling upgrade order. It
+// runs `piccolo upgrade board` with the given flags on each node. Unlike Run, it stops at the first failure.
 func Upgrade(ctx context.Context, o Options, flags []string) ([]Upgraded, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -71,18 +71,19 @@ func Upgrade(ctx context.Context, o Options, flags []string) ([]Upgraded, error)
 	return done, nil
 }
 
-// assessUpgrade chooses a board's tarball, none if it has the version, or says why no board is to change.
+// assessUpgrade selects the tarball for a board, or none if it already runs the version. An error aborts the whole
+// upgrade.
 func (r *run) assessUpgrade(b, first *target) (err error) {
 	m := r.opts.Release.Manifest
 	switch {
 	case b.err != nil:
 		return b.err
 	case b.member() == nil:
-		return api.Conflictf("the board belongs to no cluster").WithHint("`piccolo node add` installs it")
+		return api.Conflictf("the board is not in a cluster").WithHint("run `piccolo node add` to install it")
 	case b.facts.upgrading:
-		return api.Conflictf("an upgrade of the board is under way").WithHint("it ends by itself within minutes; then the same command goes on")
+		return api.Conflictf("an upgrade of the board is in progress").WithHint("wait a few minutes for it to finish, then rerun the command")
 	case b.member().ClusterID != first.member().ClusterID:
-		return api.Conflictf("the board belongs to another cluster than %s", first.Address).WithHint("upgrade one cluster at a time")
+		return api.Conflictf("the board belongs to a different cluster than %s", first.Address).WithHint("upgrade one cluster at a time")
 	}
 	if _, err := assess(b.Address, b.facts, m); err != nil || b.facts.program.Version == m.Version {
 		return err
@@ -94,21 +95,21 @@ func (r *run) assessUpgrade(b, first *target) (err error) {
 		return api.Invalidf("%w", err)
 	}
 	t := m.Tarballs[b.work.arch]
-	return checkSpace(b.facts, t.Size+3*t.UnpackedSize) // the watcher, the unpacked files, and those that are installed
+	return checkSpace(b.facts, t.Size+3*t.UnpackedSize) // the watcher, the unpacked files and the installed files
 }
 
-// awaitMasters returns the leader once all masters are there. It asks a master, if one is among the boards.
+// awaitMasters waits until all masters are available and returns the leader. It queries a master if one is listed.
 func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string, err error) {
 	b := boards[max(0, slices.IndexFunc(boards, func(b *target) bool { return b.member().Role == topology.RoleMaster }))]
 	return backoff.Retry(ctx, func() (string, error) {
 		var nodes []topology.Node
 		var status api.Status
 		if err := cmp.Or(b.shell.ask(ctx, piccolo("node", "ls"), &nodes), b.shell.ask(ctx, piccolo("status"), &status)); err != nil {
-			return "", during("ask "+b.Address+" for the masters", err)
+			return "", during("list the masters through "+b.Address, err)
 		}
 		for _, n := range nodes {
 			if n.Role == topology.RoleMaster && (n.Lost() || n.Seat != topology.SeatVoter && n.Seat != topology.SeatStandby) {
-				return "", api.Unavailablef("master %s is missing", n.Name).WithHint("the same command goes on when it is back")
+				return "", api.Unavailablef("master %s is unavailable", n.Name).WithHint("rerun the command when the master is available")
 			}
 		}
 		return status.Self.Leader, nil
@@ -117,7 +118,7 @@ func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string
 
 func (r *run) upgrade(ctx context.Context, b *target, flags []string) error {
 	set := r.opts.Release
-	r.step(b, fmt.Sprintf("install piccolo %s, and watch it", set.Manifest.Version))
+	r.step(b, fmt.Sprintf("install piccolo %s and monitor it", set.Manifest.Version))
 	file, err := os.Open(r.tarballs[b.work.arch])
 	if err != nil {
 		return err

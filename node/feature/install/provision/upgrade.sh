@@ -1,11 +1,11 @@
 #!/bin/sh
-# Upgrades a node with the program in the tarball on stdin. $1 is the tarball's name, $2 the manifest and $3 its
-# signature; the rest are flags of `piccolo upgrade board`.
+# Upgrades a node using the binary in the tarball read from stdin. $1 is the tarball's name, $2 the manifest and $3 its
+# signature. The remaining arguments are flags for `piccolo upgrade board`.
 set -e
 state=/var/lib/piccolo-upgrade
 dir=$state/release
 if [ -e $state/watcher ]; then
-  echo "another upgrade of this board is under way" >&2
+  echo "another upgrade of this node is in progress" >&2
   exit 1
 fi
 rm -rf $dir

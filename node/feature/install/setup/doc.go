@@ -1,3 +1,3 @@
-// Package setup has what is done once to a machine, without a daemon: it makes a cluster ([Init]),
-// joins one ([Join]), brings one back from a backup ([Restore]), or clears a node ([Reset]).
+// Package setup implements the one-time operations that run without a daemon: creating a cluster ([Init]), joining one
+// ([Join]), restoring one from a backup ([Restore]) and clearing a node ([Reset]).
 package setup

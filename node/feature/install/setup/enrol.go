@@ -22,14 +22,14 @@ import (
 )
 
 const (
-	// registerTimeout bounds one request to be let in.
+	// registerTimeout is the timeout of one registration request.
 	registerTimeout = 10 * time.Second
-	// registerPatience is how long a master that is there may take to let a board in:
-	// many may join at once, on a machine that has other work.
+	// registerPatience is how long to retry a master that is reachable but busy, for example because many boards are
+	// joining at once.
 	registerPatience = 10 * time.Minute
 )
 
-// enrol has the master let this board in, and keeps what it gives.
+// enrol registers this board with the master and saves the admission.
 func (e *enrolment) enrol(ctx context.Context, report readiness.Report) (_ workload.Admission, err error) {
 	identity, err := e.key()
 	if err != nil {
@@ -51,8 +51,7 @@ func (e *enrolment) enrol(ctx context.Context, report readiness.Report) (_ workl
 	return a, e.keep(ctx, identity, a)
 }
 
-// key is that of an earlier join that did not reach its end, or a new one.
-// What else that join left is removed.
+// key returns the key left by an interrupted join, or a new key. It removes any other files of that join.
 func (e *enrolment) key() (*pki.Identity, error) {
 	if err := e.dir.Clear(pki.NodeKeyFile); err != nil {
 		return nil, err
@@ -62,7 +61,7 @@ func (e *enrolment) key() (*pki.Identity, error) {
 	case err == nil:
 		e.known = true
 		return identity, nil
-	case errors.Is(err, pki.ErrBadKey): // nobody can prove to be its owner
+	case errors.Is(err, pki.ErrBadKey): // an unusable key cannot prove the earlier identity
 		err = e.dir.Clear()
 	case errors.Is(err, fs.ErrNotExist):
 		err = nil
@@ -73,8 +72,7 @@ func (e *enrolment) key() (*pki.Identity, error) {
 	return pki.CreateKey(e.dir.Path())
 }
 
-// register asks to be let in, waits while an administrator decides, and
-// outlasts a master that restarts meanwhile.
+// register requests admission and waits for an administrator's approval. It retries if the master restarts.
 func (e *enrolment) register(ctx context.Context, identity *pki.Identity, report readiness.Report) (workload.Admission, error) {
 	e.m.ID = identity.ID()
 	waiting, busy, began := false, false, time.Now()
@@ -90,7 +88,7 @@ func (e *enrolment) register(ctx context.Context, identity *pki.Identity, report
 		switch {
 		case err == nil && a.Status == topology.StatusPending:
 			if !waiting {
-				e.opts.Progress("waiting for an administrator: `piccolo node approve "+cmp.Or(a.Name, e.m.Name)+"` on a master", true)
+				e.opts.Progress("waiting for an administrator: run `piccolo node approve "+cmp.Or(a.Name, e.m.Name)+"` on a master", true)
 			}
 			waiting = true
 			return a, &backoff.RetryAfterError{Duration: max(a.RetryAfter, time.Second)}
@@ -106,13 +104,12 @@ func (e *enrolment) register(ctx context.Context, identity *pki.Identity, report
 		return a, backoff.Permanent(err)
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0))
 	if err != nil && waiting && ctx.Err() != nil {
-		return a, fmt.Errorf("wait for approval: %w; the request stands, and `piccolo join` again goes on with it", ctx.Err())
+		return a, fmt.Errorf("wait for approval: %w; the request is still pending: run `piccolo join` again to resume", ctx.Err())
 	}
 	return a, err
 }
 
-// ask sends the registration once. It takes note of whether the master may
-// know this board's key from then on.
+// ask sends one registration request and records whether the master may now know this board's key.
 func (e *enrolment) ask(ctx context.Context, link *masterLink, identity *pki.Identity, report readiness.Report) (workload.Admission, error) {
 	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
@@ -129,14 +126,14 @@ func (e *enrolment) ask(ctx context.Context, link *masterLink, identity *pki.Ide
 	case errors.Is(err, topology.ErrRemoved):
 		e.known = false
 		return a, &api.Error{Kind: api.KindDenied, Message: err.Error(), Err: topology.ErrRemoved,
-			Hint: "the key of this board is deleted: `piccolo join` again asks as a new node"}
+			Hint: "this board's key was deleted: run `piccolo join` again to join as a new node"}
 	case err == nil || !refused(err):
 		e.known = true
 	}
 	return a, err
 }
 
-// refused reports whether a master has answered no, and made no record.
+// refused reports whether the master rejected the request without creating a record.
 func refused(err error) bool {
 	var e *api.Error
 	if !errors.As(err, &e) {
@@ -145,18 +142,18 @@ func refused(err error) bool {
 	return e.Kind != api.KindUnavailable && e.Kind != api.KindTooMany && e.Kind != api.KindInternal
 }
 
-// transient reports whether a master that was reached before may answer later.
+// transient reports whether an error from a previously reachable master is worth retrying.
 func transient(err error) bool {
 	var answer *api.Error
 	if errors.As(err, &answer) {
 		return answer.Kind == api.KindUnavailable || answer.Kind == api.KindTooMany
 	}
 	var network *net.OpError
-	// One that stops in the middle of a handshake does not look like a master.
+	// A master that stops during the handshake causes ErrNotPiccolo.
 	return errors.As(err, &network) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, io.EOF) || errors.Is(err, pki.ErrNotPiccolo)
 }
 
-// masterLink is a connection to a master that is made when it is needed.
+// masterLink is a connection to a master that is opened on demand.
 type masterLink struct {
 	address string
 	config  *tls.Config

@@ -27,53 +27,51 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// DefaultCluster is the name of a cluster that nobody named.
+// DefaultCluster is the default cluster name.
 const DefaultCluster = "piccolo"
 
-// InitOptions of a new cluster's first master.
+// InitOptions configures the first master of a new cluster.
 type InitOptions struct {
 	config.Options
-	// Name of the node; the host name where empty.
+	// Name is the node name. It defaults to the host name.
 	Name string
-	// Cluster is the cluster's name; "piccolo" where empty.
+	// Cluster is the cluster name. It defaults to DefaultCluster.
 	Cluster string
-	// Advertise is the address that other nodes use; found out where invalid.
-	// A port other than 0 replaces Options.APIPort.
+	// Advertise is the address that other nodes use. If it is unset, the address is detected. A nonzero port overrides
+	// Options.APIPort.
 	Advertise netip.AddrPort
 	Labels    map[string]string
-	// Waiting, if not nil, is called when a busy board makes the checks take longer.
+	// Waiting, if not nil, is called when the checks are delayed because the board is busy.
 	Waiting func(text string)
 }
 
-// InitResult is what a person needs after Init.
+// InitResult describes the cluster that Init created.
 type InitResult struct {
 	NodeID    string `json:"node_id"`
 	Name      string `json:"name"`
 	Cluster   string `json:"cluster"`
 	ClusterID string `json:"cluster_id"`
-	// API is the master's address, host:port.
+	// API is the master's address as host:port.
 	API         string `json:"api"`
 	Fingerprint string `json:"fingerprint"`
-	// JoinToken and JoinCommand let subs in for 24 hours.
+	// JoinToken and JoinCommand admit subs for 24 hours.
 	JoinToken   string `json:"join_token"`
 	JoinCommand string `json:"join_command"`
 	// AdminToken is the path of the administrator's token.
 	AdminToken string `json:"admin_token_file"`
-	// RecoveryKey is the path of the key that opens the cluster's backups.
+	// RecoveryKey is the path of the key that decrypts the cluster's backups.
 	RecoveryKey string `json:"recovery_key_file"`
-	// Warnings of the readiness gate, and of a clock that is not believed, each with
-	// its mend.
+	// Warnings lists readiness and clock problems, each with its suggested fix.
 	Warnings []string `json:"warnings"`
 }
 
-// Init makes a new cluster with this machine as its master: everything that
-// Run needs is written to the data directory, and nothing is started. It
-// fails with ErrMember or ErrLocked, and what did not reach its end leaves a
-// machine that belongs to nothing.
+// Init creates a cluster with this machine as its master. It writes everything that the daemon needs to the data
+// directory, but starts nothing. Errors include ErrMember and ErrLocked. If Init fails or is interrupted, the machine
+// does not become a node.
 func Init(ctx context.Context, o InitOptions) (InitResult, error) {
 	res, err := initialize(ctx, o)
 	if err != nil {
-		return InitResult{}, fmt.Errorf("make cluster: %w", err)
+		return InitResult{}, fmt.Errorf("create cluster: %w", err)
 	}
 	return res, nil
 }
@@ -93,10 +91,9 @@ func initialize(ctx context.Context, o InitOptions) (res InitResult, err error) 
 	return res, err
 }
 
-// createFirst makes this board the first node of a cluster by what make does, and
-// returns the warnings of the checks before it. What an earlier try left in the
-// data directory is cleared first, and what a failed one leaves afterwards,
-// except the files named keep.
+// createFirst runs the readiness checks, calls make to set this board up as the first node of a cluster, and returns
+// the checks' warnings. It clears the data directory before make and again after a failure, except for the files in
+// keep.
 func (o InitOptions) createFirst(ctx context.Context, keep []string, make func(InitOptions, *datadir.Dir, datadir.Membership) error) (warned []string, err error) {
 	m, err := o.membership()
 	if err != nil {
@@ -134,7 +131,7 @@ func (o InitOptions) createFirst(ctx context.Context, keep []string, make func(I
 	return append(preflight.Warnings(report), append(notOurs(o.Advertise), exposed(m.Name, o.Advertise)...)...), make(o, dir, m)
 }
 
-// membership checks what was asked for and finds out what was not.
+// membership validates the options and fills in defaults.
 func (o InitOptions) membership() (datadir.Membership, error) {
 	if err := o.Validate(); err != nil {
 		return datadir.Membership{}, err
@@ -178,13 +175,13 @@ func (o InitOptions) membership() (datadir.Membership, error) {
 	return m, nil
 }
 
-// notOurs warns of an address to be advertised that this machine does not
-// have. It is no error: a router may pass it on.
+// notOurs returns a warning if this machine does not have the advertised address. That is not an error, because a
+// router may forward the address.
 func notOurs(advertise netip.AddrPort) []string {
 	if !advertise.IsValid() || isOurs(advertise.Addr()) {
 		return nil
 	}
-	return []string{fmt.Sprintf("no interface of this machine has the address %s: other nodes reach it there only if a router passes it on (see: ip address)", advertise.Addr())}
+	return []string{fmt.Sprintf("no interface of this machine has the address %s: other nodes can use it only if a router forwards it (see: ip address)", advertise.Addr())}
 }
 
 // isOurs reports whether an interface of this machine has the address.
@@ -196,7 +193,7 @@ func isOurs(a netip.Addr) bool {
 	return !errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
-// found writes the cluster's beginning.
+// found writes the initial state of a new cluster.
 func found(ctx context.Context, dir *datadir.Dir, o InitOptions, m datadir.Membership) (InitResult, error) {
 	clock, err := o.Clock(dir)
 	if err != nil {
@@ -247,18 +244,18 @@ func found(ctx context.Context, dir *datadir.Dir, o InitOptions, m datadir.Membe
 	}, nil
 }
 
-// doubtful warns of a clock that is not believed. When it is set right the cluster is
-// as good as any, but for its first join token, which ends by the wrong time.
+// doubtful returns a warning if the clock is not trusted. Correcting the clock later fixes everything except the first
+// join token, whose expiry is based on the wrong time.
 func doubtful(clock *pki.Clock, join auth.JoinRecord) []string {
 	doubt := clock.Doubt()
 	if doubt == "" {
 		return nil
 	}
-	return []string{fmt.Sprintf("clock: it says %s, and is not believed: %s. If it is wrong, set it (`timedatectl set-ntp true`, or `date -s`), and replace the join token, which would hold until %s: `piccolo token create`, `piccolo token rm %s`",
+	return []string{fmt.Sprintf("clock: the time %s is not trusted: %s. If it is wrong, set it (`timedatectl set-ntp true` or `date -s`) and replace the join token, which would be valid until %s: `piccolo token create`, `piccolo token rm %s`",
 		clock.Now().UTC().Format(time.DateTime+" UTC"), doubt, join.ExpiresAt.UTC().Format(time.DateOnly), join.ID)}
 }
 
-// ownCertificate makes the first master's key and signs its certificate.
+// ownCertificate creates the first master's key and signs its certificate.
 func ownCertificate(dir *datadir.Dir, ca *pki.CA, m datadir.Membership, lifetime time.Duration) (string, error) {
 	identity, err := pki.CreateKey(dir.Path())
 	if err != nil {
@@ -281,9 +278,8 @@ func ownCertificate(dir *datadir.Dir, ca *pki.CA, m datadir.Membership, lifetime
 	return identity.ID(), identity.SaveCertificate(chain, ca.PEM())
 }
 
-// seed draws the first tokens and collects what the store begins with. The
-// administrator's token goes into its file, the join token to the caller, and
-// only their hashes into the seed.
+// seed generates the first tokens and returns the initial content of the store. It writes the administrator's token to
+// its file and returns the join token. The seed contains only their hashes.
 func (o InitOptions) seed(ctx context.Context, dir *datadir.Dir, m datadir.Membership, now time.Time) (auth.Token, master.Seed, error) {
 	admin, user, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: m.Fingerprint, Now: now, Description: "made by init"})
 	if err != nil {
@@ -308,7 +304,7 @@ func (o InitOptions) seed(ctx context.Context, dir *datadir.Dir, m datadir.Membe
 	}, dir.Write(datadir.AdminTokenFile, []byte(admin.Reveal()+"\n"))
 }
 
-// labels are never nil.
+// labels returns a copy of the labels that is never nil.
 func (o InitOptions) labels() map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, o.Labels)

@@ -35,50 +35,46 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// JoinOptions of a board that joins a cluster.
+// JoinOptions configures Join.
 type JoinOptions struct {
 	config.Options
-	// Master is host or host:port of any master; the port is 7443 where it
-	// is left out. Empty: one is looked for on this machine's networks, that of
-	// the token's cluster.
+	// Master is the host or host:port of any master. The default port is 7443. If Master is empty, a master of the
+	// token's cluster is discovered on the local networks.
 	Master string
-	// Token may be empty where this machine is a member already.
+	// Token is the join token. It may be empty if this machine is already a node.
 	Token     string
 	Role      topology.Role
 	Name      string
 	Advertise netip.AddrPort
 	Labels    map[string]string
-	// SetClock, if not nil, is given the master's time if this board's is far from it.
+	// SetClock, if not nil, is called with the master's time if this board's clock is far off.
 	SetClock func(time.Time) error
-	// Progress is told, in words for a person, what is being done. patient
-	// says that it may take hours, since somebody else has to act: a person
-	// must see that. It may be nil.
+	// Progress, if not nil, is called with a description of each step. patient marks a message that must be shown to
+	// the user, such as a wait for approval that may take hours.
 	Progress func(step string, patient bool)
 }
 
-// JoinResult says how a join went.
+// JoinResult describes a successful join.
 type JoinResult struct {
 	NodeID  string        `json:"node_id"`
 	Name    string        `json:"name"`
 	Cluster string        `json:"cluster"`
 	Role    topology.Role `json:"role"`
 	Master  string        `json:"master"`
-	// Already is true when the data directory belongs to that cluster and
-	// nothing was done.
+	// Already is set if the machine was already in the cluster and nothing was done.
 	Already bool `json:"already"`
-	// Warnings of the readiness gate, each with its mend.
+	// Warnings lists readiness problems, each with its suggested fix.
 	Warnings []string `json:"warnings"`
 }
 
-// Join brings this machine into the cluster of a master: readiness gate,
-// enrolment over a connection that is pinned by the token, and then
-// everything that Run needs is written to the data directory. Nothing is
-// started, and a machine that belongs to that cluster already is left as it
-// is, as is any member where no token is given: what it cannot become without
-// leaving first is datadir.ErrMember.
-// Whatever fails, the machine belongs to nothing afterwards. Of a join that
-// the master may have heard of, the key stays, so that doing it again goes on
-// with it instead of being another node of the same name.
+// Join adds this machine to a master's cluster. It runs the join gate, enrolls over a connection pinned to the token's
+// CA, and writes everything that the daemon needs to the data directory. It starts nothing.
+//
+// Join changes nothing on a node that is already in the token's cluster, or on any node if no token is given. It
+// returns datadir.ErrMember if the request would require the node to leave first.
+//
+// After a failed join the machine is not a node. If the master may have recorded the request, the key is kept, so that
+// a retry resumes the request instead of creating a second node with the same name.
 func Join(ctx context.Context, o JoinOptions) (JoinResult, error) {
 	if o.Progress == nil {
 		o.Progress = func(string, bool) {}
@@ -127,11 +123,11 @@ func join(ctx context.Context, o JoinOptions) (_ JoinResult, err error) {
 	return e.run(ctx)
 }
 
-// again is the answer to a machine that belongs to the token's cluster. What
-// was asked for and is not so is refused, never passed over.
+// again handles a join on a machine that is already in the cluster. It rejects a role, name or address that differs
+// from the current one instead of ignoring it.
 func (o JoinOptions) again(known datadir.Membership) (JoinResult, error) {
 	refuse := func(what string, asked any) (JoinResult, error) {
-		return JoinResult{}, fmt.Errorf("%w: it is %s, a %s of cluster %s at %s, and cannot take the %s %v without leaving first",
+		return JoinResult{}, fmt.Errorf("%w: it is %s, a %s of cluster %s at %s, and cannot change its %s to %v without leaving first",
 			datadir.ErrMember, known.Name, known.Role, known.Cluster, known.Address, what, asked)
 	}
 	switch {
@@ -145,7 +141,7 @@ func (o JoinOptions) again(known datadir.Membership) (JoinResult, error) {
 	return JoinResult{NodeID: known.ID, Name: known.Name, Cluster: known.Cluster, Role: known.Role, Master: o.Master, Already: true, Warnings: []string{}}, nil
 }
 
-// membership checks what was asked for before anything is touched or dialled.
+// membership validates the options before anything is written or dialed.
 func (o *JoinOptions) membership() (auth.Token, datadir.Membership, error) {
 	m := datadir.Membership{Name: o.Name, Role: o.Role, Fixed: o.Advertise.IsValid(), Link: o.Link}
 	if err := o.Validate(); err != nil {
@@ -157,7 +153,7 @@ func (o *JoinOptions) membership() (auth.Token, datadir.Membership, error) {
 		m.Role = topology.RoleSub
 	}
 	if !m.Role.Valid() {
-		return auth.Token{}, m, topology.Invalidf("role %q is not one: use sub or master", m.Role)
+		return auth.Token{}, m, topology.Invalidf("invalid role %q: must be sub or master", m.Role)
 	}
 	if m.Role == topology.RoleSub {
 		m.APIPort, m.EtcdPeerPort = 0, 0
@@ -193,17 +189,17 @@ type enrolment struct {
 	token auth.Token
 	clock *pki.Clock
 	tls   *tls.Config
-	// pinned holds the CA once the master has shown it.
+	// pinned holds the CA once the master has presented it.
 	pinned *pki.Pinned
-	// known: the master may have a record of this board's key.
+	// known is set if the master may have a record of this board's key.
 	known bool
-	// seen is where this board's requests come from, as the master sees it.
+	// seen is this board's source address as seen by the master.
 	seen netip.AddrPort
-	// roundTrip is the shortest to the master.
+	// roundTrip is the minimum round-trip time to the master.
 	roundTrip time.Duration
 }
 
-// farRoundTrip is more than a packet takes on any LAN, and than the profiles of one allow for.
+// farRoundTrip is a round-trip time above that of any LAN, and above what the LAN link profiles allow for.
 const farRoundTrip = 120 * time.Millisecond
 
 func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
@@ -226,7 +222,7 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 	}
 	if e.m.Link == "" && e.roundTrip > farRoundTrip {
 		e.m.Link = string(gossip.ProfileWAN)
-		e.opts.Progress(fmt.Sprintf("the master is %d ms away: this board's link is wan", e.roundTrip.Milliseconds()), true)
+		e.opts.Progress(fmt.Sprintf("the master is %d ms away: using the wan link profile", e.roundTrip.Milliseconds()), true)
 	}
 	e.opts.Progress("checking this board", false)
 	report, err := e.gate(ctx, masterTime)
@@ -250,24 +246,23 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 		res.Warnings = append(res.Warnings, apart)
 	}
 	if err := e.probeGossip(ctx, admission); err != nil {
-		res.Warnings = append(res.Warnings, fmt.Sprintf("gossip by UDP does not reach the master: %v (open port %d, UDP and TCP, in both directions)", err, e.opts.GossipPort))
+		res.Warnings = append(res.Warnings, fmt.Sprintf("cannot reach the master with UDP gossip: %v (open port %d, UDP and TCP, in both directions)", err, e.opts.GossipPort))
 	}
 	return res, nil
 }
 
-// reachable refuses a master behind a router: all boards must reach it. With --advertise
-// somebody has seen to that.
+// reachable rejects a master behind NAT, because all nodes must be able to reach it. With --advertise, the user is
+// assumed to have forwarded its ports.
 func (e *enrolment) reachable() error {
 	if e.m.Role != topology.RoleMaster || e.m.Fixed || !e.seen.IsValid() || isOurs(e.seen.Addr().Unmap()) {
 		return nil
 	}
-	return topology.Invalidf("a board behind a router cannot be a master, since the others do not reach it (the master sees it as %s): "+
-		"join it as a sub, or forward its ports and name the router's address with --advertise", e.seen.Addr().Unmap())
+	return topology.Invalidf("a board behind a router cannot be a master, because other nodes cannot reach it (the master sees it as %s): "+
+		"join it as a sub, or forward its ports and specify the router's address with --advertise", e.seen.Addr().Unmap())
 }
 
-// meet finds the master, where none was named, and makes sure that it is one of
-// the token's cluster. Of several that were found the first one does that proves
-// it: whoever is on the network may say that it is one.
+// meet discovers masters if none was specified, and returns the time of the first one that proves it belongs to the
+// token's cluster. Any host on the network can claim to be a master.
 func (e *enrolment) meet(ctx context.Context) (time.Time, error) {
 	masters := []string{e.opts.Master}
 	if e.opts.Master == "" {
@@ -278,7 +273,7 @@ func (e *enrolment) meet(ctx context.Context) (time.Time, error) {
 	}
 	e.opts.Progress("checking the master's identity", false)
 	greet := e.greet
-	if len(masters) == 1 { // else another one may have the time
+	if len(masters) == 1 { // with several masters, try the next one instead of waiting
 		greet = e.greetBusy
 	}
 	var all error
@@ -298,8 +293,8 @@ func (e *enrolment) meet(ctx context.Context) (time.Time, error) {
 	return time.Time{}, all
 }
 
-// greetBusy is greet for a master that may have too much to do for an answer. What accepts connections at
-// another port than a master's, and says nothing, is most likely something else.
+// greetBusy is like greet but retries while the master is too busy to respond. It retries only on the default port: a
+// silent listener on another port is probably not a master.
 func (e *enrolment) greetBusy(ctx context.Context) (time.Time, error) {
 	told := false
 	_, port, err := net.SplitHostPort(e.opts.Master)
@@ -319,12 +314,11 @@ func (e *enrolment) greetBusy(ctx context.Context) (time.Time, error) {
 	}, backoff.WithMaxElapsedTime(registerPatience))
 }
 
-// busyText says for what a join waits.
 func busyText(master string) string {
-	return "waiting for the master at " + master + ", which is too busy to answer; Ctrl-C ends this"
+	return "waiting for the master at " + master + ", which is too busy to answer; press Ctrl-C to cancel"
 }
 
-// greet connects to the master, which pins it, and asks for its time.
+// greet connects to the master, pins its CA and returns its time.
 func (e *enrolment) greet(ctx context.Context) (time.Time, error) {
 	var roundTrip atomic.Int64
 	transport := &http.Transport{
@@ -341,7 +335,7 @@ func (e *enrolment) greet(ctx context.Context) (time.Time, error) {
 		DisableKeepAlives: true,
 	}
 	defer transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(ctx, 2*pki.DialTimeout) // pki.Dial has its own, and says where it ended
+	ctx, cancel := context.WithTimeout(ctx, 2*pki.DialTimeout) // let pki.Dial time out first, with a more precise error
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+e.opts.Master+"/healthz", nil)
 	if err != nil {
@@ -352,7 +346,7 @@ func (e *enrolment) greet(ctx context.Context) (time.Time, error) {
 		return time.Time{}, greetError(err)
 	}
 	e.roundTrip = time.Duration(roundTrip.Load())
-	e.seen, _ = netip.ParseAddrPort(resp.Header.Get(workload.ClientAddressHeader)) // older masters do not say it
+	e.seen, _ = netip.ParseAddrPort(resp.Header.Get(workload.ClientAddressHeader)) // older masters do not send it
 	at, err := http.ParseTime(resp.Header.Get("Date"))
 	if err = errors.Join(err, resp.Body.Close()); err != nil {
 		return time.Time{}, fmt.Errorf("%w: %w", pki.ErrNotPiccolo, err)
@@ -360,7 +354,7 @@ func (e *enrolment) greet(ctx context.Context) (time.Time, error) {
 	return at, nil
 }
 
-// greetError drops what net/http adds: the caller has named the master.
+// greetError removes net/http's wrapping, because the caller already names the master.
 func greetError(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return unanswered{accepts: errors.Is(err, pki.ErrSilent)}
@@ -371,10 +365,10 @@ func greetError(err error) error {
 	return err
 }
 
-// unanswered: a master has said nothing in time. accepts: its machine has taken the connection.
+// unanswered is the error for a master that did not respond in time. accepts is set if the TCP connection succeeded.
 type unanswered struct{ accepts bool }
 
-func (unanswered) Error() string { return fmt.Sprintf("nothing answered within %s", pki.DialTimeout) }
+func (unanswered) Error() string { return fmt.Sprintf("no response within %s", pki.DialTimeout) }
 
 func (u unanswered) Is(target error) bool {
 	return target == context.DeadlineExceeded || u.accepts && target == pki.ErrSilent
@@ -404,7 +398,7 @@ func (e *enrolment) registration(ctx context.Context, report readiness.Report) w
 	return r
 }
 
-// keep writes what the master gave, node.json last.
+// keep saves the admission to the data directory. It writes node.json last.
 func (e *enrolment) keep(ctx context.Context, identity *pki.Identity, a workload.Admission) error {
 	keyring, err := masterconn.GossipKeyring(a.Keyring)
 	if err != nil {
@@ -414,7 +408,7 @@ func (e *enrolment) keep(ctx context.Context, identity *pki.Identity, a workload
 	if err != nil {
 		return err
 	}
-	// Each is on the disk when its function returns. Together they share the waiting, which on a card is most of a join.
+	// Each function syncs its file. Run them concurrently, because syncing takes most of a join's time on an SD card.
 	var files errgroup.Group
 	files.Go(func() error { return identity.SaveCertificate(a.Certificate, e.pinned.CAPEM()) })
 	files.Go(func() error { return e.dir.Write(datadir.GossipFile, keyring.Encode()) })
@@ -431,7 +425,7 @@ func (e *enrolment) keep(ctx context.Context, identity *pki.Identity, a workload
 	}
 	e.m.Name, e.m.Cluster, e.m.ClusterID, e.m.Fingerprint = a.Name, a.View.ClusterName, a.View.ClusterID, e.token.Fingerprint
 	e.m.Masters = []string{e.opts.Master}
-	if own, err := netmon.Places(); err == nil { // else the daemon writes it down at its first start
+	if own, err := netmon.Places(); err == nil { // on error, the daemon records the interface at its first start
 		if i := slices.IndexFunc(own, func(p netmon.Place) bool { return p.Addr.String() == e.m.Address }); i >= 0 {
 			e.m.Interface = own[i].Interface
 		}
@@ -445,7 +439,7 @@ func (e *enrolment) keep(ctx context.Context, identity *pki.Identity, a workload
 	return e.dir.Keep(e.m)
 }
 
-// becomeMaster takes a seat among the masters for a board that joins as one.
+// becomeMaster adds a board that joins as a master to the store's membership.
 func (e *enrolment) becomeMaster(ctx context.Context, identity *pki.Identity, a workload.Admission) ([]string, error) {
 	source, err := pki.NewSource(identity, e.clock)
 	if err != nil {
@@ -458,8 +452,7 @@ func (e *enrolment) becomeMaster(ctx context.Context, identity *pki.Identity, a 
 	return masterconn.TakeSeat(ctx, e.dir, source, e.clock, masters, workload.HostPort(e.m.Address, e.m.EtcdPeerPort), false)
 }
 
-// probeGossip asks one of the other masters for an answer by UDP. A lost one gives
-// none whatever the network lets pass.
+// probeGossip sends a UDP probe to another master. It skips lost masters, which would not respond on any network.
 func (e *enrolment) probeGossip(ctx context.Context, a workload.Admission) error {
 	keyring, err := masterconn.GossipKeyring(a.Keyring)
 	if err != nil {

@@ -17,8 +17,9 @@ import (
 // leftoverGrace is how long a former cluster's container may take to stop.
 const leftoverGrace = 10 * time.Second
 
-// clearLeftovers removes the containers and networks of former clusters from a board that has just entered this one:
-// they hold the addresses, names and ports that its apps will get. Volumes stay. It returns warnings for the user.
+// clearLeftovers removes the containers and networks of former clusters from a board that has just entered this
+// cluster, because they hold addresses, names and ports that new apps need. It keeps volumes and returns warnings for
+// the user.
 func clearLeftovers(ctx context.Context, o config.Options, cluster string) []string {
 	o = o.WithDefaults()
 	if network.RangeHere().IsValid() || o.DataDir != config.DefaultDataDir && Member(config.Options{}) == nil {
@@ -27,14 +28,15 @@ func clearLeftovers(ctx context.Context, o config.Options, cluster string) []str
 	removed, err := removeForeign(ctx, o, cluster)
 	switch {
 	case err != nil:
-		return []string{fmt.Sprintf("containers or networks of a former cluster may be left, and can block new apps: %v (see: podman ps -a --filter label=%s)", err, workload.LabelCluster)}
+		return []string{fmt.Sprintf("containers or networks of a former cluster may remain and block new apps: %v (see: podman ps -a --filter label=%s)", err, workload.LabelCluster)}
 	case removed > 0:
-		return []string{fmt.Sprintf("removed the containers of a former cluster (%d); their volumes stay (see: podman volume ls)", removed)}
+		return []string{fmt.Sprintf("removed the containers of a former cluster (%d); their volumes were kept (see: podman volume ls)", removed)}
 	}
 	return nil
 }
 
-// removeForeign removes the containers and networks of all clusters but one, and returns the number of containers.
+// removeForeign removes the containers and networks of all other clusters, and returns the number of containers
+// removed.
 func removeForeign(ctx context.Context, o config.Options, cluster string) (int, error) {
 	engine, err := podman.New(podman.Options{Socket: o.PodmanSocket, Logger: o.Logger})
 	if err != nil {
@@ -55,12 +57,12 @@ func removeForeign(ctx context.Context, o config.Options, cluster string) (int, 
 		if foreign(c.Labels) {
 			removed++
 			removing.Go(func() error {
-				_ = engine.Stop(ctx, c.ID, max(c.StopTimeout, leftoverGrace)) // Remove kills what did not stop
+				_ = engine.Stop(ctx, c.ID, max(c.StopTimeout, leftoverGrace)) // Remove kills a container that did not stop
 				return engine.Remove(ctx, c.ID, true, false)
 			})
 		}
 	}
-	if err := removing.Wait(); err != nil || removed == 0 { // the agent removes empty networks that are in its way
+	if err := removing.Wait(); err != nil || removed == 0 { // the agent removes conflicting empty networks
 		return 0, err
 	}
 	networks, err := engine.Networks(ctx)

@@ -12,22 +12,20 @@ import (
 	"piccolo.io/piccolo/node/network"
 )
 
-// Member returns nil where the data directory belongs to a cluster, and
-// datadir.ErrNotMember, or why that cannot be told, where not.
+// Member returns nil if the data directory belongs to a cluster. Otherwise it returns datadir.ErrNotMember or the error
+// from reading the membership.
 func Member(o config.Options) error {
 	_, err := datadir.ReadMembership(o.WithDefaults().DataDir)
 	return err
 }
 
-// Traces reports whether there is anything of a node on this machine that
-// Reset would remove.
+// Traces reports whether this machine has any node data that Reset would remove.
 func Traces(o config.Options) (bool, error) {
 	return datadir.Traces(o.WithDefaults().DataDir)
 }
 
-// Reset makes this machine belong to nothing: it removes the identity, the
-// keys, the cache and, on a master, the cluster's data. It refuses while a
-// daemon runs on the data directory. What else lies there stays.
+// Reset removes the node's identity, keys and cache and, on a master, the cluster's data. It leaves other files in the
+// data directory alone, and fails if a daemon is using the directory.
 func Reset(ctx context.Context, o config.Options) (err error) {
 	o = o.WithDefaults()
 	traces, err := Traces(o)
@@ -51,7 +49,7 @@ func Reset(ctx context.Context, o config.Options) (err error) {
 	return nil
 }
 
-// Clear removes what a node has on this machine, the cluster's network too.
+// Clear removes the node's data and the cluster network from this machine.
 func Clear(ctx context.Context, o config.Options, dir *datadir.Dir) error {
 	if len(o.Tunnel) == 0 {
 		return dir.Clear()

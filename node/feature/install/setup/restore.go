@@ -19,55 +19,53 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// reviveTimeout bounds the first start of the restored store.
+// reviveTimeout is the timeout for the first start of the restored store.
 const reviveTimeout = time.Minute
 
-// RestoreOptions of a board on which a cluster is to come back from a backup.
+// RestoreOptions configures Restore.
 type RestoreOptions struct {
 	InitOptions
-	// Backup is read once, from its beginning to its end.
+	// Backup is read once, sequentially.
 	Backup io.Reader
-	// Key opens it.
+	// Key decrypts the backup.
 	Key backup.Key
-	// Progress is told, in words for a person, what is being done. It may be nil.
+	// Progress, if not nil, is called with a description of each step.
 	Progress func(step string)
 }
 
-// RestoreResult is what a person needs after Restore.
+// RestoreResult describes the restored cluster.
 type RestoreResult struct {
 	NodeID    string `json:"node_id"`
 	Name      string `json:"name"`
 	Cluster   string `json:"cluster"`
 	ClusterID string `json:"cluster_id"`
-	// API is the new master's address, host:port.
+	// API is the new master's address as host:port.
 	API         string `json:"api"`
 	Fingerprint string `json:"fingerprint"`
-	// BackupTime is when the backup was made: what happened later is lost.
+	// BackupTime is when the backup was created. Later changes are lost.
 	BackupTime time.Time `json:"backup_time"`
 	Records    int       `json:"records"`
 	Epoch      uint64    `json:"epoch"`
-	// Subs that the cluster knows come back by themselves, at these addresses.
+	// Subs lists the cluster's subs, which reconnect automatically from these addresses.
 	Subs []Known `json:"subs"`
-	// Masters that were lost are known still: a board that comes back rejoins.
+	// Masters lists the lost masters. They remain members and rejoin if they come back.
 	Masters []Known `json:"masters"`
-	// Replaced is the old master whose name this one has taken; it is no node of
-	// the cluster any more.
+	// Replaced is the former master with the same name as this one. It is no longer a member of the cluster.
 	Replaced *Known `json:"replaced,omitempty"`
-	// Warnings of the readiness gate, each with its mend.
+	// Warnings lists readiness problems, each with its suggested fix.
 	Warnings []string `json:"warnings"`
 }
 
-// Known is a node that a restored cluster knows.
+// Known is a node of a restored cluster.
 type Known struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
 	IP   string `json:"ip"`
 }
 
-// Restore makes this machine, which belongs to nothing, the only master of a
-// cluster that comes back from a backup: the same cluster, with the same CA.
-// Nothing is started, and what did not reach its end leaves a machine that
-// belongs to nothing. Errors: ErrMember, ErrLocked, and those of backup.Open.
+// Restore restores a cluster from a backup, with the same identity and CA, and makes this machine its only master. The
+// machine must not be a node already. Restore starts nothing. If it fails or is interrupted, the machine does not
+// become a node. Errors include ErrMember, ErrLocked and those of backup.Open.
 func Restore(ctx context.Context, o RestoreOptions) (RestoreResult, error) {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
@@ -82,7 +80,7 @@ func Restore(ctx context.Context, o RestoreOptions) (RestoreResult, error) {
 func restore(ctx context.Context, o RestoreOptions) (res RestoreResult, err error) {
 	o.Cluster = o.Key.Cluster
 	o.Progress("checking this board")
-	// A recovery key that lies here is nobody's to remove.
+	// Never delete a recovery key in the data directory.
 	warned, err := o.createFirst(ctx, []string{datadir.RecoveryKeyFile}, func(checked InitOptions, dir *datadir.Dir, m datadir.Membership) error {
 		o.InitOptions = checked
 		res, err = (&restoration{opts: o, dir: dir, m: m}).run(ctx)
@@ -119,7 +117,7 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 		return RestoreResult{}, err
 	}
 	if r.ca.Fingerprint() != r.info.Fingerprint {
-		return RestoreResult{}, fmt.Errorf("%w: its certificate authority is not that of its cluster", backup.ErrDamaged)
+		return RestoreResult{}, fmt.Errorf("%w: its certificate authority does not match its cluster", backup.ErrDamaged)
 	}
 	r.m.Cluster, r.m.ClusterID, r.m.Fingerprint = r.info.Cluster, r.info.ClusterID, r.info.Fingerprint
 	if r.m.ID, err = ownCertificate(r.dir, r.ca, r.m, r.opts.CertificateLifetime); err != nil {
@@ -137,8 +135,8 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 	return r.result(restored, revived), nil
 }
 
-// unpack writes the parts of the backup to the data directory. Until node.json
-// is written they count for nothing.
+// unpack returns a function that writes the parts of the backup to the data directory. They have no effect until
+// node.json is written.
 func (r *restoration) unpack(ctx context.Context) func(backup.Manifest, string, io.Reader) error {
 	return func(m backup.Manifest, name string, part io.Reader) error {
 		if err := ctx.Err(); err != nil {
@@ -149,7 +147,7 @@ func (r *restoration) unpack(ctx context.Context) func(backup.Manifest, string, 
 		}
 		file, known := map[string]string{backup.CACertName: pki.CACrtFile, backup.CAKeyName: pki.CAKeyFile, backup.StoreKeyName: datadir.StoreKeyFile, backup.GossipName: datadir.GossipFile}[name]
 		if !known {
-			return fmt.Errorf("the backup has a part %q that this version does not know", name)
+			return fmt.Errorf("the backup contains a part %q that this version does not support", name)
 		}
 		b, err := io.ReadAll(part)
 		if err != nil {
@@ -159,7 +157,7 @@ func (r *restoration) unpack(ctx context.Context) func(backup.Manifest, string, 
 	}
 }
 
-// writeSnapshot puts the store's snapshot on the disk.
+// writeSnapshot writes the store snapshot to path and syncs it.
 func writeSnapshot(ctx context.Context, path string, part io.Reader) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -172,7 +170,7 @@ func writeSnapshot(ctx context.Context, path string, part io.Reader) (err error)
 	return f.Sync()
 }
 
-// endingReader fails when its context has ended.
+// endingReader is a reader that fails once its context is done.
 type endingReader struct {
 	ctx context.Context
 	r   io.Reader
@@ -185,8 +183,7 @@ func (e *endingReader) Read(b []byte) (int, error) {
 	return e.r.Read(b)
 }
 
-// store makes a new store out of the snapshot, starts it once, and writes this
-// master into it.
+// store builds a new store from the snapshot, starts it once and records this master in it.
 func (r *restoration) store(ctx context.Context) (store.Restored, master.Revived, error) {
 	sealer, err := store.LoadKeyFile(r.dir.Join(datadir.StoreKeyFile))
 	if err != nil {

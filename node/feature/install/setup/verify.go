@@ -15,27 +15,26 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// Verified is what is known of a backup that was read as a whole.
+// Verified is the result of verifying a backup.
 type Verified struct {
 	backup.Info
-	// Opened: the key was there, and everything inside is as it should be.
-	// Otherwise only the checksum around it is known to match.
+	// Opened is set if the backup was decrypted and its content is valid. Otherwise only the outer checksum was
+	// verified.
 	Opened bool
-	// Records of the store that are inside; 0 where it was not opened.
+	// Records is the number of store records in the backup, or 0 if it was not decrypted.
 	Records int
 }
 
-// VerifyBackup reads a backup from its beginning to its end. With a key it opens
-// everything in it, the store's records too, for which the snapshot lies in the
-// directory for large temporary files meanwhile; without one (nil) it checks
-// what can be checked from outside. Errors are those of backup.Open.
+// VerifyBackup reads and verifies a whole backup. With a key it decrypts everything, including the store's records, and
+// temporarily writes the snapshot to $TMPDIR or /var/tmp. With a nil key it runs only the checks that need no
+// decryption. It returns the same errors as backup.Open.
 func VerifyBackup(ctx context.Context, r io.Reader, key *backup.Key) (v Verified, err error) {
 	r = &endingReader{ctx, r}
 	if key == nil {
 		v.Info, err = backup.Check(r)
 		return v, err
 	}
-	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-verify-") // 0700; /tmp may be memory
+	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-verify-") // mode 0700; /tmp may be in RAM
 	if err != nil {
 		return v, fmt.Errorf("verify backup: %w", err)
 	}
@@ -68,7 +67,7 @@ func VerifyBackup(ctx context.Context, r io.Reader, key *backup.Key) (v Verified
 	return v, nil
 }
 
-// inside checks what was unpacked.
+// inside verifies the files unpacked in dir.
 func (v *Verified) inside(ctx context.Context, dir string) error {
 	clock, err := pki.NewClock(pki.ClockOptions{})
 	if err != nil {
@@ -79,7 +78,7 @@ func (v *Verified) inside(ctx context.Context, dir string) error {
 		return err
 	}
 	if ca.Fingerprint() != v.Fingerprint {
-		return fmt.Errorf("%w: its certificate authority is not that of its cluster", backup.ErrDamaged)
+		return fmt.Errorf("%w: its certificate authority does not match its cluster", backup.ErrDamaged)
 	}
 	sealer, err := store.LoadKeyFile(filepath.Join(dir, datadir.StoreKeyFile))
 	if err != nil {
@@ -90,7 +89,7 @@ func (v *Verified) inside(ctx context.Context, dir string) error {
 	case err != nil:
 		return err
 	case info.Foreign > 0:
-		return fmt.Errorf("%w: the store's key that is in it does not open %d of its %d records", backup.ErrDamaged, info.Foreign, info.Records)
+		return fmt.Errorf("%w: its store key cannot decrypt %d of its %d records", backup.ErrDamaged, info.Foreign, info.Records)
 	case info.Revision != v.Revision:
 		return fmt.Errorf("%w: its store is at revision %d, not %d", backup.ErrDamaged, info.Revision, v.Revision)
 	}
