@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -70,6 +71,8 @@ type Options struct {
 // Service implements the API operations. It is safe for concurrent use.
 type Service struct {
 	Options
+	// Router holds the service's operations. Features add theirs before the node starts to serve.
+	Router *op.Router
 	// trying serializes dry runs, because each one holds a copy of all plans.
 	trying sync.Mutex
 }
@@ -88,7 +91,10 @@ func New(o Options) (*Service, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Service{Options: o}, nil
+	s := &Service{Options: o}
+	s.Router = &op.Router{Gate: s.gate}
+	s.serveUpgrades()
+	return s, nil
 }
 
 // IsMaster reports whether this node can change the cluster.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -28,6 +29,12 @@ type Upgrades interface {
 // TrustRequest holds a minisign public key: either the whole key file or its last line.
 type TrustRequest struct {
 	Key string `json:"key"`
+}
+
+func (s *Service) serveUpgrades() {
+	op.Handle(s.Router, ListReleaseKeys, s.listReleaseKeys)
+	op.Handle(s.Router, TrustKey, s.trustKey)
+	op.HandleAction(s.Router, DistrustKey, s.distrustKey)
 }
 
 // Upgrade returns the cluster's latest upgrade.
@@ -101,35 +108,37 @@ func (s *Service) changeUpgrade(ctx context.Context, p auth.Principal, operation
 	return upgradeAnswer(do(ctx))
 }
 
-// ReleaseKeys lists the trusted release signing keys.
-func (s *Service) ReleaseKeys(ctx context.Context, p auth.Principal) ([]workload.ReleaseKey, error) {
-	if err := s.authorizeChange(p, auth.UpgradesRead); err != nil {
-		return nil, err
-	}
-	keys, err := s.Upgrades.Keys(ctx)
-	return keys, classified(err)
+// ListReleaseKeys lists the keys whose releases may be installed.
+var ListReleaseKeys = op.Op[op.None, []workload.ReleaseKey]{
+	ID: "listReleaseKeys", Route: "GET /api/v1/upgrade/keys", Summary: "list the trusted release keys",
+	Needs: auth.UpgradesRead, Flags: op.NoWait,
 }
 
-// TrustKey adds a trusted release key.
-func (s *Service) TrustKey(ctx context.Context, p auth.Principal, r TrustRequest) (key workload.ReleaseKey, err error) {
-	ctx, record := s.audit(ctx, p, auth.UpgradesTrust, "trust key", "releases") // omit the key text, which may be a private key
-	defer record(&err)
-	if err := s.mayChange(ctx, p, auth.UpgradesTrust); err != nil {
-		return key, err
-	}
-	key, err = s.Upgrades.Trust(ctx, r.Key)
-	return key, classified(err)
+func (s *Service) listReleaseKeys(ctx context.Context, _ auth.Principal, _ op.None) ([]workload.ReleaseKey, error) {
+	return s.Upgrades.Keys(ctx)
 }
 
-// DistrustKey removes a key added by TrustKey.
-func (s *Service) DistrustKey(ctx context.Context, p auth.Principal, id string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.UpgradesTrust, "distrust key", id)
-	defer record(&err)
-	if err := s.mayChange(ctx, p, auth.UpgradesTrust); err != nil {
-		return err
-	}
-	if err = s.Upgrades.Distrust(ctx, id); errors.Is(err, store.ErrNotFound) {
+// TrustKey adds a trusted release key. Only root on a master may call it.
+var TrustKey = op.Op[TrustRequest, workload.ReleaseKey]{
+	ID: "trustKey", Route: "POST /api/v1/upgrade/keys", Summary: "trust a release key", Needs: auth.UpgradesTrust,
+	Audit:   func(TrustRequest) (string, string) { return "trust key", "releases" }, // the text may be a private key
+	Created: func(k workload.ReleaseKey) string { return k.ID },
+}
+
+func (s *Service) trustKey(ctx context.Context, _ auth.Principal, r TrustRequest) (workload.ReleaseKey, error) {
+	return s.Upgrades.Trust(ctx, r.Key)
+}
+
+// DistrustKey removes a key that was added to the trusted release keys. Only root on a master may call it.
+var DistrustKey = op.Op[string, op.None]{
+	ID: "distrustKey", Route: "DELETE /api/v1/upgrade/keys/{id}", Summary: "stop trusting a release key",
+	Needs: auth.UpgradesTrust, Audit: func(id string) (string, string) { return "distrust key", id },
+}
+
+func (s *Service) distrustKey(ctx context.Context, _ auth.Principal, id string) error {
+	err := s.Upgrades.Distrust(ctx, id)
+	if errors.Is(err, store.ErrNotFound) {
 		return NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo upgrade trust` to list the keys")
 	}
-	return classified(err)
+	return err
 }

@@ -149,6 +149,13 @@ func (c *HTTP) Close() { c.transport.CloseIdleConnections() }
 // A GET is retried if the server is temporarily unavailable or the connection is lost. Other requests are retried only
 // if the server reports that it has not started them, as a busy master may when it cannot reach the others in time.
 func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (*time.Time, error) {
+	if c.stale && method == http.MethodGet {
+		sign := "?"
+		if strings.Contains(path, "?") {
+			sign = "&"
+		}
+		path += sign + "stale=1"
+	}
 	return c.call(ctx, method, path, in, out, method == http.MethodGet)
 }
 

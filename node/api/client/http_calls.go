@@ -9,10 +9,10 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -51,16 +51,19 @@ func (c *HTTP) Below(cluster string) *HTTP {
 }
 
 func get[T any](ctx context.Context, c *HTTP, path string) (a Answer[T], err error) {
-	if a.Stale = c.stale; c.stale {
-		sign := "?"
-		if strings.Contains(path, "?") {
-			sign = "&"
-		}
-		path += sign + "stale=1"
-	}
+	a.Stale = c.stale
 	a.AsOf, err = c.Do(ctx, http.MethodGet, path, nil, &a.Value)
 	return a, err
 }
+
+// Read is like o.Call, but also returns whether the response is live.
+func Read[In, Out any](ctx context.Context, c *HTTP, o op.Op[In, Out], in In) (a Answer[Out], err error) {
+	a.Stale = c.stale
+	a.AsOf, err = o.Spec().Send(ctx, c, in, &a.Value)
+	return a, err
+}
+
+func errOf(_ op.None, err error) error { return err }
 
 // valueOf unwraps an Answer that is always live because only masters serve it.
 func valueOf[T any](a Answer[T], err error) (T, error) { return a.Value, err }

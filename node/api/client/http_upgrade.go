@@ -3,10 +3,10 @@ package client
 import (
 	"context"
 	"net/http"
-	"net/url"
 	"strconv"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -44,15 +44,15 @@ func (c *HTTP) PlanUndoUpgrade(ctx context.Context) (workload.Upgrade, error) {
 
 // ReleaseKeys lists the release signing keys that the cluster trusts.
 func (c *HTTP) ReleaseKeys(ctx context.Context) ([]workload.ReleaseKey, error) {
-	return valueOf(get[[]workload.ReleaseKey](ctx, c, upgradePath+"/keys"))
+	return api.ListReleaseKeys.Call(ctx, c, op.None{})
 }
 
 // TrustKey adds a release signing key.
 func (c *HTTP) TrustKey(ctx context.Context, key string) (workload.ReleaseKey, error) {
-	return do[workload.ReleaseKey](ctx, c, http.MethodPost, upgradePath+"/keys", api.TrustRequest{Key: key})
+	return api.TrustKey.Call(ctx, c, api.TrustRequest{Key: key})
 }
 
 // DistrustKey removes a release signing key.
 func (c *HTTP) DistrustKey(ctx context.Context, id string) error {
-	return c.remove(ctx, upgradePath+"/keys/"+url.PathEscape(id))
+	return errOf(api.DistrustKey.Call(ctx, c, id))
 }

@@ -38,7 +38,11 @@ const (
 // decodeJSON decodes the body into a pointer to a struct. It is stricter than encoding/json: it rejects unknown,
 // misspelled and duplicate fields, deep nesting, NUL characters and trailing data.
 func decodeJSON(c call, into any) error {
-	body, err := readBody(c, maxBody, "application/json")
+	types := []string{"application/json"}
+	if c.Method == http.MethodPatch {
+		types = []string{"application/merge-patch+json", "application/json"}
+	}
+	body, err := readBody(c, maxBody, types...)
 	if err != nil {
 		return err
 	}

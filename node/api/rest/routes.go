@@ -22,7 +22,7 @@ var openAPI []byte
 // routes returns all API routes. They must match openapi.yaml.
 func (h *Handler) routes() []route {
 	s := h.opts.Service
-	return slices.Concat(h.appRoutes(), h.fileRoutes(), h.imageRoutes(), h.clusterRoutes(), h.operatorRoutes(), h.upgradeRoutes(), h.consoleRoutes(), []route{
+	return slices.Concat(h.declaredRoutes(), h.appRoutes(), h.fileRoutes(), h.imageRoutes(), h.clusterRoutes(), h.operatorRoutes(), h.upgradeRoutes(), h.consoleRoutes(), []route{
 		{method: "GET", path: "/api/v1/status", do: plainCall(s.Status)},
 		{method: "GET", path: "/api/v1/version", do: h.version},
 		{method: "GET", path: "/api/v1/nodes", do: plainCall(s.Nodes)},

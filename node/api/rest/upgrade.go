@@ -1,7 +1,5 @@
 package rest
 
-import "piccolo.io/piccolo/node/workload"
-
 func (h *Handler) upgradeRoutes() []route {
 	s := h.opts.Service
 	return []route{
@@ -10,9 +8,6 @@ func (h *Handler) upgradeRoutes() []route {
 		{method: "POST", path: "/api/v1/upgrade/pause", do: plainCall(s.PauseUpgrade)},
 		{method: "POST", path: "/api/v1/upgrade/resume", do: plainCall(s.ResumeUpgrade)},
 		{method: "POST", path: "/api/v1/upgrade/back", query: []string{"dry_run"}, do: byDryRun(plainCall(s.PlanUndoUpgrade), plainCall(s.UndoUpgrade))},
-		{method: "GET", path: "/api/v1/upgrade/keys", do: plainCall(s.ReleaseKeys)},
-		{method: "POST", path: "/api/v1/upgrade/keys", do: creating(s.TrustKey, func(k workload.ReleaseKey) string { return k.ID })},
-		{method: "DELETE", path: "/api/v1/upgrade/keys/{id}", do: actOn("id", s.DistrustKey)},
 	}
 }
 

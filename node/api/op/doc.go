@@ -1,0 +1,20 @@
+// Package op declares an API operation once. Its route, permission check, audit entry, client call and OpenAPI entry
+// all follow from the declaration.
+//
+// # Requests
+//
+// The request type of an operation is None, a string that fills the route's only wildcard, or a type with these fields:
+//
+//	Name   string `json:"-" path:"name"`     // fills {name} in the route
+//	DryRun bool   `json:"-" query:"dry_run"` // a query parameter; `default:"1h"` applies if it is absent
+//	Patch  Patch  `body:"json"`              // the whole JSON body
+//	Role   string `json:"role"`              // without a body field, the request itself is the JSON body
+//
+// A query parameter is a string, []string, bool, integer, time.Duration or time.Time. A request with dry_run set is not
+// audited.
+//
+// # Size
+//
+// The generic functions only convert types and leave the work to non-generic code, because every node keeps all their
+// instantiations in memory.
+package op
