@@ -14,52 +14,51 @@ import (
 )
 
 const (
-	// checkEvery is the longest time between two checks of the tracked connections. The kernel has
-	// no event for an entry that is about to expire.
+	// checkEvery is the maximum interval between checks of the tracked connections. The kernel has no event for an
+	// entry that is about to expire.
 	checkEvery = time.Minute
-	// Each end of a connection gets up to repeats probes, repeatPause apart: one may be lost, and
-	// Linux answers at most two a second.
+	// Each end of a connection gets up to repeats probes, repeatPause apart, because a probe may be lost and Linux
+	// answers at most two per second.
 	repeats     = 5
 	repeatPause = time.Second
 )
 
-// ends are a connection's addresses: client has connected to dialed, and server sees it as peer.
+// ends holds a connection's addresses. client connected to dialed, and server sees the client as peer.
 type ends struct{ client, dialed, server, peer netip.AddrPort }
 
-// flow is an entry of the kernel's connection tracking.
+// flow is a conntrack entry.
 type flow struct {
 	ends
-	// connecting and open are states of TCP; a half-closed connection is open.
+	// connecting and open are TCP states. A half-closed connection counts as open.
 	udp, connecting, open bool
 	expiresIn             time.Duration
 }
 
-// segment is a probe to one end of a TCP connection, in the name of the other.
+// segment is a probe sent to one end of a TCP connection on behalf of the other.
 type segment struct{ from, to netip.AddrPort }
 
-// schedule says when a segment is sent next, and how many more times.
+// schedule holds the time of a segment's next transmission and the number of transmissions left.
 type schedule struct {
 	next time.Time
 	left int
 }
 
-// connections keeps the kernel's connection tracking in step with the rules, which only apply to a
-// connection's first packet. It deletes outdated entries and probes the ends of TCP connections.
-// An end answers a probe with an ACK to the other one. That renews the entry if the connection
-// still works, and draws a reset if it does not, so no end stays open alone.
+// connections keeps conntrack consistent with the rules, which apply only to a connection's first packet. It deletes
+// stale entries and probes both ends of TCP connections. Each end answers a probe with an ACK to the other. That renews
+// the entry if the connection still works and triggers a reset if not, so no connection stays half-open.
 type connections struct {
-	// led are the endpoints that may have connections, and silent those of them that did not run.
+	// led holds the endpoints that may have connections. silent marks those that were not running.
 	led    map[netip.Addr]workload.Endpoint
 	silent map[netip.Addr]bool
 	// before is the state of the last update, and checked the time of the last check.
 	before  rules.State
 	checked time.Time
-	// translated are the connections that were open at the last check and depend on their entry.
+	// translated holds the NAT connections that were open at the last check. They depend on their entries.
 	translated map[ends]bool
 	probes     map[segment]schedule
 }
 
-// update is called after each change, and again when a probe or a check is due.
+// update must be called after each change, and whenever a probe or a check is due.
 func (c *connections) update(s rules.State, now time.Time) error {
 	if r := c.review(s); r.urgent() || now.Sub(c.checked) >= checkEvery {
 		local, err := localAddresses()
@@ -74,14 +73,14 @@ func (c *connections) update(s rules.State, now time.Time) error {
 	return c.sendProbes(now, segment.send)
 }
 
-// review has what changed since the last update.
+// review holds the changes since the last update.
 type review struct {
 	rules.State
-	// gone are endpoints whose connections end; back are those that may have been restarted.
+	// gone holds the endpoints whose connections must be closed, and back those that may have restarted.
 	gone, back map[netip.Addr]bool
-	// returned and newlyLost are slots of nodes.
+	// returned and newlyLost are node slots.
 	returned, newlyLost []int
-	// started are Podman's UDP ports whose container has started.
+	// started lists the UDP ports published by Podman whose container has started.
 	started []rules.HostPort
 }
 
@@ -125,7 +124,7 @@ func (c *connections) remember(s rules.State) {
 	}
 }
 
-// check has forget delete the outdated entries, and schedules probes. local are this machine's addresses.
+// check deletes stale entries through forget and schedules probes. local lists this machine's addresses.
 func (c *connections) check(r review, local []netip.Addr, now time.Time, forget func(func(flow) bool) error) error {
 	missing, translated := maps.Clone(c.translated), map[ends]bool{}
 	udp := r.udpTargets()
@@ -149,7 +148,7 @@ func (c *connections) check(r review, local []netip.Addr, now time.Time, forget 
 	if err != nil {
 		return err
 	}
-	// Without its entry, the server's next packet would reset the server's end only.
+	// Without an entry, the server's next packet would reset only the server's end.
 	for e := range missing {
 		c.probe(r, e, now)
 	}
@@ -157,8 +156,8 @@ func (c *connections) check(r review, local []netip.Addr, now time.Time, forget 
 	return nil
 }
 
-// ended reports whether a flow leads to an endpoint that is gone. An unanswered SYN gets no grace
-// period: its next retransmission is then refused.
+// ended reports whether a flow's endpoint is gone. An unanswered SYN gets no grace period, so that its next
+// retransmission is refused.
 func (r review) ended(f flow) bool {
 	server := f.server.Addr()
 	return r.gone[server] || r.inSlots(server, r.Lost) || f.connecting && r.inSlots(server, r.Unreachable)
@@ -175,7 +174,7 @@ func (r review) inSlots(a netip.Addr, slots []int) bool {
 	return slices.ContainsFunc(slots, func(slot int) bool { return r.Network.Range.OnNode(slot, a) })
 }
 
-// udpTarget is where a published UDP port leads.
+// udpTarget is the destination of a published UDP port.
 type udpTarget struct {
 	service *workload.NetworkService
 	port    int
@@ -193,11 +192,11 @@ func (r review) udpTargets() map[int]udpTarget {
 	return out
 }
 
-// staleUDP reports whether a UDP flow to a service or a published port leads to no present
-// instance. A steady sender would keep such an entry alive for ever.
+// staleUDP reports whether a UDP flow to a service or a published port no longer reaches a current instance. A steady
+// sender would keep such an entry alive forever.
 func (r review) staleUDP(f flow, targets map[int]udpTarget, local []netip.Addr) bool {
 	to, port := f.dialed.Addr(), int(f.dialed.Port())
-	if r.gone[f.client.Addr()] { // the instance sent first
+	if r.gone[f.client.Addr()] { // the instance initiated the flow
 		return true
 	}
 	if r.Network.Range.Services().Contains(to) {
@@ -231,8 +230,8 @@ func (r review) isEndpoint(v workload.NetworkService, a netip.Addr) bool {
 	})
 }
 
-// probe schedules probes to both ends. The client goes first, because only its packets restore a
-// deleted entry. A client on another node is probed there, where the address it dialed is known.
+// probe schedules probes to both ends. The client is first, because only its packets restore a deleted entry. A client
+// on another node is probed by that node, which knows the dialed address.
 func (c *connections) probe(r review, e ends, now time.Time) {
 	if c.probes == nil {
 		c.probes = map[segment]schedule{}
@@ -243,14 +242,14 @@ func (c *connections) probe(r review, e ends, now time.Time) {
 	c.probes[segment{from: e.peer, to: e.server}] = schedule{now.Add(repeatPause), repeats}
 }
 
-// sendProbes sends those that are due, and returns the first error.
+// sendProbes sends the probes that are due and returns the first error.
 func (c *connections) sendProbes(now time.Time, send func(segment) error) (err error) {
 	for probe, due := range c.probes {
 		if due.next.After(now) {
 			continue
 		}
 		if failed := send(probe); failed != nil {
-			err = cmp.Or(err, fmt.Errorf("probe the connection from %s to %s: %w", probe.from, probe.to, failed))
+			err = cmp.Or(err, fmt.Errorf("cannot probe the connection from %s to %s: %w", probe.from, probe.to, failed))
 		}
 		if c.probes[probe] = (schedule{now.Add(repeatPause), due.left - 1}); due.left == 1 {
 			delete(c.probes, probe)
@@ -263,7 +262,7 @@ func (c *connections) sendProbes(now time.Time, send func(segment) error) (err e
 func localAddresses() ([]netip.Addr, error) {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
-		return nil, fmt.Errorf("list this board's addresses: %w", err)
+		return nil, fmt.Errorf("cannot list local addresses: %w", err)
 	}
 	var out []netip.Addr
 	for _, a := range all {

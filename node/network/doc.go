@@ -1,3 +1,3 @@
-// Package network has a node's part of the cluster's own network: the rules by which the
-// kernel leads to services, the tunnels to other nodes, and names.
+// Package network manages a node's part of the cluster network: the kernel rules that route traffic to services, the
+// tunnels to other nodes, and DNS.
 package network

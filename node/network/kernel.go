@@ -24,24 +24,24 @@ import (
 	"piccolo.io/piccolo/node/network/tunnel"
 )
 
-// nftTime bounds one run of nft.
+// nftTime is the timeout for one run of nft.
 const nftTime = 30 * time.Second
 
-// discard is the port to which packets go that nobody needs to read.
+// discard is the port of the discard protocol.
 const discard = 9
 
-// kernel is what this node has told its kernel.
+// kernel tracks the configuration that was applied to the kernel.
 type kernel struct {
 	opts   Options
 	tunnel *tunnel.Tunnel
-	// others are the tunnel's peers as they were set last.
+	// others lists the tunnel's peers as last configured.
 	others []tunnel.Peer
 	names  *resolver
 	ports  *ports.Ports
-	// taken are published ports that another program of this node has.
+	// taken holds the published ports that other programs are using.
 	taken map[ports.Port]bool
 	conns connections
-	// table as it was loaded last, empty for none.
+	// table is the last loaded nftables table, or "".
 	table string
 }
 
@@ -49,11 +49,11 @@ func (k *kernel) close() {
 	k.names.close()
 	k.ports.Close()
 	if k.tunnel != nil {
-		_ = k.tunnel.Close() // it only asks
+		_ = k.tunnel.Close() // closes only the control connection
 	}
 }
 
-// apply makes the kernel as s says. What is right already is not touched.
+// apply reconciles the kernel with s. It leaves correct settings untouched.
 func (k *kernel) apply(ctx context.Context, s rules.State) error {
 	if s.Network.Slot == 0 {
 		return k.remove(ctx)
@@ -71,7 +71,7 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 	if changed {
 		handshake(s)
 	}
-	namesErr := k.names.set(ctx, s) // the rest works without it
+	namesErr := k.names.set(ctx, s) // the rest works without DNS
 	s = k.publish(s)
 	if table := s.Table(); table != k.table {
 		if err := nft(ctx, table); err != nil {
@@ -82,13 +82,13 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 	return errors.Join(namesErr, k.conns.update(s, time.Now()))
 }
 
-// connect has the tunnel lead to the other nodes, and makes it where it is missing: its process
-// may have died. changed: it leads elsewhere than before.
+// connect configures the tunnel's peers and reports whether they changed. It recreates a missing tunnel, whose process
+// may have died.
 func (k *kernel) connect(ctx context.Context, s rules.State) (changed bool, err error) {
 	peers := k.peers(s)
 	if k.tunnel != nil {
 		link, err := netlink.LinkByName(rules.Tunnel)
-		if err == nil && link.Attrs().Flags&net.FlagUp != 0 && reflect.DeepEqual(peers, k.others) { // setting them loses packets that are on their way
+		if err == nil && link.Attrs().Flags&net.FlagUp != 0 && reflect.DeepEqual(peers, k.others) { // reconfiguring drops packets in flight
 			return false, k.tunnel.FitMTU()
 		}
 		if err == nil {
@@ -98,8 +98,8 @@ func (k *kernel) connect(ctx context.Context, s rules.State) (changed bool, err 
 			k.others = peers
 			return true, nil
 		}
-		k.opts.Logger.Warn("the tunnel to other nodes is made again", "error", err)
-		_ = k.tunnel.Close() // it only asks
+		k.opts.Logger.Warn("recreating the tunnel", "error", err)
+		_ = k.tunnel.Close() // closes only the control connection
 		k.tunnel, k.others = nil, nil
 	}
 	if err := k.opts.Forward(); err != nil {
@@ -117,18 +117,18 @@ func (k *kernel) connect(ctx context.Context, s rules.State) (changed bool, err 
 	return true, nil
 }
 
-// renew has connect open the tunnels again.
+// renew removes all peers, so that connect adds them again.
 func (k *kernel) renew() {
 	if k.tunnel == nil {
 		return
 	}
-	if err := k.tunnel.Set(nil); err != nil { // connect makes it again
-		k.opts.Logger.Debug("the tunnels are not closed", "error", err)
+	if err := k.tunnel.Set(nil); err != nil { // connect recreates the tunnel
+		k.opts.Logger.Debug("cannot remove tunnel peers", "error", err)
 	}
 	k.others = nil
 }
 
-// reset starts new sessions with these nodes.
+// reset starts new sessions with the given nodes.
 func (k *kernel) reset(s rules.State, nodes map[string]bool) {
 	if k.tunnel == nil || len(nodes) == 0 {
 		return
@@ -136,29 +136,29 @@ func (k *kernel) reset(s rules.State, nodes map[string]bool) {
 	for _, n := range s.Network.Nodes {
 		if nodes[n.ID] && len(n.Key) == wgtypes.KeyLen {
 			if err := k.tunnel.Reset(wgtypes.Key(n.Key)); err != nil {
-				k.opts.Logger.Warn("the tunnel to a node was not reset", "node", n.ID, "error", err)
-				k.others = nil // connect sets all peers again
+				k.opts.Logger.Warn("cannot reset the tunnel to a node", "node", n.ID, "error", err)
+				k.others = nil // makes connect reconfigure all peers
 			}
 		}
 	}
 	handshake(s)
 }
 
-// handshake sends each other node a packet, which has WireGuard agree on new keys. Without it, one that knew this node before it lost its
-// power goes on with the old keys, and is not understood for up to 15 s.
+// handshake sends a packet to every other node to trigger a WireGuard handshake. Otherwise, after this node loses
+// power, its peers keep using the old session keys for up to 15 s.
 func handshake(s rules.State) {
 	for _, n := range s.Network.Nodes {
 		if n.Slot == s.Network.Slot {
 			continue
 		}
 		if c, err := net.Dial("udp", netip.AddrPortFrom(s.Network.Range.Node(n.Slot), discard).String()); err == nil {
-			_, _ = c.Write(nil) // whoever does not hear it now greets when it is back
+			_, _ = c.Write(nil) // a node that misses it starts a handshake when it returns
 			c.Close()
 		}
 	}
 }
 
-// remove takes away what a plan with a network has left.
+// remove tears down the network of a previous plan.
 func (k *kernel) remove(ctx context.Context) error {
 	k.close()
 	k.tunnel, k.others, k.table, k.conns, k.taken = nil, nil, "", connections{}, nil
@@ -166,10 +166,10 @@ func (k *kernel) remove(ctx context.Context) error {
 	return Remove(ctx)
 }
 
-// Remove takes away all that this machine's kernel has of a cluster's network.
+// Remove removes the cluster network from this machine's kernel.
 func Remove(ctx context.Context) error {
 	var script string
-	if there, err := netmon.TableThere(rules.Name); err == nil && there { // a kernel that does not tell has none
+	if there, err := netmon.TableThere(rules.Name); err == nil && there { // a kernel that cannot list tables has none
 		script = "delete table inet " + rules.Name + "\n"
 	}
 	marked, _ := netmon.Marked()
@@ -180,16 +180,15 @@ func Remove(ctx context.Context) error {
 	if script != "" {
 		err = nft(ctx, script)
 	}
-	_ = firewalld(ctx, "removeInterface") // it forgets that by itself with the next boot
+	_ = firewalld(ctx, "removeInterface") // the setting does not survive a reboot anyway
 	return errors.Join(err, removeRoutingRules(), tunnel.Remove(rules.Tunnel))
 }
 
-// keepAlive is how often a packet goes to a node behind a router, which forgets a way that nobody
-// uses; see WireGuard's own advice.
+// keepAlive is the keepalive interval that WireGuard recommends to stop NAT mappings from expiring.
 const keepAlive = 25 * time.Second
 
-// peers are all other nodes, each with its part of the range behind it, and with those of nodes
-// that are reached by way of it.
+// peers returns a peer for every other node. Its allowed addresses are its own subnets and those of the nodes that it
+// relays for.
 func (k *kernel) peers(s rules.State) []tunnel.Peer {
 	var out []tunnel.Peer
 	at := map[string]int{}
@@ -220,8 +219,8 @@ func (k *kernel) peers(s rules.State) []tunnel.Peer {
 	return out
 }
 
-// setAddress gives a link an address. One that it has stays untouched: the kernel would tell everybody of a change, who
-// would look again whether the network is as it should be.
+// setAddress adds an address to a link unless the link already has it. Replacing it would emit a netlink event, which
+// would trigger another network check.
 func setAddress(link netlink.Link, address *net.IPNet) error {
 	have, err := netlink.AddrList(link, unix.AF_INET)
 	if err != nil || slices.ContainsFunc(have, func(a netlink.Addr) bool { return a.IPNet.String() == address.String() }) {
@@ -234,7 +233,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), 32)}
 }
 
-// nft loads rules, all or none of them.
+// nft runs an nftables script atomically.
 func nft(ctx context.Context, script string) error {
 	ctx, cancel := context.WithTimeout(ctx, nftTime)
 	defer cancel()
@@ -242,16 +241,16 @@ func nft(ctx context.Context, script string) error {
 	cmd.Stdin = strings.NewReader(script)
 	out, err := cmd.CombinedOutput()
 	if errors.Is(err, exec.ErrNotFound) {
-		return errors.New("nft is not installed: apt-get install -y nftables")
+		return errors.New("nft is not installed: run `apt-get install -y nftables`")
 	}
 	if err != nil {
-		return fmt.Errorf("load the firewall's rules with nft: %w: %.300s", err, bytes.TrimSpace(out))
+		return fmt.Errorf("cannot load firewall rules with nft: %w: %.300s", err, bytes.TrimSpace(out))
 	}
 	return nil
 }
 
-// Open has the other firewalls of this machine let containers through: Docker, ufw and firewalld
-// drop what they do not know. Who may reach which container is decided before, by the table.
+// Open allows container traffic through this machine's other firewalls, since Docker, ufw and firewalld drop unknown
+// traffic. Piccolo's own table runs first and enforces access control.
 func Open(ctx context.Context) error {
 	trusted := firewalld(ctx, "addInterface")
 	forward, input, err := netmon.Closed()
@@ -264,7 +263,7 @@ func Open(ctx context.Context) error {
 			fmt.Fprintf(&script, "insert rule %s %s accept comment %q\n", chain, match, netmon.Mark)
 		}
 	}
-	for _, from := range []string{"podman*", rules.Tunnel} { // iptables can show these rules, too
+	for _, from := range []string{"podman*", rules.Tunnel} { // iptables can list these rules too
 		insert(forward, fmt.Sprintf("iifname %q", from))
 		insert(forward, fmt.Sprintf("oifname %q", from))
 		insert(input, fmt.Sprintf("iifname %q udp dport %d", from, NamesPort))
@@ -273,21 +272,21 @@ func Open(ctx context.Context) error {
 	return errors.Join(trusted, nft(ctx, script.String()))
 }
 
-// firewalld has it add the tunnel to its trusted zone, or remove it there: it lets nobody else
-// change its rules. Podman does the same with its networks.
+// firewalld adds the tunnel to firewalld's trusted zone or removes it, as Podman does for its networks. Other programs
+// cannot change firewalld's rules directly.
 func firewalld(ctx context.Context, method string) error {
 	if there, err := netmon.TableThere("firewalld"); err != nil || !there {
 		return err
 	}
 	bus, err := dbus.ConnectSystemBus(dbus.WithContext(ctx))
 	if err != nil {
-		return fmt.Errorf("ask firewalld to let containers through: %w", err)
+		return fmt.Errorf("cannot allow container traffic in firewalld: %w", err)
 	}
 	defer bus.Close()
 	const name = "org.fedoraproject.FirewallD1"
 	err = bus.Object(name, "/org/fedoraproject/FirewallD1").CallWithContext(ctx, name+".zone."+method, dbus.FlagNoAutoStart, "trusted", rules.Tunnel).Err
-	if err != nil && !strings.Contains(err.Error(), "ALREADY_") { // it is in a zone
-		return fmt.Errorf("ask firewalld to let containers through: %w", err)
+	if err != nil && !strings.Contains(err.Error(), "ALREADY_") { // already in a zone
+		return fmt.Errorf("cannot allow container traffic in firewalld: %w", err)
 	}
 	return nil
 }

@@ -15,15 +15,15 @@ import (
 	"piccolo.io/piccolo/node/network/rules"
 )
 
-// routes lead to the services' addresses, which are here, and to the other nodes.
+// routes routes service addresses to lo and the other nodes' subnets to the tunnel.
 func (k *kernel) routes(s rules.State) error {
 	link, err := netlink.LinkByName(rules.Tunnel)
 	if err != nil {
-		return fmt.Errorf("look for %s: %w", rules.Tunnel, err)
+		return fmt.Errorf("cannot find interface %s: %w", rules.Tunnel, err)
 	}
 	own := s.Network.Range.Node(s.Network.Slot)
 	if err := setAddress(link, ipNet(netip.PrefixFrom(own, 32))); err != nil {
-		return fmt.Errorf("give %s its address: %w", rules.Tunnel, err)
+		return fmt.Errorf("cannot assign an address to %s: %w", rules.Tunnel, err)
 	}
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
@@ -39,12 +39,12 @@ func (k *kernel) routes(s rules.State) error {
 	}
 	there, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{LinkIndex: link.Attrs().Index}, netlink.RT_FILTER_OIF)
 	if err != nil {
-		return fmt.Errorf("list the routes of %s: %w", rules.Tunnel, err)
+		return fmt.Errorf("cannot list the routes of %s: %w", rules.Tunnel, err)
 	}
 	for _, r := range there {
 		if _, stays := wanted[r.Dst.String()]; !stays && r.Scope == unix.RT_SCOPE_LINK {
 			if err := netlink.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
-				return fmt.Errorf("remove the route to %s: %w", r.Dst, err)
+				return fmt.Errorf("cannot remove the route to %s: %w", r.Dst, err)
 			}
 		}
 	}
@@ -54,7 +54,7 @@ func (k *kernel) routes(s rules.State) error {
 			continue
 		}
 		if err := netlink.RouteReplace(&netlink.Route{LinkIndex: via.Attrs().Index, Dst: dst, Src: own.AsSlice(), Scope: unix.RT_SCOPE_LINK}); err != nil {
-			return fmt.Errorf("make the route to %s: %w", to, err)
+			return fmt.Errorf("cannot add the route to %s: %w", to, err)
 		}
 	}
 	return nil
@@ -63,14 +63,14 @@ func (k *kernel) routes(s rules.State) error {
 // forget deletes the connection tracking entries for which match returns true.
 func forget(match func(flow) bool) error {
 	if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, flowFilter(match)); err != nil {
-		return fmt.Errorf("delete outdated connection tracking entries: %w", err)
+		return fmt.Errorf("cannot delete stale connection tracking entries: %w", err)
 	}
 	return nil
 }
 
 type flowFilter func(flow) bool
 
-// MatchConntrackFlow reports whether the kernel is to forget a connection.
+// MatchConntrackFlow reports whether the entry should be deleted.
 func (match flowFilter) MatchConntrackFlow(c *netlink.ConntrackFlow) bool {
 	tcp, _ := c.ProtoInfo.(*netlink.ProtoInfoTCP)
 	return match(flow{
@@ -90,8 +90,8 @@ func addrPort(ip []byte, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a.Unmap(), port)
 }
 
-// send sends a TCP window probe in the name of c.from. A socket in repair mode connects without a
-// handshake, and sends such a probe when it leaves that mode.
+// send sends a TCP window probe on behalf of c.from. A socket in repair mode connects without a handshake, and sends
+// the probe when it leaves that mode.
 func (c segment) send() error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -103,7 +103,7 @@ func (c segment) send() error {
 			err = unix.SetsockoptInt(fd, level, option, value)
 		}
 	}
-	set(unix.SOL_IP, unix.IP_TRANSPARENT, 1) // a service's address is none of this machine
+	set(unix.SOL_IP, unix.IP_TRANSPARENT, 1) // service addresses are not local
 	set(unix.SOL_SOCKET, unix.SO_MARK, rules.Probe)
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 1)
 	if err == nil {
@@ -113,12 +113,12 @@ func (c segment) send() error {
 		err = unix.Connect(fd, sockaddr(c.to))
 	}
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 0)
-	set(unix.SOL_TCP, unix.TCP_REPAIR, 1) // it is closed without a word
+	set(unix.SOL_TCP, unix.TCP_REPAIR, 1) // close without sending FIN or RST
 	if errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EHOSTUNREACH) {
 		return nil // that end is gone
 	}
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
-		return nil // another socket has these ports
+		return nil // another socket uses these ports
 	}
 	return err
 }

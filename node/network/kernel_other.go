@@ -16,5 +16,5 @@ func (segment) send() error              { return errors.ErrUnsupported }
 func preferMainTable(topology.NetworkRange) error { return errors.ErrUnsupported }
 func removeRoutingRules() error                   { return nil }
 
-// Diverted finds nothing where there is no cluster network.
+// Diverted returns "", because only Linux has a cluster network.
 func Diverted() string { return "" }

@@ -22,47 +22,46 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Options of a Network. All fields are needed.
+// Options configures a Network. All fields are required.
 type Options struct {
-	// Key is this node's private key of WireGuard, and Port where it listens.
+	// Key is this node's WireGuard private key, and Port is its listen port.
 	Key  [32]byte
 	Port int
-	// StartTunnel starts tunnel.Main in a process of its own, for a kernel without WireGuard.
+	// StartTunnel starts tunnel.Main in a separate process, for kernels without WireGuard.
 	StartTunnel func(name string) error
-	// Forward has the kernel pass packets on between its interfaces.
+	// Forward enables IP forwarding.
 	Forward func() error
-	// Address is where another node's tunnel listens, the zero value if that is not known.
+	// Address returns another node's tunnel address, or the zero value if it is unknown.
 	Address func(node string) netip.AddrPort
-	// Behind reports whether the others reach this node only by the tunnels that it opens.
+	// Behind reports whether this node is behind NAT, and so reachable only through tunnels that it opens.
 	Behind func() bool
-	// Relay is the node by way of which another one is reached while the link to it is broken; empty
-	// for itself. Both ends must choose the same.
+	// Relay returns the node that relays traffic to the given node while the direct link is down, or "" for a direct
+	// route. Both ends must choose the same relay.
 	Relay func(node string) string
-	// Endpoints knows which instances answer; Refresh is to be its OnChange.
+	// Endpoints tracks which instances are ready. Its OnChange must call Refresh.
 	Endpoints *endpoints.Table
-	// OnPortsTaken is told which published ports other programs of this node keep. It must not block.
+	// OnPortsTaken is called with the published ports that other programs on this node are using. It must not block.
 	OnPortsTaken func([]ports.Port)
 	Logger       *slog.Logger
 }
 
-// Network keeps this node's part of the cluster's network. Its methods may be called by many
-// goroutines at once.
+// Network manages this node's part of the cluster network. It is safe for concurrent use.
 type Network struct {
 	opts Options
 	wake chan struct{}
 
 	mu      sync.Mutex
-	planned bool // a plan is known: what is in the kernel before is of the daemon before
+	planned bool // SetPlan was called; until then the previous daemon's kernel state stays
 	plan    workload.ClusterNetwork
 	local   []rules.Container
 	hostUDP []rules.HostPort
-	reload  bool // somebody else has changed the firewall
-	renew   bool // the others may have forgotten this node's tunnels
+	reload  bool // another program has changed the firewall
+	renew   bool // other nodes may have lost their tunnels to this node
 
-	reset map[string]bool // nodes whose sessions are to be reset, by id
+	reset map[string]bool // IDs of the nodes whose sessions must be reset
 }
 
-// New starts nothing.
+// New returns a Network. Call Run to start it.
 func New(o Options) *Network {
 	return &Network{opts: o, wake: make(chan struct{}, 1), reset: map[string]bool{}}
 }
@@ -74,7 +73,7 @@ func (n *Network) change(f func()) {
 	wake.Up(n.wake)
 }
 
-// SetPlan takes what a plan says of the network; nil where the cluster has none.
+// SetPlan sets the network part of the plan. plan is nil if the cluster has no network.
 func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.Instance) {
 	n.change(func() {
 		before := n.plan.Nodes
@@ -83,7 +82,7 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 			return
 		}
 		n.plan = *plan
-		for _, other := range plan.Nodes { // the mesh reports no loss of a node that it has never heard
+		for _, other := range plan.Nodes { // the mesh does not report the loss of a node that it has never seen
 			if other.Slot != plan.Slot && !slices.ContainsFunc(before, func(b workload.NetworkNode) bool { return b.ID == other.ID }) {
 				n.opts.Endpoints.Suspect(other.ID)
 			}
@@ -101,35 +100,34 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 	})
 }
 
-// Range is that of the cluster's network; the zero value where it has none.
+// Range returns the cluster network's address range, or the zero value if there is no network.
 func (n *Network) Range() topology.NetworkRange {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.plan.Range
 }
 
-// Refresh is to be called when a node may have another address, or an instance another answer.
+// Refresh triggers an update. Call it when a node's address or an instance's readiness may have changed.
 func (n *Network) Refresh() { n.change(func() {}) }
 
-// Renew has the tunnels to all other nodes opened again: these may have forgotten them, and do not
-// reach this node to do so.
+// Renew reopens the tunnels to all other nodes, which may have lost them and cannot reach this node to reopen them.
 func (n *Network) Renew() { n.change(func() { n.renew = true }) }
 
-// Reset discards what the tunnel knows of a node's earlier sessions, and starts a new one.
+// Reset discards the tunnel's session state for a node and starts a new session.
 func (n *Network) Reset(node string) { n.change(func() { n.reset[node] = true }) }
 
-// Contains reports whether an address is one of the cluster's network.
+// Contains reports whether an address belongs to the cluster network.
 func (n *Network) Contains(a netip.Addr) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.plan.Slot > 0 && n.plan.Range.Has(a)
 }
 
-// drainTime is what it takes until all nodes lead clients elsewhere.
+// drainTime is how long all nodes need to stop routing clients to an instance.
 const drainTime = time.Second
 
-// Drain returns when clients are led to others than an instance that is to go; at once where
-// no other one of its service answers.
+// Drain waits until new clients are no longer routed to an instance that is about to stop. It returns immediately if
+// the service has no other ready instance.
 func (n *Network) Drain(ctx context.Context, i workload.Instance) {
 	s := n.State()
 	if !slices.ContainsFunc(s.Network.Services, func(v workload.NetworkService) bool {
@@ -143,10 +141,10 @@ func (n *Network) Drain(ctx context.Context, i workload.Instance) {
 	}
 }
 
-// RulesRemoved is to be called when somebody else has loaded the firewall.
+// RulesRemoved reloads the rules. Call it when another program has reloaded the firewall.
 func (n *Network) RulesRemoved() { n.change(func() { n.reload = true }) }
 
-// State is what the kernel is to do now.
+// State returns the desired kernel state.
 func (n *Network) State() rules.State {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -192,8 +190,8 @@ func (n *Network) state() rules.State {
 	return s
 }
 
-// Run keeps the kernel as it is to be until ctx ends, and leaves it so: what is under way goes
-// on while no daemon runs.
+// Run keeps the kernel in the desired state until ctx is canceled. It leaves that state in place, so that traffic keeps
+// flowing while the daemon is stopped.
 func (n *Network) Run(ctx context.Context) error {
 	k := &kernel{opts: n.opts, names: newResolver(n.opts.Logger), ports: ports.New(n.opts.Logger)}
 	defer k.close()
@@ -225,7 +223,7 @@ func (n *Network) Run(ctx context.Context) error {
 		k.reset(s, reset)
 		if err := k.apply(ctx, s); err != nil && ctx.Err() == nil {
 			pause := wait.NextBackOff()
-			n.opts.Logger.Error("the cluster's network is not as it should be", "error", err, "again_in", pause.Round(time.Second))
+			n.opts.Logger.Error("cannot configure the cluster network", "error", err, "again_in", pause.Round(time.Second))
 			again = time.After(pause)
 			continue
 		}
@@ -241,12 +239,12 @@ func (n *Network) Run(ctx context.Context) error {
 	}
 }
 
-// takenAgain is the pause before a port is tried again that another program has: nobody tells
-// when it is free. A container that is being replaced has its port that long at most.
+// takenAgain is the retry interval for a port that another program is using, since there is no event when it becomes
+// free. A container that is being replaced holds its port for at most this long.
 const takenAgain = 10 * time.Second
 
-// publish serves the published ports on localhost and IPv6, and returns what the kernel is to
-// lead on: it leaves alone those that another program of this node has.
+// publish serves the published ports on localhost and IPv6. It returns s without the ports that other programs are
+// using, so that the rules do not capture their traffic.
 func (k *kernel) publish(s rules.State) rules.State {
 	own, want := s.Network.Range.Node(s.Network.Slot), map[ports.Port]netip.AddrPort{}
 	for _, v := range s.Network.Services {
@@ -279,8 +277,8 @@ func (k *kernel) publish(s rules.State) rules.State {
 	return s
 }
 
-// RangeHere is that of the cluster's network as this machine's kernel has it; the zero value
-// where it has none.
+// RangeHere returns the cluster network's address range as configured in this machine's kernel, or the zero value if
+// there is none.
 func RangeHere() topology.NetworkRange {
 	link, err := netlink.LinkByName(rules.Tunnel)
 	if err != nil {

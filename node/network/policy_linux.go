@@ -33,12 +33,12 @@ func addRoutingRule(r netip.Prefix) error {
 		err = netlink.RuleAdd(rule)
 	}
 	if err != nil && !errors.Is(err, unix.EOPNOTSUPP) { // a kernel with one routing table needs no rule
-		return fmt.Errorf("add the routing rule for %s: %w", r, err)
+		return fmt.Errorf("cannot add the routing rule for %s: %w", r, err)
 	}
 	return nil
 }
 
-// routingRules returns those that preferMainTable has added.
+// routingRules returns the rules that preferMainTable added.
 func routingRules() ([]netlink.Rule, error) {
 	all, err := netlink.RuleList(unix.AF_INET)
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
@@ -53,26 +53,26 @@ func removeRoutingRules() error {
 		err = errors.Join(err, netlink.RuleDel(&rule))
 	}
 	if err != nil {
-		return fmt.Errorf("remove the routing rule for the cluster's network: %w", err)
+		return fmt.Errorf("cannot remove the routing rule for the cluster network: %w", err)
 	}
 	return nil
 }
 
-// Diverted reports a route to another node that the kernel does not use, because a routing rule comes first. It returns
-// "" if there is none.
+// Diverted describes a route to another node that the kernel ignores because a routing rule takes precedence. It
+// returns "" if there is none.
 func Diverted() string {
 	link, err := netlink.LinkByName(rules.Tunnel)
 	if err != nil {
 		return ""
 	}
-	routes, _ := netlink.RouteList(link, unix.AF_INET) // the next check tries again
+	routes, _ := netlink.RouteList(link, unix.AF_INET) // the next check retries
 	for _, r := range routes {
 		used, err := netlink.RouteGet(r.Dst.IP)
 		if err != nil {
-			return fmt.Sprintf("packets for %s, a part of the cluster's network, are refused: %v", r.Dst, err)
+			return fmt.Sprintf("packets for cluster subnet %s are rejected: %v", r.Dst, err)
 		}
 		if len(used) > 0 && used[0].LinkIndex != r.LinkIndex {
-			return fmt.Sprintf("packets for %s, a part of the cluster's network, follow routing table %d and bypass %s", r.Dst, used[0].Table, rules.Tunnel)
+			return fmt.Sprintf("packets for cluster subnet %s use routing table %d and bypass %s", r.Dst, used[0].Table, rules.Tunnel)
 		}
 	}
 	return ""

@@ -17,29 +17,29 @@ import (
 )
 
 const (
-	// probes are sent to a node, one each probePause; the last answer may take probeTime.
+	// Probe sends probes packets, probePause apart, and waits up to probeTime for the last reply.
 	probes     = 10
 	probePause = 20 * time.Millisecond
 	probeTime  = time.Second
-	// knockTime lets the kernel repeat a lost SYN once, and is as long as the mesh waits on a slow link.
+	// knockTime allows one SYN retransmission, and matches the mesh's timeout on a slow link.
 	knockTime = 2 * time.Second
 )
 
-// Passage is how packets pass through the tunnel.
+// Passage is the result of probing a tunnel.
 type Passage struct {
-	// RoundTrip is the shortest; 0 where nothing came back.
+	// RoundTrip is the shortest round-trip time, or 0 if there was no reply.
 	RoundTrip time.Duration
-	// Loss is the share of packets without an answer, in percent.
+	// Loss is the packet loss in percent.
 	Loss int
 }
 
-// Probe sends a few packets through the tunnel to the node of a slot.
+// Probe measures the tunnel to the node with the given slot by sending a few packets.
 func Probe(ctx context.Context, r topology.NetworkRange, slot int) Passage {
 	return probe(ctx, netip.AddrPortFrom(r.Node(slot), NamesPort))
 }
 
-// Knock reports whether a node's kernel answers through the tunnel. It accepts or refuses a
-// connection whatever state the daemon is in.
+// Knock reports whether a node's kernel responds through the tunnel. The kernel accepts or refuses a connection
+// regardless of the daemon's state.
 func Knock(ctx context.Context, plan workload.ClusterNetwork, node string) bool {
 	at := slices.IndexFunc(plan.Nodes, func(n workload.NetworkNode) bool { return n.ID == node })
 	if at < 0 {
@@ -54,7 +54,7 @@ func Knock(ctx context.Context, plan workload.ClusterNetwork, node string) bool 
 	return true
 }
 
-// probe asks a server of names for the root, which it does not know and has nobody asked for.
+// probe queries a node's DNS server for the root name, which the server answers without forwarding.
 func probe(ctx context.Context, to netip.AddrPort) Passage {
 	root := dnsmessage.Question{Name: dnsmessage.MustNewName("."), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}
 	packet, err := (&dnsmessage.Message{Questions: []dnsmessage.Question{root}}).Pack()
@@ -63,7 +63,7 @@ func probe(ctx context.Context, to netip.AddrPort) Passage {
 	}
 	var dialer net.Dialer
 	c, err := dialer.DialContext(ctx, "udp", to.String())
-	if err != nil { // there is no way to it
+	if err != nil { // no route
 		return Passage{Loss: 100}
 	}
 	defer c.Close()
@@ -73,15 +73,15 @@ func probe(ctx context.Context, to netip.AddrPort) Passage {
 	for id := range probes {
 		binary.BigEndian.PutUint16(packet, uint16(id))
 		sent = append(sent, time.Now())
-		_, _ = c.Write(packet) // one that fails is lost, too
+		_, _ = c.Write(packet) // a failed write counts as a lost packet
 		wait := probePause
 		if id == probes-1 {
 			wait = probeTime
 		}
-		_ = c.SetReadDeadline(sent[id].Add(wait)) // it is open
+		_ = c.SetReadDeadline(sent[id].Add(wait)) // the socket is open
 		for len(trips) < probes {
 			_, err := c.Read(answer)
-			if errors.Is(err, unix.ECONNREFUSED) { // its kernel says that no piccolo runs there, and says so seldom
+			if errors.Is(err, unix.ECONNREFUSED) { // the kernel responds but the daemon is down; such ICMP errors are rate-limited
 				return Passage{RoundTrip: time.Since(sent[id])}
 			}
 			if err != nil {

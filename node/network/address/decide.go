@@ -2,51 +2,51 @@ package address
 
 import "slices"
 
-// Answer is what came of asking the LAN for an address.
+// Answer is the result of probing the LAN for an address.
 type Answer int
 
 const (
-	// Unknown: nobody has been asked since the node was last not to hold the address.
+	// Unknown means that the address has not been probed since this node was chosen to hold it.
 	Unknown Answer = iota
-	// Taken: some machine answers for it.
+	// Taken means that another machine responds at the address.
 	Taken
-	// Free: nobody does.
+	// Free means that no machine responds at the address.
 	Free
 )
 
-// Facts are what a node knows of itself and one address.
+// Facts is the input to Decide for one node and one address.
 type Facts struct {
-	// Nodes that may hold it, by their slots; the first of them that lives is to. Self is this
-	// node's.
+	// Nodes lists the slots of the nodes that may hold the address. The first live one should hold it. Self is this
+	// node's slot.
 	Nodes []int
 	Self  int
-	// Hears reports whether this node hears another one.
+	// Hears reports whether another node is reachable from this one.
 	Hears func(slot int) bool
-	// OnLAN: this node has a working link to the address's LAN.
+	// OnLAN means that this node has a working link to the address's LAN.
 	OnLAN bool
-	// Has: this node has the address now.
+	// Has means that this node currently holds the address.
 	Has    bool
 	Answer Answer
-	// Offered: the holder has handed the address to this node, and the plan does not say so yet.
+	// Offered means that the holder has handed the address to this node, but the plan does not reflect that yet.
 	Offered bool
 }
 
-// Step is what a node does next about an address.
+// Step is a node's next action for an address.
 type Step string
 
 const (
 	Nothing Step = "nothing"
-	// Renew goes on having the address.
+	// Renew extends the address's lifetime.
 	Renew Step = "renew"
-	// Probe the LAN whether somebody answers for it.
+	// Probe checks whether another machine on the LAN uses the address.
 	Probe Step = "probe"
-	// Wait for whoever answers for it to stop.
+	// Wait waits for another machine to release the address.
 	Wait    Step = "wait"
 	Assign  Step = "assign"
 	Release Step = "release"
 )
 
-// Decide is the next step.
+// Decide returns the next step for an address.
 func Decide(f Facts) Step {
 	i := slices.IndexFunc(f.Nodes, func(slot int) bool {
 		return slot == f.Self && f.OnLAN || slot != f.Self && f.Hears(slot)

@@ -1,12 +1,11 @@
-// Package address has a node's part of the addresses that people reach the whole cluster by:
-// one node holds each, and another one takes it over when that dies.
+// Package address manages a node's share of the cluster's floating addresses. One node holds each address, and another
+// takes it over if that node fails.
 //
-// A daemon that stops in order offers its addresses to another node. Otherwise no node is told
-// that it may take an address over. Three things keep two nodes from holding it:
+// On a graceful shutdown the daemon offers its addresses to another node. Otherwise takeover is uncoordinated, and
+// three rules keep two nodes from holding the same address:
 //
-//   - A node gives itself an address for some seconds only, and renews that while it is to hold
-//     it: a daemon that is killed, hangs or is stopped for good loses it by itself, and one that
-//     starts again in time goes on.
-//   - Nobody takes an address while somebody on its LAN answers for it.
-//   - All nodes choose the same holder from the plan and from whom they hear ([Decide]).
+//   - A node assigns an address for only a few seconds and keeps renewing it. If the daemon is killed, hangs or stays
+//     stopped, the address expires. A daemon that restarts in time keeps it.
+//   - No node takes an address while another machine on the LAN responds at it.
+//   - All nodes choose the same holder from the plan and the reachable nodes (see [Decide]).
 package address

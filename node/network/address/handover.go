@@ -14,12 +14,13 @@ import (
 const (
 	// Kind is the first byte of the message that offers an address to another node. The address follows.
 	Kind = 'h'
-	// offerTimeout bounds the sending of all offers: a stop must not wait for a node that is lost.
+	// offerTimeout limits the time to send all offers, so that shutdown does not wait for a lost node.
 	offerTimeout = time.Second
-	// overlap is how long a node keeps an address that it has offered, so that clients always reach one of the two.
+	// overlap is how long a node keeps an address after offering it, so that clients always reach one of the two nodes.
 	overlap = 300 * time.Millisecond
-	// keepTime is how long a node keeps an offered address against its plan. By then the masters have usually put it
-	// first; without this the former holder would get the address back as soon as its daemon is up again.
+	// keepTime is how long a node keeps an offered address although its plan prefers another node. By then the masters
+	// have usually updated the plan. Otherwise the former holder would take the address back as soon as its daemon
+	// restarted.
 	keepTime = time.Minute
 )
 
@@ -34,13 +35,13 @@ func (m *Manager) Receive(message []byte) {
 	m.Check()
 }
 
-// planned reports whether the plan has an address. The caller holds mu.
+// planned reports whether the plan contains an address. The caller holds mu.
 func (m *Manager) planned(a netip.Addr) bool {
 	return slices.ContainsFunc(m.plan.Addresses, func(x workload.SharedAddress) bool { return x.Address == a })
 }
 
-// successor is the node to which a stopping daemon hands an address; empty where the address stays. Only websites need
-// the daemon. Without any, the address stays, so that open connections to published ports survive a restart.
+// successor returns the node to which a stopping daemon hands an address, or "" if the address stays. Only websites
+// need the daemon. Without any, the address stays, so that open connections to published ports survive a restart.
 func successor(plan workload.ClusterNetwork, a workload.SharedAddress, hears func(node string) bool) string {
 	if len(plan.Hosts()) == 0 {
 		return ""
@@ -59,8 +60,8 @@ func successor(plan workload.ClusterNetwork, a workload.SharedAddress, hears fun
 	return ""
 }
 
-// handOver gives this node's addresses to their successors. One that misses the offer, such as a node of an older
-// release, takes the address over when this node has left the mesh.
+// handOver offers this node's addresses to their successors. A successor that misses the offer, such as an older
+// release, takes over once this node has left the mesh.
 func (m *Manager) handOver(ctx context.Context) error {
 	m.mu.Lock()
 	plan, held := m.plan, m.assigned
@@ -75,10 +76,10 @@ func (m *Manager) handOver(ctx context.Context) error {
 			continue
 		}
 		if err := m.opts.Send(ctx, to, append([]byte{Kind}, a.Address.AsSlice()...)); err != nil {
-			errs = append(errs, fmt.Errorf("offer %s: %w", a.Address, err))
+			errs = append(errs, fmt.Errorf("cannot offer %s: %w", a.Address, err))
 		}
-		offered = append(offered, a.Address) // also after an error: the offer may still arrive
-		m.opts.Logger.Info("handing over an address of the cluster", "address", a.Address, "to", to)
+		offered = append(offered, a.Address) // even after an error, since the offer may still arrive
+		m.opts.Logger.Info("handing over cluster address", "address", a.Address, "to", to)
 	}
 	if len(offered) == 0 {
 		return nil

@@ -16,25 +16,25 @@ import (
 )
 
 const (
-	// life is how long the kernel keeps an address that nobody renews.
+	// life is how long the kernel keeps an address that is not renewed.
 	life = 10 * time.Second
-	// label tells our addresses from those that people have given to lo.
+	// label distinguishes cluster addresses from other addresses on lo.
 	label = "lo:piccolo"
-	// discard is the port to which packets go that only have the kernel ask for a neighbour.
+	// discard is the destination port of packets that are sent only to trigger an ARP request.
 	discard = 9
-	// answerTime is how long a neighbour may take to answer.
+	// answerTime is the timeout for an ARP reply.
 	answerTime = 150 * time.Millisecond
 )
 
-// An address is on lo, whence the kernel answers for it on every link: those who manage the
-// other interfaces (DHCP clients, NetworkManager, systemd-networkd) remove what is not theirs.
+// shared returns the link and netlink address for a. Addresses go on lo, where the kernel answers ARP for them on every
+// link. On other interfaces, DHCP clients, NetworkManager and systemd-networkd would remove them.
 
 func shared(a netip.Addr) (netlink.Link, *netlink.Addr, error) {
 	lo, err := netlink.LinkByName("lo")
 	return lo, &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)}, Label: label}, err
 }
 
-// assign gives this machine an address for the time of life, or for that time again.
+// assign adds or renews an address, with a lifetime of life.
 func assign(a netip.Addr) error {
 	lo, addr, err := shared(a)
 	if err == nil {
@@ -42,7 +42,7 @@ func assign(a netip.Addr) error {
 		err = netlink.AddrReplace(lo, addr)
 	}
 	if err != nil {
-		return fmt.Errorf("take %s: %w", a, err)
+		return fmt.Errorf("cannot assign %s: %w", a, err)
 	}
 	return nil
 }
@@ -52,13 +52,13 @@ func release(a netip.Addr) error {
 	if err == nil {
 		err = netlink.AddrDel(lo, addr)
 	}
-	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) { // its time was over
-		return fmt.Errorf("let go of %s: %w", a, err)
+	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) { // already expired
+		return fmt.Errorf("cannot release %s: %w", a, err)
 	}
 	return nil
 }
 
-// assignedHere are the addresses that this machine has.
+// assignedHere returns the cluster addresses on this machine.
 func assignedHere() (map[netip.Addr]bool, error) {
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
@@ -66,7 +66,7 @@ func assignedHere() (map[netip.Addr]bool, error) {
 	}
 	all, err := netlink.AddrList(lo, unix.AF_INET)
 	if err != nil {
-		return nil, fmt.Errorf("list the addresses of lo: %w", err)
+		return nil, fmt.Errorf("cannot list the addresses of lo: %w", err)
 	}
 	out := map[netip.Addr]bool{}
 	for _, a := range all {
@@ -77,7 +77,7 @@ func assignedHere() (map[netip.Addr]bool, error) {
 	return out, nil
 }
 
-// findLAN is the LAN of an address, if this machine has a link to it.
+// findLAN returns the attached LAN that contains a.
 func findLAN(all []netmon.LAN, a netip.Addr) (netmon.LAN, bool) {
 	for _, l := range all {
 		if l.Contains(a) {
@@ -87,12 +87,12 @@ func findLAN(all []netmon.LAN, a netip.Addr) (netmon.LAN, bool) {
 	return netmon.LAN{}, false
 }
 
-// resolve has the kernel ask a LAN for a neighbour, by a packet to it from one of this machine's
-// addresses. What it knew of the neighbour is forgotten: it asks for none that it knows.
+// resolve triggers an ARP request for a neighbor by sending it a packet from a local address. It deletes the neighbor's
+// cache entry first, which would suppress the request.
 func resolve(l netmon.LAN, from, neighbour netip.Addr) error {
 	err := netlink.NeighDel(&netlink.Neigh{LinkIndex: l.Interface, IP: neighbour.AsSlice()})
 	if err != nil && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("forget the neighbour %s: %w", neighbour, err)
+		return fmt.Errorf("cannot delete the ARP entry for %s: %w", neighbour, err)
 	}
 	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: from.AsSlice()})
 	if err != nil {
@@ -103,11 +103,11 @@ func resolve(l netmon.LAN, from, neighbour netip.Addr) error {
 	return err
 }
 
-// neighbours of a LAN by their addresses, without those of whom no answer is known.
+// neighbours returns the hardware addresses of a LAN's resolved neighbors, by IP address.
 func neighbours(l netmon.LAN) (map[netip.Addr]string, error) {
 	all, err := netlink.NeighList(l.Interface, unix.AF_INET)
 	if err != nil {
-		return nil, fmt.Errorf("list neighbours: %w", err)
+		return nil, fmt.Errorf("cannot list ARP entries: %w", err)
 	}
 	out := map[netip.Addr]string{}
 	for _, n := range all {
@@ -118,8 +118,8 @@ func neighbours(l netmon.LAN) (map[netip.Addr]string, error) {
 	return out, nil
 }
 
-// probe asks so many times who answers for addresses on their LANs, and returns those for which
-// somebody does, with the hardware address.
+// probe sends up to times ARP requests for each address on its LAN. It returns the hardware address of each one that
+// replies.
 func probe(ctx context.Context, where map[netip.Addr]netmon.LAN, times int) (map[netip.Addr]string, error) {
 	taken := map[netip.Addr]string{}
 	for range times {
@@ -128,7 +128,7 @@ func probe(ctx context.Context, where map[netip.Addr]netmon.LAN, times int) (map
 				continue
 			}
 			if err := resolve(l, l.Own, a); err != nil {
-				return nil, fmt.Errorf("ask who has %s: %w", a, err)
+				return nil, fmt.Errorf("cannot send an ARP request for %s: %w", a, err)
 			}
 		}
 		select {
@@ -152,9 +152,8 @@ func probe(ctx context.Context, where map[netip.Addr]netmon.LAN, times int) (map
 	return taken, nil
 }
 
-// announce tells a LAN that this machine has an address now. The kernel asks for a neighbour
-// that it does not know in the name of whoever sends to it, and repeats that for some seconds;
-// all who knew the address learn from the question where it is.
+// announce updates the LAN's ARP caches after this machine takes over a. It sends a packet from a to an unused address.
+// The kernel then broadcasts ARP requests from a for a few seconds, and hosts that have cached a update their entries.
 func announce(l netmon.LAN, a netip.Addr) error {
 	known, err := neighbours(l)
 	if err != nil {
@@ -170,5 +169,5 @@ func announce(l netmon.LAN, a netip.Addr) error {
 			return resolve(l, a, n)
 		}
 	}
-	return fmt.Errorf("every address of %s is in use: its machines learn late that %s is here", l, a)
+	return fmt.Errorf("cannot announce %s: every address in %s is in use, so other machines will notice the move late", a, l)
 }

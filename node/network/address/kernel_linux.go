@@ -4,5 +4,5 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// missing are the states of a neighbour of which no answer is known.
+// missing is the set of states of an unresolved neighbor.
 const missing = netlink.NUD_INCOMPLETE | netlink.NUD_FAILED

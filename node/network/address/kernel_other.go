@@ -2,5 +2,5 @@
 
 package address
 
-// Without netlink there are no neighbours to judge.
+// There is no neighbor table without netlink.
 const missing = 0

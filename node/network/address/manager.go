@@ -17,37 +17,36 @@ import (
 )
 
 const (
-	// renewAfter leaves a busy machine two more chances to renew an address.
+	// renewAfter gives a busy machine two more chances to renew an address before it expires.
 	renewAfter = life / 3
-	// waitAgain is the pause before a node asks again whether an address is free, for as long
-	// as the address of a dead daemon may last, and then waitLonger.
+	// waitAgain is the interval between probes of an address that is in use. After patience, when a dead daemon's
+	// address would have expired, the interval is waitLonger.
 	waitAgain, waitLonger = 500 * time.Millisecond, 10 * time.Second
 	patience              = 2 * life
-	// takeoverProbes and addProbes are how often a LAN is asked: while people wait for the address,
-	// and before the cluster has it.
+	// takeoverProbes is the number of probes before a takeover, while clients are waiting. addProbes is the number
+	// before an address is added to the cluster.
 	takeoverProbes, addProbes = 3, 10
 )
 
-// Options of a Manager. All are needed.
+// Options configures a Manager. All fields are required.
 type Options struct {
-	// Hears reports whether this node hears another one.
+	// Hears reports whether another node is reachable from this one.
 	Hears func(node string) bool
-	// Send sends another node a message, for its Manager's Receive.
+	// Send delivers a message to Manager.Receive on another node.
 	Send func(ctx context.Context, node string, message []byte) error
-	// OnChange is called when this node holds other addresses than before. It must not block.
+	// OnChange is called when the set of addresses that this node holds changes. It must not block.
 	OnChange func()
 	Logger   *slog.Logger
 }
 
-// Manager has this machine hold the cluster's addresses that it is to hold. Its methods may be
-// called by many goroutines at once.
+// Manager assigns and releases cluster addresses on this machine. It is safe for concurrent use.
 type Manager struct {
 	opts Options
 	wake chan struct{} // capacity 1
-	// wireless reports whether an interface is a radio.
+	// wireless reports whether an interface is wireless.
 	wireless func(index int) bool
-	// kept has the offered addresses, with the time until which they are kept against the plan, and promiscuous the
-	// links that this Manager has made so. Only Run uses them.
+	// kept maps each offered address to the time until which it overrides the plan. promiscuous holds the links that
+	// this Manager made promiscuous. Only Run uses them.
 	kept        map[netip.Addr]time.Time
 	promiscuous map[int]bool
 
@@ -55,16 +54,16 @@ type Manager struct {
 	hasPlan  bool // SetPlan was called; until then the previous daemon's addresses stay
 	plan     workload.ClusterNetwork
 	assigned []netip.Addr
-	rejoined bool         // others are heard that were not before
+	rejoined bool         // a node has become reachable since the last reconcile
 	offers   []netip.Addr // received since the last reconcile
 }
 
-// New starts nothing.
+// New returns a Manager. Call Run to start it.
 func New(o Options) *Manager {
 	return &Manager{opts: o, wake: make(chan struct{}, 1), wireless: isWireless, kept: map[netip.Addr]time.Time{}, promiscuous: map[int]bool{}}
 }
 
-// SetPlan takes what a plan says of the network; nil where the cluster has none.
+// SetPlan sets the network part of the plan. plan is nil if the cluster has no network.
 func (m *Manager) SetPlan(plan *workload.ClusterNetwork) {
 	m.mu.Lock()
 	m.hasPlan, m.plan = true, workload.ClusterNetwork{}
@@ -75,10 +74,11 @@ func (m *Manager) SetPlan(plan *workload.ClusterNetwork) {
 	m.Check()
 }
 
-// Check is to be called when this node may hear other nodes, or have other links, than before.
+// Check triggers a reconcile. Call it when the reachable nodes or this node's links may have changed.
 func (m *Manager) Check() { wake.Up(m.wake) }
 
-// NodeJoined is to be called when this node hears another one again: both may have had an address.
+// NodeJoined re-announces this node's addresses. Call it when another node becomes reachable again, since both may have
+// held the same address.
 func (m *Manager) NodeJoined() {
 	m.mu.Lock()
 	m.rejoined = true
@@ -86,22 +86,22 @@ func (m *Manager) NodeJoined() {
 	m.Check()
 }
 
-// Assigned are the addresses that this node holds, sorted.
+// Assigned returns the addresses that this node holds, sorted.
 func (m *Manager) Assigned() []netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.assigned)
 }
 
-// Run works until ctx ends. It then hands over the addresses that need the daemon, and keeps the
-// others for some seconds: the daemon may be about to start again.
+// Run manages the addresses until ctx is canceled. It then hands over those that need the daemon. The others remain for
+// a few seconds, in case the daemon is restarting.
 func (m *Manager) Run(ctx context.Context) error {
 	taken := map[netip.Addr]*wait{}
 	for {
 		again, err := m.reconcile(ctx, taken)
 		if err != nil && ctx.Err() == nil {
 			again = renewAfter
-			m.opts.Logger.Error("an address of the cluster is not as it should be", "error", err, "again_in", again)
+			m.opts.Logger.Error("cannot configure cluster address", "error", err, "again_in", again)
 		}
 		var timer <-chan time.Time
 		if again > 0 {
@@ -112,20 +112,20 @@ func (m *Manager) Run(ctx context.Context) error {
 		case <-timer:
 		case <-ctx.Done():
 			if err := m.handOver(context.WithoutCancel(ctx)); err != nil {
-				m.opts.Logger.Warn("an address of the cluster was not handed over cleanly", "error", err)
+				m.opts.Logger.Warn("cluster address handover failed", "error", err)
 			}
 			return nil
 		}
 	}
 }
 
-// wait is for whoever answers for an address that this node is to hold.
+// wait tracks an address that this node should hold but another machine is using.
 type wait struct {
 	since time.Time
 	told  bool
 }
 
-// observed is what Facts are made of, at one moment.
+// observed is the snapshot from which Facts are built.
 type observed struct {
 	plan workload.ClusterNetwork
 	lans []netmon.LAN
@@ -142,8 +142,7 @@ func (m *Manager) decide(s observed, a workload.SharedAddress, answer Answer) St
 	})
 }
 
-// reconcile does what is to be done now, and returns when to look again though nothing changes; 0
-// for never.
+// reconcile takes the next step for each address. It returns the delay until the next check, or 0 if none is needed.
 func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (time.Duration, error) {
 	m.mu.Lock()
 	if !m.hasPlan {
@@ -167,7 +166,7 @@ func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (ti
 	s.lans = m.cableFirst(s.lans)
 	errs := []error{m.renew(s, rejoined)}
 	for _, a := range s.plan.Addresses {
-		if m.decide(s, a, Unknown) == Assign { // offered, so its holder still answers
+		if m.decide(s, a, Unknown) == Assign { // offered, so skip the probe: the previous holder still responds
 			errs = append(errs, m.take(s, a.Address))
 		}
 	}
@@ -180,7 +179,7 @@ func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (ti
 	return again, errors.Join(append(errs, err, m.setPromiscuous(s))...)
 }
 
-// renew renews the addresses that this node is to hold on to, and drops the others.
+// renew renews the addresses that this node should keep and releases the others.
 func (m *Manager) renew(s observed, rejoined bool) error {
 	var errs []error
 	for a := range maps.Clone(s.have) {
@@ -189,7 +188,7 @@ func (m *Manager) renew(s observed, rejoined bool) error {
 			wanted = s.plan.Addresses[i]
 		}
 		if m.decide(s, wanted, Unknown) == Release {
-			m.opts.Logger.Info("this board lets go of an address of the cluster", "address", a)
+			m.opts.Logger.Info("releasing cluster address", "address", a)
 			errs = append(errs, release(a))
 			delete(s.have, a)
 			continue
@@ -202,7 +201,7 @@ func (m *Manager) renew(s observed, rejoined bool) error {
 	return errors.Join(errs...)
 }
 
-// assignFree gives this node the addresses that it is to hold and for which nobody answers.
+// assignFree probes the addresses that this node should hold and assigns those that are free.
 func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Addr]*wait) (again time.Duration, err error) {
 	where := map[netip.Addr]netmon.LAN{}
 	for _, a := range s.plan.Addresses {
@@ -228,7 +227,7 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 		if !open {
 			continue
 		}
-		switch m.decide(s, a, answer) { // others may be heard meanwhile
+		switch m.decide(s, a, answer) { // reachability may have changed during the probe
 		case Wait:
 			w := waits[a.Address]
 			if w == nil {
@@ -241,7 +240,7 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 			again = waitLonger
 			if !w.told {
 				w.told = true
-				m.opts.Logger.Warn("an address of the cluster is in use by another machine", "address", a.Address, "hardware", taken[a.Address])
+				m.opts.Logger.Warn("cluster address is in use by another machine", "address", a.Address, "hardware", taken[a.Address])
 			}
 		case Assign:
 			errs = append(errs, m.take(s, a.Address))
@@ -250,18 +249,18 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 	return again, errors.Join(errs...)
 }
 
-// take assigns an address to this node and announces that on its LAN.
+// take assigns an address to this node and announces it on its LAN.
 func (m *Manager) take(s observed, a netip.Addr) error {
 	if err := assign(a); err != nil {
 		return err
 	}
 	s.have[a] = true
-	m.opts.Logger.Info("this board holds an address of the cluster now", "address", a)
+	m.opts.Logger.Info("acquired cluster address", "address", a)
 	l, _ := findLAN(s.lans, a)
 	return announce(l, a)
 }
 
-// setAssigned notes what this node holds.
+// setAssigned records the addresses that this node holds and calls OnChange if they changed.
 func (m *Manager) setAssigned(have map[netip.Addr]bool) {
 	now := slices.SortedFunc(maps.Keys(have), netip.Addr.Compare)
 	m.mu.Lock()
@@ -273,7 +272,7 @@ func (m *Manager) setAssigned(have map[netip.Addr]bool) {
 	}
 }
 
-// Available refuses an address that is not on this machine's LAN, or that somebody answers for there.
+// Available returns an error if an address is outside this machine's LANs or already in use.
 func Available(ctx context.Context, a netip.Addr) error {
 	lans, err := netmon.LANs()
 	if err != nil {
@@ -281,14 +280,14 @@ func Available(ctx context.Context, a netip.Addr) error {
 	}
 	l, near := findLAN(lans, a)
 	if !near {
-		return errors.New("it is outside this board's LAN")
+		return errors.New("it is outside this node's LAN")
 	}
 	if slices.ContainsFunc(lans, func(l netmon.LAN) bool { return l.Own == a }) {
-		return errors.New("it is this board's own address")
+		return errors.New("it is this node's own address")
 	}
 	taken, err := probe(ctx, map[netip.Addr]netmon.LAN{a: l}, addProbes)
 	if err == nil && taken[a] != "" {
-		err = fmt.Errorf("the machine with the hardware address %s answers for it", taken[a])
+		err = fmt.Errorf("it is in use by the machine with MAC address %s", taken[a])
 	}
 	return err
 }

@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/node/host/netmon"
 )
 
-// isWireless reports whether an interface is a radio. Linux shows one of two entries for that, depending on the driver.
+// isWireless reports whether an interface is wireless. Which sysfs entry shows that depends on the driver.
 func isWireless(index int) bool {
 	i, err := net.InterfaceByIndex(index)
 	return err == nil && slices.ContainsFunc([]string{"wireless", "phy80211"}, func(entry string) bool {
@@ -23,7 +23,7 @@ func isWireless(index int) bool {
 	})
 }
 
-// cableFirst orders LANs so that a board with both a cable and Wi-Fi to one LAN uses the cable.
+// cableFirst sorts wired links first, so that a node with both Ethernet and Wi-Fi on one LAN uses Ethernet.
 func (m *Manager) cableFirst(all []netmon.LAN) []netmon.LAN {
 	var wired, wireless []netmon.LAN
 	for _, l := range all {
@@ -46,7 +46,7 @@ func (m *Manager) setPromiscuous(s observed) error {
 		}
 	}
 	var errs []error
-	var kernel netlink.Handle // its methods, unlike the functions, also compile for a Mac
+	var kernel netlink.Handle // its methods, unlike the package functions, also compile on macOS
 	for index := range needed {
 		link, err := netlink.LinkByIndex(index)
 		if err == nil && link.Attrs().RawFlags&unix.IFF_PROMISC == 0 {
@@ -54,7 +54,7 @@ func (m *Manager) setPromiscuous(s observed) error {
 			m.promiscuous[index] = true
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("make the wireless link promiscuous: %w", err))
+			errs = append(errs, fmt.Errorf("cannot make the wireless link promiscuous: %w", err))
 		}
 	}
 	for index := range m.promiscuous {
@@ -62,7 +62,7 @@ func (m *Manager) setPromiscuous(s observed) error {
 			continue
 		}
 		delete(m.promiscuous, index)
-		if link, err := netlink.LinkByIndex(index); err == nil { // else the link is gone
+		if link, err := netlink.LinkByIndex(index); err == nil { // otherwise the link is gone
 			errs = append(errs, kernel.SetPromiscOff(link))
 		}
 	}

@@ -1,3 +1,3 @@
-// Package endpoints knows which instances are ready for clients. Each node sends all others the
-// list of its own, always the whole one, and needs no master for that.
+// Package endpoints tracks which instances are ready for clients. Each node sends the full list of its own instances to
+// all other nodes, without involving a master.
 package endpoints

@@ -22,83 +22,82 @@ import (
 )
 
 const (
-	// sendTimeout bounds one message to a node, and sendRetry is the pause after one that failed.
+	// sendTimeout is the timeout for one message, and sendRetry is the delay before a retry.
 	sendTimeout = 3 * time.Second
 	sendRetry   = time.Second
-	// maxRuns bounds the runs of a node's daemon of which reports are kept.
+	// maxRuns limits the daemon runs per node for which reports are kept.
 	maxRuns = 4
-	// firstProbePause and maxProbePause lie between two probes of a node that does not answer.
+	// firstProbePause and maxProbePause bound the backoff between probes of an unresponsive node.
 	firstProbePause = time.Second
 	maxProbePause   = 10 * time.Second
-	// grace is how long a node stays Unreachable before it is Lost: long enough to plug a cable in
-	// again, short enough that clients on a LAN get an error within 5 s.
+	// grace is how long a node stays Unreachable before it is Lost. It is long enough to replug a cable, and short
+	// enough that clients on a LAN get an error within 5 s.
 	grace = 2500 * time.Millisecond
 )
 
-// State of an instance, or of a node.
+// State is the state of an instance or a node.
 type State int
 
 const (
-	// Lost: a node that has been Unreachable for the grace period.
+	// Lost means that a node has been Unreachable for the grace period.
 	Lost State = iota - 2
-	// Unreachable: a node whose kernel does not answer through the tunnel either.
+	// Unreachable means that not even the node's kernel responds through the tunnel.
 	Unreachable
-	// Down: it is not known to answer requests.
+	// Down means that the instance or node is not known to respond.
 	Down
-	// Draining: it finishes the requests that it has, and gets no new ones. Also the state of one of
-	// which nothing is known yet.
+	// Draining means that an instance finishes its current requests but gets no new ones. It is also the state when
+	// nothing is known yet.
 	Draining
-	// Ready for requests.
+	// Ready means that the instance or node accepts requests.
 	Ready
 )
 
-// Options of a Table. All are needed.
+// Options configures a Table. All fields are required.
 type Options struct {
 	Identity *pki.Identity
-	// Run is what the mesh calls this run of the daemon.
+	// Run returns the mesh's ID for this run of the daemon.
 	Run func() string
-	// Probe asks a node: it is Ready if its daemon answers, Draining if the daemon is stopped or
-	// nothing can be said, Down if the daemon is silent, and Unreachable if the machine is too.
+	// Probe checks a node. It returns Ready if the daemon responds, Draining if the daemon is stopped or the result is
+	// inconclusive, Down if the daemon does not respond, and Unreachable if the kernel does not either.
 	Probe func(ctx context.Context, node string) State
-	// Send sends a node a message.
+	// Send sends a message to a node.
 	Send func(ctx context.Context, node string, message []byte) error
 	// OnChange is called when a state may have changed. It must not block.
 	OnChange func()
 	Logger   *slog.Logger
 }
 
-// Table has the states of all nodes' instances. Its methods may be called by many goroutines at
-// once.
+// Table holds the states of the instances on all nodes. It is safe for concurrent use.
 type Table struct {
 	opts   Options
 	wakeup chan struct{} // capacity 1
 
 	mu sync.Mutex
-	// local is nil until this node knows its instances, of which these are the statuses.
+	// local is this node's report, derived from statuses. It is nil until the local instances are known.
 	local    *report
 	statuses []workload.InstanceStatus
-	// processes of local containers that are watched; the file is nil once one has ended.
+	// processes holds the watched processes of local containers. The file is nil once the process has exited.
 	processes map[process]*os.File
 	closed    bool
 	number    uint64
 	nodes     map[string]*node
 }
 
-// node is another one.
+// node is the state of another node.
 type node struct {
-	// run that the mesh heard last, empty for none.
+	// run is the daemon run that the mesh last reported, or "".
 	run string
-	// state as it was probed last. suspected (capacity 1) has it probed again at once.
+	// state is the result of the last probe. suspected (capacity 1) triggers an immediate probe.
 	state     State
 	suspected chan struct{}
 	probing   bool
-	// reports by the run that they are of: one may come before the mesh tells of its run.
+	// reports is keyed by run, because a report may arrive before the mesh announces its run.
 	reports map[string]report
-	// outdated: it lacks the newest local report; sending: that is under way.
+	// outdated means that the node lacks the latest local report. sending means that a send is in progress.
 	outdated, sending bool
 }
 
-// New starts nothing.
+// New returns a Table. Call Run to start it.
 func New(o Options) *Table {
 	return &Table{opts: o, wakeup: make(chan struct{}, 1), nodes: map[string]*node{}, processes: map[process]*os.File{}}
 }
@@ -112,7 +111,7 @@ func (t *Table) node(id string) *node {
 	return n
 }
 
-// SetLocal takes the statuses of this node's own instances.
+// SetLocal sets the statuses of this node's instances.
 func (t *Table) SetLocal(all []workload.InstanceStatus) {
 	t.mu.Lock()
 	if !t.closed {
@@ -123,7 +122,7 @@ func (t *Table) SetLocal(all []workload.InstanceStatus) {
 	t.updateLocal()
 }
 
-// watchProcesses watches those of the local containers. The caller holds mu.
+// watchProcesses updates the watches on local container processes. The caller holds mu.
 func (t *Table) watchProcesses() {
 	now := map[process]bool{}
 	for _, s := range t.statuses {
@@ -158,14 +157,14 @@ func (t *Table) processExited(p process) {
 	t.updateLocal()
 }
 
-// updateLocal has the others told if a local instance has another state than before.
+// updateLocal rebuilds the local report and, if it changed, schedules it for sending.
 func (t *Table) updateLocal() {
 	next := &report{}
 	t.mu.Lock()
 	for _, s := range t.statuses {
 		file, watched := t.processes[process{s.PID, s.Container}]
 		switch {
-		case s.StartedAt == nil || s.Paused || watched && file == nil: // it has ended, whatever its status says
+		case s.StartedAt == nil || s.Paused || watched && file == nil: // not running, regardless of its reported state
 		case s.State == workload.StateHealthy, s.State == workload.StateRunning && !s.Checked(nil):
 			next.Serving = append(next.Serving, s.ID)
 		case s.State == workload.StateStopping, s.State == workload.StateRunning:
@@ -186,8 +185,7 @@ func (t *Table) updateLocal() {
 	}
 }
 
-// NodeJoined is to be called when the mesh hears a node, with the run of its daemon. The node is
-// sent everything.
+// NodeJoined records that the mesh has seen a node with the given daemon run, and sends that node the local report.
 func (t *Table) NodeJoined(id, run string) {
 	t.mu.Lock()
 	n := t.node(id)
@@ -199,7 +197,7 @@ func (t *Table) NodeJoined(id, run string) {
 	t.opts.OnChange()
 }
 
-// Suspect is to be called when somebody does not hear a node.
+// Suspect triggers a probe of a node that may be unreachable.
 func (t *Table) Suspect(id string) {
 	t.mu.Lock()
 	wake.Up(t.node(id).suspected)
@@ -207,11 +205,11 @@ func (t *Table) Suspect(id string) {
 	wake.Up(t.wakeup)
 }
 
-// Receive takes another node's message. One that is forged or old changes nothing.
+// Receive handles a message from another node. It ignores forged and stale messages.
 func (t *Table) Receive(message []byte) {
 	r, err := verify(t.opts.Identity.CA(), message)
 	if err != nil {
-		t.opts.Logger.Debug("a node's list of instances is refused", "error", err)
+		t.opts.Logger.Debug("rejected instance list", "error", err)
 		return
 	}
 	t.mu.Lock()
@@ -226,13 +224,13 @@ func (t *Table) Receive(message []byte) {
 	}
 }
 
-// State of a node's instance, as far as this node knows.
+// State returns the last known state of an instance on the node with the given ID.
 func (t *Table) State(id, instance string) State {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if id == t.opts.Identity.ID() {
 		if t.local == nil {
-			return Ready // a daemon that starts finds its containers running
+			return Ready // containers keep running while the daemon restarts
 		}
 		return t.local.state(instance)
 	}
@@ -247,7 +245,7 @@ func (t *Table) State(id, instance string) State {
 	return max(Down, min(n.state, r.state(instance)))
 }
 
-// NodeState returns the result of a node's last probe; Ready if it has never been suspected.
+// NodeState returns the result of a node's last probe, or Ready if it has never been suspected.
 func (t *Table) NodeState(id string) State {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -267,7 +265,7 @@ func (r report) state(instance string) State {
 	return Down
 }
 
-// Run sends the other nodes what they lack, and probes those that are suspected, until ctx ends.
+// Run sends the local report to other nodes and probes suspected nodes until ctx is canceled.
 func (t *Table) Run(ctx context.Context) error {
 	defer t.close()
 	var working sync.WaitGroup
@@ -293,7 +291,7 @@ func (t *Table) Run(ctx context.Context) error {
 	}
 }
 
-// probe probes a node until it answers.
+// probe probes a node until it responds.
 func (t *Table) probe(ctx context.Context, id string, n *node) {
 	pause := &backoff.ExponentialBackOff{InitialInterval: firstProbePause, Multiplier: 2, MaxInterval: maxProbePause}
 	var lostAt time.Time // the end of the grace period
@@ -325,17 +323,17 @@ func (t *Table) probe(ctx context.Context, id string, n *node) {
 			again = time.After(pause.NextBackOff())
 		}
 		if changed {
-			t.opts.Logger.Debug("a node was probed", "node", id, "state", state)
+			t.opts.Logger.Debug("node state changed", "node", id, "state", state)
 			t.opts.OnChange()
 		}
 		if state == Ready {
-			wake.Up(t.wakeup) // it may lack the newest report
+			wake.Up(t.wakeup) // it may lack the latest report
 			return
 		}
 	}
 }
 
-// send sends a node the newest report until it has it.
+// send sends the latest report to a node, retrying until it is delivered or the node is no longer Ready.
 func (t *Table) send(ctx context.Context, id string) {
 	for {
 		r, needed := t.next(id)
@@ -351,7 +349,7 @@ func (t *Table) send(ctx context.Context, id string) {
 		if err == nil {
 			continue
 		}
-		t.opts.Logger.Debug("a node did not get the list of instances", "node", id, "error", err)
+		t.opts.Logger.Debug("cannot send instance list", "node", id, "error", err)
 		t.mu.Lock()
 		t.nodes[id].outdated = true
 		t.mu.Unlock()
@@ -363,7 +361,7 @@ func (t *Table) send(ctx context.Context, id string) {
 	}
 }
 
-// next is the report that a node is to get; needed is false if it lacks none, or is away.
+// next returns the report to send to a node. needed is false if the node is up to date or not Ready.
 func (t *Table) next(id string) (r report, needed bool) {
 	run := t.opts.Run()
 	t.mu.Lock()
@@ -380,7 +378,7 @@ func (t *Table) next(id string) (r report, needed bool) {
 	return r, true
 }
 
-// close ends what watches processes.
+// close stops all process watches.
 func (t *Table) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -389,28 +387,28 @@ func (t *Table) close() {
 }
 
 const (
-	// Kind is the first byte of a message of this package between nodes.
+	// Kind is the first byte of this package's messages.
 	Kind = 's'
-	// maxMessage bounds one, in bytes: 500 instances with long names.
+	// maxMessage is the message size limit in bytes. It allows 500 instances with long names.
 	maxMessage = 128 << 10
-	// purpose keeps a signature from being taken for one of another thing.
+	// purpose is the signature context, which prevents reuse of a signature for another kind of message.
 	purpose = "piccolo: which instances of a node answer"
 )
 
-var errInvalid = errors.New("not a valid list of instances")
+var errInvalid = errors.New("invalid instance list")
 
-// report has the instances of a node: all that it has, each time.
+// report is the full list of a node's running instances.
 type report struct {
 	Node string `json:"node"`
-	// Run of the node's daemon, as the mesh calls it. Number is higher for a later report of it.
+	// Run is the mesh's ID for the daemon run. Number increases with each report of that run.
 	Run    string `json:"run"`
 	Number uint64 `json:"number"`
-	// Serving instances are ready. Ending ones run, and finish the requests that they have.
+	// Serving instances are ready. Ending instances are running but get no new requests.
 	Serving []string `json:"serving,omitempty"`
 	Ending  []string `json:"ending,omitempty"`
 }
 
-// signedReport is a report as it is sent, with the certificate (DER) of the node's key.
+// signedReport is the wire form of a report. Certificate is the node's certificate in DER.
 type signedReport struct {
 	Report      []byte `json:"report"`
 	Certificate []byte `json:"certificate"`
@@ -428,12 +426,12 @@ func (r report) sign(by *pki.Identity) ([]byte, error) {
 	}
 	out, err := json.Marshal(signed)
 	if err == nil && len(out) >= maxMessage {
-		err = fmt.Errorf("it has %d bytes, at most %d are read", len(out), maxMessage)
+		err = fmt.Errorf("instance list is too large (%d bytes): the limit is %d", len(out), maxMessage)
 	}
 	return append([]byte{Kind}, out...), err
 }
 
-// verify reads a message, which the node itself must have signed.
+// verify parses a message and checks that the node it describes has signed it.
 func verify(ca *x509.Certificate, message []byte) (report, error) {
 	var signed signedReport
 	var r report
@@ -445,12 +443,12 @@ func verify(ca *x509.Certificate, message []byte) (report, error) {
 		return r, err
 	}
 	if json.Unmarshal(signed.Report, &r) != nil || r.Node != peer.ID {
-		return r, fmt.Errorf("%w: node %s has signed it", errInvalid, peer.ID)
+		return r, fmt.Errorf("%w: signed by node %s", errInvalid, peer.ID)
 	}
 	return r, nil
 }
 
-// process is the first one of a container.
+// process is a container's main process.
 type process struct {
 	pid       int
 	container string

@@ -1,3 +1,2 @@
-// Package names answers the containers of a node that ask for services by name, and passes
-// other questions on.
+// Package names is the DNS server for a node's containers. It resolves service names and forwards other queries.
 package names

@@ -16,39 +16,39 @@ import (
 )
 
 const (
-	// mostAtOnce bounds the forwarded queries, and the TCP connections.
+	// mostAtOnce limits concurrent forwarded queries and, separately, TCP connections.
 	mostAtOnce = 128
-	// idleTimeout closes a TCP connection without a query.
+	// idleTimeout is how long a TCP connection may wait for a query.
 	idleTimeout = 10 * time.Second
-	// A service keeps its address; a container does not.
+	// Service addresses are stable, but container addresses are not.
 	serviceTTL, containerTTL = 60, 5
-	// mostBytes bounds a UDP message. Every client accepts one of plainUDP bytes.
+	// mostBytes is the size limit of a UDP message. plainUDP is the size that every client accepts.
 	mostBytes, plainUDP = 4096, 512
 )
 
-// Server answers by UDP and TCP.
+// Server serves DNS over UDP and TCP.
 type Server struct {
 	table    atomic.Pointer[Table]
 	logger   *slog.Logger
 	waiting  chan struct{}
 	upstream upstream
-	// board returns the board's name servers and search domains.
+	// board returns the host's name servers and search domains.
 	board func() resolvConf
 }
 
-// NewServer answers nothing before Set.
+// NewServer returns a Server. It fails all queries until Set is called.
 func NewServer(logger *slog.Logger) *Server {
 	return &Server{logger: logger, waiting: make(chan struct{}, mostAtOnce), upstream: upstream{stagger: stagger}, board: boardConf}
 }
 
-// Set takes what names mean from now on.
+// Set replaces the server's records.
 func (s *Server) Set(t *Table) { s.table.Store(t) }
 
-// Run listens at an address of this node until ctx ends.
+// Run serves DNS at a local address until ctx is canceled.
 func (s *Server) Run(ctx context.Context, at netip.AddrPort) error {
 	udp, tcp, err := listen(ctx, at)
 	if err != nil {
-		return fmt.Errorf("answer questions for names: %w", err)
+		return fmt.Errorf("cannot serve DNS: %w", err)
 	}
 	return s.serve(ctx, udp, tcp)
 }
@@ -68,7 +68,7 @@ func listen(ctx context.Context, at netip.AddrPort) (net.PacketConn, net.Listene
 	return udp, tcp, nil
 }
 
-// serve answers until ctx ends, and closes both sockets.
+// serve answers queries until ctx is canceled, and closes both sockets.
 func (s *Server) serve(ctx context.Context, udp net.PacketConn, tcp net.Listener) error {
 	defer udp.Close()
 	defer tcp.Close()
@@ -81,22 +81,21 @@ func (s *Server) serve(ctx context.Context, udp net.PacketConn, tcp net.Listener
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("answer questions for names: %w", err)
+			return fmt.Errorf("cannot serve DNS: %w", err)
 		}
 		question := append([]byte(nil), buffer[:n]...)
 		s.answer(ctx, "udp", question, addressOf(from), func(answer []byte) {
-			_, _ = udp.WriteTo(answer, from) // who asked has gone, or asks again
+			_, _ = udp.WriteTo(answer, from) // the client is gone or will retry
 		})
 	}
 }
 
 func addressOf(a net.Addr) netip.Addr {
-	p, _ := netip.ParseAddrPort(a.String()) // an invalid one is nobody's
+	p, _ := netip.ParseAddrPort(a.String()) // an invalid address matches no container
 	return p.Addr().Unmap()
 }
 
-// accept serves one question after the other on each connection, of which there is a limited
-// number.
+// accept serves up to mostAtOnce TCP connections, each one query at a time.
 func (s *Server) accept(ctx context.Context, l net.Listener) {
 	open := make(chan struct{}, mostAtOnce)
 	for {
@@ -113,7 +112,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener) {
 		go func() {
 			defer func() { c.Close(); <-open }()
 			for {
-				_ = c.SetDeadline(time.Now().Add(idleTimeout)) // it is open
+				_ = c.SetDeadline(time.Now().Add(idleTimeout)) // the connection is open
 				question, err := readFrame(c)
 				if err != nil {
 					return
@@ -140,7 +139,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 	return b, err
 }
 
-// answer calls reply once, at once or from another goroutine.
+// answer calls reply exactly once, possibly from another goroutine.
 func (s *Server) answer(ctx context.Context, network string, packet []byte, from netip.Addr, reply func([]byte)) {
 	var p dnsmessage.Parser
 	h, err := p.Start(packet)
@@ -159,7 +158,7 @@ func (s *Server) answer(ctx context.Context, network string, packet []byte, from
 		reply(found(h, question, addresses, ttl, network == "udp"))
 		return
 	}
-	probe := name == "." && question.Type == dnsmessage.TypeA // another node measures its tunnel
+	probe := name == "." && question.Type == dnsmessage.TypeA // another node is probing its tunnel
 	if probe || table.Inside(from) || strings.HasSuffix(strings.ToLower(name), podmanDomain+".") {
 		reply(failure(h, &question, dnsmessage.RCodeNameError))
 		return
@@ -175,7 +174,7 @@ func (s *Server) answer(ctx context.Context, network string, packet []byte, from
 	}
 }
 
-// forward answers a query from the container's own name servers, or else from the board's.
+// forward sends a query to the container's own name servers, or to the host's if it has none.
 func (s *Server) forward(ctx context.Context, network string, h dnsmessage.Header, q dnsmessage.Question, packet []byte, table *Table, from netip.Addr) []byte {
 	conf := s.board()
 	if own, chosen := table.servers(from); chosen {
@@ -186,14 +185,14 @@ func (s *Server) forward(ctx context.Context, network string, h dnsmessage.Heade
 	}
 	answer, err := s.upstream.ask(ctx, network, conf.servers, packet)
 	if err != nil {
-		s.logger.Debug("no name server answers", "name", q.Name.String(), "error", err)
+		s.logger.Debug("cannot forward DNS query", "name", q.Name.String(), "error", err)
 		return failure(h, &q, dnsmessage.RCodeServerFailure)
 	}
 	return answer
 }
 
-// found answers with the addresses of the asked type. A long answer by UDP is truncated, and the
-// client asks again by TCP.
+// found builds a response with the addresses of the requested type. A long UDP response is truncated, so that the
+// client retries over TCP.
 func found(h dnsmessage.Header, q dnsmessage.Question, addresses []netip.Addr, ttl uint32, udp bool) []byte {
 	m := dnsmessage.Message{Header: response(h, dnsmessage.RCodeSuccess), Questions: []dnsmessage.Question{q}}
 	for _, a := range addresses {
@@ -229,6 +228,6 @@ func response(h dnsmessage.Header, code dnsmessage.RCode) dnsmessage.Header {
 }
 
 func pack(m dnsmessage.Message) []byte {
-	b, _ := m.Pack() // its names come from a message
+	b, _ := m.Pack() // cannot fail: the names come from a parsed message
 	return b
 }

@@ -18,15 +18,15 @@ const (
 	podmanNames = "/run/containers/networks/aardvark-dns"
 )
 
-// Table is what names mean now. It is never changed.
+// Table is an immutable snapshot of the DNS records.
 type Table struct {
 	state rules.State
-	// askers are this node's instances, by each of their addresses.
+	// askers maps each local container address to its instance.
 	askers    map[netip.Addr]workload.Instance
 	podmanDir string
 }
 
-// NewTable takes the same state as the kernel's rules.
+// NewTable builds a Table from the same state as the nftables rules.
 func NewTable(s rules.State) *Table {
 	t := &Table{state: s, askers: map[netip.Addr]workload.Instance{}, podmanDir: podmanNames}
 	for _, c := range s.Local {
@@ -37,8 +37,7 @@ func NewTable(s rules.State) *Table {
 	return t
 }
 
-// Lookup returns the addresses that a name means to the container at from. known is false for
-// names that are none of the cluster's.
+// Lookup resolves a name for the container at from. known is false for names outside the cluster.
 func (t *Table) Lookup(name string, from netip.Addr) (addresses []netip.Addr, known bool) {
 	asker, ok := t.askers[from]
 	if !ok {
@@ -67,7 +66,7 @@ func (t *Table) Lookup(name string, from netip.Addr) (addresses []netip.Addr, kn
 	return addresses, addresses != nil
 }
 
-// replica is the address of the service's instance that Compose would call name: APP-SERVICE-SLOT.
+// replica returns the address of the instance with the given Compose-style name (APP-SERVICE-SLOT).
 func (t *Table) replica(n workload.Name, name string) []netip.Addr {
 	for _, e := range n.Service.Endpoints {
 		if at := strings.LastIndexByte(e.Instance, '-'); at > 0 && e.Instance[:at] == name && t.state.Runs(e) {
@@ -77,8 +76,8 @@ func (t *Table) replica(n workload.Name, name string) []netip.Addr {
 	return nil
 }
 
-// tasks are the addresses of a service's running instances, healthy or not: peers may need each
-// other to become healthy. While none is ready, they are all that are planned.
+// tasks returns the addresses of a service's running instances, healthy or not, because peers may need each other to
+// become healthy. While none is ready, it returns all planned instances.
 func (t *Table) tasks(n workload.Name, asker workload.Instance) []netip.Addr {
 	var out []netip.Addr
 	starting := !slices.ContainsFunc(n.Service.Endpoints, t.state.Serves)
@@ -90,9 +89,8 @@ func (t *Table) tasks(n workload.Name, asker workload.Instance) []netip.Addr {
 	return out
 }
 
-// onNode looks a name up on those of the asker's networks that exist on this node only. Podman
-// assigns their addresses, and lists them before a container starts, in lines of
-// "ID IPV4,… IPV6,… NAME,…".
+// onNode resolves a name on the asker's node-local networks. Podman assigns those addresses and lists them before a
+// container starts, in lines of the form "ID IPV4,… IPV6,… NAME,…".
 func (t *Table) onNode(name string, asker workload.Instance) []netip.Addr {
 	var out []netip.Addr
 	for _, use := range asker.Spec.Networks {
@@ -119,8 +117,7 @@ func (t *Table) onNode(name string, asker workload.Instance) []netip.Addr {
 	return out
 }
 
-// Inside reports whether the container at from is on internal networks only, and so gets no
-// answers from outside.
+// Inside reports whether the container at from is only on internal networks, and so may not resolve external names.
 func (t *Table) Inside(from netip.Addr) bool {
 	asker, ok := t.askers[from]
 	return ok && !slices.ContainsFunc(asker.Spec.Networks, func(use workload.NetworkUse) bool {
@@ -132,8 +129,8 @@ func (t *Table) Inside(from netip.Addr) bool {
 	})
 }
 
-// servers are those under `dns:` of the container at from; chosen is false if it has none. The
-// board sends the queries, so it leaves out the addresses that only the board may reach.
+// servers returns the `dns:` servers of the container at from. chosen is false if it has none. Because the host sends
+// the queries, cluster addresses that the container may not reach are omitted.
 func (t *Table) servers(from netip.Addr) (servers []string, chosen bool) {
 	asker := t.askers[from]
 	for _, text := range asker.Spec.DNS {
@@ -141,7 +138,7 @@ func (t *Table) servers(from netip.Addr) (servers []string, chosen bool) {
 		switch a = a.Unmap(); {
 		case err != nil:
 			continue
-		case a.IsLoopback(), a.IsUnspecified(): // the container itself, as in the usual file of a Pi-hole
+		case a.IsLoopback(), a.IsUnspecified(): // the container itself, as in a typical Pi-hole Compose file
 			a = from
 		case t.state.Network.Range.Has(a) && !t.reaches(asker, a):
 			continue

@@ -15,28 +15,28 @@ import (
 )
 
 const (
-	// queryTimeout bounds a forwarded query, and searchTimeout all queries for a short name. musl
-	// gives up after 5 s.
+	// queryTimeout is the timeout for a forwarded query, and searchTimeout for all queries for a short name. musl gives
+	// up after 5 s.
 	queryTimeout  = 5 * time.Second
 	searchTimeout = 3 * time.Second
-	// stagger is how long a server may be silent before the next one is asked too.
+	// stagger is how long to wait for a server before also querying the next one.
 	stagger = time.Second
-	// demotion is how long a server that was outrun is asked last. It ends, because the first server
-	// is often the only one that filters, or knows the LAN's names.
+	// demotion is how long a server is queried last after a later one answered first. It expires because the first
+	// server is often the only one that filters or resolves LAN names.
 	demotion = 30 * time.Second
 )
 
 var errNoServer = errors.New("no name server is configured")
 
-// resolvConf is where unknown names are looked up.
+// resolvConf configures the lookup of external names.
 type resolvConf struct {
 	servers []string // host:port
 	search  []string
 }
 
-// boardConf reads /etc/resolv.conf each time: DHCP changes it.
+// boardConf rereads /etc/resolv.conf on each call, because DHCP changes it.
 func boardConf() resolvConf {
-	text, _ := os.ReadFile("/etc/resolv.conf") // without one there is no server
+	text, _ := os.ReadFile("/etc/resolv.conf") // a missing file means no servers
 	return parseConf(string(text))
 }
 
@@ -53,12 +53,12 @@ func parseConf(text string) (conf resolvConf) {
 	return conf
 }
 
-// upstream asks name servers outside the cluster.
+// upstream queries name servers outside the cluster.
 type upstream struct {
 	stagger time.Duration
 
 	mu sync.Mutex
-	// demoted has the time at which each server was outrun.
+	// demoted holds the time at which each server was demoted.
 	demoted map[string]time.Time
 }
 
@@ -79,8 +79,8 @@ func (u *upstream) demote(server string) {
 	u.demoted[server] = time.Now()
 }
 
-// ask returns the first answer to a query. The next server is asked when one fails or stays silent,
-// and the earlier ones may still answer.
+// ask returns the first usable response to a query. It tries the next server when one fails or is slow, and still
+// accepts responses from earlier ones.
 func (u *upstream) ask(ctx context.Context, network string, servers []string, packet []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	var asking sync.WaitGroup
@@ -123,16 +123,15 @@ func (u *upstream) ask(ctx context.Context, network string, servers []string, pa
 	return last.answer, last.err
 }
 
-// declines reports whether an answer says that this server cannot help, where another one may.
+// declines reports whether a response is an error that another server might not return.
 func declines(answer []byte) bool {
 	var p dnsmessage.Parser
 	h, err := p.Start(answer)
 	return err != nil || h.RCode == dnsmessage.RCodeServerFailure || h.RCode == dnsmessage.RCodeRefused
 }
 
-// search answers a query for a name without a dot as the board would: with each search domain, and
-// then without one. Without any answer the name does not exist, so that a mistyped service is
-// reported the same with and without a LAN.
+// search resolves a name without a dot as the host would: with each search domain, then without one. If no server
+// responds it returns NXDOMAIN, so that a mistyped service name fails the same way with or without a LAN.
 func (u *upstream) search(ctx context.Context, network string, conf resolvConf, h dnsmessage.Header, q dnsmessage.Question) []byte {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
@@ -155,7 +154,7 @@ func (u *upstream) search(ctx context.Context, network string, conf resolvConf, 
 		if m.Unpack(answer) != nil || m.RCode != dnsmessage.RCodeSuccess {
 			continue
 		}
-		if len(m.Answers) == 0 && !m.Truncated { // it exists, with another type
+		if len(m.Answers) == 0 && !m.Truncated { // the name exists with another record type
 			code = dnsmessage.RCodeSuccess
 			continue
 		}

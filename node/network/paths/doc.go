@@ -1,3 +1,3 @@
-// Package paths finds how a node reaches the others for the cluster's network: directly, through the routers
-// before them, or by way of a third node.
+// Package paths finds the route from this node to each other node on the cluster network: direct, through NAT, or
+// relayed by a third node.
 package paths

@@ -19,8 +19,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Links joins what WireGuard knows of the other nodes with what the mesh does, and tries each
-// link.
+// Links probes the link to each other node and combines the results with the state of WireGuard and the mesh.
 func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
 	plan := p.opts.Plan()
 	if plan.Slot == 0 {
@@ -60,7 +59,7 @@ func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
 			}
 		}
 		if by := p.Relay(other.ID); by != "" {
-			l.Kind, l.Reason = "relay", "the two boards do not reach each other: by way of "+known[by].Name
+			l.Kind, l.Reason = "relay", "no direct connection: relayed through "+known[by].Name
 		}
 		if l.LossPercent == 100 {
 			l.Reason = p.silent(known[other.ID], l, at >= 0)
@@ -70,17 +69,17 @@ func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
 	return out, nil
 }
 
-// silent says why nothing comes back by a link, and what to try.
+// silent returns the likely reason why a link loses every packet, and what to try.
 func (p *Paths) silent(to topology.Node, l api.NetworkLink, peer bool) string {
 	switch {
 	case to.Lost():
-		return "its node is lost"
+		return "the node is lost"
 	case !peer:
-		return "it has no key yet: is its piccolo older? `piccolo node ls` tells"
+		return "the node has no key yet: run `piccolo node ls` to check for an older piccolo version"
 	case slices.Contains(p.opts.Mesh.Links(), gossip.Link{From: p.opts.Self.ID, To: to.ID}):
-		return "both boards live, and do not reach each other: check cables, Wi-Fi and firewalls"
+		return "both nodes are up but cannot reach each other: check cables, Wi-Fi and firewalls"
 	case l.HandshakeAt == nil || time.Since(*l.HandshakeAt) > tunnel.SessionTime:
-		return fmt.Sprintf("open UDP port %d on both boards, and between them; if a board's clock was set back, restart piccolo there", config.TunnelPort)
+		return fmt.Sprintf("open UDP port %d on both nodes and between them; if a node's clock was set back, restart piccolo there", config.TunnelPort)
 	}
-	return fmt.Sprintf("open UDP port %d on both boards, and let in there what comes by %s", config.TunnelPort, rules.Tunnel)
+	return fmt.Sprintf("open UDP port %d on both nodes, and allow incoming traffic on %s", config.TunnelPort, rules.Tunnel)
 }

@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// passKind is the first byte of a message that is to be passed on: the length of the receiver's
-	// id follows, the id, and the message itself.
+	// passKind is the first byte of a message to relay. It is followed by the length of the recipient's ID, the ID, and
+	// the message itself.
 	passKind = 'p'
-	// passTime bounds one message that is passed on, and maxPassed how many are at one time.
+	// passTime is the timeout for relaying one message, and maxPassed limits concurrent relays.
 	passTime  = 3 * time.Second
 	maxPassed = 16
 )
 
-// Send sends another node a message, by way of a third one if there is no other.
+// Send sends a message to another node, through a relay if there is no direct link.
 func (p *Paths) Send(ctx context.Context, id string, message []byte) error {
 	by := p.Relay(id)
 	if by == "" || len(id) > 255 {
@@ -33,9 +33,9 @@ func (p *Paths) Send(ctx context.Context, id string, message []byte) error {
 	return p.opts.Mesh.Tell(ctx, by, slices.Concat([]byte{passKind, byte(len(id))}, []byte(id), message))
 }
 
-var errNotToPass = errors.New("not a message to pass on")
+var errNotToPass = errors.New("invalid relay message")
 
-// Receive takes a message that Send or another node's Paths has written, and reports whether it is one.
+// Receive handles a message from another node's Paths. It returns false for any other kind of message.
 func (p *Paths) Receive(message []byte) bool {
 	switch {
 	case len(message) > 0 && message[0] == passKind:
@@ -48,7 +48,7 @@ func (p *Paths) Receive(message []byte) bool {
 	return true
 }
 
-// pass passes a message on. One that is lost is sent again by whoever wrote it.
+// pass relays a message. If it is dropped, the original sender resends it.
 func (p *Paths) pass(message []byte) {
 	id, rest, err := passed(message)
 	if err != nil {
@@ -64,17 +64,17 @@ func (p *Paths) pass(message []byte) {
 		ctx, cancel := context.WithTimeout(context.Background(), passTime)
 		defer cancel()
 		if err := p.opts.Mesh.Tell(ctx, id, rest); err != nil {
-			p.opts.Logger.Debug("a message was not passed on", "node", id, "error", err)
+			p.opts.Logger.Debug("cannot relay message", "node", id, "error", err)
 		}
 	}()
 }
 
-// passed reads a message that is to be passed on: only what instances answer is.
+// passed parses a message to relay. Only endpoint reports may be relayed.
 func passed(message []byte) (id string, rest []byte, err error) {
 	if len(message) < 2 || message[0] != passKind {
 		return "", nil, errNotToPass
 	}
-	end := 2 + int(message[1]) // of the id
+	end := 2 + int(message[1]) // end of the ID
 	if len(message) <= end {
 		return "", nil, errNotToPass
 	}
@@ -86,23 +86,23 @@ func passed(message []byte) (id string, rest []byte, err error) {
 }
 
 const (
-	// endpointKind is the first byte of a [endpointMessage], which follows as JSON.
+	// endpointKind is the first byte of an [endpointMessage], which follows as JSON.
 	endpointKind = 'a'
-	// endpointTimeout bounds one message, and maxEndpointMessage its length.
+	// endpointTimeout is the timeout for one message, and maxEndpointMessage its size limit.
 	endpointTimeout    = 3 * time.Second
 	maxEndpointMessage = 300
 )
 
-// endpointMessage asks a node at which address it sees another one's tunnel, or answers that.
+// endpointMessage is a request for the address at which a node sees another node's tunnel, or the response.
 type endpointMessage struct {
-	// From asks for Of; both are ids.
+	// From is the ID of the requesting node, and Of the ID of the node to look up.
 	From string `json:"from"`
 	Of   string `json:"of"`
-	// At is the zero value in a question.
+	// At is the zero value in a request.
 	At netip.AddrPort `json:"at,omitzero"`
 }
 
-// requestEndpoints asks for the tunnels of these nodes who passes packets on to them now.
+// requestEndpoints asks each node's current relay for that node's tunnel address.
 func (p *Paths) requestEndpoints(ctx context.Context, nodes []topology.Node) {
 	for _, n := range nodes {
 		if by := p.Relay(n.ID); by != "" {
@@ -113,18 +113,18 @@ func (p *Paths) requestEndpoints(ctx context.Context, nodes []topology.Node) {
 
 func (p *Paths) sendEndpointMessage(ctx context.Context, to string, w endpointMessage) {
 	message, err := json.Marshal(w)
-	if err != nil { // it has only texts
+	if err != nil { // cannot happen: all fields are text
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, endpointTimeout)
 	defer cancel()
 	if err := p.opts.Mesh.Tell(ctx, to, append([]byte{endpointKind}, message...)); err != nil {
-		p.opts.Logger.Debug("another node's tunnel is not asked for", "node", to, "error", err)
+		p.opts.Logger.Debug("cannot send tunnel address message", "node", to, "error", err)
 	}
 }
 
-// onEndpointMessage takes a question or an answer. A question is answered to both nodes, since both have to
-// send first.
+// onEndpointMessage handles a request or a response. A request is answered to both nodes, since each must send first to
+// open its NAT.
 func (p *Paths) onEndpointMessage(message []byte) {
 	var w endpointMessage
 	if len(message) > maxEndpointMessage || json.Unmarshal(message[1:], &w) != nil {
@@ -136,7 +136,7 @@ func (p *Paths) onEndpointMessage(message []byte) {
 	}
 	select {
 	case p.passing <- struct{}{}:
-	default: // it is asked again
+	default: // the sender will retry
 		return
 	}
 	go func() {
@@ -150,7 +150,7 @@ func (p *Paths) onEndpointMessage(message []byte) {
 	}()
 }
 
-// observedEndpoints has the addresses from which the tunnels of nodes reach this one.
+// observedEndpoints returns the source addresses of the given nodes' tunnels as this node sees them.
 func (p *Paths) observedEndpoints(ids ...string) (map[string]netip.AddrPort, error) {
 	device, err := tunnel.Device(rules.Tunnel)
 	if err != nil {
@@ -169,7 +169,7 @@ func (p *Paths) observedEndpoints(ids ...string) (map[string]netip.AddrPort, err
 
 func plain(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
 
-// keyOf is a node's public key of WireGuard.
+// keyOf returns a node's WireGuard public key.
 func keyOf(plan workload.ClusterNetwork, id string) []byte {
 	for _, n := range plan.Nodes {
 		if n.ID == id {

@@ -19,53 +19,54 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Options of Paths. All are needed.
+// Options configures Paths. All fields are required.
 type Options struct {
-	Self topology.Node // id and name of this node
+	Self topology.Node // ID and name of this node
 	Mesh *mesh.Mesh
 	View func() workload.View
 	Plan func() workload.ClusterNetwork
-	// Refresh is called when the way to a node may be another one, Renew to have the tunnels to all others
-	// opened again.
+	// Refresh is called when the route to a node may have changed. Renew is called to reopen the tunnels to all other
+	// nodes.
 	Refresh, Renew func()
 	// Reset is called to start a new session with a node.
 	Reset func(node string)
-	// Warn raises the alert about tunnels that lose every packet, or ends it where the message is empty.
+	// Warn raises the alert for tunnels that lose every packet, or resolves it if message is empty.
 	Warn   func(message, hint string)
 	Logger *slog.Logger
 }
 
-// Paths knows how this node reaches the others: directly, through the routers before them, or by way of a third node.
-// Nobody reaches a node behind a router at its own address: the others use the tunnel that it opens to them.
+// Paths tracks the route to each other node: direct, through NAT, or relayed. A node behind NAT is not reachable at its
+// own address, so other nodes use the tunnel that it opens to them.
 type Paths struct {
 	opts Options
-	// changed: the ways may be others; capacity 1. found: an answer has come; capacity 1.
+	// changed signals that routes may have changed, and found that a candidate address has arrived. Both have capacity
+	// 1.
 	changed, found chan struct{}
-	// passing has a place for each message that is being passed on.
+	// passing is a semaphore for the messages being relayed.
 	passing chan struct{}
 	runs    runs
 
 	mu sync.Mutex
-	// direct are those that this node reaches without a third one: on its LAN, or through both
-	// routers. tried are addresses of which that is not known yet.
+	// direct holds the nodes that are reachable without a relay, on the LAN or through both NATs. tried holds
+	// unconfirmed candidate addresses.
 	direct, tried map[string]netip.AddrPort
 }
 
-// New starts nothing.
+// New returns a Paths. Call Run and Watch to start it.
 func New(o Options) *Paths {
 	return &Paths{opts: o, changed: make(chan struct{}, 1), found: make(chan struct{}, 1), passing: make(chan struct{}, maxPassed), runs: newRuns(time.Now()), direct: map[string]netip.AddrPort{}, tried: map[string]netip.AddrPort{}}
 }
 
-// BehindNAT reports whether a node is reached only by the tunnels that it opens.
+// BehindNAT reports whether a node is reachable only through tunnels that it opens.
 func BehindNAT(v workload.View, id string) bool {
 	return slices.ContainsFunc(v.Nodes, func(n topology.Node) bool { return n.ID == id && n.TunnelIP != "" })
 }
 
-// Changed is to be called when other nodes have come, or are reached otherwise.
+// Changed triggers route discovery. Call it when nodes have joined or their reachability has changed.
 func (p *Paths) Changed() { wake.Up(p.changed) }
 
-// TunnelAddress is where another node's tunnel listens: as the mesh sees the node, else as the masters
-// told last. One behind a router may have none here.
+// TunnelAddress returns another node's tunnel address according to the mesh or, failing that, the masters' last view.
+// It may be the zero value for a node behind NAT.
 func (p *Paths) TunnelAddress(id string) netip.AddrPort {
 	view := p.opts.View()
 	if BehindNAT(view, id) {
@@ -86,15 +87,15 @@ func (p *Paths) TunnelAddress(id string) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// Probe asks whether another node's daemon answers, or at least its kernel, which keeps routing to
-// its containers while the daemon is stopped or stalled.
+// Probe checks whether another node's daemon responds, or at least its kernel, which keeps routing to its containers
+// while the daemon is stopped or stalled.
 func (p *Paths) Probe(ctx context.Context, id string) endpoints.State {
 	knocking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answered := make(chan bool, 1)
 	go func() { answered <- network.Knock(knocking, p.opts.Plan(), id) }()
 	state := p.probeDaemon(ctx, id)
-	// The mesh has no verdict while this node stalls, nor on a node that was lost before this daemon started.
+	// The mesh is inconclusive while this node is stalled, and for a node that was lost before this daemon started.
 	lost := state == endpoints.Draining && slices.ContainsFunc(p.opts.View().Nodes, func(n topology.Node) bool { return n.ID == id && n.Lost() })
 	if !lost {
 		cancel() // the kernel has had as much time as the daemon
@@ -111,7 +112,7 @@ func (p *Paths) probeDaemon(ctx context.Context, id string) endpoints.State {
 			continue
 		}
 		if m.State != gossip.Alive && !slices.ContainsFunc(p.opts.View().Nodes, func(n topology.Node) bool { return n.ID == id }) {
-			return endpoints.Down // it has left the cluster, and would be asked for ever
+			return endpoints.Down // it has left the cluster
 		}
 		err := p.opts.Mesh.Reach(ctx, id, m.Addr)
 		switch {
@@ -127,14 +128,13 @@ func (p *Paths) probeDaemon(ctx context.Context, id string) endpoints.State {
 	return endpoints.Draining
 }
 
-// Relay is the node by way of which another one is reached while the link to it is broken, empty
-// for itself or if there is none: the first of those that both ends hear, so that both choose the
-// same.
+// Relay returns the node that relays traffic to the given node while the direct link is down. It returns "" if the link
+// works or no relay exists. It picks the first node that both ends can reach, so that both choose the same one.
 func (p *Paths) Relay(id string) string {
 	links := p.opts.Mesh.Links()
 	view := p.opts.View()
 	broken := func(a, b string) bool {
-		if BehindNAT(view, a) && BehindNAT(view, b) { // by way of a third one they hear each other
+		if BehindNAT(view, a) && BehindNAT(view, b) { // the mesh reaches them through the relay, so it sees no broken link
 			_, direct := p.address(b)
 			return a != p.opts.Self.ID || !direct
 		}
@@ -143,7 +143,7 @@ func (p *Paths) Relay(id string) string {
 	if !broken(p.opts.Self.ID, id) {
 		return ""
 	}
-	for _, m := range p.opts.Mesh.Members() { // in the order of their ids
+	for _, m := range p.opts.Mesh.Members() { // sorted by ID
 		if m.State == gossip.Alive && m.ID != id && m.ID != p.opts.Self.ID && !broken(p.opts.Self.ID, m.ID) && !broken(m.ID, id) {
 			return m.ID
 		}

@@ -18,21 +18,20 @@ import (
 )
 
 const (
-	// punchTime is how long two nodes behind different routers try to open the way to each other. If
-	// it has been open before, the first sign that it is again may be the other's next keepalive.
-	// punchLook is the pause between two looks.
+	// punchTime is how long two nodes behind different NATs attempt hole punching. If the route was open before, the
+	// first sign of success may be the peer's next keepalive. punchLook is the polling interval.
 	punchTime = 30 * time.Second
 	punchLook = 500 * time.Millisecond
 )
 
-// Run has a node behind a router open its tunnels again to nodes that have forgotten them, and
-// find direct ways to others behind routers, until ctx ends.
+// Run maintains the routes of a node behind NAT until ctx is canceled. It reopens tunnels that other nodes have lost,
+// and finds direct routes to other nodes behind NAT.
 func (p *Paths) Run(ctx context.Context) error {
 	for {
 		ask := true
 		select {
 		case <-p.changed:
-		case <-p.found: // another node has asked
+		case <-p.found: // another node sent the request
 			ask = false
 		case <-ctx.Done():
 			return nil
@@ -55,8 +54,7 @@ func (p *Paths) Run(ctx context.Context) error {
 	}
 }
 
-// findDirectPaths looks whom this node reaches directly, and returns those who are, like it, behind a
-// router, and not reached.
+// findDirectPaths updates the direct routes. It returns the other nodes behind NAT that have none.
 func (p *Paths) findDirectPaths(ctx context.Context, view workload.View, plan workload.ClusterNetwork) (far []topology.Node) {
 	slots := map[string]int{}
 	for _, n := range plan.Nodes {
@@ -67,7 +65,7 @@ func (p *Paths) findDirectPaths(ctx context.Context, view workload.View, plan wo
 	for _, n := range view.Nodes {
 		switch at, direct := p.address(n.ID); {
 		case n.ID == p.opts.Self.ID || slots[n.ID] == 0:
-		case n.Lost() && direct: // most likely the same way leads to it when it is back
+		case n.Lost() && direct: // the same route will probably work when it returns
 			ways[n.ID] = at
 		case n.Lost():
 		case n.TunnelIP == "":
@@ -99,7 +97,7 @@ func (p *Paths) findDirectPaths(ctx context.Context, view workload.View, plan wo
 	return slices.DeleteFunc(routed, func(n topology.Node) bool { _, direct := ways[n.ID]; return direct })
 }
 
-// filterNodes are the nodes of which something is so; all are asked at the same time.
+// filterNodes returns the nodes that satisfy is, checking them concurrently.
 func filterNodes(nodes []topology.Node, is func(topology.Node) bool) []topology.Node {
 	found := make([]bool, len(nodes))
 	var asking sync.WaitGroup
@@ -116,12 +114,11 @@ func filterNodes(nodes []topology.Node, is func(topology.Node) bool) []topology.
 	return out
 }
 
-// punch opens ways through the routers before this node and before others: each sends to the
-// address at which a third node sees the other's tunnel, and most routers take what comes from
-// there for an answer. If that fails the third one goes on passing packets on.
+// punch performs NAT hole punching. Each node sends to the address at which a relay sees the other's tunnel, and most
+// routers then accept packets from that address as replies. If it fails, traffic stays on the relay.
 func (p *Paths) punch(ctx context.Context, plan workload.ClusterNetwork, far []topology.Node) {
 	before, err := tunnel.Device(rules.Tunnel)
-	if err != nil { // it is being made again
+	if err != nil { // the tunnel is being recreated
 		return
 	}
 	late := time.After(punchTime)
@@ -139,7 +136,7 @@ func (p *Paths) punch(ctx context.Context, plan workload.ClusterNetwork, far []t
 			far = slices.DeleteFunc(far, func(n topology.Node) bool {
 				return tunnel.Heard(before, now, keyOf(plan, n.ID)) && p.pathOpened(n)
 			})
-		case <-p.changed: // it begins again
+		case <-p.changed: // start over
 			p.Changed()
 			return
 		case <-late:
@@ -152,13 +149,13 @@ func (p *Paths) punch(ctx context.Context, plan workload.ClusterNetwork, far []t
 	}
 }
 
-// pathOpened notes that the address that was tried leads to a node.
+// pathOpened makes a node's candidate address its direct route, and reports whether it had one.
 func (p *Paths) pathOpened(n topology.Node) bool {
 	at, _ := p.address(n.ID)
 	if !at.IsValid() {
 		return false
 	}
-	p.opts.Logger.Info("a way through both routers is open", "node", n.Name, "address", at)
+	p.opts.Logger.Info("opened direct route through NAT", "node", n.Name, "address", at)
 	p.mu.Lock()
 	p.direct[n.ID] = at
 	p.mu.Unlock()
@@ -166,7 +163,7 @@ func (p *Paths) pathOpened(n topology.Node) bool {
 	return true
 }
 
-// address of a node's tunnel, and whether it is known to lead there.
+// address returns a node's tunnel address and whether it is confirmed.
 func (p *Paths) address(id string) (at netip.AddrPort, direct bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -176,7 +173,7 @@ func (p *Paths) address(id string) (at netip.AddrPort, direct bool) {
 	return at, direct
 }
 
-// addCandidate notes an address at which a node may be reached.
+// addCandidate records an address at which a node may be reachable.
 func (p *Paths) addCandidate(id string, at netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -186,7 +183,7 @@ func (p *Paths) addCandidate(id string, at netip.AddrPort) {
 	}
 }
 
-// setDirect has these direct ways from now on, and reports whether there were others before.
+// setDirect replaces the direct routes and reports whether they changed.
 func (p *Paths) setDirect(direct map[string]netip.AddrPort) (changed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -195,7 +192,6 @@ func (p *Paths) setDirect(direct map[string]netip.AddrPort) (changed bool) {
 	return changed
 }
 
-// dropCandidates forgets what was tried in vain.
 func (p *Paths) dropCandidates() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

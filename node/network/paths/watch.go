@@ -19,29 +19,30 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// AlertTunnel is the kind of alert of a node whose tunnel to a live node loses every packet.
+// AlertTunnel is the kind of the alert raised when the tunnel to a live node loses every packet.
 const AlertTunnel = "TunnelDown"
 
 const (
-	// watchInterval is how often WireGuard's counters are read: it has no event for a failed handshake.
+	// watchInterval is the polling interval for WireGuard's counters. WireGuard has no event for a failed handshake.
 	watchInterval = 30 * time.Second
-	// handshakeSize is that of a handshake initiation. The keepalives of one interval, which get no answer, are smaller.
+	// handshakeSize is the size of a handshake initiation. One interval's keepalives, which get no reply, add up to
+	// less.
 	handshakeSize = 148
-	// alertAfter is the number of intervals in a row in which a tunnel must fail.
+	// alertAfter is the number of consecutive failed intervals that raises the alert.
 	alertAfter = 2
-	// meshTime is how long after its start this node is still meeting nodes that were there all along.
+	// meshTime is the period after startup in which a newly seen node is assumed to have been running already.
 	meshTime = 10 * time.Second
 )
 
-// runs notices when the daemons of other nodes start again.
+// runs detects restarts of other nodes' daemons.
 type runs struct {
-	started time.Time // this daemon
+	started time.Time // when this daemon started
 	wake    chan struct{}
 
 	mu      sync.Mutex
 	current map[string]string    // by node
-	silent  map[string]time.Time // when the current run was first missed
-	ended   map[string]time.Time // for nodes with a new run that is not checked yet: when the previous one ended
+	silent  map[string]time.Time // when the current run was first suspected
+	ended   map[string]time.Time // when the previous run ended, for restarts not yet checked
 }
 
 func newRuns(now time.Time) runs {
@@ -73,7 +74,7 @@ func (r *runs) suspect(id string, now time.Time) {
 	}
 }
 
-// restarted returns the nodes that have a new run since the last call, each with the end of its previous run.
+// restarted returns the nodes that have restarted since the last call, each with the end of its previous run.
 func (r *runs) restarted() map[string]time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,19 +83,19 @@ func (r *runs) restarted() map[string]time.Time {
 	return ended
 }
 
-// NodeJoined is to be called when the mesh hears a node, with the run of its daemon.
+// NodeJoined records that the mesh has seen a node with the given daemon run.
 func (p *Paths) NodeJoined(id, run string) {
 	p.runs.joined(id, run, time.Now())
 	p.Changed()
 }
 
-// Suspect is to be called when the mesh misses a node.
+// Suspect records that the mesh has lost contact with a node.
 func (p *Paths) Suspect(id string) { p.runs.suspect(id, time.Now()) }
 
-// mustReset decides, after a probe, whether to reset a peer. ended is the end of its previous run, or zero if it has not
-// restarted. A session from before that time that still works proves that only its daemon restarted. Otherwise the board
-// may have booted with its clock behind, even if it answers: handshakes that this node begins succeed, but its own
-// would be dropped as replays.
+// mustReset reports whether to reset a peer after a probe. ended is the end of its previous run, or zero if it has not
+// restarted. A working session from before that time proves that only its daemon restarted. Otherwise the node may have
+// booted with its clock behind, even if it responds: handshakes that this node initiates succeed, but its own would be
+// dropped as replays.
 func mustReset(answered bool, handshake, ended time.Time) bool {
 	return !handshake.IsZero() && (!answered || !ended.IsZero() && handshake.After(ended))
 }
@@ -104,8 +105,8 @@ func unanswered(before, now wgtypes.Peer) bool {
 	return now.TransmitBytes-before.TransmitBytes >= handshakeSize && now.ReceiveBytes == before.ReceiveBytes
 }
 
-// Watch resets the tunnels to nodes that have rebooted or stopped answering, and raises an alert for those that keep
-// losing every packet, until ctx ends. It sends nothing through an idle tunnel.
+// Watch resets the tunnels to nodes that have rebooted or stopped responding, and raises an alert for those that keep
+// losing every packet, until ctx is canceled. It sends nothing through an idle tunnel.
 func (p *Paths) Watch(ctx context.Context) error {
 	var monitor tunnel.Monitor
 	defer monitor.Close()
@@ -123,7 +124,7 @@ func (p *Paths) Watch(ctx context.Context) error {
 		case <-tick.C:
 			var now map[wgtypes.Key]wgtypes.Peer
 			if p.opts.Plan().Slot > 0 {
-				now, _ = monitor.Peers(rules.Tunnel) // the network logs why there is no tunnel
+				now, _ = monitor.Peers(rules.Tunnel) // package network logs why the tunnel is missing
 			}
 			failed := p.check(ctx, &monitor, nil, func(n workload.NetworkNode) bool {
 				key := wgtypes.Key(n.Key)
@@ -167,7 +168,7 @@ func (p *Paths) check(ctx context.Context, monitor *tunnel.Monitor, ended map[st
 	return failed
 }
 
-// tunnelAlert returns the alert for these counts of failed intervals; an empty message for none.
+// tunnelAlert returns the alert for the given counts of failed intervals. The message is empty if there is none.
 func tunnelAlert(nodes []topology.Node, failures map[string]int) (message, hint string) {
 	var names []string
 	for _, n := range nodes {
@@ -179,6 +180,6 @@ func tunnelAlert(nodes []topology.Node, failures map[string]int) (message, hint 
 		return "", ""
 	}
 	slices.Sort(names)
-	return fmt.Sprintf("the tunnel to %s loses every packet: containers on this board cannot reach containers there", strings.Join(names, ", ")),
-		fmt.Sprintf("check that UDP port %d is open between the boards; `piccolo network ls --links` on this board gives details", config.TunnelPort)
+	return fmt.Sprintf("the tunnel to %s loses every packet: containers on this node cannot reach containers there", strings.Join(names, ", ")),
+		fmt.Sprintf("check that UDP port %d is open between the nodes; run `piccolo network ls --links` on this node for details", config.TunnelPort)
 }

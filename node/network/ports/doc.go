@@ -1,3 +1,3 @@
-// Package ports serves published ports where the kernel's rules do not lead: on localhost and on
-// IPv6. It holds them too, so that no other program of the board takes one unnoticed.
+// Package ports proxies published ports on localhost and IPv6, which the nftables rules do not cover. Binding the ports
+// also stops other programs from taking them unnoticed.
 package ports

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// maxConnections is how many TCP connections a node relays at a time, for all ports together.
-	// Each takes six file descriptors. Further ones are closed.
+	// maxConnections limits the TCP connections that a node relays across all ports. Each uses six file descriptors.
+	// Further connections are closed.
 	maxConnections = 1000
-	// acceptPause follows a failed accept, as when the process has no file descriptor left.
+	// acceptPause is the delay after a failed accept, such as when file descriptors run out.
 	acceptPause = 100 * time.Millisecond
 )
 
-// Port is a published one.
+// Port is a published port.
 type Port struct {
 	Protocol string
 	Number   int
@@ -28,11 +28,11 @@ type Port struct {
 
 func (p Port) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol) }
 
-// Ports are those that are served now. Its methods must not be called at the same time.
+// Ports proxies a set of published ports. It is not safe for concurrent use.
 type Ports struct {
 	logger *slog.Logger
 	open   map[Port]relay
-	// connections has an element for each relayed TCP connection.
+	// connections is a semaphore for the relayed TCP connections.
 	connections chan struct{}
 	clients     *clients
 }
@@ -43,13 +43,13 @@ type relay struct {
 	close func()
 }
 
-// New serves nothing yet.
+// New returns a Ports that serves no ports.
 func New(logger *slog.Logger) *Ports {
 	return &Ports{logger: logger, open: map[Port]relay{}, connections: make(chan struct{}, maxConnections), clients: newClients()}
 }
 
-// Set serves just these ports, each by leading to its target, and returns those that it cannot
-// have, because another program has them.
+// Set serves exactly the given ports, forwarding each to its target. It returns the ports that other programs are
+// using.
 func (p *Ports) Set(want map[Port]netip.AddrPort) (taken map[Port]bool) {
 	for port, r := range p.open {
 		if want[port] != r.to {
@@ -67,7 +67,7 @@ func (p *Ports) Set(want map[Port]netip.AddrPort) (taken map[Port]bool) {
 		case errors.Is(err, unix.EADDRINUSE):
 			taken[port] = true
 		case err != nil:
-			p.logger.Warn("a published port is not served on localhost", "port", port, "error", err)
+			p.logger.Warn("cannot serve published port on localhost", "port", port, "error", err)
 		default:
 			p.open[port] = relay{to, closeAll}
 		}
@@ -75,7 +75,7 @@ func (p *Ports) Set(want map[Port]netip.AddrPort) (taken map[Port]bool) {
 	return taken
 }
 
-// Close ends all.
+// Close stops serving all ports.
 func (p *Ports) Close() {
 	for _, r := range p.open {
 		r.close()
@@ -83,7 +83,7 @@ func (p *Ports) Close() {
 	clear(p.open)
 }
 
-// serve listens on both kinds of localhost, and on all IPv6 addresses.
+// serve listens on 127.0.0.1 and on all IPv6 addresses.
 func (p *Ports) serve(port Port, to netip.AddrPort) (closeAll func(), err error) {
 	var open []func()
 	closeAll = func() {
@@ -95,7 +95,7 @@ func (p *Ports) serve(port Port, to netip.AddrPort) (closeAll func(), err error)
 	if port.Protocol == "udp" {
 		listen = p.clients.listen
 	}
-	// Somebody may have the port on one address only: this finds that out.
+	// Binding the wildcard address detects a program that uses the port on only one address.
 	probe, err := listen("4", "0.0.0.0", port.Number, to)
 	if err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (p *Ports) serve(port Port, to netip.AddrPort) (closeAll func(), err error)
 	probe()
 	for _, at := range []struct{ family, host string }{{"4", "127.0.0.1"}, {"6", "::"}} {
 		end, err := listen(at.family, at.host, port.Number, to)
-		if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EADDRNOTAVAIL) { // a board without IPv6
+		if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EADDRNOTAVAIL) { // no IPv6 on this node
 			continue
 		}
 		if err != nil {

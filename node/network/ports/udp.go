@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	// maxClients is how many UDP clients a node relays at a time, for all ports together. A further
-	// one replaces the client that has been idle longest.
+	// maxClients limits the UDP clients that a node relays across all ports. A new client evicts the one that has been
+	// idle longest.
 	maxClients = 1000
-	// silence after which a client is forgotten: longer than most resend.
+	// silence is a client's idle timeout. It is longer than most retransmission intervals.
 	silence = 90 * time.Second
-	// largest packet of UDP.
+	// largest is the maximum size of a UDP packet.
 	largest = 64 << 10
 )
 
-// client is a sender to one listening socket.
+// client identifies a sender on one listening socket.
 type client struct {
 	front *net.UDPConn
 	from  netip.AddrPort
@@ -44,7 +44,7 @@ func newClients() *clients {
 	return &clients{buffers: sync.Pool{New: func() any { return new([largest]byte) }}, sessions: map[client]*session{}}
 }
 
-// listen passes packets on to a target and its answers back, until end is called.
+// listen relays packets to and from a target until end is called.
 func (all *clients) listen(family, host string, port int, to netip.AddrPort) (end func(), err error) {
 	front, err := net.ListenUDP("udp"+family, &net.UDPAddr{IP: net.ParseIP(host), Port: port})
 	if err != nil {
@@ -53,7 +53,7 @@ func (all *clients) listen(family, host string, port int, to netip.AddrPort) (en
 	go func() {
 		all.receive(front, func(packet []byte, from netip.AddrPort) {
 			if socket := all.socket(client{front, from}, to); socket != nil {
-				_, _ = socket.Write(packet) // UDP promises nothing
+				_, _ = socket.Write(packet) // best effort
 			}
 		})
 		all.mu.Lock()
@@ -110,26 +110,26 @@ func (all *clients) socket(c client, to netip.AddrPort) *net.UDPConn {
 	return s.socket
 }
 
-// answer passes on what the target sends to one client, until both are silent.
+// answer relays the target's replies to one client until the session is idle or closed.
 func (all *clients) answer(c client, s *session) {
 	all.receive(s.socket, func(packet []byte, _ netip.AddrPort) {
 		all.mu.Lock()
 		s.touch()
 		all.mu.Unlock()
-		_, _ = c.front.WriteToUDPAddrPort(packet, c.from) // UDP promises nothing
+		_, _ = c.front.WriteToUDPAddrPort(packet, c.from) // best effort
 	})
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	all.remove(c, s)
 }
 
-// touch notes that a session is in use. The caller holds mu.
+// touch extends the session's idle timeout. The caller holds mu.
 func (s *session) touch() {
 	s.used = time.Now()
-	_ = s.socket.SetReadDeadline(s.used.Add(silence)) // it fails only once the socket is closed
+	_ = s.socket.SetReadDeadline(s.used.Add(silence)) // fails only if the socket is closed
 }
 
-// idlest returns the session that was used longest ago. The caller holds mu.
+// idlest returns the least recently used session. The caller holds mu.
 func (all *clients) idlest() (oldest client, found *session) {
 	for c, s := range all.sessions {
 		if found == nil || s.used.Before(found.used) {
@@ -142,7 +142,7 @@ func (all *clients) idlest() (oldest client, found *session) {
 // remove closes a session. The caller holds mu.
 func (all *clients) remove(c client, s *session) {
 	s.socket.Close()
-	if all.sessions[c] == s { // an evicted client may have a new one already
+	if all.sessions[c] == s { // an evicted client may already have a new session
 		delete(all.sessions, c)
 	}
 }

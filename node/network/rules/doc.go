@@ -1,4 +1,3 @@
-// Package rules writes the one nftables table by which a node's kernel leads each service's
-// address, and each published port, to an instance that answers. The table goes on working
-// while piccolo does not run. It is pure: who applies it is package network.
+// Package rules generates the nftables table that routes each service address and published port to a ready instance.
+// The table keeps working while piccolo is stopped. The package is pure; package network loads the table.
 package rules

@@ -12,54 +12,53 @@ import (
 )
 
 const (
-	// Name of the table, of family inet.
+	// Name is the name of the table, in the inet family.
 	Name = "piccolo"
-	// Tunnel is the interface that leads to the other nodes.
+	// Tunnel is the name of the interface to the other nodes.
 	Tunnel = "piccolo0"
-	// published marks packets for a published port: whoever may reach the board may reach them.
+	// published marks packets for a published port, which is open to any client that can reach the node.
 	published = "0x00100000"
-	// Probe marks what this node asks clients in a service's place. The kernel is not to take it
-	// for a connection: the answer is to be led to an instance.
+	// Probe marks the probes that this node sends to clients on behalf of a service. Conntrack must ignore them, so
+	// that the client's reply is routed to an instance.
 	Probe = 0x00200000
-	// ProbePortMask is XORed into a probe's source port. Its socket thus has another port than the
-	// packet, and does not swallow an answer that arrives before it is closed.
+	// ProbePortMask is XORed into a probe's source port. The socket is thus bound to a different port than the packet
+	// shows, and cannot swallow a reply that arrives before it is closed.
 	ProbePortMask = 1
 )
 
-// State is all that a table depends on.
+// State is the complete input for a table.
 type State struct {
 	Network workload.ClusterNetwork
-	// Local are this node's containers on the cluster's networks.
+	// Local lists this node's containers on cluster networks.
 	Local []Container
-	// Serves reports whether an endpoint answers now, as far as is known.
+	// Serves reports whether an endpoint is known to be ready.
 	Serves func(workload.Endpoint) bool
-	// Runs reports whether what is under way to an endpoint goes on, also to one that a plan
-	// before had.
+	// Runs reports whether existing connections to an endpoint may continue. It also accepts endpoints of earlier
+	// plans.
 	Runs func(workload.Endpoint) bool
-	// Away are the slots of nodes whose daemon does not answer. Unreachable are those of them whose
-	// kernel does not either, and Lost those that have been unreachable for the grace period.
+	// Away lists the slots of nodes whose daemon does not respond. Unreachable is the subset whose kernel does not
+	// respond either, and Lost the subset that has been unreachable for the grace period.
 	Away, Unreachable, Lost []int
-	// HostUDP are the UDP ports that Podman publishes for this node's running instances.
+	// HostUDP lists the UDP ports that Podman publishes for this node's running instances.
 	HostUDP []HostPort
 }
 
-// HostPort is a port of this node alone, with the instance that has it.
+// HostPort is a port that an instance publishes on this node only.
 type HostPort struct {
 	Instance string
 	Port     int
 }
 
-// Container is one of this node's.
+// Container is a container on this node.
 type Container struct {
 	App      string
 	Host     int
 	Networks []int
-	// Instance is for the name server.
+	// Instance is used by the DNS server.
 	Instance *workload.Instance
 }
 
-// Table is the whole table, for `nft -f -`: it takes the place of the one before in one
-// transaction.
+// Table returns a script for `nft -f -` that atomically replaces the whole table.
 func (s State) Table() string {
 	var b strings.Builder
 	w := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
@@ -72,8 +71,8 @@ func (s State) Table() string {
 	return b.String()
 }
 
-// Endpoints returns where new connections to a service go: the endpoints that serve or, if none
-// does, all on reachable nodes, since their state may be outdated. With none, clients are refused.
+// Endpoints returns the targets for new connections to a service. These are the ready endpoints or, if there are none,
+// all endpoints on reachable nodes, since their state may be stale. If the result is empty, clients are refused.
 func (s State) Endpoints(v workload.NetworkService) []workload.Endpoint {
 	return s.endpoints(v, s.Unreachable)
 }
@@ -86,7 +85,7 @@ func (s State) endpoints(v workload.NetworkService, skipSlots []int) []workload.
 	return slices.DeleteFunc(slices.Clone(v.Endpoints), func(e workload.Endpoint) bool { return slices.Contains(skipSlots, e.Slot) })
 }
 
-// services has a chain for each service and each of its networks, which leads to an endpoint.
+// services writes the chains that pick an endpoint, one per service and network and one per port group.
 func (s State) services(w func(string, ...any)) {
 	for _, v := range s.Network.Services {
 		ends := s.Endpoints(v)
@@ -108,8 +107,8 @@ func (s State) services(w func(string, ...any)) {
 	}
 }
 
-// preferLocal returns this node's endpoints if one of them serves: only they see the address of a
-// client of a published port.
+// preferLocal returns this node's ready endpoints if there are any, because only they see the real address of a
+// published port's client.
 func (s State) preferLocal(ends []workload.Endpoint) []workload.Endpoint {
 	local := slices.DeleteFunc(slices.Clone(ends), func(e workload.Endpoint) bool { return e.Slot != s.Network.Slot || !s.Serves(e) })
 	if len(local) == 0 {
@@ -122,11 +121,10 @@ func chain(v workload.NetworkService, network int) string {
 	return fmt.Sprintf("service_%d_%d", v.Number, network)
 }
 
-// portGroup is a service's published ports of one protocol and address. They share one rule, however
-// many they are.
+// portGroup holds a service's published ports with the same protocol and address. They share one rule.
 type portGroup struct {
 	chain, hostIP, protocol string
-	// ports are the elements of a set, and targets those of a map to the container's ports.
+	// ports holds set elements, and targets the elements of a map from host port to container port.
 	ports, targets []string
 }
 
@@ -138,14 +136,14 @@ func portGroups(v workload.NetworkService) []portGroup {
 			at = len(out)
 			out = append(out, portGroup{chain: fmt.Sprintf("ports_%d_%d", v.Number, at), hostIP: hostIP(p), protocol: p.Protocol})
 		}
-		if g, port := &out[at], strconv.Itoa(p.HostPort); !slices.Contains(g.ports, port) { // a file may name both 0.0.0.0 and ::
+		if g, port := &out[at], strconv.Itoa(p.HostPort); !slices.Contains(g.ports, port) { // a Compose file may list both 0.0.0.0 and ::
 			g.ports, g.targets = append(g.ports, port), append(g.targets, port+" : "+strconv.Itoa(p.ContainerPort))
 		}
 	}
 	return out
 }
 
-// choice picks one of the endpoints for each new connection.
+// choice returns an expression that picks a random endpoint for each new connection.
 func (s State) choice(ends []workload.Endpoint, network int) string {
 	if len(ends) == 1 {
 		return s.Network.Address(ends[0], network).String()
@@ -157,7 +155,7 @@ func (s State) choice(ends []workload.Endpoint, network int) string {
 	return fmt.Sprintf("numgen random mod %d map { %s }", len(ends), strings.Join(rows, ", "))
 }
 
-// translation leads what is for a service's address or a published port to the chains above.
+// translation writes the chains that send traffic for service addresses and published ports to the service chains.
 func (s State) translation(w func(string, ...any)) {
 	w("\tchain to_service {")
 	for _, v := range s.Network.Services {
@@ -166,7 +164,7 @@ func (s State) translation(w func(string, ...any)) {
 		}
 		to := s.Network.Range.Service(v.Number)
 		for _, n := range v.Networks {
-			if from := s.clients(v, n.Number); len(from) > 0 { // they have another address first, by which the general rule would not know them
+			if from := s.clients(v, n.Number); len(from) > 0 { // the general rule would not match their primary address
 				w("\t\tip daddr %s ip saddr { %s } jump %s", to, strings.Join(from, ", "), chain(v, n.Number))
 			}
 			for _, from := range s.pieces(n.Number, "==") {
@@ -190,7 +188,7 @@ func (s State) translation(w func(string, ...any)) {
 	w("\t\tip daddr != 127.0.0.0/8 fib daddr type local jump to_port\n\t}")
 	w("\tchain probe {\n\t\ttype filter hook output priority raw; policy accept;\n\t\tmeta mark %#x notrack tcp sport set tcp sport ^ %d\n\t}", Probe, ProbePortMask)
 	w("\tchain output {\n\t\ttype nat hook output priority -110; policy accept;")
-	for _, v := range s.Network.Services { // the board itself may reach all
+	for _, v := range s.Network.Services { // the node itself may reach every service
 		if len(s.Endpoints(v)) > 0 {
 			w("\t\tip daddr %s jump %s", s.Network.Range.Service(v.Number), chain(v, v.Networks[0].Number))
 		}
@@ -205,7 +203,7 @@ func hostIP(p workload.PublishedPort) string {
 	return ""
 }
 
-// pieces compare an address with a network's pieces on all nodes, by == or !=.
+// pieces returns expressions that compare an address with a network's subnets on all nodes. operator is == or !=.
 func (s State) pieces(network int, operator string) (out []string) {
 	for _, p := range s.Network.Range.Pieces(0, network) {
 		out = append(out, fmt.Sprintf("& %s %s %s", topology.PieceMask(p), operator, p.Addr()))
@@ -213,13 +211,12 @@ func (s State) pieces(network int, operator string) (out []string) {
 	return out
 }
 
-// Ranges are all addresses of the cluster's network, as a set of nft.
+// Ranges returns the cluster network's address ranges as an nft set.
 func (s State) Ranges() string { return prefixSet(s.Network.Range.All()) }
 
 func prefixSet(two []netip.Prefix) string { return fmt.Sprintf("{ %s, %s }", two[0], two[1]) }
 
-// clients are the addresses of this node's containers that are on a network of a service, and
-// speak first from another one.
+// clients returns the source addresses that local containers on a service's network may use from their other networks.
 func (s State) clients(v workload.NetworkService, network int) []string {
 	var out []string
 	for _, c := range s.Local {
@@ -235,17 +232,17 @@ func (s State) clients(v workload.NetworkService, network int) []string {
 	return out
 }
 
-// source sees to it that answers come back the same way, and that a container keeps its
-// address between nodes: Podman would put the board's in its place.
+// source writes the source NAT rules. They make replies take the same route back, and preserve a container's address
+// between nodes, where Podman would masquerade it.
 func (s State) source(w func(string, ...any)) {
 	r, own := s.Network.Range, s.Network.Range.Node(s.Network.Slot)
 	w("\tchain postrouting {\n\t\ttype nat hook postrouting priority srcnat - 10; policy accept;")
 	for _, n := range s.Network.Networks {
 		for _, local := range r.Pieces(s.Network.Slot, n.Number) {
-			w("\t\tct status dnat ip saddr %[1]s ip daddr %[1]s masquerade", local) // else the answer passes the board by
+			w("\t\tct status dnat ip saddr %[1]s ip daddr %[1]s masquerade", local) // otherwise the reply would bypass the node's NAT
 		}
 	}
-	// A container of this node sees who asks; another node's has to answer by way of this one.
+	// A local container sees the client's address. A container on another node must reply through this node.
 	w("\t\tmeta mark & %[1]s == %[1]s ip daddr %s ip daddr != %s snat ip to %s", published, s.Ranges(), prefixSet(r.Parts(s.Network.Slot)), own)
 	s.eachCrossing(func(from netip.Addr, to string, there netip.Addr) {
 		w("\t\tip saddr %s ip daddr %s snat ip to %s", from, to, there)
@@ -253,9 +250,9 @@ func (s State) source(w func(string, ...any)) {
 	w("\t\tip saddr %[1]s ip daddr %[1]s snat ip to ip saddr\n\t}", s.Ranges())
 }
 
-// eachCrossing calls f for each way of a container of this node from one of its networks to
-// another one: its packets leave by its first network, whomever they are for. there is its
-// address on the other one, and to matches a piece of that.
+// eachCrossing calls f for each ordered pair of networks of each local container, because a container's packets leave
+// through its first network regardless of their destination. from is its address on one network, there is its address
+// on the other, and to matches a subnet of the other.
 func (s State) eachCrossing(f func(from netip.Addr, to string, there netip.Addr)) {
 	for _, c := range s.Local {
 		for _, from := range c.Networks {
@@ -271,7 +268,7 @@ func (s State) eachCrossing(f func(from netip.Addr, to string, there netip.Addr)
 	}
 }
 
-// filter keeps apps from each other, and everybody else out.
+// filter writes the rules that isolate apps from each other and from outside traffic.
 func (s State) filter(w func(string, ...any)) {
 	r, all, inside := s.Network.Range, s.Ranges(), strings.Join(s.inside(), ", ")
 	w("\tchain forward {\n\t\ttype filter hook forward priority filter - 10; policy accept;")
@@ -285,37 +282,37 @@ func (s State) filter(w func(string, ...any)) {
 		reject(w, fmt.Sprintf("iifname != %q ip daddr %s", Tunnel, prefixSet(r.Parts(slot))))
 	}
 	w("\t\tmeta mark & %[1]s == %[1]s accept", published)
-	w("\t\tip daddr %[1]s ct original ip daddr != %[1]s ct status dnat accept", all) // a port that Podman publishes on this board alone
+	w("\t\tip daddr %[1]s ct original ip daddr != %[1]s ct status dnat accept", all) // a port that Podman publishes on this node only
 	w("\t\tip saddr != %[1]s ip daddr %[1]s drop", all)
 	reject(w, "ip daddr "+r.Services().String()) // the service has no endpoint
 	s.eachCrossing(func(from netip.Addr, to string, _ netip.Addr) {
 		w("\t\tip saddr %s ip daddr %s accept", from, to)
 	})
 	for _, n := range s.Network.Networks {
-		strangers := append(s.pieces(n.Number, "!="), s.pieces(0, "!=")[0]) // piece 0 has the nodes themselves
+		strangers := append(s.pieces(n.Number, "!="), s.pieces(0, "!=")[0]) // piece 0 contains the nodes themselves
 		for _, to := range s.pieces(n.Number, "==") {
 			w("\t\tip daddr %s ip saddr %s drop", to, strings.Join(strangers, " ip saddr "))
 		}
 	}
 	w("\t}")
-	// Services are routed to lo, where a program of the board would answer for one without endpoints.
+	// Service addresses are routed to lo, where a local program would otherwise answer for a service without endpoints.
 	w("\tchain refuse {\n\t\ttype filter hook output priority filter - 10; policy accept;")
 	reject(w, "ip daddr "+r.Services().String())
 	w("\t}")
-	if inside != "" { // of the board itself they reach only the names
+	if inside != "" { // internal containers may reach only DNS on the node
 		w("\tchain input {\n\t\ttype filter hook input priority filter - 10; policy accept;")
 		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ct original proto-dst != 53 drop", inside)
-		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ip daddr != %s drop\n\t}", inside, all) // a DNS server of the board
+		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ip daddr != %s drop\n\t}", inside, all) // another DNS server on the node
 	}
 }
 
-// reject refuses the packets that match, so that their sender gets an error at once.
+// reject writes rules that reject matching packets, so that the sender gets an error immediately.
 func reject(w func(string, ...any), match string) {
 	w("\t\t%s meta l4proto tcp reject with tcp reset", match)
 	w("\t\t%s reject", match)
 }
 
-// inside are the addresses of containers that are on internal networks only.
+// inside returns the addresses of containers that are only on internal networks.
 func (s State) inside() []string {
 	internal := map[int]bool{}
 	for _, n := range s.Network.Networks {

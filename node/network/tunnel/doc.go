@@ -1,4 +1,3 @@
-// Package tunnel joins nodes by WireGuard: the kernel's, or where that has none the same
-// protocol in a process of its own, which goes on while the daemon does not run. `wg show`
-// tells of both.
+// Package tunnel connects nodes with WireGuard. It uses the kernel's implementation if available, and otherwise a
+// userspace process that outlives the daemon. `wg show` works with both.
 package tunnel

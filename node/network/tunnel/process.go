@@ -17,28 +17,28 @@ import (
 	"piccolo.io/piccolo/node/host/machine"
 )
 
-// Main is the process that has the interface name where the kernel knows no WireGuard. It
-// ends when ctx does, or when the interface is taken away.
+// Main runs userspace WireGuard on the named interface, for kernels without WireGuard. It returns when ctx is canceled
+// or the interface is removed.
 func Main(ctx context.Context, name string, log *slog.Logger) error {
 	t, err := openTUN(name)
 	if err != nil {
-		return fmt.Errorf("make the interface %s: %w", name, err)
+		return fmt.Errorf("cannot create interface %s: %w", name, err)
 	}
 	logger := &device.Logger{Verbosef: device.DiscardLogf, Errorf: func(format string, args ...any) { log.Warn(fmt.Sprintf(format, args...)) }}
 	d := device.NewDevice(t, &socket{}, logger)
 	defer d.Close()
 	file, err := ipc.UAPIOpen(name)
 	if err != nil {
-		return fmt.Errorf("listen for settings: %w", err)
+		return fmt.Errorf("cannot open the WireGuard control socket: %w", err)
 	}
 	defer file.Close()
 	l, err := ipc.UAPIListen(name, file)
 	if err != nil {
-		return fmt.Errorf("listen for settings: %w", err)
+		return fmt.Errorf("cannot listen on the WireGuard control socket: %w", err)
 	}
 	defer l.Close()
 	if err := d.Up(); err != nil {
-		return fmt.Errorf("start %s: %w", name, err)
+		return fmt.Errorf("cannot start %s: %w", name, err)
 	}
 	go func() {
 		for {
@@ -49,10 +49,10 @@ func Main(ctx context.Context, name string, log *slog.Logger) error {
 			go d.IpcHandle(c)
 		}
 	}()
-	// The start has set up every library of the program, and the tunnel needs hardly any.
+	// Startup initialized every library in the binary, but the tunnel needs few of them.
 	debug.FreeOSMemory()
 	if _, err := machine.ReleaseCode(); err != nil {
-		log.Debug("memory not given back", "error", err)
+		log.Debug("cannot release memory", "error", err)
 	}
 	select {
 	case <-ctx.Done():
@@ -61,7 +61,7 @@ func Main(ctx context.Context, name string, log *slog.Logger) error {
 	return nil
 }
 
-// socket is a UDP socket that takes one packet at a time, for the same reason.
+// socket is a UDP socket that handles one packet at a time, because batching needs too much memory (see openTUN).
 type socket struct{ conn *net.UDPConn }
 
 type endpoint netip.AddrPort
@@ -77,7 +77,7 @@ func (e endpoint) DstToBytes() []byte {
 }
 
 func (s *socket) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
-	// A router with a smaller link behind it may part packets, as with the kernel's WireGuard.
+	// Let routers fragment packets for links with a smaller MTU, as kernel WireGuard does.
 	listen := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var failed error
 		return errors.Join(raw.Control(func(fd uintptr) {

@@ -8,8 +8,7 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// openTUN takes one packet at a time: with the library's own batches an idle tunnel holds
-// 128 buffers of 64 KiB.
+// openTUN opens a TUN device without batching. With the library's batching, an idle tunnel holds 128 buffers of 64 KiB.
 func openTUN(name string) (tun.Device, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {

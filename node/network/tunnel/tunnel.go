@@ -16,57 +16,57 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// head is what WireGuard and the packet around it add, and MTU what fits on a cable of 1500 bytes.
+// head is WireGuard's encapsulation overhead. MTU is the tunnel's MTU over a 1500-byte link.
 const (
 	head = 80
 	MTU  = 1500 - head
 )
 
-// processTime is how long the process may take to make the interface.
+// processTime is the timeout for the userspace process to create the interface.
 const processTime = 10 * time.Second
 
 // Peer is another node.
 type Peer struct {
 	Key wgtypes.Key
-	// Endpoint is where it listens; the zero value where it can only dial.
+	// Endpoint is the peer's address, or the zero value if the peer must initiate the connection.
 	Endpoint netip.AddrPort
-	// Allowed are the addresses that are behind it.
+	// Allowed lists the subnets that are routed to the peer.
 	Allowed []netip.Prefix
-	// KeepAlive keeps a router's way to this node open; 0 sends nothing.
+	// KeepAlive is the interval of the packets that keep a NAT mapping open. 0 disables them.
 	KeepAlive time.Duration
 }
 
-// Tunnel is an interface of WireGuard.
+// Tunnel is a WireGuard interface.
 type Tunnel struct {
 	name   string
 	client *wgctrl.Client
-	// endpoints as they were set: a peer that has moved since is known by what it sends.
+	// endpoints holds the configured addresses. WireGuard learns a roaming peer's new address from its packets.
 	endpoints map[wgtypes.Key]netip.AddrPort
 }
 
-// Open makes the interface where there is none, by the kernel or else by start, which starts
-// [Main] in a process of its own.
+// Open configures the interface, creating it if necessary. If the kernel lacks WireGuard it calls start, which must run
+// [Main] in a separate process.
 func Open(ctx context.Context, name string, key wgtypes.Key, port int, start func() error) (*Tunnel, error) {
 	if err := ensure(ctx, name, start); err != nil {
-		return nil, fmt.Errorf("make the tunnel %s: %w", name, err)
+		return nil, fmt.Errorf("cannot create tunnel %s: %w", name, err)
 	}
 	client, err := wgctrl.New()
 	if err != nil {
-		return nil, fmt.Errorf("ask for WireGuard: %w", err)
+		return nil, fmt.Errorf("cannot open the WireGuard client: %w", err)
 	}
-	// The kernel stores the key clamped (RFC 7748, section 5), and ends all sessions if it is given different bytes.
+	// The kernel stores the key clamped (RFC 7748, section 5), and drops all sessions if it is given different bytes.
 	key[0] &= 248
 	key[31] = key[31]&127 | 64
 	t := &Tunnel{name: name, client: client, endpoints: map[wgtypes.Key]netip.AddrPort{}}
 	if err := retry(ctx, func() error {
 		return client.ConfigureDevice(name, wgtypes.Config{PrivateKey: &key, ListenPort: &port})
 	}); err != nil {
-		return nil, errors.Join(fmt.Errorf("set up the tunnel %s: %w", name, err), client.Close())
+		return nil, errors.Join(fmt.Errorf("cannot configure tunnel %s: %w", name, err), client.Close())
 	}
 	return t, nil
 }
 
-// retry waits for a process that has not made its interface yet, or not its socket.
+// retry calls f until the userspace process has created its interface and socket.
 func retry(ctx context.Context, f func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, processTime)
 	defer cancel()
@@ -77,7 +77,7 @@ func retry(ctx context.Context, f func() error) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("its process is not ready: %w", err)
+			return fmt.Errorf("the tunnel process is not ready: %w", err)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
@@ -99,18 +99,18 @@ func ensure(ctx context.Context, name string, start func() error) error {
 	return err
 }
 
-// Set sets the interface up, with exactly these peers. Sessions with those that stay are not disturbed.
+// Set brings the interface up with exactly the given peers. It preserves the sessions of existing peers.
 func (t *Tunnel) Set(peers []Peer) error {
 	link, err := netlink.LinkByName(t.name)
 	if err == nil {
 		err = netlink.LinkSetUp(link)
 	}
 	if err != nil {
-		return fmt.Errorf("set %s up: %w", t.name, err)
+		return fmt.Errorf("cannot bring up %s: %w", t.name, err)
 	}
 	device, err := t.client.Device(t.name)
 	if err != nil {
-		return fmt.Errorf("ask for the peers of %s: %w", t.name, err)
+		return fmt.Errorf("cannot read the peers of %s: %w", t.name, err)
 	}
 	known := map[wgtypes.Key]bool{}
 	for _, p := range device.Peers {
@@ -135,34 +135,34 @@ func (t *Tunnel) Set(peers []Peer) error {
 		}
 	}
 	if err := t.client.ConfigureDevice(t.name, config); err != nil {
-		return fmt.Errorf("set the peers of %s: %w", t.name, err)
+		return fmt.Errorf("cannot set the peers of %s: %w", t.name, err)
 	}
 	t.endpoints = wanted
 	return t.FitMTU()
 }
 
-// Reset removes a peer and adds it again. That drops its session and the timestamp of its last handshake: WireGuard
-// ignores older handshakes as replays, which locks out a board whose clock went back.
+// Reset removes a peer and adds it again, which drops its session and the timestamp of its last handshake. WireGuard
+// ignores older handshakes as replays, which locks out a node whose clock went back.
 func (t *Tunnel) Reset(key wgtypes.Key) error {
 	device, err := t.client.Device(t.name)
 	if err != nil {
-		return fmt.Errorf("ask for the peers of %s: %w", t.name, err)
+		return fmt.Errorf("cannot read the peers of %s: %w", t.name, err)
 	}
 	at := slices.IndexFunc(device.Peers, func(p wgtypes.Peer) bool { return p.PublicKey == key })
 	if at < 0 {
 		return nil
 	}
-	p := device.Peers[at] // with the endpoint that WireGuard has learned: behind a router there is no other
+	p := device.Peers[at] // keep the learned endpoint, the only one known for a peer behind NAT
 	if err := t.client.ConfigureDevice(t.name, wgtypes.Config{Peers: []wgtypes.PeerConfig{
 		{PublicKey: key, Remove: true},
 		{PublicKey: key, Endpoint: p.Endpoint, AllowedIPs: p.AllowedIPs, PersistentKeepaliveInterval: &p.PersistentKeepaliveInterval},
 	}}); err != nil {
-		return fmt.Errorf("reset a peer of %s: %w", t.name, err)
+		return fmt.Errorf("cannot reset a peer of %s: %w", t.name, err)
 	}
 	return nil
 }
 
-// FitMTU has whole packets fit on the links to the peers: a switch loses larger ones without a word.
+// FitMTU adjusts the tunnel's MTU to the links to its peers, because switches silently drop oversized packets.
 func (t *Tunnel) FitMTU() error {
 	mtu := MTU
 	for _, at := range t.endpoints {
@@ -170,7 +170,7 @@ func (t *Tunnel) FitMTU() error {
 			continue
 		}
 		routes, err := netlink.RouteGet(at.Addr().AsSlice())
-		if err != nil || len(routes) == 0 { // it is not reached now
+		if err != nil || len(routes) == 0 { // currently no route
 			continue
 		}
 		if link, err := netlink.LinkByIndex(routes[0].LinkIndex); err == nil {
@@ -182,27 +182,27 @@ func (t *Tunnel) FitMTU() error {
 		err = netlink.LinkSetMTU(link, mtu)
 	}
 	if err != nil {
-		return fmt.Errorf("set the size of packets of %s: %w", t.name, err)
+		return fmt.Errorf("cannot set the MTU of %s: %w", t.name, err)
 	}
 	return nil
 }
 
-// Device tells what WireGuard knows of an interface and its peers.
+// Device returns the WireGuard state of an interface and its peers.
 func Device(name string) (*wgtypes.Device, error) {
 	client, err := wgctrl.New()
 	if err != nil {
-		return nil, fmt.Errorf("ask for WireGuard: %w", err)
+		return nil, fmt.Errorf("cannot open the WireGuard client: %w", err)
 	}
 	defer client.Close()
 	device, err := client.Device(name)
 	if err != nil {
-		return nil, fmt.Errorf("ask for the peers of %s: %w", name, err)
+		return nil, fmt.Errorf("cannot read the peers of %s: %w", name, err)
 	}
 	return device, nil
 }
 
-// Monitor reads the peers of an interface repeatedly. It keeps its connection: where the kernel has no WireGuard, each
-// new one runs modprobe. The zero value is ready.
+// Monitor polls the peers of an interface. It reuses its connection, because each new one runs modprobe if the kernel
+// lacks WireGuard. The zero value is ready to use.
 type Monitor struct{ client *wgctrl.Client }
 
 // Peers returns the peers of an interface by their public keys.
@@ -210,14 +210,14 @@ func (m *Monitor) Peers(name string) (map[wgtypes.Key]wgtypes.Peer, error) {
 	if m.client == nil {
 		client, err := wgctrl.New()
 		if err != nil {
-			return nil, fmt.Errorf("ask for WireGuard: %w", err)
+			return nil, fmt.Errorf("cannot open the WireGuard client: %w", err)
 		}
 		m.client = client
 	}
 	device, err := m.client.Device(name)
 	if err != nil {
-		m.Close() // the kernel's module may not have been loaded yet
-		return nil, fmt.Errorf("ask for the peers of %s: %w", name, err)
+		m.Close() // the kernel module may not have been loaded yet
+		return nil, fmt.Errorf("cannot read the peers of %s: %w", name, err)
 	}
 	peers := map[wgtypes.Key]wgtypes.Peer{}
 	for _, p := range device.Peers {
@@ -234,11 +234,10 @@ func (m *Monitor) Close() {
 	}
 }
 
-// SessionTime is how long WireGuard's keys of a session last without a new handshake; see its paper, section 6.1.
+// SessionTime is the lifetime of WireGuard's session keys. See section 6.1 of the WireGuard paper.
 const SessionTime = 3 * time.Minute
 
-// Heard reports whether a peer that has a session with this node has sent something between two
-// looks.
+// Heard reports whether a peer has a valid session and sent data between two snapshots of the device.
 func Heard(before, now *wgtypes.Device, key []byte) bool {
 	received := func(d *wgtypes.Device) (bytes int64, session bool) {
 		for _, p := range d.Peers {
@@ -253,10 +252,10 @@ func Heard(before, now *wgtypes.Device, key []byte) bool {
 	return session && is > was
 }
 
-// Close leaves the tunnel as it is.
+// Close closes the control connection. The tunnel stays up.
 func (t *Tunnel) Close() error { return t.client.Close() }
 
-// Remove takes the interface away, and ends its process.
+// Remove deletes the interface, which also stops its userspace process.
 func Remove(name string) error {
 	link, err := netlink.LinkByName(name)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {

@@ -1,2 +1,2 @@
-// Package web passes HTTP requests on to services by the name of the host that they are for.
+// Package web is a reverse proxy that routes HTTP requests to services by host name.
 package web

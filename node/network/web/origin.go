@@ -16,7 +16,7 @@ type origin struct {
 	scheme, host string
 }
 
-// originOf believes the X-Forwarded headers only of the host's trusted proxies.
+// originOf returns a request's origin. It honors X-Forwarded headers only from the host's trusted proxies.
 func originOf(r *http.Request, w workload.Web) origin {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr)
 	o := origin{client: peer.Addr().Unmap().WithZone(""), scheme: "http", host: r.Host}
@@ -34,7 +34,7 @@ func originOf(r *http.Request, w workload.Web) origin {
 		o.scheme = scheme
 	}
 	o.host = cmp.Or(lastValue(r.Header, "X-Forwarded-Host"), o.host)
-	// Each proxy appends its peer. What stands before the first untrusted one was written by the client.
+	// Each proxy appends its peer. Entries to the left of the nearest untrusted address may be forged by the client.
 	for _, hop := range slices.Backward(listValues(r.Header, "X-Forwarded-For")) {
 		a, err := netip.ParseAddr(hop)
 		if err != nil || !trusted() {
@@ -45,7 +45,8 @@ func originOf(r *http.Request, w workload.Web) origin {
 	return o
 }
 
-// listValues are the elements of a header that is a list, on however many lines. A missing header has one empty element.
+// listValues returns the elements of a comma-separated header across all of its lines. A missing header yields one
+// empty element.
 func listValues(h http.Header, name string) []string {
 	values := strings.Split(strings.Join(h.Values(name), ","), ",")
 	for i := range values {
@@ -61,7 +62,7 @@ func lastValue(h http.Header, name string) string {
 
 func (o origin) setHeaders(h http.Header) {
 	h.Set("X-Forwarded-For", o.client.String())
-	h.Set("X-Real-IP", o.client.String()) // many apps believe this one, too
+	h.Set("X-Real-IP", o.client.String()) // many apps trust this header too
 	h.Set("X-Forwarded-Proto", o.scheme)
 	h.Set("X-Forwarded-Host", o.host)
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// transport speaks HTTP/2 without TLS to the services that need it, and HTTP/1.1 to all others.
+// transport uses unencrypted HTTP/2 for the services that need it, and HTTP/1.1 for all others.
 type transport struct{ http1, h2c *http.Transport }
 
 func newTransport() transport {
@@ -24,14 +24,14 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.http1.RoundTrip(r)
 }
 
-// isGRPC is false for gRPC-Web, which works over HTTP/1.1.
+// isGRPC reports whether the content type is gRPC. It is false for gRPC-Web, which works over HTTP/1.1.
 func isGRPC(h http.Header) bool {
 	kind, _, _ := strings.Cut(h.Get("Content-Type"), "+")
 	return kind == "application/grpc"
 }
 
-// grpcStatusAsTrailer moves the status of a gRPC response without a body to its trailers. A client accepts a status in the
-// headers only if they end the stream, but the proxy sends headers on at once.
+// grpcStatusAsTrailer moves the status of a gRPC response without a body to its trailers. A client accepts a status in
+// the headers only if they end the stream, but the proxy flushes headers immediately.
 func grpcStatusAsTrailer(r *http.Response) error {
 	if !isGRPC(r.Header) || r.Header.Get("Grpc-Status") == "" {
 		return nil

@@ -24,59 +24,56 @@ import (
 )
 
 const (
-	// headTime is how long a client may take for the head of its request, and idleTime how
-	// long a connection waits for the next one. A body takes as long as it takes.
+	// headTime is the timeout for request headers, and idleTime for an idle connection. Bodies have no timeout.
 	headTime = 10 * time.Second
 	idleTime = time.Minute
 	maxHead  = 64 << 10
-	// maxClients at one time on each port: more wait until others have gone. Each takes up to
-	// 60 KB.
+	// maxClients limits concurrent connections per port. Further clients wait. Each connection uses up to 60 KB.
 	maxClients = 1000
-	// maxStreams are requests at one time on one connection, and streamBuffer what each may send
-	// ahead of its service.
+	// maxStreams limits concurrent requests per HTTP/2 connection, and streamBuffer is the receive buffer of each.
 	maxStreams   = 100
 	streamBuffer = 256 << 10
-	// shutdownTime is how long requests may take that are under way when it ends.
+	// shutdownTime is the grace period for requests in flight at shutdown.
 	shutdownTime = time.Second
-	// maxPause between attempts to listen.
+	// maxPause is the maximum backoff between attempts to listen.
 	maxPause = time.Minute
 )
 
-// Route is where requests for a host go.
+// Route is the destination of the requests for a host.
 type Route struct {
 	To  netip.AddrPort
 	Web workload.Web
 }
 
-// Options of a Server. All are needed.
+// Options configures a Server. All fields are required.
 type Options struct {
-	// HTTP and HTTPS are where it listens, such as ":80" and ":443".
+	// HTTP and HTTPS are the listen addresses, such as ":80" and ":443".
 	HTTP, HTTPS string
-	// Certificate gives that of a host with its key, in PEM.
+	// Certificate returns a host's certificate and key in PEM.
 	Certificate func(ctx context.Context, w workload.Web) ([]byte, error)
-	// OnListen is told why it does not listen, nil when it does. It must not block.
+	// OnListen is called with the error if listening fails, and with nil otherwise. It must not block.
 	OnListen func(error)
 	Logger   *slog.Logger
 }
 
-// Server answers for hosts that have a route. It listens only while there is one.
+// Server proxies requests for the hosts that have a route. It listens only while there are routes.
 type Server struct {
 	opts    Options
 	wake    chan struct{} // capacity 1
 	forward http.Handler
 
 	mu sync.RWMutex
-	// routes and certificates by the hosts' names, in lower case.
+	// routes and certificates are keyed by lowercase host name.
 	routes       map[string]Route
 	certificates map[string]certificate
 }
 
-// New starts nothing.
+// New returns a Server. Call Run to start it.
 func New(o Options) *Server {
 	return &Server{opts: o, wake: make(chan struct{}, 1), forward: forwarder(o.Logger)}
 }
 
-// Set takes the routes that hold from now on.
+// Set replaces the routes.
 func (s *Server) Set(routes map[string]Route) {
 	s.mu.Lock()
 	same := reflect.DeepEqual(s.routes, routes)
@@ -88,7 +85,7 @@ func (s *Server) Set(routes map[string]Route) {
 	wake.Up(s.wake)
 }
 
-// ServeHTTP passes a request on.
+// ServeHTTP proxies a request to the service for its host.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := r.Host
 	if host, _, err := net.SplitHostPort(name); err == nil {
@@ -102,19 +99,19 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	from := originOf(r, route.Web)
 	switch {
 	case !ok:
-		http.Error(w, "No app has this address.", http.StatusNotFound)
+		http.Error(w, "No app is configured for this host name.", http.StatusNotFound)
 		return
 	case route.Web.Challenge != nil && r.URL.Path == workload.ChallengePath+route.Web.Challenge.Token:
-		_, _ = io.WriteString(w, route.Web.Challenge.Response) // who asks asks again
+		_, _ = io.WriteString(w, route.Web.Challenge.Response) // the ACME server retries
 		return
 	case from.scheme == "http" && secure && route.Web.Trusted:
-		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect) // a browser would never forget a permanent one
+		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect) // browsers cache permanent redirects forever
 		return
 	}
 	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, request{route, from})))
 }
 
-// Run listens while there are routes, until ctx ends.
+// Run listens while there are routes, until ctx is canceled.
 func (s *Server) Run(ctx context.Context) error {
 	wait := backoff.NewExponentialBackOff()
 	wait.MaxInterval = maxPause
@@ -126,7 +123,7 @@ func (s *Server) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-s.wake:
-		case <-again: // nobody tells when a port is free
+		case <-again: // there is no event when a port becomes free
 		}
 		again = nil
 		s.mu.RLock()
@@ -152,25 +149,25 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// front is the server's side that clients see.
+// front is the client-facing HTTP server and its listeners.
 type front struct {
 	s       *Server
 	server  *http.Server
 	running sync.WaitGroup
 	end     context.CancelFunc
-	// http and https are nil until it listens there.
+	// http and https are nil until the port is open.
 	http, https net.Listener
 }
 
 func (s *Server) open() *front {
-	base, end := context.WithCancel(context.Background()) // ends what was upgraded, of which the server knows no more
+	base, end := context.WithCancel(context.Background()) // closes upgraded connections, which the server no longer tracks
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
 	return &front{s: s, end: end, server: &http.Server{
 		Handler: s, ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHead,
-		TLSConfig:   &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}, // without h2 here it works only if https is served before http
+		TLSConfig:   &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}, // without h2 here, HTTP/2 works only if https is served before http
 		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: streamBuffer * 2, MaxReceiveBufferPerStream: streamBuffer},
 		BaseContext: func(net.Listener) context.Context { return base },
 		Protocols:   protocols,
@@ -178,7 +175,7 @@ func (s *Server) open() *front {
 	}}
 }
 
-// listen opens what is not open yet.
+// listen opens the listeners that are not open yet.
 func (f *front) listen(ctx context.Context) error {
 	return errors.Join(
 		f.serve(ctx, &f.http, f.s.opts.HTTP, f.server.Serve),
@@ -197,7 +194,7 @@ func (f *front) serve(ctx context.Context, at *net.Listener, address string, ser
 	*at = l
 	f.running.Go(func() {
 		if err := serve(netutil.LimitListener(l, maxClients)); !errors.Is(err, http.ErrServerClosed) {
-			f.s.opts.Logger.Error("requests for hosts are answered no more", "address", address, "error", err)
+			f.s.opts.Logger.Error("web proxy stopped serving", "address", address, "error", err)
 		}
 	})
 	return nil
@@ -216,10 +213,10 @@ func (f *front) close() {
 	f.running.Wait()
 }
 
-// loadTime bounds the wait for one certificate.
+// loadTime is the timeout for fetching one certificate.
 const loadTime = 10 * time.Second
 
-// certificate is what a host shows.
+// certificate is a host's TLS certificate.
 type certificate struct {
 	version string
 	pair    *tls.Certificate
@@ -227,7 +224,7 @@ type certificate struct {
 
 var errNoCertificate = errors.New("no certificate for this host")
 
-// certificate answers a browser that names a host.
+// certificate selects a certificate by SNI.
 func (s *Server) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -238,8 +235,8 @@ func (s *Server) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, erro
 	return c.pair, nil
 }
 
-// load has the certificates of all hosts, and reports whether one is missing. An older one
-// stays until then.
+// load fetches new and changed certificates, and reports whether any fetch failed. A host keeps its old certificate
+// until the new one is available.
 func (s *Server) load(ctx context.Context) (missing bool) {
 	s.mu.RLock()
 	routes, have := s.routes, s.certificates
@@ -250,7 +247,7 @@ func (s *Server) load(ctx context.Context) (missing bool) {
 		if r.Web.Certificate != "" && c.version != r.Web.Certificate {
 			pair, err := s.fetch(ctx, r.Web)
 			if err != nil {
-				s.opts.Logger.Warn("a host's certificate is not here yet", "host", host, "error", err)
+				s.opts.Logger.Warn("certificate is not available yet", "host", host, "error", err)
 				missing = true
 			} else {
 				c, known = certificate{r.Web.Certificate, pair}, true
@@ -280,28 +277,28 @@ func (s *Server) fetch(ctx context.Context, w workload.Web) (*tls.Certificate, e
 }
 
 const (
-	// dialTime is how long one instance may take to accept a connection, and dialPatience how
-	// long a request waits for one that does: a service may be about to start again.
+	// dialTime is the timeout for one connection attempt. dialPatience is how long a request keeps retrying, since the
+	// service may be restarting.
 	dialTime     = time.Second
 	dialPatience = 5 * time.Second
 	dialPause    = 100 * time.Millisecond
-	// keptTime is less than any usual server waits for the next request on a connection: one that
-	// closes it just then would lose that.
+	// keptTime is shorter than the idle timeout of common servers. A request is lost if the server closes the
+	// connection just as it is sent.
 	keptTime  = 3 * time.Second
 	mostKept  = 16
 	copyBytes = 32 << 10
 )
 
-// target is the key of a request in its context.
+// target is the context key for a request value.
 type target struct{}
 
-// request is what ServeHTTP has found out about one.
+// request holds the route and origin that ServeHTTP determined.
 type request struct {
 	route Route
 	from  origin
 }
 
-// buffers are used again, since each body needs one.
+// buffers is a pool of buffers for copying bodies.
 type buffers struct{ pool sync.Pool }
 
 func (b *buffers) Get() []byte {
@@ -313,32 +310,32 @@ func (b *buffers) Get() []byte {
 
 func (b *buffers) Put(buf []byte) { b.pool.Put((*[copyBytes]byte)(buf)) }
 
-// forwarder passes requests on to the target of their context.
+// forwarder returns a proxy that sends each request to the route in its context.
 func forwarder(logger *slog.Logger) *httputil.ReverseProxy {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			known := r.In.Context().Value(target{}).(request)
 			r.SetURL(&url.URL{Scheme: "http", Host: known.route.To.String()})
 			r.Out.Host = r.In.Host
-			r.Out.URL.RawQuery = r.In.URL.RawQuery // an app may have its own idea of one
+			r.Out.URL.RawQuery = r.In.URL.RawQuery // unmodified, since an app may parse it differently
 			known.from.setHeaders(r.Out.Header)
 		},
 		Transport:      newTransport(),
 		ModifyResponse: grpcStatusAsTrailer,
-		FlushInterval:  -1, // streams of events are passed on as they come
+		FlushInterval:  -1, // flush immediately, for event streams
 		BufferPool:     &buffers{},
 		ErrorLog:       slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
-			if errors.Is(err, context.Canceled) { // the client has gone
+			if errors.Is(err, context.Canceled) { // the client disconnected
 				return
 			}
-			logger.Debug("a request was not passed on", "host", r.Host, "error", err)
-			http.Error(w, "The service behind this address does not answer. `piccolo network show` tells why.", http.StatusBadGateway)
+			logger.Debug("cannot proxy request", "host", r.Host, "error", err)
+			http.Error(w, "The service behind this address is not responding. Run `piccolo network show` for details.", http.StatusBadGateway)
 		},
 	}
 }
 
-// dial connects to a service. Nothing has been sent yet, so each attempt may be led to another
+// dial connects to a service, with retries. Nothing has been sent yet, so each attempt may safely reach a different
 // instance.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return backoff.Retry(ctx, func() (net.Conn, error) {

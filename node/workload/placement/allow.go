@@ -9,8 +9,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// forbids says why a service may never run on a node, whatever the node's state;
-// empty where it may.
+// forbids returns why a service may never run on a node, regardless of the node's state, or "" if it may.
 func forbids(s *workload.Service, n topology.Node) string {
 	if p := s.Placement.Node; p != "" && p != n.ID && !n.Called(p) {
 		return "is not " + p + ", which the service is pinned to"
@@ -21,16 +20,15 @@ func forbids(s *workload.Service, n topology.Node) string {
 		}
 	}
 	if p := s.Spec.Platform; p != "" && !runsPlatform(n.Platform, p) {
-		return fmt.Sprintf("is %s, the image is for %s", platformName(n.Platform), p)
+		return fmt.Sprintf("is %s, but the image is for %s", platformName(n.Platform), p)
 	}
 	if p, closed := s.Spec.Unoffered(n.Ports); closed {
-		return fmt.Sprintf("does not offer port %s (`piccolo node set --ports`)", p)
+		return fmt.Sprintf("does not allow port %s (see `piccolo node set --ports`)", p)
 	}
 	return ""
 }
 
-// holds compares as Swarm does: without regard to case, and a label that is not
-// there is empty.
+// holds reports whether n meets c. As in Swarm, the comparison ignores case and a missing label is empty.
 func holds(c workload.Constraint, n topology.Node) bool {
 	value, known := "", true
 	switch c.Key {
@@ -54,7 +52,7 @@ func holds(c workload.Constraint, n topology.Node) bool {
 	return known && strings.EqualFold(value, c.Value) != c.Not
 }
 
-// roleName takes Swarm's words for the two roles too.
+// roleName maps Swarm's role names to Piccolo's.
 func roleName(s string) string {
 	switch strings.ToLower(s) {
 	case "manager":
@@ -65,7 +63,7 @@ func roleName(s string) string {
 	return s
 }
 
-// archName takes the kernel's words for architectures too.
+// archName maps the kernel's architecture names to Go's.
 func archName(s string) string {
 	switch strings.ToLower(s) {
 	case "x86_64":
@@ -76,7 +74,7 @@ func archName(s string) string {
 	return s
 }
 
-// runsPlatform compares os/arch[/variant]; a board runs older variants too.
+// runsPlatform reports whether p can run images for want (os/arch[/variant]). Older variants are compatible.
 func runsPlatform(p topology.Platform, want string) bool {
 	part := append(strings.Split(want, "/"), "", "")
 	arch, variant := archName(part[1]), part[2]
@@ -87,10 +85,10 @@ func platformName(p topology.Platform) string {
 	return strings.TrimSuffix(p.OS+"/"+p.Arch+"/"+p.Variant, "/")
 }
 
-// lacks says which device of the service the board does not have.
+// lacks returns a reason if b is missing a device that the service needs.
 func (b *board) lacks(s *workload.Service) string {
 	if len(s.Spec.Devices) > 0 && !b.Reported {
-		return "has not told its devices yet"
+		return "has not reported its devices yet"
 	}
 	for _, d := range s.Spec.Devices {
 		if !b.has[d.Source] {
@@ -100,7 +98,7 @@ func (b *board) lacks(s *workload.Service) string {
 	return ""
 }
 
-// unready says why a board takes no new instance.
+// unready returns why b accepts no new instances, or "" if it does.
 func (b *board) unready() string {
 	n := b.Node
 	switch {
@@ -114,17 +112,16 @@ func (b *board) unready() string {
 	return "is " + n.Status.Word()
 }
 
-// older says that the board's piccolo does not understand what an instance has. What
-// runs there already stays: it is better than nothing.
+// older returns a reason if the node's piccolo version is too old for r. Instances that already run there stay, since
+// that is better than none.
 func (b *board) older(r workload.Requirement) string {
 	if b.Node.Format >= r.Format {
 		return ""
 	}
-	return "has an older piccolo, which does not know " + r.Key
+	return "has an older piccolo version that does not support " + r.Key
 }
 
-// refusal is what does not depend on the other instances: why the board does
-// not take the service at all.
+// refusal returns why b cannot run the service regardless of other instances, or "". The result is cached.
 func (s *service) refusal(b *board) string {
 	if s.static == nil {
 		s.static, s.staticDone = make([]string, len(s.count)), make([]bool, len(s.count))
@@ -136,8 +133,8 @@ func (s *service) refusal(b *board) string {
 	return s.static[b.index]
 }
 
-// mustLeave says why an instance cannot stay on its board: the board is in
-// Maintenance, or is not one that the service may be on.
+// mustLeave returns why an instance must move off its node, such as Maintenance or a placement rule, or "" if it may
+// stay.
 func (p *planner) mustLeave(it *item) string {
 	b := it.board
 	switch {
@@ -159,8 +156,8 @@ func (p *planner) mustLeave(it *item) string {
 	return b.Node.Name + " " + why
 }
 
-// misses says which device of its service the board has lost, once the instance
-// suffers from it: a plug that is out for a moment moves nothing.
+// misses returns a reason if the node has lost a device that the service needs and the instance has stopped serving.
+// Briefly unplugging a device therefore moves nothing.
 func (it *item) misses(s *workload.Service) string {
 	if !it.board.Reported || it.board.idleNow() || it.serves() {
 		return ""

@@ -8,9 +8,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// findCompany notes for each service its company, which it is rather on one board with: whom it
-// reaches by name, who reaches it, and so on. Those of them that find each other nowhere else are
-// bonded.
+// findCompany computes each service's company: the services that it reaches by name or that reach it, transitively.
+// They are preferably placed on one node. Those that cannot reach each other across nodes are bonded.
 func (a *app) findCompany() {
 	links, bonds, reached := map[*service][]*service{}, map[*service][]*service{}, map[*service][]*service{}
 	for _, s := range a.services {
@@ -31,8 +30,7 @@ func (a *app) findCompany() {
 	}
 }
 
-// apart says that a board does not have the service whose network this one uses; empty
-// where it uses none.
+// apart returns a reason if the service shares the network of another service that does not run on b.
 func (s *service) apart(def *workload.Service, b *board) string {
 	name := def.Spec.SharesNetwork()
 	if o := s.app.byName[name]; name == "" || o != nil && o.has(func(it *item) bool { return it.board == b }) {
@@ -41,7 +39,7 @@ func (s *service) apart(def *workload.Service, b *board) string {
 	return "does not run " + name + ", whose network it uses"
 }
 
-// follow returns all that links lead to from a service, also through others.
+// follow returns the services that are transitively reachable from s through links.
 func follow(links map[*service][]*service, s *service) []*service {
 	found := []*service{s}
 	for n := 0; n < len(found); n++ {
@@ -54,13 +52,13 @@ func follow(links map[*service][]*service, s *service) []*service {
 	return found[1:]
 }
 
-// single: it has one instance. Several are spread, whomever they reach.
+// single reports whether the service has exactly one replica. Multiple replicas are spread regardless of affinity.
 func (s *service) single() bool {
 	return !s.gone && s.def.Mode == workload.ModeReplicated && s.def.Replicas == 1
 }
 
-// near is how well a board suits an instance for the sake of its company: how many
-// of it are there already, less one where those that are nowhere yet find no room.
+// near returns b's affinity score for an instance: the number of services in its company that are already on b, minus
+// one if the unplaced ones would not fit there.
 func (q ask) near(b *board) int {
 	n, all := 0, *q.def
 	fits := true
@@ -80,7 +78,7 @@ func (q ask) near(b *board) int {
 	return n
 }
 
-// has reports whether any of the service's instances is such a one.
+// has reports whether any of the service's instances satisfies such.
 func (s *service) has(such func(*item) bool) bool {
 	for _, sl := range s.slots {
 		if slices.ContainsFunc(sl.items, such) {
@@ -90,12 +88,12 @@ func (s *service) has(such func(*item) bool) bool {
 	return false
 }
 
-// stays: it is on its board for good, as far as can be told.
+// stays reports whether the instance is expected to remain on its node.
 func (it *item) stays() bool { return it.away == "" && (!it.board.Lost || it.pinned()) }
 
-// besideData: one that it is bonded to is bound to its board, and it may be there itself.
-// Elsewhere they would not find each other. A lost board keeps what reaches such a one
-// by name; what is only reached may be of use to others meanwhile.
+// besideData reports whether the instance may run on its node and is bonded to a service that is bound to that node. On
+// a lost node only the services that the instance itself reaches count: an instance that is merely reached can still
+// serve other clients from another node.
 func (it *item) besideData() bool {
 	s, b := it.slot.service, it.board
 	bonded := s.bonded
@@ -109,21 +107,20 @@ func (it *item) besideData() bool {
 	return slices.ContainsFunc(bonded, func(o *service) bool { return o.has(bound) })
 }
 
-// calledBack says why an instance makes way for its like that is on a board that was
-// lost: that one is beside data, and has not failed. An exclusive one cannot wait until
-// the other works.
+// calledBack returns why an instance should yield to its copy on a node that is no longer lost, or "". The copy must be
+// next to its data and must not have failed. An exclusive instance never yields, because it cannot keep running until
+// the copy is ready.
 func (p *planner) calledBack(it *item) string {
 	for _, x := range it.slot.items {
 		if x.ID == it.ID && x.board != it.board && !x.idle() && x.besideData() && it.serves() && !it.Exclusive && p.failed(x) == "" {
-			return x.board.Node.Name + " is back, with those that reach it by name"
+			return x.board.Node.Name + " is back and runs the services that reach it by name"
 		}
 	}
 	return ""
 }
 
-// closer is the board where the next instance of a slot starts beside more of its
-// company while the old one runs on; nil for none. What has to stop first stays where it
-// is, and so does a rollback: the other board may be unable to get the image.
+// closer returns a node with a higher affinity score for the slot's next instance, or nil. Stop-first updates and
+// rollbacks stay on their node, because the other node may be unable to pull the image.
 func (p *planner) closer(old *item) *board {
 	s := old.slot.service
 	stays := old.Instance.Stopped || s.stopsEverywhere() || s.app.rollout.State == workload.RolloutRollingBack
@@ -137,15 +134,16 @@ func (p *planner) closer(old *item) *board {
 	return nil
 }
 
-// emptier is a board with fewer instances for one that a person restarts, or nil: nothing else that runs moves for balance.
-// It has to be two less, so that the next restart does not bring it back.
+// emptier returns a less loaded node for an instance that the user restarts, or nil. This is the only rebalancing of
+// running instances. The node must have at least two fewer instances, so that the next restart does not move the
+// instance back.
 func (p *planner) emptier(old *item) *board {
 	s := old.slot.service
 	restarted := s.app.Record.Turns[s.name] != s.app.Rollout.GoodTurns[s.name] && s.app.rollout.State != workload.RolloutRollingBack
 	if !restarted || old.Instance.Stopped || s.def.Mode == workload.ModeGlobal || s.stopsEverywhere() || old.pinned() {
 		return nil
 	}
-	if slices.ContainsFunc(s.def.Spec.Mounts, holdsData) { // it may start without them elsewhere, and need not
+	if slices.ContainsFunc(s.def.Spec.Mounts, holdsData) { // do not risk starting it without its data
 		return nil
 	}
 	to, _ := p.find(ask{slot: old.slot, def: &s.def, volumes: s.app.def.Volumes, instead: old})
@@ -159,7 +157,7 @@ func (p *planner) emptier(old *item) *board {
 	return nil
 }
 
-// clusterNetworks are the names of the networks that the instance is on and that lead to all boards.
+// clusterNetworks returns the names of the instance's cluster-wide networks.
 func (it *item) clusterNetworks() []string { return clusterNetworks(it.App, it.Spec, it.Networks) }
 
 func clusterNetworks(app string, spec workload.ContainerSpec, networks map[string]workload.Network) []string {
@@ -172,7 +170,7 @@ func clusterNetworks(app string, spec workload.ContainerSpec, networks map[strin
 	return out
 }
 
-// crowded says which network has as many containers on the board as it can have.
+// crowded returns a reason if one of the instance's networks has reached its container limit on b.
 func (b *board) crowded(q ask) string {
 	a := q.slot.service.app
 	var gone []string
@@ -185,7 +183,7 @@ func (b *board) crowded(q ask) string {
 			n--
 		}
 		if n >= b.perNetwork {
-			return fmt.Sprintf("has %d containers on network %s, which is the most", n, name)
+			return fmt.Sprintf("has reached the limit of %d containers on network %s", n, name)
 		}
 	}
 	return ""

@@ -8,30 +8,29 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// board is a Board with what is reserved on it.
+// board is a Board with its reservations.
 type board struct {
 	Board
 	index int
 	items []*item
-	// cpu in billionths of a processor, memory in bytes.
+	// CPU is in billionths of a processor, and memory in bytes.
 	cpu, cpuAll       int64
 	memory, memoryAll int64
 	ports             map[int][]*item
 	devices           map[string][]*item
-	// onNetwork counts the containers of each network that leads to all boards, by its name.
+	// onNetwork counts the containers on each cluster-wide network, by network name.
 	onNetwork map[string]int
 	has       map[string]bool
-	// perNetwork is how many containers of one network it has room for.
+	// perNetwork is the maximum number of containers on one network.
 	perNetwork int
-	// claims are the services that may be here and on few other boards.
+	// claims counts the services that can run here and on few other nodes.
 	claims int
 	// sizes caches sizeOf.
 	sizes map[definition]int64
 }
 
-// Memory of a node that is for its system and for piccolo, and not for
-// instances: a tenth of what there is, within these bounds, and what a master
-// holds besides.
+// A tenth of a node's memory, within these bounds, is reserved for the system and piccolo. A master reserves
+// reserveMaster in addition.
 const (
 	reserveLeast  = 64 << 20
 	reserveMost   = 512 << 20
@@ -57,7 +56,6 @@ func newBoard(index int, b Board) *board {
 	return out
 }
 
-// add puts an instance on the board.
 func (b *board) add(it *item) {
 	b.items = append(b.items, it)
 	b.cpu += nano(it.Spec.Reservations.CPU)
@@ -76,7 +74,6 @@ func (b *board) add(it *item) {
 	it.slot.service.counted(b, 1)
 }
 
-// drop takes an instance from the board.
 func (b *board) drop(it *item) {
 	without := func(list []*item) []*item { return slices.DeleteFunc(list, func(x *item) bool { return x == it }) }
 	b.items = without(b.items)
@@ -96,8 +93,8 @@ func (b *board) drop(it *item) {
 	it.slot.service.counted(b, -1)
 }
 
-// counted keeps the figures by which instances are spread. A lost board does
-// not count: what ran there serves nobody.
+// counted updates the counters used to spread instances. Instances on a lost node serve no clients, so they do not
+// count toward label spreading.
 func (s *service) counted(b *board, n int) {
 	s.count[b.index] += n
 	s.app.count[b.index] += n
@@ -120,8 +117,7 @@ func (p *planner) put(it *item, from *board, why string) {
 	p.move(it.Instance, from, it.board, why)
 }
 
-// remove takes an instance out of its board's plan. A why that is empty is told
-// by what takes its place.
+// remove removes an instance from its node's plan. Pass an empty why if the replacement records the move.
 func (p *planner) remove(it *item, why string) {
 	it.board.drop(it)
 	it.slot.items = slices.DeleteFunc(it.slot.items, func(x *item) bool { return x == it })
@@ -131,9 +127,8 @@ func (p *planner) remove(it *item, why string) {
 	}
 }
 
-// release takes away an instance that nothing takes the place of. An exclusive one
-// stays in its plan, stopped, until it has surely ended: without that trace its slot
-// could be filled elsewhere while it runs.
+// release removes an instance without replacing it. An exclusive instance stays in the plan, stopped, until it has
+// definitely exited. Otherwise its slot could be filled elsewhere while it still runs.
 func (p *planner) release(it *item, why string) {
 	if it.Exclusive && !it.board.Released && !it.stoppedForSure() {
 		it.stopping = why
@@ -142,27 +137,25 @@ func (p *planner) release(it *item, why string) {
 	p.remove(it, why)
 }
 
-// inherit notes how long the instance before may need to end, whose place i takes.
+// inherit records in i how long old, the instance that it replaces, may take to stop.
 func (old *item) inherit(i *workload.Instance) {
 	if old.Exclusive {
 		i.Lingers = max(old.Lingers, old.Spec.StopGrace)
 	}
 }
 
-// parked: the board is in Maintenance, and the instance waits there, stopped,
-// for the board to come back.
+// parked reports whether the instance stays, stopped, on a node in Maintenance until the node resumes.
 func (it *item) parked() bool {
 	return it.board.Node.Status == topology.StatusMaintenance && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
 }
 
-// idle: its board is lost, or it is parked. What is idle is neither moved nor
-// judged.
+// idle reports whether the instance is parked or its node is lost. Idle instances are neither moved nor evaluated.
 func (it *item) idle() bool { return it.board.Lost || it.parked() }
 
-// pinned: it is bound to its board, or belongs to one that is.
+// pinned reports whether the instance, or one that it must run with, is bound to its node.
 func (it *item) pinned() bool { return it.bound() || it.besideData() }
 
-// bound: its data lie on its board, or its service is to run on that one only.
+// bound reports whether the instance has data on its node or its service is restricted to that node.
 func (it *item) bound() bool {
 	s := &it.slot.service.def
 	return it.hasData() || s.Placement.Node != "" && forbids(s, it.board.Node) == ""
@@ -170,7 +163,7 @@ func (it *item) bound() bool {
 
 func (it *item) hasData() bool { return len(it.Spec.HomeVolumes(it.Volumes)) > 0 }
 
-// findVolumes notes where named volumes lie, or will lie.
+// findVolumes indexes the nodes that have, or will have, each named volume.
 func (p *planner) findVolumes() {
 	p.volumes = map[string]map[*board]bool{}
 	for _, b := range p.boards {

@@ -8,10 +8,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// open are the services of which a slot needs a board, in the order in which they
-// get one: of all apps those that are bound to the fewest boards first, which
-// others would take from them; then app by app what reserves most, since small
-// instances fit into what large ones leave and not the other way round.
+// open returns the services that have a slot to place, in placement order. Services with the fewest candidate nodes
+// come first, so that others do not fill those nodes. Within an app, the largest reservations come first, because small
+// instances fit in the remaining gaps.
 func (p *planner) open() []*service {
 	var out []*service
 	for _, a := range p.apps {
@@ -39,7 +38,7 @@ func (p *planner) open() []*service {
 	for _, s := range out {
 		width[s] = narrow(s)
 	}
-	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) } // comes after the one whose network it uses
+	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) } // placed after the service whose network it shares
 	slices.SortStableFunc(out, func(x, y *service) int {
 		rx, ry := x.def.Spec.Reservations, y.def.Spec.Reservations
 		return cmp.Or(cmp.Compare(guest(x), guest(y)), cmp.Compare(width[x], width[y]), cmp.Compare(x.app.Record.Name, y.app.Record.Name), cmp.Compare(ry.CPU, rx.CPU), cmp.Compare(ry.Memory, rx.Memory))
@@ -47,7 +46,7 @@ func (p *planner) open() []*service {
 	return out
 }
 
-// ready counts the boards that take work.
+// ready counts the nodes that accept new instances.
 func (p *planner) ready() int {
 	n := 0
 	for _, b := range p.boards {
@@ -58,7 +57,7 @@ func (p *planner) ready() int {
 	return n
 }
 
-// candidates are the boards that a service may be on, whatever else is there.
+// candidates returns the nodes that may run a service, ignoring other instances.
 func (p *planner) candidates(s *service) []*board {
 	var out []*board
 	reaches := p.besideVolumes(s)
@@ -70,7 +69,7 @@ func (p *planner) candidates(s *service) []*board {
 	return out
 }
 
-// besideVolumes reports for a board whether the service's volumes lie there, or nowhere.
+// besideVolumes returns a function that reports whether a node has all of the service's existing volumes.
 func (p *planner) besideVolumes(s *service) func(*board) bool {
 	lies := []map[*board]bool{}
 	if s.def.Mode != workload.ModeGlobal {
@@ -85,8 +84,8 @@ func (p *planner) besideVolumes(s *service) func(*board) bool {
 	}
 }
 
-// findClaims counts for each board the services that may be on few others: what
-// may be anywhere rather goes elsewhere.
+// findClaims counts, for each node, the services that can run there and on few other nodes. Unconstrained services
+// prefer nodes with fewer claims.
 func (p *planner) findClaims() {
 	ready := p.ready()
 	for _, a := range p.apps {
@@ -105,8 +104,8 @@ func (p *planner) findClaims() {
 	}
 }
 
-// crowding says who has taken the room of a board that an instance is bound to and
-// need not be there, and what to try; empty where that is not what is missing.
+// crowding returns a hint that names the largest movable instance on one of the tight nodes, which lack the resources
+// for q. It returns "" if there is none.
 func (p *planner) crowding(q ask, tight []*board) string {
 	slices.SortFunc(tight, func(x, y *board) int { return cmp.Compare(x.Node.Name, y.Node.Name) })
 	for _, b := range tight {
@@ -129,13 +128,13 @@ func (p *planner) crowding(q ask, tight []*board) string {
 		if cpu {
 			what = fmt.Sprintf("%.3g CPUs", float64(amount)/billion)
 		}
-		return fmt.Sprintf("; on %s %s/%s reserves %s and need not be there: deploy %s with the constraint node.hostname!=%s for it",
+		return fmt.Sprintf("; on %s %s/%s reserves %s but could run elsewhere: redeploy %s with the constraint node.hostname!=%s on that service",
 			b.Node.Name, most.App, most.Service, what, most.App, b.Node.Name)
 	}
 	return ""
 }
 
-// couldMove: there is room on another board for an instance that may be there.
+// couldMove reports whether the instance may run on another node that has room for it.
 func (p *planner) couldMove(it *item) bool {
 	s := it.slot.service
 	if s.gone || s.def.Mode == workload.ModeGlobal || it.pinned() {

@@ -12,8 +12,8 @@ type definition struct {
 	revision int
 }
 
-// full says why the board's plan has no room for another instance, empty if it has. The store refuses a plan that is
-// too large, and with it the plans of all other boards.
+// full returns why the node's plan has no room for another instance, or "" if it has. The store rejects an oversized
+// plan, and the plans of all other nodes along with it.
 func (b *board) full(q ask) string {
 	s := q.slot.service
 	of := &s.app.def
@@ -26,7 +26,7 @@ func (b *board) full(q ask) string {
 		have := b.sizeOf(definition{it.slot.service, it.Revision}, func() workload.Instance { return it.Instance })
 		if it != q.instead {
 			count, size = count+1, size+have
-		} else if want <= have { // also on a board that is above a limit
+		} else if want <= have { // allowed even if the node is already over a limit
 			return ""
 		}
 	}
@@ -34,14 +34,14 @@ func (b *board) full(q ask) string {
 	case count > workload.MaxNodeInstances:
 		return fmt.Sprintf("has reached the limit of %d instances", workload.MaxNodeInstances)
 	case size > workload.MaxNodeBytes:
-		return fmt.Sprintf("has reached the limit of %d KiB for the definitions of instances", workload.MaxNodeBytes>>10)
+		return fmt.Sprintf("has reached the limit of %d KiB for instance definitions", workload.MaxNodeBytes>>10)
 	}
 	return ""
 }
 
-// sizeOf returns the size of an instance of d, without what differs between slots.
+// sizeOf returns the size of an instance of d, using an estimate for the fields that differ between slots.
 func (b *board) sizeOf(d definition, instance func() workload.Instance) int64 {
-	const perSlot = 128 // id, slot and numbers on the network
+	const perSlot = 128 // ID, slot and network numbers
 	if b.sizes == nil {
 		b.sizes = map[definition]int64{}
 	}

@@ -22,14 +22,14 @@ func (p *planner) startOrder(it *item) (hold string, noWait bool) {
 	return hold, false
 }
 
-// started reports whether the node has got past the instance's dependencies.
+// started reports whether the instance is past waiting for its dependencies.
 func (it *item) started() bool {
 	st := it.status
 	return st.State.Runs() || st.Completed || st.Container != "" && st.Failures > 0
 }
 
-// replaces reports whether the instance takes over from an identical one that has run.
-// A job that others wait for does not count: it would only fail without its dependencies.
+// replaces reports whether the instance replaces an identical one that has run. It is false for a job that others wait
+// for, which would only fail without its dependencies.
 func (p *planner) replaces(it *item) bool {
 	s := it.slot.service
 	if s.awaitedJob() {
@@ -54,8 +54,8 @@ func (s *service) awaitedJob() bool {
 	})
 }
 
-// metElsewhere reports whether the node waits only for local replicas of services that
-// are ready on other boards.
+// metElsewhere reports whether the instance is waiting only for local replicas of services that are ready on other
+// nodes.
 func (it *item) metElsewhere() bool {
 	if it.status.State != workload.StatePending {
 		return false
@@ -76,8 +76,8 @@ func (it *item) metElsewhere() bool {
 	return found
 }
 
-// missing returns the instance's Missing. It is empty unless the instance is failing, so that
-// an outage does not rewrite the plans of clients that ride it out.
+// missing returns the instance's Missing. It is empty unless the instance is failing, so that an outage does not
+// rewrite the plans of clients that tolerate it.
 func (it *item) missing() []string {
 	if it.status.Failures == 0 || it.toStop() {
 		return nil
@@ -99,8 +99,8 @@ func (it *item) missing() []string {
 	return out
 }
 
-// hold says which dependency on other boards a container that is not there yet
-// waits for. What is on the same board, the node itself sees to.
+// hold returns the dependency on other nodes that an instance must wait for before its container is created, or "". The
+// node handles local dependencies itself.
 func (it *item) hold() string {
 	s := it.slot.service
 	if it.status.Container != "" {
@@ -118,8 +118,8 @@ func (it *item) hold() string {
 	return ""
 }
 
-// unmet says what of a service is not as a dependent on a board needs it: one
-// instance that is started or healthy is enough, but all must be completed.
+// unmet returns why s does not satisfy c for a dependent on the node here, or "". One started or healthy instance is
+// enough, but completion requires all instances.
 func (s *service) unmet(c workload.Condition, here *board) string {
 	total, met, local := 0, 0, 0
 	var open *item
@@ -141,9 +141,9 @@ func (s *service) unmet(c workload.Condition, here *board) string {
 	}
 	switch {
 	case total == 0:
-		return fmt.Sprintf("waits for %s, which is on no node yet", s.name)
+		return fmt.Sprintf("waiting for %s to be scheduled", s.name)
 	case c == workload.ConditionCompleted && open != nil:
-		return fmt.Sprintf("waits for %s on %s to complete", s.name, open.board.Node.Name)
+		return fmt.Sprintf("waiting for %s on %s to complete", s.name, open.board.Node.Name)
 	case c == workload.ConditionCompleted || met > 0 || local > 0:
 		return ""
 	}
@@ -151,10 +151,10 @@ func (s *service) unmet(c workload.Condition, here *board) string {
 	if c == workload.ConditionHealthy {
 		word = "be healthy"
 	}
-	return fmt.Sprintf("waits for %s on %s to %s", s.name, open.board.Node.Name, word)
+	return fmt.Sprintf("waiting for %s on %s to %s", s.name, open.board.Node.Name, word)
 }
 
-// meets reports whether the instance fulfils a condition, as far as is known.
+// meets reports whether the instance is known to satisfy c.
 func (it *item) meets(c workload.Condition) bool {
 	if !it.known || it.added {
 		return false

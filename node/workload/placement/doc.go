@@ -1,7 +1,5 @@
-// Package placement decides which instances of apps run on which nodes, and what
-// comes next: one pure function from a Situation, all that the leader knows, to
-// a Schedule, all that is to be written. DESIGN.md has the rules.
+// Package placement is the scheduler. It computes a Schedule (the plans and rollouts to write) from a Situation (the
+// leader's view of the cluster). See DESIGN.md for the rules.
 //
-// It is pure: no input or output, no goroutine, no library but workload and
-// topology.
+// The package is pure: it does no I/O, starts no goroutines, and depends only on workload and topology.
 package placement

@@ -9,8 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// fill gives every slot of a service that has nobody an instance, and moves those
-// that must leave their board.
+// fill places an instance in each empty slot of a service, and moves the instances that must leave their node.
 func (p *planner) fill(s *service) {
 	var b *budget
 	next := false
@@ -34,14 +33,14 @@ func (p *planner) fill(s *service) {
 	}
 }
 
-// settledIn: one of them may stay where it is.
+// settledIn reports whether any of the instances may stay on its node.
 func settledIn(live []*item) bool {
 	return slices.ContainsFunc(live, func(it *item) bool { return it.away == "" })
 }
 
-// source is what a slot gets that loses the instance from, or that has had none:
-// what is being put in place does not spread by moving, and a revision that
-// failed is not restarted where there is a good one.
+// source returns the service definition and revision for the instance that replaces from, which is nil for an empty
+// slot. It prefers the good revision, so that a move neither spreads an update in progress nor restarts a failed
+// revision.
 func (s *service) source(from *item) (*workload.Service, workload.App) {
 	a := s.app
 	good := s.good != nil && (a.rollout.State == workload.RolloutPaused || from != nil && a.rollout.State == workload.RolloutUpdating)
@@ -51,7 +50,7 @@ func (s *service) source(from *item) (*workload.Service, workload.App) {
 	return &s.def, a.def
 }
 
-// start places an instance of a slot, from where another one was, or nil.
+// start places an instance in a slot and reports whether it fit. from is the instance that it replaces, or nil.
 func (p *planner) start(sl *slot, from *item) bool {
 	def, of := sl.service.source(from)
 	why := fmt.Sprintf("revision %d", of.Revision)
@@ -73,7 +72,7 @@ func (p *planner) start(sl *slot, from *item) bool {
 	return true
 }
 
-// opening asks for a board for a slot that has nobody.
+// opening returns the placement request for an empty slot.
 func (p *planner) opening(sl *slot, def *workload.Service, of workload.App) ask {
 	q := ask{slot: sl, def: def, volumes: of.Volumes}
 	if sl.service.def.Mode == workload.ModeGlobal {
@@ -90,12 +89,12 @@ func (p *planner) boardOf(id string) *board {
 	return p.boards[i]
 }
 
-// afterLoss starts elsewhere what was on boards that are lost, when they have
-// been for long enough. They keep their plan, because they cannot be told.
+// afterLoss reschedules a slot whose nodes have been lost for long enough. Lost nodes cannot be notified, so their
+// plans keep all but the exclusive instances.
 func (p *planner) afterLoss(sl *slot) {
 	s := sl.service
 	stays := func(it *item) bool {
-		return it.pinned() || it.finished() || it.board.Answering[it.ID] && !it.Exclusive // an exclusive one ends with its lease
+		return it.pinned() || it.finished() || it.board.Answering[it.ID] && !it.Exclusive // an exclusive instance stops when its lease expires
 	}
 	if s.def.Mode == workload.ModeGlobal || slices.ContainsFunc(sl.items, stays) {
 		return
@@ -109,7 +108,7 @@ func (p *planner) afterLoss(sl *slot) {
 			return
 		}
 		if s.def.Exclusive && !it.Exclusive {
-			return // its board was lost before it was told, and does not end it
+			return // its node was lost before the service became exclusive, and will not stop it
 		}
 	}
 	lost := slices.Clone(sl.items)
@@ -121,13 +120,13 @@ func (p *planner) afterLoss(sl *slot) {
 	}
 	for _, it := range lost {
 		if s.def.Exclusive || it.Exclusive {
-			p.remove(it, it.board.Node.Name+" is lost, and has let go of it")
+			p.remove(it, it.board.Node.Name+" is lost and its lease has expired")
 		}
 	}
 }
 
-// leave moves an instance from a board that it cannot stay on: another one is
-// started first, or the old one is stopped first where two may not be.
+// leave moves an instance off a node that it cannot stay on. The replacement starts first unless the two must not
+// overlap.
 func (p *planner) leave(sl *slot, it *item, b *budget) {
 	s := sl.service
 	if !s.stopsEverywhere() {
@@ -140,9 +139,8 @@ func (p *planner) leave(sl *slot, it *item, b *budget) {
 	p.stopAndMove(it, def, of, b)
 }
 
-// stopAndMove stops an instance and, once it has stopped, has another take its
-// place on another board, both in one schedule. While there is no such board, it
-// runs on, and the reason is returned.
+// stopAndMove stops an instance. Once the stop is confirmed, it removes the instance and places the replacement on
+// another node in the same schedule. If no node fits, the instance keeps running and stopAndMove returns the reason.
 func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, b *budget) string {
 	sl := it.slot
 	i := sl.service.instance(sl, workload.Instance{}, def, of)
@@ -156,7 +154,7 @@ func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, 
 		p.put(&item{Instance: i, board: to, slot: sl, want: def == &sl.service.def, def: def}, it.board,
 			cmp.Or(it.away, fmt.Sprintf("revision %d", of.Revision)))
 	case it.Instance.Stopped || b.reserve(it, true):
-		it.stopping = "another instance takes its place"
+		it.stopping = "being replaced"
 	}
 	return ""
 }

@@ -9,12 +9,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// key of an instance's present run in what is remembered.
+// key returns the Progress.Good key of the instance's current run.
 func (it *item) key() string {
 	return it.board.Node.ID + "/" + it.ID + "#" + strconv.Itoa(it.status.Restarts)
 }
 
-// serves reports whether it does its work, as far as is known.
+// serves reports whether the instance is known to be ready, or is a job that has finished.
 func (it *item) serves() bool {
 	if it.board.Lost || !it.known || it.toStop() {
 		return false
@@ -30,16 +30,16 @@ func (it *item) serves() bool {
 	return false
 }
 
-// checked: it has a health check, as far as is known.
+// checked reports whether the instance is known to have a health check.
 func (it *item) checked() bool { return it.status.Checked(it.Spec.Health) }
 
-// finished: it was to end, and ended well.
+// finished reports whether the instance is a job that exited successfully.
 func (it *item) finished() bool {
 	once := it.Spec.Restart.Policy == workload.RestartNo || it.Spec.Restart.Policy == workload.RestartOnFailure
 	return once && it.status.State == workload.StateStopped && it.status.ExitCode == 0 && !it.Instance.Stopped
 }
 
-// runningSince by the leader's clock, which counts from when it saw it first.
+// runningSince returns when the leader first saw the instance serving.
 func (p *planner) runningSince(it *item) time.Duration {
 	if since, ok := p.Progress.Good[it.key()]; ok {
 		return since
@@ -47,12 +47,12 @@ func (p *planner) runningSince(it *item) time.Duration {
 	return p.Elapsed
 }
 
-// runKey identifies one run of a container, also across a reboot of its board.
+// runKey identifies one run of a container, even across a reboot of its node.
 func (it *item) runKey() string {
 	return it.tryKey() + "@" + strconv.FormatInt(it.status.StartedAt.UnixNano(), 10)
 }
 
-// firstSeen is when the leader first saw the container's present run.
+// firstSeen returns when the leader first saw the container's current run.
 func (p *planner) firstSeen(it *item) time.Duration {
 	if at, ok := p.Progress.Seen[it.runKey()]; ok {
 		return at
@@ -60,8 +60,8 @@ func (p *planner) firstSeen(it *item) time.Duration {
 	return p.Elapsed
 }
 
-// compareAge sorts the container first that has run for longer: it may hold state in memory. The
-// boards' clocks only break ties, because a board that has rebooted may be years behind.
+// compareAge sorts the longer-running container first, because it may hold state in memory. Node clocks only break
+// ties, since a rebooted node may be years behind.
 func (p *planner) compareAge(x, y *item) int {
 	if x.status.StartedAt == nil || y.status.StartedAt == nil {
 		return 0
@@ -69,8 +69,7 @@ func (p *planner) compareAge(x, y *item) int {
 	return cmp.Or(cmp.Compare(p.firstSeen(x), p.firstSeen(y)), x.status.StartedAt.Compare(*y.status.StartedAt))
 }
 
-// good reports whether an instance has proved itself: it is healthy, has run for
-// the time in which it is watched, or was to end and ended well.
+// good reports whether an instance is healthy, has run for its monitoring period, or is a job that has finished.
 func (p *planner) good(it *item) bool {
 	if !it.serves() {
 		return false
@@ -85,7 +84,7 @@ func (p *planner) good(it *item) bool {
 	return left <= 0
 }
 
-// config is by which the service is being replaced.
+// config returns the service's rollback settings during a rollback, and its update settings otherwise.
 func (s *service) config() workload.Update {
 	if s.app.rollout.State == workload.RolloutRollingBack {
 		return s.def.Rollback
@@ -93,19 +92,17 @@ func (s *service) config() workload.Update {
 	return s.def.Update
 }
 
-// Failures in a row after which a new instance counts as failed: of a container
-// that ends, and of one that cannot even be made.
+// A new instance counts as failed after this many consecutive crashes, or failures to create its container.
 const (
 	crashes = 3
 	unmade  = 2
 )
 
-// leastPatience is how long a new instance may take to become good, unless its
-// service needs longer.
+// leastPatience is the minimum timeout for a new instance to become good.
 const leastPatience = 2 * time.Minute
 
-// patience with an instance that is neither good nor clearly bad, or fits nowhere. check
-// is how long its health check may take, nil where no node says.
+// patience returns the timeout for an instance that is neither good nor clearly failed, or that cannot be placed. check
+// is the deadline of its health check, or nil if no node has reported it.
 func (s *service) patience(check *topology.Duration) time.Duration {
 	d := max(5*time.Duration(s.config().Monitor), leastPatience)
 	if check != nil {
@@ -119,8 +116,8 @@ func (s *service) patience(check *topology.Duration) time.Duration {
 
 func (it *item) patience() time.Duration { return it.slot.service.patience(it.status.HealthyWithin) }
 
-// failed says why a new instance counts as failed, empty while it does not. One
-// whose board is not well is not judged: that is not its fault.
+// failed returns why a new instance counts as failed, or "". An instance on a node that is not Ready never fails, since
+// the revision is not at fault.
 func (p *planner) failed(it *item) string {
 	st := it.status
 	switch {
@@ -134,20 +131,20 @@ func (p *planner) failed(it *item) string {
 	if left := since + it.patience() - p.Elapsed; !ok || left > 0 {
 		return ""
 	}
-	return "not good after " + topology.Roughly(it.patience()) + ": " + words(st)
+	return "not ready after " + topology.Roughly(it.patience()) + ": " + words(st)
 }
 
-// unproven: it is new, and nobody has seen it work before its board was lost.
+// unproven reports whether the instance is new and its node was lost before the instance was seen to be ready.
 func (it *item) unproven() bool {
 	st := it.status.State
 	return it.want && it.board.Lost && !it.finished() && st != workload.StateHealthy && (st != workload.StateRunning || it.checked())
 }
 
-// words of a status: its state and the reason.
+// words formats a status as its state and reason.
 func words(st workload.InstanceStatus) string {
 	state := string(st.State)
 	if state == "" {
-		state = "nothing was heard of it"
+		state = "no status reported"
 	}
 	if st.Reason == "" {
 		return state
@@ -157,8 +154,8 @@ func words(st workload.InstanceStatus) string {
 
 func (it *item) tryKey() string { return it.board.Node.ID + "/" + it.ID }
 
-// waits: it is fetched, or waits for others, which does not try anybody's
-// patience.
+// waits reports whether the instance is pulling its image or waiting for dependencies. That time does not count toward
+// its timeout.
 func (it *item) waits() bool {
 	switch {
 	case it.status.State == workload.StatePulling:
@@ -169,7 +166,7 @@ func (it *item) waits() bool {
 	return false
 }
 
-// remember notes since when an instance has been running, or tried.
+// remember records the instance's timers in Progress.
 func (p *planner) remember(it *item) {
 	if it.serves() {
 		p.out.Progress.Good[it.key()] = p.runningSince(it)

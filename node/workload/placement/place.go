@@ -9,26 +9,26 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// ask is a search for a board.
+// ask is a request for a node to run an instance on.
 type ask struct {
 	slot *slot
-	// def to be placed, with the volumes of its revision.
+	// def is the service to place, and volumes are the volumes of its revision.
 	def     *workload.Service
 	volumes map[string]workload.Volume
-	// instead counts as gone; only, where set, is the one board that is looked at.
+	// instead is the instance being replaced, whose resources count as free. only, if set, restricts the search to one
+	// node.
 	instead *item
 	only    *board
 }
 
-// search is the last one of a service that was in vain.
+// search caches a service's last failed search.
 type search struct {
 	changes int
 	why     string
 }
 
-// find returns the best board that takes an instance, or nil and why there is
-// none. What runs is never moved for balance, so the order among those that fit
-// is asked for once in an instance's life.
+// find returns the best node for an instance, or nil and the reason why none fits. Running instances are not
+// rebalanced, so the ranking applies only once in an instance's life.
 func (p *planner) find(q ask) (*board, string) {
 	s := q.slot.service
 	plain := q.instead == nil && q.only == nil && len(q.slot.items) == 0 && q.def == &s.def
@@ -59,16 +59,15 @@ func (p *planner) find(q ask) (*board, string) {
 	return nil, why
 }
 
-// candidate is a board that takes an instance.
+// candidate is a node on which an instance fits.
 type candidate struct {
 	*board
-	// near is how well it suits those that the instance reaches by name, and rank
-	// breaks ties.
+	// near is the affinity score from ask.near. rank breaks ties.
 	near int
 	rank uint64
 }
 
-// tie breaks a tie the same way at any time.
+// tie returns a deterministic tiebreaker for a slot and a node.
 func tie(s *slot, b *board) uint64 {
 	h := fnv.New64a()
 	for _, part := range [...]string{s.service.app.Record.Name, s.service.name, s.name, b.Node.ID} {
@@ -78,7 +77,7 @@ func tie(s *slot, b *board) uint64 {
 	return h.Sum64()
 }
 
-// better reports whether x is to be preferred to y.
+// better reports whether x is preferred to y.
 func (q ask) better(x, y candidate) bool {
 	s := q.slot.service
 	if rx, ry := q.runs(x.board), q.runs(y.board); rx != ry {
@@ -110,9 +109,9 @@ func (q ask) better(x, y candidate) bool {
 	return cmp.Or(cmp.Compare(x.rank, y.rank), cmp.Compare(x.Node.ID, y.Node.ID)) < 0
 }
 
-// runs reports whether the board says that it runs this very instance, though no
-// plan has it: what the masters have lost in a restore and is deployed again, or
-// what has only just been taken away. It goes on there, as it is.
+// runs reports whether the node is running this exact instance although no plan contains it. That happens when an app
+// lost in a restore is redeployed, or when the instance was just removed. Placing it there leaves the container
+// untouched.
 func (q ask) runs(b *board) bool {
 	hash := q.slot.service.hash
 	if q.def == q.slot.service.good {
@@ -121,7 +120,7 @@ func (q ask) runs(b *board) bool {
 	return len(b.Statuses) > 0 && b.Statuses[q.slot.id(hash)].State.Runs()
 }
 
-// share of the memory that is reserved, in thousandths.
+// share returns the reserved fraction of the node's memory, in thousandths.
 func (b *board) share() int64 {
 	if b.memoryAll == 0 {
 		return 1000
@@ -129,10 +128,10 @@ func (b *board) share() int64 {
 	return b.memory * 1000 / b.memoryAll
 }
 
-// refuses says why a board does not take an instance, empty where it does.
+// refuses returns why the instance cannot be placed on b, or "" if it can.
 func (p *planner) refuses(q ask, b *board, homes []home) string {
 	if q.only != nil && b != q.only {
-		return "is out of the question"
+		return "is not a candidate"
 	}
 	if why := q.refusal(b); why != "" {
 		return why
@@ -153,7 +152,7 @@ func (p *planner) refuses(q ask, b *board, homes []home) string {
 	}
 	if most := q.def.Placement.MaxPerNode; most > 0 {
 		if n := q.others(b); n >= most {
-			return fmt.Sprintf("has %d of it already, which is the most", n)
+			return fmt.Sprintf("has reached the service's limit of %d per node", n)
 		}
 	}
 	if why := b.short(q); why != "" {
@@ -165,8 +164,8 @@ func (p *planner) refuses(q ask, b *board, homes []home) string {
 	return p.traced(q, b)
 }
 
-// others counts the other slots of the service that are on a board. One has two
-// instances there while it is being updated.
+// others counts the service's other slots on b. It counts slots because one slot may have two instances during an
+// update.
 func (q ask) others(b *board) int {
 	n := 0
 	for _, sl := range q.slot.service.slots {
@@ -177,8 +176,7 @@ func (q ask) others(b *board) int {
 	return n
 }
 
-// refusal by what does not depend on other instances. Only the revision that is
-// to run has its answers kept.
+// refusal returns why b is unsuitable regardless of other instances. The result is cached only for the target revision.
 func (q ask) refusal(b *board) string {
 	s := q.slot.service
 	if q.def == &s.def {
@@ -187,8 +185,8 @@ func (q ask) refusal(b *board) string {
 	return cmp.Or(forbids(q.def, b.Node), b.unready(), b.older(s.goodRequires), b.lacks(q.def))
 }
 
-// unconnected names an external network that the board does not have. Nothing is known of an
-// older node's.
+// unconnected returns a reason if b lacks an external network that the instance needs. Older nodes report no networks
+// and always pass.
 func (q ask) unconnected(b *board) string {
 	if len(b.Networks) == 0 {
 		return ""
@@ -206,7 +204,7 @@ func (q ask) unconnected(b *board) string {
 	return ""
 }
 
-// short says which resource is not left.
+// short returns a reason if b has too little unreserved memory or CPU.
 func (b *board) short(q ask) string {
 	want := q.def.Spec.Reservations
 	memory, cpu := b.memory, b.cpu
@@ -217,43 +215,43 @@ func (b *board) short(q ask) string {
 	switch {
 	case want.Memory > 0 && memory+want.Memory > b.memoryAll:
 		free := max(b.memoryAll-memory, 0) >> 20
-		return fmt.Sprintf("%d MB of %d MB are free, %d MB are asked for", free, b.Node.Resources.Memory, (want.Memory+1<<20-1)>>20)
+		return fmt.Sprintf("insufficient memory (%d MB of %d MB free, %d MB requested)", free, b.Node.Resources.Memory, (want.Memory+1<<20-1)>>20)
 	case want.CPU > 0 && cpu+nano(want.CPU) > b.cpuAll:
 		free := float64(max(b.cpuAll-cpu, 0)) / billion
-		return fmt.Sprintf("%.3g of %d CPUs are free, %.3g are asked for", free, b.Node.Resources.CPU, want.CPU)
+		return fmt.Sprintf("insufficient CPU (%.3g of %d free, %.3g requested)", free, b.Node.Resources.CPU, want.CPU)
 	}
 	return ""
 }
 
-// collides says which port or device is taken.
+// collides returns a reason if a port or device is in use on b, or if a network or the plan is full.
 func (b *board) collides(q ask) string {
 	if why := cmp.Or(b.crowded(q), b.full(q)); why != "" {
 		return why
 	}
 	for _, p := range q.def.Spec.Ports {
-		if p.HostPort == 0 || q.def.Spec.Everywhere(p) { // then it is one app's on all boards
+		if p.HostPort == 0 || q.def.Spec.Everywhere(p) { // a cluster-wide port belongs to one app on all nodes
 			continue
 		}
 		if slices.ContainsFunc(workload.NodePorts(b.Node), p.Meets) {
-			return fmt.Sprintf("port %s is piccolo's own", p)
+			return fmt.Sprintf("port %s is reserved by piccolo", p)
 		}
 		for _, it := range b.ports[p.HostPort] {
 			if it != q.instead && slices.ContainsFunc(it.Spec.Ports, func(o workload.PublishedPort) bool { return p.Meets(o) }) {
-				return fmt.Sprintf("port %s is taken by %s", p, it.ID)
+				return fmt.Sprintf("port %s is in use by %s", p, it.ID)
 			}
 		}
 	}
 	for _, d := range q.def.Spec.Devices {
 		for _, it := range b.devices[d.Source] {
 			if it != q.instead && (q.def.Placement.DevicesAlone || it.alone()) {
-				return fmt.Sprintf("%s is taken by %s", d.Source, it.ID)
+				return fmt.Sprintf("%s is in use by %s", d.Source, it.ID)
 			}
 		}
 	}
 	return ""
 }
 
-// alone reports whether the instance has its devices alone.
+// alone reports whether the instance needs exclusive access to its devices.
 func (it *item) alone() bool {
 	if it.def != nil {
 		return it.def.Placement.DevicesAlone
@@ -261,16 +259,15 @@ func (it *item) alone() bool {
 	return it.slot.service.def.Placement.DevicesAlone
 }
 
-// home is where a named volume of an instance is; nowhere yet where boards is
-// empty.
+// home is the location of one of an instance's named volumes. boards is empty if the volume does not exist yet.
 type home struct {
-	// name of the volume; empty: what binds the instance are others that it reaches
-	// by name.
+	// name is the volume's name. It is empty if the instance is instead tied to the node by services that it reaches by
+	// name.
 	name     string
 	boards   map[*board]bool
 	external bool
-	// left is the removed node that had it, empty for none; copies are the boards that
-	// have another one of the same name.
+	// left names the removed node that held the volume, if any. copies names the nodes that have a different volume
+	// with the same name.
 	left   string
 	copies []string
 }
@@ -290,13 +287,13 @@ func (h home) refuses(b *board) string {
 	}
 	slices.Sort(names)
 	if h.name == "" {
-		return "is not beside those that it reaches by name, which are bound to " + andList(names)
+		return "does not run the services that it reaches by name, which are pinned to " + andList(names)
 	}
-	return fmt.Sprintf("is not where its data lie (volume %s on %s)", h.name, andList(names))
+	return fmt.Sprintf("does not have its data (volume %s is on %s)", h.name, andList(names))
 }
 
-// homes are the places of the volumes that bind the instance: where the slot is
-// now, else where the volume lies and no other slot of the service has it.
+// homes returns the locations of the volumes that tie the instance to a node. A slot stays where it has the volume.
+// Otherwise it may use any node that has the volume and no other slot of the service.
 func (p *planner) homes(q ask) []home {
 	s := q.slot.service
 	if q.def.Mode == workload.ModeGlobal {
@@ -335,20 +332,20 @@ func (p *planner) homes(q ask) []home {
 	return out
 }
 
-// fitsInsteadOf reports whether a new instance can take the place of an old one.
+// fitsInsteadOf reports whether the new instance fits on a node once the given instance is removed from it.
 func (q ask) fitsInsteadOf(it *item) bool {
 	q.instead = it
 	b := it.board
 	return !anyOf(b.short(q), b.collides(q)) && (!b.Reported || b.lacks(q.def) == "")
 }
 
-// trace is a container of a slot on a board whose plan does not have it.
+// trace is a slot's container that a node still reports, possibly after it has left the node's plan.
 type trace struct {
 	board *board
 	id    string
 }
 
-// findTraces looks for what still runs of exclusive services.
+// findTraces collects the containers of exclusive services that may still be running.
 func (p *planner) findTraces() {
 	p.traces = map[string][]trace{}
 	for _, b := range p.boards {
@@ -363,31 +360,31 @@ func (p *planner) findTraces() {
 	}
 }
 
-// ended: nothing of the instance runs.
+// ended reports whether the instance has no running container.
 func ended(st workload.InstanceStatus) bool {
 	return st.State == workload.StateStopped || st.State == workload.StateFailed || st.State == workload.StatePending && st.Container == ""
 }
 
-// traced guards exclusive slots: elsewhere nothing may run, nor be asked to.
+// traced returns a reason if an exclusive slot is still running or planned on a node other than b.
 func (p *planner) traced(q ask, b *board) string {
 	if !q.def.Exclusive {
 		return ""
 	}
 	for _, it := range q.slot.items {
 		if it.board != b && it != q.instead && !it.board.Released {
-			return it.board.Node.Name + " may still run the one before"
+			return it.board.Node.Name + " may still be running the previous instance"
 		}
 	}
 	for _, t := range p.traces[q.slot.key()] {
 		if t.board != b && !t.board.Released && (q.instead == nil || t.id != q.instead.ID) {
-			return t.board.Node.Name + " still runs " + t.id
+			return t.board.Node.Name + " is still running " + t.id
 		}
 	}
 	return ""
 }
 
-// stoppedForSure: it was told to stop, and has obeyed. That it obeyed an earlier
-// word does not count: it may have been started since. Nor may the one before run, whose place it has taken.
+// stoppedForSure reports whether the node has confirmed the latest stop request and the instance's predecessor has
+// exited too. Confirmation of an earlier request does not count, because the instance may have been started since.
 func (it *item) stoppedForSure() bool {
 	st := it.status
 	if !it.Instance.Stopped || it.board.Lost || !it.known || !st.Halted || st.StopMark != it.StopMark {
@@ -401,14 +398,14 @@ func (it *item) stoppedForSure() bool {
 	return true
 }
 
-// leftVolume is one that was on a node which was removed.
+// leftVolume is a volume that was on a removed node.
 type leftVolume struct {
 	node string
-	// others have one of the same name that is not this one.
+	// others holds the IDs of nodes that have a different volume with the same name.
 	others map[string]bool
 }
 
-// findLeft notes what of the apps was on removed nodes.
+// findLeft indexes the volumes and slots that were on removed nodes.
 func (p *planner) findLeft() {
 	p.leftVolumes, p.leftSlots = map[string]leftVolume{}, map[string]string{}
 	for _, d := range p.Left {
@@ -417,7 +414,7 @@ func (p *planner) findLeft() {
 			if !ok {
 				l = leftVolume{node: d.Name, others: map[string]bool{}}
 			}
-			l.others[d.Node] = true // it may be seen still
+			l.others[d.Node] = true // the removed node may still be listed
 			for _, id := range v.Others {
 				l.others[id] = true
 			}
@@ -429,24 +426,23 @@ func (p *planner) findLeft() {
 	}
 }
 
-// lacksData says which removed node has the data of an instance that has no home; empty for
-// none.
+// lacksData returns a reason if a volume that the instance needs exists only on a removed node.
 func (q ask) lacksData(homes []home) string {
 	for _, h := range homes {
 		if len(h.boards) > 0 || h.left == "" {
 			continue
 		}
-		why := fmt.Sprintf("its volume was on %s, which was removed: bring that board back, or `piccolo app start %s --empty`", h.left, q.slot.service.app.Record.Name)
+		why := fmt.Sprintf("its volume was on removed node %s: rejoin that node, or run `piccolo app start %s --empty`", h.left, q.slot.service.app.Record.Name)
 		if len(h.copies) > 0 {
 			slices.Sort(h.copies)
-			why += fmt.Sprintf(", which would use another volume %s that is on %s", h.name, andList(h.copies))
+			why += fmt.Sprintf(", which would use a different volume named %s on %s", h.name, andList(h.copies))
 		}
 		return why
 	}
 	return ""
 }
 
-// dataOn is the removed node that had the files of a slot.
+// dataOn returns the name of the removed node that held a slot's files, or "".
 func (p *planner) dataOn(sl *slot) string {
 	return p.leftSlots[sl.key()]
 }

@@ -8,12 +8,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// previewRounds bounds the schedules of a preview. A move takes up to three; the rest is for
-// instances that need the room of others.
+// previewRounds limits the number of schedules in a preview. A move takes up to three. The rest are for instances that
+// wait for others to free resources.
 const previewRounds = 10
 
-// Preview returns the schedule at which the situation comes to rest if every new instance works.
-// Its Moves are the net changes: an instance that stops on one board and starts on another is one move.
+// Preview returns the schedule that the situation converges to if every new instance becomes healthy. Its Moves are the
+// net changes: an instance that stops on one node and starts on another is one move.
 func (s Situation) Preview() Schedule {
 	before := s.Boards
 	s.Boards, s.Targets = slices.Clone(s.Boards), slices.Clone(s.Targets)
@@ -36,10 +36,10 @@ func (s Situation) Preview() Schedule {
 	return out
 }
 
-// place is an instance on a node, both by id.
+// place identifies an instance on a node by their IDs.
 type place struct{ node, instance string }
 
-// unbatch lets all instances of a service change at once, and never rolls back.
+// unbatch disables batching, delays and rollback for all services.
 func (t *Target) unbatch() {
 	atOnce := func(a workload.App) workload.App {
 		a.Services = slices.Clone(a.Services)
@@ -56,7 +56,7 @@ func (t *Target) unbatch() {
 	}
 }
 
-// advance applies a schedule as if every reachable board had carried it out.
+// advance updates s as if every reachable node had applied the schedule.
 func (s *Situation) advance(out Schedule) {
 	s.Progress = out.Progress
 	for i := range s.Targets {
@@ -78,7 +78,7 @@ func (s *Situation) advance(out Schedule) {
 	}
 }
 
-// expected is the status that an instance reaches. One that has finished or fails stays as it is.
+// expected returns the status that an instance will reach. A finished or failing instance keeps its state.
 func expected(i workload.Instance, st workload.InstanceStatus) workload.InstanceStatus {
 	stays := []workload.InstanceState{workload.StateStopped, workload.StateFailed, workload.StateBackOff, workload.StateUnhealthy}
 	switch {
@@ -136,15 +136,15 @@ func byID(list []workload.Instance) map[string]workload.Instance {
 	return out
 }
 
-// DrainAction is what happens to an instance when its node goes into Maintenance.
+// DrainAction is what happens to an instance when its node enters Maintenance.
 type DrainAction string
 
 const (
 	// DrainMoves means that the instance starts on another node.
 	DrainMoves DrainAction = "moves"
-	// DrainStops means that it stops until the node resumes.
+	// DrainStops means that the instance stops until the node resumes.
 	DrainStops DrainAction = "stops"
-	// DrainStays means that it keeps running, because it fits on no other node.
+	// DrainStays means that the instance keeps running, because it fits on no other node.
 	DrainStays DrainAction = "stays"
 )
 
@@ -155,14 +155,14 @@ type DrainStep struct {
 	Service  string      `json:"service"`
 	Slot     string      `json:"slot"`
 	Action   DrainAction `json:"action"`
-	// ToName is the name of the node that it moves to.
+	// ToName is the name of the destination node.
 	ToName string `json:"to_name,omitempty"`
-	// Why it stops or stays.
+	// Why is the reason that the instance stops or stays.
 	Why string `json:"why,omitempty"`
 }
 
-// Drain returns what happens to the instances on a node if it is put into Maintenance, or what is
-// left to do if it already is. Finished jobs, stopped instances and those of a lost node are left out.
+// Drain returns what would happen to a node's instances if it entered Maintenance, or what remains to be done if it
+// already has. It omits finished jobs and stopped instances, and returns no steps for a lost node.
 func (s Situation) Drain(node string) []DrainStep {
 	out := []DrainStep{}
 	at := slices.IndexFunc(s.Boards, func(b Board) bool { return b.Node.ID == node })
@@ -198,14 +198,14 @@ func (s Situation) Drain(node string) []DrainStep {
 		case now.Stopped:
 			step.Action, step.Why = DrainStops, whyBound(i, b.Node)
 		default:
-			step.Action, step.Why = DrainStays, cmp.Or(waiting[slot], "its replacement does not work yet")
+			step.Action, step.Why = DrainStays, cmp.Or(waiting[slot], "its replacement is not ready yet")
 		}
 		out = append(out, step)
 	}
 	return out
 }
 
-// whyBound says why an instance cannot leave its node.
+// whyBound returns why an instance cannot leave its node.
 func whyBound(i workload.Instance, n topology.Node) string {
 	switch volumes := i.Spec.HomeVolumes(i.Volumes); {
 	case i.Slot == n.ID:
@@ -213,19 +213,19 @@ func whyBound(i workload.Instance, n topology.Node) string {
 	case len(volumes) > 0:
 		return "its volume " + volumes[0] + " is on " + n.Name
 	}
-	return "it is bound to " + n.Name
+	return "it is pinned to " + n.Name
 }
 
-// Stranded is a service that its new placement rules forbid on the node that has its volume.
+// Stranded describes a service whose new placement rules exclude the node that has its volume.
 type Stranded struct {
 	Service, Volume string
 	Node            topology.Node
-	// Why continues the node's name: "does not meet node.hostname==board2".
+	// Why is a phrase that follows the node's name, such as "does not meet node.hostname==board2".
 	Why string
 }
 
-// Stranded returns the first service of an app that cannot follow its placement rules without
-// leaving its volume behind, or nil. A conflict that the revision before had too does not count.
+// Stranded returns the first service of an app that cannot follow its placement rules without leaving its volume
+// behind, or nil. It ignores conflicts that already existed in the revision before.
 func (s Situation) Stranded(name string, before workload.App) *Stranded {
 	p := newPlanner(s)
 	a := p.byName[name]

@@ -9,13 +9,13 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// namesTold is how many nodes that share a reason are named.
+// namesTold is the number of names shown when a list of nodes is abbreviated.
 const namesTold = 5
 
-// noNetwork begins the reason of a board that does not have the network that follows.
+// noNetwork is the prefix of the reason for a missing network. The network's name follows.
 const noNetwork = "has no network "
 
-// explain tells why each board refuses, those that share a reason together.
+// explain returns why each node rejects an instance, grouping nodes with the same reason.
 func (p *planner) explain(q ask, homes []home) string {
 	var order []string
 	names := map[string][]string{}
@@ -36,7 +36,7 @@ func (p *planner) explain(q ask, homes []home) string {
 		names[why] = append(names[why], b.Node.Name)
 	}
 	if all == 0 {
-		return "there is no node"
+		return "no nodes available"
 	}
 	for _, n := range names {
 		slices.Sort(n)
@@ -49,7 +49,7 @@ func (p *planner) explain(q ask, homes []home) string {
 	why := strings.Join(parts, "; ")
 	for _, reason := range order {
 		if name, ok := strings.CutPrefix(reason, noNetwork); ok {
-			why += "; make it with podman network create " + name
+			why += "; create it with `podman network create " + name + "`"
 		}
 	}
 	if q.only != nil || len(p.candidates(q.slot.service)) < p.ready() {
@@ -58,7 +58,7 @@ func (p *planner) explain(q ask, homes []home) string {
 	return why
 }
 
-// sentence is "board2: has no /dev/ttyUSB0", or "board2 and board3: have …".
+// sentence formats a reason, such as "board2: has no /dev/ttyUSB0" or "board2 and board3: have …".
 func sentence(names []string, why string, all int) string {
 	who := andList(names)
 	if len(names) == all && all > 2 {
@@ -78,7 +78,7 @@ func sentence(names []string, why string, all int) string {
 	return who + ": " + why
 }
 
-// andList joins names as a person does.
+// andList joins names as "a, b and c", abbreviating long lists.
 func andList(names []string) string {
 	switch n := len(names); {
 	case n == 0:
@@ -92,7 +92,7 @@ func andList(names []string) string {
 	}
 }
 
-// wait notes that a slot's next instance fits nowhere.
+// wait records that a slot's next instance cannot be placed.
 func (p *planner) wait(s *slot, i workload.Instance, why string) {
 	s.pending = true
 	key := s.key()
@@ -103,7 +103,8 @@ func (p *planner) wait(s *slot, i workload.Instance, why string) {
 	})
 }
 
-// since is when something was tried first, which is now where nothing is known.
+// since returns the time of the first attempt for key, or the current time if there was none, and records it for the
+// next schedule.
 func (p *planner) since(key string) time.Duration {
 	since, ok := p.Progress.Trying[key]
 	if !ok {

@@ -10,13 +10,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// begin takes the rollout up where it was left, or starts a new one where the
-// record asks for something else.
+// begin resumes the app's rollout, or starts a new one if the record's revision or restart counters have changed.
 func (p *planner) begin(a *app) {
 	r, want := a.Rollout, a.Record
 	if r.Revision != want.Revision || !maps.Equal(r.Turns, want.Turns) || r.State == "" {
 		r = workload.Rollout{App: want.Name, Revision: want.Revision, Turns: maps.Clone(want.Turns), State: workload.RolloutUpdating, Since: p.Now}
-		if a.Good != nil { // else it went with a removed app of this name
+		if a.Good != nil { // otherwise the good revision belonged to a removed app of the same name
 			r.Good, r.GoodTurns, r.Before = a.Rollout.Good, a.Rollout.GoodTurns, a.Rollout.Before
 		}
 	}
@@ -29,10 +28,9 @@ func (p *planner) begin(a *app) {
 	}
 }
 
-// outdated: there are slots that have an instance of another spec only, though
-// nobody has asked for another revision: a board came back whose plan had no
-// room for the new one, or the masters have completed a spec with another version
-// of a secret.
+// outdated reports whether a slot has only instances of another spec although no new revision was deployed. That
+// happens when a node returns whose plan had no room for the new spec, or when the masters resolve a spec with another
+// version of a secret.
 func (a *app) outdated() bool {
 	for _, s := range a.services {
 		for _, sl := range s.wanted {
@@ -44,8 +42,8 @@ func (a *app) outdated() bool {
 	return false
 }
 
-// returned: the revision was done while all boards of what it has changed were away, and
-// one of them is back: now it can be judged.
+// returned reports whether the rollout finished while all nodes of its changed services were away, and one of them is
+// now back, so that the revision can be evaluated.
 func (a *app) returned() bool {
 	r := a.rollout
 	if r.State != workload.RolloutDone || r.Good == r.Revision && maps.Equal(r.GoodTurns, r.Turns) {
@@ -56,7 +54,7 @@ func (a *app) returned() bool {
 	})
 }
 
-// seen reports whether something of what the revision has changed has run, where it is to.
+// seen reports whether any changed service has been seen running. It is also true if no changed service should run.
 func (a *app) seen() bool {
 	unseen := false
 	for _, s := range a.services {
@@ -71,7 +69,7 @@ func (a *app) seen() bool {
 	return !unseen
 }
 
-// live are the instances that are neither lost nor parked.
+// live returns the slot's instances that are neither lost nor parked.
 func (s *slot) live() []*item {
 	var out []*item
 	for _, it := range s.items {
@@ -82,19 +80,17 @@ func (s *slot) live() []*item {
 	return out
 }
 
-// moving: instances are being replaced by those of the revision that is to run.
+// moving reports whether an update or rollback is in progress.
 func (a *app) moving() bool {
 	return !a.Record.Stopped && (a.rollout.State == workload.RolloutUpdating || a.rollout.State == workload.RolloutRollingBack)
 }
 
-// enter changes the rollout's state.
 func (p *planner) enter(a *app, state workload.RolloutState, reason string, log []string) {
 	a.rollout.State, a.rollout.Reason, a.rollout.Log, a.rollout.Since = state, reason, log, p.Now
 }
 
-// judge ends a rollout of which too many instances have failed. Only services
-// that the revision has changed are judged: another one that is unwell is not
-// its fault.
+// judge fails a rollout if too many of its instances have failed. Only the services that the revision changed count,
+// since it is not at fault for the others.
 func (p *planner) judge(a *app) {
 	if a.rollout.State != workload.RolloutUpdating || a.Record.Stopped {
 		return
@@ -129,8 +125,7 @@ func (s *service) tooMany(failures int) bool {
 	return failures > 0 && float64(failures) > s.config().MaxFailureRatio*float64(len(s.wanted))
 }
 
-// fail does what the service's update says about a failure, and reports whether
-// the rollout has ended by it.
+// fail applies the service's failure action and reports whether that ended the update.
 func (p *planner) fail(s *service, reason string, log []string) bool {
 	a, action := s.app, s.config().FailureAction
 	switch {
@@ -147,14 +142,14 @@ func (p *planner) fail(s *service, reason string, log []string) bool {
 	return true
 }
 
-// returns: the good revision is another one than that which failed.
+// returns reports whether the good revision differs from the failed one, so that a rollback is possible.
 func (a *app) returns() bool {
 	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed })
 }
 
-// unplaced ends a rollout of which instances have fitted nowhere for too long.
-// The schedule that follows obeys it. Others of the app that are on their way may
-// leave room once they work: that time does not count.
+// unplaced fails a rollout whose instances have been unschedulable for too long. The next schedule acts on the failure.
+// The timeout does not run while other new instances of the app are starting, because room may be freed once they are
+// ready.
 func (p *planner) unplaced(a *app, sl *slot, why string) {
 	s := sl.service
 	if a.rollout.State != workload.RolloutUpdating || !s.changed || p.underWay(a) || p.excused(sl) {
@@ -170,13 +165,13 @@ func (p *planner) unplaced(a *app, sl *slot, why string) {
 			waiting++
 		}
 	}
-	if s.tooMany(waiting) && p.fail(s, fmt.Sprintf("%s %s fits nowhere: %s", s.name, sl.name, why), nil) {
+	if s.tooMany(waiting) && p.fail(s, fmt.Sprintf("%s %s cannot be scheduled: %s", s.name, sl.name, why), nil) {
 		a.failed = true
 		p.wake(0)
 	}
 }
 
-// underWay: there are new instances that may yet become good.
+// underWay reports whether the app has new instances that may still become good.
 func (p *planner) underWay(a *app) bool {
 	hope := func(it *item) bool {
 		return it.want && it.board.unready() == "" && it.Instance.Hold == "" && !p.good(it) && p.failed(it) == ""
@@ -184,9 +179,9 @@ func (p *planner) underWay(a *app) bool {
 	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed && s.has(hope) })
 }
 
-// excused: it is not the revision's fault that the slot's next instance fits nowhere. The
-// one before has to leave its board, which is not well, or there is none, and the good
-// revision has no room for it either.
+// excused reports whether the revision is not at fault when the slot's next instance cannot be placed. Either the old
+// instance must leave its node or is on one that is not Ready, or the slot is empty and the good revision would not fit
+// either.
 func (p *planner) excused(sl *slot) bool {
 	s := sl.service
 	if len(sl.items) > 0 || s.good == nil {
@@ -196,8 +191,7 @@ func (p *planner) excused(sl *slot) bool {
 	return to == nil
 }
 
-// finish takes away what the revision does not have, once all else is settled,
-// and ends the rollout.
+// finish removes the slots that the revision no longer has, once all others have settled, and completes the rollout.
 func (p *planner) finish(a *app) {
 	switch {
 	case a.Record.Stopped, a.failed:
@@ -237,7 +231,7 @@ func (p *planner) finish(a *app) {
 		}
 		p.enter(a, workload.RolloutDone, reason, log)
 		if !a.seen() {
-			return // a rollback is not to end there
+			return // an untested revision must not become the rollback target
 		}
 		if a.rollout.Good != a.rollout.Revision {
 			a.rollout.Before = a.rollout.Good
@@ -253,22 +247,21 @@ type verdict int
 
 const (
 	done verdict = iota
-	// nowhere: its instance fits nowhere.
+	// nowhere means that the slot's instance cannot be placed.
 	nowhere
 	notYet
 )
 
-// settled tells whether a slot is as the revision wants it, as far as can be
-// told now.
+// settled returns whether a slot has reached the state that the revision wants, as far as is known.
 func (p *planner) settled(sl *slot) verdict {
 	s := sl.service
 	live := sl.live()
 	if len(live) == 0 && len(sl.items) > 0 {
-		back := s.app.rollout.State == workload.RolloutRollingBack // to what has worked
+		back := s.app.rollout.State == workload.RolloutRollingBack // the good revision is already proven
 		if s.changed && !back && slices.ContainsFunc(sl.items, (*item).unproven) {
 			return notYet
 		}
-		return done // nobody can be told
+		return done // the node applies its plan when it is back
 	}
 	var fresh *item
 	old := false
@@ -290,26 +283,26 @@ func (p *planner) settled(sl *slot) verdict {
 	case !s.changed && !s.rewired && inGood && !old:
 		return done
 	case s.rewired && fresh.status.Revision != fresh.Revision:
-		return notYet // its node has not seen the new networks yet
+		return notYet // its node has not applied the new networks yet
 	case p.good(fresh):
 		if old {
 			return notYet
 		}
 		return done
 	case p.failed(fresh) != "" && s.app.rollout.State == workload.RolloutUpdating:
-		return done // as many as this may fail
+		return done // the update tolerates this failure
 	}
 	return notYet
 }
 
-// stranded: the slot has what the revision wants, which works, on a board that it would
-// leave if another one had room. The instance before may be there still.
+// stranded reports whether the slot has a good instance of the target revision, on a node that it would leave if
+// another had room. The old instance may still exist.
 func (p *planner) stranded(live []*item) bool {
 	return slices.ContainsFunc(live, func(it *item) bool { return it.want && p.good(it) })
 }
 
-// tolerated: a slot that has nobody has fitted nowhere for too long, and its service goes
-// on without it. One that is excused may have waited since an earlier revision.
+// tolerated reports whether an empty slot has been unschedulable for so long that the rollout continues without it. For
+// an excused slot, time under earlier revisions counts too.
 func (p *planner) tolerated(sl *slot) bool {
 	key := sl.roomKey()
 	if p.excused(sl) {
@@ -323,7 +316,7 @@ func (p *planner) tolerated(sl *slot) bool {
 	return trying && left <= 0
 }
 
-// dropExtra takes away the slots that the revision does not have.
+// dropExtra removes the instances of slots that the target revision does not have.
 func (p *planner) dropExtra(a *app) {
 	for _, s := range a.services {
 		for _, sl := range s.extra {
@@ -334,7 +327,7 @@ func (p *planner) dropExtra(a *app) {
 	}
 }
 
-// surplus says why an instance of an extra slot goes.
+// surplus returns why an instance of an extra slot is removed.
 func (s *service) surplus(it *item) string {
 	switch {
 	case s.app.removed:
@@ -350,9 +343,8 @@ func (s *service) surplus(it *item) string {
 	return fmt.Sprintf("scaled to %d", s.def.Replicas)
 }
 
-// renewIdle writes the revision into the plans of boards that are lost or in
-// Maintenance, where the next instance of a slot waits: they obey when they are
-// back.
+// renewIdle writes the target revision into the plans of nodes that are lost or in Maintenance. They apply it when they
+// are back.
 func (p *planner) renewIdle(a *app) {
 	for _, s := range a.services {
 		for _, sl := range s.wanted {
@@ -377,7 +369,7 @@ func anyOf(words ...string) bool {
 	return slices.ContainsFunc(words, func(w string) bool { return w != "" })
 }
 
-// lastGood is when the newest instance of the service's new ones began to run.
+// lastGood returns when the service's newest instance of the target revision began serving.
 func (p *planner) lastGood(s *service) time.Duration {
 	var last time.Duration
 	for _, sl := range s.wanted {

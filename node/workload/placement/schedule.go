@@ -11,9 +11,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Schedule computes the next step from what is to what is wanted. It is pure:
-// equal situations, in whatever order their parts come, give equal schedules.
-// What is right stays where it is; see DESIGN.md for the rules.
+// Schedule computes the next step from the current state toward the desired state. It is pure: equal situations give
+// equal schedules, regardless of the order of their elements. Correctly placed instances are not moved. See DESIGN.md
+// for the rules.
 func (s Situation) Schedule() Schedule {
 	p := newPlanner(s)
 	for _, a := range p.apps {
@@ -36,65 +36,61 @@ func (s Situation) Schedule() Schedule {
 	return p.result()
 }
 
-// planner is one run of Schedule.
+// planner holds the state of one call to Schedule.
 type planner struct {
 	Situation
 	boards []*board
 	apps   []*app
 	byName map[string]*app
-	// traces are containers of slots that their board's plan does not have.
+	// traces holds, by slot, the exclusive containers that may still be running.
 	traces map[string][]trace
-	// volumes are the boards on which a named volume of Podman's lies.
+	// volumes holds the nodes that have each volume, by Podman's name for it.
 	volumes map[string]map[*board]bool
-	// leftVolumes, by Podman's names, and leftSlots have what was on removed nodes.
+	// leftVolumes (by Podman's name) and leftSlots hold what was on removed nodes.
 	leftVolumes map[string]leftVolume
 	leftSlots   map[string]string
-	// changes counts what was placed and taken away, so that a search that was
-	// in vain is not made again.
+	// changes counts placements and removals. A failed search is not repeated until it increases.
 	changes int
 	out     Schedule
 }
 
-// app is one target.
+// app is the working state of a Target.
 type app struct {
 	Target
 	rollout workload.Rollout
-	// def is the revision that is to run, with its turns.
+	// def is the target revision, and turns holds its restart counters.
 	def      workload.App
 	turns    map[string]int
 	services []*service
 	byName   map[string]*service
-	// count of instances by the board's index.
+	// count is the number of instances on each node, by board index.
 	count []int
-	// failed: the rollout was given up in the midst of this schedule. removed: the
-	// app is no more.
+	// failed means that the rollout failed during this schedule. removed means that the app was deleted.
 	failed, removed bool
 }
 
-// service is one of an app, of the revision that is to run or of one that is to
-// go.
+// service is the working state of a service of the target revision, or of one that is being removed.
 type service struct {
 	app  *app
 	name string
-	// def as it is to run, with hash; gone: the revision does not have it.
+	// def is the target definition, and hash is its spec hash. gone means that the target revision lacks the service.
 	def  workload.Service
 	hash string
 	gone bool
-	// good is what the last good revision has, nil for nothing.
+	// good is the definition in the last good revision, or nil.
 	good     *workload.Service
 	goodHash string
-	// requires is what a board must understand to run def, and good.
+	// requires and goodRequires are what a node must support to run def and good.
 	requires, goodRequires workload.Requirement
-	// changed: the wanted and the good revision differ.
+	// changed means that the service differs between the wanted and the good revision.
 	changed bool
-	// rewired: they are the same but for its networks, so that nodes make its containers
-	// again without another instance.
+	// rewired means that only its networks differ, so nodes recreate its containers without a new instance.
 	rewired bool
 	slots   map[string]*slot
-	// company are the services that it is rather on one board with, bonded those of them
-	// that it has to be with, and reached those that it reaches itself.
+	// company lists the services that it prefers to share a node with, and bonded those that it must share a node with.
+	// reached lists the bonded services that it connects to itself.
 	company, bonded, reached []*service
-	// wanted slots are to have an instance, extra ones to have none.
+	// wanted slots should have an instance, and extra slots should not.
 	wanted, extra []*slot
 	count         []int
 	spread        []map[string]int
@@ -103,40 +99,40 @@ type service struct {
 	vain          search
 }
 
-// slot is one place in a service.
+// slot is the position of one replica in a service.
 type slot struct {
 	service *service
 	name    string
 	items   []*item
-	// pending: its next instance fits nowhere.
+	// pending means that the slot's next instance cannot be placed.
 	pending bool
 }
 
-// item is one instance on one board.
+// item is one instance on one node.
 type item struct {
 	workload.Instance
 	board  *board
 	slot   *slot
 	status workload.InstanceStatus
 	known  bool
-	// want: it is what the revision asks for. def is what it was placed by, nil
-	// where nobody knows any more.
+	// want means that the instance matches the target revision. def is its definition, or nil if that is no longer
+	// known.
 	want bool
 	def  *workload.Service
-	// away says why it has to leave its board, empty where it may stay.
+	// away is why the instance must leave its node, or "" if it may stay.
 	away string
-	// stopping says why it ends and stays in its plan until that is certain, empty
-	// where it does not. added by this schedule.
+	// stopping, if set, is why the instance is being stopped. It stays in the plan until the stop is confirmed. added
+	// means that this schedule placed it.
 	stopping string
 	added    bool
 }
 
-// key of the slot in what is remembered.
+// key returns the slot's key in Progress.
 func (s *slot) key() string {
 	return workload.SlotName(s.service.app.Record.Name, s.service.name, s.name)
 }
 
-// roomKey of the time in which the rollout has had no room for the slot.
+// roomKey returns the Progress key that tracks how long this rollout has had no room for the slot.
 func (s *slot) roomKey() string {
 	return s.key() + "@" + strconv.Itoa(s.service.app.rollout.Revision)
 }
@@ -166,7 +162,7 @@ func newPlanner(s Situation) *planner {
 	return p
 }
 
-// group sorts what the plans have into apps, services and slots.
+// group sorts the planned instances into apps, services and slots.
 func (p *planner) group() {
 	for _, b := range p.boards {
 		order := make([]*workload.Instance, len(b.Assigned))
@@ -176,7 +172,7 @@ func (p *planner) group() {
 		slices.SortFunc(order, func(x, y *workload.Instance) int { return cmp.Compare(x.ID, y.ID) })
 		for _, i := range order {
 			if b.Node.Status == topology.StatusTerminating && (!i.Exclusive || b.Released) {
-				p.move(*i, b, nil, b.Node.Name+" leaves the cluster")
+				p.move(*i, b, nil, b.Node.Name+" is leaving the cluster")
 				continue
 			}
 			a := p.byName[i.App]
@@ -191,7 +187,7 @@ func (p *planner) group() {
 	}
 }
 
-// removed makes an app of what is left in the plans of one that is no more.
+// removed creates a placeholder for a deleted app that still has planned instances.
 func (p *planner) removed(name string) *app {
 	a := p.newApp(Target{Record: workload.AppRecord{Name: name}})
 	a.removed = true
@@ -205,7 +201,7 @@ func (p *planner) newApp(t Target) *app {
 	return a
 }
 
-// service returns the app's service of that name, with room for n boards.
+// service returns the named service, creating it with counters for n nodes if necessary.
 func (a *app) service(name string, n int) *service {
 	s := a.byName[name]
 	if s == nil {
@@ -222,12 +218,12 @@ func (s *service) slot(name string) *slot {
 	return s.slots[name]
 }
 
-// id of the slot's instance with that hash.
+// id returns the ID of the slot's instance with the given spec hash.
 func (s *slot) id(hash string) string {
 	return workload.InstanceID(s.service.app.Record.Name, s.service.name, s.name, hash)
 }
 
-// number of a replicated slot.
+// number returns the number of a replicated slot, or 0.
 func (s *slot) number() int {
 	n, err := strconv.Atoi(s.name)
 	if err != nil || n < 1 {
@@ -236,7 +232,8 @@ func (s *slot) number() int {
 	return n
 }
 
-// account adds what is there to the boards, now that it is known what is wanted.
+// account charges the existing instances to their nodes and marks those that must move. The target revisions must
+// already be chosen.
 func (p *planner) account() {
 	for _, a := range p.apps {
 		for _, s := range a.services {
@@ -260,7 +257,7 @@ func (p *planner) account() {
 	}
 }
 
-// move tells a change.
+// move records a change in Schedule.Moves.
 func (p *planner) move(i workload.Instance, from, to *board, why string) {
 	m := Move{App: i.App, Instance: i.ID, Why: why}
 	if from != nil {
@@ -272,7 +269,7 @@ func (p *planner) move(i workload.Instance, from, to *board, why string) {
 	p.out.Moves = append(p.out.Moves, m)
 }
 
-// wake asks for the next schedule after d at the latest.
+// wake requests another schedule within d.
 func (p *planner) wake(d time.Duration) {
 	d = max(d, time.Millisecond)
 	if p.out.Again == 0 || d < p.out.Again {
@@ -280,7 +277,7 @@ func (p *planner) wake(d time.Duration) {
 	}
 }
 
-// result writes the plans.
+// result builds the plans and returns the schedule.
 func (p *planner) result() Schedule {
 	for _, b := range p.boards {
 		list := make([]workload.Instance, 0, len(b.items))
@@ -312,12 +309,12 @@ func (m Move) compare(o Move) int {
 	return cmp.Or(cmp.Compare(m.App, o.App), cmp.Compare(m.Instance, o.Instance), cmp.Compare(m.From, o.From), cmp.Compare(m.To, o.To), cmp.Compare(m.Why, o.Why))
 }
 
-// toStop reports whether the container is to be there and not to run.
+// toStop reports whether the container should exist but not run.
 func (it *item) toStop() bool {
 	return it.slot.service.app.Record.Stopped || it.stopping != "" || it.parked()
 }
 
-// stopMark is that of the word to stop, 0 where there is none.
+// stopMark returns the mark of the current stop request, or 0 if there is none.
 func (it *item) stopMark() int64 {
 	switch {
 	case !it.toStop():
@@ -328,7 +325,7 @@ func (it *item) stopMark() int64 {
 	return it.board.Node.PlanRevision
 }
 
-// reportStop tells that an instance stays where it is and stops, or runs again.
+// reportStop records a move for an instance that is stopped or resumed in place.
 func (p *planner) reportStop(it *item, stop bool) {
 	was := it.Instance.Stopped
 	if it.added {
@@ -337,14 +334,14 @@ func (p *planner) reportStop(it *item, stop bool) {
 	switch {
 	case stop == was:
 	case !stop:
-		p.move(it.Instance, nil, it.board, "is to run again")
+		p.move(it.Instance, nil, it.board, "resuming")
 	case it.slot.service.app.Record.Stopped:
-		p.move(it.Instance, it.board, nil, "stops: the app is stopped")
+		p.move(it.Instance, it.board, nil, "stopping: the app is stopped")
 	case it.stopping != "":
-		p.move(it.Instance, it.board, nil, "stops: "+it.stopping)
+		p.move(it.Instance, it.board, nil, "stopping: "+it.stopping)
 	case it.slot.service.def.Mode == workload.ModeGlobal:
-		p.move(it.Instance, it.board, nil, "stops: "+it.board.Node.Name+" is in Maintenance")
+		p.move(it.Instance, it.board, nil, "stopping: "+it.board.Node.Name+" is in Maintenance")
 	default:
-		p.move(it.Instance, it.board, nil, "stops: "+it.board.Node.Name+", which it is bound to, is in Maintenance")
+		p.move(it.Instance, it.board, nil, "stopping: pinned to "+it.board.Node.Name+", which is in Maintenance")
 	}
 }

@@ -7,98 +7,94 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Board is a node as the scheduler sees it.
+// Board is the scheduler's view of a node.
 type Board struct {
 	Node topology.Node
-	// Reported: there is a report of it, from which Statuses (by instance),
-	// Devices (paths below /dev), Volumes and Networks (Podman's names) are. An older
-	// node tells no networks.
+	// Reported means that the node has sent a report. The report provides Statuses (by instance ID), Devices (paths
+	// under /dev), and Volumes and Networks (by Podman's names). Older nodes report no networks.
 	Reported bool
 	Statuses map[string]workload.InstanceStatus
 	Devices  []string
 	Volumes  []string
 	Networks []string
-	// Assigned is the node's plan as it stands.
+	// Assigned is the node's current plan.
 	Assigned []workload.Instance
-	// Lost: the node is Unreachable, or its heartbeats are missed, for LostFor as
-	// the leader counts it. Released: it holds no lease any more, and the time in
-	// which it must have stopped its exclusive instances has passed as well.
+	// Lost means that the node is Unreachable or has missed its heartbeats, and LostFor is for how long, by the
+	// leader's clock. Released means that its lease has expired and the deadline for stopping its exclusive instances
+	// has passed.
 	Lost     bool
 	LostFor  time.Duration
 	Released bool
-	// Answering has the ids of instances that still answer although the node is lost,
-	// because only its daemon was stopped.
+	// Answering holds the IDs of instances that still respond on a lost node, because only its daemon was stopped.
 	Answering map[string]bool
-	// Returning is how long the node may still take to report again since it has come back;
-	// until then Statuses may be from before. 0 for others.
+	// Returning is the time left for a node that has just come back to send a new report. Until then Statuses may be
+	// stale. It is 0 for other nodes.
 	Returning time.Duration
 }
 
-// Target is an app as the scheduler sees it.
+// Target is the scheduler's view of an app.
 type Target struct {
 	Record workload.AppRecord
-	// Wanted is the revision of the record; Good is the one that Rollout.Good
-	// names, nil for none.
+	// Wanted is the record's revision. Good is the revision named by Rollout.Good, or nil.
 	Wanted workload.App
 	Good   *workload.App
-	// Rollout as it was written last; its Revision is 0 for a new app.
+	// Rollout is the stored rollout. Its Revision is 0 for a new app.
 	Rollout workload.Rollout
 }
 
-// Situation is all that a schedule depends on.
+// Situation is the scheduler's complete input.
 type Situation struct {
-	// Now is for the times of records; Elapsed is the leader's own clock, which
-	// never jumps, and since when it counts the instances: see Progress.
+	// Now is the wall-clock time, used for timestamps in records. Elapsed is the leader's monotonic clock, used for the
+	// times in Progress.
 	Now     time.Time
 	Elapsed time.Duration
 	Targets []Target
 	Boards  []Board
-	// Left is what apps had on nodes that were removed, and still miss.
+	// Left is the app data that was on removed nodes and is still missing.
 	Left []workload.LeftData
-	// Progress is what the last schedule of this leader remembered.
+	// Progress is from this leader's previous schedule.
 	Progress Progress
 }
 
-// Progress is what a leader remembers between two schedules, beside what is
-// stored: since when (in Elapsed) each instance, by node and id, has been good,
-// when each service's last batch began, and since when each instance that is not
-// good yet has been tried, pulling and waiting not counted, and each slot has been
-// without room. A new leader starts with none.
+// Progress is the state that a leader keeps in memory between schedules. A new leader starts with none. All times are
+// on the Elapsed clock.
+//
+// Good is when each instance, by node and ID, began serving. Batch is when each service's last batch began. Trying is
+// when each instance that is not yet good began starting (excluding pulls and dependency waits), and when each slot
+// first failed to fit.
 type Progress struct {
 	Good   map[string]time.Duration
 	Batch  map[string]time.Duration
 	Trying map[string]time.Duration
-	// Seen is when the present run of a container was first seen, for the slots that
-	// have, or may get, a second copy.
+	// Seen is when a container's current run was first observed, for slots that have or may get a second copy.
 	Seen map[string]time.Duration
 }
 
-// Schedule is what is to be written.
+// Schedule is the scheduler's output.
 type Schedule struct {
-	// Plans has the instances of each node, by its id, ordered by their ids.
+	// Plans holds the instances of each node, by node ID, sorted by instance ID.
 	Plans map[string][]workload.Instance
-	// Rollouts by app, those that differ from before and those that do not.
+	// Rollouts holds the rollout of each app, whether or not it changed.
 	Rollouts map[string]workload.Rollout
-	// Pending are the instances that fit nowhere, with the reason per node.
+	// Pending lists the instances that cannot be placed, with the reason for each node.
 	Pending []workload.InstanceStatus
-	// Moves are told to people: what was placed, taken away or moved, and why.
+	// Moves describes for the user what was placed, removed or moved, and why.
 	Moves []Move
-	// Progress is for the next Situation. Again is when the schedule may change
-	// though nothing else does; 0 for never.
+	// Progress is input for the next Situation. Again is the time after which the schedule may change even if nothing
+	// else does, or 0 for never.
 	Progress Progress
 	Again    time.Duration
 }
 
-// Move is one change of the schedule.
+// Move is one change made by a schedule.
 type Move struct {
 	App      string `json:"app"`
 	Instance string `json:"instance"`
-	// From and To are node ids, empty for nowhere, and equal where the instance
-	// takes the place of another one of its slot.
+	// From and To are node IDs. From is empty for a new instance and To for a removed one. They are equal if the
+	// instance replaces another of its slot on the same node.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
-	// FromName and ToName are what the nodes are called; whoever answers people
-	// sets them.
+	// FromName and ToName are the nodes' names. The caller fills them in for display.
 	FromName string `json:"from_name,omitempty"`
 	ToName   string `json:"to_name,omitempty"`
 	Why      string `json:"why"`

@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// adopt makes a revision the one that is to run.
+// adopt selects the app's target revision and derives its services.
 func (p *planner) adopt(a *app) {
 	a.def, a.turns = a.Wanted, a.Record.Turns
 	back := a.rollout.State == workload.RolloutRollingBack || a.rollout.State == workload.RolloutRolledBack
@@ -42,7 +42,7 @@ func (p *planner) adopt(a *app) {
 	a.findCompany()
 }
 
-// define lets a service be known that any revision has.
+// define registers a service of the wanted or the good revision.
 func (p *planner) define(a *app, d workload.Service) {
 	s := a.service(d.Name, len(p.boards))
 	if s.gone || s.def.Name == "" {
@@ -50,8 +50,8 @@ func (p *planner) define(a *app, d workload.Service) {
 	}
 }
 
-// applyDefinition finds out all that follows from what is to run: how it differs from the
-// good revision, which instances are there by it, and which slots are to have one.
+// applyDefinition derives the service's state from its target definition: how it differs from the good revision, which
+// instances match it, and which slots it needs.
 func (s *service) applyDefinition(p *planner) {
 	a := s.app
 	s.static, s.staticDone, s.vain = nil, nil, search{}
@@ -82,8 +82,8 @@ func (s *service) applyDefinition(p *planner) {
 	s.choose(p)
 }
 
-// HashOf a service's spec in a revision, with the restarts that turns count; empty
-// where the revision has no such service.
+// HashOf returns the hash of a service's spec in a revision, including its restart counter from turns. It returns "" if
+// the revision has no such service.
 func HashOf(a workload.App, name string, turns map[string]int) string {
 	s := a.Service(name)
 	if s == nil {
@@ -94,8 +94,7 @@ func HashOf(a workload.App, name string, turns map[string]int) string {
 	return spec.Hash()
 }
 
-// recognize tells by which revision an instance is there, and lets the newest
-// one that asks for it have it.
+// recognize matches an instance to the target revision or, failing that, to the good revision.
 func (s *service) recognize(it *item) {
 	it.want, it.def = false, nil
 	switch {
@@ -107,15 +106,14 @@ func (s *service) recognize(it *item) {
 			it.Exclusive = told
 		}
 		if it.status.Container != "" && it.status.Revision == it.Revision {
-			it.Lingers = 0 // its container is not made before the other's is gone
+			it.Lingers = 0 // its container is only created after the predecessor's is gone
 		}
 	case s.good != nil && it.ID == it.slot.id(s.goodHash):
 		it.def = s.good
 	}
 }
 
-// instance completes one of a slot by a revision. What is kept of old is
-// what is not of the revision.
+// instance builds a slot's instance from a revision. Fields that do not come from the revision are copied from old.
 func (s *service) instance(sl *slot, old workload.Instance, def *workload.Service, of workload.App) workload.Instance {
 	i := of.Instance(*def)
 	i.App, i.Service, i.Slot, i.ID = s.app.Record.Name, s.name, sl.name, sl.id(s.hash)
@@ -127,7 +125,7 @@ func (s *service) instance(sl *slot, old workload.Instance, def *workload.Servic
 	return i
 }
 
-// choose says which slots are to have an instance.
+// choose divides the slots into wanted and extra.
 func (s *service) choose(p *planner) {
 	s.wanted, s.extra = nil, nil
 	names := map[string]bool{}
@@ -157,8 +155,8 @@ func (s *service) choose(p *planner) {
 	slices.SortFunc(s.extra, order)
 }
 
-// belongs reports whether a global service is to have an instance on a board:
-// where it may be and the board takes work, or where it is already and may stay.
+// belongs reports whether a global service should have an instance on b: either b is eligible and accepts new
+// instances, or the instance is already there and may stay.
 func (s *service) belongs(b *board) bool {
 	if b.Node.Status == topology.StatusTerminating || forbids(&s.def, b.Node) != "" {
 		return false
@@ -171,12 +169,11 @@ func (s *service) belongs(b *board) bool {
 	return b.idleNow() || b.lacks(&s.def) == "" || slices.ContainsFunc(sl.items, (*item).serves)
 }
 
-// idleNow: what is there is neither moved nor judged.
+// idleNow reports whether b is lost or in Maintenance.
 func (b *board) idleNow() bool { return b.Lost || b.Node.Status == topology.StatusMaintenance }
 
-// numbers chooses as many slots as there are to be replicas: those that are
-// there, of which the ones that are being made, then those that run, then the
-// lowest numbers stay, and new ones from 1 up.
+// numbers returns one slot name per replica. It keeps existing slots, preferring those being updated, then those that
+// serve, then the lowest numbers. New slots get the lowest free numbers.
 func (s *service) numbers() map[string]bool {
 	var there []*slot
 	for _, sl := range s.slots {

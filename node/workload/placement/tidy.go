@@ -7,8 +7,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// tidy takes away what nobody needs: the second of two instances of a slot, and
-// those whose replacement is good.
+// tidy removes surplus instances: duplicates within a slot, and instances whose replacement is good.
 func (p *planner) tidy(a *app) {
 	if a.Record.Stopped {
 		return
@@ -28,7 +27,7 @@ func (p *planner) tidy(a *app) {
 func (p *planner) tidySlot(sl *slot) {
 	for _, it := range sl.items {
 		if left := it.board.Returning; left > 0 && it.status.State.Runs() && !it.Exclusive && !sl.service.def.Exclusive {
-			p.wake(left) // after a power cut it does not run what it was running
+			p.wake(left) // its report may be stale after a power cut
 			return
 		}
 	}
@@ -51,13 +50,12 @@ func (p *planner) tidySlot(sl *slot) {
 		for _, it := range leaving {
 			p.release(it, it.away)
 		}
-	case !sl.service.app.moving(): // else the old one may be needed again, and has no room elsewhere
+	case !sl.service.app.moving(): // during a rollout the old instance may be needed again, and has no room elsewhere
 		p.replaced(leaving)
 	}
 }
 
-// replaced takes the others away once the new instance among them has proved itself, and
-// reports whether it has.
+// replaced removes the other instances once a new one among items is proven, and reports whether one is.
 func (p *planner) replaced(items []*item) bool {
 	i := slices.IndexFunc(items, func(it *item) bool { return it.want && p.proven(it, items) })
 	if i < 0 {
@@ -71,9 +69,8 @@ func (p *planner) replaced(items []*item) bool {
 	return true
 }
 
-// tidyParked leaves one instance where a board went into Maintenance in the midst
-// of an update: the old one, which the finished rollout renews, and the new one
-// once there is no rollout any more.
+// tidyParked keeps one instance of a slot whose node entered Maintenance during an update. While the rollout lasts it
+// keeps the old instance, which renewIdle replaces at the end. Afterward it keeps the new one.
 func (p *planner) tidyParked(sl *slot) {
 	var old, fresh []*item
 	for _, it := range sl.items {
@@ -93,12 +90,12 @@ func (p *planner) tidyParked(sl *slot) {
 		gone = old
 	}
 	for _, it := range gone {
-		p.release(it, it.board.Node.Name+" is in Maintenance, and one instance is enough to wait there")
+		p.release(it, it.board.Node.Name+" is in Maintenance and already has an instance of this slot")
 	}
 }
 
-// proven: the new instance is good; on the way back it is enough that it runs
-// while the others do not.
+// proven reports whether the new instance is good. During a rollback it is enough that it serves while the others do
+// not.
 func (p *planner) proven(it *item, staying []*item) bool {
 	if p.good(it) {
 		return true
@@ -107,15 +104,14 @@ func (p *planner) proven(it *item, staying []*item) bool {
 	return back && it.serves() && !slices.ContainsFunc(staying, func(x *item) bool { return x != it && x.serves() })
 }
 
-// single leaves the best one of those that are the same on several boards: the
-// one that runs rather than one that does not, and the one that has been running
-// for longest, as far as was seen.
+// single keeps the best copy of an instance that exists on several nodes. It prefers a copy that serves, then the one
+// that has run longest.
 func (p *planner) single(items []*item) []*item {
 	slices.SortFunc(items, func(x, y *item) int { return cmp.Or(cmp.Compare(x.ID, y.ID), p.compare(x, y)) })
 	var out []*item
 	for _, it := range items {
 		if n := len(out); n > 0 && out[n-1].ID == it.ID {
-			p.release(it, "runs on "+out[n-1].board.Node.Name+" too")
+			p.release(it, "already running on "+out[n-1].board.Node.Name)
 			continue
 		}
 		out = append(out, it)
@@ -123,7 +119,7 @@ func (p *planner) single(items []*item) []*item {
 	return out
 }
 
-// oneOld leaves the best one of those that no revision asks for any more.
+// oneOld keeps only the best of the outdated instances.
 func (p *planner) oneOld(items []*item) []*item {
 	var out, old []*item
 	for _, it := range items {
@@ -138,13 +134,13 @@ func (p *planner) oneOld(items []*item) []*item {
 		if i == 0 {
 			out = append(out, it)
 		} else {
-			p.release(it, "no revision that counts asks for it")
+			p.release(it, "its revision is obsolete")
 		}
 	}
 	return out
 }
 
-// stateRank orders what does not serve.
+// stateRank ranks instance states, best first.
 func stateRank(s workload.InstanceState) int {
 	order := []workload.InstanceState{workload.StateHealthy, workload.StateRunning, workload.StateStarting, workload.StatePulling, workload.StatePending, workload.StateUnhealthy, workload.StateBackOff, workload.StateStopped, workload.StateStopping, workload.StateFailed}
 	if i := slices.Index(order, s); i >= 0 {

@@ -9,10 +9,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// budget is how many slots of a service may be in motion.
+// budget limits how many slots of a service are replaced or moved at once.
 type budget struct {
-	// parallel at a time; busy are in motion; down are those whose instance does
-	// not work for a reason of its own.
+	// parallel is the limit. busy counts the slots in progress, and down those that are not serving for other reasons.
 	parallel, busy, down int
 }
 
@@ -33,7 +32,7 @@ func (p *planner) budget(s *service) *budget {
 	return b
 }
 
-// inMotion: its instance is being replaced or moved, and may yet become good.
+// inMotion reports whether the slot's instance is being replaced or moved and may still become good.
 func (p *planner) inMotion(sl *slot, live []*item) bool {
 	leaving, hope, arrived, fresh := false, false, false, false
 	for _, it := range live {
@@ -44,16 +43,15 @@ func (p *planner) inMotion(sl *slot, live []*item) bool {
 			leaving = true
 		case p.good(it):
 			arrived = true
-		case it.def != nil && p.failed(it) == "": // else it is of a revision that was given up
+		case it.def != nil && p.failed(it) == "": // otherwise it has failed or belongs to an abandoned revision
 			hope, fresh = true, fresh || it.want
 		}
 	}
 	return leaving && hope && !arrived || fresh && sl.service.app.moving()
 }
 
-// reserve asks whether one more slot may be set in motion; stops says whether its
-// instance ends before the next one is good. One that does not work anyway costs
-// nobody anything.
+// reserve takes one slot from the budget and reports whether it could. stops means that the instance stops before its
+// replacement is good. Stopping an instance that is already down does not reduce availability.
 func (b *budget) reserve(it *item, stops bool) bool {
 	if b.busy >= b.parallel || stops && it.serves() && b.busy+b.down >= b.parallel {
 		return false
@@ -65,8 +63,7 @@ func (b *budget) reserve(it *item, stops bool) bool {
 	return true
 }
 
-// update replaces instances of other specs by those of the revision that is to
-// run, as the service's configuration says.
+// update replaces outdated instances with those of the target revision, following each service's update settings.
 func (p *planner) update(a *app) {
 	if !a.moving() || a.failed {
 		return
@@ -97,8 +94,8 @@ func (p *planner) updateService(s *service) {
 	}
 }
 
-// replaceable are the instances whose slot has none of the new spec yet: those
-// that are being stopped, then those that do not work, then by slot.
+// replaceable returns the instances whose slot has no instance of the new spec yet. Stopped instances come first, then
+// those that are not serving, then the rest in slot order.
 func (s *service) replaceable() []*item {
 	var out []*item
 	for _, sl := range s.wanted {
@@ -123,8 +120,8 @@ func (s *service) replaceable() []*item {
 	return out
 }
 
-// nextBatch reports whether others may be replaced now: at once where there is
-// no delay, else when the last batch is through and the delay has passed.
+// nextBatch reports whether the next batch may start. With a delay, the previous batch must be complete and the delay
+// must have passed.
 func (p *planner) nextBatch(s *service, b *budget) bool {
 	delay := time.Duration(s.config().Delay)
 	begun := slices.ContainsFunc(s.wanted, func(sl *slot) bool {
@@ -144,8 +141,8 @@ func (p *planner) nextBatch(s *service, b *budget) bool {
 	return true
 }
 
-// stopsFirst reports whether the old instance ends before the new one starts.
-// Without a definition it is a move to another board, where nothing collides.
+// stopsFirst reports whether the old instance must stop before the new one starts. A nil def means a move to another
+// node, where the two cannot conflict.
 func (s *service) stopsFirst(def *workload.Service) bool {
 	switch order := s.config().Order; {
 	case s.def.Exclusive || order == workload.OrderStopFirst:
@@ -156,13 +153,13 @@ func (s *service) stopsFirst(def *workload.Service) bool {
 	return collidesWithItself(def)
 }
 
-// stopsEverywhere: the old instance has to stop before the new one starts on another
-// board, too. What both write may be one storage for all boards.
+// stopsEverywhere reports whether the old instance must stop first even if the new one starts on another node. Their
+// mounts may be on storage that the nodes share.
 func (s *service) stopsEverywhere() bool {
 	return s.stopsFirst(nil) || s.stopsFirst(&s.def) && slices.ContainsFunc(s.def.Spec.Mounts, holdsData)
 }
 
-// collidesWithItself: two instances cannot be beside each other on one node.
+// collidesWithItself reports whether two instances of s would conflict on one node.
 func collidesWithItself(s *workload.Service) bool {
 	spec := s.Spec
 	return spec.NetworkMode == "host" || spec.SharesNetwork() != "" || len(spec.Devices) > 0 ||
@@ -173,7 +170,7 @@ func collidesWithItself(s *workload.Service) bool {
 		slices.ContainsFunc(spec.Mounts, holdsData)
 }
 
-// holdsData: it may have files that two instances must not write at a time.
+// holdsData reports whether the mount may contain files that two instances must not write concurrently.
 func holdsData(m workload.Mount) bool {
 	if m.Type != workload.MountBind {
 		return m.Type == workload.MountVolume && m.Source != ""
@@ -181,7 +178,7 @@ func holdsData(m workload.Mount) bool {
 	return !m.ReadOnly && !workload.OnEveryBoard(m.Source)
 }
 
-// replace puts the new instance of a slot beside or in the place of the old one.
+// replace starts the slot's new instance, either alongside the old one or after stopping it.
 func (p *planner) replace(old *item, b *budget) {
 	sl, s := old.slot, old.slot.service
 	of := s.app.def
@@ -193,7 +190,7 @@ func (p *planner) replace(old *item, b *budget) {
 	}
 	here := ask{slot: sl, def: &s.def, volumes: of.Volumes, instead: old, only: old.board}
 	same, why := p.find(here)
-	// Where only another board takes it, the two do not collide.
+	// If the new instance only fits on another node, the two do not conflict.
 	stops := s.stopsFirst(&s.def) && (same != nil || s.stopsEverywhere())
 	if !stops && !old.Instance.Stopped {
 		if !b.reserve(old, false) {
@@ -227,8 +224,7 @@ func (p *planner) replace(old *item, b *budget) {
 	}
 }
 
-// beside finds a board for a new instance while the old one runs, the same one
-// where it can be.
+// beside finds a node for the new instance while the old one keeps running. It prefers the old instance's node.
 func (p *planner) beside(old *item) (*board, string) {
 	sl, s := old.slot, old.slot.service
 	q := ask{slot: sl, def: &s.def, volumes: s.app.def.Volumes, only: old.board}
@@ -240,7 +236,7 @@ func (p *planner) beside(old *item) (*board, string) {
 	return p.find(q)
 }
 
-// swap adds the new instance, and takes the old one away where it stops first.
+// swap places the new instance and, if stop is set, removes the old one.
 func (p *planner) swap(old *item, to *board, stop bool) {
 	sl, s := old.slot, old.slot.service
 	i := s.instance(sl, workload.Instance{}, &s.def, s.app.def)

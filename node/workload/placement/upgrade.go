@@ -7,9 +7,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Upgrade returns the boards without a newer piccolo on which the wanted revision of an app
-// cannot run, and what they do not know. A service needs such a board where it
-// keeps its place there, is to run on every board, or may be on no newer one.
+// Upgrade returns the nodes that need a newer piccolo to run an app's wanted revision, and the requirement that they do
+// not meet. A node is needed if a service stays on it, is global, or cannot run on any newer node.
 func (s Situation) Upgrade(name string) ([]topology.Node, workload.Requirement) {
 	p := newPlanner(s)
 	a := p.byName[name]
@@ -56,7 +55,7 @@ func (p *planner) upgrade(s *service) []*board {
 	return out
 }
 
-// on reports whether one of the instances that the service keeps on a board is such a one.
+// on reports whether an instance on b in one of the service's wanted slots satisfies such.
 func (s *service) on(b *board, such func(*item) bool) bool {
 	return slices.ContainsFunc(s.wanted, func(sl *slot) bool {
 		return slices.ContainsFunc(sl.items, func(it *item) bool { return it.board == b && such(it) })
