@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// CgroupStats is Engine.Stats from the kernel's own files, so that a regular question does not keep Podman's service
-// awake. It is false where one of the running containers has no such files below root, which is "/" on a board.
+// CgroupStats is like Engine.Stats but reads the cgroup files, so that polling does not keep the Podman service awake.
+// It returns false if a running container has no cgroup files under root, which is "/" in production.
 func CgroupStats(ctx context.Context, root string, containers []Container) ([]Usage, bool) {
 	var all []Usage
 	var groups []cgroup
@@ -52,14 +52,14 @@ func CgroupStats(ctx context.Context, root string, containers []Container) ([]Us
 
 const cgroupSample = 250 * time.Millisecond
 
-// cgroup is the directories of one container: v2 has one, v1 one for each controller.
+// cgroup holds the cgroup directories of a container: one for cgroup v2, or one per controller for v1.
 type cgroup struct{ unified, cpuacct, memoryV1 string }
 
 func cgroupOf(root string, c Container) (g cgroup) {
-	text, _ := os.ReadFile(filepath.Join(root, "proc", strconv.Itoa(c.PID), "cgroup")) // without it there are no files
+	text, _ := os.ReadFile(filepath.Join(root, "proc", strconv.Itoa(c.PID), "cgroup")) // on error, g stays empty
 	for line := range strings.Lines(string(text)) {
 		part := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		// The container's own group has its id: the process may be in one below that, or be another's by now.
+		// Find the container's cgroup by its ID: the process may be in a child cgroup, or the PID may have been reused.
 		at := strings.Index(part[len(part)-1], c.ID)
 		if len(part) < 3 || c.ID == "" || at < 0 {
 			continue
@@ -87,7 +87,7 @@ func (g cgroup) cpu() (time.Duration, bool) {
 	return time.Duration(us) * time.Microsecond, ok && g.unified != ""
 }
 
-// memory leaves out the file cache that the kernel takes back first. limit is 0 for none.
+// memory returns the usage without the inactive file cache, and the limit, which is 0 if there is none.
 func (g cgroup) memory() (used, limit uint64, ok bool) {
 	dir, current, most, inactive := g.unified, "/memory.current", "/memory.max", "inactive_file"
 	if g.memoryV1 != "" {
@@ -99,9 +99,9 @@ func (g cgroup) memory() (used, limit uint64, ok bool) {
 	return used - min(used, cache), limit, ok && dir != ""
 }
 
-// number reads the one behind a key in a file, or the only one for "".
+// number returns the value for key in a file. If key is empty, it returns the file's only value.
 func number(path, key string) (uint64, bool) {
-	text, _ := os.ReadFile(path) // then it has none
+	text, _ := os.ReadFile(path) // on error, no value is found
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) == 1 && key == "" || len(f) > 1 && f[0] == key {
 			n, err := strconv.ParseUint(f[min(1, len(f)-1)], 10, 64)

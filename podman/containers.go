@@ -17,26 +17,25 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// State is what a container is doing. Podman 4.x and 5.x use slightly different words; these are the
-// only ones that this package gives out.
+// State is the state of a container, normalized across Podman 4.x and 5.x.
 type State string
 
-// The states of a container.
+// Container states.
 const (
-	StateCreated    State = "created"    // never started (Podman also says "configured", "initialized")
-	StateRunning    State = "running"    //
-	StatePaused     State = "paused"     // frozen by an operator
-	StateRestarting State = "restarting" // between two runs
-	StateStopping   State = "stopping"   // told to end, has not ended
-	StateExited     State = "exited"     // ended (Podman also says "stopped")
-	StateRemoving   State = "removing"   //
-	StateUnknown    State = "unknown"    // Podman itself does not know, or a word newer than this table
+	StateCreated    State = "created" // never started; includes Podman's "configured" and "initialized"
+	StateRunning    State = "running"
+	StatePaused     State = "paused"
+	StateRestarting State = "restarting"
+	StateStopping   State = "stopping" // signaled to stop, but not yet exited
+	StateExited     State = "exited"   // includes Podman's "stopped"
+	StateRemoving   State = "removing"
+	StateUnknown    State = "unknown" // unknown to Podman, or not recognized by this package
 )
 
-// Health is the result of a container's health check; empty when it has none or never ran.
+// Health is the result of a container's health check. It is empty if there is no check or it has not run yet.
 type Health string
 
-// The results of a health check.
+// Health check results.
 const (
 	HealthNone      Health = ""
 	HealthStarting  Health = "starting"
@@ -46,40 +45,40 @@ const (
 
 // Port is one published port.
 type Port struct {
-	HostIP        string `json:"host_ip"` // "0.0.0.0" when it listens on every address
+	HostIP        string `json:"host_ip"` // "0.0.0.0" for all addresses
 	HostPort      uint16 `json:"host_port"`
 	ContainerPort uint16 `json:"container_port"`
 	Protocol      string `json:"protocol"` // "tcp", "udp" or "sctp"
 }
 
-// Container is one container as Podman sees it at one moment. It is a plain value; do not change the
-// slice and map inside, snapshots share them. All times are in UTC.
+// Container describes a container at one point in time. All times are in UTC. Do not modify Ports or Labels: they are
+// shared between snapshots.
 type Container struct {
 	ID       string `json:"id"` // 64 hex digits
 	Name     string `json:"name"`
-	Image    string `json:"image"`    // as it was asked for, such as "localhost/app:1"
+	Image    string `json:"image"`    // as requested, such as "localhost/app:1"
 	ImageID  string `json:"image_id"` // 64 hex digits
 	State    State  `json:"state"`
 	Health   Health `json:"health,omitempty"`
-	ExitCode int    `json:"exit_code"` // of the run that ended; 0 unless State is exited
-	// CutOff: the newest run ended with the machine, as in a power cut, and Podman knows of no end. State is
-	// exited then, or created with Podman 4.3.
+	ExitCode int    `json:"exit_code"` // 0 unless State is StateExited
+	// CutOff is true if the machine went down during the last run, as in a power cut, so Podman recorded no exit. State
+	// is then StateExited, or StateCreated with Podman 4.3.
 	CutOff bool `json:"cut_off,omitempty"`
-	// OOMKilled: the kernel ended it for want of memory. Podman 4.3.1 with crun never says so.
+	// OOMKilled is true if the kernel's OOM killer stopped the container. Podman 4.3.1 with crun never sets it.
 	OOMKilled  bool              `json:"oom_killed,omitempty"`
-	Restarts   int               `json:"restarts"` // by the restart policy since the last start by hand
+	Restarts   int               `json:"restarts"` // by the restart policy, since the last manual start
 	Ports      []Port            `json:"ports,omitempty"`
 	CreatedAt  time.Time         `json:"created_at,omitzero"`
-	StartedAt  time.Time         `json:"started_at,omitzero"`  // zero: never started
-	FinishedAt time.Time         `json:"finished_at,omitzero"` // of the last run that ended; zero: none did
+	StartedAt  time.Time         `json:"started_at,omitzero"`  // zero if never started
+	FinishedAt time.Time         `json:"finished_at,omitzero"` // time of the last exit; zero if none
 	Labels     map[string]string `json:"labels,omitempty"`
-	PID        int               `json:"pid,omitempty"` // 0 when no process runs
-	// StopTimeout is as in Spec; 0 where Podman does not tell it.
+	PID        int               `json:"pid,omitempty"` // 0 if not running
+	// StopTimeout is Spec.StopTimeout, or 0 if Podman does not report it.
 	StopTimeout time.Duration `json:"stop_timeout,omitempty"`
 }
 
-// List gives all containers, running or not, sorted by name. A container whose details Podman cannot
-// give is there with what the list itself says. Errors match ErrDown, ErrRejected or ErrBadAnswer.
+// List returns all containers, running or not, sorted by name. A container that cannot be inspected has only the fields
+// from Podman's list. Errors match ErrDown, ErrRejected or ErrBadAnswer.
 func (e *Engine) List(ctx context.Context) ([]Container, error) {
 	rows, err := e.rows(ctx, nil, e.limits.Act)
 	if err != nil {
@@ -103,18 +102,17 @@ func (e *Engine) List(ctx context.Context) ([]Container, error) {
 	return all, nil
 }
 
-// maxInspects is how many containers are inspected at a time: a board's few cores do no more.
+// maxInspects limits concurrent inspections, since a board has only a few cores.
 const maxInspects = 4
 
-// detail is what Podman says of one container: the container, or an error that matches ErrNotFound,
-// ErrRejected or ErrBadAnswer.
+// detail is the result of inspecting one container. err, if set, matches ErrNotFound, ErrRejected or ErrBadAnswer.
 type detail struct {
 	container Container
 	err       error
 }
 
-// details inspects the containers of some rows and gives the answers in their order. An error means that
-// Podman does not work.
+// details inspects the containers in rows and returns the results in the same order. It returns an error only if Podman
+// is unusable.
 func (e *Engine) details(ctx context.Context, rows []row, limit time.Duration) ([]detail, error) {
 	out := make([]detail, len(rows))
 	g, ctx := errgroup.WithContext(ctx)
@@ -132,19 +130,19 @@ func (e *Engine) details(ctx context.Context, rows []row, limit time.Duration) (
 	return out, g.Wait()
 }
 
-// Inspect gives one container by id or name. Errors match ErrNotFound, ErrDown, ErrRejected or
+// Inspect returns the container with the given ID or name. Errors match ErrNotFound, ErrDown, ErrRejected or
 // ErrBadAnswer.
 func (e *Engine) Inspect(ctx context.Context, id string) (Container, error) {
 	return e.inspect(ctx, id, nil, e.limits.Act)
 }
 
-// inspect is Inspect for a container that the list has just told of, in listed; nil if it has not.
+// inspect implements Inspect. listed is the container's row from a recent list, or nil.
 func (e *Engine) inspect(ctx context.Context, id string, listed *row, limit time.Duration) (Container, error) {
 	r := request{op: "inspect container " + id, path: "/containers/%s/json", values: []string{id}, limit: limit}
 	c, err := fetch(ctx, e, r, decodeInspect)
 	switch {
 	case err != nil:
-	case c.State == StateCreated: // as Podman 4.3 has it after a power cut
+	case c.State == StateCreated: // Podman 4.3 reports this state after a power cut
 		c.CutOff = !c.StartedAt.IsZero()
 	case c.State == StateExited && c.FinishedAt.IsZero():
 		c.CutOff = true
@@ -156,52 +154,52 @@ func (e *Engine) inspect(ctx context.Context, id string, listed *row, limit time
 	return c, err
 }
 
-// cutOff asks for Container.CutOff, which only the list tells. The times of the last end and of the newest
-// start do not: the clock may have gone back between the two.
+// cutOff fetches Container.CutOff, which only the list endpoint exposes. Comparing the start and exit times is
+// unreliable, because the clock may have been set back in between.
 func (e *Engine) cutOff(ctx context.Context, id string, limit time.Duration) (bool, error) {
 	rows, err := e.rows(ctx, url.Values{"filters": {`{"id":["` + id + `"]}`}}, limit)
-	if answered(err) { // the container itself can be read
+	if answered(err) { // only the list failed; the inspection is still valid
 		err = nil
 	}
 	i := slices.IndexFunc(rows, func(r row) bool { return r.ID == id })
 	return i >= 0 && rows[i].container().CutOff, err
 }
 
-// rows lists the containers that pass the filters of a query, nil for all.
+// rows lists the containers that match query, or all containers if query is nil.
 func (e *Engine) rows(ctx context.Context, query url.Values, limit time.Duration) ([]row, error) {
 	r := request{op: "list containers", path: "/containers/json", query: url.Values{"all": {"true"}}, limit: limit}
 	maps.Copy(r.query, query)
 	return fetch(ctx, e, r, decodeList)
 }
 
-// answered reports whether Podman works and only this one question went wrong.
+// answered reports whether err affects only one request, while Podman itself is working.
 func answered(err error) bool {
 	return errors.Is(err, ErrRejected) || errors.Is(err, ErrBadAnswer)
 }
 
-// The types here name only the fields that are used. libpod/define has complete ones; they change
-// their types between Podman versions (Entrypoint, Health) and cost ten times the decoding.
+// The types below declare only the fields in use. The complete types in libpod/define vary between Podman versions
+// (Entrypoint, Health) and take ten times as long to decode.
 
-// row is one entry of Podman's list: enough to know that a container changed, not all that there is
-// to know (4.x lists no restarts, neither lists exact times).
+// row is an entry in Podman's container list. It is enough to detect a change, but incomplete: 4.x omits the restart
+// count, and all versions omit exact times.
 type row struct {
 	ID       string            `json:"Id"`
 	Names    []string          `json:"Names"`
 	Image    string            `json:"Image"`
 	ImageID  string            `json:"ImageID"`
 	State    string            `json:"State"`
-	Status   string            `json:"Status"` // the health check's result
+	Status   string            `json:"Status"` // health check result
 	ExitCode int               `json:"ExitCode"`
 	PID      int               `json:"Pid"`
 	Restarts int               `json:"Restarts"` // since 5.0
 	Started  int64             `json:"StartedAt"`
 	Exited   int64             `json:"ExitedAt"`
-	Ended    bool              `json:"Exited"` // Podman knows of the newest run's end
+	Ended    bool              `json:"Exited"` // Podman recorded the exit of the last run
 	Created  time.Time         `json:"Created"`
 	Labels   map[string]string `json:"Labels"`
 }
 
-// rowKey is what of a row differs after any change that matters.
+// rowKey holds the row fields that are compared to detect a change.
 type rowKey struct {
 	name                     string
 	state                    State
@@ -228,7 +226,7 @@ func (r *row) key() rowKey {
 	return k
 }
 
-// key is that of the row with which Podman lists an inspected container, as far as the list tells.
+// key returns the key that c's row is expected to have in Podman's list.
 func (c *Container) key() rowKey {
 	return rowKey{
 		name: c.Name, state: c.State, health: c.Health, exitCode: c.ExitCode, pid: c.PID, restarts: c.Restarts,
@@ -247,7 +245,7 @@ func (r *row) container() Container {
 	return c
 }
 
-// decodeList reads the answer of GET /libpod/containers/json. Every row has an id, no id twice.
+// decodeList parses the response of GET /libpod/containers/json. It drops rows with an empty or duplicate ID.
 func decodeList(body []byte) ([]row, error) {
 	rows, err := decodeJSON[[]row](body)
 	if err != nil {
@@ -275,7 +273,7 @@ type inspected struct {
 		ExitCode   int       `json:"ExitCode"`
 		StartedAt  time.Time `json:"StartedAt"`
 		FinishedAt time.Time `json:"FinishedAt"`
-		// 4.x always has it, with an empty Status for a container without a check; 5.x leaves it out.
+		// Without a health check, 4.x sends an empty Status and 5.x omits the field.
 		Health struct {
 			Status string `json:"Status"`
 		} `json:"Health"`
@@ -292,14 +290,14 @@ type inspected struct {
 	} `json:"NetworkSettings"`
 }
 
-// decodeInspect reads the answer of GET /libpod/containers/{id}/json.
+// decodeInspect parses the response of GET /libpod/containers/{id}/json.
 func decodeInspect(body []byte) (Container, error) {
 	in, err := decodeJSON[inspected](body)
 	if err != nil {
 		return Container{}, err
 	}
 	if in.ID == "" {
-		return Container{}, fmt.Errorf("%w: a container without an id", ErrBadAnswer)
+		return Container{}, fmt.Errorf("%w: container has no ID", ErrBadAnswer)
 	}
 	c := Container{
 		ID: in.ID, Name: in.Name, Image: in.ImageName, ImageID: in.Image,
@@ -348,7 +346,7 @@ func toHealth(word string) Health {
 	return HealthNone
 }
 
-// toTime drops the location, so that equal moments are equal values. Podman's "never" is year 1.
+// toTime converts t to UTC so that equal instants compare equal. Podman uses year 1 for "never".
 func toTime(t time.Time) time.Time {
 	if t.Year() <= 1 {
 		return time.Time{}
@@ -356,7 +354,7 @@ func toTime(t time.Time) time.Time {
 	return t.UTC()
 }
 
-// toPort reads a binding such as "80/tcp" → "127.0.0.1", "8080".
+// toPort parses a port binding such as "80/tcp", "127.0.0.1", "8080".
 func toPort(inside, hostIP, hostPort string) (Port, bool) {
 	number, protocol, ok := strings.Cut(inside, "/")
 	in, err := strconv.ParseUint(number, 10, 16)
@@ -364,7 +362,7 @@ func toPort(inside, hostIP, hostPort string) (Port, bool) {
 	if !ok || err != nil || err2 != nil {
 		return Port{}, false
 	}
-	if hostIP == "" { // 4.x says "", 5.x "0.0.0.0"
+	if hostIP == "" { // 4.x reports "", 5.x "0.0.0.0"
 		hostIP = "0.0.0.0"
 	}
 	return Port{HostIP: hostIP, HostPort: uint16(out), ContainerPort: uint16(in), Protocol: protocol}, true
@@ -376,8 +374,8 @@ func sortByName(all []Container) {
 	})
 }
 
-// Start starts a container that does not run; that it runs already is no error. Errors match ErrNotFound,
-// ErrPortInUse, ErrRejected or ErrDown.
+// Start starts a container. It succeeds if the container is already running. Errors match ErrNotFound, ErrPortInUse,
+// ErrRejected or ErrDown.
 func (e *Engine) Start(ctx context.Context, id string) error {
 	return e.ask(ctx, request{
 		op: "start container " + id, method: http.MethodPost, path: "/containers/%s/start", values: []string{id},
@@ -385,10 +383,9 @@ func (e *Engine) Start(ctx context.Context, id string) error {
 	})
 }
 
-// Stop sends the container its stop signal and, when it has not ended within grace (whole seconds, rounded
-// up; 0 kills at once), SIGKILL. It returns when the container has ended, at the latest after grace and
-// Timeouts.Act. That it does not run, or was never started, is no error. Errors match ErrNotFound,
-// ErrRejected or ErrDown.
+// Stop sends a container its stop signal, then SIGKILL after grace (rounded up to whole seconds; 0 kills immediately).
+// It waits up to grace plus Timeouts.Act for the container to exit, and succeeds if the container is not running.
+// Errors match ErrNotFound, ErrRejected or ErrDown.
 func (e *Engine) Stop(ctx context.Context, id string, grace time.Duration) error {
 	seconds := *wholeSeconds(grace)
 	err := e.ask(ctx, request{
@@ -399,9 +396,9 @@ func (e *Engine) Stop(ctx context.Context, id string, grace time.Duration) error
 	return unless(err, ErrNotRunning)
 }
 
-// Remove removes a container; that there is none is no error. force kills it first when it runs, else that
-// is an error that matches ErrConflict. volumes removes its nameless volumes too; those with a name always
-// stay. Errors match ErrConflict, ErrRejected or ErrDown.
+// Remove removes a container. It succeeds if the container does not exist. A running container is killed if force is
+// set; otherwise the error matches ErrConflict. If volumes is set, anonymous volumes are removed too; named volumes
+// never are. Errors match ErrConflict, ErrRejected or ErrDown.
 func (e *Engine) Remove(ctx context.Context, id string, force, volumes bool) error {
 	query := url.Values{"force": {strconv.FormatBool(force)}, "volumes": {strconv.FormatBool(volumes)}}
 	if force {
@@ -414,12 +411,12 @@ func (e *Engine) Remove(ctx context.Context, id string, force, volumes bool) err
 	return unless(err, ErrNotFound)
 }
 
-// ask is one request whose answer says nothing more than that it was done.
+// ask sends a request and discards the response body.
 func (e *Engine) ask(ctx context.Context, r request) error {
 	return e.call(ctx, r, func(http.Header, []byte) error { return nil })
 }
 
-// unless gives nil for the one error that means that there is nothing to do.
+// unless returns err, or nil if err matches target.
 func unless(err, target error) error {
 	if errors.Is(err, target) {
 		return nil
@@ -427,17 +424,17 @@ func unless(err, target error) error {
 	return err
 }
 
-// Usage is what a running container uses at the moment.
+// Usage is the current resource usage of a running container.
 type Usage struct {
 	ID          string  `json:"id"`
 	Name        string  `json:"name"`
-	CPUPercent  float64 `json:"cpu_percent"`  // of one core, so 4 busy cores are 400
-	MemoryBytes uint64  `json:"memory_bytes"` // as the memory cgroup counts it
-	MemoryLimit uint64  `json:"memory_limit"` // bytes; the machine's memory when there is no limit
+	CPUPercent  float64 `json:"cpu_percent"`  // 100 per busy core
+	MemoryBytes uint64  `json:"memory_bytes"` // as counted by the memory cgroup
+	MemoryLimit uint64  `json:"memory_limit"` // in bytes; the machine's memory if unlimited
 }
 
-// Stats measures all running containers. It takes Timeouts.Sample (250 ms) and two requests, because what Podman
-// itself calls CPU % is the mean since the container started.
+// Stats returns the usage of all running containers. It takes two samples, Timeouts.Sample apart, because Podman's own
+// CPU percentage is an average since the container started.
 func (e *Engine) Stats(ctx context.Context) ([]Usage, error) {
 	before, err := e.sample(ctx)
 	if err != nil {
@@ -447,7 +444,7 @@ func (e *Engine) Stats(ctx context.Context) ([]Usage, error) {
 	select {
 	case <-time.After(e.limits.Sample):
 	case <-ctx.Done():
-		return nil, fmt.Errorf("measure containers on %s: %w", e.socket, ctx.Err())
+		return nil, fmt.Errorf("get container stats on %s: %w", e.socket, ctx.Err())
 	}
 	after, err := e.sample(ctx)
 	if err != nil {
@@ -463,15 +460,15 @@ func (e *Engine) Stats(ctx context.Context) ([]Usage, error) {
 }
 
 const (
-	// sampleTries bounds how often one sample is asked for, with sampleAgain between them.
+	// sample makes up to sampleTries attempts, sampleAgain apart.
 	sampleTries = 4
 	sampleAgain = 100 * time.Millisecond
 )
 
-// sample always asks for all: a list of ids fails as a whole when one of them has gone. All of them do, too, when one
-// ends while Podman looks at it, so that is asked again.
+// sample requests the stats of all containers, because a request by ID fails entirely if one container is gone. The
+// request also fails if a container exits while Podman is reading it, so it is retried.
 func (e *Engine) sample(ctx context.Context) (rows map[string]usageRow, err error) {
-	r := request{op: "measure containers", path: "/containers/stats", query: url.Values{"stream": {"false"}}}
+	r := request{op: "get container stats", path: "/containers/stats", query: url.Values{"stream": {"false"}}}
 	for range sampleTries {
 		if rows, err = fetch(ctx, e, r, decodeStats); !errors.Is(err, ErrRejected) {
 			break
@@ -488,8 +485,8 @@ func (e *Engine) sample(ctx context.Context) (rows map[string]usageRow, err erro
 type usageRow struct {
 	ID       string `json:"ContainerID"`
 	Name     string `json:"Name"`
-	CPUNano  uint64 `json:"CPUNano"`    // CPU time since the start
-	At       uint64 `json:"SystemNano"` // 0: it does not run (4.x lists it nevertheless)
+	CPUNano  uint64 `json:"CPUNano"`    // cumulative CPU time
+	At       uint64 `json:"SystemNano"` // 0 if not running; 4.x lists stopped containers too
 	MemUsage uint64 `json:"MemUsage"`
 	MemLimit uint64 `json:"MemLimit"`
 }
@@ -502,7 +499,7 @@ func (now usageRow) since(before usageRow, took time.Duration) Usage {
 	return u
 }
 
-// decodeStats reads the answer of GET /libpod/containers/stats.
+// decodeStats parses the response of GET /libpod/containers/stats.
 func decodeStats(body []byte) (map[string]usageRow, error) {
 	var in struct {
 		Error json.RawMessage `json:"Error"`

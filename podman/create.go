@@ -14,9 +14,9 @@ import (
 	"go.podman.io/image/v5/manifest"
 )
 
-// Create makes a container and gives its id; it does not start it. Its image, networks and named volumes
-// must be here already. Errors match ErrBadSpec (the text names the field), ErrConflict (the name is
-// taken), ErrNoAddress, ErrImageNotFound, ErrNetworkNotFound, ErrNoSpace, ErrRejected or ErrDown.
+// Create creates a container without starting it and returns its ID. The image, networks and named volumes must already
+// exist. Errors match ErrBadSpec (the message names the field), ErrConflict (the name is in use), ErrNoAddress,
+// ErrImageNotFound, ErrNetworkNotFound, ErrNoSpace, ErrRejected or ErrDown.
 func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 	op := "create container " + s.Name
 	s.Mounts = withoutMissing(s.Mounts, "/etc/timezone", "/etc/localtime")
@@ -40,7 +40,7 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 	for _, m := range s.Mounts {
 		if m.Type == MountBind && m.CreatePath {
 			if err := provideDir(m.Source); err != nil {
-				return "", fmt.Errorf("%s: make the directory that it mounts: %w; make it on the board: mkdir -p %s", op, err, m.Source)
+				return "", fmt.Errorf("%s: cannot create bind mount source: %w; run on the node: mkdir -p %s", op, err, m.Source)
 			}
 		}
 	}
@@ -52,9 +52,8 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 	return id, err
 }
 
-// clearRemains removes what a power cut has left of a container that Podman was making
-// or removing: its storage, which keeps the name, while Podman knows no such container.
-// It reports whether that was so.
+// clearRemains removes orphaned storage that still reserves a container name, and reports whether it did. A power cut
+// while Podman is creating or removing a container leaves such storage behind.
 func (e *Engine) clearRemains(ctx context.Context, name string) bool {
 	if _, err := e.Inspect(ctx, name); !errors.Is(err, ErrNotFound) {
 		return false
@@ -62,8 +61,8 @@ func (e *Engine) clearRemains(ctx context.Context, name string) bool {
 	return e.Remove(ctx, name, true, false) == nil
 }
 
-// withoutMissing leaves out the binds of those files that this machine does not have. A container does without
-// the files of the time zone, and a directory in their place would only harm it.
+// withoutMissing drops bind mounts of the given files if they do not exist on this machine. A container works without
+// time zone files, but a directory created in their place would break it.
 func withoutMissing(mounts []Mount, files ...string) []Mount {
 	return slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool {
 		if m.Type != MountBind || !slices.Contains(files, m.Source) {
@@ -74,8 +73,7 @@ func withoutMissing(mounts []Mount, files ...string) []Mount {
 	})
 }
 
-// provideDir makes a directory for any user to read, whatever the umask, unless
-// there is something of that name.
+// provideDir creates a world-readable directory, regardless of the umask, unless path already exists.
 func provideDir(path string) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -86,7 +84,7 @@ func provideDir(path string) error {
 	return os.Chmod(path, 0o755)
 }
 
-// supports refuses what an old Podman would silently leave out.
+// supports rejects settings that an older Podman would silently ignore.
 func (e *Engine) supports(ctx context.Context, s Spec) error {
 	for _, m := range s.Mounts {
 		if m.Subpath == "" {
@@ -97,17 +95,17 @@ func (e *Engine) supports(ctx context.Context, s Spec) error {
 			return err
 		}
 		if strings.HasPrefix(version, "4.") {
-			return bad("Mounts", "%s: a part of a volume (subpath) needs Podman 5, here is %s", m.Target, version)
+			return bad("Mounts", "%s: a volume subpath requires Podman 5, found %s", m.Target, version)
 		}
 	}
 	return nil
 }
 
-// hostGateway stands for the machine's address in ExtraHosts.
+// hostGateway is the placeholder for the host's address in ExtraHosts.
 const hostGateway = "host-gateway"
 
-// hosts puts the machine's address, as the container reaches it, in the place of host-gateway: Podman 4.3 would write the
-// word itself into the container's /etc/hosts.
+// hosts returns ExtraHosts with host-gateway resolved. Podman 4.3 would write the placeholder literally into the
+// container's /etc/hosts.
 func (e *Engine) hosts(ctx context.Context, s Spec) ([]string, error) {
 	lines, gateway := slices.Clone(s.ExtraHosts), ""
 	for i, line := range lines {
@@ -126,14 +124,14 @@ func (e *Engine) hosts(ctx context.Context, s Spec) ([]string, error) {
 	return lines, nil
 }
 
-// gateway is the address at which a container reaches its machine.
+// gateway returns the address at which the container can reach the host.
 func (e *Engine) gateway(ctx context.Context, s Spec) (string, error) {
 	if s.NetworkMode != "" {
 		return "127.0.0.1", nil
 	}
 	networks := s.Networks
 	if len(networks) == 0 {
-		networks = []NetworkUse{{Name: "podman"}} // Podman's own
+		networks = []NetworkUse{{Name: "podman"}} // Podman's default network
 	}
 	for _, use := range networks {
 		n, err := e.network(ctx, use.Name)
@@ -146,17 +144,17 @@ func (e *Engine) gateway(ctx context.Context, s Spec) (string, error) {
 			}
 		}
 	}
-	return "", bad("ExtraHosts", "no network of the container has a gateway that %s could stand for", hostGateway)
+	return "", bad("ExtraHosts", "cannot resolve %s: none of the container's networks has a gateway", hostGateway)
 }
 
-// What Podman takes where a health check leaves it open.
+// Podman's health check defaults.
 const (
 	checkTimeout = 30 * time.Second
 	checkRetries = 3
 )
 
-// healthConfig is the check with Podman's timer off: an interval of 0. It is always given, because Podman
-// would else take the image's check with a timer.
+// healthConfig returns the health check with an interval of 0, which disables Podman's timer. It is always sent,
+// because Podman would otherwise run the image's check on a timer.
 func (e *Engine) healthConfig(ctx context.Context, s Spec) (*manifest.Schema2HealthConfig, error) {
 	var h HealthCheck
 	if s.Health != nil {
@@ -173,7 +171,7 @@ func (e *Engine) healthConfig(ctx context.Context, s Spec) (*manifest.Schema2Hea
 		return &manifest.Schema2HealthConfig{Test: []string{"NONE"}}, nil
 	}
 	if kind := h.Test[0]; len(h.Test) < 2 || kind != "CMD" && kind != "CMD-SHELL" {
-		return nil, bad("Health.Test", "%q: it begins with CMD, CMD-SHELL or NONE, and a command follows", h.Test)
+		return nil, bad("Health.Test", "invalid test %q: must be NONE, or CMD or CMD-SHELL followed by a command", h.Test)
 	}
 	if h.Timeout <= 0 {
 		h.Timeout = checkTimeout
@@ -184,7 +182,8 @@ func (e *Engine) healthConfig(ctx context.Context, s Spec) (*manifest.Schema2Hea
 	return &manifest.Schema2HealthConfig{Test: h.Test, Timeout: h.Timeout, Retries: h.Retries, StartPeriod: h.StartPeriod}, nil
 }
 
-// over fills what h leaves open from the image's check, which may be nil.
+// over returns the image's check, overridden by the timeout, start period and retries set in h. If image is nil, it
+// returns h.
 func (h HealthCheck) over(image *HealthCheck) HealthCheck {
 	if image == nil {
 		return h
@@ -203,15 +202,15 @@ func (h HealthCheck) over(image *HealthCheck) HealthCheck {
 	return filled
 }
 
-// bad is an error about one field of a Spec.
+// bad returns an ErrBadSpec error for the named field.
 func bad(field, format string, args ...any) error {
 	return fmt.Errorf("%w: %s: %s", ErrBadSpec, field, fmt.Sprintf(format, args...))
 }
 
-// generator is the spec in Podman's own words, without the health check.
+// generator converts s to a Podman create request, without the health check.
 func (s Spec) generator() (*createRequest, error) {
 	if s.Name == "" || s.Image == "" {
-		return nil, bad("Name, Image", "a container needs both")
+		return nil, bad("Name, Image", "both are required")
 	}
 	g := newCreateRequest(s.Image)
 	g.RawImageName = s.Image
@@ -232,7 +231,7 @@ func (s Spec) generator() (*createRequest, error) {
 	return g, nil
 }
 
-// yes gives Podman nothing for false, which every version takes as its default.
+// yes returns nil for false, so that the field is omitted. It defaults to false in every Podman version.
 func yes(b bool) *bool {
 	if !b {
 		return nil

@@ -21,13 +21,13 @@ import (
 )
 
 const (
-	// maxAnswer bounds what is read of one answer: 100 containers with many labels are below 1 MiB.
+	// maxAnswer limits the size of a response. A list of 100 containers with many labels is under 1 MiB.
 	maxAnswer = 16 << 20
-	// oldestMajor is the oldest Podman whose libpod API the v5 bindings speak (their MinimalAPI).
+	// oldestMajor is the oldest Podman major version that the v5 bindings support (their MinimalAPI).
 	oldestMajor = 4
 )
 
-// Engine talks to the Podman service behind one socket. It is safe for concurrent use.
+// Engine is a client for the Podman service on one socket. It is safe for concurrent use.
 type Engine struct {
 	socket, root string
 	log          *slog.Logger
@@ -36,12 +36,12 @@ type Engine struct {
 	own          ownCache
 	conn         *bindings.Connection
 	base         *http.Transport
-	listener     atomic.Int32  // the process that listens on the socket: 1 is systemd, 0 is not known
-	suspectDown  chan struct{} // somebody has found Podman down; Watch is to look
+	listener     atomic.Int32  // PID of the socket's listener: 1 for systemd, 0 if unknown
+	suspectDown  chan struct{} // signals Watch to check whether Podman is down
 }
 
-// New checks the options. It does not touch the socket: that Podman is down is a state that Watch
-// reports, not a reason not to start.
+// New validates the options and returns an Engine. It does not connect, so it succeeds while Podman is down; Watch
+// reports that state.
 func New(o Options) (*Engine, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -51,56 +51,56 @@ func New(o Options) (*Engine, error) {
 	return e, nil
 }
 
-// Close drops idle connections. Calls and watches under way end by their own contexts.
+// Close closes idle connections. It does not cancel calls or watches in progress.
 func (e *Engine) Close() { e.base.CloseIdleConnections() }
 
-// Version asks Podman for its version, such as "4.3.1". An error matches ErrDown.
+// Version returns Podman's version, such as "4.3.1". Errors match ErrDown.
 func (e *Engine) Version(ctx context.Context) (string, error) {
 	return e.ping(ctx, e.limits.Call)
 }
 
 func (e *Engine) ping(ctx context.Context, limit time.Duration) (string, error) {
 	var version string
-	err := e.call(ctx, request{op: "ask Podman for a sign of life", path: "/_ping", limit: limit}, func(h http.Header, _ []byte) error {
+	err := e.call(ctx, request{op: "ping Podman", path: "/_ping", limit: limit}, func(h http.Header, _ []byte) error {
 		version = h.Get(versionHeader)
 		return nil
 	})
 	return version, err
 }
 
-// Info is what Podman says of itself and of the machine, as far as a node wants to know it.
+// Info is the part of Podman's system information that a node uses.
 type Info struct {
 	Host struct {
 		OS, Arch       string
-		Variant        string // of the architecture, such as "v7"; Podman 5 tells
+		Variant        string // architecture variant, such as "v7"; since Podman 5
 		NetworkBackend string // "netavark" or "cni"
 	}
 	Store struct {
-		GraphRoot string // images and containers live on this file system
+		GraphRoot string // storage directory for images and containers
 		RunRoot   string // volatile state
 	}
 }
 
-// Info asks Podman about itself, for which it runs a few programs.
+// Info returns Podman's system information. Podman runs several commands to collect it.
 func (e *Engine) Info(ctx context.Context) (Info, error) {
-	return fetch(ctx, e, request{op: "ask Podman about itself", path: "/info", limit: e.limits.Act}, decodeJSON[Info])
+	return fetch(ctx, e, request{op: "get Podman info", path: "/info", limit: e.limits.Act}, decodeJSON[Info])
 }
 
-// request is one question.
+// request describes one API request.
 type request struct {
 	op      string
-	method  string // "" is GET
-	path    string // with one %s for each of values
+	method  string // default GET
+	path    string // with one %s per element of values
 	query   url.Values
 	values  []string
 	header  http.Header
-	body    any           // sent as JSON; nil: nothing
-	limit   time.Duration // 0: Timeouts.Call
-	fine    int           // a status beside 2xx that is no error
-	missing error         // what HTTP 404 means; nil: ErrNotFound
+	body    any           // sent as JSON, unless nil
+	limit   time.Duration // default Timeouts.Call
+	fine    int           // a non-2xx status that counts as success
+	missing error         // the error for HTTP 404; default ErrNotFound
 }
 
-// content gives the body to send, and its type.
+// content returns the request's body and headers.
 func (r request) content() (io.Reader, http.Header, error) {
 	header := r.header.Clone()
 	if header == nil {
@@ -117,26 +117,24 @@ func (r request) content() (io.Reader, http.Header, error) {
 	return strings.NewReader(string(b)), header, nil
 }
 
-// stalled is how much too late a deadline may end a call. One that is later was not
-// heeded by this process, which was stopped or got no time; what it waited for may
-// long have been there.
+// stalled is how late a timeout may fire. A longer delay means that this process was suspended or starved of CPU, and
+// Podman may have responded in time.
 const stalled = 250 * time.Millisecond
 
-// call puts one question and gives headers and body of a good answer to read. Where
-// this process was stalled meanwhile, its impatience says nothing about Podman, and
-// what only asks is asked once more.
+// call sends a request and passes the headers and body of a successful response to read. A GET that timed out while
+// this process was stalled is retried once.
 func (e *Engine) call(ctx context.Context, r request, read func(http.Header, []byte) error) error {
 	limit := cmp.Or(r.limit, e.limits.Call)
 	began := time.Now()
 	err := e.once(ctx, r, limit, read)
 	if r.method == "" && errors.Is(err, ErrTimeout) && time.Since(began) > limit+stalled {
-		e.log.Info("piccolo was stalled while it waited for Podman; asking again", "stalled", time.Since(began))
+		e.log.Info("piccolo stalled while waiting for Podman; retrying", "stalled", time.Since(began))
 		err = e.once(ctx, r, limit, read)
 	}
 	return err
 }
 
-// fetch is call for an answer whose body is all that counts.
+// fetch sends a request and decodes the response body.
 func fetch[T any](ctx context.Context, e *Engine, r request, decode func(body []byte) (T, error)) (T, error) {
 	var answer T
 	err := e.call(ctx, r, func(_ http.Header, body []byte) (err error) {
@@ -146,7 +144,6 @@ func fetch[T any](ctx context.Context, e *Engine, r request, decode func(body []
 	return answer, err
 }
 
-// decodeJSON reads an answer as it is.
 func decodeJSON[T any](body []byte) (answer T, err error) {
 	if err := json.Unmarshal(body, &answer); err != nil {
 		return answer, fmt.Errorf("%w: %w", ErrBadAnswer, err)
@@ -154,11 +151,11 @@ func decodeJSON[T any](body []byte) (answer T, err error) {
 	return answer, nil
 }
 
-// decodeID reads the answer to a request that makes something: its id.
+// decodeID returns the ID from the response to a create request.
 func decodeID(body []byte) (string, error) {
 	made, err := decodeJSON[struct{ ID string }](body)
 	if err != nil || made.ID == "" {
-		return "", fmt.Errorf("%w: no id of what was made: %.200s", ErrBadAnswer, body)
+		return "", fmt.Errorf("%w: missing ID: %.200s", ErrBadAnswer, body)
 	}
 	return made.ID, nil
 }
@@ -177,7 +174,7 @@ func (e *Engine) once(ctx context.Context, r request, limit time.Duration, read 
 		return e.failed(ctx, op, err)
 	}
 	if len(body) > maxAnswer {
-		return fmt.Errorf("%s: %w: it is larger than %d bytes", op, ErrBadAnswer, maxAnswer)
+		return fmt.Errorf("%s: %w: larger than %d bytes", op, ErrBadAnswer, maxAnswer)
 	}
 	if resp.StatusCode == r.fine {
 		return nil
@@ -191,7 +188,7 @@ func (e *Engine) once(ctx context.Context, r request, limit time.Duration, read 
 	return nil
 }
 
-// failed is classify, and has Watch look where Podman may be down.
+// failed classifies err and, if Podman appears to be down, signals Watch to check.
 func (e *Engine) failed(ctx context.Context, op string, err error) error {
 	err = classify(ctx, op, err)
 	if errors.Is(err, ErrDown) {
@@ -200,7 +197,7 @@ func (e *Engine) failed(ctx context.Context, op string, err error) error {
 	return err
 }
 
-// wake never waits: one wake-up that is pending covers all others.
+// wake signals c without blocking. Pending signals are coalesced.
 func wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -208,7 +205,7 @@ func wake(c chan<- struct{}) {
 	}
 }
 
-// send returns the answer's headers, body unread, once they show that a usable Podman has spoken.
+// send sends a request and verifies that a supported Podman responded. It leaves the response body unread.
 func (e *Engine) send(ctx context.Context, r request) (*bindings.APIResponse, error) {
 	body, header, err := r.content()
 	if err != nil {
@@ -228,32 +225,31 @@ func (e *Engine) send(ctx context.Context, r request) (*bindings.APIResponse, er
 	return resp, nil
 }
 
-// versionHeader is in every answer of Podman's API (pkg/api/server/handler_api.go) and in no answer
-// of Docker's.
+// versionHeader is set in every Podman API response (pkg/api/server/handler_api.go). Docker never sets it.
 const versionHeader = "Libpod-Api-Version"
 
 func identify(h http.Header) error {
 	found := h.Get(versionHeader)
 	if found == "" {
-		who := cmp.Or(h.Get("Server"), "a server that does not say its name")
-		return fmt.Errorf("%w: %.80q answers; try: %s", ErrNotPodman, who, Hint(ErrNotPodman))
+		who := cmp.Or(h.Get("Server"), "unknown")
+		return fmt.Errorf("%w: the server is %.80q; try: %s", ErrNotPodman, who, Hint(ErrNotPodman))
 	}
 	major, err := strconv.Atoi(strings.SplitN(found, ".", 2)[0])
 	if err != nil {
-		return fmt.Errorf("%w: it calls itself version %.80q; try: %s", ErrNotPodman, found, Hint(ErrNotPodman))
+		return fmt.Errorf("%w: invalid version %.80q; try: %s", ErrNotPodman, found, Hint(ErrNotPodman))
 	}
 	if major < oldestMajor {
-		return fmt.Errorf("%w: found %.80s, needed is %d.0; try: %s", ErrTooOld, found, oldestMajor, Hint(ErrTooOld))
+		return fmt.Errorf("%w: found %.80s, need %d.0 or newer; try: %s", ErrTooOld, found, oldestMajor, Hint(ErrTooOld))
 	}
 	return nil
 }
 
-// stream opens an endless answer. It must begin within Timeouts.Call; after that only ctx ends it.
+// stream opens a streaming response. It must start within Timeouts.Call; after that, only ctx limits it.
 func (e *Engine) stream(ctx context.Context, r request) (io.ReadCloser, error) {
 	return e.streamWithin(ctx, r, e.limits.Call)
 }
 
-// streamWithin is stream for an answer that may take longer to begin.
+// streamWithin is like stream, but begin is the timeout for the response to start.
 func (e *Engine) streamWithin(ctx context.Context, r request, begin time.Duration) (io.ReadCloser, error) {
 	op := r.op + " on " + e.socket
 	opening, cancel := context.WithCancelCause(ctx)
@@ -289,47 +285,48 @@ func (s streamBody) Close() error {
 	return s.ReadCloser.Close()
 }
 
-// Options say where Podman is and how patient to be with it.
+// Options configures an Engine.
 type Options struct {
-	// Socket is the absolute path of Podman's API socket, for root usually /run/podman/podman.sock.
+	// Socket is the absolute path of Podman's API socket, usually /run/podman/podman.sock for root.
 	Socket string
-	// Root is where the file system that Podman's service sees is found. Default "/".
+	// Root is the path of the Podman service's root file system. Default "/".
 	Root string
-	// Usable says why Podman must not be used now, such as a disk that is not mounted yet: it would begin with an
-	// empty storage. Watch asks before it asks Podman. Default: there is no such reason.
+	// Usable returns an error if Podman must not be used yet, for example because its disk is not mounted and it would
+	// start with empty storage. Watch calls it before contacting Podman. Optional.
 	Usable func() error
-	// Logger hears of lost and found connections. Default: nothing is logged.
+	// Logger logs when Podman goes down or comes up. By default nothing is logged.
 	Logger *slog.Logger
-	// Timeouts are the bounds on waiting. The zero value means the defaults.
+	// Timeouts overrides the default timeouts.
 	Timeouts Timeouts
 }
 
-// Timeouts bound every wait of an Engine. A zero field means its default, a negative one is refused.
+// Timeouts holds the timeouts and intervals of an Engine. A zero field selects the default; negative values are
+// invalid.
 type Timeouts struct {
-	// Call is the longest a single question may take. Default 5 s.
+	// Call is the timeout for a simple query. Default 5 s.
 	Call time.Duration
-	// Act is the longest that something done to a container, a network or a volume may take; a Stop has
-	// its grace beside it. Slow cards and busy boards need it. Podman tells of a container only when what is
-	// being done to it is over, so a list and an inspection may take as long. Default 60 s.
+	// Act is the timeout for an operation on a container, network or volume; Stop adds its grace period. It allows for
+	// slow SD cards and busy boards. It also applies to List and Inspect, which block while Podman is operating on a
+	// container. Default 60 s.
 	Act time.Duration
-	// Transfer is the longest that an image may take to be pulled, loaded or saved. Default 1 h.
+	// Transfer is the timeout for pulling, loading or saving an image. Default 1 h.
 	Transfer time.Duration
-	// Ping is how long Watch waits for a sign of life before it calls Podman hanging. The service may have to be
-	// started first, on a busy board from a slow card. Default 10 s.
+	// Ping is how long Watch waits for a ping response before it reports Podman as down. The service may first have to
+	// start from a slow SD card on a busy board. Default 10 s.
 	Ping time.Duration
-	// Debounce is the least time between two looks at containers that have ended. The first one after a
-	// quiet time is looked at at once. Default 100 ms.
+	// Debounce is the minimum interval between inspections of exited containers. The first exit after an idle period is
+	// inspected immediately. Default 100 ms.
 	Debounce time.Duration
-	// Settle is how long after a change of its database Podman is asked for what has changed: one command
-	// writes many times. Default 250 ms.
+	// Settle is the delay between a write to Podman's database and the next list, because one command causes many
+	// writes. Default 250 ms.
 	Settle time.Duration
-	// Listen is how often Watch looks whether anybody listens on Podman's socket. It wakes nobody. Default 30 s.
+	// Listen is how often Watch checks that the socket has a listener. The check does not wake Podman. Default 30 s.
 	Listen time.Duration
-	// Sleep is how long a service that systemd starts on demand needs to end after the last question. Default 6 s.
+	// Sleep is how long a socket-activated Podman service takes to exit after the last request. Default 6 s.
 	Sleep time.Duration
-	// Reconnect is the longest pause between two attempts to reach a Podman that is down. Default 2 s.
+	// Reconnect is the maximum backoff between connection attempts while Podman is down. Default 2 s.
 	Reconnect time.Duration
-	// Sample is the time over which Stats measures CPU use. Default 250 ms.
+	// Sample is the interval over which Stats measures CPU usage. Default 250 ms.
 	Sample time.Duration
 }
 
@@ -339,11 +336,11 @@ const maxSocketPath = 107
 func (o *Options) validate() error {
 	switch {
 	case o.Socket == "":
-		return fmt.Errorf("podman options: Socket is empty; give the path of Podman's API socket, for instance /run/podman/podman.sock")
+		return fmt.Errorf("podman options: Socket is empty; set it to the path of Podman's API socket, such as /run/podman/podman.sock")
 	case !filepath.IsAbs(o.Socket):
 		return fmt.Errorf("podman options: Socket %q is not an absolute path", o.Socket)
 	case len(o.Socket) > maxSocketPath:
-		return fmt.Errorf("podman options: Socket %q has %d bytes, the kernel takes at most %d", o.Socket, len(o.Socket), maxSocketPath)
+		return fmt.Errorf("podman options: Socket %q is too long: %d bytes, the limit is %d", o.Socket, len(o.Socket), maxSocketPath)
 	}
 	o.Root = cmp.Or(o.Root, "/")
 	if o.Usable == nil {
@@ -377,13 +374,13 @@ func (o *Options) validate() error {
 	return nil
 }
 
-// idle is how long a connection waits for the next question. A service that systemd starts on demand ends itself
-// when it has had no connection for some seconds.
+// idle is the timeout for idle connections. It is short because a socket-activated service exits only after a few
+// seconds without connections.
 const idle = time.Second
 
-// connect builds the bindings' connection by hand instead of calling bindings.NewConnection, which
-// would dial at once (a node must start without Podman), read CONTAINER_HOST, and keep no bound on
-// idle connections. listener is told which process listens on the socket.
+// connect builds the connection without bindings.NewConnection, which would dial immediately (a node must start without
+// Podman), read CONTAINER_HOST, and not limit idle connections. Each dial stores the PID of the socket's listener in
+// listener.
 func connect(socket string, listener *atomic.Int32) (*bindings.Connection, *http.Transport) {
 	base := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -396,7 +393,7 @@ func connect(socket string, listener *atomic.Int32) (*bindings.Connection, *http
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 2,
 		IdleConnTimeout:     idle,
-		// A socket's peer is this machine; 4 KiB are enough for what is asked and answered.
+		// Requests and responses are local and small, so small buffers are enough.
 		WriteBufferSize: 1 << 10,
 		ReadBufferSize:  4 << 10,
 	}
@@ -406,9 +403,8 @@ func connect(socket string, listener *atomic.Int32) (*bindings.Connection, *http
 	}, base
 }
 
-// patient hands a failed round trip to DoRequest as if it were an answer. DoRequest would else try
-// any failure three times and sleep 600 ms in all without looking at the context, which is most of
-// the second within which a dead Podman must be known.
+// patient disguises a failed round trip as a response. Otherwise DoRequest would make three attempts and sleep for 600
+// ms in total, ignoring the context, and a dead Podman must be detected within a second.
 type patient struct{ base http.RoundTripper }
 
 func (p patient) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -419,7 +415,7 @@ func (p patient) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// failure is the body of an answer that never came.
+// failure is a response body that carries the error of a failed round trip.
 type failure struct{ err error }
 
 func (f failure) Read([]byte) (int, error) { return 0, f.err }

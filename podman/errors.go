@@ -16,38 +16,38 @@ import (
 	"github.com/containers/podman/v5/pkg/errorhandling"
 )
 
-// ErrDown matches every error that means that Podman cannot be used at the moment.
-var ErrDown error = &refusal{text: "podman does not answer", hint: "systemctl status podman.socket podman.service"}
+// ErrDown matches every error that means Podman is currently unusable.
+var ErrDown error = &refusal{text: "podman is unavailable", hint: "systemctl status podman.socket podman.service"}
 
-// What can be wrong with Podman as a whole. Each matches ErrDown too.
+// Reasons why Podman is unusable. Each also matches ErrDown.
 var (
-	// ErrNoSocket: nothing is at the socket's path.
-	ErrNoSocket error = &refusal{text: "there is no Podman socket", hint: "systemctl enable --now podman.socket", also: ErrDown}
-	// ErrNoStorage: Podman must not be used, because its images and containers are elsewhere.
-	ErrNoStorage error = &refusal{text: "podman's storage is not there", hint: "mount the disk, or take it out of /etc/fstab", also: ErrDown}
-	// ErrRefused: the socket is there and nobody listens, as after a crash.
-	ErrRefused error = &refusal{text: "nobody listens on the Podman socket", hint: "systemctl enable --now podman.socket", also: ErrDown}
-	// ErrDenied: this process may not open the socket.
+	// ErrNoSocket means that the socket file does not exist.
+	ErrNoSocket error = &refusal{text: "podman socket not found", hint: "systemctl enable --now podman.socket", also: ErrDown}
+	// ErrNoStorage means that Podman must not be used because its storage is not mounted.
+	ErrNoStorage error = &refusal{text: "podman storage is not available", hint: "mount the disk, or remove it from /etc/fstab", also: ErrDown}
+	// ErrRefused means that the socket exists but has no listener, as after a crash.
+	ErrRefused error = &refusal{text: "podman is not listening on its socket", hint: "systemctl enable --now podman.socket", also: ErrDown}
+	// ErrDenied means that this process lacks permission to open the socket.
 	ErrDenied error = &refusal{text: "no permission to open the Podman socket", hint: "run piccolo as root, or give its user access to the socket", also: ErrDown}
-	// ErrTimeout: Podman did not answer in time. It also matches context.DeadlineExceeded.
-	ErrTimeout error = &refusal{text: "podman did not answer in time", hint: "systemctl restart podman.service (containers go on running)", also: ErrDown}
-	// ErrTooOld: Podman is older than 4.0.
+	// ErrTimeout means that Podman did not respond in time. Timeout errors also match context.DeadlineExceeded.
+	ErrTimeout error = &refusal{text: "timed out waiting for Podman", hint: "systemctl restart podman.service (containers keep running)", also: ErrDown}
+	// ErrTooOld means that Podman is older than 4.0.
 	ErrTooOld error = &refusal{text: "podman is too old", hint: "install Podman 4.0 or newer", also: ErrDown}
-	// ErrNotPodman: something answers on the socket, and it is not Podman.
-	ErrNotPodman error = &refusal{text: "this is not Podman", hint: "give the path of Podman's socket with --podman-socket, usually /run/podman/podman.sock", also: ErrDown}
+	// ErrNotPodman means that the server on the socket is not Podman.
+	ErrNotPodman error = &refusal{text: "not a Podman socket", hint: "set --podman-socket to the path of Podman's socket, usually /run/podman/podman.sock", also: ErrDown}
 )
 
-// What can be wrong with one request while Podman itself answers.
+// Errors that affect a single request while Podman is up.
 var (
-	// ErrNotFound: there is no such container. ErrImageNotFound and its like match it too.
+	// ErrNotFound means that the container does not exist. The other not-found errors also match it.
 	ErrNotFound = errors.New("no such container")
-	// ErrRejected: Podman refuses with an error of its own, which the text quotes.
-	ErrRejected = errors.New("podman reports an error")
-	// ErrBadAnswer: the answer is not what the API promises, or larger than 16 MiB.
-	ErrBadAnswer = errors.New("podman's answer cannot be read")
+	// ErrRejected means that Podman returned an error, which the message quotes.
+	ErrRejected = errors.New("podman returned an error")
+	// ErrBadAnswer means that the response is malformed or larger than 16 MiB.
+	ErrBadAnswer = errors.New("invalid response from Podman")
 )
 
-// Hint says what to try against err, or "" if nothing is known.
+// Hint returns a suggested fix for err, or "" if there is none.
 func Hint(err error) string {
 	if r, ok := errors.AsType[*refusal](err); ok {
 		return r.hint
@@ -55,7 +55,7 @@ func Hint(err error) string {
 	return ""
 }
 
-// refusedRequest is Podman's refusal of one request.
+// refusedRequest is the error for a request that Podman rejected.
 type refusedRequest struct {
 	op    string
 	cause error
@@ -64,20 +64,20 @@ type refusedRequest struct {
 func (r *refusedRequest) Error() string { return r.op + ": " + r.cause.Error() }
 func (r *refusedRequest) Unwrap() error { return r.cause }
 
-// Cause is the text of err for somebody who knows what was asked of Podman.
+// Cause returns the message of err without the name of the rejected operation, for callers that already show it.
 func Cause(err error) string {
-	if r, ok := err.(*refusedRequest); ok { // what is wrapped around it says more
+	if r, ok := err.(*refusedRequest); ok { // not errors.As: keep any context that wraps it
 		return r.cause.Error()
 	}
 	return err.Error()
 }
 
-// down builds the error for a Podman that cannot be used. cause may be nil.
+// down returns an error of kind k for an unusable Podman. cause may be nil.
 func down(op string, k, cause error) error {
 	if cause == nil {
 		return fmt.Errorf("%s: %w; try: %s", op, k, Hint(k))
 	}
-	if errors.Is(cause, context.DeadlineExceeded) { // the text of k says so, in words
+	if errors.Is(cause, context.DeadlineExceeded) { // k's message already mentions the timeout
 		return &late{down(op, k, nil)}
 	}
 	return fmt.Errorf("%s: %w (%w); try: %s", op, k, cause, Hint(k))
@@ -88,8 +88,8 @@ type late struct{ error }
 
 func (l *late) Unwrap() []error { return []error{l.error, context.DeadlineExceeded} }
 
-// classify gives the failure err of a request its name. ctx is the context of the caller, without the
-// request's own deadline: its end is not Podman's fault.
+// classify maps the failure of a request to a sentinel error. ctx is the caller's context, without the request's own
+// deadline; its cancellation is not a Podman failure.
 func classify(ctx context.Context, op string, err error) error {
 	var timeout interface{ Timeout() bool }
 	switch {
@@ -104,7 +104,7 @@ func classify(ctx context.Context, op string, err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return down(op, ErrDenied, err)
 	case errors.Is(err, syscall.EAGAIN):
-		// connect(2) on a unix socket: the backlog is full, so nobody has accepted for long.
+		// On a Unix socket, connect(2) returns EAGAIN when the backlog is full: Podman has stopped accepting.
 		return down(op, ErrTimeout, err)
 	case errors.Is(err, context.DeadlineExceeded):
 		return down(op, ErrTimeout, context.DeadlineExceeded)
@@ -117,58 +117,61 @@ func classify(ctx context.Context, op string, err error) error {
 	}
 }
 
-// What can be wrong with something to be done. Podman works; trying the same again helps only where the
-// text says so.
+// Errors from operations while Podman is up. Retrying helps only where noted.
 var (
-	// ErrBadSpec: what is asked for cannot be; the text names the field.
-	ErrBadSpec error = &refusal{text: "this cannot be asked of Podman"}
-	// ErrConflict: it does not fit what is there already, such as a name that is taken. Also ErrRejected.
-	ErrConflict error = &refusal{text: "it conflicts with what is there", also: ErrRejected}
-	// ErrInUse: it cannot be removed while something uses it. Also ErrConflict.
-	ErrInUse error = &refusal{text: "it is in use", hint: "remove the containers that use it first", also: ErrConflict}
-	// ErrNotRunning: the container does not run. Also ErrConflict.
-	ErrNotRunning error = &refusal{text: "the container does not run", also: ErrConflict}
-	// ErrPortInUse: somebody on this machine has a port that the container publishes. Also ErrConflict.
-	ErrPortInUse error = &refusal{text: "a published port is taken", hint: "end what listens there, or publish another port", also: ErrConflict}
-	// ErrNoAddress: this machine does not have an address at which the container publishes a port, as before a
-	// network has given it one. Also ErrConflict.
-	ErrNoAddress error = &refusal{text: "this machine has no address for a published port", hint: "connect it to its network, or publish the port at another address", also: ErrConflict}
-	// ErrLeftovers: something of an earlier start of the container, that failed, is in the way. Also ErrRejected.
-	ErrLeftovers error = &refusal{text: "an earlier start has left something behind", also: ErrRejected}
-	// ErrNoHealthCheck: neither the container nor its image has one. Also ErrConflict.
+	// ErrBadSpec means that the request is invalid. The message names the field.
+	ErrBadSpec error = &refusal{text: "invalid argument"}
+	// ErrConflict means a conflict with existing state, such as a name in use. It also matches ErrRejected.
+	ErrConflict error = &refusal{text: "conflict", also: ErrRejected}
+	// ErrInUse means that an object cannot be removed while it is in use. It also matches ErrConflict.
+	ErrInUse error = &refusal{text: "still in use", hint: "remove the containers that use it first", also: ErrConflict}
+	// ErrNotRunning means that the container is not running. It also matches ErrConflict.
+	ErrNotRunning error = &refusal{text: "the container is not running", also: ErrConflict}
+	// ErrPortInUse means that a published port is already bound on this machine. It also matches ErrConflict.
+	ErrPortInUse error = &refusal{text: "a published port is already in use", hint: "stop the process that uses the port, or publish another port", also: ErrConflict}
+	// ErrNoAddress means that this machine lacks the address on which a port is published, for example before the
+	// network has assigned it. It also matches ErrConflict.
+	ErrNoAddress error = &refusal{text: "this machine has no address for a published port", hint: "connect the machine to its network, or publish the port on another address", also: ErrConflict}
+	// ErrLeftovers means that state from an earlier failed start blocks the container. It also matches ErrRejected.
+	ErrLeftovers error = &refusal{text: "blocked by leftovers from a failed start", also: ErrRejected}
+	// ErrNoHealthCheck means that neither the container nor its image has a health check. It also matches ErrConflict.
 	ErrNoHealthCheck error = &refusal{text: "the container has no health check", also: ErrConflict}
-	// ErrNoLogs: the container's log driver keeps nothing that Podman can read. Also ErrRejected.
-	ErrNoLogs error = &refusal{text: "its logs cannot be read", hint: "use the log driver journald or k8s-file", also: ErrRejected}
-	// ErrNoCommand: there is no such program in the container. Also ErrRejected.
+	// ErrNoLogs means that the container's log driver does not support reading. It also matches ErrRejected.
+	ErrNoLogs error = &refusal{text: "the log driver does not support reading", hint: "use the log driver journald or k8s-file", also: ErrRejected}
+	// ErrNoCommand means that the executable does not exist in the container. It also matches ErrRejected.
 	ErrNoCommand error = &refusal{text: "the container has no such command", also: ErrRejected}
-	// ErrContainerDamaged: what the disk has of a container is not whole, as after a power cut soon after it was
-	// made. It never starts again; another one made in its place does, if the image is whole. Also ErrRejected.
-	ErrContainerDamaged error = &refusal{text: "the container is damaged on this node's disk", hint: "podman rm it, and recreate it", also: ErrRejected}
-	// ErrImageDamaged: what the disk has of an image is not what came. Also ErrRejected.
-	ErrImageDamaged error = &refusal{text: "the image is damaged on this node's disk", hint: "podman rmi it, and check the card: dmesg shows its errors", also: ErrRejected}
-	// ErrNoSpace: the disk is full. Also ErrRejected.
-	ErrNoSpace error = &refusal{text: "the disk of this node is full", hint: "free space on it: podman system df shows what takes it", also: ErrRejected}
+	// ErrContainerDamaged means that the container's files are incomplete, as after a power cut soon after its
+	// creation. It cannot start again, but a replacement can if the image is intact. It also matches ErrRejected.
+	ErrContainerDamaged error = &refusal{text: "the container is damaged on this node's disk", hint: "remove it with `podman rm` and recreate it", also: ErrRejected}
+	// ErrImageDamaged means that the image on disk differs from what was pulled. It also matches ErrRejected.
+	ErrImageDamaged error = &refusal{text: "the image is damaged on this node's disk", hint: "remove it with `podman rmi`, and check `dmesg` for disk errors", also: ErrRejected}
+	// ErrNoSpace means that the disk is full. It also matches ErrRejected.
+	ErrNoSpace error = &refusal{text: "the disk of this node is full", hint: "free up disk space; `podman system df` shows the usage", also: ErrRejected}
 
-	// ErrImageNotFound: neither this machine nor, in a Pull, the registry has the image. Also ErrNotFound.
+	// ErrImageNotFound means that the image is not on this machine or, for Pull, in the registry. It also matches
+	// ErrNotFound.
 	ErrImageNotFound error = &refusal{text: "no such image", also: ErrNotFound}
-	// ErrNetworkNotFound: no such network. Also ErrNotFound.
+	// ErrNetworkNotFound means that the network does not exist. It also matches ErrNotFound.
 	ErrNetworkNotFound error = &refusal{text: "no such network", hint: "podman network create NAME on this node", also: ErrNotFound}
-	// ErrVolumeNotFound: no such volume. Also ErrNotFound.
+	// ErrVolumeNotFound means that the volume does not exist. It also matches ErrNotFound.
 	ErrVolumeNotFound error = &refusal{text: "no such volume", also: ErrNotFound}
 
-	// ErrUnauthorized: the registry wants another user name or password. Also ErrRejected.
+	// ErrUnauthorized means that the registry denied access. It also matches ErrRejected.
+	//
+	// The CLI searches instance reasons, including those from older nodes, for the messages of this error, the next
+	// three, and ErrImageNotFound. Do not change them.
 	ErrUnauthorized error = &refusal{text: "the registry does not allow it", hint: "check the image's name, and the user name and password for its registry", also: ErrRejected}
-	// ErrPullLimit: the registry gives no more images to this address for a while. Also ErrRejected.
-	ErrPullLimit error = &refusal{text: "the registry allows no more pulls for now", hint: "wait an hour or more, or give it a login, which is allowed more: the secret registry-docker.io with USER:PASSWORD", also: ErrRejected}
-	// ErrNoRegistry: the registry cannot be reached; trying again may help. Also ErrRejected.
+	// ErrPullLimit means that the registry is rate limiting this address. It also matches ErrRejected.
+	ErrPullLimit error = &refusal{text: "the registry allows no more pulls for now", hint: "wait an hour or more, or log in for a higher limit: set the secret registry-docker.io to USER:PASSWORD", also: ErrRejected}
+	// ErrNoRegistry means that the registry is unreachable. Retrying may help. It also matches ErrRejected.
 	ErrNoRegistry error = &refusal{text: "the registry cannot be reached", hint: "check this node's network, its DNS and the registry's name", also: ErrRejected}
-	// ErrBadTLS: the registry's certificate is not trusted, or it speaks no TLS. Also ErrRejected.
-	ErrBadTLS error = &refusal{text: "the registry's certificate is not trusted", hint: "install its CA below /etc/containers/certs.d, or allow it without TLS", also: ErrRejected}
-	// ErrWrongPlatform: the image is for another kind of machine. Also ErrRejected.
-	ErrWrongPlatform error = &refusal{text: "the image is for another kind of machine", hint: "build or pull it for this one", also: ErrRejected}
+	// ErrBadTLS means that the registry has an untrusted certificate or does not use TLS. It also matches ErrRejected.
+	ErrBadTLS error = &refusal{text: "the registry's certificate is not trusted", hint: "install the registry's CA certificate in /etc/containers/certs.d, or mark the registry as insecure", also: ErrRejected}
+	// ErrWrongPlatform means that the image was built for another platform. It also matches ErrRejected.
+	ErrWrongPlatform error = &refusal{text: "the image is for another platform", hint: "build or pull the image for this node's platform", also: ErrRejected}
 )
 
-// refusal is what can go wrong, with what to try against it. It matches another error too.
+// refusal is a sentinel error with a hint. It also matches the more general error in also.
 type refusal struct {
 	text, hint string
 	also       error
@@ -177,16 +180,16 @@ type refusal struct {
 func (r *refusal) Error() string        { return r.text }
 func (r *refusal) Is(target error) bool { return r.also != nil && errors.Is(r.also, target) }
 
-// tells are the words by which Podman's refusals are known; the first that fits counts. Its HTTP status
-// says little: most are 500, and which are not differs between versions.
+// tells maps fragments of Podman's error messages to sentinel errors; the first match wins. The HTTP status is of
+// little use: it is usually 500, and the exceptions vary between versions.
 var tells = []struct {
 	words string
 	means error
 }{
 	{"no space left on device", ErrNoSpace},
 	{"disk quota exceeded", ErrNoSpace},
-	{"mounting storage for container", ErrContainerDamaged},  // directories of its layer are missing
-	{`userdata/shm" is mounted: lstat`, ErrContainerDamaged}, // so are those beside it
+	{"mounting storage for container", ErrContainerDamaged},  // layer directories are missing
+	{`userdata/shm" is mounted: lstat`, ErrContainerDamaged}, // the userdata directory is missing
 	{"image not known", ErrImageNotFound},
 	{"no such image", ErrImageNotFound},
 	{"network not found", ErrNetworkNotFound},
@@ -194,7 +197,7 @@ var tells = []struct {
 	{"no such container", ErrNotFound},
 	{"address already in use", ErrPortInUse},
 	{"cannot assign requested address", ErrNoAddress},
-	{"was already loaded or has a fragment file", ErrLeftovers}, // systemd's scope of the container
+	{"was already loaded or has a fragment file", ErrLeftovers}, // the container's systemd scope
 	{"network is being used", ErrInUse},
 	{"image is in use", ErrInUse},
 	{"image used by", ErrInUse},
@@ -211,10 +214,11 @@ var tells = []struct {
 	{noCommand, ErrNoCommand},
 }
 
-// listenAddress is in Go's words for a failed bind, which Podman passes on.
+// listenAddress matches the address in a Go bind error, which Podman passes through.
 var listenAddress = regexp.MustCompile(`listen \w+ (\S+): bind`)
 
-// MissingAddress is the address at which Podman could not listen if err is ErrNoAddress, else the zero value.
+// MissingAddress returns the address that Podman could not bind if err matches ErrNoAddress, and the zero value
+// otherwise.
 func MissingAddress(err error) netip.Addr {
 	if !errors.Is(err, ErrNoAddress) {
 		return netip.Addr{}
@@ -227,10 +231,10 @@ func MissingAddress(err error) netip.Addr {
 	return at.Addr()
 }
 
-// noCommand is what Podman adds to the OCI runtime's words.
+// noCommand is the suffix that Podman appends to the OCI runtime's message.
 const noCommand = ": OCI runtime attempted to invoke a command that was not found"
 
-// rejection turns Podman's answer to a request that it did not fulfil into an error.
+// rejection converts an error response from Podman to an error.
 func (r request) rejection(status int, body []byte) error {
 	var model errorhandling.ErrorModel
 	text := strings.TrimSpace(string(body))
@@ -240,7 +244,7 @@ func (r request) rejection(status int, body []byte) error {
 			text += ": " + model.Because
 		}
 	}
-	for _, t := range tells { // an image, say, that a container is to be made of
+	for _, t := range tells { // a 404 may refer to another object, such as a new container's image
 		if status == http.StatusNotFound && errors.Is(t.means, ErrNotFound) && strings.Contains(text, t.words) {
 			return refused(t.means, status, text)
 		}
@@ -259,7 +263,7 @@ func (r request) rejection(status int, body []byte) error {
 	return refused(ErrRejected, status, text)
 }
 
-// refused quotes Podman's words and, where something is known to help, says it.
+// refused wraps means with Podman's message and a hint, if there is one.
 func refused(means error, status int, text string) error {
 	with := ""
 	if means == ErrRejected {

@@ -19,35 +19,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Size of a terminal, in characters.
+// Size is the size of a terminal in characters.
 type Size struct{ Columns, Rows uint16 }
 
-// ExecOptions are a command to run in a container.
+// ExecOptions describes a command to run in a container.
 type ExecOptions struct {
 	Command []string
-	Env     map[string]string // beside the container's
+	Env     map[string]string // added to the container's environment
 	User    string            // default: the container's
 	WorkDir string            // default: the container's
 	TTY     bool
-	// Stdin is read until it ends; nil: the command has none. Exec does not wait for a Read that is under
-	// way when the command ends, so close it then.
+	// Stdin is the command's input, or nil for none. Exec does not wait for a pending Read when the command exits, so
+	// the caller should close Stdin afterward.
 	Stdin io.Reader
-	// Stdout gets all with a TTY. A nil one, Stderr too, drops what is written. An error of theirs ends
-	// the command.
+	// Stdout and Stderr receive the output; with a TTY, all of it goes to Stdout. A nil writer discards its output. A
+	// write error kills the command.
 	Stdout, Stderr io.Writer
-	// Size is the terminal's at first, Resize what it becomes. Both mean nothing without TTY.
+	// Size is the initial terminal size, and Resize delivers changes. Both are ignored without TTY.
 	Size   Size
 	Resize <-chan Size
 }
 
-// Exec runs a command in a running container and gives its exit code, 126 or 127 when it cannot be started.
-// When ctx ends, or Stdout or Stderr fail, Exec returns at once and kills the command where it can: Podman
-// has no call for it, so that needs a process of this machine that Podman's number of it names. Errors match
-// ErrNotFound, ErrNotRunning, ErrBadSpec, ErrRejected or ErrDown, or are the context's or the writers' own.
+// Exec runs a command in a running container and returns its exit code, which is 126 or 127 if the command cannot be
+// started.
+//
+// If ctx is done or a writer fails, Exec returns immediately and tries to kill the command. Podman has no API for that,
+// so it works only if Podman's PIDs are valid in this PID namespace.
+//
+// Errors match ErrNotFound, ErrNotRunning, ErrBadSpec, ErrRejected or ErrDown, or come from ctx or the writers.
 func (e *Engine) Exec(ctx context.Context, id string, o ExecOptions) (int, error) {
 	op := "run a command in container " + id
 	if len(o.Command) == 0 {
-		return 0, fmt.Errorf("%s: %w", op, bad("Command", "there is none"))
+		return 0, fmt.Errorf("%s: %w", op, bad("Command", "must not be empty"))
 	}
 	session, err := e.execCreate(ctx, op, id, o)
 	if err != nil {
@@ -87,8 +90,8 @@ func (e *Engine) execCreate(ctx context.Context, op, id string, o ExecOptions) (
 	}, decodeID)
 }
 
-// execStart gives the connection that the command's streams go over. It is not one of the client's: after
-// the answer's headers nothing on it is HTTP, and its writing end is closed alone.
+// execStart starts the session and returns the connection for its streams. It bypasses the HTTP client, because the
+// connection carries raw data after the headers and must support half-close.
 func (e *Engine) execStart(ctx context.Context, op, session string, o ExecOptions) (*net.UnixConn, *bufio.Reader, error) {
 	op += " on " + e.socket
 	bounded, cancel := context.WithTimeout(ctx, e.limits.Call)
@@ -132,11 +135,11 @@ func (e *Engine) execStart(ctx context.Context, op, session string, o ExecOption
 	return conn, answer, nil
 }
 
-// converse carries the streams until the command's output ends.
+// converse copies the command's streams until its output ends.
 func (e *Engine) converse(ctx context.Context, conn *net.UnixConn, output *bufio.Reader, session string, o ExecOptions) error {
 	if o.Stdin != nil {
 		go func() {
-			// What stands in the way of writing ends the reading of the output too.
+			// A broken connection also fails the output reader, which reports the error.
 			if _, err := io.Copy(conn, o.Stdin); err == nil {
 				_ = conn.CloseWrite()
 			}
@@ -164,7 +167,7 @@ func (e *Engine) converse(ctx context.Context, conn *net.UnixConn, output *bufio
 	})
 }
 
-// resize follows the terminal's size. That one was not taken is no reason to end the command.
+// resize forwards terminal size changes. Errors are ignored: a failed resize should not abort the command.
 func (e *Engine) resize(ctx context.Context, session string, sizes <-chan Size) {
 	for {
 		select {
@@ -182,8 +185,8 @@ func (e *Engine) resize(ctx context.Context, session string, sizes <-chan Size) 
 	}
 }
 
-// over reports whether a command has ended. Podman closes the connection of one that did not read all that it was sent
-// without reading that either, which looks like a failure here, after all output.
+// over reports whether the command has exited. If a command leaves input unread, Podman resets the connection after the
+// last output, which would otherwise look like a failure.
 func (e *Engine) over(ctx context.Context, session string) bool {
 	ctx, cancel := context.WithTimeout(ctx, endPatience)
 	defer cancel()
@@ -191,7 +194,7 @@ func (e *Engine) over(ctx context.Context, session string) bool {
 	return err == nil
 }
 
-// endPatience is how long a command may still be told as running after its connection has ended.
+// endPatience is how long Podman may still report a command as running after its connection closes.
 const endPatience = 2 * time.Second
 
 type execState struct {
@@ -202,12 +205,12 @@ type execState struct {
 }
 
 func (e *Engine) execState(ctx context.Context, session string) (execState, error) {
-	r := request{op: "inspect a command in a container", path: "/exec/%s/json", values: []string{session}}
+	r := request{op: "inspect exec session", path: "/exec/%s/json", values: []string{session}}
 	return fetch(ctx, e, r, decodeJSON[execState])
 }
 
-// exitCode waits for it: the output may end some milliseconds before Podman has written the code, or long
-// before when the command closes its streams and goes on.
+// exitCode polls until the command exits. Its output may end a few milliseconds before Podman records the exit code, or
+// much earlier if the command closes its streams and keeps running.
 func (e *Engine) exitCode(ctx context.Context, session string) (int, error) {
 	pause := 5 * time.Millisecond
 	for {
@@ -225,14 +228,14 @@ func (e *Engine) exitCode(ctx context.Context, session string) (int, error) {
 	}
 }
 
-// execKill ends a command whose caller has gone. The process must be one of the container's by its control
-// group: Podman may count processes in another namespace than this one.
+// execKill kills a command whose caller has disconnected. SignalProcess verifies the process's cgroup, because Podman's
+// PID may belong to another namespace.
 func (e *Engine) execKill(ctx context.Context, session string) {
 	state, err := e.execState(ctx, session)
 	if err != nil || !state.Running {
 		return
 	}
 	if err := SignalProcess("/proc", state.PID, state.ContainerID, unix.SIGKILL); err != nil {
-		e.log.Warn("a command whose caller has gone cannot be ended", "container", state.ContainerID, "error", err)
+		e.log.Warn("cannot kill abandoned exec command", "container", state.ContainerID, "error", err)
 	}
 }

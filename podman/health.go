@@ -22,49 +22,48 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HealthResult is how one run of a health check ended.
+// HealthResult is the outcome of one health check.
 type HealthResult struct {
 	Passed bool
-	// TimedOut: it had not ended in time, and was killed.
+	// TimedOut is true if the check exceeded its timeout and was killed.
 	TimedOut bool
-	// Output is the end of what it wrote, at most 500 bytes.
+	// Output is the last 500 bytes of the check's output.
 	Output string
 }
 
-// HealthOptions are how a HealthChecker works.
+// HealthOptions configures a HealthChecker.
 type HealthOptions struct {
-	// Dir is the checker's own, on a file system in memory. It is made.
+	// Dir is the checker's private directory on an in-memory file system. It is created if necessary.
 	Dir string
-	// Launch starts a command that reads and writes stream, outside of the sandbox of this process: a health check
-	// gets rights that the daemon does not have. Default: as a child of this process.
+	// Launch starts a command with stream as its stdin and stdout. It should run outside the daemon's sandbox, because
+	// health checks need privileges that the daemon lacks. By default the command is a child process.
 	Launch func(command []string, stream *os.File) error
-	// Exec runs a command where the OCI runtime cannot be used: Engine.Exec.
+	// Exec is the fallback when the OCI runtime cannot be used, normally Engine.Exec.
 	Exec   func(ctx context.Context, id string, o ExecOptions) (int, error)
 	Logger *slog.Logger
 }
 
-// HealthChecker runs health checks with the containers' own OCI runtime. Podman would write half a megabyte to its
-// database for each one, and be kept awake. Make it with NewHealthChecker.
+// HealthChecker runs health checks directly with the container's OCI runtime. Running them through Podman would keep it
+// awake and write half a megabyte to its database per check. Use NewHealthChecker to create one.
 type HealthChecker struct {
 	opts   HealthOptions
-	slow   sync.Once // the way through Podman has been told of
+	slow   sync.Once // logs the fallback to Podman once
 	mu     sync.Mutex
-	shell  *healthShell // nil while none runs
+	shell  *healthShell // nil until the first check
 	closed bool
 	serial int
 
-	passedMu sync.Mutex     // not mu, which is held while a shell is being started
-	passed   map[string]int // the first process of each container whose check has passed, by the container's id
+	passedMu sync.Mutex     // separate from mu, which is held while a shell starts
+	passed   map[string]int // container ID to the main PID of the run that passed a check
 }
 
 const (
-	// maxHealthOutput is how much of a check's output is kept.
 	maxHealthOutput = 500
-	// passedFile tells the next daemon which containers are healthy.
+	// passedFile records the healthy containers across daemon restarts.
 	passedFile = "passed.json"
 )
 
-// NewHealthChecker reads what the one before it has left in the directory.
+// NewHealthChecker returns a HealthChecker, restoring any state saved in opts.Dir.
 func NewHealthChecker(opts HealthOptions) *HealthChecker {
 	if opts.Launch == nil {
 		opts.Launch = launchChild
@@ -77,7 +76,7 @@ func NewHealthChecker(opts HealthOptions) *HealthChecker {
 	return h
 }
 
-// Close ends the shell that starts the checks. Those that run end by themselves.
+// Close stops the shell that starts the checks. Running checks are left to finish.
 func (h *HealthChecker) Close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -87,18 +86,19 @@ func (h *HealthChecker) Close() {
 	}
 }
 
-// WasHealthy reports whether a check of the container's present run has passed, also before this daemon started.
+// WasHealthy reports whether the container's current run has passed a check, even before this daemon started.
 func (h *HealthChecker) WasHealthy(c Container) bool {
 	h.passedMu.Lock()
 	defer h.passedMu.Unlock()
 	return c.Health == HealthHealthy || c.PID > 0 && h.passed[c.ID] == c.PID
 }
 
-// Healthcheck runs a health check, such as {"CMD", "/app", "health"}, once in a running container, as its user and with
-// its environment, directory, rights and limits. When ctx or the timeout ends first, the check is killed with all that it has
-// started. The timeout begins when the check can be started.
-// Errors match ErrNotFound, ErrNotRunning, ErrNoHealthCheck, ErrRejected or ErrDown, or are context.Canceled: then
-// nothing is known of the container's health.
+// Healthcheck runs a check, such as {"CMD", "/app", "health"}, once in a running container, with the container's user,
+// environment, working directory, privileges and limits. The timeout starts when the check is ready to run. If it
+// expires or ctx is done, the check and its descendants are killed.
+//
+// An error means that the container's health is unknown. Errors match ErrNotFound, ErrNotRunning, ErrNoHealthCheck,
+// ErrRejected, ErrDown or context.Canceled.
 func (h *HealthChecker) Healthcheck(ctx context.Context, c Container, test []string, timeout time.Duration) (HealthResult, error) {
 	op := "check the health of container " + c.ID
 	command := healthCommand(test)
@@ -112,7 +112,7 @@ func (h *HealthChecker) Healthcheck(ctx context.Context, c Container, test []str
 	}
 	if errors.Is(err, errNoRuntime) {
 		h.slow.Do(func() {
-			h.opts.Logger.Warn("health checks go through Podman, which writes to the disk for each one", "reason", err)
+			h.opts.Logger.Warn("running health checks through Podman, which writes to disk for each check", "reason", err)
 		})
 	}
 	if errors.Is(err, errNoRuntime) || errors.Is(err, fs.ErrNotExist) {
@@ -127,7 +127,7 @@ func (h *HealthChecker) Healthcheck(ctx context.Context, c Container, test []str
 	return result, nil
 }
 
-// healthCommand is the command of a check, nil for none.
+// healthCommand returns the command line for test, or nil if there is none.
 func healthCommand(test []string) []string {
 	switch {
 	case len(test) < 2:
@@ -151,7 +151,7 @@ func (h *HealthChecker) throughPodman(ctx context.Context, id string, command []
 	return HealthResult{Passed: err == nil && code == 0, Output: output.String()}, err
 }
 
-// recordPassed keeps that a container is healthy, once for each of its runs.
+// recordPassed records that a container is healthy, once per run.
 func (h *HealthChecker) recordPassed(c Container) {
 	h.passedMu.Lock()
 	defer h.passedMu.Unlock()
@@ -168,12 +168,12 @@ func (h *HealthChecker) recordPassed(c Container) {
 	if err == nil {
 		err = errors.Join(os.MkdirAll(h.opts.Dir, 0o700), os.WriteFile(filepath.Join(h.opts.Dir, passedFile), text, 0o600))
 	}
-	if err != nil { // the next daemon checks before it knows
-		h.opts.Logger.Debug("healthy containers not noted", "error", err)
+	if err != nil { // harmless: the next daemon checks again
+		h.opts.Logger.Debug("cannot record healthy containers", "error", err)
 	}
 }
 
-// run runs a command with the container's runtime, through the shell.
+// run has the shell run command with the container's OCI runtime.
 func (h *HealthChecker) run(ctx context.Context, c Container, runtime ociRuntime, command []string, timeout time.Duration) (HealthResult, error) {
 	process, err := runtime.process(command)
 	if err != nil {
@@ -188,7 +188,7 @@ func (h *HealthChecker) run(ctx context.Context, c Container, runtime ociRuntime
 	path := filepath.Join(h.opts.Dir, name)
 	defer func() {
 		for _, suffix := range []string{".json", ".out", ".pid"} {
-			_ = os.Remove(path + suffix) // in memory, and named by nobody
+			_ = os.Remove(path + suffix) // best effort: the files are in memory and the name is not reused
 		}
 	}()
 	if err := os.WriteFile(path+".json", process, 0o600); err != nil {
@@ -210,41 +210,41 @@ func (h *HealthChecker) run(ctx context.Context, c Container, runtime ociRuntime
 		result.TimedOut = true
 		return result, nil
 	case err == nil && code != 0:
-		if _, gone := findRuntime("/proc", c); gone != nil { // it has ended meanwhile
+		if _, gone := findRuntime("/proc", c); gone != nil { // the container exited during the check
 			err = ErrNotRunning
 		}
 	}
 	return result, err
 }
 
-// killPatience is how long is waited for the end of a check that was killed.
+// killPatience is how long to wait for a killed check to exit.
 const killPatience = 2 * time.Second
 
-// await gives the exit code of a check, and kills it when ctx ends.
+// await returns the exit code of a check, or kills the check when ctx is done.
 func (h *HealthChecker) await(ctx context.Context, ended <-chan int, path, id string) (int, error) {
 	select {
 	case code, ok := <-ended:
 		if !ok {
-			return 0, errors.New("the shell that starts health checks has ended")
+			return 0, errors.New("health check shell exited")
 		}
 		return code, nil
 	case <-ctx.Done():
 	}
 	patience := time.After(killPatience)
 	for {
-		killNoted(path+".pid", id) // more than once: the runtime may be about to start it
+		killNoted(path+".pid", id) // repeated, because the runtime may not have started the check yet
 		select {
 		case <-ended:
 			return 0, ctx.Err()
 		case <-patience:
-			h.opts.Logger.Warn("a health check that takes too long cannot be killed", "container", id)
+			h.opts.Logger.Warn("cannot kill timed-out health check", "container", id)
 			return 0, ctx.Err()
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }
 
-// tail keeps the end of what is written to it.
+// tail is a writer that keeps the last maxHealthOutput bytes.
 type tail struct {
 	mu   sync.Mutex
 	text []byte
@@ -266,16 +266,16 @@ func (t *tail) String() string {
 	return strings.ToValidUTF8(string(bytes.TrimSpace(t.text)), "")
 }
 
-// checkOutput reads what a check writes into a named pipe.
+// checkOutput collects a check's output from a named pipe.
 type checkOutput struct {
-	from, own *os.File // own keeps the pipe open until the check has ended
+	from, own *os.File // own keeps the pipe open until the check exits
 	text      tail
 	done      chan struct{}
 }
 
 func openOutput(path string) (*checkOutput, error) {
 	if err := unix.Mkfifo(path, 0o600); err != nil {
-		return nil, fmt.Errorf("make %s: %w", path, err)
+		return nil, fmt.Errorf("create %s: %w", path, err)
 	}
 	from, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -294,7 +294,7 @@ func openOutput(path string) (*checkOutput, error) {
 	return o, nil
 }
 
-// end gives the text. A process that the check has left behind may hold the pipe open.
+// end closes the pipe and returns the output. It sets a deadline because a leftover process may hold the pipe open.
 func (o *checkOutput) end() string {
 	o.own.Close()
 	_ = o.from.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
@@ -303,17 +303,16 @@ func (o *checkOutput) end() string {
 	return o.text.String()
 }
 
-// errNoRuntime: a container's OCI runtime cannot be used from here.
 var errNoRuntime = errors.New("the container's OCI runtime cannot be used")
 
-// ociRuntime is what runs a container: crun, runc …
+// ociRuntime is the runtime of a container, such as crun or runc.
 type ociRuntime struct {
 	program string
-	bundle  string // the directory of the container's config.json
+	bundle  string // directory that contains the container's config.json
 }
 
-// findRuntime reads it from the command line of conmon, which is the parent of a container's first process. A process
-// that has ended is fs.ErrNotExist.
+// findRuntime reads the runtime from the command line of conmon, the parent of the container's main process. It returns
+// fs.ErrNotExist if that process has exited.
 func findRuntime(proc string, c Container) (ociRuntime, error) {
 	if c.PID <= 0 {
 		return ociRuntime{}, fs.ErrNotExist
@@ -335,12 +334,12 @@ func findRuntime(proc string, c Container) (ociRuntime, error) {
 		}
 	}
 	if id != c.ID || !filepath.IsAbs(r.program) || !filepath.IsAbs(r.bundle) || strings.ContainsAny(r.program, "\n\\") {
-		return ociRuntime{}, fmt.Errorf("%w: process %d is no child of its conmon", errNoRuntime, c.PID)
+		return ociRuntime{}, fmt.Errorf("%w: process %d is not a child of the container's conmon", errNoRuntime, c.PID)
 	}
 	return r, nil
 }
 
-// process describes a process like the container's first one, with another command and no terminal.
+// process returns the OCI process spec of the container, with command as its arguments and no terminal.
 func (r ociRuntime) process(command []string) ([]byte, error) {
 	text, err := os.ReadFile(filepath.Join(r.bundle, "config.json"))
 	if err != nil {
@@ -350,7 +349,7 @@ func (r ociRuntime) process(command []string) ([]byte, error) {
 		Process map[string]json.RawMessage `json:"process"`
 	}
 	if err := json.Unmarshal(text, &config); err != nil || config.Process == nil {
-		return nil, fmt.Errorf("%w: %s/config.json describes no process", errNoRuntime, r.bundle)
+		return nil, fmt.Errorf("%w: %s/config.json has no process section", errNoRuntime, r.bundle)
 	}
 	delete(config.Process, "terminal")
 	delete(config.Process, "consoleSize")
@@ -360,8 +359,9 @@ func (r ociRuntime) process(command []string) ([]byte, error) {
 	return json.Marshal(config.Process)
 }
 
-// healthScript starts a check for each line that it reads, "CONTAINER-NUMBER RUNTIME", and writes "CONTAINER-NUMBER CODE"
-// when one has ended. It is a shell's because that takes 0.3 MB, and a second piccolo 10. Without "jobs" dash keeps all that have ended.
+// healthScript starts a check for each input line "CONTAINER-NUMBER RUNTIME" and prints "CONTAINER-NUMBER CODE" when
+// the check exits. A shell needs 0.3 MB, whereas a second piccolo process would need 10 MB. The call to "jobs" makes
+// dash release finished jobs.
 const healthScript = `cd "$1" || exit
 unset XDG_RUNTIME_DIR
 while read -r name runtime; do
@@ -372,15 +372,15 @@ while read -r name runtime; do
 	jobs >/dev/null
 done`
 
-// healthShell is the running script.
+// healthShell is a running healthScript.
 type healthShell struct {
 	stream  *os.File
 	mu      sync.Mutex
 	ended   bool
-	waiting map[string]chan int // by the names of the checks
+	waiting map[string]chan int // by check name
 }
 
-// started gives the shell, and the name of the next check of a container.
+// started returns the shell, starting it if necessary, and a unique name for the container's next check.
 func (h *HealthChecker) started(id string) (*healthShell, string, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -397,7 +397,7 @@ func (h *HealthChecker) started(id string) (*healthShell, string, error) {
 	}
 	pair, err := socketPair()
 	if err != nil {
-		return nil, "", fmt.Errorf("make a socket: %w", err)
+		return nil, "", fmt.Errorf("create socket pair: %w", err)
 	}
 	_ = unix.SetNonblock(pair[0], true)
 	ours, theirs := os.NewFile(uintptr(pair[0]), "health checks"), os.NewFile(uintptr(pair[1]), "health checks")
@@ -411,7 +411,7 @@ func (h *HealthChecker) started(id string) (*healthShell, string, error) {
 	return h.shell, name, nil
 }
 
-// clear makes the directory, and ends checks that a shell before has left: nobody would.
+// clear creates the directory, and kills and cleans up checks orphaned by a previous shell.
 func (h *HealthChecker) clear() error {
 	if err := os.MkdirAll(h.opts.Dir, 0o700); err != nil {
 		return err
@@ -426,14 +426,14 @@ func (h *HealthChecker) clear() error {
 	return err
 }
 
-// launchChild is the default of HealthOptions.Launch.
+// launchChild is the default for HealthOptions.Launch.
 func launchChild(command []string, stream *os.File) error {
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stdin, cmd.Stdout = stream, stream
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	go func() { _ = cmd.Wait() }() // it ends with the stream
+	go func() { _ = cmd.Wait() }() // the shell exits when stream is closed
 	return nil
 }
 
@@ -443,7 +443,7 @@ func (s *healthShell) works() bool {
 	return !s.ended
 }
 
-// read tells the checks' ends until the shell's own.
+// read dispatches exit codes to the waiting checks until the shell exits.
 func (s *healthShell) read() {
 	for lines := bufio.NewScanner(s.stream); lines.Scan(); {
 		name, text, _ := strings.Cut(lines.Text(), " ")
@@ -468,7 +468,7 @@ func (s *healthShell) read() {
 	clear(s.waiting)
 }
 
-// start gives the channel that is told the check's exit code, or closed when the shell ends first.
+// start starts a check. The returned channel receives the exit code, or is closed if the shell exits first.
 func (s *healthShell) start(name, program string) (<-chan int, error) {
 	ended := make(chan int, 1)
 	s.mu.Lock()
@@ -481,7 +481,7 @@ func (s *healthShell) start(name, program string) (<-chan int, error) {
 	return ended, err
 }
 
-// process is what is used of /proc/PID/stat.
+// process holds fields from /proc/PID/stat.
 type process struct{ pid, parent, session int }
 
 func readProcess(proc string, pid int) (process, error) {
@@ -489,24 +489,24 @@ func readProcess(proc string, pid int) (process, error) {
 	if err != nil {
 		return process{}, err
 	}
-	// The name before the last bracket may hold anything.
+	// Skip the command name, which may contain any character, including parentheses.
 	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
 	if len(fields) < 4 {
-		return process{}, fmt.Errorf("the state of process %d cannot be read", pid)
+		return process{}, fmt.Errorf("cannot parse the status of process %d", pid)
 	}
 	parent, err1 := strconv.Atoi(fields[1])
 	session, err2 := strconv.Atoi(fields[3])
 	return process{pid, parent, session}, errors.Join(err1, err2)
 }
 
-// InContainer reports whether a process is a container's by its control group, as a directory like /proc tells. That of the
-// process that watches the container for Podman has its id too.
+// InContainer reports whether process pid is in the cgroup of container id. proc is the procfs mount point. conmon does
+// not count, although its cgroup name also contains the ID.
 func InContainer(proc string, pid int, id string) bool {
 	groups, err := os.ReadFile(filepath.Join(proc, strconv.Itoa(pid), "cgroup"))
 	return err == nil && pid > 1 && id != "" && strings.Contains(strings.ReplaceAll(string(groups), "conmon-"+id, ""), id)
 }
 
-// killNoted kills the check whose process the runtime has noted in a file.
+// killNoted kills the check whose PID the runtime wrote to file.
 func killNoted(file, id string) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -517,8 +517,7 @@ func killNoted(file, id string) {
 	}
 }
 
-// killTree kills a process of a container and all that it has started: its descendants, and those of its session, which
-// have lost their parent.
+// killTree kills a container process and its descendants, including orphans, which it finds by session ID.
 func killTree(proc string, root int, id string) {
 	entries, err := os.ReadDir(proc)
 	if err != nil || !InContainer(proc, root, id) {
@@ -542,6 +541,6 @@ func killTree(proc string, root int, id string) {
 		}
 	}
 	for pid := range doomed {
-		_ = SignalProcess(proc, pid, id, unix.SIGKILL) // what cannot be killed is told by whoever waits for its end
+		_ = SignalProcess(proc, pid, id, unix.SIGKILL) // await logs a check that survives
 	}
 }

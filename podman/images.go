@@ -23,38 +23,39 @@ import (
 	"go.podman.io/image/v5/types"
 )
 
-// Image is one image that is on this machine.
+// Image is an image stored on this machine.
 type Image struct {
 	ID     string   `json:"id"`               // 64 hex digits
-	Digest string   `json:"digest,omitempty"` // of its manifest, "sha256:…"; what registries know it by
-	Names  []string `json:"names,omitempty"`  // sorted, such as "docker.io/library/redis:7"; none for one left behind by a newer
-	// Digests are its names with digests instead of tags.
+	Digest string   `json:"digest,omitempty"` // manifest digest, "sha256:…"
+	Names  []string `json:"names,omitempty"`  // sorted, such as "docker.io/library/redis:7"; empty if dangling
+	// Digests lists the image's references by digest.
 	Digests      []string          `json:"digests,omitempty"`
-	Size         int64             `json:"size"` // bytes, layers that it shares with others too
+	Size         int64             `json:"size"` // in bytes, including shared layers
 	Architecture string            `json:"architecture,omitempty"`
 	OS           string            `json:"os,omitempty"`
-	Variant      string            `json:"variant,omitempty"` // of the architecture, such as "v7"; no Podman up to 5.8 tells
+	Variant      string            `json:"variant,omitempty"` // such as "v7"; not reported by Podman up to 5.8
 	CreatedAt    time.Time         `json:"created_at,omitzero"`
 	Labels       map[string]string `json:"labels,omitempty"`
 
-	// These Images does not tell, only Image and Pull.
+	// The following fields are set by Engine.Image and Engine.Pull, but not by Engine.Images.
 	HealthCheck *HealthCheck `json:"health_check,omitempty"`
-	Volumes     []string     `json:"volumes,omitempty"` // paths that get a nameless volume
+	Volumes     []string     `json:"volumes,omitempty"` // paths that get an anonymous volume
 }
 
-// Image gives one image by name or id. Errors match ErrImageNotFound, ErrRejected, ErrBadAnswer or ErrDown.
+// Image returns the image with the given name or ID. Errors match ErrImageNotFound, ErrRejected, ErrBadAnswer or
+// ErrDown.
 func (e *Engine) Image(ctx context.Context, ref string) (Image, error) {
 	r := request{op: "inspect image " + ref, path: "/images/%s/json", values: []string{ref}, missing: ErrImageNotFound}
 	return fetch(ctx, e, r, decodeImage)
 }
 
-// Images gives all images, sorted by name, without those that are only layers of others.
+// Images returns all images except intermediate ones, sorted by name.
 func (e *Engine) Images(ctx context.Context) ([]Image, error) {
 	return fetch(ctx, e, request{op: "list images", path: "/images/json"}, decodeImages)
 }
 
-// RemoveImage takes the name ref from an image, and removes the image when it was its last or ref is an
-// id; that there is none is no error. Errors match ErrInUse, ErrRejected or ErrDown.
+// RemoveImage untags ref, and removes the image if ref is its last name or an ID. It succeeds if the image does not
+// exist. Errors match ErrInUse, ErrRejected or ErrDown.
 func (e *Engine) RemoveImage(ctx context.Context, ref string) error {
 	err := e.ask(ctx, request{
 		op: "remove image " + ref, method: http.MethodDelete, path: "/images/%s", values: []string{ref},
@@ -63,15 +64,15 @@ func (e *Engine) RemoveImage(ctx context.Context, ref string) error {
 	return unless(err, ErrNotFound)
 }
 
-// Tag gives an image one more name, taking it from any other image. Errors match ErrImageNotFound,
-// ErrBadSpec, ErrRejected or ErrDown.
+// Tag adds a name to an image, removing the name from any other image. Errors match ErrImageNotFound, ErrBadSpec,
+// ErrRejected or ErrDown.
 func (e *Engine) Tag(ctx context.Context, ref, name string) error {
 	repo, tag := name, "latest"
 	if at := strings.LastIndexByte(name, ':'); at > strings.LastIndexByte(name, '/') {
 		repo, tag = name[:at], name[at+1:]
 	}
 	if repo == "" || tag == "" || strings.Contains(name, "@") {
-		return fmt.Errorf("tag image %s: %w", ref, bad("name", "%q is no name such as localhost/app:1", name))
+		return fmt.Errorf("tag image %s: %w", ref, bad("name", "%q must have the form localhost/app:1", name))
 	}
 	return e.ask(ctx, request{
 		op: "tag image " + ref, method: http.MethodPost, path: "/images/%s/tag", values: []string{ref},
@@ -102,14 +103,14 @@ type inspectedImage struct {
 	} `json:"Healthcheck"`
 }
 
-// decodeImage reads the answer of GET /libpod/images/{name}/json.
+// decodeImage parses the response of GET /libpod/images/{name}/json.
 func decodeImage(body []byte) (Image, error) {
 	in, err := decodeJSON[inspectedImage](body)
 	if err != nil {
 		return Image{}, err
 	}
 	if in.ID == "" {
-		return Image{}, fmt.Errorf("%w: an image without an id", ErrBadAnswer)
+		return Image{}, fmt.Errorf("%w: image has no ID", ErrBadAnswer)
 	}
 	image := Image{
 		ID: bareID(in.ID), Digest: in.Digest, Names: sorted(in.RepoTags), Digests: sorted(in.RepoDigests), Size: in.Size,
@@ -124,7 +125,7 @@ func decodeImage(body []byte) (Image, error) {
 	return image, nil
 }
 
-// decodeImages reads the answer of GET /libpod/images/json.
+// decodeImages parses the response of GET /libpod/images/json.
 func decodeImages(body []byte) ([]Image, error) {
 	var rows []struct {
 		ID          string            `json:"Id"`
@@ -140,7 +141,7 @@ func decodeImages(body []byte) ([]Image, error) {
 	if err := json.Unmarshal(body, &rows); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadAnswer, err)
 	}
-	seen := map[string]bool{} // an image is listed once, whatever its names
+	seen := map[string]bool{} // return each image once, even if it has several names
 	all := make([]Image, 0, len(rows))
 	for _, r := range rows {
 		id := bareID(r.ID)
@@ -159,7 +160,7 @@ func decodeImages(body []byte) ([]Image, error) {
 	return all, nil
 }
 
-// sorted, because Podman's order changes with every new name.
+// sorted sorts names in place. Podman's own order changes with every new tag.
 func sorted(names []string) []string {
 	slices.Sort(names)
 	return names
@@ -167,23 +168,23 @@ func sorted(names []string) []string {
 
 func bareID(id string) string { return strings.TrimPrefix(id, "sha256:") }
 
-// Platform is a kind of machine, written os/architecture or os/architecture/variant as Go names them.
+// Platform identifies an image platform, written as os/architecture[/variant] with Go's names.
 type Platform struct{ OS, Architecture, Variant string }
 
 func (p Platform) String() string {
 	return strings.TrimSuffix(p.OS+"/"+p.Architecture+"/"+p.Variant, "/")
 }
 
-// ParsePlatform reads "linux/arm64" or "linux/arm/v7".
+// ParsePlatform parses a platform such as "linux/arm64" or "linux/arm/v7".
 func ParsePlatform(text string) (Platform, error) {
 	parts := strings.Split(text, "/")
 	if len(parts) < 2 || len(parts) > 3 || slices.Contains(parts, "") {
-		return Platform{}, bad("Platform", "%q is not like linux/arm64 or linux/arm/v7", text)
+		return Platform{}, bad("Platform", "%q must have the form linux/arm64 or linux/arm/v7", text)
 	}
 	return Platform{OS: parts[0], Architecture: parts[1], Variant: strings.Join(parts[2:], "")}, nil
 }
 
-// Runs reports whether a machine of this kind runs images of that kind. What is not known fits.
+// Runs reports whether platform p can run images built for image. Empty fields match anything.
 func (p Platform) Runs(image Platform) bool {
 	if image.OS != "" && p.OS != "" && image.OS != p.OS {
 		return false
@@ -196,42 +197,42 @@ func (p Platform) Runs(image Platform) bool {
 	return err != nil || err2 != nil || its <= mine
 }
 
-// Platform is what kind of machine the image is for.
+// Platform returns the platform that the image was built for.
 func (i Image) Platform() Platform { return Platform{i.OS, i.Architecture, i.Variant} }
 
-// PullPolicy is when Pull asks the registry.
+// PullPolicy determines when Pull contacts the registry.
 type PullPolicy string
 
-// The policies of Pull.
+// Pull policies.
 const (
-	PullMissing PullPolicy = "missing" // when the image is not here; the default
-	PullAlways  PullPolicy = "always"  // in any case; what is here already is not sent again
+	PullMissing PullPolicy = "missing" // only if the image is not present; the default
+	PullAlways  PullPolicy = "always"  // existing layers are not downloaded again
 	PullNever   PullPolicy = "never"
 )
 
-// PullOptions say how to get an image.
+// PullOptions configures Pull.
 type PullOptions struct {
-	Policy PullPolicy // "" is PullMissing
-	// Platform is the kind of machine that the image must be for, such as "linux/arm64"; "" is this one.
+	Policy PullPolicy // default PullMissing
+	// Platform is the required platform, such as "linux/arm64". The default is this machine's.
 	Platform string
-	// Logins by the host of a registry, which may be a mirror. For the others Podman uses those of its own auth.json.
+	// Logins holds credentials by registry or mirror host. Other hosts use those in Podman's auth.json.
 	Logins map[string]Login
-	// Suspect: the image that is here may be damaged. It is checked first, and brought
-	// again where it is and where that can be done; Engine.Pull leaves that to others.
+	// Suspect requests that the local image be verified first, and pulled again if it is damaged. Engine.Pull ignores
+	// this field; wrappers implement it.
 	Suspect bool
-	// TLSVerify nil: as /etc/containers/registries.conf says.
+	// TLSVerify, if not nil, overrides the setting in /etc/containers/registries.conf.
 	TLSVerify *bool
 }
 
-// Login is what a registry asks for.
+// Login holds the credentials for a registry.
 type Login struct {
 	Username string `json:"username"`
 	Password string `json:"password"`
 }
 
-// Pull makes sure that an image is here and made for the wanted platform, and gives it. progress, which may
-// be nil, hears Podman's own lines. It lasts at most Timeouts.Transfer. Errors match ErrImageNotFound,
-// ErrUnauthorized, ErrPullLimit, ErrNoRegistry, ErrBadTLS, ErrWrongPlatform, ErrNoSpace, ErrBadSpec, ErrRejected or ErrDown.
+// Pull ensures that an image is present for the requested platform and returns it. progress, if not nil, receives
+// Podman's progress lines. The timeout is Timeouts.Transfer. Errors match ErrImageNotFound, ErrUnauthorized,
+// ErrPullLimit, ErrNoRegistry, ErrBadTLS, ErrWrongPlatform, ErrNoSpace, ErrBadSpec, ErrRejected or ErrDown.
 func (e *Engine) Pull(ctx context.Context, ref string, o PullOptions, progress func(line string)) (Image, error) {
 	if progress == nil {
 		progress = func(string) {}
@@ -245,12 +246,12 @@ func (e *Engine) Pull(ctx context.Context, ref string, o PullOptions, progress f
 	case err != nil && !errors.Is(err, ErrNotFound):
 		return Image{}, err
 	case o.Policy == PullNever && err != nil:
-		return Image{}, fmt.Errorf("%w %s on this node, and the policy never forbids to pull it", ErrImageNotFound, ref)
+		return Image{}, fmt.Errorf("%w %s on this node, and the pull policy is never", ErrImageNotFound, ref)
 	case o.Policy == PullNever:
 		return local, fits(ref, local, want)
 	case o.Policy == PullAlways:
 	case o.Policy != "" && o.Policy != PullMissing:
-		return Image{}, fmt.Errorf("pull image %s: %w", ref, bad("Policy", "%q is neither missing, always nor never", o.Policy))
+		return Image{}, fmt.Errorf("pull image %s: %w", ref, bad("Policy", "%q must be missing, always or never", o.Policy))
 	case err == nil && fits(ref, local, want) == nil:
 		return local, nil
 	}
@@ -272,8 +273,8 @@ func (e *Engine) Pull(ctx context.Context, ref string, o PullOptions, progress f
 	return image, nil
 }
 
-// undoPull undoes the pull of an image that cannot be used: its names go back to the image that had them.
-// What fails of it does no harm; the next pull finds out.
+// undoPull removes an unusable image and restores the previous image's names. Failures are only logged, since the next
+// pull checks the image again.
 func (e *Engine) undoPull(ctx context.Context, ref string, had, pulled Image) {
 	if had.ID == pulled.ID {
 		return
@@ -284,15 +285,15 @@ func (e *Engine) undoPull(ctx context.Context, ref string, had, pulled Image) {
 	}
 	for _, name := range had.Names {
 		if err := e.Tag(ctx, had.ID, name); err != nil {
-			e.log.Warn("an image cannot get its name back", "error", err)
+			e.log.Warn("cannot restore image tag", "error", err)
 		}
 	}
 	if err := e.RemoveImage(ctx, unwanted); err != nil {
-		e.log.Info("an image for another kind of machine stays", "error", err)
+		e.log.Info("cannot remove image for another platform", "error", err)
 	}
 }
 
-// wanted reads the platform, or asks Podman for this machine's.
+// wanted parses platform or, if it is empty, returns this machine's platform.
 func (e *Engine) wanted(ctx context.Context, platform string) (want Platform, err error) {
 	if platform != "" {
 		want, err = ParsePlatform(platform)
@@ -307,10 +308,10 @@ func (e *Engine) wanted(ctx context.Context, platform string) (want Platform, er
 	return want, err
 }
 
-// isARMv6 reports whether this is a Raspberry Pi 1 or Zero, or the like. Their kernel also reports "CPU architecture: 7",
-// for which Podman 4.3 pulls arm/v7 images unless the request has the variant.
+// isARMv6 reports whether this machine is an ARMv6, such as a Raspberry Pi 1 or Zero. Its kernel reports "CPU
+// architecture: 7", so Podman 4.3 pulls arm/v7 images unless the request names the variant.
 func (e *Engine) isARMv6() bool {
-	cpu, _ := os.ReadFile(filepath.Join(e.root, "proc/cpuinfo")) // without it Podman decides
+	cpu, _ := os.ReadFile(filepath.Join(e.root, "proc/cpuinfo")) // on error, Podman picks the variant
 	return strings.Contains(string(cpu), "(v6l)")
 }
 
@@ -318,10 +319,10 @@ func fits(ref string, image Image, want Platform) error {
 	if want.Runs(image.Platform()) {
 		return nil
 	}
-	return fmt.Errorf("use image %s: %w: it is for %s, needed is %s; try: %s", ref, ErrWrongPlatform, image.Platform(), want, Hint(ErrWrongPlatform))
+	return fmt.Errorf("use image %s: %w: found %s, need %s; try: %s", ref, ErrWrongPlatform, image.Platform(), want, Hint(ErrWrongPlatform))
 }
 
-// onDockerHub completes a name without a registry as Docker does.
+// onDockerHub expands a short image name as Docker does.
 func onDockerHub(ref string) string {
 	if !strings.Contains(ref, "/") {
 		ref = "library/" + ref
@@ -329,7 +330,7 @@ func onDockerHub(ref string) string {
 	return "docker.io/" + ref
 }
 
-// pull gives the id of the image that came.
+// pull pulls an image and returns its ID.
 func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Platform, progress func(string)) (string, error) {
 	op := "pull image " + ref
 	ctx, cancel := context.WithTimeout(parent, e.limits.Transfer)
@@ -345,7 +346,7 @@ func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Pl
 	if o.TLSVerify != nil {
 		r.query.Set("tlsVerify", strconv.FormatBool(*o.TLSVerify))
 	}
-	if len(o.Logins) > 0 { // then Podman does not read its own
+	if len(o.Logins) > 0 { // the header replaces Podman's own credentials, so merge them in
 		logins := ownLogins(e.root)
 		maps.Copy(logins, o.Logins)
 		text, err := json.Marshal(logins)
@@ -369,7 +370,7 @@ func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Pl
 	return "", fmt.Errorf("%s: %w", op, err)
 }
 
-// readPull follows the reports of a pull until its result.
+// readPull reads the progress stream of a pull and returns the image ID.
 func readPull(answer io.Reader, progress func(string)) (id string, err error) {
 	reports := json.NewDecoder(answer)
 	for {
@@ -397,10 +398,10 @@ func readPull(answer io.Reader, progress func(string)) (id string, err error) {
 	}
 }
 
-// errShortName: the name has no registry, and Podman knows none to complete it.
+// errShortName means that Podman has no search registry to resolve a short image name.
 var errShortName = errors.New("the image's name has no registry")
 
-// pullTells are tells for what libraries of Podman say of registries.
+// pullTells is like tells, for registry errors during a pull.
 var pullTells = []struct {
 	words string
 	means error
@@ -437,7 +438,7 @@ var pullTells = []struct {
 	{"404 ", ErrImageNotFound},
 }
 
-// pullFailure gives Podman's words about a pull a name and advice.
+// pullFailure converts Podman's pull error message to a sentinel error with a hint.
 func pullFailure(text string) error {
 	means := ErrRejected
 	for _, t := range pullTells {
@@ -451,7 +452,7 @@ func pullFailure(text string) error {
 		hint = "check the image's name and tag"
 	}
 	if at := strings.LastIndex(text, "dial "); errors.Is(means, ErrNoRegistry) && at >= 0 {
-		text = text[at:] // before it each library names the same registry
+		text = text[at:] // the prefix only repeats the registry name
 	}
 	if hint == "" {
 		return fmt.Errorf("%w: %.300s", means, text)
@@ -459,16 +460,15 @@ func pullFailure(text string) error {
 	return fmt.Errorf("%w: %.300s; try: %s", means, text, hint)
 }
 
-// Suspicious reports whether what Podman or a container says may mean that an
-// image is damaged on this machine's disk, as a power cut or a dying card leaves
-// it. It may mean other things, too: CheckImage knows.
+// Suspicious reports whether a message from Podman or a container suggests that an image is corrupt on disk, as after a
+// power cut or on a failing SD card. Use CheckImage to confirm.
 func Suspicious(text string) bool {
 	text = strings.ToLower(text)
 	for _, tell := range []string{
-		"exec format error", "file too short", "invalid elf header", // of files that are empty
+		"exec format error", "file too short", "invalid elf header", // caused by empty files
 		ErrContainerDamaged.Error(), "creating container storage", "layer not known", "error locating item", "/overlay/", "/vfs/dir/",
 		"integrity checksum", "unexpected eof", "input/output error", "bad message", "structure needs cleaning",
-		"nil pointer dereference", // Podman 4.3 of an image without its layer
+		"nil pointer dereference", // Podman 4.3, if an image's layer is missing
 	} {
 		if strings.Contains(text, tell) {
 			return true
@@ -477,10 +477,9 @@ func Suspicious(text string) bool {
 	return false
 }
 
-// CheckImage reads an image back from the disk, the content of each file, which
-// Podman compares with the checksums that it took when the image came. That takes
-// as long as reading it, and as much room on the disk for as long. Errors match
-// ErrImageDamaged, ErrImageNotFound, ErrNoSpace or ErrDown.
+// CheckImage verifies an image by exporting it, which makes Podman compare every file with the checksums recorded at
+// pull time. It reads the whole image and temporarily needs as much free disk space. Errors match ErrImageDamaged,
+// ErrImageNotFound, ErrNoSpace or ErrDown.
 func (e *Engine) CheckImage(ctx context.Context, ref string) error {
 	op := "save image " + ref
 	bounded, cancel := context.WithTimeout(ctx, e.limits.Transfer)
@@ -501,20 +500,19 @@ func (e *Engine) CheckImage(ctx context.Context, ref string) error {
 	return nil
 }
 
-// Source is a place that Podman pulls an image from.
+// Source is a registry or mirror from which Podman pulls an image.
 type Source struct {
-	// Ref is the image's full name there.
+	// Ref is the image's full name at this source.
 	Ref string
-	// Insecure: its certificate is not checked, and it may have no TLS.
+	// Insecure allows an unverified certificate or plain HTTP.
 	Insecure bool
 }
 
-// ErrBlocked: registries.conf forbids to pull an image.
-var ErrBlocked = errors.New("registries.conf blocks it")
+// ErrBlocked means that registries.conf blocks pulling the image.
+var ErrBlocked = errors.New("blocked by registries.conf")
 
-// Sources are the places that Podman pulls an image from, in their order: the mirrors of its
-// registry, and then that itself or what stands for it. config is the directory with
-// registries.conf, and name the image's full one, with its registry.
+// Sources returns the sources of an image in the order that Podman tries them: the mirrors, then the registry or its
+// replacement. config is the directory that contains registries.conf. name must be fully qualified.
 func Sources(config, name string) ([]Source, error) {
 	ref, err := reference.ParseNamed(name)
 	if err != nil {
@@ -522,9 +520,9 @@ func Sources(config, name string) ([]Source, error) {
 	}
 	file := filepath.Join(config, "registries.conf")
 	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
-		file = os.DevNull // a missing one is an error to the library
+		file = os.DevNull // the library rejects a missing file
 	}
-	sysregistriesv2.InvalidateCache() // people change the file while this runs
+	sysregistriesv2.InvalidateCache() // the user may edit the file at any time
 	registry, err := sysregistriesv2.FindRegistry(&types.SystemContext{
 		SystemRegistriesConfPath: file, SystemRegistriesConfDirPath: filepath.Join(config, "registries.conf.d"),
 	}, ref.String())
@@ -547,8 +545,8 @@ func Sources(config, name string) ([]Source, error) {
 	return out, nil
 }
 
-// ownLogins are those of 'podman login' by root of the system whose files are below a directory. The first file that
-// has one for a registry counts.
+// ownLogins returns the credentials that the root user saved with "podman login" on the file system at root. For each
+// registry, the first file with an entry wins.
 func ownLogins(root string) map[string]Login {
 	out := map[string]Login{}
 	for _, name := range []string{"run/containers/0/auth.json", "root/.config/containers/auth.json", "root/.docker/config.json"} {
@@ -557,7 +555,7 @@ func ownLogins(root string) map[string]Login {
 		}
 		text, err := os.ReadFile(filepath.Join(root, name))
 		if err != nil || json.Unmarshal(text, &file) != nil {
-			continue // Podman passes over what is not there
+			continue // Podman skips missing files too
 		}
 		for registry, entry := range file.Auths {
 			user, password, ok := strings.Cut(string(entry.Auth), ":")

@@ -21,32 +21,32 @@ import (
 	"time"
 )
 
-// MaxLogLine is the most bytes of one LogLine; a longer line comes in several.
+// MaxLogLine is the maximum size of a LogLine in bytes. Longer lines are split.
 const MaxLogLine = 32 << 10
 
-// maxTail is the largest LogOptions.Tail that is passed on. Podman allocates for that many lines, however short the log is.
+// maxTail is the largest LogOptions.Tail sent to Podman, which allocates that many lines even for a short log.
 const maxTail = 100_000
 
-// LogOptions say which lines of a container's output are wanted.
+// LogOptions selects lines of a container's output.
 type LogOptions struct {
-	Follow bool // go on until the container ends
-	Tail   int  // only so many last lines of what is there; 0, or more than 100,000: all
-	// Since and Until bound the time of the lines; zero: no bound. Podman before 5.8 knows whole seconds.
+	Follow bool // keep streaming until the container exits
+	Tail   int  // number of lines from the end; all lines if 0 or above 100,000
+	// Since and Until, if not zero, limit the time range. Podman before 5.8 uses whole seconds.
 	Since, Until time.Time
 }
 
 // LogLine is one line of a container's output.
 type LogLine struct {
-	Time   time.Time // in UTC; from Podman before 5.8 in whole seconds
+	Time   time.Time // in UTC; whole seconds with Podman before 5.8
 	Stream Stream
-	Text   string // without the end of the line; not always UTF-8
-	// Partial: the line goes on in the next LogLine of the same stream.
+	Text   string // without the newline; not necessarily UTF-8
+	// Partial is true if the line continues in the next LogLine of the same stream.
 	Partial bool
 }
 
-// Logs gives what a container has written, in order, to deliver, until there is no more; with Follow until
-// the container has ended or ctx does. An error of deliver ends it and is returned as it is. Errors also
-// match ErrNotFound, ErrNoLogs, ErrRejected, ErrDown, or the context's.
+// Logs calls deliver for each line of a container's output, in order. With Follow, it continues until the container
+// exits or ctx is done. If deliver fails, Logs returns that error unchanged. Other errors match ErrNotFound, ErrNoLogs,
+// ErrRejected, ErrDown or ctx.Err().
 func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver func(LogLine) error) error {
 	op := "read the logs of container " + id
 	ctx, cancel := context.WithCancel(ctx)
@@ -72,7 +72,7 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 			began := time.Now()
 			answer, refused := e.openLogs(ctx, op, id, opts, source, &lines)
 			switch {
-			case errors.Is(refused, ErrNoAddress): // so does Podman 4.3 put it that the journal has nothing of the container
+			case errors.Is(refused, ErrNoAddress): // Podman 4.3 returns this if the journal has no entries for the container
 			case refused != nil:
 				return refused
 			default:
@@ -98,10 +98,9 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 	return lines.flush()
 }
 
-// untilFirstLine is how long a followed container may be silent: Podman before 5.3 answers with its first line.
+// untilFirstLine disables the response timeout when following: Podman before 5.3 sends no headers until the first line.
 const untilFirstLine = math.MaxInt64
 
-// openLogs asks Podman for a container's output.
 func (e *Engine) openLogs(ctx context.Context, op, id string, opts LogOptions, source logSource, lines *assembler) (io.ReadCloser, error) {
 	begin := e.limits.Call
 	if opts.Follow {
@@ -128,14 +127,14 @@ func (e *Engine) openLogs(ctx context.Context, op, id string, opts LogOptions, s
 	return e.streamWithin(ctx, request{op: op, path: "/containers/%s/logs", values: []string{id}, query: query}, begin)
 }
 
-// sinceEndsFollowing reports whether this Podman, asked for the newer lines of a journal, does not see that the
-// container runs, and ends at once: before 4.4 it looks for the start among the lines that it reads.
+// sinceEndsFollowing reports whether this Podman version stops following the journal immediately when "since" is set.
+// Before 4.4, Podman follows only if the container's start event is among the entries it reads.
 func sinceEndsFollowing(version string) bool {
 	return slices.ContainsFunc([]string{"4.0.", "4.1.", "4.2.", "4.3."}, func(old string) bool { return strings.HasPrefix(version, old) })
 }
 
-// awaitJournal waits for a followed container that runs to write its next line, and reports whether it still runs.
-// Podman before 4.4 ends at once when the journal has none of its lines any more.
+// awaitJournal waits for a running container to write a journal entry, and reports whether to keep following. Podman
+// before 4.4 stops following immediately if the journal has no entries left for the container.
 func (e *Engine) awaitJournal(ctx context.Context, id string, since time.Time) bool {
 	source, err := e.logSource(ctx, id)
 	if err != nil || !source.running {
@@ -143,7 +142,7 @@ func (e *Engine) awaitJournal(ctx context.Context, id string, since time.Time) b
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// systemd writes a line about the monitor's scope when the container has ended.
+	// Also match conmon's scope, for which systemd logs a line when the container exits.
 	journal := exec.CommandContext(ctx, "journalctl", "--follow", "--lines=all", "--quiet", "--output=cat", "--since=@"+strconv.FormatInt(since.Unix(), 10),
 		"CONTAINER_ID_FULL="+id, "+", "UNIT=libpod-conmon-"+id+".scope")
 	out, err := journal.StdoutPipe()
@@ -152,23 +151,23 @@ func (e *Engine) awaitJournal(ctx context.Context, id string, since time.Time) b
 	}
 	_, err = out.Read(make([]byte, 1))
 	cancel()
-	_ = journal.Wait() // it was ended
+	_ = journal.Wait() // killed by cancel
 	return err == nil
 }
 
-// deliveryError is an error of the caller's deliver, to tell it from Podman's.
+// deliveryError marks an error from the deliver callback, to distinguish it from Podman's errors.
 type deliveryError struct{ error }
 
-// assembler makes lines of Podman's records: each has a time and a line or a part of one.
+// assembler joins Podman's records into lines. Each record has a timestamp and all or part of a line.
 type assembler struct {
 	open    map[Stream]*openLine
 	deliver func(LogLine) error
 	since   time.Time // older lines are dropped
-	some    bool      // a line has come
-	piece   []byte    // what is read at once; kept, since most records are short
+	some    bool      // at least one line was received
+	piece   []byte    // reused read buffer
 }
 
-// openLine is what has come of a line that has not ended. Its room is kept for the next one.
+// openLine is an incomplete line. Its buffer is reused for the next line.
 type openLine struct {
 	began bool
 	at    time.Time
@@ -177,7 +176,7 @@ type openLine struct {
 
 const pieceSize = 4 << 10
 
-// readRecord reads a record piece by piece: "TIME TEXT", with an end of line unless the next one goes on with it.
+// readRecord reads a "TIME TEXT" record in chunks. Without a trailing newline, the line continues in the next record.
 func (a *assembler) readRecord(stream Stream, record io.Reader) error {
 	if a.piece == nil {
 		a.piece = make([]byte, pieceSize)
@@ -214,7 +213,7 @@ func (a *assembler) readRecord(stream Stream, record io.Reader) error {
 	}
 }
 
-// stamped takes the time from the beginning of a record.
+// stamped splits the leading timestamp from a record.
 func stamped(text []byte) (time.Time, []byte) {
 	stamp, rest, _ := bytes.Cut(text, []byte(" "))
 	at, err := time.Parse(time.RFC3339Nano, string(stamp))
@@ -224,7 +223,7 @@ func stamped(text []byte) (time.Time, []byte) {
 	return toTime(at), rest
 }
 
-// overflow delivers what is too long for one LogLine. One byte more is left: it may be the end of the line.
+// overflow delivers the full-size parts of a long line. It allows one extra byte, which may be the newline.
 func (a *assembler) overflow(stream Stream, line *openLine) error {
 	for len(line.text) > MaxLogLine+1 {
 		part := LogLine{Time: line.at, Stream: stream, Text: string(line.text[:MaxLogLine]), Partial: true}
@@ -247,7 +246,7 @@ func (a *assembler) put(line LogLine) error {
 	return nil
 }
 
-// flush delivers what had no end of line.
+// flush delivers any unterminated lines.
 func (a *assembler) flush() error {
 	for _, stream := range []Stream{StreamOut, StreamErr} {
 		if line := a.open[stream]; line != nil && len(line.text) > 0 {
@@ -261,25 +260,25 @@ func (a *assembler) flush() error {
 
 func (d *deliveryError) Unwrap() error { return d.error }
 
-// A log in a file is followed here and not by Podman: its follower, when it meets the end of the file within a
-// line that is being written, skips whatever is written until it looks again.
+// Log files are followed directly rather than through Podman. When Podman's follower reaches EOF in the middle of a
+// line, it skips everything that is written before its next poll.
 
 const (
-	// maxRecord bounds a line of a log file; conmon puts at most 8 KiB of text into one.
+	// maxRecord limits the length of a line in a log file. conmon writes at most 8 KiB of text per line.
 	maxRecord = 64 << 10
-	// tailSpan is how much of a file is searched first for its last lines.
+	// tailSpan is the initial number of bytes searched for the last lines of a file.
 	tailSpan = 64 << 10
 )
 
-// stateChecks are the pauses before the questions whether a container has ended, after its log was closed.
-// conmon closes it some milliseconds before Podman can know of the end, and also when it begins a new file.
+// stateChecks lists the delays between checks for a container's exit after its log file is closed. conmon closes the
+// file a few milliseconds before Podman learns of the exit, and also on rotation.
 var stateChecks = []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second}
 
-// logSource is where a container's output goes.
+// logSource describes where a container's output is stored.
 type logSource struct {
 	running bool
 	driver  string
-	file    string // "" for a driver without one
+	file    string // empty if the driver does not use a file
 }
 
 func (e *Engine) logSource(ctx context.Context, id string) (logSource, error) {
@@ -303,7 +302,7 @@ func (e *Engine) logSource(ctx context.Context, id string) (logSource, error) {
 	return source, nil
 }
 
-// open gives the file of a running container; nil if Podman has to be asked for its log.
+// open opens the log file of a running container. It returns nil if the log must be read through Podman.
 func (s logSource) open() *os.File {
 	if !s.running || s.file == "" {
 		return nil
@@ -315,8 +314,8 @@ func (s logSource) open() *os.File {
 	return file
 }
 
-// mountRoot is where this process finds Podman's files: "/", unless the socket is in another mount namespace
-// (/proc/PID/root/…).
+// mountRoot returns the root of Podman's file system: "/", or /proc/PID/root if the socket is in another mount
+// namespace.
 func (e *Engine) mountRoot() string {
 	if process, _, found := strings.Cut(e.socket, "/root/"); found && filepath.Dir(process) == "/proc" {
 		return process + "/root"
@@ -324,7 +323,7 @@ func (e *Engine) mountRoot() string {
 	return "/"
 }
 
-// followFile gives the records of a log file to take as Podman would send them, until the container has ended.
+// followFile passes the records of a log file to take, in Podman's format, until the container exits.
 func (e *Engine) followFile(ctx context.Context, id string, file *os.File, opts LogOptions, take func(Stream, io.Reader) error) error {
 	log := logFile{file: file, from: bufio.NewReader(file), opts: opts, take: take}
 	defer func() { log.file.Close() }()
@@ -363,16 +362,16 @@ func (e *Engine) followFile(ctx context.Context, id string, file *os.File, opts 
 	}
 }
 
-// logFile reads what conmon writes: "TIME STREAM F TEXT" for a line or its end, P for a part that goes on.
+// logFile reads conmon's log format: "TIME STREAM F TEXT" ends a line, and P in place of F marks a partial line.
 type logFile struct {
 	file *os.File
 	from *bufio.Reader
-	rest []byte // of a record that is being written
+	rest []byte // incomplete record
 	opts LogOptions
 	take func(Stream, io.Reader) error
 }
 
-// read delivers what has been written since the last time.
+// read delivers the records written since the last call.
 func (l *logFile) read() error {
 	for {
 		record, err := l.next()
@@ -385,7 +384,7 @@ func (l *logFile) read() error {
 	}
 }
 
-// next is the next whole record, nil if there is none yet.
+// next returns the next complete record, or nil if there is none yet.
 func (l *logFile) next() ([]byte, error) {
 	for {
 		piece, err := l.from.ReadSlice('\n')
@@ -400,13 +399,13 @@ func (l *logFile) next() ([]byte, error) {
 		case !errors.Is(err, bufio.ErrBufferFull):
 			return nil, err
 		case len(l.rest) > maxRecord:
-			return nil, fmt.Errorf("%w: %s is no log of a container", ErrBadAnswer, l.file.Name())
+			return nil, fmt.Errorf("%w: %s is not a container log", ErrBadAnswer, l.file.Name())
 		}
 	}
 }
 
-// deliver passes a record on as Podman frames it: "TIME TEXT", with an end of line unless the line goes on.
-// One that a power cut has damaged is passed over.
+// deliver passes a record to take in Podman's format: "TIME TEXT", with a newline unless the line is partial. It skips
+// corrupt records, which a power cut can leave.
 func (l *logFile) deliver(record []byte) error {
 	stamp, rest, _ := bytes.Cut(record, []byte(" "))
 	stream, rest, _ := bytes.Cut(rest, []byte(" "))
@@ -421,7 +420,7 @@ func (l *logFile) deliver(record []byte) error {
 	return l.take(Stream(stream), io.MultiReader(bytes.NewReader(record[:len(stamp)+1]), bytes.NewReader(text)))
 }
 
-// reopen goes on with the file that conmon has begun in place of this one, if it has.
+// reopen switches to the new file if conmon has rotated the log.
 func (l *logFile) reopen() error {
 	now, err := os.Stat(l.file.Name())
 	if errors.Is(err, os.ErrNotExist) { // the container is being removed
@@ -444,7 +443,7 @@ func (l *logFile) reopen() error {
 	return nil
 }
 
-// seekTail goes to where the last lines begin; 0 is all.
+// seekTail seeks to the given number of lines before the end, or to the start if lines is 0.
 func (l *logFile) seekTail(lines int) error {
 	size, err := l.file.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -468,7 +467,7 @@ func (l *logFile) seekTail(lines int) error {
 	return err
 }
 
-// lineEnds gives where the last lines of a part of a log end, at most so many.
+// lineEnds returns the end offsets of the last lines in part. most limits their number.
 func lineEnds(part io.Reader, most int) ([]int64, error) {
 	var ends []int64
 	at := int64(0)
@@ -489,7 +488,7 @@ func lineEnds(part io.Reader, most int) ([]int64, error) {
 	}
 }
 
-// logChanges tells what happens to a log file. Its directory is watched, since conmon replaces a file that is full.
+// logChanges reports changes to a log file. It watches the directory, because conmon replaces the file when it is full.
 type logChanges struct {
 	*os.File
 	name string
@@ -508,7 +507,8 @@ func watchLog(path string) (logChanges, error) {
 	return c, nil
 }
 
-// wait returns when the file has changed, the first pause is over or until has come. closed: its writer may have ended.
+// wait blocks until the file changes, pauses[0] elapses, or until is reached. closed is true if the writer may have
+// exited.
 func (c logChanges) wait(pauses []time.Duration, until time.Time) (closed bool, err error) {
 	if len(pauses) > 0 {
 		if next := time.Now().Add(pauses[0]); until.IsZero() || next.Before(until) {
@@ -531,7 +531,7 @@ func (c logChanges) wait(pauses []time.Duration, until time.Time) (closed bool, 
 			mask, size := binary.NativeEndian.Uint32(rest[4:]), binary.NativeEndian.Uint32(rest[12:])
 			name := string(bytes.TrimRight(rest[inEventSize:][:size], "\x00"))
 			rest = rest[inEventSize+size:]
-			// conmon removes a file of its own after it has told Podman of the end.
+			// conmon deletes one of its own files after it reports the exit to Podman.
 			closes := mask&inModify == 0 && (name == c.name || mask&inCloseWrite == 0)
 			closed = closed || closes
 			changed = changed || closes || name == c.name
@@ -540,24 +540,23 @@ func (c logChanges) wait(pauses []time.Duration, until time.Time) (closed bool, 
 	return closed, nil
 }
 
-// Stream is where a container or a command wrote something.
+// Stream identifies an output stream of a container or command.
 type Stream string
 
-// The streams. With a terminal all is StreamOut.
+// Output streams. With a terminal, all output goes to StreamOut.
 const (
 	StreamOut Stream = "stdout"
 	StreamErr Stream = "stderr"
 )
 
-// errStreamEnded: Podman closed a stream before its end, as it does when it ends itself.
-var errStreamEnded = errors.New("the stream ended")
+// errStreamEnded means that Podman closed a stream early, as it does when the service exits.
+var errStreamEnded = errors.New("stream closed unexpectedly")
 
-// frameHeader is a byte that names the stream, three zeros and the length, big endian, as Docker frames
-// what it sends of a container's output.
+// frameHeader is the size of a Docker stream frame header: a stream byte, three zero bytes and a big-endian length.
 const frameHeader = 8
 
-// readFrames gives each frame's stream and content to take, until the end; what take leaves of a frame is
-// passed over. A clean end between two frames is no error.
+// readFrames calls take for each frame and discards any content that take leaves unread. EOF between frames is not an
+// error.
 func readFrames(from io.Reader, take func(Stream, io.Reader) error) error {
 	var header [frameHeader]byte
 	for {
@@ -576,11 +575,11 @@ func readFrames(from io.Reader, take func(Stream, io.Reader) error) error {
 			if err := take(stream, content); err != nil {
 				return err
 			}
-		case 3: // Podman reports an error of its own
+		case 3: // an error message from Podman
 			text, _ := io.ReadAll(io.LimitReader(content, 300))
 			return fmt.Errorf("%w: %s", ErrRejected, text)
 		default:
-			return fmt.Errorf("%w: a frame of the stream %d", ErrBadAnswer, header[0])
+			return fmt.Errorf("%w: unknown stream type %d", ErrBadAnswer, header[0])
 		}
 		if _, err := io.Copy(io.Discard, content); err != nil {
 			return fmt.Errorf("%w: %w", errStreamEnded, err)

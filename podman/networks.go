@@ -23,35 +23,35 @@ import (
 	"go.podman.io/common/libnetwork/types"
 )
 
-// Subnet is a range of addresses of a network.
+// Subnet is an address range of a network.
 type Subnet struct {
 	Subnet  string `json:"subnet"`            // such as "10.89.0.0/24"
 	Gateway string `json:"gateway,omitempty"` // default: its first address
 }
 
-// Network is a network of this machine.
+// Network is a Podman network on this machine.
 type Network struct {
 	Name      string            `json:"name"`
 	Driver    string            `json:"driver,omitempty"` // default "bridge"
 	Internal  bool              `json:"internal,omitempty"`
 	IPv6      bool              `json:"ipv6,omitempty"`
-	DNS       bool              `json:"dns,omitempty"`       // containers find each other by name
+	DNS       bool              `json:"dns,omitempty"`       // containers can resolve each other's names
 	Subnets   []Subnet          `json:"subnets,omitempty"`   // default: Podman chooses
 	Interface string            `json:"interface,omitempty"` // the bridge, or the parent of a macvlan or ipvlan; default: Podman chooses
-	Options   map[string]string `json:"options,omitempty"`   // to ask for, in Podman's words or Docker's; told in Podman's
+	Options   map[string]string `json:"options,omitempty"`   // accepts Podman or Docker names; returned with Podman names
 	Labels    map[string]string `json:"labels,omitempty"`
 }
 
-// EnsureNetwork makes a network unless there is one of this name and shape, and gives it. One of another
-// shape is an error that matches ErrConflict and says what differs; labels may differ. Errors also match
-// ErrBadSpec, ErrRejected or ErrDown.
+// EnsureNetwork returns the named network, creating it if necessary. If it exists with different settings, the error
+// matches ErrConflict and lists the differences; labels are not compared. Other errors match ErrBadSpec, ErrRejected or
+// ErrDown.
 func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) {
 	n.Driver = cmp.Or(n.Driver, "bridge")
 	wire, err := n.wire()
 	if err != nil {
 		return Network{}, fmt.Errorf("create network %s: %w", n.Name, err)
 	}
-	n = toNetwork(wire) // so that what is found can be compared with it
+	n = toNetwork(wire) // normalize for comparison
 	found, err := e.network(ctx, n.Name)
 	if unless(err, ErrNotFound) != nil {
 		return Network{}, err
@@ -61,7 +61,7 @@ func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) 
 	}
 	r := request{op: "create network " + n.Name, method: http.MethodPost, path: "/networks/create", body: &wire, limit: e.limits.Act}
 	found, err = fetch(ctx, e, r, decodeNetwork)
-	if errors.Is(err, ErrConflict) { // somebody may have been quicker
+	if errors.Is(err, ErrConflict) { // possibly created concurrently
 		if quicker, looked := e.network(ctx, n.Name); looked == nil {
 			return quicker, n.differs(quicker)
 		}
@@ -69,7 +69,7 @@ func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) 
 	return found, err
 }
 
-// Networks gives all networks, sorted by name; Podman's default one is among them.
+// Networks returns all networks, including Podman's default network, sorted by name.
 func (e *Engine) Networks(ctx context.Context) ([]Network, error) {
 	rows, err := fetch(ctx, e, request{op: "list networks", path: "/networks/json"}, decodeJSON[[]types.Network])
 	var all []Network
@@ -80,10 +80,10 @@ func (e *Engine) Networks(ctx context.Context) ([]Network, error) {
 	return all, err
 }
 
-// NetworkBackend is by what Podman connects containers: "netavark" or "cni".
+// NetworkBackend returns Podman's network backend: "netavark" or "cni".
 func (e *Engine) NetworkBackend(ctx context.Context) (string, error) {
 	all, err := e.Networks(ctx)
-	// Only netavark calls its default network's bridge so. Info would run a dozen programs to tell.
+	// Only netavark names the default bridge podman0. This shortcut avoids Info, which runs a dozen commands.
 	if err == nil && slices.ContainsFunc(all, func(n Network) bool { return n.Interface == "podman0" }) {
 		return "netavark", nil
 	}
@@ -91,13 +91,13 @@ func (e *Engine) NetworkBackend(ctx context.Context) (string, error) {
 	return info.Host.NetworkBackend, err
 }
 
-// RemoveNetwork removes a network; that there is none is no error. While a container, running or not, is
-// attached to it, the error matches ErrInUse.
+// RemoveNetwork removes a network. It succeeds if the network does not exist. If any container, running or not, is
+// attached, the error matches ErrInUse.
 func (e *Engine) RemoveNetwork(ctx context.Context, name string) error {
 	op := "remove network " + name
 	r := request{op: op, method: http.MethodDelete, path: "/networks/%s", values: []string{name}, limit: e.limits.Act, missing: ErrNetworkNotFound}
 	err := e.call(ctx, r, func(_ http.Header, body []byte) error {
-		// Podman answers 200 and hides in the body that it refused, without its reason.
+		// Podman responds with 200 and reports the failure in the body, without a reason.
 		var reports []struct{ Err json.RawMessage }
 		if json.Unmarshal(body, &reports) == nil && len(reports) > 0 && len(reports[0].Err) > 0 && string(reports[0].Err) != "null" {
 			return refused(ErrInUse, http.StatusOK, "containers are attached to the network")
@@ -112,7 +112,8 @@ func (e *Engine) network(ctx context.Context, name string) (Network, error) {
 	return fetch(ctx, e, r, decodeNetwork)
 }
 
-// wire is the network in Podman's words. Of Docker's options, 4.3 takes none and 5.x a few.
+// wire converts n to Podman's type. It translates Docker's option names, because Podman 4.3 accepts none of them and
+// 5.x only a few.
 func (n Network) wire() (types.Network, error) {
 	w := types.Network{
 		Name: n.Name, Driver: n.Driver, Internal: n.Internal, IPv6Enabled: n.IPv6, DNSEnabled: n.DNS, NetworkInterface: n.Interface,
@@ -153,7 +154,7 @@ func (n Network) wire() (types.Network, error) {
 	return w, nil
 }
 
-// differs says what about found is not as it is wanted.
+// differs returns an error that lists how found differs from n, or nil.
 func (n Network) differs(found Network) error {
 	var what []string
 	if n.Driver != found.Driver {
@@ -187,7 +188,7 @@ func (n Network) differs(found Network) error {
 		return nil
 	}
 	slices.Sort(what)
-	return fmt.Errorf("create network %s: %w: one of this name exists and has %s; try: remove its containers and then the network",
+	return fmt.Errorf("create network %s: %w: it already exists with %s; try: remove its containers and then the network",
 		n.Name, ErrConflict, strings.Join(what, ", "))
 }
 
@@ -214,17 +215,17 @@ func toNetwork(w types.Network) Network {
 	return n
 }
 
-// networkDirOption is in containers.conf where Podman keeps its networks elsewhere.
+// networkDirOption matches the containers.conf option that sets a custom network directory.
 var networkDirOption = regexp.MustCompile(`(?m)^\s*network_config_dir\s*=\s*["'](/[^"']+)["']`)
 
-// NetworkDirs are the directories in which a Podman of the system whose files are below root
-// may keep its networks. They may be missing while it has none but its own.
+// NetworkDirs returns the directories in which Podman may store networks, according to the configuration under root.
+// They may not exist while there is only the default network.
 func NetworkDirs(root string) []string {
 	dirs := []string{"/etc/containers/networks", "/etc/cni/net.d"}
 	for _, pattern := range []string{"usr/share/containers/containers.conf", "etc/containers/containers.conf", "etc/containers/containers.conf.d/*.conf"} {
 		files, _ := filepath.Glob(filepath.Join(root, pattern)) // the pattern is valid
 		for _, path := range files {
-			text, _ := os.ReadFile(path) // what cannot be read Podman does not obey either
+			text, _ := os.ReadFile(path) // Podman cannot use an unreadable file either
 			for _, found := range networkDirOption.FindAllSubmatch(text, -1) {
 				if dir := string(found[1]); !slices.Contains(dirs, dir) {
 					dirs = append(dirs, dir)
@@ -235,13 +236,12 @@ func NetworkDirs(root string) []string {
 	return dirs
 }
 
-// dnsPort is one that Podman has on the gateway of each network, for the names of
-// its containers, and systemd-resolved on 127.0.0.53: nobody else can have it on
-// every address.
+// dnsPort cannot be bound on the wildcard address: Podman's DNS server uses it on each network's gateway, and
+// systemd-resolved on 127.0.0.53.
 const dnsPort = 53
 
-// published puts the machine's own addresses in the place of every address for a
-// container that serves DNS itself. ErrNoAddress where it has none yet.
+// published replaces a wildcard DNS port with one port for each of the machine's addresses. It returns ErrNoAddress if
+// the machine has no address yet.
 func (e *Engine) published(ctx context.Context, ports []Port) ([]Port, error) {
 	if !ServesDNS(ports) {
 		return ports, nil
@@ -251,21 +251,22 @@ func (e *Engine) published(ctx context.Context, ports []Port) ([]Port, error) {
 		return nil, err
 	}
 	at := slices.DeleteFunc(slices.Clone(own), func(address string) bool { return !freeForDNS(address) })
-	if len(at) == 0 { // Podman says so
+	if len(at) == 0 { // let Podman report the conflict
 		at = own
 	}
 	return onOwn(ports, at)
 }
 
-// Displaced reports whether a container that serves DNS must be recreated for that: the machine has an address that
-// is not in ports, which the container has, and where the port is free; or, when Podman has refused to start it for
-// some time, one in ports is gone. Errors match ErrRejected, ErrBadAnswer or ErrDown.
+// Displaced reports whether a DNS container that publishes ports must be recreated because the machine's addresses have
+// changed. That is the case if the DNS port is free on an address that is not in ports, or if an address in ports is
+// gone and refused is true, meaning that the container has failed to start for some time. Errors match ErrRejected,
+// ErrBadAnswer or ErrDown.
 func (e *Engine) Displaced(ctx context.Context, ports []Port, refused bool) (bool, error) {
 	own, err := e.addresses(ctx)
 	return err == nil && displaced(own, ports, refused, freeForDNS), err
 }
 
-// displaced leaves one alone whose link is down for a while: it serves there again when the link is back.
+// displaced ignores a missing address unless refused is true: the container serves it again when the link returns.
 func displaced(own []string, ports []Port, refused bool, free func(string) bool) bool {
 	serves := func(address string) bool {
 		return slices.ContainsFunc(ports, func(p Port) bool { return p.HostPort == dnsPort && p.HostIP == address })
@@ -275,8 +276,8 @@ func displaced(own []string, ports []Port, refused bool, free func(string) bool)
 		refused && len(own) > 0 && slices.ContainsFunc(ports, gone)
 }
 
-// freeForDNS reports whether nobody serves DNS at an address of this machine. Others do on networks of their own: a
-// radio's hotspot, virtual machines.
+// freeForDNS reports whether the DNS port is free on a local address. Wi-Fi hotspots and virtual machine networks run
+// their own DNS servers.
 func freeForDNS(address string) bool {
 	at := net.JoinHostPort(address, strconv.Itoa(dnsPort))
 	udp, err := net.ListenPacket("udp4", at)
@@ -291,14 +292,14 @@ func freeForDNS(address string) bool {
 	return tcp.Close() == nil
 }
 
-// ownCache has what addresses found last, and all addresses of that time.
+// ownCache caches the result of addresses (own) for a set of interface addresses (all).
 type ownCache struct {
 	mu       sync.Mutex
 	all, own []string
 }
 
-// addresses are this machine's own. Podman, whose service that would wake, is asked for its networks only when the
-// machine has other addresses than at the last time: a network that containers use has one.
+// addresses returns the machine's own addresses; see ownAddresses. To avoid waking Podman, it lists networks only when
+// the interface addresses have changed, since every network in use has an interface address.
 func (e *Engine) addresses(ctx context.Context) ([]string, error) {
 	found, err := net.InterfaceAddrs()
 	if err != nil {
@@ -321,16 +322,16 @@ func (e *Engine) addresses(ctx context.Context) ([]string, error) {
 	return e.own.own, nil
 }
 
-// ServesDNS reports whether port 53 is among the ports, at every address: it is published at each that the
-// machine has when the container is made.
+// ServesDNS reports whether ports publishes port 53 on the wildcard address. Create publishes such a port on each
+// address that the machine has at the time.
 func ServesDNS(ports []Port) bool { return slices.ContainsFunc(ports, Port.everywhereDNS) }
 
 func (p Port) everywhereDNS() bool {
 	return p.HostPort == dnsPort && (p.HostIP == "" || p.HostIP == "0.0.0.0")
 }
 
-// ownAddresses are those of IPv4 at which others reach the machine: neither the
-// loopback's nor those of Podman's networks.
+// ownAddresses returns the IPv4 addresses in all, except loopback and link-local addresses and the gateways of Podman's
+// networks.
 func ownAddresses(all []net.Addr, networks []Network) []string {
 	var out []string
 	for _, a := range all {
@@ -348,8 +349,8 @@ func ownAddresses(all []net.Addr, networks []Network) []string {
 	return out
 }
 
-// onOwn publishes DNS on each of the addresses. ErrNoAddress without any: on all, it
-// would take the port from Podman's own.
+// onOwn publishes each wildcard DNS port on the given addresses. It returns ErrNoAddress if there are none, because
+// binding the wildcard address would take the port from Podman's DNS server.
 func onOwn(ports []Port, addresses []string) ([]Port, error) {
 	var out []Port
 	for _, p := range ports {
@@ -368,15 +369,15 @@ func onOwn(ports []Port, addresses []string) ([]Port, error) {
 	return out, nil
 }
 
-// ReloadNetworks has Podman make the firewall rules of all running containers again. Podman's API has no such call,
-// so its program is run.
+// ReloadNetworks recreates the firewall rules of all running containers. It runs the podman command, because the API
+// has no equivalent.
 func ReloadNetworks(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	return runOnHost(ctx, "podman", "network", "reload", "--all")
 }
 
-// runOnHost runs a program as root: by systemd where that runs, since this process may be in a sandbox.
+// runOnHost runs a command as root. It uses systemd-run if available, because this process may be sandboxed.
 func runOnHost(ctx context.Context, command ...string) error {
 	if _, err := os.Stat("/run/systemd/system"); !errors.Is(err, fs.ErrNotExist) {
 		command = append([]string{"systemd-run", "--quiet", "--collect", "--service-type=oneshot"}, command...)

@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// Routes decide between the networks of a container. Podman gives it a default route and a name server
-// for each network, in random order.
+// Routes selects which of a container's networks carries which traffic. By default, Podman adds a default route and a
+// name server for each network, in random order.
 type Routes struct {
 	// Default is the network with the default route.
 	Default string
-	// Via is the network that carries traffic to and from the Ranges, and whose gateway is the name server.
+	// Via is the network that carries traffic to and from Ranges. Its gateway is the name server.
 	Via    string
 	Ranges []netip.Prefix
 }
 
-// Init sets up a container's networks and mounts without starting its process. That it is initialized or
-// runs already is no error. Errors are those of Start.
+// Init sets up a container's networks and mounts without starting its process. It succeeds if the container is already
+// initialized or running. It returns the same errors as Start.
 func (e *Engine) Init(ctx context.Context, id string) error {
 	return e.ask(ctx, request{
 		op: "start container " + id, method: http.MethodPost, path: "/containers/%s/init", values: []string{id},
@@ -27,9 +27,9 @@ func (e *Engine) Init(ctx context.Context, id string) error {
 	})
 }
 
-// Route sets the routes of a container that is initialized or runs; they last until it stops or its networks
-// are reloaded. Podman has static routes only since 4.6, and only for a whole network at its creation, so this
-// runs `nsenter` and `ip`.
+// Route sets the routes of an initialized or running container. They last until the container stops or its networks are
+// reloaded. Route runs nsenter and ip, because Podman supports static routes only since 4.6, and only when a network is
+// created.
 func (e *Engine) Route(ctx context.Context, id string, r Routes) error {
 	op := "set the routes of container " + id
 	c, err := fetch(ctx, e, request{op: op, path: "/containers/%s/json", values: []string{id}, limit: e.limits.Act}, decodeJSON[attached])
@@ -46,11 +46,11 @@ func (e *Engine) Route(ctx context.Context, id string, r Routes) error {
 	return nil
 }
 
-// attached is what Podman's inspection says of a container's networks.
+// attached holds the network settings from a container inspection.
 type attached struct {
 	ResolvConfPath  string
 	NetworkSettings struct {
-		SandboxKey string // the path of its network namespace
+		SandboxKey string // path of the network namespace
 		Networks   map[string]struct{ Gateway netip.Addr }
 	}
 }
@@ -58,25 +58,25 @@ type attached struct {
 // replyTable is a routing table inside the container.
 const replyTable = "7947"
 
-// script may run any number of times. It has no dollar sign, which systemd would expand.
+// script returns an idempotent shell script that applies r. It avoids dollar signs, which systemd would expand.
 func (c attached) script(r Routes) (string, error) {
 	via := c.NetworkSettings.Networks[r.Via].Gateway
 	if !via.IsValid() || c.NetworkSettings.SandboxKey == "" {
-		return "", fmt.Errorf("%w: it is not attached to network %s", ErrNotRunning, r.Via)
+		return "", fmt.Errorf("%w: not attached to network %s", ErrNotRunning, r.Via)
 	}
 	var b strings.Builder
 	w := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	for _, to := range r.Ranges {
 		w("ip route replace %s via %s", to, via)
 	}
-	if c.ResolvConfPath != "" { // Podman 4.3 lists only the servers under `dns:` if there are any; these stay
+	if c.ResolvConfPath != "" { // Podman 4.3 lists only the `dns:` servers if any are set; keep those
 		file := "'" + strings.ReplaceAll(c.ResolvConfPath, "'", `'\''`) + "'"
 		w("if grep -qxF 'nameserver %[1]s' %[2]s; then { grep -v ^nameserver %[2]s || :; echo 'nameserver %[1]s'; } >%[2]s.new; cmp -s %[2]s.new %[2]s || cat %[2]s.new >%[2]s; fi", via, file)
 	}
 	if gateway := c.NetworkSettings.Networks[r.Default].Gateway; gateway.IsValid() {
-		w("ip route replace default via %s metric 10", gateway) // Podman's have 100
+		w("ip route replace default via %s metric 10", gateway) // Podman's routes have metric 100
 	}
-	// A reply from a published port must return through the board, also to a client on the macvlan's own LAN.
+	// Replies from a published port must return through the host, even to a client on the macvlan's own LAN.
 	w("ip route replace default via %s table %s", via, replyTable)
 	for _, from := range r.Ranges {
 		w("ip route replace throw %s table %s", from, replyTable)

@@ -17,38 +17,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Spec is a container to be made, everything in it resolved already: names of networks and volumes are
-// Podman's own, sources of binds and devices are paths of this machine. Podman's restart policy is always
-// "no" and its timer of health checks always off; whoever creates a container does both.
+// Spec describes a container to create. All references are resolved: networks and volumes use their Podman names, and
+// bind and device sources are host paths. Podman's restart policy is always "no" and its health check timer is always
+// off; the caller handles both.
 type Spec struct {
 	Name  string // unique on this machine
-	Image string // a reference or an id; it must be here already
-	// Command and Entrypoint replace the image's when not nil. An Entrypoint without a Command drops the
-	// image's command too.
+	Image string // name or ID of a local image
+	// Command and Entrypoint, if not nil, override the image's. Setting only Entrypoint also clears the image's
+	// command.
 	Command    []string
 	Entrypoint []string
 	Env        map[string]string
 	Labels     map[string]string
-	// Annotations are for the OCI runtime; they are no labels.
+	// Annotations are passed to the OCI runtime.
 	Annotations map[string]string
 	Hostname    string // default: Podman's choice
 	Domainname  string
-	User        string   // name or number, "user:group" too; default: the image's
-	Groups      []string // beside the user's own
+	User        string   // name or UID, optionally "user:group"; default: the image's
+	Groups      []string // supplementary groups
 	WorkDir     string
 	TTY         bool
-	Stdin       bool // kept open
-	Init        bool // a small init is process 1
+	Stdin       bool // keep stdin open
+	Init        bool // run a minimal init as PID 1
 
-	// Ports are published ones; HostIP "" or "0.0.0.0" is every address, HostPort 0 lets Podman choose.
+	// Ports lists the published ports. HostIP "" or "0.0.0.0" means all addresses; HostPort 0 lets Podman choose.
 	Ports  []Port
-	Expose []string // "80", "80/tcp", "3000-3005/udp"; said, not done
-	// Networks it is attached to. With none and NetworkMode "" it is on Podman's default network.
+	Expose []string // "80", "80/tcp", "3000-3005/udp"; informational only
+	// Networks lists the networks to attach to. If it and NetworkMode are empty, Podman's default network is used.
 	Networks []NetworkUse
-	// NetworkMode is NetworkHost, NetworkNone, NetworkOf and a container's id, or "".
+	// NetworkMode is NetworkHost, NetworkNone, NetworkOf followed by a container ID, or empty.
 	NetworkMode string
 	ExtraHosts  []string // "name:address"; the address may be "host-gateway"
-	DNS         []string // addresses
+	DNS         []string // name server addresses
 	DNSSearch   []string
 	DNSOptions  []string
 
@@ -58,125 +58,125 @@ type Spec struct {
 	Privileged bool
 	CapAdd     []string
 	CapDrop    []string
-	// SecurityOpt are lines as podman run takes them: seccomp=…, apparmor=…, label=…, no-new-privileges,
-	// mask=…, unmask=…, proc-opts=…; ":" may stand for the first "=".
+	// SecurityOpt holds options in the syntax of podman run: seccomp=…, apparmor=…, label=…, no-new-privileges, mask=…,
+	// unmask=… or proc-opts=…. A colon may replace the first "=".
 	SecurityOpt []string
-	ReadOnly    bool // the root file system; no tmpfs is put over /tmp or /run
-	PIDHost     bool // the machine's processes instead of its own
+	ReadOnly    bool // read-only root file system, without a tmpfs on /tmp or /run
+	PIDHost     bool // share the host's PID namespace
 	IPCHost     bool
 	Sysctls     map[string]string
-	Ulimits     map[string]Ulimit // by the name without RLIMIT_, such as "nofile"
+	Ulimits     map[string]Ulimit // by name without RLIMIT_, such as "nofile"
 	ShmSize     int64             // bytes; 0: Podman's default
 	OOMScoreAdj int               // -1000 to 1000
 	Limits      Limits
 
-	// Health is the container's check; nil: the image's, if it has one. A HealthChecker runs it.
+	// Health is the container's health check, or nil for the image's. A HealthChecker runs it.
 	Health *HealthCheck
 
-	// LogDriver is "" (Podman's default), journald, k8s-file, json-file, none or passthrough. Logs reads
-	// all but the last two.
+	// LogDriver is journald, k8s-file, json-file, none, passthrough, or empty for Podman's default. Logs cannot read
+	// none or passthrough.
 	LogDriver  string
 	LogOptions map[string]string // max-size ("10m"), path, tag, …
 
-	StopSignal string // "SIGINT", "INT", "2", "SIGRTMIN+3"; default: the image's, else SIGTERM
-	// StopTimeout is the time from StopSignal to SIGKILL when Podman itself stops the container; whole
-	// seconds, rounded up. 0: Podman's default, 10 s.
+	StopSignal string // "SIGINT", "INT", "2", "SIGRTMIN+3"; default: the image's, or SIGTERM
+	// StopTimeout is the time between StopSignal and SIGKILL when Podman itself stops the container, rounded up to
+	// whole seconds. Zero selects Podman's default of 10 s.
 	StopTimeout time.Duration
 }
 
-// What NetworkMode may be beside "".
+// Values for Spec.NetworkMode.
 const (
-	NetworkHost = "host" // the machine's own network
-	NetworkNone = "none" // no network but lo
-	// NetworkOf comes before the id of a container whose network is used, which must run.
+	NetworkHost = "host" // the host's network namespace
+	NetworkNone = "none" // loopback only
+	// NetworkOf, followed by the ID of a running container, shares that container's network.
 	NetworkOf = "container:"
 )
 
 // NetworkUse attaches a container to a network.
 type NetworkUse struct {
-	Name    string   // Podman's name of it
-	Aliases []string // further names that its DNS answers to
+	Name    string   // Podman network name
+	Aliases []string // additional DNS names
 	IPv4    string   // "" lets Podman choose
 	IPv6    string
 	MAC     string
 }
 
-// MountType is where the content of a Mount comes from.
+// MountType is the type of a Mount.
 type MountType string
 
-// The types of mounts.
+// Mount types.
 const (
 	MountVolume MountType = "volume"
 	MountBind   MountType = "bind"
 	MountTmpfs  MountType = "tmpfs"
 )
 
-// Mount is one of a container's file systems.
+// Mount is a file system mounted in a container.
 type Mount struct {
 	Type MountType
-	// Source is a volume's name ("" makes a nameless one, which is removed with the container when
-	// Remove is told to) or an absolute path of this machine.
+	// Source is a volume name or an absolute host path. An empty name creates an anonymous volume, which Remove can
+	// delete with the container.
 	Source   string
 	Target   string // absolute path in the container
 	ReadOnly bool
-	// CreatePath makes a bind's source, a directory, where nothing is.
+	// CreatePath creates a missing bind source as a directory.
 	CreatePath bool
-	// Propagation of a bind: rprivate (the default), private, rshared, shared, rslave, slave.
+	// Propagation is the bind propagation: rprivate (the default), private, rshared, shared, rslave or slave.
 	Propagation string
-	SELinux     string // "z" shared, "Z" its own, "" unlabelled
-	NoCopy      bool   // a new volume stays empty instead of taking what the image has there
-	Subpath     string // of a volume; needs Podman 5
-	Size        int64  // of a tmpfs, bytes; 0: half of the memory
-	Mode        uint32 // of a tmpfs's root; 0: 01777
-	// Options are further ones of the mount, such as "noexec".
+	SELinux     string // "z" for a shared label, "Z" for a private one, "" for none
+	NoCopy      bool   // do not populate a new volume from the image
+	Subpath     string // path within a volume; requires Podman 5
+	Size        int64  // tmpfs size in bytes; 0: half of the memory
+	Mode        uint32 // mode of the tmpfs root; 0: 01777
+	// Options lists additional mount options, such as "noexec".
 	Options []string
 }
 
-// Device is a device node of this machine that a container may use.
+// Device is a host device that a container may use.
 type Device struct {
-	Source      string // absolute path, may be a link such as /dev/serial/by-id/…
-	Target      string // absolute path in the container; "" is Source
-	Permissions string // out of r, w, m; "" is "rwm"
+	Source      string // absolute path; may be a symlink such as /dev/serial/by-id/…
+	Target      string // absolute path in the container; default: Source
+	Permissions string // any of r, w and m; default: "rwm"
 }
 
-// Ulimit is a limit of setrlimit(2); -1 is none.
+// Ulimit is a setrlimit(2) limit. -1 means unlimited.
 type Ulimit struct{ Soft, Hard int64 }
 
-// Limits of a container; 0 is none, but for PIDs.
+// Limits holds the resource limits of a container. Zero means unlimited, except for PIDs.
 type Limits struct {
-	CPU    float64 // processors, such as 0.5
-	Memory int64   // bytes; swap may be as much again, Podman's own rule
-	PIDs   int64   // 0: Podman's default, 2048; -1: none
+	CPU    float64 // number of CPUs, such as 0.5
+	Memory int64   // bytes; Podman allows the same amount of swap in addition
+	PIDs   int64   // 0: Podman's default of 2048; -1: unlimited
 }
 
-// HealthCheck is a command in the container whose exit code 0 says that all is well.
+// HealthCheck is a command that runs in a container and exits with 0 if the container is healthy.
 type HealthCheck struct {
-	// Test begins with CMD (arguments follow), CMD-SHELL (one line follows) or NONE: no check, not even
-	// the image's. Empty: the image's.
+	// Test starts with CMD (followed by arguments), CMD-SHELL (followed by a command line) or NONE, which disables the
+	// check. If Test is empty, the image's check is used.
 	Test []string
-	// Interval and StartInterval are for whoever runs the checks; Podman is not told of them.
+	// Interval and StartInterval are for the caller that schedules the checks. They are not sent to Podman.
 	Interval      time.Duration
 	StartInterval time.Duration
-	Timeout       time.Duration // beyond it the check has failed; 0: 30 s
-	Retries       int           // failures in a row until unhealthy; 0: 3
-	StartPeriod   time.Duration // after the start, in which failures do not count
+	Timeout       time.Duration // default 30 s
+	Retries       int           // consecutive failures until unhealthy; default 3
+	StartPeriod   time.Duration // time after the start during which failures do not count
 }
 
-// cpuPeriod in microseconds is the kernel's own default.
+// cpuPeriod is the kernel's default CFS period in microseconds.
 const cpuPeriod = 100_000
 
 func (s Spec) resources(g *createRequest) error {
 	limits := &specs.LinuxResources{}
 	if s.Limits.CPU > 0 {
 		period, quota := uint64(cpuPeriod), int64(math.Ceil(s.Limits.CPU*cpuPeriod))
-		quota = max(quota, 1000) // the kernel refuses less than 1 ms
+		quota = max(quota, 1000) // the kernel's minimum is 1 ms
 		limits.CPU = &specs.LinuxCPU{Period: &period, Quota: &quota}
 	}
 	if s.Limits.Memory > 0 {
 		limits.Memory = &specs.LinuxMemory{Limit: &s.Limits.Memory}
 	}
 	if s.Limits.PIDs != 0 {
-		limits.Pids = &specs.LinuxPids{Limit: max(s.Limits.PIDs, 0)} // none is 0 to Podman; crun of Debian 12 fails at -1
+		limits.Pids = &specs.LinuxPids{Limit: max(s.Limits.PIDs, 0)} // Podman treats 0 as unlimited; Debian 12's crun rejects -1
 	}
 	if limits.CPU != nil || limits.Memory != nil || limits.Pids != nil {
 		g.ResourceLimits = limits
@@ -193,7 +193,7 @@ func (s Spec) resources(g *createRequest) error {
 	return nil
 }
 
-// rlimit: -1 is RLIM_INFINITY.
+// rlimit converts a negative value to RLIM_INFINITY.
 func rlimit(n int64) uint64 {
 	if n < 0 {
 		return math.MaxUint64
@@ -201,9 +201,9 @@ func rlimit(n int64) uint64 {
 	return uint64(n)
 }
 
-// capabilities are those that a container gets beside Podman's defaults: the spec's, and NET_RAW, which Docker
-// gives by default and images count on for ping, iptables and DHCP. No other one belongs here: a user who is not
-// root holds those that are added at once, as ambient ones.
+// capabilities returns the capabilities to add to Podman's defaults: CapAdd, and NET_RAW, which Docker grants by
+// default and images need for ping, iptables and DHCP. Do not add others: a non-root user receives added capabilities
+// as ambient capabilities.
 func (s Spec) capabilities() []string {
 	settled := func(name string) bool {
 		name = strings.TrimPrefix(strings.ToUpper(name), "CAP_")
@@ -252,7 +252,7 @@ func securityOption(g *createRequest, line string) error {
 	case "no-new-privileges":
 		on, err := strconv.ParseBool(cmp.Or(value, "true"))
 		if err != nil {
-			return bad("SecurityOpt", "%q is neither true nor false", line)
+			return bad("SecurityOpt", "%q must be true or false", line)
 		}
 		g.NoNewPrivileges = &on
 	case "seccomp":
@@ -272,12 +272,12 @@ func securityOption(g *createRequest, line string) error {
 	case "proc-opts":
 		g.ProcOpts = append(g.ProcOpts, strings.Split(value, ",")...)
 	default:
-		return bad("SecurityOpt", "Podman has no %q; there are seccomp, apparmor, label, no-new-privileges, mask, unmask and proc-opts", name)
+		return bad("SecurityOpt", "unknown option %q: must be seccomp, apparmor, label, no-new-privileges, mask, unmask or proc-opts", name)
 	}
 	return nil
 }
 
-// put sets a key of a map that may be nil.
+// put sets m[key], allocating m if it is nil.
 func put(m map[string]string, key, value string) map[string]string {
 	if m == nil {
 		m = map[string]string{}
@@ -286,11 +286,11 @@ func put(m map[string]string, key, value string) map[string]string {
 	return m
 }
 
-// logDrivers are Podman's own, and whether Logs can read what they keep.
+// logDrivers maps Podman's log drivers to whether Logs can read them.
 var logDrivers = map[string]bool{"journald": true, "k8s-file": true, "json-file": true, "none": false, "passthrough": false}
 
-// maxLogSize is the bound of a log file for which nobody has set one: it would fill the card in time. Without a driver
-// the machine's own settings hold.
+// maxLogSize is the default size limit for the file log drivers; an unlimited log would eventually fill the SD card. If
+// no driver is set, the machine's configuration applies.
 const maxLogSize = 10 << 20
 
 func (s Spec) logging(g *createRequest) error {
@@ -298,7 +298,7 @@ func (s Spec) logging(g *createRequest) error {
 		return nil
 	}
 	if _, known := logDrivers[s.LogDriver]; !known && s.LogDriver != "" {
-		return bad("LogDriver", "Podman has no %q; there are %s", s.LogDriver, strings.Join(slices.Sorted(maps.Keys(logDrivers)), ", "))
+		return bad("LogDriver", "unknown driver %q: must be one of %s", s.LogDriver, strings.Join(slices.Sorted(maps.Keys(logDrivers)), ", "))
 	}
 	c := &logConfig{Driver: s.LogDriver}
 	if s.LogDriver == "json-file" || s.LogDriver == "k8s-file" {
@@ -309,14 +309,14 @@ func (s Spec) logging(g *createRequest) error {
 		case "max-size":
 			size, ok := sizeOf(value)
 			if !ok {
-				return bad("LogOptions", "max-size %q is no size such as 10m", value)
+				return bad("LogOptions", "max-size %q must be a size such as 10m", value)
 			}
 			c.Size = size
 		case "path":
 			c.Path = value
 		case "tag":
 			if s.LogDriver != "journald" {
-				return bad("LogOptions", "only the driver journald takes a tag") // the container would not start
+				return bad("LogOptions", "tag requires the journald driver") // the container would not start
 			}
 			c.Options = put(c.Options, name, value)
 		default:
@@ -327,7 +327,7 @@ func (s Spec) logging(g *createRequest) error {
 	return nil
 }
 
-// sizeOf reads a size such as "512", "10k", "10m", "1gb".
+// sizeOf parses a size such as "512", "10k", "10m" or "1gb".
 func sizeOf(text string) (int64, bool) {
 	number := strings.TrimRight(strings.ToLower(text), "bkmgi")
 	unit := strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(text)[len(number):], "b"), "i")
@@ -349,25 +349,25 @@ func (s Spec) stopping(g *createRequest) error {
 	}
 	n, ok := signal(s.StopSignal)
 	if !ok {
-		return bad("StopSignal", "there is no signal %q", s.StopSignal)
+		return bad("StopSignal", "unknown signal %q", s.StopSignal)
 	}
 	g.StopSignal = &n
 	return nil
 }
 
-// wholeSeconds rounds up: less than was asked for would kill too early.
+// wholeSeconds rounds up, so that a container is never killed early.
 func wholeSeconds(d time.Duration) *uint {
 	n := uint(math.Ceil(max(d, 0).Seconds()))
 	return &n
 }
 
-// The real-time signals as glibc and Podman count them, signal(7).
+// The range of real-time signals as numbered by glibc and Podman; see signal(7).
 const (
 	rtMin = 34
 	rtMax = 64
 )
 
-// signal reads "SIGINT", "int", "2", "SIGRTMIN+3", "RTMAX-1".
+// signal parses a signal such as "SIGINT", "int", "2", "SIGRTMIN+3" or "RTMAX-1".
 func signal(text string) (syscall.Signal, bool) {
 	if n, err := strconv.Atoi(text); err == nil {
 		return syscall.Signal(n), n > 0 && n <= rtMax
@@ -403,10 +403,10 @@ func (s Spec) network(g *createRequest) (err error) {
 	case s.NetworkMode == "":
 		g.NetNS.NSMode = "bridge"
 	default:
-		return bad("NetworkMode", "%q is neither host, none nor container:ID", s.NetworkMode)
+		return bad("NetworkMode", "%q must be host, none or container:ID", s.NetworkMode)
 	}
 	if s.NetworkMode != "" && (len(s.Networks) > 0 || len(s.Ports) > 0) {
-		return bad("NetworkMode", "with %q there are no networks and no published ports", s.NetworkMode)
+		return bad("NetworkMode", "%q cannot be combined with networks or published ports", s.NetworkMode)
 	}
 	for _, n := range s.Networks {
 		if g.Networks == nil {
@@ -431,7 +431,7 @@ func (s Spec) network(g *createRequest) (err error) {
 	for _, server := range s.DNS {
 		ip := net.ParseIP(server)
 		if ip == nil {
-			return bad("DNS", "%q is no address", server)
+			return bad("DNS", "%q is not an IP address", server)
 		}
 		g.DNSServers = append(g.DNSServers, ip)
 	}
@@ -447,7 +447,7 @@ func (n NetworkUse) options() (types.PerNetworkOptions, error) {
 		}
 		ip := net.ParseIP(address)
 		if ip == nil {
-			return o, bad("Networks", "%s: %q is no address", n.Name, address)
+			return o, bad("Networks", "%s: %q is not an IP address", n.Name, address)
 		}
 		o.StaticIPs = append(o.StaticIPs, ip)
 	}
@@ -461,7 +461,7 @@ func (n NetworkUse) options() (types.PerNetworkOptions, error) {
 	return o, nil
 }
 
-// exposed reads "80", "80/udp" and "3000-3005".
+// exposed parses ports such as "80", "80/udp" and "3000-3005".
 func exposed(lines []string) (map[uint16]string, error) {
 	var ports map[uint16]string
 	for _, line := range lines {
@@ -474,7 +474,7 @@ func exposed(lines []string) (map[uint16]string, error) {
 		from, err := strconv.ParseUint(first, 10, 16)
 		to, err2 := strconv.ParseUint(last, 10, 16)
 		if err != nil || err2 != nil || from == 0 || to < from {
-			return nil, bad("Expose", "%q is no port", line)
+			return nil, bad("Expose", "%q is not a port or port range", line)
 		}
 		if ports == nil {
 			ports = map[uint16]string{}
@@ -508,7 +508,7 @@ func (s Spec) mounts(g *createRequest) error {
 		case MountTmpfs:
 			g.Mounts = append(g.Mounts, specs.Mount{Type: "tmpfs", Source: "tmpfs", Destination: m.Target, Options: m.options()})
 		default:
-			return bad("Mounts", "%s: %q is neither volume, bind nor tmpfs", m.Target, m.Type)
+			return bad("Mounts", "%s: type %q must be volume, bind or tmpfs", m.Target, m.Type)
 		}
 	}
 	return nil
@@ -543,8 +543,8 @@ func (m Mount) options() []string {
 	return append(o, m.Options...)
 }
 
-// devices resolves links itself: Podman separates the parts of a device with colons, and links such as
-// those in /dev/v4l/by-path have some in their names.
+// devices resolves symlinks first, because Podman uses colons as separators and link names, such as those in
+// /dev/v4l/by-path, may contain colons.
 func (s Spec) devices(g *createRequest) error {
 	for _, d := range s.Devices {
 		source, target := d.Source, cmp.Or(d.Target, d.Source)
@@ -556,15 +556,15 @@ func (s Spec) devices(g *createRequest) error {
 				return bad("Devices", "%q is not an absolute path", path)
 			}
 			if strings.Contains(path, ":") {
-				return bad("Devices", "Podman takes no device with a colon in its path: %s; give it another path in the container", path)
+				return bad("Devices", "Podman does not allow a colon in device path %s; use a different path in the container", path)
 			}
 		}
 		permissions := cmp.Or(d.Permissions, "rwm")
 		if strings.Trim(permissions, "rwm") != "" {
-			return bad("Devices", "%s: the permissions %q are not out of r, w and m", d.Source, permissions)
+			return bad("Devices", "%s: permissions %q must be a combination of r, w and m", d.Source, permissions)
 		}
 		if s.Privileged && source != target {
-			// Podman gives a privileged container all devices under their own names, and does not look at Devices.
+			// Podman ignores Devices for a privileged container and exposes all devices under their host names.
 			g.Mounts = append(g.Mounts, specs.Mount{Type: "bind", Source: source, Destination: target, Options: []string{"rbind"}})
 			continue
 		}

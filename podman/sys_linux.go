@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Of inotify(7).
+// Constants from inotify(7).
 const (
 	inModify     = unix.IN_MODIFY
 	inCloseWrite = unix.IN_CLOSE_WRITE
@@ -20,7 +20,7 @@ const (
 	inEventSize  = unix.SizeofInotifyEvent
 )
 
-// peer is the process that listens where conn has connected to; 0 where this machine does not tell.
+// peer returns the PID of the listener that conn is connected to, or 0 if it is unknown.
 func peer(conn net.Conn) int32 {
 	var who *unix.Ucred
 	if raw, err := conn.(*net.UnixConn).SyscallConn(); err == nil {
@@ -32,7 +32,7 @@ func peer(conn net.Conn) int32 {
 	return who.Pid
 }
 
-// SignalProcess sends a signal to a process if the number is still that of one of the container.
+// SignalProcess sends s to process pid, provided that the process still belongs to container id.
 func SignalProcess(proc string, pid int, id string, s unix.Signal) error {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err == nil {
@@ -41,7 +41,7 @@ func SignalProcess(proc string, pid int, id string, s unix.Signal) error {
 			err = unix.PidfdSendSignal(fd, s, nil, 0)
 		}
 	}
-	if err == nil || errors.Is(err, unix.ESRCH) { // it has ended
+	if err == nil || errors.Is(err, unix.ESRCH) { // ESRCH: already exited
 		return nil
 	}
 	return fmt.Errorf("send %s to process %d: %w", unix.SignalName(s), pid, err)

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Never used, since newInotify fails.
+// These values are never used, because newInotify always fails.
 const (
 	inModify = 1 << iota
 	inCloseWrite

@@ -12,19 +12,18 @@ import (
 	"strings"
 )
 
-// Volume is a place of this machine whose content outlives containers.
+// Volume is persistent storage on this machine that outlives containers.
 type Volume struct {
 	Name       string            `json:"name"`
 	Driver     string            `json:"driver,omitempty"` // default "local"
 	Options    map[string]string `json:"options,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
-	Mountpoint string            `json:"mountpoint,omitempty"` // told, not asked; "" while a driver has it unmounted
-	Anonymous  bool              `json:"anonymous,omitempty"`  // told: it was made for one container without a name
+	Mountpoint string            `json:"mountpoint,omitempty"` // output only; empty while unmounted by its driver
+	Anonymous  bool              `json:"anonymous,omitempty"`  // output only; created without a name for one container
 }
 
-// EnsureVolume makes a volume unless there is one of this name, and gives it. One with another driver or
-// other options is an error that matches ErrConflict; labels may differ. Errors also match ErrNoSpace,
-// ErrRejected or ErrDown.
+// EnsureVolume returns the named volume, creating it if necessary. If it exists with a different driver or options, the
+// error matches ErrConflict; labels are not compared. Other errors match ErrNoSpace, ErrRejected or ErrDown.
 func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	v.Driver = cmp.Or(v.Driver, "local")
 	found, err := e.volume(ctx, v.Name)
@@ -39,7 +38,7 @@ func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 		body: map[string]any{"Name": v.Name, "Driver": v.Driver, "Options": v.Options, "Labels": v.Labels},
 	}
 	found, err = fetch(ctx, e, r, decodeVolume)
-	if errors.Is(err, ErrConflict) { // somebody may have been quicker
+	if errors.Is(err, ErrConflict) { // possibly created concurrently
 		if quicker, looked := e.volume(ctx, v.Name); looked == nil {
 			return quicker, v.differs(quicker)
 		}
@@ -47,17 +46,17 @@ func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	return found, err
 }
 
-// differs is an error where a volume is not as v wants it.
+// differs returns an error if found has a different driver or options than v.
 func (v Volume) differs(found Volume) error {
 	if v.Driver == found.Driver && maps.Equal(kept(v.Options), found.Options) {
 		return nil
 	}
-	return fmt.Errorf("create volume %s: %w: one of this name exists with the driver %s and the options %v; "+
-		"try: save what is in it and remove it", v.Name, ErrConflict, found.Driver, found.Options)
+	return fmt.Errorf("create volume %s: %w: it already exists with driver %s and options %v; "+
+		"try: back up its data and remove it", v.Name, ErrConflict, found.Driver, found.Options)
 }
 
-// kept are a volume's options as Podman keeps and tells them: some of those in "o" stand beside it, with or without
-// staying there.
+// kept returns volume options in the form that Podman stores them. Podman copies or moves some entries of "o" to keys
+// of their own.
 func kept(options map[string]string) map[string]string {
 	o, given := options["o"]
 	if !given {
@@ -85,7 +84,7 @@ func kept(options map[string]string) map[string]string {
 	return out
 }
 
-// Volumes gives all volumes, sorted by name.
+// Volumes returns all volumes, sorted by name.
 func (e *Engine) Volumes(ctx context.Context) ([]Volume, error) {
 	return fetch(ctx, e, request{op: "list volumes", path: "/volumes/json"}, func(body []byte) ([]Volume, error) {
 		rows, err := decodeJSON[[]json.RawMessage](body)

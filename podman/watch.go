@@ -23,38 +23,36 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Snapshot is the whole picture at one moment: all containers, and whether Podman answers.
+// Snapshot is the state of Podman and all its containers at one point in time.
 type Snapshot struct {
-	// Up: Podman answers and Containers is what is. If not, Containers is what was last seen (they go
-	// on running without Podman's service) and Err says why.
+	// Up is true if Podman is responding and Containers is current. Otherwise Err is the cause, and Containers is the
+	// last known state; containers keep running without the Podman service.
 	Up bool
-	// Err matches ErrDown, or ErrRejected or ErrBadAnswer when Podman answers but cannot list. nil when Up.
+	// Err is nil if Up. It matches ErrDown, or ErrRejected or ErrBadAnswer if Podman responds but listing fails.
 	Err error
-	// Version of Podman that was last seen, such as "5.4.2"; empty before the first contact.
+	// Version is the last seen Podman version, such as "5.4.2". It is empty before the first contact.
 	Version string
-	// Containers, sorted by name, running or not. Do not change them.
+	// Containers lists all containers, running or not, sorted by name. Do not modify them.
 	Containers []Container
 }
 
-// steady is how long a connection must have lasted for the next loss to be a new one.
+// steady is how long a session must last to reset the reconnect backoff.
 const steady = 5 * time.Second
 
-// Watch calls deliver with the first picture as soon as Podman answered or failed to, and then with a
-// new one whenever something changed; never twice with the same. It returns when ctx ends.
+// Watch calls deliver with a snapshot after the first attempt to contact Podman, and again after every change, until
+// ctx is done. Calls are never concurrent: changes during a call are merged into the next snapshot.
 //
-// Podman is asked only when something has changed, so that a service which systemd starts on demand sleeps
-// meanwhile. The end of a container is seen at once, every other change after Timeouts.Settle. That a service which
-// runs by itself has ended is delivered at once, that nobody listens on the socket any more within Timeouts.Listen,
-// and that Podman hangs when somebody asks it for something. Health is as of the last change.
-//
-// deliver is never called concurrently. While it runs, what happens is gathered into the next snapshot.
+// Watch queries Podman only after a change, so that a socket-activated service can stay idle. Container exits are
+// detected immediately, and other changes after Timeouts.Settle. The exit of a standalone Podman service is detected
+// immediately, a socket without a listener within Timeouts.Listen, and a hung Podman when a request times out.
+// Container.Health is only as recent as the last change.
 func (e *Engine) Watch(ctx context.Context, deliver func(Snapshot)) {
 	w := &watcher{engine: e, log: e.log, deliver: deliver, known: map[string]sighting{}}
 	pause := backoff.NewExponentialBackOff()
 	pause.InitialInterval = min(100*time.Millisecond, e.limits.Reconnect)
 	pause.RandomizationFactor = 0.3
 	pause.Multiplier = 2
-	// Jitter is added on top of the interval, so the cap leaves room for it.
+	// Leave room for the jitter, which is added to the interval.
 	pause.MaxInterval = time.Duration(float64(e.limits.Reconnect) / 1.3)
 	defer e.Close()
 	for {
@@ -68,7 +66,7 @@ func (e *Engine) Watch(ctx context.Context, deliver func(Snapshot)) {
 			pause.Reset()
 		}
 		if errors.Is(err, errStateMoved) && e.listener.Load() <= 1 {
-			// The service has the former files open until it ends.
+			// The service keeps the old files open, so wait for it to exit.
 			w.down(err)
 			e.Close()
 			select {
@@ -79,7 +77,7 @@ func (e *Engine) Watch(ctx context.Context, deliver func(Snapshot)) {
 			continue
 		}
 		if errors.Is(err, errServiceEnded) || errors.Is(err, errStateMoved) {
-			// It may have been restarted only: ask before calling it down.
+			// The service may only have restarted, so ping it before reporting it as down.
 			_, err = e.ping(ctx, e.limits.Ping)
 		}
 		switch {
@@ -98,14 +96,14 @@ func (e *Engine) Watch(ctx context.Context, deliver func(Snapshot)) {
 	}
 }
 
-// sighting is a container, the list's row that says nothing new of it, and when it was asked for.
+// sighting is an inspected container, with its expected row key and the time of the inspection.
 type sighting struct {
 	container Container
 	row       rowKey
 	at        time.Time
 }
 
-// watcher is the state of one Watch; only the goroutine of Watch touches it.
+// watcher holds the state of a Watch call. Only that call's goroutine accesses it.
 type watcher struct {
 	engine  *Engine
 	log     *slog.Logger
@@ -114,9 +112,9 @@ type watcher struct {
 	known   map[string]sighting
 	version string
 	changed bool      // since the last delivery
-	told    bool      // whether anything was delivered yet
-	up      bool      // what was delivered last
-	held    time.Time // since when Podman has had no time for a list; zero: it has
+	told    bool      // a snapshot has been delivered
+	up      bool      // Up in the last snapshot
+	held    time.Time // when listing started to time out; zero if it works
 	reason  string
 }
 
@@ -149,9 +147,9 @@ func (w *watcher) snapshot(err error) Snapshot {
 	return s
 }
 
-// inspectChanged inspects the containers with the given ids, unless that was done since their last event, and takes
-// out of events what it has settled. One that Podman holds while it starts stays: the others do not wait for
-// it, and whether Podman hangs its signs of life tell.
+// inspectChanged inspects the containers in events that were not inspected since their last event, and deletes the
+// entries it has handled. An inspection times out while Podman is starting the container. That entry is kept without
+// delaying the others; the ping detects whether Podman is hung.
 func (w *watcher) inspectChanged(ctx context.Context, events map[string]time.Time) error {
 	maps.DeleteFunc(events, func(id string, last time.Time) bool { return w.known[id].at.After(last) })
 	ids, at := slices.Collect(maps.Keys(events)), time.Now()
@@ -179,7 +177,7 @@ func (w *watcher) inspectChanged(ctx context.Context, events map[string]time.Tim
 			w.forget(ids[i])
 		case d.err != nil:
 			// One broken container must not hide the others.
-			w.log.Warn("container cannot be inspected", "error", d.err)
+			w.log.Warn("cannot inspect container", "error", d.err)
 		default:
 			w.remember(d.container, d.container.key(), at)
 		}
@@ -188,9 +186,9 @@ func (w *watcher) inspectChanged(ctx context.Context, events map[string]time.Tim
 	return nil
 }
 
-// relist brings the picture in line with Podman's list. It inspects only what looks different from the
-// last list. Podman gives none while it starts a container: the first picture waits for that, and later the
-// others do not, for which ErrTimeout says that the picture is as it was.
+// relist updates the known containers from Podman's list, inspecting only those whose row has changed. Listing blocks
+// while Podman starts a container. The first list waits for that; later ones return ErrTimeout and leave the known
+// containers unchanged.
 func (w *watcher) relist(ctx context.Context) error {
 	limit := w.engine.limits.Act
 	if w.up {
@@ -218,10 +216,10 @@ func (w *watcher) relist(ctx context.Context) error {
 		case errors.Is(d.err, ErrNotFound):
 			delete(listed, r.ID)
 		case d.err != nil:
-			w.log.Warn("container cannot be inspected", "error", d.err)
+			w.log.Warn("cannot inspect container", "error", d.err)
 			w.remember(r.container(), rowKey{}, time.Time{})
 		default:
-			// As inspected: it may be what the list said again before the next one.
+			// Store the inspected name and state, so that a change back to the listed values is detected.
 			seen := r.key()
 			seen.name, seen.state = d.container.Name, d.container.State
 			w.remember(d.container, seen, at)
@@ -250,10 +248,10 @@ func (w *watcher) forget(id string) {
 	}
 }
 
-// maxPending bounds the containers that wait to be inspected. Beyond it one list replaces them.
+// maxPending limits the number of pending inspections. Above it, one full list replaces them.
 const maxPending = 256
 
-// session keeps the picture up to date until Podman fails, and returns why it could not go on.
+// session tracks changes until Podman fails, and returns the cause.
 func (w *watcher) session(parent context.Context) error {
 	if err := w.engine.usable(); err != nil {
 		return fmt.Errorf("%w: %w", ErrNoStorage, err)
@@ -272,7 +270,7 @@ func (w *watcher) session(parent context.Context) error {
 	defer helpers.Wait()
 	defer stop(nil)
 
-	// Before the list is made, so that nothing falls between them.
+	// Start watching before the first list, so that no change is missed.
 	t, err := watchTraces(w.engine.root)
 	if err != nil {
 		return err
@@ -298,11 +296,11 @@ func (w *watcher) session(parent context.Context) error {
 	return err
 }
 
-// errServiceEnded: a Podman service that nobody wakes again has ended.
-var errServiceEnded = errors.New("podman's service has ended")
+// errServiceEnded means that a Podman service without socket activation has exited.
+var errServiceEnded = errors.New("podman service exited")
 
-// attend returns errServiceEnded when the service ends, and nil at once for one that systemd starts for whoever
-// asks: an open connection would keep that awake.
+// attend blocks until a standalone service exits, then returns errServiceEnded. For a socket-activated service it
+// returns nil immediately, because an open connection would keep the service awake.
 func (e *Engine) attend(ctx context.Context) error {
 	if e.listener.Load() <= 1 {
 		return nil
@@ -313,15 +311,15 @@ func (e *Engine) attend(ctx context.Context) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	// After an answer the connection is an idle one, which Podman leaves open.
+	// After one request the connection counts as idle, and Podman leaves it open.
 	if _, err := io.WriteString(conn, "GET /v4.0.0/libpod/_ping HTTP/1.1\r\nHost: d\r\n\r\n"); err == nil {
 		_, _ = io.Copy(io.Discard, conn)
 	}
 	return errServiceEnded
 }
 
-// listening reports whether the kernel knows of a listener at a socket's path. systemd leaves the socket's file there
-// when it stops listening, and a connection would wake the service.
+// listening reports whether /proc/net/unix shows a listener on socket. Checking the file is not enough, because systemd
+// leaves it behind, and connecting would wake the service.
 func listening(socket string) bool {
 	if dir, err := filepath.EvalSymlinks(filepath.Dir(socket)); err == nil {
 		socket = filepath.Join(dir, filepath.Base(socket))
@@ -339,16 +337,16 @@ func listening(socket string) bool {
 	return false
 }
 
-// exit is the end of a container's run that conmon has noted.
+// exit is a container exit recorded by conmon.
 type exit struct {
 	id string
 	at time.Time
 }
 
-// mailbox carries what the traces tell to the watcher. Putting never waits.
+// mailbox carries events from traces to the watcher. Sending never blocks.
 type mailbox struct {
 	exits   chan exit
-	changes chan struct{} // anything may have changed: only a list tells
+	changes chan struct{} // unspecified change that requires a full list
 }
 
 func (m mailbox) ended(x exit) {
@@ -359,15 +357,15 @@ func (m mailbox) ended(x exit) {
 	}
 }
 
-// keep lists, delivers, calls delivered, and then follows the changes until ctx ends or Podman fails.
+// keep delivers the first snapshot, calls delivered, and then tracks changes until ctx is done or Podman fails.
 func (w *watcher) keep(ctx context.Context, m mailbox, delivered func()) error {
 	limits := w.engine.limits
 	pending, full := map[string]time.Time{}, true
-	settled := time.NewTimer(limits.Settle) // after changes of Podman's database
+	settled := time.NewTimer(limits.Settle) // debounces writes to Podman's database
 	settled.Stop()
 	defer settled.Stop()
 	changes := m.changes
-	gate := time.NewTimer(0) // while it runs, exits are only gathered
+	gate := time.NewTimer(0) // exits are only queued until it fires
 	defer gate.Stop()
 	listen := time.NewTicker(limits.Listen)
 	defer listen.Stop()
@@ -399,7 +397,7 @@ func (w *watcher) keep(ctx context.Context, m mailbox, delivered func()) error {
 				full = true
 			}
 		case <-changes:
-			// One command writes many times.
+			// One command causes many writes, so wait for them to settle.
 			changes = nil
 			settled.Reset(limits.Settle)
 		case <-settled.C:
@@ -416,8 +414,7 @@ func (w *watcher) keep(ctx context.Context, m mailbox, delivered func()) error {
 	}
 }
 
-// locate watches the places where Podman says that it keeps its state, where they are others than those that are
-// watched already.
+// locate adds watches for the storage directories that Podman reports, in case they are not the defaults.
 func (w *watcher) locate(ctx context.Context, t *traces, m mailbox) {
 	info, err := w.engine.Info(ctx)
 	if err == nil {
@@ -427,12 +424,12 @@ func (w *watcher) locate(ctx context.Context, t *traces, m mailbox) {
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		w.log.Warn("it is not known where Podman keeps its state; changes are seen only if that is the usual place", "error", err)
+		w.log.Warn("cannot locate Podman's storage; watching only the default directories", "error", err)
 	}
 }
 
-// refresh brings the picture up to date. again: Podman had no time for a list, which it has not had for less
-// than Timeouts.Act.
+// refresh updates the known containers and publishes any change. again is true if listing timed out and should be
+// retried. Once listing has been timing out for Timeouts.Act, refresh returns the error.
 func (w *watcher) refresh(ctx context.Context, pending map[string]time.Time, full bool) (again bool, err error) {
 	if full {
 		switch err := w.relist(ctx); {
@@ -454,33 +451,33 @@ func (w *watcher) refresh(ctx context.Context, pending map[string]time.Time, ful
 	return again, nil
 }
 
-// Where Podman and conmon leave their files. The runtime directory can be changed in containers.conf, and Podman
-// tells it nowhere; then only its database tells of an exit, when Podman has cleaned up after it.
+// Default directories of Podman and conmon. containers.conf can move exitsDir, and Podman does not report where. An
+// exit is then detected only through the database, after Podman has cleaned up the container.
 const (
 	exitsDir    = "/run/libpod/exits"
 	defaultRun  = "/run/containers/storage"
 	defaultRoot = "/var/lib/containers/storage"
 )
 
-// What Podman's database is called: in versions 4 and 5, and SQLite's log beside it.
+// databases lists the database files of Podman 4 and 5, and SQLite's write-ahead log.
 var databases = []string{"bolt_state.db", "db.sql", "db.sql-wal"}
 
-// errStateMoved: a directory that tells of changes has gone, as after "podman system reset", or a disk was mounted
-// over it.
-var errStateMoved error = &refusal{text: "podman's files were replaced; it is asked again in a few seconds", also: ErrDown}
+// errStateMoved means that a watched directory was removed, as by "podman system reset", or hidden by a mount.
+var errStateMoved error = &refusal{text: "podman storage was replaced; reconnecting in a few seconds", also: ErrDown}
 
-// traces tells by inotify(7) of what Podman writes whenever a container changes, also while its service sleeps.
+// traces uses inotify(7) to watch the files that Podman writes when a container changes. This works even while the
+// Podman service is not running.
 type traces struct {
 	root   string
 	fd     int
 	file   *os.File
-	mounts *os.File // the kernel's list of what is mounted; nil where nobody tells of it
+	mounts *os.File // /proc/self/mountinfo; nil if unavailable
 
 	mu      sync.Mutex
-	watched map[string]int // the watches' numbers by directory
+	watched map[string]int // watch descriptors by directory
 }
 
-// watchTraces watches the places where Podman keeps its state by default.
+// watchTraces starts watching Podman's default directories.
 func watchTraces(root string) (*traces, error) {
 	fd, err := newInotify()
 	if err != nil {
@@ -504,17 +501,18 @@ func (t *traces) close() {
 	}
 }
 
-// followMounts returns errStateMoved when a disk was mounted over a watched directory, and nil when the traces are closed.
+// followMounts blocks until a mount hides a watched directory, then returns errStateMoved. It returns nil when t is
+// closed.
 func (t *traces) followMounts() error {
 	if t.mounts == nil {
 		return nil
 	}
 	conn, err := t.mounts.SyscallConn()
 	if err != nil {
-		return fmt.Errorf("watch what is mounted: %w", err)
+		return fmt.Errorf("watch mounts: %w", err)
 	}
 	moved := false
-	// The kernel wakes it for each change, see proc_pid_mountinfo(5).
+	// The callback runs after each change to the mount table; see proc_pid_mountinfo(5).
 	_ = conn.Read(func(uintptr) bool {
 		moved = t.moved()
 		return moved
@@ -525,13 +523,13 @@ func (t *traces) followMounts() error {
 	return nil
 }
 
-// moved reports whether a watched directory is another one than before.
+// moved reports whether a watched path now refers to a different directory.
 func (t *traces) moved() bool {
 	t.mu.Lock()
 	before := maps.Clone(t.watched)
 	t.mu.Unlock()
 	if _, err := t.add(slices.Collect(maps.Keys(before))...); err != nil {
-		return false // it is closed
+		return false // t is closed
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -543,8 +541,7 @@ func (t *traces) moved() bool {
 	return false
 }
 
-// add watches directories of Podman's state as well, and reports whether one is new. Those that are not there
-// hold nothing.
+// add watches dirs and reports whether any watch is new. It skips directories that do not exist.
 func (t *traces) add(dirs ...string) (more bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -563,7 +560,7 @@ func (t *traces) add(dirs ...string) (more bool, err error) {
 	return more, nil
 }
 
-// read gives what the traces tell to m, until they are closed or end.
+// read forwards inotify events to m until t is closed or a watch is lost.
 func (t *traces) read(m mailbox) error {
 	buffer := make([]byte, 16<<10)
 	for {
@@ -597,7 +594,7 @@ func (t *traces) dispatch(mask uint32, name string, m mailbox) error {
 	return nil
 }
 
-// isID reports whether a file in the directory of exits is of a container: conmon writes it under another name first.
+// isID reports whether name is a container ID. conmon writes each exit file under a temporary name first.
 func isID(name string) bool {
 	id, err := hex.DecodeString(name)
 	return err == nil && len(id) == 32

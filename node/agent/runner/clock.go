@@ -6,27 +6,25 @@ import (
 	"piccolo.io/piccolo/node/host/machine"
 )
 
-// Clock counts from a moment that does not matter, never jumps, and goes on
-// while the machine is suspended.
+// Clock is a monotonic clock with an arbitrary origin that keeps counting while the machine is suspended.
 type Clock interface {
 	Now() time.Duration
-	// Alarm makes an alarm by this clock.
+	// Alarm returns a new alarm on this clock.
 	Alarm() (Alarm, error)
 }
 
-// Alarm rings once at a time.
+// Alarm is a resettable one-shot timer.
 type Alarm interface {
-	// Set sets when it rings; 0 is never. One that has passed rings at once.
+	// Set schedules the alarm, or disables it if at is 0. A time in the past fires immediately.
 	Set(at time.Duration)
 	C() <-chan struct{}
 	Close()
 }
 
-// bootClock is CLOCK_BOOTTIME. Go's own timers stand still while the machine is
-// suspended.
+// bootClock uses CLOCK_BOOTTIME, because Go's timers stop while the machine is suspended.
 type bootClock struct{}
 
-// MachineClock is CLOCK_BOOTTIME.
+// MachineClock returns a Clock based on CLOCK_BOOTTIME.
 func MachineClock() Clock { return bootClock{} }
 
 func (bootClock) Now() time.Duration { return machine.Uptime() }

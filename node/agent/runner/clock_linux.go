@@ -11,11 +11,11 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 )
 
-// Alarm is one of timerfd_create(2).
+// Alarm returns an alarm based on timerfd_create(2).
 func (bootClock) Alarm() (Alarm, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("make a timer: %w", err)
+		return nil, fmt.Errorf("create timer: %w", err)
 	}
 	a := &bootAlarm{fd: fd, file: os.NewFile(uintptr(fd), "timerfd"), c: make(chan struct{}, 1)}
 	a.reader.Go(a.read)

@@ -9,8 +9,7 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// decide does the next thing for a unit, if there is one, and notes by deadline
-// when to look at it again.
+// decide takes the next action for a unit, if any, and sets a deadline for revisiting it.
 func (w *Runner) decide(u *unit) {
 	switch {
 	case u.busy != "":
@@ -39,22 +38,22 @@ func (w *Runner) decide(u *unit) {
 	}
 }
 
-// interrupt ends an operation whose outcome is no longer wanted.
+// interrupt cancels the unit's operation if its result is no longer needed.
 func (w *Runner) interrupt(u *unit) {
 	early := u.busy == opFetch || u.busy == opMake
-	late := u.busy == opStart && u.was != nil && u.was.Exclusive // Podman may hang, and do it at any time
+	late := u.busy == opStart && u.was != nil && u.was.Exclusive // a hung Podman could start it at any later time
 	if (early || late) && (u.leaving() || w.mayNotRun(u) != "") && u.cancel != nil {
 		u.cancel()
 		u.cancel = nil
 	}
 }
 
-// stopAndRemove stops and removes the container of a unit that is to go.
+// stopAndRemove stops and removes the container of a leaving unit.
 func (w *Runner) stopAndRemove(u *unit) {
 	u.stop()
-	reason := "the node's plan does not have it any more"
+	reason := "no longer in the node's plan"
 	if u.want != nil && u.broken() {
-		reason = "its container cannot be started, and is recreated"
+		reason = "container cannot start; recreating it"
 	}
 	if u.want != nil && u.outdated != "" {
 		reason = u.outdated
@@ -68,7 +67,7 @@ func (w *Runner) stopAndRemove(u *unit) {
 		return
 	}
 	if before := w.dependent(u); before != nil && u.want == nil {
-		w.setStopping(u, fmt.Sprintf("ends after %s, which depends on it", before.id))
+		w.setStopping(u, fmt.Sprintf("waiting for dependent %s to stop first", before.id))
 		return
 	}
 	w.setStopping(u, reason)
@@ -76,7 +75,7 @@ func (w *Runner) stopAndRemove(u *unit) {
 		w.stop(u, endingGone, grace(u))
 		return
 	}
-	if guest := w.networkBorrower(u); guest != nil { // Podman removes none whose network is in use
+	if guest := w.networkBorrower(u); guest != nil { // Podman cannot remove a container whose network is in use
 		if guest.want != nil {
 			guest.outdated = guest.hostMadeAnew()
 		}
@@ -89,7 +88,7 @@ func (w *Runner) setStopping(u *unit, reason string) {
 	w.signalOrExplain(u, workload.StateStopping, workload.LifeStop, reason)
 }
 
-// forget ends a unit that is gone, with the networks that only it needed.
+// forget deletes a unit that has no container, and cleans up networks that only it used.
 func (w *Runner) forget(u *unit) {
 	w.signal(u, workload.LifeGone, "")
 	delete(w.units, u.id)
@@ -99,12 +98,12 @@ func (w *Runner) forget(u *unit) {
 	}
 }
 
-// keepStopped keeps a container from running that is wanted and barred.
+// keepStopped stops a planned unit that may not run, and keeps it stopped.
 func (w *Runner) keepStopped(u *unit, reason string) {
 	u.stop()
 	u.restart = false
 	if u.box == nil && !u.want.Stopped {
-		w.containerGone(u, "its container is gone")
+		w.containerGone(u, "container was removed")
 		w.wait(u, reason)
 		return
 	}
@@ -118,14 +117,14 @@ func (w *Runner) keepStopped(u *unit, reason string) {
 	}
 	if !u.runs() || u.box.State == podman.StatePaused {
 		w.signalOrExplain(u, workload.StateStopped, workload.LifeDone, reason)
-		if u.box != nil { // whatever ended it, it starts at once when it may
+		if u.box != nil { // start without delay once allowed, however it exited
 			u.judged, u.ending, u.verdict, u.retryAt = u.box.StartedAt, endingNone, verdictRetry, 0
 		}
 		return
 	}
 	if w.stoppedLocally(u) {
 		if before := w.dependent(u); before != nil {
-			w.setStopping(u, fmt.Sprintf("ends after %s, which depends on it", before.id))
+			w.setStopping(u, fmt.Sprintf("waiting for dependent %s to stop first", before.id))
 			return
 		}
 	}
@@ -133,33 +132,32 @@ func (w *Runner) keepStopped(u *unit, reason string) {
 	w.stop(u, endingRest, grace(u))
 }
 
-// finished reports whether its container ended by itself and is not to run again, whatever
-// has kept it from running since. One that failed gets another try from whoever has
-// stopped it and lets it go on.
+// finished reports whether the container exited on its own and must not run again, even if the unit was barred from
+// running in the meantime. A failed container gets another attempt if the user stops and starts it.
 func (u *unit) finished() bool {
 	switch {
 	case u.box == nil, u.ending != endingNone, u.box.StartedAt.IsZero():
 		return false
 	case u.judged.Equal(u.box.StartedAt):
 		return u.verdict == verdictDone || u.verdict == verdictFailed && !u.want.Stopped
-	case u.want.Exclusive && !u.tended && (u.box.CutOff || u.box.ExitCode > signalled): // most likely for want of a lease
+	case u.want.Exclusive && !u.tended && (u.box.CutOff || u.box.ExitCode > signalled): // most likely fenced when the lease expired
 		return false
 	}
 	return u.want.Spec.Restart.Policy == workload.RestartNo
 }
 
-// signalled and the signal's number are the exit code of what a signal has ended.
+// signalled plus the signal number is the exit code of a process killed by a signal.
 const signalled = 128
 
-// reconcileRunning looks after a container that runs.
+// reconcileRunning reconciles a unit whose container is running.
 func (w *Runner) reconcileRunning(u *unit) {
 	switch u.state {
 	case workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy:
-		if u.run != u.box.StartedAt { // somebody has started it again meanwhile
+		if u.run != u.box.StartedAt { // restarted outside Piccolo
 			u.runsSince = w.now
 			if u.state != workload.StateRunning {
 				u.reset()
-				w.signal(u, workload.LifeRetry, "its container was restarted by hand")
+				w.signal(u, workload.LifeRetry, "container was restarted manually")
 				w.signal(u, workload.LifeStarted, "")
 			}
 		}
@@ -176,7 +174,7 @@ func (w *Runner) reconcileRunning(u *unit) {
 	}
 	ill := w.examine(u)
 	if ill && u.want.Spec.Restart.Policy != workload.RestartNo {
-		w.setState(u, u.state, u.illness+"; it is restarted")
+		w.setState(u, u.state, u.illness+"; restarting")
 		w.stop(u, endingIll, grace(u))
 		return
 	}
@@ -191,8 +189,7 @@ func (w *Runner) reconcileRunning(u *unit) {
 	}
 }
 
-// restoreFinalState puts back a unit that was to go, is wanted again, and is not started any
-// more.
+// restoreFinalState returns a finished unit to Stopped or Failed after it left the plan and came back.
 func (w *Runner) restoreFinalState(u *unit) {
 	switch {
 	case u.state != workload.StateStopping && u.state != workload.StatePending:
@@ -203,7 +200,7 @@ func (w *Runner) restoreFinalState(u *unit) {
 	}
 }
 
-// containerGone moves on a unit whose container has gone without an end of its run.
+// containerGone updates the state of a running unit whose container disappeared without a recorded exit.
 func (w *Runner) containerGone(u *unit, why string) {
 	if u.state.Runs() {
 		w.signal(u, workload.LifeRetry, why)
@@ -212,12 +209,12 @@ func (w *Runner) containerGone(u *unit, why string) {
 
 func needsImage(spec *workload.HealthCheck) bool { return spec == nil || len(spec.Test) == 0 }
 
-// reconcileStopped does what is due for a container that does not run.
+// reconcileStopped reconciles a unit whose container is not running.
 func (w *Runner) reconcileStopped(u *unit) {
 	u.stop()
 	switch {
-	case u.box.StartedAt.IsZero(): // made, and not started yet
-		w.containerGone(u, "its container was recreated by hand")
+	case u.box.StartedAt.IsZero(): // created but never started
+		w.containerGone(u, "container was recreated manually")
 	case !u.judged.Equal(u.box.StartedAt) && !u.excused(u.want.Spec.Restart) && !u.succeeded():
 		w.collectExitReason(u)
 		return
@@ -231,7 +228,7 @@ func (w *Runner) reconcileStopped(u *unit) {
 		w.restoreFinalState(u)
 		return
 	}
-	w.containerGone(u, "it is wanted again")
+	w.containerGone(u, "starting again")
 	if w.now < u.retryAt {
 		w.deadline(u.retryAt)
 		return
@@ -247,34 +244,32 @@ func (w *Runner) reconcileStopped(u *unit) {
 		return
 	}
 	if u.devicesChanged() {
-		u.outdated = "its devices are not those that the board has now, and it is recreated"
+		u.outdated = "devices changed; recreating the container"
 		w.stopAndRemove(u)
 		return
 	}
 	w.start(u)
 }
 
-// grace is how long the container may take from its stop signal to SIGKILL.
+// grace returns the time between the container's stop signal and SIGKILL.
 func grace(u *unit) time.Duration {
 	switch {
 	case u.was != nil:
 		return time.Duration(u.was.Spec.StopGrace)
-	case u.box != nil && u.box.StopTimeout > 0: // it was made with its spec's
+	case u.box != nil && u.box.StopTimeout > 0: // set from the spec at creation
 		return u.box.StopTimeout
 	}
 	return unknownGrace
 }
 
-// unknownGrace is for a container whose spec the node does not have any more, and of which
-// Podman does not tell it; Compose's own.
+// unknownGrace is Compose's default grace period. It applies if neither the spec nor Podman provides one.
 const unknownGrace = 10 * time.Second
 
-// left is the reason of what an older plan leaves alone.
-const left = "the newest plan cannot be read: it is left as it is until a master gives that"
+// left is the status reason of a container kept under a stale plan.
+const left = "cannot read the latest plan; left unchanged until a master resends it"
 
-// keptUnderStalePlan reports whether a container is left alone that the plan does not have,
-// because the plan is not the newest. One whose place another one of its slot takes is
-// not.
+// keptUnderStalePlan reports whether an unplanned container is kept because the plan is stale. It is not kept if the
+// plan has another instance for its slot.
 func (w *Runner) keptUnderStalePlan(u *unit) bool {
 	if !w.older || u.want != nil || u.box == nil {
 		return false
@@ -288,8 +283,8 @@ func (w *Runner) keptUnderStalePlan(u *unit) bool {
 	return true
 }
 
-// exclusive reports whether the unit's container may only run within the lease: by
-// the plan, or, where there was none, by its label.
+// exclusive reports whether the unit may run only while the node holds a lease. If the unit was never in a plan, its
+// container's label decides.
 func (u *unit) exclusive() bool {
 	if u.was != nil {
 		return u.was.Exclusive
@@ -297,14 +292,14 @@ func (u *unit) exclusive() bool {
 	return u.box != nil && u.box.Labels[workload.LabelExclusive] == "true"
 }
 
-// keepUnderStalePlan says so. An exclusive container is stopped when the lease is over all the
-// same: another node may run it.
+// keepUnderStalePlan updates the status of a kept container. An exclusive container is still stopped when the lease
+// expires, because another node may take over.
 func (w *Runner) keepUnderStalePlan(u *unit) {
 	u.stop()
 	leased := w.lease.heard && w.now < w.lease.until()
 	switch {
 	case u.runs() && u.exclusive() && !leased:
-		w.setStopping(u, "exclusive: no master acknowledges this node, and its plan cannot be read")
+		w.setStopping(u, "exclusive: this node has no lease and cannot read its plan")
 		w.stop(u, endingRest, grace(u))
 		return
 	case u.exclusive() && leased:
@@ -313,7 +308,7 @@ func (w *Runner) keepUnderStalePlan(u *unit) {
 	switch {
 	case u.runs() && !u.state.Runs():
 		w.signal(u, workload.LifeStarted, left)
-	case !u.runs() && u.state == workload.StateStopping: // it was exclusive, and starts when it may
+	case !u.runs() && u.state == workload.StateStopping: // stopped as exclusive; start it once allowed
 		u.judged, u.ending, u.verdict, u.retryAt = u.box.StartedAt, endingNone, verdictRetry, 0
 		w.signal(u, workload.LifeDone, left)
 	default:

@@ -1,16 +1,13 @@
-// Package runner makes Podman match a node's plan: it brings, starts, watches,
-// restarts and takes away the containers of the plan's instances, and tells how
-// each one is. It touches no container without this cluster's label, and never
-// recreates one whose spec has not changed.
+// Package runner reconciles Podman with a node's plan. It creates, starts, monitors, restarts and removes the
+// containers of the plan's instances, and reports their status. It never touches a container without this cluster's
+// label, and it leaves a working container alone unless its spec or networks have changed.
 //
-// One goroutine, that of [Runner.Run], owns what is known of each instance (a
-// unit). What takes time (a pull, a start, a stop, a look) is an operation: a
-// goroutine of its own with a deadline, at most one for each unit, whose outcome
-// is brought back to the owner. Podman's picture of all containers is only a
-// hint that something has changed: before anything is concluded of a container
-// that an operation has touched or looked at, Podman is asked for this one, so that
-// a picture from before the operation is never taken for one from after it.
+// The main loop, [Runner.Run], owns the state of each instance, called a unit. Slow work, such as a pull, start, stop
+// or inspection, runs as an operation: a goroutine with a deadline that posts its result to the main loop. A unit has
+// at most one operation at a time.
 //
-// While Podman does not answer nothing is concluded at all. Without instances
-// there is no timer.
+// A Podman snapshot may predate an operation. Once an operation has changed or inspected a container, snapshots are
+// therefore only hints, and the runner inspects the container again before it acts.
+//
+// While Podman is down, the runner draws no conclusions about containers. Without instances, it sets no timer.
 package runner

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// The figures of a health check that says nothing else, as Docker has them.
+// Health check defaults, the same as Docker's.
 const (
 	checkInterval      = 30 * time.Second
 	checkTimeout       = 30 * time.Second
@@ -20,40 +20,40 @@ const (
 	checkStartInterval = 5 * time.Second
 )
 
-// minInterval between two checks of one container, whatever its image says: each
-// starts a process on the board.
+// minInterval is the minimum time between checks of a container, regardless of its image, because each check starts a
+// process.
 const minInterval = time.Second
 
-// awaitedInterval is minInterval until a check has passed of a container that others
-// wait for: they are not to lose a second at each step of a chain.
+// awaitedInterval replaces minInterval until the first passed check if other containers are waiting, so that a
+// dependency chain does not lose a second per step.
 const awaitedInterval = 250 * time.Millisecond
 
-// healthState is what is known of a unit's health.
+// healthState holds the health check state of a unit.
 type healthState struct {
-	// image is the check that the container's image has, once it is known.
+	// image is the image's health check. It is valid if imageKnown is true.
 	image      *workload.HealthCheck
 	imageKnown bool
-	// run is the run that the figures below are about.
+	// run is the start time of the run that the fields below describe.
 	run time.Time
-	// checking: a check is under way; uncheck ends it.
+	// checking is true while a check is running; uncheck cancels it.
 	checking bool
 	uncheck  context.CancelFunc
-	// next is when the next one is due.
+	// next is when the next check is due.
 	next time.Duration
 	checkHistory
-	// illness is why it is Unhealthy, "" while it is not.
+	// illness is the reason why the unit is Unhealthy, or empty.
 	illness string
 }
 
-// checkHistory is how the health checks of one run went.
+// checkHistory summarizes the health checks of one run.
 type checkHistory struct {
-	// passed: one has passed. failed counts those in a row that failed and count.
+	// passed is true once a check has passed. failed counts consecutive failures, except those during startup.
 	passed bool
 	failed int
 }
 
-// count takes in the result of a check that ended when the run, or its good health, had lasted for so long. It returns
-// whether the container is unhealthy. Until a check has passed, those do not count that fail while it may still be starting.
+// count records a check result and reports whether the container is unhealthy. lasted is the time since the run started
+// or became healthy. Failures during startup do not count until a check has passed.
 func (t *checkHistory) count(c *workload.HealthCheck, passed bool, lasted time.Duration) (ill bool) {
 	switch {
 	case passed:
@@ -64,8 +64,8 @@ func (t *checkHistory) count(c *workload.HealthCheck, passed bool, lasted time.D
 	return t.failed >= max(c.Retries, 1)
 }
 
-// effective is the health check of a container: the spec's, with the image's for
-// what it leaves out; nil for none.
+// effective merges the health checks of the spec and the image, and applies the defaults. It returns nil if there is no
+// check.
 func effective(spec, image *workload.HealthCheck) *workload.HealthCheck {
 	var c workload.HealthCheck
 	if spec != nil {
@@ -88,8 +88,8 @@ func effective(spec, image *workload.HealthCheck) *workload.HealthCheck {
 	return &c
 }
 
-// healthyWithin is the deadline of the container's health check, 0 for none; nil while it
-// is the image that has to say, and is not known yet.
+// healthyWithin returns how long the container may take to become healthy, or 0 if it has no check. It returns nil if
+// that depends on an image that has not been inspected yet.
 func (d *healthState) healthyWithin(spec *workload.HealthCheck) *topology.Duration {
 	if needsImage(spec) && !d.imageKnown {
 		return nil
@@ -101,9 +101,8 @@ func (d *healthState) healthyWithin(spec *workload.HealthCheck) *topology.Durati
 	return &within
 }
 
-// due is when the next check is, after one at now of a run that began at began.
-// Until one has passed, the first interval has early ones too, each after as long
-// as the run has lasted, and least: what is well shall count as well soon.
+// due returns the time of the next check for a run that started at began. Until a check passes, startup has extra
+// checks, so that a healthy container is detected early. Their delay is the run's age, but no less than least.
 func due(c *workload.HealthCheck, passed bool, began, now, least time.Duration) time.Duration {
 	next := now + max(time.Duration(c.Interval), minInterval)
 	lasted := now - began
@@ -120,13 +119,12 @@ func due(c *workload.HealthCheck, passed bool, began, now, least time.Duration) 
 	return min(next, now+soon)
 }
 
-// checksCountAfter is how long a run must have lasted for a failed check to count.
+// checksCountAfter returns the age of a run from which failed checks count.
 func checksCountAfter(c *workload.HealthCheck) time.Duration {
 	return max(time.Duration(c.StartPeriod), time.Duration(c.Interval))
 }
 
-// examine has a running container's health checked when it is time, and returns
-// whether it is too bad to go on.
+// examine starts a health check of a running container if one is due, and reports whether the container is unhealthy.
 func (w *Runner) examine(u *unit) (ill bool) {
 	found := !u.tended && !u.touched
 	if u.run != u.box.StartedAt {
@@ -141,7 +139,7 @@ func (w *Runner) examine(u *unit) (ill bool) {
 	if u.illness != "" {
 		return true
 	}
-	if found { // it ran before this daemon did: what was known then counts, and is made sure of
+	if found { // it started before this daemon: trust the recorded result, but verify it now
 		u.next = w.now
 		if w.opts.Podman.WasHealthy(*u.box) {
 			u.passed = true
@@ -156,7 +154,7 @@ func (w *Runner) examine(u *unit) (ill bool) {
 		w.deadline(u.next)
 	case w.now < u.next:
 		w.deadline(u.next)
-	case !u.passed && w.now < first && w.starting() && !w.awaited(u): // an early one costs the board as much as half a start
+	case !u.passed && w.now < first && w.starting() && !w.awaited(u): // skip extra checks while containers start: each costs half as much as a start
 		w.deadline(first)
 	default:
 		w.check(u, *c)
@@ -164,7 +162,7 @@ func (w *Runner) examine(u *unit) (ill bool) {
 	return false
 }
 
-// least is the shortest pause between two checks of a unit that none has passed yet.
+// least returns the minimum interval between checks of a unit that has not passed one yet.
 func (w *Runner) least(u *unit) time.Duration {
 	if w.awaited(u) {
 		return awaitedInterval
@@ -172,7 +170,7 @@ func (w *Runner) least(u *unit) time.Duration {
 	return minInterval
 }
 
-// reset forgets what was known of the run before.
+// reset clears the state of the previous run.
 func (d *healthState) reset() {
 	d.stop()
 	d.next, d.checkHistory, d.illness = 0, checkHistory{}, ""
@@ -185,7 +183,7 @@ func (d *healthState) stop() {
 	d.checking, d.uncheck = false, nil
 }
 
-// check runs one check beside whatever else goes on.
+// check runs one health check in the background, independently of the unit's operations.
 func (w *Runner) check(u *unit, c workload.HealthCheck) {
 	container, run := *u.box, u.box.StartedAt
 	next := u.checkHistory
@@ -205,17 +203,17 @@ func (w *Runner) check(u *unit, c workload.HealthCheck) {
 	})
 }
 
-// finding is the outcome of a check. log has the container's last lines where it failed.
+// finding is the result of a check. log holds the container's last lines if the check made it unhealthy.
 type finding struct {
 	podman.HealthResult
 	log []string
 	err error
 }
 
-// checkSlack is what the start of a check may take on a busy board.
+// checkSlack is added to the timeout to allow for starting a check on a busy board.
 const checkSlack = time.Second
 
-// healthcheck makes one check. last: if it fails, the container is unhealthy.
+// healthcheck runs one check. last is true if a failure would make the container unhealthy.
 func (w *Runner) healthcheck(ctx context.Context, container podman.Container, c workload.HealthCheck, last bool) (f finding) {
 	if f.err = w.checks.Acquire(ctx, 1); f.err != nil {
 		return f
@@ -230,22 +228,21 @@ func (w *Runner) healthcheck(ctx context.Context, container podman.Container, c 
 	return f
 }
 
-// checked takes in what a check found. A check that could not be made says nothing of
-// the container.
+// checked records the result of a check. A check that could not run does not affect the container's health.
 func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 	switch {
 	case errors.Is(f.err, podman.ErrNotFound), errors.Is(f.err, podman.ErrNotRunning):
 		u.doubt = true
 		return
 	case f.err != nil:
-		w.opts.Logger.Debug("health check not made", "instance", u.id, "error", f.err)
+		w.opts.Logger.Debug("cannot run health check", "instance", u.id, "error", f.err)
 		return
 	}
 	first := !u.passed
 	ill := u.count(&c, f.Passed, w.now-u.runsSince)
 	if f.Passed {
 		if first {
-			u.runsSince = w.now // its good time begins
+			u.runsSince = w.now // measure from when it became healthy
 		}
 		w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, "")
 		return
@@ -255,7 +252,7 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 	}
 	output := f.Output
 	if f.TimedOut {
-		output = "it took longer than " + time.Duration(c.Timeout).String()
+		output = "timed out after " + time.Duration(c.Timeout).String()
 	}
 	u.illness, u.log = workload.CheckFailed(u.failed, lastLine(output)), f.log
 	if u.state != workload.StateUnhealthy {
@@ -271,7 +268,7 @@ func lastLine(s string) string {
 	return clip(s, workload.MaxFailureLine)
 }
 
-// clip bounds a text in bytes and keeps it valid UTF-8.
+// clip truncates s to the given number of bytes and keeps it valid UTF-8.
 func clip(s string, most int) string {
 	if len(s) > most {
 		s = s[:most]

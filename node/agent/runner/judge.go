@@ -12,31 +12,30 @@ import (
 )
 
 const (
-	// firstDelay and longestDelay bound the pause before a container is started
-	// again; it doubles each time. jitter keeps boards from knocking together.
+	// The restart delay doubles from firstDelay up to longestDelay. jitter keeps nodes from retrying in lockstep.
 	firstDelay   = time.Second
 	longestDelay = 5 * time.Minute
 	jitter       = 0.2
-	// steadyTime is how long a container must run, and be healthy if it has a
-	// check, for its failures to be forgotten, unless its Restart.Window says.
+	// steadyTime is how long a container must run, and be healthy if it has a check, before its failure count is reset.
+	// Restart.Window overrides it.
 	steadyTime = 10 * time.Second
 )
 
-// verdict is what follows the end of a run.
+// verdict is the decision made after a container exits.
 type verdict string
 
 const (
 	verdictNone verdict = ""
-	// verdictRetry: it is started again.
+	// verdictRetry restarts the container.
 	verdictRetry verdict = "retry"
-	// verdictDone: it has ended as it should.
+	// verdictDone means that the container completed successfully.
 	verdictDone verdict = "done"
-	// verdictFailed: it is not started again.
+	// verdictFailed means that the container failed and is not restarted.
 	verdictFailed verdict = "failed"
 )
 
-// judgement is what a restart policy makes of a run that ended by itself, or was
-// ended for its bad health. failures are those in a row, with this one.
+// judgement applies a restart policy to a container that exited or was stopped as unhealthy. failures is the number of
+// consecutive failures, including this one.
 func judgement(r workload.Restart, failed bool, failures int) verdict {
 	switch {
 	case r.Policy == workload.RestartNo && failed:
@@ -49,7 +48,7 @@ func judgement(r workload.Restart, failed bool, failures int) verdict {
 	return verdictRetry
 }
 
-// forgetFailuresAfter is how long a container must be well for its failures to be forgotten.
+// forgetFailuresAfter returns how long a container must stay healthy before its failure count is reset.
 func forgetFailuresAfter(r workload.Restart) time.Duration {
 	if r.Window > 0 {
 		return time.Duration(r.Window)
@@ -57,7 +56,7 @@ func forgetFailuresAfter(r workload.Restart) time.Duration {
 	return steadyTime
 }
 
-// nextDelay is the pause before the next attempt.
+// nextDelay advances the backoff and returns the delay before the next attempt.
 func (e *exitHistory) nextDelay(r workload.Restart) time.Duration {
 	if e.delays == nil {
 		first := firstDelay
@@ -69,19 +68,19 @@ func (e *exitHistory) nextDelay(r workload.Restart) time.Duration {
 	return e.delays.NextBackOff()
 }
 
-// forget lets the failures go.
+// forget resets the failure count and the backoff.
 func (e *exitHistory) forget() { e.failures, e.delays = 0, nil }
 
-// ended says in words how a run ended.
+// ended describes how a container exited.
 func ended(c *podman.Container) string {
-	what := fmt.Sprintf("it ended with exit code %d", c.ExitCode)
+	what := fmt.Sprintf("exited with code %d", c.ExitCode)
 	switch {
 	case c.CutOff:
-		return "it was cut off with its board"
+		return "interrupted when the node went down"
 	case c.OOMKilled:
-		what = "it was killed for want of memory"
+		what = "killed (out of memory)"
 	case c.ExitCode == 137:
-		what = "it was killed (exit code 137)"
+		what = "killed (exit code 137)"
 	}
 	if ran := c.FinishedAt.Sub(c.StartedAt); ran > 0 && !c.StartedAt.IsZero() {
 		what += " after " + span(ran)
@@ -89,7 +88,7 @@ func ended(c *podman.Container) string {
 	return what
 }
 
-// span is a time in words, in whole units.
+// span formats d, rounded for display.
 func span(d time.Duration) string {
 	switch {
 	case d < time.Second:
@@ -100,19 +99,18 @@ func span(d time.Duration) string {
 	return d.Round(time.Minute).String()
 }
 
-// excused reports whether its container's newest run, which is over, is no failure of
-// its own: the board or the daemon went down meanwhile.
+// excused reports whether the container's last exit does not count as a failure, because it happened while the node or
+// the daemon was down.
 func (u *unit) excused(r workload.Restart) bool {
 	return u.ending == endingNone && !u.tended && !u.touched && (u.box.CutOff || judgement(r, u.box.ExitCode != 0, 0) == verdictRetry)
 }
 
-// succeeded reports whether its container's newest run, which is over, has done what it
-// should: nobody asks what it said.
+// succeeded reports whether the container completed successfully, in which case its logs need not be read.
 func (u *unit) succeeded() bool {
 	return u.ending == endingNone && u.box.ExitCode == 0 && judgement(u.want.Spec.Restart, false, 0) == verdictDone
 }
 
-// judge takes note of the end of the container's newest run.
+// judge records the container's last exit and applies the restart policy.
 func (w *Runner) judge(u *unit, log []string) {
 	excused, cause := u.excused(u.want.Spec.Restart), u.ending
 	u.judged, u.ending = u.box.StartedAt, endingNone
@@ -157,19 +155,19 @@ func (w *Runner) judge(u *unit, log []string) {
 	}
 }
 
-// later is a reason with what comes next.
+// later appends the time of the next attempt to a reason.
 func (u *unit) later(why string, delay time.Duration) string {
 	if delay == 0 {
-		return why + "; it is started again at once"
+		return why + "; restarting"
 	}
 	return fmt.Sprintf("%s; attempt %d in %s", why, u.failures+1, span(delay))
 }
 
-// missingReason says why there is no container: one that did not start was removed.
+// missingReason explains why the unit has no container. It may have been removed because it failed to start.
 func (w *Runner) missingReason(u *unit) string {
 	switch {
 	case u.refusal == "":
-		return "its container is gone"
+		return "container was removed"
 	case u.retryAt <= w.now:
 		return u.refusal
 	}
@@ -178,20 +176,19 @@ func (w *Runner) missingReason(u *unit) string {
 
 func givenUp(why string, r workload.Restart, failures int) string {
 	if r.Policy == workload.RestartNo {
-		return why + ", and its restart policy is no"
+		return why + "; not restarting (restart policy: no)"
 	}
-	return fmt.Sprintf("%s; given up after %d attempts, as its restart policy says", why, failures-1)
+	return fmt.Sprintf("%s; gave up after %d attempts (restart policy limit)", why, failures-1)
 }
 
-// retry lets the unit try again after a delay.
+// retry schedules the unit's next attempt after delay.
 func (w *Runner) retry(u *unit, why string, delay time.Duration) {
 	u.retryAt = w.now + delay
 	w.signalOrExplain(u, workload.StateBackOff, workload.LifeRetry, u.later(why, delay))
 }
 
-// Completed are the ids of the plan's instances that ended well and are not started
-// again, sorted. They are Options.Completed of the next Runner: their containers may be
-// removed by then, which is no reason to do the same work twice.
+// Completed returns the sorted IDs of the plan's instances that completed successfully. Pass them to the next Runner as
+// Options.Completed, so that they do not run again if their containers have been removed.
 func (w *Runner) Completed() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -211,8 +208,8 @@ func (w *Runner) updateCompleted() {
 	w.completed = ids
 }
 
-// markCompleted has the plan's units that are among Options.Completed be so. One that has a
-// container is judged by that.
+// markCompleted marks the planned units in Options.Completed as completed. A unit that still has a container is judged
+// by the container instead.
 func (w *Runner) markCompleted() {
 	w.unclaimed = slices.DeleteFunc(w.unclaimed, func(id string) bool {
 		u := w.units[id]
@@ -226,24 +223,23 @@ func (w *Runner) markCompleted() {
 	})
 }
 
-// completed reports whether a wanted unit ended well and is not started again.
+// completed reports whether a planned unit completed successfully and will not be restarted.
 func (u *unit) completed() bool { return u.want != nil && u.verdict == verdictDone }
 
-// settled reports whether it is completed and somebody has removed its container: no
-// other one is made until a person wants that.
+// settled reports whether the unit is completed and its container has been removed. A new container is created only if
+// the user restarts the unit.
 func (u *unit) settled() bool { return u.box == nil && u.completed() && !u.restart }
 
-// keepCompleted keeps a settled unit as it is.
+// keepCompleted keeps a settled unit in the Stopped state.
 func (w *Runner) keepCompleted(u *unit) {
-	u.fetched = true // nobody is to wait for an image that it does not need
+	u.fetched = true // so that no other unit waits for its image
 	if u.state != workload.StateStopped {
-		w.signal(u, workload.LifeDone, "it ended with exit code 0, and its container has been removed since")
+		w.signal(u, workload.LifeDone, "exited with code 0; container was removed")
 	}
 }
 
-// Unfinished are Podman's ids of the containers that go on when they may although their
-// restart policy is "no": piccolo has stopped them itself, or does. They are
-// Options.Unfinished of the next Runner, which would take them for done.
+// Unfinished returns the IDs of containers with restart policy "no" that Piccolo has stopped or is stopping, and that
+// must resume later. Pass them to the next Runner as Options.Unfinished, or it will treat them as finished.
 func (w *Runner) Unfinished() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -271,7 +267,7 @@ func (w *Runner) updateUnfinished() {
 	w.unfinished = ids
 }
 
-// resumeUnfinished has the unit go on whose container is one of Options.Unfinished.
+// resumeUnfinished lets the unit start again if its container is in Options.Unfinished.
 func (w *Runner) resumeUnfinished(u *unit) {
 	if i := slices.Index(w.unseen, u.box.ID); i >= 0 {
 		w.unseen = slices.Delete(w.unseen, i, i+1)

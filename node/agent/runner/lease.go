@@ -15,23 +15,21 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// lease is what the node holds of the masters' word.
+// lease is the node's permission from the masters to run exclusive instances. Times are Clock times.
 type lease struct {
-	// heard: a sign of life was acknowledged since the daemon's start; sent is
-	// when the newest such one was sent, by the clock that counts suspend.
+	// heard is true once a heartbeat has been acknowledged since the daemon started. sent is the send time of the
+	// latest such heartbeat.
 	heard bool
 	sent  time.Duration
-	// lasts is how long it holds from then on.
+	// lasts is how long the lease is valid after sent.
 	lasts time.Duration
-	// began is when the daemon did, by the same clock, and before for how long no
-	// master had been heard then.
+	// began is when the daemon started, and before is how long the node had then been without contact with a master.
 	began, before time.Duration
-	// spoken is when the newest sign of life was sent that a master has answered,
-	// with a lease or without; 0 for none.
+	// spoken is the send time of the latest heartbeat that a master answered, with or without a lease, or 0.
 	spoken time.Duration
 }
 
-// readLease takes in what masters have said.
+// readLease updates the lease from the inbox.
 func (w *Runner) readLease(in inbox) {
 	spoken := max(w.lease.spoken, in.spoken)
 	if in.acked != nil {
@@ -41,10 +39,10 @@ func (w *Runner) readLease(in inbox) {
 	w.lease.spoken = spoken
 }
 
-// until is when the lease ends.
+// until returns when the lease expires.
 func (l lease) until() time.Duration { return l.sent + l.lasts }
 
-// silent is since when no master has been heard.
+// silent returns the time of the last contact with a master.
 func (l lease) silent() time.Duration {
 	switch {
 	case l.heard:
@@ -55,26 +53,26 @@ func (l lease) silent() time.Duration {
 	return l.began - l.before
 }
 
-// mayNotRun says why a wanted unit is not to run at present, "" if it may.
+// mayNotRun returns why a planned unit may not run now, or "" if it may.
 func (w *Runner) mayNotRun(u *unit) string {
 	i := u.want
 	switch {
 	case i.Stopped:
-		return "stopped, as its plan says"
+		return "stopped by the node's plan"
 	case w.resting[u.id]:
 		return workload.StoppedLocally
 	case i.Exclusive && !w.lease.heard:
-		return "exclusive: it waits for a master to acknowledge this node"
+		return "exclusive: waiting for a master to acknowledge this node"
 	case i.Exclusive && w.now >= w.lease.until():
 		return fmt.Sprintf("exclusive: no master has acknowledged this node for %s", span(w.lease.lasts))
 	}
 	if i.Spec.StopAfter > 0 && w.now >= w.lease.silent()+time.Duration(i.Spec.StopAfter) {
-		return fmt.Sprintf("no master has acknowledged this node for %s, after which it is to stop", span(time.Duration(i.Spec.StopAfter)))
+		return fmt.Sprintf("stopped: no master has acknowledged this node for %s", span(time.Duration(i.Spec.StopAfter)))
 	}
 	return ""
 }
 
-// expiry notes when a unit that may run will be barred.
+// expiry sets deadlines for the expiry of the unit's lease and of its StopAfter timeout.
 func (w *Runner) expiry(u *unit) {
 	if u.want == nil || w.stoppedLocally(u) {
 		return
@@ -88,20 +86,17 @@ func (w *Runner) expiry(u *unit) {
 }
 
 const (
-	// killAfter is how long after its grace an exclusive container that is to be
-	// stopped may run on: then Podman is not waited for any longer. The scheduler's
-	// margin is longer.
+	// killAfter is how long an exclusive container may outlive its grace period before it is killed without Podman. The
+	// scheduler's safety margin is longer.
 	killAfter = 2 * time.Second
-	// killAgain is the pause between two attempts.
+	// killAgain is the delay between kill attempts.
 	killAgain = time.Second
-	// surrenderGrace bounds the grace at the daemon's end, for which systemd has
-	// its patience.
+	// surrenderGrace caps the grace period at daemon shutdown, to stay within systemd's stop timeout.
 	surrenderGrace = 10 * time.Second
 )
 
-// killOverdue kills an exclusive container without Podman's help that should have
-// been stopped long ago, because the lease is over: Podman hangs, or does not
-// answer. Also one that is to go, or to be stopped, for another reason.
+// killOverdue kills an exclusive container directly if it is still running after its lease and grace period have
+// expired, as when Podman is hung or down. This includes containers that are being stopped for another reason.
 func (w *Runner) killOverdue(u *unit) {
 	box := u.running()
 	if box == nil || !u.exclusive() {
@@ -118,16 +113,16 @@ func (w *Runner) killOverdue(u *unit) {
 		return
 	}
 	if err := w.opts.Kill(*box); err != nil {
-		w.opts.Logger.Error("an exclusive container cannot be killed", "instance", u.id, "error", err)
+		w.opts.Logger.Error("cannot kill exclusive container", "instance", u.id, "error", err)
 		return
 	}
 	if u.ending == endingNone {
 		u.ending = endingRest
 	}
-	w.opts.Logger.Warn("an exclusive container was killed without Podman, which did not stop it in time", "instance", u.id)
+	w.opts.Logger.Warn("killed exclusive container because Podman did not stop it in time", "instance", u.id)
 }
 
-// stopExclusive stops the exclusive containers at the daemon's end.
+// stopExclusive stops the exclusive containers at daemon shutdown.
 func (w *Runner) stopExclusive() {
 	ctx, cancel := context.WithTimeout(context.Background(), surrenderGrace+killAfter)
 	defer cancel()
@@ -138,9 +133,9 @@ func (w *Runner) stopExclusive() {
 			continue
 		}
 		known := u.running()
-		if known == nil && u.busy == opStart { // Podman has been asked to, and may still do it
+		if known == nil && u.busy == opStart { // Podman may still complete the start
 			known = u.box
-			left.Store(true) // the guard waits for that
+			left.Store(true) // keep the guard armed for that case
 		}
 		if known == nil {
 			continue
@@ -154,7 +149,7 @@ func (w *Runner) stopExclusive() {
 			}
 			if err != nil {
 				left.Store(true)
-				w.opts.Logger.Error("an exclusive container runs on after the daemon's end", "instance", u.id, "error", err)
+				w.opts.Logger.Error("cannot stop exclusive container at shutdown", "instance", u.id, "error", err)
 			}
 		})
 	}
@@ -164,42 +159,41 @@ func (w *Runner) stopExclusive() {
 		return
 	}
 	if !left.Load() {
-		_ = w.opts.Guard.Hold(fencer.Word{}) // else it ends what is not there any more
+		_ = w.opts.Guard.Hold(fencer.Word{}) // on error, the guard only targets containers that have already stopped
 	}
 	w.opts.Guard.Close()
 }
 
-// deadline notes that something is due at a time.
+// deadline makes the main loop run again no later than at.
 func (w *Runner) deadline(at time.Duration) {
 	if w.next == 0 || at < w.next {
 		w.next = at
 	}
 }
 
-// Guard ends exclusive containers when this process is gone, or hangs.
+// Guard stops exclusive containers if this process dies or hangs.
 type Guard interface {
-	// Hold tells it a word, which is obeyed after nil whatever becomes of this
-	// process. It takes a second or two at most.
+	// Hold sends the guard a lease deadline and its containers. Once Hold returns nil, the guard enforces them even if
+	// this process dies. It blocks for at most about two seconds.
 	Hold(fencer.Word) error
-	// Close leaves it alone with its last word.
+	// Close disconnects from the guard, which keeps enforcing the last Hold.
 	Close()
 }
 
-// guardAgain is the pause between two attempts to reach the guard.
+// guardAgain is the retry delay after a failed Hold.
 const guardAgain = 5 * time.Second
 
-// guarded is what the guard knows.
+// guarded tracks what was last sent to the guard.
 type guarded struct {
 	told  fencer.Word
 	known bool
-	// why it could not be told, and when that is tried again.
+	// why is the error from the last Hold, if any, and retry is the time of the next attempt.
 	why   string
 	retry time.Duration
 }
 
-// updateGuard lets the guard know of the lease and of every exclusive container,
-// before one can be started. It says nothing before Podman has told which there
-// are: until then the guard goes by what it was told by the daemon before.
+// updateGuard sends the guard the lease and all exclusive containers, before any of them can start. Until Podman has
+// listed the containers, it sends nothing, and the guard keeps the previous daemon's instructions.
 func (w *Runner) updateGuard() {
 	g := &w.guarded
 	if w.opts.Guard == nil || !w.planned || !w.seen || g.why != "" && w.now < g.retry {
@@ -231,8 +225,8 @@ func (w *Runner) updateGuard() {
 	}
 }
 
-// lacksGuard says why an exclusive unit cannot be started, "" if it can: nobody
-// would end it if this process were killed.
+// lacksGuard returns why an exclusive unit cannot start, or "" if it can. Without the guard, nothing would stop the
+// container if this process were killed.
 func (w *Runner) lacksGuard(u *unit) string {
 	if !u.want.Exclusive || w.guarded.why == "" {
 		return ""
@@ -241,7 +235,7 @@ func (w *Runner) lacksGuard(u *unit) string {
 	return "exclusive: " + w.guarded.why
 }
 
-// killContainer sends SIGKILL to a container's first process, with which all others of it end.
+// killContainer sends SIGKILL to a container's main process, which also kills its other processes.
 func killContainer(c podman.Container) error {
 	return podman.SignalProcess("/proc", c.PID, c.ID, unix.SIGKILL)
 }

@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// makeTime bounds all that comes before a start, the pull among it.
+	// makeTime is the timeout for pulling an image or creating a container.
 	makeTime = 2 * time.Hour
-	// pullStall is how long a pull may make no progress.
+	// pullStall is how long a pull may run without progress.
 	pullStall = 3 * time.Minute
 )
 
-// errLasting: trying again mends nothing by itself.
-var errLasting = errors.New("a person must mend it")
+// errLasting marks an error that retrying cannot fix.
+var errLasting = errors.New("manual fix required")
 
 func lasting(i workload.ContainerSpec, err error) bool {
 	for _, l := range []error{errLasting, podman.ErrBadSpec, podman.ErrWrongPlatform} {
@@ -34,20 +34,20 @@ func lasting(i workload.ContainerSpec, err error) bool {
 	return i.PullPolicy == workload.PullNever && errors.Is(err, podman.ErrImageNotFound)
 }
 
-// plain is an error as a reason in words.
+// plain formats err as a single-line status reason.
 func plain(err error) string {
 	return clip(strings.ReplaceAll(podman.Cause(err), "\n", " "), maxReason)
 }
 
-// startFailure is why a container could not be started, as a reason.
+// startFailure returns the status reason for a failed start.
 func startFailure(err error, s workload.ContainerSpec) string {
 	if address := missingAddress(err, s); address != "" {
-		return fmt.Sprintf("this board does not have the address %s; try: change or remove it in `ports`, or pin the service to a board that has it", address)
+		return fmt.Sprintf("this node does not have the address %s; try: change or remove it in `ports`, or pin the service to a node that has it", address)
 	}
 	return plain(err)
 }
 
-// missingAddress is the one of a published port at which Podman could not listen, "" for any other error.
+// missingAddress returns the host address of the published port that Podman could not bind, or "" for any other error.
 func missingAddress(err error, s workload.ContainerSpec) string {
 	missing := podman.MissingAddress(err)
 	for _, p := range s.Ports {
@@ -58,11 +58,11 @@ func missingAddress(err error, s workload.ContainerSpec) string {
 	return ""
 }
 
-// maxReason bounds a reason in bytes.
+// maxReason is the maximum length of a status reason in bytes.
 const maxReason = 500
 
-// make brings a unit that has no container nearer to one: its image first, which
-// may come while it still waits for others, then the container.
+// make takes the next step toward creating the unit's container. It pulls the image first, even while the unit is
+// waiting for others.
 func (w *Runner) make(u *unit) {
 	if u.restart {
 		u.fetched = false // the image may have been removed with the container
@@ -84,7 +84,7 @@ func (w *Runner) make(u *unit) {
 	if !u.fetched {
 		suspect := u.suspect
 		w.operation(u, opFetch, nil, makeTime, func(ctx context.Context) func() {
-			if err := w.present(ctx, i); err != nil { // images may belong on the same disk
+			if err := w.present(ctx, i); err != nil { // check first: images may be stored on the missing disk
 				return func() {
 					if !w.lacks(u, err, asOf) {
 						w.failed(u, err)
@@ -126,8 +126,8 @@ func (w *Runner) make(u *unit) {
 				}
 			}
 		}
-		if err := w.opts.Paths.Check(i, nil); err != nil { // what was made with it is remembered
-			w.opts.Logger.Warn("an instance may have lost its data at once", "instance", u.id, "error", err)
+		if err := w.opts.Paths.Check(i, nil); err != nil { // records the paths created with the container
+			w.opts.Logger.Warn("instance data may be missing right after container creation", "instance", u.id, "error", err)
 		}
 		return w.after(ctx, u, id, func() {
 			u.fetched, w.unsettled = false, true
@@ -139,24 +139,23 @@ func (w *Runner) make(u *unit) {
 	})
 }
 
-// unreadable takes note that Podman cannot tell of the container that it has just
-// made, as where its image is damaged.
+// unreadable handles a new container that Podman cannot inspect, as happens when its image is damaged.
 func (w *Runner) unreadable(u *unit, id string) {
 	u.box = &podman.Container{ID: id, Name: u.id, State: podman.StateCreated}
 	u.doubt, u.notBefore = false, 0
-	w.unstarted(u, fmt.Errorf("make container %s: %w: podman cannot read what it has just made", u.id, podman.ErrContainerDamaged))
+	w.unstarted(u, fmt.Errorf("create container %s: %w: Podman cannot inspect the new container", u.id, podman.ErrContainerDamaged))
 }
 
-// unmade takes note that a container could not be made.
+// unmade handles a failure to create a container.
 func (w *Runner) unmade(u *unit, err error) {
-	u.touched, u.doubt = true, true // it may have been made nonetheless
+	u.touched, u.doubt = true, true // the container may exist despite the error
 	u.fetched = false
 	w.suspectImage(u, err.Error())
 	w.failed(u, err)
 }
 
-// fetch gets the instance's image as its policy says, and refuses one for another
-// kind of machine before anything is made of it. pulled: it may have been brought.
+// fetch gets the instance's image according to its pull policy, and rejects an image for another platform. pulled is
+// true if the image may have been downloaded.
 func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspect bool) (image podman.Image, pulled bool, err error) {
 	o := podman.PullOptions{Policy: podman.PullPolicy(i.Spec.PullPolicy), Platform: i.Spec.Platform, Suspect: suspect}
 	if pulled, err = w.pulling(ctx, i.Spec.Image, o); err != nil {
@@ -166,7 +165,7 @@ func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspec
 		w.post(ctx, func() {
 			w.signalOrExplain(u, workload.StatePulling, workload.LifePull, "")
 			if suspect {
-				w.setState(u, u.state, "its image may be damaged on this node's disk: it is looked at, and fetched again if it is")
+				w.setState(u, u.state, "image may be damaged on this node's disk; verifying it and pulling it again if needed")
 			}
 		})
 		if err := w.pulls.Acquire(ctx, 1); err != nil {
@@ -185,11 +184,10 @@ func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspec
 	return image, pulled, err
 }
 
-// errStalled ends a pull that makes no progress.
 var errStalled = fmt.Errorf("no progress for %s", span(pullStall))
 
-// create makes the container, with its networks, volumes and files. network is the id of
-// the container whose network it uses, empty for none.
+// create creates the container and its networks, volumes and files. network is the ID of the container whose network it
+// shares, or empty.
 func (w *Runner) create(ctx context.Context, i workload.Instance, network string) (string, error) {
 	if err := w.present(ctx, i); err != nil {
 		return "", err
@@ -203,7 +201,7 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 			return "", err
 		}
 		if v.Name == "" && ofAnotherApp(found.Labels, i.App) {
-			return "", fmt.Errorf("volume %s on this board belongs to another app; rename %s in the Compose file", found.Name, name)
+			return "", fmt.Errorf("volume %s on this node belongs to another app; rename %s in the Compose file", found.Name, name)
 		}
 	}
 	spec, err := specOf(w.opts.Cluster, i, w.opts.Files)
@@ -222,7 +220,7 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		}
 		id, err := w.opts.Podman.Create(ctx, spec)
 		switch {
-		case errors.Is(err, podman.ErrNetworkNotFound) && try == 0: // the app's last instance has just taken it along
+		case errors.Is(err, podman.ErrNetworkNotFound) && try == 0: // removed concurrently with the app's last instance
 			continue
 		case errors.Is(err, podman.ErrConflict):
 			return w.made(ctx, i, err)
@@ -231,26 +229,26 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 	}
 }
 
-// ofAnotherApp reports whether the labels of a volume or network name another app. Generated names can collide:
-// db-data of app shop has the same one as data of app shop-db.
+// ofAnotherApp reports whether the labels of a volume or network name another app. Generated names can collide, such as
+// "db-data" in app "shop" and "data" in app "shop-db".
 func ofAnotherApp(labels map[string]string, app string) bool {
 	owner := labels[workload.LabelApp]
 	return owner != "" && owner != app
 }
 
-// made finds the container that an earlier attempt has made.
+// made resolves a name conflict by returning the container that an earlier attempt created.
 func (w *Runner) made(ctx context.Context, i workload.Instance, conflict error) (string, error) {
 	c, err := w.opts.Podman.Inspect(ctx, i.ID)
 	switch {
 	case err != nil:
 		return "", conflict
 	case !w.belongsToCluster(c):
-		return "", fmt.Errorf("a container that is not piccolo's has the name %s: %w", i.ID, errLasting)
+		return "", fmt.Errorf("name %s is in use by a container that this cluster does not manage: %w", i.ID, errLasting)
 	}
 	return c.ID, nil
 }
 
-// knows takes note of the image's own health check.
+// knows records the image's health check.
 func (u *unit) knows(image podman.Image) {
 	u.imageKnown, u.image = true, nil
 	if c := image.HealthCheck; c != nil {
@@ -261,16 +259,16 @@ func (u *unit) knows(image podman.Image) {
 	}
 }
 
-// Files keeps the content of secrets and configs on the node, in RAM.
+// Files stores the contents of secrets and configs in RAM on the node.
 type Files interface {
-	// Provide puts the files of an instance in place before its container is made
-	// or started: after a reboot they are gone. Without any it does nothing.
+	// Provide writes an instance's files, if it has any. It is called before every create and start, because the files
+	// do not survive a reboot.
 	Provide(ctx context.Context, i workload.Instance) error
-	// Path is where the file of a use lies; its owner and mode are the use's.
+	// Path returns the path of the file for use. The file has the owner and mode that use specifies.
 	Path(kind workload.FileKind, use workload.SecretUse) (string, error)
 }
 
-// present reports what of its board an instance that has no container yet would miss.
+// present checks that the host paths and volumes are available for an instance that has no container yet.
 func (w *Runner) present(ctx context.Context, i workload.Instance) error {
 	dirs := map[string]string{}
 	if w.opts.Paths != nil && len(i.Volumes) > 0 {
@@ -280,7 +278,7 @@ func (w *Runner) present(ctx context.Context, i workload.Instance) error {
 		}
 		for _, v := range volumes {
 			dirs[v.Name] = ""
-			if v.Driver == "local" { // others make theirs when it is mounted
+			if v.Driver == "local" { // other drivers create the directory at mount time
 				dirs[v.Name] = v.Mountpoint
 			}
 		}
@@ -288,8 +286,8 @@ func (w *Runner) present(ctx context.Context, i workload.Instance) error {
 	return w.opts.Paths.Check(i, dirs)
 }
 
-// lacks takes note of the outcome of a check that was made as of a number of changes, and
-// reports whether the unit has to wait for its data.
+// lacks records the result of a path check made when pathChanges was asOf, and reports whether the unit must wait for
+// its data.
 func (w *Runner) lacks(u *unit, err error, asOf int) bool {
 	var gone *hostpath.MissingError
 	u.missing, u.missingAt = "", asOf
@@ -299,8 +297,8 @@ func (w *Runner) lacks(u *unit, err error, asOf int) bool {
 	return u.missing != ""
 }
 
-// awaitData keeps a unit waiting that misses its data, and looks again when they may have
-// come. It reports whether there is nothing else to do.
+// awaitData keeps a unit pending while its data is missing, and checks again when the paths change. It reports whether
+// the unit is waiting.
 func (w *Runner) awaitData(u *unit) bool {
 	if u.missing == "" {
 		return false
@@ -317,13 +315,12 @@ func (w *Runner) awaitData(u *unit) bool {
 	return true
 }
 
-// checkAgain is how long after an image was looked at it is not looked at again:
-// that reads all of it, and what it may lead to brings all of it again.
+// checkAgain is the minimum interval between verifications of an image. Each one reads the whole image and may lead to
+// a full pull.
 const checkAgain = time.Hour
 
-// suspectImage has a unit's image looked at, and fetched again where it is damaged,
-// before its next container is made, if what went wrong may be the fault of the
-// disk. At most once per image in checkAgain.
+// suspectImage marks the unit's image for verification if the messages in says suggest disk corruption. The image is
+// verified, and pulled again if damaged, before the next container is created, at most once per checkAgain.
 func (w *Runner) suspectImage(u *unit, says ...string) {
 	if u.want == nil || u.suspect || !slices.ContainsFunc(says, podman.Suspicious) {
 		return
@@ -342,18 +339,17 @@ func (w *Runner) suspectImage(u *unit, says ...string) {
 		}
 	}
 	w.imagesChecked[image] = w.now
-	w.opts.Logger.Warn("an image may be damaged on the disk, and is looked at", "instance", u.id, "image", image, "says", says)
+	w.opts.Logger.Warn("image may be damaged on disk; verifying it", "instance", u.id, "image", image, "says", says)
 	u.suspect = true
 	w.removeBroken(image)
 }
 
-// examines reports whether a unit is to have an image looked at.
+// examines reports whether u is due to verify image.
 func (w *Runner) examines(u *unit, image string) bool {
 	return u.suspect && u.want != nil && u.want.Spec.Image == image && w.mayNotRun(u) == ""
 }
 
-// removeBroken has the containers of an image removed that do not come to run: while there
-// is one the image cannot be fetched again.
+// removeBroken marks the image's failing containers for removal, because the image cannot be replaced while they exist.
 func (w *Runner) removeBroken(image string) {
 	for _, u := range w.order {
 		if u.want != nil && u.want.Spec.Image == image && u.failsToRun() {
@@ -362,28 +358,27 @@ func (w *Runner) removeBroken(image string) {
 	}
 }
 
-// failsToRun reports whether a unit has a container that should run and does not.
+// failsToRun reports whether the unit has a container that should be running but is not.
 func (u *unit) failsToRun() bool {
 	return u.box != nil && !u.runs() && u.state != workload.StateStopped && u.state != workload.StateFailed
 }
 
-// examined says why a unit has to wait for others of its image before that is looked
-// at, or before a container is made of it; "" for no reason.
+// examined returns why u must wait for another unit with the same image before it verifies the image or creates a
+// container. It returns "" if u need not wait.
 func (w *Runner) examined(u *unit) string {
 	for _, o := range w.order {
 		switch {
 		case o == u || o.want == nil || o.want.Spec.Image != u.want.Spec.Image:
 		case u.suspect && (o.failsToRun() || o.busy == opMake):
-			return "its image may be damaged on this node's disk, and is looked at when " + o.id + " has let go of it"
+			return "image may be damaged on this node's disk; waiting for " + o.id + " to release it for verification"
 		case !u.suspect && w.examines(o, o.want.Spec.Image):
-			return "its image may be damaged on this node's disk, and is being looked at"
+			return "image may be damaged on this node's disk; verifying it"
 		}
 	}
 	return ""
 }
 
-// pulling reports whether an instance's image is to be asked for, rather than only
-// looked up.
+// pulling reports whether the image must be pulled rather than only looked up locally.
 func (w *Runner) pulling(ctx context.Context, image string, o podman.PullOptions) (bool, error) {
 	if o.Suspect || o.Policy == podman.PullAlways {
 		return true, nil

@@ -10,16 +10,16 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// maxNames bounds the names of volumes that are told, and those of networks.
+// maxNames limits the number of volume names, and of network names, that are reported.
 const maxNames = 1000
 
-// belongsToCluster reports whether a container is this cluster's. No other one is touched.
+// belongsToCluster reports whether c has this cluster's label. Other containers are never touched.
 func (w *Runner) belongsToCluster(c podman.Container) bool {
 	return c.Labels[workload.LabelCluster] == w.opts.Cluster
 }
 
-// setObserved takes in Podman's picture. From a Podman that does not answer nothing is
-// concluded; when it is back everything is looked at again.
+// setObserved processes a Podman snapshot. While Podman is down, the units are left unchanged. When it returns,
+// everything is checked again.
 func (w *Runner) setObserved(s podman.Snapshot) {
 	back := s.Up && !w.up
 	w.up = s.Up
@@ -36,8 +36,7 @@ func (w *Runner) setObserved(s podman.Snapshot) {
 	}
 }
 
-// assign gives each unit its container out of the picture, and makes units of
-// containers that are not in the plan.
+// assign matches the containers in the snapshot to units, and creates units for containers that are not in the plan.
 func (w *Runner) assign(back bool) {
 	hints := map[string]*podman.Container{}
 	for i := range w.picture {
@@ -46,7 +45,7 @@ func (w *Runner) assign(back bool) {
 		if id == "" {
 			id = c.Name
 		}
-		if other := hints[id]; other != nil { // made by hand after another one's labels
+		if other := hints[id]; other != nil { // created manually with another container's labels
 			if c.Name == id {
 				c, hints[id] = other, c
 			}
@@ -62,7 +61,7 @@ func (w *Runner) assign(back bool) {
 	}
 }
 
-// applyObserved takes in what the picture has of a unit's container.
+// applyObserved updates a unit from its container in the snapshot.
 func (w *Runner) applyObserved(u *unit, c *podman.Container, back bool) {
 	news := back || !same(c, u.hint)
 	u.hint = c
@@ -75,14 +74,13 @@ func (w *Runner) applyObserved(u *unit, c *podman.Container, back bool) {
 	}
 }
 
-// same reports whether two sights of a container differ in nothing that matters
-// here.
+// same reports whether a and b are equal, ignoring Health.
 func same(a, b *podman.Container) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
 	x, y := *a, *b
-	x.Health, y.Health = "", "" // piccolo's own checks have changed it
+	x.Health, y.Health = "", "" // changed by Piccolo's own checks
 	return reflect.DeepEqual(x, y)
 }
 
@@ -104,7 +102,7 @@ func (w *Runner) survey() {
 		w.post(w.ctx, func() {
 			w.surveying = false
 			if err != nil {
-				w.opts.Logger.Debug("volumes and networks not listed", "error", err)
+				w.opts.Logger.Debug("cannot list volumes and networks", "error", err)
 			} else {
 				w.surveyed(volumes, networks)
 				w.sweep(networks)
@@ -117,8 +115,8 @@ func (w *Runner) survey() {
 	})
 }
 
-// compareVolumes lists Podman's volumes again if somebody has made or removed one by hand.
-// Only their directories tell: a service with a volume is placed where it lies.
+// compareVolumes starts a survey if the volume directories show that the user has created or removed a volume. Nothing
+// else signals that, and placement depends on where volumes are.
 func (w *Runner) compareVolumes() {
 	listed := w.listed
 	w.operations.Go(func() {
@@ -141,7 +139,7 @@ func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
 		connected = append(connected, n.Name)
 	}
 	if len(connected) > maxNames {
-		connected = nil // not known: one that is left out would count as missing
+		connected = nil // report unknown, because an omitted network would count as missing
 	}
 	slices.Sort(names)
 	slices.Sort(w.listed)
@@ -155,23 +153,21 @@ func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
 	}
 }
 
-// networksInUse are the names of the networks of the plan's instances, and of those that are
-// being removed.
+// networksInUse returns the names of the networks used by planned instances and by those still being removed.
 func (w *Runner) networksInUse() map[string]bool {
 	out := map[string]bool{}
 	for _, u := range w.order {
 		if u.was == nil {
 			continue
 		}
-		for _, use := range u.was.Spec.Networks { // an external one too: it may be of an app that is gone
+		for _, use := range u.was.Spec.Networks { // including external ones, which a removed app may have created
 			out[workload.NetworkName(u.was.App, use.Name, u.was.Networks[use.Name])] = true
 		}
 	}
 	return out
 }
 
-// leavesNetwork reports whether an instance that is gone may have had a network that no other
-// one uses.
+// leavesNetwork reports whether a deleted unit may have left a network unused.
 func (w *Runner) leavesNetwork(gone *unit) bool {
 	if gone.was == nil {
 		return true
@@ -185,8 +181,8 @@ func (w *Runner) leavesNetwork(gone *unit) bool {
 	return false
 }
 
-// sweep removes this cluster's networks that no instance uses, since another app may be given
-// their addresses. Podman keeps one that has a container.
+// sweep removes this cluster's unused networks, because their subnets may be assigned to another app. Podman refuses to
+// remove a network that still has containers.
 func (w *Runner) sweep(networks []podman.Network) {
 	if !w.planned || w.older {
 		return
@@ -203,7 +199,7 @@ func (w *Runner) sweep(networks []podman.Network) {
 		defer cancel()
 		for _, n := range unused {
 			if err := w.opts.Podman.RemoveNetwork(ctx, n.Name); err != nil && !errors.Is(err, podman.ErrInUse) {
-				w.opts.Logger.Debug("network not removed", "network", n.Name, "error", err)
+				w.opts.Logger.Debug("cannot remove network", "network", n.Name, "error", err)
 			}
 		}
 	})

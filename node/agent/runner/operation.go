@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// What an operation is about.
+// Operation names.
 const (
 	opInspect           = "look"
 	opFetch             = "fetch"
@@ -26,14 +26,13 @@ const (
 )
 
 const (
-	// patience is what an operation may take beside what it waits for by its nature.
+	// patience is the timeout for an operation, in addition to any grace period.
 	patience = 30 * time.Second
-	// exitReasonTime bounds the reading of a failed container's last lines: its
-	// restart waits for them.
+	// exitReasonTime is the timeout for reading a failed container's last lines. It is short because the restart waits.
 	exitReasonTime = 3 * time.Second
 )
 
-// How many operations of a kind go on at a time on one board.
+// Concurrency limits per kind of operation.
 const (
 	maxPulls  = 1
 	maxStarts = 4
@@ -42,8 +41,8 @@ const (
 	maxLooks  = 4
 )
 
-// operation does something for a unit beside the loop, within limit once it has got
-// one of slots, and brings what do returns to the loop.
+// operation runs do in the background, then calls the function that do returns on the main loop. The timeout, limit,
+// starts once one of slots is acquired. slots may be nil.
 func (w *Runner) operation(u *unit, name string, slots *semaphore.Weighted, limit time.Duration, do func(ctx context.Context) func()) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	u.busy, u.cancel = name, cancel
@@ -65,7 +64,7 @@ func (w *Runner) operation(u *unit, name string, slots *semaphore.Weighted, limi
 	})
 }
 
-// post has f called by the loop, unless ctx ends first.
+// post runs f on the main loop, unless ctx is done first.
 func (w *Runner) post(ctx context.Context, f func()) {
 	select {
 	case w.news <- f:
@@ -73,8 +72,8 @@ func (w *Runner) post(ctx context.Context, f func()) {
 	}
 }
 
-// inspect asks Podman how the unit's container is: the one that the picture has, or
-// else, where that picture is older than the container, the one that is known.
+// inspect refreshes the unit's container from Podman. It tries the ID from the snapshot first, then the last known ID,
+// in case the snapshot is stale.
 func (w *Runner) inspect(u *unit) {
 	var ids []string
 	for _, c := range []*podman.Container{u.hint, u.box} {
@@ -82,7 +81,7 @@ func (w *Runner) inspect(u *unit) {
 			ids = append(ids, c.ID)
 		}
 	}
-	if len(ids) == 0 { // it may have been made anyway
+	if len(ids) == 0 { // a failed create may still have left a container
 		ids = []string{u.id}
 	}
 	u.doubt = false
@@ -98,7 +97,7 @@ func (w *Runner) inspect(u *unit) {
 	})
 }
 
-// inspected takes in what Podman says of the unit's container.
+// inspected records the result of an inspection.
 func (w *Runner) inspected(u *unit, c podman.Container, err error) {
 	u.asked = true
 	switch {
@@ -119,37 +118,37 @@ func (w *Runner) inspected(u *unit, c podman.Container, err error) {
 	}
 	u.refused = 0
 	u.pause.Reset()
-	if same(u.box, u.hint) { // a picture that came meanwhile has nothing more to tell
+	if same(u.box, u.hint) { // any snapshot that arrived in the meantime agrees
 		u.doubt = false
 	}
 }
 
-// put sets what the unit's container is.
+// put sets the unit's container. c is nil if there is none.
 func (w *Runner) put(u *unit, c *podman.Container) {
 	u.box = c
 	if c != nil {
-		if u.judged.IsZero() { // the verdict was on one that is gone
+		if u.judged.IsZero() { // the verdict was for a previous container
 			u.verdict = verdictNone
 		}
 		w.resumeUnfinished(u)
 		return
 	}
-	u.fetched = u.fetched || u.outdated != "" // nobody may tell a registry's address while the DNS is recreated
+	u.fetched = u.fetched || u.outdated != "" // skip the pull: the registry may not resolve while a DNS container is recreated
 	u.judged, u.stillborn, u.refused, u.outdated, u.placeless = time.Time{}, 0, 0, "", 0
-	if u.verdict != verdictDone { // what is done stays so
+	if u.verdict != verdictDone { // a completed unit stays completed
 		u.verdict = verdictNone
 	}
 	u.reset()
 }
 
-// postpone pauses a unit whose operation failed for no fault of its own.
+// postpone backs off after an operation error that does not count as an instance failure.
 func (w *Runner) postpone(u *unit, err error) {
 	u.notBefore = w.now + u.pause.NextBackOff()
 	w.opts.Logger.Debug("operation failed", "instance", u.id, "error", err)
 }
 
-// after is the end of an operation that changed the container: Podman tells how it
-// is now.
+// after inspects a container that an operation has changed. It returns a function for the main loop that records the
+// result and calls then.
 func (w *Runner) after(ctx context.Context, u *unit, id string, then func()) func() {
 	c, err := w.opts.Podman.Inspect(ctx, id)
 	return func() {
@@ -159,7 +158,7 @@ func (w *Runner) after(ctx context.Context, u *unit, id string, then func()) fun
 	}
 }
 
-// start starts a container that is there.
+// start starts the unit's existing container.
 func (w *Runner) start(u *unit) {
 	u.restart = false
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
@@ -186,7 +185,7 @@ func (w *Runner) start(u *unit) {
 	})
 }
 
-// launch starts a container with the files and networks of an instance.
+// launch prepares the instance's files and networks and starts the container.
 func (w *Runner) launch(ctx context.Context, id string, i workload.Instance) error {
 	err := w.opts.Paths.Check(i, nil)
 	if err == nil {
@@ -195,7 +194,7 @@ func (w *Runner) launch(ctx context.Context, id string, i workload.Instance) err
 	if err == nil {
 		err = w.startRouted(ctx, id, i)
 	}
-	if errors.Is(err, podman.ErrNetworkNotFound) { // a power cut has emptied its file
+	if errors.Is(err, podman.ErrNetworkNotFound) { // a power cut can truncate the network's config file
 		if err = w.networks(ctx, i); err == nil {
 			err = w.startRouted(ctx, id, i)
 		}
@@ -203,7 +202,7 @@ func (w *Runner) launch(ctx context.Context, id string, i workload.Instance) err
 	return err
 }
 
-// unstarted takes note that a container could not be started.
+// unstarted handles a failure to start a container.
 func (w *Runner) unstarted(u *unit, err error) {
 	damaged := errors.Is(err, podman.ErrContainerDamaged) && u.refusal == "" && u.box != nil
 	if errors.Is(err, podman.ErrRejected) && !errors.Is(err, podman.ErrConflict) {
@@ -215,23 +214,23 @@ func (w *Runner) unstarted(u *unit, err error) {
 	if u.want != nil && missingAddress(err, u.want.Spec) != "" {
 		u.refusal = startFailure(err, u.want.Spec)
 	}
-	if damaged { // no failure of the instance; if the next one is damaged too, it is the image
+	if damaged { // not an instance failure; if the replacement is damaged too, suspect the image
 		u.stillborn = maxStillborn
-		u.doubt, u.notBefore = false, 0 // Podman may refuse to tell of it as well
+		u.doubt, u.notBefore = false, 0 // skip the inspection, which may fail too
 		u.pause.Reset()
-		w.opts.Logger.Warn("a container is damaged on the disk, and is recreated", "instance", u.id, "error", err)
+		w.opts.Logger.Warn("container is damaged on disk; recreating it", "instance", u.id, "error", err)
 		return
 	}
 	w.suspectImage(u, err.Error())
 	w.failed(u, err)
 }
 
-// stop ends a container, for a reason.
+// stop stops the unit's container and records why.
 func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 	id, slots := u.box.ID, w.stops
 	u.ending = why
 	if why == endingRest {
-		slots = nil // another node counts the seconds
+		slots = nil // do not queue: another node may take over after a fixed time
 	}
 	i := u.instance()
 	w.operation(u, opStop, slots, grace+patience, func(ctx context.Context) func() {
@@ -247,7 +246,7 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 	})
 }
 
-// remove takes a container away, with its nameless volumes.
+// remove removes the unit's container and its anonymous volumes.
 func (w *Runner) remove(u *unit) {
 	id := u.box.ID
 	w.operation(u, opRemove, w.stops, patience, func(ctx context.Context) func() {
@@ -260,7 +259,7 @@ func (w *Runner) remove(u *unit) {
 	})
 }
 
-// collectExitReason reads the last lines of a container that has ended, and judges it.
+// collectExitReason reads the last lines of an exited container, then calls judge.
 func (w *Runner) collectExitReason(u *unit) {
 	id, run := u.box.ID, u.box.StartedAt
 	w.operation(u, opCollectExitReason, w.looks, exitReasonTime, func(ctx context.Context) func() {
@@ -273,7 +272,7 @@ func (w *Runner) collectExitReason(u *unit) {
 	})
 }
 
-// lastLines of a container; none where they cannot be read.
+// lastLines returns the last log lines of a container, or nil if they cannot be read.
 func (w *Runner) lastLines(ctx context.Context, id string) []string {
 	var lines []string
 	err := w.opts.Podman.Logs(ctx, id, podman.LogOptions{Tail: workload.MaxFailureLog}, func(l podman.LogLine) error {
@@ -284,17 +283,16 @@ func (w *Runner) lastLines(ctx context.Context, id string) []string {
 		return nil
 	})
 	if err != nil {
-		w.opts.Logger.Debug("the last lines of a container cannot be read", "container", id, "error", err)
+		w.opts.Logger.Debug("cannot read container logs", "container", id, "error", err)
 	}
 	return lines
 }
 
-// learnAgain is the pause before an image is asked about once more that Podman could
-// not tell of.
+// learnAgain is the retry delay after a failed image inspection.
 const learnAgain = 10 * time.Second
 
-// fetchHealthCheck asks for the health check that the container's image has, once for all that
-// have the image, and reports whether that is under way.
+// fetchHealthCheck looks up the image's health check, once for all units with that image. It reports whether the caller
+// must wait for the result.
 func (w *Runner) fetchHealthCheck(u *unit) bool {
 	if u.imageKnown || !needsImage(u.want.Spec.Health) {
 		return false
@@ -325,14 +323,14 @@ func (w *Runner) fetchHealthCheck(u *unit) bool {
 			case errors.Is(err, podman.ErrImageNotFound):
 				u.imageKnown = true
 			default:
-				w.opts.Logger.Debug("the health check of an image is not known", "instance", u.id, "error", err)
+				w.opts.Logger.Debug("cannot read the image's health check", "instance", u.id, "error", err)
 			}
 		}
 	})
 	return true
 }
 
-// failed takes note that a unit could not be brought to run.
+// failed handles a failure to pull, create or start, and schedules a retry.
 func (w *Runner) failed(u *unit, err error) {
 	switch {
 	case errors.Is(err, podman.ErrDown), errors.Is(err, context.Canceled):
@@ -350,13 +348,13 @@ func (w *Runner) failed(u *unit, err error) {
 	why := startFailure(err, u.want.Spec)
 	switch {
 	case u.refusal == "":
-	case errors.Is(err, podman.ErrPortInUse): // Podman 4.3 keeps the ports of a start that it has refused, for minutes
-		why = u.refusal + "; since then its port is taken, perhaps by Podman itself"
+	case errors.Is(err, podman.ErrPortInUse): // after a failed start, Podman 4.3 holds the ports for minutes
+		why = u.refusal + "; its port is now in use, possibly by Podman itself"
 	case errors.Is(err, podman.ErrLeftovers):
 		why = u.refusal
 	}
 	if lasting(u.want.Spec, err) {
-		delay, why = longestDelay, why+"; trying again mends nothing by itself"
+		delay, why = longestDelay, why+"; retrying alone will not fix this"
 	}
 	if u.box != nil {
 		u.judged, u.verdict = u.box.StartedAt, verdictRetry
@@ -364,9 +362,8 @@ func (w *Runner) failed(u *unit, err error) {
 	w.retry(u, why, delay)
 }
 
-// syncStorage has what Podman has made written to the disk as soon as nothing is being made
-// any more. Podman leaves that to the kernel, which takes half a minute; a power cut
-// in that time leaves containers, networks and images half written.
+// syncStorage flushes Podman's storage to disk once no create or start is in progress. Podman relies on kernel
+// writeback, which takes 30 seconds. A power cut in that window leaves containers, networks and images half written.
 func (w *Runner) syncStorage() {
 	making := func(u *unit) bool { return u.busy == opMake || u.busy == opStart }
 	if !w.unsettled || w.settling || slices.ContainsFunc(w.order, making) {
@@ -380,7 +377,7 @@ func (w *Runner) syncStorage() {
 		w.post(w.ctx, func() {
 			w.settling = false
 			if err != nil {
-				w.opts.Logger.Warn("what Podman has made may not be whole after a power cut in the next seconds", "error", err)
+				w.opts.Logger.Warn("cannot sync Podman's storage; a power cut in the next seconds may corrupt it", "error", err)
 			}
 		})
 	})

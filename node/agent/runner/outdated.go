@@ -18,24 +18,25 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// networkChanged is why a container goes whose network is to be another one: Podman changes none that is in use.
-const networkChanged = "a network of its app has changed, and it is recreated"
+// networkChanged is the reason for recreating a container whose network has changed. Podman cannot modify a network
+// that is in use.
+const networkChanged = "network changed; recreating the container"
 
-// compareAgain is the pause before networks are compared again that Podman could not tell of.
+// compareAgain is the retry delay after a failed network comparison.
 const compareAgain = 10 * time.Second
 
-// definition is what a network was made of, for its label.
+// definition serializes a network's settings for its definition label.
 func definition(n workload.Network) string {
 	n.Labels = nil
 	b, err := json.Marshal(n)
-	if err != nil { // it is of texts only
+	if err != nil { // cannot happen with these field types
 		return err.Error()
 	}
 	return string(b)
 }
 
-// redefineNetworks has the containers recreated whose networks a new plan defines otherwise than the one before: at
-// once, since a rollout counts what is still well as good.
+// redefineNetworks marks containers as outdated if the new plan changes their networks. It does so immediately, because
+// a rollout would otherwise count the old containers as ready.
 func (w *Runner) redefineNetworks() {
 	redefined := map[string]string{}
 	for _, u := range w.order {
@@ -46,7 +47,7 @@ func (w *Runner) redefineNetworks() {
 		if u.addresses = clusterAddresses(*u.want); u.box == nil {
 			continue
 		}
-		if had != nil && !slices.Equal(had, u.addresses) { // it has moved to another network, which others may be on
+		if had != nil && !slices.Equal(had, u.addresses) { // moved to another network, which may already be in use
 			u.outdated = networkChanged
 		}
 		for name, n := range usedNetworks(*u.want) {
@@ -60,7 +61,7 @@ func (w *Runner) redefineNetworks() {
 	maps.Copy(w.compared, redefined)
 }
 
-// clusterAddresses are the instance's on the cluster's network, sorted.
+// clusterAddresses returns the instance's sorted addresses on the cluster network.
 func clusterAddresses(i workload.Instance) (out []string) {
 	for _, use := range i.Spec.Networks {
 		if use.Cluster && use.IPv4Address != "" {
@@ -71,8 +72,8 @@ func clusterAddresses(i workload.Instance) (out []string) {
 	return out
 }
 
-// guest is another app with a container on an app's network; empty where there is none. As long as it is there, Podman
-// leaves the network as it is.
+// guest returns another app that has a container on app's network, or "". The network cannot be recreated while that
+// container exists.
 func (w *Runner) guest(app, network string) string {
 	for _, u := range w.order {
 		i := u.instance()
@@ -88,21 +89,21 @@ func (w *Runner) guest(app, network string) string {
 	return ""
 }
 
-// unchanged says which network of an instance is not yet as the plan has it, of several the first; empty where all are.
+// unchanged returns a status reason for the first network of i whose change is still pending, or "".
 func (w *Runner) unchanged(i *workload.Instance) string {
 	if i == nil {
 		return ""
 	}
 	for _, use := range i.Spec.Networks {
 		if at, ok := w.joined[i.App+"/"+use.Name]; ok {
-			return fmt.Sprintf("network %s changes when app %s has left it", at, w.guest(i.App, at))
+			return fmt.Sprintf("network %s will be updated when app %s stops using it", at, w.guest(i.App, at))
 		}
 	}
 	return ""
 }
 
-// compareNetworks has the containers recreated whose networks are not as the plan has them: their own spec may be as
-// before. Each definition is compared once.
+// compareNetworks marks containers as outdated if their Podman networks differ from the plan, even if their own spec is
+// unchanged. Each definition is compared once.
 func (w *Runner) compareNetworks() {
 	for key, at := range w.joined {
 		if app, _, _ := strings.Cut(key, "/"); w.guest(app, at) == "" { // it can be changed now
@@ -149,7 +150,7 @@ func (w *Runner) compareNetworks() {
 			w.comparing = false
 			if failed != nil {
 				w.compareAt = w.now + compareAgain
-				w.opts.Logger.Debug("networks not compared", "error", failed)
+				w.opts.Logger.Debug("cannot compare networks", "error", failed)
 				return
 			}
 			for key, n := range unknown {
@@ -173,8 +174,8 @@ func (w *Runner) compareNetworks() {
 	})
 }
 
-// replaceable reports whether the network that was found in place of the wanted one is of the same app, and of another
-// definition. err is EnsureNetwork's.
+// replaceable reports whether found belongs to the same app as want but has a different definition. err is the error
+// from EnsureNetwork.
 func replaceable(want, found podman.Network, err error) bool {
 	for _, label := range []string{workload.LabelCluster, workload.LabelApp} {
 		if found.Labels[label] != want.Labels[label] {
@@ -185,19 +186,19 @@ func replaceable(want, found podman.Network, err error) bool {
 	return errors.Is(err, podman.ErrConflict) || known && made != want.Labels[workload.LabelDefinition]
 }
 
-// networks makes those of the instance's that are not there, or not as the plan has them.
+// networks creates the instance's missing networks and recreates those that differ from the plan.
 func (w *Runner) networks(ctx context.Context, i workload.Instance) error {
 	for name, n := range usedNetworks(i) {
 		want := networkOf(w.opts.Cluster, i.App, name, n)
 		found, err := w.opts.Podman.EnsureNetwork(ctx, want)
 		if n.Name == "" && ofAnotherApp(found.Labels, i.App) {
-			return fmt.Errorf("network %s on this board belongs to another app; rename %s in the Compose file", want.Name, name)
+			return fmt.Errorf("network %s on this node belongs to another app; rename %s in the Compose file", want.Name, name)
 		}
 		if replaceable(want, found, err) {
 			switch removed := w.opts.Podman.RemoveNetwork(ctx, want.Name); {
 			case removed == nil:
 				_, err = w.opts.Podman.EnsureNetwork(ctx, want)
-			case !errors.Is(removed, podman.ErrInUse): // else the old one serves as long as it can
+			case !errors.Is(removed, podman.ErrInUse): // if it is still in use, keep the old network
 				err = removed
 			}
 		}
@@ -207,7 +208,7 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) error {
 				_, err = w.opts.Podman.EnsureNetwork(ctx, want)
 			}
 			if err != nil && held != "" {
-				return fmt.Errorf("network %s has the addresses of %s, and containers that were left: if you do not need them, `podman network rm -f %s`", held, want.Name, held)
+				return fmt.Errorf("network %s overlaps %s and has leftover containers; if you do not need them, run `podman network rm -f %s`", held, want.Name, held)
 			}
 		}
 		if err != nil {
@@ -217,9 +218,8 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) error {
 	return nil
 }
 
-// freeSubnets removes networks that have a wanted one's addresses and no container, and reports
-// whether there were any. They are left from an app that is gone, or from another cluster. held
-// is one of another cluster that still has containers.
+// freeSubnets removes unused networks that overlap want, left over from a removed app or another cluster, and reports
+// whether it removed any. held names an overlapping network of another cluster that still has containers.
 func (w *Runner) freeSubnets(ctx context.Context, want podman.Network) (freed bool, held string) {
 	if len(want.Subnets) == 0 {
 		return false, ""
@@ -250,7 +250,7 @@ func subnetsOf(n podman.Network) (out []string) {
 	return out
 }
 
-// shareNetwork reports whether two instances use a network of their app.
+// shareNetwork reports whether two instances of the same app use the same network.
 func shareNetwork(a, b workload.Instance) bool {
 	theirs := usedNetworks(b)
 	for name := range usedNetworks(a) {
@@ -261,9 +261,8 @@ func shareNetwork(a, b workload.Instance) bool {
 	return false
 }
 
-// deviceNumbers are the kernel's numbers of the devices that a container is made with; Podman keeps them, and a stick
-// that is plugged in again has another one. A device that is not there has none. Of a directory they are those of all
-// devices in it.
+// deviceNumbers returns the major and minor numbers of devices, with "-" for a missing one. Directories are walked.
+// Podman fixes the numbers at creation, but a replugged USB device may get new ones.
 func deviceNumbers(devices []workload.Device) string {
 	var all []string
 	for _, d := range devices {
@@ -283,17 +282,17 @@ func deviceNumbers(devices []workload.Device) string {
 	return strings.Join(all, " ")
 }
 
-// devicesChanged reports whether a container that is to start was made with other devices than the board has now. Of one without
-// the label this is not known, and it is kept: its nameless volumes would go with it.
+// devicesChanged reports whether the device numbers have changed since the container was created. It returns false if
+// the label is missing, because recreating the container would delete its anonymous volumes.
 func (u *unit) devicesChanged() bool {
 	made, known := u.box.Labels[workload.LabelDevices]
 	return known && deviceNumbers(u.want.Spec.Devices) != made
 }
 
-// deviceAgain is the pause before a missing device is looked for again where no event tells of it.
+// deviceAgain is the polling interval for a missing device, in case no event arrives.
 const deviceAgain = time.Minute
 
-// unplugged keeps a container waiting whose device is not there, and reports whether it does.
+// unplugged keeps the unit pending while one of its devices is missing, and reports whether it is waiting.
 func (w *Runner) unplugged(u *unit) bool {
 	for _, d := range u.want.Spec.Devices {
 		if _, err := filepath.EvalSymlinks(d.Source); err != nil {
@@ -305,35 +304,35 @@ func (w *Runner) unplugged(u *unit) bool {
 	return false
 }
 
-// DevicesChanged tells that devices of the board have come or gone.
+// DevicesChanged notifies the Runner that a device was added or removed.
 func (w *Runner) DevicesChanged() { w.changed(func(*inbox) {}) }
 
 const (
-	// placeAgain is the pause between two looks at the addresses of a container.
+	// placeAgain is the interval between checks of a DNS container's addresses.
 	placeAgain = time.Minute
-	// addressDelay is the pause before another attempt where the node lacks an address
-	// for DNS: after a power cut its router may be slower than itself.
+	// addressDelay is the retry delay when the node lacks an address for a DNS container. After a power cut, the router
+	// may boot more slowly than the node.
 	addressDelay = 10 * time.Second
-	// addressTries is how often that is done, for half an hour; after the first
-	// addressWaits, two minutes, the container is recreated for the others.
+	// addressTries limits those retries to half an hour. After addressWaits retries (two minutes), the container is
+	// recreated with the remaining addresses.
 	addressTries, addressWaits = 180, 12
 )
 
-// delayAfter is the pause before the next attempt to start a container, after err.
+// delayAfter returns the delay before retrying a start that failed with err.
 func (u *unit) delayAfter(err error, s workload.ContainerSpec) time.Duration {
 	if !errors.Is(err, podman.ErrNoAddress) || !podman.ServesDNS(portsOf(s)) || u.placeless >= addressTries {
 		return u.nextDelay(s.Restart)
 	}
 	u.placeless++
-	u.placeAt = 0 // the node may have another one by then
+	u.placeAt = 0 // the node may have a different address by then
 	return addressDelay
 }
 
-// checkDNSAddresses has it looked at whether a container serves DNS at the addresses that the
-// node has, and reports whether that is under way.
+// checkDNSAddresses periodically checks that a DNS container is published on the node's current addresses. It reports
+// whether it started a check.
 func (w *Runner) checkDNSAddresses(u *unit) bool {
 	has, refused := u.box.Ports, u.placeless >= addressWaits
-	if !podman.ServesDNS(portsOf(u.want.Spec)) || len(has) == 0 { // Podman has not told its ports
+	if !podman.ServesDNS(portsOf(u.want.Spec)) || len(has) == 0 { // no ports: Podman has not reported them
 		return false
 	}
 	if w.now < u.placeAt {
@@ -345,10 +344,10 @@ func (w *Runner) checkDNSAddresses(u *unit) bool {
 		displaced, err := w.opts.Podman.Displaced(ctx, has, refused)
 		return func() {
 			if displaced {
-				u.outdated = "it does not serve DNS at the addresses that this node has now, and is recreated for them"
+				u.outdated = "node addresses changed; recreating the container to serve DNS on them"
 			}
 			if err != nil {
-				w.opts.Logger.Debug("the addresses of a container cannot be looked at", "instance", u.id, "error", err)
+				w.opts.Logger.Debug("cannot check the container's DNS addresses", "instance", u.id, "error", err)
 			}
 		}
 	})

@@ -8,8 +8,8 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// routesOf returns the routes of an instance. They are needed if it is on the cluster's network and on
-// a network of its node, whose gateway may not lead to the cluster.
+// routesOf returns the routes of an instance. They are needed if it is on both the cluster network and a node-local
+// network, whose gateway may have no route to the cluster.
 func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
 	local := false
 	for _, use := range i.Spec.Networks {
@@ -36,15 +36,15 @@ func (w *Runner) startRouted(ctx context.Context, id string, i workload.Instance
 	return w.opts.Podman.Start(ctx, id)
 }
 
-// route only logs a failure: the container still works on the node's network.
+// route sets a container's routes. It only logs a failure, because the container still works on the node-local network.
 func (w *Runner) route(ctx context.Context, instance, id string, r podman.Routes) {
 	if err := w.opts.Podman.Route(ctx, id, r); err != nil && ctx.Err() == nil {
-		w.opts.Logger.Warn("an instance may not reach services on other boards; the board needs the packages iproute2 and util-linux", "instance", instance, "error", err)
+		w.opts.Logger.Warn("cannot set routes, so services on other nodes may be unreachable; check that iproute2 and util-linux are installed", "instance", instance, "error", err)
 	}
 }
 
-// restoreRoutes sets the routes of a container that this daemon has not started, or whose networks were
-// reloaded. It reports whether that is under way.
+// restoreRoutes sets the routes of a container that this daemon did not start, or whose networks were reloaded. It
+// reports whether it started an operation.
 func (w *Runner) restoreRoutes(u *unit) bool {
 	if u.routed.Equal(u.box.StartedAt) {
 		return false
@@ -60,7 +60,7 @@ func (w *Runner) restoreRoutes(u *unit) bool {
 	return needed
 }
 
-// forgetRoutes has all routes set again.
+// forgetRoutes makes restoreRoutes set all routes again.
 func (w *Runner) forgetRoutes() {
 	for _, u := range w.order {
 		u.routed = time.Time{}

@@ -19,7 +19,7 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// Podman is all that is needed of the engine on the node.
+// Podman is the part of the container engine that a Runner uses.
 type Podman interface {
 	Inspect(ctx context.Context, id string) (podman.Container, error)
 	Create(ctx context.Context, s podman.Spec) (string, error)
@@ -40,124 +40,120 @@ type Podman interface {
 	Displaced(ctx context.Context, ports []podman.Port, refused bool) (bool, error)
 
 	Healthcheck(ctx context.Context, c podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error)
-	// WasHealthy reports whether a check of the container's present run has passed.
+	// WasHealthy reports whether the container's current run has passed a check.
 	WasHealthy(c podman.Container) bool
 	Logs(ctx context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error
 }
 
-// Options of a Runner. All fields without a stated default are needed.
+// Options configures a Runner. Fields without a documented default are required.
 type Options struct {
-	// Cluster is the id of the cluster whose containers these are.
+	// Cluster is the ID of the cluster that owns the containers.
 	Cluster string
 	Podman  Podman
-	// Files of secrets and configs.
+	// Files provides secrets and configs.
 	Files Files
-	// Paths are the board's files that instances mount. Default: nothing is missing.
+	// Paths checks the host paths that instances mount. If nil, no path is considered missing.
 	Paths *hostpath.Paths
-	// Silent is for how long no master had been heard when Run is called.
+	// Silent is how long the node has been without contact with a master when Run is called.
 	Silent time.Duration
-	// Unfinished and Completed are those of the Runner that ran before this one.
+	// Unfinished and Completed are the results of the previous Runner's methods of the same names.
 	Unfinished, Completed []string
-	// Clock counts suspend.
+	// Clock must keep counting while the machine is suspended.
 	Clock Clock
-	// Guard ends exclusive containers when this process does not. Default: nobody
-	// does.
+	// Guard stops exclusive containers if this process fails to. Optional.
 	Guard Guard
-	// Kill ends a container's first process without Podman. Default: by the
-	// machine's own means; see killContainer.
+	// Kill kills a container's main process without Podman. The default sends SIGKILL.
 	Kill func(c podman.Container) error
-	// Drain returns when clients are led to others than an instance that is to go.
+	// Drain blocks until traffic is no longer routed to an instance that is being removed.
 	Drain func(ctx context.Context, i workload.Instance)
-	// Settle writes to the disk what Podman has made.
+	// Settle flushes Podman's storage to disk.
 	Settle func(ctx context.Context) error
-	// Now is the clock that people read.
+	// Now returns the wall-clock time for status timestamps.
 	Now func() time.Time
-	// OnChange is told that Statuses, Volumes or Networks have changed. It must not
-	// block.
+	// OnChange is called when Statuses, Volumes or Networks change. It must not block.
 	OnChange func()
 	Logger   *slog.Logger
 
-	// strict is told of a signal that the table of an instance's life refuses.
+	// strict, if set, is called on an invalid state transition.
 	strict func(error)
 }
 
-// Runner runs the instances of a node's plan. Make it with New and run it once.
+// Runner runs the instances of a node's plan. Create it with New and call Run once.
 type Runner struct {
 	opts                                Options
 	pulls, starts, stops, checks, looks *semaphore.Weighted
 	news                                chan func()
 	wake                                chan struct{}
 	operations                          sync.WaitGroup
-	first                               chan struct{}   // closed; see Looked
-	ctx                                 context.Context // of Run
+	first                               chan struct{}   // see Looked
+	ctx                                 context.Context // set by Run
 
-	// What others have told, and what they are told.
-	mu       sync.Mutex
-	told     inbox
-	statuses []workload.InstanceStatus
-	volumes  []string
-	// networkNames is what Networks gives.
-	networkNames []string
-	// unfinished is what Unfinished gives, and completed what Completed does.
+	// mu guards the inputs and outputs shared with other goroutines.
+	mu                    sync.Mutex
+	told                  inbox
+	statuses              []workload.InstanceStatus
+	volumes               []string
+	networkNames          []string
 	unfinished, completed []string
 
-	// The rest is the loop's own.
+	// The remaining fields belong to the main loop.
 	units   map[string]*unit
-	order   []*unit // by id
+	order   []*unit // sorted by ID
 	planned bool
 	older   bool
 	up      bool
-	// pictured: a picture has come; begun: first is closed.
+	// pictured means that a snapshot has arrived, and begun that first is closed.
 	pictured, begun bool
-	seen            bool // Podman has told what there is
+	seen            bool // a snapshot with Up set has arrived
 	picture         []podman.Container
-	resting         map[string]bool // by id: see Rest
+	resting         map[string]bool // by instance ID; see Rest
 	lease           lease
 	now             time.Duration
-	next            time.Duration // when something is due, 0 for never
-	turns           int           // changes of a unit's state
-	// imagesChecked is when each image was last looked at for damage.
+	next            time.Duration // earliest deadline, or 0 for none
+	turns           int           // counts unit state changes
+	// imagesChecked records when each image was last verified.
 	imagesChecked map[string]time.Duration
-	// surveying: volumes and networks are being listed; surveyAgain: they may have changed since.
+	// surveying means that volumes and networks are being listed, and surveyAgain that they may have changed since.
 	surveying, surveyAgain bool
-	listed                 []string // the names of all volumes, as of then
-	// pathChanges counts when files of the board may have come.
+	listed                 []string // names of all volumes in the last survey
+	// pathChanges counts change notifications from Options.Paths.
 	pathChanges int
-	// compared are the definitions of networks that Podman's were compared with, by
-	// app/name; comparing: that is under way, and not before compareAt.
+	// compared holds, by app/name, the network definitions already compared with Podman's networks. comparing means
+	// that a comparison is in progress; the next one waits until compareAt.
 	compared  map[string]string
 	comparing bool
-	// joined are Podman's names of changed networks that another app holds, by app/name.
+	// joined holds, by app/name, the Podman names of changed networks that another app still uses.
 	joined    map[string]string
 	compareAt time.Duration
-	// unsettled: Podman has made something since syncStorage began last; settling: it is
-	// under way.
+	// unsettled means that Podman has written data since the last sync started, and settling that a sync is in
+	// progress.
 	unsettled, settling bool
 	guarded             guarded
-	unseen              []string // of Options.Unfinished
-	unclaimed           []string // of Options.Completed, until the newest plan is known
+	unseen              []string // remaining entries of Options.Unfinished
+	unclaimed           []string // remaining entries of Options.Completed, kept until the latest plan is known
 }
 
-// inbox is what others have told since the loop looked last; the newest counts.
+// inbox collects inputs until the main loop reads them. Newer values replace older ones.
 type inbox struct {
 	plan     []workload.Instance
 	planned  bool
-	older    bool // the plan is not the newest
+	older    bool // the plan is stale
 	snapshot *podman.Snapshot
 	acked    *lease
-	// spoken is when the newest sign of life was sent that a master has answered.
+	// spoken is the send time of the latest heartbeat that a master answered.
 	spoken time.Duration
-	// resting and again are what was said on the machine itself.
+	// resting and again hold local stop and restart requests.
 	resting *map[string]bool
 	again   []string
-	// networks of Podman may have come or gone.
+	// networks means that Podman's networks may have changed.
 	networks bool
 }
 
-// New starts nothing. Without a cluster, containers that are not piccolo's would count as its own.
+// New returns a Runner without starting it. Options.Cluster is required, or the Runner would claim unmanaged
+// containers.
 func New(o Options) (*Runner, error) {
 	if o.Cluster == "" {
-		return nil, errors.New("runner: Cluster is missing")
+		return nil, errors.New("runner: Cluster is required")
 	}
 	if o.Kill == nil {
 		o.Kill = killContainer
@@ -169,14 +165,14 @@ func New(o Options) (*Runner, error) {
 	}, nil
 }
 
-// Obey makes the instances, which Validate has found well, what the node is to run. Until the
-// first call nothing is touched. older: the newest plan cannot be read, and this one is not
-// it; a container of a slot that it does not have is left as it is.
+// Obey sets the instances that the node should run. They must have passed Validate. No container is touched before the
+// first call. older marks a stale plan, used when the latest one cannot be read; containers in slots that it lacks are
+// left unchanged.
 func (w *Runner) Obey(instances []workload.Instance, older bool) {
 	w.changed(func(in *inbox) { in.plan, in.planned, in.older = slices.Clone(instances), true, older })
 }
 
-// Validate refuses instances that cannot be obeyed.
+// Validate checks that the instances have their required fields and unique IDs.
 func Validate(instances []workload.Instance) error {
 	seen := map[string]bool{}
 	for _, i := range instances {
@@ -184,25 +180,25 @@ func Validate(instances []workload.Instance) error {
 		case i.ID == "" || i.App == "" || i.Service == "" || i.Spec.Image == "":
 			return fmt.Errorf("instance %q has no id, app, service or image", i.ID)
 		case seen[i.ID]:
-			return fmt.Errorf("instance %q is there twice", i.ID)
+			return fmt.Errorf("duplicate instance %q", i.ID)
 		}
 		seen[i.ID] = true
 	}
 	return nil
 }
 
-// See takes Podman's picture of all containers.
+// See passes a Podman snapshot to the Runner.
 func (w *Runner) See(s podman.Snapshot) { w.changed(func(in *inbox) { in.snapshot = &s }) }
 
-// Acknowledged tells that a master has acknowledged a sign of life that was sent
-// at sent, by Clock, and how long the node's lease lasts from then on; 0 is no
-// lease. The plan that the masters held then must be obeyed already.
+// Acknowledged records that a master acknowledged the heartbeat sent at Clock time sent. The node's lease is valid for
+// lasts from that time; 0 grants no lease. The masters' plan as of that heartbeat must already have been passed to
+// Obey.
 func (w *Runner) Acknowledged(sent, lasts time.Duration) {
 	w.changed(func(in *inbox) { in.acked = &lease{heard: true, sent: sent, lasts: lasts} })
 }
 
-// Heard tells that a master has answered a sign of life that was sent at sent, by
-// Clock. It gives no lease, but ends the silence after which some instances stop.
+// Heard records that a master answered the heartbeat sent at Clock time sent. It grants no lease, but resets the
+// StopAfter timeout of instances.
 func (w *Runner) Heard(sent time.Duration) {
 	w.changed(func(in *inbox) { in.spoken = max(in.spoken, sent) })
 }
@@ -214,38 +210,37 @@ func (w *Runner) changed(f func(*inbox)) {
 	wake.Up(w.wake)
 }
 
-// Looked is closed when Podman's first picture has been taken in, or that it does
-// not answer: until then Statuses say less than the node can know.
+// Looked returns a channel that is closed once the first snapshot has been processed, even if Podman is down. Until
+// then, Statuses is incomplete.
 func (w *Runner) Looked() <-chan struct{} { return w.first }
 
-// Statuses of the plan's instances and of those that are still being removed, by
-// their ids.
+// Statuses returns the status of the planned instances and of those still being removed, sorted by ID.
 func (w *Runner) Statuses() []workload.InstanceStatus {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.statuses
 }
 
-// Volumes are the names of Podman's volumes, without nameless ones, sorted.
+// Volumes returns the sorted names of Podman's volumes, except anonymous ones.
 func (w *Runner) Volumes() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.volumes
 }
 
-// Networks are the names of Podman's networks, sorted; empty while they are not known, since
-// Podman always has one.
+// Networks returns the sorted names of Podman's networks. Podman always has at least one, so an empty result means
+// unknown.
 func (w *Runner) Networks() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.networkNames
 }
 
-// NetworksChanged tells that Podman's networks may have changed.
+// NetworksChanged notifies the Runner that Podman's networks may have changed.
 func (w *Runner) NetworksChanged() { w.changed(func(in *inbox) { in.networks = true }) }
 
-// Run works until ctx ends. Then the exclusive instances are stopped, because
-// nobody would do it when the node's lease is over; all others run on.
+// Run runs the main loop until ctx is done. It then stops the exclusive instances, because it can no longer enforce the
+// lease. Other instances keep running.
 func (w *Runner) Run(ctx context.Context) error {
 	operations, cancel := context.WithCancel(ctx)
 	defer w.operations.Wait()
@@ -278,8 +273,7 @@ func (w *Runner) Run(ctx context.Context) error {
 	}
 }
 
-// step takes in what was told and decides what is to be done, until nothing more
-// follows from it.
+// step reads the inbox and reconciles all units until their states stop changing.
 func (w *Runner) step() {
 	w.now, w.next = w.opts.Clock.Now(), 0
 	w.read()
@@ -307,7 +301,7 @@ func (w *Runner) step() {
 	}
 }
 
-// read takes in what others have told.
+// read processes and clears the inbox.
 func (w *Runner) read() {
 	w.mu.Lock()
 	in := w.told
@@ -334,7 +328,7 @@ func (w *Runner) read() {
 	}
 }
 
-// plan takes in what is wanted.
+// plan updates the units from a new plan.
 func (w *Runner) plan(instances []workload.Instance) {
 	if !w.planned && w.up {
 		defer w.survey()
@@ -345,7 +339,7 @@ func (w *Runner) plan(instances []workload.Instance) {
 		wanted[i.ID] = true
 		u := w.unit(i.ID)
 		if u.want == nil || u.want.DataOn != i.DataOn {
-			u.missingAt = -1 // it is looked at again
+			u.missingAt = -1 // force a new path check
 		}
 		w.endBackOff(u, i)
 		u.want, u.was = &i, &i
@@ -362,12 +356,12 @@ func (w *Runner) plan(instances []workload.Instance) {
 	w.redefineNetworks()
 }
 
-// unit is that of an id, a new one where there is none.
+// unit returns the unit for id, creating it if necessary.
 func (w *Runner) unit(id string) *unit {
 	u := w.units[id]
 	if u == nil {
 		u = newUnit(id)
-		u.asked = w.begun // the picture may be of a container that has just gone with an earlier unit of this id
+		u.asked = w.begun // the snapshot may still show the container of a deleted unit with this ID
 		w.units[id] = u
 		w.reorder()
 		w.signal(u, workload.LifePlanned, "")
@@ -383,7 +377,7 @@ func (w *Runner) reorder() {
 	slices.SortFunc(w.order, func(a, b *unit) int { return strings.Compare(a.id, b.id) })
 }
 
-// publish has Statuses tell how all instances are, and reports whether that differs from before.
+// publish updates the result of Statuses and reports whether it changed.
 func (w *Runner) publish() (changed bool) {
 	w.updateUnfinished()
 	w.updateCompleted()
@@ -398,18 +392,17 @@ func (w *Runner) publish() (changed bool) {
 	return changed
 }
 
-// Rest keeps the instances of these ids from running by a person's word on the
-// machine itself, whatever the plan says; it replaces what an earlier call said.
+// Rest keeps the given instances stopped at the local user's request, regardless of the plan. It replaces the set from
+// the previous call.
 func (w *Runner) Rest(ids map[string]bool) { w.changed(func(in *inbox) { in.resting = &ids }) }
 
-// Restart stops the containers of these instances and starts them again, by a
-// person's word on the machine itself. What has failed is tried again at once. One
-// that is not to run is left as it is.
+// Restart restarts the given instances at the local user's request. Failed instances are retried immediately. Instances
+// that may not run are skipped.
 func (w *Runner) Restart(ids []string) {
 	w.changed(func(in *inbox) { in.again = append(in.again, ids...) })
 }
 
-// readLocal takes in what was said on the machine itself.
+// readLocal processes local stop and restart requests.
 func (w *Runner) readLocal(in inbox) {
 	if in.resting != nil {
 		w.resting = *in.resting
@@ -421,10 +414,10 @@ func (w *Runner) readLocal(in inbox) {
 	}
 }
 
-// stoppedLocally reports whether a wanted unit is not to run by somebody's will.
+// stoppedLocally reports whether a planned unit was stopped on request, either by the plan or by Rest.
 func (w *Runner) stoppedLocally(u *unit) bool { return u.want.Stopped || w.resting[u.id] }
 
-// resetBackoff lets a unit that somebody restarts start over.
+// resetBackoff clears the failure state of a unit that the user restarts.
 func (u *unit) resetBackoff() {
 	u.restart, u.retryAt, u.missing = false, 0, ""
 	u.exitHistory.forget()
@@ -433,7 +426,7 @@ func (u *unit) resetBackoff() {
 	}
 }
 
-// restarted stops a container that is to be restarted, and reports whether it does.
+// restarted stops the container if a restart was requested, and reports whether it did.
 func (w *Runner) restarted(u *unit) bool {
 	if !u.restart || u.box.State == podman.StatePaused {
 		return false

@@ -11,8 +11,7 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// usedVolumes are those that the node makes for an instance, by their name in the
-// file. An external one must be there.
+// usedVolumes returns the instance's volumes by Compose name, except external ones, which the node does not create.
 func usedVolumes(i workload.Instance) map[string]workload.Volume {
 	out := map[string]workload.Volume{}
 	for _, m := range i.Spec.Mounts {
@@ -23,8 +22,7 @@ func usedVolumes(i workload.Instance) map[string]workload.Volume {
 	return out
 }
 
-// usedNetworks are those that the node makes for an instance, by their name in
-// the file.
+// usedNetworks returns the instance's networks by Compose name, except external ones, which the node does not create.
 func usedNetworks(i workload.Instance) map[string]workload.Network {
 	out := map[string]workload.Network{}
 	for _, use := range i.Spec.Networks {
@@ -59,7 +57,7 @@ func networkOf(cluster, app, name string, n workload.Network) podman.Network {
 	return out
 }
 
-// labelled gives piccolo's labels precedence.
+// labelled merges two sets of labels. Piccolo's labels take precedence.
 func labelled(own, piccolos map[string]string) map[string]string {
 	out := maps.Clone(own)
 	if out == nil {
@@ -69,7 +67,7 @@ func labelled(own, piccolos map[string]string) map[string]string {
 	return out
 }
 
-// specOf translates an instance into Podman's words.
+// specOf converts an instance to a Podman spec.
 func specOf(cluster string, i workload.Instance, files Files) (podman.Spec, error) {
 	s := i.Spec
 	out := podman.Spec{
@@ -134,8 +132,8 @@ func labels(cluster string, i workload.Instance) map[string]string {
 	return labelled(i.Spec.Labels, own)
 }
 
-// aliases by which the others on a network find the instance: the service's name,
-// the same with the app's for networks that several apps share, and the file's.
+// aliases returns the instance's DNS names on a network: SERVICE, SERVICE.APP for networks shared between apps, and the
+// aliases from the Compose file.
 func aliases(i workload.Instance, n workload.NetworkUse) []string {
 	out := []string{i.Service, i.Service + "." + i.App}
 	for _, a := range i.Aliases(n) {
@@ -146,7 +144,7 @@ func aliases(i workload.Instance, n workload.NetworkUse) []string {
 	return out
 }
 
-// mounts are the file's, and the instance's secrets and configs as files.
+// mounts returns the mounts from the Compose file, plus bind mounts for the instance's secrets and configs.
 func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 	var out []podman.Mount
 	for _, m := range i.Spec.Mounts {

@@ -11,64 +11,58 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// unit is what is known of one instance: of the plan, or of a container of this
-// cluster that is to go.
+// unit holds the state of one instance, which is either in the plan or has a container that must be removed.
 type unit struct {
-	// id is the instance's, or "container:" and Podman's where another container
-	// has that already.
+	// id is the instance ID, or "container:" plus the container ID if another container already has that instance ID.
 	id string
-	// want is nil for one that is to go; was is the newest want, nil where there
-	// was none since the daemon's start.
+	// want is the planned instance, or nil if it is not in the plan. was is the last non-nil want since the daemon
+	// started, if any.
 	want, was *workload.Instance
-	// box is the container as Podman told it last, nil for none. hint is as the
-	// newest picture has it.
+	// box is the last known state of the container, and hint its state in the latest snapshot. Each is nil if there is
+	// no container.
 	box, hint *podman.Container
-	// doubt: box may be out of date. touched: an operation has changed the
-	// container. asked: Podman was asked about this one alone. Pictures may be
-	// older than either, and are only hints from then on.
+	// doubt means that box may be stale. touched means that an operation has changed the container, and asked that it
+	// was inspected. After either, snapshots may be older than box and are only hints.
 	doubt, touched, asked bool
-	// stillborn counts the starts in a row that Podman has refused. A container
-	// that a power cut has left half written on the disk never starts again.
+	// stillborn counts consecutive starts that Podman rejected. A container left half written by a power cut can never
+	// start.
 	stillborn int
-	// refusal is why Podman refused to start its container last, whichever that
-	// was; "" once one has started.
+	// refusal is the reason for the last rejected start. It outlives the container and is cleared by a successful
+	// start.
 	refusal string
-	// refused counts the looks in a row that Podman has refused: it cannot read
-	// such a container either.
+	// refused counts consecutive inspections that Podman rejected, another sign of a damaged container.
 	refused int
-	// suspect: its image may be damaged on the disk, and is looked at before the
-	// container is recreated.
+	// suspect means that the image may be damaged and must be verified before the container is recreated.
 	suspect bool
-	// outdated says why its container, though whole, is to be recreated; "" while it is
-	// not.
+	// outdated is the reason for recreating an intact container, or empty.
 	outdated string
-	// placeAt is when the addresses at which it serves DNS are looked at next.
+	// placeAt is when checkDNSAddresses runs next.
 	placeAt time.Duration
-	// joined is since when the container ran, at its own start, whose network it uses.
+	// joined is the start time of the run whose network this container joined; see followLender.
 	joined time.Time
-	// addresses are those that the plan gave it last on the cluster's network.
+	// addresses are the last planned addresses on the cluster network.
 	addresses []string
-	// routed is the start of the run whose routes are set; see restoreRoutes.
+	// routed is the start time of the run whose routes are set; see restoreRoutes.
 	routed time.Time
-	// placeless is how often in a row it could not start for want of an address.
+	// placeless counts consecutive starts that failed because a host address was missing.
 	placeless int
-	// missing says which data of the board it waits for, as of missingAt of
-	// Runner.pathChanges; empty for none.
+	// missing describes the host data that the unit is waiting for, or is empty. missingAt is the value of
+	// Runner.pathChanges at the last check.
 	missing   string
 	missingAt int
-	// restart: a person wants its container to be restarted.
+	// restart means that the user has requested a restart.
 	restart bool
-	// fetched: the image is here for the container that is to be made.
+	// fetched means that the image for the next container is present.
 	fetched bool
-	// busy names the operation that is under way, "" for none; cancel ends it.
+	// busy is the name of the operation in progress, or empty. cancel cancels it.
 	busy   string
 	cancel context.CancelFunc
-	// learnAt is when its image is asked about next; see fetchHealthCheck.
+	// learnAt is the earliest time for the next image inspection; see fetchHealthCheck.
 	learnAt time.Duration
-	// notBefore keeps the next operation from starting; pause is for operations that
-	// go wrong without being the instance's failure.
+	// notBefore is the earliest time for the next operation. pause is the backoff for operation errors that do not
+	// count as instance failures.
 	notBefore time.Duration
-	// killAt keeps the next attempt to kill without Podman from being made.
+	// killAt is the earliest time for the next attempt to kill the container without Podman.
 	killAt time.Duration
 	pause  *backoff.ExponentialBackOff
 
@@ -80,37 +74,36 @@ type unit struct {
 	healthState
 }
 
-// exitHistory is what is known of how a unit's runs ended.
+// exitHistory tracks the exits and restarts of a unit.
 type exitHistory struct {
-	// judged is when the newest run began whose end has been judged.
+	// judged is the start time of the last run whose exit was processed.
 	judged time.Time
-	// verdict on it; retryAt is when the next run may begin, after why.
+	// verdict is the decision for that run, and retryAt the earliest time for the next one.
 	verdict verdict
 	retryAt time.Duration
-	// failures in a row, restarts by piccolo, and the code and last lines of the
-	// run that ended last.
+	// failures counts consecutive failures, and restarts the restarts by Piccolo. exit and log are the exit code and
+	// last lines of the previous run.
 	failures, restarts int
 	exit               int
 	log                []string
 	delays             *backoff.ExponentialBackOff
-	// ending says why the container is being stopped by piccolo.
-	ending ending
-	// tended: this daemon has seen it run.
+	ending             ending
+	// tended means that this daemon has seen the container running.
 	tended bool
-	// runsSince is when its present run, or its good health, was first seen.
+	// runsSince is when the current run was first seen, or when it became healthy.
 	runsSince time.Duration
 }
 
-// ending is why piccolo stops a container.
+// ending is the reason why Piccolo is stopping a container.
 type ending string
 
 const (
 	endingNone ending = ""
-	// endingRest: it is not to run at present.
+	// endingRest means that the container must not run for now.
 	endingRest ending = "rest"
-	// endingIll: its health check failed.
+	// endingIll means that the container is unhealthy.
 	endingIll ending = "ill"
-	// endingGone: it is to go.
+	// endingGone means that the container is being removed.
 	endingGone ending = "gone"
 )
 
@@ -118,8 +111,7 @@ func newUnit(id string) *unit {
 	return &unit{id: id, pause: &backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, RandomizationFactor: jitter, MaxInterval: time.Minute}}
 }
 
-// instance is the newest that the plan had of the unit; without one, what the
-// container's labels say.
+// instance returns the last planned instance or, if there is none, one built from the container's labels.
 func (u *unit) instance() workload.Instance {
 	if u.was != nil {
 		return *u.was
@@ -132,25 +124,22 @@ func (u *unit) instance() workload.Instance {
 	return i
 }
 
-// broken reports whether its container cannot be started, or not even looked at.
+// broken reports whether the container repeatedly failed to start or to be inspected.
 func (u *unit) broken() bool {
 	return u.stillborn >= maxStillborn || u.refused >= maxRefused && u.box != nil && !u.runs()
 }
 
-// maxStillborn is how often a container is started in vain before another one is
-// made in its place.
+// maxStillborn is the number of rejected starts after which a container is recreated.
 const maxStillborn = 2
 
-// maxRefused is how often Podman may refuse to tell of a container that does not
-// run before it is taken for broken.
+// maxRefused is the number of rejected inspections after which a stopped container is considered broken.
 const maxRefused = 2
 
-// leaving reports whether its container is to be removed. Of which spec it is, its name says:
-// the masters have made that. Another version of piccolo may know a field more or less of
-// the same spec here.
+// leaving reports whether the container must be removed. It does not compare specs: the instance ID, assigned by the
+// masters, identifies the spec, whose fields may differ between Piccolo versions.
 func (u *unit) leaving() bool { return u.want == nil || u.broken() || u.outdated != "" }
 
-// runs reports whether its container runs, as far as is known.
+// runs reports whether the container was running when last seen.
 func (u *unit) runs() bool { return runs(u.box) }
 
 func runs(c *podman.Container) bool {
@@ -164,8 +153,8 @@ func runs(c *podman.Container) bool {
 	return false
 }
 
-// running is its container if anything says that it runs: while Podman is slow to
-// tell, the picture may know more.
+// running returns the container if either box or hint shows it running. The snapshot may be more recent while an
+// inspection is slow.
 func (u *unit) running() *podman.Container {
 	for _, c := range []*podman.Container{u.box, u.hint} {
 		if runs(c) {
@@ -175,15 +164,14 @@ func (u *unit) running() *podman.Container {
 	return nil
 }
 
-// held reports whether it has, or is about to have, a container.
+// held reports whether the unit has a container or an operation in progress.
 func (u *unit) held() bool { return u.box != nil || u.busy != "" }
 
-// signal moves the unit on by the table of its life. A reason alone may change
-// as well.
+// signal applies a lifecycle transition to the unit and sets its reason.
 func (w *Runner) signal(u *unit, s workload.LifeSignal, reason string) {
 	next, err := u.state.Next(s)
 	if err != nil {
-		w.opts.Logger.Error("an instance took an unknown turn", "instance", u.id, "error", err)
+		w.opts.Logger.Error("invalid instance state transition", "instance", u.id, "error", err)
 		if w.opts.strict != nil {
 			w.opts.strict(err)
 		}
@@ -192,7 +180,7 @@ func (w *Runner) signal(u *unit, s workload.LifeSignal, reason string) {
 	w.setState(u, next, reason)
 }
 
-// signalOrExplain is signal for a unit that may be in that state already: then it gets the reason.
+// signalOrExplain is like signal, but only updates the reason if the unit is already in state.
 func (w *Runner) signalOrExplain(u *unit, state workload.InstanceState, s workload.LifeSignal, reason string) {
 	if u.state == state {
 		w.setState(u, state, reason)
@@ -201,7 +189,7 @@ func (w *Runner) signalOrExplain(u *unit, state workload.InstanceState, s worklo
 	w.signal(u, s, reason)
 }
 
-// setState puts the unit into a state. An unchanged one keeps its time.
+// setState sets the unit's state and reason. The timestamp changes only with the state.
 func (w *Runner) setState(u *unit, state workload.InstanceState, reason string) {
 	if u.state == state && u.reason == reason {
 		return
@@ -218,7 +206,7 @@ func (w *Runner) wait(u *unit, reason string) {
 	w.signalOrExplain(u, workload.StatePending, workload.LifeWaits, reason)
 }
 
-// halted: it is stopped by the plan, and its container surely does not run.
+// halted reports whether the plan has stopped the unit and its container is confirmed not to be running.
 func (w *Runner) halted(u *unit) bool {
 	switch u.busy {
 	case opMake, opStart, opStop:
@@ -228,7 +216,6 @@ func (w *Runner) halted(u *unit) bool {
 	return u.want != nil && u.want.Stopped && still && !u.doubt && w.up
 }
 
-// status is what is told of the unit.
 func (w *Runner) status(u *unit) workload.InstanceStatus {
 	i := u.instance()
 	s := workload.InstanceStatus{

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// blockedBy says what a unit that is to start has to wait for, "" for nothing.
+// blockedBy returns why the unit cannot start yet, or "" if it can.
 func (w *Runner) blockedBy(u *unit) string {
 	if u.box == nil && u.want.Hold != "" {
 		return u.want.Hold
@@ -28,13 +28,13 @@ func (w *Runner) blockedBy(u *unit) string {
 		}
 	}
 	if name := u.want.Spec.SharesNetwork(); name != "" && w.networkLender(*u.want) == nil {
-		return fmt.Sprintf("waits for %s to run, whose network it uses", name)
+		return fmt.Sprintf("waiting for %s to start (shared network)", name)
 	}
 	return ""
 }
 
-// prerequisites are the dependencies that the unit's next start waits for. They order a
-// deploy and a cold start, not a replacement or the restart after a failure.
+// prerequisites returns the dependencies that the unit's next start waits for. They apply to a deploy and a cold start,
+// but not to a replacement or a restart after a failure.
 func (u *unit) prerequisites() []workload.Dependency {
 	if u.want.NoWait || u.tended && u.failures > 0 && u.retryAt > 0 {
 		return nil
@@ -42,42 +42,41 @@ func (u *unit) prerequisites() []workload.Dependency {
 	return u.want.DependsOn
 }
 
-// endBackOff lets a failing unit retry at once if one of its dependencies has returned in
-// next. The failures still count toward max_attempts.
+// endBackOff lets a failing unit retry immediately if a missing dependency is available again in next. The failures
+// still count toward max_attempts.
 func (w *Runner) endBackOff(u *unit, next workload.Instance) {
 	if u.want != nil && slices.ContainsFunc(u.want.Missing, func(name string) bool { return !slices.Contains(next.Missing, name) }) {
 		u.retryAt, u.delays = min(u.retryAt, w.now), nil
 	}
 }
 
-// collision says why an instance cannot run beside a unit that is to go.
+// collision returns why instance i cannot run alongside the leaving unit o, or "" if it can.
 func collision(i *workload.Instance, o *unit) string {
 	old := o.instance()
 	if old.App == i.App && old.Service == i.Service && old.Slot == i.Slot {
-		return fmt.Sprintf("waits for %s to end, which it replaces", o.id)
+		return fmt.Sprintf("waiting for previous instance %s to stop", o.id)
 	}
 	if o.outdated == networkChanged && shareNetwork(*i, old) {
-		return fmt.Sprintf("waits for %s to end, which holds a network that has changed", o.id)
+		return fmt.Sprintf("waiting for %s to release a network that has changed", o.id)
 	}
 	if what := sameAddress(*i, old); what != "" {
-		return fmt.Sprintf("waits for %s to end, which holds %s", o.id, what)
+		return fmt.Sprintf("waiting for %s to release %s", o.id, what)
 	}
 	if p, ok := samePort(i.Spec.Ports, o); ok {
-		return fmt.Sprintf("waits for %s to end, which holds port %d/%s", o.id, p.HostPort, p.Protocol)
+		return fmt.Sprintf("waiting for %s to release port %d/%s", o.id, p.HostPort, p.Protocol)
 	}
-	if len(i.Spec.Devices) > 0 && o.was == nil { // what it holds is not known any more
-		return fmt.Sprintf("waits for %s to end, which may hold a device", o.id)
+	if len(i.Spec.Devices) > 0 && o.was == nil { // its devices are unknown
+		return fmt.Sprintf("waiting for %s to stop: it may be using a device", o.id)
 	}
 	for _, d := range i.Spec.Devices {
 		if slices.ContainsFunc(old.Spec.Devices, func(other workload.Device) bool { return other.Source == d.Source }) {
-			return fmt.Sprintf("waits for %s to end, which holds %s", o.id, d.Source)
+			return fmt.Sprintf("waiting for %s to release %s", o.id, d.Source)
 		}
 	}
 	return ""
 }
 
-// sameAddress names what two instances cannot have at the same time: an address, or those of a
-// whole network.
+// sameAddress describes an address or subnet that both instances need, or returns "".
 func sameAddress(i, old workload.Instance) string {
 	for _, a := range i.Spec.Networks {
 		for _, b := range old.Spec.Networks {
@@ -108,7 +107,7 @@ func overlap(a, b []string) bool {
 	return false
 }
 
-// samePort finds a published port that the unit's container holds as well.
+// samePort returns the first of ports that conflicts with a port of o.
 func samePort(ports []workload.PublishedPort, o *unit) (workload.PublishedPort, bool) {
 	var held []workload.PublishedPort
 	if o.was != nil {
@@ -131,8 +130,8 @@ func samePort(ports []workload.PublishedPort, o *unit) (workload.PublishedPort, 
 
 func anyAddress(ip string) bool { return ip == "" || ip == "0.0.0.0" || ip == "::" }
 
-// unmet says which condition of a dependency does not hold on this node, "" for
-// none. One on another node is the scheduler's to hold.
+// unmet returns why dependency d is not satisfied on this node, or "" if it is. The scheduler handles dependencies on
+// other nodes.
 func (w *Runner) unmet(app string, d workload.Dependency) string {
 	found, failed := false, true
 	for _, o := range w.order {
@@ -150,11 +149,11 @@ func (w *Runner) unmet(app string, d workload.Dependency) string {
 	}
 	switch d.Condition {
 	case workload.ConditionHealthy:
-		return fmt.Sprintf("waits for %s to be healthy", d.Service)
+		return fmt.Sprintf("waiting for %s to be healthy", d.Service)
 	case workload.ConditionCompleted:
-		return fmt.Sprintf("waits for %s to end successfully", d.Service)
+		return fmt.Sprintf("waiting for %s to complete successfully", d.Service)
 	}
-	return fmt.Sprintf("waits for %s to run", d.Service)
+	return fmt.Sprintf("waiting for %s to start", d.Service)
 }
 
 // awaited reports whether a unit on this node cannot start before u is healthy.
@@ -167,7 +166,7 @@ func (w *Runner) awaited(u *unit) bool {
 	})
 }
 
-// starting reports whether containers are being started.
+// starting reports whether any container is being started.
 func (w *Runner) starting() bool {
 	return slices.ContainsFunc(w.order, func(o *unit) bool { return o.busy == opStart })
 }
@@ -182,8 +181,7 @@ func fulfils(o *unit, c workload.Condition) bool {
 	return o.state != workload.StateStopping && o.state.Runs() || o.verdict == verdictDone && o.state == workload.StateStopped
 }
 
-// dependent finds a unit that is to end as well and depends on u: it ends first.
-// Where all wait for each other none does.
+// dependent returns a unit that depends on u and must stop first, or nil. It ignores the order if there is a cycle.
 func (w *Runner) dependent(u *unit) *unit {
 	if w.dependencyCycle() {
 		return nil
@@ -191,8 +189,8 @@ func (w *Runner) dependent(u *unit) *unit {
 	return w.before(u, map[*unit]bool{})
 }
 
-// before is what dependent says where nothing turns round; through services that
-// have ended as well.
+// before implements dependent without the cycle check. It follows dependencies through services that have already
+// stopped.
 func (w *Runner) before(u *unit, seen map[*unit]bool) *unit {
 	i := u.instance()
 	seen[u] = true
@@ -210,14 +208,14 @@ func (w *Runner) before(u *unit, seen map[*unit]bool) *unit {
 	return nil
 }
 
-// ends reports whether the unit is to end by the masters' will and has not yet. One that
-// stays and is paused counts as stopped.
+// ends reports whether the unit is due to be removed or stopped on request, and has not been yet. A paused unit that
+// stays in the plan counts as stopped.
 func (w *Runner) ends(u *unit) bool {
 	return u.want == nil && u.box != nil && !w.outlasts(u) || u.want != nil && w.stoppedLocally(u) && u.runs() && u.box.State != podman.StatePaused
 }
 
-// dependencyCycle reports whether every unit that is to end waits for another one, as may be
-// where two revisions of an app turned a dependency round.
+// dependencyCycle reports whether every stopping unit is waiting for another. That can happen when a new revision of an
+// app reverses a dependency.
 func (w *Runner) dependencyCycle() bool {
 	some := false
 	for _, o := range w.order {
@@ -232,8 +230,8 @@ func (w *Runner) dependencyCycle() bool {
 	return some
 }
 
-// successor is the one that the plan has for the unit's slot in its place, with what it
-// lacks to start, else nil: with one that never can start the old instance goes on.
+// successor returns the planned replacement for u if it cannot start yet, and the unit that blocks it. Otherwise both
+// are nil. The old instance keeps running while its replacement is blocked.
 func (w *Runner) successor(u *unit) (next, lacks *unit) {
 	i := u.instance()
 	for _, o := range w.order {
@@ -248,9 +246,8 @@ func (w *Runner) successor(u *unit) (next, lacks *unit) {
 	return nil, nil
 }
 
-// lacking is the unit without which u cannot start and that has no container, because its
-// image is not here yet or it waits for a service on another board: u itself or one of a
-// service that it depends on; nil for none.
+// lacking returns the unit that keeps u from starting because it is waiting for its image or for a service on another
+// node. The result is u itself, one of its dependencies, or nil.
 func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
 	if seen[u] || u.want == nil || u.box != nil || w.mayNotRun(u) != "" {
 		return nil
@@ -260,7 +257,7 @@ func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
 		return u
 	}
 	for _, d := range u.prerequisites() {
-		if w.unmet(u.want.App, d) == "" { // one of several is enough
+		if w.unmet(u.want.App, d) == "" { // one replica is enough
 			continue
 		}
 		for _, o := range w.order {
@@ -275,35 +272,34 @@ func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
 	return nil
 }
 
-// contended reports whether another unit than next needs what u holds, and could start
-// without it. What next waits for on another board may wait for that one.
+// contended reports whether a unit other than next is blocked only by a resource that u holds. The remote service that
+// next is waiting for may in turn depend on that unit.
 func (w *Runner) contended(u, next *unit) bool {
 	return slices.ContainsFunc(w.order, func(o *unit) bool {
 		return o != next && o.want != nil && o.fetched && o.want.Hold == "" && !o.settled() && w.mayNotRun(o) == "" && collision(o.want, u) != ""
 	})
 }
 
-// outlasts reports whether a unit that is to go serves until something has started on
-// another board. That may wait for what ends here, which so does not wait for the unit.
+// outlasts reports whether a leaving unit keeps serving until a service on another node has started. That service may
+// be waiting for units here to stop, so those must not wait for u.
 func (w *Runner) outlasts(u *unit) bool {
 	_, lacks := w.successor(u)
 	return lacks != nil && lacks.want.Hold != ""
 }
 
-// handOver has the container of a unit that is to go serve until next can start, which
-// replaces it and lacks something.
+// handOver keeps the container of the leaving unit u serving while its replacement, next, is blocked by lacks.
 func (w *Runner) handOver(u, next, lacks *unit) {
-	why := "until the image is here of what replaces it"
+	why := "kept until the image for its replacement is pulled"
 	switch {
 	case lacks.want.Hold != "":
-		why = "until what replaces it can start: " + lacks.want.Hold
-	case lacks.state == workload.StatePending && lacks.reason != "": // such as a disk, which is asked for before the image
-		why = "until what replaces it can start: " + lacks.reason
+		why = "kept until its replacement can start: " + lacks.want.Hold
+	case lacks.state == workload.StatePending && lacks.reason != "": // such as a missing disk, which is checked before the pull
+		why = "kept until its replacement can start: " + lacks.reason
 	}
 	switch {
 	case !u.runs():
 		w.pause(u, next.want.Spec.Restart)
-		if lacks.want.Hold != "" || lacks.state == workload.StatePulling || lacks.state == workload.StateBackOff { // else the image may be here
+		if lacks.want.Hold != "" || lacks.state == workload.StatePulling || lacks.state == workload.StateBackOff { // otherwise the image may already be present
 			w.resume(u, *next.want)
 		}
 	case !u.state.Runs():
@@ -313,9 +309,9 @@ func (w *Runner) handOver(u, next, lacks *unit) {
 	}
 }
 
-// interrupted reports whether the unit served until the board or the daemon went down,
-// and may again where next cannot yet, which replaces it. Where that waits for another
-// board, which can take days, a container that ended by itself may too.
+// interrupted reports whether the unit was serving until the node or the daemon went down, and may resume until next
+// can start. If next is waiting for another node, which can take days, a container that exited on its own may resume
+// too.
 func (u *unit) interrupted(next, lacks *unit) bool {
 	r := next.want.Spec.Restart
 	if u.exclusive() || r.Policy == workload.RestartNo || !u.box.CutOff && u.box.State != podman.StateExited {
@@ -324,7 +320,7 @@ func (u *unit) interrupted(next, lacks *unit) bool {
 	return u.excused(r) || lacks.want.Hold != "" && u.ending == endingNone && judgement(r, u.box.ExitCode != 0, 0) == verdictRetry
 }
 
-// pause keeps a container that ends again and again from starting all the time.
+// pause applies the restart backoff to a leaving container that keeps exiting.
 func (w *Runner) pause(u *unit, r workload.Restart) {
 	if u.excused(r) || u.judged.Equal(u.box.StartedAt) {
 		return
@@ -334,8 +330,8 @@ func (w *Runner) pause(u *unit, r workload.Restart) {
 	u.retryAt = w.now + u.nextDelay(r)
 }
 
-// mayStartDuringHandover reports whether a container that was there before may start because the old
-// one still serves of what it depends on.
+// mayStartDuringHandover reports whether an existing container may start because the old instance of its dependency is
+// still serving.
 func (w *Runner) mayStartDuringHandover(u *unit, d workload.Dependency) bool {
 	return u.box != nil && d.Condition != workload.ConditionCompleted && slices.ContainsFunc(w.order, func(o *unit) bool {
 		i := o.instance()
@@ -347,8 +343,8 @@ func (w *Runner) mayStartDuringHandover(u *unit, d workload.Dependency) bool {
 	})
 }
 
-// resume starts the container of a unit that is to go, with its own files. Its
-// networks are not known any more: next replaces it and has the same, as a rule.
+// resume starts the container of a leaving unit with its own secrets and configs. Its networks are no longer known, so
+// resume uses those of next, which are usually the same.
 func (w *Runner) resume(u *unit, next workload.Instance) {
 	if w.now < u.retryAt {
 		w.deadline(u.retryAt)
@@ -364,7 +360,7 @@ func (w *Runner) resume(u *unit, next workload.Instance) {
 		err := w.launch(ctx, id, next)
 		return w.after(ctx, u, id, func() {
 			if err != nil {
-				u.touched = false // it is tried again
+				u.touched = false // so that it is retried
 				u.failures++
 				w.retry(u, plain(err), u.delayAfter(err, next.Spec))
 			}
@@ -372,8 +368,7 @@ func (w *Runner) resume(u *unit, next workload.Instance) {
 	})
 }
 
-// networkLender is the unit whose container runs and lends its network to an instance; nil
-// where there is none, or the instance has its own.
+// networkLender returns the running unit whose network the instance shares, or nil if there is none.
 func (w *Runner) networkLender(i workload.Instance) *unit {
 	name := i.Spec.SharesNetwork()
 	if name == "" {
@@ -387,7 +382,7 @@ func (w *Runner) networkLender(i workload.Instance) *unit {
 	return nil
 }
 
-// networkBorrower is a unit with a container that uses the network of u's, nil for none.
+// networkBorrower returns a unit whose container shares the network of u's container, or nil.
 func (w *Runner) networkBorrower(u *unit) *unit {
 	for _, o := range w.order {
 		if o != u && o.box != nil && o.box.Labels[workload.LabelNetwork] == u.box.ID {
@@ -397,21 +392,20 @@ func (w *Runner) networkBorrower(u *unit) *unit {
 	return nil
 }
 
-// hostMadeAnew is why a container goes whose network is another one's.
+// hostMadeAnew returns the reason for recreating a container along with the one whose network it shares.
 func (u *unit) hostMadeAnew() string {
-	return fmt.Sprintf("the container of %s, whose network it uses, is recreated, and so is its own", u.want.Spec.SharesNetwork())
+	return fmt.Sprintf("recreating the container along with %s (shared network)", u.want.Spec.SharesNetwork())
 }
 
-// followLender sees to a container whose network is another one's: it is recreated when that
-// one was, restarts when that one did, and stops while that one does not run. It
-// reports whether something of this is under way.
+// followLender makes a container follow the one whose network it shares: it is recreated, restarted or stopped when
+// that container is. It reports whether it took any action.
 func (w *Runner) followLender(u *unit) bool {
 	name := u.want.Spec.SharesNetwork()
 	if name == "" {
 		return false
 	}
 	id := u.box.Labels[workload.LabelNetwork]
-	var host *unit // the one that it has joined
+	var host *unit // the unit whose network it joined
 	for _, o := range w.order {
 		if o.box != nil && o.box.ID == id {
 			host = o
@@ -422,14 +416,14 @@ func (w *Runner) followLender(u *unit) bool {
 		u.outdated = u.hostMadeAnew()
 		w.stopAndRemove(u)
 		return true
-	case !u.runs(), u.joined.IsZero(): // it is about to start, or the daemon has found both running
+	case !u.runs(), u.joined.IsZero(): // about to start, or both were running when the daemon started
 		u.joined = host.box.StartedAt
 		return false
 	case host.runs() && u.joined.Equal(host.box.StartedAt):
 		return false
 	}
 	u.stop()
-	w.setStopping(u, name+", whose network it uses, has ended: both start again")
+	w.setStopping(u, name+" exited; restarting both containers (shared network)")
 	w.stop(u, endingRest, grace(u))
 	return true
 }
