@@ -17,31 +17,30 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Address is the one at which others reach a node. One that nobody has fixed follows what the machine's
-// network gives it.
+// Address is the address at which other nodes reach this node. Unless the user has fixed it, it follows the machine's
+// network configuration.
 type Address struct {
 	dir    *datadir.Dir
 	m      datadir.Membership
 	logger *slog.Logger
 	addr   atomic.Pointer[netip.Addr]
-	// attached is the address from which this node has reached a master;
-	// capacity 1, the newest.
+	// attached holds the latest local address from which a master was reached. Capacity 1.
 	attached chan netip.Addr
-	place    selector // Follow's, once that runs
+	place    selector // owned by Follow once it runs
 }
 
-// Find finds out where a node is before anything else starts: it may have been off while the network was
-// rearranged. It returns the membership with the new address.
+// Find determines the node's address at startup, because the network may have changed while the node was off. It also
+// returns the membership with that address.
 func Find(dir *datadir.Dir, m datadir.Membership, logger *slog.Logger) (*Address, datadir.Membership, error) {
 	at, err := netip.ParseAddr(m.Address)
 	if err != nil {
 		return nil, m, err
 	}
-	left, _ := netip.ParseAddr(m.Left) // none where it is empty
+	left, _ := netip.ParseAddr(m.Left) // zero if m.Left is empty
 	a := &Address{dir: dir, m: m, logger: logger, attached: make(chan netip.Addr, 1)}
 	a.place = selector{current: netmon.Place{Addr: at, Interface: m.Interface}, previous: netmon.Place{Addr: left, Interface: m.LeftInterface}}
 	if moved, _ := a.update(); moved {
-		logger.Info("this node has another address than when it ran last", "from", at, "to", a.place.current.Addr)
+		logger.Info("node address changed since the last run", "from", at, "to", a.place.current.Addr)
 	}
 	a.place.save(&a.m)
 	a.save()
@@ -50,10 +49,10 @@ func Find(dir *datadir.Dir, m datadir.Membership, logger *slog.Logger) (*Address
 	return a, a.m, nil
 }
 
-// Get is the address now.
+// Get returns the current address.
 func (a *Address) Get() netip.Addr { return *a.addr.Load() }
 
-// Attached notes the address from which a master was reached.
+// Attached records the local address from which a master was reached.
 func (a *Address) Attached(own string) {
 	addr, err := netip.ParseAddr(own)
 	if err != nil || addr.IsLoopback() {
@@ -72,15 +71,15 @@ func (a *Address) Attached(own string) {
 	}
 }
 
-// Follow keeps the address right until ctx ends. The kernel tells when addresses change, and a master from
-// which one it was reached. moved is called when others reach this node elsewhere than before, and changed
-// after each change of the machine's addresses. An error of moved ends Follow.
+// Follow keeps the address up to date until ctx is done, using kernel notifications and the addresses passed to
+// Attached. It calls moved when the advertised address changes, and changed after every change to the machine's
+// addresses. If moved fails, Follow returns its error.
 func (a *Address) Follow(ctx context.Context, moved func() error, changed func()) error {
 	events := make(chan struct{}, 1)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return netmon.Watch(ctx, a.logger, func() { wake.Up(events) }) })
 	g.Go(func() error {
-		var late <-chan time.Time // nil while nothing is waited for
+		var late <-chan time.Time // nil unless a recheck is scheduled
 		for {
 			select {
 			case <-events:
@@ -113,22 +112,21 @@ func (a *Address) Follow(ctx context.Context, moved func() error, changed func()
 
 func (a *Address) move(moved func() error) error {
 	from, to := a.Get(), a.place.current.Addr
-	a.logger.Info("this node's address has changed", "from", from, "to", to)
+	a.logger.Info("node address changed", "from", from, "to", to)
 	a.addr.Store(&to)
 	a.save()
 	return moved()
 }
 
-// save writes down where the node is. A full disk keeps no node from its work.
+// save persists the address. It only logs a failure, so that a full disk does not stop the node.
 func (a *Address) save() {
 	if _, err := a.dir.Change(a.place.save); err != nil {
-		a.logger.Warn("this node's address is not written down; its next start finds it out again", "address", a.place.current.Addr, "error", err)
+		a.logger.Warn("cannot save the node address; it will be detected again at the next start", "address", a.place.current.Addr, "error", err)
 	}
 }
 
-// update finds out whether this node is reached at another address than before. It is
-// to be called again when the machine's addresses change, and after again if that is
-// not 0.
+// update selects the address again and reports whether it changed. Call it whenever the machine's addresses change, and
+// after the delay again if that is nonzero.
 func (a *Address) update() (moved bool, again time.Duration) {
 	before := a.place
 	own, err := netmon.Places()
@@ -137,16 +135,15 @@ func (a *Address) update() (moved bool, again time.Duration) {
 	}
 	again = a.place.update(own, a.outgoing, time.Now())
 	if a.m.Role == topology.RoleSub {
-		a.place.previous = netmon.Place{} // a sub is where it reaches a master from
+		a.place.previous = netmon.Place{} // a sub uses whichever address reaches a master
 	}
 	if again > 0 && before.since.IsZero() {
-		a.logger.Info("this node's address is gone; it takes one of another interface or family if it does not come back", "address", before.current.Addr, "interface", before.current.Interface, "after", again)
+		a.logger.Info("node address disappeared; switching to another interface or address family unless it returns", "address", before.current.Addr, "interface", before.current.Interface, "after", again)
 	}
 	return a.place.current.Addr != before.current.Addr, again
 }
 
-// outgoing are the addresses from which this node would reach the others that it knows,
-// and leave its network.
+// outgoing returns the source addresses of the routes to the known masters and of the default route.
 func (a *Address) outgoing() []netip.Addr {
 	var out []netip.Addr
 	for _, to := range append(slices.Clone(a.m.Masters), "192.0.2.1:9") { // see machine.Address

@@ -1,3 +1,3 @@
-// Package advertise finds the address at which others reach a node, and follows it when the machine's
-// networks change.
+// Package advertise selects the address at which other nodes reach this node, and updates it when the machine's network
+// changes.
 package advertise

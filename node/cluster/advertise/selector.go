@@ -9,27 +9,24 @@ import (
 	"piccolo.io/piccolo/node/host/netmon"
 )
 
-// awayAfter is how long a node's address must be gone before the node takes one of
-// another interface or family. A router that starts later than its boards, as after a
-// power cut, or a cable that is out for a moment must not move a master: each move
-// costs it its certificate and its connections, and others may not reach it there.
+// awayAfter is how long a node's address must be missing before the node switches to another interface or address
+// family. A router that boots slowly or a briefly unplugged cable must not move a master: each move invalidates its
+// certificate and connections, and the new address may be unreachable.
 const awayAfter = time.Minute
 
-// selector is where a node is among its machine's addresses.
+// selector chooses the node's address among the machine's addresses.
 type selector struct {
 	current netmon.Place
-	// previous is where it was until it had to take an address of another interface or
-	// family. It returns there. The zero value is none.
+	// previous is the address in use before a forced switch of interface or family, or zero. The node switches back
+	// when it reappears.
 	previous netmon.Place
-	// since when at is gone while there are only such addresses; zero: that is not so.
+	// since is when current disappeared and left only addresses of other interfaces or families, or zero.
 	since time.Time
 }
 
-// update decides where the node is at the time now, when its machine has the addresses
-// own. Of several it takes the first that is among ways. An address that the machine
-// still has is kept, whatever others it got, and so is one that it has lost without
-// getting another; a new one of the same interface and family is taken at once. If
-// again is not 0, look is to be called after it even if no address changes.
+// update selects an address from own, preferring the order of ways. The current address is kept while the machine has
+// it or has no other. A new address of the same interface and family replaces a lost one immediately. If again is
+// nonzero, call update after that delay even if no address changes.
 func (a *selector) update(own []netmon.Place, ways func() []netip.Addr, now time.Time) (again time.Duration) {
 	if p, ok := successor(a.previous, own, ways); ok {
 		*a = selector{current: p}
@@ -56,8 +53,7 @@ func (a *selector) update(own []netmon.Place, ways func() []netip.Addr, now time
 	return 0
 }
 
-// successor is the place itself where the machine still has it, or else one of the
-// same interface and family.
+// successor returns of if the machine still has that address, or else an address of the same interface and family.
 func successor(of netmon.Place, own []netmon.Place, ways func() []netip.Addr) (netmon.Place, bool) {
 	if i := slices.IndexFunc(own, func(p netmon.Place) bool { return p.Addr == of.Addr }); i >= 0 {
 		return own[i], true
@@ -74,7 +70,7 @@ func successor(of netmon.Place, own []netmon.Place, ways func() []netip.Addr) (n
 	return first(near, ways()), true
 }
 
-// first is the place of the first way that leads from one of them, or else the first.
+// first returns the place that matches the earliest address in ways, or else places[0].
 func first(places []netmon.Place, ways []netip.Addr) netmon.Place {
 	for _, way := range ways {
 		if i := slices.IndexFunc(places, func(p netmon.Place) bool { return p.Addr == way }); i >= 0 {
@@ -84,7 +80,6 @@ func first(places []netmon.Place, ways []netip.Addr) netmon.Place {
 	return places[0]
 }
 
-// save writes down where the node is.
 func (a selector) save(m *datadir.Membership) {
 	m.Address, m.Interface, m.LeftInterface, m.Left = a.current.Addr.String(), a.current.Interface, a.previous.Interface, ""
 	if a.previous.Addr.IsValid() {

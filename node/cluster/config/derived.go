@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// Clock is the clock that the node of a data directory goes by.
+// Clock returns the clock of the node that uses dir.
 func (o Options) Clock(dir *datadir.Dir) (*pki.Clock, error) {
 	return pki.NewClock(pki.ClockOptions{Build: o.BuildTime, Path: dir.Join(datadir.ClockFile), Wall: o.Wall, Synced: func() bool {
 		synced, err := readiness.ClockSynced()
@@ -23,7 +23,7 @@ func (o Options) Clock(dir *datadir.Dir) (*pki.Clock, error) {
 	}})
 }
 
-// StoreOptions are those of a master's member of the store.
+// StoreOptions returns the options for a master's store member.
 func StoreOptions(dir *datadir.Dir, m datadir.Membership, sealer *store.Sealer, logger *slog.Logger) store.Options {
 	return store.Options{
 		Name: m.ID, Label: m.Name, Dir: dir.Join(datadir.EtcdDir), Sealer: sealer, Logger: logger,
@@ -33,22 +33,22 @@ func StoreOptions(dir *datadir.Dir, m datadir.Membership, sealer *store.Sealer, 
 	}
 }
 
-// EpochMargin is how many epochs may have begun after a backup was made
-// without the one that is restored from it being taken for an older one.
+// EpochMargin is the number of epochs that may begin after a backup without making a cluster restored from that backup
+// appear older.
 const EpochMargin = 100
 
-// RevisionAbove is above every revision that the epochs up to last can have: each one
-// begins store.RevisionBump above the copy that it is made from.
+// RevisionAbove returns a revision higher than any in the epochs up to last. Each epoch starts store.RevisionBump above
+// the copy it was created from.
 func RevisionAbove(last uint64) int64 { return int64(last) * store.RevisionBump }
 
-// MasterAddress adds the default port to a host that has none.
+// MasterAddress validates a HOST or HOST:PORT address and adds the default port if it is missing.
 func MasterAddress(s string) (string, error) {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
 		host, port = strings.Trim(s, "[]"), strconv.Itoa(DefaultAPIPort)
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 || host == "" || strings.ContainsAny(host, "/ ") {
-		return "", fmt.Errorf("master %q is not an address: write HOST or HOST:PORT, such as 192.168.1.10:%d", s, DefaultAPIPort)
+		return "", fmt.Errorf("invalid master address %q: use HOST or HOST:PORT, such as 192.168.1.10:%d", s, DefaultAPIPort)
 	}
 	return net.JoinHostPort(host, port), nil
 }

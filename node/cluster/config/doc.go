@@ -1,3 +1,3 @@
-// Package config has what a node is told when it starts, with the defaults, and what follows from
-// that for its clock and its store.
+// Package config defines a node's startup options and their defaults, and derives the clock and store settings from
+// them.
 package config

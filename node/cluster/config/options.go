@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Defaults of Options.
+// Default values for Options.
 const (
 	DefaultDataDir      = "/var/lib/piccolo"
 	DefaultRunDir       = "/run/piccolo"
@@ -24,108 +24,97 @@ const (
 	DefaultAPIPort      = 7443
 	DefaultGossipPort   = 7946
 	DefaultEtcdPeerPort = 2380
-	// SocketName is the local API's socket in the run directory.
+	// SocketName is the name of the local API socket in the run directory.
 	SocketName = "piccolo.sock"
-	// TunnelPort is where each node listens for the others' packets of the cluster's network, by UDP.
+	// TunnelPort is the UDP port on which each node receives cluster network traffic.
 	TunnelPort = 7947
 )
 
-// Options is what every command that touches this machine's node shares.
-// Several nodes on one machine differ only by these.
+// Options holds the settings shared by all commands that access the local node. Nodes on the same machine differ only
+// in these settings.
 type Options struct {
-	// DataDir holds the node's identity, keys and cache, and on a master the
-	// store. Mode 0700.
+	// DataDir holds the node's identity, keys and cache and, on a master, the store. Its mode is 0700.
 	DataDir string
-	// RunDir holds the local API's socket. Mode 0700.
+	// RunDir holds the local API socket. Its mode is 0700.
 	RunDir string
 	// PodmanSocket is the path of Podman's service socket.
 	PodmanSocket string
-	// PodmanRoot is where Podman keeps images and containers. Default
-	// /var/lib/containers/storage.
+	// PodmanRoot is Podman's storage directory. It defaults to /var/lib/containers/storage.
 	PodmanRoot string
-	// APIPort, GossipPort and EtcdPeerPort are those of this node.
+	// APIPort, GossipPort and EtcdPeerPort are the ports this node listens on.
 	APIPort      int
 	GossipPort   int
 	EtcdPeerPort int
-	// RegistryProxy is through which a master asks registries what an image is, as in
-	// http.Transport; nil for none.
+	// RegistryProxy selects the proxy a master uses to resolve images at registries, as in http.Transport. Nil means no
+	// proxy.
 	RegistryProxy func(*http.Request) (*url.URL, error)
-	// Link is the profile by which this node's silence is judged: LinkAuto or
-	// one of gossip's. Empty leaves what the node was made with. Another one is
-	// kept for the next start.
+	// Link is the failure detection profile for this node: LinkAuto or a gossip profile. If empty, the saved profile is
+	// used; otherwise the value is saved for later starts.
 	Link string
-	// NetworkRange is what the cluster's network is to have; the zero value: one is chosen when
-	// the first app needs it.
+	// NetworkRange is the address range of the cluster network. If zero, a range is chosen when the first app needs it.
 	NetworkRange topology.NetworkRange
-	// NoDiscovery: a master does not announce itself on its network, and no node
-	// asks it for masters.
+	// NoDiscovery disables mDNS announcements of masters and mDNS queries for them.
 	NoDiscovery bool
-	// Level is the log level of the plan that the daemon obeys.
+	// Level is the log level set by the applied plan.
 	Level *slog.LevelVar
-	// Logger of the daemon. Its handler should obey Level, unless this machine has
-	// a level of its own.
+	// Logger is the daemon's logger. Its handler should use Level unless the machine overrides the log level.
 	Logger *slog.Logger
-	// CertificateLifetime of the node certificates that a master signs; 0 is
-	// 90 days. Only shorter in tests and demonstrations.
+	// CertificateLifetime is the lifetime of the node certificates a master signs. It defaults to 90 days; only tests
+	// and demos shorten it.
 	CertificateLifetime time.Duration
-	// KeyringStep is how long each step of a replacement of the gossip keys
-	// lasts on a master; 0 is 30 s. Only shorter in tests.
+	// KeyringStep is the duration of each step of a gossip key rotation. It defaults to 30s; only tests shorten it.
 	KeyringStep time.Duration
-	// ReplaceAfter stands in the place of the topology's on a master; 0 is the
-	// topology's. Only other in tests.
+	// ReplaceAfter, if nonzero, overrides the topology's setting on a master. For tests only.
 	ReplaceAfter time.Duration
-	// SeatLimit is how long a master waits for a new one that does not take its
-	// seat; 0 is 10 min. Only other in tests.
+	// SeatLimit is how long a master waits for a new master to join the store. It defaults to 10m; only tests change
+	// it.
 	SeatLimit time.Duration
-	// PairPatience is how long a master lets two masters vote that are all there
-	// are; 0 is 10 s. Only other in tests.
+	// PairPatience is how long both masters of a two-master cluster may remain voters. It defaults to 10s; only tests
+	// change it.
 	PairPatience time.Duration
-	// Network carries the gossip mesh; the machine's own where nil. Only other
-	// in tests.
+	// Network, if not nil, replaces the machine's network for gossip. For tests only.
 	Network gossip.Network
-	// Streams reach into the containers; Podman's where nil. Only other in tests.
+	// Streams, if not nil, replaces Podman's container streams. For tests only.
 	Streams agent.Streams
-	// SnapshotEvery is how often a master looks whether it is to put a snapshot
-	// of its store on the local disk. Default 1 h.
+	// SnapshotEvery is how often a master checks whether to save a store snapshot to its disk. It defaults to 1h.
 	SnapshotEvery time.Duration
-	// Version and BuildTime of this binary; BuildTime is the lower bound of
-	// every clock reading.
+	// Version and BuildTime describe this binary. BuildTime is the lower bound of every clock reading.
 	Version   string
 	BuildTime time.Time
-	// ReleaseKeys are those that this binary trusts.
+	// ReleaseKeys are the release signing keys that this binary trusts.
 	ReleaseKeys []string
-	// Wall reads the machine's clock; time.Now where nil. Only other in tests.
+	// Wall, if not nil, replaces time.Now. For tests only.
 	Wall func() time.Time
-	// Ready is called once when the node serves, Status whenever what the node
-	// does changes (a few words), and Alive regularly while the node's own
-	// loops turn: systemd's READY, STATUS and WATCHDOG.
+	// Ready, Status and Alive correspond to systemd's READY, STATUS and WATCHDOG. Ready is called once the node is
+	// serving, Status with a short text when its activity changes, and Alive periodically while its loops make
+	// progress.
 	Ready  func()
 	Status func(text string)
 	Alive  func()
-	// Stopping reports, when the daemon is told to end, whether the whole machine stops. Default: it does.
+	// Stopping reports, during daemon shutdown, whether the whole machine is shutting down. If nil, that is assumed.
 	Stopping func() bool
-	// Guard is the command of a process that calls guard.Main: it ends exclusive
-	// containers when the daemon is gone or hangs. Default: there is none.
+	// Guard is the command that runs fencer.Main, which stops exclusive containers if the daemon dies or hangs. If
+	// empty, no such process runs.
 	Guard []string
-	// ReadUpload is the command of a process that calls deploy.Main. Default: the console cannot deploy.
+	// ReadUpload is the command that runs deploy.Main. If empty, the console cannot deploy.
 	ReadUpload []string
-	// SubConsole has a sub serve the console at APIPort. Default: it opens that port only to pass images on.
+	// SubConsole makes a sub serve the console on APIPort. Otherwise a sub opens that port only to share images.
 	SubConsole bool
-	// Tunnel is the command of a process that calls tunnel.Main with the name that follows.
-	// Default: this node takes no part in the cluster's network.
+	// Tunnel is the command that runs tunnel.Main; the name is appended to it. If empty, the node does not join the
+	// cluster network.
 	Tunnel []string
-	// Start starts a command as a service of its own, outside of the sandbox of the daemon.
-	// Default: as its child.
+	// Start runs a command as a separate service outside the daemon's sandbox. If nil, the command runs as a child
+	// process.
 	Start func(name, description string, command []string) error
-	// Launch starts a command that reads and writes stream, outside of the sandbox of
-	// the daemon. Default: as its child.
+	// Launch runs a command connected to stream outside the daemon's sandbox. If nil, the command runs as a child
+	// process.
 	Launch func(command []string, stream *os.File) error
-	// BeginUpgrade hands a trial of another program, as JSON, to a process outside of the sandbox of the daemon. Default:
-	// this node refuses upgrades.
+	// BeginUpgrade passes a JSON-encoded trial of a new binary to a process outside the daemon's sandbox. If nil, the
+	// node refuses upgrades.
 	BeginUpgrade func(ctx context.Context, trial []byte) error
 }
 
-// WithDefaults is o with what was left out filled in.
+// WithDefaults returns o with unset fields set to their defaults.
 func (o Options) WithDefaults() Options {
 	set := func(field *string, value string) {
 		if *field == "" {
@@ -165,7 +154,7 @@ func (o Options) WithDefaults() Options {
 	return o
 }
 
-// Validate names the field that is wrong.
+// Validate returns an error that names the first invalid field.
 func (o Options) Validate() error {
 	for _, d := range []struct{ name, path string }{{"data-dir", o.DataDir}, {"run-dir", o.RunDir}, {"podman-socket", o.PodmanSocket}} {
 		if d.path != "" && !filepath.IsAbs(d.path) {
@@ -177,7 +166,7 @@ func (o Options) Validate() error {
 		port int
 	}{{"api-port", o.APIPort}, {"gossip-port", o.GossipPort}, {"etcd-peer-port", o.EtcdPeerPort}} {
 		if p.port < 0 || p.port > 65535 {
-			return fmt.Errorf("%s %d is not a port: use 1 to 65535", p.name, p.port)
+			return fmt.Errorf("invalid %s %d: must be between 1 and 65535", p.name, p.port)
 		}
 	}
 	if _, err := LinkProfile(o.Link); err != nil {
@@ -186,22 +175,20 @@ func (o Options) Validate() error {
 	return nil
 }
 
-// LinkAuto has a node's link found out: wifi where the interface that carries
-// its address is wireless, lan otherwise.
+// LinkAuto detects the link profile: wifi if the node's address is on a wireless interface, otherwise lan.
 const LinkAuto = "auto"
 
-// LinkProfile is the profile that a link's name stands for; empty where it is
-// to be found out.
+// LinkProfile parses a link name. It returns an empty profile if the link is to be detected.
 func LinkProfile(name string) (gossip.Profile, error) {
 	if name == "" || name == LinkAuto {
 		return "", nil
 	}
 	p, err := gossip.ParseProfile(name)
 	if err != nil {
-		return "", fmt.Errorf("%w; %s finds it out", err, LinkAuto)
+		return "", fmt.Errorf("%w; use %s to detect it", err, LinkAuto)
 	}
 	return p, nil
 }
 
-// Socket is the path of the local API.
+// Socket returns the path of the local API socket.
 func (o Options) Socket() string { return filepath.Join(o.WithDefaults().RunDir, SocketName) }

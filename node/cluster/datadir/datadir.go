@@ -22,27 +22,25 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// ErrLocked: another daemon runs on the data directory.
-var ErrLocked = errors.New("another piccolo runs on this data directory")
+// ErrLocked means that another process holds the data directory.
+var ErrLocked = errors.New("another piccolo process is using this data directory")
 
-// Dir is the data directory while this process holds its lock.
+// Dir is a data directory locked by this process.
 type Dir struct {
 	path    string
 	lock    *flock.Flock
 	process string // see Process
-	// changing is held from reading node.json to writing it.
+	// changing serializes read-modify-write cycles of node.json.
 	changing sync.Mutex
-	// heard is the newest epoch that Hear was told of, under changing.
+	// heard is the newest epoch passed to Hear. Guarded by changing.
 	heard workload.Epoch
 }
 
-// stopPatience is how long a command waits for a daemon that has left its
-// cluster and is stopping.
+// stopPatience is how long a command waits for a daemon to exit after it has left its cluster.
 const stopPatience = 10 * time.Second
 
-// Take is Open for a command. A daemon that holds a directory that belongs to
-// no cluster is on its way out, and is waited for. created says that the
-// directory was not there before.
+// Take is like Open, for use by commands. If the directory is locked but belongs to no cluster, its daemon is exiting
+// and Take waits for it. created reports whether the directory is new.
 func Take(ctx context.Context, path string) (d *Dir, created bool, err error) {
 	_, err = os.Stat(path)
 	created = errors.Is(err, fs.ErrNotExist)
@@ -53,15 +51,14 @@ func Take(ctx context.Context, path string) (d *Dir, created bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stopPatience)
 	defer cancel()
 	lock := flock.New(filepath.Join(path, lockFile), flock.SetPermissions(0o600))
-	// A lock has no event that can be given up.
+	// Poll, because a blocking flock cannot be canceled.
 	if held, _ := lock.TryLockContext(ctx, 50*time.Millisecond); !held {
 		return nil, created, err
 	}
 	return &Dir{path: path, lock: lock, process: rand.Text()}, created, nil
 }
 
-// Open makes the directory where it is missing and locks it. Another process on
-// it is ErrLocked.
+// Open creates the directory if necessary and locks it. It returns ErrLocked if another process holds the lock.
 func Open(path string) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("open data directory %s: %w", path, err)
@@ -72,7 +69,7 @@ func Open(path string) (*Dir, error) {
 	}
 	if info.Mode().Perm()&0o077 != 0 {
 		if err := os.Chmod(path, 0o700); err != nil {
-			return nil, fmt.Errorf("open data directory %s: others may read it and that cannot be changed: %w", path, err)
+			return nil, fmt.Errorf("open data directory %s: cannot remove access for other users: %w", path, err)
 		}
 	}
 	lock := flock.New(filepath.Join(path, lockFile), flock.SetPermissions(0o600))
@@ -81,24 +78,24 @@ func Open(path string) (*Dir, error) {
 	case err != nil:
 		return nil, fmt.Errorf("lock data directory %s: %w", path, err)
 	case !held:
-		return nil, fmt.Errorf("open data directory %s: %w: stop it first (`systemctl stop piccolo`), or choose another with --data-dir", path, ErrLocked)
+		return nil, fmt.Errorf("open data directory %s: %w: stop it first (`systemctl stop piccolo`), or choose another directory with --data-dir", path, ErrLocked)
 	}
 	return &Dir{path: path, lock: lock, process: rand.Text()}, nil
 }
 
-// Path of the directory.
+// Path returns the directory's path.
 func (d *Dir) Path() string { return d.path }
 
-// Process names this process's hold of the directory, unlike any before it.
+// Process returns a random ID that is unique to this acquisition of the lock.
 func (d *Dir) Process() string { return d.process }
 
-// Close gives the lock back.
+// Close releases the lock.
 func (d *Dir) Close() error { return d.lock.Unlock() }
 
-// Join is the path of a file or folder in the directory.
+// Join returns the path of name inside the directory.
 func (d *Dir) Join(name string) string { return filepath.Join(d.path, name) }
 
-// WriteJSON is Write for a value.
+// WriteJSON encodes value as JSON and writes it like Write.
 func (d *Dir) WriteJSON(name string, value any) error {
 	b, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
@@ -107,7 +104,7 @@ func (d *Dir) WriteJSON(name string, value any) error {
 	return d.Write(name, append(b, '\n'))
 }
 
-// Read is a private file of a few kilobytes.
+// Read returns the contents of a small file in the directory.
 func (d *Dir) Read(name string) ([]byte, error) {
 	b, err := os.ReadFile(d.Join(name))
 	if err != nil {
@@ -116,8 +113,7 @@ func (d *Dir) Read(name string) ([]byte, error) {
 	return b, nil
 }
 
-// Write replaces a private file at once or not at all, and returns when a
-// power cut can no longer undo it.
+// Write atomically and durably replaces a file, with mode 0600.
 func (d *Dir) Write(name string, b []byte) error {
 	if err := renameio.WriteFile(d.Join(name), b, 0o600, renameio.WithTempDir(d.path), renameio.WithStaticPermissions(0o600), renameio.IgnoreUmask()); err != nil {
 		return fmt.Errorf("write %s: %w", d.Join(name), err)
@@ -128,8 +124,7 @@ func (d *Dir) Write(name string, b []byte) error {
 	return nil
 }
 
-// Remove removes files, and returns when a power cut can no longer bring them
-// back. Those that are not there are fine.
+// Remove durably removes files. Missing files are ignored.
 func (d *Dir) Remove(names ...string) error {
 	removed := false
 	for _, name := range names {
@@ -145,22 +140,20 @@ func (d *Dir) Remove(names ...string) error {
 	return disk.SyncDir(d.path)
 }
 
-// Forget removes node.json, and the keys and the token with which one could act for
-// the node or the cluster: from then on the node belongs to nothing and is nobody,
-// whatever happens to the power.
+// Forget durably removes node.json and the keys and token that could authenticate as the node or the cluster. The node
+// then has no identity and no cluster.
 func (d *Dir) Forget() error { return d.forget(nil) }
 
 func (d *Dir) forget(keep []string) error {
 	names := []string{MemberFile, pki.NodeKeyFile, pki.CAKeyFile, StoreKeyFile, AdminTokenFile}
 	names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(keep, name) })
 	if err := d.Remove(names...); err != nil {
-		return fmt.Errorf("forget the cluster: %w", err)
+		return fmt.Errorf("remove cluster membership: %w", err)
 	}
 	return nil
 }
 
-// Clear removes everything that is piccolo's but the lock and the names to
-// keep, beginning with what Forget removes.
+// Clear removes all of Piccolo's files except the lock and those in keep. It starts with the files that Forget removes.
 func (d *Dir) Clear(keep ...string) error {
 	if err := d.forget(keep); err != nil {
 		return fmt.Errorf("clear data directory: %w", err)
@@ -180,8 +173,8 @@ func (d *Dir) Clear(keep ...string) error {
 	return nil
 }
 
-// DropSecrets removes what only a master may hold. A sub does so at each
-// start, so that a power cut in the middle of its demotion leaves nothing.
+// DropSecrets removes the files that only a master may hold. A sub calls it at every start, in case a power failure
+// interrupted its demotion.
 func (d *Dir) DropSecrets() error {
 	paths, err := filepath.Glob(d.Join(asidePrefix + "*"))
 	for _, name := range []string{pki.CAKeyFile, StoreKeyFile, SeedFile, EtcdDir, restoringDir, SnapshotsDir, AdminTokenFile} {
@@ -189,27 +182,26 @@ func (d *Dir) DropSecrets() error {
 	}
 	for _, path := range paths {
 		if err = errors.Join(err, os.RemoveAll(path)); err != nil {
-			return fmt.Errorf("remove what only masters hold: %w", err)
+			return fmt.Errorf("remove master-only files: %w", err)
 		}
 	}
 	return nil
 }
 
-// Vacant returns nil where a new membership may be written, and else ErrMember
-// or what is in its way.
+// Vacant returns nil if a new membership may be written. Otherwise it returns ErrMember or an error that describes the
+// obstacle.
 func (d *Dir) Vacant() error {
 	m, err := d.Membership()
 	switch {
 	case err == nil:
-		return fmt.Errorf("%w: it is node %s of cluster %s: `piccolo reset` clears it", ErrMember, m.Name, m.Cluster)
+		return fmt.Errorf("%w: it is node %s of cluster %s: run `piccolo reset` to clear it", ErrMember, m.Name, m.Cluster)
 	case !errors.Is(err, ErrNotMember):
 		return err
 	}
-	// init and join never start the store, so its data belongs to a cluster. Not so
-	// what an interrupted restore has left, or a node that was leaving: without the
-	// store's key nobody can read it.
+	// init and join never start the store, so store data means an existing cluster. The exceptions are an interrupted
+	// restore and an interrupted leave, whose data is unreadable without the store key.
 	if d.has(EtcdDir) && d.has(StoreKeyFile) && !d.has(RestoreFile) {
-		return fmt.Errorf("data directory %s holds the data of a cluster, but %s is missing: bring that file back, or `piccolo reset` to lose the data", d.path, MemberFile)
+		return fmt.Errorf("data directory %s contains cluster data, but %s is missing: restore that file, or run `piccolo reset` to delete the data", d.path, MemberFile)
 	}
 	return nil
 }
@@ -219,42 +211,42 @@ func (d *Dir) has(name string) bool {
 	return err == nil
 }
 
-// Files and folders of the data directory. Those of the identity are named in
-// package pki.
+// Names of files and subdirectories in the data directory. Package pki names the identity files.
 const (
 	MemberFile   = "node.json"
 	GossipFile   = "gossip.keys"
 	StoreKeyFile = "store.key"
-	// SeedFile is what a new cluster's store begins with, until it has it.
+	// SeedFile holds a new cluster's initial data until it is written to the store.
 	SeedFile  = "seed.json"
 	ClockFile = "clock"
 	CacheDir  = "cache"
 	OutboxDir = "outbox"
 	EtcdDir   = "etcd"
-	// SnapshotsDir holds a master's snapshots, HeldDir the backup that a sub holds.
+	// SnapshotsDir holds a master's snapshots. HeldDir holds a sub's copy of a backup.
 	SnapshotsDir = "snapshots"
 	HeldDir      = "held"
 	SealedDir    = "sealed"
 	ImagesDir    = "images"
-	// RestoreFile is the snapshot of a backup from the beginning of a restore until
-	// the daemon's start: without node.json it says that the restore was interrupted.
+	// RestoreFile holds a backup's snapshot from the start of a restore until the daemon starts. If it exists without
+	// node.json, the restore was interrupted.
 	RestoreFile = "restore.db"
-	// AdminTokenFile is the first administrator's token.
+	// AdminTokenFile holds the first administrator's token.
 	AdminTokenFile = "admin.token"
-	// RecoveryKeyFile is the recovery key on the master that made the cluster,
-	// until somebody moves it to a safe place.
+	// RecoveryKeyFile holds the recovery key on the master that created the cluster, until the user moves it to a safe
+	// place.
 	RecoveryKeyFile = "recovery.key"
 
 	lockFile = "lock"
-	// checkFile is what readiness measures the disk with, with a "." and digits around it.
+	// checkFile is the file that package readiness writes to measure the disk, without its leading "." and trailing
+	// digits.
 	checkFile = "piccolo-check-"
-	// asidePrefix and restoringDir begin what the store makes beside EtcdDir.
+	// asidePrefix and restoringDir name the directories that the store creates next to EtcdDir.
 	asidePrefix  = EtcdDir + ".aside-"
 	restoringDir = EtcdDir + ".restoring"
 )
 
-// Traces reports whether Clear would remove anything in a data directory. One
-// that is not there has none.
+// Traces reports whether Clear would remove anything from the directory. It returns false if the directory does not
+// exist.
 func Traces(path string) (bool, error) {
 	entries, err := os.ReadDir(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -263,11 +255,9 @@ func Traces(path string) (bool, error) {
 	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return own(e.Name()) && e.Name() != lockFile }), nil
 }
 
-// own reports whether a node may have written the name. What lies in the
-// directory beside that is somebody else's and is never touched.
+// own reports whether name is one of Piccolo's files. Other files are never touched.
 func own(name string) bool {
-	// A file that is being replaced has a "." before its name and digits after
-	// it until it is whole.
+	// Temporary files have a leading "." and trailing digits.
 	if rest, hidden := strings.CutPrefix(name, "."); hidden {
 		name = strings.TrimRight(rest, "0123456789")
 	}
@@ -282,8 +272,8 @@ func own(name string) bool {
 	return false
 }
 
-// Foreign refuses a directory in which something lies that is not piccolo's.
-// It changes nothing, and a directory that is not there is fine.
+// Foreign returns an error if the directory contains a file that is not Piccolo's. It changes nothing and accepts a
+// missing directory.
 func Foreign(path string) error {
 	entries, err := os.ReadDir(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -291,7 +281,7 @@ func Foreign(path string) error {
 	}
 	for _, e := range entries {
 		if !own(e.Name()) && e.Name() != "lost+found" {
-			return fmt.Errorf("data directory %s holds %q, which is not piccolo's: choose an empty directory with --data-dir", path, e.Name())
+			return fmt.Errorf("data directory %s contains %q, which piccolo did not create: choose an empty directory with --data-dir", path, e.Name())
 		}
 	}
 	return nil

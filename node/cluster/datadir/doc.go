@@ -1,6 +1,5 @@
-// Package datadir is a node's data directory: which files are in it ([Dir]), who
-// may use it, and to which cluster the node belongs ([Membership]).
+// Package datadir manages a node's data directory ([Dir]) and its record of cluster membership ([Membership]).
 //
-// One process at a time holds it. What is written is there as a whole or not at
-// all, whenever the power is cut, and what piccolo did not write is never touched.
+// Only one process can hold the directory at a time. Writes are atomic, even across a power failure, and files that
+// Piccolo did not write are never touched.
 package datadir

@@ -17,22 +17,21 @@ import (
 )
 
 var (
-	// ErrNotMember: the data directory belongs to no cluster.
+	// ErrNotMember means that the data directory belongs to no cluster.
 	ErrNotMember = errors.New("this machine belongs to no cluster")
-	// ErrMember: the data directory belongs to a cluster already.
-	ErrMember = errors.New("this machine belongs to a cluster already")
-	// ErrNewer: this program would harm what a later one has written.
+	// ErrMember means that the data directory already belongs to a cluster.
+	ErrMember = errors.New("this machine already belongs to a cluster")
+	// ErrNewer means that a newer release wrote the data and this binary could corrupt it.
 	ErrNewer = errors.New("written by a newer piccolo: install that release")
-	// ErrDamaged: node.json is no such file any more.
+	// ErrDamaged means that node.json is invalid.
 	ErrDamaged = errors.New("the file is damaged")
 )
 
-// memberStamp is the version of node.json.
+// memberStamp is the format version of node.json.
 const memberStamp = 1
 
-// Membership is what node.json holds: who this node is and whose. It is
-// written last, so that a board that lost power in the middle of init or join
-// belongs to nothing.
+// Membership is the content of node.json: the node's identity and cluster. It is written last, so a board that loses
+// power during init or join belongs to no cluster.
 type Membership struct {
 	Version     int           `json:"version"`
 	ID          string        `json:"id"`
@@ -41,81 +40,77 @@ type Membership struct {
 	ClusterID   string        `json:"cluster_id"`
 	Cluster     string        `json:"cluster"`
 	Fingerprint string        `json:"fingerprint"`
-	// Address is the one that others use. Fixed says that a person chose it;
-	// otherwise it follows the address from which masters are reached.
+	// Address is the advertised address. Fixed is true if the user chose it; otherwise it follows the local address
+	// from which masters are reached.
 	Address string `json:"address"`
 	Fixed   bool   `json:"address_fixed"`
-	// Interface had Address when the node started or moved, if that is known.
+	// Interface is the interface that had Address when the node last started or moved, if known.
 	Interface string `json:"interface,omitempty"`
-	// Left is the address that this master had before it had to take one of another
-	// interface or family, and LeftInterface had it: it returns there.
+	// Left and LeftInterface are this master's address and interface before a forced switch of interface or address
+	// family. It switches back when they reappear.
 	Left          string `json:"address_left,omitempty"`
 	LeftInterface string `json:"interface_left,omitempty"`
-	// Ports that the node was made with.
+	// The ports that the node was created with.
 	APIPort      int `json:"api_port"`
 	GossipPort   int `json:"gossip_port"`
 	EtcdPeerPort int `json:"etcd_peer_port,omitempty"`
-	// Link is the profile of the node's link that was asked for; empty is auto.
+	// Link is the requested link profile. Empty means auto.
 	Link string `json:"link,omitempty"`
-	// Masters that were known at the time, host:port.
+	// Masters are the host:port addresses of the masters known when the file was written.
 	Masters []string `json:"masters"`
-	// Peers are the etcd addresses, IP:port, of the masters that a new master
-	// joined; empty on the one that made the cluster.
+	// Peers are the etcd IP:port addresses of the masters that this master joined. It is empty on the master that
+	// created the cluster.
 	Peers []string `json:"peers,omitempty"`
-	// Epoch of the cluster's history, the newest that this node has heard of;
-	// zero is the first. On a master StoreEpoch is the number of the one that
-	// its store is of: if that is lower, the store must not be used any more.
+	// Epoch is the newest epoch known to this node; the zero value is the first epoch. On a master, StoreEpoch is the
+	// epoch number of its store. If StoreEpoch is lower, the store must not be used.
 	Epoch      workload.Epoch `json:"epoch,omitzero"`
 	StoreEpoch uint64         `json:"store_epoch,omitempty"`
 	Pending
 }
 
-// Pending is what a master has still to do about its store; the zero value is nothing. It is written down before it is
-// done, and can be done twice: what the power interrupts is done again at the next start.
+// Pending records a master's unfinished store operations. Each is saved before it runs and is idempotent, so an
+// interrupted one is repeated at the next start.
 type Pending struct {
-	// Begin is set while this master makes a new store from a copy of the data:
-	// an epoch begins with it.
+	// Begin is set while this master rebuilds its store from a copy of the data, which starts a new epoch.
 	Begin *Begin `json:"begin,omitempty"`
-	// Damage says why the store's files cannot be used: another way to the data is to be found.
+	// Damage is the reason the store's files are unusable. The data must then be recovered from another source.
 	Damage string `json:"damage,omitempty"`
-	// Joining: the store's files cannot be used because this master has not followed yet
-	// since it took its seat. What older copies it may have are not the cluster's.
+	// Joining is true if the store is unusable because this master joined it but has not replicated the data yet. Older
+	// local copies are not the cluster's data.
 	Joining bool `json:"waiting,omitempty"`
-	// Notice is what happened to this master's store, to be told when it serves
-	// again; Loss says that files were damaged.
+	// Notice describes what happened to the store and is reported once the master serves again. Loss is true if files
+	// were damaged.
 	Notice string `json:"tidings,omitempty"`
 	Loss   bool   `json:"loss,omitempty"`
-	// Audit is to be kept when this master serves again.
+	// Audit is recorded once the master serves again.
 	Audit *auth.AuditEntry `json:"audit,omitempty"`
 }
 
-// Begin is an order to this master to make a new store from what it has.
+// Begin is a request to rebuild this master's store from local data.
 type Begin struct {
-	// Reason in words, for the record of the epoch.
+	// Reason is a human-readable reason, stored with the epoch.
 	Reason string `json:"reason"`
-	// Process that wrote the order. One that it was not obeyed by may find a
-	// cluster that has gone on.
+	// Process is the [Dir.Process] that wrote the request. For a later process the request may be stale, because the
+	// cluster may have moved on.
 	Process string `json:"process,omitempty"`
-	// After is the newest epoch that others are known to follow, if that is newer than
-	// this master's.
+	// After is the newest epoch that other nodes are known to follow, if newer than this master's.
 	After workload.Epoch `json:"after,omitzero"`
-	// Audit is who has asked for it, nil where nobody has.
+	// Audit identifies the requesting user. It is nil for an automatic rebuild.
 	Audit *auth.AuditEntry `json:"audit,omitempty"`
-	// From is the revision of the copy, and Lost what it lacks in words. They are
-	// written before the new store takes its place: after a power cut that is the copy.
+	// From is the revision of the copy, and Lost describes what the copy lacks. Both are saved before the new store is
+	// installed, because after a power failure the new store becomes the copy.
 	From int64  `json:"from,omitempty"`
 	Lost string `json:"lost,omitempty"`
 }
 
-// ReadMembership reads node.json in a data directory, whoever holds that;
-// ErrNotMember where there is none.
+// ReadMembership reads node.json from dir without taking the lock. It returns ErrNotMember if the file does not exist.
 func ReadMembership(dir string) (Membership, error) {
 	var m Membership
 	path := filepath.Join(dir, MemberFile)
 	b, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return m, fmt.Errorf("read %s: %w: `piccolo init` makes one, `piccolo join` enters one", path, ErrNotMember)
+		return m, fmt.Errorf("read %s: %w: run `piccolo init` to create one or `piccolo join` to join one", path, ErrNotMember)
 	case err != nil:
 		return m, fmt.Errorf("read %s: %w", path, err)
 	}
@@ -132,19 +127,18 @@ func ReadMembership(dir string) (Membership, error) {
 	return m, nil
 }
 
-// unreadable is what to do about a node.json that cannot be read: on a master the
-// cluster's data lie beside it.
+// unreadable returns advice for a damaged node.json. On a master, a reset would also delete the cluster's data.
 func unreadable(dir string) string {
 	if _, err := os.Lstat(filepath.Join(dir, pki.CAKeyFile)); err != nil {
-		return "`piccolo reset` clears this node, then join it again"
+		return "run `piccolo reset` to clear this node, then join it again"
 	}
-	return "this node was a master and the cluster's data lie here: bring that file back from a copy of the card. " +
-		"If other masters go on, `piccolo reset` clears this node, then join it again. If it was the only master, `piccolo reset` would end the cluster: " +
-		"keep a copy of " + dir + " elsewhere, reset, and `piccolo backup restore` the newest backup (/usr/local/share/piccolo/docs/recovery.md)"
+	return "this node was a master and holds the cluster's data: restore the file from a copy of the SD card. " +
+		"If other masters are running, run `piccolo reset` to clear this node, then join it again. If it was the only master, `piccolo reset` would destroy the cluster: " +
+		"keep a copy of " + dir + " elsewhere, reset the node, and run `piccolo backup restore` with the newest backup (/usr/local/share/piccolo/docs/recovery.md)"
 }
 
-// Membership reads node.json, and adds what Hear could not write; ErrNotMember where
-// there is none.
+// Membership returns the content of node.json, including an epoch that Hear could not save. It returns ErrNotMember if
+// the file does not exist.
 func (d *Dir) Membership() (Membership, error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -153,16 +147,15 @@ func (d *Dir) Membership() (Membership, error) {
 	return m, err
 }
 
-// recall adds what Hear was told to what node.json says. The caller holds changing.
+// recall applies the epoch passed to Hear to m. The caller must hold d.changing.
 func (d *Dir) recall(m *Membership) {
 	if d.heard.Newer(m.Epoch) {
 		m.Epoch = d.heard
 	}
 }
 
-// Hear notes that an epoch has begun, unless the node has heard of a newer one. An error
-// says that it is not on the disk: it counts anyway as long as the directory is
-// held, and goes there with the next change of node.json.
+// Hear records e unless a newer epoch is known. If saving fails, e still applies while the directory is held and is
+// saved with the next change to node.json.
 func (d *Dir) Hear(e workload.Epoch) error {
 	d.changing.Lock()
 	if e.Newer(d.heard) {
@@ -173,14 +166,13 @@ func (d *Dir) Hear(e workload.Epoch) error {
 	return err
 }
 
-// Keep writes node.json, and with it the node's membership.
+// Keep writes m to node.json.
 func (d *Dir) Keep(m Membership) error {
 	m.Version = memberStamp
 	return d.WriteJSON(MemberFile, m)
 }
 
-// Change edits node.json, and returns what is in it then. An edit that changes
-// nothing writes nothing.
+// Change edits node.json and returns the result. It skips the write if nothing changed.
 func (d *Dir) Change(edit func(*Membership)) (Membership, error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -201,11 +193,8 @@ func (d *Dir) Change(edit func(*Membership)) (Membership, error) {
 	return m, d.Keep(m)
 }
 
-// BeginEpoch makes m's node the one that begins the epoch after everything that
-// it or the copied data have heard of. Whoever makes a new store from a copy of
-// the data calls it when the store is in its place, and keeps m; the record in
-// the store follows when the node leads. The new store has lost every revision
-// between from and to.
+// BeginEpoch starts an epoch newer than both m.Epoch and copied. Call it after installing a store rebuilt from a copy,
+// then save m. The epoch is recorded in the store once the node leads. The revisions between from and to are lost.
 func (m *Membership) BeginEpoch(copied workload.Epoch, from, to int64, reason string, now time.Time) {
 	last := m.Epoch
 	if copied.Newer(last) {
@@ -214,7 +203,7 @@ func (m *Membership) BeginEpoch(copied workload.Epoch, from, to int64, reason st
 	m.Follow(last.Next(m.ID, reason, now, from, to))
 }
 
-// Follow notes that this node belongs to the epoch, and its store with it.
+// Follow sets the epoch of the node and, on a master, of its store.
 func (m *Membership) Follow(e workload.Epoch) {
 	m.Epoch = e
 	m.StoreEpoch = 0

@@ -13,21 +13,18 @@ import (
 )
 
 const (
-	// AnswerTime is how long masters have to answer on a network.
+	// AnswerTime is how long discovery waits for masters to respond.
 	AnswerTime = 2 * time.Second
-	// lingerTime is how long others are waited for after the first master of
-	// the cluster that is looked for: they answer at the same time.
+	// lingerTime is how long to wait for more responses after the first matching master. Masters respond at about the
+	// same time.
 	lingerTime = 300 * time.Millisecond
 )
 
-// ErrNoneFound: no master, or none of the right cluster, answers on this
-// machine's networks.
+// ErrNoneFound means that no master of the wanted cluster responded on the local networks.
 var ErrNoneFound = errors.New("no master was found on this network")
 
-// Discover asks this machine's networks for masters, for as long as
-// AnswerTime, and returns them by cluster and name. What they say of
-// themselves is not proven. found, where it is not nil, is called for each one
-// when it answers.
+// Discover queries the local networks for AnswerTime and returns the masters that respond, sorted by cluster and name.
+// Responses are not authenticated. If found is not nil, it is called for each master as it responds.
 func Discover(ctx context.Context, found func(mdns.Master)) ([]mdns.Master, error) {
 	return discover(ctx, mdns.Browse, func(m mdns.Master) bool {
 		if found != nil {
@@ -37,7 +34,7 @@ func Discover(ctx context.Context, found func(mdns.Master)) ([]mdns.Master, erro
 	})
 }
 
-// discover ends soon after a master that is enough.
+// discover browses for masters and stops shortly after enough returns true.
 func discover(ctx context.Context, browse func(context.Context, func(mdns.Master)) error, enough func(mdns.Master) bool) ([]mdns.Master, error) {
 	looking, cancel := context.WithTimeout(ctx, AnswerTime)
 	defer cancel()
@@ -57,9 +54,8 @@ func discover(ctx context.Context, browse func(context.Context, func(mdns.Master
 	return out, err
 }
 
-// Nearby are the addresses of masters on this machine's networks that say they
-// are of the cluster with that CA, for a join that was not told any. Each is
-// told to progress; whoever dials one pins the CA.
+// Nearby returns the addresses of the masters on the local networks that claim the CA fingerprint, for a join without a
+// master address. It reports each master to progress. Callers must pin the CA when they connect.
 func Nearby(ctx context.Context, fingerprint string, browse func(context.Context, func(mdns.Master)) error, progress func(string, bool)) ([]string, error) {
 	progress("looking for masters on this network", false)
 	all, err := discover(ctx, browse, func(m mdns.Master) bool {
@@ -81,12 +77,12 @@ func Nearby(ctx context.Context, fingerprint string, browse func(context.Context
 	case len(out) > 0:
 		return out[:min(len(out), MaxElsewhere)], nil
 	case len(others) > 0:
-		return nil, fmt.Errorf("%w that is of the token's cluster; there is %s", ErrNoneFound, listed(others, 5))
+		return nil, fmt.Errorf("%w for the token's cluster; other clusters found: %s", ErrNoneFound, listed(others, 5))
 	}
 	return nil, ErrNoneFound
 }
 
-// listed joins at most n words.
+// listed joins the first n words and counts the rest.
 func listed(words []string, n int) string {
 	text := strings.Join(words[:min(len(words), n)], ", ")
 	if more := len(words) - n; more > 0 {

@@ -1,7 +1,5 @@
-// Package discovery finds masters: those of a cluster to join ([Nearby]), those
-// that this node's agent has lost ([Finder]), and on a master the other ones,
-// when they have moved ([Seeker]).
+// Package discovery finds masters: for a node that joins ([Nearby]), for an agent that has lost its masters ([Finder]),
+// and for a master whose peers have changed address ([Seeker]).
 //
-// What the mesh and the network say of them is rumour: whoever is named there has
-// to prove who he is.
+// Addresses from gossip and mDNS are untrusted. The node at such an address must authenticate itself.
 package discovery

@@ -21,35 +21,33 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// MaxElsewhere bounds how many masters are tried that the view does not name:
-// each one that does not answer delays the next attempt at those that it names.
+// MaxElsewhere limits how many masters outside the view are tried. Each unresponsive one delays the next attempt at the
+// masters in the view.
 const MaxElsewhere = 8
 
 const (
-	// seekPatience is how long no master was attached to before the network is
-	// asked: one that restarts is back sooner.
+	// seekPatience is how long a node must be without a master before it queries the network. A restarting master
+	// returns sooner.
 	seekPatience = 3 * time.Second
-	// seekForgets: after so long without being sought, masters are not missing.
+	// seekForgets is the idle time after which a search counts as finished and its backoff is reset.
 	seekForgets = 15 * time.Second
-	// browseTime is how long the network is asked, and verifyTime how long a
-	// machine may take to prove that it is a master.
+	// browseTime is the duration of an mDNS query. verifyTime is the timeout for authenticating a master.
 	browseTime = 2500 * time.Millisecond
 	verifyTime = 3 * time.Second
 )
 
-// Options say where to look for masters.
+// Options specifies where to search for masters.
 type Options struct {
 	Mesh interface{ Members() []gossip.Member }
-	// Fingerprint of the cluster's CA.
+	// Fingerprint is the fingerprint of the cluster's CA.
 	Fingerprint string
-	// Browse is mdns.Browse, or nil on a machine that is its own network.
+	// Browse is mdns.Browse, or nil to skip mDNS.
 	Browse func(ctx context.Context, found func(mdns.Master)) error
 	Logger *slog.Logger
 }
 
-// Finder tells the agent where masters are that have moved, as the mesh and the
-// network say. Whoever has the mesh's keys, or is on the network, may lie there;
-// a master is one by its certificate alone.
+// Finder gives the agent the addresses of masters that have moved, taken from gossip and mDNS. Both sources can be
+// forged, so only a certificate identifies a master.
 type Finder struct {
 	opts   Options
 	verify func(ctx context.Context, address string) error
@@ -57,17 +55,17 @@ type Finder struct {
 	sought chan struct{} // capacity 1
 
 	mu sync.Mutex
-	// near are the masters on this network that have proven to be such.
+	// near holds the verified masters on the local network.
 	near []string
 }
 
-// NewFinder makes a Finder. verify dials an address and returns nil if a master
-// of this cluster is there; found is called when one is.
+// NewFinder returns a Finder. verify dials an address and returns nil if a master of this cluster responds. found is
+// called for each verified master.
 func NewFinder(o Options, verify func(ctx context.Context, address string) error, found func()) *Finder {
 	return &Finder{opts: o, verify: verify, found: found, sought: make(chan struct{}, 1)}
 }
 
-// Found lists the masters that the mesh sees alive, then those of the network.
+// Found returns the addresses of the masters that are alive in gossip, followed by those found by mDNS.
 func (f *Finder) Found() []string {
 	var out []string
 	add := func(s string) {
@@ -80,7 +78,7 @@ func (f *Finder) Found() []string {
 			continue
 		}
 		add(m.Meta.API.String())
-		// What it says of its API may be older than its address.
+		// The API address in the metadata may be older than the gossip address.
 		if m.Addr.IsValid() {
 			add(netip.AddrPortFrom(m.Addr.Addr(), m.Meta.API.Port()).String())
 		}
@@ -93,12 +91,10 @@ func (f *Finder) Found() []string {
 	return out
 }
 
-// Seek asks for a look around on this network. The mesh tells by itself when it
-// sees a master.
+// Seek requests an mDNS search. Masters seen in gossip need no search.
 func (f *Finder) Seek() { wake.Up(f.sought) }
 
-// Run looks around on this network as long as masters are sought, more rarely
-// the longer it takes, until ctx ends.
+// Run searches the local network, with backoff, for as long as Seek keeps being called. It returns when ctx is done.
 func (f *Finder) Run(ctx context.Context) error {
 	pause := &backoff.ExponentialBackOff{InitialInterval: 2 * time.Second, RandomizationFactor: 0.5, Multiplier: 1.6, MaxInterval: time.Minute}
 	var first, last time.Time
@@ -121,7 +117,7 @@ func (f *Finder) Run(ctx context.Context) error {
 		case <-time.After(pause.NextBackOff()):
 			last = time.Now()
 			select {
-			case <-f.sought: // who still seeks says so again
+			case <-f.sought: // drop the stale request; the agent repeats it if needed
 			default:
 			}
 		case <-ctx.Done():
@@ -130,8 +126,7 @@ func (f *Finder) Run(ctx context.Context) error {
 	}
 }
 
-// search asks the network once, and whoever it names. The first one that proves to
-// be a master is told of at once.
+// search runs one mDNS query and verifies the results. It reports each master as soon as it is verified.
 func (f *Finder) search(ctx context.Context) {
 	if f.opts.Browse == nil {
 		return
@@ -150,14 +145,14 @@ func (f *Finder) search(ctx context.Context) {
 			ctx, stop := context.WithTimeout(ctx, verifyTime)
 			defer stop()
 			if err := f.verify(ctx, s); err != nil {
-				f.opts.Logger.Debug("what announces itself as a master is none of this cluster", "address", s, "error", err)
+				f.opts.Logger.Debug("announced master failed verification", "address", s, "error", err)
 				return
 			}
 			f.mu.Lock()
 			proven = append(proven, s)
 			if !slices.Contains(f.near, s) {
 				f.near = append(f.near, s)
-				f.opts.Logger.Info("a master was found on this network", "address", s)
+				f.opts.Logger.Info("found a master on this network", "address", s)
 			}
 			f.mu.Unlock()
 			f.found()
@@ -173,54 +168,48 @@ func (f *Finder) search(ctx context.Context) {
 	f.mu.Unlock()
 }
 
-// unreachedEvery is how often a master looks whether its store reaches the other
-// masters' members. It asks its own memory.
+// unreachedEvery is how often a master checks for unreachable store members. The check only reads memory.
 const unreachedEvery = 500 * time.Millisecond
 
-// Members of the store, as far as a Seeker needs them.
+// Members is the part of the store that a Seeker uses.
 type Members interface {
-	// Unreached are the other members that this one does not reach.
+	// Unreached returns the members that this member cannot reach.
 	Unreached(ctx context.Context) ([]store.Peer, error)
-	// Find looks for a member at these addresses too, and returns where it is. It
-	// must prove who it is.
+	// Find tries additional addresses for a member and returns the address at which it authenticated.
 	Find(ctx context.Context, name string, addresses ...string) (string, error)
 }
 
-// Seeker finds the other masters when they have moved, and tells this master's
-// store where they are. The store's membership can be changed by a majority only,
-// and where most masters have moved, as after a new router, there is none before
-// they have found each other. What the mesh and the network say is rumour; the
-// store has whoever is named there prove who he is.
+// Seeker finds masters that have changed address and passes their addresses to the store. Changing the store's
+// membership needs a quorum, so if most masters have moved (for example, after a router is replaced) they must first
+// find each other. Addresses from gossip and mDNS are untrusted; the store authenticates them.
 type Seeker struct {
 	opts  Options
 	store Members
 	view  func() workload.View
 	met   func()
-	moved chan struct{} // somebody may be elsewhere; capacity 1
+	moved chan struct{} // signals a possible address change; capacity 1
 
 	mu sync.Mutex
-	// near are the API addresses of masters that the network named and the store
-	// has found there, by node id.
+	// near maps node IDs to the API addresses found by mDNS and verified by the store.
 	near map[string]string
 }
 
-// NewSeeker makes a Seeker. view is what this node knows of the cluster; met is
-// called when a master was found that announces itself on the network.
+// NewSeeker returns a Seeker. view returns this node's view of the cluster. met is called when mDNS finds a master at a
+// new address.
 func NewSeeker(o Options, members Members, view func() workload.View, met func()) *Seeker {
 	return &Seeker{opts: o, store: members, view: view, met: met, moved: make(chan struct{}, 1)}
 }
 
-// Moved has the Seeker look at once: somebody may be elsewhere.
+// Moved triggers an immediate search because a master may have changed address.
 func (s *Seeker) Moved() { wake.Up(s.moved) }
 
-// Run looks around as long as a master is not reached, more rarely the longer it
-// takes, until ctx ends.
+// Run searches, with backoff, while any master is unreachable. It returns when ctx is done.
 func (s *Seeker) Run(ctx context.Context) error {
 	pause := &backoff.ExponentialBackOff{InitialInterval: time.Second, RandomizationFactor: 0.5, Multiplier: 1.6, MaxInterval: time.Minute}
 	tick := time.NewTicker(unreachedEvery)
 	defer tick.Stop()
 	var next time.Time
-	missed := map[string]time.Time{} // when a member was not reached last
+	missed := map[string]time.Time{} // when each member was last unreachable
 	for {
 		select {
 		case <-tick.C:
@@ -231,7 +220,7 @@ func (s *Seeker) Run(ctx context.Context) error {
 		}
 		away, err := s.store.Unreached(ctx)
 		if err != nil || len(away) == 0 {
-			continue // it has not started yet, or ends
+			continue // all are reachable, or the store is not running
 		}
 		now := time.Now()
 		for _, p := range away {
@@ -249,8 +238,7 @@ func (s *Seeker) Run(ctx context.Context) error {
 	}
 }
 
-// search asks the network once for these members, and has the store try what it
-// names and what else is known.
+// search makes the store try the addresses of the given members from gossip, the view and one mDNS query.
 func (s *Seeker) search(ctx context.Context, away []store.Peer) {
 	ctx, cancel := context.WithTimeout(ctx, browseTime)
 	defer cancel()
@@ -277,7 +265,7 @@ func (s *Seeker) search(ctx context.Context, away []store.Peer) {
 	all.Wait()
 }
 
-// looking is one look around.
+// looking is the state of one search.
 type looking struct {
 	*Seeker
 	end func()
@@ -293,8 +281,8 @@ func (l *looking) wanted(id string) (store.Peer, bool) {
 	return p, ok
 }
 
-// try has the store look for a member at these addresses, at the port that it has.
-// api is what the network said of it.
+// try makes the store try the addresses at for a member, with the member's existing port. api is the API address from
+// mDNS, if any.
 func (l *looking) try(ctx context.Context, p store.Peer, at []netip.Addr, api string) {
 	_, port, err := net.SplitHostPort(p.Address)
 	if err != nil {
@@ -307,11 +295,11 @@ func (l *looking) try(ctx context.Context, p store.Peer, at []netip.Addr, api st
 	found, err := l.store.Find(ctx, p.Name, addresses...)
 	if err != nil {
 		if !errors.Is(err, context.Canceled) {
-			l.opts.Logger.Debug("another master is not found", "master", p.Name, "tried", addresses, "error", err)
+			l.opts.Logger.Debug("master not found", "master", p.Name, "tried", addresses, "error", err)
 		}
 		return
 	}
-	l.opts.Logger.Debug("another master is found", "master", p.Name, "address", found)
+	l.opts.Logger.Debug("master found", "master", p.Name, "address", found)
 	if api != "" {
 		l.recordAPI(p.Name, api)
 	}
@@ -322,7 +310,7 @@ func (l *looking) try(ctx context.Context, p store.Peer, at []netip.Addr, api st
 	}
 }
 
-// rumours are the addresses that the mesh and the view have for a member.
+// rumours returns a member's addresses according to gossip and the view.
 func (s *Seeker) rumours(p store.Peer) (out []netip.Addr) {
 	add := func(a netip.Addr) {
 		if a.IsValid() && !slices.Contains(out, a.Unmap()) {
@@ -343,7 +331,7 @@ func (s *Seeker) rumours(p store.Peer) (out []netip.Addr) {
 	return out
 }
 
-// recordAPI keeps where a master's API is, for whoever wants to ask it something.
+// recordAPI saves a master's API address for Found.
 func (s *Seeker) recordAPI(id, api string) {
 	s.mu.Lock()
 	news := s.near[id] != api
@@ -357,7 +345,7 @@ func (s *Seeker) recordAPI(id, api string) {
 	}
 }
 
-// Found are the API addresses of the masters that were found on the network.
+// Found returns the API addresses of the masters found by mDNS.
 func (s *Seeker) Found() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,23 +14,20 @@ import (
 )
 
 const (
-	// askTimeout bounds the question to the other masters how they stand. A
-	// master whose others are all away waits so long at its start.
+	// askTimeout is the timeout for querying the status of other masters. It delays startup if they are all down.
 	askTimeout = 1500 * time.Millisecond
-	// browseTime is how long a master asks its network at its start. Answers come
-	// within 120 ms (RFC 6762, section 6).
+	// browseTime is the duration of the mDNS query at startup. Responses arrive within 120 ms (RFC 6762, section 6).
 	browseTime = 400 * time.Millisecond
 )
 
-// masterStatus is how a master at an address stands.
+// masterStatus is the status of the master at an address.
 type masterStatus struct {
 	address string
 	workload.Standing
 }
 
-// askAllMasters asks the masters that this node knows how they stand, and, while
-// one of them does not answer, those that its network names: after a new router
-// nobody is where he was.
+// askAllMasters queries the status of the known masters. Unless all of them respond, it also queries masters found by
+// mDNS, because a new router can change every address.
 func (c *Controller) askAllMasters(ctx context.Context) []masterStatus {
 	known := masterconn.Known(c.opts.Dir, c.m)
 	if len(known) == 0 {
@@ -71,17 +68,17 @@ func (c *Controller) askAllMasters(ctx context.Context) []masterStatus {
 	return append(out, answered...)
 }
 
-// askMasters asks all at once how they stand; who does not answer in time is left
-// out. Only the word of a node with a master's certificate counts.
+// askMasters queries the masters concurrently and omits those that do not respond in time. Only nodes with a master
+// certificate are accepted.
 func (c *Controller) askMasters(ctx context.Context, addresses []string, mine workload.Standing) []masterStatus {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	answers := make(chan *masterStatus, len(addresses))
 	for _, address := range addresses {
-		go func() { // ends with ctx
+		go func() { // exits when ctx is done
 			s, err := c.askMaster(ctx, address, mine)
 			if err != nil {
-				c.logger.Debug("another master does not say how it stands", "address", address, "error", err)
+				c.logger.Debug("cannot get the status of another master", "address", address, "error", err)
 				answers <- nil
 				return
 			}
@@ -109,8 +106,7 @@ func (c *Controller) askMaster(ctx context.Context, address string, mine workloa
 	return s, err
 }
 
-// reachable are the addresses of the other masters that this node knows of now,
-// through its agent or its networks.
+// reachable returns the addresses of the other masters known from the view, the membership and discovery.
 func (c *Controller) reachable() []string {
 	return masterconn.Others(c.m, slices.Concat(c.opts.Node.View().Masters(), c.m.Masters, c.opts.Node.MastersSeen()))
 }

@@ -11,43 +11,41 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// confirmTimeout bounds the question to the other masters whether they have gone on
-// without this one. They answer within milliseconds, or are lost.
+// confirmTimeout is the timeout for asking the other masters whether a newer epoch has begun. A reachable master
+// responds within milliseconds.
 const confirmTimeout = time.Second
 
 const (
-	// confirmPause lies between two questions that nobody answers. It is longer than
-	// one takes, so that all who wait for its end go on then.
+	// confirmPause is the interval between unanswered queries. It exceeds confirmTimeout so that all callers blocked on
+	// one query proceed when it ends.
 	confirmPause = 2 * confirmTimeout
-	// confirmPatience is how long after an absence the others are asked while none
-	// answers: a network needs half a minute to come up behind its cable.
+	// confirmPatience is how long after an outage unanswered queries are repeated. A network can take 30 seconds to
+	// come up after the cable is plugged in.
 	confirmPatience = 30 * time.Second
 )
 
-// outage is what a master knows of the time in which it was away, stopped as a
-// whole or without a cable: another may have been made the master meanwhile.
+// outage tracks periods in which this master was suspended or disconnected. Another master may have taken over during
+// such a period.
 type outage struct {
-	// plugged is when the network was there again; nil: it has never been away.
+	// plugged is when the network last came back, or nil if it was never down.
 	plugged atomic.Pointer[time.Time]
 
-	mu sync.Mutex // held while the others are asked
-	// settled is up to when it is known whether they have gone on, tried when they
-	// were asked last.
+	mu sync.Mutex // held while the other masters are queried
+	// settled is the end of the last outage that needs no further check. tried is the time of the last query.
 	settled, tried time.Time
 }
 
-// networkBack notes that this machine has a network again.
 func (a *outage) networkBack() {
 	now := time.Now()
 	a.plugged.Store(&now)
 }
 
-// mustConfirm reports whether the others are to be asked now because of an absence until away.
+// mustConfirm reports whether an outage that ended at away requires a query now.
 func (a *outage) mustConfirm(away, now time.Time) bool {
 	return away.After(a.settled) && (away.After(a.tried) || now.Sub(a.tried) >= confirmPause)
 }
 
-// recordAnswer notes that the others were asked at now, and whether any of them has answered.
+// recordAnswer records a query made at now and whether any master responded.
 func (a *outage) recordAnswer(away, now time.Time, answered bool) {
 	a.tried = now
 	if answered || now.Sub(away) >= confirmPatience {
@@ -55,12 +53,11 @@ func (a *outage) recordAnswer(away, now time.Time, answered bool) {
 	}
 }
 
-// NetworkBack notes that this machine has a network again.
+// NetworkBack records that the machine's network is up again.
 func (c *Controller) NetworkBack() { c.outage.networkBack() }
 
-// ConfirmLeadership is the store's: after each absence, and before anybody hears of a change
-// again, the other masters are asked for their epoch. Where none answers this
-// master goes on alone, and asks again for a while.
+// ConfirmLeadership checks the other masters' epochs after an outage. The store calls it before it acknowledges a
+// change. If no master responds, this master continues alone and repeats the check for a limited time.
 func (c *Controller) ConfirmLeadership(ctx context.Context) error {
 	away := c.master.Stopped()
 	if at := c.outage.plugged.Load(); at != nil && at.After(away) {
@@ -72,7 +69,7 @@ func (c *Controller) ConfirmLeadership(ctx context.Context) error {
 	if !c.outage.mustConfirm(away, now) {
 		return nil
 	}
-	// It is asked for everybody who waits.
+	// The query serves all blocked callers, so one caller must not cancel it.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), confirmTimeout)
 	defer cancel()
 	mine, others := c.master.Epoch(), c.reachable()
@@ -80,8 +77,8 @@ func (c *Controller) ConfirmLeadership(ctx context.Context) error {
 	for _, s := range answers {
 		if s.Epoch.Newer(mine) {
 			c.CheckEpochs()
-			return api.Unavailablef("%w: epoch %s has begun while this master was away (%s), and it leads no longer", topology.ErrSuperseded, s.Epoch, s.Epoch.Reason).
-				WithHint("ask the master at %s, or this one again in some seconds, when it follows", s.address)
+			return api.Unavailablef("%w: epoch %s began while this master was unavailable (%s), so it is no longer the leader", topology.ErrSuperseded, s.Epoch, s.Epoch.Reason).
+				WithHint("use the master at %s, or retry here in a few seconds, after this master has rejoined", s.address)
 		}
 	}
 	c.outage.recordAnswer(away, now, len(answers) > 0 || len(others) == 0)

@@ -20,10 +20,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// ErrRestart ends the parts of a node so that it restarts: in another role, or with another store.
-var ErrRestart = errors.New("this node restarts")
+// ErrRestart stops the node's components so that they restart with a different role or store.
+var ErrRestart = errors.New("node is restarting")
 
-// Options of a Controller. Sealer and Snapshots are a master's; all others are needed.
+// Options configures a Controller. Sealer and Snapshots are set only on a master; all other fields are required.
 type Options struct {
 	Config     config.Options
 	Dir        *datadir.Dir
@@ -37,79 +37,80 @@ type Options struct {
 	Snapshots  *store.SnapshotStore
 }
 
-// Node is what a Controller asks of the node's other parts. Only Address, RenewCertificate and CompareClocks
-// are called before the parts run.
+// Node gives a Controller access to the node's other components. Only Address, RenewCertificate and CompareClocks are
+// called before the components run.
 type Node interface {
-	// Address is where others reach this node.
+	// Address returns the node's advertised address.
 	Address() netip.Addr
-	// RenewCertificate gives this master a new certificate if its own has run out, and reports whether it did.
+	// RenewCertificate renews this master's certificate if it has expired, and reports whether it did.
 	RenewCertificate() (bool, error)
-	// CompareClocks takes what the master at the other end of link says of its clock.
+	// CompareClocks processes the clock reading of the master at the other end of link.
 	CompareClocks(link *client.Agent, s workload.Standing)
-	// View is the cluster as this node knows it, Epoch the one that its agent follows, and MastersSeen are
-	// the addresses of masters that its networks tell of.
+	// View returns this node's view of the cluster, Epoch the epoch that its agent follows, and MastersSeen the
+	// addresses of discovered masters.
 	View() workload.View
 	Epoch() workload.Epoch
 	MastersSeen() []string
-	// LastHeard is when another master was heard last, zero for never, and whether it is heard now.
+	// LastHeard returns the time of the last contact with another master (zero if none) and whether it is responding
+	// now.
 	LastHeard(master string) (at time.Time, now bool)
-	// Leaving: this node is about to leave the cluster.
+	// Leaving reports whether this node is leaving the cluster.
 	Leaving() bool
-	// Log tells watchers of an event.
+	// Log publishes an event.
 	Log(kind, message string)
 }
 
-// ControlPlane is a master's, on top of its store.
+// ControlPlane is a master's control plane, built on its store.
 type ControlPlane interface {
-	// Ready is closed when it has been filled from the store.
+	// Ready returns a channel that is closed once the state is loaded from the store.
 	Ready() <-chan struct{}
-	// Quorum returns nil if a majority of the masters answers.
+	// Quorum returns nil if a majority of the masters responds.
 	Quorum(ctx context.Context) error
-	// Epoch that this master leads in.
+	// Epoch returns the epoch in which this master leads.
 	Epoch() workload.Epoch
-	// Nodes as this master's store has them.
+	// Nodes returns the nodes in this master's store.
 	Nodes() []topology.Node
-	// Stopped is when this process was stopped as a whole last.
+	// Stopped returns when this process was last suspended.
 	Stopped() time.Time
 	Record(auth.AuditEntry)
-	// StoreBack raises an alert with what has happened to the store.
+	// StoreBack raises an alert that describes what happened to the store.
 	StoreBack(ctx context.Context, what string) error
 }
 
-// Controller decides for one node whether it uses its store, and in which role it works. Its methods may be called
-// by many goroutines at once once ChooseStore has returned.
+// Controller decides whether a node uses its store and which role it runs in. It is safe for concurrent use after
+// ChooseStore returns.
 type Controller struct {
 	opts   Options
 	logger *slog.Logger
 	m      datadir.Membership
 
-	// role that the newest plan asks for; capacity 1. unseated is closed when the
-	// store has removed this master.
+	// role holds the role requested by the newest plan (capacity 1). unseated is closed when this master is removed
+	// from the store.
 	role     chan topology.Role
 	unseated chan struct{}
-	// restart asks for a new start of all parts, checkEpochs for a look at the other
-	// masters' epochs; capacity 1.
+	// restart requests a restart of all components, and checkEpochs a check of the other masters' epochs. Both have
+	// capacity 1.
 	restart, checkEpochs chan struct{}
-	// newestEpoch is one that was heard of since the start; nil for none. See epoch.
+	// newestEpoch is the newest epoch learned since startup, or nil. See epoch.
 	newestEpoch atomic.Pointer[workload.Epoch]
 
-	// On a master:
+	// The remaining fields are used only on a master.
 	health health
 	outage outage
-	// reportedEpoch is what a node has told last of a newer epoch than this master leads in.
+	// reportedEpoch is the latest report from a node that follows a newer epoch than this master.
 	reportedEpoch atomic.Pointer[newerEpochReport]
 	// rejoin is set while the master must not use its store.
 	rejoin *rejoin
-	// failed says why a new epoch that was ordered was not begun.
+	// failed is the reason a requested epoch could not be started.
 	failed string
 	// member and master are nil while rejoin is set.
 	member *store.Member
 	master ControlPlane
-	// started is this node's start, by the wall clock.
+	// started is the wall-clock time at which the node started.
 	started time.Time
 }
 
-// New decides nothing yet: Start does.
+// New returns a Controller. Call ChooseStore before any other method.
 func New(o Options) *Controller {
 	return &Controller{
 		opts: o, logger: o.Config.Logger, m: o.Membership, started: time.Now(),
@@ -117,9 +118,8 @@ func New(o Options) *Controller {
 	}
 }
 
-// ChooseStore decides whether this node may use its store. A master that was ordered to makes a new one first. One
-// that a newer epoch has superseded, or whose files are damaged, stays without until it has found its way back.
-// It returns the membership, which may be another one then.
+// ChooseStore decides whether this node may use its store, and returns the updated membership. It first performs any
+// pending rebuild. A master with a superseded or damaged store runs without it until it has recovered.
 func (c *Controller) ChooseStore(ctx context.Context) (datadir.Membership, error) {
 	if c.m.Role != topology.RoleMaster {
 		return c.m, nil
@@ -127,7 +127,7 @@ func (c *Controller) ChooseStore(ctx context.Context) (datadir.Membership, error
 	if err := c.dropStaleOrder(ctx); err != nil {
 		return c.m, err
 	}
-	othersAsked := c.m.Begin != nil // before that was ordered
+	othersAsked := c.m.Begin != nil // they were queried before the rebuild was requested
 	if othersAsked {
 		if err := c.rebuildStore(ctx); err != nil {
 			return c.m, err
@@ -138,7 +138,7 @@ func (c *Controller) ChooseStore(ctx context.Context) (datadir.Membership, error
 	var answers []masterStatus
 	if !othersAsked && c.m.Damage == "" && !c.outdated() {
 		answers = c.askAllMasters(ctx)
-		if len(answers) == 0 { // the others may not know it by a certificate that has run out; their clocks came first
+		if len(answers) == 0 { // the others may have rejected an expired certificate; their clocks were compared first
 			if renewed, err := c.opts.Node.RenewCertificate(); err != nil {
 				return c.m, err
 			} else if renewed {
@@ -153,48 +153,48 @@ func (c *Controller) ChooseStore(ctx context.Context) (datadir.Membership, error
 	return c.m, nil
 }
 
-// UsesStore reports whether this node works as a master: it is one, and may use its store.
+// UsesStore reports whether this node is a master that may use its store.
 func (c *Controller) UsesStore() bool { return c.m.Role == topology.RoleMaster && c.rejoin == nil }
 
 // Away reports whether this node is a master that does not use its store.
 func (c *Controller) Away() bool { return c.rejoin != nil }
 
-// Serve tells of the store and the control plane of a master that uses its store, before they run.
+// Serve sets the store member and control plane of a master that uses its store. Call it before they run.
 func (c *Controller) Serve(member *store.Member, master ControlPlane) {
 	c.member, c.master = member, master
 }
 
-// StoreOptions are those of this master's member of the store.
+// StoreOptions returns the options for this master's store member.
 func (c *Controller) StoreOptions() store.Options {
 	return config.StoreOptions(c.opts.Dir, c.m, c.opts.Sealer, c.logger)
 }
 
-// Unseated is closed when the store has removed this master.
+// Unseated returns a channel that is closed when this master is removed from the store.
 func (c *Controller) Unseated() <-chan struct{} { return c.unseated }
 
-// RunStore runs this master's member of the store. One that the others have
-// removed asks them: it follows again, or goes on as a sub, and hears then whether
-// it is that, or nothing at all. One whose files are damaged looks for its way back.
+// RunStore runs this master's store member. If the member is removed, ChangeRole makes the node rejoin or become a sub,
+// which then learns whether it is still in the cluster. If the files are damaged, RunStore returns ErrRestart to start
+// recovery.
 func (c *Controller) RunStore(ctx context.Context) error {
 	err := c.member.Run(ctx)
 	switch {
 	case errors.Is(err, store.ErrRemoved):
-		c.logger.Warn("the store has removed this master", "reason", err)
+		c.logger.Warn("this master was removed from the store", "reason", err)
 		close(c.unseated)
 		<-ctx.Done()
 		return nil
 	case (errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrNotJoined)) && !c.storeWasReady():
-		c.logger.Error("this master's store cannot be used; another way back is looked for", "error", err)
+		c.logger.Error("this master's store is unusable; starting recovery", "error", err)
 		if _, keepErr := c.opts.Dir.Change(func(m *datadir.Membership) { m.Damage, m.Joining = err.Error(), errors.Is(err, store.ErrNotJoined) }); keepErr != nil {
-			return fmt.Errorf("note that the store is damaged: %w", keepErr)
+			return fmt.Errorf("record that the store is damaged: %w", keepErr)
 		}
 		return ErrRestart
 	}
 	return err
 }
 
-// storeWasReady reports whether the store has been ready: what fails after that may be
-// repaired by a new start of the process, which looks at the files again.
+// storeWasReady reports whether the store ever became ready. A later failure may be fixed by restarting the process,
+// which checks the files again.
 func (c *Controller) storeWasReady() bool { return isClosed(c.member.Ready()) }
 
 func isClosed(c <-chan struct{}) bool {

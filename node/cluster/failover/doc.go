@@ -1,4 +1,4 @@
-// Package failover decides whether a master may use its store and lead, with which data, and what it does
-// if not. The decision is a pure function of what is known ([Facts.Decide]); the [Controller] gathers that,
-// carries the decision out, and says how it stands.
+// Package failover decides whether a master may use its store and lead, which data it uses, and how it recovers
+// otherwise. The decision is a pure function, [Facts.Decide]. The [Controller] gathers the facts, carries out the
+// decision and reports the status.
 package failover

@@ -13,11 +13,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// epochPause lies between two looks at the other masters' epochs: anybody in
-// the mesh can raise a doubt.
+// epochPause rate-limits checks of the other masters' epochs, because any gossip member can trigger one.
 const epochPause = time.Second
 
-// epoch is the newest part of the cluster's history that this node knows of.
+// epoch returns the newest epoch known to this node.
 func (c *Controller) epoch() workload.Epoch {
 	if e := c.newestEpoch.Load(); e != nil {
 		return *e
@@ -25,42 +24,42 @@ func (c *Controller) epoch() workload.Epoch {
 	return c.m.Epoch
 }
 
-// outdated: this master's store is of an older epoch.
+// outdated reports whether the local store is from an older epoch.
 func (c *Controller) outdated() bool {
 	return Facts{Epoch: c.epoch(), StoreEpoch: c.m.StoreEpoch}.outdated()
 }
 
-// saveNewestEpoch keeps the newest epoch that this master and the others know, and returns it.
+// saveNewestEpoch saves and returns the newest epoch known to this master or found in answers.
 func (c *Controller) saveNewestEpoch(answers []masterStatus) workload.Epoch {
 	newest, rival := c.epoch(), ""
 	for _, s := range answers {
 		switch {
 		case s.Epoch.Newer(newest):
-			if err := c.opts.Dir.Hear(s.Epoch); err != nil { // a full disk makes no master lead on
-				c.logger.Warn("it is not written down yet that a newer epoch has begun", "epoch", s.Epoch, "error", err)
+			if err := c.opts.Dir.Hear(s.Epoch); err != nil { // step down even if the disk is full
+				c.logger.Warn("cannot save the newer epoch yet", "epoch", s.Epoch, "error", err)
 			}
 			newest = s.Epoch
 			c.newestEpoch.Store(&newest)
 		case s.Epoch.Rival(newest):
-			rival = fmt.Sprintf("the master at %s leads another epoch %s of the cluster's history: it was begun while the two did not hear each other; `piccolo recover` on the one that is to be kept decides", s.address, s.Epoch)
+			rival = fmt.Sprintf("the master at %s leads a conflicting epoch %s, which began while the two masters were disconnected; run `piccolo recover` on the master whose data you want to keep", s.address, s.Epoch)
 		}
 	}
 	c.health.setRivals(rival, c.logger)
 	return newest
 }
 
-// CheckEpochs asks for a look at the other masters' epochs.
+// CheckEpochs requests a check of the other masters' epochs.
 func (c *Controller) CheckEpochs() { wake.Up(c.checkEpochs) }
 
-// HeardEpoch takes the mesh's word for a hint.
+// HeardEpoch triggers a check if an epoch number from gossip is newer. The number itself is not trusted.
 func (c *Controller) HeardEpoch(number uint64) {
 	if number > c.opts.Node.Epoch().Known().Number {
 		c.CheckEpochs()
 	}
 }
 
-// WatchEpochs watches over whether a majority answers and whether a newer epoch
-// has begun elsewhere; then it ends this master's time.
+// WatchEpochs monitors the quorum and the other masters' epochs. It returns ErrRestart if a newer epoch has begun
+// elsewhere.
 func (c *Controller) WatchEpochs(ctx context.Context) error {
 	tick := time.NewTicker(majorityEvery)
 	defer tick.Stop()
@@ -81,14 +80,14 @@ func (c *Controller) WatchEpochs(ctx context.Context) error {
 		asked = time.Now()
 		before := c.epoch()
 		if newest := c.saveNewestEpoch(c.askMasters(ctx, c.reachable(), workload.Standing{Epoch: before})); newest.Newer(before) {
-			c.logger.Warn("another master has begun a newer epoch; this one leads no longer and comes back as a standby", "epoch", newest.Number, "reason", newest.Reason)
+			c.logger.Warn("another master started a newer epoch; stepping down to rejoin as a standby", "epoch", newest.Number, "reason", newest.Reason)
 			return ErrRestart
 		}
 	}
 }
 
-// ExchangeEpochs exchanges epochs with another master that is about to be
-// followed. One of an earlier epoch hears of it, and is not followed.
+// ExchangeEpochs exchanges epochs with another master before this master follows it, and fails if they differ. A master
+// in an older epoch learns of the newer one this way.
 func (c *Controller) ExchangeEpochs(ctx context.Context, link *client.Agent) error {
 	ctx, cancel := context.WithTimeout(ctx, masterconn.CallTimeout)
 	defer cancel()
@@ -101,43 +100,42 @@ func (c *Controller) ExchangeEpochs(ctx context.Context, link *client.Agent) err
 	switch {
 	case theirs.Epoch.Newer(mine):
 		c.CheckEpochs()
-		return fmt.Errorf("it is of epoch %s, this master of %s: %w", theirs.Epoch, mine, topology.ErrSuperseded)
+		return fmt.Errorf("peer is in epoch %s, but this master is in epoch %s: %w", theirs.Epoch, mine, topology.ErrSuperseded)
 	case mine.Rival(theirs.Epoch):
-		c.CheckEpochs() // to tell of it
+		c.CheckEpochs() // to report the conflict
 		fallthrough
 	case mine.Newer(theirs.Epoch):
-		return fmt.Errorf("it is of epoch %s, this master of %s", theirs.Epoch, mine)
+		return fmt.Errorf("peer is in epoch %s, but this master is in epoch %s", theirs.Epoch, mine)
 	}
 	return nil
 }
 
-// reportHolds is how long a node's word counts that a newer epoch has begun. It asks
-// to be let in again before that.
+// reportHolds is how long a node's report of a newer epoch stays valid. The node tries to attach again within that
+// time.
 const reportHolds = time.Minute
 
-// newerEpochReport is of a node that follows a newer epoch than this master leads in: another
-// master has begun it, and is lost now. The node's word alone ends no master's time,
-// or any board could do that; a person is told, and can decide.
+// newerEpochReport records that a node follows a newer epoch, started by a master that is now lost. The report alone
+// never makes this master step down, or any node could depose it. The user is notified and decides.
 type newerEpochReport struct {
 	node  string
 	epoch workload.Epoch
 	at    time.Time
 }
 
-// ReportNewerEpoch notes that a node knows a newer epoch than this master leads in.
+// ReportNewerEpoch records that a node follows a newer epoch than this master.
 func (c *Controller) ReportNewerEpoch(node string, knows workload.Epoch) {
 	if knows.Number <= c.master.Epoch().Known().Number+config.EpochMargin {
 		c.reportedEpoch.Store(&newerEpochReport{node, knows, time.Now()})
 	}
 }
 
-// newerEpochElsewhere is the newest epoch that a node still tells of, and what that means, in
-// words; empty where none does.
+// newerEpochElsewhere returns the newer epoch that a node has recently reported and a message for the user, or zero
+// values if there is none.
 func (c *Controller) newerEpochElsewhere() (workload.Epoch, string) {
 	r := c.reportedEpoch.Load()
 	if r == nil || time.Since(r.at) > reportHolds {
 		return workload.Epoch{}, ""
 	}
-	return r.epoch, fmt.Sprintf("%s, and perhaps others, obey this master no longer: they follow epoch %s, which has begun without it (%s). Bring the master of that epoch back: what is changed here until then is lost. "+
-		"If that master is lost for good, `piccolo recover` here makes this one theirs again", r.node, r.epoch, r.epoch.Reason)
+	return r.epoch, fmt.Sprintf("%s and possibly other nodes no longer accept this master's plans: they follow epoch %s, which began without it (%s). Bring back the master of that epoch; changes made here until then will be lost. "+
+		"If that master is permanently lost, run `piccolo recover` here to make the nodes follow this master again", r.node, r.epoch, r.epoch.Reason)
 }

@@ -11,7 +11,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// facts are what this master knows of itself, and of the others that have answered.
 func (c *Controller) facts(answers []masterStatus) Facts {
 	f := Facts{Damage: c.m.Damage, Full: c.diskFull(), Epoch: c.epoch(), StoreEpoch: c.m.StoreEpoch, Joining: c.m.Joining, Failed: c.failed != "", Away: c.rejoin != nil}
 	for _, s := range answers {
@@ -20,7 +19,7 @@ func (c *Controller) facts(answers []masterStatus) Facts {
 	return f
 }
 
-// leftOf says what a remedy would bring back.
+// leftOf describes the data that r would recover.
 func (c *Controller) leftOf(r store.Remedy) Left {
 	l := Left{Source: string(r.Way), Revision: r.Revision, Lost: r.Lost, OnlyVoter: slices.Equal(r.Voters, []string{c.m.ID})}
 	if r.Way == store.WayNone {
@@ -29,7 +28,7 @@ func (c *Controller) leftOf(r store.Remedy) Left {
 	return l
 }
 
-// diskFull says that this master's disk has no space for what the masters write, or nothing.
+// diskFull returns a message if the disk has no space for store writes, or else "".
 func (c *Controller) diskFull() string {
 	if err := store.Room(c.opts.Dir.Join(datadir.EtcdDir)); errors.Is(err, store.ErrDiskFull) {
 		return err.Error()
@@ -37,9 +36,8 @@ func (c *Controller) diskFull() string {
 	return ""
 }
 
-// otherMasters are the API addresses of the other masters of the cluster. An
-// address that this node had itself is none of them, nor is one from before it
-// joined, unless it has heard of no others.
+// otherMasters returns the API addresses of the other masters. It prefers the view, because the membership may list
+// this node's former addresses or masters from before it joined.
 func (c *Controller) otherMasters() []string {
 	nodes := c.opts.Node.View().Nodes
 	if len(nodes) == 0 {

@@ -14,23 +14,22 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// againPatience bounds one try to take a seat again: between two, a person can order
-// this node to recover.
+// againPatience is the timeout for one attempt to rejoin the store. It is short because a recovery request is handled
+// only between attempts.
 const againPatience = 3 * time.Second
 
-// followAfterRemoval takes a seat again for a master that the store has removed and that the
-// cluster still wants as one: of two masters the second gives its vote up that
-// way. It reports false where it is to be no master any more.
+// followAfterRemoval rejoins the store if this master was removed from it but is still meant to be a master. This is
+// how the second of two masters gives up its vote. It returns false if the node is no longer a master.
 //
-// What this master knew stays on its disk until it has it all from the others: as
-// a snapshot, which `piccolo recover` finds, and set aside.
+// The old data stays on disk until replication completes, both quarantined and as a snapshot that `piccolo recover` can
+// find.
 func (c *Controller) followAfterRemoval(ctx context.Context) (bool, error) {
 	lead := c.facts(c.askMasters(ctx, c.reachable(), workload.Standing{Epoch: c.epoch()})).Leaders()
 	if len(lead) == 0 {
 		if len(c.reachable()) == 0 {
 			return false, nil
 		}
-		return false, errors.New("no master that leads is reached")
+		return false, errors.New("cannot reach a master with a quorum")
 	}
 	switch wanted, err := c.wantedAsMaster(ctx, lead); {
 	case err != nil:
@@ -40,7 +39,7 @@ func (c *Controller) followAfterRemoval(ctx context.Context) (bool, error) {
 	}
 	dir := c.opts.Dir.Join(datadir.EtcdDir)
 	if err := c.saveSnapshotOnce(ctx, store.Stopped(dir, c.opts.Sealer)); err != nil {
-		c.logger.Warn("no snapshot of this master's own store, which is only set aside then", "error", err)
+		c.logger.Warn("cannot snapshot the local store; moving it aside without a snapshot", "error", err)
 	}
 	soon, cancel := context.WithTimeout(ctx, againPatience)
 	defer cancel()
@@ -48,11 +47,11 @@ func (c *Controller) followAfterRemoval(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// In this order: without a directory and without peers it would found a cluster. (followLeaders does it the other way
-	// round: what is wrong with its store is written down until the end.)
+	// Save the peers first: with neither a directory nor peers, the store would bootstrap a new cluster. followLeaders
+	// uses the opposite order because its store stays marked unusable until the end.
 	_, err = c.opts.Dir.Change(func(m *datadir.Membership) {
 		m.Peers, m.Loss = peers, false
-		m.Notice = "the store has given this master's vote up, and it follows again"
+		m.Notice = "this master lost its vote and rejoined the store as a non-voter"
 	})
 	if err != nil {
 		return false, err
@@ -61,11 +60,11 @@ func (c *Controller) followAfterRemoval(ctx context.Context) (bool, error) {
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return false, err
 	}
-	c.logger.Info("this master follows again, without a vote for now", "aside", aside.Path)
+	c.logger.Info("rejoined the store as a non-voter", "aside", aside.Path)
 	return true, nil
 }
 
-// saveSnapshotOnce puts a snapshot into the snapshot store, unless an earlier try has done it.
+// saveSnapshotOnce saves a snapshot unless an earlier attempt already saved this revision.
 func (c *Controller) saveSnapshotOnce(ctx context.Context, from store.Source) error {
 	revision, err := from.Revision(ctx)
 	if err != nil {
@@ -78,7 +77,7 @@ func (c *Controller) saveSnapshotOnce(ctx context.Context, from store.Source) er
 	return err
 }
 
-// wantedAsMaster asks the masters that lead whether this node is one of them.
+// wantedAsMaster asks the masters in lead whether this node is still a master.
 func (c *Controller) wantedAsMaster(ctx context.Context, lead []string) (bool, error) {
 	var all error
 	for _, address := range lead {
@@ -95,7 +94,7 @@ func (c *Controller) wantedAsMaster(ctx context.Context, lead []string) (bool, e
 	return false, all
 }
 
-// askSecrets succeeds for who is a master.
+// askSecrets fetches the masters' secrets, which succeeds only for a master.
 func (c *Controller) askSecrets(ctx context.Context, address string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, againPatience)
 	defer cancel()

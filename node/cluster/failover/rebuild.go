@@ -14,10 +14,9 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// dropStaleOrder drops the order to begin an epoch if this process did not give it,
-// as after a power cut, and a master leads meanwhile in an epoch that is not older:
-// obeyed now it would part the cluster. So would a store that was recreated before
-// the stop, and may be in its place by now.
+// dropStaleOrder discards a rebuild request left by an earlier process (for example, after a power failure) if another
+// master now has a quorum in an epoch at least as new. Running the request would split the cluster. So would using a
+// store that the earlier process may already have rebuilt.
 func (c *Controller) dropStaleOrder(ctx context.Context) error {
 	if c.m.Begin == nil || c.m.Begin.Process == c.opts.Dir.Process() {
 		return nil
@@ -26,8 +25,8 @@ func (c *Controller) dropStaleOrder(ctx context.Context) error {
 		if !s.Quorum || c.m.Epoch.Newer(s.Epoch) {
 			continue
 		}
-		told := fmt.Sprintf("the order to begin a new epoch (%s) was not obeyed: this master was stopped before it could be, and the master at %s leads in epoch %s by now", c.m.Begin.Reason, s.address, s.Epoch)
-		c.logger.Warn("an order from before this start is dropped", "order", c.m.Begin.Reason, "leads", s.address)
+		told := fmt.Sprintf("the request to start a new epoch (%s) was discarded: this master stopped before completing it, and the master at %s now leads epoch %s", c.m.Begin.Reason, s.address, s.Epoch)
+		c.logger.Warn("discarding a stale request to start a new epoch", "order", c.m.Begin.Reason, "leads", s.address)
 		var err error
 		c.m, err = c.opts.Dir.Change(func(m *datadir.Membership) {
 			if m.Begin.From > 0 {
@@ -40,14 +39,14 @@ func (c *Controller) dropStaleOrder(ctx context.Context) error {
 	return nil
 }
 
-// rebuildStore makes a new store from the best copy on this board, and an epoch with
-// it. If that fails the node stays as it was, and says so.
+// rebuildStore rebuilds the store from the best local copy and starts a new epoch. On failure it leaves the node
+// unchanged and sets c.failed.
 func (c *Controller) rebuildStore(ctx context.Context) error {
 	o, reason := c.StoreOptions(), c.m.Begin.Reason
 	o.Join = nil
 	remedy, err := store.FindRemedy(ctx, o.Dir, c.opts.Snapshots)
 	if err == nil && remedy.Way == store.WayNone {
-		err = errors.New("no copy of the data is left on this board: " + remedy.Lost)
+		err = errors.New("no copy of the data remains on this node; lost: " + remedy.Lost)
 	}
 	var restored store.Restored
 	var aside store.Quarantined
@@ -57,23 +56,23 @@ func (c *Controller) rebuildStore(ctx context.Context) error {
 	}
 	if err == nil {
 		remedy.From.MinRevision = config.RevisionAbove(max(c.m.Epoch.Known().Number, c.m.Begin.After.Number))
-		if err = os.MkdirAll(o.Dir, 0o700); err == nil { // it may have been set aside before
+		if err = os.MkdirAll(o.Dir, 0o700); err == nil { // the directory may have been quarantined
 			restored, aside, err = store.Replace(ctx, remedy.From, o, c.opts.Clock.Now())
 		}
 	}
 	if errors.Is(err, store.ErrInUse) || err != nil && ctx.Err() != nil {
-		return err // the next start does it
+		return err // retried at the next start
 	}
 	edit := func(m *datadir.Membership) { m.Begin = nil }
 	if err != nil {
-		c.logger.Error("no new epoch was begun; this master stays as it was", "error", err)
+		c.logger.Error("cannot start a new epoch; this master is unchanged", "error", err)
 		c.failed = err.Error()
 	} else {
 		remedy.Revision = restored.From
 		if remedy.Complete && restored.Behind != "" {
-			remedy.Lost = fmt.Sprintf("what was written after revision %d (%s)", restored.From, restored.Behind)
+			remedy.Lost = fmt.Sprintf("changes after revision %d (%s)", restored.From, restored.Behind)
 		}
-		if before.From > 0 { // the power went in the middle of this
+		if before.From > 0 { // an earlier attempt was interrupted
 			restored.From = min(restored.From, before.From)
 			remedy.Revision, remedy.Lost = restored.From, before.Lost+"; "+remedy.Lost
 		}
@@ -88,12 +87,12 @@ func (c *Controller) rebuildStore(ctx context.Context) error {
 	return err
 }
 
-// describeRebuild tells of a new epoch what it is made of.
+// describeRebuild describes the data that a new epoch was built from.
 func describeRebuild(e workload.Epoch, r store.Remedy, aside store.Quarantined) string {
 	from := "its own database"
 	if r.Way == store.WaySnapshot {
 		from = "the snapshot of " + r.Taken.UTC().Format(time.DateTime+" UTC") + " and its log"
 	}
-	return fmt.Sprintf("this master's store was recreated from %s, up to revision %d; lost: %s; epoch %s has begun with it (%s); the files from before are in %s",
+	return fmt.Sprintf("this master's store was recreated from %s, up to revision %d; lost: %s; epoch %s has started (%s); the old files are in %s",
 		from, r.Revision, r.Lost, e, e.Reason, aside.Path)
 }

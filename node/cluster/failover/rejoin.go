@@ -14,38 +14,38 @@ import (
 )
 
 const (
-	// rejoinMin and rejoinMax bound the pause between two tries to come back.
+	// rejoinMin and rejoinMax bound the backoff between attempts to rejoin.
 	rejoinMin = 500 * time.Millisecond
 	rejoinMax = 5 * time.Second
-	// roomEvery lies between two looks at a disk that is full. It is one system
-	// call. leadersEvery of them, the other masters are asked whether they lead.
+	// roomEvery is how often a full disk is checked, at the cost of one system call. The other masters are queried
+	// every leadersEvery checks.
 	roomEvery    = time.Second
 	leadersEvery = 10
 )
 
-// rejoin runs a master without its store, like a sub, until it can use one again: that of the
-// other masters, or one that is made from what is left here.
+// rejoin runs a master without its store, like a sub, until it can replicate the store from other masters or rebuild it
+// from local data.
 type rejoin struct {
 	c      *Controller
 	reason string
-	since  time.Time // by the trusted clock
+	since  time.Time // from the trusted clock
 	began  time.Time // monotonic
 
-	// remedy is what is left of damaged files, once it was looked for.
+	// remedy caches the data recoverable from damaged files.
 	remedy *store.Remedy
 
 	mu   sync.Mutex
-	last string // why the last try has failed
+	last string // error of the last attempt
 }
 
 func newRejoin(c *Controller, reason string) *rejoin {
 	return &rejoin{c: c, reason: reason, since: c.opts.Clock.Now(), began: time.Now()}
 }
 
-// run ends with ErrRestart when this master can use a store again.
+// run returns ErrRestart when this master can use a store again.
 func (r *rejoin) run(ctx context.Context) error {
-	r.c.logger.Warn("this master does not use its store", "reason", r.reason)
-	r.c.opts.Config.Status("without its store: " + r.reason)
+	r.c.logger.Warn("this master is not using its store", "reason", r.reason)
+	r.c.opts.Config.Status("store unavailable: " + r.reason)
 	if r.c.m.Damage == "" && !r.c.outdated() {
 		return r.awaitSpace(ctx)
 	}
@@ -59,11 +59,11 @@ func (r *rejoin) run(ctx context.Context) error {
 			return nil
 		}
 		if r.setReason(err) {
-			r.c.logger.Warn("this master is not back yet, trying again", "error", err)
+			r.c.logger.Warn("cannot rejoin yet; retrying", "error", err)
 		}
 		select {
 		case <-time.After(pause):
-		case <-r.c.checkEpochs: // somebody has come
+		case <-r.c.checkEpochs: // another master may have appeared
 		case <-ctx.Done():
 			return nil
 		}
@@ -71,8 +71,8 @@ func (r *rejoin) run(ctx context.Context) error {
 	}
 }
 
-// awaitSpace ends with ErrRestart when the disk has space again, or when this master
-// is needed as it is because no other leads.
+// awaitSpace returns ErrRestart when the disk has space again, or when this master is needed anyway because no other
+// master has a quorum.
 func (r *rejoin) awaitSpace(ctx context.Context) error {
 	tick := time.NewTicker(roomEvery)
 	defer tick.Stop()
@@ -96,7 +96,7 @@ func (r *rejoin) awaitSpace(ctx context.Context) error {
 	}
 }
 
-// setReason keeps why the last try failed, and reports whether that is news.
+// setReason saves the error of the last attempt and reports whether it changed.
 func (r *rejoin) setReason(err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,18 +105,17 @@ func (r *rejoin) setReason(err error) bool {
 	return before != r.last
 }
 
-// describe says how it stands.
 func (r *rejoin) describe() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.last == "" {
 		return r.reason
 	}
-	return r.reason + "; not back yet: " + r.last
+	return r.reason + "; not recovered yet: " + r.last
 }
 
-// tryOnce makes one try. Masters that lead give a seat; only where none does,
-// and none can, this one helps itself.
+// tryOnce makes one attempt to recover. It rejoins the masters that have a quorum, and rebuilds locally only if no
+// other master can lead.
 func (r *rejoin) tryOnce(ctx context.Context) error {
 	mine := workload.Standing{Epoch: r.c.epoch()}
 	if r.c.m.Damage != "" {
@@ -130,7 +129,7 @@ func (r *rejoin) tryOnce(ctx context.Context) error {
 	return r.act(ctx, answers)
 }
 
-// act does what is decided. An error says why this master has no store yet.
+// act carries out the decision. An error explains why this master still has no store.
 func (r *rejoin) act(ctx context.Context, answers []masterStatus) error {
 	f := r.c.facts(answers)
 	f.Others, f.Waited = r.c.otherMasters(), time.Since(r.began)
@@ -144,7 +143,7 @@ func (r *rejoin) act(ctx context.Context, answers []masterStatus) error {
 		return r.followLeaders(ctx, f.Leaders())
 	case Rebuild:
 		_, err := r.c.opts.Dir.Change(func(m *datadir.Membership) {
-			m.Begin = &datadir.Begin{Reason: "the files of " + m.Name + "'s store were damaged", Process: r.c.opts.Dir.Process()}
+			m.Begin = &datadir.Begin{Reason: "the store files on " + m.Name + " were damaged", Process: r.c.opts.Dir.Process()}
 		})
 		return err
 	default:
@@ -152,8 +151,8 @@ func (r *rejoin) act(ctx context.Context, answers []masterStatus) error {
 	}
 }
 
-// followLeaders follows the masters that lead, with an empty store. What is left here
-// stays where `piccolo recover` finds it until they have given a seat.
+// followLeaders rejoins the masters in lead with an empty store. Local data stays available to `piccolo recover` until
+// they have accepted this master.
 func (r *rejoin) followLeaders(ctx context.Context, lead []string) error {
 	c := r.c
 	peers, err := masterconn.TakeSeat(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort), true)
@@ -165,21 +164,21 @@ func (r *rejoin) followLeaders(ctx context.Context, lead []string) error {
 		return err
 	}
 	if aside.Path != "" {
-		c.logger.Warn("this master's own store is set aside", "path", aside.Path, "bytes", aside.Bytes, "removed", aside.Removed)
+		c.logger.Warn("moved the local store aside", "path", aside.Path, "bytes", aside.Bytes, "removed", aside.Removed)
 	}
-	epoch, notice := c.epoch(), fmt.Sprintf("%s; it has come back from the other masters", r.reason)
+	epoch, notice := c.epoch(), fmt.Sprintf("%s; the store was restored from the other masters", r.reason)
 	if aside.Path != "" {
-		notice += ", and what it had is in " + aside.Path
+		notice += ", and the old files are in " + aside.Path
 	}
 	_, err = c.opts.Dir.Change(func(m *datadir.Membership) {
-		m.Loss = m.Damage != "" && !m.Joining // nothing is missing, but a card that damages files does so again
+		m.Loss = m.Damage != "" && !m.Joining // no data is missing, but an SD card that corrupted files will do so again
 		m.Damage, m.Joining, m.Peers, m.Notice = "", false, peers, notice
 		m.Follow(epoch)
 	})
 	return err
 }
 
-// findRemedy looks once at what is left; nothing changes it meanwhile.
+// findRemedy inspects the local data once; it does not change while the store is unused.
 func (r *rejoin) findRemedy(ctx context.Context) error {
 	if r.remedy != nil {
 		return nil
@@ -192,5 +191,5 @@ func (r *rejoin) findRemedy(ctx context.Context) error {
 	return nil
 }
 
-// Rejoin ends with ErrRestart when this master, which does not use its store, can do so again.
+// Rejoin recovers a master that is not using its store. It returns ErrRestart when the store is usable again.
 func (c *Controller) Rejoin(ctx context.Context) error { return c.rejoin.run(ctx) }

@@ -15,8 +15,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// WantRole takes the word of a plan. The newest one counts: a node that was away
-// begins with the plan that it has kept, and then hears of another.
+// WantRole sets the role requested by a plan. The latest call wins, because a node starts with its cached plan and may
+// then receive a newer one.
 func (c *Controller) WantRole(role topology.Role) {
 	for {
 		select {
@@ -31,8 +31,8 @@ func (c *Controller) WantRole(role topology.Role) {
 	}
 }
 
-// ChangeRole waits until another role is asked for, and takes it, or until the
-// parts are to restart.
+// ChangeRole waits until a different role is requested and switches to it. It returns ErrRestart after a switch or when
+// a restart is requested.
 func (c *Controller) ChangeRole(ctx context.Context) error {
 	for {
 		want := c.m.Role
@@ -47,25 +47,25 @@ func (c *Controller) ChangeRole(ctx context.Context) error {
 				return nil
 			}
 		}
-		if c.opts.Node.Leaving() { // it leaves, and takes no role any more
+		if c.opts.Node.Leaving() { // a leaving node does not change roles
 			<-ctx.Done()
 			return nil
 		}
 		if !c.isUnseated() {
-			c.logger.Info("this node takes another role", "role", want)
+			c.logger.Info("changing role", "role", want)
 		}
 		switch took := c.tryRole(ctx, want); {
 		case took:
 			return ErrRestart
 		case ctx.Err() != nil:
-			return nil // the next start finds the plan again
+			return nil // the next start reads the plan again
 		}
-		c.logger.Info("this node keeps its role: the cluster wants it so now", "role", c.m.Role)
+		c.logger.Info("role change canceled by a newer plan", "role", c.m.Role)
 	}
 }
 
-// tryRole tries to take a role until it has it, or a newer plan asks for the one
-// that the node has, or the parts are to restart, or ctx ends.
+// tryRole retries a role change until it succeeds, a newer plan cancels it, a restart is requested, or ctx is done. It
+// reports whether to restart.
 func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
 	pause := &backoff.ExponentialBackOff{InitialInterval: 200 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 1.5, MaxInterval: 10 * time.Second}
 	pause.Reset()
@@ -77,7 +77,7 @@ func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		c.logger.Warn("the role is not taken yet, trying again", "role", want, "error", err)
+		c.logger.Warn("cannot change role yet; retrying", "role", want, "error", err)
 		again := time.NewTimer(pause.NextBackOff())
 		select {
 		case now := <-c.role:
@@ -96,7 +96,7 @@ func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
 	}
 }
 
-// isUnseated: the store has removed this master, whatever a plan says.
+// isUnseated reports whether this master was removed from the store, regardless of the plan.
 func (c *Controller) isUnseated() bool { return isClosed(c.unseated) }
 
 func (c *Controller) changeRole(ctx context.Context, role topology.Role) error {
@@ -133,12 +133,11 @@ func (c *Controller) changeRole(ctx context.Context, role topology.Role) error {
 	return err
 }
 
-// becomeMaster gets what a master needs: its certificate, the masters' secrets,
-// and a seat in the store.
+// becomeMaster obtains a master certificate, the masters' secrets and membership in the store.
 func (c *Controller) becomeMaster(ctx context.Context, m *datadir.Membership) error {
 	link := c.opts.Links.Current()
 	if link == nil {
-		return errors.New("no master is reached at the moment")
+		return errors.New("no master is reachable")
 	}
 	if !m.Fixed {
 		m.Address = link.Own
@@ -156,13 +155,13 @@ func (c *Controller) becomeMaster(ctx context.Context, m *datadir.Membership) er
 		return err
 	}
 	if peer, err := pki.CertificatePeer(c.opts.Source.Current()); err != nil || peer.Role != topology.RoleMaster {
-		return fmt.Errorf("the new certificate does not name this node a master: %w", errors.Join(err, topology.ErrTransition))
+		return fmt.Errorf("the new certificate does not have the master role: %w", errors.Join(err, topology.ErrTransition))
 	}
 	m.Peers, err = masterconn.TakeSeat(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, m.Masters, workload.HostPort(m.Address, m.EtcdPeerPort), false)
 	return err
 }
 
-// becomeSub gives itself the certificate of a sub, while it still can.
+// becomeSub signs a sub certificate for this node while it still has the CA key.
 func (c *Controller) becomeSub(m *datadir.Membership) error {
 	if len(m.Masters) == 0 {
 		return errors.New("no other master is known")

@@ -15,36 +15,34 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// majorityEvery is how often a master looks whether a majority answers.
+// majorityEvery is how often a master checks the quorum.
 const majorityEvery = 2 * time.Second
 
-// health is whether enough masters answer this one, and what it knows since
-// when.
+// health tracks this master's quorum, latest revision and disk state.
 type health struct {
 	mu sync.Mutex
-	// lost is since when no majority answers, zero while one does. misses counts the
-	// looks in vain.
+	// lost is when the quorum was lost, or zero. misses counts consecutive failed checks.
 	lost   time.Time
 	misses int
-	// revision of the newest write here, and when it was received.
+	// revision is the latest local revision, and revisionAt is when it was received.
 	revision   int64
 	revisionAt time.Time
 	rival      string
-	// crowded is since when the disk has no space for a write, zero while it has.
+	// crowded is when the disk became too full for writes, or zero.
 	crowded time.Time
 }
 
-// began notes what the files say of an earlier run.
+// began initializes revisionAt from the files of the previous run.
 func (m *health) began(dir string) { m.revisionAt = newestLog(dir) }
 
-// setRivals notes another history of the same number, or that there is none.
+// setRivals records a conflicting epoch with the same number. An empty text clears it.
 func (m *health) setRivals(text string, logger *slog.Logger) {
 	m.mu.Lock()
 	news := text != m.rival
 	m.rival = text
 	m.mu.Unlock()
 	if news && text != "" {
-		logger.Error("two masters lead two histories of this cluster", "other", text)
+		logger.Error("split brain: two masters lead conflicting epochs", "other", text)
 	}
 }
 
@@ -54,7 +52,7 @@ func (m *health) rivalry() string {
 	return m.rival
 }
 
-// missing is since when no majority answers; nil while one does.
+// missing returns when the quorum was lost, or nil if there is a quorum.
 func (m *health) missing() *time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -65,14 +63,13 @@ func (m *health) missing() *time.Time {
 	return &at
 }
 
-// newest is the newest write that this master knows, and when it came.
+// newest returns the latest local revision and when it was received.
 func (m *health) newest() (revision int64, at time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.revision, m.revisionAt
 }
 
-// setNewest notes the newest revision.
 func (m *health) setNewest(revision int64, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -82,12 +79,11 @@ func (m *health) setNewest(revision int64, now time.Time) {
 	m.revision = revision
 }
 
-// missesTold is after how many looks in vain the majority counts as lost: one
-// can fall into an election.
+// missesTold is the number of failed checks after which the quorum counts as lost. A single check can fail during an
+// election.
 const missesTold = 2
 
-// update takes the outcome of one look, and reports whether the majority was just
-// lost or is back.
+// update records the result of a check and reports whether the quorum was just lost or regained.
 func (m *health) update(found bool, now time.Time) (lost, back bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -104,8 +100,7 @@ func (m *health) update(found bool, now time.Time) (lost, back bool) {
 	return lost, false
 }
 
-// checkMajority reports whether no majority answers. It asks only where raft's own
-// heartbeats do not tell.
+// checkMajority reports whether the quorum is missing. It sends a request only if there was no recent Raft contact.
 func (c *Controller) checkMajority(ctx context.Context) bool {
 	if revision, err := c.member.Revision(ctx); err == nil {
 		c.health.setNewest(revision, c.opts.Clock.Now())
@@ -122,17 +117,16 @@ func (c *Controller) checkMajority(ctx context.Context) bool {
 	lost, back := c.health.update(err == nil, began)
 	switch {
 	case lost:
-		c.logger.Warn("no majority of the masters answers: nothing can be changed", "error", err)
-		c.opts.Node.Log("MajorityLost", "no majority of the masters answers: nothing can be changed")
+		c.logger.Warn("the masters have no quorum: changes are not possible", "error", err)
+		c.opts.Node.Log("MajorityLost", "the masters have no quorum: changes are not possible")
 	case back:
-		c.logger.Info("a majority of the masters answers again")
-		c.opts.Node.Log("MajorityBack", "a majority of the masters answers again")
+		c.logger.Info("the masters have a quorum again")
+		c.opts.Node.Log("MajorityBack", "the masters have a quorum again")
 	}
 	return err != nil
 }
 
-// lostMasters are the other masters, with when this one has heard them last, if
-// it does not hear them now.
+// lostMasters returns the masters that are not responding, each with the time of last contact.
 func (c *Controller) lostMasters() []api.LostMaster {
 	out := []api.LostMaster{}
 	for _, n := range c.opts.Node.View().Nodes {
@@ -146,7 +140,7 @@ func (c *Controller) lostMasters() []api.LostMaster {
 	return out
 }
 
-// Status is how this master stands with its store; nil on a sub.
+// Status returns the status of this master's store, or nil on a sub.
 func (c *Controller) Status() *api.StoreStatus {
 	if c.m.Role != topology.RoleMaster {
 		return nil
@@ -167,8 +161,8 @@ func (c *Controller) Status() *api.StoreStatus {
 	return s
 }
 
-// partial reports whether this master was still fetching the data when it heard of
-// the cluster last. What the store has of it may be newer than what the agent was told.
+// partial reports whether this master was still replicating at its last contact with the cluster. It checks the store
+// first, which may be newer than the agent's view.
 func (c *Controller) partial() bool {
 	for _, nodes := range [][]topology.Node{c.master.Nodes(), c.opts.Node.View().Nodes} {
 		if i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == c.m.ID }); i >= 0 {
@@ -182,13 +176,13 @@ func (c *Controller) whyNoMajority() string {
 	lost := c.lostMasters()
 	var who []string
 	for _, m := range lost {
-		when := "not heard since this node has started"
+		when := "not seen since this node started"
 		if !m.HeardAt.IsZero() {
-			when = "last heard at " + m.HeardAt.UTC().Format(time.DateTime+" UTC")
+			when = "last seen at " + m.HeardAt.UTC().Format(time.DateTime+" UTC")
 		}
 		who = append(who, fmt.Sprintf("%s (%s, %s)", m.Name, m.Address, when))
 	}
-	text := "No majority of the masters answers, so nothing can be changed"
+	text := "The masters have no quorum, so changes are not possible"
 	if len(who) > 0 {
 		text += "; lost: " + strings.Join(who, ", ")
 	}
@@ -205,7 +199,7 @@ func joined(texts ...string) string {
 	return strings.Join(out, "; ")
 }
 
-// DiskFullSince is since when this master's disk has no space for a write, zero while it has.
+// DiskFullSince returns when the disk became too full for writes, or zero if it has space.
 func (c *Controller) DiskFullSince() time.Time {
 	return c.health.room(c.diskFull() != "", c.opts.Clock.Now())
 }
@@ -222,13 +216,13 @@ func (m *health) room(full bool, now time.Time) time.Time {
 	return m.crowded
 }
 
-// Live reports whether this master's control plane has been filled.
+// Live reports whether the control plane has loaded its state.
 func (c *Controller) Live() bool { return isClosed(c.master.Ready()) }
 
-// NoMajoritySince is since when no majority of the masters answers, nil while one does.
+// NoMajoritySince returns when the quorum was lost, or nil if there is a quorum.
 func (c *Controller) NoMajoritySince() *time.Time { return c.health.missing() }
 
-// newestLog is when the store's log was written to last, zero if it is not there.
+// newestLog returns when the store's write-ahead log was last modified, or zero if there is none.
 func newestLog(dir string) (at time.Time) {
 	logs, _ := filepath.Glob(filepath.Join(dir, "member", "wal", "*.wal"))
 	for _, path := range logs {

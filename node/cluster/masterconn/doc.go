@@ -1,3 +1,3 @@
-// Package masterconn has a node's connections to masters: its own agent's ([Links]), those between
-// masters ([Peers]), and what a new master asks of the others.
+// Package masterconn manages a node's connections to masters: the agent's connection ([Links]), the connections between
+// masters ([Peers]), and the calls that a new master makes to join the store.
 package masterconn

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// GossipKeyring is the keyring as the mesh wants it.
+// GossipKeyring converts a keyring from its wire format and validates it.
 func GossipKeyring(k workload.Keyring) (gossip.Keyring, error) {
 	var r gossip.Keyring
 	if len(k.Keys) == 0 {
@@ -16,7 +16,7 @@ func GossipKeyring(k workload.Keyring) (gossip.Keyring, error) {
 	}
 	for i, b := range k.Keys {
 		if len(b) != gossip.KeySize {
-			return r, fmt.Errorf("gossip key %d has %d bytes, not %d", i+1, len(b), gossip.KeySize)
+			return r, fmt.Errorf("gossip key %d has %d bytes, expected %d", i+1, len(b), gossip.KeySize)
 		}
 		if i == 0 {
 			r.Primary = gossip.Key(b)
@@ -27,7 +27,7 @@ func GossipKeyring(k workload.Keyring) (gossip.Keyring, error) {
 	return r, r.Validate()
 }
 
-// WireKeyring is the keyring as it travels to a node.
+// WireKeyring converts a keyring to its wire format.
 func WireKeyring(r gossip.Keyring) workload.Keyring {
 	k := workload.Keyring{Keys: [][]byte{r.Primary[:]}}
 	for _, other := range r.Others {

@@ -8,8 +8,8 @@ import (
 	"piccolo.io/piccolo/store/cache"
 )
 
-// KeptView is the cluster as the masters told last, read from the disk; empty if that cannot be read, of
-// which the agent tells.
+// KeptView returns the view cached on disk. If the cache is unreadable it returns an empty view; the agent reports that
+// error.
 func KeptView(dir *datadir.Dir) workload.View {
 	kept, err := cache.New(cache.Options{Dir: dir.Join(datadir.CacheDir)})
 	if err != nil {
@@ -22,13 +22,12 @@ func KeptView(dir *datadir.Dir) workload.View {
 	return view.Value
 }
 
-// Known are the API addresses of the other masters, as the node of a data directory was told before
-// it stopped.
+// Known returns the API addresses of the other masters, as saved before the node last stopped.
 func Known(dir *datadir.Dir, m datadir.Membership) []string {
 	return Others(m, append(KeptView(dir).Masters(), m.Masters...))
 }
 
-// Others are the addresses that are not the node's own, each once.
+// Others returns addresses without duplicates and without the node's own address.
 func Others(m datadir.Membership, addresses []string) []string {
 	own := workload.HostPort(m.Address, m.APIPort)
 	var out []string

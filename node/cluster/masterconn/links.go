@@ -21,43 +21,43 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// leaveTimeout bounds the question to a master to let this node go.
+// leaveTimeout is the timeout for a request to leave the cluster.
 const leaveTimeout = 10 * time.Second
 
-// Options of a node's Links. All are needed.
+// Options configures Links. All fields are required.
 type Options struct {
 	Member   datadir.Membership
 	Source   *pki.Source
 	Identity *pki.Identity
 	Clock    *pki.Clock
 	Version  string
-	// OnAttached is told the own address from which a master was reached.
+	// OnAttached is called with the local address from which a master was reached.
 	OnAttached func(own string)
-	// OnSilence is called when the master that the node is attached to says nothing any more.
+	// OnSilence is called when the attached master stops responding.
 	OnSilence func()
 	Logger    *slog.Logger
 }
 
-// Links makes a node's connections to masters and renews its certificate through them.
+// Links opens a node's connections to masters and renews its certificate over them.
 type Links struct {
 	opts Options
-	// current is the open connection, nil between two.
+	// current is the open connection, or nil.
 	current atomic.Pointer[client.Agent]
-	// leaving is held while the node leaves. The connection stays open until
-	// that is answered, although the agent hears on it that the node is gone.
+	// leaving is held during Leave. It keeps the connection open until the response arrives, even if the agent learns
+	// of the node's removal first.
 	leaving sync.RWMutex
-	// expired: a master has called this node's certificate expired.
+	// expired is set when a master rejects this node's certificate as expired.
 	expired atomic.Bool
 }
 
-// New opens no connection.
+// New returns a Links. It does not connect.
 func New(o Options) *Links { return &Links{opts: o} }
 
-// Current is the connection to the master that the node is attached to, nil between two.
+// Current returns the connection to the attached master, or nil.
 func (l *Links) Current() *client.Agent { return l.current.Load() }
 
-// Connect is the agent's Connector. A node whose certificate ran out while it
-// was off first gets a new one for the key that the cluster knows.
+// Connect implements the agent's Connector. If the node's certificate has expired, it first obtains a new one for the
+// node's registered key.
 func (l *Links) Connect(ctx context.Context, address string) (agent.Uplink, string, error) {
 	if l.expired.Load() || !l.opts.Clock.Now().Before(l.opts.Source.Current().NotAfter) {
 		if err := l.renewExpired(ctx, address); err != nil {
@@ -72,7 +72,7 @@ func (l *Links) Connect(ctx context.Context, address string) (agent.Uplink, stri
 	return &uplink{Agent: link, links: l}, link.Own, nil
 }
 
-// Dial connects to a master. The caller closes the connection.
+// Dial connects to a master. The caller must close the connection.
 func (l *Links) Dial(ctx context.Context, address string) (*client.Agent, error) {
 	return l.dial(ctx, address, false)
 }
@@ -85,8 +85,8 @@ func (l *Links) dial(ctx context.Context, address string, anonymous bool) (*clie
 	return client.DialAgent(ctx, address, config)
 }
 
-// IsMaster returns nil if a master of this cluster is at address now. It shows
-// nothing of this node to whoever is there instead.
+// IsMaster returns nil if a master of this cluster is listening at address. It connects anonymously, so that an unknown
+// server learns nothing about this node.
 func (l *Links) IsMaster(ctx context.Context, address string) error {
 	link, err := l.dial(ctx, address, true)
 	if err != nil {
@@ -95,7 +95,7 @@ func (l *Links) IsMaster(ctx context.Context, address string) error {
 	return link.Close()
 }
 
-// renewExpired proves the node's key instead of showing its certificate.
+// renewExpired renews the certificate by proving possession of the node's key.
 func (l *Links) renewExpired(ctx context.Context, address string) error {
 	link, err := l.dial(ctx, address, true)
 	if err != nil {
@@ -120,16 +120,16 @@ func (l *Links) renewExpired(ctx context.Context, address string) error {
 	return l.opts.Source.Renew(a.Certificate)
 }
 
-// Renew gets a new certificate through the open connection.
+// Renew requests a new certificate over the open connection.
 func (l *Links) Renew(ctx context.Context, csr []byte) ([]byte, error) {
 	link := l.current.Load()
 	if link == nil {
-		return nil, errors.New("no master is reached at the moment")
+		return nil, errors.New("no master is reachable")
 	}
 	return link.Renew(ctx, csr)
 }
 
-// Leave takes this node out of the cluster.
+// Leave removes this node from the cluster.
 func (l *Links) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
@@ -137,14 +137,13 @@ func (l *Links) Leave(ctx context.Context) error {
 	defer l.leaving.RUnlock()
 	link := l.current.Load()
 	if link == nil {
-		return api.Unavailablef("leave the cluster: no master is reached at the moment").
-			WithHint("ask an administrator for `piccolo node rm %s`, then `systemctl stop piccolo && piccolo reset` here", l.opts.Member.Name)
+		return api.Unavailablef("cannot leave the cluster: no master is reachable").
+			WithHint("ask an administrator to run `piccolo node rm %s`, then run `systemctl stop piccolo && piccolo reset` on this node", l.opts.Member.Name)
 	}
 	return link.Leave(ctx, l.opts.Member.ID)
 }
 
-// uplink notices when the master refuses this node's certificate, which TLS
-// 1.3 tells only after the handshake.
+// uplink detects that the master rejected this node's certificate, which TLS 1.3 reports only after the handshake.
 type uplink struct {
 	*client.Agent
 	links *Links
@@ -159,7 +158,7 @@ func (a *uplink) Attach(ctx context.Context, h workload.Hello, notice func(workl
 	defer watch.Wait()
 	defer cancel()
 	err := a.Agent.Attach(ctx, h, func(n workload.Notice) {
-		if a.links.current.Swap(a.Agent) != a.Agent { // attached: before that, its calls would be a stranger's
+		if a.links.current.Swap(a.Agent) != a.Agent { // the master accepts calls only once the node is attached
 			a.links.opts.OnAttached(a.Own)
 		}
 		notice(n)
@@ -170,14 +169,12 @@ func (a *uplink) Attach(ctx context.Context, h workload.Hello, notice func(workl
 	return err
 }
 
-// silenceLimit is how long a master may say nothing before it is doubted, whatever
-// the mesh says: a ping that is lost once comes in time. With the agent's own
-// time for the doubt, a connection that leads nowhere is given up 5 s after the
-// master's last word.
+// silenceLimit is how long a master may be silent before it is suspected, regardless of gossip. It tolerates one lost
+// ping. Including the agent's own timeout, a dead connection is dropped 5s after the master's last message.
 const silenceLimit = api.SignOfLife + 300*time.Millisecond
 
-// silenceLimitOf a node's link. Over wan a round trip alone can take longer than silenceLimit allows, and each new
-// connection costs kilobytes.
+// silenceLimitOf returns the silence limit for a link profile. On a WAN one round trip can exceed silenceLimit, and
+// each reconnection costs kilobytes.
 func silenceLimitOf(link string) time.Duration {
 	if gossip.Profile(link) == gossip.ProfileWAN {
 		return api.SignOfLife + 5*time.Second
@@ -185,8 +182,8 @@ func silenceLimitOf(link string) time.Duration {
 	return silenceLimit
 }
 
-// watchSilence calls doubt when the master has been silent for too long, and
-// again while it stays so, until ctx ends.
+// watchSilence calls doubt repeatedly while the master has been silent for longer than limit. It returns when ctx is
+// done.
 func watchSilence(ctx context.Context, limit time.Duration, silence func() time.Duration, doubt func()) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -199,7 +196,7 @@ func watchSilence(ctx context.Context, limit time.Duration, silence func() time.
 		rest := limit - silence()
 		if rest <= 0 {
 			doubt()
-			rest = limit // its answer will be heard
+			rest = limit // allow time for a response
 		}
 		timer.Reset(rest)
 	}

@@ -18,33 +18,33 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Listener is told what the other masters say.
+// Listener receives presence updates from the other masters.
 type Listener interface {
 	TakePresence(master string, p workload.Presence)
 	LosePresence(master string)
 }
 
-// Peers keeps this master's connection to each other one.
+// Peers maintains this master's connections to the other masters.
 type Peers struct {
 	links  *Links
 	status func(context.Context, *client.Agent) error
 	clocks func(context.Context, *client.Agent)
-	// fresh: the masters are others now; capacity 1.
+	// fresh signals that masters has changed. Capacity 1.
 	fresh chan struct{}
 
 	mu      sync.Mutex
-	masters map[string]string // API addresses by node id
+	masters map[string]string // API addresses by node ID
 	open    map[string]*client.Agent
-	heard   map[string]time.Time // when a master was heard last that is not followed now
+	heard   map[string]time.Time // last contact with each disconnected master
 }
 
-// NewPeers opens no connection. status is told how another master stands, and says whether to
-// follow it; clocks compares clocks with one that is followed, until ctx ends.
+// NewPeers returns a Peers. It does not connect. status checks a newly connected master and returns an error if it must
+// not be followed. clocks compares clocks with a followed master until its context is done.
 func NewPeers(links *Links, status func(context.Context, *client.Agent) error, clocks func(context.Context, *client.Agent)) *Peers {
 	return &Peers{links: links, status: status, clocks: clocks, fresh: make(chan struct{}, 1), masters: map[string]string{}, open: map[string]*client.Agent{}, heard: map[string]time.Time{}}
 }
 
-// SetMasters takes the masters of a view.
+// SetMasters updates the set of masters from a view.
 func (p *Peers) SetMasters(v workload.View) {
 	masters := map[string]string{}
 	for _, n := range v.Nodes {
@@ -61,7 +61,7 @@ func (p *Peers) SetMasters(v workload.View) {
 	}
 }
 
-// Run follows every other master until ctx ends.
+// Run follows every other master until ctx is done.
 func (p *Peers) Run(ctx context.Context, to Listener) error {
 	type link struct {
 		address string
@@ -74,7 +74,7 @@ func (p *Peers) Run(ctx context.Context, to Listener) error {
 		p.mu.Unlock()
 		for id, l := range links {
 			if masters[id] != l.address {
-				l.stop() // its last word would take back the first ones from the new address
+				l.stop() // wait, or its final LosePresence would undo updates from the new address
 				delete(links, id)
 			}
 		}
@@ -98,7 +98,7 @@ func (p *Peers) Run(ctx context.Context, to Listener) error {
 	}
 }
 
-// follow keeps one connection until ctx ends.
+// follow keeps reconnecting to one master until ctx is done.
 func (p *Peers) follow(ctx context.Context, id, address string, to Listener) {
 	pause := backoff.NewExponentialBackOff()
 	pause.InitialInterval, pause.MaxInterval = 100*time.Millisecond, 2*time.Second
@@ -109,7 +109,7 @@ func (p *Peers) follow(ctx context.Context, id, address string, to Listener) {
 		if ctx.Err() != nil {
 			return
 		}
-		p.links.opts.Logger.Debug("another master is not heard", "master", id, "address", address, "error", err)
+		p.links.opts.Logger.Debug("no connection to another master", "master", id, "address", address, "error", err)
 		if time.Since(began) > pause.MaxInterval {
 			pause.Reset()
 		}
@@ -149,8 +149,7 @@ func (p *Peers) once(ctx context.Context, id, address string, to Listener) (err 
 	return link.FollowPresence(ctx, func(x workload.Presence) { to.TakePresence(id, x) })
 }
 
-// LastHeard is when a master was heard last, zero for never, and whether it is
-// heard now.
+// LastHeard returns the time of the last contact with a master (zero if none) and whether it is responding now.
 func (p *Peers) LastHeard(id string) (at time.Time, now bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -167,18 +166,18 @@ func (p *Peers) RelayStream(ctx context.Context, master, node string, r workload
 	link := p.open[master]
 	p.mu.Unlock()
 	if link == nil {
-		return nil, api.Unavailablef("reach node %s through master %s: that is not reached at the moment", node, master)
+		return nil, api.Unavailablef("cannot reach node %s: its master %s is unreachable", node, master)
 	}
 	return link.RelayStream(ctx, node, r)
 }
 
-// Inquire asks a node through the master that it is attached to.
+// Inquire queries a node through the master that it is attached to.
 func (p *Peers) Inquire(ctx context.Context, master string, q workload.Inquiry) (*workload.StatsAnswer, error) {
 	p.mu.Lock()
 	link := p.open[master]
 	p.mu.Unlock()
 	if link == nil {
-		return nil, fmt.Errorf("ask node %s through master %s: that is not reached at the moment", q.Node, master)
+		return nil, fmt.Errorf("cannot query node %s: its master %s is unreachable", q.Node, master)
 	}
 	return link.Inquire(ctx, q)
 }

@@ -16,19 +16,18 @@ import (
 )
 
 const (
-	// SeatPatience bounds the whole of becoming a master: an election may be
-	// under way, or another change of the store's members.
+	// SeatPatience is the overall timeout for becoming a master. It allows for an election or another membership change
+	// in progress.
 	SeatPatience = time.Minute
-	// CallTimeout bounds one call to one master.
+	// CallTimeout is the timeout for one call to one master.
 	CallTimeout = 10 * time.Second
 )
 
-// TakeSeat fetches what every master holds and takes a seat in the store, with a
-// certificate that names this node a master. It returns the peer addresses of
-// the other masters. lost: it had a seat, and what it knew there is gone.
+// TakeSeat fetches the masters' secrets and adds this node to the store. The node must have a master certificate. It
+// returns the peer addresses of the other masters. lost means that the node was a member before and has lost its data.
 func TakeSeat(ctx context.Context, dir *datadir.Dir, source *pki.Source, clock *pki.Clock, masters []string, own string, lost bool) ([]string, error) {
 	if _, err := netip.ParseAddrPort(own); err != nil {
-		return nil, fmt.Errorf("own address of the store: %w", err)
+		return nil, fmt.Errorf("invalid store peer address: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, SeatPatience)
 	defer cancel()
@@ -48,12 +47,12 @@ func TakeSeat(ctx context.Context, dir *datadir.Dir, source *pki.Source, clock *
 		return m.TakeSeat(ctx, own, lost)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("take a seat in the store: %w", err)
+		return nil, fmt.Errorf("join the store: %w", err)
 	}
 	return peers, nil
 }
 
-// Secrets reads what a new master is given.
+// Secrets reads the keys that a new master receives.
 func Secrets(dir *datadir.Dir) (s workload.Secrets, err error) {
 	if s.CAKey, err = dir.Read(pki.CAKeyFile); err != nil {
 		return s, err
@@ -62,8 +61,7 @@ func Secrets(dir *datadir.Dir) (s workload.Secrets, err error) {
 	return s, err
 }
 
-// ask asks one master after the other until one of them does what only
-// the leader, or any of them, can do.
+// ask tries call on each master in turn, with backoff, until it succeeds. Some calls succeed only on the leader.
 func ask[T any](ctx context.Context, source *pki.Source, clock *pki.Clock, masters []string, call func(context.Context, *client.Agent) (T, error)) (T, error) {
 	config, err := pki.ClientTLS(pki.ClientOptions{Source: source, Clock: clock})
 	if err != nil {

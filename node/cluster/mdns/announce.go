@@ -15,10 +15,10 @@ import (
 	"piccolo.io/piccolo/node/host/netmon"
 )
 
-// announcementTTL in seconds is how long others may remember an announcement: RFC 6762's for what depends on addresses.
+// announcementTTL is the TTL in seconds that RFC 6762 recommends for records that depend on addresses.
 const announcementTTL = 120
 
-// Subject is what can be announced: a Master, or Hosts.
+// Subject is something that can be announced: a Master or Hosts.
 type Subject interface {
 	comparable
 	validate() error
@@ -26,9 +26,9 @@ type Subject interface {
 	zone() zone
 }
 
-// Announce tells the network of a subject until ctx ends, and takes it back then. now is what is to be told, the zero
-// value for nothing; it is asked again after each changed, which is also to tell that this machine's interfaces may be
-// other ones. Where there is no network it waits for one, and calls failed once.
+// Announce announces the subject returned by now until ctx is done, then withdraws it. A zero subject announces
+// nothing. A signal on changed reloads the subject and the machine's interfaces. If there is no network, Announce calls
+// failed once and keeps retrying.
 func Announce[S Subject](ctx context.Context, now func() S, changed <-chan struct{}, failed func(error)) error {
 	wait := &backoff.ExponentialBackOff{InitialInterval: time.Second, RandomizationFactor: 0.2, Multiplier: 2, MaxInterval: 10 * time.Minute}
 	told := false
@@ -58,8 +58,8 @@ func Announce[S Subject](ctx context.Context, now func() S, changed <-chan struc
 	}
 }
 
-// announce has a subject told of on the network of its address. Who does so already, if anybody, goes on where nothing
-// has changed, and says goodbye otherwise. An interface that was taken away and is back is another one.
+// announce returns an announcer for s on the network of its address. It reuses server if nothing changed and shuts it
+// down otherwise. A recreated interface counts as a change.
 func announce[S Subject](server *announcer, s S) (*announcer, error) {
 	var none S
 	var ifaces []net.Interface
@@ -78,12 +78,12 @@ func announce[S Subject](server *announcer, s S) (*announcer, error) {
 		server, err = listen(s, ifaces)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("announce by mDNS: %w", err)
+		return nil, fmt.Errorf("announce over mDNS: %w", err)
 	}
 	return server, nil
 }
 
-// interfacesFor are the interfaces on which a subject is to be told of.
+// interfacesFor returns the interfaces on which to announce s.
 func interfacesFor[S Subject](s S) ([]net.Interface, error) {
 	if err := s.validate(); err != nil {
 		return nil, err
@@ -99,10 +99,10 @@ func interfacesFor[S Subject](s S) ([]net.Interface, error) {
 	if len(near) > 0 {
 		return near, nil
 	}
-	return ifaces, nil // an address that is on no interface is one that a router passes on
+	return ifaces, nil // a non-local address is forwarded by a router
 }
 
-// reaches reports whether an address is in a network of the interface.
+// reaches reports whether a is in one of the interface's subnets.
 func reaches(i net.Interface, a netip.Addr) bool {
 	return slices.ContainsFunc(netmon.Prefixes(i), func(p netip.Prefix) bool { return p.Contains(a) })
 }
@@ -116,18 +116,18 @@ func indexes(ifaces []net.Interface) []int {
 }
 
 const (
-	// announcements are made at the start, a second apart (RFC 6762, 8.3).
+	// announcements is the number of initial announcements, sent one second apart (RFC 6762, 8.3).
 	announcements = 2
-	// readPause after a failure to read.
+	// readPause is the delay after a read error.
 	readPause = 100 * time.Millisecond
 )
 
-// announcer is one announced subject: a responder with its sockets.
+// announcer holds the responder and sockets for one subject.
 type announcer struct {
 	subject  any
 	r        *responder
-	networks []int // interfaces by index
-	// prefixes of each of these interfaces.
+	networks []int // interface indexes
+	// prefixes holds the subnets of each interface, by index.
 	prefixes map[int][]netip.Prefix
 	conns    []groupConn
 	stop     chan struct{}
@@ -135,7 +135,7 @@ type announcer struct {
 	all      sync.WaitGroup
 }
 
-// listen begins to answer and to announce on the interfaces.
+// listen starts responding and announcing on the interfaces.
 func listen[S Subject](s S, ifaces []net.Interface) (*announcer, error) {
 	conns, err := openConns(ifaces)
 	if err != nil {
@@ -152,7 +152,7 @@ func listen[S Subject](s S, ifaces []net.Interface) (*announcer, error) {
 	return a, nil
 }
 
-// hear answers until the socket is closed.
+// hear responds to queries until the socket is closed.
 func (a *announcer) hear(c groupConn) {
 	buf := make([]byte, maxPacket)
 	for {
@@ -176,7 +176,7 @@ func (a *announcer) hear(c groupConn) {
 			} else if !onLink(a.prefixes[network], from.AddrPort().Addr().Unmap()) {
 				continue
 			}
-			_ = c.write(r.packet, network, to) // who asked asks again
+			_ = c.write(r.packet, network, to) // the querier retries
 		}
 	}
 }
@@ -186,7 +186,7 @@ func onLink(prefixes []netip.Prefix, a netip.Addr) bool {
 	return a.IsLinkLocalUnicast() || slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// announce tells every network of the subject.
+// announce sends the initial announcements.
 func (a *announcer) announce() {
 	for range announcements {
 		a.sendAnnouncement(announcementTTL)
@@ -198,7 +198,7 @@ func (a *announcer) announce() {
 	}
 }
 
-// sendAnnouncement sends an announcement to every network's group. What does not arrive is answered to who asks.
+// sendAnnouncement multicasts an announcement on every interface. Errors are ignored, because clients can still query.
 func (a *announcer) sendAnnouncement(ttl uint32) {
 	for _, network := range a.networks {
 		packet, err := a.r.announcement(network, ttl)
@@ -211,7 +211,7 @@ func (a *announcer) sendAnnouncement(ttl uint32) {
 	}
 }
 
-// Shutdown says goodbye and ends.
+// Shutdown sends a goodbye packet and stops the announcer.
 func (a *announcer) Shutdown() {
 	a.once.Do(func() {
 		a.sendAnnouncement(0)

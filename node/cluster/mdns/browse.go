@@ -18,21 +18,20 @@ import (
 )
 
 const (
-	// mdnsPort is where responders listen.
 	mdnsPort = 5353
-	// askAgain is the pause between two questions; RFC 6762, 5.2, allows no shorter one.
+	// askAgain is the interval between queries, the minimum that RFC 6762, 5.2 allows.
 	askAgain = time.Second
-	// maxPacket is the largest answer that is read; RFC 6762, 17.
+	// maxPacket is the maximum packet size (RFC 6762, 17).
 	maxPacket = 9000
-	// MaxFound masters are told of; whoever wants more is flooded.
+	// MaxFound is the maximum number of masters that Browse reports. It protects against floods.
 	MaxFound = 32
-	// maxAnswers are read in all.
+	// maxAnswers is the maximum number of responses that one Browse reads.
 	maxAnswers = 1000
 )
 
-// Browse asks every network that this machine is on for masters, once a second until ctx ends, and calls found for
-// each one that it did not tell of before, MaxFound at most, one at a time. It returns nil when ctx has ended, and
-// netmon.ErrNoNetwork or another error when nobody could be asked.
+// Browse queries all local networks for masters once per second until ctx is done, then returns nil. It calls found
+// serially for each new master, at most MaxFound times. If no query can be sent, it returns netmon.ErrNoNetwork or
+// another error.
 func Browse(ctx context.Context, found func(Master)) error {
 	var random [2]byte
 	_, _ = rand.Read(random[:]) // never fails
@@ -56,7 +55,7 @@ func Browse(ctx context.Context, found func(Master)) error {
 	}
 	err = b.ask(ctx, conns, indexes(ifaces))
 	for _, c := range conns {
-		_ = c.Close() // ends its reader
+		_ = c.Close() // unblocks the reader
 	}
 	readers.Wait()
 	if err != nil {
@@ -65,18 +64,18 @@ func Browse(ctx context.Context, found func(Master)) error {
 	return nil
 }
 
-// browser is one Browse under way.
+// browser is the state of one Browse call.
 type browser struct {
 	id     uint16
 	packet []byte
 	found  func(Master)
 
-	mu      sync.Mutex // guards what follows, and found's turn
+	mu      sync.Mutex // guards the fields below and serializes calls to found
 	known   map[Master]bool
 	answers int
 }
 
-// ask repeats the question until ctx ends. It is an error only if it could not be asked anywhere the first time.
+// ask repeats the query until ctx is done. It fails only if the first query cannot be sent on any interface.
 func (b *browser) ask(ctx context.Context, conns []groupConn, networks []int) error {
 	tick := time.NewTicker(askAgain)
 	defer tick.Stop()
@@ -100,18 +99,18 @@ func (b *browser) ask(ctx context.Context, conns []groupConn, networks []int) er
 	}
 }
 
-// read takes answers until the socket is closed.
+// read processes responses until the socket is closed.
 func (b *browser) read(ctx context.Context, c groupConn) {
 	buf := make([]byte, maxPacket)
 	for ctx.Err() == nil {
 		n, _, _, err := c.read(buf)
-		if errors.Is(err, net.ErrClosed) || !b.readAnswer(ctx, buf[:n]) { // another error counts as an empty answer
+		if errors.Is(err, net.ErrClosed) || !b.readAnswer(ctx, buf[:n]) { // other errors count as empty responses
 			return
 		}
 	}
 }
 
-// readAnswer reports whether more is wanted.
+// readAnswer processes a response and reports whether to keep reading.
 func (b *browser) readAnswer(ctx context.Context, packet []byte) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -131,13 +130,13 @@ const (
 	service = "_piccolo._tcp"
 	domain  = "local."
 	browsed = service + "." + domain
-	// maxRecords of one answer are read; a master's has five.
+	// maxRecords is the maximum number of records read from a response. A master sends five.
 	maxRecords = 32
-	// unicast asks in a question's class for an answer to the asker alone (RFC 6762, 5.4).
+	// unicast is the bit in a question's class that requests a unicast response (RFC 6762, 5.4).
 	unicast = 1 << 15
 )
 
-// question is the packet that asks for masters.
+// question returns the query packet for masters.
 func question(id uint16) ([]byte, error) {
 	name, err := dnsmessage.NewName(browsed)
 	if err != nil {
@@ -150,15 +149,15 @@ func question(id uint16) ([]byte, error) {
 	return m.Pack()
 }
 
-// records are those of one answer that matter.
+// records holds the relevant records of one response.
 type records struct {
-	servers map[string]dnsmessage.SRVResource // by the service instance's name
+	servers map[string]dnsmessage.SRVResource // by service instance name
 	texts   map[string][]string
 	hosts   map[string][]netip.Addr
 }
 
-// answer reads one packet that somebody has sent, and returns the masters that it names. What is not an answer to the
-// question with that id, or not to be read, names none.
+// answer returns the masters named in an untrusted packet. It returns nil if the packet is malformed or is not a
+// response to query id.
 func answer(packet []byte, id uint16) []Master {
 	var p dnsmessage.Parser
 	h, err := p.Start(packet)
@@ -175,12 +174,12 @@ func answer(packet []byte, id uint16) []Master {
 	return r.masters()
 }
 
-// read takes the records of one section, as many as there is room for.
+// read reads up to *room records from one section.
 func (r records) read(room *int, next func() (dnsmessage.ResourceHeader, error), skip func() error, p *dnsmessage.Parser) {
 	for ; *room > 0; *room-- {
 		h, err := next()
 		if err != nil {
-			return // its end, or nothing that could be read
+			return // end of section, or malformed data
 		}
 		name := strings.ToLower(h.Name.String())
 		switch h.Type {
@@ -213,7 +212,7 @@ func (r records) read(room *int, next func() (dnsmessage.ResourceHeader, error),
 	}
 }
 
-// masters puts the records together. A host with several addresses is taken at the first one that may be dialled.
+// masters assembles masters from the records, using each host's first dialable address.
 func (r records) masters() []Master {
 	var out []Master
 	for name, srv := range r.servers {

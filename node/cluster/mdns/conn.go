@@ -13,17 +13,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// groupConn is a socket of one family.
+// groupConn is a socket and the mDNS group of its address family.
 type groupConn struct {
 	packetConn
 	group net.IP
 }
 
-// packetConn is what is needed of a family's socket. Interfaces are known by index.
+// packetConn abstracts IPv4 and IPv6 sockets. Interfaces are identified by index.
 type packetConn interface {
 	configure() error
 	JoinGroup(*net.Interface, net.Addr) error
-	// read returns the interface that a packet came by; write takes that to send it by.
+	// In read and write, network is the index of the receiving or sending interface.
 	read([]byte) (n, network int, from *net.UDPAddr, err error)
 	write(packet []byte, network int, to *net.UDPAddr) error
 	Close() error
@@ -38,14 +38,14 @@ var families = []struct {
 	{"udp6", net.ParseIP("ff02::fb"), func(c net.PacketConn) packetConn { return conn6{ipv6.NewPacketConn(c)} }},
 }
 
-// openConns opens sockets for each family that this machine has. Those that join the groups of interfaces share the port
-// with other responders of this machine, as every one does; without any each has a port of its own.
+// openConns opens sockets for each available address family. They join the mDNS group on the given interfaces and share
+// the port with other local responders. If join is empty, each uses an ephemeral port.
 func openConns(join []net.Interface) ([]groupConn, error) {
 	var out []groupConn
 	var errs error
 	for _, f := range families {
 		sets := [][]net.Interface{join}
-		if f.group.To4() == nil && len(join) > 0 { // a socket binds an IPv6 group on one interface only
+		if f.group.To4() == nil && len(join) > 0 { // a socket can bind an IPv6 group on only one interface
 			sets = slices.Collect(slices.Chunk(join, 1))
 		}
 		for _, ifaces := range sets {
@@ -74,8 +74,8 @@ func openConns(join []net.Interface) ([]groupConn, error) {
 	return out, nil
 }
 
-// listenGroup binds a socket to the group's address; index is the interface of an IPv6 group. Package net would bind all
-// addresses instead, and so take the unicast packets for avahi and receive queries from other networks.
+// listenGroup binds a socket to the group address; index is the interface for an IPv6 group. Package net would bind the
+// wildcard address instead, which steals Avahi's unicast packets and receives queries from other networks.
 func listenGroup(group net.IP, index int) (net.PacketConn, error) {
 	family, at := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: mdnsPort, Addr: [16]byte(group), ZoneId: uint32(index)})
 	if v4 := group.To4(); v4 != nil {
@@ -93,12 +93,12 @@ func listenGroup(group net.IP, index int) (net.PacketConn, error) {
 	file := os.NewFile(uintptr(fd), "mdns")
 	defer file.Close()
 	if err := errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, at)); err != nil {
-		return nil, fmt.Errorf("listen at %s, port %d: %w", group, mdnsPort, err)
+		return nil, fmt.Errorf("listen on %s, port %d: %w", group, mdnsPort, err)
 	}
 	return net.FilePacketConn(file)
 }
 
-// join succeeds if the group of one interface at least is joined.
+// join joins the group on each interface. It fails only if every join fails.
 func (c groupConn) join(ifaces []net.Interface) error {
 	var errs error
 	some := false
@@ -112,7 +112,7 @@ func (c groupConn) join(ifaces []net.Interface) error {
 	return errs
 }
 
-// sendToGroup sends a packet to a network's group.
+// sendToGroup multicasts a packet on one interface.
 func (c groupConn) sendToGroup(packet []byte, network int) error {
 	return c.write(packet, network, &net.UDPAddr{IP: c.group, Port: mdnsPort})
 }

@@ -10,35 +10,35 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// ErrInvalid marks an announcement that is none.
+// ErrInvalid means that an announcement is malformed.
 var ErrInvalid = errors.New("invalid announcement")
 
-// FingerprintPrefix is how many hexadecimal digits of the CA's fingerprint an announcement carries: enough to tell
-// clusters apart, and no proof of anything.
+// FingerprintPrefix is the number of hex digits of the CA fingerprint in an announcement. The prefix distinguishes
+// clusters but does not authenticate them.
 const FingerprintPrefix = 16
 
 const (
-	// textVersion is the first string of an announcement's text.
+	// textVersion is the first string of the TXT record.
 	textVersion = "v=1"
-	// maxStrings and maxString bound a text record; maxString is DNS's own limit.
+	// maxStrings and maxString limit a TXT record. maxString is the DNS limit.
 	maxStrings = 16
 	maxString  = 255
 )
 
-// Master is one master as it announces itself. Its texts have the form of names, so they can be shown as they are.
+// Master is a master's announcement. Its strings are validated as names, so they are safe to display.
 type Master struct {
-	// ID of the node, and its name.
+	// ID and Name identify the node.
 	ID   string `json:"id"`
 	Name string `json:"name"`
-	// Cluster is the cluster's name, Fingerprint the beginning of its CA's fingerprint: FingerprintPrefix lower-case
-	// hexadecimal digits.
+	// Cluster is the cluster's name. Fingerprint is the first FingerprintPrefix lowercase hex digits of its CA
+	// fingerprint.
 	Cluster     string `json:"cluster"`
 	Fingerprint string `json:"fingerprint"`
-	// API is the address of its API.
+	// API is the master's API address.
 	API netip.AddrPort `json:"address"`
 }
 
-// Of reports whether the master says that it is of the cluster of that CA.
+// Of reports whether the master claims to belong to the cluster with the given CA fingerprint.
 func (m Master) Of(fingerprint string) bool {
 	return m.Fingerprint != "" && strings.HasPrefix(fingerprint, m.Fingerprint)
 }
@@ -65,19 +65,19 @@ func (m Master) validate() error {
 
 func lowerDigit(r rune) bool { return r >= 'a' && r <= 'z' || r >= '0' && r <= '9' }
 
-// text is the announcement's text record. The id is its name, and the address stands in records of its own.
+// text returns the TXT record. The ID is in the record's name, and the address is in separate records.
 func (m Master) text() []string {
 	return []string{textVersion, "n=" + m.Name, "c=" + m.Cluster, "f=" + m.Fingerprint}
 }
 
-// readText fills in what a text record says. Keys that are not known are passed over: a later version has more.
+// readText parses a TXT record into m. It ignores unknown keys, for forward compatibility.
 func (m *Master) readText(text []string) error {
 	if len(text) == 0 || len(text) > maxStrings || text[0] != textVersion {
-		return fmt.Errorf("%w: not of this version", ErrInvalid)
+		return fmt.Errorf("%w: unsupported version", ErrInvalid)
 	}
 	for _, s := range text[1:] {
 		if len(s) > maxString {
-			return fmt.Errorf("%w: %d bytes in one string", ErrInvalid, len(s))
+			return fmt.Errorf("%w: string too long (%d bytes)", ErrInvalid, len(s))
 		}
 		key, value, _ := strings.Cut(s, "=")
 		switch key {

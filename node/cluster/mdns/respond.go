@@ -15,43 +15,43 @@ import (
 )
 
 const (
-	// flush in a record's class says that nobody else has a record of that name (RFC 6762, 10.2).
+	// flush is the cache-flush bit in a record's class, which marks the record as unique (RFC 6762, 10.2).
 	flush = 1 << 15
-	// maxQuestions of one packet are looked at.
+	// maxQuestions is the maximum number of questions read from a packet.
 	maxQuestions = 16
-	// sameAnswer is the least pause before the same answer goes to the same network's group again (RFC 6762, 6).
+	// sameAnswer is the minimum interval between multicasts of the same answer on an interface (RFC 6762, 6).
 	sameAnswer = time.Second
-	// legacyTTL in seconds is what who does not speak mDNS may remember an answer for (RFC 6762, 6.7).
+	// legacyTTL is the TTL in seconds for responses to ordinary DNS clients (RFC 6762, 6.7).
 	legacyTTL = 10
-	// unicastPace and unicastBurst bound the answers to single askers, in all: their addresses may be made up.
+	// unicastPace and unicastBurst limit the total rate of unicast replies, because source addresses can be spoofed.
 	unicastPace, unicastBurst = 20, 40
 )
 
-// topic is what is asked for, as a zone numbers it; each has one answer.
+// topic identifies one of a zone's answers.
 type topic int
 
-// aboutNothing is what is none of a zone's business.
+// aboutNothing is the topic of questions that a zone does not answer.
 const aboutNothing topic = 0
 
-// zone has the records of what is announced.
+// zone provides the records of an announced subject.
 type zone interface {
-	// topicOf is what a question is about.
+	// topicOf returns the topic that answers q.
 	topicOf(q dnsmessage.Question) topic
-	// message is the answer to one topic.
+	// message returns the response for a topic.
 	message(about topic, ttl uint32) dnsmessage.Message
-	// announced are the topics that are told without being asked, all by one message.
+	// announced returns the unsolicited announcement and the topics that it covers.
 	announced(ttl uint32) ([]topic, dnsmessage.Message)
-	// isKnown reports whether who asks knows the answer already, and for long enough (RFC 6762, 7.1).
+	// isKnown reports whether the querier has already cached the answer with a sufficient TTL (RFC 6762, 7.1).
 	isKnown(about topic, known []dnsmessage.Resource) bool
 }
 
-// reply is what is to be sent to one packet's sender, or to the group.
+// reply is a packet to send to the querier or to the multicast group.
 type reply struct {
 	packet []byte
 	group  bool
 }
 
-// responder decides what to answer to questions about one zone. It has no network of its own.
+// responder builds the replies for one zone. It does no I/O.
 type responder struct {
 	zone     zone
 	unicasts *rate.Limiter
@@ -60,7 +60,7 @@ type responder struct {
 	said map[said]time.Time
 }
 
-// said is one answer on one network.
+// said identifies an answer on an interface.
 type said struct {
 	network int
 	topic   topic
@@ -70,8 +70,8 @@ func newResponder(z zone) *responder {
 	return &responder{zone: z, unicasts: rate.NewLimiter(unicastPace, unicastBurst), said: map[said]time.Time{}}
 }
 
-// answer reads a packet that has come from a network, and returns what to say. legacy: its sender does not speak mDNS
-// itself, it has asked from a port of its own.
+// answer returns the replies to a packet. legacy means that the sender is an ordinary DNS client, whose source port is
+// not the mDNS port.
 func (r *responder) answer(packet []byte, network int, legacy bool) []reply {
 	var p dnsmessage.Parser
 	h, err := p.Start(packet)
@@ -114,7 +114,7 @@ func (r *responder) answer(packet []byte, network int, legacy bool) []reply {
 	return out
 }
 
-// answers are those that who asks knows already, as many as are read.
+// answers returns up to maxRecords known answers from a query.
 func answers(p *dnsmessage.Parser) []dnsmessage.Resource {
 	var out []dnsmessage.Resource
 	for range maxRecords {
@@ -127,7 +127,7 @@ func answers(p *dnsmessage.Parser) []dnsmessage.Resource {
 	return out
 }
 
-// asksFor reports whether a question is for records of this name, of one of these types.
+// asksFor reports whether q asks for name with one of the given types.
 func asksFor(q dnsmessage.Question, name string, types ...dnsmessage.Type) bool {
 	if class := q.Class &^ unicast; class != dnsmessage.ClassINET && class != dnsmessage.ClassANY {
 		return false
@@ -135,14 +135,14 @@ func asksFor(q dnsmessage.Question, name string, types ...dnsmessage.Type) bool 
 	return strings.EqualFold(q.Name.String(), name) && (q.Type == dnsmessage.TypeALL || slices.Contains(types, q.Type))
 }
 
-// record has a name that was checked before.
+// record builds a resource record. name must already be validated.
 func record(name string, class dnsmessage.Class, ttl uint32, body dnsmessage.ResourceBody) dnsmessage.Resource {
 	return dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: nameOf(name), Class: class, TTL: ttl}, Body: body}
 }
 
 func nameOf(text string) dnsmessage.Name { n, _ := dnsmessage.NewName(text); return n }
 
-// addressRecord says where a name is; nobody else has one of that name.
+// addressRecord returns a unique A or AAAA record for name.
 func addressRecord(name string, a netip.Addr, ttl uint32) dnsmessage.Resource {
 	if a.Is4() {
 		return record(name, dnsmessage.ClassINET|flush, ttl, &dnsmessage.AResource{A: a.As4()})
@@ -154,7 +154,7 @@ func response(answers, additionals []dnsmessage.Resource) dnsmessage.Message {
 	return dnsmessage.Message{Header: dnsmessage.Header{Response: true, Authoritative: true}, Answers: answers, Additionals: additionals}
 }
 
-// mayRepeat reports whether the group of a network may hear this answer now, and notes that it does.
+// mayRepeat reports whether the answer may be multicast now and, if so, records the time.
 func (r *responder) mayRepeat(s said) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -166,7 +166,7 @@ func (r *responder) mayRepeat(s said) bool {
 	return true
 }
 
-// announcement is what a network's group is told without being asked; with a ttl of 0 it is a goodbye.
+// announcement returns an unsolicited announcement packet. A ttl of 0 makes it a goodbye packet.
 func (r *responder) announcement(network int, ttl uint32) ([]byte, error) {
 	topics, m := r.zone.announced(ttl)
 	for _, t := range topics {
@@ -177,7 +177,7 @@ func (r *responder) announcement(network int, ttl uint32) ([]byte, error) {
 	return m.Pack()
 }
 
-// forLegacy makes an answer one of ordinary DNS.
+// forLegacy converts an mDNS response to an ordinary DNS response.
 func forLegacy(m dnsmessage.Message, q dnsmessage.Question) dnsmessage.Message {
 	q.Class &^= unicast
 	m.Questions = []dnsmessage.Question{q}
@@ -190,7 +190,7 @@ func forLegacy(m dnsmessage.Message, q dnsmessage.Question) dnsmessage.Message {
 	return m
 }
 
-// serviceTypes is asked by who wants to know which services there are (RFC 6763, 9).
+// serviceTypes is the name used for service type enumeration (RFC 6763, 9).
 const serviceTypes = "_services._dns-sd._udp." + domain
 
 const (
@@ -200,7 +200,7 @@ const (
 	aboutHost
 )
 
-// masterZone has the records of a master.
+// masterZone provides the records of a master.
 type masterZone struct {
 	m              Master
 	instance, host string
@@ -259,12 +259,12 @@ func (z masterZone) message(about topic, ttl uint32) dnsmessage.Message {
 	return response([]dnsmessage.Resource{address}, nil)
 }
 
-// MaxHosts is how many names fit into one announcement.
+// MaxHosts is the number of names that fit in one announcement.
 const MaxHosts = 40
 
-// Hosts are names in .local that lead to one address. They can be compared.
+// Hosts is a set of .local names that resolve to one address. It is comparable.
 type Hosts struct {
-	// Names such as shop.local, in lower case, with a space between them.
+	// Names is a space-separated list of lowercase names, such as shop.local.
 	Names   string
 	Address netip.Addr
 }
@@ -274,11 +274,11 @@ func (h Hosts) address() netip.Addr { return h.Address }
 func (h Hosts) validate() error {
 	names := strings.Fields(h.Names)
 	if len(names) == 0 || len(names) > MaxHosts {
-		return fmt.Errorf("%w: %d names, from 1 to %d can be announced", ErrInvalid, len(names), MaxHosts)
+		return fmt.Errorf("%w: %d names: must be between 1 and %d", ErrInvalid, len(names), MaxHosts)
 	}
 	for _, name := range names {
 		if _, err := dnsmessage.NewName(name + "."); err != nil || !strings.HasSuffix(name+".", "."+domain) {
-			return fmt.Errorf("%w: %.70q is no name in .local", ErrInvalid, name)
+			return fmt.Errorf("%w: %.70q is not a valid .local name", ErrInvalid, name)
 		}
 	}
 	if !netmon.Dialable(h.Address) {
@@ -287,7 +287,7 @@ func (h Hosts) validate() error {
 	return nil
 }
 
-// hostZone has their records: topic n+1 is the n-th name.
+// hostZone provides the records of Hosts. Topic n+1 is names[n].
 type hostZone struct {
 	names   []string
 	address netip.Addr
@@ -311,15 +311,15 @@ func (z hostZone) message(about topic, ttl uint32) dnsmessage.Message {
 	return response([]dnsmessage.Resource{addressRecord(name, z.address, ttl)}, []dnsmessage.Resource{noOtherAddress(name, ttl)})
 }
 
-// noOtherAddress says that a name has an IPv4 address and nothing else, so that nobody waits for one
-// by IPv6 (RFC 6762, 6.1): an NSEC record.
+// noOtherAddress returns an NSEC record stating that name has only an IPv4 address, so that clients do not wait for an
+// IPv6 one (RFC 6762, 6.1).
 func noOtherAddress(name string, ttl uint32) dnsmessage.Resource {
 	var data []byte
-	for label := range strings.SplitSeq(name, ".") { // the last is empty, and ends the name
+	for label := range strings.SplitSeq(name, ".") { // the empty last label terminates the name
 		data = append(append(data, byte(len(label))), label...)
 	}
 	const nsec = 47
-	data = append(data, 0, 1, 1<<(7-byte(dnsmessage.TypeA))) // the types from 0 to 7
+	data = append(data, 0, 1, 1<<(7-byte(dnsmessage.TypeA))) // bitmap of types 0 to 7
 	return record(name, dnsmessage.ClassINET|flush, ttl, &dnsmessage.UnknownResource{Type: nsec, Data: data})
 }
 

@@ -1,2 +1,2 @@
-// Package mesh is a node's place in gossip while its address changes.
+// Package mesh keeps a node in the gossip mesh across changes of its address.
 package mesh

@@ -10,30 +10,27 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 )
 
-// Mesh is this node's place in gossip. memberlist keeps one address for life,
-// so a node that moves puts another gossip.Mesh in the place of the one that it
-// has: the same member with the same keys and peers. The old one says goodbye
-// first, and whoever hears that takes the new address at once instead of
-// suspecting two machines of one identity.
+// Mesh wraps a gossip.Mesh and replaces it when the node's address changes, because memberlist cannot change its
+// address. The replacement has the same identity, keys and peers. The old mesh leaves first, so that peers accept the
+// new address immediately instead of suspecting a duplicate identity.
 type Mesh struct {
 	make func(netip.Addr) (*gossip.Mesh, error)
-	// moved: another mesh is to take over; capacity 1.
+	// moved signals that next is set. Capacity 1.
 	moved chan struct{}
 
 	mu sync.Mutex
 	at netip.Addr
-	// now is the mesh that runs, or ran last; next is the one that takes over,
-	// nil for none.
+	// now is the running or most recent mesh; next is its pending replacement, or nil.
 	now, next *gossip.Mesh
-	// replaced ends when now is another one, by replace.
+	// replaced is canceled, through replace, when now changes.
 	replaced context.Context
 	replace  context.CancelFunc
-	// said is what a mesh was told last, by the name of the setting.
+	// said holds the latest value of each setting, to replay on a replacement.
 	said map[string]func(*gossip.Mesh) error
 }
 
-// New makes the first gossip.Mesh, which advertises the address at, with create.
-// Each one that takes its place is made so too.
+// New returns a Mesh that advertises the address at. It calls create for the first gossip.Mesh and for each
+// replacement.
 func New(at netip.Addr, create func(netip.Addr) (*gossip.Mesh, error)) (*Mesh, error) {
 	g, err := create(at)
 	if err != nil {
@@ -44,14 +41,13 @@ func New(at netip.Addr, create func(netip.Addr) (*gossip.Mesh, error)) (*Mesh, e
 	return m, nil
 }
 
-// current is the mesh to ask.
 func (m *Mesh) current() *gossip.Mesh {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.now
 }
 
-// Move has the mesh advertise another address from now on.
+// Move changes the advertised address.
 func (m *Mesh) Move(to netip.Addr) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -60,11 +56,11 @@ func (m *Mesh) Move(to netip.Addr) error {
 	}
 	next, err := m.make(to)
 	if err != nil {
-		return fmt.Errorf("take gossip to %s: %w", to, err)
+		return fmt.Errorf("move gossip to %s: %w", to, err)
 	}
 	for what, say := range m.said {
 		if err := say(next); err != nil {
-			return fmt.Errorf("take gossip's %s to %s: %w", what, to, err)
+			return fmt.Errorf("move gossip %s to %s: %w", what, to, err)
 		}
 	}
 	m.at, m.next = to, next
@@ -72,7 +68,7 @@ func (m *Mesh) Move(to netip.Addr) error {
 	return nil
 }
 
-// Run works until ctx ends, at one address after the other.
+// Run runs the mesh and each replacement until ctx is done.
 func (m *Mesh) Run(ctx context.Context) error {
 	for {
 		once, cancel := context.WithCancel(ctx)
@@ -95,8 +91,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	}
 }
 
-// moves reports whether another mesh is to take over still: the last one may have
-// done so for two moves in quick succession.
+// moves reports whether a replacement is still pending. One switch can cover two moves in quick succession.
 func (m *Mesh) moves() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -113,7 +108,7 @@ func (m *Mesh) switchOver() {
 	}
 }
 
-// Follow is gossip.Mesh's: every member is told again after a move.
+// Follow calls [gossip.Mesh.Follow]. After a move, f receives an event for every member again.
 func (m *Mesh) Follow(ctx context.Context, f func(gossip.Event)) error {
 	for ctx.Err() == nil {
 		m.mu.Lock()
@@ -121,14 +116,14 @@ func (m *Mesh) Follow(ctx context.Context, f func(gossip.Event)) error {
 		m.mu.Unlock()
 		once, cancel := context.WithCancel(ctx)
 		stop := context.AfterFunc(replaced, cancel)
-		_ = now.Follow(once, f) // its error is the context's
+		_ = now.Follow(once, f) // only returns the context's error
 		stop()
 		cancel()
 	}
 	return ctx.Err()
 }
 
-// say tells the mesh, and each one that takes its place, a setting.
+// say applies a setting to the current mesh and to every replacement.
 func (m *Mesh) say(what string, say func(*gossip.Mesh) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -142,22 +137,22 @@ func (m *Mesh) say(what string, say func(*gossip.Mesh) error) error {
 	return nil
 }
 
-// SetPeers is gossip.Mesh's.
+// SetPeers calls [gossip.Mesh.SetPeers]. The setting survives a move.
 func (m *Mesh) SetPeers(peers []netip.AddrPort) error {
 	return m.say("peers", func(g *gossip.Mesh) error { return g.SetPeers(peers) })
 }
 
-// SetObservers is gossip.Mesh's.
+// SetObservers calls [gossip.Mesh.SetObservers]. The setting survives a move.
 func (m *Mesh) SetObservers(ids []string) error {
 	return m.say("observers", func(g *gossip.Mesh) error { return g.SetObservers(ids) })
 }
 
-// SetKeys is gossip.Mesh's.
+// SetKeys calls [gossip.Mesh.SetKeys]. The setting survives a move.
 func (m *Mesh) SetKeys(k gossip.Keyring) error {
 	return m.say("keys", func(g *gossip.Mesh) error { return g.SetKeys(k) })
 }
 
-// SetPlan has the mesh say which plan this node obeys.
+// SetPlan advertises the revision of the plan that this node has applied.
 func (m *Mesh) SetPlan(revision int64) error {
 	return m.say("plan", func(g *gossip.Mesh) error {
 		meta := g.Meta()
@@ -166,44 +161,44 @@ func (m *Mesh) SetPlan(revision int64) error {
 	})
 }
 
-// Tell is gossip.Mesh's.
+// Tell calls [gossip.Mesh.Tell] on the current mesh.
 func (m *Mesh) Tell(ctx context.Context, id string, word []byte) error {
 	return m.current().Tell(ctx, id, word)
 }
 
-// Instance is what the other nodes know this run of the mesh by.
+// Instance returns the ID by which other nodes identify this run of the mesh.
 func (m *Mesh) Instance() string { return m.current().Meta().Instance }
 
-// Keys are gossip.Mesh's.
+// Keys calls [gossip.Mesh.Keys] on the current mesh.
 func (m *Mesh) Keys() gossip.Keyring { return m.current().Keys() }
 
-// Members are gossip.Mesh's.
+// Members calls [gossip.Mesh.Members] on the current mesh.
 func (m *Mesh) Members() []gossip.Member { return m.current().Members() }
 
-// Stats are gossip.Mesh's.
+// Stats calls [gossip.Mesh.Stats] on the current mesh.
 func (m *Mesh) Stats() gossip.Stats { return m.current().Stats() }
 
-// PingOnce is gossip.Mesh's.
+// PingOnce calls [gossip.Mesh.PingOnce] on the current mesh.
 func (m *Mesh) PingOnce(ctx context.Context, id string, addr netip.AddrPort) error {
 	return m.current().PingOnce(ctx, id, addr)
 }
 
-// CheckMembers is gossip.Mesh's.
+// CheckMembers calls [gossip.Mesh.CheckMembers] on the current mesh.
 func (m *Mesh) CheckMembers() { m.current().CheckMembers() }
 
-// Profile is gossip.Mesh's.
+// Profile calls [gossip.Mesh.Profile] on the current mesh.
 func (m *Mesh) Profile(id string) gossip.Profile { return m.current().Profile(id) }
 
-// Lives is gossip.Mesh's.
+// Lives calls [gossip.Mesh.Lives] on the current mesh.
 func (m *Mesh) Lives(id string) bool { return m.current().Lives(id) }
 
-// Hears is gossip.Mesh's.
+// Hears calls [gossip.Mesh.Hears] on the current mesh.
 func (m *Mesh) Hears(id string) bool { return m.current().Hears(id) }
 
-// Links are gossip.Mesh's.
+// Links calls [gossip.Mesh.Links] on the current mesh.
 func (m *Mesh) Links() []gossip.Link { return m.current().Links() }
 
-// Reach is gossip.Mesh's. While the node moves it is gossip.ErrNotRunning.
+// Reach calls [gossip.Mesh.Reach] on the current mesh. During a move it returns gossip.ErrNotRunning.
 func (m *Mesh) Reach(ctx context.Context, id string, addr netip.AddrPort) error {
 	return m.current().Reach(ctx, id, addr)
 }

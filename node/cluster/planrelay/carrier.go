@@ -19,108 +19,102 @@ import (
 )
 
 const (
-	// askEvery is between two questions to the neighbours while no master is
-	// reached; one may have got something newer meanwhile.
+	// askEvery is how often a node without a master asks its neighbors for a newer plan.
 	askEvery = 15 * time.Second
-	// askAgain is the shortest time between two, though more neighbours come.
+	// askAgain is the minimum interval between requests, even if new neighbors appear.
 	askAgain = time.Second
-	// saveAfter is how long a change may wait for the disk.
+	// saveAfter is the maximum delay before a change is written to disk.
 	saveAfter = 10 * time.Minute
-	// fetchTimeout bounds one call to a master, tellTimeout a message to a node.
+	// fetchTimeout is the timeout for a call to a master, and tellTimeout for a message to a node.
 	fetchTimeout = 5 * time.Second
 	tellTimeout  = 3 * time.Second
-	// maxHeard bounds the messages that wait; one more is dropped, and comes again.
+	// maxHeard limits the queue of incoming messages. Excess messages are dropped; requests are repeated.
 	maxHeard = 32
-	// maxMessage is a sealed plan and its frame.
+	// maxMessage is the maximum size of a sealed plan with its framing.
 	maxMessage = MaxSealedPlan + 16
 )
 
-// The first byte of a message between nodes.
+// Message kinds, sent as the first byte.
 const (
 	kindWant = 'w' // a request follows
 	kindPlan = 'l' // a sealed plan follows
 )
 
-// request asks for a newer plan than the sender's own.
+// request asks for a plan newer than the sender's.
 type request struct {
 	From     string `json:"from"`
 	Epoch    uint64 `json:"epoch"`
 	Revision int64  `json:"revision"`
 }
 
-// Options of a Carrier. All are needed but Written.
+// Options configures a Carrier. All fields except Written are required.
 type Options struct {
 	Identity *pki.Identity
 	Cache    *cache.Cache
-	// Fetch gets the sealed plans from a master that are other than these, and whether
-	// there are more.
+	// Fetch returns from a master the sealed plans that differ from the revisions in have, and whether more remain.
 	Fetch func(ctx context.Context, have map[string]int64) (sealed [][]byte, more bool, err error)
-	// Written is set on a master: it writes a sealed plan for a node from what it holds
-	// itself, or nothing.
+	// Written is set only on a master. It seals a node's plan from the master's own state, or returns nil.
 	Written func(node string) []byte
-	// Own is what this node obeys, and the newest epoch that it has heard of.
+	// Own returns the newest known epoch and the revision of the applied plan.
 	Own func() (epoch uint64, revision int64)
-	// Alone reports whether no master is reached.
+	// Alone reports whether no master is reachable.
 	Alone func() bool
-	// Known reports whether the cluster has a node, as far as is known.
+	// Known reports whether a node is a known cluster member.
 	Known func(node string) bool
-	// Obey takes a plan that a neighbour has carried and a master signed at signed.
+	// Obey applies a plan relayed by a neighbor. signed is when a master signed it.
 	Obey func(epoch workload.Epoch, p workload.Plan, signed time.Time) error
-	// Neighbours are the nodes that are seen in the mesh, by their ids. Tell sends
-	// one of them a message of at most MaxSealedPlan + 16 bytes.
+	// Neighbours returns the IDs of the nodes visible in gossip. Tell sends one of them a message of at most
+	// MaxSealedPlan + 16 bytes.
 	Neighbours func() []string
 	Tell       func(ctx context.Context, node string, message []byte) error
 	Logger     *slog.Logger
 }
 
-// Carrier carries the plans of other nodes, and asks for the own.
+// Carrier stores and relays the plans of other nodes, and requests this node's plan from them.
 type Carrier struct {
 	opts Options
-	// heard are messages of other nodes; newest is what a master told last, told: it
-	// has, capacity 1; looked: something has changed around this node, capacity 1.
+	// heard queues messages from other nodes. newest is the last revision passed to Newest. told and looked signal
+	// calls to Newest and Look, and have capacity 1.
 	heard        chan []byte
 	newest       atomic.Int64
 	told, looked chan struct{}
 
-	// carried is what Carried tells.
+	// carried holds the results of Carried.
 	carried atomic.Pointer[[2]int64]
 
-	// Of the loop alone:
+	// The remaining fields are owned by Run.
 	cache   planCache
-	fetched int64 // the newest revision that a master told of when it was asked
+	fetched int64 // value of newest at the last complete fetch
 	asked   time.Time
-	refused int64 // the newest plan of a neighbour's that was not obeyed, and said so
+	refused int64 // last rejected revision, to log each only once
 }
 
-// New makes a Carrier; what it kept is read by Run.
+// New returns a Carrier. Run loads its saved plans.
 func New(o Options) *Carrier {
 	return &Carrier{opts: o, heard: make(chan []byte, maxHeard), told: make(chan struct{}, 1), looked: make(chan struct{}, 1)}
 }
 
-// Hear takes a message of another node. It does not block.
+// Hear queues a message from another node. It does not block.
 func (c *Carrier) Hear(message []byte) {
 	if len(message) == 0 || len(message) > maxMessage {
 		return
 	}
 	select {
 	case c.heard <- message:
-	default: // whoever asked asks again
+	default: // dropped; requests are repeated
 	}
 }
 
-// Newest is told the newest revision of any other node's plan that the masters
-// hold. It does not block.
+// Newest sets the newest revision that the masters hold of any other node's plan. It does not block.
 func (c *Carrier) Newest(revision int64) {
 	c.newest.Store(revision)
 	wake.Up(c.told)
 }
 
-// Look is told that a node came, or that the masters did or went. It does not
-// block.
+// Look signals that a node appeared or that the masters became reachable or unreachable. It does not block.
 func (c *Carrier) Look() { wake.Up(c.looked) }
 
-// Carried is how many plans of other nodes this one carries, and the newest
-// revision among them.
+// Carried returns the number of plans stored for other nodes and their newest revision.
 func (c *Carrier) Carried() (plans int, newest int64) {
 	if t := c.carried.Load(); t != nil {
 		return int(t[0]), t[1]
@@ -136,10 +130,10 @@ func (c *Carrier) count() {
 	c.carried.Store(&t)
 }
 
-// Run works until ctx ends.
+// Run fetches and relays plans until ctx is done.
 func (c *Carrier) Run(ctx context.Context) error {
 	if err := c.cache.load(c.opts.Cache, c.opts.Identity.CA()); err != nil {
-		c.opts.Logger.Warn("of the plans that were kept for other nodes, some cannot be used", "error", err)
+		c.opts.Logger.Warn("cannot load some of the plans cached for other nodes", "error", err)
 	}
 	c.count()
 	ask, save := time.NewTimer(0), time.NewTimer(saveAfter)
@@ -157,7 +151,7 @@ func (c *Carrier) Run(ctx context.Context) error {
 			c.handle(ctx, message)
 		case <-save.C:
 			c.save()
-			dirty = false // it is tried again where that has failed
+			dirty = false // rearms the timer below if the save failed
 		case <-c.looked:
 			ask.Reset(max(0, askAgain-time.Since(c.asked)))
 		case <-ask.C:
@@ -175,12 +169,11 @@ func (c *Carrier) Run(ctx context.Context) error {
 
 func (c *Carrier) save() {
 	if err := c.cache.save(c.opts.Cache); err != nil {
-		c.opts.Logger.Warn("what this node carries for others is only in memory", "error", err)
+		c.opts.Logger.Warn("plans cached for other nodes are kept only in memory", "error", err)
 	}
 }
 
-// fetch gets what the masters have and this node does not carry. What fails is
-// asked for with the next heartbeat.
+// fetch downloads new plans from a master. After a failure, the next heartbeat triggers a retry.
 func (c *Carrier) fetch(ctx context.Context, newest int64) {
 	if newest == c.fetched {
 		return
@@ -190,13 +183,13 @@ func (c *Carrier) fetch(ctx context.Context, newest int64) {
 	defer cancel()
 	sealed, more, err := c.opts.Fetch(ctx, c.cache.have())
 	if err != nil {
-		c.opts.Logger.Debug("plans of other nodes not fetched", "error", err)
+		c.opts.Logger.Debug("cannot fetch the plans of other nodes", "error", err)
 		return
 	}
 	for _, raw := range sealed {
 		l, err := Read(c.opts.Identity.CA(), raw)
 		if err != nil {
-			c.opts.Logger.Warn("a master gave a plan that cannot be carried", "node", l.Node, "error", err)
+			c.opts.Logger.Warn("received an invalid sealed plan from a master", "node", l.Node, "error", err)
 			continue
 		}
 		c.cache.put(l, raw)
@@ -207,7 +200,7 @@ func (c *Carrier) fetch(ctx context.Context, newest int64) {
 	c.count()
 }
 
-// ask asks every neighbour for a newer plan for this node.
+// ask requests a newer plan for this node from every neighbor.
 func (c *Carrier) ask(ctx context.Context) {
 	c.asked = time.Now()
 	w := request{From: c.opts.Identity.ID()}
@@ -222,11 +215,10 @@ func (c *Carrier) send(ctx context.Context, node string, message []byte) {
 	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
 	defer cancel()
 	if err := c.opts.Tell(ctx, node, message); err != nil {
-		c.opts.Logger.Debug("neighbour not told", "neighbour", node, "error", err)
+		c.opts.Logger.Debug("cannot send a message to a neighbor", "neighbour", node, "error", err)
 	}
 }
 
-// handle handles a message of another node.
 func (c *Carrier) handle(ctx context.Context, message []byte) {
 	body := message[1:]
 	switch message[0] {
@@ -240,7 +232,7 @@ func (c *Carrier) handle(ctx context.Context, message []byte) {
 	}
 }
 
-// answer sends a node what is newer than its own plan.
+// answer sends the requesting node its plan if a newer one is available.
 func (c *Carrier) answer(ctx context.Context, w request) {
 	if w.From == c.opts.Identity.ID() || !c.opts.Known(w.From) {
 		return
@@ -259,7 +251,7 @@ func (c *Carrier) answer(ctx context.Context, w request) {
 	}
 }
 
-// receive obeys a sealed plan for this node.
+// receive applies a sealed plan addressed to this node.
 func (c *Carrier) receive(raw []byte) {
 	if !c.opts.Alone() {
 		return
@@ -267,7 +259,7 @@ func (c *Carrier) receive(raw []byte) {
 	epoch, revision := c.opts.Own()
 	l, err := Read(c.opts.Identity.CA(), raw)
 	if err == nil && (l.Node != c.opts.Identity.ID() || !l.Newer(epoch, revision)) {
-		return // not for this node, or a repetition
+		return // for another node, or a duplicate
 	}
 	var e workload.Epoch
 	var p workload.Plan
@@ -279,21 +271,21 @@ func (c *Carrier) receive(raw []byte) {
 	}
 	if err != nil && l.Revision != c.refused {
 		c.refused = l.Revision
-		c.opts.Logger.Warn("a plan that a neighbour has sent is not obeyed", "revision", l.Revision, "error", err)
+		c.opts.Logger.Warn("rejected a plan relayed by a neighbor", "revision", l.Revision, "error", err)
 	}
 }
 
 const (
-	// cacheName is what the sealed plans are called in the node's cache.
+	// cacheName is the key of the sealed plans in the node's cache.
 	cacheName = "letters"
-	// maxCarried bounds what a node carries, in bytes.
+	// maxCarried limits the total size of the stored plans, in bytes.
 	maxCarried = 2 << 20
 )
 
-// planCache is the sealed plans that a node carries. One goroutine uses it.
+// planCache holds the sealed plans of other nodes. It is not safe for concurrent use.
 type planCache struct {
 	plans map[string]carried
-	// dirty: the disk does not have what is here.
+	// dirty is true if there are unsaved changes.
 	dirty bool
 }
 
@@ -302,8 +294,7 @@ type carried struct {
 	raw []byte
 }
 
-// load takes what an earlier run has left. What cannot be read, or is not genuine,
-// is dropped: a master gives it again.
+// load reads the saved plans. It drops those that fail to parse or verify; they are fetched again from a master.
 func (b *planCache) load(c *cache.Cache, ca *x509.Certificate) error {
 	b.plans = map[string]carried{}
 	kept, err := cache.Load[[][]byte](c, cacheName)
@@ -325,14 +316,14 @@ func (b *planCache) load(c *cache.Cache, ca *x509.Certificate) error {
 	return all
 }
 
-// put keeps a sealed plan in the place of its node's older one.
+// put replaces a node's sealed plan.
 func (b *planCache) put(l SealedPlan, raw []byte) {
 	b.plans[l.Node] = carried{l, slices.Clone(raw)}
 	b.dirty = true
 	b.bound()
 }
 
-// bound drops the oldest where there is too much.
+// bound evicts the oldest plans that exceed maxCarried.
 func (b *planCache) bound() {
 	all := b.sorted()
 	total := 0
@@ -343,7 +334,7 @@ func (b *planCache) bound() {
 	}
 }
 
-// sorted has the newest first.
+// sorted returns the plans, newest first.
 func (b *planCache) sorted() []carried {
 	all := make([]carried, 0, len(b.plans))
 	for _, c := range b.plans {
@@ -355,7 +346,7 @@ func (b *planCache) sorted() []carried {
 	return all
 }
 
-// keepOnly drops the sealed plans of nodes that are no more.
+// keepOnly drops the plans of removed nodes.
 func (b *planCache) keepOnly(known func(node string) bool) {
 	for node := range b.plans {
 		if !known(node) {
@@ -365,7 +356,7 @@ func (b *planCache) keepOnly(known func(node string) bool) {
 	}
 }
 
-// have is what a master need not give again.
+// have returns the stored revision for each node.
 func (b *planCache) have() map[string]int64 {
 	out := make(map[string]int64, len(b.plans))
 	for node, c := range b.plans {
@@ -374,7 +365,6 @@ func (b *planCache) have() map[string]int64 {
 	return out
 }
 
-// save puts on the disk what is not there yet.
 func (b *planCache) save(c *cache.Cache) error {
 	if !b.dirty {
 		return nil
@@ -384,7 +374,7 @@ func (b *planCache) save(c *cache.Cache) error {
 		all = append(all, l.raw)
 	}
 	if _, err := cache.Save(c, cacheName, all); err != nil {
-		return fmt.Errorf("keep the plans of other nodes: %w", err)
+		return fmt.Errorf("save the plans of other nodes: %w", err)
 	}
 	b.dirty = false
 	return nil

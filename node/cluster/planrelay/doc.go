@@ -1,8 +1,6 @@
-// Package planrelay lets nodes that are cut off together hand each other the newest
-// plans of the masters.
+// Package planrelay lets nodes that are cut off from the masters pass their newest plans to each other.
 //
-// A plan is its node's alone: a neighbour carries it as a SealedPlan, which only that
-// node can open and only a master can have written. A Carrier fetches those of the
-// others while a master is there, keeps them over a restart, and answers a node
-// that has lost the masters and asks for what is newer than its own. See DESIGN.md.
+// A neighbor stores a plan as a [SealedPlan], which is signed by a master and encrypted for the plan's node. A
+// [Carrier] fetches the plans of other nodes while a master is reachable, keeps them across restarts, and serves them
+// to nodes that have lost the masters. See DESIGN.md.
 package planrelay

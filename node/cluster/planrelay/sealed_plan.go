@@ -13,40 +13,40 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// ErrBadPlan: what was read is no sealed plan, or not what it says that it is.
+// ErrBadPlan means that a sealed plan is malformed or that its content does not match its header.
 var ErrBadPlan = errors.New("not a valid sealed plan")
 
 const (
-	// MaxSealedPlan bounds one, in bytes.
+	// MaxSealedPlan is the maximum size of an encoded sealed plan, in bytes.
 	MaxSealedPlan = 256 << 10
-	// purpose keeps a signature from being taken for one of another thing.
+	// purpose is the signing context. It prevents a signature from being reused for another kind of message.
 	purpose = "piccolo: a node's plan, carried by another node"
 )
 
 var nodeID = regexp.MustCompile(`^n-[0-9a-f]{12}$`)
 
-// SealedPlan is a node's plan as others carry it. What it says openly is signed, and
-// equal to what is in it.
+// SealedPlan is a node's plan in the form that other nodes relay. Its plaintext fields are signed and must match the
+// encrypted content.
 type SealedPlan struct {
 	Node     string    `json:"node"`
 	Revision int64     `json:"revision"`
 	Epoch    uint64    `json:"epoch"`
 	Signed   time.Time `json:"signed"`
-	// Sealed to the node's key.
+	// Sealed is the content, encrypted with the node's public key.
 	Sealed []byte `json:"sealed"`
-	// Certificate of the master that has signed all of it.
+	// Certificate belongs to the master that signed the plan.
 	Certificate []byte `json:"certificate"`
 	Signature   []byte `json:"signature"`
 }
 
-// content is what is sealed.
+// content is the plaintext of SealedPlan.Sealed.
 type content struct {
 	Epoch workload.Epoch `json:"epoch"`
 	Plan  workload.Plan  `json:"plan"`
 }
 
-// Write makes a sealed plan, as it travels: the plan for the node whose public key this
-// must be (pki.ErrWrongKey), signed by the master that writes it.
+// Write encrypts p with key, signs it as the master by, and returns the encoded sealed plan. It returns pki.ErrWrongKey
+// if key is not the public key of the plan's node.
 func Write(by *pki.Identity, key []byte, epoch workload.Epoch, p workload.Plan, now time.Time) ([]byte, error) {
 	inner, err := json.Marshal(content{epoch, p})
 	if err != nil {
@@ -61,7 +61,7 @@ func Write(by *pki.Identity, key []byte, epoch workload.Epoch, p workload.Plan, 
 	}
 	out, err := json.Marshal(l)
 	if err == nil && len(out) > MaxSealedPlan {
-		err = fmt.Errorf("it has %d bytes, at most %d are carried", len(out), MaxSealedPlan)
+		err = fmt.Errorf("too large to relay (%d bytes): the limit is %d", len(out), MaxSealedPlan)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("write plan %d of node %s: %w", p.Revision, p.Node, err)
@@ -69,7 +69,7 @@ func Write(by *pki.Identity, key []byte, epoch workload.Epoch, p workload.Plan, 
 	return out, nil
 }
 
-// message is what is signed.
+// message returns the bytes to sign.
 func (l SealedPlan) message() []byte {
 	b := binary.AppendUvarint(nil, uint64(len(l.Node)))
 	b = append(b, l.Node...)
@@ -79,30 +79,29 @@ func (l SealedPlan) message() []byte {
 	return append(b, l.Sealed...)
 }
 
-// Read takes a sealed plan as it travelled, and finds that a master of ca's cluster has
-// written it. It does not open it. ErrBadPlan, or an error of pki.VerifyMaster.
+// Read decodes a sealed plan and verifies that a master of ca's cluster signed it. It does not decrypt the plan. It
+// returns ErrBadPlan or an error from pki.VerifyMaster.
 func Read(ca *x509.Certificate, b []byte) (SealedPlan, error) {
 	var l SealedPlan
 	switch {
 	case len(b) > MaxSealedPlan:
-		return l, fmt.Errorf("%w: it has %d bytes, at most %d are read", ErrBadPlan, len(b), MaxSealedPlan)
+		return l, fmt.Errorf("%w: too large (%d bytes): the limit is %d", ErrBadPlan, len(b), MaxSealedPlan)
 	case json.Unmarshal(b, &l) != nil:
-		return l, fmt.Errorf("%w: it is not in the expected form", ErrBadPlan)
+		return l, fmt.Errorf("%w: malformed JSON", ErrBadPlan)
 	case !nodeID.MatchString(l.Node) || l.Revision <= 0 || l.Epoch == 0:
-		return l, fmt.Errorf("%w: it is for no node, or of no revision", ErrBadPlan)
+		return l, fmt.Errorf("%w: invalid node ID, revision or epoch", ErrBadPlan)
 	}
 	_, err := pki.VerifyMaster(ca, l.Certificate, purpose, l.message(), l.Signature, l.Signed)
 	return l, err
 }
 
-// Newer reports whether l is of a later epoch, or of this one and of a higher
-// revision.
+// Newer reports whether l has a later epoch, or the same epoch and a higher revision.
 func (l SealedPlan) Newer(epoch uint64, revision int64) bool {
 	return l.Epoch > epoch || l.Epoch == epoch && l.Revision > revision
 }
 
-// Open reads the plan in a sealed plan that Read has found genuine. pki.ErrWrongKey for
-// another node's, ErrBadPlan where it is not what it says openly.
+// Open decrypts a sealed plan that Read has verified. It returns pki.ErrWrongKey for another node's plan, and
+// ErrBadPlan if the content does not match the plaintext fields.
 func (l SealedPlan) Open(self *pki.Identity) (workload.Epoch, workload.Plan, error) {
 	var c content
 	inner, err := self.Unseal(purpose, l.Sealed)
@@ -110,10 +109,10 @@ func (l SealedPlan) Open(self *pki.Identity) (workload.Epoch, workload.Plan, err
 		return c.Epoch, c.Plan, err
 	}
 	if err := json.Unmarshal(inner, &c); err != nil {
-		return c.Epoch, c.Plan, fmt.Errorf("%w: what is in it cannot be read: %w", ErrBadPlan, err)
+		return c.Epoch, c.Plan, fmt.Errorf("%w: cannot decode the content: %w", ErrBadPlan, err)
 	}
 	if c.Plan.Node != l.Node || c.Plan.Revision != l.Revision || c.Epoch.Known().Number != l.Epoch || l.Node != self.ID() {
-		return c.Epoch, c.Plan, fmt.Errorf("%w: in it is another one than it says", ErrBadPlan)
+		return c.Epoch, c.Plan, fmt.Errorf("%w: the content does not match the header", ErrBadPlan)
 	}
 	return c.Epoch, c.Plan, nil
 }

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// manifest is what is common to manifests and indexes of OCI and Docker.
+// manifest holds the fields shared by OCI and Docker manifests and indexes.
 type manifest struct {
 	MediaType types.MediaType `json:"mediaType"`
 	Config    *v1.Descriptor  `json:"config"`
@@ -21,32 +21,32 @@ type manifest struct {
 	Manifests []v1.Descriptor `json:"manifests"`
 }
 
-// readManifest reads a manifest or an index, and names its media type.
+// readManifest parses a manifest or index and fills in a missing media type.
 func readManifest(b []byte) (manifest, error) {
 	var m manifest
 	if err := json.Unmarshal(b, &m); err != nil {
-		return m, fmt.Errorf("read a manifest: %w", err)
+		return m, fmt.Errorf("parse manifest: %w", err)
 	}
-	if m.MediaType == "" { // OCI leaves it out
+	if m.MediaType == "" { // optional in OCI
 		if m.MediaType = types.OCIManifestSchema1; m.Manifests != nil {
 			m.MediaType = types.OCIImageIndex
 		}
 	}
 	if m.Manifests == nil && m.Config == nil {
-		return m, fmt.Errorf("read a manifest: it is of type %.100q, which is neither an image nor an index", m.MediaType)
+		return m, fmt.Errorf("parse manifest: media type %.100q is neither an image nor an index", m.MediaType)
 	}
 	return m, nil
 }
 
-// children of an index that are images.
+// children returns the entries of an index that are images.
 func (m manifest) children() []v1.Descriptor {
 	return slices.DeleteFunc(slices.Clone(m.Manifests), func(d v1.Descriptor) bool {
-		return !d.MediaType.IsImage() || d.Platform != nil && d.Platform.OS == "unknown" // signatures and the like
+		return !d.MediaType.IsImage() || d.Platform != nil && d.Platform.OS == "unknown" // such as a signature
 	})
 }
 
-// platforms that an image or an index is for: of an index what it says, of a single image what
-// its configuration says, which read gives.
+// platforms returns the platforms listed in an index or, for a single image, the platform in its configuration, which
+// it loads with read.
 func (m manifest) platforms(read func(digest string) ([]byte, error)) ([]v1.Platform, error) {
 	if m.Config == nil {
 		var out []v1.Platform
@@ -63,13 +63,13 @@ func (m manifest) platforms(read func(digest string) ([]byte, error)) ([]v1.Plat
 	}
 	config, err := v1.ParseConfigFile(bytes.NewReader(b))
 	if err != nil {
-		return nil, fmt.Errorf("read its configuration: %w", err)
+		return nil, fmt.Errorf("parse image configuration: %w", err)
 	}
 	return []v1.Platform{{OS: config.OS, Architecture: config.Architecture, Variant: config.Variant}}, nil
 }
 
-// Describe tells what an image is made of, from its manifests and configurations,
-// which must be in the store. Errors match ErrNotFound.
+// Describe returns the blobs and platforms of an image. Its manifests and configurations must be in the store;
+// otherwise the error matches ErrNotFound.
 func Describe(s *Store, ref, digest string) (workload.Image, error) {
 	out := workload.Image{Ref: ref, Digest: digest, Platforms: []string{}}
 	d := describer{store: s, out: &out}
@@ -92,14 +92,14 @@ func (d describer) add(digest string, size int64) error {
 		return fmt.Errorf("blob %.80q of %d bytes is not valid", digest, size)
 	}
 	if len(d.out.Blobs) >= workload.MaxImageBlobs {
-		return fmt.Errorf("it is made of more than %d blobs", workload.MaxImageBlobs)
+		return fmt.Errorf("too many blobs: the limit is %d", workload.MaxImageBlobs)
 	}
 	d.out.Blobs = append(d.out.Blobs, workload.Blob{Digest: digest, Size: size})
 	d.out.Size += size
 	return nil
 }
 
-// manifest takes in a manifest or, once, an index.
+// manifest adds a manifest or a top-level index.
 func (d describer) manifest(digest string, platform *v1.Platform) error {
 	b, err := d.store.Read(digest, workload.MaxManifest)
 	if err != nil {
@@ -116,7 +116,7 @@ func (d describer) manifest(digest string, platform *v1.Platform) error {
 		return d.image(m, platform)
 	}
 	if platform != nil {
-		return errors.New("an index in an index is not understood")
+		return errors.New("nested image indexes are not supported")
 	}
 	for _, child := range m.children() {
 		p := child.Platform
@@ -128,13 +128,12 @@ func (d describer) manifest(digest string, platform *v1.Platform) error {
 		}
 	}
 	if len(d.out.Platforms) == 0 {
-		return errors.New("its index names no image")
+		return errors.New("the index lists no image")
 	}
 	return nil
 }
 
-// image takes in an image; an index says what platform it is for, else its
-// configuration.
+// image adds an image. Its platform comes from the index, or else from its configuration.
 func (d describer) image(m manifest, platform *v1.Platform) error {
 	for _, l := range append([]v1.Descriptor{*m.Config}, m.Layers...) {
 		if err := d.add(l.Digest.String(), l.Size); err != nil {

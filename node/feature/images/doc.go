@@ -1,7 +1,5 @@
-// Package images is a cluster's images where there is no registry: a store of
-// blobs by their digests on each node's disk ([Store]), their way from node to
-// node ([Fetcher]), and their way into Podman ([Local]).
+// Package images provides container images to a cluster without a registry. Each node keeps a content-addressed blob
+// store on disk ([Store]), fetches blobs from other nodes ([Fetcher]), and loads images into Podman ([Local]).
 //
-// DESIGN.md says why it is so. The index of what there is lies in the masters'
-// store; a blob never does.
+// The masters' store holds the image index but never the blobs. See DESIGN.md.
 package images

@@ -15,39 +15,38 @@ import (
 )
 
 const (
-	// maxFetches at a time on one node: more do not make a link faster.
+	// maxFetches limits concurrent fetches on a node. More would not increase throughput.
 	maxFetches = 3
-	// fetchRounds in a row through all sources without a byte more give up.
+	// fetchRounds is the number of consecutive rounds through all sources without progress after which a fetch fails.
 	fetchRounds = 3
-	// fetchPause between two rounds.
+	// fetchPause is the delay between rounds.
 	fetchPause = time.Second
-	// tellEvery is how often somebody who waits is told how far it is.
+	// tellEvery is the interval between progress reports.
 	tellEvery = time.Second
 )
 
 // Source is a node that may have blobs.
 type Source interface {
-	// Name is the node's.
+	// Name returns the node's name.
 	Name() string
-	// Unreachable reports whether the masters do not reach it. Such a one is asked
-	// only while nobody has said that it does not have the blob.
+	// Unreachable reports whether the masters cannot reach the node. An unreachable source is skipped once another
+	// source has reported the blob missing.
 	Unreachable() bool
-	// Blob opens a blob at an offset and tells its whole size. A source that does
-	// not have it gives ErrNotFound, one whose blob ends at the offset or before it
-	// ErrOffset. What is read must not stand still for ever.
+	// Blob opens a blob at offset and returns its total size. It returns ErrNotFound if the source lacks the blob, and
+	// ErrOffset if offset is at or past its end. Reads from body must not block forever.
 	Blob(ctx context.Context, digest string, offset int64) (body io.ReadCloser, size int64, err error)
 }
 
-// Fetcher brings blobs into a store from where they are.
+// Fetcher downloads blobs from other nodes into a Store.
 type Fetcher struct {
 	store *Store
-	// sources in the order in which they are tried.
+	// sources returns the sources in the order to try them.
 	sources func(digest string) []Source
 	slots   *semaphore.Weighted
 	logger  *slog.Logger
 	now     func() time.Time
 	pause   time.Duration
-	// neighbourPause is as the constant; shorter in tests.
+	// neighbourPause defaults to the constant; tests shorten it.
 	neighbourPause time.Duration
 
 	mu      sync.Mutex
@@ -55,8 +54,8 @@ type Fetcher struct {
 	shunned map[string]time.Time
 }
 
-// NewFetcher fetches from what sources gives, the best first, each time that a
-// blob is missing. One that is a Guide is asked for neighbours before.
+// NewFetcher returns a Fetcher that calls sources for each missing blob and tries the results in order. A source that
+// implements Guide is first asked for neighbors.
 func NewFetcher(store *Store, sources func(digest string) []Source, logger *slog.Logger) *Fetcher {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
@@ -67,11 +66,9 @@ func NewFetcher(store *Store, sources func(digest string) []Source, logger *slog
 	}
 }
 
-// Fetch makes sure that a blob is in the store: it goes on where an earlier
-// attempt was broken off, and tries each source. Somebody else's fetch of the same
-// blob is waited for. progress, which may be nil, hears how far it is. Errors
-// match ErrNotFound where every source was asked and none has it, and ErrUnreached
-// where one that could not be asked may have it.
+// Fetch ensures that a blob is in the store. It resumes a partial download and tries each source, or waits for a
+// concurrent fetch of the same blob. progress may be nil. The error matches ErrNotFound if no source has the blob, and
+// ErrUnreached if an unreachable source may have it.
 func (f *Fetcher) Fetch(ctx context.Context, digest string, progress func(text string)) error {
 	for {
 		if _, ok := f.store.Size(digest); ok {
@@ -128,18 +125,18 @@ func (f *Fetcher) fetch(ctx context.Context, digest string, progress func(string
 			lacks := errors.Is(err, ErrNotFound)
 			absent, denied = absent && lacks, denied || lacks
 			errs = errors.Join(errs, fmt.Errorf("%s: %w", s.Name(), err))
-			f.logger.Debug("a blob was not fetched from a node", "node", s.Name(), "digest", digest, "error", err)
+			f.logger.Debug("cannot fetch a blob from a node", "node", s.Name(), "digest", digest, "error", err)
 		}
 		if errs == nil {
-			return fmt.Errorf("fetch blob %s: no node that could have it is known: %w", Short(digest), ErrUnreached)
+			return fmt.Errorf("fetch blob %s: no known source: %w", Short(digest), ErrUnreached)
 		}
 		if absent {
 			return fmt.Errorf("fetch blob %s: %w", Short(digest), ErrNotFound)
 		}
 		have := f.store.Partial(digest)
 		if denied && before == 0 && have == 0 {
-			// It is likely a registry's, which no master has: one that is dead must not
-			// hold up each pull.
+			// The blob probably belongs to a registry image, which no master has. Do not let a dead master delay every
+			// pull.
 			break
 		}
 		if idle++; have > before {
@@ -154,13 +151,12 @@ func (f *Fetcher) fetch(ctx context.Context, digest string, progress func(string
 	return fmt.Errorf("fetch blob %s: %w: %w", Short(digest), ErrUnreached, errs)
 }
 
-// ErrUnreached: who has the blob could not be asked.
-var ErrUnreached = errors.New("the nodes that may have it are not reached")
+// ErrUnreached means that the nodes that may have a blob could not be queried.
+var ErrUnreached = errors.New("the nodes that may have it are unreachable")
 
-// errNotAsked: a source was left out.
-var errNotAsked = errors.New("it was not asked, since the masters do not reach it")
+var errNotAsked = errors.New("skipped because the masters cannot reach it")
 
-// ask fetches a blob from the neighbours that a source names, else from itself.
+// ask fetches a blob from the neighbors that s suggests, or else from s.
 func (f *Fetcher) ask(ctx context.Context, s Source, digest string, progress func(string)) error {
 	if f.near(ctx, s, digest, progress) {
 		return nil
@@ -168,33 +164,33 @@ func (f *Fetcher) ask(ctx context.Context, s Source, digest string, progress fun
 	return f.from(ctx, s, digest, progress)
 }
 
-// from takes what one source gives.
+// from downloads the rest of a blob from s.
 func (f *Fetcher) from(ctx context.Context, s Source, digest string, progress func(string)) error {
 	offset := f.store.Partial(digest)
 	body, size, err := s.Blob(ctx, digest, offset)
-	if errors.Is(err, ErrOffset) { // the part is all of it, which a crash left unchecked, or wrong
+	if errors.Is(err, ErrOffset) { // the partial blob is either corrupt, or complete but unverified after a crash
 		if _, err = f.store.Write(digest, offset, offset, http.NoBody); !errors.Is(err, ErrDigest) {
 			return err
 		}
-		offset = 0 // a wrong one is gone
+		offset = 0 // Write removed the corrupt data
 		body, size, err = s.Blob(ctx, digest, offset)
 	}
 	if err != nil {
 		return err
 	}
-	defer func() { _ = body.Close() }() // only read
+	defer func() { _ = body.Close() }() // read-only
 	var r io.Reader = body
 	if progress != nil {
 		r = &teller{r: body, have: offset, size: size, digest: digest, from: s.Name(), tell: progress}
 	}
 	have, err := f.store.Write(digest, offset, size, r)
 	if err == nil && have < size {
-		err = fmt.Errorf("%d of %d bytes came: %w", have, size, io.ErrUnexpectedEOF)
+		err = fmt.Errorf("received %d of %d bytes: %w", have, size, io.ErrUnexpectedEOF)
 	}
 	return err
 }
 
-// teller says how far it is while it is read.
+// teller is a reader that reports progress.
 type teller struct {
 	r            io.Reader
 	have, size   int64
@@ -214,42 +210,38 @@ func (t *teller) Read(p []byte) (int, error) {
 }
 
 const (
-	// neighbourStall is how long a neighbour that gets a blob itself may get
-	// nothing of it; neighbourTime is how long it is waited for in all, after which
-	// the blob is fetched from afar a second time.
+	// neighbourStall is how long to wait for a neighbor whose own download makes no progress, and neighbourTime is the
+	// total limit. After either, the blob is fetched from the remote source again.
 	neighbourStall = 20 * time.Second
 	neighbourTime  = 10 * time.Minute
-	// neighbourPause between two looks how far it is.
+	// neighbourPause is the interval for polling a neighbor's progress.
 	neighbourPause = time.Second
-	// shunned is how long a neighbour that could not be reached, or sent what the
-	// blob is not, is asked for nothing.
+	// shunned is how long a neighbor is skipped after it was unreachable or sent corrupt data.
 	shunned = 10 * time.Minute
-	// neighbourRounds of names are asked for, one blob at a time.
+	// neighbourRounds is how many times a Guide is asked for neighbors per blob.
 	neighbourRounds = 3
-	// maxShunned neighbours are told to a Guide at most.
+	// maxShunned limits the number of skipped neighbors sent to a Guide.
 	maxShunned = 100
 )
 
-// Neighbour is a node of the same place as this one. It may have a blob, or be
-// getting it.
+// Neighbour is a node at the same site as this node. It may have a blob or be downloading it.
 type Neighbour interface {
 	Source
 	ID() string
-	// Progress tells how many bytes it has of a blob, and whether that is all of it
-	// or more of it is coming. A node that cannot be reached says so within seconds.
+	// Progress returns how many bytes of a blob the node has, whether the blob is complete, and whether it is being
+	// downloaded. It fails within seconds if the node is unreachable.
 	Progress(ctx context.Context, digest string) (have int64, whole, coming bool, err error)
 }
 
-// Guide is a Source that knows who in this node's place has a blob.
+// Guide is a Source that knows which nodes at this node's site have a blob.
 type Guide interface {
 	Source
-	// Near names the neighbours to ask first, without those with the ids in not.
-	// None where this node is to fetch the blob from the Guide.
+	// Near returns the neighbors to try first, excluding the IDs in not. An empty result means that the blob should be
+	// fetched from the Guide.
 	Near(ctx context.Context, digest string, not []string) ([]Neighbour, error)
 }
 
-// near fetches a blob from the neighbours that a source names, and reports whether
-// it came.
+// near tries to fetch a blob from the neighbors that s suggests, and reports whether it succeeded.
 func (f *Fetcher) near(ctx context.Context, s Source, digest string, progress func(string)) bool {
 	guide, ok := s.(Guide)
 	if !ok {
@@ -259,7 +251,7 @@ func (f *Fetcher) near(ctx context.Context, s Source, digest string, progress fu
 	for range neighbourRounds {
 		list, err := guide.Near(ctx, digest, not)
 		if err != nil {
-			f.logger.Debug("a node does not say who else has a blob", "node", s.Name(), "digest", digest, "error", err)
+			f.logger.Debug("cannot get the sources of a blob from a node", "node", s.Name(), "digest", digest, "error", err)
 		}
 		if err != nil || len(list) == 0 {
 			return false
@@ -279,8 +271,7 @@ func (f *Fetcher) near(ctx context.Context, s Source, digest string, progress fu
 	return false
 }
 
-// await returns nil once a neighbour has the whole blob. It waits for one that is
-// getting it.
+// await waits for a neighbor to finish downloading a blob.
 func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progress func(string)) error {
 	began := f.now()
 	moved, before := began, int64(-1)
@@ -298,10 +289,10 @@ func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progres
 			moved, before = now, have
 		}
 		if now.Sub(moved) >= neighbourStall || now.Sub(began) >= neighbourTime {
-			return fmt.Errorf("wait for node %s to get blob %s: it has %d KB of it after %s: %w", n.Name(), Short(digest), have/1000, now.Sub(began).Round(time.Second), errSlow)
+			return fmt.Errorf("wait for node %s to fetch blob %s: %d KB received after %s: %w", n.Name(), Short(digest), have/1000, now.Sub(began).Round(time.Second), errSlow)
 		}
 		if progress != nil && moved.Equal(now) {
-			progress(fmt.Sprintf("blob %s: waits for %s, which has %d KB of it", Short(digest), n.Name(), have/1000))
+			progress(fmt.Sprintf("blob %s: waiting for %s, which has %d KB", Short(digest), n.Name(), have/1000))
 		}
 		select {
 		case <-time.After(f.neighbourPause):
@@ -311,14 +302,13 @@ func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progres
 	}
 }
 
-// errSlow: a neighbour gets a blob too slowly to wait for it.
-var errSlow = errors.New("it takes too long")
+var errSlow = errors.New("download is too slow")
 
-// shun takes note of a neighbour that is not to be asked for a while.
+// shun temporarily excludes a neighbor if err is its fault.
 func (f *Fetcher) shun(n Neighbour, err error) {
-	f.logger.Debug("a blob was not fetched from a neighbour", "node", n.Name(), "error", err)
+	f.logger.Debug("cannot fetch a blob from a neighbor", "node", n.Name(), "error", err)
 	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrFull) || errors.Is(err, errSlow) || errors.Is(err, context.Canceled) {
-		return // no fault of it
+		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -355,34 +345,30 @@ func (f *Fetcher) Busy() bool {
 }
 
 const (
-	// shareLife is how long a node is named as one that has a blob: after that its
-	// cache may have let it go.
+	// shareLife is how long a node is offered as a source of a blob. After that it may have evicted the blob.
 	shareLife = 24 * time.Hour
-	// shareFan is how many nodes are sent to one that has a blob before the next of
-	// them has its turn.
+	// shareFan is how many nodes are directed to one source before the next source is preferred.
 	shareFan = 3
-	// sharesNamed at a time are named to a node, the best first.
+	// sharesNamed is the maximum number of sources that Ask returns.
 	sharesNamed = 3
-	// maxShares bounds how many blobs of how many places are remembered, and
-	// maxSharers the nodes of one. What was asked for the longest time ago goes.
+	// maxShares limits the tracked (site, blob) pairs; the least recently requested is evicted. maxSharers limits the
+	// nodes per pair.
 	maxShares  = 4096
 	maxSharers = 64
 )
 
-// Sharer is a node that has a blob, or is getting it.
+// Sharer is a node that has a blob or is downloading it.
 type Sharer struct {
 	ID, Name string
-	// Address of its door for others, host:port.
+	// Address is the host:port of the node's blob server.
 	Address string
 }
 
-// Shares knows which nodes of a place have asked for a blob, so that a place gets
-// it once from afar: who asks first is to fetch it, and the others are sent to
-// those who asked before them. It is in memory alone: who is not remembered, or
-// does not have the blob after all, costs one more way from afar. Its methods may
-// be called by many goroutines at once.
+// Shares tracks which nodes at a site have requested a blob, so that each site downloads it only once. The first node
+// fetches it remotely, and later nodes are directed to earlier ones. The state is kept only in memory: a missing or
+// stale entry costs one extra remote download. Shares is safe for concurrent use.
 type Shares struct {
-	// Now is time.Now; only other in tests.
+	// now is time.Now except in tests.
 	now func() time.Time
 
 	mu  sync.Mutex
@@ -399,17 +385,16 @@ type share struct {
 type sharer struct {
 	Sharer
 	at time.Time
-	// sent are the nodes that were sent to it.
+	// sent counts the nodes directed to this sharer.
 	sent int
 }
 
-// NewShares remembers nothing yet.
+// NewShares returns an empty Shares.
 func NewShares() *Shares { return &Shares{now: time.Now, all: map[shareKey]*share{}} }
 
-// Ask notes that a node of a place is about to fetch a blob, and names those whom
-// it can have it from, the best first, without those that it does not want. None
-// are named to whom is to fetch it from afar. Only nodes that asked earlier are
-// named: no two wait for each other. A node without an address serves nobody.
+// Ask records that a node at the site place is about to fetch a blob, and returns its best sources in order, excluding
+// the IDs in not. An empty result means that the node should fetch the blob remotely. Only nodes that asked earlier are
+// returned, so two nodes never wait for each other. A node without an address is never returned.
 func (s *Shares) Ask(place, digest string, who Sharer, not []string) []Sharer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -451,7 +436,7 @@ func (s *Shares) Ask(place, digest string, who Sharer, not []string) []Sharer {
 	return named
 }
 
-// forget keeps within maxShares.
+// forget evicts entries to stay within maxShares.
 func (s *Shares) forget(now time.Time) {
 	if len(s.all) < maxShares {
 		return

@@ -14,10 +14,10 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// askTime bounds the question to the masters what a name means.
+// askTime is the timeout for resolving an image name at the masters.
 const askTime = 10 * time.Second
 
-// Engine is what is needed of Podman on the node.
+// Engine is the part of Podman that Local uses.
 type Engine interface {
 	Image(ctx context.Context, ref string) (podman.Image, error)
 	Images(ctx context.Context) ([]podman.Image, error)
@@ -27,38 +27,37 @@ type Engine interface {
 	CheckImage(ctx context.Context, ref string) error
 }
 
-// LocalOptions of a Local. All fields without a stated default are needed.
+// LocalOptions configures a Local. Fields without a stated default are required.
 type LocalOptions struct {
 	Engine Engine
 	Store  *Store
-	// Fetcher brings blobs into Store.
+	// Fetcher downloads blobs into Store.
 	Fetcher *Fetcher
-	// Resolve asks the masters which image of the cluster a name means now.
+	// Resolve asks the masters which cluster image a name currently refers to.
 	Resolve func(ctx context.Context, ref string) (i workload.Image, found bool, err error)
-	// Known are the names of images that may be here, each with its content, where
-	// Podman cannot list them.
+	// Known returns the references, with digests, of images that may be present. It is used when Podman cannot list
+	// images.
 	Known func(ctx context.Context) []string
-	// Login gives the credentials for a registry, two empty strings for none.
+	// Login returns the credentials for a registry, or empty strings if there are none.
 	Login func(ctx context.Context, host string) (user, password string, err error)
-	// Registries are the hosts that an image is pulled from.
+	// Registries returns the hosts that an image is pulled from.
 	Registries func(workload.ImageRef) []string
-	// Platform of this node.
+	// Platform is this node's platform.
 	Platform podman.Platform
-	// Now is time.Now where nil.
+	// Now defaults to time.Now.
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Local brings images into this node's Podman: those of the cluster out of the
-// cluster, others from their registries. A name with a digest means that very
-// content; its name in Podman is workload.LocalImage.
+// Local loads images into this node's Podman, from the cluster or from their registries. A reference with a digest
+// identifies exact content; workload.LocalImage gives its name in Podman.
 type Local struct {
 	opts LocalOptions
-	// unused is since when Prune has found a name unused.
+	// unused records when Prune first found each name unused.
 	unused map[string]time.Time
 }
 
-// NewLocal starts nothing.
+// NewLocal returns a Local.
 func NewLocal(o LocalOptions) *Local {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -69,25 +68,22 @@ func NewLocal(o LocalOptions) *Local {
 	return &Local{opts: o, unused: map[string]time.Time{}}
 }
 
-// Image gives the image that a service names, if it is here. Errors are the
-// engine's.
+// Image returns the local image for ref. Errors come from the engine.
 func (l *Local) Image(ctx context.Context, ref string) (podman.Image, error) {
 	name := workload.LocalImage(ref)
 	image, err := l.opts.Engine.Image(ctx, name)
 	if name == ref || !errors.Is(err, podman.ErrImageNotFound) {
 		return image, err
 	}
-	// Somebody else may have brought it.
+	// The image may have been pulled outside Piccolo.
 	if image, err = l.opts.Engine.Image(ctx, registryRef(ref)); err != nil {
 		return image, err
 	}
 	return image, l.opts.Engine.Tag(ctx, image.ID, name)
 }
 
-// Pull makes sure that an image is here and made for the wanted platform, as the
-// policy says: from the cluster where it has the image, else from the registry
-// that the name means. progress, which may be nil, hears of every step. Errors are
-// the engine's.
+// Pull ensures that an image is present for the wanted platform, subject to the pull policy. It prefers the cluster's
+// copy to the registry. If progress is not nil, it is called for each step. Errors come from the engine.
 func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(line string)) (podman.Image, error) {
 	if progress == nil {
 		progress = func(string) {}
@@ -111,9 +107,9 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 	case err != nil && !errors.Is(err, podman.ErrImageNotFound):
 		return here, err
 	case o.Policy == podman.PullNever && err != nil:
-		return here, fmt.Errorf("%w %s on this node, and the policy never forbids to pull it", podman.ErrImageNotFound, ref)
+		return here, fmt.Errorf("%w %s on this node, and the pull policy is never", podman.ErrImageNotFound, ref)
 	case err == nil && want.Runs(here.Platform()) && (o.Policy != podman.PullAlways || r.Digest != ""):
-		return here, nil // what a digest names never changes
+		return here, nil // content referenced by digest never changes
 	case o.Policy == podman.PullNever:
 		return here, wrongPlatform(ref, []string{here.Platform().String()}, want)
 	}
@@ -126,17 +122,16 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 		inCluster = err
 	}
 	if strings.HasPrefix(ref, "localhost/") && inCluster == nil {
-		return here, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is no registry; try: piccolo image push %s where it was built", podman.ErrImageNotFound, ref, ref)
+		return here, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is not a registry; try: piccolo image push %s on the machine that built it", podman.ErrImageNotFound, ref, ref)
 	}
 	got, err := l.fromRegistry(ctx, ref, r, o, progress)
 	if err != nil && inCluster != nil {
-		err = fmt.Errorf("%w; nor did it come from the cluster: %w", err, inCluster)
+		err = fmt.Errorf("%w; fetching it from the cluster also failed: %w", err, inCluster)
 	}
 	return got, err
 }
 
-// resolve tells what of the cluster a name means. Where the masters are not
-// reached, a digest says enough.
+// resolve looks up a reference in the cluster. A reference with a digest resolves without a master.
 func (l *Local) resolve(ctx context.Context, r workload.ImageRef) (i workload.Image, found bool, err error) {
 	if r.Digest != "" {
 		return workload.Image{Ref: r.Tagged(), Digest: r.Digest}, true, nil
@@ -157,17 +152,17 @@ func (l *Local) wanted(o podman.PullOptions) (podman.Platform, error) {
 }
 
 func wrongPlatform(ref string, are []string, want podman.Platform) error {
-	return fmt.Errorf("use image %s: %w: it is for %s, needed is %s; try: push one for this machine too, or deploy to other nodes", ref, podman.ErrWrongPlatform, strings.Join(are, ", "), want)
+	return fmt.Errorf("use image %s: %w: built for %s, but %s is required; try: push an image for this platform too, or deploy to other nodes", ref, podman.ErrWrongPlatform, strings.Join(are, ", "), want)
 }
 
-// provide has Podman pull an image of the cluster from this very process. What
-// Podman has of it already is not brought again.
+// provide makes Podman pull a cluster image from a temporary registry in this process. Layers that Podman already has
+// are not fetched.
 func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o podman.PullOptions, want podman.Platform, progress func(string)) (podman.Image, error) {
 	fetch := func(ctx context.Context, digest string) error { return l.opts.Fetcher.Fetch(ctx, digest, progress) }
 	defer l.opts.Store.Hold(i.Digest)()
 	platforms, err := l.platforms(ctx, fetch, i.Digest)
 	if err != nil {
-		return podman.Image{}, fmt.Errorf("bring image %s: %w", ref, err)
+		return podman.Image{}, fmt.Errorf("fetch image %s: %w", ref, err)
 	}
 	if !slices.ContainsFunc(platforms, func(p podman.Platform) bool { return want.Runs(p) }) {
 		var are []string
@@ -181,28 +176,27 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 		return podman.Image{}, err
 	}
 	defer end()
-	insecure := false // it is this process
+	insecure := false // the registry is this process
 	image, err := l.opts.Engine.Pull(ctx, lent, podman.PullOptions{Policy: podman.PullAlways, Platform: o.Platform, TLSVerify: &insecure}, progress)
 	if err != nil {
 		l.verify(i.Digest)
-		return image, fmt.Errorf("bring image %s: %w", ref, err)
+		return image, fmt.Errorf("fetch image %s: %w", ref, err)
 	}
 	name := workload.LocalImage(i.Ref + "@" + i.Digest)
 	if err = l.opts.Engine.Tag(ctx, image.ID, name); err == nil && workload.LocalImage(ref) == ref {
 		err = l.claim(ctx, image.ID, ref)
 	}
 	if err = errors.Join(err, l.opts.Engine.RemoveImage(ctx, lent)); err != nil {
-		return image, fmt.Errorf("name image %s: %w", ref, err)
+		return image, fmt.Errorf("tag image %s: %w", ref, err)
 	}
 	return l.opts.Engine.Image(ctx, name)
 }
 
-// claim gives an image its own name, and marks that this was piccolo.
+// claim tags an image with ref and with a marker tag showing that Piccolo added it.
 func (l *Local) claim(ctx context.Context, id, ref string) error {
 	return errors.Join(l.opts.Engine.Tag(ctx, id, ref), l.opts.Engine.Tag(ctx, id, workload.LocalMark(ref)))
 }
 
-// platforms that an image is for.
 func (l *Local) platforms(ctx context.Context, fetch Fetch, digest string) ([]podman.Platform, error) {
 	read := func(digest string) ([]byte, error) {
 		defer l.opts.Store.Hold(digest)()
@@ -227,8 +221,7 @@ func (l *Local) platforms(ctx context.Context, fetch Fetch, digest string) ([]po
 	return out, err
 }
 
-// verify looks whether a failed pull was the fault of a blob that is damaged on
-// this node's disk; such a one is removed, and comes again.
+// verify checks an image's blobs after a failed pull. It removes corrupt ones so that they are fetched again.
 func (l *Local) verify(digest string) {
 	all := []string{digest}
 	for n := 0; n < len(all) && n < workload.MaxImageBlobs; n++ {
@@ -250,7 +243,7 @@ func (l *Local) verify(digest string) {
 	l.opts.Store.Verify(all...)
 }
 
-// registryRef is a name as Podman pulls it: with a tag or a digest, not both.
+// registryRef returns ref in a form that Podman can pull: with a tag or a digest, but not both.
 func registryRef(ref string) string {
 	name, digest, ok := strings.Cut(ref, "@")
 	if !ok {
@@ -262,14 +255,14 @@ func registryRef(ref string) string {
 	return name + "@" + digest
 }
 
-// hasDigest reports whether an image had a name with its digest before.
+// hasDigest reports whether image id in before has the digest reference name.
 func hasDigest(before []podman.Image, id, name string) bool {
 	return slices.ContainsFunc(before, func(b podman.Image) bool {
 		return b.ID == id && slices.ContainsFunc(b.Digests, func(d string) bool { return d == name || strings.HasSuffix(d, "/"+name) })
 	})
 }
 
-// fromRegistry has Podman pull from the registry that the name means.
+// fromRegistry makes Podman pull an image from its registry.
 func (l *Local) fromRegistry(ctx context.Context, ref string, r workload.ImageRef, o podman.PullOptions, progress func(string)) (podman.Image, error) {
 	before, unlisted := l.opts.Engine.Images(ctx)
 	if unlisted != nil && !errors.Is(unlisted, podman.ErrRejected) {
@@ -293,27 +286,24 @@ func (l *Local) fromRegistry(ctx context.Context, ref string, r workload.ImageRe
 	if name := workload.LocalImage(ref); name != ref {
 		err = l.opts.Engine.Tag(ctx, image.ID, name)
 		if err == nil && unlisted == nil && !hasDigest(before, image.ID, registryRef(ref)) {
-			// The name with the digest, which no list shows, would keep the image for ever.
+			// The digest reference is hidden from listings and would keep the image forever.
 			err = l.opts.Engine.RemoveImage(ctx, registryRef(ref))
 		}
 		return image, err
 	}
-	// What may have been here before is somebody else's.
+	// Mark only a new image: one that may have existed before belongs to the user.
 	if unlisted == nil && !slices.ContainsFunc(before, func(b podman.Image) bool { return b.ID == image.ID }) {
 		err = l.opts.Engine.Tag(ctx, image.ID, workload.LocalMark(ref))
 	}
 	return image, err
 }
 
-// lentName is what lend has called an image, left by a daemon that was killed
-// while Podman pulled.
+// lentName matches the temporary names from lend, which remain if the daemon is killed during a pull.
 var lentName = regexp.MustCompile(`^127\.0\.0\.1:[0-9]+/[a-z0-9]{20,40}/image:lent$`)
 
-// Prune takes the names of images that piccolo has brought, and that none of refs
-// means for grace, out of Podman. An image goes with its last name; one that a
-// container uses stays, and so does every other name of it, which is somebody
-// else's. It tells how many names went, and when the next one is due, zero for
-// none. It is for one goroutine.
+// Prune removes the image names that Piccolo added to Podman and that refs has not included for the grace period. An
+// image is deleted with its last name. Images used by a container and names added by the user are kept. Prune returns
+// the number of names removed and when the next removal is due, or zero if none is. It is not safe for concurrent use.
 func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (removed int, next time.Time, err error) {
 	images, err := l.opts.Engine.Images(ctx)
 	if err != nil {
@@ -346,7 +336,7 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 			if gone {
 				removed++
 			} else {
-				seen[name] = now // looked at again after the grace
+				seen[name] = now // retry after another grace period
 			}
 		}
 	}
@@ -354,41 +344,39 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 	return removed, next, errs
 }
 
-// repair removes an image that is damaged on the disk, so that it comes again. One
-// that is sound, or not here, stays as it is. Images that somebody else brought are
-// not removed, nor those that another container uses.
+// repair removes an image that is corrupt on disk, so that it is pulled again. It does not remove images that the user
+// added or that another container uses.
 func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) error {
 	name := workload.LocalImage(ref)
-	progress("looking whether the image is damaged on the disk")
+	progress("checking whether the image is damaged on the disk")
 	damage := l.opts.Engine.CheckImage(ctx, name)
 	if !errors.Is(damage, podman.ErrImageDamaged) {
-		return nil // what else there is to say the pull says
+		return nil // the pull reports any other error
 	}
 	names := []string{name}
 	if !workload.IsLocalImage(name) {
 		mark := workload.LocalMark(ref)
 		_, err := l.opts.Engine.Image(ctx, mark)
 		if policy == podman.PullNever || errors.Is(err, podman.ErrImageNotFound) {
-			return fmt.Errorf("%w; piccolo did not bring it, and leaves it as it is: load it again", damage)
+			return fmt.Errorf("%w; piccolo did not pull this image and will not remove it: load it again", damage)
 		}
 		names = append(names, mark)
 	}
-	l.opts.Logger.Warn("an image is damaged on the disk, and is fetched again", "image", ref, "error", damage)
+	l.opts.Logger.Warn("image is damaged on the disk; fetching it again", "image", ref, "error", damage)
 	for _, n := range names {
 		if err := l.opts.Engine.RemoveImage(ctx, n); err != nil {
-			return fmt.Errorf("%w; it cannot be removed to be fetched again: %w", damage, err)
+			return fmt.Errorf("%w; cannot remove the image to fetch it again: %w", damage, err)
 		}
 	}
 	l.repairOthers(ctx, progress)
 	return nil
 }
 
-// repairOthers removes what else is damaged of what piccolo has brought: images
-// share layers, and Podman fetches none that another image has. What a container
-// uses stays.
+// repairOthers removes the other corrupt images that Piccolo pulled, unless a container uses them. Images share layers,
+// and Podman does not download a layer that another image has.
 func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
 	all, err := l.opts.Engine.Images(ctx)
-	if err != nil { // newer ones list nothing while any image lacks a layer
+	if err != nil { // newer Podman versions list nothing if any image lacks a layer
 		for _, ref := range l.opts.Known(ctx) {
 			if name := workload.LocalImage(ref); workload.IsLocalImage(name) {
 				all = append(all, podman.Image{Names: []string{name}})
@@ -400,25 +388,24 @@ func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
 		if len(names) == 0 {
 			continue
 		}
-		progress("looking whether image " + names[0] + " is damaged on the disk too")
+		progress("checking whether image " + names[0] + " is damaged on the disk too")
 		if err := l.opts.Engine.CheckImage(ctx, names[0]); !errors.Is(err, podman.ErrImageDamaged) {
 			continue
 		}
 		for _, n := range names {
 			if gone, err := l.unname(ctx, i, n); err != nil || !gone {
-				l.opts.Logger.Warn("a damaged image stays", "image", n, "in_use", !gone, "error", err)
+				l.opts.Logger.Warn("cannot remove a damaged image", "image", n, "in_use", !gone, "error", err)
 			}
 		}
 	}
 }
 
-// unname takes one name of piccolo's from an image, and with a mark the own name
-// of the image.
+// unname removes one of Piccolo's names from an image. For a marker tag, it also removes the name that the tag marks.
 func (l *Local) unname(ctx context.Context, i podman.Image, name string) (bool, error) {
 	names := []string{name}
 	for _, own := range i.Names {
 		if !workload.IsLocalImage(own) && workload.LocalMark(own) == name {
-			names = append([]string{own}, names...) // the mark last: it says whose the name is
+			names = append([]string{own}, names...) // remove the marker last: it records ownership
 		}
 	}
 	for _, n := range names {
@@ -430,6 +417,6 @@ func (l *Local) unname(ctx context.Context, i podman.Image, name string) (bool, 
 			return false, fmt.Errorf("prune image %s: %w", n, err)
 		}
 	}
-	l.opts.Logger.Info("an image that nothing uses any more is removed", "image", name)
+	l.opts.Logger.Info("removed unused image", "image", name)
 	return true, nil
 }

@@ -26,30 +26,28 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// originTime bounds the question to one registry: a person waits for it.
+// originTime is the timeout for resolving an image. It is short because the user is waiting.
 const originTime = 5 * time.Second
 
-// Origin asks registries what content a name means now.
+// Origin resolves image tags to digests at their registries.
 type Origin struct {
-	// Login gives the credentials for a registry, two empty strings for none.
+	// Login returns the credentials for a registry, or empty strings if there are none.
 	Login func(ctx context.Context, host string) (user, password string, err error)
-	// Config is the directory with Podman's registries.conf and certs.d, which say
-	// how registries are reached: /etc/containers.
+	// Config is the directory that contains Podman's registries.conf and certs.d, normally /etc/containers.
 	Config string
-	// Proxy is as in http.Transport; nil for none.
+	// Proxy is as in http.Transport. Nil means no proxy.
 	Proxy func(*http.Request) (*url.URL, error)
 }
 
-// Resolve tells which content a name with its tag means, and for which platforms
-// it is. It asks once, for at most five seconds. Errors match ErrNotFound where the
-// registry says that there is none. If the tag still means r.Digest, the result has no
-// platforms: the manifest is not fetched, which Docker Hub would count as a pull.
+// Resolve returns the digest and platforms of a tagged image. It does not retry and times out after five seconds. The
+// error matches ErrNotFound if the registry has no such image. If the tag still points to r.Digest, the result has no
+// platforms: Resolve skips the manifest download, which Docker Hub counts as a pull.
 func (o Origin) Resolve(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
 	out := workload.Image{Ref: r.Tagged(), Registry: r.Host(), Platforms: []string{}, Blobs: []workload.Blob{}}
 	ctx, cancel := context.WithTimeout(ctx, originTime)
 	defer cancel()
 	if err := o.resolve(ctx, r, &out); err != nil {
-		return out, fmt.Errorf("ask the registry %s what image %s is: %w", out.Registry, r.Tagged(), err)
+		return out, fmt.Errorf("resolve image %s at registry %s: %w", r.Tagged(), out.Registry, err)
 	}
 	return out, nil
 }
@@ -86,8 +84,8 @@ func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.
 	return failed
 }
 
-// ask asks one of the places that have an image. No place is given the login of another
-// registry, whatever registries.conf sends there.
+// ask queries one registry or mirror. It sends only that host's own credentials, regardless of redirections in
+// registries.conf.
 func (o Origin) ask(ctx context.Context, place podman.Source, known string, out *workload.Image) error {
 	options := []name.Option{name.StrictValidation}
 	if place.Insecure {
@@ -105,7 +103,7 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 	defer way.CloseIdleConnections()
 	user, password, err := o.Login(ctx, strings.Replace(host, "index.docker.io", "docker.io", 1))
 	if err != nil {
-		return fmt.Errorf("read the credentials for it: %w", err)
+		return fmt.Errorf("read registry credentials: %w", err)
 	}
 	auth := authn.Anonymous
 	if user != "" {
@@ -116,7 +114,7 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 		return err
 	}
 	if known != "" {
-		// A failed HEAD has no explanation, and some registries lack the method: GET decides then.
+		// Fall back to GET on failure: a HEAD response has no error message, and some registries do not support HEAD.
 		if head, err := registry.Head(ctx, ref); err == nil && head.Digest.String() == known {
 			out.Digest, out.Platforms = known, []string{}
 			return nil
@@ -130,7 +128,7 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 	return platformsOf(got, out)
 }
 
-// answerOf makes a registry's refusal short.
+// answerOf shortens a registry's error response.
 func answerOf(err error) error {
 	var said *transport.Error
 	if !errors.As(err, &said) {
@@ -144,14 +142,14 @@ func answerOf(err error) error {
 	case http.StatusNotFound:
 		return fmt.Errorf("%w: %s", ErrNotFound, text)
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return fmt.Errorf("it refuses: %s", text)
+		return fmt.Errorf("access denied: %s", text)
 	case http.StatusTooManyRequests:
-		return fmt.Errorf("it allows no more requests for now: %s", text)
+		return fmt.Errorf("rate limit exceeded: %s", text)
 	}
-	return fmt.Errorf("it answers %d: %s", said.StatusCode, text)
+	return fmt.Errorf("registry returned status %d: %s", said.StatusCode, text)
 }
 
-// platformsOf notes what an image is for.
+// platformsOf adds the image's platforms to out.
 func platformsOf(got *remote.Descriptor, out *workload.Image) error {
 	m, err := readManifest(got.Manifest)
 	if err != nil {
@@ -172,14 +170,14 @@ func platformsOf(got *remote.Descriptor, out *workload.Image) error {
 	return err
 }
 
-// guarded sends nothing without TLS, and so no password, unless registries.conf
-// allows it: the library would, to private addresses.
+// guarded blocks requests without TLS unless registries.conf allows them. Otherwise the library would send passwords in
+// plaintext to private addresses.
 type guarded struct {
 	*http.Transport
 	insecure bool
 }
 
-// RoundTrip makes one request.
+// RoundTrip implements http.RoundTripper.
 func (g guarded) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "https" && !g.insecure {
 		return nil, errNoTLS
@@ -187,9 +185,9 @@ func (g guarded) RoundTrip(r *http.Request) (*http.Response, error) {
 	return g.Transport.RoundTrip(r)
 }
 
-var errNoTLS = errors.New("it is not asked without TLS, which registries.conf does not allow")
+var errNoTLS = errors.New("registries.conf does not allow connecting without TLS")
 
-// transport trusts what Podman on this machine trusts for a registry.
+// transport returns a transport that trusts the same CAs for host as the local Podman.
 func (o Origin) transport(host string, insecure bool) (*http.Transport, error) {
 	t := &http.Transport{Proxy: o.Proxy, TLSHandshakeTimeout: originTime, ForceAttemptHTTP2: true}
 	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: insecure}
@@ -201,7 +199,7 @@ func (o Origin) transport(host string, insecure bool) (*http.Transport, error) {
 		for _, f := range files {
 			pem, err := os.ReadFile(f)
 			if err != nil {
-				return nil, fmt.Errorf("read a certificate of the registry: %w", err)
+				return nil, fmt.Errorf("read registry certificate: %w", err)
 			}
 			if config.RootCAs == nil {
 				if config.RootCAs, err = x509.SystemCertPool(); err != nil {
@@ -215,14 +213,13 @@ func (o Origin) transport(host string, insecure bool) (*http.Transport, error) {
 	return t, nil
 }
 
-// registries is as much of Podman's registries.conf as says what a short name means.
+// registries is the part of Podman's registries.conf that resolves short names.
 type registries struct {
 	Search  []string          `toml:"unqualified-search-registries"`
 	Aliases map[string]string `toml:"aliases"`
 }
 
-// readRegistries reads registries.conf and registries.conf.d of a directory; what
-// is missing says nothing.
+// readRegistries reads registries.conf and registries.conf.d in dir. Missing files are ignored.
 func readRegistries(dir string) (registries, error) {
 	var all registries
 	files, err := filepath.Glob(filepath.Join(dir, "registries.conf.d", "*.conf"))
@@ -254,8 +251,8 @@ func readRegistries(dir string) (registries, error) {
 	return all, nil
 }
 
-// Registries are the hosts that Podman asks for an image: mirrors, and its registry or what
-// stands for it. config is the directory with registries.conf.
+// Registries returns the hosts that Podman contacts for an image: the mirrors, and the registry or its configured
+// replacement. config is the directory that contains registries.conf.
 func Registries(config string, r workload.ImageRef) []string {
 	conf, err := readRegistries(config)
 	if err != nil {
@@ -265,7 +262,7 @@ func Registries(config string, r workload.ImageRef) []string {
 	if err != nil {
 		return conf.Search
 	}
-	if r.Digest != "" { // some mirrors are for such names only
+	if r.Digest != "" { // some mirrors serve only pulls by digest
 		name = strings.TrimSuffix(name, ":"+r.Tag) + "@" + r.Digest
 	}
 	places, err := podman.Sources(config, name)
@@ -281,7 +278,7 @@ func Registries(config string, r workload.ImageRef) []string {
 	return out
 }
 
-// full is a name with its registry, as Podman completes it.
+// full qualifies a name with its registry, as Podman does.
 func (c registries) full(r workload.ImageRef) (string, error) {
 	first, _, more := strings.Cut(r.Name, "/")
 	if more && strings.ContainsAny(first, ".:") {
@@ -291,7 +288,7 @@ func (c registries) full(r workload.ImageRef) (string, error) {
 		return long + ":" + r.Tag, nil
 	}
 	if len(c.Search) > 0 && c.Search[0] != "docker.io" {
-		return "", fmt.Errorf("the name has no registry, and registries.conf has Podman look for it at %s: write the registry into the name", strings.Join(c.Search, ", "))
+		return "", fmt.Errorf("the image name has no registry, and registries.conf makes Podman search %s: add the registry to the name", strings.Join(c.Search, ", "))
 	}
 	if !more {
 		return "docker.io/library/" + r.Tagged(), nil

@@ -14,23 +14,22 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Fetch makes sure that a blob is in the store.
+// Fetch ensures that a blob is in the store.
 type Fetch func(ctx context.Context, digest string) error
 
-// registry is the read-only half of the OCI distribution protocol for one image
-// under one name, with blobs that are brought when they are asked for.
+// registry serves one image read-only over the OCI distribution protocol. It fetches blobs on demand.
 type registry struct {
 	store *Store
 	fetch Fetch
-	// name and tag under which root can be asked for.
+	// The manifest with the digest root is served as name:tag.
 	name, tag, root string
 }
 
-// ServeHTTP answers GET and HEAD.
+// ServeHTTP handles GET and HEAD requests.
 func (g *registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0")
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		refuse(w, http.StatusMethodNotAllowed, "UNSUPPORTED", "only reading is served here")
+		refuse(w, http.StatusMethodNotAllowed, "UNSUPPORTED", "this registry is read-only")
 		return
 	}
 	if r.URL.Path == "/v2/" {
@@ -43,7 +42,7 @@ func (g *registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		what = g.root
 	}
 	if !ok || kind != "manifests" && kind != "blobs" || !workload.ValidDigest(what) {
-		refuse(w, http.StatusNotFound, "NAME_UNKNOWN", "there is only one image here")
+		refuse(w, http.StatusNotFound, "NAME_UNKNOWN", "this registry serves only one image")
 		return
 	}
 	g.serve(w, r, what, kind == "manifests")
@@ -77,27 +76,26 @@ func (g *registry) serve(w http.ResponseWriter, r *http.Request, digest string, 
 		refuse(w, http.StatusNotFound, "BLOB_UNKNOWN", err.Error())
 		return
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // read-only
 	w.Header().Set("Content-Type", mediaType)
 	w.Header().Set("Docker-Content-Digest", digest)
 	w.Header().Set("Etag", `"`+digest+`"`)
 	http.ServeContent(w, r, "", time.Time{}, f)
 }
 
-// refuse answers as registries do.
+// refuse writes an error in the registry error format.
 func refuse(w http.ResponseWriter, status int, code, message string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	fmt.Fprintf(w, `{"errors":[{"code":%q,"message":%q}]}`, code, message)
 }
 
-// lend opens the registry for one image on a random port and under a random name
-// of this machine, until end is called. The image's name there is ref. Nobody else
-// on the machine can guess it.
+// lend serves one image as ref on a random loopback port until end is called. The name is random so that other local
+// users cannot guess it.
 func lend(store *Store, fetch Fetch, digest string, logger *slog.Logger) (ref string, end func(), err error) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
-		return "", nil, fmt.Errorf("lend an image to Podman: %w", err)
+		return "", nil, fmt.Errorf("start a temporary registry for Podman: %w", err)
 	}
 	g := &registry{store: store, fetch: fetch, name: strings.ToLower(rand.Text()) + "/image", tag: "lent", root: digest}
 	server := &http.Server{Handler: g, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug)}
@@ -105,7 +103,7 @@ func lend(store *Store, fetch Fetch, digest string, logger *slog.Logger) (ref st
 	go func() {
 		defer close(ended)
 		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			logger.Warn("an image that is lent to Podman is served no longer", "error", err)
+			logger.Warn("temporary registry for Podman stopped", "error", err)
 		}
 	}()
 	return fmt.Sprintf("%s/%s:%s", l.Addr(), g.name, g.tag), func() {

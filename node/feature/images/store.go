@@ -24,64 +24,60 @@ import (
 )
 
 const (
-	// limitShare of the file system and limitMost bound what is kept of images;
-	// limitLeast is the least bound, whatever the size.
+	// The default size limit is 1/limitShare of the file system, clamped between limitLeast and limitMost.
 	limitShare = 10
 	limitMost  = 4 << 30
 	limitLeast = 512 << 20
-	// reserve stays free on the file system, in bytes: images must not be what
-	// keeps the node itself from working.
+	// reserve is the number of bytes kept free on the file system, so that images cannot stop the node from working.
 	reserve = 256 << 20
-	// partLife is how long a blob that came in part waits for its rest.
+	// partLife is how long a partial blob is kept.
 	partLife = 24 * time.Hour
-	// claimLife is how long a blob that was claimed waits for its image to get a
-	// name: the next layer of it may have to cross a slow uplink.
+	// claimLife is how long a claimed blob is protected while its image is pushed. The next layer may have to cross a
+	// slow uplink.
 	claimLife = time.Hour
 
 	blobsDir = "blobs"
 	partsDir = "parts"
 )
 
-// Why a blob is not there, or not taken.
+// Errors for reading and writing blobs.
 var (
-	// ErrNotFound: nobody who was asked has the blob.
+	// ErrNotFound means that no queried source has the blob.
 	ErrNotFound = errors.New("not found")
-	// ErrDigest: the content is not what its digest says. It is not kept.
+	// ErrDigest means that the content does not match its digest. The content is discarded.
 	ErrDigest = errors.New("the content does not match its digest")
-	// ErrOffset: what came does not follow what is there.
-	ErrOffset = errors.New("the offset is not where the blob goes on")
-	// ErrBusy: somebody else sends the same blob just now.
-	ErrBusy = errors.New("the same blob is being received already")
-	// ErrFull: there is no room that may be used for images.
-	ErrFull = errors.New("no room for images")
+	// ErrOffset means that a write does not continue at the end of the stored data.
+	ErrOffset = errors.New("invalid blob offset")
+	// ErrBusy means that another writer is sending the same blob.
+	ErrBusy = errors.New("the blob is already being received")
+	// ErrFull means that the space available for images is exhausted.
+	ErrFull = errors.New("not enough space for images")
 )
 
-// Options of a Store.
+// Options configures a Store.
 type Options struct {
-	// Dir is the store's own directory, made where it is missing.
+	// Dir is the store's directory. It is created if necessary.
 	Dir string
-	// Limit in bytes of all that is kept. Default: a tenth of the file system,
-	// from 512 MiB to 4 GiB.
+	// Limit is the maximum total size in bytes. It defaults to a tenth of the file system, clamped between 512 MiB and
+	// 4 GiB.
 	Limit int64
-	// Free tells how much space is left on Dir's file system. Default: it is
-	// asked. Only other in tests.
+	// Free, if not nil, replaces the query for free space on Dir's file system. For tests only.
 	Free func() (int64, error)
-	// Now is time.Now where nil.
+	// Now defaults to time.Now.
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Store keeps blobs by their digests in a directory. A blob that it has is whole
-// and was compared with its digest when it came. Its methods may be called by
-// many goroutines at once.
+// Store is a content-addressed blob store in a directory. Each blob is verified against its digest when its last byte
+// arrives. Store is safe for concurrent use.
 type Store struct {
 	opts Options
 
 	mu    sync.Mutex
 	blobs map[string]*blob
-	// parts are the blobs that came in part, with their lengths.
+	// parts holds the partially received blobs.
 	parts map[string]*blob
-	// kept must not go; held must not go either, while somebody works with it.
+	// Blobs in kept, held or writing are never evicted.
 	kept    map[string]bool
 	held    map[string]int
 	writing map[string]bool
@@ -90,13 +86,13 @@ type Store struct {
 type blob struct {
 	size int64
 	used time.Time
-	// whole is the size that a part is to have while it is written.
+	// whole is the final size of a partial blob while it is being written.
 	whole int64
-	// claimed: an image that has no name yet is made of it.
+	// claimed is true if the blob belongs to an image that is still being pushed.
 	claimed bool
 }
 
-// Open reads what is in the directory.
+// Open opens the store and indexes the blobs in its directory.
 func Open(o Options) (*Store, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -110,13 +106,13 @@ func Open(o Options) (*Store, error) {
 	s := &Store{opts: o, kept: map[string]bool{}, held: map[string]int{}, writing: map[string]bool{}}
 	for _, d := range []string{blobsDir, partsDir} {
 		if err := os.MkdirAll(filepath.Join(o.Dir, d), 0o700); err != nil {
-			return nil, fmt.Errorf("open the store of images: %w", err)
+			return nil, fmt.Errorf("open the image store: %w", err)
 		}
 	}
 	if s.opts.Limit == 0 {
 		_, size, err := disk.Space(o.Dir)
 		if err != nil {
-			return nil, fmt.Errorf("open the store of images: %w", err)
+			return nil, fmt.Errorf("open the image store: %w", err)
 		}
 		s.opts.Limit = max(limitLeast, min(limitMost, size/limitShare))
 	}
@@ -125,7 +121,7 @@ func Open(o Options) (*Store, error) {
 		s.parts, err = list(filepath.Join(o.Dir, partsDir))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the store of images: %w", err)
+		return nil, fmt.Errorf("open the image store: %w", err)
 	}
 	s.dropParts(partLife)
 	return s, nil
@@ -155,7 +151,7 @@ func (s *Store) path(dir, digest string) string {
 	return filepath.Join(s.opts.Dir, dir, strings.TrimPrefix(digest, "sha256:"))
 }
 
-// Size of a blob that is here as a whole.
+// Size returns the size of a complete blob and whether it exists.
 func (s *Store) Size(digest string) (int64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,9 +162,8 @@ func (s *Store) Size(digest string) (int64, bool) {
 	return b.size, true
 }
 
-// Claim is Size for a push, which needs the blob until its image has a name, that
-// is, until it is among those to Keep: for an hour it makes no room for another
-// push. Where one does not fit, all claims end: what came of it has no other use.
+// Claim is like Size, but also reserves the blob for a push. Other pushes cannot evict it for an hour or until it is
+// passed to Keep. If a blob does not fit, all claims are dropped, because the data of a failed push is useless.
 func (s *Store) Claim(digest string) (int64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -180,7 +175,7 @@ func (s *Store) Claim(digest string) (int64, bool) {
 	return b.size, true
 }
 
-// Partial is how many bytes are here of a blob that is not whole yet.
+// Partial returns the number of bytes received of an incomplete blob.
 func (s *Store) Partial(digest string) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -190,7 +185,7 @@ func (s *Store) Partial(digest string) int64 {
 	return 0
 }
 
-// Open opens a blob. Errors match ErrNotFound.
+// Open opens a blob. The error matches ErrNotFound if the blob does not exist.
 func (s *Store) Open(digest string) (*os.File, int64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,7 +194,7 @@ func (s *Store) Open(digest string) (*os.File, int64, error) {
 		return nil, 0, fmt.Errorf("blob %s: %w", Short(digest), ErrNotFound)
 	}
 	f, err := os.Open(s.path(blobsDir, digest))
-	if errors.Is(err, fs.ErrNotExist) { // somebody has removed it
+	if errors.Is(err, fs.ErrNotExist) { // removed externally
 		delete(s.blobs, digest)
 		return nil, 0, fmt.Errorf("blob %s: %w", Short(digest), ErrNotFound)
 	}
@@ -210,7 +205,7 @@ func (s *Store) Open(digest string) (*os.File, int64, error) {
 	return f, b.size, nil
 }
 
-// Keep says which blobs must stay, in place of those before.
+// Keep replaces the set of blobs that must not be evicted.
 func (s *Store) Keep(digests map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -222,8 +217,7 @@ func (s *Store) Keep(digests map[string]bool) {
 	}
 }
 
-// Hold keeps blobs while somebody works with them: until release is called.
-// Held ones may be more than the limit, if the disk has room.
+// Hold protects blobs from eviction until release is called. Held blobs may exceed the limit if the disk has space.
 func (s *Store) Hold(digests ...string) (release func()) {
 	add := func(n int) {
 		s.mu.Lock()
@@ -254,8 +248,8 @@ func (s *Store) needed(digest string) bool {
 	return s.kept[digest] || s.held[digest] > 0 || s.writing[digest]
 }
 
-// evict removes what was not used for the longest time until need more bytes fit
-// into the limit, and reports whether they do. For a push it spares what is claimed.
+// evict removes the least recently used blobs until need more bytes fit within the limit, and reports whether they do.
+// For a push, it spares claimed blobs.
 func (s *Store) evict(need int64, push bool) bool {
 	for s.used()+need > s.opts.Limit {
 		if !s.evictOne(push) {
@@ -282,18 +276,18 @@ func (s *Store) evictOne(push bool) bool {
 	return oldest != "" && s.remove(dir, oldest)
 }
 
-// remove forgets a blob, and reports whether its room is free.
+// remove deletes a blob and reports whether it succeeded.
 func (s *Store) remove(dir, digest string) bool {
 	if err := os.Remove(s.path(dir, digest)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.opts.Logger.Warn("a blob of an image cannot be removed", "path", s.path(dir, digest), "error", err)
+		s.opts.Logger.Warn("cannot remove an image blob", "path", s.path(dir, digest), "error", err)
 		return false
 	}
 	delete(map[string]map[string]*blob{partsDir: s.parts, blobsDir: s.blobs}[dir], digest)
 	return true
 }
 
-// Sweep removes what nobody needs and was not used for that long. It tells when
-// the next one is due, zero where there is none.
+// Sweep removes unneeded blobs that have been idle for the duration unused. It returns the number removed and when the
+// next removal is due, or zero if none is.
 func (s *Store) Sweep(unused time.Duration) (removed int, next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -324,14 +318,14 @@ func (s *Store) dropParts(age time.Duration) (removed int) {
 	return removed
 }
 
-// Digests of all blobs that are here, sorted.
+// Digests returns the sorted digests of all complete blobs.
 func (s *Store) Digests() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(maps.Keys(s.blobs))
 }
 
-// Short is a digest for people.
+// Short abbreviates a digest for display.
 func Short(digest string) string {
 	if workload.ValidDigest(digest) {
 		return digest[len("sha256:"):][:12]
@@ -339,18 +333,17 @@ func Short(digest string) string {
 	return fmt.Sprintf("%.20q", digest)
 }
 
-// syncEvery is after how many bytes a part is synced, and the disk asked again for
-// what is free. A sender is so slowed to what the disk takes: else a card may have
-// minutes of work left when the last byte has come, with nobody hearing of it.
+// syncEvery is the number of bytes after which a partial blob is synced and the free space is checked. This throttles
+// the sender to the disk's speed. Otherwise an SD card could still be flushing for minutes after the last byte, with no
+// visible progress.
 const syncEvery = 8 << 20
 
-// Write takes a blob, or goes on with one: r is what comes from offset on, of size
-// bytes in all. What has come stays when r fails, and have tells how much that is;
-// the blob is there once have is size. Errors match ErrDigest, ErrOffset, ErrBusy
-// or ErrFull, or are r's own.
+// Write starts or resumes writing a blob of size bytes; r supplies the data from offset on. It returns the number of
+// bytes stored, which are kept if r fails. The blob is complete when have equals size. Errors match ErrDigest,
+// ErrOffset, ErrBusy or ErrFull, or come from r.
 func (s *Store) Write(digest string, offset, size int64, r io.Reader) (have int64, err error) {
 	if !workload.ValidDigest(digest) || size < 0 || offset < 0 || offset > size {
-		return 0, fmt.Errorf("take blob %.80q: %w: %d of %d", digest, ErrOffset, offset, size)
+		return 0, fmt.Errorf("write blob %.80q: %w: %d of %d", digest, ErrOffset, offset, size)
 	}
 	done, have, err := s.begin(digest, offset, size)
 	if err != nil || done {
@@ -360,7 +353,7 @@ func (s *Store) Write(digest string, offset, size int64, r io.Reader) (have int6
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		s.end(digest, offset)
-		return offset, fmt.Errorf("take blob %s: %w", Short(digest), err)
+		return offset, fmt.Errorf("write blob %s: %w", Short(digest), err)
 	}
 	w := &partWriter{s: s, f: f, digest: digest, have: offset}
 	if offset == 0 {
@@ -383,19 +376,19 @@ func (s *Store) begin(digest string, offset, size int64) (done bool, have int64,
 		return true, b.size, nil
 	}
 	if s.writing[digest] {
-		return false, offset, fmt.Errorf("take blob %s: %w", Short(digest), ErrBusy)
+		return false, offset, fmt.Errorf("write blob %s: %w", Short(digest), ErrBusy)
 	}
 	part := s.parts[digest]
 	if part == nil {
 		part = &blob{}
 	}
 	if part.size != offset {
-		return false, part.size, fmt.Errorf("take blob %s: %w: it is %d, not %d", Short(digest), ErrOffset, part.size, offset)
+		return false, part.size, fmt.Errorf("write blob %s: %w: expected %d, got %d", Short(digest), ErrOffset, part.size, offset)
 	}
-	s.writing[digest] = true // it must not be evicted for itself
+	s.writing[digest] = true // so that makeRoom does not evict it
 	if err := s.makeRoom(digest, size, size-part.size); err != nil {
 		delete(s.writing, digest)
-		for _, b := range s.blobs { // the push ends here
+		for _, b := range s.blobs { // the push has failed
 			b.claimed = false
 		}
 		return false, offset, err
@@ -405,12 +398,12 @@ func (s *Store) begin(digest string, offset, size int64) (done bool, have int64,
 	return false, offset, nil
 }
 
-// makeRoom finds need bytes more for a blob within the limit and on the disk. What
-// is held may be more than the limit; what is not comes with a push.
+// makeRoom frees need bytes for a blob, both within the limit and on the disk. A held blob may exceed the limit. A blob
+// that is not held is part of a push.
 func (s *Store) makeRoom(digest string, size, need int64) error {
 	push := s.held[digest] == 0
 	if !s.evict(need, push) && push {
-		return fmt.Errorf("take blob %s of %d MiB: %w: %d of %d MiB are used by images that are needed", Short(digest), size>>20, ErrFull, s.used()>>20, s.opts.Limit>>20)
+		return fmt.Errorf("write blob %s of %d MiB: %w: %d of %d MiB are used by required images", Short(digest), size>>20, ErrFull, s.used()>>20, s.opts.Limit>>20)
 	}
 	for {
 		free, err := s.opts.Free()
@@ -418,12 +411,12 @@ func (s *Store) makeRoom(digest string, size, need int64) error {
 			return err
 		}
 		if !s.evictOne(push) {
-			return fmt.Errorf("take blob %s of %d MiB: %w: %d MiB are free on the disk, and %d MiB are not touched for images", Short(digest), size>>20, ErrFull, free>>20, int64(reserve)>>20)
+			return fmt.Errorf("write blob %s of %d MiB: %w: %d MiB are free on the disk, and %d MiB must stay free", Short(digest), size>>20, ErrFull, free>>20, int64(reserve)>>20)
 		}
 	}
 }
 
-// advance says how far a part is that is being written.
+// advance records the progress of a write.
 func (s *Store) advance(digest string, have int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -432,7 +425,7 @@ func (s *Store) advance(digest string, have int64) {
 	}
 }
 
-// end lets go of a blob that did not become whole, of which there is so much.
+// end releases an incomplete blob and records its current size.
 func (s *Store) end(digest string, have int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -446,16 +439,16 @@ func (s *Store) end(digest string, have int64) {
 	}
 }
 
-// finishPart gives the blob its name, or takes note of what there is of it.
+// finishPart commits a complete blob or records the size of an incomplete one.
 func (s *Store) finishPart(digest string, size, have int64, err error) (int64, error) {
 	switch {
 	case errors.Is(err, ErrDigest):
 		s.end(digest, 0)
-		return 0, fmt.Errorf("take blob %s: %w", Short(digest), err)
+		return 0, fmt.Errorf("write blob %s: %w", Short(digest), err)
 	case err != nil || have < size:
 		s.end(digest, have)
 		if err != nil {
-			err = fmt.Errorf("take blob %s: %w", Short(digest), err)
+			err = fmt.Errorf("write blob %s: %w", Short(digest), err)
 		}
 		return have, err
 	}
@@ -463,14 +456,14 @@ func (s *Store) finishPart(digest string, size, have int64, err error) (int64, e
 	defer s.mu.Unlock()
 	delete(s.writing, digest)
 	if err := os.Rename(s.path(partsDir, digest), s.path(blobsDir, digest)); err != nil {
-		return have, fmt.Errorf("keep blob %s: %w", Short(digest), err)
+		return have, fmt.Errorf("commit blob %s: %w", Short(digest), err)
 	}
 	delete(s.parts, digest)
 	s.blobs[digest] = &blob{size: size, used: s.opts.Now()}
 	return have, disk.SyncDir(filepath.Join(s.opts.Dir, blobsDir))
 }
 
-// partFile is what is needed of a part's *os.File.
+// partFile is the subset of *os.File that partWriter uses.
 type partFile interface {
 	io.ReaderAt
 	io.WriterAt
@@ -478,25 +471,25 @@ type partFile interface {
 	Sync() error
 }
 
-// partWriter appends to a part.
+// partWriter appends to a partial blob.
 type partWriter struct {
 	s      *Store
 	f      partFile
 	digest string
 	have   int64
-	sum    hash.Hash // nil where the beginning came earlier
+	sum    hash.Hash // nil for a resumed write
 }
 
-// copyFrom copies at most what is missing.
+// copyFrom appends r, and fails if the blob would exceed size.
 func (w *partWriter) copyFrom(r io.Reader, size int64) error {
-	if err := w.f.Truncate(w.have); err != nil { // what a crash has left behind its end
+	if err := w.f.Truncate(w.have); err != nil { // discard trailing data left by a crash
 		return err
 	}
 	buf, synced := make([]byte, 64<<10), w.have
 	for {
 		n, err := r.Read(buf)
 		if int64(n) > size-w.have {
-			return fmt.Errorf("%w: there is more than %d bytes", ErrDigest, size)
+			return fmt.Errorf("%w: received more than %d bytes", ErrDigest, size)
 		}
 		if _, werr := w.f.WriteAt(buf[:n], w.have); werr != nil {
 			return werr
@@ -522,13 +515,13 @@ func (w *partWriter) copyFrom(r io.Reader, size int64) error {
 				return err
 			}
 			if free < reserve {
-				return fmt.Errorf("%w: %d MiB are free on the disk, and %d MiB are not touched for images", ErrFull, free>>20, int64(reserve)>>20)
+				return fmt.Errorf("%w: %d MiB are free on the disk, and %d MiB must stay free", ErrFull, free>>20, int64(reserve)>>20)
 			}
 		}
 	}
 }
 
-// finish compares the whole with its digest and makes it last.
+// finish verifies the digest and syncs the file.
 func (w *partWriter) finish(digest string) error {
 	if w.sum == nil {
 		w.sum = sha256.New()
@@ -537,12 +530,12 @@ func (w *partWriter) finish(digest string) error {
 		}
 	}
 	if got := "sha256:" + hex.EncodeToString(w.sum.Sum(nil)); got != digest {
-		return fmt.Errorf("%w: it is %s", ErrDigest, Short(got))
+		return fmt.Errorf("%w: got %s", ErrDigest, Short(got))
 	}
 	return w.f.Sync()
 }
 
-// Verify reads blobs again and removes those that are damaged, which it names.
+// Verify checks blobs against their digests, removes the corrupt ones, and returns their digests.
 func (s *Store) Verify(digests ...string) (damaged []string) {
 	for _, d := range digests {
 		f, _, err := s.Open(d)
@@ -550,11 +543,11 @@ func (s *Store) Verify(digests ...string) (damaged []string) {
 			continue
 		}
 		sum, _, err := v1.SHA256(f)
-		_ = f.Close() // only read
+		_ = f.Close() // read-only
 		if err == nil && sum.String() == d {
 			continue
 		}
-		s.opts.Logger.Warn("a blob of an image is damaged and is removed", "digest", d, "error", err)
+		s.opts.Logger.Warn("removing a damaged image blob", "digest", d, "error", err)
 		damaged = append(damaged, d)
 		s.mu.Lock()
 		s.remove(blobsDir, d)
@@ -563,15 +556,15 @@ func (s *Store) Verify(digests ...string) (damaged []string) {
 	return damaged
 }
 
-// Read gives a small blob, such as a manifest.
+// Read returns the content of a small blob, such as a manifest. It fails if the blob is larger than most bytes.
 func (s *Store) Read(digest string, most int64) ([]byte, error) {
 	f, size, err := s.Open(digest)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // read-only
 	if size > most {
-		return nil, fmt.Errorf("blob %s has %d bytes, more than the %d of a manifest", Short(digest), size, most)
+		return nil, fmt.Errorf("blob %s is too large for a manifest (%d bytes): the limit is %d", Short(digest), size, most)
 	}
 	return io.ReadAll(f)
 }

@@ -26,26 +26,25 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// Image is one image of an archive, unpacked into blobs.
+// Image is an image from an archive, unpacked into blobs.
 type Image struct {
-	// Names that the archive gives it, such as "localhost/app:1".
+	// Names are the image's names in the archive, such as "localhost/app:1".
 	Names []string
-	// Digest of its manifest or index.
+	// Digest is the digest of the manifest or index.
 	Digest string
-	// Platforms that it is for.
+	// Platforms are the platforms that the image supports.
 	Platforms []string
-	// Blobs that it is made of, the manifest last: what names others comes after
-	// them.
+	// Blobs lists each blob after those it references, so the manifest is last.
 	Blobs []Blob
 }
 
-// Blob is a file with the content of a blob.
+// Blob is a blob stored in a file.
 type Blob struct {
 	workload.Blob
 	Path string
 }
 
-// Size of all blobs, in bytes.
+// Size returns the total size of the blobs, in bytes.
 func (i Image) Size() (n int64) {
 	for _, b := range i.Blobs {
 		n += b.Size
@@ -53,12 +52,12 @@ func (i Image) Size() (n int64) {
 	return n
 }
 
-// ErrFormat: the file is no archive of images.
-var ErrFormat = errors.New("it is neither a docker-archive nor an oci-archive")
+// ErrFormat means that the file is not an image archive.
+var ErrFormat = errors.New("not a docker-archive or oci-archive")
 
-// Unpack reads an archive of either kind, which may be compressed with gzip, and
-// writes the images' blobs into dir, which must exist. platform keeps only one of
-// an image for several, such as "linux/arm64"; empty keeps all. It ends with ctx.
+// Unpack reads a Docker or OCI archive, optionally gzip-compressed, and writes the blobs to dir, which must exist.
+// platform, such as "linux/arm64", selects one platform of a multi-platform image; if empty, all are kept. Unpack stops
+// when ctx is done.
 func Unpack(ctx context.Context, file, dir, platform string) ([]Image, error) {
 	u := &unpacker{ctx: ctx, file: file, dir: dir, platform: platform}
 	var list []Image
@@ -77,7 +76,7 @@ type unpacker struct {
 	file, dir, platform string
 }
 
-// open gives the tar file, decompressed.
+// open returns the decompressed tar stream.
 func (u *unpacker) open() (io.ReadCloser, error) {
 	f, err := os.Open(u.file)
 	if err != nil {
@@ -94,7 +93,7 @@ func (u *unpacker) open() (io.ReadCloser, error) {
 	return readCloser{z, f}, nil
 }
 
-// reader reads until ctx ends.
+// reader fails once ctx is done.
 type reader struct {
 	ctx context.Context
 	r   io.Reader
@@ -118,7 +117,7 @@ func (u *unpacker) each(do func(name string, r io.Reader) error) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = in.Close() }() // only read
+	defer func() { _ = in.Close() }() // read-only
 	t := tar.NewReader(in)
 	for {
 		head, err := t.Next()
@@ -138,8 +137,8 @@ func (u *unpacker) each(do func(name string, r io.Reader) error) error {
 	}
 }
 
-// kind looks at the names of the files, and returns what reads them. What docker writes since
-// version 25 is both, and read as its own kind, which keeps the names.
+// kind detects the archive format and returns its reader. Archives from Docker 25 and later are valid in both formats;
+// they are read as Docker archives, which preserves the image names.
 func (u *unpacker) kind() (read func() ([]Image, error), err error) {
 	has := map[string]bool{}
 	if err := u.each(func(name string, _ io.Reader) error { has[name] = true; return nil }); err != nil {
@@ -154,7 +153,7 @@ func (u *unpacker) kind() (read func() ([]Image, error), err error) {
 	return nil, ErrFormat
 }
 
-// write makes a blob of what fill writes.
+// write stores the output of fill as a blob.
 func (u *unpacker) write(fill func(io.Writer) error) (b Blob, err error) {
 	f, err := os.CreateTemp(u.dir, "blob-*")
 	if err != nil {
@@ -174,21 +173,20 @@ func (u *unpacker) writeBytes(text []byte) (Blob, error) {
 	return u.write(func(w io.Writer) error { _, err := w.Write(text); return err })
 }
 
-// docker reads what `docker save` and `podman save` write. Layers lie in it
-// unpacked and are compressed here, always in the same way: the same layer is the
-// same blob the next time.
+// docker reads the output of `docker save` or `podman save`. It compresses the layers deterministically, so the same
+// layer always yields the same blob.
 func (u *unpacker) docker() ([]Image, error) {
 	all, err := tarball.LoadManifest(u.open)
 	if err != nil {
 		return nil, err
 	}
-	layers := map[v1.Hash]Blob{} // by what they are when unpacked; images share them
+	layers := map[v1.Hash]Blob{} // by diff ID; shared between images
 	var out []Image
 	for _, d := range all {
 		var tag *name.Tag
 		if len(all) > 1 {
 			if len(d.RepoTags) == 0 {
-				return nil, errors.New("one of several images in it has no name")
+				return nil, errors.New("the archive contains several images, and one has no name")
 			}
 			t, err := name.NewTag(d.RepoTags[0], name.WeakValidation)
 			if err != nil {
@@ -210,7 +208,7 @@ func (u *unpacker) docker() ([]Image, error) {
 	return out, nil
 }
 
-// pack makes an image of Docker's kind, which keeps health checks.
+// pack builds an image in Docker format, which preserves health checks.
 func (u *unpacker) pack(image v1.Image, known map[v1.Hash]Blob) (out Image, err error) {
 	raw, err := image.RawConfigFile()
 	if err != nil {
@@ -222,7 +220,7 @@ func (u *unpacker) pack(image v1.Image, known map[v1.Hash]Blob) (out Image, err 
 	}
 	own := config.Platform().String()
 	if u.platform != "" && !same(*config.Platform(), u.platform) {
-		return out, fmt.Errorf("the image in it is for %s, not for %s", own, u.platform)
+		return out, fmt.Errorf("the image is for %s, not %s", own, u.platform)
 	}
 	m := v1.Manifest{SchemaVersion: 2, MediaType: types.DockerManifestSchema2, Layers: []v1.Descriptor{}}
 	layers, err := image.Layers()
@@ -230,7 +228,7 @@ func (u *unpacker) pack(image v1.Image, known map[v1.Hash]Blob) (out Image, err 
 		return out, err
 	}
 	if len(layers) != len(config.RootFS.DiffIDs) {
-		return out, fmt.Errorf("it has %d layers, and its configuration names %d", len(layers), len(config.RootFS.DiffIDs))
+		return out, fmt.Errorf("the image has %d layers, but its configuration lists %d", len(layers), len(config.RootFS.DiffIDs))
 	}
 	for n, l := range layers {
 		id := config.RootFS.DiffIDs[n]
@@ -262,7 +260,7 @@ func (u *unpacker) pack(image v1.Image, known map[v1.Hash]Blob) (out Image, err 
 }
 
 func descriptor(kind types.MediaType, b Blob) v1.Descriptor {
-	hash, _ := v1.NewHash(b.Digest) // made here
+	hash, _ := v1.NewHash(b.Digest) // computed locally, so always valid
 	return v1.Descriptor{MediaType: kind, Size: b.Size, Digest: hash}
 }
 
@@ -271,7 +269,7 @@ func (u *unpacker) compress(l v1.Layer) (Blob, error) {
 	if err != nil {
 		return Blob{}, err
 	}
-	defer func() { _ = in.Close() }() // only read
+	defer func() { _ = in.Close() }() // read-only
 	return u.write(func(w io.Writer) error {
 		z, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
 		if err != nil {
@@ -284,8 +282,7 @@ func (u *unpacker) compress(l v1.Layer) (Blob, error) {
 	})
 }
 
-// oci reads a directory of OCI's image layout in a tar file. Blobs stay as they
-// are.
+// oci reads a tar file with an OCI image layout. Blobs are copied unchanged.
 func (u *unpacker) oci() ([]Image, error) {
 	var index v1.IndexManifest
 	blobs := map[string]Blob{}
@@ -302,7 +299,7 @@ func (u *unpacker) oci() ([]Image, error) {
 			return err
 		}
 		if b.Digest != "sha256:"+hash {
-			return fmt.Errorf("its blob %.12s is damaged", hash)
+			return fmt.Errorf("blob %.12s is damaged", hash)
 		}
 		blobs[b.Digest] = b
 		return nil
@@ -317,7 +314,7 @@ func (u *unpacker) oci() ([]Image, error) {
 			return nil, err
 		}
 		for _, key := range []string{"io.containerd.image.name", "org.opencontainers.image.ref.name"} {
-			// BuildKit and Skopeo write the tag alone into the second, Podman the whole name.
+			// In the second annotation, BuildKit and Skopeo write only the tag; Podman writes the full name.
 			if n := d.Annotations[key]; strings.ContainsAny(n, "/:") && !slices.Contains(p.out.Names, n) {
 				p.out.Names = append(p.out.Names, n)
 			}
@@ -325,23 +322,23 @@ func (u *unpacker) oci() ([]Image, error) {
 		out = append(out, p.out)
 	}
 	if len(out) == 0 {
-		return nil, errors.New("there is no image in it")
+		return nil, errors.New("the archive contains no image")
 	}
 	return out, nil
 }
 
-// picker gathers what an image is made of.
+// picker collects the blobs of one image.
 type picker struct {
 	blobs    map[string]Blob
 	platform string
 	out      Image
 }
 
-// addManifest takes in a manifest, or an index of them.
+// addManifest adds a manifest or an index, and the blobs that it references.
 func (p *picker) addManifest(d v1.Descriptor, depth int) error {
 	b, ok := p.blobs[d.Digest.String()]
 	if !ok {
-		return fmt.Errorf("its manifest %s is missing", d.Digest)
+		return fmt.Errorf("manifest %s is missing", d.Digest)
 	}
 	text, err := os.ReadFile(filepath.Clean(b.Path))
 	if err != nil {
@@ -352,7 +349,7 @@ func (p *picker) addManifest(d v1.Descriptor, depth int) error {
 		Manifests []v1.Descriptor `json:"manifests"`
 	}
 	if err := json.Unmarshal(text, &m); err != nil {
-		return fmt.Errorf("its manifest %s: %w", d.Digest, err)
+		return fmt.Errorf("parse manifest %s: %w", d.Digest, err)
 	}
 	if m.Manifests != nil {
 		return p.index(b, m.Manifests, depth)
@@ -362,7 +359,7 @@ func (p *picker) addManifest(d v1.Descriptor, depth int) error {
 	for _, part := range parts {
 		blob, ok := p.blobs[part.Digest.String()]
 		if !ok {
-			return fmt.Errorf("its blob %s is missing", part.Digest)
+			return fmt.Errorf("blob %s is missing", part.Digest)
 		}
 		p.add(blob)
 	}
@@ -372,11 +369,11 @@ func (p *picker) addManifest(d v1.Descriptor, depth int) error {
 	}
 	var platform v1.Platform
 	if err := json.Unmarshal(config, &platform); err != nil {
-		return fmt.Errorf("its configuration %s: %w", m.Config.Digest, err)
+		return fmt.Errorf("parse image configuration %s: %w", m.Config.Digest, err)
 	}
 	own := platform.String()
 	if p.platform != "" && !same(platform, p.platform) {
-		return fmt.Errorf("the image in it is for %s, not for %s", own, p.platform)
+		return fmt.Errorf("the image is for %s, not %s", own, p.platform)
 	}
 	p.out.Platforms = append(p.out.Platforms, own)
 	p.add(b)
@@ -386,11 +383,11 @@ func (p *picker) addManifest(d v1.Descriptor, depth int) error {
 
 func (p *picker) index(b Blob, children []v1.Descriptor, depth int) error {
 	if depth > 1 {
-		return errors.New("an index in an index in an index is not understood")
+		return errors.New("image indexes are nested too deeply")
 	}
 	found := false
 	for _, c := range children {
-		attachment := c.Platform != nil && c.Platform.OS == "unknown" // signatures and the like
+		attachment := c.Platform != nil && c.Platform.OS == "unknown" // such as a signature
 		if attachment || p.platform != "" && c.Platform != nil && !same(*c.Platform, p.platform) {
 			continue
 		}
@@ -401,7 +398,7 @@ func (p *picker) index(b Blob, children []v1.Descriptor, depth int) error {
 	}
 	switch {
 	case !found:
-		return fmt.Errorf("there is no image for %s in it", p.platform)
+		return fmt.Errorf("the archive contains no image for %s", p.platform)
 	case p.platform == "":
 		p.add(b)
 		p.out.Digest = b.Digest

@@ -1,3 +1,3 @@
-// Package archive reads the files that `podman save`, `docker save` and image
-// builders write, so that an image can be sent blob by blob.
+// Package archive unpacks the archives written by `podman save`, `docker save` and image builders, so that an image can
+// be uploaded blob by blob.
 package archive

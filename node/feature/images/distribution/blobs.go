@@ -18,23 +18,22 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Upload tells how much is here of a blob. One that is whole stays for the image
-// that is being pushed.
+// Upload returns the upload state of a blob. It claims a complete blob for the image being pushed.
 func (k *Images) Upload(digest string) api.BlobUpload {
-	coming := k.fetch.Coming(digest) // asked first: what does not come any more is there
+	coming := k.fetch.Coming(digest) // check first, so that a fetch that has just finished is seen as complete
 	if size, ok := k.store.Claim(digest); ok {
 		return api.BlobUpload{Digest: digest, Offset: size, Complete: true}
 	}
 	return api.BlobUpload{Digest: digest, Offset: k.store.Partial(digest), Coming: coming}
 }
 
-// WriteBlob takes a piece of a blob.
+// WriteBlob stores a chunk of a blob.
 func (k *Images) WriteBlob(digest string, offset, size int64, r io.Reader) (api.BlobUpload, error) {
 	_, err := k.store.Write(digest, offset, size, r)
 	return k.Upload(digest), blobError(err)
 }
 
-// OpenBlob opens a blob that is here.
+// OpenBlob opens a local blob.
 func (k *Images) OpenBlob(digest string) (io.ReadSeekCloser, error) {
 	f, _, err := k.store.Open(digest)
 	if err != nil {
@@ -43,16 +42,16 @@ func (k *Images) OpenBlob(digest string) (io.ReadSeekCloser, error) {
 	return f, nil
 }
 
-// Hold keeps blobs that belong to no image, until release is called.
+// Hold prevents eviction of blobs that belong to no image, until release is called.
 func (k *Images) Hold(digests ...string) (release func()) { return k.store.Hold(digests...) }
 
-// Fetch brings a blob that is held from the other nodes, and returns its file.
+// Fetch downloads a held blob from other nodes and returns its path.
 func (k *Images) Fetch(ctx context.Context, digest string) (path string, err error) {
-	k.store.Verify(digest) // one that the card has damaged comes again
+	k.store.Verify(digest) // removes a corrupt copy so that it is fetched again
 	if err := k.fetch.Fetch(ctx, digest, nil); err != nil {
 		return "", err
 	}
-	k.Wake() // it is to be removed a day after its last use
+	k.Wake() // schedules removal a day after the last use
 	f, _, err := k.store.Open(digest)
 	if err != nil {
 		return "", err
@@ -60,7 +59,7 @@ func (k *Images) Fetch(ctx context.Context, digest string) (path string, err err
 	return f.Name(), f.Close()
 }
 
-// Describe tells what an image is made of.
+// Describe returns the blobs and platforms of an image.
 func (k *Images) Describe(ref, digest string) (workload.Image, error) {
 	i, err := images.Describe(k.store, ref, digest)
 	if err != nil && !errors.Is(err, images.ErrNotFound) {
@@ -69,7 +68,7 @@ func (k *Images) Describe(ref, digest string) (workload.Image, error) {
 	return i, blobError(err)
 }
 
-// blobError gives an error of the store its kind.
+// blobError converts a blob store error to an API error.
 func blobError(err error) error {
 	switch {
 	case err == nil:
@@ -81,12 +80,13 @@ func blobError(err error) error {
 	case errors.Is(err, images.ErrOffset), errors.Is(err, images.ErrBusy):
 		return api.Conflictf("%w", err)
 	case errors.Is(err, images.ErrFull):
-		return (&api.Error{Kind: api.KindTooLarge, Message: err.Error(), Err: err}).WithHint("`piccolo image prune` removes the images that no app uses; `podman image prune --all` frees the disk")
+		return (&api.Error{Kind: api.KindTooLarge, Message: err.Error(), Err: err}).WithHint("run `piccolo image prune` to remove unused images, or `podman image prune --all` to free disk space")
 	}
 	return err
 }
 
-// Holders are the masters that have all of an image.
+// Holders returns the names of the masters that have all blobs of an image. It queries other masters only if deep is
+// true.
 func (k *Images) Holders(ctx context.Context, i workload.Image, deep bool) []string {
 	var out []string
 	if i.Registry != "" {
@@ -111,7 +111,7 @@ func (k *Images) Holders(ctx context.Context, i workload.Image, deep bool) []str
 			}
 			there, err := c.Image(ctx, i.ID(), true)
 			if err != nil {
-				k.opts.Logger.Debug("a master does not say whether it has an image", "node", s.node.Name, "error", err)
+				k.opts.Logger.Debug("cannot check whether a master has an image", "node", s.node.Name, "error", err)
 			}
 			said <- there.HeldBy
 		}()
@@ -126,39 +126,39 @@ func (k *Images) Holders(ctx context.Context, i workload.Image, deep bool) []str
 var _ api.Blobs = (*Images)(nil)
 
 const (
-	// doorConnections at a time are served by a sub, and doorPerIP of one address.
-	// The masters send three nodes to each; the rest waits.
+	// doorConnections and doorPerIP limit a sub's concurrent connections, in total and per IP address. Masters direct
+	// three nodes to each sub; excess connections wait.
 	doorConnections = 16
 	doorPerIP       = 8
-	// doorRetry is how long a port that could not be had is left alone.
+	// doorRetry is the delay before retrying a port that could not be opened.
 	doorRetry = time.Hour
 )
 
-// blobDoor is where a sub serves the blobs of images to its neighbours. It is open
-// while the sub has blobs or fetches some, and while the console shares it. A master's door is its API.
+// blobDoor is the server from which a sub shares blobs with its neighbors. It runs while the sub has or is fetching
+// blobs, or while the console uses it. A master serves blobs through its API instead.
 type blobDoor struct {
 	k    *Images
 	port int
 
 	mu sync.Mutex
-	// ctx is the life of the part that the door belongs to, nil outside of it.
+	// ctx is the context of Images.Run, or nil outside Run.
 	ctx    context.Context
 	failed time.Time
 	cancel context.CancelFunc
 	closed chan struct{}
 }
 
-// begin allows the door to be open until ctx ends.
+// begin allows the server to run until ctx is done.
 func (d *blobDoor) begin(ctx context.Context) {
 	d.mu.Lock()
 	d.ctx = ctx
 	d.mu.Unlock()
-	if len(d.k.store.Digests()) > 0 { // others may have been told
+	if len(d.k.store.Digests()) > 0 { // other nodes may already have been directed here
 		d.open()
 	}
 }
 
-// open opens the door, and tells at which port it is; 0 where it is not.
+// open starts the server if necessary and returns its port, or 0 if it is not running.
 func (d *blobDoor) open() int {
 	if d.k.opts.Self.Role == topology.RoleMaster {
 		return d.k.opts.Self.APIPort
@@ -176,7 +176,7 @@ func (d *blobDoor) open() int {
 	}
 	if err := d.serve(); err != nil {
 		d.failed = time.Now()
-		d.k.opts.Logger.Warn("this node serves no console, and does not pass images on to its neighbours, which fetch them from a master", "port", d.port, "error", err)
+		d.k.opts.Logger.Warn("cannot serve the console or share images; neighbors will fetch images from a master", "port", d.port, "error", err)
 		return 0
 	}
 	return d.port
@@ -204,13 +204,14 @@ func (d *blobDoor) serve() error {
 	go func() {
 		defer close(closed)
 		if err := server.Run(ctx); err != nil {
-			d.k.opts.Logger.Warn("images are not passed on to neighbours any more", "error", err)
+			d.k.opts.Logger.Warn("stopped sharing images with neighbors", "error", err)
 		}
 	}()
 	return nil
 }
 
-// tidy opens the door for the console, unless a container may need the port, and closes it when there is nothing behind it.
+// tidy starts the server for the console, unless a container may need the port. It stops the server when there is
+// nothing to serve.
 func (d *blobDoor) tidy() {
 	d.k.mu.Lock()
 	free := d.k.known && !d.k.portClaimed
@@ -222,7 +223,7 @@ func (d *blobDoor) tidy() {
 	}
 }
 
-// end closes it for good.
+// end stops the server permanently.
 func (d *blobDoor) end() {
 	d.mu.Lock()
 	d.ctx = nil
@@ -230,7 +231,7 @@ func (d *blobDoor) end() {
 	d.shut()
 }
 
-// shut waits until the port is free again; the server ends within seconds.
+// shut stops the server and waits until the port is free, which takes seconds at most.
 func (d *blobDoor) shut() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -241,7 +242,7 @@ func (d *blobDoor) shut() {
 	}
 }
 
-// member reports whether a node belongs to the cluster, as far as this one knows.
+// member reports whether a node is a cluster member according to the local view.
 func (k *Images) member(id string) bool {
 	for _, n := range k.opts.View().Nodes {
 		if n.ID == id {

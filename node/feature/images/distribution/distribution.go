@@ -24,55 +24,53 @@ import (
 )
 
 const (
-	// unusedImages and unusedBlobs are how long a node keeps an image that nothing
-	// in its plan uses, and a blob that it only fetched for itself or others.
+	// unusedImages is how long a node keeps an image that its plan does not use. unusedBlobs is how long it keeps an
+	// unused cached blob.
 	unusedImages = 24 * time.Hour
 	unusedBlobs  = 24 * time.Hour
-	// fetchAgain is the pause before a master tries again to get what it should
-	// have of an image.
+	// fetchAgain is the delay before a master retries fetching missing blobs.
 	fetchAgain = 30 * time.Second
-	// holderTime bounds the question to another master whether it has an image.
+	// holderTime is the timeout for asking another master whether it has an image.
 	holderTime = 3 * time.Second
-	// knowTime bounds the question to the masters what images there are.
+	// knowTime is the timeout for fetching the image list from the masters.
 	knowTime = 10 * time.Second
 )
 
-// Options of a node's Images. All fields but Console are needed.
+// Options configures Images. All fields except Console are required.
 type Options struct {
 	Self datadir.Membership
-	// Dir is the folder of the blobs. With KeepAll nothing in it is removed before
-	// the Master is there, who knows what must stay.
+	// Dir is the blob directory. KeepAll prevents any removal from it until the Master is ready and can list the blobs
+	// to keep.
 	Dir     string
 	KeepAll bool
-	// Port at which a sub passes blobs on to its neighbours.
+	// Port is the port on which a sub shares blobs with its neighbors.
 	Port int
-	// Console keeps that port open, and serves browsers there in front of the handler that it is given.
+	// Console, if set, keeps Port open and wraps the blob handler to serve the web console.
 	Console func(http.Handler) http.Handler
 	Engine  *podman.Engine
 	Source  *pki.Source
 	Clock   *pki.Clock
-	// View is the cluster as this node knows it, and Attached the API address of
-	// the master that it is attached to.
+	// View returns this node's view of the cluster. Attached returns the API address of the attached master.
 	View     func() workload.View
 	Attached func() string
-	// Secret gives one with a registry's credentials, nil where there is none.
+	// Secret returns the secret with a registry's credentials, or nil if there is none.
 	Secret func(ctx context.Context, name string) ([]byte, error)
-	// Registries are the hosts that an image is pulled from.
+	// Registries returns the hosts that an image is pulled from.
 	Registries func(workload.ImageRef) []string
 	Logger     *slog.Logger
 }
 
-// Master is this node's control plane, which knows what images there are.
+// Master is this node's control plane, which holds the image index.
 type Master interface {
-	// Ready is closed once it does.
+	// Ready returns a channel that is closed once the index is loaded.
 	Ready() <-chan struct{}
 	Images() []workload.Image
 	FindImage(ref string) (workload.Image, bool)
-	// File is a secret or a config; store.ErrNotFound where there is none.
+	// File returns a secret or config, or store.ErrNotFound.
 	File(kind workload.FileKind, name string) (workload.File, error)
 }
 
-// Images are this node's: its blobs, those of other nodes, and Podman's.
+// Images manages a node's images: its blob store, transfers to and from other nodes, and the images in Podman.
 type Images struct {
 	opts  Options
 	store *images.Store
@@ -80,43 +78,43 @@ type Images struct {
 	fetch *images.Fetcher
 	// master is nil on a sub.
 	master Master
-	// shares is what this node, as a master, tells others whom to fetch from.
+	// shares is used on a master to direct nodes to neighbors that have a blob.
 	shares *images.Shares
 	door   *blobDoor
-	// changed: other images are wanted here than before; capacity 1.
+	// changed signals that the set of wanted images has changed. Capacity 1.
 	changed chan struct{}
 
 	mu    sync.Mutex
-	refs  []string // of the plan's instances
-	known bool     // refs is of a plan
-	// portClaimed: one of its instances may need the port at which a sub serves.
+	refs  []string // images of the plan's instances
+	known bool     // true once a plan has set refs
+	// portClaimed is true if an instance in the plan may need opts.Port.
 	portClaimed bool
 	links       map[string]*client.HTTP
 }
 
-// Engine is Podman as the agent uses it, with images out of the cluster.
+// Engine extends the agent's Podman engine with images stored in the cluster.
 type Engine struct {
 	*podman.Engine
 	local *images.Local
 }
 
-// Image gives the image that an instance names.
+// Image returns the local image for an instance's image reference.
 func (e Engine) Image(ctx context.Context, ref string) (podman.Image, error) {
 	return e.local.Image(ctx, ref)
 }
 
-// Pull brings it.
+// Pull fetches an image from the cluster or from its registry.
 func (e Engine) Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(string)) (podman.Image, error) {
 	return e.local.Pull(ctx, ref, o, progress)
 }
 
-// Create makes a container of it.
+// Create creates a container, translating the image reference to its local name.
 func (e Engine) Create(ctx context.Context, s podman.Spec) (string, error) {
 	s.Image = workload.LocalImage(s.Image)
 	return e.Engine.Create(ctx, s)
 }
 
-// New opens what is on the disk.
+// New opens the blob store on disk.
 func New(o Options) (*Images, error) {
 	k := &Images{opts: o, shares: images.NewShares(), changed: make(chan struct{}, 1), links: map[string]*client.HTTP{}}
 	k.door = &blobDoor{k: k, port: o.Port}
@@ -136,10 +134,10 @@ func New(o Options) (*Images, error) {
 	return k, nil
 }
 
-// Serve makes these the images of a master. It is called before anything runs.
+// Serve sets the control plane on a master. Call it before anything runs.
 func (k *Images) Serve(m Master) { k.master = m }
 
-// Engine is Podman with images out of the cluster.
+// Engine returns a Podman engine that can use images stored in the cluster.
 func (k *Images) Engine() Engine { return Engine{k.opts.Engine, k.local} }
 
 func (k *Images) keep(digests []string) {
@@ -150,7 +148,7 @@ func (k *Images) keep(digests []string) {
 	k.store.Keep(set)
 }
 
-// Obey takes the images of a plan.
+// Obey records the images that a plan uses.
 func (k *Images) Obey(p workload.Plan) {
 	var refs []string
 	for _, i := range p.Instances {
@@ -163,19 +161,19 @@ func (k *Images) Obey(p workload.Plan) {
 	k.Wake()
 }
 
-// mayListen reports whether a container may want a TCP port of its board. Of one in the board's network nobody knows.
+// mayListen reports whether a container may bind a TCP port on the host. With host networking, it may bind any port.
 func mayListen(s workload.ContainerSpec, port int) bool {
 	return s.NetworkMode == "host" || slices.ContainsFunc(s.Ports, func(p workload.PublishedPort) bool { return p.HostPort == port && p.Protocol == "tcp" })
 }
 
-// Wake has what is here looked after: there are other images than before.
+// Wake signals Run that the set of images has changed.
 func (k *Images) Wake() { wake.Up(k.changed) }
 
-// resolve asks what a name means in the cluster.
+// resolve looks up a reference in the cluster's image index.
 func (k *Images) resolve(ctx context.Context, ref string) (workload.Image, bool, error) {
 	if k.master != nil {
 		if !k.ready() {
-			return workload.Image{}, false, errors.New("this master does not know yet what there is")
+			return workload.Image{}, false, errors.New("this master has not loaded the image index yet")
 		}
 		i, ok := k.master.FindImage(ref)
 		return i, ok, nil
@@ -187,7 +185,7 @@ func (k *Images) resolve(ctx context.Context, ref string) (workload.Image, bool,
 	return list[0].Image, true, nil
 }
 
-// ask has one master after the other tell which images there are of a name, or in all for an empty one.
+// ask lists the images that match ref, or all images if ref is empty, from the first master that responds.
 func (k *Images) ask(ctx context.Context, ref string) (list []api.ImageStatus, err error) {
 	err = errors.New("no master is known")
 	for _, s := range k.masters() {
@@ -202,8 +200,8 @@ func (k *Images) ask(ctx context.Context, ref string) (list []api.ImageStatus, e
 	return nil, err
 }
 
-// knows are the names, with their contents, of all images that the plan has or the
-// masters know: others piccolo has not brought here.
+// knows returns the references, with digests, of all images in the plan or the cluster's index. Piccolo has pulled no
+// others.
 func (k *Images) knows(ctx context.Context) []string {
 	k.mu.Lock()
 	out := slices.Clone(k.refs)
@@ -217,7 +215,7 @@ func (k *Images) knows(ctx context.Context) []string {
 	if len(all) == 0 {
 		list, err := k.ask(ctx, "")
 		if err != nil {
-			k.opts.Logger.Debug("no master says what images there are", "error", err)
+			k.opts.Logger.Debug("cannot get the image list from any master", "error", err)
 		}
 		for _, i := range list {
 			all = append(all, i.Image)
@@ -229,7 +227,7 @@ func (k *Images) knows(ctx context.Context) []string {
 	return out
 }
 
-// login is a registry's credentials, empty where there are none.
+// login returns a registry's credentials, or empty strings if there are none.
 func (k *Images) login(ctx context.Context, host string) (user, password string, err error) {
 	content, err := k.opts.Secret(ctx, workload.RegistrySecret(host))
 	if err != nil || content == nil {
@@ -238,8 +236,7 @@ func (k *Images) login(ctx context.Context, host string) (user, password string,
 	return readLogin(host, content)
 }
 
-// MasterLogin is a registry's credentials on a master, which has all secrets;
-// empty where there are none.
+// MasterLogin returns a registry's credentials from the master's own secrets, or empty strings if there are none.
 func (k *Images) MasterLogin(_ context.Context, host string) (user, password string, err error) {
 	f, err := k.master.File(workload.KindSecret, workload.RegistrySecret(host))
 	if errors.Is(err, store.ErrNotFound) {
@@ -254,12 +251,12 @@ func (k *Images) MasterLogin(_ context.Context, host string) (user, password str
 func readLogin(host string, content []byte) (user, password string, err error) {
 	user, password, ok := strings.Cut(strings.TrimSpace(string(content)), ":")
 	if !ok || user == "" {
-		return "", "", fmt.Errorf("secret %s is not USER:PASSWORD", workload.RegistrySecret(host))
+		return "", "", fmt.Errorf("secret %s must have the form USER:PASSWORD", workload.RegistrySecret(host))
 	}
 	return user, password, nil
 }
 
-// Run gets what a master must have, and removes what nobody needs, until ctx ends.
+// Run removes unused images and blobs and, on a master, fetches missing blobs. It returns when ctx is done.
 func (k *Images) Run(ctx context.Context) error {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -293,7 +290,7 @@ func (k *Images) ready() bool {
 	}
 }
 
-// tidy tells when it is to be called again, zero for never.
+// tidy runs one pass of Run and returns when the next is due, or zero if none is.
 func (k *Images) tidy(ctx context.Context) (next time.Time) {
 	sooner := func(t time.Time) {
 		if !t.IsZero() && (next.IsZero() || t.Before(next)) {
@@ -313,15 +310,15 @@ func (k *Images) tidy(ctx context.Context) (next time.Time) {
 		_, at, err := k.local.Prune(ctx, refs, unusedImages)
 		sooner(at)
 		if err != nil && ctx.Err() == nil {
-			k.opts.Logger.Debug("unused images were not removed", "error", err)
+			k.opts.Logger.Debug("cannot remove unused images", "error", err)
 			sooner(time.Now().Add(time.Hour))
 		}
 	}
 	return next
 }
 
-// gather makes this master have all images of the index, and reports whether it
-// has those that were there when it began.
+// gather fetches all images in the index to this master. It reports whether the images listed at the start are
+// complete.
 func (k *Images) gather(ctx context.Context) bool {
 	all := k.keepIndex()
 	fetched := make(chan bool, 1)
@@ -330,18 +327,18 @@ func (k *Images) gather(ctx context.Context) bool {
 		select {
 		case whole := <-fetched:
 			if others {
-				k.Wake() // they are to be fetched, too
+				k.Wake() // fetch the new images next
 			}
 			return whole
 		case <-k.changed:
-			// The fetches may take hours, and must not remove what is pushed meanwhile.
+			// Fetching can take hours and must not evict blobs pushed in the meantime.
 			k.keepIndex()
 			others = true
 		}
 	}
 }
 
-// keepIndex has the blobs of all images of the index stay, and gives the images.
+// keepIndex protects the blobs of all indexed images from eviction and returns the images.
 func (k *Images) keepIndex() []workload.Image {
 	all := k.master.Images()
 	var digests []string
@@ -354,14 +351,14 @@ func (k *Images) keepIndex() []workload.Image {
 	return all
 }
 
-// fetchAll fetches what is missing of images, and reports whether all of it came.
+// fetchAll fetches the missing blobs of the images and reports whether it got them all.
 func (k *Images) fetchAll(ctx context.Context, all []workload.Image) bool {
 	whole := true
 	for _, i := range all {
 		for _, b := range i.Blobs {
 			if err := k.fetch.Fetch(ctx, b.Digest, nil); err != nil {
 				if ctx.Err() == nil {
-					k.opts.Logger.Warn("this master has not all of an image yet", "image", i.Ref, "error", err)
+					k.opts.Logger.Warn("image is still incomplete on this master", "image", i.Ref, "error", err)
 				}
 				whole = false
 				break

@@ -1,4 +1,3 @@
-// Package distribution brings the images that a node runs onto it, from masters and
-// neighbours, and passes them on. Package images has the parts; here they meet the
-// cluster: its view, its connections and its certificates.
+// Package distribution fetches the images that a node runs from masters and neighbors, and shares them with other
+// nodes. It connects package images to the cluster's view, connections and certificates.
 package distribution

@@ -20,15 +20,14 @@ import (
 )
 
 const (
-	// neighbourAsk bounds the question to a neighbour how much of a blob it has, the
-	// connection included: what cannot be reached must not hold up a pull.
+	// neighbourAsk is the timeout for a progress query to a neighbor, including the dial. An unreachable neighbor must
+	// not delay a pull.
 	neighbourAsk = 3 * time.Second
-	// guideAsk bounds the question to a master whom to fetch a blob from.
+	// guideAsk is the timeout for asking a master for a blob's sources.
 	guideAsk = 5 * time.Second
 )
 
-// link is a way to a node's blobs, kept for the next time. One without an id is to
-// a master, whichever.
+// link returns a cached client for a node's blobs. If id is empty, the client accepts any master.
 func (k *Images) link(address, id string) (*client.HTTP, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -51,7 +50,7 @@ func (k *Images) link(address, id string) (*client.HTTP, error) {
 	return c, err
 }
 
-// blobFrom opens a blob at a node.
+// blobFrom opens a blob on another node.
 func (k *Images) blobFrom(ctx context.Context, address, id, digest string, offset int64) (io.ReadCloser, int64, error) {
 	c, err := k.link(address, id)
 	if err != nil {
@@ -72,10 +71,10 @@ func isKind(err error, kind api.Kind) bool {
 	return errors.As(err, &e) && e.Kind == kind
 }
 
-// imageSource is a master that may have blobs, and knows who else has.
+// imageSource is a master that may have blobs and knows which other nodes have them.
 type imageSource struct {
 	k *Images
-	// node is empty where only the address is known.
+	// node is zero if only the address is known.
 	node    topology.Node
 	address string
 }
@@ -87,7 +86,7 @@ func (s imageSource) Blob(ctx context.Context, digest string, offset int64) (io.
 	return s.k.blobFrom(ctx, s.address, "", digest, offset)
 }
 
-// Near asks it for neighbours that have a blob.
+// Near asks the master for neighbors that have a blob.
 func (s imageSource) Near(ctx context.Context, digest string, not []string) ([]images.Neighbour, error) {
 	c, err := s.k.link(s.address, "")
 	if err != nil {
@@ -106,7 +105,7 @@ func (s imageSource) Near(ctx context.Context, digest string, not []string) ([]i
 	return out, nil
 }
 
-// neighbour is a node of this node's network that may have blobs.
+// neighbour is a node on the local network that may have blobs.
 type neighbour struct {
 	k *Images
 	api.BlobNode
@@ -115,7 +114,7 @@ type neighbour struct {
 func (n neighbour) ID() string   { return n.BlobNode.ID }
 func (n neighbour) Name() string { return n.BlobNode.Name }
 
-// Unreachable is false: a master has just named it.
+// Unreachable returns false, because a master has just suggested this node.
 func (n neighbour) Unreachable() bool { return false }
 
 func (n neighbour) Blob(ctx context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
@@ -133,8 +132,8 @@ func (n neighbour) Progress(ctx context.Context, digest string) (have int64, who
 	return u.Offset, u.Complete, u.Coming, err
 }
 
-// masters other than this node, the one that it is attached to first: also where a
-// router stands before that, and none advertises the address at which it is reached.
+// masters returns the other masters, with the attached master first. That master is included even if it is behind a
+// router and no master advertises the address used to reach it.
 func (k *Images) masters() []imageSource {
 	var out []imageSource
 	near := k.opts.Attached()
@@ -145,14 +144,14 @@ func (k *Images) masters() []imageSource {
 		out = append(out, imageSource{k, n, workload.HostPort(n.IP, n.APIPort)})
 	}
 	isNear := func(s imageSource) bool { return s.address == near }
-	if k.master == nil && near != "" && !slices.ContainsFunc(out, isNear) { // a master is attached to itself
+	if k.master == nil && near != "" && !slices.ContainsFunc(out, isNear) { // skipped on a master, which is attached to itself
 		out = append(out, imageSource{k: k, address: near})
 	}
 	slices.SortStableFunc(out, func(a, b imageSource) int { return first(isNear(a), isNear(b)) })
 	return out
 }
 
-// first orders what has a quality before what has not.
+// first is a comparison function that sorts true before false.
 func first(a, b bool) int {
 	switch {
 	case a == b:
@@ -163,11 +162,10 @@ func first(a, b bool) int {
 	return 1
 }
 
-// sources of a blob: masters in this node's own network before others. All nodes
-// of a network ask in the same order, so that they meet at the same master, which
-// has the blob cross their uplink once; and not all blobs at the same one. Of the
-// others, one that is reached only where none is advertised comes first: the advertised
-// addresses are likely to lead nowhere from here.
+// sources returns the masters to try for a blob, those on the local network first. Ties are broken by a hash of the
+// digest: all nodes on a network then pick the same master, so the blob crosses their uplink once, and different blobs
+// use different masters. Among remote masters, an unadvertised address comes first, because the advertised ones are
+// then probably unreachable.
 func (k *Images) sources(digest string) []images.Source {
 	list := k.masters()
 	own := network(k.own())
@@ -188,7 +186,7 @@ func (k *Images) sources(digest string) []images.Source {
 
 func lives(n topology.Node) bool { return !n.Reasons.Has(topology.ReasonUnreachable) }
 
-// own is this node's address as the masters know it.
+// own returns this node's address as the masters know it.
 func (k *Images) own() string {
 	for _, n := range k.opts.View().Nodes {
 		if n.ID == k.opts.Self.ID {
@@ -198,8 +196,7 @@ func (k *Images) own() string {
 	return k.opts.Self.Address
 }
 
-// network is that of an address, as far as the address alone tells: 24 bits of
-// IPv4, 64 of IPv6.
+// network guesses the subnet of an address: /24 for IPv4 and /64 for IPv6.
 func network(ip string) netip.Prefix {
 	a, err := netip.ParseAddr(ip)
 	if err != nil {
@@ -213,8 +210,8 @@ func network(ip string) netip.Prefix {
 	return p
 }
 
-// place is where a node is: its network, and what stands between that and this
-// master. Networks behind different routers may have the same addresses.
+// place identifies a node's site by its subnet and, behind NAT, by the source address that this master sees. Networks
+// behind different routers may use the same subnet.
 func place(n topology.Node, from netip.Addr) string {
 	out := network(n.IP).String()
 	if own, err := netip.ParseAddr(n.IP); err != nil || own.Unmap().WithZone("") != from.Unmap().WithZone("") {
@@ -223,7 +220,7 @@ func place(n topology.Node, from netip.Addr) string {
 	return out
 }
 
-// Near names nodes in the place of a node that have a blob, or are getting it.
+// Near returns the nodes at n's site that have a blob or are downloading it.
 func (k *Images) Near(digest string, n topology.Node, from netip.Addr, r api.BlobSourcesRequest) []api.BlobNode {
 	who := images.Sharer{ID: n.ID, Name: n.Name}
 	if r.Port > 0 {
