@@ -17,25 +17,25 @@ import (
 )
 
 const (
-	// lateness is how late this machine's own timers may be before it doubts itself.
+	// lateness is how late a local timer may fire before this node considers itself stalled.
 	lateness = 50 * time.Millisecond
-	// maxLate bounds how many steps of one question may be spoilt by that.
+	// maxLate is the maximum number of attempts of one request that are repeated because of local stalls.
 	maxLate = 20
-	// maxRelays bounds the questions that are put for others at one time, and maxRelay each one's time.
+	// maxRelays limits the concurrent indirect probes made for other nodes, and maxRelay the duration of each.
 	maxRelays = 16
 	maxRelay  = 5 * time.Second
 )
 
-// What a message is about.
+// Message kinds.
 const (
-	kindHere   = "here"   // are you there?
-	kindReach  = "reach"  // do you reach About at At? The answer comes by the end of Within.
-	kindSilent = "silent" // From has not heard About
+	kindHere   = "here"   // direct ping
+	kindReach  = "reach"  // indirect probe: ping About at address At, and reply within Within
+	kindSilent = "silent" // report that From gets no response from About
 	kindYes    = "yes"
 	kindNo     = "no"
 )
 
-// message is a question to one node, or the answer to it with the same Seq. Unknown fields are passed over.
+// message is a request to one node, or the reply with the same Seq. Unknown fields are ignored.
 type message struct {
 	Seq    uint64         `json:"q"`
 	Kind   string         `json:"k"`
@@ -51,7 +51,7 @@ func (q message) encode() []byte {
 	return b
 }
 
-// decodeMessage reads what another node sent and checks its names.
+// decodeMessage parses and validates a message from another node.
 func decodeMessage(b []byte) (message, bool) {
 	var q message
 	if len(b) > maxNote || json.Unmarshal(b, &q) != nil {
@@ -70,14 +70,14 @@ func decodeMessage(b []byte) (message, bool) {
 	return message{}, false
 }
 
-// errStalled says that this machine itself was too late to judge anybody.
-var errStalled = errors.New("this machine itself was stalled")
+// errStalled means that this node was stalled too often to draw a conclusion about another node.
+var errStalled = errors.New("this node was stalled")
 
-// asking is how a question is put: again and again until it is answered, or until span is over. Time in which this
-// machine was late itself doesn't count towards span: after a stall the others get to answer first.
+// asking is a retry policy: a request is resent at the interval every until it is answered or span has elapsed. Time
+// during which this node was stalled does not count toward span, so that peers can still reply after a stall.
 type asking struct{ every, span time.Duration }
 
-// questions are those of this node that wait for an answer.
+// questions tracks this node's outstanding requests.
 type questions struct {
 	mu      sync.Mutex
 	next    uint64
@@ -108,12 +108,12 @@ func (a *questions) answered(seq uint64, yes bool) {
 	defer a.mu.Unlock()
 	select {
 	case a.waiting[seq] <- yes:
-	default: // nobody waits, or the answer came twice
+	default: // no waiter, or a duplicate reply
 	}
 }
 
-// ask puts a question to the node at an address and gives its answer. Otherwise the error is [ErrUnreachable],
-// [ErrNoPath], errStalled or ctx's.
+// ask sends a request to an address and returns the reply. Without a reply it returns [ErrUnreachable], [ErrNoPath],
+// [ErrNotRunning], errStalled or ctx's error.
 func (m *Mesh) ask(ctx context.Context, r *running, to netip.AddrPort, q message, how asking) (bool, error) {
 	var answer <-chan bool
 	q.Seq, answer = m.questions.open()
@@ -145,14 +145,14 @@ func (m *Mesh) ask(ctx context.Context, r *running, to netip.AddrPort, q message
 		}
 	}
 	select {
-	case yes := <-answer: // just now
+	case yes := <-answer: // arrived at the deadline
 		return yes, nil
 	default:
 		return false, unanswered(failed)
 	}
 }
 
-// unanswered tells why there was no answer: err is the last one of sending.
+// unanswered returns the error for a request that got no reply. err is the result of the last send.
 func unanswered(err error) error {
 	for _, own := range []error{syscall.ENETUNREACH, syscall.ENETDOWN, syscall.EADDRNOTAVAIL, syscall.EPERM} {
 		if errors.Is(err, own) {
@@ -165,14 +165,13 @@ func unanswered(err error) error {
 	return ErrUnreachable
 }
 
-// ping asks the node id whether it is there.
 func (m *Mesh) ping(ctx context.Context, r *running, id string, at netip.AddrPort, how asking) error {
 	_, err := m.ask(ctx, r, at, message{Kind: kindHere, To: id}, how)
 	return err
 }
 
-// handleMessage takes a message in. It answers at the address that the question came from, whoever asks: no one is known before
-// joining, and a node may have moved.
+// handleMessage handles an incoming message. It replies to the source address even if the sender is unknown, because
+// the sender may not have joined yet or may have changed its address.
 func (m *Mesh) handleMessage(r *running, q message, from netip.AddrPort) {
 	switch {
 	case q.Kind == kindYes || q.Kind == kindNo:
@@ -189,13 +188,13 @@ func (m *Mesh) handleMessage(r *running, q message, from netip.AddrPort) {
 	}
 }
 
-// answer sends an answer. One that is lost is asked for again.
+// answer sends a reply. Send errors are ignored, because the requester retries.
 func (r *running) answer(to netip.AddrPort, q message, kind string) {
 	_ = r.wire.send(to, message{Seq: q.Seq, Kind: kind}.encode())
 }
 
-// relay asks another node for the one that asks. While it does, repetitions of the question are passed over; one that
-// comes later is a new question.
+// relay pings a node on behalf of the requester. Retransmissions are ignored while the ping is in progress. A later one
+// counts as a new request.
 func (m *Mesh) relay(r *running, q message, from netip.AddrPort) {
 	span := min(max(q.Within, 0), maxRelay)
 	end, ok := r.relays.begin(q.Seq)
@@ -207,13 +206,13 @@ func (m *Mesh) relay(r *running, q message, from netip.AddrPort) {
 		switch err := m.ping(r.wire.ctx, r, q.About, plain(q.At), asking{span / reachTries, span}); {
 		case err == nil:
 			r.answer(from, q, kindYes)
-		case errors.Is(err, ErrUnreachable): // and not because of this machine
+		case errors.Is(err, ErrUnreachable): // not a local failure
 			r.answer(from, q, kindNo)
 		}
 	})
 }
 
-// relays are the questions that are under way for others.
+// relays tracks the indirect probes in progress for other nodes.
 type relays struct {
 	mu  sync.Mutex
 	now map[uint64]struct{}
@@ -233,22 +232,22 @@ func (a *relays) begin(seq uint64) (end func(), ok bool) {
 	}, true
 }
 
-// MaxWord bounds what [Mesh.Tell] sends, in bytes.
+// MaxWord is the maximum size of a [Mesh.Tell] payload in bytes.
 const MaxWord = 512 << 10
 
-// wordMark begins a word. A note begins with a brace.
+// wordMark is the first byte of a Tell payload. A note starts with '{'.
 const wordMark = 'W'
 
-// Tell sends a word to a living member, over TCP and sealed with the mesh's keys, and returns when the kernel has taken
-// it. That it was heard is for the other one to say. Whoever holds the keys can tell anything: a word must prove
-// itself. [ErrUnreachable] where the member is not seen.
+// Tell sends a payload to a live member over TCP, encrypted with the mesh's keys. It returns once the kernel has
+// accepted the data, which does not confirm delivery. Any holder of the keys can send any payload, so the receiver must
+// authenticate it. Tell returns [ErrUnreachable] if the member is not alive.
 func (m *Mesh) Tell(ctx context.Context, id string, word []byte) error {
 	if len(word) > MaxWord {
-		return fmt.Errorf("tell %s: %w: %d bytes, at most %d", id, ErrInvalid, len(word), MaxWord)
+		return fmt.Errorf("send to %s: %w message size %d: the limit is %d bytes", id, ErrInvalid, len(word), MaxWord)
 	}
 	to, lives := m.view.member(id)
 	if !lives {
-		return fmt.Errorf("tell %s: %w", id, ErrUnreachable)
+		return fmt.Errorf("send to %s: %w", id, ErrUnreachable)
 	}
 	r := m.run.Load()
 	if !r.begin() {
@@ -262,15 +261,15 @@ func (m *Mesh) Tell(ctx context.Context, id string, word []byte) error {
 	select {
 	case err := <-sent:
 		if err != nil {
-			return fmt.Errorf("tell %s: %w", id, err)
+			return fmt.Errorf("send to %s: %w", id, err)
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("tell %s: %w", id, ctx.Err())
+		return fmt.Errorf("send to %s: %w", id, ctx.Err())
 	}
 }
 
-// decodeWord gives a copy: memberlist may use the bytes again.
+// decodeWord returns a copy of the payload, because memberlist may reuse the buffer.
 func decodeWord(b []byte) ([]byte, bool) {
 	if len(b) < 2 || b[0] != wordMark || len(b) > MaxWord+1 {
 		return nil, false

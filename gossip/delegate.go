@@ -15,12 +15,13 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// delegate hears memberlist. Most of its methods are called under memberlist's lock: they take a copy and return.
+// delegate receives memberlist's callbacks. Most are called under memberlist's lock, so they copy their input and
+// return quickly.
 type delegate struct {
 	m     *Mesh
 	wire  *transport
 	notes *memberlist.TransmitLimitedQueue
-	told  atomic.Pointer[[]byte] // this node's own meta, as memberlist tells it
+	told  atomic.Pointer[[]byte] // this node's meta as memberlist currently advertises it
 }
 
 var (
@@ -47,7 +48,7 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) {
 	d.m.view.alive(n.Name, addrOf(n), n.Meta)
 }
 
-// tells reports whether memberlist tells this node's newest meta.
+// tells reports whether memberlist advertises this node's latest meta.
 func (d *delegate) tells() bool {
 	told := d.told.Load()
 	return told != nil && bytes.Equal(*told, d.NodeMeta(0))
@@ -90,8 +91,8 @@ func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
 	return d.notes.GetBroadcasts(overhead, limit)
 }
 
-// LocalState gives every full exchange the goodbyes that are remembered: who was cut off when they were said takes
-// the death for a goodbye after all.
+// LocalState adds the known leave announcements to every full state exchange, so that a node that missed them can
+// reclassify those failures as graceful leaves.
 func (d *delegate) LocalState(bool) []byte {
 	left := d.m.view.departed()
 	if len(left) == 0 {
@@ -107,17 +108,17 @@ func (d *delegate) MergeRemoteState(b []byte, _ bool) {
 }
 
 const (
-	maxNote      = 16 << 10 // bytes of a note
-	maxFarewells = 64       // goodbyes in a note
+	maxNote      = 16 << 10 // maximum size of a note in bytes
+	maxFarewells = 64       // maximum number of farewells in a note
 )
 
-// farewell says that one instance of a node leaves on purpose.
+// farewell announces that one instance of a node is leaving gracefully.
 type farewell struct {
 	ID       string `json:"n"`
 	Instance string `json:"i"`
 }
 
-// note is this room's own message beside memberlist's. Unknown fields are passed over.
+// note is a user message that is sent through memberlist. Unknown fields are ignored.
 type note struct {
 	Bye []farewell `json:"bye,omitempty"`
 }
@@ -127,7 +128,7 @@ func encodeNote(f []farewell) []byte {
 	return b
 }
 
-// decodeNote reads what another node sent; what cannot be read is nothing.
+// decodeNote parses a note from another node. It returns nil for invalid input.
 func decodeNote(b []byte) []farewell {
 	var n note
 	if len(b) > maxNote || json.Unmarshal(b, &n) != nil {
@@ -136,7 +137,7 @@ func decodeNote(b []byte) []farewell {
 	return n.Bye[:min(len(n.Bye), maxFarewells)]
 }
 
-// broadcast is a note on its way to everybody; a newer one about the same node takes its place.
+// broadcast is a note queued for all members. A newer one about the same node replaces it.
 type broadcast struct {
 	name string
 	msg  []byte
@@ -150,7 +151,7 @@ func (b broadcast) Message() []byte                       { return b.msg }
 func (b broadcast) Finished()                             {}
 
 const (
-	// warnEvery and warnBurst bound warnings: anybody on the network can make memberlist complain per packet.
+	// warnEvery and warnBurst rate-limit warnings, because any host can make memberlist log one per packet.
 	warnEvery = 1
 	warnBurst = 20
 )
@@ -161,7 +162,7 @@ type libraryLog struct {
 	limit *rate.Limiter
 }
 
-// newLibraryLog gives memberlist a logger; one that formats nothing if nothing would be kept.
+// newLibraryLog returns a logger for memberlist. If warnings are disabled, the logger skips formatting altogether.
 func newLibraryLog(to *slog.Logger) *log.Logger {
 	if !to.Enabled(context.Background(), slog.LevelWarn) {
 		return log.New(io.Discard, "", 0)
@@ -180,9 +181,9 @@ func (l *libraryLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// parseLine splits a line into level and text. What memberlist calls errors are mostly other nodes' failures, so
-// they are warnings here; its infos are about suspicions that heal or become events, so they are for debugging, and so
-// is that it tells others it lives: every start and every move brings that.
+// parseLine splits a memberlist log line into level and text. Errors become warnings, because they mostly concern other
+// nodes' failures. Info lines become debug, because they concern suspicions that either clear or turn into events.
+// Refutations are debug too, because every restart and address change causes one.
 func parseLine(line []byte) (slog.Level, string) {
 	text := bytes.TrimSpace(line)
 	level := slog.LevelDebug

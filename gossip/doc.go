@@ -1,13 +1,11 @@
-// Package gossip is the encrypted mesh between all nodes of a cluster and the only room that knows
-// hashicorp/memberlist.
+// Package gossip implements the encrypted membership mesh between the nodes of a cluster. It is the only package that
+// uses hashicorp/memberlist.
 //
-// A [Mesh] says who is there, what each node says of itself ([Meta]), and who has gone. Its word is a suspicion,
-// never a verdict: memberlist declares a node dead for any stall as long as its window. Whoever decides asks
-// [Mesh.Reach] first, from as many machines as it can.
+// A [Mesh] reports which nodes are alive, their metadata ([Meta]), and which nodes have failed or left. A reported
+// failure is only a suspicion, because memberlist declares a node dead after any sufficiently long stall. Confirm it
+// with [Mesh.Reach] before acting on it.
 //
-// What this room adds to memberlist, and why, is in DESIGN.md beside this file: known addresses are dialled until
-// the views agree again, a goodbye is told from a death, a moved address is told from a stolen identity, and keys
-// change without a restart.
-//
-// The package may be used by node and whatever node wires together. It imports no other room.
+// On top of memberlist, the package redials known addresses until all views converge, distinguishes a graceful leave
+// from a failure and an address change from a duplicate identity, and rotates keys without a restart. DESIGN.md
+// explains why.
 package gossip

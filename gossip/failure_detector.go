@@ -13,53 +13,53 @@ import (
 )
 
 const (
-	// settling is how long memberlist's word is held back that may come from a stall of this node.
+	// settling is how long a Died event is withheld if a local stall may have caused it.
 	settling = 3 * time.Second
-	// company is how many others are asked at the same time as one that is silent: if they are silent too, it is this
-	// node that hears nothing. Fewer could all be lost with it; a cluster of boards has ten nodes.
+	// company is the number of other members that are pinged along with a silent one. If none replies, this node is the
+	// one that is cut off. A smaller sample of a ten-node cluster could all have failed together.
 	company = 8
 )
 
-// failureDetector beats for this node's watchers and listens for those that it watches. One that has missed its beats is
-// asked; one that doesn't answer either is told to the observers.
+// failureDetector sends beats to this node's watchers and monitors the beats of the nodes that it watches. It pings a
+// node that misses its beats, and reports the node to the observers if it does not reply.
 type failureDetector struct {
 	m     *Mesh
-	beats time.Duration // between two beats, at the full pace
+	beats time.Duration // beat interval when not idle
 	born  time.Time
-	wake  chan struct{} // capacity 1: somebody's time may be over
+	wake  chan struct{} // capacity 1; a deadline may have expired
 
-	turns atomic.Int64 // when it has its next turn at the latest, in nanoseconds since born
-	woke  atomic.Int64 // when the last stall of this node ended; 0 for never
+	turns atomic.Int64 // when the next beat is due, in nanoseconds since born
+	woke  atomic.Int64 // when the last local stall ended, or 0
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	timer    *time.Timer
-	next     time.Time // of the next beat
-	deaf     time.Time // when this node last found that it hears nobody
-	view     uint64    // the digest of this node's
+	next     time.Time // when the next beat is due
+	deaf     time.Time // when this node last found that it receives no packets
+	view     uint64    // digest of this node's view
 	watchers []Member
-	beaten   map[string]time.Time // when each watcher got its last beat
+	beaten   map[string]time.Time // when each watcher was last sent a beat
 	subjects map[string]*subject
 }
 
-// subject is a node that this one listens for: because the ring says so, or because it beats for this node, whose ring
-// may be another yet.
+// subject is a node that this node watches, either because the ring assigns it or because it sends beats here. The two
+// can differ until the views converge.
 type subject struct {
-	limit time.Duration      // of its silence
-	due   time.Time          // when it is asked
-	mine  bool               // by this node's ring
-	deaf  bool               // its last beat said so
-	tell  bool               // that it is, at the next look, even if it hears again: packets may overtake each other
-	stop  context.CancelFunc // ends the question under way; nil without
+	limit time.Duration      // silence timeout
+	due   time.Time          // when to start pinging
+	mine  bool               // assigned by this node's ring
+	deaf  bool               // the last beat had the deaf flag
+	tell  bool               // report it as deaf at the next check, even after a normal beat, since packets can be reordered
+	stop  context.CancelFunc // cancels the ping in progress; nil if there is none
 	views difference
 }
 
-// heard begins a new time of silence. Its last third is for asking.
+// heard restarts the silence timeout. Its last third is reserved for pings.
 func (s *subject) heard() {
 	s.due, s.deaf = time.Now().Add(s.limit-s.limit/3), false
 	s.end()
 }
 
-// end ends the question that is under way, if any.
+// end cancels the ping in progress, if any.
 func (s *subject) end() {
 	if s.stop != nil {
 		s.stop()
@@ -67,14 +67,13 @@ func (s *subject) end() {
 	}
 }
 
-// asking is how it is asked, six times.
+// asking returns the retry policy: six pings in a third of the timeout.
 func (s *subject) asking() asking { return asking{s.limit / 18, s.limit / 3} }
 
 func newFailureDetector(m *Mesh) *failureDetector {
 	return &failureDetector{m: m, beats: m.tune.beat, born: time.Now(), wake: make(chan struct{}, 1), subjects: map[string]*subject{}}
 }
 
-// run works until ctx ends.
 func (w *failureDetector) run(ctx context.Context, r *running) {
 	w.mu.Lock()
 	w.timer = time.NewTimer(0)
@@ -95,8 +94,8 @@ func (w *failureDetector) run(ctx context.Context, r *running) {
 	}
 }
 
-// turn brings the subjects in line with the ring. Who is new may take its whole time to beat. A new watcher gets its
-// first beat now.
+// turn updates the subjects and watchers from the ring. A new subject gets a full timeout for its first beat, and a new
+// watcher is sent a beat immediately.
 func (w *failureDetector) turn() {
 	w.m.activity.record()
 	g, self := w.m.view.ring(w.m.self())
@@ -125,13 +124,13 @@ func (w *failureDetector) turn() {
 	}
 }
 
-// limit is the slower end's: a link is as good as its worse end.
+// limit returns the silence timeout for a link, which is that of its slower end.
 func (w *failureDetector) limit(theirs time.Duration) time.Duration {
 	return max(theirs, w.m.tune.silence)
 }
 
-// heard takes in a beat. If this node's own is nearly due it is to go out now: soon all nodes beat at the same moment,
-// and each wakes up once for all of them. A wake-up costs more than the packets.
+// heard handles an incoming beat. If this node's own beat is nearly due, heard returns it to be sent now. This
+// synchronizes the beats of all nodes, so that each node wakes up once per interval. Wakeups cost more than packets.
 func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) outgoing {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -145,7 +144,7 @@ func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) outgoin
 	}
 	s.limit = w.limit(b.limit)
 	switch {
-	case !b.deaf || w.stalled(s.limit): // it could not hear this node, which was stalled
+	case !b.deaf || w.stalled(s.limit): // a local stall explains why the sender received nothing
 		s.heard()
 	case !s.deaf:
 		s.deaf, s.tell = true, true
@@ -160,8 +159,8 @@ func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) outgoin
 	return outgoing{}
 }
 
-// outgoing is a beat that is due, if any. It is sent without the lock: a socket may block, and whoever reads it waits
-// for the lock meanwhile.
+// outgoing is a beat to send, if any. It must be sent without holding mu, because the write may block while the
+// socket's reader is waiting for mu.
 type outgoing struct {
 	content []byte
 	to      []Member // never modified
@@ -169,11 +168,11 @@ type outgoing struct {
 
 func (b outgoing) send(r *running) {
 	for _, o := range b.to {
-		_ = r.wire.send(o.Addr, b.content) // a beat that could not be sent is a beat that was lost
+		_ = r.wire.send(o.Addr, b.content) // treated like packet loss
 	}
 }
 
-// beat gives the beat for every watcher and takes it for sent. The caller holds mu.
+// beat returns the beat for the watchers and records it as sent. The caller holds mu.
 func (w *failureDetector) beat(r *running) outgoing {
 	now := time.Now()
 	w.detectStall(now)
@@ -184,8 +183,8 @@ func (w *failureDetector) beat(r *running) outgoing {
 	return outgoing{beat{w.m.opts.ID, w.m.tune.silence, w.view, deaf}.encode(), w.waiting(now, deaf)}
 }
 
-// waiting are the watchers that are to get a beat now. One on a slower link gets them at its
-// own pace, since it is as patient, unless there is something to tell. The caller holds mu.
+// waiting returns the watchers that are due a beat. A watcher on a slower link has a longer timeout, so it gets beats
+// at its own slower rate unless all is set. The caller holds mu.
 func (w *failureDetector) waiting(now time.Time, all bool) (due []Member) {
 	own := w.m.beatInterval(w.m.tune)
 	for _, o := range w.watchers {
@@ -197,7 +196,7 @@ func (w *failureDetector) waiting(now time.Time, all bool) (due []Member) {
 	return due
 }
 
-// detectStall notices a stall of this node: its turn came late.
+// detectStall records a local stall if the beat is late.
 func (w *failureDetector) detectStall(now time.Time) {
 	if at := now.Sub(w.born); at-time.Duration(w.turns.Load()) > lateness {
 		w.woke.Store(int64(at))
@@ -210,15 +209,15 @@ func (w *failureDetector) stalled(d time.Duration) bool {
 	return now-time.Duration(w.turns.Load()) > lateness || woke > 0 && now-woke < d
 }
 
-// recentlyStalled reports whether what memberlist says may come from a stall of this node.
+// recentlyStalled reports whether a local stall may have caused memberlist's current suspicions.
 func (w *failureDetector) recentlyStalled() bool { return w.stalled(w.m.tune.suspecting()) }
 
-// isDeaf reports whether nothing has come in since this node found itself deaf. The caller holds mu.
+// isDeaf reports whether no packet has arrived since this node found itself cut off. The caller holds mu.
 func (w *failureDetector) isDeaf(r *running) bool {
 	return !w.deaf.IsZero() && !r.wire.heardSince(w.deaf)
 }
 
-// arm sets the timer to the next beat, or to whoever is due before. The caller holds mu.
+// arm sets the timer to the next beat or the earliest subject deadline. The caller holds mu.
 func (w *failureDetector) arm() {
 	first := w.next
 	for _, s := range w.subjects {
@@ -229,7 +228,7 @@ func (w *failureDetector) arm() {
 	w.timer.Reset(time.Until(first))
 }
 
-// inspect gives the beat if it is time for one, and asks whoever is due.
+// inspect pings the overdue subjects and returns the beat to send, if one is due.
 func (w *failureDetector) inspect(ctx context.Context, r *running) (due outgoing) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -267,10 +266,10 @@ func (w *failureDetector) inspect(ctx context.Context, r *running) (due outgoing
 	return due
 }
 
-// checkConnectivity asks a few others whether they are there, until ctx ends.
+// checkConnectivity pings a few other members to find out whether this node can still receive packets.
 func (w *failureDetector) checkConnectivity(ctx context.Context, r *running, id string, how asking) {
 	var delay time.Duration
-	if w.m.link(id).metered() { // one lost beat is enough to be asked there, and the first answers mostly come
+	if w.m.link(id).metered() { // a single lost beat triggers pings here, and the first ones usually succeed
 		delay = how.span / 2
 	}
 	for _, o := range w.m.view.others(company, id) {
@@ -284,12 +283,12 @@ func (w *failureDetector) checkConnectivity(ctx context.Context, r *running, id 
 	}
 }
 
-// recordAnswer takes in what became of a question.
+// recordAnswer handles the result of pinging a subject.
 func (w *failureDetector) recordAnswer(ctx context.Context, r *running, o Member, s *subject, began time.Time, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.subjects[o.ID] != s || s.stop == nil || errors.Is(err, context.Canceled) {
-		return // it has beaten meanwhile, or is none of ours any more
+		return // a beat arrived meanwhile, or the node is no longer a subject
 	}
 	s.stop = nil
 	deaf := !r.wire.heardSince(began)
@@ -298,44 +297,44 @@ func (w *failureDetector) recordAnswer(ctx context.Context, r *running, o Member
 		s.heard()
 		w.m.reached(o.ID)
 	case !errors.Is(err, ErrUnreachable):
-		s.due = time.Now().Add(s.limit / 3) // this machine was stalled or has no way: that says nothing
+		s.due = time.Now().Add(s.limit / 3) // inconclusive: this node was stalled or has no route
 	default:
 		s.due = time.Now().Add(2 * s.limit)
 		w.suspect(ctx, r, o, s, deaf)
 	}
 	if !s.mine {
-		delete(w.subjects, o.ID) // it lives and beats for others, or has been told
+		delete(w.subjects, o.ID) // it sends its beats elsewhere now, or has been reported
 	}
 	wake(w.wake)
 }
 
-// suspect tells that a subject is silent. The caller holds mu.
+// suspect reports a silent subject. The caller holds mu.
 func (w *failureDetector) suspect(ctx context.Context, r *running, o Member, s *subject, deaf bool) {
 	if deaf {
-		w.deaf, w.next = time.Now(), time.Time{} // say so at once
+		w.deaf, w.next = time.Now(), time.Time{} // send a beat with the deaf flag immediately
 		w.m.reportSilenceLocally(o.ID)
 		return
 	}
 	w.m.reportSilence(ctx, r, o.ID, s.asking())
-	r.wg.Go(func() { _ = w.m.Reach(ctx, o.ID, o.Addr) }) // perhaps it is only this link: Reach takes note of that
+	r.wg.Go(func() { _ = w.m.Reach(ctx, o.ID, o.Addr) }) // Reach records it if only this link is broken
 }
 
-// beatMark begins a beat; a message begins with '{'.
+// beatMark is the first byte of a beat. A message starts with '{'.
 const beatMark = 'B'
 
-// beat is a sign of life: the packet that a node sends to its watchers a few times a second. Nobody answers it and
-// nobody passes it on.
+// beat is the heartbeat packet that a node sends to its watchers, up to a few times a second. It is neither
+// acknowledged nor forwarded.
 type beat struct {
 	id string
-	// limit is how long the sender may be silent: its profile's, so that each is judged by its own link.
+	// limit is the silence timeout of the sender's profile.
 	limit time.Duration
-	// view is the digest of the sender's.
+	// view is the digest of the sender's view.
 	view uint64
-	// deaf says that the sender hears nobody: it lives, but nothing gets through to it.
+	// deaf is set if the sender is alive but receives no packets.
 	deaf bool
 }
 
-// Limits of a limit that is believed.
+// Bounds on the silence timeout that is accepted from a beat.
 const (
 	minSilence = 100 * time.Millisecond
 	maxSilence = time.Minute
@@ -367,15 +366,15 @@ func decodeBeat(b []byte) (beat, bool) {
 	return out, checkID(out.id) == nil
 }
 
-// watched is how many nodes watch each node.
+// watched is the number of watchers per node.
 const watched = 2
 
-// ring is all living nodes, this one included, sorted by id. Nodes with one view have one ring, so nobody has to
-// agree on who watches whom.
+// ring holds all live nodes, including this one, sorted by ID. Nodes with the same view compute the same ring, so
+// assigning watchers needs no coordination.
 type ring []Member
 
-// watchers gives who watches the node at place i: the next two whose link is no worse than its own, lest a node on
-// cable be watched by one whose radio stalls; where there are fewer such nodes, the next of the others too.
+// watchers returns the watchers of the node at index i. These are the next two nodes whose links are no worse than its
+// own, so that a wired node is not watched over Wi-Fi. If there are too few such nodes, the next other nodes fill in.
 func (g ring) watchers(i int) []Member {
 	next := make([]Member, 0, len(g))
 	for step := 1; step < len(g); step++ {
@@ -387,7 +386,7 @@ func (g ring) watchers(i int) []Member {
 	return next[:min(watched, len(next))]
 }
 
-// worse is 1 where a's link is worse than b's, or paid by volume; otherwise 0.
+// worse returns 1 if a's link is metered or slower than b's, and 0 otherwise.
 func worse(a, b Member) int {
 	if t := a.Meta.Profile.tuning(); t.metered() || t.silence > b.Meta.Profile.tuning().silence {
 		return 1
@@ -395,7 +394,7 @@ func worse(a, b Member) int {
 	return 0
 }
 
-// subjects gives whom a node watches.
+// subjects returns the nodes that id watches.
 func (g ring) subjects(id string) (out []Member) {
 	for i := range g {
 		if slices.ContainsFunc(g.watchers(i), func(w Member) bool { return w.ID == id }) {
@@ -405,8 +404,8 @@ func (g ring) subjects(id string) (out []Member) {
 	return out
 }
 
-// unwatched gives the nodes whose watchers are all silent, or unwatched themselves: when several boards go at once,
-// nobody is left to tell of them. The node self is never silent.
+// unwatched returns the nodes whose watchers are all silent or unwatched themselves. When several nodes fail at once,
+// no watcher is left to report these. The node self is never considered silent.
 func (g ring) unwatched(self string, silent func(id string) bool) (out []string) {
 	blind := map[string]bool{}
 	for more := true; more; {
@@ -425,17 +424,17 @@ func (g ring) unwatched(self string, silent func(id string) bool) (out []string)
 }
 
 const (
-	// spreading is how long two views may differ before they are exchanged. News may well be on its way still, but it is
-	// rare, and one exchange is cheap. Where beats are rarer than that the first that differs is enough.
+	// spreading is how long two views may differ before a full exchange. An update may still be propagating by then,
+	// but that is rare and an exchange is cheap. If the beat interval is longer, the first mismatch triggers it.
 	spreading = 400 * time.Millisecond
-	// exchangeEvery is the shortest time between two exchanges with one node; exchangeAgain that between two of the same
-	// views, which then differ for a reason: two machines with one id.
+	// exchangeEvery is the minimum interval between exchanges with one node. exchangeAgain applies if the previous
+	// exchange changed neither digest, as happens when two machines share an ID.
 	exchangeEvery = time.Second
 	exchangeAgain = 30 * time.Second
 )
 
-// digest is a fingerprint of all living nodes and what they say of themselves. Every beat carries its sender's: where a
-// watcher's is another, one of the two has missed news that the others spread only for seconds.
+// digest returns a hash of all live nodes and their metadata. Every beat carries its sender's digest. A mismatch means
+// that one side missed an update, which memberlist gossips for only a few seconds.
 func (g ring) digest(raw func(id string) []byte) uint64 {
 	h := fnv.New64a()
 	for _, o := range g {
@@ -447,15 +446,14 @@ func (g ring) digest(raw func(id string) []byte) uint64 {
 	return h.Sum64()
 }
 
-// difference is between this node's view and a subject's.
+// difference tracks a mismatch between this node's view and a subject's.
 type difference struct {
 	since time.Time
-	views [2]uint64 // mine and theirs when they were last exchanged
-	at    time.Time // when that was
+	views [2]uint64 // local and remote digest at the last exchange
+	at    time.Time // time of the last exchange
 }
 
-// due takes in the digests of both, of which the subject's may be as old as its beat, and reports whether it is time to
-// exchange the views.
+// due compares the digests and reports whether it is time to exchange views. theirs may be one beat interval old.
 func (d *difference) due(mine, theirs uint64, beats time.Duration) bool {
 	if mine == theirs {
 		d.since = time.Time{}
@@ -472,14 +470,14 @@ func (d *difference) due(mine, theirs uint64, beats time.Duration) bool {
 	return true
 }
 
-// exchange brings this node's view and another's together. Where the other isn't known it is dialled where it sent from.
+// exchange starts a full state exchange with a node. An unknown node is dialed at its source address.
 func (m *Mesh) exchange(r *running, id string, from netip.AddrPort) {
 	if o, lives := m.view.member(id); lives {
 		from = o.Addr
 	}
 	r.wg.Go(func() {
 		if err := m.dial(r, from); err != nil {
-			m.opts.Logger.Debug("gossip: views not exchanged", "peer", id, "error", err)
+			m.opts.Logger.Debug("gossip: state exchange failed", "peer", id, "error", err)
 		}
 	})
 }

@@ -8,23 +8,23 @@ import (
 )
 
 const (
-	// idleAfter is how long after the last change or silence the mesh begins to spare metered links. memberlist has
-	// declared a death by then.
+	// idleAfter is how long after the last change or missed beat the mesh starts to reduce traffic on metered links. It
+	// is longer than memberlist needs to declare a node dead.
 	idleAfter = 45 * time.Second
-	// idleProbe is the time between two probes that a node on a metered link sends while the mesh is idle, and between
-	// two that it gets from all others together.
+	// idleProbe is the interval between the probes that a node on a metered link sends while the mesh is idle. It is
+	// also the interval between the probes that it receives from all other nodes combined.
 	idleProbe = 30 * time.Second
-	// pushPullEvery is the time between two full exchanges with a random member. Over a metered link only one of
-	// pushPullSpared is made: the digests in the beats tell when one is needed.
+	// pushPullEvery is the interval between full state exchanges with a random member. On an idle metered link only one
+	// in pushPullSpared takes place, because the digests in the beats show when an exchange is needed.
 	pushPullEvery  = 30 * time.Second
 	pushPullSpared = 60
 )
 
-// activity knows whether the mesh is idle: nobody has come, gone, changed or fallen silent for a while.
+// activity tracks whether the mesh is idle, meaning that no member has recently joined, left, changed or gone silent.
 type activity struct {
 	born time.Time
 	last atomic.Int64  // nanoseconds since born
-	wake chan struct{} // capacity 1: ends a pause of the probes
+	wake chan struct{} // capacity 1; resumes paused probes
 }
 
 func newActivity() *activity { return &activity{born: time.Now(), wake: make(chan struct{}, 1)} }
@@ -36,11 +36,11 @@ func (a *activity) record() {
 
 func (a *activity) idle() bool { return time.Since(a.born)-time.Duration(a.last.Load()) > idleAfter }
 
-// CheckMembers has the mesh probe at its full pace for a while, over metered links too. It is for a caller that has a
-// reason of its own to doubt the network.
+// CheckMembers makes the mesh probe at its full rate for a while, including over metered links. Call it when there is
+// another reason to suspect a network problem.
 func (m *Mesh) CheckMembers() { m.activity.record() }
 
-// beatInterval is the time between two beats over a link now.
+// beatInterval returns the current interval between beats for a link.
 func (m *Mesh) beatInterval(t tuning) time.Duration {
 	if t.metered() && m.activity.idle() {
 		return t.idleBeat
@@ -48,7 +48,7 @@ func (m *Mesh) beatInterval(t tuning) time.Duration {
 	return t.beat
 }
 
-// sparedLinks is how many of this node's links are spared now.
+// sparedLinks returns the number of this node's links on which traffic is currently reduced.
 func (m *Mesh) sparedLinks() (n int) {
 	if !m.activity.idle() {
 		return 0
@@ -61,11 +61,12 @@ func (m *Mesh) sparedLinks() (n int) {
 	return n
 }
 
-// idleRound is how long memberlist takes to probe every member while links are spared.
+// idleRound returns how long memberlist takes to probe every member while traffic is reduced.
 func (m *Mesh) idleRound() time.Duration { return time.Duration(m.view.population()-1) * idleProbe }
 
-// pauseProbes delays memberlist's next probe after one that was answered over a metered link. memberlist has one
-// interval for all members and for life; it calls this in the goroutine that probes, and holds no lock.
+// pauseProbes delays memberlist's next probe after a successful probe over a metered link. This is needed because
+// memberlist has a single fixed probe interval. Blocking is safe: the caller is memberlist's probe goroutine, which
+// holds no lock.
 func (m *Mesh) pauseProbes(ctx context.Context, answered string) {
 	spared := m.sparedLinks()
 	if spared == 0 || !m.link(answered).metered() {
@@ -83,8 +84,8 @@ func (m *Mesh) pauseProbes(ctx context.Context, answered string) {
 	}
 }
 
-// pushPull exchanges the whole view with a random member now and then, until ctx ends. memberlist would do that itself,
-// but with every member alike.
+// pushPull periodically exchanges the full state with a random member until ctx is done. It replaces memberlist's own
+// push/pull, which cannot treat metered links differently.
 func (m *Mesh) pushPull(ctx context.Context, r *running) {
 	for {
 		select {
@@ -96,7 +97,7 @@ func (m *Mesh) pushPull(ctx context.Context, r *running) {
 			if m.link(o.ID).metered() && m.activity.idle() && rand.N(pushPullSpared) != 0 {
 				continue
 			}
-			r.wg.Go(func() { _, _ = r.list.Join([]string{o.Addr.String()}) }) // probes find out who does not answer
+			r.wg.Go(func() { _, _ = r.list.Join([]string{o.Addr.String()}) }) // probes detect unresponsive members
 		}
 	}
 }

@@ -17,28 +17,28 @@ import (
 )
 
 const (
-	// KeySize is the length of a key in bytes: AES-256.
+	// KeySize is the length of an AES-256 key in bytes.
 	KeySize = 32
-	// maxKeys bounds a keyring: every packet may be tried with each key.
+	// maxKeys limits the size of a keyring, because decrypting a packet may try every key.
 	maxKeys = 8
-	// maxKeyFile bounds a keyring file in bytes.
+	// maxKeyFile is the maximum size of a keyring file in bytes.
 	maxKeyFile = 4096
 )
 
-// ErrExposed says that a keyring file may be read by somebody else than its owner.
-var ErrExposed = errors.New("keyring file is open to others")
+// ErrExposed means that a keyring file is accessible to users other than its owner.
+var ErrExposed = errors.New("keyring file is accessible to other users")
 
-// Key is one AES-256 key. However it is printed, only its fingerprint shows.
+// Key is an AES-256 key. Formatting it prints only its fingerprint.
 type Key [KeySize]byte
 
 // NewKey returns a random key.
 func NewKey() Key {
 	var k Key
-	_, _ = rand.Read(k[:]) // crypto/rand.Read never fails: it ends the program instead
+	_, _ = rand.Read(k[:]) // never returns an error
 	return k
 }
 
-// Fingerprint is the first 8 hex digits of the key's SHA-256: enough to compare, useless to an attacker.
+// Fingerprint returns the first 8 hex digits of the key's SHA-256, which identify the key without revealing it.
 func (k Key) Fingerprint() string {
 	sum := sha256.Sum256(k[:])
 	return hex.EncodeToString(sum[:4])
@@ -47,29 +47,30 @@ func (k Key) Fingerprint() string {
 // Format prints the fingerprint for every verb.
 func (k Key) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, "key:"+k.Fingerprint()) }
 
-// MarshalText gives the fingerprint, so that a key that strays into JSON or a log stays secret.
+// MarshalText returns the fingerprint, so that a key cannot leak into JSON or logs.
 func (k Key) MarshalText() ([]byte, error) { return []byte("key:" + k.Fingerprint()), nil }
 
-// Keyring is the set of keys of a mesh: Primary encrypts, every key decrypts. At most 8 keys, all different.
-// To rotate: give every node the new key in Others, then make it everybody's Primary with the old one in Others,
-// then drop the old one.
+// Keyring holds up to 8 distinct keys. Primary encrypts, and any key decrypts.
+//
+// To rotate keys, first add the new key to Others on every node. Then make it Primary on every node, with the old key
+// in Others. Finally remove the old key.
 type Keyring struct {
 	Primary Key
 	Others  []Key
 }
 
-// Validate checks the keyring: a primary key that is not all zero, at most 8 keys, none twice.
+// Validate checks that the keyring has at most 8 keys, and that none is zero or a duplicate.
 func (r Keyring) Validate() error {
 	keys := r.keys()
 	if len(keys) > maxKeys {
-		return fmt.Errorf("%w: %d keys, at most %d", ErrInvalid, len(keys), maxKeys)
+		return fmt.Errorf("%w number of keys (%d): the limit is %d", ErrInvalid, len(keys), maxKeys)
 	}
 	for i, k := range keys {
 		if k == (Key{}) {
 			return fmt.Errorf("%w: key %d is empty", ErrInvalid, i+1)
 		}
 		if slices.Contains(keys[:i], k) {
-			return fmt.Errorf("%w: key %d is there twice", ErrInvalid, i+1)
+			return fmt.Errorf("%w: key %d is a duplicate", ErrInvalid, i+1)
 		}
 	}
 	return nil
@@ -80,7 +81,7 @@ func (r Keyring) Equal(o Keyring) bool { return slices.Equal(r.keys(), o.keys())
 
 func (r Keyring) keys() []Key { return append([]Key{r.Primary}, r.Others...) }
 
-// Encode gives the keyring's text form, the file's and the wire's: one key per line in base64, the primary first.
+// Encode returns the text form that is used in files and on the wire: one base64 key per line, primary first.
 func (r Keyring) Encode() []byte {
 	var b bytes.Buffer
 	for _, k := range r.keys() {
@@ -90,8 +91,8 @@ func (r Keyring) Encode() []byte {
 	return b.Bytes()
 }
 
-// ParseKeyring reads what Encode wrote. Empty lines and lines that start with # are passed over. Errors name the
-// line and never show its content.
+// ParseKeyring parses the output of Encode, ignoring empty lines and lines that start with #. Errors include the line
+// number but never the line's content.
 func ParseKeyring(text []byte) (Keyring, error) {
 	if len(text) > maxKeyFile {
 		return Keyring{}, fmt.Errorf("parse keyring: %w: longer than %d bytes", ErrInvalid, maxKeyFile)
@@ -110,7 +111,7 @@ func ParseKeyring(text []byte) (Keyring, error) {
 		keys = append(keys, Key(raw))
 	}
 	if len(keys) == 0 {
-		return Keyring{}, fmt.Errorf("parse keyring: %w: it holds no key", ErrInvalid)
+		return Keyring{}, fmt.Errorf("parse keyring: %w: no keys found", ErrInvalid)
 	}
 	r := Keyring{Primary: keys[0], Others: keys[1:]}
 	if err := r.Validate(); err != nil {
@@ -119,8 +120,8 @@ func ParseKeyring(text []byte) (Keyring, error) {
 	return r, nil
 }
 
-// LoadKeyring reads a keyring file. It refuses anything but a regular file without rights for group and others
-// ([ErrExposed]): a secret that was readable must be assumed known.
+// LoadKeyring reads a keyring from a regular file. It returns [ErrExposed] if the file has any group or other
+// permissions, because the keys must then be considered compromised.
 func LoadKeyring(path string) (Keyring, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -135,8 +136,8 @@ func LoadKeyring(path string) (Keyring, error) {
 		return Keyring{}, fmt.Errorf("load gossip keyring %s: %w: not a regular file", path, ErrInvalid)
 	}
 	if m := info.Mode().Perm(); m&0o077 != 0 {
-		return Keyring{}, fmt.Errorf("load gossip keyring %s: %w: its mode is %#o; set it with chmod 600, and "+
-			"rotate the key if somebody else may have read it", path, ErrExposed, m)
+		return Keyring{}, fmt.Errorf("load gossip keyring %s: %w: mode is %#o; run chmod 600 on it, and "+
+			"rotate the key if another user may have read it", path, ErrExposed, m)
 	}
 	text, err := io.ReadAll(io.LimitReader(f, maxKeyFile+1))
 	if err != nil {
@@ -149,10 +150,10 @@ func LoadKeyring(path string) (Keyring, error) {
 	return r, nil
 }
 
-// install brings a live memberlist keyring to exactly r, in r's order.
+// install updates a live memberlist keyring to contain exactly the keys of r, in order.
 //
-// memberlist's RemoveKey shifts the array that readers are walking without a lock; removing the *last* key shifts
-// nothing. So the keys to keep are moved to the front one by one, and the others are taken off the end.
+// memberlist's RemoveKey shifts a slice that readers iterate without a lock, so only removing the last key is safe.
+// install therefore moves the keys to keep to the front and removes the rest from the end.
 func (r Keyring) install(ring *memberlist.Keyring) error {
 	keep := r.keys()
 	for _, k := range keep {

@@ -9,28 +9,28 @@ import (
 	"time"
 )
 
-// Link is a pair of living nodes of which From gets no answer from To: neither hears the other, or only one of them.
+// Link is a pair of live nodes where From gets no response from To. One or both directions may be broken.
 type Link struct{ From, To string }
 
 const (
-	// mendedAfter is the pause between two looks at a broken link.
+	// mendedAfter is the interval between checks of a broken link.
 	mendedAfter = 500 * time.Millisecond
-	// mendTries is how often one look asks.
+	// mendTries is the number of pings per check.
 	mendTries = 3
-	// stale is how many rounds of memberlist's probes a member may be without a direct answer before this node asks
-	// it: a round probes every member once, in any order, and tells only of answers.
+	// stale is the number of memberlist probe rounds without a direct ack after which this node checks a member itself.
+	// A round probes each member once in random order, and memberlist reports only successful probes.
 	stale = 2
 )
 
-// links are those of this node that are broken though both ends live.
+// links tracks this node's broken links to live members.
 type links struct {
 	mu     sync.Mutex
-	broken []string      // ids, sorted
-	wake   chan struct{} // capacity 1: there are other ones
+	broken []string      // node IDs, sorted
+	wake   chan struct{} // capacity 1; signaled when broken changes
 }
 
-// Links gives the broken links between living nodes, sorted: those of this node, and what the others tell of theirs.
-// Each end tells its own.
+// Links returns the broken links between live nodes, sorted. It includes this node's own and those that other nodes
+// advertise.
 func (m *Mesh) Links() []Link {
 	var out []Link
 	for _, id := range m.links.all() {
@@ -47,7 +47,7 @@ func (l *links) all() []string {
 	return slices.Clone(l.broken)
 }
 
-// set takes in whether this node's link to another is broken. It reports whether that is news.
+// set records whether the link to a node is broken, and reports whether that is a change.
 func (l *links) set(id string, broken bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -64,27 +64,27 @@ func (l *links) set(id string, broken bool) bool {
 	return true
 }
 
-// linked takes in whether this node's link to a member works, and tells all of news.
+// linked records whether the link to a member works, and advertises any change.
 func (m *Mesh) linked(id string, works bool) {
 	if _, lives := m.view.member(id); (works || lives) && m.links.set(id, !works) {
 		m.publish()
 	}
 }
 
-// reached takes in a direct answer.
+// reached records a direct reply from a member.
 func (m *Mesh) reached(id string) {
 	m.view.reached(id)
 	m.observer.heard(id)
 	m.linked(id, true)
 }
 
-// publish tells of this node's broken links.
+// publish advertises this node's broken links in its meta.
 func (m *Mesh) publish() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	raw, err := m.meta.encode(m.links.all())
 	if err != nil {
-		return // cannot happen: the meta fits without them
+		return // cannot happen: encode drops the links that do not fit
 	}
 	m.rawMeta = raw
 	wake(m.metaChanged)
@@ -92,8 +92,8 @@ func (m *Mesh) publish() {
 	m.view.about(Rewired)
 }
 
-// watchLinks looks after broken links until they are mended, and for others: those of members that have not answered
-// without help for long, and those of which the other end tells. It ends with ctx.
+// watchLinks rechecks broken links until they recover. It also detects new ones, by checking members that have not
+// replied directly for a while or that report a broken link to this node. It runs until ctx is done.
 func (m *Mesh) watchLinks(ctx context.Context, r *running) {
 	for {
 		pause := stale * m.tune.probe
@@ -114,19 +114,19 @@ func (m *Mesh) watchLinks(ctx context.Context, r *running) {
 		}
 		for _, o := range doubtful {
 			if !slices.Contains(broken, o.ID) {
-				_ = m.Reach(ctx, o.ID, o.Addr) // it takes note
+				_ = m.Reach(ctx, o.ID, o.Addr) // Reach records the state of the link
 			}
 		}
 	}
 }
 
-// unanswering gives the members that have not answered without help for longer than the probes' turns explain.
+// unanswering returns the members that have not replied directly for longer than the probe schedule explains.
 func (m *Mesh) unanswering(ctx context.Context, r *running) []Member {
 	distant := m.view.distant(stale * time.Duration(m.view.population()-1) * m.tune.probe)
 	if m.sparedLinks() == 0 {
 		return distant
 	}
-	// The probes pause. Links that cost nothing are tried here instead.
+	// memberlist's probes are paused, so ping over the unmetered links here instead.
 	overdue := m.view.distant(stale * m.idleRound())
 	return slices.DeleteFunc(distant, func(o Member) bool {
 		if ctx.Err() != nil || m.link(o.ID).metered() && !slices.Contains(overdue, o) {
@@ -140,13 +140,13 @@ func (m *Mesh) unanswering(ctx context.Context, r *running) []Member {
 	})
 }
 
-// mend asks over the broken links.
+// mend pings over the broken links and clears those that work again.
 func (m *Mesh) mend(ctx context.Context, r *running, broken []string) {
 	var wg sync.WaitGroup
 	for _, id := range broken {
 		o, lives := m.view.member(id)
 		if !lives {
-			m.linked(id, true) // there is no link to speak of
+			m.linked(id, true) // only links to live members are tracked
 			continue
 		}
 		wg.Go(func() {
@@ -159,7 +159,7 @@ func (m *Mesh) mend(ctx context.Context, r *running, broken []string) {
 	wg.Wait()
 }
 
-// links gives what living members tell of their links to living ones.
+// links returns the broken links between live nodes that other members advertise.
 func (v *view) links() (out []Link) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -173,12 +173,12 @@ func (v *view) links() (out []Link) {
 	return out
 }
 
-// accusers gives the living members that say they don't reach this node.
+// accusers returns the live members that report a broken link to this node.
 func (v *view) accusers() []Member {
 	return v.some(func(e *entry) bool { return e.lives() && slices.Contains(e.broken, v.self) })
 }
 
-// about tells of this node itself: its broken links are others, or somebody has asked after it.
+// about publishes an event that concerns this node itself: Rewired or Asked.
 func (v *view) about(k Kind) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -187,7 +187,7 @@ func (v *view) about(k Kind) {
 	}
 }
 
-// reached takes in a direct answer.
+// reached records a direct reply from a member.
 func (v *view) reached(id string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -196,7 +196,7 @@ func (v *view) reached(id string) {
 	}
 }
 
-// distant gives the living that have been without a direct answer for longer than d.
+// distant returns the live members that have not replied directly for longer than d.
 func (v *view) distant(d time.Duration) []Member {
 	return v.some(func(e *entry) bool {
 		return e.lives() && time.Since(e.Since) > d && time.Since(e.direct) > d

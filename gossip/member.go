@@ -13,16 +13,16 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// State is what the mesh currently believes of a member.
+// State is a member's state in this node's view.
 type State int
 
 const (
-	// Alive: probes are answered, or it hasn't been told otherwise yet. memberlist's *suspect* is Alive here: it
-	// has no callback for it.
+	// Alive means that the member has not been declared dead. It includes memberlist's suspect state, for which there
+	// is no callback.
 	Alive State = iota + 1
-	// Lost: declared dead. A suspicion, to be confirmed with [Mesh.Reach].
+	// Lost means that memberlist declared the member dead. Confirm it with [Mesh.Reach].
 	Lost
-	// Left: it said goodbye.
+	// Left means that the member left gracefully.
 	Left
 )
 
@@ -42,35 +42,37 @@ func (s State) String() string {
 type Member struct {
 	ID    string
 	Addr  netip.AddrPort // gossip address
-	Meta  Meta           // zero where the node's meta could not be read
+	Meta  Meta           // zero if the meta could not be decoded
 	State State
-	// Since is when State began, with this machine's monotonic clock.
+	// Since is when State last changed, by the local monotonic clock.
 	Since time.Time
 }
 
-// Kind says what happened to a member.
+// Kind is the type of an Event.
 type Kind int
 
 const (
-	// Joined: the member is alive and either wasn't before or is another process now (its Meta.Instance differs).
+	// Joined means that the member became alive or restarted with a new Meta.Instance.
 	Joined Kind = iota + 1
-	// Updated: the member's meta changed, its process is the same.
+	// Updated means that the member's meta or address changed without a restart.
 	Updated
-	// Died: memberlist declared the member dead; its state is Lost. Confirm with [Mesh.Reach] before acting.
+	// Died means that memberlist declared the member dead and its state is Lost. Confirm with [Mesh.Reach] before
+	// acting.
 	Died
-	// Departed: the member said goodbye; its state is Left. It may follow a Died that was told too early.
+	// Departed means that the member left gracefully and its state is Left. It may follow a premature Died.
 	Departed
-	// Conflict: two machines answer to one id, each was asked and each answered. Member is the one that the mesh
-	// holds, Other the address of the second.
+	// Conflict means that two machines replied to pings for the same ID. Event.Member is the one in the view, and
+	// Event.Other is the address of the second.
 	Conflict
-	// Silent: the member has stopped beating and has not answered the node that watches it, which memberlist will take
-	// seconds to notice. Its state is still Alive. Told to the observers ([Mesh.SetObservers]), and of an observer to
-	// everybody, again while it lasts. Confirm with [Mesh.Reach] before acting.
+	// Silent means that the member stopped sending beats and did not reply to its watcher. Its state is still Alive,
+	// because memberlist takes seconds longer to notice. The event repeats while the silence lasts. It is delivered on
+	// the observers ([Mesh.SetObservers]), or on all nodes if the member is an observer. Confirm with [Mesh.Reach]
+	// before acting.
 	Silent
-	// Rewired: other links are broken than before ([Mesh.Links]). Member is empty.
+	// Rewired means that the result of [Mesh.Links] changed. Event.Member is empty.
 	Rewired
-	// Asked: somebody has asked this node itself whether it is there, because it was silent or held for lost: whoever has
-	// no connection may find that there is a way again. Member is empty.
+	// Asked means that another node pinged this node because it seemed silent or lost. For a disconnected node, this is
+	// a hint that the network works again. Event.Member is empty.
 	Asked
 )
 
@@ -96,7 +98,7 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// Event is one change. Member is the state after it.
+// Event is a membership change. Member is the state after the change.
 type Event struct {
 	Kind   Kind
 	Member Member
@@ -104,11 +106,11 @@ type Event struct {
 	Other netip.AddrPort
 	// By is the node that found the member Silent, or [Unwatched].
 	By string
-	// Snapshot marks what was so already when Follow began.
+	// Snapshot marks an event that describes the initial state when Follow was called.
 	Snapshot bool
 }
 
-// MaxMeta is the largest encoded [Meta] in bytes: memberlist's own limit, beyond which it panics.
+// MaxMeta is the maximum size of an encoded [Meta] in bytes. memberlist panics above this limit.
 const MaxMeta = memberlist.MetaMaxSize
 
 const (
@@ -117,42 +119,42 @@ const (
 	maxVersion  = 64
 	maxInstance = 32
 	maxProfile  = 16
-	// maxBroken bounds the broken links that a node tells of. Fewer are told where they don't fit into MaxMeta.
+	// maxBroken is the maximum number of broken links that a node advertises. It advertises fewer if they would exceed
+	// MaxMeta.
 	maxBroken = 16
 )
 
-// Meta is what a node says of itself to everybody. It travels with every announcement of the node, so it is small.
+// Meta is the metadata that a node advertises. It must stay small, because every announcement of the node carries it.
 type Meta struct {
-	// Role is the node's role as topology names it, at most 32 bytes.
+	// Role is the node's topology.Role, at most 32 bytes.
 	Role string `json:"r,omitempty"`
-	// API is the address of the node's API; the zero value where it has none.
+	// API is the address of the node's API, or the zero value if it has none.
 	API netip.AddrPort `json:"a,omitzero"`
-	// Version is the version of the node's program, at most 64 bytes.
+	// Version is the version of the node's binary, at most 64 bytes.
 	Version string `json:"p,omitempty"`
-	// Instance is random for every start of the process, at most 32 bytes: a node that came back with another
-	// instance has been restarted, however quick it was.
+	// Instance is a random ID for each process start, at most 32 bytes. It reveals even a very fast restart.
 	Instance string `json:"i,omitempty"`
-	// Profile is the node's link, by which the others judge its silence. The mesh sets it from its options.
+	// Profile is the node's link type, which determines its failure timeout. The mesh sets it from Options.
 	Profile Profile `json:"l,omitempty"`
-	// Epoch is the newest part of the cluster's history that the node has heard of; 0 where it says nothing. It is a
-	// hint: whoever holds the keys of the mesh can say anything.
+	// Epoch is the latest cluster epoch known to the node, or 0 if not reported. It is only a hint, because any holder
+	// of the mesh's keys can forge it.
 	Epoch uint64 `json:"e,omitempty"`
-	// Plan is the revision of the plan that the node obeys; 0 where it says nothing.
+	// Plan is the revision of the node's applied plan, or 0 if not reported.
 	Plan int64 `json:"n,omitempty"`
 }
 
-// wireMeta is version 1 of the encoding: JSON with one-letter keys. Keys are only ever added, so a reader of any
-// version takes what it knows and passes over the rest.
+// wireMeta is version 1 of the encoding: JSON with one-letter keys. Keys are only ever added, and readers ignore
+// unknown keys.
 type wireMeta struct {
 	Format int `json:"v"`
 	Meta
-	Broken []string `json:"b,omitempty"` // ids of living members that it doesn't reach
+	Broken []string `json:"b,omitempty"` // IDs of the live members that the node cannot reach
 }
 
-// Encode gives the wire form, at most [MaxMeta] bytes.
+// Encode returns the wire form, which is at most [MaxMeta] bytes.
 func (m Meta) Encode() ([]byte, error) { return m.encode(nil) }
 
-// encode adds as many of the broken links as there is room for.
+// encode returns the wire form with as many of the broken links as fit.
 func (m Meta) encode(broken []string) ([]byte, error) {
 	if err := m.check(); err != nil {
 		return nil, fmt.Errorf("encode gossip meta: %w", err)
@@ -165,7 +167,7 @@ func (m Meta) encode(broken []string) ([]byte, error) {
 		case len(b) <= MaxMeta:
 			return b, nil
 		case len(broken) == 0:
-			return nil, fmt.Errorf("encode gossip meta: %w: %d bytes, at most %d", ErrInvalid, len(b), MaxMeta)
+			return nil, fmt.Errorf("encode gossip meta: %w size %d: the limit is %d bytes", ErrInvalid, len(b), MaxMeta)
 		}
 	}
 }
@@ -177,23 +179,23 @@ func (m Meta) check() error {
 	}{{"Role", m.Role, maxRole}, {"Version", m.Version, maxVersion}, {"Instance", m.Instance, maxInstance},
 		{"Profile", string(m.Profile), maxProfile}} {
 		if len(f.value) > f.limit {
-			return fmt.Errorf("%s: %w: %d bytes, at most %d", f.name, ErrInvalid, len(f.value), f.limit)
+			return fmt.Errorf("%s: %w length %d: the limit is %d bytes", f.name, ErrInvalid, len(f.value), f.limit)
 		}
 		if !utf8.ValidString(f.value) {
 			return fmt.Errorf("%s: %w: not UTF-8", f.name, ErrInvalid)
 		}
 	}
 	if m.API.Addr().Zone() != "" {
-		return fmt.Errorf("API: %w: an address with a zone means nothing on another machine", ErrInvalid)
+		return fmt.Errorf("API: %w: address must not have an IPv6 zone", ErrInvalid)
 	}
 	return nil
 }
 
-// decodeMeta reads a wire form of this or a later version, and gives the broken links too, sorted. Unknown fields are
-// passed over; bytes that no version would write are an error.
+// decodeMeta parses the wire form of this or a later version, ignoring unknown fields. It also returns the broken
+// links, sorted.
 func decodeMeta(b []byte) (Meta, []string, error) {
 	if len(b) > MaxMeta {
-		return Meta{}, nil, fmt.Errorf("decode gossip meta: %w: %d bytes, at most %d", ErrInvalid, len(b), MaxMeta)
+		return Meta{}, nil, fmt.Errorf("decode gossip meta: %w size %d: the limit is %d bytes", ErrInvalid, len(b), MaxMeta)
 	}
 	var w wireMeta
 	if err := json.Unmarshal(b, &w); err != nil {
@@ -210,7 +212,7 @@ func decodeMeta(b []byte) (Meta, []string, error) {
 	return w.Meta, broken[:min(len(broken), maxBroken)], nil
 }
 
-// NewInstance returns a random instance id of 16 hex digits.
+// NewInstance returns a random instance ID of 16 hex digits.
 func NewInstance() string {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails

@@ -16,21 +16,20 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// ErrNotRunning says that the mesh has not become ready yet, has ended, or was started twice.
+// ErrNotRunning means that the mesh is not ready yet, has stopped, or was started twice.
 var ErrNotRunning = errors.New("gossip mesh is not running")
 
 const (
-	// leaveLimit bounds how long a goodbye is spread before the mesh ends without it. One round of gossip fits in, in
-	// every profile.
+	// leaveLimit is the timeout for broadcasting a leave. It covers one gossip round in every profile.
 	leaveLimit = 600 * time.Millisecond
-	// noteAhead bounds how long the goodbye runs ahead of what looks like a death.
+	// noteAhead is the maximum head start of the farewell over memberlist's leave, which looks like a failure.
 	noteAhead = 100 * time.Millisecond
-	// announceLimit bounds the wait for a new meta to be sent; it goes on being sent after that.
+	// announceLimit is how long to wait for new meta to be broadcast. The broadcast continues afterward.
 	announceLimit = 200 * time.Millisecond
 )
 
-// Mesh is this node's membership in the gossip mesh. All methods may be called from any goroutine, before, during
-// and after Run.
+// Mesh is this node's membership in the gossip mesh. Its methods are safe for concurrent use before, during and after
+// Run.
 type Mesh struct {
 	opts      Options
 	tune      tuning
@@ -47,35 +46,35 @@ type Mesh struct {
 
 	metaChanged chan struct{}   // capacity 1
 	redialNow   chan struct{}   // capacity 1
-	conflicts   chan idConflict // small; dropped when full, because gossip repeats it
+	conflicts   chan idConflict // sends are dropped when full, because gossip repeats them
 	dials       atomic.Uint64
 	rejoins     atomic.Uint64
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	keyring Keyring
 	ring    *memberlist.Keyring // nil while not running
 	meta    Meta
 	rawMeta []byte
 	peers   []netip.AddrPort
-	claims  map[netip.AddrPort]time.Time // where a node has moved to, and until when that is worth a dial
+	claims  map[netip.AddrPort]time.Time // new addresses of moved nodes, and until when to dial them
 }
 
-// running is what exists only during Run.
+// running holds the state that exists only during Run.
 type running struct {
 	list   *memberlist.Memberlist
-	log    *log.Logger // memberlist's
+	log    *log.Logger // memberlist's logger
 	wire   *transport
 	notes  *memberlist.TransmitLimitedQueue
 	relays relays
-	update func(wait time.Duration) error // has list tell the newest meta
-	tells  func() bool                    // whether it does
+	update func(wait time.Duration) error // makes list advertise the latest meta
+	tells  func() bool                    // reports whether list advertises the latest meta
 
 	mu    sync.Mutex
 	ended bool
 	wg    sync.WaitGroup // calls that use list
 }
 
-// begin holds the running parts for one call; end lets go.
+// begin reports whether the mesh is running. If it is, shutdown waits until the caller calls end.
 func (r *running) begin() bool {
 	if r == nil {
 		return false
@@ -90,7 +89,7 @@ func (r *running) begin() bool {
 
 func (r *running) end() { r.wg.Done() }
 
-// New checks the options. It opens nothing and starts nothing.
+// New validates the options and returns a mesh. It opens no sockets and starts no goroutines.
 func New(o Options) (*Mesh, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -114,10 +113,10 @@ func New(o Options) (*Mesh, error) {
 	return m, m.SetPeers(o.Peers)
 }
 
-// Ready is closed when the mesh listens and may be dialled. Members are found after that.
+// Ready returns a channel that is closed once the mesh is listening. Members are discovered after that.
 func (m *Mesh) Ready() <-chan struct{} { return m.ready }
 
-// Addr is the address that others dial: after Ready with its real port.
+// Addr returns the advertised address. After Ready, it includes the actual port.
 func (m *Mesh) Addr() netip.AddrPort {
 	if r := m.run.Load(); r != nil {
 		return r.wire.advertise
@@ -125,15 +124,14 @@ func (m *Mesh) Addr() netip.AddrPort {
 	return plain(m.opts.Advertise)
 }
 
-// Members gives the other nodes, sorted by id: those alive, and up to 128 that were lost or have left.
+// Members returns the other nodes, sorted by ID: all live ones, and up to 128 that are lost or have left.
 func (m *Mesh) Members() []Member { return m.view.list() }
 
-// self is this node as the others see it.
 func (m *Mesh) self() Member {
 	return Member{ID: m.opts.ID, Addr: m.Addr(), Meta: m.Meta(), State: Alive}
 }
 
-// raw is what a node says of itself, encoded.
+// raw returns a node's encoded meta.
 func (m *Mesh) raw(id string) []byte {
 	if id != m.opts.ID {
 		return m.view.raw(id)
@@ -143,14 +141,14 @@ func (m *Mesh) raw(id string) []byte {
 	return m.rawMeta
 }
 
-// Meta is what this node says of itself.
+// Meta returns this node's metadata.
 func (m *Mesh) Meta() Meta {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.meta
 }
 
-// SetMeta changes what this node says of itself and tells the others. Instance and Profile stay as they were.
+// SetMeta updates and advertises this node's metadata. It leaves Instance and Profile unchanged.
 func (m *Mesh) SetMeta(meta Meta) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -167,8 +165,8 @@ func (m *Mesh) SetMeta(meta Meta) error {
 	return nil
 }
 
-// SetPeers replaces the addresses where members are known to be. The mesh dials those at which it sees nobody
-// alive: at once, then every second. When everybody is seen, nothing is sent.
+// SetPeers replaces the known member addresses. The mesh dials each address that has no live member, immediately and
+// then every second.
 func (m *Mesh) SetPeers(peers []netip.AddrPort) error {
 	if err := checkPeers(peers); err != nil {
 		return fmt.Errorf("set gossip peers: %w", err)
@@ -184,14 +182,14 @@ func (m *Mesh) SetPeers(peers []netip.AddrPort) error {
 	return nil
 }
 
-// Keys is the keyring as it was set last.
+// Keys returns the current keyring.
 func (m *Mesh) Keys() Keyring {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return Keyring{m.keyring.Primary, slices.Clone(m.keyring.Others)}
 }
 
-// SetKeys changes the keyring without a restart. A key that is not in r stops working at once.
+// SetKeys replaces the keyring without a restart. Keys that are not in r stop working immediately.
 func (m *Mesh) SetKeys(r Keyring) error {
 	if err := r.Validate(); err != nil {
 		return fmt.Errorf("set gossip keys: %w", err)
@@ -204,19 +202,19 @@ func (m *Mesh) SetKeys(r Keyring) error {
 		}
 	}
 	m.keyring = Keyring{r.Primary, slices.Clone(r.Others)}
-	wake(m.redialNow) // whoever did not understand us before may do so now
+	wake(m.redialNow) // peers with a different key may be reachable now
 	return nil
 }
 
-// Run joins the mesh and works until ctx ends; then it says goodbye, for at most 0.7 s, closes its sockets and
-// returns nil. It returns an error only if it could not listen. A mesh runs once.
+// Run joins the mesh and runs until ctx is done. It then leaves gracefully within 0.7s, closes its sockets and returns
+// nil. Run returns an error only if it cannot listen or is called twice.
 //
-// What Run started has ended when it returns, but for what memberlist gives no way to wait for. Its readers end at
-// once; a probe that was under way sleeps on until its time is over, up to 3 probe intervals (lan 3 s, wifi 4.5 s,
-// wan 6 s). It sends, logs and tells nothing any more. A test that looks for leaked goroutines waits that long.
+// memberlist provides no way to wait for its goroutines, so some may outlive Run. Its readers exit immediately, but a
+// probe in progress sleeps for up to 3 probe intervals (lan 3s, wifi 4.5s, wan 6s), without sending, logging or
+// publishing anything. Goroutine leak checks must wait that long.
 func (m *Mesh) Run(ctx context.Context) error {
 	if !m.began.CompareAndSwap(false, true) {
-		return fmt.Errorf("run gossip mesh again: %w: make a new one", ErrNotRunning)
+		return fmt.Errorf("run gossip mesh again: %w: create a new mesh", ErrNotRunning)
 	}
 	r, err := m.start()
 	if err != nil {
@@ -224,7 +222,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	}
 	m.run.Store(r)
 	close(m.ready)
-	m.opts.Logger.Info("gossip is up", "addr", m.Addr(), "profile", m.opts.Profile)
+	m.opts.Logger.Info("gossip started", "addr", m.Addr(), "profile", m.opts.Profile)
 
 	var wg sync.WaitGroup
 	wg.Go(func() { m.announce(ctx, r) })
@@ -263,7 +261,7 @@ func (m *Mesh) start() (*running, error) {
 	return r, nil
 }
 
-// openRing makes memberlist's keyring, which SetKeys changes from then on.
+// openRing creates memberlist's keyring, which SetKeys updates from then on.
 func (m *Mesh) openRing() (*memberlist.Keyring, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -283,7 +281,7 @@ func (m *Mesh) announce(ctx context.Context, r *running) {
 			return
 		case <-m.metaChanged:
 		}
-		// memberlist drops an update while it refutes at the same moment that this node is dead.
+		// Retry, because memberlist drops an update that races with refuting this node's death.
 		for told := false; !told && ctx.Err() == nil; told = r.tells() {
 			if err := r.update(announceLimit); err != nil {
 				m.opts.Logger.Debug("gossip: new meta is still being sent", "error", err)
@@ -292,12 +290,12 @@ func (m *Mesh) announce(ctx context.Context, r *running) {
 	}
 }
 
-// stop says goodbye and takes everything down. It leaves memberlist's last probe behind: that would be seconds of every
-// stop. The view is deaf, the sockets are closed and the log is cut off before, so the probe is alone with itself.
+// stop leaves the mesh and shuts it down. It does not wait for memberlist's last probe, which could take seconds. That
+// probe is harmless, because the view, the sockets and the log are closed by then.
 func (m *Mesh) stop(r *running) {
 	m.sayGoodbye(r)
 	if err := r.list.Leave(leaveLimit); err != nil {
-		m.opts.Logger.Debug("gossip: left without having told everybody", "error", err)
+		m.opts.Logger.Debug("gossip: leave was not broadcast to all members", "error", err)
 	}
 	m.mu.Lock()
 	m.ring = nil
@@ -313,8 +311,8 @@ func (m *Mesh) stop(r *running) {
 	r.wg.Wait()
 }
 
-// sayGoodbye tells everybody alive that this instance leaves; memberlist's own word for it looks like a death to
-// the others' event callbacks.
+// sayGoodbye notifies all live members that this instance is leaving. In memberlist's callbacks, its own leave message
+// is indistinguishable from a failure.
 func (m *Mesh) sayGoodbye(r *running) {
 	note := encodeNote([]farewell{{m.opts.ID, m.Meta().Instance}})
 	var told bool
@@ -323,31 +321,29 @@ func (m *Mesh) sayGoodbye(r *running) {
 			continue
 		}
 		told = true
-		// A lost packet is made good by the queue below.
+		// The broadcast below makes up for lost packets.
 		_ = r.list.SendToAddress(memberlist.Address{Addr: o.Addr.String(), Name: o.ID}, note)
 	}
 	if told {
 		r.notes.QueueBroadcast(broadcast{m.opts.ID, note})
-		<-time.After(min(m.tune.gossip, noteAhead)) // the note should be there before the death
+		<-time.After(min(m.tune.gossip, noteAhead)) // let the note arrive before memberlist's leave
 	}
 }
 
-// Stats are figures of the mesh since Run. Bytes are those of packets and streams, encrypted, without the headers
-// of IP, UDP and TCP.
+// Stats holds the mesh's metrics since Run. Byte counts are of encrypted data, excluding IP, UDP and TCP headers.
 type Stats struct {
 	Alive, Lost, Left int // other members by state; a suspect is Alive
 
-	// Health is memberlist's score of this node itself: 0 is well; up to 2, and the higher it is the slower this
-	// node probes, because it doubts itself.
+	// Health is memberlist's local health score, from 0 (healthy) to 2. A higher score slows this node's probes.
 	Health int
 
 	BytesIn, BytesOut uint64 // of packets and streams
 
-	Dials   uint64 // tries to reach an address at which nobody was seen
-	Rejoins uint64 // of these, the ones that exchanged the views
+	Dials   uint64 // dials of addresses without a live member
+	Rejoins uint64 // dials that completed a state exchange
 }
 
-// Stats gives the current figures; all zero before Run.
+// Stats returns the current metrics. They are all zero before Run.
 func (m *Mesh) Stats() Stats {
 	s := Stats{Dials: m.dials.Load(), Rejoins: m.rejoins.Load()}
 	for _, o := range m.view.list() {

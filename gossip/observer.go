@@ -8,33 +8,33 @@ import (
 	"time"
 )
 
-// Unwatched is in place of a watcher in a [Silent] event: those who would tell of the member are silent themselves.
+// Unwatched is the Event.By of a [Silent] event for a member whose watchers are all silent themselves.
 const Unwatched = "its watchers are gone"
 
-// MaxObservers bounds SetObservers.
+// MaxObservers is the maximum number of IDs that SetObservers accepts.
 const MaxObservers = 16
 
-// observer is what is told of silences: to the nodes that SetObservers names, by all nodes that watch somebody. Of the
-// silence of one of these, every node is told.
+// observer collects reports of silent nodes. Watchers send them to the nodes named in SetObservers, or to all nodes if
+// the silent node is itself an observer.
 type observer struct {
 	m    *Mesh
-	wake chan struct{} // capacity 1: somebody is silent
+	wake chan struct{} // capacity 1; signaled when a node is reported silent
 
 	mu     sync.Mutex
-	ids    []string             // who is told
-	silent map[string]time.Time // until when each is held for silent unless it is told again
-	seen   map[string]uint64    // the last report of each watcher of each node
+	ids    []string             // the observers
+	silent map[string]time.Time // when each report expires unless it is repeated
+	seen   map[string]uint64    // Seq of the last report, by watcher and subject
 }
 
 func newObserver(m *Mesh) *observer {
 	return &observer{m: m, wake: make(chan struct{}, 1), silent: map[string]time.Time{}, seen: map[string]uint64{}}
 }
 
-// SetObservers names the nodes that are told of silences, by id: the masters at least. At most 16. This node tells itself where
-// it is one of them. Of an observer's own silence every node is told.
+// SetObservers sets the IDs of up to 16 nodes that are notified of silent nodes. The list should include all masters
+// and may include this node. If an observer itself goes silent, all nodes are notified.
 func (m *Mesh) SetObservers(ids []string) error {
 	if len(ids) > MaxObservers {
-		return fmt.Errorf("set gossip observers: %w: %d nodes, at most %d", ErrInvalid, len(ids), MaxObservers)
+		return fmt.Errorf("set gossip observers: %w number of nodes (%d): the limit is %d", ErrInvalid, len(ids), MaxObservers)
 	}
 	for _, id := range ids {
 		if err := checkID(id); err != nil {
@@ -53,8 +53,8 @@ func (o *observer) all() []string {
 	return o.ids
 }
 
-// audience gives who is told that a node is silent: the observers; everybody, if it is an observer itself, lest those
-// that lean on it have to find out by themselves.
+// audience returns the nodes to notify that id is silent. These are the observers, or all nodes if id is an observer,
+// so that the nodes that depend on it need not detect the failure themselves.
 func (m *Mesh) audience(id string) []string {
 	all := m.observer.all()
 	if !slices.Contains(all, id) {
@@ -67,7 +67,7 @@ func (m *Mesh) audience(id string) []string {
 	return all
 }
 
-// reportSilence tells the audience that a node is silent: by a small packet that is repeated until it is acknowledged.
+// reportSilence notifies the audience that a node is silent, retrying until each report is acknowledged or times out.
 func (m *Mesh) reportSilence(ctx context.Context, r *running, id string, how asking) {
 	m.reportSilenceLocally(id)
 	how.span *= 6
@@ -79,7 +79,7 @@ func (m *Mesh) reportSilence(ctx context.Context, r *running, id string, how ask
 	}
 }
 
-// reportSilenceLocally tells only this node, where it is of the audience.
+// reportSilenceLocally notifies only this node, if it is in the audience.
 func (m *Mesh) reportSilenceLocally(id string) {
 	m.activity.record()
 	if slices.Contains(m.audience(id), m.opts.ID) {
@@ -87,7 +87,7 @@ func (m *Mesh) reportSilenceLocally(id string) {
 	}
 }
 
-// report takes in what a watcher tells. The same report comes again when its acknowledgement was lost.
+// report handles a watcher's report. It ignores retransmissions caused by a lost acknowledgment.
 func (o *observer) report(id, by string, seq uint64) {
 	o.mu.Lock()
 	key := by + " " + id
@@ -102,11 +102,11 @@ func (o *observer) report(id, by string, seq uint64) {
 	}
 }
 
-// recordSilence keeps a silence and tells of it.
+// recordSilence marks a node as silent and publishes the event.
 func (o *observer) recordSilence(id, by string) {
 	e, lives := o.m.view.member(id)
 	if !lives {
-		return // it has said goodbye, or is held for dead already
+		return // already left or declared dead
 	}
 	o.mu.Lock()
 	o.silent[id] = time.Now().Add(5 * o.m.detector.limit(e.Meta.Profile.tuning().silence))
@@ -123,15 +123,15 @@ func (o *observer) isSilent(id string) bool {
 	return told && time.Now().Before(until)
 }
 
-// heard takes in a sign of life.
+// heard clears a node's silent mark.
 func (o *observer) heard(id string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.silent, id)
 }
 
-// run tells of those that nobody is left to watch, as long as that is so: at once, and then as often as a watcher
-// would find them silent. It sleeps while nobody is silent.
+// run publishes Silent events for nodes that have no watcher left: immediately, and then once per silence timeout. It
+// sleeps while no node is silent.
 func (o *observer) run(ctx context.Context) {
 	told := map[string]time.Time{}
 	timer := time.NewTimer(0)
@@ -164,7 +164,7 @@ func (o *observer) anybody() bool {
 	return len(o.silent) > 0
 }
 
-// unwatched forgets the silences that are over and gives whom nobody watches now.
+// unwatched drops the expired reports and returns the nodes that have no watcher left.
 func (o *observer) unwatched(now time.Time) []string {
 	g, _ := o.m.view.ring(o.m.self())
 	o.mu.Lock()
@@ -180,7 +180,7 @@ func (o *observer) unwatched(now time.Time) []string {
 	return g.unwatched(o.m.opts.ID, func(id string) bool { _, is := o.silent[id]; return is })
 }
 
-// silent tells that a member is silent.
+// silent publishes a Silent event for a live member.
 func (v *view) silent(id, by string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -11,35 +11,36 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// maxID bounds a node id in bytes: it travels in every packet about the node.
+// maxID is the maximum length of a node ID in bytes. Every packet about a node carries its ID.
 const maxID = 128
 
-// ErrInvalid marks an option, key, meta or address that cannot be used; the text names the field.
+// ErrInvalid marks an invalid option, key, meta or address. The error text names the field.
 var ErrInvalid = errors.New("invalid")
 
-// Options says what a [Mesh] is to be. ID, Bind and Keyring are required.
+// Options configures a [Mesh]. ID, Bind and Keyring are required.
 type Options struct {
-	// ID is the node's id, unique in the cluster: 1 to 128 bytes of printable ASCII without space and slash.
+	// ID is the node's unique ID: 1 to 128 bytes of printable ASCII, without spaces or slashes.
 	ID string
-	// Bind is where the mesh listens, on TCP and UDP. Port 0 takes a free port that serves both.
+	// Bind is the TCP and UDP listen address. Port 0 selects a port that is free for both.
 	Bind netip.AddrPort
-	// Advertise is the address that the others dial. The default is Bind; it is required where Bind is
-	// unspecified (0.0.0.0, ::), because guessing an interface is how clusters get lost. Port 0 means the bound port.
+	// Advertise is the address that other nodes dial. It defaults to Bind, and is required if Bind is unspecified
+	// (0.0.0.0 or ::), because guessing an interface is unreliable. Port 0 means the bound port.
 	Advertise netip.AddrPort
-	// Keyring encrypts everything (AES-256-GCM). Its primary key is required: there is no plain-text mesh.
+	// Keyring encrypts all traffic with AES-256-GCM. There is no plaintext mode.
 	Keyring Keyring
-	// Profile names the node's link. The default is [ProfileWiFi] where the interface that carries Advertise is
-	// wireless, otherwise [ProfileLAN].
+	// Profile is the node's link type. It defaults to [ProfileWiFi] if Advertise is on a wireless interface, and to
+	// [ProfileLAN] otherwise.
 	Profile Profile
-	// Meta is what the node says of itself. A zero Instance is replaced by a random one; Profile by the one above.
+	// Meta is the node's metadata. An empty Instance is replaced by a random one, and Profile by Options.Profile.
 	Meta Meta
-	// Peers are the first known addresses, as in [Mesh.SetPeers].
+	// Peers are the initial member addresses, as in [Mesh.SetPeers].
 	Peers []netip.AddrPort
-	// Hear is given what another member sent with [Mesh.Tell]. It must not block. The default drops it.
+	// Hear receives the payloads that other members send with [Mesh.Tell]. It must not block. By default they are
+	// dropped.
 	Hear func(word []byte)
-	// Logger receives memberlist's lines too. The default discards.
+	// Logger receives the logs of this package and of memberlist. By default they are discarded.
 	Logger *slog.Logger
-	// Network is what packets and streams travel on. The default is the machine's UDP and TCP.
+	// Network carries packets and streams. It defaults to the host's UDP and TCP.
 	Network Network
 }
 
@@ -55,8 +56,8 @@ func (o *Options) validate() error {
 		return fmt.Errorf("gossip options: Advertise %s: %w", o.Advertise, err)
 	}
 	if o.Advertise.Addr().IsUnspecified() {
-		return fmt.Errorf("gossip options: Advertise: %w: needed because Bind %s is not one address; "+
-			"give the address that the other nodes reach this one at", ErrInvalid, o.Bind)
+		return fmt.Errorf("gossip options: Advertise: %w: required because Bind %s is a wildcard address; "+
+			"set it to the address at which other nodes reach this node", ErrInvalid, o.Bind)
 	}
 	if err := o.Keyring.Validate(); err != nil {
 		return fmt.Errorf("gossip options: Keyring: %w", err)
@@ -90,12 +91,12 @@ func (o *Options) validate() error {
 
 func checkID(id string) error {
 	if id == "" || len(id) > maxID {
-		return fmt.Errorf("%w: must have 1 to %d bytes", ErrInvalid, maxID)
+		return fmt.Errorf("%w: must be 1 to %d bytes", ErrInvalid, maxID)
 	}
 	for i := range len(id) {
 		// A slash would split memberlist's "name/address" form.
 		if c := id[i]; c <= ' ' || c > '~' || c == '/' {
-			return fmt.Errorf("%w: only printable ASCII without space and slash", ErrInvalid)
+			return fmt.Errorf("%w: must be printable ASCII without spaces or slashes", ErrInvalid)
 		}
 	}
 	return nil
@@ -106,67 +107,67 @@ func checkAddr(a netip.AddrPort, zeroPort bool) error {
 	case !a.IsValid():
 		return fmt.Errorf("%w: an IP address and port is required", ErrInvalid)
 	case a.Addr().Zone() != "":
-		return fmt.Errorf("%w: an address with a zone means nothing on another machine; use one without", ErrInvalid)
+		return fmt.Errorf("%w: address must not have an IPv6 zone", ErrInvalid)
 	case a.Addr().IsMulticast():
-		return fmt.Errorf("%w: a multicast address", ErrInvalid)
+		return fmt.Errorf("%w: must not be a multicast address", ErrInvalid)
 	case a.Port() == 0 && !zeroPort:
 		return fmt.Errorf("%w: a port is required", ErrInvalid)
 	}
 	return nil
 }
 
-// maxPeers bounds SetPeers; a cluster has at most tens of nodes.
+// maxPeers limits SetPeers. A cluster has at most tens of nodes.
 const maxPeers = 256
 
 func checkPeers(peers []netip.AddrPort) error {
 	if len(peers) > maxPeers {
-		return fmt.Errorf("%w: %d addresses, at most %d", ErrInvalid, len(peers), maxPeers)
+		return fmt.Errorf("%w number of addresses (%d): the limit is %d", ErrInvalid, len(peers), maxPeers)
 	}
 	for _, p := range peers {
 		if err := checkAddr(p, false); err != nil {
 			return fmt.Errorf("%s: %w", p, err)
 		}
 		if p.Addr().IsUnspecified() {
-			return fmt.Errorf("%s: %w: not an address that can be dialled", p, ErrInvalid)
+			return fmt.Errorf("%s: %w: cannot dial a wildcard address", p, ErrInvalid)
 		}
 	}
 	return nil
 }
 
-// plain removes the IPv4-in-IPv6 form, so that one address has one value.
+// plain unmaps an IPv4-mapped IPv6 address, so that equal addresses compare equal.
 func plain(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
 }
 
-// Profile names a link: how good the network is that a node hangs on, and so how soon its silence means anything. It
-// travels in the node's [Meta]. A link is judged by its worse end's.
+// Profile describes the quality of a node's network link, and so determines its failure timeouts. It is advertised in
+// the node's [Meta]. A link between two nodes uses the slower of their profiles.
 type Profile string
 
 const (
-	// ProfileLAN is for cable and good Wi-Fi: a loss is known and confirmed within a second; a stall of 300 ms is none.
+	// ProfileLAN is for Ethernet and good Wi-Fi. It confirms a failure within 1s and tolerates stalls of 300ms.
 	ProfileLAN Profile = "lan"
-	// ProfileWiFi is for links that stall for up to 1.5 s: a loss is known within 3 s.
+	// ProfileWiFi is for links that stall for up to 1.5s. It detects a failure within 3s.
 	ProfileWiFi Profile = "wifi"
-	// ProfileWAN is for round trips of up to 500 ms between sites, paid by volume: a loss is known within 10 s.
+	// ProfileWAN is for metered links between sites, with round trips of up to 500ms. It detects a failure within 10s.
 	ProfileWAN Profile = "wan"
 )
 
-// tuning is one row of the table: memberlist's knobs and our own.
+// tuning holds the parameters of a profile, for both memberlist and this package.
 type tuning struct {
-	probe       time.Duration // between two probes of this node; also how long one probe may take
-	timeout     time.Duration // wait for a direct ack, after which others are asked to try
+	probe       time.Duration // probe interval, and the time limit of one probe
+	timeout     time.Duration // timeout for a direct ack before probing indirectly
 	suspicion   int           // a suspect has suspicion × max(1, log10 n) × probe to refute
-	suspicionTo int           // upper bound of that, as a multiple, while nobody confirms (suspicion > 2 only)
-	gossip      time.Duration // between two rounds of spreading news
-	stream      time.Duration // limit of one TCP exchange
-	packet      int           // bytes per UDP packet
-	beat        time.Duration // between two beats to the watchers
-	idleBeat    time.Duration // the same while the mesh is idle, on a link that is paid by volume; else 0
-	silence     time.Duration // without a beat or an answer, after which a watcher tells Silent
-	reach       time.Duration // of one Reach
+	suspicionTo int           // multiplier for that time while no other node confirms (suspicion > 2 only)
+	gossip      time.Duration // gossip interval
+	stream      time.Duration // timeout for one TCP exchange
+	packet      int           // maximum bytes per UDP packet
+	beat        time.Duration // beat interval
+	idleBeat    time.Duration // beat interval on a metered link while idle; 0 if not metered
+	silence     time.Duration // time without a beat or reply until a watcher reports Silent
+	reach       time.Duration // timeout for Reach
 }
 
-// DESIGN.md beside this file has the measurements behind the numbers.
+// tuning returns the parameters of p. DESIGN.md has the measurements behind them.
 func (p Profile) tuning() tuning {
 	t := tuning{suspicion: 3, suspicionTo: 2, gossip: 500 * time.Millisecond, packet: 1400}
 	switch p {
@@ -184,38 +185,39 @@ func (p Profile) tuning() tuning {
 	return t
 }
 
-// AnswerTime is how long a living node may take to answer over such a link. An unknown one may be the slowest.
+// AnswerTime returns how long a live node may take to reply over a link with this profile. An empty profile is treated
+// as the slowest.
 func (p Profile) AnswerTime() time.Duration { return cmp.Or(p, ProfileWAN).tuning().reach }
 
-// metered reports whether the link is taken to be paid by volume.
+// metered reports whether the link is assumed to be billed by volume.
 func (t tuning) metered() bool { return t.idleBeat > 0 }
 
-// suspecting is how long a node may be suspect to memberlist before it is held for dead.
+// suspecting returns the longest time that memberlist suspects a node before declaring it dead.
 func (t tuning) suspecting() time.Duration {
 	return time.Duration(t.suspicion*t.suspicionTo+maxAwareness) * t.probe
 }
 
-// reaching is how one Reach asks.
+// reaching returns the retry policy for Reach.
 func (t tuning) reaching() asking { return asking{t.reach / reachTries, t.reach} }
 
-// ParseProfile checks a name that came from outside. The error lists what there is.
+// ParseProfile validates a profile name. The error lists the valid names.
 func ParseProfile(s string) (Profile, error) {
 	switch p := Profile(s); p {
 	case ProfileLAN, ProfileWiFi, ProfileWAN:
 		return p, nil
 	}
-	return "", fmt.Errorf("%w: no profile %q: there are %s, %s and %s", ErrInvalid, s,
+	return "", fmt.Errorf("%w profile %q: must be %s, %s or %s", ErrInvalid, s,
 		ProfileLAN, ProfileWiFi, ProfileWAN)
 }
 
 const (
-	// maxAwareness bounds how far memberlist slows its probes down while it doubts itself. Its default of 8 would
-	// let a lossy link stretch detection to many seconds; callers confirm with Reach, so less doubt is enough.
+	// maxAwareness limits how much memberlist slows its probes when its local health is poor. With the default of 8, a
+	// lossy link would delay detection by many seconds. A lower value is safe because callers confirm with Reach.
 	maxAwareness = 3
-	// retransmit is how often each node passes news on, times a logarithm. At memberlist's default of 4 each node of ten
-	// misses a piece of news with a probability of e⁻⁸, and of five e⁻⁴: a refutation that is missed is a false death.
+	// retransmit is memberlist's retransmit multiplier. With the default of 4, a node misses an update with probability
+	// e⁻⁸ in a cluster of ten and e⁻⁴ in a cluster of five. A missed refutation causes a false Died event.
 	retransmit = 8
-	// deadKept is how long memberlist keeps gossiping to the dead, and remembers them.
+	// deadKept is how long memberlist remembers dead nodes and keeps gossiping to them.
 	deadKept = 30 * time.Second
 )
 
@@ -232,7 +234,7 @@ func (t tuning) config() *memberlist.Config {
 	c.TCPTimeout = t.stream
 	c.UDPBufferSize = t.packet
 	c.AwarenessMaxMultiplier = maxAwareness
-	// A node is its key, never its address: once it is dead here it may come back from anywhere.
+	// A node is identified by its key, so a dead node may return at any address.
 	c.DeadNodeReclaimTime = time.Millisecond
 	// Messages are tens of bytes and encrypted; LZW costs CPU and saves nothing.
 	c.EnableCompression = false

@@ -12,35 +12,37 @@ import (
 )
 
 var (
-	// ErrRefused says that the machine answers and nobody listens on the gossip port there: the process is gone.
-	ErrRefused = errors.New("gossip port refuses the connection: the process is gone")
-	// ErrUnreachable says that no acknowledgement came, to this node nor to those that it asked for help.
-	ErrUnreachable = errors.New("no acknowledgement")
-	// ErrDegraded says that the node lives and answers others, but not this one: see [DegradedError].
-	ErrDegraded = errors.New("only others reach it")
-	// ErrNoPath says that this machine could not even send (no route, no carrier) or was itself stalled: it says nothing
-	// of the other.
-	ErrNoPath = errors.New("this machine cannot send there")
+	// ErrRefused means that the host is up but nothing listens on its gossip port, so the process has exited.
+	ErrRefused = errors.New("connection refused on the gossip port: the process is not running")
+	// ErrUnreachable means that the node replied neither to this node nor to any indirect probe.
+	ErrUnreachable = errors.New("no response")
+	// ErrDegraded means that the node replies to other nodes but not to this one. See [DegradedError].
+	ErrDegraded = errors.New("reachable only from other nodes")
+	// ErrNoPath means that this node could not send (no route or no carrier) or was stalled. It implies nothing about
+	// the other node.
+	ErrNoPath = errors.New("cannot send from this node")
 )
 
-// DegradedError is an [ErrDegraded].
+// DegradedError is an [ErrDegraded] that lists the nodes that can reach the target.
 type DegradedError struct {
-	By []string // who reaches the node, sorted
+	By []string // node IDs, sorted
 }
 
-func (e *DegradedError) Error() string { return "only others reach it: " + strings.Join(e.By, ", ") }
+func (e *DegradedError) Error() string {
+	return "reachable only from other nodes: " + strings.Join(e.By, ", ")
+}
 
-// Is makes it an ErrDegraded.
+// Is reports whether target is ErrDegraded.
 func (e *DegradedError) Is(target error) bool { return target == ErrDegraded }
 
 const (
-	// reachTries is how often one Reach asks the node itself.
+	// reachTries is the number of direct pings per Reach.
 	reachTries = 10
-	// maxHelpers is how many others are asked to ask it.
+	// maxHelpers is the number of members asked to probe indirectly.
 	maxHelpers = 3
 )
 
-// link is the tuning by which the link to a node is judged: that of the worse end.
+// link returns the tuning for the link to a node, which is that of the slower end.
 func (m *Mesh) link(id string) tuning {
 	o, ok := m.view.member(id)
 	if theirs := o.Meta.Profile.tuning(); ok && theirs.silence > m.tune.silence {
@@ -49,20 +51,24 @@ func (m *Mesh) link(id string) tuning {
 	return m.tune
 }
 
-// Reach asks the node id at addr whether it lives; nil means that it has answered just now. It works for nodes that
-// are held for dead, and for ones never heard of.
+// Reach checks whether node id is alive at addr, and returns nil if it replied. It also works for nodes that are
+// unknown or were declared dead. A node with a different ID at addr does not reply.
 //
-// It asks over UDP, dials the TCP port, and asks up to 3 other living members to ask the node too, all at the same
-// time, for 300 ms where both ends have the lan profile, 600 ms in wifi, 2 s in wan (the worse end's counts), during
-// which this machine must not be stalled itself. Only an answer counts as life, because the kernel accepts TCP for a
-// frozen process. A refused connection is a death certificate and returns [ErrRefused] at once, about one round trip.
-// A process that is just dying may still accept: the connection is held, and the port is dialled again, up to 4 times
-// in all, when the other side lets go of it. (A firewall that answers TCP with a reset and lets UDP pass looks the same;
-// behind it no node could have joined.)
+// Reach concurrently pings over UDP, dials the TCP port, and asks up to 3 other live members to ping the node. The
+// timeout depends on the slower end's profile (lan 300ms, wifi 600ms, wan 2s) and excludes local stalls. Only a ping
+// reply proves that the node is alive, because the kernel accepts TCP connections for a frozen process.
 //
-// Otherwise, when the time is over: [ErrDegraded] if others reach it, and then the link is among [Mesh.Links];
-// [ErrUnreachable] if nobody does, whose text says who was asked and what TCP did; [ErrNoPath] if this machine is no
-// watcher. A node under another id at addr does not answer. ctx may shorten the time; then the error wraps its error.
+// A refused connection proves that the process has exited, and Reach returns [ErrRefused] immediately. An exiting
+// process may still accept, so Reach holds the connection and redials when it closes, up to 4 dials in total. A
+// firewall that resets TCP but passes UDP also causes ErrRefused, but no node could have joined from behind one.
+//
+// On timeout, Reach returns:
+//
+//   - [ErrDegraded] if other members reach the node. The link then appears in [Mesh.Links].
+//   - [ErrUnreachable] if none does. The text lists the members asked and the TCP result.
+//   - [ErrNoPath] if this node could not send or was stalled.
+//
+// If ctx is done first, the error wraps ctx's error.
 func (m *Mesh) Reach(ctx context.Context, id string, addr netip.AddrPort) error {
 	if err := checkID(id); err != nil {
 		return fmt.Errorf("reach node %q: %w", id, err)
@@ -94,7 +100,7 @@ func (m *Mesh) reach(ctx context.Context, r *running, id string, addr netip.Addr
 	first := time.Now().Add(how.every)
 	r.wg.Go(func() { asked <- m.ping(asking, r, id, addr, how) })
 	r.wg.Go(func() { r.probeTCP(asking, addr, m.link(id).reach/maxKnocks, knocked) })
-	tcp := "TCP has not answered either"
+	tcp := "no response over TCP either"
 	for {
 		select {
 		case err := <-asked:
@@ -104,7 +110,7 @@ func (m *Mesh) reach(ctx context.Context, r *running, id string, addr netip.Addr
 			case errors.Is(err, syscall.ECONNREFUSED):
 				return acked(asked)
 			case err == nil:
-				tcp = "TCP connects: the process is frozen, has another id or key, or UDP is blocked"
+				tcp = "TCP connects: the process is frozen, has a different ID or key, or UDP is blocked"
 			default:
 				tcp = "TCP: " + err.Error()
 			}
@@ -114,8 +120,8 @@ func (m *Mesh) reach(ctx context.Context, r *running, id string, addr netip.Addr
 	}
 }
 
-// PingOnce is a light [Mesh.Reach] for a node that is held for lost, to be repeated until it answers: two packets in the
-// same time, no TCP, no help. nil means that it has answered just now; any error means nothing.
+// PingOnce is a lightweight [Mesh.Reach] for polling a lost node. It sends two pings within the same timeout, without
+// TCP or indirect probes. It returns nil if the node replied. Any error is inconclusive.
 func (m *Mesh) PingOnce(ctx context.Context, id string, addr netip.AddrPort) error {
 	if err := errors.Join(checkID(id), checkAddr(addr, false)); err != nil {
 		return fmt.Errorf("ping node %q at %s: %w", id, addr, err)
@@ -133,19 +139,19 @@ func (m *Mesh) PingOnce(ctx context.Context, id string, addr netip.AddrPort) err
 	return nil
 }
 
-// Lives reports whether a node takes part in the mesh, as this node knows it: only of one that does is the loss told.
+// Lives reports whether a node is a live member in this node's view. Failures are reported only for such nodes.
 func (m *Mesh) Lives(id string) bool {
 	_, lives := m.view.member(id)
 	return lives
 }
 
-// Hears reports whether a node takes part in the mesh and has not fallen silent, as far as this node is told of that. It
-// may live anyway.
+// Hears reports whether a node is a live member that has not been reported silent to this node. A node for which it
+// returns false may still be alive.
 func (m *Mesh) Hears(id string) bool {
 	return m.Lives(id) && !m.observer.isSilent(id)
 }
 
-// Profile is the link of a member or of this node, empty where that isn't known.
+// Profile returns the profile of a member or of this node, or "" if it is unknown.
 func (m *Mesh) Profile(id string) Profile {
 	if id == m.opts.ID {
 		return m.opts.Profile
@@ -154,14 +160,15 @@ func (m *Mesh) Profile(id string) Profile {
 	return o.Meta.Profile
 }
 
-// help is what came of asking another member.
+// help is the result of an indirect probe.
 type help struct {
 	by  string
 	yes bool
-	err error // it has not answered
+	err error // set if the helper did not reply
 }
 
-// askHelpers asks other living members to ask the node. Each gives its outcome once, by the end of this node's own time.
+// askHelpers asks other live members to ping the node. The channel delivers one result per helper within the Reach
+// timeout.
 func (m *Mesh) askHelpers(ctx context.Context, r *running, id string, addr netip.AddrPort) <-chan help {
 	how := m.link(id).reaching()
 	helpers := m.view.others(maxHelpers, id)
@@ -176,7 +183,7 @@ func (m *Mesh) askHelpers(ctx context.Context, r *running, id string, addr netip
 	return out
 }
 
-// verdict is what follows when this node's own question is over.
+// verdict combines the result of the direct ping with those of the indirect probes.
 func (m *Mesh) verdict(ctx context.Context, err error, tcp string, helped <-chan help, unplugged func() bool) error {
 	if err == nil || ctx.Err() != nil {
 		return err
@@ -199,21 +206,21 @@ func (m *Mesh) verdict(ctx context.Context, err error, tcp string, helped <-chan
 	case errors.Is(err, errStalled):
 		return fmt.Errorf("%w: %w", ErrNoPath, err)
 	case unplugged():
-		return fmt.Errorf("%w: no carrier: is the cable in?", ErrNoPath)
+		return fmt.Errorf("%w: no carrier: check the network cable", ErrNoPath)
 	case !errors.Is(err, ErrUnreachable):
 		return err
 	}
-	return fmt.Errorf("%w; %s; asked and in vain: [%s], asked and silent: [%s]", err, tcp,
+	return fmt.Errorf("%w; %s; also unreachable from: [%s], no reply from: [%s]", err, tcp,
 		strings.Join(miss, " "), strings.Join(mute, " "))
 }
 
-// unplugged reports whether this machine is cut off: the interface of its address has no carrier, and nothing has come
-// in since then by another one either.
+// unplugged reports whether this node is disconnected: its advertised interface has no carrier, and no packet has
+// arrived on any interface since then.
 func (m *Mesh) unplugged(r *running, then time.Time) bool {
 	return !r.wire.heardSince(then) && m.opts.Network.Interface(m.opts.Advertise.Addr().Unmap()).Down
 }
 
-// acked gives an answer that is there already its due before the refusal.
+// acked returns ErrRefused, unless a ping reply has already arrived.
 func acked(asked <-chan error) error {
 	select {
 	case err := <-asked:
@@ -225,12 +232,12 @@ func acked(asked <-chan error) error {
 	return ErrRefused
 }
 
-// maxKnocks bounds how often one Reach dials TCP.
+// maxKnocks is the maximum number of TCP dials per Reach.
 const maxKnocks = 4
 
-// probeTCP dials the TCP port and tells each outcome. A connection that is accepted is held: a process that is just
-// dying still accepts, then lets go of it, and refuses the next. It may also reset one that is half made, or leave it
-// without an answer, which the kernel would wait a second for: each try ends after within.
+// probeTCP dials the TCP port and sends each result to outcome. It holds an accepted connection and redials when it
+// closes, because an exiting process may accept one connection and refuse the next. Such a process may also reset or
+// ignore a half-open connection. The kernel would wait a second to retry, so each dial times out after within.
 func (r *running) probeTCP(ctx context.Context, addr netip.AddrPort, within time.Duration, outcome chan<- error) {
 	for range maxKnocks {
 		dialing, cancel := context.WithTimeout(ctx, within)
@@ -247,7 +254,7 @@ func (r *running) probeTCP(ctx context.Context, addr netip.AddrPort, within time
 			continue
 		}
 		stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-		_, _ = c.Read(make([]byte, 1)) // nobody is expected to say anything: it returns when one side ends
+		_, _ = c.Read(make([]byte, 1)) // no data is expected; returns when either side closes
 		stop()
 		_ = c.Close()
 		if ctx.Err() != nil {
@@ -256,9 +263,9 @@ func (r *running) probeTCP(ctx context.Context, addr netip.AddrPort, within time
 	}
 }
 
-// Probe checks that gossip with the node id at addr works both ways, before joining: it listens as o says for as
-// long as one [Mesh.Reach], whose errors it returns, and joins nobody. It needs the key, so it belongs after
-// enrolment; without the key a node can learn no more than that the TCP port is open.
+// Probe checks, without joining, that gossip with node id at addr works in both directions. It listens as configured by
+// o for the duration of one [Mesh.Reach] and returns that call's error. Probe needs the gossip key, so it must run
+// after enrollment. Without the key, a node can only check that the TCP port is open.
 func Probe(ctx context.Context, o Options, addr netip.AddrPort, id string) error {
 	m, err := New(o)
 	if err != nil {

@@ -9,35 +9,35 @@ import (
 )
 
 const (
-	// maxDials bounds dials at one time; a dead address holds its place for a second.
+	// maxDials limits concurrent dials. A dial to an unresponsive address takes a second.
 	maxDials = 16
-	// firstDial spreads the first dials after a change, lest all nodes call the same one at once.
+	// firstDial is the maximum jitter before the first dial, so that nodes do not all dial one peer at once.
 	firstDial = 200 * time.Millisecond
-	// redialEvery is the time between the beginnings of two dials, give or take a tenth: views agree again soon after a
-	// cut, however long it has lasted.
+	// redialEvery is the interval between dials, with 10% jitter. There is no backoff, so that views converge quickly
+	// after a partition of any length.
 	redialEvery = time.Second
-	// answeredEvery is the same for an address that answers and yet isn't seen: this machine's own other address, or
-	// a node that advertises another one.
+	// answeredEvery is the interval for an address that responds but never appears as a member, such as another address
+	// of this machine or of a node that advertises a different one.
 	answeredEvery = 30 * time.Second
-	// answeredOften is how many such answers there may be before that holds.
+	// answeredOften is the number of such responses after which answeredEvery applies.
 	answeredOften = 5
 )
 
-// target is an address at which nobody is seen alive.
+// target is an address that has no live member.
 type target struct {
 	due      time.Time
 	busy     bool
 	answered int
 }
 
-// dialled is the end of one dial.
+// dialled is the result of one dial.
 type dialled struct {
 	to  netip.AddrPort
 	err error
 }
 
-// redial keeps dialling until the views agree: memberlist itself never comes back to whom it has declared dead and
-// forgotten. One goroutine owns the list of targets; when it is empty nothing is scheduled.
+// redial dials the addresses without a live member until the views converge. memberlist itself never contacts a dead
+// node again once it has forgotten it. Only this goroutine accesses the targets.
 func (m *Mesh) redial(ctx context.Context, r *running) {
 	targets := map[netip.AddrPort]*target{}
 	done := make(chan dialled, maxDials)
@@ -84,7 +84,7 @@ func (m *Mesh) dial(r *running, to netip.AddrPort) error {
 	return nil
 }
 
-// wanted gives the addresses to dial now.
+// wanted returns the addresses to dial now.
 func (m *Mesh) wanted(self netip.AddrPort) []netip.AddrPort {
 	m.mu.Lock()
 	known := slices.Clone(m.peers)
@@ -99,7 +99,7 @@ func (m *Mesh) wanted(self netip.AddrPort) []netip.AddrPort {
 	return m.view.unseen(known, self)
 }
 
-// retarget brings the targets in line with the wanted addresses.
+// retarget updates targets to match want.
 func (m *Mesh) retarget(targets map[netip.AddrPort]*target, want []netip.AddrPort) {
 	for to, t := range targets {
 		if !t.busy && !slices.Contains(want, to) {
@@ -118,11 +118,11 @@ func (m *Mesh) retarget(targets map[netip.AddrPort]*target, want []netip.AddrPor
 	}
 }
 
-// finish takes in the end of a dial. If the target was reached it will not be wanted any more.
+// finish records the result of a dial. A target that joined is dropped by the next retarget.
 func (m *Mesh) finish(t *target, d dialled) {
 	t.busy = false
 	if d.err != nil {
-		m.opts.Logger.Debug("gossip: peer does not answer", "peer", d.to, "error", d.err)
+		m.opts.Logger.Debug("gossip: cannot reach peer", "peer", d.to, "error", d.err)
 		return
 	}
 	if t.answered++; t.answered >= answeredOften {
@@ -130,7 +130,7 @@ func (m *Mesh) finish(t *target, d dialled) {
 	}
 }
 
-// schedule sets the timer to the earliest target that is due and could be dialled.
+// schedule sets the timer for the next target that can be dialed.
 func schedule(timer *time.Timer, targets map[netip.AddrPort]*target, busy int) {
 	timer.Stop()
 	var next time.Time
@@ -145,23 +145,23 @@ func schedule(timer *time.Timer, targets map[netip.AddrPort]*target, busy int) {
 }
 
 const (
-	// twinsSilence is how long the same conflict isn't told again.
+	// twinsSilence is how long repeated reports of the same conflict are suppressed.
 	twinsSilence = time.Minute
-	// maxTold bounds the memory for that; when it is full it is emptied.
+	// maxTold limits the number of remembered conflicts, which are cleared when the limit is reached.
 	maxTold = 64
-	// claimLasts is how long the new address of a node that has moved is dialled. It must outlast the detection of
-	// the old one's death in every profile.
+	// claimLasts is how long the new address of a moved node is dialed. In every profile, it must exceed the time
+	// needed to declare the old address dead.
 	claimLasts = 15 * time.Second
 )
 
-// idConflict is one id that was announced at two addresses. Mostly a node has moved; sometimes there are two.
+// idConflict is an ID that was announced at two addresses. Usually the node has moved, but it may be a duplicate.
 type idConflict struct {
 	id          string
 	held, other netip.AddrPort
 }
 
-// resolveIDConflicts asks both addresses, one conflict after the other. Only if both answer is it told: then there are two
-// machines with one identity. If the held one is silent the node has moved.
+// resolveIDConflicts probes both addresses of each conflict in turn. If both reply, two machines share an identity and
+// it publishes a Conflict. If the known address does not reply, the node has moved.
 func (m *Mesh) resolveIDConflicts(ctx context.Context) {
 	told := map[idConflict]time.Time{}
 	for {
@@ -185,13 +185,13 @@ func (m *Mesh) resolveIDConflicts(ctx context.Context) {
 			clear(told)
 		}
 		told[t] = time.Now()
-		m.opts.Logger.Warn("two machines have one node id", "id", t.id, "addr", t.held, "other", t.other)
+		m.opts.Logger.Warn("two machines have the same node ID", "id", t.id, "addr", t.held, "other", t.other)
 		m.view.conflict(t.id, t.held, t.other)
 	}
 }
 
-// claim has the new address of a node that has moved dialled. memberlist refuses it until the old one is declared
-// dead, and the node itself sees no reason to introduce itself again: it sees everybody alive.
+// claim schedules dials to the new address of a moved node. memberlist rejects that address until the old one is
+// declared dead, and the moved node does not rejoin on its own because it sees all members as alive.
 func (m *Mesh) claim(to netip.AddrPort) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

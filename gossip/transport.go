@@ -22,24 +22,24 @@ import (
 )
 
 const (
-	// maxStreams bounds incoming streams that are open at once; the kernel queues the rest. One between members takes a
+	// maxStreams limits concurrent incoming streams. The kernel queues the rest. A stream between members lasts only a
 	// few round trips.
 	maxStreams = 16
-	// maxReceived bounds what is read from one stream, in bytes. memberlist would buffer 20 MB before it looks whether the
-	// other side has a key. Members need MaxWord for a word, and for a full exchange about 600 bytes a node and 16 KiB of
-	// goodbyes: this is enough for a thousand nodes.
+	// maxReceived limits the bytes read from one stream. Otherwise memberlist would buffer 20 MB before authenticating
+	// the sender. A Tell needs MaxWord, and a full exchange needs about 600 bytes per node plus 16 KiB of farewells, so
+	// the limit is enough for a thousand nodes.
 	maxReceived = MaxWord + 128<<10
-	// portTries is how often a free port that serves TCP and UDP is looked for.
+	// portTries is the number of attempts to find a port that is free for both TCP and UDP.
 	portTries = 10
-	// maxPause bounds the pause after an error of a socket.
+	// maxPause is the maximum backoff after a socket error.
 	maxPause = time.Second
-	// dialLimit bounds one dial. The kernel repeats its first packet after a second, then two, then four: a new dial
-	// finds a mended link sooner.
+	// dialLimit is the timeout for one dial. The kernel retransmits a SYN after 1, 2 and 4 seconds, so a new dial
+	// detects a recovered link sooner.
 	dialLimit = time.Second
 )
 
-// transport carries memberlist's packets and streams over a Network. memberlist has its own, which allocates 64 KiB
-// per packet, counts nothing and leaves open streams behind when it shuts down.
+// transport carries memberlist's packets and streams over a Network. It replaces memberlist's own transport, which
+// allocates 64 KiB per packet, has no counters, and leaves streams open at shutdown.
 type transport struct {
 	net       Network
 	packetsIO net.PacketConn
@@ -47,13 +47,13 @@ type transport struct {
 	advertise netip.AddrPort
 	log       *slog.Logger
 	box       *box
-	own       func(content []byte, from netip.AddrPort) // takes this room's own datagrams
+	own       func(content []byte, from netip.AddrPort) // handles this package's own datagrams
 	born      time.Time
 	lastIn    atomic.Int64 // when a packet last came in, in nanoseconds since born
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
-	ctx     context.Context // ends with the transport, and with it every dial
+	ctx     context.Context // canceled at shutdown, which aborts all dials
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 
@@ -63,14 +63,14 @@ type transport struct {
 	traffic traffic
 }
 
-// traffic counts what went through, without headers of IP, UDP and TCP.
+// traffic counts the bytes transferred, excluding IP, UDP and TCP headers.
 type traffic struct {
 	bytesIn, bytesOut atomic.Uint64
 }
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
-// listen opens both sockets and starts reading them; Shutdown ends it.
+// listen opens the TCP and UDP sockets and reads from them until Shutdown.
 func listen(o Options, b *box, own func([]byte, netip.AddrPort)) (*transport, error) {
 	ln, pc, err := openPair(o.Network, plain(o.Bind))
 	if err != nil {
@@ -158,12 +158,12 @@ func addrPort(a net.Addr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// heardSince reports whether a packet has come in since then, from anybody.
+// heardSince reports whether any packet has arrived since then.
 func (t *transport) heardSince(then time.Time) bool {
 	return time.Duration(t.lastIn.Load()) >= then.Sub(t.born)
 }
 
-// send seals and sends one of this room's own datagrams.
+// send encrypts and sends one of this package's own datagrams.
 func (t *transport) send(to netip.AddrPort, content []byte) error {
 	return t.write(t.box.seal(content), to)
 }
@@ -191,13 +191,13 @@ func (t *transport) acceptStreams() {
 	}
 }
 
-// pauseAfter waits after a socket's error, twice as long each time. 0 means that the transport has ended.
+// pauseAfter backs off exponentially after a socket error and returns the delay. It returns 0 after shutdown.
 func (t *transport) pauseAfter(err error, last time.Duration) time.Duration {
 	next := min(max(5*time.Millisecond, 2*last), maxPause)
 	if t.ctx.Err() != nil {
 		return 0
 	}
-	t.log.Warn("gossip socket failed, will try again", "error", err, "pause", next)
+	t.log.Warn("gossip socket error, retrying", "error", err, "pause", next)
 	select {
 	case <-time.After(next):
 		return next
@@ -206,20 +206,20 @@ func (t *transport) pauseAfter(err error, last time.Duration) time.Duration {
 	}
 }
 
-// FinalAdvertiseAddr is part of memberlist.Transport. memberlist compares the bytes of addresses, so IPv4 has
-// always its short form.
+// FinalAdvertiseAddr implements memberlist.Transport. IPv4 addresses are always in 4-byte form, because memberlist
+// compares addresses bytewise.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.advertise.Addr().AsSlice(), int(t.advertise.Port()), nil
 }
 
-// WriteTo is part of memberlist.Transport.
+// WriteTo implements memberlist.Transport.
 func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("send to %q: %w", addr, err)
 	}
 	if err := t.write(b, to); err != nil {
-		return time.Time{}, err // as it is: memberlist looks at its type
+		return time.Time{}, err // not wrapped, because memberlist checks its type
 	}
 	return time.Now(), nil
 }
@@ -233,12 +233,12 @@ func (t *transport) write(b []byte, to netip.AddrPort) error {
 	return nil
 }
 
-// WriteToAddress is part of memberlist.NodeAwareTransport.
+// WriteToAddress implements memberlist.NodeAwareTransport.
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	return t.WriteTo(b, a.Addr)
 }
 
-// DialTimeout is part of memberlist.Transport.
+// DialTimeout implements memberlist.Transport.
 func (t *transport) DialTimeout(addr string, limit time.Duration) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -250,14 +250,14 @@ func (t *transport) DialTimeout(addr string, limit time.Duration) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	// memberlist sets its own for all but a user message, which would wait for a frozen peer for ever.
+	// memberlist sets no deadline for user messages, which could block forever on a frozen peer.
 	if err := c.SetDeadline(time.Now().Add(limit)); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
 }
 
-// DialAddressTimeout is part of memberlist.NodeAwareTransport.
+// DialAddressTimeout implements memberlist.NodeAwareTransport.
 func (t *transport) DialAddressTimeout(a memberlist.Address, limit time.Duration) (net.Conn, error) {
 	return t.DialTimeout(a.Addr, limit)
 }
@@ -270,13 +270,13 @@ func (t *transport) dial(ctx context.Context, to netip.AddrPort) (net.Conn, erro
 	return t.track(c)
 }
 
-// PacketCh is part of memberlist.Transport.
+// PacketCh implements memberlist.Transport.
 func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
-// StreamCh is part of memberlist.Transport.
+// StreamCh implements memberlist.Transport.
 func (t *transport) StreamCh() <-chan net.Conn { return t.streams }
 
-// Shutdown is part of memberlist.Transport. It closes the sockets and every open stream, and waits for the readers.
+// Shutdown implements memberlist.Transport. It closes the sockets and all open streams, and waits for the readers.
 func (t *transport) Shutdown() error {
 	t.cancel()
 	err := errors.Join(t.listener.Close(), t.packetsIO.Close())
@@ -291,10 +291,10 @@ func (t *transport) Shutdown() error {
 	return err
 }
 
-// errTooLong ends a stream of which maxReceived bytes were read.
-var errTooLong = fmt.Errorf("more than %d KiB came on one stream, which no member sends", maxReceived>>10)
+// errTooLong is returned once maxReceived bytes have been read from a stream.
+var errTooLong = fmt.Errorf("stream exceeds the limit of %d KiB", maxReceived>>10)
 
-// stream is a connection that is counted, and closed with the transport.
+// stream is a connection that counts its traffic and is closed when the transport shuts down.
 type stream struct {
 	net.Conn
 	t    *transport
@@ -336,12 +336,12 @@ func (s *stream) Close() error {
 	return s.Conn.Close()
 }
 
-// ownMark begins a datagram of this room's own. memberlist's begin with 0 or 1, the version of their encryption.
+// ownMark is the first byte of this package's own datagrams. memberlist's start with its encryption version, 0 or 1.
 const ownMark = 'P'
 
-// box seals and opens this room's own datagrams with the mesh's keys. They travel beside memberlist's, through the
-// same socket, because memberlist passes what it receives through three goroutines and doesn't say where it came from:
-// several times a second that is dear.
+// box encrypts and decrypts this package's own datagrams with the mesh's keys. They share memberlist's socket but
+// bypass memberlist, which hides the source address and passes each packet through three goroutines. That is too
+// expensive at several packets a second.
 type box struct {
 	keys atomic.Pointer[[]cipher.AEAD] // the primary first
 }
@@ -363,12 +363,12 @@ func (b *box) set(r Keyring) error {
 	return nil
 }
 
-// seal makes a datagram: the mark, then nonce, content and tag. The mark is authenticated too.
+// seal returns a datagram that consists of the mark, nonce, ciphertext and tag. The mark is authenticated too.
 func (b *box) seal(content []byte) []byte {
 	return (*b.keys.Load())[0].Seal([]byte{ownMark}, nil, content, []byte{ownMark})
 }
 
-// open gives the content of a datagram, if one of the keys fits and it isn't empty.
+// open decrypts a datagram. It returns false if no key matches or the content is empty.
 func (b *box) open(datagram []byte) ([]byte, bool) {
 	for _, k := range *b.keys.Load() {
 		if content, err := k.Open(nil, nil, datagram[1:], datagram[:1]); err == nil {
@@ -378,7 +378,7 @@ func (b *box) open(datagram []byte) ([]byte, bool) {
 	return nil, false
 }
 
-// handleDatagram handles one of this room's own datagrams, in the goroutine that reads the socket.
+// handleDatagram handles one of this package's own datagrams. It runs in the goroutine that reads the socket.
 func (m *Mesh) handleDatagram(content []byte, from netip.AddrPort) {
 	r := m.run.Load()
 	if !r.begin() {
@@ -397,22 +397,22 @@ func (m *Mesh) handleDatagram(content []byte, from netip.AddrPort) {
 	}
 }
 
-// Network is what a mesh travels on. The default is the machine's UDP and TCP; gossiptest has one in memory.
-// Addresses are plain: IPv4 is never in IPv6 form.
+// Network provides a mesh's sockets. The default uses the host's UDP and TCP, and gossiptest has an in-memory
+// implementation. Addresses are never IPv4-mapped.
 type Network interface {
-	// ListenPacket opens a datagram socket; ReadFrom and WriteTo speak *net.UDPAddr.
+	// ListenPacket opens a datagram socket whose ReadFrom and WriteTo use *net.UDPAddr.
 	ListenPacket(at netip.AddrPort) (net.PacketConn, error)
 	// Listen opens a stream listener whose Addr is a *net.TCPAddr. Port 0 means any.
 	Listen(at netip.AddrPort) (net.Listener, error)
-	// Dial opens a stream. A port where nobody listens is an error that wraps syscall.ECONNREFUSED.
+	// Dial opens a stream. If nothing listens on the port, the error wraps syscall.ECONNREFUSED.
 	Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error)
-	// Interface tells of the interface that carries an address of this machine.
+	// Interface describes the local interface that has the address ip.
 	Interface(ip netip.Addr) Interface
 }
 
-// Interface is what is known of a network interface: the zero value where nothing is.
+// Interface describes a network interface. The zero value means that nothing is known.
 type Interface struct {
-	Down     bool // switched off, or without a carrier: its cable is out
+	Down     bool // disabled, or without a carrier
 	Wireless bool
 }
 
@@ -451,7 +451,7 @@ func carries(a net.Addr, ip netip.Addr) bool {
 	return err == nil && p.Addr().Unmap().WithZone("") == ip
 }
 
-// wireless asks Linux, which shows one or the other below the interface, by the driver.
+// wireless reports whether sysfs marks an interface as wireless. Which entry exists depends on the driver.
 func wireless(name string) bool {
 	for _, sign := range []string{"wireless", "phy80211"} {
 		if _, err := os.Stat(filepath.Join("/sys/class/net", name, sign)); err == nil {

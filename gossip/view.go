@@ -13,33 +13,33 @@ import (
 )
 
 const (
-	// maxGone bounds how many Lost and Left members are remembered; the oldest are forgotten first.
+	// maxGone is the maximum number of Lost and Left members kept. The oldest are dropped first.
 	maxGone = 128
-	// lostDialled is how long a Lost member's address is dialled although SetPeers doesn't name it.
+	// lostDialled is how long a Lost member's address is dialed even if it is not in SetPeers.
 	lostDialled = 10 * time.Minute
 )
 
-// entry is a member with what only the view needs.
+// entry is a Member with the view's internal state.
 type entry struct {
 	Member
 	raw     []byte    // encoded meta
-	broken  []string  // whom it says that it doesn't reach
-	direct  time.Time // when it last answered this node without help
-	goodbye bool      // this instance has announced that it leaves
-	held    bool      // its death has not been told, because this node was stalled
+	broken  []string  // IDs of the nodes that it reports as unreachable
+	direct  time.Time // time of its last direct reply
+	goodbye bool      // this instance has announced that it is leaving
+	held    bool      // its Died event is withheld because of a local stall
 }
 
-// lives reports whether the member takes part.
+// lives reports whether the member is alive and not leaving.
 func (e *entry) lives() bool { return e.State == Alive && !e.goodbye }
 
-// view is what the mesh believes. memberlist calls into it while it holds its own lock, so nothing here blocks and
-// nothing here calls memberlist.
+// view is this node's membership table. memberlist calls into it while holding its own lock, so its methods must not
+// block or call memberlist.
 type view struct {
 	self    string
-	stalled func() bool   // is this node stalled? Must not block.
-	changed chan struct{} // capacity 1: somebody came or went, look at the dial list
-	turned  chan struct{} // capacity 1: the ring is another
-	accused chan struct{} // capacity 1: somebody says that it doesn't reach this node
+	stalled func() bool   // reports whether this node is stalled; must not block
+	changed chan struct{} // capacity 1; the addresses to dial may have changed
+	turned  chan struct{} // capacity 1; the ring has changed
+	accused chan struct{} // capacity 1; a member's broken links have changed
 
 	mu        sync.Mutex
 	closed    bool
@@ -59,19 +59,19 @@ func newView(self string) *view {
 	}
 }
 
-// close makes the view deaf: memberlist's timers may still fire for a while after its shutdown.
+// close makes the view ignore further updates. memberlist's timers may still fire for a while after its shutdown.
 func (v *view) close() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.closed = true
 }
 
-// alive takes in that a member is there, with this address and this encoded meta.
+// alive records that a member is alive with the given address and encoded meta.
 func (v *view) alive(id string, addr netip.AddrPort, raw []byte) {
 	if id == v.self {
 		return
 	}
-	meta, broken, _ := decodeMeta(raw) // unreadable is shown as zero: the member is no less alive
+	meta, broken, _ := decodeMeta(raw) // a member with invalid meta is still alive, with a zero Meta
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.closed {
@@ -106,14 +106,14 @@ func (v *view) alive(id string, addr netip.AddrPort, raw []byte) {
 	v.wakeFollowers()
 }
 
-// wakeFollowers says that somebody came, went or changed.
+// wakeFollowers signals that a member joined, left or changed.
 func (v *view) wakeFollowers() {
 	wake(v.changed)
 	wake(v.turned)
 }
 
-// gone takes in that memberlist holds a member for dead. If this node was stalled, memberlist's timers have run out
-// over that: the member is dialled, and told dead only if it hasn't come back.
+// gone records that memberlist declared a member dead. If this node was stalled, the stall may have expired
+// memberlist's timers, so the member is redialed and Died is published only if it does not come back.
 func (v *view) gone(id string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -138,7 +138,7 @@ func (v *view) gone(id string) {
 	v.wakeFollowers()
 }
 
-// release tells of a death that was held back, when this node has been well for a while.
+// release publishes a withheld Died event once this node has gone a while without stalling.
 func (v *view) release(id string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -153,7 +153,7 @@ func (v *view) release(id string) {
 	}
 }
 
-// drop forgets what a member that is gone said of its links.
+// drop clears the broken links of a member that is gone.
 func (v *view) drop(e *entry) {
 	if len(e.broken) > 0 {
 		e.broken = nil
@@ -161,7 +161,7 @@ func (v *view) drop(e *entry) {
 	}
 }
 
-// goodbye takes in that one instance of a member leaves. It reports whether that was news worth passing on.
+// goodbye records that one instance of a member is leaving. It reports whether that is new and should be rebroadcast.
 func (v *view) goodbye(id, instance string) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -179,7 +179,7 @@ func (v *view) goodbye(id, instance string) bool {
 	return true
 }
 
-// conflict tells everybody of two machines with one id.
+// conflict publishes a Conflict event.
 func (v *view) conflict(id string, held, other netip.AddrPort) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -208,12 +208,11 @@ func (v *view) trim() {
 	}
 }
 
-// list gives the members sorted by id.
+// list returns all members, sorted by ID.
 func (v *view) list() []Member {
 	return v.some(func(*entry) bool { return true })
 }
 
-// living gives those that take part.
 func (v *view) living() []Member {
 	return v.some((*entry).lives)
 }
@@ -231,14 +230,13 @@ func (v *view) some(which func(*entry) bool) []Member {
 	return out
 }
 
-// others gives up to n of the living at random, without one.
+// others returns up to n random live members, excluding the one with the ID without.
 func (v *view) others(n int, without string) []Member {
 	out := slices.DeleteFunc(v.living(), func(o Member) bool { return o.ID == without })
 	rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 	return out[:min(n, len(out))]
 }
 
-// member gives what is known of a node, and whether it takes part.
 func (v *view) member(id string) (m Member, lives bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -257,15 +255,15 @@ func (v *view) raw(id string) []byte {
 	return nil
 }
 
-// ring gives the ring of this node and the living, and the place of this node.
+// ring returns the ring of this node and the live members, and this node's index in it.
 func (v *view) ring(self Member) (ring, int) {
 	g := ring(v.living())
 	at, _ := slices.BinarySearchFunc(g, self, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	return slices.Insert(g, at, self), at
 }
 
-// unseen gives the addresses worth dialling: the known ones and those of the recently lost, less those of members
-// that are alive.
+// unseen returns the addresses to dial: the known ones and those of recently lost members, except those of live
+// members.
 func (v *view) unseen(known []netip.AddrPort, self netip.AddrPort) []netip.AddrPort {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -301,7 +299,7 @@ func wake(c chan struct{}) {
 	}
 }
 
-// population is how many nodes take part, this one included.
+// population returns the number of live nodes, including this one.
 func (v *view) population() int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -314,7 +312,7 @@ func (v *view) population() int {
 	return n
 }
 
-// departed gives the goodbyes that are remembered, the newest first.
+// departed returns the farewells of the members that have left, newest first.
 func (v *view) departed() []farewell {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -332,9 +330,8 @@ func (v *view) departed() []farewell {
 	return out
 }
 
-// follower is one reader's queue. Its bound is one presence event, one conflict and one silence per known node, one
-// change of links and one question: a newer event takes the place of an older one of the same node that hasn't been
-// read.
+// follower is one subscriber's event queue. A newer event replaces an unread one in the same slot. This bounds the
+// queue to one presence, one Conflict and one Silent event per node, plus one Rewired and one Asked event.
 type follower struct {
 	ready chan struct{} // capacity 1
 
@@ -343,7 +340,7 @@ type follower struct {
 	held  map[slot]Event
 }
 
-// slot is a place in the queue: one for presence (kind 0), one for each other kind.
+// slot is the key by which queued events are coalesced. All presence events share kind 0.
 type slot struct {
 	id   string
 	kind Kind
@@ -362,7 +359,7 @@ func (f *follower) put(e Event) {
 		f.order = append(f.order, s)
 	}
 	if waiting && old.Kind == Joined && e.Kind == Updated {
-		e.Kind = Joined // the reader hasn't heard of the arrival yet
+		e.Kind = Joined // the subscriber has not seen the join yet
 	}
 	f.held[s] = e
 	wake(f.ready)
@@ -381,10 +378,12 @@ func (f *follower) next() (Event, bool) {
 	return e, true
 }
 
-// Follow calls fn with every event until ctx ends, whose error it returns: first one event per member that is known
-// now (marked Snapshot, sorted by id), then the changes in order. fn runs in the caller's goroutine and may take its
-// time: a reader that falls behind gets, per node, only the newest event, so it may miss a loss that has healed
-// meanwhile, but never what is so at the end. Follow may be called before Run and ends with ctx alone, not with Run.
+// Follow calls fn for every event until ctx is done, and returns ctx's error. It first delivers one Snapshot event per
+// known member, sorted by ID, and then the changes in order.
+//
+// fn runs in the caller's goroutine and may block. A subscriber that falls behind gets only the latest event per node,
+// so it may miss a transient failure but always sees the final state. Follow may be called before Run, and does not
+// return when Run does.
 func (m *Mesh) Follow(ctx context.Context, fn func(Event)) error {
 	f := &follower{ready: make(chan struct{}, 1), held: map[slot]Event{}}
 	m.view.follow(f)

@@ -18,52 +18,51 @@ import (
 type FixID string
 
 const (
-	// FixMemoryCgroup edits cmdline.txt of a Raspberry Pi; needs a reboot.
+	// FixMemoryCgroup edits cmdline.txt on a Raspberry Pi. It requires a reboot.
 	FixMemoryCgroup FixID = "enable_memory_cgroup"
 	// FixPodmanSocket enables and starts podman.socket.
 	FixPodmanSocket FixID = "enable_podman_socket"
 	// FixTimeService enables and starts systemd-timesyncd.
 	FixTimeService FixID = "enable_time_service"
-	// FixCreateDataDir makes the data directory, mode 0700.
+	// FixCreateDataDir creates the data directory with mode 0700.
 	FixCreateDataDir FixID = "create_data_directory"
-	// FixRestrictDataDir gives the data directory mode 0700.
+	// FixRestrictDataDir sets the data directory's mode to 0700.
 	FixRestrictDataDir FixID = "restrict_data_directory"
 	// FixLoadOverlay loads the overlay module, now and at every boot.
 	FixLoadOverlay FixID = "load_overlay"
 )
 
-// Outcome is how a fix ended.
+// Outcome is the result of a fix.
 type Outcome string
 
 const (
-	// OutcomeApplied: done.
+	// OutcomeApplied means that the fix was applied.
 	OutcomeApplied Outcome = "applied"
-	// OutcomeUnchanged: it was done before.
+	// OutcomeUnchanged means that the fix was already in place.
 	OutcomeUnchanged Outcome = "unchanged"
-	// OutcomeFailed: Detail says why.
+	// OutcomeFailed means that the fix failed. Detail explains why.
 	OutcomeFailed Outcome = "failed"
-	// OutcomeManual: a person is needed; Detail says what to do.
+	// OutcomeManual means that the user must act. Detail explains how.
 	OutcomeManual Outcome = "manual"
 )
 
-// FixResult is what Fix did about one result of a report.
+// FixResult describes how Fix handled one result of a report.
 type FixResult struct {
-	// Check and Fix are those of the report's result.
+	// Check and Fix are copied from the report's result.
 	Check string `json:"check"`
 	Fix   FixID  `json:"fix,omitempty"`
-	// Outcome is how it ended.
+	// Outcome is the result of the fix.
 	Outcome Outcome `json:"outcome"`
-	// Detail says what was done, why it failed or what is left to do.
+	// Detail describes what was done, why it failed, or what remains to be done.
 	Detail string `json:"detail"`
-	// RebootNeeded is true if it takes effect only after a reboot.
+	// RebootNeeded is set if the fix takes effect only after a reboot.
 	RebootNeeded bool `json:"reboot_needed,omitempty"`
 }
 
-// fixTimeout bounds one fix; starting a unit may load modules from a card.
+// fixTimeout is the timeout for one fix. Starting a unit may load modules from a slow SD card.
 const fixTimeout = 30 * time.Second
 
-// remedies are the functions behind the FixIDs. Each returns what it did;
-// changed is false if there was nothing to do.
+// remedies maps each FixID to its implementation, which returns a description and whether it changed anything.
 func (c *Checker) remedies() map[FixID]func(context.Context) (detail string, changed bool, err error) {
 	return map[FixID]func(context.Context) (string, bool, error){
 		FixMemoryCgroup:    c.fixMemoryCgroup,
@@ -75,10 +74,8 @@ func (c *Checker) remedies() map[FixID]func(context.Context) (detail string, cha
 	}
 }
 
-// Fix applies the safe remedies of report, one after the other, and returns
-// one entry for every result that has something to mend. It installs no
-// packages, deletes nothing and reboots nothing: for these it says what to
-// do. It is idempotent.
+// Fix applies the safe remedies of report in order, and returns one entry per result that needs fixing. It never
+// installs packages, deletes files or reboots, and returns instructions for those steps instead. It is idempotent.
 func (c *Checker) Fix(ctx context.Context, report Report) []FixResult {
 	out := []FixResult{}
 	for _, r := range report.Results {
@@ -98,12 +95,12 @@ func (c *Checker) apply(ctx context.Context, r Result, remedy func(context.Conte
 	defer cancel()
 	res := FixResult{Check: r.Check, Fix: r.Fix, Outcome: OutcomeFailed}
 	if err := ctx.Err(); err != nil {
-		res.Detail = fmt.Sprintf("not tried: %v", err)
+		res.Detail = fmt.Sprintf("not attempted: %v", err)
 		return res
 	}
 	detail, changed, err := remedy(ctx)
 	if err != nil {
-		res.Detail = fmt.Sprintf("%v; by hand: %s", err, r.Mend)
+		res.Detail = fmt.Sprintf("%v; to fix it manually: %s", err, r.Mend)
 		return res
 	}
 	res.Outcome, res.Detail, res.RebootNeeded = OutcomeUnchanged, detail, r.RebootNeeded
@@ -114,20 +111,19 @@ func (c *Checker) apply(ctx context.Context, r Result, remedy func(context.Conte
 	return res
 }
 
-// System is all that Fix does to the machine, so that a test can look on.
+// System abstracts the changes that Fix makes to the machine, so that tests can observe them.
 type System interface {
-	// Run runs a program and returns what it printed.
+	// Run runs a command and returns its output.
 	Run(ctx context.Context, name string, args ...string) (output string, err error)
-	// WriteFile replaces a file in one step, safe against a power cut. perm
-	// counts for a new file only.
+	// WriteFile replaces a file atomically and durably. perm applies only to a new file.
 	WriteFile(path string, data []byte, perm fs.FileMode) error
-	// MkdirAll makes a directory with mode perm, and its parents with 0755.
+	// MkdirAll creates a directory with mode perm, and any missing parents with mode 0755.
 	MkdirAll(path string, perm fs.FileMode) error
 	// Chmod changes the mode of path.
 	Chmod(path string, perm fs.FileMode) error
 }
 
-// machineSystem is the machine itself.
+// machineSystem implements System on the real machine.
 type machineSystem struct{}
 
 func (machineSystem) Run(ctx context.Context, name string, args ...string) (string, error) {
@@ -137,8 +133,7 @@ func (machineSystem) Run(ctx context.Context, name string, args ...string) (stri
 
 func (machineSystem) WriteFile(path string, data []byte, perm fs.FileMode) error {
 	dir := filepath.Dir(path)
-	// The new file must lie beside the old one: /boot/firmware is a file
-	// system of its own.
+	// The temporary file must be in the same directory, because /boot/firmware is a separate file system.
 	if err := renameio.WriteFile(path, data, perm, renameio.WithTempDir(dir)); err != nil {
 		return err
 	}
@@ -159,7 +154,7 @@ func (machineSystem) MkdirAll(path string, perm fs.FileMode) error {
 
 func (machineSystem) Chmod(path string, perm fs.FileMode) error { return os.Chmod(path, perm) }
 
-// command returns a remedy that is one idempotent command.
+// command returns a remedy that runs one idempotent command.
 func (c *Checker) command(name string, args ...string) func(context.Context) (string, bool, error) {
 	line := strings.Join(append([]string{name}, args...), " ")
 	return func(ctx context.Context) (string, bool, error) {
@@ -170,7 +165,7 @@ func (c *Checker) command(name string, args ...string) func(context.Context) (st
 	}
 }
 
-// backupSuffix is the name of what was there before the first edit.
+// backupSuffix is appended to the name of the copy that is made before the first edit.
 const backupSuffix = ".before-piccolo"
 
 func (c *Checker) fixMemoryCgroup(context.Context) (string, bool, error) {
@@ -178,36 +173,36 @@ func (c *Checker) fixMemoryCgroup(context.Context) (string, bool, error) {
 	path := c.path(file)
 	old, err := os.ReadFile(path)
 	if err != nil {
-		return "", false, fmt.Errorf("edit the kernel's command line: %w", err)
+		return "", false, fmt.Errorf("edit the kernel command line: %w", err)
 	}
 	edited, err := EnableMemoryCgroup(string(old))
 	if err != nil {
 		return "", false, fmt.Errorf("edit %s: %w", file, err)
 	}
 	if edited == string(old) {
-		return file + " has the options already; reboot", false, nil
+		return file + " already has the options; reboot to apply them", false, nil
 	}
 	backup := path + backupSuffix
 	if _, err := os.Stat(backup); errors.Is(err, fs.ErrNotExist) {
 		if err := c.opts.System.WriteFile(backup, old, 0o644); err != nil {
-			return "", false, fmt.Errorf("keep a copy of %s: %w", file, err)
+			return "", false, fmt.Errorf("back up %s: %w", file, err)
 		}
 	}
 	if err := c.opts.System.WriteFile(path, []byte(edited), 0o644); err != nil {
 		return "", false, fmt.Errorf("edit %s: %w", file, err)
 	}
-	return fmt.Sprintf("%s has '%s' now, the old file is %s%s; reboot", file, cgroupOptions, file, backupSuffix), true, nil
+	return fmt.Sprintf("%s now has '%s' (backup: %s%s); reboot to apply it", file, cgroupOptions, file, backupSuffix), true, nil
 }
 
 func (c *Checker) fixCreateDataDir(context.Context) (string, bool, error) {
 	err := c.opts.System.MkdirAll(c.opts.DataDir, 0o700)
 	switch {
 	case errors.Is(err, fs.ErrExist):
-		return c.opts.DataDir + " is there already", false, nil
+		return c.opts.DataDir + " already exists", false, nil
 	case err != nil:
-		return "", false, fmt.Errorf("make the data directory: %w", err)
+		return "", false, fmt.Errorf("create the data directory: %w", err)
 	}
-	return "made " + c.opts.DataDir + ", mode 0700", true, nil
+	return "created " + c.opts.DataDir + " with mode 0700", true, nil
 }
 
 func (c *Checker) fixRestrictDataDir(context.Context) (string, bool, error) {
@@ -219,12 +214,12 @@ func (c *Checker) fixRestrictDataDir(context.Context) (string, bool, error) {
 		return "", false, fmt.Errorf("restrict the data directory: %s is not a directory", c.opts.DataDir)
 	}
 	if info.Mode().Perm() == 0o700 {
-		return c.opts.DataDir + " has mode 0700 already", false, nil
+		return c.opts.DataDir + " already has mode 0700", false, nil
 	}
 	if err := c.opts.System.Chmod(c.opts.DataDir, 0o700); err != nil {
 		return "", false, fmt.Errorf("restrict the data directory: %w", err)
 	}
-	return "gave " + c.opts.DataDir + " mode 0700", true, nil
+	return "set " + c.opts.DataDir + " to mode 0700", true, nil
 }
 
 // modulesFile makes systemd-modules-load(8) load overlay at boot.
@@ -241,5 +236,5 @@ func (c *Checker) fixLoadOverlay(ctx context.Context) (string, bool, error) {
 	if err := c.opts.System.WriteFile(c.path(modulesFile), []byte("overlay\n"), 0o644); err != nil {
 		return "", false, fmt.Errorf("load overlay at boot: %w", err)
 	}
-	return detail + "; " + modulesFile + " does it at every boot", true, nil
+	return detail + "; " + modulesFile + " loads it at every boot", true, nil
 }

@@ -13,28 +13,28 @@ import (
 	"strings"
 )
 
-// feature is how a kernel has something.
+// feature is the availability of a kernel feature.
 type feature int
 
 const (
 	featureUnknown feature = iota
 	featureAbsent
-	featureModule // as a module that isn't loaded
+	featureModule // available as a module, but not loaded
 	featureOn
 )
 
 func (c *Checker) checkOverlay(context.Context, Gate) finding {
 	if hasFilesystem(c.read("/proc/filesystems"), "overlay") {
-		return ok("overlay is there")
+		return ok("overlay is available")
 	}
 	if c.module("overlay", "CONFIG_OVERLAY_FS") == featureModule {
-		return warn("modprobe overlay", "overlay is a module that is not loaded").with(FixLoadOverlay)
+		return warn("modprobe overlay", "the overlay module is not loaded").with(FixLoadOverlay)
 	}
 	return fail("boot a kernel with CONFIG_OVERLAY_FS, such as your distribution's; without it every container is a full copy of its image",
 		"the kernel has no overlay file system")
 }
 
-// hasFilesystem reads the form of /proc/filesystems: "nodev\toverlay".
+// hasFilesystem reports whether name is listed in the text of /proc/filesystems, which has lines like "nodev\toverlay".
 func hasFilesystem(text, name string) bool {
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) > 0 && f[len(f)-1] == name {
@@ -47,7 +47,7 @@ func hasFilesystem(text, name string) bool {
 func (c *Checker) checkFirewall(context.Context, Gate) finding {
 	nft, iptables := c.module("nf_tables", "CONFIG_NF_TABLES"), c.module("ip_tables", "CONFIG_IP_NF_IPTABLES")
 	if nft == featureAbsent && iptables == featureAbsent {
-		return fail("boot a kernel with CONFIG_NF_TABLES, such as your distribution's", "the kernel has neither nf_tables nor ip_tables; only containers with the host's network would work")
+		return fail("boot a kernel with CONFIG_NF_TABLES, such as your distribution's", "the kernel has neither nf_tables nor ip_tables; only containers on the host network would work")
 	}
 	switch {
 	case nft > featureAbsent:
@@ -55,11 +55,10 @@ func (c *Checker) checkFirewall(context.Context, Gate) finding {
 	case iptables > featureAbsent:
 		return ok("ip_tables in the kernel")
 	}
-	return ok("the kernel does not tell what it has")
+	return ok("cannot determine the kernel's firewall support")
 }
 
-// module looks for a feature among the loaded modules, in the lists of what
-// is built in and what can be loaded, and in the kernel's configuration.
+// module looks up a feature in the loaded modules, the lists of built-in and loadable modules, and the kernel config.
 func (c *Checker) module(name, config string) feature {
 	for line := range strings.Lines(c.read("/proc/modules")) {
 		if f := strings.Fields(line); len(f) > 0 && f[0] == name {
@@ -94,8 +93,8 @@ func (c *Checker) module(name, config string) feature {
 	return featureUnknown
 }
 
-// listsModule reads modules.dep ("path/name.ko.xz: needs…") and
-// modules.builtin ("path/name.ko").
+// listsModule reports whether name is listed in the text of modules.dep ("path/name.ko.xz: deps...") or modules.builtin
+// ("path/name.ko").
 func listsModule(text, name string) bool {
 	for line := range strings.Lines(text) {
 		file, _, _ := strings.Cut(strings.TrimSpace(line), ":")
@@ -119,27 +118,26 @@ func gunzip(text string) string {
 	return string(out)
 }
 
-// board is what the architecture check compares the binary with.
+// board holds the properties that the architecture check compares with the binary.
 type board struct {
 	machine  string // uname -m
 	userland int    // 32 or 64 bits, 0 if unknown
 	pageSize int    // bytes
 }
 
-const maxPageSize = 64 * 1024 // what Go's arm64 binaries are aligned for
+const maxPageSize = 64 * 1024 // the segment alignment of Go's arm64 binaries
 
 func (c *Checker) checkArchitecture(context.Context, Gate) finding {
 	machine, err := c.probe.machine()
 	if err != nil {
-		return warn("", "the kernel does not tell its architecture: %v", err)
+		return warn("", "cannot determine the kernel's architecture: %v", err)
 	}
 	return judgeArchitecture(c.probe.goarch, c.probe.goarm, board{machine, c.userland(), c.probe.pageSize})
 }
 
-// userland tells by the dynamic loader for what the distribution's programs,
-// Podman among them, were built.
+// userland returns the word size of the distribution's binaries, including Podman: 32, 64, or 0 if unknown.
 func (c *Checker) userland() int {
-	// A multiarch system has both loaders.
+	// Check /bin/sh first, because a multiarch system has both dynamic loaders.
 	if sh, err := os.Open(c.path("/bin/sh")); err == nil {
 		defer sh.Close()
 		var head [5]byte // ELF's magic number and class
@@ -160,13 +158,13 @@ func (c *Checker) userland() int {
 	return 0
 }
 
-// machines maps 'uname -m' to the release that suits it.
+// machines maps the output of 'uname -m' to the matching release architecture.
 var machines = map[string]string{
 	"x86_64": "amd64", "i686": "386", "i586": "386", "aarch64": "arm64", "arm64": "arm64",
 	"armv6l": "armv6", "armv7l": "armv7", "armv8l": "armv7", "riscv64": "riscv64",
 }
 
-// judgeArchitecture is pure: a table of what goes together.
+// judgeArchitecture checks that the binary is compatible with the board.
 func judgeArchitecture(goarch, goarm string, b board) finding {
 	release := goarch
 	if goarch == "arm" {
@@ -189,20 +187,20 @@ func judgeArchitecture(goarch, goarm string, b board) finding {
 	take := fmt.Sprintf("install the %s tarball", suits)
 	switch {
 	case b.pageSize > maxPageSize:
-		return fail("boot a kernel with pages of 4, 16 or 64 KiB", "%s: the pages are too large", says)
+		return fail("boot a kernel with a page size of 4, 16 or 64 KiB", "%s: the page size is too large", says)
 	// SystemCallArchitectures=native in piccolo.service allows only the system calls of systemd's own architecture.
 	case release == "arm64" && b.machine == "aarch64" && b.userland == 32:
 		return fail("install a 64-bit system, or the armv7 tarball", "%s: systemd would kill the service (SIGSYS)", says)
 	case isArm(release) && suits == "arm64" && b.userland == 64:
 		return fail(take, "%s: systemd would kill the service (SIGSYS)", says)
 	case release == "armv7" && suits == "armv6":
-		return fail(take, "%s: the processor lacks what the binary needs", says)
+		return fail(take, "%s: the processor lacks instructions that the binary needs", says)
 	case release != suits && isArm(release) && (isArm(suits) || suits == "arm64"):
-		return warn(take, "%s: it works, but slower than it could", says)
+		return warn(take, "%s: works, but is slower than a matching binary", says)
 	case release != suits && !(release == "386" && suits == "amd64"):
-		return fail(take, "%s: made for another processor", says)
+		return fail(take, "%s: built for a different processor", says)
 	case isArm(release) && b.pageSize > 4096:
-		return warn("boot the kernel with 4 KiB pages (Raspberry Pi 5: kernel=kernel8.img in config.txt) or install a 64-bit system", "%s: many 32-bit programs in containers don't start with such pages", says)
+		return warn("boot the kernel with 4 KiB pages (Raspberry Pi 5: kernel=kernel8.img in config.txt) or install a 64-bit system", "%s: many 32-bit programs in containers fail to start with this page size", says)
 	case b.pageSize > 4096:
 		return ok("%s (an image that fails with \"unsupported system page size\" needs kernel=kernel8.img in config.txt)", says)
 	}
@@ -213,13 +211,12 @@ func isArm(release string) bool {
 	return release == "armv5" || release == "armv6" || release == "armv7"
 }
 
-// checkMemoryCgroup looks for the memory controller where containers would
-// find it. /proc/cgroups isn't enough: since Linux 6.12 it may leave out the
-// controllers of v2, so it only explains what is missing.
+// checkMemoryCgroup looks for the memory controller in the mounted hierarchies. Since Linux 6.12, /proc/cgroups may
+// omit v2 controllers, so it is used only to explain a failure.
 func (c *Checker) checkMemoryCgroup(context.Context, Gate) finding {
 	version, mounted := c.memoryController()
 	if version != "" {
-		return ok("memory controller on (cgroup %s)", version)
+		return ok("memory controller enabled (cgroup %s)", version)
 	}
 	if !mounted {
 		return fail("boot with systemd, or mount the cgroup file systems", "no cgroup file system is mounted")
@@ -227,38 +224,37 @@ func (c *Checker) checkMemoryCgroup(context.Context, Gate) finding {
 	known, enabled := parseCgroups(c.read("/proc/cgroups"))
 	cmdline := c.read("/proc/cmdline")
 	if known && enabled && !memoryDisabled(cmdline) {
-		return fail("let systemd mount it: remove systemd.legacy_systemd_cgroup_controller and similar options from the kernel's command line, then reboot",
+		return fail("let systemd mount it: remove systemd.legacy_systemd_cgroup_controller and similar options from the kernel command line, then reboot",
 			"the kernel has the memory cgroup, but it is neither mounted (v1) nor in cgroup.controllers (v2)")
 	}
 	if c.raspberry() == "" {
-		return fail("remove cgroup_disable=memory from the kernel's command line (GRUB: GRUB_CMDLINE_LINUX in /etc/default/grub, then update-grub), add "+cgroupOptions+" if it was not there, and reboot",
-			"the memory cgroup is switched off")
+		return fail("remove cgroup_disable=memory from the kernel command line (GRUB: GRUB_CMDLINE_LINUX in /etc/default/grub, then update-grub), add "+cgroupOptions+" if that option was not set, and reboot",
+			"the memory cgroup is disabled")
 	}
 	return c.mendRaspberry()
 }
 
-// mendRaspberry tells the exact edit for a Raspberry Pi, whose firmware puts
-// cgroup_disable=memory in front of the command line.
+// mendRaspberry describes the required edit for a Raspberry Pi, whose firmware prepends cgroup_disable=memory to the
+// kernel command line.
 func (c *Checker) mendRaspberry() finding {
 	file := c.bootFile("cmdline.txt")
-	f := fail(fmt.Sprintf("add '%s' to the end of the one line in %s, then reboot", cgroupOptions, file),
-		"the memory cgroup is switched off (Raspberry Pi's default)")
+	f := fail(fmt.Sprintf("add '%s' to the end of the single line in %s, then reboot", cgroupOptions, file),
+		"the memory cgroup is disabled (the Raspberry Pi default)")
 	f.reboot = true
 	edited, err := EnableMemoryCgroup(c.read(file))
 	switch {
 	case err != nil:
-		f.mend += fmt.Sprintf(" (by hand: %v)", err)
+		f.mend += fmt.Sprintf(" (edit it manually: %v)", err)
 	case edited == c.read(file):
-		f.mend = "reboot: " + file + " has the options already. If that is done, the kernel was booted from another partition"
+		f.mend = "reboot: " + file + " already has the options. If you have already rebooted, the kernel was booted from another partition"
 	default:
 		f.fix = FixMemoryCgroup
 	}
 	return f
 }
 
-// bootFile returns where the Raspberry Pi's firmware reads the file:
-// /boot/firmware since Debian 12, /boot before. Debian 12 leaves a file of the
-// same name in /boot that only says that it has moved.
+// bootFile returns the path from which the Raspberry Pi firmware reads a file: /boot/firmware since Debian 12, and
+// /boot before. Debian 12 leaves a placeholder of the same name in /boot.
 func (c *Checker) bootFile(name string) string {
 	if path := filepath.Join("/boot/firmware", name); c.exists(path) || !c.exists(filepath.Join("/boot", name)) {
 		return path
@@ -266,8 +262,8 @@ func (c *Checker) bootFile(name string) string {
 	return filepath.Join("/boot", name)
 }
 
-// memoryController returns "v1" or "v2" if a mounted hierarchy has it, and
-// whether there is any hierarchy.
+// memoryController returns the version ("v1" or "v2") of the hierarchy that has the memory controller, or "". It also
+// reports whether any hierarchy is mounted.
 func (c *Checker) memoryController() (version string, mounted bool) {
 	for _, m := range parseCgroupMounts(c.read("/proc/self/mounts")) {
 		mounted = true
@@ -288,7 +284,7 @@ type cgroupMount struct {
 	options []string
 }
 
-// parseCgroupMounts reads the form of /proc/self/mounts (fstab(5)).
+// parseCgroupMounts returns the cgroup mounts in the text of /proc/self/mounts. See fstab(5).
 func parseCgroupMounts(text string) []cgroupMount {
 	var out []cgroupMount
 	for line := range strings.Lines(text) {
@@ -301,8 +297,7 @@ func parseCgroupMounts(text string) []cgroupMount {
 	return out
 }
 
-// parseCgroups reads the memory line of /proc/cgroups: name, hierarchy,
-// number of groups, enabled.
+// parseCgroups parses the memory line of /proc/cgroups, whose fields are name, hierarchy, number of groups and enabled.
 func parseCgroups(text string) (known, enabled bool) {
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) == 4 && f[0] == "memory" {
@@ -312,27 +307,23 @@ func parseCgroups(text string) (known, enabled bool) {
 	return false, false
 }
 
-// cgroupOptions switch the memory cgroup on. Over the years Raspberry Pi's
-// kernels have known one or the other (raspberrypi/linux issues 1198 and 1950,
-// k3s' installation requirements); each ignores what it doesn't know.
+// cgroupOptions enable the memory cgroup. Raspberry Pi kernels have supported one or the other over the years, and
+// ignore the one they do not support (raspberrypi/linux issues 1198 and 1950, and the k3s installation requirements).
 const cgroupOptions = "cgroup_enable=memory cgroup_memory=1"
 
 // ErrCmdline is wrapped by EnableMemoryCgroup's errors.
-var ErrCmdline = errors.New("cmdline.txt is not one line of kernel options")
+var ErrCmdline = errors.New("cmdline.txt is not a valid kernel command line")
 
-// maxCmdline is the longest command line that arm and arm64 kernels take
-// (COMMAND_LINE_SIZE, 2048 on arm64, 1024 on arm), with room for what the
-// firmware puts in front.
+// maxCmdline is the maximum length of an edited command line. The kernel's COMMAND_LINE_SIZE is 1024 on arm and 2048 on
+// arm64, and also has to hold the options that the firmware prepends.
 const maxCmdline = 1024
 
-// EnableMemoryCgroup returns the text of a Raspberry Pi's cmdline.txt with the
-// memory cgroup switched on. Applied twice it is as if applied once; every
-// other option, the spaces between them and the end of the line stay as they
-// are. An option that switches it off is taken out. Options after a lone "--"
-// belong to init, so the new ones go before it.
+// EnableMemoryCgroup returns the text of a Raspberry Pi's cmdline.txt with the memory cgroup enabled. It removes
+// options that disable the cgroup, and preserves all other options, the whitespace and the line ending. New options are
+// inserted before a lone "--", because anything after it is passed to init. The function is idempotent.
 //
-// A text that is empty, has more than one line or an open quotation mark, or
-// becomes too long for the kernel is refused with ErrCmdline and returned unchanged.
+// If the text is empty, has several lines or an unclosed quote, or would become too long for the kernel, it is returned
+// unchanged with an error that wraps ErrCmdline.
 func EnableMemoryCgroup(text string) (string, error) {
 	line := strings.TrimRight(text, "\r\n")
 	end := text[len(line):]
@@ -342,10 +333,10 @@ func EnableMemoryCgroup(text string) (string, error) {
 	case strings.ContainsAny(line, "\r\n\x00"):
 		return text, fmt.Errorf("%w: it has several lines", ErrCmdline)
 	case strings.Count(line, `"`)%2 != 0:
-		return text, fmt.Errorf("%w: a quotation mark is left open", ErrCmdline)
+		return text, fmt.Errorf("%w: it has an unclosed quote", ErrCmdline)
 	}
 	tokens := splitCmdline(line)
-	own := len(tokens) // where init's options begin
+	own := len(tokens) // index of the first option for init
 	if i := slices.IndexFunc(tokens, func(t token) bool { return t.word == "--" }); i >= 0 {
 		own = i
 	}
@@ -366,13 +357,13 @@ func EnableMemoryCgroup(text string) (string, error) {
 	}
 	out := joinCmdline(head) + joinCmdline(tail) + line[len(joinCmdline(tokens)):]
 	if out != line && len(out) > maxCmdline {
-		return text, fmt.Errorf("%w: with the new options it has %d bytes, more than the kernel's %d", ErrCmdline, len(out), maxCmdline)
+		return text, fmt.Errorf("%w: with the new options it would be %d bytes long, but the kernel's limit is %d", ErrCmdline, len(out), maxCmdline)
 	}
 	return out + end, nil
 }
 
-// withoutDisable takes "memory" out of a cgroup_disable option and drops a
-// cgroup_memory option that isn't 1. Other words come back unchanged.
+// withoutDisable removes "memory" from a cgroup_disable option and drops a cgroup_memory option that is not 1. It
+// returns other options unchanged.
 func withoutDisable(word string) string {
 	if value, found := strings.CutPrefix(word, "cgroup_memory="); found && value != "1" {
 		return ""
@@ -392,8 +383,7 @@ func withoutDisable(word string) string {
 	return "cgroup_disable=" + strings.Join(left, ",")
 }
 
-// memoryDisabled reports whether the last word of a kernel's command line on
-// the memory cgroup switches it off.
+// memoryDisabled reports whether the last relevant option on a kernel command line disables the memory cgroup.
 func memoryDisabled(cmdline string) bool {
 	off := false
 	for _, t := range splitCmdline(strings.TrimRight(cmdline, "\r\n")) {
@@ -409,11 +399,10 @@ func memoryDisabled(cmdline string) bool {
 	return off
 }
 
-// token is one option with the white space before it.
+// token is one option and the whitespace before it.
 type token struct{ space, word string }
 
-// splitCmdline splits as the kernel's next_arg does: at white space, except
-// between double quotes. White space at the end belongs to no token.
+// splitCmdline splits like the kernel's next_arg: at whitespace outside double quotes. Trailing whitespace is dropped.
 func splitCmdline(line string) []token {
 	var out []token
 	for rest := line; ; {

@@ -13,22 +13,22 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// dialTimeout bounds the wait for the master; a packet around the world needs
-// a tenth of it, a SYN may be sent three times in it.
+// dialTimeout is the timeout for connecting to the master. It is ten times a round trip around the world, and allows
+// for SYN retransmissions.
 const dialTimeout = 3 * time.Second
 
-// checkPorts binds each port for a moment. It can't tell who holds a taken
-// one without looking into other processes; ss can.
+// checkPorts briefly binds each port. Finding the owner of a used port would require inspecting other processes, so the
+// remedy suggests ss.
 func (c *Checker) checkPorts(ctx context.Context, _ Gate) finding {
 	if len(c.opts.Ports) == 0 {
-		return skip("none is to be free (a member's own daemon holds its ports)")
+		return skip("no ports to check (on a node, the daemon itself uses them)")
 	}
 	var free, taken, mend []string
 	for _, p := range c.opts.Ports {
 		_, port, _ := net.SplitHostPort(p.Addr)
 		if err := bind(ctx, p); err != nil {
 			taken = append(taken, fmt.Sprintf("%s (%s/%s): %s", p.Name, port, p.Network, bindProblem(err, p.Addr)))
-			mend = append(mend, fmt.Sprintf("see who holds it with 'ss -Hlnp%c sport = :%s'", p.Network[0], port))
+			mend = append(mend, fmt.Sprintf("find the process with 'ss -Hlnp%c sport = :%s'", p.Network[0], port))
 			continue
 		}
 		free = append(free, port+"/"+p.Network)
@@ -60,9 +60,9 @@ func bindProblem(err error, addr string) string {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return "in use"
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return "this machine does not have the address of " + addr
+		return "address " + addr + " is not available on this machine"
 	case errors.Is(err, syscall.EACCES):
-		return "not allowed; run this as root"
+		return "permission denied; run this as root"
 	}
 	return err.Error()
 }
@@ -70,17 +70,17 @@ func bindProblem(err error, addr string) string {
 func (c *Checker) checkMaster(ctx context.Context, _ Gate) finding {
 	addr := c.opts.Master
 	if addr == "" {
-		return skip("no master was named: --master MASTER")
+		return skip("no master specified: use --master MASTER")
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	began := time.Now()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return fail(masterMend(err, addr), "%s can't be reached: %v", addr, err)
+		return fail(masterMend(err, addr), "cannot reach %s: %v", addr, err)
 	}
 	defer conn.Close()
-	return ok("%s answers in %s", addr, roundTime(time.Since(began)))
+	return ok("%s responded in %s", addr, roundTime(time.Since(began)))
 }
 
 func masterMend(err error, addr string) string {
@@ -88,54 +88,52 @@ func masterMend(err error, addr string) string {
 	var dns *net.DNSError
 	switch {
 	case errors.As(err, &dns):
-		return fmt.Sprintf("nobody knows the name %s: use the master's IP address", host)
+		return fmt.Sprintf("cannot resolve %s: use the master's IP address", host)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Sprintf("the board is there but nothing listens on port %s: look at 'piccolo status' on the master, and at the port", port)
+		return fmt.Sprintf("the host is up but nothing is listening on port %s: check the port number, and run 'piccolo status' on the master", port)
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		return fmt.Sprintf("there is no way to %s: check cable, Wi-Fi and 'ip route get %s'", host, host)
+		return fmt.Sprintf("no route to %s: check the cable, Wi-Fi and 'ip route get %s'", host, host)
 	}
-	return fmt.Sprintf("no answer from %s: check that it is on, that 'ping %s' works and that no firewall blocks TCP port %s", host, host, port)
+	return fmt.Sprintf("no response from %s: check that it is powered on, that 'ping %s' works and that no firewall blocks TCP port %s", host, host, port)
 }
 
-// checkGossip is left to `piccolo join`, which has the key by then and asks a master itself.
+// checkGossip is a placeholder. `piccolo join` performs the check itself, once it has the gossip key.
 func (c *Checker) checkGossip(context.Context, Gate) finding {
-	return skip("only `piccolo join` asks a master by UDP")
+	return skip("only `piccolo join` tests UDP to a master")
 }
 
-// OverlapMend is what to try where the cluster's network overlaps one of the board's.
+// OverlapMend is the remedy for a cluster network that overlaps one of the board's networks.
 const OverlapMend = "give the board's network another range, at its router; a new cluster can have another one with 'piccolo init --network'"
 
-// checkClusterNetwork only warns: an app on one board works without.
+// checkClusterNetwork only warns, because an app on a single node works without the cluster network.
 func (c *Checker) checkClusterNetwork(context.Context, Gate) finding {
 	if c.module("wireguard", "CONFIG_WIREGUARD") == featureAbsent && c.module("tun", "CONFIG_TUN") == featureAbsent {
-		return warn("boot a kernel with CONFIG_WIREGUARD or CONFIG_TUN, such as your distribution's", "the kernel has neither WireGuard nor TUN; services reach each other on their own board only")
+		return warn("boot a kernel with CONFIG_WIREGUARD or CONFIG_TUN, such as your distribution's", "the kernel has neither WireGuard nor TUN; services can only reach services on the same node")
 	}
 	if c.opts.Diverted != nil {
 		if found := c.opts.Diverted(); found != "" {
-			return warn("'ip rule' shows the rule that comes before Piccolo's: exclude the cluster's range in the VPN that adds it", "%s", found)
+			return warn("run 'ip rule' to find the rule that precedes Piccolo's, then exclude the cluster's range in the VPN that adds it", "%s", found)
 		}
 	}
 	if c.opts.Overlap == nil {
-		return ok("the kernel can join boards")
+		return ok("the kernel supports the cluster network")
 	}
 	found, err := c.opts.Overlap()
 	switch {
 	case err != nil:
-		return skip("the board's networks are not known: %v", err)
+		return skip("cannot list the board's networks: %v", err)
 	case found != "":
 		return warn(OverlapMend, "%s", found)
 	}
-	return ok("its range is free here")
+	return ok("no local network overlaps the cluster's range")
 }
 
-// imageNames are the host names that images come with. They are valid, but
-// the second board of the kind will have the same one.
+// imageNames are the default hostnames of common OS images. They are valid, but a second board would have the same one.
 var imageNames = []string{"raspberrypi", "debian", "ubuntu", "dietpi", "armbian", "orangepi"}
 
-// checkHostname judges the name that the node is going to have: the one
-// given, or the first label of the host name.
+// checkHostname validates the node's future name: Options.Name, or the first label of the hostname.
 func (c *Checker) checkHostname(context.Context, Gate) finding {
-	const mend = "hostnamectl set-hostname NAME, or choose another one with --name"
+	const mend = "hostnamectl set-hostname NAME, or choose another name with --name"
 	name, err := c.nodeName()
 	if err != nil {
 		return fail(mend, "%v", err)
@@ -145,22 +143,22 @@ func (c *Checker) checkHostname(context.Context, Gate) finding {
 	}
 	if c.opts.Name == "" {
 		if full, err := c.probe.hostname(); err == nil && net.ParseIP(full) != nil {
-			return fail(mend, "the host name %q is an address", full)
+			return fail(mend, "the hostname %q is an IP address", full)
 		}
 	}
 	if slices.Contains(imageNames, name) {
-		return warn(mend, "%q is the name that the image came with; the next board will have it too", name)
+		return warn(mend, "%q is the OS image's default name; other boards will have the same one", name)
 	}
 	return ok("%q is valid", name)
 }
 
-// unusable says why name can't be a node's name, or "".
+// unusable returns why name cannot be a node name, or "" if it can.
 func unusable(name string) string {
 	if err := topology.ValidateName(name); err != nil {
 		return err.Error()
 	}
 	if name == "localhost" || name == "localdomain" {
-		return "every machine has the name \"" + name + "\" for itself"
+		return "the name \"" + name + "\" is reserved for the local machine"
 	}
 	return ""
 }

@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// minPodman is the first major version that Piccolo works with.
+// minPodman is the oldest supported major version of Podman.
 const minPodman = 4
 
 const podmanHangs = "the board is busy, or Podman is starting: try again; if that does not help, systemctl restart podman.service (containers keep running) and see 'journalctl -u podman'"
@@ -26,33 +26,33 @@ func (c *Checker) checkPodman(ctx context.Context, _ Gate) finding {
 		if !installed {
 			return down(fail("apt-get install -y podman", "Podman is not installed"))
 		}
-		return ok("installed; its socket was not asked")
+		return ok("installed; its socket was not checked")
 	}
 	text, err := c.opts.PodmanVersion(ctx)
 	switch {
 	case err != nil && !installed:
-		return down(fail("apt-get install -y podman", "Podman is not installed, and no socket answers: %v", err))
+		return down(fail("apt-get install -y podman", "Podman is not installed, and its socket is not responding: %v", err))
 	case errors.Is(err, context.DeadlineExceeded):
-		return down(fail(podmanHangs, "Podman's service hangs: %v", err))
+		return down(fail(podmanHangs, "the Podman service is not responding: %v", err))
 	case err != nil:
 		return down(c.podmanSilent(err))
 	}
 	major, err := podmanMajor(text)
 	if err != nil {
-		return down(fail("reinstall it: apt-get install -y --reinstall podman", "Podman's service: %v", err))
+		return down(fail("reinstall it: apt-get install -y --reinstall podman", "Podman service: %v", err))
 	}
 	if major < minPodman {
-		return down(fail("upgrade the system to Debian 12 (bookworm) or later, which brings Podman 4.3; 'apt-get install -y podman' is not enough on Debian 11",
+		return down(fail("upgrade the system to Debian 12 (bookworm) or later, which includes Podman 4.3; 'apt-get install -y podman' is not enough on Debian 11",
 			"Podman %s is older than %d.0", text, minPodman))
 	}
-	return ok("Podman %s answers", text)
+	return ok("Podman %s is responding", text)
 }
 
-// podmanSilent is for a Podman that is installed and does not answer. An error
-// that knows what to try, and that it is not the socket, is not mended here.
+// podmanSilent returns the finding for a Podman that is installed but does not respond. If err carries a hint other
+// than enabling the socket, that hint is the remedy and no automatic fix is offered.
 func (c *Checker) podmanSilent(err error) finding {
 	const mend = "systemctl enable --now podman.socket"
-	found := fmt.Sprintf("Podman's socket does not answer: %v", err)
+	found := fmt.Sprintf("the Podman socket is not responding: %v", err)
 	var known interface{ Hint() string }
 	if errors.As(err, &known) && known.Hint() != "" && known.Hint() != mend {
 		return fail(known.Hint(), "%s", found)
@@ -60,7 +60,7 @@ func (c *Checker) podmanSilent(err error) finding {
 	return c.withSystemd(fail(mend, "%s", found), FixPodmanSocket)
 }
 
-// withSystemd adds a fix that needs systemd, where systemd runs.
+// withSystemd adds a fix that needs systemd, but only if systemd is running.
 func (c *Checker) withSystemd(f finding, fix FixID) finding {
 	if !c.exists("/run/systemd/system") {
 		return f
@@ -68,8 +68,7 @@ func (c *Checker) withSystemd(f finding, fix FixID) finding {
 	return f.with(fix)
 }
 
-// podmanMajor reads the major version from texts such as "4.3.1", "5.8.6-dev"
-// or "v4.9.4-rhel".
+// podmanMajor parses the major version from strings such as "4.3.1", "5.8.6-dev" or "v4.9.4-rhel".
 func podmanMajor(text string) (int, error) {
 	digits, _, found := strings.Cut(strings.TrimPrefix(text, "v"), ".")
 	major, err := strconv.ParseUint(digits, 10, 16)
@@ -77,15 +76,15 @@ func podmanMajor(text string) (int, error) {
 		if len(text) > 40 {
 			text = text[:40]
 		}
-		return 0, fmt.Errorf("%q is not a version", text)
+		return 0, fmt.Errorf("invalid version %q", text)
 	}
 	return int(major), nil
 }
 
-// useNetavark makes Podman leave CNI, which it keeps to once it has begun with it.
+// useNetavark switches Podman from CNI to netavark. Otherwise Podman stays with the backend that it first used.
 const useNetavark = `mkdir -p /etc/containers/containers.conf.d; printf '[network]\nnetwork_backend = "netavark"\n' >/etc/containers/containers.conf.d/netavark.conf; systemctl restart podman.service`
 
-// checkPodmanNetwork looks for the programs by which Podman connects containers. Debian's podman only recommends them.
+// checkPodmanNetwork looks for Podman's network helpers, which Debian's podman package only recommends.
 func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
 	netavark := c.podmanHelper("netavark")
 	var missing []string
@@ -96,7 +95,7 @@ func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
 	if program := map[string]string{"iptables": "iptables", "nftables": "nft"}[driver]; !c.program(program) {
 		missing = append(missing, driver)
 	}
-	if driver != "nftables" && !c.program("nft") { // for the cluster's network
+	if driver != "nftables" && !c.program("nft") { // needed for the cluster network
 		missing = append(missing, "nftables")
 	}
 	found, install := strings.Join(missing, ", "), "apt-get install -y "+strings.Join(missing, " ")
@@ -107,7 +106,7 @@ func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
 	backend := ""
 	if c.opts.PodmanNetwork != nil {
 		var err error
-		// The check of Podman reports other errors. It may pass where this one, which asks for more, times out.
+		// checkPodman reports other errors. It may pass even when this slower request times out.
 		if backend, err = c.opts.PodmanNetwork(ctx); err != nil && ctx.Err() != nil {
 			return fail(podmanHangs, "Podman did not report its network backend in time")
 		}
@@ -118,16 +117,16 @@ func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
 	case backend == "cni":
 		return fail(useNetavark, "Podman uses CNI, with which only the first container of an app starts")
 	case len(missing) > 0:
-		return fail(install, "not installed: %s; containers can't be connected", found)
+		return fail(install, "not installed: %s; container networking will not work", found)
 	case !dns:
-		return warn("apt-get install -y aardvark-dns", "aardvark-dns is not installed; without it containers don't find each other by name")
+		return warn("apt-get install -y aardvark-dns", "aardvark-dns is not installed; without it containers cannot resolve each other's names")
 	}
 	return ok("netavark with %s, and aardvark-dns", driver)
 }
 
-// podmanHelper is the path of a program that Podman runs, "" where it is not installed.
+// podmanHelper returns the path of a Podman helper binary, or "" if it is not installed.
 func (c *Checker) podmanHelper(name string) string {
-	for _, dir := range []string{"/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman"} { // as Podman looks
+	for _, dir := range []string{"/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman"} { // Podman's search order
 		if path := filepath.Join(dir, name); c.exists(path) {
 			return path
 		}
@@ -135,7 +134,7 @@ func (c *Checker) podmanHelper(name string) string {
 	return ""
 }
 
-// firewallDriver is by what netavark sets the firewall: iptables up to Debian 12, nftables since.
+// firewallDriver returns netavark's firewall backend: iptables up to Debian 12, and nftables after that.
 func (c *Checker) firewallDriver(ctx context.Context, netavark string) string {
 	if netavark != "" {
 		var version struct {
@@ -155,8 +154,8 @@ func (c *Checker) firewallDriver(ctx context.Context, netavark string) string {
 	return "nftables"
 }
 
-// netavarkVersion is what netavark says of itself, as JSON; older ones do not name a firewall.
+// netavarkVersion returns the JSON output of `netavark version`. Older versions omit the firewall driver.
 func netavarkVersion(ctx context.Context, path string) []byte {
-	out, _ := exec.CommandContext(ctx, path, "version").Output() // what can't tell is taken for an old one
+	out, _ := exec.CommandContext(ctx, path, "version").Output() // a failure is treated as an old version
 	return out
 }

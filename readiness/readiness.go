@@ -24,19 +24,19 @@ import (
 )
 
 // ErrNotReady is wrapped by Report.Err.
-var ErrNotReady = errors.New("this board can't join yet")
+var ErrNotReady = errors.New("this board cannot join yet")
 
 const (
 	// DefaultDataDir is where a node keeps its state.
 	DefaultDataDir = "/var/lib/piccolo"
-	// DefaultPodmanRoot is where Podman, run by root, keeps images and
-	// containers (containers-storage.conf(5), graphroot).
+	// DefaultPodmanRoot is where rootful Podman stores images and containers. See graphroot in
+	// containers-storage.conf(5).
 	DefaultPodmanRoot = "/var/lib/containers/storage"
 )
 
-// Port is one port that the node is going to listen on.
+// Port is a port that the node will listen on.
 type Port struct {
-	// Name says what it is for, such as "gossip".
+	// Name is the port's purpose, such as "gossip".
 	Name string
 	// Network is "tcp" or "udp".
 	Network string
@@ -44,59 +44,51 @@ type Port struct {
 	Addr string
 }
 
-// Options are what New needs. The zero value is usable: checks that need
-// something that isn't given say that they were not made.
+// Options configures a Checker. The zero value is valid. Checks whose options are unset are reported as skipped.
 type Options struct {
-	// DataDir is the node's data directory; absolute. Default DefaultDataDir.
+	// DataDir is the absolute path of the node's data directory. It defaults to DefaultDataDir.
 	DataDir string
-	// PodmanRoot is Podman's storage; absolute. Default DefaultPodmanRoot.
+	// PodmanRoot is the absolute path of Podman's storage. It defaults to DefaultPodmanRoot.
 	PodmanRoot string
-	// PodmanVersion asks Podman's socket for its version, such as "4.3.1".
-	// Nil: only the presence of the program is checked.
+	// PodmanVersion queries the Podman socket for its version, such as "4.3.1". If it is nil, only the presence of the
+	// binary is checked.
 	PodmanVersion func(context.Context) (string, error)
-	// PodmanNetwork asks Podman by what it connects containers: "netavark" or "cni".
-	// Nil: not asked.
+	// PodmanNetwork, if set, returns Podman's network backend: "netavark" or "cni".
 	PodmanNetwork func(context.Context) (string, error)
-	// Overlap says which of this board's networks the cluster's own overlaps; "" for none. Nil:
-	// not asked.
+	// Overlap, if set, describes the local network that overlaps the cluster network, or returns "" if none does.
 	Overlap func() (string, error)
-	// Diverted says where the kernel sends packets for the cluster's network if not into it; "" if it does. Nil: not asked.
+	// Diverted, if set, describes where packets for the cluster network are misrouted, or returns "" if they are not.
 	Diverted func() string
-	// Ports are to be free at the join and the start gate.
+	// Ports must be free at GateJoin and GateStart.
 	Ports []Port
-	// Master is "host:port" of the master's API. Empty: not checked.
+	// Master is the "host:port" of the master's API. If it is empty, the master is not checked.
 	Master string
-	// MasterTime returns the master's time, as its handshake told. Nil: the
-	// clock is compared with the build time only.
+	// MasterTime returns the master's time from the handshake. If it is nil, the clock is compared only with BuildTime.
 	MasterTime func(context.Context) (time.Time, error)
-	// ClockDoubt says why the node does not believe the machine's clock, empty
-	// where it does. Nil: not asked.
+	// ClockDoubt, if set, returns why the node distrusts the system clock, or "" if it trusts the clock.
 	ClockDoubt func() string
-	// Name is the node's name. Default: topology.NameFrom(host name).
+	// Name is the node's name. It defaults to topology.NameFrom(hostname).
 	Name string
-	// BuildTime is when the program was built; no clock can be right that
-	// says less. Default: 2026-01-01.
+	// BuildTime is when the binary was built, and so a lower bound for the clock. It defaults to 2026-01-01.
 	BuildTime time.Time
-	// Root is where /proc, /sys, /etc, /boot, /run, /usr and /lib are looked
-	// for, so that a test can describe a board. DataDir and PodmanRoot are
-	// not below it. Default "/".
+	// Root is the prefix for /proc, /sys, /etc, /boot, /run, /usr and /lib, so that tests can simulate a board. It does
+	// not apply to DataDir and PodmanRoot. It defaults to "/".
 	Root string
-	// Timeout bounds a whole run. Default and maximum 5 s, minimum 1 s.
+	// Timeout limits a whole run. It must be between 1s and 5s, and defaults to 5s.
 	Timeout time.Duration
-	// System applies fixes. Default: the machine itself.
+	// System applies fixes. It defaults to the real machine.
 	System System
-	// Logger is told how long each check took, at debug level. Default: none.
+	// Logger, if set, receives the duration of each check at debug level.
 	Logger *slog.Logger
 }
 
 const (
-	// maxTimeout is the promise of a gate: an answer within 5 s.
+	// maxTimeout is the longest that a gate may take.
 	maxTimeout = 5 * time.Second
 	minTimeout = time.Second
-	// grace is what a check gets after the end of its context to say in its
-	// own words what didn't answer.
+	// grace is the time that a check gets after its deadline to return a more specific error.
 	grace = 250 * time.Millisecond
-	// joinPatience covers a Podman that starts, or unpacks an image, on a slow card.
+	// joinPatience is how long timeouts are retried. It covers Podman starting or unpacking an image on a slow SD card.
 	joinPatience = 30 * time.Second
 )
 
@@ -138,22 +130,21 @@ func (o Options) validate() error {
 	return nil
 }
 
-// Checker runs the checks. It may be used by several goroutines.
+// Checker runs the checks. It is safe for concurrent use.
 type Checker struct {
 	opts  Options
 	probe probe
-	// busy holds one slot per check, so that a check that hangs for good is
-	// not started again and again on top of itself.
+	// busy holds one semaphore per check, so that a check that hangs forever does not pile up goroutines.
 	busy map[string]chan struct{}
-	// undervoltage: there was an alarm.
+	// undervoltage is set once a voltage alarm has been seen.
 	undervoltage atomic.Bool
 }
 
-// New checks the options. It starts nothing and touches nothing.
+// New validates the options and returns a Checker. It has no side effects.
 func New(opts Options) (*Checker, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
-		return nil, fmt.Errorf("make readiness checker: %w", err)
+		return nil, fmt.Errorf("create readiness checker: %w", err)
 	}
 	c := &Checker{opts: opts, probe: machineProbe(), busy: map[string]chan struct{}{}}
 	for _, s := range table() {
@@ -162,9 +153,8 @@ func New(opts Options) (*Checker, error) {
 	return c, nil
 }
 
-// Run runs the checks of gate all at once and returns one result for each, at
-// the latest after Options.Timeout or soon after ctx ends. A check that has not
-// answered by then becomes a result too. An unknown gate has no checks.
+// Run runs the checks of gate concurrently and returns one result per check, including checks that time out. It returns
+// within Options.Timeout, or soon after ctx is done. An unknown gate has no checks.
 func (c *Checker) Run(ctx context.Context, gate Gate) Report {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout-grace)
 	defer cancel()
@@ -181,13 +171,13 @@ func (c *Checker) Run(ctx context.Context, gate Gate) Report {
 	return report
 }
 
-// RunJoin is RunPatiently for the join gate.
+// RunJoin calls RunPatiently for GateJoin.
 func (c *Checker) RunJoin(ctx context.Context, waiting func(checks []string)) Report {
 	return c.RunPatiently(ctx, GateJoin, waiting)
 }
 
-// RunPatiently runs a gate, and again for up to joinPatience while all its errors are
-// timeouts: the board may be busy. waiting is called once, with the names of those checks.
+// RunPatiently runs a gate and retries for up to joinPatience while all its errors are timeouts, because the board may
+// be busy. It calls waiting before the first retry, with the names of the checks that timed out.
 func (c *Checker) RunPatiently(ctx context.Context, gate Gate, waiting func(checks []string)) Report {
 	began := time.Now()
 	for first := true; ; first = false {
@@ -216,7 +206,7 @@ func (c *Checker) start(ctx context.Context, gate Gate, s spec) <-chan Result {
 	out := make(chan Result, 1)
 	go func() {
 		limit := s.timeout
-		if gate == GateJoin { // no answer refuses the board there, which may only be busy
+		if gate == GateJoin { // a timeout here would reject a board that may only be busy
 			limit = slow
 		}
 		ctx, cancel := context.WithTimeout(ctx, limit)
@@ -231,15 +221,15 @@ func (c *Checker) start(ctx context.Context, gate Gate, s spec) <-chan Result {
 	return out
 }
 
-// await runs the check in a goroutine of its own, because a stat of a dead
-// disk can't be interrupted, and gives up on it soon after ctx ends.
+// await runs the check in its own goroutine, because a stat on a failed disk cannot be interrupted. It abandons the
+// check soon after ctx is done.
 func (c *Checker) await(ctx context.Context, gate Gate, s spec) finding {
 	slot := c.busy[s.name]
 	began := time.Now()
 	select {
 	case slot <- struct{}{}:
 	case <-ctx.Done():
-		return s.hung(time.Since(began), "an earlier run of this check still hangs")
+		return s.hung(time.Since(began), "a previous run of this check has not finished")
 	}
 	done := make(chan finding, 1)
 	go func() {
@@ -255,49 +245,49 @@ func (c *Checker) await(ctx context.Context, gate Gate, s spec) finding {
 	case f := <-done:
 		return f
 	case <-time.After(grace):
-		return s.hung(time.Since(began), "it did not answer")
+		return s.hung(time.Since(began), "the check timed out")
 	}
 }
 
-// path returns name below Options.Root.
+// path returns name prefixed with Options.Root.
 func (c *Checker) path(name string) string { return filepath.Join(c.opts.Root, name) }
 
-// nodeName returns the name the node is going to have.
+// nodeName returns the name that the node will have.
 func (c *Checker) nodeName() (string, error) {
 	if c.opts.Name != "" {
 		return c.opts.Name, nil
 	}
 	hostname, err := c.probe.hostname()
 	if err != nil {
-		return "", fmt.Errorf("read host name: %w", err)
+		return "", fmt.Errorf("read hostname: %w", err)
 	}
 	return topology.NameFrom(hostname), nil
 }
 
-// probe is what the checks ask of the running kernel and can't read from a
-// file below Options.Root. Tests replace single fields of it.
+// probe holds the system queries that cannot be simulated with files under Options.Root. Tests replace individual
+// fields.
 type probe struct {
 	now      func() time.Time
 	hostname func() (string, error)
-	// machine is 'uname -m'.
+	// machine returns the output of 'uname -m'.
 	machine func() (string, error)
-	// clockSynced says whether the kernel's clock is being disciplined.
+	// clockSynced reports whether the kernel clock is synchronized.
 	clockSynced func() (bool, error)
 	usage       func(ctx context.Context, path string) (*disk.UsageStat, error)
 	readOnly    func(path string) (bool, error)
-	// fsync measures small safe writes in dir.
+	// fsync times small synced writes in dir.
 	fsync func(ctx context.Context, dir string) ([]time.Duration, error)
-	// await waits until a file of the kernel has the wanted content.
+	// await waits until a sysfs file has the wanted content.
 	await func(ctx context.Context, path string, wanted func(string) bool) error
-	// netavark asks the program at path for its version, as JSON.
+	// netavark returns the version information of the binary at path, as JSON.
 	netavark func(ctx context.Context, path string) []byte
-	// pageSize is the kernel's, in bytes.
+	// pageSize is the kernel's page size in bytes.
 	pageSize int
-	// goarch and goarm are what this program was built for.
+	// goarch and goarm are this binary's build target.
 	goarch, goarm string
 }
 
-// machineProbe asks the machine itself.
+// machineProbe returns a probe for the real machine.
 func machineProbe() probe {
 	return probe{
 		now: time.Now, hostname: os.Hostname, machine: unameMachine, clockSynced: ClockSynced,
@@ -314,7 +304,7 @@ func unameMachine() (string, error) {
 	return unix.ByteSliceToString(u.Machine[:]), nil
 }
 
-// buildSetting returns a setting of the build, such as GOARM's "6".
+// buildSetting returns the value of a build setting, such as "6" for GOARM.
 func buildSetting(key string) string {
 	info, found := debug.ReadBuildInfo()
 	if !found {
@@ -329,12 +319,10 @@ func buildSetting(key string) string {
 	return ""
 }
 
-// maxFile bounds what is read of one file; the largest of them, the list of
-// a kernel's modules, has about 1 MiB.
+// maxFile limits the bytes read from one file. The largest, the list of kernel modules, is about 1 MiB.
 const maxFile = 4 * MiB
 
-// read returns the text of a file below Root, or "" if it can't be read: what
-// a kernel doesn't show, it doesn't have.
+// read returns the content of a file under Root, or "" if it cannot be read. Callers treat both as a missing feature.
 func (c *Checker) read(name string) string {
 	f, err := os.Open(c.path(name))
 	if err != nil {
@@ -348,13 +336,13 @@ func (c *Checker) read(name string) string {
 	return string(data)
 }
 
-// exists reports whether name is there, below Root.
+// exists reports whether name exists under Root.
 func (c *Checker) exists(name string) bool {
 	_, err := os.Stat(c.path(name))
 	return err == nil
 }
 
-// program reports whether a program is installed where root's PATH looks.
+// program reports whether a binary is installed in root's default PATH.
 func (c *Checker) program(name string) bool {
 	for _, dir := range []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"} {
 		if c.exists(filepath.Join(dir, name)) {
@@ -372,7 +360,7 @@ func (c *Checker) env(ctx context.Context) context.Context {
 	})
 }
 
-// raspberry returns the board's model if it is a Raspberry Pi, else "".
+// raspberry returns the board's model if it is a Raspberry Pi, and "" otherwise.
 func (c *Checker) raspberry() string {
 	model := strings.TrimRight(c.read("/proc/device-tree/model"), "\x00\n")
 	if !strings.HasPrefix(model, "Raspberry Pi") {

@@ -9,33 +9,29 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Gate names the moment at which the checks run.
+// Gate is the stage at which checks run.
 type Gate string
 
 const (
-	// GateJoin runs before a board joins. An error in it refuses the board.
+	// GateJoin runs before a board joins. Any error rejects the board.
 	GateJoin Gate = "join"
-	// GateStart runs when a member's daemon starts. It never refuses: every
-	// error is demoted to a warning.
+	// GateStart runs when a node's daemon starts. All errors are downgraded to warnings.
 	GateStart Gate = "start"
-	// GateRunning runs again and again while the node works. Its errors
-	// carry a Condition and refuse nothing either.
+	// GateRunning runs periodically on a running node. Its errors carry a Condition and block nothing.
 	GateRunning Gate = "running"
 )
 
-// Severity says how bad a Result is.
+// Severity classifies a Result.
 type Severity string
 
 const (
-	// SeverityOK: nothing to do.
+	// SeverityOK means that the check passed.
 	SeverityOK Severity = "ok"
-	// SeveritySkipped: the check was not made, because nothing was given that
-	// it could look at. It stops nothing.
+	// SeveritySkipped means that the check did not run because it lacked input.
 	SeveritySkipped Severity = "skipped"
-	// SeverityWarning is reported and stops nothing.
+	// SeverityWarning is reported but blocks nothing.
 	SeverityWarning Severity = "warning"
-	// SeverityError refuses the board at GateJoin, and is a condition of the
-	// node at GateRunning.
+	// SeverityError rejects the board at GateJoin, and raises a node condition at GateRunning.
 	SeverityError Severity = "error"
 )
 
@@ -50,10 +46,10 @@ func (s Severity) rank() int {
 	return 2
 }
 
-// Bad reports whether something is to be done: a warning or an error.
+// Bad reports whether s is a warning or an error.
 func (s Severity) Bad() bool { return s.rank() > 0 }
 
-// atMost returns s, or limit where s is worse.
+// atMost returns s capped at limit.
 func (s Severity) atMost(limit Severity) Severity {
 	if s.rank() > limit.rank() {
 		return limit
@@ -61,32 +57,31 @@ func (s Severity) atMost(limit Severity) Severity {
 	return s
 }
 
-// Result is what one check found.
+// Result is the outcome of one check.
 type Result struct {
 	// Check is the check's name; the list is in docs/readiness.md.
 	Check string `json:"check"`
-	// Severity is how bad it is at the report's gate.
+	// Severity is the severity at the report's gate.
 	Severity Severity `json:"severity"`
-	// Found says what the check saw, with the figure and its limit.
+	// Found describes the finding, including the measured value and its limit.
 	Found string `json:"found"`
-	// Mend says what to do; empty where there is nothing to do.
+	// Mend describes the remedy. It is empty if none is needed.
 	Mend string `json:"mend,omitempty"`
-	// Fix is the remedy that Fix can apply; empty where a person is needed.
+	// Fix is the remedy that Checker.Fix can apply. It is empty if there is no automatic fix.
 	Fix FixID `json:"fix,omitempty"`
-	// RebootNeeded is true where the remedy works only after a reboot.
+	// RebootNeeded is set if the remedy takes effect only after a reboot.
 	RebootNeeded bool `json:"reboot_needed,omitempty"`
 	// Condition is the reason for NotReady that this result raises. It is
 	// set at GateRunning only, and only if Severity is error or Hold is true.
 	Condition topology.Reason `json:"condition,omitempty"`
-	// Hold says that Condition only stands if it stood before: the figure
-	// lies between its two limits. With an empty Condition it means that
-	// nothing could be found out, so everything stays as it was.
+	// Hold means that Condition keeps its previous state, because the value is between the two thresholds. If Condition
+	// is empty, the check was inconclusive and all of its conditions keep their state.
 	Hold bool `json:"hold,omitempty"`
-	// timedOut: the check ended at its deadline.
+	// timedOut is set if the check hit its deadline.
 	timedOut bool
 }
 
-// Report is what one run of a gate found.
+// Report holds the results of one run of a gate.
 type Report struct {
 	// Gate is the gate that was run.
 	Gate Gate `json:"gate"`
@@ -96,8 +91,8 @@ type Report struct {
 	Results []Result `json:"results"`
 }
 
-// Over returns r with the results of below that r does not have, in below's
-// order.
+// Over returns the results of below, each replaced by r's result for the same check if r has one. Gate and At come from
+// r.
 func (r Report) Over(below Report) Report {
 	out := Report{Gate: r.Gate, At: r.At, Results: []Result{}}
 	for _, res := range below.Results {
@@ -109,8 +104,7 @@ func (r Report) Over(below Report) Report {
 	return out
 }
 
-// Blocking returns the results that refuse the board: the errors of the join
-// gate. No other gate blocks anything.
+// Blocking returns the results that reject the board, which are the errors of GateJoin. Other gates have none.
 func (r Report) Blocking() []Result {
 	if r.Gate != GateJoin {
 		return nil
@@ -124,7 +118,7 @@ func (r Report) Blocking() []Result {
 	return out
 }
 
-// Worst returns the worst severity in the report; ok if it is empty.
+// Worst returns the highest severity in the report, or SeverityOK if the report is empty.
 func (r Report) Worst() Severity {
 	worst := SeverityOK
 	for _, res := range r.Results {
@@ -146,19 +140,17 @@ func (r Report) Err() error {
 	for i, res := range blocking {
 		lines[i] = fmt.Sprintf("%s: %s", res.Check, res.Found)
 		if res.Mend != "" {
-			lines[i] += ". To mend it: " + res.Mend
+			lines[i] += ". To fix it: " + res.Mend
 		}
 	}
 	return fmt.Errorf("%w:\n  %s", ErrNotReady, strings.Join(lines, "\n  "))
 }
 
-// Conditions returns the reasons that stand after report, given those that
-// stood before it. It is pure: the caller keeps the set.
+// Conditions returns the reasons that are active after report, given those that were active before. It is a pure
+// function, so the caller keeps the state.
 //
-// A reason that an error names is raised. One that is only held stays as it
-// was. One that the report's checks cover and none of them names is cleared.
-// Reasons that this package doesn't raise, or that none of the report's checks
-// covers, pass through untouched. Reports of other gates change nothing.
+// An error raises its reason, and a held reason keeps its previous state. Any other reason that the report's checks
+// cover is cleared. Reasons that they do not cover pass through unchanged. Only GateRunning reports have any effect.
 func Conditions(standing topology.Reasons, report Report) topology.Reasons {
 	if report.Gate != GateRunning {
 		return standing.With()

@@ -25,29 +25,29 @@ func (b Band) mib() string {
 	return fmt.Sprintf("raised ≤ %.0f MiB, cleared ≥ %.0f MiB", b.Enter/MiB, b.Leave/MiB)
 }
 
-// checkMemorySize compares MemTotal, not what the board was sold with.
+// checkMemorySize checks MemTotal, which is less than the board's nominal memory.
 func (c *Checker) checkMemorySize(ctx context.Context, _ Gate) finding {
 	m, err := mem.VirtualMemoryWithContext(c.env(ctx))
 	if err != nil || m.Total == 0 {
-		return warn("mount /proc", "the kernel does not tell how much memory there is: %v", err)
+		return warn("mount /proc", "cannot read the total memory: %v", err)
 	}
 	if m.Total >= memorySize {
 		return ok("%s", mib(m.Total))
 	}
 	mend := "use a board with at least 512 MB"
 	if c.raspberry() != "" {
-		mend = fmt.Sprintf("use a board with at least 512 MB; if this one has them, give the GPU less: gpu_mem=16 in %s, then reboot", c.bootFile("config.txt"))
+		mend = fmt.Sprintf("use a board with at least 512 MB; if this one has 512 MB, reduce the GPU's share: set gpu_mem=16 in %s, then reboot", c.bootFile("config.txt"))
 	}
-	return fail(mend, "%s, fewer than the %s that Linux shows of a board with 512 MB", mib(m.Total), mib(memorySize))
+	return fail(mend, "%s, less than the %s that Linux reports on a 512 MB board", mib(m.Total), mib(memorySize))
 }
 
 func (c *Checker) checkMemoryAvailable(ctx context.Context, gate Gate) finding {
 	m, err := mem.VirtualMemoryWithContext(c.env(ctx))
 	if err != nil || m.Total == 0 {
-		return warn("mount /proc", "the kernel does not tell how much memory is available: %v", err).
+		return warn("mount /proc", "cannot read the available memory: %v", err).
 			raising("", zoneHold)
 	}
-	const mend = "stop what isn't needed: 'ps -eo rss,args --sort -rss | head'"
+	const mend = "stop unneeded processes; list the largest with 'ps -eo rss,args --sort -rss | head'"
 	z := memoryPressure.of(float64(m.Available))
 	found := fmt.Sprintf("%s of %s available", mib(m.Available), mib(m.Total))
 	switch {
@@ -61,14 +61,13 @@ func (c *Checker) checkMemoryAvailable(ctx context.Context, gate Gate) finding {
 	return ok("%s", found)
 }
 
-// checkLoad warns by the average of one minute, or of five on a member: no
-// warning comes and goes with a short burst, each time for a write to every master. It
-// raises no condition: a board that is slow still does its work, and taking its
-// containers away would put their load on the others.
+// checkLoad uses the 1-minute load average when joining and the 5-minute average otherwise, so that short bursts do not
+// toggle the warning, which costs a write on every master. It raises no condition, because a slow node still works and
+// moving its containers would overload the other nodes.
 func (c *Checker) checkLoad(ctx context.Context, gate Gate) finding {
 	avg, err := load.AvgWithContext(c.env(ctx))
 	if err != nil {
-		return warn("mount /proc", "the kernel does not tell the load: %v", err)
+		return warn("mount /proc", "cannot read the load average: %v", err)
 	}
 	cores, err := cpu.CountsWithContext(c.env(ctx), true)
 	if err != nil || cores < 1 {
@@ -76,21 +75,21 @@ func (c *Checker) checkLoad(ctx context.Context, gate Gate) finding {
 	}
 	one, five := avg.Load1/float64(cores), avg.Load5/float64(cores)
 	busy := one
-	if gate != GateJoin { // which starts soon after packages were installed
+	if gate != GateJoin { // the daemon often starts right after packages were installed
 		busy = five
 	}
 	found := fmt.Sprintf("%.2f per core (5 min: %.2f, %d cores)", one, five, cores)
 	if busy >= loadWarn {
-		return warn("find what works or waits with 'top' (state D waits for the disk); move work to another node", "%s", found)
+		return warn("find the busy processes with 'top' (state D means waiting for the disk); move work to another node", "%s", found)
 	}
 	return ok("%s", found)
 }
 
-// Hottest is the board's hottest sensor; the zero value where none tells a temperature.
+// Hottest returns the board's hottest sensor, or the zero value if no sensor reports a temperature.
 func Hottest(ctx context.Context) (hottest host.TemperatureStat) {
-	sensors, _ := host.SensorsTemperaturesWithContext(ctx) // an error only says that single ones could not be read
+	sensors, _ := host.SensorsTemperaturesWithContext(ctx) // an error only means that some sensors could not be read
 	for _, s := range sensors {
-		// Sensors without a probe report nonsense such as -274 or 65535.
+		// Disconnected sensors report bogus values such as -274 or 65535.
 		if s.Temperature > hottest.Temperature && s.Temperature < 200 {
 			hottest = s
 		}
@@ -99,9 +98,9 @@ func Hottest(ctx context.Context) (hottest host.TemperatureStat) {
 }
 
 func (c *Checker) checkTemperature(ctx context.Context, _ Gate) finding {
-	const mend = "give it a heat sink, a fan or more air; it slows itself down to survive"
+	const mend = "add a heat sink or a fan, or improve the airflow; the CPU throttles when it is too hot"
 	hottest := Hottest(c.env(ctx))
-	found := "the kernel shows no temperature"
+	found := "the kernel reports no temperature"
 	if hottest.Temperature > 0 {
 		found = fmt.Sprintf("%.0f °C (%s)", hottest.Temperature, hottest.SensorKey)
 	}
@@ -111,14 +110,14 @@ func (c *Checker) checkTemperature(ctx context.Context, _ Gate) finding {
 	return ok("%s", found)
 }
 
-// diskLimits are the limits of one file system.
+// diskLimits holds the thresholds for one file system.
 type diskLimits struct {
 	join, warn uint64
 	pressure   Band
 	mend       string
 }
 
-// String is what the documentation says of them.
+// String describes the thresholds for the documentation.
 func (l diskLimits) String() string {
 	return fmt.Sprintf("join: error < %s or ≤ %g %% inodes free; warning < %s or < %d %% inodes; running: %s; inodes raised ≤ %g %%, cleared ≥ %g %%; read-only: error",
 		mib(l.join), inodesPressure.Enter, mib(l.warn), inodesWarn, l.pressure.mib(), inodesPressure.Enter, inodesPressure.Leave)
@@ -132,7 +131,7 @@ func (c *Checker) checkPodmanDisk(ctx context.Context, gate Gate) finding {
 	return c.checkDisk(ctx, gate, c.opts.PodmanRoot, podmanDisk)
 }
 
-// checkDisk judges the file system on which path lies, or will lie.
+// checkDisk checks the file system that contains path, or will contain it once it is created.
 func (c *Checker) checkDisk(ctx context.Context, gate Gate, path string, l diskLimits) finding {
 	at, err := existing(path)
 	if err != nil {
@@ -143,18 +142,18 @@ func (c *Checker) checkDisk(ctx context.Context, gate Gate, path string, l diskL
 		return fail("check the disk: 'dmesg | tail'", "file system of %s: %v", at, err).raising("", zoneHold)
 	}
 	if readOnly {
-		return fail(fmt.Sprintf("look why with 'dmesg | grep -i remount' (a failing card?), then 'mount -o remount,rw $(findmnt -no TARGET -T %s)'", at),
+		return fail(fmt.Sprintf("find the cause with 'dmesg | grep -i remount' (the SD card may be failing), then run 'mount -o remount,rw $(findmnt -no TARGET -T %s)'", at),
 			"the file system of %s is read-only", at).raising(topology.ReasonReadinessFailed, zoneOver)
 	}
 	u, err := c.probe.usage(ctx, at)
 	if err != nil {
 		return fail("check the disk: 'dmesg | tail'", "file system of %s: %v", at, err).raising("", zoneHold)
 	}
-	inodes := 100.0 // btrfs and others count none
+	inodes := 100.0 // btrfs and some other file systems report no inodes
 	if u.InodesTotal > 0 {
 		inodes = 100 * float64(u.InodesFree) / float64(u.InodesTotal)
 	}
-	found := fmt.Sprintf("%s of %s free, %.0f %% of the inodes, at %s", mib(u.Free), mib(u.Total), inodes, at)
+	found := fmt.Sprintf("%s of %s free, %.0f %% of inodes free, at %s", mib(u.Free), mib(u.Total), inodes, at)
 	return judgeDisk(gate, found, u.Free, inodes, l)
 }
 
@@ -164,9 +163,9 @@ func judgeDisk(gate Gate, found string, free uint64, inodes float64, l diskLimit
 	case gate != GateRunning && free < l.join:
 		return fail(l.mend, "%s: at least %s are needed", found, mib(l.join))
 	case gate != GateRunning && inodes <= inodesPressure.Enter:
-		return fail(l.mend+"; many small files use up the inodes", "%s: more than %g %% of the inodes are needed", found, inodesPressure.Enter)
+		return fail(l.mend+"; many small files use up the inodes", "%s: more than %g %% of inodes must be free", found, inodesPressure.Enter)
 	case gate == GateRunning && z == zoneOver:
-		return fail(l.mend, "%s: limit %.0f MiB and %g %% of the inodes", found, l.pressure.Enter/MiB, inodesPressure.Enter).
+		return fail(l.mend, "%s: limit %.0f MiB and %g %% of inodes", found, l.pressure.Enter/MiB, inodesPressure.Enter).
 			raising(topology.ReasonDiskPressure, z)
 	case free < l.warn || inodes < inodesWarn || z != zoneClear:
 		return warn(l.mend, "%s", found).raising(topology.ReasonDiskPressure, z)
@@ -174,7 +173,7 @@ func judgeDisk(gate Gate, found string, free uint64, inodes float64, l diskLimit
 	return ok("%s", found)
 }
 
-// existing returns path, or the nearest directory above it that exists.
+// existing returns path if it exists, and otherwise its nearest existing ancestor.
 func existing(path string) (string, error) {
 	for {
 		_, err := os.Stat(path)
@@ -189,13 +188,13 @@ func existing(path string) (string, error) {
 	}
 }
 
-// checkDataDir judges the directory itself; its file system is data_disk's.
+// checkDataDir checks the directory itself. The data_disk check covers its file system.
 func (c *Checker) checkDataDir(context.Context, Gate) finding {
 	dir := c.opts.DataDir
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return ok("%s is not there yet; it will be made", dir).with(FixCreateDataDir)
+		return ok("%s does not exist yet; it will be created", dir).with(FixCreateDataDir)
 	case err != nil:
 		return fail("run this as root", "%v", err)
 	case !info.IsDir():
@@ -203,7 +202,7 @@ func (c *Checker) checkDataDir(context.Context, Gate) finding {
 	}
 	if owner, known := info.Sys().(*syscall.Stat_t); known && int(owner.Uid) != os.Geteuid() {
 		return fail(fmt.Sprintf("run this as root, or: chown %d %s", os.Geteuid(), dir),
-			"%s belongs to user %d, but this is user %d", dir, owner.Uid, os.Geteuid())
+			"%s is owned by user %d, but piccolo is running as user %d", dir, owner.Uid, os.Geteuid())
 	}
 	if info.Mode().Perm()&0o077 != 0 {
 		return warn("chmod 0700 "+dir, "%s has mode %#o: others can read the node's keys", dir, info.Mode().Perm()).with(FixRestrictDataDir)
@@ -224,28 +223,27 @@ func (c *Checker) checkFsync(ctx context.Context, _ Gate) finding {
 	took, err := c.probe.fsync(ctx, dir)
 	switch {
 	case errors.Is(err, syscall.ENOSPC):
-		return fail("free space: 'podman image prune --all', 'journalctl --vacuum-size=50M'", "%s is full: not even %d bytes could be written", dir, fsyncBytes)
+		return fail("free up space: 'podman image prune --all', 'journalctl --vacuum-size=50M'", "%s is full: cannot write %d bytes", dir, fsyncBytes)
 	case errors.Is(err, syscall.EROFS):
-		return fail("look why with 'dmesg | grep -i remount', then remount it for writing", "%s is read-only", dir)
+		return fail("find the cause with 'dmesg | grep -i remount', then remount it read-write", "%s is read-only", dir)
 	case err != nil:
-		return fail("run this as root; if it is root already, check the disk with 'dmesg | tail'", "write in %s: %v", dir, err)
+		return fail("run this as root; if you already are root, check the disk with 'dmesg | tail'", "write in %s: %v", dir, err)
 	}
 	slices.Sort(took)
 	median := took[len(took)/2]
-	found := fmt.Sprintf("%s for a safe write of %d bytes (median of %d, worst %s) in %s",
+	found := fmt.Sprintf("%s for a synced write of %d bytes (median of %d, worst %s) in %s",
 		roundTime(median), fsyncBytes, len(took), roundTime(took[len(took)-1]), dir)
 	if median > fsyncWarn {
-		return warn("use a card of application class A2, or an SSD, for the data directory; a master on this disk will be slow", "%s, over %s", found, fsyncWarn)
+		return warn("use a class A2 SD card or an SSD for the data directory; a master on this disk will be slow", "%s, over %s", found, fsyncWarn)
 	}
 	return ok("%s", found)
 }
 
 func roundTime(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
 
-// timeWrites appends small blocks to a new file in dir, makes each safe and
-// removes the file. If ctx ends after the first block, what was measured
-// counts. The file has its name until the end, because some file systems need
-// not make a nameless file safe.
+// timeWrites appends small blocks to a temporary file in dir and times each write with its fsync. If ctx is done, it
+// returns the timings so far, and always at least one. The file is removed only at the end, because some file systems
+// skip syncing an unlinked file.
 func timeWrites(ctx context.Context, dir string) (took []time.Duration, err error) {
 	f, err := os.CreateTemp(dir, ".piccolo-check-*")
 	if err != nil {

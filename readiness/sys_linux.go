@@ -9,8 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ClockSynced reports whether a time server keeps the kernel's clock right. It
-// reads the clock's state and changes nothing.
+// ClockSynced reports whether the kernel clock is synchronized with a time server. It does not modify the clock.
 func ClockSynced() (bool, error) {
 	state, err := unix.Adjtimex(&unix.Timex{})
 	return err == nil && state != unix.TIME_ERROR, err
@@ -24,7 +23,8 @@ func mountedReadOnly(path string) (bool, error) {
 	return int64(s.Flags)&unix.ST_RDONLY != 0, nil
 }
 
-// awaitContent reads a file of sysfs again each time that the kernel signals a change, with POLLPRI.
+// awaitContent waits until a sysfs file has the wanted content. It rereads the file whenever the kernel signals
+// POLLPRI.
 func awaitContent(ctx context.Context, path string, wanted func(string) bool) error {
 	f, err := os.Open(path)
 	if err != nil {

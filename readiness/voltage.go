@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// checkVoltage remembers an alarm: the driver clears the firmware's own memory every 2 s.
+// checkVoltage remembers past alarms, because the driver clears the firmware's sticky flag every 2s.
 func (c *Checker) checkVoltage(context.Context, Gate) finding {
-	const mend = "use the board's own power supply (5.1 V) and a short, thick cable; low voltage corrupts cards"
+	const mend = "use the board's official power supply (5.1 V) and a short, thick cable; low voltage corrupts SD cards"
 	file := c.voltageAlarmFile()
 	alarm := file != "" && raised(c.read(file))
 	if alarm {
@@ -19,22 +19,22 @@ func (c *Checker) checkVoltage(context.Context, Gate) finding {
 	case alarm:
 		return warn(mend, "the voltage is too low now")
 	case c.undervoltage.Load():
-		return warn(mend, "the voltage was too low since piccolo started")
+		return warn(mend, "the voltage has dropped too low since piccolo started")
 	case file != "":
 		return ok("no alarm")
 	}
-	return ok("the kernel shows no voltage alarm")
+	return ok("the kernel reports no voltage alarm")
 }
 
-// AwaitVoltageAlarm waits until the voltage is too low, and remembers it for the checks. It
-// returns false when ctx ends. The driver shows a dip for only 2 s, so checks alone miss most.
+// AwaitVoltageAlarm blocks until the voltage is too low, and records the alarm for later checks. It returns false when
+// ctx is done. The driver reports a dip for only 2s, so periodic checks alone would miss most dips.
 func (c *Checker) AwaitVoltageAlarm(ctx context.Context) bool {
 	for {
 		if file := c.voltageAlarmFile(); file != "" && c.probe.await(ctx, c.path(file), raised) == nil {
 			c.undervoltage.Store(true)
 			return true
 		}
-		select { // no Raspberry Pi, or its driver is not loaded yet
+		select { // not a Raspberry Pi, or the driver is not loaded yet
 		case <-time.After(time.Minute):
 		case <-ctx.Done():
 			return false
@@ -42,7 +42,7 @@ func (c *Checker) AwaitVoltageAlarm(ctx context.Context) bool {
 	}
 }
 
-// voltageAlarmFile is that of the driver raspberrypi-hwmon (kernel documentation), "" without it.
+// voltageAlarmFile returns the alarm file of the raspberrypi-hwmon driver, or "" if the driver is absent.
 func (c *Checker) voltageAlarmFile() string {
 	names, _ := filepath.Glob(c.path("/sys/class/hwmon/hwmon*/name")) // the only error is a bad pattern
 	for _, path := range names {

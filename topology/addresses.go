@@ -7,36 +7,33 @@ import (
 	"slices"
 )
 
-// The cluster's own network is one IPv4 range of 16 bits. A node's slot says which part of it
-// is that node's, and an app's network has the piece of the same number in each of them, so
-// that one comparison tells whether two addresses are of one app's network:
+// The cluster network is an IPv4 /16. It is divided into one part per node, selected by the node's slot, and each part
+// is divided into subnets called pieces. An app network uses the same piece number on every node, so one masked
+// comparison shows whether two addresses belong to the same app network:
 //
-//	slot 0            the addresses of services
+//	slot 0            service addresses
 //	slot s, piece 0   node s itself
 //	slot s, piece k   the containers of app network k on node s
 //
-// Networks and containers whose numbers do not fit there get addresses of OverflowRange, which is
-// divided in the same way.
+// Networks and containers whose numbers do not fit get addresses from OverflowRange, which is divided the same way.
 const (
-	// MaxSlot and MaxAppNetwork are the highest numbers of a node and an app's network; both
-	// begin with 1.
+	// MaxSlot and MaxAppNetwork are the highest node slot and app network number. Both are numbered from 1.
 	MaxSlot       = 31
 	MaxAppNetwork = 63
-	// FirstHost and LastHost are the numbers of containers in a piece; the one before is the
-	// node's own address there.
+	// FirstHost and LastHost bound the host numbers of containers in a piece. Host 1 is the node itself.
 	FirstHost = 2
 	LastHost  = 30
-	// MaxContainers of an app's network are on one node.
+	// MaxContainers is the maximum number of containers per app network on one node.
 	MaxContainers = LastHost - FirstHost + 1
-	// MaxService is the highest number of a service, which begins with FirstService.
+	// FirstService and MaxService bound the service numbers.
 	FirstService = 16
 	MaxService   = 2046
 
-	// MaxOverflowNetwork, LastOverflowHost and MaxOverflowContainers are the limits with OverflowRange.
+	// MaxOverflowNetwork, LastOverflowHost and MaxOverflowContainers are the limits when OverflowRange is in use.
 	MaxOverflowNetwork    = 1023
 	LastOverflowHost      = 254
 	MaxOverflowContainers = LastOverflowHost - FirstHost + 1
-	// OverflowFormat is the first format that knows OverflowRange. All nodes need it.
+	// OverflowFormat is the first format that supports OverflowRange. All nodes must support it.
 	OverflowFormat = 2
 
 	overflowBits      = 9
@@ -50,11 +47,11 @@ const (
 	pieceShift = 32 - pieceBits
 )
 
-// NetworkRange is the range of a cluster's own network.
+// NetworkRange is the address range of a cluster network.
 type NetworkRange struct{ netip.Prefix }
 
-// NetworkRanges are those that a new cluster chooses from. They are rare in homes and offices,
-// and neither Docker, Podman, VPNs nor mobile networks use them.
+// NetworkRanges returns the candidate ranges for a new cluster. They are rare in homes and offices, and are not used by
+// Docker, Podman, VPNs or mobile networks.
 func NetworkRanges() []NetworkRange {
 	var out []NetworkRange
 	for _, s := range []string{"10.210.0.0/16", "10.143.0.0/16", "172.29.0.0/16", "10.57.0.0/16"} {
@@ -63,23 +60,23 @@ func NetworkRanges() []NetworkRange {
 	return out
 }
 
-// ParseNetworkRange accepts a private IPv4 range of 16 bits.
+// ParseNetworkRange parses a private IPv4 /16.
 func ParseNetworkRange(s string) (NetworkRange, error) {
 	p, err := netip.ParsePrefix(s)
 	switch {
 	case err != nil:
-		return NetworkRange{}, fmt.Errorf("network %q is not valid: write a range such as 10.210.0.0/16", Shorten(s))
+		return NetworkRange{}, fmt.Errorf("invalid network %q: must be a range such as 10.210.0.0/16", Shorten(s))
 	case !p.Addr().Is4() || p.Bits() != rangeBits || p != p.Masked():
-		return NetworkRange{}, fmt.Errorf("network %s is not valid: it needs a whole IPv4 range of /%d, such as 10.210.0.0/16", p, rangeBits)
+		return NetworkRange{}, fmt.Errorf("invalid network %s: must be an IPv4 /%d with no host bits set, such as 10.210.0.0/16", p, rangeBits)
 	case !p.Addr().IsPrivate():
-		return NetworkRange{}, fmt.Errorf("network %s is not private: use one of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16", p)
+		return NetworkRange{}, fmt.Errorf("network %s is not private: use a range within 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16", p)
 	}
 	return NetworkRange{p}, nil
 }
 
-// RangeOf is the range that an address of the cluster's network lies in.
+// RangeOf returns the range that contains an address of the cluster network.
 func RangeOf(a netip.Addr) NetworkRange {
-	p, _ := a.Prefix(rangeBits) // of no address there is none
+	p, _ := a.Prefix(rangeBits) // the zero Addr yields the zero Prefix
 	return NetworkRange{p}
 }
 
@@ -90,11 +87,10 @@ func ChooseNetworkRange(ranges []NetworkRange, used []netip.Prefix) (NetworkRang
 			return r, nil
 		}
 	}
-	return NetworkRange{}, errors.New("each of the usual ranges overlaps a network that is in use")
+	return NetworkRange{}, errors.New("all default ranges overlap networks that are in use")
 }
 
-// Conflict is the first of the networks that r overlaps, nil for none. A default route is no
-// network.
+// Conflict returns the first network in used that overlaps r, or nil. It ignores default routes.
 func (r NetworkRange) Conflict(used []netip.Prefix) *netip.Prefix {
 	for _, p := range used {
 		if p.Bits() > 0 && r.Overlaps(p) {
@@ -104,28 +100,27 @@ func (r NetworkRange) Conflict(used []netip.Prefix) *netip.Prefix {
 	return nil
 }
 
-// at is the address with that offset.
 func (r NetworkRange) at(offset uint32) netip.Addr {
 	b := r.Addr().As4()
 	b[2], b[3] = byte(offset>>8), byte(offset)
 	return netip.AddrFrom4(b)
 }
 
-// Services is the part for the addresses of services.
+// Services returns the subnet for service addresses.
 func (r NetworkRange) Services() netip.Prefix { return r.Slot(0) }
 
-// Service is the address of the service of that number.
+// Service returns the address of the service with the given number.
 func (r NetworkRange) Service(number int) netip.Addr { return r.at(uint32(number)) }
 
-// Slot is a node's part.
+// Slot returns a node's part of r.
 func (r NetworkRange) Slot(slot int) netip.Prefix {
 	return netip.PrefixFrom(r.at(uint32(slot)<<slotShift), slotBits)
 }
 
-// Node is the address of a node itself.
+// Node returns the node's own address.
 func (r NetworkRange) Node(slot int) netip.Addr { return r.at(uint32(slot)<<slotShift + 1) }
 
-// AppNetwork is the first piece of an app's network on a node.
+// AppNetwork returns the first subnet of an app network on a node.
 func (r NetworkRange) AppNetwork(slot, network int) netip.Prefix {
 	if Overflows(network, FirstHost) {
 		return r.Piece(slot, network, FirstHost)
@@ -133,7 +128,7 @@ func (r NetworkRange) AppNetwork(slot, network int) netip.Prefix {
 	return netip.PrefixFrom(r.at(uint32(slot)<<slotShift|uint32(network)<<pieceShift), pieceBits)
 }
 
-// Container is the address of a container in an app's network.
+// Container returns the address of a container in an app network.
 func (r NetworkRange) Container(slot, network, host int) netip.Addr {
 	if Overflows(network, host) {
 		return overflowAt(slot, network, host)
@@ -141,23 +136,23 @@ func (r NetworkRange) Container(slot, network, host int) netip.Addr {
 	return r.at(uint32(slot)<<slotShift | uint32(network)<<pieceShift | uint32(host))
 }
 
-// AppNetworkMask leaves of an address in the range what tells its app's network.
+// AppNetworkMask returns the mask that keeps the bits of an address that identify its app network.
 func AppNetworkMask() netip.Addr {
 	return netip.AddrFrom4([4]byte{255, 255, 1<<(slotShift-8) - 1, 256 - 1<<pieceShift})
 }
 
-// OverflowRange is part of 240.0.0.0/4. Linux routes that like any other range, and no LAN uses it, so it
-// needs no choice and is free in existing clusters too. It never leaves the cluster.
+// OverflowRange returns a fixed part of 240.0.0.0/4. Linux routes it like any other range and no LAN uses it, so it
+// needs no configuration and is also free in existing clusters. Its addresses never leave the cluster.
 func OverflowRange() netip.Prefix { return netip.PrefixFrom(overflowAt(0, 0, 0), overflowBits) }
 
 func overflowAt(slot, network, host int) netip.Addr {
 	return netip.AddrFrom4([4]byte{244, byte(slot<<2 | network>>8), byte(network), byte(host)})
 }
 
-// Overflows reports whether a container has its address on a network in OverflowRange.
+// Overflows reports whether the container with these network and host numbers has its address in OverflowRange.
 func Overflows(network, host int) bool { return network > MaxAppNetwork || host > LastHost }
 
-// NetworkLimits returns how many networks apps may have, and how many containers of one a node may have.
+// NetworkLimits returns the maximum number of app networks, and of containers per network on one node.
 func NetworkLimits(overflow bool) (networks, containers int) {
 	if overflow {
 		return MaxOverflowNetwork, MaxOverflowContainers
@@ -182,7 +177,7 @@ func (r NetworkRange) OnNode(slot int, a netip.Addr) bool {
 	return parts[0].Contains(a) || parts[1].Contains(a)
 }
 
-// Piece is the subnet of a container.
+// Piece returns the subnet of a container.
 func (r NetworkRange) Piece(slot, network, host int) netip.Prefix {
 	if Overflows(network, host) {
 		return netip.PrefixFrom(overflowAt(slot, network, 0), overflowPieceBits)
@@ -195,7 +190,7 @@ func (r NetworkRange) Pieces(slot, network int) []netip.Prefix {
 	return slices.Compact([]netip.Prefix{r.Piece(slot, network, FirstHost), r.Piece(slot, network, LastOverflowHost)})
 }
 
-// PieceMask leaves of an address in a piece the address of the same piece in slot 0.
+// PieceMask returns the mask that maps an address in piece to the address of the same piece in slot 0.
 func PieceMask(piece netip.Prefix) netip.Addr {
 	if piece.Bits() == overflowPieceBits {
 		return netip.AddrFrom4([4]byte{255, 0x83, 255, 0})

@@ -10,45 +10,42 @@ import (
 	"time"
 )
 
-// ClusterType is how the clusters of an installation hang together.
+// ClusterType describes how the clusters of an installation are arranged.
 type ClusterType string
 
 const (
-	// TypeBasic is one cluster of boards around its own masters.
+	// TypeBasic is a single cluster with its own masters.
 	TypeBasic ClusterType = "basic"
 	// TypeEdgeCloud has masters in the cloud and boards at the edge.
 	TypeEdgeCloud ClusterType = "edge-cloud"
 	// TypeMultiCluster is several clusters under a parent.
 	TypeMultiCluster ClusterType = "multi-cluster"
-	// TypeGeoDistributed is several clusters at far places under a parent.
+	// TypeGeoDistributed is several clusters at distant sites under a parent.
 	TypeGeoDistributed ClusterType = "geo-distributed"
 )
 
-// ClusterTypes lists the four types.
+// ClusterTypes returns all cluster types.
 func ClusterTypes() []ClusterType {
 	return []ClusterType{TypeBasic, TypeEdgeCloud, TypeMultiCluster, TypeGeoDistributed}
 }
 
-// ClusterTopology is the cluster as a whole: the record under cluster and the
-// body of /api/v1/topology.
+// ClusterTopology describes a cluster. It is stored under the key "cluster" and served at /api/v1/topology.
 type ClusterTopology struct {
 	ID   string      `json:"id"`
 	Name string      `json:"name"`
 	Type ClusterType `json:"type"`
-	// MasterNodes and SubNodes are node names, sorted. They follow from the
-	// nodes and cannot be set.
+	// MasterNodes and SubNodes are sorted node names. They are derived from the node records and are read-only.
 	MasterNodes []string `json:"master_nodes"`
 	SubNodes    []string `json:"sub_nodes"`
-	// ParentCluster and ChildClusters are names. They follow from `piccolo cluster join`.
+	// ParentCluster and ChildClusters are cluster names, set by `piccolo cluster join`.
 	ParentCluster string   `json:"parent_cluster,omitempty"`
 	ChildClusters []string `json:"child_clusters,omitempty"`
 	Config        Config   `json:"config"`
-	// Revision is the store's revision of the record; a PUT that carries one
-	// is refused when it is not the newest.
+	// Revision is the store revision of the record. A PUT with a stale revision is rejected.
 	Revision int64 `json:"revision,omitempty"`
 }
 
-// WithNodes returns the cluster with the names of its nodes.
+// WithNodes returns t with MasterNodes and SubNodes filled in from nodes.
 func (t ClusterTopology) WithNodes(nodes []Node) ClusterTopology {
 	t.MasterNodes, t.SubNodes = []string{}, []string{}
 	for _, n := range nodes {
@@ -67,15 +64,14 @@ func (t ClusterTopology) WithNodes(nodes []Node) ClusterTopology {
 
 // Limits of Config.
 const (
-	// DefaultHeartbeatInterval and MinHeartbeatInterval are the requirement's
-	// own figures.
+	// DefaultHeartbeatInterval and MinHeartbeatInterval come from the requirements.
 	DefaultHeartbeatInterval = 10 * time.Second
 	MinHeartbeatInterval     = 5 * time.Second
 	MaxHeartbeatInterval     = 10 * time.Minute
-	// MissedHeartbeats in a row make a node NotReady.
+	// MissedHeartbeats is the number of consecutive missed heartbeats that make a node NotReady.
 	MissedHeartbeats = 3
-	// DefaultReplaceAfter is longer than a board's restart with a check of its
-	// card; MinReplaceAfter suits machines that are back at once or never.
+	// DefaultReplaceAfter is longer than a reboot with a file system check. MinReplaceAfter suits machines that come
+	// back either immediately or never.
 	DefaultReplaceAfter = 10 * time.Minute
 	MinReplaceAfter     = 10 * time.Second
 	MaxReplaceAfter     = 7 * 24 * time.Hour
@@ -83,38 +79,35 @@ const (
 	maxURL = 512
 )
 
-// Approval says who lets a node join.
+// Approval selects how joining nodes are approved.
 type Approval string
 
 const (
-	// ApprovalToken: a valid join token is enough.
+	// ApprovalToken admits any node with a valid join token.
 	ApprovalToken Approval = "token"
-	// ApprovalManual: an administrator approves each node that comes with a
-	// valid token.
+	// ApprovalManual requires an administrator's approval as well as a valid token.
 	ApprovalManual Approval = "manual"
 )
 
-// Config is what the cluster tells all its nodes.
+// Config holds the cluster-wide settings, which are distributed to all nodes.
 type Config struct {
-	// HeartbeatInterval is how often a node says that it lives; 5 s to
-	// 10 min, 10 s where nothing is said.
+	// HeartbeatInterval is the time between a node's heartbeats: 5s to 10m, default 10s.
 	HeartbeatInterval Duration `json:"heartbeat_interval"`
 	// LogLevel is debug, info, warn or error.
 	LogLevel string   `json:"log_level"`
 	Approval Approval `json:"approval"`
-	// Masters is how many masters the cluster keeps by itself, 1, 3 or 5, out
-	// of the subs with the label MasterEligible; 0 is no self-repair.
+	// Masters is the number of masters (1, 3 or 5) that self-repair maintains by promoting subs labeled MasterEligible.
+	// 0 disables self-repair.
 	Masters int `json:"masters,omitempty"`
-	// ReplaceAfter is how long a master must be lost before a sub takes its
-	// seat; 10 s to 7 days, 10 min where it is 0.
+	// ReplaceAfter is how long a master must be lost before a sub replaces it: 10s to 7 days. 0 means 10m.
 	ReplaceAfter Duration `json:"replace_after,omitempty"`
-	// ACMEDirectory is the URL of who signs certificates for the names of hosts; empty for nobody
-	// but the cluster.
+	// ACMEDirectory is the URL of the ACME server that issues certificates for hostnames. If it is empty, the cluster
+	// issues them itself.
 	ACMEDirectory string `json:"acme_directory,omitempty"`
-	// Logs is where the lines of all services go that name no target of their own.
+	// Logs is the log target for services that do not set their own.
 	Logs LogTarget `json:"logs,omitzero"`
-	// TrustedOrigins are the reverse proxies in front of the console, such as https://piccolo.example.org, with
-	// commas between them.
+	// TrustedOrigins is a comma-separated list of the origins of reverse proxies in front of the console, such as
+	// https://piccolo.example.org.
 	TrustedOrigins string `json:"trusted_origins,omitempty"`
 }
 
@@ -122,12 +115,12 @@ func (c Config) trustedOrigins() []string {
 	return strings.Fields(strings.ReplaceAll(strings.ToLower(c.TrustedOrigins), ",", " "))
 }
 
-// Trusts reports whether the pages of an origin, as a browser names it, may call the API.
+// Trusts reports whether pages from origin, as sent by a browser, may call the API.
 func (c Config) Trusts(origin string) bool {
 	return slices.ContainsFunc(c.trustedOrigins(), func(o string) bool { return strings.TrimSuffix(strings.TrimSuffix(o, "/"), ":443") == origin })
 }
 
-// ReplacesAfter is ReplaceAfter with its default.
+// ReplacesAfter returns ReplaceAfter, or its default if unset.
 func (c Config) ReplacesAfter() time.Duration {
 	if c.ReplaceAfter == 0 {
 		return DefaultReplaceAfter
@@ -135,12 +128,12 @@ func (c Config) ReplacesAfter() time.Duration {
 	return time.Duration(c.ReplaceAfter)
 }
 
-// DefaultConfig is what a new cluster begins with.
+// DefaultConfig returns the configuration of a new cluster.
 func DefaultConfig() Config {
 	return Config{HeartbeatInterval: Duration(DefaultHeartbeatInterval), LogLevel: "info", Approval: ApprovalToken}
 }
 
-// Validate names the field that is wrong and what is allowed.
+// Validate returns an error that names the first invalid field and its allowed values.
 func (c Config) Validate() error {
 	switch d := time.Duration(c.HeartbeatInterval); {
 	case d < MinHeartbeatInterval:
@@ -152,10 +145,10 @@ func (c Config) Validate() error {
 		return err
 	}
 	if c.Approval != ApprovalToken && c.Approval != ApprovalManual {
-		return fmt.Errorf("approval %q is not valid: use %q or %q", c.Approval, ApprovalToken, ApprovalManual)
+		return fmt.Errorf("invalid approval %q: must be %q or %q", c.Approval, ApprovalToken, ApprovalManual)
 	}
 	if !slices.Contains([]int{0, 1, 3, 5}, c.Masters) {
-		return fmt.Errorf("masters %d is not valid: use 1, 3 or 5, or 0 for no self-repair", c.Masters)
+		return fmt.Errorf("invalid masters %d: must be 1, 3 or 5, or 0 to disable self-repair", c.Masters)
 	}
 	switch d := time.Duration(c.ReplaceAfter); {
 	case d != 0 && d < MinReplaceAfter:
@@ -164,11 +157,11 @@ func (c Config) Validate() error {
 		return fmt.Errorf("replace_after %s is too long: the maximum is %s", d, MaxReplaceAfter)
 	}
 	if u, err := url.Parse(c.ACMEDirectory); c.ACMEDirectory != "" && (err != nil || u.Scheme != "https" || u.Host == "" || len(c.ACMEDirectory) > maxURL) {
-		return fmt.Errorf("acme_directory %q is not valid: use a URL such as https://acme-v02.api.letsencrypt.org/directory", Shorten(c.ACMEDirectory))
+		return fmt.Errorf("invalid acme_directory %q: must be a URL such as https://acme-v02.api.letsencrypt.org/directory", Shorten(c.ACMEDirectory))
 	}
 	for _, origin := range c.trustedOrigins() {
 		if u, err := url.Parse(origin); err != nil || u.Host == "" || strings.Contains(origin, "*") || strings.TrimSuffix(origin, "/") != "https://"+u.Host {
-			return fmt.Errorf("trusted_origins: %q is not valid: use origins such as https://piccolo.example.org, with commas between them", Shorten(origin))
+			return fmt.Errorf("trusted_origins: invalid origin %q: use a comma-separated list of origins such as https://piccolo.example.org", Shorten(origin))
 		}
 	}
 	if len(c.TrustedOrigins) > maxURL {
@@ -183,61 +176,59 @@ func (c Config) Validate() error {
 // ValidateLogLevel accepts debug, info, warn and error.
 func ValidateLogLevel(level string) error {
 	if !slices.Contains([]string{"debug", "info", "warn", "error"}, level) {
-		return fmt.Errorf("log_level %q is not valid: use debug, info, warn or error", Shorten(level))
+		return fmt.Errorf("invalid log_level %q: must be debug, info, warn or error", Shorten(level))
 	}
 	return nil
 }
 
-// Validate checks everything that a person can set.
+// Validate checks all fields that the user can set.
 func (t ClusterTopology) Validate() error {
 	if err := ValidateName(t.Name); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	if !slices.Contains(ClusterTypes(), t.Type) {
-		return fmt.Errorf("type %q is not valid: use %q, %q, %q or %q", Shorten(string(t.Type)), TypeBasic, TypeEdgeCloud, TypeMultiCluster, TypeGeoDistributed)
+		return fmt.Errorf("invalid type %q: must be %q, %q, %q or %q", Shorten(string(t.Type)), TypeBasic, TypeEdgeCloud, TypeMultiCluster, TypeGeoDistributed)
 	}
 	return t.Config.Validate()
 }
 
-// Duration is a time.Duration that reads and writes as "10s" in JSON.
+// Duration is a time.Duration that is encoded in JSON as a string such as "10s".
 type Duration time.Duration
 
-// MarshalJSON writes the duration in Go's notation.
+// MarshalJSON encodes d in the format of time.Duration.String.
 func (d Duration) MarshalJSON() ([]byte, error) { return json.Marshal(time.Duration(d).String()) }
 
-// UnmarshalJSON reads Go's notation, such as "1m30s".
+// UnmarshalJSON parses a duration string such as "1m30s".
 func (d *Duration) UnmarshalJSON(b []byte) error {
 	var s string
 	if err := json.Unmarshal(b, &s); err != nil {
-		return fmt.Errorf("a duration is a string such as \"10s\", not %s", Shorten(string(b)))
+		return fmt.Errorf("invalid duration %s: must be a string such as \"10s\"", Shorten(string(b)))
 	}
 	v, err := time.ParseDuration(s)
 	if err != nil {
-		return fmt.Errorf("%q is not a duration: write it such as \"10s\"", Shorten(s))
+		return fmt.Errorf("invalid duration %q: use a value such as \"10s\"", Shorten(s))
 	}
 	*d = Duration(v)
 	return nil
 }
 
-// Format is what this program understands of what nodes store and tell each other. Each
-// node tells its own; 0 is that of the first release, which tells none. docs/dev/testing.md
-// says when it rises.
+// Format is the version of the stored and exchanged data that this binary supports. Each node reports its own format.
+// The first release reports none and counts as 0. See docs/dev/testing.md for when to increase it.
 const Format = 2
 
-// ErrOutdated is what an [OutdatedError] is.
-var ErrOutdated = errors.New("an older piccolo does not know what is asked for")
+// ErrOutdated matches any [OutdatedError].
+var ErrOutdated = errors.New("not supported by an older version of piccolo")
 
-// OutdatedError says on which nodes piccolo is too old for what is asked for.
+// OutdatedError lists the nodes whose version of piccolo is too old for a feature.
 type OutdatedError struct {
-	// Nodes by name, and those of them that are lost.
+	// Nodes holds the names of the outdated nodes. Lost is the subset that is unreachable.
 	Nodes, Lost []string
-	// Key is what they do not know, as the person who asks for it calls it.
+	// Key is the user-facing name of the unsupported feature.
 	Key string
 }
 
-// Understood returns an [*OutdatedError] unless all nodes have this format. Whoever
-// stores or sends something that a format has brought asks it first, with the nodes that
-// must understand it.
+// Understood returns an [*OutdatedError] unless all nodes support format. Call it before storing or sending data that
+// requires the format, passing the nodes that must read the data.
 func Understood(nodes []Node, format int, key string) error {
 	e := &OutdatedError{Key: key}
 	for _, n := range nodes {
@@ -256,12 +247,12 @@ func Understood(nodes []Node, format int, key string) error {
 	return e
 }
 
-// Error names the nodes.
+// Error names the outdated nodes and the feature.
 func (e *OutdatedError) Error() string {
 	return fmt.Sprintf("piccolo on %s is too old for %s", strings.Join(e.Nodes, ", "), e.Key)
 }
 
-// Hint says what to try.
+// Hint suggests how to resolve the error.
 func (e *OutdatedError) Hint() string {
 	var steps []string
 	present := slices.DeleteFunc(slices.Clone(e.Nodes), func(name string) bool { return slices.Contains(e.Lost, name) })
@@ -269,10 +260,10 @@ func (e *OutdatedError) Hint() string {
 		steps = append(steps, "upgrade piccolo on "+strings.Join(present, ", "))
 	}
 	for _, name := range e.Lost {
-		steps = append(steps, fmt.Sprintf("`piccolo node rm %s` if %s does not come back", name, name))
+		steps = append(steps, fmt.Sprintf("run `piccolo node rm %s` if %s does not come back", name, name))
 	}
-	return strings.Join(steps, ", ") + ", or do without " + e.Key
+	return strings.Join(steps, ", ") + ", or avoid " + e.Key
 }
 
-// Is makes it an ErrOutdated.
+// Is reports whether target is ErrOutdated.
 func (e *OutdatedError) Is(target error) bool { return target == ErrOutdated }

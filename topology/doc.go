@@ -1,6 +1,5 @@
-// Package topology holds the words that every other part of Piccolo speaks:
-// nodes, their roles, states and reasons, labels, and the cluster as a whole.
+// Package topology defines the core types of a Piccolo cluster: nodes, their roles, states, reasons and labels, and the
+// cluster configuration.
 //
-// It is pure: it imports only the standard library, does no input or output
-// and starts no goroutine. Any package may import it.
+// It imports only the standard library, performs no I/O and starts no goroutines, so any package may import it.
 package topology

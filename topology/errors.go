@@ -5,10 +5,10 @@ import (
 	"fmt"
 )
 
-// ErrInvalid marks input that the sender can mend.
+// ErrInvalid marks invalid input that the sender can correct.
 var ErrInvalid = errors.New("invalid")
 
-// Invalidf is an ErrInvalid that says only what is wrong.
+// Invalidf returns an error that matches ErrInvalid without adding ErrInvalid's text to the message.
 func Invalidf(format string, args ...any) error { return invalid{fmt.Errorf(format, args...)} }
 
 type invalid struct{ error }
@@ -16,40 +16,37 @@ type invalid struct{ error }
 func (i invalid) Is(target error) bool { return target == ErrInvalid }
 func (i invalid) Unwrap() error        { return i.error }
 
-// ErrRemoved is what a node hears that no longer belongs to the cluster.
+// ErrRemoved is returned to a node that was removed from the cluster.
 var ErrRemoved = errors.New("this node was removed from the cluster")
 
-// ErrUnknownNode is what a node hears that was never removed: it joined after the
-// backup was made that the masters were restored from.
+// ErrUnknownNode is returned to a node that was never removed but has no record, because the masters were restored from
+// a backup taken before it joined.
 var ErrUnknownNode = errors.New("the masters do not know this node")
 
-// ErrIdentityInUse: another machine, or another connection, holds this
-// identity now.
+// ErrIdentityInUse means that another machine or connection currently holds the node's identity.
 var ErrIdentityInUse = errors.New("this identity is in use by another machine")
 
-// ErrTooOften: a node asks for what costs its masters something more often than
-// an honest node needs it. It may ask again later.
-var ErrTooOften = errors.New("too often: try again later")
+// ErrTooOften means that the caller exceeded a rate or concurrency limit. It may retry later.
+var ErrTooOften = errors.New("too many requests")
 
-// ErrNeeded: the cluster cannot do without this master now.
-var ErrNeeded = errors.New("the cluster cannot do without it")
+// ErrNeeded means that the cluster currently depends on the master in question.
+var ErrNeeded = errors.New("the cluster depends on it")
 
-// ErrPortTaken: somebody else has a port that every node is to serve.
-var ErrPortTaken = errors.New("the port is taken")
+// ErrPortTaken means that a port to be published on every node is already in use.
+var ErrPortTaken = errors.New("port already in use")
 
-// ErrHostTaken: another app has the name of a host that is to lead to a service.
-var ErrHostTaken = errors.New("the host's name is taken")
+// ErrHostTaken means that a hostname to be routed to a service is already in use.
+var ErrHostTaken = errors.New("hostname already in use")
 
-// ErrBehind: a master could not learn in time what the others have acknowledged. What it was asked for is not
-// begun, and may be asked for again.
-var ErrBehind = errors.New("learn what the other masters know")
+// ErrBehind means that a master could not catch up in time with the writes that other masters have acknowledged. The
+// request was not started and can be retried.
+var ErrBehind = errors.New("cannot sync with the other masters")
 
-// ErrClusterFull: the cluster has as many nodes, networks or containers as it may have.
+// ErrClusterFull means that the cluster has reached a limit, such as on nodes, networks or containers.
 var ErrClusterFull = errors.New("the cluster is full")
 
-// ErrNotConnected: another cluster cannot be asked now.
+// ErrNotConnected means that another cluster is currently unreachable.
 var ErrNotConnected = errors.New("not connected")
 
-// ErrSuperseded: a newer part of the cluster's history has begun without this
-// master, or without the one that was asked.
-var ErrSuperseded = errors.New("the cluster's history has gone on elsewhere")
+// ErrSuperseded means that a newer epoch has started without this master, or without the master that was called.
+var ErrSuperseded = errors.New("superseded by another epoch")

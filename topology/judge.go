@@ -7,26 +7,24 @@ import (
 	"time"
 )
 
-// Facts is what is known of a node when its state is judged.
+// Facts holds the observations from which Judge derives a node's state.
 type Facts struct {
-	// Unreachable: it was confirmed that nobody reaches the node, and it has
-	// given no sign of life since.
+	// Unreachable is set if the node was confirmed unreachable and has not responded since.
 	Unreachable bool
-	// HeartbeatMissed: three heartbeats in a row did not come, and none since.
+	// HeartbeatMissed is set if the node missed three consecutive heartbeats and has sent none since.
 	HeartbeatMissed bool
-	// Reported: the node has said what it finds of itself, and Conditions are
-	// the reasons that it raises.
+	// Reported is set once the node has reported its own health. Conditions are the reasons that it raised.
 	Reported   bool
 	Conditions Reasons
-	// Configured: the node has sent a heartbeat and obeys its newest plan, or one that
-	// the masters have lost, until an administrator chooses.
+	// Configured is set once the node has sent a heartbeat and applied its latest plan. A plan that the masters have
+	// lost also counts, until an administrator chooses one.
 	Configured bool
-	// Late: its time as Initializing is over.
+	// Late is set if the node has been Initializing for too long.
 	Late bool
 }
 
-// reasons that the facts give. The masters' own ReadinessFailed, of a node that
-// was late, stands until that node is configured and finds nothing itself.
+// reasons derives the node's reasons from f. A ReadinessFailed that the masters raised for a late node stays active
+// until the node is configured and does not report that reason itself.
 func (f Facts) reasons(standing Reasons) Reasons {
 	out := Reasons{}
 	if f.Reported {
@@ -53,9 +51,8 @@ func (f Facts) reasons(standing Reasons) Reasons {
 	return out
 }
 
-// Judge returns n as the facts want it, and whether that is a change. It gives
-// every state but those that an administrator or the node itself decides:
-// Pending and Terminating stay as they are.
+// Judge returns n updated to match f, and reports whether it changed. Pending and Terminating nodes are left unchanged,
+// because an administrator or the node itself controls those states.
 func Judge(n Node, f Facts, at time.Time) (Node, bool, error) {
 	reasons := f.reasons(n.Reasons)
 	signal := n.Status.Settle(reasons)
@@ -85,33 +82,32 @@ func Judge(n Node, f Facts, at time.Time) (Node, bool, error) {
 	return n.withReasons(reasons, at), true, nil
 }
 
-// Reason says why a node is NotReady. The list is closed.
+// Reason explains why a node is NotReady. The set of reasons is fixed.
 type Reason string
 
 const (
-	// ReasonUnreachable is the detector's: nobody reaches the node.
+	// ReasonUnreachable is raised by the failure detector when no node can reach the node.
 	ReasonUnreachable Reason = "Unreachable"
-	// ReasonHeartbeatMissed: three heartbeats in a row did not come.
+	// ReasonHeartbeatMissed means that the node missed three consecutive heartbeats.
 	ReasonHeartbeatMissed Reason = "HeartbeatMissed"
-	// ReasonMemoryPressure, ReasonDiskPressure and ReasonCPUPressure: the
-	// node itself reports that a resource runs out. Only nodes of the first release report the last.
+	// ReasonMemoryPressure, ReasonDiskPressure and ReasonCPUPressure are raised by a node that is low on the resource.
+	// Only nodes running the first release raise ReasonCPUPressure.
 	ReasonMemoryPressure Reason = "MemoryPressure"
 	ReasonDiskPressure   Reason = "DiskPressure"
 	ReasonCPUPressure    Reason = "CPUPressure"
-	// ReasonPodmanDown: Podman's service is missing, hangs or is too old.
+	// ReasonPodmanDown means that the Podman service is missing, unresponsive or too old.
 	ReasonPodmanDown Reason = "PodmanDown"
-	// ReasonReadinessFailed: another readiness check fails, or the node did
-	// not become Ready in time after it was approved.
+	// ReasonReadinessFailed means that another readiness check fails, or that the node did not become Ready in time
+	// after approval.
 	ReasonReadinessFailed Reason = "ReadinessFailed"
-	// ReasonClockSkew: the node's clock is so far off that it cannot work
-	// with the masters. A skew that it can live with is only an alert.
+	// ReasonClockSkew means that the node's clock is too far off for it to work with the masters. A smaller skew only
+	// raises an alert.
 	ReasonClockSkew Reason = "ClockSkew"
-	// ReasonCertificateExpired: the node's certificate ran out and could not
-	// be renewed.
+	// ReasonCertificateExpired means that the node's certificate has expired and could not be renewed.
 	ReasonCertificateExpired Reason = "CertificateExpired"
 )
 
-// AllReasons returns the closed list of reasons.
+// AllReasons returns all valid reasons.
 func AllReasons() Reasons {
 	return Reasons{
 		ReasonUnreachable, ReasonHeartbeatMissed, ReasonMemoryPressure, ReasonDiskPressure, ReasonCPUPressure,
@@ -119,7 +115,7 @@ func AllReasons() Reasons {
 	}
 }
 
-// ParseReason returns the reason named s, or an error that names s.
+// ParseReason returns the reason named s, or an error if there is none.
 func ParseReason(s string) (Reason, error) {
 	if r := Reason(s); slices.Contains(AllReasons(), r) {
 		return r, nil
@@ -127,8 +123,7 @@ func ParseReason(s string) (Reason, error) {
 	return "", fmt.Errorf("unknown reason %q", s)
 }
 
-// FromNode reports whether the node itself raises and clears r. The other
-// reasons are the masters' own observations.
+// FromNode reports whether the node itself raises and clears r. The masters manage the other reasons.
 func (r Reason) FromNode() bool {
 	switch r {
 	case ReasonMemoryPressure, ReasonDiskPressure, ReasonCPUPressure, ReasonPodmanDown, ReasonReadinessFailed:
@@ -137,17 +132,17 @@ func (r Reason) FromNode() bool {
 	return false
 }
 
-// Reasons is a sorted set.
+// Reasons is a sorted set of reasons.
 type Reasons []Reason
 
-// With returns the set with all of rs in it.
+// With returns a copy of s with rs added.
 func (s Reasons) With(rs ...Reason) Reasons {
 	out := append(slices.Clone(s), rs...)
 	slices.Sort(out)
 	return slices.Compact(out)
 }
 
-// Without returns the set with none of rs in it.
+// Without returns a copy of s with rs removed.
 func (s Reasons) Without(rs ...Reason) Reasons {
 	return slices.DeleteFunc(slices.Clone(s), func(r Reason) bool { return slices.Contains(rs, r) })
 }

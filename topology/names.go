@@ -7,12 +7,11 @@ import (
 	"time"
 )
 
-// MaxNameLength and MaxLabelLength are the limits of RFC 1123 for one label
-// of a host name, in bytes.
+// MaxNameLength and MaxLabelLength are the RFC 1123 limit for one hostname label, in bytes.
 const (
 	MaxNameLength  = 63
 	MaxLabelLength = 63
-	// MaxLabels bounds how many labels a node may carry.
+	// MaxLabels is the maximum number of labels on a node.
 	MaxLabels = 64
 )
 
@@ -21,32 +20,30 @@ var (
 	labelPattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
 )
 
-// ValidateName checks the name of a node or a cluster: an RFC 1123 label in
-// lower case, 1 to 63 bytes of a–z, 0–9 and '-', no '-' at either end.
+// ValidateName checks that a node or cluster name is a lowercase RFC 1123 label: 1 to 63 bytes of a-z, 0-9 and '-',
+// with no '-' at either end.
 func ValidateName(name string) error {
 	switch {
 	case name == "":
-		return fmt.Errorf("name is empty: use 1 to %d of a-z, 0-9 and '-'", MaxNameLength)
+		return fmt.Errorf("name is empty: use 1 to %d characters from a-z, 0-9 and '-'", MaxNameLength)
 	case len(name) > MaxNameLength:
 		return fmt.Errorf("name %q… is %d bytes long: at most %d are allowed", name[:16], len(name), MaxNameLength)
 	case !namePattern.MatchString(name):
-		return fmt.Errorf("name %q is not valid: use a-z, 0-9 and '-', with a letter or digit at both ends", name)
+		return fmt.Errorf("invalid name %q: must contain only a-z, 0-9 and '-', and start and end with a letter or digit", name)
 	}
 	return nil
 }
 
-// NameFrom makes a valid node name out of a host name: the first label in
-// lower case. The result may still be invalid where the host name has no
-// usable character; ValidateName says so.
+// NameFrom derives a node name from a hostname by lowercasing its first label. The result may be invalid; check it with
+// ValidateName.
 func NameFrom(hostname string) string {
 	first, _, _ := strings.Cut(strings.ToLower(hostname), ".")
 	return first
 }
 
-// ValidateLabel checks one label. A key is a name of 1 to 63 bytes of
-// letters, digits, '.', '_' and '-', optionally after a prefix such as
-// "example.com/". A value is empty or of the same form as a name. These are
-// Kubernetes' rules, so that labels can be carried over.
+// ValidateLabel checks one label. A key is a name of 1 to 63 letters, digits, '.', '_' and '-', with an optional prefix
+// such as "example.com/". A value is empty or has the same form as a name. The rules match those of Kubernetes, so that
+// labels are portable.
 func ValidateLabel(key, value string) error {
 	name := key
 	if prefix, rest, ok := strings.Cut(key, "/"); ok {
@@ -56,18 +53,18 @@ func ValidateLabel(key, value string) error {
 		}
 	}
 	if len(name) > MaxLabelLength || !labelPattern.MatchString(name) {
-		return fmt.Errorf("label %q: a key is 1 to %d letters, digits, '.', '_' and '-', with a letter or digit at both ends", Shorten(key), MaxLabelLength)
+		return fmt.Errorf("label %q: key must be 1 to %d letters, digits, '.', '_' or '-', and start and end with a letter or digit", Shorten(key), MaxLabelLength)
 	}
 	if value != "" && (len(value) > MaxLabelLength || !labelPattern.MatchString(value)) {
-		return fmt.Errorf("label %s: value %q is not valid: at most %d letters, digits, '.', '_' and '-', with a letter or digit at both ends", key, Shorten(value), MaxLabelLength)
+		return fmt.Errorf("label %s: invalid value %q: must be at most %d letters, digits, '.', '_' or '-', and start and end with a letter or digit", key, Shorten(value), MaxLabelLength)
 	}
 	return nil
 }
 
-// ValidateLabels checks a whole set of labels and its size.
+// ValidateLabels checks each label and the number of labels.
 func ValidateLabels(labels map[string]string) error {
 	if len(labels) > MaxLabels {
-		return fmt.Errorf("%d labels are too many: at most %d are allowed", len(labels), MaxLabels)
+		return fmt.Errorf("too many labels (%d): the limit is %d", len(labels), MaxLabels)
 	}
 	for k, v := range labels {
 		if err := ValidateLabel(k, v); err != nil {
@@ -77,7 +74,7 @@ func ValidateLabels(labels map[string]string) error {
 	return nil
 }
 
-// Shorten keeps an error readable when what somebody wrote is huge.
+// Shorten truncates long user input for use in an error message.
 func Shorten(s string) string {
 	const most = 80
 	if len(s) <= most {
@@ -86,7 +83,7 @@ func Shorten(s string) string {
 	return strings.ToValidUTF8(s[:most], "") + "…"
 }
 
-// Roughly writes a duration as a person says it, in its largest unit.
+// Roughly formats a duration in a single unit, rounding down, such as "90s" or "3h".
 func Roughly(d time.Duration) string {
 	switch d = max(d, 0); {
 	case d < 2*time.Minute:

@@ -5,27 +5,27 @@ import (
 	"strings"
 )
 
-// PortList names the published ports that a node offers, for TCP and UDP alike: numbers and ranges such as
-// "80,443,8000-8010", or NoPorts. The empty list stands for all ports.
+// PortList lists the published ports that a node serves, for both TCP and UDP. It holds numbers and ranges such as
+// "80,443,8000-8010", or NoPorts. An empty list means all ports.
 type PortList string
 
-// NoPorts is the list of a node that offers no published port.
+// NoPorts is the PortList of a node that serves no published ports.
 const NoPorts PortList = "none"
 
-// maxPortList bounds a list, in characters.
+// maxPortList is the maximum length of a PortList in characters.
 const maxPortList = 500
 
-// Validate refuses a list that Has cannot read.
+// Validate checks the length and syntax of the list.
 func (l PortList) Validate() error {
 	if l == "" || l == NoPorts {
 		return nil
 	}
 	if len(l) > maxPortList {
-		return Invalidf("the list of ports has %d characters, at most %d are allowed: use ranges such as 8000-8010", len(l), maxPortList)
+		return Invalidf("port list is too long (%d characters): the limit is %d; use ranges such as 8000-8010", len(l), maxPortList)
 	}
 	for item := range strings.SplitSeq(string(l), ",") {
 		if _, _, ok := portRange(item); !ok {
-			return Invalidf("%q is neither a port from 1 to 65535 nor a range of ports: write a list such as 80,443,8000-8010, or none", Shorten(item))
+			return Invalidf("invalid port or range %q: ports must be between 1 and 65535; use a list such as 80,443,8000-8010, or none", Shorten(item))
 		}
 	}
 	return nil
@@ -41,7 +41,7 @@ func (l PortList) Has(port int) bool {
 	return l == ""
 }
 
-// HasWeb reports whether the list includes both ports of websites. A node answers on both or on neither.
+// HasWeb reports whether the list includes ports 80 and 443. A node serves websites on both or on neither.
 func (l PortList) HasWeb() bool { return l.Has(80) && l.Has(443) }
 
 func portRange(text string) (first, last int, ok bool) {

@@ -8,39 +8,36 @@ import (
 	"time"
 )
 
-// MasterEligible is the label of a sub that self-repair may make a master; its
-// value must be "true".
+// MasterEligible is the label that allows self-repair to promote a sub. Its value must be "true".
 const MasterEligible = "piccolo.io/master-eligible"
 
-// maxStandbys is how many the store has room for; one of them is on its way to
-// become a voter.
+// maxStandbys is the maximum number of non-voting store members, including one that is becoming a voter.
 const maxStandbys = 2
 
-// Standing is a node as self-repair sees it. Its Seat is what the store says.
+// Standing is a node with the extra state that self-repair needs. Its Seat comes from the store.
 type Standing struct {
 	Node
-	// LostFor is how long it has been lost; only looked at where it is.
+	// LostFor is how long the node has been lost. It is ignored unless the node is lost.
 	LostFor time.Duration
-	// Silent: the store's leader does not hear it.
+	// Silent is set if the store's leader cannot reach the node.
 	Silent bool
-	// Degraded: not all who should reach it do.
+	// Degraded is set if the node has broken links to other nodes.
 	Degraded bool
-	// Failed: it was to be a master before and did not take its seat.
+	// Failed is set if the node was promoted earlier but did not join the store.
 	Failed bool
-	// Outdated: its piccolo does not understand all that masters hold.
+	// Outdated is set if the node's version does not support all the data that masters hold.
 	Outdated bool
 }
 
-// RepairFacts is what self-repair decides on.
+// RepairFacts is the input of Repair.
 type RepairFacts struct {
-	// Masters and After are Config's.
+	// Masters and After are Config.Masters and Config.ReplacesAfter.
 	Masters int
 	After   time.Duration
 	Nodes   []Standing
 }
 
-// KnownFacts are the facts as every node knows them, from the records; a leader
-// knows better.
+// KnownFacts derives RepairFacts from the node records, which every node has. The leader has more precise facts.
 func KnownFacts(c Config, nodes []Node, now time.Time) RepairFacts {
 	f := RepairFacts{Masters: c.Masters, After: c.ReplacesAfter()}
 	for _, n := range nodes {
@@ -53,51 +50,50 @@ func KnownFacts(c Config, nodes []Node, now time.Time) RepairFacts {
 	return f
 }
 
-// RepairKind is what is to be done.
+// RepairKind is the type of a self-repair step.
 type RepairKind string
 
 const (
-	// RepairNothing: all is as wanted, or self-repair is off.
+	// RepairNothing means that no repair is needed, or that self-repair is disabled.
 	RepairNothing RepairKind = ""
-	// RepairWait: something is under way, or a lost master has time left.
+	// RepairWait means that a change is in progress, or that a lost master still has time to return.
 	RepairWait RepairKind = "wait"
-	// RepairStuck: a person has to do something.
+	// RepairStuck means that the user must intervene.
 	RepairStuck RepairKind = "stuck"
-	// RepairReplace takes a lost master's place in the store and makes it a sub.
+	// RepairReplace removes a lost master from the store and demotes it to a sub.
 	RepairReplace RepairKind = "replace"
 	// RepairPromote makes a sub a master.
 	RepairPromote RepairKind = "promote"
 )
 
-// RepairStep is the one next step of self-repair.
+// RepairStep is the next step of self-repair.
 type RepairStep struct {
 	Kind RepairKind
-	// Node is whom it is done to; the zero Node where it is done to nobody.
+	// Node is the node that the step applies to, or the zero Node.
 	Node Node
-	// Words say what is done, or why nothing can be, as a sentence. Reason is why
-	// a step is done, or what a person has to do; it does not change with time.
+	// Words is a sentence that describes the step, or why no step is possible. Reason explains why the step is taken,
+	// or what the user must do. The Reason of a stuck step does not change over time.
 	Words, Reason string
-	// Again is when to look again although nothing else happens; 0 for never.
+	// Again is the delay after which to call Repair again even if nothing changes. 0 means never.
 	Again time.Duration
 }
 
-// Repair decides what is to be done next so that there are as many masters as
-// wanted and none of them is lost for longer than it may. The rules:
+// Repair returns the next step toward the configured number of masters, with none lost for longer than f.After. It
+// follows these rules:
 //
-//   - one change at a time: the next one waits until the last has taken effect;
-//   - a master is replaced only when it has been lost for After, and when enough
-//     others can take its place: else it keeps it, and may come back to it;
-//   - the lost one goes first, because the store takes nobody in while one that
-//     votes is missing; if others that vote are missing too, all of them must be
-//     due, and a majority must be there before and after;
-//   - nobody who is there loses a seat. More masters than wanted stay.
+//   - Only one change is in progress at a time.
+//   - A master is replaced only after it has been lost for After, and only if enough other nodes can take its
+//     place. Otherwise it remains a member and can return.
+//   - The lost master is removed first, because the store accepts no new members while a voter is missing. If
+//     several voters are missing, all must be overdue, and quorum must hold both before and after the change.
+//   - A reachable master is never removed, even if there are more masters than configured.
 func Repair(f RepairFacts) RepairStep {
 	if f.Masters == 0 {
 		return RepairStep{}
 	}
 	c := censusOf(f)
 	if len(c.masters) == 0 {
-		return RepairStep{} // nothing is known
+		return RepairStep{} // no node records yet
 	}
 	step, ok := c.replace()
 	if !ok {
@@ -110,18 +106,18 @@ func Repair(f RepairFacts) RepairStep {
 	return step
 }
 
-// census sorts the nodes by what self-repair can do with them.
+// census groups the nodes by their part in self-repair.
 type census struct {
 	f       RepairFacts
 	masters []Standing
-	// overdue are the masters that have been lost for long enough: those that
-	// vote first, last those that cost nothing; pending those with time left.
+	// overdue are the masters lost for at least After, voters first and standbys last. pending are the lost masters
+	// that still have time to return.
 	overdue, pending []Standing
 	voters, standbys int
 	missing          []Standing // voters that are lost or silent
-	waiting          []Standing // masters without a vote that are there
-	leaving          []Standing // in the store, and no masters any more
-	heirs            []Standing // subs that may become masters, the best first
+	waiting          []Standing // non-voting masters that are not lost
+	leaving          []Standing // store members that are no longer masters
+	heirs            []Standing // subs that can be promoted, best first
 	again            time.Duration
 }
 
@@ -150,7 +146,7 @@ func censusOf(f RepairFacts) census {
 		}
 		c.masters = append(c.masters, n)
 		switch {
-		case n.Lost() && n.Status == StatusMaintenance: // its administrator knows
+		case n.Lost() && n.Status == StatusMaintenance: // expected during maintenance
 		case n.Lost() && n.LostFor >= f.After:
 			c.overdue = append(c.overdue, n)
 		case n.Lost():
@@ -163,7 +159,7 @@ func censusOf(f RepairFacts) census {
 	for _, n := range c.masters {
 		sites[n.Site()] = true
 	}
-	slices.SortFunc(c.heirs, func(a, b Standing) int { // masters at one site need no slow link for each change
+	slices.SortFunc(c.heirs, func(a, b Standing) int { // prefer the masters' site, so that writes avoid slow links
 		return cmp.Or(rank(a.Failed)-rank(b.Failed), rank(!sites[a.Site()])-rank(!sites[b.Site()]), better(a, b))
 	})
 	slices.SortFunc(c.pending, longest)
@@ -188,20 +184,18 @@ func longest(a, b Standing) int {
 	return cmp.Or(cmp.Compare(b.LostFor, a.LostFor), cmp.Compare(a.ID, b.ID))
 }
 
-// mayRise: an administrator allows it, it is in order, and all boards reach it.
+// mayRise reports whether n can be promoted: it is labeled as eligible, healthy, up to date and directly reachable.
 func (n Standing) mayRise() bool {
 	return n.Labels[MasterEligible] == "true" && n.Status == StatusReady && !n.Lost() && n.Seat == SeatNone && !n.Outdated && n.TunnelIP == ""
 }
 
-// better orders the subs of a site that may become masters: one that all reach, then the
-// one with the most memory, then the one that has been here longest.
+// better orders candidates for promotion: those without broken links first, then by most memory, then oldest first.
 func better(a, b Standing) int {
 	return cmp.Or(rank(a.Degraded)-rank(b.Degraded), cmp.Compare(b.Resources.Memory, a.Resources.Memory),
 		a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 }
 
-// replace is the step towards the replacement of masters that are lost for long
-// enough.
+// replace returns the next step toward replacing the overdue masters, if any.
 func (c census) replace() (RepairStep, bool) {
 	if len(c.overdue) == 0 {
 		return RepairStep{}, false
@@ -209,10 +203,10 @@ func (c census) replace() (RepairStep, bool) {
 	lost := c.overdue[0]
 	since := fmt.Sprintf("Master %s has been lost for %s", lost.Name, Roughly(lost.LostFor))
 	if n, ok := c.departing(); ok {
-		return RepairStep{Kind: RepairWait, Words: since + ": it is replaced when " + n.Name + " has left the store."}, true
+		return RepairStep{Kind: RepairWait, Words: since + ": it will be replaced after " + n.Name + " has left the store."}, true
 	}
 	if n, ok := c.last(); ok {
-		few := "no master that stays votes: `piccolo node promote " + n.Name + "` makes one that has the data still a master again"
+		few := "no remaining master is a voter: run `piccolo node promote " + n.Name + "` to restore a master that still has the data"
 		return RepairStep{Kind: RepairStuck, Words: since + ", and " + few, Reason: "master " + lost.Name + " is lost, and " + few}, true
 	}
 	if step, refused := c.endangered(lost, since); refused {
@@ -221,21 +215,21 @@ func (c census) replace() (RepairStep, bool) {
 	need := c.heirsFor(lost)
 	if need > len(c.heirs) {
 		if lost.Seat == SeatStandby && len(c.masters) < c.f.Masters {
-			return RepairStep{}, false // one master more is worth more than another one
+			return RepairStep{}, false // adding a master takes priority over replacing a standby
 		}
-		nobody := c.nobody("take its seat")
+		nobody := c.nobody("replace it")
 		return RepairStep{Kind: RepairStuck, Words: since + ", and " + nobody, Reason: "master " + lost.Name + " is lost, and " + nobody}, true
 	}
-	step := RepairStep{Kind: RepairReplace, Node: lost.Node, Words: since + ": it loses its seat now.", Reason: "it was lost for " + Roughly(lost.LostFor)}
+	step := RepairStep{Kind: RepairReplace, Node: lost.Node, Words: since + ": it is being demoted.", Reason: "it was lost for " + Roughly(lost.LostFor)}
 	if need > 0 {
-		step.Words = since + ": " + c.heirs[0].Name + " takes its seat now."
-		step.Reason += ", and " + c.heirs[0].Name + " takes its seat"
+		step.Words = since + ": " + c.heirs[0].Name + " is replacing it."
+		step.Reason += ", and " + c.heirs[0].Name + " replaces it"
 	}
 	return step, true
 }
 
-// departing is one who leaves the store soon. Who is there cannot while another that
-// votes is missing and its own vote is needed: those go the other way round.
+// departing returns a node that is about to leave the store. It skips a reachable voter whose vote is needed because
+// another voter is missing. In that case the missing voter must be removed first.
 func (c census) departing() (Standing, bool) {
 	held := len(c.missing) > 0 && c.voters%2 == 1
 	i := slices.IndexFunc(c.leaving, func(n Standing) bool { return !held || n.Seat != SeatVoter || n.Lost() || n.Silent })
@@ -245,8 +239,8 @@ func (c census) departing() (Standing, bool) {
 	return c.leaving[i], true
 }
 
-// last is one of those who leave the store where no master who stays has a vote and is
-// there: without them the data would have nobody.
+// last returns one of the leaving members if no remaining master is a reachable voter, in which case only the leaving
+// members can be relied on to hold the data.
 func (c census) last() (Standing, bool) {
 	stays := func(n Standing) bool { return n.Seat == SeatVoter && !n.Lost() && !n.Silent }
 	if len(c.leaving) == 0 || slices.ContainsFunc(c.masters, stays) {
@@ -259,64 +253,63 @@ func (c census) overdueVoters() []Standing {
 	return slices.DeleteFunc(slices.Clone(c.overdue), func(n Standing) bool { return n.Seat != SeatVoter })
 }
 
-// endangered: no place can be given away yet, because of voters that are missing.
+// endangered reports whether missing voters currently prevent the replacement, and returns a step that explains why.
 func (c census) endangered(lost Standing, since string) (RepairStep, bool) {
 	there := c.voters - len(c.missing)
 	if 2*there <= c.voters {
-		few := fmt.Sprintf("it keeps its seat, because of %d masters that vote only %d are reached.", c.voters, there)
+		few := fmt.Sprintf("it cannot be replaced because only %d of %d voters can be reached.", there, c.voters)
 		return RepairStep{Kind: RepairStuck, Words: since + ": " + few, Reason: "master " + lost.Name + " is lost: " + few}, true
 	}
 	for _, n := range c.missing {
 		if lost.Seat != SeatJoining && !slices.ContainsFunc(c.overdue, func(o Standing) bool { return o.ID == n.ID }) {
-			return RepairStep{Kind: RepairWait, Words: since + ": it keeps its seat while " + n.Name + " is missing too. Bring one of them back, or `piccolo node rm` it."}, true
+			return RepairStep{Kind: RepairWait, Words: since + ": it cannot be replaced while " + n.Name + " is also unreachable. Bring one of them back, or remove it with `piccolo node rm`."}, true
 		}
 	}
 	return RepairStep{}, false
 }
 
-// heirsFor is how many subs are needed when a lost master goes. All voters that
-// are missing go together.
+// heirsFor returns the number of subs to promote when lost is removed. All overdue voters are removed together.
 func (c census) heirsFor(lost Standing) int {
 	goes, keep := 1, min(c.f.Masters, len(c.masters))
 	switch lost.Seat {
 	case SeatJoining:
-		return 0 // it holds nothing, and others may wait for its place
+		return 0 // it holds no data and may be blocking other nodes from joining
 	case SeatVoter:
 		goes = max(goes, len(c.overdueVoters()))
 	case SeatStandby:
-		if c.standbys < maxStandbys { // it is in nobody's way, and may come back
+		if c.standbys < maxStandbys { // it blocks no other node and may come back
 			keep = c.f.Masters
 		}
 	}
 	need := keep - (len(c.masters) - goes)
 	if lost.Seat == SeatVoter {
-		need = max(need, goes-len(c.waiting)) // for each that voted another that can
+		need = max(need, goes-len(c.waiting)) // each removed voter needs a successor
 	}
 	return max(need, 0)
 }
 
-// grow is the step towards as many masters as wanted.
+// grow returns the next step toward the configured number of masters, if there are too few.
 func (c census) grow() (RepairStep, bool) {
 	if len(c.masters) >= c.f.Masters {
 		return RepairStep{}, false
 	}
-	wanted := fmt.Sprintf("%d masters are wanted, there %s", c.f.Masters, isAre(len(c.masters)))
+	wanted := fmt.Sprintf("%d masters are configured but there %s", c.f.Masters, isAre(len(c.masters)))
 	if n, ok := c.underWay(); ok {
 		return RepairStep{Kind: RepairWait, Words: wanted + ": " + n}, true
 	}
 	if len(c.heirs) == 0 {
-		words := wanted + ", and " + c.nobody("become one")
+		words := wanted + ", and " + c.nobody("be promoted")
 		return RepairStep{Kind: RepairStuck, Words: words, Reason: words}, true
 	}
 	if len(c.missing) > 0 {
 		n := c.missing[0]
-		return RepairStep{Kind: RepairWait, Words: fmt.Sprintf("%s: %s becomes one when %s is back or replaced.", wanted, c.heirs[0].Name, n.Name)}, true
+		return RepairStep{Kind: RepairWait, Words: fmt.Sprintf("%s: %s will be promoted when %s is back or replaced.", wanted, c.heirs[0].Name, n.Name)}, true
 	}
 	heir := c.heirs[0]
 	why := fmt.Sprintf("the eligible node with the most memory, %d MB", heir.Resources.Memory)
 	return RepairStep{
-		Kind: RepairPromote, Node: heir.Node, Words: wanted + ": " + heir.Name + " becomes one.",
-		Reason: wanted + ", and it is " + why,
+		Kind: RepairPromote, Node: heir.Node, Words: wanted + ": " + heir.Name + " is being promoted.",
+		Reason: wanted + ", and this is " + why,
 	}, true
 }
 
@@ -327,7 +320,7 @@ func isAre(n int) string {
 	return fmt.Sprintf("are %d", n)
 }
 
-// underWay is a change that has not taken effect yet.
+// underWay describes a membership change that is still in progress, if any.
 func (c census) underWay() (string, bool) {
 	due := c.voters < Voters(c.voters+len(c.waiting))
 	for _, n := range c.waiting {
@@ -335,7 +328,7 @@ func (c census) underWay() (string, bool) {
 		case n.Seat == SeatJoining:
 			return n.Name + " is becoming a master.", true
 		case due:
-			return n.Name + " is about to get its vote.", true
+			return n.Name + " is about to become a voter.", true
 		}
 	}
 	if len(c.leaving) > 0 {
@@ -344,12 +337,12 @@ func (c census) underWay() (string, bool) {
 	return "", false
 }
 
-// waitStep is said where nothing is to be done yet: a lost master has time left, or
-// the last change has not taken effect.
+// waitStep returns the step for when no action is due: a lost master still has time to return, or a change is in
+// progress.
 func (c census) waitStep() RepairStep {
 	if len(c.pending) == 0 {
 		if n, ok := c.underWay(); ok {
-			return RepairStep{Kind: RepairWait, Words: "The masters are being changed: " + n}
+			return RepairStep{Kind: RepairWait, Words: "A membership change is in progress: " + n}
 		}
 		return RepairStep{}
 	}
@@ -358,16 +351,16 @@ func (c census) waitStep() RepairStep {
 	need, left := c.heirsFor(n), Roughly(c.again)
 	switch {
 	case need > len(c.heirs):
-		words += ", and " + c.nobody("take its seat in "+left)
+		words += ", and " + c.nobody("replace it in "+left)
 	case need > 0:
-		words += ": " + c.heirs[0].Name + " takes its seat in " + left + " unless it comes back."
+		words += ": " + c.heirs[0].Name + " will replace it in " + left + " unless it comes back."
 	default:
-		words += ": it loses its seat in " + left + " unless it comes back."
+		words += ": it will be demoted in " + left + " unless it comes back."
 	}
 	return RepairStep{Kind: RepairWait, Node: n.Node, Words: words}
 }
 
-// nobody says that no sub may do it, why, and what to do.
+// nobody returns a message that explains why too few subs are eligible for the action what, and how to fix that.
 func (c census) nobody(what string) string {
 	var not []string
 	for _, n := range c.f.Nodes {
@@ -375,39 +368,37 @@ func (c census) nobody(what string) string {
 			why := " is " + n.Status.Word()
 			switch {
 			case n.Outdated:
-				why = " has an older piccolo"
+				why = " runs an older version of piccolo"
 			case n.TunnelIP != "":
 				why = " is behind a router"
 			}
 			not = append(not, n.Name+why)
 		}
 	}
-	words := "no other node may " + what
+	words := "no other node is eligible to " + what
 	if len(c.heirs) > 0 {
-		words = "too few other nodes may " + what
+		words = "too few other nodes are eligible to " + what
 	}
 	if len(not) > 0 {
 		slices.Sort(not)
 		words += " (" + strings.Join(not, ", ") + ")"
 	}
-	return words + ": `piccolo node label NODE " + MasterEligible + "=true` allows it to one that is Ready."
+	return words + ": run `piccolo node label NODE " + MasterEligible + "=true` to make a Ready node eligible."
 }
 
-// Joiners is how long masters have been waited for that have not taken their
-// seat, by a leader that sees them. The zero value has seen none.
+// Joiners tracks how long the leader has waited for new masters to join the store. The zero value is ready to use.
 type Joiners struct {
-	// since is when each was seen first, on the leader's own timer.
+	// since is when each joining master was first seen, on the leader's monotonic clock.
 	since map[string]time.Duration
-	// failed are those that were waited for in vain.
+	// failed holds the nodes that did not join in time.
 	failed map[string]bool
 }
 
-// Look is called at each look at the nodes, running being how long this leader
-// leads. It returns a master that is not waited for any longer because it
-// has been joining for limit, if there is one, and when to look again; 0 for never.
-// Time counts only while no master that votes is missing: the store takes nobody in
-// meanwhile, which is not the fault of who waits. A master that is joining has no
-// vote, so that the quorum does not depend on it.
+// Look updates j from the current nodes. running is how long this leader has been leading. Look returns a master that
+// has been joining for at least limit, if any, and the delay until the next call, or 0 if none is needed.
+//
+// The timers restart while a voter is missing, because the store accepts no new members then. A joining master has no
+// vote, so giving up on it does not affect quorum.
 func (j *Joiners) Look(nodes []Standing, running, limit time.Duration) (late Node, again time.Duration) {
 	joining, missing := map[string]Standing{}, false
 	for _, n := range nodes {
@@ -444,9 +435,8 @@ func (j *Joiners) Look(nodes []Standing, running, limit time.Duration) (late Nod
 	return late, again
 }
 
-// Failed notes that a master was waited for in vain.
+// Failed records that a master did not join in time. Look must have been called first.
 func (j *Joiners) Failed(id string) { j.failed[id] = true }
 
-// HasFailed reports whether a node was waited for in vain since it last had a
-// vote, by this leader.
+// HasFailed reports whether this leader has seen the node fail to join since the node was last a voter.
 func (j *Joiners) HasFailed(id string) bool { return j.failed[id] }

@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// SiteLabel is the label that names a node's site: the place where it stands, such as a
-// farm, or a data centre. Links between sites are slow, cost money, and break.
+// SiteLabel is the label that names a node's physical location, such as a farm or a data center. Links between sites
+// are assumed to be slow, metered and unreliable.
 const SiteLabel = "site"
 
-// DefaultSite is that of all nodes without the label.
+// DefaultSite is the site of nodes without SiteLabel.
 const DefaultSite = "default"
 
-// Site is where the node stands.
+// Site returns the node's site.
 func (n Node) Site() string { return cmp.Or(n.Labels[SiteLabel], DefaultSite) }
 
-// Sites lists those of the nodes.
+// Sites returns the distinct sites of nodes, sorted.
 func Sites(nodes []Node) []string {
 	var out []string
 	for _, n := range nodes {
@@ -26,12 +26,11 @@ func Sites(nodes []Node) []string {
 	return slices.Compact(out)
 }
 
-// MastersApart is what it costs that the masters stand at several sites; empty where they
-// do not.
+// MastersApart returns a warning if the masters are spread over several sites, and "" otherwise.
 func MastersApart(nodes []Node) string {
 	sites := Sites(slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Role != RoleMaster }))
 	if len(sites) < 2 {
 		return ""
 	}
-	return "the masters stand at several sites (" + strings.Join(sites, ", ") + "): each change waits for the link between them, and while it is cut a site without most of the masters can change nothing"
+	return "the masters are at different sites (" + strings.Join(sites, ", ") + "): every change must cross the link between them, and if that link fails, a site without a majority of the masters cannot make changes"
 }

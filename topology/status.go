@@ -7,72 +7,69 @@ import (
 	"time"
 )
 
-// NodeStatus is where a node stands in its life.
+// NodeStatus is a node's lifecycle state.
 type NodeStatus string
 
 const (
-	// StatusNone is the state before a node is known and after its record is
-	// removed.
+	// StatusNone is the state before a node registers and after its record is removed.
 	StatusNone NodeStatus = ""
-	// StatusPending waits for a decision whether the node may join.
+	// StatusPending means that the node is waiting for approval to join.
 	StatusPending NodeStatus = "Pending"
-	// StatusInitializing has been approved and has not been Ready yet.
+	// StatusInitializing means that the node is approved but has not been Ready yet.
 	StatusInitializing NodeStatus = "Initializing"
-	// StatusReady can be given work.
+	// StatusReady means that the node can be assigned work.
 	StatusReady NodeStatus = "Ready"
-	// StatusNotReady cannot be given work; Reasons says why.
+	// StatusNotReady means that the node cannot be assigned work. Node.Reasons explains why.
 	StatusNotReady NodeStatus = "NotReady"
-	// StatusMaintenance is kept out of work by an administrator.
+	// StatusMaintenance means that an administrator has taken the node out of service.
 	StatusMaintenance NodeStatus = "Maintenance"
-	// StatusTerminating is leaving; its record is removed when it has let go.
+	// StatusTerminating means that the node is leaving. Its record is removed once it has left.
 	StatusTerminating NodeStatus = "Terminating"
 )
 
-// Statuses lists every state in the order of a node's life.
+// Statuses returns all states in lifecycle order.
 func Statuses() []NodeStatus {
 	return []NodeStatus{StatusPending, StatusInitializing, StatusReady, StatusNotReady, StatusMaintenance, StatusTerminating}
 }
 
-// Signal is something that happened to a node.
+// Signal is an event that changes a node's state.
 type Signal string
 
 const (
-	SignalRequested  Signal = "requested"  // a registration was accepted for a decision
+	SignalRequested  Signal = "requested"  // a registration is awaiting approval
 	SignalApproved   Signal = "approved"   // by a valid token, or by an administrator
 	SignalRejected   Signal = "rejected"   // by an administrator
-	SignalExpired    Signal = "expired"    // nobody decided in time
+	SignalExpired    Signal = "expired"    // not approved or rejected in time
 	SignalConfigured Signal = "configured" // plan applied, first heartbeat, readiness passed
-	SignalStalled    Signal = "stalled"    // readiness failed, or InitializingTimeout is gone
-	SignalImpaired   Signal = "impaired"   // at least one reason stands
+	SignalStalled    Signal = "stalled"    // readiness failed, or InitializingTimeout expired
+	SignalImpaired   Signal = "impaired"   // at least one reason is active
 	SignalRecovered  Signal = "recovered"  // every reason is cleared
-	SignalMaintain   Signal = "maintain"   // administrator
-	SignalResume     Signal = "resume"     // administrator
-	SignalRemove     Signal = "remove"     // administrator, or the node itself
-	SignalReleased   Signal = "released"   // the agent has let go, or its grace has passed
+	SignalMaintain   Signal = "maintain"   // by an administrator
+	SignalResume     Signal = "resume"     // by an administrator
+	SignalRemove     Signal = "remove"     // by an administrator, or by the node itself
+	SignalReleased   Signal = "released"   // the agent has left, or TerminatingGrace expired
 )
 
 // InitializingTimeout is how long a node may take from approval to its first
 // heartbeat before it is NotReady.
 const InitializingTimeout = 30 * time.Second
 
-// TerminatingGrace is how long a node that was told to leave may take to let
-// go before its record is removed without it.
+// TerminatingGrace is how long a Terminating node has to leave before its record is removed anyway.
 const TerminatingGrace = 30 * time.Second
 
-// ErrTransition is returned for a signal that the table does not list.
-var ErrTransition = errors.New("not possible in this state")
+// ErrTransition is returned for a signal that is not allowed in the current state.
+var ErrTransition = errors.New("not allowed in the current state")
 
-// Transition is one line of the law: from a state, by a signal, to a state.
+// Transition is one edge of the node state machine.
 type Transition struct {
 	From   NodeStatus
 	Signal Signal
 	To     NodeStatus
-	// Impaired is the state instead of To while a reason stands, where the
-	// two differ.
+	// Impaired, if set, replaces To while any reason is active.
 	Impaired NodeStatus
 }
 
-// Transitions returns the whole table. What it does not list is refused.
+// Transitions returns all allowed transitions.
 func Transitions() []Transition {
 	return []Transition{
 		{From: StatusNone, Signal: SignalRequested, To: StatusPending},
@@ -95,14 +92,13 @@ func Transitions() []Transition {
 	}
 }
 
-// Apply returns n after the signal, with reasons as the reasons that stand
-// now and at as the time of the change. Beside the table it holds one law: a
-// NotReady node has at least one reason and a Ready node has none. A refused
-// signal gives an error that wraps ErrTransition and n unchanged.
+// Apply returns n after the signal, given the currently active reasons and the time of the change. In addition to
+// Transitions, it enforces that a NotReady node has at least one reason and a Ready node has none. If the signal is not
+// allowed, Apply returns n unchanged and an error that wraps ErrTransition.
 func Apply(n Node, signal Signal, reasons Reasons, at time.Time) (Node, error) {
 	i := slices.IndexFunc(Transitions(), func(t Transition) bool { return t.From == n.Status && t.Signal == signal })
 	if i < 0 {
-		return n, fmt.Errorf("%s node %s: %w: it is %s", signal, n.Name, ErrTransition, n.Status.Word())
+		return n, fmt.Errorf("%s node %s: %w: the node is %s", signal, n.Name, ErrTransition, n.Status.Word())
 	}
 	t := Transitions()[i]
 	to := t.To
@@ -113,15 +109,14 @@ func Apply(n Node, signal Signal, reasons Reasons, at time.Time) (Node, error) {
 	case to == StatusNotReady && len(reasons) == 0:
 		return n, fmt.Errorf("%s node %s: %w: NotReady needs a reason", signal, n.Name, ErrTransition)
 	case to == StatusReady && len(reasons) > 0:
-		return n, fmt.Errorf("%s node %s: %w: %s stands", signal, n.Name, ErrTransition, reasons)
+		return n, fmt.Errorf("%s node %s: %w: %s is still active", signal, n.Name, ErrTransition, reasons)
 	}
 	out := n.withReasons(reasons, at)
 	out.Status, out.StatusSince = to, at
 	return out, nil
 }
 
-// Settle returns the signal that the standing reasons ask for in a state, or
-// "" where they change nothing.
+// Settle returns the signal that the active reasons trigger in state s, or "" if there is none.
 func (s NodeStatus) Settle(reasons Reasons) Signal {
 	switch {
 	case s == StatusReady && len(reasons) > 0:
@@ -132,7 +127,7 @@ func (s NodeStatus) Settle(reasons Reasons) Signal {
 	return ""
 }
 
-// Word is the state as a person reads it: "unknown" for StatusNone.
+// Word returns the state for display. StatusNone is "unknown".
 func (s NodeStatus) Word() string {
 	if s == StatusNone {
 		return "unknown"

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// Voters is how many of so many masters vote on what is stored: the largest odd
-// number, because an even one survives no more losses than the odd one below
-// it. Of two masters the second follows as a standby.
+// Voters returns how many of the given number of masters vote. It is the largest odd number that fits, because an even
+// number of voters tolerates no more failures than one fewer. With two masters, the second is a standby.
 func Voters(masters int) int {
 	if masters < 1 {
 		return 0
@@ -16,18 +15,17 @@ func Voters(masters int) int {
 	return masters - (masters+1)%2
 }
 
-// electorate is how those who vote stand.
+// electorate counts the masters by membership and reachability.
 type electorate struct {
 	masters       int
-	voters, heard int // heard: voters that are not lost
-	standbys      int // masters without a vote that hold all data and are there
-	joining       int // those that do not hold all yet
-	// lost is one of the voters that are lost, lostStandby one of the others.
+	voters, heard int // heard counts the voters that are not lost
+	standbys      int // non-voting masters that hold all data and are not lost
+	joining       int // masters that do not hold all data yet
+	// lost names one lost voter, and lostStandby one lost non-voting master.
 	lost, lostStandby string
 }
 
-// electorateOf counts. Where no seat is known, because nobody has told them yet,
-// as many masters vote as should.
+// electorateOf counts the masters. If no Seat has been recorded yet, it assumes the expected number of voters.
 func electorateOf(nodes []Node) (e electorate) {
 	known := false
 	for _, n := range nodes {
@@ -68,9 +66,8 @@ func electorateOf(nodes []Node) (e electorate) {
 
 func (e electorate) spare() int { return e.heard - (e.voters/2 + 1) }
 
-// Survival says in words how many more masters the cluster can lose, and what
-// to do about it. repair is what self-repair does about it, in words; empty
-// where a person has to.
+// Survival describes how many more master failures the cluster can tolerate, and what the user can do about it. A
+// non-empty repair, which describes what self-repair is doing, replaces the advice while there is quorum.
 func Survival(nodes []Node, repair string) string {
 	e := electorateOf(nodes)
 	if e.masters == 0 || e.voters == 0 {
@@ -88,59 +85,54 @@ func Survival(nodes []Node, repair string) string {
 
 const promote = "`piccolo node promote NODE`"
 
-// words are how it stands, and what a person can do about it.
+// words returns a description of the fault tolerance, and advice for the user.
 func (e electorate) words() (stands, todo string) {
 	instead := func(lost string) string {
-		return "Bring " + lost + " back, or `piccolo node rm " + lost + "` and " + promote + "."
+		return "Bring " + lost + " back, or run `piccolo node rm " + lost + "` and then " + promote + "."
 	}
-	const alone = " containers go on running and nothing can be changed."
+	const alone = " containers keep running but no changes can be made."
 	switch spare := e.spare(); {
 	case spare < 0:
-		return "Too few masters are reached: nothing can be changed until " + e.lost + " is back.", ""
+		return "The masters have no quorum: no changes can be made until " + e.lost + " is back.", ""
 	case e.voters == 1 && e.standbys > 0:
-		return "The cluster survives the loss of its standby, not of its active master.", "A third master makes it survive the loss of any one: " + promote + "."
+		return "The cluster can tolerate the loss of its standby, but not of its active master.", "To tolerate the loss of any one master, add a third with " + promote + "."
 	case e.voters == 1 && e.lostStandby != "":
-		return "The cluster survives the loss of no master, its standby is lost: without the one that is left" + alone, instead(e.lostStandby)
+		return "The standby is lost. If the remaining master fails," + alone, instead(e.lostStandby)
 	case e.voters == 1 && e.masters > 1:
-		return "The cluster survives the loss of no master until the other one holds all data, too.", ""
+		return "The cluster cannot tolerate the loss of a master until the new master has replicated all data.", ""
 	case e.voters == 1:
-		return "The cluster survives the loss of no master, it has one: without it" + alone, "Two more make it survive the loss of any one: " + promote + "."
+		return "This cluster has one master and no failover. If the master fails," + alone, "To tolerate the loss of any one master, add two more with " + promote + "."
 	case spare > 1:
-		return fmt.Sprintf("The cluster survives the loss of %d more masters.", spare), ""
+		return fmt.Sprintf("The cluster can tolerate the loss of %d more masters.", spare), ""
 	case spare == 1:
-		return "The cluster survives the loss of one more master.", ""
+		return "The cluster can tolerate the loss of one more master.", ""
 	case e.lost != "":
-		return "The cluster survives the loss of no more master.", instead(e.lost)
+		return "The cluster cannot tolerate the loss of another master.", instead(e.lost)
 	}
 	if e.voters == 2 && e.masters == 2 {
-		return "The cluster survives the loss of no master: 2 vote, and it needs both.", "One of them becomes a standby by itself, in some seconds; a third makes the cluster survive the loss of any one: " + promote + "."
+		return "The cluster cannot tolerate the loss of a master: quorum requires both voters.", "One of them will become a standby in a few seconds. To tolerate the loss of any one master, add a third with " + promote + "."
 	}
-	return fmt.Sprintf("The cluster survives the loss of no master: %d vote, and it needs them all.", e.voters), "One more makes it survive the loss of any one: " + promote + "."
+	return fmt.Sprintf("The cluster cannot tolerate the loss of a master: quorum requires all %d voters.", e.voters), "To tolerate the loss of any one master, add another with " + promote + "."
 }
 
-// maxInherited of replace_after, in tenths, is what a leader believes the record
-// of a loss that it did not see itself: its own clock, or that of the leader who
-// wrote it, may be wrong by years.
+// maxInherited caps the lost time that a leader accepts from a stored record, in tenths of replace_after. Its own
+// clock, or that of the leader that wrote the record, may be wrong by years.
 const maxInherited = 9
 
-// Losses is a leader's own clock of how long nodes are lost. It takes from the
-// records how long a node had been lost when this leader first looked, and
-// counts from there by a clock that nobody sets, so that a step of the time
-// moves nothing. The zero value is that of a new leader.
+// Losses tracks how long nodes have been lost, as seen by one leader. It takes the initial duration from the node
+// record and then counts on a monotonic clock, so that wall clock steps have no effect. The zero value is ready to use.
 type Losses struct {
 	seen map[string]loss
 }
 
 type loss struct {
-	at        time.Time // as the record has it
+	at        time.Time // from the node record
 	inherited time.Duration
-	since     time.Duration // steady, of the first look
+	since     time.Duration // monotonic time of the first observation
 }
 
-// Look takes the records as they are now and returns how long each lost node is
-// lost. wall is the time by the clock that records are written with, steady the
-// time by one that only runs (since any moment, always the same); after is
-// replace_after.
+// Look updates l from the current records and returns how long each lost node has been lost, by node ID. wall is the
+// wall clock time, steady is a monotonic time with a fixed origin, and after is replace_after.
 func (l *Losses) Look(nodes []Node, wall time.Time, steady, after time.Duration) map[string]time.Duration {
 	now, out := make(map[string]loss), make(map[string]time.Duration)
 	for _, n := range nodes {
