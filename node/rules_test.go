@@ -12,75 +12,40 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
 const module = "piccolo.io/piccolo"
 
-// rooms are the parts that know nothing of each other nor of a node.
-var rooms = []string{"topology", "store", "gossip", "podman", "readiness"}
+// base lists the top-level packages that node builds on. Each imports nothing
+// from this module except topology and its own subpackages.
+var base = []string{"topology", "store", "gossip", "podman", "readiness"}
 
-// imports is the table of who may not import whom, directly or through others.
-// A path stands for itself and all below it.
-var imports = []struct {
-	who   string
-	never []string
-	why   string
-}{
-	{"topology", []string{"store", "gossip", "podman", "readiness", "node", "scripts"}, "topology imports only the standard library"},
-	{"store", []string{"gossip", "podman", "readiness", "node"}, "rooms never import each other"},
-	{"gossip", []string{"store", "podman", "readiness", "node"}, "rooms never import each other"},
-	{"podman", []string{"store", "gossip", "readiness", "node"}, "rooms never import each other"},
-	{"readiness", []string{"store", "gossip", "podman", "node"}, "rooms never import each other"},
-	{"node/agent", []string{"node/master", "node/api"}, "agent, master and api meet in node's wiring"},
-	{"node/agent", []string{"node/workload/placement", "node/workload/compose"}, "a node obeys its plan, and places nothing"},
-	{"node/master", []string{"node/agent", "node/api"}, "agent, master and api meet in node's wiring"},
-	{"node/master/mirror", []string{"gossip", "podman", "readiness", "node/auth", "node/pki", "node/workload"}, "mirror knows only the store and the nodes' records"},
-	{"node/master/validate", []string{"store", "gossip", "podman", "readiness", "node/auth"}, "validate knows only words"},
-	{"node/master/apps", []string{"gossip", "podman", "readiness", "node/auth", "node/master/clusters", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
-	{"node/master/clusters", []string{"gossip", "podman", "readiness", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
-	{"node/master/history", []string{"gossip", "podman", "readiness", "node/master/apps", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
-	{"node/master/monitor", []string{"podman", "readiness", "node/auth", "node/pki", "node/master/apps", "node/master/history", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
-	{"node/master/membership", []string{"gossip", "podman", "readiness", "node/auth", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/sessions"}, "the masters' rooms meet in package master"},
-	{"node/master/notifier", []string{"gossip", "podman", "readiness", "node/auth", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
-	{"node/master/upgrades", []string{"gossip", "podman", "readiness", "node/auth", "node/feature/upgrade", "node/master/apps", "node/master/history", "node/master/monitor", "node/master/membership", "node/master/sessions"}, "the masters' rooms meet in package master"},
-	{"node/feature/upgrade", []string{"node/agent", "node/master"}, "upgrade asks a daemon only by its API, which every release has"},
-	{"node/master/users", []string{"gossip", "podman", "readiness", "node/workload"}, "users knows only the store and auth"},
-	{"node/alerting", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "alerting knows only words, and its channels"},
-	{"node/feature/logship", []string{"gossip", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "logship knows logs and where they go"},
-	{"node/master/sessions", []string{"store", "gossip", "podman", "readiness", "node/auth"}, "sessions knows only words, and stores nothing"},
-	{"node/api", []string{"node/agent", "node/master"}, "agent, master and api meet in node's wiring"},
-	{"node/workload", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "workload is pure"},
-	{"node/workload/placement", []string{"node/workload/compose"}, "placement knows only workload"},
-	{"node/workload/compose", []string{"node/workload/placement"}, "compose knows only workload"},
-	{"node/feature/images", []string{"store", "gossip", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "images knows blobs and Podman"},
-	{"node/feature/images/archive", []string{"podman"}, "archive knows only files"},
-	{"node/api/backup", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "backup knows only its file"},
-	{"node/auth", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "auth knows only who and what"},
-	{"node/host/netmon", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "netmon knows only the kernel"},
-	{"node/cluster/mdns", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "mdns knows only the network"},
-	{"node/cluster/datadir", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "datadir knows only its files and whose they are"},
-	{"node/cluster/failover", []string{"node/master", "node/api/rest", "node/api/rpc"}, "failover knows a master only by its interface"},
-	{"node/cluster/discovery", []string{"podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "discovery hears rumours, and has others prove them"},
-	{"node/feature/images/distribution", []string{"gossip", "readiness", "node/agent", "node/master"}, "distribution knows a master only by its interface"},
-	{"node/feature/files", []string{"gossip", "podman", "node/agent", "node/master"}, "files knows a master only by its interface"},
-	{"node/feature/backupreplica", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "backupreplica knows a master only by its interface"},
-	{"node/cluster/mesh", []string{"store", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki", "node/workload"}, "mesh knows only gossip"},
-	{"node/host/machine", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki", "node/workload"}, "machine knows only the operating system"},
-	{"node/feature/files/sealedfiles", []string{"store", "gossip", "podman", "readiness", "topology", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "sealedfiles knows only its files"},
-	{"node/cluster/planrelay", []string{"gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth"}, "planrelay knows sealed plans, and whom to ask only by its options"},
-	{"node/host/release", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "release knows only its files"},
-	{"node/feature/install/card", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api", "node/auth", "node/pki"}, "card knows only files and a release"},
-	{"node/api/console", []string{"node/agent", "node/master", "node/api/rest"}, "console knows files and cookies, and the API only by its words"},
-	{"node/api/deploy", []string{"node/agent", "node/master", "node/api/rest", "node/api/client"}, "deploy knows Compose files, and the API only by its words"},
-	{"node/pki", []string{"store", "gossip", "podman", "readiness", "node/agent", "node/master", "node/api"}, "pki knows only keys and certificates"},
+// layers lists the layers of node/ from top to bottom. A package may import only
+// its own layer, later layers and base. The layer "node" is that package alone.
+var layers = []string{
+	"node/cli", "node", "node/daemon", "node/feature", "node/network", "node/cluster", "node/master",
+	"node/api", "node/agent", "node/pki", "node/auth", "node/alerting", "node/host", "node/workload",
 }
 
-// owners is the table of libraries: only below the named folders may one be
-// imported.
+// forbidden lists the direct or indirect imports that the layer order allows but
+// the design does not. A path includes its subpackages.
+var forbidden = []struct {
+	from string
+	to   []string
+	why  string
+}{
+	{"node/workload", []string{"store", "gossip", "podman", "readiness"}, "workload is pure"},
+	{"node/agent", []string{"node/workload/placement", "node/workload/compose"}, "an agent only applies its plan"},
+	{"node/master", []string{"node/agent"}, "the daemon connects master and agent"},
+	{"node/api", []string{"node/agent"}, "clients import the API and must not link the agent"},
+}
+
+// owners lists, for each library, the only directories that may import it.
 var owners = []struct {
 	library string
-	rooms   []string
+	dirs    []string
 }{
 	{"go.etcd.io/", []string{"store"}},
 	{"github.com/hashicorp/memberlist", []string{"gossip"}},
@@ -102,7 +67,7 @@ var owners = []struct {
 	{"github.com/vishvananda/", []string{"node/host/netmon", "node/network"}},
 }
 
-// topLevel is all that may lie in the module's root beside what is built.
+// topLevel lists the entries allowed in the module root, besides build output.
 var topLevel = []string{
 	".ci", ".git", ".gitignore", "LICENSE", "Makefile", "README.md", "docs", "go.mod", "go.sum", "gossip", "main.go", "node", "podman",
 	"readiness", "scripts", "store", "testdata", "topology",
@@ -110,12 +75,15 @@ var topLevel = []string{
 
 var built = []string{"bin", "dist", ".lab", "bench.json"}
 
-// maxLines of a file, and maxFunction of a function of the program.
-const maxLines, maxFunction = 800, 80
+const (
+	maxLines    = 800 // per file
+	maxFunction = 80  // lines per function, except in tests
+	maxEntries  = 16  // in node/
+)
 
 // source is one Go file of the module.
 type source struct {
-	name    string // from the root, with slashes
+	name    string // slash-separated, relative to the module root
 	dir     string // "." for the root
 	test    bool
 	lines   int
@@ -124,9 +92,22 @@ type source struct {
 	imports []string
 }
 
-// sources parses every Go file of the module, whatever its build tags.
+// sources returns every Go file of the module, regardless of build tags.
 func sources(t *testing.T) []source {
 	t.Helper()
+	all, err := parsed()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(all) < 100 {
+		t.Fatalf("found only %d Go files: the parent directory must be the module root", len(all))
+	}
+	return all
+}
+
+var parsed = sync.OnceValues(parse)
+
+func parse() ([]source, error) {
 	var out []source
 	err := filepath.WalkDir("..", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -143,7 +124,7 @@ func sources(t *testing.T) []source {
 			return err
 		}
 		files := token.NewFileSet()
-		f, err := parser.ParseFile(files, name, b, parser.ParseComments)
+		f, err := parser.ParseFile(files, name, b, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
@@ -159,22 +140,20 @@ func sources(t *testing.T) []source {
 		out = append(out, s)
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(out) < 100 {
-		t.Fatalf("only %d Go files were found: is the module's root not ..?", len(out))
-	}
-	return out
+	return out, err
 }
 
-// below reports whether a path from the root is at or below folder.
+// below reports whether path p is folder or lies inside it.
 func below(p, folder string) bool { return p == folder || strings.HasPrefix(p, folder+"/") }
 
-// forTests reports whether a package is made for tests only.
+func belowAny(p string, folders []string) bool {
+	return slices.ContainsFunc(folders, func(folder string) bool { return below(p, folder) })
+}
+
+// forTests reports whether a package exists only to support tests.
 func forTests(dir string) bool { return strings.HasSuffix(dir, "test") }
 
-// inner is the path from the root of an import of this module.
+// inner returns the directory of an imported package, and whether it belongs to this module.
 func inner(to string) (string, bool) {
 	if to == module {
 		return ".", true
@@ -182,7 +161,7 @@ func inner(to string) (string, bool) {
 	return strings.CutPrefix(to, module+"/")
 }
 
-// graph is which packages import which in this module, tests left out.
+// graph returns the imports between this module's packages, excluding test files.
 func graph(all []source) map[string]map[string]bool {
 	g := map[string]map[string]bool{}
 	for _, s := range all {
@@ -201,52 +180,77 @@ func graph(all []source) map[string]map[string]bool {
 	return g
 }
 
-// deps is all that a package leads to, with the way there.
+// deps returns a package's transitive dependencies, each with an import chain that reaches it.
 func deps(g map[string]map[string]bool, from string) map[string]string {
-	way, todo := map[string]string{from: from}, []string{from}
+	chain, todo := map[string]string{from: from}, []string{from}
 	for len(todo) > 0 {
 		dir := todo[0]
 		todo = todo[1:]
 		for _, next := range slices.Sorted(maps.Keys(g[dir])) {
-			if _, seen := way[next]; !seen {
-				way[next] = way[dir] + " → " + next
+			if _, seen := chain[next]; !seen {
+				chain[next] = chain[dir] + " → " + next
 				todo = append(todo, next)
 			}
 		}
 	}
-	return way
+	return chain
+}
+
+// layer returns a package's index in layers, or -1 if it has none.
+func layer(dir string) int {
+	return slices.IndexFunc(layers, func(l string) bool { return dir == l || l != "node" && below(dir, l) })
+}
+
+// violation returns the rule that a direct import breaks, or "" if it is allowed.
+func violation(from, to string) string {
+	top, _, _ := strings.Cut(from, "/")
+	switch {
+	case forTests(to) && !forTests(from):
+		return "only tests may import it"
+	case from == "." && to != "node/cli":
+		return "main imports only node/cli"
+	case from != "." && !below(from, "node/cli") && below(to, "node/cli"):
+		return "only main imports node/cli"
+	case from == "." || top == "scripts":
+		return ""
+	case below(to, "scripts"):
+		return "only scripts may import it"
+	case top != "node" && !below(to, top) && to != "topology":
+		return "a base package imports only topology"
+	case top == "node" && !belowAny(to, base) && layer(to) < layer(from) && !forTests(from):
+		return "a layer imports only the layers after it"
+	}
+	return ""
 }
 
 func TestImportDirections(t *testing.T) {
 	all := sources(t)
-	g := graph(all)
-	for _, rule := range imports {
-		for _, dir := range slices.Sorted(maps.Keys(g)) {
-			if !below(dir, rule.who) || forTests(dir) {
-				continue
+	for _, s := range all {
+		if s.test {
+			continue
+		}
+		if below(s.dir, "node") && layer(s.dir) < 0 {
+			t.Errorf("%s belongs to no layer", s.name)
+		}
+		for _, to := range s.imports {
+			if dir, ours := inner(to); ours && violation(s.dir, dir) != "" {
+				t.Errorf("%s imports %s: %s", s.name, dir, violation(s.dir, dir))
 			}
-			for to, way := range deps(g, dir) {
-				if slices.ContainsFunc(rule.never, func(n string) bool { return below(to, n) }) {
-					t.Errorf("%s: %s", way, rule.why)
-				}
+			if s.dir == "topology" && strings.Contains(to, ".") {
+				t.Errorf("%s imports %s: topology imports only the standard library", s.name, to)
 			}
 		}
 	}
-	for _, s := range all {
-		for _, to := range s.imports {
-			dir, ours := inner(to)
-			switch {
-			case s.test:
-			case s.dir == "topology" && (ours || strings.Contains(to, ".")):
-				t.Errorf("%s imports %s: topology imports only the standard library", s.name, to)
-			case s.dir == "." && ours && dir != "node/cli":
-				t.Errorf("%s imports %s: main knows only node/cli", s.name, to)
-			case ours && below(dir, "node/cli") && s.dir != "." && !below(s.dir, "node/cli"):
-				t.Errorf("%s imports %s: only main does", s.name, to)
-			case ours && dir == "node" && !below(s.dir, "node/cli") && !below(s.dir, "scripts") && !forTests(s.dir):
-				t.Errorf("%s imports %s: only node/cli does", s.name, to)
-			case ours && forTests(dir) && !forTests(s.dir):
-				t.Errorf("%s imports %s: that is for tests only", s.name, to)
+	g := graph(all)
+	for _, rule := range forbidden {
+		for _, dir := range slices.Sorted(maps.Keys(g)) {
+			if !below(dir, rule.from) || forTests(dir) {
+				continue
+			}
+			for to, chain := range deps(g, dir) {
+				if belowAny(to, rule.to) {
+					t.Errorf("%s: %s", chain, rule.why)
+				}
 			}
 		}
 	}
@@ -259,9 +263,9 @@ func TestLibraryOwners(t *testing.T) {
 		}
 		for _, to := range s.imports {
 			for _, o := range owners {
-				owned := slices.ContainsFunc(o.rooms, func(room string) bool { return below(s.dir, room) })
+				owned := belowAny(s.dir, o.dirs)
 				if strings.HasPrefix(to, o.library) && !owned {
-					t.Errorf("%s imports %s, which belongs to %v", s.name, to, o.rooms)
+					t.Errorf("%s imports %s, which only %v may import", s.name, to, o.dirs)
 				}
 			}
 		}
@@ -272,17 +276,18 @@ func TestPackages(t *testing.T) {
 	all := sources(t)
 	documented := map[string]bool{}
 	for _, s := range all {
-		if doc := s.file.Doc; doc != nil && (path.Base(s.name) == "doc.go" || s.name == "main.go") && len(doc.Text()) > 20 {
+		docFile := path.Base(s.name) == "doc.go" || s.name == "main.go" || s.name == "node/node.go"
+		if doc := s.file.Doc; doc != nil && docFile && len(doc.Text()) > 20 {
 			documented[s.dir] = true
 		}
 	}
 	for _, s := range all {
 		if name := strings.TrimSuffix(s.file.Name.Name, "_test"); slices.Contains([]string{"util", "utils", "common", "helper", "helpers", "types", "misc"}, name) {
-			t.Errorf("%s: package %s says nothing", s.name, name)
+			t.Errorf("%s: package name %s is too generic", s.name, name)
 		}
 		if !documented[s.dir] && !s.test {
-			t.Errorf("%s has no doc.go with the package's comment", s.dir)
-			documented[s.dir] = true // say it once
+			t.Errorf("%s has no doc.go with a package comment", s.dir)
+			documented[s.dir] = true // report each package once
 		}
 		if ast.IsGenerated(s.file) {
 			continue
@@ -305,8 +310,8 @@ func TestPackages(t *testing.T) {
 	}
 }
 
-// TestPure: what the Makefile tests without the race detector starts nothing and
-// shares nothing.
+// TestPure checks that the packages tested without the race detector use no
+// goroutines or locks.
 func TestPure(t *testing.T) {
 	for _, s := range sources(t) {
 		if s.test || !below(s.dir, "topology") && !below(s.dir, "node/workload") {
@@ -331,29 +336,37 @@ func TestTopLevel(t *testing.T) {
 	}
 	for _, e := range entries {
 		if !slices.Contains(topLevel, e.Name()) && !slices.Contains(built, e.Name()) {
-			t.Errorf("%s does not belong in the root: a new capability gets a room inside node/", e.Name())
+			t.Errorf("%s does not belong in the root: add a new capability as a package in node/feature", e.Name())
 		}
 	}
 }
 
-// TestRulesCatch: the rules themselves must be able to fail.
+func TestNodeEntries(t *testing.T) {
+	entries, err := os.ReadDir(".")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(entries) > maxEntries {
+		t.Errorf("node/ has %d entries, more than %d: add a new capability as a package in node/feature", len(entries), maxEntries)
+	}
+}
+
+// TestRulesCatch checks that the rules reject bad imports.
 func TestRulesCatch(t *testing.T) {
 	g := map[string]map[string]bool{"store": {"node/auth": true}, "node/auth": {"gossip": true}}
-	if way := deps(g, "store")["gossip"]; way != "store → node/auth → gossip" {
-		t.Errorf("an import through another package is not seen: %q", way)
+	if chain := deps(g, "store")["gossip"]; chain != "store → node/auth → gossip" {
+		t.Errorf("deps misses an indirect import: %q", chain)
 	}
-	for _, room := range rooms {
-		if !slices.ContainsFunc(imports, func(r struct {
-			who   string
-			never []string
-			why   string
-		}) bool {
-			return r.who == room && slices.Contains(r.never, "node")
-		}) {
-			t.Errorf("no rule keeps %s from importing node", room)
+	for _, bad := range [][2]string{
+		{"node/agent/runner", "node/master"}, {"node/api", "node/master/apps"}, {"node/daemon", "node"},
+		{"node/workload", "node/host/wake"}, {"store", "gossip"}, {"store/cache", "node/auth"}, {".", "node"},
+		{"scripts/lab", "node/cli"}, {"node/cli", "scripts/lab"}, {"node/master", "store/storetest"},
+	} {
+		if violation(bad[0], bad[1]) == "" {
+			t.Errorf("no rule prevents %s from importing %s", bad[0], bad[1])
 		}
 	}
 	if !below("node/api/rest", "node/api") || below("node/apis", "node/api") {
-		t.Error("below is wrong")
+		t.Error("below does not respect path boundaries")
 	}
 }
