@@ -64,6 +64,8 @@ type walk struct {
 	path     []string
 	// names is the command path with aliases resolved.
 	names []string
+	// args names the arguments of the innermost command.
+	args  []string
 	words []string
 	help  []string
 }
@@ -105,7 +107,7 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 		rest = append(w.flags[parent], rest...)
 		w.scopes[parent], w.flags[parent] = nil, nil
 	}
-	w.commands = c.Subcommands
+	w.commands, w.args = c.Subcommands, strings.Fields(c.ArgsUsage)
 	w.scopes = append(w.scopes, withHelp(c.Flags))
 	w.flags = append(w.flags, nil)
 	w.path, w.names = append(w.path, arg), append(w.names, c.Name)

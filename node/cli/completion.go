@@ -201,48 +201,36 @@ func valuesOf(flag string) []string {
 
 // argumentsOf returns the completion candidates for the command's next argument.
 func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
-	at := len(w.words)
-	switch strings.Join(w.names, " ") {
-	case "node show", "node rm", "node maintenance", "node resume", "node approve", "node label", "node plan", "node rename", "node promote", "node demote", "ps":
-		if at == 0 {
-			return a.known(ctx, w, nodeNames)
-		}
-	case "app show", "app history", "app rollback", "app stop", "app start", "app rm", "app scale", "app restart", "logs", "top",
-		"rollback", "stop", "start", "rm", "scale", "restart":
-		if at == 0 {
-			return a.known(ctx, w, appNames)
-		}
-		return a.wordsOfApp(ctx, w)
-	case "network show":
-		if at == 0 {
-			return a.known(ctx, w, networkNames)
-		}
-	case "secret create", "secret rm", "config create", "config rm", "config show":
-		if at == 0 {
-			return a.known(ctx, w, fileNames(workload.FileKind(w.names[0])))
-		} else if at == 1 && w.names[1] == "create" {
-			return []string{filesWanted}
-		}
-	case "node log-level":
-		if at == 0 {
-			return a.known(ctx, w, nodeNames)
-		} else if at == 1 {
-			return append(logLevels(), "default")
-		}
-	case "context use", "context rm":
-		if cs, err := a.readContexts(); at == 0 && err == nil {
-			var names []string
-			for _, s := range cs.Contexts {
-				names = append(names, s.Name)
-			}
-			return names
-		}
-	case "deploy", "backup verify", "backup restore":
+	path, name := strings.Join(w.names, " "), ""
+	if at := len(w.words); at < len(w.args) {
+		name = strings.Trim(w.args[at], "[]")
+	}
+	switch {
+	case name == "NODE":
+		return a.known(ctx, w, nodeNames)
+	case strings.HasPrefix(name, "APP") && path != "cluster app rm":
+		return a.known(ctx, w, appNames)
+	case strings.HasPrefix(name, "FILE"), path == "deploy":
 		return []string{filesWanted}
-	case "completion":
-		if at == 0 {
-			return shells()
+	case name == "LEVEL":
+		return append(logLevels(), "default")
+	case len(w.words) > 0:
+		return a.wordsOfApp(ctx, w)
+	}
+	switch path {
+	case "network show":
+		return a.known(ctx, w, networkNames)
+	case "secret create", "secret rm", "config create", "config rm", "config show":
+		return a.known(ctx, w, fileNames(workload.FileKind(w.names[0])))
+	case "context use", "context rm":
+		cs, _ := a.readContexts() // empty on error
+		var names []string
+		for _, s := range cs.Contexts {
+			names = append(names, s.Name)
 		}
+		return names
+	case "completion":
+		return shells()
 	}
 	return nil
 }

@@ -196,7 +196,7 @@ func (a *app) markKnown(asOf *time.Time, what string) {
 }
 
 // ask validates the arguments and calls do with a client for the selected server.
-func (a *app) ask(c *ucli.Context, names []string, do func(*ucli.Context, *client.HTTP, []string) error) error {
+func (a *app) ask(c *ucli.Context, names []string, do serverFunc) error {
 	ofApp := len(names) > 0 && strings.HasPrefix(names[0], "APP")
 	args, err := words(c, names...)
 	if err != nil && ofApp && !c.Args().Present() {
@@ -217,7 +217,7 @@ func (a *app) ask(c *ucli.Context, names []string, do func(*ucli.Context, *clien
 }
 
 // serverAction returns an action that calls ask. See words for the meaning of names.
-func (a *app) serverAction(names []string, do func(*ucli.Context, *client.HTTP, []string) error) ucli.ActionFunc {
+func (a *app) serverAction(names []string, do serverFunc) ucli.ActionFunc {
 	return func(c *ucli.Context) error { return a.ask(c, names, do) }
 }
 

@@ -12,6 +12,9 @@ type days time.Duration
 
 func (d *days) String() string { return time.Duration(*d).String() }
 
+// Get implements flag.Getter.
+func (d *days) Get() any { return time.Duration(*d) }
+
 func (d *days) Set(text string) error {
 	if n, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
 		*d = days(time.Duration(n) * 24 * time.Hour)

@@ -33,7 +33,7 @@ func (a *app) nodeCommand() *ucli.Command {
 		Name: "node", Usage: "manage nodes",
 		Description: "NODE is a name or an ID.\n\n" + examples("piccolo node ls", "piccolo node show board-2"),
 		Subcommands: []*ucli.Command{
-			a.nodeListCommand(), a.nodeShowCommand(), a.nodeSetCommand(), a.nodeLabelCommand(), a.nodeRenameCommand(), a.nodeLogLevelCommand(), a.nodePlanCommand(), a.nodeExpectCommand(),
+			a.nodeListCommand(), a.nodeShowCommand(), a.nodeSetCommand(), a.nodeLabelCommand(), a.nodeRenameCommand(), a.nodeLogLevelCommand(), a.nodePlanCommand(),
 			a.nodeMaintenanceCommand(),
 			status("resume", "end a node's maintenance", topology.StatusReady, now("resumed")),
 			status("approve", "approve a pending node", topology.StatusInitializing, now("approved")),

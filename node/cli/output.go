@@ -17,6 +17,8 @@ import (
 	"github.com/xrash/smetrics"
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/term"
+
+	"piccolo.io/piccolo/node/api/op"
 )
 
 // colour is an ANSI color code.
@@ -204,6 +206,26 @@ func (g *grid) add(cells ...string) {
 		cells[i] = orDash(plain(cells[i]))
 	}
 	g.rows = append(g.rows, cells)
+}
+
+// addValues is like add for the cells of op.Output.
+func (g *grid) addValues(values ...any) {
+	cells := make([]string, len(values))
+	for i, value := range values {
+		switch v := value.(type) {
+		case time.Time:
+			cells[i] = ago(v, g.app.now())
+		case op.Age:
+			cells[i] = age(time.Time(v), g.app.now())
+		case map[string]string:
+			cells[i] = labelText(v)
+		case []string:
+			cells[i] = strings.Join(v, ", ")
+		default:
+			cells[i] = fmt.Sprint(v)
+		}
+	}
+	g.add(cells...)
 }
 
 // write renders the table without borders, like kubectl and docker.

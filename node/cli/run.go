@@ -14,6 +14,7 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/topology"
 )
@@ -53,6 +54,7 @@ type app struct {
 	env      Environment
 	settings settings
 	machine  machine
+	features []op.Command
 	// system is runtime.GOOS.
 	system string
 	// booted reports whether the machine runs systemd, newUnit creates the service, and root reports whether the user
@@ -87,7 +89,7 @@ func newApp(s Streams, env Environment) *app {
 		env.Lookup = func(string) (string, bool) { return "", false }
 	}
 	return &app{
-		streams: s, env: env, settings: settings{}, machine: thisMachine(), system: runtime.GOOS,
+		streams: s, env: env, settings: settings{}, machine: thisMachine(), features: featureCommands(), system: runtime.GOOS,
 		booted:   unit.Booted,
 		newUnit:  func(o unit.Options) (service, error) { return unit.New(o) },
 		root:     func() bool { return os.Geteuid() == 0 },
@@ -165,7 +167,12 @@ func (a *app) program() *ucli.App {
 		a.upgradeCommand(), a.upgradeBeginCommand(), a.upgradeWatchCommand(), a.recoverCommand(), a.backupCommand(), a.loginCommand(), a.contextCommand(),
 		a.versionCommand(), a.completionCommand(),
 	}
-	p.Commands = append(p.Commands, a.shortCommands()...)
+	root := &ucli.Command{Subcommands: append(p.Commands, a.shortCommands()...)}
+	for _, c := range a.features {
+		mount(root, a.adapt(c))
+	}
+	a.mountUnmoved(root)
+	p.Commands = root.Subcommands
 	a.finish(p.Commands)
 	return p
 }

@@ -1,0 +1,99 @@
+package op
+
+import (
+	"context"
+	"time"
+)
+
+// Command declares a command of the piccolo CLI. Package cli adds what all commands share: help, completion, argument
+// errors, --cluster, -o json and yaml, exit codes, and the removal of control characters from text.
+//
+// The command line fills the request of the Action. Arguments fill its `path` fields in order, or the request itself if
+// it is a string. Each field with a `help` tag is a flag:
+//
+//	For    topology.Duration `help:"{DURATION} of the silence" default:"1h"` // --for DURATION
+//	Labels map[string]string `help:"label as {KEY=VALUE}" flag:"label"`      // --label KEY=VALUE, repeatable
+//	Site   *string           `help:"{SITE} of the node"`                     // nil unless --site is given
+//
+// A flag may also be a string, bool, int or []string. Its default name is the field's name in lower case.
+type Command struct {
+	// Path is the command without "piccolo", such as "alert unsilence". A parent must be declared before its subcommands.
+	// The names ls and rm get the aliases list and remove.
+	Path string
+	// Args names the arguments, such as "APP [REVISION]". The shell completes NODE, APP and FILE.
+	Args string
+	// Usage is a phrase such as "remove a silence". Help is an optional paragraph.
+	Usage, Help string
+	// Examples are complete command lines. The default is "piccolo" followed by Path and Args.
+	Examples []string
+	// Stale adds --stale, and falls back to the queried node's cached state if the masters have no quorum.
+	Stale bool
+	// Action is the result of Line, Done, Table or Custom. It is omitted if the command only groups subcommands.
+	Action Action
+}
+
+// Action is what a command does.
+type Action struct {
+	// New returns a pointer to an empty request. Run receives it after it has been filled.
+	New func() any
+	Run func(ctx context.Context, c Doer, in any) (Output, error)
+}
+
+// Output is the result of a command.
+type Output struct {
+	// Value is printed with -o json and -o yaml.
+	Value any
+	// Text is one line, printed if there are no Columns. With Columns, it goes to stderr if there are no Rows.
+	Text    string
+	Columns []string
+	// Rows has one cell per column. A time.Time is shown relative to now ("5m ago"), an Age as "5m", labels as
+	// "a=1,b=2", a []string with commas, and an empty value as "-".
+	Rows [][]any
+}
+
+// Age is a table cell that shows the time elapsed since it.
+type Age time.Time
+
+// Outcome is the JSON output of a command that has no other result.
+type Outcome struct {
+	Done string `json:"done"`
+}
+
+// Custom returns an action that calls run, for a command that needs more than one operation or has its own flags.
+func Custom[In any](run func(context.Context, Doer, In) (Output, error)) Action {
+	return Action{
+		New: func() any { return new(In) },
+		Run: func(ctx context.Context, c Doer, in any) (Output, error) { return run(ctx, c, *in.(*In)) },
+	}
+}
+
+// Line returns an action that calls o and prints one sentence.
+func Line[In, Out any](o Op[In, Out], text func(In, Out) string) Action {
+	return show(o, func(in In, out Out) Output { return Output{Value: out, Text: text(in, out)} })
+}
+
+// Done is like Line for an operation without a result. Its JSON output is {"done": outcome}, such as "removed".
+func Done[In any](o Op[In, None], outcome string, text func(In) string) Action {
+	return show(o, func(in In, _ None) Output { return Output{Value: Outcome{outcome}, Text: text(in)} })
+}
+
+// Table returns an action that calls o and prints one row per element, or the sentence empty if there is none.
+func Table[In, T any](o Op[In, []T], empty string, columns []string, row func(T) []any) Action {
+	return show(o, func(_ In, list []T) Output {
+		out := Output{Value: list, Text: empty, Columns: columns}
+		for _, v := range list {
+			out.Rows = append(out.Rows, row(v))
+		}
+		return out
+	})
+}
+
+func show[In, Out any](o Op[In, Out], output func(In, Out) Output) Action {
+	return Custom(func(ctx context.Context, c Doer, in In) (Output, error) {
+		out, err := o.Call(ctx, c, in)
+		if err != nil {
+			return Output{}, err
+		}
+		return output(in, out), nil
+	})
+}

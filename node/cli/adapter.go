@@ -1,0 +1,145 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/topology"
+)
+
+// adapt converts a feature's command.
+func (a *app) adapt(from op.Command) command {
+	cmd := command{path: from.Path, args: from.Args, usage: from.Usage, help: from.Help, examples: from.Examples}
+	if from.Action.Run == nil {
+		return cmd
+	}
+	request := from.Action.New()
+	value := reflect.ValueOf(request).Elem()
+	arguments, flags := inputsOf(value)
+	for _, f := range flags {
+		cmd.flags = append(cmd.flags, flagOf(f))
+	}
+	if from.Stale {
+		cmd.flags = append(cmd.flags, staleFlag())
+	}
+	cmd.run = a.serverAction(strings.Fields(from.Args), func(c *ucli.Context, conn *client.HTTP, args []string) error {
+		for i, argument := range arguments {
+			argument.SetString(args[i])
+		}
+		for _, f := range flags {
+			if err := readFlag(c, flagName(f), value.FieldByIndex(f.Index)); err != nil {
+				return err
+			}
+		}
+		var server op.Doer = conn
+		if from.Stale {
+			server = staleReader{a, c, conn}
+		}
+		out, err := from.Action.Run(c.Context, server, request)
+		switch {
+		case err != nil:
+			return err
+		case out.Columns == nil:
+			return a.printLine(out.Value, "%s\n", plain(out.Text))
+		}
+		g := &grid{app: a, head: out.Columns}
+		for _, row := range out.Rows {
+			g.addValues(row...)
+		}
+		return a.printTable(out.Value, g, plain(out.Text))
+	})
+	return cmd
+}
+
+// inputsOf returns the parts of a request that arguments and flags fill.
+func inputsOf(request reflect.Value) (arguments []reflect.Value, flags []reflect.StructField) {
+	if request.Kind() == reflect.String {
+		return []reflect.Value{request}, nil
+	}
+	for _, f := range reflect.VisibleFields(request.Type()) {
+		if f.Tag.Get(op.InPath) != "" {
+			arguments = append(arguments, request.FieldByIndex(f.Index))
+		} else if f.Tag.Get("help") != "" {
+			flags = append(flags, f)
+		}
+	}
+	return arguments, flags
+}
+
+func flagName(f reflect.StructField) string {
+	return cmp.Or(f.Tag.Get("flag"), strings.ToLower(f.Name))
+}
+
+// flagOf returns the flag for a field. It panics if the field's type or default is not supported.
+func flagOf(f reflect.StructField) ucli.Flag {
+	name, value := flagName(f), f.Tag.Get("default")
+	usage := strings.NewReplacer("{", "`", "}", "`").Replace(f.Tag.Get("help")) // struct tags cannot contain backquotes
+	t := f.Type
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	switch kind := t.Kind(); {
+	case t == reflect.TypeFor[topology.Duration](), t == reflect.TypeFor[time.Duration]():
+		if d := new(days); value == "" || d.Set(value) == nil {
+			return &ucli.GenericFlag{Name: name, Usage: usage, Value: d, DefaultText: value}
+		}
+	case kind == reflect.String:
+		return &ucli.StringFlag{Name: name, Usage: usage, Value: value}
+	case kind == reflect.Bool:
+		return &ucli.BoolFlag{Name: name, Usage: usage}
+	case kind == reflect.Int:
+		if n, err := strconv.Atoi(cmp.Or(value, "0")); err == nil {
+			return &ucli.IntFlag{Name: name, Usage: usage, Value: n}
+		}
+	case t == reflect.TypeFor[[]string](), t == reflect.TypeFor[map[string]string]():
+		return &ucli.StringSliceFlag{Name: name, Usage: usage}
+	}
+	panic("flag --" + name + " has an unsupported type or default")
+}
+
+// readFlag stores the value of a flag from flagOf in field.
+func readFlag(c *ucli.Context, name string, field reflect.Value) (err error) {
+	if field.Kind() == reflect.Pointer {
+		if !c.IsSet(name) {
+			return nil
+		}
+		field.Set(reflect.New(field.Type().Elem()))
+		field = field.Elem()
+	}
+	value := c.Value(name)
+	switch field.Kind() {
+	case reflect.Slice:
+		value = c.StringSlice(name)
+	case reflect.Map:
+		value, _, err = parseLabels(c.StringSlice(name), false)
+	}
+	field.Set(reflect.ValueOf(value).Convert(field.Type()))
+	return err
+}
+
+// staleReader is a client that sends GET requests through look.
+type staleReader struct {
+	a    *app
+	c    *ucli.Context
+	conn *client.HTTP
+}
+
+func (r staleReader) Do(ctx context.Context, method, path string, in, out any) (*time.Time, error) {
+	if method != http.MethodGet {
+		return r.conn.Do(ctx, method, path, in, out)
+	}
+	answer, err := look(r.a, r.c, r.conn, func(conn *client.HTTP, _ context.Context) (answer client.Answer[op.None], err error) {
+		answer.AsOf, err = conn.Do(ctx, method, path, in, out)
+		return answer, err
+	})
+	return answer.AsOf, err
+}
