@@ -108,7 +108,7 @@ func (c *backups) snapshot(ctx context.Context, revision int64) (store.StoredSna
 
 // HeldBundle creates a backup for a sub to hold, from the latest local snapshot of the current epoch.
 func (c *backups) HeldBundle(ctx context.Context, connection, id string) (api.Bundle, error) {
-	if err := c.master.MayHold(ctx, connection, id); err != nil {
+	if err := c.master.CheckBackupHolder(ctx, connection, id); err != nil {
 		return nil, err
 	}
 	b, err := c.prepare(ctx, true, func() (store.StoredSnapshot, error) {

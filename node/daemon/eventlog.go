@@ -124,7 +124,7 @@ type clusterHistory struct {
 
 // Past implements api.EventHistory.
 func (h clusterHistory) Past(ctx context.Context, node string, since time.Time, limit int) ([]api.Event, error) {
-	all, err := h.master.Remember(ctx, node, since, limit)
+	all, err := h.master.Events(ctx, node, since, limit)
 	if err != nil {
 		return nil, err
 	}

@@ -125,6 +125,6 @@ type ownCluster struct {
 
 func (c ownCluster) API(user string) http.Handler { return c.api.AsParent(user) }
 
-func (c ownCluster) Obey(ctx context.Context, parent string, a workload.ClusterApp) error {
+func (c ownCluster) Apply(ctx context.Context, parent string, a workload.ClusterApp) error {
 	return c.d.service.Obey(ctx, auth.Parent(a.By), parent, a)
 }

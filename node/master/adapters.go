@@ -26,7 +26,7 @@ func (m *Master) Apps() *apps.Manager { return m.apps }
 func (m *Master) newApps() *apps.Manager {
 	return apps.New(apps.Options{
 		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Leases: m.leases, Sessions: adapters{m}, Contested: m.hasPlanConflict,
-		Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher, Tell: m.log, OnApps: func() { wake.Up(m.trouble); m.clusters.Wake(); m.notifier.Wake() }, OnImages: m.opts.OnImages, Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
+		Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher, LogEvent: m.log, OnApps: func() { wake.Up(m.trouble); m.clusters.Wake(); m.notifier.Wake() }, OnImages: m.opts.OnImages, Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
 		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
 		AlertsUse: func(secret string) bool { return m.notifier.Config().Uses(secret) },
 		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey, Upgrade: m.upgrades.Order,
@@ -39,7 +39,7 @@ func (m *Master) Upgrades() *upgrades.Manager { return m.upgrades }
 func (m *Master) newUpgrades() *upgrades.Manager {
 	return upgrades.New(upgrades.Options{
 		Store: m.opts.Store, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Keys: m.opts.ReleaseKeys, Built: m.opts.Built, Epoch: m.opts.Epoch.Known().Number,
-		Changed: func() { m.apps.Replan(); wake.Up(m.trouble) }, Tell: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
+		Changed: func() { m.apps.Replan(); wake.Up(m.trouble) }, LogEvent: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
 	})
 }
 
@@ -54,7 +54,7 @@ func (m *Master) Audit() *history.Audit { return m.audit }
 
 // UsageSince returns a node's usage over the last span.
 func (m *Master) UsageSince(node string, span time.Duration) workload.UsageHistory {
-	return m.figures.Since(node, span, time.Since(m.began), m.opts.Now().UTC())
+	return m.usage.Since(node, span, time.Since(m.began), m.opts.Now().UTC())
 }
 
 // Clusters returns the manager of parent and child clusters.
@@ -67,7 +67,7 @@ func (m *Master) newClusters() *clusters.Manager {
 			r, ok := m.cluster.Get(clusterKey)
 			return r.Value, ok
 		},
-		Tell: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
+		LogEvent: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
 	})
 }
 
@@ -82,9 +82,9 @@ func (m *Master) newMonitor() *monitor.Manager {
 // not since it started serving.
 func (m *Master) Stopped() time.Time { return m.monitor.Stopped() }
 
-func (m *Master) newSeats() *membership.Manager {
+func (m *Master) newMembers() *membership.Manager {
 	return membership.New(membership.Options{
-		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Cluster: adapters{m}, Fresh: m.Fresh, Tell: m.log,
+		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Cluster: adapters{m}, Fresh: m.Fresh, LogEvent: m.log,
 		SeatLimit: m.opts.SeatLimit, ReplaceAfter: m.opts.ReplaceAfter, PairPatience: m.opts.PairPatience, Now: m.opts.Now, Logger: m.opts.Logger,
 	})
 }
@@ -92,13 +92,13 @@ func (m *Master) newSeats() *membership.Manager {
 // log adds a line to the cluster log, and to the history if this master is the leader.
 func (m *Master) log(kind, node, message string) {
 	m.opts.Publisher.Log(kind, node, message)
-	m.history.Tell(kind, node, message)
+	m.history.LogEvent(kind, node, message)
 }
 
-// Remember returns the history since the given time, oldest first. node is a name or ID, or "" for all nodes. The
+// Events returns the history since the given time, oldest first. node is a name or ID, or "" for all nodes. The
 // result includes at least the newest limit entries of each node.
-func (m *Master) Remember(ctx context.Context, node string, since time.Time, limit int) ([]history.Remembered, error) {
-	return m.history.Remember(ctx, node, since, limit)
+func (m *Master) Events(ctx context.Context, node string, since time.Time, limit int) ([]history.Event, error) {
+	return m.history.Events(ctx, node, since, limit)
 }
 
 // Record adds an entry to the audit log without waiting for the disk.
@@ -113,7 +113,7 @@ func (m *Master) config() (topology.Config, bool) {
 // adapters implements the interfaces that the subpackages need from Master.
 type adapters struct{ m *Master }
 
-func (p adapters) Attends(ctx context.Context, connection, node string) error {
+func (p adapters) CheckConnection(ctx context.Context, connection, node string) error {
 	_, _, err := p.m.sessionNode(ctx, connection, node)
 	return err
 }
@@ -144,7 +144,7 @@ func (p adapters) HasBadLinks(node string) bool {
 	return p.m.alerts.Has(alertID(monitor.DegradedLink, node))
 }
 
-func (p adapters) MayHold(n topology.Node) error { return p.m.apps.MayHold(n) }
+func (p adapters) CheckMasterFormat(n topology.Node) error { return p.m.apps.CheckMasterFormat(n) }
 
 func (p adapters) Raise(ctx context.Context, a workload.Alert) bool { return p.m.raise(ctx, a) }
 

@@ -52,8 +52,8 @@ func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello
 	if err := m.attached(ctx, h); err != nil {
 		return err
 	}
-	s.TellView()
-	s.TellKeyring()
+	s.SendView()
+	s.SendKeyring()
 	if p, ok := m.plans.Get(h.Node); ok && p.Revision > h.AppliedRevision {
 		s.Post(workload.Notice{PlanRevision: p.Revision})
 	}
@@ -287,7 +287,7 @@ func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 		return err
 	}
 	m.monitor.Alive(h.Node)
-	wake.Up(m.handOut)
+	wake.Up(m.reassignBackups)
 	return nil
 }
 

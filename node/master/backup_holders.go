@@ -32,12 +32,12 @@ const askAgain = 5 * time.Minute
 // master it is attached to.
 func (m *Master) Snapshotted(s Snapshot) {
 	m.snapshot.Store(&s)
-	wake.Up(m.handOut)
+	wake.Up(m.reassignBackups)
 }
 
 // assignBackups asks the selected subs to fetch the newest backup. It writes nothing.
 func (m *Master) assignBackups(ctx context.Context) error {
-	for loop.Wait(ctx, m.handOut, m.assignBackupsOnce()) {
+	for loop.Wait(ctx, m.reassignBackups, m.assignBackupsOnce()) {
 	}
 	return nil
 }
@@ -89,9 +89,9 @@ func (m *Master) backupHolders() []string {
 	return workload.Holders(subs)
 }
 
-// MayHold returns an error unless the node was asked to hold a backup and calls on the connection of its session. Each
+// CheckBackupHolder returns an error unless the node was asked to hold a backup and calls on the connection of its session. Each
 // request allows one fetch.
-func (m *Master) MayHold(ctx context.Context, connection, id string) error {
+func (m *Master) CheckBackupHolder(ctx context.Context, connection, id string) error {
 	n, s, err := m.sessionNode(ctx, connection, id)
 	if err != nil {
 		return err

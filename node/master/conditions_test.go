@@ -38,10 +38,10 @@ func TestConditions(t *testing.T) {
 	}
 
 	o, holds := &leaderTerm{}, oldBackups(nil, nil, now)
-	if due, next := o.lasting(holds, nil, now); len(due) != 0 || next != backupPatience {
+	if due, next := o.lasting(holds, nil, now); len(due) != 0 || next != backupTimeout {
 		t.Errorf("at first: %v, again in %s", due, next)
 	}
-	if due, _ := o.lasting(holds, nil, now.Add(backupPatience)); len(due) != 1 {
+	if due, _ := o.lasting(holds, nil, now.Add(backupTimeout)); len(due) != 1 {
 		t.Errorf("after its time: %v", due)
 	}
 	if due, _ := new(leaderTerm).lasting(holds, map[string]workload.Alert{backupOld: holds[0].Alert}, now); len(due) != 1 {

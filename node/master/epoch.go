@@ -86,9 +86,9 @@ func (m *Master) reportNewerEpoch(node string, theirs workload.Epoch) {
 	if !theirs.Newer(m.Epoch()) {
 		return
 	}
-	m.opts.Doubt()
+	m.opts.OnNewerEpoch()
 	if n, ok := m.nodes.Get(node); ok {
-		m.opts.Outrun(n.Value.Name, theirs)
+		m.opts.OnNodeAhead(n.Value.Name, theirs)
 	}
 }
 
@@ -96,7 +96,7 @@ func (m *Master) reportNewerEpoch(node string, theirs workload.Epoch) {
 // learn that they may no longer lead.
 func (m *Master) ExchangeStatus(ctx context.Context, master string, theirs workload.Standing) (workload.Standing, error) {
 	if theirs.Epoch.Newer(m.Epoch()) {
-		m.opts.Doubt()
+		m.opts.OnNewerEpoch()
 	}
 	s := workload.Standing{Epoch: m.Epoch()}
 	if m.opts.Clock != nil {
@@ -111,7 +111,7 @@ func (m *Master) ExchangeStatus(ctx context.Context, master string, theirs workl
 	if heir, err := m.takesOver(ctx, master, theirs, s); err != nil {
 		return s, err
 	} else if heir {
-		m.opts.Inherit(m.nodes.NameOf(master))
+		m.opts.TakeOver(m.nodes.NameOf(master))
 	}
 	return s, nil
 }

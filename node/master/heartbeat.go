@@ -119,10 +119,10 @@ func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.He
 		return workload.HeartbeatReply{}, fmt.Errorf("heartbeat of node %s: %w", n.Name, err)
 	}
 	if before, ok := m.stats.get(h.Node); !ok || before.at.IsZero() || !reflect.DeepEqual(before.held, h.Held) {
-		defer wake.Up(m.handOut)
+		defer wake.Up(m.reassignBackups)
 	}
 	m.stats.heartbeat(h, m.opts.Now())
-	m.figures.Record(h.Node, h.Usage, time.Since(m.began))
+	m.usage.Record(h.Node, h.Usage, time.Since(m.began))
 	if n.Format != s.Hello.Format { // a format 0 master wrote the record
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
 			n.Format, n.FormatOf = s.Hello.Format, n.Version

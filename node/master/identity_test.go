@@ -169,7 +169,7 @@ func TestOutrun(t *testing.T) {
 	c := newCluster(t, nil)
 	known, stranger := c.join("kitchen"), newBoard(t, c, "stranger")
 	var told []string
-	c.opts.Outrun = func(node string, e workload.Epoch) { told = append(told, node+" "+e.String()) }
+	c.opts.OnNodeAhead = func(node string, e workload.Epoch) { told = append(told, node+" "+e.String()) }
 	newer := workload.FirstEpoch().Next("n-elsewhere", "recovered", c.wall.now(), 0, 0)
 	for _, b := range []*board{stranger, known} {
 		r := b.registration("")

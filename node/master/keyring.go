@@ -67,7 +67,7 @@ func (m *Master) keyringChanged(_ string, old, new *meshKeyring) {
 		m.log("KeysReplaced", "", "gossip key rotated; removed nodes can no longer read gossip traffic")
 	}
 	for _, s := range m.sessions.All() {
-		s.TellKeyring()
+		s.SendKeyring()
 	}
 	wake.Up(m.rotate)
 }

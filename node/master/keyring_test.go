@@ -113,7 +113,7 @@ func TestKeyringOfASlowNode(t *testing.T) {
 	s := c.sessions.Get(goes.id)
 	goes.mu.Lock() // it takes nothing
 	s.Post(workload.Notice{Ping: 1 << 62})
-	s.TellKeyring()
+	s.SendKeyring()
 	must[topology.Node](t)(c.SignalNode(t.Context(), goes.id, topology.SignalRemove, "admin"))
 	eventually(t, "a new key", func() string {
 		if k := c.keyring(); !slices.ContainsFunc(k.Keys, func(key []byte) bool { return !isOld(key) }) {

@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// readyPatience is how long a read waits for the master to become ready once the mirrors are filled.
-const readyPatience = time.Second
+// readyTimeout is how long a read waits for the master to become ready once the mirrors are filled.
+const readyTimeout = time.Second
 
 // Fresh blocks until the mirrors contain every write that any master acknowledged before the call. It returns
 // ErrNoQuorum after two seconds without a quorum.
@@ -23,7 +23,7 @@ func (m *Master) Fresh(ctx context.Context) error {
 		return err
 	}
 	// Until the master is ready, the API answers from the node's cache, which may be stale.
-	if loop.Wait(ctx, m.ready, readyPatience); !mirror.Closed(m.ready) {
+	if loop.Wait(ctx, m.ready, readyTimeout); !mirror.Closed(m.ready) {
 		return fmt.Errorf("%w: this master is still starting: %w", topology.ErrBehind, store.ErrNoQuorum)
 	}
 	return nil

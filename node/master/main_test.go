@@ -238,7 +238,7 @@ func (c *cluster) options(seed *Seed) Options {
 		Seal: func(key []byte, e workload.Epoch, p workload.Plan) ([]byte, error) {
 			return fmt.Appendf(nil, "%s %d of epoch %s, sealed: %v", p.Node, p.Revision, e, len(key) > 0), nil
 		},
-		Doubt: func() {}, Outrun: func(string, workload.Epoch) {}, Inherit: func(string) {}, OnImages: func() {},
+		OnNewerEpoch: func() {}, OnNodeAhead: func(string, workload.Epoch) {}, TakeOver: func(string) {}, OnImages: func() {},
 		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
 		Logger:     slog.New(slog.NewTextHandler(c.t.Output(), nil)),
 	}

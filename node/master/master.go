@@ -18,7 +18,6 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/clusters"
-	"piccolo.io/piccolo/node/master/figures"
 	"piccolo.io/piccolo/node/master/history"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/membership"
@@ -27,6 +26,7 @@ import (
 	"piccolo.io/piccolo/node/master/notifier"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/master/upgrades"
+	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -66,12 +66,12 @@ type Options struct {
 	Peers sessions.Peers
 	// Epoch is the store's epoch as known to this node. The zero value is the first epoch.
 	Epoch workload.Epoch
-	// Doubt is called when another node knows a newer epoch. Doubt, Outrun and Inherit must not block.
-	Doubt func()
-	// Outrun is called for each member whose session is refused because it knows a newer epoch.
-	Outrun func(node string, knows workload.Epoch)
-	// Inherit is called with the name of the only voter when that voter has lost data that this master has.
-	Inherit func(from string)
+	// OnNewerEpoch is called when another node knows a newer epoch. OnNewerEpoch, OnNodeAhead and TakeOver must not block.
+	OnNewerEpoch func()
+	// OnNodeAhead is called for each member whose session is refused because it knows a newer epoch.
+	OnNodeAhead func(node string, knows workload.Epoch)
+	// TakeOver is called with the name of the only voter when that voter has lost data that this master has.
+	TakeOver func(from string)
 	// OnImages, Origin, Registries, Network, Range and OwnPorts are passed to [apps.Options].
 	OnImages   func()
 	Origin     func(ctx context.Context, r workload.ImageRef) (workload.Image, error)
@@ -126,14 +126,14 @@ type Master struct {
 	monitor  *monitor.Manager
 	apps     *apps.Manager
 	clusters *clusters.Manager
-	seats    *membership.Manager
+	members  *membership.Manager
 	audit    *history.Audit
 	history  *history.History
 	users    *users.Manager
 	notifier *notifier.Manager
 	upgrades *upgrades.Manager
 	stats    *runtimeStats
-	figures  figures.History
+	usage    usage.History
 	// first and then together list all mirrors, in the order in which they are filled.
 	first, then []mirror.Any
 	// fresh lets reads see the writes of other masters.
@@ -145,11 +145,11 @@ type Master struct {
 	registering chan struct{}
 	// term is set while this master is the leader.
 	term atomic.Pointer[leaderTerm]
-	// snapshot is the newest snapshot on this master's disk. heldAtLeast overrides the constant in tests. handOut wakes
+	// snapshot is the newest snapshot on this master's disk. heldAtLeast overrides the constant in tests. reassignBackups wakes
 	// assignBackups.
-	snapshot    atomic.Pointer[Snapshot]
-	heldAtLeast time.Duration
-	handOut     chan struct{}
+	snapshot        atomic.Pointer[Snapshot]
+	heldAtLeast     time.Duration
+	reassignBackups chan struct{}
 	// rotate wakes rotateKeys.
 	rotate chan struct{}
 	// announce wakes announceViews.
@@ -185,21 +185,21 @@ func New(o Options) (*Master, error) {
 	}
 	o.KeyringStep = cmp.Or(o.KeyringStep, 30*time.Second)
 	m := &Master{
-		opts:        o,
-		tokens:      store.NewCollection[auth.JoinRecord](o.Store, "tokens", "token"),
-		expected:    store.NewCollection[topology.ExpectedNode](o.Store, "expected", "expected-node"),
-		admins:      store.NewCollection[auth.APIRecord](o.Store, "users", "user"),
-		revoked:     store.NewCollection[revocation](o.Store, "revoked", "revocation"),
-		stats:       newRuntimeStats(),
-		began:       time.Now(),
-		rotate:      make(chan struct{}, 1),
-		handOut:     make(chan struct{}, 1),
-		heldAtLeast: heldAtLeast,
-		announce:    make(chan struct{}, 1),
-		trouble:     make(chan struct{}, 1),
-		registering: make(chan struct{}, 1),
-		ready:       make(chan struct{}),
-		sealed:      sealedPlans{written: map[string]sealedPlan{}},
+		opts:            o,
+		tokens:          store.NewCollection[auth.JoinRecord](o.Store, "tokens", "token"),
+		expected:        store.NewCollection[topology.ExpectedNode](o.Store, "expected", "expected-node"),
+		admins:          store.NewCollection[auth.APIRecord](o.Store, "users", "user"),
+		revoked:         store.NewCollection[revocation](o.Store, "revoked", "revocation"),
+		stats:           newRuntimeStats(),
+		began:           time.Now(),
+		rotate:          make(chan struct{}, 1),
+		reassignBackups: make(chan struct{}, 1),
+		heldAtLeast:     heldAtLeast,
+		announce:        make(chan struct{}, 1),
+		trouble:         make(chan struct{}, 1),
+		registering:     make(chan struct{}, 1),
+		ready:           make(chan struct{}),
+		sealed:          sealedPlans{written: map[string]sealedPlan{}},
 	}
 	m.cluster = mirror.New(o.Store, o.Logger, "cluster", "cluster", m.clusterChanged)
 	m.nodes = mirror.Nodes{Table: mirror.New(o.Store, o.Logger, "nodes", "node", m.nodeChanged)}
@@ -209,11 +209,11 @@ func New(o Options) (*Master, error) {
 	m.alerts = mirror.New(o.Store, o.Logger, "alerts", "alert", m.alertChanged)
 	m.keyrings = mirror.New(o.Store, o.Logger, "mesh", "keyring", m.keyringChanged)
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { wake.Up(m.announce) })
-	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.handOut) })
+	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
 	m.users = users.New(users.Options{Store: o.Store, Masters: m.nodes.Masters, Now: o.Now, Logger: o.Logger})
 	m.notifier = notifier.New(notifier.Options{Store: o.Store, Nodes: m.nodes, Cluster: adapters{m}, Now: o.Now, Logger: o.Logger})
 	m.upgrades = m.newUpgrades()
-	m.apps, m.seats, m.clusters = m.newApps(), m.newSeats(), m.newClusters()
+	m.apps, m.members, m.clusters = m.newApps(), m.newMembers(), m.newClusters()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{
 		Store: o.Store, Nodes: m.nodes, Leading: m.fence, Ready: m.ready, Watchers: o.Publisher, Audit: m.audit, Linger: o.HistoryLinger, Now: o.Now, Logger: o.Logger,
@@ -295,15 +295,15 @@ func (m *Master) clusterChanged(string, *topology.ClusterTopology, *topology.Clu
 	m.apps.Replan()
 	wake.Up(m.announce)
 	wake.Up(m.trouble)
-	m.seats.Wake()
+	m.members.Wake()
 }
 
 func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	m.apps.Replan()
 	m.apps.Changed() // losing a node changes the state of its instances even if no plan changes
 	wake.Up(m.announce)
-	m.seats.Wake()
-	wake.Up(m.handOut)
+	m.members.Wake()
+	wake.Up(m.reassignBackups)
 	wake.Up(m.trouble)
 	m.clusters.Wake()
 	m.notifier.Wake()
@@ -315,7 +315,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 		m.log("NodeRemoved", old.Name, "removed from the cluster")
 		m.history.Wake() // deletes the node's history
 		m.stats.forget(id)
-		m.figures.Forget(id)
+		m.usage.Forget(id)
 		m.sealed.forget(id)
 		m.returning.Delete(id)
 		m.monitor.Forget(id)
@@ -345,7 +345,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 				m.publishAlerts(id, nil, &r.Value)
 			}
 		}
-		m.seats.PublishRole(*old, *new)
+		m.members.PublishRole(*old, *new)
 		if old.MachineID != "" && old.MachineID != new.MachineID {
 			m.log("BoardReplaced", new.Name, "moved to a different board")
 		}
@@ -419,7 +419,7 @@ func (m *Master) lead(ctx context.Context, term store.Term) error {
 	for _, run := range []func(context.Context) error{o.keepEpoch, o.rotateKeys, o.watchTrouble} {
 		g.Go(func() error { return run(ctx) })
 	}
-	for _, lead := range []func(context.Context, store.Term) error{m.monitor.Lead, m.apps.Lead, m.seats.Lead, m.clusters.Lead, m.notifier.Lead, m.upgrades.Lead} {
+	for _, lead := range []func(context.Context, store.Term) error{m.monitor.Lead, m.apps.Lead, m.members.Lead, m.clusters.Lead, m.notifier.Lead, m.upgrades.Lead} {
 		g.Go(func() error { return lead(ctx, term) })
 	}
 	err := g.Wait()

@@ -126,7 +126,7 @@ func (m *Master) SignalNode(ctx context.Context, id string, signal topology.Sign
 
 // SetRole promotes a sub to master or demotes a master to sub.
 func (m *Master) SetRole(ctx context.Context, id string, role topology.Role) (topology.Node, error) {
-	n, err := m.seats.SetRole(ctx, id, role)
+	n, err := m.members.SetRole(ctx, id, role)
 	if err != nil {
 		return n, err
 	}
@@ -167,7 +167,7 @@ func (m *Master) revoke(ctx context.Context, id string, signal topology.Signal, 
 		if err := m.transition(&n, signal, n.Reasons); err != nil {
 			return n, gone, err
 		}
-		ops, err := m.seats.MayRemove(ctx, n)
+		ops, err := m.members.MayRemove(ctx, n)
 		if err != nil {
 			return n, gone, err
 		}

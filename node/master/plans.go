@@ -82,7 +82,7 @@ func (m *Master) knownRevision(ctx context.Context, id string, applied int64) (i
 func (m *Master) announceViews(ctx context.Context) error {
 	for loop.Wait(ctx, m.announce, 0) {
 		for _, s := range m.sessions.All() {
-			s.TellView()
+			s.SendView()
 		}
 	}
 	return nil

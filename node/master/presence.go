@@ -43,7 +43,7 @@ func (m *Master) TakePresence(master string, p workload.Presence) {
 	}
 	if p.Heard && m.sessions.Get(p.Node) == nil {
 		m.stats.heard(p.Heartbeat, p.HeardAgo, m.opts.Now())
-		m.figures.Record(p.Node, p.Heartbeat.Usage, max(0, time.Since(m.began)-p.HeardAgo))
+		m.usage.Record(p.Node, p.Heartbeat.Usage, max(0, time.Since(m.began)-p.HeardAgo))
 		m.publishNode(p.Node)
 	}
 	switch {
@@ -157,7 +157,7 @@ func (m *Master) TakeSeat(ctx context.Context, master, peerAddress string, lost 
 	if err := m.requireMaster(ctx, master); err != nil {
 		return nil, fmt.Errorf("add store member: %w", err)
 	}
-	return m.seats.AddMember(ctx, master, peerAddress, lost)
+	return m.members.AddMember(ctx, master, peerAddress, lost)
 }
 
 // requireMaster returns an error unless the node is currently a master, regardless of its certificate.

@@ -48,7 +48,7 @@ func (m *Master) Register(ctx context.Context, proven string, r workload.Registr
 		return workload.Admission{}, fmt.Errorf("register node %s: %w", r.Name, err)
 	}
 	if r.Role == topology.RoleMaster && r.Token != "" {
-		if err := m.apps.MayHold(topology.Node{Name: r.Name, Format: r.Format}); err != nil {
+		if err := m.apps.CheckMasterFormat(topology.Node{Name: r.Name, Format: r.Format}); err != nil {
 			return workload.Admission{}, fmt.Errorf("register node %s as a master: %w", r.Name, err)
 		}
 	}

@@ -32,9 +32,9 @@ const (
 	// troubleEvery is the maximum time between checks. Certificates and backups age without an event.
 	troubleEvery      = time.Hour
 	certificateNotice = 14 * 24 * time.Hour
-	// backupAge is the age at which a backup is old. backupPatience is the time that subs then get to fetch a newer
+	// backupAge is the age at which a backup is old. backupTimeout is the time that subs then get to fetch a newer
 	// one.
-	backupAge, backupPatience = 48 * time.Hour, 3 * time.Hour
+	backupAge, backupTimeout = 48 * time.Hour, 3 * time.Hour
 )
 
 // troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
@@ -207,7 +207,7 @@ func oldBackups(held []workload.HeldBackup, newest *Snapshot, now time.Time) []c
 	return []condition{{workload.Alert{
 		ID: backupOld, Kind: backupOld, Severity: workload.SeverityWarning,
 		Message: "no sub holds a backup from the last two days", Hint: "run `piccolo backup ls` to list the backups, or `piccolo backup save` to create one",
-	}, backupPatience}}
+	}, backupTimeout}}
 }
 
 // lasting returns the alerts of the conditions that have lasted long enough or are already active, and the time until

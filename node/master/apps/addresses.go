@@ -127,7 +127,7 @@ func (m *Manager) RemoveAddress(ctx context.Context, a netip.Addr) error {
 func (m *Manager) shared(slots map[string]int, plans map[string][]workload.Instance) []workload.SharedAddress {
 	var out []workload.SharedAddress
 	for _, r := range m.addresses.All() {
-		a, before := r.Value, m.toldNodes(r.Value.Address)
+		a, before := r.Value, m.announcingNodes(r.Value.Address)
 		var all []candidate
 		for _, n := range m.onLAN(a.Address) {
 			c := candidate{slot: slots[n.ID], open: n.Ports == "", holds: m.holds(n, a.Address), wired: m.opts.Wired != nil && m.opts.Wired(n.ID)}
@@ -231,8 +231,8 @@ func routeDNS(n *workload.ClusterNetwork, apps []workload.App) {
 	}
 }
 
-// toldNodes returns the candidates for an address according to the newest plan.
-func (m *Manager) toldNodes(a netip.Addr) []int {
+// announcingNodes returns the candidates for an address according to the newest plan.
+func (m *Manager) announcingNodes(a netip.Addr) []int {
 	var newest workload.Plan
 	for _, r := range m.opts.Plans.All() {
 		if r.Value.Network != nil && r.Revision > newest.Revision {

@@ -39,7 +39,7 @@ func (m *Manager) allowed(app workload.App) error {
 		err = m.hostsFree(app)
 	}
 	if err == nil && app.OnCluster() {
-		err = m.roomOnNetwork(app)
+		err = m.checkNetworkCapacity(app)
 	}
 	return err
 }
@@ -145,8 +145,8 @@ func (m *Manager) ownPort(p workload.PublishedPort) string {
 	return ""
 }
 
-// roomOnNetwork rejects an app that exceeds the address space of the cluster network.
-func (m *Manager) roomOnNetwork(app workload.App) error {
+// checkNetworkCapacity rejects an app that exceeds the address space of the cluster network.
+func (m *Manager) checkNetworkCapacity(app workload.App) error {
 	if _, err := m.networkRange(); err != nil {
 		return refusef("set an unused range, such as network: 10.9.0.0/16, in /etc/piccolo/config.yaml on each master and restart piccolo", "%w", err)
 	}
@@ -183,7 +183,7 @@ func (m *Manager) roomOnNetwork(app workload.App) error {
 // hostsFree rejects a hostname that another app uses or that cannot be routed to its service. It also rejects published
 // ports that conflict with the ports on which nodes serve hostnames.
 func (m *Manager) hostsFree(app workload.App) error {
-	if err := m.leadsToHosts(app); err != nil {
+	if err := m.checkHostRouting(app); err != nil {
 		return err
 	}
 	if err := webPortFree(app, app); err != nil {
@@ -202,8 +202,8 @@ func (m *Manager) hostsFree(app workload.App) error {
 	return nil
 }
 
-// leadsToHosts rejects an app if a service with a hostname is not reachable from all nodes.
-func (m *Manager) leadsToHosts(app workload.App) error {
+// checkHostRouting rejects an app if a service with a hostname is not reachable from all nodes.
+func (m *Manager) checkHostRouting(app workload.App) error {
 	for _, n := range m.opts.Nodes.Values() { // masters also authenticate with their node names
 		if slices.Contains(app.Hosts(), n.Name) {
 			return refusef("use a longer name, such as shop.example.org", "%w: %s is the name of a node", topology.ErrHostTaken, n.Name)

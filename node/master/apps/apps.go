@@ -396,9 +396,9 @@ func (m *Manager) Understandable(app workload.App) (workload.App, []string) {
 	return reduced, append(notes, fmt.Sprintf("ignoring tmpfs options (%s) because piccolo on %s is too old: upgrade it and deploy again", strings.Join(options, ", "), strings.Join(old.Nodes, ", ")))
 }
 
-// MayHold returns an error if a node is too old to be a master, because it would drop unknown fields of apps, missing
+// CheckMasterFormat returns an error if a node is too old to be a master, because it would drop unknown fields of apps, missing
 // data records or nodes.
-func (m *Manager) MayHold(n topology.Node) error {
+func (m *Manager) CheckMasterFormat(n topology.Node) error {
 	if len(m.left.All()) > 0 {
 		if err := topology.Understood([]topology.Node{n}, 1, "app data on removed nodes"); err != nil {
 			return err

@@ -91,7 +91,7 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 	if exists && have.Value.App != "" {
 		return have.Value, false, topology.Invalidf("store %s %s: it was deployed with app %s and is read-only: redeploy the app with the new content", kind, name, have.Value.App)
 	}
-	if err := m.roomFor(kind, name, len(content), nil); err != nil {
+	if err := m.checkFileQuota(kind, name, len(content), nil); err != nil {
 		return workload.File{}, false, err
 	}
 	for _, r := range m.apps.All() {
@@ -143,8 +143,8 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 	return f, true, t.Wait(ctx, revision)
 }
 
-// roomFor rejects a file that would exceed the cluster's limits, not counting the dropped files.
-func (m *Manager) roomFor(kind workload.FileKind, name string, size int, dropped map[string]bool) error {
+// checkFileQuota rejects a file that would exceed the cluster's limits, not counting the dropped files.
+func (m *Manager) checkFileQuota(kind workload.FileKind, name string, size int, dropped map[string]bool) error {
 	number, sum := 1, size
 	for _, r := range m.filesOf(kind).All() {
 		if r.Key != name && !dropped[r.Key] {
@@ -157,8 +157,8 @@ func (m *Manager) roomFor(kind workload.FileKind, name string, size int, dropped
 	return nil
 }
 
-// roomInShare is like roomFor for the quota of the app that f belongs to.
-func (m *Manager) roomInShare(kind workload.FileKind, f workload.File, dropped map[string]bool) error {
+// checkAppFileQuota is like checkFileQuota for the quota of the app that f belongs to.
+func (m *Manager) checkAppFileQuota(kind workload.FileKind, f workload.File, dropped map[string]bool) error {
 	number, sum := 1, f.Bytes
 	for _, r := range m.filesOf(kind).All() {
 		if r.Value.App == f.App && !dropped[r.Key] {
@@ -190,7 +190,7 @@ var errNotYours = errors.New("not used by this node's plan")
 
 // FileFor returns a file to a node whose plan uses it. The call must use the connection of the node's session.
 func (m *Manager) FileFor(ctx context.Context, connection, node string, kind workload.FileKind, name string) (workload.File, error) {
-	if err := m.opts.Sessions.Attends(ctx, connection, node); err != nil {
+	if err := m.opts.Sessions.CheckConnection(ctx, connection, node); err != nil {
 		return workload.File{}, err
 	}
 	plan, _ := m.opts.Plans.Get(node)
@@ -244,10 +244,10 @@ func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, na
 		return r.Value, false, t.Wait(ctx, revision)
 	}
 	room := func(dropped map[string]bool) error {
-		if err := m.roomFor(kind, f.Name, len(content), dropped); err != nil || !limited {
+		if err := m.checkFileQuota(kind, f.Name, len(content), dropped); err != nil || !limited {
 			return err
 		}
-		return m.roomInShare(kind, f, dropped)
+		return m.checkAppFileQuota(kind, f, dropped)
 	}
 	if err := room(idle); err != nil {
 		return workload.File{}, false, err

@@ -62,10 +62,10 @@ func TestOlderMaster(t *testing.T) {
 	board := c.ready("board")
 	is := func(when string, refused bool) {
 		t.Helper()
-		if err := c.MayHold(topology.Node{Name: "old"}); errors.Is(err, topology.ErrOutdated) != refused {
+		if err := c.CheckMasterFormat(topology.Node{Name: "old"}); errors.Is(err, topology.ErrOutdated) != refused {
 			t.Errorf("%s, an older node as a master: %v", when, err)
 		}
-		if err := c.MayHold(topology.Node{Name: "new", Format: topology.Format}); err != nil {
+		if err := c.CheckMasterFormat(topology.Node{Name: "new", Format: topology.Format}); err != nil {
 			t.Errorf("%s, a node of today as a master: %v", when, err)
 		}
 	}

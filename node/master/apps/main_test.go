@@ -57,7 +57,7 @@ func newCluster(t testing.TB, edit ...func(*Options)) *cluster {
 	var fresh *mirror.Freshness
 	o := Options{
 		Store: s, Config: func() (topology.Config, bool) { return topology.DefaultConfig(), !c.damaged.Load() }, Nodes: nodes, Plans: plans, Reports: reports, Leases: c.leases,
-		Sessions: c, Fresh: func(ctx context.Context) error { return fresh.Pass(ctx) }, Ready: ready, Watchers: c, Tell: c.Log, Now: c.now, Logger: logger,
+		Sessions: c, Fresh: func(ctx context.Context) error { return fresh.Pass(ctx) }, Ready: ready, Watchers: c, LogEvent: c.Log, Now: c.now, Logger: logger,
 		Contested: func(string) bool { return false }, OnApps: func() { c.changes.Add(1) }, OnImages: func() {},
 		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
 		SignHost:   func(string) ([]byte, error) { return nil, errors.New("no authority") },
@@ -184,8 +184,8 @@ func (c *cluster) heard(part string) bool {
 	return strings.Contains(strings.Join(c.lines, "\n"), part)
 }
 
-// Attends is of Sessions, as what follows.
-func (c *cluster) Attends(_ context.Context, _, node string) error {
+// CheckConnection is of Sessions, as what follows.
+func (c *cluster) CheckConnection(_ context.Context, _, node string) error {
 	if !c.Attached(node) {
 		return topology.ErrUnknownNode
 	}

@@ -21,8 +21,8 @@ import (
 
 // Sessions provides the state of nodes that is not in their records.
 type Sessions interface {
-	// Attends returns an error unless the call uses the connection of the node's session.
-	Attends(ctx context.Context, connection, node string) error
+	// CheckConnection returns an error unless the call uses the connection of the node's session.
+	CheckConnection(ctx context.Context, connection, node string) error
 	// Attached reports whether a node has a session with any master.
 	Attached(node string) bool
 	// Leased returns when this master last knew the node to hold a lease, or the zero time. LeaseTTL returns the
@@ -62,8 +62,8 @@ type Options struct {
 	// Ready is closed once all mirrors are filled.
 	Ready    <-chan struct{}
 	Watchers Watchers
-	// Tell adds a line to the cluster log and history. node is a node name.
-	Tell func(kind, node, message string)
+	// LogEvent adds a line to the cluster log and history. node is a node name.
+	LogEvent func(kind, node, message string)
 	// AlertsUse reports whether a notification channel uses a secret. It may be nil.
 	AlertsUse func(secret string) bool
 	// Upgrade returns the upgrade order for a node's plan. It may be nil.
@@ -123,13 +123,13 @@ type Manager struct {
 	connect atomic.Bool
 	// stopped has the results of the leader's probes, nil on other masters.
 	stopped atomic.Pointer[stoppedNodes]
-	// tellApps wakes Run.
-	tellApps chan struct{}
+	// statusChanged wakes Run.
+	statusChanged chan struct{}
 }
 
 // New returns a Manager without starting it.
 func New(o Options) *Manager {
-	m := &Manager{opts: o, replan: make(chan struct{}, 1), order: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), tellApps: make(chan struct{}, 1)}
+	m := &Manager{opts: o, replan: make(chan struct{}, 1), order: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), statusChanged: make(chan struct{}, 1)}
 	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", func(string, *workload.AppRecord, *workload.AppRecord) { m.workChanged() })
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
 	m.secrets = mirror.New(o.Store, o.Logger, "secrets", "secret", func(string, *workload.File, *workload.File) { m.workChanged() })
@@ -168,7 +168,7 @@ func (m *Manager) Replan() { wake.Up(m.replan) }
 // Changed requests that the status of apps and instances be published again.
 func (m *Manager) Changed() {
 	if mirror.Closed(m.opts.Ready) {
-		wake.Up(m.tellApps)
+		wake.Up(m.statusChanged)
 	}
 }
 
@@ -194,7 +194,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			}
 		}
 		told = now
-		if !loop.Wait(ctx, m.tellApps, 0) {
+		if !loop.Wait(ctx, m.statusChanged, 0) {
 			return nil
 		}
 	}
@@ -204,11 +204,11 @@ func (m *Manager) Run(ctx context.Context) error {
 func (m *Manager) publishWork(move placement.Move) {
 	move = m.named(move)
 	m.opts.Logger.Info("instance assignment changed", "app", move.App, "instance", move.Instance, "from", move.FromName, "to", move.ToName, "why", move.Why)
-	m.opts.Tell("Placed", move.ToName, moveWords(move))
+	m.opts.LogEvent("Placed", move.ToName, describeMove(move))
 }
 
-// moveWords describes a move whose node names are filled in.
-func moveWords(move placement.Move) string {
+// describeMove describes a move whose node names are filled in.
+func describeMove(move placement.Move) string {
 	switch {
 	case move.From == "":
 		return fmt.Sprintf("%s assigned to %s: %s", move.Instance, move.ToName, move.Why)
@@ -242,8 +242,8 @@ func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	if new.Reason != "" {
 		message += ": " + new.Reason
 	}
-	m.opts.Tell("App", "", message)
+	m.opts.LogEvent("App", "", message)
 	for _, line := range new.Log {
-		m.opts.Tell("App", "", "app "+new.App+" said: "+line)
+		m.opts.LogEvent("App", "", "app "+new.App+" said: "+line)
 	}
 }

@@ -184,7 +184,7 @@ func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 		}
 		notes = append(notes, m.joinOwner(app, name)...)
 		var note string
-		if leads[name], note = m.leadsToAllNodes(app, name, app.Networks[name]); note != "" {
+		if leads[name], note = m.spansAllNodes(app, name, app.Networks[name]); note != "" {
 			notes = append(notes, note)
 		}
 	}
@@ -239,8 +239,8 @@ func ofNode(p workload.PublishedPort) bool {
 	return err == nil && !a.IsUnspecified() || p.HostPort == 22 || p.HostPort == 53
 }
 
-// leadsToAllNodes reports whether an app's network spans all nodes, and returns a note for the user.
-func (m *Manager) leadsToAllNodes(app workload.App, name string, n workload.Network) (bool, string) {
+// spansAllNodes reports whether an app's network spans all nodes, and returns a note for the user.
+func (m *Manager) spansAllNodes(app workload.App, name string, n workload.Network) (bool, string) {
 	if app.DefinesNetwork(name) {
 		return false, ""
 	}
@@ -264,7 +264,7 @@ func (m *Manager) leadsToAllNodes(app workload.App, name string, n workload.Netw
 		}
 		made = made || !other.Networks[key].External
 	}
-	switch on := m.madeByHand(n.Name); {
+	switch on := m.createdManually(n.Name); {
 	case !n.External || made || joined:
 	case len(on) > 0:
 		return false, fmt.Sprintf("network %s was created manually on %s and is local to that node: run `podman network rm %s` there and deploy again to make it span all nodes", n.Name, on[0], n.Name)
@@ -274,8 +274,8 @@ func (m *Manager) leadsToAllNodes(app workload.App, name string, n workload.Netw
 	return true, note
 }
 
-// madeByHand returns the nodes on which a network with this name was created manually.
-func (m *Manager) madeByHand(network string) (on []string) {
+// createdManually returns the nodes on which a network with this name was created manually.
+func (m *Manager) createdManually(network string) (on []string) {
 	for _, n := range m.opts.Nodes.Values() {
 		if report, _ := m.opts.Reports.Get(n.ID); slices.Contains(report.Value.Networks, network) {
 			on = append(on, n.Name)

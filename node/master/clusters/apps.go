@@ -160,8 +160,8 @@ type attempt struct {
 	state workload.AppState
 }
 
-// handDown deploys apps to a child and removes those it should no longer run, until its session ends.
-func (m *Manager) handDown(ctx context.Context, id string, s *session) {
+// syncApps deploys apps to a child and removes those it should no longer run, until its session ends.
+func (m *Manager) syncApps(ctx context.Context, id string, s *session) {
 	for {
 		next := time.Duration(0)
 		for _, a := range m.dueApps(id, s) {
@@ -179,7 +179,7 @@ func (m *Manager) handDown(ctx context.Context, id string, s *session) {
 				continue
 			}
 			last.refusal, last.state = "", m.stateOf(s, a.App.Name)
-			if err := s.giveApp(ctx, a); ctx.Err() != nil || s.http.Err() != nil {
+			if err := s.sendApp(ctx, a); ctx.Err() != nil || s.http.Err() != nil {
 				return // not a rejection: the next session resends the app immediately
 			} else if err != nil {
 				last.refusal, last.pause = err.Error(), min(2*last.pause, lastRetryApp)
@@ -198,13 +198,13 @@ func (m *Manager) handDown(ctx context.Context, id string, s *session) {
 }
 
 func (m *Manager) stateOf(s *session, name string) workload.AppState {
-	app, _ := appOf(*m.told(s), name)
+	app, _ := appOf(*m.lastSummary(s), name)
 	return app.State
 }
 
 // dueApps returns the apps that must be deployed to, updated on or removed from a child.
 func (m *Manager) dueApps(id string, s *session) []workload.ClusterApp {
-	told := m.told(s)
+	told := m.lastSummary(s)
 	c, ok := m.children.Get(id)
 	if told == nil || !ok {
 		return nil
@@ -226,8 +226,8 @@ func (m *Manager) dueApps(id string, s *session) []workload.ClusterApp {
 	return out
 }
 
-// giveApp sends an app, or its removal, to the child.
-func (s *session) giveApp(ctx context.Context, a workload.ClusterApp) error {
+// sendApp sends an app, or its removal, to the child.
+func (s *session) sendApp(ctx context.Context, a workload.ClusterApp) error {
 	ctx, cancel := context.WithTimeout(ctx, giveTimeout)
 	defer cancel()
 	body, err := json.Marshal(a)
@@ -256,14 +256,14 @@ func (s *session) giveApp(ctx context.Context, a workload.ClusterApp) error {
 // maxReason is the maximum length in bytes of a child's rejection message.
 const maxReason = 1 << 10
 
-// receiveApp is the child's side of giveApp.
+// receiveApp is the child's side of sendApp.
 func (m *Manager) receiveApp(w http.ResponseWriter, r *http.Request) {
 	var a workload.ClusterApp
 	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxApp))
 	in.DisallowUnknownFields() // do not silently drop fields from a newer parent
 	err := in.Decode(&a)
 	if err == nil {
-		err = m.obey(r.Context(), a)
+		err = m.apply(r.Context(), a)
 	}
 	if err != nil {
 		w.WriteHeader(http.StatusConflict)
@@ -273,8 +273,8 @@ func (m *Manager) receiveApp(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// obey deploys or removes an app on behalf of the parent and records the applied revision.
-func (m *Manager) obey(ctx context.Context, a workload.ClusterApp) error {
+// apply deploys or removes an app on behalf of the parent and records the applied revision.
+func (m *Manager) apply(ctx context.Context, a workload.ClusterApp) error {
 	p, ok := m.parent.Get(parentKey)
 	if !ok {
 		return errors.New("this cluster has no parent")
@@ -286,7 +286,7 @@ func (m *Manager) obey(ctx context.Context, a workload.ClusterApp) error {
 	m.mu.Lock()
 	local := m.local
 	m.mu.Unlock()
-	if err := local.Obey(ctx, p.Value.ID, a); err != nil {
+	if err := local.Apply(ctx, p.Value.ID, a); err != nil {
 		return err
 	}
 	revision, _, err := m.parent.Collection.Modify(ctx, parentKey, func(p *parent) error {

@@ -119,7 +119,7 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if err != nil {
 		return none, err
 	}
-	m.opts.Tell("ClusterJoined", "", "cluster "+r.Name+" joined as a child")
+	m.opts.LogEvent("ClusterJoined", "", "cluster "+r.Name+" joined as a child")
 	a := workload.ClusterAdmission{ID: own.ID, Name: own.Name}
 	a.Masters = m.masters()
 	return a, nil
@@ -163,7 +163,7 @@ func (m *Manager) Children() []workload.ChildCluster {
 		c := workload.ChildCluster{ID: r.Key, Name: r.Value.Name, Labels: r.Value.Labels, JoinedAt: r.Value.JoinedAt, AsOf: r.Value.HeardAt, Summary: r.Value.Summary}
 		if s := open[r.Key]; s != nil {
 			c.Connected, c.AsOf = true, time.Time{}
-			if told := m.told(s); told != nil {
+			if told := m.lastSummary(s); told != nil {
 				c.Summary = *told
 			}
 		}
@@ -173,7 +173,7 @@ func (m *Manager) Children() []workload.ChildCluster {
 	return out
 }
 
-func (m *Manager) told(s *session) *workload.ClusterSummary {
+func (m *Manager) lastSummary(s *session) *workload.ClusterSummary {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return s.summary
@@ -198,7 +198,7 @@ func (m *Manager) RemoveChild(ctx context.Context, name string) error {
 	if err := m.children.Commit(ctx, m.children.Collection.OpDelete(r.Key, store.AnyRevision)); err != nil {
 		return err
 	}
-	m.opts.Tell("ClusterRemoved", "", "child cluster "+r.Value.Name+" was removed")
+	m.opts.LogEvent("ClusterRemoved", "", "child cluster "+r.Value.Name+" was removed")
 	return nil
 }
 
@@ -296,7 +296,7 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	name := m.name(id)
 	m.opts.Logger.Info("child cluster connected", "cluster", name)
 	var giving sync.WaitGroup
-	giving.Go(func() { m.handDown(ctx, id, s) })
+	giving.Go(func() { m.syncApps(ctx, id, s) })
 	err = m.listen(ctx, id, s)
 	cancel()
 	giving.Wait()
@@ -311,7 +311,7 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	}
 	m.opts.Logger.Info("child cluster disconnected", "cluster", name, "error", err)
 	if m.name(id) != "" { // otherwise the child was removed
-		m.remember(context.WithoutCancel(ctx), id, s)
+		m.saveChild(context.WithoutCancel(ctx), id, s)
 	}
 }
 
@@ -347,7 +347,7 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 		m.mu.Unlock()
 		wake.Up(s.news)
 		if r, ok := m.children.Get(id); ok && m.opts.Now().Sub(r.Value.HeardAt) > rememberEvery {
-			m.remember(ctx, id, s)
+			m.saveChild(ctx, id, s)
 		}
 		if !wake.Sleep(ctx, summaryRate) {
 			return ctx.Err()
@@ -355,11 +355,11 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 	}
 }
 
-// remember stores a child's latest summary, so that the next leader has it even if the child stays disconnected.
-func (m *Manager) remember(ctx context.Context, id string, s *session) {
+// saveChild stores a child's latest summary, so that the next leader has it even if the child stays disconnected.
+func (m *Manager) saveChild(ctx context.Context, id string, s *session) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	told := m.told(s)
+	told := m.lastSummary(s)
 	_, _, err := m.children.Collection.Modify(ctx, id, func(c *child) error {
 		c.HeardAt = m.opts.Now().Add(-time.Since(time.Unix(0, s.conn.at.Load())))
 		if told != nil {

@@ -35,9 +35,9 @@ type Parents interface {
 type Local interface {
 	// API returns a handler that serves requests on behalf of a user of the parent.
 	API(user string) http.Handler
-	// Obey deploys or removes an app for the parent with the given ID. It does not change an app that was stopped or
+	// Apply deploys or removes an app for the parent with the given ID. It does not change an app that was stopped or
 	// deployed locally.
-	Obey(ctx context.Context, parent string, a workload.ClusterApp) error
+	Apply(ctx context.Context, parent string, a workload.ClusterApp) error
 }
 
 // ErrRefused means that the parent has removed this cluster or never registered it.
@@ -58,10 +58,10 @@ type Options struct {
 	Parents Parents
 	// Changed is called when the parent or the set of children changes. It must not block.
 	Changed func()
-	// Tell records an event in the cluster's log and history.
-	Tell   func(kind, node, message string)
-	Now    func() time.Time
-	Logger *slog.Logger
+	// LogEvent records an event in the cluster's log and history.
+	LogEvent func(kind, node, message string)
+	Now      func() time.Time
+	Logger   *slog.Logger
 }
 
 // child is the stored record of a child cluster, keyed by its ID.

@@ -97,7 +97,7 @@ type pastNode struct {
 	received, told uint64
 	pending        []workload.Past
 	bytes          int
-	// doubt is the stored sequence number before a failed write that may still have been committed, or nil.
+	// markUncertain is the stored sequence number before a failed write that may still have been committed, or nil.
 	doubt *uint64
 }
 
@@ -229,8 +229,8 @@ func (h *History) publish(name string, entries []workload.Past, late bool) {
 	}
 }
 
-// Tell records a cluster event if this master is the leader. node is a node name.
-func (h *History) Tell(kind, node, message string) {
+// LogEvent records a cluster event if this master is the leader. node is a node name.
+func (h *History) LogEvent(kind, node, message string) {
 	if _, leads := h.opts.Leading(); !leads {
 		return
 	}

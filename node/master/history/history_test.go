@@ -29,7 +29,7 @@ func pasts(from, to uint64, size int) []workload.Past {
 // remembered are the sequences that the store has of a node.
 func (c *cluster) remembered(node string) (out []uint64) {
 	c.t.Helper()
-	all, err := c.Remember(c.t.Context(), node, time.Time{}, math.MaxInt)
+	all, err := c.Events(c.t.Context(), node, time.Time{}, math.MaxInt)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -204,14 +204,14 @@ func TestWriteInDoubt(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	b := c.join("kitchen")
-	c.Tell("NodeReady", "kitchen", "before")
+	c.LogEvent("NodeReady", "kitchen", "before")
 	if err := c.commit(t.Context(), c.waiting()...); err != nil {
 		t.Fatal(err)
 	}
 	e := pasts(1, 1, 0)[0]
 	e.Kind, e.Data = workload.PastAudit, map[string]string{"principal": "user root", "action": "apps:stop"}
 	b.send("log", true, e)
-	c.Tell("NodeReady", "kitchen", "in doubt")
+	c.LogEvent("NodeReady", "kitchen", "in doubt")
 	var writes []pastWrite
 	for _, id := range []string{b.n.ID, clusterPast} {
 		w, err := c.write(t.Context(), id, true)
@@ -223,12 +223,12 @@ func TestWriteInDoubt(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c.doubt(writes)
-	c.Tell("NodeReady", "kitchen", "after")
+	c.markUncertain(writes)
+	c.LogEvent("NodeReady", "kitchen", "after")
 	if err := c.commit(t.Context(), c.waiting()...); err != nil {
 		t.Fatal(err)
 	}
-	all, err := c.Remember(t.Context(), "", time.Time{}, math.MaxInt)
+	all, err := c.Events(t.Context(), "", time.Time{}, math.MaxInt)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -333,7 +333,7 @@ func TestRememberPage(t *testing.T) {
 		last += 60
 		b.send("log", false, entries...)
 	}
-	all, err := c.Remember(t.Context(), b.n.ID, time.Time{}, 50)
+	all, err := c.Events(t.Context(), b.n.ID, time.Time{}, 50)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -347,7 +347,7 @@ func TestHistoryKeepsReasons(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	message := strings.Repeat("it was done ", 10) + "because of this"
-	c.Tell("Test", "kitchen", message)
+	c.LogEvent("Test", "kitchen", message)
 	c.History.mu.Lock()
 	defer c.History.mu.Unlock()
 	waiting := c.of(clusterPast, clusterPast).pending

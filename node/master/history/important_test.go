@@ -34,7 +34,7 @@ func TestErrorsOutliveChatter(t *testing.T) {
 		}
 		b.send("log", false, chatter...)
 	}
-	all, err := c.Remember(t.Context(), "board", time.Time{}, 100_000)
+	all, err := c.Events(t.Context(), "board", time.Time{}, 100_000)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -129,7 +129,7 @@ func (h *History) commitSome(ctx context.Context, ids []string) error {
 			case errors.Is(err, store.ErrConflict), errors.Is(err, store.ErrExists), errors.Is(err, store.ErrNotFound):
 				continue // another master wrote first, or a node was removed
 			case err != nil:
-				h.doubt(writes)
+				h.markUncertain(writes)
 				return err
 			}
 			if !h.closing { // the mirror no longer updates during shutdown
@@ -144,8 +144,8 @@ func (h *History) commitSome(ctx context.Context, ids []string) error {
 	return fmt.Errorf("%w (after %d attempts)", lost, historyTries)
 }
 
-// doubt records that the outcome of these writes is unknown.
-func (h *History) doubt(writes []pastWrite) {
+// markUncertain records that the outcome of these writes is unknown.
+func (h *History) markUncertain(writes []pastWrite) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, w := range writes {
@@ -431,16 +431,16 @@ func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit in
 	return out, nil
 }
 
-// Remembered is a history entry with the name of its node, which is empty for cluster-wide events.
-type Remembered struct {
+// Event is a history entry with the name of its node, which is empty for cluster-wide events.
+type Event struct {
 	Node string
 	workload.Past
 }
 
-// Remember returns the stored entries since the given time, oldest first, including at least the newest limit entries
+// Events returns the stored entries since the given time, oldest first, including at least the newest limit entries
 // of each node. node is a name or ID, or "" for all nodes. Timestamps are corrected where the clock error is known.
-func (h *History) Remember(ctx context.Context, node string, since time.Time, limit int) ([]Remembered, error) {
-	var out []Remembered
+func (h *History) Events(ctx context.Context, node string, since time.Time, limit int) ([]Event, error) {
+	var out []Event
 	for _, c := range h.cursors.All() {
 		name := ""
 		if n, ok := h.opts.Nodes.Get(c.Key); ok {
@@ -458,7 +458,7 @@ func (h *History) Remember(ctx context.Context, node string, since time.Time, li
 		}
 		workload.CorrectTimes(entries, workload.Past{})
 		for _, e := range entries {
-			r := Remembered{name, e}
+			r := Event{name, e}
 			if c.Key == clusterPast {
 				r.Node, r.Sequence = e.Data["node"], 0
 			}
@@ -467,6 +467,6 @@ func (h *History) Remember(ctx context.Context, node string, since time.Time, li
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b Remembered) int { return a.At.Compare(b.At) })
+	slices.SortStableFunc(out, func(a, b Event) int { return a.At.Compare(b.At) })
 	return out, nil
 }

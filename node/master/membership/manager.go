@@ -21,8 +21,8 @@ type Cluster interface {
 	LastHeard(n topology.Node) *time.Time
 	// HasBadLinks reports whether the node has an active degraded-link alert.
 	HasBadLinks(node string) bool
-	// MayHold returns an error if a node's version is too old for the data that masters store.
-	MayHold(n topology.Node) error
+	// CheckMasterFormat returns an error if a node's version is too old for the data that masters store.
+	CheckMasterFormat(n topology.Node) error
 	// Raise activates an alert until Clear is called.
 	Raise(ctx context.Context, a workload.Alert) (stands bool)
 	Clear(ctx context.Context, kind, node string) (gone bool)
@@ -37,8 +37,8 @@ type Options struct {
 	Cluster Cluster
 	// Fresh blocks until the mirrors reflect every write that any master has acknowledged.
 	Fresh func(ctx context.Context) error
-	// Tell records an event in the cluster's log and history. node is a node name.
-	Tell func(kind, node, message string)
+	// LogEvent records an event in the cluster's log and history. node is a node name.
+	LogEvent func(kind, node, message string)
 	// SeatLimit is how long a new master may take to join the store. The default is 10 min.
 	SeatLimit time.Duration
 	// ReplaceAfter overrides the topology's setting in tests.
@@ -58,7 +58,7 @@ type Manager struct {
 
 // New returns a Manager. It starts no goroutines.
 func New(o Options) *Manager {
-	o.SeatLimit, o.PairPatience = cmp.Or(o.SeatLimit, seatLimit), cmp.Or(o.PairPatience, pairPatience)
+	o.SeatLimit, o.PairPatience = cmp.Or(o.SeatLimit, seatLimit), cmp.Or(o.PairPatience, pairTimeout)
 	return &Manager{opts: o, wake: make(chan struct{}, 1)}
 }
 

@@ -258,7 +258,7 @@ func (m *Manager) SetRole(ctx context.Context, id string, role topology.Role) (n
 			if n.TunnelIP != "" {
 				return fmt.Errorf("make node %s a master: %w: the node is behind a router, but a master must be reachable from all nodes", n.Name, topology.ErrTransition)
 			}
-			if err := m.opts.Cluster.MayHold(*n); err != nil {
+			if err := m.opts.Cluster.CheckMasterFormat(*n); err != nil {
 				return fmt.Errorf("make node %s a master: %w", n.Name, err)
 			}
 		}
@@ -318,7 +318,7 @@ func (m *Manager) PublishRole(old, new topology.Node) {
 		if new.RoleReason != "" {
 			message += ": " + new.RoleReason
 		}
-		m.opts.Tell("NodeRole", new.Name, message)
+		m.opts.LogEvent("NodeRole", new.Name, message)
 	}
 	switch {
 	case old.Seat == new.Seat:
@@ -329,12 +329,12 @@ func (m *Manager) PublishRole(old, new topology.Node) {
 				voters++
 			}
 		}
-		m.opts.Tell("MasterVotes", new.Name, fmt.Sprintf("became a voter (voting masters: %d)", voters))
+		m.opts.LogEvent("MasterVotes", new.Name, fmt.Sprintf("became a voter (voting masters: %d)", voters))
 	case new.Seat == topology.SeatStandby:
-		m.opts.Tell("MasterFollows", new.Name, "became a standby: it has all data but no vote")
+		m.opts.LogEvent("MasterFollows", new.Name, "became a standby: it has all data but no vote")
 	}
 	if new.Role == topology.RoleMaster && old.IP != "" && new.IP != old.IP {
-		m.opts.Tell("MasterMoved", new.Name, fmt.Sprintf("address changed to %s (was %s)", workload.HostPort(new.IP, new.APIPort), old.IP))
+		m.opts.LogEvent("MasterMoved", new.Name, fmt.Sprintf("address changed to %s (was %s)", workload.HostPort(new.IP, new.APIPort), old.IP))
 	}
 }
 
@@ -383,9 +383,9 @@ func (m *Manager) MayRemove(ctx context.Context, n topology.Node) (rest []store.
 }
 
 const (
-	// pairPatience is how long a cluster must have exactly two healthy voters before one becomes a standby. A third
+	// pairTimeout is how long a cluster must have exactly two healthy voters before one becomes a standby. A third
 	// master may be about to join.
-	pairPatience = 10 * time.Second
+	pairTimeout = 10 * time.Second
 	// pairPause is the polling interval during that time.
 	pairPause = time.Second
 )
@@ -413,7 +413,7 @@ func (o *leaderTerm) demoteSecondVoter(ctx context.Context, peers []store.Peer) 
 	if err := o.m.opts.Store.Remove(ctx, second); err != nil {
 		return 0, fmt.Errorf("make %s a standby: %w", o.m.opts.Nodes.NameOf(second), err)
 	}
-	o.m.opts.Tell("MasterYields", o.m.opts.Nodes.NameOf(second), "demoted to standby: with two voters, losing either one would lose quorum")
+	o.m.opts.LogEvent("MasterYields", o.m.opts.Nodes.NameOf(second), "demoted to standby: with two voters, losing either one would lose quorum")
 	return pairPause, nil
 }
 

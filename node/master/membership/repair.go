@@ -42,7 +42,7 @@ func (o *leaderTerm) repair(ctx context.Context, peers []store.Peer) (again time
 	case topology.RepairReplace:
 		err = o.replaceMaster(ctx, step)
 	case topology.RepairPromote:
-		err = o.giveRole(ctx, step.Node.ID, topology.RoleMaster, step.Reason, func(n topology.Node) bool {
+		err = o.assignRole(ctx, step.Node.ID, topology.RoleMaster, step.Reason, func(n topology.Node) bool {
 			return n.Role == topology.RoleSub && n.Status == topology.StatusReady
 		})
 	}
@@ -68,7 +68,7 @@ func (o *leaderTerm) repairFacts(c topology.Config, peers []store.Peer) (f topol
 		}
 		s.Degraded = o.m.opts.Cluster.HasBadLinks(n.ID)
 		s.Failed = o.joiners.HasFailed(n.ID)
-		s.Outdated = n.Role == topology.RoleSub && o.m.opts.Cluster.MayHold(n) != nil
+		s.Outdated = n.Role == topology.RoleSub && o.m.opts.Cluster.CheckMasterFormat(n) != nil
 		f.Nodes = append(f.Nodes, s)
 	}
 	return f, silent
@@ -97,7 +97,7 @@ func (o *leaderTerm) demoteOutdated(ctx context.Context) (did bool, err error) {
 		if !staysMaster(n) || n.Lost() {
 			return nil
 		}
-		return o.m.opts.Cluster.MayHold(n)
+		return o.m.opts.Cluster.CheckMasterFormat(n)
 	}
 	for _, n := range o.m.opts.Nodes.Masters() {
 		why := outdated(n)
@@ -107,7 +107,7 @@ func (o *leaderTerm) demoteOutdated(ctx context.Context) (did bool, err error) {
 		if _, err := o.m.MayRemove(ctx, n); err != nil {
 			continue
 		}
-		return true, o.giveRole(ctx, n.ID, topology.RoleSub, why.Error(), func(n topology.Node) bool { return outdated(n) != nil })
+		return true, o.assignRole(ctx, n.ID, topology.RoleSub, why.Error(), func(n topology.Node) bool { return outdated(n) != nil })
 	}
 	return false, nil
 }
@@ -118,7 +118,7 @@ func (o *leaderTerm) replaceMaster(ctx context.Context, step topology.RepairStep
 	if err := o.m.opts.Store.Remove(ctx, step.Node.ID); err != nil {
 		return fmt.Errorf("remove master %s from the store: %w", step.Node.Name, err)
 	}
-	return o.giveRole(ctx, step.Node.ID, topology.RoleSub, step.Reason, func(n topology.Node) bool {
+	return o.assignRole(ctx, step.Node.ID, topology.RoleSub, step.Reason, func(n topology.Node) bool {
 		return n.Role == topology.RoleMaster && n.Lost() // a master that has returned rejoins the store
 	})
 }
@@ -131,15 +131,15 @@ func (o *leaderTerm) abandonPromotion(ctx context.Context, n topology.Node) erro
 	}
 	o.joiners.Failed(n.ID)
 	reason := fmt.Sprintf("the node did not join the masters within %s; check its log (journalctl --namespace +piccolo -u piccolo)", topology.Roughly(o.m.opts.SeatLimit))
-	err := o.giveRole(ctx, n.ID, topology.RoleSub, reason, func(n topology.Node) bool {
+	err := o.assignRole(ctx, n.ID, topology.RoleSub, reason, func(n topology.Node) bool {
 		return n.Role == topology.RoleMaster && n.Seat == topology.SeatJoining
 	})
 	wake.Up(o.m.wake)
 	return err
 }
 
-// giveRole sets a node's role if still holds for the node. Otherwise it triggers another reconciliation.
-func (o *leaderTerm) giveRole(ctx context.Context, id string, role topology.Role, reason string, still func(topology.Node) bool) error {
+// assignRole sets a node's role if still holds for the node. Otherwise it triggers another reconciliation.
+func (o *leaderTerm) assignRole(ctx context.Context, id string, role topology.Role, reason string, still func(topology.Node) bool) error {
 	_, err := o.m.opts.Cluster.ChangeNode(ctx, id, func(n *topology.Node) error {
 		if !still(*n) {
 			return fmt.Errorf("make node %s a %s: %w", n.Name, role, errOvertaken)

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// freshPatience is how long a read waits for a quorum. An election takes less.
-	freshPatience = 2 * time.Second
+	// freshTimeout is how long a read waits for a quorum. An election takes less.
+	freshTimeout = 2 * time.Second
 	// askProgressAgain is the delay before a progress request is repeated. The reply arrives within a millisecond or
 	// not at all.
 	askProgressAgain = 50 * time.Millisecond
@@ -48,7 +48,7 @@ func NewFreshness(s *store.Member, mirrors ...Any) *Freshness {
 // Pass blocks until the mirrors contain every write that any master acknowledged before the call. It returns
 // ErrNoQuorum after two seconds without a quorum.
 func (f *Freshness) Pass(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, freshPatience)
+	ctx, cancel := context.WithTimeout(ctx, freshTimeout)
 	defer cancel()
 	// A round in progress may have started before this read, so join the next one.
 	round := f.round.DoChan("", func() (any, error) {
@@ -73,7 +73,7 @@ func (f *Freshness) Pass(ctx context.Context) error {
 
 // ask runs one round. The round is shared between callers, so it has its own deadline.
 func (f *Freshness) ask() error {
-	ctx, cancel := context.WithTimeout(context.Background(), freshPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), freshTimeout)
 	defer cancel()
 	revision, err := f.store.NewestRevision(ctx)
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 const (
 	// retryMin and retryMax bound the backoff between delivery attempts.
 	retryMin, retryMax = 2 * time.Second, time.Minute
-	// failingPatience is how long a channel may fail before an alert is raised.
-	failingPatience = 5 * time.Minute
+	// failingTimeout is how long a channel may fail before an alert is raised.
+	failingTimeout = 5 * time.Minute
 )
 
 // courier delivers one channel's notifications and is the only writer of its outbox. Each channel has its own courier,
@@ -117,7 +117,7 @@ func (c *courier) failed(ctx context.Context, err error) {
 	}
 	c.pause = min(max(2*c.pause, retryMin), retryMax)
 	c.retry = time.Now().Add(c.pause)
-	if time.Since(c.failing) >= failingPatience {
+	if time.Since(c.failing) >= failingTimeout {
 		c.opts.Cluster.Raise(ctx, workload.Alert{
 			ID: alerting.FailingID(c.channel.Name), Kind: alerting.ChannelFailing, Severity: workload.SeverityWarning,
 			Message: "channel " + c.channel.Name + " is failing: notifications are queued", Hint: "run `piccolo alert test " + c.channel.Name + "` to see the error",

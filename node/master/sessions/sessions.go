@@ -192,16 +192,16 @@ func (s *Sessions) ContainerStats(ctx context.Context, id string) (map[string]wo
 	return a.Stats.Stats, nil
 }
 
-// TellView schedules sending the cluster view to the node.
-func (s *Session) TellView() {
+// SendView schedules sending the cluster view to the node.
+func (s *Session) SendView() {
 	s.mu.Lock()
 	s.view = true
 	s.mu.Unlock()
 	wake.Up(s.wake)
 }
 
-// TellKeyring schedules sending the gossip keyring to the node.
-func (s *Session) TellKeyring() {
+// SendKeyring schedules sending the gossip keyring to the node.
+func (s *Session) SendKeyring() {
 	s.mu.Lock()
 	s.keyring = true
 	s.mu.Unlock()

@@ -29,8 +29,8 @@ func TestMailbox(t *testing.T) {
 		}
 		s.Post(workload.Notice{PlanRevision: int64(10 - i%10)})
 		now.revision = int64(i)
-		s.TellView()
-		s.TellKeyring()
+		s.SendView()
+		s.SendKeyring()
 		s.Post(workload.Notice{Removed: "x"})
 	}
 	got := s.drain()

@@ -33,10 +33,10 @@ type Options struct {
 	Epoch uint64
 	// Changed is called when the upgrade orders or the alert may have changed. It must not block.
 	Changed func()
-	// Tell records an event in the cluster's log and history. node is a node name.
-	Tell   func(kind, node, message string)
-	Now    func() time.Time
-	Logger *slog.Logger
+	// LogEvent records an event in the cluster's log and history. node is a node name.
+	LogEvent func(kind, node, message string)
+	Now      func() time.Time
+	Logger   *slog.Logger
 }
 
 // Manager coordinates upgrades. It is safe for concurrent use.
@@ -217,19 +217,19 @@ func (m *Manager) PlanBack(ctx context.Context) (workload.Upgrade, error) {
 	if err != nil {
 		return r.Value, err
 	}
-	return m.wayBack(r.Value)
+	return m.rollbackOf(r.Value)
 }
 
 // Back rolls the nodes changed by the latest upgrade back to their previous binaries.
 func (m *Manager) Back(ctx context.Context, by string) (workload.Upgrade, error) {
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
-		back, err := m.wayBack(u)
+		back, err := m.rollbackOf(u)
 		back.ID, back.By = newID(), by
 		return back, err
 	})
 }
 
-func (m *Manager) wayBack(u workload.Upgrade) (workload.Upgrade, error) {
+func (m *Manager) rollbackOf(u workload.Upgrade) (workload.Upgrade, error) {
 	if u.State == "" {
 		return u, errNone
 	}
@@ -291,10 +291,10 @@ func (m *Manager) advance(ctx context.Context, term store.Term) time.Duration {
 func (m *Manager) logChanges(before, u workload.Upgrade) {
 	for i, s := range u.Steps {
 		if before.ID == u.ID && before.Steps[i].State != s.State {
-			m.opts.Tell("Upgrade", s.Name, strings.TrimSuffix(fmt.Sprintf("%s → %s: %s: %s", s.From, s.To, s.State, s.Message), ": "))
+			m.opts.LogEvent("Upgrade", s.Name, strings.TrimSuffix(fmt.Sprintf("%s → %s: %s: %s", s.From, s.To, s.State, s.Message), ": "))
 		}
 	}
 	if before.ID != u.ID || before.State != u.State {
-		m.opts.Tell("Upgrade", "", u.Title()+" is "+strings.ToLower(string(u.State)))
+		m.opts.LogEvent("Upgrade", "", u.Title()+" is "+strings.ToLower(string(u.State)))
 	}
 }

@@ -21,8 +21,8 @@ const (
 	maxPause     = 15 * time.Minute
 	// maxFailures limits the number of tracked names and addresses.
 	maxFailures = 1024
-	// hashPatience is how long a request may wait for its turn to hash a password.
-	hashPatience = 5 * time.Second
+	// hashTimeout is how long a request may wait for its turn to hash a password.
+	hashTimeout = 5 * time.Second
 )
 
 type failures struct {
@@ -43,7 +43,7 @@ func (m *Manager) hash(ctx context.Context, work func() error) error {
 	case m.hashing <- struct{}{}:
 		defer func() { <-m.hashing }()
 		return work()
-	case <-time.After(hashPatience):
+	case <-time.After(hashTimeout):
 		return fmt.Errorf("%w: too many pending password checks", topology.ErrTooOften)
 	case <-ctx.Done():
 		return ctx.Err()

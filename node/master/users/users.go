@@ -19,8 +19,8 @@ const (
 	maxUsers, maxKeys, maxKeysOfUser = 100, 200, 20
 	// usedEvery is how often a key's last use is stored. A metrics scraper uses its key constantly.
 	usedEvery = 24 * time.Hour
-	// readPatience is the timeout for the quorum read of a credential.
-	readPatience = 500 * time.Millisecond
+	// readTimeout is the timeout for the quorum read of a credential.
+	readTimeout = 500 * time.Millisecond
 )
 
 // Options configures a Manager. All fields are required.
@@ -222,7 +222,7 @@ func (m *Manager) rightsOf(ctx context.Context, k auth.KeyRecord) (auth.Rights, 
 // Credential reads a record with a quorum read. Without quorum it falls back to the local copy, so that read access
 // keeps working; nothing can be changed in that state.
 func Credential[T any](ctx context.Context, c *store.Collection[T], key string) (T, error) {
-	quick, cancel := context.WithTimeout(ctx, readPatience)
+	quick, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	r, err := c.Get(quick, key)
 	if errors.Is(err, store.ErrNoQuorum) {

@@ -103,11 +103,11 @@ func Hello(h workload.Hello) error {
 // Heartbeat rejects non-finite usage values and sanitizes the error message.
 func Heartbeat(h workload.Heartbeat) (workload.Heartbeat, error) {
 	u := h.Usage
-	figures := []float64{u.CPUPercent, u.Load1, u.DiskUsedPercent, u.FlashMBPerDay}
+	metrics := []float64{u.CPUPercent, u.Load1, u.DiskUsedPercent, u.FlashMBPerDay}
 	if u.Temperature != nil {
-		figures = append(figures, *u.Temperature)
+		metrics = append(metrics, *u.Temperature)
 	}
-	for _, f := range figures {
+	for _, f := range metrics {
 		if math.IsNaN(f) || math.IsInf(f, 0) {
 			return h, topology.Invalidf("usage contains a value that is not a finite number")
 		}

@@ -1,4 +1,4 @@
-package figures
+package usage
 
 import (
 	"math"
@@ -84,13 +84,13 @@ func (r *ring) add(s sample, at time.Duration) {
 		}
 		return
 	}
-	var unheard sample
-	for i := range unheard {
-		unheard[i] = float32(math.NaN())
+	var gap sample
+	for i := range gap {
+		gap[i] = float32(math.NaN())
 	}
 	if len(r.samples) > 0 {
 		for range min(number-r.last-1, r.most) {
-			r.push(unheard)
+			r.push(gap)
 		}
 	}
 	r.push(s)
