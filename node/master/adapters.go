@@ -25,8 +25,10 @@ func (m *Master) Apps() *apps.Manager { return m.apps }
 
 func (m *Master) newApps() *apps.Manager {
 	return apps.New(apps.Options{
-		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Leases: m.leases, Sessions: adapters{m}, Contested: m.hasPlanConflict,
-		Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher, LogEvent: m.log, OnApps: func() { wake.Up(m.trouble); m.clusters.Wake(); m.notifier.Wake() }, OnImages: m.opts.OnImages, Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
+		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Leases: m.leases,
+		Sessions: adapters{m}, Contested: m.hasPlanConflict, Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher,
+		LogEvent: m.log, OnApps: func() { m.Notify(AppsChanged) }, OnImages: m.opts.OnImages,
+		Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
 		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
 		AlertsUse: func(secret string) bool { return m.notifier.Config().Uses(secret) },
 		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey, Upgrade: m.upgrades.Order,

@@ -103,8 +103,7 @@ func (m *Master) clear(ctx context.Context, id string) (gone bool) {
 }
 
 func (m *Master) alertChanged(id string, old, new *workload.Alert) {
-	m.clusters.Wake()
-	m.notifier.Wake()
+	m.Notify(AlertsChanged)
 	if new == nil {
 		m.opts.Publisher.Publish("alert", id, nil)
 		m.log("Alert", old.NodeName, "cleared: "+old.Message)

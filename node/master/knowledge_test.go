@@ -116,7 +116,7 @@ func TestNotFreshBeforeReady(t *testing.T) {
 	m := must[*Master](t)(New(newCluster(t, nil).options(nil)))
 	var g errgroup.Group
 	t.Cleanup(func() { _ = g.Wait() }) // they end with the test's context
-	if !mirror.Follow(t.Context(), &g, slices.Concat(m.first, m.then)...) {
+	if !mirror.Follow(t.Context(), &g, slices.Concat(m.mirrors())...) {
 		t.Fatal("the mirrors were not filled")
 	}
 	if err := m.Fresh(t.Context()); !errors.Is(err, topology.ErrBehind) {

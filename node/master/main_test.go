@@ -299,7 +299,7 @@ func (c *cluster) waitStatus(id string, status topology.NodeStatus, reasons ...t
 func (c *cluster) revision() int64 {
 	c.t.Helper()
 	newest := must[int64](c.t)(c.store.Revision(c.t.Context()))
-	for _, t := range slices.Concat(c.first, c.then) { // etcd tells its watchers of a write a moment before it counts it
+	for _, t := range slices.Concat(c.mirrors()) { // etcd tells its watchers of a write a moment before it counts it
 		newest = max(newest, t.Seen())
 	}
 	return newest

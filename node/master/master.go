@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,7 +65,7 @@ type Options struct {
 	Peers sessions.Peers
 	// Epoch is the store's epoch as known to this node. The zero value is the first epoch.
 	Epoch workload.Epoch
-	// OnNewerEpoch is called when another node knows a newer epoch. OnNewerEpoch, OnNodeAhead and TakeOver must not block.
+	// OnNewerEpoch is called when another node knows a newer epoch. It must not block, nor must the next two.
 	OnNewerEpoch func()
 	// OnNodeAhead is called for each member whose session is refused because it knows a newer epoch.
 	OnNodeAhead func(node string, knows workload.Epoch)
@@ -134,8 +133,8 @@ type Master struct {
 	upgrades *upgrades.Manager
 	stats    *runtimeStats
 	usage    usage.History
-	// first and then together list all mirrors, in the order in which they are filled.
-	first, then []mirror.Any
+	// controllers does not change after Run is called.
+	controllers []Controller
 	// fresh lets reads see the writes of other masters.
 	fresh *mirror.Freshness
 	// publishing makes reading a value and publishing it atomic.
@@ -145,10 +144,10 @@ type Master struct {
 	registering chan struct{}
 	// term is set while this master is the leader.
 	term atomic.Pointer[leaderTerm]
-	// snapshot is the newest snapshot on this master's disk. heldAtLeast overrides the constant in tests. reassignBackups wakes
-	// assignBackups.
-	snapshot        atomic.Pointer[Snapshot]
-	heldAtLeast     time.Duration
+	// snapshot is the newest snapshot on this master's disk. heldAtLeast overrides the constant in tests.
+	snapshot    atomic.Pointer[Snapshot]
+	heldAtLeast time.Duration
+	// reassignBackups wakes assignBackups.
 	reassignBackups chan struct{}
 	// rotate wakes rotateKeys.
 	rotate chan struct{}
@@ -220,10 +219,11 @@ func New(o Options) (*Master, error) {
 	})
 	m.sessions = sessions.New(o.Peers, func(node string) time.Duration { return o.Prober.Profile(node).AnswerTime() })
 	m.monitor = m.newMonitor()
-	// Records that refer to nodes are loaded after the nodes.
-	m.first = []mirror.Any{m.nodes, m.cluster, m.epochs}
-	m.then = append(slices.Concat(m.apps.Mirrors(), m.clusters.Mirrors(), m.notifier.Mirrors()), m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.recovery, m.history.Mirror(), m.upgrades.Mirror())
-	m.fresh = mirror.NewFreshness(o.Store, slices.Concat(m.first, m.then)...)
+	first, _ := m.mirrors()
+	m.fresh = mirror.NewFreshness(o.Store, first...)
+	for _, c := range m.builtinControllers() {
+		m.Add(c)
+	}
 	return m, nil
 }
 
@@ -240,7 +240,7 @@ func (m *Master) Run(ctx context.Context) error {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	if mirror.Follow(ctx, g, m.first...) && mirror.Follow(ctx, g, m.then...) {
+	if first, then := m.mirrors(); mirror.Follow(ctx, g, first...) && mirror.Follow(ctx, g, then...) {
 		if err := m.checkCluster(ctx); err != nil {
 			g.Go(func() error { return err })
 		} else {
@@ -257,8 +257,10 @@ func (m *Master) Run(ctx context.Context) error {
 func (m *Master) serve(ctx context.Context, g *errgroup.Group) {
 	m.monitor.Begin()
 	close(m.ready)
-	for _, run := range []func(context.Context) error{m.announceViews, m.apps.Run, m.assignBackups, m.audit.Run, m.history.Run, m.monitor.Run, m.users.Run} {
-		g.Go(func() error { return run(ctx) })
+	for _, c := range m.controllers {
+		if c.Run != nil {
+			g.Go(func() error { return c.Run(ctx) })
+		}
 	}
 	g.Go(func() error { return m.opts.Store.Lead(ctx, m.lead) })
 }
@@ -292,22 +294,11 @@ func (m *Master) checkCluster(ctx context.Context) error {
 
 func (m *Master) clusterChanged(string, *topology.ClusterTopology, *topology.ClusterTopology) {
 	m.publishTopology()
-	m.apps.Replan()
-	wake.Up(m.announce)
-	wake.Up(m.trouble)
-	m.members.Wake()
+	m.Notify(ConfigChanged)
 }
 
 func (m *Master) nodeChanged(id string, old, new *topology.Node) {
-	m.apps.Replan()
-	m.apps.Changed() // losing a node changes the state of its instances even if no plan changes
-	wake.Up(m.announce)
-	m.members.Wake()
-	wake.Up(m.reassignBackups)
-	wake.Up(m.trouble)
-	m.clusters.Wake()
-	m.notifier.Wake()
-	m.upgrades.Wake()
+	m.Notify(NodesChanged)
 	defer m.publishTopology()
 	if new == nil {
 		m.publishNode(id)
@@ -390,12 +381,7 @@ func (m *Master) reportChanged(id string, old, new *workload.Report) {
 	m.publishContainers(id, old, new)
 	m.publishAlerts(id, old, new)
 	if old != nil || new != nil {
-		m.apps.Replan()
-		m.apps.Changed()
-		wake.Up(m.trouble)
-		m.clusters.Wake()
-		m.notifier.Wake()
-		m.upgrades.Wake()
+		m.Notify(ReportsChanged)
 	}
 }
 
@@ -411,16 +397,14 @@ type leaderTerm struct {
 
 // lead runs the leader's loops until the term ends or the master stops.
 func (m *Master) lead(ctx context.Context, term store.Term) error {
-	o := &leaderTerm{m: m, term: term}
 	g, ctx := errgroup.WithContext(ctx)
-	m.term.Store(o)
+	m.term.Store(&leaderTerm{m: m, term: term})
 	defer m.term.Store(nil)
 	m.opts.Logger.Info("became leader", "term", term.Number)
-	for _, run := range []func(context.Context) error{o.keepEpoch, o.rotateKeys, o.watchTrouble} {
-		g.Go(func() error { return run(ctx) })
-	}
-	for _, lead := range []func(context.Context, store.Term) error{m.monitor.Lead, m.apps.Lead, m.members.Lead, m.clusters.Lead, m.notifier.Lead, m.upgrades.Lead} {
-		g.Go(func() error { return lead(ctx, term) })
+	for _, c := range m.controllers {
+		if c.Lead != nil {
+			g.Go(func() error { return c.Lead(ctx, term) })
+		}
 	}
 	err := g.Wait()
 	m.opts.Logger.Info("stopped being leader", "term", term.Number)

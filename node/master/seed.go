@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -120,8 +121,8 @@ func revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 	}
 	out.Epoch = epoch.Value
 	nodes := store.NewCollection[topology.Node](st, "nodes", "node")
-	all, _, err := nodes.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+	all, _, err := records.Readable(ctx, nodes)
+	if err != nil {
 		return out, err
 	}
 	own := r.Node
@@ -187,8 +188,8 @@ func (out *Revived) classify(ctx context.Context, st *store.Member, nodes *store
 // opsForgetAlerts returns operations that delete a node's alerts. It skips unreadable alerts, which are never shown.
 func opsForgetAlerts(ctx context.Context, st *store.Member, node string) ([]store.Op, error) {
 	alerts := store.NewCollection[workload.Alert](st, "alerts", "alert")
-	all, _, err := alerts.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+	all, _, err := records.Readable(ctx, alerts)
+	if err != nil {
 		return nil, err
 	}
 	var ops []store.Op

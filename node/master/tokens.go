@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -20,15 +21,7 @@ func (m *Master) CreateAdminToken(ctx context.Context, r auth.APIRecord) error {
 
 // ListAdminTokens returns all administrator tokens.
 func (m *Master) ListAdminTokens(ctx context.Context) ([]auth.APIRecord, error) {
-	rows, _, err := m.admins.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
-		return nil, err
-	}
-	out := []auth.APIRecord{}
-	for _, r := range rows {
-		out = append(out, r.Value)
-	}
-	return out, nil
+	return records.Values(ctx, m.admins)
 }
 
 // DeleteAdminToken revokes an administrator token.
@@ -83,8 +76,8 @@ const (
 // ListTokens returns the join tokens, except those that expired more than a day ago. A leader with a trusted clock also
 // deletes those that expired more than tokenKept ago.
 func (m *Master) ListTokens(ctx context.Context) ([]auth.JoinRecord, error) {
-	rows, _, err := m.tokens.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+	rows, _, err := records.Readable(ctx, m.tokens)
+	if err != nil {
 		return nil, err
 	}
 	out := []auth.JoinRecord{}

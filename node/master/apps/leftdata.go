@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -43,16 +44,13 @@ func OpsLeaveRestored(ctx context.Context, st *store.Member, n topology.Node, no
 
 // listReadable skips unreadable records so that they do not block a restore.
 func listReadable[T any](ctx context.Context, st *store.Member, prefix, kind string) ([]store.Record[T], error) {
-	all, _, err := store.NewCollection[T](st, prefix, kind).List(ctx)
-	if errors.Is(err, store.ErrUnreadable) {
-		err = nil
-	}
+	all, _, err := records.Readable(ctx, store.NewCollection[T](st, prefix, kind))
 	return all, err
 }
 
-func values[T any](records []store.Record[T]) map[string]T {
-	out := make(map[string]T, len(records))
-	for _, r := range records {
+func values[T any](rows []store.Record[T]) map[string]T {
+	out := make(map[string]T, len(rows))
+	for _, r := range rows {
 		out[r.Key] = r.Value
 	}
 	return out

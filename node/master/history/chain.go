@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
 )
 
@@ -103,8 +104,8 @@ func (c *chain) appendAlone(ctx context.Context, e auth.AuditEntry) error {
 // rebuildHead reconstructs the head from the entries, so that a damaged head cannot block changes to the cluster. An
 // unreadable entry keeps its sequence number, and Verify reports it as missing.
 func (c *chain) rebuildHead(ctx context.Context, head auth.AuditHead) (auth.AuditHead, error) {
-	rows, _, err := c.entries.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+	rows, _, err := records.Readable(ctx, c.entries)
+	if err != nil {
 		return head, err
 	}
 	for _, r := range rows {
@@ -130,8 +131,8 @@ func (c *chain) rebuildHead(ctx context.Context, head auth.AuditHead) (auth.Audi
 // prune removes the oldest entries from the chain and deletes those that exceed their principal's share. The first
 // remaining entry holds the hash of the last removed one.
 func (c *chain) prune(ctx context.Context) error {
-	rows, _, err := c.entries.List(ctx) // outside the lock, so that changes are not delayed
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+	rows, _, err := records.Readable(ctx, c.entries) // outside the lock, so that changes are not delayed
+	if err != nil {
 		return err
 	}
 	select {
@@ -186,7 +187,7 @@ func (c *chain) surplus(rows []store.Record[auth.AuditEntry], first uint64) (out
 
 // Entries returns all readable entries, oldest first. Entries pruned from the chain have no sequence number.
 func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
-	chained, err := readable(ctx, c.entries)
+	chained, err := records.Values(ctx, c.entries)
 	if err != nil {
 		return nil, err
 	}
@@ -196,7 +197,7 @@ func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
 			e.Sequence, e.Previous, e.Hash = 0, "", ""
 		}
 	}
-	old, err := readable(ctx, c.unchained)
+	old, err := records.Values(ctx, c.unchained)
 	if err != nil {
 		return nil, err
 	}
@@ -211,18 +212,6 @@ func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
 	return slices.Concat(out, old), nil
 }
 
-func readable(ctx context.Context, c *store.Collection[auth.AuditEntry]) ([]auth.AuditEntry, error) {
-	rows, _, err := c.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
-		return nil, err
-	}
-	out := make([]auth.AuditEntry, len(rows))
-	for i, r := range rows {
-		out[i] = r.Value
-	}
-	return out, nil
-}
-
 // Verify checks that no entry is missing or modified.
 func (c *chain) Verify(ctx context.Context) (auth.AuditVerdict, error) {
 	before, err := c.head.Get(ctx, headKey)
@@ -230,7 +219,7 @@ func (c *chain) Verify(ctx context.Context) (auth.AuditVerdict, error) {
 	if err != nil && !lost {
 		return auth.AuditVerdict{}, err
 	}
-	entries, err := readable(ctx, c.entries)
+	entries, err := records.Values(ctx, c.entries)
 	if err != nil {
 		return auth.AuditVerdict{}, err
 	}

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"time"
 
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -376,8 +377,8 @@ func (h *History) cursor(ctx context.Context, id string) (c store.Record[pastCur
 
 // rebuild reconstructs a node's cursor from its readable batches. revision is the revision of the damaged cursor.
 func (h *History) rebuild(ctx context.Context, id string, revision int64) (pastCursor, error) {
-	rows, _, err := store.NewCollection[pastBatch](h.opts.Store, "history/"+id, "history").List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+	rows, _, err := records.Readable(ctx, store.NewCollection[pastBatch](h.opts.Store, "history/"+id, "history"))
+	if err != nil {
 		return pastCursor{}, fmt.Errorf("rebuild history cursor of node %s: %w", id, err)
 	}
 	// Every batch was written together with the cursor, so all batch numbers, including those of unreadable batches,

@@ -45,6 +45,9 @@ func NewFreshness(s *store.Member, mirrors ...Any) *Freshness {
 	return &Freshness{store: s, mirrors: mirrors, turn: make(chan struct{}, 1)}
 }
 
+// Add covers more mirrors. It must be called before Pass.
+func (f *Freshness) Add(mirrors ...Any) { f.mirrors = append(f.mirrors, mirrors...) }
+
 // Pass blocks until the mirrors contain every write that any master acknowledged before the call. It returns
 // ErrNoQuorum after two seconds without a quorum.
 func (f *Freshness) Pass(ctx context.Context) error {

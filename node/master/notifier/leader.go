@@ -2,7 +2,6 @@ package notifier
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/alerting/channel"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )
@@ -74,8 +74,8 @@ func (l *leader) tidy(ctx context.Context) {
 }
 
 func (l *leader) dropOrphans(ctx context.Context) error {
-	rows, _, err := l.outboxes.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
+	rows, _, err := records.Readable(ctx, l.outboxes)
+	if err != nil {
 		return err
 	}
 	for _, r := range rows {

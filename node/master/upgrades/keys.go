@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -21,14 +22,8 @@ func (m *Manager) Keys(ctx context.Context) ([]workload.ReleaseKey, error) {
 	for _, key := range m.opts.Keys {
 		out = append(out, workload.ReleaseKey{ID: release.KeyID(key), Key: key, BuiltIn: true})
 	}
-	rows, _, err := m.keys.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
-		return nil, err
-	}
-	for _, r := range rows {
-		out = append(out, r.Value)
-	}
-	return out, nil
+	added, err := records.Values(ctx, m.keys)
+	return append(out, added...), err
 }
 
 // Trust adds a minisign public key, unless it is already trusted.

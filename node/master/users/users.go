@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -76,22 +77,9 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-func list[T any](ctx context.Context, c *store.Collection[T]) ([]T, int64, error) {
-	rows, revision, err := c.List(ctx)
-	if err != nil && !errors.Is(err, store.ErrUnreadable) {
-		return nil, 0, err
-	}
-	out := make([]T, len(rows))
-	for i, r := range rows {
-		out[i] = r.Value
-	}
-	return out, revision, nil
-}
-
 // Users returns all users, sorted by name.
 func (m *Manager) Users(ctx context.Context) ([]auth.UserRecord, error) {
-	all, _, err := list(ctx, m.users)
-	return all, err
+	return records.Values(ctx, m.users)
 }
 
 // AddUser creates a user. It returns store.ErrExists if the user already exists.
@@ -99,11 +87,11 @@ func (m *Manager) AddUser(ctx context.Context, u auth.UserRecord) error {
 	if err := topology.Understood(m.opts.Masters(), 1, "users"); err != nil {
 		return err
 	}
-	all, _, err := list(ctx, m.users)
+	all, err := records.Values(ctx, m.users)
 	if err != nil {
 		return err
 	}
-	keys, _, err := list(ctx, m.keys)
+	keys, err := records.Values(ctx, m.keys)
 	switch {
 	case err != nil:
 		return err
@@ -133,14 +121,14 @@ func (m *Manager) RemoveUser(ctx context.Context, name string, may func(auth.Rig
 		if err := may(u.Value.Rights); err != nil {
 			return err
 		}
-		keys, revision, err := list(ctx, m.keys)
+		keys, revision, err := records.Readable(ctx, m.keys)
 		if err != nil {
 			return err
 		}
 		ops := []store.Op{m.users.OpDelete(name, u.Revision), m.keys.OpCheckAll(revision)}
 		for _, k := range keys {
-			if k.Rights == nil && k.Token.User == name {
-				ops = append(ops, m.keys.OpDelete(k.Token.ID, store.AnyRevision))
+			if k.Value.Rights == nil && k.Value.Token.User == name {
+				ops = append(ops, m.keys.OpDelete(k.Key, store.AnyRevision))
 			}
 		}
 		_, err = m.opts.Store.Commit(ctx, ops...)
@@ -150,7 +138,7 @@ func (m *Manager) RemoveUser(ctx context.Context, name string, may func(auth.Rig
 
 // Keys returns all keys, with the latest use known to this master.
 func (m *Manager) Keys(ctx context.Context) ([]auth.KeyRecord, error) {
-	all, _, err := list(ctx, m.keys)
+	all, err := records.Values(ctx, m.keys)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, k := range all {
@@ -181,7 +169,7 @@ func (m *Manager) AddKey(ctx context.Context, k auth.KeyRecord, may func(auth.Ri
 	if err := may(rights); err != nil {
 		return rights, err
 	}
-	all, _, err := list(ctx, m.keys)
+	all, err := records.Values(ctx, m.keys)
 	if err != nil {
 		return rights, err
 	}

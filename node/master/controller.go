@@ -1,0 +1,86 @@
+package master
+
+import (
+	"context"
+
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/store"
+)
+
+// Change is a set of kinds of cluster state that have changed.
+type Change uint8
+
+// The kinds of state that a Controller can watch.
+const (
+	ConfigChanged Change = 1 << iota
+	NodesChanged
+	ReportsChanged
+	AppsChanged
+	AlertsChanged
+)
+
+// Controller is one part of the control plane. All fields are optional.
+type Controller struct {
+	// Mirrors are filled before the master serves calls, and are covered by Fresh.
+	Mirrors []mirror.Any
+	// Run runs on every master until ctx is done. An error stops the control plane.
+	Run func(ctx context.Context) error
+	// Lead runs on the leader until ctx is done, which marks the end of the term. Its writes must carry the term.
+	Lead func(ctx context.Context, term store.Term) error
+	// Wake is called on every master after each change of a kind in WakeOn. It must not block.
+	Wake   func()
+	WakeOn Change
+}
+
+// Add adds a controller. It must be called before Run.
+func (m *Master) Add(c Controller) {
+	m.controllers = append(m.controllers, c)
+	m.fresh.Add(c.Mirrors...)
+}
+
+// builtinControllers returns the controllers that every master has.
+func (m *Master) builtinControllers() []Controller {
+	const status = NodesChanged | ReportsChanged
+	signal := func(c chan struct{}) func() { return func() { wake.Up(c) } }
+	return []Controller{
+		{Mirrors: []mirror.Any{m.plans, m.reports, m.leases, m.alerts, m.keyrings}},
+		{Mirrors: m.apps.Mirrors(), Run: m.apps.Run, Lead: m.apps.Lead, Wake: m.apps.Replan, WakeOn: status | ConfigChanged},
+		{Wake: m.apps.Changed, WakeOn: status}, // losing a node changes the state of its instances even if no plan changes
+		{Run: m.monitor.Run, Lead: m.monitor.Lead},
+		{Lead: m.members.Lead, Wake: m.members.Wake, WakeOn: NodesChanged | ConfigChanged},
+		{Mirrors: m.clusters.Mirrors(), Lead: m.clusters.Lead, Wake: m.clusters.Wake, WakeOn: status | AppsChanged | AlertsChanged},
+		{Mirrors: m.notifier.Mirrors(), Lead: m.notifier.Lead, Wake: m.notifier.Wake, WakeOn: status | AppsChanged | AlertsChanged},
+		{Mirrors: []mirror.Any{m.upgrades.Mirror()}, Lead: m.upgrades.Lead, Wake: m.upgrades.Wake, WakeOn: status},
+		{Mirrors: []mirror.Any{m.history.Mirror()}, Run: m.history.Run},
+		{Mirrors: []mirror.Any{m.recovery}, Run: m.assignBackups, Wake: signal(m.reassignBackups), WakeOn: NodesChanged},
+		{Run: m.announceViews, Wake: signal(m.announce), WakeOn: NodesChanged | ConfigChanged},
+		{Run: m.audit.Run},
+		{Run: m.users.Run},
+		{Lead: m.inTerm((*leaderTerm).keepEpoch)},
+		{Lead: m.inTerm((*leaderTerm).rotateKeys)},
+		{Lead: m.inTerm((*leaderTerm).watchTrouble), Wake: signal(m.trouble), WakeOn: status | ConfigChanged | AppsChanged},
+	}
+}
+
+// inTerm adapts a loop of leaderTerm to Controller.Lead.
+func (m *Master) inTerm(run func(*leaderTerm, context.Context) error) func(context.Context, store.Term) error {
+	return func(ctx context.Context, _ store.Term) error { return run(m.term.Load(), ctx) }
+}
+
+// Notify wakes the controllers that watch the given kind of state.
+func (m *Master) Notify(change Change) {
+	for _, c := range m.controllers {
+		if c.WakeOn&change != 0 {
+			c.Wake()
+		}
+	}
+}
+
+// mirrors returns all mirrors in the two stages in which they are filled: other records refer to the nodes.
+func (m *Master) mirrors() (first, then []mirror.Any) {
+	for _, c := range m.controllers {
+		then = append(then, c.Mirrors...)
+	}
+	return []mirror.Any{m.nodes, m.cluster, m.epochs}, then
+}
