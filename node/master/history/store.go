@@ -296,7 +296,8 @@ func unpack(packed []byte) ([]workload.Past, error) {
 		return nil, err
 	}
 	var out []workload.Past
-	return out, json.NewDecoder(io.LimitReader(z, maxUnpacked)).Decode(&out)
+	err = json.NewDecoder(io.LimitReader(z, maxUnpacked)).Decode(&out)
+	return out, err
 }
 
 // tidyHistory validates the history that a node sent and truncates long fields.

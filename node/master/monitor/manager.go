@@ -169,6 +169,7 @@ func (m *Manager) Changed(n topology.Node) {
 
 // Forget discards the state of a removed node.
 func (m *Manager) Forget(node string) {
+	m.links.setMute(node, false)
 	m.leading(func(o *leaderTerm) {
 		o.monitor.forget(node)
 		o.judge.forget(node)

@@ -17,9 +17,10 @@ type sample [8]float32
 type ring struct {
 	step time.Duration
 	most int
-	// The final sample belongs to step number last and is the mean of count values.
-	samples     []sample
-	last, count int
+	// The final sample belongs to step number last. counts holds the number of known values in each of its means.
+	samples []sample
+	last    int
+	counts  [len(sample{})]int
 }
 
 type node struct {
@@ -72,29 +73,31 @@ func (h *History) Record(id string, u topology.Usage, at time.Duration) {
 
 func (r *ring) add(s sample, at time.Duration) {
 	number := int(at / r.step)
-	if len(r.samples) > 0 && number == r.last {
-		r.count++
-		mean := &r.samples[len(r.samples)-1]
-		for i, v := range s {
-			if isNaN(mean[i]) {
-				mean[i] = v
-			} else if !isNaN(v) {
-				mean[i] += (v - mean[i]) / float32(r.count)
+	if len(r.samples) == 0 || number != r.last {
+		var unknown sample
+		for i := range unknown {
+			unknown[i] = float32(math.NaN())
+		}
+		if len(r.samples) > 0 {
+			for range min(number-r.last-1, r.most) {
+				r.push(unknown)
 			}
 		}
-		return
+		r.push(unknown)
+		r.last = number
+		clear(r.counts[:])
 	}
-	var gap sample
-	for i := range gap {
-		gap[i] = float32(math.NaN())
-	}
-	if len(r.samples) > 0 {
-		for range min(number-r.last-1, r.most) {
-			r.push(gap)
+	mean := &r.samples[len(r.samples)-1]
+	for i, v := range s {
+		if isNaN(v) {
+			continue
+		}
+		if r.counts[i]++; r.counts[i] == 1 {
+			mean[i] = v
+		} else {
+			mean[i] += (v - mean[i]) / float32(r.counts[i])
 		}
 	}
-	r.push(s)
-	r.last, r.count = number, 1
 }
 
 func (r *ring) push(s sample) {

@@ -28,15 +28,16 @@ func TestHistory(t *testing.T) {
 	}
 	beat(1, 10, 1000, 1)
 	beat(11, 20, 2000, 11)
-	beat(11, 99, 2000, 11) // another master tells it again
-	beat(41, 60, 5000, 41)
+	beat(11, 99, 2000, 11) // a duplicate from another master
+	beat(41, 60, 8000, 41)
 	beat(61, 8, 7000, 5) // after a reboot
 	fine, coarse := h.Since("n", time.Hour, 75*time.Second, now), h.Since("n", 24*time.Hour, 75*time.Second, now)
 	for got, want := range map[string]string{
 		text(fine.Figures["cpu_percent"]):                                              " 10 20 - - 60 - 8 -",
-		text(fine.Figures["network_sent"]):                                             " - 100 - - 100 - - -",
+		text(fine.Figures["network_sent"]):                                             " - 100 - - 200 - - -",
 		text(fine.Figures["temperature"]):                                              " - - - - - - - -",
 		text(coarse.Figures["cpu_percent"]):                                            " 30 8",
+		text(coarse.Figures["network_sent"]):                                           " 150 -", // the first reading has no rate
 		text(h.Since("n", 20*time.Second, 75*time.Second, now).Figures["cpu_percent"]): " 8 -",
 		fmt.Sprint(now.Sub(fine.From), fine.StepSeconds, coarse.StepSeconds):           "1m15s 10 60",
 	} {
