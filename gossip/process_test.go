@@ -180,10 +180,10 @@ func TestStoppedProcesses(t *testing.T) {
 		})
 	}
 	all[2].signal(t, syscall.SIGSTOP)
-	eventually(t, "a stopped process is found", func() bool { return judge.saw("asked n-02 reach node n-02 at 127.77.1.3:7946: no ack") > 0 })
+	eventually(t, "a stopped process is found", func() bool { return judge.saw("asked n-02 reach node n-02 at 127.77.1.3:7946: no response") > 0 })
 	all[3].signal(t, syscall.SIGKILL)
 	eventually(t, "a killed process is found", func() bool {
-		return judge.saw("asked n-03 reach node n-03 at 127.77.1.4:7946: gossip port refuses") > 0
+		return judge.saw("asked n-03 reach node n-03 at 127.77.1.4:7946: connection refused") > 0
 	})
 	all[2].signal(t, syscall.SIGCONT)
 	if n := judge.declaredLost("n-01") + judge.declaredLost("n-04"); n > 0 {

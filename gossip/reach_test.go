@@ -34,8 +34,8 @@ func TestReach(t *testing.T) {
 			{"alive", alive.id, alive.addr, nil, ""},
 			{"killed", killed.id, killed.addr, gossip.ErrRefused, ""},
 			{"frozen", frozen.id, frozen.addr, gossip.ErrUnreachable, "TCP connects"},
-			{"cut", cut.id, cut.addr, gossip.ErrUnreachable, "TCP has not answered"},
-			{"wrong name", "n-99", alive.addr, gossip.ErrUnreachable, "another id"},
+			{"cut", cut.id, cut.addr, gossip.ErrUnreachable, "no response over TCP"},
+			{"wrong name", "n-99", alive.addr, gossip.ErrUnreachable, "a different ID"},
 			{"no host", alive.id, netip.MustParseAddrPort("10.9.9.9:7946"), gossip.ErrUnreachable, ""},
 			{"no address", alive.id, netip.AddrPort{}, gossip.ErrInvalid, ""},
 		}

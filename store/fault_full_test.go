@@ -65,7 +65,7 @@ func TestDiskTooSmall(t *testing.T) {
 	cmd := childCommand(t, "small", t.TempDir())
 	cmd.SysProcAttr = ownMounts(t)
 	out, err := cmd.CombinedOutput()
-	if err != nil || !strings.Contains(string(out), "result: ErrDiskFull") || !strings.Contains(string(out), "KiB are needed") {
+	if err != nil || !strings.Contains(string(out), "result: ErrDiskFull") || !strings.Contains(string(out), "need at least") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }

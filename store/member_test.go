@@ -14,18 +14,18 @@ import (
 func TestOptions(t *testing.T) {
 	good := storetest.Options(t)
 	for field, change := range map[string]func(*store.Options){
-		"Name ":           func(o *store.Options) { o.Name = "a b" },
-		"Dir ":            func(o *store.Options) { o.Dir = "etcd" },
-		"Sealer":          func(o *store.Options) { o.Sealer = nil },
-		"Sealer: its key": func(o *store.Options) { o.Dir = o.Dir[:strings.LastIndex(o.Dir, "/")] },
-		"PeerListen ":     func(o *store.Options) { o.PeerListen = "localhost:1" },
-		"PeerAdvertise ":  func(o *store.Options) { o.PeerListen = "0.0.0.0:2380" },
-		"PeerTLS: requ":   func(o *store.Options) { o.PeerListen = "10.0.0.1:2380" },
-		"PeerTLS: Cert":   func(o *store.Options) { o.PeerTLS.CertFile = "/x" },
-		"InitialCluster":  func(o *store.Options) { o.InitialCluster = map[string]string{"other": "127.0.0.1:1"} },
-		"RequestTimeout ": func(o *store.Options) { o.RequestTimeout = -1 },
-		"Heartbeat ":      func(o *store.Options) { o.Heartbeat = time.Hour },
-		"MaxBytes ":       func(o *store.Options) { o.MaxBytes = 1 },
+		"Name ":            func(o *store.Options) { o.Name = "a b" },
+		"Dir ":             func(o *store.Options) { o.Dir = "etcd" },
+		"Sealer":           func(o *store.Options) { o.Sealer = nil },
+		"Sealer: key file": func(o *store.Options) { o.Dir = o.Dir[:strings.LastIndex(o.Dir, "/")] },
+		"PeerListen ":      func(o *store.Options) { o.PeerListen = "localhost:1" },
+		"PeerAdvertise ":   func(o *store.Options) { o.PeerListen = "0.0.0.0:2380" },
+		"PeerTLS: requ":    func(o *store.Options) { o.PeerListen = "10.0.0.1:2380" },
+		"PeerTLS: Cert":    func(o *store.Options) { o.PeerTLS.CertFile = "/x" },
+		"InitialCluster":   func(o *store.Options) { o.InitialCluster = map[string]string{"other": "127.0.0.1:1"} },
+		"RequestTimeout ":  func(o *store.Options) { o.RequestTimeout = -1 },
+		"Heartbeat ":       func(o *store.Options) { o.Heartbeat = time.Hour },
+		"MaxBytes ":        func(o *store.Options) { o.MaxBytes = 1 },
 	} {
 		o := good
 		change(&o)

@@ -254,7 +254,7 @@ func TestEmptyMemberDoesNotJoin(t *testing.T) {
 	i := g.Prepare()
 	g.Options(i).StartTimeout = storetest.ClusterHeartbeat * 20
 	g.Launch(i)
-	if err := g.Ended(i); err == nil || !strings.Contains(err.Error(), "no room for "+g.Name(i)) || !errors.Is(err, store.ErrRemoved) {
+	if err := g.Ended(i); err == nil || !strings.Contains(err.Error(), g.Name(i)+" is not in the membership") || !errors.Is(err, store.ErrRemoved) {
 		t.Errorf("uninvited: %v", err)
 	}
 	g.Options(i).StartTimeout = 0

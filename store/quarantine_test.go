@@ -79,7 +79,7 @@ func TestFindRemedy(t *testing.T) {
 	stop()
 	before := fingerprint(t, l.opts.Dir)
 	edit(t, db, func(b []byte) []byte { return b[:10_000] })
-	if r = find(); r.Way != store.WaySnapshot || r.Revision != l.taken.Revision+store.RevisionBump || r.Taken.IsZero() || !strings.Contains(r.Lost, "written after the snapshot") {
+	if r = find(); r.Way != store.WaySnapshot || r.Revision != l.taken.Revision+store.RevisionBump || r.Taken.IsZero() || !strings.Contains(r.Lost, "writes after the snapshot") {
 		t.Errorf("with a snapshot: %+v", r)
 	}
 	if _, _, err := store.Replace(bg(), r.From, l.opts, time.Now()); err != nil {

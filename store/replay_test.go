@@ -102,21 +102,21 @@ func TestDamagedDatabase(t *testing.T) {
 		}, writes, writes, "nothing"},
 		"log damaged": {func(t *testing.T, dir string) {
 			edit(t, walOf(t, dir), flipBit)
-		}, atSnapshot + 1, writes - 1, "cannot be read in the log"},
+		}, atSnapshot + 1, writes - 1, "cannot be read from the log"},
 		"log without its beginning": {func(t *testing.T, dir string) {
 			edit(t, walOf(t, dir), func(b []byte) []byte { clear(b[:4096]); return b })
-		}, atSnapshot, atSnapshot, "cannot be read in the log"},
+		}, atSnapshot, atSnapshot, "cannot be read from the log"},
 		"log missing": {func(t *testing.T, dir string) {
 			if err := os.Remove(walOf(t, dir)); err != nil {
 				t.Fatal(err)
 			}
-		}, atSnapshot, atSnapshot, "cannot be read in the log"},
+		}, atSnapshot, atSnapshot, "cannot be read from the log"},
 		"log of another cluster": {func(t *testing.T, dir string) {
 			other := goodDir(t)
 			if err := os.WriteFile(walOf(t, dir), must[[]byte](t)(os.ReadFile(walOf(t, other))), 0o600); err != nil {
 				t.Fatal(err)
 			}
-		}, atSnapshot, atSnapshot, "another store"},
+		}, atSnapshot, atSnapshot, "a different store"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := copyDir(t, dir)

@@ -80,7 +80,7 @@ func TestHearsay(t *testing.T) {
 		return err
 	})
 	st, err := sub.API().Status(bounded(t))
-	if err != nil || len(st.Value.Advice) == 0 || !strings.Contains(st.Value.Advice[0], "reaches no master") {
+	if err != nil || len(st.Value.Advice) == 0 || !strings.Contains(st.Value.Advice[0], "cannot reach a master") {
 		t.Errorf("advice: %q, %v", st.Value.Advice, err)
 	}
 }
@@ -147,7 +147,7 @@ func TestOrderlyLeave(t *testing.T) {
 	}
 	<-sub.Ended()
 	ok(t, sub.Err())
-	if text := log.String(); strings.Contains(text, "level=ERROR") || !strings.Contains(text, "let this node go") {
+	if text := log.String(); strings.Contains(text, "level=ERROR") || !strings.Contains(text, "confirmed that this node is leaving") {
 		t.Errorf("the log says:\n%s", text)
 	}
 	if err := setup.Member(sub.Options); !errors.Is(err, datadir.ErrNotMember) {

@@ -35,7 +35,7 @@ func TestOnlyMasterYearsAhead(t *testing.T) {
 			return err
 		}
 		for _, alert := range a.Value.Alerts {
-			if strings.Contains(alert.Message, "is not believed") {
+			if strings.Contains(alert.Message, "is not trusted") {
 				return nil
 			}
 		}
@@ -68,7 +68,7 @@ func TestOnlyMasterYearsAhead(t *testing.T) {
 func TestInitYearsAhead(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 2, nodetest.Options{Log: true, Born: yearsAhead})
-	if said := strings.Join(c.Init.Warnings, "\n"); !strings.Contains(said, "is not believed") || !strings.Contains(said, "piccolo token rm") {
+	if said := strings.Join(c.Init.Warnings, "\n"); !strings.Contains(said, "is not trusted") || !strings.Contains(said, "piccolo token rm") {
 		t.Errorf("the warnings are %q", said)
 	}
 	token, err := c.Master().API().CreateToken(bounded(t), api.TokenRequest{})

@@ -101,9 +101,9 @@ func TestConsoleSession(t *testing.T) {
 	stranger := newBrowser(t)
 	stranger.expect(200, "style-nonce", sub, "GET", "/", "")
 	stranger.expect(200, "BEGIN CERTIFICATE", first, "GET", "/ui/ca.crt", "")
-	stranger.expect(401, "needs a token", sub, "GET", sessionPath, "")
+	stranger.expect(401, "requires a token", sub, "GET", sessionPath, "")
 	stranger.expect(401, "", sub, "GET", "/api/v1/images", "", "Cookie", "__Host-piccolo=x") // the sub itself may
-	stranger.expect(401, "a part is missing", first, "POST", sessionPath, `{"token":"pica.x"}`)
+	stranger.expect(401, "token is incomplete", first, "POST", sessionPath, `{"token":"pica.x"}`)
 
 	b, key := signedIn(t, c, sub, "anna", auth.Rights{Role: auth.RoleViewer, Apps: []string{"shop"}})
 	stranger.expect(401, "", sub, "GET", "/api/v1/nodes", "", "Cookie", "__Host-piccolo=x", "Authorization", "Bearer "+key.Token)
@@ -137,7 +137,7 @@ func TestConsoleSession(t *testing.T) {
 	ok(t, err)
 	_, err = first.API().PatchUser(bounded(t), "ben", api.UserPatch{Password: new("correct horse")})
 	ok(t, err)
-	moved.expect(401, "password is wrong", first, "POST", sessionPath, `{"name":"ben","password":"wrong horse"}`)
+	moved.expect(401, "incorrect user name or password", first, "POST", sessionPath, `{"name":"ben","password":"wrong horse"}`)
 	moved.expect(200, "operator", first, "POST", sessionPath, `{"name":"ben","password":"correct horse"}`)
 	_, err = first.API().Do(bounded(t), "DELETE", "/api/v1/keys/"+key.ID, nil, nil)
 	ok(t, err)
@@ -146,7 +146,7 @@ func TestConsoleSession(t *testing.T) {
 	second.Kill()
 	moved.expect(200, "ben", sub, "GET", sessionPath, "")
 	first.Kill()
-	moved.expect(503, "reaches no master", sub, "GET", "/ui/", "")
+	moved.expect(503, "cannot reach a master", sub, "GET", "/ui/", "")
 }
 
 // TestSubLeavesItsPortToContainers: an app that had the port before there was a console keeps it.
@@ -202,7 +202,7 @@ func TestConsoleDeployAndTerminal(t *testing.T) {
 	upload(viewer, 403, "apps:write", "name=shop", "")
 	upload(operator, 403, "only for shop", "name=blog", "")
 	upload(operator, 403, "privileged", "name=shop&dry_run=1", "    privileged: true")
-	upload(operator, 200, "goes to the cluster as the config", "name=shop", "")
+	upload(operator, 200, "is uploaded to the cluster as config", "name=shop", "")
 	operator.expect(200, "shop_site.conf", m, "GET", "/api/v1/apps/shop", "")
 
 	id := instance(t, m, "shop", "other", 1)
@@ -234,12 +234,12 @@ func TestConsoleDeployAndTerminal(t *testing.T) {
 		}
 	}
 	for want, got := range map[string]string{
-		"bye\n" + `{"exit":3}`:     terminal(operator, originOf(m), "command=exit&command=3", ""),
-		"|true|30x100":             terminal(operator, originOf(m), "command=env&rows=30&cols=100", ""),
-		"50x132\n" + `{"exit":0}`:  terminal(operator, originOf(m), "command=size", "\x04"),
-		"no size of a terminal":    terminal(operator, originOf(m), "rows=-1", ""),
-		"anna lacks containers:ex": terminal(viewer, originOf(m), "", ""),
-		"but got 403":              terminal(operator, "https://127.0.0.1:1", "command=exit&command=0", ""),
+		"bye\n" + `{"exit":3}`:      terminal(operator, originOf(m), "command=exit&command=3", ""),
+		"|true|30x100":              terminal(operator, originOf(m), "command=env&rows=30&cols=100", ""),
+		"50x132\n" + `{"exit":0}`:   terminal(operator, originOf(m), "command=size", "\x04"),
+		"not a valid terminal size": terminal(operator, originOf(m), "rows=-1", ""),
+		"anna lacks containers:ex":  terminal(viewer, originOf(m), "", ""),
+		"but got 403":               terminal(operator, "https://127.0.0.1:1", "command=exit&command=0", ""),
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the terminal shows %q, want %q", got, want)

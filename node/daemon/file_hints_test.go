@@ -190,7 +190,7 @@ func TestDamagedKeyOfASecondMaster(t *testing.T) {
 	ok(t, os.WriteFile(filepath.Join(second.Options.DataDir, "store.key"), []byte("half a fi"), 0o600))
 	err := daemon.Run(bounded(t), second.Options)
 	var h interface{ Hint() string }
-	if !errors.As(err, &h) || !strings.Contains(h.Hint(), "any other master") || strings.Contains(h.Hint(), "ends this cluster") {
+	if !errors.As(err, &h) || !strings.Contains(h.Hint(), "any other master") || strings.Contains(h.Hint(), "deletes this cluster") {
 		t.Errorf("%v; it says %v", err, h)
 	}
 }

@@ -85,12 +85,12 @@ func TestJoinRefuses(t *testing.T) {
 		hint   string
 	}{
 		"no token":        {token(""), topology.ErrInvalid, "piccolo token create"},
-		"garbage":         {token("open sesame"), topology.ErrInvalid, "begins with"},
-		"truncated token": {token(c.Init.JoinToken[:60]), topology.ErrInvalid, "a part is missing"},
-		"mistyped token":  {token(swap(c.Init.JoinToken)), topology.ErrInvalid, "copy it again"},
-		"API token":       {token(string(admin)), topology.ErrInvalid, "another kind"},
+		"garbage":         {token("open sesame"), topology.ErrInvalid, "starts with"},
+		"truncated token": {token(c.Init.JoinToken[:60]), topology.ErrInvalid, "token is incomplete"},
+		"mistyped token":  {token(swap(c.Init.JoinToken)), topology.ErrInvalid, "mistyped or corrupted"},
+		"API token":       {token(string(admin)), topology.ErrInvalid, "wrong kind of token"},
 		"foreign token":   {token(other.Init.JoinToken), pki.ErrWrongFingerprint, "another cluster"},
-		"unknown token":   {token(forged.Reveal()), nil, "not known here"},
+		"unknown token":   {token(forged.Reveal()), nil, "unknown join token"},
 		"URL":             {master("https://" + c.Init.API), topology.ErrInvalid, "HOST:PORT"},
 		"bad port":        {master("127.0.0.1:99999"), topology.ErrInvalid, "HOST:PORT"},
 		"nobody":          {master(closed.Addr().String()), nil, "refused"},
@@ -279,7 +279,7 @@ func TestDamage(t *testing.T) {
 		damage func(dir string) error
 		hint   string
 	}{
-		"node.json damaged": {garbage("node.json"), "would end the cluster"}, "node.json of a sub damaged": {func(dir string) error {
+		"node.json damaged": {garbage("node.json"), "would destroy the cluster"}, "node.json of a sub damaged": {func(dir string) error {
 			return errors.Join(gone("ca.key")(dir), garbage("node.json")(dir)) // only masters have that key
 		}, "then join it again"},
 		"node.json gone": {gone("node.json"), "piccolo join"},
@@ -349,7 +349,7 @@ func TestStoreWithoutNode(t *testing.T) {
 	m.Start()
 	nodetest.Eventually(t, nodetest.Patience, "it asks for a backup", func() error {
 		st, err := m.API().Status(bounded(t))
-		if err == nil && (st.Value.Self.Store == nil || st.Value.Self.Store.State != api.StoreAway || !strings.Contains(st.Value.Self.Store.Reason, "a backup is needed")) {
+		if err == nil && (st.Value.Self.Store == nil || st.Value.Self.Store.State != api.StoreAway || !strings.Contains(st.Value.Self.Store.Reason, "restore a backup")) {
 			err = fmt.Errorf("its store is %+v", st.Value.Self.Store)
 		}
 		return errors.Join(err, m.Err())

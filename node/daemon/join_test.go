@@ -109,7 +109,7 @@ func TestCheckOfPodmanSaysItOnce(t *testing.T) {
 	o := machine(t)
 	o.PodmanSocket = "/nowhere/podman.sock"
 	_, err := setup.Init(bounded(t), o)
-	const want = "Podman's socket does not answer: there is no Podman socket (/nowhere/podman.sock)"
+	const want = "the Podman socket is not responding: podman socket not found (/nowhere/podman.sock)"
 	if !errors.Is(err, preflight.ErrNotReady) || strings.Contains(err.Error(), "try:") || strings.Count(err.Error(), "join") != 1 {
 		t.Errorf("%v", err)
 	}

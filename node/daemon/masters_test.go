@@ -165,7 +165,7 @@ func TestSurvivalAfterAPowerCut(t *testing.T) {
 	m := c.Master()
 	standby := c.AddMaster("standby")
 	c.WaitStatus(standby, topology.StatusReady)
-	advises(t, m, "survives the loss of its standby")
+	advises(t, m, "can tolerate the loss of its standby")
 	m.Kill()
 	standby.Kill()
 	m.Restart()
@@ -175,10 +175,10 @@ func TestSurvivalAfterAPowerCut(t *testing.T) {
 			return err
 		}
 		said := strings.Join(st.Value.Advice, "\n")
-		if strings.Contains(said, "survives the loss of its standby") {
+		if strings.Contains(said, "can tolerate the loss of its standby") {
 			t.Fatalf("nobody has heard it, and it counts: %s", said)
 		}
-		if !strings.Contains(said, "its standby is lost") {
+		if !strings.Contains(said, "The standby is lost") {
 			return fmt.Errorf("%q", said)
 		}
 		return nil
@@ -240,7 +240,7 @@ func TestTwoOfThree(t *testing.T) {
 		}
 		return nil
 	})
-	advises(t, active, "survives the loss of its standby")
+	advises(t, active, "can tolerate the loss of its standby")
 	aside, err := filepath.Glob(filepath.Join(standby.Options.DataDir, "etcd.aside-*"))
 	snapshots, snapErr := filepath.Glob(filepath.Join(standby.Options.DataDir, "snapshots", "*.db"))
 	if errors.Join(err, snapErr) != nil || len(aside) != 1 || len(snapshots) == 0 {

@@ -108,9 +108,9 @@ func actAlone(t *testing.T, sub *nodetest.Node) {
 			_, err := sub.API().PatchNode(bounded(t), sub.Name, api.NodePatch{Labels: map[string]*string{"a": ptr("b")}})
 			return err
 		},
-		"make or take back tokens": func() error { _, err := sub.API().CreateToken(bounded(t), api.TokenRequest{}); return err },
+		"create or revoke tokens": func() error { _, err := sub.API().CreateToken(bounded(t), api.TokenRequest{}); return err },
 	} {
-		if err := try(); !isKindOf(err, api.KindUnavailable) || !strings.Contains(err.Error(), "reaches no master, and only masters "+what) || !strings.Contains(err.Error(), "piccolo app stop|start|restart") {
+		if err := try(); !isKindOf(err, api.KindUnavailable) || !strings.Contains(err.Error(), "cannot reach a master; only masters can "+what) || !strings.Contains(err.Error(), "piccolo app stop|start|restart") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

@@ -85,7 +85,7 @@ func TestParentCluster(t *testing.T) {
 	refusedAs(t, "a node's token", join(child, parent.Init.API, parent.Init.JoinToken, "farm"), api.KindDenied, "role")
 	ok(t, join(child, parent.Init.API, token, "farm"))
 	refusedAs(t, "a second parent", join(child, parent.Init.API, token, "farm"), api.KindConflict, "piccolo cluster detach")
-	refusedAs(t, "a circle", join(parent, child.Init.API, back, "home"), api.KindConflict, "has no children")
+	refusedAs(t, "a circle", join(parent, child.Init.API, back, "home"), api.KindConflict, "cannot be both a parent and a child")
 
 	for _, n := range []*nodetest.Node{parent.Master(), other} {
 		if c := childIs(t, n, "farm", "connected", live); len(c.Summary.Nodes) != 2 || c.Summary.Version != "test" {
@@ -103,7 +103,7 @@ func TestParentCluster(t *testing.T) {
 		refusedAs(t, "a cluster that there is not", err, api.KindNotFound, "piccolo cluster ls")
 	}
 	_, err := child.Master().API().CreateToken(bounded(t), api.TokenRequest{Role: auth.RoleCluster})
-	refusedAs(t, "a token for the child's children", err, api.KindConflict, "can have no children")
+	refusedAs(t, "a token for the child's children", err, api.KindConflict, "cannot have children")
 	topo, err := parent.Master().API().Topology(bounded(t))
 	ok(t, err)
 	if !slices.Equal(topo.Value.ChildClusters, []string{"farm"}) {
@@ -111,7 +111,7 @@ func TestParentCluster(t *testing.T) {
 	}
 
 	third := nodetest.New(t, 1)
-	refusedAs(t, "a used token", join(third, parent.Init.API, token, "barn"), api.KindDenied, "each lets one cluster join")
+	refusedAs(t, "a used token", join(third, parent.Init.API, token, "barn"), api.KindDenied, "tokens are single-use")
 	refusedAs(t, "a name that is taken", join(third, parent.Init.API, clusterToken(t, parent.Master()), "farm"), api.KindConflict, "--name")
 
 	ok(t, child.Master().Stop())
@@ -120,7 +120,7 @@ func TestParentCluster(t *testing.T) {
 		t.Errorf("what is told of it while it is away: %+v", away)
 	}
 	_, err = other.API().Below("farm").Nodes(bounded(t))
-	refusedAs(t, "a cluster that is away", err, api.KindUnavailable, "heard last at")
+	refusedAs(t, "a cluster that is away", err, api.KindUnavailable, "last seen at")
 	child.Master().Start()
 	childIs(t, other, "farm", "back", live)
 
@@ -133,7 +133,7 @@ func TestParentCluster(t *testing.T) {
 	ok(t, other.API().RemoveCluster(bounded(t), "farm"))
 	nodetest.Eventually(t, nodetest.Patience, "the child hears that it was removed", func() error {
 		list, err := child.Master().API().Clusters(bounded(t))
-		if err == nil && (list.Parent == nil || list.Parent.Connected || !strings.Contains(list.Parent.Trouble, "does not know this cluster")) {
+		if err == nil && (list.Parent == nil || list.Parent.Connected || !strings.Contains(list.Parent.Trouble, "no longer registered with its parent")) {
 			err = fmt.Errorf("its parent is %+v", list.Parent)
 		}
 		return err
@@ -202,7 +202,7 @@ func TestRestoredParent(t *testing.T) {
 	childIs(t, fresh, "farm", "connected", live)
 	deploy("witness", "1") // whatever else was due has been handed down before
 	clusterAppIs(t, fresh, "updated", "newer in the child", hasReason("has a newer revision"))
-	clusterAppIs(t, fresh, "removed", "not given again", hasReason("was restored since"))
+	clusterAppIs(t, fresh, "removed", "not given again", hasReason("was restored after the last deploy"))
 	has("updated", "2")
 	has("added", "1")
 	deploy("updated", "3")
@@ -239,25 +239,25 @@ func TestClusterApps(t *testing.T) {
 	_, err = there.Deploy(bounded(t), everywhere("own"), false)
 	ok(t, err)
 	put("own", "1")
-	is("own", "the child's own", hasReason("an app of its own"))
+	is("own", "the child's own", hasReason("its own app with this name"))
 	_, err = here.Below("farm").Deploy(bounded(t), environment(everywhere("own"), "9"), false)
 	ok(t, err) // that makes it nobody else's
 	put("own", "2")
 	put("shop", "1")
 	is("shop", "running", runsCurrent)
-	is("own", "still the child's own", hasReason("an app of its own"))
+	is("own", "still the child's own", hasReason("its own app with this name"))
 	if got := value("own"); got != "9" {
 		t.Errorf("the child's own app was replaced: %s", got)
 	}
 
 	_, err = here.PutClusterApp(bounded(t), workload.ClusterApp{App: everywhere("shop"), Selector: map[string]string{"site": "fram"}})
-	refusedAs(t, "a mistyped selector", err, api.KindInvalid, "no cluster below this one matches site=fram")
+	refusedAs(t, "a mistyped selector", err, api.KindInvalid, "no child cluster matches site=fram")
 
 	_, err = there.StopApp(bounded(t), "shop")
 	ok(t, err)
 	is("shop", "stopped", func(s workload.ClusterAppState) bool { return s.State == workload.AppStopped })
 	put("shop", "2")
-	is("shop", "stopped there", hasReason("it is stopped there"))
+	is("shop", "stopped there", hasReason("is stopped on the child cluster"))
 	if got := value("shop"); got != "1" {
 		t.Errorf("a stopped app was given revision %s", got)
 	}
@@ -268,7 +268,7 @@ func TestClusterApps(t *testing.T) {
 	ok(t, child.Master().Stop())
 	childIs(t, parent.Master(), "farm", "away", func(c workload.ChildCluster) bool { return !c.Connected })
 	put("shop", "3")
-	is("shop", "waiting for the cluster", hasReason("gets it when it is"))
+	is("shop", "waiting for the cluster", hasReason("receives the app when it reconnects"))
 	child.Master().Start()
 	is("shop", "running after the cut", runsCurrent)
 	if got := value("shop"); got != "3" {

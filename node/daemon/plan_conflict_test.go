@@ -113,13 +113,13 @@ func TestRestoredFromOlderBackup(t *testing.T) {
 	}
 	nodetest.Eventually(t, nodetest.Patience, "the alerts", func() error {
 		st, err := fresh.API().Status(bounded(t))
-		if text := fmt.Sprint(st.Value.Alerts); err == nil && strings.Count(text, "1 of its containers would stop, and 1 others start") != 2 {
+		if text := fmt.Sprint(st.Value.Alerts); err == nil && strings.Count(text, "would stop 1 of its containers and start 1") != 2 {
 			err = fmt.Errorf("they are %s", text)
 		}
 		return err
 	})
 	waiting, err := fresh.API().Instances(bounded(t), "old")
-	if text := fmt.Sprint(waiting.Value); err != nil || strings.Count(text, "keeps a plan that the masters have lost: see `piccolo node plan") != 2 {
+	if text := fmt.Sprint(waiting.Value); err != nil || strings.Count(text, "runs a plan that the masters have lost: see `piccolo node plan") != 2 {
 		t.Errorf("why the old app does not run: %s, %v", text, err)
 	}
 	subs[0].Restart()
@@ -138,7 +138,7 @@ func TestRestoredFromOlderBackup(t *testing.T) {
 	}
 	st, err := newcomer.API().Status(bounded(t))
 	ok(t, err)
-	if text := strings.Join(st.Value.Advice, "\n"); !strings.Contains(text, "older than it. `systemctl stop piccolo && piccolo reset` here") {
+	if text := strings.Join(st.Value.Advice, "\n"); !strings.Contains(text, "before it joined. To add it again as a new node, run `systemctl stop piccolo && piccolo reset`") {
 		t.Errorf("it advises %s", text)
 	}
 	alerts, err := fresh.API().Alerts(bounded(t))

@@ -70,7 +70,7 @@ func TestPluggedAgain(t *testing.T) {
 	ok(t, netlink.LinkDel(cable))
 	plug(t, "wlan0", "10.42.0.1/24")
 	nodetest.Eventually(t, nodetest.Patience, "the master has seen it", func() error {
-		if all := log.String(); !strings.Contains(all, "address is gone") {
+		if all := log.String(); !strings.Contains(all, "address disappeared") {
 			return errors.New(all)
 		}
 		return nil

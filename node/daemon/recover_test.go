@@ -88,7 +88,7 @@ func TestRecoverStandby(t *testing.T) {
 	hasLabel(t, standby, sub.Name, "before")
 	ok(t, standby.API().SaveBackup(bounded(t), io.Discard)) // which leaves a snapshot
 	_, err := standby.API().RecoveryOutlook(bounded(t))
-	refused(t, err, "answers") // on a busy machine only the other one may know of a majority
+	refused(t, err, "a quorum") // under load, only the active master may have one
 	_, err = sub.API().Recover(bounded(t))
 	refused(t, err, "is a sub")
 	_, err = standby.API().RemoveNode(bounded(t), active.Name)
@@ -157,7 +157,7 @@ func TestRecoverNothing(t *testing.T) {
 	standby.Start()
 	stands(t, standby, api.StoreNoMajority, 1)
 	_, err := standby.API().Recover(bounded(t))
-	refused(t, err, "nothing of the data has reached this master yet")
+	refused(t, err, "has not received any data yet")
 
 	ok(t, standby.Stop())
 	ok(t, os.RemoveAll(snapshots))
@@ -165,7 +165,7 @@ func TestRecoverNothing(t *testing.T) {
 	standby.Start()
 	stands(t, standby, api.StoreNoMajority, 1)
 	out := recovers(t, standby, 2)
-	if out.Revision <= 1 || !strings.Contains(strings.Join(out.Warnings, "; "), "what is taken is its snapshot of") {
+	if out.Revision <= 1 || !strings.Contains(strings.Join(out.Warnings, "; "), "recovery will use its snapshot of") {
 		t.Errorf("the outlook is %+v", out)
 	}
 }
@@ -224,9 +224,9 @@ func TestOvertaken(t *testing.T) {
 	before := waitRunning(t, sub, "later")
 	second.Kill()
 	first.Restart()
-	advises(t, first, "follow epoch 2, which has begun without it")
+	advises(t, first, "follow epoch 2, which began without it")
 	out := recovers(t, first, 3)
-	if out.Epoch != 3 || !strings.Contains(strings.Join(out.Warnings, "; "), "epoch 2 has begun elsewhere") {
+	if out.Epoch != 3 || !strings.Contains(strings.Join(out.Warnings, "; "), "epoch 2 began on another master") {
 		t.Errorf("the outlook is %+v", out)
 	}
 	waitMode(t, sub, "Online", "")
@@ -252,7 +252,7 @@ func TestOldOrder(t *testing.T) {
 	editMembership(t, standby, func(m *datadir.Membership) { m.Begin = &order })
 	standby.Start()
 	stands(t, standby, api.StoreServing, 1)
-	event(t, standby, "StoreBack", "was not obeyed")
+	event(t, standby, "StoreBack", "was discarded")
 	stands(t, c.Master(), api.StoreServing, 1)
 
 	ok(t, standby.Stop())
@@ -334,7 +334,7 @@ func TestRecoverDamaged(t *testing.T) {
 	stands(t, damaged, api.StoreAway, 1)
 	nodetest.Eventually(t, nodetest.Patience, "a warning that another master knows more", func() error {
 		out, err := damaged.API().RecoveryOutlook(bounded(t))
-		if err == nil && !strings.Contains(strings.Join(out.Warnings, "; "), "recover there loses less") {
+		if err == nil && !strings.Contains(strings.Join(out.Warnings, "; "), "recover there to lose less data") {
 			err = fmt.Errorf("it says %q", out.Warnings)
 		}
 		return err
@@ -345,10 +345,10 @@ func TestRecoverDamaged(t *testing.T) {
 	damaged.Start()
 	stands(t, damaged, api.StoreAway, 1)
 	_, err := damaged.API().Recover(bounded(t))
-	refused(t, err, "no copy of the data is left")
+	refused(t, err, "no copy of the data remains")
 	_, err = damaged.API().PatchNode(bounded(t), damaged.Name, api.NodePatch{Labels: map[string]*string{"note": nil}})
 	isKind(t, err, api.KindUnavailable)
-	if err == nil || !strings.Contains(err.Error(), "this master does not use its store") {
+	if err == nil || !strings.Contains(err.Error(), "this master is not using its store") {
 		t.Errorf("a change is refused with %v", err)
 	}
 }
@@ -383,7 +383,7 @@ func TestTwoHistories(t *testing.T) {
 	for _, n := range []*nodetest.Node{third, first} {
 		nodetest.Eventually(t, nodetest.Patience, n.Name+" tells of the other history", func() error {
 			self := stands(t, n, api.StoreServing, 2)
-			if !strings.Contains(self.Store.Reason, "leads another epoch") {
+			if !strings.Contains(self.Store.Reason, "leads a conflicting epoch") {
 				return fmt.Errorf("it says %q", self.Store.Reason)
 			}
 			return n.Err()

@@ -83,8 +83,8 @@ func TestSelfRepair(t *testing.T) {
 	c := nodetest.With(t, 4, nodetest.Options{Log: true, ReplaceAfter: 5 * time.Second})
 	first, second, third, spare := c.Node(0), c.Node(1), c.Node(2), c.Node(3)
 	configure(t, first, func(c *topology.Config) { c.Masters = 3 })
-	advises(t, first, "3 masters are wanted, there is 1, and no other node may become one")
-	advises(t, second, "3 masters are wanted, there is 1, and no other node may become one")
+	advises(t, first, "3 masters are configured but there is 1, and no other node is eligible to become one")
+	advises(t, second, "3 masters are configured but there is 1, and no other node is eligible to become one")
 	eligible(t, c, second)
 	eligible(t, c, third)
 	for _, n := range []*nodetest.Node{first, second, third, spare} {
@@ -93,12 +93,12 @@ func TestSelfRepair(t *testing.T) {
 	advises(t, third, "one more master")
 	var e *api.Error
 	sub := topology.RoleSub
-	if _, err := third.API().PatchNode(bounded(t), second.Name, api.NodePatch{Role: &sub}); !errors.As(err, &e) || e.Kind != api.KindConflict || !strings.Contains(e.Message, "would make it one again") {
+	if _, err := third.API().PatchNode(bounded(t), second.Name, api.NodePatch{Role: &sub}); !errors.As(err, &e) || e.Kind != api.KindConflict || !strings.Contains(e.Message, "would promote the node again") {
 		t.Errorf("a master that self-repair wants is demoted: %v", err)
 	}
 
 	first.Kill()
-	advises(t, second, "no other node may take its seat")
+	advises(t, second, "no other node is eligible to replace it")
 	label(t, second, spare.Name, topology.MasterEligible, ptr("true"))
 	spare.Options.APIPort, spare.Options.EtcdPeerPort = nodetest.FreePort(t), nodetest.FreePort(t)
 	spare.Restart()
@@ -106,7 +106,7 @@ func TestSelfRepair(t *testing.T) {
 		seats(t, n, second, third, spare)
 	}
 	n, err := spare.API().Node(bounded(t), first.ID)
-	if err != nil || !strings.Contains(n.Value.RoleReason, spare.Name+" takes its seat") {
+	if err != nil || !strings.Contains(n.Value.RoleReason, spare.Name+" replaces it") {
 		t.Errorf("why it is a sub: %q, %v", n.Value.RoleReason, err)
 	}
 
@@ -237,12 +237,12 @@ func TestSeatNeverTaken(t *testing.T) {
 	ok(t, err)
 	nodetest.Eventually(t, nodetest.Patience, "it is a sub again", func() error {
 		n, err := m.API().Node(bounded(t), sub.ID)
-		if err == nil && (n.Value.Role != topology.RoleSub || n.Value.Seat != topology.SeatNone || !strings.Contains(n.Value.RoleReason, "has not taken its seat")) {
+		if err == nil && (n.Value.Role != topology.RoleSub || n.Value.Seat != topology.SeatNone || !strings.Contains(n.Value.RoleReason, "did not join the masters")) {
 			err = fmt.Errorf("it is a %s, %q: %s", n.Value.Role, n.Value.Seat, n.Value.RoleReason)
 		}
 		return err
 	})
-	event(t, m, "NodeRole", "has not taken its seat")
+	event(t, m, "NodeRole", "did not join the masters")
 	c.WaitStatus(sub, topology.StatusReady)
 	waitMode(t, sub, "Online", "")
 }

@@ -208,24 +208,24 @@ func TestOperatorIsNotRoot(t *testing.T) {
 	_, removed := operator.Do(ctx, http.MethodDelete, "/api/v1/apps/system", nil, nil)
 	for want, err := range map[string]error{
 		"service web has privileged":    deploy(operator, "new", privileged),
-		"in app system service web":     deploy(operator, "system", nil),
-		"in app system service web ":    post(operator, "apps/system/scale", `{"web":2}`),
-		"in app system service web h":   exec(operator, "system"),
-		"in app system service web ha":  removed,
+		"in app system, service web":    deploy(operator, "system", nil),
+		"in app system, service web ":   post(operator, "apps/system/scale", `{"web":2}`),
+		"in app system, service web h":  exec(operator, "system"),
+		"in app system, service web ha": removed,
 		"in app once":                   post(operator, "apps/once/rollback", `{"revision":1}`),
-		"boards would take image":       deploy(operator, "new", exactly("b")),
-		"of no app":                     exec(operator, ""),
-		"an operator with --exec":       exec(limited, "shop"),
-		"was made with a driver":        deploy(operator, "gone", withVolume("root", workload.Volume{})),
-		"is another app's":              deploy(operator, "system-a", withVolume("b", workload.Volume{})),
+		"has the same local name":       deploy(operator, "new", exactly("b")),
+		"does not belong to an app":     exec(operator, ""),
+		"the operator role with --exec": exec(limited, "shop"),
+		"was created with a driver":     deploy(operator, "gone", withVolume("root", workload.Volume{})),
+		"is also used by another app":   deploy(operator, "system-a", withVolume("b", workload.Volume{})),
 		"of-system is used by system":   put(operator, "of-system"),
 		"is used by system":             deploy(operator, "new", withSecret("of-system")),
 		"is used by (alerts)":           deploy(operator, "new", withSecret("hook")),
-		"a registry's login":            put(operator, "registry-example.org"),
-		"has not come with":             deploy(limited, "shop", withSecret("shared")),
+		"holds registry credentials":    put(operator, "registry-example.org"),
+		"was not deployed with":         deploy(limited, "shop", withSecret("shared")),
 		"apps:write only for shop":      deploy(limited, "blog", nil),
 		"users:write, which only admin": post(operator, "keys", `{"name":"x","rights":{"role":"admin"}}`),
-		"send logs to an address": deploy(operator, "new", func(a *workload.App, _ *workload.ContainerSpec) {
+		"logs to a custom address": deploy(operator, "new", func(a *workload.App, _ *workload.ContainerSpec) {
 			a.Services[0].Logs.To, a.Services[0].Logs.URL = "loki", "http://127.0.0.1:1"
 		}),
 	} {
