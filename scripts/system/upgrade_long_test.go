@@ -253,7 +253,7 @@ func TestUpgradeLosesLeader(t *testing.T) {
 	}
 }
 
-// TestUpgradeCosts upgrades three boards and ten with the default gate, and logs the figures of docs/benchmarks.md. No
+// TestUpgradeCosts upgrades three boards and ten with the default gate, and logs the duration and disk writes. No
 // request may fail, and no container restart.
 func TestUpgradeCosts(t *testing.T) {
 	program := nextProgram(t)
