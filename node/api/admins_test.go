@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/topology"
 )
@@ -24,7 +25,7 @@ func TestAdminTokens(t *testing.T) {
 	} {
 		f := newFake()
 		s := newService(t, f, true)
-		got, err := s.CreateAdminToken(t.Context(), auth.Local("n-000000000001", topology.RoleMaster), try.request)
+		got, err := api.CreateAdminToken.Run(t.Context(), s.Router, auth.Local("n-000000000001", topology.RoleMaster), try.request)
 		if try.hint != "" {
 			if kindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), try.hint) || len(f.admins) > 0 {
 				t.Errorf("%s: %v", name, err)
@@ -39,7 +40,7 @@ func TestAdminTokens(t *testing.T) {
 		if p, err := f.admins[0].Check(token, now()); err != nil || p != auth.Admin(got.User) || got.ExpiresAt.IsZero() != (try.request.TTL == 0) {
 			t.Errorf("%s: it is of %v: %v", name, p, err)
 		}
-		if list, err := s.ListAdminTokens(t.Context(), admin); err != nil || len(list) != 1 || list[0] != got.AdminToken {
+		if list, err := api.ListAdminTokens.Run(t.Context(), s.Router, admin, op.None{}); err != nil || len(list) != 1 || list[0] != got.AdminToken {
 			t.Errorf("%s: listed is %v, %v", name, list, err)
 		}
 		if len(f.audit) != 1 || f.audit[0].Action != "admins:write" || f.audit[0].Outcome != "ok" || strings.Contains(f.audit[0].Resource, "pica") {
@@ -51,8 +52,8 @@ func TestAdminTokens(t *testing.T) {
 // TestOnlyRootMakesAdministrators: another administrator is told who may, in words.
 func TestOnlyRootMakesAdministrators(t *testing.T) {
 	s := newService(t, newFake(), true)
-	_, err := s.CreateAdminToken(t.Context(), admin, api.AdminTokenRequest{})
-	for _, err := range []error{err, s.DeleteAdminToken(t.Context(), admin, "x")} {
+	_, err := api.CreateAdminToken.Run(t.Context(), s.Router, admin, api.AdminTokenRequest{})
+	for _, err := range []error{err, err1(api.DeleteAdminToken.Run(t.Context(), s.Router, admin, "x"))} {
 		const want = "permission denied: only root on a master may make or take back administrators' tokens (run the command there)"
 		if kindOf(err) != api.KindDenied || err.Error() != want {
 			t.Errorf("%v", err)

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -17,7 +19,7 @@ func adviceFor(t *testing.T, mode string, nodes ...topology.Node) string {
 	t.Helper()
 	f := newFake()
 	f.nodes, f.mode = nodes, mode
-	st, err := newService(t, f, true).Status(t.Context(), admin)
+	st, err := api.GetStatus.Run(t.Context(), newService(t, f, true).Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +131,7 @@ func TestAdviceOfApps(t *testing.T) {
 	} {
 		f := newFake()
 		f.nodes, f.instances = []topology.Node{{ID: "n-main", Name: "main", Role: topology.RoleMaster, Status: topology.StatusReady}}, try.instances
-		st, err := newService(t, f, true).Status(t.Context(), admin)
+		st, err := api.GetStatus.Run(t.Context(), newService(t, f, true).Router, admin, op.None{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +147,7 @@ func TestAdviceForACopy(t *testing.T) {
 	f := newFake()
 	f.mode, f.modeReason = "Offline", topology.ErrIdentityInUse.Error()
 	for _, master := range []bool{true, false} {
-		st, err := newService(t, f, master).Status(t.Context(), auth.Local("n-main", topology.RoleMaster))
+		st, err := api.GetStatus.Run(t.Context(), newService(t, f, master).Router, auth.Local("n-main", topology.RoleMaster), op.None{})
 		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], "switch off") || strings.Contains(strings.Join(st.Advice, " "), "piccolo reset") == master {
 			t.Errorf("master %v: %q, %v", master, st.Advice, err)
 		}
@@ -159,7 +161,7 @@ func TestAdviceAlone(t *testing.T) {
 	f.nodes = []topology.Node{{ID: "n-sub", Name: "roof", Role: topology.RoleSub, Status: topology.StatusNotReady, Reasons: topology.Reasons{topology.ReasonUnreachable}}}
 	for mode, want := range map[string]string{"Offline": "This node reaches no master", "Online": "roof is NotReady"} {
 		f.mode = mode
-		st, err := newService(t, f, false).Status(t.Context(), auth.Local("n-sub", topology.RoleSub))
+		st, err := api.GetStatus.Run(t.Context(), newService(t, f, false).Router, auth.Local("n-sub", topology.RoleSub), op.None{})
 		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], want) || mode == "Offline" && len(st.Advice) > 1 {
 			t.Errorf("%s: %q, %v", mode, st.Advice, err)
 		}
@@ -213,7 +215,7 @@ func TestAdviceAfterARestart(t *testing.T) {
 func TestAdviceOfAWrongClock(t *testing.T) {
 	f := newFake()
 	f.mode, f.clockDoubt = "Offline", "it is 3650 days ahead"
-	st, err := newService(t, f, false).Status(t.Context(), admin)
+	st, err := api.GetStatus.Run(t.Context(), newService(t, f, false).Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}

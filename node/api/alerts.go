@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -44,11 +45,13 @@ type Acknowledgement struct {
 	Stands bool `json:"stands"`
 }
 
-// Alerts lists the active alerts, errors before warnings and newest first within each severity.
-func (s *Service) Alerts(ctx context.Context, p auth.Principal) ([]workload.Alert, error) {
-	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
-		return nil, err
-	}
+// ListAlerts lists the active alerts, errors before warnings and newest first within each severity.
+var ListAlerts = op.Op[op.None, []workload.Alert]{
+	ID: "listAlerts", Route: "GET /api/v1/alerts", Summary: "list the active alerts",
+	Needs: auth.NodesRead, ServedBy: op.AnyNode,
+}
+
+func (s *Service) listAlerts(_ context.Context, p auth.Principal, _ op.None) ([]workload.Alert, error) {
 	return s.sortedAlerts(p), nil
 }
 
@@ -65,22 +68,29 @@ func (s *Service) sortedAlerts(p auth.Principal) []workload.Alert {
 }
 
 // AcknowledgeAlert clears an alert whose cause is no longer present. It returns a conflict if the cause persists.
-func (s *Service) AcknowledgeAlert(ctx context.Context, p auth.Principal, id string) error {
-	_, err := s.acknowledge(ctx, p, id, false)
+var AcknowledgeAlert = op.Op[string, op.None]{
+	ID: "acknowledgeAlert", Route: "DELETE /api/v1/alerts/{id}", Summary: "clear an alert",
+	Needs: auth.AlertsWrite, On: op.Filtered[string],
+	Audit: func(id string) (string, string) { return "acknowledge alert", id },
+}
+
+func (s *Service) acknowledgeAlert(ctx context.Context, p auth.Principal, id string) error {
+	_, err := s.clearAlert(ctx, p, id, false)
 	return err
 }
 
-// Acknowledge is like AcknowledgeAlert but also accepts an alert whose cause persists, and stops its reminders.
-func (s *Service) Acknowledge(ctx context.Context, p auth.Principal, id string) (Acknowledgement, error) {
-	return s.acknowledge(ctx, p, id, true)
+// Acknowledge clears an alert whose cause is no longer present, and otherwise stops its reminders and escalation.
+var Acknowledge = op.Op[string, Acknowledgement]{
+	ID: "acknowledge", Route: "POST /api/v1/alerts/{id}/ack", Summary: "acknowledge an alert",
+	Needs: auth.AlertsWrite, On: op.Filtered[string],
+	Audit: func(id string) (string, string) { return "acknowledge alert", id },
 }
 
-func (s *Service) acknowledge(ctx context.Context, p auth.Principal, id string, standing bool) (out Acknowledgement, err error) {
-	ctx, record := s.audit(ctx, p, auth.AlertsWrite, "acknowledge alert", id)
-	defer record(&err)
-	if err := s.mayChangeOn(ctx, p, auth.AlertsWrite, auth.Filtered()); err != nil {
-		return out, err
-	}
+func (s *Service) acknowledge(ctx context.Context, p auth.Principal, id string) (Acknowledgement, error) {
+	return s.clearAlert(ctx, p, id, true)
+}
+
+func (s *Service) clearAlert(ctx context.Context, p auth.Principal, id string, standing bool) (out Acknowledgement, err error) {
 	alerts, app, node := s.Knowledge.Alerts(), "", ""
 	if i := slices.IndexFunc(alerts, func(a workload.Alert) bool { return a.ID == id }); i >= 0 {
 		app, node = alerts[i].App, alerts[i].Node
@@ -100,35 +110,42 @@ func (s *Service) acknowledge(ctx context.Context, p auth.Principal, id string, 
 	return out, classified(err)
 }
 
-// AlertConfig returns the channels, rules and routes.
-func (s *Service) AlertConfig(ctx context.Context, p auth.Principal) (alerting.Config, error) {
-	if err := s.mayChange(ctx, p, auth.AlertingRead); err != nil {
-		return alerting.Config{}, err
-	}
+// GetAlertConfig returns the channels, rules and routes.
+var GetAlertConfig = op.Op[op.None, alerting.Config]{
+	ID: "getAlertConfig", Route: "GET /api/v1/alerting", Summary: "show the alerting configuration",
+	Needs: auth.AlertingRead,
+}
+
+func (s *Service) getAlertConfig(_ context.Context, _ auth.Principal, _ op.None) (alerting.Config, error) {
 	return s.Notifier.Config(), nil
 }
 
-// PutAlertConfig replaces the channels, rules and routes. With dryRun it only validates them.
-func (s *Service) PutAlertConfig(ctx context.Context, p auth.Principal, c alerting.Config, dryRun bool) (_ alerting.Config, err error) {
-	if !dryRun {
-		var record func(*error)
-		ctx, record = s.audit(ctx, p, auth.AlertingWrite, "apply", "alert channels and rules")
-		defer record(&err)
-	}
-	if err := s.mayChange(ctx, p, auth.AlertingWrite); err != nil {
-		return c, err
-	}
-	c, err = s.Notifier.PutConfig(ctx, c, dryRun)
-	return c, classified(err)
+// AlertConfigChange is a new alerting configuration.
+type AlertConfigChange struct {
+	// DryRun only validates the configuration.
+	DryRun bool            `query:"dry_run"`
+	Config alerting.Config `body:"json"`
+}
+
+// PutAlertConfig replaces the channels, rules and routes. An error begins with its location, such as rules[0].when.
+var PutAlertConfig = op.Op[AlertConfigChange, alerting.Config]{
+	ID: "putAlertConfig", Route: "PUT /api/v1/alerting", Summary: "replace the alerting configuration",
+	Needs: auth.AlertingWrite,
+	Audit: func(AlertConfigChange) (string, string) { return "apply", "alert channels and rules" },
+}
+
+func (s *Service) putAlertConfig(ctx context.Context, _ auth.Principal, r AlertConfigChange) (alerting.Config, error) {
+	return s.Notifier.PutConfig(ctx, r.Config, r.DryRun)
 }
 
 // TestChannel sends a test message to a channel.
-func (s *Service) TestChannel(ctx context.Context, p auth.Principal, name string) (out alerting.TestResult, err error) {
-	ctx, record := s.audit(ctx, p, auth.AlertingWrite, "test channel", name)
-	defer record(&err)
-	if err := s.mayChange(ctx, p, auth.AlertingWrite); err != nil {
-		return out, err
-	}
+var TestChannel = op.Op[string, alerting.TestResult]{
+	ID: "testChannel", Route: "POST /api/v1/alerting/channels/{name}/test", Summary: "test a channel",
+	Needs: auth.AlertingWrite, ServedBy: op.Leader,
+	Audit: func(name string) (string, string) { return "test channel", name },
+}
+
+func (s *Service) testChannel(ctx context.Context, p auth.Principal, name string) (out alerting.TestResult, err error) {
 	answer, err := s.Notifier.Test(ctx, name, p.String())
 	if errors.Is(err, store.ErrNotFound) {
 		return out, NotFoundf("channel %q not found", topology.Shorten(name)).WithHint("run `piccolo alert config` to see the channels")
@@ -191,4 +208,13 @@ func (s *Service) RemoveSilence(ctx context.Context, p auth.Principal, id string
 		return NotFoundf("silence %q not found", topology.Shorten(id)).WithHint("run `piccolo alert silences` to list the silences")
 	}
 	return classified(s.Notifier.RemoveSilence(ctx, id))
+}
+
+func (s *Service) serveAlerts() {
+	op.Handle(s.Router, ListAlerts, s.listAlerts)
+	op.HandleAction(s.Router, AcknowledgeAlert, s.acknowledgeAlert)
+	op.Handle(s.Router, Acknowledge, s.acknowledge)
+	op.Handle(s.Router, GetAlertConfig, s.getAlertConfig)
+	op.Handle(s.Router, PutAlertConfig, s.putAlertConfig)
+	op.Handle(s.Router, TestChannel, s.testChannel)
 }

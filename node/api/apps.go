@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -87,19 +88,21 @@ type Deployment struct {
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Apps lists the apps, sorted by name.
-func (s *Service) Apps(ctx context.Context, p auth.Principal) ([]workload.AppStatus, error) {
-	if err := s.mayReadApps(ctx, p, auth.Filtered()); err != nil {
-		return nil, err
-	}
+// ListApps lists the apps, sorted by name.
+var ListApps = op.Op[op.None, []workload.AppStatus]{
+	ID: "listApps", Route: "GET /api/v1/apps", Summary: "list the apps", Needs: auth.AppsRead, On: op.Filtered[op.None],
+}
+
+func (s *Service) listApps(_ context.Context, p auth.Principal, _ op.None) ([]workload.AppStatus, error) {
 	return visible(p, s.AppStatus.Apps(), seeApp), nil
 }
 
-// App returns an app by name.
-func (s *Service) App(ctx context.Context, p auth.Principal, name string) (AppDetail, error) {
-	if err := s.mayReadApps(ctx, p, auth.OfApp(name)); err != nil {
-		return AppDetail{}, err
-	}
+// GetApp returns an app with its desired revision and its instances.
+var GetApp = op.Op[string, AppDetail]{
+	ID: "getApp", Route: "GET /api/v1/apps/{app}", Summary: "show an app", Needs: auth.AppsRead, On: auth.OfApp,
+}
+
+func (s *Service) getApp(_ context.Context, p auth.Principal, name string) (AppDetail, error) {
 	_, app, err := s.AppRecords.App(name)
 	if err != nil {
 		return AppDetail{}, noApp(name, err)
@@ -114,27 +117,41 @@ func (s *Service) App(ctx context.Context, p auth.Principal, name string) (AppDe
 	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: append(s.hosts(app, instances), s.endpoints(app, instances)...)}, nil
 }
 
-// Instances lists the instances of an app, or of all apps for "". A sub lists only its own instances.
-func (s *Service) Instances(ctx context.Context, p auth.Principal, app string) ([]workload.InstanceStatus, error) {
-	if err := s.mayReadOn(ctx, p, auth.AppsRead, auth.Filtered()); err != nil {
-		return nil, err
-	}
-	return visible(p, s.Knowledge.Instances(app), seeInstance), nil
+// AppQuery filters a list by app.
+type AppQuery struct {
+	// App is an app name, or empty for all apps.
+	App string `query:"app"`
 }
 
-// Volumes lists the named volumes of an app, or of all apps for "".
-func (s *Service) Volumes(ctx context.Context, p auth.Principal, app string) ([]workload.KeptVolume, error) {
-	if err := s.mayReadApps(ctx, p, auth.Filtered()); err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(s.AppStatus.Volumes(), func(v workload.KeptVolume) bool { return app != "" && v.App != app || !p.Sees(v.App) }), nil
+// ListInstances lists the instances of one app or of all apps. A sub lists only its own instances.
+var ListInstances = op.Op[AppQuery, []workload.InstanceStatus]{
+	ID: "listInstances", Route: "GET /api/v1/instances", Summary: "list the instances",
+	Needs: auth.AppsRead, On: op.Filtered[AppQuery], ServedBy: op.AnyNode,
 }
 
-// Revisions lists the retained revisions of an app, newest first.
-func (s *Service) Revisions(ctx context.Context, p auth.Principal, name string) ([]workload.App, error) {
-	if err := s.mayReadApps(ctx, p, auth.OfApp(name)); err != nil {
-		return nil, err
-	}
+func (s *Service) listInstances(_ context.Context, p auth.Principal, q AppQuery) ([]workload.InstanceStatus, error) {
+	return visible(p, s.Knowledge.Instances(q.App), seeInstance), nil
+}
+
+// ListVolumes lists the named volumes of one app or of all apps, including removed ones.
+var ListVolumes = op.Op[AppQuery, []workload.KeptVolume]{
+	ID: "listVolumes", Route: "GET /api/v1/volumes", Summary: "list the volumes",
+	Needs: auth.AppsRead, On: op.Filtered[AppQuery],
+}
+
+func (s *Service) listVolumes(_ context.Context, p auth.Principal, q AppQuery) ([]workload.KeptVolume, error) {
+	return slices.DeleteFunc(s.AppStatus.Volumes(), func(v workload.KeptVolume) bool {
+		return q.App != "" && v.App != q.App || !p.Sees(v.App)
+	}), nil
+}
+
+// ListRevisions lists the retained revisions of an app, newest first.
+var ListRevisions = op.Op[string, []workload.App]{
+	ID: "listRevisions", Route: "GET /api/v1/apps/{app}/revisions", Summary: "list an app's revisions",
+	Needs: auth.AppsRead, On: auth.OfApp,
+}
+
+func (s *Service) listRevisions(_ context.Context, p auth.Principal, name string) ([]workload.App, error) {
 	list := s.AppRecords.Revisions(name)
 	if len(list) == 0 {
 		return nil, noApp(name, store.ErrNotFound)
@@ -142,19 +159,35 @@ func (s *Service) Revisions(ctx context.Context, p auth.Principal, name string) 
 	return visible(p, list, seeRevision), nil
 }
 
-// Deploy makes app the desired revision.
-func (s *Service) Deploy(ctx context.Context, p auth.Principal, app workload.App) (_ Deployment, err error) {
-	return s.deploy(ctx, p, app, "")
+// DeployRequest is a request to deploy an app.
+type DeployRequest struct {
+	Name string `path:"app"`
+	// DryRun only returns what would start, stop and move.
+	DryRun bool `query:"dry_run"`
+	// Changes lists the files that a dry run assumes to have new content, such as "config shop_nginx".
+	Changes []string     `query:"changes"`
+	App     workload.App `body:"json"`
+	// parent is set if a parent cluster deploys the app.
+	parent string
 }
 
-// deploy implements Deploy. parent is set if a parent cluster deploys the app.
-func (s *Service) deploy(ctx context.Context, p auth.Principal, app workload.App, parent string) (_ Deployment, err error) {
-	ctx, record := s.auditApp(ctx, p, "deploy", app.Name)
-	defer record(&err)
-	if app, err = s.deployable(ctx, p, app); err != nil {
+// DeployApp makes the app the desired revision. An unchanged app creates no new revision.
+var DeployApp = op.Op[DeployRequest, Deployment]{
+	ID: "deployApp", Route: "PUT /api/v1/apps/{app}", Summary: "deploy an app",
+	Needs: auth.AppsWrite, Flags: op.NoWait, On: func(r DeployRequest) auth.Resource { return auth.OfApp(r.Name) },
+	Audit: func(r DeployRequest) (string, string) { return "deploy", r.Name },
+	Check: func(r DeployRequest) error { return sameName(r.Name, r.App) },
+}
+
+func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployRequest) (Deployment, error) {
+	app, err := s.deployable(ctx, p, r.App)
+	if err != nil {
 		return Deployment{}, err
 	}
-	app.Parent = parent
+	if r.DryRun {
+		return s.tryDeploy(ctx, app, r.Changes)
+	}
+	app.Parent = r.parent
 	app, notes := s.AppRecords.Understandable(app)
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app))
 	app, changed, err := s.AppRecords.PutApp(ctx, app, p.String(), "deploy")
@@ -162,7 +195,15 @@ func (s *Service) deploy(ctx context.Context, p auth.Principal, app workload.App
 	if err == nil {
 		d.Notes = notes
 	}
-	return d, classified(err)
+	return d, err
+}
+
+// sameName checks that the path and the body of a request name the same app. The permission depends on it.
+func sameName(name string, app workload.App) error {
+	if app.Name != name {
+		return Invalidf("deploy %.80s: the app in the request is named %.80q", name, app.Name)
+	}
+	return nil
 }
 
 // keptVolumes returns a note for each existing volume whose driver or options app would change. Such a volume holds
@@ -218,12 +259,8 @@ func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 	return notes
 }
 
-// TryDeploy is a dry run of Deploy. It assumes that the files in changes, such as "config NAME", have new content.
-func (s *Service) TryDeploy(ctx context.Context, p auth.Principal, app workload.App, changes []string) (Deployment, error) {
-	app, err := s.deployable(ctx, p, app)
-	if err != nil {
-		return Deployment{}, err
-	}
+// tryDeploy is a dry run. It assumes that the files in changes have new content.
+func (s *Service) tryDeploy(ctx context.Context, app workload.App, changes []string) (Deployment, error) {
 	if err := s.fresh(ctx); err != nil {
 		return Deployment{}, err
 	}
@@ -243,11 +280,8 @@ func (s *Service) TryDeploy(ctx context.Context, p auth.Principal, app workload.
 	}, nil
 }
 
-// deployable validates app, checks that p may deploy it, and clears the fields that the masters assign.
+// deployable validates app, checks that it is within p's limits, and clears the fields that the masters assign.
 func (s *Service) deployable(ctx context.Context, p auth.Principal, app workload.App) (workload.App, error) {
-	if err := s.authorizeOn(p, auth.AppsWrite, auth.OfApp(app.Name)); err != nil {
-		return app, err
-	}
 	app = app.WithoutAssigned()
 	if err := app.Validate(); err != nil {
 		return app, Invalidf("deploy %s: %w", topology.Shorten(app.Name), err)
@@ -263,14 +297,24 @@ func (s *Service) deployment(app workload.App, changed bool) Deployment {
 	return d
 }
 
-// RollBack redeploys an older revision of an app as a new revision. Revision 0 selects the previous healthy revision. A
-// stopped app stays stopped.
-func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, revision int) (_ Deployment, err error) {
-	ctx, record := s.auditApp(ctx, p, strings.TrimSuffix(fmt.Sprint("rollback to ", revision), " to 0"), name)
-	defer record(&err)
-	if err := s.mayChangeOn(ctx, p, auth.AppsWrite, auth.OfApp(name)); err != nil {
-		return Deployment{}, err
-	}
+// RollbackRequest selects a revision of an app.
+type RollbackRequest struct {
+	App string `json:"-" path:"app"`
+	// Revision is the revision to restore, or 0 for the previous healthy one.
+	Revision int `json:"revision"`
+}
+
+// RollBackApp redeploys an older revision of an app as a new revision. A stopped app stays stopped.
+var RollBackApp = op.Op[RollbackRequest, Deployment]{
+	ID: "rollBackApp", Route: "POST /api/v1/apps/{app}/rollback", Summary: "roll back an app",
+	Needs: auth.AppsWrite, On: func(r RollbackRequest) auth.Resource { return auth.OfApp(r.App) },
+	Audit: func(r RollbackRequest) (string, string) {
+		return strings.TrimSuffix(fmt.Sprint("rollback to ", r.Revision), " to 0"), r.App
+	},
+}
+
+func (s *Service) rollBackApp(ctx context.Context, p auth.Principal, r RollbackRequest) (Deployment, error) {
+	name, revision := r.App, r.Revision
 	if _, _, err := s.AppRecords.App(name); err != nil {
 		return Deployment{}, noApp(name, err)
 	}
@@ -302,14 +346,22 @@ func (s *Service) RollBack(ctx context.Context, p auth.Principal, name string, r
 	return d, nil
 }
 
-// Scale sets the replica counts of services in a new revision. After a rollback, it starts from the running revision. A
-// stopped app stays stopped.
-func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, replicas map[string]int) (_ Deployment, err error) {
-	ctx, record := s.auditApp(ctx, p, scaleText(replicas), name)
-	defer record(&err)
-	if err := s.mayChangeOn(ctx, p, auth.AppsWrite, auth.OfApp(name)); err != nil {
-		return Deployment{}, err
-	}
+// ScaleRequest holds new replica counts, by service.
+type ScaleRequest struct {
+	App      string         `path:"app"`
+	Replicas map[string]int `body:"json"`
+}
+
+// ScaleApp sets the replica counts of services in a new revision. After a rollback, it starts from the running
+// revision. A stopped app stays stopped.
+var ScaleApp = op.Op[ScaleRequest, Deployment]{
+	ID: "scaleApp", Route: "POST /api/v1/apps/{app}/scale", Summary: "scale services",
+	Needs: auth.AppsWrite, On: func(r ScaleRequest) auth.Resource { return auth.OfApp(r.App) },
+	Audit: func(r ScaleRequest) (string, string) { return scaleText(r.Replicas), r.App },
+}
+
+func (s *Service) scaleApp(ctx context.Context, p auth.Principal, r ScaleRequest) (Deployment, error) {
+	name, replicas := r.App, r.Replicas
 	if len(replicas) == 0 {
 		return Deployment{}, Invalidf("scale %s: no service specified: use SERVICE=NUMBER", name)
 	}
@@ -336,7 +388,7 @@ func (s *Service) Scale(ctx context.Context, p auth.Principal, name string, repl
 
 func scaleText(replicas map[string]int) string {
 	text := "scale"
-	if len(replicas) <= workload.MaxServices { // Scale rejects more
+	if len(replicas) <= workload.MaxServices { // scaleApp rejects more
 		for _, service := range slices.Sorted(maps.Keys(replicas)) {
 			text += fmt.Sprintf(" %s=%d", topology.Shorten(service), replicas[service])
 		}
@@ -363,34 +415,75 @@ func scale(app *workload.App, service string, n int) error {
 }
 
 // RemoveApp removes an app but keeps its volumes.
-func (s *Service) RemoveApp(ctx context.Context, p auth.Principal, name string) (err error) {
-	ctx, record := s.auditApp(ctx, p, "remove", name)
-	defer record(&err)
-	if err := s.mayChangeOn(ctx, p, auth.AppsWrite, auth.OfApp(name)); err != nil {
-		return err
-	}
+var RemoveApp = op.Op[string, op.None]{
+	ID: "removeApp", Route: "DELETE /api/v1/apps/{app}", Summary: "remove an app",
+	Needs: auth.AppsWrite, On: auth.OfApp, Audit: func(name string) (string, string) { return "remove", name },
+}
+
+func (s *Service) removeApp(ctx context.Context, p auth.Principal, name string) error {
 	if err := s.mayReach(p, name); err != nil {
 		return err
 	}
 	return noApp(name, s.AppRecords.RemoveApp(ctx, name))
 }
 
-// StopApp stops an app's containers without removing them, or starts them again if stop is false.
-func (s *Service) StopApp(ctx context.Context, p auth.Principal, name string, stop bool) (_ Deployment, err error) {
-	do := workload.LocalStart
-	if stop {
-		do = workload.LocalStop
-	}
-	if s.actsLocally(p) {
-		return s.actLocally(ctx, p, name, nil, do)
-	}
-	ctx, record := s.auditApp(ctx, p, string(do), name)
-	defer record(&err)
-	return s.setStopped(ctx, p, name, stop)
+// StopApp stops an app's containers without removing them.
+var StopApp = op.Op[string, Deployment]{
+	ID: "stopApp", Route: "POST /api/v1/apps/{app}/stop", Summary: "stop an app",
+	Needs: auth.AppsWrite, On: auth.OfApp, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
+	Audit: func(name string) (string, string) { return "stop", name },
 }
 
-func (s *Service) setStopped(ctx context.Context, p auth.Principal, name string, stop bool) (Deployment, error) {
-	return s.edit(ctx, p, name, func(r *workload.AppRecord, rollout workload.Rollout, _ workload.App) error {
+func (s *Service) stopApp(ctx context.Context, p auth.Principal, name string) (Deployment, error) {
+	if s.actsLocally(p) {
+		return s.actLocally(ctx, p, name, nil, workload.LocalStop)
+	}
+	return s.setStopped(ctx, name, true)
+}
+
+// StartRequest is a request to start a stopped app.
+type StartRequest struct {
+	App string `path:"app"`
+	// Empty starts the app even without the data that it had on removed nodes.
+	Empty bool `query:"empty"`
+}
+
+// StartApp starts a stopped app.
+var StartApp = op.Op[StartRequest, Deployment]{
+	ID: "startApp", Route: "POST /api/v1/apps/{app}/start", Summary: "start an app",
+	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
+	On: func(r StartRequest) auth.Resource { return auth.OfApp(r.App) },
+	Audit: func(r StartRequest) (string, string) {
+		if r.Empty {
+			return "start without its data", r.App
+		}
+		return "start", r.App
+	},
+}
+
+func (s *Service) startApp(ctx context.Context, p auth.Principal, r StartRequest) (d Deployment, err error) {
+	switch {
+	case s.actsLocally(p) && r.Empty:
+		return d, s.refusal(auth.AppsWrite)
+	case s.actsLocally(p):
+		return s.actLocally(ctx, p, r.App, nil, workload.LocalStart)
+	case !r.Empty:
+		return s.setStopped(ctx, r.App, false)
+	}
+	if _, _, err := s.AppRecords.App(r.App); err != nil {
+		return d, noApp(r.App, err)
+	}
+	missed, err := s.AppRecords.StartWithout(ctx, r.App)
+	if err != nil {
+		return d, err
+	}
+	d, err = s.setStopped(ctx, r.App, false)
+	d.Changed = d.Changed || missed
+	return d, err
+}
+
+func (s *Service) setStopped(ctx context.Context, name string, stop bool) (Deployment, error) {
+	return s.edit(ctx, name, func(r *workload.AppRecord, rollout workload.Rollout, _ workload.App) error {
 		if r.Stopped && !stop {
 			r.TakeBack(rollout)
 		}
@@ -399,37 +492,36 @@ func (s *Service) setStopped(ctx context.Context, p auth.Principal, name string,
 	})
 }
 
-// StartEmpty starts an app without the data that it had on removed nodes.
-func (s *Service) StartEmpty(ctx context.Context, p auth.Principal, name string) (d Deployment, err error) {
-	ctx, record := s.auditApp(ctx, p, "start without its data", name)
-	defer record(&err)
-	if err := s.authorizeOn(p, auth.AppsWrite, auth.OfApp(name)); err != nil {
-		return d, err
-	}
-	if _, _, err := s.AppRecords.App(name); err != nil {
-		return d, noApp(name, err)
-	}
-	missed, err := s.AppRecords.StartWithout(ctx, name)
-	if err != nil {
-		return d, Classify(err)
-	}
-	d, err = s.setStopped(ctx, p, name, false)
-	d.Changed = d.Changed || missed
-	return d, err
+// RestartRequest selects services of an app.
+type RestartRequest struct {
+	App string `json:"-" path:"app"`
+	// Services lists the services to restart. Empty means all services.
+	Services []string `json:"services"`
 }
 
-// RestartApp recreates the containers of the given services, or of all services if none are given, as an update does.
-// After a rollback, it restarts the running revision.
-func (s *Service) RestartApp(ctx context.Context, p auth.Principal, name string, services []string) (_ Deployment, err error) {
-	if len(services) > workload.MaxServices {
-		return Deployment{}, tooManyServices("restart", name, len(services))
-	}
+// RestartApp recreates the containers of services, as an update does. After a rollback, it restarts the running
+// revision.
+var RestartApp = op.Op[RestartRequest, Deployment]{
+	ID: "restartApp", Route: "POST /api/v1/apps/{app}/restart", Summary: "restart services",
+	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
+	On: func(r RestartRequest) auth.Resource { return auth.OfApp(r.App) },
+	Audit: func(r RestartRequest) (string, string) {
+		return strings.Join(append([]string{"restart"}, r.Services...), " "), r.App
+	},
+	Check: func(r RestartRequest) error {
+		if len(r.Services) > workload.MaxServices {
+			return tooManyServices("restart", r.App, len(r.Services))
+		}
+		return nil
+	},
+}
+
+func (s *Service) restartApp(ctx context.Context, p auth.Principal, req RestartRequest) (Deployment, error) {
+	name, services := req.App, req.Services
 	if s.actsLocally(p) {
 		return s.actLocally(ctx, p, name, services, workload.LocalRestart)
 	}
-	ctx, record := s.auditApp(ctx, p, strings.Join(append([]string{"restart"}, services...), " "), name)
-	defer record(&err)
-	return s.edit(ctx, p, name, func(r *workload.AppRecord, rollout workload.Rollout, app workload.App) error {
+	return s.edit(ctx, name, func(r *workload.AppRecord, rollout workload.Rollout, app workload.App) error {
 		failed := r.Turns
 		if r.TakeBack(rollout) {
 			for _, a := range s.AppRecords.Revisions(name) {
@@ -461,8 +553,8 @@ func (s *Service) RestartApp(ctx context.Context, p auth.Principal, name string,
 	})
 }
 
-func (s *Service) edit(ctx context.Context, p auth.Principal, name string, edit func(*workload.AppRecord, workload.Rollout, workload.App) error) (d Deployment, err error) {
-	if err := s.mayChangeOn(ctx, p, auth.AppsWrite, auth.OfApp(name)); err != nil {
+func (s *Service) edit(ctx context.Context, name string, edit func(*workload.AppRecord, workload.Rollout, workload.App) error) (d Deployment, err error) {
+	if err := s.fresh(ctx); err != nil {
 		return d, err
 	}
 	_, app, err := s.AppRecords.App(name)
@@ -480,21 +572,25 @@ func (s *Service) edit(ctx context.Context, p auth.Principal, name string, edit 
 	return Deployment{App: name, Revision: record.Revision, Generation: record.Generation, Changed: record.Generation != before, Stopped: record.Stopped}, nil
 }
 
-// mayReadApps authorizes a read of app state, which only a master can serve.
-func (s *Service) mayReadApps(ctx context.Context, p auth.Principal, resource auth.Resource) error {
-	if err := auth.Authorize(p, auth.AppsRead, resource); err != nil {
-		return Classify(err)
-	}
-	if s.AppStatus == nil {
-		return s.refusal(auth.AppsRead)
-	}
-	return s.fresh(ctx)
-}
-
 // noApp classifies err and names the app in a not-found error. It returns nil for nil.
 func noApp(name string, err error) error {
 	if errors.Is(err, store.ErrNotFound) {
 		return NotFoundf("app %q not found", topology.Shorten(name)).WithHint("run `piccolo app ls` to list the apps")
 	}
 	return classified(err)
+}
+
+func (s *Service) serveApps() {
+	op.Handle(s.Router, ListApps, s.listApps)
+	op.Handle(s.Router, GetApp, s.getApp)
+	op.Handle(s.Router, ListInstances, s.listInstances)
+	op.Handle(s.Router, ListVolumes, s.listVolumes)
+	op.Handle(s.Router, ListRevisions, s.listRevisions)
+	op.Handle(s.Router, DeployApp, s.deployApp)
+	op.Handle(s.Router, RollBackApp, s.rollBackApp)
+	op.Handle(s.Router, ScaleApp, s.scaleApp)
+	op.HandleAction(s.Router, RemoveApp, s.removeApp)
+	op.Handle(s.Router, StopApp, s.stopApp)
+	op.Handle(s.Router, StartApp, s.startApp)
+	op.Handle(s.Router, RestartApp, s.restartApp)
 }

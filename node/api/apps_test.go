@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -56,27 +57,27 @@ func TestRestartAfterARollback(t *testing.T) {
 		return d, s
 	}
 	d, s := apps()
-	if _, err := s.RestartApp(t.Context(), admin, "shop", []string{"web"}); err != nil {
+	if _, err := api.RestartApp.Run(t.Context(), s.Router, admin, api.RestartRequest{App: "shop", Services: []string{"web"}}); err != nil {
 		t.Fatal(err)
 	}
 	if r := d.record; r.Revision != 1 || r.Turns["web"] != 3 || r.Turns["old"] != 4 {
 		t.Errorf("restarted: %+v", r)
 	}
 	_, s = apps()
-	if _, err := s.RestartApp(t.Context(), admin, "shop", []string{"new"}); kindOf(err) != api.KindNotFound {
+	if _, err := api.RestartApp.Run(t.Context(), s.Router, admin, api.RestartRequest{App: "shop", Services: []string{"new"}}); kindOf(err) != api.KindNotFound {
 		t.Errorf("a service of what failed: %v", err)
 	}
 	d, s = apps()
-	if _, err := s.Scale(t.Context(), admin, "shop", map[string]int{"old": 3}); err != nil || len(d.put.Services) != 2 || d.put.Services[1].Replicas != 3 {
+	if _, err := api.ScaleApp.Run(t.Context(), s.Router, admin, api.ScaleRequest{App: "shop", Replicas: map[string]int{"old": 3}}); err != nil || len(d.put.Services) != 2 || d.put.Services[1].Replicas != 3 {
 		t.Errorf("scaled: %+v, %v", d.put, err)
 	}
 	d, s = apps()
 	d.record.Stopped = true
-	if _, err := s.StopApp(t.Context(), admin, "shop", false); err != nil || d.record.Revision != 1 || d.record.Turns["web"] != 1 || d.record.Stopped {
+	if _, err := api.StartApp.Run(t.Context(), s.Router, admin, api.StartRequest{App: "shop"}); err != nil || d.record.Revision != 1 || d.record.Turns["web"] != 1 || d.record.Stopped {
 		t.Errorf("started: %+v, %v", d.record, err)
 	}
 	d, s = apps()
-	if _, err := s.StopApp(t.Context(), admin, "shop", true); err != nil || d.record.Revision != 2 || !d.record.Stopped {
+	if _, err := api.StopApp.Run(t.Context(), s.Router, admin, "shop"); err != nil || d.record.Revision != 2 || !d.record.Stopped {
 		t.Errorf("stopped: %+v, %v", d.record, err)
 	}
 }
@@ -91,10 +92,10 @@ func TestChangesOfAStoppedApp(t *testing.T) {
 	d := &deployed{record: workload.AppRecord{Name: "shop", Revision: 2, Stopped: true}, rollout: workload.Rollout{Good: 1}}
 	s := newService(t, newFake(), true)
 	s.AppRecords, s.AppStatus = d, idle{}
-	if got, err := s.Scale(t.Context(), admin, "shop", map[string]int{"web": 3}); err != nil || !got.Stopped {
+	if got, err := api.ScaleApp.Run(t.Context(), s.Router, admin, api.ScaleRequest{App: "shop", Replicas: map[string]int{"web": 3}}); err != nil || !got.Stopped {
 		t.Errorf("scaled: %+v, %v", got, err)
 	}
-	if got, err := s.RollBack(t.Context(), admin, "shop", 2); err != nil || !got.Stopped || d.put.Revision != 2 {
+	if got, err := api.RollBackApp.Run(t.Context(), s.Router, admin, api.RollbackRequest{App: "shop", Revision: 2}); err != nil || !got.Stopped || d.put.Revision != 2 {
 		t.Errorf("rolled back: %+v, %+v, %v", got, d.put, err)
 	}
 }
@@ -102,13 +103,13 @@ func TestChangesOfAStoppedApp(t *testing.T) {
 // TestAppsOnASub: it tells its own instances, and the way to a master.
 func TestAppsOnASub(t *testing.T) {
 	s, root := newService(t, newFake(), false), auth.Local("n-sub", topology.RoleSub)
-	if list, err := s.Instances(t.Context(), root, "shop"); err != nil || len(list) != 1 {
+	if list, err := api.ListInstances.Run(t.Context(), s.Router, root, api.AppQuery{App: "shop"}); err != nil || len(list) != 1 {
 		t.Errorf("instances: %v, %v", list, err)
 	}
 	for what, ask := range map[string]func() error{
-		"apps":    func() error { return err1(s.Apps(t.Context(), root)) },
-		"app":     func() error { return err1(s.App(t.Context(), root, "shop")) },
-		"volumes": func() error { return err1(s.Volumes(t.Context(), root, "")) },
+		"apps":    func() error { return err1(api.ListApps.Run(t.Context(), s.Router, root, op.None{})) },
+		"app":     func() error { return err1(api.GetApp.Run(t.Context(), s.Router, root, "shop")) },
+		"volumes": func() error { return err1(api.ListVolumes.Run(t.Context(), s.Router, root, api.AppQuery{App: ""})) },
 	} {
 		if err := ask(); kindOf(err) != api.KindUnavailable {
 			t.Errorf("%s: %v", what, err)
@@ -119,7 +120,7 @@ func TestAppsOnASub(t *testing.T) {
 // TestStartEmptyIsRecorded: who is refused is on record, as with every other change.
 func TestStartEmptyIsRecorded(t *testing.T) {
 	f := newFake()
-	_, err := newService(t, f, true).StartEmpty(t.Context(), auth.Node("n-sub", topology.RoleSub), "shop")
+	_, err := api.StartApp.Run(t.Context(), newService(t, f, true).Router, auth.Node("n-sub", topology.RoleSub), api.StartRequest{App: "shop", Empty: true})
 	if kindOf(err) != api.KindDenied || len(f.audit) != 1 || f.audit[0].Outcome != "denied" {
 		t.Errorf("%v, recorded %+v", err, f.audit)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/topology"
 )
@@ -46,13 +47,6 @@ func (s *Service) audit(ctx context.Context, p auth.Principal, action auth.Actio
 	return s.begin(ctx, p, s.entry(ctx, p, action, operation, resource))
 }
 
-// auditApp is like audit for a change to an app.
-func (s *Service) auditApp(ctx context.Context, p auth.Principal, operation, app string) (context.Context, func(*error)) {
-	e := s.entry(ctx, p, auth.AppsWrite, operation, app)
-	e.App = e.Resource
-	return s.begin(ctx, p, e)
-}
-
 func (s *Service) begin(ctx context.Context, p auth.Principal, e auth.AuditEntry) (context.Context, func(*error)) {
 	written := func() bool { return false }
 	if s.Audit != nil {
@@ -90,17 +84,20 @@ func (s *Service) RecordRefusal(ctx context.Context, p auth.Principal, what stri
 
 // AuditQuery filters audit entries. Empty fields match all entries.
 type AuditQuery struct {
-	User, App string
-	Since     time.Time
+	// User is the name of a user or key, or root.
+	User  string    `query:"user"`
+	App   string    `query:"app"`
+	Since time.Time `query:"since"`
 	// Limit selects only that many of the newest entries.
-	Limit int
+	Limit int `query:"limit"`
 }
 
-// AuditEntries returns the matching audit entries, oldest first.
-func (s *Service) AuditEntries(ctx context.Context, p auth.Principal, q AuditQuery) ([]auth.AuditEntry, error) {
-	if err := s.authorizeChange(p, auth.AuditRead); err != nil {
-		return nil, err
-	}
+// ListAudit returns the matching audit entries, oldest first.
+var ListAudit = op.Op[AuditQuery, []auth.AuditEntry]{
+	ID: "listAudit", Route: "GET /api/v1/audit", Summary: "list audit entries", Needs: auth.AuditRead, Flags: op.NoWait,
+}
+
+func (s *Service) listAudit(ctx context.Context, _ auth.Principal, q AuditQuery) ([]auth.AuditEntry, error) {
 	if q.Limit < 0 {
 		return nil, Invalidf("list audit entries: limit %d is negative", q.Limit)
 	}
@@ -113,14 +110,20 @@ func (s *Service) AuditEntries(ctx context.Context, p auth.Principal, q AuditQue
 		}
 		return !user || !app || e.At.Before(q.Since)
 	})
-	return all[max(0, len(all)-cmp.Or(q.Limit, len(all))):], classified(err)
+	return all[max(0, len(all)-cmp.Or(q.Limit, len(all))):], err
 }
 
 // VerifyAudit checks that no audit entry is missing or modified.
-func (s *Service) VerifyAudit(ctx context.Context, p auth.Principal) (auth.AuditVerdict, error) {
-	if err := s.authorizeChange(p, auth.AuditRead); err != nil {
-		return auth.AuditVerdict{}, err
-	}
-	v, err := s.Audit.Verify(ctx)
-	return v, classified(err)
+var VerifyAudit = op.Op[op.None, auth.AuditVerdict]{
+	ID: "verifyAudit", Route: "GET /api/v1/audit/verify", Summary: "verify the audit log",
+	Needs: auth.AuditRead, Flags: op.NoWait,
+}
+
+func (s *Service) verifyAudit(ctx context.Context, _ auth.Principal, _ op.None) (auth.AuditVerdict, error) {
+	return s.Audit.Verify(ctx)
+}
+
+func (s *Service) serveAudit() {
+	op.Handle(s.Router, ListAudit, s.listAudit)
+	op.Handle(s.Router, VerifyAudit, s.verifyAudit)
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -38,42 +39,43 @@ type RecoveryKeyRequest struct {
 	Replace bool `json:"replace"`
 }
 
-// ListBackups lists the backups known to this node.
-func (s *Service) ListBackups(ctx context.Context, p auth.Principal) (workload.Backups, error) {
-	if err := auth.Authorize(p, auth.BackupsRead, auth.Cluster()); err != nil {
-		return workload.Backups{}, Classify(err)
-	}
+// ListBackups lists the snapshots on the responding master and the backups that subs hold. A sub lists only its own
+// copy.
+var ListBackups = op.Op[op.None, workload.Backups]{
+	ID: "listBackups", Route: "GET /api/v1/backups", Summary: "list the backups",
+	Needs: auth.BackupsRead, ServedBy: op.AnyNode, Flags: op.NoWait,
+}
+
+func (s *Service) listBackups(ctx context.Context, _ auth.Principal, _ op.None) (workload.Backups, error) {
 	if s.Backups == nil {
 		return workload.Backups{}, s.notAMaster()
 	}
-	list, err := s.Backups.List(ctx)
-	return list, classified(err)
+	return s.Backups.List(ctx)
 }
 
-// SaveBackup prepares a backup of the whole cluster. The backup grants full control of the cluster, so it is encrypted
-// with the recovery key and restricted to administrators. The caller writes and closes it.
-func (s *Service) SaveBackup(ctx context.Context, p auth.Principal) (_ Bundle, err error) {
-	ctx, record := s.audit(ctx, p, auth.BackupsWrite, "save backup", "save")
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.BackupsWrite); err != nil {
-		return nil, err
-	}
-	b, err := s.Backups.Prepare(ctx)
-	return b, classified(err)
+// SaveBackup creates a backup of the whole cluster, encrypted with the recovery key because it grants full control. The
+// last 32 bytes are the SHA-256 of the rest; an interrupted download lacks them.
+var SaveBackup = op.Op[op.None, Bundle]{
+	ID: "saveBackup", Route: "POST /api/v1/backups", Summary: "create a backup",
+	Needs: auth.BackupsWrite, Flags: op.NoWait, Audit: func(op.None) (string, string) { return "save backup", "save" },
+}
+
+func (s *Service) saveBackup(ctx context.Context, _ auth.Principal, _ op.None) (Bundle, error) {
+	return s.Backups.Prepare(ctx)
 }
 
 // SetRecoveryKey sets the key that encrypts future backups.
-func (s *Service) SetRecoveryKey(ctx context.Context, p auth.Principal, r RecoveryKeyRequest) (key workload.RecoveryKey, err error) {
-	ctx, record := s.audit(ctx, p, auth.BackupsWrite, "set recovery key", "key")
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.BackupsWrite); err != nil {
-		return key, err
-	}
+var SetRecoveryKey = op.Op[RecoveryKeyRequest, workload.RecoveryKey]{
+	ID: "setRecoveryKey", Route: "PUT /api/v1/backups/key", Summary: "set the recovery key",
+	Needs: auth.BackupsWrite, Flags: op.NoWait,
+	Audit: func(RecoveryKeyRequest) (string, string) { return "set recovery key", "key" },
+}
+
+func (s *Service) setRecoveryKey(ctx context.Context, _ auth.Principal, r RecoveryKeyRequest) (key workload.RecoveryKey, err error) {
 	if err := backup.ValidateRecipient(r.Recipient); err != nil {
 		return key, Invalidf("set the recovery key: %w", err)
 	}
-	key, err = s.Backups.SetKey(ctx, r.Recipient, r.Replace)
-	return key, classified(err)
+	return s.Backups.SetKey(ctx, r.Recipient, r.Replace)
 }
 
 // HoldBackup returns the backup that a sub was asked to hold. The caller writes and closes it.
@@ -86,4 +88,10 @@ func (s *Service) HoldBackup(ctx context.Context, c Caller, node string) (Bundle
 	}
 	b, err := s.HeldBundles.HeldBundle(ctx, c.Connection, node)
 	return b, classified(err)
+}
+
+func (s *Service) serveBackups() {
+	op.Handle(s.Router, ListBackups, s.listBackups)
+	op.Handle(s.Router, SaveBackup, s.saveBackup)
+	op.Handle(s.Router, SetRecoveryKey, s.setRecoveryKey)
 }

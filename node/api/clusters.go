@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -46,28 +47,30 @@ type RelatedClusters struct {
 	Children []workload.ChildCluster `json:"children"`
 }
 
-// ListClusters returns this cluster's parent and children.
-func (s *Service) ListClusters(ctx context.Context, p auth.Principal) (RelatedClusters, error) {
-	if err := s.authorizeChange(p, auth.AppsRead); err != nil { // the result names the apps of all children
-		return RelatedClusters{}, err
-	}
-	if err := s.fresh(ctx); err != nil {
-		return RelatedClusters{}, err
-	}
+// ListClusters returns this cluster's parent and children. The API of a child is at /clusters/{cluster}/api/v1, where
+// the parent forwards requests with the caller's rights.
+var ListClusters = op.Op[op.None, RelatedClusters]{
+	ID: "listClusters", Route: "GET /api/v1/clusters", Summary: "list the related clusters",
+	Needs: auth.AppsRead, ServedBy: op.Leader, // the result names the apps of all children
+}
+
+func (s *Service) listClusters(_ context.Context, p auth.Principal, _ op.None) (RelatedClusters, error) {
 	return RelatedClusters{Parent: s.Clusters.Parent(), Children: visible(p, s.Clusters.Children(), seeChild)}, nil
 }
 
-// ShowCluster returns a child by name or ID.
-func (s *Service) ShowCluster(ctx context.Context, p auth.Principal, name string) (workload.ChildCluster, error) {
-	list, err := s.ListClusters(ctx, p)
-	if err != nil {
-		return workload.ChildCluster{}, err
-	}
-	i := slices.IndexFunc(list.Children, func(c workload.ChildCluster) bool { return c.Name == name || c.ID == name })
+// GetCluster returns a child by name or ID.
+var GetCluster = op.Op[string, workload.ChildCluster]{
+	ID: "getCluster", Route: "GET /api/v1/clusters/{cluster}", Summary: "show a child cluster",
+	Needs: auth.AppsRead, ServedBy: op.Leader,
+}
+
+func (s *Service) getCluster(_ context.Context, p auth.Principal, name string) (workload.ChildCluster, error) {
+	children := visible(p, s.Clusters.Children(), seeChild)
+	i := slices.IndexFunc(children, func(c workload.ChildCluster) bool { return c.Name == name || c.ID == name })
 	if i < 0 {
 		return workload.ChildCluster{}, noCluster(name)
 	}
-	return list.Children[i], nil
+	return children[i], nil
 }
 
 func noCluster(name string) *Error {
@@ -80,57 +83,79 @@ type ClusterPatch struct {
 	Labels map[string]*string `json:"labels"`
 }
 
+// ClusterChange is a patch for a child, given by name or ID.
+type ClusterChange struct {
+	Cluster string       `path:"cluster"`
+	Patch   ClusterPatch `body:"json"`
+}
+
 // PatchCluster changes the labels of a child.
-func (s *Service) PatchCluster(ctx context.Context, p auth.Principal, name string, patch ClusterPatch) (_ workload.ChildCluster, err error) {
-	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "label cluster", name)
-	defer record(&err)
-	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
+var PatchCluster = op.Op[ClusterChange, workload.ChildCluster]{
+	ID: "patchCluster", Route: "PATCH /api/v1/clusters/{cluster}", Summary: "label a child cluster",
+	Needs: auth.TopologyWrite, ServedBy: op.Leader,
+	Audit: func(r ClusterChange) (string, string) { return "label cluster", r.Cluster },
+}
+
+func (s *Service) patchCluster(ctx context.Context, p auth.Principal, r ClusterChange) (workload.ChildCluster, error) {
+	if err := s.Clusters.LabelChild(ctx, r.Cluster, r.Patch.Labels); errors.Is(err, store.ErrNotFound) {
+		return workload.ChildCluster{}, noCluster(r.Cluster)
+	} else if err != nil {
 		return workload.ChildCluster{}, err
 	}
-	if err = s.Clusters.LabelChild(ctx, name, patch.Labels); errors.Is(err, store.ErrNotFound) {
-		return workload.ChildCluster{}, noCluster(name)
-	} else if err != nil {
-		return workload.ChildCluster{}, Classify(err)
-	}
-	return s.ShowCluster(ctx, p, name)
+	return GetCluster.Run(ctx, s.Router, p, r.Cluster)
 }
 
 // ListClusterApps lists the apps deployed to children, with their progress.
-func (s *Service) ListClusterApps(ctx context.Context, p auth.Principal) ([]workload.ClusterAppStatus, error) {
-	if err := s.mayChange(ctx, p, auth.AppsRead); err != nil {
-		return nil, err
-	}
+var ListClusterApps = op.Op[op.None, []workload.ClusterAppStatus]{
+	ID: "listClusterApps", Route: "GET /api/v1/cluster-apps", Summary: "list the apps of child clusters",
+	Needs: auth.AppsRead, ServedBy: op.Leader,
+}
+
+func (s *Service) listClusterApps(_ context.Context, p auth.Principal, _ op.None) ([]workload.ClusterAppStatus, error) {
 	return visible(p, s.Clusters.Apps(), seeClusterApp), nil
 }
 
+// ClusterAppRequest is a request to deploy an app to child clusters.
+type ClusterAppRequest struct {
+	Name string              `path:"app"`
+	App  workload.ClusterApp `body:"json"`
+}
+
 // PutClusterApp deploys an app to the children that match its selector.
-func (s *Service) PutClusterApp(ctx context.Context, p auth.Principal, a workload.ClusterApp) (_ workload.ClusterAppStatus, err error) {
-	ctx, record := s.auditApp(ctx, p, "deploy to clusters", a.App.Name)
-	defer record(&err)
-	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
+var PutClusterApp = op.Op[ClusterAppRequest, workload.ClusterAppStatus]{
+	ID: "putClusterApp", Route: "PUT /api/v1/cluster-apps/{app}", Summary: "deploy an app to child clusters",
+	Needs: auth.TopologyWrite, AuditAs: auth.AppsWrite, ServedBy: op.Leader,
+	On:    func(r ClusterAppRequest) auth.Resource { return auth.OfApp(r.Name) },
+	Audit: func(r ClusterAppRequest) (string, string) { return "deploy to clusters", r.Name },
+	Check: func(r ClusterAppRequest) error { return sameName(r.Name, r.App.App) },
+}
+
+func (s *Service) putClusterApp(ctx context.Context, p auth.Principal, r ClusterAppRequest) (_ workload.ClusterAppStatus, err error) {
+	if err := auth.Authorize(p, auth.AppsWrite, auth.OfApp(r.Name)); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
+	a := r.App
 	if a.App, err = s.deployable(ctx, p, a.App); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
 	if err := topology.ValidateLabels(a.Selector); err != nil {
 		return workload.ClusterAppStatus{}, Invalidf("deploy %s: selector: %w", a.App.Name, err)
 	}
-	st, err := s.Clusters.PutApp(ctx, a, userOf(p))
-	return st, classified(err)
+	return s.Clusters.PutApp(ctx, a, userOf(p))
 }
 
-// RemoveClusterApp removes an app from all children.
-func (s *Service) RemoveClusterApp(ctx context.Context, p auth.Principal, name string) (err error) {
-	ctx, record := s.auditApp(ctx, p, "remove from clusters", name)
-	defer record(&err)
-	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
-		return err
-	}
+// RemoveClusterApp removes an app from all children. A disconnected child removes it when it reconnects.
+var RemoveClusterApp = op.Op[string, op.None]{
+	ID: "removeClusterApp", Route: "DELETE /api/v1/cluster-apps/{app}", Summary: "remove an app from child clusters",
+	Needs: auth.TopologyWrite, AuditAs: auth.AppsWrite, ServedBy: op.Leader, On: auth.OfApp,
+	Audit: func(name string) (string, string) { return "remove from clusters", name },
+}
+
+func (s *Service) removeClusterApp(ctx context.Context, p auth.Principal, name string) (err error) {
 	if err = s.Clusters.RemoveApp(ctx, name, userOf(p)); errors.Is(err, store.ErrNotFound) {
 		return NotFoundf("app %q is not deployed to child clusters from this cluster", topology.Shorten(name)).WithHint("run `piccolo cluster app ls` to list the apps")
 	}
-	return classified(err)
+	return err
 }
 
 // Obey deploys or removes an app as requested by the parent cluster with the given ID.
@@ -142,29 +167,31 @@ func (s *Service) Obey(ctx context.Context, p auth.Principal, parent string, a w
 	case a.Removed && errors.Is(err, store.ErrNotFound):
 		return nil
 	case a.Removed:
-		return s.RemoveApp(ctx, p, a.App.Name)
+		_, err = RemoveApp.Run(ctx, s.Router, p, a.App.Name)
+		return err
 	case err == nil && record.Stopped:
 		return Conflictf("app %s is stopped in this cluster and is not updated until it is started there", a.App.Name)
 	}
 	app := a.App
 	for _, f := range a.Files {
-		kept, err := s.PutFile(ctx, p, f.Kind, f.Name, FileContent{Content: f.Content, App: app.Name})
+		kept, err := s.PutFile(ctx, p, f.Kind, FileRequest{Name: f.Name, File: FileContent{Content: f.Content, App: app.Name}})
 		if err != nil {
 			return err
 		}
 		app = app.Renamed(f.Kind, f.Name, kept.Name)
 	}
-	_, err = s.deploy(ctx, p, app, parent)
+	_, err = DeployApp.Run(ctx, s.Router, p, DeployRequest{Name: app.Name, App: app, parent: parent})
 	return err
 }
 
-// RegisterCluster admits a cluster as a child. The token in r authenticates the request.
-func (s *Service) RegisterCluster(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
-	if s.Clusters == nil {
-		return workload.ClusterAdmission{}, s.notAMaster()
-	}
-	a, err := s.Clusters.Register(ctx, r)
-	return a, classified(err)
+// RegisterCluster admits a cluster as a child. The token in the body authenticates the request.
+var RegisterCluster = op.Op[workload.ClusterRegistration, workload.ClusterAdmission]{
+	ID: "registerCluster", Route: "POST /api/v1/clusters/register", Summary: "register a child cluster",
+	ServedBy: op.Leader, Flags: op.Public | op.NoWait, Audit: op.Unaudited[workload.ClusterRegistration],
+}
+
+func (s *Service) registerCluster(ctx context.Context, _ auth.Principal, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
+	return s.Clusters.Register(ctx, r)
 }
 
 // AdmitCluster authenticates a child that opens a session; see Clusters.
@@ -184,52 +211,64 @@ func (s *Service) DismissCluster(ctx context.Context, id string, credential auth
 	return classified(s.Clusters.RemoveChild(ctx, id))
 }
 
-// RemoveCluster detaches a child from this cluster.
-func (s *Service) RemoveCluster(ctx context.Context, p auth.Principal, name string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "remove cluster", name)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.TopologyWrite); err != nil {
-		return err
-	}
+// RemoveCluster detaches a child from this cluster. Its apps keep running.
+var RemoveCluster = op.Op[string, op.None]{
+	ID: "removeCluster", Route: "DELETE /api/v1/clusters/{cluster}", Summary: "remove a child cluster",
+	Needs: auth.TopologyWrite, ServedBy: op.Leader, Flags: op.NoWait,
+	Audit: func(name string) (string, string) { return "remove cluster", name },
+}
+
+func (s *Service) removeCluster(ctx context.Context, _ auth.Principal, name string) (err error) {
 	if err = s.Clusters.RemoveChild(ctx, name); errors.Is(err, store.ErrNotFound) {
 		return noCluster(name)
 	}
-	return classified(err)
+	return err
 }
 
 // JoinParent makes this cluster a child of another one.
-func (s *Service) JoinParent(ctx context.Context, p auth.Principal, r workload.ParentRequest) (_ *workload.ParentCluster, err error) {
-	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "join parent", r.Master)
-	defer record(&err)
-	if err := s.authorizeParent(p); err != nil {
-		return nil, err
-	}
-	if _, _, err := net.SplitHostPort(r.Master); err != nil {
-		return nil, Invalidf("join cluster: invalid master address %q: must be HOST:PORT", topology.Shorten(r.Master))
-	}
-	parent, err := s.Clusters.JoinParent(ctx, r)
-	return parent, classified(err)
+var JoinParent = op.Op[workload.ParentRequest, workload.ParentCluster]{
+	ID: "joinParent", Route: "PUT /api/v1/parent", Summary: "join a parent cluster",
+	Needs: auth.TopologyWrite, ServedBy: op.Leader, Flags: op.NoWait,
+	Audit: func(r workload.ParentRequest) (string, string) { return "join parent", r.Master },
 }
 
-// LeaveParent detaches this cluster from its parent.
-func (s *Service) LeaveParent(ctx context.Context, p auth.Principal) (err error) {
-	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "leave parent", "parent")
-	defer record(&err)
-	if err := s.authorizeParent(p); err != nil {
+func (s *Service) joinParent(ctx context.Context, p auth.Principal, r workload.ParentRequest) (none workload.ParentCluster, _ error) {
+	if err := notTheParent(p); err != nil {
+		return none, err
+	}
+	if _, _, err := net.SplitHostPort(r.Master); err != nil {
+		return none, Invalidf("join cluster: invalid master address %q: must be HOST:PORT", topology.Shorten(r.Master))
+	}
+	parent, err := s.Clusters.JoinParent(ctx, r)
+	if err != nil || parent == nil {
+		return none, err
+	}
+	return *parent, nil
+}
+
+// LeaveParent detaches this cluster from its parent. Its apps keep running.
+var LeaveParent = op.Op[op.None, op.None]{
+	ID: "leaveParent", Route: "DELETE /api/v1/parent", Summary: "leave the parent cluster",
+	Needs: auth.TopologyWrite, ServedBy: op.Leader, Flags: op.NoWait,
+	Audit: func(op.None) (string, string) { return "leave parent", "parent" },
+}
+
+func (s *Service) leaveParent(ctx context.Context, p auth.Principal, _ op.None) (err error) {
+	if err := notTheParent(p); err != nil {
 		return err
 	}
 	if err = s.Clusters.LeaveParent(ctx); errors.Is(err, store.ErrNotFound) {
 		return NotFoundf("this cluster has no parent")
 	}
-	return classified(err)
+	return err
 }
 
-// authorizeParent allows only this cluster's own administrators to change its parent.
-func (s *Service) authorizeParent(p auth.Principal) error {
+// notTheParent allows only this cluster's own administrators to change its parent.
+func notTheParent(p auth.Principal) error {
 	if p.Kind == auth.KindParent {
 		return Classify(fmt.Errorf("%w: only the cluster's own administrators may change its parent", auth.ErrDenied))
 	}
-	return s.authorizeChange(p, auth.TopologyWrite)
+	return nil
 }
 
 // ReachCluster returns a transport to a child's API and p's user name there.
@@ -254,4 +293,17 @@ func userOf(p auth.Principal) string {
 		return p.ID
 	}
 	return p.String()
+}
+
+func (s *Service) serveClusters() {
+	op.Handle(s.Router, ListClusters, s.listClusters)
+	op.Handle(s.Router, GetCluster, s.getCluster)
+	op.Handle(s.Router, PatchCluster, s.patchCluster)
+	op.Handle(s.Router, ListClusterApps, s.listClusterApps)
+	op.Handle(s.Router, PutClusterApp, s.putClusterApp)
+	op.HandleAction(s.Router, RemoveClusterApp, s.removeClusterApp)
+	op.Handle(s.Router, RegisterCluster, s.registerCluster)
+	op.HandleAction(s.Router, RemoveCluster, s.removeCluster)
+	op.Handle(s.Router, JoinParent, s.joinParent)
+	op.HandleAction(s.Router, LeaveParent, s.leaveParent)
 }

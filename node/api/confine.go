@@ -333,7 +333,7 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 	}
 	pushed := slices.DeleteFunc(s.ImageIndex.Images(), func(i workload.Image) bool { return i.By != p.String() })
 	if p.Limited() && len(pushed) >= maxOwnImages {
-		return beyond(p, "this user has reached the limit of %d images; `piccolo image prune` removes unused images", len(pushed))
+		return beyond(p, "this user has reached the limit of %d images; ask an administrator to remove unused images", len(pushed))
 	}
 	return nil
 }

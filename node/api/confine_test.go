@@ -118,9 +118,9 @@ func TestVolumeOfAnotherApp(t *testing.T) {
 	shop.Revision = 1
 	s, _ := beside(t, newFake(), shop, webApp("shop-db", volume("data")))
 	for way, err := range map[string]error{
-		"deploy":   err1(s.Deploy(t.Context(), shopKey(), shop)),
-		"rollback": err1(s.RollBack(t.Context(), shopKey(), "shop", 1)),
-		"scale":    err1(s.Scale(t.Context(), shopKey(), "shop", map[string]int{"web": 1})),
+		"deploy":   err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(shop))),
+		"rollback": err1(api.RollBackApp.Run(t.Context(), s.Router, shopKey(), api.RollbackRequest{App: "shop", Revision: 1})),
+		"scale":    err1(api.ScaleApp.Run(t.Context(), s.Router, shopKey(), api.ScaleRequest{App: "shop", Replicas: map[string]int{"web": 1}})),
 	} {
 		wantError(t, way, err, "volume piccolo-shop-db-data is another app's")
 	}
@@ -142,8 +142,8 @@ func TestPortsOfAStoppedApp(t *testing.T) {
 		"vault.example.org belongs to another app": webApp("shop", host("vault.example.org")),
 		"": webApp("shop", port(8080), host("shop.example.org")),
 	} {
-		wantError(t, "a key", err1(s.Deploy(t.Context(), shopKey(), app)), want)
-		wantError(t, "an administrator", err1(s.Deploy(t.Context(), admin, app)), "")
+		wantError(t, "a key", err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(app))), want)
+		wantError(t, "an administrator", err1(api.DeployApp.Run(t.Context(), s.Router, admin, deploying(app))), "")
 	}
 }
 
@@ -160,7 +160,7 @@ func TestContainerOfAFormerApp(t *testing.T) {
 		f.list[0].Labels = labels
 		s, n := beside(t, f, webApp("shop"))
 		n.stop = []workload.PlanChange{{Instance: "shop-web-1-old"}}
-		w, err := s.Exec(t.Context(), shopKey(), "board", workload.ExecRequest{Container: "web", Command: []string{"sh"}})
+		w, err := api.RunInContainer.Run(t.Context(), s.Router, shopKey(), api.Command{Node: "board", Container: "web", Request: workload.ExecRequest{Command: []string{"sh"}}})
 		if wantError(t, "exec", err, want); err == nil {
 			_ = w.Close()
 		}
@@ -177,8 +177,8 @@ func TestNamesOnASharedNetwork(t *testing.T) {
 	for alias, want := range map[string]string{
 		"DB": "the name db belongs to another app", "web.vault": "would hide", "api.example.org": "would hide", "store": "", "store.shop": "",
 	} {
-		wantError(t, alias, err1(s.Deploy(t.Context(), shopKey(), webApp("shop", shared(alias)))), want)
+		wantError(t, alias, err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(webApp("shop", shared(alias))))), want)
 	}
 	hostname := func(_ *workload.App, s *workload.Service) { s.Spec.Hostname = "db" }
-	wantError(t, "a hostname", err1(s.Deploy(t.Context(), shopKey(), webApp("shop", shared(), hostname))), "belongs to another app")
+	wantError(t, "a hostname", err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(webApp("shop", shared(), hostname)))), "belongs to another app")
 }

@@ -87,14 +87,3 @@ type UploadDeployment struct {
 	Notes      []string   `json:"notes"`
 	Deployment Deployment `json:"deployment"`
 }
-
-// AuthorizeUpload checks that p may deploy at least one app. It runs before the uploaded files, which name the app, are
-// read.
-func (s *Service) AuthorizeUpload(ctx context.Context, p auth.Principal, app string) error {
-	err := s.authorizeOn(p, auth.AppsWrite, auth.Filtered())
-	if err != nil {
-		_, record := s.auditApp(ctx, p, "deploy", app)
-		record(&err)
-	}
-	return err
-}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -24,20 +25,27 @@ type EventLog interface {
 
 // EventQuery filters the event log.
 type EventQuery struct {
-	// Limit selects only that many of the newest events. Zero means MaxEvents.
-	Limit int
+	// Limit selects only that many of the newest events. Zero means the maximum, 1000.
+	Limit int `query:"limit"`
 	// Since excludes earlier events unless it is zero.
-	Since time.Time
+	Since time.Time `query:"since"`
 	// Node is a node name or ID, or empty for all nodes.
-	Node string
+	Node string `query:"node"`
 }
 
-// Events returns the matching events from the stored history and the live log, sorted by the time they happened, oldest
-// first.
-func (s *Service) Events(ctx context.Context, p auth.Principal, log EventLog, q EventQuery) ([]Event, error) {
-	if err := auth.Authorize(p, auth.EventsRead, auth.Filtered()); err != nil {
-		return nil, Classify(err)
-	}
+// EventsRequest is an EventQuery with the live log that supplements the stored history.
+type EventsRequest struct {
+	EventQuery
+	Log EventLog
+}
+
+// ListEvents returns the matching events, sorted by the time they happened, oldest first. A sub returns only its own.
+var ListEvents = op.Op[EventsRequest, []Event]{
+	ID: "listEvents", Route: "GET /api/v1/events", Summary: "list events",
+	Needs: auth.EventsRead, On: op.Filtered[EventsRequest], ServedBy: op.AnyNode, Flags: op.NoWait,
+}
+
+func (s *Service) listEvents(ctx context.Context, p auth.Principal, q EventsRequest) ([]Event, error) {
 	if q.Limit < 0 || q.Limit > MaxEvents {
 		return nil, Invalidf("list events: invalid limit %d: must be between 0 (all events) and %d", q.Limit, MaxEvents)
 	}
@@ -54,14 +62,14 @@ func (s *Service) Events(ctx context.Context, p auth.Principal, log EventLog, q 
 	if s.EventHistory != nil {
 		var err error
 		if out, err = s.EventHistory.Past(ctx, q.Node, q.Since, q.Limit); err != nil {
-			return nil, Classify(err)
+			return nil, err
 		}
 	}
 	told := Remember(out)
-	for _, text := range log.Events() {
+	for _, text := range q.Log.Events() {
 		var e Event
 		if err := json.Unmarshal(text, &e); err != nil {
-			return nil, Classify(err)
+			return nil, err
 		}
 		if (q.Node == "" || e.Node == name) && !e.At.Before(q.Since) && !told.Has(e) {
 			out = append(out, e)
@@ -170,4 +178,8 @@ type Version struct {
 	Go   string `json:"go"`
 	OS   string `json:"os"`
 	Arch string `json:"arch"`
+}
+
+func (s *Service) serveEvents() {
+	op.Handle(s.Router, ListEvents, s.listEvents)
 }

@@ -54,7 +54,7 @@ func TestEventsMerged(t *testing.T) {
 		{Limit: 2}:     "3NodeStatus 4NodeStatus",
 		{Since: at(3)}: "3NodeStatus 4NodeStatus 9Mode",
 	} {
-		list, err := s.Events(t.Context(), admin, log, q)
+		list, err := api.ListEvents.Run(t.Context(), s.Router, admin, api.EventsRequest{Log: log, EventQuery: q})
 		if err != nil {
 			t.Fatal(err)
 		}

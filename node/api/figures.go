@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
@@ -24,18 +25,26 @@ type UsageHistory interface {
 // MaxUsageSpan is how long usage history is retained.
 const MaxUsageSpan = 31 * 24 * time.Hour
 
-// NodeHistory returns the usage of all nodes over the last span, sorted by name. It covers only the heartbeats received
-// since this master started.
-func (s *Service) NodeHistory(_ context.Context, p auth.Principal, span time.Duration) ([]workload.UsageHistory, error) {
-	if err := s.authorizeChange(p, auth.NodesRead); err != nil {
-		return nil, err
-	}
-	if span <= 0 || span > MaxUsageSpan {
-		return nil, Invalidf("invalid time span %s: must be positive and at most 31 days", span)
+// UsageQuery selects a period of usage history.
+type UsageQuery struct {
+	// Last is how far back the history goes, such as 24h. The limit is 31 days.
+	Last time.Duration `query:"last" default:"1h"`
+}
+
+// GetUsage returns the usage of all nodes, sorted by name. It covers only the heartbeats received since this master
+// started.
+var GetUsage = op.Op[UsageQuery, []workload.UsageHistory]{
+	ID: "getUsage", Route: "GET /api/v1/usage", Summary: "show the usage history",
+	Needs: auth.NodesRead, Flags: op.NoWait,
+}
+
+func (s *Service) getUsage(_ context.Context, _ auth.Principal, q UsageQuery) ([]workload.UsageHistory, error) {
+	if q.Last <= 0 || q.Last > MaxUsageSpan {
+		return nil, Invalidf("invalid time span %s: must be positive and at most 31 days", q.Last)
 	}
 	var out []workload.UsageHistory
 	for _, n := range s.Knowledge.Nodes() {
-		h := s.UsageHistory.UsageSince(n.ID, span)
+		h := s.UsageHistory.UsageSince(n.ID, q.Last)
 		h.Name = n.Name
 		out = append(out, h)
 	}
@@ -43,12 +52,14 @@ func (s *Service) NodeHistory(_ context.Context, p auth.Principal, span time.Dur
 	return out, nil
 }
 
-// Health scores the cluster, its nodes and its apps.
-func (s *Service) Health(ctx context.Context, p auth.Principal) (workload.Health, error) {
-	apps, err := s.Apps(ctx, p)
-	if err != nil {
-		return workload.Health{}, err
-	}
+// GetScores scores the cluster, its nodes and its apps.
+var GetScores = op.Op[op.None, workload.Health]{
+	ID: "getScores", Route: "GET /api/v1/health", Summary: "show the health scores",
+	Needs: auth.AppsRead, On: op.Filtered[op.None],
+}
+
+func (s *Service) getScores(_ context.Context, p auth.Principal, _ op.None) (workload.Health, error) {
+	apps := visible(p, s.AppStatus.Apps(), seeApp)
 	return workload.HealthOf(s.Knowledge.Topology().Name, s.Knowledge.Nodes(), apps, visible(p, s.Knowledge.Alerts(), seeAlert)), nil
 }
 
@@ -58,12 +69,17 @@ type ScrapeTarget struct {
 	Labels  map[string]string `json:"labels"`
 }
 
-// ScrapeTargets lists the running instances that expose metrics, to be scraped through the API at host. Like Scrape, it
-// needs no quorum, because metrics matter most during an outage.
-func (s *Service) ScrapeTargets(p auth.Principal, host string) ([]ScrapeTarget, error) {
-	if err := s.authorizeOn(p, auth.MetricsRead, auth.Filtered()); err != nil {
-		return nil, err
-	}
+// ScrapeTargetsQuery holds the address at which Prometheus reaches the API.
+type ScrapeTargetsQuery struct{ Host string }
+
+// ListScrapeTargets lists the running instances that expose metrics, for Prometheus' HTTP discovery. It needs no
+// quorum, because metrics matter most during an outage.
+var ListScrapeTargets = op.Op[ScrapeTargetsQuery, []ScrapeTarget]{
+	ID: "listScrapeTargets", Route: "GET /api/v1/prometheus/targets", Summary: "list the scrape targets",
+	Needs: auth.MetricsRead, On: op.Filtered[ScrapeTargetsQuery], Flags: op.NoWait,
+}
+
+func (s *Service) listScrapeTargets(_ context.Context, p auth.Principal, q ScrapeTargetsQuery) ([]ScrapeTarget, error) {
 	var out []ScrapeTarget
 	revisions := map[string][]workload.App{}
 	for _, i := range s.Knowledge.Instances("") {
@@ -73,7 +89,7 @@ func (s *Service) ScrapeTargets(p auth.Principal, host string) ([]ScrapeTarget, 
 		if !p.Sees(i.App) || !i.State.Runs() || metricsOf(revisions[i.App], i) == nil {
 			continue
 		}
-		out = append(out, ScrapeTarget{Targets: []string{host}, Labels: map[string]string{
+		out = append(out, ScrapeTarget{Targets: []string{q.Host}, Labels: map[string]string{
 			"__scheme__": "https", "__metrics_path__": "/api/v1/nodes/" + url.PathEscape(i.Node) + "/instances/" + url.PathEscape(i.ID) + "/metrics",
 			"instance": i.SlotName(), "app": i.App, "service": i.Service, "node": i.NodeName,
 		}})
@@ -94,12 +110,22 @@ func metricsOf(revisions []workload.App, i workload.InstanceStatus) *workload.Me
 	return nil
 }
 
-// Scrape fetches an instance's metrics through its node and copies them to the writer.
-func (s *Service) Scrape(ctx context.Context, p auth.Principal, node, instance string, to io.Writer) error {
-	if err := s.authorizeOn(p, auth.MetricsRead, auth.Filtered()); err != nil {
-		return err
-	}
-	n, err := s.find(node)
+// ScrapeRequest selects an instance and where to write its metrics.
+type ScrapeRequest struct {
+	Node     string `path:"id"`
+	Instance string `path:"instance"`
+	To       io.Writer
+}
+
+// Scrape fetches an instance's metrics through its node. It needs no quorum.
+var Scrape = op.Op[ScrapeRequest, op.None]{
+	ID: "scrape", Route: "GET /api/v1/nodes/{id}/instances/{instance}/metrics", Summary: "fetch an instance's metrics",
+	Needs: auth.MetricsRead, On: op.Filtered[ScrapeRequest], Flags: op.NoWait,
+}
+
+func (s *Service) scrape(ctx context.Context, p auth.Principal, r ScrapeRequest) error {
+	instance := r.Instance
+	n, err := s.find(r.Node)
 	if err != nil {
 		return err
 	}
@@ -122,11 +148,18 @@ func (s *Service) Scrape(ctx context.Context, p auth.Principal, node, instance s
 	in := &output{c: stream.NewConn(w)}
 	defer func() { _ = in.c.Close() }() // read-only stream
 	defer context.AfterFunc(ctx, func() { _ = in.c.Close() })()
-	if _, err := io.Copy(to, io.LimitReader(in, 2*workload.MaxScrape)); err != nil || !in.ended {
+	if _, err := io.Copy(r.To, io.LimitReader(in, 2*workload.MaxScrape)); err != nil || !in.ended {
 		return LostStream("scrape "+instance, errors.Join(err, io.ErrUnexpectedEOF))
 	}
 	if in.end.Fault == workload.FaultFailed { // the app failed, not piccolo
 		in.end.Fault = workload.FaultUnavailable
 	}
 	return FromStreamEnd("scrape "+instance, in.end)
+}
+
+func (s *Service) serveMetrics() {
+	op.Handle(s.Router, GetUsage, s.getUsage)
+	op.Handle(s.Router, GetScores, s.getScores)
+	op.Handle(s.Router, ListScrapeTargets, s.listScrapeTargets)
+	op.HandleAction(s.Router, Scrape, s.scrape)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -42,19 +43,72 @@ type FileChanged struct {
 	Changed bool `json:"changed"`
 }
 
-// ListFiles lists the secrets or configs without their content.
-func (s *Service) ListFiles(ctx context.Context, p auth.Principal, kind workload.FileKind) ([]workload.File, error) {
-	if err := s.mayChangeOn(ctx, p, auth.AppsRead, auth.Filtered()); err != nil {
-		return nil, err
-	}
-	return visible(p, s.FileStore.Files(kind), seeFile), nil
+// FileRequest is a request to store a secret or config.
+type FileRequest struct {
+	Name string `path:"name"`
+	// DryRun only reports whether the content would change. The response describes the current file, and has no version
+	// if the file does not exist.
+	DryRun bool        `query:"dry_run"`
+	File   FileContent `body:"json"`
 }
 
-// ShowConfig returns a config with its content. Secrets are never shown.
-func (s *Service) ShowConfig(ctx context.Context, p auth.Principal, name string) (workload.File, error) {
-	if err := s.mayChangeOn(ctx, p, auth.ConfigsRead, auth.Filtered()); err != nil {
-		return workload.File{}, err
-	}
+// ListSecrets lists the secrets without their content.
+var ListSecrets = op.Op[op.None, []workload.File]{
+	ID: "listSecrets", Route: "GET /api/v1/secrets", Summary: "list the secrets",
+	Needs: auth.AppsRead, On: op.Filtered[op.None],
+}
+
+// PutSecret stores a secret. Services that use it are updated with the new content.
+var PutSecret = op.Op[FileRequest, FileChanged]{
+	ID: "putSecret", Route: "PUT /api/v1/secrets/{name}", Summary: "store a secret",
+	Needs: auth.AppsWrite, Flags: op.NoWait, On: func(r FileRequest) auth.Resource { return auth.OfApp(r.File.App) },
+	Audit: func(r FileRequest) (string, string) { return "put", "secret " + r.Name },
+}
+
+// RemoveSecret removes a secret that no app uses.
+var RemoveSecret = op.Op[string, op.None]{
+	ID: "removeSecret", Route: "DELETE /api/v1/secrets/{name}", Summary: "remove a secret",
+	Needs: auth.AppsWrite, Flags: op.NoWait,
+	Audit: func(name string) (string, string) { return "remove", "secret " + name },
+}
+
+// ListConfigs lists the configs without their content.
+var ListConfigs = op.Op[op.None, []workload.File]{
+	ID: "listConfigs", Route: "GET /api/v1/configs", Summary: "list the configs",
+	Needs: auth.AppsRead, On: op.Filtered[op.None],
+}
+
+// PutConfig stores a config. Services that use it are updated with the new content.
+var PutConfig = op.Op[FileRequest, FileChanged]{
+	ID: "putConfig", Route: "PUT /api/v1/configs/{name}", Summary: "store a config",
+	Needs: auth.AppsWrite, Flags: op.NoWait, On: func(r FileRequest) auth.Resource { return auth.OfApp(r.File.App) },
+	Audit: func(r FileRequest) (string, string) { return "put", "config " + r.Name },
+}
+
+// RemoveConfig removes a config that no app uses.
+var RemoveConfig = op.Op[string, op.None]{
+	ID: "removeConfig", Route: "DELETE /api/v1/configs/{name}", Summary: "remove a config",
+	Needs: auth.AppsWrite, Flags: op.NoWait,
+	Audit: func(name string) (string, string) { return "remove", "config " + name },
+}
+
+// filesOf implements the operations on one kind of file.
+type filesOf struct {
+	*Service
+	kind workload.FileKind
+}
+
+func (s filesOf) list(_ context.Context, p auth.Principal, _ op.None) ([]workload.File, error) {
+	return visible(p, s.FileStore.Files(s.kind), seeFile), nil
+}
+
+// GetConfig returns a config with its content. Secrets are never shown.
+var GetConfig = op.Op[string, workload.File]{
+	ID: "getConfig", Route: "GET /api/v1/configs/{name}", Summary: "show a config",
+	Needs: auth.ConfigsRead, On: op.Filtered[string],
+}
+
+func (s *Service) getConfig(_ context.Context, p auth.Principal, name string) (workload.File, error) {
 	f, err := s.FileStore.File(workload.KindConfig, name)
 	if err == nil && !seeFile(p, &f) {
 		f, err = workload.File{}, store.ErrNotFound
@@ -62,14 +116,24 @@ func (s *Service) ShowConfig(ctx context.Context, p auth.Principal, name string)
 	return f, noFile(workload.KindConfig, name, err)
 }
 
-// PutFile stores a secret or config. Services that use it are updated with the new content.
-func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (_ FileChanged, err error) {
-	e := s.entry(ctx, p, auth.AppsWrite, "put", string(kind)+" "+name)
-	e.App = topology.Shorten(in.App)
-	ctx, record := s.begin(ctx, p, e)
-	defer record(&err)
+// PutFile runs PutSecret or PutConfig.
+func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, r FileRequest) (FileChanged, error) {
+	switch kind {
+	case workload.KindSecret:
+		return PutSecret.Run(ctx, s.Router, p, r)
+	case workload.KindConfig:
+		return PutConfig.Run(ctx, s.Router, p, r)
+	}
+	return FileChanged{}, Invalidf("invalid kind of file %q", topology.Shorten(string(kind)))
+}
+
+func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (_ FileChanged, err error) {
+	kind, name, in := s.kind, r.Name, r.File
 	if err := s.mayPutFile(ctx, p, kind, name, in); err != nil {
 		return FileChanged{}, err
+	}
+	if r.DryRun {
+		return s.tryFile(ctx, p, kind, name, in)
 	}
 	var f workload.File
 	var changed bool
@@ -82,12 +146,7 @@ func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.F
 	return FileChanged{f, changed}, classified(err)
 }
 
-// TryFile is a dry run of PutFile. The result describes the current file, and has no Version if the file does not
-// exist.
-func (s *Service) TryFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
-	if err := s.mayPutFile(ctx, p, kind, name, in); err != nil {
-		return FileChanged{}, err
-	}
+func (s *Service) tryFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
 	if err := s.fresh(ctx); err != nil {
 		return FileChanged{}, err
 	}
@@ -105,7 +164,7 @@ func (s *Service) TryFile(ctx context.Context, p auth.Principal, kind workload.F
 	return FileChanged{f, changed}, classified(err)
 }
 
-// tryBrought implements TryFile for a file that is deployed with an app.
+// tryBrought implements tryFile for a file that is deployed with an app.
 func (s *Service) tryBrought(kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
 	out := FileChanged{workload.File{Name: name}, true}
 	for _, have := range s.FileStore.Files(kind) {
@@ -122,9 +181,6 @@ func (s *Service) tryBrought(kind workload.FileKind, name string, in FileContent
 }
 
 func (s *Service) mayPutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) error {
-	if err := s.authorizeOn(p, auth.AppsWrite, auth.OfApp(in.App)); err != nil {
-		return err
-	}
 	if err := workload.ValidateFileName(name); err != nil {
 		return Invalidf("save %s: %w", kind, err)
 	}
@@ -142,17 +198,11 @@ func (s *Service) mayPutFile(ctx context.Context, p auth.Principal, kind workloa
 	return s.mayChangeFile(ctx, p, kind, name, in.App)
 }
 
-// RemoveFile removes a secret or config that no app uses.
-func (s *Service) RemoveFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.AppsWrite, "remove", string(kind)+" "+name)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.AppsWrite); err != nil {
+func (s filesOf) remove(ctx context.Context, p auth.Principal, name string) error {
+	if err := s.mayChangeFile(ctx, p, s.kind, name, ""); err != nil {
 		return err
 	}
-	if err := s.mayChangeFile(ctx, p, kind, name, ""); err != nil {
-		return err
-	}
-	return noFile(kind, name, s.FileStore.RemoveFile(ctx, kind, name))
+	return noFile(s.kind, name, s.FileStore.RemoveFile(ctx, s.kind, name))
 }
 
 // FetchFile returns a file to a node whose plan has an instance that uses it.
@@ -173,4 +223,15 @@ func noFile(kind workload.FileKind, name string, err error) error {
 		return Conflictf("%w", err).WithHint("first redeploy those apps without it, or remove them")
 	}
 	return classified(err)
+}
+
+func (s *Service) serveFiles() {
+	secrets, configs := filesOf{s, workload.KindSecret}, filesOf{s, workload.KindConfig}
+	op.Handle(s.Router, ListSecrets, secrets.list)
+	op.Handle(s.Router, PutSecret, secrets.put)
+	op.HandleAction(s.Router, RemoveSecret, secrets.remove)
+	op.Handle(s.Router, ListConfigs, configs.list)
+	op.Handle(s.Router, PutConfig, configs.put)
+	op.HandleAction(s.Router, RemoveConfig, configs.remove)
+	op.Handle(s.Router, GetConfig, s.getConfig)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -24,27 +25,37 @@ func (f *freshness) Fresh(context.Context) error { f.asked++; return f.err }
 // newest there is; what may be stale says as of when, and a change never may.
 func TestFresh(t *testing.T) {
 	reads := map[string]func(context.Context, *api.Service, auth.Principal) error{
-		"nodes": func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Nodes(c, p)) },
-		"node":  func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Node(c, p, "board")) },
+		"nodes": func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.ListNodes.Run(c, s.Router, p, op.None{}))
+		},
+		"node": func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.GetNode.Run(c, s.Router, p, "board"))
+		},
 		"containers": func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Containers(c, p, "", false))
+			return err1(api.ListContainers.Run(c, s.Router, p, api.ContainersQuery{}))
 		},
 		"of a node": func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Containers(c, p, "board", false))
+			return err1(api.ListNodeContainers.Run(c, s.Router, p, api.NodeContainersQuery{Node: "board"}))
 		},
-		"topology": func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Topology(c, p)) },
-		"alerts":   func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Alerts(c, p)) },
-		"status":   func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Status(c, p)) },
+		"topology": func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.GetTopology.Run(c, s.Router, p, op.None{}))
+		},
+		"alerts": func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.ListAlerts.Run(c, s.Router, p, op.None{}))
+		},
+		"status": func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.GetStatus.Run(c, s.Router, p, op.None{}))
+		},
 	}
 	writes := map[string]func(context.Context, *api.Service, auth.Principal) error{
 		"patch": func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.PatchNode(c, p, "board", api.NodePatch{}))
+			return err1(api.PatchNode.Run(c, s.Router, p, api.NodeChange{Node: "board", Patch: api.NodePatch{}}))
 		},
 		"remove": func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.RemoveNode(c, p, "board"))
+			return err1(api.RemoveNode.Run(c, s.Router, p, "board"))
 		},
 		"put": func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.PutTopology(c, p, topology.ClusterTopology{Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()}))
+			return err1(api.PutTopology.Run(c, s.Router, p, api.TopologyChange{Topology: topology.ClusterTopology{Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()}}))
 		},
 	}
 	try := func(name string, do func(context.Context, *api.Service, auth.Principal) error, mayBeStale bool) {

@@ -51,8 +51,10 @@ func (s *Service) admit(ctx context.Context, p auth.Principal, a op.Access) erro
 			err = errors.Join(auth.ErrDenied, topology.ErrRemoved) // its certificate remains valid for a while
 		}
 	default:
-		if err = auth.Authorize(p, a.Needs, a.Resource); err == nil && a.ServedBy == op.LocalRoot && p.Kind != auth.KindLocal {
-			err = fmt.Errorf("%w: only root on this machine can %s", auth.ErrDenied, a.Summary)
+		err = auth.Authorize(p, a.Needs, a.Resource)
+		if a.ServedBy == op.LocalRoot && p.Kind != auth.KindLocal && !errors.Is(err, auth.ErrUnauthenticated) {
+			// The node's own certificate has the permission too, but it may have been copied.
+			err = fmt.Errorf("%w: only root on this machine can %s, over the local socket", auth.ErrDenied, a.Summary)
 		}
 	}
 	if err != nil || a.Is(op.NoWait) {

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -95,21 +96,26 @@ type ImageStatus struct {
 	Changed bool `json:"changed,omitempty"`
 }
 
-// ListImages lists the cluster's images. If ref is set, it returns only the image that ref currently refers to.
-func (s *Service) ListImages(ctx context.Context, p auth.Principal, ref string) ([]ImageStatus, error) {
-	if err := s.authorizeImages(p, auth.ImagesList); err != nil {
-		return nil, err
-	}
-	if err := s.fresh(ctx); err != nil {
-		return nil, err
-	}
-	r, err := workload.ParseImageRef(ref)
-	if ref != "" && err != nil {
+// ImagesQuery filters the list of images.
+type ImagesQuery struct {
+	// Ref selects only the image that this name, such as app:1, currently refers to.
+	Ref string `query:"ref"`
+}
+
+// ListImages lists the cluster's images, sorted by name and then newest first.
+var ListImages = op.Op[ImagesQuery, []ImageStatus]{
+	ID: "listImages", Route: "GET /api/v1/images", Summary: "list the images",
+	Needs: auth.ImagesList, On: op.Filtered[ImagesQuery],
+}
+
+func (s *Service) listImages(_ context.Context, p auth.Principal, q ImagesQuery) ([]ImageStatus, error) {
+	r, err := workload.ParseImageRef(q.Ref)
+	if q.Ref != "" && err != nil {
 		return nil, Invalidf("%w", err)
 	}
 	out := []ImageStatus{}
 	for _, i := range s.ImageIndex.Images() {
-		if ref == "" && seesImage(p, i) || ref != "" && i.Newest && i.Ref == r.Tagged() {
+		if q.Ref == "" && seesImage(p, i) || q.Ref != "" && i.Newest && i.Ref == r.Tagged() {
 			i.UsedBy = seeApps(p, i.UsedBy)
 			out = append(out, s.imageStatus(i))
 		}
@@ -128,28 +134,41 @@ func (s *Service) imageStatus(i workload.Image) ImageStatus {
 	return out
 }
 
-// ShowImage returns an image and the masters that have all of it. With deep, it also queries the other masters.
-func (s *Service) ShowImage(ctx context.Context, p auth.Principal, id string, deep bool) (ImageStatus, error) {
-	list, err := s.ListImages(ctx, p, "")
+// ImageQuery selects an image.
+type ImageQuery struct {
+	ID string `path:"id"`
+	// Here skips querying the other masters.
+	Here bool `query:"here"`
+}
+
+// GetImage returns an image and the masters that have all of it.
+var GetImage = op.Op[ImageQuery, ImageStatus]{
+	ID: "getImage", Route: "GET /api/v1/images/{id}", Summary: "show an image",
+	Needs: auth.ImagesList, On: op.Filtered[ImageQuery],
+}
+
+func (s *Service) getImage(ctx context.Context, p auth.Principal, q ImageQuery) (ImageStatus, error) {
+	list, err := s.listImages(ctx, p, ImagesQuery{})
 	if err != nil {
 		return ImageStatus{}, err
 	}
 	for _, i := range list {
-		if i.ID == id {
-			i.HeldBy = s.Blobs.Holders(ctx, i.Image, deep)
+		if i.ID == q.ID {
+			i.HeldBy = s.Blobs.Holders(ctx, i.Image, !q.Here)
 			return i, nil
 		}
 	}
-	return ImageStatus{}, noImage(id, store.ErrNotFound)
+	return ImageStatus{}, noImage(q.ID, store.ErrNotFound)
 }
 
-// PutImage tags an image. All of its blobs must be on this master.
-func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest) (_ ImageStatus, err error) {
-	ctx, record := s.audit(ctx, p, auth.ImagesPush, "push image", r.Ref)
-	defer record(&err)
-	if err := s.authorizeImages(p, auth.ImagesPush); err != nil {
-		return ImageStatus{}, err
-	}
+// PutImage tags an image. All of its blobs must be on this master; the other masters then fetch them.
+var PutImage = op.Op[ImageRequest, ImageStatus]{
+	ID: "putImage", Route: "PUT /api/v1/images", Summary: "tag an image",
+	Needs: auth.ImagesPush, On: op.Filtered[ImageRequest], Flags: op.NoWait,
+	Audit: func(r ImageRequest) (string, string) { return "push image", r.Ref },
+}
+
+func (s *Service) putImage(ctx context.Context, p auth.Principal, r ImageRequest) (ImageStatus, error) {
 	ref, err := workload.ParseImageRef(r.Ref)
 	if err == nil && ref.Tag == "" {
 		err = errors.New("an image needs a tag, such as app:1")
@@ -165,7 +184,7 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 	}
 	i, err := s.Blobs.Describe(ref.Tagged(), r.Digest)
 	if err != nil {
-		return ImageStatus{}, classified(err)
+		return ImageStatus{}, err
 	}
 	for _, b := range i.Blobs {
 		if u := s.Blobs.Upload(b.Digest); !u.Complete || u.Offset != b.Size {
@@ -175,7 +194,7 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 	i.By, i.ByOperator = p.String(), p.Confined()
 	i, changed, err := s.ImageIndex.PutImage(ctx, i)
 	if err != nil {
-		return ImageStatus{}, classified(err)
+		return ImageStatus{}, err
 	}
 	out := s.imageStatus(i)
 	out.Changed, out.HeldBy, out.Newest = changed, s.Blobs.Holders(ctx, i, false), true
@@ -183,61 +202,100 @@ func (s *Service) PutImage(ctx context.Context, p auth.Principal, r ImageRequest
 }
 
 // RemoveImage removes an image that no retained app revision uses.
-func (s *Service) RemoveImage(ctx context.Context, p auth.Principal, id string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.ImagesWrite, "remove image", id)
-	defer record(&err)
-	if err := s.authorizeImages(p, auth.ImagesWrite); err != nil {
-		return err
-	}
+var RemoveImage = op.Op[string, op.None]{
+	ID: "removeImage", Route: "DELETE /api/v1/images/{id}", Summary: "remove an image",
+	Needs: auth.ImagesWrite, On: op.Filtered[string], Flags: op.NoWait,
+	Audit: func(id string) (string, string) { return "remove image", id },
+}
+
+func (s *Service) removeImage(ctx context.Context, _ auth.Principal, id string) error {
 	return noImage(id, s.ImageIndex.RemoveImage(ctx, id))
 }
 
-// PruneImages removes all images that no retained app revision uses.
-func (s *Service) PruneImages(ctx context.Context, p auth.Principal) (_ []ImageStatus, err error) {
-	ctx, record := s.audit(ctx, p, auth.ImagesWrite, "prune images", "prune")
-	defer record(&err)
-	if err := s.authorizeImages(p, auth.ImagesWrite); err != nil {
-		return nil, err
-	}
+// PruneImages removes and returns all images that no retained app revision uses.
+var PruneImages = op.Op[op.None, []ImageStatus]{
+	ID: "pruneImages", Route: "POST /api/v1/images/prune", Summary: "remove unused images",
+	Needs: auth.ImagesWrite, On: op.Filtered[op.None], Flags: op.NoWait,
+	Audit: func(op.None) (string, string) { return "prune images", "prune" },
+}
+
+func (s *Service) pruneImages(ctx context.Context, _ auth.Principal, _ op.None) ([]ImageStatus, error) {
 	list, err := s.ImageIndex.PruneImages(ctx)
 	out := []ImageStatus{}
 	for _, i := range list {
 		out = append(out, s.imageStatus(i))
 	}
-	return out, classified(err)
+	return out, err
 }
 
-// BlobUpload returns how much of a blob this node has.
-func (s *Service) BlobUpload(p auth.Principal, digest string) (BlobUpload, error) {
-	if err := s.authorizeBlob(p, auth.ImagesList, digest); err != nil {
+// GetBlobUpload returns how much of a blob this node has.
+var GetBlobUpload = op.Op[string, BlobUpload]{
+	ID: "getBlobUpload", Route: "GET /api/v1/blobs/{digest}/upload", Summary: "show the progress of a blob",
+	Needs: auth.ImagesList, On: op.Filtered[string], Flags: op.NoWait,
+}
+
+func (s *Service) getBlobUpload(_ context.Context, _ auth.Principal, digest string) (BlobUpload, error) {
+	if err := checkDigest(digest); err != nil {
 		return BlobUpload{}, err
 	}
 	return s.Blobs.Upload(digest), nil
 }
 
-// WriteBlob writes part of a blob; see Blobs.
-func (s *Service) WriteBlob(p auth.Principal, digest string, offset, size int64, r io.Reader) (BlobUpload, error) {
-	if err := s.authorizeBlob(p, auth.ImagesPush, digest); err != nil {
+// BlobChunk is part of a blob.
+type BlobChunk struct {
+	Digest string `path:"digest"`
+	// Offset is the position of the body in the blob, in bytes.
+	Offset int64 `query:"offset"`
+	// Size is the size of the whole blob, in bytes.
+	Size int64 `query:"size"`
+	Body io.Reader
+}
+
+// WriteBlob writes part of a blob. If the upload is interrupted, the received data is kept. The digest is verified
+// after the last byte.
+var WriteBlob = op.Op[BlobChunk, BlobUpload]{
+	ID: "writeBlob", Route: "PATCH /api/v1/blobs/{digest}", Summary: "upload a blob",
+	Needs: auth.ImagesPush, On: op.Filtered[BlobChunk], Flags: op.NoWait, Audit: op.Unaudited[BlobChunk],
+}
+
+func (s *Service) writeBlob(_ context.Context, _ auth.Principal, r BlobChunk) (BlobUpload, error) {
+	if err := checkDigest(r.Digest); err != nil {
 		return BlobUpload{}, err
 	}
-	u, err := s.Blobs.WriteBlob(digest, offset, size, r)
-	return u, classified(err)
+	return s.Blobs.WriteBlob(r.Digest, r.Offset, r.Size, r.Body)
 }
 
-// OpenBlob opens a blob that this node has.
-func (s *Service) OpenBlob(p auth.Principal, digest string) (io.ReadSeekCloser, error) {
-	if err := s.authorizeBlob(p, auth.ImagesRead, digest); err != nil {
+// GetBlob returns a blob that this node has. It supports the Range header.
+var GetBlob = op.Op[string, io.ReadSeekCloser]{
+	ID: "getBlob", Route: "GET /api/v1/blobs/{digest}", Summary: "download a blob",
+	Needs: auth.ImagesRead, On: op.Filtered[string], Flags: op.NoWait,
+}
+
+func (s *Service) getBlob(_ context.Context, _ auth.Principal, digest string) (io.ReadSeekCloser, error) {
+	if err := checkDigest(digest); err != nil {
 		return nil, err
 	}
-	f, err := s.Blobs.OpenBlob(digest)
-	return f, classified(err)
+	return s.Blobs.OpenBlob(digest)
 }
 
-// BlobSources returns the peers from which a node should fetch a blob that this master has. Small blobs are served by
-// the master itself.
-func (s *Service) BlobSources(p auth.Principal, digest string, from netip.Addr, r BlobSourcesRequest) (BlobSources, error) {
+// BlobSourcesQuery is a BlobSourcesRequest for a blob, with the source address of the request.
+type BlobSourcesQuery struct {
+	Digest  string             `path:"digest"`
+	Request BlobSourcesRequest `body:"json"`
+	From    netip.Addr
+}
+
+// GetBlobSources returns the peers from which the calling node should fetch a blob that this master has. Small blobs
+// are served by the master itself.
+var GetBlobSources = op.Op[BlobSourcesQuery, BlobSources]{
+	ID: "getBlobSources", Route: "POST /api/v1/blobs/{digest}/sources", Summary: "find the sources of a blob",
+	Needs: auth.ImagesRead, On: op.Filtered[BlobSourcesQuery], Flags: op.NoWait, Audit: op.Unaudited[BlobSourcesQuery],
+}
+
+func (s *Service) getBlobSources(_ context.Context, p auth.Principal, q BlobSourcesQuery) (BlobSources, error) {
+	digest, r := q.Digest, q.Request
 	out := BlobSources{Nodes: []BlobNode{}}
-	if err := s.authorizeBlob(p, auth.ImagesRead, digest); err != nil {
+	if err := checkDigest(digest); err != nil {
 		return out, err
 	}
 	if p.Kind != auth.KindNode {
@@ -252,7 +310,7 @@ func (s *Service) BlobSources(p auth.Principal, digest string, from netip.Addr, 
 	}
 	nodes := s.Knowledge.Nodes()
 	if i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == p.ID }); i >= 0 && u.Offset >= sharedBlob {
-		out.Nodes = append(out.Nodes, s.Blobs.Near(digest, nodes[i], from, r)...)
+		out.Nodes = append(out.Nodes, s.Blobs.Near(digest, nodes[i], q.From, r)...)
 	}
 	return out, nil
 }
@@ -261,26 +319,9 @@ func (s *Service) BlobSources(p auth.Principal, digest string, from netip.Addr, 
 // a new connection opens.
 const sharedBlob = 32 << 10
 
-func (s *Service) authorizeBlob(p auth.Principal, action auth.Action, digest string) error {
-	if err := s.authorizeImages(p, action); err != nil {
-		return err
-	}
+func checkDigest(digest string) error {
 	if !workload.ValidDigest(digest) {
 		return Invalidf("invalid digest %q: must be sha256: followed by 64 hex digits", topology.Shorten(digest))
-	}
-	return nil
-}
-
-// authorizeImages also rejects removed nodes, whose certificates remain valid for a while.
-func (s *Service) authorizeImages(p auth.Principal, action auth.Action) error {
-	if err := s.authorizeOn(p, action, auth.Filtered()); err != nil {
-		return err
-	}
-	switch {
-	case p.Kind == auth.KindNode && !s.belongs(p.ID):
-		return Classify(errors.Join(auth.ErrDenied, topology.ErrRemoved))
-	case s.Blobs == nil, s.ImageIndex == nil:
-		return s.notAMaster()
 	}
 	return nil
 }
@@ -294,4 +335,16 @@ func noImage(id string, err error) error {
 		return Conflictf("%w", err).WithHint("remove those apps, or redeploy them with another image until no retained revision uses this one")
 	}
 	return classified(err)
+}
+
+func (s *Service) serveImages() {
+	op.Handle(s.Router, ListImages, s.listImages)
+	op.Handle(s.Router, GetImage, s.getImage)
+	op.Handle(s.Router, PutImage, s.putImage)
+	op.HandleAction(s.Router, RemoveImage, s.removeImage)
+	op.Handle(s.Router, PruneImages, s.pruneImages)
+	op.Handle(s.Router, GetBlobUpload, s.getBlobUpload)
+	op.Handle(s.Router, WriteBlob, s.writeBlob)
+	op.Handle(s.Router, GetBlob, s.getBlob)
+	op.Handle(s.Router, GetBlobSources, s.getBlobSources)
 }

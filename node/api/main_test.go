@@ -316,3 +316,7 @@ func kindOf(err error) api.Kind {
 }
 
 var admin = auth.Admin("root")
+
+func deploying(app workload.App) api.DeployRequest {
+	return api.DeployRequest{Name: app.Name, App: app}
+}

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
@@ -90,12 +92,14 @@ type NetworkLink struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Network describes the cluster network.
-func (s *Service) Network(ctx context.Context, p auth.Principal) (Network, error) {
+// GetNetwork describes the cluster network as seen by the responding node.
+var GetNetwork = op.Op[op.None, Network]{
+	ID: "getNetwork", Route: "GET /api/v1/network", Summary: "show the cluster network",
+	Needs: auth.AppsRead, ServedBy: op.AnyNode,
+}
+
+func (s *Service) getNetwork(_ context.Context, p auth.Principal, _ op.None) (Network, error) {
 	out := Network{Networks: []AppNetwork{}, Services: []NetworkService{}}
-	if err := s.mayRead(ctx, p, auth.AppsRead); err != nil {
-		return out, err
-	}
 	if s.Networking == nil {
 		return out, nil
 	}
@@ -135,11 +139,14 @@ func (s *Service) nodesBySlot(n workload.ClusterNetwork) map[int]topology.Node {
 	return out
 }
 
-// NetworkLinks probes this node's links to the other nodes.
-func (s *Service) NetworkLinks(ctx context.Context, p auth.Principal) ([]NetworkLink, error) {
-	if err := auth.Authorize(p, auth.NodesRead, auth.Cluster()); err != nil {
-		return nil, Classify(err)
-	}
+// ListNetworkLinks probes the responding node's links to the other nodes. It takes a second if one of them is
+// unreachable.
+var ListNetworkLinks = op.Op[op.None, []NetworkLink]{
+	ID: "listNetworkLinks", Route: "GET /api/v1/network/links", Summary: "probe the network links",
+	Needs: auth.NodesRead, ServedBy: op.AnyNode, Flags: op.NoWait,
+}
+
+func (s *Service) listNetworkLinks(ctx context.Context, _ auth.Principal, _ op.None) ([]NetworkLink, error) {
 	if s.Networking == nil {
 		return []NetworkLink{}, nil
 	}
@@ -224,11 +231,13 @@ type Addresses interface {
 	RemoveAddress(ctx context.Context, a netip.Addr) error
 }
 
-// ClusterAddresses lists the addresses at which clients reach the cluster.
-func (s *Service) ClusterAddresses(ctx context.Context, p auth.Principal) ([]workload.ClusterAddress, error) {
-	if err := s.mayRead(ctx, p, auth.AppsRead); err != nil {
-		return nil, err
-	}
+// ListAddresses lists the addresses at which clients reach the cluster.
+var ListAddresses = op.Op[op.None, []workload.ClusterAddress]{
+	ID: "listAddresses", Route: "GET /api/v1/addresses", Summary: "list the cluster addresses",
+	Needs: auth.AppsRead, ServedBy: op.AnyNode,
+}
+
+func (s *Service) listAddresses(_ context.Context, _ auth.Principal, _ op.None) ([]workload.ClusterAddress, error) {
 	switch {
 	case s.Addresses != nil:
 		return s.Addresses.Addresses(), nil
@@ -256,39 +265,53 @@ func (s *Service) plannedAddresses() []workload.ClusterAddress {
 	return out
 }
 
-// AddAddress adds an unused LAN address to the cluster. follow selects the service whose node holds the address:
-// APP/SERVICE, "none", or empty for no change. It also applies to an existing address.
-func (s *Service) AddAddress(ctx context.Context, p auth.Principal, text, follow string) (err error) {
-	what := "address " + text
-	if follow != "" {
-		what += " following " + follow
-	}
-	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "add", what)
-	defer record(&err)
-	a, err := s.changedAddress(ctx, p, text)
+// AddressRequest is a request to add a cluster address.
+type AddressRequest struct {
+	// Address is an IPv4 address on the LAN of a node.
+	Address string `path:"address"`
+	// Follow selects the service whose node holds the address: APP/SERVICE, "none", or empty for no change. It also
+	// applies to an existing address.
+	Follow string `query:"follow"`
+}
+
+// AddAddress adds an unused LAN address to the cluster. Checking that it is free takes about two seconds.
+var AddAddress = op.Op[AddressRequest, op.None]{
+	ID: "addAddress", Route: "PUT /api/v1/addresses/{address}", Summary: "add a cluster address",
+	Needs: auth.TopologyWrite, Flags: op.NoWait,
+	Audit: func(r AddressRequest) (string, string) {
+		return "add", strings.TrimSuffix("address "+r.Address+" following "+r.Follow, " following ")
+	},
+}
+
+func (s *Service) addAddress(ctx context.Context, p auth.Principal, r AddressRequest) error {
+	a, err := s.changedAddress(ctx, r.Address)
 	if err != nil {
 		return err
 	}
 	near, err := s.Addresses.AddressAllowed(a)
-	if err != nil || len(near) == 0 && follow == "" {
-		return classified(err)
+	if err != nil || len(near) == 0 && r.Follow == "" {
+		return err
 	}
 	if len(near) > 0 {
 		if err := s.addressFree(ctx, a, near); err != nil {
 			return err
 		}
 	}
-	if follow == "none" {
-		follow = ""
+	if r.Follow == "none" {
+		r.Follow = ""
 	}
-	return classified(s.Addresses.PutAddress(ctx, a, follow, p.String()))
+	return s.Addresses.PutAddress(ctx, a, r.Follow, p.String())
 }
 
 // RemoveAddress removes an address from the cluster.
-func (s *Service) RemoveAddress(ctx context.Context, p auth.Principal, text string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "remove", "address "+text)
-	defer record(&err)
-	a, err := s.changedAddress(ctx, p, text)
+var RemoveAddress = op.Op[string, op.None]{
+	ID: "removeAddress", Route: "DELETE /api/v1/addresses/{address}", Summary: "remove a cluster address",
+	Needs: auth.TopologyWrite, Flags: op.NoWait,
+	Audit: func(text string) (string, string) { return "remove", "address " + text },
+}
+
+func (s *Service) removeAddress(ctx context.Context, _ auth.Principal, text string) error {
+	a, err := s.changedAddress(ctx, text)
 	if err != nil {
 		return err
 	}
@@ -296,13 +319,11 @@ func (s *Service) RemoveAddress(ctx context.Context, p auth.Principal, text stri
 	if errors.Is(err, store.ErrNotFound) {
 		return NotFoundf("cluster address %s not found", a).WithHint("run `piccolo address ls` to list the addresses")
 	}
-	return classified(err)
+	return err
 }
 
-func (s *Service) changedAddress(ctx context.Context, p auth.Principal, text string) (netip.Addr, error) {
-	if err := s.authorizeChange(p, auth.TopologyWrite); err != nil {
-		return netip.Addr{}, err
-	}
+// changedAddress parses an address and then waits until the state is current.
+func (s *Service) changedAddress(ctx context.Context, text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if err != nil || !a.Is4() {
 		return a, Invalidf("%s is not an IPv4 address", topology.Shorten(text)).WithHint("use a free address on your LAN, such as 192.168.1.50")
@@ -343,4 +364,12 @@ func endOf(ctx context.Context, w workload.Wire) (workload.StreamEnd, error) {
 			return p.End, err
 		}
 	}
+}
+
+func (s *Service) serveNetwork() {
+	op.Handle(s.Router, GetNetwork, s.getNetwork)
+	op.Handle(s.Router, ListNetworkLinks, s.listNetworkLinks)
+	op.Handle(s.Router, ListAddresses, s.listAddresses)
+	op.HandleAction(s.Router, AddAddress, s.addAddress)
+	op.HandleAction(s.Router, RemoveAddress, s.removeAddress)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -46,7 +47,7 @@ func (networked) Hears(id string) bool { return id == "n-2" }
 // TestNetwork: each endpoint answers, or says why it does not.
 func TestNetwork(t *testing.T) {
 	s := &Service{Options: Options{Knowledge: networked{}, Networking: networked{}}}
-	got, err := s.Network(t.Context(), auth.Local("n-1", topology.RoleMaster))
+	got, err := s.getNetwork(t.Context(), auth.Local("n-1", topology.RoleMaster), op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +74,7 @@ func TestNetwork(t *testing.T) {
 // hears, whatever the last plan says of them.
 func TestAddressHolderWithoutAMaster(t *testing.T) {
 	s := &Service{Options: Options{Knowledge: networked{}, Networking: networked{}}}
-	got, err := s.ClusterAddresses(t.Context(), auth.Local("n-1", topology.RoleSub))
+	got, err := s.listAddresses(t.Context(), auth.Local("n-1", topology.RoleSub), op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}

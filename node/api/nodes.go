@@ -4,21 +4,73 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
+	"strings"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
-// PatchNode changes a node's name, labels, log level or state. If any part of the patch is invalid, nothing is applied.
-func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, patch NodePatch) (n topology.Node, err error) {
-	ctx, record := s.audit(ctx, p, auth.NodesWrite, patch.operation(), ref)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.NodesWrite); err != nil {
+// ListNodes lists the nodes, sorted by name.
+var ListNodes = op.Op[op.None, []topology.Node]{
+	ID: "listNodes", Route: "GET /api/v1/nodes", Summary: "list the nodes", Needs: auth.NodesRead, ServedBy: op.AnyNode,
+}
+
+func (s *Service) listNodes(_ context.Context, _ auth.Principal, _ op.None) ([]topology.Node, error) {
+	nodes := s.Knowledge.Nodes()
+	slices.SortFunc(nodes, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) })
+	return nodes, nil
+}
+
+// GetNode returns a node by ID or name.
+var GetNode = op.Op[string, topology.Node]{
+	ID: "getNode", Route: "GET /api/v1/nodes/{id}", Summary: "show a node",
+	Needs: auth.NodesRead, ServedBy: op.AnyNode, Flags: op.OwnNode | op.NoWait,
+}
+
+func (s *Service) getNode(ctx context.Context, p auth.Principal, ref string) (topology.Node, error) {
+	n, err := s.findFresh(ctx, ref)
+	if denied := auth.Authorize(p, auth.NodesRead, auth.OwnedBy(n.ID)); denied != nil {
+		return topology.Node{}, denied // do not reveal which names exist
+	}
+	return n, err
+}
+
+// RemoveNode removes a node from the cluster, or rejects it if it is pending.
+var RemoveNode = op.Op[string, topology.Node]{
+	ID: "removeNode", Route: "DELETE /api/v1/nodes/{id}", Summary: "remove a node",
+	Needs: auth.NodesWrite, Audit: func(id string) (string, string) { return "remove node", id },
+}
+
+func (s *Service) removeNode(ctx context.Context, p auth.Principal, ref string) (n topology.Node, err error) {
+	if n, err = s.find(ref); err != nil {
 		return n, err
 	}
-	if n, err = s.findFresh(ctx, ref); err != nil {
+	signal := topology.SignalRemove
+	if n.Status == topology.StatusPending {
+		signal = topology.SignalRejected
+	}
+	return s.Administration.SignalNode(ctx, n.ID, signal, p.String())
+}
+
+// NodeChange is a patch for a node, given by ID or name.
+type NodeChange struct {
+	Node  string    `path:"id"`
+	Patch NodePatch `body:"json"`
+}
+
+// PatchNode changes a node's name, labels, log level or state. If any part of the patch is invalid, nothing is applied.
+var PatchNode = op.Op[NodeChange, topology.Node]{
+	ID: "patchNode", Route: "PATCH /api/v1/nodes/{id}", Summary: "change a node",
+	Needs: auth.NodesWrite, Audit: func(r NodeChange) (string, string) { return r.Patch.operation(), r.Node },
+}
+
+func (s *Service) patchNode(ctx context.Context, p auth.Principal, r NodeChange) (n topology.Node, err error) {
+	patch := r.Patch
+	if n, err = s.find(r.Node); err != nil {
 		return n, err
 	}
 	if patch.Role != nil {
@@ -33,7 +85,7 @@ func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, p
 	}
 	if patch.edits() {
 		if n, err = s.Administration.EditNode(ctx, n.ID, patch.edit); err != nil {
-			return n, Classify(err)
+			return n, err
 		}
 	}
 	if signal == "" {
@@ -46,7 +98,7 @@ func (s *Service) PatchNode(ctx context.Context, p auth.Principal, ref string, p
 		}
 		return n, refused(n, signal)
 	}
-	return now, classified(err)
+	return now, err
 }
 
 // setRole changes a node's role. It must be the only change in the patch, because the node restarts.
@@ -150,37 +202,32 @@ func refused(n topology.Node, signal topology.Signal) *Error {
 	return e
 }
 
-// NodePlan compares what a node runs with the masters' plan for it.
-func (s *Service) NodePlan(ctx context.Context, p auth.Principal, ref string) (workload.NodePlan, error) {
-	if err := auth.Authorize(p, auth.AppsRead, auth.Cluster()); err != nil {
-		return workload.NodePlan{}, Classify(err)
-	}
-	if s.Plans == nil {
-		return workload.NodePlan{}, s.notAMaster()
-	}
-	n, err := s.findFresh(ctx, ref)
+// GetNodePlan compares what a node runs with the masters' plan for it.
+var GetNodePlan = op.Op[string, workload.NodePlan]{
+	ID: "getNodePlan", Route: "GET /api/v1/nodes/{id}/plan", Summary: "show a node's plan", Needs: auth.AppsRead,
+}
+
+func (s *Service) getNodePlan(ctx context.Context, _ auth.Principal, ref string) (workload.NodePlan, error) {
+	n, err := s.find(ref)
 	if err != nil {
 		return workload.NodePlan{}, err
 	}
-	out, err := s.Plans.NodePlan(ctx, n.ID)
-	return out, classified(err)
+	return s.Plans.NodePlan(ctx, n.ID)
 }
 
-// Drain returns what happens to a node's instances if it is put into Maintenance, or what is left
-// to do if it already is.
-func (s *Service) Drain(ctx context.Context, p auth.Principal, ref string) ([]placement.DrainStep, error) {
-	if err := auth.Authorize(p, auth.AppsRead, auth.Cluster()); err != nil {
-		return nil, Classify(err)
-	}
-	if s.Plans == nil {
-		return nil, s.notAMaster()
-	}
-	n, err := s.findFresh(ctx, ref)
+// GetNodeDrain returns what happens to a node's instances if it is put into Maintenance, or what is left to do if it
+// already is.
+var GetNodeDrain = op.Op[string, []placement.DrainStep]{
+	ID: "getNodeDrain", Route: "GET /api/v1/nodes/{id}/drain", Summary: "preview draining a node",
+	Needs: auth.AppsRead,
+}
+
+func (s *Service) getNodeDrain(_ context.Context, _ auth.Principal, ref string) ([]placement.DrainStep, error) {
+	n, err := s.find(ref)
 	if err != nil {
 		return nil, err
 	}
-	steps, err := s.Plans.Drain(n.ID)
-	return steps, classified(err)
+	return s.Plans.Drain(n.ID)
 }
 
 // acceptPlan applies the masters' plan to a node that has kept its own.
@@ -214,4 +261,13 @@ func (s *Service) FetchPlans(ctx context.Context, c Caller, node string, have ma
 func (patch NodePatch) operation() string {
 	text, _ := json.Marshal(patch) // cannot fail
 	return "change node " + string(text)
+}
+
+func (s *Service) serveNodes() {
+	op.Handle(s.Router, ListNodes, s.listNodes)
+	op.Handle(s.Router, GetNode, s.getNode)
+	op.Handle(s.Router, RemoveNode, s.removeNode)
+	op.Handle(s.Router, PatchNode, s.patchNode)
+	op.Handle(s.Router, GetNodePlan, s.getNodePlan)
+	op.Handle(s.Router, GetNodeDrain, s.getNodeDrain)
 }

@@ -29,12 +29,12 @@ func TestStoreErrorsHaveTheirKind(t *testing.T) {
 func TestNamesAreNotTold(t *testing.T) {
 	s := newService(t, newFake(), true)
 	for _, p := range []auth.Principal{auth.Anonymous(), auth.Node("n-sub", topology.RoleSub)} {
-		there, not := err1(s.Containers(t.Context(), p, "main", false)), err1(s.Containers(t.Context(), p, "nope", false))
+		there, not := err1(api.ListNodeContainers.Run(t.Context(), s.Router, p, api.NodeContainersQuery{Node: "main"})), err1(api.ListNodeContainers.Run(t.Context(), s.Router, p, api.NodeContainersQuery{Node: "nope"}))
 		if kindOf(there) != kindOf(not) || kindOf(not) == api.KindNotFound {
 			t.Errorf("%s: %v, but %v", p, there, not)
 		}
 	}
-	if err := err1(s.Containers(t.Context(), admin, "nope", false)); kindOf(err) != api.KindNotFound {
+	if err := err1(api.ListNodeContainers.Run(t.Context(), s.Router, admin, api.NodeContainersQuery{Node: "nope"})); kindOf(err) != api.KindNotFound {
 		t.Errorf("an administrator: %v", err)
 	}
 }
@@ -45,7 +45,7 @@ func TestRemovedNodesAreNotRecorded(t *testing.T) {
 	f.nodes = append(f.nodes, topology.Node{ID: "n-going", Name: "going", Role: topology.RoleSub, Status: topology.StatusTerminating})
 	s := newService(t, f, true)
 	for _, id := range []string{"n-gone", "n-going", ""} {
-		_, err := s.RemoveNode(t.Context(), auth.Node(id, topology.RoleSub), "main")
+		_, err := api.RemoveNode.Run(t.Context(), s.Router, auth.Node(id, topology.RoleSub), "main")
 		if kindOf(err) != api.KindDenied || len(f.audit) > 0 {
 			t.Errorf("%q: %v, recorded %+v", id, err, f.audit)
 		}

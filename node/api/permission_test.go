@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -43,24 +44,32 @@ func principals() []auth.Principal {
 
 func operations() []operation {
 	return []operation{
-		{"list nodes", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Nodes(c, p)) }, "UDyyyy", false},
-		{"its own node", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Node(c, p, "n-sub")) }, "Uyyyyy", false},
-		{"its own node by name", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Node(c, p, "board")) }, "Uyyyyy", false},
-		{"another node", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Node(c, p, "n-down")) }, "UDyyyy", false},
+		{"list nodes", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.ListNodes.Run(c, s.Router, p, op.None{}))
+		}, "UDyyyy", false},
+		{"its own node", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.GetNode.Run(c, s.Router, p, "n-sub"))
+		}, "Uyyyyy", false},
+		{"its own node by name", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.GetNode.Run(c, s.Router, p, "board"))
+		}, "Uyyyyy", false},
+		{"another node", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.GetNode.Run(c, s.Router, p, "n-down"))
+		}, "UDyyyy", false},
 		{"patch node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.PatchNode(c, p, "n-sub", api.NodePatch{LogLevel: new(string)}))
+			return err1(api.PatchNode.Run(c, s.Router, p, api.NodeChange{Node: "n-sub", Patch: api.NodePatch{LogLevel: new(string)}}))
 		}, "UDDyyD", true},
 		{"remove node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.RemoveNode(c, p, "n-sub"))
+			return err1(api.RemoveNode.Run(c, s.Router, p, "n-sub"))
 		}, "UDDyyD", true},
 		{"all containers", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Containers(c, p, "", false))
+			return err1(api.ListContainers.Run(c, s.Router, p, api.ContainersQuery{}))
 		}, "UDyyyy", false},
 		{"its own containers", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Containers(c, p, "board", true))
+			return err1(api.ListNodeContainers.Run(c, s.Router, p, api.NodeContainersQuery{Node: "board", ContainersQuery: api.ContainersQuery{Stats: true}}))
 		}, "Uyyyyy", false},
 		{"other containers", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Containers(c, p, "main", false))
+			return err1(api.ListNodeContainers.Run(c, s.Router, p, api.NodeContainersQuery{Node: "main"}))
 		}, "UDyyyy", false},
 		{"its own logs", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return s.Logs(c, p, "board", workload.LogRequest{Container: "web"}, nil)
@@ -78,10 +87,10 @@ func operations() []operation {
 			return s.AppLogs(c, p, api.AppLogRequest{App: "shop"}, nil)
 		}, "UDyyyy", false},
 		{"run a command", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Exec(c, p, "main", workload.ExecRequest{Container: "app", Command: []string{"ls"}}))
+			return err1(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "main", Container: "app", Request: workload.ExecRequest{Command: []string{"ls"}}}))
 		}, "UDDyyD", true},
 		{"run a command on a sub", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Exec(c, p, "board", workload.ExecRequest{Container: "web", Command: []string{"ls"}}))
+			return err1(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "board", Container: "web", Request: workload.ExecRequest{Command: []string{"ls"}}}))
 		}, "UDDyyy", true},
 		{"accept a stream", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return s.AcceptStream(c, api.Caller{Principal: p}, "n-sub", 1, nil)
@@ -89,22 +98,34 @@ func operations() []operation {
 		{"relay a stream", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(s.RelayStream(c, p, "n-sub", workload.StreamRequest{Logs: &workload.LogRequest{Container: "web"}}))
 		}, "UDyDDD", false},
-		{"topology", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Topology(c, p)) }, "UDyyyy", false},
+		{"topology", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.GetTopology.Run(c, s.Router, p, op.None{}))
+		}, "UDyyyy", false},
 		{"put topology", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.PutTopology(c, p, topology.ClusterTopology{Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()}))
+			return err1(api.PutTopology.Run(c, s.Router, p, api.TopologyChange{Topology: topology.ClusterTopology{Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()}}))
 		}, "UDDyyD", true},
-		{"alerts", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Alerts(c, p)) }, "UDyyyy", false},
-		{"acknowledge alert", func(c context.Context, s *api.Service, p auth.Principal) error { return s.AcknowledgeAlert(c, p, "x") }, "UDDyyD", true},
-		{"status", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.Status(c, p)) }, "UDyyyy", false},
+		{"alerts", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.ListAlerts.Run(c, s.Router, p, op.None{}))
+		}, "UDyyyy", false},
+		{"acknowledge alert", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.AcknowledgeAlert.Run(c, s.Router, p, "x"))
+		}, "UDDyyD", true},
+		{"status", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.GetStatus.Run(c, s.Router, p, op.None{}))
+		}, "UDyyyy", false},
 		{"events", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Events(c, p, oneEvent, api.EventQuery{}))
+			return err1(api.ListEvents.Run(c, s.Router, p, api.EventsRequest{Log: oneEvent, EventQuery: api.EventQuery{}}))
 		}, "UDyyyy", false},
 		{"watch all", func(_ context.Context, s *api.Service, p auth.Principal) error { return s.AuthorizeWatch(p, nil) }, "UDyyyy", false},
 		{"create token", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.CreateToken(c, p, api.TokenRequest{}))
+			return err1(api.CreateToken.Run(c, s.Router, p, api.TokenRequest{}))
 		}, "UDDyyD", true},
-		{"list tokens", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.ListTokens(c, p)) }, "UDDyyD", false},
-		{"delete token", func(c context.Context, s *api.Service, p auth.Principal) error { return s.DeleteToken(c, p, "x") }, "UDDyyD", true},
+		{"list tokens", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.ListTokens.Run(c, s.Router, p, op.None{}))
+		}, "UDDyyD", false},
+		{"delete token", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.DeleteToken.Run(c, s.Router, p, "x"))
+		}, "UDDyyD", true},
 		{"expect node", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(s.ExpectNode(c, p, api.ExpectRequest{Name: "kitchen", Serial: "3d1d1c2a"}))
 		}, "UDDyyD", true},
@@ -115,10 +136,14 @@ func operations() []operation {
 			return s.DeleteExpectedNode(c, p, "x")
 		}, "UDDyyD", true},
 		{"create admin", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.CreateAdminToken(c, p, api.AdminTokenRequest{}))
+			return err1(api.CreateAdminToken.Run(c, s.Router, p, api.AdminTokenRequest{}))
 		}, "UDDDyD", true},
-		{"list admins", func(c context.Context, s *api.Service, p auth.Principal) error { return err1(s.ListAdminTokens(c, p)) }, "UDDyyD", false},
-		{"delete admin", func(c context.Context, s *api.Service, p auth.Principal) error { return s.DeleteAdminToken(c, p, "x") }, "UDDDyD", true},
+		{"list admins", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.ListAdminTokens.Run(c, s.Router, p, op.None{}))
+		}, "UDDyyD", false},
+		{"delete admin", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.DeleteAdminToken.Run(c, s.Router, p, "x"))
+		}, "UDDDyD", true},
 		{"register", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(s.Register(c, p, nil, workload.Registration{NodeID: "n-new"}))
 		}, "yyyyyD", true},
@@ -140,7 +165,9 @@ func operations() []operation {
 		{"plan", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(s.Plan(c, api.Caller{Principal: p}, "n-sub", 0, ""))
 		}, "UyDDDy", true},
-		{"leave self", func(c context.Context, s *api.Service, p auth.Principal) error { return s.Leave(c, p) }, "UDDDyD", true},
+		{"leave self", func(c context.Context, s *api.Service, p auth.Principal) error {
+			return err1(api.Leave.Run(c, s.Router, p, op.None{}))
+		}, "UDDDyD", true},
 	}
 }
 
@@ -148,27 +175,27 @@ func operations() []operation {
 // has done nothing, and is on record, unless it is a stranger: strangers must
 // not be able to write to the flash.
 func TestPermissions(t *testing.T) {
-	for _, op := range operations() {
+	for _, o := range operations() {
 		for i, p := range principals() {
 			f := newFake()
-			err := op.do(t.Context(), newService(t, f, true), p)
-			want := map[byte]api.Kind{'y': "", 'U': api.KindUnauthenticated, 'D': api.KindDenied}[op.may[i]]
+			err := o.do(t.Context(), newService(t, f, true), p)
+			want := map[byte]api.Kind{'y': "", 'U': api.KindUnauthenticated, 'D': api.KindDenied}[o.may[i]]
 			if got := kindOf(err); got != want {
-				t.Errorf("%s as %s: %q (%v), want %q", op.name, p, got, err, want)
+				t.Errorf("%s as %s: %q (%v), want %q", o.name, p, got, err, want)
 				continue
 			}
 			if err != nil && len(f.done) > 0 {
-				t.Errorf("%s as %s was refused, and yet: %v", op.name, p, f.done)
+				t.Errorf("%s as %s was refused, and yet: %v", o.name, p, f.done)
 			}
-			if op.writes && err == nil && len(f.done) == 0 {
-				t.Errorf("%s as %s did nothing", op.name, p)
+			if o.writes && err == nil && len(f.done) == 0 {
+				t.Errorf("%s as %s did nothing", o.name, p)
 			}
 			if want == api.KindUnauthenticated && len(f.audit) > 0 {
-				t.Errorf("%s as a stranger was recorded: %+v", op.name, f.audit)
+				t.Errorf("%s as a stranger was recorded: %+v", o.name, f.audit)
 			}
 			for _, e := range f.audit {
 				if e.Principal != p.String() || e.Action == "" || !e.At.Equal(now()) || (e.Outcome == "ok") != (err == nil) {
-					t.Errorf("%s as %s: recorded as %+v", op.name, p, e)
+					t.Errorf("%s as %s: recorded as %+v", o.name, p, e)
 				}
 			}
 		}
@@ -177,18 +204,18 @@ func TestPermissions(t *testing.T) {
 
 // TestEveryChangeIsRecorded, done or denied, with what it was about.
 func TestEveryChangeIsRecorded(t *testing.T) {
-	for _, op := range operations() {
+	for _, o := range operations() {
 		f := newFake()
 		s := newService(t, f, true)
-		_ = op.do(t.Context(), s, auth.Node("n-down", topology.RoleSub))
+		_ = o.do(t.Context(), s, auth.Node("n-down", topology.RoleSub))
 		denied := len(f.audit)
-		_ = op.do(t.Context(), s, admin)
-		administers := op.writes && strings.HasPrefix(op.may, "UDDyy")
+		_ = o.do(t.Context(), s, admin)
+		administers := o.writes && strings.HasPrefix(o.may, "UDDyy")
 		if administers && (denied != 1 || f.audit[0].Outcome != "denied" || len(f.audit) != 2 || f.audit[1].Outcome != "ok") {
-			t.Errorf("%s: %+v", op.name, f.audit)
+			t.Errorf("%s: %+v", o.name, f.audit)
 		}
-		if !op.writes && len(f.audit) > 0 {
-			t.Errorf("%s only reads, and was recorded", op.name)
+		if !o.writes && len(f.audit) > 0 {
+			t.Errorf("%s only reads, and was recorded", o.name)
 		}
 	}
 }
@@ -197,18 +224,18 @@ func TestEveryChangeIsRecorded(t *testing.T) {
 // reading works.
 func TestOnASub(t *testing.T) {
 	root := auth.Local("n-sub", topology.RoleSub)
-	for _, op := range operations() {
-		if op.name == "leave self" || op.name == "its own node" || op.name == "run a command on a sub" || !op.writes {
+	for _, o := range operations() {
+		if o.name == "leave self" || o.name == "its own node" || o.name == "run a command on a sub" || !o.writes {
 			continue
 		}
 		for _, p := range []auth.Principal{root, admin, auth.Node("n-sub", topology.RoleSub)} {
 			f := newFake()
-			err := op.do(t.Context(), newService(t, f, false), p)
+			err := o.do(t.Context(), newService(t, f, false), p)
 			if got := kindOf(err); got != api.KindUnavailable && got != api.KindDenied {
-				t.Errorf("%s as %s: %q (%v)", op.name, p, got, err)
+				t.Errorf("%s as %s: %q (%v)", o.name, p, got, err)
 			}
 			if len(f.done) > 0 {
-				t.Errorf("%s as %s: %v", op.name, p, f.done)
+				t.Errorf("%s as %s: %v", o.name, p, f.done)
 			}
 		}
 	}
@@ -216,18 +243,18 @@ func TestOnASub(t *testing.T) {
 	s := newService(t, f, false)
 	for master, hint := range map[string]string{"10.0.0.1:7443": "--server https://10.0.0.1:7443", "": "--server"} {
 		f.master = master
-		err := err1(s.CreateToken(t.Context(), admin, api.TokenRequest{}))
+		err := err1(api.CreateToken.Run(t.Context(), s.Router, admin, api.TokenRequest{}))
 		if kindOf(err) != api.KindUnavailable || !strings.Contains(err.Error(), hint) {
 			t.Errorf("with master %q: %v", master, err)
 		}
 	}
-	if nodes, err := s.Nodes(t.Context(), root); err != nil || len(nodes) != 5 {
+	if nodes, err := api.ListNodes.Run(t.Context(), s.Router, root, op.None{}); err != nil || len(nodes) != 5 {
 		t.Errorf("nodes: %v, %v", nodes, err)
 	}
 	if s.IsMaster() {
 		t.Error("it takes itself for a master")
 	}
-	if err := s.Leave(t.Context(), root); err != nil || len(f.done) != 1 {
+	if err := err1(api.Leave.Run(t.Context(), s.Router, root, op.None{})); err != nil || len(f.done) != 1 {
 		t.Errorf("leave: %v, %v", err, f.done)
 	}
 }

@@ -2,19 +2,22 @@ package api
 
 import (
 	"context"
-	"fmt"
+	"runtime"
 	"strings"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-// Status returns the status of the cluster and of this node.
-func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) {
-	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
-		return Status{}, err
-	}
+// GetStatus returns the status of the cluster and of the responding node.
+var GetStatus = op.Op[op.None, Status]{
+	ID: "getStatus", Route: "GET /api/v1/status", Summary: "show the status",
+	Needs: auth.NodesRead, ServedBy: op.AnyNode,
+}
+
+func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (Status, error) {
 	instances := visible(p, s.Knowledge.Instances(""), seeInstance)
 	st := Status{
 		Cluster: s.Knowledge.Topology(),
@@ -50,59 +53,60 @@ func (s *Service) Status(ctx context.Context, p auth.Principal) (Status, error) 
 	return st, nil
 }
 
-// Leave removes this node from its cluster. Only local root may call it.
-func (s *Service) Leave(ctx context.Context, p auth.Principal) (err error) {
-	ctx, record := s.audit(ctx, p, auth.SelfWrite, "leave", s.Self.Status().ID)
-	defer record(&err)
-	if err := s.authorizeRoot(p, "make this node leave the cluster"); err != nil {
-		return err
-	}
-	return classified(s.Self.Leave(ctx))
+// GetVersion returns the version of the responding node.
+var GetVersion = op.Op[op.None, Version]{
+	ID: "getVersion", Route: "GET /api/v1/version", Summary: "show the version",
+	Needs: auth.HealthRead, ServedBy: op.AnyNode, Flags: op.NoWait,
 }
 
-// authorizeRoot allows only root on this machine.
-func (s *Service) authorizeRoot(p auth.Principal, what string) error {
-	if err := auth.Authorize(p, auth.SelfWrite, auth.OwnedBy(s.Self.Status().ID)); err != nil {
-		return Classify(err)
-	}
-	if p.Kind != auth.KindLocal {
-		return Classify(fmt.Errorf("%w: only root on this machine can %s", auth.ErrDenied, what))
-	}
-	return nil
+func (s *Service) getVersion(_ context.Context, _ auth.Principal, _ op.None) (Version, error) {
+	return Version{
+		Version: s.Self.Status().Version, API: []string{"v1"}, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
+	}, nil
 }
 
-// RecoveryOutlook returns what Recover would do on this node.
-func (s *Service) RecoveryOutlook(ctx context.Context, p auth.Principal) (out RecoveryOutlook, err error) {
-	if err := s.authorizeRecovery(p); err != nil {
-		return out, err
-	}
-	out, err = s.Recovery.Outlook(ctx)
-	return out, classified(err)
+// Leave removes the responding node from its cluster and stops the daemon.
+var Leave = op.Op[op.None, op.None]{
+	ID: "leave", Route: "POST /api/v1/self/leave", Summary: "make this node leave the cluster",
+	Needs: auth.SelfWrite, ServedBy: op.LocalRoot, Flags: op.NoWait,
+	Audit: func(op.None) (string, string) { return "leave", "" },
 }
 
-// Recover makes this node the master of a new epoch. Only local root may call it.
-func (s *Service) Recover(ctx context.Context, p auth.Principal) (out RecoveryOutlook, err error) {
+func (s *Service) leave(ctx context.Context, _ auth.Principal, _ op.None) error {
+	return s.Self.Leave(ctx)
+}
+
+// GetRecovery returns what a recovery would do. It returns a conflict if a majority of the masters is reachable.
+var GetRecovery = op.Op[op.None, RecoveryOutlook]{
+	ID: "getRecovery", Route: "GET /api/v1/self/recovery", Summary: "preview a recovery on this node",
+	Needs: auth.SelfWrite, ServedBy: op.LocalRoot, Flags: op.NoWait,
+}
+
+func (s *Service) getRecovery(ctx context.Context, _ auth.Principal, _ op.None) (RecoveryOutlook, error) {
+	if s.Recovery == nil {
+		return RecoveryOutlook{}, s.notAMaster()
+	}
+	return s.Recovery.Outlook(ctx)
+}
+
+// Recover makes the responding node the master of a new epoch. The node's components restart after the response.
+var Recover = op.Op[op.None, RecoveryOutlook]{
+	ID: "recover", Route: "POST /api/v1/self/recovery", Summary: "recover the cluster on this node",
+	Needs: auth.SelfWrite, ServedBy: op.LocalRoot, Flags: op.NoWait | op.HandlerAudits,
+	Audit: func(op.None) (string, string) { return "recover", "" },
+}
+
+func (s *Service) recover(ctx context.Context, p auth.Principal, _ op.None) (_ RecoveryOutlook, err error) {
 	asked := s.entry(ctx, p, auth.SelfWrite, "recover", s.Self.Status().ID)
 	defer func() {
-		if err != nil {
+		if err != nil { // a success is recorded in the new epoch
 			s.record(p, asked, err)
 		}
 	}()
-	if err := s.authorizeRecovery(p); err != nil {
-		return out, err
-	}
-	out, err = s.Recovery.Recover(ctx, asked)
-	return out, classified(err)
-}
-
-func (s *Service) authorizeRecovery(p auth.Principal) error {
-	if err := s.authorizeRoot(p, "recover the cluster on this node"); err != nil {
-		return err
-	}
 	if s.Recovery == nil {
-		return s.notAMaster()
+		return RecoveryOutlook{}, s.notAMaster()
 	}
-	return nil
+	return s.Recovery.Recover(ctx, asked)
 }
 
 // LocalWork controls this node's instances without a master. It is available only on subs.
@@ -185,3 +189,11 @@ func (s *Service) refusal(action auth.Action) *Error {
 
 // notAMaster returns the generic error for a master-only operation.
 func (s *Service) notAMaster() *Error { return s.refusal("") }
+
+func (s *Service) serveSelf() {
+	op.Handle(s.Router, GetStatus, s.getStatus)
+	op.Handle(s.Router, GetVersion, s.getVersion)
+	op.HandleAction(s.Router, Leave, s.leave)
+	op.Handle(s.Router, GetRecovery, s.getRecovery)
+	op.Handle(s.Router, Recover, s.recover)
+}

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -93,157 +91,29 @@ func New(o Options) (*Service, error) {
 	}
 	s := &Service{Options: o}
 	s.Router = &op.Router{Gate: s.gate}
+	s.serveAlerts()
+	s.serveApps()
+	s.serveAudit()
+	s.serveBackups()
+	s.serveClusters()
+	s.serveCommands()
+	s.serveContainers()
+	s.serveEvents()
+	s.serveFiles()
+	s.serveImages()
+	s.serveMetrics()
+	s.serveNetwork()
+	s.serveNodes()
+	s.serveSelf()
+	s.serveTokens()
+	s.serveTopology()
 	s.serveUpgrades()
+	s.serveUsers()
 	return s, nil
 }
 
 // IsMaster reports whether this node can change the cluster.
 func (s *Service) IsMaster() bool { return s.Administration != nil }
-
-// Nodes lists the nodes that p may see, sorted by name.
-func (s *Service) Nodes(ctx context.Context, p auth.Principal) ([]topology.Node, error) {
-	if err := s.mayRead(ctx, p, auth.NodesRead); err != nil {
-		return nil, err
-	}
-	nodes := s.Knowledge.Nodes()
-	slices.SortFunc(nodes, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) })
-	return nodes, nil
-}
-
-// Node returns a node by ID or name.
-func (s *Service) Node(ctx context.Context, p auth.Principal, ref string) (topology.Node, error) {
-	n, err := s.findFresh(ctx, ref)
-	if err != nil {
-		if denied := auth.Authorize(p, auth.NodesRead, auth.Cluster()); denied != nil {
-			return n, Classify(denied)
-		}
-		return n, err
-	}
-	if err := auth.Authorize(p, auth.NodesRead, auth.OwnedBy(n.ID)); err != nil {
-		return topology.Node{}, Classify(err)
-	}
-	return n, nil
-}
-
-// RemoveNode removes a node from the cluster, or rejects it if it is pending.
-func (s *Service) RemoveNode(ctx context.Context, p auth.Principal, ref string) (n topology.Node, err error) {
-	ctx, record := s.audit(ctx, p, auth.NodesWrite, "remove node", ref)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.NodesWrite); err != nil {
-		return n, err
-	}
-	if n, err = s.findFresh(ctx, ref); err != nil {
-		return n, err
-	}
-	signal := topology.SignalRemove
-	if n.Status == topology.StatusPending {
-		signal = topology.SignalRejected
-	}
-	n, err = s.Administration.SignalNode(ctx, n.ID, signal, p.String())
-	return n, classified(err)
-}
-
-// Containers lists the containers of a node (by ID or name), or of all nodes if ref is empty. With stats, it also
-// fetches CPU and memory usage from the nodes.
-func (s *Service) Containers(ctx context.Context, p auth.Principal, ref string, stats bool) ([]workload.Container, error) {
-	id := ""
-	if ref != "" {
-		n, err := s.findFresh(ctx, ref)
-		if err != nil {
-			if denied := auth.Authorize(p, auth.ContainersRead, auth.Filtered()); denied != nil {
-				return nil, Classify(denied) // do not reveal which names exist
-			}
-			return nil, err
-		}
-		id = n.ID
-	}
-	if err := auth.Authorize(p, auth.ContainersRead, auth.Resource{Owner: id, Filtered: true}); err != nil {
-		return nil, Classify(err)
-	}
-	if ref == "" {
-		if err := s.fresh(ctx); err != nil {
-			return nil, err
-		}
-	}
-	list := visible(p, s.Knowledge.Containers(id), seeContainer)
-	slices.SortFunc(list, func(a, b workload.Container) int {
-		return strings.Compare(a.NodeName+"\x00"+a.Name, b.NodeName+"\x00"+b.Name)
-	})
-	if stats {
-		s.addStats(ctx, list)
-	}
-	return list, nil
-}
-
-// addStats queries the containers' nodes concurrently. If a node times out, its containers get no stats.
-func (s *Service) addStats(ctx context.Context, list []workload.Container) {
-	if s.Figures == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	type answer struct {
-		node  string
-		stats map[string]workload.ContainerStats
-	}
-	nodes := map[string]bool{}
-	for _, c := range list {
-		nodes[c.Node] = true
-	}
-	answers := make(chan answer, len(nodes))
-	for id := range nodes {
-		go func() {
-			stats, err := s.Figures.ContainerStats(ctx, id)
-			if err != nil {
-				s.Logger.Info("cannot fetch container stats", "node", id, "error", err)
-			}
-			answers <- answer{id, stats}
-		}()
-	}
-	for range nodes {
-		a := <-answers
-		for i := range list {
-			if st, ok := a.stats[list[i].ID]; ok && list[i].Node == a.node {
-				list[i].Stats = &st
-			}
-		}
-	}
-}
-
-// Topology returns the cluster topology.
-func (s *Service) Topology(ctx context.Context, p auth.Principal) (topology.ClusterTopology, error) {
-	if err := s.mayRead(ctx, p, auth.TopologyRead); err != nil {
-		return topology.ClusterTopology{}, err
-	}
-	return s.Knowledge.Topology(), nil
-}
-
-// PutTopology replaces the cluster's name and configuration, except for the settings in keep. See UnknownSettings.
-func (s *Service) PutTopology(ctx context.Context, p auth.Principal, t topology.ClusterTopology, keep ...string) (_ topology.ClusterTopology, err error) {
-	ctx, record := s.audit(ctx, p, auth.TopologyWrite, "apply topology", t.Name)
-	defer record(&err)
-	if err := s.mayChange(ctx, p, auth.TopologyWrite); err != nil {
-		return t, err
-	}
-	now := s.Knowledge.Topology()
-	switch {
-	case t.ID != "" && t.ID != now.ID:
-		return t, Invalidf("change topology: id %q does not match the cluster ID %s, which cannot be changed", t.ID, now.ID)
-	case t.MasterNodes != nil && !slices.Equal(t.MasterNodes, now.MasterNodes),
-		t.SubNodes != nil && !slices.Equal(t.SubNodes, now.SubNodes):
-		return t, Invalidf("change topology: master_nodes and sub_nodes are read-only").
-			WithHint("omit them; add nodes with `piccolo join` and remove them with `piccolo node rm`")
-	case t.ParentCluster != "" && t.ParentCluster != now.ParentCluster, t.ChildClusters != nil && !slices.Equal(t.ChildClusters, now.ChildClusters):
-		return t, Invalidf("change topology: parent_cluster and child_clusters cannot be set here: both clusters must agree").
-			WithHint("omit them; run `piccolo cluster token` on the parent, then `piccolo cluster join`")
-	}
-	if err := t.Validate(); err != nil {
-		return t, Invalidf("change topology: %w", err)
-	}
-	t.ID, t.Config = now.ID, keepSettings(t.Config, now.Config, keep)
-	t, err = s.Administration.PutTopology(ctx, t)
-	return t, classified(err)
-}
 
 // authorizeChange authorizes an operation that only a master can perform. On a sub it refers the caller to a master,
 // because "permission denied" would not help root.
@@ -319,23 +189,6 @@ func (s *Service) fresh(ctx context.Context) error {
 			Hint: "run `piccolo status` to see the last known state, or add ?stale=1 to the API request"}
 	}
 	return classified(err)
-}
-
-// mayRead authorizes a cluster-wide read and waits until the state is current.
-func (s *Service) mayRead(ctx context.Context, p auth.Principal, action auth.Action) error {
-	return s.mayReadOn(ctx, p, action, auth.Cluster())
-}
-
-func (s *Service) mayReadOn(ctx context.Context, p auth.Principal, action auth.Action, resource auth.Resource) error {
-	if err := auth.Authorize(p, action, resource); err != nil {
-		return Classify(err)
-	}
-	return s.fresh(ctx)
-}
-
-// mayChange is like authorizeChange but also waits until the state is current.
-func (s *Service) mayChange(ctx context.Context, p auth.Principal, action auth.Action) error {
-	return s.mayChangeOn(ctx, p, action, auth.Cluster())
 }
 
 func (s *Service) mayChangeOn(ctx context.Context, p auth.Principal, action auth.Action, resource auth.Resource) error {

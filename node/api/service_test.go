@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -31,18 +32,18 @@ func TestNew(t *testing.T) {
 
 func TestLists(t *testing.T) {
 	s := newService(t, newFake(), true)
-	nodes, err := s.Nodes(t.Context(), admin)
+	nodes, err := api.ListNodes.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil || !slices.IsSortedFunc(nodes, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) }) {
 		t.Errorf("nodes: %v, %v", nodes, err)
 	}
-	list, err := s.Containers(t.Context(), admin, "", false)
+	list, err := api.ListContainers.Run(t.Context(), s.Router, admin, api.ContainersQuery{})
 	if err != nil || len(list) != 3 || list[0].Name != "db" || list[1].Name != "web" || list[2].Name != "app" {
 		t.Errorf("containers are not by node and name: %v, %v", list, err)
 	}
-	if list, err := s.Containers(t.Context(), admin, "main", false); err != nil || len(list) != 1 {
+	if list, err := api.ListNodeContainers.Run(t.Context(), s.Router, admin, api.NodeContainersQuery{Node: "main"}); err != nil || len(list) != 1 {
 		t.Errorf("of one node: %v, %v", list, err)
 	}
-	alerts, err := s.Alerts(t.Context(), admin)
+	alerts, err := api.ListAlerts.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil || alerts[0].ID != "new" {
 		t.Errorf("alerts are not the newest first: %v, %v", alerts, err)
 	}
@@ -58,11 +59,11 @@ func TestAlertsThatMatterFirst(t *testing.T) {
 		{ID: "new error", Severity: workload.SeverityError, RaisedAt: now().Add(-time.Minute)},
 	}
 	s := newService(t, f, true)
-	list, err := s.Alerts(t.Context(), admin)
+	list, err := api.ListAlerts.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	st, err := s.Status(t.Context(), admin)
+	st, err := api.GetStatus.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,14 +85,14 @@ func TestFind(t *testing.T) {
 	f.nodes = append(f.nodes, topology.Node{ID: "n-evil", Name: "n-sub"}) // named as another's id
 	s := newService(t, f, true)
 	for ref, id := range map[string]string{"n-sub": "n-sub", "board": "n-sub", "n-evil": "n-evil"} {
-		if n, err := s.Node(t.Context(), admin, ref); err != nil || n.ID != id {
+		if n, err := api.GetNode.Run(t.Context(), s.Router, admin, ref); err != nil || n.ID != id {
 			t.Errorf("%s: %s, %v", ref, n.ID, err)
 		}
 	}
 	for _, ref := range []string{"", "nobody", "BOARD", strings.Repeat("x", 10000)} {
 		for name, err := range map[string]error{
-			"show": err1(s.Node(t.Context(), admin, ref)), "patch": err1(s.PatchNode(t.Context(), admin, ref, api.NodePatch{})),
-			"remove": err1(s.RemoveNode(t.Context(), admin, ref)),
+			"show": err1(api.GetNode.Run(t.Context(), s.Router, admin, ref)), "patch": err1(api.PatchNode.Run(t.Context(), s.Router, admin, api.NodeChange{Node: ref, Patch: api.NodePatch{}})),
+			"remove": err1(api.RemoveNode.Run(t.Context(), s.Router, admin, ref)),
 		} {
 			if kindOf(err) != api.KindNotFound || !strings.Contains(err.Error(), "piccolo node ls") || len(err.Error()) > 300 {
 				t.Errorf("%s %.10q: %v", name, ref, err)
@@ -141,7 +142,7 @@ func TestPatchNode(t *testing.T) {
 		f := newFake()
 		f.nodes = append(f.nodes, topology.Node{ID: "n-new", Name: "new", Role: topology.RoleSub, Status: topology.StatusInitializing})
 		before := f.Nodes()
-		n, err := newService(t, f, true).PatchNode(t.Context(), admin, try.node, try.patch)
+		n, err := api.PatchNode.Run(t.Context(), newService(t, f, true).Router, admin, api.NodeChange{Node: try.node, Patch: try.patch})
 		if kindOf(err) != try.kind || err != nil && !strings.Contains(err.Error(), try.hint) {
 			t.Errorf("%s: %v, want %q with %q", name, err, try.kind, try.hint)
 		}
@@ -156,7 +157,7 @@ func TestPatchNode(t *testing.T) {
 		}
 	}
 	f := newFake()
-	n, err := newService(t, f, true).PatchNode(t.Context(), admin, "board", labels(map[string]*string{"a": ptr("b"), "zone": nil}))
+	n, err := api.PatchNode.Run(t.Context(), newService(t, f, true).Router, admin, api.NodeChange{Node: "board", Patch: labels(map[string]*string{"a": ptr("b"), "zone": nil})})
 	if want := map[string]string{"a": "b"}; err != nil || !reflect.DeepEqual(n.Labels, want) {
 		t.Errorf("labels %v, %v", n.Labels, err)
 	}
@@ -165,7 +166,7 @@ func TestPatchNode(t *testing.T) {
 func TestRemoveNode(t *testing.T) {
 	for ref, want := range map[string]string{"board": "signal remove n-sub by admin root", "wait": "signal rejected n-wait by admin root", "kept": "signal remove n-kept by admin root"} {
 		f := newFake()
-		n, err := newService(t, f, true).RemoveNode(t.Context(), admin, ref)
+		n, err := api.RemoveNode.Run(t.Context(), newService(t, f, true).Router, admin, ref)
 		if err != nil || n.Status != topology.StatusTerminating || !slices.Equal(f.done, []string{want}) {
 			t.Errorf("%s: %v, %v", ref, f.done, err)
 		}
@@ -194,7 +195,7 @@ func TestPutTopology(t *testing.T) {
 		f := newFake()
 		next := f.topo
 		try.change(&next)
-		got, err := newService(t, f, true).PutTopology(t.Context(), admin, next)
+		got, err := api.PutTopology.Run(t.Context(), newService(t, f, true).Router, admin, api.TopologyChange{Topology: next})
 		if kindOf(err) != try.kind || err != nil && !strings.Contains(err.Error(), try.hint) {
 			t.Errorf("%s: %v, want %q with %q", name, err, try.kind, try.hint)
 		}
@@ -204,7 +205,7 @@ func TestPutTopology(t *testing.T) {
 	}
 	f := newFake()
 	f.fails = store.ErrConflict
-	if _, err := newService(t, f, true).PutTopology(t.Context(), admin, f.topo); kindOf(err) != api.KindConflict {
+	if _, err := api.PutTopology.Run(t.Context(), newService(t, f, true).Router, admin, api.TopologyChange{Topology: f.topo}); kindOf(err) != api.KindConflict {
 		t.Errorf("an old revision: %v", err)
 	}
 }
@@ -224,7 +225,7 @@ func TestTokens(t *testing.T) {
 		"for a master":     {api.TokenRequest{Role: topology.RoleMaster}, ""},
 	} {
 		f := newFake()
-		got, err := newService(t, f, true).CreateToken(t.Context(), admin, try.request)
+		got, err := api.CreateToken.Run(t.Context(), newService(t, f, true).Router, admin, try.request)
 		if try.hint != "" {
 			if kindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), try.hint) || len(f.tokens) > 0 {
 				t.Errorf("%s: %v", name, err)
@@ -247,11 +248,11 @@ func TestTokens(t *testing.T) {
 	f := newFake()
 	s := newService(t, f, true)
 	for _, ttl := range []time.Duration{time.Hour, 3 * time.Hour, 2 * time.Hour} {
-		if _, err := s.CreateToken(t.Context(), admin, api.TokenRequest{TTL: topology.Duration(ttl)}); err != nil {
+		if _, err := api.CreateToken.Run(t.Context(), s.Router, admin, api.TokenRequest{TTL: topology.Duration(ttl)}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	list, err := s.ListTokens(t.Context(), admin)
+	list, err := api.ListTokens.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil || len(list) != 3 || !list[0].ExpiresAt.After(list[1].ExpiresAt) || !list[1].ExpiresAt.After(list[2].ExpiresAt) {
 		t.Errorf("%v, %v", list, err)
 	}
@@ -285,7 +286,7 @@ func TestStats(t *testing.T) {
 		return map[string]workload.ContainerStats{"c1": {CPUPercent: 1}, "c2": {CPUPercent: 2}, "c3": {CPUPercent: 9}}, nil
 	}
 	s := newService(t, f, true)
-	list, err := s.Containers(t.Context(), admin, "", true)
+	list, err := api.ListContainers.Run(t.Context(), s.Router, admin, api.ContainersQuery{Stats: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -298,11 +299,11 @@ func TestStats(t *testing.T) {
 	if want := map[string]float64{"c1": 1, "c2": 2}; !reflect.DeepEqual(got, want) {
 		t.Errorf("%v", got)
 	}
-	if list, _ := s.Containers(t.Context(), admin, "", false); list[0].Stats != nil {
+	if list, _ := api.ListContainers.Run(t.Context(), s.Router, admin, api.ContainersQuery{}); list[0].Stats != nil {
 		t.Error("figures that nobody asked for")
 	}
 	s.Figures = nil
-	if _, err := s.Containers(t.Context(), admin, "", true); err != nil {
+	if _, err := api.ListContainers.Run(t.Context(), s.Router, admin, api.ContainersQuery{Stats: true}); err != nil {
 		t.Errorf("without figures: %v", err)
 	}
 }
@@ -311,7 +312,7 @@ func TestStatus(t *testing.T) {
 	f := newFake()
 	f.asOf = ptr(now())
 	f.list = append(f.list, workload.Container{ID: "c4", State: "running", Node: "n-down", AsOf: ptr(now())}) // on a lost board
-	st, err := newService(t, f, true).Status(t.Context(), admin)
+	st, err := api.GetStatus.Run(t.Context(), newService(t, f, true).Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -326,16 +327,16 @@ func TestStatus(t *testing.T) {
 
 func TestEvents(t *testing.T) {
 	s := newService(t, newFake(), true)
-	list, err := s.Events(t.Context(), admin, oneEvent, api.EventQuery{Limit: 1})
+	list, err := api.ListEvents.Run(t.Context(), s.Router, admin, api.EventsRequest{Log: oneEvent, EventQuery: api.EventQuery{Limit: 1}})
 	if err != nil || len(list) != 1 || list[0].Kind != "NodeStatus" {
 		t.Errorf("%v, %v", list, err)
 	}
 	for _, limit := range []int{-1, api.MaxEvents + 1} {
-		if _, err := s.Events(t.Context(), admin, oneEvent, api.EventQuery{Limit: limit}); kindOf(err) != api.KindInvalid {
+		if _, err := api.ListEvents.Run(t.Context(), s.Router, admin, api.EventsRequest{Log: oneEvent, EventQuery: api.EventQuery{Limit: limit}}); kindOf(err) != api.KindInvalid {
 			t.Errorf("limit %d: %v", limit, err)
 		}
 	}
-	if _, err := s.Events(t.Context(), admin, events{json.RawMessage("{")}, api.EventQuery{}); kindOf(err) != api.KindInternal {
+	if _, err := api.ListEvents.Run(t.Context(), s.Router, admin, api.EventsRequest{Log: events{json.RawMessage("{")}, EventQuery: api.EventQuery{}}); kindOf(err) != api.KindInternal {
 		t.Errorf("a damaged line: %v", err)
 	}
 	for _, kinds := range [][]string{{"node", "weather"}, {""}, {strings.Repeat("k", 5000)}} {

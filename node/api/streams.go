@@ -2,6 +2,7 @@ package api
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"io"
 	"strings"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
@@ -41,17 +43,38 @@ func (s *Service) RelayStream(ctx context.Context, p auth.Principal, node string
 	return w, classified(err)
 }
 
-// Exec runs a command in a container. The node and the container are given by ID or name. The audit log records the
-// command name but never its arguments. The caller must close the stream.
-func (s *Service) Exec(ctx context.Context, p auth.Principal, ref string, r workload.ExecRequest) (_ workload.Wire, err error) {
-	command := ""
-	if len(r.Command) > 0 {
-		command = r.Command[0]
+// Command is a command to run in a container. The node and the container are given by ID or name.
+type Command struct {
+	Node      string               `path:"id"`
+	Container string               `path:"container"`
+	Request   workload.ExecRequest `body:"json"`
+}
+
+// audit returns the command name but never its arguments, which may contain secrets.
+func (c Command) audit() (operation, resource string) {
+	name := ""
+	if len(c.Request.Command) > 0 {
+		name = c.Request.Command[0]
 	}
-	resource := fmt.Sprintf("%s/%s: %s", ref, r.Container, command)
-	e := s.entry(ctx, p, auth.ContainersExec, "exec", resource)
+	return "exec", fmt.Sprintf("%s/%s: %s", c.Node, c.Container, name)
+}
+
+// RunInContainer runs a command in a container and returns its stream. The audit log records the command name but never
+// its arguments.
+var RunInContainer = op.Op[Command, workload.Wire]{
+	ID: "runInContainer", Route: "POST /api/v1/nodes/{id}/containers/{container}/exec",
+	Summary: "run a command in a container",
+	Needs:   auth.ContainersExec, On: op.Filtered[Command], ServedBy: op.AnyNode,
+	Flags: op.OwnNode | op.NoWait | op.HandlerAudits, Audit: Command.audit,
+}
+
+func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command Command) (_ workload.Wire, err error) {
+	operation, resource := command.audit()
+	e := s.entry(ctx, p, auth.ContainersExec, operation, resource)
 	defer func() { s.record(p, e, err) }()
-	n, err := s.findFresh(ctx, ref)
+	r := command.Request
+	r.Container = command.Container
+	n, err := s.findFresh(ctx, command.Node)
 	if err := s.AuthorizeExec(p, n.ID); err != nil {
 		return nil, err // do not reveal which names exist
 	}
@@ -71,6 +94,37 @@ func (s *Service) Exec(ctx context.Context, p auth.Principal, ref string, r work
 	}
 	s.Logger.Info("running command in container", "by", p.String(), "what", topology.Shorten(resource))
 	return s.open(ctx, n, request)
+}
+
+// Terminal is a command to run in a container with a terminal.
+type Terminal struct {
+	Node      string `path:"id"`
+	Container string `path:"container"`
+	// Command is the program, repeated for each argument. The default is sh.
+	Command []string `query:"command"`
+	Rows    uint16   `query:"rows" default:"24"`
+	Cols    uint16   `query:"cols" default:"80"`
+}
+
+func (t Terminal) command() Command {
+	if cmp.Or(t.Command...) == "" {
+		t.Command = []string{"sh"}
+	}
+	return Command{t.Node, t.Container, workload.ExecRequest{
+		Command: t.Command, Env: []string{"TERM=xterm-256color"}, Stdin: true, TTY: true, Rows: t.Rows, Cols: t.Cols,
+	}}
+}
+
+// OpenTerminal runs a command with a terminal, over a WebSocket.
+var OpenTerminal = op.Op[Terminal, workload.Wire]{
+	ID: "openTerminal", Route: "GET /api/v1/nodes/{id}/containers/{container}/terminal", Summary: "open a terminal",
+	Needs: auth.ContainersExec, On: op.Filtered[Terminal], ServedBy: op.AnyNode,
+	Flags: op.OwnNode | op.NoWait | op.HandlerAudits,
+	Audit: func(t Terminal) (string, string) { return t.command().audit() },
+}
+
+func (s *Service) openTerminal(ctx context.Context, p auth.Principal, t Terminal) (workload.Wire, error) {
+	return s.runInContainer(ctx, p, t.command())
 }
 
 // AuthorizeExec checks that p may run commands in at least some containers on a node.
@@ -229,4 +283,9 @@ func ToStreamEnd(err error) workload.StreamEnd {
 		}
 	}
 	return end
+}
+
+func (s *Service) serveCommands() {
+	op.Handle(s.Router, RunInContainer, s.runInContainer)
+	op.Handle(s.Router, OpenTerminal, s.openTerminal)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -23,12 +24,14 @@ const (
 )
 
 // CreateToken creates a join token. Its secret appears only in this response.
-func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequest) (_ TokenCreated, err error) {
-	ctx, record := s.audit(ctx, p, auth.TokensWrite, "create join token", r.Description)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.TokensWrite); err != nil {
-		return TokenCreated{}, err
-	}
+var CreateToken = op.Op[TokenRequest, TokenCreated]{
+	ID: "createToken", Route: "POST /api/v1/tokens", Summary: "create a join token",
+	Needs: auth.TokensWrite, Flags: op.NoWait,
+	Audit:   func(r TokenRequest) (string, string) { return "create join token", r.Description },
+	Created: func(x TokenCreated) string { return x.ID },
+}
+
+func (s *Service) createToken(ctx context.Context, _ auth.Principal, r TokenRequest) (TokenCreated, error) {
 	if r.Role == "" {
 		r.Role = topology.RoleSub
 	}
@@ -54,10 +57,10 @@ func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequ
 		Fingerprint: s.Fingerprint, Role: r.Role, TTL: ttl, Now: s.Now(), Description: r.Description, Once: r.Once, ExpectedOnly: r.ExpectedOnly,
 	})
 	if err != nil {
-		return TokenCreated{}, Classify(err)
+		return TokenCreated{}, err
 	}
 	if err := s.Tokens.CreateToken(ctx, kept); err != nil {
-		return TokenCreated{}, Classify(err)
+		return TokenCreated{}, err
 	}
 	line := "piccolo join " + s.MasterAddress() + " --token " + token.Reveal()
 	switch r.Role {
@@ -71,13 +74,15 @@ func (s *Service) CreateToken(ctx context.Context, p auth.Principal, r TokenRequ
 }
 
 // ListTokens lists the join tokens without their secrets, latest expiry first.
-func (s *Service) ListTokens(ctx context.Context, p auth.Principal) ([]auth.JoinRecord, error) {
-	if err := s.authorizeChange(p, auth.TokensRead); err != nil {
-		return nil, err
-	}
+var ListTokens = op.Op[op.None, []auth.JoinRecord]{
+	ID: "listTokens", Route: "GET /api/v1/tokens", Summary: "list the join tokens",
+	Needs: auth.TokensRead, Flags: op.NoWait,
+}
+
+func (s *Service) listTokens(ctx context.Context, _ auth.Principal, _ op.None) ([]auth.JoinRecord, error) {
 	list, err := s.Tokens.ListTokens(ctx)
 	if err != nil {
-		return nil, Classify(err)
+		return nil, err
 	}
 	for i := range list {
 		list[i].Hash = ""
@@ -87,16 +92,16 @@ func (s *Service) ListTokens(ctx context.Context, p auth.Principal) ([]auth.Join
 }
 
 // DeleteToken revokes a join token immediately. Nodes that joined with it are not affected.
-func (s *Service) DeleteToken(ctx context.Context, p auth.Principal, id string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.TokensWrite, "remove join token", id)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.TokensWrite); err != nil {
-		return err
-	}
+var DeleteToken = op.Op[string, op.None]{
+	ID: "deleteToken", Route: "DELETE /api/v1/tokens/{id}", Summary: "revoke a join token",
+	Needs: auth.TokensWrite, Flags: op.NoWait, Audit: func(id string) (string, string) { return "remove join token", id },
+}
+
+func (s *Service) deleteToken(ctx context.Context, _ auth.Principal, id string) (err error) {
 	if err = s.Tokens.DeleteToken(ctx, id); errors.Is(err, store.ErrNotFound) {
 		return NotFoundf("join token %q not found", topology.Shorten(auth.Redact(id))).WithHint("run `piccolo token ls` to list the tokens")
 	}
-	return classified(err)
+	return err
 }
 
 // AdminTokenRequest is a request to create an admin token.
@@ -130,12 +135,14 @@ func showAdmin(r auth.APIRecord) AdminToken {
 
 // CreateAdminToken creates an admin token. Only root on a master may call it, so that a stolen token cannot create
 // more.
-func (s *Service) CreateAdminToken(ctx context.Context, p auth.Principal, r AdminTokenRequest) (_ AdminTokenCreated, err error) {
-	ctx, record := s.audit(ctx, p, auth.AdminsWrite, "create administrator's token", r.User)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.AdminsWrite); err != nil {
-		return AdminTokenCreated{}, err
-	}
+var CreateAdminToken = op.Op[AdminTokenRequest, AdminTokenCreated]{
+	ID: "createAdminToken", Route: "POST /api/v1/admins", Summary: "create an admin token",
+	Needs: auth.AdminsWrite, Flags: op.NoWait,
+	Audit:   func(r AdminTokenRequest) (string, string) { return "create administrator's token", r.User },
+	Created: func(x AdminTokenCreated) string { return x.ID },
+}
+
+func (s *Service) createAdminToken(ctx context.Context, _ auth.Principal, r AdminTokenRequest) (AdminTokenCreated, error) {
 	r.User = cmp.Or(r.User, "admin")
 	ttl := time.Duration(r.TTL)
 	if err := topology.ValidateName(r.User); err != nil {
@@ -149,22 +156,24 @@ func (s *Service) CreateAdminToken(ctx context.Context, p auth.Principal, r Admi
 	}
 	token, kept, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: s.Fingerprint, User: r.User, TTL: ttl, Now: s.Now(), Description: r.Description})
 	if err != nil {
-		return AdminTokenCreated{}, Classify(err)
+		return AdminTokenCreated{}, err
 	}
 	if err := s.Tokens.CreateAdminToken(ctx, kept); err != nil {
-		return AdminTokenCreated{}, Classify(err)
+		return AdminTokenCreated{}, err
 	}
 	return AdminTokenCreated{AdminToken: showAdmin(kept), Token: token.Reveal()}, nil
 }
 
 // ListAdminTokens lists the admin tokens without their secrets, oldest first.
-func (s *Service) ListAdminTokens(ctx context.Context, p auth.Principal) ([]AdminToken, error) {
-	if err := s.authorizeChange(p, auth.AdminsRead); err != nil {
-		return nil, err
-	}
+var ListAdminTokens = op.Op[op.None, []AdminToken]{
+	ID: "listAdminTokens", Route: "GET /api/v1/admins", Summary: "list the admin tokens",
+	Needs: auth.AdminsRead, Flags: op.NoWait,
+}
+
+func (s *Service) listAdminTokens(ctx context.Context, _ auth.Principal, _ op.None) ([]AdminToken, error) {
 	records, err := s.Tokens.ListAdminTokens(ctx)
 	if err != nil {
-		return nil, Classify(err)
+		return nil, err
 	}
 	list := []AdminToken{}
 	for _, r := range records {
@@ -176,15 +185,25 @@ func (s *Service) ListAdminTokens(ctx context.Context, p auth.Principal) ([]Admi
 	return list, nil
 }
 
-// DeleteAdminToken revokes an admin token immediately.
-func (s *Service) DeleteAdminToken(ctx context.Context, p auth.Principal, id string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.AdminsWrite, "remove administrator's token", id)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.AdminsWrite); err != nil {
-		return err
-	}
+// DeleteAdminToken revokes an admin token immediately. Only root on a master may call it.
+var DeleteAdminToken = op.Op[string, op.None]{
+	ID: "deleteAdminToken", Route: "DELETE /api/v1/admins/{id}", Summary: "revoke an admin token",
+	Needs: auth.AdminsWrite, Flags: op.NoWait,
+	Audit: func(id string) (string, string) { return "remove administrator's token", id },
+}
+
+func (s *Service) deleteAdminToken(ctx context.Context, _ auth.Principal, id string) (err error) {
 	if err = s.Tokens.DeleteAdminToken(ctx, id); errors.Is(err, store.ErrNotFound) {
 		return NotFoundf("admin token %q not found", topology.Shorten(auth.Redact(id))).WithHint("run `piccolo token ls --admin` to list the tokens")
 	}
-	return classified(err)
+	return err
+}
+
+func (s *Service) serveTokens() {
+	op.Handle(s.Router, CreateToken, s.createToken)
+	op.Handle(s.Router, ListTokens, s.listTokens)
+	op.HandleAction(s.Router, DeleteToken, s.deleteToken)
+	op.Handle(s.Router, CreateAdminToken, s.createAdminToken)
+	op.Handle(s.Router, ListAdminTokens, s.listAdminTokens)
+	op.HandleAction(s.Router, DeleteAdminToken, s.deleteAdminToken)
 }

@@ -31,17 +31,12 @@ type TrustRequest struct {
 	Key string `json:"key"`
 }
 
-func (s *Service) serveUpgrades() {
-	op.Handle(s.Router, ListReleaseKeys, s.listReleaseKeys)
-	op.Handle(s.Router, TrustKey, s.trustKey)
-	op.HandleAction(s.Router, DistrustKey, s.distrustKey)
+// GetUpgrade returns the cluster's latest upgrade.
+var GetUpgrade = op.Op[op.None, workload.Upgrade]{
+	ID: "getUpgrade", Route: "GET /api/v1/upgrade", Summary: "show the latest upgrade", Needs: auth.UpgradesRead,
 }
 
-// Upgrade returns the cluster's latest upgrade.
-func (s *Service) Upgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
-	if err := s.mayChange(ctx, p, auth.UpgradesRead); err != nil {
-		return workload.Upgrade{}, err
-	}
+func (s *Service) getUpgrade(_ context.Context, _ auth.Principal, _ op.None) (workload.Upgrade, error) {
 	return upgradeAnswer(s.Upgrades.Upgrade())
 }
 
@@ -52,60 +47,70 @@ func upgradeAnswer(u workload.Upgrade, err error) (workload.Upgrade, error) {
 	return u, classified(err)
 }
 
-// PlanUpgrade returns what StartUpgrade would do. It needs no tarballs.
-func (s *Service) PlanUpgrade(ctx context.Context, p auth.Principal, r workload.UpgradeRequest) (workload.Upgrade, error) {
-	if err := s.mayChange(ctx, p, auth.UpgradesWrite); err != nil {
-		return workload.Upgrade{}, err
-	}
-	return upgradeAnswer(s.Upgrades.Plan(ctx, r))
+// UpgradeOptions holds the parameters for undoing an upgrade.
+type UpgradeOptions struct {
+	// DryRun only returns the planned steps.
+	DryRun bool `query:"dry_run"`
 }
 
-// StartUpgrade starts an upgrade. The required tarballs must be on this master.
-func (s *Service) StartUpgrade(ctx context.Context, p auth.Principal, r workload.UpgradeRequest) (workload.Upgrade, error) {
-	return s.changeUpgrade(ctx, p, "start upgrade", func(ctx context.Context) (workload.Upgrade, error) {
-		u, err := s.Upgrades.Plan(ctx, r)
-		if err != nil {
-			return u, err
+// UpgradeStart is a request to start an upgrade.
+type UpgradeStart struct {
+	// DryRun only returns the planned steps.
+	DryRun  bool                    `query:"dry_run"`
+	Request workload.UpgradeRequest `body:"json"`
+}
+
+// StartUpgrade starts an upgrade to a signed release. The tarballs that a dry run lists must have been uploaded to this
+// master as blobs.
+var StartUpgrade = op.Op[UpgradeStart, workload.Upgrade]{
+	ID: "startUpgrade", Route: "PUT /api/v1/upgrade", Summary: "start an upgrade",
+	Needs: auth.UpgradesWrite, Audit: func(UpgradeStart) (string, string) { return "start upgrade", "upgrade" },
+}
+
+func (s *Service) startUpgrade(ctx context.Context, p auth.Principal, r UpgradeStart) (workload.Upgrade, error) {
+	u, err := s.Upgrades.Plan(ctx, r.Request)
+	if err != nil || r.DryRun {
+		return upgradeAnswer(u, err)
+	}
+	for arch, t := range u.Tarballs {
+		if blob := s.Blobs.Upload(t.Digest); !blob.Complete {
+			return u, Conflictf("the %s tarball of %s is not on this master", arch, u.Version).WithHint("run the command again to resume the upload")
 		}
-		for arch, t := range u.Tarballs {
-			if blob := s.Blobs.Upload(t.Digest); !blob.Complete {
-				return u, Conflictf("the %s tarball of %s is not on this master", arch, u.Version).WithHint("run the command again to resume the upload")
-			}
-		}
-		return s.Upgrades.Start(ctx, u, p.String())
-	})
+	}
+	return upgradeAnswer(s.Upgrades.Start(ctx, u, p.String()))
 }
 
 // PauseUpgrade prevents further nodes from starting their upgrade.
-func (s *Service) PauseUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
-	return s.changeUpgrade(ctx, p, "pause upgrade", func(ctx context.Context) (workload.Upgrade, error) { return s.Upgrades.Pause(ctx) })
+var PauseUpgrade = op.Op[op.None, workload.Upgrade]{
+	ID: "pauseUpgrade", Route: "POST /api/v1/upgrade/pause", Summary: "pause the upgrade",
+	Needs: auth.UpgradesWrite, Audit: func(op.None) (string, string) { return "pause upgrade", "upgrade" },
+}
+
+func (s *Service) pauseUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (workload.Upgrade, error) {
+	return upgradeAnswer(s.Upgrades.Pause(ctx))
 }
 
 // ResumeUpgrade resumes a paused or stopped upgrade.
-func (s *Service) ResumeUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
-	return s.changeUpgrade(ctx, p, "resume upgrade", func(ctx context.Context) (workload.Upgrade, error) { return s.Upgrades.Resume(ctx) })
+var ResumeUpgrade = op.Op[op.None, workload.Upgrade]{
+	ID: "resumeUpgrade", Route: "POST /api/v1/upgrade/resume", Summary: "resume the upgrade",
+	Needs: auth.UpgradesWrite, Audit: func(op.None) (string, string) { return "resume upgrade", "upgrade" },
 }
 
-// PlanUndoUpgrade returns what UndoUpgrade would do.
-func (s *Service) PlanUndoUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
-	if err := s.mayChange(ctx, p, auth.UpgradesWrite); err != nil {
-		return workload.Upgrade{}, err
-	}
-	return upgradeAnswer(s.Upgrades.PlanBack(ctx))
+func (s *Service) resumeUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (workload.Upgrade, error) {
+	return upgradeAnswer(s.Upgrades.Resume(ctx))
 }
 
 // UndoUpgrade restores the binaries that the nodes ran before the latest upgrade.
-func (s *Service) UndoUpgrade(ctx context.Context, p auth.Principal) (workload.Upgrade, error) {
-	return s.changeUpgrade(ctx, p, "undo upgrade", func(ctx context.Context) (workload.Upgrade, error) { return s.Upgrades.Back(ctx, p.String()) })
+var UndoUpgrade = op.Op[UpgradeOptions, workload.Upgrade]{
+	ID: "undoUpgrade", Route: "POST /api/v1/upgrade/back", Summary: "undo the upgrade",
+	Needs: auth.UpgradesWrite, Audit: func(UpgradeOptions) (string, string) { return "undo upgrade", "upgrade" },
 }
 
-func (s *Service) changeUpgrade(ctx context.Context, p auth.Principal, operation string, do func(context.Context) (workload.Upgrade, error)) (u workload.Upgrade, err error) {
-	ctx, record := s.audit(ctx, p, auth.UpgradesWrite, operation, "upgrade")
-	defer record(&err)
-	if err := s.mayChange(ctx, p, auth.UpgradesWrite); err != nil {
-		return u, err
+func (s *Service) undoUpgrade(ctx context.Context, p auth.Principal, r UpgradeOptions) (workload.Upgrade, error) {
+	if r.DryRun {
+		return upgradeAnswer(s.Upgrades.PlanBack(ctx))
 	}
-	return upgradeAnswer(do(ctx))
+	return upgradeAnswer(s.Upgrades.Back(ctx, p.String()))
 }
 
 // ListReleaseKeys lists the keys whose releases may be installed.
@@ -141,4 +146,15 @@ func (s *Service) distrustKey(ctx context.Context, _ auth.Principal, id string) 
 		return NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo upgrade trust` to list the keys")
 	}
 	return err
+}
+
+func (s *Service) serveUpgrades() {
+	op.Handle(s.Router, GetUpgrade, s.getUpgrade)
+	op.Handle(s.Router, StartUpgrade, s.startUpgrade)
+	op.Handle(s.Router, PauseUpgrade, s.pauseUpgrade)
+	op.Handle(s.Router, ResumeUpgrade, s.resumeUpgrade)
+	op.Handle(s.Router, UndoUpgrade, s.undoUpgrade)
+	op.Handle(s.Router, ListReleaseKeys, s.listReleaseKeys)
+	op.Handle(s.Router, TrustKey, s.trustKey)
+	op.HandleAction(s.Router, DistrustKey, s.distrustKey)
 }

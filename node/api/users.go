@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -131,23 +132,29 @@ func noUser(name string, err error) error {
 }
 
 // ListUsers lists the users, sorted by name.
-func (s *Service) ListUsers(ctx context.Context, p auth.Principal) ([]User, error) {
-	if err := s.authorizeChange(p, auth.UsersRead); err != nil {
-		return nil, err
-	}
+var ListUsers = op.Op[op.None, []User]{
+	ID: "listUsers", Route: "GET /api/v1/users", Summary: "list the users", Needs: auth.UsersRead, Flags: op.NoWait,
+}
+
+func (s *Service) listUsers(ctx context.Context, _ auth.Principal, _ op.None) ([]User, error) {
 	records, err := s.Users.Users(ctx)
 	var out []User
 	for _, u := range records {
 		out = append(out, showUser(u))
 	}
-	return out, classified(err)
+	return out, err
 }
 
-// AddUser creates a user without a password or key.
-func (s *Service) AddUser(ctx context.Context, p auth.Principal, r UserRequest) (_ User, err error) {
-	ctx, record := s.audit(ctx, p, auth.UsersWrite, "add user"+rightsText(&r.Rights), r.Name)
-	defer record(&err)
-	if err := cmp.Or(s.authorizeChange(p, auth.UsersWrite), s.mayGrant(p)(r.Rights)); err != nil {
+// AddUser creates a user without a password or key. Only root on a master may create an administrator.
+var AddUser = op.Op[UserRequest, User]{
+	ID: "addUser", Route: "POST /api/v1/users", Summary: "create a user",
+	Needs: auth.UsersWrite, Flags: op.NoWait,
+	Audit:   func(r UserRequest) (string, string) { return "add user" + rightsText(&r.Rights), r.Name },
+	Created: func(x User) string { return x.Name },
+}
+
+func (s *Service) addUser(ctx context.Context, p auth.Principal, r UserRequest) (_ User, err error) {
+	if err := s.mayGrant(p)(r.Rights); err != nil {
 		return User{}, err
 	}
 	if err := cmp.Or(auth.ValidateUserName(r.Name), r.Rights.Validate()); err != nil {
@@ -157,32 +164,42 @@ func (s *Service) AddUser(ctx context.Context, p auth.Principal, r UserRequest) 
 	if err = s.Users.AddUser(ctx, u); errors.Is(err, store.ErrExists) {
 		return User{}, Conflictf("user %s already exists", r.Name).WithHint("run `piccolo user set %s --role ROLE` to change the role", r.Name)
 	}
-	return showUser(u), classified(err)
+	return showUser(u), err
+}
+
+// UserChange is a patch for a user.
+type UserChange struct {
+	Name  string    `path:"name"`
+	Patch UserPatch `body:"json"`
 }
 
 // PatchUser changes a user's rights or password. New rights apply immediately to the user's keys and sessions.
-func (s *Service) PatchUser(ctx context.Context, p auth.Principal, name string, patch UserPatch) (out User, err error) {
-	operation := "change user" + rightsText(patch.Rights)
-	if patch.Password != nil {
-		operation += ", his password"
-	}
-	ctx, record := s.audit(ctx, p, auth.UsersWrite, operation, name)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.UsersWrite); err != nil {
-		return out, err
-	}
+var PatchUser = op.Op[UserChange, User]{
+	ID: "patchUser", Route: "PATCH /api/v1/users/{name}", Summary: "change a user",
+	Needs: auth.UsersWrite, Flags: op.NoWait,
+	Audit: func(r UserChange) (string, string) {
+		operation := "change user" + rightsText(r.Patch.Rights)
+		if r.Patch.Password != nil {
+			operation += ", his password"
+		}
+		return operation, r.Name
+	},
+}
+
+func (s *Service) patchUser(ctx context.Context, p auth.Principal, r UserChange) (out User, err error) {
+	name, patch := r.Name, r.Patch
 	if patch.Rights != nil {
 		if err := cmp.Or(patch.Rights.Validate(), s.mayGrant(p)(*patch.Rights)); err != nil {
-			return out, Classify(err)
+			return out, err
 		}
 	}
 	hash := ""
 	if password := patch.Password; password != nil && *password != "" {
 		if err := auth.ValidatePassword(auth.Secret(*password)); err != nil {
-			return out, Classify(err)
+			return out, err
 		}
 		if hash, err = s.Users.HashPassword(ctx, auth.Secret(*password)); err != nil {
-			return out, Classify(err)
+			return out, err
 		}
 	}
 	err = s.Users.EditUser(ctx, name, func(u *auth.UserRecord) error {
@@ -200,18 +217,22 @@ func (s *Service) PatchUser(ctx context.Context, p auth.Principal, name string, 
 }
 
 // RemoveUser removes a user, including all keys and sessions.
-func (s *Service) RemoveUser(ctx context.Context, p auth.Principal, name string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.UsersWrite, "remove user", name)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.UsersWrite); err != nil {
-		return err
-	}
+var RemoveUser = op.Op[string, op.None]{
+	ID: "removeUser", Route: "DELETE /api/v1/users/{name}", Summary: "remove a user",
+	Needs: auth.UsersWrite, Flags: op.NoWait, Audit: func(name string) (string, string) { return "remove user", name },
+}
+
+func (s *Service) removeUser(ctx context.Context, p auth.Principal, name string) error {
 	return noUser(name, s.Users.RemoveUser(ctx, name, s.mayGrant(p)))
 }
 
 // ListKeys lists the keys without their secrets, sorted by name.
-func (s *Service) ListKeys(ctx context.Context, p auth.Principal) ([]Key, error) {
-	users, err := s.ListUsers(ctx, p)
+var ListKeys = op.Op[op.None, []Key]{
+	ID: "listKeys", Route: "GET /api/v1/keys", Summary: "list the keys", Needs: auth.UsersRead, Flags: op.NoWait,
+}
+
+func (s *Service) listKeys(ctx context.Context, p auth.Principal, _ op.None) ([]Key, error) {
+	users, err := s.listUsers(ctx, p, op.None{})
 	if err != nil {
 		return nil, err
 	}
@@ -227,16 +248,18 @@ func (s *Service) ListKeys(ctx context.Context, p auth.Principal) ([]Key, error)
 		out = append(out, showKey(k, rights))
 	}
 	slices.SortFunc(out, func(a, b Key) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.CreatedAt.Compare(b.CreatedAt)) })
-	return out, classified(err)
+	return out, err
 }
 
 // CreateKey creates a key. Its secret appears only in this response.
-func (s *Service) CreateKey(ctx context.Context, p auth.Principal, r KeyRequest) (_ Key, err error) {
-	ctx, record := s.audit(ctx, p, auth.UsersWrite, "create key"+rightsText(r.Rights), r.Name)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.UsersWrite); err != nil {
-		return Key{}, err
-	}
+var CreateKey = op.Op[KeyRequest, Key]{
+	ID: "createKey", Route: "POST /api/v1/keys", Summary: "create a key",
+	Needs: auth.UsersWrite, Flags: op.NoWait,
+	Audit:   func(r KeyRequest) (string, string) { return "create key" + rightsText(r.Rights), r.Name },
+	Created: func(x Key) string { return x.ID },
+}
+
+func (s *Service) createKey(ctx context.Context, p auth.Principal, r KeyRequest) (Key, error) {
 	ttl, invalid := MaxTokenTTL, auth.ValidateUserName(r.Name)
 	if r.TTL != nil {
 		ttl = time.Duration(*r.TTL)
@@ -254,14 +277,14 @@ func (s *Service) CreateKey(ctx context.Context, p auth.Principal, r KeyRequest)
 	}
 	token, t, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: s.Fingerprint, User: r.Name, TTL: ttl, Now: s.Now(), Description: r.Description})
 	if err != nil {
-		return Key{}, Classify(err)
+		return Key{}, err
 	}
 	k := auth.KeyRecord{Token: t, Rights: r.Rights}
 	rights, err := s.Users.AddKey(ctx, k, s.mayGrant(p))
 	if errors.Is(err, store.ErrNotFound) {
 		return Key{}, NotFoundf("user %q not found", r.Name).WithHint("to create a service key with its own role, run `piccolo key create %s --role ROLE`", r.Name)
 	} else if err != nil {
-		return Key{}, Classify(err)
+		return Key{}, err
 	}
 	out := showKey(k, rights)
 	out.Token = token.Reveal()
@@ -269,35 +292,52 @@ func (s *Service) CreateKey(ctx context.Context, p auth.Principal, r KeyRequest)
 }
 
 // RemoveKey revokes a key immediately.
-func (s *Service) RemoveKey(ctx context.Context, p auth.Principal, id string) (err error) {
-	if _, bad := auth.ParseAPIToken(id); bad == nil {
-		return Invalidf("remove key: expected a key ID, not the key itself").WithHint("run `piccolo key ls` to list the IDs")
-	}
-	ctx, record := s.audit(ctx, p, auth.UsersWrite, "remove key", id)
-	defer record(&err)
-	if err := s.authorizeChange(p, auth.UsersWrite); err != nil {
-		return err
-	}
+var RemoveKey = op.Op[string, op.None]{
+	ID: "removeKey", Route: "DELETE /api/v1/keys/{id}", Summary: "revoke a key",
+	Needs: auth.UsersWrite, Flags: op.NoWait, Audit: func(id string) (string, string) { return "remove key", id },
+	Check: func(id string) error {
+		if _, bad := auth.ParseAPIToken(id); bad == nil {
+			return Invalidf("remove key: expected a key ID, not the key itself").WithHint("run `piccolo key ls` to list the IDs")
+		}
+		return nil
+	},
+}
+
+func (s *Service) removeKey(ctx context.Context, p auth.Principal, id string) (err error) {
 	if err = s.Users.RemoveKey(ctx, id, s.mayGrant(p)); errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid) {
 		return NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo key ls` to list the keys")
 	}
-	return classified(err)
+	return err
 }
 
-// SignIn exchanges a password for a session. Failed attempts are audited only for existing users, because an unknown
-// name may be a password typed into the wrong field.
-func (s *Service) SignIn(ctx context.Context, r SignInRequest) (Session, error) {
-	if !s.IsMaster() {
-		return Session{}, s.notAMaster()
-	}
+// SignIn exchanges a password for a session. After three wrong passwords for a name or from an address, each further
+// attempt must wait longer.
+var SignIn = op.Op[SignInRequest, Session]{
+	ID: "signIn", Route: "POST /api/v1/sessions", Summary: "sign in with a password",
+	Flags: op.Public | op.NoWait, Audit: op.Unaudited[SignInRequest], // the handler audits
+}
+
+func (s *Service) signIn(ctx context.Context, _ auth.Principal, r SignInRequest) (Session, error) {
 	u, err := s.Users.SignIn(ctx, r.Name, auth.Secret(r.Password), Origin(ctx))
 	if err != nil {
+		// Audit only existing users, because an unknown name may be a password typed into the wrong field.
 		if u.Name != "" && errors.Is(err, auth.ErrUnauthenticated) {
 			s.record(auth.Anonymous(), s.entry(ctx, auth.Principal{ID: u.Name}, "", "sign in", u.Name), auth.ErrDenied)
 		}
-		return Session{}, Classify(err)
+		return Session{}, err
 	}
 	p, until := auth.Holder(u.Name, u.Rights), s.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second)
 	s.record(p, s.entry(ctx, p, "", "sign in", u.Name), nil)
 	return Session{User: showUser(u), Token: u.Session(until).Reveal(), ExpiresAt: until}, nil
+}
+
+func (s *Service) serveUsers() {
+	op.Handle(s.Router, ListUsers, s.listUsers)
+	op.Handle(s.Router, AddUser, s.addUser)
+	op.Handle(s.Router, PatchUser, s.patchUser)
+	op.HandleAction(s.Router, RemoveUser, s.removeUser)
+	op.Handle(s.Router, ListKeys, s.listKeys)
+	op.Handle(s.Router, CreateKey, s.createKey)
+	op.HandleAction(s.Router, RemoveKey, s.removeKey)
+	op.Handle(s.Router, SignIn, s.signIn)
 }

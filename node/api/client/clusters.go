@@ -9,72 +9,71 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/workload"
 )
 
-const (
-	clustersPath    = "/api/v1/clusters"
-	parentPath      = "/api/v1/parent"
-	clusterAppsPath = "/api/v1/cluster-apps"
-)
+func sessionPath(id string) string { return "/api/v1/clusters/" + url.PathEscape(id) + "/session" }
 
 // Clusters returns the cluster's parent and children.
 func (c *HTTP) Clusters(ctx context.Context) (api.RelatedClusters, error) {
-	return valueOf(get[api.RelatedClusters](ctx, c, clustersPath))
+	return api.ListClusters.Call(ctx, c, op.None{})
 }
 
 // ChildCluster returns a child cluster by name or ID.
 func (c *HTTP) ChildCluster(ctx context.Context, name string) (workload.ChildCluster, error) {
-	return valueOf(get[workload.ChildCluster](ctx, c, clustersPath+"/"+url.PathEscape(name)))
+	return api.GetCluster.Call(ctx, c, name)
 }
 
 // RemoveCluster removes a child cluster.
 func (c *HTTP) RemoveCluster(ctx context.Context, name string) error {
-	return c.remove(ctx, clustersPath+"/"+url.PathEscape(name))
+	return errOf(api.RemoveCluster.Call(ctx, c, name))
 }
 
 // PatchCluster changes the labels of a child cluster.
 func (c *HTTP) PatchCluster(ctx context.Context, name string, patch api.ClusterPatch) (workload.ChildCluster, error) {
-	return do[workload.ChildCluster](ctx, c, http.MethodPatch, clustersPath+"/"+url.PathEscape(name), patch)
+	return api.PatchCluster.Call(ctx, c, api.ClusterChange{Cluster: name, Patch: patch})
 }
 
 // ClusterApps lists the apps deployed to child clusters, with their rollout status.
 func (c *HTTP) ClusterApps(ctx context.Context) ([]workload.ClusterAppStatus, error) {
-	return valueOf(get[[]workload.ClusterAppStatus](ctx, c, clusterAppsPath))
+	return api.ListClusterApps.Call(ctx, c, op.None{})
 }
 
 // PutClusterApp deploys an app to the matching child clusters.
 func (c *HTTP) PutClusterApp(ctx context.Context, a workload.ClusterApp) (workload.ClusterAppStatus, error) {
-	return do[workload.ClusterAppStatus](ctx, c, http.MethodPut, clusterAppsPath+"/"+url.PathEscape(a.App.Name), a)
+	return api.PutClusterApp.Call(ctx, c, api.ClusterAppRequest{Name: a.App.Name, App: a})
 }
 
 // RemoveClusterApp removes an app from all child clusters.
 func (c *HTTP) RemoveClusterApp(ctx context.Context, name string) error {
-	return c.remove(ctx, clusterAppsPath+"/"+url.PathEscape(name))
+	return errOf(api.RemoveClusterApp.Call(ctx, c, name))
 }
 
 // JoinParent makes the cluster a child of another cluster.
 func (c *HTTP) JoinParent(ctx context.Context, r workload.ParentRequest) (workload.ParentCluster, error) {
-	return do[workload.ParentCluster](ctx, c, http.MethodPut, parentPath, r)
+	return api.JoinParent.Call(ctx, c, r)
 }
 
 // LeaveParent detaches the cluster from its parent.
-func (c *HTTP) LeaveParent(ctx context.Context) error { return c.remove(ctx, parentPath) }
+func (c *HTTP) LeaveParent(ctx context.Context) error {
+	return errOf(api.LeaveParent.Call(ctx, c, op.None{}))
+}
 
 // RegisterCluster registers a child cluster with the server's cluster.
 func (c *HTTP) RegisterCluster(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
-	return do[workload.ClusterAdmission](ctx, c, http.MethodPost, clustersPath+"/register", r)
+	return api.RegisterCluster.Call(ctx, c, r)
 }
 
 // EndClusterSession detaches the child cluster with the given ID from the server's cluster.
 func (c *HTTP) EndClusterSession(ctx context.Context, id string) error {
-	return c.remove(ctx, clustersPath+"/"+url.PathEscape(id)+"/session")
+	return c.remove(ctx, sessionPath(id))
 }
 
 // OpenClusterSession opens the connection over which the server's cluster sends requests to the child with the given
 // ID. It also returns the parent's masters.
 func (c *HTTP) OpenClusterSession(ctx context.Context, id string) (conn net.Conn, masters []string, err error) {
-	upgraded, head, err := c.upgrade(ctx, http.MethodGet, clustersPath+"/"+url.PathEscape(id)+"/session", workload.ClusterProtocol, nil)
+	upgraded, head, err := c.upgrade(ctx, http.MethodGet, sessionPath(id), workload.ClusterProtocol, nil)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -8,7 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strconv"
+	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -28,12 +28,7 @@ type Answer[T any] struct {
 	Stale bool
 }
 
-const (
-	nodesPath    = "/api/v1/nodes"
-	tokensPath   = "/api/v1/tokens"
-	expectedPath = "/api/v1/expected-nodes"
-	alertsPath   = "/api/v1/alerts"
-)
+const expectedPath = "/api/v1/expected-nodes"
 
 // Stale returns a copy of the client that allows stale reads. A master serves them immediately, even without quorum,
 // and reports how old they are.
@@ -79,101 +74,89 @@ func (c *HTTP) remove(ctx context.Context, path string) error {
 	return err
 }
 
-func nodePath(ref string) string { return nodesPath + "/" + url.PathEscape(ref) }
-
 // Status returns the status of the cluster and of the responding node.
 func (c *HTTP) Status(ctx context.Context) (Answer[api.Status], error) {
-	return get[api.Status](ctx, c, "/api/v1/status")
+	return Read(ctx, c, api.GetStatus, op.None{})
 }
 
 // Nodes lists all nodes, sorted by name.
 func (c *HTTP) Nodes(ctx context.Context) (Answer[[]topology.Node], error) {
-	return get[[]topology.Node](ctx, c, nodesPath)
+	return Read(ctx, c, api.ListNodes, op.None{})
 }
 
 // Node returns a node by ID or name.
 func (c *HTTP) Node(ctx context.Context, ref string) (Answer[topology.Node], error) {
-	return get[topology.Node](ctx, c, nodePath(ref))
+	return Read(ctx, c, api.GetNode, ref)
 }
 
 // NodePlan compares what a node runs with the masters' plan for it.
 func (c *HTTP) NodePlan(ctx context.Context, ref string) (Answer[workload.NodePlan], error) {
-	return get[workload.NodePlan](ctx, c, nodePath(ref)+"/plan")
+	return Read(ctx, c, api.GetNodePlan, ref)
 }
 
 // Drain returns what would happen to a node's instances if it were put into Maintenance.
 func (c *HTTP) Drain(ctx context.Context, ref string) (Answer[[]placement.DrainStep], error) {
-	return get[[]placement.DrainStep](ctx, c, nodePath(ref)+"/drain")
+	return Read(ctx, c, api.GetNodeDrain, ref)
 }
 
 // PatchNode applies patch and returns the updated node.
 func (c *HTTP) PatchNode(ctx context.Context, ref string, patch api.NodePatch) (topology.Node, error) {
-	return do[topology.Node](ctx, c, http.MethodPatch, nodePath(ref), patch)
+	return api.PatchNode.Call(ctx, c, api.NodeChange{Node: ref, Patch: patch})
 }
 
 // RemoveNode removes a node from the cluster, or rejects a pending node.
 func (c *HTTP) RemoveNode(ctx context.Context, ref string) (topology.Node, error) {
-	return do[topology.Node](ctx, c, http.MethodDelete, nodePath(ref), nil)
+	return api.RemoveNode.Call(ctx, c, ref)
 }
 
 // Containers lists the containers of a node, given by ID or name, or of all nodes if ref is empty. With stats it also
 // fetches CPU and memory usage from the nodes.
 func (c *HTTP) Containers(ctx context.Context, ref string, stats bool) (Answer[[]workload.Container], error) {
-	path := "/api/v1/containers"
-	if ref != "" {
-		path = nodePath(ref) + "/containers"
+	q := api.ContainersQuery{Stats: stats}
+	if ref == "" {
+		return Read(ctx, c, api.ListContainers, q)
 	}
-	if stats {
-		path += "?stats=1"
-	}
-	return get[[]workload.Container](ctx, c, path)
+	return Read(ctx, c, api.ListNodeContainers, api.NodeContainersQuery{Node: ref, ContainersQuery: q})
 }
 
 // Topology returns the cluster topology.
 func (c *HTTP) Topology(ctx context.Context) (Answer[topology.ClusterTopology], error) {
-	return get[topology.ClusterTopology](ctx, c, "/api/v1/topology")
+	return Read(ctx, c, api.GetTopology, op.None{})
 }
 
 // PutTopology replaces the cluster's name and configuration.
 func (c *HTTP) PutTopology(ctx context.Context, t topology.ClusterTopology) (topology.ClusterTopology, error) {
-	return do[topology.ClusterTopology](ctx, c, http.MethodPut, "/api/v1/topology", t)
+	return api.PutTopology.Call(ctx, c, api.TopologyChange{Topology: t})
 }
 
 // Events lists cluster events, oldest first.
 func (c *HTTP) Events(ctx context.Context, q api.EventQuery) (Answer[[]api.Event], error) {
-	values := url.Values{"limit": {strconv.Itoa(q.Limit)}}
-	if !q.Since.IsZero() {
-		values.Set("since", q.Since.UTC().Format(time.RFC3339))
-	}
-	if q.Node != "" {
-		values.Set("node", q.Node)
-	}
-	return get[[]api.Event](ctx, c, "/api/v1/events?"+values.Encode())
+	return Read(ctx, c, api.ListEvents, api.EventsRequest{EventQuery: q})
 }
 
 // Alerts lists the active alerts, errors first.
 func (c *HTTP) Alerts(ctx context.Context) (Answer[[]workload.Alert], error) {
-	return get[[]workload.Alert](ctx, c, alertsPath)
+	return Read(ctx, c, api.ListAlerts, op.None{})
 }
 
 // AcknowledgeAlert dismisses an alert about a past event.
 func (c *HTTP) AcknowledgeAlert(ctx context.Context, id string) error {
-	return c.remove(ctx, alertsPath+"/"+url.PathEscape(id))
+	return errOf(api.AcknowledgeAlert.Call(ctx, c, id))
 }
 
 // Tokens lists the join tokens, without their secrets and hashes.
 func (c *HTTP) Tokens(ctx context.Context) ([]auth.JoinRecord, error) {
-	return valueOf(get[[]auth.JoinRecord](ctx, c, tokensPath))
+	return api.ListTokens.Call(ctx, c, op.None{})
 }
 
 // CreateToken creates a join token. Its secret is returned only in this response.
 func (c *HTTP) CreateToken(ctx context.Context, r api.TokenRequest) (api.TokenCreated, error) {
-	return do[api.TokenCreated](ctx, c, http.MethodPost, tokensPath, r)
+	return api.CreateToken.Call(ctx, c, r)
 }
 
 // DeleteToken revokes a join token.
 func (c *HTTP) DeleteToken(ctx context.Context, id string) error {
-	return c.remove(ctx, tokensPath+"/"+url.PathEscape(id))
+	return errOf(api.DeleteToken.Call(ctx, c, id))
 }
 
 // ExpectedNodes lists the expected boards, including those that have joined.
@@ -197,22 +180,20 @@ const leaveLimit = 3 * time.Minute
 // Leave removes the local node from its cluster. It works only over the local socket.
 func (c *HTTP) Leave(ctx context.Context) error {
 	patient := c.patient(leaveLimit)
+	defer patient.Close()
 	patient.opts.Timeout = leaveLimit
-	_, err := patient.Do(ctx, http.MethodPost, "/api/v1/self/leave", nil, nil)
-	return err
+	return errOf(api.Leave.Call(ctx, patient, op.None{}))
 }
-
-const recoveryPath = "/api/v1/self/recovery"
 
 // RecoveryOutlook returns what Recover would do. It works only over the local socket.
 func (c *HTTP) RecoveryOutlook(ctx context.Context) (api.RecoveryOutlook, error) {
-	return valueOf(get[api.RecoveryOutlook](ctx, c, recoveryPath))
+	return api.GetRecovery.Call(ctx, c, op.None{})
 }
 
 // Recover makes the local master start a new epoch. It works only over the local socket, and returns before the node's
 // components have restarted.
 func (c *HTTP) Recover(ctx context.Context) (api.RecoveryOutlook, error) {
-	return do[api.RecoveryOutlook](ctx, c, http.MethodPost, recoveryPath, nil)
+	return api.Recover.Call(ctx, c, op.None{})
 }
 
 // Ready returns nil if the server is ready to serve, and the reason otherwise. It does not retry.
@@ -228,190 +209,175 @@ func (c *HTTP) Metrics(ctx context.Context) ([]byte, error) {
 	return valueOf(get[[]byte](ctx, c, "/metrics"))
 }
 
-const (
-	appsPath      = "/api/v1/apps"
-	addressesPath = "/api/v1/addresses"
-)
-
-func appPath(name, rest string) string { return appsPath + "/" + url.PathEscape(name) + rest }
-
 // Apps lists the apps.
 func (c *HTTP) Apps(ctx context.Context) (Answer[[]workload.AppStatus], error) {
-	return get[[]workload.AppStatus](ctx, c, appsPath)
+	return Read(ctx, c, api.ListApps, op.None{})
 }
 
 // App returns one app with its instances.
 func (c *HTTP) App(ctx context.Context, name string) (Answer[api.AppDetail], error) {
-	return get[api.AppDetail](ctx, c, appPath(name, ""))
+	return Read(ctx, c, api.GetApp, name)
 }
 
 // Instances lists the instances of an app, or of all apps if app is empty.
 func (c *HTTP) Instances(ctx context.Context, app string) (Answer[[]workload.InstanceStatus], error) {
-	return get[[]workload.InstanceStatus](ctx, c, "/api/v1/instances?app="+url.QueryEscape(app))
+	return Read(ctx, c, api.ListInstances, api.AppQuery{App: app})
 }
 
 // Volumes lists the named volumes of an app, or of all apps if app is empty.
 func (c *HTTP) Volumes(ctx context.Context, app string) (Answer[[]workload.KeptVolume], error) {
-	return get[[]workload.KeptVolume](ctx, c, "/api/v1/volumes?app="+url.QueryEscape(app))
+	return Read(ctx, c, api.ListVolumes, api.AppQuery{App: app})
 }
 
 // Network describes the cluster network.
 func (c *HTTP) Network(ctx context.Context) (Answer[api.Network], error) {
-	return get[api.Network](ctx, c, "/api/v1/network")
+	return Read(ctx, c, api.GetNetwork, op.None{})
 }
 
 // NetworkLinks tests the links from the responding node to the other nodes.
 func (c *HTTP) NetworkLinks(ctx context.Context) (Answer[[]api.NetworkLink], error) {
-	return get[[]api.NetworkLink](ctx, c, "/api/v1/network/links")
+	return Read(ctx, c, api.ListNetworkLinks, op.None{})
 }
 
 // Addresses lists the addresses at which users reach the cluster.
 func (c *HTTP) Addresses(ctx context.Context) (Answer[[]workload.ClusterAddress], error) {
-	return get[[]workload.ClusterAddress](ctx, c, addressesPath)
+	return Read(ctx, c, api.ListAddresses, op.None{})
 }
 
 // AddAddress assigns an unused address to the cluster.
 func (c *HTTP) AddAddress(ctx context.Context, address string) error {
-	_, err := c.Do(ctx, http.MethodPut, addressesPath+"/"+url.PathEscape(address), nil, nil)
-	return err
+	return errOf(api.AddAddress.Call(ctx, c, api.AddressRequest{Address: address}))
 }
 
 // AddAddressFollowing is like AddAddress, but the address follows a service, given as APP/SERVICE or "none". The
 // cluster may already have the address.
 func (c *HTTP) AddAddressFollowing(ctx context.Context, address, service string) error {
-	_, err := c.Do(ctx, http.MethodPut, addressesPath+"/"+url.PathEscape(address)+"?follow="+url.QueryEscape(service), nil, nil)
-	return err
+	return errOf(api.AddAddress.Call(ctx, c, api.AddressRequest{Address: address, Follow: service}))
 }
 
 // RemoveAddress removes an address from the cluster.
 func (c *HTTP) RemoveAddress(ctx context.Context, address string) error {
-	return c.remove(ctx, addressesPath+"/"+url.PathEscape(address))
+	return errOf(api.RemoveAddress.Call(ctx, c, address))
 }
 
 // Revisions lists the stored revisions of an app, newest first.
 func (c *HTTP) Revisions(ctx context.Context, name string) (Answer[[]workload.App], error) {
-	return get[[]workload.App](ctx, c, appPath(name, "/revisions"))
+	return Read(ctx, c, api.ListRevisions, name)
 }
 
 // Deploy makes app the desired revision. With dryRun it only returns what would happen, assuming that the files in
 // changes, such as "config NAME", have new content.
 func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, changes ...string) (api.Deployment, error) {
-	path := appPath(app.Name, "")
-	if dryRun {
-		path += "?" + url.Values{"dry_run": {"true"}, "changes": changes}.Encode()
-	}
+	path, body := api.DeployApp.Spec().Encode(api.DeployRequest{Name: app.Name, App: app, DryRun: dryRun, Changes: changes})
 	// Retry, because an SD card that is busy with image pulls can delay a write. Deploying the same app twice creates
 	// only one revision.
 	var d api.Deployment
-	_, err := c.call(ctx, http.MethodPut, path, app, &d, true)
+	_, err := c.call(ctx, http.MethodPut, path, body, &d, true)
 	return d, err
 }
 
 // RollBack makes an older revision the desired one. Revision 0 means the previous revision.
 func (c *HTTP) RollBack(ctx context.Context, name string, revision int) (api.Deployment, error) {
-	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/rollback"), map[string]int{"revision": revision})
+	return api.RollBackApp.Call(ctx, c, api.RollbackRequest{App: name, Revision: revision})
 }
 
 // Scale sets the replica counts of services.
 func (c *HTTP) Scale(ctx context.Context, name string, replicas map[string]int) (api.Deployment, error) {
-	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/scale"), replicas)
+	return api.ScaleApp.Call(ctx, c, api.ScaleRequest{App: name, Replicas: replicas})
 }
 
 // RestartApp recreates the containers of the given services, or of all services if none are given.
 func (c *HTTP) RestartApp(ctx context.Context, name string, services []string) (api.Deployment, error) {
-	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/restart"), map[string][]string{"services": services})
+	return api.RestartApp.Call(ctx, c, api.RestartRequest{App: name, Services: services})
 }
 
 // StopApp stops all containers of an app without removing them.
 func (c *HTTP) StopApp(ctx context.Context, name string) (api.Deployment, error) {
-	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/stop"), struct{}{})
+	return api.StopApp.Call(ctx, c, name)
 }
 
 // StartApp starts a stopped app.
 func (c *HTTP) StartApp(ctx context.Context, name string) (api.Deployment, error) {
-	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/start"), struct{}{})
+	return api.StartApp.Call(ctx, c, api.StartRequest{App: name})
 }
 
 // StartEmpty starts an app without the data it had on removed nodes.
 func (c *HTTP) StartEmpty(ctx context.Context, name string) (api.Deployment, error) {
-	return do[api.Deployment](ctx, c, http.MethodPost, appPath(name, "/start?empty=true"), struct{}{})
+	return api.StartApp.Call(ctx, c, api.StartRequest{App: name, Empty: true})
 }
 
 // RemoveApp removes an app but keeps its volumes.
 func (c *HTTP) RemoveApp(ctx context.Context, name string) error {
-	return c.remove(ctx, appPath(name, ""))
+	return errOf(api.RemoveApp.Call(ctx, c, name))
 }
 
-func filesPath(kind workload.FileKind) string { return "/api/v1/" + string(kind) + "s" }
-
-func filePath(kind workload.FileKind, name string) string {
-	return filesPath(kind) + "/" + url.PathEscape(name)
+// ofKind returns the counterpart of an operation on secrets for another kind of file.
+func ofKind[In, Out any](o op.Op[In, Out], kind workload.FileKind) op.Op[In, Out] {
+	o.Route = strings.Replace(o.Route, string(workload.KindSecret), string(kind), 1)
+	return o
 }
 
 // Files lists the secrets or configs, without their content.
 func (c *HTTP) Files(ctx context.Context, kind workload.FileKind) ([]workload.File, error) {
-	return valueOf(get[[]workload.File](ctx, c, filesPath(kind)))
+	return ofKind(api.ListSecrets, kind).Call(ctx, c, op.None{})
 }
 
 // Config returns a config with its content.
 func (c *HTTP) Config(ctx context.Context, name string) (workload.File, error) {
-	return valueOf(get[workload.File](ctx, c, filePath(workload.KindConfig, name)))
+	return api.GetConfig.Call(ctx, c, name)
 }
 
 // PutFile stores a secret or config.
 func (c *HTTP) PutFile(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
-	return do[api.FileChanged](ctx, c, http.MethodPut, filePath(kind, name), in)
+	return ofKind(api.PutSecret, kind).Call(ctx, c, api.FileRequest{Name: name, File: in})
 }
 
 // TryFile is a dry run of PutFile.
 func (c *HTTP) TryFile(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
-	return do[api.FileChanged](ctx, c, http.MethodPut, filePath(kind, name)+"?dry_run=true", in)
+	return ofKind(api.PutSecret, kind).Call(ctx, c, api.FileRequest{Name: name, File: in, DryRun: true})
 }
 
 // RemoveFile removes a secret or config.
 func (c *HTTP) RemoveFile(ctx context.Context, kind workload.FileKind, name string) error {
-	return c.remove(ctx, filePath(kind, name))
+	return errOf(ofKind(api.RemoveSecret, kind).Call(ctx, c, name))
 }
 
-const (
-	imagesPath = "/api/v1/images"
-	blobsPath  = "/api/v1/blobs/"
-)
+const blobsPath = "/api/v1/blobs/"
 
 // Images lists the images in the cluster or, if ref is set, the image that ref currently resolves to.
 func (c *HTTP) Images(ctx context.Context, ref string) ([]api.ImageStatus, error) {
-	return valueOf(get[[]api.ImageStatus](ctx, c, imagesPath+"?ref="+url.QueryEscape(ref)))
+	return api.ListImages.Call(ctx, c, api.ImagesQuery{Ref: ref})
 }
 
 // Image returns an image by ID. If here is true, only the responding master reports whether it has the complete image;
 // otherwise all masters do.
 func (c *HTTP) Image(ctx context.Context, id string, here bool) (api.ImageStatus, error) {
-	return valueOf(get[api.ImageStatus](ctx, c, imagesPath+"/"+url.PathEscape(id)+"?here="+strconv.FormatBool(here)))
+	return api.GetImage.Call(ctx, c, api.ImageQuery{ID: id, Here: here})
 }
 
 // PutImage tags an image after all its blobs have been uploaded.
 func (c *HTTP) PutImage(ctx context.Context, ref, digest string) (api.ImageStatus, error) {
-	return do[api.ImageStatus](ctx, c, http.MethodPut, imagesPath, api.ImageRequest{Ref: ref, Digest: digest})
+	return api.PutImage.Call(ctx, c, api.ImageRequest{Ref: ref, Digest: digest})
 }
 
 // RemoveImage removes an image.
 func (c *HTTP) RemoveImage(ctx context.Context, id string) error {
-	return c.remove(ctx, imagesPath+"/"+url.PathEscape(id))
+	return errOf(api.RemoveImage.Call(ctx, c, id))
 }
 
 // PruneImages removes all images that no stored app revision uses.
 func (c *HTTP) PruneImages(ctx context.Context) ([]api.ImageStatus, error) {
-	return do[[]api.ImageStatus](ctx, c, http.MethodPost, imagesPath+"/prune", nil)
+	return api.PruneImages.Call(ctx, c, op.None{})
 }
 
 // BlobUpload returns how much of a blob the server has.
 func (c *HTTP) BlobUpload(ctx context.Context, digest string) (api.BlobUpload, error) {
-	return valueOf(get[api.BlobUpload](ctx, c, blobsPath+digest+"/upload"))
+	return api.GetBlobUpload.Call(ctx, c, digest)
 }
 
 // BlobSources asks a master which nodes this node should fetch a blob from.
 func (c *HTTP) BlobSources(ctx context.Context, digest string, r api.BlobSourcesRequest) (api.BlobSources, error) {
-	return do[api.BlobSources](ctx, c, http.MethodPost, blobsPath+digest+"/sources", r)
+	return api.GetBlobSources.Call(ctx, c, api.BlobSourcesQuery{Digest: digest, Request: r})
 }
 
 // Blob opens a blob at offset and returns its total size. An offset at or past the end is a conflict error. Reads fail
@@ -505,24 +471,21 @@ func (c *HTTP) WriteBlob(ctx context.Context, digest string, offset, size int64,
 	return u, nil
 }
 
-const (
-	backupsPath = "/api/v1/backups"
-	// snapshotPatience is the timeout for the first byte of a backup. The master writes and verifies a snapshot first.
-	snapshotPatience = 2 * time.Minute
-)
+// snapshotTimeout is the timeout for the first byte of a backup. The master writes and verifies a snapshot first.
+const snapshotTimeout = 2 * time.Minute
 
 // Backups lists the cluster's backups.
 func (c *HTTP) Backups(ctx context.Context) (Answer[workload.Backups], error) {
-	return get[workload.Backups](ctx, c, backupsPath)
+	return Read(ctx, c, api.ListBackups, op.None{})
 }
 
 // SaveBackup creates a backup and streams it to w. Use backup.Check to verify that it is complete.
 func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
-	patient := c.patient(snapshotPatience)
+	patient := c.patient(snapshotTimeout)
 	defer patient.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	res, _, err := patient.send(ctx, http.MethodPost, backupsPath, nil, http.Header{"Accept": {"application/octet-stream"}})
+	res, _, err := patient.send(ctx, http.MethodPost, api.SaveBackup.Spec().Path(), nil, http.Header{"Accept": {"application/octet-stream"}})
 	if err != nil {
 		return err
 	}
@@ -564,22 +527,20 @@ func (o *ownWriter) Write(b []byte) (int, error) {
 
 // SetRecoveryKey sets the cluster's public recovery key.
 func (c *HTTP) SetRecoveryKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
-	return do[workload.RecoveryKey](ctx, c, http.MethodPut, backupsPath+"/key", api.RecoveryKeyRequest{Recipient: recipient, Replace: replace})
+	return api.SetRecoveryKey.Call(ctx, c, api.RecoveryKeyRequest{Recipient: recipient, Replace: replace})
 }
-
-const adminsPath = "/api/v1/admins"
 
 // AdminTokens lists the admin tokens, without their secrets.
 func (c *HTTP) AdminTokens(ctx context.Context) ([]api.AdminToken, error) {
-	return valueOf(get[[]api.AdminToken](ctx, c, adminsPath))
+	return api.ListAdminTokens.Call(ctx, c, op.None{})
 }
 
 // CreateAdminToken creates an admin token. Its secret is returned only in this response.
 func (c *HTTP) CreateAdminToken(ctx context.Context, r api.AdminTokenRequest) (api.AdminTokenCreated, error) {
-	return do[api.AdminTokenCreated](ctx, c, http.MethodPost, adminsPath, r)
+	return api.CreateAdminToken.Call(ctx, c, r)
 }
 
 // DeleteAdminToken revokes an admin token.
 func (c *HTTP) DeleteAdminToken(ctx context.Context, id string) error {
-	return c.remove(ctx, adminsPath+"/"+url.PathEscape(id))
+	return errOf(api.DeleteAdminToken.Call(ctx, c, id))
 }

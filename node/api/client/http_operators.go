@@ -5,76 +5,66 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"time"
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-const (
-	usersPath    = "/api/v1/users"
-	keysPath     = "/api/v1/keys"
-	auditPath    = "/api/v1/audit"
-	alertingPath = "/api/v1/alerting"
-	silencesPath = "/api/v1/silences"
-)
+const silencesPath = "/api/v1/silences"
 
 // Users lists the users, sorted by name.
 func (c *HTTP) Users(ctx context.Context) ([]api.User, error) {
-	return valueOf(get[[]api.User](ctx, c, usersPath))
+	return api.ListUsers.Call(ctx, c, op.None{})
 }
 
 // AddUser creates a user.
 func (c *HTTP) AddUser(ctx context.Context, r api.UserRequest) (api.User, error) {
-	return do[api.User](ctx, c, http.MethodPost, usersPath, r)
+	return api.AddUser.Call(ctx, c, r)
 }
 
 // PatchUser changes a user's rights or password.
 func (c *HTTP) PatchUser(ctx context.Context, name string, patch api.UserPatch) (api.User, error) {
-	return do[api.User](ctx, c, http.MethodPatch, usersPath+"/"+url.PathEscape(name), patch)
+	return api.PatchUser.Call(ctx, c, api.UserChange{Name: name, Patch: patch})
 }
 
 // RemoveUser removes a user and the user's keys.
 func (c *HTTP) RemoveUser(ctx context.Context, name string) error {
-	return c.remove(ctx, usersPath+"/"+url.PathEscape(name))
+	return errOf(api.RemoveUser.Call(ctx, c, name))
 }
 
 // Keys lists the API keys, without their secrets.
 func (c *HTTP) Keys(ctx context.Context) ([]api.Key, error) {
-	return valueOf(get[[]api.Key](ctx, c, keysPath))
+	return api.ListKeys.Call(ctx, c, op.None{})
 }
 
 // CreateKey creates an API key.
 func (c *HTTP) CreateKey(ctx context.Context, r api.KeyRequest) (api.Key, error) {
-	return do[api.Key](ctx, c, http.MethodPost, keysPath, r)
+	return api.CreateKey.Call(ctx, c, r)
 }
 
 // RemoveKey revokes an API key.
 func (c *HTTP) RemoveKey(ctx context.Context, id string) error {
-	return c.remove(ctx, keysPath+"/"+url.PathEscape(id))
+	return errOf(api.RemoveKey.Call(ctx, c, id))
 }
 
 // Audit lists audit log entries, oldest first.
 func (c *HTTP) Audit(ctx context.Context, q api.AuditQuery) ([]auth.AuditEntry, error) {
-	values := url.Values{"limit": {strconv.Itoa(q.Limit)}, "user": {q.User}, "app": {q.App}}
-	if !q.Since.IsZero() {
-		values.Set("since", q.Since.UTC().Format(time.RFC3339))
-	}
-	return valueOf(get[[]auth.AuditEntry](ctx, c, auditPath+"?"+values.Encode()))
+	return api.ListAudit.Call(ctx, c, q)
 }
 
 // VerifyAudit asks a master to verify that the audit log is complete and unmodified.
 func (c *HTTP) VerifyAudit(ctx context.Context) (auth.AuditVerdict, error) {
-	return valueOf(get[auth.AuditVerdict](ctx, c, auditPath+"/verify"))
+	return api.VerifyAudit.Call(ctx, c, op.None{})
 }
 
 // Acknowledge dismisses a resolved alert, or stops the reminders for an active one.
 func (c *HTTP) Acknowledge(ctx context.Context, id string) (api.Acknowledgement, error) {
-	a, err := do[api.Acknowledgement](ctx, c, http.MethodPost, alertsPath+"/"+url.PathEscape(id)+"/ack", nil)
+	a, err := api.Acknowledge.Call(ctx, c, id)
 	if err != nil && api.Classify(err).Kind == api.KindNotFound && c.mayBeFormat0(ctx) { // format 0 has only the older route
 		err = c.AcknowledgeAlert(ctx, id)
 	}
@@ -83,23 +73,23 @@ func (c *HTTP) Acknowledge(ctx context.Context, id string) (api.Acknowledgement,
 
 // mayBeFormat0 reports whether any master may still use format 0.
 func (c *HTTP) mayBeFormat0(ctx context.Context) bool {
-	nodes, err := valueOf(c.Nodes(ctx))
+	nodes, err := api.ListNodes.Call(ctx, c, op.None{})
 	return err != nil || slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format == 0 })
 }
 
 // AlertConfig returns the channels, rules and routes.
 func (c *HTTP) AlertConfig(ctx context.Context) (alerting.Config, error) {
-	return valueOf(get[alerting.Config](ctx, c, alertingPath))
+	return api.GetAlertConfig.Call(ctx, c, op.None{})
 }
 
 // PutAlertConfig replaces the alerting configuration. With dryRun it only validates it.
 func (c *HTTP) PutAlertConfig(ctx context.Context, config alerting.Config, dryRun bool) (alerting.Config, error) {
-	return do[alerting.Config](ctx, c, http.MethodPut, alertingPath+"?dry_run="+strconv.FormatBool(dryRun), config)
+	return api.PutAlertConfig.Call(ctx, c, api.AlertConfigChange{Config: config, DryRun: dryRun})
 }
 
 // TestChannel asks the leader to send a test notification to a channel.
 func (c *HTTP) TestChannel(ctx context.Context, name string) (alerting.TestResult, error) {
-	return do[alerting.TestResult](ctx, c, http.MethodPost, alertingPath+"/channels/"+url.PathEscape(name)+"/test", nil)
+	return api.TestChannel.Call(ctx, c, name)
 }
 
 // Silences lists the silences that have not expired.
@@ -119,10 +109,10 @@ func (c *HTTP) RemoveSilence(ctx context.Context, id string) error {
 
 // Health returns the health scores of the cluster, its nodes and its apps.
 func (c *HTTP) Health(ctx context.Context) (Answer[workload.Health], error) {
-	return get[workload.Health](ctx, c, "/api/v1/health")
+	return Read(ctx, c, api.GetScores, op.None{})
 }
 
 // Usage returns the resource usage of all nodes over the last span.
 func (c *HTTP) Usage(ctx context.Context, span time.Duration) ([]workload.UsageHistory, error) {
-	return valueOf(get[[]workload.UsageHistory](ctx, c, "/api/v1/usage?last="+span.String()))
+	return api.GetUsage.Call(ctx, c, api.UsageQuery{Last: span})
 }

@@ -30,7 +30,8 @@ import (
 // the end of the log unless r.Follow is set. An error from deliver is returned unchanged. partly is true if the server
 // is a sub, which knows only its own containers.
 func (c *HTTP) Logs(ctx context.Context, node string, r workload.LogRequest, deliver func(workload.LogLine) error) (partly bool, err error) {
-	return c.logs(ctx, nodePath(node)+"/containers/"+url.PathEscape(r.Container)+"/logs", url.Values{}, r, deliver)
+	path := "/api/v1/nodes/" + url.PathEscape(node) + "/containers/" + url.PathEscape(r.Container) + "/logs"
+	return c.logs(ctx, path, url.Values{}, r, deliver)
 }
 
 // AppLogs is like Logs for all containers of an app or of one of its services, ordered by time.
@@ -219,7 +220,7 @@ func (c *HTTP) openExec(ctx context.Context, node string, r workload.ExecRequest
 	if err != nil {
 		return nil, api.Invalidf("encode the request: %w", err)
 	}
-	path := nodePath(node) + "/containers/" + url.PathEscape(r.Container) + "/exec"
+	path, _ := api.RunInContainer.Spec().Encode(api.Command{Node: node, Container: r.Container})
 	conn, _, err := c.upgrade(ctx, http.MethodPost, path, stream.Protocol, body)
 	if err != nil {
 		return nil, err

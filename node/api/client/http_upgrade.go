@@ -2,44 +2,40 @@ package client
 
 import (
 	"context"
-	"net/http"
-	"strconv"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/workload"
 )
 
-const upgradePath = "/api/v1/upgrade"
-
 // Upgrade returns the cluster's most recent upgrade.
 func (c *HTTP) Upgrade(ctx context.Context) (workload.Upgrade, error) {
-	return valueOf(get[workload.Upgrade](ctx, c, upgradePath))
+	return api.GetUpgrade.Call(ctx, c, op.None{})
 }
 
 // StartUpgrade starts an upgrade. With dryRun it only returns the planned steps.
 func (c *HTTP) StartUpgrade(ctx context.Context, r workload.UpgradeRequest, dryRun bool) (workload.Upgrade, error) {
-	return do[workload.Upgrade](ctx, c, http.MethodPut, upgradePath+"?dry_run="+strconv.FormatBool(dryRun), r)
+	return api.StartUpgrade.Call(ctx, c, api.UpgradeStart{Request: r, DryRun: dryRun})
 }
 
 // PauseUpgrade prevents further nodes from starting to upgrade.
 func (c *HTTP) PauseUpgrade(ctx context.Context) (workload.Upgrade, error) {
-	return do[workload.Upgrade](ctx, c, http.MethodPost, upgradePath+"/pause", nil)
+	return api.PauseUpgrade.Call(ctx, c, op.None{})
 }
 
 // ResumeUpgrade resumes a paused or stopped upgrade.
 func (c *HTTP) ResumeUpgrade(ctx context.Context) (workload.Upgrade, error) {
-	return do[workload.Upgrade](ctx, c, http.MethodPost, upgradePath+"/resume", nil)
+	return api.ResumeUpgrade.Call(ctx, c, op.None{})
 }
 
 // UndoUpgrade starts rolling back the most recent upgrade.
 func (c *HTTP) UndoUpgrade(ctx context.Context) (workload.Upgrade, error) {
-	return do[workload.Upgrade](ctx, c, http.MethodPost, upgradePath+"/back", nil)
+	return api.UndoUpgrade.Call(ctx, c, api.UpgradeOptions{})
 }
 
 // PlanUndoUpgrade is a dry run of UndoUpgrade. A master that does not support the dry run rejects the request.
 func (c *HTTP) PlanUndoUpgrade(ctx context.Context) (workload.Upgrade, error) {
-	return do[workload.Upgrade](ctx, c, http.MethodPost, upgradePath+"/back?dry_run=true", nil)
+	return api.UndoUpgrade.Call(ctx, c, api.UpgradeOptions{DryRun: true})
 }
 
 // ReleaseKeys lists the release signing keys that the cluster trusts.

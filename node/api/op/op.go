@@ -58,7 +58,7 @@ const (
 	NoWait
 	// OwnNode also admits callers that have the permission only for their own node. The handler must check the node.
 	OwnNode
-	// HandlerAudits records only refusals. Once the request is admitted, the handler writes the audit entry.
+	// HandlerAudits records only refusals, also of dry runs. Once the request is admitted, the handler writes the audit entry.
 	HandlerAudits
 )
 
@@ -148,6 +148,12 @@ func HandleAction[In any](r *Router, o Op[In, None], do func(context.Context, au
 	r.add(o.Spec(), do)
 }
 
+// Guard adds an operation without a handler, for which Run only admits the caller. The transport then serves it by
+// hand, and must audit any change.
+func (r *Router) Guard(s *Spec) {
+	r.add(s, nil)
+}
+
 func (r *Router) add(s *Spec, do any) {
 	switch {
 	case s.Needs == "" && !s.Is(Public):
@@ -192,11 +198,14 @@ func (r *Router) Run(ctx context.Context, id string, p auth.Principal, in any) (
 	if isSet(s.on) {
 		a.Resource, _ = reflect.TypeAssert[auth.Resource](call(s.on, in)[0])
 	}
-	if isSet(s.audit) && !s.dryRun(in) {
+	if isSet(s.audit) && (s.Is(HandlerAudits) || !s.dryRun(in)) {
 		entry := call(s.audit, in)
 		a.Operation, a.Subject = entry[0].String(), entry[1].String()
 	}
 	err = r.Gate(ctx, p, a, func(ctx context.Context) error {
+		if s.do == nil {
+			return nil
+		}
 		results := call(s.do, ctx, p, in)
 		if len(results) == 2 {
 			out = results[0].Interface()

@@ -6,36 +6,22 @@ import (
 	"log/slog"
 	"mime"
 	"net/http"
-	"net/netip"
 	"os"
 	"strconv"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-func (h *Handler) image(c call) error {
-	here, err := flag(c.Request, "here")
-	if err != nil {
-		return err
-	}
-	i, err := h.opts.Service.ShowImage(c.Context(), c.principal, c.PathValue("id"), !here)
-	return answer(c, i, err)
-}
-
-func (h *Handler) blobUpload(c call) error {
-	u, err := h.opts.Service.BlobUpload(c.principal, c.PathValue("digest"))
-	return answer(c, u, err)
-}
-
 // blob serves a blob and supports Range requests.
 func (h *Handler) blob(c call) error {
 	digest := c.PathValue("digest")
-	f, err := h.opts.Service.OpenBlob(c.principal, digest)
+	f, err := api.GetBlob.Run(c.Context(), h.opts.Service.Router, c.principal, digest)
 	if err != nil {
 		return err
 	}
@@ -49,16 +35,6 @@ func sendBlob(w http.ResponseWriter, r *http.Request, digest string, f io.ReadSe
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Etag", `"`+digest+`"`)
 	http.ServeContent(&pacedWriter{ResponseWriter: w, rc: http.NewResponseController(w), timeout: timeout}, r, "", time.Time{}, f)
-}
-
-func (h *Handler) blobSources(c call) error {
-	var request api.BlobSourcesRequest
-	if err := decodeJSON(c, &request); err != nil {
-		return err
-	}
-	from, _ := netip.ParseAddrPort(c.RemoteAddr) // zero on the local socket
-	list, err := h.opts.Service.BlobSources(c.principal, c.PathValue("digest"), from.Addr(), request)
-	return answer(c, list, err)
 }
 
 // writeBlob receives a chunk of a blob. If the upload is interrupted, the received data is kept.
@@ -76,7 +52,8 @@ func (h *Handler) writeBlob(c call) error {
 	rc := http.NewResponseController(c.w)
 	_ = rc.SetWriteDeadline(time.Time{})
 	body := &pacedReader{r: c.Body, rc: rc, timeout: h.opts.BodyTimeout}
-	u, err := h.opts.Service.WriteBlob(c.principal, c.PathValue("digest"), at[0], at[1], body)
+	chunk := api.BlobChunk{Digest: c.PathValue("digest"), Offset: at[0], Size: at[1], Body: body}
+	u, err := api.WriteBlob.Run(c.Context(), h.opts.Service.Router, c.principal, chunk)
 	_ = rc.SetWriteDeadline(time.Now().Add(h.opts.WriteTimeout))
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return &statusError{http.StatusRequestTimeout, api.Invalidf("the blob upload stalled for %s", h.opts.BodyTimeout)}
@@ -126,8 +103,8 @@ func NewBlobsHandler(o BlobsOptions) (*BlobsHandler, error) {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	h := &BlobsHandler{opts: o, mux: http.NewServeMux()}
-	h.mux.HandleFunc("GET /api/v1/blobs/{digest}", h.blob)
-	h.mux.HandleFunc("GET /api/v1/blobs/{digest}/upload", h.upload)
+	h.mux.HandleFunc(api.GetBlob.Route, h.blob)
+	h.mux.HandleFunc(api.GetBlobUpload.Route, h.upload)
 	return h, nil
 }
 
@@ -185,7 +162,7 @@ func (h *Handler) saveBackup(c call) error {
 	// Taking the snapshot has no timeout; the caller can cancel it.
 	rc := http.NewResponseController(c.w)
 	_ = rc.SetWriteDeadline(time.Time{})
-	b, err := h.opts.Service.SaveBackup(c.Context(), c.principal)
+	b, err := api.SaveBackup.Run(c.Context(), h.opts.Service.Router, c.principal, op.None{})
 	if err != nil {
 		return err
 	}

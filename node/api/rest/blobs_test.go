@@ -59,7 +59,7 @@ func TestImageOfAnOperator(t *testing.T) {
 		{Kind: auth.KindParent, ID: "anna"}:                  false,
 		{Kind: auth.KindAdmin, ID: "anna"}:                   false,
 	} {
-		i, err := c.Service.PutImage(t.Context(), *p, api.ImageRequest{Ref: "app:1", Digest: resttest.Blob})
+		i, err := api.PutImage.Run(t.Context(), c.Service.Router, *p, api.ImageRequest{Ref: "app:1", Digest: resttest.Blob})
 		if err != nil || i.ByOperator != want {
 			t.Errorf("pushed by %s: marked %t, %v", p, i.ByOperator, err)
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -165,42 +166,15 @@ func (t childAnswers) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
-func (h *Handler) registerCluster(c call) error {
-	var r workload.ClusterRegistration
-	if err := decodeJSON(c, &r); err != nil {
-		return err
-	}
-	a, err := h.opts.Service.RegisterCluster(c.Context(), r)
-	return answer(c, a, err)
+// openClusterSession opens the connection over which this cluster sends requests to a child. The child uses HTTP/1.1
+// with `Upgrade: piccolo-cluster`, and its registered credential as the bearer token. After the 101 response, the
+// parent is the HTTP/2 client and the child the server.
+var openClusterSession = op.Op[string, op.None]{
+	ID: "openClusterSession", Route: "GET /api/v1/clusters/{cluster}/session", Summary: "open a child's session",
+	ServedBy: op.Leader, Flags: op.Public | op.NoWait,
 }
 
-func (h *Handler) patchCluster(c call) error {
-	body, err := readBody(c, maxBody, "application/merge-patch+json", "application/json")
-	if err != nil {
-		return err
-	}
-	var patch api.ClusterPatch
-	if err := unmarshal(body, &patch); err != nil {
-		return err
-	}
-	child, err := h.opts.Service.PatchCluster(c.Context(), c.principal, c.PathValue("cluster"), patch)
-	return answer(c, child, err)
-}
-
-func (h *Handler) putClusterApp(c call) error {
-	var a workload.ClusterApp
-	if err := decodeJSON(c, &a); err != nil {
-		return err
-	}
-	if name := c.PathValue("app"); a.App.Name != name {
-		return api.Invalidf("deploy %.80s: the app in the request is named %.80q", name, a.App.Name)
-	}
-	st, err := h.opts.Service.PutClusterApp(c.Context(), c.principal, a)
-	return answer(c, st, err)
-}
-
-// clusterSession holds the connection over which this cluster sends requests to a child.
-func (h *Handler) clusterSession(c call) error {
+func (h *Handler) clusterSession(c call, id string) error {
 	_, credential, _ := strings.Cut(c.Header.Get("Authorization"), " ")
 	if credential == "" {
 		return fmt.Errorf("%w: a child cluster requires a token or a client certificate", auth.ErrUnauthenticated)
@@ -208,7 +182,6 @@ func (h *Handler) clusterSession(c call) error {
 	if err := c.mayUpgrade(workload.ClusterProtocol, "a cluster session"); err != nil {
 		return err
 	}
-	id := c.PathValue("cluster")
 	masters, err := h.opts.Service.AdmitCluster(id, auth.Secret(credential))
 	if err != nil {
 		return err
@@ -251,15 +224,16 @@ type bufferedConn struct {
 
 func (c *bufferedConn) Read(b []byte) (int, error) { return c.r.Read(b) }
 
-// endClusterSession removes a child cluster at its own request.
-func (h *Handler) endClusterSession(c call) error {
+// endClusterSession removes a child cluster at its own request. The bearer token is its registered credential.
+var endClusterSession = op.Op[string, op.None]{
+	ID: "endClusterSession", Route: "DELETE /api/v1/clusters/{cluster}/session", Summary: "detach from the parent",
+	ServedBy: op.Leader, Flags: op.Public | op.NoWait, Audit: op.Unaudited[string],
+}
+
+func (h *Handler) endClusterSession(c call, id string) error {
 	_, credential, _ := strings.Cut(c.Header.Get("Authorization"), " ")
 	if credential == "" {
 		return fmt.Errorf("%w: a child cluster requires a token or a client certificate", auth.ErrUnauthenticated)
 	}
-	return noContent(c, h.opts.Service.DismissCluster(c.Context(), c.PathValue("cluster"), auth.Secret(credential)))
-}
-
-func (h *Handler) leaveParent(c call) error {
-	return noContent(c, h.opts.Service.LeaveParent(c.Context(), c.principal))
+	return noContent(c, h.opts.Service.DismissCluster(c.Context(), id, auth.Secret(credential)))
 }

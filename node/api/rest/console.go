@@ -11,20 +11,10 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/console"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/topology"
 )
-
-// consoleRoutes returns the routes that only browsers use.
-func (h *Handler) consoleRoutes() []route {
-	return []route{
-		{method: "POST", path: console.SessionPath, open: true, do: h.openSession},
-		{method: "GET", path: console.SessionPath, do: h.showSession},
-		{method: "DELETE", path: console.SessionPath, open: true, do: h.closeSession},
-		{method: "POST", path: "/api/v1/console/deploy", query: []string{"dry_run", "name", "file"}, do: h.deployUpload},
-		{method: "GET", path: "/api/v1/nodes/{id}/containers/{container}/terminal", do: h.terminal},
-	}
-}
 
 // serveConsole registers the console's static files, which are not part of the API.
 func (h *Handler) serveConsole() {
@@ -64,15 +54,13 @@ func (h *Handler) holder(r *http.Request, s console.Session) (auth.Principal, er
 	return p, err
 }
 
-func (h *Handler) openSession(c call) error {
-	body, err := readBody(c, maxSignIn, "application/json")
-	if err != nil {
-		return err
-	}
-	var r api.ConsoleSignIn
-	if err := unmarshal(body, &r); err != nil {
-		return err
-	}
+// openConsoleSession sets the console's cookie, which is valid for the whole API for 12 hours.
+var openConsoleSession = op.Op[api.ConsoleSignIn, api.ConsoleSession]{
+	ID: "openConsoleSession", Route: "POST " + console.SessionPath, Summary: "sign in to the console",
+	ServedBy: op.AnyNode, Flags: op.Public | op.NoWait, Audit: op.Unaudited[api.ConsoleSignIn], // newSession audits
+}
+
+func (h *Handler) openSession(c call, r api.ConsoleSignIn) error {
 	if h.opts.Sealer == nil {
 		return api.Unavailablef("sign in: this node is not a master").WithHint("open the console on a master")
 	}
@@ -97,7 +85,7 @@ func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, erro
 	case r.Ticket != "":
 		return h.sessions().OpenTicket(r.Ticket)
 	case r.Token == "":
-		s, err := service.SignIn(c.Context(), api.SignInRequest{Name: r.Name, Password: r.Password})
+		s, err := api.SignIn.Run(c.Context(), service.Router, auth.Anonymous(), api.SignInRequest{Name: r.Name, Password: r.Password})
 		return console.Session{Bearer: auth.Secret(s.Token), Until: s.ExpiresAt}, err
 	}
 	token, err := auth.ParseAPIToken(r.Token)
@@ -119,7 +107,13 @@ func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, erro
 
 const tokenHint = "run `sudo piccolo key create NAME --role admin` on a master to create a token"
 
-func (h *Handler) showSession(c call) error {
+// getConsoleSession returns the caller and its permissions.
+var getConsoleSession = op.Op[op.None, api.ConsoleSession]{
+	ID: "getConsoleSession", Route: "GET " + console.SessionPath, Summary: "show the console session",
+	Needs: auth.HealthRead, ServedBy: op.AnyNode, Flags: op.NoWait,
+}
+
+func (h *Handler) showSession(c call, _ op.None) error {
 	s, err := h.session(c.Request)
 	if err != nil {
 		return err
@@ -135,8 +129,13 @@ func (h *Handler) answerSession(c call, s *console.Session) error {
 	return answer(c, out, err)
 }
 
-// closeSession needs no authentication, so that the cookie of an expired session can be removed.
-func (h *Handler) closeSession(c call) error {
+// closeConsoleSession removes the cookie. It needs no authentication, so that it also works for an expired session.
+var closeConsoleSession = op.Op[op.None, op.None]{
+	ID: "closeConsoleSession", Route: "DELETE " + console.SessionPath, Summary: "sign out of the console",
+	ServedBy: op.AnyNode, Flags: op.Public | op.NoWait, Audit: op.Unaudited[op.None],
+}
+
+func (h *Handler) closeSession(c call, _ op.None) error {
 	http.SetCookie(c.w, console.NoCookie())
 	return noContent(c, nil)
 }

@@ -20,15 +20,17 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/topology"
 )
 
 // Limits on request bodies.
 const (
-	// maxBody and maxRegistration are in bytes.
+	// maxBody, maxRegistration and maxSignIn are in bytes.
 	maxBody         = 1 << 20
 	maxRegistration = 256 << 10
+	maxSignIn       = 4 << 10
 	// maxDepth limits the nesting of objects and arrays. Valid requests need 3 levels.
 	maxDepth = 32
 	// maxObjects limits the objects in a body. An object of two bytes can use a kilobyte of memory when decoded.
@@ -42,8 +44,17 @@ func decodeJSON(c call, into any) error {
 	if c.Method == http.MethodPatch {
 		types = []string{"application/merge-patch+json", "application/json"}
 	}
-	body, err := readBody(c, maxBody, types...)
+	limit := int64(maxBody)
+	switch into.(type) {
+	case *api.SignInRequest, *api.ConsoleSignIn:
+		limit = maxSignIn
+	}
+	body, err := readBody(c, limit, types...)
 	if err != nil {
+		return err
+	}
+	if patch, ok := into.(*api.NodePatch); ok {
+		*patch, err = parsePatch(body)
 		return err
 	}
 	return unmarshal(body, into)
@@ -291,15 +302,7 @@ func wanted(t reflect.Type) string {
 	return "an integer in the valid range"
 }
 
-// decodePatch decodes a JSON merge patch (RFC 7396) for a node.
-func decodePatch(c call) (api.NodePatch, error) {
-	body, err := readBody(c, maxBody, "application/merge-patch+json", "application/json")
-	if err != nil {
-		return api.NodePatch{}, err
-	}
-	return parsePatch(body)
-}
-
+// parsePatch decodes a JSON merge patch (RFC 7396) for a node.
 func parsePatch(body []byte) (api.NodePatch, error) {
 	var patch api.NodePatch
 	if err := unmarshal(body, &patch); err != nil {
@@ -328,15 +331,14 @@ func parsePatch(body []byte) (api.NodePatch, error) {
 	return patch, nil
 }
 
-// registerPath needs no authentication, because the request body carries the credential.
-const registerPath = "/api/v1/nodes/register"
+// registerNode admits a new or returning node. The body carries the credential. The request and response are the
+// messages of the RegisterNode gRPC call, encoded as protobuf JSON with the field names of the proto file.
+var registerNode = op.Op[op.None, op.None]{
+	ID: "registerNode", Route: "POST /api/v1/nodes/register", Summary: "register a node",
+	ServedBy: op.AnyNode, Flags: op.Public | op.NoWait, Audit: op.Unaudited[op.None],
+}
 
-// clusterPath is the equivalent of registerPath for a child cluster.
-const clusterPath = "/api/v1/clusters/register"
-
-// register admits a node. The request and response are the messages of the RegisterNode gRPC call, encoded as protobuf
-// JSON with the field names of the proto file.
-func (h *Handler) register(c call) error {
+func (h *Handler) register(c call, _ op.None) error {
 	body, err := readBody(c, maxRegistration, "application/json")
 	if err != nil {
 		return err

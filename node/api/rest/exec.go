@@ -21,14 +21,13 @@ func (h *Handler) exec(c call) error {
 	if err := c.mayUpgrade(wire.Protocol, "a command"); err != nil {
 		return err
 	}
-	var r workload.ExecRequest
-	if err := decodeJSON(c, &r); err != nil {
+	var command api.Command
+	if err := c.bind(api.RunInContainer.Spec(), &command); err != nil {
 		return err
 	}
-	r.Container = c.PathValue("container")
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(c.Context()))
 	defer cancel(nil)
-	node, err := h.opts.Service.Exec(ctx, c.principal, c.PathValue("id"), r)
+	node, err := api.RunInContainer.Run(ctx, h.opts.Service.Router, c.principal, command)
 	if err != nil {
 		return err
 	}
@@ -60,7 +59,7 @@ func (h *Handler) exec(c call) error {
 // mayExec returns the authorization check that is repeated while a command runs.
 func (h *Handler) mayExec(c call) func(auth.Principal) error {
 	return func(p auth.Principal) error {
-		n, err := h.opts.Service.Node(api.AllowStale(c.Context()), p, c.PathValue("id"))
+		n, err := api.GetNode.Run(api.AllowStale(c.Context()), h.opts.Service.Router, p, c.PathValue("id"))
 		if err != nil {
 			return err
 		}

@@ -26,6 +26,7 @@ import (
 	"piccolo.io/piccolo/node/api/console"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -34,7 +35,7 @@ import (
 
 // HandlerOptions configures a Handler.
 type HandlerOptions struct {
-	// Service implements the operations.
+	// Service implements the operations. Features must already have added theirs to its Router.
 	Service *api.Service
 	// Hub provides the watch stream and the event list.
 	Hub *feed.Hub
@@ -108,6 +109,8 @@ type Handler struct {
 	mux     *http.ServeMux
 	browser *http.CrossOriginProtection
 	metrics http.Handler
+	// own holds the operations that exist only over HTTP.
+	own *op.Router
 }
 
 // NewHandler validates the options and returns a Handler.
@@ -116,6 +119,7 @@ func NewHandler(o HandlerOptions) (*Handler, error) {
 		return nil, err
 	}
 	h := &Handler{opts: o.withDefaults(), mux: http.NewServeMux(), browser: http.NewCrossOriginProtection()}
+	h.own = &op.Router{Gate: o.Service.Router.Gate}
 	if o.Metrics != nil {
 		h.metrics = promhttp.HandlerFor(o.Metrics, promhttp.HandlerOpts{MaxRequestsInFlight: 4, ErrorHandling: promhttp.ContinueOnError})
 	}

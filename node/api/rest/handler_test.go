@@ -165,7 +165,7 @@ func TestStrangersAreNotRead(t *testing.T) {
 			r.Header.Set("Content-Type", "application/json")
 			w := httptest.NewRecorder()
 			h.ServeHTTP(w, r)
-			isProblem(t, w.Result(), 401, api.KindUnauthenticated, "needs a token or a client certificate")
+			isProblem(t, w.Result(), 401, api.KindUnauthenticated, "requires a token or a client certificate")
 		})
 	}
 }

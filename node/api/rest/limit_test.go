@@ -28,7 +28,7 @@ func TestLimiterIsPerClientAndBounded(t *testing.T) {
 		{"[::ffff:10.0.0.1]:1", "/x", true},
 		{"[2001:db8::1]:1", "/x", false}, {"[2001:db8::2]:1", "/x", false}, {"[2001:db8::3]:1", "/x", true},
 		{"[2001:db8:0:1::1]:1", "/x", false},
-		{"10.0.0.1:1", registerPath, false},
+		{"10.0.0.1:1", registerNode.Spec().Path(), false},
 		{"10.0.0.1:1", enrolCall, false},
 	} {
 		if got := wait(x.from, x.path); (got > 0) != x.refused {
@@ -41,7 +41,7 @@ func TestLimiterIsPerClientAndBounded(t *testing.T) {
 		t.Errorf("after the pause it still waits %s", got)
 	}
 	for range enrolBurst - 2 {
-		wait("10.0.0.1:1", registerPath)
+		wait("10.0.0.1:1", registerNode.Spec().Path())
 	}
 	if wait("10.0.0.1:1", enrolCall) == 0 {
 		t.Error("attempts to join over REST and gRPC are counted apart")

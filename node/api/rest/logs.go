@@ -6,16 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"strconv"
 	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 // linesType is the media type of logs: one JSON object per line. An empty line is a keepalive.
@@ -24,34 +23,63 @@ const linesType = "application/x-ndjson"
 // firstSign is the delay after which the response starts even if there are no lines yet.
 const firstSign = time.Second
 
-// logs streams the logs of one container.
-func (h *Handler) logs(c call) error {
-	r, err := logRequest(c.Request)
-	if err != nil {
-		return err
-	}
-	r.Container = c.PathValue("container")
-	node := c.PathValue("id")
+type logQuery struct {
+	// Follow keeps the stream open for new lines.
+	Follow bool `query:"follow"`
+	// Tail is the number of most recent lines of each container to start with, or -1 for all.
+	Tail  int       `query:"tail" default:"-1"`
+	Since time.Time `query:"since"`
+	Until time.Time `query:"until"`
+}
+
+func (q logQuery) of(container string) workload.LogRequest {
+	return workload.LogRequest{Container: container, Follow: q.Follow, Tail: q.Tail, Since: q.Since, Until: q.Until}
+}
+
+type containerLogQuery struct {
+	Node      string `path:"id"`
+	Container string `path:"container"`
+	logQuery
+}
+
+// readContainerLogs streams the logs of one container, as one JSON object per line. An empty line is a keepalive. An
+// error after the first line is sent as a line whose stream is piccolo, and the connection is then aborted.
+var readContainerLogs = op.Op[containerLogQuery, workload.LogLine]{
+	ID: "readContainerLogs", Route: "GET /api/v1/nodes/{id}/containers/{container}/logs",
+	Summary: "read a container's logs",
+	Needs:   auth.LogsRead, On: op.Filtered[containerLogQuery], ServedBy: op.AnyNode, Flags: op.OwnNode | op.NoWait,
+}
+
+func (h *Handler) logs(c call, q containerLogQuery) error {
 	allowed := func(p auth.Principal) error {
-		_, err := h.opts.Service.Node(api.AllowStale(c.Context()), p, node)
+		_, err := api.GetNode.Run(api.AllowStale(c.Context()), h.opts.Service.Router, p, q.Node)
 		return err
 	}
 	return h.lines(c, allowed, func(ctx context.Context, deliver func(workload.LogLine) error) error {
-		return h.opts.Service.Logs(ctx, c.principal, node, r, deliver)
+		return h.opts.Service.Logs(ctx, c.principal, q.Node, q.of(q.Container), deliver)
 	})
 }
 
-// appLogs streams the logs of an app's containers.
-func (h *Handler) appLogs(c call) error {
-	r, err := logRequest(c.Request)
-	if err != nil {
-		return err
-	}
-	q := c.URL.Query()
-	request := api.AppLogRequest{App: q.Get("app"), Service: q.Get("service"), LogRequest: r}
+type appLogQuery struct {
+	App string `query:"app"`
+	// Service selects one service. The default is all services.
+	Service string `query:"service"`
+	logQuery
+}
+
+// readAppLogs streams the logs of an app's containers in time order, in the same format as for one container. An
+// unreadable node is reported in a line whose stream is piccolo, and delays the others by at most ten seconds.
+var readAppLogs = op.Op[appLogQuery, workload.LogLine]{
+	ID: "readAppLogs", Route: "GET /api/v1/logs", Summary: "read an app's logs",
+	Needs: auth.LogsRead, ServedBy: op.AnyNode, Flags: op.NoWait,
+	On: func(q appLogQuery) auth.Resource { return auth.OfApp(q.App) },
+}
+
+func (h *Handler) appLogs(c call, q appLogQuery) error {
+	request := api.AppLogRequest{App: q.App, Service: q.Service, LogRequest: q.of("")}
 	allowed := func(p auth.Principal) error { return h.opts.Service.AuthorizeLogs(p, "") }
 	return h.lines(c, allowed, func(ctx context.Context, deliver func(workload.LogLine) error) error {
-		if r.Follow {
+		if q.Follow {
 			sub, err := h.opts.Hub.Subscribe(ctx, []string{feed.KindContainer, feed.KindNode}, "")
 			if err != nil {
 				return &api.Error{Kind: api.KindUnavailable, Message: err.Error(), Hint: "try again later", Err: err}
@@ -180,27 +208,4 @@ func (w *lineWriter) write(b []byte) error {
 		return err
 	}
 	return w.rc.Flush()
-}
-
-// logRequest parses the query parameters of a log request.
-func logRequest(r *http.Request) (l workload.LogRequest, err error) {
-	if l.Follow, err = flag(r, "follow"); err != nil {
-		return l, err
-	}
-	q := r.URL.Query()
-	if l.Tail = workload.AllLines; q.Get("tail") != "" {
-		if l.Tail, err = strconv.Atoi(q.Get("tail")); err != nil || l.Tail < workload.AllLines {
-			return l, api.Invalidf("parameter tail: %q is not a number of lines", topology.Shorten(q.Get("tail")))
-		}
-	}
-	for name, at := range map[string]*time.Time{"since": &l.Since, "until": &l.Until} {
-		text := q.Get(name)
-		if text == "" {
-			continue
-		}
-		if *at, err = time.Parse(time.RFC3339Nano, text); err != nil {
-			return l, api.Invalidf("parameter %s: %q is not a valid time", name, topology.Shorten(text)).WithHint("use the format 2026-03-01T12:00:00Z")
-		}
-	}
-	return l, nil
 }

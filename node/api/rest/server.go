@@ -493,7 +493,7 @@ const (
 	// not guessing secrets.
 	enrolPerSecond = 2
 	enrolBurst     = 20
-	// enrolCall is the gRPC equivalent of registerPath.
+	// enrolCall is the gRPC equivalent of registerNode.
 	enrolCall = "/piccolo.v1.NodeAgentService/RegisterNode"
 )
 
@@ -519,8 +519,8 @@ func (l *limiter) wait(r *http.Request, now time.Time) time.Duration {
 	if _, local := r.Context().Value(localKey{}).(localAddr); local {
 		return 0
 	}
-	if slices.Contains([]string{registerPath, clusterPath, enrolCall, sessionsPath}, r.URL.Path) ||
-		r.Method == http.MethodPost && r.URL.Path == console.SessionPath {
+	withSecret := []string{registerNode.Route, api.RegisterCluster.Route, api.SignIn.Route, "POST " + enrolCall}
+	if slices.Contains(withSecret, "POST "+r.URL.Path) || r.Method == http.MethodPost && r.URL.Path == console.SessionPath {
 		return l.reserve("enrol "+clientNet(r.RemoteAddr).String(), enrolPerSecond, enrolBurst, now)
 	}
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {

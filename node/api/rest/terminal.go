@@ -1,11 +1,8 @@
 package rest
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"net/url"
-	"strconv"
 	"sync"
 
 	"github.com/coder/websocket"
@@ -13,7 +10,6 @@ import (
 	"piccolo.io/piccolo/node/api"
 	wire "piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 // maxTerminalMessage is the maximum size of one input message, such as a paste, in bytes.
@@ -58,13 +54,13 @@ func (h *Handler) writeSocket(socket *websocket.Conn, kind websocket.MessageType
 
 // runTerminal returns the command's exit code. The goroutines in reading finish once the socket is closed.
 func (h *Handler) runTerminal(c call, socket *websocket.Conn, reading *sync.WaitGroup) (int, error) {
-	r, err := terminalRequest(c.PathValue("container"), c.URL.Query())
-	if err != nil {
+	var t api.Terminal
+	if err := c.bind(api.OpenTerminal.Spec(), &t); err != nil {
 		return 0, err
 	}
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(c.Context()))
 	defer cancel(nil)
-	node, err := h.opts.Service.Exec(ctx, c.principal, c.PathValue("id"), r)
+	node, err := api.OpenTerminal.Run(ctx, h.opts.Service.Router, c.principal, t)
 	if err != nil {
 		return 0, err
 	}
@@ -115,21 +111,4 @@ func passInput(socket *websocket.Conn, command *wire.Conn) error {
 			return nil // the output stream reports the cause
 		}
 	}
-}
-
-func terminalRequest(container string, query url.Values) (workload.ExecRequest, error) {
-	r := workload.ExecRequest{Container: container, Command: query["command"], Env: []string{"TERM=xterm-256color"}, Stdin: true, TTY: true, Rows: 24, Cols: 80}
-	if cmp.Or(r.Command...) == "" {
-		r.Command = []string{"sh"}
-	}
-	for name, field := range map[string]*uint16{"rows": &r.Rows, "cols": &r.Cols} {
-		if text := query.Get(name); text != "" {
-			n, err := strconv.ParseUint(text, 10, 16)
-			if err != nil {
-				return r, api.Invalidf("parameter %s: %q is not a valid terminal size", name, topology.Shorten(text))
-			}
-			*field = uint16(n)
-		}
-	}
-	return r, nil
 }

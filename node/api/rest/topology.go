@@ -26,6 +26,6 @@ func (h *Handler) putTopology(c call) error {
 	}
 	format, _ := strconv.Atoi(c.Header.Get(api.FormatHeader)) // 0 if absent
 	unknown := api.UnknownSettings(format, func(name string) bool { return sent.Config[name] != nil })
-	t, err = h.opts.Service.PutTopology(c.Context(), c.principal, t, unknown...)
+	t, err = api.PutTopology.Run(c.Context(), h.opts.Service.Router, c.principal, api.TopologyChange{Topology: t, Keep: unknown})
 	return answer(c, t, err)
 }

@@ -7,10 +7,13 @@ import (
 	"mime/multipart"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
@@ -19,55 +22,54 @@ import (
 // uploadTime is the timeout for receiving an upload, and answerTime the timeout for responding to it.
 const uploadTime, answerTime = time.Minute, 3 * time.Minute
 
-// deployUpload is the equivalent of `piccolo deploy` for files uploaded by a browser.
-func (h *Handler) deployUpload(c call) error {
-	dryRun, err := flag(c.Request, "dry_run")
+type uploadQuery struct {
+	// DryRun only returns what would change.
+	DryRun bool `query:"dry_run"`
+	// Name is the app name. It is required if neither the Compose file nor its directory provides one.
+	Name string `query:"name"`
+	// Files lists the Compose files in the upload. The default is compose.yaml or one of its usual alternatives.
+	Files []string `query:"file"`
+}
+
+// deployUpload is the equivalent of `piccolo deploy` for a browser. The upload has at most 4 MiB in 500 files. No other
+// files or variables of the master are read, and no images are built. A relative path that a service writes to is below
+// /srv/piccolo/APP on the nodes.
+var deployUpload = op.Op[uploadQuery, api.UploadDeployment]{
+	ID: "deployUpload", Route: "POST /api/v1/console/deploy", Summary: "deploy uploaded Compose files",
+	Needs: auth.AppsWrite, Flags: op.NoWait | op.HandlerAudits,
+	On:    func(q uploadQuery) auth.Resource { return auth.Resource{App: q.Name, Filtered: true} },
+	Audit: func(q uploadQuery) (string, string) { return "deploy", q.Name },
+}
+
+func (h *Handler) deployUpload(c call, q uploadQuery) error {
+	read, err := h.readUpload(c, q)
 	if err != nil {
 		return err
-	}
-	read, err := h.readUpload(c)
-	if err != nil {
-		return err
-	}
-	service, put := h.opts.Service, h.opts.Service.PutFile
-	if dryRun {
-		put = service.TryFile
 	}
 	app, changes, err := deploy.PutFiles(c.Context(), func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
-		return put(ctx, c.principal, kind, name, in)
+		return h.opts.Service.PutFile(ctx, c.principal, kind, api.FileRequest{Name: name, DryRun: q.DryRun, File: in})
 	}, read.App, read.Files)
 	if err != nil {
 		return err
 	}
 	out := api.UploadDeployment{App: app.Name, Notes: deploy.Notes(read.Warnings, "")}
-	if !dryRun {
-		out.Deployment, err = service.Deploy(c.Context(), c.principal, app)
-		for _, image := range out.Deployment.Loose {
-			out.Notes = append(out.Notes, deploy.LooseNote(image))
+	request := api.DeployRequest{Name: app.Name, App: app, DryRun: q.DryRun}
+	if q.DryRun {
+		for _, f := range changes {
+			request.Changes = append(request.Changes, f.What)
+			out.Notes = append(out.Notes, fmt.Sprintf("the deploy %s the %s: %s", f.Verb, f.What, f.Why))
 		}
-		return answer(c, out, err)
 	}
-	var changed []string
-	for _, f := range changes {
-		changed = append(changed, f.What)
-		out.Notes = append(out.Notes, fmt.Sprintf("the deploy %s the %s: %s", f.Verb, f.What, f.Why))
+	out.Deployment, err = api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request)
+	for _, image := range out.Deployment.Loose {
+		out.Notes = append(out.Notes, deploy.LooseNote(image))
 	}
-	out.Deployment, err = service.TryDeploy(c.Context(), c.principal, app, changed)
 	return answer(c, out, err)
 }
 
-// readUpload parses the upload. It checks authorization, size and content type before reading the body.
-func (h *Handler) readUpload(c call) (read compose.Result, err error) {
-	query := c.URL.Query()
-	request := deploy.Request{Name: query.Get("name")}
-	for _, name := range query["file"] {
-		if name != "" {
-			request.Files = append(request.Files, name)
-		}
-	}
-	if err := h.opts.Service.AuthorizeUpload(c.Context(), c.principal, request.Name); err != nil {
-		return read, err
-	}
+// readUpload parses the upload. It checks the size and content type before reading the body.
+func (h *Handler) readUpload(c call, q uploadQuery) (read compose.Result, err error) {
+	request := deploy.Request{Name: q.Name, Files: slices.DeleteFunc(q.Files, func(name string) bool { return name == "" })}
 	tooLarge := &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("deploy: the upload is larger than %d MiB", api.MaxUpload>>20), Hint: deploy.TooLargeHint}
 	if c.ContentLength > api.MaxUpload {
 		return read, tooLarge
@@ -84,11 +86,13 @@ func (h *Handler) readUpload(c call) (read compose.Result, err error) {
 	rc := http.NewResponseController(c.w)
 	_, _ = rc.SetReadDeadline(time.Now().Add(uploadTime)), rc.SetWriteDeadline(time.Now().Add(answerTime))
 	read, err = h.opts.Uploads.Read(c.Context(), parts, request, func(app, service string) (compose.Home, error) {
-		revisions, err := h.opts.Service.Revisions(c.Context(), c.principal, app)
+		revisions, err := api.ListRevisions.Run(c.Context(), h.opts.Service.Router, c.principal, app)
 		if err != nil && api.Classify(err).Kind != api.KindNotFound {
 			return compose.Home{}, err
 		}
-		return deploy.Home(revisions, service, "", func(ref string) (topology.Node, error) { return h.opts.Service.Node(c.Context(), c.principal, ref) })
+		return deploy.Home(revisions, service, "", func(ref string) (topology.Node, error) {
+			return api.GetNode.Run(c.Context(), h.opts.Service.Router, c.principal, ref)
+		})
 	})
 	switch {
 	case errors.As(err, new(*http.MaxBytesError)):

@@ -13,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 )
 
@@ -20,10 +21,25 @@ import (
 // after their kind.
 const streamEvent = "stream"
 
-// watch streams server-sent events until either side ends the stream. Each write has a deadline, so a client that stops
-// reading is disconnected.
-func (h *Handler) watch(c call) error {
-	kinds, err := watchKinds(c.Request)
+type watchQuery struct {
+	// Kinds lists the kinds of objects, separated by commas. The default is all kinds.
+	Kinds []string `query:"kinds"`
+	// LastEventID is where to resume on the first connection. Browsers send the Last-Event-ID header when they
+	// reconnect, which takes precedence.
+	LastEventID string `query:"last_event_id"`
+}
+
+// watch streams server-sent events. An event is named after the kind of its object, or `stream` if it is about the
+// stream itself. The stream starts with `reset` and a snapshot, or with the missed changes if the last event ID is
+// still known. It continues with `synced` and then every change. A comment is sent every 15 s. A client that cannot
+// keep up receives `cut`, and the stream ends. Each kind also needs its own read permission.
+var watch = op.Op[watchQuery, feed.Change]{
+	ID: "watch", Route: "GET /api/v1/watch", Summary: "watch for changes",
+	Needs: auth.NodesRead, ServedBy: op.AnyNode, Flags: op.NoWait,
+}
+
+func (h *Handler) watch(c call, q watchQuery) error {
+	kinds, err := watchKinds(q.Kinds)
 	if err != nil {
 		return err
 	}
@@ -34,7 +50,7 @@ func (h *Handler) watch(c call) error {
 	if c.Method == http.MethodHead {
 		return nil
 	}
-	last := lastEventID(c.Request)
+	last := cmp.Or(c.Header.Get("Last-Event-ID"), q.LastEventID)
 	if c.principal.Limited() { // cannot resume: the visible deletions depend on what this stream has already sent
 		last = ""
 	}
@@ -105,9 +121,9 @@ func (h *Handler) stillAllowed(c call, kinds []string) error {
 }
 
 // watchKinds parses ?kinds=node,alert. An empty list means all kinds.
-func watchKinds(r *http.Request) ([]string, error) {
+func watchKinds(lists []string) ([]string, error) {
 	var kinds []string
-	for _, list := range r.URL.Query()["kinds"] {
+	for _, list := range lists {
 		for kind := range strings.SplitSeq(list, ",") {
 			if kind = strings.TrimSpace(kind); kind != "" {
 				kinds = append(kinds, kind)
@@ -118,15 +134,6 @@ func watchKinds(r *http.Request) ([]string, error) {
 		return nil, api.Invalidf("watch: too many kinds (%d)", len(kinds))
 	}
 	return kinds, nil
-}
-
-// lastEventID returns the ID of the last event that the client received. Browsers send the header when they reconnect;
-// the parameter is for the first connection.
-func lastEventID(r *http.Request) string {
-	if id := r.Header.Get("Last-Event-ID"); id != "" {
-		return id
-	}
-	return r.URL.Query().Get("last_event_id")
 }
 
 // stream writes server-sent events.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/api/piccolov1"
 )
 
@@ -18,7 +19,7 @@ type topologyServer struct {
 }
 
 func (s *topologyServer) GetTopology(ctx context.Context, _ *piccolov1.GetTopologyRequest) (*piccolov1.ClusterTopology, error) {
-	t, err := s.service.Topology(ctx, principal(ctx))
+	t, err := api.GetTopology.Run(ctx, s.service.Router, principal(ctx), op.None{})
 	return piccolov1.FromTopology(t), err
 }
 
@@ -32,6 +33,7 @@ func (s *topologyServer) UpdateTopology(ctx context.Context, x *piccolov1.Update
 		field := config.Descriptor().Fields().ByTextName(name)
 		return field != nil && config.Has(field)
 	})
-	t, err := s.service.PutTopology(ctx, principal(ctx), x.GetTopology().ToTopology(), keep...)
+	change := api.TopologyChange{Topology: x.GetTopology().ToTopology(), Keep: keep}
+	t, err := api.PutTopology.Run(ctx, s.service.Router, principal(ctx), change)
 	return piccolov1.FromTopology(t), err
 }

@@ -2,7 +2,6 @@ package rest
 
 import (
 	"net/http"
-	"net/url"
 	"reflect"
 	"strconv"
 	"time"
@@ -11,43 +10,6 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/topology"
 )
-
-// declaredRoutes returns a route for each operation of the service and its features.
-func (h *Handler) declaredRoutes() (routes []route) {
-	for _, s := range h.opts.Service.Router.Specs() {
-		r := route{method: s.Method(), path: s.Path(), leader: s.ServedBy == op.Leader, open: s.Is(op.Public)}
-		for _, p := range s.Params() {
-			if p.In == op.InQuery {
-				r.query = append(r.query, p.Name)
-			}
-		}
-		r.do = func(c call) error {
-			in := reflect.New(s.In)
-			if err := c.bind(s, in.Interface()); err != nil {
-				return err
-			}
-			return h.run(c, s, in.Elem().Interface())
-		}
-		routes = append(routes, r)
-	}
-	return routes
-}
-
-// run performs an operation and writes its result.
-func (h *Handler) run(c call, s *op.Spec, in any) error {
-	out, err := h.opts.Service.Router.Run(c.Context(), s.ID, c.principal, in)
-	switch {
-	case err != nil:
-		return err
-	case s.Out == reflect.TypeFor[op.None]():
-		c.w.WriteHeader(http.StatusNoContent)
-		return nil
-	case s.Creates():
-		c.w.Header().Set("Location", c.URL.Path+"/"+url.PathEscape(s.CreatedID(out)))
-		return c.json(http.StatusCreated, out)
-	}
-	return c.json(http.StatusOK, out)
-}
 
 // bind fills the request that in points to from the path, the query and the body.
 func (c call) bind(s *op.Spec, in any) (err error) {
@@ -90,6 +52,10 @@ func (c call) bindQuery(p op.Param, v reflect.Value) (err error) {
 		n, err = strconv.ParseInt(text, 10, v.Type().Bits())
 		v.SetInt(n)
 		want = "an integer"
+	case *uint16:
+		var n uint64
+		n, err = strconv.ParseUint(text, 10, 16)
+		*into, want = uint16(n), "an integer between 0 and 65535"
 	default:
 		v.SetString(text)
 	}
@@ -97,4 +63,21 @@ func (c call) bindQuery(p op.Param, v reflect.Value) (err error) {
 		return api.Invalidf("parameter %s: %q is not %s", p.Name, topology.Shorten(text), want)
 	}
 	return nil
+}
+
+// flag parses a boolean query parameter. A parameter without a value is true.
+func flag(r *http.Request, name string) (bool, error) {
+	q := r.URL.Query()
+	if !q.Has(name) {
+		return false, nil
+	}
+	text := q.Get(name)
+	if text == "" {
+		return true, nil
+	}
+	v, err := strconv.ParseBool(text)
+	if err != nil {
+		return false, api.Invalidf("parameter %s: %q is not a boolean: use 1 or 0", name, topology.Shorten(text))
+	}
+	return v, nil
 }
