@@ -19,8 +19,8 @@ func TestAdminTokens(t *testing.T) {
 		"default":          {api.AdminTokenRequest{}, ""},
 		"named":            {api.AdminTokenRequest{User: "anna", TTL: topology.Duration(time.Hour), Description: "laptop"}, ""},
 		"strange name":     {api.AdminTokenRequest{User: "an na"}, "user"},
-		"too short":        {api.AdminTokenRequest{TTL: topology.Duration(time.Second)}, "1m to 8760h"},
-		"negative":         {api.AdminTokenRequest{TTL: -1}, "out of bounds"},
+		"too short":        {api.AdminTokenRequest{TTL: topology.Duration(time.Second)}, "between 1m and 8760h"},
+		"negative":         {api.AdminTokenRequest{TTL: -1}, "invalid ttl -1ns"},
 		"long description": {api.AdminTokenRequest{Description: strings.Repeat("x", 201)}, "201 bytes"},
 	} {
 		f := newFake()
@@ -54,7 +54,7 @@ func TestOnlyRootMakesAdministrators(t *testing.T) {
 	s := newService(t, newFake(), true)
 	_, err := api.CreateAdminToken.Run(t.Context(), s.Router, admin, api.AdminTokenRequest{})
 	for _, err := range []error{err, err1(api.DeleteAdminToken.Run(t.Context(), s.Router, admin, "x"))} {
-		const want = "permission denied: only root on a master may make or take back administrators' tokens (run the command there)"
+		const want = "permission denied: only root on a master may create or revoke admin tokens (run the command as root on a master)"
 		if kindOf(err) != api.KindDenied || err.Error() != want {
 			t.Errorf("%v", err)
 		}

@@ -57,25 +57,25 @@ func TestAdvice(t *testing.T) {
 		nodes []topology.Node
 		want  []string // a part of each line
 	}{
-		"all is well":                {"Online", well, []string{"the loss of no master"}},
-		"a third master restarts":    {"Online", promoted(topology.SeatJoining, 5*time.Second), []string{"b restarts to become a master", "Another master is joining."}},
-		"its store is there first":   {"Online", promoted(topology.SeatStandby, 5*time.Second), []string{"b restarts to become a master", "Another master is joining."}},
-		"the standby of two is lost": {"Online", slices.Delete(promoted(topology.SeatStandby, 5*time.Second), 1, 2), []string{"b is NotReady", "its standby is lost"}},
-		"a second master restarts":   {"Online", second, []string{"b restarts to become a master", "until the other one holds all data"}},
-		"its vote is there first":    {"Online", voting, []string{"b restarts to become a master", "the loss of one more master"}},
-		"a third master stays away":  {"Online", promoted(topology.SeatJoining, 5*time.Minute), []string{"b is NotReady for 5m (Unreachable)", "A third master"}},
+		"all is well":                {"Online", well, []string{"one master and no failover"}},
+		"a third master restarts":    {"Online", promoted(topology.SeatJoining, 5*time.Second), []string{"b is restarting to become a master", "Another master is joining."}},
+		"its store is there first":   {"Online", promoted(topology.SeatStandby, 5*time.Second), []string{"b is restarting to become a master", "Another master is joining."}},
+		"the standby of two is lost": {"Online", slices.Delete(promoted(topology.SeatStandby, 5*time.Second), 1, 2), []string{"b is NotReady", "The standby is lost"}},
+		"a second master restarts":   {"Online", second, []string{"b is restarting to become a master", "until the new master has replicated all data"}},
+		"its vote is there first":    {"Online", voting, []string{"b is restarting to become a master", "the loss of one more master"}},
+		"a third master stays away":  {"Online", promoted(topology.SeatJoining, 5*time.Minute), []string{"b is NotReady for 5m (Unreachable)", "add a third"}},
 		"lost nodes": {"Online", []topology.Node{main, node("z", topology.StatusNotReady, topology.ReasonHeartbeatMissed, topology.ReasonUnreachable), node("c", topology.StatusNotReady, topology.ReasonPodmanDown)},
-			[]string{"c is NotReady for 5m (PodmanDown): `systemctl status podman.socket` on c", "z is NotReady for 5m (HeartbeatMissed, Unreachable): check its power", "the loss of no master"}},
+			[]string{"c is NotReady for 5m (PodmanDown): run `systemctl status podman.socket` on c", "z is NotReady for 5m (HeartbeatMissed, Unreachable): check its power", "one master and no failover"}},
 		"hot, then lost": {"Online", []topology.Node{main, node("a", topology.StatusNotReady, topology.ReasonCPUPressure, topology.ReasonUnreachable)},
-			[]string{"a is NotReady for 5m (Unreachable): check its power", "the loss of no master"}},
-		"the master":   {"Online", []topology.Node{full}, []string{"main is NotReady (DiskPressure): free space", "the loss of no master"}},
-		"offline":      {"Offline", well, []string{"This node reaches no master"}},
+			[]string{"a is NotReady for 5m (Unreachable): check its power", "one master and no failover"}},
+		"the master":   {"Online", []topology.Node{full}, []string{"main is NotReady (DiskPressure): free up space", "one master and no failover"}},
+		"offline":      {"Offline", well, []string{"This node cannot reach a master"}},
 		"removed":      {"Removed", well, []string{"`piccolo leave`"}},
-		"approval":     {"Online", []topology.Node{main, node("new", topology.StatusPending)}, []string{"the loss of no master", "1 node(s) wait for approval"}},
-		"older nodes":  {"Online", []topology.Node{main, of("c", "v1", 0), of("b", "v2", 1), of("a", "v1", 0)}, []string{"the loss of no master", "An older piccolo is on a, c: upgrade it there"}},
-		"builds":       {"Online", []topology.Node{main, of("b", "v2", 1), of("a", "v1", 1)}, []string{"the loss of no master", "different versions of piccolo (a v1, b v2)"}},
-		"one version":  {"Online", []topology.Node{main, of("b", "v2", 1), of("a", "v2", 1)}, []string{"the loss of no master"}},
-		"knows nobody": {"Offline", nil, []string{"This node reaches no master"}},
+		"approval":     {"Online", []topology.Node{main, node("new", topology.StatusPending)}, []string{"one master and no failover", "1 node(s) waiting for approval"}},
+		"older nodes":  {"Online", []topology.Node{main, of("c", "v1", 0), of("b", "v2", 1), of("a", "v1", 0)}, []string{"one master and no failover", "An older piccolo version is running on a, c: upgrade it there"}},
+		"builds":       {"Online", []topology.Node{main, of("b", "v2", 1), of("a", "v1", 1)}, []string{"one master and no failover", "different versions of piccolo (a v1, b v2)"}},
+		"one version":  {"Online", []topology.Node{main, of("b", "v2", 1), of("a", "v2", 1)}, []string{"one master and no failover"}},
+		"knows nobody": {"Offline", nil, []string{"This node cannot reach a master"}},
 	} {
 		got := adviceFor(t, try.mode, try.nodes...)
 		lines := strings.Split(got, "\n")
@@ -118,9 +118,9 @@ func TestAdviceOfApps(t *testing.T) {
 		"waits":                 {[]workload.InstanceStatus{in("1", workload.StatePending, 3*time.Hour), in("2", workload.StateRunning, time.Hour)}, "store/db-1 is Pending for 3h: no device (`piccolo app show store`)"},
 		"fits nowhere":          {[]workload.InstanceStatus{nowhere}, "store/db-1 is Pending: no device (`piccolo app show store`)"},
 		"on each node":          {[]workload.InstanceStatus{in("n-sub", workload.StateFailed, time.Hour)}, "store/db on board is Failed for 60m: no device (`piccolo app show store`)"},
-		"several":               {[]workload.InstanceStatus{in("1", workload.StateBackOff, time.Hour), in("2", workload.StateUnhealthy, time.Hour)}, "2 instances are not well; store/db-1 is BackOff for 60m: no device (`piccolo app show store`)"},
+		"several":               {[]workload.InstanceStatus{in("1", workload.StateBackOff, time.Hour), in("2", workload.StateUnhealthy, time.Hour)}, "2 instances are unhealthy; store/db-1 is BackOff for 60m: no device (`piccolo app show store`)"},
 		"two apps":              {apps[:2], "a/db-1 is Pending for 60m: /mnt/a is not mounted (`piccolo app show a`)\nb/db-1 is Pending for 60m: /mnt/b is not mounted (`piccolo app show b`)"},
-		"many apps":             {apps, strings.Join(lines[:5], "\n") + "\n7 apps in all are not well: `piccolo app ls` shows them"},
+		"many apps":             {apps, strings.Join(lines[:5], "\n") + "\n7 apps in total are unhealthy: run `piccolo app ls` to list them"},
 		"not for long":          {[]workload.InstanceStatus{in("1", workload.StateBackOff, time.Minute), in("2", workload.StateUnhealthy, time.Second)}, ""},
 		"since when is unknown": {[]workload.InstanceStatus{unknown}, ""},
 		"stopped":               {[]workload.InstanceStatus{in("1", workload.StateStopped, time.Hour)}, ""},
@@ -135,7 +135,7 @@ func TestAdviceOfApps(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := slices.DeleteFunc(st.Advice, func(line string) bool { return strings.Contains(line, "the loss of no master") })
+		got := slices.DeleteFunc(st.Advice, func(line string) bool { return strings.Contains(line, "one master and no failover") })
 		if strings.Join(got, "\n") != try.want {
 			t.Errorf("%s: %q, not %q", what, got, try.want)
 		}
@@ -148,7 +148,7 @@ func TestAdviceForACopy(t *testing.T) {
 	f.mode, f.modeReason = "Offline", topology.ErrIdentityInUse.Error()
 	for _, master := range []bool{true, false} {
 		st, err := api.GetStatus.Run(t.Context(), newService(t, f, master).Router, auth.Local("n-main", topology.RoleMaster), op.None{})
-		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], "switch off") || strings.Contains(strings.Join(st.Advice, " "), "piccolo reset") == master {
+		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], "Turn off") || strings.Contains(strings.Join(st.Advice, " "), "piccolo reset") == master {
 			t.Errorf("master %v: %q, %v", master, st.Advice, err)
 		}
 	}
@@ -159,7 +159,7 @@ func TestAdviceForACopy(t *testing.T) {
 func TestAdviceAlone(t *testing.T) {
 	f := newFake()
 	f.nodes = []topology.Node{{ID: "n-sub", Name: "roof", Role: topology.RoleSub, Status: topology.StatusNotReady, Reasons: topology.Reasons{topology.ReasonUnreachable}}}
-	for mode, want := range map[string]string{"Offline": "This node reaches no master", "Online": "roof is NotReady"} {
+	for mode, want := range map[string]string{"Offline": "This node cannot reach a master", "Online": "roof is NotReady"} {
 		f.mode = mode
 		st, err := api.GetStatus.Run(t.Context(), newService(t, f, false).Router, auth.Local("n-sub", topology.RoleSub), op.None{})
 		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], want) || mode == "Offline" && len(st.Advice) > 1 {
@@ -198,15 +198,15 @@ func TestEveryReasonHasARemedy(t *testing.T) {
 func TestAdviceAfterARestart(t *testing.T) {
 	main := topology.Node{ID: "n-main", Name: "main", Role: topology.RoleMaster, Status: topology.StatusReady, Seat: topology.SeatVoter}
 	standby := topology.Node{ID: "n-two", Name: "two", Role: topology.RoleMaster, Status: topology.StatusReady, Seat: topology.SeatStandby}
-	if got := adviceFor(t, "Online", main, standby); !strings.Contains(got, "Master two has not been heard yet") || strings.Contains(got, "survives the loss of") {
+	if got := adviceFor(t, "Online", main, standby); !strings.Contains(got, "No heartbeat from master two") || strings.Contains(got, "tolerate the loss of") {
 		t.Errorf("not heard yet: %s", got)
 	}
 	standby.Usage = new(topology.Usage)
-	if got := adviceFor(t, "Online", main, standby); !strings.Contains(got, "survives the loss of its standby") {
+	if got := adviceFor(t, "Online", main, standby); !strings.Contains(got, "tolerate the loss of its standby") {
 		t.Errorf("heard: %s", got)
 	}
 	standby.Usage, standby.Status, standby.Reasons = nil, topology.StatusNotReady, topology.Reasons{topology.ReasonUnreachable}
-	if got := adviceFor(t, "Online", main, standby); !strings.Contains(got, "its standby is lost") {
+	if got := adviceFor(t, "Online", main, standby); !strings.Contains(got, "The standby is lost") {
 		t.Errorf("lost: %s", got)
 	}
 }

@@ -122,7 +122,7 @@ func TestVolumeOfAnotherApp(t *testing.T) {
 		"rollback": err1(api.RollBackApp.Run(t.Context(), s.Router, shopKey(), api.RollbackRequest{App: "shop", Revision: 1})),
 		"scale":    err1(api.ScaleApp.Run(t.Context(), s.Router, shopKey(), api.ScaleRequest{App: "shop", Replicas: map[string]int{"web": 1}})),
 	} {
-		wantError(t, way, err, "volume piccolo-shop-db-data is another app's")
+		wantError(t, way, err, "volume piccolo-shop-db-data is also used by another app")
 	}
 }
 
@@ -150,10 +150,10 @@ func TestPortsOfAStoppedApp(t *testing.T) {
 // TestContainerOfAFormerApp: a harmless app of the same name does not open it.
 func TestContainerOfAFormerApp(t *testing.T) {
 	for want, labels := range map[string]map[string]string{
-		"reaches into the board": {workload.LabelHostAccess: "true"},
-		"is being stopped":       {workload.LabelInstance: "shop-web-1-old"},
-		"is of no app":           {workload.LabelCluster: "c-0"},
-		"":                       {workload.LabelCluster: "c-1", workload.LabelInstance: "shop-web-1-new"},
+		"has host access":           {workload.LabelHostAccess: "true"},
+		"is being stopped":          {workload.LabelInstance: "shop-web-1-old"},
+		"does not belong to an app": {workload.LabelCluster: "c-0"},
+		"":                          {workload.LabelCluster: "c-1", workload.LabelInstance: "shop-web-1-new"},
 	} {
 		f := newFake()
 		labels[workload.LabelApp] = "shop"
@@ -175,7 +175,7 @@ func TestNamesOnASharedNetwork(t *testing.T) {
 	}
 	s, _ := beside(t, newFake(), webApp("shop", shared()), webApp("vault", shared("db")))
 	for alias, want := range map[string]string{
-		"DB": "the name db belongs to another app", "web.vault": "would hide", "api.example.org": "would hide", "store": "", "store.shop": "",
+		"DB": "the name db belongs to another app", "web.vault": "would shadow", "api.example.org": "would shadow", "store": "", "store.shop": "",
 	} {
 		wantError(t, alias, err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(webApp("shop", shared(alias))))), want)
 	}

@@ -134,7 +134,7 @@ func TestProblemThereAndBack(t *testing.T) {
 	if p := api.ProblemOf(api.Invalidf("x"), http.StatusMethodNotAllowed, "/"); p.Status != 405 || p.Title != "Method Not Allowed" || p.Kind != api.KindInvalid {
 		t.Errorf("%+v", p)
 	}
-	for p, message := range map[string]api.Problem{"Gone fishing": {Title: "Gone fishing", Status: 503}, "the server answered Bad Gateway": {Status: 502}} {
+	for p, message := range map[string]api.Problem{"Gone fishing": {Title: "Gone fishing", Status: 503}, "the server returned Bad Gateway": {Status: 502}} {
 		if e := message.Err(); e.Message != p || e.Kind != api.KindUnavailable {
 			t.Errorf("%+v", e)
 		}

@@ -50,7 +50,7 @@ func TestJoinedNetworks(t *testing.T) {
 	}{
 		{"as before", map[string]workload.Network{"front": {Labels: map[string]string{"a": "b"}}, "back": {}}, nil},
 		{"of its own", map[string]workload.Network{"front": {}, "back": {Internal: true}, "new": {}}, nil},
-		{"joined", map[string]workload.Network{"front": {IPv6: true}, "back": {Internal: true}}, []string{"network piccolo-shop-front stays as it is on boards where app zoo is on it"}},
+		{"joined", map[string]workload.Network{"front": {IPv6: true}, "back": {Internal: true}}, []string{"network piccolo-shop-front is not updated on nodes where app zoo also uses it"}},
 	} {
 		if got := s.joinedNetworks(on("shop", test.networks)); !slices.EqualFunc(got, test.want, strings.HasPrefix) {
 			t.Errorf("%s: %q, want %q", test.what, got, test.want)

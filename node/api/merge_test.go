@@ -99,8 +99,8 @@ func TestMergeWithFaults(t *testing.T) {
 			}
 		}), api.AppLogRequest{})
 		want := []string{
-			"down:pic:read logs of web-n-down on down: the connection to the node is lost", "main:std:a", "sub:std:b",
-			"sub:pic:nothing came from node sub for 10s: lines are missing here", "main:std:c",
+			"down:pic:read logs of web-n-down on down: lost connection to the node", "main:std:a", "sub:std:b",
+			"sub:pic:no response from node sub for 10s: some lines are missing", "main:std:c",
 		}
 		if err != nil || !slices.Equal(got, want) {
 			t.Errorf("%q, %v", got, err)
@@ -240,14 +240,14 @@ func TestSlowReader(t *testing.T) {
 // TestLostMeanwhile: what a container wrote while its node was cut off is shown when the node is back, also where the
 // container has ended; where it was removed before that, a line says from when on it is missing.
 func TestLostMeanwhile(t *testing.T) {
-	lost := []string{"sub:std:a", "sub:pic:read logs of web-n-sub on sub: the connection to the node is lost"}
+	lost := []string{"sub:std:a", "sub:pic:read logs of web-n-sub on sub: lost connection to the node"}
 	for name, c := range map[string]struct {
 		there bool
 		want  []string
 	}{
-		"ended": {true, append(lost[:2:2], "sub:pic:it is reached again: what it wrote meanwhile follows", "sub:std:b")},
+		"ended": {true, append(lost[:2:2], "sub:pic:reconnected: the missed lines follow", "sub:std:b")},
 		"removed": {false, append(lost[:2:2],
-			"sub:pic:it was removed before it could be read again: what it wrote after "+now().Add(time.Second).UTC().Format(time.RFC3339)+" is missing here")},
+			"sub:pic:container was removed before its log could be read: lines after "+now().Add(time.Second).UTC().Format(time.RFC3339)+" are missing")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -60,8 +60,8 @@ func TestNetwork(t *testing.T) {
 			Endpoints: []ServiceEndpoint{
 				{Instance: "good", NodeName: "one", Address: "10.210.8.34", Answers: true},
 				{Instance: "ended", NodeName: "one", Address: "10.210.8.35", Reason: "BackOff: it ended with exit code 3"},
-				{Instance: "deaf", NodeName: "one", Address: "10.210.8.1", Reason: "its container does not run, or is paused"},
-				{Instance: "far", NodeName: "two", Address: "10.210.16.34", Reason: "its node is lost"},
+				{Instance: "deaf", NodeName: "one", Address: "10.210.8.1", Reason: "container is not running or is paused"},
+				{Instance: "far", NodeName: "two", Address: "10.210.16.34", Reason: "node lost"},
 			},
 		}},
 	}

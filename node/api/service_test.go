@@ -127,7 +127,7 @@ func TestPatchNode(t *testing.T) {
 		"maintenance again":  {"n-kept", api.NodePatch{Status: ptr(topology.StatusMaintenance)}, api.KindConflict, "into maintenance: it is in Maintenance", nil},
 		"resume":             {"n-kept", api.NodePatch{Status: ptr(topology.StatusReady)}, "", "", []string{"signal resume n-kept by admin root"}},
 		"resume a ready one": {"n-sub", api.NodePatch{Status: ptr(topology.StatusReady)}, api.KindConflict, "resume node board: it is Ready", nil},
-		"resume a lost one":  {"n-down", api.NodePatch{Status: ptr(topology.StatusReady)}, api.KindConflict, "when Unreachable is gone", nil},
+		"resume a lost one":  {"n-down", api.NodePatch{Status: ptr(topology.StatusReady)}, api.KindConflict, "once Unreachable clears", nil},
 		"approve":            {"n-wait", api.NodePatch{Status: ptr(topology.StatusInitializing)}, "", "", []string{"signal approved n-wait by admin root"}},
 		"approve a member":   {"n-sub", api.NodePatch{Status: ptr(topology.StatusInitializing)}, api.KindConflict, "approve node board: it is Ready", nil},
 		"approve a new one":  {"n-new", api.NodePatch{Status: ptr(topology.StatusInitializing)}, api.KindConflict, "approve node new: it is Initializing", nil},
@@ -135,7 +135,7 @@ func TestPatchNode(t *testing.T) {
 		"made-up":            {"n-sub", api.NodePatch{Status: ptr(topology.NodeStatus("Happy"))}, api.KindInvalid, "Happy", nil},
 		"both": {"n-sub", api.NodePatch{LogLevel: ptr("debug"), Status: ptr(topology.StatusMaintenance)}, "", "",
 			[]string{"edit n-sub", "signal maintain n-sub by admin root"}},
-		"name and plan":          {"n-sub", api.NodePatch{Name: ptr("attic"), Supersedes: ptr(int64(7))}, api.KindInvalid, "alone", nil},
+		"name and plan":          {"n-sub", api.NodePatch{Name: ptr("attic"), Supersedes: ptr(int64(7))}, api.KindInvalid, "cannot be combined", nil},
 		"label good, status bad": {"n-sub", api.NodePatch{Labels: map[string]*string{"a": ptr("b")}, Status: ptr(topology.StatusInitializing)}, api.KindConflict, "", nil},
 		"status good, label bad": {"n-sub", api.NodePatch{Labels: map[string]*string{"": ptr("b")}, Status: ptr(topology.StatusMaintenance)}, api.KindInvalid, "", nil},
 	} {
@@ -217,8 +217,8 @@ func TestTokens(t *testing.T) {
 	}{
 		"default":          {api.TokenRequest{}, ""},
 		"a minute":         {api.TokenRequest{TTL: topology.Duration(time.Minute), Role: topology.RoleSub, Description: "kitchen"}, ""},
-		"too short":        {api.TokenRequest{TTL: topology.Duration(time.Second)}, "1m to 8760h"},
-		"negative":         {api.TokenRequest{TTL: -1}, "out of bounds"},
+		"too short":        {api.TokenRequest{TTL: topology.Duration(time.Second)}, "between 1m and 8760h"},
+		"negative":         {api.TokenRequest{TTL: -1}, "invalid ttl -1ns"},
 		"too long":         {api.TokenRequest{TTL: topology.Duration(366 * 24 * time.Hour)}, "8760h"},
 		"long description": {api.TokenRequest{Description: strings.Repeat("x", 201)}, "201 bytes"},
 		"role":             {api.TokenRequest{Role: "boss"}, "boss"},
@@ -320,7 +320,7 @@ func TestStatus(t *testing.T) {
 	if !reflect.DeepEqual(st.Nodes, want) || st.Containers != 4 || st.Running != 2 || len(st.Alerts) != 2 || st.Self.ID != "n-main" || !st.AsOf.Equal(now()) {
 		t.Errorf("%+v", st)
 	}
-	if len(st.Advice) != 3 || !strings.HasPrefix(st.Advice[0], "down is NotReady (Unreachable): ") || !strings.Contains(st.Advice[1], "survives") || !strings.Contains(st.Advice[2], "1 node(s) wait") {
+	if len(st.Advice) != 3 || !strings.HasPrefix(st.Advice[0], "down is NotReady (Unreachable): ") || !strings.Contains(st.Advice[1], "no failover") || !strings.Contains(st.Advice[2], "1 node(s) wait") {
 		t.Errorf("%q", st.Advice)
 	}
 }

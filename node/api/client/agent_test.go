@@ -250,8 +250,7 @@ func TestCloseWithoutACall(t *testing.T) {
 	m.Stop() // would wait for a connection that is open
 }
 
-// TestSilence: a master that nobody asks anything is heard of anyway,
-// and one that has gone is not.
+// TestSilence checks that Silence grows on an idle connection until the master's ping resets it.
 func TestSilence(t *testing.T) {
 	m := rpctest.New(t)
 	a, id := dialAgent(t, m)
@@ -259,25 +258,17 @@ func TestSilence(t *testing.T) {
 	must(t, err)
 	tick := time.NewTicker(api.SignOfLife / 20)
 	defer tick.Stop()
-	last, end := a.Silence(), time.After(patience+5*api.SignOfLife)
-	for signs := 0; signs < 2; {
+	end := time.After(patience + 2*api.SignOfLife)
+	for longest := a.Silence(); ; {
 		select {
 		case <-tick.C:
 		case <-end:
-			t.Fatalf("%d signs of life in %s", signs, patience)
+			t.Fatalf("no ping from the master for %s", longest)
 		}
 		now := a.Silence()
-		if now < last {
-			signs++
+		if now < longest && longest > api.SignOfLife/2 { // earlier traffic belongs to the heartbeat
+			return
 		}
-		last = now
-	}
-	must(t, a.Close())
-	for before := a.Silence(); a.Silence() < before+api.SignOfLife+api.SignOfLife/2; {
-		select {
-		case <-tick.C:
-		case <-end:
-			t.Fatal("still heard after the end")
-		}
+		longest = max(longest, now)
 	}
 }

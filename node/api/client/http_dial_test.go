@@ -74,10 +74,10 @@ func TestWhenAnotherMasterIsAsked(t *testing.T) {
 	}{
 		"frozen":        {frozen.Addr().String(), good, true, "", ""},
 		"demoted":       {demoted.Listener.Addr().String(), good, true, "", ""},
-		"other cluster": {foreign.Addr().String(), good, true, api.KindDenied, "not of the cluster that was pinned"},
+		"other cluster": {foreign.Addr().String(), good, true, api.KindDenied, "does not belong to the pinned cluster"},
 		"refusal":       {good, good, false, api.KindUnauthenticated, "token"},
-		"none is left":  {nobody(t), nobody(t), true, api.KindUnavailable, "nor can another master be reached"},
-		"no other one":  {nobody(t), foreign.Addr().String(), true, api.KindUnavailable, "nor can another master be reached"},
+		"none is left":  {nobody(t), nobody(t), true, api.KindUnavailable, "no other master is reachable"},
+		"no other one":  {nobody(t), foreign.Addr().String(), true, api.KindUnavailable, "no other master is reachable"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -66,13 +66,13 @@ func TestLogsThatBreakOff(t *testing.T) {
 			_, _ = io.WriteString(w, `{"text":"a"}`+"\n")
 			_ = http.NewResponseController(w).Flush()
 			panic(http.ErrAbortHandler)
-		}, "the connection broke off"},
+		}, "connection lost"},
 		"silent": {func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.WriteString(w, "\n")
 			_ = http.NewResponseController(w).Flush()
 			<-r.Context().Done()
-		}, "nothing was heard"},
-		"no lines": {func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<html>\n") }, "does not look like a piccolo"},
+		}, "no data received"},
+		"no lines": {func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<html>\n") }, "not a compatible piccolo server"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newHTTP(t, client.HTTPOptions{Socket: fake(t, x.send), Silence: 300 * time.Millisecond})
@@ -121,7 +121,7 @@ func TestExec(t *testing.T) {
 	late, stop := context.WithTimeout(t.Context(), patience)
 	defer stop()
 	_, err = conn.Exec(late, "board", r, client.Terminal{Stdin: halfReader{strings.NewReader("typed")}, Stdout: &out, Stderr: &errs})
-	isError(t, err, api.KindInvalid, "read the standard input: the cable is out")
+	isError(t, err, api.KindInvalid, "read standard input: the cable is out")
 	_, err = conn.Exec(t.Context(), "nobody", r, client.Terminal{})
 	isError(t, err, api.KindNotFound, "nobody")
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)

@@ -189,13 +189,13 @@ func TestServerThatCannotBeReached(t *testing.T) {
 	}{
 		"no socket":        {client.HTTPOptions{Socket: filepath.Join(dir, "none")}, api.KindUnavailable, "systemctl status piccolo"},
 		"dead socket":      {client.HTTPOptions{Socket: refused}, api.KindUnavailable, "systemctl status piccolo"},
-		"nothing there":    {client.HTTPOptions{Server: "https://" + free.Addr().String(), TLS: c.ClientTLS(t, nil)}, api.KindUnavailable, "does piccolo run there"},
+		"nothing there":    {client.HTTPOptions{Server: "https://" + free.Addr().String(), TLS: c.ClientTLS(t, nil)}, api.KindUnavailable, "piccolo is running there"},
 		"no TLS":           {client.HTTPOptions{Server: "https://" + plain.Listener.Addr().String(), TLS: c.ClientTLS(t, nil)}, api.KindUnavailable, "7443"},
 		"not piccolo":      {client.HTTPOptions{Server: foreign.URL, TLS: c.ClientTLS(t, nil)}, api.KindUnavailable, "7443"},
-		"other cluster":    {client.HTTPOptions{Server: "https://" + address, TLS: other.ClientTLS(t, nil)}, api.KindDenied, "not of the cluster that was pinned"},
+		"other cluster":    {client.HTTPOptions{Server: "https://" + address, TLS: other.ClientTLS(t, nil)}, api.KindDenied, "does not belong to the pinned cluster"},
 		"wrong pin":        {client.HTTPOptions{Server: "https://" + address, TLS: pinned}, api.KindDenied, "fingerprint"},
 		"foreign identity": {client.HTTPOptions{Server: "https://" + address, TLS: withCertificate(c.ClientTLS(t, nil), other.ClientTLS(t, other.Sub))}, api.KindDenied, "certificate"},
-		"silent":           {client.HTTPOptions{Server: "https://" + silent.Addr().String(), TLS: c.ClientTLS(t, nil), Timeout: 100 * time.Millisecond}, api.KindUnavailable, "no answer"},
+		"silent":           {client.HTTPOptions{Server: "https://" + silent.Addr().String(), TLS: c.ClientTLS(t, nil), Timeout: 100 * time.Millisecond}, api.KindUnavailable, "timed out"},
 		"no credential":    {client.HTTPOptions{Server: "https://" + address, TLS: c.ClientTLS(t, nil)}, api.KindUnauthenticated, "token"},
 		"wrong credential": {client.HTTPOptions{Server: "https://" + address, TLS: c.ClientTLS(t, nil), Token: "pica.hush"}, api.KindUnauthenticated, "token"},
 	} {
@@ -311,7 +311,7 @@ func TestAnswersOfOthers(t *testing.T) {
 		h    http.HandlerFunc
 		says string
 	}{
-		"no JSON":    {func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") }, "does not look like a piccolo"},
+		"no JSON":    {func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") }, "not a compatible piccolo server"},
 		"html error": {func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no", http.StatusBadGateway) }, "502 Bad Gateway"},
 		"redirect": {func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "https://example.com/", http.StatusFound)

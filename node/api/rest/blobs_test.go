@@ -44,7 +44,7 @@ func TestBlobsForNeighbours(t *testing.T) {
 		t.Errorf("writing: %s", res.Status)
 	}
 	removed = true
-	isProblem(t, node.ask("GET", path, ""), 403, api.KindDenied, "does not know node")
+	isProblem(t, node.ask("GET", path, ""), 403, api.KindDenied, "is not a known member")
 	if _, err := rest.NewBlobsHandler(rest.BlobsOptions{}); err == nil {
 		t.Error("a handler of nothing was made")
 	}

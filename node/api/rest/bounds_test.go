@@ -63,7 +63,7 @@ func TestSlowBodyIsCut(t *testing.T) {
 		fmt.Fprintf(conn, "PUT /api/v1/topology HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{", c.Token.Reveal())
 		res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		must(t, err)
-		isProblem(t, res, 408, api.KindInvalid, "in time")
+		isProblem(t, res, 408, api.KindInvalid, "timed out")
 		if _, err := io.ReadAll(conn); err != nil {
 			t.Errorf("the connection was not ended by the server: %v", err)
 		}
@@ -79,7 +79,7 @@ func TestSlowBodyIsCut(t *testing.T) {
 		body, w := io.Pipe()
 		defer w.Close()
 		res := tlsCaller(t, c, s, nil, true).admin().ask("PUT", "/api/v1/topology", "", header("Content-Type", "application/json"), func(r *http.Request) { r.Body, r.ContentLength = body, -1 })
-		isProblem(t, res, 408, api.KindInvalid, "in time")
+		isProblem(t, res, 408, api.KindInvalid, "timed out")
 	})
 }
 
@@ -188,8 +188,8 @@ func TestTooManyServices(t *testing.T) {
 		scale = append(scale, fmt.Sprintf(`"s%d":1`, i))
 		restart = append(restart, fmt.Sprintf(`"s%d"`, i))
 	}
-	isProblem(t, ask(t, c, h, "POST", "/api/v1/apps/shop/scale", "{"+strings.Join(scale, ",")+"}"), 400, api.KindInvalid, "90000 services are named, and an app has at most 100")
-	isProblem(t, ask(t, c, h, "POST", "/api/v1/apps/shop/restart", `{"services":[`+strings.Join(restart, ",")+"]}"), 400, api.KindInvalid, "90000 services are named")
+	isProblem(t, ask(t, c, h, "POST", "/api/v1/apps/shop/scale", "{"+strings.Join(scale, ",")+"}"), 400, api.KindInvalid, "too many services (90000): the limit is 100")
+	isProblem(t, ask(t, c, h, "POST", "/api/v1/apps/shop/restart", `{"services":[`+strings.Join(restart, ",")+"]}"), 400, api.KindInvalid, "too many services (90000)")
 }
 
 // TestTooManyObjects: a megabyte of empty objects would be some hundred megabytes of
@@ -219,7 +219,7 @@ func TestValuesThatAreNone(t *testing.T) {
 		{"PUT", "/api/v1/secrets/db", `{}`, "the request has no content"},
 		{"PUT", "/api/v1/secrets/db", `{"content":null}`, "the request has no content"},
 		{"PUT", "/api/v1/configs/conf?dry_run=1", `{}`, "the request has no content"},
-		{"PUT", "/api/v1/secrets/db", `{"content":"hunter 2"}`, "the content is not in base64"},
+		{"PUT", "/api/v1/secrets/db", `{"content":"hunter 2"}`, "the content is not valid base64"},
 		{"POST", "/api/v1/apps/shop/scale", `{"web":"2"}`, "a value cannot be a string: a whole number"},
 		{"POST", "/api/v1/apps/shop/scale", `{"replicas":{"web":2}}`, "a value cannot be an object: a whole number"},
 	} {

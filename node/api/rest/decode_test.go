@@ -16,24 +16,24 @@ func TestJSONThatIsRefused(t *testing.T) {
 	wide := `{"labels":` + strings.Repeat(`[`, 5000) + strings.Repeat(`]`, 5000) + `}`
 	for name, c := range map[string]struct{ body, says string }{
 		"not JSON":              {`labels`, "not valid JSON"},
-		"cut off":               {`{"labels":{"a":"b"`, "ends in the middle"},
+		"cut off":               {`{"labels":{"a":"b"`, "unexpected end of input"},
 		"no object":             {`["a"]`, "not a JSON object"},
 		"null":                  {`null`, "not a JSON object"},
 		"number":                {`12`, "not a JSON object"},
-		"two objects":           {`{} {}`, "goes on after"},
-		"garbage behind":        {`{}x`, "goes on after"},
+		"two objects":           {`{} {}`, "unexpected data after"},
+		"garbage behind":        {`{}x`, "unexpected data after"},
 		"unknown":               {`{"label":{}}`, `unknown field "label"`},
 		"unknown in other case": {`{"Labels":{}}`, `unknown field "Labels"`},
-		"twice":                 {`{"status":"Ready","status":"Maintenance"}`, `field "status" is there twice`},
-		"twice deeper":          {`{"labels":{"a":"1","a":"2"}}`, `field "labels.a" is there twice`},
+		"twice":                 {`{"status":"Ready","status":"Maintenance"}`, `duplicate field "status"`},
+		"twice deeper":          {`{"labels":{"a":"1","a":"2"}}`, `duplicate field "labels.a"`},
 		"deep":                  {deep, "nested deeper than 32"},
 		"many brackets":         {wide, "nested deeper than 32"},
 		"NUL":                   {`{"log_level":"in\u0000fo"}`, "NUL"},
 		"NUL in a name":         {`{"labels":{"a\u0000":"b"}}`, "NUL"},
 		"raw NUL":               {"{\"log_level\":\"\x00\"}", "not valid JSON"},
 		"not UTF-8":             {"{\"log_level\":\"\xff\"}", "not valid UTF-8"},
-		"wrong type":            {`{"log_level":5}`, `field "log_level" cannot be a number: a string is expected`},
-		"wrong type deeper":     {`{"labels":{"a":[]}}`, "a string is expected"},
+		"wrong type":            {`{"log_level":5}`, `field "log_level" cannot be a number: expected a string`},
+		"wrong type deeper":     {`{"labels":{"a":[]}}`, "expected a string"},
 		"null status":           {`{"status":null}`, `field "status" cannot be null`},
 		"null labels":           {`{"labels":null}`, `field "labels" cannot be null`},
 		"missing comma":         {`{"labels":{} "status":"Ready"}`, "not valid JSON"},
@@ -74,7 +74,7 @@ func TestNestedUnknownFieldIsNamedWithItsPath(t *testing.T) {
 		t.Errorf("error %v, want one that names config.heartbeat and the known fields", err)
 	}
 	err = unmarshal([]byte(`{"config":{"heartbeat_interval":10}}`), &topo)
-	if err == nil || !strings.Contains(err.Error(), `a duration is a string such as "10s"`) {
+	if err == nil || !strings.Contains(err.Error(), `must be a string such as "10s"`) {
 		t.Errorf("error %v, want one that says how to write a duration", err)
 	}
 }
@@ -82,9 +82,9 @@ func TestNestedUnknownFieldIsNamedWithItsPath(t *testing.T) {
 func TestRegistrationThatIsRefused(t *testing.T) {
 	for name, c := range map[string]struct{ body, says string }{
 		"unknown": {`{"node_id":"n-1","nodeid":"x"}`, `unknown field "nodeid"`},
-		"type":    {`{"resources":{"cpu":"many"}}`, "not a registration"},
-		"base64":  {`{"credentials":{"csr":"!!"}}`, "not a registration"},
-		"twice":   {`{"node_id":"a","node_id":"b"}`, "twice"},
+		"type":    {`{"resources":{"cpu":"many"}}`, "invalid registration request"},
+		"base64":  {`{"credentials":{"csr":"!!"}}`, "invalid registration request"},
+		"twice":   {`{"node_id":"a","node_id":"b"}`, "duplicate field"},
 		"deep":    {`{"labels":` + strings.Repeat(`{"a":`, 40) + `1` + strings.Repeat(`}`, 40) + `}`, "nested deeper"},
 		"list":    {`[]`, "not a JSON object"},
 	} {

@@ -90,7 +90,7 @@ func TestErrorsAreProblemDocuments(t *testing.T) {
 		"wrong method":       {"POST", "/api/v1/nodes", "{}", nil, 405, api.KindInvalid, "GET, HEAD"},
 		"options":            {"OPTIONS", "/api/v1/topology", "", nil, 405, api.KindInvalid, "PUT"},
 		"no node":            {"GET", "/api/v1/nodes/nobody", "", nil, 404, api.KindNotFound, "nobody"},
-		"strange node":       {"GET", "/api/v1/nodes/%00%ff%20x", "", nil, 404, api.KindNotFound, "not in this cluster"},
+		"strange node":       {"GET", "/api/v1/nodes/%00%ff%20x", "", nil, 404, api.KindNotFound, "not found"},
 		"no credential":      {"GET", "/api/v1/nodes", "", header("Authorization", ""), 401, api.KindUnauthenticated, "token"},
 		"basic credential":   {"GET", "/api/v1/nodes", "", header("Authorization", "Basic eDp5"), 401, api.KindUnauthenticated, "Bearer"},
 		"wrong token":        {"GET", "/api/v1/nodes", "", header("Authorization", "Bearer pica.x"), 401, api.KindUnauthenticated, "token"},
@@ -116,7 +116,7 @@ func TestErrorsAreProblemDocuments(t *testing.T) {
 		"negative limit":     {"GET", "/api/v1/events?limit=-1", "", nil, 400, api.KindInvalid, "-1"},
 		"kinds":              {"GET", "/api/v1/watch?kinds=node,pod", "", nil, 400, api.KindInvalid, `"pod"`},
 		"leave from afar":    {"POST", "/api/v1/self/leave", "", nil, 403, api.KindDenied, "local socket"},
-		"web page":           {"POST", "/api/v1/tokens", "{}", header("Sec-Fetch-Site", "cross-site"), 403, api.KindDenied, "web page"},
+		"web page":           {"POST", "/api/v1/tokens", "{}", header("Sec-Fetch-Site", "cross-site"), 403, api.KindDenied, "cross-origin"},
 		"false registration": {"POST", "/api/v1/nodes/register", `{"node_id":"n-1","credentials":{"token":"wrong"}}`, nil, 401, api.KindUnauthenticated, ""},
 		"odd registration":   {"POST", "/api/v1/nodes/register", `{"gossip_port":70000}`, nil, 400, api.KindInvalid, "gossip_port"},
 	} {
@@ -173,14 +173,14 @@ func TestStrangersAreNotRead(t *testing.T) {
 func TestTwoCredentialsAreRefused(t *testing.T) {
 	c := resttest.New(t, true)
 	res := ask(t, c, c.Handler(t, nil), "GET", "/api/v1/nodes", "", func(r *http.Request) { r.Header.Add("Authorization", "Bearer other") })
-	isProblem(t, res, 401, api.KindUnauthenticated, "2 Authorization headers")
+	isProblem(t, res, 401, api.KindUnauthenticated, "one Authorization header, got 2")
 }
 
 func TestPanicIsAnsweredWithoutTheInside(t *testing.T) {
 	c := resttest.New(t, true)
 	h := c.Handler(t, nil)
 	c.State.Panic()
-	p := isProblem(t, ask(t, c, h, "GET", "/api/v1/nodes", ""), 500, api.KindInternal, "fault")
+	p := isProblem(t, ask(t, c, h, "GET", "/api/v1/nodes", ""), 500, api.KindInternal, "internal server error")
 	if strings.Contains(p.Detail+p.Hint+p.Title, "secret inside") {
 		t.Errorf("the answer tells the inside: %+v", p)
 	}
@@ -224,7 +224,7 @@ func TestStaleAnswersSaySo(t *testing.T) {
 	if got := ask(t, live, live.Handler(t, nil), "GET", "/api/v1/nodes", "").Header.Get(api.AsOfHeader); got != "" {
 		t.Errorf("a live answer is as of %q", got)
 	}
-	isProblem(t, ask(t, stale, stale.Handler(t, nil), "DELETE", "/api/v1/nodes/board", ""), 503, api.KindUnavailable, "reaches no master")
+	isProblem(t, ask(t, stale, stale.Handler(t, nil), "DELETE", "/api/v1/nodes/board", ""), 503, api.KindUnavailable, "cannot reach a master")
 }
 
 func TestHead(t *testing.T) {

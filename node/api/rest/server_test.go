@@ -235,7 +235,7 @@ func TestRequestUnderWayMayEndWhenTheServerStops(t *testing.T) {
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); stop() }()
 	// The stream is told that the server stops; the request is not cut.
-	if m := until(t, watch, "cut"); !strings.Contains(m.change.Reason, "stops") {
+	if m := until(t, watch, "cut"); !strings.Contains(m.change.Reason, "shutting down") {
 		t.Errorf("reason %q", m.change.Reason)
 	}
 	release()

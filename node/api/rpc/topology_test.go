@@ -53,7 +53,7 @@ func TestTopologyRefusals(t *testing.T) {
 		{"no credential", bounded(t), nil, "basic", "", codes.Unauthenticated, "authorization: Bearer"},
 		{"a wrong token", bearing(t, "pica.wrong"), nil, "basic", "", codes.Unauthenticated, "UpdateTopology"},
 		{"a sub", bounded(t), m.Cluster.Sub, "basic", "", codes.PermissionDenied, ""},
-		{"an unknown type", admin, nil, "star", "", codes.InvalidArgument, `type "star" is not valid`},
+		{"an unknown type", admin, nil, "star", "", codes.InvalidArgument, `invalid type "star"`},
 		{"a parent that was not asked", admin, nil, "multi-cluster", "hq", codes.InvalidArgument, "both clusters"},
 	} {
 		wanted := topology.ClusterTopology{Name: "changed", Type: topology.ClusterType(tc.kind), ParentCluster: tc.parent, Config: topology.DefaultConfig()}
