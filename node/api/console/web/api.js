@@ -1,9 +1,9 @@
-// Requests to the API. What fails throws {kind, detail, hint}, as in the API's problems.
+// API requests. Failures throw {kind, detail, hint}, like the API's problem documents.
 
 export const base = '/api/v1';
 
-// The cookie also goes to apps at other ports of this host, so it counts only with a proof
-// that this page keeps. `piccolo ui` brings its own in the address.
+// Browsers also send the cookie to apps on other ports of this host, so it is valid only together with a proof
+// that this page stores. `piccolo ui` passes its own proof in the URL.
 const PROOF = 'piccolo-proof';
 export const keepProof = (proof) => (proof ? localStorage.setItem(PROOF, proof) : localStorage.removeItem(PROOF));
 export const proof = () => localStorage.getItem(PROOF) ?? '';
@@ -12,15 +12,15 @@ if (location.protocol === 'http:' && location.hash.startsWith('#proof=')) {
   history.replaceState(null, '', '#/');
 }
 
-// refusals has the event "unauthenticated", with the problem, whenever the API does not accept the session.
+// refusals emits "unauthenticated", with the problem document, whenever the API rejects the session.
 export const refusals = new EventTarget();
 
 const disconnected = (method) => ({
   kind: 'disconnected',
-  detail: `${location.host} does not answer`,
+  detail: `${location.host} is not responding`,
   hint: method === 'GET'
-    ? 'check your connection and the board; the page keeps trying'
-    : 'the change may or may not have been made: check that before you try again',
+    ? 'check your connection and the node; the page retries automatically'
+    : 'the change may have been applied: check before you try again',
 });
 
 async function request(method, path, body, signal) {
@@ -34,10 +34,10 @@ async function request(method, path, body, signal) {
   const problem = await response.json().catch(() => null);
   if (response.status === 401 && path !== '/console/session') refusals.dispatchEvent(new CustomEvent('unauthenticated', { detail: problem }));
   if (problem?.detail) throw problem;
-  throw { ...disconnected(method), detail: `${location.host} answered with HTTP status ${response.status}` }; // a proxy's page
+  throw { ...disconnected(method), detail: `${location.host} responded with HTTP status ${response.status}` }; // a proxy's error page
 }
 
-// call sends JSON or FormData to a path below /api/v1 and returns the answer's JSON, or null.
+// call sends JSON or FormData to a path under /api/v1 and returns the decoded response, or null if it is empty.
 export async function call(method, path, body, signal) {
   const response = await request(method, path, body, signal);
   const text = await response.text().catch(() => { throw disconnected(method); });

@@ -1,4 +1,4 @@
-// The frame around the pages: routes, navigation, and what is wrong with the connection.
+// The application shell: routing, navigation and connection banners.
 import { render, useErrorBoundary } from './vendor/preact.js';
 import { may, signOut, start, useCluster, useLogin } from './state.js';
 import { focusHeading, html, Loading, Page, Problem, useEffect, useRef, useState } from './ui.js';
@@ -29,7 +29,7 @@ function parseRoute(hash) {
   }
 }
 
-// A route is `followed` if it is not the one that the console was opened with.
+// useRoute returns the current route. `followed` is true if the user navigated to it within the console.
 function useRoute() {
   const [route, setRoute] = useState(() => parseRoute(location.hash));
   useEffect(() => {
@@ -41,10 +41,10 @@ function useRoute() {
   return route;
 }
 
-// The first page leaves the focus where the browser puts it.
+// The first page keeps the browser's default focus.
 let firstPage = true;
 
-// Shown puts the focus on its page's heading, so that a screen reader says where it is.
+// Shown focuses the page heading, so that screen readers announce the new page.
 function Shown({ children }) {
   useEffect(() => {
     if (!firstPage) {
@@ -67,16 +67,16 @@ function Lazy({ name, ...props }) {
   }, []);
   useEffect(() => failed && reloadWhenPossible(), [failed]);
   if (failed || crash) {
-    const error = { detail: (failed ?? crash).message, hint: 'if this stays although the board answers, reload the page' };
-    return html`<${Refusal} title="This page could not be shown" error=${error}><p><button onClick=${() => location.reload()}>Reload</button></p><//>`;
+    const error = { detail: (failed ?? crash).message, hint: 'if the node is reachable and the error persists, reload the page' };
+    return html`<${Refusal} title="Cannot display this page" error=${error}><p><button onClick=${() => location.reload()}>Reload</button></p><//>`;
   }
   return View ? html`<${Shown}><${View} ...${props} /><//>` : html`<${Loading} />`;
 }
 
 function Content({ route: { page, id, query, followed }, session }) {
-  if (!page) return html`<${Refusal} title="No such page" error=${{ detail: 'the console has no page at this address', hint: 'choose one from the menu' }} />`;
+  if (!page) return html`<${Refusal} title="Page not found" error=${{ detail: 'the console has no page at this address', hint: 'choose a page from the menu' }} />`;
   if (!may(page.needs)) {
-    return html`<${Refusal} title="Not allowed" error=${{ detail: `the role ${session.role} may not use this page`, hint: `it needs ${page.needs}: ask an administrator, or sign in as somebody else` }} />`;
+    return html`<${Refusal} title="Access denied" error=${{ detail: `the role ${session.role} cannot access this page`, hint: `the page requires ${page.needs}: ask an administrator, or sign in as another user` }} />`;
   }
   return html`<${Lazy} name=${page.name} id=${id} query=${query} followed=${followed} />`;
 }
@@ -110,11 +110,11 @@ function Sidebar({ route, session, onError }) {
     </header>`;
 }
 
-// Behind `piccolo ui` nobody signs in: its address holds the key, also to the console's files.
+// `piccolo ui` has no sign-in: its URL contains the key, which also protects the console's files.
 const behindCommand = location.protocol === 'http:' && ['127.0.0.1', 'localhost'].includes(location.hostname);
 
 const SignedOut = ({ error }) => html`
-  <${Refusal} title="Signed out" error=${error}><p>To come back, open the address that <code>piccolo ui</code> has printed.</p><//>`;
+  <${Refusal} title="Signed out" error=${error}><p>To reconnect, open the URL printed by <code>piccolo ui</code>.</p><//>`;
 
 function App() {
   const { checked, session, error: ended } = useLogin();
@@ -125,7 +125,7 @@ function App() {
   if (!session) return html`<main class="alone">${behindCommand ? html`<${SignedOut} error=${ended} />` : html`<${Lazy} name="signin" />`}</main>`;
   return html`
     <div class="shell">
-      <a class="skip" href="#main" onClick=${(event) => { event.preventDefault(); focusHeading(); }}>Skip to the content</a>
+      <a class="skip" href="#main" onClick=${(event) => { event.preventDefault(); focusHeading(); }}>Skip to content</a>
       <${Sidebar} route=${route} session=${session} onError=${setError} />
       <main id="main">
         <${Banners} />

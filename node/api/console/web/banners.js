@@ -1,4 +1,4 @@
-// What is wrong between this page and the cluster, shown above every page.
+// Banners about connection, quorum and clock problems, shown above every page.
 import { useCluster, useConnection, useLogin, useSession } from './state.js';
 import { html, span, useEffect, useState } from './ui.js';
 import { moveTo, moveWhenPossible, otherMasters } from './failover.js';
@@ -12,8 +12,8 @@ function Lost({ since }) {
   const move = (origin) => (event) => { event.preventDefault(); moveTo(origin, session); };
   return html`
     <div class="notice bad" id="lost">
-      <p><strong>No connection to ${location.host}.</strong> What you see is from ${new Date(since).toLocaleTimeString()}. The page keeps trying.</p>
-      ${others.length > 0 && html`<p>It goes on with another master if this browser trusts its certificate and no input would be lost. Or go there now:${others.map((origin, i) => html`${i ? ', ' : ' '}<a href="${origin}/ui/${location.hash}" onClick=${move(origin)}>${new URL(origin).host}</a>`)}</p>`}
+      <p><strong>No connection to ${location.host}.</strong> Showing data from ${new Date(since).toLocaleTimeString()}. Reconnecting…</p>
+      ${others.length > 0 && html`<p>The page switches to another master if this browser trusts its certificate and you have no unsaved input. To switch now, choose a master:${others.map((origin, i) => html`${i ? ', ' : ' '}<a href="${origin}/ui/${location.hash}" onClick=${move(origin)}>${new URL(origin).host}</a>`)}</p>`}
     </div>`;
 }
 
@@ -22,7 +22,7 @@ function Moved() {
   const [seen, setSeen] = useState(false);
   return moved && !seen && html`
     <div class="notice busy section-head" id="moved">
-      <p>The master that served this page did not answer. <strong>You are now on ${session.node}.</strong></p>
+      <p>The master that served this page stopped responding. <strong>You are now on ${session.node}.</strong></p>
       <button class="small" onClick=${() => setSeen(true)}>Dismiss</button>
     </div>`;
 }
@@ -31,16 +31,16 @@ function Stale() {
   const { self } = useCluster().status ?? {};
   return html`
     <div class="notice warn" id="stale">
-      <p><strong>${self?.store?.state === 'Away' ? 'This master does not use its store.' : 'The masters have no majority.'}</strong>
-        ${' '}You see what ${self?.name} knows, which may be old, and nothing can be changed. Containers go on running.
-        ${' '}<a href="#/">The overview</a> says what to do.</p>
+      <p><strong>${self?.store?.state === 'Away' ? 'This master is not using its store.' : 'The masters have no quorum.'}</strong>
+        ${' '}Data from ${self?.name} may be out of date, and changes are not possible. Containers keep running.
+        ${' '}See <a href="#/">the overview</a> for instructions.</p>
     </div>`;
 }
 
 const Clock = ({ skew }) => html`
   <div class="notice warn" id="clock">
     <p><strong>The cluster's clock is ${span(skew)} ${skew > 0 ? 'ahead of' : 'behind'} this device's.</strong>
-      ${' '}Times here go by the cluster's clock. Set the one that is wrong; on a board: <code>timedatectl set-ntp true</code></p>
+      ${' '}The console uses the cluster's clock. To correct a node's clock, run <code>timedatectl set-ntp true</code></p>
   </div>`;
 
 export function Banners() {

@@ -1,4 +1,4 @@
-// What the overview, the topology and the nodes say alike about a board.
+// Node helpers shared by the overview, topology and nodes pages.
 import { useCluster, useLoad } from './state.js';
 import { announce, html, link, State, toneOf, useEffect, useRef, useTick } from './ui.js';
 
@@ -13,8 +13,8 @@ export function roleOf(node, leader) {
   return detail ? `${node.role} (${detail})` : node.role;
 }
 
-// useNodes is the stream's nodes with what it does not keep fresh: figures and bad links.
-// It has a screen reader say which nodes change their state.
+// useNodes returns the watched nodes, merged with data that has to be polled: usage and degraded links.
+// It announces node state changes to screen readers.
 export function useNodes() {
   const { nodes, synced } = useCluster();
   const { data } = useLoad('/nodes', [useTick(5000), nodes]);

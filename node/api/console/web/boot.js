@@ -1,14 +1,14 @@
-// Starts the console, and loads it again if one of its files did not arrive. A browser drops
-// its requests when its network changes, and never asks for a failed module a second time.
+// Starts the console, and reloads the page if a file fails to load. Browsers abort requests when the network
+// changes, and never fetch a failed module again. This module imports nothing, so index.html can retry it alone.
 
 const maxReloads = 3;
 const probeEvery = 1000;
 
-// hasInput says whether leaving the page would lose what somebody has typed.
+// hasInput reports whether leaving the page would discard the user's input.
 export const hasInput = () => !!document.querySelector('dialog[open]') || [...document.querySelectorAll('textarea')].some((field) => field.value);
 
-// reloadWhenPossible reloads the page once its board answers, unless the function it returns
-// is called first. The count is in the history, which outlives the reload.
+// reloadWhenPossible reloads the page once the node responds, and returns a function that cancels the reload.
+// The reload count is stored in history.state, which survives reloads.
 export function reloadWhenPossible() {
   const reloads = history.state?.reloads ?? 0;
   let stopped = reloads >= maxReloads;
@@ -23,8 +23,11 @@ export function reloadWhenPossible() {
   return () => { stopped = true; };
 }
 
-if (!getComputedStyle(document.documentElement).getPropertyValue('--bg')) reloadWhenPossible(); // style.css is missing
-import('./app.js').catch((error) => {
-  document.getElementById('starting').textContent = `The console could not be loaded (${error.message}). Check your connection and the board. If this text stays, reload the page, or try a newer browser.`;
-  reloadWhenPossible();
-});
+// start runs the console. load imports the application.
+export function start(load) {
+  if (!getComputedStyle(document.documentElement).getPropertyValue('--bg')) reloadWhenPossible(); // style.css is missing
+  load().catch((error) => {
+    document.getElementById('starting').textContent = `Cannot load the console (${error.message}). Check your connection and the node. If the error persists, reload the page, or try a newer browser.`;
+    reloadWhenPossible();
+  });
+}

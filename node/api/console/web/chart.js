@@ -1,7 +1,7 @@
-// A small chart of one figure over time. Its caption says in words what the line shows.
+// A small chart of one metric over time. The caption summarizes it as text.
 import { html } from './ui.js';
 
-// outline is the line through the values and the area below it, with gaps where they are null.
+// outline returns the SVG paths of the line and of the area below it. Null values leave gaps.
 function outline(values, top) {
   const x = (i) => ((100 * i) / values.length).toFixed(2);
   const y = (value) => (39 - (38 * value) / top).toFixed(2);
@@ -15,7 +15,7 @@ function outline(values, top) {
   return { line: runs.map((run) => `M${run.points}`).join(''), area: runs.map((run) => `M${run.points}V40H${run.from}z`).join('') };
 }
 
-// Chart draws values from 0 to max, or to a little above the highest.
+// Chart draws values on a scale from 0 to max, which defaults to slightly above the highest value.
 export function Chart({ title, values, max, format }) {
   const known = values.filter((value) => value !== null);
   if (!known.length) return null;

@@ -1,13 +1,13 @@
-// The session and the cluster's live state, which all pages draw from.
+// The session and the live cluster state, shared by all pages.
 import { useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { base, call, refusals, keepProof, proof } from './api.js';
 import { ticketOfArrival } from './failover.js';
 
-// Browsers hide the stream's heartbeats, so only a request finds a master that fell silent.
+// EventSource does not expose the stream's heartbeats, so only polling detects an unresponsive master.
 const pollEvery = 5000;
 const retryEvery = 2000;
-const patience = 6000;
-// A ticket to another master lasts three minutes, and hidden tabs run timers once a minute.
+const requestTimeout = 6000;
+// A failover ticket is valid for three minutes, and hidden tabs run timers only once a minute.
 const renewEvery = 30000;
 const maxEvents = 200;
 
@@ -37,25 +37,25 @@ const login = store({ checked: false, session: null, moved: false, error: null }
 const connection = store({ lostSince: null, stale: false, skew: 0 });
 
 // useCluster returns {synced, topology, status, nodes, containers, apps, instances, alerts, events}.
-// The lists hold the API's objects, sorted by name; events are those heard on the stream,
-// newest first; status is GET /status, or null.
+// The lists hold API objects, sorted by name; events are those received on the stream,
+// newest first; status is the result of GET /status, or null.
 export const useCluster = cluster.use;
-// useSession returns GET /console/session.
+// useSession returns the result of GET /console/session.
 export const useSession = () => login.use().session;
 export const useLogin = login.use;
-// useConnection returns {lostSince, stale, skew}: stale means that the masters have no majority.
+// useConnection returns {lostSince, stale, skew}. stale means that the masters have no quorum.
 export const useConnection = connection.use;
 
-// now is the cluster's time in milliseconds, whatever this device's clock says.
+// now returns the cluster's time in milliseconds, regardless of this device's clock.
 export const now = () => Date.now() + connection.get().skew;
 
-// may says whether the session allows an action such as "apps:write", on an app if one is given.
+// may reports whether the session allows an action such as "apps:write", optionally on one app.
 export function may(action, app) {
   const { session } = login.get();
   return !!session?.actions.includes(action) && (!app || !session.apps?.length || session.apps.includes(app));
 }
 
-// mayEnter says whether the session may open a terminal in a container of this app, or of none.
+// mayEnter reports whether the session may open a terminal in a container of app. Containers without an app require admin.
 export const mayEnter = (app) => may('containers:exec', app) && (login.get().session.role === 'admin' || cluster.get().apps.some((a) => a.name === app));
 
 function setConnection(change) {
@@ -68,8 +68,8 @@ function setClock(time) {
   if (Math.abs(skew - connection.get().skew) > 2000) setConnection({ skew });
 }
 
-// useLoad gets a path, again when deps change or the connection is back. Without a
-// majority it asks for what this master knows. A null path loads nothing.
+// useLoad fetches path, and refetches when deps change or the connection recovers. Without
+// quorum it requests stale data. A null path loads nothing.
 export function useLoad(path, deps = []) {
   const [result, setResult] = useState({});
   const [round, setRound] = useState(0);
@@ -94,8 +94,8 @@ const lists = { node: 'nodes', container: 'containers', app: 'apps', instance: '
 const kindNeeds = { topology: 'topology:read', node: 'nodes:read', alert: 'nodes:read', container: 'containers:read', app: 'apps:read', instance: 'apps:read', event: 'events:read' };
 export const byName = (a, b) => (a.name ?? a.id).localeCompare(b.name ?? b.id, 'en', { numeric: true });
 
-// watch fills the cluster's state from the stream. What is shown stays until a new
-// snapshot is complete, and a burst of changes is drawn once.
+// watch updates the cluster state from the event stream. The old state stays visible until a new
+// snapshot is complete, and a burst of changes is rendered once.
 function watch(kinds, onChange, onBreak) {
   const source = new EventSource(`${base}/watch?kinds=${kinds}&proof=${proof()}`);
   const objects = Object.fromEntries(kinds.map((kind) => [kind, new Map()]));
@@ -130,10 +130,10 @@ function watch(kinds, onChange, onBreak) {
   return () => { source.close(); clearTimeout(timer); };
 }
 
-const get = (path) => call('GET', path, undefined, AbortSignal.timeout(patience));
+const get = (path) => call('GET', path, undefined, AbortSignal.timeout(requestTimeout));
 const mastersChanged = (status) => status.cluster.master_nodes.length !== login.get().session?.masters.length;
 
-// follow keeps the stream open and the status fresh until the function it returns is called.
+// follow keeps the stream open and polls the status. It returns a function that stops both.
 function follow() {
   const kinds = Object.keys(kindNeeds).filter((kind) => may(kindNeeds[kind]));
   let closeStream, timer, due, polling, stopped;
@@ -192,34 +192,35 @@ function endSession(error) {
 }
 
 async function beginSession(moved) {
-  const session = await call('GET', '/console/session', undefined, AbortSignal.timeout(3 * patience));
+  const session = await call('GET', '/console/session', undefined, AbortSignal.timeout(3 * requestTimeout));
   stopFollowing?.();
   setClock(session.now);
   login.set({ checked: true, session, moved, error: null });
   stopFollowing = follow();
 }
 
-// start continues the session that the browser has, or else the one that it brings from a
-// lost master. That order keeps a link from replacing somebody's session.
+// start resumes the browser's session or, if there is none, redeems a failover ticket.
+// This order prevents a link from replacing the user's session.
 export function start() {
   const ticket = ticketOfArrival();
   refusals.addEventListener('unauthenticated', ({ detail }) => login.get().session && endSession(detail));
   const attempt = () => login.get().session || beginSession(!!ticket)
     .catch((error) => (ticket ? signIn({ ticket }) : Promise.reject(error)))
     .catch((error) => {
-      if (login.get().session) return; // somebody has signed in meanwhile
+      if (login.get().session) return; // the user signed in meanwhile
+      // Errors about a rejected session start with "the session" (console.Ended). Having no session is not an error.
       endSession(error.kind === 'unauthenticated' && !error.detail.startsWith('the session') ? null : error);
       if (error.kind === 'disconnected') setTimeout(attempt, retryEvery);
     });
   attempt();
 }
 
-// signIn takes {token}, {ticket} or {name, password}.
+// signIn accepts {token}, {ticket} or {name, password}.
 export async function signIn(credential) {
   keepProof((await call('POST', '/console/session', credential)).proof);
   await beginSession(!!credential.ticket).catch((error) => {
     if (error.kind !== 'unauthenticated') throw error;
-    throw { detail: 'the browser did not keep the session', hint: `allow cookies for ${location.host}, and check this device's clock` };
+    throw { detail: 'the browser did not store the session cookie', hint: `allow cookies for ${location.host}, and check this device's clock` };
   });
 }
 

@@ -1,4 +1,4 @@
-// The parts that pages are made of. Their classes are in style.css.
+// Components shared by all pages. Their CSS classes are in style.css.
 import { html, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { reloadWhenPossible } from './boot.js';
 import { now } from './state.js';
@@ -8,14 +8,14 @@ export { html, useCallback, useEffect, useLayoutEffect, useMemo, useReducer, use
 let lastId = 0;
 export const useId = () => useState(() => `id${++lastId}`)[0];
 
-// announce has a screen reader say a text.
+// announce sends text to screen readers.
 export function announce(text) {
   document.getElementById('announcer').textContent = text;
 }
 
 export const focusHeading = () => document.querySelector('main h1')?.focus({ preventScroll: true });
 
-// useTick redraws now and then, and returns a count that can be a dependency of useLoad.
+// useTick re-renders periodically, and returns a counter to use as a dependency of useLoad.
 export function useTick(milliseconds) {
   const [count, setCount] = useState(0);
   useEffect(() => {
@@ -25,7 +25,7 @@ export function useTick(milliseconds) {
   return count;
 }
 
-// useStyle loads a style sheet such as "pages/logs.css" once, and says whether it is there.
+// useStyle loads a style sheet such as "pages/logs.css" once, and reports whether loading has finished.
 export function useStyle(href) {
   const find = () => [...document.querySelectorAll('link[rel=stylesheet]')].find((l) => l.href === new URL(href, document.baseURI).href);
   const [loaded, setLoaded] = useState(() => !!find()?.sheet);
@@ -37,7 +37,7 @@ export function useStyle(href) {
   return loaded;
 }
 
-// span is a length of time in its largest unit: "40 s", "3 min".
+// span formats a duration in its largest unit: "40 s", "3 min".
 export function span(milliseconds) {
   const s = Math.round(Math.abs(milliseconds) / 1000);
   if (s < 60) return `${s} s`;
@@ -45,7 +45,7 @@ export function span(milliseconds) {
   return s < 172800 ? `${Math.floor(s / 3600)} h` : `${Math.floor(s / 86400)} days`;
 }
 
-// ago is "3 min ago" or "in 2 h", by the cluster's clock.
+// ago formats a time relative to the cluster's clock: "3 min ago", "in 2 h".
 export function ago(time) {
   const then = new Date(time).getTime();
   if (!(then > 0)) return '–';
@@ -54,7 +54,7 @@ export function ago(time) {
   return past > 0 ? `${span(past)} ago` : `in ${span(past)}`;
 }
 
-// size is a number of bytes for people.
+// size formats a byte count in binary units.
 export function size(bytes) {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   let unit = 0;
@@ -64,7 +64,7 @@ export function size(bytes) {
 
 export const count = (n, noun) => `${n} ${noun}${n === 1 ? '' : 's'}`;
 
-// link is the address of a page: link('nodes', name), link('logs', {app}).
+// link returns the URL of a page: link('nodes', name), link('logs', {app}).
 export function link(page, part) {
   if (!part) return `#/${page}`;
   return typeof part === 'string' ? `#/${page}/${encodeURIComponent(part)}` : `#/${page}?${new URLSearchParams(part)}`;
@@ -76,13 +76,13 @@ export function Time({ value }) {
   return date > 0 ? html`<time datetime=${date.toISOString()} title=${date.toLocaleString()}>${ago(value)}</time>` : '–';
 }
 
-// Words shows a message of the API, with its `commands` as code.
+// Words renders an API message, formatting text in backticks as code.
 export const Words = ({ text }) => String(text ?? '').split(/`([^`]+)`/).map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
 
-// A page that replaces its placeholder inherits the focus on the heading.
+// Keeps the heading focused when a page replaces its loading placeholder.
 let headingHadFocus = false;
 
-// Page is a page's frame. back is {href, label}; lead is a line below the title.
+// Page renders a page's header and content. back is {href, label}; lead is a line below the title.
 export function Page({ title, actions, back, lead, children }) {
   useEffect(() => { document.title = `${title} · Piccolo`; }, [title]);
   const heading = useRef();
@@ -110,15 +110,15 @@ export const Section = ({ title, actions, children }) => html`
     ${children}
   </section>`;
 
-// Facts lists [name, value] pairs, leaving out those without a value.
+// Facts lists [name, value] pairs, omitting those without a value.
 export const Facts = ({ items }) => html`
   <dl class="facts">${items.filter((item) => item && (item[1] || item[1] === 0)).map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 
 export const Loading = () => html`<p class="empty" aria-busy="true">Loading…</p>`;
 
-// Table has columns [{title, cell(row), class}]; the first names the row. Only screen readers
-// get the caption. On a phone each row is a card; the roles keep it a table there.
-// rows is undefined while they load; rowKey(row) is by default the id or name.
+// Table renders rows in columns [{title, cell(row), class}]; the first column is the row header. The caption is
+// for screen readers only. On a phone each row is a card, and ARIA roles preserve the table semantics.
+// rows is undefined while loading; rowKey(row) defaults to the row's id or name.
 export function Table({ caption, columns, rows, empty, rowKey = (row, i) => row.id ?? row.name ?? i }) {
   if (!rows) return html`<${Loading} />`;
   if (!rows.length) return html`<p class="empty">${empty ?? 'None.'}</p>`;
@@ -144,15 +144,15 @@ const tones = {
 };
 export const toneOf = (value) => Object.keys(tones).find((tone) => tones[tone].split(' ').includes(String(value).toLowerCase())) ?? 'idle';
 
-// appState is an app's state as it is shown.
+// appState returns the state to display for an app.
 export const appState = (app) => (app.down && app.state === 'Degraded' ? 'Down' : app.state);
 
-// State is a word with a shape and a colour. tone (ok, warn, bad, busy, idle) follows from the word unless given.
+// State renders a label with a shape and a color. tone (ok, warn, bad, busy, idle) is derived from the label by default.
 export const State = ({ value, tone }) => html`<span class="state ${tone ?? toneOf(value)}">${value}</span>`;
 
 const sentence = (text) => (/^[a-z]+ /.test(text) ? text[0].toUpperCase() + text.slice(1) : text);
 
-// Problem shows what call threw, and nothing without an error.
+// Problem renders an error thrown by call, or nothing if there is no error.
 export const Problem = ({ error }) => (error ? html`
   <div class="notice bad" role="alert">
     <p><strong><${Words} text=${sentence(error.detail ?? error.message ?? String(error))} /></strong></p>
@@ -160,7 +160,7 @@ export const Problem = ({ error }) => (error ? html`
     ${error.hint && html`<p><${Words} text=${sentence(error.hint)} /></p>`}
   </div>` : null);
 
-// Field labels the control that is its child, or else an <input> that gets the other props.
+// Field labels its child control. Without a child, it renders an <input> with the remaining props.
 export function Field({ label, hint, children, ...input }) {
   const id = useId();
   const box = useRef();
@@ -212,13 +212,13 @@ function Confirmation({ label, title, effect, run, danger, children, onClose }) 
     </dialog>`;
 }
 
-// ConfirmButton asks before it calls run(formData). effect, a text or markup, says what will
-// happen; children are fields of the dialog. Also: danger, disabled, class, and name, the
-// button's name for screen readers where many have one label.
+// ConfirmButton asks for confirmation, then calls run(formData). effect (text or markup) describes the
+// action; children are the dialog's fields. Other props: danger, disabled, class, and name, an
+// accessible name that distinguishes buttons with the same label.
 export function ConfirmButton(props) {
   const [open, setOpen] = useState(false);
   const button = useRef();
-  // A button that its own change removes would take the focus along.
+  // If the action removes the focused button, move the focus to the heading.
   useLayoutEffect(() => {
     const self = button.current;
     return () => {

@@ -1,13 +1,13 @@
-// The buttons that change an app. Each says what it will do, and calls onDone with the API's Deployment.
+// Buttons that change an app. Each asks for confirmation, then calls onDone with the API's Deployment.
 import { call } from '../api.js';
-import { ConfirmButton, Field, html, Problem, useEffect, useState } from '../ui.js';
+import { ConfirmButton, count, Field, html, Problem, useEffect, useState } from '../ui.js';
 import { Notes, ShortPlan } from './apps-plan.js';
 
 export const appPath = (name) => `/apps/${encodeURIComponent(name)}`;
 
 const post = ({ app, onDone }, verb, body = {}) => call('POST', `${appPath(app.name)}/${verb}`, body).then(onDone);
 
-// DryRun shows what the masters would do if spec were wanted. It asks once: give it a new key with a new spec.
+// DryRun shows the plan for deploying spec. It sends one request, so change its key when spec changes.
 function DryRun({ app, spec }) {
   const [{ deployment, error }, setAnswer] = useState({});
   const stopped = app.state === 'Stopped';
@@ -19,9 +19,9 @@ function DryRun({ app, spec }) {
       .then((d) => show({ deployment: d }), (e) => show({ error: e })), 200);
     return () => { clearTimeout(timer); abort.abort(); };
   }, [stopped]);
-  if (stopped) return html`<p>The app stays stopped: this counts when you start it.</p>`;
+  if (stopped) return html`<p>The app stays stopped. The change takes effect when you start it.</p>`;
   if (error) return html`<${Problem} error=${error} />`;
-  if (!deployment) return html`<p class="muted" aria-busy="true">Asking what would change…</p>`;
+  if (!deployment) return html`<p class="muted" aria-busy="true">Computing the plan…</p>`;
   return html`<${ShortPlan} deployment=${deployment} /><${Notes} notes=${deployment.notes} />`;
 }
 
@@ -32,16 +32,16 @@ function ScaleFields({ app, spec, service }) {
   return html`
     <${Field} label="Instances" name="replicas" type="number" min="0" max="1000" required value=${text} onInput=${(e) => setText(e.target.value)} />
     <div class="stack" aria-live="polite">
-      ${replicas === null ? html`<p class="muted">Write a number from 0 to 1000.</p>` : html`<${DryRun} key=${replicas} app=${app} spec=${scaled} />`}
+      ${replicas === null ? html`<p class="muted">Enter a number from 0 to 1000.</p>` : html`<${DryRun} key=${replicas} app=${app} spec=${scaled} />`}
     </div>`;
 }
 
-// Scale gets as spec the revision that serves, which is what the masters scale.
+// Scale changes a service's replica count. spec must be the running revision, which is the one the masters scale.
 export function Scale(props) {
   const { app, spec, service } = props;
   return html`
     <${ConfirmButton} label="Scale" name="Scale ${service}" title="Scale ${service}"
-      effect="This makes a new revision. The next deploy of the Compose file sets its own number again."
+      effect="This creates a new revision. The next deploy resets the replica count to the one in the Compose file."
       run=${(form) => post(props, 'scale', { [service]: Number(form.get('replicas')) })}>
       <${ScaleFields} app=${app} spec=${spec} service=${service} />
     <//>`;
@@ -51,33 +51,32 @@ export function RollBack(props) {
   const { app, spec } = props;
   return html`
     <${ConfirmButton} label="Roll back" name="Roll back to revision ${spec.revision}" title="Roll ${app.name} back to revision ${spec.revision}?"
-      effect="Revision ${spec.revision} becomes a new revision. What is in volumes stays as it is now."
+      effect="This creates a new revision from revision ${spec.revision}. Data in volumes is not rolled back."
       run=${() => post(props, 'rollback', { revision: spec.revision })}>
       <div class="stack" aria-live="polite"><${DryRun} app=${app} spec=${spec} /></div>
     <//>`;
 }
 
-const containers = (n) => (n === 1 ? 'Its container is' : `Its ${n} containers are`);
 const wanted = (app, service) => app.services.filter((s) => !service || s.name === service).reduce((sum, s) => sum + s.wanted, 0);
 
-// Restart is of one service, or without one of the whole app.
+// Restart restarts one service, or the whole app if service is not set.
 export function Restart(props) {
   const { app, service } = props;
   const n = wanted(app, service);
   const effect = html`
-    <p>${containers(n)} recreated${n > 1 && ', one after the other, as an update does'}. What has data, or is exclusive, stays on its node; the rest may move to a node with fewer containers.</p>
-    <p>What was written in the old containers is gone, also in nameless volumes. Named volumes stay.</p>`;
+    <p>This recreates ${count(n, 'container')}${n > 1 && ', one at a time, like an update'}. Instances that have data or are exclusive stay on their node; others may move to a node with fewer containers.</p>
+    <p>Data written to the old containers and their anonymous volumes is lost. Named volumes are kept.</p>`;
   return html`
     <${ConfirmButton} label="Restart" name="Restart ${service ?? app.name}" title="Restart ${service ?? app.name}?" effect=${effect}
       run=${() => post(props, 'restart', service ? { services: [service] } : {})} />`;
 }
 
-// StopOrStart is one button, so that it keeps the focus when the app's state changes.
+// StopOrStart is a single button so that it keeps the focus when the app's state changes.
 export function StopOrStart(props) {
   const { name, state, revision } = props.app;
   const [label, effect] = state === 'Stopped'
-    ? ['Start', `Its containers start, with revision ${revision}.`]
-    : ['Stop', `${containers(wanted(props.app))} stopped and kept, and so are its volumes. The app does not answer until you start it again.`];
+    ? ['Start', `This starts the containers of revision ${revision}.`]
+    : ['Stop', `This stops ${count(wanted(props.app), 'container')}. Containers and volumes are kept. The app is unavailable until you start it again.`];
   return html`
     <${ConfirmButton} label=${label} name="${label} ${name}" title="${label} ${name}?" effect=${effect} danger=${label === 'Stop'}
       run=${() => post(props, label.toLowerCase())} />`;

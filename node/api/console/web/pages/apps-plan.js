@@ -1,4 +1,4 @@
-// What a dry run says, as `piccolo deploy --dry-run` prints it.
+// Renders the result of a dry run, like `piccolo deploy --dry-run`.
 import { html, State, Table, Words } from '../ui.js';
 
 const tones = { starts: 'ok', stops: 'idle', replaces: 'busy', moves: 'busy', waits: 'warn' };
@@ -23,17 +23,17 @@ export const Notes = ({ notes }) => notes?.length > 0 && html`
     <ul>${notes.map((text) => html`<li><${Words} text=${text} /></li>`)}</ul>
   </div>`;
 
-const nothing = (d) => (d.changed ? 'No instance would start, stop or move.' : `App ${d.app} runs like this already: nothing would change.`);
+const nothing = (d) => (d.changed ? 'No instance would start, stop or move.' : `App ${d.app} is up to date: nothing would change.`);
 
 export const Plan = ({ deployment }) => html`
-  <${Table} caption="The plan" rows=${steps(deployment)} empty=${nothing(deployment)} columns=${[
-    { title: 'What', cell: (s) => s.what },
+  <${Table} caption="Plan" rows=${steps(deployment)} empty=${nothing(deployment)} columns=${[
+    { title: 'Instance', cell: (s) => s.what },
     { title: 'Change', cell: (s) => html`<${State} value=${s.change} tone=${tones[s.change]} />` },
     { title: 'Node', cell: (s) => s.node },
-    { title: 'Why', cell: (s) => s.why && html`<${Words} text=${s.why} />` },
+    { title: 'Reason', cell: (s) => s.why && html`<${Words} text=${s.why} />` },
   ]} />`;
 
-// ShortPlan fits into a dialog.
+// ShortPlan is a compact plan for dialogs.
 export function ShortPlan({ deployment }) {
   const all = steps(deployment);
   if (!all.length) return html`<p>${nothing(deployment)}</p>`;

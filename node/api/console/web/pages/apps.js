@@ -1,4 +1,4 @@
-// The list of apps, and one app.
+// The app list and the app detail page.
 import { may, useCluster, useLoad } from '../state.js';
 import { announce, appState, html, link, Loading, Page, Problem, Section, size, State, Table, Time, useEffect, useState, useStyle, useTick, Words } from '../ui.js';
 import { appPath, Restart, RollBack, Scale, StopOrStart } from './apps-changes.js';
@@ -8,7 +8,7 @@ import { visible } from './logs-text.js';
 const total = (list, number) => list.reduce((sum, item) => sum + number(item), 0);
 const reason = (text) => text && html`<small><${Words} text=${text} /></small>`;
 
-// useStats returns a function that gives the figures of the containers that a test accepts.
+// useStats returns a function that returns the usage of the containers matching a predicate.
 function useStats() {
   const { containers } = useCluster();
   const running = containers.filter((c) => c.state === 'running').length;
@@ -16,7 +16,7 @@ function useStats() {
   return (accepts) => (data ?? []).filter((c) => c.stats && accepts(c)).map((c) => c.stats);
 }
 
-const figures = (statsOf) => [
+const usageColumns = (statsOf) => [
   { title: 'CPU', class: 'num', cell: (row) => (statsOf(row).length ? `${total(statsOf(row), (s) => s.cpu_percent).toFixed(1)} %` : null) },
   { title: 'Memory', class: 'num', cell: (row) => (statsOf(row).length ? size(total(statsOf(row), (s) => s.memory_bytes)) : null) },
 ];
@@ -27,26 +27,26 @@ function List() {
   const deploy = may('apps:write');
   return html`
     <${Page} title="Apps" actions=${deploy && html`<a class="button primary" href="#/deploy">Deploy an app</a>`}>
-      <${Table} caption="Apps" rows=${synced ? apps : undefined} empty="There is no app yet${deploy ? ': deploy a Compose file to make one' : ''}." columns=${[
+      <${Table} caption="Apps" rows=${synced ? apps : undefined} empty="No apps found.${deploy ? ' Deploy a Compose file to create one.' : ''}" columns=${[
         { title: 'App', cell: (a) => html`<a href=${link('apps', a.name)}>${a.name}</a>` },
         { title: 'State', cell: (a) => html`<${State} value=${appState(a)} />${reason(a.reason)}` },
         { title: 'Services', cell: (a) => html`<div class="row">${a.services.map((s) => html`<span class="tag">${s.name} ${s.good}/${s.wanted}</span>`)}</div>` },
-        ...figures((a) => stats((c) => c.labels?.['io.piccolo.app'] === a.name)),
+        ...usageColumns((a) => stats((c) => c.labels?.['io.piccolo.app'] === a.name)),
         { title: 'Revision', class: 'num', cell: (a) => html`${a.revision} <span class="muted">· <${Time} value=${a.created_at} /></span>` },
       ]} />
     <//>`;
 }
 
 function summary({ name, state, revision, running_revision: good, services }) {
-  const well = `${total(services, (s) => s.good)} of ${total(services, (s) => s.wanted)} instances are well`;
+  const ready = `${total(services, (s) => s.good)} of ${total(services, (s) => s.wanted)} instances are ready`;
   return {
-    Running: `App ${name} is running: revision ${revision}, ${well}.`,
+    Running: `App ${name} is running: revision ${revision}, ${ready}.`,
     Stopped: `App ${name} is stopped.`,
-    Deploying: `Revision ${revision} is being deployed: ${well}.`,
-    RollingBack: `Revision ${revision} failed, and revision ${good} comes back: ${well}.`,
-    RolledBack: `Revision ${revision} failed, and revision ${good} serves again.`,
-    Paused: `Revision ${revision} failed: ${well}.`,
-  }[state] ?? `App ${name}: ${well}.`;
+    Deploying: `Revision ${revision} is being deployed: ${ready}.`,
+    RollingBack: `Revision ${revision} failed and is being rolled back to revision ${good}: ${ready}.`,
+    RolledBack: `Revision ${revision} failed and was rolled back to revision ${good}.`,
+    Paused: `Revision ${revision} failed: ${ready}.`,
+  }[state] ?? `App ${name}: ${ready}.`;
 }
 
 function Status({ app }) {
@@ -57,7 +57,7 @@ function Status({ app }) {
     <div class="notice ${tone}" id="app-status">
       <p><strong>${text}</strong></p>
       ${app.reason && html`<p><${Words} text=${app.reason} /></p>`}
-      ${app.log?.length > 0 && html`<p>The last lines of what failed:</p><pre>${app.log.map(visible).join('\n')}</pre>`}
+      ${app.log?.length > 0 && html`<p>Last log lines of the failed instance:</p><pre>${app.log.map(visible).join('\n')}</pre>`}
       ${['RolledBack', 'Paused'].includes(app.state) && may('apps:write', app.name) && html`<p>Fix the cause and <a href="#/deploy">deploy it again</a>.</p>`}
       ${app.unreachable?.map((line) => html`<p>${line}</p>`)}
     </div>`;
@@ -68,7 +68,7 @@ const Addresses = ({ endpoints }) => endpoints?.length > 0 && html`
     <ul class="addresses">${endpoints.map((e) => html`
       <li class="card">
         ${/^https?:\/\//.test(e.url) ? html`<a href=${e.url} target="_blank" rel="noopener noreferrer">${e.url}<span class="sr-only"> (opens a new tab)</span></a>` : html`<strong>${e.url}</strong>`}
-        <small>${e.service} on ${e.node_name || 'every board'}${e.silent?.length > 0 && ` but ${e.silent.join(', ')}`}</small>
+        <small>${e.service} on ${e.node_name || 'every node'}${e.silent?.length > 0 && ` except ${e.silent.join(', ')}`}</small>
         ${reason(e.hint)}
       </li>`)}
     </ul>
@@ -88,14 +88,14 @@ function Services({ app, serving, onDone }) {
     <${Section} title="Services">
       <${Table} caption="Services" rows=${app.services} columns=${[
         { title: 'Service', cell: (s) => s.name },
-        { title: 'Well', class: 'num', cell: (s) => `${s.good} of ${s.wanted}${s.mode === 'global' ? ', one on each node' : ''}` },
+        { title: 'Ready', class: 'num', cell: (s) => `${s.good} of ${s.wanted}${s.mode === 'global' ? ', one per node' : ''}` },
         { title: 'Image', cell: (s) => html`<span class="mono" title=${s.image}>${s.image.split('@')[0]}</span>` },
         (logs || write) && { title: 'Actions', class: 'row-actions', cell: actions },
       ]} />
     <//>`;
 }
 
-// The slot of a global service is its node's id, which the node's name says better.
+// instanceName omits the slot of a global service: it is the node ID, and the table already shows the node.
 const instanceName = (i) => (i.slot === i.node ? i.service : `${i.service}/${i.slot}`);
 
 function Instances({ app, instances }) {
@@ -110,11 +110,11 @@ function Instances({ app, instances }) {
     </div>`;
   return html`
     <${Section} title="Instances">
-      <${Table} caption="Instances" rows=${instances} rowKey=${(i) => `${i.node}/${i.id}`} empty="The app has no instance." columns=${[
+      <${Table} caption="Instances" rows=${instances} rowKey=${(i) => `${i.node}/${i.id}`} empty="The app has no instances." columns=${[
         { title: 'Instance', cell: (i) => html`${instanceName(i)} <small>revision ${i.revision}</small>` },
         { title: 'State', cell: (i) => html`<${State} value=${i.state} /> ${new Date(i.since) > 0 && html`<span class="muted"><${Time} value=${i.since} /></span>`}${reason(i.reason)}` },
         { title: 'Node', class: 'nowrap', cell: (i) => i.node_name && html`<a href=${link('nodes', i.node_name)}>${i.node_name}</a>` },
-        ...figures((i) => stats((c) => c.node === i.node && c.name === i.id)),
+        ...usageColumns((i) => stats((c) => c.node === i.node && c.name === i.id)),
         { title: 'Restarts', class: 'num', cell: (i) => String(i.restarts) },
         (logs || exec) && { title: 'Actions', class: 'row-actions', cell: actions },
       ]} />
@@ -122,13 +122,13 @@ function Instances({ app, instances }) {
 }
 
 function Revisions({ app, revisions, onDone }) {
-  const role = (r) => (r.revision === app.running_revision ? (r.revision === app.revision ? 'current' : 'last that was well') : r.revision === app.revision && 'wanted');
+  const role = (r) => (r.revision === app.running_revision ? (r.revision === app.revision ? 'current' : 'last healthy') : r.revision === app.revision && 'desired');
   return html`
     <${Section} title="Revisions">
       <${Table} caption="Revisions" rows=${revisions} rowKey=${(r) => r.revision} columns=${[
         { title: 'Revision', class: 'nowrap', cell: (r) => html`${r.revision} ${role(r) && html`<span class="tag">${role(r)}</span>`}` },
         { title: 'Reason', cell: (r) => r.reason },
-        { title: 'Made', cell: (r) => html`<${Time} value=${r.created_at} /> <span class="muted">by ${r.by}</span>` },
+        { title: 'Created', cell: (r) => html`<${Time} value=${r.created_at} /> <span class="muted">by ${r.by}</span>` },
         { title: 'Images', cell: (r) => [...new Set(r.services.map((s) => shortImage(s.spec.image)))].join(', ') },
         may('apps:write', app.name) && {
           title: 'Actions', class: 'row-actions',
@@ -142,7 +142,7 @@ function App({ name }) {
   const cluster = useCluster();
   const live = cluster.apps.find((a) => a.name === name);
   const instances = cluster.instances.filter((i) => i.app === name);
-  // The stream has no addresses and no revisions: they are loaded again when it shows a change.
+  // The stream omits addresses and revisions, so refetch them when the app changes.
   const detail = useLoad(appPath(name), [live?.generation, instances.map((i) => i.node + i.state).join(), useTick(15000)]);
   const revisions = useLoad(live ? `${appPath(name)}/revisions` : null, [live?.revision]);
   const [notes, setNotes] = useState(history.state?.notes); // from the deploy page

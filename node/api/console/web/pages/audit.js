@@ -1,10 +1,10 @@
-// Who changed what, and whether that record is complete.
+// The audit log and its verification.
 import { call } from '../api.js';
 import { useCluster, useLoad } from '../state.js';
 import { Field, html, Loading, Page, Problem, State, Table, useState } from '../ui.js';
 import { filled, Filter, LimitField, limitOf, SinceField, Stamp, useOutcome, useRecordsStyle, useSince } from './records.js';
 
-// The audit has a node's id, and people know its name.
+// Resource adds the node's name if the resource is a node ID.
 function Resource({ resource }) {
   const node = useCluster().nodes.find((n) => n.id === resource);
   return node ? html`${node.name} <small>${resource}</small>` : resource;
@@ -13,18 +13,18 @@ function Resource({ resource }) {
 const columns = [
   { title: 'Time', class: 'stamp', cell: (e) => html`<${Stamp} value=${e.at} />` },
   { title: 'No.', class: 'tight num', cell: (e) => e.sequence },
-  { title: 'Who', class: 'word', cell: (e) => html`${e.principal}${e.from && html`<small>from ${e.from}</small>`}` },
-  { title: 'What', class: 'word', cell: (e) => e.operation || e.action },
-  { title: 'Of', class: 'word', cell: (e) => e.resource && html`<${Resource} resource=${e.resource} />` },
+  { title: 'User', class: 'word', cell: (e) => html`${e.principal}${e.from && html`<small>from ${e.from}</small>`}` },
+  { title: 'Operation', class: 'word', cell: (e) => e.operation || e.action },
+  { title: 'Resource', class: 'word', cell: (e) => e.resource && html`<${Resource} resource=${e.resource} />` },
   { title: 'Outcome', class: 'word', cell: (e) => (e.outcome.length > 16 ? e.outcome : html`<${State} value=${e.outcome} tone=${{ ok: 'ok', denied: 'bad' }[e.outcome] ?? 'warn'} />`) },
 ];
 
 function verdictOf({ first, last, hash, problems }) {
-  if (problems?.length) return [html`<p><strong>The audit is not complete.</strong></p><ul>${problems.map((p) => html`<li>${p}</li>`)}</ul>`, 'bad'];
-  if (!last) return ['The audit has no numbered entry yet.'];
+  if (problems?.length) return [html`<p><strong>The audit log failed verification.</strong></p><ul>${problems.map((p) => html`<li>${p}</li>`)}</ul>`, 'bad'];
+  if (!last) return ['The audit log has no numbered entries yet.'];
   return [html`
-    <p><strong>Entries ${first} to ${last} are complete.</strong> The last one has the hash <code>${hash}</code>.</p>
-    <p>Keep the hash somewhere else: only that, or <code>piccolo audit export</code>, shows if root on a master writes a new chain.</p>`];
+    <p><strong>Entries ${first} to ${last} are intact.</strong> The hash of the last entry is <code>${hash}</code>.</p>
+    <p>Store this hash, or the output of <code>piccolo audit export</code>, outside the cluster. Without it you cannot detect that root on a master has rewritten the log.</p>`];
 }
 
 export default function Audit({ query }) {
@@ -48,11 +48,11 @@ export default function Audit({ query }) {
   };
   const actions = html`<button aria-disabled=${check.busy ? 'true' : null} onClick=${verify}>Verify</button>`;
   return html`
-    <${Page} title="Audit" lead="Changes and refused attempts, newest first. Verify checks that no entry is missing or was changed." actions=${actions}>
+    <${Page} title="Audit" lead="Changes and denied requests, newest first. Verify checks for missing or modified entries." actions=${actions}>
       ${verdict}
       <${Problem} error=${check.error ?? error} />
       <${Filter} page="audit">
-        <${Field} label="User or key" name="user" defaultValue=${user} placeholder="Anybody" autocapitalize="none" autocomplete="off" />
+        <${Field} label="User or key" name="user" defaultValue=${user} placeholder="Any user" autocapitalize="none" autocomplete="off" />
         <${Field} label="App" name="app" defaultValue=${app} placeholder="Any app" autocapitalize="none" autocomplete="off" />
         <${SinceField} query=${query} />
         <${LimitField} query=${query} />
@@ -61,7 +61,7 @@ export default function Audit({ query }) {
       <div class="stack">
         <p class="muted" role="status">${data && `${data.length === limit ? 'The newest ' : ''}${data.length} ${data.length === 1 ? 'entry' : 'entries'}.`}</p>
         ${styled ? (data || !error) && html`
-          <${Table} caption="Audit" columns=${columns} rows=${data && [...data].reverse()} empty="The audit has no such entry." />` : html`<${Loading} />`}
+          <${Table} caption="Audit" columns=${columns} rows=${data && [...data].reverse()} empty="No matching audit entries found." />` : html`<${Loading} />`}
       </div>
     <//>`;
 }

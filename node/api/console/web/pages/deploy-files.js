@@ -1,10 +1,10 @@
-// What the deploy page uploads: the files that somebody chose or dropped, as {path, file}.
+// Collects the chosen or dropped files for upload, as {path, file}.
 import { size } from '../ui.js';
 
 const SKIPPED = new Set(['.git', '.hg', '.svn', '.idea', '.vscode', '.venv', 'node_modules', '__pycache__', '.DS_Store', 'Thumbs.db']);
 const STANDARD_NAMES = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml'];
 const MAX_FILES = 500;
-const SMALLER = 'Choose a folder with only the Compose file and the files that it names, or use `piccolo deploy`.';
+const SMALLER = 'Choose a folder with only the Compose file and the files it references, or use `piccolo deploy`.';
 
 const invalid = (detail, hint) => ({ kind: 'invalid', detail, hint });
 const tooMany = () => invalid(`The folder has more than ${MAX_FILES} files.`, SMALLER);
@@ -21,7 +21,7 @@ export function chosen(input) {
   return { files, skipped };
 }
 
-// dropped lists the files of a drop. It must be called during the event: the browser empties the items after it.
+// dropped lists the files of a drop event. Call it during the event: the browser clears the items afterward.
 export async function dropped(transfer) {
   const files = [], skipped = new Set(), queue = [];
   for (const item of transfer.items) {
@@ -44,7 +44,7 @@ export async function dropped(transfer) {
   return { files, skipped };
 }
 
-// checkSize refuses files that are over the limit, by their sizes alone.
+// checkSize returns the total size of files without reading them, and throws if it exceeds the limit.
 export function checkSize(files, limit) {
   if (files.length > MAX_FILES) throw tooMany();
   const total = files.reduce((sum, f) => sum + f.file.size, 0);
@@ -52,14 +52,14 @@ export function checkSize(files, limit) {
   const largest = files.reduce((a, b) => (b.file.size > a.file.size ? b : a));
   throw {
     kind: 'too-large', hint: SMALLER,
-    detail: `That is ${size(total)}, and an upload may have ${size(limit)}. The largest file is ${largest.path} with ${size(largest.file.size)}.`,
+    detail: `The upload is ${size(total)}, but the limit is ${size(limit)}. The largest file is ${largest.path} (${size(largest.file.size)}).`,
   };
 }
 
-// readProject checks a list and copies its files into memory, so that what is deployed is what was planned.
-// Its `main` is empty where the files have a standard name: the master then merges the override file, too.
+// readProject validates the files and copies them into memory, so that the deployed files match the plan.
+// The result's `main` is empty for a standard file name, which makes the master merge the override file too.
 export async function readProject({ files, skipped }, limit) {
-  if (!files.length) throw invalid('There is no file in that.', 'Choose a Compose file, or the folder that has it.');
+  if (!files.length) throw invalid('No files found.', 'Choose a Compose file, or the folder that contains it.');
   const top = files[0].path.split('/')[0];
   const folder = files.every((f) => f.path.startsWith(top + '/')) ? top : '';
   if (folder) files = files.map((f) => ({ ...f, path: f.path.slice(folder.length + 1) }));
@@ -67,7 +67,7 @@ export async function readProject({ files, skipped }, limit) {
   const paths = files.map((f) => f.path).sort();
   const candidates = paths.length === 1 ? paths : paths.filter((path) => /\.ya?ml$/i.test(path));
   if (!candidates.length) {
-    throw invalid(`There is no Compose file among these ${paths.length} files.`, 'Its name ends in .yaml or .yml, as compose.yaml does.');
+    throw invalid(`No Compose file found among these ${paths.length} files.`, 'The file name must end in .yaml or .yml, such as compose.yaml.');
   }
   const standard = STANDARD_NAMES.find((name) => paths.includes(name));
   const copies = await Promise.all(files.map(async (f) => ({ path: f.path, file: new Blob([await f.file.arrayBuffer()]) })));
@@ -75,14 +75,14 @@ export async function readProject({ files, skipped }, limit) {
   return { folder, files: copies, bytes, skipped: [...skipped].sort(), candidates, standard, main };
 }
 
-// defaultName is the folder's name as Compose makes it an app's, unless the files name the app themselves.
+// defaultName derives the app name from the folder name, as Compose does. It returns '' if the files set a name.
 export async function defaultName({ folder, files, main, standard }) {
   const text = (path) => files.find((f) => f.path === path)?.file.text() ?? '';
   if (/^["']?name["']?\s*:/m.test(await text(main || standard)) || /^\s*(export\s+)?COMPOSE_PROJECT_NAME\s*=/m.test(await text('.env'))) return '';
   return folder.toLowerCase().replace(/[^a-z0-9_-]/g, '').replace(/^[_-]+/, '');
 }
 
-// quotedLines are the lines of the files that a message names as FILE:LINE.
+// quotedLines returns the source lines that a message references as FILE:LINE.
 export async function quotedLines(message, files) {
   const quotes = new Map();
   for (const [, path, number] of [...message.matchAll(/([^\s:]+):(\d+)/g)].slice(0, 10)) {

@@ -1,4 +1,4 @@
-// Deploy a Compose file: choose it, see the plan, confirm.
+// The deploy page: choose a Compose file, review the plan, confirm.
 import { call } from '../api.js';
 import { useSession } from '../state.js';
 import { count, Field, html, link, Page, Problem, size, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
@@ -9,12 +9,12 @@ const EXAMPLE = 'services:\n  web:\n    image: nginx\n    ports: ["8080:80"]';
 
 const notesOf = ({ notes, deployment }) => [...new Set([...(notes ?? []), ...(deployment.notes ?? [])])];
 
-// A folder's name goes with the folder: else the next file would replace that app.
+// keptName drops an app name derived from a folder. Otherwise the next file would replace that app.
 const keptName = ({ project, name }) => (project?.folder ? '' : name);
 
 function filesOf({ project, text }) {
   if (project) return project.files;
-  if (!text.trim()) throw { detail: 'There is no Compose file yet.', hint: 'Paste one, or choose its file or folder.' };
+  if (!text.trim()) throw { detail: 'No Compose file provided.', hint: 'Paste a Compose file, or choose a file or folder.' };
   return [{ path: 'compose.yaml', file: new Blob([text]) }];
 }
 
@@ -27,11 +27,11 @@ function upload(input, limit, dryRun) {
   return call('POST', `/console/deploy?${new URLSearchParams(query)}`, form);
 }
 
-// What somebody has typed and not deployed outlives a visit to another page, and a session that ends.
+// drafts keeps undeployed input across page changes and expired sessions.
 const drafts = new Map();
 
-// useDeploy has the input, and the outcome of the newest step: {busy}, {plan} or {error, quotes}.
-// Each edit withdraws the plan, so that only what was shown can be deployed.
+// useDeploy holds the input and the outcome of the latest step: {busy}, {plan} or {error, quotes}.
+// Each edit discards the plan, so that only a reviewed plan can be deployed.
 function useDeploy({ upload_limit: limit, user, role }) {
   const owner = `${role} ${user}`;
   const [input, setInput] = useState(drafts.get(owner) ?? { text: '', name: '', env: '', project: null });
@@ -77,7 +77,7 @@ function useDeploy({ upload_limit: limit, user, role }) {
   };
 }
 
-// useDrop takes files that are dropped anywhere: beside a drop zone the browser would leave the console to show them.
+// useDrop accepts files dropped anywhere on the page. Otherwise the browser would navigate to a file that misses the drop zone.
 function useDrop(onFiles) {
   const [over, setOver] = useState(false);
   useEffect(() => {
@@ -98,7 +98,7 @@ function Chooser({ label, id, onFiles, ...attributes }) {
   const input = useRef();
   const onChange = ({ target }) => {
     if (target.files.length) onFiles(chosen(target));
-    target.value = ''; // the same file can be chosen again after it was mended
+    target.value = ''; // allow choosing the same file again after it is fixed
   };
   return html`
     <button type="button" onClick=${() => input.current.click()}>${label}</button>
@@ -111,7 +111,7 @@ function Project({ input, edit }) {
   const forget = () => { document.querySelector('.drop button').focus(); edit({ project: null, name: keptName(input) }); };
   return html`
     <div class="section-head">
-      <p><strong>${folder || main || standard}</strong> <span class="muted">${count(files.length, 'file')}, ${size(bytes)}${skipped.length > 0 && `; left out: ${skipped.join(', ')}`}</span></p>
+      <p><strong>${folder || main || standard}</strong> <span class="muted">${count(files.length, 'file')}, ${size(bytes)}${skipped.length > 0 && `; skipped: ${skipped.join(', ')}`}</span></p>
       <button type="button" class="small" onClick=${forget}>Paste a file instead</button>
     </div>
     ${files.length > 1 && html`<details><summary>Files to upload</summary><ul class="mono">${files.map((f) => html`<li>${f.path}</li>`)}</ul></details>`}
@@ -137,18 +137,18 @@ function Outcome({ outcome: { plan, busy, error, quotes }, deploy }) {
   if (!plan) return null;
   const { app, missing } = plan.deployment;
   const lack = missing?.length > 0 && {
-    detail: `App ${app} needs what is not in the cluster: ${missing.join(', ')}.`,
-    hint: 'Make it with `piccolo secret create` or `piccolo config create`, then show the plan again.',
+    detail: `App ${app} requires secrets or configs that do not exist: ${missing.join(', ')}.`,
+    hint: 'Create them with `piccolo secret create` or `piccolo config create`, then show the plan again.',
   };
   return html`
     <section>
-      <h2 tabindex="-1" ref=${heading} id="plan">The plan for ${app}</h2>
+      <h2 tabindex="-1" ref=${heading} id="plan">Plan for ${app}</h2>
       <${Plan} deployment=${plan.deployment} />
       <${Notes} notes=${notesOf(plan)} />
       ${lack ? html`<${Problem} error=${lack} />` : html`
         <div class="actions">
           <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>
-          <span class="muted">Nothing has changed yet. What the plan does not name goes on running.</span>
+          <span class="muted">Nothing has changed yet. Instances that are not in the plan keep running.</span>
         </div>`}
     </section>`;
 }
@@ -161,10 +161,10 @@ export default function Deploy() {
   const bind = (name) => ({ name, value: input[name], autocapitalize: 'off', autocomplete: 'off', spellcheck: false, onInput: (e) => edit({ [name]: e.target.value }) });
   const submit = (event) => { event.preventDefault(); if (!outcome.busy) plan(); };
   return html`
-    <${Page} title="Deploy" lead="Run a Compose file on the cluster, or update what runs. You see the plan first.">
+    <${Page} title="Deploy" lead="Create or update an app from a Compose file. You can review the plan first.">
       <form class="card stack" onSubmit=${submit}>
         <div class="drop ${over ? 'over' : ''}">
-          <p>Drop a Compose file or its folder here <small>At most ${size(session.upload_limit)}. Choose the folder if the file names other files.</small></p>
+          <p>Drop a Compose file or its folder here <small>At most ${size(session.upload_limit)}. Choose the folder if the file references other files.</small></p>
           <div class="actions">
             <${Chooser} label="Choose files" id="choose-files" multiple onFiles=${open} />
             <${Chooser} label="Choose a folder" id="choose-folder" webkitdirectory onFiles=${open} />
@@ -172,10 +172,10 @@ export default function Deploy() {
         </div>
         ${input.project ? html`<${Project} input=${input} edit=${edit} />` : html`
           <${Field} label="Or paste a Compose file"><textarea rows="11" wrap="off" placeholder=${EXAMPLE} ...${bind('text')} /><//>`}
-        <${Field} label="Name of the app" hint="Leave it empty if the file has a name. An app of that name is updated." ...${bind('name')} />
+        <${Field} label="App name" hint="Leave empty if the file sets a name. An existing app with this name is updated." ...${bind('name')} />
         <details>
           <summary>Variables</summary>
-          <${Field} label="Variables for the file" hint="One NAME=value on each line, as in .env."><textarea rows="3" ...${bind('env')} /><//>
+          <${Field} label="Variables for the file" hint="One NAME=value per line, as in .env."><textarea rows="3" ...${bind('env')} /><//>
         </details>
         <div class="actions">
           <button type="submit" class=${outcome.plan ? '' : 'primary'} aria-disabled=${outcome.busy ? 'true' : null}>${outcome.busy && !outcome.plan ? 'Reading…' : 'Show the plan'}</button>

@@ -1,4 +1,4 @@
-// What the containers of an app or a service write, or one container.
+// The logs of an app, a service or a container.
 import { lines } from '../api.js';
 import { now, useCluster, useConnection } from '../state.js';
 import { count, Field, html, link, Page, Problem, useEffect, useLayoutEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
@@ -6,15 +6,15 @@ import { clipped, pattern, visible } from './logs-text.js';
 
 const MAX_LINES = 1000;
 const RETRY_AFTER = 3000;
-const SINCE = [['', 'Any time'], ['10', '10 minutes ago'], ['60', '1 hour ago'], ['1440', '1 day ago'], ['time', 'A time…']];
+const SINCE = [['', 'Any time'], ['10', '10 minutes ago'], ['60', '1 hour ago'], ['1440', '1 day ago'], ['time', 'Custom time…']];
 
-// sourceOf keeps of a query what says whose log it is.
+// sourceOf extracts the log source from a query.
 function sourceOf(query) {
   const names = query.get('container') ? ['node', 'container'] : ['app', 'service'];
   return query.get(names[0]) ? Object.fromEntries(names.map((name) => [name, query.get(name)]).filter(([, value]) => value)) : null;
 }
 
-// The filter is in the address too, so that it outlives a reload and the move to another master.
+// The filter is also stored in the URL, so that it survives a reload or a failover.
 const filterOf = (query) => ({
   since: SINCE.find(([value]) => value === query.get('since'))?.[0] ?? '', time: query.get('time') ?? '', search: query.get('search') ?? '', follow: query.get('follow') !== '0',
 });
@@ -26,7 +26,7 @@ function addressOf(source, { follow, ...texts }) {
 
 const nameOf = ({ app, service, node, container }) => (container ? `${container} on ${node}` : [app, service].filter(Boolean).join('/'));
 
-// A search reads all lines since the time, and keeps the newest that match.
+// pathOf returns the API path. A search requests all lines since the start time, and the page filters them.
 function pathOf({ node, container, ...app }, { since, time, search, follow }) {
   const query = new URLSearchParams({ ...app, follow: Number(follow), tail: search ? -1 : MAX_LINES });
   const from = new Date(since === 'time' ? time : now() - since * 60000);
@@ -49,11 +49,11 @@ function Line({ line: { time, stream, text, writer, hue }, found }) {
     </div>`;
 }
 
-// instant is a time of the API as a text that sorts, with the nanoseconds that a Date lacks.
+// instant converts an API timestamp to a sortable string, keeping the nanoseconds that Date drops.
 const instant = (time) => `${new Date(time).toISOString().slice(0, 19)}.${(/\.(\d+)/.exec(time)?.[1] ?? '').padEnd(9, '0')}`;
 
-// newLines returns a test for the lines of one reading that earlier readings did not have.
-// newest has, for each container, the time of its last line and how many lines had that time.
+// newLines returns a predicate that rejects lines already received on an earlier connection.
+// newest maps each container to its last timestamp and the number of lines with that timestamp.
 function newLines(newest) {
   const before = structuredClone(newest);
   return ({ node, container, time }) => {
@@ -68,9 +68,9 @@ function newLines(newest) {
 
 const isTemporary = (error) => ['disconnected', 'unavailable'].includes(error?.kind);
 
-// useLog reads a log, and again if the connection breaks while it follows. The lines that it
-// has stay then: they may be the last ones of a board that is lost.
-// Each row is made once, so that a new line does not draw the others again.
+// useLog reads a log, and reconnects if the connection breaks while following. Existing lines
+// are kept, because they may be the last output of a lost node.
+// Each row is created once, so that a new line does not re-render the others.
 function useLog(source, filter) {
   const [log, setLog] = useState({ rows: [] });
   useEffect(() => {
@@ -119,9 +119,9 @@ function Log({ source, filter }) {
   const toEnd = () => { box.current.scrollTop = box.current.scrollHeight; };
   useLayoutEffect(() => { if (atEnd) toEnd(); }, [rows]);
   const onScroll = ({ target: t }) => setAtEnd(t.scrollHeight - t.scrollTop - t.clientHeight < 40);
-  const amount = `${full ? 'The newest ' : ''}${count(rows.length, 'line')}${filter.search ? ` with “${filter.search}”` : ''}.`;
-  const state = filter.follow ? (ended ? 'The log has ended.' : 'New lines appear as they come.') : !ended && 'Reading…';
-  // A stream also breaks while the board answers; if it does not, the banner says so.
+  const amount = `${full ? 'The newest ' : ''}${count(rows.length, 'line')}${filter.search ? ` matching “${filter.search}”` : ''}.`;
+  const state = filter.follow ? (ended ? 'The log has ended.' : 'New lines appear automatically.') : !ended && 'Reading…';
+  // A stream can break while the node is reachable. If the node is unreachable, the banner reports it.
   const { lostSince } = useConnection();
   const interrupted = filter.follow && (error ? error.kind === 'disconnected' : !ended && lostSince);
   return html`
@@ -129,7 +129,7 @@ function Log({ source, filter }) {
     <div class="stack">
       <div class="log" role="log" aria-live="off" aria-label="Log of ${nameOf(source)}" tabindex="0" ref=${box} onScroll=${onScroll}>${rows}</div>
       <div class="section-head log-foot">
-        <p class="muted" id="log-status"><span role=${filter.follow ? null : 'status'}>${amount}</span> ${interrupted ? 'The connection broke: the page keeps trying.' : !error && state}</p>
+        <p class="muted" id="log-status"><span role=${filter.follow ? null : 'status'}>${amount}</span> ${interrupted ? 'Connection lost. Reconnecting…' : !error && state}</p>
         ${!atEnd && html`<button class="small" onClick=${() => { toEnd(); box.current.focus(); }}>Go to the newest line</button>`}
       </div>
     </div>`;
@@ -145,7 +145,7 @@ function SourceField({ source }) {
   const option = (s) => html`<option key=${link('logs', s)} value=${link('logs', s)} selected=${link('logs', s) === value}>${nameOf(s)}</option>`;
   const listed = groups.some(([, sources]) => sources.some((s) => link('logs', s) === value));
   return html`
-    <${Field} label="Log of">
+    <${Field} label="Source">
       <select name="source" onChange=${(e) => location.replace(e.target.value)}>
         ${!listed && (source ? option(source) : html`<option value=${value} selected>Choose…</option>`)}
         ${groups.map(([label, sources]) => html`<optgroup key=${label} label=${label}>${sources.map(option)}</optgroup>`)}

@@ -12,7 +12,7 @@ function List({ nodes, site }) {
   const severalSites = new Set(rows?.map(siteOf)).size > 1;
   return html`
     <${Page} title=${site ? `Nodes at site ${site}` : 'Nodes'} back=${site && { href: '#/topology', label: 'Topology' }}>
-      <${Table} caption="Nodes" rows=${rows} empty="No node is there." columns=${[
+      <${Table} caption="Nodes" rows=${rows} empty="No nodes found." columns=${[
         { title: 'Name', cell: (n) => html`<${NodeLink} name=${n.name} /> <small>${n.ip}</small>` },
         { title: 'State', cell: (n) => html`<${NodeState} node=${n} /> <small>${n.reasons.join(', ')}</small>` },
         { title: 'Role', cell: (n) => roleOf(n, status?.self.leader) },
@@ -23,7 +23,7 @@ function List({ nodes, site }) {
     <//>`;
 }
 
-// DrainEffect says what maintenance does to the instances that are on the node now.
+// DrainEffect describes how maintenance affects the node's current instances.
 function DrainEffect({ node, nodes, instances }) {
   const volumes = useLoad('/volumes').data ?? [];
   const bound = (i) => i.slot === node.id || volumes.some((v) => v.node === node.id && !v.floating && v.used_by?.includes(i.id));
@@ -32,47 +32,47 @@ function DrainEffect({ node, nodes, instances }) {
   const [stopping, moving] = [working.filter(bound), working.filter((i) => !bound(i))];
   const elsewhere = nodes.some((n) => n.id !== node.id && n.status === 'Ready');
   return html`
-    <p>${node.name} goes into maintenance and gets no work until you resume it.</p>
+    <p>${node.name} enters maintenance and receives no instances until you resume it.</p>
     <ul>
-      ${!working.length && html`<li>No instance of an app runs on it now.</li>`}
+      ${!working.length && html`<li>No instances are running on this node.</li>`}
       ${moving.length > 0 && html`<li>${elsewhere
-        ? html`<strong>Moves to other nodes:</strong> ${names(moving)}. What is pinned to this node stops instead.`
-        : html`<strong>Has nowhere to go,</strong> since no other node is Ready: ${names(moving)}.`}</li>`}
-      ${stopping.length > 0 && html`<li><strong>Stops here,</strong> since it has a volume here or runs once on each node: ${names(stopping)}. Its data stay.</li>`}
-      ${node.role === 'master' && html`<li>It stays a master.</li>`}
-      <li>Containers that you started yourself with Podman go on running.</li>
+        ? html`<strong>Moves to other nodes:</strong> ${names(moving)}. Services pinned to this node stop instead.`
+        : html`<strong>Cannot move,</strong> because no other node is Ready: ${names(moving)}.`}</li>`}
+      ${stopping.length > 0 && html`<li><strong>Stops:</strong> ${names(stopping)}. Global services and services with a volume on this node cannot move. Their data is kept.</li>`}
+      ${node.role === 'master' && html`<li>The node remains a master.</li>`}
+      <li>Containers started directly with Podman keep running.</li>
     </ul>`;
 }
 
-// StatusButton offers the one change that the node's state allows. It stays one button, so that it keeps the focus.
+// StatusButton offers the one transition that the node's state allows. It is a single button so that it keeps the focus.
 function StatusButton({ node, nodes, instances }) {
   const change = {
-    Pending: { label: 'Approve', to: 'Initializing', effect: `${node.name} at ${node.ip} becomes a member of the cluster, and gets work and the secrets of that work.` },
-    Maintenance: { label: 'Resume', to: 'Ready', effect: `${node.name} leaves maintenance and gets work again. What stopped because it is bound to this node starts again.` },
+    Pending: { label: 'Approve', to: 'Initializing', effect: `${node.name} at ${node.ip} joins the cluster and can receive instances and their secrets.` },
+    Maintenance: { label: 'Resume', to: 'Ready', effect: `${node.name} leaves maintenance and can receive instances again. Stopped instances that are bound to this node restart.` },
   }[node.status] ?? { label: 'Drain', to: 'Maintenance', effect: html`<${DrainEffect} node=${node} nodes=${nodes} instances=${instances} />` };
   if (!may('nodes:write') || ['Initializing', 'Terminating'].includes(node.status)) return null;
   return html`<${ConfirmButton} label=${change.label} title="${change.label} ${node.name}?" effect=${change.effect}
     run=${() => call('PATCH', `/nodes/${encodeURIComponent(node.id)}`, { status: change.to })} />`;
 }
 
-const Refuse = ({ node }) => node.status === 'Pending' && may('nodes:write') && html`
-  <${ConfirmButton} label="Refuse" title="Refuse ${node.name}?" danger
-    effect="${node.name} at ${node.ip} does not become a member. If you do not know this board, end the join token that it has: \`piccolo token ls\`, \`piccolo token rm\`."
+const Reject = ({ node }) => node.status === 'Pending' && may('nodes:write') && html`
+  <${ConfirmButton} label="Reject" title="Reject ${node.name}?" danger
+    effect="${node.name} at ${node.ip} will not join the cluster. If you do not recognize this board, revoke its join token with \`piccolo token ls\` and \`piccolo token rm\`."
     run=${() => call('DELETE', `/nodes/${encodeURIComponent(node.id)}`).then(() => location.replace(back.href))} />`;
 
 function Troubles({ node }) {
   const { status, alerts } = useCluster();
   const advice = status?.advice.filter((line) => line.startsWith(`${node.name} is `)) ?? [];
   const others = [
-    ...(node.degraded ?? []).map((l) => `${l.from} gets no answer from ${l.to}, although both are alive: check the network and the firewalls between them.`),
-    ...alerts.filter((a) => a.node === node.id).map((a) => (a.hint ? `${a.message}. Try: ${a.hint}` : a.message)),
+    ...(node.degraded ?? []).map((l) => `${l.from} cannot reach ${l.to}, although both are up: check the network and firewalls between them.`),
+    ...alerts.filter((a) => a.node === node.id).map((a) => (a.hint ? `${a.message}. Hint: ${a.hint}` : a.message)),
     node.apply_error,
   ].filter(Boolean);
   if (!advice.length && !others.length) return null;
   return html`<div class="notice ${node.status === 'NotReady' ? 'bad' : 'warn'}">${[...advice, ...others].map((line) => html`<p><${Words} text=${line} /></p>`)}</div>`;
 }
 
-function Figures({ node }) {
+function Metrics({ node }) {
   const { data, error } = useLoad('/usage?last=1h', [useTick(30000)]);
   const { figures = {}, step_seconds: step } = data?.find((history) => history.node === node.id) ?? {};
   const percent = (value) => `${Math.round(value)} %`;
@@ -87,15 +87,15 @@ function Figures({ node }) {
     ['disk_written', 'Written', rate],
   ].filter(([key]) => figures[key]?.some((value) => value !== null));
   if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
-  if (!charts.length) return html`<p class="empty">No figures yet: a master keeps those that it has heard since it started.</p>`;
-  const finished = (values) => (values.at(-1) === null ? values.slice(0, -1) : values); // the last step may have only begun
+  if (!charts.length) return html`<p class="empty">No metrics yet. A master keeps only the metrics received since it started.</p>`;
+  const finished = (values) => (values.at(-1) === null ? values.slice(0, -1) : values); // the last interval may be incomplete
   const covered = 1000 * step * figures[charts[0][0]].length;
   return html`
     <div class="charts">${charts.map(([key, title, format, max]) => html`<${Chart} key=${key} title=${title} values=${finished(figures[key])} format=${format} max=${max} />`)}</div>
-    ${covered < 55 * 60000 && html`<small>The charts cover ${span(covered)}: this master has no older figures of the node.</small>`}`;
+    ${covered < 55 * 60000 && html`<small>The charts cover ${span(covered)}: this master has no older metrics for the node.</small>`}`;
 }
 
-// toolsColumn has the links to a container's logs and terminal. describe(row) is {container, app, running}.
+// toolsColumn links to a container's logs and terminal. describe(row) returns {container, app, running}.
 const toolsColumn = (node, describe) => (may('logs:read') || may('containers:exec')) && {
   title: 'Open',
   cell(row) {
@@ -110,7 +110,7 @@ function Work({ node, instances }) {
   const others = useCluster().containers.filter((c) => c.node === node.id && !instances.some((i) => i.id === c.name));
   return html`
     <${Section} title="Instances">
-      <${Table} caption="Instances on ${node.name}" rows=${instances} empty="No app has an instance on this node." columns=${[
+      <${Table} caption="Instances on ${node.name}" rows=${instances} empty="No instances on this node." columns=${[
         { title: 'Instance', cell: (i) => html`<a href=${link('apps', i.app)}>${i.app}/${i.service}${i.slot === node.id ? '' : `/${i.slot}`}</a> <small>${i.image}</small>` },
         { title: 'State', cell: (i) => html`<${State} value=${i.state} /> <small><${Words} text=${i.reason} /></small>` },
         { title: 'Since', cell: (i) => html`<${Time} value=${i.since} />` },
@@ -137,12 +137,12 @@ function About({ node }) {
       ['Site', html`<a href=${link('nodes', { site: siteOf(node) })}>${siteOf(node)}</a>${node.link && ` (${node.link})`}`],
       ['Labels', labels.length ? html`<div class="row">${labels.map(([key, value]) => html`<span class="tag">${key}=${value}</span>`)}</div>` : 'none'],
       ['Role', node.role_reason],
-      ['Board', [platform.model, `${count(resources.cpu, 'processor')}, ${size(resources.memory * 2 ** 20)} memory, ${resources.disk} GB disk`].filter(Boolean).join(': ')],
+      ['Hardware', [platform.model, `${count(resources.cpu, 'CPU')}, ${size(resources.memory * 2 ** 20)} memory, ${resources.disk} GB disk`].filter(Boolean).join(': ')],
       ['System', `${platform.os}/${platform.arch}${platform.variant ?? ''} ${platform.kernel ?? ''}`],
-      ['Up for', usage && span(1000 * usage.uptime_seconds)],
+      ['Uptime', usage && span(1000 * usage.uptime_seconds)],
       ['Version', node.version],
       ['Last heartbeat', node.last_heartbeat && html`<${Time} value=${node.last_heartbeat} />`],
-      [node.status === 'Pending' ? 'Asked to join' : 'Joined', html`<${Time} value=${node.created_at} />`],
+      [node.status === 'Pending' ? 'Join requested' : 'Joined', html`<${Time} value=${node.created_at} />`],
     ]} /></div>`;
 }
 
@@ -150,16 +150,16 @@ function One({ id, nodes }) {
   const cluster = useCluster();
   const node = nodes?.find((n) => n.name === id || n.id === id) ?? nodes?.find((n) => n.former_names?.includes(id));
   if (!node) {
-    const error = { detail: 'this cluster has no such node', hint: 'it may have been removed; the list shows the nodes that it has' };
+    const error = { detail: 'node not found', hint: 'the node may have been removed: see the Nodes page' };
     return html`<${Page} title=${id} back=${back}>${nodes ? html`<${Problem} error=${error} />` : html`<${Loading} />`}<//>`;
   }
   const instances = cluster.instances.filter((i) => i.node === node.id);
   const facts = [roleOf(node, cluster.status?.self.leader), ...node.reasons].join(' · ');
   return html`
-    <${Page} title=${node.name} back=${back} actions=${html`<${StatusButton} node=${node} nodes=${nodes} instances=${instances} /><${Refuse} node=${node} />`}
+    <${Page} title=${node.name} back=${back} actions=${html`<${StatusButton} node=${node} nodes=${nodes} instances=${instances} /><${Reject} node=${node} />`}
       lead=${html`<${NodeState} node=${node} /> ${facts} · changed <${Time} value=${node.status_since} />`}>
       <${Troubles} node=${node} />
-      <${Section} title="The last hour"><${Figures} node=${node} /><//>
+      <${Section} title="Last hour"><${Metrics} node=${node} /><//>
       <${Work} node=${node} instances=${instances} />
       <${Section} title="About"><${About} node=${node} /><//>
     <//>`;

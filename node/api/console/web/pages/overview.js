@@ -7,27 +7,27 @@ const maxOutages = 3;
 const inTrouble = (app) => ['warn', 'bad'].includes(toneOf(app.state)) || app.state === 'RollingBack';
 const are = (list, noun, state) => list.length > 0 && `${list.length === 1 ? `${list[0].name} is` : `${list.length} ${noun}s are`} ${state}`;
 
-// verdict is the answer to "is all well?", with the findings that lead to it.
+// verdict summarizes the cluster's health and lists the findings behind the summary.
 function verdict({ status, nodes, apps, alerts, lostSince, stale }) {
-  if (lostSince) return { tone: 'idle', title: 'The state is not known', findings: ['this page has no connection to the cluster'] };
+  if (lostSince) return { tone: 'idle', title: 'Cluster state unknown', findings: ['this page has no connection to the cluster'] };
   const serious = alerts.filter((alert) => alert.severity !== 'info');
   const down = nodes.filter((node) => node.status === 'NotReady');
   const impact = status.down ?? [];
   const findings = [
     ...impact.slice(0, maxOutages),
-    impact.length > maxOutages && `${impact.length} services are down in all`,
-    stale && 'nothing can be changed',
-    status.self.mode !== 'Online' && `${status.self.name}, which answers, is ${status.self.mode}`,
+    impact.length > maxOutages && `${impact.length} services are down in total`,
+    stale && 'changes are not possible',
+    status.self.mode !== 'Online' && `${status.self.name}, which serves this page, is ${status.self.mode}`,
     are(down, 'node', 'NotReady'),
     are(nodes.filter(isDegraded), 'node', 'degraded'),
     are(nodes.filter((node) => node.status === 'Pending'), 'node', 'waiting for approval'),
-    are(apps.filter(inTrouble), 'app', 'not as wanted'),
+    are(apps.filter(inTrouble), 'app', 'unhealthy'),
     serious.length > 0 && count(serious.length, 'alert'),
   ].filter(Boolean);
-  if (stale || impact.length || down.length || serious.some((alert) => alert.severity === 'error')) return { tone: 'bad', title: 'Something is wrong', findings };
-  if (findings.length) return { tone: 'warn', title: 'Something needs attention', findings };
+  if (stale || impact.length || down.length || serious.some((alert) => alert.severity === 'error')) return { tone: 'bad', title: 'The cluster has errors', findings };
+  if (findings.length) return { tone: 'warn', title: 'The cluster needs attention', findings };
   const resting = are(nodes.filter((node) => node.status === 'Maintenance'), 'node', 'in maintenance');
-  return { tone: 'ok', title: 'All is well', findings: [`${count(nodes.filter((n) => n.status === 'Ready').length, 'node')} Ready`, resting, 'no warnings'].filter(Boolean) };
+  return { tone: 'ok', title: 'The cluster is healthy', findings: [`${count(nodes.filter((n) => n.status === 'Ready').length, 'node')} Ready`, resting, 'no warnings'].filter(Boolean) };
 }
 
 const Verdict = ({ tone, title, findings, advice, from }) => html`
@@ -46,7 +46,7 @@ const Alerts = ({ alerts }) => html`
         <${State} value=${alert.severity} />
         <div>
           <p><strong>${alert.node_name || 'cluster'}:</strong> <${Words} text=${alert.message} /></p>
-          ${alert.hint && html`<p class="muted">Try: <${Words} text=${alert.hint} /></p>`}
+          ${alert.hint && html`<p class="muted">Hint: <${Words} text=${alert.hint} /></p>`}
         </div>
         <small><${Time} value=${alert.raised_at} /></small>
       </li>`)}
@@ -54,7 +54,7 @@ const Alerts = ({ alerts }) => html`
   <//>`;
 
 function Apps({ apps }) {
-  if (!apps.length) return html`<p class="empty">Nothing is deployed yet. ${may('apps:write') && html`<a href="#/deploy">Deploy an app</a>`}</p>`;
+  if (!apps.length) return html`<p class="empty">No apps are deployed. ${may('apps:write') && html`<a href="#/deploy">Deploy an app</a>`}</p>`;
   return html`
     <ul class="card list">${apps.map((app) => html`
       <li key=${app.name}><div><a href=${link('apps', app.name)}>${app.name}</a> <small>${app.reason || count(app.services.length, 'service')}</small></div><${State} value=${appState(app)} /></li>`)}
@@ -70,7 +70,7 @@ const Self = ({ self }) => html`
     ['Plan', self.plan_trouble],
     ['Stopped locally', self.stopped_locally?.join(', ')],
     ['Version', `${self.version}, up ${span(1000 * (self.up_seconds ?? 0))}`],
-    ['Flash', self.flash_mb_per_day > 0 && `${self.flash_mb_per_day.toFixed(1)} MB/day written to its disks`],
+    ['Disk writes', self.flash_mb_per_day > 0 && `${self.flash_mb_per_day.toFixed(1)} MB/day`],
     ['Memory', self.memory_overhead > 0 && `${self.memory_overhead} MB for piccolo and Podman`],
   ]} /></div>`;
 
@@ -99,6 +99,6 @@ export default function Overview() {
         <//>
         <${Section} title="Apps"><${Apps} apps=${apps} /><//>
       </div>
-      <${Section} title="Answered by"><${Self} self=${self} /><//>
+      <${Section} title="Served by"><${Self} self=${self} /><//>
     <//>`;
 }

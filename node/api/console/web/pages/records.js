@@ -1,10 +1,10 @@
-// What the pages for events, alerts, users and the audit share.
+// Components shared by the events, alerts, users and audit pages.
 import { now } from '../state.js';
 import { Field, html, link, useEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
 
 export const useRecordsStyle = () => useStyle('pages/records.css');
 
-// Select is a labelled choice among [value, text] pairs. A value that is not among them is added.
+// Select is a labeled drop-down of [value, text] pairs. An unlisted initial value is added as an option.
 export function Select({ label, hint, name, options, initial = options[0][0], onChange }) {
   const all = options.some(([value]) => value === initial) ? options : [...options, [initial, initial]];
   return html`
@@ -19,7 +19,7 @@ export const named = (things) => things.map(({ name }) => [name, name]);
 
 export const filled = (entries) => Object.fromEntries([...entries].filter(([, value]) => value));
 
-// Filter keeps its fields in the page's address, so that a link shows the same.
+// Filter stores its fields in the URL, so that links preserve the filter.
 export function Filter({ page, children }) {
   const apply = (event) => {
     event.preventDefault();
@@ -32,14 +32,14 @@ const spans = [['', 'Any time'], ['10m', '10 minutes ago', 10], ['1h', '1 hour a
 
 export const SinceField = ({ query }) => html`<${Select} label="Since" name="since" options=${spans} initial=${query.get('since') ?? ''} />`;
 
-// useSince is the time that SinceField names. It stays the same while the choice does.
+// useSince returns the time selected in SinceField. The value is stable until the selection changes.
 export function useSince(query) {
   const minutes = spans.find(([value]) => value === query.get('since'))?.[2];
   return useMemo(() => minutes && new Date(now() - minutes * 60000).toISOString(), [minutes]);
 }
 
 export const LimitField = ({ query }) => html`
-  <${Select} label="Show" name="limit" options=${[['', 'The newest 100'], ['1000', 'The newest 1000']]} initial=${limitOf(query) > 100 ? '1000' : ''} />`;
+  <${Select} label="Show" name="limit" options=${[['', 'Newest 100'], ['1000', 'Newest 1000']]} initial=${limitOf(query) > 100 ? '1000' : ''} />`;
 
 export const limitOf = (query) => (query.get('limit') === '1000' ? 1000 : 100);
 
@@ -47,19 +47,19 @@ const clock = new Intl.DateTimeFormat(undefined, { month: 'short', day: 'numeric
 
 export const Stamp = ({ value }) => html`<time datetime=${value} title=${new Date(value).toLocaleString()}>${clock.format(new Date(value))}</time>`;
 
-// Outcome gets the focus, since the button that led to it may be gone.
+// Outcome takes the focus, because the button that triggered it may have been removed.
 function Outcome({ content, tone }) {
   const box = useRef();
   useEffect(() => box.current.focus(), [content]);
   return html`<div class="notice outcome ${tone}" role="status" tabindex="-1" ref=${box}>${content}</div>`;
 }
 
-// useOutcome returns a notice, and report(content, tone), which says there what a change has done.
+// useOutcome returns a notice, and report(content, tone), which shows the result of an action in that notice.
 export function useOutcome() {
   const [outcome, setOutcome] = useState();
   const report = (content, tone = 'ok') => setOutcome(content && { content: typeof content === 'string' ? html`<p>${content}</p>` : content, tone });
   return [outcome && html`<${Outcome} ...${outcome} />`, report];
 }
 
-// actionsColumn is a table's last column, of buttons.
+// actionsColumn returns a table column for buttons.
 export const actionsColumn = (cell) => ({ title: 'Actions', class: 'tight', cell });

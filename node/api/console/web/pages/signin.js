@@ -15,7 +15,7 @@ const Certificate = () => html`
     <div class="stack">
       <p>The cluster signs its own certificates. On a laptop, <code>piccolo ui</code> opens this page without a warning.</p>
       <p>On a phone, <a href="ca.crt" download="piccolo-ca.crt">download the cluster's CA certificate</a> on a network that you trust, and install it.
-        The phone then trusts whatever the cluster signs.</p>
+        The phone then trusts every certificate that the cluster signs.</p>
       <p><strong>Android:</strong> Settings, Security, Install a certificate, CA certificate.</p>
       <p><strong>iPhone:</strong> install the profile in Settings, then turn it on under General, About, Certificate Trust Settings.</p>
     </div>

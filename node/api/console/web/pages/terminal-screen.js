@@ -3,12 +3,12 @@ import { proof } from '../api.js';
 import { Terminal } from '../vendor/xterm.js';
 import { FitAddon } from '../vendor/xterm-fit.js';
 
-// A browser cannot slow a WebSocket down, so output beyond this that is not drawn yet is dropped.
+// Browsers apply no backpressure to WebSockets, so unrendered output beyond this limit is dropped.
 const MAX_BACKLOG = 4 << 20;
 const MAX_FRAME = 16 << 10;
 
-// allowStyles lets xterm.js style itself under the content policy, until the returned function is called. It makes
-// <style> elements, which need the nonce, and gives 24-bit colours by style attributes, which only the CSSOM may set.
+// allowStyles lets xterm.js apply styles under the content security policy, and returns an undo function. xterm.js creates
+// <style> elements, which need the nonce, and sets 24-bit colors in style attributes, which must go through the CSSOM.
 function allowStyles() {
   const nonce = document.querySelector('meta[name="style-nonce"]').content;
   function setAttribute(name, value) {
@@ -24,13 +24,13 @@ function allowStyles() {
   return () => delete document.createElement;
 }
 
-// openScreen draws a terminal into parent, and keeps it as large as that is.
+// openScreen creates a terminal that fills parent and resizes with it.
 export function openScreen(parent) {
   const restore = allowStyles();
   const term = new Terminal({
     fontFamily: 'ui-monospace, Menlo, Consolas, "DejaVu Sans Mono", monospace', fontSize: parent.clientWidth < 500 ? 12 : 14,
     scrollback: 2000, minimumContrastRatio: 4.5, theme: { background: '#11151c', foreground: '#e6e9ef' },
-    linkHandler: { activate() {} }, // a container's output opens no page
+    linkHandler: { activate() {} }, // never open links from container output
   });
   const fit = new FitAddon();
   term.loadAddon(fit);
@@ -43,8 +43,8 @@ export function openScreen(parent) {
   return { term, close() { observer.disconnect(); term.dispose(); restore(); } };
 }
 
-// connect runs a command on the screen. It reports {open}, then once {exit}, {error} or {broken}, and returns the
-// function that hangs up.
+// connect runs a command in the terminal. It reports {open}, then one of {exit}, {error} or {broken}. It returns a
+// function that disconnects.
 export function connect(term, { node, container, command }, report) {
   const query = new URLSearchParams([...command.map((word) => ['command', word]), ['rows', term.rows], ['cols', term.cols], ['proof', proof()]]);
   const path = `/api/v1/nodes/${encodeURIComponent(node)}/containers/${encodeURIComponent(container)}/terminal?${query}`;
@@ -72,7 +72,7 @@ export function connect(term, { node, container, command }, report) {
       term.write(new Uint8Array(data), () => { backlog -= data.byteLength; });
     } else if (!dropping) {
       dropping = true;
-      term.write('\r\n[piccolo: output came too fast, and some is left out]\r\n');
+      term.write('\r\n[piccolo: output arrived too fast and was partly dropped]\r\n');
     }
   };
   return () => {

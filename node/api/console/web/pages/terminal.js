@@ -1,9 +1,9 @@
-// A terminal in a container, as `piccolo exec -it` opens one.
+// A terminal in a container, like `piccolo exec -it`.
 import { mayEnter, useCluster } from '../state.js';
 import { Field, html, link, Loading, Page, Problem, State, Table, useEffect, useRef, useState, useStyle } from '../ui.js';
 import { connect, openScreen } from './terminal-screen.js';
 
-// The keys that a phone's keyboard lacks: label, name, and what they send. Arrows have their last letter only.
+// Keys missing from phone keyboards: label, name, and the sequence to send. Arrow keys list only the final letter.
 const KEYS = [['Esc', null, '\x1b'], ['Tab', null, '\t'], ['Ctrl-C', null, '\x03'], ['Ctrl-D', null, '\x04'],
   ['←', 'Left', 'D'], ['↓', 'Down', 'B'], ['↑', 'Up', 'A'], ['→', 'Right', 'C']];
 const READER = 'piccolo.terminal.screenReader';
@@ -24,13 +24,13 @@ function Keys({ term }) {
 
 function problemOf({ error, broken, exit }, container) {
   if (error) return error;
-  if (broken) return { detail: `There is no connection to ${container}.`, hint: 'Check that it runs and that its node is Ready, then connect again.' };
+  if (broken) return { detail: `No connection to ${container}.`, hint: 'Check that the container is running and its node is Ready, then reconnect.' };
   return exit === 127 && { detail: 'The command was not found.', hint: 'Some images have no shell: try another command.' };
 }
 
 function Progress({ state: { open, exit, error, broken } }) {
   if (open) return html`<${State} value="Connected" />`;
-  if (exit !== undefined) return html`<${State} value="Ended with exit code ${exit}" tone=${exit ? 'warn' : 'idle'} />`;
+  if (exit !== undefined) return html`<${State} value="Exited with code ${exit}" tone=${exit ? 'warn' : 'idle'} />`;
   return html`<${State} value=${error || broken ? 'Disconnected' : 'Connecting'} tone=${error || broken ? 'bad' : 'busy'} />`;
 }
 
@@ -38,7 +38,7 @@ function Session({ node, container, followed }) {
   const box = useRef();
   const [term, setTerm] = useState();
   const [text, setText] = useState('sh');
-  // A link from another site starts nothing by itself, also not after the sign-in that it leads to.
+  // A link from another site must not start a command, even after the user signs in.
   const [command, setCommand] = useState(followed && navigator.userActivation?.hasBeenActive ? ['sh'] : null);
   const [state, setState] = useState({});
   const [reader, setReader] = useState(() => !!localStorage.getItem(READER));
@@ -66,7 +66,7 @@ function Session({ node, container, followed }) {
   return html`
     <form class="row" onSubmit=${submit}>
       <${Field} label="Command" name="command" required pattern=".*\\S.*" autocapitalize="off" value=${text} onInput=${(e) => setText(e.target.value)} />
-      <button id="connect" class=${state.open ? '' : 'primary'}>${state.open ? 'Start again' : 'Connect'}</button>
+      <button id="connect" class=${state.open ? '' : 'primary'}>${state.open ? 'Restart' : 'Connect'}</button>
     </form>
     <${Problem} error=${problemOf(state, container)} />
     <div class="stack">
@@ -78,7 +78,7 @@ function Session({ node, container, followed }) {
         <${Keys} term=${term} />
       </div>
       <div class="screen"><div ref=${box} /></div>
-      <p class="muted" id="terminal-help">Shift+Tab leaves the terminal. The audit has who ran which program, never what you type.</p>
+      <p class="muted" id="terminal-help">Shift+Tab leaves the terminal. The audit log records who ran which program, but not what you type.</p>
     </div>`;
 }
 
@@ -87,7 +87,7 @@ function Containers() {
   const rows = containers.filter((c) => c.state === 'running' && mayEnter(c.labels?.['io.piccolo.app']));
   return html`
     <${Page} title="Terminal" lead="Choose a container.">
-      <${Table} caption="Containers" rows=${synced ? rows : undefined} empty="No container runs." columns=${[
+      <${Table} caption="Containers" rows=${synced ? rows : undefined} empty="No running containers." columns=${[
         { title: 'Container', cell: (c) => html`<a href=${link('terminal', { node: c.node_name, container: c.name })}>${c.name}</a>` },
         { title: 'Node', cell: (c) => c.node_name },
         { title: 'Image', cell: (c) => c.image },

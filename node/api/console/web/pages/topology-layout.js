@@ -1,6 +1,6 @@
-// Where the topology's picture has its parts, in pixels: text is never scaled, rows wrap.
-// Each group is a frame with rows of cards. Two rows share a bus between them, each card
-// has a cable to its bus, and a trunk on the left joins the buses if there are several.
+// Lays out the topology diagram in pixels. Rows wrap, so text is never scaled.
+// Each group is a frame with rows of cards. Each pair of rows shares a bus, each card
+// has a cable to its bus, and a trunk on the left joins multiple buses.
 
 export const cardHeight = 74;
 const cable = 34;
@@ -12,7 +12,7 @@ const chunks = (list, size) => Array.from({ length: Math.ceil(list.length / size
 // rowsOf wraps a tier into rows of about equal length.
 const rowsOf = (tier, columns) => (tier.length ? chunks(tier, Math.ceil(tier.length / Math.ceil(tier.length / columns))) : []);
 
-// layout places groups [{title, tiers: [[card]]}]; each tier begins a new row.
+// layout positions groups [{title, tiers: [[card]]}]; each tier starts a new row.
 export function layout(groups, width) {
   const margin = 2 * gap;
   const room = width - margin - gap;
@@ -47,13 +47,13 @@ export function layout(groups, width) {
   });
   const joined = buses.length > 1;
   const beside = Math.min(...cards.map((card) => card.x)) - 2 * margin;
-  const trunkX = groups.every((group) => margin + 10 * group.title.length < beside) ? beside : gap; // not through a heading
+  const trunkX = groups.every((group) => margin + 10 * group.title.length < beside) ? beside : gap; // avoid crossing a heading
   const wires = buses.map((bus) => `M${joined ? trunkX : bus.from - 24} ${bus.y}H${bus.to + 24}`);
   if (joined) wires.push(`M${trunkX} ${buses[0].y}V${buses.at(-1).y}`);
   return { frames, cards, wires: wires.join(''), height: y - gap + 1 };
 }
 
-// arc is the path of a bad link between two cards, clear of their cables.
+// arc returns the SVG path of a degraded link between two cards, avoiding their cables.
 export function arc(a, b) {
   const [from, to] = a.y < b.y || (a.y === b.y && a.x < b.x) ? [a, b] : [b, a];
   if (from.y === to.y) {

@@ -7,7 +7,7 @@ const back = { href: '#/topology', label: 'Topology' };
 const connection = (cluster) => (cluster.connected ? 'Connected' : 'Disconnected');
 
 function roundTrip(measured) {
-  if (!measured.round_trip_ms) return 'no answer';
+  if (!measured.round_trip_ms) return 'no response';
   return `${measured.round_trip_ms.toFixed(1)} ms`;
 }
 
@@ -26,7 +26,7 @@ const clusterCard = (cluster, href, role) => ({
   state: connection(cluster), tone: cluster.connected ? 'ok' : 'bad', cable: cluster.connected ? 'whole' : 'cut',
 });
 
-// groupsOf orders the picture: the parent, the sites with masters, the other sites, the children.
+// groupsOf returns the diagram's groups in order: the parent, sites with masters, other sites, children.
 function groupsOf(nodes, leader, links, { parent, children }) {
   const sites = [...new Set(nodes.map(siteOf))].sort().map((site) => ({
     title: `Site ${site}`, href: link('nodes', { site }),
@@ -40,10 +40,10 @@ function groupsOf(nodes, leader, links, { parent, children }) {
   ].filter(Boolean);
 }
 
-// badLinks lists each link once, although both of its ends have it.
+// badLinks returns the degraded links without duplicates, since both ends report each link.
 const badLinks = (nodes) => [...new Map(nodes.flatMap((n) => n.degraded ?? []).map((l) => [`${l.from} ${l.to}`, l])).values()];
 
-// shorten cuts out the middle, since boards' names tend to differ at the end.
+// shorten elides the middle of text, because node names tend to differ at the end.
 function shorten(text, pixels) {
   const letters = [...text];
   const fit = Math.floor(pixels / 9.2);
@@ -90,7 +90,7 @@ function Picture({ groups, bad }) {
   const inside = (frame) => cards.filter((card) => card.y > frame.y && card.y < frame.y + frame.height);
   return html`
     <div class="picture" ref=${box}>${width > 0 && html`
-      <svg width=${width} height=${height} role="group" aria-label="The cluster's sites, boards and links">
+      <svg width=${width} height=${height} role="group" aria-label="The cluster's sites, nodes and links">
         ${frames.map((frame) => html`<rect class="frame" x=".5" y=${frame.y} width=${width - 1} height=${frame.height} rx="10" />`)}
         <path class="wires" d=${wires} />
         ${cards.map((card) => html`<${Cable} key=${card.key} card=${card} />`)}
@@ -104,16 +104,16 @@ function Picture({ groups, bad }) {
 }
 
 const Legend = () => html`
-  <ul class="legend" aria-label="Legend">${[['whole', 'reached'], ['weak', 'degraded'], ['cut', 'lost']].map(([kind, word]) => html`
+  <ul class="legend" aria-label="Legend">${[['whole', 'reachable'], ['weak', 'degraded'], ['cut', 'lost']].map(([kind, word]) => html`
     <li><svg width="30" height="12" class="cable ${kind}" aria-hidden="true"><path d="M0 6h30" />${kind === 'cut' && html`<path class="cross" d="M10 1l10 10m0-10-10 10" />`}</svg>${word}</li>`)}
   </ul>`;
 
-// Links has the picture's links in words, and opens their ends.
+// Links lists the diagram's links in a table.
 function Links({ links, bad, error }) {
   if (!links.length && !bad.length && !error) return null;
   const failing = (l) => bad.some((b) => b.from === l.from && b.to === l.to);
   const rows = [...bad, ...links.filter((l) => !failing(l)).sort((a, b) => a.to.localeCompare(b.to, 'en', { numeric: true }))];
-  const state = (l) => (!l.round_trip_ms ? ['No answer', 'bad'] : l.loss_percent ? [`${l.loss_percent} % lost`, 'warn'] : ['Answers', 'ok']);
+  const state = (l) => (!l.round_trip_ms ? ['No response', 'bad'] : l.loss_percent ? [`${l.loss_percent} % loss`, 'warn'] : ['Reachable', 'ok']);
   return html`
     <${Section} title="Links">
       <${Problem} error=${error} />
@@ -133,8 +133,8 @@ function Cluster({ related }) {
   if (!nodes || !styled) return html`<${Page} title="Topology"><${Loading} /><//>`;
   const links = probe.data ?? [];
   const bad = badLinks(nodes);
-  const lead = [count(nodes.length, 'board'), count(nodes.filter((n) => n.role === 'master').length, 'master'), count(new Set(nodes.map(siteOf)).size, 'site')];
-  const shown = (error) => (error?.kind === 'disconnected' ? null : error); // the banner says that
+  const lead = [count(nodes.length, 'node'), count(nodes.filter((n) => n.role === 'master').length, 'master'), count(new Set(nodes.map(siteOf)).size, 'site')];
+  const shown = (error) => (error?.kind === 'disconnected' ? null : error); // already shown in the banner
   return html`
     <${Page} title="Topology" lead=${lead.join(' · ')} actions=${html`<${Legend} />`}>
       <${Picture} groups=${groupsOf(nodes, leader, links, related.data ?? { children: [] })} bad=${bad} />
@@ -147,7 +147,7 @@ const Parent = ({ parent }) => html`
   <${Page} title=${parent.name} back=${back} lead="The parent of this cluster">
     <div class="card"><${Facts} items=${[
       ['State', html`<${State} value=${connection(parent)} /> <${Words} text=${parent.trouble} />`],
-      ['Calls this one', parent.as],
+      ['Registered as', parent.as],
       ['Joined', html`<${Time} value=${parent.joined_at} />`],
     ]} /></div>
   <//>`;
@@ -159,16 +159,16 @@ function Child({ child }) {
     <${Page} title=${child.name} back=${back} lead="A child of this cluster">
       <div class="card"><${Facts} items=${[
         ['State', html`<${State} value=${connection(child)} />`],
-        ['Last heard', child.as_of && html`<${Time} value=${child.as_of} />: what follows is from then`],
+        ['Last seen', child.as_of && html`<${Time} value=${child.as_of} /> (the data below is from that time)`],
         ['Version', version],
         ['Joined', html`<${Time} value=${child.joined_at} />`],
         ['Labels', Object.entries(child.labels ?? {}).map((pair) => pair.join('=')).join(', ')],
       ]} /></div>
-      <${Section} title="Nodes"><${Table} caption="Its nodes" rows=${nodes} columns=${[
+      <${Section} title="Nodes"><${Table} caption="Nodes of the child cluster" rows=${nodes} columns=${[
         name, { title: 'Role', cell: (n) => n.role }, { title: 'State', cell: (n) => html`<${State} value=${n.status} />` }]} /><//>
-      <${Section} title="Apps"><${Table} caption="Its apps" rows=${apps} columns=${[
+      <${Section} title="Apps"><${Table} caption="Apps of the child cluster" rows=${apps} columns=${[
         name, { title: 'State', cell: (a) => html`<${State} value=${a.state} /><small>${a.reason}</small>` }]} /><//>
-      <${Section} title="Alerts"><${Table} caption="Its worst alerts" rows=${alerts} columns=${[
+      <${Section} title="Alerts"><${Table} caption="Most severe alerts of the child cluster" rows=${alerts} columns=${[
         { title: 'Severity', cell: (a) => html`<${State} value=${a.severity} />` },
         { title: 'Message', cell: (a) => `${a.node || 'cluster'}: ${a.message}` },
         { title: 'Raised', cell: (a) => html`<${Time} value=${a.raised_at} />` }]} /><//>
@@ -176,7 +176,7 @@ function Child({ child }) {
 }
 
 export default function Topology({ id }) {
-  // The list of clusters names the apps of all, so a role that is limited to some may not read it.
+  // The cluster list includes the names of all apps, so app-scoped roles may not read it.
   const limited = useSession().apps?.length > 0;
   const related = useLoad(limited && !id ? null : '/clusters', [useTick(5000), useCluster().topology]);
   if (!id) return html`<${Cluster} related=${related} />`;
@@ -184,6 +184,6 @@ export default function Topology({ id }) {
   const child = children?.find((c) => c.name === id);
   if (child) return html`<${Child} child=${child} />`;
   if (parent && id === '(parent)') return html`<${Parent} parent=${parent} />`;
-  const error = related.error ?? (children && { detail: 'this cluster has no such parent or child', hint: 'the topology shows those that it has' });
+  const error = related.error ?? (children && { detail: 'cluster not found', hint: 'see the Topology page for the parent and child clusters' });
   return html`<${Page} title=${id} back=${back}>${error ? html`<${Problem} error=${error} />` : html`<${Loading} />`}<//>`;
 }

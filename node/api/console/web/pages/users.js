@@ -1,20 +1,20 @@
-// Users and keys. Those with the role admin are only listed: root on a master changes them.
+// Users and keys. Those with the admin role are read-only here: only root on a master can change them.
 import { call } from '../api.js';
 import { may, now, useLoad } from '../state.js';
 import { ConfirmButton, count, Field, html, Loading, Page, Problem, Section, State, Table, Time, useRef, useState } from '../ui.js';
 import { actionsColumn, Select, useOutcome, useRecordsStyle } from './records.js';
 
 const roles = [
-  ['viewer', 'Reads, but no logs and no configs.'],
-  ['operator', 'Also reads those, deploys, scales and restarts, but nothing that reaches into a board.'],
-  ['metrics', 'Reads figures only.'],
+  ['viewer', 'Read-only access, except to logs and configs.'],
+  ['operator', 'Can also read logs and configs, deploy, scale and restart. No access to the host.'],
+  ['metrics', 'Can read metrics only.'],
 ];
 const lifetimes = [['720h', 'In 30 days'], ['2160h', 'In 90 days'], ['', 'In a year'], ['0s', 'Never']];
 
 const roleOf = ({ role, exec }) => role + (exec ? ' with exec' : '');
 const appsOf = ({ apps }) => apps?.join(', ') || 'all';
 const rightsColumns = [{ title: 'Role', class: 'word', cell: (x) => roleOf(x.rights) }, { title: 'Apps', class: 'word', cell: (x) => appsOf(x.rights) }];
-const buttonsColumn = (buttons) => may('users:write') && actionsColumn((x) => (x.rights.role === 'admin' ? html`<small>only root on a master</small>` : buttons(x)));
+const buttonsColumn = (buttons) => may('users:write') && actionsColumn((x) => (x.rights.role === 'admin' ? html`<small>requires root on a master</small>` : buttons(x)));
 const pathOf = (user) => `/users/${encodeURIComponent(user.name)}`;
 
 function RightsFields({ rights = { role: 'viewer' } }) {
@@ -28,18 +28,18 @@ function RightsFields({ rights = { role: 'viewer' } }) {
           <small id="role-${name}">${meaning}</small>
         </div>`)}
     </fieldset>
-    ${role === 'operator' && html`<label><input type="checkbox" name="exec" defaultChecked=${!!rights.exec} />May run commands in containers</label>`}
-    <${Field} label="Apps" name="apps" defaultValue=${rights.apps?.join(', ') ?? ''} autocapitalize="none" autocomplete="off" hint="Names, with commas between them. Empty for all apps." />`;
+    ${role === 'operator' && html`<label><input type="checkbox" name="exec" defaultChecked=${!!rights.exec} />Can run commands in containers</label>`}
+    <${Field} label="Apps" name="apps" defaultValue=${rights.apps?.join(', ') ?? ''} autocapitalize="none" autocomplete="off" hint="Comma-separated names. Leave empty for all apps." />`;
 }
 
 const rightsOf = (form) => ({ role: form.get('role'), exec: form.has('exec'), apps: [...new Set(form.get('apps').split(/[\s,]+/).filter(Boolean))].sort() });
 
-const NameField = () => html`<${Field} label="Name" name="name" required autocapitalize="none" autocomplete="off" hint="Small letters, digits and hyphens." />`;
+const NameField = () => html`<${Field} label="Name" name="name" required autocapitalize="none" autocomplete="off" hint="Lowercase letters, digits and hyphens." />`;
 
 function AddUser({ done }) {
   const run = async (form) => {
     const user = await call('POST', '/users', { name: form.get('name').trim(), rights: rightsOf(form) });
-    done(`User ${user.name} is made, as ${user.rights.role}. Give them a password for this page, or a key.`);
+    done(`User ${user.name} created with role ${user.rights.role}. Set a password or create a key so they can sign in.`);
   };
   return html`
     <${ConfirmButton} label="Add a user" class="primary" run=${run} effect="The user can sign in once they have a password or a key.">
@@ -51,31 +51,31 @@ function UserButtons({ user, keys, done }) {
   const { name } = user;
   const change = async (form) => {
     const { rights } = await call('PATCH', pathOf(user), { rights: rightsOf(form) });
-    done(`User ${name} is ${roleOf(rights)}; apps: ${appsOf(rights)}.`);
+    done(`User ${name} now has role ${roleOf(rights)}; apps: ${appsOf(rights)}.`);
   };
   const setPassword = async (form) => {
-    if (form.get('password') !== form.get('again')) throw { detail: 'the two passwords differ', hint: 'type the same one in both fields' };
+    if (form.get('password') !== form.get('again')) throw { detail: 'passwords do not match', hint: 'enter the same password in both fields' };
     await call('PATCH', pathOf(user), { password: form.get('password') });
-    done(`User ${name} has a new password.`);
+    done(`Password of user ${name} updated.`);
   };
   const remove = async () => {
     await call('DELETE', pathOf(user));
-    done(`User ${name} is removed.`);
+    done(`User ${name} removed.`);
   };
   const own = keys?.filter((key) => key.of_user && key.name === name).length;
   return html`
     <div class="actions">
-      <${ConfirmButton} label="Change" name="Change ${name}" title="Change the rights of ${name}" run=${change}
-        effect="These rights replace all that ${name} has. The user's keys and sessions have them at once.">
+      <${ConfirmButton} label="Change" name="Change ${name}" title="Change the permissions of ${name}" run=${change}
+        effect="This replaces all permissions of ${name}. The change applies immediately to the user's keys and sessions.">
         <${RightsFields} rights=${user.rights} />
       <//>
       <${ConfirmButton} label="Set password" name="Set password of ${name}" title="Set the password of ${name}" run=${setPassword}
-        effect="${name} can sign in to this page with it. Sessions that began with the old password end.">
+        effect="${name} can sign in to the console with this password. Sessions started with the old password end.">
         <${Field} label="Password" name="password" type="password" required autocomplete="new-password" hint="At least 8 characters." />
-        <${Field} label="Again" name="again" type="password" required autocomplete="new-password" />
+        <${Field} label="Confirm password" name="again" type="password" required autocomplete="new-password" />
       <//>
       <${ConfirmButton} label="Remove" name="Remove ${name}" title="Remove ${name}?" danger run=${remove}
-        effect="${name} is removed${own ? ` with ${count(own, 'key')}` : ''}, and is signed out everywhere. This cannot be undone." />
+        effect="This removes ${name}${own ? ` and ${count(own, 'key')}` : ''}, and ends the user's sessions. This cannot be undone." />
     </div>`;
 }
 
@@ -93,16 +93,16 @@ function Users({ users: { data, error }, keys, changed }) {
     <${Section} title="Users" actions=${may('users:write') && html`<${AddUser} done=${done} />`}>
       ${outcome}
       <${Problem} error=${error} />
-      ${(data || !error) && html`<${Table} caption="Users" columns=${columns} rows=${data} empty="There is no user." />`}
+      ${(data || !error) && html`<${Table} caption="Users" columns=${columns} rows=${data} empty="No users found." />`}
     <//>`;
 }
 
 function KeyFields({ users }) {
   const [user, setUser] = useState('');
-  const owners = users.filter((u) => u.rights.role !== 'admin').map((u) => [u.name, `The user ${u.name}`]);
+  const owners = users.filter((u) => u.rights.role !== 'admin').map((u) => [u.name, `User ${u.name}`]);
   return html`
-    <${Select} label="For" name="user" options=${[['', 'A program, with a role of its own'], ...owners]} onChange=${(e) => setUser(e.target.value)}
-      hint=${user && `It has the rights of ${user}, and ends when that user is removed.`} />
+    <${Select} label="Owner" name="user" options=${[['', 'A program (service key with its own role)'], ...owners]} onChange=${(e) => setUser(e.target.value)}
+      hint=${user && `The key has the permissions of ${user}, and is revoked when that user is removed.`} />
     ${!user && html`<${NameField} /><${RightsFields} />`}
     <div class="row">
       <${Field} label="Description" name="description" autocomplete="off" />
@@ -119,13 +119,13 @@ function NewKey({ made: { id, name, rights, expires_at: expires, token }, onHide
       setCopied('Copied.');
     } catch {
       getSelection().selectAllChildren(secret.current);
-      setCopied('The browser does not let this page copy. The key is selected: copy it yourself.');
+      setCopied('Cannot access the clipboard. The key is selected: copy it manually.');
     }
   };
   return html`
     <div class="stack">
-      <p>Key ${id} for ${name}, as ${rights.role}, ${expires ? `valid until ${new Date(expires).toLocaleString()}` : 'it does not expire'}.${' '}
-        <strong>It is shown this once: keep it secret.</strong></p>
+      <p>Key ${id} for ${name}, role ${rights.role}, ${expires ? `valid until ${new Date(expires).toLocaleString()}` : 'never expires'}.${' '}
+        <strong>The key is shown only once. Keep it secret.</strong></p>
       <pre class="secret" ref=${secret}>${token}</pre>
       <div class="actions"><button onClick=${copy}>Copy the key</button><button onClick=${onHide}>Hide the key</button><span>${copied}</span></div>
     </div>`;
@@ -141,12 +141,12 @@ function Keys({ keys: { data, error, reload }, users }) {
   const create = async (form) => {
     const owner = form.get('user') ? { name: form.get('user') } : { name: form.get('name').trim(), rights: rightsOf(form) };
     const key = await call('POST', '/keys', { ...owner, ttl: form.get('ttl') || undefined, description: form.get('description') });
-    report(html`<${NewKey} key=${key.id} made=${key} onHide=${() => report(`Key ${key.id} is made, and cannot be shown again.`)} />`, 'warn');
+    report(html`<${NewKey} key=${key.id} made=${key} onHide=${() => report(`Key ${key.id} created. It cannot be shown again.`)} />`, 'warn');
     reload();
   };
   const remove = (key) => async () => {
     await call('DELETE', `/keys/${encodeURIComponent(key.id)}`);
-    report(`Key ${key.id} is removed.`);
+    report(`Key ${key.id} removed.`);
     reload();
   };
   const columns = [
@@ -157,17 +157,17 @@ function Keys({ keys: { data, error, reload }, users }) {
     { title: 'Last used', class: 'tight', cell: (k) => (k.last_used ? html`<${Time} value=${k.last_used} />` : 'never') },
     buttonsColumn((k) => html`
       <${ConfirmButton} label="Remove" name="Remove key ${k.id}" title="Remove the key ${k.id} of ${k.name}?" danger run=${remove(k)}
-        effect="The key is worthless at once: whoever uses it is signed out. This cannot be undone." />`),
+        effect="This revokes the key immediately and ends its sessions. This cannot be undone." />`),
   ];
   const actions = may('users:write') && html`
-    <${ConfirmButton} label="Create a key" run=${create} effect="Whoever has the key has its rights. It is shown once, and stored nowhere.">
+    <${ConfirmButton} label="Create a key" run=${create} effect="Anyone who has the key has its permissions. The key is shown only once and is not stored.">
       <${KeyFields} users=${users.data ?? []} />
     <//>`;
   return html`
     <${Section} title="Keys" actions=${actions}>
       ${outcome}
       <${Problem} error=${error} />
-      ${(data || !error) && html`<${Table} caption="Keys" columns=${columns} rows=${data} empty="There is no key." />`}
+      ${(data || !error) && html`<${Table} caption="Keys" columns=${columns} rows=${data} empty="No keys found." />`}
     <//>`;
 }
 
@@ -176,7 +176,7 @@ export default function UsersAndKeys() {
   const users = useLoad('/users');
   const keys = useLoad('/keys');
   return html`
-    <${Page} title="Users and keys" lead="Who may come in, each with a role. Only root on a master makes or changes an admin.">
+    <${Page} title="Users and keys" lead="Each user and key has a role. Only root on a master can create or change an admin.">
       ${styled ? html`
         <${Users} users=${users} keys=${keys} changed=${() => { users.reload(); keys.reload(); }} />
         <${Keys} keys=${keys} users=${users} />` : html`<${Loading} />`}
