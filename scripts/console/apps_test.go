@@ -64,7 +64,7 @@ func TestAppsPage(t *testing.T) {
 	c := start(t, 2)
 	admin := c.as(auth.RoleAdmin)
 	admin.open("#/apps")
-	admin.waitText("There is no app yet")
+	admin.waitText("No apps found")
 	c.deploy(blogApp)
 	c.deploy(meterApp)
 	admin.waitText("web 1/1", "sensor 1/1")
@@ -87,7 +87,7 @@ func TestAppsPage(t *testing.T) {
 		b.check("")
 		for _, page := range []string{"#/deploy", "#/logs?app=blog", "#/terminal"} {
 			b.open(page)
-			b.waitText("Not allowed")
+			b.waitText("Access denied")
 		}
 	})
 	t.Run("operator of one app", func(t *testing.T) { operateOneApp(c.with(t)) })
@@ -95,13 +95,13 @@ func TestAppsPage(t *testing.T) {
 
 func changeAppByKeyboard(c *cluster, b *browser) {
 	b.enter("blog")
-	b.waitText("App blog is running: revision 1, 2 of 2 instances are well.")
+	b.waitText("App blog is running: revision 1, 2 of 2 instances are ready.")
 	b.waitFor(`document.querySelector('.addresses a')?.href.match(/^http:.*:8081\/$/)`)
 
 	b.enter("Scale worker")
 	b.tabTo("Instances")
 	b.fill("Instances", "1001")
-	b.waitInDialog("Write a number from 0 to 1000")
+	b.waitInDialog("Enter a number from 0 to 1000")
 	b.fill("Instances", "3")
 	b.waitFor(`document.querySelectorAll('dialog .plan li').length === 2`)
 	b.waitInDialog("starts")
@@ -110,7 +110,7 @@ func changeAppByKeyboard(c *cluster, b *browser) {
 		c.t.Fatalf("the plan alone made revision %d", got)
 	}
 	b.enter("Scale")
-	b.waitText("App blog is running: revision 2, 4 of 4 instances are well.")
+	b.waitText("App blog is running: revision 2, 4 of 4 instances are ready.")
 	if got := b.focused(); got != "Scale worker" {
 		c.t.Errorf("after the dialog the focus is on %q", got)
 	}
@@ -120,11 +120,11 @@ func changeAppByKeyboard(c *cluster, b *browser) {
 	b.waitFor(`document.querySelectorAll('dialog .plan li').length === 2`)
 	b.waitInDialog("stops")
 	b.enter("Roll back")
-	b.waitText("App blog is running: revision 3, 2 of 2 instances are well.", "rollback to 1")
+	b.waitText("App blog is running: revision 3, 2 of 2 instances are ready.", "rollback to 1")
 
 	generation := c.appStatus("blog").Generation
 	b.enter("Stop blog")
-	b.waitInDialog("Its 2 containers are stopped and kept")
+	b.waitInDialog("This stops 2 containers. Containers and volumes are kept")
 	b.press(kb.Escape)
 	b.waitNoDialog()
 	if c.appStatus("blog").Generation != generation {
@@ -155,7 +155,7 @@ func operateOneApp(c *cluster) {
 	before, err := c.api.Instances(c.t.Context(), "meter")
 	c.must(err)
 	b.click("Restart sensor")
-	b.waitInDialog("What was written in the old containers is gone")
+	b.waitInDialog("Data written to the old containers and their anonymous volumes is lost")
 	b.check("")
 	b.click("Restart")
 	c.eventually("another container runs", func() error {
@@ -176,9 +176,9 @@ func operateOneApp(c *cluster) {
 	b.lacksControls("Deploy blog")
 	b.fill(pasteField, strings.Replace(meterApp, "monitor: 1s", "monitor: 1m", 1)+"    command: ["+quote(hostile)+"]\n")
 	b.click("Show the plan")
-	b.waitText("The plan for meter", "replaces")
+	b.waitText("Plan for meter", "replaces")
 	b.click("Deploy meter")
-	b.waitText("Revision 2 failed, and revision 1 serves again.")
+	b.waitText("Revision 2 failed and was rolled back to revision 1.")
 	b.check("app-failed")
 }
 

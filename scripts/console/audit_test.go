@@ -21,17 +21,17 @@ func TestAuditPage(t *testing.T) {
 	b.open("#/users")
 	b.click("Remove anna")
 	b.click("Remove")
-	b.waitText("User anna is removed.")
+	b.waitText("User anna removed.")
 	b.enter("Audit")
 	b.waitText("remove user", "add user", "deploy")
 
 	t.Log("verify")
 	b.enter("Verify")
-	b.waitText("are complete.")
+	b.waitText("are intact.")
 	entries, err := c.api.Audit(t.Context(), api.AuditQuery{})
 	c.must(err)
 	last := eval[int](b, `Number(/Entries 1 to (\d+)/.exec(document.body.innerText)[1])`)
-	b.waitText(fmt.Sprintf("The last one has the hash %s.", entries[last-1].Hash))
+	b.waitText(fmt.Sprintf("The hash of the last entry is %s.", entries[last-1].Hash))
 	b.check("audit")
 
 	t.Log("filter")
@@ -44,7 +44,7 @@ func TestAuditPage(t *testing.T) {
 	b.waitRows("shop")
 	b.fill("App", hostile)
 	b.click("Filter")
-	b.waitText("The audit has no such entry.")
+	b.waitText("No matching audit entries found.")
 
 	t.Log("an attempt that was refused is there, as text")
 	if _, err := c.api.AddUser(t.Context(), api.UserRequest{Name: hostile, Rights: auth.Rights{Role: auth.RoleViewer}}); err == nil {

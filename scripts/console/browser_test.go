@@ -57,7 +57,7 @@ func (c *cluster) browser() *browser {
 	c.must(err)
 	key := sha256.Sum256(ca.RawSubjectPublicKeyInfo)
 	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]),
-		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.WSURLReadTimeout(patience),
+		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.WSURLReadTimeout(timeout),
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.*, EXCLUDE localhost, EXCLUDE 10.77.0.*"),
@@ -162,14 +162,14 @@ func (b *browser) must(err error) {
 // do runs actions of chromedp.
 func (b *browser) do(actions ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
 	b.must(chromedp.Do(ctx, actions...))
 }
 
 // call runs a command of the DevTools protocol.
 func call[P, R any](b *browser, command cdp.Command[P, R], params P) (R, error) {
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
 	return chromedp.Call(ctx, command, params)
 }
@@ -183,7 +183,7 @@ func mustCall[P, R any](b *browser, command cdp.Command[P, R], params P) R {
 
 // evaluate returns the value of a JavaScript expression, or of its promise.
 func evaluate[T any](b *browser, expression string) (T, error) {
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
 	return chromedp.Run(ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
 }
@@ -207,13 +207,13 @@ func (b *browser) eventually(what string, problem func() error) {
 	b.t.Helper()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(patience); ; <-tick.C {
+	for end := time.Now().Add(timeout); ; <-tick.C {
 		err := problem()
 		if err == nil {
 			return
 		}
 		if time.Now().After(end) {
-			b.must(fmt.Errorf("wait until %s: not within %s: %w", what, patience, err))
+			b.must(fmt.Errorf("wait until %s: not within %s: %w", what, timeout, err))
 		}
 	}
 }

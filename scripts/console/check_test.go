@@ -84,7 +84,7 @@ func (b *browser) screenshot(name string) {
 	} else {
 		eval[chromedp.Void](b, "scrollTo(0, 0)")
 	}
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
 	defer cancel()
 	picture, err := chromedp.Run(ctx, capture)
 	b.must(err)

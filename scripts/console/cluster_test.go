@@ -22,8 +22,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// patience is how long anything may take on a busy machine. It is no measure of speed.
-const patience = 90 * time.Second
+// timeout bounds every wait, even on a busy machine. It is not a performance target.
+const timeout = 90 * time.Second
 
 // hostile would make an element, a request and an error, if a page read it as markup.
 const hostile = `"'><img src=x onerror=alert(1) data-hostile>&amp;`
@@ -75,10 +75,10 @@ func (c *cluster) startLab(nodes, masters int) {
 	for _, b := range c.lab.Boards() {
 		b.Exec("sh", "-c", "echo 0.10 0.10 0.10 1/100 1 >/run/loadavg && mount --bind /run/loadavg /proc/loadavg")
 	}
-	first, host := c.lab.Board(1), c.lab.Hosts(1, patience)[0]
+	first, host := c.lab.Board(1), c.lab.Hosts(1, timeout)[0]
 	c.t.Cleanup(host.Close)
 	first.Spawn("piccolo", "init", "--name", first.Name, "--advertise", first.Address(), "--foreground")
-	c.must(host.NodeReady(ctx, patience, first.Name))
+	c.must(host.NodeReady(ctx, timeout, first.Name))
 	tokens, err := host.JoinTokens(ctx)
 	c.must(err)
 	for i, b := range c.lab.Boards() {
@@ -89,12 +89,12 @@ func (c *cluster) startLab(nodes, masters int) {
 				role = topology.RoleMaster
 			}
 			b.Spawn("piccolo", "join", first.Address(), "--token", tokens[role], "--role", string(role), "--name", b.Name, "--foreground")
-			c.must(host.NodeReady(ctx, patience, b.Name))
+			c.must(host.NodeReady(ctx, timeout, b.Name))
 		}
 		b.Containers(0)
 	}
 	if masters > 2 {
-		c.must(host.MastersVote(ctx, patience, masters))
+		c.must(host.MastersVote(ctx, timeout, masters))
 	}
 	c.api, err = host.Client()
 	c.must(err)
@@ -150,7 +150,7 @@ func (c *cluster) must(err error) {
 
 func (c *cluster) eventually(what string, problem func() error) {
 	c.t.Helper()
-	c.must(lab.Poll(c.t.Context(), patience, what, problem))
+	c.must(lab.Poll(c.t.Context(), timeout, what, problem))
 }
 
 // kill ends the daemon of a node, counted from 0, without a goodbye.

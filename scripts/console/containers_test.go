@@ -81,20 +81,20 @@ func readAppLogs(b *browser) {
 	if got := b.focused(); got != "Log of meter/sensor" {
 		b.t.Errorf("after the last field the focus is on %q", got)
 	}
-	b.choose("Since", "A time…")
+	b.choose("Since", "Custom time…")
 	b.onControl("Since", `function () {
 		const time = document.querySelector('[name=time]');
 		time.value = '2999-01-01T00:00';
 		time.dispatchEvent(new Event('change'));
 	}`, nil)
-	b.waitFor(`/^0 lines with .*\.\s*$/.test(document.getElementById('log-status').textContent)`)
+	b.waitFor(`/^0 lines matching .*\.\s*$/.test(document.getElementById('log-status').textContent)`)
 	b.choose("Since", "1 hour ago")
 	b.waitFor(logLines)
 }
 
 func readContainerLog(c *cluster, b *browser) {
 	b.open("#/logs")
-	b.choose("Log of", "tools on board2")
+	b.choose("Source", "tools on board2")
 	b.waitText("worker: 1")
 	c.writeLog("tools", `echo "$1"; printf '\033[31mred\033[0m \033[2Jbell\007 \342\200\256turned\n'; printf '%06000d\n' 0`, hostile)
 	b.waitText(hostile, "red ␛[2Jbell␇ <U+202E>turned", "(the line has 6000 characters)")
@@ -106,7 +106,7 @@ func readContainerLog(c *cluster, b *browser) {
 		c.t.Errorf("the page keeps %d lines", got)
 	}
 	b.fill("Search", "<img src=x")
-	b.waitText(hostile, "1 line with")
+	b.waitText(hostile, "1 line matching")
 	b.check("")
 
 	b.open("#/logs?node=board2&container=" + strings.ReplaceAll(hostile, "&", "%26"))
@@ -169,12 +169,12 @@ func useTerminal(c *cluster, b *browser) {
 
 func endTerminal(c *cluster, b *browser) {
 	b.typeLine("exit 3")
-	b.waitText("Ended with exit code 3")
+	b.waitText("Exited with code 3")
 	b.enter("Connect")
 	b.waitText("Connected")
 	b.fill("Command", `sh -c 'echo "two  words"; exit 4'`)
 	b.press(kb.Enter)
-	b.waitText("Ended with exit code 4")
+	b.waitText("Exited with code 4")
 	b.waitOnScreen("words")
 
 	b.open("#/apps/meter")
@@ -212,7 +212,7 @@ func TestLogIsFollowedWhileBoardsDie(t *testing.T) {
 	b.open("#/logs?app=meter")
 	b.choose("Since", "1 hour ago")
 	b.fill("Search", "worker")
-	b.waitText("with “worker”", "sensor@board4")
+	b.waitText("matching “worker”", "sensor@board4")
 	const lines = `[...document.querySelectorAll('.log .line:not(.piccolo)')].map((e) => e.firstElementChild.dateTime + e.textContent)`
 	goesOn := func() {
 		b.waitText("New lines appear")
@@ -224,7 +224,7 @@ func TestLogIsFollowedWhileBoardsDie(t *testing.T) {
 	before := eval[[]string](b, lines)
 	b.block("/api/v1/logs")
 	eval[chromedp.Void](b, "stop()") // breaks the stream, as a change of the network does
-	b.waitText("The connection broke: the page keeps trying.")
+	b.waitText("Connection lost. Reconnecting…")
 	b.block()
 	goesOn()
 	after := eval[[]string](b, lines)
@@ -233,7 +233,7 @@ func TestLogIsFollowedWhileBoardsDie(t *testing.T) {
 	}
 
 	c.kill(0)
-	b.waitText("You are now on", "with “worker”")
+	b.waitText("You are now on", "matching “worker”")
 	goesOn()
 	if search, since := b.value("Search"), b.value("Since"); search != "worker" || since != "60" {
 		t.Errorf("at the other master the search is %q since %q minutes", search, since)

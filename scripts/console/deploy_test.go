@@ -66,7 +66,7 @@ func TestDeployPage(t *testing.T) {
 func refuseBadUploads(c *cluster, b *browser) {
 	b.open("#/deploy")
 	b.click("Show the plan")
-	b.waitRefusal("There is no Compose file yet")
+	b.waitRefusal("No Compose file provided")
 
 	b.fill(pasteField, "name: bad\nservices:\n  web:\n    image: localhost/web:1\n    imagee: x"+hostile+"\n")
 	b.click("Show the plan")
@@ -75,7 +75,7 @@ func refuseBadUploads(c *cluster, b *browser) {
 
 	photos := c.projectFolder("photos", map[string]string{"a.png": "\x89PNG\r\n\x1a\n\x00\x00", hostile + ".txt": "Dear diary"})
 	b.chooseFiles("choose-folder", photos)
-	b.waitRefusal("There is no Compose file among these 2 files")
+	b.waitRefusal("No Compose file found among these 2 files")
 	b.chooseFiles("choose-files", filepath.Join(photos, "a.png"))
 	b.waitRefusal("a.png")
 	b.dropFiles(filepath.Join(photos, hostile+".txt"))
@@ -87,7 +87,7 @@ func refuseBadUploads(c *cluster, b *browser) {
 	large := c.projectFolder("large", map[string]string{"compose.yaml": meterApp, "film.mkv": ""})
 	c.must(os.Truncate(filepath.Join(large, "film.mkv"), 64<<30))
 	b.dropFiles(large)
-	b.waitRefusal("an upload may have", "The largest file is film.mkv with 64 GiB")
+	b.waitRefusal("but the limit is", "The largest file is film.mkv (64 GiB)")
 
 	if apps, err := c.api.Apps(c.t.Context()); err != nil || len(apps.Value) > 0 {
 		c.t.Fatalf("after bad uploads there are the apps %+v (%v)", apps.Value, err)
@@ -102,17 +102,17 @@ func deployPasted(c *cluster, b *browser) {
 	b.tabTo("Variables for the file")
 	b.press("PORT=8082")
 	b.enter("Show the plan")
-	b.waitText("The plan for blog", "starts")
+	b.waitText("Plan for blog", "starts")
 	if apps, err := c.api.Apps(c.t.Context()); err != nil || len(apps.Value) > 0 {
 		c.t.Fatalf("the plan alone made the apps %+v (%v)", apps.Value, err)
 	}
-	b.fill("Name of the app", "diary")
+	b.fill("App name", "diary")
 	b.waitNoText("Deploy blog")
 	b.enter("Show the plan")
-	b.waitText("The plan for diary")
+	b.waitText("Plan for diary")
 	b.check("deploy")
 	b.enter("Deploy diary")
-	b.waitText("App diary is running: revision 1, 2 of 2 instances are well.", ":8082")
+	b.waitText("App diary is running: revision 1, 2 of 2 instances are ready.", ":8082")
 }
 
 func deployFolder(c *cluster, b *browser) {
@@ -125,23 +125,23 @@ func deployFolder(c *cluster, b *browser) {
 	b.open("#/deploy")
 	b.chooseFiles("choose-files", filepath.Join(dir, "compose.yaml"), filepath.Join(dir, ".env"))
 	b.waitRefusal("")
-	b.fill("Name of the app", "alone")
+	b.fill("App name", "alone")
 	b.click("Show the plan")
 	b.waitRefusal("beds.txt")
 
 	b.dropFiles(dir)
-	b.waitText("The plan for mygarden", "3 files", "left out: .git")
+	b.waitText("Plan for mygarden", "3 files", "skipped: .git")
 	b.check("deploy-folder")
 	b.click("Deploy mygarden")
 	b.waitText("App mygarden is running")
 
 	b.open("#/deploy")
 	b.chooseFiles("choose-folder", dir)
-	b.waitText("App mygarden runs like this already", "left out: .git")
+	b.waitText("App mygarden is up to date", "skipped: .git")
 	b.click("Paste a file instead")
 	b.fill(pasteField, meterApp)
 	b.click("Show the plan")
-	b.waitText("The plan for meter")
+	b.waitText("Plan for meter")
 }
 
 // TestPastedFileOutlivesTheSession: it is there again for who typed it, and for nobody else.

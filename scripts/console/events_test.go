@@ -42,7 +42,7 @@ func TestEventsPage(t *testing.T) {
 	b.waitRows(c.names[1])
 	b.choose("Node", "All nodes")
 	b.choose("Kind", "Placed")
-	b.waitRows("goes to")
+	b.waitRows("assigned to")
 	b.choose("Kind", "All kinds")
 	b.choose("Since", "1 hour ago")
 	b.tabTo("Search")
@@ -57,5 +57,5 @@ func TestEventsPage(t *testing.T) {
 	b.fill("Search", hostile)
 	b.waitRows(hostile)
 	b.fill("Search", "what never happened")
-	b.waitText("There is no such event.")
+	b.waitText("No matching events found.")
 }

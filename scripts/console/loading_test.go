@@ -34,9 +34,9 @@ func TestPageRecoversFromALostRequest(t *testing.T) {
 	}
 	for lost, sign := range map[string]string{
 		"/ui/boot.js":             `document.getElementById('starting') && document.readyState === 'complete'`,
-		"/ui/state.js":            `document.body.innerText.includes('The console could not be loaded')`,
-		"/ui/pages/topology.js":   `document.body.innerText.includes('This page could not be shown')`,
-		"/api/v1/console/session": `document.body.innerText.includes('does not answer')`,
+		"/ui/state.js":            `document.body.innerText.includes('Cannot load the console')`,
+		"/ui/pages/topology.js":   `document.body.innerText.includes('Cannot display this page')`,
+		"/api/v1/console/session": `document.body.innerText.includes('is not responding')`,
 		"/ui/style.css":           `document.querySelector('main')`,
 		"/ui/pages/topology.css":  `document.querySelector('.picture')`,
 	} {

@@ -32,7 +32,7 @@ func TestOverviewTopologyAndNodes(t *testing.T) {
 		c.label(node, "site", site)
 	}
 	b := c.as(auth.RoleAdmin)
-	b.waitText("3 of 3", "1 of 1", "The cluster survives the loss of no master")
+	b.waitText("3 of 3", "1 of 1", "This cluster has one master and no failover")
 	b.waitNoText("cpu_load")
 	b.check("overview")
 
@@ -77,11 +77,11 @@ func drainAndResume(c *cluster, b *browser) {
 	b.waitText("Moves to other nodes")
 	b.enter("Drain")
 	b.waitNoDialog()
-	b.waitText("No app has an instance on this node")
+	b.waitText("No instances on this node")
 	b.waitFor(`document.getElementById('announcer').textContent.includes(' is Maintenance')`)
 
 	b.enter("Resume")
-	b.waitText("gets work again")
+	b.waitText("can receive instances again")
 	b.enter("Resume")
 	b.waitNoDialog()
 	b.waitFor(`document.querySelector('.lead .state').innerText === 'Ready'`)
@@ -103,7 +103,7 @@ func pullCables(c *cluster, b *browser) {
 	b.waitText("Unreachable", "check its power, cable and Wi-Fi")
 	b.check("node-unplugged")
 	b.enter("Overview")
-	b.waitText("Something is wrong", "board3 is NotReady", "check its power, cable and Wi-Fi")
+	b.waitText("The cluster has errors", "board3 is NotReady", "check its power, cable and Wi-Fi")
 	b.check("overview-unplugged")
 	c.lab.Board(3).Plug()
 	b.waitNoText("board3 is NotReady")
@@ -127,7 +127,7 @@ func TestBoardsThatWait(t *testing.T) {
 		b.enter("Overview")
 		b.waitText(name + " is waiting for approval")
 		b.enter(name)
-		b.waitText("Asked to join")
+		b.waitText("Join requested")
 		b.enter(button)
 		b.waitInDialog(button + " " + name + "?")
 		b.check("")
@@ -135,7 +135,7 @@ func TestBoardsThatWait(t *testing.T) {
 		b.waitNoDialog()
 		return <-ended
 	}
-	if err := decide("stranger", "Refuse"); !errors.Is(err, topology.ErrRemoved) {
+	if err := decide("stranger", "Reject"); !errors.Is(err, topology.ErrRemoved) {
 		t.Errorf("the board that was refused hears: %v", err)
 	}
 	b.waitFocusOnHeading("Nodes")
@@ -169,7 +169,7 @@ func TestChildClusterInTheTopology(t *testing.T) {
 	below.check("parent")
 
 	c.must(child.Master().Stop())
-	b.waitText("Disconnected", "what follows is from then")
+	b.waitText("Disconnected", "the data below is from that time")
 	b.check("child")
 }
 
@@ -188,7 +188,7 @@ func TestHostileTextOnNodePages(t *testing.T) {
 		"#/nodes?site=" + url.QueryEscape(hostile): hostile,
 		"#/topology/" + url.PathEscape(hostile):    hostile,
 		"#/topology":                               "Site WWW",
-		"#/" + url.PathEscape(hostile):             "No such page",
+		"#/" + url.PathEscape(hostile):             "Page not found",
 	} {
 		b.open(route)
 		b.waitText(text)

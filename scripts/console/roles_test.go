@@ -123,7 +123,7 @@ func TestEveryRole(t *testing.T) {
 				}
 				b.follow(s.route)
 				if !among(s.who, user) {
-					b.waitText("may not use this page")
+					b.waitText("cannot access this page")
 					continue
 				}
 				b.waitFor(`document.querySelector('main').innerText.includes(` + quote(s.shows) + `)`)

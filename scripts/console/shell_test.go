@@ -49,7 +49,7 @@ func TestSignInAndOut(t *testing.T) {
 	b.press("anna" + kb.Tab + password + kb.Enter)
 	b.waitFocusOnHeading("Nodes") // where the address pointed
 
-	b.enter("Skip to the content")
+	b.enter("Skip to content")
 	b.waitFocusOnHeading("Nodes")
 	b.view(phone, false)
 	b.enter("Menu")
@@ -98,7 +98,7 @@ func TestMenuOfEachRole(t *testing.T) {
 			}
 			b.open("#/nodes/" + c.names[0])
 			if role == auth.RoleMetrics {
-				b.waitText("The role metrics may not use this page")
+				b.waitText("The role metrics cannot access this page")
 			}
 			if offered := slices.Contains(b.controls("button"), "Drain"); offered != (role == auth.RoleAdmin) {
 				t.Errorf("the buttons are %q", b.controls("button"))
@@ -126,14 +126,14 @@ func TestMastersDieUnderThePage(t *testing.T) {
 	}
 	b.click("Dismiss")
 	c.kill(3 - here)
-	b.waitText("The masters have no majority")
+	b.waitText("The masters have no quorum")
 	b.url = c.urls[here]
 	b.open("#/")
-	b.waitText("The masters have no majority", "Something is wrong", "piccolo recover")
+	b.waitText("The masters have no quorum", "The cluster has errors", "piccolo recover")
 	b.check("no-majority")
 
 	c.kill(here)
-	b.waitText("No connection to", "What you see is from", "The state is not known")
+	b.waitText("No connection to", "Showing data from", "Cluster state unknown")
 	b.check("lost")
 }
 

@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -61,7 +62,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestBudgets: the first page is the overview with all that it names, but for what it loads on demand.
+// TestBudgets limits the compressed size of all files, and of the overview page with everything it loads up front.
 func TestBudgets(t *testing.T) {
 	f := NewFiles(Options{})
 	size := func(name string) int {
@@ -96,5 +97,45 @@ func TestBudgets(t *testing.T) {
 	t.Logf("the first page has %d bytes in %d files, all files have %d", first, len(seen), all)
 	if err != nil || len(seen) < 6 || first > 40_000 || all > 250_000 {
 		t.Errorf("at most 40 000 and 250 000 bytes are allowed: %v", err)
+	}
+}
+
+// TestNoImportCycle follows the static and dynamic imports of every module.
+func TestNoImportCycle(t *testing.T) {
+	specifier := regexp.MustCompile("(?:from |import |import\\()['`](\\.[^'`]+)['`]")
+	variable := regexp.MustCompile(`\$\{\w+\}`)
+	done := map[string]bool{}
+	var visit func(name string, chain []string)
+	visit = func(name string, chain []string) {
+		if slices.Contains(chain, name) {
+			t.Errorf("import cycle: %s → %s", strings.Join(chain, " → "), name)
+			return
+		}
+		if done[name] {
+			return
+		}
+		done[name] = true
+		text, err := web.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range specifier.FindAllStringSubmatch(string(text), -1) {
+			targets, err := fs.Glob(web, path.Join(path.Dir(name), variable.ReplaceAllString(m[1], "*")))
+			if err != nil || len(targets) == 0 {
+				t.Errorf("%s imports %s, which does not exist (%v)", name, m[1], err)
+			}
+			for _, target := range targets {
+				visit(target, append(slices.Clip(chain), name))
+			}
+		}
+	}
+	visit("web/index.html", nil)
+	for _, pattern := range []string{"web/*.js", "web/pages/*.js"} {
+		names, _ := fs.Glob(web, pattern)
+		for _, name := range names {
+			if !done[name] {
+				t.Errorf("%s is never imported", name)
+			}
+		}
 	}
 }

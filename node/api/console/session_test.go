@@ -35,16 +35,22 @@ func TestSessionsEnd(t *testing.T) {
 		"a cookie":              {after(11 * time.Hour).OpenCookie, cookie, ""},
 		"a ticket":              {after(2 * time.Minute).OpenTicket, ticket, ""},
 		"a clock a bit behind":  {after(-time.Minute).OpenCookie, cookie, ""},
-		"a clock far behind":    {after(-48 * time.Hour).OpenCookie, cookie, "a clock is wrong"},
-		"an old cookie":         {after(12 * time.Hour).OpenCookie, cookie, "clock says 2026-03-02 00:00 UTC"},
-		"an old ticket":         {after(4 * time.Minute).OpenTicket, ticket, "not taken to this master in time"},
-		"a ticket for a cookie": {after(0).OpenCookie, ticket, "not one of this cluster"},
-		"a part":                {after(0).OpenCookie, cookie[:len(cookie)-4], "not one of this cluster"},
-		"the store's own key":   {Sessions{own, after(0).Now}.OpenCookie, cookie, "not one of this cluster"},
+		"a clock far behind":    {after(-48 * time.Hour).OpenCookie, cookie, "a master's clock is wrong"},
+		"an old cookie":         {after(12 * time.Hour).OpenCookie, cookie, "clock reads 2026-03-02 00:00 UTC"},
+		"an old ticket":         {after(4 * time.Minute).OpenTicket, ticket, "not transferred to this master in time"},
+		"a ticket for a cookie": {after(0).OpenCookie, ticket, "not valid for this cluster"},
+		"a part":                {after(0).OpenCookie, cookie[:len(cookie)-4], "not valid for this cluster"},
+		"the store's own key":   {Sessions{own, after(0).Now}.OpenCookie, cookie, "not valid for this cluster"},
 	} {
 		got, err := x.open(x.text)
-		if x.says == "" && (err != nil || got != s) || x.says != "" && (err == nil || !strings.Contains(err.Error(), x.says) || api.Classify(err).Kind != api.KindUnauthenticated) {
+		if x.says == "" && (err != nil || got != s) || x.says != "" && !rejected(err, x.says) {
 			t.Errorf("%s: %v, %v", name, got, err)
 		}
 	}
+}
+
+// rejected reports whether err rejects a session for the given reason, in a message that web/state.js recognizes.
+func rejected(err error, reason string) bool {
+	return err != nil && api.Classify(err).Kind == api.KindUnauthenticated &&
+		strings.HasPrefix(err.Error(), "the session") && strings.Contains(err.Error(), reason)
 }
