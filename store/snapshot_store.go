@@ -77,6 +77,8 @@ type StoredSnapshot struct {
 	SnapshotInfo
 	Path string
 	Time time.Time // wall-clock time when it was taken
+	// Err is why the snapshot is invalid. Only List sets it.
+	Err error
 
 	number int // increases with each snapshot
 }
