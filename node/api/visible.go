@@ -2,12 +2,12 @@ package api
 
 import (
 	"encoding/json"
-	"regexp"
 	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 )
 
 // This file filters responses by the user's rights. It hides other apps and, from viewers, container output.
@@ -16,13 +16,10 @@ func may(p auth.Principal, action auth.Action) bool {
 	return auth.Authorize(p, action, auth.Filtered()) == nil
 }
 
-// inTheWay matches the parts of a pending instance's reason that may name another app's instance or service.
-var inTheWay = regexp.MustCompile(`( is taken) by [^\s;]+|; on \S+ \S+/\S+ reserves [^;]*`)
-
 // seeReason removes other apps from a reason, and also health check output unless p may read logs.
 func seeReason(p auth.Principal, reason string) string {
 	if p.Limited() {
-		reason = inTheWay.ReplaceAllString(reason, "$1")
+		reason = placement.WithoutOtherApps(reason)
 	}
 	if !p.Confined() || may(p, auth.LogsRead) {
 		return reason

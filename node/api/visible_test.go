@@ -28,6 +28,22 @@ func TestOutputOfAHealthCheck(t *testing.T) {
 	}
 }
 
+// TestRolloutEvents uses the messages that a test of node/master/apps expects from the masters.
+func TestRolloutEvents(t *testing.T) {
+	for role, want := range map[auth.Role]string{auth.RoleViewer: "[true false false false]", auth.RoleOperator: "[true true false false]"} {
+		p := auth.Holder("ci", auth.Rights{Role: role, Apps: []string{"shop"}})
+		var seen []bool
+		for _, message := range []string{
+			"app shop: revision 3 is paused", "app shop said: no database", "app other: revision 3 is paused", "app other said: no database",
+		} {
+			seen = append(seen, seeEvent(p, &Event{Kind: "App", Message: message}))
+		}
+		if got := fmt.Sprint(seen); got != want {
+			t.Errorf("a %s sees %s, want %s", role, got, want)
+		}
+	}
+}
+
 func TestNamesOfOtherApps(t *testing.T) {
 	p := auth.Holder("ci", auth.Rights{Role: auth.RoleOperator, Apps: []string{"shop"}})
 	self := seeSelf(p, SelfStatus{Volumes: []string{"shop/data", "shop-db/data"}, StoppedLocally: []string{"shop-db-x-1", "shop-web-1"}},

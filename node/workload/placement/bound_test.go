@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 )
 
 func pinned(node string) func(*workload.Service) {
@@ -64,9 +65,9 @@ func TestWhoTakesTheRoom(t *testing.T) {
 		bound []func(*workload.Service)
 		want  string
 	}{
-		{memory(800), []func(*workload.Service){memory(500)}, "; on board1 shop/web reserves 800 MB and need not be there: deploy shop with the constraint node.hostname!=board1 for it"},
+		{memory(800), []func(*workload.Service){memory(500)}, "; on board1 shop/web reserves 800 MB but could run elsewhere: redeploy shop with the constraint node.hostname!=board1 on that service"},
 		{func(s *workload.Service) { s.Spec.Reservations.CPU = 3.5 }, []func(*workload.Service){func(s *workload.Service) { s.Spec.Reservations.CPU = 1 }},
-			"; on board1 shop/web reserves 3.5 CPUs and need not be there: deploy shop with the constraint node.hostname!=board1 for it"},
+			"; on board1 shop/web reserves 3.5 CPUs but could run elsewhere: redeploy shop with the constraint node.hostname!=board1 on that service"},
 		{data("db"), []func(*workload.Service){memory(2000)}, ""},
 		{pinned("board1"), []func(*workload.Service){memory(2000)}, ""},
 	} {
@@ -77,11 +78,14 @@ func TestWhoTakesTheRoom(t *testing.T) {
 			s.boards[id] = b
 		}
 		got := deployOne(s, append(c.bound, pinned("board1"))...)
-		if _, said, _ := strings.Cut(got, "which the service is pinned to"); said != c.want || !strings.Contains(got, "asked for") {
+		if _, said, _ := strings.Cut(got, "which the service is pinned to"); said != c.want || !strings.Contains(got, "requested") {
 			t.Errorf("%q, want %q", got, c.want)
 		}
+		if shown := placement.WithoutOtherApps(got); strings.Contains(shown, "shop") {
+			t.Errorf("the other app is not hidden: %q", shown)
+		}
 		s.boards["n-2"].Node.Resources.Memory, s.boards["n-2"].Node.Resources.CPU = 64, 0
-		if s.turn(); strings.Contains(s.last.Pending[0].Reason, "need not be there") {
+		if s.turn(); strings.Contains(s.last.Pending[0].Reason, "could run elsewhere") {
 			t.Errorf("there is no other board for it: %s", s.last.Pending[0].Reason)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -57,14 +58,14 @@ func TestWhereItMayRun(t *testing.T) {
 		{pin("attic"), "board1 and board2: are not attic, which the service is pinned to"},
 		{platform("linux/amd64"), "1@board1"},
 		{platform("linux/arm/v6"), "1@board2"},
-		{platform("linux/arm/v8"), "board1: is linux/amd64, the image is for linux/arm/v8; board2: is linux/arm/v7, the image is for linux/arm/v8"},
+		{platform("linux/arm/v8"), "board1: is linux/amd64, but the image is for linux/arm/v8; board2: is linux/arm/v7, but the image is for linux/arm/v8"},
 		{memory(900), "1@board2"},
-		{memory(3000), "board1: 857 MB of 1024 MB are free, 3000 MB are asked for; board2: 921 MB of 1024 MB are free, 3000 MB are asked for"},
-		{cpu(4.5), "board1 and board2: 4 of 4 CPUs are free, 4.5 are asked for"},
+		{memory(3000), "board1: insufficient memory (857 MB of 1024 MB free, 3000 MB requested); board2: insufficient memory (921 MB of 1024 MB free, 3000 MB requested)"},
+		{cpu(4.5), "board1 and board2: insufficient CPU (4 of 4 free, 4.5 requested)"},
 		{device("/dev/video0"), "1@board2"},
-		{device("/dev/video1"), "board1: has not told its devices yet; board2: has no /dev/video1"},
+		{device("/dev/video1"), "board1: has not reported its devices yet; board2: has no /dev/video1"},
 		{port(7443), "1@board2"},
-		{port(7946), "board1 and board2: port 7946/tcp is piccolo's own"},
+		{port(7946), "board1 and board2: port 7946/tcp is reserved by piccolo"},
 		{bind, "1@board"},
 	} {
 		a, b := board(1, 1024), board(2, 1024)
@@ -94,7 +95,7 @@ func TestExternalNetwork(t *testing.T) {
 	if len(out.Pending) != 1 {
 		t.Fatalf("pending are %+v", out.Pending)
 	}
-	same(t, "the reason", out.Pending[0].Reason, `no network "edge" on board1 and board2; make it with podman network create edge`)
+	same(t, "the reason", out.Pending[0].Reason, "no network \"edge\" on board1 and board2; create it with `podman network create edge`")
 	s.turns(60) // the rollout is paused by then
 	s.boards["n-2"].Networks = []string{"edge", "podman"}
 	s.turns(8)
@@ -123,14 +124,14 @@ func TestStatesThatTakeNoWork(t *testing.T) {
 		s.boards["n-1"].Node.Status, s.boards["n-1"].Node.Reasons = c.status, c.reasons
 		same(t, string(c.status), deployOne(s), c.want)
 	}
-	same(t, "none at all", deployOne(newSim()), "there is no node")
+	same(t, "none at all", deployOne(newSim()), "no nodes available")
 	var many []topology.Node
 	for i := range 9 {
 		many = append(many, board(i+1, 512))
 	}
 	many[0].Status = topology.StatusMaintenance
 	same(t, "many", deployOne(newSim(many...), memory(500)),
-		"board1: is Maintenance; board2, board3, board4, board5, board6 and 3 more: 448 MB of 512 MB are free, 500 MB are asked for")
+		"board1: is Maintenance; board2, board3, board4, board5, board6 and 3 more: insufficient memory (448 MB of 512 MB free, 500 MB requested)")
 }
 
 func TestPortsAndDevices(t *testing.T) {
@@ -152,22 +153,26 @@ func TestPortsAndDevices(t *testing.T) {
 		want          string
 	}{
 		{port(53), udp, "1@board1"},
-		{port(53), on(""), "board1: port 53/tcp is taken by first-first-1-"},
-		{port(53), on("127.0.0.1"), "board1: port 53/tcp is taken by first-first-1-"},
+		{port(53), on(""), "board1: port 53/tcp is in use by first-first-1-"},
+		{port(53), on("127.0.0.1"), "board1: port 53/tcp is in use by first-first-1-"},
 		{on("127.0.0.1"), on("10.0.0.1"), "1@board1"},
-		{on("127.0.0.1"), on("0.0.0.0"), "board1: port 53/tcp is taken by first-first-1-"},
+		{on("127.0.0.1"), on("0.0.0.0"), "board1: port 53/tcp is in use by first-first-1-"},
 		{device(false), device(false), "1@board1"},
-		{device(false), device(true), "board1: /dev/i2c-1 is taken by first-first-1-"},
-		{device(true), device(false), "board1: /dev/i2c-1 is taken by first-first-1-"},
+		{device(false), device(true), "board1: /dev/i2c-1 is in use by first-first-1-"},
+		{device(true), device(false), "board1: /dev/i2c-1 is in use by first-first-1-"},
 		{memory(500), memory(421), "1@board1"},
-		{memory(500), memory(422), "board1: 421 MB of 1024 MB are free, 422 MB are asked for"},
+		{memory(500), memory(422), "board1: insufficient memory (421 MB of 1024 MB free, 422 MB requested)"},
 	} {
 		s := newSim(board(1, 1024))
 		s.boards["n-1"].Devices = []string{"/dev/i2c-1"}
 		s.deploy(app("first", service("first", "v1", 1, c.first)))
 		s.turns(6)
-		if got := deployOne(s, c.second); !strings.HasPrefix(got, c.want) {
+		got := deployOne(s, c.second)
+		if !strings.HasPrefix(got, c.want) {
 			t.Errorf("%q, want %q", got, c.want)
+		}
+		if shown := placement.WithoutOtherApps(got); strings.Contains(shown, "first") {
+			t.Errorf("the other app is not hidden: %q", shown)
 		}
 	}
 }
@@ -190,7 +195,7 @@ func TestSpread(t *testing.T) {
 	if len(out.Pending) != 1 {
 		t.Fatalf("pending %+v", out.Pending)
 	}
-	same(t, "most", out.Pending[0].Reason, "all 4 nodes: have 1 of it already, which is the most")
+	same(t, "most", out.Pending[0].Reason, "all 4 nodes: have reached the service's limit of 1 per node")
 	s.deploy(app("all", service("agent", "v1", 0, global, constraint("node.labels.zone", "roof"))))
 	s.turn()
 	same(t, "global", s.on("all", "agent"), "n-1@board1 n-2@board2 n-3@board3")
@@ -251,12 +256,12 @@ func TestHolds(t *testing.T) {
 		hold      string
 		after     int
 	}{
-		{"started", []func(*workload.Service){on(1)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, false)}, "waits for db on board1 to start", 3},
-		{"healthy", []func(*workload.Service){on(1), health}, []func(*workload.Service){on(2), needs(workload.ConditionHealthy, false)}, "waits for db on board1 to be healthy", 4},
-		{"completed", []func(*workload.Service){on(1), once}, []func(*workload.Service){on(2), needs(workload.ConditionCompleted, false)}, "waits for db on board1 to complete", 4},
+		{"started", []func(*workload.Service){on(1)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, false)}, "waiting for db on board1 to start", 3},
+		{"healthy", []func(*workload.Service){on(1), health}, []func(*workload.Service){on(2), needs(workload.ConditionHealthy, false)}, "waiting for db on board1 to be healthy", 4},
+		{"completed", []func(*workload.Service){on(1), once}, []func(*workload.Service){on(2), needs(workload.ConditionCompleted, false)}, "waiting for db on board1 to complete", 4},
 		{"optional", []func(*workload.Service){on(1)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, true)}, "", 0},
 		{"same board", []func(*workload.Service){on(1)}, []func(*workload.Service){on(1), needs(workload.ConditionStarted, false)}, "", 0},
-		{"nowhere", []func(*workload.Service){on(7)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, false)}, "waits for db, which is on no node yet", 99},
+		{"nowhere", []func(*workload.Service){on(7)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, false)}, "waiting for db to be scheduled", 99},
 	} {
 		s := three()
 		s.deploy(app("web", service("db", "v1", 1, c.db...), service("front", "v1", 1, c.front...)))

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +15,13 @@ const namesTold = 5
 
 // noNetwork is the prefix of the reason for a missing network. The network's name follows.
 const noNetwork = "has no network "
+
+// otherApps matches the parts of a pending instance's reason that may name another app's instance or service. Earlier
+// releases write "is taken by".
+var otherApps = regexp.MustCompile(`( is (?:in use|taken)) by [^\s;]+|; on \S+ \S+/\S+ reserves [^;]*`)
+
+// WithoutOtherApps removes the names of other apps from a text that contains a pending instance's reason.
+func WithoutOtherApps(text string) string { return otherApps.ReplaceAllString(text, "$1") }
 
 // explain returns why each node rejects an instance, grouping nodes with the same reason.
 func (p *planner) explain(q ask, homes []home) string {
