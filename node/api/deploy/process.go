@@ -56,7 +56,8 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 	read, err := compose.Load(ctx, o)
 	m := message{Result: &read}
 	if err = cmp.Or(lost, err, deployable(read)); err != nil {
-		m = message{Error: strings.NewReplacer(q.Upload.files()+"/", "", q.Upload.files(), "the upload", "name the file with -f", "choose the Compose file").Replace(err.Error())}
+		forConsole := strings.NewReplacer(q.Upload.files()+"/", "", q.Upload.files(), "the upload", "specify one with -f", "choose the Compose file")
+		m = message{Error: forConsole.Replace(err.Error())}
 	}
 	text, err := json.Marshal(m)
 	if err != nil {
