@@ -29,7 +29,7 @@ func TestNewRefusesBadOptions(t *testing.T) {
 	for field, o := range map[string]podman.Options{
 		"Socket is empty":             {},
 		`Socket "run/podman.sock"`:    {Socket: "run/podman.sock"},
-		"the kernel takes at most":    {Socket: "/" + strings.Repeat("x", 200)},
+		"is too long":                 {Socket: "/" + strings.Repeat("x", 200)},
 		"Timeouts.Ping is negative":   {Socket: "/s", Timeouts: podman.Timeouts{Ping: -1}},
 		"Timeouts.Settle is negative": {Socket: "/s", Timeouts: podman.Timeouts{Settle: -time.Second}},
 	} {

@@ -60,7 +60,7 @@ func TestBadSpec(t *testing.T) {
 		"SecurityOpt:": func(s *Spec) { s.SecurityOpt = []string{"seccomp"} },
 		"LogDriver":    func(s *Spec) { s.LogDriver = "syslog" },
 		"LogOptions":   func(s *Spec) { s.LogOptions = map[string]string{"max-size": "big"} },
-		"a tag":        func(s *Spec) { s.LogOptions = map[string]string{"tag": "x"} },
+		"tag requires": func(s *Spec) { s.LogOptions = map[string]string{"tag": "x"} },
 		"StopSignal":   func(s *Spec) { s.StopSignal = "SIGNAL" },
 	} {
 		s := Spec{Name: "a", Image: "b"}

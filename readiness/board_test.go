@@ -112,9 +112,9 @@ func TestBoards(t *testing.T) {
 		{board: "pi-3", change: func(_ *Options, p *probe) {
 			p.hostname = func() (string, error) { return "raspberrypi", nil }
 		}, want: map[string]expect{
-			"memory_cgroup":  {SeverityError, "switched off", "add 'cgroup_enable=memory cgroup_memory=1' to the end of the one line in /boot/firmware/cmdline.txt, then reboot"},
+			"memory_cgroup":  {SeverityError, "is disabled", "add 'cgroup_enable=memory cgroup_memory=1' to the end of the single line in /boot/firmware/cmdline.txt, then reboot"},
 			"kernel_overlay": {SeverityWarning, "not loaded", "modprobe overlay"},
-			"time_service":   {SeverityWarning, "does not run", "systemctl enable --now systemd-timesyncd"},
+			"time_service":   {SeverityWarning, "not running", "systemctl enable --now systemd-timesyncd"},
 			"hostname":       {SeverityWarning, "image", "hostnamectl"},
 		}},
 		{board: "pi-4", want: map[string]expect{

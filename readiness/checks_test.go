@@ -88,37 +88,37 @@ func TestChecks(t *testing.T) {
 		{"ahead", "clock", mastersClock(now.Add(-6 * time.Minute)), e, "6m0s ahead of", "set-ntp false"},
 		{"master silent", "clock", func(o *Options, _ *probe) {
 			o.MasterTime = func(context.Context) (time.Time, error) { return time.Time{}, unknown }
-		}, w, "not known", "master"},
+		}, w, "cannot get the master's time", "master"},
 		{"too old", "podman", podmanSays("3.0.1", nil), e, "older than 4.0", "Debian 12"},
 		{"minimum", "podman", podmanSays("4.0.0", nil), fine, "4.0.0", ""},
-		{"nonsense", "podman", podmanSays("yes", nil), e, "not a version", "reinstall"},
-		{"socket down", "podman", podmanSays("", syscall.ECONNREFUSED), e, "does not answer", "systemctl enable --now podman.socket"},
+		{"nonsense", "podman", podmanSays("yes", nil), e, "invalid version", "reinstall"},
+		{"socket down", "podman", podmanSays("", syscall.ECONNREFUSED), e, "socket is not responding", "systemctl enable --now podman.socket"},
 		{"not allowed", "podman", podmanSays("", hinted{syscall.EACCES}), e, "permission denied", "run piccolo as root"},
-		{"hangs", "podman", podmanSays("", context.DeadlineExceeded), e, "hangs", "systemctl restart"},
-		{"spaces", "hostname", named("my board", "x"), e, "not valid", "--name"},
-		{"unicode", "hostname", named("küche", "x"), e, "not valid", "--name"},
+		{"hangs", "podman", podmanSays("", context.DeadlineExceeded), e, "service is not responding", "systemctl restart"},
+		{"spaces", "hostname", named("my board", "x"), e, "invalid name", "--name"},
+		{"unicode", "hostname", named("küche", "x"), e, "invalid name", "--name"},
 		{"long", "hostname", named(strings.Repeat("a", 300), "x"), e, "300 bytes", "--name"},
-		{"localhost", "hostname", named("", "localhost.localdomain"), e, "every machine", "hostnamectl"},
-		{"none", "hostname", named("", "(none)"), e, "not valid", "hostnamectl"},
-		{"address", "hostname", named("", "192.168.1.7"), e, "an address", "hostnamectl"},
+		{"localhost", "hostname", named("", "localhost.localdomain"), e, "reserved for the local machine", "hostnamectl"},
+		{"none", "hostname", named("", "(none)"), e, "invalid name", "hostnamectl"},
+		{"address", "hostname", named("", "192.168.1.7"), e, "an IP address", "hostnamectl"},
 		{"full name", "hostname", named("", "Attic.example.org"), fine, "attic", ""},
-		{"full", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 3 * MiB}), e, "at least 256 MiB", "free space"},
-		{"tight", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 600 * MiB}), w, "600 MiB", "free space"},
+		{"full", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 3 * MiB}), e, "at least 256 MiB", "free up space"},
+		{"tight", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 600 * MiB}), w, "600 MiB", "free up space"},
 		{"tight", "podman_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 500 * MiB}), e, "at least 512 MiB", "prune"},
-		{"inodes", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 9000 * MiB, InodesTotal: 1000, InodesFree: 10}), e, "1 % of the inodes", "inodes"},
+		{"inodes", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 9000 * MiB, InodesTotal: 1000, InodesFree: 10}), e, "1 % of inodes", "inodes"},
 		{"no inodes", "data_disk", diskOf(disk.UsageStat{Total: 14000 * MiB, Free: 9000 * MiB}), fine, "", ""},
 		{"slow card", "fsync_latency", fsyncFails(nil, 10*time.Millisecond, 90*time.Millisecond, 80*time.Millisecond), w, "80ms", "A2"},
-		{"full", "fsync_latency", fsyncFails(fmt.Errorf("write: %w", syscall.ENOSPC)), w, "full", "free space"},
+		{"full", "fsync_latency", fsyncFails(fmt.Errorf("write: %w", syscall.ENOSPC)), w, "full", "free up space"},
 		{"read-only", "fsync_latency", fsyncFails(fmt.Errorf("open: %w", syscall.EROFS)), w, "read-only", "remount"},
-		{"absent", "data_directory", func(o *Options, _ *probe) { o.DataDir += "/new/one" }, fine, "will be made", ""},
+		{"absent", "data_directory", func(o *Options, _ *probe) { o.DataDir += "/new/one" }, fine, "will be created", ""},
 		{"open", "data_directory", func(o *Options, _ *probe) { os.Chmod(o.DataDir, 0o755) }, w, "0755", "chmod 0700"},
 		{"a file", "data_directory", func(o *Options, _ *probe) { o.DataDir = "/proc/version" }, e, "not a directory", "--data-dir"},
 		{"below a file", "data_disk", func(o *Options, _ *probe) { o.DataDir = "/proc/version/x" }, e, "not a directory", "disk"},
-		{"unsure", "time_service", func(o *Options, p *probe) { os.Remove(filepath.Join(o.Root, "proc/412/comm")) }, w, "does not run", "systemd-timesyncd"},
+		{"unsure", "time_service", func(o *Options, p *probe) { os.Remove(filepath.Join(o.Root, "proc/412/comm")) }, w, "not running", "systemd-timesyncd"},
 		{"kernel says so", "time_service", func(o *Options, p *probe) {
 			os.Remove(filepath.Join(o.Root, "proc/412/comm"))
 			p.clockSynced = func() (bool, error) { return true, nil }
-		}, fine, "synchronised", ""},
+		}, fine, "synchronized", ""},
 	} {
 		tt.run(t)
 	}
@@ -140,7 +140,7 @@ func TestPorts(t *testing.T) {
 			{"free", "tcp", "127.0.0.1:0"}, {"elsewhere", "tcp", "192.0.2.1:0"}}
 	})
 	res := find(t, c.Run(t.Context(), GateJoin), "ports")
-	for _, part := range []string{"api", "gossip", "in use", "does not have the address"} {
+	for _, part := range []string{"api", "gossip", "in use", "is not available on this machine"} {
 		if res.Severity != SeverityError || !strings.Contains(res.Found, part) {
 			t.Errorf("%q is missing in %+v", part, res)
 		}
@@ -157,9 +157,9 @@ func TestMaster(t *testing.T) {
 	}
 	addr := l.Addr().String()
 	to := func(addr string) func(*Options, *probe) { return func(o *Options, _ *probe) { o.Master = addr } }
-	one{"up", "master", to(addr), SeverityOK, "answers", ""}.run(t)
+	one{"up", "master", to(addr), SeverityOK, "responded", ""}.run(t)
 	l.Close()
-	one{"refused", "master", to(addr), SeverityError, "refused", "nothing listens"}.run(t)
+	one{"refused", "master", to(addr), SeverityError, "refused", "nothing is listening"}.run(t)
 }
 
 // TestHang: checks that never answer end as results in time, are not started
@@ -303,7 +303,7 @@ func TestArchitecture(t *testing.T) {
 		{"arm64", "", board{"aarch64", 0, 16384}, fine, ""},
 		{"arm64", "", board{"aarch64", 32, 4096}, e, "armv7"},
 		{"arm64", "", board{"x86_64", 64, 4096}, e, "amd64"},
-		{"arm64", "", board{"aarch64", 64, 131072}, e, "pages"},
+		{"arm64", "", board{"aarch64", 64, 131072}, e, "page size"},
 		{"amd64", "", board{"aarch64", 64, 4096}, e, "arm64"},
 		{"arm", "6", board{"armv6l", 32, 4096}, fine, ""},
 		{"arm", "7", board{"armv6l", 32, 4096}, e, "armv6"},

@@ -108,10 +108,10 @@ func TestTable(t *testing.T) {
 func TestReport(t *testing.T) {
 	r := Report{Gate: GateJoin, Results: []Result{
 		{Check: "a", Severity: SeverityOK, Found: "fine"},
-		{Check: "b", Severity: SeverityError, Found: "broken", Mend: "mend it", Fix: FixMemoryCgroup, RebootNeeded: true},
+		{Check: "b", Severity: SeverityError, Found: "broken", Mend: "repair it", Fix: FixMemoryCgroup, RebootNeeded: true},
 		{Check: "c", Severity: SeverityWarning, Found: "hm", Condition: topology.ReasonDiskPressure, Hold: true},
 	}}
-	if err := r.Err(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "b: broken. To mend it: mend it") {
+	if err := r.Err(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "b: broken. To fix it: repair it") {
 		t.Errorf("%v", err)
 	}
 	below := Report{Gate: GateStart, Results: []Result{{Check: "z", Severity: SeveritySkipped}, {Check: "a", Severity: SeverityWarning}}}
@@ -127,7 +127,7 @@ func TestReport(t *testing.T) {
 	}
 	const want = `{"gate":"join","at":"0001-01-01T00:00:00Z","results":[` +
 		`{"check":"a","severity":"ok","found":"fine"},` +
-		`{"check":"b","severity":"error","found":"broken","mend":"mend it","fix":"enable_memory_cgroup","reboot_needed":true},` +
+		`{"check":"b","severity":"error","found":"broken","mend":"repair it","fix":"enable_memory_cgroup","reboot_needed":true},` +
 		`{"check":"c","severity":"warning","found":"hm","condition":"DiskPressure","hold":true}]}`
 	if diff := cmp.Diff(want, string(text)); diff != "" {
 		t.Error(diff)

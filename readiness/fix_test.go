@@ -106,7 +106,7 @@ func TestFixFails(t *testing.T) {
 	for _, f := range c.Fix(t.Context(), c.Run(t.Context(), GateJoin)) {
 		switch f.Check {
 		case "memory_cgroup":
-			if f.Outcome != OutcomeFailed || !strings.Contains(f.Detail, "read-only") || !strings.Contains(f.Detail, "by hand: add '") {
+			if f.Outcome != OutcomeFailed || !strings.Contains(f.Detail, "read-only") || !strings.Contains(f.Detail, "manually: add '") {
 				t.Errorf("%+v", f)
 			}
 		case "podman", "time_service", "kernel_overlay":

@@ -46,7 +46,7 @@ func TestThisMachine(t *testing.T) {
 			continue
 		}
 		for _, check := range []string{"memory_size", "memory_available", "cpu_load", "architecture"} {
-			if res := find(t, report, check); strings.Contains(res.Found, "not tell") {
+			if res := find(t, report, check); strings.Contains(res.Found, "cannot read") {
 				t.Errorf("%+v", res)
 			}
 		}

@@ -92,8 +92,8 @@ func TestOverflow(t *testing.T) {
 func TestNetworkRange(t *testing.T) {
 	for text, want := range map[string]string{
 		"10.9.0.0/16": "", "172.20.0.0/16": "", "192.168.0.0/16": "",
-		"10.9.0.0": "write a range", "10.9.0.0/24": "/16", "10.9.1.0/16": "/16", "8.8.0.0/16": "not private", "fd00::/16": "IPv4",
-		"100.64.0.0/16": "not private", strings.Repeat("x", 5000): "write a range",
+		"10.9.0.0": "must be a range", "10.9.0.0/24": "/16", "10.9.1.0/16": "/16", "8.8.0.0/16": "not private", "fd00::/16": "IPv4",
+		"100.64.0.0/16": "not private", strings.Repeat("x", 5000): "must be a range",
 	} {
 		_, err := topology.ParseNetworkRange(text)
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) || err != nil && len(err.Error()) > 200 {

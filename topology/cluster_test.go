@@ -23,7 +23,7 @@ func TestConfigValidate(t *testing.T) {
 		{func(c *Config) { c.HeartbeatInterval = Duration(MinHeartbeatInterval - 1) }, "the minimum is 5s"},
 		{func(c *Config) { c.HeartbeatInterval = 0 }, "heartbeat_interval"},
 		{func(c *Config) { c.HeartbeatInterval = -1 }, "heartbeat_interval"},
-		{func(c *Config) { c.Masters = 2 }, "masters 2 is not valid"},
+		{func(c *Config) { c.Masters = 2 }, "invalid masters 2"},
 		{func(c *Config) { c.Masters = -1 }, "masters -1"},
 		{func(c *Config) { c.ReplaceAfter = Duration(time.Second) }, "replace_after 1s is too short"},
 		{func(c *Config) { c.ReplaceAfter = Duration(200 * time.Hour) }, "too long"},
@@ -62,7 +62,7 @@ func TestClusterValidate(t *testing.T) {
 		hint   string
 	}{
 		{func(c *ClusterTopology) { c.Name = "no name" }, "cluster"},
-		{func(c *ClusterTopology) { c.Type = "star" }, `use "basic", "edge-cloud", "multi-cluster" or "geo-distributed"`},
+		{func(c *ClusterTopology) { c.Type = "star" }, `must be "basic", "edge-cloud", "multi-cluster" or "geo-distributed"`},
 		{func(c *ClusterTopology) { c.Config.LogLevel = "loud" }, "log_level"},
 	} {
 		bad := good

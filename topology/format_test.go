@@ -15,9 +15,9 @@ func TestOutdatedHint(t *testing.T) {
 		nodes []Node
 		want  string
 	}{
-		{[]Node{newer, shed}, "upgrade piccolo on shed, or do without x"},
-		{[]Node{attic, newer}, "`piccolo node rm attic` if attic does not come back, or do without x"},
-		{[]Node{shed, attic}, "upgrade piccolo on shed, `piccolo node rm attic` if attic does not come back, or do without x"},
+		{[]Node{newer, shed}, "upgrade piccolo on shed, or avoid x"},
+		{[]Node{attic, newer}, "run `piccolo node rm attic` if attic does not come back, or avoid x"},
+		{[]Node{shed, attic}, "upgrade piccolo on shed, run `piccolo node rm attic` if attic does not come back, or avoid x"},
 	} {
 		var e *OutdatedError
 		if err := Understood(c.nodes, 1, "x"); !errors.As(err, &e) {

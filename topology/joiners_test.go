@@ -141,8 +141,8 @@ func TestFailedHeirComesLast(t *testing.T) {
 // behind a router.
 func TestUnfitHeir(t *testing.T) {
 	for reason, change := range map[string]func(*topology.Standing){
-		"has an older piccolo": func(n *topology.Standing) { n.Outdated = true },
-		"is behind a router":   func(n *topology.Standing) { n.TunnelIP = "10.210.8.1" },
+		"runs an older version of piccolo": func(n *topology.Standing) { n.Outdated = true },
+		"is behind a router":               func(n *topology.Standing) { n.TunnelIP = "10.210.8.1" },
 	} {
 		heir := standing("b", "s", "-", 0, topology.MasterEligible)
 		facts := topology.RepairFacts{Masters: 3, After: time.Minute, Nodes: []topology.Standing{standing("a", "M", "v", 0), heir}}

@@ -21,10 +21,10 @@ func TestSurvival(t *testing.T) {
 		// letter where it is lost, ? where the seat is not told, ! where it is lost too.
 		masters, want string
 	}{
-		{"", ""}, {"v", "it has one"}, {"vj", "until the other one holds all data"}, {"vs", "its standby, not of its active"}, {"vS", "its standby is lost: without the one that is left"},
-		{"vvv", "one more master"}, {"vvV", "Bring m2 back"}, {"vVV", "Too few masters"}, {"vvvs", "one more"}, {"vvVs", "no more master"},
-		{"vv", "becomes a standby by itself"}, {"vvj", "Another master is joining."}, {"vsj", "Another master is joining."}, {"vvvvv", "2 more masters"}, {"vvvvV", "one more"},
-		{"vvvVV", "no more master"}, {"vvVVV", "Too few"}, {"?", "it has one"}, {"??", "its standby, not of"}, {"???", "one more master"}, {"?!", "its standby is lost"}, {"??!", "Bring m2 back"}, {"?!!", "Too few"},
+		{"", ""}, {"v", "has one master"}, {"vj", "until the new master has replicated all data"}, {"vs", "its standby, but not of its active"}, {"vS", "The standby is lost. If the remaining master fails"},
+		{"vvv", "one more master"}, {"vvV", "Bring m2 back"}, {"vVV", "no quorum"}, {"vvvs", "one more"}, {"vvVs", "cannot tolerate the loss of another master"},
+		{"vv", "will become a standby"}, {"vvj", "Another master is joining."}, {"vsj", "Another master is joining."}, {"vvvvv", "2 more masters"}, {"vvvvV", "one more"},
+		{"vvvVV", "cannot tolerate the loss of another master"}, {"vvVVV", "no quorum"}, {"?", "has one master"}, {"??", "its standby, but not of"}, {"???", "one more master"}, {"?!", "The standby is lost"}, {"??!", "Bring m2 back"}, {"?!!", "no quorum"},
 	} {
 		nodes := []topology.Node{{Role: topology.RoleSub, Status: topology.StatusReady}, {Role: topology.RoleMaster, Status: topology.StatusPending}}
 		for i, what := range c.masters {
@@ -56,11 +56,11 @@ func TestSurvivalWithSelfRepair(t *testing.T) {
 		{Name: "a", Role: topology.RoleMaster, Seat: topology.SeatVoter}, {Name: "b", Role: topology.RoleMaster, Seat: topology.SeatVoter},
 		{Name: "c", Role: topology.RoleMaster, Seat: topology.SeatVoter, Reasons: lost},
 	}
-	if got := topology.Survival(nodes, "S takes its seat."); got != "The cluster survives the loss of no more master. S takes its seat." {
+	if got := topology.Survival(nodes, "S is replacing it."); got != "The cluster cannot tolerate the loss of another master. S is replacing it." {
 		t.Error(got)
 	}
 	nodes[1].Reasons = lost
-	if got := topology.Survival(nodes, "S takes its seat."); strings.Contains(got, "seat") {
+	if got := topology.Survival(nodes, "S is replacing it."); strings.Contains(got, "seat") {
 		t.Error(got)
 	}
 }

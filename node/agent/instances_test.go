@@ -141,7 +141,7 @@ func TestRefusedInstances(t *testing.T) {
 	p := plan(4, "debug")
 	p.Instances = []workload.Instance{instance("web"), instance("web")}
 	b.give(p)
-	b.waitConfirm(3, "is there twice")
+	b.waitConfirm(3, "duplicate instance")
 	b.edit(func() {
 		if last := b.obeyed[len(b.obeyed)-1]; last.Revision != 3 {
 			t.Errorf("obeyed: %+v", last)
@@ -165,7 +165,7 @@ func TestLeaseWaitsForThePlan(t *testing.T) {
 	b.acknowledged(b.Agent.opts.Clock.Now(), workload.HeartbeatReply{PlanRevision: 4, Lease: time.Minute})
 	runtest.Run(t, "the agent", b.Run)
 	b.waitInstance("web", workload.StateRunning)
-	if s := b.waitInstance("motor", workload.StatePending); !strings.Contains(s.Reason, "waits for a master") {
+	if s := b.waitInstance("motor", workload.StatePending); !strings.Contains(s.Reason, "waiting for a master") {
 		t.Errorf("%+v", s)
 	}
 	newer := *p
@@ -206,7 +206,7 @@ func TestLeaseOfAContestedPlan(t *testing.T) {
 			b.waitInstance("web", workload.StateRunning)
 			if agreed {
 				b.waitInstance("motor", workload.StateRunning)
-			} else if s := b.waitInstance("motor", workload.StatePending); !strings.Contains(s.Reason, "waits for a master") {
+			} else if s := b.waitInstance("motor", workload.StatePending); !strings.Contains(s.Reason, "waiting for a master") {
 				t.Errorf("%+v", s)
 			}
 		})

@@ -117,7 +117,7 @@ func TestStopOnABrokenDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	done, err := b.Act("shop", []string{"web"}, workload.LocalStop)
-	if err != nil || len(done.Instances) != 1 || !strings.Contains(done.Unkept, "keep what is stopped on this machine: ") {
+	if err != nil || len(done.Instances) != 1 || !strings.Contains(done.Unkept, "save local stops: ") {
 		t.Errorf("%+v, %v", done, err)
 	}
 	b.waitShop(web.ID, workload.StateStopped, workload.StoppedLocally)
@@ -159,7 +159,7 @@ func TestStoppedOnline(t *testing.T) {
 	if got := b.StoppedLocally(); !slices.Equal(got, []string{web.ID}) {
 		t.Errorf("the plan stops db itself now: %v", got)
 	}
-	b.waitShop(db.ID, workload.StateStopped, "stopped, as its plan says")
+	b.waitShop(db.ID, workload.StateStopped, "stopped by the node's plan")
 	b.act("shop", nil, workload.LocalStart, web.ID)
 	b.waitShop(web.ID, workload.StateRunning, "")
 	b.act("shop", []string{"db"}, workload.LocalStop)

@@ -37,7 +37,7 @@ func (b *board) waitLeft(planned ...string) {
 			}
 		}
 		if !slices.ContainsFunc(list, func(i workload.InstanceStatus) bool {
-			return i.ID == "shop-db-1" && i.State == workload.StateRunning && strings.Contains(i.Reason, "it is left as it is")
+			return i.ID == "shop-db-1" && i.State == workload.StateRunning && strings.Contains(i.Reason, "left unchanged until a master resends it")
 		}) {
 			return fmt.Sprintf("%+v", list)
 		}
@@ -63,7 +63,7 @@ func TestNeighbourOfADamagedPlan(t *testing.T) {
 	}
 	for range 2 {
 		b.waitLeft("shop-web-1")
-		if s := b.Status(); s.PlanRevision != 5 || !strings.Contains(s.PlanTrouble, "revision 5, which may be older, is obeyed until a master gives the newest") {
+		if s := b.Status(); s.PlanRevision != 5 || !strings.Contains(s.PlanTrouble, "revision 5, which may be outdated, until a master sends the latest") {
 			t.Errorf("%+v", s)
 		}
 		stop()
@@ -96,8 +96,8 @@ func TestNeighbourOfADamagedPlan(t *testing.T) {
 func TestRefusedAfterDamage(t *testing.T) {
 	t.Parallel()
 	for trouble, damaged := range map[string][]string{
-		"revision 2, which may be older, is obeyed": {planName},
-		"no kept plan can be used":                  {planName, planName + ".prev"},
+		"using revision 2, which may be outdated": {planName},
+		"no usable saved plan":                    {planName, planName + ".prev"},
 	} {
 		t.Run(trouble, func(t *testing.T) {
 			t.Parallel()

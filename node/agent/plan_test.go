@@ -197,7 +197,7 @@ func TestDamagedPlan(t *testing.T) {
 		b.node.onEvent = func(kind, message string) { b.edit(func() { said[kind] = message }) }
 		b.start()
 		b.waitObeyed(2)
-		const trouble = "the newest kept plan is damaged: revision 2, which may be older, is obeyed until a master gives the newest, and what it does not have is left as it is"
+		const trouble = "the latest saved plan is damaged: using revision 2, which may be outdated, until a master sends the latest; containers not in it are left unchanged"
 		if s := b.Status(); s.PlanTrouble != trouble || s.PlanRevision != 2 {
 			t.Errorf("%+v", s)
 		}
@@ -249,11 +249,11 @@ func TestDamagedPlan(t *testing.T) {
 			return ""
 		})
 		<-b.work.Looked()
-		if s := b.Status(); !strings.HasPrefix(s.PlanTrouble, "no kept plan can be used: containers are left as they are") || s.PlanRevision != 0 {
+		if s := b.Status(); !strings.HasPrefix(s.PlanTrouble, "no usable saved plan: containers are left unchanged") || s.PlanRevision != 0 {
 			t.Errorf("%+v", s)
 		}
 		eventually(t, "it is told of", func() string {
-			if list := b.Instances(); len(list) != 1 || list[0].State != workload.StateRunning || !strings.Contains(list[0].Reason, "it is left as it is") {
+			if list := b.Instances(); len(list) != 1 || list[0].State != workload.StateRunning || !strings.Contains(list[0].Reason, "left unchanged until a master resends it") {
 				return fmt.Sprintf("%+v", list)
 			}
 			return ""

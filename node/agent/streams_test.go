@@ -82,7 +82,7 @@ func TestStreams(t *testing.T) {
 		end  workload.StreamEnd
 	}{
 		"command":        {exec("web", "ls"), "", "[ls] map[A:1] me /x false", workload.StreamEnd{ExitCode: 5}},
-		"stopped":        {exec("stopped", "ls"), "", "", workload.StreamEnd{Fault: workload.FaultConflict, Message: "the container does not run"}},
+		"stopped":        {exec("stopped", "ls"), "", "", workload.StreamEnd{Fault: workload.FaultConflict, Message: "the container is not running"}},
 		"no command":     {exec("web"), "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
 		"nothing":        {workload.StreamRequest{}, "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
 		"a path":         {logs("../x", -1, false), "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
@@ -91,7 +91,7 @@ func TestStreams(t *testing.T) {
 		"only new lines": {logs("web", 0, true), "tail 0 since true \uFFFD€", "", workload.StreamEnd{}},
 		"all lines":      {logs("web", -1, false), "tail 0 since false", "", workload.StreamEnd{}},
 		"log driver none": {logs("mute", -1, false), "", "", workload.StreamEnd{
-			Fault: workload.FaultFailed, Message: "the container's log driver keeps no logs: take `logging.driver` out of its service, and deploy again",
+			Fault: workload.FaultFailed, Message: "the container's log driver does not store logs: remove `logging.driver` from the service and deploy again",
 		}},
 		"few lines": {logs("web", 7, false), "tail 7 since false", "", workload.StreamEnd{}},
 	} {

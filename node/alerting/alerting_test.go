@@ -31,28 +31,28 @@ func TestValidate(t *testing.T) {
 	for text, want := range map[string]string{
 		rule("any(nodes, .temperature > 75)"):                                        "",
 		rule("count(nodes, .lost) > 1 or any(apps, .good < .wanted)"):                "",
-		rule("any(nodes, .temperatur > 75)"):                                         "rules[0].when: column 13: type Node has no field temperatur: it has name, role,",
+		rule("any(nodes, .temperatur > 75)"):                                         "rules[0].when: column 13: type Node has no field temperatur: valid fields are name, role,",
 		rule("any(boards, .cpu > 1)"):                                                "rules[0].when: column 5: unknown name boards: use nodes, apps or instances",
 		rule("any(nodes, .name > 75)"):                                               "rules[0].when: column 18: invalid operation: > (mismatched types string and int)",
-		rule("len(nodes)"):                                                           "rules[0].when: it is not true or false",
+		rule("len(nodes)"):                                                           "rules[0].when: must be a boolean expression",
 		rule("any(nodes, .cpu >"):                                                    "rules[0].when: column 17: unexpected token",
-		rule("any(1..99999, # < 0)"):                                                 "rules[0].when: it has ranges",
-		rule("any(nodes, any(nodes, any(nodes, .lost)))"):                            "more than 2 loops",
+		rule("any(1..99999, # < 0)"):                                                 "rules[0].when: must not contain ranges",
+		rule("any(nodes, any(nodes, any(nodes, .lost)))"):                            "more than 2 nested loops",
 		`{'rules':[{'name':'r','when':'true','clear':'1'}]}`:                         "rules[0].clear: ",
-		`{'rules':[{'name':'r','when':'true','severity':'fatal'}]}`:                  "rules[0].severity: there is no severity",
-		`{'rules':[{'name':'r','when':'true'},{'name':'r','when':'true'}]}`:          "rules[1].name: r is there twice",
+		`{'rules':[{'name':'r','when':'true','severity':'fatal'}]}`:                  "rules[0].severity: invalid severity",
+		`{'rules':[{'name':'r','when':'true'},{'name':'r','when':'true'}]}`:          "rules[1].name: duplicate name r",
 		channel(`'type':'slack','secret':'hook'`):                                    "",
-		channel(`'type':'slack','secret':'token'`):                                   "channels[0].secret: it has no URL",
-		channel(`'type':'slack'`):                                                    "channels[0]: secret is missing",
-		channel(`'type':'telegram','secret':'none','to':['1']`):                      "channels[0].secret: there is no secret",
-		channel(`'type':'telegram','secret':'token'`):                                "channels[0]: to is missing",
-		channel(`'type':'pager'`):                                                    "channels[0].type: there is no type",
-		channel(`'type':'ntfy','url':'https://ntfy.sh'`):                             "channels[0].url: it has no URL such as https://ntfy.sh/TOPIC",
-		channel(`'type':'webhook','url':'https://me:hunter2@example.org'`):           "channels[0].url: it has a password",
-		channel(`'type':'email','url':'smtp://me@h','from':'a@b','to':['c@d']`):      "channels[0].url: a user in the url and a secret",
+		channel(`'type':'slack','secret':'token'`):                                   "channels[0].secret: invalid URL",
+		channel(`'type':'slack'`):                                                    "channels[0]: secret is required",
+		channel(`'type':'telegram','secret':'none','to':['1']`):                      "channels[0].secret: secret \"",
+		channel(`'type':'telegram','secret':'token'`):                                "channels[0]: to is required",
+		channel(`'type':'pager'`):                                                    "channels[0].type: invalid type",
+		channel(`'type':'ntfy','url':'https://ntfy.sh'`):                             "channels[0].url: invalid URL: expected a URL such as https://ntfy.sh/TOPIC",
+		channel(`'type':'webhook','url':'https://me:hunter2@example.org'`):           "channels[0].url: must not contain a password",
+		channel(`'type':'email','url':'smtp://me@h','from':'a@b','to':['c@d']`):      "channels[0].url: a user name in url and a password secret",
 		channel(`'type':'email','url':'smtp://h','from':'a@b','to':['c@d\r\nX: y']`): "channels[0].to[0]: ",
-		`{'routes':[{'channels':['none']}]}`:                                         "routes[0].channels[0]: there is no channel",
-		`{'heartbeat':{'url':'https://example.org','every':'1s'}}`:                   "heartbeat.every: 1s is out of bounds",
+		`{'routes':[{'channels':['none']}]}`:                                         "routes[0].channels[0]: channel \"",
+		`{'heartbeat':{'url':'https://example.org','every':'1s'}}`:                   "heartbeat.every: invalid duration 1s",
 	} {
 		err := parse(t, text).Validate(secrets)
 		if want == "" && err != nil || want != "" && (!errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2")) {
@@ -110,7 +110,7 @@ func TestSubjectsOfRules(t *testing.T) {
 		"(any(instances, .restarts > 3 and .memory > 200))": "shop/web-1: r (restarts 4, memory 300)",
 		"len(nodes) < 2":                                    "r",
 		"any(nodes, .temperature < 5)":                      "",
-		"nodes[3].lost":                                     "rule r cannot be evaluated: column 6: ",
+		"nodes[3].lost":                                     "cannot evaluate rule r: column 6: ",
 	} {
 		e, err := NewEvaluator([]Rule{{Name: "r", When: when, For: new(topology.Duration)}})
 		if err != nil {
@@ -195,8 +195,8 @@ func TestGatherRepeatResolve(t *testing.T) {
 	s.until(80 * 60)
 	s.drop("a")
 	s.until(200 * 60)
-	s.expect(t, "10s error: a + error: b", "1h0m10s over after 59m: b", "4h0m20s still, for 4h: a", "12h0m30s still, for 12h: a", "28h0m40s still, for 28h: a",
-		"52h0m50s still, for 2d: a", "76h1m0s still, for 3d: a", "80h0m10s over after 3d: a")
+	s.expect(t, "10s error: a + error: b", "1h0m10s resolved after 59m: b", "4h0m20s still active after 4h: a", "12h0m30s still active after 12h: a", "28h0m40s still active after 28h: a",
+		"52h0m50s still active after 2d: a", "76h1m0s still active after 3d: a", "80h0m10s resolved after 3d: a")
 	if string(s.stored) != "{}" {
 		t.Errorf("it keeps %s", s.stored)
 	}
@@ -214,7 +214,7 @@ func TestLostBoard(t *testing.T) {
 	s.until(60)
 	s.Nodes["n-1"], s.Alerts = topology.Node{}, nil
 	s.until(70)
-	s.expect(t, "10s error: voltage", "1m10s error: lost", "1h0m10s over after 59m: lost + over after 60m: voltage")
+	s.expect(t, "10s error: voltage", "1m10s error: lost", "1h0m10s resolved after 59m: lost + resolved after 60m: voltage")
 }
 
 // TestServiceOnALostBoard: the impact of a loss is sent, and before its cause.
@@ -246,7 +246,7 @@ func TestEndOfWhatIsNoLongerRouted(t *testing.T) {
 	s.until(600)
 	s.drop("disk")
 	s.until(601)
-	s.expect(t, "10s error: disk", "10h0m10s over after 10h: disk")
+	s.expect(t, "10s error: disk", "10h0m10s resolved after 10h: disk")
 }
 
 // TestCutUplink: after an hour one message has the newest state of each alert, and says how late it is.
@@ -266,7 +266,7 @@ func TestCutUplink(t *testing.T) {
 	s.until(61)
 	s.cut = false
 	s.until(70)
-	s.expect(t, "10s error: back", "1h1m0s error: stands (60m late) + over after 30m: came and went (60m late)")
+	s.expect(t, "10s error: back", "1h1m0s error: stands (60m late) + resolved after 30m: came and went (60m late)")
 }
 
 func TestRoutes(t *testing.T) {

@@ -37,7 +37,7 @@ func TestHostAccess(t *testing.T) {
 		{"", `,"volumes":{"v":{"name":"theirs"}}`, "volume v is external"},
 		{"", `,"networks":{"n":{"driver":"macvlan"}}`, "network n has a driver"},
 		{"", `,"networks":{"n":{"subnets":["8.8.8.0/24"]}}`, "subnet"},
-		{"", `,"networks":{"n":{"name":"host","external":true}}`, "the board's"},
+		{"", `,"networks":{"n":{"name":"host","external":true}}`, "the host network"},
 	} {
 		if got := appOf(t, x[0], x[1]).HostAccess(); !strings.Contains(got, x[2]) {
 			t.Errorf("%s%s: %q, want %q", x[0], x[1], got, x[2])

@@ -18,8 +18,8 @@ func TestHealthOf(t *testing.T) {
 		{ID: "a", Node: "1", Severity: SeverityWarning, Message: "hot"}, {ID: "b", Node: "2", Severity: SeverityError, Message: "lost"},
 		{ID: "c", Severity: SeverityWarning, Message: "no backup"}, {ID: "d", App: "shop", Severity: SeverityInfo, Message: "news"},
 	}
-	const want = "{{home 47 [{30 the nodes have 40 on average} {13 the apps have 75 on average} {10 no backup}]} " +
-		"[{full 80 [{10 95 % of its disk is used} {10 hot}]} {lost 0 [{100 it is lost}]}] [{shop 75 [{25 3 of 4 instances are ready}]}]}"
+	const want = "{{home 47 [{30 the nodes have an average score of 40} {13 the apps have an average score of 75} {10 no backup}]} " +
+		"[{full 80 [{10 disk usage is 95%} {10 hot}]} {lost 0 [{100 node is lost}]}] [{shop 75 [{25 3 of 4 instances are ready}]}]}"
 	if got := fmt.Sprint(HealthOf("home", nodes, apps, alerts)); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

@@ -22,9 +22,9 @@ func TestServicesApart(t *testing.T) {
 		nodes, want string
 	}{
 		"together":    {[]workload.Service{service("db"), service("web", "db")}, "a a", ""},
-		"apart":       {[]workload.Service{service("db"), service("web", "db")}, "a b", "web on b does not reach db, which is on a"},
+		"apart":       {[]workload.Service{service("db"), service("web", "db")}, "a b", "web on b cannot reach db on a"},
 		"strangers":   {[]workload.Service{service("broker"), service("flows")}, "a b", ""},
-		"host":        {[]workload.Service{service("db"), home}, "a b", "home on b does not reach db, which is on a"},
+		"host":        {[]workload.Service{service("db"), home}, "a b", "home on b cannot reach db on a"},
 		"not running": {[]workload.Service{service("db"), service("web", "db")}, "a -", ""},
 		"everywhere":  {[]workload.Service{onCluster(service("db")), onCluster(service("web", "db"))}, "a b", ""},
 	} {

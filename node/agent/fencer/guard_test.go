@@ -213,7 +213,7 @@ func TestStartedAgain(t *testing.T) {
 	}
 	g.drop()
 	broken := New(filepath.Join(r.dir, "g"), filepath.Join(r.dir, "nothing"))
-	if err := broken.Hold(word); err == nil || !strings.Contains(err.Error(), "start the guard") {
+	if err := broken.Hold(word); err == nil || !strings.Contains(err.Error(), "start the fencing process") {
 		t.Errorf("%v", err)
 	}
 }

@@ -145,10 +145,10 @@ func TestHad(t *testing.T) {
 		t.Fatal(err)
 	}
 	p = b.start()
-	b.want(p, i, "srv/db is gone")
+	b.want(p, i, "srv/db is missing")
 	other := b.binds("srv/db")
 	other.App = "another"
-	b.want(p, other, "srv/db is gone")
+	b.want(p, other, "srv/db is missing")
 	p.Retain([]workload.Instance{b.binds("srv/other")})
 	b.want(b.start(), i, "")
 }
@@ -187,7 +187,7 @@ func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	i := b.binds("srv/db")
-	b.want(b.start(i), i, "srv/db is gone")
+	b.want(b.start(i), i, "srv/db is missing")
 	b = newBoard(t)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -205,12 +205,12 @@ func TestUpgradeVolumes(t *testing.T) {
 	b.want(b.start(i), i, "")
 	b.make("volumes/piccolo-shop-data")
 	b.kept = nil
-	b.want(b.start(i), i, "volume piccolo-shop-data is gone")
+	b.want(b.start(i), i, "volume piccolo-shop-data is missing")
 	if err := os.RemoveAll(filepath.Join(b.dir, "volumes")); err != nil {
 		t.Fatal(err)
 	}
 	b.kept = nil
-	b.want(b.start(i), i, "volume piccolo-shop-data is gone")
+	b.want(b.start(i), i, "volume piccolo-shop-data is missing")
 }
 
 // TestVolumes: a volume that is gone is not replaced by an empty one, and one that is a path
@@ -231,7 +231,7 @@ func TestVolumes(t *testing.T) {
 	if err := p.Check(i, listed); err != nil {
 		t.Error(err)
 	}
-	b.want(p, i, "volume piccolo-shop-data is gone")
+	b.want(p, i, "volume piccolo-shop-data is missing")
 
 	b = newBoard(t)
 	b.write("etc/fstab", "UUID=1 "+b.dir+"/mnt/usb ext4 nofail 0 2\nUUID=2 "+b.dir+"/volumes ext4 nofail 0 2\n")
@@ -278,7 +278,7 @@ func TestChanged(t *testing.T) {
 	i := b.binds("srv/shop/db")
 	p := b.start(i)
 	b.run(p)
-	b.want(p, i, "is gone")
+	b.want(p, i, "is missing")
 	b.make("srv/shop/db")
 	deadline := time.After(10 * time.Second) // the kernel tells at once; a busy machine may not
 	for p.Check(i, nil) != nil {
@@ -337,7 +337,7 @@ func TestVolumeMade(t *testing.T) {
 	i := volumeUser()
 	p := b.start()
 	b.run(p)
-	b.want(p, i, "volume piccolo-shop-data is gone")
+	b.want(p, i, "volume piccolo-shop-data is missing")
 	b.make("volumes/piccolo-shop-data")
 	made, deadline := time.Now(), time.After(volumeDelay+10*time.Second) // a busy machine is late
 	for time.Since(made) < volumeDelay {

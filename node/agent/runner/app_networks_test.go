@@ -33,9 +33,9 @@ func TestNetworkChanged(t *testing.T) {
 			{"changed", workload.Network{IPv6: true}, nil, 5, true, ""},
 			{"labels alone", workload.Network{IPv6: true, Labels: map[string]string{"a": "b"}}, nil, 5, true, ""},
 			{"joined", workload.Network{IPv6: true}, []workload.Instance{cat}, 6, true, ""},
-			{"another while joined", workload.Network{}, []workload.Instance{cat}, 6, true, "network piccolo-shop-net changes when app zoo has left it"},
+			{"another while joined", workload.Network{}, []workload.Instance{cat}, 6, true, "network piccolo-shop-net will be updated when app zoo stops using it"},
 			{"as before", workload.Network{IPv6: true}, []workload.Instance{cat}, 6, true, ""},
-			{"another again", workload.Network{}, []workload.Instance{cat}, 6, true, "when app zoo has left it"},
+			{"another again", workload.Network{}, []workload.Instance{cat}, 6, true, "when app zoo stops using it"},
 			{"alone", workload.Network{}, nil, 8, false, ""},
 			{"changed alone", workload.Network{Internal: true}, nil, 10, false, ""},
 		} {

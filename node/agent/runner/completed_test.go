@@ -35,7 +35,7 @@ func TestCompletedStaysSo(t *testing.T) {
 		settled := func(when, version string) {
 			t.Helper()
 			r.after(5 * time.Second)
-			if s := r.want("seed", workload.StateStopped, "it ended with exit code 0"); !s.Completed || s.Container != "" || r.count("create "+seed.ID) != 1 {
+			if s := r.want("seed", workload.StateStopped, "exited with code 0"); !s.Completed || s.Container != "" || r.count("create "+seed.ID) != 1 {
 				t.Errorf("%s: %+v", when, s)
 			}
 			if s := r.want("web", workload.StateRunning, ""); s.ID != web(version).ID {
@@ -71,7 +71,7 @@ func TestCompletedAnew(t *testing.T) {
 		runs := func(when string, want int) {
 			t.Helper()
 			r.after(5 * time.Second)
-			r.want("seed", workload.StateStopped, "it ended with exit code 0")
+			r.want("seed", workload.StateStopped, "exited with code 0")
 			if n := r.count("start " + seed.ID); n != want || !slices.Equal(r.Completed(), []string{seed.ID}) {
 				t.Errorf("%s: %d starts, completed: %v", when, n, r.Completed())
 			}

@@ -68,7 +68,7 @@ func testBridge(t *testing.T, state podman.State) {
 			t.Errorf("the old one has config %s", files.version)
 		}
 		for _, s := range r.Statuses() {
-			if s.ID == old.ID && (s.State != workload.StateRunning || !strings.Contains(s.Reason, "until the image is here")) {
+			if s.ID == old.ID && (s.State != workload.StateRunning || !strings.Contains(s.Reason, "until the image for its replacement is pulled")) {
 				t.Errorf("%+v", s)
 			}
 		}

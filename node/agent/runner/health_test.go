@@ -168,7 +168,7 @@ func TestRefusedQuestions(t *testing.T) {
 				i.Stopped = true
 				r.obey(i)
 				r.after(100 * time.Millisecond)
-				r.want("dns", workload.StateStopped, "as its plan says")
+				r.want("dns", workload.StateStopped, "stopped by the node's plan")
 			})
 		})
 	}

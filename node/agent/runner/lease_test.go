@@ -25,7 +25,7 @@ func TestExclusive(t *testing.T) {
 		r.engine.lives["motor"] = life{slow: time.Minute} // it ignores the stop signal
 		r.obey(i, other)
 		r.after(time.Minute)
-		r.want("motor", workload.StatePending, "waits for a master to acknowledge this node")
+		r.want("motor", workload.StatePending, "waiting for a master to acknowledge this node")
 		for range 5 {
 			r.ack(30 * time.Second)
 			r.after(10 * time.Second)
@@ -328,8 +328,8 @@ func TestDoneIsDone(t *testing.T) {
 		r.after(time.Minute)
 		r.ack(30 * time.Second)
 		r.after(10 * time.Second)
-		r.want("seed", workload.StateStopped, "exit code 0")
-		r.want("check", workload.StateFailed, "exit code 3")
+		r.want("seed", workload.StateStopped, "exited with code 0")
+		r.want("check", workload.StateFailed, "exited with code 3")
 		r.want("web", workload.StateRunning, "")
 		r.want("motor", workload.StateRunning, "")
 		if n := r.count("start") - r.count("start "+motor.ID); n != 3 {

@@ -43,7 +43,7 @@ func TestCrashLoop(t *testing.T) {
 		r.engine.lives["web"] = life{runs: 2 * time.Second, code: 3, says: append(make([]string, 20), strings.Repeat("é", 300), "no database")}
 		r.obey(instance("web"))
 		r.after(2500 * time.Millisecond)
-		s := r.want("web", workload.StateBackOff, "it ended with exit code 3 after 2s; attempt 2 in ")
+		s := r.want("web", workload.StateBackOff, "exited with code 3 after 2s; attempt 2 in ")
 		if s.ExitCode != 3 || s.Failures != 1 || s.Restarts != 0 || len(s.Log) != workload.MaxFailureLog || s.Log[9] != "no database" || len(s.Log[8]) > workload.MaxFailureLine {
 			t.Errorf("%+v", s)
 		}
@@ -101,11 +101,11 @@ func TestEnds(t *testing.T) {
 		reason string
 		starts int
 	}{
-		"job done":      {policy(workload.RestartNo, 0), 0, workload.StateStopped, "it ended with exit code 0 after 1s", 1},
-		"job failed":    {policy(workload.RestartNo, 0), 2, workload.StateFailed, "exit code 2 after 1s, and its restart policy is no", 1},
-		"on-failure ok": {policy(workload.RestartOnFailure, 0), 0, workload.StateStopped, "exit code 0", 1},
-		"given up":      {policy(workload.RestartOnFailure, 2), 1, workload.StateFailed, "given up after 2 attempts", 3},
-		"killed":        {policy(workload.RestartNo, 0), 137, workload.StateFailed, "it was killed", 1},
+		"job done":      {policy(workload.RestartNo, 0), 0, workload.StateStopped, "exited with code 0 after 1s", 1},
+		"job failed":    {policy(workload.RestartNo, 0), 2, workload.StateFailed, "exited with code 2 after 1s; not restarting (restart policy: no)", 1},
+		"on-failure ok": {policy(workload.RestartOnFailure, 0), 0, workload.StateStopped, "exited with code 0", 1},
+		"given up":      {policy(workload.RestartOnFailure, 2), 1, workload.StateFailed, "gave up after 2 attempts", 3},
+		"killed":        {policy(workload.RestartNo, 0), 137, workload.StateFailed, "killed (exit code 137)", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
@@ -151,10 +151,10 @@ func testReboot(t *testing.T, state podman.State) {
 		r.powerCut(state)
 		r.obey(init, web, db, job)
 		r.after(time.Second)
-		r.want("job", workload.StateFailed, "it was cut off with its board")
+		r.want("job", workload.StateFailed, "interrupted when the node went down")
 		r.want("web", workload.StateRunning, "")
 		r.want("db", workload.StateRunning, "")
-		r.want("init", workload.StateStopped, "exit code 0")
+		r.want("init", workload.StateStopped, "exited with code 0")
 		if s := r.status("web"); s.Failures != 0 || r.count("create") != 4 {
 			t.Errorf("%+v", s)
 		}
@@ -176,9 +176,9 @@ func TestDependencies(t *testing.T) {
 		}
 		r.obey(plan...)
 		r.after(200 * time.Millisecond)
-		r.want("seed", workload.StatePending, "waits for db to be healthy")
-		r.want("web", workload.StatePending, "waits for seed to end successfully")
-		r.want("proxy", workload.StatePending, "waits for web to run")
+		r.want("seed", workload.StatePending, "waiting for db to be healthy")
+		r.want("web", workload.StatePending, "waiting for seed to complete")
+		r.want("proxy", workload.StatePending, "waiting for web to start")
 		r.after(3500 * time.Millisecond) // three of which seed runs
 		r.want("proxy", workload.StateRunning, "")
 		r.after(20 * time.Second)
@@ -201,7 +201,7 @@ func TestDependencyIsDown(t *testing.T) {
 		db.Hold = "waits for disk on kitchen to start"
 		r.obey(db, web)
 		r.after(time.Second)
-		r.want("web", workload.StatePending, "waits for db to run")
+		r.want("web", workload.StatePending, "waiting for db to start")
 		web.NoWait = true
 		r.obey(db, web)
 		r.after(time.Second)
@@ -268,7 +268,7 @@ func TestHold(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		held := i
-		held.Hold = "waits for db on kitchen to be healthy"
+		held.Hold = "waiting for db on kitchen to be healthy"
 		r.obey(held)
 		r.after(time.Minute)
 		r.want("web", workload.StatePending, held.Hold)
@@ -292,7 +292,7 @@ func TestStopped(t *testing.T) {
 		}
 		r.obey(stopped...)
 		r.after(time.Minute)
-		r.want("web", workload.StateStopped, "as its plan says")
+		r.want("web", workload.StateStopped, "stopped by the node's plan")
 		if got := strings.Join(r.order("stop"), ", "); got != "stop web, stop db" {
 			t.Error(got)
 		}
@@ -308,7 +308,7 @@ func TestStopped(t *testing.T) {
 		r.after(time.Second)
 		r.obey(stopped...)
 		r.after(time.Minute)
-		r.want("db", workload.StateStopped, "as its plan says")
+		r.want("db", workload.StateStopped, "stopped by the node's plan")
 		if got := r.count("stop " + plan[1].ID); got != 1 {
 			t.Errorf("what is paused was stopped as well: %d stops", got)
 		}

@@ -53,7 +53,7 @@ func TestRestartedLocally(t *testing.T) {
 		once := instance("once", func(i *workload.Instance) { i.Spec.Restart.Policy = workload.RestartNo })
 		r.obey(web, broken, halted, once)
 		r.after(3 * time.Minute)
-		r.want("once", workload.StateFailed, "its restart policy is no")
+		r.want("once", workload.StateFailed, "(restart policy: no)")
 		before := r.status("web")
 		r.Restart([]string{web.ID, broken.ID, halted.ID, once.ID, "unknown"})
 		r.after(1500 * time.Millisecond)
@@ -63,7 +63,7 @@ func TestRestartedLocally(t *testing.T) {
 		if s := r.status("broken"); s.Failures != 1 {
 			t.Errorf("%+v", s)
 		}
-		r.want("halted", workload.StateStopped, "stopped, as its plan says")
+		r.want("halted", workload.StateStopped, "stopped by the node's plan")
 		if n := slices.Index(r.order("start"), "start once"); n < 0 || !slices.Contains(r.order("start")[n+1:], "start once") {
 			t.Errorf("not tried again: %v", r.order("start"))
 		}

@@ -32,7 +32,7 @@ func TestSharedNetwork(t *testing.T) {
 		}
 		r.obey(client)
 		r.after(time.Minute)
-		r.want("client", workload.StatePending, "waits for vpn to run, whose network it uses")
+		r.want("client", workload.StatePending, "waiting for vpn to start (shared network)")
 		r.obey(client, vpn)
 		joined("at first", vpn)
 		r.engine.edit(func() {

@@ -37,7 +37,7 @@ func TestLatePicture(t *testing.T) {
 		old.Containers[0].PID++ // a picture unlike the one before
 		r.See(old)
 		r.after(50 * time.Millisecond)
-		r.want("web", workload.StateBackOff, "it ended with exit code 3")
+		r.want("web", workload.StateBackOff, "exited with code 3")
 		r.after(20 * time.Second)
 		r.want("web", workload.StateHealthy, "")
 	})

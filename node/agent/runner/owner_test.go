@@ -26,8 +26,8 @@ func TestOfAnotherApp(t *testing.T) {
 			i.Networks, i.Spec.Networks = map[string]workload.Network{"db-data": {}}, []workload.NetworkUse{{Name: "db-data"}}
 		}))
 		r.after(time.Minute)
-		r.want("mounts", workload.StateBackOff, "volume "+name+" on this board belongs to another app")
-		r.want("joins", workload.StateBackOff, "network "+name+" on this board belongs to another app")
+		r.want("mounts", workload.StateBackOff, "volume "+name+" on this node belongs to another app")
+		r.want("joins", workload.StateBackOff, "network "+name+" on this node belongs to another app")
 		r.want("named", workload.StateRunning, "")
 		if n := r.count("create"); n != 2 {
 			t.Errorf("%d containers were created", n)

@@ -72,7 +72,7 @@ func TestDiskNotMounted(t *testing.T) {
 		mount(false)
 		r.obey(instance("db", func(i *workload.Instance) { i.Spec.Mounts, i.Spec.Env = db.Spec.Mounts, map[string]string{"V": "2"} }))
 		r.after(time.Minute)
-		want := "until what replaces it can start: " + disk + " is not mounted"
+		want := "kept until its replacement can start: " + disk + " is not mounted"
 		if !slices.ContainsFunc(r.Statuses(), func(s workload.InstanceStatus) bool { return s.ID == db.ID && s.Reason == want }) {
 			t.Errorf("the old one does not say %q: %+v", want, r.Statuses())
 		}

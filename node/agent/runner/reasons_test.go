@@ -21,7 +21,7 @@ func TestFirstReasonStays(t *testing.T) {
 		r.want("web", workload.StateBackOff, "no /bin/nosuch; attempt 2 in ")
 		refuse(fmt.Errorf("%w: bind", podman.ErrPortInUse))
 		r.after(5 * time.Second)
-		r.want("web", workload.StateBackOff, "no /bin/nosuch; since then its port is taken, perhaps by Podman itself; attempt ")
+		r.want("web", workload.StateBackOff, "no /bin/nosuch; its port is now in use, possibly by Podman itself; attempt ")
 		refuse(fmt.Errorf("%w: Unit libpod-1.scope", podman.ErrLeftovers))
 		for r.count("remove") == 0 {
 			r.after(100 * time.Millisecond)
@@ -52,7 +52,7 @@ func TestMissingAddress(t *testing.T) {
 					}
 				})
 				refuse := func(err error) { r.engine.edit(func() { r.engine.fails["start "+i.ID] = err }) }
-				reason := "this board does not have the address " + address + "; try: change or remove it in `ports`"
+				reason := "this node does not have the address " + address + "; try: change or remove it in `ports`"
 				refuse(fmt.Errorf("%w: cannot listen on the TCP port: listen %s: bind: cannot assign requested address", podman.ErrNoAddress, listen))
 				r.obey(i)
 				r.after(500 * time.Millisecond)

@@ -95,7 +95,7 @@ func TestAddressesGoOn(t *testing.T) {
 				r.want("web", workload.StateRunning, "")
 				r.obey(instance("next", at(next.network, next.address)))
 				r.after(time.Second)
-				r.want("next", workload.StatePending, "to end, which holds "+next.waits)
+				r.want("next", workload.StatePending, "to release "+next.waits)
 				r.after(time.Minute)
 				if s := r.want("next", workload.StateRunning, ""); s.Failures != 0 || len(r.engine.networks) != 1 {
 					t.Errorf("%+v with %v", s, r.engine.networks)
@@ -161,7 +161,7 @@ func TestForeign(t *testing.T) {
 		if got := r.sight(); !slices.Equal(got, before) {
 			t.Errorf("%v, was %v", got, before)
 		}
-		r.want("web", workload.StateBackOff, "a container that is not piccolo's has the name "+i.ID)
+		r.want("web", workload.StateBackOff, i.ID+" is in use by a container that this cluster does not manage")
 	})
 }
 
@@ -192,7 +192,7 @@ func TestStopFirst(t *testing.T) {
 			if want := map[string]workload.InstanceState{old.ID: workload.StateStopping, next.ID: workload.StatePending}[s.ID]; s.State != want {
 				t.Errorf("%+v", s)
 			}
-			if s.ID == next.ID && !strings.Contains(s.Reason, "waits for "+old.ID+" to end") {
+			if s.ID == next.ID && !strings.Contains(s.Reason, "waiting for previous instance "+old.ID+" to stop") {
 				t.Error(s.Reason)
 			}
 		}
@@ -232,11 +232,11 @@ func TestCollisions(t *testing.T) {
 		a, b func(*workload.Instance)
 		why  string
 	}{
-		"port":            {port("", 80), port("", 80), "holds port 80/tcp"},
-		"port and any":    {port("10.0.0.1", 80), port("", 80), "holds port 80/tcp"},
+		"port":            {port("", 80), port("", 80), "to release port 80/tcp"},
+		"port and any":    {port("10.0.0.1", 80), port("", 80), "to release port 80/tcp"},
 		"other addresses": {port("10.0.0.1", 80), port("10.0.0.2", 80), ""},
 		"other ports":     {port("", 80), port("", 81), ""},
-		"device":          {device, device, "holds /dev/null"},
+		"device":          {device, device, "to release /dev/null"},
 		"nothing":         {device, port("", 80), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -379,7 +379,7 @@ func TestLasting(t *testing.T) {
 					}
 				}))
 				r.after(time.Second)
-				r.want("web", workload.StateBackOff, "trying again mends nothing by itself; attempt 2 in 5m0s")
+				r.want("web", workload.StateBackOff, "retrying alone will not fix this; attempt 2 in 5m0s")
 			})
 		})
 	}

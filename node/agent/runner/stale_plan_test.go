@@ -27,8 +27,8 @@ func TestOlderPlan(t *testing.T) {
 		if s := r.want("web", workload.StateRunning, ""); s.ID != older.ID {
 			t.Errorf("%+v", s)
 		}
-		r.want("added", workload.StateRunning, "it is left as it is")
-		r.want("done", workload.StatePending, "it is left as it is")
+		r.want("added", workload.StateRunning, "left unchanged until a master resends it")
+		r.want("done", workload.StatePending, "left unchanged until a master resends it")
 		r.obey(db, web)
 		r.after(30 * time.Second)
 		for _, s := range r.Statuses() {
@@ -52,8 +52,8 @@ func TestExclusiveWithoutAPlan(t *testing.T) {
 		r.start()
 		r.Obey(nil, true)
 		r.after(15 * time.Second)
-		r.want("motor", workload.StateStopped, "it is left as it is")
-		r.want("web", workload.StateRunning, "it is left as it is")
+		r.want("motor", workload.StateStopped, "left unchanged until a master resends it")
+		r.want("web", workload.StateRunning, "left unchanged until a master resends it")
 		if r.count("remove") != 0 {
 			t.Error("removed without a plan")
 		}

@@ -88,7 +88,7 @@ func TestCredentialsStaySecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	for server, want := range map[string]string{
-		"http://" + l.Addr().String(): "503 Service Unavailable: no such hook: /hooks/[secret]", "http://" + closed.Addr().String(): "connection refused", redirect.URL: "follows no redirect",
+		"http://" + l.Addr().String(): "503 Service Unavailable: no such hook: /hooks/[secret]", "http://" + closed.Addr().String(): "connection refused", redirect.URL: "redirects are not followed",
 	} {
 		if _, err := send(t, alerting.Channel{Type: "slack"}, server+"/hooks/hunter2hunter2", ""); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%v, want %s", err, want)
@@ -149,7 +149,7 @@ func TestMail(t *testing.T) {
 		t.Errorf("a relay with a self-signed certificate: %v", err)
 	}
 	for _, c.URL = range []string{"smtp://me@" + starttls.Addr().String(), "smtps://" + implicit.Addr().String()} {
-		if _, err := send(t, c, "hunter2", ""); err == nil || !strings.Contains(err.Error(), "name that as ca") {
+		if _, err := send(t, c, "hunter2", ""); err == nil || !strings.Contains(err.Error(), "set ca to its name") {
 			t.Errorf("%s with an unknown certificate: %v", c.URL, err)
 		}
 	}

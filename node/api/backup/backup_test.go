@@ -152,10 +152,10 @@ func TestRefusals(t *testing.T) {
 		text string
 	}{
 		"another key":     {bytes.NewReader(b), newKey(t), backup.ErrWrongKey, "older or newer recovery.key"},
-		"another cluster": {bytes.NewReader(b), other, backup.ErrOtherCluster, "backup is of home (c-0123456789ab), the key of farm (c-f123456789ab)"},
+		"another cluster": {bytes.NewReader(b), other, backup.ErrOtherCluster, "backup is from home (c-0123456789ab), the key is for farm (c-f123456789ab)"},
 		"no key":          {bytes.NewReader(b), backup.Key{}, backup.ErrBadKey, ""},
 		"empty":           {strings.NewReader(""), k, backup.ErrNotBundle, "empty"},
-		"some bytes":      {strings.NewReader("hello"), k, backup.ErrNotBundle, "not a backup of piccolo"},
+		"some bytes":      {strings.NewReader("hello"), k, backup.ErrNotBundle, "not a piccolo backup"},
 		"its beginning":   {bytes.NewReader(b[:25]), k, backup.ErrDamaged, "manifest"},
 		"something else":  {strings.NewReader(strings.Repeat("PK\x03\x04", 100)), k, backup.ErrNotBundle, ""},
 		"newer":           {strings.NewReader("piccolo backup 2\n" + string(b[17:])), k, backup.ErrNewer, "later"},

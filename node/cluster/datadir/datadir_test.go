@@ -136,7 +136,7 @@ func TestLeftovers(t *testing.T) {
 		ok(t, d.Write(name, []byte("x")))
 	}
 	ok(t, os.Mkdir(d.Join(datadir.EtcdDir), 0o700))
-	if err := d.Vacant(); err == nil || !strings.Contains(err.Error(), "bring that file back") {
+	if err := d.Vacant(); err == nil || !strings.Contains(err.Error(), "restore that file") {
 		t.Errorf("node.json alone is missing: %v", err)
 	}
 	ok(t, d.Write(datadir.RestoreFile, []byte("x")))

@@ -32,7 +32,7 @@ func TestNearby(t *testing.T) {
 		took time.Duration
 	}{
 		"ours among others":  {[]mdns.Master{theirs, ours, second}, nil, []string{"10.0.0.3:7443", "10.0.0.2:7443"}, "", lingerTime},
-		"only another's":     {[]mdns.Master{theirs}, nil, nil, "there is barn (main at 10.0.0.9:7443)", AnswerTime},
+		"only another's":     {[]mdns.Master{theirs}, nil, nil, "other clusters found: barn (main at 10.0.0.9:7443)", AnswerTime},
 		"nobody":             {nil, nil, nil, "no master was found on this network", AnswerTime},
 		"no network":         {nil, netmon.ErrNoNetwork, nil, netmon.ErrNoNetwork.Error(), 0},
 		"more than are told": {slices.Repeat([]mdns.Master{ours}, 30), nil, slices.Repeat([]string{"10.0.0.2:7443"}, MaxElsewhere), "", lingerTime},

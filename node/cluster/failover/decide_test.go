@@ -53,8 +53,8 @@ func TestDecide(t *testing.T) {
 		"the others lead in an older epoch":   {"is of an older epoch | do not lead in the newest", Facts{Epoch: second, StoreEpoch: 1, Answers: leads}, "`piccolo recover`"},
 		"damaged in an older epoch":           {"is of an older epoch | do not lead in the newest", Facts{Epoch: second, StoreEpoch: 1, Damage: "bad page", Left: left}, "`piccolo recover`"},
 		"damaged":                             {"is damaged | lead", Facts{Damage: "bad page", Answers: leads, Others: two, Left: left}, ""},
-		"the standby knows more":              {"is damaged, and was the only one with a vote | are a standby that knows more", Facts{Damage: "bad page", Others: one, Left: left, Answers: knows(41), Waited: time.Hour}, "takes over"},
-		"the standby may still answer":        {"is damaged, and was the only one with a vote | are a standby that knows more", Facts{Damage: "bad page", Others: one, Left: left, Waited: StandbyPatience - 1}, "which may know more"},
+		"the standby knows more":              {"is damaged, and was the only one with a vote | are a standby that knows more", Facts{Damage: "bad page", Others: one, Left: left, Answers: knows(41), Waited: time.Hour}, "will take over"},
+		"the standby may still answer":        {"is damaged, and was the only one with a vote | are a standby that knows more", Facts{Damage: "bad page", Others: one, Left: left, Waited: StandbyPatience - 1}, "which may have newer data"},
 		"a damaged standby":                   {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "bad page", Others: one, Left: voter, Answers: knows(41)}, "waiting for the other masters"},
 		"alone":                               {"is damaged, and was the only one with a vote | know less, or are gone", Facts{Damage: "bad page", Left: left}, "revision 40"},
 		"the standby knows less":              {"is damaged, and was the only one with a vote | know less, or are gone", Facts{Damage: "bad page", Others: one, Left: left, Answers: knows(39)}, ""},
@@ -62,10 +62,10 @@ func TestDecide(t *testing.T) {
 		"no new store could be made long ago": {"is damaged, and was the only one with a vote | know less, or are gone", Facts{Damage: "bad page", Left: left, Failed: true, Waited: RebuildPause}, ""},
 		"one of three":                        {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "bad page", Others: two, Left: voter, Waited: time.Hour}, "waiting for the other masters"},
 		"one of two":                          {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "bad page", Others: one, Left: voter, Waited: time.Hour}, "waiting for the other masters"},
-		"never had the others' data":          {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "not joined", Others: one, Joining: true, Left: left, Waited: time.Hour}, "had a seat"},
+		"never had the others' data":          {"is damaged, and was one of several with a vote | do not lead", Facts{Damage: "not joined", Others: one, Joining: true, Left: left, Waited: time.Hour}, "waiting to rejoin"},
 		"nothing is left, others are there":   {"is damaged, and nothing can be read | do not lead", Facts{Damage: "bad page", Others: two, Left: nothing}, "waiting for the other masters"},
-		"nothing is left, alone":              {"is damaged, and nothing can be read | do not lead", Facts{Damage: "bad page", Left: nothing}, "a backup is needed"},
-		"no new store could be made just now": {"is damaged, and no new store can be made | do not lead", Facts{Damage: "bad page", Left: left, Failed: true, Waited: RebuildPause - 1}, "tried again"},
+		"nothing is left, alone":              {"is damaged, and nothing can be read | do not lead", Facts{Damage: "bad page", Left: nothing}, "restore a backup"},
+		"no new store could be made just now": {"is damaged, and no new store can be made | do not lead", Facts{Damage: "bad page", Left: left, Failed: true, Waited: RebuildPause - 1}, "retrying"},
 	} {
 		tested[tt.row] = true
 		want, ok := table[tt.row]
@@ -96,14 +96,14 @@ func TestRecoveryRefusal(t *testing.T) {
 		facts  Facts
 		refuse string // part of the reason, empty for none
 	}{
-		"a majority answers":                 {Facts{Majority: true, Answers: silent}, "a majority of the masters answers"},
+		"a majority answers":                 {Facts{Majority: true, Answers: silent}, "the masters have a quorum"},
 		"the others are lost":                {Facts{}, ""},
 		"another one is left":                {Facts{Answers: silent}, ""},
-		"only this one does not hear them":   {Facts{Answers: leads(workload.Epoch{})}, "does not hear enough"},
-		"a newer epoch leads":                {Facts{Disputed: true, Majority: true, Answers: leads(second)}, "does not hear enough"},
+		"only this one does not hear them":   {Facts{Answers: leads(workload.Epoch{})}, "is cut off from it"},
+		"a newer epoch leads":                {Facts{Disputed: true, Majority: true, Answers: leads(second)}, "is cut off from it"},
 		"nodes follow an epoch that is lost": {Facts{Disputed: true, Majority: true, Answers: leads(workload.Epoch{})}, ""},
 		"two histories":                      {Facts{Disputed: true, Majority: true, Epoch: second, Answers: leads(third)}, ""},
-		"it comes back by itself":            {Facts{Away: true, Left: left, Answers: leads(second)}, "comes back through it"},
+		"it comes back by itself":            {Facts{Away: true, Left: left, Answers: leads(second)}, "will rejoin it automatically"},
 		"it can use what is left":            {Facts{Away: true, Left: left, Answers: silent}, ""},
 		"nothing is left":                    {Facts{Away: true, Left: Left{Lost: "all is damaged"}}, "all is damaged"},
 	} {

@@ -179,7 +179,7 @@ func TestDamagedCopy(t *testing.T) {
 	b.boot(t, disk)
 	b.here = false
 	for range 3 {
-		if _, err := b.provided(i); err == nil || !strings.Contains(err.Error(), "provide secret db: this node's copy of it is damaged") || !strings.Contains(err.Error(), "no master is reached") {
+		if _, err := b.provided(i); err == nil || !strings.Contains(err.Error(), "provide secret db: this node's copy is damaged") || !strings.Contains(err.Error(), "no master is reachable") {
 			t.Fatalf("%v", err)
 		}
 	}

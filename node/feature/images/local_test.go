@@ -151,7 +151,7 @@ func TestWrongPlatform(t *testing.T) {
 	r := newRig(t)
 	digest := spread(t, r.peer, picture(t, "amd64"))
 	_, err := r.Pull(t.Context(), "app:1@"+digest, podman.PullOptions{}, nil)
-	if !errors.Is(err, podman.ErrWrongPlatform) || !strings.Contains(err.Error(), "it is for linux/amd64, needed is linux/arm64") || len(r.engine.pulled) != 0 {
+	if !errors.Is(err, podman.ErrWrongPlatform) || !strings.Contains(err.Error(), "found linux/amd64, need linux/arm64") || len(r.engine.pulled) != 0 {
 		t.Errorf("%v; pulled %v", err, r.engine.pulled)
 	}
 }

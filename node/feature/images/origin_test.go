@@ -93,7 +93,7 @@ func TestOrigin(t *testing.T) {
 	}
 	good := origin.Login
 	origin.Login = func(context.Context, string) (string, string, error) { return "eve", "guess0", nil }
-	if _, err = resolve("arm"); err == nil || !strings.Contains(err.Error(), "it refuses: authentication required") || strings.Contains(err.Error(), "guess0") {
+	if _, err = resolve("arm"); err == nil || !strings.Contains(err.Error(), "access denied: authentication required") || strings.Contains(err.Error(), "guess0") {
 		t.Errorf("a wrong password: %v", err)
 	}
 	origin.Login = good
@@ -201,7 +201,7 @@ func TestLocation(t *testing.T) {
 		"[[registry]]\nprefix = \"reg.lan\"\nlocation = %q\ninsecure = true\n", host), 0o600))
 	r, err := workload.ParseImageRef("reg.lan/app:1")
 	must(t, err)
-	if _, err := origin.Resolve(t.Context(), r); err == nil || !strings.Contains(err.Error(), "it refuses") || len(sent) > 0 {
+	if _, err := origin.Resolve(t.Context(), r); err == nil || !strings.Contains(err.Error(), "access denied") || len(sent) > 0 {
 		t.Errorf("without a login of its own: %v; it was sent that of %q", err, sent)
 	}
 	logins[host] = "mallory"
@@ -236,7 +236,7 @@ func TestRegistriesConf(t *testing.T) {
 		t.Errorf("an alias: %s", got)
 	}
 	must(t, os.WriteFile(filepath.Join(dir, "registries.conf"), []byte("unqualified-search-registries = [\"reg.lan\", \"docker.io\"]\n"), 0o600))
-	if got := full("redis:7"); !strings.Contains(got, "write the registry into the name") {
+	if got := full("redis:7"); !strings.Contains(got, "add the registry to the name") {
 		t.Errorf("searched elsewhere first: %s", got)
 	}
 	must(t, os.WriteFile(filepath.Join(dir, "registries.conf"), []byte("aliases ="), 0o600))

@@ -237,7 +237,7 @@ func TestDiskFillsUp(t *testing.T) {
 		err, want error
 		says      string
 	}{
-		"full":         {200 << 20, nil, ErrFull, "no room for images: 200 MiB are free on the disk, and 256 MiB are not touched for images"},
+		"full":         {200 << 20, nil, ErrFull, "not enough space for images: 200 MiB are free on the disk, and 256 MiB must stay free"},
 		"not told":     {0, errBroken, errBroken, errBroken.Error()},
 		"room is left": {reserve, nil, nil, ""},
 	} {

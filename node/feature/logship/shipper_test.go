@@ -241,9 +241,9 @@ func TestGaps(t *testing.T) {
 		harm func(*board)
 		want string
 	}{
-		"rotated":  {func(b *board) { b.rotated, b.status = 290, 0 }, "may be missing: the container's log was cut short"},
+		"rotated":  {func(b *board) { b.rotated, b.status = 290, 0 }, "may be missing: the container's log was truncated"},
 		"removed":  {func(b *board) { b.gone, b.status = true, 0 }, "may be missing: the container was removed"},
-		"rejected": {func(b *board) { b.status = http.StatusBadRequest }, "gap: up to 16 lines from 2001-09-09T01:46:40Z on are missing: the server refuses them: timestamp too old"},
+		"rejected": {func(b *board) { b.status = http.StatusBadRequest }, "gap: up to 16 lines starting at 2001-09-09T01:46:40Z are missing: rejected by the server: timestamp too old"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBoard(t)

@@ -84,11 +84,11 @@ func TestCheck(t *testing.T) {
 	}
 	small := workload.UpgradeTarball{Digest: "d", Size: 1, UnpackedSize: 1}
 	for want, o := range map[string]workload.UpgradeOrder{
-		"":                          {Built: now, Tarball: small},
-		"is older than its program": {Built: now.Add(-2 * time.Hour), Tarball: small},
-		"its clock says":            {Built: now.Add(time.Minute), Tarball: small},
-		"MB free":                   {Built: now, Tarball: workload.UpgradeTarball{Digest: "d", UnpackedSize: 1 << 60}},
-		"it has not kept v1":        {Version: "v1"},
+		"":                                    {Built: now, Tarball: small},
+		"is older than the installed version": {Built: now.Add(-2 * time.Hour), Tarball: small},
+		"the node's clock":                    {Built: now.Add(time.Minute), Tarball: small},
+		"MB free":                             {Built: now, Tarball: workload.UpgradeTarball{Digest: "d", UnpackedSize: 1 << 60}},
+		"no saved copy of v1":                 {Version: "v1"},
 	} {
 		if err := r.Check(o, now.Add(-time.Hour), now); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

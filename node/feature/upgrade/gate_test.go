@@ -26,23 +26,23 @@ func TestGate(t *testing.T) {
 		"the old one stops":    {0, 10, func(s *sample) { s.service = unit.Run{Invocation: "old", Ended: "timeout"} }, 70, ""},
 		"an app is removed":    {5, ever, func(s *sample) { s.instances, s.plan = nil, 2 }, 60, ""},
 		"an app is stopped":    {5, ever, func(s *sample) { s.instances[0].State, s.instances[0].Halted = workload.StateStopped, true }, 60, ""},
-		"loses a container":    {0, ever, func(s *sample) { s.instances = nil }, 120, "the new program has lost a container of its plan"},
-		"gets no lease":        {0, ever, func(s *sample) { s.instances[0].State = workload.StateStopped }, 120, "with the new program shop/web-1 is Stopped"},
+		"loses a container":    {0, ever, func(s *sample) { s.instances = nil }, 120, "with the new binary, a container in the node's plan is missing"},
+		"gets no lease":        {0, ever, func(s *sample) { s.instances[0].State = workload.StateStopped }, 120, "with the new binary, shop/web-1 is Stopped"},
 		"another one is ill": {0, ever, func(s *sample) {
 			s.instances = append(s.instances, workload.InstanceStatus{State: workload.StateBackOff})
 		}, 60, ""},
-		"exits":             {3, ever, func(s *sample) { s.service.Ended = "exit-code" }, 3, "the new program ended"},
-		"exits unseen":      {50, ever, func(s *sample) { s.service.Invocation = "third" }, 50, "the new program ended"},
-		"hangs later":       {40, ever, func(s *sample) { s.service.Ended = "watchdog" }, 40, "the new program hung"},
-		"hangs":             {0, ever, func(s *sample) { s.unanswered = errors.New("no") }, 120, "the new program does not answer"},
-		"never attaches":    {0, ever, func(s *sample) { s.attached = false }, 120, "the new program reaches no master"},
-		"eats memory":       {9, ever, func(s *sample) { s.memory = 300 << 20 }, 9, "the new program took more memory than the service may have"},
-		"is fat":            {0, ever, func(s *sample) { s.memory = 105 << 20 }, 120, "the new program holds 105 MB, and the old one held 20 MB"},
-		"is another":        {0, ever, func(s *sample) { s.version = "v3" }, 120, "the new program says that it is v3, not v2"},
-		"harms a container": {20, ever, func(s *sample) { s.instances[0].State = workload.StateBackOff }, 120, "with the new program shop/web-1 is BackOff"},
+		"exits":             {3, ever, func(s *sample) { s.service.Ended = "exit-code" }, 3, "the new binary exited"},
+		"exits unseen":      {50, ever, func(s *sample) { s.service.Invocation = "third" }, 50, "the new binary exited"},
+		"hangs later":       {40, ever, func(s *sample) { s.service.Ended = "watchdog" }, 40, "the new binary hung"},
+		"hangs":             {0, ever, func(s *sample) { s.unanswered = errors.New("no") }, 120, "the new binary is not responding"},
+		"never attaches":    {0, ever, func(s *sample) { s.attached = false }, 120, "the new binary cannot reach a master"},
+		"eats memory":       {9, ever, func(s *sample) { s.memory = 300 << 20 }, 9, "the new binary exceeded the service's memory limit"},
+		"is fat":            {0, ever, func(s *sample) { s.memory = 105 << 20 }, 120, "the new binary uses 105 MB of memory, but the old one used 20 MB"},
+		"is another":        {0, ever, func(s *sample) { s.version = "v3" }, 120, "the new binary reports version v3 instead of v2"},
+		"harms a container": {20, ever, func(s *sample) { s.instances[0].State = workload.StateBackOff }, 120, "with the new binary, shop/web-1 is BackOff"},
 		"is not ready": {0, ever, func(s *sample) {
 			s.node.Status, s.node.Reasons = topology.StatusNotReady, topology.Reasons{topology.ReasonPodmanDown}
-		}, 120, "with the new program the board is NotReady PodmanDown"},
+		}, 120, "with the new binary, the node is NotReady PodmanDown"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := gate{Trial: Trial{

@@ -60,15 +60,15 @@ func TestParse(t *testing.T) {
 	for _, test := range []struct{ old, with, says string }{
 		{`"version"`, `"of_a_later_release": 1, "version"`, ""},
 		{`"arm64":`, `"riscv64":`, ""},
-		{`{`, `[`, "is damaged"},
-		{`"v1"`, `"v1; reboot"`, "bad version"},
-		{`"time"`, `"when"`, "no time"},
+		{`{`, `[`, "is not a valid release manifest"},
+		{`"v1"`, `"v1; reboot"`, "invalid version"},
+		{`"time"`, `"when"`, "missing time"},
 		{`"oldest_format": 0`, `"oldest_format": 99`, "oldest format 99"},
-		{`"store": "`, `"store": "v`, "version of the store"},
+		{`"store": "`, `"store": "v`, "invalid store version"},
 		{`"tarballs"`, `"none"`, "no tarball"},
-		{`"arm64":`, `"\u001b":`, "bad processor"},
-		{`"piccolo-`, `"../piccolo-`, "bad name"},
-		{`sha256:`, `sha256:0`, "bad digest"},
+		{`"arm64":`, `"\u001b":`, "invalid architecture"},
+		{`"piccolo-`, `"../piccolo-`, "invalid file name"},
+		{`sha256:`, `sha256:0`, "invalid digest"},
 		{`"size": `, `"size": -`, "no size"},
 	} {
 		_, err := release.Parse([]byte(strings.Replace(raw, test.old, test.with, 1)))
@@ -89,7 +89,7 @@ func TestParseKey(t *testing.T) {
 	}
 	for _, text := range []string{"", key[1:], key + "\n" + key, "untrusted comment: " + key, "ssh-ed25519 AAAA"} {
 		_, err := release.ParseKey(text)
-		refused(t, text, err, "not a public key")
+		refused(t, text, err, "invalid minisign public key")
 	}
 }
 
@@ -108,7 +108,7 @@ func TestOpen(t *testing.T) {
 	}
 	releasetest.Write(t, dir, releasetest.Options{Version: "v2"})
 	_, err = release.Open(filepath.Join(dir, tarball))
-	refused(t, "the tarball of another release", err, "is not part of the release v2")
+	refused(t, "the tarball of another release", err, "is not part of release v2")
 }
 
 func TestCheck(t *testing.T) {
@@ -116,10 +116,10 @@ func TestCheck(t *testing.T) {
 	path, err := s.Check("arm64")
 	must(t, err)
 	_, err = s.Check("armv7")
-	refused(t, "another processor", err, "no tarball for armv7, only for arm64: make release ARCH=arm64,armv7")
+	refused(t, "another processor", err, "no tarball for armv7, only for arm64: run `make release ARCH=arm64,armv7")
 	good, err := os.ReadFile(path)
 	must(t, err)
-	for says, content := range map[string][]byte{"is cut off": good[:100], "was changed": make([]byte, len(good)), "is damaged": append(good, 0)} {
+	for says, content := range map[string][]byte{"is truncated": good[:100], "is modified": make([]byte, len(good)), "or corrupt": append(good, 0)} {
 		must(t, os.WriteFile(path, content, 0o644))
 		_, err = s.Check("arm64")
 		refused(t, says, err, says)

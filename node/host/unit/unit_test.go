@@ -194,7 +194,7 @@ func TestDisable(t *testing.T) {
 func TestErrorsSayWhatWasDone(t *testing.T) {
 	u, f, _ := newUnit(t, Options{})
 	f.fail = "start piccolo.service"
-	if err := u.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "start piccolo.service: no (look with: journalctl") {
+	if err := u.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "start piccolo.service: no (for details, run: journalctl") {
 		t.Error(err)
 	}
 	f.fail = "enable piccolo.service"

@@ -86,7 +86,7 @@ func TestProxy(t *testing.T) {
 	}{
 		{"shop.example.org", "/a%2Fb?c=d;e", "", "PUT shop.example.org/a%2Fb?c=d;e from 127.0.0.1, 0 bytes", 200},
 		{"SHOP.example.org.:80", "/", strings.Repeat("x", 20<<20), "from 127.0.0.1, 20971520 bytes", 200},
-		{"gone.example.org", "/", "", "does not answer", 502},
+		{"gone.example.org", "/", "", "is not responding", 502},
 		{"evil.example.org", "/", "", "No app", 404},
 		{"", "/", "", "No app", 404},
 	} {

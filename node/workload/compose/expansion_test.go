@@ -29,7 +29,7 @@ func TestFilesOfVariablesAreBounded(t *testing.T) {
 		"big.env": "services: {a: {image: a, env_file: big.env}}",
 	} {
 		_, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", content, file, strings.Repeat("#", 1<<20+1))})
-		if err == nil || !strings.Contains(err.Error(), file+" has 1048577 bytes") {
+		if err == nil || !strings.Contains(err.Error(), file+" is too large (1048577 bytes)") {
 			t.Errorf("%s: %.200v", file, err)
 		}
 	}

@@ -36,12 +36,12 @@ volumes:
 				t.Errorf("%s is on %q, want %q", s.Name, s.Placement.Node, want)
 			}
 		}
-		want := "services.disk.volumes: /mnt/disk is on board1, where the service stays; where every board has it, x-piccolo: {floating: true} at the volume"
+		want := "services.disk.volumes: /mnt/disk is on board1, which the service is pinned to; if the path exists on every node, set x-piccolo: {floating: true} on the volume"
 		if here {
-			want = "services.disk.volumes: /mnt/disk is on this board, so the service runs only here, on board1; where every board has it"
+			want = "services.disk.volumes: /mnt/disk is on this node, so the service is pinned to board1; if the path exists on every node"
 		}
 		got := texts(r.Warnings)
-		if !strings.Contains(got, want) || !strings.Contains(got, "services.old.volumes: /mnt/disk must be there on every board") || len(r.Warnings) != 2 || len(r.Dirs) > 0 {
+		if !strings.Contains(got, want) || !strings.Contains(got, "services.old.volumes: /mnt/disk must exist on every node") || len(r.Warnings) != 2 || len(r.Dirs) > 0 {
 			t.Errorf("%sto be made: %q", got, r.Dirs)
 		}
 	}
@@ -65,7 +65,7 @@ func TestAddressesOfOneBoard(t *testing.T) {
 		}
 	}
 	got := texts(r.Warnings)
-	for _, want := range []string{"2: services.here.ports: 127.0.0.1 is on this board, so the service runs only here, on board1", "services.here6.ports", "services.other.ports: only a board with the address 192.0.2.7 can run"} {
+	for _, want := range []string{"2: services.here.ports: 127.0.0.1 is on this node, so the service is pinned to board1", "services.here6.ports", "services.other.ports: only a node with the address 192.0.2.7 can run"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is not in\n%s", want, got)
 		}
@@ -74,7 +74,7 @@ func TestAddressesOfOneBoard(t *testing.T) {
 		t.Error(got)
 	}
 	r = load(t, compose.Options{}, "compose.yaml", file)
-	if got := texts(r.Warnings); !strings.Contains(got, "services.here.ports: 127.0.0.1 leads to the board that the service runs on, whichever that is; x-piccolo: {pin: NODE}") {
+	if got := texts(r.Warnings); !strings.Contains(got, "services.here.ports: 127.0.0.1 refers to whichever node runs the service; set x-piccolo: {pin: NODE}") {
 		t.Error(got)
 	}
 }

@@ -81,7 +81,7 @@ func TestFilesOfAProject(t *testing.T) {
 		t.Error(image)
 	}
 	for _, want := range []string{
-		"compose.yml: is used, docker-compose.yml beside it is not\n",
+		"compose.yml: is used instead of docker-compose.yml in the same directory\n",
 		"base.yaml:6: services.web.container_name: ",
 		"more/compose.yaml:4: services.cache.attach: ",
 	} {
@@ -145,7 +145,7 @@ func TestProfiles(t *testing.T) {
 
 func TestVariableWithoutValue(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", "services:\n  web:\n    image: a\n    user: \"$NOBODY\"\n    hostname: ${H:-h}\n")
-	if got, want := texts(r.Warnings), "compose.yaml:4: the variable NOBODY is not set: it is taken as empty\n"; got != want {
+	if got, want := texts(r.Warnings), "compose.yaml:4: variable NOBODY is not set: defaulting to an empty string\n"; got != want {
 		t.Errorf("%q", got)
 	}
 }
@@ -203,7 +203,7 @@ func TestExtension(t *testing.T) {
 		if s := service(t, r, "web"); !good(s) {
 			t.Errorf("%s: %+v", line, s)
 		}
-		if moves := strings.Contains(texts(r.Warnings), "does not move"); moves != strings.HasPrefix(line, "move_after") {
+		if moves := strings.Contains(texts(r.Warnings), "cannot move"); moves != strings.HasPrefix(line, "move_after") {
 			t.Errorf("%s: %s", line, texts(r.Warnings))
 		}
 	}
@@ -238,7 +238,7 @@ func TestBindsOfTheProject(t *testing.T) {
 	if mounts[0].Source != filepath.Join(dir, "conf") || mounts[0].CreatePath || !mounts[1].CreatePath {
 		t.Errorf("%+v", mounts)
 	}
-	if len(r.Warnings) != 3 || !strings.Contains(texts(r.Warnings), "./conf is "+dir+"/conf on every board") {
+	if len(r.Warnings) != 3 || !strings.Contains(texts(r.Warnings), "./conf refers to "+dir+"/conf on the node that runs the service") {
 		t.Error(texts(r.Warnings))
 	}
 }
@@ -304,7 +304,7 @@ func TestJobs(t *testing.T) {
 	if got := service(t, r, "job").Spec.Restart.Policy; got != workload.RestartOnFailure {
 		t.Error(got)
 	}
-	if !strings.Contains(texts(r.Warnings), "services.loop.restart: restarts always and so never completes") {
+	if !strings.Contains(texts(r.Warnings), "services.loop.restart: the service always restarts, but") {
 		t.Error(texts(r.Warnings))
 	}
 }
@@ -325,21 +325,21 @@ func TestLoggingOptions(t *testing.T) {
 	if l := service(t, r, "none").Spec.Logging; l != nil {
 		t.Errorf("%+v", l)
 	}
-	for _, want := range []string{"services.left.logging.options.max-size: a log file without a bound would fill the card", "services.left.logging.options.tag: only Podman's driver journald has one", "services.none.logging.options.tag"} {
+	for _, want := range []string{"services.left.logging.options.max-size: the log file is limited to 10 MB", "services.left.logging.options.tag: is supported only by the journald driver", "services.none.logging.options.tag"} {
 		if got := texts(r.Warnings); !strings.Contains(got, want) {
 			t.Errorf("%q is not in\n%s", want, got)
 		}
 	}
 	r = load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, logging: {driver: json-file}}, db: {image: a, logging: {driver: json-file, options: {max-size: 1m}}}}")
-	if got := texts(r.Warnings); len(r.Warnings) != 1 || !strings.Contains(got, "services.web.logging.driver: a log file without a bound would fill the card: it holds 10 MB") {
+	if got := texts(r.Warnings); len(r.Warnings) != 1 || !strings.Contains(got, "services.web.logging.driver: the log file is limited to 10 MB so that it cannot fill the disk") {
 		t.Errorf("without max-size the notes are %q", got)
 	}
 	r = load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, logging: {driver: loki, options: {loki-url: 'http://loki:3100', max-size: 10m}}}}")
-	if l := service(t, r, "web").Spec.Logging; l != nil || !strings.Contains(texts(r.Warnings), "services.web.logging.driver: Podman has no driver loki: its own is used") {
+	if l := service(t, r, "web").Spec.Logging; l != nil || !strings.Contains(texts(r.Warnings), "services.web.logging.driver: Podman does not support the loki driver: using its default driver") {
 		t.Errorf("%+v, %s", l, texts(r.Warnings))
 	}
 	dir := project(t, "compose.yaml", "services: {web: {image: a, logging: {options: {max-size: much}}}}")
-	if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), `"much" is not a size; write it as 10m`) {
+	if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), `invalid size "much"; use a value such as 10m`) {
 		t.Error(err)
 	}
 }
@@ -360,7 +360,7 @@ func TestTakenAsComposeDoes(t *testing.T) {
 		t.Errorf("%+v, %+v", web.Spec.Limits, web.Placement)
 	}
 	got := texts(r.Warnings)
-	if len(r.Warnings) != 2 || !strings.Contains(got, "services.web.memswap_limit: is not supported, and left out; mem_limit holds without it") || !strings.Contains(got, "services.web.device_cgroup_rules") {
+	if len(r.Warnings) != 2 || !strings.Contains(got, "services.web.memswap_limit: is not supported and is ignored; mem_limit still applies") || !strings.Contains(got, "services.web.device_cgroup_rules") {
 		t.Error(got)
 	}
 }
@@ -397,13 +397,13 @@ func TestBuilds(t *testing.T) {
 				}
 			}
 		}
-		if got := strings.Join(names, " "); got != want || all == strings.Contains(texts(r.Warnings), "is done only with piccolo deploy --build") {
+		if got := strings.Join(names, " "); got != want || all == strings.Contains(texts(r.Warnings), "is ignored without `piccolo deploy --build`") {
 			t.Errorf("built are %s, want %s\n%s", got, want, texts(r.Warnings))
 		}
 	}
 	dir = project(t, "compose.yaml", "services: {a: {build: ./none}, b: {build: .}, c: {build: {context: ., dockerfile_inline: FROM a, ssh: [default]}}}")
 	_, err := compose.Load(t.Context(), compose.Options{Dir: dir})
-	for _, want := range []string{"services.a.build: there is no directory none to build in", "services.b.build: there is no file Dockerfile to build from", "services.c.build.ssh: is not supported"} {
+	for _, want := range []string{"services.a.build: build context directory none not found", "services.b.build: Dockerfile Dockerfile not found", "services.c.build.ssh: is not supported"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}
@@ -414,7 +414,7 @@ func TestBuilds(t *testing.T) {
 func TestBuildsThatAreNotDone(t *testing.T) {
 	dir := project(t, "compose.yaml", "services: {a: {image: 'app:1', build: {context: ., dockerfile_inline: FROM a, ssh: [default], privileged: true}}}")
 	r := load(t, compose.Options{Dir: dir})
-	if got := texts(r.Warnings); len(r.Warnings) != 1 || !strings.Contains(got, "services.a.build: is done only with piccolo deploy --build") {
+	if got := texts(r.Warnings); len(r.Warnings) != 1 || !strings.Contains(got, "services.a.build: is ignored without `piccolo deploy --build`") {
 		t.Error(got)
 	}
 	if _, err := compose.Load(t.Context(), compose.Options{Dir: dir, Build: true}); err == nil || !strings.Contains(err.Error(), "services.a.build.ssh: is not supported") {
@@ -474,7 +474,7 @@ volumes: {vol: }
 	if len(r.Dirs) != 2 || r.Dirs[0] != filepath.Join(dir, "data") || r.Dirs[1] != "/no/such/thing" {
 		t.Errorf("to be made: %q", r.Dirs)
 	}
-	if want := "compose.yaml:2: services.here.volumes: ./data is on this board, so the service runs only here, on board1"; !strings.Contains(texts(r.Warnings), want) {
+	if want := "compose.yaml:2: services.here.volumes: ./data is on this node, so the service is pinned to board1"; !strings.Contains(texts(r.Warnings), want) {
 		t.Error(texts(r.Warnings))
 	}
 }

@@ -52,8 +52,8 @@ func TestSharedNetwork(t *testing.T) {
 `)
 	_, err := compose.Load(t.Context(), compose.Options{Dir: dir})
 	for _, want := range []string{
-		"services.loud.ports: belongs to the service vpn, whose network this one uses; write it there", "services.loud.dns: belongs",
-		`services.lost.network_mode: there is no service for "container:elsewhere"; the other one must be in the same file`, "services.many.network_mode: both it and vpn run once",
+		"services.loud.ports: must be set on service vpn, whose network this service shares; move it there", "services.loud.dns: must be set on service vpn",
+		`services.lost.network_mode: no service matches "container:elsewhere"; define that service in the same file`, "services.many.network_mode: this service and vpn must both have at most one replica",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in\n%v", want, err)
@@ -68,7 +68,7 @@ func TestNamesOfNoHost(t *testing.T) {
 	if got := strings.Join(web.Networks[0].Aliases, "+"); got != "shop" || web.Ports[0].Protocol != "udp" {
 		t.Errorf("the aliases are %s, the port is %+v", got, web.Ports[0])
 	}
-	for _, want := range []string{`"My Shöp" is no name of a host`, "services.web.command: has a non-breaking space"} {
+	for _, want := range []string{`"My Shöp" is not a valid hostname`, "services.web.command: contains a non-breaking space"} {
 		if !strings.Contains(texts(r.Warnings), want) {
 			t.Errorf("%q is not in\n%s", want, texts(r.Warnings))
 		}
@@ -117,7 +117,7 @@ func TestPortsOfOwnNode(t *testing.T) {
 func TestHiddenDomains(t *testing.T) {
 	for app, want := range map[string]bool{"tv": true, "shop": false} {
 		r := load(t, compose.Options{}, "compose.yaml", "name: "+app+"\nservices: {plex: {image: a}, sonarr: {image: a}}")
-		if got := strings.Contains(texts(r.Warnings), "plex."+app+" means the service"); got != want {
+		if got := strings.Contains(texts(r.Warnings), "plex."+app+" resolves to the service"); got != want {
 			t.Errorf("app %s: %s", app, texts(r.Warnings))
 		}
 	}

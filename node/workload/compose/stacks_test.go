@@ -42,7 +42,7 @@ func TestStacksFit(t *testing.T) {
 			t.Errorf("with %d processors these pend: %v", cpus, out.Pending)
 		}
 		for _, p := range out.Pending {
-			if !strings.Contains(p.Reason, "all 10 nodes: 0 of 2 CPUs are free, 0.5 are asked for") {
+			if !strings.Contains(p.Reason, "all 10 nodes: insufficient CPU (0 of 2 free, 0.5 requested)") {
 				t.Errorf("%s pends: %s", p.ID, p.Reason)
 			}
 		}

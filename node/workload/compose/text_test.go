@@ -27,28 +27,28 @@ func TestTextOfAFile(t *testing.T) {
 		"lines of Windows":  {strings.ReplaceAll(good, "\n", "\r\n"), ""},
 		"lines of old Macs": {strings.ReplaceAll(good, "\n", "\r"), ""},
 		"UTF-16":            {utf16(good), ""},
-		"UTF-16, no mark":   {utf16(good)[2:], "compose.yaml: is no text, or one in UTF-16"},
-		"a program":         {"\x7fELF\x02\x00\x00", "compose.yaml: is no text"},
-		"Latin-1":           {good + "    hostname: k\xfcche\n", "compose.yaml:4: a letter here is not in UTF-8; save it"},
+		"UTF-16, no mark":   {utf16(good)[2:], "compose.yaml: is a binary file, or UTF-16"},
+		"a program":         {"\x7fELF\x02\x00\x00", "compose.yaml: is a binary file"},
+		"Latin-1":           {good + "    hostname: k\xfcche\n", "compose.yaml:4: invalid UTF-8; save it"},
 		"two documents":     {good + "---\nservices: {web: {user: b}}\n---\n", ""},
 		"nothing":           {"", "compose.yaml: the file is empty"},
 		"only a comment":    {"# later\n---\n", "compose.yaml: the file is empty"},
-		"a text":            {"<html>\n", "compose.yaml:1: this is no Compose file; one begins with services:"},
+		"a text":            {"<html>\n", "compose.yaml:1: not a Compose file; start the file with services:"},
 		"tabs":              {"services:\n  web:\n\timage: a\n", "compose.yaml:3: the line is indented with a tab"},
 		"tabs after spaces": {good + "    environment:\n    \tA: b\n", "compose.yaml:5: the line is indented with a tab"},
 		"spaces of the web": {"services:\n  web:\n\u00a0\u00a0\u00a0\u00a0image: a\n", "compose.yaml:3: the line is indented with non-breaking spaces"},
-		"one after a colon": {"services:\n  web:\n    image:\u00a0a\n", `compose.yaml:3: services.web: there is a non-breaking space after "image:"`},
-		"the same, later":   {"services:\n  web:\n    tty: true\n    image:\u00a0a\n", `compose.yaml:4: there is a non-breaking space after "image:"`},
-		"the same, above":   {"services:\n  web:\n    image:\u00a0a\n    tty: true\n", `compose.yaml:3: there is a non-breaking space after "image:"`},
+		"one after a colon": {"services:\n  web:\n    image:\u00a0a\n", `compose.yaml:3: services.web: non-breaking space after "image:"`},
+		"the same, later":   {"services:\n  web:\n    tty: true\n    image:\u00a0a\n", `compose.yaml:4: non-breaking space after "image:"`},
+		"the same, above":   {"services:\n  web:\n    image:\u00a0a\n    tty: true\n", `compose.yaml:3: non-breaking space after "image:"`},
 		"one within a text": {good + "    labels:\n      a: 'b:\u00a0c'\n", ""},
-		"a part of a page":  {"```yaml\n" + good + "```\n", "compose.yaml:1: the line is Markdown's, which a page has around a file; remove it"},
-		"indentation":       {good + "   user: a\n", "compose.yaml:4: the line does not fit those above it"},
-		"an open quote":     {good + "    user: 'a\n    tty: true\n", "compose.yaml:4: the quote that begins here does not end"},
-		"an open bracket":   {good + "    command: [a, b\n    user: a\n", "compose.yaml:5: the brackets that are open here lack a comma"},
-		"two colons":        {good + "    command: a: b\n", "compose.yaml:4: there is a \": \" too many"},
+		"a part of a page":  {"```yaml\n" + good + "```\n", "compose.yaml:1: the line is a Markdown code fence; remove it"},
+		"indentation":       {good + "   user: a\n", "compose.yaml:4: unexpected indentation or text"},
+		"an open quote":     {good + "    user: 'a\n    tty: true\n", "compose.yaml:4: unterminated quoted string"},
+		"an open bracket":   {good + "    command: [a, b\n    user: a\n", "compose.yaml:5: missing comma"},
+		"two colons":        {good + "    command: a: b\n", "compose.yaml:4: unexpected \": \""},
 		"a special letter":  {good + "    user: @me\n", "compose.yaml:4: a value cannot begin with @; put it in quotes"},
-		"a key twice":       {"\n\n" + good + "    # other\n\n    image: b\n", "compose.yaml:8: image is there already, on line 5"},
-		"no such anchor":    {good + "    <<: *base\n", "compose.yaml:4: unknown anchor 'base' referenced; define it"},
+		"a key twice":       {"\n\n" + good + "    # other\n\n    image: b\n", "compose.yaml:8: image is already defined on line 5"},
+		"no such anchor":    {good + "    <<: *base\n", "compose.yaml:4: unknown anchor 'base' referenced; define the anchor"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", c.content)})
@@ -80,12 +80,12 @@ func TestVariablesInOtherEncodings(t *testing.T) {
 		"UTF-8":             {"PLACE=Köln", "FOOD=Käse", ""},
 		"Windows lines":     {"PLACE=Köln\r\n", "FOOD=Käse\r\n", ""},
 		"UTF-8 with a mark": {"\ufeffPLACE=Köln", "\ufeffFOOD=Käse", ""},
-		"CR in .env":        {"PLACE=Köln\rDAY=Monday\r", "", ".env has lines that end with CR alone"},
-		"CR in env_file":    {"PLACE=Köln", "# food\rFOOD=Käse\r", "web.env has lines that end with CR alone"},
-		"UTF-16 .env":       {utf16("PLACE=Köln"), "", ".env is in UTF-16; save it as text in UTF-8"},
-		"UTF-16 env_file":   {"PLACE=Köln", utf16("FOOD=Käse"), "web.env is in UTF-16; save it as text in UTF-8"},
-		"Latin-1 .env":      {"PLACE=K\xf6ln", "", "PLACE has a letter that is not in UTF-8; save the file that it comes from"},
-		"Latin-1 env_file":  {"PLACE=Köln", "FOOD=K\xe4se", "FOOD has a letter that is not in UTF-8; save the file that it comes from"},
+		"CR in .env":        {"PLACE=Köln\rDAY=Monday\r", "", ".env has CR line endings"},
+		"CR in env_file":    {"PLACE=Köln", "# food\rFOOD=Käse\r", "web.env has CR line endings"},
+		"UTF-16 .env":       {utf16("PLACE=Köln"), "", ".env is encoded in UTF-16; save it as UTF-8 text"},
+		"UTF-16 env_file":   {"PLACE=Köln", utf16("FOOD=Käse"), "web.env is encoded in UTF-16; save it as UTF-8 text"},
+		"Latin-1 .env":      {"PLACE=K\xf6ln", "", "PLACE contains invalid UTF-8; save the file that sets it"},
+		"Latin-1 env_file":  {"PLACE=Köln", "FOOD=K\xe4se", "FOOD contains invalid UTF-8; save the file that sets it"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := project(t, "compose.yaml", file, ".env", c.dotEnv, "web.env", c.envFile)
@@ -114,7 +114,7 @@ func TestVolumesOfOneLetter(t *testing.T) {
 		t.Errorf("%+v", mounts)
 	}
 	dir := project(t, "compose.yaml", "services:\n  web:\n    image: a\n    volumes: ['C:\\data:/data']\n")
-	if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), `compose.yaml:4: services.web.volumes: C:\data is a path of Windows`) {
+	if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), `compose.yaml:4: services.web.volumes: C:\data is a Windows path`) {
 		t.Error(err)
 	}
 }

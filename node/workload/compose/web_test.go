@@ -27,7 +27,7 @@ func TestHosts(t *testing.T) {
 	if got := service(t, r, "plain").Web; got != nil {
 		t.Errorf("%+v without a host", got)
 	}
-	for setting, want := range map[string]string{"trusted_proxies: [router]": `"router" is neither an address`, "protocol: h3": "it is http, or h2c"} {
+	for setting, want := range map[string]string{"trusted_proxies: [router]": `invalid trusted proxy "router"`, "protocol: h3": "must be http, or h2c"} {
 		dir := project(t, "compose.yaml", "services: {a: {image: a, x-piccolo: {host: a, port: 1, "+setting+"}}}")
 		if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", setting, err, want)

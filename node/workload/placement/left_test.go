@@ -22,8 +22,8 @@ func TestDataOnRemovedNode(t *testing.T) {
 	s.boards["n-2"].Volumes = []string{"piccolo-shop-db"}
 	out := s.turn()
 	s.turns(3)
-	if len(out.Pending) != 1 || !strings.HasPrefix(out.Pending[0].Reason, "its volume was on board3, which was removed") ||
-		!strings.HasSuffix(out.Pending[0].Reason, "--empty`, which would use another volume piccolo-shop-db that is on board2") || s.on("shop", "db") != "" {
+	if len(out.Pending) != 1 || !strings.HasPrefix(out.Pending[0].Reason, "its volume was on removed node board3") ||
+		!strings.HasSuffix(out.Pending[0].Reason, "--empty`, which would use a different volume named piccolo-shop-db on board2") || s.on("shop", "db") != "" {
 		t.Errorf("it is on %q, pending are %+v", s.on("shop", "db"), out.Pending)
 	}
 	if len(s.serving("shop", "web")) != 1 {

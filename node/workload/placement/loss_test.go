@@ -43,7 +43,7 @@ func TestExclusiveLoss(t *testing.T) {
 	for _, m := range out.Moves {
 		whys = append(whys, m.Why)
 	}
-	if !slices.Contains(whys, old.Node.Name+" is lost, and has let go of it") {
+	if !slices.Contains(whys, old.Node.Name+" is lost and its lease has expired") {
 		t.Errorf("moves %+v", out.Moves)
 	}
 	now := where(t, s, "web", "one")
@@ -88,7 +88,7 @@ func TestExclusiveTrace(t *testing.T) {
 	s.lose(old.Node.ID)
 	old.plan = nil // as a plan that could not be read
 	out := s.turn()
-	if got := s.on("web", "one"); got != "" || len(out.Pending) != 1 || !strings.Contains(out.Pending[0].Reason, old.Node.Name+" still runs web-one-1-") {
+	if got := s.on("web", "one"); got != "" || len(out.Pending) != 1 || !strings.Contains(out.Pending[0].Reason, old.Node.Name+" is still running web-one-1-") {
 		t.Errorf("on %q, pending %+v", got, out.Pending)
 	}
 	for !old.Released {
@@ -122,7 +122,7 @@ func TestNamedVolumes(t *testing.T) {
 	home.Node.Status = topology.StatusMaintenance
 	s.deploy(app("web", service("other", "v1", 1, data("db"))))
 	out := s.turn()
-	if len(out.Pending) != 1 || !strings.Contains(out.Pending[0].Reason, "are not where its data lie (volume piccolo-web-db on "+home.Node.Name+")") {
+	if len(out.Pending) != 1 || !strings.Contains(out.Pending[0].Reason, "do not have its data (volume piccolo-web-db is on "+home.Node.Name+")") {
 		t.Errorf("pending %+v", out.Pending)
 	}
 }
@@ -173,7 +173,7 @@ func TestStoppedApp(t *testing.T) {
 	s.records["web"] = r
 	out := s.turn()
 	same(t, "stopped", s.on("web", "front"), strings.ReplaceAll(before, " ", "! ")+"!")
-	same(t, "why", out.Moves[0].Why, "stops: the app is stopped")
+	same(t, "why", out.Moves[0].Why, "stopping: the app is stopped")
 	s.lose("n-1")
 	s.turns(10)
 	same(t, "lost", s.on("web", "front"), strings.ReplaceAll(before, " ", "! ")+"!")

@@ -30,9 +30,9 @@ func TestFailureActions(t *testing.T) {
 		{"pause", "bad-pull", []func(*workload.Service){action(workload.FailurePause, 0)}, workload.RolloutPaused, 3, 1, "BackOff: no such image"},
 		{"continue", "bad-pull", []func(*workload.Service){action(workload.FailureContinue, 0)}, workload.RolloutDone, 3, 3, "BackOff: no such image"},
 		{"ratio", "bad-pull", []func(*workload.Service){action("", 0.5)}, workload.RolloutRolledBack, 3, 0, "BackOff: no such image"},
-		{"fits nowhere", "v2", []func(*workload.Service){memory(4000)}, workload.RolloutRolledBack, 3, 0, "front 1 fits nowhere: all 3 nodes: "},
+		{"fits nowhere", "v2", []func(*workload.Service){memory(4000)}, workload.RolloutRolledBack, 3, 0, "front 1 cannot be scheduled: all 3 nodes: "},
 		{"wrong architecture", "v2", []func(*workload.Service){func(s *workload.Service) { s.Spec.Platform = "linux/amd64" }},
-			workload.RolloutRolledBack, 3, 0, "are linux/arm64, the image is for linux/amd64"},
+			workload.RolloutRolledBack, 3, 0, "are linux/arm64, but the image is for linux/amd64"},
 	} {
 		s := three()
 		s.deploy(app("web", service("front", "v1", 3, health)))
@@ -217,7 +217,7 @@ func TestServiceReplacesService(t *testing.T) {
 	s.turns(8)
 	s.deploy(app("web", service("nginx", "v1", 1, port(80))))
 	out := s.turn()
-	if len(out.Pending) != 1 || !strings.Contains(out.Pending[0].Reason, "board1: port 80/tcp is taken by web-apache-1-") {
+	if len(out.Pending) != 1 || !strings.Contains(out.Pending[0].Reason, "board1: port 80/tcp is in use by web-apache-1-") {
 		t.Errorf("pending %+v", out.Pending)
 	}
 	same(t, "apache", s.on("web", "apache"), "")

@@ -14,7 +14,7 @@ func TestToleratedWithoutRoom(t *testing.T) {
 	s := newSim(board(1, 512), board(2, 512))
 	s.deploy(app("web", service("front", "v1", 3, memory(400), action(workload.FailureContinue, 0))))
 	s.turns(60)
-	if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Good != 1 || !strings.Contains(r.Reason, "fits nowhere") {
+	if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Good != 1 || !strings.Contains(r.Reason, "cannot be scheduled") {
 		t.Errorf("%+v", r)
 	}
 }
@@ -49,7 +49,7 @@ func TestFirstDeployWithoutRoomForAll(t *testing.T) {
 	for _, image := range []string{"v1", "v2"} {
 		s.deploy(app("web", service("front", image, 4, memory(600))))
 		s.turns(60)
-		if r := s.rollouts["web"]; r.State != workload.RolloutPaused || !strings.Contains(r.Reason, "front 4 fits nowhere") || s.serving("web", "front")[image] != 3 {
+		if r := s.rollouts["web"]; r.State != workload.RolloutPaused || !strings.Contains(r.Reason, "front 4 cannot be scheduled") || s.serving("web", "front")[image] != 3 {
 			t.Errorf("%+v, %s", r, images(s))
 		}
 	}

@@ -126,7 +126,7 @@ func TestLossAndReturn(t *testing.T) {
 	if got := s.on("web", "front"); len(strings.Fields(got)) != 3 || strings.Contains(got, "board2") {
 		t.Errorf("back: %s", got)
 	}
-	if m := out.Moves; len(m) != 1 || m[0].From != "n-2" || !strings.Contains(m[0].Why, "too") {
+	if m := out.Moves; len(m) != 1 || m[0].From != "n-2" || !strings.Contains(m[0].Why, "already running on") {
 		t.Errorf("moves %+v", m)
 	}
 	s.turns(2)
@@ -148,7 +148,7 @@ func TestPendingWords(t *testing.T) {
 	if len(out.Pending) != 1 {
 		t.Fatalf("pending %+v", out.Pending)
 	}
-	same(t, "reason", out.Pending[0].Reason, "board1: 448 MB of 512 MB are free, 500 MB are asked for; "+
+	same(t, "reason", out.Pending[0].Reason, "board1: insufficient memory (448 MB of 512 MB free, 500 MB requested); "+
 		"board2 and board3: have no /dev/ttyUSB0; board4: is NotReady (Unreachable)")
 	if out.Pending[0].State != workload.StatePending || out.Pending[0].ID == "" {
 		t.Errorf("pending %+v", out.Pending[0])

@@ -131,7 +131,7 @@ func TestDocker(t *testing.T) {
 	if len(digests) != 2 || digests[0] != digests[1] {
 		t.Errorf("digests %v", digests)
 	}
-	if _, err := Unpack(t.Context(), file, t.TempDir(), "linux/arm64"); err == nil || !strings.Contains(err.Error(), "for linux/amd64, not for linux/arm64") {
+	if _, err := Unpack(t.Context(), file, t.TempDir(), "linux/arm64"); err == nil || !strings.Contains(err.Error(), "for linux/amd64, not linux/arm64") {
 		t.Errorf("another platform: %v", err)
 	}
 }

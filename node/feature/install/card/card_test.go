@@ -163,19 +163,19 @@ func TestRefused(t *testing.T) {
 		changes map[string]string
 		set     *release.Set
 	}{
-		"not the boot partition": {"debian", map[string]string{"cmdline.txt": absent}, good},
-		"root partition":         {"debian", map[string]string{"etc": "", "usr": ""}, good},
-		"is not known":           {"trixie", map[string]string{"issue.txt": absent, "user-data": absent}, good},
-		"Bullseye":               {"bookworm", map[string]string{"initramfs8": absent, "config.txt": ""}, good},
-		"Debian is 11":           {"debian", map[string]string{"vmlinuz-6.1.0-13-arm64": absent, "vmlinuz-5.10.0-26-arm64": ""}, good},
-		"user-data is not valid": {"trixie", map[string]string{"user-data": "#cloud-config\nusers:\n\t- name: anna\n"}, good},
-		"save it as UTF-8":       {"trixie", map[string]string{"user-data": "\xff\xfe#\x00c\x00"}, good},
-		"not a shell script":     {"bookworm", map[string]string{"firstrun.sh": "#!/usr/bin/python3\n"}, good},
-		"has a systemd.run":      {"bookworm", map[string]string{"firstrun.sh": absent}, good},
-		"has no root=":           {"debian", map[string]string{"cmdline.txt": ""}, good},
-		"--arch":                 {"debian", map[string]string{"vmlinuz-6.1.0-13-arm64": absent, "config.txt": ""}, good},
-		"no tarball for armv7":   {"bookworm", map[string]string{"kernel.img": ""}, good},
-		"cut off":                {"trixie", nil, cut},
+		"not the boot partition":       {"debian", map[string]string{"cmdline.txt": absent}, good},
+		"root partition":               {"debian", map[string]string{"etc": "", "usr": ""}, good},
+		"unsupported operating system": {"trixie", map[string]string{"issue.txt": absent, "user-data": absent}, good},
+		"Bullseye":                     {"bookworm", map[string]string{"initramfs8": absent, "config.txt": ""}, good},
+		"is Debian 11":                 {"debian", map[string]string{"vmlinuz-6.1.0-13-arm64": absent, "vmlinuz-5.10.0-26-arm64": ""}, good},
+		"invalid user-data":            {"trixie", map[string]string{"user-data": "#cloud-config\nusers:\n\t- name: anna\n"}, good},
+		"save it as UTF-8":             {"trixie", map[string]string{"user-data": "\xff\xfe#\x00c\x00"}, good},
+		"not a shell script":           {"bookworm", map[string]string{"firstrun.sh": "#!/usr/bin/python3\n"}, good},
+		"has a systemd.run":            {"bookworm", map[string]string{"firstrun.sh": absent}, good},
+		"has no root=":                 {"debian", map[string]string{"cmdline.txt": ""}, good},
+		"--arch":                       {"debian", map[string]string{"vmlinuz-6.1.0-13-arm64": absent, "config.txt": ""}, good},
+		"no tarball for armv7":         {"bookworm", map[string]string{"kernel.img": ""}, good},
+		"truncated":                    {"trixie", nil, cut},
 	} {
 		dir := newCard(t, t.TempDir(), c.base, c.changes)
 		before := contents(t, dir)

@@ -115,7 +115,7 @@ func TestFirstBoot(t *testing.T) {
 	counts(t, b.run("start"), map[string]int{"systemctl enable": 1, "systemctl start --no-block": 1})
 
 	b.write("offline", "")
-	counts(t, b.run("run"), map[string]int{"date -s @1800000000": 1, "arch=arm64": 1, "install --fix-broken podman\n": 3, "failed, and is tried again": 1, "piccolo join": 0})
+	counts(t, b.run("run"), map[string]int{"date -s @1800000000": 1, "arch=arm64": 1, "install --fix-broken podman\n": 3, "failed, retrying": 1, "piccolo join": 0})
 	counts(t, b.read("boot/firmware/"+StatusFile), map[string]int{"Temporary failure": 1})
 
 	b.remove("offline")
@@ -128,7 +128,7 @@ func TestFirstBoot(t *testing.T) {
 	counts(t, b.read("boot/firmware/"+StatusFile), map[string]int{"the token has expired": 1})
 
 	b.remove("refused")
-	counts(t, b.run("run"), map[string]int{"systemctl disable": 1, "are removed": 1})
+	counts(t, b.run("run"), map[string]int{"systemctl disable": 1, "removed the token": 1})
 	if diff := cmp.Diff(contents(t, "testdata/trixie"), contents(t, b.boot)); diff != "" {
 		t.Errorf("the card is not as it was before:\n%s", diff)
 	}
@@ -143,7 +143,7 @@ func TestFirstBootWithoutUser(t *testing.T) {
 		b := newFakeBoard(t, "trixie", nil, Join{})
 		b.write("run/cloud-init/enabled", "")
 		b.write("userconfig", state)
-		counts(t, b.run("run"), map[string]int{"cloud-init status --wait": waits, "are removed": 1})
+		counts(t, b.run("run"), map[string]int{"cloud-init status --wait": waits, "removed the token": 1})
 	}
 }
 
@@ -176,7 +176,7 @@ func TestFirstBootChoosesTarball(t *testing.T) {
 	for machine, arch := range map[string]string{"armv6l": "armv6", "armv7l": "armv7", "aarch64": "armv7"} {
 		b := newFakeBoard(t, "bookworm", map[string]string{"kernel.img": ""}, Join{})
 		b.write("machine", machine)
-		counts(t, b.run("run"), map[string]int{"arch=" + arch: 1, "are removed": 1})
+		counts(t, b.run("run"), map[string]int{"arch=" + arch: 1, "removed the token": 1})
 	}
 }
 
@@ -227,5 +227,5 @@ func TestFirstBootOfACopy(t *testing.T) {
 func TestFirstBootOfAMembersCopy(t *testing.T) {
 	b := newFakeBoard(t, "trixie", nil, Join{})
 	b.write("var/lib/piccolo/node.json", "{}")
-	counts(t, b.run("run"), map[string]int{"copy of one that has joined": 1, "piccolo join": 0, "are removed": 0})
+	counts(t, b.run("run"), map[string]int{"copy of one that has joined": 1, "piccolo join": 0, "removed the token": 0})
 }

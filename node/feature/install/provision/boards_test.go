@@ -54,21 +54,21 @@ func TestParseFile(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"# nothing\n":                          "it is empty",
-		"boards: []":                           "a list of boards is expected",
-		"masters: 3\nboards: [a]":              "no other key",
-		"- a\n---\n- b":                        "one document",
+		"# nothing\n":                          "the file is empty",
+		"boards: []":                           "expected a list of boards",
+		"masters: 3\nboards: [a]":              "the single key",
+		"- a\n---\n- b":                        "exactly one YAML document",
 		"boards:\n\t- a":                       "line 2 is indented with a tab",
 		"- a\n- adress: b":                     `line 2: unknown key "adress"`,
 		"```\n- a\n- adress: b\n```":           `line 3: unknown key "adress"`,
 		"- name: a":                            "has no address",
 		"- {address: a, address: b}":           "at most once",
-		"- {address: [a]}":                     "address must be one word",
-		"- {address: a, role: boss}":           "not a role",
-		"- {address: a, name: Big Pi}":         "not valid",
-		"- {address: a, labels: [x=y]}":        "labels are written as",
+		"- {address: [a]}":                     "address must be a single value",
+		"- {address: a, role: boss}":           "invalid role",
+		"- {address: a, name: Big Pi}":         "invalid name",
+		"- {address: a, labels: [x=y]}":        "labels must be a mapping",
 		"- {address: a, labels: {x: \"a'b\"}}": "a'b",
-		"- {address: a, advertise: host}":      "not IP",
+		"- {address: a, advertise: host}":      "must be IP",
 	} {
 		_, err := ParseFile("boards.yaml", []byte(text))
 		wantError(t, text, err, want)
@@ -78,7 +78,7 @@ func TestParseFile(t *testing.T) {
 func TestOptionsAreValidated(t *testing.T) {
 	master, sub := Board{Address: "m", Role: topology.RoleMaster}, Board{Address: "s", Role: topology.RoleSub}
 	for want, o := range map[string]Options{
-		"named twice":            {Boards: []Board{master, master}},
+		"listed twice":           {Boards: []Board{master, master}},
 		"the same name":          {Boards: []Board{{Address: "a", Name: "x"}, {Address: "b", Name: "x"}}},
 		"needs a master":         {Boards: []Board{sub}},
 		"only 2 of the boards":   {Boards: []Board{master, sub, {Address: "a"}}, Masters: 3},

@@ -56,10 +56,10 @@ func TestAssess(t *testing.T) {
 		{"clock ahead", func(f *facts) { f.skew = 3 * time.Hour }, "", "3 hours ahead of"},
 		{"clock in 1970", func(f *facts) { f.skew = -56 * 365 * 24 * time.Hour }, "", "56 years behind"},
 		{"just enough space", func(f *facts) { free(f, 562) }, "arm64", ""},
-		{"too little", func(f *facts) { free(f, 561) }, "", "too full"},
+		{"too little", func(f *facts) { free(f, 561) }, "", "not enough disk space"},
 		{"too little for Podman", func(f *facts) { free(f, 800); f.missing = []string{"podman"} }, "", "needs 862MiB"},
 		{"full data disk", func(f *facts) { f.dataDisk = volume{"/dev/sda1", 1 << 20, true} }, "", "/var/lib/piccolo has 1MiB free, and needs 256MiB"},
-		{"read-only", func(f *facts) { f.systemDisk.writable = false }, "", "cannot be written"},
+		{"read-only", func(f *facts) { f.systemDisk.writable = false }, "", "is not writable"},
 	} {
 		f := raspberry("pi")
 		c.change(f)
@@ -126,7 +126,7 @@ func TestCopiedCard(t *testing.T) {
 	list[1].facts.member.ID = "a"
 	refuseStrangers(list, "x")
 	wantError(t, "original", list[0].err, "")
-	wantError(t, "copy", list[1].err, "copy of that of a")
+	wantError(t, "copy", list[1].err, "copy of the one in a")
 }
 
 func TestAssignNames(t *testing.T) {
@@ -136,7 +136,7 @@ func TestAssignNames(t *testing.T) {
 	}
 	list[2].Name, list[6].facts.nodeKey = "kitchen", true
 	assignNames(list, []topology.Node{{Name: "hall"}, {Name: "attic"}})
-	for i, want := range []string{"and so is b", "NAME=b", "", "cannot be a node's name", "cannot be a node's name", "node rm hall", "", ""} {
+	for i, want := range []string{"also used by b", "NAME=b", "", "is not a valid node name", "is not a valid node name", "node rm hall", "", ""} {
 		wantError(t, list[i].Address, list[i].err, want)
 	}
 	if list[7].Name != "cellar" {

@@ -29,7 +29,7 @@ func TestParseFacts(t *testing.T) {
 		t.Errorf("%+v, %v", f, err)
 	}
 	_, err = parseFacts("time=1030\n", now, now)
-	wantError(t, "cut off", err, "cut off")
+	wantError(t, "truncated", err, "truncated")
 }
 
 func TestFailure(t *testing.T) {
