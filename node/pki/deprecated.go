@@ -1,6 +1,9 @@
 package pki
 
-import "crypto/x509"
+import (
+	"crypto/x509"
+	"fmt"
+)
 
 // Issued is a node certificate with its chain.
 //
@@ -11,4 +14,4 @@ type Issued struct {
 }
 
 // Serial returns the certificate's serial number in hex.
-func (i Issued) Serial() string { return i.Leaf.SerialNumber.Text(16) }
+func (i Issued) Serial() string { return fmt.Sprintf("%032x", i.Leaf.SerialNumber) }
