@@ -72,7 +72,7 @@ func TestHearsay(t *testing.T) {
 	nodetest.Eventually(t, nodetest.Patience, "its own log", func() error {
 		list, err := sub.API().Events(bounded(t), api.EventQuery{})
 		text := fmt.Sprint(list.Value)
-		for _, want := range []string{"Mode sub-1 Online: attached to ", "Podman sub-1 does not answer", "Mode sub-1 Offline: "} {
+		for _, want := range []string{"Mode sub-1 Online: attached to ", "Podman sub-1 Podman is not responding", "Mode sub-1 Offline: "} {
 			if err == nil && !strings.Contains(text, want) {
 				err = fmt.Errorf("no %q in %s", want, text)
 			}

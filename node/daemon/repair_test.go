@@ -83,8 +83,8 @@ func TestSelfRepair(t *testing.T) {
 	c := nodetest.With(t, 4, nodetest.Options{Log: true, ReplaceAfter: 5 * time.Second})
 	first, second, third, spare := c.Node(0), c.Node(1), c.Node(2), c.Node(3)
 	configure(t, first, func(c *topology.Config) { c.Masters = 3 })
-	advises(t, first, "3 masters are configured but there is 1, and no other node is eligible to become one")
-	advises(t, second, "3 masters are configured but there is 1, and no other node is eligible to become one")
+	advises(t, first, "3 masters are configured but there is 1, and no other node is eligible to be promoted")
+	advises(t, second, "3 masters are configured but there is 1, and no other node is eligible to be promoted")
 	eligible(t, c, second)
 	eligible(t, c, third)
 	for _, n := range []*nodetest.Node{first, second, third, spare} {

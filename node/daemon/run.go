@@ -147,6 +147,7 @@ func (d *daemon) server() (*rest.Server, error) {
 			options.Uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, "upload"))
 		}
 	}
+	options.LocalUser = d.opts.LocalUser
 	h, err := rest.NewHandler(options)
 	if err != nil {
 		return nil, err

@@ -49,6 +49,8 @@ type HandlerOptions struct {
 	Uploads *deploy.Reader
 	// Ready returns the reasons why the node is not ready to serve, if any. If nil, the node is always ready.
 	Ready func() []string
+	// LocalUser is a user ID that the local socket treats as root. Only tests set it.
+	LocalUser uint32
 	// Leader returns the current leader, or an error if it is unknown. If nil, this node is the only master.
 	Leader func() (Leader, error)
 	// Metrics is the source for /metrics. If nil, /metrics is disabled.
@@ -428,7 +430,7 @@ func (h *Handler) Principal(r *http.Request) (auth.Principal, error) {
 }
 
 func (h *Handler) localPrincipal(a localAddr) (auth.Principal, error) {
-	if a.uid != 0 {
+	if a.uid != 0 && a.uid != h.opts.LocalUser {
 		return auth.Principal{}, &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied,
 			Message: fmt.Sprintf("the local socket serves only root, not user %d", a.uid),
 			Hint:    "use sudo, or `piccolo login` with a token"}

@@ -76,6 +76,8 @@ type Options struct {
 	Network gossip.Network
 	// Streams, if not nil, replaces Podman's container streams. For tests only.
 	Streams agent.Streams
+	// LocalUser is a user ID that the local socket treats as root. For tests only.
+	LocalUser uint32
 	// SnapshotEvery is how often a master checks whether to save a store snapshot to its disk. It defaults to 1h.
 	SnapshotEvery time.Duration
 	// Version and BuildTime describe this binary. BuildTime is the lower bound of every clock reading.

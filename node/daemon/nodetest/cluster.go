@@ -126,6 +126,7 @@ func (c *Cluster) Prepare(name string) *Node {
 	n.Options = config.Options{
 		DataDir: filepath.Join(c.t.TempDir(), "data"), RunDir: run, PodmanSocket: n.Podman.Socket(), PodmanRoot: c.t.TempDir(),
 		GossipPort: c.port, Network: n.host, Streams: n.Talk, Level: n.Level, Logger: logger, CertificateLifetime: c.opts.CertificateLifetime, KeyringStep: c.opts.KeyringStep, ReplaceAfter: c.opts.ReplaceAfter, SeatLimit: c.opts.SeatLimit, PairPatience: c.opts.PairPatience, SnapshotEvery: c.opts.SnapshotEvery, Version: "test",
+		LocalUser: uint32(os.Getuid()),
 		BuildTime: time.Now().AddDate(0, -1, 0), // no machine's clock is doubted
 	}
 	if n.api, err = client.NewHTTP(client.HTTPOptions{Socket: n.Options.Socket()}); err != nil {
