@@ -1,9 +1,9 @@
-# `make` alone lists what there is.
+# Run `make` to list the targets.
 SHELL := /bin/bash
 
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 COMMIT ?= $(shell git rev-parse HEAD 2>/dev/null)
-# The commit's time, so that the same source gives the same binary.
+# The commit time, so that builds are reproducible.
 BUILD_TIME ?= $(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y-%m-%dT%H:%M:%SZ 2>/dev/null)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.buildTime=$(BUILD_TIME)
 NODES ?= 3
@@ -11,105 +11,98 @@ TOPOLOGY ?= basic
 MINUTES ?= 3
 SEED ?= 0
 
-# Tests begin in the order in which they are named: those that take minutes
-# first, so that no processor waits for them at the end. In the lab that is the
-# alphabet backwards.
-LONGEST := ./node/daemon ./store ./gossip ./node/cli
-# Nothing there runs beside anything else (node/rules_test.go), so that the race
-# detector would find nothing and make the property tests six times as slow.
-PURE := ./topology ./node/workload/...
-# Tests that leave the race detector out, in packages whose others run with it.
-NO_RACE_FILES = $(shell grep -rl --include='*_test.go' '^//go:build !race$$' .)
-# The lab's own tests: the others of their packages have run in test-unit.
-LAB_FILES = $(shell grep -rl --include='*_test.go' '^//go:build lab$$' .)
-LONG_FILES = $(shell grep -rl --include='*_test.go' '^//go:build lab && long$$' .)
-tests_of = ^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(1) | sort -u | paste -sd'|'))$$
-# lint has all of vet. The part that `go test` runs would go through every library again, with and without the race detector.
-GO_TEST := go test -vet=off
-STATICCHECK := bin/staticcheck-v0.8.2
-
-# One set for everything, so that what one target has compiled serves the others.
+# All targets use the same flags, so that they share the build cache.
 export GOFLAGS := -buildvcs=false -trimpath
 export CGO_ENABLED := 0
-# Property tests draw the same cases each time; with 0, others.
+# Property tests generate the same cases on every run. Use 0 for random cases.
 export RAPID_SEED ?= 1
-# A program with the race detector sleeps a second before it exits, and the tests start hundreds of them.
+# By default the race detector delays every exit by a second, and the tests start hundreds of processes.
 export GORACE ?= atexit_sleep_ms=10
 
-.PHONY: help build bin/piccolo-arm64 demo test test-in-turn test-unit test-lab test-long lint bench chaos release proto clean
+STATICCHECK := bin/staticcheck-v0.8.2
+# Packages are tested in the order given, so the slowest come first.
+PACKAGES := ./node/daemon ./store ./gossip ./node/agent ./node/master ./node/cli ./...
+# These packages have no goroutines, so the race detector would only slow them down.
+PURE := ./topology ./node/workload/...
+# Tests spend about half of their time waiting, so two packages run per CPU. lint runs vet.
+UNIT_TEST = go test -vet=off -timeout 20m -p $$((2 * $$(getconf _NPROCESSORS_ONLN)))
+# Go's test cache does not track the binary under test.
+LAB_TEST := go test -vet=off -count 1
+# $(call only,CONSTRAINT) expands to the arguments that select the tests in files with this build constraint.
+# The reverse order puts scripts/system, the slowest package, first.
+tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
+only = -run '^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(tagged) | sort -u | paste -sd'|'))$$' \
+	$(shell dirname $(tagged) | sort -ru)
 
-help: ## This page
-	@echo "Piccolo: a container cluster for boards. Targets:"
+.PHONY: help build bin/piccolo-arm64 demo test test-race test-lab test-long lint lint-tools bench chaos release proto clean
+
+help: ## Show this help
+	@echo "Piccolo: a container cluster for small boards. Targets:"
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 22
+	@echo "Targets marked (root) need root and install their dependencies with apt."
 	@echo "Variables: NODES=$(NODES) TOPOLOGY=$(TOPOLOGY) (demo), MINUTES=$(MINUTES) SEED=$(SEED) (chaos), VERSION=$(VERSION) (build, release)"
 
-build: ## bin/piccolo, one static binary
+build: ## Build the static binary bin/piccolo
 	go build -ldflags '$(LDFLAGS)' -o bin/piccolo .
 
-# For the lab's arm64 boards.
 bin/piccolo-arm64:
 	GOARCH=arm64 go build -ldflags '$(LDFLAGS)' -o $@ .
 
-demo: build ## A cluster of NODES=3 boards on this machine, until Ctrl-C (root); TOPOLOGY=edge-cloud or multi-cluster
+demo: build ## Run a cluster of NODES boards on this machine until Ctrl-C; TOPOLOGY=edge-cloud or multi-cluster (root)
 	scripts/deps lab
 	scripts/lab/demo $(NODES) $(TOPOLOGY)
 
-test: ## Every test, the lab's too, and three minutes of chaos (root; installs what it needs)
-	scripts/deps all
-	@# What build compiles lint needs too. Then lint takes the time in which the tests wait.
-	$(MAKE) --no-print-directory build $(STATICCHECK)
-	$(MAKE) --no-print-directory -j2 lint test-in-turn NICE='nice -n 19'
+test: ## Run the tests that need only Go, with real etcd, memberlist and gRPC
+	$(UNIT_TEST) $(PACKAGES)
 
-# Side by side these would take the processors from each other's clusters.
-test-in-turn:
-	$(MAKE) --no-print-directory test-unit
-	$(MAKE) --no-print-directory test-lab
-	$(MAKE) --no-print-directory chaos MINUTES=3 SEED=1
+test-race: ## Run the short tests with the race detector (needs a C compiler)
+	@echo go test -race -short
+	@CGO_ENABLED=1 $(UNIT_TEST) -race -short $$(go list $(PACKAGES) | grep -vxF "$$(go list $(PURE))")
 
-test-unit: ## The tests that need neither root nor Podman, with the race detector
-	$(GO_TEST) $(PURE)
-	$(GO_TEST) -run '$(call tests_of,$(NO_RACE_FILES))' $$(dirname $(NO_RACE_FILES) | sort -u)
-	CGO_ENABLED=1 $(GO_TEST) -race -timeout 30m $(LONGEST)
-	@# The others wait about half of their time.
-	CGO_ENABLED=1 $(GO_TEST) -race -p $$((2 * $$(nproc))) $$(go list ./... | grep -vxF "$$(go list $(PURE) $(LONGEST))")
-
-test-lab: build ## The tests with real Podman, systemd and several hosts (root)
+# Everything is built and synced first: a compiler or a large write-back next to a test stalls its etcd.
+# TestIoT needs two CPUs for itself, so it runs alone, even if another test has failed.
+test-lab: build ## Run the tests with real Podman, systemd and several hosts (root)
 	scripts/deps lab rootfs release
-	$(GO_TEST) -tags lab -run '$(call tests_of,$(LAB_FILES))' -timeout 40m -p 2 $$(dirname $(LAB_FILES) | sort -ru)
+	scripts/lab/prepare
+	$(LAB_TEST) -tags lab -timeout 30m -p 2 -skip '^TestIoT$$' $(call only,lab); status=$$?; \
+	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
 
-test-long: build bin/piccolo-arm64 ## What takes too long for every change: ten boards, arm64, the console, going back a release, the measurements, half an hour of chaos (root)
-	scripts/deps lab rootfs arm kernel browser
-	RAPID_SEED=0 RAPID_CHECKS=1000 $(GO_TEST) $(PURE)
-	$(GO_TEST) -tags lab,long -run '$(call tests_of,$(LONG_FILES))' -timeout 120m -p 1 -parallel $$(nproc) $$(dirname $(LONG_FILES) | sort -u)
+test-long: build bin/piccolo-arm64 ## Run the slow tests and half an hour of chaos, before a release (root)
+	scripts/deps lab rootfs release arm kernel browser
+	scripts/lab/prepare
+	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)
+	$(LAB_TEST) -tags lab,long -timeout 120m -p 1 -parallel $$(nproc) $(call only,lab && long)
 	$(MAKE) --no-print-directory chaos MINUTES=30
 	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m
 
-lint: $(STATICCHECK) ## gofmt, go vet, staticcheck, shellcheck
-	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted: gofmt -w them"; exit 1; }
-	$(NICE) go vet -tags lab,long ./...
-	$(NICE) $(STATICCHECK) -tags lab,long ./...
+lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portability and API checks
+	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: run gofmt -w on the files above"; exit 1; }
+	go vet -tags lab,long,lint ./...
+	$(STATICCHECK) -tags lab,long,lint ./...
 	shellcheck -x $$(git ls-files -co --exclude-standard scripts node .ci | xargs grep -lE '^#!.*(ba)?sh' )
+	go test -vet=off -count 1 -tags lint $(call only,lint)
 
-# Not under NICE: on a busy machine the download would then time out.
+lint-tools: $(STATICCHECK)
+
 bin/staticcheck-%:
 	GOBIN='$(CURDIR)/bin' go install honnef.co/go/tools/cmd/staticcheck@$*
 	mv bin/staticcheck $@
 
-bench: build ## Measure the promises: a table, and bench.json (root)
-	scripts/deps lab bench
+bench: build ## Measure the performance targets; prints a table and writes bench.json (root)
+	scripts/deps lab rootfs
 	go run ./scripts/bench -binary bin/piccolo -json bench.json
 
-chaos: build ## Break a cluster in the lab for MINUTES=3, with SEED=n the same way again (root)
+chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repeats a run (root)
 	scripts/deps lab
 	go build -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -for $(MINUTES)m -seed $(SEED)
 
-release: ## dist/: signed tarballs for all boards and Macs, or for ARCH=arm64; and dist/piccolo for this machine
+release: ## Build signed tarballs in dist/ for all targets, or for ARCH=arm64, and dist/piccolo for this machine
 	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -ldflags '$(LDFLAGS)'
 
-proto: ## Generate the code of the wire format
+proto: ## Regenerate the protobuf code
 	scripts/deps proto
 	scripts/proto
 
-clean: ## Remove what was built
+clean: ## Remove build output
 	rm -rf bin dist bench.json
