@@ -21,7 +21,7 @@ const receiver = "10.77.0.1:9099"
 
 // measureAlerts tells what rules and the audit cost a master, and how soon a person hears of a lost board.
 func measureAlerts(ctx context.Context, s *session, c *cluster) (err error) {
-	l, err := lab.ListenIn("/run/netns/"+c.switchNamespace(), receiver)
+	l, err := lab.ListenIn(c.lab.SwitchNamespace(), receiver)
 	if err != nil {
 		return err
 	}

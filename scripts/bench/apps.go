@@ -39,7 +39,6 @@ func measureApps(ctx context.Context, s *session, c *cluster) error {
 		name string
 		do   func(context.Context) error
 	}{
-		{"scheduling", a.schedule},
 		{"deploy", a.deployments},
 		{"rolling update", a.updates},
 		{"many containers", a.many},

@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"slices"
 	"strconv"
 	"sync"
@@ -126,7 +124,7 @@ func (c *cluster) answering(ctx context.Context, port int, boards []*board) <-ch
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	for _, b := range boards {
-		web := c.web(300 * time.Millisecond)
+		web := c.lab.Web(300 * time.Millisecond)
 		wg.Go(func() {
 			for lab.Sleep(ctx, 10*time.Millisecond) == nil {
 				if yes, _ := answers(ctx, web, b.url(port)); yes {
@@ -146,24 +144,6 @@ func (c *cluster) answering(ctx context.Context, port int, boards []*board) <-ch
 	}()
 	return first
 }
-
-// web is an HTTP client on the boards' network, which makes a connection for each
-// request.
-func (c *cluster) web(timeout time.Duration) *http.Client {
-	return &http.Client{Timeout: timeout, Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := lab.DialIn(ctx, "/run/netns/"+c.switchNamespace(), network, address)
-			if err != nil {
-				return nil, errors.Join(errRefused, err)
-			}
-			return conn, nil
-		},
-	}}
-}
-
-// errRefused says that there was no connection at all.
-var errRefused = errors.New("no connection")
 
 func (b *board) url(port int) string {
 	return "http://" + net.JoinHostPort(b.Address, strconv.Itoa(port)) + "/"

@@ -115,8 +115,7 @@ func (a *apps) plain(ctx context.Context, script string, f *figure) error {
 		return fmt.Errorf("time of podman run: %w", err)
 	}
 	f.sample(time.Duration(ns))
-	_, err = a.c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", plainEnd)
-	return err
+	return a.c.lab.Do(ctx, "exec", b.Name, "--", "sh", "-c", plainEnd)
 }
 
 // many looks at the daemon of a board with twenty containers, once they run,

@@ -88,7 +88,7 @@ func (c *cluster) load(ctx context.Context, port int) *load {
 	l := &load{done: make(chan struct{})}
 	due, stop := context.WithCancel(ctx)
 	l.stop = stop
-	web := c.web(time.Second)
+	web := c.lab.Web(time.Second)
 	go func() {
 		defer close(l.done)
 		var wg sync.WaitGroup

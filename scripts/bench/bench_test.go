@@ -78,27 +78,7 @@ func TestShow(t *testing.T) {
 	}
 }
 
-func TestBetween(t *testing.T) {
-	page := "# Page\n" + beginMark + "\nold\n" + endMark + "\nrest " + endMark + "\n"
-	want := "# Page\n" + beginMark + "\nnew\n" + endMark + "\nrest " + endMark + "\n"
-	for range 2 { // a second time changes nothing
-		got, err := between([]byte(page), "new\n")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if diff := cmp.Diff(want, string(got)); diff != "" {
-			t.Errorf("page (-want +got):\n%s", diff)
-		}
-		page = string(got)
-	}
-	for _, page := range []string{"", beginMark, endMark + beginMark} {
-		if _, err := between([]byte(page), ""); err == nil {
-			t.Errorf("a page %q without the two marks is taken", page)
-		}
-	}
-}
-
-func TestMarkdown(t *testing.T) {
+func TestTable(t *testing.T) {
 	r := report{Began: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Failures: []string{"idle: broken\nand more"}}
 	s := &session{report: &r, talk: io.Discard}
 	f := newFigure(&cluster{size: 3}, "kill -9 → NotReady", "s", atMost(0.1, "≤ 100 ms"))
@@ -106,16 +86,16 @@ func TestMarkdown(t *testing.T) {
 	f.sample(7 * time.Millisecond)
 	f.add(s)
 	newFigure(&cluster{}, "never measured", "s", none).add(s)
-	got := r.markdown()
+	got := strings.Join(strings.Fields(strings.ReplaceAll(r.text(), "│", "|")), " ")
 	for _, want := range []string{
-		"| kill -9 → NotReady | 3 | 5.00 ms | 7.00 ms | 7.00 ms | 2 | ≤ 100 ms | ok |  |",
-		"2026-01-02 03:04 UTC", "- not measured: idle: broken\n",
+		"| kill -9 → NotReady | 3 | 5.00 ms | 7.00 ms | 7.00 ms | 2 | ≤ 100 ms | ok | |",
+		"2026-01-02 03:04 UTC", "not measured: idle: broken",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the page lacks %q:\n%s", want, got)
 		}
 	}
-	if strings.Contains(got, "never") {
+	if strings.Contains(got, "never") || strings.Contains(got, "and more") {
 		t.Errorf("the page tells of what was not measured:\n%s", got)
 	}
 }

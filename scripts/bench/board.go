@@ -26,8 +26,6 @@ type board struct {
 	*lab.Host
 	init int // its pid, here
 	api  *client.HTTP
-	// link is its profile, if that is not the cluster's.
-	link string
 	// disks are the figures that the kernel keeps of all the board's disks.
 	disks []string
 	// returned is when it was last Ready again after a fault.

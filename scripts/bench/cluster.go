@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -28,28 +28,18 @@ import (
 // master.
 type cluster struct {
 	s      *session
-	lab    lab.Script
+	lab    *lab.Cluster
 	is     shape
 	size   int
 	boards []*board
 	cables *cables
-	// tokens let boards join, admin is the administrator's.
-	tokens   map[topology.Role]string
+	// admin is the administrator's token.
 	admin    string
 	lastJoin time.Time
 }
 
-func newCluster(ctx context.Context, s *session, is shape) (*cluster, error) {
-	c := &cluster{s: s, is: is, size: is.nodes, lab: s.opts.lab.Own(labOwner, int64(is.nodes))}
-	c.lab.Binary = s.opts.binary
-	return c, c.lab.EndOrphans(ctx, labOwner)
-}
-
 // labOwner is whose labs those of this program are.
 const labOwner = "bench"
-
-// switchNamespace is the network namespace in which the cables end.
-func (c *cluster) switchNamespace() string { return "pl-" + c.lab.Name + "-sw" }
 
 func (c *cluster) master() *board    { return c.boards[0] }
 func (c *cluster) masters() []*board { return c.boards[:c.is.masters] }
@@ -61,35 +51,34 @@ func (c *cluster) sub(turn int) *board { return c.subs()[turn%len(c.subs())] }
 // start boots the boards and makes a cluster of them, with containers on
 // each.
 func (c *cluster) start(ctx context.Context) error {
-	up := []string{"up", strconv.Itoa(c.size)}
+	network := "bridge"
 	if c.is.delayed() {
-		up = append(up, "--switch", "tap")
+		network = "tap"
 	}
-	if c.is.systemd {
-		up = append(up, "--base", "trixie")
-	}
-	if _, err := c.lab.Run(ctx, nil, up...); err != nil {
+	c.lab.Systemd = c.is.systemd
+	err := c.lab.Boot(ctx, c.size, network, 0)
+	if err != nil {
 		return err
 	}
-	var err error
-	if c.cables, err = openCables(c.switchNamespace()); err != nil {
+	if c.cables, err = openCables(filepath.Base(c.lab.SwitchNamespace())); err != nil {
 		return err
 	}
-	for _, h := range c.lab.Hosts(c.size, 0) {
+	for _, h := range c.lab.Hosts {
+		h.Link = c.is.link
 		b := &board{Host: h}
 		if err := b.find(); err != nil {
 			return err
 		}
-		if c.is.systemd { // degraded is up, too
-			if _, err := c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", "systemctl is-system-running --wait >/dev/null || true"); err != nil {
-				return err
-			}
-		}
 		c.boards = append(c.boards, b)
 	}
-	if err := c.initMaster(ctx); err != nil {
+	if err := c.lab.Init(ctx); err != nil {
+		return withConsole(c.master(), err)
+	}
+	admin, err := os.ReadFile(c.master().path("/var/lib/piccolo/admin.token"))
+	if err != nil {
 		return err
 	}
+	c.admin = strings.TrimSpace(string(admin))
 	w, err := watch(ctx, c.master().api)
 	if err != nil {
 		return err
@@ -108,42 +97,6 @@ func (c *cluster) start(ctx context.Context) error {
 	return c.containers(ctx)
 }
 
-func (c *cluster) initMaster(ctx context.Context) error {
-	b := c.master()
-	if err := c.spawn(ctx, b, "init", "--name", b.Name, "--advertise", lab.FirstAddress, "--foreground"); err != nil {
-		return err
-	}
-	err := b.NodeReady(ctx, waitLimit, b.Name)
-	if err != nil {
-		return withConsole(b, err)
-	}
-	if c.tokens, err = b.JoinTokens(ctx); err != nil {
-		return err
-	}
-	admin, err := os.ReadFile(b.path("/var/lib/piccolo/admin.token"))
-	c.admin = strings.TrimSpace(string(admin))
-	return err
-}
-
-// spawn starts a piccolo command as a daemon on the board, or has it make systemd start one.
-func (c *cluster) spawn(ctx context.Context, b *board, args ...string) error {
-	if c.is.systemd {
-		command := []string{"exec", b.Name, "--", "piccolo"}
-		if args[0] == "run" {
-			command, args = []string{"exec", b.Name, "--", "systemctl", "start", "piccolo.service"}, nil
-		}
-		args = slices.DeleteFunc(args, func(arg string) bool { return arg == "--foreground" })
-		_, err := c.lab.Run(ctx, nil, append(command, args...)...)
-		return err
-	}
-	command := []string{"exec", "-d", b.Name, "--"}
-	if link := cmp.Or(b.link, c.is.link); link != "" {
-		command = append(command, "env", "PICCOLO_LINK="+link)
-	}
-	_, err := c.lab.Run(ctx, nil, append(append(command, "piccolo"), args...)...)
-	return err
-}
-
 // join types `piccolo join` on the board and returns the time from the start
 // of that process until the master's watchers see the node Ready.
 func (c *cluster) join(ctx context.Context, w *watcher, b *board) (time.Duration, error) {
@@ -152,7 +105,7 @@ func (c *cluster) join(ctx context.Context, w *watcher, b *board) (time.Duration
 	if slices.Contains(c.masters(), b) {
 		role = topology.RoleMaster
 	}
-	if err := c.spawn(ctx, b, "join", lab.FirstAddress, "--token", c.tokens[role], "--role", string(role), "--name", b.Name, "--foreground"); err != nil {
+	if err := c.lab.Join(ctx, b.Host, role); err != nil {
 		return 0, err
 	}
 	at, err := w.await(ctx, ready, b.Name+" joins")
@@ -175,8 +128,7 @@ func (c *cluster) containers(ctx context.Context) error {
 			if c.is.images {
 				n = 0
 			}
-			_, err := c.lab.Run(ctx, nil, "containers", b.Name, strconv.Itoa(n))
-			return err
+			return c.lab.Do(ctx, "containers", b.Name, strconv.Itoa(n))
 		})
 	}
 	return g.Wait()
@@ -193,7 +145,7 @@ func (c *cluster) healthy(ctx context.Context) error {
 			return err
 		}
 		if pid == 0 {
-			if err := c.spawn(ctx, b, "run"); err != nil {
+			if err := c.lab.StartDaemon(ctx, b.Host); err != nil {
 				return err
 			}
 			continue
@@ -222,16 +174,11 @@ func withConsole(b *board, err error) error {
 	return fmt.Errorf("%w; the end of its console:\n%s", err, b.LastWords(8))
 }
 
-func (c *cluster) down(ctx context.Context) error {
-	for _, b := range c.boards {
-		b.Close()
-	}
-	var err error
+func (c *cluster) down(ctx context.Context) (err error) {
 	if c.cables != nil {
 		err = c.cables.close()
 	}
-	_, downErr := c.lab.Run(ctx, nil, "down")
-	return errors.Join(downErr, err)
+	return errors.Join(c.lab.Down(ctx), err)
 }
 
 // tls is an HTTP client as a user's on the boards' network has one: TLS with
@@ -251,7 +198,7 @@ func (c *cluster) tls(timeout time.Duration) (*http.Client, error) {
 	}
 	t := &http.Transport{ForceAttemptHTTP2: true, MaxConnsPerHost: 32}
 	t.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-		raw, err := lab.DialIn(ctx, "/run/netns/"+c.switchNamespace(), network, address)
+		raw, err := c.lab.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}

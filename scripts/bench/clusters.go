@@ -50,7 +50,7 @@ func (c *cluster) separate(ctx context.Context, w *watcher, b *board) error {
 	if err := c.leave(ctx, w, b); err != nil {
 		return err
 	}
-	if err := c.spawn(ctx, b, "init", "--name", b.Name, "--cluster", b.Name, "--advertise", b.Address, "--foreground"); err != nil {
+	if err := c.lab.Enrol(ctx, b.Host, "init", "--cluster", b.Name, "--advertise", b.Address); err != nil {
 		return err
 	}
 	if err := b.NodeReady(ctx, waitLimit, b.Name); err != nil {
@@ -75,7 +75,7 @@ func (c *cluster) restartedMaster(ctx context.Context) (reading, error) {
 	if err := errors.Join(b.signal(syscall.SIGTERM), b.DaemonEnded(ctx)); err != nil {
 		return reading{}, err
 	}
-	if err := errors.Join(c.spawn(ctx, b, "run"), b.NodeReady(ctx, waitLimit, b.Name), lab.Sleep(ctx, c.s.opts.settle)); err != nil {
+	if err := errors.Join(c.lab.StartDaemon(ctx, b.Host), b.NodeReady(ctx, waitLimit, b.Name), lab.Sleep(ctx, c.s.opts.settle)); err != nil {
 		return reading{}, err
 	}
 	return b.read()

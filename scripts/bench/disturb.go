@@ -82,7 +82,7 @@ func lossOf(percent string) func(context.Context, *cluster) error {
 	return func(ctx context.Context, c *cluster) (err error) {
 		defer func() { err = errors.Join(err, c.heal(ctx)) }()
 		for _, b := range c.boards {
-			if _, err := c.lab.Run(ctx, nil, "loss", b.Name, percent); err != nil {
+			if err := c.lab.Do(ctx, "loss", b.Name, percent); err != nil {
 				return err
 			}
 		}
@@ -95,8 +95,7 @@ func lossOf(percent string) func(context.Context, *cluster) error {
 func (c *cluster) heal(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitLimit)
 	defer cancel()
-	_, err := c.lab.Run(ctx, nil, "heal")
-	return err
+	return c.lab.Do(ctx, "heal")
 }
 
 // busy keeps every processor of this machine, which is every board's, busy
@@ -155,8 +154,7 @@ func stall(ctx context.Context, boards []*board, length time.Duration) (err erro
 // clocks moves the clock of one board after the other, the master's too.
 func clocks(ctx context.Context, c *cluster) (err error) {
 	move := func(ctx context.Context, b *board, offset string) error {
-		_, err := c.lab.Run(ctx, nil, "clock", b.Name, offset)
-		return err
+		return c.lab.Do(ctx, "clock", b.Name, offset)
 	}
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitLimit)

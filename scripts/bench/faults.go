@@ -92,7 +92,7 @@ func powerCut(ctx context.Context, c *cluster, b *board) (time.Time, error) {
 }
 
 func boot(ctx context.Context, c *cluster, b *board) (func() (time.Time, error), error) {
-	if _, err := c.lab.Run(ctx, nil, "start", b.Name); err != nil {
+	if err := c.lab.Do(ctx, "start", b.Name); err != nil {
 		return nil, err
 	}
 	if err := c.cable(ctx, b.Name, "up"); err != nil {
@@ -106,7 +106,7 @@ func boot(ctx context.Context, c *cluster, b *board) (func() (time.Time, error),
 
 // runAgain starts the daemon as its service manager would.
 func runAgain(ctx context.Context, c *cluster, b *board) (func() (time.Time, error), error) {
-	return b.started, c.spawn(ctx, b, "run")
+	return b.started, c.lab.StartDaemon(ctx, b.Host)
 }
 
 // find looks the board's processes and disk up: they are others after each

@@ -29,7 +29,7 @@ func measureIdle(ctx context.Context, s *session, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	load := fmt.Sprintf("machine %.0f %% busy, load %.1f", busy(), loadAverage()[0])
+	load := fmt.Sprintf("machine %.0f %% busy, load %.1f", busy(), lab.LoadAverage()[0])
 	for _, r := range []struct {
 		who    string
 		from   int
@@ -162,16 +162,4 @@ func cpuTicks() (idle, all float64) {
 		}
 	}
 	return idle, all
-}
-
-// loadAverage is the machine's load over 1, 5 and 15 minutes.
-func loadAverage() (load [3]float64) {
-	text, err := os.ReadFile("/proc/loadavg")
-	if err != nil {
-		return load
-	}
-	for i, word := range strings.Fields(string(text))[:3] {
-		load[i], _ = strconv.ParseFloat(word, 64)
-	}
-	return load
 }

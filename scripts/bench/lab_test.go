@@ -17,12 +17,9 @@ import (
 // program does not rot. What it measures here is not looked at.
 func TestBench(t *testing.T) {
 	binary := cmp.Or(os.Getenv("PICCOLO_BIN"), "../../bin/piccolo")
-	file, page := filepath.Join(t.TempDir(), "bench.json"), filepath.Join(t.TempDir(), "page.md")
-	if err := os.WriteFile(page, []byte(beginMark+"\n"+endMark+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	o, err := parse([]string{"-binary", binary, "-json", file, "-markdown", page,
-		"-runs", "1", "-nodes", "2", "-instances", "1,3", "-returning", "2", "-history", "1", "-children", "2", "-cut", "1s", "-settle", "0s", "-window", "1s", "-rest", "1s", "-disturb", "2s"}, os.Stderr)
+	file := filepath.Join(t.TempDir(), "bench.json")
+	o, err := parse([]string{"-binary", binary, "-json", file,
+		"-runs", "1", "-nodes", "2", "-instances", "1,3", "-children", "2", "-cut", "1s", "-settle", "0s", "-window", "1s", "-rest", "1s", "-disturb", "2s"}, os.Stderr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,16 +28,10 @@ func TestBench(t *testing.T) {
 		t.Fatalf("%v\n%s", err, talk.String())
 	}
 	checkFile(t, file)
-	written, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
+	if text := answer.String(); !strings.Contains(text, "piccolo join → Ready") || strings.Contains(text, "pic1.") {
+		t.Errorf("the table lacks the join, or shows a token:\n%s", text)
 	}
-	for _, text := range []string{answer.String(), string(written)} {
-		if !strings.Contains(text, "piccolo join → Ready") || strings.Contains(text, "pic1.") {
-			t.Errorf("the table lacks the join, or shows a token:\n%s", text)
-		}
-	}
-	left, err := filepath.Glob("/run/netns/pl-" + o.lab.Own(labOwner, 2).Name + "-*")
+	left, err := filepath.Glob("/run/netns/pl-" + o.lab.Own(labOwner, 1).Name + "-*")
 	if err != nil || len(left) > 0 {
 		t.Errorf("left of the lab: %v, %v", left, err)
 	}
@@ -63,7 +54,7 @@ func checkFile(t *testing.T, path string) {
 			t.Errorf("%s: samples %v, %d missed", f.Name, f.Samples, f.Missed)
 		}
 		mayBeZero := slices.Contains([]string{"MB/day", "%", "KB/s", ""}, f.Unit) || strings.HasSuffix(f.Name, " fails") ||
-			slices.Contains([]string{"snapshot: processor time of the master", "snapshot: written to the master's disk", "memory that a child costs its parent"}, f.Name)
+			f.Name == "memory that a child costs its parent"
 		if !mayBeZero && slices.Min(f.Samples) <= 0 {
 			t.Errorf("%s: samples %v, want more than 0", f.Name, f.Samples)
 		}
@@ -72,10 +63,10 @@ func checkFile(t *testing.T, path string) {
 		"piccolo join → Ready", "kill -9 → NotReady", "SIGSTOP → NotReady", "unplug → NotReady", "unplug: return → Ready",
 		"master, idle: memory (RSS)", "sub, idle: CPU of one core", "master, idle: written to its disk", "container change → in REST",
 		"GET /api/v1/nodes, 50 a second", "configuration changed → confirmed by every node", "master: start → API ready",
-		"sub: start → attached", "nothing goes out → NotReady", "power cut → NotReady", "false alarms, a tenth of all packets lost", "serf: SIGSTOP → failed", "snapshot: its size",
+		"sub: start → attached", "nothing goes out → NotReady", "power cut → NotReady", "false alarms, a tenth of all packets lost",
 		"leader lost by unplug → write accepted", "lost master's seat given to a sub → it votes", "standby: piccolo recover → it is the master", "deploy → running, 1 instance", "deploy → healthy, 3 instances",
 		"podman run at the same time, 3 instances", "board dead → its replica serves elsewhere", "rolling update of 5 replicas: failed requests",
-		"sub, 20 containers: memory (RSS)", "scheduling of 5000 instances, a board is lost", "start of the daemon without a master → 20 containers run", "reconnect → the masters' view is right", "replay: entries a second", "2 nodes return at once → all are Ready", "systemd: piccolo join → Ready", "whole sub, 10 containers: memory", "deploy at the parent → it runs in 2 clusters", "a board on a wan link, idle, both ways", "wifi: unplug → NotReady", "wan: SIGSTOP → NotReady", "binary, linux/" + r.Machine.Arch,
+		"sub, 20 containers: memory (RSS)", "start of the daemon without a master → 20 containers run", "reconnect → the masters' view is right", "systemd: piccolo join → Ready", "whole sub, 10 containers: memory", "deploy at the parent → it runs in 2 clusters", "a board on a wan link, idle, both ways", "wifi: unplug → NotReady", "wan: SIGSTOP → NotReady", "binary, linux/" + r.Machine.Arch,
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%q is missing in %v", want, names)

@@ -43,7 +43,7 @@ func (c *cluster) leave(ctx context.Context, w *watcher, b *board) error {
 		return err
 	}
 	gone := w.expect(func(e event) bool { return e.node == nil && e.container == nil && e.app == nil && e.key == n.Value.ID })
-	if _, err := c.lab.Run(ctx, nil, "exec", b.Name, "--", "piccolo", "leave", "--yes"); err != nil {
+	if err := c.lab.Do(ctx, "exec", b.Name, "--", "piccolo", "leave", "--yes"); err != nil {
 		return err
 	}
 	if _, err := w.await(ctx, gone, b.Name+" leaves"); err != nil {
@@ -55,8 +55,7 @@ func (c *cluster) leave(ctx context.Context, w *watcher, b *board) error {
 	if _, err := os.Stat(b.path("/var/lib/piccolo/node.json")); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	_, err = c.lab.Run(ctx, nil, "exec", b.Name, "--", "piccolo", "reset", "--yes")
-	return err
+	return c.lab.Do(ctx, "exec", b.Name, "--", "piccolo", "reset", "--yes")
 }
 
 // measureRestart stops the daemons in order and starts them again.
@@ -107,7 +106,7 @@ func (c *cluster) restart(ctx context.Context, b *board, what string, ready func
 	if err := b.DaemonEnded(ctx); err != nil {
 		return 0, err
 	}
-	if err := c.spawn(ctx, b, "run"); err != nil {
+	if err := c.lab.StartDaemon(ctx, b.Host); err != nil {
 		return 0, err
 	}
 	if err := poll(ctx, what, 2*time.Millisecond, ready); err != nil {

@@ -63,7 +63,7 @@ func measureLinks(ctx context.Context, s *session, c *cluster) error {
 // moveApart delays what passes the subs' cables, for good.
 func (c *cluster) moveApart(ctx context.Context) error {
 	for _, b := range c.subs() {
-		if _, err := c.lab.Run(ctx, nil, "delay", b.Name, farDelay, farJitter); err != nil {
+		if err := c.lab.Do(ctx, "delay", b.Name, farDelay, farJitter); err != nil {
 			return err
 		}
 	}
@@ -76,6 +76,5 @@ func (c *cluster) cable(ctx context.Context, board, state string) error {
 	if !c.is.delayed() {
 		return c.cables.set(board, state)
 	}
-	_, err := c.lab.Run(ctx, nil, map[string]string{"down": "unplug", "up": "plug"}[state], board)
-	return err
+	return c.lab.Do(ctx, map[string]string{"down": "unplug", "up": "plug"}[state], board)
 }

@@ -20,7 +20,7 @@ import (
 
 // options are what the flags say.
 type options struct {
-	binary, json, markdown string
+	binary, json string
 	// lab is the script that makes boards.
 	lab lab.Script
 	// only holds the groups to run, nodes the sizes of the clusters.
@@ -28,10 +28,6 @@ type options struct {
 	nodes []int
 	// instances are the sizes of the apps that are deployed.
 	instances []int
-	// returning are the nodes that are cut off and return at once.
-	returning int
-	// history is what each of them remembers then, in MB of 2^20 bytes.
-	history int
 	// children are the clusters under a parent, and cut is how long one of them is cut off.
 	children int
 	cut      time.Duration
@@ -73,12 +69,9 @@ func parse(args []string, talk io.Writer) (options, error) {
 	f.SetOutput(talk)
 	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo to measure")
 	f.StringVar(&o.json, "json", "", "write the figures with all samples to this file")
-	f.StringVar(&o.markdown, "markdown", "", "replace the table in this page, between the lines "+beginMark+" and "+endMark)
 	f.StringVar(&only, "only", "", "measure only these groups, joined by commas: "+strings.Join(groupNames(), ", "))
 	f.StringVar(&nodes, "nodes", "3,2,5,10", "sizes of the clusters, 2 to 50; all but idle, rest, plan and detect are measured in the first")
 	f.StringVar(&instances, "instances", "1,10,50", "sizes of the apps that are deployed, 1 to 200")
-	f.IntVar(&o.returning, "returning", 10, "nodes that are cut off and return at once, 1 to 50")
-	f.IntVar(&o.history, "history", 16, "MB that a node remembers when it returns, 1 to 16")
 	f.IntVar(&o.children, "children", 20, "clusters under a parent, 2 to 40")
 	f.DurationVar(&o.cut, "cut", 2*time.Minute, "how long a cluster is cut off from its parent")
 	f.IntVar(&o.runs, "runs", 30, "how often each join, fault and change is measured, 1 to 1000")
@@ -96,7 +89,7 @@ func parse(args []string, talk io.Writer) (options, error) {
 	given := map[string]bool{}
 	f.Visit(func(g *flag.Flag) { given[g.Name] = true })
 	if quick {
-		for name, value := range map[string]string{"runs": "3", "nodes": "3", "instances": "1", "returning": "3", "history": "1", "children": "2", "cut": "10s", "settle": "5s", "window": "10s", "rest": "4s", "disturb": "10s"} {
+		for name, value := range map[string]string{"runs": "3", "nodes": "3", "instances": "1", "children": "2", "cut": "10s", "settle": "5s", "window": "10s", "rest": "4s", "disturb": "10s"} {
 			if given[name] {
 				continue
 			}
@@ -127,10 +120,6 @@ func (o *options) finish(only, nodes, instances string) error {
 		return err
 	}
 	switch {
-	case o.returning < 1 || o.returning > 50:
-		return fmt.Errorf("-returning: %d is not 1 to 50", o.returning)
-	case o.history < 1 || o.history > 16:
-		return fmt.Errorf("-history: %d is not 1 to 16", o.history)
 	case o.children < 2 || o.children > 40:
 		return fmt.Errorf("-children: %d is not 2 to 40", o.children)
 	case o.runs < 1 || o.runs > 1000:
@@ -166,12 +155,12 @@ func run(ctx context.Context, o options, answer, talk io.Writer) error {
 	if os.Geteuid() != 0 {
 		return errors.New("needs root, as the lab does (try sudo)")
 	}
-	r := &report{Machine: machineFacts(ctx, o), Began: time.Now(), LoadBegin: loadAverage()}
+	r := &report{Machine: machineFacts(ctx, o), Began: time.Now(), LoadBegin: lab.LoadAverage()}
 	s := &session{opts: o, report: r, talk: talk}
 	failed := s.all(ctx)
-	r.LoadEnd, r.Seconds = loadAverage(), time.Since(r.Began).Seconds()
+	r.LoadEnd, r.Seconds = lab.LoadAverage(), time.Since(r.Began).Seconds()
 	fmt.Fprintln(answer, r.text())
-	if err := r.write(o); err != nil {
+	if err := r.write(o.json); err != nil {
 		return err
 	}
 	if ctx.Err() != nil {

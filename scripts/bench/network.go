@@ -317,7 +317,7 @@ func (a *apps) boardDies(ctx context.Context, f *figure, address string, b *boar
 func (a *apps) underRequests(ctx context.Context, f *figure, address string, do func() (time.Time, error)) error {
 	asking, stop := context.WithCancel(ctx)
 	defer stop()
-	web := a.c.web(time.Second)
+	web := a.c.lab.Web(time.Second)
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	var last time.Time

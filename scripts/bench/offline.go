@@ -30,9 +30,6 @@ func measureOffline(ctx context.Context, s *session, c *cluster) error {
 		{"cold start", o.coldStarts},
 		{"reconnect", o.reconnects},
 		{"away", o.away},
-		{"cost of an event", o.costs},
-		{"replay", o.replays},
-		{"all return", o.allReturn},
 	} {
 		s.say("  %s", chapter.name)
 		if err := chapter.do(ctx); err != nil {
@@ -86,13 +83,13 @@ func (o *offline) boot(ctx context.Context, b *board, n int) (time.Duration, err
 	if _, err := powerCut(ctx, o.c, b); err != nil {
 		return 0, err
 	}
-	if _, err := o.c.lab.Run(ctx, nil, "start", b.Name); err != nil {
+	if err := o.c.lab.Do(ctx, "start", b.Name); err != nil {
 		return 0, err
 	}
 	if err := errors.Join(o.c.cable(ctx, b.Name, "down"), b.find()); err != nil {
 		return 0, err
 	}
-	if err := o.c.spawn(ctx, b, "run"); err != nil {
+	if err := o.c.lab.StartDaemon(ctx, b.Host); err != nil {
 		return 0, err
 	}
 	var began time.Time
@@ -124,7 +121,7 @@ func (o *offline) reconnects(ctx context.Context) error {
 			return err
 		}
 		name := fmt.Sprintf("offline-%d", i)
-		if _, err := o.c.lab.Run(ctx, nil, "exec", b.Name, "--", "podman", "run", "-d", "--name", name, "localhost/worker:1"); err != nil {
+		if err := o.c.lab.Do(ctx, "exec", b.Name, "--", "podman", "run", "-d", "--name", name, "localhost/worker:1"); err != nil {
 			return err
 		}
 		seen := o.w.expect(func(e event) bool {
@@ -144,7 +141,7 @@ func (o *offline) reconnects(ctx context.Context) error {
 			return err
 		}
 		f.sample(later(at, back).Sub(from))
-		if _, err := o.c.lab.Run(ctx, nil, "exec", b.Name, "--", "podman", "rm", "-f", "-t", "0", name); err != nil {
+		if err := o.c.lab.Do(ctx, "exec", b.Name, "--", "podman", "rm", "-f", "-t", "0", name); err != nil {
 			return err
 		}
 	}

@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -17,12 +15,6 @@ import (
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/jedib0t/go-pretty/v6/text"
 	"golang.org/x/sys/unix"
-)
-
-// What stands between these two lines of a page is replaced.
-const (
-	beginMark = "<!-- bench:begin -->"
-	endMark   = "<!-- bench:end -->"
 )
 
 // report is what bench.json holds.
@@ -127,40 +119,14 @@ func (r *report) text() string {
 	return t.Render() + "\n" + strings.Join(r.facts(), "\n")
 }
 
-func (r *report) markdown() string {
-	return "- " + strings.Join(r.facts(), "\n- ") + "\n\n" + r.table().RenderMarkdown() + "\n"
-}
-
-// write makes the files that were asked for.
-func (r *report) write(o options) error {
-	if o.json != "" {
-		text, err := json.MarshalIndent(r, "", "  ")
-		if err != nil {
-			return err
-		}
-		if err := renameio.WriteFile(o.json, append(text, '\n'), 0o644); err != nil {
-			return fmt.Errorf("write the figures: %w", err)
-		}
-	}
-	if o.markdown == "" {
+// write saves the report as JSON, unless path is empty.
+func (r *report) write(path string) error {
+	if path == "" {
 		return nil
 	}
-	page, err := os.ReadFile(o.markdown)
+	text, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
-		return fmt.Errorf("read the page for the table: %w", err)
+		return err
 	}
-	if page, err = between(page, r.markdown()); err != nil {
-		return fmt.Errorf("write the table into %s: %w", o.markdown, err)
-	}
-	return renameio.WriteFile(o.markdown, page, 0o644)
-}
-
-// between replaces what stands between the two marks of a page.
-func between(page []byte, middle string) ([]byte, error) {
-	head, rest, ok1 := bytes.Cut(page, []byte(beginMark))
-	_, tail, ok2 := bytes.Cut(rest, []byte(endMark))
-	if !ok1 || !ok2 {
-		return nil, errors.New("it lacks the line " + beginMark + " or, after it, " + endMark)
-	}
-	return bytes.Join([][]byte{head, []byte(beginMark + "\n" + middle), append([]byte(endMark), tail...)}, nil), nil
+	return renameio.WriteFile(path, append(text, '\n'), 0o644)
 }

@@ -72,7 +72,6 @@ const (
 	three               // in one of five nodes with three masters
 	two                 // in one of two masters, of which one is the standby
 	loaded              // in one of five nodes without containers
-	parted              // in one without containers whose subs are cut off and return at once
 	users               // in one of two nodes with systemd, without containers
 	apart               // in one without containers, whose subs become clusters of their own
 	spread              // in one of six nodes without containers, of which three join at other sites
@@ -91,18 +90,16 @@ func groups() []group {
 		{"detect", every, measureDetect},
 		{"disturb", first, measureDisturbed},
 		{"restart", first, measureRestart},
-		{"snapshot", first, measureSnapshot},
 		{"alerts", first, measureAlerts},
 		{"size", first, measureSize},
-		{"serf", first, measureSerf},
 		{"masters", three, measureIdle},
 		{"leader", three, measureLeader},
 		{"replace", three, measureReplace},
 		{"recover", two, measureRecover},
 		{"apps", loaded, measureApps},
 		{"network", loaded, measureNetwork},
-		{"services", parted, measureServices},
-		{"offline", parted, measureOffline},
+		{"services", loaded, measureServices},
+		{"offline", loaded, measureOffline},
 		{"board", users, measureBoard},
 		{"clusters", apart, measureClusters},
 		{"sites", spread, measureSites},
@@ -164,7 +161,6 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: 5, masters: 3}, []where{three}})
 	out = append(out, place{shape{nodes: 2, masters: 2}, []where{two}})
 	out = append(out, place{shape{nodes: replicas, masters: 1, images: true}, []where{loaded}})
-	out = append(out, place{shape{nodes: s.opts.returning + 1, masters: 1, images: true}, []where{parted}})
 	out = append(out, place{shape{nodes: 2, masters: 1, images: true, systemd: true}, []where{users}})
 	out = append(out, place{shape{nodes: s.opts.children + 1, masters: 1, images: true}, []where{apart}})
 	out = append(out, place{shape{nodes: 6, masters: 1, images: true, late: 3}, []where{spread}})
@@ -176,15 +172,9 @@ func (s *session) places() (out []place) {
 
 func (s *session) inCluster(ctx context.Context, is shape, todo []group, fail func(string, error)) (err error) {
 	s.say("a cluster of %s", is)
-	c, err := newCluster(ctx, s, is)
-	if err != nil {
-		return err
-	}
+	c := &cluster{s: s, is: is, size: is.nodes, lab: s.opts.lab.NewCluster(labOwner, s.opts.binary)}
 	defer func() {
-		// Also after Ctrl-C: the lab must go.
-		downCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Minute)
-		defer cancel()
-		if downErr := c.down(downCtx); err == nil {
+		if downErr := c.down(ctx); err == nil {
 			err = downErr
 		}
 	}()
@@ -196,7 +186,7 @@ func (s *session) inCluster(ctx context.Context, is shape, todo []group, fail fu
 			return nil
 		}
 		name := fmt.Sprintf("%s with %s", g.name, is)
-		s.say("%s (load %.1f)", name, loadAverage()[0])
+		s.say("%s (load %.1f)", name, lab.LoadAverage()[0])
 		if err := g.do(ctx, s, c); err != nil && ctx.Err() == nil {
 			fail(name, err)
 			if err := c.healthy(ctx); err != nil && ctx.Err() == nil {

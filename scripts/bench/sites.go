@@ -52,11 +52,11 @@ func measureSites(ctx context.Context, s *session, c *cluster) error {
 // joinFar has a sub join over a wan link. router is the command of the lab that gives it one, if any.
 func (c *cluster) joinFar(ctx context.Context, w *watcher, b *board, router []string) error {
 	if router != nil {
-		if _, err := c.lab.Run(ctx, nil, router...); err != nil {
+		if err := c.lab.Do(ctx, router...); err != nil {
 			return err
 		}
 	}
-	b.link = "wan"
+	b.Link = "wan"
 	_, err := c.join(ctx, w, b)
 	return err
 }

@@ -70,7 +70,7 @@ func (c *cluster) joins(ctx context.Context, w *watcher) error {
 // joinService types `piccolo join` on a board with systemd, and returns when that process began.
 func (c *cluster) joinService(ctx context.Context, b *board, role topology.Role) (time.Time, error) {
 	text, err := c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", `date +%s%N; exec piccolo "$@"`, "sh",
-		"join", lab.FirstAddress, "--token", c.tokens[role], "--role", string(role), "--name", b.Name)
+		"join", lab.FirstAddress, "--token", c.lab.Tokens[role], "--role", string(role), "--name", b.Name)
 	if err != nil {
 		return time.Time{}, err
 	}

@@ -71,13 +71,7 @@ func unixClient(path string, timeout time.Duration) *http.Client {
 // waits behind.
 func measureREST(ctx context.Context, s *session, c *cluster) error {
 	f := newFigure(c, fmt.Sprintf("GET /api/v1/nodes, %d a second", restRate), "s", none)
-	err := s.askNodes(ctx, c, f)
-	f.add(s)
-	return err
-}
-
-// askNodes asks for the nodes at that rate, and samples how long each took.
-func (s *session) askNodes(ctx context.Context, c *cluster, f *figure) error {
+	defer f.add(s)
 	web, err := c.tls(10 * time.Second)
 	if err != nil {
 		return err

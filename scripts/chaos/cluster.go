@@ -3,14 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-	"strconv"
 	"syscall"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
@@ -28,29 +24,43 @@ const (
 // cluster is a lab whose boards are nodes of one cluster; the first ones are
 // masters.
 type cluster struct {
-	lab    lab.Script
+	lab    *lab.Cluster
 	boards []*board
 }
 
-// newCluster boots the boards and makes a cluster of them.
-func newCluster(ctx context.Context, o options) (*cluster, error) {
-	c := &cluster{lab: o.lab.Own(labOwner, 1)}
-	c.lab.Binary = o.binary
-	if err := c.lab.EndOrphans(ctx, labOwner); err != nil {
-		return nil, err
+// start boots the boards and creates the cluster.
+func (c *cluster) start(ctx context.Context, o options) error {
+	if err := c.lab.Boot(ctx, o.boards, o.network, callTime); err != nil {
+		return err
 	}
-	if _, err := c.lab.Run(ctx, nil, "up", strconv.Itoa(o.boards), "--switch", o.network); err != nil {
-		return c, err
-	}
-	for i, h := range c.lab.Hosts(o.boards, callTime) {
+	for i, h := range c.lab.Hosts {
 		c.boards = append(c.boards, &board{Host: h, master: i < o.masters})
 		if i%2 == 1 && o.older != "" {
 			if err := c.replaceProgram(ctx, h.Name, o.older); err != nil {
-				return c, fmt.Errorf("-older: %w", err)
+				return fmt.Errorf("-older: %w", err)
 			}
 		}
 	}
-	return c, c.found(ctx)
+	if err := c.lab.Init(ctx); err != nil {
+		return err
+	}
+	first := c.boards[0]
+	for _, b := range c.boards[1:] {
+		role := topology.RoleSub
+		if b.master {
+			role = topology.RoleMaster
+		}
+		if err := c.lab.Join(ctx, b.Host, role); err != nil {
+			return err
+		}
+		if err := first.NodeReady(ctx, startTime, b.Name); err != nil {
+			return err
+		}
+	}
+	if o.masters > 1 {
+		return first.MastersVote(ctx, startTime, o.masters)
+	}
+	return nil
 }
 
 // replaceProgram gives a board another piccolo, which outlasts its power cuts.
@@ -64,46 +74,6 @@ func (c *cluster) replaceProgram(ctx context.Context, board, path string) error 
 	return err
 }
 
-// found makes the first board a master, and lets the others join.
-func (c *cluster) found(ctx context.Context) error {
-	first := c.boards[0]
-	if err := c.spawn(ctx, first, "init", "--name", first.Name, "--advertise", lab.FirstAddress, "--foreground"); err != nil {
-		return err
-	}
-	if err := first.NodeReady(ctx, startTime, first.Name); err != nil {
-		return err
-	}
-	tokens, err := first.JoinTokens(ctx)
-	if err != nil {
-		return err
-	}
-	g, all := errgroup.WithContext(ctx)
-	for _, b := range c.boards[1:] {
-		join := func(ctx context.Context) error {
-			role := topology.RoleSub
-			if b.master {
-				role = topology.RoleMaster
-			}
-			if err := c.spawn(ctx, b, "join", lab.FirstAddress, "--token", tokens[role], "--role", string(role), "--name", b.Name, "--foreground"); err != nil {
-				return err
-			}
-			return first.NodeReady(ctx, startTime, b.Name)
-		}
-		if !b.master {
-			g.Go(func() error { return join(all) })
-		} else if err := join(ctx); err != nil { // masters one after the other
-			return err
-		}
-	}
-	if err := g.Wait(); err != nil {
-		return err
-	}
-	if masters := len(c.masters()); masters > 2 {
-		return first.MastersVote(ctx, startTime, masters)
-	}
-	return nil
-}
-
 func (c *cluster) masters() []*board {
 	var out []*board
 	for _, b := range c.boards {
@@ -114,17 +84,12 @@ func (c *cluster) masters() []*board {
 	return out
 }
 
-// spawn starts a piccolo command as a daemon on the board.
-func (c *cluster) spawn(ctx context.Context, b *board, args ...string) error {
-	return c.do(ctx, append([]string{"exec", "-d", b.Name, "--", "piccolo"}, args...)...)
-}
-
 // run starts the daemon of a member.
 func (c *cluster) run(ctx context.Context, b *board) error {
 	b.starting.Lock()
 	defer b.starting.Unlock()
 	b.held = false
-	return c.spawn(ctx, b, "run")
+	return c.lab.StartDaemon(ctx, b.Host)
 }
 
 // supervise starts every daemon that has ended by itself again, as the unit has
@@ -156,12 +121,7 @@ func (c *cluster) again(ctx context.Context, b *board, r *report) error {
 		return nil
 	}
 	r.ended(b)
-	return c.spawn(ctx, b, "run")
-}
-
-func (c *cluster) do(ctx context.Context, args ...string) error {
-	_, err := c.lab.Run(ctx, nil, args...)
-	return err
+	return c.lab.StartDaemon(ctx, b.Host)
 }
 
 // dumpStacks says how the console of each board ends, and lets each daemon end by
@@ -196,13 +156,4 @@ func (c *cluster) keep(dir string) error {
 		}
 	}
 	return nil
-}
-
-func (c *cluster) down(ctx context.Context, talk io.Writer) {
-	for _, b := range c.boards {
-		b.Close()
-	}
-	if err := c.do(ctx, "down"); err != nil {
-		fmt.Fprintf(talk, "chaos: end the lab: %v\n", err)
-	}
 }

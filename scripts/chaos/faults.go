@@ -98,11 +98,11 @@ func freeze(_ context.Context, h hit) (func(context.Context) error, error) {
 func powerCut(ctx context.Context, h hit) (func(context.Context) error, error) {
 	h.on.hold()
 	return func(ctx context.Context) error {
-		if err := h.c.do(ctx, "start", h.on.Name); err != nil {
+		if err := h.c.lab.Do(ctx, "start", h.on.Name); err != nil {
 			return err
 		}
 		return h.c.run(ctx, h.on)
-	}, h.c.do(ctx, "power-cut", h.on.Name)
+	}, h.c.lab.Do(ctx, "power-cut", h.on.Name)
 }
 
 // clockStep moves the daemon's wall clock; it is set right at the end.
@@ -117,11 +117,11 @@ func clockStep(_ context.Context, h hit) (func(context.Context) error, error) {
 }
 
 func diskFull(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return func(ctx context.Context) error { return h.c.do(ctx, "disk-full", h.on.Name, "--undo") }, h.c.do(ctx, "disk-full", h.on.Name)
+	return func(ctx context.Context) error { return h.c.lab.Do(ctx, "disk-full", h.on.Name, "--undo") }, h.c.lab.Do(ctx, "disk-full", h.on.Name)
 }
 
 func unplug(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return func(ctx context.Context) error { return h.c.do(ctx, "plug", h.on.Name) }, h.c.do(ctx, "unplug", h.on.Name)
+	return func(ctx context.Context) error { return h.c.lab.Do(ctx, "plug", h.on.Name) }, h.c.lab.Do(ctx, "unplug", h.on.Name)
 }
 
 // cut parts two boards.
@@ -131,7 +131,7 @@ func cut(oneWay bool) func(context.Context, hit) (func(context.Context) error, e
 		if oneWay {
 			args = append(args, "--one-way")
 		}
-		return nil, h.c.do(ctx, args...)
+		return nil, h.c.lab.Do(ctx, args...)
 	}
 }
 
@@ -145,15 +145,15 @@ func partition(ctx context.Context, h hit) (func(context.Context) error, error) 
 	if h.random.IntN(2) == 0 {
 		args = append(args, "--one-way")
 	}
-	return nil, h.c.do(ctx, args...)
+	return nil, h.c.lab.Do(ctx, args...)
 }
 
 func loss(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return nil, h.c.do(ctx, "loss", h.on.Name, strconv.Itoa(5+h.random.IntN(30)))
+	return nil, h.c.lab.Do(ctx, "loss", h.on.Name, strconv.Itoa(5+h.random.IntN(30)))
 }
 
 func delay(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return nil, h.c.do(ctx, "delay", h.on.Name, strconv.Itoa(20+h.random.IntN(130)), strconv.Itoa(h.random.IntN(50)))
+	return nil, h.c.lab.Do(ctx, "delay", h.on.Name, strconv.Itoa(20+h.random.IntN(130)), strconv.Itoa(h.random.IntN(50)))
 }
 
 func (h hit) String() string {

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"runtime"
 	"strconv"
 	"strings"
@@ -121,16 +120,5 @@ const busyLoad = 2
 // busy reports whether nothing can be said of how long something took.
 func busy() bool { return load() > busyLoad*float64(runtime.NumCPU()) }
 
-// load of the machine, of one minute; 0 where it is not known.
-func load() float64 {
-	text, err := os.ReadFile("/proc/loadavg")
-	if err != nil {
-		return 0
-	}
-	one, _, _ := strings.Cut(string(text), " ")
-	v, err := strconv.ParseFloat(one, 64)
-	if err != nil {
-		return 0
-	}
-	return v
-}
+// load returns the one-minute load average.
+func load() float64 { return lab.LoadAverage()[0] }

@@ -116,17 +116,14 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	}
 	r := newReport(out, o.evidence)
 	r.say("seed %d, %s, %d boards with %d masters, load %.1f", o.seed, o.time, o.boards, o.masters, load())
-	c, err := newCluster(ctx, o)
-	if c != nil {
-		defer func() {
-			// Also after Ctrl-C: the lab must go.
-			end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Minute)
-			defer cancel()
-			c.down(end, out)
-		}()
-	}
-	if err != nil {
-		if c != nil && len(c.boards) > 0 && ctx.Err() == nil {
+	c := &cluster{lab: o.lab.NewCluster(labOwner, o.binary)}
+	defer func() {
+		if err := c.lab.Down(ctx); err != nil {
+			r.say("cannot remove the lab: %v", err)
+		}
+	}()
+	if err := c.start(ctx, o); err != nil {
+		if len(c.boards) > 0 && ctx.Err() == nil {
 			err = errors.Join(err, r.keep(newHistory(), c, err.Error()), fmt.Errorf("what the boards said is in %s", o.evidence))
 		}
 		return fmt.Errorf("make a cluster: %w", err)

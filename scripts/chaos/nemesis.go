@@ -84,7 +84,7 @@ func (n *nemesis) round(ctx context.Context) error {
 
 // heal ends the faults and waits for the cluster.
 func (n *nemesis) heal(ctx context.Context, kinds []string, heals []func(context.Context) error) error {
-	if err := n.c.do(ctx, "heal"); err != nil {
+	if err := n.c.lab.Do(ctx, "heal"); err != nil {
 		return err
 	}
 	for _, heal := range heals {

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -105,7 +104,7 @@ func (q *requests) judge(what string, r *report) {
 func (p *traffic) deploy(ctx context.Context) error {
 	load, loading := errgroup.WithContext(ctx)
 	for _, b := range p.c.boards {
-		load.Go(func() error { return p.c.do(loading, "load", b.Name) })
+		load.Go(func() error { return p.c.lab.Do(loading, "load", b.Name) })
 	}
 	if err := load.Wait(); err != nil {
 		return err
@@ -147,7 +146,7 @@ func (p *traffic) ask(ctx context.Context) {
 		if len(boards) == 0 {
 			continue
 		}
-		at := p.c.addressOf(boards[rand.IntN(len(boards))])
+		at := boards[rand.IntN(len(boards))].Address
 		all.Go(func() { ask(&p.ports, at) })
 	}
 }
@@ -156,14 +155,11 @@ func (p *traffic) ask(ctx context.Context) {
 func (p *traffic) request(ctx context.Context, at string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTime)
 	defer cancel()
-	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-		return lab.DialIn(ctx, "/run/netns/pl-"+p.c.lab.Name+"-sw", network, address)
-	}}}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+net.JoinHostPort(at, "8000")+"/", nil)
 	if err != nil {
 		return err
 	}
-	answer, err := web.Do(r)
+	answer, err := p.c.lab.Web(0).Do(r)
 	if err != nil {
 		return err
 	}
@@ -186,15 +182,9 @@ func (p *traffic) served(ctx context.Context, kinds []string) {
 
 func (p *traffic) addresses() (out []string) {
 	for _, b := range p.c.boards {
-		out = append(out, p.c.addressOf(b))
+		out = append(out, b.Address)
 	}
 	return out
-}
-
-// addressOf is what the lab gives to a board.
-func (c *cluster) addressOf(b *board) string {
-	n, _ := strconv.Atoi(strings.TrimPrefix(b.Name, "board"))
-	return fmt.Sprintf("10.77.0.%d", 10+n)
 }
 
 // judge tells how people fared, and the app's own clients.

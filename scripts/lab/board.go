@@ -74,7 +74,7 @@ func (b *Board) stateFile(name string) string {
 // InitPID is the pid of the board's init as this machine sees it.
 func (b *Board) InitPID() int {
 	b.lab.t.Helper()
-	pid, err := strconv.Atoi(strings.TrimSpace(b.lab.mustRun("init-pid", b.Name)))
+	pid, err := strconv.Atoi(strings.TrimSpace(b.stateFile("init.pid")))
 	if err != nil {
 		b.lab.t.Fatalf("init of %s: %v", b.Name, err)
 	}

@@ -4,11 +4,26 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"runtime"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
+
+// SwitchNamespace returns the path of the switch's network namespace, which is on the boards' LAN.
+func (s Script) SwitchNamespace() string { return "/run/netns/pl-" + s.Name + "-sw" }
+
+// Dial connects from the switch, like a client on the boards' LAN.
+func (s Script) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return DialIn(ctx, s.SwitchNamespace(), network, address)
+}
+
+// Web returns an HTTP client on the boards' LAN that opens a new connection for each request.
+func (s Script) Web(timeout time.Duration) *http.Client {
+	return &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true, DialContext: s.Dial}}
+}
 
 // DialIn connects from inside a network namespace.
 func DialIn(ctx context.Context, namespace, network, address string) (net.Conn, error) {

@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/topology"
 )
@@ -31,22 +30,14 @@ var ErrOff = errors.New("the board is off")
 // pids here. Its API is asked over its own socket, so that no fault of the network comes between.
 type Host struct {
 	Name, Address string
-	dir           string // its state in the lab
-	callTime      time.Duration
+	// Link is the link profile that the daemon starts with. Empty selects the default.
+	Link     string
+	dir      string // its state in the lab
+	callTime time.Duration
 
 	mu  sync.Mutex
 	pid int          // of the init that api leads to
 	api *client.HTTP // nil before the first call
-}
-
-// Hosts are the n boards of a lab. A call of their APIs may take callTime, 0 being the client's own limit.
-func (s Script) Hosts(n int, callTime time.Duration) []*Host {
-	out := make([]*Host, n)
-	for i := range out {
-		name := fmt.Sprintf("board%d", i+1)
-		out[i] = &Host{Name: name, Address: fmt.Sprintf("10.77.0.%d", 11+i), dir: filepath.Join(s.Dir(), "boards", name), callTime: callTime}
-	}
-	return out
 }
 
 // Init is the pid of the board's init, here; ErrOff while it has none.
@@ -137,23 +128,6 @@ func (h *Host) LastWords(lines int) string {
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// JoinTokens let boards join the host's cluster, by the role that they get.
-func (h *Host) JoinTokens(ctx context.Context) (map[topology.Role]string, error) {
-	conn, err := h.Client()
-	if err != nil {
-		return nil, err
-	}
-	tokens := map[topology.Role]string{}
-	for _, role := range []topology.Role{topology.RoleMaster, topology.RoleSub} {
-		created, err := conn.CreateToken(ctx, api.TokenRequest{Role: role, Description: "boards"})
-		if err != nil {
-			return nil, err
-		}
-		tokens[role] = created.Token
-	}
-	return tokens, nil
-}
-
 // NodeReady waits until the host says that a node of its cluster is Ready.
 func (h *Host) NodeReady(ctx context.Context, limit time.Duration, name string) error {
 	return Poll(ctx, limit, name+" is Ready", func() error {
@@ -207,4 +181,11 @@ func poll(ctx context.Context, limit time.Duration, what string, pause func(time
 			return fmt.Errorf("wait until %s: not within %s: %w", what, limit, err)
 		}
 	}
+}
+
+// LoadAverage returns this machine's load over 1, 5 and 15 minutes, or zeros if it is unknown.
+func LoadAverage() (load [3]float64) {
+	text, _ := os.ReadFile("/proc/loadavg")
+	_, _ = fmt.Sscan(string(text), &load[0], &load[1], &load[2])
+	return load
 }
