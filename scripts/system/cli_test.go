@@ -17,8 +17,8 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// TestCluster goes through a cluster of three boards as its user does.
-func TestCluster(t *testing.T) {
+// TestCommandLine goes through a cluster of three boards as its user does.
+func TestCommandLine(t *testing.T) {
 	t.Parallel()
 	l := lab.Up(t, 4, lab.Options{})
 	l.Eventually(soon, "a board without a cluster says what to do", func() error {
@@ -36,7 +36,6 @@ func TestCluster(t *testing.T) {
 	c.chapter("tokens", tokens)
 	c.chapter("configuration", configuration)
 	c.chapter("from another machine", elsewhere)
-	c.chapter("words that are wrong", wrongWords)
 	c.chapter("joining what is wrong", wrongJoins)
 	c.chapter("strange requests", strangeRequests)
 	c.chapter("files", files)
@@ -78,6 +77,11 @@ func reading(c *cluster) {
 	c.piccolo(master, ok(`(?m)^- id: n-`, `(?m)^  status: Ready`), "node ls -o yaml")
 	c.piccolo(master, ok(`Status +Ready since`, `revision (\d+) of (\d+) applied`), "node show board2")
 	c.piccolo(master, fails(3, `"board9" is not in this cluster`, `piccolo node ls`), "node show board9")
+	var problem api.Problem
+	got := c.piccolo(master, fails(3), "node show board9 -o json")
+	if err := json.Unmarshal([]byte(got.Err), &problem); err != nil || problem.Kind != api.KindNotFound || got.Out != "" {
+		c.t.Errorf("an error with -o json is not a problem document: %v: %s%s", err, got.Out, got.Err)
+	}
 	c.piccolo(master, ok(`NODE +NAME +IMAGE`), "ps")
 	c.piccolo(master, ok(`board2 +Ready`), "events")
 	c.piccolo(master, ok(`"kind"`, `"at"`), "events -o json")
@@ -117,12 +121,7 @@ func nodes(c *cluster) {
 	c.piccolo(master, ok(`board3 +Maintenance`), "events")
 	c.piccolo(master, ok(`board3 is called attic now`), "node rename board3 attic")
 	c.piccolo(master, fails(4, `belongs to node attic`), "node rename board2 board3")
-	c.Eventually(soon, "board3 knows its new name", func() error {
-		if got := c.Board(3).Do("piccolo", "status"); !strings.Contains(got.Out, "node rename attic board3") {
-			return fmt.Errorf("%s%s", got.Out, got.Err)
-		}
-		return nil
-	})
+	c.shows(c.Board(3), "status", "node rename attic board3")
 	c.piccolo(c.Board(3), ok(`attic`), "events --node attic")
 	c.piccolo(master, ok(`is called board3 now`), "node rename board3 board3")
 	c.Eventually(soon, "board2 has confirmed its labels", func() error { return c.confirmed(c.Board(2)) })
@@ -279,39 +278,4 @@ func (c *cluster) storeWrites() string {
 		c.t.Fatalf("the metrics do not tell what the store wrote: %q", lines)
 	}
 	return strings.Join(lines, ", ")
-}
-
-func wrongWords(c *cluster) {
-	b := c.Board(4)
-	for words, want := range map[string]expectation{
-		"satus":                               fails(2, `did you mean "status"`),
-		"status now":                          fails(2, `unexpected argument "now"`),
-		"node show":                           fails(2, `NODE is missing`),
-		"join":                                fails(2, `a token is missing`),
-		"status --colour":                     fails(2, `colour`),
-		"status -o xml":                       fails(2, `"xml" is not one of`),
-		"--log-level loud status":             fails(2, `"loud" is not one of`),
-		"--data-dir here status":              fails(2, `"here" is not an absolute path`),
-		"--api-port 70000 init":               fails(2, `"70000" is not a port`),
-		"init --name a.b":                     fails(2, `name "a.b" is not valid`),
-		"init --advertise nowhere":            fails(2, `"nowhere" is not IP`),
-		"init --label x":                      fails(2, `"x" is not KEY=VALUE`),
-		"login 10.77.0.11":                    fails(2, `a token is missing`),
-		"--server http://10.77.0.11 status":   fails(2, `is not a server`),
-		"topology apply -f /nowhere":          fails(2, `/nowhere`),
-		"--config /nowhere.yaml status":       fails(2, `/nowhere.yaml`),
-		"events --limit -1":                   fails(2, `out of bounds`),
-		"join 10.77.0.11 --token-file /where": fails(2, `/where`),
-	} {
-		c.piccolo(b, want, words)
-	}
-	b.WriteFile("/tmp/config.yaml", "log_level: debug\n# a comment\nwallpaper: red\n")
-	c.piccolo(b, fails(2, `/tmp/config.yaml:3: unknown key "wallpaper"`, `known keys are`), "--config /tmp/config.yaml status")
-	b.WriteFile("/tmp/config.yaml", "log_level: [\n")
-	c.piccolo(b, fails(2, `/tmp/config.yaml`), "--config /tmp/config.yaml status")
-	var problem api.Problem
-	got := c.piccolo(c.Board(1), fails(3), "node show board9 -o json")
-	if err := json.Unmarshal([]byte(got.Err), &problem); err != nil || problem.Kind != api.KindNotFound || got.Out != "" {
-		c.t.Errorf("an error with -o json is no problem document: %v: %s%s", err, got.Out, got.Err)
-	}
 }

@@ -86,6 +86,25 @@ func (c *cluster) join(b *lab.Board, more ...string) {
 	b.Spawn(append(append(line, "--name", b.Name, "--foreground"), more...)...)
 }
 
+// joinMasters joins boards as masters, one at a time. It waits until they vote if there are then three masters.
+func (c *cluster) joinMasters(boards ...*lab.Board) {
+	c.t.Helper()
+	token := c.piccolo(c.Board(1), ok("--role master"), "token create --role master").Out
+	for _, b := range boards {
+		b.Spawn(append(strings.Fields(token[strings.Index(token, "piccolo join"):]), "--name", b.Name, "--foreground")...)
+		c.states(ready, isReady, b)
+	}
+	if len(boards) == 2 {
+		c.threeVote(c.Board(1))
+	}
+}
+
+// threeVote waits for the event that the third master has become a voter. Releases word it differently.
+func (c *cluster) threeVote(b *lab.Board) {
+	c.t.Helper()
+	c.shows(b, "events", "voting masters: 3|3 masters vote")
+}
+
 // joined waits for a board's first join. Load images only then: a join refuses a board whose Podman is too busy to answer.
 func (c *cluster) joined(b *lab.Board) {
 	c.t.Helper()
@@ -241,16 +260,11 @@ func (c *cluster) shows(b *lab.Board, words string, says ...string) {
 	})
 }
 
-// online waits until a board says of itself that it has a master.
-func (c *cluster) online(b *lab.Board) {
-	c.t.Helper()
-	c.Eventually(ready, b.Name+" has a master", func() error {
-		if got := b.Do("piccolo", "status"); !strings.Contains(got.Out, "Online since") {
-			return fmt.Errorf("it says: %s%s", got.Out, got.Err)
-		}
-		return nil
-	})
-}
+// online waits until a board reports that it is connected to a master.
+func (c *cluster) online(b *lab.Board) { c.t.Helper(); c.shows(b, "status", "Online since") }
+
+// offline waits until a board reports that it has no master.
+func (c *cluster) offline(b *lab.Board) { c.t.Helper(); c.shows(b, "status", "Offline since") }
 
 // apply changes the cluster's configuration the way a person does: shows it,
 // edits it, applies it.

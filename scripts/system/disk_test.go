@@ -35,18 +35,7 @@ func TestDiskFull(t *testing.T) {
 	c.seen(first, first, isReady)
 	c.write(first, first, "again")
 
-	token := strings.TrimSpace(c.piccolo(first, ok("--role master"), "token create --role master").Out)
-	line := strings.Fields(token[strings.Index(token, "piccolo join"):])
-	for _, b := range []*lab.Board{second, third} {
-		b.Spawn(append(line, "--name", b.Name, "--foreground")...)
-		c.states(ready, isReady, b)
-	}
-	c.Eventually(ready, "three votes", func() error {
-		if out := c.piccolo(first, ok(), "events").Out; !strings.Contains(out, "3 masters vote") {
-			return fmt.Errorf("events on board1: %s", out)
-		}
-		return nil
-	})
+	c.joinMasters(second, third)
 	c.fullWhileItRuns(third, second, first)
 	c.fullWhileItRuns(first, third, second) // which leads
 	third.FillDisk()

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -44,12 +43,7 @@ var exclusiveNames = []string{"a", "b", "c", "d", "e"}
 func TestExclusive(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 8, lab.Options{}), 1)
-	token := strings.TrimSpace(c.piccolo(c.Board(1), ok("--role master"), "token create --role master").Out)
-	line := strings.Fields(token[strings.Index(token, "piccolo join"):])
-	for _, b := range c.Boards()[1:3] {
-		b.Spawn(append(slices.Clone(line), "--name", b.Name, "--foreground")...)
-		c.states(ready, isReady, b)
-	}
+	c.joinMasters(c.Board(2), c.Board(3))
 	app := exclusiveApp
 	for _, name := range exclusiveNames {
 		app += fmt.Sprintf(exclusiveService, name, name)

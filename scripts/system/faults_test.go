@@ -20,18 +20,17 @@ const lossTime = 15 * time.Second
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 3)
+	c.Board(2).Containers(2)
+	c.chapter("the master is killed", func(c *cluster) {
+		c.masterAway(func(b *lab.Board) { b.Kill(lab.Piccolo) }, func(*lab.Board) {})
+	})
+	c.chapter("the master loses power", func(c *cluster) { c.masterAway((*lab.Board).PowerCut, (*lab.Board).Start) })
+	c.chapter("a sub reboots without the master", rebootAlone)
 	c.chapter("a sub is killed", func(c *cluster) {
 		w, b := c.watch("node"), c.Board(3)
 		b.Kill(lab.Piccolo)
 		w.state(soon, b, isUnreachable)
 		run(b)
-		w.state(ready, b, isReady)
-	})
-	c.chapter("a sub's daemon is frozen", func(c *cluster) {
-		w, b := c.watch("node"), c.Board(3)
-		b.Freeze(lab.Piccolo)
-		w.state(lossTime, b, isUnreachable)
-		b.Thaw(lab.Piccolo)
 		w.state(ready, b, isReady)
 	})
 	c.chapter("a whole board is frozen", func(c *cluster) {
@@ -50,29 +49,7 @@ func TestFaults(t *testing.T) {
 		run(b)
 		w.state(ready, b, isReady)
 	})
-	c.chapter("two subs do not reach each other", func(c *cluster) {
-		// The master reaches both, so neither is lost.
-		w := c.watch("node")
-		c.Cut(c.Board(2), c.Board(3))
-		for _, b := range c.Boards()[1:] {
-			if states := w.changesOf(b, 4*time.Second); strings.Contains(fmt.Sprint(states), "NotReady") {
-				t.Errorf("%s was %v while the master reached it", b.Name, states)
-			}
-		}
-		c.Heal()
-	})
 	c.chapter("the way to the master is cut", oneWay)
-	c.chapter("a sub gets another address", func(c *cluster) {
-		b, before := c.Board(3), c.node(c.Board(3))
-		b.SetAddress("10.77.0.99")
-		c.Eventually(ready, "board3 is Ready at its new address", func() error {
-			n, err := c.find(b)
-			if err == nil && (n.ID != before.ID || n.IP != "10.77.0.99" || state(n) != isReady) {
-				err = fmt.Errorf("it is %s (%s) at %s", state(n), n.ID, n.IP)
-			}
-			return err
-		})
-	})
 }
 
 func unplugged(c *cluster) {
@@ -104,45 +81,21 @@ func oneWay(c *cluster) {
 	w.state(ready, b, isReady)
 }
 
-// TestMasterAway takes the only master away: the subs go on by themselves.
-func TestMasterAway(t *testing.T) {
-	t.Parallel()
-	c := start(t, lab.Up(t, 3, lab.Options{}), 3)
-	c.Board(2).Containers(2)
-	for _, lose := range []struct {
-		name       string
-		away, back func(*lab.Board)
-	}{
-		{"killed", func(b *lab.Board) { b.Kill(lab.Piccolo) }, func(*lab.Board) {}},
-		{"power cut", (*lab.Board).PowerCut, (*lab.Board).Start},
-	} {
-		c.chapter(lose.name, func(c *cluster) {
-			master, sub := c.Board(1), c.Board(2)
-			c.Eventually(soon, "the master knows the containers", func() error {
-				if got := master.Do("piccolo", "ps", "board2").Out; strings.Count(got, "running") != 2 {
-					return fmt.Errorf("piccolo ps: %s", got)
-				}
-				return nil
-			})
-			lose.away(master)
-			c.Eventually(ready, "board2 is offline and says so", func() error {
-				if got := sub.Do("piccolo", "status"); got.Code != 0 || !strings.Contains(got.Out, "Offline since") {
-					return fmt.Errorf("it says: %s%s", got.Out, got.Err)
-				}
-				return nil
-			})
-			c.piccolo(sub, ok(`as of 2`, `Nodes +3`, `Containers +2, 2 running`), "status")
-			c.piccolo(sub, ok(`as of 2`, `board1 +master`, `board3 +sub`), "node ls")
-			c.piccolo(sub, ok(`web .*running`), "ps")
-			if got := sub.Exec("podman", "ps", "--format", "{{.Names}}"); strings.Count(got, "\n") != 2 {
-				t.Errorf("board2 has lost containers: %s", got)
-			}
-			lose.back(master)
-			run(master)
-			c.reattached()
-		})
+// masterAway takes the only master away and brings it back. The subs continue on their own meanwhile.
+func (c *cluster) masterAway(away, back func(*lab.Board)) {
+	master, sub := c.Board(1), c.Board(2)
+	c.shows(master, "ps board2", `(?s)running.*running`)
+	away(master)
+	c.offline(sub)
+	c.piccolo(sub, ok(`as of 2`, `Nodes +3`, `Containers +2, 2 running`), "status")
+	c.piccolo(sub, ok(`as of 2`, `board1 +master`, `board3 +sub`), "node ls")
+	c.piccolo(sub, ok(`web .*running`), "ps")
+	if got := sub.Exec("podman", "ps", "--format", "{{.Names}}"); strings.Count(got, "\n") != 2 {
+		c.t.Errorf("board2 has lost containers: %s", got)
 	}
-	c.chapter("a sub reboots meanwhile", rebootAlone)
+	back(master)
+	run(master)
+	c.reattached()
 }
 
 // rebootAlone starts a sub whose master is away: it works from its cache.

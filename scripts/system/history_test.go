@@ -3,16 +3,15 @@
 package system
 
 import (
+	"context"
+	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/scripts/history"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/store/outbox"
 )
@@ -61,17 +60,43 @@ func (h *hours) allow(kbytes int) {
 	h.b.Exec("nft", fmt.Sprintf("table inet outage {}; delete table inet outage; table inet outage { chain out { type filter hook output priority 0; tcp dport 7443 quota over %d kbytes drop; }; }", kbytes))
 }
 
-// remember fills the board's outbox, which has room for a part: a gap stands for the
-// oldest events.
+// remember fills the board's outbox with three hours of entries. They do not all fit, so a gap replaces the oldest.
 func (h *hours) remember() {
 	h.t.Helper()
-	const away, entries = 3 * time.Hour, 700 // so many fit in one answer of the API
-	a := history.Absence{
-		Dir:    filepath.Join("/proc", strconv.Itoa(h.b.InitPID()), "root", dataDir, "outbox"),
-		Lasted: away, Every: away / entries, Data: 1900, Room: 1 << 20,
+	const away, entries = 3 * time.Hour, 700 // as many as fit in one API response
+	var up time.Duration
+	began := time.Now().Add(-away)
+	box, err := outbox.New(outbox.Options{
+		Dir: onBoard(h.b, dataDir+"/outbox"), MaxBytes: 1 << 20, Boot: "an earlier boot",
+		Now: func() outbox.Moment {
+			up += away / entries
+			return outbox.Moment{Up: up, At: began.Add(up), Trusted: true}
+		},
+		OnDurable: func(some []outbox.Entry) { h.made = append(h.made, some...) },
+	})
+	if err != nil {
+		h.t.Fatal(err)
 	}
-	var err error
-	if h.made, err = a.Fill(h.t.Context(), func(n int, _ int64) bool { return n >= entries }); err != nil {
+	ctx, cancel := context.WithCancel(h.t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- box.Run(ctx) }()
+	for n := 1; n <= entries && err == nil; n++ {
+		e := outbox.Entry{
+			Kind: outbox.KindEvent, Topic: "Instance", Data: map[string]string{"log": strings.Repeat("x", 1900)},
+			Message: "instance shop-web-1-8198aa05 is Healthy again after 3 checks, as the probe says",
+		}
+		switch {
+		case n%100 == 0:
+			e.Kind, e.Topic = outbox.KindAudit, "Audit"
+			err = box.Append(ctx, e) // waits until the last hundred are on disk
+			continue
+		case n%10 == 0:
+			e.Kind, e.Topic = outbox.KindAlert, "InstanceUnhealthy"
+		}
+		box.Add(e)
+	}
+	cancel()
+	if err := errors.Join(err, <-ended); err != nil {
 		h.t.Fatal(err)
 	}
 }

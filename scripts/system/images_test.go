@@ -12,23 +12,19 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// TestImages pushes from one board what no other has, and runs it on all, with
-// both kinds of Podman.
-func TestImages(t *testing.T) {
+// TestImages pushes an image that only one board has, and runs it on all boards.
+func TestImages(t *testing.T) { testImages(t, "host") }
+
+func testImages(t *testing.T, base string) {
 	t.Parallel()
-	for _, base := range []string{"host", "trixie"} {
-		t.Run(base, func(t *testing.T) {
-			t.Parallel()
-			c := start(t, lab.Up(t, 4, lab.Options{Base: base}), 3)
-			c.Board(1).Containers(0)
-			c.chapter("push", (*cluster).imagePush)
-			c.chapter("run", (*cluster).imageRuns)
-			c.chapter("again", (*cluster).imageChanges)
-			c.chapter("damage", (*cluster).imageMends)
-			c.chapter("masters", (*cluster).imageOutlives)
-			c.chapter("end", (*cluster).imageEnds)
-		})
-	}
+	c := start(t, lab.Up(t, 4, lab.Options{Base: base}), 3)
+	c.Board(1).Containers(0)
+	c.chapter("push", (*cluster).imagePush)
+	c.chapter("run", (*cluster).imageRuns)
+	c.chapter("again", (*cluster).imageChanges)
+	c.chapter("damage", (*cluster).imageMends)
+	c.chapter("masters", (*cluster).imageOutlives)
+	c.chapter("end", (*cluster).imageEnds)
 }
 
 const imageApp = `

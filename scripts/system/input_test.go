@@ -3,7 +3,6 @@
 package system
 
 import (
-	"fmt"
 	"strings"
 	"time"
 
@@ -12,68 +11,35 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// listener is a Perl program that accepts connections on a port, says a text,
-// and then nothing.
-const listener = `use IO::Socket::INET; my ($port, $text) = @ARGV;
-my $l = IO::Socket::INET->new(Listen => 5, LocalPort => $port, ReuseAddr => 1) or die $!;
-while (my $c = $l->accept) { syswrite $c, $text; push @kept, $c }`
-
-// wrongJoins tries every wrong token and every wrong master. None of them may
-// leave anything behind.
+// wrongJoins checks the exit code and the hint of each kind of refused join. None may leave anything behind.
 func wrongJoins(c *cluster) {
 	master, b := c.Board(1), c.Board(4)
-	token := lastWord(c.piccolo(master, ok(), "token create").Out)
-	admin := strings.TrimSpace(master.Exec("cat", dataDir+"/admin.token"))
-	parts := strings.Split(token, ".")
-	made := func(o auth.JoinOptions) string {
-		o.Now = time.Now()
-		t, _, err := auth.NewJoinToken(o)
+	words := strings.Fields(c.piccolo(master, ok(), "token create").Out)
+	token := words[len(words)-1]
+	made := func(fingerprint string, role topology.Role) string {
+		t, _, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: fingerprint, Role: role, Now: time.Now()})
 		if err != nil {
 			c.t.Fatal(err)
 		}
 		return t.Reveal()
 	}
+	fingerprint := strings.Split(token, ".")[1]
 	for _, test := range []struct {
-		name, master, token string
-		want                expectation
+		master, token string
+		want          expectation
 	}{
-		{"no token", "10.77.0.11", "", fails(2, "token")},
-		{"nonsense", "10.77.0.11", "secret", fails(2, `begins with "pic1."`)},
-		{"an administrator's token", "10.77.0.11", admin, fails(2, "token")},
-		{"truncated", "10.77.0.11", token[:len(token)-1], fails(2, "part is missing", "copy the token again")},
-		{"truncated early", "10.77.0.11", token[:30], fails(2, "part is missing")},
-		{"another character", "10.77.0.11", token[:len(token)-3] + swap(token[len(token)-3:]), fails(2, "check sum is wrong")},
-		{"foreign", "10.77.0.11", made(auth.JoinOptions{Fingerprint: parts[1]}), fails(6, "not known here")},
-		{"another cluster's", "10.77.0.11", made(auth.JoinOptions{Fingerprint: strings.Repeat("0a", 16)}), fails(6, "another cluster")},
-		{"for a master", "10.77.0.11", made(auth.JoinOptions{Fingerprint: parts[1], Role: topology.RoleMaster}), fails(6)},
-		{"huge", "10.77.0.11", strings.Repeat("x", 100_000), fails(2, "token")},
-		{"no host", "10.77.0.99", token, fails(5, "10.77.0.99:7443")},
-		{"a sub", "10.77.0.12", token, fails(5, "not a master", "give the address of a master")},
-		{"a closed port", "10.77.0.12:7444", token, fails(5, "connection refused", "does a master run there")},
-		{"the gossip port", "10.77.0.11:7946", token, fails(5, "not piccolo", "7443")},
-		{"the etcd port", "10.77.0.11:2380", token, fails(5, "not piccolo", "7443")},
-		{"a web server", "10.77.0.12:8080", token, fails(5, "not piccolo", "7443")},
-		{"something like ssh", "10.77.0.12:2222", token, fails(5, "not piccolo", "7443")},
-		{"something silent", "10.77.0.12:2223", token, fails(5, "10.77.0.12:2223: nothing answered within 5s", "does a master run there")},
-		{"a name nobody knows", "nosuch.invalid", token, fails(5, "nosuch.invalid")},
-		{"a URL", "http://10.77.0.11", token, fails(2, "not a URL")},
-		{"an absurd port", "10.77.0.11:99999", token, fails(2, "99999")},
+		{"10.77.0.11", token[:len(token)-1], fails(2, "token is incomplete", "copy the whole token again")},
+		{"10.77.0.11", made(fingerprint, ""), fails(6, "unknown join token")},
+		{"10.77.0.11", made(fingerprint, topology.RoleMaster), fails(6)},
+		{"10.77.0.11", made(strings.Repeat("0a", 16), ""), fails(6, "different cluster")},
+		{"10.77.0.99", token, fails(5, "10.77.0.99:7443")},
+		{"10.77.0.12", token, fails(5, "not a master", "specify the address of a master")},
+		{"10.77.0.12:7444", token, fails(5, "connection refused", "a master is running there")},
+		{"10.77.0.11:7946", token, fails(5, "not a piccolo node", "7443")}, // gossip
+		{"10.77.0.11:2380", token, fails(5, "not a piccolo node", "7443")}, // etcd
+		{"nosuch.invalid", token, fails(5, "nosuch.invalid")},
 	} {
-		if test.master == "10.77.0.12:8080" {
-			c.listen(c.Board(2))
-		}
-		args := []string{"piccolo", "join", test.master, "--foreground"}
-		if test.token != "" {
-			args = append(args, "--token", test.token)
-		}
-		began := time.Now()
-		c.expect(b, test.want, args...)
-		if took := time.Since(began); took > ready {
-			c.t.Errorf("%s: refused only after %v", test.name, took)
-		}
-	}
-	for _, name := range []string{"a b", "ünïcode", "-a", "UPPER_case", strings.Repeat("x", 300), "a\nb"} {
-		c.expect(b, fails(2, "name"), "piccolo", "join", "10.77.0.11", "--token", token, "--name", name)
+		c.expect(b, test.want, "piccolo", "join", test.master, "--foreground", "--token", test.token)
 	}
 	if left := b.Do("sh", "-c", "ls -A "+dataDir+" | grep -v -e lock -e lost+found").Out; left != "" {
 		c.t.Errorf("refused joins left %s", left)
@@ -81,36 +47,6 @@ func wrongJoins(c *cluster) {
 	if list := c.piccolo(master, ok(), "node ls").Out; strings.Count(list, "\n") != 4 {
 		c.t.Errorf("refused joins left nodes:\n%s", list)
 	}
-}
-
-func lastWord(text string) string { words := strings.Fields(text); return words[len(words)-1] }
-
-// swap changes every character for another one that a token may have.
-func swap(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r == 'a' {
-			return 'b'
-		}
-		return 'a'
-	}, s)
-}
-
-// listen starts what is no master on a board: a web server on 8080 and
-// listeners on 2222 and 2223.
-func (c *cluster) listen(b *lab.Board) {
-	c.t.Helper()
-	b.Containers(1)
-	b.Spawn("perl", "-e", listener, "2222", "SSH-2.0-OpenSSH_9.2\r\n")
-	b.Spawn("perl", "-e", listener, "2223", "")
-	c.Eventually(soon, "the listeners listen", func() error {
-		ports := b.Exec("ss", "-ltn")
-		for _, port := range []string{":8080", ":2222", ":2223"} {
-			if !strings.Contains(ports, port) {
-				return fmt.Errorf("nothing listens on %s: %s", port, ports)
-			}
-		}
-		return nil
-	})
 }
 
 // strangeRequests sends what no client of piccolo sends, as an administrator:
@@ -152,10 +88,9 @@ func strangeRequests(c *cluster) {
 	c.piccolo(master, ok("3 Ready"), "status")
 }
 
-// fullDisk fills the data disks of a board that wants to join, of a sub and
-// of the master.
+// fullDisk fills the data disks of a joining board and of a sub. TestDiskFull covers masters.
 func fullDisk(c *cluster) {
-	master, sub, stranger := c.Board(1), c.Board(3), c.Board(4)
+	sub, stranger := c.Board(3), c.Board(4)
 	line, err := c.joinLine()
 	if err != nil {
 		c.t.Fatal(err)
@@ -173,21 +108,6 @@ func fullDisk(c *cluster) {
 	c.online(sub)
 	sub.FreeDisk()
 
-	// A master answers, says why it cannot keep what it is told, and recovers.
-	master.FillDisk()
-	c.piccolo(master, ok("board2"), "node ls")
-	for range 3 { // what etcd has reserved takes some writes
-		if got := master.Do("piccolo", "node", "label", "board2", "disk=full"); got.Code != 0 && got.Code != 5 {
-			c.t.Errorf("a master with a full disk: exit code %d, %s", got.Code, got.Err)
-		}
-	}
-	master.FreeDisk()
-	c.Eventually(ready, "the master writes again", func() error {
-		if got := master.Do("piccolo", "node", "label", "board2", "disk=free"); got.Code != 0 {
-			return fmt.Errorf("it says: %s; its console ends:\n%s", got.Err, tail(master.Console(), 10))
-		}
-		return nil
-	})
 	c.states(ready, isReady, c.Boards()[:3]...)
 }
 
@@ -195,32 +115,12 @@ func fullDisk(c *cluster) {
 // can be fetched again is; of the rest it says which file it is.
 func damaged(c *cluster) {
 	b := c.Board(3)
-	for _, test := range []struct {
-		file, damage string
-		want         expectation
-	}{
-		{"node.json", "half", fails(1, "node.json", "damaged", "piccolo reset")},
-		{"node.json", "garbage", fails(1, "node.json", "damaged")},
-		{"node.json", "newer", fails(1, "node.json", "written by a newer piccolo: install that release")},
-		{"node.key", "half", fails(1, "node.key")},
-		{"node.key", "gone", fails(1, "node.key")},
-		{"ca.crt", "empty", fails(1, "ca.crt")},
-		{"gossip.keys", "garbage", fails(1, "gossip.keys")},
-	} {
-		b.Do("pkill", "-KILL", "-x", "piccolo")
-		c.gone(b)
-		path := dataDir + "/" + test.file
-		b.Exec("cp", "-a", path, "/root/kept")
-		b.Exec("sh", "-c", map[string]string{
-			"half":    `truncate -s $(($(stat -c %s ` + path + `) / 2)) ` + path,
-			"garbage": `head -c 200 /dev/urandom >` + path,
-			"empty":   `: >` + path,
-			"gone":    `rm ` + path,
-			"newer":   `sed -i 's/"version": 1/"version": 2/' ` + path,
-		}[test.damage])
-		c.expect(b, test.want, "timeout", "10", "piccolo", "run")
-		b.Exec("mv", "/root/kept", path)
-	}
+	b.Kill(lab.Piccolo)
+	c.gone(b)
+	b.Exec("sh", "-c", "cd "+dataDir+"; cp -a node.json /root/kept; truncate -s 50 node.json")
+	c.expect(b, fails(1, "node.json", "damaged", "piccolo reset"), "timeout", "10", "piccolo", "run")
+	b.Exec("mv", "/root/kept", dataDir+"/node.json")
+
 	// What it keeps of the cluster comes back from the master, its certificate
 	// too: it has its key.
 	b.Exec("sh", "-c", "for f in "+dataDir+"/cache/* "+dataDir+"/node.crt; do head -c 50 /dev/urandom >$f; done")

@@ -40,8 +40,8 @@ type backend struct {
 
 // TestIoT takes real PostgreSQL, Mosquitto, Redis and nginx through an update and four faults.
 // With -v it logs how long each service did not answer.
+// It is not parallel: next to other labs on two CPUs, its masters lose their quorum.
 func TestIoT(t *testing.T) {
-	t.Parallel()
 	b := startBackend(t)
 	b.update()
 	b.drain() // leaves the only Redis on one of the two boards that fail next
@@ -57,7 +57,6 @@ func startBackend(t *testing.T) *backend {
 		t.Fatalf("scripts/lab/images real: %v", err)
 	}
 	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 3, lab.Options{Base: "trixie"}), t: t}}
-	f.enrol(3)
 	b, first := &backend{cluster: f.cluster}, f.Board(1)
 
 	if out, err := exec.Command("cp", strings.TrimSpace(string(archive)), onBoard(first, "/root/real.tar")).CombinedOutput(); err != nil {
@@ -66,7 +65,8 @@ func startBackend(t *testing.T) *backend {
 	if err := os.CopyFS(onBoard(first, "/root/iot"), os.DirFS("../../testdata/iot")); err != nil {
 		t.Fatal(err)
 	}
-	listener, err := lab.ListenIn("/run/netns/pl-"+b.Name+"-sw", "10.77.0.1:9099")
+	f.enrol(3) // syncs the copy before the first master starts
+	listener, err := lab.ListenIn(b.SwitchNamespace(), "10.77.0.1:9099")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -61,10 +61,7 @@ func TestMasters(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 4, lab.Options{}), 1)
 	first, second, third, sub := c.Board(1), c.Board(2), c.Board(3), c.Board(4)
-	token := strings.TrimSpace(c.piccolo(first, ok("--role master"), "token create --role master").Out)
-	line := strings.Fields(token[strings.Index(token, "piccolo join"):])
-	second.Spawn(append(line, "--name", second.Name, "--foreground")...)
-	c.states(ready, isReady, second)
+	c.joinMasters(second)
 	c.shows(first, "status", "survives the loss of its standby")
 
 	c.piccolo(second, ok("has left its cluster"), "leave --yes")
@@ -73,17 +70,9 @@ func TestMasters(t *testing.T) {
 		t.Errorf("a standby that left keeps %s", left)
 	}
 	c.Eventually(soon, "board2 is forgotten", func() error { return c.forgotten(second) })
-	second.Spawn(append(line, "--name", second.Name, "--foreground")...)
-	c.states(ready, isReady, second)
-	third.Spawn(append(line, "--name", third.Name, "--foreground")...)
+	c.joinMasters(second, third)
 	c.join(sub)
-	c.states(ready, isReady, third, sub)
-	c.Eventually(ready, "three votes", func() error {
-		if out := c.piccolo(first, ok(), "events").Out; !strings.Contains(out, "3 masters vote") {
-			return fmt.Errorf("events on board1: %s", out)
-		}
-		return nil
-	})
+	c.states(ready, isReady, sub)
 	c.shows(third, "status", "survives the loss of one more master")
 
 	for i, loss := range []struct {

@@ -175,12 +175,7 @@ func stolen(c *cluster) {
 	archive := original.Exec("sh", "-c", "tar -C "+dataDir+" -cf - . | base64")
 	c.expectWith(thief, archive, ok(), "sh", "-c", "base64 -d | tar -C "+dataDir+" -xf -")
 	run(thief)
-	c.Eventually(ready, "the thief is told", func() error {
-		if got := thief.Do("piccolo", "status").Out; !strings.Contains(got, "in use by another machine") {
-			return fmt.Errorf("its status: %s", got)
-		}
-		return nil
-	})
+	c.shows(thief, "status", "in use by another machine")
 	c.shows(master, "status", `error board2: a second machine at 10.77.0.14`)
 	c.online(original)
 	if states := w.changesOf(original, 4*time.Second); strings.Contains(fmt.Sprint(states), "NotReady") {

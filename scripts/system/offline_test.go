@@ -99,17 +99,6 @@ func (c *cluster) stopsAfter() {
 	c.runs(b, len(before))
 }
 
-// offline waits until a board says that it has no master.
-func (c *cluster) offline(b *lab.Board) {
-	c.t.Helper()
-	c.Eventually(ready, b.Name+" is offline", func() error {
-		if got := b.Do("piccolo", "status"); !strings.Contains(got.Out, "Offline since") {
-			return fmt.Errorf("it says: %s%s", got.Out, got.Err)
-		}
-		return nil
-	})
-}
-
 // runs waits until a board runs so many of piccolo's containers.
 func (c *cluster) runs(b *lab.Board, n int) {
 	c.t.Helper()
@@ -233,12 +222,7 @@ func (c *cluster) damagedPlan() {
 		b.Exec("sh", "-c", "cd "+dataDir+" && for f in "+spoiled+"; do printf garbage | dd conv=notrunc bs=1 seek=40 of=$f; done")
 		run(b)
 		c.says(b, mark, "damaged")
-		c.Eventually(ready, "board3 has its plan from board2", func() error {
-			if got := b.Do("piccolo", "status"); !strings.Contains(got.Out, "plan revision") {
-				return fmt.Errorf("it says: %s%s", got.Out, got.Err)
-			}
-			return nil
-		})
+		c.shows(b, "status", "plan revision") // from board2
 	}
 	c.same(before, c.running(b))
 }
@@ -336,19 +320,8 @@ func (c *cluster) island() {
 		changed = time.Now()
 	}
 	c.Board(1).PowerCut()
-	c.Eventually(ready, fmt.Sprintf("board3 obeys plan %d", newest), func() error {
-		got := c.Board(3).Do("piccolo", "status")
-		if !strings.Contains(got.Out, fmt.Sprintf("plan revision %d ", newest)) {
-			return fmt.Errorf("it says: %s%s", got.Out, got.Err)
-		}
-		return nil
-	})
-	c.Eventually(ready, "board3 reaches board2 alone", func() error {
-		if got := c.Board(3).Do("piccolo", "status"); !regexp.MustCompile(`reached +board2 [^,]*the newest plan among them is \d+`).MatchString(got.Out) {
-			return fmt.Errorf("it says: %s%s", got.Out, got.Err)
-		}
-		return nil
-	})
+	c.shows(c.Board(3), "status", fmt.Sprintf("plan revision %d ", newest))
+	c.shows(c.Board(3), "status", `reached +board2 [^,]*the newest plan among them is \d+`)
 	c.piccolo(c.Board(3), ok("board2.*yes", "board1.*no"), "node ls")
 	c.same(before, c.running(c.Board(2), c.Board(3)))
 }

@@ -83,15 +83,8 @@ services:
 func watchedCluster(t *testing.T) (*cluster, *outside) {
 	c := start(t, lab.Up(t, 5, lab.Options{}), 4)
 	first, o := c.Board(1), c.outside(c.Board(5))
-	for _, b := range c.Boards()[1:3] {
-		c.piccolo(first, ok(), "node promote "+b.Name)
-	}
-	c.Eventually(time.Minute, "three masters", func() error {
-		if out := first.Do("piccolo", "status").Out; !strings.Contains(out, "survives the loss of one more master") {
-			return errors.New(out)
-		}
-		return nil
-	})
+	c.promoted(c.Boards()[:3]...)
+	c.shows(first, "status", "survives the loss of one more master")
 	c.expectWith(first, "hunter2\n", ok(), "piccolo", "secret", "create", "hook-token")
 	c.expectWith(first, o.alerts(""), ok("in force"), "piccolo", "alert", "apply", "-")
 	c.Board(4).Containers(0)

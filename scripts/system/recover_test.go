@@ -79,11 +79,9 @@ func TestRecover(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 1)
 	active, standby, sub := c.Board(1), c.Board(2), c.Board(3)
-	token := c.piccolo(active, ok("--role master"), "token create --role master").Out
-	line := strings.Fields(token[strings.Index(token, "piccolo join"):])
-	standby.Spawn(append(line, "--name", standby.Name, "--foreground")...)
+	c.joinMasters(standby)
 	c.join(sub)
-	c.states(ready, isReady, standby, sub)
+	c.states(ready, isReady, sub)
 	c.Eventually(ready, "the standby has all data", func() error {
 		n, err := c.api(active).Node(t.Context(), standby.Name)
 		if err == nil && n.Value.Seat != topology.SeatStandby {
@@ -98,12 +96,7 @@ func TestRecover(t *testing.T) {
 	}
 
 	active.Unplug()
-	c.Eventually(ready, "the standby names the way out", func() error {
-		if out := standby.Do("piccolo", "status").Out; !strings.Contains(out, "piccolo recover") || !strings.Contains(out, "lost: board1") {
-			return fmt.Errorf("status: %s", out)
-		}
-		return nil
-	})
+	c.shows(standby, "status", "piccolo recover", "lost: board1")
 	done := standby.Do("piccolo", "recover", "--yes", "-o", "json")
 	t.Logf("%s%s", done.Err, done.Out)
 	var told struct {
@@ -144,10 +137,7 @@ func TestStall(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 2, lab.Options{}), 1)
 	active, standby := c.Board(1), c.Board(2)
-	token := c.piccolo(active, ok("--role master"), "token create --role master").Out
-	line := strings.Fields(token[strings.Index(token, "piccolo join"):])
-	standby.Spawn(append(line, "--name", standby.Name, "--foreground")...)
-	c.states(ready, isReady, standby)
+	c.joinMasters(standby)
 	c.shows(active, "status", "survives the loss of its standby")
 
 	active.Freeze(lab.Piccolo)

@@ -25,17 +25,6 @@ const (
 	format1 released = "e8481b7"
 )
 
-// eachRelease runs a parallel subtest for each release.
-func eachRelease(t *testing.T, test func(*testing.T, released)) {
-	t.Parallel()
-	for _, r := range []released{format0, format1} {
-		t.Run(string(r), func(t *testing.T) {
-			t.Parallel()
-			test(t, r)
-		})
-	}
-}
-
 func (r released) file(t testing.TB, name string) string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("../../testdata/released", string(r), name))
@@ -73,9 +62,15 @@ func (r released) commands() []string {
 
 // TestReleasedData checks that everything a release has stored opens with today's program: a master
 // and a sub continue, its tokens are accepted, and its backup restores the cluster.
-func TestReleasedData(t *testing.T) { eachRelease(t, testReleasedData) }
+func TestReleasedData(t *testing.T) {
+	t.Parallel()
+	for _, r := range []released{format0, format1} {
+		t.Run(string(r), func(t *testing.T) { testReleasedData(t, r) })
+	}
+}
 
 func testReleasedData(t *testing.T, r released) {
+	t.Parallel()
 	c := &cluster{Lab: lab.Up(t, 4, lab.Options{}), t: t}
 	master, sub, second, fresh := c.Board(1), c.Board(2), c.Board(3), c.Board(4)
 	for _, b := range c.Boards() {

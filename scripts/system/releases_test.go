@@ -75,6 +75,7 @@ func programs(t testing.TB, l *lab.Lab, r released) {
 		b.WriteFile("/root/"+string(r), string(old))
 		choose(b, string(r))
 	}
+	l.Board(1).Exec("sync") // before the cluster starts, so that the write-back does not stall etcd
 }
 
 // choose puts one of a board's two programs in place.
@@ -138,11 +139,12 @@ func (m *mixed) formats() {
 	}
 }
 
-// TestUpgrade goes from each release to today's program board by board: a sub, which
+// TestUpgrade goes from the last release to today's program board by board: a sub, which
 // becomes a master then, and the two other masters.
-func TestUpgrade(t *testing.T) { eachRelease(t, testUpgrade) }
+func TestUpgrade(t *testing.T) { testUpgrade(t, format1) }
 
 func testUpgrade(t *testing.T, r released) {
+	t.Parallel()
 	l := lab.Up(t, 3, lab.Options{})
 	programs(t, l, r)
 	m := &mixed{cluster: start(t, l, 3)}

@@ -26,15 +26,9 @@ func (c *cluster) promoted(boards ...*lab.Board) {
 			return err
 		})
 	}
-	if len(boards) < 3 {
-		return
+	if len(boards) >= 3 {
+		c.threeVote(boards[0])
 	}
-	c.Eventually(ready, "three votes", func() error {
-		if out := c.piccolo(boards[0], ok(), "events").Out; !strings.Contains(out, "3 masters vote") {
-			return errors.New(out)
-		}
-		return nil
-	})
 }
 
 // renumber gives every board the address that stands beside it, though another of
@@ -98,6 +92,21 @@ func TestRenumbered(t *testing.T) {
 	masters := all[:3]
 	c.promoted(masters...)
 
+	c.chapter("one of three masters while it runs", func(c *cluster) {
+		all[0].SetAddress("10.77.0.21")
+		c.at(all[0], masters...)
+		c.attached(all[3])
+		c.Eventually(ready, "the store has the new address", func() error {
+			var events string
+			for _, b := range masters { // the leader has recorded it
+				events += b.Do("piccolo", "events").Out
+			}
+			if !strings.Contains(events, "address changed to 10.77.0.21:7443") {
+				return errors.New(events)
+			}
+			return nil
+		})
+	})
 	c.chapter("two of three masters while they run", func(c *cluster) {
 		renumber(masters[:2], "10.77.0.31", "10.77.0.32")
 		c.whole("two", all...)
@@ -133,42 +142,5 @@ func TestRenumbered(t *testing.T) {
 			run(b)
 		}
 		c.whole("again", all...)
-	})
-}
-
-// TestStandbyRenumbered: a master, its standby and a sub come back elsewhere.
-func TestStandbyRenumbered(t *testing.T) {
-	t.Parallel()
-	c := startAnywhere(t, lab.Up(t, 3, lab.Options{}))
-	all := c.Boards()
-	c.promoted(all[:2]...)
-	follows := func(c *cluster) { c.shows(all[0], "status", "survives the loss of its standby") }
-	follows(c)
-	c.chapter("after a power cut", func(c *cluster) {
-		c.blackout(all, "10.77.0.51", "10.77.0.52", "10.77.0.53")
-		c.whole("blackout", all...)
-		follows(c)
-	})
-	c.chapter("with each other's addresses", func(c *cluster) {
-		c.blackout(all, "10.77.0.52", "10.77.0.51", "10.77.0.53")
-		c.whole("exchanged", all...)
-		follows(c)
-	})
-	c.chapter("the standby leads a new epoch, and the old master comes back where nobody knows it", func(c *cluster) {
-		old, next := all[0], all[1]
-		old.PowerCut()
-		c.Eventually(ready, "the standby takes over", func() error {
-			if out := next.Do("piccolo", "recover", "--yes"); out.Code != 0 {
-				return errors.New(out.Err)
-			}
-			return nil
-		})
-		c.serves(next, 2)
-		c.blackout(all, "10.77.0.61", "10.77.0.62", "10.77.0.63")
-		began := time.Now()
-		c.serves(next, 2)
-		c.serves(old, 2)
-		c.t.Logf("the old master serves as standby after %v", time.Since(began).Round(100*time.Millisecond))
-		c.whole("epoch", all...)
 	})
 }

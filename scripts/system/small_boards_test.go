@@ -5,7 +5,6 @@ package system
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"regexp"
 	"slices"
@@ -151,9 +150,7 @@ func failedByName(boards []*lab.Board, since time.Time) string {
 // countRequests asks the API at each address five times a second, until stop, which tells how many requests failed.
 func (c *cluster) countRequests(addresses ...string) (stop func() string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
-	web := &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-		return lab.DialIn(ctx, "/run/netns/pl-"+c.Name+"-sw", network, address)
-	}}}
+	web := c.Web(2 * time.Second)
 	var failed, all atomic.Int64
 	var requests sync.WaitGroup
 	requests.Go(func() {

@@ -104,11 +104,6 @@ func (p *probe) longestGap(t time.Time) (gap time.Duration) {
 	return gap
 }
 
-// dial connects from the lab's switch, as a client on the boards' LAN does.
-func (c *cluster) dial(ctx context.Context, address string) (net.Conn, error) {
-	return lab.DialIn(ctx, "/run/netns/pl-"+c.Name+"-sw", "tcp", address)
-}
-
 // website returns a function that gets a path of a host by HTTPS at the cluster's address.
 func (c *cluster) website(host string) func(ctx context.Context, path string) (string, error) {
 	roots := x509.NewCertPool()
@@ -116,7 +111,9 @@ func (c *cluster) website(host string) func(ctx context.Context, path string) (s
 	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		TLSClientConfig:   &tls.Config{RootCAs: roots},
-		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx, sharedAddress+":443") },
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return c.Dial(ctx, "tcp", sharedAddress+":443")
+		},
 	}}
 	return func(ctx context.Context, path string) (string, error) {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+host+path, nil)
@@ -138,7 +135,7 @@ func (c *cluster) website(host string) func(ctx context.Context, path string) (s
 
 // publish sends n with QoS 1 to the broker at the cluster's address, and returns nil once the broker has acknowledged it.
 func (c *cluster) publish(ctx context.Context, topic string, n int) error {
-	conn, err := c.dial(ctx, sharedAddress+":1883")
+	conn, err := c.Dial(ctx, "tcp", sharedAddress+":1883")
 	if err != nil {
 		return err
 	}

@@ -58,8 +58,8 @@ func (f *fleet) stoppedAt(through, b *lab.Board, reason string) {
 
 // TestUpgradeOfBadPrograms: a sub, and the only master, go back from each kind of bad program, and containers run on.
 func TestUpgradeOfBadPrograms(t *testing.T) {
-	t.Parallel()
 	program := nextProgram(t)
+	t.Parallel()
 	f := startFleet(t, 2, 1)
 	master, sub := f.Board(1), f.Board(2)
 	service := master.Exec("cat", "/etc/systemd/system/piccolo.service")
@@ -147,8 +147,8 @@ func TestUpgradeRefusals(t *testing.T) {
 
 // TestUpgradeUnderPowerCuts: whichever phase the power goes in, the board comes back with the old program, whole.
 func TestUpgradeUnderPowerCuts(t *testing.T) {
-	t.Parallel()
 	program := nextProgram(t)
+	t.Parallel()
 	f := startFleet(t, 2, 1)
 	master, sub := f.Board(1), f.Board(2)
 	good := f.put(master, releasetest.Options{Version: nextVersion, Program: program})
@@ -217,8 +217,8 @@ func TestUpgradeUnderPowerCuts(t *testing.T) {
 
 // TestUpgradeLosesLeader: another master goes on with the upgrade, and none begins while one is missing.
 func TestUpgradeLosesLeader(t *testing.T) {
-	t.Parallel()
 	program := nextProgram(t)
+	t.Parallel()
 	f := startFleet(t, 4, 3)
 	sub := f.Board(4)
 	f.deploy("name: meter\nservices:\n  read:\n    image: localhost/worker:1\n    x-piccolo: {exclusive: true}\n    deploy: {placement: {constraints: [node.hostname==board4]}}\n", ok())

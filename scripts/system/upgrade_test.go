@@ -5,7 +5,6 @@ package system
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -69,6 +68,9 @@ func (f *fleet) enrol(masters int) {
 	for _, b := range f.Boards() {
 		b.Do("systemctl", "is-system-running", "--wait")
 		b.Containers(0)
+	}
+	first.Exec("sync")
+	for _, b := range f.Boards() {
 		if b == first {
 			b.Exec("piccolo", "init")
 		} else {
@@ -156,12 +158,7 @@ func (f *fleet) run(version string, boards ...*lab.Board) {
 
 // load asks the app at the port of each board, ten times a second, until the returned function is called.
 func (f *fleet) load() (stop func() (requests int, failures []string)) {
-	namespace := "/run/netns/pl-" + f.Name + "-sw"
-	web := &http.Client{Timeout: soon, Transport: &http.Transport{
-		DisableKeepAlives: true, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			return lab.DialIn(ctx, namespace, network, address)
-		},
-	}}
+	web := f.Web(soon)
 	ctx, cancel := context.WithCancel(f.t.Context())
 	var clients sync.WaitGroup
 	var mu sync.Mutex
@@ -199,8 +196,8 @@ func (f *fleet) load() (stop func() (requests int, failures []string)) {
 
 // TestRollingUpgrade: a release that fails stops at the first board, a good one reaches all, and no request fails.
 func TestRollingUpgrade(t *testing.T) {
+	program := nextProgram(t) // before any parallel test starts its cluster
 	t.Parallel()
-	program := nextProgram(t)
 	f := startFleet(t, 2, 1)
 	master, sub := f.Board(1), f.Board(2)
 	before, stop := f.running(f.Boards()...), f.load()
