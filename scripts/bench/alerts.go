@@ -92,15 +92,15 @@ func (c *cluster) auditCost(ctx context.Context) error {
 	}
 	f := newFigure(c, "written for a change with its audit entry", "KB", none)
 	f.value(float64(after.written-before.written) / 1000 / changes)
-	f.note("%d in a row; %s of processor time each", changes, (after.cpu-before.cpu)/changes)
+	f.note("%d in a row; %s of CPU time each", changes, (after.cpu-before.cpu)/changes)
 	f.add(c.s)
 	return nil
 }
 
 // untilTold pulls the cable of a sub, and plugs it in again.
 func (c *cluster) untilTold(ctx context.Context, states <-chan string) error {
-	lost, back := newFigure(c, "board lost → message handed to the channel", "s", none), newFigure(c, "board back → message handed to the channel", "s", none)
-	lost.note("a minute's patience, and 10 s of gathering")
+	lost, back := newFigure(c, "board lost → notification sent", "s", none), newFigure(c, "board back → notification sent", "s", none)
+	lost.note("includes the alert's 1 min delay and 10 s of grouping")
 	defer back.add(c.s)
 	defer lost.add(c.s)
 	for i := range max(1, c.s.opts.runs/10) {
@@ -115,11 +115,11 @@ func (c *cluster) untilTold(ctx context.Context, states <-chan string) error {
 			select {
 			case state := <-states:
 				if state != step.state {
-					return fmt.Errorf("the channel hears %s, not %s", state, step.state)
+					return fmt.Errorf("the channel received %s, expected %s", state, step.state)
 				}
 				step.f.sample(time.Since(at))
 			case <-time.After(2 * workload.TroublePatience):
-				return fmt.Errorf("the channel does not hear %s", step.state)
+				return fmt.Errorf("the channel did not receive %s", step.state)
 			case <-ctx.Done():
 				return ctx.Err()
 			}

@@ -100,10 +100,10 @@ func (a *apps) deploy(ctx context.Context, app workload.App, n int) (d deployed,
 	if d.running, err = a.w.await(ctx, running, fmt.Sprintf("%d instances of %s run", n, app.Name)); err != nil {
 		return d, err
 	}
-	if d.good, err = a.w.await(ctx, good, fmt.Sprintf("%d instances of %s are good", n, app.Name)); err != nil {
+	if d.good, err = a.w.await(ctx, good, fmt.Sprintf("%d instances of %s are ready", n, app.Name)); err != nil {
 		return d, err
 	}
-	at, err := a.w.await(ctx, settled, fmt.Sprintf("revision %d of %s is in place", revision, app.Name))
+	at, err := a.w.await(ctx, settled, fmt.Sprintf("revision %d of %s is rolled out", revision, app.Name))
 	if revision > 1 {
 		d.good = at
 	}
@@ -142,7 +142,7 @@ func (a *apps) clear(ctx context.Context) error {
 // gone waits until these boards have no container of an app.
 func (a *apps) gone(ctx context.Context, boards ...*board) error {
 	for _, b := range boards {
-		err := poll(ctx, "nothing of an app is on "+b.Name, 50*time.Millisecond, func() (bool, error) {
+		err := poll(ctx, "no app container is left on "+b.Name, 50*time.Millisecond, func() (bool, error) {
 			left, err := podmanGet(ctx, b, `{"label":["`+workload.LabelCluster+`"]}`)
 			if err == nil && left != "[]" {
 				err = fmt.Errorf("there is %.200s", left)

@@ -33,7 +33,7 @@ func (a *apps) deaths(ctx context.Context) error {
 	defer func() {
 		if len(noticed) > 0 {
 			slices.Sort(noticed)
-			serves.note("of it until NotReady p50 %.2f s", quantile(noticed, 0.5))
+			serves.note("time to NotReady: p50 %.2f s", quantile(noticed, 0.5))
 		}
 		serves.add(a.s)
 	}()
@@ -99,7 +99,7 @@ func (a *apps) death(ctx context.Context, app workload.App, serves *figure) (tim
 
 // alone waits until an app's only instance is good and returns its board.
 func (a *apps) alone(ctx context.Context, app workload.App) (at *board, err error) {
-	err = poll(ctx, "one instance of "+app.Name+" is good", 50*time.Millisecond, func() (bool, error) {
+	err = poll(ctx, "one instance of "+app.Name+" is healthy", 50*time.Millisecond, func() (bool, error) {
 		list, err := a.c.master().api.Instances(ctx, app.Name)
 		if err != nil {
 			return false, err

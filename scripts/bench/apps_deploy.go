@@ -126,7 +126,7 @@ func (a *apps) many(ctx context.Context) error {
 		cpu         promise
 	}{
 		{"worker", "sub, 20 containers", atMost(0.5, "≤ 0.5 %")},
-		{"web", "sub, 20 containers with a check each 5 s", none},
+		{"web", "sub, 20 containers with a health check every 5 s", none},
 	} {
 		if err := a.twenty(ctx, kind.image, kind.name, kind.cpu); err != nil {
 			return fmt.Errorf("%s: %w", kind.image, err)
@@ -153,7 +153,7 @@ func (a *apps) twenty(ctx context.Context, image, name string, cpu promise) erro
 	}
 	memory := newFigure(a.c, name+": memory (RSS)", "MB", atMost(35, "≤ 35 MB"))
 	memory.value(u.rss[0])
-	memory.note("of it anonymous %.1f MB", u.anonymous[0])
+	memory.note("anonymous: %.1f MB", u.anonymous[0])
 	memory.add(a.s)
 	work := newFigure(a.c, name+": CPU of one core", "%", cpu)
 	work.value(u.cpu[0])

@@ -110,12 +110,12 @@ func TestParse(t *testing.T) {
 		t.Errorf("-quick with others: %+v", o)
 	}
 	for _, tt := range []struct{ args, want string }{
-		{"-only nothing", `there is no group "nothing"`},
+		{"-only nothing", `unknown group "nothing"`},
 		{"-nodes 1", `"1" is not a number from 2 to 50`},
 		{"-nodes 3,", `"" is not a number`},
 		{"-instances 0", `"0" is not a number from 1 to 200`},
-		{"-runs 0", "0 is not 1 to 1000"},
-		{"-window 1ms", "must be a second at least"},
+		{"-runs 0", "must be 1 to 1000"},
+		{"-window 1ms", "must be at least 1s"},
 		{"-binary /nowhere", "make build"},
 		{"now", `unexpected argument "now"`},
 		{"-runs x", `invalid value "x"`},

@@ -88,7 +88,7 @@ func (c *cluster) childCost(ctx context.Context, alone reading) error {
 	if err != nil {
 		return err
 	}
-	f := newFigure(c, "memory that a child costs its parent", "MB", none)
+	f := newFigure(c, "parent's memory per child cluster", "MB", none)
 	f.value(max(0, parent.anonymous-alone.anonymous) / float64(len(c.subs())))
 	f.note("anonymous: %.1f MB alone, %.1f MB with %d", alone.anonymous, parent.anonymous, len(c.subs()))
 	f.add(c.s)

@@ -24,14 +24,14 @@ type disturbance struct {
 func losses() []disturbance {
 	// Each board loses its share twice, once for each end: 1-(1-p)² in all.
 	return []disturbance{
-		{"a tenth of all packets lost", lossOf("5.13")},
-		{"a fifth of all packets lost", lossOf("10.56")},
+		{"10% packet loss", lossOf("5.13")},
+		{"20% packet loss", lossOf("10.56")},
 	}
 }
 
 func disturbances() []disturbance {
 	return append(losses(), []disturbance{
-		{"all processors busy", busy},
+		{"all CPUs busy", busy},
 		{"a node stalls for 300 ms", stalls(300*time.Millisecond, func(c *cluster, turn int) []*board { return []*board{c.sub(turn)} })},
 		{"all nodes stall for 300 ms", stalls(300*time.Millisecond, func(c *cluster, _ int) []*board { return c.boards })},
 		{"the master stalls for 5 s", stalls(5*time.Second, func(c *cluster, _ int) []*board { return []*board{c.master()} })},

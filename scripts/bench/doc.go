@@ -1,6 +1,4 @@
-// Command bench measures the promises of Piccolo's design on simulated boards of
-// the lab (scripts/lab): the real binary, `piccolo init` and `piccolo join`,
-// real Podman. It prints a table and writes bench.json; docs/dev/benchmarks.md
-// says what each figure means. Nothing here judges by a clock in a test: a
-// promise that is not kept is a row that says "over".
+// Command bench measures Piccolo's performance targets in the lab, with the real binary and real Podman. It prints a table
+// and can write every sample as JSON. A missed target is marked "over" and does not fail the run.
+// See docs/dev/benchmarks.md for the method.
 package main

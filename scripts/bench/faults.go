@@ -25,8 +25,8 @@ func faults() []fault {
 		{"kill -9", atMost(0.1, "p99 ≤ 100 ms"), send(syscall.SIGKILL), runAgain},
 		{"SIGSTOP", second, send(syscall.SIGSTOP), at(send(syscall.SIGCONT))},
 		{"unplug", second, cable("down"), at(cable("up"))},
-		{"nothing comes in", second, oneWay("oifname"), at(bothWays)},
-		{"nothing goes out", second, oneWay("iifname"), at(bothWays)},
+		{"inbound packets dropped", second, oneWay("oifname"), at(bothWays)},
+		{"outbound packets dropped", second, oneWay("iifname"), at(bothWays)},
 		{"power cut", second, powerCut, boot},
 	}
 }

@@ -96,7 +96,7 @@ func usage(ctx context.Context, boards []*board, before, after []reading) (u use
 	for i, b := range boards {
 		x, y := before[i], after[i]
 		if x.pid != y.pid {
-			return u, fmt.Errorf("the daemon of %s was started again in the idle window", b.Name)
+			return u, fmt.Errorf("the daemon of %s restarted during the idle window", b.Name)
 		}
 		seconds := y.at.Sub(x.at).Seconds()
 		u.rss, u.anonymous = append(u.rss, y.rss), append(u.anonymous, y.anonymous)
@@ -120,13 +120,13 @@ func (s *session) idleFigures(c *cluster, who string, limits [3]promise, u used,
 		f.note("%s", note)
 		f.add(s)
 	}
-	add("memory (RSS)", "MB", limits[0], u.rss, fmt.Sprintf("of it anonymous %.1f MB", slices.Max(u.anonymous)))
+	add("memory (RSS)", "MB", limits[0], u.rss, fmt.Sprintf("anonymous: %.1f MB", slices.Max(u.anonymous)))
 	add("memory, anonymous", "MB", none, u.anonymous, "")
 	add("CPU of one core", "%", limits[1], u.cpu, load)
 	add("network, both ways", "KB/s", atMost(4, "≤ 4 KB/s"), u.network,
-		fmt.Sprintf("of it sent %.2f, received %.2f", slices.Max(u.sent), slices.Max(u.received)))
-	add("written to its disk", "MB/day", limits[2], u.flash, "at the pace of this window, at the device")
-	add("piccolo_flash_mb_per_day", "MB/day", none, u.pace, "the daemon's own figure, since its start")
+		fmt.Sprintf("sent %.2f, received %.2f", slices.Max(u.sent), slices.Max(u.received)))
+	add("written to its disk", "MB/day", limits[2], u.flash, "measured at the device, extrapolated from this window")
+	add("piccolo_flash_mb_per_day", "MB/day", none, u.pace, "the daemon's own metric, since it started")
 }
 
 // busySince begins to measure; the function returned tells how busy the

@@ -54,7 +54,7 @@ func checkFile(t *testing.T, path string) {
 			t.Errorf("%s: samples %v, %d missed", f.Name, f.Samples, f.Missed)
 		}
 		mayBeZero := slices.Contains([]string{"MB/day", "%", "KB/s", ""}, f.Unit) || strings.HasSuffix(f.Name, " fails") ||
-			f.Name == "memory that a child costs its parent"
+			f.Name == "parent's memory per child cluster"
 		if !mayBeZero && slices.Min(f.Samples) <= 0 {
 			t.Errorf("%s: samples %v, want more than 0", f.Name, f.Samples)
 		}
@@ -63,10 +63,10 @@ func checkFile(t *testing.T, path string) {
 		"piccolo join → Ready", "kill -9 → NotReady", "SIGSTOP → NotReady", "unplug → NotReady", "unplug: return → Ready",
 		"master, idle: memory (RSS)", "sub, idle: CPU of one core", "master, idle: written to its disk", "container change → in REST",
 		"GET /api/v1/nodes, 50 a second", "configuration changed → confirmed by every node", "master: start → API ready",
-		"sub: start → attached", "nothing goes out → NotReady", "power cut → NotReady", "false alarms, a tenth of all packets lost",
-		"leader lost by unplug → write accepted", "lost master's seat given to a sub → it votes", "standby: piccolo recover → it is the master", "deploy → running, 1 instance", "deploy → healthy, 3 instances",
+		"sub: start → attached", "outbound packets dropped → NotReady", "power cut → NotReady", "false alarms, 10% packet loss",
+		"leader lost by unplug → write accepted", "sub replaces a lost master → it votes", "standby: piccolo recover → it is the master", "deploy → running, 1 instance", "deploy → healthy, 3 instances",
 		"podman run at the same time, 3 instances", "board dead → its replica serves elsewhere", "rolling update of 5 replicas: failed requests",
-		"sub, 20 containers: memory (RSS)", "start of the daemon without a master → 20 containers run", "reconnect → the masters' view is right", "systemd: piccolo join → Ready", "whole sub, 10 containers: memory", "deploy at the parent → it runs in 2 clusters", "a board on a wan link, idle, both ways", "wifi: unplug → NotReady", "wan: SIGSTOP → NotReady", "binary, linux/" + r.Machine.Arch,
+		"sub, 20 containers: memory (RSS)", "start of the daemon without a master → 20 containers run", "reconnect → the masters' view is current", "systemd: piccolo join → Ready", "whole sub, 10 containers: memory", "deploy at the parent → it runs in 2 clusters", "a board on a wan link, idle, both ways", "wifi: unplug → NotReady", "wan: SIGSTOP → NotReady", "binary, linux/" + r.Machine.Arch,
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%q is missing in %v", want, names)

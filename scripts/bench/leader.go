@@ -78,7 +78,7 @@ func (c *cluster) write(ctx context.Context, by *board, turn int) (time.Time, er
 	value := strconv.Itoa(turn)
 	patch := api.NodePatch{Labels: map[string]*string{"bench": &value}}
 	var at time.Time
-	err := poll(ctx, by.Name+" takes a write", time.Millisecond, func() (bool, error) {
+	err := poll(ctx, by.Name+" accepts a write", time.Millisecond, func() (bool, error) {
 		try, cancel := context.WithTimeout(ctx, writeTry)
 		defer cancel()
 		_, err := by.api.PatchNode(try, c.subs()[0].Name, patch)
@@ -110,7 +110,7 @@ func (c *cluster) leader(ctx context.Context) (leader, other *board, err error) 
 
 // seated waits until a board has this seat in the store.
 func (c *cluster) seated(ctx context.Context, b *board, seat topology.Seat) error {
-	return poll(ctx, fmt.Sprintf("%s has the seat %q", b.Name, seat), 20*time.Millisecond, func() (bool, error) {
+	return poll(ctx, fmt.Sprintf("the membership of %s is %q", b.Name, seat), 20*time.Millisecond, func() (bool, error) {
 		n, err := c.master().api.Node(ctx, b.Name)
 		return err == nil && n.Value.Seat == seat, err
 	})
@@ -118,7 +118,7 @@ func (c *cluster) seated(ctx context.Context, b *board, seat topology.Seat) erro
 
 // measureReplace gives the seat of a lost master to a sub, and takes both back.
 func measureReplace(ctx context.Context, s *session, c *cluster) error {
-	f := newFigure(c, "lost master's seat given to a sub → it votes", "s", none)
+	f := newFigure(c, "sub replaces a lost master → it votes", "s", none)
 	defer f.add(s)
 	sub, master := topology.RoleSub, topology.RoleMaster
 	kill := faultNamed("kill -9")
@@ -211,7 +211,7 @@ func measureRecover(ctx context.Context, s *session, c *cluster) error {
 // recover types `piccolo recover` on a standby as soon as that knows of its loss, and
 // returns the time that the command tells: from a person's yes until it is the master.
 func (c *cluster) recover(ctx context.Context, standby *board) (time.Duration, error) {
-	err := poll(ctx, standby.Name+" misses the active master", 50*time.Millisecond, func() (bool, error) {
+	err := poll(ctx, standby.Name+" has lost the active master", 50*time.Millisecond, func() (bool, error) {
 		st, err := standby.api.Stale().Status(ctx)
 		return err == nil && st.Value.Self.Store != nil && st.Value.Self.Store.State == api.StoreNoMajority, err
 	})
@@ -224,7 +224,7 @@ func (c *cluster) recover(ctx context.Context, standby *board) (time.Duration, e
 	}
 	var told struct{ Seconds float64 }
 	if err := json.Unmarshal([]byte(out), &told); err != nil {
-		return 0, fmt.Errorf("read what piccolo recover tells: %w", err)
+		return 0, fmt.Errorf("parse the output of piccolo recover: %w", err)
 	}
 	return time.Duration(told.Seconds * float64(time.Second)), nil
 }

@@ -26,7 +26,7 @@ type options struct {
 	// only holds the groups to run, nodes the sizes of the clusters.
 	only  []string
 	nodes []int
-	// instances are the sizes of the apps that are deployed.
+	// instances are the instance counts of the deployed apps.
 	instances []int
 	// children are the clusters under a parent, and cut is how long one of them is cut off.
 	children int
@@ -67,19 +67,19 @@ func parse(args []string, talk io.Writer) (options, error) {
 	var quick bool
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(talk)
-	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo to measure")
-	f.StringVar(&o.json, "json", "", "write the figures with all samples to this file")
-	f.StringVar(&only, "only", "", "measure only these groups, joined by commas: "+strings.Join(groupNames(), ", "))
-	f.StringVar(&nodes, "nodes", "3,2,5,10", "sizes of the clusters, 2 to 50; all but idle, rest, plan and detect are measured in the first")
-	f.StringVar(&instances, "instances", "1,10,50", "sizes of the apps that are deployed, 1 to 200")
-	f.IntVar(&o.children, "children", 20, "clusters under a parent, 2 to 40")
+	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo binary to measure")
+	f.StringVar(&o.json, "json", "", "write the results and all samples to this file")
+	f.StringVar(&only, "only", "", "comma-separated groups to measure: "+strings.Join(groupNames(), ", "))
+	f.StringVar(&nodes, "nodes", "3,2,5,10", "cluster sizes, 2 to 50; only idle, rest, plan and detect use more than the first")
+	f.StringVar(&instances, "instances", "1,10,50", "instance counts of the deployed apps, 1 to 200")
+	f.IntVar(&o.children, "children", 20, "number of child clusters, 2 to 40")
 	f.DurationVar(&o.cut, "cut", 2*time.Minute, "how long a cluster is cut off from its parent")
-	f.IntVar(&o.runs, "runs", 30, "how often each join, fault and change is measured, 1 to 1000")
+	f.IntVar(&o.runs, "runs", 30, "samples of each join, fault and change, 1 to 1000")
 	f.DurationVar(&o.settle, "settle", 75*time.Second, "wait after the last join before the idle window")
 	f.DurationVar(&o.window, "window", time.Minute, "length of the idle window")
-	f.DurationVar(&o.rest, "rest", 20*time.Second, "how long the REST API is asked")
+	f.DurationVar(&o.rest, "rest", 20*time.Second, "duration of the REST API load")
 	f.DurationVar(&o.disturb, "disturb", 2*time.Minute, "how long each disturbance lasts")
-	f.BoolVar(&quick, "quick", false, "a look of five minutes: other defaults for runs, nodes and times")
+	f.BoolVar(&quick, "quick", false, "use fewer runs and nodes and shorter times, to finish in about five minutes")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -109,7 +109,7 @@ func (o *options) finish(only, nodes, instances string) error {
 	}
 	for _, g := range o.only {
 		if !slices.Contains(groupNames(), g) {
-			return fmt.Errorf("-only: there is no group %q: use %s", g, strings.Join(groupNames(), ", "))
+			return fmt.Errorf("-only: unknown group %q: use %s", g, strings.Join(groupNames(), ", "))
 		}
 	}
 	var err error
@@ -121,11 +121,11 @@ func (o *options) finish(only, nodes, instances string) error {
 	}
 	switch {
 	case o.children < 2 || o.children > 40:
-		return fmt.Errorf("-children: %d is not 2 to 40", o.children)
+		return fmt.Errorf("invalid -children %d: must be 2 to 40", o.children)
 	case o.runs < 1 || o.runs > 1000:
-		return fmt.Errorf("-runs: %d is not 1 to 1000", o.runs)
+		return fmt.Errorf("invalid -runs %d: must be 1 to 1000", o.runs)
 	case o.settle < 0, o.window < time.Second, o.rest < time.Second, o.disturb < time.Second:
-		return errors.New("-window, -rest and -disturb must be a second at least, and -settle not negative")
+		return errors.New("-window, -rest and -disturb must be at least 1s, and -settle must not be negative")
 	}
 	if o.binary, err = filepath.Abs(o.binary); err != nil {
 		return fmt.Errorf("-binary: %w", err)
@@ -153,7 +153,7 @@ func numbers(flag, list string, least, most int) (out []int, err error) {
 // failed or ctx ended.
 func run(ctx context.Context, o options, answer, talk io.Writer) error {
 	if os.Geteuid() != 0 {
-		return errors.New("needs root, as the lab does (try sudo)")
+		return errors.New("needs root (try sudo)")
 	}
 	r := &report{Machine: machineFacts(ctx, o), Began: time.Now(), LoadBegin: lab.LoadAverage()}
 	s := &session{opts: o, report: r, talk: talk}

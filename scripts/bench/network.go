@@ -88,7 +88,7 @@ func (a *apps) place(ctx context.Context, file string) error {
 }
 
 func (a *apps) placed(ctx context.Context, name string) error {
-	return poll(ctx, "all of "+name+" is well", 20*time.Millisecond, func() (bool, error) {
+	return poll(ctx, "all of "+name+" is ready", 20*time.Millisecond, func() (bool, error) {
 		now, err := a.c.master().api.App(ctx, name)
 		if err != nil || now.Value.State != workload.AppRunning {
 			return false, fmt.Errorf("it is %s: %s, %w", now.Value.State, now.Value.Reason, err)
@@ -140,11 +140,11 @@ func (a *apps) networkCost(ctx context.Context, before used) error {
 	}
 	process := slices.Max(tunnel) / 1024
 	memory.value(process + max(0, after.anonymous[0]-before.anonymous[0]))
-	memory.note("of it the tunnel's process %.1f MB; 0 with the kernel's WireGuard", process)
+	memory.note("tunnel process: %.1f MB; 0 with the kernel's WireGuard", process)
 	memory.add(a.s)
 	traffic := newFigure(a.c, "the network adds: traffic of an idle sub", "KB/s", none)
 	traffic.value(max(0, after.network[0]-before.network[0]))
-	traffic.note("an app of 3 instances runs then")
+	traffic.note("with an app of 3 instances")
 	traffic.add(a.s)
 	return nil
 }
@@ -198,7 +198,7 @@ func (a *apps) throughput(ctx context.Context) error {
 
 // names asks for one that no container knows from its beginning.
 func (a *apps) names(ctx context.Context) error {
-	f := newFigure(a.c, "a name is answered", "s", atMost(0.001, "≤ 1 ms"))
+	f := newFigure(a.c, "service name lookup", "s", atMost(0.001, "≤ 1 ms"))
 	all, err := a.inClient(ctx, "resolve -times 500 tasks.web")
 	if err != nil {
 		return err

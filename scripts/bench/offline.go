@@ -113,7 +113,7 @@ func (o *offline) boot(ctx context.Context, b *board, n int) (time.Duration, err
 // reconnects cut a board off, change what runs there, and wait until the masters
 // tell of it.
 func (o *offline) reconnects(ctx context.Context) error {
-	f := newFigure(o.c, "reconnect → the masters' view is right", "s", atMost(1, "≤ 1 s"))
+	f := newFigure(o.c, "reconnect → the masters' view is current", "s", atMost(1, "≤ 1 s"))
 	defer f.add(o.s)
 	for i := range o.share(2) {
 		b := o.c.sub(i)

@@ -78,7 +78,7 @@ func said(ctx context.Context, name string, args ...string) string {
 
 func (r *report) table() table.Writer {
 	t := table.NewWriter()
-	t.AppendHeader(table.Row{"figure", "nodes", "p50", "p99", "max", "n", "promise", "", "remarks"})
+	t.AppendHeader(table.Row{"measurement", "nodes", "p50", "p99", "max", "n", "limit", "", "notes"})
 	for _, f := range r.Figures {
 		row := table.Row{f.Name, "", f.show(f.P50), "", "", "", f.Promise, f.Verdict, strings.Join(f.Notes, "; ")}
 		if f.Nodes > 0 {
@@ -100,8 +100,8 @@ func (r *report) facts() []string {
 	m := r.Machine
 	lines := []string{
 		fmt.Sprintf("%s, %d cores, %d MB of memory, kernel %s, %s", m.CPU, m.Cores, m.Memory, m.Kernel, m.Podman),
-		fmt.Sprintf("%s, commit %s", m.Piccolo, cmp.Or(m.Commit, "not known")),
-		fmt.Sprintf("%s, for %.0f minutes; load of the machine %.1f at the beginning, %.1f at the end",
+		fmt.Sprintf("%s, commit %s", m.Piccolo, cmp.Or(m.Commit, "unknown")),
+		fmt.Sprintf("%s, for %.0f minutes; load %.1f at the start, %.1f at the end",
 			r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Seconds/60, r.LoadBegin[0], r.LoadEnd[0]),
 	}
 	for _, f := range r.Failures {

@@ -101,7 +101,7 @@ func (c *cluster) overheads(ctx context.Context, w *watcher) error {
 	} {
 		name := fmt.Sprintf("whole sub, %d containers", kind.containers)
 		if kind.image == "web" {
-			name += " with a check each 5 s"
+			name += " with a health check every 5 s"
 		}
 		if kind.containers > 0 {
 			quiet := map[string]string{"worker": "    command: [worker, -every, 24h]\n"}[kind.image] // idle ones log nothing
@@ -127,7 +127,7 @@ func (c *cluster) overheads(ctx context.Context, w *watcher) error {
 			kind.memory = atMost(kind.memory.limit+12, kind.memory.text+", and 12 without the kernel's WireGuard")
 		}
 		add("memory", "MB", kind.memory, after.sum(func(p program) float64 { return p.memory }), after.String())
-		add("CPU of one core", "%", kind.cpu, 100*(after.sum(program.seconds)-before.sum(program.seconds))/after.at.Sub(before.at).Seconds(), "piccolo, Podman's service, conmon, aardvark-dns, and the checks with their own programs")
+		add("CPU of one core", "%", kind.cpu, 100*(after.sum(program.seconds)-before.sum(program.seconds))/after.at.Sub(before.at).Seconds(), "piccolo, Podman's service, conmon, aardvark-dns, and the health checks")
 		add("written to the card", "MB/day", atMost(20, "≤ 20 MB/day"), u.flash[0], "all its disks, the containers' logs included")
 		if err := a.clear(ctx); err != nil {
 			return err

@@ -127,7 +127,7 @@ func measureContainers(ctx context.Context, s *session, c *cluster) error {
 	}
 	defer w.close()
 	whole := newFigure(c, "container change → in REST", "s", atMost(1, "≤ 1 s"))
-	whole.note("from the call to Podman, whose own work is in it")
+	whole.note("measured from the call to Podman, so it includes Podman's time")
 	after := newFigure(c, "container change → in REST, after Podman's answer", "s", none)
 	after.note("the board waits 100 ms for further changes before it reports")
 	for i := range s.opts.runs {

@@ -108,7 +108,7 @@ func (c *cluster) supervise(ctx context.Context, r *report) {
 			}
 			missed[b] = 0
 			if err := c.again(ctx, b, r); err != nil && ctx.Err() == nil {
-				r.say("start the daemon of %s again: %v", b.Name, err)
+				r.say("cannot restart the daemon on %s: %v", b.Name, err)
 			}
 		}
 	}
@@ -129,7 +129,7 @@ func (c *cluster) again(ctx context.Context, b *board, r *report) error {
 func (c *cluster) dumpStacks(ctx context.Context, r *report) {
 	for _, b := range c.boards {
 		b.hold()
-		r.say("%s said last:\n%s", b.Name, b.LastWords(lastLines))
+		r.say("last output of %s:\n%s", b.Name, b.LastWords(lastLines))
 		_ = b.Signal(syscall.SIGCONT)
 		err := b.Signal(syscall.SIGQUIT)
 		if err == nil {

@@ -1,4 +1,3 @@
-// Chaos breaks a cluster in a lab, at random and for as long as it is told, while
-// clients go on using it, and watches that what Piccolo promises holds all the
-// time. docs/dev/testing.md says what it does and how to read what it says.
+// Command chaos injects random faults into a lab cluster while clients use it, and checks that Piccolo's guarantees hold.
+// See docs/dev/testing.md for the faults, the checks and the output.
 package main

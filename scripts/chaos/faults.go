@@ -66,7 +66,7 @@ func known(kinds []string) error {
 	}
 	for _, k := range kinds {
 		if !slices.Contains(names, k) {
-			return fmt.Errorf("%q is none of: %s", k, strings.Join(names, ", "))
+			return fmt.Errorf("invalid fault %q: must be one of %s", k, strings.Join(names, ", "))
 		}
 	}
 	return nil

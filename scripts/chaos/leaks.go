@@ -49,7 +49,7 @@ func (l *leaks) look(ctx context.Context, c *cluster, w *apiLoad, r *report) err
 			return err
 		}
 		var text []byte
-		if err := lab.Poll(ctx, returnLimit, "the metrics of "+b.Name+" come", func() (err error) {
+		if err := lab.Poll(ctx, returnLimit, "the metrics of "+b.Name+" are available", func() (err error) {
 			text, err = conn.Metrics(ctx)
 			return err
 		}); err != nil {
@@ -107,7 +107,7 @@ func readFigures(text []byte) (f figures, err error) {
 		delete(want, name)
 	}
 	if len(want) > 0 {
-		return f, fmt.Errorf("%d figures are missing", len(want))
+		return f, fmt.Errorf("%d metrics are missing", len(want))
 	}
 	return f, nil
 }

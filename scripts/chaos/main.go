@@ -32,9 +32,9 @@ type options struct {
 
 var (
 	// errViolated ends the program with 1 after the verdict.
-	errViolated = errors.New("a promise was broken")
+	errViolated = errors.New("a guarantee was violated")
 	// errStuck ends the rounds: the cluster does not come back.
-	errStuck = errors.New("the cluster does not come back")
+	errStuck = errors.New("the cluster did not recover")
 )
 
 func main() {
@@ -57,19 +57,19 @@ func main() {
 func parse(args []string, talk io.Writer) (o options, err error) {
 	f := flag.NewFlagSet("chaos", flag.ContinueOnError)
 	f.SetOutput(talk)
-	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo to break")
-	f.StringVar(&o.older, "older", "", "another piccolo, which every second board runs")
-	f.DurationVar(&o.time, "for", 3*time.Minute, "how long, the start of the cluster not counted")
-	f.Uint64Var(&o.seed, "seed", 0, "which faults and calls; another one each time where 0")
-	f.IntVar(&o.boards, "boards", 5, "how many, 3 to 10")
-	f.IntVar(&o.masters, "masters", 3, "how many of them: 1, 3 or 5")
-	f.IntVar(&o.clients, "clients", 2, "of each master, 1 to 20")
-	f.StringVar(&o.network, "switch", "tap", "of the lab: tap, which can delay packets, or bridge")
-	f.DurationVar(&o.within, "within", 3*time.Second, "after the end of faults every node is to be Ready again")
-	f.BoolVar(&o.keep, "keep", false, "keep the evidence also when every promise was kept")
-	f.BoolVar(&o.traffic, "traffic", true, "run an app, and make requests to it")
-	only := f.String("faults", "", "only these kinds, separated by commas; all where empty")
-	f.StringVar(&o.evidence, "evidence", "", "the directory for what shows a failure; a new one below the temporary directory where empty")
+	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo binary to test")
+	f.StringVar(&o.older, "older", "", "a different binary for every second board")
+	f.DurationVar(&o.time, "for", 3*time.Minute, "duration of the run, excluding startup")
+	f.Uint64Var(&o.seed, "seed", 0, "seed for faults and calls; 0 picks a random one")
+	f.IntVar(&o.boards, "boards", 5, "number of boards, 3 to 10")
+	f.IntVar(&o.masters, "masters", 3, "number of masters: 1, 3 or 5")
+	f.IntVar(&o.clients, "clients", 2, "clients per master, 1 to 20")
+	f.StringVar(&o.network, "switch", "tap", "the lab's switch: tap, which can delay packets, or bridge")
+	f.DurationVar(&o.within, "within", 3*time.Second, "time in which every node must be Ready after the faults end")
+	f.BoolVar(&o.keep, "keep", false, "keep the logs even if all checks pass")
+	f.BoolVar(&o.traffic, "traffic", true, "run an app and send requests to it")
+	only := f.String("faults", "", "comma-separated kinds of fault (default all)")
+	f.StringVar(&o.evidence, "evidence", "", "directory for the logs of a failed run (default a new temporary directory)")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -77,13 +77,13 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 	case f.NArg() > 0:
 		return o, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	case o.boards < maxFaults || o.boards > 10:
-		return o, fmt.Errorf("-boards: %d is not %d to 10", o.boards, maxFaults)
+		return o, fmt.Errorf("invalid -boards %d: must be %d to 10", o.boards, maxFaults)
 	case o.masters != 1 && o.masters != 3 && o.masters != 5 || o.masters > o.boards:
 		return o, fmt.Errorf("-masters: %d of %d boards: use 1, 3 or 5", o.masters, o.boards)
 	case o.clients < 1 || o.clients > 20:
-		return o, fmt.Errorf("-clients: %d is not 1 to 20", o.clients)
+		return o, fmt.Errorf("invalid -clients %d: must be 1 to 20", o.clients)
 	case o.time <= 0 || o.within <= 0:
-		return o, errors.New("-for and -within must be more than nothing")
+		return o, errors.New("-for and -within must be positive")
 	case o.network != "tap" && o.network != "bridge":
 		return o, fmt.Errorf("-switch: %q is neither tap nor bridge", o.network)
 	}
@@ -112,7 +112,7 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 // run breaks a cluster for as long as it is told, and says what came of it.
 func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if os.Geteuid() != 0 {
-		return errors.New("needs root, as the lab does (try sudo)")
+		return errors.New("needs root (try sudo)")
 	}
 	r := newReport(out, o.evidence)
 	r.say("seed %d, %s, %d boards with %d masters, load %.1f", o.seed, o.time, o.boards, o.masters, load())
@@ -124,9 +124,9 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	}()
 	if err := c.start(ctx, o); err != nil {
 		if len(c.boards) > 0 && ctx.Err() == nil {
-			err = errors.Join(err, r.keep(newHistory(), c, err.Error()), fmt.Errorf("what the boards said is in %s", o.evidence))
+			err = errors.Join(err, r.keep(newHistory(), c, err.Error()), fmt.Errorf("the boards' logs are in %s", o.evidence))
 		}
-		return fmt.Errorf("make a cluster: %w", err)
+		return fmt.Errorf("create the cluster: %w", err)
 	}
 	h := newHistory()
 	switch failed := harm(ctx, o, c, h, r); {
@@ -143,13 +143,13 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	fmt.Fprint(out, text)
 	if !ok || o.keep {
 		if err := r.keep(h, c, text); err != nil {
-			return fmt.Errorf("keep the evidence: %w", err)
+			return fmt.Errorf("save the logs: %w", err)
 		}
 	}
 	if ok {
 		return ctx.Err()
 	}
-	return fmt.Errorf("%w: the evidence is in %s", errViolated, o.evidence)
+	return fmt.Errorf("%w: the logs are in %s", errViolated, o.evidence)
 }
 
 // harm lets clients, watchers and faults loose on the cluster. Its error is what
@@ -178,7 +178,7 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 	defer callers.Wait()
 	defer hangUp()
 
-	r.say("the cluster stands; faults begin")
+	r.say("the cluster is up; injecting faults")
 	if _, err := w.allReady(ctx, time.Now(), startTime); err != nil {
 		return fmt.Errorf("before the first fault: %w", err)
 	}
@@ -207,11 +207,11 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 	if p != nil {
 		p.judge(ctx)
 	}
-	r.add("%d rounds, %d terms, %d false alarms (a node called NotReady that nothing was done to), %d join tokens", rounds, w.terms(), w.falseAlarms(), len(load.tokens))
+	r.add("%d rounds, %d terms, %d false alarms (NotReady without a fault), %d join tokens", rounds, w.terms(), w.falseAlarms(), len(load.tokens))
 	if err := load.last(ctx); errors.Is(err, errLost) {
 		r.violation("durability", "%v", err)
 	} else if err != nil {
-		return fmt.Errorf("read everything at the end: %w", err)
+		return fmt.Errorf("final read: %w", err)
 	}
 	return nil
 }

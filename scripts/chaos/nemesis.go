@@ -89,7 +89,7 @@ func (n *nemesis) heal(ctx context.Context, kinds []string, heals []func(context
 	}
 	for _, heal := range heals {
 		if err := heal(context.WithoutCancel(ctx)); err != nil {
-			return fmt.Errorf("end a fault: %w", err)
+			return fmt.Errorf("undo a fault: %w", err)
 		}
 	}
 	healed := time.Now()
@@ -103,7 +103,7 @@ func (n *nemesis) heal(ctx context.Context, kinds []string, heals []func(context
 		return ctx.Err()
 	}
 	if err != nil {
-		n.r.violation("return", "%s after the end of %v not every node is Ready again: %v", returnLimit, kinds, err)
+		n.r.violation("return", "not all nodes are Ready %s after %v ended: %v", returnLimit, kinds, err)
 		return errStuck
 	}
 	// Somebody may have been Ready only because nobody had noticed its fault yet.
@@ -112,7 +112,7 @@ func (n *nemesis) heal(ctx context.Context, kinds []string, heals []func(context
 	}
 	if n.w.unready(healed) != "" {
 		if at, err = n.w.allReady(ctx, healed, returnLimit); err != nil {
-			n.r.violation("return", "%s after the end of %v not every node is Ready again: %v", returnLimit, kinds, err)
+			n.r.violation("return", "not all nodes are Ready %s after %v ended: %v", returnLimit, kinds, err)
 			return errStuck
 		}
 	}
@@ -126,7 +126,7 @@ func (n *nemesis) heal(ctx context.Context, kinds []string, heals []func(context
 	case busy():
 		n.r.late(took, kinds)
 	default:
-		n.r.violation("return", "every node was Ready only %.1f s after the end of %v, not within %s (load %.1f)", took.Seconds(), kinds, n.within, load())
+		n.r.violation("return", "all nodes were Ready %.1f s after %v ended; the limit is %s (load %.1f)", took.Seconds(), kinds, n.within, load())
 	}
 	if n.traffic != nil {
 		n.traffic.served(ctx, kinds)

@@ -73,7 +73,7 @@ func (r *report) returned(kind string, took time.Duration) {
 // late notes a return that took longer than promised on a machine that is too busy
 // to tell whose fault that is.
 func (r *report) late(took time.Duration, kinds []string) {
-	r.say("late on a busy machine (load %.1f): every node was Ready %.1f s after the end of %v", load(), took.Seconds(), kinds)
+	r.say("slow recovery on a busy machine (load %.1f): all nodes were Ready %.1f s after %v ended", load(), took.Seconds(), kinds)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lateTimes++
@@ -81,7 +81,7 @@ func (r *report) late(took time.Duration, kinds []string) {
 
 // ended notes that a daemon has ended by itself.
 func (r *report) ended(b *board) {
-	r.say("the daemon of %s has ended by itself and is started again; it said last:\n%s", b.Name, b.LastWords(2))
+	r.say("the daemon on %s exited and will be restarted; its last output:\n%s", b.Name, b.LastWords(2))
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ends++
@@ -103,7 +103,7 @@ func (r *report) verdict() (text string, ok bool) {
 	for _, n := range r.counts {
 		total += n
 	}
-	fmt.Fprintf(&b, "\n%d faults, and how long after their end every master told that every node is Ready:\n", total)
+	fmt.Fprintf(&b, "\n%d faults, and the time from their end until every master reported all nodes Ready:\n", total)
 	for _, kind := range slices.Sorted(maps.Keys(r.counts)) {
 		took := slices.Sorted(slices.Values(r.returns[kind]))
 		fmt.Fprintf(&b, "  %4d %-28s", r.counts[kind], kind)
@@ -113,16 +113,16 @@ func (r *report) verdict() (text string, ok bool) {
 		b.WriteByte('\n')
 	}
 	if r.lateTimes > 0 {
-		fmt.Fprintf(&b, "%d of these were late, which is not held against piccolo: the machine had more than %d times as much to do as it has cores\n", r.lateTimes, busyLoad)
+		fmt.Fprintf(&b, "%d slow recoveries are not counted as violations, because the load exceeded %d per CPU\n", r.lateTimes, busyLoad)
 	}
 	if r.ends > 0 {
-		fmt.Fprintf(&b, "%d times a daemon ended by itself and was started again\n", r.ends)
+		fmt.Fprintf(&b, "%d daemons exited unexpectedly and were restarted\n", r.ends)
 	}
 	for _, n := range r.notes {
 		fmt.Fprintf(&b, "%s\n", n)
 	}
 	if len(r.violations) == 0 {
-		b.WriteString("verdict: every promise was kept\n")
+		b.WriteString("verdict: all checks passed\n")
 		return b.String(), true
 	}
 	fmt.Fprintf(&b, "verdict: %d violations\n", len(r.violations))
@@ -142,7 +142,7 @@ func (r *report) judge(h *history) {
 		case porcupine.Ok:
 			decided++
 		case porcupine.Unknown:
-			r.add("not decided within %s: the history of %s, %d calls", checkTime, v.key, v.ops)
+			r.add("check timed out after %s: the history of %s, %d calls", checkTime, v.key, v.ops)
 		case porcupine.Illegal:
 			path := filepath.Join(r.dir, "history-"+strings.ReplaceAll(v.key, "/", "-")+".html")
 			err := os.MkdirAll(r.dir, 0o700)
@@ -152,7 +152,7 @@ func (r *report) judge(h *history) {
 			if err != nil {
 				r.say("draw the history of %s: %v", v.key, err)
 			}
-			r.violation("linearizability", "the history of %s cannot be explained: see %s", v.key, path)
+			r.violation("linearizability", "the history of %s is not linearizable: see %s", v.key, path)
 		}
 	}
 	r.add("linearizable: the histories of %d keys", decided)

@@ -94,10 +94,10 @@ func (q *requests) judge(what string, r *report) {
 		}
 		outage := end.Sub(q.made[first].at)
 		longest = max(longest, outage)
-		r.note("%s: %d requests failed from %s on, for %.1f s: %v", what, i-first, q.made[first].at.UTC().Format("15:04:05.000"), outage.Seconds(), q.made[i-1].err)
+		r.note("%s: %d requests failed starting at %s, for %.1f s: %v", what, i-first, q.made[first].at.UTC().Format("15:04:05.000"), outage.Seconds(), q.made[i-1].err)
 		i-- // the next one is looked at by itself
 	}
-	r.add("requests at %s: %d, %d failed, %.1f s out of reach at most", what, len(q.made), failed, longest.Seconds())
+	r.add("requests at %s: %d, %d failed, longest outage %.1f s", what, len(q.made), failed, longest.Seconds())
 }
 
 // deploy returns when the app runs, and the cluster has an address.
@@ -123,7 +123,7 @@ func (p *traffic) deploy(ctx context.Context) error {
 	if err := conn.AddAddress(ctx, sharedAddress); err != nil {
 		return err
 	}
-	return lab.Poll(ctx, startTime, "the shop runs", func() error {
+	return lab.Poll(ctx, startTime, "the app is running", func() error {
 		app, err := conn.App(ctx, read.App.Name)
 		if err == nil && app.Value.State != workload.AppRunning {
 			err = fmt.Errorf("it is %s: %s", app.Value.State, app.Value.Reason)
@@ -174,7 +174,7 @@ func (p *traffic) request(ctx context.Context, at string) error {
 // served holds that every board and the address lead to the shop, once all boards are back.
 func (p *traffic) served(ctx context.Context, kinds []string) {
 	for _, at := range append(p.addresses(), sharedAddress) {
-		if err := lab.Poll(ctx, serveTime, at+" leads to the shop", func() error { return p.request(ctx, at) }); err != nil && ctx.Err() == nil {
+		if err := lab.Poll(ctx, serveTime, at+" routes to the app", func() error { return p.request(ctx, at) }); err != nil && ctx.Err() == nil {
 			p.r.violation("network", "after %v: %v", kinds, err)
 		}
 	}
@@ -189,7 +189,7 @@ func (p *traffic) addresses() (out []string) {
 
 // judge tells how people fared, and the app's own clients.
 func (p *traffic) judge(ctx context.Context) {
-	p.ports.judge("the ports of boards to which nothing was done", p.r)
+	p.ports.judge("the ports of boards without a fault", p.r)
 	p.address.judge("the cluster's address", p.r)
 	const sum = `podman logs $(podman ps -q --filter label=io.piccolo.service=client) 2>&1 |
 		awk '{for (i = 1; i <= NF; i++) if (split($i, f, "=") == 2) n[f[1]] += f[2]} END {print n["good"] + 0, n["bad"] + 0}'`
@@ -198,7 +198,7 @@ func (p *traffic) judge(ctx context.Context) {
 		out, err := p.c.lab.Run(ctx, nil, "exec", b.Name, "--", "sh", "-c", sum)
 		var g, f int
 		if _, scanned := fmt.Sscan(out, &g, &f); err != nil || scanned != nil {
-			p.r.note("the requests by name of %s are not known: %v %v", b.Name, err, scanned)
+			p.r.note("cannot count the requests by name on %s: %v %v", b.Name, err, scanned)
 		}
 		good, bad = good+g, bad+f
 	}

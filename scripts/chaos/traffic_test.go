@@ -26,7 +26,7 @@ func TestOutages(t *testing.T) {
 	}
 	r := newReport(io.Discard, "")
 	q.judge("the port", r)
-	if want := []string{"requests at the port: 8, 4 failed, 0.2 s out of reach at most"}; !slices.Equal(r.notes, want) || len(r.log) != 3 {
+	if want := []string{"requests at the port: 8, 4 failed, longest outage 0.2 s"}; !slices.Equal(r.notes, want) || len(r.log) != 3 {
 		t.Errorf("%q, want %q; %q", r.notes, want, r.log)
 	}
 }

@@ -160,14 +160,14 @@ func (w *watchers) take(master string, c feed.Change) error {
 // judge holds one change against the table of states.
 func (w *watchers) judge(master string, old, n topology.Node) {
 	if (n.Status == topology.StatusReady) != (len(n.Reasons) == 0) && (n.Status == topology.StatusReady || n.Status == topology.StatusNotReady) {
-		w.r.violation("states", "%s tells that %s is %s with reasons %q", master, n.Name, n.Status, n.Reasons)
+		w.r.violation("states", "%s reports that %s is %s with reasons %q", master, n.Name, n.Status, n.Reasons)
 	}
 	if old.Status == n.Status {
 		return
 	}
-	w.r.note("%s tells: %s %s → %s %s", master, n.Name, old.Status, n.Status, n.Reasons)
+	w.r.note("%s reports: %s %s → %s %s", master, n.Name, old.Status, n.Status, n.Reasons)
 	if !w.moves[[2]topology.NodeStatus{old.Status, n.Status}] {
-		w.r.violation("states", "%s tells that %s went from %s to %s, which the table does not have", master, n.Name, old.Status, n.Status)
+		w.r.violation("states", "%s reports that %s went from %s to %s, which is not a valid transition", master, n.Name, old.Status, n.Status)
 	}
 	if n.Status != topology.StatusNotReady {
 		return
@@ -175,7 +175,7 @@ func (w *watchers) judge(master string, old, n topology.Node) {
 	l := lostAt{n.Name, n.StatusSince.UnixNano()}
 	if !w.losses[l] && !w.touched[n.Name] {
 		w.alarms[n.Name]++
-		w.r.note("false alarm: nothing is done to %s", n.Name)
+		w.r.note("false alarm: %s has no fault", n.Name)
 	}
 	w.losses[l] = true
 }
@@ -221,13 +221,13 @@ func (w *watchers) unready(since time.Time) string {
 	var missing []string
 	for _, b := range w.c.boards {
 		if !w.online[b.Name].After(since) {
-			missing = append(missing, b.Name+" does not say that it is attached")
+			missing = append(missing, b.Name+" is not attached to a master")
 		}
 	}
 	for _, master := range slices.Sorted(maps.Keys(w.views)) {
 		v := w.views[master]
 		if !v.live {
-			missing = append(missing, master+" tells nothing")
+			missing = append(missing, master+" has no watch stream")
 			continue
 		}
 		ready := 0
@@ -235,7 +235,7 @@ func (w *watchers) unready(since time.Time) string {
 			if n.Status == topology.StatusReady {
 				ready++
 			} else {
-				missing = append(missing, fmt.Sprintf("%s tells that %s is %s %s", master, n.Name, n.Status, n.Reasons))
+				missing = append(missing, fmt.Sprintf("%s reports that %s is %s %s", master, n.Name, n.Status, n.Reasons))
 			}
 		}
 		if ready < len(w.c.boards) && len(v.nodes) != len(w.c.boards) {
@@ -302,9 +302,9 @@ func (w *watchers) leads(by string, term uint64, leader string) {
 	switch known, ok := w.leaders[term]; {
 	case !ok:
 		w.leaders[term] = leader
-		w.r.note("%s leads in term %d, as %s knows", leader, term, by)
+		w.r.note("%s is the leader of term %d, according to %s", leader, term, by)
 	case known != leader:
-		w.r.violation("terms", "in term %d both %s and %s lead, as %s knows", term, known, leader, by)
+		w.r.violation("terms", "term %d has two leaders, %s and %s, according to %s", term, known, leader, by)
 	}
 }
 

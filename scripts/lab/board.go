@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// The two values of a process argument that are no program's name.
+// Special values for a process argument.
 const (
 	Piccolo    = "piccolo" // the daemon, not the commands that run beside it
 	WholeBoard = "all"     // for Freeze and Thaw
@@ -24,10 +24,10 @@ func (b *Board) TryExec(ctx context.Context, command ...string) (string, error) 
 	return b.lab.Run(ctx, nil, append([]string{"exec", b.Name, "--"}, command...)...)
 }
 
-// Do runs a command on the board and returns all that it said, whatever its exit code.
+// Do runs a command on the board and returns its output and exit code.
 func (b *Board) Do(command ...string) Output { b.lab.t.Helper(); return b.DoWith("", command...) }
 
-// DoWith is Do with a text on the command's standard input.
+// DoWith is like Do, with the given standard input.
 func (b *Board) DoWith(stdin string, command ...string) Output {
 	b.lab.t.Helper()
 	o, err := b.lab.Output(b.lab.t.Context(), strings.NewReader(stdin), append([]string{"exec", b.Name, "--"}, command...)...)
@@ -37,7 +37,7 @@ func (b *Board) DoWith(stdin string, command ...string) Output {
 	return o
 }
 
-// Exec is TryExec for a command that must succeed.
+// Exec runs a command that must succeed and returns its standard output.
 func (b *Board) Exec(command ...string) string {
 	b.lab.t.Helper()
 	return b.lab.mustRun(append([]string{"exec", b.Name, "--"}, command...)...)
@@ -52,13 +52,13 @@ func (b *Board) WriteFile(path, content string) {
 	}
 }
 
-// Spawn starts a command that goes on without the test; its output goes to the console.
+// Spawn starts a command in the background. Its output goes to the console.
 func (b *Board) Spawn(command ...string) {
 	b.lab.t.Helper()
 	b.lab.mustRun(append([]string{"exec", "-d", b.Name, "--"}, command...)...)
 }
 
-// Console is what the board's init and spawned commands have written since the lab began.
+// Console returns the output of the board's init and spawned commands since the lab started.
 func (b *Board) Console() string { b.lab.t.Helper(); return b.stateFile("console.log") }
 
 // stateFile reads one of the board's files in the lab's directory, which spares a test that polls the start of the script.
@@ -71,7 +71,7 @@ func (b *Board) stateFile(name string) string {
 	return string(text)
 }
 
-// InitPID is the pid of the board's init as this machine sees it.
+// InitPID returns the host PID of the board's init. It is not meaningful for an arm64 board.
 func (b *Board) InitPID() int {
 	b.lab.t.Helper()
 	pid, err := strconv.Atoi(strings.TrimSpace(b.stateFile("init.pid")))
@@ -93,31 +93,31 @@ func (b *Board) SetAddress(ip string) { b.lab.t.Helper(); b.lab.mustRun("address
 // Start boots a board that is off.
 func (b *Board) Start() { b.lab.t.Helper(); b.lab.mustRun("start", b.Name) }
 
-// Stop shuts it down in order.
+// Stop shuts the board down cleanly.
 func (b *Board) Stop() { b.lab.t.Helper(); b.lab.mustRun("stop", b.Name) }
 
 // Reboot is Stop and Start.
 func (b *Board) Reboot() { b.lab.t.Helper(); b.lab.mustRun("reboot", b.Name) }
 
-// PowerCut ends every process at once and loses what was not synced to its disks.
+// PowerCut kills every process and discards unsynced writes.
 func (b *Board) PowerCut() { b.lab.t.Helper(); b.lab.mustRun("power-cut", b.Name) }
 
-// Freeze stops a process by its program's name, or the WholeBoard.
+// Freeze suspends the process with this program name, or the WholeBoard.
 func (b *Board) Freeze(process string) { b.lab.t.Helper(); b.lab.mustRun("freeze", b.Name, process) }
 
-// Thaw lets it go on.
+// Thaw undoes Freeze.
 func (b *Board) Thaw(process string) { b.lab.t.Helper(); b.lab.mustRun("thaw", b.Name, process) }
 
-// Kill is kill -9 of a process by its program's name.
+// Kill sends SIGKILL to the process with this program name.
 func (b *Board) Kill(process string) { b.lab.t.Helper(); b.lab.mustRun("kill", b.Name, process) }
 
-// StopPodman takes the board's Podman service away; containers live on.
+// StopPodman stops the board's Podman service. Containers keep running.
 func (b *Board) StopPodman() { b.lab.t.Helper(); b.lab.mustRun("podman", b.Name, "stop") }
 
-// StartPodman brings it back.
+// StartPodman starts the board's Podman service.
 func (b *Board) StartPodman() { b.lab.t.Helper(); b.lab.mustRun("podman", b.Name, "start") }
 
-// Containers runs the first n, 1 to 3, of web (port 8080, health check, restarts), sensor and worker.
+// Containers loads the test images and runs the first n, 0 to 3, of web (port 8080, with a health check), sensor and worker.
 func (b *Board) Containers(n int) {
 	b.lab.t.Helper()
 	b.lab.mustRun("containers", b.Name, strconv.Itoa(n))
@@ -126,8 +126,8 @@ func (b *Board) Containers(n int) {
 // Load loads the test images. An arm64 board gets only localhost/web:1.
 func (b *Board) Load() { b.lab.t.Helper(); b.lab.mustRun("load", b.Name) }
 
-// Clock moves the wall clock that the board's piccolo sees, until that ends. On an arm64 board it moves the kernel's
-// clock, also for later boots, and the board may be off.
+// Clock shifts the wall clock of the board's daemon until it exits. On an arm64 board it shifts the kernel's clock, also for
+// later boots, and the board may be off.
 func (b *Board) Clock(offset time.Duration) {
 	b.lab.t.Helper()
 	b.lab.mustRun("clock", b.Name, offset.String())
@@ -136,17 +136,17 @@ func (b *Board) Clock(offset time.Duration) {
 // Unplug pulls the board's network cable.
 func (b *Board) Unplug() { b.lab.t.Helper(); b.lab.mustRun("unplug", b.Name) }
 
-// Plug puts it back.
+// Plug reconnects the board's network cable.
 func (b *Board) Plug() { b.lab.t.Helper(); b.lab.mustRun("plug", b.Name) }
 
-// Loss loses this share, in percent, of the board's packets in each direction; 0 ends it.
+// Loss drops this percentage of the board's packets in each direction. Pass 0 to stop.
 func (b *Board) Loss(percent float64) {
 	b.lab.t.Helper()
 	b.lab.mustRun("loss", b.Name, strconv.FormatFloat(percent, 'f', 2, 64))
 }
 
-// Delay makes the board's packets late, in each direction, by latency to latency+jitter in whole milliseconds; 0
-// ends it. Only with Options.Switch "tap".
+// Delay delays the board's packets in each direction by latency plus up to jitter, in whole milliseconds. Pass 0 to stop. It
+// requires the "tap" switch.
 func (b *Board) Delay(latency, jitter time.Duration) {
 	b.lab.t.Helper()
 	b.lab.mustRun("delay", b.Name, fmt.Sprint(latency.Milliseconds()), fmt.Sprint(jitter.Milliseconds()))

@@ -18,17 +18,14 @@ import (
 // a thread can wait there for its turn.
 const stepTries = 2000
 
-// StepClock moves the wall clock of one process, for itself alone, to this
-// machine's time plus ahead; 0 puts it right again. Time that only grows, and the
-// clocks of all other processes, stay. The process is stopped for a moment.
+// StepClock sets the wall clock of one process to this machine's time plus ahead; 0 resets it. The monotonic clock and
+// other processes are not affected. The process is suspended briefly.
 //
-// A program asks the kernel's vDSO what time it is, a library in memory of which
-// each process can have a copy of its own. StepClock writes another clock_gettime
-// over it: one that asks by a system call, and adds to the wall clock. It knows
-// only the machine code of amd64.
+// It overwrites clock_gettime in the process's private copy of the vDSO with code that makes the system call and adds
+// the offset. It supports only amd64.
 func StepClock(pid int, ahead time.Duration) error {
 	if runtime.GOARCH != "amd64" {
-		return fmt.Errorf("step the clock of process %d: on %s it is not known how", pid, runtime.GOARCH)
+		return fmt.Errorf("step the clock of process %d: not supported on %s", pid, runtime.GOARCH)
 	}
 	if err := stepClock(pid, ahead); err != nil {
 		return fmt.Errorf("step the clock of process %d: %w", pid, err)
@@ -48,7 +45,7 @@ func stepClock(pid int, ahead time.Duration) (err error) {
 	}
 	code := clockCode(ahead)
 	if uint64(len(code)) > size {
-		return fmt.Errorf("its clock_gettime has only %d bytes", size)
+		return fmt.Errorf("clock_gettime is too small to patch: %d bytes", size)
 	}
 	now := make([]byte, len(code))
 	if _, err := memory.ReadAt(now, int64(at)); err != nil {
@@ -69,7 +66,7 @@ func stepClock(pid int, ahead time.Duration) (err error) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	return errors.New("it never stopped outside of clock_gettime")
+	return errors.New("cannot suspend the process outside clock_gettime")
 }
 
 // offsetAt is where the seconds lie in clockCode.
@@ -108,15 +105,15 @@ func findClock(pid int, memory *os.File) (at, size uint64, err error) {
 		}
 		image := make([]byte, to-from)
 		if _, err := memory.ReadAt(image, int64(from)); err != nil {
-			return 0, 0, fmt.Errorf("read its vDSO: %w", err)
+			return 0, 0, fmt.Errorf("read the vDSO: %w", err)
 		}
 		library, err := elf.NewFile(bytes.NewReader(image))
 		if err != nil {
-			return 0, 0, fmt.Errorf("read its vDSO: %w", err)
+			return 0, 0, fmt.Errorf("read the vDSO: %w", err)
 		}
 		symbols, err := library.DynamicSymbols()
 		if err != nil {
-			return 0, 0, fmt.Errorf("read its vDSO: %w", err)
+			return 0, 0, fmt.Errorf("read the vDSO: %w", err)
 		}
 		for _, s := range symbols {
 			if s.Name == "__vdso_clock_gettime" {
@@ -124,7 +121,7 @@ func findClock(pid int, memory *os.File) (at, size uint64, err error) {
 			}
 		}
 	}
-	return 0, 0, errors.New("it has no vDSO with a clock_gettime")
+	return 0, 0, errors.New("clock_gettime not found in the vDSO")
 }
 
 // inside reports whether a thread of a stopped process is in that code, or has

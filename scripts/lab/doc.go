@@ -1,5 +1,6 @@
-// Package lab drives the lab of scripts/lab: boards as network, process and mount namespaces of this machine, each with
-// a real Podman. Everything calls the script `lab`, which docs/dev/lab.md describes, so that tests, programs and people use
-// the same boards. Script is that call. All the rest is for tests, behind the build tag "lab" because it needs root and
-// the packages of `scripts/deps lab rootfs`.
+// Package lab runs boards on this machine. Each board has its own network, process and mount namespaces and a real Podman.
+// Everything goes through the script scripts/lab/lab, which docs/dev/lab.md describes.
+//
+// Programs use Script and Cluster. Tests use Lab and Board, which need the build tag "lab", root, and the packages of
+// `scripts/deps lab rootfs`.
 package lab

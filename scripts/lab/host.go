@@ -17,17 +17,16 @@ import (
 )
 
 const (
-	// FirstAddress is what a lab gives to its first board.
+	// FirstAddress is the address of a lab's first board.
 	FirstAddress = "10.77.0.11"
 	// pollPause lies between two looks of Poll.
 	pollPause = 20 * time.Millisecond
 )
 
-// ErrOff: a board has no power.
+// ErrOff means that a board is powered off.
 var ErrOff = errors.New("the board is off")
 
-// Host is one board of a lab, seen from this machine: its files through /proc/PID/root, and its processes by their
-// pids here. Its API is asked over its own socket, so that no fault of the network comes between.
+// Host is a board as seen from this machine. Its API is called through its Unix socket, which network faults do not affect.
 type Host struct {
 	Name, Address string
 	// Link is the link profile that the daemon starts with. Empty selects the default.
@@ -40,7 +39,7 @@ type Host struct {
 	api *client.HTTP // nil before the first call
 }
 
-// Init is the pid of the board's init, here; ErrOff while it has none.
+// Init returns the host PID of the board's init, or ErrOff.
 func (h *Host) Init() (int, error) {
 	text, err := os.ReadFile(filepath.Join(h.dir, "init.pid"))
 	if err != nil {
@@ -49,7 +48,7 @@ func (h *Host) Init() (int, error) {
 	return strconv.Atoi(strings.TrimSpace(string(text)))
 }
 
-// Client talks to the board's daemon. A board that was started again has another socket.
+// Client returns an API client for the board's daemon. Call it again after the board has rebooted.
 func (h *Host) Client() (*client.HTTP, error) {
 	pid, err := h.Init()
 	if err != nil {
@@ -68,7 +67,7 @@ func (h *Host) Client() (*client.HTTP, error) {
 	return h.api, err
 }
 
-// Close ends the connection of Client.
+// Close closes the connection opened by Client.
 func (h *Host) Close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -77,7 +76,7 @@ func (h *Host) Close() {
 	}
 }
 
-// Daemon is the pid of the board's piccolo daemon, 0 if there is none.
+// Daemon returns the host PID of the board's piccolo daemon, or 0 if there is none.
 func (h *Host) Daemon() (int, error) {
 	init, err := h.Init()
 	if err != nil {
@@ -86,7 +85,7 @@ func (h *Host) Daemon() (int, error) {
 	return Daemon(init)
 }
 
-// Signal reaches the daemon if there is one.
+// Signal sends s to the daemon, if it is running.
 func (h *Host) Signal(s syscall.Signal) error {
 	pid, err := h.Daemon()
 	if err != nil || pid == 0 {
@@ -97,28 +96,28 @@ func (h *Host) Signal(s syscall.Signal) error {
 
 // DaemonEnded waits until no daemon runs.
 func (h *Host) DaemonEnded(ctx context.Context) error {
-	return Poll(ctx, time.Minute, "the daemon of "+h.Name+" has ended", func() error {
+	return Poll(ctx, time.Minute, "the daemon of "+h.Name+" has exited", func() error {
 		pid, err := h.Daemon()
 		if err == nil && pid != 0 {
-			err = fmt.Errorf("process %d runs", pid)
+			err = fmt.Errorf("process %d is still running", pid)
 		}
 		return err
 	})
 }
 
-// Console is what the board's processes have written since the lab began, without the lines that hold a token.
+// Console returns the output of the board's processes since the lab started. Lines that contain a token are redacted.
 func (h *Host) Console() (string, error) {
 	text, err := os.ReadFile(filepath.Join(h.dir, "console.log"))
 	lines := strings.Split(string(text), "\n")
 	for i, l := range lines {
 		if strings.Contains(l, "pic1.") || strings.Contains(l, "pica.") {
-			lines[i] = "(a line with a token)"
+			lines[i] = "(redacted: contains a token)"
 		}
 	}
 	return strings.Join(lines, "\n"), err
 }
 
-// LastWords is how Console ends.
+// LastWords returns the last lines of Console.
 func (h *Host) LastWords(lines int) string {
 	text, err := h.Console()
 	if err != nil {
@@ -128,7 +127,7 @@ func (h *Host) LastWords(lines int) string {
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// NodeReady waits until the host says that a node of its cluster is Ready.
+// NodeReady waits until the host reports the named node as Ready.
 func (h *Host) NodeReady(ctx context.Context, limit time.Duration, name string) error {
 	return Poll(ctx, limit, name+" is Ready", func() error {
 		conn, err := h.Client()
@@ -143,7 +142,7 @@ func (h *Host) NodeReady(ctx context.Context, limit time.Duration, name string) 
 	})
 }
 
-// MastersVote waits until so many masters of the host's cluster have a vote. Of two, the second never gets one.
+// MastersVote waits until the host's cluster has this many voting masters. A cluster of two masters has only one voter.
 func (h *Host) MastersVote(ctx context.Context, limit time.Duration, masters int) error {
 	return Poll(ctx, limit, fmt.Sprintf("%d masters vote", masters), func() error {
 		conn, err := h.Client()
@@ -158,13 +157,13 @@ func (h *Host) MastersVote(ctx context.Context, limit time.Duration, masters int
 			}
 		}
 		if err == nil && voters != masters {
-			err = fmt.Errorf("%d vote", voters)
+			err = fmt.Errorf("found %d voters", voters)
 		}
 		return err
 	})
 }
 
-// Poll tries until it succeeds, with a deadline: for what has no event outside the cluster.
+// Poll calls try until it succeeds or the limit expires. what describes the condition in the error.
 func Poll(ctx context.Context, limit time.Duration, what string, try func() error) error {
 	return poll(ctx, limit, what, func(time.Duration) time.Duration { return pollPause }, try)
 }
@@ -178,7 +177,7 @@ func poll(ctx context.Context, limit time.Duration, what string, pause func(time
 			return nil
 		}
 		if left := time.Until(end); left <= 0 || Sleep(ctx, min(pause(time.Since(began)), left)) != nil {
-			return fmt.Errorf("wait until %s: not within %s: %w", what, limit, err)
+			return fmt.Errorf("timed out after %s waiting until %s: %w", limit, what, err)
 		}
 	}
 }

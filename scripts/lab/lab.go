@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// Options say what kind of boards to start. The zero value is boards of this machine's system on a bridge.
+// Options selects the kind of boards. The zero value uses this machine's system and a bridge.
 type Options struct {
 	Base   string // "host" (default), "bookworm", "trixie", "firewalls", "bookworm-ssh", "trixie-ssh" or "arm64"
 	Switch string // "bridge" (default), or "tap", which can delay
@@ -32,7 +32,7 @@ func (o Options) args() []string {
 	return args
 }
 
-// Lab is a lab of one test. Unless said otherwise a method that fails ends the test.
+// Lab belongs to one test. Unless documented otherwise, a method that fails stops the test.
 type Lab struct {
 	Script
 	t      testing.TB
@@ -50,7 +50,7 @@ const owner = "test"
 
 var labs atomic.Int64
 
-// Up starts a lab that ends with the test. The piccolo binary of PICCOLO_BIN, or else bin/piccolo, is on its boards.
+// Up starts a lab and removes it when the test ends. The boards get the binary in $PICCOLO_BIN, or else bin/piccolo.
 func Up(t testing.TB, boards int, o Options) *Lab {
 	t.Helper()
 	l := New(t)
@@ -61,7 +61,7 @@ func Up(t testing.TB, boards int, o Options) *Lab {
 	return l
 }
 
-// New names a lab for the test without starting it; it ends with the test anyway.
+// New returns a lab that has not been started. It is removed when the test ends.
 func New(t testing.TB) *Lab {
 	t.Helper()
 	script, err := Find()
@@ -85,7 +85,7 @@ func (l *Lab) mustRun(args ...string) string {
 	return out
 }
 
-// Down ends the lab; a second time it does nothing. A cleanup may call it: it outlives the test's context.
+// Down removes the lab. It is idempotent and may be called from a cleanup function.
 func (l *Lab) Down() {
 	l.t.Helper()
 	if _, err := l.Run(context.Background(), nil, "down"); err != nil {
@@ -93,13 +93,13 @@ func (l *Lab) Down() {
 	}
 }
 
-// Board is board number n, from 1.
+// Board returns board number n, counting from 1.
 func (l *Lab) Board(n int) *Board { return l.boards[n-1] }
 
-// Switch is the host of its own beside the boards, at 10.77.0.1, with this machine's files. Only its Exec methods work.
+// Switch returns the host at 10.77.0.1, which shares this machine's files. It supports only the methods that run commands.
 func (l *Lab) Switch() *Board { return &Board{Name: "switch", lab: l} }
 
-// With is the same lab for a subtest: what fails there fails t. It still ends with the test that started it.
+// With returns the same lab, but reports failures to the subtest t.
 func (l *Lab) With(t testing.TB) *Lab {
 	sub := &Lab{t: t, Script: l.Script}
 	for _, b := range l.boards {
@@ -108,7 +108,7 @@ func (l *Lab) With(t testing.TB) *Lab {
 	return sub
 }
 
-// Boards are all boards in their order.
+// Boards returns all boards in order.
 func (l *Lab) Boards() []*Board { return l.boards }
 
 // Add starts one more board.
@@ -119,19 +119,19 @@ func (l *Lab) Add(o Options) *Board {
 	return b
 }
 
-// Cut lets no packet pass between two boards.
+// Cut drops all packets between two boards.
 func (l *Lab) Cut(a, b *Board) {
 	l.t.Helper()
 	l.mustRun("cut", a.Name, b.Name)
 }
 
-// CutOneWay lets no packet pass from one board to the other.
+// CutOneWay drops the packets from one board to the other.
 func (l *Lab) CutOneWay(from, to *Board) {
 	l.t.Helper()
 	l.mustRun("cut", from.Name, to.Name, "--one-way")
 }
 
-// Behind puts boards behind a router of their own: nobody reaches them from outside.
+// Behind puts boards behind their own NAT router, so that they are unreachable from outside.
 func (l *Lab) Behind(boards ...*Board) {
 	l.t.Helper()
 	l.mustRun("behind", names(boards))
@@ -146,13 +146,13 @@ func names(boards []*Board) string {
 	return strings.Join(out, ",")
 }
 
-// BehindMobile is Behind for a mobile link: it also changes ports, and loses packets.
+// BehindMobile is like Behind, but the router also changes ports and drops packets.
 func (l *Lab) BehindMobile(boards ...*Board) {
 	l.t.Helper()
 	l.mustRun("behind", names(boards), "--mobile")
 }
 
-// Heal ends every cut, loss and delay.
+// Heal removes every cut, packet loss and delay.
 func (l *Lab) Heal() {
 	l.t.Helper()
 	l.mustRun("heal")

@@ -79,10 +79,10 @@ func TestRefusals(t *testing.T) {
 		code int
 		says string
 	}{
-		{"fly", 2, `no command "fly"`},
-		{"up 3", 4, "stands already"},
-		{"start 9", 3, "there are: board1 board2"},
-		{"start ../../x", 3, "no board"},
+		{"fly", 2, `unknown command "fly"`},
+		{"up 3", 4, "already exists"},
+		{"start 9", 3, "available: board1 board2"},
+		{"start ../../x", 3, "unknown board"},
 		{"start", 2, "usage: lab start B"},
 		{"exec 1", 2, "usage: lab exec"},
 		{"kill 1", 3, `no process "piccolo" runs on board1`},
@@ -94,8 +94,8 @@ func TestRefusals(t *testing.T) {
 		{"address 1 10.78.0.1", 2, "10.77.0.2 to 10.77.0.254"},
 		{"address 1 10.77.0.12", 4, "board2 has the address"},
 		{"containers 1 4", 2, "0 to 3"},
-		{"add --base arch", 2, `no base "arch"`},
-		{"add --base", 2, "lacks its value"},
+		{"add --base arch", 2, `unknown base "arch"`},
+		{"add --base", 2, "is missing its value"},
 	} {
 		_, err := l.Run(t.Context(), nil, strings.Fields(test.args)...)
 		if exitCode(err) != test.code {

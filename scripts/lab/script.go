@@ -27,17 +27,17 @@ const (
 	maxSaid = 2000
 )
 
-// Script calls the script `lab` for one lab. It needs no build tag: programs use it as tests do.
+// Script runs scripts/lab/lab for one lab.
 type Script struct {
 	// Path of the script.
 	Path string
 	// Name of the lab.
 	Name string
-	// Binary is the piccolo that boards get when they boot: that of PICCOLO_BIN, or else bin/piccolo, where empty.
+	// Binary is copied to each board at boot. The default is $PICCOLO_BIN, or else bin/piccolo.
 	Binary string
 }
 
-// Find returns the script of the project that the working directory lies in. It names no lab.
+// Find locates the script in the repository that contains the working directory. The result has no Name yet.
 func Find() (Script, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -49,21 +49,21 @@ func Find() (Script, error) {
 			return Script{Path: path}, nil
 		}
 	}
-	return Script{}, errors.New("find the lab: no directory above this one has scripts/lab/lab: run this inside the project")
+	return Script{}, errors.New("scripts/lab/lab not found: run this inside the project")
 }
 
-// Own is the script for lab number n of this process, which EndOrphans of the same owner ends when this process no
-// longer can. The owner is a word of a-z.
+// Own returns the Script for lab number n of this process. If the process dies, EndOrphans with the same owner removes the
+// lab. The owner must consist of the letters a-z.
 func (s Script) Own(owner string, n int64) Script {
 	s.Name = fmt.Sprintf("%s-%d-%d", owner, os.Getpid(), n)
 	return s
 }
 
-// EndOrphans takes down the owner's labs whose processes were killed before they could.
+// EndOrphans removes the owner's labs whose processes no longer exist.
 func (s Script) EndOrphans(ctx context.Context, owner string) error {
 	dirs, err := filepath.Glob(filepath.Join(labsDir, owner+"-*"))
 	if err != nil {
-		return fmt.Errorf("look for labs of %s: %w", owner, err)
+		return fmt.Errorf("list labs of %s: %w", owner, err)
 	}
 	for _, dir := range dirs {
 		s.Name = filepath.Base(dir)
@@ -71,7 +71,7 @@ func (s Script) EndOrphans(ctx context.Context, owner string) error {
 			continue
 		}
 		if _, err := s.Run(ctx, nil, "down"); err != nil {
-			return fmt.Errorf("end the lab %s of a process that is gone: %w", s.Name, err)
+			return fmt.Errorf("remove orphaned lab %s: %w", s.Name, err)
 		}
 	}
 	return nil
@@ -89,12 +89,12 @@ func orphaned(name, owner string) bool {
 // Dir is the lab's state directory.
 func (s Script) Dir() string { return filepath.Join(labsDir, s.Name) }
 
-// Process is the pid, here, of the process on a board that runs a program with one of these first arguments, 0 if there
-// is none. The board is the one whose init has the pid init here.
+// Process returns the host PID of the process on a board that runs program with one of the given first arguments, or 0 if
+// there is none. init is the host PID of the board's init.
 func Process(init int, program string, arguments ...string) (int, error) {
 	board, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", init))
 	if err != nil {
-		return 0, fmt.Errorf("look for %s on a board: %w", program, err)
+		return 0, fmt.Errorf("find %s on a board: %w", program, err)
 	}
 	dirs, err := filepath.Glob("/proc/[0-9]*")
 	if err != nil {
@@ -117,10 +117,10 @@ func Process(init int, program string, arguments ...string) (int, error) {
 	return 0, nil
 }
 
-// Daemon is Process for a board's piccolo daemon.
+// Daemon returns the host PID of a board's piccolo daemon, or 0 if there is none.
 func Daemon(init int) (int, error) { return Process(init, "piccolo", "init", "join", "run") }
 
-// Sleep returns after d, or with ctx's error when that ends first.
+// Sleep waits for d. If ctx is canceled first, it returns ctx's error.
 func Sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -132,27 +132,26 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Error is a command that ended with another exit code than 0.
+// Error describes a command that exited with a non-zero code.
 type Error struct {
 	Command string // join tokens left out
 	Code    int    // exit code; -1 when it was killed
-	Stderr  string // what it said
+	Stderr  string // complete
 }
 
-// Error has the last 2000 bytes of what the command said.
+// Error includes the last 2000 bytes of the command's standard error.
 func (e *Error) Error() string {
 	said := strings.TrimSpace(e.Stderr)
 	return fmt.Sprintf("%s: exit code %d: %s", e.Command, e.Code, said[max(0, len(said)-maxSaid):])
 }
 
-// Output is what a command said.
+// Output is the result of a command.
 type Output struct {
 	Out, Err string
 	Code     int // exit code
 }
 
-// Run calls the script with these arguments, within ctx and five minutes, and returns what it printed; the error of a
-// command that ran and failed is an *Error.
+// Run runs the script for at most five minutes and returns its standard output. A non-zero exit code results in an *Error.
 func (s Script) Run(ctx context.Context, stdin io.Reader, args ...string) (string, error) {
 	o, err := s.Output(ctx, stdin, args...)
 	if err == nil && o.Code != 0 {
@@ -161,7 +160,7 @@ func (s Script) Run(ctx context.Context, stdin io.Reader, args ...string) (strin
 	return o.Out, err
 }
 
-// Output is Run for a command that may fail: its error is only that the script could not be run, or not to its end.
+// Output is like Run, but a non-zero exit code is not an error.
 func (s Script) Output(ctx context.Context, stdin io.Reader, args ...string) (Output, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTime)
 	defer cancel()

@@ -1,7 +1,6 @@
-// Package release is where Piccolo's releases are made and tried: the program build,
-// which is `make release`, the installer install.sh, and the configuration template.
+// Package release contains the installer install.sh, the configuration template, and tests for both. The command in
+// ./build implements `make release`.
 //
-// Its Go code is tests only. Those behind the build tag "lab" make a real release and
-// install it on boards with systemd; those behind "long" reproduce it, make it for a Mac,
-// and run the ARM programs under qemu-user. The others need neither root nor Podman.
+// Tests tagged "lab" build a release and install it on boards with systemd. Tests tagged "long" also reproduce it,
+// build it for macOS, and run the ARM binaries under qemu-user. The test tagged "lint" type-checks other platforms.
 package release

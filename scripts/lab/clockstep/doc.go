@@ -1,4 +1,4 @@
-// Command clockstep moves the wall clock that one running process sees; it is behind `lab clock`.
+// Command clockstep shifts the wall clock of one running process. It implements `lab clock`.
 //
-//	clockstep PID OFFSET     OFFSET from the machine's clock: -1h, 87600h, 0
+//	clockstep PID OFFSET     OFFSET is relative to the machine's clock: -1h, 87600h, 0
 package main

@@ -19,13 +19,13 @@ up_options() {
         N=$1
         ;;
     esac
-    shift || usage_error "an option lacks its value"
+    shift || usage_error "an option is missing its value"
   done
   [[ $BASE =~ ^(host|bookworm|trixie|firewalls|bookworm-ssh|trixie-ssh|arm64)$ ]] ||
-    usage_error "no base \"$BASE\": host, bookworm, trixie, firewalls, bookworm-ssh, trixie-ssh or arm64"
-  [[ $SWITCH =~ ^(bridge|tap)$ ]] || usage_error "no switch \"$SWITCH\": bridge or tap"
+    usage_error "unknown base \"$BASE\": use host, bookworm, trixie, firewalls, bookworm-ssh, trixie-ssh or arm64"
+  [[ $SWITCH =~ ^(bridge|tap)$ ]] || usage_error "unknown switch \"$SWITCH\": use bridge or tap"
   # 16 MB is the least on which ext4 makes a journal of any use.
-  if [[ ! $DATA_MB =~ ^[1-9][0-9]{0,5}$ ]] || ((DATA_MB < 16)); then usage_error "bad --data-mb \"$DATA_MB\": 16 or more"; fi
+  if [[ ! $DATA_MB =~ ^[1-9][0-9]{0,5}$ ]] || ((DATA_MB < 16)); then usage_error "invalid --data-mb \"$DATA_MB\": must be at least 16"; fi
 }
 
 build_base() {
@@ -40,14 +40,14 @@ cmd_up() {
   local board i
   up_options "$@"
   N=${N:-3}
-  if [[ ! $N =~ ^[1-9][0-9]{0,2}$ ]] || ((N > MAX_BOARDS)); then usage_error "bad number of boards \"$N\": 1 to $MAX_BOARDS"; fi
+  if [[ ! $N =~ ^[1-9][0-9]{0,2}$ ]] || ((N > MAX_BOARDS)); then usage_error "invalid number of boards \"$N\": must be 1 to $MAX_BOARDS"; fi
   need_tools
   lock_lab
-  ! stands || die "lab \"$NAME\" stands already: add boards with \"lab add\", or end it with \"lab down\"" 4
+  ! stands || die "lab \"$NAME\" already exists: add boards with \"lab add\", or remove it with \"lab down\"" 4
   if [[ $(namespaces) ]]; then
-    die "namespaces $NS-* exist but $LAB knows nothing of them: another lab of the same name, or what is left of one (end it: lab down)" 4
+    die "namespaces $NS-* belong to another lab of the same name, or are left over: remove them with \"lab down\"" 4
   fi
-  trap 'say "up failed, taking down what there is"; take_down' EXIT
+  trap 'say "up failed; cleaning up"; take_down' EXIT
   build_base
   mkdir -p "$LAB/boards"
   echo "$SWITCH" >"$LAB/switch"
@@ -114,7 +114,7 @@ boot_begin() {
   base=$(<"$dir/base")
   if [[ $base != host ]]; then lower=$CACHE/$base; fi
   # Mounting an image that an earlier life of the board still holds would destroy it.
-  wait_until 20 "$1's disks are free" disks_free "$1" || die "$1 cannot start: its last life still holds its disks"
+  wait_until 20 "$1's disks are free" disks_free "$1" || die "$1 cannot start: its disks are still in use"
   rm -f "$dir/up" "$dir/init.pid"
   mkdir -p "$dir/mnt"
   port_fresh "$1"
@@ -148,7 +148,7 @@ boot_end() {
   wait_until 20 "$1 boots" boot_ready "$dir" || true
   if [[ ! -e $dir/up ]]; then
     tail -n 5 "$dir/console.log" >&2
-    die "$1 does not boot (its console is above)"
+    die "$1 failed to boot (see its console above)"
   fi
   tr -d ' ' <"/proc/$outer/task/$outer/children" >"$dir/init.pid"
   (board "$1" && disk_sectors >"$dir/sectors")
@@ -201,7 +201,7 @@ shut_down() {
   else
     kill -s "$(($(kill -l RTMIN) + 4))" "$(<"$D/init.pid")"
   fi
-  wait_until "$timeout" "$B shuts down" not_running || say "$B does not shut down: its power is cut"
+  wait_until "$timeout" "$B shuts down" not_running || say "$B did not shut down; cutting its power"
   board_dead
 }
 

@@ -109,7 +109,7 @@ cgroup_kill() {
     kill -9 $pids 2>/dev/null || true
     local board
     for board in ${1:-$(board_names)}; do cgroup_thaw "$board"; done
-    ((SECONDS < deadline)) || die "these processes of the lab do not die: ${pids//$'\n'/ }"
+    ((SECONDS < deadline)) || die "cannot kill these processes: ${pids//$'\n'/ }"
     sleep 0.01
   done
 }

@@ -15,7 +15,7 @@ usage_error() { die "$1 (see scripts/lab/lab --help)" 2; }
 
 say() { echo "lab: $*" >&2; }
 
-need_root() { ((EUID == 0)) || die "needs root: it makes namespaces, mounts and cgroups (try sudo)"; }
+need_root() { ((EUID == 0)) || die "needs root to create namespaces, mounts and cgroups (try sudo)"; }
 
 need_tools() {
   local tool
@@ -37,7 +37,7 @@ wait_until() {
   shift 2
   until "$@"; do
     if ((SECONDS > deadline)); then
-      say "gave up waiting: $what"
+      say "timed out waiting for: $what"
       return 1
     fi
     sleep 0.02
@@ -51,7 +51,7 @@ open_lab() {
   LAB=$(realpath -m "$LAB")
   NAME=${LAB##*/}
   [[ $NAME =~ ^[a-z0-9][a-z0-9-]{0,31}$ ]] ||
-    usage_error "bad lab name \"$NAME\": the last part of PICCOLO_LAB must be 1 to 32 of a-z, 0-9 and -"
+    usage_error "invalid lab name \"$NAME\": the last part of PICCOLO_LAB must be 1 to 32 of a-z, 0-9 and -"
   NS=pl-$NAME # prefix of the network namespaces
   CACHE=${PICCOLO_LAB_CACHE:-/var/cache/piccolo-lab}
   BIN=${PICCOLO_BIN:-$here/../../bin/piccolo}
@@ -60,7 +60,7 @@ open_lab() {
 
 stands() { [[ -s $LAB/switch ]]; }
 
-need_lab() { stands || die "no lab \"$NAME\" stands (start one: lab up 3)"; }
+need_lab() { stands || die "lab \"$NAME\" not found: start it with \"lab up 3\""; }
 
 # Commands that change the lab as a whole run one at a time. The descriptor must not reach the boards (see spawn).
 lock_lab() {
@@ -91,7 +91,7 @@ board() {
   B=$1
   if [[ $B =~ ^[0-9]+$ ]]; then B=board$B; fi
   D=$LAB/boards/$B
-  [[ $B && -d $D ]] || die "no board \"$1\" (there are: $(board_names | paste -sd' '))" 3
+  [[ $B && -d $D ]] || die "unknown board \"$1\" (available: $(board_names | paste -sd' '))" 3
   if [[ $command =~ ^($NOT_EMULATED)$ ]] && emulated "$B"; then die "$command is not supported on $B, an arm64 board under QEMU" 4; fi
 }
 

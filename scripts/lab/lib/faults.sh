@@ -120,7 +120,7 @@ cmd_load() {
   arguments 1 2 "load B [stacks]" "$@"
   board "$1"
   need_running
-  [[ ${2:-stacks} == stacks ]] || usage_error "no images \"$2\": stacks, or nothing for the test images"
+  [[ ${2:-stacks} == stacks ]] || usage_error "unknown images \"$2\": use stacks, or omit it for the test images"
   load_images "${@:2}"
   on_board sync --file-system /var/lib/containers
 }
@@ -142,7 +142,7 @@ cmd_containers() {
   board "$1"
   need_running
   local count=${2:-3}
-  [[ $count =~ ^[0123]$ ]] || usage_error "bad number of containers \"$count\": 0 to 3"
+  [[ $count =~ ^[0123]$ ]] || usage_error "invalid number of containers \"$count\": 0 to 3"
   load_images
   if ((count >= 1)); then on_board podman run -d --replace --name web --restart always -p 8080:8080 localhost/web:1 >/dev/null; fi
   if ((count >= 2)); then on_board podman run -d --replace --name sensor localhost/sensor:1 >/dev/null; fi
@@ -200,7 +200,7 @@ cmd_address() {
   board "$1"
   lock_lab
   if [[ ! $2 =~ ^$NET\.([1-9][0-9]{0,2})$ ]] || ((BASH_REMATCH[1] < 2 || BASH_REMATCH[1] > 254)); then
-    usage_error "bad address \"$2\": the lab's network is $NET.2 to $NET.254"
+    usage_error "invalid address \"$2\": the lab's network is $NET.2 to $NET.254"
   fi
   local other
   for other in $(board_names); do
@@ -217,13 +217,13 @@ cmd_address() {
 
 cmd_behind() {
   arguments 1 2 "behind SET [--mobile]" "$@"
-  [[ ${2:---mobile} == --mobile ]] || usage_error "unknown option \"$2\": there is only --mobile"
+  [[ ${2:---mobile} == --mobile ]] || usage_error "unknown option \"$2\": only --mobile is supported"
   need_lab
   lock_lab
   local boards number=1
   boards=$(board_set "$1")
   for B in $boards; do
-    [[ ! -e $LAB/boards/$B/router ]] || die "$B is behind a router already" 4
+    [[ ! -e $LAB/boards/$B/router ]] || die "$B is already behind a router" 4
   done
   while [[ -e /run/netns/$NS-router$number ]]; do number=$((number + 1)); done
   ((number < 10)) || die "a lab has at most 9 routers"
@@ -300,7 +300,7 @@ cmd_loss() {
   arguments 2 2 "loss B PERCENT" "$@"
   board "$1"
   lock_lab
-  if [[ ! $2 =~ ^(100|[1-9]?[0-9](\.[0-9]{1,2})?)$ ]]; then usage_error "bad loss \"$2\": 0 to 100 percent, two decimals"; fi
+  if [[ ! $2 =~ ^(100|[1-9]?[0-9](\.[0-9]{1,2})?)$ ]]; then usage_error "invalid loss \"$2\": 0 to 100 percent, two decimals"; fi
   set_fault loss "$(port_name "$B")" "$2"
 }
 
@@ -309,8 +309,8 @@ cmd_delay() {
   board "$1"
   lock_lab
   [[ $(switch_kind) == tap ]] ||
-    die "a bridge cannot delay packets: this kernel's switch needs netem for that; start the lab with --switch tap"
-  [[ "$2 ${3:-0}" =~ ^[0-9]{1,5}\ [0-9]{1,5}$ ]] || usage_error "bad delay \"$2 ${3:-}\": whole milliseconds, below 100000"
+    die "a bridge cannot delay packets: start the lab with --switch tap"
+  [[ "$2 ${3:-0}" =~ ^[0-9]{1,5}\ [0-9]{1,5}$ ]] || usage_error "invalid delay \"$2 ${3:-}\": whole milliseconds, below 100000"
   set_fault delay "$(port_name "$B")" "$2" "${3:-0}"
 }
 

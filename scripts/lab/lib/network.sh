@@ -154,7 +154,7 @@ tapswitch_up() {
     spawn "$LAB/switch.log" "$program" -socket "$LAB/switch.sock"
   )
   wait_until 10 "the TAP switch starts" test -S "$LAB/switch.sock" ||
-    die "the TAP switch does not start: $(tail -n 3 "$LAB/switch.log")"
+    die "the TAP switch failed to start: $(tail -n 3 "$LAB/switch.log")"
 }
 
 # tapswitch METHOD PATH [BODY]

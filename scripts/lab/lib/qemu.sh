@@ -87,7 +87,7 @@ qemu_boot_end() {
   board "$1"
   if ! wait_until 600 "$B boots" qemu_booted || ! running; then
     tail -n 5 "$D/console.log" >&2
-    die "$B does not boot (its console is above)"
+    die "$B failed to boot (see its console above)"
   fi
 }
 
@@ -105,7 +105,7 @@ qemu_cable() {
 # qemu_clock OFFSET: of board B, now and at each later boot.
 qemu_clock() {
   [[ $1 == 0 || $1 =~ [0-9] && $1 =~ ^([-+]?)(([0-9]{1,6})h)?(([0-9]{1,6})m)?(([0-9]{1,9})s)?$ ]] ||
-    usage_error "bad offset \"$1\": for example -3m, 87600h or 0"
+    usage_error "invalid offset \"$1\": for example -3m, 87600h or 0"
   local seconds=0
   if [[ $1 != 0 ]]; then
     seconds=$((10#0${BASH_REMATCH[3]} * 3600 + 10#0${BASH_REMATCH[5]} * 60 + 10#0${BASH_REMATCH[7]}))

@@ -5,8 +5,8 @@
 //
 // It is controlled over HTTP on a unix socket:
 //
-//	POST /ports?name=board1&netns=/run/netns/x   makes eth0 there and connects it
-//	PUT  /ports/board1/carrier?state=down|up     pulls the cable, and puts it back
+//	POST /ports?name=board1&netns=/run/netns/x   creates eth0 in that namespace and connects it
+//	PUT  /ports/board1/carrier?state=down|up     unplugs or reconnects the cable
 //	PUT  /faults                                 replaces all faults; one per line:
 //
 //	cut FROM TO                no frame passes in this direction

@@ -1,7 +1,6 @@
-// Command build is `make release`: it compiles Piccolo for each target, packs the tarballs
-// and signs them. It needs only the go command, so it works on a Mac too.
+// Command build implements `make release`: it compiles Piccolo for each target, then packs and signs the tarballs. It needs
+// only the go command, so it also works on macOS.
 //
-// It runs in the root of the source. The Makefile gives it the version, the time of the
-// commit and the flags of the build; ARCH, DIST, SIGNING_KEY and PUBLIC_KEYS come from the
-// environment, and docs/dev/releasing.md explains them.
+// It runs in the repository root. The Makefile passes the version, the commit time and the linker flags. ARCH, DIST,
+// SIGNING_KEY and PUBLIC_KEYS come from the environment; see docs/dev/releasing.md.
 package main
