@@ -69,14 +69,14 @@ func TestRealPodman(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	expect(t, c, GateRunning, "podman", SeverityOK, "answers", "")
+	expect(t, c, GateRunning, "podman", SeverityOK, "is responding", "")
 	signal(syscall.SIGSTOP)
-	standing := Conditions(nil, expect(t, c, GateRunning, "podman", SeverityError, "hangs", topology.ReasonPodmanDown))
+	standing := Conditions(nil, expect(t, c, GateRunning, "podman", SeverityError, "service is not responding", topology.ReasonPodmanDown))
 	signal(syscall.SIGCONT)
-	if standing = Conditions(standing, expect(t, c, GateRunning, "podman", SeverityOK, "answers", "")); standing.Has(topology.ReasonPodmanDown) {
+	if standing = Conditions(standing, expect(t, c, GateRunning, "podman", SeverityOK, "is responding", "")); standing.Has(topology.ReasonPodmanDown) {
 		t.Errorf("after it went on: %s", standing)
 	}
 	signal(syscall.SIGKILL)
 	service.Wait()
-	expect(t, c, GateRunning, "podman", SeverityError, "does not answer", topology.ReasonPodmanDown)
+	expect(t, c, GateRunning, "podman", SeverityError, "socket is not responding", topology.ReasonPodmanDown)
 }

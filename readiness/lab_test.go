@@ -126,9 +126,9 @@ func TestNoInodes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	expect(t, c, GateJoin, "data_disk", SeverityError, "0 % of the inodes", "")
+	expect(t, c, GateJoin, "data_disk", SeverityError, "0 % of inodes", "")
 	expect(t, c, GateJoin, "fsync_latency", SeverityWarning, "is full", "")
-	expect(t, c, GateRunning, "data_disk", SeverityError, "0 % of the inodes", topology.ReasonDiskPressure)
+	expect(t, c, GateRunning, "data_disk", SeverityError, "0 % of inodes", topology.ReasonDiskPressure)
 }
 
 func TestReadOnlyDisk(t *testing.T) {

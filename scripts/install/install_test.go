@@ -69,7 +69,7 @@ func TestFromBareBoardsToAPage(t *testing.T) {
 				makeBare(b)
 				line, before, written = append(line, login(b)), append(before, fingerprint(b)), append(written, l.written(b))
 			}
-			l.contains(l.must(append(line, "--dry-run")...).Out, "would install podman, crun", "would make the cluster", "would join as a sub")
+			l.contains(l.must(append(line, "--dry-run")...).Out, "would install podman, crun", "would create the cluster", "would join as a sub")
 			for i, b := range boards {
 				if fingerprint(b) != before[i] {
 					t.Errorf("the dry run has changed %s", b.Name)
@@ -104,7 +104,7 @@ func TestFromBareBoardsToAPage(t *testing.T) {
 				t.Error("the second run has changed the login or the master")
 			}
 
-			l.expect([]string{"node", "add", "board2=" + login(later)}, "refused: has a node called board2")
+			l.expect([]string{"node", "add", "board2=" + login(later)}, "refused: a node named board2 already exists")
 			start := l.written(later)
 			add := []string{"node", "add", "--label", "room=attic", "attic=" + login(later)}
 			l.expect(add, "ready sub")
@@ -188,7 +188,7 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 
-	if o := l.run(append(line, "--key", releasetest.NewKey(t).Public)...); o.Code == 0 || !strings.Contains(o.Err, "not trusted") || strings.Contains(o.Err, "log in") {
+	if o := l.run(append(line, "--key", releasetest.NewKey(t).Public)...); o.Code == 0 || !strings.Contains(o.Err, "untrusted key") || strings.Contains(o.Err, "log in") {
 		t.Error("a release with another key was not refused at once")
 	}
 	cut := releasetest.Write(t, l.path("cut"), l.release)
@@ -203,15 +203,15 @@ func TestRefusals(t *testing.T) {
 	const unfake = "rm /usr/local/sbin/*"
 	for _, c := range []struct{ spoil, mend, want string }{
 		{"mv /usr/bin/sudo /root", "mv /root/sudo /usr/bin", "has no sudo"},
-		{"mv /etc/sudoers.d/pi /root", "mv /root/pi /etc/sudoers.d", "sudo asks for a password"},
+		{"mv /etc/sudoers.d/pi /root", "mv /root/pi /etc/sudoers.d", "sudo requires a password"},
 		{"mv /home/pi/.ssh /root/keys", "mv /root/keys /home/pi/.ssh", "login was refused"},
 		{"systemctl stop ssh", "systemctl start ssh", "Connection refused"},
 		{"cd /etc/ssh; cp -p ssh_host_ed25519_key* /root; rm ssh_host_*; ssh-keygen -q -t ed25519 -N '' -f ssh_host_ed25519_key; systemctl restart ssh",
-			"mv /root/ssh_host_* /etc/ssh; systemctl restart ssh", "host key is not the one"},
+			"mv /root/ssh_host_* /etc/ssh; systemctl restart ssh", "host key has changed"},
 		{fake("uname", `[ "$1" = -m ] && echo aarch64 || /bin/uname "$@"`) + fake("getconf", "echo 32"), unfake, "armv7 tarball (it runs a 32-bit system on a 64-bit kernel)"},
 		{fake("date", `/bin/date -d "-3 days" "$@"`), unfake, "clock is 3 days behind"},
-		{"fallocate -l $(($(df --output=avail -B1 /.lab/system | tail -1) - 100000000)) /.lab/system/fill", "rm /.lab/system/fill", "card is too full"},
-		{"mkdir /var/lib/piccolo/etcd", "rmdir /var/lib/piccolo/etcd", "data of an earlier cluster"},
+		{"fallocate -l $(($(df --output=avail -B1 /.lab/system | tail -1) - 100000000)) /.lab/system/fill", "rm /.lab/system/fill", "not enough disk space"},
+		{"mkdir /var/lib/piccolo/etcd", "rmdir /var/lib/piccolo/etcd", "data from an earlier cluster"},
 	} {
 		bad.Exec("sh", "-ec", c.spoil)
 		refused(bad, line, "ready master", "refused: "+c.want)
@@ -221,15 +221,15 @@ func TestRefusals(t *testing.T) {
 	l.write("password", password+"\r\n")
 	l.write("wrong", "wrong\n")
 	bad.Exec("rm", "/etc/sudoers.d/pi")
-	refused(bad, append(line, "--sudo-password-file", "wrong"), "ready master", "refused: does not take the password")
+	refused(bad, append(line, "--sudo-password-file", "wrong"), "ready master", "refused: sudo rejected the password")
 	line = slices.Clip(append(line, "--sudo-password-file", "password"))
 	bad.Exec("gpasswd", "-d", "pi", "sudo")
-	refused(bad, line, "ready master", "refused: may not use sudo")
+	refused(bad, line, "ready master", "refused: is not allowed to use sudo")
 	bad.Exec("gpasswd", "-a", "pi", "sudo")
 
 	bad.Exec("hostname", "raspberrypi")
 	twin.Exec("hostname", "raspberrypi")
-	refused(bad, append(line, login(twin)), "ready master", "refused: is called raspberrypi", "refused: is called raspberrypi")
+	refused(bad, append(line, login(twin)), "ready master", "refused: the name raspberrypi is also used", "refused: the name raspberrypi is also used")
 	l.expect(append(line, "root@"+bad.Address()), "ready master", "ready sub", "refused: the same board")
 
 	old := l.release
@@ -286,7 +286,7 @@ func TestPowerCutInAStep(t *testing.T) {
 	b.PowerCut()
 	b.Start()
 	c.exits(0)
-	l.contains(c.screen, "the connection broke off", "board1 is Ready")
+	l.contains(c.screen, "connection lost", "board1 is Ready")
 }
 
 // TestOnlyByAJumpHost: the laptop reaches only port 22 of the first board, whose reboot also cuts off the second.

@@ -57,7 +57,7 @@ func TestUpgradeFromTheFirstRelease(t *testing.T) {
 	releasetest.Write(t, l.path("broken"), releasetest.Options{Version: "v98.0.0", Time: time.Now(), Key: l.release.Key, Program: os.Getenv(programVariable), Files: map[string][]byte{
 		"piccolo.service": []byte("[Service]\nExecStart=/bin/false\nRestart=always\nRestartSec=500ms\n"),
 	}})
-	l.contains(upgrade("broken").Err, addresses[1], "the new program ended, and the board went back")
+	l.contains(upgrade("broken").Err, addresses[1], "the new binary exited; the node rolled back")
 	if now := each("piccolo", "version"); now != versions {
 		t.Errorf("after a broken release the boards have %s", now)
 	}
@@ -75,7 +75,7 @@ func TestUpgradeFromTheFirstRelease(t *testing.T) {
 	if l.decode(upgrade("dist").Out, &done); len(done) > 0 {
 		t.Errorf("the same line again upgrades %+v", done)
 	}
-	l.contains(l.Board(3).Exec("piccolo", "upgrade", "board", "--back", "--watch", "5s"), "This board runs")
+	l.contains(l.Board(3).Exec("piccolo", "upgrade", "board", "--back", "--watch", "5s"), "This node now runs")
 	if now := l.Board(3).Exec("piccolo", "version"); !strings.HasSuffix(versions, now) {
 		t.Errorf("board3 went back to %s", now)
 	}

@@ -42,7 +42,7 @@ func (c *cluster) install(b *lab.Board, tarball string) {
 	b.Exec("tar", "-xzf", "/root/"+name, "-C", "/root")
 	script := "/root/" + strings.TrimSuffix(name, ".tar.gz") + "/install.sh"
 	expect(c.t, "install", b.Exec("sh", script), "installed piccolo "+testVersion)
-	expect(c.t, "install again", b.Exec("sh", script, "/root/"+name), "before it was: piccolo "+testVersion)
+	expect(c.t, "install again", b.Exec("sh", script, "/root/"+name), "previous version: "+testVersion)
 }
 
 // joinLine makes a token and returns the words to be typed on a board.

@@ -169,7 +169,7 @@ func TestUpgradeNeedsTheClock(t *testing.T) {
 	install.must(t)
 	program := write(t, filepath.Join(root, "usr/local/bin/piccolo"), "an older one", 0o755)
 	r := install.run(t)
-	expect(t, "upgrade", r.stderr, "the clock is before the build of this release: set it first")
+	expect(t, "upgrade", r.stderr, "is earlier than this release's build time")
 	if text, err := os.ReadFile(program); r.code != 1 || err != nil || string(text) != "an older one" {
 		t.Errorf("exit code %d, program %q, %v", r.code, text, err)
 	}
@@ -182,13 +182,13 @@ func TestInstallIsWhatTheServiceStarts(t *testing.T) {
 	options := unit.Options{Program: "/root/my piccolo/piccolo", DataDir: "/srv/p1"}
 	dropIn := write(t, filepath.Join(root, "etc/systemd/system/piccolo.service.d/machine.conf"), options.DropIn(), 0o644)
 	install := command{env: onMachine(t, "x86_64"), args: []string{"sh", filepath.Join(dir, "install.sh"), "--destdir", root}}
-	expect(t, "install", install.must(t), `and not "/root/my piccolo/piccolo"`)
+	expect(t, "install", install.must(t), `instead of "/root/my piccolo/piccolo"`)
 	options.Program = unit.DefaultProgram
 	for range 2 {
 		if text, err := os.ReadFile(dropIn); err != nil || string(text) != options.DropIn() {
 			t.Errorf("%v: the drop-in is %q, want %q", err, text, options.DropIn())
 		}
-		if said := install.must(t); strings.Contains(said, "and not") {
+		if said := install.must(t); strings.Contains(said, "instead of") {
 			t.Errorf("a second install says %s", said)
 		}
 	}
@@ -219,14 +219,14 @@ func TestInstallArchitecture(t *testing.T) {
 		{machine: "armv8l", arch: "armv7"},
 		{machine: "armv7l", arch: "armv6"},
 		{machine: "armv6l", arch: "armv6"},
-		{machine: "armv6l", arch: "armv7", refusal: "this is the armv7 tarball, and armv6l needs the armv6 one"},
+		{machine: "armv6l", arch: "armv7", refusal: "this is the armv7 tarball, but armv6l needs the armv6 one"},
 		{machine: "aarch64", loader: "ld-linux-armhf.so.3", arch: "arm64", refusal: "needs the armv7 one"},
 		{machine: "aarch64", arch: "armv7", refusal: "needs the arm64 one"},
 		{machine: "x86_64", arch: "arm64", refusal: "needs the amd64 one"},
 		{machine: "x86_64", loader: "ld-linux-aarch64.so.1", arch: "arm64"},
 		{machine: "x86_64", loader: "ld-linux-armhf.so.3", arch: "armv6"},
 		{machine: "x86_64", loader: "ld-linux-aarch64.so.1", arch: "amd64", refusal: "aarch64 needs the arm64 one"},
-		{machine: "mips", arch: "arm64", refusal: "there is no Piccolo for mips"},
+		{machine: "mips", arch: "arm64", refusal: "unsupported architecture mips"},
 	} {
 		t.Run(test.arch+" on "+test.machine+" "+test.loader, func(t *testing.T) {
 			dir, root := tree(t, test.arch), t.TempDir()
@@ -261,7 +261,7 @@ func TestInstallRefusals(t *testing.T) {
 	}{
 		"damaged tarball": {
 			prepare: func(t *testing.T, _, tarball string) { damage(t, tarball) },
-			code:    1, says: "the checksum is wrong, download it again: piccolo-v1-linux-amd64.tar.gz: FAILED",
+			code:    1, says: "checksum mismatch, download the release again: piccolo-v1-linux-amd64.tar.gz: FAILED",
 		},
 		"damaged tarball without checksums": {
 			prepare: func(t *testing.T, dir, tarball string) {
@@ -270,13 +270,13 @@ func TestInstallRefusals(t *testing.T) {
 					t.Fatal(err)
 				}
 			},
-			code: 1, says: "is no tarball",
+			code: 1, says: "is not a tarball",
 		},
 		"tarball without a checksum": {
 			prepare: func(t *testing.T, dir, _ string) {
 				write(t, filepath.Join(filepath.Dir(dir), "SHA256SUMS"), "00  other\n", 0o644)
 			},
-			code: 1, says: "does not name piccolo-v1-linux-amd64.tar.gz",
+			code: 1, says: "does not list piccolo-v1-linux-amd64.tar.gz",
 		},
 		"damaged program": {
 			prepare: func(t *testing.T, dir, _ string) { damage(t, filepath.Join(dir, "piccolo")) },
@@ -290,12 +290,12 @@ func TestInstallRefusals(t *testing.T) {
 				}
 			},
 			args: func(string, string) []string { return nil },
-			code: 2, says: "give the tarball as the argument",
+			code: 2, says: "pass the tarball as an argument",
 		},
-		"no such tarball":        {args: func(dir, _ string) []string { return []string{dir + "/none"} }, code: 2, says: "no file"},
+		"no such tarball":        {args: func(dir, _ string) []string { return []string{dir + "/none"} }, code: 2, says: "no such file"},
 		"unknown option":         {args: func(string, string) []string { return []string{"--fast"} }, code: 2, says: `unknown option "--fast"`},
-		"purge alone":            {args: func(string, string) []string { return []string{"--purge"} }, code: 2, says: "--purge goes with --uninstall"},
-		"two tarballs":           {args: func(_, tarball string) []string { return []string{tarball, tarball} }, code: 2, says: "one tarball is enough"},
+		"purge alone":            {args: func(string, string) []string { return []string{"--purge"} }, code: 2, says: "--purge requires --uninstall"},
+		"two tarballs":           {args: func(_, tarball string) []string { return []string{tarball, tarball} }, code: 2, says: "only one tarball can be given"},
 		"uninstall of a tarball": {args: func(_, tarball string) []string { return []string{"--uninstall", tarball} }, code: 2, says: "takes no tarball"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -79,7 +79,7 @@ func TestInstallGoesBack(t *testing.T) {
 		"piccolo": []byte("#!/bin/sh\ntouch " + ran + "\n"), "piccolo-newer.service": []byte("[Service]\n"),
 	}}), root, nil).must(t)
 	write(t, filepath.Join(root, "usr/local/share/piccolo/LICENSE.new"), "torn", 0o644)
-	expect(t, "going back", installer(old, root, withTools(t, map[string]string{"df": fullCard})).must(t), "before it was: piccolo v2")
+	expect(t, "going back", installer(old, root, withTools(t, map[string]string{"df": fullCard})).must(t), "previous version: v2")
 	now := files(t, root)
 	expect(t, "program", now["usr/local/bin/piccolo"], "piccolo v1")
 	expect(t, "licence", now["usr/local/share/piccolo/LICENSE"], "Apache")

@@ -245,7 +245,7 @@ name: pair
 services:
   worker: {image: "localhost/worker:1", deploy: {replicas: 2}}
 `)
-	expect(c.t, "deploy", c.master.Exec("piccolo", "deploy", "-f", "/root/pair.yaml"), "2 of 2 instances are well")
+	expect(c.t, "deploy", c.master.Exec("piccolo", "deploy", "-f", "/root/pair.yaml"), "2 of 2 instances are ready")
 	copies := func() string {
 		return c.master.Exec("podman", "ps", "--quiet", "--filter", "label=io.piccolo.app=pair")
 	}

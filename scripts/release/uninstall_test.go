@@ -13,8 +13,8 @@ import (
 // is.
 func TestUninstallOfAMember(t *testing.T) {
 	const (
-		sub    = "the cluster still lists this node: piccolo node rm board7 on its master"
-		master = "where the cluster has other masters, they still list this node: piccolo node rm board7 on one of them"
+		sub    = "the cluster still lists this node: if the board will not return, run piccolo node rm board7 on a master"
+		master = "any other masters still list this node: if the board will not return, run piccolo node rm board7 on one of them"
 	)
 	for _, test := range []struct {
 		name, text string

@@ -122,7 +122,7 @@ func (c *cluster) deployApp() {
 	if got := c.running(c.Boards()...); len(got) > 0 {
 		c.t.Errorf("a dry run started %v", got)
 	}
-	c.deploy(shop, ok("App shop is running: revision 1, 7 of 7 instances are well"))
+	c.deploy(shop, ok("App shop is running: revision 1, 7 of 7 instances are ready"))
 	if got := c.running(c.Boards()...); len(got) != 7 {
 		c.t.Errorf("these run: %v", got)
 	}
@@ -134,7 +134,7 @@ func (c *cluster) deployApp() {
 
 func (c *cluster) deployAgain() {
 	before := c.running(c.Boards()...)
-	c.deploy(shop, ok("runs like this already"))
+	c.deploy(shop, ok("is up to date"))
 	c.same(before, c.running(c.Boards()...))
 }
 
@@ -230,8 +230,8 @@ func (c *cluster) appUpdates() {
 func (c *cluster) badUpdate() {
 	good := c.settled(7)
 	bad := strings.Replace(shop, "image: localhost/web:1", "image: localhost/web:1\n    entrypoint: [/app, worker, -exit-after, 100ms, -exit-code, '3']", 1)
-	got := c.deploy(bad, fails(4, "revision 5 of app shop failed", "revision 4 serves again"))
-	if !strings.Contains(got.Out+got.Err, "exit code 3") {
+	got := c.deploy(bad, fails(4, "revision 5 of app shop failed and was rolled back to revision 4"))
+	if !strings.Contains(got.Out+got.Err, "exited with code 3") {
 		c.t.Errorf("it doesn't say why: %s%s", got.Out, got.Err)
 	}
 	c.same(good, c.settled(len(good)))
@@ -243,7 +243,7 @@ func (c *cluster) badUpdate() {
 
 func (c *cluster) appEnds() {
 	c.Board(2).Exec("podman", "run", "-d", "--name", "mine", "localhost/worker:1")
-	c.piccolo(c.Board(1), ok("being stopped"), "app stop shop")
+	c.piccolo(c.Board(1), ok("is stopping"), "app stop shop")
 	c.Eventually(ready, "nothing of it runs", func() error {
 		if got := c.running(c.Boards()...); len(got) > 0 {
 			return fmt.Errorf("these run: %v", got)
@@ -263,5 +263,5 @@ func (c *cluster) appEnds() {
 	if got := c.Board(2).Exec("podman", "ps", "--filter", "name=mine", "--format", "{{.Names}}"); !strings.Contains(got, "mine") {
 		c.t.Errorf("a container of somebody else's is gone: %q", got)
 	}
-	c.piccolo(c.Board(1), fails(3, `there is no app "shop"`), "app show shop")
+	c.piccolo(c.Board(1), fails(3, `app "shop" not found`), "app show shop")
 }

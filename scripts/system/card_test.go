@@ -152,7 +152,7 @@ func TestCardCloudInit(t *testing.T) {
 	d.must("card bootfs --name kitchen")
 	said := d.must("card bootfs --name kitchen --label room=kitchen")
 	t.Log(said)
-	d.says(said, "Trixie", "cloud-init", "for one use")
+	d.says(said, "Trixie", "cloud-init", "single use")
 	if tokens := d.must("piccolo token ls"); strings.Count(tokens, "card for kitchen") != 1 {
 		t.Errorf("after two runs:\n%s", tokens)
 	}
@@ -206,7 +206,7 @@ func TestCardFirstrun(t *testing.T) {
 	twin := d.lab.Add(lab.Options{Base: "bookworm"})
 	d.insert("bootfs", twin)
 	twin.Stop()
-	d.awaitStatus(twin, "is for one use")
+	d.awaitStatus(twin, "has already been used")
 }
 
 // TestCardForMany: one image of Debian, on Debian 12 and 13.
@@ -239,7 +239,7 @@ func TestCardRefused(t *testing.T) {
 	d.must("mkdir small")
 	d.must(`printf '%s\n' '"$PROGRAM" card --key "$KEY" --arch "$(dpkg --print-architecture)" small; code=$?; diff -r bootfs small && exit $code' >try`)
 	for want, line := range map[string]string{
-		"too full":  `unshare -m sh -c 'mount -t tmpfs -o size=4m none small && cp bootfs/* small && sh try'`,
+		"not enough space":  `unshare -m sh -c 'mount -t tmpfs -o size=4m none small && cp bootfs/* small && sh try'`,
 		"read-only": `unshare -m sh -c 'mount -o bind,ro bootfs small && sh try'`,
 		"--key":     `KEY=` + releasetest.NewKey(t).Public + ` card bootfs`,
 	} {

@@ -63,9 +63,9 @@ func joining(c *cluster) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.expect(b, ok("belongs to cluster piccolo already; nothing was changed"), line...)
-	c.piccolo(b, fails(4, "belongs to a cluster already|already"), "init --foreground")
-	c.piccolo(b, fails(4, "another piccolo runs"), "run")
+	c.expect(b, ok("is already in cluster piccolo. Nothing was changed"), line...)
+	c.piccolo(b, fails(4, "already"), "init --foreground")
+	c.piccolo(b, fails(4, "another piccolo process is using"), "run")
 	c.expect(c.Board(4), fails(4, "board2", "belongs to another node", "--name"), append(line, "--name", "board2", "--foreground")...)
 }
 
@@ -75,8 +75,8 @@ func reading(c *cluster) {
 	c.piccolo(master, ok(`NAME +ROLE +STATUS`, `board1 +master +Ready`, `board2 +sub +Ready`, `board3 +sub +Ready +- +10.77.0.13`), "node ls")
 	c.piccolo(master, ok(`n-[0-9a-f]{12}`, `linux/`, `LABELS`), "node ls -o wide")
 	c.piccolo(master, ok(`(?m)^- id: n-`, `(?m)^  status: Ready`), "node ls -o yaml")
-	c.piccolo(master, ok(`Status +Ready since`, `revision (\d+) of (\d+) applied`), "node show board2")
-	c.piccolo(master, fails(3, `"board9" is not in this cluster`, `piccolo node ls`), "node show board9")
+	c.piccolo(master, ok(`Status +Ready for`, `revision (\d+) of (\d+) applied`), "node show board2")
+	c.piccolo(master, fails(3, `node "board9" not found`, `piccolo node ls`), "node show board9")
 	var problem api.Problem
 	got := c.piccolo(master, fails(3), "node show board9 -o json")
 	if err := json.Unmarshal([]byte(got.Err), &problem); err != nil || problem.Kind != api.KindNotFound || got.Out != "" {
@@ -87,7 +87,7 @@ func reading(c *cluster) {
 	c.piccolo(master, ok(`"kind"`, `"at"`), "events -o json")
 	c.piccolo(master, ok(`Masters +board1`, `Subs +board2, board3`, `every 10s`), "topology show")
 	c.piccolo(master, ok(`piccolo .+ linux/`), "version")
-	c.piccolo(master, ok(`This board can join|is fit`), "check")
+	c.piccolo(master, ok(`All checks passed|review the warnings`), "check")
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		c.piccolo(master, ok(`piccolo`), "completion "+shell)
 	}
@@ -112,33 +112,33 @@ func nodes(c *cluster) {
 	master := c.Board(1)
 	c.piccolo(master, ok(`site=barn`), "node label board2 site=barn rack=1")
 	c.piccolo(master, ok(`rack=1`), "node label board2 site-")
-	c.piccolo(master, fails(2, `label "bad" is not KEY=VALUE`), "node label board2 a=b bad")
+	c.piccolo(master, fails(2, `invalid label "bad": must be KEY=VALUE`), "node label board2 a=b bad")
 	c.piccolo(master, ok(`aintenance`), "node maintenance board3")
 	c.piccolo(master, ok(`board3 +sub +Maintenance`), "node ls")
 	c.piccolo(master, ok(`Ready`), "node resume board3")
 	c.piccolo(master, ok(`board3 +sub +Ready`), "node ls")
 	c.piccolo(master, fails(4, `Ready`), "node approve board3")
 	c.piccolo(master, ok(`board3 +Maintenance`), "events")
-	c.piccolo(master, ok(`board3 is called attic now`), "node rename board3 attic")
+	c.piccolo(master, ok(`board3 renamed to attic`), "node rename board3 attic")
 	c.piccolo(master, fails(4, `belongs to node attic`), "node rename board2 board3")
 	c.shows(c.Board(3), "status", "node rename attic board3")
 	c.piccolo(c.Board(3), ok(`attic`), "events --node attic")
-	c.piccolo(master, ok(`is called board3 now`), "node rename board3 board3")
+	c.piccolo(master, ok(`renamed to board3`), "node rename board3 board3")
 	c.Eventually(soon, "board2 has confirmed its labels", func() error { return c.confirmed(c.Board(2)) })
 	c.piccolo(c.Board(2), fails(5, "is a sub", "https://10.77.0.11:7443"), "node label board2 a=b")
 }
 
 func tokens(c *cluster) {
 	master := c.Board(1)
-	line := strings.Fields(c.piccolo(master, ok("On the new board"), "token create --ttl 90m --description barn").Out)
+	line := strings.Fields(c.piccolo(master, ok("on the new board"), "token create --ttl 90m --description barn").Out)
 	id := strings.Split(line[len(line)-1], ".")[2]
 	c.piccolo(master, ok(id+` +sub +in \d+m .*barn`, `made by init`), "token ls")
 	c.piccolo(master, ok(id), "token ls -o json")
 	c.piccolo(master, ok(), "token rm "+id)
-	c.piccolo(master, fails(3, "no join token", "piccolo token ls"), "token rm "+id)
-	c.expect(c.Board(4), fails(6, "not known here", "deleted"), append(line[:5], "--foreground")...)
-	c.piccolo(master, fails(2, "ttl 1s is out of bounds"), "token create --ttl 1s")
-	c.piccolo(master, fails(2, `"king" is not a role`), "token create --role king")
+	c.piccolo(master, fails(3, "join token .* not found", "piccolo token ls"), "token rm "+id)
+	c.expect(c.Board(4), fails(6, "unknown join token", "deleted"), append(line[:5], "--foreground")...)
+	c.piccolo(master, fails(2, "ttl 1s is out of range"), "token create --ttl 1s")
+	c.piccolo(master, fails(2, `invalid role "king"`), "token create --role king")
 }
 
 func configuration(c *cluster) {
@@ -193,9 +193,9 @@ func elsewhere(c *cluster) {
 		c.expectWith(here, stdin, want, append([]string{"env", "HOME=" + home, "XDG_CONFIG_HOME=", bin}, strings.Fields(words)...)...)
 	}
 	token := c.Board(1).Exec("cat", dataDir+"/admin.token")
-	type_(fails(6, "no credential", "piccolo login"), "", "--server https://10.77.0.11:7443 node ls")
+	type_(fails(6, "not logged in", "piccolo login"), "", "--server https://10.77.0.11:7443 node ls")
 	type_(fails(5), token, "login https://10.77.0.12:7443 --token-file -")
-	type_(fails(2, "not a valid token|not a token"), "nonsense", "login https://10.77.0.11:7443 --token-file -")
+	type_(fails(2, "not a valid token|not a piccolo token"), "nonsense", "login https://10.77.0.11:7443 --token-file -")
 	other, _, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: strings.Repeat("ab", 16), Now: time.Now()})
 	if err != nil {
 		c.t.Fatal(err)
@@ -208,7 +208,7 @@ func elsewhere(c *cluster) {
 	type_(ok(), token, "login https://10.77.0.11 --token-file - --context farm")
 	type_(ok(`\* +farm`), "", "context ls")
 	type_(ok(), "", "context use piccolo")
-	type_(fails(3, "no context"), "", "context use barn")
+	type_(fails(3, `context "barn" not found`), "", "context use barn")
 	type_(ok("site=hill"), "", "node label board3 site=hill")
 	info, err := os.Stat(home + "/.config/piccolo/config.yaml")
 	if err != nil || info.Mode().Perm() != 0o600 {
@@ -216,7 +216,7 @@ func elsewhere(c *cluster) {
 	}
 	type_(ok(), "", "context rm piccolo")
 	type_(ok(), "", "context use local")
-	type_(fails(5, "no piccolo daemon answers"), "", "status")
+	type_(fails(5, "cannot connect to the piccolo daemon"), "", "status")
 }
 
 // idle measures what a cluster that nobody touches writes to its cards:

@@ -42,14 +42,14 @@ func TestClusters(t *testing.T) {
 	}
 
 	join := strings.Fields(c.piccolo(hq, ok("piccolo cluster join 10.77.0.11:7443 --token"), "cluster token").Out)
-	c.expect(barn, ok("is the parent of this one now, and calls it farm"), append(join, "--label", "site=farm")...)
-	c.expect(barn, fails(4, "has the parent", "piccolo cluster detach"), join...)
+	c.expect(barn, ok("Joined parent cluster .* as farm"), append(join, "--label", "site=farm")...)
+	c.expect(barn, fails(4, "is already a child of", "piccolo cluster detach"), join...)
 	c.shows(hq, "cluster ls", "farm +connected +2 of 2 ready .*site=farm")
-	c.shows(hq, "topology show", "Clusters below this one", "farm +connected")
+	c.shows(hq, "topology show", "Child clusters", "farm +connected")
 	c.piccolo(hq, ok(`"board1" -- "cluster farm"`), "topology show -o dot")
 	c.piccolo(hq, ok("(?m)^board2 +master", "(?m)^board3 +sub"), "--cluster farm node ls")
-	c.piccolo(hq, fails(6, "only the cluster's own administrators may make"), "--cluster farm token create")
-	c.piccolo(hq, fails(2, "about this machine"), "--cluster farm leave --yes")
+	c.piccolo(hq, fails(6, "only the cluster's own administrators may create or revoke tokens"), "--cluster farm token create")
+	c.piccolo(hq, fails(2, "acts on this machine"), "--cluster farm leave --yes")
 
 	deploy := func(revision string) {
 		t.Helper()
@@ -60,9 +60,9 @@ func TestClusters(t *testing.T) {
 	c.reaches([]*lab.Board{barn, shed}, "http://localhost:8000/")
 
 	hq.Unplug()
-	c.piccolo(barn, ok("1 of 1 instances are well"), "app scale stall web=1")
-	c.shows(hq, "cluster ls", "farm +away for .* +2 of 2 ready")
-	c.piccolo(hq, fails(5, "not connected: it was heard last at"), "--cluster farm status")
+	c.piccolo(barn, ok("1 of 1 instances are ready"), "app scale stall web=1")
+	c.shows(hq, "cluster ls", "farm +disconnected for .* +2 of 2 ready")
+	c.piccolo(hq, fails(5, "not connected: last seen at"), "--cluster farm status")
 	deploy("two")
 	c.piccolo(hq, ok("farm +older +Running +the cluster is not connected"), "cluster app ls")
 	c.piccolo(barn, ok("web 1/1"), "app ls")
@@ -71,7 +71,7 @@ func TestClusters(t *testing.T) {
 	c.shows(hq, "cluster app ls", "farm +newest +Running")
 	c.shows(barn, "app ls", "web 2/2")
 
-	c.piccolo(hq, ok("It goes on by itself"), "cluster rm farm")
+	c.piccolo(hq, ok("It keeps running independently"), "cluster rm farm")
 	c.piccolo(barn, ok(), "cluster detach")
 	c.piccolo(barn, ok("web 2/2"), "app ls")
 }

@@ -37,7 +37,7 @@ func TestDetection(t *testing.T) {
 		c.Cut(a, b)
 		c.degraded(b, topology.Link{From: a.Name, To: b.Name}, true)
 		c.piccolo(c.Board(1), ok(`Ready \(degraded\)`), "node ls")
-		c.piccolo(c.Board(1), ok(a.Name+" gets no answer from "+b.Name), "node show "+b.Name)
+		c.piccolo(c.Board(1), ok(a.Name+" gets no response from "+b.Name), "node show "+b.Name)
 		c.nobodyLost(w, 3*time.Second)
 		c.Heal()
 		c.degraded(b, topology.Link{From: a.Name, To: b.Name}, false)

@@ -23,7 +23,7 @@ func TestDiskFull(t *testing.T) {
 	isFull := string(topology.StatusNotReady) + ": " + string(topology.ReasonDiskPressure)
 
 	first.FillDisk()
-	c.piccolo(first, fails(5, "disk is full", "free space"), "node label board1 note=refused")
+	c.piccolo(first, fails(5, "disk is full", "free up space"), "node label board1 note=refused")
 	c.labelled(first, first, "kept")
 	first.Kill(lab.Piccolo)
 	c.gone(first)

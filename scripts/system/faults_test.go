@@ -114,7 +114,7 @@ func rebootAlone(c *cluster) {
 	c.piccolo(sub, ok(`board1 +master`, `board2 +sub`), "node ls")
 	c.piccolo(sub, ok(`as of 2`), "node ls")
 	// The plan came from the disk: with it the level of the log.
-	c.says(sub, strings.LastIndex(sub.Console(), "gossip is up"), "level=DEBUG")
+	c.says(sub, strings.LastIndex(sub.Console(), "gossip started"), "level=DEBUG")
 	master.Start()
 	run(master)
 	c.reattached()

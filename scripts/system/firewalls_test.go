@@ -34,7 +34,7 @@ func TestBesideFirewalls(t *testing.T) {
 		"ufw allow 7443/tcp; ufw allow 7946; ufw allow 7947/udp; ufw --force enable",
 		"systemctl start firewalld; firewall-cmd --permanent --add-port=7443/tcp --add-port=7946/tcp --add-port=7946-7947/udp; firewall-cmd --reload")
 	c.startWithSystemd()
-	c.deploy(corners, ok("3 of 3 instances are well"))
+	c.deploy(corners, ok("3 of 3 instances are ready"))
 	c.chapter("started", (*cluster).cornersAnswer)
 	each("systemctl restart docker", "ufw reload", "firewall-cmd --reload")
 	c.chapter("reloaded", (*cluster).cornersAnswer)

@@ -37,10 +37,10 @@ services:
 
 func (c *cluster) imagePush() {
 	b := c.Board(1)
-	c.piccolo(b, fails(3, "no image"), "image rm app:1")
+	c.piccolo(b, fails(3, `image ".*app:1" not found`), "image rm app:1")
 	b.Exec("podman", "tag", "localhost/sensor:1", "app:1")
 	c.piccolo(b, ok(`^app:1 is in the cluster: [0-9a-f]{12}, .* for linux/amd64, on board1\.`), "image push app:1")
-	c.piccolo(b, ok("app:1 is in the cluster already"), "image push app:1")
+	c.piccolo(b, ok("app:1 is already in the cluster"), "image push app:1")
 	// Podman speaks Docker's API, too.
 	c.expect(b, ok("sensor:1 is in the cluster: "), "env", "DOCKER_HOST=unix:///run/podman/podman.sock", "piccolo", "image", "push", "--from", "docker", "localhost/sensor:1")
 	c.piccolo(b, ok("app:1 +[0-9a-f]{12} +linux/amd64"), "image ls")
@@ -52,7 +52,7 @@ func (c *cluster) imagePush() {
 
 func (c *cluster) imageRuns() {
 	before := c.sent(c.Board(1))
-	c.deploy(imageApp, ok("3 of 3 instances are well"))
+	c.deploy(imageApp, ok("3 of 3 instances are ready"))
 	// Two boards of one network fetch it, and its one layer leaves the master once.
 	layer, err := strconv.ParseInt(strings.TrimSpace(c.Board(1).Exec("sh", "-c", "stat -c %s /var/lib/piccolo/images/blobs/* | sort -n | tail -1")), 10, 64)
 	if sent := c.sent(c.Board(1)) - before; err != nil || sent < layer*9/10 || sent > layer*3/2 {
@@ -67,7 +67,7 @@ func (c *cluster) imageRuns() {
 		c.t.Errorf("it is on %v", where)
 	}
 	c.piccolo(c.Board(1), ok("app:1 .* shop"), "image ls")
-	c.piccolo(c.Board(1), fails(4, "revisions of these apps use it: shop"), "image rm app:1")
+	c.piccolo(c.Board(1), fails(4, "in use by revisions of these apps: shop"), "image rm app:1")
 }
 
 // sent is how many bytes a board has sent since it booted.
@@ -85,12 +85,12 @@ func (c *cluster) sent(b *lab.Board) int64 {
 func (c *cluster) imageChanges() {
 	b := c.Board(1)
 	before, first := c.running(c.Boards()[:3]...), c.instances("shop")[0].Image
-	c.deploy(imageApp, ok("runs like this already"))
+	c.deploy(imageApp, ok("is up to date"))
 	c.same(before, c.running(c.Boards()[:3]...))
 	b.Exec("podman", "tag", "localhost/worker:1", "app:1")
 	c.piccolo(b, ok("app:1 is in the cluster: "), "image push app:1")
 	c.same(before, c.running(c.Boards()[:3]...))
-	c.deploy(imageApp, ok("revision 2, 3 of 3 instances are well"))
+	c.deploy(imageApp, ok("revision 2, 3 of 3 instances are ready"))
 	c.allRun("the new content", func(image string) bool { return image != first })
 	c.piccolo(b, ok(`app:1 \(older\)`), "image ls")
 	c.piccolo(b, ok(), "app rollback shop 1")

@@ -134,7 +134,7 @@ func damaged(c *cluster) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.expect(b, fails(1, "diary", "not piccolo's"), append([]string{"piccolo", "--data-dir", "/srv/other", "--run-dir", "/run/other"}, append(line[1:], "--foreground")...)...)
+	c.expect(b, fails(1, "diary", "piccolo did not create"), append([]string{"piccolo", "--data-dir", "/srv/other", "--run-dir", "/run/other"}, append(line[1:], "--foreground")...)...)
 	if got := b.Exec("ls", "-A", "/srv/other"); got != "diary\n" {
 		c.t.Errorf("a refused join left in a directory that is not piccolo's: %s", got)
 	}

@@ -62,7 +62,7 @@ func TestMasters(t *testing.T) {
 	c := start(t, lab.Up(t, 4, lab.Options{}), 1)
 	first, second, third, sub := c.Board(1), c.Board(2), c.Board(3), c.Board(4)
 	c.joinMasters(second)
-	c.shows(first, "status", "survives the loss of its standby")
+	c.shows(first, "status", "can tolerate the loss of its standby")
 
 	c.piccolo(second, ok("has left its cluster"), "leave --yes")
 	c.gone(second)
@@ -73,7 +73,7 @@ func TestMasters(t *testing.T) {
 	c.joinMasters(second, third)
 	c.join(sub)
 	c.states(ready, isReady, sub)
-	c.shows(third, "status", "survives the loss of one more master")
+	c.shows(third, "status", "can tolerate the loss of one more master")
 
 	for i, loss := range []struct {
 		lose, back func(*lab.Board)
@@ -108,7 +108,7 @@ func TestMasters(t *testing.T) {
 	}
 	c.catchesUp(third, sub)
 	c.replaced(third, sub)
-	c.piccolo(second, ok("becomes a sub"), "node demote board4")
+	c.piccolo(second, ok("is restarting as a sub"), "node demote board4")
 	c.Eventually(time.Minute, "board4 is a sub", func() error {
 		n, err := c.api(first).Node(t.Context(), sub.Name)
 		if err == nil && (n.Value.Role != topology.RoleSub || n.Value.Status != topology.StatusReady || n.Value.APIPort != 0) {
@@ -138,5 +138,5 @@ func (c *cluster) replaced(lost, heir *lab.Board) {
 		}
 		return err
 	})
-	c.shows(first, "status", "survives the loss of one more master")
+	c.shows(first, "status", "can tolerate the loss of one more master")
 }

@@ -34,7 +34,7 @@ func TestMembership(t *testing.T) {
 			t.Errorf("a node that left keeps %s", left)
 		}
 		c.piccolo(c.Board(1), fails(4, "master"), "leave --yes")
-		c.piccolo(c.Board(1), fails(4, "another piccolo runs"), "reset --yes")
+		c.piccolo(c.Board(1), fails(4, "another piccolo process is using"), "reset --yes")
 	})
 	c.chapter("a stolen identity", stolen)
 	c.chapter("a token that has expired", func(c *cluster) {
@@ -98,7 +98,7 @@ func removal(c *cluster) {
 	master, b := c.Board(1), c.Board(3)
 	old, mark := c.node(b), len(b.Console())
 	c.piccolo(master, fails(2, "--yes"), "node rm board3")
-	c.piccolo(master, fails(4, "holds the cluster's data"), "node rm board1 --yes")
+	c.piccolo(master, fails(4, "has the only copy of the cluster's data"), "node rm board1 --yes")
 	c.piccolo(master, ok("being removed"), "node rm board3 --yes")
 	c.says(b, mark, "was removed by")
 	c.Eventually(soon, "board3 is forgotten", func() error { return c.forgotten(b) })
@@ -116,7 +116,7 @@ func removal(c *cluster) {
 	}
 
 	// And again.
-	c.piccolo(b, ok("has removed this node already", "piccolo join"), "leave --yes")
+	c.piccolo(b, ok("was already removed", "piccolo join"), "leave --yes")
 	c.join(b)
 	c.states(ready, isReady, b)
 	if now := c.node(b); now.ID == old.ID {
@@ -145,12 +145,12 @@ volumes: {pages: {}}
 func removedAway(c *cluster) {
 	master, b := c.Board(1), c.Board(3)
 	b.Containers(0)
-	c.deploy(barn, ok("2 of 2 instances are well"))
+	c.deploy(barn, ok("2 of 2 instances are ready"))
 	before := c.running(b)
 	volumes := b.Exec("podman", "volume", "ls", "--quiet")
 	b.Unplug()
 	c.piccolo(master, ok("being removed", "barn/pages"), "node rm board3 --yes")
-	c.shows(master, "app show barn", "its volume was on board3, which was removed")
+	c.shows(master, "app show barn", "its volume was on removed node board3")
 	b.Plug()
 	c.shows(b, "status", "Removed", "was removed by", "`piccolo leave` here, then `piccolo join`")
 	c.runs(b, 1)
@@ -159,7 +159,7 @@ func removedAway(c *cluster) {
 
 	c.piccolo(master, ok(), "app rm barn")
 	c.Eventually(soon, "board3 is forgotten", func() error { return c.forgotten(b) })
-	c.piccolo(b, ok("has removed this node already", "piccolo join"), "leave --yes")
+	c.piccolo(b, ok("was already removed", "piccolo join"), "leave --yes")
 	c.join(b)
 	c.states(ready, isReady, b)
 	c.runs(b, 0) // its first plan has nothing of it

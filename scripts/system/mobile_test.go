@@ -27,10 +27,10 @@ func TestMobileSite(t *testing.T) {
 		c.shows(cloud, "topology show", `board2 +sub +Ready +3\d\d\.\d ms`, `board3 +sub +Ready +3\d\d\.\d ms`)
 	}
 	for _, b := range farm {
-		c.shows(cloud, "node show "+b.Name, "by its tunnel", "Link +wan")
+		c.shows(cloud, "node show "+b.Name, "through its tunnel", "Link +wan")
 	}
 	reached()
-	c.deploy(field, ok("4 of 4 instances are well"))
+	c.deploy(field, ok("4 of 4 instances are ready"))
 	c.farmAnswers(farm[0])
 	before := c.running(farm...)
 

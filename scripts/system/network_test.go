@@ -47,8 +47,8 @@ func TestNetworkOfBoards(t *testing.T) {
 	for _, b := range c.Boards() {
 		b.Containers(0)
 	}
-	c.deploy(street, ok("3 of 3 instances are well", "http://10.77.0.11:8000  web on every board"))
-	c.deploy(stranger, ok("1 of 1 instances are well"))
+	c.deploy(street, ok("3 of 3 instances are ready", "http://10.77.0.11:8000  web on every node"))
+	c.deploy(stranger, ok("1 of 1 instances are ready"))
 	c.chapter("names", (*cluster).reachesByName)
 	c.chapter("ports", func(c *cluster) {
 		c.reaches(c.Boards(), "http://localhost:8000/", "http://[::1]:8000/", "http://10.77.0.13:8000/")
@@ -130,7 +130,7 @@ func (c *cluster) relaysAroundCuts() {
 		}
 		return nil
 	})
-	c.shows(c.Board(2), "network ls --links", "board3 +relay .* by way of board1")
+	c.shows(c.Board(2), "network ls --links", "board3 +relay .* relayed through board1")
 	c.Heal()
 	c.asked("bad=0 .*by=2")
 }
@@ -139,12 +139,12 @@ func (c *cluster) relaysAroundCuts() {
 func (c *cluster) refusesNetworks() {
 	before := c.running(c.Boards()...)
 	second := strings.NewReplacer("name: street", "name: second", "street.example", "second.example").Replace(street)
-	c.deploy(second, fails(4, "8000/tcp belongs to web of app street"))
+	c.deploy(second, fails(4, "8000/tcp is used by service web of app street"))
 	c.deploy(strings.Replace(second, "8000:8080", "8001:8080", 1)+"    networks: [nowhere]\n", fails(2, "nowhere"))
 	c.deploy(strings.NewReplacer("8000:8080", "8001:8080", "second.example", "street.example").Replace(second), fails(4, "street.example.org belongs to app street"))
-	c.piccolo(c.Board(1), fails(2, "board2's own"), "address add 10.77.0.12")
-	c.piccolo(c.Board(1), fails(2, "outside every board's LAN"), "address add 10.78.0.12")
-	c.piccolo(c.Board(1), fails(4, "answers for it"), "address add 10.77.0.1")
+	c.piccolo(c.Board(1), fails(2, "is the address of node board2"), "address add 10.77.0.12")
+	c.piccolo(c.Board(1), fails(2, "outside every node's LAN"), "address add 10.78.0.12")
+	c.piccolo(c.Board(1), fails(4, "in use by the machine with MAC address"), "address add 10.77.0.1")
 	c.same(before, c.running(c.Boards()...))
 }
 
@@ -217,13 +217,13 @@ func TestBehindRouters(t *testing.T) {
 	}
 	master.Containers(0)
 	for _, b := range []*lab.Board{home, farm} {
-		c.shows(master, "node show "+b.Name, "reach it at 10.*, by its tunnel")
+		c.shows(master, "node show "+b.Name, "reach it through its tunnel at 10")
 	}
-	c.deploy(street, ok("3 of 3 instances are well"))
+	c.deploy(street, ok("3 of 3 instances are ready"))
 	c.asked("bad=0 .*by=2")
 	c.reaches([]*lab.Board{home, farm}, "http://localhost:8000/")
 	c.shows(home, "network ls --links", "board3 +process +10.77.0.3:7947 .* 0 %")
-	if out := master.Exec("piccolo", "status", "-o", "wide"); strings.Contains(out, "reach") {
+	if out := master.Exec("piccolo", "status", "-o", "wide"); regexp.MustCompile("reach|gets no response").MatchString(out) {
 		t.Errorf("an alert of links: %s", out)
 	}
 

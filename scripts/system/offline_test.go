@@ -45,7 +45,7 @@ func TestOffline(t *testing.T) {
 	c.Board(3).Containers(0)
 	c.expectWith(c.Board(1), "canary-in-a-tunnel", ok(), "piccolo", "secret", "create", "password", "-")
 	c.expectWith(c.Board(1), "a page", ok(), "piccolo", "config", "create", "site", "-")
-	c.deploy(tunnel, ok("3 of 3 instances are well"))
+	c.deploy(tunnel, ok("3 of 3 instances are ready"))
 	c.chapter("secret", (*cluster).secretStays)
 	c.chapter("silence", (*cluster).stopsAfter)
 	c.apply(ok(), set("heartbeat_interval", "5s")) // so that the plan before the newest has the app too
@@ -89,7 +89,7 @@ services:
 func (c *cluster) stopsAfter() {
 	b := c.Board(3)
 	before := c.running(b)
-	c.deploy(fan, ok("1 of 1 instances are well"))
+	c.deploy(fan, ok("1 of 1 instances are ready"))
 	c.Cut(c.Board(1), b)
 	c.runs(b, len(before))
 	c.same(before, c.running(b))
@@ -120,7 +120,7 @@ func (c *cluster) masterLost() {
 	c.piccolo(b, ok("plan revision +[0-9]+"), "status")
 	c.piccolo(b, ok("tunnel-web-1", "tunnel-pump-1"), "ps")
 	c.piccolo(b, ok("tick|count|[0-9]"), "logs --tail 3 tunnel/pump")
-	c.piccolo(b, fails(5, "no master"), "node maintenance board3")
+	c.piccolo(b, fails(5, "cannot reach a master"), "node maintenance board3")
 	c.same(before, c.running(c.Board(2), c.Board(3)))
 }
 

@@ -113,7 +113,7 @@ func TestAuditUnderPowerCuts(t *testing.T) {
 	if len(audited) > 0 {
 		t.Errorf("entries without a change: %v", audited)
 	}
-	t.Log(c.piccolo(c.Board(3), ok(`Entries 1 to 1\d\d\d are complete`), "audit verify").Out)
+	t.Log(c.piccolo(c.Board(3), ok(`Entries 1 to 1\d\d\d are intact`), "audit verify").Out)
 }
 
 // TestPrometheus runs Debian's with the example's configuration, and asks it all that the example's dashboards do. The

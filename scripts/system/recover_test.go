@@ -91,7 +91,7 @@ func TestRecover(t *testing.T) {
 	})
 	c.write(active, sub, "before")
 	c.labelled(standby, sub, "before")
-	if got := standby.Do("piccolo", "recover", "--yes"); got.Code != 4 || !strings.Contains(got.Err, "answers") {
+	if got := standby.Do("piccolo", "recover", "--yes"); got.Code != 4 || !strings.Contains(got.Err, "a quorum") {
 		t.Errorf("recover with a majority: %d %s", got.Code, got.Err)
 	}
 
@@ -103,7 +103,7 @@ func TestRecover(t *testing.T) {
 		Epoch   uint64
 		Seconds float64
 	}
-	if err := json.Unmarshal([]byte(done.Out), &told); err != nil || done.Code != 0 || !strings.Contains(done.Err, "board1") || !strings.Contains(done.Err, "not heard since") || told.Epoch != 2 {
+	if err := json.Unmarshal([]byte(done.Out), &told); err != nil || done.Code != 0 || !strings.Contains(done.Err, "board1") || !strings.Contains(done.Err, "has not responded since") || told.Epoch != 2 {
 		t.Fatalf("recover: %d %s%s", done.Code, done.Err, done.Out)
 	}
 	if told.Seconds <= 0 || told.Seconds > recoverTime.Seconds() {
@@ -138,11 +138,11 @@ func TestStall(t *testing.T) {
 	c := start(t, lab.Up(t, 2, lab.Options{}), 1)
 	active, standby := c.Board(1), c.Board(2)
 	c.joinMasters(standby)
-	c.shows(active, "status", "survives the loss of its standby")
+	c.shows(active, "status", "can tolerate the loss of its standby")
 
 	active.Freeze(lab.Piccolo)
 	c.shows(standby, "status", "piccolo recover")
-	c.piccolo(standby, ok("is the master now, in epoch 2"), "recover --yes")
+	c.piccolo(standby, ok(`is now the active master \(epoch 2,`), "recover --yes")
 	// The first of these wait at its door when it wakes up.
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -26,13 +26,13 @@ func TestGoingBack(t *testing.T) {
 	for _, b := range m.Boards() {
 		b.Containers(0)
 	}
-	m.deploy(steady, ok("5 of 5 instances are well"))
+	m.deploy(steady, ok("5 of 5 instances are ready"))
 	m.promoted(first, second, third)
 	m.ran = m.steady()
 	m.install(string(format0), sub)
 	m.works("a sub is older", first)
 	m.deploy(fmt.Sprintf(later, "1", "node.hostname==board4"), fails(4, "piccolo on board4 is too old for"))
-	m.deploy(fmt.Sprintf(later, "1", "node.hostname!=board1"), ok("2 of 2 instances are well"))
+	m.deploy(fmt.Sprintf(later, "1", "node.hostname!=board1"), ok("2 of 2 instances are ready"))
 	if on := m.where("later", "web"); slices.Contains(on, sub.Name) {
 		t.Errorf("an older sub runs what it does not know")
 	}

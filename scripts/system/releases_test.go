@@ -101,7 +101,7 @@ func (m *mixed) works(when string, through ...*lab.Board) {
 	m.t.Helper()
 	for _, b := range through {
 		m.turn++
-		said := m.deployOn(b, fmt.Sprintf(guest, m.turn), ok("2 of 2 instances are well")).Out
+		said := m.deployOn(b, fmt.Sprintf(guest, m.turn), ok("2 of 2 instances are (ready|well)")).Out
 		revision := regexp.MustCompile(`revision (\d+)`).FindStringSubmatch(said)
 		if revision == nil {
 			m.t.Fatalf("deploy names no revision: %s", said)
@@ -152,7 +152,7 @@ func testUpgrade(t *testing.T, r released) {
 	for _, b := range m.Boards() {
 		b.Containers(0)
 	}
-	m.deploy(steady, ok("4 of 4 instances are well"))
+	m.deploy(steady, ok("4 of 4 instances are well")) // the old release's wording
 	m.ran = m.steady()
 	m.install("today", third)
 	m.works("a sub is newer", first)
@@ -160,7 +160,7 @@ func testUpgrade(t *testing.T, r released) {
 	m.works("a master is newer", third)
 	m.install("today", first) // who led
 	m.works("a master is older", second)
-	m.shows(first, "status", "An older piccolo is on board2: upgrade it")
+	m.shows(first, "status", "An older piccolo version is running on board2: upgrade it")
 	newer, key := fmt.Sprintf(later, "1", "node.hostname==board1"), "network_mode: service:web"
 	if r == format1 {
 		newer, key = fmt.Sprintf(later, "{{.Task.Slot}}", "node.hostname==board1"), "a template"
@@ -168,6 +168,6 @@ func testUpgrade(t *testing.T, r released) {
 	m.deploy(newer, fails(4, "piccolo on board2 is too old for "+key, "upgrade piccolo on board2"))
 	m.install("today", second)
 	m.works("all boards have today's program", first)
-	m.deploy(newer, ok("2 of 2 instances are well"))
+	m.deploy(newer, ok("2 of 2 instances are ready"))
 	m.formats()
 }

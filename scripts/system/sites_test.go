@@ -42,7 +42,7 @@ func TestSites(t *testing.T) {
 		b.Containers(0)
 	}
 	c.deploy(strings.Replace(field, "site: cloud", "site: moon", 1), fails(2, "moon", "site"))
-	c.deploy(field, ok("4 of 4 instances are well"))
+	c.deploy(field, ok("4 of 4 instances are ready"))
 	c.farmAnswers(farm[0])
 	before := c.running(farm...)
 

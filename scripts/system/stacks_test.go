@@ -102,7 +102,7 @@ func (c *cluster) shapes() {
 
 // deployStacks deploys both, the one whose places are given first.
 func (c *cluster) deployStacks() {
-	c.deploy(c.stack("stream"), ok("revision 1 is wanted"), "--detach")
+	c.deploy(c.stack("stream"), ok("revision 1 submitted"), "--detach")
 	c.deploy(c.stack("iot"), ok("App iot is running: revision 1, 15 of 15"))
 	c.places(c.api(c.Board(1)), c.Boards()...)
 	if got := c.running(c.Boards()...); len(got) != stacked {

@@ -67,16 +67,16 @@ func TestUpgradeOfBadPrograms(t *testing.T) {
 		name, reason string
 		release      releasetest.Options
 	}{
-		{"exits", "the new program ended", script("", "exit 1")},
-		{"refuses the data", "the new program ended", script("", "exit 3")},
-		{"is no program", "the new program ended", releasetest.Options{Files: map[string][]byte{"piccolo": {0x7f, 'E', 'L', 'F'}}}},
-		{"hangs", "the new program does not answer", script("", "trap '' TERM; exec sleep 600")},
-		{"eats memory", "more memory than", script("", "exec dd if=/dev/zero of=/dev/null bs=400M count=2000")},
-		{"is another version", "says that it is " + nextVersion, releasetest.Options{Program: program}},
-		{"never attaches", "the new program reaches no master", releasetest.Options{Version: nextVersion, Program: program, Files: map[string][]byte{
+		{"exits", "the new binary exited", script("", "exit 1")},
+		{"refuses the data", "the new binary exited", script("", "exit 3")},
+		{"is no program", "the new binary exited", releasetest.Options{Files: map[string][]byte{"piccolo": {0x7f, 'E', 'L', 'F'}}}},
+		{"hangs", "the new binary is not responding", script("", "trap '' TERM; exec sleep 600")},
+		{"eats memory", "the service's memory limit", script("", "exec dd if=/dev/zero of=/dev/null bs=400M count=2000")},
+		{"is another version", "reports version " + nextVersion, releasetest.Options{Program: program}},
+		{"never attaches", "the new binary cannot reach a master", releasetest.Options{Version: nextVersion, Program: program, Files: map[string][]byte{
 			"piccolo.service": []byte(strings.Replace(service, "[Service]", "[Service]\nPrivateNetwork=yes", 1)),
 		}}},
-		{"does not install", "could not be installed: no room", releasetest.Options{Files: map[string][]byte{"install.sh": []byte("rm /usr/local/bin/piccolo; echo no room; exit 1")}}},
+		{"does not install", "installation failed: no room", releasetest.Options{Files: map[string][]byte{"install.sh": []byte("rm /usr/local/bin/piccolo; echo no room; exit 1")}}},
 	} {
 		if c.release.Version == "" {
 			c.release.Version = fmt.Sprintf("v98.0.%d", n)
@@ -92,7 +92,7 @@ func TestUpgradeOfBadPrograms(t *testing.T) {
 				if b == master {
 					except = " --except " + sub.Name
 				}
-				f.piccolo(master, fails(1, "has stopped at "+b.Name+": .*"+c.reason+".*went back to "+f.version), "upgrade "+dir+" --watch 3s --timeout 15s"+except)
+				f.piccolo(master, fails(1, "stopped at "+b.Name+": .*"+c.reason+".*rolled back to "+f.version), "upgrade "+dir+" --watch 3s --timeout 15s"+except)
 				f.run(f.version, master, sub)
 				f.states(ready, isReady, master, sub)
 				if installedFiles(b) != files {
@@ -117,24 +117,24 @@ func TestUpgradeRefusals(t *testing.T) {
 		edit(&o)
 		f.piccolo(master, want, "upgrade "+f.put(master, o))
 	}
-	try(fails(4, "key that is not trusted", "piccolo upgrade trust"), "v98.0.1", func(o *releasetest.Options) { o.Key = releasetest.NewKey(t) })
+	try(fails(4, "untrusted key", "piccolo upgrade trust"), "v98.0.1", func(o *releasetest.Options) { o.Key = releasetest.NewKey(t) })
 	try(fails(4, "is older than"), "v0.0.1", func(o *releasetest.Options) { o.Time = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC) })
 	try(fails(4, "no tarball for "+release.OwnArch()), "v98.0.2", func(o *releasetest.Options) { o.Arches = []string{"armv6"} })
 	try(fails(4, "too old to be upgraded to v98.0.3 directly"), "v98.0.3", func(o *releasetest.Options) {
 		o.Edit = func(m *release.Manifest) { m.Format, m.OldestFormat = 9, 8 }
 	})
-	try(fails(1, "its clock says"), "v98.0.4", func(o *releasetest.Options) { o.Time = time.Now().AddDate(1, 0, 0) })
+	try(fails(1, "is earlier than the release's build time"), "v98.0.4", func(o *releasetest.Options) { o.Time = time.Now().AddDate(1, 0, 0) })
 	dir := f.put(master, script("v98.0.5", "exit 1"))
 	master.Exec("sh", "-c", "sed -i s/v98.0.5/v98.0.6/ "+dir+"/RELEASE.json")
 	f.piccolo(master, fails(2, "changed after it was signed"), "upgrade "+dir)
 	dir = f.put(master, script("v98.0.7", "exit 1"))
 	master.Exec("sh", "-c", "truncate -s 1000 "+dir+"/*.tar.gz")
-	f.piccolo(master, fails(2, "is cut off"), "upgrade "+dir)
+	f.piccolo(master, fails(2, "is truncated"), "upgrade "+dir)
 	const fill = `fallocate -l $(( $(df -k --output=avail $1 | tail -1) - $2 ))K $1/filler`
 	sub.Exec("sh", "-c", fill, "sh", dataDir, "200000")
-	try(fails(1, "has stopped at board2: its card has no room for the tarball"), "v98.0.9", func(*releasetest.Options) {})
+	try(fails(1, "stopped at board2: not enough disk space for the tarball"), "v98.0.9", func(*releasetest.Options) {})
 	sub.Exec("sh", "-c", fill, "sh", "/var/lib", "20000")
-	try(fails(1, "has stopped at board2: .* MB free, and the upgrade needs"), "v98.0.8", func(*releasetest.Options) {})
+	try(fails(1, "stopped at board2: .* MB free, and the upgrade needs"), "v98.0.8", func(*releasetest.Options) {})
 	f.piccolo(sub, fails(5, "master"), "upgrade status")
 	f.piccolo(master, ok(), "upgrade distrust "+release.KeyID(f.key.Public))
 	f.piccolo(master, fails(4, "is not trusted"), "upgrade resume")
@@ -167,7 +167,7 @@ func TestUpgradeUnderPowerCuts(t *testing.T) {
 			f.Eventually(upgradeTime, "install.sh is half through", func() error { _, err := os.Stat(onBoard(b, "/run/half")); return err })
 		}},
 		{"watched", good, lostPower, nil, func(f *fleet, b *lab.Board) { f.run(nextVersion, b) }},
-		{"going back", good, "the new program ", nil, func(f *fleet, b *lab.Board) {
+		{"going back", good, "the new binary ", nil, func(f *fleet, b *lab.Board) {
 			f.run(nextVersion, b)
 			// A file that cannot be replaced holds the watcher between the first file and the last.
 			b.Exec("sh", "-c", "cd /etc/systemd/system; cp piccolo.service x; mv x piccolo.service; mount --bind piccolo.service piccolo.service; sync")
@@ -210,7 +210,7 @@ func TestUpgradeUnderPowerCuts(t *testing.T) {
 			b.Start()
 		}
 		f.run(nextVersion, master, sub)
-		f.piccolo(master, ok("The way back from "+nextVersion+" is done: 2 of 2"), "upgrade back")
+		f.piccolo(master, ok("The rollback from "+nextVersion+" is done: 2 of 2"), "upgrade back")
 		f.run(f.version, master, sub)
 	})
 }
@@ -228,7 +228,7 @@ func TestUpgradeLosesLeader(t *testing.T) {
 	f.piccolo(other, ok(`board4 +sub .* meter/read-1\n(.*\n){2}`+leader.Name+` +master`), "upgrade --detach "+dir+" --watch 10s")
 	f.phase(sub, nextVersion, upgrade.Trying)
 	leader.PowerCut()
-	f.shows(other, "upgrade status", `board4 +sub .* Done`, "waits for master "+leader.Name)
+	f.shows(other, "upgrade status", `board4 +sub .* Done`, "waiting for master "+leader.Name)
 	for _, b := range f.Boards()[:3] {
 		if b != leader {
 			f.run(f.version, b)

@@ -56,7 +56,7 @@ func startFleet(t *testing.T, boards, masters int) *fleet {
 		f.Add(lab.Options{Base: []string{"trixie", "bookworm"}[n%2]})
 	}
 	f.enrol(masters)
-	f.piccolo(f.Board(1), ok("are trusted"), "upgrade trust "+f.key.Public)
+	f.piccolo(f.Board(1), ok("are now trusted"), "upgrade trust "+f.key.Public)
 	f.deploy(served, ok("App served is running"))
 	return f
 }
@@ -203,13 +203,13 @@ func TestRollingUpgrade(t *testing.T) {
 	before, stop := f.running(f.Boards()...), f.load()
 
 	broken := f.put(master, script("v98.0.0", "exit 1"))
-	f.piccolo(master, fails(1, "has stopped at board2: the new program ended, and the board went back to "+f.version), "upgrade "+broken+quickGate)
+	f.piccolo(master, fails(1, "stopped at board2: the new binary exited; rolled back to "+f.version), "upgrade "+broken+quickGate)
 	f.run(f.version, master, sub)
-	f.shows(master, "alert ls", "the new program ended.*UpgradeStopped")
+	f.shows(master, "alert ls", "the new binary exited.*UpgradeStopped")
 
 	good := f.put(master, releasetest.Options{Version: nextVersion, Program: program})
 	f.piccolo(master, ok(`board2 +sub.*\n.*board1 +master`), "upgrade --dry-run "+good)
-	f.piccolo(master, ok("The upgrade to "+nextVersion+" is done: 2 of 2 boards"), "upgrade "+good+quickGate)
+	f.piccolo(master, ok("The upgrade to "+nextVersion+" is done: 2 of 2 nodes"), "upgrade "+good+quickGate)
 	f.piccolo(master, ok(`board1 +master +`+nextVersion+`.*\n.*board2 +sub`), "upgrade back --dry-run")
 	f.piccolo(master, ok("The upgrade to "+nextVersion+" is done"), "upgrade status")
 	f.run(nextVersion, master, sub)

@@ -22,7 +22,7 @@ func TestStandbyRenumbered(t *testing.T) {
 	c := startAnywhere(t, lab.Up(t, 3, lab.Options{}))
 	all := c.Boards()
 	c.promoted(all[:2]...)
-	follows := func(c *cluster) { c.shows(all[0], "status", "survives the loss of its standby") }
+	follows := func(c *cluster) { c.shows(all[0], "status", "can tolerate the loss of its standby") }
 	follows(c)
 	c.chapter("after a power cut", func(c *cluster) {
 		c.blackout(all, "10.77.0.51", "10.77.0.52", "10.77.0.53")
