@@ -81,8 +81,11 @@ lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portabili
 	$(STATICCHECK) -tags lab,long,lint ./...
 	shellcheck -x $$(git ls-files -co --exclude-standard scripts node .ci | xargs grep -lE '^#!.*(ba)?sh' )
 	go test -vet=off -count 1 -tags lint $(call only,lint)
+	scripts/apidiff
 
+# Separate, because a download can time out when lint runs at a low priority.
 lint-tools: $(STATICCHECK)
+	scripts/apidiff --install
 
 bin/staticcheck-%:
 	GOBIN='$(CURDIR)/bin' go install honnef.co/go/tools/cmd/staticcheck@$*
