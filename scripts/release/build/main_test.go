@@ -35,14 +35,14 @@ func refused(t *testing.T, err error, says string) {
 func TestRefusalsChangeNothing(t *testing.T) {
 	t.Chdir("../../..")
 	for _, test := range []struct{ flag, name, value, says string }{
-		{flag: "-version=v1/../x", says: "bad version"},
+		{flag: "-version=v1/../x", says: "invalid version"},
 		{flag: "-time=", says: "outside a git checkout"},
 		{name: "ARCH", value: "arm64,sparc", says: `ARCH names "sparc"`},
 		{name: "ARCH", value: "darwin-arm64", says: "no processor of a board"},
 		{name: "SIGNING_KEY", value: "docs/release.key", says: "would be in the repository"},
 		{name: "SIGNING_KEY", value: "~/not mounted/release.key", says: "directory of the signing key is not there"},
 		{name: "PUBLIC_KEYS", value: "~/none", says: "read the public keys"},
-		{name: "PUBLIC_KEYS", value: "go.mod", says: "go.mod, line 1: this is not a public key"},
+		{name: "PUBLIC_KEYS", value: "go.mod", says: "go.mod, line 1: invalid minisign public key"},
 	} {
 		home := t.TempDir()
 		env := environment{"HOME": home, "DIST": "~/dist", test.name: test.value}
