@@ -239,9 +239,9 @@ func TestCardRefused(t *testing.T) {
 	d.must("mkdir small")
 	d.must(`printf '%s\n' '"$PROGRAM" card --key "$KEY" --arch "$(dpkg --print-architecture)" small; code=$?; diff -r bootfs small && exit $code' >try`)
 	for want, line := range map[string]string{
-		"not enough space":  `unshare -m sh -c 'mount -t tmpfs -o size=4m none small && cp bootfs/* small && sh try'`,
-		"read-only": `unshare -m sh -c 'mount -o bind,ro bootfs small && sh try'`,
-		"--key":     `KEY=` + releasetest.NewKey(t).Public + ` card bootfs`,
+		"not enough space": `unshare -m sh -c 'mount -t tmpfs -o size=4m none small && cp bootfs/* small && sh try'`,
+		"read-only":        `unshare -m sh -c 'mount -o bind,ro bootfs small && sh try'`,
+		"--key":            `KEY=` + releasetest.NewKey(t).Public + ` card bootfs`,
 	} {
 		if o := d.shell(line); o.Code != 2 || !strings.Contains(o.Err, want) {
 			t.Errorf("%s: %+v", want, o)
