@@ -351,36 +351,3 @@ func (a *apps) underRequests(ctx context.Context, f *figure, address string, do 
 	f.note("%d failed", bad)
 	return nil
 }
-
-// measureServices deploys one app of thirty services on all boards.
-func measureServices(ctx context.Context, s *session, c *cluster) error {
-	const services = 30
-	w, err := watch(ctx, c.master().api)
-	if err != nil {
-		return err
-	}
-	defer w.close()
-	a := &apps{s, c, w}
-	file := strings.Builder{}
-	file.WriteString("name: thirty\nservices:\n")
-	for i := range services {
-		fmt.Fprintf(&file, "  s%d: {image: \"localhost/worker:1\"}\n", i)
-	}
-	before, err := c.master().read()
-	if err != nil {
-		return err
-	}
-	began := time.Now()
-	if err := a.place(ctx, file.String()); err != nil {
-		return err
-	}
-	took := newFigure(c, fmt.Sprintf("deploy of %d services → all run", services), "s", none)
-	took.sample(time.Since(began))
-	after, err := c.master().read()
-	if err != nil {
-		return err
-	}
-	took.note("the master's daemon took %.2f s of a core, and wrote %.0f KB", (after.cpu - before.cpu).Seconds(), float64(after.written-before.written)/1000)
-	took.add(s)
-	return a.clear(ctx)
-}
