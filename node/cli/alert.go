@@ -35,7 +35,7 @@ func (a *app) alertListCommand() *ucli.Command {
 func (a *app) alertTable(alerts []workload.Alert) *grid {
 	g := &grid{app: a, head: []string{"SEVERITY", "NODE", "ALERT", "AGE", "ID"}}
 	if a.wide() {
-		g.head = append(g.head, "TRY")
+		g.head = append(g.head, "HINT")
 	}
 	for _, al := range alerts {
 		node := al.NodeName

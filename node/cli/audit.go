@@ -61,7 +61,7 @@ func (a *app) listAudit(c *ucli.Context, conn *client.HTTP, _ []string) error {
 	if err != nil {
 		return err
 	}
-	g := &grid{app: a, head: []string{"NO", "TIME", "WHO", "FROM", "WHAT", "OF", "OUTCOME"}}
+	g := &grid{app: a, head: []string{"ENTRY", "TIME", "USER", "FROM", "OPERATION", "RESOURCE", "OUTCOME"}}
 	for _, e := range list {
 		number := ""
 		if e.Sequence > 0 {

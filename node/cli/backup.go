@@ -209,7 +209,7 @@ func (a *app) adviseBackups(list workload.Backups, sub, alone bool) {
 }
 
 func (a *app) backupTable(list workload.Backups) *grid {
-	g := &grid{app: a, head: []string{"WHAT", "WHERE", "REVISION", "TAKEN", "SIZE", "PATH"}}
+	g := &grid{app: a, head: []string{"TYPE", "NODE", "REVISION", "CREATED", "SIZE", "PATH"}}
 	for _, h := range list.Held {
 		g.add("backup", h.NodeName, fmt.Sprint(h.Revision), ago(h.Time, a.now()), size(h.Bytes), h.Path)
 	}

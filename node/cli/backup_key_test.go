@@ -21,7 +21,7 @@ func TestRecoveryKeyStaysWhereItMayCount(t *testing.T) {
 		stays  bool
 	}{
 		"taken":         {nil, 0, "", true},
-		"no majority":   {api.Unavailablef("set the recovery key: no quorum"), 5, "it is not known whether the new key counts", true},
+		"no majority":   {api.Unavailablef("set the recovery key: no quorum"), 5, "the new key may already be active", true},
 		"already there": {api.Conflictf("the cluster has one"), 4, "the cluster has one", false},
 		"not allowed":   {&api.Error{Kind: api.KindDenied, Message: "not you"}, 6, "not you", false},
 	} {

@@ -42,7 +42,7 @@ func TestBackupToStandardOutput(t *testing.T) {
 	b.err.Reset()
 	a := b.app(&b.out)
 	a.terminal = func(any) bool { return true }
-	b.want(2, a.run(t.Context(), []string{"piccolo", "backup", "save", "-"}), "", "a backup is no text for a terminal")
+	b.want(2, a.run(t.Context(), []string{"piccolo", "backup", "save", "-"}), "", "refusing to write a backup to a terminal")
 	if b.out.Len() > 0 {
 		t.Errorf("%d bytes went to the terminal", b.out.Len())
 	}
@@ -62,8 +62,8 @@ func TestBackupBreaksOff(t *testing.T) {
 		t.Errorf("%v: %v", info.Mode(), err)
 	}
 	b.daemon.broken = true
-	b.want(5, b.do(t.Context(), "backup", "save", file), "", "it did not come as a whole")
-	b.want(5, b.do(t.Context(), "backup", "save", "-"), "", "Hint: try again; what was written of it is worthless")
+	b.want(5, b.do(t.Context(), "backup", "save", file), "", "the backup download is incomplete")
+	b.want(5, b.do(t.Context(), "backup", "save", "-"), "", "Hint: discard the partial output and try again")
 	if after, err := os.ReadFile(file); err != nil || !bytes.Equal(after, before) {
 		t.Errorf("the older backup is another one: %v", err)
 	}
@@ -71,7 +71,7 @@ func TestBackupBreaksOff(t *testing.T) {
 		t.Errorf("files are left: %v", left)
 	}
 	b.daemon.broken, b.daemon.minority = false, true
-	b.want(0, b.do(t.Context(), "backup", "save", file), "Saved as", "Warning: no majority of the masters answered")
+	b.want(0, b.do(t.Context(), "backup", "save", file), "Saved as", "Warning: the master that created this backup had no quorum")
 	b.want(2, b.do(t.Context(), "backup", "save", filepath.Join(b.dir, "none", "farm.piccolo")), "", "save the backup")
 }
 
@@ -81,9 +81,9 @@ func TestBackupKey(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	file := filepath.Join(b.dir, "recovery.key")
-	b.want(4, b.do(t.Context(), "backup", "key", file), "", "the cluster has a recovery key")
+	b.want(4, b.do(t.Context(), "backup", "key", file), "", "the cluster already has a recovery key")
 	b.daemon.keyless = true
-	b.want(0, b.do(t.Context(), "backup", "key", file), "of cluster farm is in "+file, "")
+	b.want(0, b.do(t.Context(), "backup", "key", file), "of cluster farm saved to "+file, "")
 	key, err := readRecoveryKey(file)
 	if err != nil {
 		t.Fatal(err)
@@ -115,7 +115,7 @@ func TestBackupRestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.want(2, b.do(t.Context(), "backup", "restore", file), "", "the recovery key is missing")
+	b.want(2, b.do(t.Context(), "backup", "restore", file), "", "a recovery key is required")
 	b.want(2, b.do(t.Context(), "backup", "restore", file, "--key", keyFile+"x"), "", "read the recovery key")
 	b.want(2, b.do(t.Context(), "backup", "restore", file, "--key", file), "", "recovery key")
 	b.want(3, b.do(t.Context(), "backup", "restore", file+"x", "--key", keyFile), "", "open backup")
@@ -125,7 +125,7 @@ func TestBackupRestore(t *testing.T) {
 		key := b.daemon.key
 		b = newBench(t)
 		b.booted, b.in, b.daemon.key = true, string(bundle), key
-		b.want(0, b.do(t.Context(), "backup", "restore", from, "--key", keyFile, "--name", "board-1"), "Cluster farm (c-0123456789ab) is back", "", "restore", "install", "start", "reload")
+		b.want(0, b.do(t.Context(), "backup", "restore", from, "--key", keyFile, "--name", "board-1"), "Cluster farm (c-0123456789ab) restored", "", "restore", "install", "start", "reload")
 		if b.restored.Key.Recipient() != b.daemon.key.Recipient() || b.restored.Name != "board-1" {
 			t.Errorf("it is told %v", b.restored)
 		}
@@ -177,16 +177,16 @@ func TestBackupVerify(t *testing.T) {
 		{[]string{good}, 0, ""},
 		{[]string{write("short", bundle[:len(bundle)/2])}, 2, "incomplete or damaged"},
 		{[]string{write("flipped", flipped)}, 2, "incomplete or damaged"},
-		{[]string{write("text", []byte("hello"))}, 2, "not a backup of piccolo"},
-		{[]string{write("empty", nil)}, 2, "not a backup of piccolo"},
-		{[]string{good, "--key", wrong}, 6, "does not open this backup"},
+		{[]string{write("text", []byte("hello"))}, 2, "not a piccolo backup"},
+		{[]string{write("empty", nil)}, 2, "not a piccolo backup"},
+		{[]string{good, "--key", wrong}, 6, "cannot decrypt this backup"},
 		{[]string{good, "--key", good}, 2, "recovery key"},
 		{[]string{good, "--key", key}, 1, ""}, // there is no store in it
 		{[]string{filepath.Join(b.dir, "none")}, 3, "no such file"},
 		{nil, 2, "FILE"},
 	} {
 		got := b.do(t.Context(), append([]string{"backup", "verify"}, c.args...)...)
-		if got != c.code || !strings.Contains(b.err.String(), c.errs) || (got == 0) != strings.Contains(b.out.String(), "its checksum matches") {
+		if got != c.code || !strings.Contains(b.err.String(), c.errs) || (got == 0) != strings.Contains(b.out.String(), "The checksum matches") {
 			t.Errorf("verify %q: exit %d, want %d\n%s%s", c.args, got, c.code, &b.out, &b.err)
 		}
 	}

@@ -15,13 +15,13 @@ func TestBefore(t *testing.T) {
 	if got := before(now.Add(-3*time.Hour), now); got != "3h ago" {
 		t.Error(got)
 	}
-	if got := before(now.Add(3*time.Hour), now); !strings.Contains(got, "2026-11-20 ") || !strings.HasSuffix(got, "(this node's clock is behind that)") {
+	if got := before(now.Add(3*time.Hour), now); !strings.Contains(got, "2026-11-20 ") || !strings.HasSuffix(got, "(this node's clock is behind)") {
 		t.Error(got)
 	}
 	var said bytes.Buffer
 	a, later := newApp(Streams{Err: &said}, Environment{}), now.Add(time.Hour)
 	a.now = func() time.Time { return now }
-	if a.markStale(&later); !strings.Contains(said.String(), "(this node's clock is behind that): what this node knows") {
+	if a.markStale(&later); !strings.Contains(said.String(), "(this node's clock is behind): this node's local view") {
 		t.Error(said.String())
 	}
 }
@@ -33,7 +33,7 @@ func TestAgesByTheNodesClock(t *testing.T) {
 	f.now = time.Unix(0, 0).Add(60 * 24 * time.Hour)
 	socket := filepath.Join(t.TempDir(), "p.sock")
 	f.listen(t, socket)
-	for args, want := range map[string]string{"status": "Online since 5h", "ps": " 10m ago ", "app ls": " 3h ", "app show shop": " 3m ago "} {
+	for args, want := range map[string]string{"status": "Online for 5h", "ps": " 10m ago ", "app ls": " 3h ", "app show shop": " 3m ago "} {
 		var out, errs bytes.Buffer
 		code := Run(t.Context(), append([]string{"piccolo", "--server", "unix://" + socket}, strings.Fields(args)...), Streams{Out: &out, Err: &errs}, Environment{})
 		if code != 0 || !strings.Contains(out.String(), want) {

@@ -39,7 +39,7 @@ func (a *app) clusterAppCommand() *ucli.Command {
 
 // clusterAppTable returns a table with one row per app and cluster.
 func (a *app) clusterAppTable(list ...workload.ClusterAppStatus) *grid {
-	g := &grid{app: a, head: []string{"APP", "FOR", "CLUSTER", "REVISION", "STATE", "WHY"}}
+	g := &grid{app: a, head: []string{"APP", "SELECTOR", "CLUSTER", "REVISION", "STATE", "REASON"}}
 	for _, s := range list {
 		if len(s.Clusters) == 0 {
 			g.add(s.Name, workload.SelectorText(s.Selector), "", "", "", "no cluster matches")

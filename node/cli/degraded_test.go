@@ -25,7 +25,7 @@ func TestDegradedNodeIsShown(t *testing.T) {
 	}
 	n.Degraded = []topology.Link{{From: "board1", To: "board3"}}
 	list, page := show()
-	if !strings.Contains(list, "Ready (degraded)") || !strings.Contains(page, "board1 gets no answer from board3") {
+	if !strings.Contains(list, "Ready (degraded)") || !strings.Contains(page, "board1 gets no response from board3") {
 		t.Errorf("a degraded node:\n%s%s", list, page)
 	}
 	var st bytes.Buffer

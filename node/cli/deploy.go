@@ -327,7 +327,7 @@ func servicesCell(st workload.AppStatus) string {
 // tryDeploy prints what a deployment would change. Like a real deployment, it fails if the app uses secrets or configs
 // that neither exist nor are defined in its files.
 func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, files []compose.File) error {
-	g := &grid{app: a, head: []string{"CHANGE", "WHAT", "FROM", "TO", "WHY"}}
+	g := &grid{app: a, head: []string{"CHANGE", "NAME", "FROM", "TO", "REASON"}}
 	app, changed, err := deploy.PutFiles(c.Context, conn.TryFile, app, files)
 	if err != nil {
 		return err

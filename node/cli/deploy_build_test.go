@@ -49,7 +49,7 @@ func TestDeployBuilds(t *testing.T) {
 	}
 	var out, talk bytes.Buffer
 	code := Run(t.Context(), []string{"piccolo", "--server", "unix://" + socket, "deploy", "--push", "--detach", "--project-directory", dir, "-f", filepath.Join(dir, "compose.yaml")},
-		Streams{In: strings.NewReader(""), Out: &out, Err: &talk}, Environment{})
+		Streams{In: strings.NewReader(""), Out: &out, Err: &talk}, Environment{Lookup: from(map[string]string{"DOCKER_HOST": "unix://" + dir + "/none.sock"})})
 	did, err := os.ReadFile(asked)
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func TestImageOnlyHere(t *testing.T) {
 	a := newApp(Streams{}, Environment{Lookup: func(name string) (string, bool) { return docker, name == "DOCKER_HOST" }})
 	d := api.Deployment{Revision: 2, Loose: []string{"app:1", "other:1", "pulled:1"}}
 	waits := workload.InstanceStatus{Image: "app:1", Revision: 2, State: workload.StateBackOff, Reason: "pull image app:1: the registry does not allow it: denied; attempt 2 in 1s"}
-	if err := a.onlyHere(t.Context(), d, waits); err == nil || classify(err).Message != "app:1 is only on this machine: `piccolo image push app:1`" {
+	if err := a.onlyHere(t.Context(), d, waits); err == nil || classify(err).Message != "image app:1 exists only on this machine: run `piccolo image push app:1`" {
 		t.Error(err)
 	}
 	made, other, known, pulled, full := waits, waits, waits, waits, waits

@@ -35,8 +35,8 @@ func TestDeployAgainWaits(t *testing.T) {
 		flags []string
 		want  string
 	}{
-		{nil, "App shop is running: revision 2, 2 of 2 instances are well.\nhttp://10.0.0.1:8080  web on board-1"},
-		{[]string{"--detach"}, "App shop is wanted like this already: revision 2."},
+		{nil, "App shop is running: revision 2, 2 of 2 instances are ready.\nhttp://10.0.0.1:8080  web on board-1"},
+		{[]string{"--detach"}, "App shop is unchanged: revision 2."},
 	} {
 		var out, errs bytes.Buffer
 		args := append([]string{"piccolo", "--run-dir", run, "--config", "/dev/null", "--data-dir", run, "deploy", "-f", file}, c.flags...)
@@ -57,8 +57,8 @@ func TestNotes(t *testing.T) {
 	all = append(all, compose.Finding{Key: "services.a.environment.KEY", Message: "KEY has no value here and is left out"},
 		compose.Finding{Key: "services.b.environment.NAME", Message: "NAME has no value here and is left out"})
 	for output, want := range map[string]string{
-		"table": "note: services.a.volumes: ./a is here; move it (and 3 more like it: -o wide lists them)\n" +
-			"note: services.a.environment.KEY: KEY has no value here and is left out (b.environment.NAME too)\n",
+		"table": "note: services.a.volumes: ./a is here; move it (and 3 more like it; use -o wide to list them)\n" +
+			"note: services.a.environment.KEY: KEY has no value here and is left out (also b.environment.NAME)\n",
 		"wide": "note: services.a.container_name: is an alias\n",
 	} {
 		var out bytes.Buffer
@@ -81,7 +81,7 @@ func TestScaleOfAStoppedApp(t *testing.T) {
 		var out, errs bytes.Buffer
 		args := append([]string{"piccolo", "--run-dir", run, "--config", "/dev/null", "--data-dir", run, "app", "scale", "shop", "web=3"}, flags...)
 		code := Run(t.Context(), args, Streams{In: strings.NewReader(""), Out: &out, Err: &errs}, Environment{})
-		if want := "App shop is stopped: `piccolo app start shop` starts it, with revision 2.\n"; code != 0 || out.String() != want {
+		if want := "App shop is stopped. Run `piccolo app start shop` to start it at revision 2.\n"; code != 0 || out.String() != want {
 			t.Errorf("%v: exit code %d, %q, %q; want %q", flags, code, &out, &errs, want)
 		}
 	}
@@ -91,7 +91,7 @@ func TestScaleOfAStoppedApp(t *testing.T) {
 // that it does not have then was removed.
 func TestDeployThroughARestart(t *testing.T) {
 	f := newFakeServer()
-	for app, want := range map[string]string{"shop": "", "gone": "app gone was removed meanwhile"} {
+	for app, want := range map[string]string{"shop": "", "gone": "app gone was removed in the meantime"} {
 		var asked atomic.Int64
 		ready := make(chan struct{})
 		mux := http.NewServeMux()

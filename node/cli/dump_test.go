@@ -38,7 +38,7 @@ func TestShortDump(t *testing.T) {
 		fmt.Fprintf(&many, "goroutine %d [select, %d minutes]:\nmain.f%d(0x1, {0x2, 0x3})\n\t/src/main.go:%d +0x1f\n\n", i, i, i, i)
 	}
 	got = shortDump(many.String())
-	if !strings.HasPrefix(got, "1 × select, for 1999 min\n  main.f1999 main.go:1999\n") || strings.Count(got, "\n") > dumpLines || !strings.HasSuffix(got, "more kinds\n") {
+	if !strings.HasPrefix(got, "1 × select, for 1999 min\n  main.f1999 main.go:1999\n") || strings.Count(got, "\n") > dumpLines || !strings.HasSuffix(got, "more stacks\n") {
 		t.Errorf("it says\n%s", got)
 	}
 }

@@ -535,7 +535,7 @@ func (a *app) joinOptions(c *ucli.Context) (o setup.JoinOptions, err error) {
 	}
 	role := topology.Role(c.String("role"))
 	if c.IsSet("role") && !role.Valid() {
-		return o, api.Invalidf("flag --role: %q is not a role: use sub or master", topology.Shorten(string(role)))
+		return o, api.Invalidf("flag --role: invalid role %q: must be sub or master", topology.Shorten(string(role)))
 	}
 	token, err := a.readToken(c)
 	if err != nil && !(errors.Is(err, errNoToken) && setup.Member(a.nodeOptions()) == nil) { // a node that has joined needs no token

@@ -213,7 +213,7 @@ func TestInitForeground(t *testing.T) {
 		if err := json.Unmarshal(b.out.Bytes(), &answer); err != nil || answer.ReadySeconds <= 0 || answer.NodeID != "n-000000000001" {
 			t.Errorf("%v: %s", err, b.out.String())
 		}
-		if said := strings.Contains(b.err.String(), "runs in this terminal, because systemd"); said == b.booted {
+		if said := strings.Contains(b.err.String(), "runs in this terminal because this machine does not use systemd"); said == b.booted {
 			t.Errorf("%v: %s", args, b.err.String())
 		}
 	}
@@ -227,7 +227,7 @@ func TestSecondNodeUnderSystemdIsRefused(t *testing.T) {
 	b := newBench(t)
 	b.booted, b.service.running = true, true
 	code := b.do(t.Context(), "init", "--data-dir", "/elsewhere")
-	b.want(4, code, "", "piccolo.service runs a node already, with its data in "+b.env["PICCOLO_DATA_DIR"])
+	b.want(4, code, "", "piccolo.service is already running a node, with its data in "+b.env["PICCOLO_DATA_DIR"])
 }
 
 func TestNodeErrorsHaveExitCodes(t *testing.T) {
@@ -237,20 +237,20 @@ func TestNodeErrorsHaveExitCodes(t *testing.T) {
 		code int
 		want string
 	}{
-		{fmt.Errorf("make cluster: %w", datadir.ErrMember), 4, "Hint: `piccolo status` shows it"},
-		{fmt.Errorf("run: %w", datadir.ErrLocked), 4, "another piccolo runs"},
+		{fmt.Errorf("make cluster: %w", datadir.ErrMember), 4, "Hint: run `piccolo status`"},
+		{fmt.Errorf("run: %w", datadir.ErrLocked), 4, "another piccolo process is using"},
 		{fmt.Errorf("run: %w", datadir.ErrNotMember), 3, "belongs to no cluster"},
-		{fmt.Errorf("x: %w", preflight.ErrNotReady), 5, "Hint: `piccolo check` shows"},
+		{fmt.Errorf("x: %w", preflight.ErrNotReady), 5, "Hint: run `piccolo check` to see all checks"},
 		{fmt.Errorf("x: %w", auth.ErrTokenExpired), 6, "the token has expired"},
-		{fmt.Errorf("x: %w: %w", auth.ErrBadToken, auth.ErrTokenMistyped), 2, "Error: x: its check sum is wrong\nHint: copy the token again"},
-		{fmt.Errorf("x: %w: %w", auth.ErrBadToken, auth.ErrTokenKind), 2, "Hint: `piccolo token create` on a master makes a join token"},
+		{fmt.Errorf("x: %w: %w", auth.ErrBadToken, auth.ErrTokenMistyped), 2, "Error: x: checksum mismatch\nHint: copy the whole token again"},
+		{fmt.Errorf("x: %w: %w", auth.ErrBadToken, auth.ErrTokenKind), 2, "Hint: run `piccolo token create` on a master to get a join token"},
 		{fmt.Errorf("x: %w", fs.ErrPermission), 6, "Hint: run this as root"},
-		{fmt.Errorf("x: %w", syscall.EROFS), 5, "Hint: `piccolo check` says how"},
+		{fmt.Errorf("x: %w", syscall.EROFS), 5, "Hint: run `piccolo check` to see how"},
 		{fmt.Errorf("x: %w", context.DeadlineExceeded), 5, ""},
 		{fmt.Errorf("x: %w", topology.ErrInvalid), 2, ""},
-		{fmt.Errorf("x: %w", unresolved), 5, "Hint: names in .local are not resolved here: use the IP address"},
-		{&api.Error{Kind: api.KindUnavailable, Message: "ask board1.local", Hint: "is the address right?", Err: unresolved}, 5, "Error: ask board1.local\nHint: names in .local"},
-		{&net.DNSError{Err: "no such host", Name: "board1.lan"}, 5, "Hint: is the address right"},
+		{fmt.Errorf("x: %w", unresolved), 5, "Hint: .local names cannot be resolved here; use the IP address"},
+		{&api.Error{Kind: api.KindUnavailable, Message: "ask board1.local", Hint: "is the address right?", Err: unresolved}, 5, "Error: ask board1.local\nHint: .local names"},
+		{&net.DNSError{Err: "no such host", Name: "board1.lan"}, 5, "Hint: check the address"},
 		{errors.New("a\x1b[2J fault"), 1, "Error: a[2J fault\n"},
 	} {
 		b := newBench(t)
@@ -262,17 +262,17 @@ func TestNodeErrorsHaveExitCodes(t *testing.T) {
 func TestInitBesideARunningDaemonNamesItsCluster(t *testing.T) {
 	b := newBench(t)
 	b.fail = fmt.Errorf("make cluster: %w", datadir.ErrLocked)
-	b.want(4, b.do(t.Context(), "init", "--foreground"), "", "another piccolo runs", "init")
+	b.want(4, b.do(t.Context(), "init", "--foreground"), "", "another piccolo process is using", "init")
 	b.serve()
 	b.did = nil
-	b.want(4, b.do(t.Context(), "init", "--foreground"), "", "belongs to a cluster already: it runs as node board-1 of cluster farm", "init")
+	b.want(4, b.do(t.Context(), "init", "--foreground"), "", "already belongs to a cluster: it is running as node board-1 of cluster farm", "init")
 }
 
 func TestJoin(t *testing.T) {
 	b := newBench(t)
 	b.booted = true
 	code := b.do(t.Context(), "join", "10.0.0.1", "--token", "pic1.x", "--role=sub", "--label", "a=1", "--label", "b=2,3=x")
-	b.want(2, code, "", `label b: value "2,3=x" is not valid`)
+	b.want(2, code, "", `label b: invalid value "2,3=x"`)
 	code = b.do(t.Context(), "join", "10.0.0.1", "--token", "pic1.x", "--label", "a=1", "--label", "b=2")
 	b.want(0, code, "Ready after ", "Warning: slow card", "join", "install", "start", "reload")
 	if b.join.Master != "10.0.0.1" || b.join.Token != "pic1.x" || b.join.Role != "" || len(b.join.Labels) != 2 {
@@ -296,7 +296,7 @@ func TestFreshDaemonTellsNoPaceOfWriting(t *testing.T) {
 	b := newBench(t)
 	b.daemon.fresh = true
 	b.serve()
-	b.want(0, b.do(t.Context(), "status"), "flash        - (a pace is known 10m after the start)", "")
+	b.want(0, b.do(t.Context(), "status"), "flash        - (available 10m after startup)", "")
 }
 
 func TestWhereTheTokenComesFrom(t *testing.T) {
@@ -328,25 +328,25 @@ func TestWhereTheTokenComesFrom(t *testing.T) {
 func TestCheck(t *testing.T) {
 	b := newBench(t)
 	b.want(5, b.do(t.Context(), "check", "--master", "10.0.0.1"), "memory_cgroup: add cgroup_enable=memory (then reboot)", "", "check 10.0.0.1 false")
-	if !strings.Contains(b.out.String(), "cannot join yet") || !strings.Contains(b.out.String(), "--fix` does what is safe") {
+	if !strings.Contains(b.out.String(), "cannot join yet") || !strings.Contains(b.out.String(), "--fix` to apply the safe fixes") {
 		t.Error(b.out.String())
 	}
 	b.did = nil
-	b.want(0, b.do(t.Context(), "check", "--fix"), "Fix memory_cgroup: applied: edited cmdline.txt (works after a reboot)", "", "check  true")
+	b.want(0, b.do(t.Context(), "check", "--fix"), "Fix memory_cgroup: applied: edited cmdline.txt (takes effect after a reboot)", "", "check  true")
 	if strings.Contains(b.out.String(), "make room") {
 		t.Errorf("what is no fix is listed as one: %s", b.out.String())
 	}
 	b.did = nil
 	b.want(5, b.do(t.Context(), "check", "-o", "json"), `"ready": false`, "", "check  false")
 	b.did = nil
-	b.want(5, b.do(t.Context(), "check", "--fix", "--master", "manual"), "Nothing of it can be mended without you.", "", "check manual true")
+	b.want(5, b.do(t.Context(), "check", "--fix", "--master", "manual"), "None of these problems can be fixed automatically.", "", "check manual true")
 	if !strings.Contains(b.out.String(), "gossip          skipped") {
 		t.Error(b.out.String())
 	}
 	b.did, b.member = nil, true
-	b.want(5, b.do(t.Context(), "check"), "This node is NotReady until the errors are mended.", "", "check  false")
+	b.want(5, b.do(t.Context(), "check"), "This node is NotReady until the errors are fixed.", "", "check  false")
 	b.did = nil
-	b.want(0, b.do(t.Context(), "check", "--fix"), "This board is fit to go on; look at the warnings.", "", "check  true")
+	b.want(0, b.do(t.Context(), "check", "--fix"), "This node can keep running, but review the warnings.", "", "check  true")
 }
 
 func TestNotReadyInTimeSaysWhy(t *testing.T) {
@@ -360,7 +360,7 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 	}
 	a.settings = s
 	err = a.waitReadyFor(t.Context(), "n-000000000001", 300_000_000)
-	if err == nil || classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "it is Initializing") {
+	if err == nil || classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "status is Initializing") {
 		t.Errorf("%v", err)
 	}
 
@@ -373,7 +373,7 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 	}
 	a.settings = s
 	err = a.waitReadyFor(t.Context(), "n-000000000001", 300_000_000)
-	if err == nil || classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "it is Offline: no master answers") {
+	if err == nil || classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "mode is Offline: no master answers") {
 		t.Errorf("%v", err)
 	}
 }

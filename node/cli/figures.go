@@ -27,7 +27,7 @@ func (a *app) healthCommand() *ucli.Command {
 			if err != nil {
 				return err
 			}
-			g := &grid{app: a, head: []string{"KIND", "NAME", "SCORE", "LESS", "FOR"}}
+			g := &grid{app: a, head: []string{"KIND", "NAME", "SCORE", "DEDUCTION", "REASON"}}
 			add := func(kind string, scores ...workload.Score) {
 				for _, s := range scores {
 					if len(s.Parts) == 0 {
@@ -52,7 +52,7 @@ func (a *app) healthCommand() *ucli.Command {
 
 // nodeUsageTable returns a table of the metrics in each node's last heartbeat.
 func (a *app) nodeUsageTable(nodes []topology.Node) *grid {
-	g := &grid{app: a, head: []string{"NODE", "CPU", "LOAD", "MEMORY", "DISK", "TEMPERATURE", "HEARD"}}
+	g := &grid{app: a, head: []string{"NODE", "CPU", "LOAD", "MEMORY", "DISK", "TEMPERATURE", "HEARTBEAT"}}
 	for _, n := range nodes {
 		u := n.Usage
 		if u == nil || n.LastHeartbeat == nil {
@@ -87,7 +87,7 @@ func (a *app) topSince(c *ucli.Context, conn *client.HTTP, node string) error {
 		return api.NotFoundf("node %q not found", topology.Shorten(node)).WithHint("with --since, the argument must be a node; run `piccolo node ls` to list the nodes")
 	}
 	return a.print(list, func(w io.Writer) {
-		g := &grid{app: a, head: []string{"NODE", "FIGURE", "LEAST", "MEAN", "MOST", "SINCE", "COURSE"}}
+		g := &grid{app: a, head: []string{"NODE", "METRIC", "MIN", "MEAN", "MAX", "SINCE", "TREND"}}
 		for _, h := range list {
 			rows := len(g.rows)
 			for _, name := range workload.UsageFigures() {

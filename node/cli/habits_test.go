@@ -141,13 +141,13 @@ func TestServiceNames(t *testing.T) {
 	}{
 		{"restart web -d", true, 0, "restart shop {\"services\":[\"web\"]}"},
 		{"restart shop/web -d", false, 0, "restart shop {\"services\":[\"web\"]}"},
-		{"restart web -d", false, 4, "apps blog, shop have a service web each"},
+		{"restart web -d", false, 4, "apps blog, shop each have a service named web"},
 		{"restart nothing -d", true, 3, `there is no app "nothing"`},
 		{"scale web=3 -d", true, 0, "scale shop {\"web\":3}"},
 		{"scale web=3 -d", false, 4, "as in blog/web"},
 		{"stop web", true, 3, "web is a service of app shop"},
 		{"rollback web", true, 3, "web is a service of app shop"},
-		{"down shop -v", true, 2, "piccolo deletes no volumes"},
+		{"down shop -v", true, 2, "piccolo does not delete volumes"},
 		{"down", true, 2, "APP is missing"},
 	} {
 		b := newBench(t)

@@ -134,15 +134,15 @@ func TestImagePush(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"push", "nothing:1"}, 3, "there is no such image: there is no file of that name; this user's Podman does not have it; the Docker at " + strings.TrimPrefix(docker, "unix://") + " does not have it"},
+		{[]string{"push", "nothing:1"}, 3, "image not found: no such file; not in this user's Podman storage; not in Docker at " + strings.TrimPrefix(docker, "unix://")},
 		{[]string{"push", "-d", "/none/app.tar"}, 2, "open /none/app.tar: no such file or directory"},
-		{[]string{"push", "--from", "docker", "broken:1"}, 3, " says the disk is broken"},
-		{[]string{"push", "--from", "nowhere", "app:1"}, 2, "neither podman, docker nor archive"},
-		{[]string{"push", "--platform", "linux/amd64", file}, 2, "the image in it is for linux/arm64"},
-		{[]string{"push", "--name", "x", file, file}, 2, "--name is for one image"},
-		{[]string{"push", "--name", "Not Valid", file}, 2, "is not valid"},
+		{[]string{"push", "--from", "docker", "broken:1"}, 3, ": the disk is broken"},
+		{[]string{"push", "--from", "nowhere", "app:1"}, 2, "must be podman, docker or archive"},
+		{[]string{"push", "--platform", "linux/amd64", file}, 2, "the image is for linux/arm64"},
+		{[]string{"push", "--name", "x", file, file}, 2, "--name requires a single image"},
+		{[]string{"push", "--name", "Not Valid", file}, 2, "invalid image name"},
 		{[]string{"push"}, 2, "IMAGE… is missing"},
-		{[]string{"rm", "nothing:1"}, 3, "no image"},
+		{[]string{"rm", "nothing:1"}, 3, "not found in the cluster"},
 	} {
 		if code, _, talk := piccolo("", append([]string{"image"}, x.args...)...); code != x.code || !strings.Contains(talk, x.want) {
 			t.Errorf("%v: %d %s", x.args, code, talk)
@@ -157,7 +157,7 @@ func TestImagePush(t *testing.T) {
 func TestInterruptedPush(t *testing.T) {
 	file, temporary := imageFile(t), t.TempDir()
 	t.Setenv("TMPDIR", temporary)
-	for arg, want := range map[string]string{file: "read archive " + file + ": interrupted", "-": "read the standard input: interrupted"} {
+	for arg, want := range map[string]string{file: "read archive " + file + ": interrupted", "-": "cannot read standard input: interrupted"} {
 		ctx, cancel := context.WithCancel(t.Context())
 		in := readerFunc(func([]byte) (int, error) {
 			cancel()

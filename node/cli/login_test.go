@@ -55,11 +55,11 @@ func TestLoginOutlivesItsMaster(t *testing.T) {
 
 	masters[0].Close()
 	b.want(0, b.do(t.Context(), "node", "ls"), "board-2", "")
-	if want := urls[0] + " does not answer as a master; asked " + urls[1] + "\n"; b.err.String() != want {
+	if want := "master " + urls[0] + " is unavailable; using " + urls[1] + "\n"; b.err.String() != want {
 		t.Errorf("stderr %q, want %q", b.err.String(), want)
 	}
 	masters[1].Close()
-	b.want(5, b.do(t.Context(), "node", "ls"), "", "nor can another master be reached")
+	b.want(5, b.do(t.Context(), "node", "ls"), "", "no other master is reachable")
 	if strings.Contains(b.err.String(), "piccolo init") {
 		t.Errorf("the cause is sought on this machine: %s", b.err.String())
 	}

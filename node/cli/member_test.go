@@ -21,9 +21,9 @@ func TestJoinAgain(t *testing.T) {
 	b.booted, b.member, b.service.running = true, true, true
 	b.serve()
 	b.want(0, b.do(t.Context(), "join", "m", "--token", "t", "--label", "a=b"), "is a sub of cluster farm",
-		"belongs to cluster farm already; nothing was changed, and 10.0.0.1:7443 was not asked.\nLabels of a member are changed with: piccolo node label board-1", "join")
+		"already in cluster farm. Nothing was changed, and 10.0.0.1:7443 was not contacted.\nTo change the node's labels, run: piccolo node label board-1", "join")
 	b.booted, b.did = false, nil
-	b.want(0, b.do(t.Context(), "join", "m", "--token", "t", "--foreground"), "is a sub of cluster farm", "belongs to cluster farm already", "join")
+	b.want(0, b.do(t.Context(), "join", "m", "--token", "t", "--foreground"), "is a sub of cluster farm", "already in cluster farm", "join")
 	if b.join.Role != "" {
 		t.Errorf("nobody has said the role %q", b.join.Role)
 	}
@@ -32,7 +32,7 @@ func TestJoinAgain(t *testing.T) {
 func TestJoinAgainWithoutADaemonBringsItUp(t *testing.T) {
 	b := newBench(t)
 	b.booted, b.member = true, true
-	b.want(0, b.do(t.Context(), "join", "m", "--token", "t"), "Ready after", "its daemon does not answer; it is started now", "join", "install", "start", "reload")
+	b.want(0, b.do(t.Context(), "join", "m", "--token", "t"), "Ready after", "its daemon is not responding. Starting it now", "join", "install", "start", "reload")
 
 	b = newBench(t) // no systemd here
 	b.member = true
@@ -45,7 +45,7 @@ func TestJoinOfARemovedNodeSaysSo(t *testing.T) {
 	b := newBench(t)
 	b.member, b.daemon.removed = true, true
 	b.serve()
-	b.want(4, b.do(t.Context(), "join", "m", "--token", "t"), "", "no longer a node of its cluster: board-1 was removed\nHint: `piccolo leave` clears it", "join")
+	b.want(4, b.do(t.Context(), "join", "m", "--token", "t"), "", "no longer a node of its cluster: board-1 was removed\nHint: run `piccolo leave`", "join")
 }
 
 func TestJoinBringsUpARemovedNodeAndSaysSo(t *testing.T) {
@@ -63,7 +63,7 @@ func TestJoinFindsAnotherNodesDaemon(t *testing.T) {
 	b := newBench(t)
 	b.member, b.daemon.other = true, true
 	b.serve()
-	b.want(4, b.do(t.Context(), "join", "m", "--token", "t"), "", "another node's: board-9", "join")
+	b.want(4, b.do(t.Context(), "join", "m", "--token", "t"), "", "another node: board-9", "join")
 }
 
 func TestInterruptedSaysSo(t *testing.T) {
@@ -91,7 +91,7 @@ func TestInterruptedRecoveryIsNoFailure(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := untilRecovered(ctx, conn, 2); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "it goes on") {
+	if err := untilRecovered(ctx, conn, 2); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "the recovery continues") {
 		t.Error(err)
 	}
 }
@@ -140,7 +140,7 @@ func TestDumbTerminalHasNoColour(t *testing.T) {
 func TestWithoutAClusterLeaveAndRunEndAlike(t *testing.T) {
 	b := newBench(t)
 	b.want(3, b.do(t.Context(), "leave"), "", "this machine belongs to no cluster")
-	b.want(5, b.do(t.Context(), "node", "label", "board-1", "a=b"), "", "it belongs to no cluster\nHint: `piccolo init` makes a cluster")
+	b.want(5, b.do(t.Context(), "node", "label", "board-1", "a=b"), "", "this machine is not in a cluster\nHint: run `piccolo init` to create a cluster")
 	b.fail = setup.Member(config.Options{DataDir: b.dir})
 	b.want(3, b.do(t.Context(), "run"), "", "this machine belongs to no cluster", "run")
 	// A member whose daemon does not answer is another matter.
@@ -151,10 +151,10 @@ func TestWithoutAClusterLeaveAndRunEndAlike(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(b.env["PICCOLO_DATA_DIR"], "node.json"), []byte(`{"version":1,"id":"n-1","role":"sub"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b.want(5, b.do(t.Context(), "leave", "--yes"), "", "no piccolo daemon answers")
+	b.want(5, b.do(t.Context(), "leave", "--yes"), "", "cannot connect to the piccolo daemon")
 	// It needs no token to be brought up again.
 	b.booted, b.member = true, true
-	b.want(0, b.do(t.Context(), "join"), "Ready after", "its daemon does not answer; it is started now", "join", "install", "start", "reload")
+	b.want(0, b.do(t.Context(), "join"), "Ready after", "its daemon is not responding. Starting it now", "join", "install", "start", "reload")
 }
 
 func TestLeaveAndReset(t *testing.T) {
@@ -168,13 +168,13 @@ func TestLeaveAndReset(t *testing.T) {
 	b.did = nil
 	b.want(0, b.do(t.Context(), "reset", "-y"), "Deleted the node in "+b.env["PICCOLO_DATA_DIR"], "", "reset", "disable")
 	b.did, b.fail = nil, datadir.ErrLocked
-	b.want(4, b.do(t.Context(), "reset", "-y"), "", "another piccolo runs", "reset")
+	b.want(4, b.do(t.Context(), "reset", "-y"), "", "another piccolo process is using", "reset")
 	b.did, b.fail = nil, nil
 	b.want(0, b.do(t.Context(), "reset", "-y", "--data-dir", "/elsewhere"), "", "", "reset") // another node's service stays
 
 	// Where there is nothing, nobody is asked to confirm it.
 	b.did, b.empty = nil, true
-	b.want(0, b.do(t.Context(), "reset"), "There is no node in "+b.env["PICCOLO_DATA_DIR"]+": nothing was deleted.", "")
+	b.want(0, b.do(t.Context(), "reset"), "No node found in "+b.env["PICCOLO_DATA_DIR"]+"; nothing was deleted.", "")
 }
 
 func TestWhatGoesWithTheRecoveryKeyIsSaid(t *testing.T) {
@@ -183,13 +183,13 @@ func TestWhatGoesWithTheRecoveryKeyIsSaid(t *testing.T) {
 	if err := errors.Join(os.MkdirAll(b.env["PICCOLO_DATA_DIR"], 0o700), os.WriteFile(filepath.Join(b.env["PICCOLO_DATA_DIR"], datadir.RecoveryKeyFile), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	b.want(0, b.do(t.Context(), "leave", "--yes"), "has left its cluster", "recovery.key is deleted too")
-	b.want(0, b.do(t.Context(), "reset", "--yes"), "Deleted the node", "recovery.key is deleted too", "reset")
+	b.want(0, b.do(t.Context(), "leave", "--yes"), "has left its cluster", "recovery.key will be deleted too")
+	b.want(0, b.do(t.Context(), "reset", "--yes"), "Deleted the node", "recovery.key will be deleted too", "reset")
 }
 
 func TestLeaveOfARemovedNode(t *testing.T) {
 	b := newBench(t)
 	b.daemon.removed = true
 	b.serve()
-	b.want(0, b.do(t.Context(), "leave", "--yes"), "has removed this node already", "")
+	b.want(0, b.do(t.Context(), "leave", "--yes"), "was already removed", "")
 }

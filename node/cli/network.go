@@ -47,7 +47,7 @@ func (a *app) networkListCommand() *ucli.Command {
 }
 
 func (a *app) networkTable(n api.Network) *grid {
-	g := &grid{app: a, head: []string{"NETWORK", "SERVICE", "ADDRESS", "PORTS", "ANSWERING"}}
+	g := &grid{app: a, head: []string{"NETWORK", "SERVICE", "ADDRESS", "PORTS", "SERVING"}}
 	for _, network := range n.Networks {
 		name := network.Name
 		if network.Internal {
@@ -117,7 +117,7 @@ func (a *app) networkService(w io.Writer, v api.NetworkService) {
 		fmt.Fprintln(w, "  no instances are running or starting")
 		return
 	}
-	g := &grid{app: a, head: []string{"  INSTANCE", "NODE", "ADDRESS", "ANSWERS", "REASON"}}
+	g := &grid{app: a, head: []string{"  INSTANCE", "NODE", "ADDRESS", "SERVING", "REASON"}}
 	for _, e := range v.Endpoints {
 		answers := "yes"
 		if !e.Answers {

@@ -76,7 +76,7 @@ func (a *app) maintain(c *ucli.Context, conn *client.HTTP, ref string) error {
 }
 
 func (a *app) drainTable(steps []placement.DrainStep) *grid {
-	g := &grid{app: a, head: []string{"CHANGE", "INSTANCE", "TO", "WHY"}}
+	g := &grid{app: a, head: []string{"CHANGE", "INSTANCE", "TO", "REASON"}}
 	for _, s := range steps {
 		g.add(string(s.Action), s.Instance, s.ToName, s.Why)
 	}

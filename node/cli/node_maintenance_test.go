@@ -36,7 +36,7 @@ func TestDrainProgress(t *testing.T) {
 		},
 		"the replacement fails": {
 			[]feed.Change{put("web", "new", workload.StateBackOff, 1), put("web", "new", workload.StateBackOff, 3)},
-			"web  BackOff on new\n", "web does not start on new",
+			"web  BackOff on new\n", "web fails to start on new",
 		},
 		"the node resumes": {[]feed.Change{{Kind: feed.KindNode, Key: "old", Object: []byte(`{"status": "Ready"}`)}}, "", "no longer in maintenance"},
 	} {

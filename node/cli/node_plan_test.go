@@ -30,12 +30,12 @@ func TestNodePlan(t *testing.T) {
 		args, out, errs string
 		code            int
 	}{
-		{"board-1", "Node board-1 obeys the masters' plan, revision 1045.", "", 0},
-		{"board-2", "Node board-2 keeps its plan, revision 68, which the masters have lost. By theirs, revision 1045:\n  start  old-web-1-1e9cf5ff (old/web, web:1)\n  stop   new-web-1-44591695 (new/web, web:2)\n  3 would stay", "", 0},
-		{"--all", "No node keeps a plan of its own.", "", 0},
-		{"board-1 --accept --yes", "", "make the masters' plan count on board-1: it keeps none of its own", 4},
+		{"board-1", "Node board-1 has applied the masters' plan, revision 1045.", "", 0},
+		{"board-2", "Node board-2 is keeping plan revision 68, which the masters have lost. The masters' plan, revision 1045, would make these changes:\n  start  old-web-1-1e9cf5ff (old/web, web:1)\n  stop   new-web-1-44591695 (new/web, web:2)\n  3 unchanged", "", 0},
+		{"--all", "No node has a conflicting plan.", "", 0},
+		{"board-1 --accept --yes", "", "node board-1 has no conflicting plan", 4},
 		{"board-2 --accept", "", "--yes", 2},
-		{"board-2 --accept --yes", "The masters' plan counts on board-2.", "stop   new-web-1-44591695", 0},
+		{"board-2 --accept --yes", "The masters' plan now applies to board-2.", "stop   new-web-1-44591695", 0},
 		{"", "", "NODE", 2},
 	} {
 		b.want(x.code, b.do(t.Context(), append([]string{"node", "plan"}, strings.Fields(x.args)...)...), x.out, x.errs)

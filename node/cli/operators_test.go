@@ -29,13 +29,13 @@ func parseAlerts(t *testing.T, text string) (*yaml.Node, alerting.Config, error)
 
 func TestMistakesInAlertFilesHaveTheirLine(t *testing.T) {
 	for text, want := range map[string]string{
-		"channels:\n  - name: a\n    typ: ntfy\n":                                 `line 3: there is no key "typ": use name, type, url`,
-		"rules:\n  - name: a\n    for: 5\n":                                       "line 3: a duration such as",
-		"rules:\n  - name: a\n    when: [x]\n":                                    "line 3: one value is expected",
-		"gather: 1s\ngather: 2s\n":                                                "line 2: gather is there twice",
-		"channels: phone\n":                                                       "line 1: KEY: VALUE is expected",
+		"channels:\n  - name: a\n    typ: ntfy\n":                                 `line 3: unknown key "typ": must be one of name, type, url`,
+		"rules:\n  - name: a\n    for: 5\n":                                       "line 3: expected a duration such as",
+		"rules:\n  - name: a\n    when: [x]\n":                                    "line 3: expected a single value",
+		"gather: 1s\ngather: 2s\n":                                                "line 2: duplicate key gather",
+		"channels: phone\n":                                                       "line 1: expected KEY: VALUE",
 		"rules:\n  - {name: a, when: 'true'}\n  - name: b\n\n    when: any(x)\n":  "line 5: rules[1].when",
-		"\ufeffchannels:\r\n  - name: a\r\n    type: telegram\r\n    to: -12\r\n": "line 2: channels[0]: secret is missing",
+		"\ufeffchannels:\r\n  - name: a\r\n    type: telegram\r\n    to: -12\r\n": "line 2: channels[0]: secret is required",
 	} {
 		doc, c, err := parseAlerts(t, text)
 		if err == nil {
@@ -90,7 +90,7 @@ func TestVerifyExport(t *testing.T) {
 		"\ufeff" + strings.ReplaceAll(whole, "\n", "\r\n"): "1 3 [] <nil>",
 		lines[0] + lines[2]:                           "1 3 [entry 2 is missing] <nil>",
 		strings.Replace(whole, "deploy", "remove", 1): "1 3 [entry 1 was changed] <nil>",
-		whole[:len(whole)-9]:                          "line 3 is no entry",
+		whole[:len(whole)-9]:                          "line 3 is not an entry",
 	} {
 		file := filepath.Join(t.TempDir(), "audit.jsonl")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

@@ -7,8 +7,8 @@ import (
 
 func TestCommandsOnAMac(t *testing.T) {
 	for command, says := range map[string]string{
-		"init": "piccolo init needs Linux", "run": "needs Linux", "backup restore -": "needs Linux", "check --fix": "needs Linux",
-		"init --help": "make a new cluster", "version": "piccolo v1",
+		"init": "piccolo init requires Linux", "run": "requires Linux", "backup restore -": "requires Linux", "check --fix": "requires Linux",
+		"init --help": "create a cluster", "version": "piccolo v1",
 	} {
 		var out strings.Builder
 		a := newApp(Streams{In: strings.NewReader(""), Out: &out, Err: &out}, Environment{Build: Build{Version: "v1"}})

@@ -252,7 +252,7 @@ func (a *app) topLook(c *ucli.Context, conn *client.HTTP, target string) ([]work
 }
 
 func (a *app) topTable(list []workload.Container) *grid {
-	g := &grid{app: a, head: []string{"APP", "SERVICE", "SLOT", "NODE", "CPU", "MEMORY", "OF", "CONTAINER"}}
+	g := &grid{app: a, head: []string{"APP", "SERVICE", "SLOT", "NODE", "CPU", "MEMORY", "LIMIT", "CONTAINER"}}
 	for _, c := range list {
 		slot, limit := c.Labels[workload.LabelSlot], ""
 		if slot == c.Node {

@@ -9,10 +9,10 @@ func TestRoles(t *testing.T) {
 		verb, node, out, errs string
 		code                  int
 	}{
-		{"promote", "board-2", "Node board-2 becomes a master; it restarts for that.", "", 0},
-		{"promote", "board-1", "Node board-1 is a master already; nothing was changed.", "", 0},
-		{"demote", "board-1", "Node board-1 becomes a sub; it restarts for that.", "", 0},
-		{"demote", "board-2", "Node board-2 is a sub already; nothing was changed.", "", 0},
+		{"promote", "board-2", "Node board-2 is restarting as a master.", "", 0},
+		{"promote", "board-1", "Node board-1 is already a master; nothing was changed.", "", 0},
+		{"demote", "board-1", "Node board-1 is restarting as a sub.", "", 0},
+		{"demote", "board-2", "Node board-2 is already a sub; nothing was changed.", "", 0},
 		{"demote", "board-3", "", "is not in this cluster", 3},
 	} {
 		b.want(x.code, b.do(t.Context(), "node", x.verb, x.node), x.out, x.errs)

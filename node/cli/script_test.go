@@ -17,6 +17,7 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 filepath.Join("..", "..", "testdata", "cli"),
 		UpdateScripts:       *update,
+		ContinueOnError:     true,
 		RequireExplicitExec: true,
 		Setup: func(e *testscript.Env) error {
 			// A socket's path may have 107 bytes, fewer than a script's directory.

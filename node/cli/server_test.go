@@ -133,7 +133,7 @@ func (f *fakeServer) statusAnswer() api.Status {
 		Self: api.SelfStatus{ID: "n-000000000001", Name: "board-1", Role: topology.RoleMaster, Version: "v1.2.3", Mode: "Online", Attached: true, Since: f.past(5 * time.Hour), PlanRevision: 7,
 			FlashMBPerDay: 1.25, Now: f.past(-500 * time.Millisecond), StartedAt: f.past(5 * time.Hour), CertificateExpires: f.past(-20*24*time.Hour - time.Hour)},
 		Alerts: []workload.Alert{{ID: "a1", Kind: "clock", Node: "n-000000000002", NodeName: "board-2", Severity: workload.SeverityWarning, Message: "the clock is 3 s off", Hint: "timedatectl set-ntp true", RaisedAt: f.past(3 * time.Minute)}},
-		Advice: []string{"One master: containers go on running without it, but nothing can be changed while it is down."},
+		Advice: []string{"This cluster has one master and no failover."},
 	}
 	if f.stale {
 		st.Self.Mode, st.Self.ModeReason, st.Self.Role, st.Self.Master = "Offline", "no master answers", topology.RoleSub, "10.0.0.1:7443"

@@ -390,7 +390,7 @@ func updateFile(path string, set map[string]string) error {
 
 // setKeys edits text line by line, because re-encoding the parsed document would move the user's comments.
 func setKeys(text []byte, set map[string]string) ([]byte, error) {
-	have, err := parseFile("configuration", text)
+	have, err := parseFile("file", text)
 	if err != nil {
 		return nil, err
 	}
@@ -420,9 +420,9 @@ func setKeys(text []byte, set map[string]string) ([]byte, error) {
 		return text, nil
 	}
 	updated := []byte(strings.Join(lines, "\n") + "\n")
-	after, err := parseFile("configuration", updated)
+	after, err := parseFile("file", updated)
 	if err != nil {
-		return nil, fmt.Errorf("the file cannot be edited automatically: set %s manually: %w", listOf(set), err)
+		return nil, fmt.Errorf("the file cannot be edited automatically: set %s manually", listOf(set))
 	}
 	for key, value := range set {
 		if after[key].value != value {

@@ -86,17 +86,17 @@ func TestBadSettingsNameTheirSource(t *testing.T) {
 		flags, env map[string]string
 		want       string
 	}{
-		{"flag", map[string]string{"api-port": "70000"}, nil, `flag --api-port: "70000" is not a port: use 1 to 65535`},
-		{"port 0", map[string]string{"api-port": "0"}, nil, `flag --api-port: "0" is not a port`},
-		{"port in words", map[string]string{"gossip-port": "http"}, nil, `"http" is not a port`},
-		{"environment", nil, map[string]string{"PICCOLO_OUTPUT": "xml"}, `PICCOLO_OUTPUT: "xml" is not one of table, wide, json, yaml`},
-		{"file", map[string]string{"config": path}, nil, path + `:2: log_level: "loud" is not one of`},
+		{"flag", map[string]string{"api-port": "70000"}, nil, `flag --api-port: invalid port "70000": must be between 1 and 65535`},
+		{"port 0", map[string]string{"api-port": "0"}, nil, `flag --api-port: invalid port "0"`},
+		{"port in words", map[string]string{"gossip-port": "http"}, nil, `invalid port "http"`},
+		{"environment", nil, map[string]string{"PICCOLO_OUTPUT": "xml"}, `PICCOLO_OUTPUT: invalid value "xml": must be one of table, wide, json, yaml`},
+		{"file", map[string]string{"config": path}, nil, path + `:2: log_level: invalid value "loud": must be one of`},
 		{"relative path", map[string]string{"data-dir": "here"}, nil, `flag --data-dir: "here" is not an absolute path`},
 		{"path with control character", map[string]string{"data-dir": "/a\nb"}, nil, "control character"},
-		{"long path", map[string]string{"data-dir": "/" + strings.Repeat("a", 2000)}, nil, "2001 bytes long"},
-		{"server without https", map[string]string{"server": "http://a"}, nil, "is not a server"},
-		{"server with path", map[string]string{"server": "https://a/b"}, nil, "is not a server"},
-		{"server with user", map[string]string{"server": "https://u:p@a"}, nil, "no user, query or fragment"},
+		{"long path", map[string]string{"data-dir": "/" + strings.Repeat("a", 2000)}, nil, "too long (2001 bytes)"},
+		{"server without https", map[string]string{"server": "http://a"}, nil, "invalid server"},
+		{"server with path", map[string]string{"server": "https://a/b"}, nil, "invalid server"},
+		{"server with user", map[string]string{"server": "https://u:p@a"}, nil, "must not contain a user, query or fragment"},
 		{"missing named file", map[string]string{"config": "/does/not/exist.yaml"}, nil, "read configuration: open /does/not/exist.yaml"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -112,16 +112,16 @@ func TestFileErrors(t *testing.T) {
 	for _, tc := range []struct{ name, text, want string }{
 		{"unknown key", "data_dir: /a\n\nlog_lvel: info\n", `f:3: unknown key "log_lvel" (did you mean "log_level"?)`},
 		{"dash instead of underscore", "data-dir: /a\n", `f:1: unknown key "data-dir" (did you mean "data_dir"?)`},
-		{"nothing near", "zzz: 1\n", `f:1: unknown key "zzz" (known keys are: data_dir, `},
-		{"twice", "data_dir: /a\ndata_dir: /b\n", `f:2: key "data_dir" is there twice`},
+		{"nothing near", "zzz: 1\n", `f:1: unknown key "zzz" (valid keys are: data_dir, `},
+		{"twice", "data_dir: /a\ndata_dir: /b\n", `f:2: duplicate key "data_dir"`},
 		{"list", "data_dir: [/a]\n", "f:1: data_dir must be a single value"},
-		{"not a map", "- a\n", "f:1: the file must be lines of key: value"},
-		{"not YAML", "a: b: c\n", "read configuration: f:1: there is a \": \" too many"},
-		{"not YAML further down", "data_dir: /a\n\nb: [\n", "read configuration: f:3: the line does not fit those above it"},
-		{"copied from a web page", "link: wifi\napi_port:\u00a07443\nlog_level: info\n", `f:2: there is a non-breaking space after "api_port:"`},
+		{"not a map", "- a\n", "f:1: the file must consist of key: value lines"},
+		{"not YAML", "a: b: c\n", "read configuration: f:1: unexpected \": \""},
+		{"not YAML further down", "data_dir: /a\n\nb: [\n", "read configuration: f:3: unexpected indentation"},
+		{"copied from a web page", "link: wifi\napi_port:\u00a07443\nlog_level: info\n", `f:2: non-breaking space after "api_port:"`},
 		{"indented with a tab", "link: wifi\n\tapi_port: 7443\n", "f:2: the line is indented with a tab"},
 		{"unknown anchor", "data_dir: /a\nrun_dir: *q\n", "read configuration: f:2: unknown anchor 'q'"},
-		{"two documents", "data_dir: /a\n---\ndata_dir: /b\n", "one document"},
+		{"two documents", "data_dir: /a\n---\ndata_dir: /b\n", "a single YAML document"},
 		{"config in itself", "config: /a\n", `unknown key "config"`},
 		{"alias", "data_dir: &a /a\nrun_dir: *a\n", "run_dir must be a single value"},
 	} {
@@ -204,7 +204,7 @@ func TestUpdateFileKeepsWhatAPersonWrote(t *testing.T) {
 		t.Error(err)
 	}
 	odd := writeFile(t, "{data_dir: /a}\n")
-	if err := updateFile(odd, map[string]string{"run_dir": "/r"}); err == nil || !strings.Contains(err.Error(), "by hand") {
+	if err := updateFile(odd, map[string]string{"run_dir": "/r"}); err == nil || !strings.Contains(err.Error(), "manually") {
 		t.Errorf("flow style: %v", err)
 	}
 }

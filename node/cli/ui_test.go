@@ -41,12 +41,12 @@ func TestUI(t *testing.T) {
 		}
 	}
 	go func() { _, _ = io.Copy(io.Discard, printed) }()
-	if url == "" || !strings.Contains(text, "farm, as anna") {
+	if url == "" || !strings.Contains(text, "farm, signed in as anna") {
 		t.Fatalf("it prints %q", text)
 	}
 	browser := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	bare, key, _ := strings.Cut(url, "ui/#")
-	for _, step := range [][2]string{{bare + "api/v1/nodes", "needs the key"}, {url, `"/ui/"`}, {bare + "api/v1/nodes?" + key, `"/api/v1/nodes"`}} {
+	for _, step := range [][2]string{{bare + "api/v1/nodes", "requires the key"}, {url, `"/ui/"`}, {bare + "api/v1/nodes?" + key, `"/api/v1/nodes"`}} {
 		res, err := browser.Get(step[0])
 		if err != nil {
 			t.Fatal(err)

@@ -40,7 +40,7 @@ func TestUpgradeBackDryRun(t *testing.T) {
 	}
 	older.Store(true)
 	b.want(4, b.do(t.Context(), "upgrade", "back", "--dry-run"), "", "too old for a dry run")
-	if b.want(0, b.do(t.Context(), "upgrade", "back", "--detach"), "The way back from v2 is running", ""); !begun.Load() {
+	if b.want(0, b.do(t.Context(), "upgrade", "back", "--detach"), "The rollback from v2 is running", ""); !begun.Load() {
 		t.Error("an older master does not go back")
 	}
 }
