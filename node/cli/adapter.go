@@ -31,7 +31,7 @@ func (a *app) adapt(from op.Command) command {
 	if from.Stale {
 		cmd.flags = append(cmd.flags, staleFlag())
 	}
-	cmd.run = a.serverAction(strings.Fields(from.Args), func(c *ucli.Context, conn *client.HTTP, args []string) error {
+	cmd.run = func(c *ucli.Context, conn *client.HTTP, args []string) error {
 		for i, argument := range arguments {
 			argument.SetString(args[i])
 		}
@@ -56,7 +56,7 @@ func (a *app) adapt(from op.Command) command {
 			g.addValues(row...)
 		}
 		return a.printTable(out.Value, g, plain(out.Text))
-	})
+	}
 	return cmd
 }
 

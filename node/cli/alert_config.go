@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"reflect"
 	"regexp"
 	"slices"
@@ -19,44 +18,6 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/topology"
 )
-
-func (a *app) alertConfigCommands() []*ucli.Command {
-	return []*ucli.Command{
-		{
-			Name: "config", Usage: "print the channels, rules and routes as input for `alert apply`",
-			Description: examples("piccolo alert config > alerts.yaml"),
-			Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-				config, err := conn.AlertConfig(c.Context)
-				if err != nil {
-					return err
-				}
-				if len(config.Channels) == 0 {
-					a.say("No channels are configured, so no notifications are sent. See `piccolo alert apply --help`.")
-				}
-				return a.print(config, func(w io.Writer) { _ = writeYAML(w, config) }) // encoding plain values to a buffer cannot fail
-			}),
-		},
-		{
-			Name: "apply", Usage: "replace the channels, rules and routes from a file", ArgsUsage: "FILE",
-			Description: "FILE is a YAML file, or - for standard input. This example notifies a phone of all warnings and errors, and of overheating nodes:\n\n" +
-				"  channels:\n    - {name: phone, type: ntfy, url: \"https://ntfy.sh/YOUR-TOPIC\"}\n" +
-				"  rules:\n    - name: hot\n      when: any(nodes, .temperature > 75)\n      clear: all(nodes, .temperature < 70)\n      for: 5m\n\n" +
-				examples("piccolo alert apply alerts.yaml", "piccolo alert apply --dry-run alerts.yaml"),
-			Flags:  []ucli.Flag{&ucli.BoolFlag{Name: "dry-run", Usage: "validate the file without applying it"}},
-			Action: a.serverAction([]string{"FILE"}, a.applyAlertConfig),
-		},
-		{
-			Name: "test", Usage: "send a test notification to a channel and show the response", ArgsUsage: "CHANNEL", Description: examples("piccolo alert test phone"),
-			Action: a.serverAction([]string{"CHANNEL"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				r, err := conn.TestChannel(c.Context, arg[0])
-				if err != nil {
-					return err
-				}
-				return a.printLine(r, "Channel %s accepted the notification: %s\n", plain(r.Channel), plain(r.Answer))
-			}),
-		},
-	}
-}
 
 func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	file := arg[0]

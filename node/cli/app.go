@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -13,59 +12,118 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) appCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "app", Usage: "manage deployed apps",
-		Description: examples("piccolo app ls", "piccolo app show shop", "piccolo app scale shop web=3", "piccolo app rollback shop"),
-		Subcommands: []*ucli.Command{
-			a.appListCommand(), a.appShowCommand(), a.appHistoryCommand(), a.appScaleCommand(), a.appRollbackCommand(),
-			a.appRestartCommand(), a.appStopCommand(), a.appStartCommand(), a.appRemoveCommand(),
+func (a *app) appCommands() []command {
+	return []command{{
+		path: "app", usage: "manage deployed apps",
+		examples: []string{"piccolo app ls", "piccolo app show shop", "piccolo app scale shop web=3", "piccolo app rollback shop"},
+	}, {
+		path: "app ls", usage: "list the apps",
+		examples: []string{"piccolo app ls", "piccolo app ls -o json"},
+		flags:    []ucli.Flag{staleFlag()},
+		run:      a.listApps,
+	}, {
+		path: "app show", args: "APP", usage: "show the status of an app and its instances",
+		examples: []string{"piccolo app show shop", "piccolo app show shop -o yaml"},
+		flags:    []ucli.Flag{staleFlag()},
+		run:      a.showApp,
+	}, {
+		path: "app history", args: "APP", usage: "list the revisions of an app, newest first",
+		examples: []string{"piccolo app history shop", "piccolo app history shop -o wide"},
+		run:      showPage(a, revisionsOf, a.historyPage),
+	}}
+}
+
+// appChangeCommands returns the app commands that also have a top-level shortcut.
+func (a *app) appChangeCommands() []command {
+	return []command{{
+		path: "app scale", args: "APP [SERVICE=NUMBER…]", synopsis: "[APP] SERVICE=NUMBER…",
+		usage: "set the number of replicas of a service",
+		help: "Creates a new revision. The next deploy resets the replica counts to those in the Compose file. A stopped app " +
+			"stays stopped. APP is optional if only one app has a service with that name.",
+		examples: []string{"piccolo app scale shop web=3", "piccolo app scale shop web=3 worker=0"},
+		flags:    []ucli.Flag{detachFlag()},
+		run:      a.appChange(scaleApp),
+	}, {
+		path: "app rollback", args: "APP [REVISION]", usage: "roll back to an earlier revision",
+		help:     "Deploys a copy of REVISION, by default the previous one, as a new revision. A stopped app stays stopped.",
+		examples: []string{"piccolo app rollback shop", "piccolo app rollback shop 3"},
+		flags:    []ucli.Flag{detachFlag()},
+		run:      a.appChange(rollBackApp),
+	}, {
+		path: "app restart", synopsis: "APP [SERVICE…] | SERVICE…",
+		usage: "recreate the containers of an app, or of some services",
+		help: "Replaces the containers one at a time, like an update. New containers go to the nodes with the fewest containers, " +
+			"so a restart rebalances the app after a node returns. Instances that have data or are exclusive stay on their " +
+			"node. Data written inside the old containers is lost, including anonymous volumes such as an image's VOLUME; mount " +
+			"a named volume at that path to keep it. On a sub, restarts only the local containers, even if no master is reachable.",
+		examples: []string{"piccolo app restart shop", "piccolo app restart shop web", "piccolo app restart --all"},
+		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"}},
+		local: func(c *ucli.Context) error {
+			if c.Bool("all") {
+				return a.ask(c, nil, a.restartAll)
+			}
+			return a.ask(c, []string{"APP", "[SERVICE…]"}, a.appChange(restartApp))
 		},
+	}, {
+		path: "app stop", args: "APP", usage: "stop an app and keep its containers",
+		help: "On a sub, stops only the local containers, even if no master is reachable. They stay stopped until you run " +
+			"`piccolo app start` there or the masters' plan applies again.",
+		examples: []string{"piccolo app stop shop"},
+		run:      a.stopApp,
+	}, {
+		path: "app start", args: "APP", usage: "start a stopped app",
+		help: "On a sub, starts only the containers that were stopped locally. With --empty, instances that are waiting for data " +
+			"on a removed node start without that data.",
+		examples: []string{"piccolo app start shop", "piccolo app start shop --empty"},
+		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"}},
+		run:      a.appChange(startApp),
+	}, {
+		path: "app rm", args: "APP", usage: "stop and remove an app, keeping its volumes",
+		examples: []string{"piccolo app rm shop"},
+		flags:    []ucli.Flag{&ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "ignored: this command does not prompt"}},
+		run:      a.change((*client.HTTP).RemoveApp, "removed", "App %s removed. Its containers are stopping; its volumes are kept.\n"),
+	}}
+}
+
+func (a *app) listApps(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	answer, err := look(a, c, conn, (*client.HTTP).Apps)
+	if err != nil {
+		return a.ownInstances(c, conn, "", err)
 	}
+	g := &grid{app: a, head: []string{"APP", "REVISION", "STATE", "SERVICES", "AGE", "REASON"}}
+	g.tint = map[int]func(string) colour{2: func(state string) colour { return appColour(workload.AppState(state)) }}
+	for _, s := range answer.Value {
+		g.add(s.Name, strconv.Itoa(s.Revision), s.Word(), servicesCell(s), age(s.CreatedAt, a.now()), clipText(s.Reason, 80))
+	}
+	return a.printTable(answer.Value, g, "No apps found. Run `piccolo deploy` to deploy a Compose file.")
+}
+
+func (a *app) showApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	d, err := cachedByName(a, (*client.HTTP).App)(c, conn, arg)
+	if err != nil {
+		return a.ownInstances(c, conn, arg[0], err)
+	}
+	return a.print(d, func(w io.Writer) { a.appPage(w, d) })
+}
+
+func (a *app) stopApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	d, err := conn.StopApp(c.Context, arg[0])
+	switch {
+	case err != nil:
+		return err
+	case d.Node != "":
+		return a.changedLocally(d)
+	}
+	return a.printLine(d, "App %s is stopping. Run `piccolo app start %[1]s` to start it again.\n", plain(d.App))
 }
 
 func detachFlag() ucli.Flag {
 	return &ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait for completion"}
-}
-
-func (a *app) appListCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list the apps", Description: examples("piccolo app ls", "piccolo app ls -o json"),
-		Flags: []ucli.Flag{staleFlag()},
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			answer, err := look(a, c, conn, (*client.HTTP).Apps)
-			if err != nil {
-				return a.ownInstances(c, conn, "", err)
-			}
-			g := &grid{app: a, head: []string{"APP", "REVISION", "STATE", "SERVICES", "AGE", "REASON"}}
-			g.tint = map[int]func(string) colour{2: func(state string) colour { return appColour(workload.AppState(state)) }}
-			for _, s := range answer.Value {
-				g.add(s.Name, strconv.Itoa(s.Revision), s.Word(), servicesCell(s), age(s.CreatedAt, a.now()), clipText(s.Reason, 80))
-			}
-			return a.printTable(answer.Value, g, "No apps found. Run `piccolo deploy` to deploy a Compose file.")
-		}),
-	}
-}
-
-func (a *app) appShowCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "show", Usage: "show the status of an app and its instances", ArgsUsage: "APP",
-		Description: examples("piccolo app show shop", "piccolo app show shop -o yaml"),
-		Flags:       []ucli.Flag{staleFlag()},
-		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			answer, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[api.AppDetail], error) {
-				return conn.App(ctx, arg[0])
-			})
-			if err != nil {
-				return a.ownInstances(c, conn, arg[0], err)
-			}
-			return a.print(answer.Value, func(w io.Writer) { a.appPage(w, answer.Value) })
-		}),
-	}
 }
 
 func (a *app) appPage(w io.Writer, d api.AppDetail) {
@@ -108,10 +166,10 @@ func (a *app) endpointLines(w io.Writer, list []api.Endpoint) {
 	}
 }
 
-// appChange runs a command that changes an app, and waits for the change to complete.
-func (a *app) appChange(c *ucli.Context, names []string, change func(conn *client.HTTP, arg []string) (api.Deployment, error)) error {
-	return a.ask(c, names, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-		d, err := change(conn, arg)
+// appChange returns an action that changes an app and waits for the change to complete.
+func (a *app) appChange(change query[api.Deployment]) serverFunc {
+	return func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+		d, err := change(c, conn, arg)
 		switch {
 		case err != nil:
 			return err
@@ -119,83 +177,57 @@ func (a *app) appChange(c *ucli.Context, names []string, change func(conn *clien
 			return a.changedLocally(d)
 		}
 		return a.changed(c, conn, d)
-	})
-}
-
-func (a *app) appScaleCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "scale", Usage: "set the number of replicas of a service", ArgsUsage: "[APP] SERVICE=NUMBER…",
-		Description: "Creates a new revision. The next deploy resets the replica counts to those in the Compose file. A stopped app stays stopped. APP is optional if only one app has a service with that name.\n\n" + examples("piccolo app scale shop web=3", "piccolo app scale shop web=3 worker=0"),
-		Flags:       []ucli.Flag{detachFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.appChange(c, []string{"APP", "[SERVICE=NUMBER…]"}, func(conn *client.HTTP, arg []string) (api.Deployment, error) {
-				app, numbers := arg[0], arg[1:]
-				service, _, noApp := strings.Cut(app, "=")
-				if noApp {
-					numbers = arg
-				}
-				replicas, err := scaleArgs(numbers)
-				if err == nil && noApp {
-					app, err = appWith(c.Context, conn, service)
-				}
-				if err != nil {
-					return api.Deployment{}, err
-				}
-				return conn.Scale(c.Context, app, replicas)
-			})
-		},
 	}
 }
 
-func (a *app) appRollbackCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "rollback", Usage: "roll back to an earlier revision", ArgsUsage: "APP [REVISION]",
-		Description: "Deploys a copy of REVISION, by default the previous one, as a new revision. A stopped app stays stopped.\n\n" + examples("piccolo app rollback shop", "piccolo app rollback shop 3"),
-		Flags:       []ucli.Flag{detachFlag()},
-		Action: func(c *ucli.Context) error {
-			return a.appChange(c, []string{"APP", "[REVISION]"}, func(conn *client.HTTP, arg []string) (api.Deployment, error) {
-				revision := 0
-				if arg[1] != "" {
-					n, err := strconv.Atoi(arg[1])
-					if err != nil || n < 1 {
-						return api.Deployment{}, api.Invalidf("invalid revision %q: run `piccolo app history %s` to list the revisions", topology.Shorten(arg[1]), topology.Shorten(arg[0]))
-					}
-					revision = n
-				}
-				return conn.RollBack(c.Context, arg[0], revision)
-			})
-		},
+func scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+	app, numbers := arg[0], arg[1:]
+	service, _, noApp := strings.Cut(app, "=")
+	if noApp {
+		numbers = arg
 	}
+	replicas, err := scaleArgs(numbers)
+	if err == nil && noApp {
+		app, err = appWith(c.Context, conn, service)
+	}
+	if err != nil {
+		return api.Deployment{}, err
+	}
+	return conn.Scale(c.Context, app, replicas)
 }
 
-func (a *app) appRestartCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "restart", Usage: "recreate the containers of an app, or of some services", ArgsUsage: "APP [SERVICE…] | SERVICE…",
-		Description: "Replaces the containers one at a time, like an update. New containers go to the nodes with the fewest containers, so a restart rebalances the app after a node returns. Instances that have data or are exclusive stay on their node. Data written inside the old containers is lost, including anonymous volumes such as an image's VOLUME; mount a named volume at that path to keep it. On a sub, restarts only the local containers, even if no master is reachable.\n\n" + examples("piccolo app restart shop", "piccolo app restart shop web", "piccolo app restart --all"),
-		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"}},
-		Action: func(c *ucli.Context) error {
-			if c.Bool("all") {
-				return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error { return a.restartAll(c, conn) })
-			}
-			return a.appChange(c, []string{"APP", "[SERVICE…]"}, func(conn *client.HTTP, arg []string) (api.Deployment, error) {
-				d, err := conn.RestartApp(c.Context, arg[0], arg[1:])
-				if !notFound(err) || hasApp(c.Context, conn, arg[0]) {
-					return d, err
-				}
-				app, services, other := restartTarget(c.Context, conn, arg)
-				if notFound(other) {
-					return d, err
-				} else if other != nil {
-					return d, other
-				}
-				return conn.RestartApp(c.Context, app, services)
-			})
-		},
+func rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+	revision, err := strconv.Atoi(arg[1])
+	if arg[1] != "" && (err != nil || revision < 1) {
+		return api.Deployment{}, api.Invalidf("invalid revision %q: run `piccolo app history %s` to list the revisions",
+			topology.Shorten(arg[1]), topology.Shorten(arg[0]))
 	}
+	return conn.RollBack(c.Context, arg[0], revision)
+}
+
+func startApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+	if c.Bool("empty") {
+		return conn.StartEmpty(c.Context, arg[0])
+	}
+	return conn.StartApp(c.Context, arg[0])
+}
+
+func restartApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+	d, err := conn.RestartApp(c.Context, arg[0], arg[1:])
+	if !notFound(err) || hasApp(c.Context, conn, arg[0]) {
+		return d, err
+	}
+	app, services, other := restartTarget(c.Context, conn, arg)
+	if notFound(other) {
+		return d, err
+	} else if other != nil {
+		return d, other
+	}
+	return conn.RestartApp(c.Context, app, services)
 }
 
 // restartAll stops at the first app that does not become healthy, because the next one might fail too.
-func (a *app) restartAll(c *ucli.Context, conn *client.HTTP) error {
+func (a *app) restartAll(c *ucli.Context, conn *client.HTTP, _ []string) error {
 	apps, err := conn.Apps(c.Context)
 	if err != nil {
 		return err
@@ -229,56 +261,10 @@ func (a *app) restartAll(c *ucli.Context, conn *client.HTTP) error {
 		"Restarted apps: %d. Run `piccolo app ls` to see their status.\n", len(restarted))
 }
 
-func (a *app) appStopCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "stop", Usage: "stop an app and keep its containers", ArgsUsage: "APP",
-		Description: "On a sub, stops only the local containers, even if no master is reachable. They stay stopped until you run `piccolo app start` there or the masters' plan applies again.\n\n" + examples("piccolo app stop shop"),
-		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			d, err := conn.StopApp(c.Context, arg[0])
-			switch {
-			case err != nil:
-				return err
-			case d.Node != "":
-				return a.changedLocally(d)
-			}
-			return a.printLine(d,
-				"App %s is stopping. Run `piccolo app start %s` to start it again.\n", plain(d.App), plain(d.App))
-		}),
-	}
-}
-
-func (a *app) appStartCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "start", Usage: "start a stopped app", ArgsUsage: "APP",
-		Description: "On a sub, starts only the containers that were stopped locally. With --empty, instances that are waiting for data on a removed node start without that data.\n\n" + examples("piccolo app start shop", "piccolo app start shop --empty"),
-		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"}},
-		Action: func(c *ucli.Context) error {
-			return a.appChange(c, []string{"APP"}, func(conn *client.HTTP, arg []string) (api.Deployment, error) {
-				if c.Bool("empty") {
-					return conn.StartEmpty(c.Context, arg[0])
-				}
-				return conn.StartApp(c.Context, arg[0])
-			})
-		},
-	}
-}
-
-func (a *app) appRemoveCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: "stop and remove an app, keeping its volumes", ArgsUsage: "APP", Description: examples("piccolo app rm shop"),
-		Flags:  []ucli.Flag{&ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "ignored: this command does not prompt"}},
-		Action: a.changeAction("APP", (*client.HTTP).RemoveApp, "removed", "App %s removed. Its containers are stopping; its volumes are kept.\n"),
-	}
-}
-
 func (a *app) instanceTable(list []workload.InstanceStatus) *grid {
 	g := &grid{app: a, head: []string{"SERVICE", "SLOT", "NODE", "STATE", "REVISION", "RESTARTS", "SINCE", "REASON"}}
 	for _, i := range list {
-		since := ""
-		if !i.Since.IsZero() {
-			since = ago(i.Since, a.now())
-		}
-		g.add(i.Service, slotText(i), i.NodeName, string(i.State), strconv.Itoa(i.Revision), strconv.Itoa(i.Restarts), since, i.Reason)
+		g.addValues(i.Service, slotText(i), i.NodeName, string(i.State), i.Revision, i.Restarts, i.Since, i.Reason)
 	}
 	return g
 }
@@ -303,37 +289,31 @@ func (a *app) ownInstances(c *ucli.Context, conn *client.HTTP, app string, refus
 	return a.print(answer.Value, func(w io.Writer) { g.write(w) })
 }
 
-func (a *app) appHistoryCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "history", Usage: "list the revisions of an app, newest first", ArgsUsage: "APP", Description: examples("piccolo app history shop", "piccolo app history shop -o wide"),
-		Action: a.serverAction([]string{"APP"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			answer, err := conn.Revisions(c.Context, arg[0])
-			if err != nil {
-				return err
+func revisionsOf(c *ucli.Context, conn *client.HTTP, arg []string) ([]workload.App, error) {
+	answer, err := conn.Revisions(c.Context, arg[0])
+	return answer.Value, err
+}
+
+func (a *app) historyPage(w io.Writer, revisions []workload.App) {
+	g := &grid{app: a, head: []string{"REVISION", "AGE", "BY", "REASON", "IMAGES"}}
+	for _, r := range revisions {
+		var images []string
+		for _, s := range r.Services {
+			image := s.Spec.Image
+			if !a.wide() {
+				image, _, _ = strings.Cut(image[strings.LastIndexByte(image, '/')+1:], "@")
 			}
-			return a.print(answer.Value, func(w io.Writer) {
-				g := &grid{app: a, head: []string{"REVISION", "AGE", "BY", "REASON", "IMAGES"}}
-				for _, r := range answer.Value {
-					var images []string
-					for _, s := range r.Services {
-						image := s.Spec.Image
-						if !a.wide() {
-							image, _, _ = strings.Cut(image[strings.LastIndexByte(image, '/')+1:], "@")
-						}
-						if !slices.Contains(images, image) {
-							images = append(images, image)
-						}
-					}
-					reason, list := r.Reason, strings.Join(images, ", ")
-					if !a.wide() {
-						reason, list = clipText(reason, 40), clipText(list, 60)
-					}
-					g.add(strconv.Itoa(r.Revision), age(r.CreatedAt, a.now()), r.By, reason, list)
-				}
-				g.write(w)
-			})
-		}),
+			if !slices.Contains(images, image) {
+				images = append(images, image)
+			}
+		}
+		reason, list := r.Reason, strings.Join(images, ", ")
+		if !a.wide() {
+			reason, list = clipText(reason, 40), clipText(list, 60)
+		}
+		g.addValues(r.Revision, op.Age(r.CreatedAt), r.By, reason, list)
 	}
+	g.write(w)
 }
 
 // changedLocally prints the result of a change that affected only this node's instances.

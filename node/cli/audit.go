@@ -21,35 +21,31 @@ import (
 // maxExport is the maximum size in bytes of an export to verify.
 const maxExport = 64 << 20
 
-func (a *app) auditCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "audit", Usage: "show who changed what",
-		Description: examples("piccolo audit ls --user anna --since 3d", "piccolo audit export > audit.jsonl", "piccolo audit verify"),
-		Subcommands: []*ucli.Command{
-			{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list changes and denied requests, oldest first",
-				Description: examples("piccolo audit ls", "piccolo audit ls --user anna --since 3d", "piccolo audit ls --app shop --limit 0"),
-				Flags: []ucli.Flag{
-					&ucli.StringFlag{Name: "user", Usage: "show only entries by `NAME`: a user, a key or root"},
-					&ucli.StringFlag{Name: "app", Usage: "show only entries for `APP`"},
-					&ucli.StringFlag{Name: "since", Usage: "show entries since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z)"},
-					&ucli.IntFlag{Name: "limit", Value: 100, Usage: "show the newest `N` entries; 0 for all"},
-				},
-				Action: a.serverAction(nil, a.listAudit),
-			},
-			{
-				Name: "export", Usage: "print all entries with their hashes, one JSON object per line",
-				Description: "The cluster keeps the newest 5,000 entries.\n\n" + examples("piccolo audit export > audit.jsonl"),
-				Action:      a.serverAction(nil, a.exportAudit),
-			},
-			{
-				Name: "verify", Usage: "check the audit log for missing or modified entries", ArgsUsage: "[FILE]",
-				Description: "With FILE, verifies an export without contacting the cluster. Exits with 1 if verification fails.\n\n" +
-					examples("piccolo audit verify", "piccolo audit verify audit.jsonl"),
-				Action: a.verifyAudit,
-			},
+func (a *app) auditCommands() []command {
+	return []command{{
+		path: "audit", usage: "show who changed what",
+		examples: []string{"piccolo audit ls --user anna --since 3d", "piccolo audit export > audit.jsonl", "piccolo audit verify"},
+	}, {
+		path: "audit ls", usage: "list changes and denied requests, oldest first",
+		examples: []string{"piccolo audit ls", "piccolo audit ls --user anna --since 3d", "piccolo audit ls --app shop --limit 0"},
+		flags: []ucli.Flag{
+			&ucli.StringFlag{Name: "user", Usage: "show only entries by `NAME`: a user, a key or root"},
+			&ucli.StringFlag{Name: "app", Usage: "show only entries for `APP`"},
+			&ucli.StringFlag{Name: "since", Usage: "show entries since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z)"},
+			&ucli.IntFlag{Name: "limit", Value: 100, Usage: "show the newest `N` entries; 0 for all"},
 		},
-	}
+		run: a.listAudit,
+	}, {
+		path: "audit export", usage: "print all entries with their hashes, one JSON object per line",
+		help:     "The cluster keeps the newest 5,000 entries.",
+		examples: []string{"piccolo audit export > audit.jsonl"},
+		run:      a.exportAudit,
+	}, {
+		path: "audit verify", args: "[FILE]", usage: "check the audit log for missing or modified entries",
+		help:     "With FILE, verifies an export without contacting the cluster. Exits with 1 if verification fails.",
+		examples: []string{"piccolo audit verify", "piccolo audit verify audit.jsonl"},
+		local:    a.verifyAudit,
+	}}
 }
 
 func (a *app) listAudit(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -90,18 +86,14 @@ func (a *app) exportAudit(c *ucli.Context, conn *client.HTTP, _ []string) error 
 }
 
 func (a *app) verifyAudit(c *ucli.Context) error {
-	args, err := words(c, "[FILE]")
-	if err != nil {
-		return err
-	}
-	if args[0] != "" {
-		v, err := verifyExport(args[0])
+	if c.Args().First() != "" {
+		v, err := verifyExport(c.Args().First())
 		if err != nil {
 			return api.Invalidf("cannot read export: %w", err)
 		}
 		return a.printVerdict(v)
 	}
-	return a.ask(c, []string{"[FILE]"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	return a.connect(c, func(conn *client.HTTP) error {
 		v, err := conn.VerifyAudit(c.Context)
 		if err != nil {
 			return err

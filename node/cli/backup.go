@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -21,14 +22,93 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func (a *app) backupCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "backup", Usage: "create, list, verify and restore cluster backups",
-		Description: "A backup restores the cluster after all masters are lost. It is encrypted with the recovery key, which `piccolo init` saves as recovery.key next to admin.token. " +
-			"Move that file off the node and keep it in two safe places. Two subs also hold the latest hourly backup.\n\n" +
-			examples("piccolo backup save farm.piccolo", "piccolo backup ls", "piccolo backup verify farm.piccolo --key recovery.key", "piccolo backup restore farm.piccolo --key recovery.key"),
-		Subcommands: []*ucli.Command{a.backupSaveCommand(), a.backupListCommand(), a.backupVerifyCommand(), a.backupRestoreCommand(), a.backupKeyCommand()},
+func (a *app) backupCommands() []command {
+	return []command{{
+		path: "backup", usage: "create, list, verify and restore cluster backups",
+		help: "A backup restores the cluster after all masters are lost. It is encrypted with the recovery key, which `piccolo " +
+			"init` saves as recovery.key next to admin.token. Move that file off the node and keep it in two safe places. Two " +
+			"subs also hold the latest hourly backup.",
+		examples: []string{"piccolo backup save farm.piccolo", "piccolo backup ls",
+			"piccolo backup verify farm.piccolo --key recovery.key", "piccolo backup restore farm.piccolo --key recovery.key"},
+	}, {
+		path: "backup save", args: "FILE|-", usage: "create a backup of the whole cluster",
+		help: "The backup contains every change acknowledged so far. An existing FILE is replaced only after the new backup is " +
+			"complete. Use - for standard output.",
+		examples: []string{"piccolo backup save farm.piccolo", "piccolo backup save - | ssh nas 'cat > farm.piccolo'",
+			"piccolo --server https://10.0.0.1:7443 backup save farm.piccolo"},
+		run: a.saveBackup,
+	}, {
+		path: "backup ls", usage: "list local snapshots and the backups that subs hold",
+		help: "Snapshots are stored on the disk of the queried master. Backups are encrypted. On a sub, lists the backup that the " +
+			"sub holds and its path.",
+		examples: []string{"piccolo backup ls", "piccolo backup ls -o json"},
+		run:      a.listBackups,
+	}, {
+		path: "backup verify", args: "FILE|-", usage: "verify the integrity of a backup",
+		help: "Does not require a cluster. Without --key, verifies only the outer checksum. With --key, decrypts the backup and " +
+			"verifies its contents, including every store record.",
+		examples: []string{"piccolo backup verify farm.piccolo", "piccolo backup verify farm.piccolo --key recovery.key"},
+		flags:    []ucli.Flag{keyFlag()},
+		local:    a.verifyBackup,
+	}, {
+		path: "backup restore", args: "FILE|-", usage: "restore the cluster on this board after all masters are lost",
+		help: "Run this on a board that is not in a cluster. It becomes the only master of the original cluster, with the same " +
+			"certificates and the state at the time of the backup. A former sub of the cluster needs a new name (--name). Subs " +
+			"reconnect automatically: immediately if this board has the address of a former master, otherwise through gossip. " +
+			"Restore only if no master is running: all changes made since the backup are lost.",
+		examples: []string{"piccolo backup restore farm.piccolo --key recovery.key",
+			"piccolo backup restore - --key recovery.key --name board-1 --advertise 10.0.0.1 < farm.piccolo"},
+		flags: append(machineFlags(), keyFlag()),
+		local: a.restoreCluster,
+	}, {
+		path: "backup key", args: "FILE", usage: "create a recovery key, or replace a lost one",
+		help: "The key is generated on this machine, and only its public part is sent to the masters. Existing backups still " +
+			"require the key they were encrypted with.",
+		examples: []string{"piccolo backup key recovery.key", "piccolo backup key --replace recovery-2.key"},
+		flags:    []ucli.Flag{&ucli.BoolFlag{Name: "replace", Usage: "replace the cluster's existing key"}},
+		run:      a.makeRecoveryKey,
+	}}
+}
+
+func (a *app) listBackups(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	answer, err := conn.Backups(c.Context)
+	if err != nil {
+		return err
 	}
+	list := answer.Value
+	st, err := conn.Stale().Status(c.Context)
+	a.adviseBackups(list, answer.AsOf != nil, err != nil || st.Value.Self.Store != nil && st.Value.Self.Store.State != api.StoreServing)
+	return a.print(list, func(w io.Writer) { a.backupTable(list).write(w) })
+}
+
+func (a *app) verifyBackup(c *ucli.Context) error {
+	var key *backup.Key
+	if c.IsSet("key") {
+		k, err := readRecoveryKey(c.String("key"))
+		if err != nil {
+			return err
+		}
+		key = &k
+	}
+	in, err := a.openBackup(c.Args().First())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = in.Close() }() // read-only
+	v, err := setup.VerifyBackup(c.Context, in, key)
+	if err != nil {
+		return err
+	}
+	answer := answerOf(v.Info, c.Args().First())
+	answer.Opened, answer.Records = v.Opened, v.Records
+	return a.print(answer, func(w io.Writer) {
+		if v.Opened {
+			fmt.Fprintf(w, "Backup is valid: it was decrypted, and all %d records are intact.\n", v.Records)
+		} else {
+			fmt.Fprintln(w, "The checksum matches. Use --key FILE to decrypt the backup and verify its contents.")
+		}
+		answer.lines(w, a.now())
+	})
 }
 
 // backupAnswer is the JSON output of backup save and backup verify.
@@ -65,18 +145,8 @@ func size(n int64) string {
 	return fmt.Sprintf("%.1f MB", float64(n)/1e6)
 }
 
-func (a *app) backupSaveCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "save", Usage: "create a backup of the whole cluster", ArgsUsage: "FILE|-",
-		Description: "The backup contains every change acknowledged so far. An existing FILE is replaced only after the new backup is complete. Use - for standard output.\n\n" +
-			examples("piccolo backup save farm.piccolo", "piccolo backup save - | ssh nas 'cat > farm.piccolo'", "piccolo --server https://10.0.0.1:7443 backup save farm.piccolo"),
-		Action: a.serverAction([]string{"FILE|-"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			return a.saveBackup(c.Context, conn, args[0])
-		}),
-	}
-}
-
-func (a *app) saveBackup(ctx context.Context, conn *client.HTTP, file string) error {
+func (a *app) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	ctx, file := c.Context, arg[0]
 	if file == "-" {
 		if a.terminal(a.streams.Out) {
 			return api.Invalidf("refusing to write a backup to a terminal").WithHint("specify a file, or redirect standard output")
@@ -137,15 +207,7 @@ func (a *app) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer)
 	if err == nil && errors.Is(result.err, backup.ErrDamaged) {
 		err = api.Unavailablef("the backup download is incomplete or corrupt: %w", result.err).WithHint("discard the partial output and try again")
 	}
-	return result.info, errors.Join(err, ifNot(err, result.err))
-}
-
-// ifNot returns second only if first is nil, because second would otherwise be a consequence of first.
-func ifNot(first, second error) error {
-	if first != nil {
-		return nil
-	}
-	return second
+	return result.info, cmp.Or(err, result.err) // a failed download also fails the check
 }
 
 // progress is a writer that shows the number of bytes written on a terminal.
@@ -170,23 +232,6 @@ func (p *progress) Write(b []byte) (int, error) {
 func (p *progress) end() {
 	if !p.shown.IsZero() {
 		p.a.say("")
-	}
-}
-
-func (a *app) backupListCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list local snapshots and the backups that subs hold",
-		Description: "Snapshots are stored on the disk of the queried master. Backups are encrypted. On a sub, lists the backup that the sub holds and its path.\n\n" + examples("piccolo backup ls", "piccolo backup ls -o json"),
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			answer, err := conn.Backups(c.Context)
-			if err != nil {
-				return err
-			}
-			list := answer.Value
-			st, err := conn.Stale().Status(c.Context)
-			a.adviseBackups(list, answer.AsOf != nil, err != nil || st.Value.Self.Store != nil && st.Value.Self.Store.State != api.StoreServing)
-			return a.print(list, func(w io.Writer) { a.backupTable(list).write(w) })
-		}),
 	}
 }
 
@@ -219,25 +264,14 @@ func (a *app) backupTable(list workload.Backups) *grid {
 	return g
 }
 
-func (a *app) backupKeyCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "key", Usage: "create a recovery key, or replace a lost one", ArgsUsage: "FILE",
-		Description: "The key is generated on this machine, and only its public part is sent to the masters. Existing backups still require the key they were encrypted with.\n\n" +
-			examples("piccolo backup key recovery.key", "piccolo backup key --replace recovery-2.key"),
-		Flags: []ucli.Flag{&ucli.BoolFlag{Name: "replace", Usage: "replace the cluster's existing key"}},
-		Action: a.serverAction([]string{"FILE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			return a.makeRecoveryKey(c, conn, args[0])
-		}),
-	}
-}
-
 // keyAnswer is the output of `piccolo backup key -o json`.
 type keyAnswer struct {
 	workload.RecoveryKey
 	File string `json:"file"`
 }
 
-func (a *app) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, file string) error {
+func (a *app) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	file := arg[0]
 	st, err := conn.Status(c.Context)
 	if err != nil {
 		return err
@@ -285,48 +319,6 @@ func keyFlag() ucli.Flag {
 	return &ucli.StringFlag{Name: "key", Usage: "`FILE` containing the cluster's recovery key"}
 }
 
-func (a *app) backupVerifyCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "verify", Usage: "verify the integrity of a backup", ArgsUsage: "FILE|-",
-		Description: "Does not require a cluster. Without --key, verifies only the outer checksum. With --key, decrypts the backup and verifies its contents, including every store record.\n\n" +
-			examples("piccolo backup verify farm.piccolo", "piccolo backup verify farm.piccolo --key recovery.key"),
-		Flags: []ucli.Flag{keyFlag()},
-		Action: func(c *ucli.Context) error {
-			args, err := words(c, "FILE|-")
-			if err != nil {
-				return err
-			}
-			var key *backup.Key
-			if c.IsSet("key") {
-				k, err := readRecoveryKey(c.String("key"))
-				if err != nil {
-					return err
-				}
-				key = &k
-			}
-			in, err := a.openBackup(args[0])
-			if err != nil {
-				return err
-			}
-			defer func() { _ = in.Close() }() // read-only
-			v, err := setup.VerifyBackup(c.Context, in, key)
-			if err != nil {
-				return err
-			}
-			answer := answerOf(v.Info, args[0])
-			answer.Opened, answer.Records = v.Opened, v.Records
-			return a.print(answer, func(w io.Writer) {
-				if v.Opened {
-					fmt.Fprintf(w, "Backup is valid: it was decrypted, and all %d records are intact.\n", v.Records)
-				} else {
-					fmt.Fprintln(w, "The checksum matches. Use --key FILE to decrypt the backup and verify its contents.")
-				}
-				answer.lines(w, a.now())
-			})
-		},
-	}
-}
-
 // openBackup opens the named file, or stdin for "-".
 func (a *app) openBackup(name string) (io.ReadCloser, error) {
 	if name == "-" {
@@ -353,25 +345,7 @@ type restoreAnswer struct {
 	readyAfter
 }
 
-func (a *app) backupRestoreCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "restore", Usage: "restore the cluster on this board after all masters are lost", ArgsUsage: "FILE|-",
-		Description: "Run this on a board that is not in a cluster. It becomes the only master of the original cluster, with the same certificates and the state at the time of the backup. " +
-			"A former sub of the cluster needs a new name (--name). Subs reconnect automatically: immediately if this board has the address of a former master, otherwise through gossip. " +
-			"Restore only if no master is running: all changes made since the backup are lost.\n\n" +
-			examples("piccolo backup restore farm.piccolo --key recovery.key", "piccolo backup restore - --key recovery.key --name board-1 --advertise 10.0.0.1 < farm.piccolo"),
-		Flags: append(machineFlags(), keyFlag()),
-		Action: func(c *ucli.Context) error {
-			args, err := words(c, "FILE|-")
-			if err != nil {
-				return err
-			}
-			return a.restoreCluster(c, args[0])
-		},
-	}
-}
-
-func (a *app) restoreCluster(c *ucli.Context, file string) error {
+func (a *app) restoreCluster(c *ucli.Context) error {
 	if !c.IsSet("key") {
 		return api.Invalidf("a recovery key is required").WithHint("use --key FILE; `piccolo init` saved the key as recovery.key next to admin.token")
 	}
@@ -383,7 +357,7 @@ func (a *app) restoreCluster(c *ucli.Context, file string) error {
 	if err != nil {
 		return err
 	}
-	in, err := a.openBackup(file)
+	in, err := a.openBackup(c.Args().First())
 	if err != nil {
 		return err
 	}

@@ -38,13 +38,14 @@ type cardAnswer struct {
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
-func (a *app) cardCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "card", Usage: "prepare an SD card so that its board joins automatically", ArgsUsage: "BOOT",
-		Description: "BOOT is the mount point of the card's FAT partition, as written by Raspberry Pi Imager. The Imager's settings are preserved. " +
-			"Writes the release, a single-use token for the cluster you are logged in to, and a first-boot unit to the card. It is safe to run again.\n\n" +
-			examples("piccolo card /media/bootfs --name kitchen --label room=kitchen", "piccolo card /Volumes/bootfs --expected"),
-		Flags: append([]ucli.Flag{
+func (a *app) cardCommand() command {
+	return command{
+		path: "card", args: "BOOT", usage: "prepare an SD card so that its board joins automatically",
+		help: "BOOT is the mount point of the card's FAT partition, as written by Raspberry Pi Imager. The Imager's settings are " +
+			"preserved. Writes the release, a single-use token for the cluster you are logged in to, and a first-boot unit to " +
+			"the card. It is safe to run again.",
+		examples: []string{"piccolo card /media/bootfs --name kitchen --label room=kitchen", "piccolo card /Volumes/bootfs --expected"},
+		flags: append([]ucli.Flag{
 			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the node", DefaultText: "the host name"},
 			&ucli.StringFlag{Name: "site", Usage: "`SITE` of the node, such as farm; sets the site label"},
 			&ucli.StringSliceFlag{Name: "label", Usage: "node label as `KEY=VALUE`; may be repeated"},
@@ -55,20 +56,16 @@ func (a *app) cardCommand() *ucli.Command {
 			&ucli.StringFlag{Name: "token-file", Usage: "use the join token in `FILE` instead of creating one; - for standard input"},
 			&ucli.StringFlag{Name: "arch", Usage: "`ARCH` of the card's operating system: " + strings.Join(release.Arches(), ", "), DefaultText: "detected"},
 		}, releaseFlags()...),
-		Action: a.prepareCard,
+		local: a.prepareCard,
 	}
 }
 
 func (a *app) prepareCard(c *ucli.Context) error {
-	arg, err := words(c, "BOOT")
-	if err != nil {
-		return err
-	}
 	join, err := a.cardJoin(c)
 	if err != nil {
 		return err
 	}
-	found, err := card.Inspect(arg[0])
+	found, err := card.Inspect(c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -96,7 +93,7 @@ func (a *app) prepareCard(c *ucli.Context) error {
 		return nil
 	}
 	if join.Token == "" {
-		err = a.ask(c, []string{"BOOT"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+		err = a.connect(c, func(conn *client.HTTP) error {
 			return a.withCardToken(c, conn, set.Manifest, join, found.Token(), write)
 		})
 	} else {

@@ -23,16 +23,16 @@ type checkAnswer struct {
 	Fixes []readiness.FixResult `json:"fixes,omitempty"`
 }
 
-func (a *app) checkCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "check", Usage: "check whether this machine meets the requirements for a node",
-		Description: "Errors prevent a board from joining and a node from being Ready; warnings do not. Exits with 5 if there is an error.\n\n" +
-			examples("piccolo check", "piccolo check --master 10.0.0.1", "piccolo check --fix", "piccolo check -o json"),
-		Flags: []ucli.Flag{
+func (a *app) checkCommand() command {
+	return command{
+		path: "check", usage: "check whether this machine meets the requirements for a node",
+		help:     "Errors prevent a board from joining and a node from being Ready; warnings do not. Exits with 5 if there is an error.",
+		examples: []string{"piccolo check", "piccolo check --master 10.0.0.1", "piccolo check --fix", "piccolo check -o json"},
+		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "fix", Usage: "apply the fixes that are safe"},
 			&ucli.StringFlag{Name: "master", Usage: "also check that `MASTER[:PORT]` is reachable"},
 		},
-		Action: noArguments(func(c *ucli.Context) error {
+		local: func(c *ucli.Context) error {
 			master := c.String("master")
 			if c.IsSet("master") {
 				if err := checkMaster(master); err != nil {
@@ -51,7 +51,7 @@ func (a *app) checkCommand() *ucli.Command {
 				return exitCode(api.KindUnavailable.Codes().Exit)
 			}
 			return nil
-		}),
+		},
 	}
 }
 

@@ -18,100 +18,117 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) clusterCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "cluster", Usage: "manage parent and child clusters",
-		Description: "A child cluster keeps running on its own while its parent is unreachable. Add --cluster NAME to another command to run it against that child.\n\n" +
-			examples("piccolo cluster token            # on the parent: prints the command to run on the child", "piccolo cluster ls", "piccolo --cluster farm status"),
-		Subcommands: []*ucli.Command{
-			a.clusterTokenCommand(), a.clusterJoinCommand(), a.clusterLabelCommand(), a.clusterAppCommand(),
-			{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list the child clusters", Description: examples("piccolo cluster ls"),
-				Action: a.serverAction(nil, a.listClusters),
-			},
-			{
-				Name: "show", Usage: "show the last known status of a child cluster", ArgsUsage: "NAME", Description: examples("piccolo cluster show farm"),
-				Action: a.serverAction([]string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-					child, err := conn.ChildCluster(c.Context, arg[0])
-					if err != nil {
-						return err
-					}
-					return a.print(child, func(w io.Writer) { a.clusterPage(w, child) })
-				}),
-			},
-			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a child cluster", ArgsUsage: "NAME",
-				Description: "The cluster and its apps keep running independently.\n\n" + examples("piccolo cluster rm farm"),
-				Action:      a.changeAction("NAME", (*client.HTTP).RemoveCluster, "removed", "Cluster %s is no longer a child. It keeps running independently.\n"),
-			},
-			{
-				Name: "detach", Usage: "detach this cluster from its parent", Description: "All apps keep running.\n\n" + examples("piccolo cluster detach"),
-				Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-					if err := conn.LeaveParent(c.Context); err != nil {
-						return err
-					}
-					return a.printLine(done{"detached"}, "This cluster is detached from its parent.\n")
-				}),
-			},
-		},
-	}
-}
-
-func (a *app) clusterTokenCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "token", Usage: "create a join token for one child cluster and print the join command",
-		Description: examples("piccolo cluster token", "piccolo cluster token --ttl 1h"),
-		Flags: []ucli.Flag{
+func (a *app) clusterCommands() []command {
+	return []command{{
+		path: "cluster", usage: "manage parent and child clusters",
+		help: "A child cluster keeps running on its own while its parent is unreachable. Add --cluster NAME to another command to " +
+			"run it against that child.",
+		examples: []string{"piccolo cluster token            # on the parent: prints the command to run on the child",
+			"piccolo cluster ls", "piccolo --cluster farm status"},
+	}, {
+		path: "cluster token", usage: "create a join token for one child cluster and print the join command",
+		examples: []string{"piccolo cluster token", "piccolo cluster token --ttl 1h"},
+		flags: []ucli.Flag{
 			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until the token expires, such as 90m", DefaultText: "24h"},
 			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown by `piccolo token ls`"},
 		},
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			t, err := conn.CreateToken(c.Context, api.TokenRequest{Role: auth.RoleCluster, TTL: topology.Duration(c.Duration("ttl")), Description: c.String("description")})
-			if err != nil {
-				return err
-			}
-			return a.print(t, func(w io.Writer) {
-				a.say("Token %s for one cluster, valid until %s. Run this on a master of that cluster:", t.ID, t.ExpiresAt.Local().Format(time.DateTime))
-				fmt.Fprintln(w, plain(t.JoinCommand))
-			})
-		}),
-	}
-}
-
-func (a *app) clusterJoinCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "join", Usage: "join a parent cluster as its child", ArgsUsage: "MASTER[:PORT]",
-		Description: "MASTER is a master of the parent cluster. This cluster's masters must be able to reach it; the parent does not need to reach them. " +
-			"The parent's administrators get the same permissions in this cluster, except for running commands in containers, managing tokens, saving backups and changing the parent.\n\n" +
-			examples("piccolo cluster join hq.example.org --token pic1.…", "piccolo cluster join 10.0.0.1 --token-file parent.token --name farm"),
-		Flags: []ucli.Flag{
+		run: a.createClusterToken,
+	}, {
+		path: "cluster join", args: "MASTER[:PORT]", usage: "join a parent cluster as its child",
+		help: "MASTER is a master of the parent cluster. This cluster's masters must be able to reach it; the parent does not " +
+			"need to reach them. The parent's administrators get the same permissions in this cluster, except for running " +
+			"commands in containers, managing tokens, saving backups and changing the parent.",
+		examples: []string{"piccolo cluster join hq.example.org --token pic1.…",
+			"piccolo cluster join 10.0.0.1 --token-file parent.token --name farm"},
+		flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "token", Usage: "`TOKEN` from `piccolo cluster token` [$PICCOLO_TOKEN]"},
 			&ucli.StringFlag{Name: "token-file", Usage: "read the token from `FILE`; - for standard input"},
 			&ucli.StringFlag{Name: "name", Usage: "`NAME` of this cluster in the parent", DefaultText: "the cluster's name"},
 			&ucli.StringSliceFlag{Name: "label", Usage: "cluster label as `KEY=VALUE`, such as site=farm; the parent assigns apps by label"},
 		},
-		Action: a.joinParent,
-	}
+		local: a.joinParent,
+	}, {
+		path: "cluster label", args: "NAME KEY=VALUE…", synopsis: "NAME KEY=VALUE… KEY-…",
+		usage: "set or remove labels of a child cluster",
+		help: "KEY=VALUE sets a label and KEY- removes it. Apps that now match the cluster are deployed to it, and apps that no " +
+			"longer match are removed.",
+		examples: []string{"piccolo cluster label farm site=barn", "piccolo cluster label farm site-"},
+		run:      a.labelCluster,
+	}, {
+		path: "cluster app", usage: "manage apps deployed to child clusters with `piccolo deploy --clusters`",
+		examples: []string{"piccolo deploy --clusters site=farm shop.yaml", "piccolo cluster app ls", "piccolo cluster app rm shop"},
+	}, {
+		path: "cluster app ls", usage: "list the apps and their status in each child cluster",
+		run: a.listClusterApps,
+	}, {
+		path: "cluster app rm", args: "APP", usage: "remove an app from all child clusters",
+		help:     "Volumes are kept, as with `piccolo app rm`.",
+		examples: []string{"piccolo cluster app rm shop"},
+		run:      a.change((*client.HTTP).RemoveClusterApp, "removed", "App %s is being removed from the child clusters. Disconnected clusters remove it when they reconnect.\n"),
+	}, {
+		path: "cluster ls", usage: "list the child clusters",
+		run: a.listClusters,
+	}, {
+		path: "cluster show", args: "NAME", usage: "show the last known status of a child cluster",
+		examples: []string{"piccolo cluster show farm"},
+		run:      showPage(a, byName((*client.HTTP).ChildCluster), a.clusterPage),
+	}, {
+		path: "cluster rm", args: "NAME", usage: "remove a child cluster",
+		help:     "The cluster and its apps keep running independently.",
+		examples: []string{"piccolo cluster rm farm"},
+		run:      a.change((*client.HTTP).RemoveCluster, "removed", "Cluster %s is no longer a child. It keeps running independently.\n"),
+	}, {
+		path: "cluster detach", usage: "detach this cluster from its parent",
+		help: "All apps keep running.",
+		run: func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			if err := conn.LeaveParent(c.Context); err != nil {
+				return err
+			}
+			return a.printLine(done{"detached"}, "This cluster is detached from its parent.\n")
+		},
+	}}
 }
 
-func (a *app) joinParent(c *ucli.Context) error {
-	arg, err := words(c, "MASTER[:PORT]")
+func (a *app) createClusterToken(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	t, err := conn.CreateToken(c.Context, api.TokenRequest{Role: auth.RoleCluster, TTL: topology.Duration(c.Duration("ttl")), Description: c.String("description")})
 	if err != nil {
 		return err
 	}
-	master := arg[0]
+	return a.print(t, func(w io.Writer) {
+		a.say("Token %s for one cluster, valid until %s. Run this on a master of that cluster:", t.ID, t.ExpiresAt.Local().Format(time.DateTime))
+		fmt.Fprintln(w, plain(t.JoinCommand))
+	})
+}
+
+func (a *app) labelCluster(c *ucli.Context, conn *client.HTTP, args []string) error {
+	set, remove, err := parseLabels(args[1:], true)
+	if err != nil {
+		return err
+	}
+	child, err := conn.PatchCluster(c.Context, args[0], api.ClusterPatch{Labels: labelPatch(set, remove)})
+	if err != nil {
+		return err
+	}
+	return a.printLine(child, "Cluster %s has the labels %s\n", plain(child.Name), orDash(plain(labelText(child.Labels))))
+}
+
+func (a *app) listClusterApps(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	list, err := conn.ClusterApps(c.Context)
+	if err != nil {
+		return err
+	}
+	return a.printTable(list, a.clusterAppTable(list...), "No apps for child clusters found. Run `piccolo deploy --clusters SELECTOR` to deploy one.")
+}
+
+func (a *app) joinParent(c *ucli.Context) error {
+	master := c.Args().First()
 	if err := checkMaster(master); err != nil {
 		return err
 	}
 	if _, _, err := net.SplitHostPort(master); err != nil {
 		master = net.JoinHostPort(strings.Trim(master, "[]"), strconv.Itoa(config.DefaultAPIPort))
 	}
-	if name := c.String("name"); c.IsSet("name") {
-		if err := topology.ValidateName(name); err != nil {
-			return api.Invalidf("flag --name: %w", err)
-		}
-	}
-	labels, _, err := parseLabels(c.StringSlice("label"), false)
+	d, err := a.describe(c)
 	if err != nil {
 		return err
 	}
@@ -122,8 +139,8 @@ func (a *app) joinParent(c *ucli.Context) error {
 	if _, err := auth.ParseJoinToken(token); err != nil {
 		return api.Invalidf("%w", err).WithHint("run `piccolo cluster token` on the parent to create a token")
 	}
-	return a.ask(c, []string{"MASTER[:PORT]"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-		p, err := conn.JoinParent(c.Context, workload.ParentRequest{Master: master, Token: token, Name: c.String("name"), Labels: labels})
+	return a.connect(c, func(conn *client.HTTP) error {
+		p, err := conn.JoinParent(c.Context, workload.ParentRequest{Master: master, Token: token, Name: d.name, Labels: d.labels})
 		if err != nil {
 			return err
 		}

@@ -13,30 +13,6 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func (a *app) clusterAppCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "app", Usage: "manage apps deployed to child clusters with `piccolo deploy --clusters`",
-		Description: examples("piccolo deploy --clusters site=farm shop.yaml", "piccolo cluster app ls", "piccolo cluster app rm shop"),
-		Subcommands: []*ucli.Command{
-			{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list the apps and their status in each child cluster", Description: examples("piccolo cluster app ls"),
-				Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-					list, err := conn.ClusterApps(c.Context)
-					if err != nil {
-						return err
-					}
-					return a.printTable(list, a.clusterAppTable(list...), "No apps for child clusters found. Run `piccolo deploy --clusters SELECTOR` to deploy one.")
-				}),
-			},
-			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "remove an app from all child clusters", ArgsUsage: "APP",
-				Description: "Volumes are kept, as with `piccolo app rm`.\n\n" + examples("piccolo cluster app rm shop"),
-				Action:      a.changeAction("APP", (*client.HTTP).RemoveClusterApp, "removed", "App %s is being removed from the child clusters. Disconnected clusters remove it when they reconnect.\n"),
-			},
-		},
-	}
-}
-
 // clusterAppTable returns a table with one row per app and cluster.
 func (a *app) clusterAppTable(list ...workload.ClusterAppStatus) *grid {
 	g := &grid{app: a, head: []string{"APP", "SELECTOR", "CLUSTER", "REVISION", "STATE", "REASON"}}
@@ -56,24 +32,6 @@ func (a *app) clusterAppTable(list ...workload.ClusterAppStatus) *grid {
 		}
 	}
 	return g
-}
-
-func (a *app) clusterLabelCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "label", Usage: "set or remove labels of a child cluster", ArgsUsage: "NAME KEY=VALUE… KEY-…",
-		Description: "KEY=VALUE sets a label and KEY- removes it. Apps that now match the cluster are deployed to it, and apps that no longer match are removed.\n\n" + examples("piccolo cluster label farm site=barn", "piccolo cluster label farm site-"),
-		Action: a.serverAction([]string{"NAME", "KEY=VALUE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			set, remove, err := parseLabels(args[1:], true)
-			if err != nil {
-				return err
-			}
-			child, err := conn.PatchCluster(c.Context, args[0], api.ClusterPatch{Labels: labelPatch(set, remove)})
-			if err != nil {
-				return err
-			}
-			return a.printLine(child, "Cluster %s has the labels %s\n", plain(child.Name), orDash(plain(labelText(child.Labels))))
-		}),
-	}
 }
 
 // deployBelow deploys an app to the child clusters.

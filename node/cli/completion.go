@@ -85,21 +85,17 @@ complete -c piccolo -f -a '(__piccolo_completion)'
 
 func shells() []string { return []string{"bash", "zsh", "fish"} }
 
-func (a *app) completionCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "completion", Usage: "print a shell completion script", ArgsUsage: strings.Join(shells(), "|"),
-		Description: examples("source <(piccolo completion bash)", "piccolo completion zsh > /usr/share/zsh/site-functions/_piccolo",
-			"piccolo completion fish > ~/.config/fish/completions/piccolo.fish"),
-		Action: func(c *ucli.Context) error {
-			shell, err := words(c, "SHELL")
-			if err != nil {
-				return err
-			}
-			script, ok := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}[shell[0]]
+func (a *app) completionCommand() command {
+	return command{
+		path: "completion", args: "SHELL", synopsis: strings.Join(shells(), "|"), usage: "print a shell completion script",
+		examples: []string{"source <(piccolo completion bash)", "piccolo completion zsh > /usr/share/zsh/site-functions/_piccolo",
+			"piccolo completion fish > ~/.config/fish/completions/piccolo.fish"},
+		local: func(c *ucli.Context) error {
+			script, ok := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}[c.Args().First()]
 			if !ok {
-				return api.Invalidf("unsupported shell %q", topology.Shorten(shell[0])).WithHint("use bash, zsh or fish")
+				return api.Invalidf("unsupported shell %q", topology.Shorten(c.Args().First())).WithHint("use bash, zsh or fish")
 			}
-			_, err = fmt.Fprint(a.streams.Out, script)
+			_, err := fmt.Fprint(a.streams.Out, script)
 			return err
 		},
 	}

@@ -195,7 +195,19 @@ func (a *app) markKnown(asOf *time.Time, what string) {
 	}
 }
 
-// ask validates the arguments and calls do with a client for the selected server.
+// connect calls do with a client for the selected server.
+func (a *app) connect(c *ucli.Context, do func(*client.HTTP) error) error {
+	conn, err := a.dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	a.now = nodeClock(c.Context, conn, a.now)
+	return a.noDaemon(do(conn))
+}
+
+// ask validates the arguments against names (see words) and then connects. If the first argument is an app, it adds
+// hints to errors about it.
 func (a *app) ask(c *ucli.Context, names []string, do serverFunc) error {
 	ofApp := len(names) > 0 && strings.HasPrefix(names[0], "APP")
 	args, err := words(c, names...)
@@ -204,16 +216,12 @@ func (a *app) ask(c *ucli.Context, names []string, do serverFunc) error {
 	} else if err != nil {
 		return err
 	}
-	conn, err := a.dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	a.now = nodeClock(c.Context, conn, a.now)
-	if err = do(c, conn, args); ofApp {
-		err = explainApp(c.Context, conn, args[0], err)
-	}
-	return a.noDaemon(err)
+	return a.connect(c, func(conn *client.HTTP) error {
+		if ofApp {
+			return explainApp(c.Context, conn, args[0], do(c, conn, args))
+		}
+		return do(c, conn, args)
+	})
 }
 
 // serverAction returns an action that calls ask. See words for the meaning of names.
@@ -221,15 +229,8 @@ func (a *app) serverAction(names []string, do serverFunc) ucli.ActionFunc {
 	return func(c *ucli.Context) error { return a.ask(c, names, do) }
 }
 
-// changeAction returns an action that calls do with the command's only argument. did is the result in JSON and YAML
-// output, and line is the format of the text output.
 func (a *app) changeAction(argument string, do func(*client.HTTP, context.Context, string) error, did, line string) ucli.ActionFunc {
-	return a.serverAction([]string{argument}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-		if err := do(conn, c.Context, arg[0]); err != nil {
-			return err
-		}
-		return a.printLine(done{did}, line, plain(arg[0]))
-	})
+	return a.serverAction([]string{argument}, a.change(do, did, line))
 }
 
 // clockPatience is the timeout for reading a node's clock.

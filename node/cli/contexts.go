@@ -163,27 +163,32 @@ type contextLine struct {
 	Current bool   `json:"current"`
 }
 
-func (a *app) contextCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "context", Usage: "switch between the clusters that you have logged in to",
-		Description: examples("piccolo context ls", "piccolo context use farm", "piccolo context use local    # the daemon on this machine"),
-		Subcommands: []*ucli.Command{
-			{Name: "ls", Aliases: []string{"list"}, Usage: "list the contexts", Description: examples("piccolo context ls"), Action: noArguments(a.listContexts)},
-			{Name: "use", Usage: "set the current context", ArgsUsage: "NAME", Description: examples("piccolo context use farm"),
-				Action: func(c *ucli.Context) error {
-					return a.changeContexts(c, "Switched to context", func(cs *contexts, name string) { cs.Current = name })
-				}},
-			{Name: "rm", Aliases: []string{"remove"}, Usage: "remove a context and its credential", ArgsUsage: "NAME", Description: examples("piccolo context rm farm"),
-				Action: func(c *ucli.Context) error {
-					return a.changeContexts(c, "Removed context", func(cs *contexts, name string) {
-						cs.Contexts = slices.DeleteFunc(cs.Contexts, func(s savedContext) bool { return s.Name == name })
-						if cs.Current == name {
-							cs.Current = ""
-						}
-					})
-				}},
+func (a *app) contextCommands() []command {
+	return []command{{
+		path: "context", usage: "switch between the clusters that you have logged in to",
+		examples: []string{"piccolo context ls", "piccolo context use farm",
+			"piccolo context use local    # the daemon on this machine"},
+	}, {
+		path: "context ls", usage: "list the contexts",
+		local: a.listContexts,
+	}, {
+		path: "context use", args: "NAME", usage: "set the current context",
+		examples: []string{"piccolo context use farm"},
+		local: func(c *ucli.Context) error {
+			return a.changeContexts(c, "Switched to context", func(cs *contexts, name string) { cs.Current = name })
 		},
-	}
+	}, {
+		path: "context rm", args: "NAME", usage: "remove a context and its credential",
+		examples: []string{"piccolo context rm farm"},
+		local: func(c *ucli.Context) error {
+			return a.changeContexts(c, "Removed context", func(cs *contexts, name string) {
+				cs.Contexts = slices.DeleteFunc(cs.Contexts, func(s savedContext) bool { return s.Name == name })
+				if cs.Current == name {
+					cs.Current = ""
+				}
+			})
+		},
+	}}
 }
 
 func (a *app) listContexts(c *ucli.Context) error {
@@ -207,15 +212,11 @@ func (a *app) listContexts(c *ucli.Context) error {
 }
 
 func (a *app) changeContexts(c *ucli.Context, did string, change func(*contexts, string)) error {
-	arg, err := words(c, "NAME")
-	if err != nil {
-		return err
-	}
 	cs, err := a.readContexts()
 	if err != nil {
 		return err
 	}
-	name := arg[0]
+	name := c.Args().First()
 	if name == localContext && c.Command.Name == "use" {
 		name = ""
 	} else if _, ok := cs.find(name); !ok {
@@ -225,30 +226,27 @@ func (a *app) changeContexts(c *ucli.Context, did string, change func(*contexts,
 	if err := a.writeContexts(cs); err != nil {
 		return err
 	}
-	return a.printLine(done{c.Command.Name}, "%s %s.\n", did, arg[0])
+	return a.printLine(done{c.Command.Name}, "%s %s.\n", did, c.Args().First())
 }
 
-func (a *app) loginCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "login", Usage: "log in to a cluster from this machine", ArgsUsage: "MASTER[:PORT]",
-		Description: "The API token pins the cluster's CA, so no other server is trusted. The initial token is in admin.token in the first master's data directory. " +
-			"The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.\n\n" +
-			examples("piccolo login 10.0.0.1 --token-file admin.token", "ssh root@10.0.0.1 cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm"),
-		Flags: []ucli.Flag{
+func (a *app) loginCommand() command {
+	return command{
+		path: "login", args: "MASTER[:PORT]", usage: "log in to a cluster from this machine",
+		help: "The API token pins the cluster's CA, so no other server is trusted. The initial token is in admin.token in the " +
+			"first master's data directory. The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.",
+		examples: []string{"piccolo login 10.0.0.1 --token-file admin.token",
+			"ssh root@10.0.0.1 cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm"},
+		flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "token", Usage: "API `TOKEN` [$PICCOLO_TOKEN]"},
 			&ucli.StringFlag{Name: "token-file", Usage: "read the API token from `FILE`; - for standard input"},
 			&ucli.StringFlag{Name: "context", Usage: "`NAME` of the context", DefaultText: "the cluster's name"},
 		},
-		Action: a.login,
+		local: a.login,
 	}
 }
 
 func (a *app) login(c *ucli.Context) error {
-	arg, err := words(c, "MASTER[:PORT]")
-	if err != nil {
-		return err
-	}
-	server := arg[0]
+	server := c.Args().First()
 	if !strings.Contains(server, "://") && checkMaster(server) == nil { // the form that `piccolo join` accepts
 		if master := strings.Trim(server, "[]"); strings.Count(master, ":") > 1 && !strings.HasPrefix(server, "[") {
 			server = "[" + server + "]"

@@ -20,6 +20,7 @@ import (
 
 	"piccolo.io/piccolo/node"
 	"piccolo.io/piccolo/node/agent/fencer"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/discovery"
@@ -31,41 +32,46 @@ import (
 	"piccolo.io/piccolo/readiness"
 )
 
-func (a *app) runCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "run", Usage: "run this node's daemon (used by the systemd unit)",
-		Description: "Starts from the state in the data directory, with or without a network, and runs until SIGINT or SIGTERM. Logs are written to stderr.\n\n" +
-			examples("piccolo run", "piccolo run --data-dir /srv/p1 --run-dir /run/p1 --log-level debug"),
-		Action: noArguments(func(c *ucli.Context) error {
+// daemonCommands returns the daemon and the hidden commands that it starts; see daemonOptions.
+func (a *app) daemonCommands() []command {
+	return []command{{
+		path: "run", usage: "run this node's daemon (used by the systemd unit)",
+		help: "Starts from the state in the data directory, with or without a network, and runs until SIGINT or SIGTERM. Logs are " +
+			"written to stderr.",
+		examples: []string{"piccolo run", "piccolo run --data-dir /srv/p1 --run-dir /run/p1 --log-level debug"},
+		local: func(c *ucli.Context) error {
 			return a.machine.run(c.Context, a.daemonOptions())
-		}),
-	}
-}
-
-// guardCommand is run only by the daemon, through Options.Guard.
-func (a *app) guardCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "guard", Usage: "stop exclusive containers if the daemon fails to (started by the daemon)", Hidden: true,
-		Description: "Receives the node's lease deadline and the containers that it covers from the daemon.\n\n" + examples("piccolo guard"),
-		Action: func(c *ucli.Context) error {
+		},
+	}, {
+		path: "guard", hidden: true, usage: "stop exclusive containers if the daemon fails to (started by the daemon)",
+		help: "Receives the node's lease deadline and the containers that it covers from the daemon.",
+		local: func(c *ucli.Context) error {
 			return fencer.Main(c.Context, logger(a.streams.Err, a.settings["log-format"], slog.LevelInfo))
 		},
-	}
-}
-
-// tunnelCommand is run only by the daemon, through Options.Tunnel.
-func (a *app) tunnelCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "tunnel", Usage: "run the tunnel in user space if the kernel has no WireGuard (started by the daemon)", Hidden: true,
-		ArgsUsage: "INTERFACE", Description: "Runs until its interface is removed.\n\n" + examples("piccolo tunnel piccolo0"),
-		Action: func(c *ucli.Context) error {
-			name, err := words(c, "INTERFACE")
-			if err != nil {
-				return err
-			}
-			return tunnel.Main(c.Context, name[0], logger(a.streams.Err, a.settings["log-format"], slog.LevelInfo))
+	}, {
+		path: "tunnel", args: "INTERFACE", hidden: true,
+		usage:    "run the tunnel in user space if the kernel has no WireGuard (started by the daemon)",
+		help:     "Runs until its interface is removed.",
+		examples: []string{"piccolo tunnel piccolo0"},
+		local: func(c *ucli.Context) error {
+			return tunnel.Main(c.Context, c.Args().First(), logger(a.streams.Err, a.settings["log-format"], slog.LevelInfo))
 		},
-	}
+	}, {
+		path: "read-upload", hidden: true, usage: "parse Compose files uploaded through the console (started by the daemon)",
+		help:  "Receives the location of the files from the daemon and returns the parsed app.",
+		local: func(c *ucli.Context) error { return deploy.Main(c.Context, a.streams.In, a.streams.Out) },
+	}, {
+		path: "upgrade-begin", args: "TRIAL", hidden: true,
+		usage: "save the current binary and start piccolo-upgrade.service (started by the daemon)",
+		help:  "TRIAL is JSON.",
+		local: a.beginTrial,
+	}, {
+		path: "upgrade-watch", hidden: true,
+		usage: "install a new binary and roll back if it fails (started by piccolo-upgrade.service)",
+		local: func(c *ucli.Context) error {
+			return thisBoard.Watch(c.Context, logger(a.streams.Err, a.settings["log-format"], slog.LevelInfo))
+		},
+	}}
 }
 
 // daemonOptions extends nodeOptions with the daemon's logger and the systemd integration.

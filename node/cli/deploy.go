@@ -23,13 +23,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) deployCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "deploy", Aliases: []string{"up"}, Usage: "deploy or update an app from a Compose file", ArgsUsage: "[FILE…|DIR]",
-		Description: "Reads the given Compose files, or the one in the current directory, and deploys them as a new revision of the app.\n" +
-			"Unchanged services keep running. A revision that fails is rolled back.\n\n" +
-			examples("piccolo deploy", "piccolo deploy shop.yaml", "piccolo up -d", "piccolo deploy -f compose.yaml -f compose.prod.yaml", "piccolo deploy --dry-run", "piccolo deploy -p shop --detach < compose.yaml -f -"),
-		Flags: []ucli.Flag{
+func (a *app) deployCommand() command {
+	return command{
+		path: "deploy", args: "[FILE…]", synopsis: "[FILE…|DIR]", alias: "up",
+		usage: "deploy or update an app from a Compose file",
+		help: "Reads the given Compose files, or the one in the current directory, and deploys them as a new revision of the " +
+			"app.\nUnchanged services keep running. A revision that fails is rolled back.",
+		examples: []string{"piccolo deploy", "piccolo deploy shop.yaml", "piccolo up -d",
+			"piccolo deploy -f compose.yaml -f compose.prod.yaml", "piccolo deploy --dry-run",
+			"piccolo deploy -p shop --detach < compose.yaml -f -"},
+		flags: []ucli.Flag{
 			&ucli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, Usage: "Compose `FILE`; multiple files are merged in order; - for standard input"},
 			&ucli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "`NAME` of the app", DefaultText: "from the file, or the directory name"},
 			&ucli.StringFlag{Name: "project-directory", Usage: "base `DIR` for relative paths in the file", DefaultText: "the directory of the first file"},
@@ -43,7 +46,7 @@ func (a *app) deployCommand() *ucli.Command {
 			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
 			orphansFlag(),
 		},
-		Action: a.serverAction([]string{"[FILE…]"}, func(c *ucli.Context, conn *client.HTTP, files []string) error {
+		run: func(c *ucli.Context, conn *client.HTTP, files []string) error {
 			if c.IsSet("clusters") {
 				return a.deployBelow(c, conn, files)
 			}
@@ -79,7 +82,7 @@ func (a *app) deployCommand() *ucli.Command {
 				a.say("note: %s", plain(deploy.LooseNote(image)))
 			}
 			return a.changed(c, conn, d)
-		}),
+		},
 	}
 }
 

@@ -9,12 +9,13 @@ import (
 	"piccolo.io/piccolo/node/cluster/discovery"
 )
 
-func (a *app) discoverCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "discover", Usage: "list the masters on this network",
-		Description: "Sends mDNS queries on every network of this machine for " + discovery.AnswerTime.String() + ". The responses are not authenticated; " +
-			"`piccolo join` verifies the fingerprint in its token.\n\n" + examples("piccolo discover", "piccolo discover -o json"),
-		Action: noArguments(a.discover),
+func (a *app) discoverCommand() command {
+	return command{
+		path: "discover", usage: "list the masters on this network",
+		help: "Sends mDNS queries on every network of this machine for " + discovery.AnswerTime.String() + ". The responses are " +
+			"not authenticated; `piccolo join` verifies the fingerprint in its token.",
+		examples: []string{"piccolo discover", "piccolo discover -o json"},
+		local:    a.discover,
 	}
 }
 

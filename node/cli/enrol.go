@@ -415,14 +415,15 @@ type initAnswer struct {
 	readyAfter
 }
 
-func (a *app) initCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "init", Usage: "create a cluster with this machine as its master",
-		Description: "When run as root on a machine with systemd, installs the daemon as piccolo.service; otherwise the daemon runs in this terminal. " +
-			"Prints a \"piccolo join\" command to run on the other boards.\n\n" +
-			examples("piccolo init", "piccolo init --name board-1 --cluster farm --advertise 10.0.0.1", "piccolo init --foreground --data-dir /srv/p1 --run-dir /run/p1"),
-		Flags:  append(machineFlags(), &ucli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster", DefaultText: "piccolo"}),
-		Action: noArguments(a.initCluster),
+func (a *app) initCommand() command {
+	return command{
+		path: "init", usage: "create a cluster with this machine as its master",
+		help: "When run as root on a machine with systemd, installs the daemon as piccolo.service; otherwise the daemon runs in " +
+			"this terminal. Prints a \"piccolo join\" command to run on the other boards.",
+		examples: []string{"piccolo init", "piccolo init --name board-1 --cluster farm --advertise 10.0.0.1",
+			"piccolo init --foreground --data-dir /srv/p1 --run-dir /run/p1"},
+		flags: append(machineFlags(), &ucli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster", DefaultText: "piccolo"}),
+		local: a.initCluster,
 	}
 }
 
@@ -474,32 +475,30 @@ type joinAnswer struct {
 	readyAfter
 }
 
-func (a *app) joinCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "join", Usage: "join this board to a cluster", ArgsUsage: "[MASTER[:PORT]]",
-		Description: "`piccolo init` prints the join command, and `piccolo token create` prints a new one. " +
-			"Without an address, searches the local network for a master of the token's cluster (`piccolo discover` lists all masters). " +
-			"A token on the command line is visible to all local users while the command runs; use --token-file or PICCOLO_TOKEN to avoid that. " +
-			"It is safe to run again: it resumes an interrupted join and starts the daemon if needed. A node that has already joined needs no token. " +
-			"To join as a master, use --role master with a token from `piccolo token create --role master`.\n\n" +
-			examples("piccolo join --token pic1.…", "piccolo join 10.0.0.1 --token pic1.…", "piccolo join master.lan:7443 --token-file - --name board-2 --label site=barn < token"),
-		Flags: append(machineFlags(),
+func (a *app) joinCommand() command {
+	return command{
+		path: "join", args: "[MASTER[:PORT]]", usage: "join this board to a cluster",
+		help: "`piccolo init` prints the join command, and `piccolo token create` prints a new one. Without an address, searches " +
+			"the local network for a master of the token's cluster (`piccolo discover` lists all masters). A token on the " +
+			"command line is visible to all local users while the command runs; use --token-file or PICCOLO_TOKEN to avoid " +
+			"that. It is safe to run again: it resumes an interrupted join and starts the daemon if needed. A node that has " +
+			"already joined needs no token. To join as a master, use --role master with a token from `piccolo token create " +
+			"--role master`.",
+		examples: []string{"piccolo join --token pic1.…", "piccolo join 10.0.0.1 --token pic1.…",
+			"piccolo join master.lan:7443 --token-file - --name board-2 --label site=barn < token"},
+		flags: append(machineFlags(),
 			&ucli.StringFlag{Name: "token", Usage: "join `TOKEN` [$PICCOLO_TOKEN]"},
 			&ucli.StringFlag{Name: "token-file", Usage: "read the join token from `FILE`; - for standard input"},
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of this node: sub or master", DefaultText: "sub"},
 			&ucli.BoolFlag{Name: "set-clock", Usage: "set the clock from the master, for a board without access to a time server"},
 		),
-		Action: a.joinCluster,
+		local: a.joinCluster,
 	}
 }
 
 func (a *app) joinCluster(c *ucli.Context) error {
-	arg, err := words(c, "[MASTER[:PORT]]")
-	if err != nil {
-		return err
-	}
 	if c.Args().Present() {
-		if err := checkMaster(arg[0]); err != nil {
+		if err := checkMaster(c.Args().First()); err != nil {
 			return err
 		}
 	}
@@ -507,7 +506,7 @@ func (a *app) joinCluster(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	o.Master = arg[0]
+	o.Master = c.Args().First()
 	if c.Bool("set-clock") {
 		o.SetClock = setup.SetSystemClock
 	}

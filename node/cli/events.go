@@ -15,19 +15,20 @@ import (
 	"piccolo.io/piccolo/node/api/feed"
 )
 
-func (a *app) eventsCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "events", Usage: "show cluster events",
-		Description: "A master shows the events of all nodes in chronological order, including those recorded while a node was offline. A sub shows only its own events.\n" +
-			"A ~ after a time means that the node's clock was not reliable; the time shown is the earliest possible.\n" +
-			"With -o json and --follow, prints one JSON object per line.\n\n" + examples("piccolo events", "piccolo events -f", "piccolo events --limit 20", "piccolo events --since 3h --node roof"),
-		Flags: []ucli.Flag{
+func (a *app) eventsCommand() command {
+	return command{
+		path: "events", usage: "show cluster events",
+		help: "A master shows the events of all nodes in chronological order, including those recorded while a node was offline. " +
+			"A sub shows only its own events.\nA ~ after a time means that the node's clock was not reliable; the time shown is " +
+			"the earliest possible.\nWith -o json and --follow, prints one JSON object per line.",
+		examples: []string{"piccolo events", "piccolo events -f", "piccolo events --limit 20", "piccolo events --since 3h --node roof"},
+		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new events until Ctrl-C"},
 			&ucli.IntFlag{Name: "limit", Usage: "show the newest `N` events; 0 for the maximum (1000)", Value: 100},
 			&ucli.StringFlag{Name: "since", Usage: "show events since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
 			&ucli.StringFlag{Name: "node", Usage: "show only events of `NODE` (name or ID)"},
 		},
-		Action: func(c *ucli.Context) error {
+		local: func(c *ucli.Context) error {
 			q := api.EventQuery{Limit: c.Int("limit"), Node: c.String("node")}
 			if q.Limit < 0 || q.Limit > api.MaxEvents {
 				return api.Invalidf("flag --limit: %d is out of range: must be between 0 and %d", q.Limit, api.MaxEvents)
@@ -36,7 +37,7 @@ func (a *app) eventsCommand() *ucli.Command {
 			if q.Since, err = a.timeFlag(c, "since"); err != nil {
 				return err
 			}
-			return a.ask(c, nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+			return a.connect(c, func(conn *client.HTTP) error {
 				if c.Bool("follow") {
 					return a.followEvents(c, conn, q)
 				}

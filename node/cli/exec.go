@@ -19,13 +19,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) execCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "exec", Usage: "run a command in a container on any node", ArgsUsage: "CONTAINER|SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]",
-		Description: "Exits with the command's exit code. APP is required only if several apps have a service with that name. SLOT defaults to the lowest running slot; for a global service, it is the node name.\n" +
-			"The audit log records the user, program and container, but never the arguments.\n\n" +
-			examples("piccolo exec -it shop/web -- sh", "piccolo exec shop/db/1 -- pg_dump shop > shop.sql", "piccolo exec -i shop/db -- psql shop < shop.sql", "piccolo exec --node board-2 mosquitto -- cat /etc/hosts"),
-		Flags: []ucli.Flag{
+func (a *app) execCommand() command {
+	return command{
+		path: "exec", synopsis: "CONTAINER|SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]",
+		usage: "run a command in a container on any node",
+		help: "Exits with the command's exit code. APP is required only if several apps have a service with that name. SLOT " +
+			"defaults to the lowest running slot; for a global service, it is the node name.\nThe audit log records the user, " +
+			"program and container, but never the arguments.",
+		examples: []string{"piccolo exec -it shop/web -- sh", "piccolo exec shop/db/1 -- pg_dump shop > shop.sql",
+			"piccolo exec -i shop/db -- psql shop < shop.sql", "piccolo exec --node board-2 mosquitto -- cat /etc/hosts"},
+		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
 			&ucli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal for the command"},
 			&ucli.StringFlag{Name: "node", Usage: "`NODE` that runs the container"},
@@ -33,7 +36,7 @@ func (a *app) execCommand() *ucli.Command {
 			&ucli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `NAME[:GROUP]`"},
 			&ucli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in `DIRECTORY`"},
 		},
-		Action: func(c *ucli.Context) error {
+		local: func(c *ucli.Context) error {
 			words := c.Args().Slice()
 			hint := "see: " + c.Command.HelpName + " --help"
 			switch {
@@ -44,12 +47,7 @@ func (a *app) execCommand() *ucli.Command {
 			case c.Bool("tty") && !a.terminal(a.streams.In):
 				return api.Invalidf("flag --tty: standard input is not a terminal").WithHint("omit -t")
 			}
-			conn, err := a.dial()
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			return a.noDaemon(a.exec(c, conn, words[0], words[1:]))
+			return a.connect(c, func(conn *client.HTTP) error { return a.exec(c, conn, words[0], words[1:]) })
 		},
 	}
 }

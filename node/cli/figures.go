@@ -5,7 +5,6 @@ import (
 	"io"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,37 +16,33 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) healthCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "health", Usage: "show the health scores of the cluster, its nodes and its apps",
-		Description: "Each score is 100 minus the deductions listed next to it.\n\n" + examples("piccolo health"),
-		Flags:       []ucli.Flag{staleFlag()},
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			answer, err := look(a, c, conn, (*client.HTTP).Health)
-			if err != nil {
-				return err
-			}
-			g := &grid{app: a, head: []string{"KIND", "NAME", "SCORE", "DEDUCTION", "REASON"}}
-			add := func(kind string, scores ...workload.Score) {
-				for _, s := range scores {
-					if len(s.Parts) == 0 {
-						g.add(kind, s.Name, strconv.Itoa(s.Score), "", "")
-					}
-					for i, part := range s.Parts {
-						cells := []string{kind, s.Name, strconv.Itoa(s.Score), strconv.Itoa(part.Points), part.Reason}
-						if i > 0 {
-							cells[0], cells[1], cells[2] = " ", " ", " "
-						}
-						g.add(cells...)
-					}
-				}
-			}
-			add("cluster", answer.Value.Cluster)
-			add("node", answer.Value.Nodes...)
-			add("app", answer.Value.Apps...)
-			return a.print(answer.Value, g.write)
-		}),
+func (a *app) healthCommand() command {
+	return command{
+		path: "health", usage: "show the health scores of the cluster, its nodes and its apps",
+		help:  "Each score is 100 minus the deductions listed next to it.",
+		flags: []ucli.Flag{staleFlag()},
+		run:   showPage(a, cached(a, (*client.HTTP).Health), a.healthPage),
 	}
+}
+
+func (a *app) healthPage(w io.Writer, h workload.Health) {
+	g := &grid{app: a, head: []string{"KIND", "NAME", "SCORE", "DEDUCTION", "REASON"}}
+	add := func(kind string, scores ...workload.Score) {
+		for _, s := range scores {
+			if len(s.Parts) == 0 {
+				g.addValues(kind, s.Name, s.Score, "", "")
+			}
+			subject := []any{kind, s.Name, s.Score}
+			for _, part := range s.Parts {
+				g.addValues(append(subject, part.Points, part.Reason)...)
+				subject = []any{" ", " ", " "}
+			}
+		}
+	}
+	add("cluster", h.Cluster)
+	add("node", h.Nodes...)
+	add("app", h.Apps...)
+	g.write(w)
 }
 
 // nodeUsageTable returns a table of the metrics in each node's last heartbeat.

@@ -1,44 +1,53 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/workload"
 )
 
-func (a *app) secretCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "secret", Usage: "manage secrets for containers",
-		Description: "A secret is encrypted in the store and sent only to nodes whose containers use it, where it is mounted from memory.\n\n" +
-			examples("piccolo secret create db-password < password.txt", "piccolo secret ls", "piccolo secret rm db-password"),
-		Subcommands: []*ucli.Command{a.fileCreateCommand(workload.KindSecret), a.fileListCommand(workload.KindSecret), a.fileRemoveCommand(workload.KindSecret)},
-	}
-}
-
-func (a *app) configCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "config", Usage: "manage configuration files for containers",
-		Description: examples("piccolo config create nginx-conf nginx.conf", "piccolo config ls", "piccolo config show nginx-conf"),
-		Subcommands: []*ucli.Command{
-			a.fileCreateCommand(workload.KindConfig), a.fileListCommand(workload.KindConfig), a.configShowCommand(), a.fileRemoveCommand(workload.KindConfig),
+// fileCommands returns the secret and config commands.
+func (a *app) fileCommands() []command {
+	secret, config := workload.KindSecret, workload.KindConfig
+	return []command{
+		{
+			path: "secret", usage: "manage secrets for containers",
+			help:     "A secret is encrypted in the store and sent only to nodes whose containers use it, where it is mounted from memory.",
+			examples: []string{"piccolo secret create db-password < password.txt", "piccolo secret ls", "piccolo secret rm db-password"},
 		},
+		a.fileCreateCommand(secret), a.fileListCommand(secret), a.fileRemoveCommand(secret),
+		{
+			path: "config", usage: "manage configuration files for containers",
+			examples: []string{"piccolo config create nginx-conf nginx.conf", "piccolo config ls", "piccolo config show nginx-conf"},
+		},
+		a.fileCreateCommand(config), a.fileListCommand(config),
+		{
+			path: "config show", args: "NAME", usage: "print a config",
+			examples: []string{"piccolo config show nginx-conf"},
+			run: showPage(a, byName((*client.HTTP).Config), func(w io.Writer, f workload.File) {
+				_, _ = w.Write(f.Content) // writing to a buffer cannot fail
+			}),
+		},
+		a.fileRemoveCommand(config),
 	}
 }
 
-func (a *app) fileCreateCommand(kind workload.FileKind) *ucli.Command {
-	return &ucli.Command{
-		Name: "create", Usage: fmt.Sprintf("create or update a %s", kind), ArgsUsage: "NAME [FILE]",
-		Description: fmt.Sprintf("Reads up to %d KiB from FILE or standard input. Services that use the %s are updated with the new content.\n\n", workload.MaxFileBytes>>10, kind) +
-			examples(fmt.Sprintf("piccolo %s create NAME FILE", kind), fmt.Sprintf("printf %%s hunter2 | piccolo %s create NAME", kind)),
-		Action: a.serverAction([]string{"NAME", "[FILE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+func (a *app) fileCreateCommand(kind workload.FileKind) command {
+	return command{
+		path: string(kind) + " create", args: "NAME [FILE]", usage: "create or update a " + string(kind),
+		help: fmt.Sprintf("Reads up to %d KiB from FILE or standard input. Services that use the %s are updated with the new content.",
+			workload.MaxFileBytes>>10, kind),
+		examples: []string{fmt.Sprintf("piccolo %s create NAME FILE", kind), fmt.Sprintf("printf %%s hunter2 | piccolo %s create NAME", kind)},
+		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			content, err := a.readFile(arg[1])
 			if err != nil {
 				return err
@@ -54,7 +63,7 @@ func (a *app) fileCreateCommand(kind workload.FileKind) *ucli.Command {
 					fmt.Fprintf(w, "The %s %s is unchanged.\n", kind, plain(f.Name))
 				}
 			})
-		}),
+		},
 	}
 }
 
@@ -86,44 +95,22 @@ func (a *app) readFile(path string) ([]byte, error) {
 	return content, nil
 }
 
-func (a *app) fileListCommand(kind workload.FileKind) *ucli.Command {
-	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: fmt.Sprintf("list the %ss without their content", kind), Description: examples(fmt.Sprintf("piccolo %s ls", kind)),
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			list, err := conn.Files(c.Context, kind)
-			if err != nil {
-				return err
-			}
-			g := &grid{app: a, head: []string{"NAME", "BYTES", "AGE", "BY", "USED BY"}}
-			for _, f := range list {
-				g.add(f.Name, fmt.Sprint(f.Bytes), age(f.CreatedAt, a.now()), f.By, strings.Join(f.UsedBy, ", "))
-			}
-			return a.printTable(list, g, fmt.Sprintf("No %[1]ss found. Run `piccolo %[1]s create` to create one.", kind))
-		}),
+func (a *app) fileListCommand(kind workload.FileKind) command {
+	list := func(conn *client.HTTP, ctx context.Context) ([]workload.File, error) { return conn.Files(ctx, kind) }
+	return command{
+		path: string(kind) + " ls", usage: fmt.Sprintf("list the %ss without their content", kind),
+		run: showTable(a, live(list), fmt.Sprintf("No %[1]ss found. Run `piccolo %[1]s create` to create one.", kind),
+			[]string{"NAME", "BYTES", "AGE", "BY", "USED BY"},
+			func(f workload.File) []any { return []any{f.Name, f.Bytes, op.Age(f.CreatedAt), f.By, f.UsedBy} }),
 	}
 }
 
-func (a *app) configShowCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "show", Usage: "print a config", ArgsUsage: "NAME", Description: examples("piccolo config show nginx-conf"),
-		Action: a.serverAction([]string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			f, err := conn.Config(c.Context, arg[0])
-			if err != nil {
-				return err
-			}
-			return a.print(f, func(w io.Writer) { _, _ = w.Write(f.Content) }) // writing to a buffer cannot fail
-		}),
+func (a *app) fileRemoveCommand(kind workload.FileKind) command {
+	remove := func(conn *client.HTTP, ctx context.Context, name string) error {
+		return conn.RemoveFile(ctx, kind, name)
 	}
-}
-
-func (a *app) fileRemoveCommand(kind workload.FileKind) *ucli.Command {
-	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: fmt.Sprintf("remove a %s that no app uses", kind), ArgsUsage: "NAME", Description: examples(fmt.Sprintf("piccolo %s rm NAME", kind)),
-		Action: a.serverAction([]string{"NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			if err := conn.RemoveFile(c.Context, kind, arg[0]); err != nil {
-				return err
-			}
-			return a.printLine(done{"removed"}, "Removed %s %s.\n", kind, plain(arg[0]))
-		}),
+	return command{
+		path: string(kind) + " rm", args: "NAME", usage: fmt.Sprintf("remove a %s that no app uses", kind),
+		run: a.change(remove, "removed", "Removed "+string(kind)+" %s.\n"),
 	}
 }

@@ -7,26 +7,30 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// shortCommands returns the top-level aliases of `piccolo app` subcommands, as in Docker Compose.
-func (a *app) shortCommands() []*ucli.Command {
-	down := a.appRemoveCommand()
-	down.Aliases = append(down.Aliases, "down")
-	down.Flags = append(down.Flags, orphansFlag(), &ucli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Hidden: true})
-	remove := down.Action
-	down.Action = func(c *ucli.Context) error {
-		if c.Bool("volumes") {
-			return api.Invalidf("piccolo does not delete volumes").
-				WithHint("omit --volumes; to delete a volume, find its node with `piccolo volume ls` and run `podman volume rm` there")
+// shortCommands returns the top-level shortcuts for `piccolo app` subcommands, as in Docker Compose.
+func (a *app) shortCommands() []command {
+	list := a.appChangeCommands()
+	for i := range list {
+		c := &list[i]
+		c.path, c.category = strings.TrimPrefix(c.path, "app "), "Shortcuts for `piccolo app …`"
+		for n, example := range c.examples {
+			c.examples[n] = strings.Replace(example, "piccolo app ", "piccolo ", 1)
 		}
-		return remove(c)
-	}
-	list := []*ucli.Command{a.appRestartCommand(), a.appStopCommand(), a.appStartCommand(), a.appScaleCommand(), a.appRollbackCommand(), down}
-	for _, c := range list {
-		c.Category = "Shortcuts for `piccolo app …`"
-		c.Description = strings.ReplaceAll(c.Description, "piccolo app "+c.Name, "piccolo "+c.Name)
+		if remove := c.run; c.path == "rm" {
+			c.alias = "down"
+			c.flags = append(c.flags, orphansFlag(), &ucli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Hidden: true})
+			c.run = func(c *ucli.Context, conn *client.HTTP, args []string) error {
+				if c.Bool("volumes") {
+					return api.Invalidf("piccolo does not delete volumes").
+						WithHint("omit --volumes; to delete a volume, find its node with `piccolo volume ls` and run `podman volume rm` there")
+				}
+				return remove(c, conn, args)
+			}
+		}
 	}
 	return list
 }

@@ -27,40 +27,98 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func (a *app) imageCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "image", Usage: "manage images stored in the cluster, without a registry",
-		Description: "Masters store pushed images, and nodes fetch them on demand. All other images are pulled from their registry. " +
-			"Store registry credentials as a secret: printf USER:PASSWORD | piccolo secret create " + workload.RegistrySecret("ghcr.io") + "\n\n" +
-			examples("piccolo image push app:1", "docker save app:1 | piccolo image push -", "piccolo image ls", "piccolo image prune"),
-		Subcommands: []*ucli.Command{a.imagePushCommand(), a.imageListCommand(), a.imageRemoveCommand(), a.imagePruneCommand()},
-	}
-}
-
-func (a *app) imageListCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list the images in the cluster",
-		Description: "Older versions of a tag are listed as long as a retained app revision uses them. If SIZE shows a registry, the image is not stored in the cluster: nodes pull it from there, at the digest that the tag had when the app was deployed.\n\n" + examples("piccolo image ls", "piccolo image ls -o json"),
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			list, err := conn.Images(c.Context, "")
-			if err != nil {
-				return err
+func (a *app) imageCommands() []command {
+	return []command{{
+		path: "image", usage: "manage images stored in the cluster, without a registry",
+		help: "Masters store pushed images, and nodes fetch them on demand. All other images are pulled from their registry. " +
+			"Store registry credentials as a secret: printf USER:PASSWORD | piccolo secret create " + workload.RegistrySecret("ghcr.io"),
+		examples: []string{"piccolo image push app:1", "docker save app:1 | piccolo image push -", "piccolo image ls",
+			"piccolo image prune"},
+	}, {
+		path: "image push", args: "IMAGE…", usage: "push images to the cluster",
+		help: "IMAGE is a local Podman or Docker image, an archive from `podman save`, `docker save` or a builder (docker-archive " +
+			"or oci-archive), or - for standard input. Only missing layers are uploaded, and an interrupted push resumes. If " +
+			"the nodes have different architectures, build a multi-platform oci-archive: docker buildx build --platform " +
+			"linux/arm64,linux/amd64 -o type=oci,dest=app.tar .",
+		examples: []string{"piccolo image push app:1", "piccolo image push --from docker app:1 db:1",
+			"piccolo image push app.tar --name app:1", "docker save app:1 | ssh board piccolo image push -"},
+		flags: []ucli.Flag{
+			&ucli.StringFlag{Name: "from", Usage: "`SOURCE` of the images: podman, docker or archive (default: tries archive, podman, then docker)"},
+			&ucli.StringFlag{Name: "platform", Usage: "push only the `OS/ARCH` variant of a multi-platform image"},
+			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the image in the cluster (default: its current name)"},
+			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until a second master has the image"},
+		},
+		run: a.pushImages,
+	}, {
+		path: "image ls", usage: "list the images in the cluster",
+		help: "Older versions of a tag are listed as long as a retained app revision uses them. If SIZE shows a registry, the " +
+			"image is not stored in the cluster: nodes pull it from there, at the digest that the tag had when the app was deployed.",
+		examples: []string{"piccolo image ls", "piccolo image ls -o json"},
+		run: showTable(a, allImages, "No images found. Run `piccolo image push IMAGE` to push one.",
+			[]string{"IMAGE", "DIGEST", "PLATFORMS", "SIZE", "PUSHED", "USED BY"}, imageRow),
+	}, {
+		path: "image rm", args: "IMAGE…", usage: "remove images that no retained app revision uses",
+		help:     "IMAGE is a name, or a digest as shown by `piccolo image ls`.",
+		examples: []string{"piccolo image rm app:1", "piccolo image rm 3f9c2a71d04e"},
+		run:      a.removeImages,
+	}, {
+		path: "image prune", usage: "remove all images that no retained app revision uses",
+		help: "Unused images are otherwise removed after a week. The newest ten revisions of each app are retained. Nodes delete " +
+			"their local copies within a day.",
+		run: showPage(a, live((*client.HTTP).PruneImages), func(w io.Writer, list []api.ImageStatus) {
+			for _, i := range list {
+				fmt.Fprintf(w, "%s (%s, %s)\n", plain(i.Ref), shortDigest(i.Digest), imagePlace(i))
 			}
-			return a.printTable(list, a.imageTable(list), "No images found. Run `piccolo image push IMAGE` to push one.")
+			if len(list) == 0 {
+				fmt.Fprintln(w, "No unused images found.")
+			}
 		}),
-	}
+	}}
 }
 
-func (a *app) imageTable(list []api.ImageStatus) *grid {
-	g := &grid{app: a, head: []string{"IMAGE", "DIGEST", "PLATFORMS", "SIZE", "PUSHED", "USED BY"}}
-	for _, i := range list {
-		name := i.Ref
-		if !i.Newest {
-			name += " (older)"
-		}
-		g.add(name, shortDigest(i.Digest), strings.Join(i.Platforms, ", "), imagePlace(i), ago(i.PushedAt, a.now()), orDash(strings.Join(i.UsedBy, ", ")))
+func allImages(c *ucli.Context, conn *client.HTTP, _ []string) ([]api.ImageStatus, error) {
+	return conn.Images(c.Context, "")
+}
+
+func imageRow(i api.ImageStatus) []any {
+	if !i.Newest {
+		i.Ref += " (older)"
 	}
-	return g
+	return []any{i.Ref, shortDigest(i.Digest), i.Platforms, imagePlace(i), i.PushedAt, i.UsedBy}
+}
+
+func (a *app) pushImages(c *ucli.Context, conn *client.HTTP, args []string) error {
+	if c.String("name") != "" && len(args) > 1 {
+		return api.Invalidf("--name requires a single image, but %d were given", len(args))
+	}
+	p := &pusher{a: a, conn: conn, from: c.String("from"), platform: c.String("platform"), name: c.String("name"), detach: c.Bool("detach"), pause: sendPause}
+	out := []api.ImageStatus{}
+	for _, arg := range args {
+		list, err := p.push(c.Context, arg)
+		if err != nil {
+			return err
+		}
+		out = append(out, list...)
+	}
+	return a.print(out, func(w io.Writer) { p.page(w, out) })
+}
+
+func (a *app) removeImages(c *ucli.Context, conn *client.HTTP, args []string) error {
+	list, err := conn.Images(c.Context, "")
+	if err != nil {
+		return err
+	}
+	for _, arg := range args {
+		i, err := chooseImage(list, arg)
+		if err == nil {
+			err = conn.RemoveImage(c.Context, i.ID)
+		}
+		if err != nil {
+			return err
+		}
+		a.say("Image %s (%s) removed.", plain(i.Ref), shortDigest(i.Digest))
+	}
+	return a.print(done{"removed"}, func(io.Writer) {})
 }
 
 // imagePlace returns the size of an image stored in the cluster, or the registry of any other image.
@@ -76,30 +134,6 @@ func shortDigest(d string) string {
 		return d[len("sha256:"):][:12]
 	}
 	return d
-}
-
-func (a *app) imageRemoveCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: "remove images that no retained app revision uses", ArgsUsage: "IMAGE…",
-		Description: "IMAGE is a name, or a digest as shown by `piccolo image ls`.\n\n" + examples("piccolo image rm app:1", "piccolo image rm 3f9c2a71d04e"),
-		Action: a.serverAction([]string{"IMAGE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			list, err := conn.Images(c.Context, "")
-			if err != nil {
-				return err
-			}
-			for _, arg := range args {
-				i, err := chooseImage(list, arg)
-				if err == nil {
-					err = conn.RemoveImage(c.Context, i.ID)
-				}
-				if err != nil {
-					return err
-				}
-				a.say("Image %s (%s) removed.", plain(i.Ref), shortDigest(i.Digest))
-			}
-			return a.print(done{"removed"}, func(io.Writer) {})
-		}),
-	}
 }
 
 // chooseImage returns the only image that matches arg by name or digest.
@@ -122,27 +156,6 @@ func chooseImage(list []api.ImageStatus, arg string) (api.ImageStatus, error) {
 	return api.ImageStatus{}, api.Invalidf("%q matches more than one image", arg).WithHint("use a longer prefix of the digest shown by `piccolo image ls`")
 }
 
-func (a *app) imagePruneCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "prune", Usage: "remove all images that no retained app revision uses",
-		Description: "Unused images are otherwise removed after a week. The newest ten revisions of each app are retained. Nodes delete their local copies within a day.\n\n" + examples("piccolo image prune"),
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			list, err := conn.PruneImages(c.Context)
-			if err != nil {
-				return err
-			}
-			return a.print(list, func(w io.Writer) {
-				for _, i := range list {
-					fmt.Fprintf(w, "%s (%s, %s)\n", plain(i.Ref), shortDigest(i.Digest), imagePlace(i))
-				}
-				if len(list) == 0 {
-					fmt.Fprintln(w, "No unused images found.")
-				}
-			})
-		}),
-	}
-}
-
 const (
 	// copyPatience is how long a push waits for a second master to replicate the image.
 	copyPatience = 2 * time.Minute
@@ -153,37 +166,6 @@ const (
 	// card can be slow.
 	checkPatience = 5 * time.Minute
 )
-
-func (a *app) imagePushCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "push", Usage: "push images to the cluster", ArgsUsage: "IMAGE…",
-		Description: "IMAGE is a local Podman or Docker image, an archive from `podman save`, `docker save` or a builder (docker-archive or oci-archive), or - for standard input. " +
-			"Only missing layers are uploaded, and an interrupted push resumes. If the nodes have different architectures, build a multi-platform oci-archive: " +
-			"docker buildx build --platform linux/arm64,linux/amd64 -o type=oci,dest=app.tar .\n\n" +
-			examples("piccolo image push app:1", "piccolo image push --from docker app:1 db:1", "piccolo image push app.tar --name app:1", "docker save app:1 | ssh board piccolo image push -"),
-		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "from", Usage: "`SOURCE` of the images: podman, docker or archive (default: tries archive, podman, then docker)"},
-			&ucli.StringFlag{Name: "platform", Usage: "push only the `OS/ARCH` variant of a multi-platform image"},
-			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the image in the cluster (default: its current name)"},
-			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until a second master has the image"},
-		},
-		Action: a.serverAction([]string{"IMAGE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			if c.String("name") != "" && len(args) > 1 {
-				return api.Invalidf("--name requires a single image, but %d were given", len(args))
-			}
-			p := &pusher{a: a, conn: conn, from: c.String("from"), platform: c.String("platform"), name: c.String("name"), detach: c.Bool("detach"), pause: sendPause}
-			out := []api.ImageStatus{}
-			for _, arg := range args {
-				list, err := p.push(c.Context, arg)
-				if err != nil {
-					return err
-				}
-				out = append(out, list...)
-			}
-			return a.print(out, func(w io.Writer) { p.page(w, out) })
-		}),
-	}
-}
 
 // pusher uploads local images to the cluster.
 type pusher struct {

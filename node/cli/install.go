@@ -35,18 +35,21 @@ func provisionFlags() []ucli.Flag {
 	}, releaseFlags()...)
 }
 
-func (a *app) installCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "install", Usage: "create a cluster from new boards over SSH", ArgsUsage: boardsUsage,
-		Description: "Connects to each board with your ssh client, installs Podman and piccolo, reboots the board if necessary, and makes the first board the master. " +
-			"Then logs this machine in to the cluster and moves the recovery key here. A failure on one board does not stop the others; run the same command again to resume. " +
-			"Existing nodes are never reset or upgraded.\n\n" +
-			examples("piccolo install pi@10.0.0.11 pi@10.0.0.12 pi@10.0.0.13", "piccolo install --masters 3 kitchen=pi@10.0.0.11 hall=pi@10.0.0.12 attic=pi@10.0.0.13", "piccolo install -f boards.yaml --dry-run"),
-		Flags: append(provisionFlags(),
+func (a *app) installCommand() command {
+	return command{
+		path: "install", synopsis: boardsUsage, usage: "create a cluster from new boards over SSH",
+		help: "Connects to each board with your ssh client, installs Podman and piccolo, reboots the board if necessary, and " +
+			"makes the first board the master. Then logs this machine in to the cluster and moves the recovery key here. A " +
+			"failure on one board does not stop the others; run the same command again to resume. Existing nodes are never " +
+			"reset or upgraded.",
+		examples: []string{"piccolo install pi@10.0.0.11 pi@10.0.0.12 pi@10.0.0.13",
+			"piccolo install --masters 3 kitchen=pi@10.0.0.11 hall=pi@10.0.0.12 attic=pi@10.0.0.13",
+			"piccolo install -f boards.yaml --dry-run"},
+		flags: append(provisionFlags(),
 			&ucli.IntFlag{Name: "masters", Usage: "`NUMBER` of masters; the first boards listed become masters", DefaultText: "1"},
 			&ucli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster", DefaultText: "piccolo"},
 		),
-		Action: a.install,
+		local: a.install,
 	}
 }
 
@@ -83,37 +86,29 @@ func (a *app) install(c *ucli.Context) error {
 	return a.printInstalled(answer)
 }
 
-func (a *app) nodeAddCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "add", Usage: "set up new boards over SSH and add them to the cluster", ArgsUsage: boardsUsage,
-		Description: "Works like `piccolo install`, for the cluster that you are logged in to. Without SSH, run `piccolo token create` to get a join command for the board.\n\n" +
-			examples("piccolo node add pi@10.0.0.14", "piccolo node add --role master --label room=attic attic=pi@10.0.0.15"),
-		Flags: append(provisionFlags(), &ucli.StringFlag{Name: "role", Usage: "`ROLE` of the boards: sub or master", DefaultText: "sub"}),
-		Action: func(c *ucli.Context) error {
-			o, err := a.provisionOptions(c)
-			if err != nil {
-				return err
-			}
-			conn, err := a.dial()
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			st, err := conn.Status(c.Context)
-			if err == nil {
-				_, err = conn.Tokens(c.Context) // check the permission to add nodes before changing any board
-			}
-			if err != nil {
-				return a.noDaemon(err)
-			}
-			o.Join, o.JoinID, o.Name = joinable{conn}, st.Value.Cluster.ID, st.Value.Cluster.Name
-			report, err := provision.Run(c.Context, o)
-			if err != nil {
-				return err
-			}
-			return a.printInstalled(installAnswer{Report: report})
-		},
+func (a *app) addNodes(c *ucli.Context) error {
+	o, err := a.provisionOptions(c)
+	if err != nil {
+		return err
 	}
+	conn, err := a.dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	st, err := conn.Status(c.Context)
+	if err == nil {
+		_, err = conn.Tokens(c.Context) // check the permission to add nodes before changing any board
+	}
+	if err != nil {
+		return a.noDaemon(err)
+	}
+	o.Join, o.JoinID, o.Name = joinable{conn}, st.Value.Cluster.ID, st.Value.Cluster.Name
+	report, err := provision.Run(c.Context, o)
+	if err != nil {
+		return err
+	}
+	return a.printInstalled(installAnswer{Report: report})
 }
 
 // joinable adapts the API client to provision.Cluster.

@@ -27,13 +27,14 @@ type done struct {
 	Done string `json:"done"`
 }
 
-func (a *app) leaveCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "leave", Usage: "remove this node from its cluster",
-		Description: "Requires the local daemon. Stops the containers and deletes the node's identity. Containers and volumes are kept, but joining another cluster removes the containers.\n\n" +
-			examples("piccolo leave", "piccolo leave --yes"),
-		Flags: []ucli.Flag{yesFlag()},
-		Action: noArguments(func(c *ucli.Context) error {
+func (a *app) leaveCommand() command {
+	return command{
+		path: "leave", usage: "remove this node from its cluster",
+		help: "Requires the local daemon. Stops the containers and deletes the node's identity. Containers and volumes are kept, " +
+			"but joining another cluster removes the containers.",
+		examples: []string{"piccolo leave", "piccolo leave --yes"},
+		flags:    []ucli.Flag{yesFlag()},
+		local: func(c *ucli.Context) error {
 			conn, err := a.dialLocal()
 			if err != nil {
 				return err
@@ -61,17 +62,18 @@ func (a *app) leaveCommand() *ucli.Command {
 			return a.print(done{"left"}, func(w io.Writer) {
 				fmt.Fprintln(w, text, "Run `piccolo join` to join a cluster again.")
 			})
-		}),
+		},
 	}
 }
 
-func (a *app) resetCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "reset", Usage: "delete this node's identity, keys and data",
-		Description: "The daemon must be stopped first. Resetting the only master destroys the cluster. Containers, images and the configuration file are kept, but joining another cluster removes the containers.\n\n" +
-			examples("piccolo reset", "systemctl stop piccolo && piccolo reset --yes"),
-		Flags: []ucli.Flag{yesFlag()},
-		Action: noArguments(func(c *ucli.Context) error {
+func (a *app) resetCommand() command {
+	return command{
+		path: "reset", usage: "delete this node's identity, keys and data",
+		help: "The daemon must be stopped first. Resetting the only master destroys the cluster. Containers, images and the " +
+			"configuration file are kept, but joining another cluster removes the containers.",
+		examples: []string{"piccolo reset", "systemctl stop piccolo && piccolo reset --yes"},
+		flags:    []ucli.Flag{yesFlag()},
+		local: func(c *ucli.Context) error {
 			dir := a.settings["data-dir"]
 			switch traces, err := a.machine.traces(a.nodeOptions()); {
 			case err != nil:
@@ -97,7 +99,7 @@ func (a *app) resetCommand() *ucli.Command {
 			}
 			return a.printLine(done{"reset"},
 				"Deleted the node in %s. This machine is no longer in a cluster.\n", dir)
-		}),
+		},
 	}
 }
 

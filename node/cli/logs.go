@@ -19,13 +19,14 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) logsCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "logs", Usage: "show container logs", ArgsUsage: "APP[/SERVICE] | SERVICE | CONTAINER",
-		Description: "Shows the logs of an app or service from all nodes, merged by time, or the logs of a single container as named by `piccolo ps`.\n" +
-			"With -o json, prints one JSON object per line.\n\n" +
-			examples("piccolo logs shop", "piccolo logs -f --tail 20 shop/web", "piccolo logs --since 10m -t shop", "piccolo logs --since 2026-03-01T12:00:00Z --until 2026-03-01T13:00:00Z shop", "piccolo logs -f mosquitto"),
-		Flags: []ucli.Flag{
+func (a *app) logsCommand() command {
+	return command{
+		path: "logs", synopsis: "APP[/SERVICE] | SERVICE | CONTAINER", usage: "show container logs",
+		help: "Shows the logs of an app or service from all nodes, merged by time, or the logs of a single container as named by " +
+			"`piccolo ps`.\nWith -o json, prints one JSON object per line.",
+		examples: []string{"piccolo logs shop", "piccolo logs -f --tail 20 shop/web", "piccolo logs --since 10m -t shop",
+			"piccolo logs --since 2026-03-01T12:00:00Z --until 2026-03-01T13:00:00Z shop", "piccolo logs -f mosquitto"},
+		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new lines until Ctrl-C"},
 			&ucli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "show the last `N` lines of each container", DefaultText: "all"},
 			&ucli.StringFlag{Name: "since", Usage: "show lines since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
@@ -33,7 +34,7 @@ func (a *app) logsCommand() *ucli.Command {
 			&ucli.BoolFlag{Name: "timestamps", Aliases: []string{"t"}, Usage: "show timestamps, from the clock of each node"},
 			&ucli.StringFlag{Name: "node", Usage: "treat the argument as a container on `NODE` (name or ID); required if several nodes have a container with that name"},
 		},
-		Action: func(c *ucli.Context) error {
+		local: func(c *ucli.Context) error {
 			r, err := a.logRequest(c)
 			if err != nil {
 				return err

@@ -15,35 +15,59 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) networkCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "network", Usage: "inspect the cluster network",
-		Description: examples("piccolo network ls", "piccolo network show shop/web", "piccolo network ls --links"),
-		Subcommands: []*ucli.Command{a.networkListCommand(), a.networkShowCommand()},
-	}
+func (a *app) networkCommands() []command {
+	return []command{{
+		path: "network", usage: "inspect the cluster network",
+		examples: []string{"piccolo network ls", "piccolo network show shop/web", "piccolo network ls --links"},
+	}, {
+		path: "network ls", usage: "list networks, their services and how many instances are serving",
+		help:     "Each service has a fixed address. PORTS lists the ports published on every node.",
+		examples: []string{"piccolo network ls", "piccolo network ls --links", "piccolo network ls -o json"},
+		flags:    []ucli.Flag{&ucli.BoolFlag{Name: "links", Usage: "test the links from the queried node to the other nodes instead"}, staleFlag()},
+		run:      a.listNetworks,
+	}, {
+		path: "network show", args: "NETWORK|APP|SERVICE|APP/SERVICE", usage: "show the names, ports and endpoints of services",
+		examples: []string{"piccolo network show shop/web", "piccolo network show shop", "piccolo network show shop_default",
+			"piccolo network show shop/web -o json"},
+		flags: []ucli.Flag{staleFlag()},
+		run:   a.showNetwork,
+	}}
 }
 
-func (a *app) networkListCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list networks, their services and how many instances are serving",
-		Description: "Each service has a fixed address. PORTS lists the ports published on every node.\n\n" +
-			examples("piccolo network ls", "piccolo network ls --links", "piccolo network ls -o json"),
-		Flags: []ucli.Flag{&ucli.BoolFlag{Name: "links", Usage: "test the links from the queried node to the other nodes instead"}, staleFlag()},
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			if c.Bool("links") {
-				links, err := conn.NetworkLinks(c.Context)
-				if err != nil {
-					return err
-				}
-				return a.printTable(links.Value, a.linkTable(links.Value), "No links found. The cluster network is created when the first app is deployed.")
-			}
-			answer, err := look(a, c, conn, (*client.HTTP).Network)
-			if err != nil {
-				return err
-			}
-			return a.printTable(answer.Value, a.networkTable(answer.Value), "No apps are on the cluster network yet.")
-		}),
+func (a *app) listNetworks(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	if c.Bool("links") {
+		links, err := conn.NetworkLinks(c.Context)
+		if err != nil {
+			return err
+		}
+		return a.printTable(links.Value, a.linkTable(links.Value), "No links found. The cluster network is created when the first app is deployed.")
 	}
+	answer, err := look(a, c, conn, (*client.HTTP).Network)
+	if err != nil {
+		return err
+	}
+	return a.printTable(answer.Value, a.networkTable(answer.Value), "No apps are on the cluster network yet.")
+}
+
+func (a *app) showNetwork(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	answer, err := look(a, c, conn, (*client.HTTP).Network)
+	if err != nil {
+		return err
+	}
+	services := slices.DeleteFunc(answer.Value.Services, func(v api.NetworkService) bool {
+		return !slices.Contains([]string{v.App, v.Service, v.App + "/" + v.Service}, arg[0]) && !on(v, arg[0])
+	})
+	if len(services) == 0 {
+		return api.NotFoundf("network, app or service %s not found on the cluster network", topology.Shorten(arg[0])).WithHint("run `piccolo network ls` to list them")
+	}
+	return a.print(services, func(w io.Writer) {
+		for n, v := range services {
+			if n > 0 {
+				fmt.Fprintln(w)
+			}
+			a.networkService(w, v)
+		}
+	})
 }
 
 func (a *app) networkTable(n api.Network) *grid {
@@ -72,34 +96,6 @@ func (a *app) linkTable(links []api.NetworkLink) *grid {
 		g.add(l.From, l.To, l.Kind, l.Address, size(l.BytesReceived), size(l.BytesSent), roundTrip, fmt.Sprintf("%d %%", l.LossPercent), l.Reason)
 	}
 	return g
-}
-
-func (a *app) networkShowCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "show", Usage: "show the names, ports and endpoints of services", ArgsUsage: "NETWORK|APP|SERVICE|APP/SERVICE",
-		Description: examples("piccolo network show shop/web", "piccolo network show shop", "piccolo network show shop_default", "piccolo network show shop/web -o json"),
-		Flags:       []ucli.Flag{staleFlag()},
-		Action: a.serverAction([]string{"NETWORK|APP|SERVICE|APP/SERVICE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			answer, err := look(a, c, conn, (*client.HTTP).Network)
-			if err != nil {
-				return err
-			}
-			services := slices.DeleteFunc(answer.Value.Services, func(v api.NetworkService) bool {
-				return !slices.Contains([]string{v.App, v.Service, v.App + "/" + v.Service}, arg[0]) && !on(v, arg[0])
-			})
-			if len(services) == 0 {
-				return api.NotFoundf("network, app or service %s not found on the cluster network", topology.Shorten(arg[0])).WithHint("run `piccolo network ls` to list them")
-			}
-			return a.print(services, func(w io.Writer) {
-				for n, v := range services {
-					if n > 0 {
-						fmt.Fprintln(w)
-					}
-					a.networkService(w, v)
-				}
-			})
-		}),
-	}
 }
 
 func (a *app) networkService(w io.Writer, v api.NetworkService) {

@@ -16,34 +16,224 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) nodeCommand() *ucli.Command {
-	status := func(name, usage string, want topology.NodeStatus, did func(topology.Node) string) *ucli.Command {
-		return &ucli.Command{
-			Name: name, Usage: usage, ArgsUsage: "NODE", Description: examples("piccolo node " + name + " board-2"),
-			Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{Status: &want})
-				return a.nodeDone(n, err, did(n))
-			}),
+func (a *app) nodeCommands() []command {
+	return []command{{
+		path: "node", usage: "manage nodes",
+		help:     "NODE is a name or an ID.",
+		examples: []string{"piccolo node ls", "piccolo node show board-2"},
+	}, {
+		path: "node ls", usage: "list the nodes",
+		examples: []string{"piccolo node ls", "piccolo node ls -o wide"},
+		flags:    []ucli.Flag{staleFlag()},
+		run:      a.listNodes,
+	}, {
+		path: "node show", args: "NODE", usage: "show the details of a node",
+		examples: []string{"piccolo node show board-2", "piccolo node show board-2 -o yaml"},
+		flags:    []ucli.Flag{staleFlag()},
+		run:      showPage(a, cachedByName(a, (*client.HTTP).Node), a.nodePage),
+	}, {
+		path: "node set", args: "NODE", usage: "set a node's site or the ports that it publishes",
+		help:     "The site is stored in the node's \"site\" label. Running containers are not moved. Websites require both ports 80 and 443.",
+		examples: []string{"piccolo node set board-2 --site farm", "piccolo node set cloud --ports 80,443"},
+		flags: []ucli.Flag{
+			&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the default site"},
+			&ucli.StringFlag{Name: "ports", Usage: "publish only these `PORTS` on the node: a list such as 80,443,8000-8010, none or all"},
+		},
+		run: a.setNode,
+	}, {
+		path: "node label", args: "NODE KEY=VALUE…", synopsis: "NODE KEY=VALUE… KEY-…", usage: "set or remove labels of a node",
+		help:     "KEY=VALUE sets a label and KEY- removes it.",
+		examples: []string{"piccolo node label board-2 site=barn", "piccolo node label board-2 site-"},
+		run:      a.labelNode,
+	}, {
+		path: "node rename", args: "NODE NAME", usage: "rename a node",
+		help:     "Nothing is restarted. Apps pinned to the node by its old name stay on it, and no other node can take that name.",
+		examples: []string{"piccolo node rename board-2 kitchen"},
+		run:      a.renameNode,
+	}, {
+		path: "node log-level", args: "NODE LEVEL", usage: "set a node's log level",
+		help: "LEVEL is debug, info, warn, error, or default to use the cluster's level. A log_level in the node's configuration " +
+			"file takes precedence.",
+		examples: []string{"piccolo node log-level board-2 debug", "piccolo node log-level board-2 default"},
+		run:      a.setLogLevel,
+	}, {
+		path: "node plan", synopsis: "NODE", usage: "compare a node's plan with the masters' plan, and resolve conflicts",
+		help: "After a restore from an older backup, a node may be running apps that the masters have lost. It keeps them and " +
+			"reports a conflict.\nUse --accept to apply the masters' plan. To keep the apps instead, deploy them again and " +
+			"remove any that you no longer want.\nOnce both plans match, the node adopts the masters' plan automatically, " +
+			"without restarting anything.",
+		examples: []string{"piccolo node plan board-2", "piccolo node plan board-2 --accept", "piccolo node plan --all --accept --yes"},
+		flags: []ucli.Flag{
+			&ucli.BoolFlag{Name: "all", Usage: "select all nodes with a conflicting plan"},
+			&ucli.BoolFlag{Name: "accept", Usage: "apply the masters' plan"},
+			yesFlag(),
+		},
+		local: func(c *ucli.Context) error {
+			if c.Bool("all") {
+				return a.ask(c, nil, a.showPlans)
+			}
+			return a.ask(c, []string{"NODE"}, a.showPlans)
+		},
+	}}
+}
+
+func (a *app) nodeLifecycleCommands() []command {
+	return []command{{
+		path: "node maintenance", args: "NODE", usage: "drain a node and stop scheduling instances on it",
+		help: "Lists the instances that will move or stop. On a terminal, prompts for confirmation if any will stop, and waits " +
+			"until the node is drained.",
+		examples: []string{"piccolo node maintenance board-2", "piccolo node maintenance board-2 --dry-run",
+			"piccolo node maintenance board-2 --yes --wait"},
+		flags: []ucli.Flag{
+			&ucli.BoolFlag{Name: "dry-run", Usage: "only list what would move and stop"},
+			&ucli.BoolFlag{Name: "wait", Usage: "wait until the node is drained", DefaultText: "on a terminal"},
+			yesFlag(),
+		},
+		run: a.maintain,
+	}, {
+		path: "node resume", args: "NODE", usage: "end a node's maintenance",
+		examples: []string{"piccolo node resume board-2"},
+		run:      a.setStatus(topology.StatusReady, "resumed"),
+	}, {
+		path: "node approve", args: "NODE", usage: "approve a pending node",
+		examples: []string{"piccolo node approve board-2"},
+		run:      a.setStatus(topology.StatusInitializing, "approved"),
+	}, {
+		path: "node promote", args: "NODE", usage: "promote a sub to master",
+		help:     "The node restarts as a master. With two masters, the second is a standby; with three, all are voters.",
+		examples: []string{"piccolo node promote board-2"},
+		run:      a.setRole(topology.RoleMaster),
+	}, {
+		path: "node demote", args: "NODE", usage: "demote a master to sub",
+		help:     "The node restarts as a sub and deletes its master data. The command fails if the cluster would lose its quorum or its data.",
+		examples: []string{"piccolo node demote board-2"},
+		run:      a.setRole(topology.RoleSub),
+	}, {
+		path: "node add", synopsis: boardsUsage, usage: "set up new boards over SSH and add them to the cluster",
+		help: "Works like `piccolo install`, for the cluster that you are logged in to. Without SSH, run `piccolo token create` " +
+			"to get a join command for the board.",
+		examples: []string{"piccolo node add pi@10.0.0.14", "piccolo node add --role master --label room=attic attic=pi@10.0.0.15"},
+		flags:    append(provisionFlags(), &ucli.StringFlag{Name: "role", Usage: "`ROLE` of the boards: sub or master", DefaultText: "sub"}),
+		local:    a.addNodes,
+	}, {
+		path: "node rm", args: "NODE", usage: "remove a node from the cluster, or reject a pending one",
+		help: "Revokes the node's certificate. Its containers, except exclusive ones, keep running until you run `piccolo leave` " +
+			"on it. Services with volumes on the node wait until it returns.",
+		examples: []string{"piccolo node rm board-2", "piccolo node rm board-2 --yes"},
+		flags:    []ucli.Flag{yesFlag()},
+		run:      a.removeNode,
+	}}
+}
+
+func (a *app) setStatus(status topology.NodeStatus, did string) serverFunc {
+	return func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+		n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{Status: &status})
+		return a.nodeDone(n, err, did+"; its status is "+n.Status.Word())
+	}
+}
+
+func (a *app) listNodes(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	nodes, err := look(a, c, conn, (*client.HTTP).Nodes)
+	if err != nil {
+		return err
+	}
+	if nodes.AsOf == nil {
+		a.renewMasters(nodes.Value)
+	}
+	return a.print(nodes.Value, func(w io.Writer) { a.nodeTable(nodes.Value, a.leader(c, conn, nodes.Value)).write(w) })
+}
+
+func (a *app) setNode(c *ucli.Context, conn *client.HTTP, args []string) error {
+	var patch api.NodePatch
+	if c.IsSet("site") {
+		patch.Labels = map[string]*string{topology.SiteLabel: nil}
+		if site := c.String("site"); site != "" {
+			patch.Labels[topology.SiteLabel] = &site
 		}
 	}
-	now := func(did string) func(topology.Node) string {
-		return func(n topology.Node) string { return did + "; its status is " + n.Status.Word() }
+	switch ports := strings.ReplaceAll(c.String("ports"), " ", ""); {
+	case ports == "all":
+		patch.Ports = new(topology.PortList)
+	case ports != "":
+		patch.Ports = new(topology.PortList(ports))
+	case c.IsSet("ports") || !c.IsSet("site"): // an unset shell variable must not open all ports
+		return api.Invalidf("%s: nothing to set", c.Command.HelpName).WithHint("use --site SITE, or --ports with a list, none or all")
 	}
-	return &ucli.Command{
-		Name: "node", Usage: "manage nodes",
-		Description: "NODE is a name or an ID.\n\n" + examples("piccolo node ls", "piccolo node show board-2"),
-		Subcommands: []*ucli.Command{
-			a.nodeListCommand(), a.nodeShowCommand(), a.nodeSetCommand(), a.nodeLabelCommand(), a.nodeRenameCommand(), a.nodeLogLevelCommand(), a.nodePlanCommand(),
-			a.nodeMaintenanceCommand(),
-			status("resume", "end a node's maintenance", topology.StatusReady, now("resumed")),
-			status("approve", "approve a pending node", topology.StatusInitializing, now("approved")),
-			a.nodeRoleCommand("promote", "promote a sub to master", topology.RoleMaster,
-				"The node restarts as a master. With two masters, the second is a standby; with three, all are voters."),
-			a.nodeRoleCommand("demote", "demote a master to sub", topology.RoleSub,
-				"The node restarts as a sub and deletes its master data. The command fails if the cluster would lose its quorum or its data."),
-			a.nodeAddCommand(), a.nodeRemoveCommand(),
-		},
+	n, err := conn.PatchNode(c.Context, args[0], patch)
+	var done []string
+	if patch.Labels != nil {
+		done = append(done, "is at site "+plain(n.Site()))
 	}
+	if patch.Ports != nil {
+		done = append(done, "offers "+offeredPorts(n.Ports))
+	}
+	return a.nodeDone(n, err, strings.Join(done, " and "))
+}
+
+func (a *app) labelNode(c *ucli.Context, conn *client.HTTP, args []string) error {
+	set, remove, err := parseLabels(args[1:], true)
+	if err != nil {
+		return err
+	}
+	n, err := conn.PatchNode(c.Context, args[0], api.NodePatch{Labels: labelPatch(set, remove)})
+	if err != nil {
+		return err
+	}
+	return a.print(n, func(w io.Writer) {
+		if len(n.Labels) == 0 {
+			fmt.Fprintf(w, "Node %s has no labels.\n", plain(n.Name))
+			return
+		}
+		fmt.Fprintf(w, "Node %s has the labels %s\n", plain(n.Name), plain(labelText(n.Labels)))
+	})
+}
+
+func (a *app) renameNode(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	before, err := conn.Node(c.Context, arg[0])
+	if err != nil {
+		return err
+	}
+	n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Name: &arg[1]})
+	if err != nil {
+		return err
+	}
+	return a.printLine(n,
+		"Node %s renamed to %s.\n", plain(before.Value.Name), plain(n.Name))
+}
+
+func (a *app) setLogLevel(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	level := arg[1]
+	if level == "default" {
+		level = ""
+	} else if err := topology.ValidateLogLevel(level); err != nil {
+		return api.Invalidf("%w", err)
+	}
+	n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{LogLevel: &level})
+	return a.nodeDone(n, err, "now logs at level "+arg[1])
+}
+
+func (a *app) removeNode(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	found, err := conn.Node(c.Context, arg[0])
+	if err != nil {
+		return err
+	}
+	n := found.Value
+	awaited, err := a.volumesOn(c.Context, conn, n)
+	if err != nil {
+		return err
+	}
+	if err := a.confirm(c, fmt.Sprintf("Node %s (%s) will be removed from the cluster. To return, it must join again.%s Continue?", plain(n.Name), n.ID, awaited)); err != nil {
+		return err
+	}
+	before := n.Status
+	n, err = conn.RemoveNode(c.Context, n.ID)
+	if err := a.nodeDone(n, err, "is being removed"); err != nil {
+		return err
+	}
+	if before != topology.StatusPending {
+		a.say("Next, run `piccolo leave` on the node to stop its containers (or `piccolo reset` if its daemon is not running).%s", awaited)
+	}
+	return nil
 }
 
 // nodeDone prints the result of a change to a node.
@@ -52,23 +242,6 @@ func (a *app) nodeDone(n topology.Node, err error, did string) error {
 		return err
 	}
 	return a.printLine(n, "Node %s %s.\n", plain(n.Name), did)
-}
-
-func (a *app) nodeListCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list the nodes", Description: examples("piccolo node ls", "piccolo node ls -o wide"),
-		Flags: []ucli.Flag{staleFlag()},
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			nodes, err := look(a, c, conn, (*client.HTTP).Nodes)
-			if err != nil {
-				return err
-			}
-			if nodes.AsOf == nil {
-				a.renewMasters(nodes.Value)
-			}
-			return a.print(nodes.Value, func(w io.Writer) { a.nodeTable(nodes.Value, a.leader(c, conn, nodes.Value)).write(w) })
-		}),
-	}
 }
 
 // leader returns the name of the leader, or "" if it is unknown or there is only one master.
@@ -190,22 +363,6 @@ func labelText(labels map[string]string) string {
 	return strings.Join(out, ",")
 }
 
-func (a *app) nodeShowCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "show", Usage: "show the details of a node", ArgsUsage: "NODE", Description: examples("piccolo node show board-2", "piccolo node show board-2 -o yaml"),
-		Flags: []ucli.Flag{staleFlag()},
-		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			n, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[topology.Node], error) {
-				return conn.Node(ctx, arg[0])
-			})
-			if err != nil {
-				return err
-			}
-			return a.print(n.Value, func(w io.Writer) { a.nodePage(w, n.Value) })
-		}),
-	}
-}
-
 func (a *app) nodePage(w io.Writer, n topology.Node) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-12s %s\n", name, orDash(plain(fmt.Sprintf(format, args...))))
@@ -277,68 +434,6 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 	}
 }
 
-func (a *app) nodeLabelCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "label", Usage: "set or remove labels of a node", ArgsUsage: "NODE KEY=VALUE… KEY-…",
-		Description: "KEY=VALUE sets a label and KEY- removes it.\n\n" + examples("piccolo node label board-2 site=barn", "piccolo node label board-2 site-"),
-		Action: a.serverAction([]string{"NODE", "KEY=VALUE…"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			set, remove, err := parseLabels(args[1:], true)
-			if err != nil {
-				return err
-			}
-			n, err := conn.PatchNode(c.Context, args[0], api.NodePatch{Labels: labelPatch(set, remove)})
-			if err != nil {
-				return err
-			}
-			return a.print(n, func(w io.Writer) {
-				if len(n.Labels) == 0 {
-					fmt.Fprintf(w, "Node %s has no labels.\n", plain(n.Name))
-					return
-				}
-				fmt.Fprintf(w, "Node %s has the labels %s\n", plain(n.Name), plain(labelText(n.Labels)))
-			})
-		}),
-	}
-}
-
-func (a *app) nodeSetCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "set", Usage: "set a node's site or the ports that it publishes", ArgsUsage: "NODE",
-		Description: "The site is stored in the node's \"site\" label. Running containers are not moved. Websites require both ports 80 and 443.\n\n" +
-			examples("piccolo node set board-2 --site farm", "piccolo node set cloud --ports 80,443"),
-		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the default site"},
-			&ucli.StringFlag{Name: "ports", Usage: "publish only these `PORTS` on the node: a list such as 80,443,8000-8010, none or all"},
-		},
-		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			var patch api.NodePatch
-			if c.IsSet("site") {
-				patch.Labels = map[string]*string{topology.SiteLabel: nil}
-				if site := c.String("site"); site != "" {
-					patch.Labels[topology.SiteLabel] = &site
-				}
-			}
-			switch ports := strings.ReplaceAll(c.String("ports"), " ", ""); {
-			case ports == "all":
-				patch.Ports = new(topology.PortList)
-			case ports != "":
-				patch.Ports = new(topology.PortList(ports))
-			case c.IsSet("ports") || !c.IsSet("site"): // an unset shell variable must not open all ports
-				return api.Invalidf("%s: nothing to set", c.Command.HelpName).WithHint("use --site SITE, or --ports with a list, none or all")
-			}
-			n, err := conn.PatchNode(c.Context, args[0], patch)
-			var done []string
-			if patch.Labels != nil {
-				done = append(done, "is at site "+plain(n.Site()))
-			}
-			if patch.Ports != nil {
-				done = append(done, "offers "+offeredPorts(n.Ports))
-			}
-			return a.nodeDone(n, err, strings.Join(done, " and "))
-		}),
-	}
-}
-
 // offeredPorts describes a node's list of ports.
 func offeredPorts(l topology.PortList) string {
 	switch {
@@ -350,73 +445,6 @@ func offeredPorts(l topology.PortList) string {
 		return "the published ports " + plain(string(l)) + ", but no websites (they require ports 80 and 443)"
 	}
 	return "the published ports " + plain(string(l))
-}
-
-func (a *app) nodeRenameCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "rename", Usage: "rename a node", ArgsUsage: "NODE NAME",
-		Description: "Nothing is restarted. Apps pinned to the node by its old name stay on it, and no other node can take that name.\n\n" + examples("piccolo node rename board-2 kitchen"),
-		Action: a.serverAction([]string{"NODE", "NAME"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			before, err := conn.Node(c.Context, arg[0])
-			if err != nil {
-				return err
-			}
-			n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Name: &arg[1]})
-			if err != nil {
-				return err
-			}
-			return a.printLine(n,
-				"Node %s renamed to %s.\n", plain(before.Value.Name), plain(n.Name))
-		}),
-	}
-}
-
-func (a *app) nodeLogLevelCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "log-level", Usage: "set a node's log level", ArgsUsage: "NODE LEVEL",
-		Description: "LEVEL is debug, info, warn, error, or default to use the cluster's level. A log_level in the node's configuration file takes precedence.\n\n" + examples("piccolo node log-level board-2 debug", "piccolo node log-level board-2 default"),
-		Action: a.serverAction([]string{"NODE", "LEVEL"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			level := arg[1]
-			if level == "default" {
-				level = ""
-			} else if err := topology.ValidateLogLevel(level); err != nil {
-				return api.Invalidf("%w", err)
-			}
-			n, err := conn.PatchNode(c.Context, arg[0], api.NodePatch{LogLevel: &level})
-			return a.nodeDone(n, err, "now logs at level "+arg[1])
-		}),
-	}
-}
-
-func (a *app) nodeRemoveCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "rm", Aliases: []string{"remove"}, Usage: "remove a node from the cluster, or reject a pending one", ArgsUsage: "NODE",
-		Description: "Revokes the node's certificate. Its containers, except exclusive ones, keep running until you run `piccolo leave` on it. Services with volumes on the node wait until it returns.\n\n" + examples("piccolo node rm board-2", "piccolo node rm board-2 --yes"),
-		Flags:       []ucli.Flag{yesFlag()},
-		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			found, err := conn.Node(c.Context, arg[0])
-			if err != nil {
-				return err
-			}
-			n := found.Value
-			awaited, err := a.volumesOn(c.Context, conn, n)
-			if err != nil {
-				return err
-			}
-			if err := a.confirm(c, fmt.Sprintf("Node %s (%s) will be removed from the cluster. To return, it must join again.%s Continue?", plain(n.Name), n.ID, awaited)); err != nil {
-				return err
-			}
-			before := n.Status
-			n, err = conn.RemoveNode(c.Context, n.ID)
-			if err := a.nodeDone(n, err, "is being removed"); err != nil {
-				return err
-			}
-			if before != topology.StatusPending {
-				a.say("Next, run `piccolo leave` on the node to stop its containers (or `piccolo reset` if its daemon is not running).%s", awaited)
-			}
-			return nil
-		}),
-	}
 }
 
 // volumesOn returns the awaitedVolumes warning for n.
@@ -437,62 +465,37 @@ func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node)
 	return awaitedVolumes(names), nil
 }
 
-// nodeRoleCommand returns a command that changes a node's role.
-func (a *app) nodeRoleCommand(name, usage string, role topology.Role, what string) *ucli.Command {
-	return &ucli.Command{
-		Name: name, Usage: usage, ArgsUsage: "NODE", Description: what + "\n\n" + examples("piccolo node "+name+" board-2"),
-		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			before, err := conn.Node(c.Context, args[0])
-			if err != nil {
-				return err
+func (a *app) setRole(role topology.Role) serverFunc {
+	return func(c *ucli.Context, conn *client.HTTP, args []string) error {
+		before, err := conn.Node(c.Context, args[0])
+		if err != nil {
+			return err
+		}
+		did := "is restarting as a " + string(role)
+		if before.Value.Role == role {
+			did = "is already a " + string(role) + "; nothing was changed"
+		}
+		n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Role: &role})
+		if err == nil && role == topology.RoleMaster {
+			if nodes, err := conn.Nodes(c.Context); err == nil && topology.MastersApart(nodes.Value) != "" {
+				a.say("Warning: %s (run `piccolo node demote %s` to undo).", plain(topology.MastersApart(nodes.Value)), plain(n.Name))
 			}
-			did := "is restarting as a " + string(role)
-			if before.Value.Role == role {
-				did = "is already a " + string(role) + "; nothing was changed"
-			}
-			n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Role: &role})
-			if err == nil && role == topology.RoleMaster {
-				if nodes, err := conn.Nodes(c.Context); err == nil && topology.MastersApart(nodes.Value) != "" {
-					a.say("Warning: %s (run `piccolo node demote %s` to undo).", plain(topology.MastersApart(nodes.Value)), plain(n.Name))
-				}
-			}
-			return a.nodeDone(n, err, did)
-		}),
+		}
+		return a.nodeDone(n, err, did)
 	}
 }
 
-func (a *app) nodePlanCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "plan", Usage: "compare a node's plan with the masters' plan, and resolve conflicts", ArgsUsage: "NODE",
-		Description: "After a restore from an older backup, a node may be running apps that the masters have lost. It keeps them and reports a conflict.\n" +
-			"Use --accept to apply the masters' plan. To keep the apps instead, deploy them again and remove any that you no longer want.\n" +
-			"Once both plans match, the node adopts the masters' plan automatically, without restarting anything.\n\n" +
-			examples("piccolo node plan board-2", "piccolo node plan board-2 --accept", "piccolo node plan --all --accept --yes"),
-		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "all", Usage: "select all nodes with a conflicting plan"},
-			&ucli.BoolFlag{Name: "accept", Usage: "apply the masters' plan"},
-			yesFlag(),
-		},
-		Action: func(c *ucli.Context) error {
-			var names []string
-			if !c.Bool("all") {
-				names = []string{"NODE"}
-			}
-			return a.ask(c, names, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-				plans, err := nodePlans(c, conn, args)
-				if err != nil {
-					return err
-				}
-				if c.Bool("accept") {
-					return a.acceptPlans(c, conn, plans)
-				}
-				if c.Bool("all") {
-					return a.print(plans, func(w io.Writer) { a.planPages(w, plans) })
-				}
-				return a.print(plans[0], func(w io.Writer) { a.planPages(w, plans) })
-			})
-		},
+func (a *app) showPlans(c *ucli.Context, conn *client.HTTP, args []string) error {
+	plans, err := nodePlans(c, conn, args)
+	switch {
+	case err != nil:
+		return err
+	case c.Bool("accept"):
+		return a.acceptPlans(c, conn, plans)
+	case c.Bool("all"):
+		return a.print(plans, func(w io.Writer) { a.planPages(w, plans) })
 	}
+	return a.print(plans[0], func(w io.Writer) { a.planPages(w, plans) })
 }
 
 // nodePlans returns the plans of the named nodes or, without names, of all nodes with a conflicting plan.

@@ -18,24 +18,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) nodeMaintenanceCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "maintenance", Usage: "drain a node and stop scheduling instances on it", ArgsUsage: "NODE",
-		Description: "Lists the instances that will move or stop. On a terminal, prompts for confirmation if any will stop, and waits until the node is drained.\n\n" +
-			examples("piccolo node maintenance board-2", "piccolo node maintenance board-2 --dry-run", "piccolo node maintenance board-2 --yes --wait"),
-		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "dry-run", Usage: "only list what would move and stop"},
-			&ucli.BoolFlag{Name: "wait", Usage: "wait until the node is drained", DefaultText: "on a terminal"},
-			yesFlag(),
-		},
-		Action: a.serverAction([]string{"NODE"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			return a.maintain(c, conn, arg[0])
-		}),
-	}
-}
-
-func (a *app) maintain(c *ucli.Context, conn *client.HTTP, ref string) error {
-	found, err := conn.Node(c.Context, ref)
+func (a *app) maintain(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	found, err := conn.Node(c.Context, arg[0])
 	if err != nil {
 		return err
 	}

@@ -18,17 +18,18 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) psCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "ps", Usage: "list the containers on all nodes or on one node", ArgsUsage: "[NODE]",
-		Description: "Lists running containers. Use -a to include stopped ones.\n\n" + examples("piccolo ps", "piccolo ps -a board-2", "piccolo ps --app shop/web", "piccolo ps --stats -o wide"),
-		Flags: []ucli.Flag{
+func (a *app) psCommand() command {
+	return command{
+		path: "ps", args: "[NODE]", usage: "list the containers on all nodes or on one node",
+		help:     "Lists running containers. Use -a to include stopped ones.",
+		examples: []string{"piccolo ps", "piccolo ps -a board-2", "piccolo ps --app shop/web", "piccolo ps --stats -o wide"},
+		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include stopped containers"},
 			&ucli.StringFlag{Name: "app", Usage: "show only containers of `APP[/SERVICE]`"},
 			&ucli.BoolFlag{Name: "stats", Usage: "show current CPU and memory usage"},
 			staleFlag(),
 		},
-		Action: a.serverAction([]string{"[NODE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			answer, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.Container], error) {
 				return conn.Containers(ctx, arg[0], c.Bool("stats"))
 			})
@@ -47,7 +48,7 @@ func (a *app) psCommand() *ucli.Command {
 				none = "No matching containers are running. Run `piccolo ps -a` to include stopped ones."
 			}
 			return a.printTable(list, a.containerTable(list, c.Bool("stats")), none)
-		}),
+		},
 	}
 }
 
@@ -151,19 +152,21 @@ func megabytes(bytes uint64) string { return fmt.Sprintf("%.1f MB", float64(byte
 // topPause is the refresh interval of top. It keeps the load of collecting metrics low.
 const topPause = 2 * time.Second
 
-func (a *app) topCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "top", Aliases: []string{"stats"}, Usage: "show live CPU and memory usage", ArgsUsage: "[APP[/SERVICE]]",
-		Description: "Shows the containers managed by piccolo, busiest first, until Ctrl-C. If the output is not a terminal, prints them once.\n" +
-			"CPU is a percentage of one core. --nodes shows nodes instead, and --since shows their usage history. With either flag, the argument selects a node.\n\n" +
-			examples("piccolo top", "piccolo top shop/web", "piccolo top --nodes", "piccolo top --since 1d", "piccolo top --no-stream -o json", "piccolo stats shop"),
-		Flags: []ucli.Flag{
+func (a *app) topCommand() command {
+	return command{
+		path: "top", args: "[APP[/SERVICE]]", alias: "stats", usage: "show live CPU and memory usage",
+		help: "Shows the containers managed by piccolo, busiest first, until Ctrl-C. If the output is not a terminal, prints them " +
+			"once.\nCPU is a percentage of one core. --nodes shows nodes instead, and --since shows their usage history. With " +
+			"either flag, the argument selects a node.",
+		examples: []string{"piccolo top", "piccolo top shop/web", "piccolo top --nodes", "piccolo top --since 1d",
+			"piccolo top --no-stream -o json", "piccolo stats shop"},
+		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "no-stream", Usage: "print once and exit"},
 			&ucli.BoolFlag{Name: "nodes", Usage: "show node usage from the latest heartbeats"},
 			&ucli.StringFlag{Name: "since", Usage: "show node usage since `TIME`: relative (10m, 2h, 3d) or absolute"},
 			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include containers not managed by piccolo"},
 		},
-		Action: a.serverAction([]string{"[APP[/SERVICE]]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			if c.IsSet("since") {
 				return a.topSince(c, conn, arg[0])
 			}
@@ -176,7 +179,7 @@ func (a *app) topCommand() *ucli.Command {
 				return err
 			}
 			return a.print(list, g.write)
-		}),
+		},
 	}
 }
 

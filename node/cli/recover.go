@@ -24,14 +24,15 @@ type recovered struct {
 	Seconds float64 `json:"seconds"`
 }
 
-func (a *app) recoverCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "recover", Usage: "make this master the active one after the others are lost",
-		Description: "Run this on a standby whose active master is permanently lost, or on the last of three masters. Requires the local daemon.\n" +
-			"Warns about possibly missing data first. All nodes reconnect automatically, and a lost master that returns becomes a standby.\n\n" +
-			examples("piccolo recover", "piccolo recover --yes -o json"),
-		Flags:  []ucli.Flag{yesFlag()},
-		Action: noArguments(a.recover),
+func (a *app) recoverCommand() command {
+	return command{
+		path: "recover", usage: "make this master the active one after the others are lost",
+		help: "Run this on a standby whose active master is permanently lost, or on the last of three masters. Requires the local " +
+			"daemon.\nWarns about possibly missing data first. All nodes reconnect automatically, and a lost master that " +
+			"returns becomes a standby.",
+		examples: []string{"piccolo recover", "piccolo recover --yes -o json"},
+		flags:    []ucli.Flag{yesFlag()},
+		local:    a.recover,
 	}
 }
 

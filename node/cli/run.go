@@ -160,16 +160,9 @@ func (a *app) program() *ucli.App {
 	for _, s := range settingTable() {
 		p.Flags = append(p.Flags, s.flag())
 	}
-	p.Commands = []*ucli.Command{
-		a.installCommand(), a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand(), a.runCommand(), a.guardCommand(), a.tunnelCommand(), a.readUploadCommand(), a.leaveCommand(), a.resetCommand(), a.checkCommand(),
-		a.statusCommand(), a.uiCommand(), a.deployCommand(), a.appCommand(), a.secretCommand(), a.configCommand(), a.imageCommand(), a.volumeCommand(), a.networkCommand(), a.addressCommand(), a.nodeCommand(), a.psCommand(), a.topCommand(), a.healthCommand(),
-		a.logsCommand(), a.execCommand(), a.eventsCommand(), a.alertCommand(), a.userCommand(), a.keyCommand(), a.auditCommand(), a.tokenCommand(), a.topologyCommand(), a.clusterCommand(),
-		a.upgradeCommand(), a.upgradeBeginCommand(), a.upgradeWatchCommand(), a.recoverCommand(), a.backupCommand(), a.loginCommand(), a.contextCommand(),
-		a.versionCommand(), a.completionCommand(),
-	}
-	root := &ucli.Command{Subcommands: append(p.Commands, a.shortCommands()...)}
-	for _, c := range a.features {
-		mount(root, a.adapt(c))
+	root := &ucli.Command{}
+	for _, c := range a.commands() {
+		a.mount(root, c)
 	}
 	a.mountUnmoved(root)
 	p.Commands = root.Subcommands
@@ -275,16 +268,6 @@ func words(c *ucli.Context, names ...string) ([]string, error) {
 		return nil, api.Invalidf("%s: unexpected argument %q", c.Command.HelpName, topology.Shorten(got[len(names)])).WithHint("%s", hint)
 	}
 	return append(got, make([]string, len(names)-len(got))...), nil
-}
-
-// noArguments wraps act to reject positional arguments.
-func noArguments(act ucli.ActionFunc) ucli.ActionFunc {
-	return func(c *ucli.Context) error {
-		if _, err := words(c); err != nil {
-			return err
-		}
-		return act(c)
-	}
 }
 
 // examples formats the examples section of a help page.

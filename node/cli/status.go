@@ -14,19 +14,13 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) statusCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "status", Usage: "show the status of the cluster and this node",
-		Description: "Works on every node, even without a master. Cached information is marked as such.\n\n" + examples("piccolo status", "piccolo status -o json"),
-		Flags:       []ucli.Flag{staleFlag()},
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			answer, err := look(a, c, conn, (*client.HTTP).Status)
-			if err != nil {
-				return err
-			}
-			st := answer.Value
-			return a.print(st, func(w io.Writer) { a.statusPage(w, st) })
-		}),
+func (a *app) statusCommand() command {
+	return command{
+		path: "status", usage: "show the status of the cluster and this node",
+		help:     "Works on every node, even without a master. Cached information is marked as such.",
+		examples: []string{"piccolo status", "piccolo status -o json"},
+		flags:    []ucli.Flag{staleFlag()},
+		run:      showPage(a, cached(a, (*client.HTTP).Status), a.statusPage),
 	}
 }
 

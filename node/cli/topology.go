@@ -20,30 +20,30 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) topologyCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "topology", Usage: "show and change the cluster configuration",
-		Description: examples("piccolo topology show -o yaml > cluster.yaml", "piccolo topology apply -f cluster.yaml"),
-		Subcommands: []*ucli.Command{
-			{
-				Name: "show", Usage: "show the configuration, sites, nodes and the queried node's links",
-				Description: "Use -o dot to write a Graphviz graph.\n\n" + examples("piccolo topology show", "piccolo topology show -o yaml", "piccolo topology show -o dot | dot -Tsvg > cluster.svg"),
-				Flags:       []ucli.Flag{staleFlag(), &ucli.BoolFlag{Name: "all", Usage: "with -o json or yaml, include sites, links and child clusters (not accepted by apply)"}},
-				Action:      a.serverAction(nil, a.showTopology),
-			},
-			{
-				Name: "apply", Usage: "set the cluster's name and configuration from a file", ArgsUsage: "[FILE]",
-				Description: "The file is YAML or JSON, as printed by `topology show -o yaml`. If it contains a revision, the command fails when the cluster has changed since then. " +
-					"The node lists in the file are ignored; use `piccolo join` and `piccolo leave` to add and remove nodes.\n\n" +
-					examples("piccolo topology apply cluster.yaml --dry-run", "piccolo topology apply cluster.yaml", "piccolo topology apply -f - < cluster.json"),
-				Flags: []ucli.Flag{
-					&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` to apply; - for standard input"},
-					&ucli.BoolFlag{Name: "dry-run", Usage: "validate the file and show what would change"},
-				},
-				Action: a.applyTopology,
-			},
+func (a *app) topologyCommands() []command {
+	return []command{{
+		path: "topology", usage: "show and change the cluster configuration",
+		examples: []string{"piccolo topology show -o yaml > cluster.yaml", "piccolo topology apply -f cluster.yaml"},
+	}, {
+		path: "topology show", usage: "show the configuration, sites, nodes and the queried node's links",
+		help: "Use -o dot to write a Graphviz graph.",
+		examples: []string{"piccolo topology show", "piccolo topology show -o yaml",
+			"piccolo topology show -o dot | dot -Tsvg > cluster.svg"},
+		flags: []ucli.Flag{staleFlag(), &ucli.BoolFlag{Name: "all", Usage: "with -o json or yaml, include sites, links and child clusters (not accepted by apply)"}},
+		run:   a.showTopology,
+	}, {
+		path: "topology apply", args: "[FILE]", usage: "set the cluster's name and configuration from a file",
+		help: "The file is YAML or JSON, as printed by `topology show -o yaml`. If it contains a revision, the command fails when " +
+			"the cluster has changed since then. The node lists in the file are ignored; use `piccolo join` and `piccolo leave` " +
+			"to add and remove nodes.",
+		examples: []string{"piccolo topology apply cluster.yaml --dry-run", "piccolo topology apply cluster.yaml",
+			"piccolo topology apply -f - < cluster.json"},
+		flags: []ucli.Flag{
+			&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` to apply; - for standard input"},
+			&ucli.BoolFlag{Name: "dry-run", Usage: "validate the file and show what would change"},
 		},
-	}
+		local: a.applyTopology,
+	}}
 }
 
 func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -119,18 +119,15 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 }
 
 func (a *app) applyTopology(c *ucli.Context) error {
-	args, err := words(c, "[FILE]")
-	if err != nil {
-		return err
-	}
-	file := cmp.Or(c.String("file"), args[0])
-	if args[0] != "" && c.IsSet("file") {
-		return api.Invalidf("%s: argument %s and --file cannot be combined", c.Command.HelpName, topology.Shorten(args[0]))
+	file := cmp.Or(c.String("file"), c.Args().First())
+	if c.Args().First() != "" && c.IsSet("file") {
+		return api.Invalidf("%s: argument %s and --file cannot be combined", c.Command.HelpName, topology.Shorten(c.Args().First()))
 	}
 	if file == "" {
 		return api.Invalidf("%s: --file is missing", c.Command.HelpName).WithHint("see: %s --help", c.Command.HelpName)
 	}
 	var text []byte
+	var err error
 	if file == "-" {
 		file = "standard input"
 		text, err = readAll(a.streams.In, file, maxFile)
@@ -144,7 +141,7 @@ func (a *app) applyTopology(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.ask(c, []string{"[FILE]"}, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	return a.connect(c, func(conn *client.HTTP) error {
 		if c.Bool("dry-run") {
 			return a.compareTopology(c.Context, conn, t)
 		}

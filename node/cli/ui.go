@@ -17,20 +17,19 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/console"
-	"piccolo.io/piccolo/node/api/deploy"
 )
 
-func (a *app) uiCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "ui", Usage: "open the web console in this machine's browser",
-		Description: "Serves the console of the cluster that you are logged in to on a local port, with your permissions,\n" +
-			"until Ctrl-C. The browser needs no certificate or sign-in. If a master fails, the console switches to another.\n\n" +
-			examples("piccolo ui", "piccolo ui --port 8443 --no-browser"),
-		Flags: []ucli.Flag{
+func (a *app) uiCommand() command {
+	return command{
+		path: "ui", usage: "open the web console in this machine's browser",
+		help: "Serves the console of the cluster that you are logged in to on a local port, with your permissions,\nuntil Ctrl-C. " +
+			"The browser needs no certificate or sign-in. If a master fails, the console switches to another.",
+		examples: []string{"piccolo ui", "piccolo ui --port 8443 --no-browser"},
+		flags: []ucli.Flag{
 			&ucli.UintFlag{Name: "port", Usage: "`PORT` to listen on at 127.0.0.1", DefaultText: "any free port"},
 			&ucli.BoolFlag{Name: "no-browser", Usage: "print the URL without opening a browser"},
 		},
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
+		run: func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			switch {
 			case a.settings["cluster"] != "":
 				return api.Invalidf("--cluster cannot be used with piccolo ui").WithHint("run `piccolo login` with a master of that cluster")
@@ -44,7 +43,7 @@ func (a *app) uiCommand() *ucli.Command {
 				return err
 			}
 			return a.serveConsole(c, conn, session)
-		}),
+		},
 	}
 }
 
@@ -97,13 +96,4 @@ func openBrowser(url string) (page string, err error) {
 	}
 	go func() { _ = opener.Wait() }() // may run until the browser exits
 	return f.Name(), nil
-}
-
-// readUploadCommand is run only by the daemon, through Options.ReadUpload.
-func (a *app) readUploadCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "read-upload", Usage: "parse Compose files uploaded through the console (started by the daemon)", Hidden: true,
-		Description: "Receives the location of the files from the daemon and returns the parsed app.\n\n" + examples("piccolo read-upload"),
-		Action:      func(c *ucli.Context) error { return deploy.Main(c.Context, a.streams.In, a.streams.Out) },
-	}
 }

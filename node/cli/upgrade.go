@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -19,24 +18,74 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) upgradeCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "upgrade", Usage: "upgrade all nodes to another release, one at a time", ArgsUsage: "RELEASE",
-		Description: "RELEASE is the directory of a signed release, or a tarball in it. Nodes fetch the release from each other. One sub is upgraded first, then the masters with the leader last, then the remaining subs. " +
-			"Containers keep running, except exclusive ones. If the new version fails on a node, that node rolls back automatically and the upgrade stops.\n\n" +
-			examples("piccolo upgrade dist --dry-run", "piccolo upgrade dist", "piccolo upgrade status", "piccolo upgrade back"),
-		Flags: append(gateFlags(), detachFlag(),
+func (a *app) upgradeCommands() []command {
+	return []command{{
+		path: "upgrade", args: "RELEASE", usage: "upgrade all nodes to another release, one at a time",
+		help: "RELEASE is the directory of a signed release, or a tarball in it. Nodes fetch the release from each other. One sub " +
+			"is upgraded first, then the masters with the leader last, then the remaining subs. Containers keep running, except " +
+			"exclusive ones. If the new version fails on a node, that node rolls back automatically and the upgrade stops.",
+		examples: []string{"piccolo upgrade dist --dry-run", "piccolo upgrade dist", "piccolo upgrade status", "piccolo upgrade back"},
+		flags: append(gateFlags(), detachFlag(),
 			&ucli.BoolFlag{Name: "dry-run", Usage: "only show the upgrade order and what would restart"},
 			&ucli.StringSliceFlag{Name: "except", Usage: "skip `NODE`; may be repeated"},
 		),
-		Action: a.serverAction([]string{"RELEASE"}, a.startUpgrade),
-		Subcommands: []*ucli.Command{
-			a.upgradeStatusCommand(),
-			a.upgradeControl("pause", "pause the upgrade", "The node that is being upgraded finishes, but no further node starts.", (*client.HTTP).PauseUpgrade, false),
-			a.upgradeControl("resume", "resume a paused or stopped upgrade", "A node that failed is retried.", (*client.HTTP).ResumeUpgrade, true),
-			a.upgradeBackCommand(), a.upgradeTrustCommand(), a.upgradeDistrustCommand(), a.upgradeSSHCommand(), a.upgradeBoardCommand(),
-		},
+		run: a.startUpgrade,
+	}, {
+		path: "upgrade status", usage: "show the progress of the latest upgrade",
+		examples: []string{"piccolo upgrade status", "piccolo upgrade status -o json"},
+		run:      showPage(a, live((*client.HTTP).Upgrade), a.upgradePage),
+	}, {
+		path: "upgrade pause", usage: "pause the upgrade",
+		help: "The node that is being upgraded finishes, but no further node starts.",
+		run:  showPage(a, live((*client.HTTP).PauseUpgrade), func(w io.Writer, u workload.Upgrade) { fmt.Fprintln(w, upgradeSummary(u)) }),
+	}, {
+		path: "upgrade resume", usage: "resume a paused or stopped upgrade",
+		help:  "A node that failed is retried.",
+		flags: []ucli.Flag{detachFlag()},
+		run:   a.resumeUpgrade,
+	}, {
+		path: "upgrade back", usage: "roll back the last upgrade, one node at a time",
+		help:     "Each node reinstalls its previous binary and must pass the same health checks as in an upgrade.",
+		examples: []string{"piccolo upgrade back --dry-run", "piccolo upgrade back"},
+		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "dry-run", Usage: "only show the rollback order and what would restart"}},
+		run:      a.undoUpgrade,
+	}, {
+		path: "upgrade trust", args: "[KEY]", usage: "trust a release signing key (requires root on a master)",
+		help: "KEY is a minisign public key, a key file, or the KEYS file of a release. Without KEY, lists the trusted keys. The " +
+			"keys built into the masters' binary are always trusted.",
+		examples: []string{"piccolo upgrade trust dist/KEYS", "piccolo upgrade trust"},
+		run:      a.trustKeys,
+	}, {
+		path: "upgrade distrust", args: "ID", usage: "stop trusting a release signing key (requires root on a master)",
+		examples: []string{"piccolo upgrade distrust 6A1F0C3E9B27D485"},
+		run:      a.change((*client.HTTP).DistrustKey, "distrusted", "Key %s is no longer trusted.\n"),
+	}, {
+		path: "upgrade ssh", synopsis: "[USER@]HOST[:PORT]…",
+		usage: "upgrade nodes over SSH if their piccolo is too old to upgrade itself",
+		help: "Connects like `piccolo install` and runs `piccolo upgrade board` on one node at a time, in the usual upgrade " +
+			"order. Stops at the first node that fails; run the same command again to resume.",
+		examples: []string{"piccolo upgrade ssh pi@10.0.0.11 pi@10.0.0.12 --release dist"},
+		flags:    append(slices.DeleteFunc(provisionFlags(), func(f ucli.Flag) bool { return f.Names()[0] == "label" }), gateFlags()...),
+		local:    a.upgradeOverSSH,
+	}, {
+		path: "upgrade board", usage: "upgrade only this node, with the same health checks and rollback (requires root)",
+		help: "Use this on a node whose piccolo is too old to upgrade itself, by running the new release's binary there. It does " +
+			"not check whether the cluster can tolerate the node's restart.",
+		examples: []string{"piccolo upgrade board --release /root/dist", "piccolo upgrade board --back"},
+		flags:    slices.Concat(releaseFlags(), gateFlags(), []ucli.Flag{&ucli.BoolFlag{Name: "back", Usage: "roll back to the binary that the last upgrade replaced"}}),
+		local:    a.upgradeBoard,
+	}}
+}
+
+func (a *app) undoUpgrade(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	if c.Bool("dry-run") {
+		return a.planUpgradeBack(c, conn)
 	}
+	u, err := conn.UndoUpgrade(c.Context)
+	if err != nil {
+		return err
+	}
+	return a.followUpgrade(c, conn, u)
 }
 
 func gateFlags() []ucli.Flag {
@@ -214,70 +263,24 @@ func upgradeSummary(u workload.Upgrade) string {
 	return plain(text) + "."
 }
 
-func (a *app) upgradeStatusCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "status", Usage: "show the progress of the latest upgrade", Description: examples("piccolo upgrade status", "piccolo upgrade status -o json"),
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			u, err := conn.Upgrade(c.Context)
-			if err != nil {
-				return err
-			}
-			return a.print(u, func(w io.Writer) {
-				g := &grid{app: a, head: []string{"BOARD", "ROLE", "FROM", "TO", "STATE", "REASON"}}
-				for _, s := range u.Steps {
-					g.add(s.Name, string(s.Role), s.From, s.To, string(s.State), orDash(s.Message))
-				}
-				g.write(w)
-				fmt.Fprintln(w, upgradeSummary(u))
-				if u.State == workload.UpgradeStopped {
-					fmt.Fprintln(w, stoppedHint)
-				}
-			})
-		}),
+func (a *app) upgradePage(w io.Writer, u workload.Upgrade) {
+	g := &grid{app: a, head: []string{"BOARD", "ROLE", "FROM", "TO", "STATE", "REASON"}}
+	for _, s := range u.Steps {
+		g.add(s.Name, string(s.Role), s.From, s.To, string(s.State), s.Message)
+	}
+	g.write(w)
+	fmt.Fprintln(w, upgradeSummary(u))
+	if u.State == workload.UpgradeStopped {
+		fmt.Fprintln(w, stoppedHint)
 	}
 }
 
-// upgradeControl returns a command that pauses or resumes the upgrade. If follow is true, the command waits for the
-// upgrade to end.
-func (a *app) upgradeControl(name, usage, description string, do func(*client.HTTP, context.Context) (workload.Upgrade, error), follow bool) *ucli.Command {
-	command := &ucli.Command{
-		Name: name, Usage: usage, Description: description + "\n\n" + examples("piccolo upgrade "+name),
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			if c.Bool("dry-run") { // inherited from the parent command
-				return api.Invalidf("%s does not support --dry-run", c.Command.HelpName).WithHint("run `piccolo upgrade status` to see the state of each node")
-			}
-			u, err := do(conn, c.Context)
-			if err != nil {
-				return err
-			}
-			if follow {
-				return a.followUpgrade(c, conn, u)
-			}
-			return a.print(u, func(w io.Writer) { fmt.Fprintln(w, upgradeSummary(u)) })
-		}),
+func (a *app) resumeUpgrade(c *ucli.Context, conn *client.HTTP, _ []string) error {
+	u, err := conn.ResumeUpgrade(c.Context)
+	if err != nil {
+		return err
 	}
-	if follow {
-		command.Flags = []ucli.Flag{detachFlag()}
-	}
-	return command
-}
-
-func (a *app) upgradeBackCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "back", Usage: "roll back the last upgrade, one node at a time",
-		Description: "Each node reinstalls its previous binary and must pass the same health checks as in an upgrade.\n\n" + examples("piccolo upgrade back --dry-run", "piccolo upgrade back"),
-		Flags:       []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "dry-run", Usage: "only show the rollback order and what would restart"}},
-		Action: a.serverAction(nil, func(c *ucli.Context, conn *client.HTTP, _ []string) error {
-			if c.Bool("dry-run") {
-				return a.planUpgradeBack(c, conn)
-			}
-			u, err := conn.UndoUpgrade(c.Context)
-			if err != nil {
-				return err
-			}
-			return a.followUpgrade(c, conn, u)
-		}),
-	}
+	return a.followUpgrade(c, conn, u)
 }
 
 func (a *app) planUpgradeBack(c *ucli.Context, conn *client.HTTP) error {
@@ -296,48 +299,28 @@ func (a *app) planUpgradeBack(c *ucli.Context, conn *client.HTTP) error {
 	})
 }
 
-func (a *app) upgradeTrustCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "trust", Usage: "trust a release signing key (requires root on a master)", ArgsUsage: "[KEY]",
-		Description: "KEY is a minisign public key, a key file, or the KEYS file of a release. Without KEY, lists the trusted keys. The keys built into the masters' binary are always trusted.\n\n" +
-			examples("piccolo upgrade trust dist/KEYS", "piccolo upgrade trust"),
-		Action: a.serverAction([]string{"[KEY]"}, func(c *ucli.Context, conn *client.HTTP, args []string) error {
-			if args[0] == "" {
-				keys, err := conn.ReleaseKeys(c.Context)
-				if err != nil {
-					return err
-				}
-				g := &grid{app: a, head: []string{"ID", "KEY", "FROM"}}
-				for _, k := range keys {
-					g.add(k.ID, k.Key, map[bool]string{true: "built-in", false: "upgrade trust"}[k.BuiltIn])
-				}
-				return a.printTable(keys, g, "No trusted keys found. Run `piccolo upgrade trust KEY` to add one.")
-			}
-			lines, err := readReleaseKeys(args[0]) // validate locally, so that a private key is never sent
-			if err != nil {
-				return api.Invalidf("invalid key: %w", err)
-			}
-			var keys []workload.ReleaseKey
-			for _, line := range lines {
-				key, err := conn.TrustKey(c.Context, line)
-				if err != nil {
-					return err
-				}
-				keys = append(keys, key)
-			}
-			return a.print(keys, func(w io.Writer) {
-				for _, key := range keys {
-					fmt.Fprintf(w, "Releases signed by key %s are now trusted.\n", plain(key.ID))
-				}
-			})
-		}),
+func (a *app) trustKeys(c *ucli.Context, conn *client.HTTP, args []string) error {
+	if args[0] == "" {
+		return showTable(a, live((*client.HTTP).ReleaseKeys), "No trusted keys found. Run `piccolo upgrade trust KEY` to add one.",
+			[]string{"ID", "KEY", "FROM"}, func(k workload.ReleaseKey) []any {
+				return []any{k.ID, k.Key, map[bool]string{true: "built-in", false: "upgrade trust"}[k.BuiltIn]}
+			})(c, conn, nil)
 	}
-}
-
-func (a *app) upgradeDistrustCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "distrust", Usage: "stop trusting a release signing key (requires root on a master)", ArgsUsage: "ID",
-		Description: examples("piccolo upgrade distrust 6A1F0C3E9B27D485"),
-		Action:      a.changeAction("ID", (*client.HTTP).DistrustKey, "distrusted", "Key %s is no longer trusted.\n"),
+	lines, err := readReleaseKeys(args[0]) // validate locally, so that a private key is never sent
+	if err != nil {
+		return api.Invalidf("invalid key: %w", err)
 	}
+	var keys []workload.ReleaseKey
+	for _, line := range lines {
+		key, err := conn.TrustKey(c.Context, line)
+		if err != nil {
+			return err
+		}
+		keys = append(keys, key)
+	}
+	return a.print(keys, func(w io.Writer) {
+		for _, key := range keys {
+			fmt.Fprintf(w, "Releases signed by key %s are now trusted.\n", plain(key.ID))
+		}
+	})
 }

@@ -6,11 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"time"
 
 	ucli "github.com/urfave/cli/v2"
@@ -28,7 +26,7 @@ const thisBoard upgrade.Root = "/"
 // beginTime is the timeout for saving the old files, which must be copied if they are on another file system.
 const beginTime = 2 * time.Minute
 
-// launchUpgrade runs upgradeBeginCommand with privileges that the daemon lacks.
+// launchUpgrade runs upgrade-begin with privileges that the daemon lacks.
 func launchUpgrade(ctx context.Context, runDir string, trial []byte) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -39,66 +37,35 @@ func launchUpgrade(ctx context.Context, runDir string, trial []byte) error {
 	return unit.RunOnce(ctx, "piccolo-upgrade-begin", "Save Piccolo's files before an upgrade", runDir, []string{self, "upgrade-begin", string(trial)})
 }
 
-// upgradeBeginCommand is run only by launchUpgrade.
-func (a *app) upgradeBeginCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "upgrade-begin", Usage: "save the current binary and start piccolo-upgrade.service (started by the daemon)", Hidden: true, ArgsUsage: "TRIAL",
-		Description: "TRIAL is JSON.\n\n" + examples("piccolo upgrade-begin TRIAL"),
-		Action: func(c *ucli.Context) error {
-			args, err := words(c, "TRIAL")
-			if err != nil {
-				return err
-			}
-			var t upgrade.Trial
-			if err = json.Unmarshal([]byte(args[0]), &t); err == nil {
-				err = thisBoard.Begin(c.Context, t)
-			}
-			if err != nil {
-				fmt.Fprintln(a.streams.Out, err) // the daemon reads the error from stdout
-			}
-			return err
-		},
+// beginTrial implements upgrade-begin.
+func (a *app) beginTrial(c *ucli.Context) error {
+	var t upgrade.Trial
+	err := json.Unmarshal([]byte(c.Args().First()), &t)
+	if err == nil {
+		err = thisBoard.Begin(c.Context, t)
 	}
+	if err != nil {
+		fmt.Fprintln(a.streams.Out, err) // the daemon reads the error from stdout
+	}
+	return err
 }
 
-// upgradeWatchCommand is run only by piccolo-upgrade.service.
-func (a *app) upgradeWatchCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "upgrade-watch", Usage: "install a new binary and roll back if it fails (started by piccolo-upgrade.service)", Hidden: true,
-		Description: examples("piccolo upgrade-watch"),
-		Action: noArguments(func(c *ucli.Context) error {
-			return thisBoard.Watch(c.Context, logger(a.streams.Err, a.settings["log-format"], slog.LevelInfo))
-		}),
+func (a *app) upgradeBoard(c *ucli.Context) error {
+	if !a.root() || !a.booted() {
+		return &api.Error{Kind: api.KindDenied, Message: "upgrading a node requires root and systemd", Hint: "run it with sudo; without systemd, use install.sh"}
 	}
-}
-
-func (a *app) upgradeBoardCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "board", Usage: "upgrade only this node, with the same health checks and rollback (requires root)",
-		Description: "Use this on a node whose piccolo is too old to upgrade itself, by running the new release's binary there. It does not check whether the cluster can tolerate the node's restart.\n\n" +
-			examples("piccolo upgrade board --release /root/dist", "piccolo upgrade board --back"),
-		Flags: slices.Concat(releaseFlags(), gateFlags(), []ucli.Flag{&ucli.BoolFlag{Name: "back", Usage: "roll back to the binary that the last upgrade replaced"}}),
-		Action: noArguments(func(c *ucli.Context) error {
-			if !a.root() || !a.booted() {
-				return &api.Error{Kind: api.KindDenied, Message: "upgrading a node requires root and systemd", Hint: "run it with sudo; without systemd, use install.sh"}
-			}
-			t, err := a.boardTrial(c)
-			if err != nil {
-				return err
-			}
-			if c.Bool("dry-run") { // inherited from the parent command
-				return a.printLine(done{"checked"}, "This node can install %s.\n", plain(t.Version))
-			}
-			if err := a.snapshotIfMaster(c.Context); err != nil {
-				return err
-			}
-			if err := thisBoard.Begin(c.Context, t); err != nil {
-				return api.Conflictf("cannot upgrade this node: %w", err)
-			}
-			a.say("Installing %s. The node must stay healthy for %s.", plain(t.Version), span(time.Duration(t.Gate.Watch)))
-			return a.awaitTrial(c.Context)
-		}),
+	t, err := a.boardTrial(c)
+	if err != nil {
+		return err
 	}
+	if err := a.snapshotIfMaster(c.Context); err != nil {
+		return err
+	}
+	if err := thisBoard.Begin(c.Context, t); err != nil {
+		return api.Conflictf("cannot upgrade this node: %w", err)
+	}
+	a.say("Installing %s. The node must stay healthy for %s.", plain(t.Version), span(time.Duration(t.Gate.Watch)))
+	return a.awaitTrial(c.Context)
 }
 
 // snapshotIfMaster requests and discards a backup, which makes a master of any release save a snapshot of its store.

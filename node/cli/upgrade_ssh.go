@@ -3,51 +3,37 @@ package cli
 import (
 	"fmt"
 	"io"
-	"slices"
 
 	ucli "github.com/urfave/cli/v2"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature/install/provision"
 	"piccolo.io/piccolo/node/host/release"
 )
 
-func (a *app) upgradeSSHCommand() *ucli.Command {
-	flags := slices.DeleteFunc(provisionFlags(), func(f ucli.Flag) bool { return f.Names()[0] == "label" })
-	return &ucli.Command{
-		Name: "ssh", Usage: "upgrade nodes over SSH if their piccolo is too old to upgrade itself", ArgsUsage: "[USER@]HOST[:PORT]…",
-		Description: "Connects like `piccolo install` and runs `piccolo upgrade board` on one node at a time, in the usual upgrade order. " +
-			"Stops at the first node that fails; run the same command again to resume.\n\n" + examples("piccolo upgrade ssh pi@10.0.0.11 pi@10.0.0.12 --release dist"),
-		Flags: append(flags, gateFlags()...),
-		Action: func(c *ucli.Context) error {
-			if _, err := gateOf(c); err != nil {
-				return err
-			}
-			if c.IsSet("except") { // inherited from the parent command
-				return api.Invalidf("%s does not support --except", c.Command.HelpName).WithHint("list only the nodes to upgrade")
-			}
-			o, err := a.provisionOptions(c)
-			if err != nil {
-				return err
-			}
-			done, err := provision.Upgrade(c.Context, o, []string{"--watch=" + c.Duration("watch").String(), "--timeout=" + c.Duration("timeout").String(), "--key=" + a.signer(c, o.Release)})
-			if err != nil {
-				return err
-			}
-			return a.print(done, func(w io.Writer) {
-				g := &grid{app: a, head: []string{"BOARD", "ROLE", "FROM", "TO"}}
-				for _, b := range done {
-					g.add(b.Name, string(b.Role), b.From, b.To)
-				}
-				if len(done) > 0 {
-					g.write(w)
-				}
-				if len(done) == 0 || !o.DryRun {
-					fmt.Fprintf(w, "These nodes run %s. Use `piccolo upgrade RELEASE` for future upgrades.\n", plain(o.Release.Manifest.Version))
-				}
-			})
-		},
+func (a *app) upgradeOverSSH(c *ucli.Context) error {
+	if _, err := gateOf(c); err != nil {
+		return err
 	}
+	o, err := a.provisionOptions(c)
+	if err != nil {
+		return err
+	}
+	done, err := provision.Upgrade(c.Context, o, []string{"--watch=" + c.Duration("watch").String(), "--timeout=" + c.Duration("timeout").String(), "--key=" + a.signer(c, o.Release)})
+	if err != nil {
+		return err
+	}
+	return a.print(done, func(w io.Writer) {
+		g := &grid{app: a, head: []string{"BOARD", "ROLE", "FROM", "TO"}}
+		for _, b := range done {
+			g.add(b.Name, string(b.Role), b.From, b.To)
+		}
+		if len(done) > 0 {
+			g.write(w)
+		}
+		if len(done) == 0 || !o.DryRun {
+			fmt.Fprintf(w, "These nodes run %s. Use `piccolo upgrade RELEASE` for future upgrades.\n", plain(o.Release.Manifest.Version))
+		}
+	})
 }
 
 // signer returns the key that openRelease verified the release with. The release's own binary may not have that key

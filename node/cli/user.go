@@ -6,47 +6,54 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	ucli "github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/topology"
 )
 
 const rolesHelp = "A viewer has read-only access, excluding logs and configs. An operator can also read those, and can deploy, scale and restart apps that need no host access. " +
-	"The metrics role can only read metrics. An admin has full access; only root on a master can create one.\n\n"
+	"The metrics role can only read metrics. An admin has full access; only root on a master can create one."
 
-func (a *app) userCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "user", Usage: "manage users and their roles",
-		Description: rolesHelp + examples("piccolo user add anna --role viewer", "piccolo key create anna > anna.key", "piccolo user ls"),
-		Subcommands: []*ucli.Command{
-			{
-				Name: "add", Aliases: []string{"create"}, Usage: "create a user", ArgsUsage: "NAME", Flags: rightsFlags(),
-				Description: rolesHelp + examples("piccolo user add anna --role viewer", "piccolo user add ben --role operator --app shop --exec"),
-				Action:      a.serverAction([]string{"NAME"}, a.addUser),
-			},
-			{
-				Name: "set", Usage: "replace a user's permissions", ArgsUsage: "NAME", Flags: rightsFlags(),
-				Description: "The change applies immediately to the user's keys and sessions.\n\n" + examples("piccolo user set anna --role operator --app shop"),
-				Action:      a.serverAction([]string{"NAME"}, a.setUser),
-			},
-			{
-				Name: "passwd", Usage: "set a user's password for the web console", ArgsUsage: "NAME",
-				Description: "Prompts for the password, or reads one line from standard input. Ends the user's existing sessions.\n\n" + examples("piccolo user passwd anna"),
-				Action:      a.serverAction([]string{"NAME"}, a.setPassword),
-			},
-			{Name: "ls", Aliases: []string{"list"}, Usage: "list the users", Description: examples("piccolo user ls"), Action: a.serverAction(nil, a.listUsers)},
-			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a user and their keys", ArgsUsage: "NAME", Description: examples("piccolo user rm anna"),
-				Action: a.changeAction("NAME", (*client.HTTP).RemoveUser, "removed", "User %s removed.\n"),
-			},
-		},
-	}
+func (a *app) userCommands() []command {
+	return []command{{
+		path: "user", usage: "manage users and their roles",
+		help:     rolesHelp,
+		examples: []string{"piccolo user add anna --role viewer", "piccolo key create anna > anna.key", "piccolo user ls"},
+	}, {
+		path: "user add", args: "NAME", alias: "create", usage: "create a user",
+		help:     rolesHelp,
+		examples: []string{"piccolo user add anna --role viewer", "piccolo user add ben --role operator --app shop --exec"},
+		flags:    rightsFlags(),
+		run:      a.addUser,
+	}, {
+		path: "user set", args: "NAME", usage: "replace a user's permissions",
+		help:     "The change applies immediately to the user's keys and sessions.",
+		examples: []string{"piccolo user set anna --role operator --app shop"},
+		flags:    rightsFlags(),
+		run:      a.setUser,
+	}, {
+		path: "user passwd", args: "NAME", usage: "set a user's password for the web console",
+		help:     "Prompts for the password, or reads one line from standard input. Ends the user's existing sessions.",
+		examples: []string{"piccolo user passwd anna"},
+		run:      a.setPassword,
+	}, {
+		path: "user ls", usage: "list the users",
+		run: showTable(a, live((*client.HTTP).Users), "No users found. Run `piccolo user add` to create one.",
+			[]string{"NAME", "ROLE", "APPS", "PASSWORD", "AGE"}, func(u api.User) []any {
+				role, apps := rightsCells(u.Rights)
+				return []any{u.Name, role, apps, map[bool]string{true: "yes"}[u.HasPassword], op.Age(u.CreatedAt)}
+			}),
+	}, {
+		path: "user rm", args: "NAME", usage: "remove a user and their keys",
+		examples: []string{"piccolo user rm anna"},
+		run:      a.change((*client.HTTP).RemoveUser, "removed", "User %s removed.\n"),
+	}}
 }
 
 func rightsFlags() []ucli.Flag {
@@ -144,40 +151,38 @@ func (a *app) readPassword() (string, error) {
 	return typed[0], nil
 }
 
-func (a *app) listUsers(c *ucli.Context, conn *client.HTTP, _ []string) error {
-	list, err := conn.Users(c.Context)
-	if err != nil {
-		return err
-	}
-	g := &grid{app: a, head: []string{"NAME", "ROLE", "APPS", "PASSWORD", "AGE"}}
-	for _, u := range list {
-		role, apps := rightsCells(u.Rights)
-		g.add(u.Name, role, apps, map[bool]string{true: "yes"}[u.HasPassword], age(u.CreatedAt, a.now()))
-	}
-	return a.printTable(list, g, "No users found. Run `piccolo user add` to create one.")
+func (a *app) keyCommands() []command {
+	return []command{{
+		path: "key", usage: "manage API keys for users and programs",
+		examples: []string{"piccolo key create anna", "piccolo key create prometheus --role metrics", "piccolo key ls",
+			"piccolo key rm ID"},
+	}, {
+		path: "key create", args: "NAME", usage: "create a key and print it",
+		help: "Without --role, the key belongs to the user NAME: it has that user's permissions and is removed with the user. The " +
+			"key is shown only once and is not stored.\n\n" + rolesHelp,
+		examples: []string{"piccolo key create anna > anna.key", "piccolo key create ci --role operator --app shop --ttl 90d"},
+		flags: append(rightsFlags(),
+			&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until the key expires, such as 30d; 0 for never", DefaultText: "a year"},
+			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list"}),
+		run: a.createKey,
+	}, {
+		path: "key ls", usage: "list the keys and when each was last used",
+		run: showTable(a, live((*client.HTTP).Keys), "No keys found. Run `piccolo key create` to create one.",
+			[]string{"ID", "NAME", "ROLE", "APPS", "EXPIRES", "LAST USED", "DESCRIPTION"}, a.keyRow),
+	}, {
+		path: "key rm", args: "ID", usage: "revoke a key",
+		examples: []string{"piccolo key rm abcdefghij"},
+		run:      a.change((*client.HTTP).RemoveKey, "removed", "Key %s removed.\n"),
+	}}
 }
 
-func (a *app) keyCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "key", Usage: "manage API keys for users and programs",
-		Description: examples("piccolo key create anna", "piccolo key create prometheus --role metrics", "piccolo key ls", "piccolo key rm ID"),
-		Subcommands: []*ucli.Command{
-			{
-				Name: "create", Usage: "create a key and print it", ArgsUsage: "NAME",
-				Description: "Without --role, the key belongs to the user NAME: it has that user's permissions and is removed with the user. The key is shown only once and is not stored.\n\n" +
-					rolesHelp + examples("piccolo key create anna > anna.key", "piccolo key create ci --role operator --app shop --ttl 90d"),
-				Flags: append(rightsFlags(),
-					&ucli.GenericFlag{Name: "ttl", Value: new(days), Usage: "`DURATION` until the key expires, such as 30d; 0 for never", DefaultText: "a year"},
-					&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list"}),
-				Action: a.serverAction([]string{"NAME"}, a.createKey),
-			},
-			{Name: "ls", Aliases: []string{"list"}, Usage: "list the keys and when each was last used", Description: examples("piccolo key ls"), Action: a.serverAction(nil, a.listKeys)},
-			{
-				Name: "rm", Aliases: []string{"remove"}, Usage: "revoke a key", ArgsUsage: "ID", Description: examples("piccolo key rm abcdefghij"),
-				Action: a.changeAction("ID", (*client.HTTP).RemoveKey, "removed", "Key %s removed.\n"),
-			},
-		},
+func (a *app) keyRow(k api.Key) []any {
+	used := "never"
+	if !k.LastUsed.IsZero() {
+		used = ago(k.LastUsed, a.now())
 	}
+	role, apps := rightsCells(k.Rights)
+	return []any{k.ID, k.Name, role, apps, a.expiry(k.ExpiresAt), used, k.Description}
 }
 
 func (a *app) createKey(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -197,31 +202,8 @@ func (a *app) createKey(c *ucli.Context, conn *client.HTTP, arg []string) error 
 		return err
 	}
 	return a.print(k, func(w io.Writer) {
-		until := "never expires"
-		if !k.ExpiresAt.IsZero() {
-			until = "valid until " + k.ExpiresAt.Local().Format(time.DateTime)
-		}
-		a.say("Key %s for %s with role %s, %s. It is shown only once; keep it secret.", plain(k.ID), plain(k.Name), plain(string(k.Rights.Role)), until)
+		a.say("Key %s for %s with role %s, %s. It is shown only once; keep it secret.",
+			plain(k.ID), plain(k.Name), plain(string(k.Rights.Role)), validity(k.ExpiresAt))
 		fmt.Fprintln(w, plain(k.Token))
 	})
-}
-
-func (a *app) listKeys(c *ucli.Context, conn *client.HTTP, _ []string) error {
-	list, err := conn.Keys(c.Context)
-	if err != nil {
-		return err
-	}
-	g := &grid{app: a, head: []string{"ID", "NAME", "ROLE", "APPS", "EXPIRES", "LAST USED", "DESCRIPTION"}}
-	for _, k := range list {
-		expires, used := "never", "never"
-		if !k.ExpiresAt.IsZero() {
-			expires = expiry(k.ExpiresAt, a.now())
-		}
-		if !k.LastUsed.IsZero() {
-			used = ago(k.LastUsed, a.now())
-		}
-		role, apps := rightsCells(k.Rights)
-		g.add(k.ID, k.Name, role, apps, expires, used, k.Description)
-	}
-	return a.printTable(list, g, "No keys found. Run `piccolo key create` to create one.")
 }

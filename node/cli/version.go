@@ -23,11 +23,11 @@ type versionAnswer struct {
 	Keys []string `json:"keys,omitempty"`
 }
 
-func (a *app) versionCommand() *ucli.Command {
-	return &ucli.Command{
-		Name: "version", Usage: "print version information",
-		Description: examples("piccolo version", "piccolo version -o json"),
-		Action: noArguments(func(c *ucli.Context) error {
+func (a *app) versionCommand() command {
+	return command{
+		path: "version", usage: "print version information",
+		examples: []string{"piccolo version", "piccolo version -o json"},
+		local: func(c *ucli.Context) error {
 			b := a.env.Build
 			v := versionAnswer{b.Version, b.Commit, b.Time, runtime.Version(), runtime.GOOS, runtime.GOARCH, b.Keys}
 			return a.print(v, func(w io.Writer) {
@@ -43,6 +43,6 @@ func (a *app) versionCommand() *ucli.Command {
 					fmt.Fprintf(w, "trusts releases signed by %s\n", strings.Join(ids, ", "))
 				}
 			})
-		}),
+		},
 	}
 }
