@@ -6,6 +6,7 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -47,5 +48,5 @@ func (a *app) addAddress(c *ucli.Context, conn *client.HTTP, arg []string) (err 
 	if err != nil {
 		return err
 	}
-	return a.printLine(done{"added"}, "Address %s added. Run `piccolo address ls` to see which node holds it.\n", plain(arg[0]))
+	return a.printLine(op.Outcome{Done: "added"}, "Address %s added. Run `piccolo address ls` to see which node holds it.\n", plain(arg[0]))
 }

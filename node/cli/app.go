@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -152,10 +153,7 @@ func (a *app) endpointLines(w io.Writer, list []api.Endpoint) {
 			fmt.Fprintf(w, "  … and %d more (-o wide)\n", len(list)-i)
 			return
 		}
-		on := e.NodeName
-		if on == "" {
-			on = "every node"
-		}
+		on := cmp.Or(e.NodeName, "every node")
 		if len(e.Silent) > 0 {
 			on += " except " + strings.Join(e.Silent, ", ") + " (see `piccolo status`)"
 		}
@@ -257,8 +255,7 @@ func (a *app) restartAll(c *ucli.Context, conn *client.HTTP, _ []string) error {
 		}
 		restarted = append(restarted, app)
 	}
-	return a.printLine(restarted,
-		"Restarted apps: %d. Run `piccolo app ls` to see their status.\n", len(restarted))
+	return a.printLine(restarted, "Restarted apps: %d. Run `piccolo app ls` to see their status.\n", len(restarted))
 }
 
 func (a *app) instanceTable(list []workload.InstanceStatus) *grid {

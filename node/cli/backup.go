@@ -373,9 +373,7 @@ func (a *app) restoreCluster(c *ucli.Context) error {
 	if err != nil {
 		return a.nameCluster(c.Context, err)
 	}
-	for _, w := range res.Warnings {
-		a.say("Warning: %s", plainLines(w))
-	}
+	a.warnings(res.Warnings)
 	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
 		return a.print(restoreAnswer{res, readyAfter{took.Seconds()}}, func(w io.Writer) { a.restoredPage(w, res, took) })
 	})

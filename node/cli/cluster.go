@@ -6,12 +6,12 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"time"
 
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/workload"
@@ -84,7 +84,7 @@ func (a *app) clusterCommands() []command {
 			if err := conn.LeaveParent(c.Context); err != nil {
 				return err
 			}
-			return a.printLine(done{"detached"}, "This cluster is detached from its parent.\n")
+			return a.printLine(op.Outcome{Done: "detached"}, "This cluster is detached from its parent.\n")
 		},
 	}}
 }
@@ -95,7 +95,7 @@ func (a *app) createClusterToken(c *ucli.Context, conn *client.HTTP, _ []string)
 		return err
 	}
 	return a.print(t, func(w io.Writer) {
-		a.say("Token %s for one cluster, valid until %s. Run this on a master of that cluster:", t.ID, t.ExpiresAt.Local().Format(time.DateTime))
+		a.say("Token %s for one cluster, %s. Run this on a master of that cluster:", t.ID, validity(t.ExpiresAt))
 		fmt.Fprintln(w, plain(t.JoinCommand))
 	})
 }
@@ -159,7 +159,7 @@ func (a *app) listClusters(c *ucli.Context, conn *client.HTTP, _ []string) error
 		if p.Connected {
 			none += "connected."
 		} else {
-			none += "not connected" + prefixed(": ", plain(p.Trouble)) + "."
+			none += strings.TrimSuffix("not connected: "+plain(p.Trouble), ": ") + "."
 		}
 	}
 	return a.printTable(list, a.clusterTable(list.Children), none)
@@ -171,14 +171,6 @@ func (a *app) clusterTable(children []workload.ChildCluster) *grid {
 		g.add(child.Name, a.clusterState(child), readyOf(child.Summary), fmt.Sprint(len(child.Summary.Apps)), fmt.Sprint(child.Summary.AlertCount), child.Summary.Version, labelText(child.Labels))
 	}
 	return g
-}
-
-// prefixed returns prefix+text, or "" if text is empty.
-func prefixed(prefix, text string) string {
-	if text == "" {
-		return ""
-	}
-	return prefix + text
 }
 
 func (a *app) clusterState(c workload.ChildCluster) string {

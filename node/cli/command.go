@@ -10,6 +10,7 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 )
 
 // command declares a command. Its first fields are those of op.Command.
@@ -145,6 +146,6 @@ func (a *app) change(do func(*client.HTTP, context.Context, string) error, outco
 		if err := do(conn, c.Context, arg[0]); err != nil {
 			return err
 		}
-		return a.printLine(done{outcome}, line, plain(arg[0]))
+		return a.printLine(op.Outcome{Done: outcome}, line, plain(arg[0]))
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/topology"
 )
@@ -196,17 +197,10 @@ func (a *app) listContexts(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	list := []contextLine{}
+	list, g := []contextLine{}, &grid{app: a, head: []string{"CURRENT", "NAME", "SERVER", "CLUSTER"}}
 	for _, s := range cs.Contexts {
 		list = append(list, contextLine{s.Name, s.Server, s.Cluster, s.Name == cs.Current})
-	}
-	g := &grid{app: a, head: []string{"CURRENT", "NAME", "SERVER", "CLUSTER"}}
-	for _, l := range list {
-		mark := ""
-		if l.Current {
-			mark = "*"
-		}
-		g.add(mark, l.Name, l.Server, l.Cluster)
+		g.add(map[string]string{cs.Current: "*"}[s.Name], s.Name, s.Server, s.Cluster)
 	}
 	return a.printTable(list, g, "No contexts found; commands use the local daemon. Run `piccolo login` to add a context.")
 }
@@ -226,7 +220,7 @@ func (a *app) changeContexts(c *ucli.Context, did string, change func(*contexts,
 	if err := a.writeContexts(cs); err != nil {
 		return err
 	}
-	return a.printLine(done{c.Command.Name}, "%s %s.\n", did, c.Args().First())
+	return a.printLine(op.Outcome{Done: c.Command.Name}, "%s %s.\n", did, c.Args().First())
 }
 
 func (a *app) loginCommand() command {

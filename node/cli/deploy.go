@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -232,7 +231,7 @@ func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 
 func (a *app) warnings(notes []string) {
 	for _, n := range notes {
-		a.say("Warning: %s", plain(n))
+		a.say("Warning: %s", plainLines(n))
 	}
 }
 
@@ -316,14 +315,11 @@ func scaleArgs(words []string) (map[string]int, error) {
 
 // servicesCell formats the ready and desired instance counts of each service.
 func servicesCell(st workload.AppStatus) string {
-	byName := map[string]string{}
-	for _, s := range st.Services {
-		byName[s.Name] = fmt.Sprintf("%s %d/%d", s.Name, s.Good, s.Wanted)
-	}
 	var cells []string
-	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		cells = append(cells, byName[name])
+	for _, s := range st.Services {
+		cells = append(cells, fmt.Sprintf("%s %d/%d", s.Name, s.Good, s.Wanted))
 	}
+	slices.Sort(cells)
 	return strings.Join(cells, ", ")
 }
 

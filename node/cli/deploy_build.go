@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"maps"
 	"os/exec"
@@ -71,10 +72,7 @@ func builder() (string, error) {
 
 // fitsNodes returns an error if no node could run the image that b builds.
 func fitsNodes(b compose.Build, archs []string) error {
-	platform := b.Platform
-	if platform == "" {
-		platform = "linux/" + runtime.GOARCH
-	}
+	platform := cmp.Or(b.Platform, "linux/"+runtime.GOARCH)
 	_, arch, _ := strings.Cut(platform, "/")
 	arch, _, _ = strings.Cut(arch, "/")
 	archs = slices.DeleteFunc(slices.Clone(archs), func(a string) bool { return a == "" }) // not reported yet

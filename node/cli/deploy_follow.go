@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -82,7 +83,7 @@ func (f *following) change(ch feed.Change) error {
 			break
 		}
 		// A master that has just started may not list any apps yet.
-		if err := f.there(); err != nil && classify(err).Kind == api.KindNotFound {
+		if err := f.there(); notFound(err) {
 			return f.removed()
 		} else if err != nil {
 			return err
@@ -168,10 +169,7 @@ func (f *following) draw(last bool) {
 	}
 	f.drawn = time.Now()
 	g := &grid{app: f.app, head: []string{"SERVICE", "SLOT", "NODE", "STATE", "REASON"}}
-	list := make([]workload.InstanceStatus, 0, len(f.instances))
-	for _, i := range f.instances {
-		list = append(list, i)
-	}
+	list := slices.Collect(maps.Values(f.instances))
 	crowded := f.shown.rows() > 0 && len(list)+2 > f.shown.rows()
 	slices.SortFunc(list, func(a, b workload.InstanceStatus) int {
 		if crowded && !last && well(a) != well(b) { // list ready instances last, where truncation may hide them

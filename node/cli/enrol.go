@@ -55,11 +55,8 @@ type described struct {
 
 // describe parses and validates machineFlags. A port in --advertise overrides the api-port setting.
 func (a *app) describe(c *ucli.Context) (d described, err error) {
-	d.name = c.String("name")
-	if c.IsSet("name") {
-		if err := topology.ValidateName(d.name); err != nil {
-			return d, api.Invalidf("flag --name: %w", err)
-		}
+	if d.name, err = nameFlag(c, "name"); err != nil {
+		return d, err
 	}
 	labels := c.StringSlice("label")
 	if c.IsSet("site") {
@@ -75,6 +72,14 @@ func (a *app) describe(c *ucli.Context) (d described, err error) {
 		a.settings["api-port"] = fmt.Sprint(p)
 	}
 	return d, nil
+}
+
+// nameFlag returns the value of a flag that must be a valid name if it is set.
+func nameFlag(c *ucli.Context, flag string) (string, error) {
+	if err := topology.ValidateName(c.String(flag)); c.IsSet(flag) && err != nil {
+		return "", api.Invalidf("flag --%s: %w", flag, err)
+	}
+	return c.String(flag), nil
 }
 
 func parseAdvertise(s string) (netip.AddrPort, error) {
@@ -200,7 +205,7 @@ func (a *app) fileDataDir() string {
 func (a *app) bringUp(ctx context.Context, p place, nodeID string, announce func(time.Duration) error) error {
 	whenServed := func(ctx context.Context) error {
 		a.step("waiting until the node is Ready")
-		err := a.waitReady(ctx, nodeID)
+		err := a.waitReady(ctx, nodeID, readyTimeout)
 		if errors.Is(err, errGone) {
 			return err
 		}
@@ -240,11 +245,7 @@ func (a *app) startService(ctx context.Context, u service) error {
 }
 
 // waitReady waits until the local node reports that it is Ready.
-func (a *app) waitReady(ctx context.Context, nodeID string) error {
-	return a.waitReadyFor(ctx, nodeID, readyTimeout)
-}
-
-func (a *app) waitReadyFor(ctx context.Context, nodeID string, limit time.Duration) error {
+func (a *app) waitReady(ctx context.Context, nodeID string, limit time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, errNotReadyInTime)
 	defer cancel()
 	ctx, giveUp := context.WithCancelCause(ctx)
@@ -432,10 +433,9 @@ func (a *app) initCluster(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.IsSet("cluster") {
-		if err := topology.ValidateName(c.String("cluster")); err != nil {
-			return api.Invalidf("flag --cluster: %w", err)
-		}
+	cluster, err := nameFlag(c, "cluster")
+	if err != nil {
+		return err
 	}
 	p, err := a.choosePlace(c.Context, c.Bool("foreground"))
 	if err != nil {
@@ -443,14 +443,12 @@ func (a *app) initCluster(c *ucli.Context) error {
 	}
 	a.step("creating the cluster")
 	res, err := a.machine.init(c.Context, setup.InitOptions{
-		Options: a.nodeOptions(), Name: d.name, Cluster: c.String("cluster"), Advertise: d.advertise, Labels: d.labels, Waiting: a.waiting,
+		Options: a.nodeOptions(), Name: d.name, Cluster: cluster, Advertise: d.advertise, Labels: d.labels, Waiting: a.waiting,
 	})
 	if err != nil {
 		return a.nameCluster(c.Context, err)
 	}
-	for _, w := range res.Warnings {
-		a.say("Warning: %s", plainLines(w))
-	}
+	a.warnings(res.Warnings)
 	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
 		return a.print(initAnswer{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
 			fmt.Fprintf(w, "Cluster %s created. This machine is its master %s (%s).\n", res.Cluster, res.Name, res.NodeID)
@@ -518,9 +516,7 @@ func (a *app) joinCluster(c *ucli.Context) error {
 	if err != nil {
 		return a.nameCluster(c.Context, err)
 	}
-	for _, w := range res.Warnings {
-		a.say("Warning: %s", plainLines(w))
-	}
+	a.warnings(res.Warnings)
 	if res.Already {
 		return a.joinedAlready(c, p, res)
 	}
@@ -544,7 +540,7 @@ func (a *app) joinOptions(c *ucli.Context) (o setup.JoinOptions, err error) {
 		Options: a.nodeOptions(), Token: token, Role: role,
 		Name: d.name, Advertise: d.advertise, Labels: d.labels, Progress: func(step string, patient bool) {
 			if patient {
-				a.say("%s", plain(strings.ToUpper(step[:1])+step[1:]))
+				a.waiting(step)
 				return
 			}
 			a.step(step)

@@ -359,7 +359,7 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.settings = s
-	err = a.waitReadyFor(t.Context(), "n-000000000001", 300_000_000)
+	err = a.waitReady(t.Context(), "n-000000000001", 300_000_000)
 	if err == nil || classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "status is Initializing") {
 		t.Errorf("%v", err)
 	}
@@ -372,7 +372,7 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.settings = s
-	err = a.waitReadyFor(t.Context(), "n-000000000001", 300_000_000)
+	err = a.waitReady(t.Context(), "n-000000000001", 300_000_000)
 	if err == nil || classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "mode is Offline: no master answers") {
 		t.Errorf("%v", err)
 	}

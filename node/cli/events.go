@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -73,10 +74,7 @@ func listEvents(ctx context.Context, conn *client.HTTP, q *api.EventQuery) (clie
 }
 
 func (a *app) eventLine(w io.Writer, e api.Event) {
-	node := e.Node
-	if node == "" {
-		node = "cluster"
-	}
+	node := cmp.Or(e.Node, "cluster")
 	mark, message := " ", plain(e.Message)
 	if e.ClockUntrusted {
 		mark = "~"

@@ -187,10 +187,7 @@ func instances(list []workload.Container, target string) ([]workload.Container, 
 		}
 	}
 	slot := func(c workload.Container) int {
-		n, err := strconv.Atoi(c.Labels[workload.LabelSlot])
-		if err != nil {
-			return 0
-		}
+		n, _ := strconv.Atoi(c.Labels[workload.LabelSlot]) // 0 for a global service
 		return n
 	}
 	slices.SortStableFunc(out, func(a, b workload.Container) int { return slot(a) - slot(b) })

@@ -23,6 +23,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -118,7 +119,7 @@ func (a *app) removeImages(c *ucli.Context, conn *client.HTTP, args []string) er
 		}
 		a.say("Image %s (%s) removed.", plain(i.Ref), shortDigest(i.Digest))
 	}
-	return a.print(done{"removed"}, func(io.Writer) {})
+	return a.print(op.Outcome{Done: "removed"}, func(io.Writer) {})
 }
 
 // imagePlace returns the size of an image stored in the cluster, or the registry of any other image.

@@ -57,10 +57,9 @@ func (a *app) install(c *ucli.Context) error {
 	if c.IsSet("masters") && c.Int("masters") < 1 {
 		return api.Invalidf("flag --masters: must be at least 1")
 	}
-	if c.IsSet("cluster") {
-		if err := topology.ValidateName(c.String("cluster")); err != nil {
-			return api.Invalidf("flag --cluster: %w", err)
-		}
+	cluster, err := nameFlag(c, "cluster")
+	if err != nil {
+		return err
 	}
 	if a.contextsPath() == "" {
 		return api.Invalidf("cannot save the login and the recovery key: HOME is not set")
@@ -73,7 +72,7 @@ func (a *app) install(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	o.Name, o.Network, o.Masters = c.String("cluster"), c.String("network"), c.Int("masters")
+	o.Name, o.Network, o.Masters = cluster, c.String("network"), c.Int("masters")
 	o.KnowsClusters, o.KeyDir = len(known.Contexts) > 0, filepath.Dir(a.contextsPath())
 	var answer installAnswer
 	o.Login = func(ctx context.Context, cluster string, m *provision.Master) (err error) {

@@ -14,17 +14,13 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature/install/setup"
 )
 
 func yesFlag() ucli.Flag {
 	return &ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not prompt for confirmation"}
-}
-
-// done is the JSON output of a command that has no other result.
-type done struct {
-	Done string `json:"done"`
 }
 
 func (a *app) leaveCommand() command {
@@ -59,7 +55,7 @@ func (a *app) leaveCommand() command {
 			if err := a.disableService(c.Context); err != nil {
 				return err
 			}
-			return a.print(done{"left"}, func(w io.Writer) {
+			return a.print(op.Outcome{Done: "left"}, func(w io.Writer) {
 				fmt.Fprintln(w, text, "Run `piccolo join` to join a cluster again.")
 			})
 		},
@@ -79,7 +75,7 @@ func (a *app) resetCommand() command {
 			case err != nil:
 				return err
 			case !traces:
-				return a.printLine(done{"nothing"},
+				return a.printLine(op.Outcome{Done: "nothing"},
 					"No node found in %s; nothing was deleted. This machine is not in a cluster.\n", dir)
 			}
 			question := fmt.Sprintf("Everything in %s will be deleted: the node's identity and keys and, on a master, the cluster's data. Continue?", dir)
@@ -97,8 +93,7 @@ func (a *app) resetCommand() command {
 			if err := a.disableService(c.Context); err != nil {
 				return err
 			}
-			return a.printLine(done{"reset"},
-				"Deleted the node in %s. This machine is no longer in a cluster.\n", dir)
+			return a.printLine(op.Outcome{Done: "reset"}, "Deleted the node in %s. This machine is no longer in a cluster.\n", dir)
 		},
 	}
 }

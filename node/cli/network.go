@@ -115,11 +115,7 @@ func (a *app) networkService(w io.Writer, v api.NetworkService) {
 	}
 	g := &grid{app: a, head: []string{"  INSTANCE", "NODE", "ADDRESS", "SERVING", "REASON"}}
 	for _, e := range v.Endpoints {
-		answers := "yes"
-		if !e.Answers {
-			answers = "no"
-		}
-		g.add("  "+e.Instance, e.NodeName, e.Address, answers, e.Reason)
+		g.add("  "+e.Instance, e.NodeName, e.Address, yesNo(e.Answers), e.Reason)
 	}
 	g.write(w)
 }

@@ -197,8 +197,7 @@ func (a *app) renameNode(c *ucli.Context, conn *client.HTTP, arg []string) error
 	if err != nil {
 		return err
 	}
-	return a.printLine(n,
-		"Node %s renamed to %s.\n", plain(before.Value.Name), plain(n.Name))
+	return a.printLine(n, "Node %s renamed to %s.\n", plain(before.Value.Name), plain(n.Name))
 }
 
 func (a *app) setLogLevel(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -295,14 +294,13 @@ func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
 
 // reachedWord formats whether the queried node can reach n while it is offline.
 func reachedWord(n topology.Node) string {
-	switch {
-	case n.Reached == nil:
+	if n.Reached == nil {
 		return "-"
-	case *n.Reached:
-		return "yes"
 	}
-	return "no"
+	return yesNo(*n.Reached)
 }
+
+func yesNo(b bool) string { return map[bool]string{true: "yes", false: "no"}[b] }
 
 func planWord(n topology.Node) string {
 	if n.AppliedRevision == 0 {

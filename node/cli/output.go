@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -66,12 +67,7 @@ const formatDot = "dot"
 func (a *app) wide() bool { return a.format() == "wide" }
 
 // format returns the output format, or "table" until the settings are resolved.
-func (a *app) format() string {
-	if f := a.settings["output"]; f != "" {
-		return f
-	}
-	return "table"
-}
+func (a *app) format() string { return cmp.Or(a.settings["output"], "table") }
 
 // print writes a result to stdout: value for JSON and YAML output, otherwise the text that page writes.
 func (a *app) print(value any, page func(io.Writer)) error {
@@ -322,9 +318,4 @@ func age(t, now time.Time) string {
 	return span(max(now.Sub(t), 0))
 }
 
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func orDash(s string) string { return cmp.Or(s, "-") }

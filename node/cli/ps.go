@@ -69,18 +69,9 @@ func ofApp(list []workload.Container, want string) []workload.Container {
 
 // alive returns the containers that have a process or that need the user's intervention to run.
 func alive(list []workload.Container) []workload.Container {
-	out := []workload.Container{}
-	for _, c := range list {
-		switch c.State {
-		case "running", "paused", "stopping", "restarting":
-			out = append(out, c)
-		default:
-			if c.Reason != "" { // should be running, but needs the user's intervention
-				out = append(out, c)
-			}
-		}
-	}
-	return out
+	return slices.DeleteFunc(append([]workload.Container{}, list...), func(c workload.Container) bool {
+		return c.Reason == "" && !slices.Contains([]string{"running", "paused", "stopping", "restarting"}, c.State)
+	})
 }
 
 func (a *app) containerTable(list []workload.Container, stats bool) *grid {

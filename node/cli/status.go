@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -233,25 +234,9 @@ func statusColour(s string) colour {
 }
 
 func modeColour(mode string) colour {
-	switch mode {
-	case modeOnline:
-		return green
-	case modeOffline, modeRemoved:
-		return red
-	}
-	return yellow
+	return cmp.Or(map[string]colour{modeOnline: green, modeOffline: red, modeRemoved: red}[mode], yellow)
 }
 
 func severityColour(s string) colour {
-	switch s {
-	case "ok":
-		return green
-	case "error":
-		return red
-	case "warning":
-		return yellow
-	case "skipped":
-		return faint
-	}
-	return noColour
+	return map[string]colour{"ok": green, "error": red, "warning": yellow, "skipped": faint}[s]
 }

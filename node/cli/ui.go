@@ -37,7 +37,7 @@ func (a *app) uiCommand() command {
 				return api.Invalidf("flag --port: invalid port %d: the maximum is 65535", c.Uint("port"))
 			}
 			var session api.ConsoleSession
-			if _, err := conn.Do(c.Context, http.MethodGet, console.SessionPath, nil, &session); err != nil && classify(err).Kind == api.KindNotFound {
+			if _, err := conn.Do(c.Context, http.MethodGet, console.SessionPath, nil, &session); notFound(err) {
 				return api.NotFoundf("the piccolo version on this cluster has no web console").WithHint("run `piccolo upgrade` to install a newer version")
 			} else if err != nil {
 				return err

@@ -119,7 +119,7 @@ func (a *app) startUpgrade(c *ucli.Context, conn *client.HTTP, args []string) er
 		return a.followUpgrade(c, conn, running)
 	}
 	u, err := conn.StartUpgrade(c.Context, request, true)
-	if err != nil && classify(err).Kind == api.KindNotFound {
+	if notFound(err) {
 		return api.Conflictf("piccolo on this master is too old to upgrade itself").WithHint("run `piccolo upgrade ssh USER@BOARD…` once to upgrade such nodes")
 	} else if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/host/unit"
@@ -142,7 +143,7 @@ func (a *app) awaitTrial(ctx context.Context) error {
 		case err != nil:
 			return err
 		case t.Phase == upgrade.Passed:
-			return a.printLine(done{"upgraded"}, "This node now runs %s.\n", plain(t.Version))
+			return a.printLine(op.Outcome{Done: "upgraded"}, "This node now runs %s.\n", plain(t.Version))
 		case t.Phase == upgrade.Reverted:
 			return &api.Error{
 				Kind: api.KindInternal, Message: fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version), Hint: "run `journalctl --namespace +piccolo -u piccolo` to see the log",

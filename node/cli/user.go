@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -82,10 +83,7 @@ func rightsCells(r auth.Rights) (role, apps string) {
 	if role, apps = string(r.Role), strings.Join(r.Apps, ", "); r.Exec {
 		role += " with exec"
 	}
-	if apps == "" {
-		apps = "all"
-	}
-	return role, apps
+	return role, cmp.Or(apps, "all")
 }
 
 func (a *app) addUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
