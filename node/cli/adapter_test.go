@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -59,7 +58,6 @@ func petCommands() []op.Command {
 func servePets(b *bench) {
 	f, mux := b.daemon, http.NewServeMux()
 	pets := []pet{{Owner: "ev\x1bil", Fed: f.past(3 * time.Hour), Food: []string{"a", "b"}, Labels: map[string]string{"y": "2", "x": "1"}}}
-	mux.Handle("/", f.handler())
 	mux.HandleFunc("GET /api/v1/pets", func(w http.ResponseWriter, _ *http.Request) { f.write(w, 200, "application/json", pets) })
 	mux.HandleFunc("GET /clusters/barn/api/v1/pets", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Get("stale") == "" {
@@ -79,11 +77,7 @@ func servePets(b *bench) {
 			f.refuse(w, api.NotFoundf("pet not found"))
 		}
 	})
-	stop, err := serveAt(filepath.Join(b.dir, "run", "piccolo.sock"), mux)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	b.t.Cleanup(stop)
+	b.serveWith(mux)
 }
 
 // TestFeatureCommands checks that a command declared as data behaves like a hand-written one.

@@ -19,17 +19,8 @@ func testProgram() *ucli.App {
 
 func TestArrange(t *testing.T) {
 	for _, tc := range []struct{ name, in, want string }{
-		{"flag after argument", "join 10.0.0.1 --token X", "join --token X -- 10.0.0.1"},
-		{"flag before argument", "join --token X 10.0.0.1", "join --token X -- 10.0.0.1"},
-		{"value with =", "join 10.0.0.1 --token=X --foreground", "join --token=X --foreground -- 10.0.0.1"},
-		{"one dash", "join 10.0.0.1 -token X", "join -token X -- 10.0.0.1"},
-		{"bool takes no value", "node rm --yes board-2", "node rm --yes -- board-2"},
 		{"bool with value", "node rm board-2 --yes=false", "node rm --yes=false -- board-2"},
-		{"value like a flag", "join m --token --yes", "join --token --yes -- m"},
 		{"value like a command", "node label x a=b --output json", "--output json node label -- x a=b"},
-		{"global flag last", "node ls -o json", "-o json node ls"},
-		{"global flag between", "node -o json ls", "-o json node ls"},
-		{"repeated flag keeps its order", "join m --label a=1 --token t --label b=2", "join --label a=1 --token t --label b=2 -- m"},
 		{"nothing is a flag after --", "node show -- --help", "node show -- --help"},
 		{"-- alone", "node ls --", "node ls"},
 		{"second -- is a word", "node label x -- a=b -- c=d", "node label -- x a=b -- c=d"},

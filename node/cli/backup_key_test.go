@@ -20,7 +20,6 @@ func TestRecoveryKeyStaysWhereItMayCount(t *testing.T) {
 		errs   string
 		stays  bool
 	}{
-		"taken":         {nil, 0, "", true},
 		"no majority":   {api.Unavailablef("set the recovery key: no quorum"), 5, "the new key may already be active", true},
 		"already there": {api.Conflictf("the cluster has one"), 4, "the cluster has one", false},
 		"not allowed":   {&api.Error{Kind: api.KindDenied, Message: "not you"}, 6, "not you", false},

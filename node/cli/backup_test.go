@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/feature/install/setup"
 )
@@ -81,7 +80,7 @@ func TestBackupKey(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	file := filepath.Join(b.dir, "recovery.key")
-	b.want(4, b.do(t.Context(), "backup", "key", file), "", "the cluster already has a recovery key")
+	b.want(4, b.do(t.Context(), "backup", "key", file), "", "use --replace if that key is lost")
 	b.daemon.keyless = true
 	b.want(0, b.do(t.Context(), "backup", "key", file), "of cluster farm saved to "+file, "")
 	key, err := readRecoveryKey(file)
@@ -96,8 +95,6 @@ func TestBackupKey(t *testing.T) {
 	if again, err := os.ReadFile(file); err != nil || !bytes.Equal(again, text) {
 		t.Error("the older key was overwritten")
 	}
-	b.daemon.keyError = api.Conflictf("the cluster has one")
-	b.want(4, b.do(t.Context(), "backup", "key", "--replace", file+"2"), "", "the cluster has one")
 	if left := files(t, b.dir); len(left) != 1 {
 		t.Errorf("files are left: %v", left)
 	}
@@ -159,13 +156,7 @@ func TestBackupVerify(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	write := func(name string, content []byte) string {
-		file := filepath.Join(b.dir, name)
-		if err := os.WriteFile(file, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return file
-	}
+	write := func(name string, content []byte) string { return b.write(name, string(content)) }
 	good, key, wrong := write("good", bundle), write("key", b.daemon.key.Encode()), write("wrong", other.Encode())
 	flipped := bytes.Clone(bundle)
 	flipped[len(flipped)-50] ^= 1

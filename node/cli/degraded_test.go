@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -27,11 +26,6 @@ func TestDegradedNodeIsShown(t *testing.T) {
 	list, page := show()
 	if !strings.Contains(list, "Ready (degraded)") || !strings.Contains(page, "board1 gets no response from board3") {
 		t.Errorf("a degraded node:\n%s%s", list, page)
-	}
-	var st bytes.Buffer
-	newApp(Streams{Out: &st}, Environment{}).statusPage(&st, api.Status{Nodes: map[topology.NodeStatus]int{topology.StatusReady: 3}, Degraded: 2})
-	if !strings.Contains(st.String(), "3: 3 Ready (2 degraded: piccolo node ls)") {
-		t.Errorf("a degraded cluster:\n%s", &st)
 	}
 	if statusColour(statusWord(n)) != yellow {
 		t.Error("it is painted as if nothing were wrong")

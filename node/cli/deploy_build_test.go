@@ -35,18 +35,13 @@ func TestDeployBuilds(t *testing.T) {
 	c := resttest.New(t, true)
 	_, socket, _ := c.Serve(t, nil)
 	asked := podmanScript(t, imageFile(t))
-	dir := t.TempDir()
-	for name, text := range map[string]string{
-		"compose.yaml":   "name: shop\nservices: {web: {build: {context: src, args: {SECRET: b c, HOME: /x, a-b: d}, target: last}, platform: linux/arm64}, db: {image: 'app:1', platform: linux/arm64}}\n",
-		"src/Dockerfile": "FROM scratch\n",
-	} {
-		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	b := newBench(t)
+	dir := b.dir
+	b.write("src/Dockerfile", "FROM scratch\n")
+	b.write("compose.yaml", `name: shop
+services:
+  web: {build: {context: src, args: {SECRET: b c, HOME: /x, a-b: d}, target: last}, platform: linux/arm64}
+  db: {image: 'app:1', platform: linux/arm64}`)
 	var out, talk bytes.Buffer
 	code := Run(t.Context(), []string{"piccolo", "--server", "unix://" + socket, "deploy", "--push", "--detach", "--project-directory", dir, "-f", filepath.Join(dir, "compose.yaml")},
 		Streams{In: strings.NewReader(""), Out: &out, Err: &talk}, Environment{Lookup: from(map[string]string{"DOCKER_HOST": "unix://" + dir + "/none.sock"})})

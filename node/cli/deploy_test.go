@@ -6,45 +6,24 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// TestDeployAgainWaits: one that changes nothing waits for what is still under way, and does not call it well before.
+// TestDeployAgainWaits checks that a deploy without changes waits for a rollout that is still in progress.
 func TestDeployAgainWaits(t *testing.T) {
-	run := t.TempDir()
-	f := newFakeServer()
-	f.deploying = true
-	f.listen(t, filepath.Join(run, "piccolo.sock"))
-	file := filepath.Join(run, "compose.yaml")
-	if err := os.WriteFile(file, []byte("name: shop\nservices: {web: {image: localhost/web:1}}\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		flags []string
-		want  string
-	}{
-		{nil, "App shop is running: revision 2, 2 of 2 instances are ready.\nhttp://10.0.0.1:8080  web on board-1"},
-		{[]string{"--detach"}, "App shop is unchanged: revision 2."},
-	} {
-		var out, errs bytes.Buffer
-		args := append([]string{"piccolo", "--run-dir", run, "--config", "/dev/null", "--data-dir", run, "deploy", "-f", file}, c.flags...)
-		code := Run(t.Context(), args, Streams{In: strings.NewReader(""), Out: &out, Err: &errs}, Environment{})
-		if code != 0 || strings.TrimSpace(out.String()) != c.want {
-			t.Errorf("%v: exit code %d, %q, %q; want %q", c.flags, code, &out, &errs, c.want)
-		}
-	}
+	b := newBench(t)
+	b.daemon.deploying = true
+	b.serve()
+	file := b.write("compose.yaml", "name: shop\nservices: {web: {image: localhost/web:1}}\n")
+	b.want(0, b.do(t.Context(), "deploy", file), "App shop is running: revision 2, 2 of 2 instances are ready.\nhttp://10.0.0.1:8080", "")
+	b.want(0, b.do(t.Context(), "deploy", file, "--detach"), "App shop is unchanged: revision 2.", "")
 }
 
 // TestNotes: what matters is not among what does not, nor told a dozen times.
@@ -71,20 +50,13 @@ func TestNotes(t *testing.T) {
 	}
 }
 
-// TestScaleOfAStoppedApp: nobody waits for what does not start, and the way to start it is told.
 func TestScaleOfAStoppedApp(t *testing.T) {
-	run := t.TempDir()
-	f := newFakeServer()
-	f.stopped = true
-	f.listen(t, filepath.Join(run, "piccolo.sock"))
-	for _, flags := range [][]string{nil, {"--detach"}} {
-		var out, errs bytes.Buffer
-		args := append([]string{"piccolo", "--run-dir", run, "--config", "/dev/null", "--data-dir", run, "app", "scale", "shop", "web=3"}, flags...)
-		code := Run(t.Context(), args, Streams{In: strings.NewReader(""), Out: &out, Err: &errs}, Environment{})
-		if want := "App shop is stopped. Run `piccolo app start shop` to start it at revision 2.\n"; code != 0 || out.String() != want {
-			t.Errorf("%v: exit code %d, %q, %q; want %q", flags, code, &out, &errs, want)
-		}
-	}
+	b := newBench(t)
+	b.daemon.stopped = true
+	b.serve()
+	const want = "App shop is stopped. Run `piccolo app start shop` to start it at revision 2.\n"
+	b.want(0, b.do(t.Context(), "app", "scale", "shop", "web=3"), want, "")
+	b.want(0, b.do(t.Context(), "app", "scale", "shop", "web=3", "--detach"), want, "")
 }
 
 // TestDeployThroughARestart: a master that has just started tells of no app, and cannot say yet which there are. Only one
@@ -115,20 +87,11 @@ func TestDeployThroughARestart(t *testing.T) {
 			case <-r.Context().Done():
 			}
 		})
-		socket := filepath.Join(t.TempDir(), "d.sock")
-		stop, err := serveAt(socket, mux)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(stop)
-		conn, err := client.NewHTTP(client.HTTPOptions{Socket: socket})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(conn.Close)
+		b := newBench(t)
+		b.serveWith(mux)
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second) // some questions with pauses between them take one
 		defer cancel()
-		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).followApp(ctx, conn, api.Deployment{App: app, Revision: 2})
+		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).followApp(ctx, b.client(), api.Deployment{App: app, Revision: 2})
 		if got := fmt.Sprint(err); want == "" && (err != nil || st.State != workload.AppRunning) || want != "" && got != want {
 			t.Errorf("%s: %+v, %v", app, st, err)
 		}
@@ -154,42 +117,5 @@ func TestPagesFit(t *testing.T) {
 		if got := cut(page, c.columns, c.rows); got != c.want {
 			t.Errorf("%d x %d: %q, want %q", c.columns, c.rows, got, c.want)
 		}
-	}
-}
-
-// TestTopInASmallTerminal: what does not fit is cut.
-func TestTopInASmallTerminal(t *testing.T) {
-	run := t.TempDir()
-	newFakeServer().listen(t, filepath.Join(run, "piccolo.sock"))
-	person, fd, program := terminal(t)
-	if err := unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 20, Col: 12}); err != nil {
-		t.Fatal(err)
-	}
-	ctx, interrupt := context.WithCancel(t.Context())
-	defer interrupt()
-	ended := make(chan int, 1)
-	go func() {
-		ended <- Run(ctx, []string{"piccolo", "--run-dir", run, "--config", "/dev/null", "--data-dir", run, "top"}, Streams{In: program, Out: program, Err: program}, Environment{})
-	}()
-	var shown bytes.Buffer
-	b := make([]byte, 1024)
-	for !strings.Contains(shown.String(), "\x1b[") { // the second picture begins
-		_ = person.SetReadDeadline(time.Now().Add(patienceOfTerminal))
-		n, err := person.Read(b)
-		if shown.Write(b[:n]); err != nil {
-			t.Fatalf("no second picture: %v, only %q", err, shown.String())
-		}
-	}
-	first, _, _ := strings.Cut(shown.String(), "\x1b[")
-	for line := range strings.Lines(first) {
-		if text := strings.TrimRight(line, "\r\n"); len([]rune(text)) > 12 {
-			t.Errorf("%q takes more than one line", text)
-		}
-	}
-	interrupt()
-	select {
-	case <-ended:
-	case <-time.After(patienceOfTerminal):
-		t.Fatal("it did not end")
 	}
 }

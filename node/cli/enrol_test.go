@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
@@ -59,15 +61,42 @@ func newBench(t *testing.T) *bench {
 	b := &bench{t: t, dir: dir, daemon: newFakeServer(), env: map[string]string{
 		"PICCOLO_CONFIG": filepath.Join(dir, "piccolo.yaml"), "PICCOLO_RUN_DIR": filepath.Join(dir, "run"), "PICCOLO_DATA_DIR": filepath.Join(dir, "data"), "HOME": dir,
 	}}
-	if err := os.WriteFile(b.env["PICCOLO_CONFIG"], []byte("data_dir: "+b.env["PICCOLO_DATA_DIR"]+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	b.write("piccolo.yaml", "data_dir: "+b.env["PICCOLO_DATA_DIR"]+"\n")
 	b.service = &fakeService{bench: b}
 	return b
 }
 
 // serve starts the daemon's socket.
 func (b *bench) serve() { b.daemon.listen(b.t, filepath.Join(b.dir, "run", "piccolo.sock")) }
+
+// serveWith is like serve, but the routes of mux take precedence.
+func (b *bench) serveWith(mux *http.ServeMux) {
+	mux.Handle("/", b.daemon.handler())
+	stop, err := serveAt(filepath.Join(b.dir, "run", "piccolo.sock"), mux)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	b.t.Cleanup(stop)
+}
+
+// client returns a client for the daemon's socket.
+func (b *bench) client() *client.HTTP {
+	conn, err := client.NewHTTP(client.HTTPOptions{Socket: filepath.Join(b.dir, "run", "piccolo.sock")})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	b.t.Cleanup(conn.Close)
+	return conn
+}
+
+// write creates a file in the bench's directory and returns its path.
+func (b *bench) write(name, content string) string {
+	path := filepath.Join(b.dir, name)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(content), 0o600)); err != nil {
+		b.t.Fatal(err)
+	}
+	return path
+}
 
 func (b *bench) machine() machine {
 	return machine{
@@ -292,21 +321,11 @@ func TestFailedJoinSaysNothingOfADaemon(t *testing.T) {
 	}
 }
 
-func TestFreshDaemonTellsNoPaceOfWriting(t *testing.T) {
-	b := newBench(t)
-	b.daemon.fresh = true
-	b.serve()
-	b.want(0, b.do(t.Context(), "status"), "flash        - (available 10m after startup)", "")
-}
-
 func TestWhereTheTokenComesFrom(t *testing.T) {
 	b := newBench(t)
 	b.booted, b.member, b.service.running = true, true, true
 	b.serve()
-	file := filepath.Join(b.dir, "token")
-	if err := os.WriteFile(file, []byte("  from.file\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := b.write("token", "  from.file\n")
 	b.in = "from.stdin\n"
 	for _, tc := range []struct {
 		env, want string

@@ -27,7 +27,6 @@ type run struct {
 func restarting(t *testing.T, runs ...run) (server string) {
 	b := newBench(t)
 	mux := http.NewServeMux()
-	mux.Handle("/", b.daemon.handler())
 	var began atomic.Int64
 	mux.HandleFunc("GET /api/v1/events", func(w http.ResponseWriter, _ *http.Request) {
 		b.daemon.write(w, http.StatusOK, "application/json", append([]api.Event{}, runs[max(began.Load(), 1)-1].list...))
@@ -44,13 +43,8 @@ func restarting(t *testing.T, runs ...run) (server string) {
 			<-r.Context().Done()
 		}
 	})
-	socket := filepath.Join(b.dir, "restarting.sock")
-	stop, err := serveAt(socket, mux)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(stop)
-	return "unix://" + socket
+	b.serveWith(mux)
+	return "unix://" + filepath.Join(b.dir, "run", "piccolo.sock")
 }
 
 // quietLog has nothing of what is asked for, until board-2 tells something while it is

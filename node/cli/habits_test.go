@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -42,7 +43,7 @@ func TestHabitsLeadToCommands(t *testing.T) {
 	t.Parallel()
 	for typed, hint := range habits() {
 		words := strings.Fields(typed)
-		if _, err := arrange(testProgram(), append([]string{"piccolo"}, words...)); err == nil {
+		if _, err := arrange(testProgram(), slices.Concat([]string{"piccolo"}, words, []string{"-x", "shop"})); err == nil {
 			t.Errorf("%s is a command: nobody is told %q", typed, hint)
 		} else if !strings.Contains(err.Error(), hint) {
 			t.Errorf("%s: %v, want %s", typed, err, hint)
@@ -51,19 +52,6 @@ func TestHabitsLeadToCommands(t *testing.T) {
 			if _, err := arrange(testProgram(), line); err != nil {
 				t.Errorf("%s leads to %s: %v", typed, strings.Join(line, " "), err)
 			}
-		}
-	}
-}
-
-func TestHabits(t *testing.T) {
-	t.Parallel()
-	for typed, want := range map[string]string{
-		"get nodes": "piccolo node ls", "get pods -A": "piccolo ps", "apply -f shop.yaml": "piccolo deploy -f", "stack deploy -c shop.yaml shop": "piccolo deploy -f",
-		"service ls": "piccolo app ls", "node drain board2": "piccolo node maintenance", "cordon board2": "piccolo node maintenance", "push web:1": "piccolo image push",
-		"pull web:1": "--pull always", "images": "piccolo image ls", "server": "piccolo init", "agent --token x": "piccolo join",
-	} {
-		if _, err := arrange(testProgram(), append([]string{"piccolo"}, strings.Fields(typed)...)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %s", typed, err, want)
 		}
 	}
 }
@@ -107,27 +95,62 @@ func TestNoGuessDestroys(t *testing.T) {
 	look([]string{"piccolo"}, testProgram().Commands)
 }
 
-// TestCommandsPage: every command line of docs/commands.md is one.
+// TestCommandsPage checks that docs/commands.md lists every command, and that its command lines parse.
 func TestCommandsPage(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/commands.md")
+	const file = "../../docs/commands.md"
+	old, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	lines := commandsIn(string(page))
-	if len(lines) < 50 {
-		t.Fatalf("only %d command lines were found", len(lines))
+	table := "| Command | Purpose |\n|---|---|\n"
+	var list func(path string, commands []*ucli.Command)
+	list = func(path string, commands []*ucli.Command) {
+		for _, c := range commands {
+			if c.Action != nil && !c.Hidden && c.Category == "" {
+				line := strings.ReplaceAll(strings.TrimSpace(path+c.Name+" "+c.ArgsUsage), "|", `\|`)
+				table += "| `" + line + "` | " + strings.ToUpper(c.Usage[:1]) + c.Usage[1:] + " |\n"
+			}
+			list(path+c.Name+" ", c.Subcommands)
+		}
 	}
-	for _, line := range lines {
+	list("", testProgram().Commands)
+	head, rest, _ := strings.Cut(string(old), "-update -->\n")
+	page := head + "-update -->\n\n" + table + "\n" + rest[max(strings.Index(rest, "<!-- End"), 0):]
+	if *update {
+		if err := os.WriteFile(file, []byte(page), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if page != string(old) {
+		t.Error("docs/commands.md is out of date; run: go test ./node/cli -run TestCommandsPage -update")
+	}
+	for _, line := range commandsIn(page) {
 		if _, err := arrange(testProgram(), line); err != nil {
 			t.Errorf("%s: %v", strings.Join(line, " "), err)
 		}
 	}
-	for _, c := range testProgram().Commands {
-		if !c.Hidden && !regexp.MustCompile("piccolo "+c.Name+`\b`).Match(page) {
-			t.Errorf("docs/commands.md does not have `piccolo %s`", c.Name)
+}
+
+// TestExamples checks that every command has help and that its examples parse.
+func TestExamples(t *testing.T) {
+	t.Parallel()
+	program, example := testProgram(), regexp.MustCompile(`(?m)(?:^|[ (])(piccolo [^|<>&#)\n]+)`)
+	var check func(commands []*ucli.Command)
+	check = func(commands []*ucli.Command) {
+		for _, c := range commands {
+			_, examples, _ := strings.Cut(c.Description, "Examples:")
+			if c.Usage == "" || !strings.Contains(examples, " "+c.Name) {
+				t.Errorf("%s has no usage or no example: %q", c.Name, c.Description)
+			}
+			for _, line := range example.FindAllStringSubmatch(examples, -1) {
+				if _, err := arrange(program, strings.Fields(line[1])); err != nil {
+					t.Errorf("%s: %v", line[1], err)
+				}
+			}
+			check(c.Subcommands)
 		}
 	}
+	check(program.Commands)
 }
 
 // TestServiceNames: a service that only one app has needs no app's name, and none is guessed where a command deletes.

@@ -1,19 +1,13 @@
 package cli
 
 import (
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"io"
 	"net/http"
-	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/workload"
@@ -22,12 +16,10 @@ import (
 // TestPushGoesOnAtAnotherMaster: what the first one took is sent again where the other
 // one lacks it.
 func TestPushGoesOnAtAnotherMaster(t *testing.T) {
-	blob := archive.Blob{Blob: workload.Blob{Digest: resttest.Blob, Size: int64(len(resttest.BlobContent))}, Path: filepath.Join(t.TempDir(), "blob")}
-	if err := os.WriteFile(blob.Path, []byte(resttest.BlobContent), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	b := newBench(t)
+	blob := b.blob()
 	here, sent, asked := false, 0, 0
-	f, mux := newFakeServer(), http.NewServeMux()
+	f, mux := b.daemon, http.NewServeMux()
 	upload := func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(api.BlobUpload{Digest: blob.Digest, Complete: here})
 	}
@@ -46,17 +38,15 @@ func TestPushGoesOnAtAnotherMaster(t *testing.T) {
 		}
 		_ = json.NewEncoder(w).Encode(api.ImageStatus{})
 	})
-	s := httptest.NewTLSServer(mux)
-	defer s.Close()
-	roots := x509.NewCertPool()
-	roots.AddCert(s.Certificate())
-	conn, err := client.NewHTTP(client.HTTPOptions{Server: s.URL, TLS: &tls.Config{RootCAs: roots, ServerName: "example.com"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	p := &pusher{a: newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}), conn: conn, pause: time.Millisecond, detach: true}
+	b.serveWith(mux)
+	p := &pusher{a: newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}), conn: b.client(), pause: time.Millisecond, detach: true}
 	if _, err := p.send(t.Context(), "app:1", archive.Image{Digest: blob.Digest, Blobs: []archive.Blob{blob}}); err != nil || sent != 2 || asked != 2 {
 		t.Errorf("sent %d times, asked for the name %d times: %v", sent, asked, err)
+	}
+}
+
+func (b *bench) blob() archive.Blob {
+	return archive.Blob{
+		Blob: workload.Blob{Digest: resttest.Blob, Size: int64(len(resttest.BlobContent))}, Path: b.write("blob", resttest.BlobContent),
 	}
 }

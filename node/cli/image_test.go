@@ -3,8 +3,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"io"
 	"net"
@@ -22,10 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/rest/resttest"
-	"piccolo.io/piccolo/node/feature/images/archive"
-	"piccolo.io/piccolo/node/workload"
 )
 
 // imageFile is what `docker save app:1` would write.
@@ -186,10 +181,7 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 // TestSlowCard: a blob that has come as a whole is waited for while the master
 // compares it, and one that the master does not go on with is given up.
 func TestSlowCard(t *testing.T) {
-	blob := archive.Blob{Blob: workload.Blob{Digest: resttest.Blob, Size: int64(len(resttest.BlobContent))}, Path: filepath.Join(t.TempDir(), "blob")}
-	if err := os.WriteFile(blob.Path, []byte(resttest.BlobContent), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	blob := newBench(t).blob()
 	for name, x := range map[string]struct {
 		here int64         // bytes that the master has
 		each time.Duration // passes between two looks at the clock
@@ -205,24 +197,16 @@ func TestSlowCard(t *testing.T) {
 			mux.HandleFunc("GET /api/v1/blobs/{digest}/upload", func(w http.ResponseWriter, _ *http.Request) {
 				_ = json.NewEncoder(w).Encode(api.BlobUpload{Digest: blob.Digest, Offset: x.here, Complete: tries == 2*sendTries})
 			})
-			f := newFakeServer()
+			b := newBench(t)
 			mux.HandleFunc("PATCH /api/v1/blobs/{digest}", func(w http.ResponseWriter, _ *http.Request) {
 				tries++
-				f.refuse(w, api.Conflictf("the same blob is being received already"))
+				b.daemon.refuse(w, api.Conflictf("the same blob is being received already"))
 			})
-			s := httptest.NewTLSServer(mux)
-			defer s.Close()
-			roots := x509.NewCertPool()
-			roots.AddCert(s.Certificate())
-			conn, err := client.NewHTTP(client.HTTPOptions{Server: s.URL, TLS: &tls.Config{RootCAs: roots, ServerName: "example.com"}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
+			b.serveWith(mux)
 			a, now := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}), time.Now()
 			a.now = func() time.Time { now = now.Add(x.each); return now }
-			p := &pusher{a: a, conn: conn, pause: time.Millisecond}
-			_, err = p.sendBlob(t.Context(), blob, &progress{a: a, w: io.Discard, now: a.now})
+			p := &pusher{a: a, conn: b.client(), pause: time.Millisecond}
+			_, err := p.sendBlob(t.Context(), blob, &progress{a: a, w: io.Discard, now: a.now})
 			if tries != x.want || (err == nil) != (x.want > sendTries) {
 				t.Errorf("after %d tries, want %d: %v", tries, x.want, err)
 			}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
+	"io"
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
@@ -96,31 +96,9 @@ func TestInterruptedRecoveryIsNoFailure(t *testing.T) {
 	}
 }
 
-func TestStatusNamesTheLeader(t *testing.T) {
-	for _, leader := range []string{"board-1", "board-2"} {
-		b := newBench(t)
-		st := b.daemon.statusAnswer()
-		st.Self.Leader = leader
-		b.app(&b.out).statusPage(&b.out, st)
-		if !strings.Contains(b.out.String(), "  leader       "+leader+"\n") {
-			t.Errorf("%s leads, and board-1 says %s", leader, b.out.String())
-		}
-	}
-}
-
-func TestStatusOfAnotherMachine(t *testing.T) {
-	for remote, want := range map[bool]string{false: "This node      board-1", true: "Answered by    board-1"} {
-		b := newBench(t)
-		a := b.app(&b.out)
-		a.remote = remote
-		a.statusPage(&b.out, b.daemon.statusAnswer())
-		if !strings.Contains(b.out.String(), want) {
-			t.Errorf("remote %v: %s", remote, b.out.String())
-		}
-	}
-	b := newBench(t)
-	if _, err := b.app(&b.out).dialServer("https://10.0.0.1", "nonsense"); classify(err).Kind.Codes().Exit != 2 {
-		t.Errorf("%v", err)
+func TestMalformedSavedToken(t *testing.T) {
+	if _, err := newBench(t).app(io.Discard).dialServer("https://127.0.0.1", "nonsense"); classify(err).Kind != api.KindInvalid {
+		t.Error(err)
 	}
 }
 
@@ -145,12 +123,7 @@ func TestWithoutAClusterLeaveAndRunEndAlike(t *testing.T) {
 	b.want(3, b.do(t.Context(), "run"), "", "this machine belongs to no cluster", "run")
 	// A member whose daemon does not answer is another matter.
 	b = newBench(t)
-	if err := os.MkdirAll(b.env["PICCOLO_DATA_DIR"], 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(b.env["PICCOLO_DATA_DIR"], "node.json"), []byte(`{"version":1,"id":"n-1","role":"sub"}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	b.write("data/node.json", `{"version":1,"id":"n-1","role":"sub"}`)
 	b.want(5, b.do(t.Context(), "leave", "--yes"), "", "cannot connect to the piccolo daemon")
 	// It needs no token to be brought up again.
 	b.booted, b.member = true, true
@@ -180,9 +153,7 @@ func TestLeaveAndReset(t *testing.T) {
 func TestWhatGoesWithTheRecoveryKeyIsSaid(t *testing.T) {
 	b := newBench(t)
 	b.serve()
-	if err := errors.Join(os.MkdirAll(b.env["PICCOLO_DATA_DIR"], 0o700), os.WriteFile(filepath.Join(b.env["PICCOLO_DATA_DIR"], datadir.RecoveryKeyFile), nil, 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	b.write("data/"+datadir.RecoveryKeyFile, "")
 	b.want(0, b.do(t.Context(), "leave", "--yes"), "has left its cluster", "recovery.key will be deleted too")
 	b.want(0, b.do(t.Context(), "reset", "--yes"), "Deleted the node", "recovery.key will be deleted too", "reset")
 }

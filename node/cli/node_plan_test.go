@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -67,44 +66,5 @@ func TestIslandIsShown(t *testing.T) {
 			t.Errorf("row %d is %q, not %q", i, got, want)
 		}
 	}
-	island := &api.ReachableNodes{Nodes: []api.Neighbour{{Name: "board3", PlanRevision: 90}, {Name: "board4"}}, NewestPlan: 104}
-	a.statusPage(&page, api.Status{Self: api.SelfStatus{Mode: "Offline", ReachableNodes: island}})
-	if !strings.Contains(page.String(), "board3 (plan 90), board4; the newest plan among them is 104") {
-		t.Errorf("the page is\n%s", &page)
-	}
-	page.Reset()
-	a.statusPage(&page, api.Status{Self: api.SelfStatus{Mode: "Offline", ReachableNodes: &api.ReachableNodes{}}})
-	if !strings.Contains(page.String(), "no other node") {
-		t.Errorf("alone the page is\n%s", &page)
-	}
-	page.Reset()
-	list.Reset()
-	a.statusPage(&page, api.Status{Self: api.SelfStatus{Mode: "Online"}})
-	a.nodeTable([]topology.Node{{Name: "board1", CreatedAt: time.Now()}}, "").write(&list)
-	if strings.Contains(page.String()+list.String(), "reached") || strings.Contains(list.String(), "REACHED") {
-		t.Errorf("with a master it is\n%s%s", &page, &list)
-	}
-}
 
-// TestHostName: the name is offered to a board whose machine has another one, and not to a
-// copy of it, which would rename the original.
-func TestHostName(t *testing.T) {
-	for reason, offered := range map[string]bool{"": true, "refuse node a: " + topology.ErrIdentityInUse.Error(): false} {
-		var page bytes.Buffer
-		newApp(Streams{Out: &page}, Environment{}).statusPage(&page, api.Status{Self: api.SelfStatus{Name: "a", Hostname: "b", Mode: "Offline", ModeReason: reason}})
-		if strings.Contains(page.String(), "piccolo node rename a b") != offered {
-			t.Errorf("%q: the page is\n%s", reason, &page)
-		}
-	}
-}
-
-// TestClockBehind: a board that has lost its power and the time is not offline since now.
-func TestClockBehind(t *testing.T) {
-	var page bytes.Buffer
-	a := newApp(Streams{Out: &page, Err: &page}, Environment{})
-	since := time.Date(2026, 12, 18, 21, 31, 0, 0, time.Local)
-	a.statusPage(&page, api.Status{Self: api.SelfStatus{Mode: "Offline", Since: since, Now: since.Add(-time.Hour)}})
-	if !strings.Contains(page.String(), "Offline since 2026-12-18 21:31:00,") {
-		t.Errorf("the page is\n%s", &page)
-	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-var update = flag.Bool("update", false, "write what the commands print into testdata/cli")
+var update = flag.Bool("update", false, "update testdata/cli and docs/commands.md")
 
 // TestScripts runs the real command line, as a process of its own, against a
 // fake daemon on a socket.

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"testing"
@@ -26,9 +27,8 @@ type fakeServer struct {
 	now time.Time
 	// stale makes it answer as a sub without a master.
 	stale bool
-	// removed makes it answer as a node that the cluster has removed, fresh as
-	// one that has just started.
-	removed, fresh bool
+	// removed makes it answer as a node that the cluster has removed.
+	removed bool
 	// other makes it another node's daemon.
 	other bool
 	// keyless: there is no recovery key; minority: no majority answers the master;
@@ -147,9 +147,6 @@ func (f *fakeServer) statusAnswer() api.Status {
 	if f.other {
 		st.Self.ID, st.Self.Name = "n-000000000009", "board-9"
 	}
-	if f.fresh {
-		st.Self.StartedAt = f.past(time.Minute)
-	}
 	return st
 }
 
@@ -169,6 +166,19 @@ func (f *fakeServer) handler() http.Handler {
 	answer("GET /api/v1/topology", func() any { return f.topology() })
 	answer("GET /api/v1/events", func() any { return f.events() })
 	answer("GET /api/v1/backups", func() any { return f.backups() })
+	rights := auth.Rights{Role: auth.RoleOperator, Apps: []string{"blog", "shop"}, Exec: true}
+	for path, value := range map[string]any{
+		"users":     []api.User{{Name: "anna", Rights: rights, HasPassword: true, CreatedAt: f.past(3 * time.Hour)}},
+		"keys":      []api.Key{{ID: "k1", Name: "ci", Rights: rights}, {ID: "k2", ExpiresAt: f.past(time.Hour), LastUsed: f.past(3 * time.Hour)}},
+		"admins":    []api.AdminToken{{ID: "t1", User: "anna", CreatedAt: f.past(3 * time.Hour)}},
+		"addresses": []workload.ClusterAddress{{Address: netip.MustParseAddr("10.0.0.50"), Holder: "b", Nodes: []string{"a", "b", "c"}}},
+		"health": workload.Health{
+			Cluster: workload.Score{Name: "farm", Score: 100},
+			Nodes:   []workload.Score{{Name: "board-2", Score: 70, Parts: []workload.ScorePart{{Points: 20, Reason: "hot"}, {Points: 10, Reason: "full"}}}},
+		},
+	} {
+		answer("GET /api/v1/"+path, func() any { return value })
+	}
 	f.backupRoutes(mux)
 	answer("GET /api/v1/alerts", func() any { return f.statusAnswer().Alerts })
 	mux.HandleFunc("POST /api/v1/alerts/{id}/ack", func(w http.ResponseWriter, r *http.Request) { // as a master of format 0

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"net/http"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -17,7 +16,6 @@ func TestRestartOfAnAppThatExists(t *testing.T) {
 	for _, sub := range []bool{false, true} {
 		b := newBench(t)
 		mux := http.NewServeMux()
-		mux.Handle("/", b.daemon.handler())
 		app := func(name string, services ...string) workload.AppStatus {
 			s := workload.AppStatus{Name: name}
 			for _, service := range services {
@@ -46,11 +44,7 @@ func TestRestartOfAnAppThatExists(t *testing.T) {
 		mux.HandleFunc("POST /api/v1/apps/web/restart", func(w http.ResponseWriter, _ *http.Request) {
 			b.daemon.refuse(w, api.NotFoundf("app web has no service db"))
 		})
-		stop, err := serveAt(filepath.Join(b.dir, "run", "piccolo.sock"), mux)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(stop)
+		b.serveWith(mux)
 		if code := b.do(t.Context(), "restart", "web", "db", "-d"); code != 3 || !strings.Contains(b.err.String(), "app web has no service db") || len(b.daemon.last) > 0 {
 			t.Errorf("on a sub %t: exit code %d, %d apps were restarted\n%s%s", sub, code, len(b.daemon.last), &b.out, &b.err)
 		}

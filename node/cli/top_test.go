@@ -8,14 +8,18 @@ import (
 	"testing"
 	"time"
 
-	ucli "github.com/urfave/cli/v2"
+	"golang.org/x/sys/unix"
 )
 
 // TestTopInATerminal: it goes on, over its last picture, until Ctrl-C.
 func TestTopInATerminal(t *testing.T) {
 	run := t.TempDir()
 	newFakeServer().listen(t, filepath.Join(run, "piccolo.sock"))
-	person, _, program := terminal(t)
+	person, fd, program := terminal(t)
+	const columns = 55 // narrower than the table
+	if err := unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 20, Col: columns}); err != nil {
+		t.Fatal(err)
+	}
 	ctx, interrupt := context.WithCancel(t.Context())
 	ended := make(chan int, 1)
 	go func() {
@@ -33,6 +37,12 @@ func TestTopInATerminal(t *testing.T) {
 	if !strings.Contains(shown.String(), over(2)) {
 		t.Errorf("the second picture is not over the first: %q", shown.String())
 	}
+	first, _, _ := strings.Cut(shown.String(), "\x1b[")
+	for line := range strings.Lines(first) {
+		if len(strings.TrimRight(line, "\r\n")) > columns {
+			t.Errorf("%q is wider than the terminal", line)
+		}
+	}
 	interrupt()
 	select {
 	case code := <-ended:
@@ -42,18 +52,4 @@ func TestTopInATerminal(t *testing.T) {
 	case <-time.After(patienceOfTerminal):
 		t.Fatal("it did not end")
 	}
-}
-
-// TestHelpHasExamples: of every command that does something.
-func TestHelpHasExamples(t *testing.T) {
-	var look func(commands []*ucli.Command)
-	look = func(commands []*ucli.Command) {
-		for _, c := range commands {
-			if !strings.Contains(c.Description, "piccolo "+c.Name) && !strings.Contains(c.Description, " "+c.Name) {
-				t.Errorf("%s: its help has no example: %q", c.Name, c.Description)
-			}
-			look(c.Subcommands)
-		}
-	}
-	look(newApp(Streams{}, Environment{}).program().Commands)
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"net/http"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 
@@ -16,7 +15,6 @@ func TestUpgradeBackDryRun(t *testing.T) {
 	b := newBench(t)
 	var older, begun atomic.Bool
 	mux := http.NewServeMux()
-	mux.Handle("/", b.daemon.handler())
 	mux.HandleFunc("POST /api/v1/upgrade/back", func(w http.ResponseWriter, r *http.Request) {
 		if older.Load() && r.URL.RawQuery != "" {
 			b.daemon.refuse(w, api.Invalidf(`unknown parameter "dry_run": nothing was changed`))
@@ -27,11 +25,7 @@ func TestUpgradeBackDryRun(t *testing.T) {
 			{Name: "board-2", Role: topology.RoleSub, From: "v2", To: "v1", Restarts: []string{"shop/db-1"}, State: workload.StepWaiting},
 		}})
 	})
-	stop, err := serveAt(filepath.Join(b.dir, "run", "piccolo.sock"), mux)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stop()
+	b.serveWith(mux)
 
 	for _, args := range [][]string{{"upgrade", "back", "--dry-run", "--detach"}, {"upgrade", "--dry-run", "back", "--detach"}} {
 		if b.want(0, b.do(t.Context(), args...), "shop/db-1", ""); begun.Load() {
