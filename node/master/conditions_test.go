@@ -15,7 +15,7 @@ func TestConditions(t *testing.T) {
 	held := func(age time.Duration, revision int64) []workload.HeldBackup {
 		return []workload.HeldBackup{{Held: workload.Held{Time: now.Add(-age), Revision: revision}}}
 	}
-	const old = "no sub holds a backup of the last two days"
+	const old = "no sub holds a backup from the last two days"
 	for name, x := range map[string]struct {
 		got  []condition
 		want string

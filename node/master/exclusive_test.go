@@ -106,7 +106,7 @@ func TestExclusiveOnAnotherBoard(t *testing.T) {
 	p := newExclusivePair(t)
 	p.silence()
 	moved := p.has.cardIn("spare", "10.0.0.9")
-	if err := moved.refused(); !errors.Is(err, topology.ErrTransition) || !strings.Contains(err.Error(), "tries again") {
+	if err := moved.refused(); !errors.Is(err, topology.ErrTransition) || !strings.Contains(err.Error(), "retries automatically") {
 		t.Errorf("with a lease that was there just now: %v", err)
 	}
 	if n := p.node(moved.id); n.MachineID != "m-"+p.has.name || p.leases.Has(moved.id) || len(p.Alerts()) > 0 {

@@ -107,7 +107,7 @@ func TestExpectedBoards(t *testing.T) {
 	if n := c.node(a.NodeID); a.Name != "kitchen" || n.Name != "kitchen" || !maps.Equal(n.Labels, map[string]string{"room": "kitchen", "card": "7"}) {
 		t.Errorf("admitted as %s: %+v", a.Name, n)
 	}
-	if _, err := register(pi); !errors.Is(err, auth.ErrDenied) || !strings.Contains(err.Error(), "joined as kitchen before") {
+	if _, err := register(pi); !errors.Is(err, auth.ErrDenied) || !strings.Contains(err.Error(), "already joined as kitchen") {
 		t.Errorf("the same board with another key: %v", err)
 	}
 	expect(kitchen, store.ErrExists)

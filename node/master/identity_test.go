@@ -36,7 +36,7 @@ func TestCertificateAloneIsNotEnough(t *testing.T) {
 	b := c.join("kitchen")
 	before := c.revision()
 	for call, err := range b.calls(b.connection) {
-		if !errors.Is(err, topology.ErrTransition) || !strings.Contains(err.Error(), "attach first") {
+		if !errors.Is(err, topology.ErrTransition) || !strings.Contains(err.Error(), "must first attach") {
 			t.Errorf("%s without a session: %v", call, err)
 		}
 	}
@@ -124,7 +124,7 @@ func TestResetOfAMaster(t *testing.T) {
 	if err := b.refused(); !errors.Is(err, topology.ErrIdentityInUse) || strings.Contains(err.Error(), "reset") {
 		t.Errorf("refused with %v", err)
 	}
-	if list := c.Alerts(); len(list) != 1 || !strings.Contains(list[0].Hint, "switch off") || strings.Contains(list[0].Hint, "reset") {
+	if list := c.Alerts(); len(list) != 1 || !strings.Contains(list[0].Hint, "turn off") || strings.Contains(list[0].Hint, "reset") {
 		t.Errorf("alerts: %+v", list)
 	}
 }

@@ -119,7 +119,7 @@ func TestBrokenLinks(t *testing.T) {
 	c.Rewired()
 	c.alerted(true)
 	for _, alert := range c.Alerts() {
-		if want := "attic gets no answer from barn; barn and main do not reach each other"; alert.NodeName != "barn" || !strings.HasPrefix(alert.Message, want) {
+		if want := "attic gets no response from barn; barn and main cannot reach each other"; alert.NodeName != "barn" || !strings.HasPrefix(alert.Message, want) {
 			t.Errorf("alert of %s: %s", alert.NodeName, alert.Message)
 		}
 	}

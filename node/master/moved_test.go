@@ -35,7 +35,7 @@ func TestMasterMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	at("10.0.0.9")
-	c.waitHeard("MasterMoved main is at 10.0.0.9:7443 now, not at 10.0.0.1 any more")
+	c.waitHeard("MasterMoved main address changed to 10.0.0.9:7443 (was 10.0.0.1)")
 	c.watchers.mu.Lock()
 	defer c.watchers.mu.Unlock()
 	if all := strings.Join(c.watchers.lines, "\n"); strings.Count(all, "10.0.0.9") != 1 {
@@ -58,7 +58,7 @@ func TestEveryMasterTells(t *testing.T) {
 	other.nodeChanged(old.ID, &now, &now)
 	other.keyringChanged(keyringKey, &meshKeyring{Step: keyringAnnounced}, &meshKeyring{})
 	other.keyringChanged(keyringKey, &meshKeyring{}, &meshKeyring{Due: true})
-	if all := strings.Join(heard.lines, "\n"); len(heard.lines) != 2 || !heard.heard("MasterMoved main is at 10.0.0.9:7443 now, not at 10.0.0.1 any more") || !heard.heard("KeysReplaced") {
+	if all := strings.Join(heard.lines, "\n"); len(heard.lines) != 2 || !heard.heard("MasterMoved main address changed to 10.0.0.9:7443 (was 10.0.0.1)") || !heard.heard("KeysReplaced") {
 		t.Errorf("it tells:\n%s", all)
 	}
 }

@@ -70,7 +70,7 @@ func TestContested(t *testing.T) {
 		return a.Value.Message
 	}
 	eventually(t, "the alert", func() string {
-		if !strings.Contains(alert(), "1 of its containers would stop, and 0 others start") {
+		if !strings.Contains(alert(), "would stop 1 of its containers and start 0") {
 			return alert()
 		}
 		return ""

@@ -145,9 +145,9 @@ func TestRegisterRefuses(t *testing.T) {
 	}{
 		"no token":         {func(r *workload.Registration) { r.Token = "" }, auth.ErrUnauthenticated, "piccolo token create"},
 		"garbage":          {func(r *workload.Registration) { r.Token = "open sesame" }, auth.ErrDenied, "join token"},
-		"truncated":        {func(r *workload.Registration) { r.Token = good[:40] }, auth.ErrDenied, "missing"},
-		"mistyped":         {func(r *workload.Registration) { r.Token = good[:len(good)-8] + "aaaaaaaa" }, auth.ErrDenied, "copy it again"},
-		"API token":        {func(r *workload.Registration) { r.Token = c.admin.Reveal() }, auth.ErrDenied, "another kind"},
+		"truncated":        {func(r *workload.Registration) { r.Token = good[:40] }, auth.ErrDenied, "incomplete"},
+		"mistyped":         {func(r *workload.Registration) { r.Token = good[:len(good)-8] + "aaaaaaaa" }, auth.ErrDenied, "mistyped"},
+		"API token":        {func(r *workload.Registration) { r.Token = c.admin.Reveal() }, auth.ErrDenied, "wrong kind"},
 		"foreign":          {func(r *workload.Registration) { r.Token = foreign.Reveal() }, auth.ErrDenied, "another cluster"},
 		"deleted":          {func(r *workload.Registration) { r.Token = deleted }, auth.ErrDenied, "deleted"},
 		"expired":          {func(r *workload.Registration) { r.Token = short }, auth.ErrTokenExpired, "valid until"},
@@ -205,7 +205,7 @@ func TestApproval(t *testing.T) {
 			t.Fatalf("before the decision: %+v", a)
 		}
 	}
-	if err := b.refused(); !errors.Is(err, topology.ErrTransition) || !strings.Contains(err.Error(), "waits for approval") {
+	if err := b.refused(); !errors.Is(err, topology.ErrTransition) || !strings.Contains(err.Error(), "awaiting approval") {
 		t.Errorf("it attached before the decision: %v", err)
 	}
 	if topo := c.Topology(); len(topo.SubNodes) != 0 {

@@ -45,8 +45,8 @@ func TestRename(t *testing.T) {
 			t.Errorf("a new board %s: %v, want %s", name, err, want)
 		}
 	}
-	register("one", "choose one with --name")
-	register("two", "choose one with --name")
+	register("one", "choose a different name with --name")
+	register("two", "choose a different name with --name")
 	must[topology.Node](t)(c.changeNode(t.Context(), two.id, func(n *topology.Node) error {
 		n.Reasons = topology.Reasons{topology.ReasonUnreachable}
 		return nil

@@ -352,7 +352,7 @@ func TestMovesHaveNames(t *testing.T) {
 		t.Errorf("with a secret that is to come: %+v, without %v, %v", with.Moves, missing, err)
 	}
 	move := placement.Move{Instance: "x", From: b.ID, To: b.ID, Why: "revision 2"}
-	if got := describeMove(c.named(move)); got != "x replaces another one on board: revision 2" {
+	if got := describeMove(c.named(move)); got != "x replaces an instance on board: revision 2" {
 		t.Errorf("%q", got)
 	}
 }

@@ -102,7 +102,7 @@ func TestTmpfsOptionsWithOlderNodes(t *testing.T) {
 		}
 		c.change(old, func(n *topology.Node) { n.Format = 0 })
 		got, notes := c.Understandable(app)
-		if len(notes) != 1 || !strings.HasPrefix(notes[0], "noexec of a tmpfs is left out") {
+		if len(notes) != 1 || !strings.HasPrefix(notes[0], "ignoring tmpfs options (noexec)") {
 			t.Errorf("the notes are %q", notes)
 		}
 		if _, _, err := c.PutApp(t.Context(), got, "admin", "deploy"); err != nil {

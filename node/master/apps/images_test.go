@@ -146,7 +146,7 @@ func TestImagePlatform(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := c.PutApp(t.Context(), appOf("shop", "amd:1"), "eve", "deploy"); !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), "amd:1 is for linux/amd64, and the nodes are arm64") {
+	if _, _, err := c.PutApp(t.Context(), appOf("shop", "amd:1"), "eve", "deploy"); !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), "amd:1 is built for linux/amd64, but the nodes are arm64") {
 		t.Errorf("%v", err)
 	}
 	for ref, want := range map[string]func([]workload.Constraint) bool{
@@ -208,7 +208,7 @@ func TestImageOfAnOperator(t *testing.T) {
 		}
 		return err
 	}
-	if err := deploy("app:1", true); err == nil || !strings.Contains(err.Error(), "operator ben has pushed its image") {
+	if err := deploy("app:1", true); err == nil || !strings.Contains(err.Error(), "operator ben pushed its image") {
 		t.Errorf("by its name: %v", err)
 	}
 	if err := errors.Join(deploy("app:1", false), deploy("app:1@"+pushed.Digest, true)); err != nil {

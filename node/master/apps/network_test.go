@@ -110,12 +110,12 @@ func TestPortsOfOthers(t *testing.T) {
 		app  workload.App
 		want string
 	}{
-		{named("shop", tcp(80)), "80/tcp belongs to a of app blog"},
-		{named("shop", []workload.PublishedPort{{HostPort: 80, ContainerPort: 80, Protocol: "tcp", OwnNode: true}}), "80/tcp belongs to a of app blog"},
-		{named("shop", tcp(81)), "81/tcp belongs to a of app old"},
-		{named("shop", tcp(7946)), "piccolo itself, on board, uses 7946/tcp"},
-		{named("shop", []workload.PublishedPort{{HostPort: 7947, ContainerPort: 80, Protocol: "udp"}}), "piccolo itself uses 7947/udp"},
-		{named("shop", tcp(82), tcp(82)), "a and b publish 82/tcp"},
+		{named("shop", tcp(80)), "80/tcp is used by service a of app blog"},
+		{named("shop", []workload.PublishedPort{{HostPort: 80, ContainerPort: 80, Protocol: "tcp", OwnNode: true}}), "80/tcp is used by service a of app blog"},
+		{named("shop", tcp(81)), "81/tcp is used by service a of app old"},
+		{named("shop", tcp(7946)), "piccolo on board uses 7946/tcp"},
+		{named("shop", []workload.PublishedPort{{HostPort: 7947, ContainerPort: 80, Protocol: "udp"}}), "piccolo uses 7947/udp"},
+		{named("shop", tcp(82), tcp(82)), "a and b both publish 82/tcp"},
 	} {
 		_, _, tried := c.TryApp(first(c.Understandable(x.app)), nil)
 		for way, err := range map[string]error{"deploy": c.deploy(x.app), "dry run": tried} {
@@ -202,8 +202,8 @@ func TestSharedNetworks(t *testing.T) {
 		note    string
 	}{
 		{"proxy", true, "network proxy is new"},
-		{"lan", true, "network lan: app old reaches this one there when it is deployed again"},
-		{"made", false, "network made was made by hand on board"},
+		{"lan", true, "network lan: redeploy app old so that it can reach this app"},
+		{"made", false, "network made was created manually on board"},
 		{"fixed", false, ""},
 	} {
 		app, notes := c.Understandable(joins("shop", x.network, external))
@@ -232,7 +232,7 @@ func TestNetworkOfAnotherApp(t *testing.T) {
 		note  string
 	}{
 		{tool, false, "network iot_default is new: no other app is on it yet"},
-		{named("iot", nil), false, "network iot_default: app tool reaches this one there when it is deployed again"},
+		{named("iot", nil), false, "network iot_default: redeploy app tool so that it can reach this app"},
 		{tool, true, ""},
 		{named("iot", nil), false, ""},
 	} {
@@ -269,13 +269,13 @@ func TestFullNetwork(t *testing.T) {
 	}
 	c.change("n-board", func(n *topology.Node) { n.Format = 1 })
 	refused(many, "59 containers", "upgrade piccolo on board")
-	refused(wide, "65 networks", "upgrade piccolo on board")
+	refused(wide, "app networks (65)", "upgrade piccolo on board")
 	c.change("n-board", func(n *topology.Node) { n.Format = topology.Format })
 	if err := errors.Join(c.deploy(wide), c.deploy(many)); err != nil {
 		t.Error(err)
 	}
 	many.Services[0].Replicas = 2*topology.MaxOverflowContainers + 1
-	refused(many, "507 containers", "add a board")
+	refused(many, "507 containers", "add a node")
 }
 
 // TestOldNodeJoinsLargeNetwork: a node of format 1 would take an overflow address for another one.

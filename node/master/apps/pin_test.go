@@ -123,7 +123,7 @@ func TestPin(t *testing.T) {
 	if err != nil || c.opts.Nodes.Wait(t.Context(), revision) != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := c.PutApp(t.Context(), appOf("new", "far:1"), "eve", "deploy"); err == nil || !strings.Contains(err.Error(), "far:1 is for linux/riscv64, and the nodes are arm64") {
+	if _, _, err := c.PutApp(t.Context(), appOf("new", "far:1"), "eve", "deploy"); err == nil || !strings.Contains(err.Error(), "far:1 is built for linux/riscv64, but the nodes are arm64") {
 		t.Errorf("another architecture: %v", err)
 	}
 }

@@ -40,9 +40,9 @@ func TestHosts(t *testing.T) {
 		want string
 	}{
 		{at(named("blog", nil), "shop.example.org"), topology.ErrHostTaken, "shop.example.org belongs to app shop"},
-		{named("blog", tcp(443)), topology.ErrPortTaken, "a of app blog publishes 443/tcp, on which every board answers for shop.example.org of app shop"},
+		{named("blog", tcp(443)), topology.ErrPortTaken, "a of app blog publishes 443/tcp, on which every node serves host shop.example.org of app shop"},
 		{at(named("blog", tcp(80)), "blog.example.org"), topology.ErrPortTaken, "a of app blog publishes 80/tcp"},
-		{alone, topology.ErrInvalid, "the networks of a join containers of one board only"},
+		{alone, topology.ErrInvalid, "the networks of a are local to one node"},
 	} {
 		_, _, tried := c.TryApp(first(c.Understandable(x.app)), nil)
 		for way, err := range map[string]error{"deploy": c.deploy(x.app), "dry run": tried} {

@@ -47,7 +47,7 @@ func TestAuditIsBounded(t *testing.T) {
 	}
 	runtest.Run(t, "the audit", a.Run)
 	runtest.Eventually(t, "the newest ones", func() string {
-		if got := resources(t, a); got != "65,66,67,68,69,70,3 that came with no change" {
+		if got := resources(t, a); got != "65,66,67,68,69,70,3 entries not tied to a change" {
 			return "they are " + got
 		}
 		return ""
@@ -150,7 +150,7 @@ func TestRefusalsInTheAudit(t *testing.T) {
 		return ""
 	})
 	got := list()
-	if got[0].Resource != "0" || got[1].Outcome != "ok" || !strings.Contains(got[2].Resource, "299 (299 refused") {
+	if got[0].Resource != "0" || got[1].Outcome != "ok" || !strings.Contains(got[2].Resource, "299 (last of 299 denied") {
 		t.Errorf("%+v", got)
 	}
 	runtest.Eventually(t, "the principal is forgotten", func() string {

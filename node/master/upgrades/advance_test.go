@@ -150,17 +150,17 @@ func TestPlanRefusals(t *testing.T) {
 func TestWaits(t *testing.T) {
 	w := newWorld("m1", "m2", "m3", "s1").start(t)
 	w.get("m3").progress = workload.UpgradeProgress{}
-	w.is(t, "", workload.UpgradeRunning, "waits for m3 to check and fetch the release")
+	w.is(t, "", workload.UpgradeRunning, "waiting for m3 to check and fetch the release")
 	w.say("m3", workload.StepFetching)
-	w.is(t, "", workload.UpgradeRunning, "waits for m3 to check and fetch the release")
+	w.is(t, "", workload.UpgradeRunning, "waiting for m3 to check and fetch the release")
 	w.say("m3", workload.StepInstalling)
-	w.is(t, "", workload.UpgradeRunning, "waits for the end of an earlier upgrade of m3")
+	w.is(t, "", workload.UpgradeRunning, "waiting for an earlier upgrade of m3 to finish")
 	w.say("m3", workload.StepPrepared)
 	w.lose("m2")
-	w.is(t, "", workload.UpgradeRunning, "waits for master m2, which is missing")
+	w.is(t, "", workload.UpgradeRunning, "waiting for master m2, which is missing")
 	w.find("m2")
 	w.get("m2").Seat = topology.SeatStandby
-	w.is(t, "", workload.UpgradeRunning, "waits for masters: 2 vote, and 3 did at the start")
+	w.is(t, "", workload.UpgradeRunning, "waiting for masters: 2 voting now, 3 when the upgrade started")
 	w.u = w.resume(w.u)
 	w.is(t, "s1", workload.UpgradeRunning, "")
 }
@@ -170,15 +170,15 @@ func TestFailureResumeAndBack(t *testing.T) {
 	w.say("s2", workload.StepFailed)
 	w.is(t, "", workload.UpgradeStopped, "s2: why")
 	w.u = w.resume(w.u)
-	w.is(t, "", workload.UpgradeRunning, "waits for s2 to check and fetch the release") // not stopped by its old answer
+	w.is(t, "", workload.UpgradeRunning, "waiting for s2 to check and fetch the release") // not stopped by its old answer
 	w.say("s2", workload.StepPrepared)
 	w.is(t, "s1", workload.UpgradeRunning, "")
 	w.say("s1", workload.StepDone)
 	w.is(t, "m1", workload.UpgradeRunning, "")
 	w.now = w.now.Add(2*time.Minute + answerTime)
-	w.is(t, "", workload.UpgradeStopped, "m1: it does not say how its upgrade has ended")
+	w.is(t, "", workload.UpgradeStopped, "m1: timed out waiting for the node to report the result")
 	w.say("m1", workload.StepDone)
-	w.is(t, "", workload.UpgradeStopped, "m1: it does not say how its upgrade has ended")
+	w.is(t, "", workload.UpgradeStopped, "m1: timed out waiting for the node to report the result")
 
 	forward := w.u
 	if forward.NewStore = true; func() error { _, err := w.planBack(forward); return err }() == nil {
