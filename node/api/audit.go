@@ -36,7 +36,7 @@ func Origin(ctx context.Context) string {
 
 func (s *Service) entry(ctx context.Context, p auth.Principal, action auth.Action, operation, resource string) auth.AuditEntry {
 	return auth.AuditEntry{
-		At: s.Now(), Principal: p.String(), User: p.User(), From: Origin(ctx), Action: string(action),
+		At: s.Now(), Principal: p.String(), User: p.User(), From: Origin(ctx), Action: action.String(),
 		Operation: topology.Shorten(operation), Resource: topology.Shorten(auth.Redact(resource)), Outcome: auth.OutcomeOK,
 	}
 }

@@ -17,7 +17,8 @@ var (
 	ErrDenied = errors.New("permission denied")
 )
 
-// Action is a permission that an operation requires. An action that is not in Actions is always denied.
+// Action is a permission that an operation requires. An action that is neither in Actions nor from NewAction
+// is always denied.
 type Action string
 
 const (
@@ -173,7 +174,7 @@ var permissions = map[column]map[Action]grant{
 // Authorize returns nil if p may perform the action on the resource. Otherwise it returns ErrUnauthenticated for an
 // anonymous caller, or ErrDenied, wrapped with the missing permission.
 func Authorize(p Principal, action Action, resource Resource) error {
-	if !slices.Contains(Actions(), action) {
+	if _, declared := action.leastRole(); !declared && !slices.Contains(Actions(), action) {
 		return fmt.Errorf("%w: unknown action %.40q", ErrDenied, string(action))
 	}
 	if p.Kind == KindParent && p.Rights != nil { // never more than the user's rights in the parent
@@ -181,7 +182,7 @@ func Authorize(p Principal, action Action, resource Resource) error {
 			return err
 		}
 	}
-	switch permissions[p.column()][action] {
+	switch p.column().grant(action) {
 	case all:
 		return nil
 	case apps:
@@ -210,7 +211,7 @@ func whoHas(p Principal, action Action) string {
 		return ""
 	}
 	for _, role := range []Role{RoleViewer, RoleOperator} {
-		if how := permissions[Holder(p.ID, Rights{Role: role}).column()][action]; how == all || how == apps {
+		if how := Holder(p.ID, Rights{Role: role}).column().grant(action); how == all || how == apps {
 			if action == ContainersExec {
 				return ", which requires the operator role with --exec"
 			}

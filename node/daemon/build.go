@@ -323,6 +323,9 @@ func (d *daemon) buildService(context.Context) error {
 		o.ImageIndex, o.Blobs = d.master.Apps(), d.images
 	}
 	var err error
-	d.service, err = api.New(o)
-	return err
+	if d.service, err = api.New(o); err != nil {
+		return err
+	}
+	ServeFeatures(d.service, d.master)
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
 )
 
@@ -18,6 +19,8 @@ const (
 	ReportsChanged
 	AppsChanged
 	AlertsChanged
+	// RecordsChanged stands for the records of all features.
+	RecordsChanged
 )
 
 // Controller is one part of the control plane. All fields are optional.
@@ -39,9 +42,22 @@ func (m *Master) Add(c Controller) {
 	m.fresh.Add(c.Mirrors...)
 }
 
+// Open returns the records of a kind, and adds their mirror. It must be called before Run.
+func Open[T any](m *Master, k records.Kind) *records.Set[T] {
+	set := records.New[T](records.Options{
+		Store: m.opts.Store, Masters: m.nodes.Masters, Changed: func() { m.Notify(RecordsChanged) }, Logger: m.opts.Logger,
+	}, k)
+	m.Add(Controller{Mirrors: []mirror.Any{set.Table}})
+	return set
+}
+
+// Store returns this master's member of the store.
+func (m *Master) Store() *store.Member { return m.opts.Store }
+
 // builtinControllers returns the controllers that every master has.
 func (m *Master) builtinControllers() []Controller {
 	const status = NodesChanged | ReportsChanged
+	const alerts = status | AppsChanged | AlertsChanged
 	signal := func(c chan struct{}) func() { return func() { wake.Up(c) } }
 	return []Controller{
 		{Mirrors: []mirror.Any{m.plans, m.reports, m.leases, m.alerts, m.keyrings}},
@@ -49,8 +65,8 @@ func (m *Master) builtinControllers() []Controller {
 		{Wake: m.apps.Changed, WakeOn: status}, // losing a node changes the state of its instances even if no plan changes
 		{Run: m.monitor.Run, Lead: m.monitor.Lead},
 		{Lead: m.members.Lead, Wake: m.members.Wake, WakeOn: NodesChanged | ConfigChanged},
-		{Mirrors: m.clusters.Mirrors(), Lead: m.clusters.Lead, Wake: m.clusters.Wake, WakeOn: status | AppsChanged | AlertsChanged},
-		{Mirrors: m.notifier.Mirrors(), Lead: m.notifier.Lead, Wake: m.notifier.Wake, WakeOn: status | AppsChanged | AlertsChanged},
+		{Mirrors: m.clusters.Mirrors(), Lead: m.clusters.Lead, Wake: m.clusters.Wake, WakeOn: alerts},
+		{Mirrors: m.notifier.Mirrors(), Lead: m.notifier.Lead, Wake: m.notifier.Wake, WakeOn: alerts | RecordsChanged},
 		{Mirrors: []mirror.Any{m.upgrades.Mirror()}, Lead: m.upgrades.Lead, Wake: m.upgrades.Wake, WakeOn: status},
 		{Mirrors: []mirror.Any{m.history.Mirror()}, Run: m.history.Run},
 		{Mirrors: []mirror.Any{m.recovery}, Run: m.assignBackups, Wake: signal(m.reassignBackups), WakeOn: NodesChanged},

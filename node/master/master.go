@@ -104,7 +104,9 @@ type Options struct {
 
 // Master is the control plane of one master. Its exported methods are safe for concurrent use.
 type Master struct {
-	opts Options
+	// Hooks may be set before Run is called.
+	Hooks Hooks
+	opts  Options
 
 	cluster  *mirror.Table[topology.ClusterTopology]
 	nodes    mirror.Nodes

@@ -1,0 +1,13 @@
+package daemon
+
+import (
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/master"
+)
+
+// ServeFeatures adds the features to a node's API and control plane. m is nil on a sub.
+func ServeFeatures(s *api.Service, m *master.Master) {
+	h := feature.NewHost(s, m)
+	_ = h
+}

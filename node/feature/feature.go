@@ -1,0 +1,80 @@
+package feature
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/store"
+)
+
+// Host is what a node gives a feature.
+//
+// Serve is called on subs too, so that they know the routes and can refer callers to a master. Handlers and loops do
+// not run there, so Serve itself must only declare things: it must not read records or the cluster.
+type Host struct {
+	// Router takes the feature's operations. See [op.Handle].
+	Router  *op.Router
+	Cluster api.View
+	// Store is for transactions across several records. It is nil on a sub.
+	Store *store.Member
+	// Hooks lets a feature take part in the master's own decisions.
+	Hooks *master.Hooks
+	// Now is the trusted clock.
+	Now    func() time.Time
+	Logger *slog.Logger
+
+	master *master.Master
+}
+
+// NewHost returns the Host of a node. m is nil on a sub, and otherwise must not be running yet.
+func NewHost(s *api.Service, m *master.Master) *Host {
+	h := &Host{Router: s.Router, Cluster: api.ViewOf(s), Hooks: &master.Hooks{}, Now: s.Now, Logger: s.Logger, master: m}
+	if m != nil {
+		h.Store, h.Hooks = m.Store(), &m.Hooks
+	}
+	return h
+}
+
+// Add adds a controller to the master. Most features need only Open and Reconcile.
+func (h *Host) Add(c master.Controller) {
+	if h.master != nil {
+		h.master.Add(c)
+	}
+}
+
+// Open returns the records of a kind, which every master mirrors in memory. It returns nil on a sub.
+func Open[T any](h *Host, k records.Kind) *records.Set[T] {
+	if h.master == nil {
+		return nil
+	}
+	return master.Open[T](h.master, k)
+}
+
+// reconcilePause is the minimum interval between the steps of Reconcile, which coalesces bursts of changes.
+const reconcilePause = 200 * time.Millisecond
+
+// Reconcile calls step on the leader: when its term begins, after a record of any feature or state of a kind in on has
+// changed, and after the delay that step returned, unless that is 0. Its writes must carry the term: see [store.WithTerm].
+func (h *Host) Reconcile(on master.Change, step func(context.Context, store.Term) (again time.Duration)) {
+	changed := make(chan struct{}, 1)
+	h.Add(master.Controller{
+		Wake: func() { wake.Up(changed) }, WakeOn: on | master.RecordsChanged,
+		Lead: func(ctx context.Context, term store.Term) error {
+			for h.master.Fresh(ctx) != nil { // a new leader's mirrors may lag
+				if !wake.Sleep(ctx, time.Second) {
+					return nil
+				}
+			}
+			for loop.Wait(ctx, changed, step(ctx, term)) && wake.Sleep(ctx, reconcilePause) {
+			}
+			return nil
+		},
+	})
+}
