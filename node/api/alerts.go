@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
-	"time"
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api/op"
@@ -23,9 +21,6 @@ type Notifier interface {
 	PutConfig(ctx context.Context, c alerting.Config, dryRun bool) (alerting.Config, error)
 	// Test sends a message to a channel and returns the response.
 	Test(ctx context.Context, channel, by string) (string, error)
-	Silences() []alerting.Silence
-	AddSilence(ctx context.Context, s alerting.Silence) (alerting.Silence, error)
-	RemoveSilence(ctx context.Context, id string) error
 	// MarkSilenced sets the reason on each alert whose notifications are suppressed.
 	MarkSilenced(alerts []workload.Alert)
 }
@@ -102,7 +97,7 @@ func (s *Service) clearAlert(ctx context.Context, p auth.Principal, id string, s
 	case errors.Is(err, store.ErrNotFound):
 		return out, NotFoundf("active alert %q not found", topology.Shorten(id)).WithHint("run `piccolo alert ls` to list the alerts")
 	case errors.Is(err, topology.ErrTransition) && standing:
-		_, err = s.Notifier.AddSilence(ctx, alerting.Silence{Alert: id, App: app, Node: node, By: p.String()})
+		err = s.Alerting.MuteAlert(ctx, alerting.Silence{Alert: id, App: app, Node: node, By: p.String()})
 		out.Stands = true
 	case errors.Is(err, topology.ErrTransition):
 		return out, Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).WithHint("run `piccolo alert ls` to see how to fix it")
@@ -153,61 +148,6 @@ func (s *Service) testChannel(ctx context.Context, p auth.Principal, name string
 		return out, Unavailablef("cannot send to channel %s: %w", name, err)
 	}
 	return alerting.TestResult{Channel: name, Answer: answer}, nil
-}
-
-// ListSilences lists the active silences, including acknowledgements.
-func (s *Service) ListSilences(ctx context.Context, p auth.Principal) ([]alerting.Silence, error) {
-	if err := s.mayChangeOn(ctx, p, auth.EventsRead, auth.Filtered()); err != nil {
-		return nil, err
-	}
-	return visible(p, s.Notifier.Silences(), func(p auth.Principal, x *alerting.Silence) bool { return p.Sees(x.App) }), nil
-}
-
-// AddSilence creates a silence.
-func (s *Service) AddSilence(ctx context.Context, p auth.Principal, r SilenceRequest) (out alerting.Silence, err error) {
-	e := s.entry(ctx, p, auth.AlertsWrite, "silence for "+time.Duration(r.For).String(), cmp.Or(strings.Join(strings.Fields(r.App+" "+r.Node+" "+r.Kind), " "), "all"))
-	e.App = topology.Shorten(r.App)
-	ctx, record := s.begin(ctx, p, e)
-	defer record(&err)
-	if err := s.mayChangeOn(ctx, p, auth.AlertsWrite, auth.OfApp(r.App)); err != nil {
-		return out, err
-	}
-	if d := time.Duration(r.For); d < time.Second || d > alerting.MaxSilence {
-		return out, Invalidf("invalid silence duration %s: must be between 1s and %dh (%d days)", d, alerting.MaxSilence/time.Hour, alerting.MaxSilence/(24*time.Hour))
-	}
-	if len(r.Comment)+len(r.Kind) > maxDescription {
-		return out, Invalidf("silence: comment and kind together exceed %d bytes", maxDescription)
-	}
-	out = alerting.Silence{App: r.App, Kind: r.Kind, Until: s.Now().Add(time.Duration(r.For)).UTC(), By: p.String(), Comment: r.Comment}
-	if _, _, err := s.AppRecords.App(r.App); r.App != "" && err != nil {
-		return out, noApp(r.App, err)
-	}
-	own := slices.DeleteFunc(s.Notifier.Silences(), func(x alerting.Silence) bool { return x.App != r.App })
-	if p.Limited() && len(own) >= maxOwnSilences {
-		return out, Conflictf("silence: app %s has reached its limit of %d silences", r.App, len(own)).WithHint("remove one with `piccolo alert unsilence`")
-	}
-	if r.Node != "" {
-		n, err := s.find(r.Node)
-		if err != nil {
-			return out, err
-		}
-		out.Node, out.NodeName = n.ID, n.Name
-	}
-	out, err = s.Notifier.AddSilence(ctx, out)
-	return out, classified(err)
-}
-
-// RemoveSilence removes a silence or withdraws an acknowledgement.
-func (s *Service) RemoveSilence(ctx context.Context, p auth.Principal, id string) (err error) {
-	ctx, record := s.audit(ctx, p, auth.AlertsWrite, "end silence", id)
-	defer record(&err)
-	if err := s.mayChangeOn(ctx, p, auth.AlertsWrite, auth.Filtered()); err != nil {
-		return err
-	}
-	if !slices.ContainsFunc(s.Notifier.Silences(), func(x alerting.Silence) bool { return x.ID == id && p.Sees(x.App) }) {
-		return NotFoundf("silence %q not found", topology.Shorten(id)).WithHint("run `piccolo alert silences` to list the silences")
-	}
-	return classified(s.Notifier.RemoveSilence(ctx, id))
 }
 
 func (s *Service) serveAlerts() {

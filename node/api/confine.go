@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -18,10 +17,7 @@ import (
 // through shared volumes, networks, files and images. Administrators pass all of these checks.
 
 // A user who is limited to some apps gets only a share of the cluster's limits, so that one user cannot exhaust them.
-const (
-	maxOwnImages   = workload.MaxImages / 4
-	maxOwnSilences = alerting.MaxSilences / 4
-)
+const maxOwnImages = workload.MaxImages / 4
 
 // HostVolumes tracks volumes even after their apps are removed. It is available only on masters.
 type HostVolumes interface {

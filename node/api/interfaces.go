@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -50,6 +51,8 @@ type Administration interface {
 type Alerting interface {
 	// AcknowledgeAlert clears an alert whose cause is no longer present.
 	AcknowledgeAlert(ctx context.Context, id string) error
+	// MuteAlert stops the reminders for the active alert that s names.
+	MuteAlert(ctx context.Context, s alerting.Silence) error
 }
 
 // Tokens stores join tokens, admin tokens and expected boards. It is available only on masters.
@@ -60,9 +63,6 @@ type Tokens interface {
 	CreateAdminToken(ctx context.Context, record auth.APIRecord) error
 	ListAdminTokens(ctx context.Context) ([]auth.APIRecord, error)
 	DeleteAdminToken(ctx context.Context, id string) error
-	ExpectNode(ctx context.Context, e topology.ExpectedNode) error
-	ListExpectedNodes(ctx context.Context) ([]topology.ExpectedNode, error)
-	DeleteExpectedNode(ctx context.Context, name string) error
 }
 
 // Figures fetches live metrics from nodes.

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
@@ -193,17 +194,7 @@ func (f *fake) DeleteAdminToken(_ context.Context, id string) error {
 
 func (f *fake) DeleteToken(_ context.Context, id string) error { return f.did("delete token " + id) }
 
-func (f *fake) ExpectNode(_ context.Context, e topology.ExpectedNode) error {
-	return f.did("expect " + e.Name)
-}
-
-func (f *fake) ListExpectedNodes(context.Context) ([]topology.ExpectedNode, error) {
-	return nil, f.did("list expected")
-}
-
-func (f *fake) DeleteExpectedNode(_ context.Context, name string) error {
-	return f.did("delete expected " + name)
-}
+func (f *fake) MuteAlert(context.Context, alerting.Silence) error { return f.did("mute alert") }
 
 func labels(service, slot string) map[string]string {
 	return map[string]string{workload.LabelApp: "shop", workload.LabelService: service, workload.LabelSlot: slot}

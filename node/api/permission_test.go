@@ -126,15 +126,6 @@ func operations() []operation {
 		{"delete token", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.DeleteToken.Run(c, s.Router, p, "x"))
 		}, "UDDyyD", true},
-		{"expect node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.ExpectNode(c, p, api.ExpectRequest{Name: "kitchen", Serial: "3d1d1c2a"}))
-		}, "UDDyyD", true},
-		{"list expected", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.ListExpectedNodes(c, p))
-		}, "UDDyyD", false},
-		{"delete expected", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return s.DeleteExpectedNode(c, p, "x")
-		}, "UDDyyD", true},
 		{"create admin", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.CreateAdminToken.Run(c, s.Router, p, api.AdminTokenRequest{}))
 		}, "UDDDyD", true},

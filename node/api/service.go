@@ -191,13 +191,6 @@ func (s *Service) fresh(ctx context.Context) error {
 	return classified(err)
 }
 
-func (s *Service) mayChangeOn(ctx context.Context, p auth.Principal, action auth.Action, resource auth.Resource) error {
-	if err := s.authorizeOn(p, action, resource); err != nil {
-		return err
-	}
-	return s.fresh(ctx)
-}
-
 // findFresh is like find but first waits until the state is current.
 func (s *Service) findFresh(ctx context.Context, ref string) (topology.Node, error) {
 	if err := s.fresh(ctx); err != nil {

@@ -207,3 +207,11 @@ func (s *Service) serveTokens() {
 	op.Handle(s.Router, ListAdminTokens, s.listAdminTokens)
 	op.HandleAction(s.Router, DeleteAdminToken, s.deleteAdminToken)
 }
+
+// ExpectRequest identifies an expected board by Serial or MAC and sets its name and labels.
+type ExpectRequest struct {
+	Name   string            `json:"name"`
+	Serial string            `json:"serial,omitempty"`
+	MAC    string            `json:"mac,omitempty"`
+	Labels map[string]string `json:"labels,omitempty"`
+}

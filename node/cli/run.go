@@ -164,7 +164,6 @@ func (a *app) program() *ucli.App {
 	for _, c := range a.commands() {
 		a.mount(root, c)
 	}
-	a.mountUnmoved(root)
 	p.Commands = root.Subcommands
 	a.finish(p.Commands)
 	return p

@@ -120,7 +120,6 @@ type Master struct {
 	sealed   sealedPlans
 	began    time.Time // monotonic
 	tokens   *store.Collection[auth.JoinRecord]
-	expected *store.Collection[topology.ExpectedNode]
 	admins   *store.Collection[auth.APIRecord]
 	revoked  *store.Collection[revocation]
 
@@ -188,7 +187,6 @@ func New(o Options) (*Master, error) {
 	m := &Master{
 		opts:            o,
 		tokens:          store.NewCollection[auth.JoinRecord](o.Store, "tokens", "token"),
-		expected:        store.NewCollection[topology.ExpectedNode](o.Store, "expected", "expected-node"),
 		admins:          store.NewCollection[auth.APIRecord](o.Store, "users", "user"),
 		revoked:         store.NewCollection[revocation](o.Store, "revoked", "revocation"),
 		stats:           newRuntimeStats(),
@@ -212,7 +210,9 @@ func New(o Options) (*Master, error) {
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { wake.Up(m.announce) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
 	m.users = users.New(users.Options{Store: o.Store, Masters: m.nodes.Masters, Now: o.Now, Logger: o.Logger})
-	m.notifier = notifier.New(notifier.Options{Store: o.Store, Nodes: m.nodes, Cluster: adapters{m}, Now: o.Now, Logger: o.Logger})
+	m.notifier = notifier.New(notifier.Options{
+		Store: o.Store, Nodes: m.nodes, Cluster: adapters{m}, Silences: m.silences, Now: o.Now, Logger: o.Logger,
+	})
 	m.upgrades = m.newUpgrades()
 	m.apps, m.members, m.clusters = m.newApps(), m.newMembers(), m.newClusters()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)

@@ -45,7 +45,7 @@ func (h *Handler) routes() []route {
 		}
 		routes = append(routes, routeOf(s, do))
 	}
-	return append(routes, h.recordRoutes()...)
+	return routes
 }
 
 // Specs returns the operations that the handler serves.

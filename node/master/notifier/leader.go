@@ -36,7 +36,7 @@ type leader struct {
 }
 
 // Lead evaluates rules and sends notifications until ctx is done, which marks the end of the term. It is idle if there
-// is no configuration and no silence.
+// is no configuration.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	for ctx.Err() == nil {
 		reconfigured := m.reconfigured.next()
@@ -61,15 +61,9 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	return nil
 }
 
-// tidy deletes expired silences and the outboxes and alerts of removed channels.
+// tidy deletes the outboxes and alerts of removed channels.
 func (l *leader) tidy(ctx context.Context) {
 	for l.c.Revision != 0 && l.dropOrphans(ctx) != nil && wake.Sleep(ctx, storeAgain) {
-	}
-	for {
-		changed := l.changed.next()
-		if !loop.Wait(ctx, changed, l.dropSilences(ctx)) || !wake.Sleep(ctx, lookPause) {
-			return
-		}
 	}
 }
 
@@ -92,29 +86,6 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// dropSilences deletes expired silences. It returns the delay until the next check, or 0 to wait for a change.
-func (l *leader) dropSilences(ctx context.Context) (again time.Duration) {
-	rows := l.silences.All()
-	if len(rows) == 0 {
-		return 0
-	}
-	s := l.situation(l.opts.Cluster.Alerts())
-	for _, r := range rows {
-		over := r.Value.Over(s.Now)
-		if r.Value.Alert != "" { // a lost node's alerts are not listed, but are not resolved either
-			over = !s.Nodes[r.Value.Node].Lost() && !slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == r.Value.Alert })
-		}
-		if !over {
-			again = loop.Earlier(again, r.Value.Until.Sub(s.Now))
-			continue
-		}
-		if !gone(l.silences.Collection.Delete(ctx, r.Key, r.Revision, store.WithTerm(l.term))) {
-			again = loop.Earlier(again, storeAgain)
-		}
-	}
-	return again
 }
 
 // evaluate periodically raises and clears rule alerts based on the current metrics.

@@ -2,7 +2,6 @@ package notifier
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -43,15 +42,16 @@ type Options struct {
 	Store   *store.Member
 	Nodes   mirror.Nodes
 	Cluster Cluster
-	Now     func() time.Time
-	Logger  *slog.Logger
+	// Silences returns the current silences. The caller must call Wake when they change.
+	Silences func() []alerting.Silence
+	Now      func() time.Time
+	Logger   *slog.Logger
 }
 
 // Manager manages the alerting configuration and sends notifications. It is safe for concurrent use.
 type Manager struct {
 	opts     Options
 	config   *mirror.Table[alerting.Config]
-	silences *mirror.Table[alerting.Silence]
 	outboxes *store.Collection[alerting.Outbox]
 
 	// changed wakes the leader's loops, and reconfigured restarts them.
@@ -64,14 +64,13 @@ const configKey = "config"
 func New(o Options) *Manager {
 	m := &Manager{opts: o, outboxes: store.NewCollection[alerting.Outbox](o.Store, "notices", "notices")}
 	m.config = mirror.New(o.Store, o.Logger, "alerting", "alerting", func(string, *alerting.Config, *alerting.Config) { m.reconfigured.send() })
-	m.silences = mirror.New(o.Store, o.Logger, "silences", "silence", func(string, *alerting.Silence, *alerting.Silence) { m.Wake() })
 	return m
 }
 
 // Mirrors returns the mirrors that the caller must keep in sync.
-func (m *Manager) Mirrors() []mirror.Any { return []mirror.Any{m.config, m.silences} }
+func (m *Manager) Mirrors() []mirror.Any { return []mirror.Any{m.config} }
 
-// Wake signals that alerts, nodes or apps have changed. It never blocks.
+// Wake signals that alerts, nodes, apps or silences have changed. It never blocks.
 func (m *Manager) Wake() { m.changed.send() }
 
 // broadcast wakes all waiters by closing a shared channel.
@@ -154,37 +153,9 @@ func (m *Manager) send(ctx context.Context, c alerting.Channel, message alerting
 	return s.Send(ctx, message)
 }
 
-// Silences returns the active silences, including acknowledgments.
-func (m *Manager) Silences() []alerting.Silence {
-	now := m.opts.Now()
-	return slices.DeleteFunc(m.silences.Values(), func(s alerting.Silence) bool { return s.Over(now) })
-}
-
-// AddSilence stores a silence under a new ID. If s acknowledges an alert that is already acknowledged, AddSilence
-// returns the existing silence.
-func (m *Manager) AddSilence(ctx context.Context, s alerting.Silence) (alerting.Silence, error) {
-	have := m.Silences()
-	if i := slices.IndexFunc(have, func(o alerting.Silence) bool { return s.Alert != "" && o.Alert == s.Alert }); i >= 0 {
-		return have[i], nil
-	}
-	if len(have) >= alerting.MaxSilences {
-		return s, fmt.Errorf("%w: too many silences (%d): run `piccolo alert unsilence` to remove one", store.ErrConflict, len(have))
-	}
-	if err := topology.Understood(m.opts.Nodes.Masters(), 1, "silences"); err != nil {
-		return s, err
-	}
-	s.ID = strings.ToLower(rand.Text()[:8])
-	return s, m.silences.Commit(ctx, m.silences.Collection.OpCreate(s.ID, s))
-}
-
-// RemoveSilence deletes a silence, or returns store.ErrNotFound.
-func (m *Manager) RemoveSilence(ctx context.Context, id string) error {
-	return m.silences.Commit(ctx, m.silences.Collection.OpDelete(id, store.AnyRevision))
-}
-
 func (m *Manager) situation(alerts []workload.Alert) alerting.Situation {
 	s := alerting.Situation{
-		Alerts: alerts, Silences: m.silences.Values(), Nodes: map[string]topology.Node{}, Apps: map[string]workload.AppStatus{}, Now: m.opts.Now().Round(0).UTC(),
+		Alerts: alerts, Silences: m.opts.Silences(), Nodes: map[string]topology.Node{}, Apps: map[string]workload.AppStatus{}, Now: m.opts.Now().Round(0).UTC(),
 	}
 	for _, n := range m.opts.Nodes.Values() {
 		s.Nodes[n.ID] = n

@@ -80,17 +80,6 @@ func (notifier) Test(_ context.Context, channel, _ string) (string, error) {
 	return "200 OK", only(channel, "phone")
 }
 
-func (notifier) Silences() []alerting.Silence {
-	return []alerting.Silence{{ID: "k3m7x2qa", App: "shop", Until: At().Add(time.Hour), By: "operator ben"}}
-}
-
-func (notifier) AddSilence(_ context.Context, s alerting.Silence) (alerting.Silence, error) {
-	s.ID = "n5p2r4sb"
-	return s, nil
-}
-
-func (notifier) RemoveSilence(context.Context, string) error { return nil }
-
 func (notifier) MarkSilenced([]workload.Alert) {}
 
 // audit has three entries. It attaches nothing, so that each new one goes to the State.

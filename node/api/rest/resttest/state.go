@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
@@ -21,16 +22,15 @@ import (
 
 // State is what the cluster knows and what was done to it.
 type State struct {
-	mu       sync.Mutex
-	nodes    []topology.Node
-	topo     topology.ClusterTopology
-	tokens   []auth.JoinRecord
-	expected []topology.ExpectedNode
-	admins   []auth.APIRecord
-	asOf     *time.Time
-	audit    []auth.AuditEntry
-	self     api.SelfStatus
-	left     bool
+	mu     sync.Mutex
+	nodes  []topology.Node
+	topo   topology.ClusterTopology
+	tokens []auth.JoinRecord
+	admins []auth.APIRecord
+	asOf   *time.Time
+	audit  []auth.AuditEntry
+	self   api.SelfStatus
+	left   bool
 	// panics makes every question for nodes panic.
 	panics bool
 	// blocked is closed to let a blocked Containers go on; nil for none.
@@ -225,31 +225,8 @@ func (s *State) DeleteToken(_ context.Context, id string) error {
 	return nil
 }
 
-// ExpectNode keeps an expected board.
-func (s *State) ExpectNode(_ context.Context, e topology.ExpectedNode) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.expected = append(s.expected, e)
-	return nil
-}
-
-// ListExpectedNodes lists the expected boards.
-func (s *State) ListExpectedNodes(context.Context) ([]topology.ExpectedNode, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return append([]topology.ExpectedNode{}, s.expected...), nil
-}
-
-// DeleteExpectedNode forgets an expected board.
-func (s *State) DeleteExpectedNode(_ context.Context, name string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	was := len(s.expected)
-	if s.expected = slices.DeleteFunc(s.expected, func(e topology.ExpectedNode) bool { return e.Name == name }); len(s.expected) == was {
-		return store.ErrNotFound
-	}
-	return nil
-}
+// MuteAlert does nothing.
+func (s *State) MuteAlert(context.Context, alerting.Silence) error { return nil }
 
 // CreateAdminToken keeps an administrator's token.
 func (s *State) CreateAdminToken(_ context.Context, r auth.APIRecord) error {

@@ -2,11 +2,8 @@ package master
 
 import (
 	"errors"
-	"maps"
 	"strings"
 	"testing"
-
-	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
@@ -78,69 +75,6 @@ func TestTokenForOneMaster(t *testing.T) {
 	}
 }
 
-func TestExpectedBoards(t *testing.T) {
-	t.Parallel()
-	c := newCurrentCluster(t)
-	token := c.token(auth.JoinOptions{ExpectedOnly: true})
-	register := func(h topology.Hardware) (workload.Admission, error) {
-		r := newBoard(t, c, "raspberrypi").registration(token)
-		r.Hardware, r.Labels = h, map[string]string{"room": "any", "card": "7"}
-		return c.Register(t.Context(), r.NodeID, r)
-	}
-	expect := func(e topology.ExpectedNode, want error) {
-		t.Helper()
-		if err := c.ExpectNode(t.Context(), e); !errors.Is(err, want) {
-			t.Fatalf("expect %+v: %v, want %v", e, err, want)
-		}
-	}
-	pi := topology.Hardware{Serial: "100000003d1d1c2a", MACs: []string{"dc:a6:32:01:02:03"}}
-	if _, err := register(pi); !errors.Is(err, auth.ErrDenied) || !strings.Contains(err.Error(), pi.Serial) || !strings.Contains(err.Error(), pi.MACs[0]) {
-		t.Fatalf("a board that nobody expects: %v", err)
-	}
-	kitchen := topology.ExpectedNode{Name: "kitchen", Serial: pi.Serial, Labels: map[string]string{"room": "kitchen"}}
-	expect(kitchen, nil)
-	expect(kitchen, nil)
-	expect(topology.ExpectedNode{Name: "twin", Serial: "3d1d1c2a"}, store.ErrExists)
-	expect(topology.ExpectedNode{Name: "barn", MAC: "dc:a6:32:01:02:04"}, nil)
-
-	a := must[workload.Admission](t)(register(pi))
-	if n := c.node(a.NodeID); a.Name != "kitchen" || n.Name != "kitchen" || !maps.Equal(n.Labels, map[string]string{"room": "kitchen", "card": "7"}) {
-		t.Errorf("admitted as %s: %+v", a.Name, n)
-	}
-	if _, err := register(pi); !errors.Is(err, auth.ErrDenied) || !strings.Contains(err.Error(), "already joined as kitchen") {
-		t.Errorf("the same board with another key: %v", err)
-	}
-	expect(kitchen, store.ErrExists)
-	if barn := must[workload.Admission](t)(register(topology.Hardware{MACs: []string{"dc:a6:32:01:02:04"}})); barn.Name != "barn" {
-		t.Errorf("by MAC: admitted as %s", barn.Name)
-	}
-	if list := must[[]topology.ExpectedNode](t)(c.ListExpectedNodes(t.Context())); len(list) != 2 || list[1].NodeID != a.NodeID {
-		t.Errorf("list: %+v", list)
-	}
-
-	expect(topology.ExpectedNode{Name: "roof", Serial: "77aa77aa"}, nil)
-	if err := c.DeleteExpectedNode(t.Context(), "roof"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := register(topology.Hardware{Serial: "77aa77aa"}); !errors.Is(err, auth.ErrDenied) {
-		t.Errorf("a board that is no longer expected: %v", err)
-	}
-}
-
-func TestExpectSeveralBoardsAtOnce(t *testing.T) {
-	t.Parallel()
-	c := newCurrentCluster(t)
-	var all errgroup.Group
-	for _, digit := range []string{"1", "2", "3", "4"} {
-		all.Go(func() error {
-			return c.ExpectNode(t.Context(), topology.ExpectedNode{Name: "room" + digit, Serial: "3d1d1c2" + digit})
-		})
-	}
-	if err := all.Wait(); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestLimitsNeedNewMasters(t *testing.T) {
 	t.Parallel()
 	c := newCurrentCluster(t)
@@ -151,7 +85,6 @@ func TestLimitsNeedNewMasters(t *testing.T) {
 	for _, err := range []error{
 		c.CreateToken(t.Context(), auth.JoinRecord{ID: "a", Once: true}),
 		c.CreateToken(t.Context(), auth.JoinRecord{ID: "b", ExpectedOnly: true}),
-		c.ExpectNode(t.Context(), topology.ExpectedNode{Name: "kitchen", Serial: "3d1d1c2a"}),
 	} {
 		if !errors.Is(err, topology.ErrOutdated) || !strings.Contains(err.Error(), "piccolo on old is") {
 			t.Errorf("got %v", err)

@@ -1,0 +1,103 @@
+package silence
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+const hour = topology.Duration(time.Hour)
+
+func TestPermissionsAndAudit(t *testing.T) {
+	t.Parallel()
+	c, ctx := featuretest.Start(t, Serve), t.Context()
+	c.AddApp("shop")
+	admin, limited := c.As(auth.RoleAdmin), c.As(auth.RoleOperator, "shop")
+	roof, err := Add.Call(ctx, admin, api.SilenceRequest{Node: "main", For: hour})
+	c.Must(err)
+	shop, err := Add.Call(ctx, limited, api.SilenceRequest{App: "shop", For: hour})
+	c.Must(err)
+	_, err = Add.Call(ctx, limited, api.SilenceRequest{For: hour})
+	c.WantError(err, api.KindDenied, "only for shop")
+	if list, err := List.Call(ctx, limited, op.None{}); len(list) != 1 || list[0] != shop {
+		t.Errorf("a limited user sees %+v, %v", list, err)
+	}
+	_, err = Remove.Call(ctx, limited, roof.ID)
+	c.WantError(err, api.KindNotFound, "run `piccolo alert silences`")
+	_, err = Remove.Call(ctx, limited, shop.ID)
+	c.Must(err)
+	_, err = Remove.Call(ctx, c.Sub(), roof.ID)
+	c.WantError(err, api.KindUnavailable, "this node is a sub and cannot acknowledge or silence alerts")
+	c.WantAudit(
+		"admin alerts:write silence for 1h0m0s main: ok",
+		"operator alerts:write silence for 1h0m0s shop: ok",
+		"operator alerts:write silence for 1h0m0s all: denied",
+		"operator alerts:write end silence "+roof.ID+": not-found",
+		"operator alerts:write end silence "+shop.ID+": ok",
+	)
+}
+
+func TestRejectedRequests(t *testing.T) {
+	t.Parallel()
+	c := featuretest.Start(t, Serve)
+	c.AddApp("shop")
+	add := func(conn op.Doer, r api.SilenceRequest) error { _, err := Add.Call(t.Context(), conn, r); return err }
+	admin, limited := c.As(auth.RoleAdmin), c.As(auth.RoleOperator, "shop")
+	c.WantError(add(admin, api.SilenceRequest{}), api.KindInvalid, "between 1s and 744h (31 days)")
+	c.WantError(add(admin, api.SilenceRequest{For: 745 * hour}), api.KindInvalid, "between 1s")
+	c.WantError(add(admin, api.SilenceRequest{For: hour, Comment: strings.Repeat("x", 201)}), api.KindInvalid, "exceed 200 bytes")
+	c.WantError(add(admin, api.SilenceRequest{For: hour, App: "x"}), api.KindNotFound, `app "x" not found`)
+	c.WantError(add(admin, api.SilenceRequest{For: hour, Node: "x"}), api.KindNotFound, `node "x" not found`)
+	shop := api.SilenceRequest{For: hour, App: "shop"}
+	for range maxOwnSilences {
+		c.Must(add(limited, shop))
+	}
+	c.WantError(add(limited, shop), api.KindConflict, "limit of 50 silences")
+	c.Must(add(admin, shop))
+}
+
+func TestSilencesEnd(t *testing.T) {
+	t.Parallel()
+	c, ctx := featuretest.Start(t, Serve), t.Context()
+	wantStored := func(want int) {
+		t.Helper()
+		runtest.Eventually(t, "the stored silences", func() string {
+			got, err := records.Values(ctx, store.NewCollection[alerting.Silence](c.Master.Store(), "silences", "silence"))
+			if err != nil || len(got) != want {
+				return fmt.Sprint(got, err)
+			}
+			return ""
+		})
+	}
+	admin, alerts := c.As(auth.RoleAdmin), store.NewCollection[workload.Alert](c.Master.Store(), "alerts", "alert")
+	_, err := alerts.Create(ctx, "hot", workload.Alert{ID: "hot", Kind: "Hot"})
+	c.Must(err)
+	for range 2 {
+		_, err = api.Acknowledge.Call(ctx, admin, "hot")
+		c.Must(err)
+	}
+	out, err := runAdd(ctx, admin, addFlags{For: hour, Kind: "Cold"})
+	if err != nil || !strings.Contains(out.Text, "for kind Cold, until") || !strings.Contains(out.Text, "No active alert matches") {
+		t.Errorf("got %q, %v", out.Text, err)
+	}
+	wantStored(2)
+	c.Skip(2 * time.Hour)
+	wantStored(1)
+	if list, err := api.ListAlerts.Call(ctx, admin, op.None{}); len(list) != 1 || list[0].Silenced != "acknowledged by admin admin" {
+		t.Errorf("got %+v, %v", list, err)
+	}
+	c.Must(alerts.Delete(ctx, "hot", store.AnyRevision))
+	wantStored(0)
+}
