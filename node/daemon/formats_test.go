@@ -6,6 +6,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -23,11 +24,33 @@ import (
 
 var updateFormats = flag.Bool("update-formats", false, "note new fields in testdata/formats.txt")
 
-const formatsFile = "testdata/formats.txt"
+const (
+	formatsFile   = "testdata/formats.txt"
+	updateCommand = "go test ./node/daemon -run TestFormats -update-formats"
+)
 
-// keepers are the packages whose structures are stored or sent to other nodes.
-var keepers = []string{
-	"../../topology", "../../store", "../../store/outbox", "../../gossip", "../agent", "../agent/fencer", "../alerting", "../auth", "../feature/logship", "../api/backup", "../cluster/datadir", "../feature/backupreplica", "../master", "../master/clusters", "../master/history", "../cluster/planrelay", "../feature/upgrade", "../workload", "../workload/addressing",
+// keepers returns the packages whose structures are stored or sent to other nodes. Features are found automatically.
+func keepers(t *testing.T) []string {
+	t.Helper()
+	dirs := []string{
+		"../../topology", "../../store", "../../store/outbox", "../../gossip", "../agent", "../agent/fencer", "../alerting",
+		"../auth", "../api/backup", "../cluster/datadir", "../cluster/planrelay", "../master", "../master/clusters",
+		"../master/history", "../workload", "../workload/addressing",
+	}
+	err := filepath.WalkDir("../feature", func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil || !d.IsDir():
+			return err
+		case slices.Contains([]string{"images", "install", "testdata"}, d.Name()): // OCI documents and command output
+			return filepath.SkipDir
+		}
+		dirs = append(dirs, path)
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dirs
 }
 
 // TestFormats: each field that is stored or sent is listed with the format that brought it,
@@ -52,7 +75,7 @@ func TestFormats(t *testing.T) {
 				format = topology.Format
 			}
 			if !*updateFormats {
-				t.Errorf("%s is new: docs/dev/testing.md, \"Adding a field\", says what to do", name)
+				t.Errorf("%s is new: read \"Adding a field\" in docs/dev/testing.md, then run `%s`", name, updateCommand)
 			}
 		}
 		fmt.Fprintln(&text, name, format)
@@ -92,7 +115,7 @@ func listedFormats(t *testing.T) map[string]int {
 func jsonFields(t *testing.T) []string {
 	t.Helper()
 	var out []string
-	for _, dir := range keepers {
+	for _, dir := range keepers(t) {
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s has no files: %v", dir, err)
