@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
+
+	"piccolo.io/piccolo/node/host/accept"
 )
 
 const (
@@ -74,7 +76,7 @@ func (s *Server) serve(ctx context.Context, udp net.PacketConn, tcp net.Listener
 	defer tcp.Close()
 	stop := context.AfterFunc(ctx, func() { udp.Close(); tcp.Close() })
 	defer stop()
-	go s.accept(ctx, tcp)
+	go s.serveTCP(ctx, tcp)
 	for buffer := make([]byte, mostBytes); ; {
 		n, from, err := udp.ReadFrom(buffer)
 		if ctx.Err() != nil {
@@ -95,19 +97,15 @@ func addressOf(a net.Addr) netip.Addr {
 	return p.Addr().Unmap()
 }
 
-// accept serves up to mostAtOnce TCP connections, each one query at a time.
-func (s *Server) accept(ctx context.Context, l net.Listener) {
+// serveTCP serves up to mostAtOnce TCP connections, each one query at a time.
+func (s *Server) serveTCP(ctx context.Context, l net.Listener) {
 	open := make(chan struct{}, mostAtOnce)
-	for {
-		c, err := l.Accept()
-		if err != nil {
-			return
-		}
+	accept.Loop(l, func(c net.Conn) {
 		select {
 		case open <- struct{}{}:
 		default:
 			c.Close()
-			continue
+			return
 		}
 		go func() {
 			defer func() { c.Close(); <-open }()
@@ -124,7 +122,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener) {
 				}
 			}
 		}()
-	}
+	})
 }
 
 func frame(b []byte) []byte { return append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...) }

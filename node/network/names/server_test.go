@@ -174,7 +174,7 @@ func TestServer(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := make(chan error, 1)
-		go func() { ended <- s.serve(ctx, udp, tcp) }()
+		go func() { ended <- s.serve(ctx, udp, &failsOnce{Listener: tcp}) }()
 		t.Cleanup(func() {
 			cancel()
 			if err := <-ended; err != nil {
@@ -218,4 +218,18 @@ func TestServer(t *testing.T) {
 			t.Errorf("%s: %v, %v", network, got, err)
 		}
 	}
+}
+
+// failsOnce fails its first Accept, as a listener does when the process is out of file descriptors.
+type failsOnce struct {
+	net.Listener
+	failed bool
+}
+
+func (l *failsOnce) Accept() (net.Conn, error) {
+	if !l.failed {
+		l.failed = true
+		return nil, syscall.EMFILE
+	}
+	return l.Listener.Accept()
 }

@@ -6,19 +6,16 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"time"
 
 	"github.com/inetaf/tcpproxy"
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/host/accept"
 )
 
-const (
-	// maxConnections limits the TCP connections that a node relays across all ports. Each uses six file descriptors.
-	// Further connections are closed.
-	maxConnections = 1000
-	// acceptPause is the delay after a failed accept, such as when file descriptors run out.
-	acceptPause = 100 * time.Millisecond
-)
+// maxConnections limits the TCP connections that a node relays across all ports. Each uses six file descriptors.
+// Further connections are closed.
+const maxConnections = 1000
 
 // Port is a published port.
 type Port struct {
@@ -121,26 +118,16 @@ func (p *Ports) listenTCP(family, host string, port int, to netip.AddrPort) (end
 		return nil, err
 	}
 	proxy := &tcpproxy.DialProxy{Addr: to.String(), OnDialError: func(c net.Conn, _ error) { c.Close() }} // the service is down
-	go func() {
-		for {
-			c, err := l.Accept()
-			if errors.Is(err, net.ErrClosed) {
-				return
-			}
-			if err != nil {
-				time.Sleep(acceptPause)
-				continue
-			}
-			select {
-			case p.connections <- struct{}{}:
-				go func() {
-					proxy.HandleConn(c) // c is not wrapped: the proxy needs its CloseWrite
-					<-p.connections
-				}()
-			default:
-				c.Close()
-			}
+	go accept.Loop(l, func(c net.Conn) {
+		select {
+		case p.connections <- struct{}{}:
+			go func() {
+				proxy.HandleConn(c) // c is not wrapped: the proxy needs its CloseWrite
+				<-p.connections
+			}()
+		default:
+			c.Close()
 		}
-	}()
+	})
 	return func() { l.Close() }, nil
 }

@@ -14,6 +14,7 @@ import (
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/ipc"
 
+	"piccolo.io/piccolo/node/host/accept"
 	"piccolo.io/piccolo/node/host/machine"
 )
 
@@ -32,23 +33,16 @@ func Main(ctx context.Context, name string, log *slog.Logger) error {
 		return fmt.Errorf("cannot open the WireGuard control socket: %w", err)
 	}
 	defer file.Close()
-	l, err := ipc.UAPIListen(name, file)
+	l, err := net.FileListener(file) // ipc.UAPIListen stops accepting after the first error
 	if err != nil {
 		return fmt.Errorf("cannot listen on the WireGuard control socket: %w", err)
 	}
+	l.(*net.UnixListener).SetUnlinkOnClose(true)
 	defer l.Close()
 	if err := d.Up(); err != nil {
 		return fmt.Errorf("cannot start %s: %w", name, err)
 	}
-	go func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			go d.IpcHandle(c)
-		}
-	}()
+	go accept.Loop(l, func(c net.Conn) { go d.IpcHandle(c) })
 	// Startup initialized every library in the binary, but the tunnel needs few of them.
 	debug.FreeOSMemory()
 	if _, err := machine.ReleaseCode(); err != nil {

@@ -1,0 +1,2 @@
+// Package accept provides an accept loop that survives temporary errors.
+package accept
