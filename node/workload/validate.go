@@ -278,10 +278,12 @@ func Within(address, subnet string) bool {
 
 // resource validates the names of a volume or network: its key in the file and its name on the node.
 func resource(f findings, key, name string) {
-	for _, n := range []string{key, name} {
-		if n != "" && !resourceName(n) || key == "" {
-			f.add("invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', starting with a letter or digit", n, maxResource)
-		}
+	const rule = "must be 1 to %d letters, digits, '.', '_' or '-', starting with a letter or digit"
+	if !resourceName(key) {
+		f.add("invalid name %.70q: "+rule, key, maxResource)
+	}
+	if name != "" && !resourceName(name) {
+		f.add("name: invalid value %.70q: "+rule, name, maxResource)
 	}
 }
 
