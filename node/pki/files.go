@@ -5,9 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
-
-	"github.com/google/renameio/v2"
 
 	"piccolo.io/piccolo/node/host/disk"
 )
@@ -26,13 +23,9 @@ const maxPEMFile = 64 << 10
 
 var errTooLarge = errors.New("the file is too large")
 
-// writeFile replaces a file atomically and durably. renameio syncs the file but not the directory.
 func writeFile(path string, data []byte) error {
-	if err := renameio.WriteFile(path, data, 0o600, renameio.WithTempDir(filepath.Dir(path)), renameio.WithStaticPermissions(0o600)); err != nil {
+	if err := disk.WriteFile(path, data); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
-	}
-	if err := disk.SyncDir(filepath.Dir(path)); err != nil {
-		return fmt.Errorf("sync directory of %s: %w", path, err)
 	}
 	return nil
 }

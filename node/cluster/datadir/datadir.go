@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/gofrs/flock"
-	"github.com/google/renameio/v2"
 
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/pki"
@@ -115,10 +114,7 @@ func (d *Dir) Read(name string) ([]byte, error) {
 
 // Write atomically and durably replaces a file, with mode 0600.
 func (d *Dir) Write(name string, b []byte) error {
-	if err := renameio.WriteFile(d.Join(name), b, 0o600, renameio.WithTempDir(d.path), renameio.WithStaticPermissions(0o600), renameio.IgnoreUmask()); err != nil {
-		return fmt.Errorf("write %s: %w", d.Join(name), err)
-	}
-	if err := disk.SyncDir(d.path); err != nil {
+	if err := disk.WriteFile(d.Join(name), b); err != nil {
 		return fmt.Errorf("write %s: %w", d.Join(name), err)
 	}
 	return nil

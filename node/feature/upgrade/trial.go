@@ -8,8 +8,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/google/renameio/v2"
-
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -125,11 +123,7 @@ func (r Root) watched() bool {
 
 // save writes the trial durably.
 func (r Root) save(t Trial) error {
-	err := renameio.WriteFile(r.state(trialFile), t.Encode(), 0o600, renameio.WithTempDir(r.path(stateDir)))
-	if err == nil {
-		err = disk.SyncDir(r.path(stateDir))
-	}
-	if err != nil {
+	if err := disk.WriteFile(r.state(trialFile), t.Encode()); err != nil {
 		return fmt.Errorf("save upgrade state: %w", err)
 	}
 	return nil

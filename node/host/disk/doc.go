@@ -1,2 +1,2 @@
-// Package disk provides helpers for syncing directories and measuring disk space.
+// Package disk writes files durably and measures disk space.
 package disk

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/google/renameio/v2"
-
 	"piccolo.io/piccolo/node/host/disk"
 )
 
@@ -125,11 +123,7 @@ func (s *Store) Put(name string, content []byte) (written bool, err error) {
 		return false, fmt.Errorf("store %s: %w", name, err)
 	}
 	sealed := s.aead.Seal([]byte(magic), nil, content, []byte(head+name))
-	err = renameio.WriteFile(path, sealed, 0o600, renameio.WithTempDir(s.dir), renameio.WithStaticPermissions(0o600), renameio.IgnoreUmask())
-	if err == nil {
-		err = disk.SyncDir(s.dir)
-	}
-	if err != nil {
+	if err := disk.WriteFile(path, sealed); err != nil {
 		return false, fmt.Errorf("store %s: %w", name, err)
 	}
 	return true, nil
