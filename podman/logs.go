@@ -527,10 +527,7 @@ func (c logChanges) wait(pauses []time.Duration, until time.Time) (closed bool, 
 		if err != nil {
 			return false, err
 		}
-		for rest := events[:n]; len(rest) >= inEventSize; {
-			mask, size := binary.NativeEndian.Uint32(rest[4:]), binary.NativeEndian.Uint32(rest[12:])
-			name := string(bytes.TrimRight(rest[inEventSize:][:size], "\x00"))
-			rest = rest[inEventSize+size:]
+		for mask, name := range inotifyEvents(events[:n]) {
 			// conmon deletes one of its own files after it reports the exit to Podman.
 			closes := mask&inModify == 0 && (name == c.name || mask&inCloseWrite == 0)
 			closed = closed || closes

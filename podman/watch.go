@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"log/slog"
 	"maps"
 	"net"
@@ -568,12 +569,21 @@ func (t *traces) read(m mailbox) error {
 		if err != nil {
 			return fmt.Errorf("watch Podman's files: %w", err)
 		}
-		for b := buffer[:n]; len(b) >= inEventSize; {
-			mask := binary.NativeEndian.Uint32(b[4:])
-			end := inEventSize + int(binary.NativeEndian.Uint32(b[12:]))
-			name, _, _ := bytes.Cut(b[inEventSize:end], []byte{0})
-			if err := t.dispatch(mask, string(name), m); err != nil {
+		for mask, name := range inotifyEvents(buffer[:n]) {
+			if err := t.dispatch(mask, name, m); err != nil {
 				return err
+			}
+		}
+	}
+}
+
+// inotifyEvents yields the mask and file name of each event in b, which holds whole events.
+func inotifyEvents(b []byte) iter.Seq2[uint32, string] {
+	return func(yield func(uint32, string) bool) {
+		for len(b) >= inEventSize {
+			end := inEventSize + binary.NativeEndian.Uint32(b[12:])
+			if !yield(binary.NativeEndian.Uint32(b[4:]), string(bytes.TrimRight(b[inEventSize:end], "\x00"))) {
+				return
 			}
 			b = b[end:]
 		}

@@ -81,9 +81,12 @@ func (t mountTable) lacking(path string, points []string) string {
 
 // mountConfig returns the files below etc that define mount points, and their directories.
 func mountConfig(etc string) []string {
-	units := filepath.Join(etc, "systemd/system")
-	files, _ := filepath.Glob(filepath.Join(units, "*.mount")) // the pattern is valid
-	return append([]string{etc, units, filepath.Join(etc, "fstab")}, files...)
+	return append([]string{etc, filepath.Join(etc, "systemd/system"), filepath.Join(etc, "fstab")}, mountUnits(etc)...)
+}
+
+func mountUnits(etc string) []string {
+	files, _ := filepath.Glob(filepath.Join(etc, "systemd/system/*.mount")) // the pattern is valid
+	return files
 }
 
 // plannedMounts returns the mount points defined in fstab and systemd mount units below etc.
@@ -99,8 +102,7 @@ func plannedMounts(etc string) []string {
 			add(unescape(fields[1]))
 		}
 	})
-	units, _ := filepath.Glob(filepath.Join(etc, "systemd/system/*.mount")) // the pattern is valid
-	for _, unit := range units {
+	for _, unit := range mountUnits(etc) {
 		eachLine(unit, func(line string) {
 			if key, value, ok := strings.Cut(line, "="); ok && strings.TrimSpace(key) == "Where" {
 				add(strings.TrimSpace(value))

@@ -38,7 +38,7 @@ func ID() string {
 
 // Platform returns the platform that this binary runs on.
 func Platform() topology.Platform {
-	p := topology.Platform{OS: runtime.GOOS, Arch: runtime.GOARCH, Variant: armVariant()}
+	p := topology.Platform{OS: runtime.GOOS, Arch: runtime.GOARCH, Variant: ARMVariant()}
 	var u unix.Utsname
 	if err := unix.Uname(&u); err == nil {
 		p.Kernel = unix.ByteSliceToString(u.Release[:])
@@ -168,8 +168,8 @@ func ReleaseCode() (int, error) {
 	return released, nil
 }
 
-// armVariant returns the ARM version that the binary was built for, v6 or v7, or "" if it is not 32-bit ARM.
-func armVariant() string {
+// ARMVariant returns the ARM version that the binary was built for, v6 or v7, or "" if it is not 32-bit ARM.
+func ARMVariant() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return ""

@@ -3,8 +3,9 @@ package release
 import (
 	"fmt"
 	"runtime"
-	"runtime/debug"
 	"strings"
+
+	"piccolo.io/piccolo/node/host/machine"
 )
 
 // Arches returns the architectures for which tarballs are built.
@@ -37,12 +38,8 @@ func OwnArch() string {
 	if runtime.GOARCH != "arm" {
 		return runtime.GOARCH
 	}
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			if s.Key == "GOARM" && strings.HasPrefix(s.Value, "7") {
-				return "armv7"
-			}
-		}
+	if machine.ARMVariant() == "v7" {
+		return "armv7"
 	}
 	return "armv6"
 }

@@ -113,11 +113,8 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 		return RestoreResult{}, err
 	}
 	r.clock.Raise(r.info.Time)
-	if r.ca, err = pki.LoadCA(r.dir.Path(), r.clock); err != nil {
+	if r.ca, err = loadBackupCA(r.dir.Path(), r.clock, r.info.Fingerprint); err != nil {
 		return RestoreResult{}, err
-	}
-	if r.ca.Fingerprint() != r.info.Fingerprint {
-		return RestoreResult{}, fmt.Errorf("%w: its certificate authority does not match its cluster", backup.ErrDamaged)
 	}
 	r.m.Cluster, r.m.ClusterID, r.m.Fingerprint = r.info.Cluster, r.info.ClusterID, r.info.Fingerprint
 	if r.m.ID, err = ownCertificate(r.dir, r.ca, r.m, r.opts.CertificateLifetime); err != nil {

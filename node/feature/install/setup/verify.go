@@ -67,18 +67,23 @@ func VerifyBackup(ctx context.Context, r io.Reader, key *backup.Key) (v Verified
 	return v, nil
 }
 
+// loadBackupCA loads the CA that was unpacked in dir and checks it against the backup's fingerprint.
+func loadBackupCA(dir string, clock *pki.Clock, fingerprint string) (*pki.CA, error) {
+	ca, err := pki.LoadCA(dir, clock)
+	if err == nil && ca.Fingerprint() != fingerprint {
+		return nil, fmt.Errorf("%w: its certificate authority does not match its cluster", backup.ErrDamaged)
+	}
+	return ca, err
+}
+
 // inside verifies the files unpacked in dir.
 func (v *Verified) inside(ctx context.Context, dir string) error {
 	clock, err := pki.NewClock(pki.ClockOptions{})
 	if err != nil {
 		return err
 	}
-	ca, err := pki.LoadCA(dir, clock)
-	if err != nil {
+	if _, err := loadBackupCA(dir, clock, v.Fingerprint); err != nil {
 		return err
-	}
-	if ca.Fingerprint() != v.Fingerprint {
-		return fmt.Errorf("%w: its certificate authority does not match its cluster", backup.ErrDamaged)
 	}
 	sealer, err := store.LoadKeyFile(filepath.Join(dir, datadir.StoreKeyFile))
 	if err != nil {
