@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"piccolo.io/piccolo/node/host/accept"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/podman"
 )
@@ -66,7 +67,15 @@ func serve(ctx context.Context, l net.Listener, w *state) error {
 	defer l.Close()
 	defer close(done)
 	conns := make(chan net.Conn)
-	beside.Go(func() { accept(l, conns, done) })
+	beside.Go(func() {
+		accept.Loop(l, func(c net.Conn) {
+			select {
+			case conns <- c:
+			case <-done:
+				c.Close()
+			}
+		})
+	})
 	var newest, calls int
 	ending := ctx.Done()
 	began := time.Now()
@@ -101,21 +110,6 @@ func serve(ctx context.Context, l net.Listener, w *state) error {
 				delete(open, n.conn)
 			}
 		case <-time.After(wait):
-		}
-	}
-}
-
-func accept(l net.Listener, conns chan<- net.Conn, done <-chan struct{}) {
-	for {
-		c, err := l.Accept()
-		if err != nil {
-			return
-		}
-		select {
-		case conns <- c:
-		case <-done:
-			c.Close()
-			return
 		}
 	}
 }
