@@ -183,3 +183,9 @@ func TestFlippedBits(t *testing.T) {
 		}
 	})
 }
+
+func TestNoSegments(t *testing.T) {
+	if _, err := segments(t.TempDir()); err == nil || err.Error() != "no log files found" {
+		t.Errorf("got %v", err)
+	}
+}

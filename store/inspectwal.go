@@ -92,8 +92,11 @@ func readLogInto(dir string, s *logState) (read *logState, err error) {
 // segments returns the log files, oldest first.
 func segments(dir string) ([]string, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.wal"))
-	if err != nil || len(files) == 0 {
-		return nil, fmt.Errorf("no files (%v)", err)
+	if err != nil {
+		return nil, err
+	}
+	if len(files) == 0 {
+		return nil, errors.New("no log files found")
 	}
 	slices.Sort(files)
 	var first, seq, index uint64
