@@ -151,7 +151,7 @@ func (w *Runner) unmet(app string, d workload.Dependency) string {
 	case workload.ConditionHealthy:
 		return fmt.Sprintf("waiting for %s to be healthy", d.Service)
 	case workload.ConditionCompleted:
-		return fmt.Sprintf("waiting for %s to complete successfully", d.Service)
+		return fmt.Sprintf("waiting for %s to complete", d.Service)
 	}
 	return fmt.Sprintf("waiting for %s to start", d.Service)
 }

@@ -152,7 +152,7 @@ func (l *Local) wanted(o podman.PullOptions) (podman.Platform, error) {
 }
 
 func wrongPlatform(ref string, are []string, want podman.Platform) error {
-	return fmt.Errorf("use image %s: %w: built for %s, but %s is required; try: push an image for this platform too, or deploy to other nodes", ref, podman.ErrWrongPlatform, strings.Join(are, ", "), want)
+	return fmt.Errorf("use image %s: %w: found %s, need %s; try: push an image for this platform too, or deploy to other nodes", ref, podman.ErrWrongPlatform, strings.Join(are, ", "), want)
 }
 
 // provide makes Podman pull a cluster image from a temporary registry in this process. Layers that Podman already has

@@ -124,7 +124,7 @@ func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
 			wake.Sleep(ctx, pollEvery)
 			continue
 		case t.ID == o.ID && t.Phase == Reverted:
-			report(workload.StepFailed, fmt.Sprintf("%s; rolled back to %s", t.Reason, t.Before.Version))
+			report(workload.StepFailed, fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version))
 		case in.opts.Version == o.Version:
 			report(workload.StepDone, "")
 		case in.refused.ID == o.ID:
