@@ -180,9 +180,9 @@ type refusal struct {
 func (r *refusal) Error() string        { return r.text }
 func (r *refusal) Is(target error) bool { return r.also != nil && errors.Is(r.also, target) }
 
-// tells maps fragments of Podman's error messages to sentinel errors; the first match wins. The HTTP status is of
+// errorPatterns maps fragments of Podman's error messages to sentinel errors; the first match wins. The HTTP status is of
 // little use: it is usually 500, and the exceptions vary between versions.
-var tells = []struct {
+var errorPatterns = []struct {
 	words string
 	means error
 }{
@@ -244,7 +244,7 @@ func (r request) rejection(status int, body []byte) error {
 			text += ": " + model.Because
 		}
 	}
-	for _, t := range tells { // a 404 may refer to another object, such as a new container's image
+	for _, t := range errorPatterns { // a 404 may refer to another object, such as a new container's image
 		if status == http.StatusNotFound && errors.Is(t.means, ErrNotFound) && strings.Contains(text, t.words) {
 			return refused(t.means, status, text)
 		}
@@ -252,7 +252,7 @@ func (r request) rejection(status int, body []byte) error {
 	if status == http.StatusNotFound {
 		return refused(cmp.Or(r.missing, ErrNotFound), status, text)
 	}
-	for _, t := range tells {
+	for _, t := range errorPatterns {
 		if strings.Contains(text, t.words) {
 			return refused(t.means, status, text)
 		}

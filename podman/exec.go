@@ -188,14 +188,14 @@ func (e *Engine) resize(ctx context.Context, session string, sizes <-chan Size) 
 // over reports whether the command has exited. If a command leaves input unread, Podman resets the connection after the
 // last output, which would otherwise look like a failure.
 func (e *Engine) over(ctx context.Context, session string) bool {
-	ctx, cancel := context.WithTimeout(ctx, endPatience)
+	ctx, cancel := context.WithTimeout(ctx, endTimeout)
 	defer cancel()
 	_, err := e.exitCode(ctx, session)
 	return err == nil
 }
 
-// endPatience is how long Podman may still report a command as running after its connection closes.
-const endPatience = 2 * time.Second
+// endTimeout is how long Podman may still report a command as running after its connection closes.
+const endTimeout = 2 * time.Second
 
 type execState struct {
 	Running     bool   `json:"Running"`

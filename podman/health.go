@@ -217,8 +217,8 @@ func (h *HealthChecker) run(ctx context.Context, c Container, runtime ociRuntime
 	return result, err
 }
 
-// killPatience is how long to wait for a killed check to exit.
-const killPatience = 2 * time.Second
+// killTimeout is how long to wait for a killed check to exit.
+const killTimeout = 2 * time.Second
 
 // await returns the exit code of a check, or kills the check when ctx is done.
 func (h *HealthChecker) await(ctx context.Context, ended <-chan int, path, id string) (int, error) {
@@ -230,7 +230,7 @@ func (h *HealthChecker) await(ctx context.Context, ended <-chan int, path, id st
 		return code, nil
 	case <-ctx.Done():
 	}
-	patience := time.After(killPatience)
+	patience := time.After(killTimeout)
 	for {
 		killNoted(path+".pid", id) // repeated, because the runtime may not have started the check yet
 		select {

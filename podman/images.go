@@ -401,8 +401,8 @@ func readPull(answer io.Reader, progress func(string)) (id string, err error) {
 // errShortName means that Podman has no search registry to resolve a short image name.
 var errShortName = errors.New("the image's name has no registry")
 
-// pullTells is like tells, for registry errors during a pull.
-var pullTells = []struct {
+// pullErrorPatterns is like errorPatterns, for registry errors during a pull.
+var pullErrorPatterns = []struct {
 	words string
 	means error
 }{
@@ -441,7 +441,7 @@ var pullTells = []struct {
 // pullFailure converts Podman's pull error message to a sentinel error with a hint.
 func pullFailure(text string) error {
 	means := ErrRejected
-	for _, t := range pullTells {
+	for _, t := range pullErrorPatterns {
 		if strings.Contains(text, t.words) {
 			means = t.means
 			break

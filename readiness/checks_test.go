@@ -237,7 +237,7 @@ func TestJoinWaitsForBusyPodman(t *testing.T) {
 	}{
 		"idle":          {0, "shed", nil, nil, time.Second},
 		"busy":          {20 * time.Second, "shed", nil, []string{"podman"}, 21 * time.Second},
-		"hung":          {time.Hour, "shed", []string{"podman"}, []string{"podman"}, joinPatience + maxTimeout},
+		"hung":          {time.Hour, "shed", []string{"podman"}, []string{"podman"}, joinTimeout + maxTimeout},
 		"another fault": {time.Hour, "localhost", []string{"podman", "hostname"}, nil, maxTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {

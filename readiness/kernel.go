@@ -231,12 +231,12 @@ func (c *Checker) checkMemoryCgroup(context.Context, Gate) finding {
 		return fail("remove cgroup_disable=memory from the kernel command line (GRUB: GRUB_CMDLINE_LINUX in /etc/default/grub, then update-grub), add "+cgroupOptions+" if that option was not set, and reboot",
 			"the memory cgroup is disabled")
 	}
-	return c.mendRaspberry()
+	return c.raspberryRemedy()
 }
 
-// mendRaspberry describes the required edit for a Raspberry Pi, whose firmware prepends cgroup_disable=memory to the
+// raspberryRemedy describes the required edit for a Raspberry Pi, whose firmware prepends cgroup_disable=memory to the
 // kernel command line.
-func (c *Checker) mendRaspberry() finding {
+func (c *Checker) raspberryRemedy() finding {
 	file := c.bootFile("cmdline.txt")
 	f := fail(fmt.Sprintf("add '%s' to the end of the single line in %s, then reboot", cgroupOptions, file),
 		"the memory cgroup is disabled (the Raspberry Pi default)")

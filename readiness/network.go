@@ -77,13 +77,13 @@ func (c *Checker) checkMaster(ctx context.Context, _ Gate) finding {
 	began := time.Now()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return fail(masterMend(err, addr), "cannot reach %s: %v", addr, err)
+		return fail(masterRemedy(err, addr), "cannot reach %s: %v", addr, err)
 	}
 	defer conn.Close()
 	return ok("%s responded in %s", addr, roundTime(time.Since(began)))
 }
 
-func masterMend(err error, addr string) string {
+func masterRemedy(err error, addr string) string {
 	host, port, _ := net.SplitHostPort(addr)
 	var dns *net.DNSError
 	switch {

@@ -88,8 +88,8 @@ const (
 	minTimeout = time.Second
 	// grace is the time that a check gets after its deadline to return a more specific error.
 	grace = 250 * time.Millisecond
-	// joinPatience is how long timeouts are retried. It covers Podman starting or unpacking an image on a slow SD card.
-	joinPatience = 30 * time.Second
+	// joinTimeout is how long timeouts are retried. It covers Podman starting or unpacking an image on a slow SD card.
+	joinTimeout = 30 * time.Second
 )
 
 func (o Options) withDefaults() Options {
@@ -176,7 +176,7 @@ func (c *Checker) RunJoin(ctx context.Context, waiting func(checks []string)) Re
 	return c.RunPatiently(ctx, GateJoin, waiting)
 }
 
-// RunPatiently runs a gate and retries for up to joinPatience while all its errors are timeouts, because the board may
+// RunPatiently runs a gate and retries for up to joinTimeout while all its errors are timeouts, because the board may
 // be busy. It calls waiting before the first retry, with the names of the checks that timed out.
 func (c *Checker) RunPatiently(ctx context.Context, gate Gate, waiting func(checks []string)) Report {
 	began := time.Now()
@@ -192,7 +192,7 @@ func (c *Checker) RunPatiently(ctx context.Context, gate Gate, waiting func(chec
 			}
 			late = append(late, r.Check)
 		}
-		if len(late) == 0 || ctx.Err() != nil || time.Since(began) >= joinPatience {
+		if len(late) == 0 || ctx.Err() != nil || time.Since(began) >= joinTimeout {
 			return report
 		}
 		if first {

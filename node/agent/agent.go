@@ -133,21 +133,21 @@ type Agent struct {
 	// stopsUnkept is true if stops could not be saved.
 	stopsUnkept bool
 	takenAt     time.Time // when the plan was received from a master
-	// view is the latest view from the masters. Its AsOf comes from heardLast, the time of the last message from a
+	// view is the latest view from the masters. Its AsOf comes from lastContact, the time of the last message from a
 	// master.
-	view       workload.View
-	heardLast  moment
-	containers []workload.Container
-	processes  []podman.Container // containers, in Podman's representation
-	complete   bool
-	podmanVer  string
-	podmanErr  string
-	podmanHint string
-	conditions topology.Reasons
-	findings   []readiness.Result
-	warnings   map[string]warning // by kind
-	upgrade    *workload.UpgradeProgress
-	newestPlan int64
+	view        workload.View
+	lastContact moment
+	containers  []workload.Container
+	processes   []podman.Container // containers, in Podman's representation
+	complete    bool
+	podmanVer   string
+	podmanErr   string
+	podmanHint  string
+	conditions  topology.Reasons
+	findings    []readiness.Result
+	warnings    map[string]warning // by kind
+	upgrade     *workload.UpgradeProgress
+	newestPlan  int64
 	// retryPlan is when a rejected plan may be retried; refusals is the backoff between retries.
 	retryPlan time.Time
 	refusals  *backoff.ExponentialBackOff
@@ -210,7 +210,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	kept := a.inForce()
 	switch {
 	case kept.Revision == 0 && kept.Older:
-		a.work.Obey(nil, true)
+		a.work.Apply(nil, true)
 	case kept.Revision > 0:
 		if err := a.obey(kept); err != nil {
 			a.opts.Logger.Error("cannot apply the saved plan", "revision", kept.Revision, "error", err)
@@ -295,9 +295,9 @@ func (a *Agent) View() workload.View {
 
 // knownView is like View, but the caller must hold mu.
 func (a *Agent) knownView() workload.View {
-	a.heardLast = a.redated(a.heardLast)
+	a.lastContact = a.redated(a.lastContact)
 	v := a.view
-	v.AsOf = a.heardLast.at
+	v.AsOf = a.lastContact.at
 	return v
 }
 

@@ -168,7 +168,7 @@ func (a *Agent) acknowledged(sent time.Duration, reply workload.HeartbeatReply) 
 		a.lease = leaseGrant{sent: sent, lasts: reply.Lease, revision: reply.PlanRevision}
 	}
 	a.mu.Unlock()
-	a.work.Heard(sent)
+	a.work.MasterSeen(sent)
 	a.endDisconnection(sent)
 	a.publishLease()
 }
@@ -178,11 +178,11 @@ func (a *Agent) acknowledged(sent time.Duration, reply workload.HeartbeatReply) 
 // not running elsewhere.
 func (a *Agent) publishLease() {
 	a.mu.Lock()
-	obeyed := a.plan.Revision
+	applied := a.plan.Revision
 	if a.agreed {
-		obeyed = max(obeyed, a.status.Contested)
+		applied = max(applied, a.status.Contested)
 	}
-	w, counts := a.lease, a.lease.lasts > 0 && a.lease.revision <= obeyed
+	w, counts := a.lease, a.lease.lasts > 0 && a.lease.revision <= applied
 	a.mu.Unlock()
 	if counts {
 		a.work.Acknowledged(w.sent, w.lasts)

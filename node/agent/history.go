@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// Entries about one subject are limited to a burst of tellBurst, then one per tellEvery. Each writes about 4.5 KB
+	// Entries about one subject are limited to a burst of eventBurst, then one per eventEvery. Each writes about 4.5 KB
 	// to the SD card, so a crash loop costs 0.25 MB a day. The next entry reports how many were dropped.
-	tellBurst = 20
-	tellEvery = 30 * time.Minute
+	eventBurst = 20
+	eventEvery = 30 * time.Minute
 	// maxTellers limits the subjects with their own rate limit. Further subjects share one.
 	maxTellers = 600
 )
@@ -52,7 +52,7 @@ func (t *eventLimiters) allow(about string, up time.Duration) (ok bool, quiet in
 	}
 	x := t.about[about]
 	if x == nil {
-		x = &eventLimiter{pace: rate.NewLimiter(rate.Every(tellEvery), tellBurst)}
+		x = &eventLimiter{pace: rate.NewLimiter(rate.Every(eventEvery), eventBurst)}
 		t.about[about] = x
 	}
 	if !x.pace.AllowN(time.Unix(0, 0).Add(up), 1) {

@@ -233,10 +233,10 @@ func TestTellInstances(t *testing.T) {
 			failed = failed || strings.Contains(e.Message, "given up")
 		}
 	}
-	if count > tellBurst+1 || !failed {
+	if count > eventBurst+1 || !failed {
 		t.Errorf("%d entries, given up told: %v", count, failed)
 	}
-	if ok, quiet := a.eventLimiters.allow("instance web", a.opts.Clock.Now()+tellEvery); !ok || quiet != 200-tellBurst {
+	if ok, quiet := a.eventLimiters.allow("instance web", a.opts.Clock.Now()+eventEvery); !ok || quiet != 200-eventBurst {
 		t.Errorf("later: %v, %d were not told", ok, quiet)
 	}
 }

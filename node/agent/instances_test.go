@@ -143,7 +143,7 @@ func TestRefusedInstances(t *testing.T) {
 	b.give(p)
 	b.waitConfirm(3, "duplicate instance")
 	b.edit(func() {
-		if last := b.obeyed[len(b.obeyed)-1]; last.Revision != 3 {
+		if last := b.applied[len(b.applied)-1]; last.Revision != 3 {
 			t.Errorf("obeyed: %+v", last)
 		}
 	})

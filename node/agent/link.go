@@ -19,8 +19,8 @@ import (
 const (
 	// callTimeout is the timeout for one call to a master.
 	callTimeout = 5 * time.Second
-	// doubtTimeout is the timeout for probing a suspect master.
-	doubtTimeout = 700 * time.Millisecond
+	// probeTimeout is the timeout for probing a suspect master.
+	probeTimeout = 700 * time.Millisecond
 	// retryMin and retryMax bound the reconnect backoff. It is jittered so that nodes that boot together do not all
 	// connect at once.
 	retryMin = 100 * time.Millisecond
@@ -35,8 +35,8 @@ var errMoved = errors.New("node address changed")
 // errNews aborts a connection attempt because the list of masters has changed.
 var errNews = errors.New("new masters discovered")
 
-// errDoubt closes a session whose master did not respond in time.
-var errDoubt = errors.New("master is not responding")
+// errUnresponsive closes a session whose master did not respond in time.
+var errUnresponsive = errors.New("master is not responding")
 
 // stayConnected maintains a session with any one reachable master.
 func (a *Agent) stayConnected(ctx context.Context) error {
@@ -171,7 +171,7 @@ func (a *Agent) session(ctx context.Context, master string) error {
 	ctx, leave := context.WithCancelCause(ctx)
 	defer leave(nil)
 	a.mu.Lock()
-	a.leave = func() { leave(errDoubt) }
+	a.leave = func() { leave(errUnresponsive) }
 	a.mu.Unlock()
 	g, ctx := errgroup.WithContext(ctx)
 	s := &session{a: a, link: link, master: master, attached: make(chan struct{}), removed: make(chan struct{}, 1), refused: make(chan error, 1), answers: make(chan workload.Answer, maxAnswers)}
@@ -204,7 +204,7 @@ func (a *Agent) session(ctx context.Context, master string) error {
 		})
 	}
 	err = g.Wait()
-	if cause := context.Cause(ctx); errors.Is(cause, errDoubt) {
+	if cause := context.Cause(ctx); errors.Is(cause, errUnresponsive) {
 		err = cause
 	}
 	s.asked.Wait()

@@ -137,7 +137,7 @@ func (a *Agent) applyLocalStops(stops map[string]localStop) {
 	for id := range stops {
 		ids[id] = true
 	}
-	a.work.Rest(ids)
+	a.work.Suspend(ids)
 }
 
 // Halt keeps the plan's instances stopped until the daemon exits. Otherwise a node that is leaving would restart the

@@ -274,7 +274,7 @@ type board struct {
 	disk    *cache.Cache
 
 	mu      sync.Mutex
-	obeyed  []workload.Plan
+	applied []workload.Plan
 	refuse  error // Apply fails with it
 	removed []string
 	rings   []workload.Keyring
@@ -330,7 +330,7 @@ func (b *board) apply(p workload.Plan) error {
 	if b.refuse != nil {
 		return b.refuse
 	}
-	b.obeyed = append(b.obeyed, p)
+	b.applied = append(b.applied, p)
 	return nil
 }
 

@@ -113,8 +113,8 @@ func (m Mode) Allows(op Operation) bool {
 	return false
 }
 
-// maxTold limits the kinds of reasons logged while the mode stays the same.
-const maxTold = 8
+// maxLoggedReasons limits the kinds of reasons logged while the mode stays the same.
+const maxLoggedReasons = 8
 
 // applySignal performs the transition for s. master is set for SignalAttached, and why for SignalLost and
 // SignalRemoved. An unchanged mode keeps its start time.
@@ -222,7 +222,7 @@ func (a *Agent) logMode(st Status, first bool, why error) {
 // isNewReason records a reason and reports whether its kind is new in this mode. The caller must hold mu.
 func (a *Agent) isNewReason(reason string) bool {
 	kind := kindOf(reason)
-	if a.loggedReasons[kind] || len(a.loggedReasons) == maxTold {
+	if a.loggedReasons[kind] || len(a.loggedReasons) == maxLoggedReasons {
 		return false
 	}
 	a.loggedReasons[kind] = true
@@ -244,5 +244,5 @@ func (a *Agent) heard() {
 	at := a.moment()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.heardLast = at
+	a.lastContact = at
 }

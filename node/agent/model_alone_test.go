@@ -45,7 +45,7 @@ func (w *modelWorld) lasted() {
 	s := &w.alone
 	more := time.Since(s.from)
 	s.least, s.most, s.from = s.least+more, s.most+more, time.Now()
-	if s.crowded || s.least < modelUnnoticed || !slices.ContainsFunc(w.obeyed.Instances, func(i workload.Instance) bool { return i.Service == "c" }) {
+	if s.crowded || s.least < modelUnnoticed || !slices.ContainsFunc(w.applied.Instances, func(i workload.Instance) bool { return i.Service == "c" }) {
 		s.least = 0
 	}
 }
@@ -67,7 +67,7 @@ func (w *modelWorld) answered(sent time.Time, lease time.Duration, revision int6
 		s.returned = time.Now()
 	}
 	s.heard, s.from, s.least, s.most, s.crowded = true, sent, 0, 0, w.full
-	if revision <= w.obeyed.Revision {
+	if revision <= w.applied.Revision {
 		s.leased = sent.Add(lease)
 	}
 }
@@ -143,15 +143,15 @@ func (w *modelWorld) offer(epoch workload.Epoch, p workload.Plan) error {
 // undoes reports whether a plan undoes silently what the obeyed one has: the masters
 // that made it had lost that. The caller holds mu, and not the master's.
 func (w *modelWorld) undoes(p workload.Plan) bool {
-	return w.master.epochOf(p.Revision).Gaps.Lost(w.obeyed.Revision) && p.Supersedes < w.obeyed.Revision &&
-		modelNames(p.Instances) != modelNames(w.obeyed.Instances)
+	return w.master.epochOf(p.Revision).Gaps.Lost(w.applied.Revision) && p.Supersedes < w.applied.Revision &&
+		modelNames(p.Instances) != modelNames(w.applied.Instances)
 }
 
 // accept is an administrator who gives up what only the node knows.
 func (w *modelWorld) accept() {
 	newest := w.master.current()
 	w.mu.Lock()
-	own, contested := w.obeyed.Revision, w.undoes(newest)
+	own, contested := w.applied.Revision, w.undoes(newest)
 	w.mu.Unlock()
 	if contested {
 		w.note("plan %d is given up", own)
@@ -164,7 +164,7 @@ func (w *modelWorld) accept() {
 func (w *modelWorld) compareContest() {
 	newest, s := w.master.current(), w.run.Status()
 	w.mu.Lock()
-	own, contested := w.obeyed.Revision, w.undoes(newest)
+	own, contested := w.applied.Revision, w.undoes(newest)
 	w.mu.Unlock()
 	if contested != (s.Contested == newest.Revision) || s.PlanRevision != own {
 		w.fail("the masters have plan %d, the node obeys %d; contested %v: %+v", newest.Revision, own, contested, s)

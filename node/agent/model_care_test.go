@@ -164,7 +164,7 @@ func (w *modelWorld) lacks(i workload.Instance) (versions []string) {
 // uses it. The caller holds mu.
 func (w *modelWorld) lostCopies() (wrong []string) {
 	now := map[string]bool{}
-	for _, i := range w.obeyed.Instances {
+	for _, i := range w.applied.Instances {
 		lacks := w.lacks(i)
 		for _, u := range i.Spec.Secrets {
 			now[u.Version] = len(lacks) == 0

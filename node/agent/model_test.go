@@ -178,7 +178,7 @@ func (w *modelWorld) act() {
 	service := string(rune('a' + w.rng.IntN(4)))
 	w.mu.Lock()
 	ids, planned := []string{}, false
-	for _, i := range w.obeyed.Instances {
+	for _, i := range w.applied.Instances {
 		if i.Service == service {
 			planned = true
 			if !i.Stopped {
@@ -270,12 +270,12 @@ func (w *modelWorld) compareRunning(when string) {
 	got := w.engine.running()
 	w.mu.Lock()
 	idle := map[string]bool{}
-	for _, i := range w.obeyed.Instances {
+	for _, i := range w.applied.Instances {
 		_, runs := w.wanted[i.ID]
 		idle[i.Service] = !runs
 	}
 	var missing, strange []string
-	for _, i := range w.obeyed.Instances {
+	for _, i := range w.applied.Instances {
 		_, wanted := w.wanted[i.ID]
 		may := len(i.DependsOn) > 0 && idle[i.DependsOn[0].Service] || w.mayWait(i.ID) || len(w.lacks(i)) > 0
 		if wanted && !may && !slices.Contains(got, i.ID) {
@@ -324,7 +324,7 @@ func (w *modelWorld) compare() {
 	}
 	w.compareRunning("in the end")
 	w.mu.Lock()
-	for _, i := range w.obeyed.Instances {
+	for _, i := range w.applied.Instances {
 		if lacks := w.lacks(i); len(lacks) > 0 {
 			defer w.fail("in the end %s has no copy of %v", i.ID, lacks)
 		}

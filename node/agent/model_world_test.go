@@ -35,7 +35,7 @@ type modelWorld struct {
 	boots    map[string]time.Time // when each boot began
 	boot     string
 	clockSet bool
-	obeyed   workload.Plan
+	applied  workload.Plan
 	// starting: the daemon has not taken up its kept plan yet. damaged: the newest kept
 	// one is; fallback: the one before is not; older: what is obeyed is that, or
 	// nothing.
@@ -134,7 +134,7 @@ func (w *modelWorld) start() {
 	w.alone.starts(w.full)
 	w.starting, w.older, w.stops = true, w.damaged, maps.Clone(w.keptStops)
 	if w.damaged && !w.fallback {
-		w.starting, w.obeyed = false, workload.Plan{}
+		w.starting, w.applied = false, workload.Plan{}
 		w.want()
 	}
 	w.mu.Unlock()
@@ -159,7 +159,7 @@ func (w *modelWorld) start() {
 		Podman: modelClient{modelEngine: w.engine, gone: gone}, Checker: &checker{}, Cache: disk, DeviceDir: filepath.Join(w.dir, "dev"),
 		Files: r.files, Settle: func(context.Context) error { return nil },
 		Node: &testNode{setView: func(workload.View) { r.files.Wake() }, apply: func(p workload.Plan) error {
-			return errors.Join(r.files.Obey(p.Instances, p.Network.Hosts()), w.apply(gone, p))
+			return errors.Join(r.files.Apply(p.Instances, p.Network.Hosts()), w.apply(gone, p))
 		}, saveEpoch: func(e workload.Epoch) error {
 			if err := w.room(); err != nil {
 				return err
@@ -239,11 +239,11 @@ func (w *modelWorld) apply(gone chan struct{}, p workload.Plan) error {
 	_, known := w.master.plans[p.Revision]
 	w.master.mu.Unlock()
 	w.mu.Lock()
-	before, undone := w.obeyed.Revision, !w.starting && w.undoes(p)
+	before, undone := w.applied.Revision, !w.starting && w.undoes(p)
 	if w.starting && w.damaged {
 		before = 0
 	}
-	w.obeyed = p
+	w.applied = p
 	switch {
 	case w.starting:
 	case w.offered && w.damaged: // it may be older than the damaged one, after the next start too
@@ -265,7 +265,7 @@ func (w *modelWorld) apply(gone chan struct{}, p workload.Plan) error {
 // once a master has confirmed it, those from when none was reached. The caller holds mu.
 func (w *modelWorld) lift(confirmed bool) {
 	for id, offline := range w.stops {
-		if confirmed && offline || !slices.ContainsFunc(w.obeyed.Instances, func(i workload.Instance) bool { return i.ID == id && !i.Stopped }) {
+		if confirmed && offline || !slices.ContainsFunc(w.applied.Instances, func(i workload.Instance) bool { return i.ID == id && !i.Stopped }) {
 			delete(w.stops, id)
 		}
 	}
@@ -276,7 +276,7 @@ func (w *modelWorld) lift(confirmed bool) {
 func (w *modelWorld) want() {
 	planned, wanted := map[string]time.Time{}, map[string]time.Time{}
 	now := time.Now()
-	for _, i := range w.obeyed.Instances {
+	for _, i := range w.applied.Instances {
 		planned[i.ID] = now
 		if since, ok := w.planned[i.ID]; ok {
 			planned[i.ID] = since
@@ -328,7 +328,7 @@ func (w *modelWorld) judge(op, name string) {
 // hasSlot reports whether the obeyed plan has something in the place of a container.
 // What an older plan does not have is left alone. The caller holds mu.
 func (w *modelWorld) hasSlot(name string) bool {
-	return slices.ContainsFunc(w.obeyed.Instances, func(i workload.Instance) bool {
+	return slices.ContainsFunc(w.applied.Instances, func(i workload.Instance) bool {
 		return strings.HasPrefix(name, i.App+"-"+i.Service+"-"+i.Slot+"-")
 	})
 }

@@ -70,7 +70,7 @@ func TestNeighbourOfADamagedPlan(t *testing.T) {
 		stop = b.start()
 	}
 	b.edit(func() {
-		for _, p := range b.obeyed {
+		for _, p := range b.applied {
 			if p.Role != "" {
 				t.Errorf("by plan %d, which may be older, it becomes a %s", p.Revision, p.Role)
 			}
@@ -106,7 +106,7 @@ func TestRefusedAfterDamage(t *testing.T) {
 			b.damage(damaged...)
 			b.master.down = errRefusedDial
 			stop := b.start()
-			<-b.work.Looked()
+			<-b.work.Listed()
 			b.edit(func() { b.refuse = errors.New("cannot do that") })
 			if err := b.AcceptFromNeighbour(workload.FirstEpoch(), *plan(4, "info"), time.Now()); err == nil {
 				t.Error("it is obeyed")

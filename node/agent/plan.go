@@ -62,7 +62,7 @@ func (a *Agent) loadPlan() {
 		}
 		return
 	}
-	a.view, a.heardLast = view.Value, moment{at: view.Value.AsOf}
+	a.view, a.lastContact = view.Value, moment{at: view.Value.AsOf}
 }
 
 // planTrouble records a problem with the saved plan. It remains until a master sends or confirms a plan.
@@ -131,16 +131,16 @@ func (a *Agent) acceptPlan(p workload.Plan) bool {
 }
 
 // acceptKnownPlan is like acceptPlan, but does not check for a contested plan. The caller must hold taking.
-func (a *Agent) acceptKnownPlan(p keptPlan) (obeyed bool) {
+func (a *Agent) acceptKnownPlan(p keptPlan) (applied bool) {
 	defer func() {
-		if obeyed && !p.Older { // an outdated plan may lack instances that the latest one has
+		if applied && !p.Older { // an outdated plan may lack instances that the latest one has
 			a.endLocalStops(false)
 			a.paths.Retain(p.Instances)
 		}
 	}()
 	err := p.Validate(a.opts.Identity.ID)
 	if err == nil {
-		err = a.keepAndObey(p)
+		err = a.saveAndApply(p)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -165,7 +165,7 @@ func (a *Agent) acceptKnownPlan(p keptPlan) (obeyed bool) {
 	return true
 }
 
-func (a *Agent) keepAndObey(p keptPlan) error {
+func (a *Agent) saveAndApply(p keptPlan) error {
 	if _, err := cache.Save(a.opts.Cache, planName, p); err != nil {
 		return fmt.Errorf("save plan %d: %w", p.Revision, err)
 	}
@@ -196,7 +196,7 @@ func (a *Agent) obey(p keptPlan) error {
 	if err != nil {
 		return fmt.Errorf("apply plan %d: %w", p.Revision, err)
 	}
-	a.work.Obey(instances, p.Older)
+	a.work.Apply(instances, p.Older)
 	return nil
 }
 
@@ -217,7 +217,7 @@ func (a *Agent) setView(v workload.View) {
 	v.AsOf = at.at
 	a.mu.Lock()
 	moved := membership(v) != membership(a.view)
-	a.view, a.heardLast = v, at
+	a.view, a.lastContact = v, at
 	a.mu.Unlock()
 	if moved {
 		a.keepView()

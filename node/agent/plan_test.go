@@ -63,8 +63,8 @@ func TestPlanIsOnDiskBeforeItIsObeyed(t *testing.T) {
 	b.give(plan(4, "debug"))
 	b.waitConfirm(4, "")
 	b.edit(func() {
-		if len(b.obeyed) != 2 || b.obeyed[0].Revision != 3 || b.obeyed[1].LogLevel != "debug" {
-			t.Errorf("obeyed: %+v", b.obeyed)
+		if len(b.applied) != 2 || b.applied[0].Revision != 3 || b.applied[1].LogLevel != "debug" {
+			t.Errorf("obeyed: %+v", b.applied)
 		}
 	})
 }
@@ -79,9 +79,9 @@ func TestNewestPlanWins(t *testing.T) {
 	}
 	b.waitConfirm(39, "")
 	b.edit(func() {
-		for i := 1; i < len(b.obeyed); i++ {
-			if b.obeyed[i].Revision <= b.obeyed[i-1].Revision {
-				t.Errorf("plan %d after plan %d", b.obeyed[i].Revision, b.obeyed[i-1].Revision)
+		for i := 1; i < len(b.applied); i++ {
+			if b.applied[i].Revision <= b.applied[i-1].Revision {
+				t.Errorf("plan %d after plan %d", b.applied[i].Revision, b.applied[i-1].Revision)
 			}
 		}
 	})
@@ -177,8 +177,8 @@ func (b *board) waitObeyed(revision int64) {
 	eventually(b.t, "obeyed plan", func() string {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if n := len(b.obeyed); n == 0 || b.obeyed[n-1].Revision != revision {
-			return fmt.Sprintf("%+v", b.obeyed)
+		if n := len(b.applied); n == 0 || b.applied[n-1].Revision != revision {
+			return fmt.Sprintf("%+v", b.applied)
 		}
 		return ""
 	})
@@ -248,7 +248,7 @@ func TestDamagedPlan(t *testing.T) {
 			}
 			return ""
 		})
-		<-b.work.Looked()
+		<-b.work.Listed()
 		if s := b.Status(); !strings.HasPrefix(s.PlanTrouble, "no usable saved plan: containers are left unchanged") || s.PlanRevision != 0 {
 			t.Errorf("%+v", s)
 		}
@@ -279,8 +279,8 @@ func TestDamagedPlan(t *testing.T) {
 		b.online()
 		b.waitObeyed(3)
 		b.edit(func() {
-			if len(b.obeyed) != 1 {
-				t.Errorf("obeyed: %+v", b.obeyed)
+			if len(b.applied) != 1 {
+				t.Errorf("obeyed: %+v", b.applied)
 			}
 		})
 	})

@@ -46,11 +46,11 @@ func (a *Agent) report() workload.Report {
 	}
 }
 
-// awaitFirstLook waits for the first Podman snapshot and the first readiness checks, so that the first report is
+// awaitFirstChecks waits for the first Podman snapshot and the first readiness checks, so that the first report is
 // complete. It waits at most callTimeout in case a check hangs.
-func (a *Agent) awaitFirstLook(ctx context.Context) error {
+func (a *Agent) awaitFirstChecks(ctx context.Context) error {
 	patience := time.After(callTimeout)
-	for _, first := range []<-chan struct{}{a.watched.done, a.examined.done, a.work.Looked()} {
+	for _, first := range []<-chan struct{}{a.watched.done, a.examined.done, a.work.Listed()} {
 		select {
 		case <-first:
 		case <-patience:
@@ -72,7 +72,7 @@ func (f *first) mark() { f.once.Do(func() { close(f.done) }) }
 
 // podmanChanged handles a new snapshot of the node's containers.
 func (a *Agent) podmanChanged(s podman.Snapshot) {
-	a.work.See(s)
+	a.work.Observe(s)
 	if n := len(s.Containers); n > maxReported {
 		a.opts.Logger.Warn("too many containers to report", "containers", n, "reported", maxReported)
 		s.Containers = s.Containers[:maxReported]
@@ -395,10 +395,10 @@ func (a *Agent) Instances() []workload.InstanceStatus {
 	return out
 }
 
-// Looked reports whether Podman has listed its containers or been found down. Until then, Instances is incomplete.
-func (a *Agent) Looked() bool {
+// Listed reports whether Podman has listed its containers or been found down. Until then, Instances is incomplete.
+func (a *Agent) Listed() bool {
 	select {
-	case <-a.work.Looked():
+	case <-a.work.Listed():
 		return true
 	default:
 		return false

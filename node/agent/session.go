@@ -75,7 +75,7 @@ func (s *session) ready(ctx context.Context) error {
 	case <-s.attached:
 		return nil
 	case <-time.After(callTimeout):
-		return fmt.Errorf("attach: %w", errDoubt)
+		return fmt.Errorf("attach: %w", errUnresponsive)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -106,7 +106,7 @@ func (s *session) confirmMaster(ctx context.Context) error {
 			return ctx.Err()
 		}
 		s.a.applySignal(SignalDoubted, "", nil)
-		if err := s.heartbeat(ctx, doubtTimeout); err != nil {
+		if err := s.heartbeat(ctx, probeTimeout); err != nil {
 			return err
 		}
 		s.a.applySignal(SignalAssured, "", nil)
@@ -124,7 +124,7 @@ func (s *session) heartbeat(ctx context.Context, timeout time.Duration) error {
 	})
 	if err != nil {
 		if ctx.Err() != nil {
-			return fmt.Errorf("heartbeat: %w: %w", errDoubt, err)
+			return fmt.Errorf("heartbeat: %w: %w", errUnresponsive, err)
 		}
 		return fmt.Errorf("heartbeat: %w", err)
 	}
@@ -147,7 +147,7 @@ func (s *session) heartbeat(ctx context.Context, timeout time.Duration) error {
 // reports sends a report whenever its content changes. A report rejected as invalid is logged but not retried, and the
 // session continues.
 func (s *session) reports(ctx context.Context) error {
-	if err := s.a.awaitFirstLook(ctx); err != nil {
+	if err := s.a.awaitFirstChecks(ctx); err != nil {
 		return err
 	}
 	for first := true; ; {

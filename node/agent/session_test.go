@@ -331,7 +331,7 @@ func TestDoubtIsSaid(t *testing.T) {
 	b.master.edit(func(m *fakeMaster) { m.hang = hang })
 	b.CheckMaster()
 	eventually(t, "offline, and why", func() string {
-		if s := b.Status(); s.Mode != ModeOffline || !strings.Contains(s.Reason, errDoubt.Error()) {
+		if s := b.Status(); s.Mode != ModeOffline || !strings.Contains(s.Reason, errUnresponsive.Error()) {
 			return fmt.Sprintf("%+v", s)
 		}
 		return ""

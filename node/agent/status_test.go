@@ -83,12 +83,12 @@ func TestOutcomesAreSaid(t *testing.T) {
 	if got := log.lines("agent is"); len(got) != 2 || !strings.Contains(got[1], "still Offline") || !strings.Contains(got[1], "no route") {
 		t.Errorf("after another kind: %q", got)
 	}
-	for i := range 3 * maxTold { // a peer that says something new each time
+	for i := range 3 * maxLoggedReasons { // a peer that says something new each time
 		b.master.edit(func(m *fakeMaster) { m.down = errors.New("because " + strings.Repeat("x", i)) })
 		b.dialled(2)
 	}
-	if got := log.lines("agent is"); len(got) != maxTold {
-		t.Errorf("%d lines, at most %d are told: %q", len(got), maxTold, got)
+	if got := log.lines("agent is"); len(got) != maxLoggedReasons {
+		t.Errorf("%d lines, at most %d are told: %q", len(got), maxLoggedReasons, got)
 	}
 	b.master.edit(func(m *fakeMaster) { m.down = nil })
 	b.Retry()

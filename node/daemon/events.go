@@ -38,10 +38,10 @@ func (d *daemon) Apply(p workload.Plan) error {
 	if p.Role != "" {
 		d.failover.WantRole(p.Role)
 	}
-	if err := d.files.Obey(p.Instances, p.Network.Hosts()); err != nil {
+	if err := d.files.Apply(p.Instances, p.Network.Hosts()); err != nil {
 		d.opts.Logger.Warn("cannot remove the in-memory files of a removed container", "error", err)
 	}
-	d.images.Obey(p)
+	d.images.Apply(p)
 	d.installer.SetOrder(p.Upgrade)
 	d.logs.setPlan(p)
 	if d.network != nil {
@@ -56,7 +56,7 @@ func (d *daemon) Apply(p workload.Plan) error {
 }
 
 // SaveEpoch saves a newer epoch.
-func (d *daemon) SaveEpoch(e workload.Epoch) error { return d.dir.Hear(e) }
+func (d *daemon) SaveEpoch(e workload.Epoch) error { return d.dir.RaiseEpoch(e) }
 
 // SetView updates the gossip peers and other components from a new view. On a sub, it also notifies watchers.
 func (d *daemon) SetView(v workload.View) {
@@ -130,7 +130,7 @@ func (d *daemon) SetKeyring(k workload.Keyring) {
 func (d *daemon) OnEvent(kind, _ string) {
 	if kind == "Mode" {
 		d.mesh.CheckMembers()
-		d.planRelay.Look()
+		d.planRelay.Wake()
 	}
 }
 
@@ -180,7 +180,7 @@ func (d *daemon) onGossipEvent(e gossip.Event) {
 		d.reconnect()
 		d.agent.Retry()
 	case gossip.Joined, gossip.Updated: // the node is reachable or has moved
-		d.planRelay.Look()
+		d.planRelay.Wake()
 		if isMaster {
 			d.agent.Retry()
 		}
@@ -270,7 +270,7 @@ func (d *daemon) deleteSeed() error {
 // buildPlanRelay creates the component that relays plans between nodes when no master is reachable.
 func (d *daemon) buildPlanRelay(kept *cache.Cache) {
 	o := planrelay.Options{
-		Identity: d.ident, Cache: kept, Fetch: d.fetchPlans, Alone: func() bool { return d.agent.Isolated() }, Obey: d.obeyNeighbour,
+		Identity: d.ident, Cache: kept, Fetch: d.fetchPlans, Alone: func() bool { return d.agent.Isolated() }, Apply: d.obeyNeighbour,
 		Own:   func() (uint64, int64) { return d.agent.Epoch().Known().Number, d.agent.Status().PlanRevision },
 		Known: d.knows, Neighbours: d.neighbours, Tell: d.mesh.Tell, Logger: d.opts.Logger,
 	}
@@ -298,7 +298,7 @@ func (d *daemon) onMessage(message []byte) {
 		d.addresses.Receive(message)
 	case d.network != nil && d.paths.Receive(message):
 	case len(message) == 0 || message[0] != endpoints.Kind:
-		d.planRelay.Hear(message)
+		d.planRelay.Receive(message)
 	case d.network != nil:
 		d.endpoints.Receive(message)
 	}

@@ -196,7 +196,7 @@ func (d *daemon) onNeighbour(e gossip.Event) {
 
 // ownInstances publishes the status of the local instances to the endpoint table, once it is known.
 func (d *daemon) ownInstances() {
-	if d.network != nil && d.agent.Looked() {
+	if d.network != nil && d.agent.Listed() {
 		d.endpoints.SetLocal(d.agent.Instances())
 	}
 }

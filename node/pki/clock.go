@@ -249,8 +249,8 @@ const (
 	// maxAbsence is how far the system clock may be ahead of the floor before it is suspect. A wrong clock is more
 	// likely than a board that was off for longer than any certificate is valid.
 	maxAbsence = MaxLifetime
-	// wordKept is how long another master's clock reading stays valid.
-	wordKept = 5 * time.Minute
+	// readingValidity is how long another master's clock reading stays valid.
+	readingValidity = 5 * time.Minute
 )
 
 // Word is the clock reading that a master sends to the other masters.
@@ -302,7 +302,7 @@ func (c *Clock) Confer(master string, w Word) {
 	behind := wall.Before(c.floorNow().Add(-clockTolerance))
 	for id, other := range c.words {
 		switch {
-		case time.Since(other.at) > wordKept:
+		case time.Since(other.at) > readingValidity:
 			delete(c.words, id)
 		case !behind && other.now().Sub(wall).Abs() <= clockTolerance:
 			c.agree(wall)

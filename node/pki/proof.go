@@ -156,7 +156,7 @@ func (i *Identity) Sign(purpose string, message []byte) (certificate, signature 
 // used, since it may be in 1970. Errors match ErrBadCertificate, ErrOtherCluster, ErrNotAMaster, ErrExpired or
 // ErrNotProven.
 func VerifyMaster(ca *x509.Certificate, certificate []byte, purpose string, message, signature []byte, at time.Time) (Peer, error) {
-	peer, leaf, err := verifyWord(ca, certificate, purpose, message, signature)
+	peer, leaf, err := verifySignature(ca, certificate, purpose, message, signature)
 	switch {
 	case err != nil:
 		return peer, fmt.Errorf("verify master signature: %w", err)
@@ -172,14 +172,14 @@ func VerifyMaster(ca *x509.Certificate, certificate []byte, purpose string, mess
 // expired certificate, because a node may be offline for a long time. Errors match ErrBadCertificate, ErrOtherCluster
 // or ErrNotProven.
 func VerifyNode(ca *x509.Certificate, certificate []byte, purpose string, message, signature []byte) (Peer, error) {
-	peer, _, err := verifyWord(ca, certificate, purpose, message, signature)
+	peer, _, err := verifySignature(ca, certificate, purpose, message, signature)
 	if err != nil {
 		return peer, fmt.Errorf("verify node signature: %w", err)
 	}
 	return peer, nil
 }
 
-func verifyWord(ca *x509.Certificate, certificate []byte, purpose string, message, signature []byte) (Peer, *x509.Certificate, error) {
+func verifySignature(ca *x509.Certificate, certificate []byte, purpose string, message, signature []byte) (Peer, *x509.Certificate, error) {
 	leaf, err := x509.ParseCertificate(certificate)
 	if err != nil {
 		return Peer{}, nil, fmt.Errorf("%w: %w", ErrBadCertificate, err)

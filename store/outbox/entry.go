@@ -33,8 +33,8 @@ const (
 	maxMessage = 2 << 10
 	// maxData limits Entry.Data as JSON. Larger data is dropped.
 	maxData = 2 << 10
-	// maxWord limits the length of Topic and Severity.
-	maxWord = 64
+	// maxLabel limits the length of Topic and Severity.
+	maxLabel = 64
 )
 
 // Entry is one record in the outbox. The caller sets Kind, Severity, Topic, Message and Data; the outbox sets the rest.
@@ -85,7 +85,7 @@ const (
 
 // tidy enforces the limits on the fields set by the caller.
 func (e *Entry) tidy() {
-	e.Topic, e.Severity, e.Message = clip(e.Topic, maxWord), clip(e.Severity, maxWord), clip(e.Message, maxMessage)
+	e.Topic, e.Severity, e.Message = clip(e.Topic, maxLabel), clip(e.Severity, maxLabel), clip(e.Message, maxMessage)
 	if data, err := json.Marshal(e.Data); err != nil || len(data) > maxData {
 		e.Data = nil
 	}

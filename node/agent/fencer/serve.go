@@ -23,14 +23,14 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// longestWait is the longest that the guard sleeps between clock checks. Timers pause during suspend, but the lease
+// longestWait is the longest that the fencer sleeps between clock checks. Timers pause during suspend, but the lease
 // does not.
 const longestWait = 5 * time.Second
 
-// listenerFD is the file descriptor of the listener that the guard process inherits.
+// listenerFD is the file descriptor of the listener that the fencing process inherits.
 const listenerFD = 3
 
-// Main runs the guard process. If ctx is done and no daemon is connected, it stops the containers before returning.
+// Main runs the fencing process. If ctx is done and no daemon is connected, it stops the containers before returning.
 func Main(ctx context.Context, log *slog.Logger) error {
 	f := os.NewFile(listenerFD, "listener")
 	l, err := net.FileListener(f)
@@ -41,10 +41,10 @@ func Main(ctx context.Context, log *slog.Logger) error {
 	return serve(ctx, l, &state{signal: signalAll, log: log})
 }
 
-// told is a message received on a connection. A nil word means that the connection closed.
-type told struct {
-	conn *caller
-	word *Word
+// received is a message received on a connection. A nil lease means that the connection closed.
+type received struct {
+	conn  *caller
+	lease *Lease
 }
 
 // caller is a connection from a daemon. A higher number means a newer daemon.
@@ -55,7 +55,7 @@ type caller struct {
 
 // serve runs until no daemon is connected and no containers remain to be stopped.
 func serve(ctx context.Context, l net.Listener, w *state) error {
-	news, done := make(chan told), make(chan struct{})
+	news, done := make(chan received), make(chan struct{})
 	var beside sync.WaitGroup
 	defer beside.Wait()
 	open := map[*caller]bool{}
@@ -99,13 +99,13 @@ func serve(ctx context.Context, l net.Listener, w *state) error {
 			beside.Go(func() { read(c, news, done) })
 		case n := <-news:
 			switch {
-			case n.word != nil && n.conn.number >= newest:
+			case n.lease != nil && n.conn.number >= newest:
 				newest = n.conn.number
-				w.update(*n.word)
-			case n.word == nil && n.conn.number == newest:
+				w.update(*n.lease)
+			case n.lease == nil && n.conn.number == newest:
 				w.held = false
 			}
-			if n.word == nil {
+			if n.lease == nil {
 				n.conn.Close()
 				delete(open, n.conn)
 			}
@@ -114,23 +114,23 @@ func serve(ctx context.Context, l net.Listener, w *state) error {
 	}
 }
 
-// maxWord limits the size of a message in bytes. A node runs a few hundred instances at most.
-const maxWord = 1 << 20
+// maxMessage limits the size of a message in bytes. A node runs a few hundred instances at most.
+const maxMessage = 1 << 20
 
 // read forwards the messages from one daemon, one per line.
-func read(c *caller, news chan<- told, done <-chan struct{}) {
-	pass := func(w *Word) bool {
+func read(c *caller, news chan<- received, done <-chan struct{}) {
+	pass := func(w *Lease) bool {
 		select {
-		case news <- told{c, w}:
+		case news <- received{c, w}:
 			return true
 		case <-done:
 			return false
 		}
 	}
 	lines := bufio.NewScanner(c)
-	lines.Buffer(nil, maxWord)
+	lines.Buffer(nil, maxMessage)
 	for lines.Scan() {
-		var w Word
+		var w Lease
 		if json.Unmarshal(lines.Bytes(), &w) != nil || !pass(&w) {
 			break
 		}
@@ -138,8 +138,8 @@ func read(c *caller, news chan<- told, done <-chan struct{}) {
 	pass(nil)
 }
 
-// Word is the lease that the daemon sends to the guard. Each one replaces the previous one, including its targets.
-type Word struct {
+// Lease is the lease that the daemon sends to the fencer. Each one replaces the previous one, including its targets.
+type Lease struct {
 	// Until is when the lease expires, on CLOCK_BOOTTIME.
 	Until time.Duration `json:"until"`
 	// Targets lists the containers to stop when the lease expires.
@@ -161,19 +161,19 @@ const (
 	killAfter = 4 * time.Second
 	// again is the interval between kill attempts.
 	again = time.Second
-	// lateStarts is how long the guard keeps watching after the daemon is gone, in case Podman completes a pending
+	// lateStarts is how long the fencer keeps watching after the daemon is gone, in case Podman completes a pending
 	// container start.
 	lateStarts = time.Minute
-	// hurriedGrace caps the grace period when the guard itself is shutting down.
+	// hurriedGrace caps the grace period when the fencer itself is shutting down.
 	hurriedGrace = 10 * time.Second
 )
 
-// state is the guard's state machine.
+// state is the fencer's state machine.
 type state struct {
-	word Word
+	lease Lease
 	// held is true while the daemon that sent word is connected.
 	held bool
-	// hurried is when the guard was asked to exit, or 0. If no daemon is connected, it stops the containers first.
+	// hurried is when the fencer was asked to exit, or 0. If no daemon is connected, it stops the containers first.
 	hurried time.Duration
 	// asked holds the containers that were sent their stop signal.
 	asked map[string]bool
@@ -183,15 +183,15 @@ type state struct {
 }
 
 // update replaces the lease deadline and its containers.
-func (w *state) update(word Word) { w.word, w.held, w.asked = word, true, map[string]bool{} }
+func (w *state) update(lease Lease) { w.lease, w.held, w.asked = lease, true, map[string]bool{} }
 
-// step sends the signals that are due. It returns when to call it again (0 for never) and reports whether the guard can
+// step sends the signals that are due. It returns when to call it again (0 for never) and reports whether the fencer can
 // exit. While the daemon is connected, step leaves the stop signal to it and sends only SIGKILL.
 func (w *state) step(now time.Duration) (time.Duration, bool) {
-	if len(w.word.Targets) == 0 {
+	if len(w.lease.Targets) == 0 {
 		return 0, !w.held
 	}
-	until, longest, late := w.word.Until, time.Duration(math.MaxInt64), lateStarts
+	until, longest, late := w.lease.Until, time.Duration(math.MaxInt64), lateStarts
 	if w.hurried > 0 && !w.held {
 		until, longest, late = min(until, w.hurried), hurriedGrace, 0
 	}
@@ -200,7 +200,7 @@ func (w *state) step(now time.Duration) (time.Duration, bool) {
 	}
 	var next, last time.Duration
 	left := 0
-	for _, c := range w.word.Targets {
+	for _, c := range w.lease.Targets {
 		at := until + min(c.Grace, longest) + killAfter
 		last = max(last, at)
 		switch {

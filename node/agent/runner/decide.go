@@ -16,7 +16,7 @@ func (w *Runner) decide(u *unit) {
 		w.interrupt(u)
 	case w.now < u.notBefore:
 		w.deadline(u.notBefore)
-	case u.doubt:
+	case u.uncertain:
 		w.inspect(u)
 	case w.keptUnderStalePlan(u):
 		w.keepUnderStalePlan(u)
@@ -26,10 +26,10 @@ func (w *Runner) decide(u *unit) {
 		w.keepCompleted(u)
 	case w.mayNotRun(u) != "":
 		w.keepStopped(u, w.mayNotRun(u))
-	case u.box == nil:
+	case u.ctr == nil:
 		w.containerGone(u, w.missingReason(u))
 		w.make(u)
-	case u.box.State == podman.StateRemoving:
+	case u.ctr.State == podman.StateRemoving:
 		w.remove(u)
 	case u.runs():
 		w.reconcileRunning(u)
@@ -58,12 +58,12 @@ func (w *Runner) stopAndRemove(u *unit) {
 	if u.want != nil && u.outdated != "" {
 		reason = u.outdated
 	}
-	if u.box == nil {
+	if u.ctr == nil {
 		w.forget(u)
 		return
 	}
 	if next, lacks := w.successor(u); u.want == nil && next != nil && (u.runs() || u.interrupted(next, lacks)) {
-		w.handOver(u, next, lacks)
+		w.keepForHandover(u, next, lacks)
 		return
 	}
 	if before := w.dependent(u); before != nil && u.want == nil {
@@ -71,13 +71,13 @@ func (w *Runner) stopAndRemove(u *unit) {
 		return
 	}
 	w.setStopping(u, reason)
-	if u.runs() && u.box.State != podman.StatePaused {
+	if u.runs() && u.ctr.State != podman.StatePaused {
 		w.stop(u, endingGone, grace(u))
 		return
 	}
 	if guest := w.networkBorrower(u); guest != nil { // Podman cannot remove a container whose network is in use
 		if guest.want != nil {
-			guest.outdated = guest.hostMadeAnew()
+			guest.outdated = guest.hostRecreated()
 		}
 		return
 	}
@@ -102,23 +102,23 @@ func (w *Runner) forget(u *unit) {
 func (w *Runner) keepStopped(u *unit, reason string) {
 	u.stop()
 	u.restart = false
-	if u.box == nil && !u.want.Stopped {
+	if u.ctr == nil && !u.want.Stopped {
 		w.containerGone(u, "container was removed")
 		w.wait(u, reason)
 		return
 	}
 	if !u.runs() && u.finished() {
-		if u.judged.Equal(u.box.StartedAt) {
+		if u.judged.Equal(u.ctr.StartedAt) {
 			w.restoreFinalState(u)
 		} else {
 			w.collectExitReason(u)
 		}
 		return
 	}
-	if !u.runs() || u.box.State == podman.StatePaused {
+	if !u.runs() || u.ctr.State == podman.StatePaused {
 		w.signalOrExplain(u, workload.StateStopped, workload.LifeDone, reason)
-		if u.box != nil { // start without delay once allowed, however it exited
-			u.judged, u.ending, u.verdict, u.retryAt = u.box.StartedAt, endingNone, verdictRetry, 0
+		if u.ctr != nil { // start without delay once allowed, however it exited
+			u.judged, u.ending, u.verdict, u.retryAt = u.ctr.StartedAt, endingNone, verdictRetry, 0
 		}
 		return
 	}
@@ -136,11 +136,11 @@ func (w *Runner) keepStopped(u *unit, reason string) {
 // running in the meantime. A failed container gets another attempt if the user stops and starts it.
 func (u *unit) finished() bool {
 	switch {
-	case u.box == nil, u.ending != endingNone, u.box.StartedAt.IsZero():
+	case u.ctr == nil, u.ending != endingNone, u.ctr.StartedAt.IsZero():
 		return false
-	case u.judged.Equal(u.box.StartedAt):
+	case u.judged.Equal(u.ctr.StartedAt):
 		return u.verdict == verdictDone || u.verdict == verdictFailed && !u.want.Stopped
-	case u.want.Exclusive && !u.tended && (u.box.CutOff || u.box.ExitCode > signalled): // most likely fenced when the lease expired
+	case u.want.Exclusive && !u.tended && (u.ctr.CutOff || u.ctr.ExitCode > signalled): // most likely fenced when the lease expired
 		return false
 	}
 	return u.want.Spec.Restart.Policy == workload.RestartNo
@@ -153,7 +153,7 @@ const signalled = 128
 func (w *Runner) reconcileRunning(u *unit) {
 	switch u.state {
 	case workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy:
-		if u.run != u.box.StartedAt { // restarted outside Piccolo
+		if u.run != u.ctr.StartedAt { // restarted outside Piccolo
 			u.runsSince = w.now
 			if u.state != workload.StateRunning {
 				u.reset()
@@ -194,9 +194,9 @@ func (w *Runner) restoreFinalState(u *unit) {
 	switch {
 	case u.state != workload.StateStopping && u.state != workload.StatePending:
 	case u.verdict == verdictDone:
-		w.signal(u, workload.LifeDone, ended(u.box))
+		w.signal(u, workload.LifeDone, ended(u.ctr))
 	default:
-		w.signal(u, workload.LifeGivenUp, ended(u.box))
+		w.signal(u, workload.LifeGivenUp, ended(u.ctr))
 	}
 }
 
@@ -213,12 +213,12 @@ func needsImage(spec *workload.HealthCheck) bool { return spec == nil || len(spe
 func (w *Runner) reconcileStopped(u *unit) {
 	u.stop()
 	switch {
-	case u.box.StartedAt.IsZero(): // created but never started
+	case u.ctr.StartedAt.IsZero(): // created but never started
 		w.containerGone(u, "container was recreated manually")
-	case !u.judged.Equal(u.box.StartedAt) && !u.excused(u.want.Spec.Restart) && !u.succeeded():
+	case !u.judged.Equal(u.ctr.StartedAt) && !u.excused(u.want.Spec.Restart) && !u.succeeded():
 		w.collectExitReason(u)
 		return
-	case !u.judged.Equal(u.box.StartedAt):
+	case !u.judged.Equal(u.ctr.StartedAt):
 		w.judge(u, nil)
 		w.reconcileStopped(u)
 		return
@@ -236,7 +236,7 @@ func (w *Runner) reconcileStopped(u *unit) {
 	if w.awaitData(u) {
 		return
 	}
-	if why := cmp.Or(w.blockedBy(u), w.lacksGuard(u)); why != "" {
+	if why := cmp.Or(w.blockedBy(u), w.lacksFencer(u)); why != "" {
 		w.wait(u, why)
 		return
 	}
@@ -256,8 +256,8 @@ func grace(u *unit) time.Duration {
 	switch {
 	case u.was != nil:
 		return time.Duration(u.was.Spec.StopGrace)
-	case u.box != nil && u.box.StopTimeout > 0: // set from the spec at creation
-		return u.box.StopTimeout
+	case u.ctr != nil && u.ctr.StopTimeout > 0: // set from the spec at creation
+		return u.ctr.StopTimeout
 	}
 	return unknownGrace
 }
@@ -271,7 +271,7 @@ const left = "cannot read the latest plan; left unchanged until a master resends
 // keptUnderStalePlan reports whether an unplanned container is kept because the plan is stale. It is not kept if the
 // plan has another instance for its slot.
 func (w *Runner) keptUnderStalePlan(u *unit) bool {
-	if !w.older || u.want != nil || u.box == nil {
+	if !w.older || u.want != nil || u.ctr == nil {
 		return false
 	}
 	i := u.instance()
@@ -289,7 +289,7 @@ func (u *unit) exclusive() bool {
 	if u.was != nil {
 		return u.was.Exclusive
 	}
-	return u.box != nil && u.box.Labels[workload.LabelExclusive] == "true"
+	return u.ctr != nil && u.ctr.Labels[workload.LabelExclusive] == "true"
 }
 
 // keepUnderStalePlan updates the status of a kept container. An exclusive container is still stopped when the lease
@@ -309,7 +309,7 @@ func (w *Runner) keepUnderStalePlan(u *unit) {
 	case u.runs() && !u.state.Runs():
 		w.signal(u, workload.LifeStarted, left)
 	case !u.runs() && u.state == workload.StateStopping: // stopped as exclusive; start it once allowed
-		u.judged, u.ending, u.verdict, u.retryAt = u.box.StartedAt, endingNone, verdictRetry, 0
+		u.judged, u.ending, u.verdict, u.retryAt = u.ctr.StartedAt, endingNone, verdictRetry, 0
 		w.signal(u, workload.LifeDone, left)
 	default:
 		w.setState(u, u.state, left)

@@ -17,7 +17,7 @@ import (
 // engine is a Podman in memory, all of whose time is time's.
 type engine struct {
 	mu       sync.Mutex
-	boxes    map[string]*box
+	boxes    map[string]*fakeContainer
 	images   map[string]podman.Image
 	remote   map[string]podman.Image // what a registry has
 	networks map[string]podman.Network
@@ -44,8 +44,8 @@ type engine struct {
 	overlap        map[string]int // notes if two instances of one service ran at one time
 }
 
-// box is a container and what it was made of.
-type box struct {
+// fakeContainer is a container and what it was made of.
+type fakeContainer struct {
 	podman.Container
 	spec podman.Spec
 	run  int
@@ -70,7 +70,7 @@ type life struct {
 
 func newEngine() *engine {
 	return &engine{
-		boxes: map[string]*box{}, images: map[string]podman.Image{"app": {ID: "i-app"}, "checked": {ID: "i-checked", HealthCheck: &podman.HealthCheck{Test: []string{"CMD", "true"}, Interval: 10 * time.Second}}},
+		boxes: map[string]*fakeContainer{}, images: map[string]podman.Image{"app": {ID: "i-app"}, "checked": {ID: "i-checked", HealthCheck: &podman.HealthCheck{Test: []string{"CMD", "true"}, Interval: 10 * time.Second}}},
 		remote: map[string]podman.Image{}, networks: map[string]podman.Network{}, volumes: map[string]podman.Volume{},
 		made: map[string]int{}, gone: map[string]int{}, fails: map[string]error{}, lives: map[string]life{}, overlap: map[string]int{}, slow: 5 * time.Millisecond, late: 100 * time.Millisecond,
 		tell: func(podman.Snapshot) {},
@@ -99,7 +99,7 @@ func (e *engine) call(ctx context.Context, op, name string) error {
 	return e.fails[op]
 }
 
-func (e *engine) find(id string) *box {
+func (e *engine) find(id string) *fakeContainer {
 	for _, b := range e.boxes {
 		if b.ID == id || b.Name == id {
 			return b
@@ -155,13 +155,13 @@ func (e *engine) Create(ctx context.Context, s podman.Spec) (string, error) {
 }
 
 // put adds a container. The caller holds mu.
-func (e *engine) put(s podman.Spec, state podman.State) *box {
+func (e *engine) put(s podman.Spec, state podman.State) *fakeContainer {
 	e.serial++
 	ports := slices.Clone(s.Ports)
 	for i := range ports {
 		ports[i].HostIP = cmp.Or(ports[i].HostIP, e.address)
 	}
-	b := &box{spec: s, Container: podman.Container{
+	b := &fakeContainer{spec: s, Container: podman.Container{
 		ID: fmt.Sprintf("c%063d", e.serial), Name: s.Name, Image: s.Image, ImageID: e.images[s.Image].ID, State: podman.StateCreated,
 		CreatedAt: time.Now(), Labels: maps.Clone(s.Labels), Ports: ports, StopTimeout: s.StopTimeout,
 	}, damaged: e.spoilt}
@@ -212,17 +212,17 @@ func (e *engine) Start(ctx context.Context, id string) error {
 	return nil
 }
 
-func (e *engine) named(id string) *box {
+func (e *engine) named(id string) *fakeContainer {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if b := e.find(id); b != nil {
 		return b
 	}
-	return &box{Container: podman.Container{ID: id, Name: id}}
+	return &fakeContainer{Container: podman.Container{ID: id, Name: id}}
 }
 
 // begin starts a run. The caller holds mu.
-func (e *engine) begin(b *box) {
+func (e *engine) begin(b *fakeContainer) {
 	b.run++
 	b.Health = podman.HealthStarting
 	b.State, b.StartedAt, b.ExitCode, b.PID, b.CutOff = podman.StateRunning, time.Now(), 0, 1000+e.serial, false
@@ -244,7 +244,7 @@ func (e *engine) begin(b *box) {
 }
 
 // finish ends a run. The caller holds mu.
-func (e *engine) finish(b *box, code int) {
+func (e *engine) finish(b *fakeContainer, code int) {
 	b.State, b.FinishedAt, b.ExitCode, b.PID = podman.StateExited, time.Now(), code, 0
 	e.changed()
 }

@@ -127,13 +127,13 @@ func checksCountAfter(c *workload.HealthCheck) time.Duration {
 // examine starts a health check of a running container if one is due, and reports whether the container is unhealthy.
 func (w *Runner) examine(u *unit) (ill bool) {
 	found := !u.tended && !u.touched
-	if u.run != u.box.StartedAt {
+	if u.run != u.ctr.StartedAt {
 		u.reset()
-		u.run = u.box.StartedAt
+		u.run = u.ctr.StartedAt
 	}
 	u.tended = true
 	c := effective(u.want.Spec.Health, u.image)
-	if c == nil || u.box.State != podman.StateRunning {
+	if c == nil || u.ctr.State != podman.StateRunning {
 		return false
 	}
 	if u.illness != "" {
@@ -141,7 +141,7 @@ func (w *Runner) examine(u *unit) (ill bool) {
 	}
 	if found { // it started before this daemon: trust the recorded result, but verify it now
 		u.next = w.now
-		if w.opts.Podman.WasHealthy(*u.box) {
+		if w.opts.Podman.WasHealthy(*u.ctr) {
 			u.passed = true
 			w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, "")
 		}
@@ -185,7 +185,7 @@ func (d *healthState) stop() {
 
 // check runs one health check in the background, independently of the unit's operations.
 func (w *Runner) check(u *unit, c workload.HealthCheck) {
-	container, run := *u.box, u.box.StartedAt
+	container, run := *u.ctr, u.ctr.StartedAt
 	next := u.checkHistory
 	last := next.count(&c, false, w.now+time.Duration(c.Timeout)-u.runsSince)
 	ctx, cancel := context.WithCancel(w.ctx)
@@ -232,7 +232,7 @@ func (w *Runner) healthcheck(ctx context.Context, container podman.Container, c 
 func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 	switch {
 	case errors.Is(f.err, podman.ErrNotFound), errors.Is(f.err, podman.ErrNotRunning):
-		u.doubt = true
+		u.uncertain = true
 		return
 	case f.err != nil:
 		w.opts.Logger.Debug("cannot run health check", "instance", u.id, "error", f.err)

@@ -102,19 +102,19 @@ func span(d time.Duration) string {
 // excused reports whether the container's last exit does not count as a failure, because it happened while the node or
 // the daemon was down.
 func (u *unit) excused(r workload.Restart) bool {
-	return u.ending == endingNone && !u.tended && !u.touched && (u.box.CutOff || judgement(r, u.box.ExitCode != 0, 0) == verdictRetry)
+	return u.ending == endingNone && !u.tended && !u.touched && (u.ctr.CutOff || judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry)
 }
 
 // succeeded reports whether the container completed successfully, in which case its logs need not be read.
 func (u *unit) succeeded() bool {
-	return u.ending == endingNone && u.box.ExitCode == 0 && judgement(u.want.Spec.Restart, false, 0) == verdictDone
+	return u.ending == endingNone && u.ctr.ExitCode == 0 && judgement(u.want.Spec.Restart, false, 0) == verdictDone
 }
 
 // judge records the container's last exit and applies the restart policy.
 func (w *Runner) judge(u *unit, log []string) {
 	excused, cause := u.excused(u.want.Spec.Restart), u.ending
-	u.judged, u.ending = u.box.StartedAt, endingNone
-	u.exit = u.box.ExitCode
+	u.judged, u.ending = u.ctr.StartedAt, endingNone
+	u.exit = u.ctr.ExitCode
 	restart := u.want.Spec.Restart
 	switch {
 	case cause == endingRest, cause == endingGone:
@@ -125,11 +125,11 @@ func (w *Runner) judge(u *unit, log []string) {
 		u.verdict, u.retryAt = verdictRetry, 0
 		if restart.Policy == workload.RestartNo {
 			u.verdict = verdictFailed
-			w.signalOrExplain(u, workload.StateFailed, workload.LifeGivenUp, givenUp(ended(u.box), restart, 0))
+			w.signalOrExplain(u, workload.StateFailed, workload.LifeGivenUp, givenUp(ended(u.ctr), restart, 0))
 		}
 		return
 	}
-	why, failed := ended(u.box), u.exit != 0
+	why, failed := ended(u.ctr), u.exit != 0
 	if cause == endingIll {
 		why, failed = u.illness, true
 	}
@@ -146,8 +146,8 @@ func (w *Runner) judge(u *unit, log []string) {
 		w.signalOrExplain(u, workload.StateFailed, workload.LifeGivenUp, givenUp(why, restart, u.failures))
 	default:
 		delay := time.Duration(0)
-		ranWell := u.failures == 1 && cause == endingNone && w.now >= u.runsSince+forgetFailuresAfter(restart)
-		if !ranWell || restart.Delay > 0 {
+		ranStably := u.failures == 1 && cause == endingNone && w.now >= u.runsSince+forgetFailuresAfter(restart)
+		if !ranStably || restart.Delay > 0 {
 			delay = u.nextDelay(restart)
 		}
 		w.retry(u, why, delay)
@@ -216,7 +216,7 @@ func (w *Runner) markCompleted() {
 		if u == nil || u.want == nil {
 			return !w.older
 		}
-		if u.box == nil {
+		if u.ctr == nil {
 			u.verdict = verdictDone
 		}
 		return true
@@ -228,7 +228,7 @@ func (u *unit) completed() bool { return u.want != nil && u.verdict == verdictDo
 
 // settled reports whether the unit is completed and its container has been removed. A new container is created only if
 // the user restarts the unit.
-func (u *unit) settled() bool { return u.box == nil && u.completed() && !u.restart }
+func (u *unit) settled() bool { return u.ctr == nil && u.completed() && !u.restart }
 
 // keepCompleted keeps a settled unit in the Stopped state.
 func (w *Runner) keepCompleted(u *unit) {
@@ -254,11 +254,11 @@ func (w *Runner) updateUnfinished() {
 	}
 	ids := slices.Clone(w.unseen)
 	for _, u := range w.order {
-		if u.want == nil || u.box == nil || u.want.Spec.Restart.Policy != workload.RestartNo {
+		if u.want == nil || u.ctr == nil || u.want.Spec.Restart.Policy != workload.RestartNo {
 			continue
 		}
-		if u.ending == endingRest || !u.runs() && !u.box.StartedAt.IsZero() && !u.finished() {
-			ids = append(ids, u.box.ID)
+		if u.ending == endingRest || !u.runs() && !u.ctr.StartedAt.IsZero() && !u.finished() {
+			ids = append(ids, u.ctr.ID)
 		}
 	}
 	slices.Sort(ids)
@@ -269,9 +269,9 @@ func (w *Runner) updateUnfinished() {
 
 // resumeUnfinished lets the unit start again if its container is in Options.Unfinished.
 func (w *Runner) resumeUnfinished(u *unit) {
-	if i := slices.Index(w.unseen, u.box.ID); i >= 0 {
+	if i := slices.Index(w.unseen, u.ctr.ID); i >= 0 {
 		w.unseen = slices.Delete(w.unseen, i, i+1)
-		if !u.box.StartedAt.IsZero() {
+		if !u.ctr.StartedAt.IsZero() {
 			u.ending = endingRest
 		}
 	}

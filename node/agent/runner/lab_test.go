@@ -65,7 +65,7 @@ func (b *bench) start() (stop func()) {
 		watched := make(chan struct{})
 		go func() {
 			defer close(watched)
-			b.engine.Watch(ctx, w.See)
+			b.engine.Watch(ctx, w.Observe)
 		}()
 		err := w.Run(ctx)
 		<-watched
@@ -104,15 +104,15 @@ func (b *bench) test() {
 	web := realInstance("web", needs("db", workload.ConditionHealthy))
 	bad := realInstance("bad", func(i *workload.Instance) { i.Spec.Command = []string{"exit", "7"} })
 	plan := []workload.Instance{db, web, bad}
-	b.Obey(plan, false)
+	b.Apply(plan, false)
 	before := b.is("db", workload.StateHealthy, nil)
 	first := b.is("web", workload.StateRunning, nil)
 	b.is("bad", workload.StateBackOff, func(s workload.InstanceStatus) bool { return s.ExitCode == 7 && s.Failures >= 2 })
-	b.Obey(plan[:2], false)
+	b.Apply(plan[:2], false)
 
 	stop() // a daemon that comes back restarts nothing
 	stop = b.start()
-	b.Obey(plan[:2], false)
+	b.Apply(plan[:2], false)
 	after := b.is("db", workload.StateHealthy, nil)
 	if after.Container != before.Container || !after.StartedAt.Equal(*before.StartedAt) {
 		b.t.Errorf("db was %+v, is %+v", before, after)
@@ -133,7 +133,7 @@ func (b *bench) test() {
 	if !slices.Equal(b.Volumes(), []string{"piccolo-shop-data"}) {
 		b.t.Errorf("volumes %v", b.Volumes())
 	}
-	b.Obey(nil, false)
+	b.Apply(nil, false)
 	runtest.Eventually(b.t, "only the foreign one is left", func() string {
 		all, err := b.engine.List(b.t.Context())
 		networks, err2 := b.engine.Networks(b.t.Context())

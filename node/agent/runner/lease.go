@@ -98,8 +98,8 @@ const (
 // killOverdue kills an exclusive container directly if it is still running after its lease and grace period have
 // expired, as when Podman is hung or down. This includes containers that are being stopped for another reason.
 func (w *Runner) killOverdue(u *unit) {
-	box := u.running()
-	if box == nil || !u.exclusive() {
+	ctr := u.running()
+	if ctr == nil || !u.exclusive() {
 		return
 	}
 	at := max(w.lease.until(), w.lease.began) + grace(u) + killAfter
@@ -109,10 +109,10 @@ func (w *Runner) killOverdue(u *unit) {
 	}
 	u.killAt = w.now + killAgain
 	w.deadline(u.killAt)
-	if box.PID == 0 {
+	if ctr.PID == 0 {
 		return
 	}
-	if err := w.opts.Kill(*box); err != nil {
+	if err := w.opts.Kill(*ctr); err != nil {
 		w.opts.Logger.Error("cannot kill exclusive container", "instance", u.id, "error", err)
 		return
 	}
@@ -134,18 +134,18 @@ func (w *Runner) stopExclusive() {
 		}
 		known := u.running()
 		if known == nil && u.busy == opStart { // Podman may still complete the start
-			known = u.box
-			left.Store(true) // keep the guard armed for that case
+			known = u.ctr
+			left.Store(true) // keep the fencer armed for that case
 		}
 		if known == nil {
 			continue
 		}
 		u.ending = endingRest
-		id, box, limit := known.ID, *known, min(grace(u), surrenderGrace)
+		id, ctr, limit := known.ID, *known, min(grace(u), surrenderGrace)
 		all.Go(func() {
 			err := w.opts.Podman.Stop(ctx, id, limit)
-			if err != nil && box.PID != 0 {
-				err = w.opts.Kill(box)
+			if err != nil && ctr.PID != 0 {
+				err = w.opts.Kill(ctr)
 			}
 			if err != nil {
 				left.Store(true)
@@ -159,7 +159,7 @@ func (w *Runner) stopExclusive() {
 		return
 	}
 	if !left.Load() {
-		_ = w.opts.Guard.Hold(fencer.Word{}) // on error, the guard only targets containers that have already stopped
+		_ = w.opts.Guard.Hold(fencer.Lease{}) // on error, the fencer only targets containers that have already stopped
 	}
 	w.opts.Guard.Close()
 }
@@ -173,61 +173,61 @@ func (w *Runner) deadline(at time.Duration) {
 
 // Guard stops exclusive containers if this process dies or hangs.
 type Guard interface {
-	// Hold sends the guard a lease deadline and its containers. Once Hold returns nil, the guard enforces them even if
+	// Hold sends the fencer a lease deadline and its containers. Once Hold returns nil, the fencer enforces them even if
 	// this process dies. It blocks for at most about two seconds.
-	Hold(fencer.Word) error
-	// Close disconnects from the guard, which keeps enforcing the last Hold.
+	Hold(fencer.Lease) error
+	// Close disconnects from the fencer, which keeps enforcing the last Hold.
 	Close()
 }
 
-// guardAgain is the retry delay after a failed Hold.
-const guardAgain = 5 * time.Second
+// fencerRetry is the retry delay after a failed Hold.
+const fencerRetry = 5 * time.Second
 
-// guarded tracks what was last sent to the guard.
+// guarded tracks what was last sent to the fencer.
 type guarded struct {
-	told  fencer.Word
+	told  fencer.Lease
 	known bool
 	// why is the error from the last Hold, if any, and retry is the time of the next attempt.
 	why   string
 	retry time.Duration
 }
 
-// updateGuard sends the guard the lease and all exclusive containers, before any of them can start. Until Podman has
-// listed the containers, it sends nothing, and the guard keeps the previous daemon's instructions.
-func (w *Runner) updateGuard() {
+// updateFencer sends the fencer the lease and all exclusive containers, before any of them can start. Until Podman has
+// listed the containers, it sends nothing, and the fencer keeps the previous daemon's instructions.
+func (w *Runner) updateFencer() {
 	g := &w.guarded
 	if w.opts.Guard == nil || !w.planned || !w.seen || g.why != "" && w.now < g.retry {
 		return
 	}
-	word := fencer.Word{Until: max(w.lease.until(), w.lease.began)}
+	grant := fencer.Lease{Until: max(w.lease.until(), w.lease.began)}
 	for _, u := range w.order {
 		if !u.exclusive() {
 			continue
 		}
 		before := ""
-		for _, c := range []*podman.Container{u.box, u.hint} {
+		for _, c := range []*podman.Container{u.ctr, u.hint} {
 			if c != nil && c.ID != before {
-				word.Targets = append(word.Targets, fencer.Target{Container: c.ID, Grace: grace(u), Signal: u.instance().Spec.StopSignal})
+				grant.Targets = append(grant.Targets, fencer.Target{Container: c.ID, Grace: grace(u), Signal: u.instance().Spec.StopSignal})
 				before = c.ID
 			}
 		}
 	}
-	if len(word.Targets) == 0 {
-		word.Until = 0
+	if len(grant.Targets) == 0 {
+		grant.Until = 0
 	}
-	if g.known && reflect.DeepEqual(word, g.told) {
+	if g.known && reflect.DeepEqual(grant, g.told) {
 		return
 	}
-	g.told, g.known, g.why = word, true, ""
-	if err := w.opts.Guard.Hold(word); err != nil {
-		g.known, g.why, g.retry = false, plain(err), w.now+guardAgain
+	g.told, g.known, g.why = grant, true, ""
+	if err := w.opts.Guard.Hold(grant); err != nil {
+		g.known, g.why, g.retry = false, plain(err), w.now+fencerRetry
 		w.opts.Logger.Error("exclusive containers are not guarded", "error", err)
 	}
 }
 
-// lacksGuard returns why an exclusive unit cannot start, or "" if it can. Without the guard, nothing would stop the
+// lacksFencer returns why an exclusive unit cannot start, or "" if it can. Without the fencer, nothing would stop the
 // container if this process were killed.
-func (w *Runner) lacksGuard(u *unit) string {
+func (w *Runner) lacksFencer(u *unit) string {
 	if !u.want.Exclusive || w.guarded.why == "" {
 		return ""
 	}

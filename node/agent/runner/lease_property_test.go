@@ -57,9 +57,9 @@ type cuts struct {
 	trace    []string
 }
 
-func (c *cuts) kill(box podman.Container) error {
+func (c *cuts) kill(ctr podman.Container) error {
 	c.engine.edit(func() {
-		if b := c.engine.find(box.ID); b != nil && b.State == podman.StateRunning {
+		if b := c.engine.find(ctr.ID); b != nil && b.State == podman.StateRunning {
 			c.engine.finish(b, 137)
 		}
 	})

@@ -135,7 +135,7 @@ func TestHeardWithoutALease(t *testing.T) {
 		r.ack(30 * time.Second)
 		for range 20 {
 			r.after(time.Minute)
-			r.Heard(r.opts.Clock.Now())
+			r.MasterSeen(r.opts.Clock.Now())
 		}
 		r.want("web", workload.StateRunning, "")
 		r.want("motor", workload.StateStopped, "no master has acknowledged this node for 30s")
@@ -214,12 +214,12 @@ func TestRealClock(t *testing.T) {
 // fakeGuard keeps the words, unless it is to fail.
 type fakeGuard struct {
 	mu     sync.Mutex
-	words  []fencer.Word
+	words  []fencer.Lease
 	fail   error
 	closed bool
 }
 
-func (g *fakeGuard) Hold(w fencer.Word) error {
+func (g *fakeGuard) Hold(w fencer.Lease) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.fail == nil {
@@ -235,13 +235,13 @@ func (g *fakeGuard) Close() {
 }
 
 // heard are all words so far.
-func (g *fakeGuard) heard() []fencer.Word {
+func (g *fakeGuard) heard() []fencer.Lease {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clone(g.words)
 }
 
-func (g *fakeGuard) last() fencer.Word { words := g.heard(); return words[len(words)-1] }
+func (g *fakeGuard) last() fencer.Lease { words := g.heard(); return words[len(words)-1] }
 
 // TestGuard: it knows of an exclusive container before that is started, and of
 // each lease; without it none is started.
@@ -260,10 +260,10 @@ func TestGuard(t *testing.T) {
 		g.mu.Lock()
 		g.fail = nil
 		g.mu.Unlock()
-		r.after(guardAgain)
+		r.after(fencerRetry)
 		r.want("motor", workload.StateRunning, "")
-		box := r.engine.find(i.ID)
-		if w := g.heard()[0]; len(w.Targets) != 1 || w.Targets[0] != (fencer.Target{Container: box.ID, Grace: time.Duration(i.Spec.StopGrace), Signal: "INT"}) || !box.StartedAt.After(r.from) {
+		ctr := r.engine.find(i.ID)
+		if w := g.heard()[0]; len(w.Targets) != 1 || w.Targets[0] != (fencer.Target{Container: ctr.ID, Grace: time.Duration(i.Spec.StopGrace), Signal: "INT"}) || !ctr.StartedAt.After(r.from) {
 			t.Errorf("the first word is %+v", w)
 		}
 		before := g.heard()

@@ -15,7 +15,7 @@ func TestStoppedLocally(t *testing.T) {
 		db, web := instance("db"), instance("web", needs("db", workload.ConditionStarted))
 		r.obey(db, web)
 		r.after(5 * time.Second)
-		r.Rest(map[string]bool{db.ID: true, web.ID: true})
+		r.Suspend(map[string]bool{db.ID: true, web.ID: true})
 		r.after(5 * time.Second)
 		if s := r.want("db", workload.StateStopped, workload.StoppedLocally); s.Halted {
 			t.Error("the masters may believe that their plan stopped it")
@@ -30,7 +30,7 @@ func TestStoppedLocally(t *testing.T) {
 		r.Restart([]string{web.ID})
 		r.after(5 * time.Second)
 		r.want("web", workload.StateStopped, workload.StoppedLocally)
-		r.Rest(nil)
+		r.Suspend(nil)
 		r.after(5 * time.Second)
 		for _, service := range []string{"db", "web"} {
 			if s := r.want(service, workload.StateRunning, ""); s.Failures != 0 {

@@ -110,7 +110,7 @@ func (r *rig) start() {
 	ended := make(chan error, 1)
 	go func() { ended <- w.Run(ctx) }()
 	r.engine.edit(func() {
-		r.engine.tell = w.See
+		r.engine.tell = w.Observe
 		r.engine.changed()
 	})
 	r.stop = func() {
@@ -145,7 +145,7 @@ func (e *engine) edit(f func()) {
 }
 
 // obey gives the node its plan.
-func (r *rig) obey(instances ...workload.Instance) { r.Obey(instances, false) }
+func (r *rig) obey(instances ...workload.Instance) { r.Apply(instances, false) }
 
 // after lets time pass.
 func (r *rig) after(d time.Duration) {

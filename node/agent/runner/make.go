@@ -115,7 +115,7 @@ func (w *Runner) make(u *unit) {
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
 	network := ""
 	if host := w.networkLender(i); host != nil {
-		network = host.box.ID
+		network = host.ctr.ID
 	}
 	w.operation(u, opMake, nil, makeTime, func(ctx context.Context) func() {
 		id, err := w.create(ctx, i, network)
@@ -141,14 +141,14 @@ func (w *Runner) make(u *unit) {
 
 // unreadable handles a new container that Podman cannot inspect, as happens when its image is damaged.
 func (w *Runner) unreadable(u *unit, id string) {
-	u.box = &podman.Container{ID: id, Name: u.id, State: podman.StateCreated}
-	u.doubt, u.notBefore = false, 0
+	u.ctr = &podman.Container{ID: id, Name: u.id, State: podman.StateCreated}
+	u.uncertain, u.notBefore = false, 0
 	w.unstarted(u, fmt.Errorf("create container %s: %w: Podman cannot inspect the new container", u.id, podman.ErrContainerDamaged))
 }
 
 // unmade handles a failure to create a container.
 func (w *Runner) unmade(u *unit, err error) {
-	u.touched, u.doubt = true, true // the container may exist despite the error
+	u.touched, u.uncertain = true, true // the container may exist despite the error
 	u.fetched = false
 	w.suspectImage(u, err.Error())
 	w.failed(u, err)
@@ -353,14 +353,14 @@ func (w *Runner) examines(u *unit, image string) bool {
 func (w *Runner) removeBroken(image string) {
 	for _, u := range w.order {
 		if u.want != nil && u.want.Spec.Image == image && u.failsToRun() {
-			u.stillborn = maxStillborn
+			u.failedStarts = maxFailedStarts
 		}
 	}
 }
 
 // failsToRun reports whether the unit has a container that should be running but is not.
 func (u *unit) failsToRun() bool {
-	return u.box != nil && !u.runs() && u.state != workload.StateStopped && u.state != workload.StateFailed
+	return u.ctr != nil && !u.runs() && u.state != workload.StateStopped && u.state != workload.StateFailed
 }
 
 // examined returns why u must wait for another unit with the same image before it verifies the image or creates a

@@ -66,11 +66,11 @@ func (w *Runner) applyObserved(u *unit, c *podman.Container, back bool) {
 	news := back || !same(c, u.hint)
 	u.hint = c
 	switch {
-	case same(c, u.box):
+	case same(c, u.ctr):
 	case !u.touched && !u.asked && u.busy == "":
 		w.put(u, c)
 	case news:
-		u.doubt = true
+		u.uncertain = true
 	}
 }
 

@@ -35,7 +35,7 @@ func TestLatePicture(t *testing.T) {
 		}
 		old.Containers[0].Health = podman.HealthHealthy
 		old.Containers[0].PID++ // a picture unlike the one before
-		r.See(old)
+		r.Observe(old)
 		r.after(50 * time.Millisecond)
 		r.want("web", workload.StateBackOff, "exited with code 3")
 		r.after(20 * time.Second)

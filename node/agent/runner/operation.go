@@ -76,7 +76,7 @@ func (w *Runner) post(ctx context.Context, f func()) {
 // in case the snapshot is stale.
 func (w *Runner) inspect(u *unit) {
 	var ids []string
-	for _, c := range []*podman.Container{u.hint, u.box} {
+	for _, c := range []*podman.Container{u.hint, u.ctr} {
 		if c != nil && !slices.Contains(ids, c.ID) {
 			ids = append(ids, c.ID)
 		}
@@ -84,7 +84,7 @@ func (w *Runner) inspect(u *unit) {
 	if len(ids) == 0 { // a failed create may still have left a container
 		ids = []string{u.id}
 	}
-	u.doubt = false
+	u.uncertain = false
 	w.operation(u, opInspect, w.looks, patience, func(ctx context.Context) func() {
 		var c podman.Container
 		var err error
@@ -109,23 +109,23 @@ func (w *Runner) inspected(u *unit, c podman.Container, err error) {
 		if errors.Is(err, podman.ErrRejected) {
 			u.refused++
 		}
-		if u.box == nil {
-			u.box = u.hint
+		if u.ctr == nil {
+			u.ctr = u.hint
 		}
-		u.doubt = !u.broken()
+		u.uncertain = !u.broken()
 		w.postpone(u, err)
 		return
 	}
 	u.refused = 0
 	u.pause.Reset()
-	if same(u.box, u.hint) { // any snapshot that arrived in the meantime agrees
-		u.doubt = false
+	if same(u.ctr, u.hint) { // any snapshot that arrived in the meantime agrees
+		u.uncertain = false
 	}
 }
 
 // put sets the unit's container. c is nil if there is none.
 func (w *Runner) put(u *unit, c *podman.Container) {
-	u.box = c
+	u.ctr = c
 	if c != nil {
 		if u.judged.IsZero() { // the verdict was for a previous container
 			u.verdict = verdictNone
@@ -134,7 +134,7 @@ func (w *Runner) put(u *unit, c *podman.Container) {
 		return
 	}
 	u.fetched = u.fetched || u.outdated != "" // skip the pull: the registry may not resolve while a DNS container is recreated
-	u.judged, u.stillborn, u.refused, u.outdated, u.placeless = time.Time{}, 0, 0, "", 0
+	u.judged, u.failedStarts, u.refused, u.outdated, u.placeless = time.Time{}, 0, 0, "", 0
 	if u.verdict != verdictDone { // a completed unit stays completed
 		u.verdict = verdictNone
 	}
@@ -162,7 +162,7 @@ func (w *Runner) after(ctx context.Context, u *unit, id string, then func()) fun
 func (w *Runner) start(u *unit) {
 	u.restart = false
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
-	id, again := u.box.ID, !u.box.StartedAt.IsZero()
+	id, again := u.ctr.ID, !u.ctr.StartedAt.IsZero()
 	i, asOf := *u.want, w.pathChanges
 	w.operation(u, opStart, w.starts, patience, func(ctx context.Context) func() {
 		err := w.launch(ctx, id, i)
@@ -174,9 +174,9 @@ func (w *Runner) start(u *unit) {
 				w.unstarted(u, err)
 				return
 			}
-			u.stillborn, u.refusal, u.placeless = 0, "", 0
-			if u.box != nil {
-				u.routed = u.box.StartedAt
+			u.failedStarts, u.refusal, u.placeless = 0, "", 0
+			if u.ctr != nil {
+				u.routed = u.ctr.StartedAt
 			}
 			if again {
 				u.restarts++
@@ -204,9 +204,9 @@ func (w *Runner) launch(ctx context.Context, id string, i workload.Instance) err
 
 // unstarted handles a failure to start a container.
 func (w *Runner) unstarted(u *unit, err error) {
-	damaged := errors.Is(err, podman.ErrContainerDamaged) && u.refusal == "" && u.box != nil
+	damaged := errors.Is(err, podman.ErrContainerDamaged) && u.refusal == "" && u.ctr != nil
 	if errors.Is(err, podman.ErrRejected) && !errors.Is(err, podman.ErrConflict) {
-		u.stillborn++
+		u.failedStarts++
 		if !errors.Is(err, podman.ErrLeftovers) {
 			u.refusal = plain(err)
 		}
@@ -215,8 +215,8 @@ func (w *Runner) unstarted(u *unit, err error) {
 		u.refusal = startFailure(err, u.want.Spec)
 	}
 	if damaged { // not an instance failure; if the replacement is damaged too, suspect the image
-		u.stillborn = maxStillborn
-		u.doubt, u.notBefore = false, 0 // skip the inspection, which may fail too
+		u.failedStarts = maxFailedStarts
+		u.uncertain, u.notBefore = false, 0 // skip the inspection, which may fail too
 		u.pause.Reset()
 		w.opts.Logger.Warn("container is damaged on disk; recreating it", "instance", u.id, "error", err)
 		return
@@ -227,7 +227,7 @@ func (w *Runner) unstarted(u *unit, err error) {
 
 // stop stops the unit's container and records why.
 func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
-	id, slots := u.box.ID, w.stops
+	id, slots := u.ctr.ID, w.stops
 	u.ending = why
 	if why == endingRest {
 		slots = nil // do not queue: another node may take over after a fixed time
@@ -248,7 +248,7 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 
 // remove removes the unit's container and its anonymous volumes.
 func (w *Runner) remove(u *unit) {
-	id := u.box.ID
+	id := u.ctr.ID
 	w.operation(u, opRemove, w.stops, patience, func(ctx context.Context) func() {
 		err := w.opts.Podman.Remove(ctx, id, true, true)
 		return w.after(ctx, u, id, func() {
@@ -261,11 +261,11 @@ func (w *Runner) remove(u *unit) {
 
 // collectExitReason reads the last lines of an exited container, then calls judge.
 func (w *Runner) collectExitReason(u *unit) {
-	id, run := u.box.ID, u.box.StartedAt
+	id, run := u.ctr.ID, u.ctr.StartedAt
 	w.operation(u, opCollectExitReason, w.looks, exitReasonTime, func(ctx context.Context) func() {
 		lines := w.lastLines(ctx, id)
 		return func() {
-			if u.want != nil && u.box != nil && u.box.ID == id && u.box.StartedAt.Equal(run) && !u.runs() {
+			if u.want != nil && u.ctr != nil && u.ctr.ID == id && u.ctr.StartedAt.Equal(run) && !u.runs() {
 				w.judge(u, lines)
 			}
 		}
@@ -297,10 +297,10 @@ func (w *Runner) fetchHealthCheck(u *unit) bool {
 	if u.imageKnown || !needsImage(u.want.Spec.Health) {
 		return false
 	}
-	ref := u.box.ImageID
+	ref := u.ctr.ImageID
 	for _, o := range w.order {
 		switch {
-		case o.box == nil || o.box.ImageID != ref:
+		case o.ctr == nil || o.ctr.ImageID != ref:
 		case o.imageKnown:
 			u.imageKnown, u.image = true, o.image
 			w.turns++
@@ -334,11 +334,11 @@ func (w *Runner) fetchHealthCheck(u *unit) bool {
 func (w *Runner) failed(u *unit, err error) {
 	switch {
 	case errors.Is(err, podman.ErrDown), errors.Is(err, context.Canceled):
-		u.doubt, u.touched = true, true
+		u.uncertain, u.touched = true, true
 		w.postpone(u, err)
 		return
 	case errors.Is(err, podman.ErrNotFound):
-		u.doubt = true
+		u.uncertain = true
 	}
 	if u.want == nil {
 		return
@@ -356,8 +356,8 @@ func (w *Runner) failed(u *unit, err error) {
 	if lasting(u.want.Spec, err) {
 		delay, why = longestDelay, why+"; retrying alone will not fix this"
 	}
-	if u.box != nil {
-		u.judged, u.verdict = u.box.StartedAt, verdictRetry
+	if u.ctr != nil {
+		u.judged, u.verdict = u.ctr.StartedAt, verdictRetry
 	}
 	w.retry(u, why, delay)
 }

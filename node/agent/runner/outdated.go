@@ -44,7 +44,7 @@ func (w *Runner) redefineNetworks() {
 			continue
 		}
 		had := u.addresses
-		if u.addresses = clusterAddresses(*u.want); u.box == nil {
+		if u.addresses = clusterAddresses(*u.want); u.ctr == nil {
 			continue
 		}
 		if had != nil && !slices.Equal(had, u.addresses) { // moved to another network, which may already be in use
@@ -77,7 +77,7 @@ func clusterAddresses(i workload.Instance) (out []string) {
 func (w *Runner) guest(app, network string) string {
 	for _, u := range w.order {
 		i := u.instance()
-		if u.box == nil || i.App == app {
+		if u.ctr == nil || i.App == app {
 			continue
 		}
 		for _, use := range i.Spec.Networks {
@@ -119,7 +119,7 @@ func (w *Runner) compareNetworks() {
 		for name, n := range usedNetworks(*u.want) {
 			key, wanted := u.want.App+"/"+name, networkOf(w.opts.Cluster, u.want.App, name, n)
 			known[key] = w.compared[key]
-			if u.box != nil && known[key] != wanted.Labels[workload.LabelDefinition] {
+			if u.ctr != nil && known[key] != wanted.Labels[workload.LabelDefinition] {
 				unknown[key] = wanted
 			}
 		}
@@ -161,7 +161,7 @@ func (w *Runner) compareNetworks() {
 				}
 			}
 			for _, u := range w.order {
-				if u.want == nil || u.box == nil {
+				if u.want == nil || u.ctr == nil {
 					continue
 				}
 				for name := range usedNetworks(*u.want) {
@@ -285,7 +285,7 @@ func deviceNumbers(devices []workload.Device) string {
 // devicesChanged reports whether the device numbers have changed since the container was created. It returns false if
 // the label is missing, because recreating the container would delete its anonymous volumes.
 func (u *unit) devicesChanged() bool {
-	made, known := u.box.Labels[workload.LabelDevices]
+	made, known := u.ctr.Labels[workload.LabelDevices]
 	return known && deviceNumbers(u.want.Spec.Devices) != made
 }
 
@@ -331,7 +331,7 @@ func (u *unit) delayAfter(err error, s workload.ContainerSpec) time.Duration {
 // checkDNSAddresses periodically checks that a DNS container is published on the node's current addresses. It reports
 // whether it started a check.
 func (w *Runner) checkDNSAddresses(u *unit) bool {
-	has, refused := u.box.Ports, u.placeless >= addressWaits
+	has, refused := u.ctr.Ports, u.placeless >= addressWaits
 	if !podman.ServesDNS(portsOf(u.want.Spec)) || len(has) == 0 { // no ports: Podman has not reported them
 		return false
 	}

@@ -147,8 +147,8 @@ func names(plan []workload.Instance) string {
 	return strings.Join(out, " ")
 }
 
-func (c *chaos) sorted() []*box {
-	return slices.SortedFunc(maps.Values(c.engine.boxes), func(a, b *box) int { return strings.Compare(a.ID, b.ID) })
+func (c *chaos) sorted() []*fakeContainer {
+	return slices.SortedFunc(maps.Values(c.engine.boxes), func(a, b *fakeContainer) int { return strings.Compare(a.ID, b.ID) })
 }
 
 // settle heals everything, waits, and says what is not as it should be.

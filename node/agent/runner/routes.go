@@ -46,12 +46,12 @@ func (w *Runner) route(ctx context.Context, instance, id string, r podman.Routes
 // restoreRoutes sets the routes of a container that this daemon did not start, or whose networks were reloaded. It
 // reports whether it started an operation.
 func (w *Runner) restoreRoutes(u *unit) bool {
-	if u.routed.Equal(u.box.StartedAt) {
+	if u.routed.Equal(u.ctr.StartedAt) {
 		return false
 	}
-	u.routed = u.box.StartedAt
+	u.routed = u.ctr.StartedAt
 	r, needed := routesOf(*u.want)
-	if id := u.box.ID; needed {
+	if id := u.ctr.ID; needed {
 		w.operation(u, opRoute, w.looks, patience, func(ctx context.Context) func() {
 			w.route(ctx, u.id, id, r)
 			return func() {}

@@ -85,7 +85,7 @@ type Runner struct {
 	news                                chan func()
 	wake                                chan struct{}
 	operations                          sync.WaitGroup
-	first                               chan struct{}   // see Looked
+	first                               chan struct{}   // see Listed
 	ctx                                 context.Context // set by Run
 
 	// mu guards the inputs and outputs shared with other goroutines.
@@ -106,7 +106,7 @@ type Runner struct {
 	pictured, begun bool
 	seen            bool // a snapshot with Up set has arrived
 	picture         []podman.Container
-	resting         map[string]bool // by instance ID; see Rest
+	resting         map[string]bool // by instance ID; see Suspend
 	lease           lease
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
@@ -165,10 +165,10 @@ func New(o Options) (*Runner, error) {
 	}, nil
 }
 
-// Obey sets the instances that the node should run. They must have passed Validate. No container is touched before the
+// Apply sets the instances that the node should run. They must have passed Validate. No container is touched before the
 // first call. older marks a stale plan, used when the latest one cannot be read; containers in slots that it lacks are
 // left unchanged.
-func (w *Runner) Obey(instances []workload.Instance, older bool) {
+func (w *Runner) Apply(instances []workload.Instance, older bool) {
 	w.changed(func(in *inbox) { in.plan, in.planned, in.older = slices.Clone(instances), true, older })
 }
 
@@ -187,8 +187,8 @@ func Validate(instances []workload.Instance) error {
 	return nil
 }
 
-// See passes a Podman snapshot to the Runner.
-func (w *Runner) See(s podman.Snapshot) { w.changed(func(in *inbox) { in.snapshot = &s }) }
+// Observe passes a Podman snapshot to the Runner.
+func (w *Runner) Observe(s podman.Snapshot) { w.changed(func(in *inbox) { in.snapshot = &s }) }
 
 // Acknowledged records that a master acknowledged the heartbeat sent at Clock time sent. The node's lease is valid for
 // lasts from that time; 0 grants no lease. The masters' plan as of that heartbeat must already have been passed to
@@ -197,9 +197,9 @@ func (w *Runner) Acknowledged(sent, lasts time.Duration) {
 	w.changed(func(in *inbox) { in.acked = &lease{heard: true, sent: sent, lasts: lasts} })
 }
 
-// Heard records that a master answered the heartbeat sent at Clock time sent. It grants no lease, but resets the
+// MasterSeen records that a master answered the heartbeat sent at Clock time sent. It grants no lease, but resets the
 // StopAfter timeout of instances.
-func (w *Runner) Heard(sent time.Duration) {
+func (w *Runner) MasterSeen(sent time.Duration) {
 	w.changed(func(in *inbox) { in.spoken = max(in.spoken, sent) })
 }
 
@@ -210,9 +210,9 @@ func (w *Runner) changed(f func(*inbox)) {
 	wake.Up(w.wake)
 }
 
-// Looked returns a channel that is closed once the first snapshot has been processed, even if Podman is down. Until
+// Listed returns a channel that is closed once the first snapshot has been processed, even if Podman is down. Until
 // then, Statuses is incomplete.
-func (w *Runner) Looked() <-chan struct{} { return w.first }
+func (w *Runner) Listed() <-chan struct{} { return w.first }
 
 // Statuses returns the status of the planned instances and of those still being removed, sorted by ID.
 func (w *Runner) Statuses() []workload.InstanceStatus {
@@ -277,7 +277,7 @@ func (w *Runner) Run(ctx context.Context) error {
 func (w *Runner) step() {
 	w.now, w.next = w.opts.Clock.Now(), 0
 	w.read()
-	w.updateGuard()
+	w.updateFencer()
 	for before := -1; w.planned && before != w.turns; {
 		before = w.turns
 		w.next = 0
@@ -348,7 +348,7 @@ func (w *Runner) plan(instances []workload.Instance) {
 	for id, u := range w.units {
 		if !wanted[id] {
 			u.want = nil
-			if !u.held() && u.hint == nil && !u.doubt {
+			if !u.held() && u.hint == nil && !u.uncertain {
 				w.forget(u)
 			}
 		}
@@ -392,9 +392,9 @@ func (w *Runner) publish() (changed bool) {
 	return changed
 }
 
-// Rest keeps the given instances stopped at the local user's request, regardless of the plan. It replaces the set from
+// Suspend keeps the given instances stopped at the local user's request, regardless of the plan. It replaces the set from
 // the previous call.
-func (w *Runner) Rest(ids map[string]bool) { w.changed(func(in *inbox) { in.resting = &ids }) }
+func (w *Runner) Suspend(ids map[string]bool) { w.changed(func(in *inbox) { in.resting = &ids }) }
 
 // Restart restarts the given instances at the local user's request. Failed instances are retried immediately. Instances
 // that may not run are skipped.
@@ -414,7 +414,7 @@ func (w *Runner) readLocal(in inbox) {
 	}
 }
 
-// stoppedLocally reports whether a planned unit was stopped on request, either by the plan or by Rest.
+// stoppedLocally reports whether a planned unit was stopped on request, either by the plan or by Suspend.
 func (w *Runner) stoppedLocally(u *unit) bool { return u.want.Stopped || w.resting[u.id] }
 
 // resetBackoff clears the failure state of a unit that the user restarts.
@@ -428,7 +428,7 @@ func (u *unit) resetBackoff() {
 
 // restarted stops the container if a restart was requested, and reports whether it did.
 func (w *Runner) restarted(u *unit) bool {
-	if !u.restart || u.box.State == podman.StatePaused {
+	if !u.restart || u.ctr.State == podman.StatePaused {
 		return false
 	}
 	u.stop()

@@ -21,7 +21,7 @@ func TestOlderPlan(t *testing.T) {
 		r.stop()
 		r.start()
 		older := instance("web", env("V", "1"))
-		r.Obey([]workload.Instance{db, older}, true)
+		r.Apply([]workload.Instance{db, older}, true)
 		r.after(10 * time.Second)
 		r.want("db", workload.StateRunning, "")
 		if s := r.want("web", workload.StateRunning, ""); s.ID != older.ID {
@@ -50,7 +50,7 @@ func TestExclusiveWithoutAPlan(t *testing.T) {
 		r.stop()
 		r.engine.edit(func() { r.engine.begin(r.engine.find(motor.ID)) }) // a daemon that was killed
 		r.start()
-		r.Obey(nil, true)
+		r.Apply(nil, true)
 		r.after(15 * time.Second)
 		r.want("motor", workload.StateStopped, "left unchanged until a master resends it")
 		r.want("web", workload.StateRunning, "left unchanged until a master resends it")

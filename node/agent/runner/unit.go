@@ -18,15 +18,15 @@ type unit struct {
 	// want is the planned instance, or nil if it is not in the plan. was is the last non-nil want since the daemon
 	// started, if any.
 	want, was *workload.Instance
-	// box is the last known state of the container, and hint its state in the latest snapshot. Each is nil if there is
+	// ctr is the last known state of the container, and hint its state in the latest snapshot. Each is nil if there is
 	// no container.
-	box, hint *podman.Container
-	// doubt means that box may be stale. touched means that an operation has changed the container, and asked that it
-	// was inspected. After either, snapshots may be older than box and are only hints.
-	doubt, touched, asked bool
-	// stillborn counts consecutive starts that Podman rejected. A container left half written by a power cut can never
+	ctr, hint *podman.Container
+	// uncertain means that ctr may be stale. touched means that an operation has changed the container, and asked that it
+	// was inspected. After either, snapshots may be older than ctr and are only hints.
+	uncertain, touched, asked bool
+	// failedStarts counts consecutive starts that Podman rejected. A container left half written by a power cut can never
 	// start.
-	stillborn int
+	failedStarts int
 	// refusal is the reason for the last rejected start. It outlives the container and is cleared by a successful
 	// start.
 	refusal string
@@ -116,21 +116,21 @@ func (u *unit) instance() workload.Instance {
 	if u.was != nil {
 		return *u.was
 	}
-	if u.box == nil {
+	if u.ctr == nil {
 		return workload.Instance{ID: u.id}
 	}
-	i := workload.Labelled(u.box.Labels)
-	i.ID, i.Spec.Image = u.id, u.box.Image
+	i := workload.Labelled(u.ctr.Labels)
+	i.ID, i.Spec.Image = u.id, u.ctr.Image
 	return i
 }
 
 // broken reports whether the container repeatedly failed to start or to be inspected.
 func (u *unit) broken() bool {
-	return u.stillborn >= maxStillborn || u.refused >= maxRefused && u.box != nil && !u.runs()
+	return u.failedStarts >= maxFailedStarts || u.refused >= maxRefused && u.ctr != nil && !u.runs()
 }
 
-// maxStillborn is the number of rejected starts after which a container is recreated.
-const maxStillborn = 2
+// maxFailedStarts is the number of rejected starts after which a container is recreated.
+const maxFailedStarts = 2
 
 // maxRefused is the number of rejected inspections after which a stopped container is considered broken.
 const maxRefused = 2
@@ -140,7 +140,7 @@ const maxRefused = 2
 func (u *unit) leaving() bool { return u.want == nil || u.broken() || u.outdated != "" }
 
 // runs reports whether the container was running when last seen.
-func (u *unit) runs() bool { return runs(u.box) }
+func (u *unit) runs() bool { return runs(u.ctr) }
 
 func runs(c *podman.Container) bool {
 	if c == nil {
@@ -156,7 +156,7 @@ func runs(c *podman.Container) bool {
 // running returns the container if either box or hint shows it running. The snapshot may be more recent while an
 // inspection is slow.
 func (u *unit) running() *podman.Container {
-	for _, c := range []*podman.Container{u.box, u.hint} {
+	for _, c := range []*podman.Container{u.ctr, u.hint} {
 		if runs(c) {
 			return c
 		}
@@ -165,7 +165,7 @@ func (u *unit) running() *podman.Container {
 }
 
 // held reports whether the unit has a container or an operation in progress.
-func (u *unit) held() bool { return u.box != nil || u.busy != "" }
+func (u *unit) held() bool { return u.ctr != nil || u.busy != "" }
 
 // signal applies a lifecycle transition to the unit and sets its reason.
 func (w *Runner) signal(u *unit, s workload.LifeSignal, reason string) {
@@ -212,8 +212,8 @@ func (w *Runner) halted(u *unit) bool {
 	case opMake, opStart, opStop:
 		return false
 	}
-	still := !u.runs() || u.box.State == podman.StatePaused
-	return u.want != nil && u.want.Stopped && still && !u.doubt && w.up
+	still := !u.runs() || u.ctr.State == podman.StatePaused
+	return u.want != nil && u.want.Stopped && still && !u.uncertain && w.up
 }
 
 func (w *Runner) status(u *unit) workload.InstanceStatus {
@@ -226,12 +226,12 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 	if s.Reason == "" {
 		s.Reason = w.unchanged(u.want)
 	}
-	if u.box != nil {
-		s.Container = u.box.ID
+	if u.ctr != nil {
+		s.Container = u.ctr.ID
 		if u.runs() {
-			s.PID, s.Paused = u.box.PID, u.box.State == podman.StatePaused
+			s.PID, s.Paused = u.ctr.PID, u.ctr.State == podman.StatePaused
 		}
-		if at := u.box.StartedAt; !at.IsZero() && u.runs() {
+		if at := u.ctr.StartedAt; !at.IsZero() && u.runs() {
 			s.StartedAt = &at
 		}
 	}

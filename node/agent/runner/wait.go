@@ -12,7 +12,7 @@ import (
 
 // blockedBy returns why the unit cannot start yet, or "" if it can.
 func (w *Runner) blockedBy(u *unit) string {
-	if u.box == nil && u.want.Hold != "" {
+	if u.ctr == nil && u.want.Hold != "" {
 		return u.want.Hold
 	}
 	for _, o := range w.order {
@@ -113,8 +113,8 @@ func samePort(ports []workload.PublishedPort, o *unit) (workload.PublishedPort, 
 	if o.was != nil {
 		held = o.was.Spec.Ports
 	}
-	if o.box != nil {
-		for _, p := range o.box.Ports {
+	if o.ctr != nil {
+		for _, p := range o.ctr.Ports {
 			held = append(held, workload.PublishedPort{HostIP: p.HostIP, HostPort: int(p.HostPort), Protocol: p.Protocol})
 		}
 	}
@@ -211,7 +211,7 @@ func (w *Runner) before(u *unit, seen map[*unit]bool) *unit {
 // ends reports whether the unit is due to be removed or stopped on request, and has not been yet. A paused unit that
 // stays in the plan counts as stopped.
 func (w *Runner) ends(u *unit) bool {
-	return u.want == nil && u.box != nil && !w.outlasts(u) || u.want != nil && w.stoppedLocally(u) && u.runs() && u.box.State != podman.StatePaused
+	return u.want == nil && u.ctr != nil && !w.outlasts(u) || u.want != nil && w.stoppedLocally(u) && u.runs() && u.ctr.State != podman.StatePaused
 }
 
 // dependencyCycle reports whether every stopping unit is waiting for another. That can happen when a new revision of an
@@ -249,7 +249,7 @@ func (w *Runner) successor(u *unit) (next, lacks *unit) {
 // lacking returns the unit that keeps u from starting because it is waiting for its image or for a service on another
 // node. The result is u itself, one of its dependencies, or nil.
 func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
-	if seen[u] || u.want == nil || u.box != nil || w.mayNotRun(u) != "" {
+	if seen[u] || u.want == nil || u.ctr != nil || w.mayNotRun(u) != "" {
 		return nil
 	}
 	seen[u] = true
@@ -287,8 +287,8 @@ func (w *Runner) outlasts(u *unit) bool {
 	return lacks != nil && lacks.want.Hold != ""
 }
 
-// handOver keeps the container of the leaving unit u serving while its replacement, next, is blocked by lacks.
-func (w *Runner) handOver(u, next, lacks *unit) {
+// keepForHandover keeps the container of the leaving unit u serving while its replacement, next, is blocked by lacks.
+func (w *Runner) keepForHandover(u, next, lacks *unit) {
 	why := "kept until the image for its replacement is pulled"
 	switch {
 	case lacks.want.Hold != "":
@@ -314,18 +314,18 @@ func (w *Runner) handOver(u, next, lacks *unit) {
 // too.
 func (u *unit) interrupted(next, lacks *unit) bool {
 	r := next.want.Spec.Restart
-	if u.exclusive() || r.Policy == workload.RestartNo || !u.box.CutOff && u.box.State != podman.StateExited {
+	if u.exclusive() || r.Policy == workload.RestartNo || !u.ctr.CutOff && u.ctr.State != podman.StateExited {
 		return false
 	}
-	return u.excused(r) || lacks.want.Hold != "" && u.ending == endingNone && judgement(r, u.box.ExitCode != 0, 0) == verdictRetry
+	return u.excused(r) || lacks.want.Hold != "" && u.ending == endingNone && judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry
 }
 
 // pause applies the restart backoff to a leaving container that keeps exiting.
 func (w *Runner) pause(u *unit, r workload.Restart) {
-	if u.excused(r) || u.judged.Equal(u.box.StartedAt) {
+	if u.excused(r) || u.judged.Equal(u.ctr.StartedAt) {
 		return
 	}
-	u.judged = u.box.StartedAt
+	u.judged = u.ctr.StartedAt
 	u.failures++
 	u.retryAt = w.now + u.nextDelay(r)
 }
@@ -333,7 +333,7 @@ func (w *Runner) pause(u *unit, r workload.Restart) {
 // mayStartDuringHandover reports whether an existing container may start because the old instance of its dependency is
 // still serving.
 func (w *Runner) mayStartDuringHandover(u *unit, d workload.Dependency) bool {
-	return u.box != nil && d.Condition != workload.ConditionCompleted && slices.ContainsFunc(w.order, func(o *unit) bool {
+	return u.ctr != nil && d.Condition != workload.ConditionCompleted && slices.ContainsFunc(w.order, func(o *unit) bool {
 		i := o.instance()
 		if o.want != nil || !o.runs() || i.App != u.want.App || i.Service != d.Service {
 			return false
@@ -353,9 +353,9 @@ func (w *Runner) resume(u *unit, next workload.Instance) {
 	if own := u.instance().Spec; len(own.Secrets)+len(own.Configs) > 0 {
 		next.Spec.Secrets, next.Spec.Configs = own.Secrets, own.Configs
 	}
-	w.containerGone(u, ended(u.box))
+	w.containerGone(u, ended(u.ctr))
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
-	id := u.box.ID
+	id := u.ctr.ID
 	w.operation(u, opStart, w.starts, patience, func(ctx context.Context) func() {
 		err := w.launch(ctx, id, next)
 		return w.after(ctx, u, id, func() {
@@ -385,15 +385,15 @@ func (w *Runner) networkLender(i workload.Instance) *unit {
 // networkBorrower returns a unit whose container shares the network of u's container, or nil.
 func (w *Runner) networkBorrower(u *unit) *unit {
 	for _, o := range w.order {
-		if o != u && o.box != nil && o.box.Labels[workload.LabelNetwork] == u.box.ID {
+		if o != u && o.ctr != nil && o.ctr.Labels[workload.LabelNetwork] == u.ctr.ID {
 			return o
 		}
 	}
 	return nil
 }
 
-// hostMadeAnew returns the reason for recreating a container along with the one whose network it shares.
-func (u *unit) hostMadeAnew() string {
+// hostRecreated returns the reason for recreating a container along with the one whose network it shares.
+func (u *unit) hostRecreated() string {
 	return fmt.Sprintf("recreating the container along with %s (shared network)", u.want.Spec.SharesNetwork())
 }
 
@@ -404,22 +404,22 @@ func (w *Runner) followLender(u *unit) bool {
 	if name == "" {
 		return false
 	}
-	id := u.box.Labels[workload.LabelNetwork]
+	id := u.ctr.Labels[workload.LabelNetwork]
 	var host *unit // the unit whose network it joined
 	for _, o := range w.order {
-		if o.box != nil && o.box.ID == id {
+		if o.ctr != nil && o.ctr.ID == id {
 			host = o
 		}
 	}
 	switch {
 	case host == nil:
-		u.outdated = u.hostMadeAnew()
+		u.outdated = u.hostRecreated()
 		w.stopAndRemove(u)
 		return true
 	case !u.runs(), u.joined.IsZero(): // about to start, or both were running when the daemon started
-		u.joined = host.box.StartedAt
+		u.joined = host.ctr.StartedAt
 		return false
-	case host.runs() && u.joined.Equal(host.box.StartedAt):
+	case host.runs() && u.joined.Equal(host.ctr.StartedAt):
 		return false
 	}
 	u.stop()

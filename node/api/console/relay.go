@@ -22,8 +22,8 @@ const SessionPath = "/api/v1/console/session"
 // per-address limit.
 const maxRelayed = 32
 
-// relayPatience is how long a request waits for a free slot, and the timeout for each write of the response.
-const relayPatience = 10 * time.Second
+// relayTimeout is how long a request waits for a free slot, and the timeout for each write of the response.
+const relayTimeout = 10 * time.Second
 
 // relay returns a reverse proxy to a master. It preserves the Host header so that the master can check the origin.
 func relay(via http.RoundTripper, lost func(error) error) http.Handler {
@@ -76,7 +76,7 @@ func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler 
 			r = r.Clone(r.Context())
 			r.Header.Del("Authorization") // tokens must be sent directly to a master
 			master.ServeHTTP(timedWriter{w}, r)
-		case <-time.After(relayPatience):
+		case <-time.After(relayTimeout):
 			refuse(w, r, api.Unavailablef("%s is already forwarding %d requests", name, maxRelayed).WithHint("close some pages, or open the console on a master"))
 		case <-r.Context().Done():
 		}
@@ -90,7 +90,7 @@ func (w timedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w timedWriter) Write(p []byte) (int, error) {
 	rc := http.NewResponseController(w.ResponseWriter)
-	_ = rc.SetWriteDeadline(time.Now().Add(relayPatience)) // all of a node's servers support deadlines
+	_ = rc.SetWriteDeadline(time.Now().Add(relayTimeout)) // all of a node's servers support deadlines
 	n, err := w.ResponseWriter.Write(p)
 	if err == nil {
 		err = rc.Flush()

@@ -67,7 +67,7 @@ func TestStalledReadersLoseTheirPlaces(t *testing.T) {
 		for range maxRelayed {
 			get()
 		}
-		time.Sleep(relayPatience / 2)
+		time.Sleep(relayTimeout / 2)
 		if answer := get(); answer.StatusCode != http.StatusOK {
 			t.Errorf("behind readers that take nothing: %s", answer.Status)
 		}

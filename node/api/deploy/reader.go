@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// turnPatience is how long an upload waits for the previous one to finish.
-	turnPatience = 20 * time.Second
+	// queueTimeout is how long an upload waits for the previous one to finish.
+	queueTimeout = 20 * time.Second
 	// readTime is the timeout for the parser process.
 	readTime = time.Minute
 )
@@ -67,7 +67,7 @@ func (r *Reader) Read(ctx context.Context, parts *multipart.Reader, request Requ
 	select {
 	case r.turn <- struct{}{}:
 		defer func() { <-r.turn }()
-	case <-time.After(turnPatience):
+	case <-time.After(queueTimeout):
 		return compose.Result{}, api.Unavailablef("deploy: this master is busy with another upload").WithHint("try again in a moment")
 	case <-ctx.Done():
 		return compose.Result{}, ctx.Err()

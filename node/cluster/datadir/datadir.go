@@ -31,12 +31,12 @@ type Dir struct {
 	process string // see Process
 	// changing serializes read-modify-write cycles of node.json.
 	changing sync.Mutex
-	// heard is the newest epoch passed to Hear. Guarded by changing.
-	heard workload.Epoch
+	// newestEpoch is the newest epoch passed to RaiseEpoch. Guarded by changing.
+	newestEpoch workload.Epoch
 }
 
-// stopPatience is how long a command waits for a daemon to exit after it has left its cluster.
-const stopPatience = 10 * time.Second
+// stopTimeout is how long a command waits for a daemon to exit after it has left its cluster.
+const stopTimeout = 10 * time.Second
 
 // Take is like Open, for use by commands. If the directory is locked but belongs to no cluster, its daemon is exiting
 // and Take waits for it. created reports whether the directory is new.
@@ -47,7 +47,7 @@ func Take(ctx context.Context, path string) (d *Dir, created bool, err error) {
 	if _, member := ReadMembership(path); !errors.Is(err, ErrLocked) || !errors.Is(member, ErrNotMember) {
 		return d, created, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, stopPatience)
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	lock := flock.New(filepath.Join(path, lockFile), flock.SetPermissions(0o600))
 	// Poll, because a blocking flock cannot be canceled.

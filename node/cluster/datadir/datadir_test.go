@@ -105,7 +105,7 @@ func TestHear(t *testing.T) {
 	file, away := d.Join(datadir.MemberFile), d.Join("away")
 	ok(t, os.Rename(file, away))
 	second := workload.FirstEpoch().Next("n-2", "a test", time.Now(), 0, 0)
-	if err := d.Hear(second); err == nil {
+	if err := d.RaiseEpoch(second); err == nil {
 		t.Error("an epoch that is not on the disk is said to be there")
 	}
 	ok(t, os.Rename(away, file))
@@ -118,7 +118,7 @@ func TestHear(t *testing.T) {
 	}
 	_, err = d.Change(func(m *datadir.Membership) { m.Name = "board1" })
 	ok(t, err)
-	ok(t, d.Hear(workload.FirstEpoch()))
+	ok(t, d.RaiseEpoch(workload.FirstEpoch()))
 	written, err = datadir.ReadMembership(d.Path())
 	ok(t, err)
 	if written.Epoch.ID != second.ID || written.Name != "board1" {

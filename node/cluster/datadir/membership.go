@@ -137,7 +137,7 @@ func unreadable(dir string) string {
 		"keep a copy of " + dir + " elsewhere, reset the node, and run `piccolo backup restore` with the newest backup (/usr/local/share/piccolo/docs/recovery.md)"
 }
 
-// Membership returns the content of node.json, including an epoch that Hear could not save. It returns ErrNotMember if
+// Membership returns the content of node.json, including an epoch that RaiseEpoch could not save. It returns ErrNotMember if
 // the file does not exist.
 func (d *Dir) Membership() (Membership, error) {
 	d.changing.Lock()
@@ -147,19 +147,19 @@ func (d *Dir) Membership() (Membership, error) {
 	return m, err
 }
 
-// recall applies the epoch passed to Hear to m. The caller must hold d.changing.
+// recall applies the epoch passed to RaiseEpoch to m. The caller must hold d.changing.
 func (d *Dir) recall(m *Membership) {
-	if d.heard.Newer(m.Epoch) {
-		m.Epoch = d.heard
+	if d.newestEpoch.Newer(m.Epoch) {
+		m.Epoch = d.newestEpoch
 	}
 }
 
-// Hear records e unless a newer epoch is known. If saving fails, e still applies while the directory is held and is
+// RaiseEpoch records e unless a newer epoch is known. If saving fails, e still applies while the directory is held and is
 // saved with the next change to node.json.
-func (d *Dir) Hear(e workload.Epoch) error {
+func (d *Dir) RaiseEpoch(e workload.Epoch) error {
 	d.changing.Lock()
-	if e.Newer(d.heard) {
-		d.heard = e
+	if e.Newer(d.newestEpoch) {
+		d.newestEpoch = e
 	}
 	d.changing.Unlock()
 	_, err := d.Change(func(*Membership) {})

@@ -36,10 +36,10 @@ func Discover(ctx context.Context, found func(mdns.Master)) ([]mdns.Master, erro
 
 // discover browses for masters and stops shortly after enough returns true.
 func discover(ctx context.Context, browse func(context.Context, func(mdns.Master)) error, enough func(mdns.Master) bool) ([]mdns.Master, error) {
-	looking, cancel := context.WithTimeout(ctx, AnswerTime)
+	browsing, cancel := context.WithTimeout(ctx, AnswerTime)
 	defer cancel()
 	out := []mdns.Master{}
-	err := browse(looking, func(m mdns.Master) {
+	err := browse(browsing, func(m mdns.Master) {
 		out = append(out, m)
 		if enough(m) {
 			time.AfterFunc(lingerTime, cancel)

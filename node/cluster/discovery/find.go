@@ -26,9 +26,9 @@ import (
 const MaxElsewhere = 8
 
 const (
-	// seekPatience is how long a node must be without a master before it queries the network. A restarting master
+	// seekDelay is how long a node must be without a master before it queries the network. A restarting master
 	// returns sooner.
-	seekPatience = 3 * time.Second
+	seekDelay = 3 * time.Second
 	// seekForgets is the idle time after which a search counts as finished and its backoff is reset.
 	seekForgets = 15 * time.Second
 	// browseTime is the duration of an mDNS query. verifyTime is the timeout for authenticating a master.
@@ -109,7 +109,7 @@ func (f *Finder) Run(ctx context.Context) error {
 			first = now
 			pause.Reset()
 		}
-		if last = now; now.Sub(first) < seekPatience {
+		if last = now; now.Sub(first) < seekDelay {
 			continue
 		}
 		f.search(ctx)
@@ -242,13 +242,13 @@ func (s *Seeker) Run(ctx context.Context) error {
 func (s *Seeker) search(ctx context.Context, away []store.Peer) {
 	ctx, cancel := context.WithTimeout(ctx, browseTime)
 	defer cancel()
-	l := &looking{Seeker: s, end: cancel, away: map[string]store.Peer{}}
+	l := &peerSearch{Seeker: s, end: cancel, away: map[string]store.Peer{}}
 	for _, p := range away {
 		l.away[p.Name] = p
 	}
 	var all sync.WaitGroup
 	for _, p := range away {
-		all.Go(func() { l.try(ctx, p, s.rumours(p), "") })
+		all.Go(func() { l.try(ctx, p, s.candidates(p), "") })
 	}
 	if s.opts.Browse != nil {
 		var tried int
@@ -265,8 +265,8 @@ func (s *Seeker) search(ctx context.Context, away []store.Peer) {
 	all.Wait()
 }
 
-// looking is the state of one search.
-type looking struct {
+// peerSearch is the state of one search.
+type peerSearch struct {
 	*Seeker
 	end func()
 
@@ -274,7 +274,7 @@ type looking struct {
 	away map[string]store.Peer
 }
 
-func (l *looking) wanted(id string) (store.Peer, bool) {
+func (l *peerSearch) wanted(id string) (store.Peer, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p, ok := l.away[id]
@@ -283,7 +283,7 @@ func (l *looking) wanted(id string) (store.Peer, bool) {
 
 // try makes the store try the addresses at for a member, with the member's existing port. api is the API address from
 // mDNS, if any.
-func (l *looking) try(ctx context.Context, p store.Peer, at []netip.Addr, api string) {
+func (l *peerSearch) try(ctx context.Context, p store.Peer, at []netip.Addr, api string) {
 	_, port, err := net.SplitHostPort(p.Address)
 	if err != nil {
 		return
@@ -310,8 +310,8 @@ func (l *looking) try(ctx context.Context, p store.Peer, at []netip.Addr, api st
 	}
 }
 
-// rumours returns a member's addresses according to gossip and the view.
-func (s *Seeker) rumours(p store.Peer) (out []netip.Addr) {
+// candidates returns a member's addresses according to gossip and the view.
+func (s *Seeker) candidates(p store.Peer) (out []netip.Addr) {
 	add := func(a netip.Addr) {
 		if a.IsValid() && !slices.Contains(out, a.Unmap()) {
 			out = append(out, a.Unmap())

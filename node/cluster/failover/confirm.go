@@ -19,9 +19,9 @@ const (
 	// confirmPause is the interval between unanswered queries. It exceeds confirmTimeout so that all callers blocked on
 	// one query proceed when it ends.
 	confirmPause = 2 * confirmTimeout
-	// confirmPatience is how long after an outage unanswered queries are repeated. A network can take 30 seconds to
+	// confirmationWait is how long after an outage unanswered queries are repeated. A network can take 30 seconds to
 	// come up after the cable is plugged in.
-	confirmPatience = 30 * time.Second
+	confirmationWait = 30 * time.Second
 )
 
 // outage tracks periods in which this master was suspended or disconnected. Another master may have taken over during
@@ -48,7 +48,7 @@ func (a *outage) mustConfirm(away, now time.Time) bool {
 // recordAnswer records a query made at now and whether any master responded.
 func (a *outage) recordAnswer(away, now time.Time, answered bool) {
 	a.tried = now
-	if answered || now.Sub(away) >= confirmPatience {
+	if answered || now.Sub(away) >= confirmationWait {
 		a.settled = away
 	}
 }

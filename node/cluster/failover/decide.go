@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// StandbyPatience is how long a sole voter with a damaged store waits for its standby, which may have newer data.
-	StandbyPatience = 20 * time.Second
+	// StandbyTimeout is how long a sole voter with a damaged store waits for its standby, which may have newer data.
+	StandbyTimeout = 20 * time.Second
 	// RebuildPause is the interval between attempts to rebuild the store. Each attempt restarts all of the node's
 	// components.
 	RebuildPause = 30 * time.Second
@@ -147,8 +147,8 @@ func (f Facts) alone() Decision {
 		return wait("lost %s; waiting for the other masters at %s: if none of them becomes the leader, run `piccolo recover` on one that still has its data", f.Left.Lost, others)
 	case len(f.Others) > 1 || !f.Left.OnlyVoter:
 		return wait("waiting for the other masters at %s; %s: if those masters are lost, run `piccolo recover` to use that data", others, f.Left)
-	case len(f.Others) == 1 && len(f.Answers) == 0 && f.Waited < StandbyPatience:
-		return wait("waiting %s for the standby at %s, which may have newer data; %s", StandbyPatience, others, f.Left)
+	case len(f.Others) == 1 && len(f.Answers) == 0 && f.Waited < StandbyTimeout:
+		return wait("waiting %s for the standby at %s, which may have newer data; %s", StandbyTimeout, others, f.Left)
 	case f.Failed && f.Waited < RebuildPause:
 		return wait("cannot rebuild the store from the remaining data; retrying every %s", RebuildPause)
 	}

@@ -35,7 +35,7 @@ func (c *Controller) saveNewestEpoch(answers []masterStatus) workload.Epoch {
 	for _, s := range answers {
 		switch {
 		case s.Epoch.Newer(newest):
-			if err := c.opts.Dir.Hear(s.Epoch); err != nil { // step down even if the disk is full
+			if err := c.opts.Dir.RaiseEpoch(s.Epoch); err != nil { // step down even if the disk is full
 				c.logger.Warn("cannot save the newer epoch yet", "epoch", s.Epoch, "error", err)
 			}
 			newest = s.Epoch

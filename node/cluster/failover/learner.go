@@ -14,9 +14,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// againPatience is the timeout for one attempt to rejoin the store. It is short because a recovery request is handled
+// reopenTimeout is the timeout for one attempt to rejoin the store. It is short because a recovery request is handled
 // only between attempts.
-const againPatience = 3 * time.Second
+const reopenTimeout = 3 * time.Second
 
 // followAfterRemoval rejoins the store if this master was removed from it but is still meant to be a master. This is
 // how the second of two masters gives up its vote. It returns false if the node is no longer a master.
@@ -41,9 +41,9 @@ func (c *Controller) followAfterRemoval(ctx context.Context) (bool, error) {
 	if err := c.saveSnapshotOnce(ctx, store.Stopped(dir, c.opts.Sealer)); err != nil {
 		c.logger.Warn("cannot snapshot the local store; moving it aside without a snapshot", "error", err)
 	}
-	soon, cancel := context.WithTimeout(ctx, againPatience)
+	soon, cancel := context.WithTimeout(ctx, reopenTimeout)
 	defer cancel()
-	peers, err := masterconn.TakeSeat(soon, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort), true)
+	peers, err := masterconn.JoinStore(soon, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort), true)
 	if err != nil {
 		return false, err
 	}
@@ -96,7 +96,7 @@ func (c *Controller) wantedAsMaster(ctx context.Context, lead []string) (bool, e
 
 // askSecrets fetches the masters' secrets, which succeeds only for a master.
 func (c *Controller) askSecrets(ctx context.Context, address string) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, againPatience)
+	ctx, cancel := context.WithTimeout(ctx, reopenTimeout)
 	defer cancel()
 	link, err := c.opts.Links.Dial(ctx, address)
 	if err != nil {

@@ -155,7 +155,7 @@ func (r *rejoin) act(ctx context.Context, answers []masterStatus) error {
 // they have accepted this master.
 func (r *rejoin) followLeaders(ctx context.Context, lead []string) error {
 	c := r.c
-	peers, err := masterconn.TakeSeat(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort), true)
+	peers, err := masterconn.JoinStore(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort), true)
 	if err != nil {
 		return err
 	}

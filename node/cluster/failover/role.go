@@ -100,7 +100,7 @@ func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
 func (c *Controller) isUnseated() bool { return isClosed(c.unseated) }
 
 func (c *Controller) changeRole(ctx context.Context, role topology.Role) error {
-	ctx, cancel := context.WithTimeout(ctx, masterconn.SeatPatience)
+	ctx, cancel := context.WithTimeout(ctx, masterconn.JoinTimeout)
 	defer cancel()
 	if role == topology.RoleSub && c.isUnseated() {
 		if again, err := c.followAfterRemoval(ctx); again || err != nil {
@@ -157,7 +157,7 @@ func (c *Controller) becomeMaster(ctx context.Context, m *datadir.Membership) er
 	if peer, err := pki.CertificatePeer(c.opts.Source.Current()); err != nil || peer.Role != topology.RoleMaster {
 		return fmt.Errorf("the new certificate does not have the master role: %w", errors.Join(err, topology.ErrTransition))
 	}
-	m.Peers, err = masterconn.TakeSeat(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, m.Masters, workload.HostPort(m.Address, m.EtcdPeerPort), false)
+	m.Peers, err = masterconn.JoinStore(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, m.Masters, workload.HostPort(m.Address, m.EtcdPeerPort), false)
 	return err
 }
 

@@ -79,9 +79,9 @@ func (m *health) setNewest(revision int64, now time.Time) {
 	m.revision = revision
 }
 
-// missesTold is the number of failed checks after which the quorum counts as lost. A single check can fail during an
+// missesLogged is the number of failed checks after which the quorum counts as lost. A single check can fail during an
 // election.
-const missesTold = 2
+const missesLogged = 2
 
 // update records the result of a check and reports whether the quorum was just lost or regained.
 func (m *health) update(found bool, now time.Time) (lost, back bool) {
@@ -93,7 +93,7 @@ func (m *health) update(found bool, now time.Time) (lost, back bool) {
 		return false, back
 	}
 	m.misses++
-	lost = m.misses == missesTold
+	lost = m.misses == missesLogged
 	if lost {
 		m.lost = now
 	}

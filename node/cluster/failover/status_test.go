@@ -19,8 +19,8 @@ func TestAbsence(t *testing.T) {
 		{away: 0, now: confirmTimeout, due: false},
 		{away: confirmTimeout, now: confirmTimeout, due: true}, // away once more
 		{away: confirmTimeout, now: confirmTimeout + confirmPause, due: true, answered: true},
-		{away: confirmTimeout, now: confirmPatience, due: false},
-		{away: time.Hour, now: time.Hour + confirmPatience, due: true},
+		{away: confirmTimeout, now: confirmationWait, due: false},
+		{away: time.Hour, now: time.Hour + confirmationWait, due: true},
 		{away: time.Hour, now: 2 * time.Hour, due: false}, // they are lost
 	} {
 		away, now := began.Add(x.away), began.Add(x.now)

@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// SeatPatience is the overall timeout for becoming a master. It allows for an election or another membership change
+	// JoinTimeout is the overall timeout for becoming a master. It allows for an election or another membership change
 	// in progress.
-	SeatPatience = time.Minute
+	JoinTimeout = time.Minute
 	// CallTimeout is the timeout for one call to one master.
 	CallTimeout = 10 * time.Second
 )
 
-// TakeSeat fetches the masters' secrets and adds this node to the store. The node must have a master certificate. It
+// JoinStore fetches the masters' secrets and adds this node to the store. The node must have a master certificate. It
 // returns the peer addresses of the other masters. lost means that the node was a member before and has lost its data.
-func TakeSeat(ctx context.Context, dir *datadir.Dir, source *pki.Source, clock *pki.Clock, masters []string, own string, lost bool) ([]string, error) {
+func JoinStore(ctx context.Context, dir *datadir.Dir, source *pki.Source, clock *pki.Clock, masters []string, own string, lost bool) ([]string, error) {
 	if _, err := netip.ParseAddrPort(own); err != nil {
 		return nil, fmt.Errorf("invalid store peer address: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, SeatPatience)
+	ctx, cancel := context.WithTimeout(ctx, JoinTimeout)
 	defer cancel()
 	secrets, err := ask(ctx, source, clock, masters, func(ctx context.Context, m *client.Agent) (workload.Secrets, error) {
 		return m.FetchSecrets(ctx)

@@ -146,14 +146,14 @@ func listen[S Subject](s S, ifaces []net.Interface) (*announcer, error) {
 		a.prefixes[i.Index] = netmon.Prefixes(i)
 	}
 	for _, c := range conns {
-		a.all.Go(func() { a.hear(c) })
+		a.all.Go(func() { a.serve(c) })
 	}
 	a.all.Go(a.announce)
 	return a, nil
 }
 
-// hear responds to queries until the socket is closed.
-func (a *announcer) hear(c groupConn) {
+// serve responds to queries until the socket is closed.
+func (a *announcer) serve(c groupConn) {
 	buf := make([]byte, maxPacket)
 	for {
 		n, network, from, err := c.read(buf)

@@ -57,17 +57,17 @@ type responder struct {
 	unicasts *rate.Limiter
 
 	mu   sync.Mutex
-	said map[said]time.Time
+	sent map[sent]time.Time
 }
 
-// said identifies an answer on an interface.
-type said struct {
+// sent identifies an answer on an interface.
+type sent struct {
 	network int
 	topic   topic
 }
 
 func newResponder(z zone) *responder {
-	return &responder{zone: z, unicasts: rate.NewLimiter(unicastPace, unicastBurst), said: map[said]time.Time{}}
+	return &responder{zone: z, unicasts: rate.NewLimiter(unicastPace, unicastBurst), sent: map[sent]time.Time{}}
 }
 
 // answer returns the replies to a packet. legacy means that the sender is an ordinary DNS client, whose source port is
@@ -97,7 +97,7 @@ func (r *responder) answer(packet []byte, network int, legacy bool) []reply {
 			continue
 		}
 		alone := legacy || q.Class&unicast != 0
-		if alone && !r.unicasts.Allow() || !alone && !r.mayRepeat(said{network, topic}) {
+		if alone && !r.unicasts.Allow() || !alone && !r.mayRepeat(sent{network, topic}) {
 			continue
 		}
 		m := r.zone.message(topic, announcementTTL)
@@ -155,14 +155,14 @@ func response(answers, additionals []dnsmessage.Resource) dnsmessage.Message {
 }
 
 // mayRepeat reports whether the answer may be multicast now and, if so, records the time.
-func (r *responder) mayRepeat(s said) bool {
+func (r *responder) mayRepeat(s sent) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	if at, ok := r.said[s]; ok && now.Sub(at) < sameAnswer {
+	if at, ok := r.sent[s]; ok && now.Sub(at) < sameAnswer {
 		return false
 	}
-	r.said[s] = now
+	r.sent[s] = now
 	return true
 }
 
@@ -171,7 +171,7 @@ func (r *responder) announcement(network int, ttl uint32) ([]byte, error) {
 	topics, m := r.zone.announced(ttl)
 	for _, t := range topics {
 		r.mu.Lock()
-		r.said[said{network, t}] = time.Now()
+		r.sent[sent{network, t}] = time.Now()
 		r.mu.Unlock()
 	}
 	return m.Pack()

@@ -91,21 +91,21 @@ func TestResponderIsNoAmplifier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newResponder(sample().zone())
 		group, alone := asks(t, browsed, dnsmessage.TypePTR, dnsmessage.ClassINET), asks(t, browsed, dnsmessage.TypePTR, dnsmessage.ClassINET|unicast)
-		said := map[string]int{}
+		sent := map[string]int{}
 		const seconds = 10
 		for range seconds * 100 {
 			for network := range 2 {
-				said[fmt.Sprint("network ", network)] += len(r.answer(group, network, false))
+				sent[fmt.Sprint("network ", network)] += len(r.answer(group, network, false))
 			}
-			said["alone"] += len(r.answer(alone, 0, false))
+			sent["alone"] += len(r.answer(alone, 0, false))
 			time.Sleep(10 * time.Millisecond)
 		}
 		for network := range 2 {
-			if n := said[fmt.Sprint("network ", network)]; n != seconds {
+			if n := sent[fmt.Sprint("network ", network)]; n != seconds {
 				t.Errorf("network %d heard it %d times in %d s", network, n, seconds)
 			}
 		}
-		if n := said["alone"]; n > seconds*unicastPace+unicastBurst || n < seconds*unicastPace {
+		if n := sent["alone"]; n > seconds*unicastPace+unicastBurst || n < seconds*unicastPace {
 			t.Errorf("%d single answers in %d s", n, seconds)
 		}
 		// An announcement is an answer too.

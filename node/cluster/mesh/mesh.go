@@ -25,8 +25,8 @@ type Mesh struct {
 	// replaced is canceled, through replace, when now changes.
 	replaced context.Context
 	replace  context.CancelFunc
-	// said holds the latest value of each setting, to replay on a replacement.
-	said map[string]func(*gossip.Mesh) error
+	// settings holds the latest value of each setting, to replay on a replacement.
+	settings map[string]func(*gossip.Mesh) error
 }
 
 // New returns a Mesh that advertises the address at. It calls create for the first gossip.Mesh and for each
@@ -36,7 +36,7 @@ func New(at netip.Addr, create func(netip.Addr) (*gossip.Mesh, error)) (*Mesh, e
 	if err != nil {
 		return nil, err
 	}
-	m := &Mesh{make: create, moved: make(chan struct{}, 1), at: at, now: g, said: map[string]func(*gossip.Mesh) error{}}
+	m := &Mesh{make: create, moved: make(chan struct{}, 1), at: at, now: g, settings: map[string]func(*gossip.Mesh) error{}}
 	m.replaced, m.replace = context.WithCancel(context.Background())
 	return m, nil
 }
@@ -58,8 +58,8 @@ func (m *Mesh) Move(to netip.Addr) error {
 	if err != nil {
 		return fmt.Errorf("move gossip to %s: %w", to, err)
 	}
-	for what, say := range m.said {
-		if err := say(next); err != nil {
+	for what, set := range m.settings {
+		if err := set(next); err != nil {
 			return fmt.Errorf("move gossip %s to %s: %w", what, to, err)
 		}
 	}
@@ -123,38 +123,38 @@ func (m *Mesh) Follow(ctx context.Context, f func(gossip.Event)) error {
 	return ctx.Err()
 }
 
-// say applies a setting to the current mesh and to every replacement.
-func (m *Mesh) say(what string, say func(*gossip.Mesh) error) error {
+// set applies a setting to the current mesh and to every replacement.
+func (m *Mesh) set(what string, set func(*gossip.Mesh) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := say(m.now); err != nil {
+	if err := set(m.now); err != nil {
 		return err
 	}
-	m.said[what] = say
+	m.settings[what] = set
 	if m.next != nil {
-		return say(m.next)
+		return set(m.next)
 	}
 	return nil
 }
 
 // SetPeers calls [gossip.Mesh.SetPeers]. The setting survives a move.
 func (m *Mesh) SetPeers(peers []netip.AddrPort) error {
-	return m.say("peers", func(g *gossip.Mesh) error { return g.SetPeers(peers) })
+	return m.set("peers", func(g *gossip.Mesh) error { return g.SetPeers(peers) })
 }
 
 // SetObservers calls [gossip.Mesh.SetObservers]. The setting survives a move.
 func (m *Mesh) SetObservers(ids []string) error {
-	return m.say("observers", func(g *gossip.Mesh) error { return g.SetObservers(ids) })
+	return m.set("observers", func(g *gossip.Mesh) error { return g.SetObservers(ids) })
 }
 
 // SetKeys calls [gossip.Mesh.SetKeys]. The setting survives a move.
 func (m *Mesh) SetKeys(k gossip.Keyring) error {
-	return m.say("keys", func(g *gossip.Mesh) error { return g.SetKeys(k) })
+	return m.set("keys", func(g *gossip.Mesh) error { return g.SetKeys(k) })
 }
 
 // SetPlan advertises the revision of the plan that this node has applied.
 func (m *Mesh) SetPlan(revision int64) error {
-	return m.say("plan", func(g *gossip.Mesh) error {
+	return m.set("plan", func(g *gossip.Mesh) error {
 		meta := g.Meta()
 		meta.Plan = revision
 		return g.SetMeta(meta)

@@ -25,11 +25,11 @@ const (
 	askAgain = time.Second
 	// saveAfter is the maximum delay before a change is written to disk.
 	saveAfter = 10 * time.Minute
-	// fetchTimeout is the timeout for a call to a master, and tellTimeout for a message to a node.
+	// fetchTimeout is the timeout for a call to a master, and sendTimeout for a message to a node.
 	fetchTimeout = 5 * time.Second
-	tellTimeout  = 3 * time.Second
-	// maxHeard limits the queue of incoming messages. Excess messages are dropped; requests are repeated.
-	maxHeard = 32
+	sendTimeout  = 3 * time.Second
+	// maxInbox limits the queue of incoming messages. Excess messages are dropped; requests are repeated.
+	maxInbox = 32
 	// maxMessage is the maximum size of a sealed plan with its framing.
 	maxMessage = MaxSealedPlan + 16
 )
@@ -61,8 +61,8 @@ type Options struct {
 	Alone func() bool
 	// Known reports whether a node is a known cluster member.
 	Known func(node string) bool
-	// Obey applies a plan relayed by a neighbor. signed is when a master signed it.
-	Obey func(epoch workload.Epoch, p workload.Plan, signed time.Time) error
+	// Apply applies a plan relayed by a neighbor. signed is when a master signed it.
+	Apply func(epoch workload.Epoch, p workload.Plan, signed time.Time) error
 	// Neighbours returns the IDs of the nodes visible in gossip. Tell sends one of them a message of at most
 	// MaxSealedPlan + 16 bytes.
 	Neighbours func() []string
@@ -73,11 +73,11 @@ type Options struct {
 // Carrier stores and relays the plans of other nodes, and requests this node's plan from them.
 type Carrier struct {
 	opts Options
-	// heard queues messages from other nodes. newest is the last revision passed to Newest. told and looked signal
-	// calls to Newest and Look, and have capacity 1.
-	heard        chan []byte
-	newest       atomic.Int64
-	told, looked chan struct{}
+	// inbox queues messages from other nodes. newest is the last revision passed to Newest. told and woken signal
+	// calls to Newest and Wake, and have capacity 1.
+	inbox       chan []byte
+	newest      atomic.Int64
+	told, woken chan struct{}
 
 	// carried holds the results of Carried.
 	carried atomic.Pointer[[2]int64]
@@ -91,16 +91,16 @@ type Carrier struct {
 
 // New returns a Carrier. Run loads its saved plans.
 func New(o Options) *Carrier {
-	return &Carrier{opts: o, heard: make(chan []byte, maxHeard), told: make(chan struct{}, 1), looked: make(chan struct{}, 1)}
+	return &Carrier{opts: o, inbox: make(chan []byte, maxInbox), told: make(chan struct{}, 1), woken: make(chan struct{}, 1)}
 }
 
-// Hear queues a message from another node. It does not block.
-func (c *Carrier) Hear(message []byte) {
+// Receive queues a message from another node. It does not block.
+func (c *Carrier) Receive(message []byte) {
 	if len(message) == 0 || len(message) > maxMessage {
 		return
 	}
 	select {
-	case c.heard <- message:
+	case c.inbox <- message:
 	default: // dropped; requests are repeated
 	}
 }
@@ -111,8 +111,8 @@ func (c *Carrier) Newest(revision int64) {
 	wake.Up(c.told)
 }
 
-// Look signals that a node appeared or that the masters became reachable or unreachable. It does not block.
-func (c *Carrier) Look() { wake.Up(c.looked) }
+// Wake signals that a node appeared or that the masters became reachable or unreachable. It does not block.
+func (c *Carrier) Wake() { wake.Up(c.woken) }
 
 // Carried returns the number of plans stored for other nodes and their newest revision.
 func (c *Carrier) Carried() (plans int, newest int64) {
@@ -147,12 +147,12 @@ func (c *Carrier) Run(ctx context.Context) error {
 			return nil
 		case <-c.told:
 			c.fetch(ctx, c.newest.Load())
-		case message := <-c.heard:
+		case message := <-c.inbox:
 			c.handle(ctx, message)
 		case <-save.C:
 			c.save()
 			dirty = false // rearms the timer below if the save failed
-		case <-c.looked:
+		case <-c.woken:
 			ask.Reset(max(0, askAgain-time.Since(c.asked)))
 		case <-ask.C:
 			ask.Reset(askEvery)
@@ -212,7 +212,7 @@ func (c *Carrier) ask(ctx context.Context) {
 }
 
 func (c *Carrier) send(ctx context.Context, node string, message []byte) {
-	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	if err := c.opts.Tell(ctx, node, message); err != nil {
 		c.opts.Logger.Debug("cannot send a message to a neighbor", "neighbour", node, "error", err)
@@ -267,7 +267,7 @@ func (c *Carrier) receive(raw []byte) {
 		e, p, err = l.Open(c.opts.Identity)
 	}
 	if err == nil {
-		err = c.opts.Obey(e, p, l.Signed)
+		err = c.opts.Apply(e, p, l.Signed)
 	}
 	if err != nil && l.Revision != c.refused {
 		c.refused = l.Revision

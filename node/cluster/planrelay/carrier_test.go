@@ -151,13 +151,13 @@ func TestRefused(t *testing.T) {
 					n.epoch = 2
 				}
 				defer n.run(t.Context())()
-				n.Hear(append([]byte{kindPlan}, bad...))
+				n.Receive(append([]byte{kindPlan}, bad...))
 				settle(time.Second)
 				if len(n.obeyed) != 0 {
 					t.Errorf("obeyed: %v", n.obeyed)
 				}
 				n.epoch = 1
-				n.Hear(append([]byte{kindPlan}, good...))
+				n.Receive(append([]byte{kindPlan}, good...))
 				settle(time.Second)
 				if !slices.Equal(n.obeyed, []int64{60}) {
 					t.Errorf("a good one after that: %v", n.obeyed)

@@ -90,7 +90,7 @@ func (in *island) add(id *pki.Identity, revision int64, change func(*Options)) *
 
 func (in *island) start(n *islander, change func(*Options)) {
 	o := Options{
-		Identity: n.Identity, Cache: n.disk, Fetch: n.fetch, Own: n.own, Alone: n.isAlone, Obey: n.obey, Neighbours: n.neighbours, Tell: n.tell,
+		Identity: n.Identity, Cache: n.disk, Fetch: n.fetch, Own: n.own, Alone: n.isAlone, Apply: n.apply, Neighbours: n.neighbours, Tell: n.tell,
 		Known: func(string) bool { return true }, Logger: slog.New(slog.NewTextHandler(in.t.Output(), nil)),
 	}
 	if change != nil {
@@ -139,7 +139,7 @@ func (n *islander) isAlone() (alone bool) {
 	return alone
 }
 
-func (n *islander) obey(epoch workload.Epoch, p workload.Plan, _ time.Time) error {
+func (n *islander) apply(epoch workload.Epoch, p workload.Plan, _ time.Time) error {
 	n.in.edit(func() { n.epoch, n.revision, n.obeyed = epoch.Number, p.Revision, append(n.obeyed, p.Revision) })
 	return nil
 }
@@ -167,7 +167,7 @@ func (n *islander) tell(_ context.Context, node string, message []byte) error {
 	if to == nil {
 		return errors.New("not there")
 	}
-	to.Hear(slices.Clone(message))
+	to.Receive(slices.Clone(message))
 	return nil
 }
 
@@ -180,7 +180,7 @@ func (in *island) cut() {
 		}
 	})
 	for _, n := range in.nodes {
-		n.Look()
+		n.Wake()
 	}
 }
 

@@ -50,13 +50,13 @@ type Files struct {
 	instances []workload.Instance
 	hosts     []workload.Web
 	plan      int             // number of plans applied
-	told      map[string]bool // damaged copies already reported
+	reported  map[string]bool // damaged copies already reported
 	whole     bool            // every file in use has a local copy
 }
 
 // New returns the Files of a node. Call Run to maintain the local copies.
 func New(o Options) *Files {
-	return &Files{opts: o, changed: make(chan struct{}, 1), told: map[string]bool{}}
+	return &Files{opts: o, changed: make(chan struct{}, 1), reported: map[string]bool{}}
 }
 
 // Master serves secrets, configs and certificates.
@@ -204,8 +204,8 @@ func (f *Files) copy(u fileUse) ([]byte, error) {
 		return nil, err
 	}
 	f.mu.Lock()
-	first := !f.told[entry]
-	f.told[entry] = true
+	first := !f.reported[entry]
+	f.reported[entry] = true
 	f.mu.Unlock()
 	if first {
 		f.opts.Logger.Error("local copy of a file is damaged; it will be fetched again when a master is reachable", "kind", u.kind, "name", u.Name, "error", err)
@@ -219,7 +219,7 @@ func (f *Files) keep(u fileUse, content []byte) error {
 	_, err := f.opts.Kept.Put(u.entry(), content)
 	if err == nil {
 		f.mu.Lock()
-		delete(f.told, u.entry())
+		delete(f.reported, u.entry())
 		f.mu.Unlock()
 	}
 	return err
@@ -260,8 +260,8 @@ func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 	return content, err
 }
 
-// Obey sets the instances that the node runs and the hosts that it serves. It removes unused files from RAM.
-func (f *Files) Obey(instances []workload.Instance, hosts []workload.Web) error {
+// Apply sets the instances that the node runs and the hosts that it serves. It removes unused files from RAM.
+func (f *Files) Apply(instances []workload.Instance, hosts []workload.Web) error {
 	f.mu.Lock()
 	f.instances, f.hosts, f.plan, f.whole = instances, hosts, f.plan+1, false
 	f.mu.Unlock()

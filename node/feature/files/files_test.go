@@ -107,7 +107,7 @@ func TestFilesAfterAReboot(t *testing.T) {
 	b := &board{master: &fakeMaster{version: "v1", content: map[string]string{"db": "hunter2", "registry-ghcr.io": "eve:pw", "shop.example.org": "certificate"}}, here: true}
 	b.boot(t, disk)
 	i, host := withSecret("db", "v1"), workload.Web{Host: "shop.example.org", Certificate: "v1"}
-	if err := b.Obey([]workload.Instance{i}, []workload.Web{host, {Host: "blog.example.org"}}); err != nil {
+	if err := b.Apply([]workload.Instance{i}, []workload.Web{host, {Host: "blog.example.org"}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.gather(t.Context()); err != nil { // its image is still being pulled
@@ -137,7 +137,7 @@ func TestFilesAfterAReboot(t *testing.T) {
 		t.Errorf("a registry without credentials: %q, %v", got, err)
 	}
 	// An older plan, because the newest is damaged, removes nothing for now.
-	if err := b.Obey(nil, nil); err != nil {
+	if err := b.Apply(nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.gather(t.Context()); !errors.Is(err, errUnconfirmed) || !strings.Contains(b.entries(t, disk), "secret-db-v1") {
@@ -205,7 +205,7 @@ func TestCopyOnAFullDisk(t *testing.T) {
 	b := &board{master: &fakeMaster{version: "v1", content: map[string]string{"db": "hunter2"}}, here: true}
 	b.boot(t, disk)
 	i := withSecret("db", "v1")
-	if err := b.Obey([]workload.Instance{i}, nil); err != nil {
+	if err := b.Apply([]workload.Instance{i}, nil); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := b.provided(i); err != nil || got != "hunter2" {
@@ -234,7 +234,7 @@ func TestMountedFile(t *testing.T) {
 	}
 	b.boxes = []workload.Instance{workload.Labelled(map[string]string{workload.LabelFiles: old.Spec.FilesLabel()})}
 	b.master.version = "v2"
-	if err := b.Obey([]workload.Instance{next}, nil); err != nil {
+	if err := b.Apply([]workload.Instance{next}, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"secret-db-v1 secret-db-v2", "secret-db-v2"} {
@@ -257,7 +257,7 @@ func TestSupersededFile(t *testing.T) {
 	disk := filepath.Join(t.TempDir(), "sealed")
 	b := &board{master: &fakeMaster{version: "v2", content: map[string]string{"db": "new"}}, here: true}
 	b.boot(t, disk)
-	if err := b.Obey([]workload.Instance{withSecret("db", "v1"), withSecret("db", "v2")}, nil); err != nil {
+	if err := b.Apply([]workload.Instance{withSecret("db", "v1"), withSecret("db", "v2")}, nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.gather(t.Context()); err != nil || b.entries(t, disk) != "secret-db-v2" {
@@ -266,7 +266,7 @@ func TestSupersededFile(t *testing.T) {
 	if _, err := b.provided(withSecret("db", "v1")); !errors.Is(err, errSuperseded) {
 		t.Errorf("%v", err)
 	}
-	kept := slices.Sorted(maps.Keys(b.told))
+	kept := slices.Sorted(maps.Keys(b.reported))
 	if len(kept) != 0 {
 		t.Errorf("told of %v", kept)
 	}

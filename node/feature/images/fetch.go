@@ -21,8 +21,8 @@ const (
 	fetchRounds = 3
 	// fetchPause is the delay between rounds.
 	fetchPause = time.Second
-	// tellEvery is the interval between progress reports.
-	tellEvery = time.Second
+	// progressEvery is the interval between progress reports.
+	progressEvery = time.Second
 )
 
 // Source is a node that may have blobs.
@@ -181,7 +181,7 @@ func (f *Fetcher) from(ctx context.Context, s Source, digest string, progress fu
 	defer func() { _ = body.Close() }() // read-only
 	var r io.Reader = body
 	if progress != nil {
-		r = &teller{r: body, have: offset, size: size, digest: digest, from: s.Name(), tell: progress}
+		r = &progressReader{r: body, have: offset, size: size, digest: digest, from: s.Name(), report: progress}
 	}
 	have, err := f.store.Write(digest, offset, size, r)
 	if err == nil && have < size {
@@ -190,21 +190,21 @@ func (f *Fetcher) from(ctx context.Context, s Source, digest string, progress fu
 	return err
 }
 
-// teller is a reader that reports progress.
-type teller struct {
+// progressReader is a reader that reports progress.
+type progressReader struct {
 	r            io.Reader
 	have, size   int64
 	digest, from string
-	tell         func(string)
-	told         time.Time
+	report       func(string)
+	reportedAt   time.Time
 }
 
-func (t *teller) Read(p []byte) (int, error) {
+func (t *progressReader) Read(p []byte) (int, error) {
 	n, err := t.r.Read(p)
 	t.have += int64(n)
-	if now := time.Now(); n > 0 && now.Sub(t.told) >= tellEvery {
-		t.told = now
-		t.tell(fmt.Sprintf("blob %s: %d of %d KB from %s", Short(t.digest), t.have/1000, t.size/1000, t.from))
+	if now := time.Now(); n > 0 && now.Sub(t.reportedAt) >= progressEvery {
+		t.reportedAt = now
+		t.report(fmt.Sprintf("blob %s: %d of %d KB from %s", Short(t.digest), t.have/1000, t.size/1000, t.from))
 	}
 	return n, err
 }

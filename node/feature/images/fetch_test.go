@@ -28,10 +28,10 @@ func TestTwoPeers(t *testing.T) {
 	blobs := map[string][]byte{d: b}
 	lost, other := &peer{name: "a", blobs: blobs, cut: 40_000}, &peer{name: "b", blobs: blobs}
 	f, s := fetcher(t, 1<<20, lost, other)
-	var told []string
-	must(t, f.Fetch(t.Context(), d, func(text string) { told = append(told, text) }))
-	if digestOf(read(t, s, d)) != d || !slices.Equal(other.asked, []string{Short(d) + "@40000"}) || len(told) == 0 {
-		t.Errorf("b was asked for %v; told %v", other.asked, told)
+	var reportedAt []string
+	must(t, f.Fetch(t.Context(), d, func(text string) { reportedAt = append(reportedAt, text) }))
+	if digestOf(read(t, s, d)) != d || !slices.Equal(other.asked, []string{Short(d) + "@40000"}) || len(reportedAt) == 0 {
+		t.Errorf("b was asked for %v; told %v", other.asked, reportedAt)
 	}
 	must(t, f.Fetch(t.Context(), d, nil))
 	if len(lost.asked) != 1 {

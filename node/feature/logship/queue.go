@@ -26,8 +26,8 @@ const (
 	// sendTime is the timeout of one attempt. retryMin and retryMax bound the backoff between attempts.
 	sendTime           = 20 * time.Second
 	retryMin, retryMax = time.Second, time.Minute
-	// failingPatience is how long a target may fail before an alert is raised.
-	failingPatience = 5 * time.Minute
+	// failingDelay is how long a target may fail before an alert is raised.
+	failingDelay = 5 * time.Minute
 	// abandonAfter is how long to retry a target that no container uses anymore. Its URL may have been wrong.
 	abandonAfter = 24 * time.Hour
 )
@@ -172,7 +172,7 @@ func (q *queue) deliver(ctx context.Context, lines []line) bool {
 			return true
 		case pause == retryMin:
 			q.opts.Logger.Warn("cannot send logs, retrying", "target", q.target.String(), "error", err)
-		case time.Since(q.failingSince) >= failingPatience:
+		case time.Since(q.failingSince) >= failingDelay:
 			q.setFailing(q.target, "cannot send logs to "+q.target.String()+": still retrying")
 		}
 		if q.disconnect(); !wake.Sleep(ctx, pause) {

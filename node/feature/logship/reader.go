@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// blockPatience is how long a reader keeps its log open while the queue is full. Truncation of a log is detected
+	// blockTimeout is how long a reader keeps its log open while the queue is full. Truncation of a log is detected
 	// only when the log is reopened.
-	blockPatience = 30 * time.Second
+	blockTimeout = 30 * time.Second
 	// readAgain is the retry interval after a Podman error.
 	readAgain = 5 * time.Second
 )

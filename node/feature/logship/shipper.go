@@ -72,7 +72,7 @@ type cursor struct {
 type Shipper struct {
 	opts    Options
 	changed chan struct{}
-	// patience and abandon are blockPatience and abandonAfter, except in tests.
+	// patience and abandon are blockTimeout and abandonAfter, except in tests.
 	patience, abandon time.Duration
 
 	mu      sync.Mutex
@@ -84,7 +84,7 @@ type Shipper struct {
 // New returns a Shipper. Call Run to start it.
 func New(o Options) *Shipper {
 	return &Shipper{
-		opts: o, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), patience: blockPatience, abandon: abandonAfter,
+		opts: o, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), patience: blockTimeout, abandon: abandonAfter,
 		cursors: map[string]cursor{}, failing: map[topology.LogTarget]string{},
 	}
 }

@@ -36,10 +36,10 @@ type gate struct {
 	Trial
 	// invocation is the systemd invocation ID of the new binary's first run.
 	invocation string
-	// well is when the node last became healthy, and is valid only if isWell is set. wrong is the latest problem.
-	well   time.Duration
-	isWell bool
-	wrong  string
+	// healthySince is when the node last became healthy, and is valid only if healthy is set. wrong is the latest problem.
+	healthySince time.Duration
+	healthy      bool
+	wrong        string
 }
 
 // judge evaluates a sample taken at the given time after the restart. If it returns neither passed nor a failure, more
@@ -49,14 +49,14 @@ func (g *gate) judge(s sample, at time.Duration) (passed bool, failure string) {
 		return false, failure
 	}
 	if wrong := g.defect(s); wrong != "" {
-		g.isWell, g.wrong = false, wrong
-	} else if !g.isWell {
-		g.isWell, g.well = true, at
+		g.healthy, g.wrong = false, wrong
+	} else if !g.healthy {
+		g.healthy, g.healthySince = true, at
 	}
-	if !g.isWell && at >= time.Duration(g.Gate.Timeout) { // too late to stay healthy for long enough
+	if !g.healthy && at >= time.Duration(g.Gate.Timeout) { // too late to stay healthy for long enough
 		return false, g.wrong
 	}
-	return g.isWell && at-g.well >= time.Duration(g.Gate.Watch), ""
+	return g.healthy && at-g.healthySince >= time.Duration(g.Gate.Watch), ""
 }
 
 // fatal returns a failure that waiting cannot fix, or "" if there is none.
@@ -101,19 +101,19 @@ func (g *gate) defect(s sample) string {
 		switch at := slices.IndexFunc(s.instances, func(i workload.InstanceStatus) bool { return i.ID == id }); {
 		case at < 0 && s.plan == g.Before.Plan: // a newer plan may have removed the instance
 			return "with the new binary, a container in the node's plan is missing"
-		case at >= 0 && !isWell(s.instances[at]) && !isMeantToRest(s.instances[at]):
+		case at >= 0 && !healthy(s.instances[at]) && !stoppedOnPurpose(s.instances[at]):
 			return fmt.Sprintf("with the new binary, %s is %s", s.instances[at].SlotName(), s.instances[at].State)
 		}
 	}
 	return ""
 }
 
-// isMeantToRest reports whether an instance completed or was stopped by the user. The state alone is not enough: an
+// stoppedOnPurpose reports whether an instance completed or was stopped by the user. The state alone is not enough: an
 // exclusive instance without its lease is also Stopped.
-func isMeantToRest(i workload.InstanceStatus) bool {
+func stoppedOnPurpose(i workload.InstanceStatus) bool {
 	return i.Halted || i.Completed || i.Reason == workload.StoppedLocally || i.Reason == workload.StoppedInMaintenance
 }
 
-func isWell(i workload.InstanceStatus) bool {
+func healthy(i workload.InstanceStatus) bool {
 	return i.State == workload.StateRunning || i.State == workload.StateHealthy
 }

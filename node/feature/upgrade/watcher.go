@@ -79,7 +79,7 @@ func baseline(ctx context.Context, socket string) (Baseline, error) {
 	}
 	b := Baseline{Version: s.version, Status: s.node.Status, Plan: s.plan, Memory: s.memory, Invocation: s.service.Invocation}
 	for _, i := range s.instances {
-		if isWell(i) {
+		if healthy(i) {
 			b.Running = append(b.Running, i.ID)
 		}
 	}

@@ -390,8 +390,8 @@ func Stopping() bool {
 	return err == nil && strings.Contains(state, "stopping")
 }
 
-// launchPatience is how long systemd may take to start a command.
-const launchPatience = 10 * time.Second
+// launchTimeout is how long systemd may take to start a command.
+const launchTimeout = 10 * time.Second
 
 // Launch starts a command as a transient service with stream as its standard input and output. A child process would
 // inherit the restrictions of piccolo.service. systemd removes the service when the command exits.
@@ -436,7 +436,7 @@ func property(name string, value any) dbus.Property {
 }
 
 func launch(name, description string, command []string, more ...dbus.Property) error {
-	ctx, cancel := context.WithTimeout(context.Background(), launchPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), launchTimeout)
 	defer cancel()
 	return startTransient(ctx, name, description, command, more...)
 }

@@ -121,8 +121,8 @@ func (m *Manager) Run(ctx context.Context) error {
 
 // wait tracks an address that this node should hold but another machine is using.
 type wait struct {
-	since time.Time
-	told  bool
+	since    time.Time
+	reported bool
 }
 
 // observed is the snapshot from which Facts are built.
@@ -167,7 +167,7 @@ func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (ti
 	errs := []error{m.renew(s, rejoined)}
 	for _, a := range s.plan.Addresses {
 		if m.decide(s, a, Unknown) == Assign { // offered, so skip the probe: the previous holder still responds
-			errs = append(errs, m.take(s, a.Address))
+			errs = append(errs, m.claim(s, a.Address))
 		}
 	}
 	m.setAssigned(s.have)
@@ -238,19 +238,19 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 				continue
 			}
 			again = waitLonger
-			if !w.told {
-				w.told = true
+			if !w.reported {
+				w.reported = true
 				m.opts.Logger.Warn("cluster address is in use by another machine", "address", a.Address, "hardware", taken[a.Address])
 			}
 		case Assign:
-			errs = append(errs, m.take(s, a.Address))
+			errs = append(errs, m.claim(s, a.Address))
 		}
 	}
 	return again, errors.Join(errs...)
 }
 
-// take assigns an address to this node and announces it on its LAN.
-func (m *Manager) take(s observed, a netip.Addr) error {
+// claim assigns an address to this node and announces it on its LAN.
+func (m *Manager) claim(s observed, a netip.Addr) error {
 	if err := assign(a); err != nil {
 		return err
 	}

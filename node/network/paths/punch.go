@@ -19,9 +19,9 @@ import (
 
 const (
 	// punchTime is how long two nodes behind different NATs attempt hole punching. If the route was open before, the
-	// first sign of success may be the peer's next keepalive. punchLook is the polling interval.
-	punchTime = 30 * time.Second
-	punchLook = 500 * time.Millisecond
+	// first sign of success may be the peer's next keepalive. punchEvery is the polling interval.
+	punchTime  = 30 * time.Second
+	punchEvery = 500 * time.Millisecond
 )
 
 // Run maintains the routes of a node behind NAT until ctx is canceled. It reopens tunnels that other nodes have lost,
@@ -122,7 +122,7 @@ func (p *Paths) punch(ctx context.Context, plan workload.ClusterNetwork, far []t
 		return
 	}
 	late := time.After(punchTime)
-	look := time.NewTicker(punchLook)
+	look := time.NewTicker(punchEvery)
 	defer look.Stop()
 	for p.opts.Refresh(); len(far) > 0; {
 		select {

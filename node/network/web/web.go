@@ -277,11 +277,11 @@ func (s *Server) fetch(ctx context.Context, w workload.Web) (*tls.Certificate, e
 }
 
 const (
-	// dialTime is the timeout for one connection attempt. dialPatience is how long a request keeps retrying, since the
+	// dialTime is the timeout for one connection attempt. dialTimeout is how long a request keeps retrying, since the
 	// service may be restarting.
-	dialTime     = time.Second
-	dialPatience = 5 * time.Second
-	dialPause    = 100 * time.Millisecond
+	dialTime    = time.Second
+	dialTimeout = 5 * time.Second
+	dialPause   = 100 * time.Millisecond
 	// keptTime is shorter than the idle timeout of common servers. A request is lost if the server closes the
 	// connection just as it is sent.
 	keptTime  = 3 * time.Second
@@ -340,5 +340,5 @@ func forwarder(logger *slog.Logger) *httputil.ReverseProxy {
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return backoff.Retry(ctx, func() (net.Conn, error) {
 		return (&net.Dialer{Timeout: dialTime}).DialContext(ctx, network, address)
-	}, backoff.WithBackOff(backoff.NewConstantBackOff(dialPause)), backoff.WithMaxElapsedTime(dialPatience))
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(dialPause)), backoff.WithMaxElapsedTime(dialTimeout))
 }

@@ -98,13 +98,13 @@ const (
 	unmade  = 2
 )
 
-// leastPatience is the minimum timeout for a new instance to become good.
-const leastPatience = 2 * time.Minute
+// minReadyTimeout is the minimum timeout for a new instance to become good.
+const minReadyTimeout = 2 * time.Minute
 
-// patience returns the timeout for an instance that is neither good nor clearly failed, or that cannot be placed. check
+// readyTimeout returns the timeout for an instance that is neither good nor clearly failed, or that cannot be placed. check
 // is the deadline of its health check, or nil if no node has reported it.
-func (s *service) patience(check *topology.Duration) time.Duration {
-	d := max(5*time.Duration(s.config().Monitor), leastPatience)
+func (s *service) readyTimeout(check *topology.Duration) time.Duration {
+	d := max(5*time.Duration(s.config().Monitor), minReadyTimeout)
 	if check != nil {
 		return d + time.Duration(*check)
 	}
@@ -114,7 +114,9 @@ func (s *service) patience(check *topology.Duration) time.Duration {
 	return d
 }
 
-func (it *item) patience() time.Duration { return it.slot.service.patience(it.status.HealthyWithin) }
+func (it *item) readyTimeout() time.Duration {
+	return it.slot.service.readyTimeout(it.status.HealthyWithin)
+}
 
 // failed returns why a new instance counts as failed, or "". An instance on a node that is not Ready never fails, since
 // the revision is not at fault.
@@ -128,10 +130,10 @@ func (p *planner) failed(it *item) string {
 		return words(st)
 	}
 	since, ok := p.Progress.Trying[it.tryKey()]
-	if left := since + it.patience() - p.Elapsed; !ok || left > 0 {
+	if left := since + it.readyTimeout() - p.Elapsed; !ok || left > 0 {
 		return ""
 	}
-	return "not ready after " + topology.Roughly(it.patience()) + ": " + words(st)
+	return "not ready after " + topology.Roughly(it.readyTimeout()) + ": " + words(st)
 }
 
 // unproven reports whether the instance is new and its node was lost before the instance was seen to be ready.
@@ -179,7 +181,7 @@ func (p *planner) remember(it *item) {
 		return
 	}
 	since := p.since(it.tryKey())
-	if left := since + it.patience() - p.Elapsed; left > 0 {
+	if left := since + it.readyTimeout() - p.Elapsed; left > 0 {
 		p.wake(left)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// namesTold is the number of names shown when a list of nodes is abbreviated.
-const namesTold = 5
+// namesShown is the number of names shown when a list of nodes is abbreviated.
+const namesShown = 5
 
 // noNetwork is the prefix of the reason for a missing network. The network's name follows.
 const noNetwork = "has no network "
@@ -93,8 +93,8 @@ func andList(names []string) string {
 		return ""
 	case n == 1:
 		return names[0]
-	case n > namesTold+1:
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesTold], ", "), n-namesTold)
+	case n > namesShown+1:
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], ", "), n-namesShown)
 	default:
 		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
 	}

@@ -155,7 +155,7 @@ func (p *planner) unplaced(a *app, sl *slot, why string) {
 	if a.rollout.State != workload.RolloutUpdating || !s.changed || p.underWay(a) || p.excused(sl) {
 		return
 	}
-	if left := p.since(sl.roomKey()) + s.patience(nil) - p.Elapsed; left > 0 {
+	if left := p.since(sl.roomKey()) + s.readyTimeout(nil) - p.Elapsed; left > 0 {
 		p.wake(left)
 		return
 	}
@@ -309,7 +309,7 @@ func (p *planner) tolerated(sl *slot) bool {
 		key = sl.key()
 	}
 	since, trying := p.out.Progress.Trying[key]
-	left := since + sl.service.patience(nil) - p.Elapsed
+	left := since + sl.service.readyTimeout(nil) - p.Elapsed
 	if trying && left > 0 {
 		p.wake(left)
 	}

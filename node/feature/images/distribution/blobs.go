@@ -101,23 +101,23 @@ func (k *Images) Holders(ctx context.Context, i workload.Image, deep bool) []str
 	ctx, cancel := context.WithTimeout(ctx, holderTime)
 	defer cancel()
 	others := k.masters()
-	said := make(chan []string, len(others))
+	replies := make(chan []string, len(others))
 	for _, s := range others {
 		go func() {
 			c, err := k.link(s.address, "")
 			if err != nil {
-				said <- nil
+				replies <- nil
 				return
 			}
 			there, err := c.Image(ctx, i.ID(), true)
 			if err != nil {
 				k.opts.Logger.Debug("cannot check whether a master has an image", "node", s.node.Name, "error", err)
 			}
-			said <- there.HeldBy
+			replies <- there.HeldBy
 		}()
 	}
 	for range others {
-		out = append(out, <-said...)
+		out = append(out, <-replies...)
 	}
 	slices.Sort(out)
 	return out
@@ -126,17 +126,17 @@ func (k *Images) Holders(ctx context.Context, i workload.Image, deep bool) []str
 var _ api.Blobs = (*Images)(nil)
 
 const (
-	// doorConnections and doorPerIP limit a sub's concurrent connections, in total and per IP address. Masters direct
+	// serverConnections and serverPerIP limit a sub's concurrent connections, in total and per IP address. Masters direct
 	// three nodes to each sub; excess connections wait.
-	doorConnections = 16
-	doorPerIP       = 8
-	// doorRetry is the delay before retrying a port that could not be opened.
-	doorRetry = time.Hour
+	serverConnections = 16
+	serverPerIP       = 8
+	// serverRetry is the delay before retrying a port that could not be opened.
+	serverRetry = time.Hour
 )
 
-// blobDoor is the server from which a sub shares blobs with its neighbors. It runs while the sub has or is fetching
+// blobServer is the server from which a sub shares blobs with its neighbors. It runs while the sub has or is fetching
 // blobs, or while the console uses it. A master serves blobs through its API instead.
-type blobDoor struct {
+type blobServer struct {
 	k    *Images
 	port int
 
@@ -149,7 +149,7 @@ type blobDoor struct {
 }
 
 // begin allows the server to run until ctx is done.
-func (d *blobDoor) begin(ctx context.Context) {
+func (d *blobServer) begin(ctx context.Context) {
 	d.mu.Lock()
 	d.ctx = ctx
 	d.mu.Unlock()
@@ -159,7 +159,7 @@ func (d *blobDoor) begin(ctx context.Context) {
 }
 
 // open starts the server if necessary and returns its port, or 0 if it is not running.
-func (d *blobDoor) open() int {
+func (d *blobServer) open() int {
 	if d.k.opts.Self.Role == topology.RoleMaster {
 		return d.k.opts.Self.APIPort
 	}
@@ -171,7 +171,7 @@ func (d *blobDoor) open() int {
 	if d.cancel != nil {
 		return d.port
 	}
-	if !d.failed.IsZero() && time.Since(d.failed) < doorRetry {
+	if !d.failed.IsZero() && time.Since(d.failed) < serverRetry {
 		return 0
 	}
 	if err := d.serve(); err != nil {
@@ -182,7 +182,7 @@ func (d *blobDoor) open() int {
 	return d.port
 }
 
-func (d *blobDoor) serve() error {
+func (d *blobServer) serve() error {
 	var h http.Handler
 	h, err := rest.NewBlobsHandler(rest.BlobsOptions{Upload: d.k.Upload, Open: d.k.OpenBlob, Member: d.k.member, Logger: d.k.opts.Logger})
 	if err != nil {
@@ -193,7 +193,7 @@ func (d *blobDoor) serve() error {
 	}
 	server, err := rest.New(rest.Options{
 		Handler: h, Listen: machine.AnyAddress(uint16(d.port)).String(), TLS: pki.ServerTLS(d.k.opts.Source, d.k.opts.Clock),
-		MaxConnections: doorConnections, MaxConnectionsPerIP: doorPerIP, Logger: d.k.opts.Logger,
+		MaxConnections: serverConnections, MaxConnectionsPerIP: serverPerIP, Logger: d.k.opts.Logger,
 	})
 	if err != nil {
 		return err
@@ -212,7 +212,7 @@ func (d *blobDoor) serve() error {
 
 // tidy starts the server for the console, unless a container may need the port. It stops the server when there is
 // nothing to serve.
-func (d *blobDoor) tidy() {
+func (d *blobServer) tidy() {
 	d.k.mu.Lock()
 	free := d.k.known && !d.k.portClaimed
 	d.k.mu.Unlock()
@@ -224,7 +224,7 @@ func (d *blobDoor) tidy() {
 }
 
 // end stops the server permanently.
-func (d *blobDoor) end() {
+func (d *blobServer) end() {
 	d.mu.Lock()
 	d.ctx = nil
 	d.mu.Unlock()
@@ -232,7 +232,7 @@ func (d *blobDoor) end() {
 }
 
 // shut stops the server and waits until the port is free, which takes seconds at most.
-func (d *blobDoor) shut() {
+func (d *blobServer) shut() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.cancel != nil {

@@ -80,7 +80,7 @@ type Images struct {
 	master Master
 	// shares is used on a master to direct nodes to neighbors that have a blob.
 	shares *images.Shares
-	door   *blobDoor
+	blobs  *blobServer
 	// changed signals that the set of wanted images has changed. Capacity 1.
 	changed chan struct{}
 
@@ -117,7 +117,7 @@ func (e Engine) Create(ctx context.Context, s podman.Spec) (string, error) {
 // New opens the blob store on disk.
 func New(o Options) (*Images, error) {
 	k := &Images{opts: o, shares: images.NewShares(), changed: make(chan struct{}, 1), links: map[string]*client.HTTP{}}
-	k.door = &blobDoor{k: k, port: o.Port}
+	k.blobs = &blobServer{k: k, port: o.Port}
 	var err error
 	if k.store, err = images.Open(images.Options{Dir: o.Dir, Logger: o.Logger}); err != nil {
 		return nil, err
@@ -148,8 +148,8 @@ func (k *Images) keep(digests []string) {
 	k.store.Keep(set)
 }
 
-// Obey records the images that a plan uses.
-func (k *Images) Obey(p workload.Plan) {
+// Apply records the images that a plan uses.
+func (k *Images) Apply(p workload.Plan) {
 	var refs []string
 	for _, i := range p.Instances {
 		refs = append(refs, i.Spec.Image)
@@ -260,8 +260,8 @@ func readLogin(host string, content []byte) (user, password string, err error) {
 func (k *Images) Run(ctx context.Context) error {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	k.door.begin(ctx)
-	defer k.door.end()
+	k.blobs.begin(ctx)
+	defer k.blobs.end()
 	for {
 		var next time.Time
 		if k.master == nil || k.ready() {
@@ -302,7 +302,7 @@ func (k *Images) tidy(ctx context.Context) (next time.Time) {
 	}
 	_, at := k.store.Sweep(unusedBlobs)
 	sooner(at)
-	k.door.tidy()
+	k.blobs.tidy()
 	k.mu.Lock()
 	refs, known := k.refs, k.known
 	k.mu.Unlock()

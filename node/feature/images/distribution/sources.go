@@ -94,7 +94,7 @@ func (s imageSource) Near(ctx context.Context, digest string, not []string) ([]i
 	}
 	ctx, cancel := context.WithTimeout(ctx, guideAsk)
 	defer cancel()
-	list, err := c.BlobSources(ctx, digest, api.BlobSourcesRequest{Port: s.k.door.open(), Not: not[:min(len(not), api.MaxBlobNot)]})
+	list, err := c.BlobSources(ctx, digest, api.BlobSourcesRequest{Port: s.k.blobs.open(), Not: not[:min(len(not), api.MaxBlobNot)]})
 	if err != nil {
 		return nil, err
 	}

@@ -24,9 +24,9 @@ import (
 const (
 	// registerTimeout is the timeout of one registration request.
 	registerTimeout = 10 * time.Second
-	// registerPatience is how long to retry a master that is reachable but busy, for example because many boards are
+	// registrationTimeout is how long to retry a master that is reachable but busy, for example because many boards are
 	// joining at once.
-	registerPatience = 10 * time.Minute
+	registrationTimeout = 10 * time.Minute
 )
 
 // enrol registers this board with the master and saves the admission.
@@ -94,7 +94,7 @@ func (e *enrolment) register(ctx context.Context, identity *pki.Identity, report
 			return a, &backoff.RetryAfterError{Duration: max(a.RetryAfter, time.Second)}
 		case err == nil:
 			return a, nil
-		case transient(err) && (waiting || time.Since(began) < registerPatience):
+		case transient(err) && (waiting || time.Since(began) < registrationTimeout):
 			if !busy {
 				e.opts.Progress(busyText(e.opts.Master), true)
 			}

@@ -311,7 +311,7 @@ func (e *enrolment) greetBusy(ctx context.Context) (time.Time, error) {
 			e.opts.Progress(busyText(e.opts.Master), true)
 		}
 		return at, err
-	}, backoff.WithMaxElapsedTime(registerPatience))
+	}, backoff.WithMaxElapsedTime(registrationTimeout))
 }
 
 func busyText(master string) string {
@@ -449,7 +449,7 @@ func (e *enrolment) becomeMaster(ctx context.Context, identity *pki.Identity, a 
 	if len(masters) == 0 {
 		masters = []string{e.opts.Master}
 	}
-	return masterconn.TakeSeat(ctx, e.dir, source, e.clock, masters, workload.HostPort(e.m.Address, e.m.EtcdPeerPort), false)
+	return masterconn.JoinStore(ctx, e.dir, source, e.clock, masters, workload.HostPort(e.m.Address, e.m.EtcdPeerPort), false)
 }
 
 // probeGossip sends a UDP probe to another master. It skips lost masters, which would not respond on any network.

@@ -65,7 +65,7 @@ func TestWard(t *testing.T) {
 		want    string
 	}{
 		{"the daemon hangs", true, 0, "104s web SIGKILL, 105s web SIGKILL, 114s db SIGKILL, 115s db SIGKILL"},
-		{"the guard is told to end, too", false, 60 * time.Second, "60s db SIGINT, 60s web SIGTERM, 64s web SIGKILL, 65s web SIGKILL, 74s db SIGKILL, 75s db SIGKILL, over 76s"},
+		{"the fencer is told to end, too", false, 60 * time.Second, "60s db SIGINT, 60s web SIGTERM, 64s web SIGKILL, 65s web SIGKILL, 74s db SIGKILL, 75s db SIGKILL, over 76s"},
 		{"the daemon is gone", false, 0, "100s db SIGINT, 100s web SIGTERM, 104s web SIGKILL, 105s web SIGKILL, 114s db SIGKILL, 115s db SIGKILL, over 174s"},
 	} {
 		var did []string
@@ -80,11 +80,11 @@ func TestWard(t *testing.T) {
 			did = append(did, fmt.Sprintf("%ds %s %s", int(now.Seconds()), c, unix.SignalName(s)))
 			return 1, nil
 		}}
-		w.update(Word{Until: 50 * time.Second, Targets: targets})
+		w.update(Lease{Until: 50 * time.Second, Targets: targets})
 		if next, over := w.step(now); next != 50*time.Second || over {
 			t.Fatalf("%s: %s, %v", c.name, next, over)
 		}
-		w.update(Word{Until: 100 * time.Second, Targets: targets})
+		w.update(Lease{Until: 100 * time.Second, Targets: targets})
 		w.held, w.hurried, now = c.held, c.hurried, c.hurried
 		for now < 300*time.Second {
 			next, over := w.step(now)
@@ -102,7 +102,7 @@ func TestWard(t *testing.T) {
 		}
 	}
 	w := &state{}
-	w.update(Word{Until: time.Second})
+	w.update(Lease{Until: time.Second})
 	if _, over := w.step(2 * time.Second); over {
 		t.Error("it ends while its daemon lives")
 	}
@@ -118,7 +118,7 @@ type rig struct {
 	dir string
 }
 
-func (r rig) guard() *Guard {
+func (r rig) guard() *Client {
 	return New(filepath.Join(r.dir, "g"), os.Args[0], asGuard, filepath.Join(r.dir, "did"))
 }
 
@@ -162,22 +162,22 @@ func TestOutlivesItsDaemon(t *testing.T) {
 	r := newGuardRig(t)
 	targets := []Target{{Container: "db"}}
 	first := r.guard()
-	if err := first.Hold(Word{}); err != nil || r.alive() {
+	if err := first.Hold(Lease{}); err != nil || r.alive() {
 		t.Fatalf("it runs with nothing to do: %v", err)
 	}
-	if err := first.Hold(Word{Until: machine.Uptime() + time.Minute, Targets: targets}); err != nil {
+	if err := first.Hold(Lease{Until: machine.Uptime() + time.Minute, Targets: targets}); err != nil {
 		t.Fatal(err)
 	}
 	pid := first.child.Process.Pid
 	first.Close()
 	second := r.guard()
-	if err := second.Hold(Word{Until: machine.Uptime() + time.Second, Targets: targets}); err != nil || second.child != nil {
+	if err := second.Hold(Lease{Until: machine.Uptime() + time.Second, Targets: targets}); err != nil || second.child != nil {
 		t.Fatalf("another one was started: %v", err)
 	}
 	second.Close()
 	r.await("it asks, then kills", func() bool { return r.did() == "db SIGTERM db SIGKILL" })
 	third := r.guard()
-	if err := third.Hold(Word{}); err != nil || third.child != nil || third.conn != nil {
+	if err := third.Hold(Lease{}); err != nil || third.child != nil || third.conn != nil {
 		t.Fatalf("another one was started: %v", err)
 	}
 	r.await("it ends", func() bool { return !r.alive() })
@@ -191,8 +191,8 @@ func TestOutlivesItsDaemon(t *testing.T) {
 func TestStartedAgain(t *testing.T) {
 	r := newGuardRig(t)
 	g := r.guard()
-	word := Word{Until: machine.Uptime() + time.Minute, Targets: []Target{{Container: "db"}}}
-	if err := g.Hold(word); err != nil {
+	lease := Lease{Until: machine.Uptime() + time.Minute, Targets: []Target{{Container: "db"}}}
+	if err := g.Hold(lease); err != nil {
 		t.Fatal(err)
 	}
 	was := g.child.Process
@@ -200,20 +200,20 @@ func TestStartedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.await("another one", func() bool {
-		if err := g.Hold(word); err != nil {
+		if err := g.Hold(lease); err != nil {
 			t.Fatal(err)
 		}
 		return g.child.Process.Pid != was.Pid
 	})
-	if err := g.Hold(Word{}); err != nil || g.child != nil || r.alive() {
+	if err := g.Hold(Lease{}); err != nil || g.child != nil || r.alive() {
 		t.Errorf("it goes on with nothing to do: %v", err)
 	}
-	if err := g.Hold(word); err != nil || g.child == nil {
+	if err := g.Hold(lease); err != nil || g.child == nil {
 		t.Errorf("it was not started once more: %v", err)
 	}
 	g.drop()
 	broken := New(filepath.Join(r.dir, "g"), filepath.Join(r.dir, "nothing"))
-	if err := broken.Hold(word); err == nil || !strings.Contains(err.Error(), "start the fencing process") {
+	if err := broken.Hold(lease); err == nil || !strings.Contains(err.Error(), "start the fencing process") {
 		t.Errorf("%v", err)
 	}
 }

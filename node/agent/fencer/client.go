@@ -12,34 +12,34 @@ import (
 	"time"
 )
 
-// sayTime is the timeout for connecting or writing to the guard, which always reads unless it hangs.
-const sayTime = time.Second
+// sendTimeout is the timeout for connecting or writing to the fencer, which always reads unless it hangs.
+const sendTimeout = time.Second
 
-// Guard is the daemon's client for the guard process. It is not safe for concurrent use.
-type Guard struct {
+// Client is the daemon's client for the fencing process. It is not safe for concurrent use.
+type Client struct {
 	socket  string
 	command []string
 	conn    net.Conn
 	child   *exec.Cmd
-	// said is true after the attempt to connect to a previous daemon's guard.
-	said bool
+	// dialed is true after the attempt to connect to a previous daemon's fencer.
+	dialed bool
 }
 
-// New returns a Guard without starting the process. The process listens on socket, whose directory must be private to
+// New returns a Client without starting the process. The process listens on socket, whose directory must be private to
 // the daemon. It is started with command, which must call Main.
-func New(socket string, command ...string) *Guard { return &Guard{socket: socket, command: command} }
+func New(socket string, command ...string) *Client { return &Client{socket: socket, command: command} }
 
-// Hold sends a lease to the guard. If Hold returns nil, the lease is enforced even if this process dies. Hold reuses a
-// guard left by a previous daemon, or starts one when there is a target. The guard exits when no targets remain.
-func (g *Guard) Hold(w Word) error {
+// Hold sends a lease to the fencer. If Hold returns nil, the lease is enforced even if this process dies. Hold reuses a
+// fencer left by a previous daemon, or starts one when there is a target. The fencer exits when no targets remain.
+func (g *Client) Hold(w Lease) error {
 	line, err := json.Marshal(w)
 	if err != nil {
 		return err
 	}
 	for try := 1; ; try++ {
-		if g.conn == nil && !g.said {
-			g.conn, _ = net.DialTimeout("unix", g.socket, sayTime)
-			g.said = true
+		if g.conn == nil && !g.dialed {
+			g.conn, _ = net.DialTimeout("unix", g.socket, sendTimeout)
+			g.dialed = true
 		}
 		if g.conn == nil && len(w.Targets) == 0 {
 			return nil
@@ -62,16 +62,16 @@ func (g *Guard) Hold(w Word) error {
 	}
 }
 
-func (g *Guard) send(line []byte) error {
-	if err := g.conn.SetWriteDeadline(time.Now().Add(sayTime)); err != nil {
+func (g *Client) send(line []byte) error {
+	if err := g.conn.SetWriteDeadline(time.Now().Add(sendTimeout)); err != nil {
 		return err
 	}
 	_, err := g.conn.Write(line)
 	return err
 }
 
-// spawn starts a guard process. It creates the listener itself so that it can connect immediately.
-func (g *Guard) spawn() error {
+// spawn starts a fencing process. It creates the listener itself so that it can connect immediately.
+func (g *Client) spawn() error {
 	if err := os.Remove(g.socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
@@ -94,12 +94,12 @@ func (g *Guard) spawn() error {
 		return err
 	}
 	g.child = child
-	g.conn, err = net.DialTimeout("unix", g.socket, sayTime)
+	g.conn, err = net.DialTimeout("unix", g.socket, sendTimeout)
 	return err
 }
 
-// drop disconnects from a guard that has exited, hangs or is no longer needed, and kills it if it is a child.
-func (g *Guard) drop() {
+// drop disconnects from a fencer that has exited, hangs or is no longer needed, and kills it if it is a child.
+func (g *Client) drop() {
 	g.conn.Close()
 	g.conn = nil
 	if g.child != nil {
@@ -109,8 +109,8 @@ func (g *Guard) drop() {
 	}
 }
 
-// Close disconnects from the guard, which continues to enforce the last lease.
-func (g *Guard) Close() {
+// Close disconnects from the fencer, which continues to enforce the last lease.
+func (g *Client) Close() {
 	if g.conn != nil {
 		g.conn.Close()
 		g.conn = nil
