@@ -85,6 +85,7 @@ func TestValidateRefusesApps(t *testing.T) {
 		"undefined volume \"data\"":                               func(a *App) { a.Volumes = nil },
 		"undefined network \"default\"":                           func(a *App) { a.Networks = nil },
 		"volume ../x: invalid name":                               func(a *App) { a.Volumes["../x"] = Volume{} },
+		"volume data: name: invalid value":                        func(a *App) { a.Volumes["data"] = Volume{Name: "/"} },
 		"gateways": func(a *App) {
 			a.Networks["default"] = Network{Subnets: []string{"10.0.0.0/24"}, Gateways: []string{"10.0.1.1"}}
 		},
