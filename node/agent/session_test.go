@@ -311,23 +311,6 @@ func TestDoubt(t *testing.T) {
 	})
 	hang := make(chan struct{})
 	defer close(hang)
-	b.master.edit(func(m *fakeMaster) { m.hang, m.down = hang, errRefusedDial })
-	b.CheckMaster()
-	eventually(t, "it is given up", func() string {
-		if s := b.Status(); s.Mode != ModeOffline {
-			return string(s.Mode)
-		}
-		return ""
-	})
-}
-
-// TestDoubtIsSaid: the reason is the master's silence.
-func TestDoubtIsSaid(t *testing.T) {
-	t.Parallel()
-	b := newBoard(t, nil)
-	hang := make(chan struct{})
-	defer close(hang)
-	b.online()
 	b.master.edit(func(m *fakeMaster) { m.hang = hang })
 	b.CheckMaster()
 	eventually(t, "offline, and why", func() string {

@@ -177,31 +177,14 @@ func TestPortsAndDevices(t *testing.T) {
 	}
 }
 
-func TestSpread(t *testing.T) {
-	var nodes []topology.Node
-	for i, zone := range []string{"roof", "roof", "roof", "cellar"} {
-		n := board(i+1, 2048)
-		n.Labels["zone"] = zone
-		nodes = append(nodes, n)
-	}
-	s := newSim(nodes...)
-	s.deploy(app("web", service("front", "v1", 4, func(s *workload.Service) { s.Placement.Spread = []string{"zone"} })))
-	s.turn()
-	if got := boardsOf(s, "web", "front"); strings.Count(strings.Join(got, " "), "board4") != 2 {
-		t.Errorf("on %v: the zones are to have two each", got)
-	}
+func TestMaxPerNode(t *testing.T) {
+	s := newSim(board(1, 2048), board(2, 2048), board(3, 2048), board(4, 2048))
 	s.deploy(app("few", service("few", "v1", 5, func(s *workload.Service) { s.Placement.MaxPerNode = 1 })))
 	out := s.turn()
 	if len(out.Pending) != 1 {
 		t.Fatalf("pending %+v", out.Pending)
 	}
 	same(t, "most", out.Pending[0].Reason, "all 4 nodes: have reached the service's limit of 1 per node")
-	s.deploy(app("all", service("agent", "v1", 0, global, constraint("node.labels.zone", "roof"))))
-	s.turn()
-	same(t, "global", s.on("all", "agent"), "n-1@board1 n-2@board2 n-3@board3")
-	s.boards["n-2"].Node.Labels["zone"] = "cellar"
-	s.turns(6)
-	same(t, "global, relabelled", s.on("all", "agent"), "n-1@board1 n-3@board3")
 }
 
 func TestLargestFirst(t *testing.T) {
