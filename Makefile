@@ -71,6 +71,7 @@ test-long: build bin/piccolo-arm64 ## Run the slow tests and half an hour of cha
 	scripts/deps lab rootfs release arm kernel browser
 	scripts/lab/prepare
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)
+	$(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30
 	$(LAB_TEST) -tags lab,long -timeout 120m -p 1 -parallel $$(nproc) $(call only,lab && long)
 	$(MAKE) --no-print-directory chaos MINUTES=30
 	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m

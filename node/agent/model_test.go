@@ -19,7 +19,7 @@ import (
 
 var (
 	modelSeed   = flag.Uint64("model.seed", 1, "TestModel begins with this seed; 0 is a random one")
-	modelNodes  = flag.Int("model.nodes", 10, "how many nodes TestModel tries, one after another")
+	modelNodes  = flag.Int("model.nodes", 3, "how many nodes TestModel tries, one after another")
 	modelCycles = flag.Int("model.cycles", 100, "what happens to each of them")
 )
 
