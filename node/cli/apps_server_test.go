@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload/placement"
 )
 
-// appStatuses are one app that is well and one that was rolled back.
+// appStatuses returns one healthy app and one that was rolled back.
 func (f *fakeServer) appStatuses() []workload.AppStatus {
 	web := func(good int) []workload.ServiceStatus {
 		return []workload.ServiceStatus{{Name: "web", Image: "localhost/web:1", Mode: workload.ModeReplicated, Wanted: 2, Runs: 2, Good: good}}
@@ -47,7 +47,7 @@ func (f *fakeServer) instances(app string) []workload.InstanceStatus {
 	return out
 }
 
-// appRoutes: apps, their files and volumes. A sub refuses what only masters know.
+// appRoutes serves apps, their files and volumes. A sub refuses the routes that need a master.
 func (f *fakeServer) appRoutes(mux *http.ServeMux) {
 	mine := func(pattern string, do func(r *http.Request, app workload.AppStatus) (any, *api.Error)) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -138,7 +138,7 @@ func (f *fakeServer) appRoutes(mux *http.ServeMux) {
 	f.keptRoutes(mux)
 }
 
-// network has a service with an instance that answers and one that does not.
+// network returns a service with one serving and one lost instance.
 func (f *fakeServer) network() api.Network {
 	return api.Network{
 		Range: "10.210.0.0/16", Networks: []api.AppNetwork{{Name: "shop_default", Apps: []string{"shop"}}},
@@ -153,7 +153,7 @@ func (f *fakeServer) network() api.Network {
 	}
 }
 
-// putApp knows the shop's next revision, which runs at once, and one that fails.
+// putApp handles a deploy. Any image other than localhost/web:1 counts as a change.
 func (f *fakeServer) putApp(r *http.Request, s workload.AppStatus) (any, *api.Error) {
 	var app workload.App
 	if err := json.NewDecoder(r.Body).Decode(&app); err != nil {
@@ -185,7 +185,7 @@ func (f *fakeServer) putApp(r *http.Request, s workload.AppStatus) (any, *api.Er
 	return d, nil
 }
 
-// keptRoutes: secrets and configs.
+// keptRoutes serves secrets and configs.
 func (f *fakeServer) keptRoutes(mux *http.ServeMux) {
 	for _, kind := range []string{"secret", "config"} {
 		file := workload.File{Name: "the-" + kind, Version: "v1", Bytes: 7, CreatedAt: f.past(3 * time.Hour), By: "local", UsedBy: []string{"shop"}}
@@ -218,7 +218,7 @@ func (f *fakeServer) keptRoutes(mux *http.ServeMux) {
 	}
 }
 
-// watchApps tells of the apps and their instances.
+// watchApps streams the apps and their instances.
 func (f *fakeServer) watchApps(put func(kind, key string, v any)) {
 	for _, s := range f.appStatuses() {
 		put(feed.KindApp, s.Name, s)

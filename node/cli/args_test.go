@@ -78,8 +78,7 @@ func TestArrangeRefuses(t *testing.T) {
 	}
 }
 
-// drawn is a command line as a person may mean it: what belongs to which
-// level, without an order.
+// drawn is a generated command line, grouped by level and not yet ordered.
 type drawn struct {
 	path          []string
 	global, local [][]string
@@ -115,7 +114,7 @@ func drawLine(t *rapid.T) drawn {
 	return d
 }
 
-// shuffle puts a drawn line in one of the orders that a person may type.
+// shuffle returns the line in one of the orders that a user may type.
 func (d drawn) shuffle(t *rapid.T) []string {
 	global, local, words, path := slices.Clone(d.global), slices.Clone(d.local), slices.Clone(d.words), slices.Clone(d.path)
 	out := []string{"piccolo"}
@@ -155,7 +154,7 @@ func (d drawn) shuffle(t *rapid.T) []string {
 	}
 }
 
-// canonical is the one order that arrange is to find.
+// canonical returns the order that arrange must produce.
 func (d drawn) canonical() []string {
 	out := append([]string{"piccolo"}, slices.Concat(d.global...)...)
 	out = append(append(out, d.path...), slices.Concat(d.local...)...)
@@ -190,7 +189,7 @@ func TestArrangeLosesNothing(t *testing.T) {
 		in := append([]string{"piccolo"}, rapid.SliceOfN(token, 0, 8).Draw(t, "args")...)
 		out, err := arrange(program, in)
 		if err != nil {
-			return // refused aloud
+			return // rejecting the line is allowed
 		}
 		kept := func(args []string) []string {
 			args = slices.DeleteFunc(slices.Clone(args), func(s string) bool { return s == "--" })

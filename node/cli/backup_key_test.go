@@ -11,8 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/backup"
 )
 
-// TestRecoveryKeyStaysWhereItMayCount: the masters may have taken a key although
-// their answer was lost, and its file is all that opens the next backups.
+// The key file must be kept if the response was lost, because the masters may have accepted the key.
 func TestRecoveryKeyStaysWhereItMayCount(t *testing.T) {
 	for name, x := range map[string]struct {
 		answer *api.Error

@@ -15,12 +15,12 @@ import (
 
 const farmFingerprint = "0123456789abcdef0123456789abcdef"
 
-// farmKey makes the recovery key of the fake cluster.
+// farmKey creates a recovery key for the fake cluster.
 func farmKey() (backup.Key, error) {
 	return backup.NewKey("farm", farmFingerprint, time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC))
 }
 
-// bundle is a backup of the fake cluster. What lies inside is no store.
+// bundle returns a backup of the fake cluster. Its snapshot is not a valid store.
 func (f *fakeServer) bundle() ([]byte, error) {
 	const snapshot = "no database"
 	var out bytes.Buffer

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/feature/install/setup"
 )
 
-// files of a directory, but for those that every bench has.
+// files lists a directory, except for the files that every bench has.
 func files(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -28,8 +28,7 @@ func files(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// A backup on standard output is the backup and nothing else, and never goes to
-// a terminal.
+// With "-", stdout contains only the backup, and must not be a terminal.
 func TestBackupToStandardOutput(t *testing.T) {
 	b := newBench(t)
 	b.serve()
@@ -47,7 +46,7 @@ func TestBackupToStandardOutput(t *testing.T) {
 	}
 }
 
-// One that breaks off is an error, and replaces no older file.
+// A truncated download fails and keeps the existing file.
 func TestBackupBreaksOff(t *testing.T) {
 	b := newBench(t)
 	b.serve()
@@ -74,8 +73,7 @@ func TestBackupBreaksOff(t *testing.T) {
 	b.want(2, b.do(t.Context(), "backup", "save", filepath.Join(b.dir, "none", "farm.piccolo")), "", "save the backup")
 }
 
-// The key is made here, and a file of that name is never overwritten: it may
-// open other backups. What the masters do not know opens nothing, and goes.
+// An existing key file is never overwritten, because it may decrypt other backups.
 func TestBackupKey(t *testing.T) {
 	b := newBench(t)
 	b.serve()
@@ -100,8 +98,7 @@ func TestBackupKey(t *testing.T) {
 	}
 }
 
-// A restore needs its key and a whole backup before anything is done, and hands
-// both on.
+// A restore checks for its key and backup file before it changes the machine.
 func TestBackupRestore(t *testing.T) {
 	b := newBench(t)
 	file, keyFile := filepath.Join(b.dir, "farm.piccolo"), filepath.Join(b.dir, "recovery.key")
@@ -129,12 +126,12 @@ func TestBackupRestore(t *testing.T) {
 	}
 }
 
-// backupError is an error from deep inside.
+// backupError wraps an error.
 type backupError struct{ error }
 
 func (e *backupError) Unwrap() error { return e.error }
 
-// restore is the machine's part of a fake restore: it reads what it is given.
+// restore is the fake machine's restore. It only verifies the checksum.
 func (b *bench) restore(_ context.Context, o setup.RestoreOptions) (setup.RestoreResult, error) {
 	b.did, b.restored = append(b.did, "restore"), o
 	info, err := backup.Check(o.Backup)
@@ -144,8 +141,7 @@ func (b *bench) restore(_ context.Context, o setup.RestoreOptions) (setup.Restor
 	return setup.RestoreResult{NodeID: "n-000000000001", Name: "board-1", Cluster: info.Cluster, ClusterID: info.ClusterID, API: "10.0.0.1:7443", BackupTime: info.Time, Records: 7, Epoch: 101}, nil
 }
 
-// What verify says of what is no backup, or no whole one; with its key a damage
-// inside is found that the checksum around it cannot show.
+// With the key, verify also finds damage that the outer checksum cannot show.
 func TestBackupVerify(t *testing.T) {
 	b := newBench(t)
 	bundle, err := b.daemon.bundle()
@@ -172,7 +168,7 @@ func TestBackupVerify(t *testing.T) {
 		{[]string{write("empty", nil)}, 2, "not a piccolo backup"},
 		{[]string{good, "--key", wrong}, 6, "cannot decrypt this backup"},
 		{[]string{good, "--key", good}, 2, "recovery key"},
-		{[]string{good, "--key", key}, 1, ""}, // there is no store in it
+		{[]string{good, "--key", key}, 1, ""}, // the snapshot is not a store
 		{[]string{filepath.Join(b.dir, "none")}, 3, "no such file"},
 		{nil, 2, "FILE"},
 	} {

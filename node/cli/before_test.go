@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestBefore: what a board with a wrong clock has written down is no promise.
+// A recorded time in the future is shown as a clock error.
 func TestBefore(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
@@ -26,7 +26,7 @@ func TestBefore(t *testing.T) {
 	}
 }
 
-// TestAgesByTheNodesClock: what a node tells is read by its own clock, wherever that is.
+// Ages are computed with the node's clock, however far off it is.
 func TestAgesByTheNodesClock(t *testing.T) {
 	t.Parallel()
 	f := newFakeServer()

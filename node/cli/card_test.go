@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 
-// TestCardWithoutCluster: what is refused leaves the card alone, and a token that is given needs no master.
+// Invalid input leaves the card unchanged, and --token-file needs no master.
 func TestCardWithoutCluster(t *testing.T) {
 	boot, dist, key := t.TempDir(), t.TempDir(), releasetest.NewKey(t)
 	if err := os.CopyFS(boot, os.DirFS("../feature/install/card/testdata/trixie")); err != nil {

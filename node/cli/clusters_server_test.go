@@ -23,7 +23,7 @@ func (f *fakeServer) children() []workload.ChildCluster {
 	}
 }
 
-// clusterRoutes are those of a parent, and of the child "barn" below it.
+// clusterRoutes serves a parent cluster and its child "barn".
 func (f *fakeServer) clusterRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /api/v1/clusters", func(w http.ResponseWriter, _ *http.Request) {
 		f.write(w, 200, "application/json", api.RelatedClusters{Children: f.children()})

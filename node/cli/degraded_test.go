@@ -32,7 +32,7 @@ func TestDegradedNodeIsShown(t *testing.T) {
 	}
 }
 
-// TestUnreachableRegistryHint: the file is not to blame.
+// The hint for an unreachable registry must not blame the Compose file.
 func TestUnreachableRegistryHint(t *testing.T) {
 	err := settledError(workload.AppStatus{Name: "shop", State: workload.AppPaused, Reason: "web 1 on board2: BackOff: pull image nginx: the registry cannot be reached"})
 	if hint := classify(err).Hint; !strings.Contains(hint, "network, its DNS") || strings.Contains(hint, "file") {

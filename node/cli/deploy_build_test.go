@@ -14,8 +14,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// podmanScript is a podman on the PATH that has the image app:1 as file, and notes what it
-// is asked.
+// podmanScript puts a fake podman on the PATH that exports file as app:1, and returns the path of its call log.
 func podmanScript(t *testing.T, file string) (asked string) {
 	t.Helper()
 	bin := t.TempDir()
@@ -29,8 +28,7 @@ func podmanScript(t *testing.T, file string) (asked string) {
 	return asked
 }
 
-// TestDeployBuilds: what the file says how to build is built here, and in the cluster
-// before the app.
+// Images are built locally and pushed before the app is deployed.
 func TestDeployBuilds(t *testing.T) {
 	c := resttest.New(t, true)
 	_, socket, _ := c.Serve(t, nil)
@@ -59,7 +57,7 @@ services:
 	}
 }
 
-// TestBuildForOtherMachines: nobody waits for an image that no node can run.
+// A build is rejected if no node could run the image.
 func TestBuildForOtherMachines(t *testing.T) {
 	for _, c := range []struct {
 		platform string
@@ -79,11 +77,10 @@ func TestBuildForOtherMachines(t *testing.T) {
 	}
 }
 
-// TestImageOnlyHere: a node that does not get an image which this machine has is told of
-// with the way to give it one.
+// If a node cannot pull an image that exists only locally, the error says how to push it.
 func TestImageOnlyHere(t *testing.T) {
 	podmanScript(t, "")
-	docker := "unix://" + filepath.Join(t.TempDir(), "docker.sock") // not this machine's
+	docker := "unix://" + filepath.Join(t.TempDir(), "docker.sock") // never the real Docker
 	a := newApp(Streams{}, Environment{Lookup: func(name string) (string, bool) { return docker, name == "DOCKER_HOST" }})
 	d := api.Deployment{Revision: 2, Loose: []string{"app:1", "other:1", "pulled:1"}}
 	waits := workload.InstanceStatus{Image: "app:1", Revision: 2, State: workload.StateBackOff, Reason: "pull image app:1: the registry does not allow it: denied; attempt 2 in 1s"}

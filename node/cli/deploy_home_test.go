@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// TestDeployKeepsFilesAtHome: on a board, what mounts its files stays on it, and what
-// is missing of them is made; an app that has been deployed goes on where it is.
+// A new service with bind mounts is pinned to this node and gets its directories. An existing one keeps its node.
 func TestDeployKeepsFilesAtHome(t *testing.T) {
 	b := newBench(t)
 	b.serve()
@@ -18,7 +17,7 @@ func TestDeployKeepsFilesAtHome(t *testing.T) {
 		{"shop", "nothing is pinned", false},
 		{"fresh", "web of fresh is pinned to board-1", true},
 		{"blog", "web of blog is pinned to board-2", false},
-		{"moved", "web of moved is pinned to board-1", true}, // from a node that is gone
+		{"moved", "web of moved is pinned to board-1", true}, // its previous node was removed
 	} {
 		text := "name: " + c.app + "\nservices: {web: {image: 'localhost/web:1', volumes: ['./" + c.app + ":/data']}}\n"
 		b.want(0, b.do(t.Context(), "deploy", "--detach", b.write("compose.yaml", text)), "", "")

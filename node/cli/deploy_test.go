@@ -26,7 +26,7 @@ func TestDeployAgainWaits(t *testing.T) {
 	b.want(0, b.do(t.Context(), "deploy", file, "--detach"), "App shop is unchanged: revision 2.", "")
 }
 
-// TestNotes: what matters is not among what does not, nor told a dozen times.
+// Minor findings are hidden and similar ones are merged, except with -o wide.
 func TestNotes(t *testing.T) {
 	var all []compose.Finding
 	for _, service := range []string{"a", "b", "c", "d"} {
@@ -59,8 +59,7 @@ func TestScaleOfAStoppedApp(t *testing.T) {
 	b.want(0, b.do(t.Context(), "app", "scale", "shop", "web=3", "--detach"), want, "")
 }
 
-// TestDeployThroughARestart: a master that has just started tells of no app, and cannot say yet which there are. Only one
-// that it does not have then was removed.
+// A master that has just started lists no apps yet. That must not be reported as a removed app.
 func TestDeployThroughARestart(t *testing.T) {
 	f := newFakeServer()
 	for app, want := range map[string]string{"shop": "", "gone": "app gone was removed in the meantime"} {
@@ -69,7 +68,7 @@ func TestDeployThroughARestart(t *testing.T) {
 		mux := http.NewServeMux()
 		mux.HandleFunc("GET /api/v1/apps/{app}", func(w http.ResponseWriter, r *http.Request) {
 			switch n := asked.Add(1); {
-			case n < 5: // one more than the client itself asks again, and another
+			case n < 5: // more than the client's own retries
 				f.refuse(w, api.Unavailablef("no majority of the masters answers"))
 				return
 			case n == 5:
@@ -89,7 +88,7 @@ func TestDeployThroughARestart(t *testing.T) {
 		})
 		b := newBench(t)
 		b.serveWith(mux)
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second) // some questions with pauses between them take one
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second) // the retries take about a second
 		defer cancel()
 		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).followApp(ctx, b.client(), api.Deployment{App: app, Revision: 2})
 		if got := fmt.Sprint(err); want == "" && (err != nil || st.State != workload.AppRunning) || want != "" && got != want {
@@ -98,8 +97,7 @@ func TestDeployThroughARestart(t *testing.T) {
 	}
 }
 
-// TestPagesFit: on a terminal no line of a page takes two, and no page is longer than the terminal: the next one could
-// not be drawn over it.
+// A page is cut to the terminal's size; otherwise the next one could not overwrite it.
 func TestPagesFit(t *testing.T) {
 	t.Parallel()
 	page := "SERVICE   REASON\nweb       \x1b[31mit ended\x1b[0m with exit code 3\ndb        -\ncache     -\n"

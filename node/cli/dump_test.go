@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// TestShortDump: who waits for a lock comes first, equal ones are told once, and
-// hundreds of others do not fill the journal.
+// Goroutines blocked on a lock come first, equal stacks are merged, and the length is limited.
 func TestShortDump(t *testing.T) {
 	var lock sync.Mutex
 	var waiting sync.WaitGroup
@@ -23,7 +22,7 @@ func TestShortDump(t *testing.T) {
 	}
 	all := make([]byte, dumpBytes)
 	got := ""
-	for !strings.HasPrefix(got, "3 × sync.Mutex.Lock") { // until all three have come so far
+	for !strings.HasPrefix(got, "3 × sync.Mutex.Lock") { // until all three are blocked
 		got = shortDump(string(all[:runtime.Stack(all, true)]))
 	}
 	lock.Unlock()

@@ -29,7 +29,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// bench is one machine for the command line to work on, with a fake daemon.
+// bench is a fake machine with a fake daemon.
 type bench struct {
 	t        *testing.T
 	dir      string
@@ -40,20 +40,20 @@ type bench struct {
 	service  *fakeService
 	booted   bool
 	member   bool
-	empty    bool // nothing of a node is there
-	// did lists what was done to the machine, in order.
+	empty    bool // the machine has no node data
+	// did lists the operations performed on the machine, in order.
 	did  []string
 	init setup.InitOptions
 	join setup.JoinOptions
-	// ran are the options of the daemon that ran last.
+	// ran holds the options of the last daemon run.
 	ran config.Options
-	// restored is what the machine was last restored from.
+	// restored holds the options of the last restore.
 	restored setup.RestoreOptions
 	fail     error
 }
 
 func newBench(t *testing.T) *bench {
-	dir, err := os.MkdirTemp("", "pcl") // a socket's path is short
+	dir, err := os.MkdirTemp("", "pcl") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +173,7 @@ func (b *bench) do(ctx context.Context, args ...string) int {
 	return b.app(&b.out).run(ctx, append([]string{"piccolo"}, args...))
 }
 
-// app is one command line on this machine that answers to out.
+// app returns a CLI for this machine that writes its results to out.
 func (b *bench) app(out io.Writer) *app {
 	a := newApp(Streams{In: strings.NewReader(b.in), Out: out, Err: &b.err}, Environment{Lookup: from(b.env), Build: Build{Version: "v1", Time: "2026-11-01T00:00:00Z"}})
 	a.machine = b.machine()
@@ -204,7 +204,7 @@ func TestInitUnderSystemd(t *testing.T) {
 	if b.init.APIPort != 7500 || b.init.Advertise.Addr().String() != "10.0.0.1" || b.init.Name != "board-1" || b.init.Labels["a"] != "b" || b.init.Version != "v1" || b.init.BuildTime.IsZero() {
 		t.Errorf("%+v", b.init)
 	}
-	// The daemon finds in the file what init was told on the command line.
+	// init saves its flags in the configuration file for the daemon.
 	file, err := os.ReadFile(b.env["PICCOLO_CONFIG"])
 	if err != nil {
 		t.Fatal(err)
@@ -232,7 +232,7 @@ func TestInitWhenTheServiceFailsStillTellsTheToken(t *testing.T) {
 func TestInitForeground(t *testing.T) {
 	for _, args := range [][]string{{"init", "--foreground", "-o", "json"}, {"init", "-o", "json"}} {
 		b := newBench(t)
-		b.booted = args[1] == "--foreground" // the other time there is no systemd
+		b.booted = args[1] == "--foreground" // the second case has no systemd
 		ctx, cancel := context.WithCancel(t.Context())
 		a := newApp(Streams{In: strings.NewReader(""), Out: writerFunc(func(p []byte) { b.out.Write(p); cancel() }), Err: &b.err}, Environment{Lookup: from(b.env)})
 		a.machine, a.booted, a.root = b.machine(), func() bool { return b.booted }, func() bool { return true }
@@ -383,7 +383,7 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 
-	// A sub that only remembers that it was Ready.
+	// A sub whose Ready status is only cached.
 	b = newBench(t)
 	b.daemon.stale = true
 	b.serve()

@@ -17,13 +17,13 @@ import (
 	"piccolo.io/piccolo/node/api/feed"
 )
 
-// run is a time of a daemon between two restarts: its list of events, and its stream.
+// run is the event list and the stream of a daemon between two restarts.
 type run struct {
 	list   []api.Event
 	stream []feed.Change
 }
 
-// restarting is a daemon that restarts when its stream is told, but for the last time.
+// restarting serves a daemon that restarts after the stream of each run except the last.
 func restarting(t *testing.T, runs ...run) (server string) {
 	b := newBench(t)
 	mux := http.NewServeMux()
@@ -47,8 +47,7 @@ func restarting(t *testing.T, runs ...run) (server string) {
 	return "unix://" + filepath.Join(b.dir, "run", "piccolo.sock")
 }
 
-// quietLog has nothing of what is asked for, until board-2 tells something while it is
-// watched.
+// quietLog serves an empty event list, and streams one old and one new event.
 func quietLog(t *testing.T) (server string) {
 	return restarting(t, run{stream: []feed.Change{
 		{Type: feed.TypeReset}, tells(t, event(time.Now().Add(-time.Hour), "long ago")), {Type: feed.TypeSynced}, tells(t, event(time.Now(), "just then")),
@@ -67,8 +66,7 @@ func tells(t *testing.T, e api.Event) feed.Change {
 	return feed.Change{Type: feed.TypePut, Kind: feed.KindEvent, Object: b}
 }
 
-// TestFollowThroughARestart: each event is shown once, also those that the stream tells
-// again or never. What masters tell has no number, and in the history its own time.
+// Each event is shown once, even if the stream repeats or misses it. Events from masters have no sequence number.
 func TestFollowThroughARestart(t *testing.T) {
 	at := func(seconds float64) time.Time {
 		return time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC).Add(time.Duration(seconds * float64(time.Second)))
@@ -111,8 +109,7 @@ func TestFollowThroughARestart(t *testing.T) {
 	}
 }
 
-// TestFollowQuietLog: what happened before the time that is asked for is not shown, and
-// a node may be named by its id.
+// Events before --since are not shown, and --node accepts an ID.
 func TestFollowQuietLog(t *testing.T) {
 	server := quietLog(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -136,7 +133,7 @@ func TestFollowQuietLog(t *testing.T) {
 	}
 }
 
-// TestEventsOfNobody: a misspelt name is not taken for a node to which nothing happened.
+// A mistyped node name is an error, not an empty list.
 func TestEventsOfNobody(t *testing.T) {
 	server := quietLog(t)
 	for node, want := range map[string]int{"board-2": 0, "bord-2": 3} {

@@ -6,7 +6,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestInstancesByName: an instance of a global service is found by its node's name.
+// An instance of a global service is found by its node's name.
 func TestInstancesByName(t *testing.T) {
 	t.Parallel()
 	box := func(node, name, service, slot string) workload.Container {
@@ -32,7 +32,7 @@ func TestInstancesByName(t *testing.T) {
 	}
 }
 
-// TestNamedAsInCompose: the name that Compose gives a container leads to it here too.
+// A container is also found by its Compose-style name.
 func TestNamedAsInCompose(t *testing.T) {
 	t.Parallel()
 	box := func(id, name, state string) workload.Container {

@@ -10,16 +10,16 @@ import (
 	ucli "github.com/urfave/cli/v2"
 )
 
-// commandsIn are the command lines between backquotes.
+// commandsIn returns the command lines between backquotes.
 func commandsIn(text string) (lines [][]string) {
 	for _, found := range regexp.MustCompile("`piccolo ([^`\n]+)`").FindAllStringSubmatch(text, -1) {
-		line, _, _ := strings.Cut(found[1], " <") // of a shell
+		line, _, _ := strings.Cut(found[1], " <") // a shell redirection
 		lines = append(lines, append([]string{"piccolo"}, strings.Fields(line)...))
 	}
 	return lines
 }
 
-// commandOf walks to the command that a line is about.
+// commandOf returns the command that a line runs.
 func commandOf(t *testing.T, line []string) *ucli.Command {
 	t.Helper()
 	var found *ucli.Command
@@ -38,7 +38,7 @@ func commandOf(t *testing.T, line []string) *ucli.Command {
 	return found
 }
 
-// TestHabitsLeadToCommands: what is said of a habit exists.
+// Every hint for another tool's command names commands that exist.
 func TestHabitsLeadToCommands(t *testing.T) {
 	t.Parallel()
 	for typed, hint := range habits() {
@@ -56,7 +56,7 @@ func TestHabitsLeadToCommands(t *testing.T) {
 	}
 }
 
-// TestFlagsOfCompose: what Docker Compose users add out of habit is no error.
+// Common Docker Compose flags are accepted.
 func TestFlagsOfCompose(t *testing.T) {
 	t.Parallel()
 	for _, typed := range []string{"up -d --remove-orphans", "up --build -d", "down --remove-orphans shop"} {
@@ -66,7 +66,7 @@ func TestFlagsOfCompose(t *testing.T) {
 	}
 }
 
-// TestNoGuessDestroys: a slip of the fingers leads to nothing that ends or deletes something.
+// A typo never leads to the suggestion of a destructive command.
 func TestNoGuessDestroys(t *testing.T) {
 	t.Parallel()
 	guess := regexp.MustCompile(`did you mean "([^"]+)"`)
@@ -153,7 +153,7 @@ func TestExamples(t *testing.T) {
 	check(program.Commands)
 }
 
-// TestServiceNames: a service that only one app has needs no app's name, and none is guessed where a command deletes.
+// A unique service name needs no app, except for commands that stop or roll back the whole app.
 func TestServiceNames(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {

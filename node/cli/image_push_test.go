@@ -13,8 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestPushGoesOnAtAnotherMaster: what the first one took is sent again where the other
-// one lacks it.
+// After a failover, blobs that the new master lacks are uploaded again.
 func TestPushGoesOnAtAnotherMaster(t *testing.T) {
 	b := newBench(t)
 	blob := b.blob()
@@ -31,7 +30,7 @@ func TestPushGoesOnAtAnotherMaster(t *testing.T) {
 		upload(w, r)
 	})
 	mux.HandleFunc("PUT /api/v1/images", func(w http.ResponseWriter, _ *http.Request) {
-		if asked++; asked == 1 { // another master, from here on
+		if asked++; asked == 1 { // a failover
 			here = false
 			f.refuse(w, api.Conflictf("its blob is not here"))
 			return

@@ -23,7 +23,7 @@ import (
 	"piccolo.io/piccolo/node/api/rest/resttest"
 )
 
-// imageFile is what `docker save app:1` would write.
+// imageFile returns an archive like that of `docker save app:1`.
 func imageFile(t *testing.T) string {
 	t.Helper()
 	image, err := random.Image(300_000, 2)
@@ -45,10 +45,10 @@ func imageFile(t *testing.T) string {
 	return file
 }
 
-// dockerWith is where a Docker Engine answers that has images, all of them in file.
+// dockerWith starts a fake Docker Engine that exports file for each of images, and returns its address.
 func dockerWith(t *testing.T, file string, images ...string) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "pcl") // a socket's path may have 107 bytes, fewer than a test's directory
+	dir, err := os.MkdirTemp("", "pcl") // socket paths are limited to 107 bytes
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,21 +67,20 @@ func dockerWith(t *testing.T, file string, images ...string) string {
 		mux.HandleFunc("GET /images/"+image+"/get", func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, file) })
 	}
 	s := httptest.NewUnstartedServer(mux)
-	_ = s.Listener.Close() // the one on TCP that it comes with
+	_ = s.Listener.Close() // the default TCP listener
 	s.Listener = l
 	s.Start()
 	t.Cleanup(s.Close)
 	return "unix://" + l.Addr().String()
 }
 
-// TestImagePush: from a file, the standard input and an engine, and what is there
-// already is not sent again.
+// An image has the same digest whether it is pushed from a file, stdin or an engine.
 func TestImagePush(t *testing.T) {
 	c := resttest.New(t, true)
 	_, socket, _ := c.Serve(t, nil)
 	file := imageFile(t)
 	bin := t.TempDir()
-	// Podman has app:1 and nothing else, and Docker, of which there is only a socket, has docker.io/app:1, too.
+	// The fake Podman has only app:1. The fake Docker also has docker.io/app:1.
 	script := "#!/bin/sh\ncase \"$*\" in *' app:1') ;; *) echo no such image >&2; exit 1;; esac\n[ \"$1\" = save ] && exec cat '" + file + "'\nexit 0\n"
 	if err := os.WriteFile(filepath.Join(bin, "podman"), []byte(script), 0o700); err != nil {
 		t.Fatal(err)
@@ -148,7 +147,7 @@ func TestImagePush(t *testing.T) {
 	}
 }
 
-// TestInterruptedPush leaves nothing on the disk, whatever it was reading.
+// An interrupted push leaves no temporary files.
 func TestInterruptedPush(t *testing.T) {
 	file, temporary := imageFile(t), t.TempDir()
 	t.Setenv("TMPDIR", temporary)
@@ -156,7 +155,7 @@ func TestInterruptedPush(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		in := readerFunc(func([]byte) (int, error) {
 			cancel()
-			select { // nobody writes
+			select { // block like an idle pipe
 			case <-t.Context().Done():
 			case <-time.After(patienceOfTerminal):
 			}
@@ -178,14 +177,13 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// TestSlowCard: a blob that has come as a whole is waited for while the master
-// compares it, and one that the master does not go on with is given up.
+// The upload waits while the master verifies a complete blob, but gives up on one that makes no progress.
 func TestSlowCard(t *testing.T) {
 	blob := newBench(t).blob()
 	for name, x := range map[string]struct {
 		here int64         // bytes that the master has
-		each time.Duration // passes between two looks at the clock
-		want int           // tries, after 2*sendTries of which the master has the blob
+		each time.Duration // the time between two clock readings
+		want int           // attempts; the master completes the blob after 2*sendTries
 	}{
 		"whole": {blob.Size, time.Second, 2 * sendTries},
 		"part":  {blob.Size - 1, time.Second, sendTries},

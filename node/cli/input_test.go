@@ -9,8 +9,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 )
 
-// TestBadInput: each is refused with a clear message and the right exit code,
-// and nothing is done to the machine.
+// Invalid input gets a clear message and the right exit code, and does not change the machine.
 func TestBadInput(t *testing.T) {
 	token, _, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: strings.Repeat("ab", 16), Now: time.Now()})
 	if err != nil {
@@ -132,8 +131,7 @@ func TestAddressesOfAMaster(t *testing.T) {
 	}
 }
 
-// TestTopologyFileFromBeforeAJoin: what the cluster says of its nodes is not
-// what it is told.
+// The node lists in a topology file are ignored.
 func TestTopologyFileFromBeforeAJoin(t *testing.T) {
 	got, err := parseTopology("f", []byte("name: farm\ntype: basic\nmaster_nodes: [a]\nsub_nodes: [b, c]\nconfig: {heartbeat_interval: 10s, log_level: info, approval: token}\n"))
 	if err != nil || got.MasterNodes != nil || got.SubNodes != nil || got.Name != "farm" {

@@ -13,8 +13,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestLoginOutlivesItsMaster: the others of the cluster are asked, by the same
-// credential.
+// If the context's master is down, the other masters are used with the same token.
 func TestLoginOutlivesItsMaster(t *testing.T) {
 	b, c := newBench(t), resttest.New(t, true)
 	var nodes []topology.Node
@@ -47,7 +46,7 @@ func TestLoginOutlivesItsMaster(t *testing.T) {
 	nodes = all[:1]
 	b.want(0, b.do(t.Context(), "node", "ls"), "board-1", "")
 	knows()
-	// What the context does not know is believed by the cluster's CA.
+	// A server that is not in the context is verified with the cluster's CA.
 	b.want(0, b.do(t.Context(), "node", "ls", "--server", urls[1]), "board-1", "")
 	nodes = all
 	b.want(0, b.do(t.Context(), "node", "ls"), "board-2", "")

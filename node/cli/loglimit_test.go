@@ -11,8 +11,7 @@ import (
 	"time"
 )
 
-// TestRepeatedWarnings: a loop that fails each second is told of once, and then once an
-// hour; what differs in more than its figures is told each time.
+// A repeating warning is logged once and then hourly. Warnings that differ in more than numbers are all logged.
 func TestRepeatedWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer

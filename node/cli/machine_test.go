@@ -9,8 +9,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/config"
 )
 
-// TestProxyIsForRegistries: the daemon asks registries through the environment's
-// proxy, and nothing else in its process finds that.
+// The daemon uses the environment's proxy for registries and for nothing else.
 func TestProxyIsForRegistries(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://proxy.example:3128")
 	t.Setenv("NO_PROXY", "registry.lan")

@@ -69,19 +69,19 @@ func TestJoinFindsAnotherNodesDaemon(t *testing.T) {
 func TestInterruptedSaysSo(t *testing.T) {
 	b := newBench(t)
 	b.fail = fmt.Errorf("join cluster at m: wait for approval: %w; the request stands", context.Canceled)
-	b.want(5, b.do(t.Context(), "join", "m", "--token", "t"), "", "wait for approval: interrupted; the request stands", "join") // nobody has pressed Ctrl-C
+	b.want(5, b.do(t.Context(), "join", "m", "--token", "t"), "", "wait for approval: interrupted; the request stands", "join") // not a Ctrl-C
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	b.did = nil
 	b.want(130, b.do(ctx, "join", "m", "--token", "t"), "", "Error: join cluster at m: wait for approval: interrupted; the request stands\n", "join")
-	// Whatever an interrupt leads to is one.
+	// Any error after an interrupt is reported as an interruption.
 	b.did, b.fail = nil, errors.New("podman save: signal: killed")
 	b.want(130, b.do(ctx, "join", "m", "--token", "t"), "", "Error: interrupted: podman save: signal: killed\n", "join")
 	b.did, b.fail = nil, nil
 	b.want(130, b.do(ctx, "check"), "cannot join yet", "", "check  false")
 	b.did = nil
 	b.want(130, b.do(ctx, "logs", "shop"), "", "interrupted")
-	b.want(0, b.do(ctx, "logs", "-f", "shop"), "", "") // which ends only so
+	b.want(0, b.do(ctx, "logs", "-f", "shop"), "", "") // the normal way to stop
 }
 
 func TestInterruptedRecoveryIsNoFailure(t *testing.T) {
@@ -121,11 +121,11 @@ func TestWithoutAClusterLeaveAndRunEndAlike(t *testing.T) {
 	b.want(5, b.do(t.Context(), "node", "label", "board-1", "a=b"), "", "this machine is not in a cluster\nHint: run `piccolo init` to create a cluster")
 	b.fail = setup.Member(config.Options{DataDir: b.dir})
 	b.want(3, b.do(t.Context(), "run"), "", "this machine belongs to no cluster", "run")
-	// A member whose daemon does not answer is another matter.
+	// A member whose daemon is down gets a different error.
 	b = newBench(t)
 	b.write("data/node.json", `{"version":1,"id":"n-1","role":"sub"}`)
 	b.want(5, b.do(t.Context(), "leave", "--yes"), "", "cannot connect to the piccolo daemon")
-	// It needs no token to be brought up again.
+	// It needs no token to start again.
 	b.booted, b.member = true, true
 	b.want(0, b.do(t.Context(), "join"), "Ready after", "its daemon is not responding. Starting it now", "join", "install", "start", "reload")
 }
@@ -145,7 +145,7 @@ func TestLeaveAndReset(t *testing.T) {
 	b.did, b.fail = nil, nil
 	b.want(0, b.do(t.Context(), "reset", "-y", "--data-dir", "/elsewhere"), "", "", "reset") // another node's service stays
 
-	// Where there is nothing, nobody is asked to confirm it.
+	// Without a node, there is no confirmation prompt.
 	b.did, b.empty = nil, true
 	b.want(0, b.do(t.Context(), "reset"), "No node found in "+b.env["PICCOLO_DATA_DIR"]+"; nothing was deleted.", "")
 }

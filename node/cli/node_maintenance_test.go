@@ -12,8 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestDrainProgress: a drain ends when what stops has stopped, and what moves works elsewhere and
-// has left. A replacement that keeps failing ends it with an error.
+// A drain ends when every instance has stopped or moved, or with an error if a replacement keeps failing.
 func TestDrainProgress(t *testing.T) {
 	put := func(service, node string, state workload.InstanceState, failures int) feed.Change {
 		object, _ := json.Marshal(workload.InstanceStatus{

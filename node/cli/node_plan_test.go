@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// plan of a node: board-2 keeps its own.
+// plan serves a node's plan. Only board-2 has a conflict.
 func (f *fakeServer) plan(w http.ResponseWriter, _ *http.Request, n topology.Node) {
 	p := workload.NodePlan{Node: n.ID, Name: n.Name, Revision: 1045, Applied: 1045, Start: []workload.PlanChange{}, Stop: []workload.PlanChange{}, Same: 3}
 	if n.Name == "board-2" {
@@ -49,7 +49,7 @@ func TestNodePlan(t *testing.T) {
 	}
 }
 
-// TestIslandIsShown on a node that has lost the masters, and nowhere else.
+// A node without masters lists the nodes that it can reach.
 func TestIslandIsShown(t *testing.T) {
 	yes, no := true, false
 	nodes := []topology.Node{

@@ -48,7 +48,7 @@ func TestMistakesInAlertFilesHaveTheirLine(t *testing.T) {
 	}
 }
 
-// TestAlertsPage: each file of docs/alerts.md is valid, and is the same after `alert config` has printed it.
+// Each example in docs/alerts.md is valid and survives a round trip through `alert config`.
 func TestAlertsPage(t *testing.T) {
 	page, err := os.ReadFile("../../docs/alerts.md")
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestYAMLKeepsStrings: for readers of YAML 1.1 too, and whatever is in them.
+// Strings keep their type and content, also for YAML 1.1 parsers.
 func TestYAMLKeepsStrings(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]string{
@@ -33,7 +33,7 @@ func TestYAMLKeepsStrings(t *testing.T) {
 	}
 }
 
-// TestJSONSteersNoTerminal: texts of other machines come whole, and their control characters by number.
+// Control characters are escaped, and the decoded text is unchanged.
 func TestJSONSteersNoTerminal(t *testing.T) {
 	t.Parallel()
 	value := "bär <&>\x1b[2J\x7f\u009b2J\u202etxt.exe\u2066\u200d👩‍🔧"

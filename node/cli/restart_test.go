@@ -12,8 +12,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 )
 
-// TestFailedStarts: systemd starts the daemon again only where that can help, and a start that worked ends the row of
-// those that failed.
+// systemd restarts the daemon only if that can help, and a successful start resets the failure count.
 func TestFailedStarts(t *testing.T) {
 	b := newBench(t)
 	b.env["RUNTIME_DIRECTORY"] = b.dir
@@ -38,7 +37,7 @@ func TestFailedStarts(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan int, 1)
 	go func() { ended <- b.do(ctx, "run") }()
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) { // a busy machine is late
+	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) { // allows for a busy machine
 		if _, err := os.Stat(record); errors.Is(err, os.ErrNotExist) {
 			break
 		}

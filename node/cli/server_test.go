@@ -21,8 +21,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// fakeServer answers as a master does, from a cluster that never changes.
-// Its times are so far from every rounding that a slow test does not matter.
+// fakeServer serves a fixed cluster. Its timestamps are far from rounding boundaries, so slow tests see the same ages.
 type fakeServer struct {
 	now time.Time
 	// stale makes it answer as a sub without a master.
@@ -31,21 +30,20 @@ type fakeServer struct {
 	removed bool
 	// other makes it another node's daemon.
 	other bool
-	// keyless: there is no recovery key; minority: no majority answers the master;
-	// broken: backups break off.
+	// keyless: there is no recovery key. minority: the master has no quorum. broken: backups are truncated.
 	keyless, minority, broken bool
-	// deploying: apps are, until they are watched.
+	// deploying makes apps report Deploying, except on the watch stream.
 	deploying bool
-	// single: there is only the shop.
+	// single leaves only the app shop.
 	single bool
-	// stopped: the shop is.
+	// stopped makes the app shop stopped.
 	stopped bool
 	key     backup.Key
 	// status of the first node on the watch stream.
 	status topology.NodeStatus
-	// keyError is what becomes of a new recovery key; nil: it is taken.
+	// keyError is the response to a new recovery key, or nil to accept it.
 	keyError *api.Error
-	// last is the last change that was asked for, method, path and body.
+	// last receives a description of each requested change.
 	last chan string
 }
 
@@ -293,7 +291,7 @@ func (f *fakeServer) patch(w http.ResponseWriter, r *http.Request, n topology.No
 	f.write(w, 200, "application/json", n)
 }
 
-// watch tells a snapshot of the kind that was asked for and then waits.
+// watch streams a snapshot of the requested kinds and then blocks.
 func (f *fakeServer) watch(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	send := func(c feed.Change) {

@@ -9,8 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestRestartOfAnAppThatExists: where the app has no such service, the services of another
-// one are left alone that have the names.
+// If the named app lacks a service, restart must not fall back to another app's services with those names.
 func TestRestartOfAnAppThatExists(t *testing.T) {
 	t.Parallel()
 	for _, sub := range []bool{false, true} {

@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
-// from makes a lookup of a map.
+// from returns a lookup function for a map.
 func from(m map[string]string) func(string) (string, bool) {
 	return func(name string) (string, bool) { v, ok := m[name]; return v, ok }
 }
@@ -142,8 +142,7 @@ func TestFileErrors(t *testing.T) {
 	}
 }
 
-// A daemon that went back to an older release starts with a newer one's file; a person who
-// types is told of the mistake.
+// A daemon that was rolled back must start with a newer release's file. Other commands report unknown keys.
 func TestOnlyTheDaemonPassesOverUnknownKeys(t *testing.T) {
 	b := newBench(t)
 	b.env["PICCOLO_CONFIG"] = writeFile(t, "api_port: 7500\nfrom_tomorrow: {a: 1}\nlog_format: json\nnonsense: 1\n")
@@ -158,7 +157,7 @@ func TestOnlyTheDaemonPassesOverUnknownKeys(t *testing.T) {
 	b.want(2, b.do(t.Context(), "run"), "", ":2: api_port: ")
 }
 
-// Every plan has a log level. A node's own holds against it.
+// A locally configured log level overrides the plan's.
 func TestOwnLogLevelHoldsAgainstThePlan(t *testing.T) {
 	for _, tc := range []struct {
 		own        string
@@ -256,7 +255,7 @@ func FuzzConfigFile(f *testing.F) {
 				t.Errorf("key %q has no line", key)
 			}
 		}
-		// What can be read can be updated, or is refused without a change.
+		// A file that parses is either updated correctly or rejected.
 		set := map[string]string{"data_dir": "/x", "log_level": "warn"}
 		updated, err := setKeys(text, set)
 		if err != nil {
@@ -274,7 +273,7 @@ func FuzzConfigFile(f *testing.F) {
 	})
 }
 
-// The tokens in it are at no time in a file that others may see or keep.
+// Tokens are never written to a shared temporary directory.
 func TestContextsAreNeverATemporaryFile(t *testing.T) {
 	a := newBench(t).app(io.Discard)
 	runtest.NoTemporaryFiles(t)

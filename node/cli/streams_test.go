@@ -21,7 +21,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// streamRoutes: what containers write, and commands in them.
+// streamRoutes serves logs and exec.
 func (f *fakeServer) streamRoutes(mux *http.ServeMux) {
 	lines := func(w http.ResponseWriter, r *http.Request) {
 		at := time.Date(2026, 11, 20, 10, 0, 0, 0, time.UTC)
@@ -56,7 +56,7 @@ func (f *fakeServer) streamRoutes(mux *http.ServeMux) {
 	})
 }
 
-// note keeps what was asked for where somebody looks.
+// note records a request in last, unless it is full.
 func (f *fakeServer) note(what string) {
 	select {
 	case f.last <- what:
@@ -93,10 +93,10 @@ func runFake(c *stream.Conn, container string, q workload.ExecRequest) workload.
 	return workload.StreamEnd{}
 }
 
-// terminal opens a pseudo terminal: what a person sits at, and what a program has.
+// terminal opens a pseudoterminal and returns the user's side and the program's side.
 func terminal(t *testing.T) (person *os.File, fd int, program *os.File) {
 	t.Helper()
-	// os.File.Fd would make reads wait for ever.
+	// os.File.Fd would disable read deadlines.
 	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -118,8 +118,7 @@ func terminal(t *testing.T) (person *os.File, fd int, program *os.File) {
 	return person, fd, program
 }
 
-// TestExecInATerminal: the keys go to the command, its size too, and the terminal
-// is afterwards as it was.
+// Keys and size changes reach the command, and the terminal is restored afterwards.
 func TestExecInATerminal(t *testing.T) {
 	run := t.TempDir()
 	newFakeServer().listen(t, filepath.Join(run, "piccolo.sock"))
@@ -154,7 +153,7 @@ func TestExecInATerminal(t *testing.T) {
 		shown.Reset()
 	}
 	expect("30x100\r\n")
-	if _, err := io.WriteString(person, "\x03typed"); err != nil { // Ctrl-C is the command's
+	if _, err := io.WriteString(person, "\x03typed"); err != nil { // Ctrl-C goes to the command
 		t.Fatal(err)
 	}
 	expect("\x03typed")
@@ -179,7 +178,7 @@ func TestExecInATerminal(t *testing.T) {
 	if after, err := term.GetState(int(program.Fd())); err != nil || *after != *before {
 		t.Errorf("the terminal is not as it was: %v", err)
 	}
-	_, _ = io.WriteString(person, "\n") // the copy of what is typed ends with its next read
+	_, _ = io.WriteString(person, "\n") // unblocks the goroutine that copies stdin
 }
 
 const patienceOfTerminal = 30 * time.Second

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestTopInATerminal: it goes on, over its last picture, until Ctrl-C.
+// top redraws its table in place, cut to the terminal's width, until Ctrl-C.
 func TestTopInATerminal(t *testing.T) {
 	run := t.TempDir()
 	newFakeServer().listen(t, filepath.Join(run, "piccolo.sock"))

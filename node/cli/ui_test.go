@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// TestUI: the address that is printed leads to the server, and nothing else does.
+// Only the printed URL gives access to the server.
 func TestUI(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestUpgradeBackDryRun: nothing begins, wherever the flag stands, and whether or not the master knows dry runs of it.
+// A dry run never starts the rollback, wherever the flag is and even on a master that does not support it.
 func TestUpgradeBackDryRun(t *testing.T) {
 	b := newBench(t)
 	var older, begun atomic.Bool
