@@ -224,15 +224,6 @@ func (a *app) ask(c *ucli.Context, names []string, do serverFunc) error {
 	})
 }
 
-// serverAction returns an action that calls ask. See words for the meaning of names.
-func (a *app) serverAction(names []string, do serverFunc) ucli.ActionFunc {
-	return func(c *ucli.Context) error { return a.ask(c, names, do) }
-}
-
-func (a *app) changeAction(argument string, do func(*client.HTTP, context.Context, string) error, did, line string) ucli.ActionFunc {
-	return a.serverAction([]string{argument}, a.change(do, did, line))
-}
-
 // clockPatience is the timeout for reading a node's clock.
 const clockPatience = 2 * time.Second
 

@@ -41,9 +41,9 @@ func isTerminal(stream any) bool {
 
 // paint colors s if stdout is a color terminal and NO_COLOR (no-color.org) is not set.
 func (a *app) paint(c colour, s string) string {
-	noColor, _ := a.env.Lookup("NO_COLOR")
+	disabled, _ := a.env.Lookup("NO_COLOR")
 	terminal, _ := a.env.Lookup("TERM")
-	if c == noColour || noColor != "" || terminal == "dumb" || !a.terminal(a.streams.Out) {
+	if c == noColour || disabled != "" || terminal == "dumb" || !a.terminal(a.streams.Out) {
 		return s
 	}
 	return "\x1b[" + string(c) + "m" + s + "\x1b[0m"
