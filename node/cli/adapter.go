@@ -49,13 +49,13 @@ func (a *app) adapt(from op.Command) command {
 		case err != nil:
 			return err
 		case out.Columns == nil:
-			return a.printLine(out.Value, "%s\n", plain(out.Text))
+			return a.printLine(out.Value, "%s\n", sanitize(out.Text))
 		}
 		g := &grid{app: a, head: out.Columns}
 		for _, row := range out.Rows {
 			g.addValues(row...)
 		}
-		return a.printTable(out.Value, g, plain(out.Text))
+		return a.printTable(out.Value, g, sanitize(out.Text))
 	}
 	return cmd
 }
@@ -126,7 +126,7 @@ func readFlag(c *ucli.Context, name string, field reflect.Value) (err error) {
 	return err
 }
 
-// staleReader is a client that sends GET requests through look.
+// staleReader is a client that sends GET requests through readState.
 type staleReader struct {
 	a    *app
 	c    *ucli.Context
@@ -137,7 +137,7 @@ func (r staleReader) Do(ctx context.Context, method, path string, in, out any) (
 	if method != http.MethodGet {
 		return r.conn.Do(ctx, method, path, in, out)
 	}
-	answer, err := look(r.a, r.c, r.conn, func(conn *client.HTTP, _ context.Context) (answer client.Answer[op.None], err error) {
+	answer, err := readState(r.a, r.c, r.conn, func(conn *client.HTTP, _ context.Context) (answer client.Answer[op.None], err error) {
 		answer.AsOf, err = conn.Do(ctx, method, path, in, out)
 		return answer, err
 	})

@@ -36,7 +36,7 @@ func (a *app) alertCommands() []command {
 			if answer.Stands {
 				stands = " It stays active until its cause is resolved, but no reminders are sent."
 			}
-			return a.printLine(op.Outcome{Done: "acknowledged"}, "Alert %s acknowledged.%s\n", plain(arg[0]), stands)
+			return a.printLine(op.Outcome{Done: "acknowledged"}, "Alert %s acknowledged.%s\n", sanitize(arg[0]), stands)
 		},
 	}, {
 		path: "alert config", usage: "print the channels, rules and routes as input for `alert apply`",
@@ -47,7 +47,7 @@ func (a *app) alertCommands() []command {
 				return err
 			}
 			if len(config.Channels) == 0 {
-				a.say("No channels are configured, so no notifications are sent. See `piccolo alert apply --help`.")
+				a.notef("No channels are configured, so no notifications are sent. See `piccolo alert apply --help`.")
 			}
 			return a.print(config, func(w io.Writer) { _ = writeYAML(w, config) }) // encoding plain values to a buffer cannot fail
 		},
@@ -63,7 +63,7 @@ func (a *app) alertCommands() []command {
 		path: "alert test", args: "CHANNEL", usage: "send a test notification to a channel and show the response",
 		examples: []string{"piccolo alert test phone"},
 		run: showPage(a, byName((*client.HTTP).TestChannel), func(w io.Writer, r alerting.TestResult) {
-			fmt.Fprintf(w, "Channel %s accepted the notification: %s\n", plain(r.Channel), plain(r.Answer))
+			fmt.Fprintf(w, "Channel %s accepted the notification: %s\n", sanitize(r.Channel), sanitize(r.Answer))
 		}),
 	}}
 }

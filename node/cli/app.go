@@ -66,9 +66,9 @@ func (a *app) appChangeCommands() []command {
 		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"}},
 		local: func(c *ucli.Context) error {
 			if c.Bool("all") {
-				return a.ask(c, nil, a.restartAll)
+				return a.request(c, nil, a.restartAll)
 			}
-			return a.ask(c, []string{"APP", "[SERVICE…]"}, a.appChange(restartApp))
+			return a.request(c, []string{"APP", "[SERVICE…]"}, a.appChange(restartApp))
 		},
 	}, {
 		path: "app stop", args: "APP", usage: "stop an app and keep its containers",
@@ -92,12 +92,12 @@ func (a *app) appChangeCommands() []command {
 }
 
 func (a *app) listApps(c *ucli.Context, conn *client.HTTP, _ []string) error {
-	answer, err := look(a, c, conn, (*client.HTTP).Apps)
+	answer, err := readState(a, c, conn, (*client.HTTP).Apps)
 	if err != nil {
 		return a.ownInstances(c, conn, "", err)
 	}
 	g := &grid{app: a, head: []string{"APP", "REVISION", "STATE", "SERVICES", "AGE", "REASON"}}
-	g.tint = map[int]func(string) colour{2: func(state string) colour { return appColour(workload.AppState(state)) }}
+	g.tint = map[int]func(string) color{2: func(state string) color { return appColor(workload.AppState(state)) }}
 	for _, s := range answer.Value {
 		g.add(s.Name, strconv.Itoa(s.Revision), s.Word(), servicesCell(s), age(s.CreatedAt, a.now()), clipText(s.Reason, 80))
 	}
@@ -120,7 +120,7 @@ func (a *app) stopApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	case d.Node != "":
 		return a.changedLocally(d)
 	}
-	return a.printLine(d, "App %s is stopping. Run `piccolo app start %[1]s` to start it again.\n", plain(d.App))
+	return a.printLine(d, "App %s is stopping. Run `piccolo app start %[1]s` to start it again.\n", sanitize(d.App))
 }
 
 func detachFlag() ucli.Flag {
@@ -128,15 +128,15 @@ func detachFlag() ucli.Flag {
 }
 
 func (a *app) appPage(w io.Writer, d api.AppDetail) {
-	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.paint(bold, plain(d.Name)), a.paint(appColour(d.State), d.Word()), d.Revision, plain(d.By), ago(d.CreatedAt, a.now()))
+	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.paint(bold, sanitize(d.Name)), a.paint(appColor(d.State), d.Word()), d.Revision, sanitize(d.By), ago(d.CreatedAt, a.now()))
 	if d.Running > 0 && d.Running != d.Revision {
 		fmt.Fprintf(w, "  last healthy revision: %d\n", d.Running)
 	}
 	if d.Reason != "" {
-		fmt.Fprintf(w, "  %s\n", plain(d.Reason))
+		fmt.Fprintf(w, "  %s\n", sanitize(d.Reason))
 	}
 	for _, line := range d.Log {
-		fmt.Fprintf(w, "    %s\n", plain(line))
+		fmt.Fprintf(w, "    %s\n", sanitize(line))
 	}
 	a.instanceTable(d.Instances).write(w)
 	a.endpointLines(w, d.Endpoints)
@@ -157,9 +157,9 @@ func (a *app) endpointLines(w io.Writer, list []api.Endpoint) {
 		if len(e.Silent) > 0 {
 			on += " except " + strings.Join(e.Silent, ", ") + " (see `piccolo status`)"
 		}
-		fmt.Fprintf(w, "%s  %s on %s\n", a.paint(bold, plain(e.URL)), plain(e.Service), plain(on))
+		fmt.Fprintf(w, "%s  %s on %s\n", a.paint(bold, sanitize(e.URL)), sanitize(e.Service), sanitize(on))
 		if e.Hint != "" {
-			fmt.Fprintf(w, "  %s\n", plain(e.Hint))
+			fmt.Fprintf(w, "  %s\n", sanitize(e.Hint))
 		}
 	}
 }
@@ -241,14 +241,14 @@ func (a *app) restartAll(c *ucli.Context, conn *client.HTTP, _ []string) error {
 		}
 		if !c.Bool("detach") {
 			if app, err = a.followApp(c.Context, conn, d); errors.Is(err, errDetached) {
-				a.say("App %s continues restarting in the background. The remaining apps were not restarted.", plain(d.App))
+				a.notef("App %s continues restarting in the background. The remaining apps were not restarted.", sanitize(d.App))
 				return exitCode(exitInterrupted)
 			} else if err != nil {
 				return err
 			}
 			if err := settledError(app); err != nil {
 				if n+1 < len(apps.Value) {
-					a.say("The apps after %s were not restarted.", plain(d.App))
+					a.notef("The apps after %s were not restarted.", sanitize(d.App))
 				}
 				return err
 			}
@@ -276,12 +276,12 @@ func (a *app) ownInstances(c *ucli.Context, conn *client.HTTP, app string, refus
 	if err != nil || answer.AsOf == nil {
 		return refusal
 	}
-	a.markStale(answer.AsOf)
-	a.say("a sub lists only its own instances; query a master to see all apps and instances")
+	a.printStaleNotice(answer.AsOf)
+	a.notef("a sub lists only its own instances; query a master to see all apps and instances")
 	g := a.instanceTable(answer.Value)
 	g.head = append([]string{"APP"}, g.head...)
 	for n, i := range answer.Value {
-		g.rows[n] = append([]string{plain(i.App)}, g.rows[n]...)
+		g.rows[n] = append([]string{sanitize(i.App)}, g.rows[n]...)
 	}
 	return a.print(answer.Value, func(w io.Writer) { g.write(w) })
 }
@@ -316,17 +316,17 @@ func (a *app) historyPage(w io.Writer, revisions []workload.App) {
 // changedLocally prints the result of a change that affected only this node's instances.
 func (a *app) changedLocally(d api.Deployment) error {
 	if d.Unkept != "" {
-		a.say("Warning: this change will be lost when the daemon or the node restarts: %s; run `piccolo check` to look for problems such as a full disk", plain(d.Unkept))
+		a.notef("Warning: this change will be lost when the daemon or the node restarts: %s; run `piccolo check` to look for problems such as a full disk", sanitize(d.Unkept))
 	}
 	return a.print(d, func(w io.Writer) {
 		if !d.Changed {
-			fmt.Fprintf(w, "Nothing to change on %s. Run `piccolo app show %s` to see the status of the local containers of app %s.\n", plain(d.Node), plain(d.App), plain(d.App))
+			fmt.Fprintf(w, "Nothing to change on %s. Run `piccolo app show %s` to see the status of the local containers of app %s.\n", sanitize(d.Node), sanitize(d.App), sanitize(d.App))
 			return
 		}
 		fmt.Fprintf(w, "Applied only on %s, which is a sub, to its containers of app %s (%d). Run `piccolo app show %s` to see their status. To change all nodes, run the command on a master.\n",
-			plain(d.Node), plain(d.App), len(d.Instances), plain(d.App))
+			sanitize(d.Node), sanitize(d.App), len(d.Instances), sanitize(d.App))
 		for _, i := range d.Instances {
-			fmt.Fprintf(w, "  %s\n", plain(i.ID))
+			fmt.Fprintf(w, "  %s\n", sanitize(i.ID))
 		}
 	})
 }

@@ -234,7 +234,7 @@ func (w *walk) unknownCommand(rest []string) error {
 		}
 	}
 	e := api.Invalidf("unknown command %q for %q", topology.Shorten(word), strings.Join(w.path, " "))
-	if hint := habit(append(slices.Clone(w.path[1:]), rest...), len(w.path)-1); hint != "" {
+	if hint := equivalentHint(append(slices.Clone(w.path[1:]), rest...), len(w.path)-1); hint != "" {
 		return e.WithHint("%s", hint)
 	}
 	if near := nearest(word, known); near != "" && !slices.Contains(never, near) {

@@ -66,7 +66,7 @@ func (a *app) listAudit(c *ucli.Context, conn *client.HTTP, _ []string) error {
 		g.add(number, e.At.Local().Format(time.DateTime), e.Principal, e.From, cmp.Or(e.Operation, e.Action), e.Resource, e.Outcome)
 	}
 	if len(list) > 0 && len(list) == c.Int("limit") {
-		defer a.say("Showing the newest %d entries. Use --limit 0 to list all.", len(list))
+		defer a.notef("Showing the newest %d entries. Use --limit 0 to list all.", len(list))
 	}
 	return a.printTable(list, g, "No matching audit entries found.")
 }
@@ -132,14 +132,14 @@ func verifyExport(file string) (auth.AuditVerdict, error) {
 func (a *app) printVerdict(v auth.AuditVerdict) error {
 	err := a.print(v, func(w io.Writer) {
 		for _, problem := range v.Problems {
-			fmt.Fprintln(w, plain(problem))
+			fmt.Fprintln(w, sanitize(problem))
 		}
 		switch {
 		case len(v.Problems) > 0:
 		case v.Last == 0:
 			fmt.Fprintln(w, "The audit log has no numbered entries yet.")
 		default:
-			fmt.Fprintf(w, "Entries %d to %d are intact. The hash of the last entry is %s.\n", v.First, v.Last, plain(v.Hash))
+			fmt.Fprintf(w, "Entries %d to %d are intact. The hash of the last entry is %s.\n", v.First, v.Last, sanitize(v.Hash))
 		}
 	})
 	if err == nil && len(v.Problems) > 0 {

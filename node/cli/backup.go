@@ -99,7 +99,7 @@ func (a *app) verifyBackup(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer := answerOf(v.Info, c.Args().First())
+	answer := backupOutputOf(v.Info, c.Args().First())
 	answer.Opened, answer.Records = v.Opened, v.Records
 	return a.print(answer, func(w io.Writer) {
 		if v.Opened {
@@ -111,8 +111,8 @@ func (a *app) verifyBackup(c *ucli.Context) error {
 	})
 }
 
-// backupAnswer is the JSON output of backup save and backup verify.
-type backupAnswer struct {
+// backupOutput is the JSON output of backup save and backup verify.
+type backupOutput struct {
 	backup.Manifest
 	File   string `json:"file"`
 	Bytes  int64  `json:"bytes"`
@@ -122,13 +122,13 @@ type backupAnswer struct {
 	Records int  `json:"records"`
 }
 
-func answerOf(info backup.Info, file string) backupAnswer {
-	return backupAnswer{Manifest: info.Manifest, File: file, Bytes: info.Bytes, SHA256: hex.EncodeToString(info.SHA256[:])}
+func backupOutputOf(info backup.Info, file string) backupOutput {
+	return backupOutput{Manifest: info.Manifest, File: file, Bytes: info.Bytes, SHA256: hex.EncodeToString(info.SHA256[:])}
 }
 
-func (b backupAnswer) lines(w io.Writer, now time.Time) {
+func (b backupOutput) lines(w io.Writer, now time.Time) {
 	fmt.Fprintf(w, "Cluster     %s (%s)\n", b.Cluster, b.ClusterID)
-	fmt.Fprintf(w, "Created     %s (%s) by %s, piccolo %s\n", b.Time.Local().Format(time.DateTime), ago(b.Time, now), plain(b.Node), plain(b.Version))
+	fmt.Fprintf(w, "Created     %s (%s) by %s, piccolo %s\n", b.Time.Local().Format(time.DateTime), ago(b.Time, now), sanitize(b.Node), sanitize(b.Version))
 	fmt.Fprintf(w, "Revision    %d of epoch %d\n", b.Revision, b.Epoch)
 	fmt.Fprintf(w, "Size        %s\n", size(b.Bytes))
 	fmt.Fprintf(w, "Public key  %s\n", b.Recipient)
@@ -156,7 +156,7 @@ func (a *app) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) error
 			return err
 		}
 		a.warnIncomplete(info)
-		a.say("Backup of cluster %s: revision %d, %s.", info.Cluster, info.Revision, size(info.Bytes))
+		a.notef("Backup of cluster %s: revision %d, %s.", info.Cluster, info.Revision, size(info.Bytes))
 		return nil
 	}
 	out, err := renameio.NewPendingFile(file, renameio.WithStaticPermissions(0o600))
@@ -172,7 +172,7 @@ func (a *app) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) error
 		return fmt.Errorf("cannot save the backup: %w", err)
 	}
 	a.warnIncomplete(info)
-	answer := answerOf(info, file)
+	answer := backupOutputOf(info, file)
 	return a.print(answer, func(w io.Writer) {
 		fmt.Fprintf(w, "Saved as %s.\n", file)
 		answer.lines(w, a.now())
@@ -181,7 +181,7 @@ func (a *app) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) error
 
 func (a *app) warnIncomplete(info backup.Info) {
 	if !info.Complete {
-		a.say("Warning: the master that created this backup had no quorum, so the latest changes may be missing.")
+		a.notef("Warning: the master that created this backup had no quorum, so the latest changes may be missing.")
 	}
 }
 
@@ -231,7 +231,7 @@ func (p *progress) Write(b []byte) (int, error) {
 
 func (p *progress) end() {
 	if !p.shown.IsZero() {
-		p.a.say("")
+		p.a.notef("")
 	}
 }
 
@@ -239,17 +239,17 @@ func (p *progress) end() {
 // incomplete.
 func (a *app) adviseBackups(list workload.Backups, sub, alone bool) {
 	if list.KeyFile != "" {
-		a.say("Warning: this node receives no backups while a recovery key is stored on it. Move %s off the node and keep it in two safe places.", plain(list.KeyFile))
+		a.notef("Warning: this node receives no backups while a recovery key is stored on it. Move %s off the node and keep it in two safe places.", sanitize(list.KeyFile))
 	}
 	switch {
 	case sub:
-		a.say("a sub lists only the backup that it holds")
+		a.notef("a sub lists only the backup that it holds")
 	case list.Key == nil && alone:
-		a.say("Cannot determine whether the cluster has a recovery key: the masters have no quorum.")
+		a.notef("Cannot determine whether the cluster has a recovery key: the masters have no quorum.")
 	case list.Key == nil:
-		a.say("Warning: backups are disabled because this cluster has no recovery key. To create one, run: piccolo backup key recovery.key")
+		a.notef("Warning: backups are disabled because this cluster has no recovery key. To create one, run: piccolo backup key recovery.key")
 	case list.Key.OnMaster != "":
-		a.say("Warning: the recovery key is stored on this master. Move %s off the node and keep it in two safe places.", plain(list.Key.OnMaster))
+		a.notef("Warning: the recovery key is stored on this master. Move %s off the node and keep it in two safe places.", sanitize(list.Key.OnMaster))
 	}
 }
 
@@ -264,8 +264,8 @@ func (a *app) backupTable(list workload.Backups) *grid {
 	return g
 }
 
-// keyAnswer is the output of `piccolo backup key -o json`.
-type keyAnswer struct {
+// keyOutput is the output of `piccolo backup key -o json`.
+type keyOutput struct {
 	workload.RecoveryKey
 	File string `json:"file"`
 }
@@ -281,7 +281,7 @@ func (a *app) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []string) 
 		return err
 	}
 	if have := list.Value.Key; have != nil && !c.Bool("replace") {
-		return api.Conflictf("the cluster already has a recovery key, created %s (%s)", have.CreatedAt.Local().Format(time.DateOnly), plain(have.Recipient)).
+		return api.Conflictf("the cluster already has a recovery key, created %s (%s)", have.CreatedAt.Local().Format(time.DateOnly), sanitize(have.Recipient)).
 			WithHint("use --replace if that key is lost; existing backups still require the old key")
 	}
 	key, err := backup.NewKey(st.Value.Cluster.Name, list.Value.Fingerprint, a.now())
@@ -300,7 +300,7 @@ func (a *app) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []string) 
 	if err != nil {
 		return keyNotSet(err, key, file)
 	}
-	return a.printLine(keyAnswer{set, file},
+	return a.printLine(keyOutput{set, file},
 		"Recovery key %s of cluster %s saved to %s.\nKeep it in two safe places, not on a node. Backups cannot be decrypted without it.\n", set.Recipient, st.Value.Cluster.Name, file)
 }
 
@@ -339,8 +339,8 @@ func readRecoveryKey(file string) (backup.Key, error) {
 	return backup.ParseKey(text)
 }
 
-// restoreAnswer is the output of `piccolo backup restore -o json`.
-type restoreAnswer struct {
+// restoreOutput is the output of `piccolo backup restore -o json`.
+type restoreOutput struct {
 	setup.RestoreResult
 	readyAfter
 }
@@ -375,7 +375,7 @@ func (a *app) restoreCluster(c *ucli.Context) error {
 	}
 	a.warnings(res.Warnings)
 	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
-		return a.print(restoreAnswer{res, readyAfter{took.Seconds()}}, func(w io.Writer) { a.restoredPage(w, res, took) })
+		return a.print(restoreOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) { a.restoredPage(w, res, took) })
 	})
 }
 
@@ -385,7 +385,7 @@ func (a *app) restoredPage(w io.Writer, res setup.RestoreResult, took time.Durat
 		for _, n := range list {
 			out = append(out, n.Name+" ("+n.IP+")")
 		}
-		return plain(strings.Join(out, ", "))
+		return sanitize(strings.Join(out, ", "))
 	}
 	fmt.Fprintf(w, "Cluster %s (%s) restored to its state of %s (%s). This machine is its master %s (%s).\n",
 		res.Cluster, res.ClusterID, res.BackupTime.Local().Format(time.DateTime), ago(res.BackupTime, a.now()), res.Name, res.NodeID)
@@ -399,7 +399,7 @@ func (a *app) restoredPage(w io.Writer, res setup.RestoreResult, took time.Durat
 		fmt.Fprintf(w, "Lost masters  %s: they rejoin if they return; run `piccolo node rm` to remove them\n", names(res.Masters))
 	}
 	if r := res.Replaced; r != nil {
-		fmt.Fprintf(w, "Replaced      %s (%s): this node took its name; if it is still running, run `systemctl stop piccolo && piccolo reset` on it\n", plain(r.Name), r.ID)
+		fmt.Fprintf(w, "Replaced      %s (%s): this node took its name; if it is still running, run `systemctl stop piccolo && piccolo reset` on it\n", sanitize(r.Name), r.ID)
 	}
 	fmt.Fprintln(w, "\nChanges made after the backup are lost: nodes that joined since then must join again, and nodes that were removed must be removed again. Run `piccolo backup save` to create a new backup.")
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // The key file must be kept if the response was lost, because the masters may have accepted the key.
-func TestRecoveryKeyStaysWhereItMayCount(t *testing.T) {
+func TestRecoveryKeyKeptIfPossiblyActive(t *testing.T) {
 	for name, x := range map[string]struct {
 		answer *api.Error
 		code   int

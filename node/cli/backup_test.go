@@ -47,7 +47,7 @@ func TestBackupToStandardOutput(t *testing.T) {
 }
 
 // A truncated download fails and keeps the existing file.
-func TestBackupBreaksOff(t *testing.T) {
+func TestBackupTruncated(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	file := filepath.Join(b.dir, "farm.piccolo")
@@ -85,8 +85,8 @@ func TestBackupKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if told, want := <-b.daemon.last, "key "+key.Recipient()+" false"; told != want {
-		t.Errorf("the master was told %q, want %q", told, want)
+	if reported, want := <-b.daemon.last, "key "+key.Recipient()+" false"; reported != want {
+		t.Errorf("the master was told %q, want %q", reported, want)
 	}
 	text, _ := os.ReadFile(file)
 	b.want(2, b.do(t.Context(), "backup", "key", "--replace", file), "", "file exists")

@@ -18,11 +18,11 @@ func TestBefore(t *testing.T) {
 	if got := before(now.Add(3*time.Hour), now); !strings.Contains(got, "2026-11-20 ") || !strings.HasSuffix(got, "(this node's clock is behind)") {
 		t.Error(got)
 	}
-	var said bytes.Buffer
-	a, later := newApp(Streams{Err: &said}, Environment{}), now.Add(time.Hour)
+	var printed bytes.Buffer
+	a, later := newApp(Streams{Err: &printed}, Environment{}), now.Add(time.Hour)
 	a.now = func() time.Time { return now }
-	if a.markStale(&later); !strings.Contains(said.String(), "(this node's clock is behind): this node's local view") {
-		t.Error(said.String())
+	if a.printStaleNotice(&later); !strings.Contains(printed.String(), "(this node's clock is behind): this node's local view") {
+		t.Error(printed.String())
 	}
 }
 

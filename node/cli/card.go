@@ -21,8 +21,8 @@ import (
 // cardTTL is longer than the default token lifetime, because a card may be stored or shipped before its first boot.
 const cardTTL = 30 * 24 * time.Hour
 
-// cardAnswer is the output of `piccolo card -o json`.
-type cardAnswer struct {
+// cardOutput is the output of `piccolo card -o json`.
+type cardOutput struct {
 	Dir     string    `json:"dir"`
 	System  string    `json:"system"`
 	Kind    card.Kind `json:"kind"`
@@ -80,7 +80,7 @@ func (a *app) prepareCard(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer := cardAnswer{
+	answer := cardOutput{
 		Dir: found.Dir, System: found.System, Kind: found.Kind, Version: set.Manifest.Version, Arches: plan.Arches, Bytes: plan.Size,
 		Name: join.Name, Expected: join.Expected,
 	}
@@ -155,14 +155,14 @@ func (a *app) withCardToken(c *ucli.Context, conn *client.HTTP, m release.Manife
 	}
 	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return j.Name != "" && n.Called(j.Name) }); i >= 0 {
 		return api.Conflictf("a node named %s already exists", j.Name).
-			WithHint("choose another name, or run `piccolo node rm %s` first if this card replaces that node", plain(nodes.Value[i].Name))
+			WithHint("choose another name, or run `piccolo node rm %s` first if this card replaces that node", sanitize(nodes.Value[i].Name))
 	}
 	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return n.Role == topology.RoleMaster }); i >= 0 {
 		master := nodes.Value[i]
 		if err := m.CheckMasters(master.Version, master.Format); err != nil {
 			return api.Conflictf("%w", err)
 		} else if master.Version != m.Version {
-			a.say("Warning: the card will install piccolo %s, but the masters run %s.", plain(m.Version), plain(master.Version))
+			a.notef("Warning: the card will install piccolo %s, but the masters run %s.", sanitize(m.Version), sanitize(master.Version))
 		}
 	}
 	description := "card for " + cmp.Or(j.Name, "one board")
@@ -193,38 +193,38 @@ func (a *app) withCardToken(c *ucli.Context, conn *client.HTTP, m release.Manife
 	if i >= 0 && j.Name != "" && tokens[i].Description == description {
 		a.removeCardToken(c, conn, old.ID)
 	} else if i >= 0 {
-		a.say("The card's previous token stays valid for copies of the card. Run `piccolo token rm %s` to revoke it.", old.ID)
+		a.notef("The card's previous token stays valid for copies of the card. Run `piccolo token rm %s` to revoke it.", old.ID)
 	}
 	return nil
 }
 
 func (a *app) removeCardToken(c *ucli.Context, conn *client.HTTP, id string) {
 	if err := conn.DeleteToken(c.Context, id); err != nil {
-		a.say("Warning: cannot revoke an unused token; run `piccolo token rm %s` to revoke it (%s)", plain(id), plain(err.Error()))
+		a.notef("Warning: cannot revoke an unused token; run `piccolo token rm %s` to revoke it (%s)", sanitize(id), sanitize(err.Error()))
 	}
 }
 
-func (a *app) cardWarnings(found *card.Card, answer cardAnswer) {
+func (a *app) cardWarnings(found *card.Card, answer cardOutput) {
 	if slices.Contains(found.Arches, "armv6") && !slices.Contains(answer.Arches, "armv6") {
-		a.say("Warning: the release has no armv6 tarball, so this card will not work in a Raspberry Pi 1, Zero or Zero W.")
+		a.notef("Warning: the release has no armv6 tarball, so this card will not work in a Raspberry Pi 1, Zero or Zero W.")
 	}
 	if found.NoUser {
-		a.say("Warning: this card sets up no user. The board will join, but you cannot log in to it, and cloud-init will not finish. To add one, write the card again with a user in Raspberry Pi Imager.")
+		a.notef("Warning: this card sets up no user. The board will join, but you cannot log in to it, and cloud-init will not finish. To add one, write the card again with a user in Raspberry Pi Imager.")
 	}
 	if found.Booted && !answer.Expected {
-		a.say("Warning: this card has been booted before. If it is a copy, its board shares the machine-id and the SSH host keys of the original.")
+		a.notef("Warning: this card has been booted before. If it is a copy, its board shares the machine-id and the SSH host keys of the original.")
 	} else if found.Booted {
-		a.say("Warning: this card has been booted before. Each copy gets a new machine-id, but all copies share the same SSH host keys. Use a freshly written card as the image instead.")
+		a.notef("Warning: this card has been booted before. Each copy gets a new machine-id, but all copies share the same SSH host keys. Use a freshly written card as the image instead.")
 	}
 }
 
-func (r cardAnswer) page(w io.Writer) {
+func (r cardOutput) page(w io.Writer) {
 	way := map[card.Kind]string{
 		card.Firstrun:  "a line in firstrun.sh, started from cmdline.txt",
 		card.CloudInit: "cloud-init, via a line in user-data",
 		card.Cmdline:   "systemd.run in cmdline.txt",
 	}
-	token := plain(r.TokenID)
+	token := sanitize(r.TokenID)
 	if !r.ExpiresAt.IsZero() {
 		use := "single use"
 		if r.Expected {
@@ -234,11 +234,11 @@ func (r cardAnswer) page(w io.Writer) {
 	}
 	master := "found by mDNS"
 	if r.Master != "" {
-		master = plain(r.Master) + ", otherwise " + master
+		master = sanitize(r.Master) + ", otherwise " + master
 	}
 	fmt.Fprintf(w, "Found       %s\n", r.System)
 	fmt.Fprintf(w, "First boot  %s\n", way[r.Kind])
-	fmt.Fprintf(w, "Piccolo     %s for %s (%.1f MB)\n", plain(r.Version), strings.Join(r.Arches, " and "), float64(r.Bytes)/1e6)
+	fmt.Fprintf(w, "Piccolo     %s for %s (%.1f MB)\n", sanitize(r.Version), strings.Join(r.Arches, " and "), float64(r.Bytes)/1e6)
 	fmt.Fprintf(w, "Token       %s\n", token)
 	fmt.Fprintf(w, "Master      %s\n\n", master)
 	switch {

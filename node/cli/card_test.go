@@ -53,20 +53,20 @@ func TestCardWithoutCluster(t *testing.T) {
 		"invalid MAC address":      {"node", "expect", "--name", "kitchen", "--mac", "dc:a6"},
 		"invalid serial number":    {"node", "expect", "--name", "kitchen", "--serial", "000"},
 	} {
-		if code, said := run(args...); code != 2 || !strings.Contains(said, want) {
-			t.Errorf("%v: exit code %d, %s", args, code, said)
+		if code, printed := run(args...); code != 2 || !strings.Contains(printed, want) {
+			t.Errorf("%v: exit code %d, %s", args, code, printed)
 		}
 	}
-	if code, said := run(prepare()...); code != 5 {
-		t.Errorf("without a cluster: exit code %d, %s", code, said)
+	if code, printed := run(prepare()...); code != 5 {
+		t.Errorf("without a cluster: exit code %d, %s", code, printed)
 	}
 	if _, err := os.Stat(filepath.Join(boot, card.Folder)); err == nil {
 		t.Fatal("the card was written")
 	}
 
-	code, said := run(prepare("--token-file", "-")...)
+	code, printed := run(prepare("--token-file", "-")...)
 	written, _ := os.ReadFile(filepath.Join(boot, card.Folder, "token"))
-	if code != 0 || !strings.Contains(said, "Trixie") || strings.Contains(said, token.Secret.Reveal()) || string(written) != token.Reveal()+"\n" {
-		t.Errorf("exit code %d, %s", code, said)
+	if code != 0 || !strings.Contains(printed, "Trixie") || strings.Contains(printed, token.Secret.Reveal()) || string(written) != token.Reveal()+"\n" {
+		t.Errorf("exit code %d, %s", code, printed)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// checkAnswer is the output of `piccolo check -o json`.
-type checkAnswer struct {
+// checkOutput is the output of `piccolo check -o json`.
+type checkOutput struct {
 	readiness.Report
 	// Ready is false if an error prevents this board from joining or, if it has joined, from being Ready.
 	Ready bool `json:"ready"`
@@ -43,7 +43,7 @@ func (a *app) checkCommand() command {
 			if err != nil {
 				return err
 			}
-			answer := checkAnswer{report, report.Worst() != readiness.SeverityError, fixes}
+			answer := checkOutput{report, report.Worst() != readiness.SeverityError, fixes}
 			if err := a.print(answer, func(w io.Writer) { a.checkPage(w, answer) }); err != nil {
 				return err
 			}
@@ -56,7 +56,7 @@ func (a *app) checkCommand() command {
 }
 
 // waiting prints the reason why the checks are delayed.
-func (a *app) waiting(text string) { a.say("%s", plain(strings.ToUpper(text[:1])+text[1:])) }
+func (a *app) waiting(text string) { a.notef("%s", sanitize(strings.ToUpper(text[:1])+text[1:])) }
 
 // checkMaster accepts HOST, IP, [IP], HOST:PORT and [IP]:PORT.
 func checkMaster(master string) error {
@@ -92,30 +92,30 @@ func checkMaster(master string) error {
 	return nil
 }
 
-func (a *app) checkPage(w io.Writer, answer checkAnswer) {
-	g := &grid{app: a, head: []string{"CHECK", "RESULT", "FOUND"}, tint: map[int]func(string) colour{1: severityColour}}
+func (a *app) checkPage(w io.Writer, answer checkOutput) {
+	g := &grid{app: a, head: []string{"CHECK", "RESULT", "FOUND"}, tint: map[int]func(string) color{1: severityColor}}
 	for _, r := range answer.Results {
 		g.add(r.Check, string(r.Severity), r.Found)
 	}
 	g.write(w)
-	a.mends(w, answer)
-	told := false
+	a.printFixes(w, answer)
+	reported := false
 	for _, f := range answer.Fixes {
 		if f.Outcome != readiness.OutcomeApplied && f.Outcome != readiness.OutcomeFailed {
 			continue // manual fixes are listed above
 		}
-		told = true
+		reported = true
 		line := fmt.Sprintf("%s: %s", f.Outcome, f.Detail)
 		if f.RebootNeeded {
 			line += " (takes effect after a reboot)"
 		}
-		fmt.Fprintf(w, "Fix %s: %s\n", f.Check, plain(line))
+		fmt.Fprintf(w, "Fix %s: %s\n", f.Check, sanitize(line))
 	}
-	if !told && len(answer.Fixes) > 0 {
+	if !reported && len(answer.Fixes) > 0 {
 		fmt.Fprintln(w, "None of these problems can be fixed automatically.")
-		told = true
+		reported = true
 	}
-	if told {
+	if reported {
 		fmt.Fprintln(w)
 	}
 	member := answer.Gate == readiness.GateRunning
@@ -133,7 +133,7 @@ func (a *app) checkPage(w io.Writer, answer checkAnswer) {
 	}
 }
 
-func (a *app) mends(w io.Writer, answer checkAnswer) {
+func (a *app) printFixes(w io.Writer, answer checkOutput) {
 	head := "\nTo fix:\n"
 	fixable := false
 	for _, r := range answer.Results {
@@ -144,7 +144,7 @@ func (a *app) mends(w io.Writer, answer checkAnswer) {
 		if r.RebootNeeded {
 			line += " (then reboot)"
 		}
-		fmt.Fprintf(w, "%s  %s: %s\n", head, r.Check, plain(line))
+		fmt.Fprintf(w, "%s  %s: %s\n", head, r.Check, sanitize(line))
 		head = ""
 		fixable = fixable || r.Fix != ""
 	}

@@ -95,8 +95,8 @@ func (a *app) createClusterToken(c *ucli.Context, conn *client.HTTP, _ []string)
 		return err
 	}
 	return a.print(t, func(w io.Writer) {
-		a.say("Token %s for one cluster, %s. Run this on a master of that cluster:", t.ID, validity(t.ExpiresAt))
-		fmt.Fprintln(w, plain(t.JoinCommand))
+		a.notef("Token %s for one cluster, %s. Run this on a master of that cluster:", t.ID, validity(t.ExpiresAt))
+		fmt.Fprintln(w, sanitize(t.JoinCommand))
 	})
 }
 
@@ -109,7 +109,7 @@ func (a *app) labelCluster(c *ucli.Context, conn *client.HTTP, args []string) er
 	if err != nil {
 		return err
 	}
-	return a.printLine(child, "Cluster %s has the labels %s\n", plain(child.Name), orDash(plain(labelText(child.Labels))))
+	return a.printLine(child, "Cluster %s has the labels %s\n", sanitize(child.Name), orDash(sanitize(labelText(child.Labels))))
 }
 
 func (a *app) listClusterApps(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -144,7 +144,7 @@ func (a *app) joinParent(c *ucli.Context) error {
 		if err != nil {
 			return err
 		}
-		return a.printLine(p, "Joined parent cluster %s as %s.\n", plain(p.Name), plain(p.As))
+		return a.printLine(p, "Joined parent cluster %s as %s.\n", sanitize(p.Name), sanitize(p.As))
 	})
 }
 
@@ -155,11 +155,11 @@ func (a *app) listClusters(c *ucli.Context, conn *client.HTTP, _ []string) error
 	}
 	none := "No child clusters found. Run `piccolo cluster token` to add one."
 	if p := list.Parent; p != nil {
-		none = fmt.Sprintf("This cluster is a child of %s, under the name %s: ", plain(p.Name), plain(p.As))
+		none = fmt.Sprintf("This cluster is a child of %s, under the name %s: ", sanitize(p.Name), sanitize(p.As))
 		if p.Connected {
 			none += "connected."
 		} else {
-			none += strings.TrimSuffix("not connected: "+plain(p.Trouble), ": ") + "."
+			none += strings.TrimSuffix("not connected: "+sanitize(p.Trouble), ": ") + "."
 		}
 	}
 	return a.printTable(list, a.clusterTable(list.Children), none)
@@ -194,14 +194,14 @@ func readyOf(s workload.ClusterSummary) string {
 }
 
 func (a *app) clusterPage(w io.Writer, c workload.ChildCluster) {
-	fmt.Fprintf(w, "%s  %s, %s, piccolo %s\n", plain(c.Name), a.clusterState(c), c.ID, orDash(plain(c.Summary.Version)))
+	fmt.Fprintf(w, "%s  %s, %s, piccolo %s\n", sanitize(c.Name), a.clusterState(c), c.ID, orDash(sanitize(c.Summary.Version)))
 	part := func(g *grid) {
 		if len(g.rows) > 0 {
 			fmt.Fprintln(w)
 			g.write(w)
 		}
 	}
-	nodes := &grid{app: a, head: []string{"NODE", "ROLE", "STATUS"}, tint: map[int]func(string) colour{2: statusColour}}
+	nodes := &grid{app: a, head: []string{"NODE", "ROLE", "STATUS"}, tint: map[int]func(string) color{2: statusColor}}
 	for _, n := range c.Summary.Nodes {
 		nodes.add(n.Name, string(n.Role), n.Status.Word())
 	}
@@ -217,6 +217,6 @@ func (a *app) clusterPage(w io.Writer, c workload.ChildCluster) {
 	}
 	part(alerts)
 	if more := c.Summary.AlertCount - len(c.Summary.Alerts); more > 0 {
-		fmt.Fprintf(w, "%d more: piccolo --cluster %s alert ls\n", more, plain(c.Name))
+		fmt.Fprintf(w, "%d more: piccolo --cluster %s alert ls\n", more, sanitize(c.Name))
 	}
 }

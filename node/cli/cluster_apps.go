@@ -73,7 +73,7 @@ func (a *app) deployBelow(c *ucli.Context, conn *client.HTTP, files []string) er
 	for _, old := range before {
 		for _, was := range old.Clusters {
 			if old.Name == st.Name && !slices.ContainsFunc(st.Clusters, func(c workload.ClusterAppState) bool { return c.Cluster == was.Cluster }) {
-				a.say("Warning: cluster %s no longer matches and will remove the app; its volumes are kept", plain(was.Cluster))
+				a.notef("Warning: cluster %s no longer matches and will remove the app; its volumes are kept", sanitize(was.Cluster))
 			}
 		}
 	}

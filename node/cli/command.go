@@ -71,10 +71,10 @@ func (a *app) mount(root *ucli.Command, cmd command) {
 	c.Category, c.Hidden, c.Flags, c.Action = cmd.category, cmd.hidden, cmd.flags, cmd.local
 	switch names := strings.Fields(cmd.args); {
 	case cmd.run != nil:
-		c.Action = func(c *ucli.Context) error { return a.ask(c, names, cmd.run) }
+		c.Action = func(c *ucli.Context) error { return a.request(c, names, cmd.run) }
 	case cmd.local != nil && (cmd.args != "" || cmd.synopsis == ""):
 		c.Action = func(c *ucli.Context) error {
-			if _, err := words(c, names...); err != nil {
+			if _, err := positionals(c, names...); err != nil {
 				return err
 			}
 			return cmd.local(c)
@@ -97,10 +97,10 @@ func byName[T any](get func(*client.HTTP, context.Context, string) (T, error)) q
 	}
 }
 
-// cached is like live for a command with staleFlag; see look.
+// cached is like live for a command with staleFlag; see readState.
 func cached[T any](a *app, get func(*client.HTTP, context.Context) (client.Answer[T], error)) query[T] {
 	return func(c *ucli.Context, conn *client.HTTP, _ []string) (T, error) {
-		answer, err := look(a, c, conn, get)
+		answer, err := readState(a, c, conn, get)
 		return answer.Value, err
 	}
 }
@@ -146,6 +146,6 @@ func (a *app) change(do func(*client.HTTP, context.Context, string) error, outco
 		if err := do(conn, c.Context, arg[0]); err != nil {
 			return err
 		}
-		return a.printLine(op.Outcome{Done: outcome}, line, plain(arg[0]))
+		return a.printLine(op.Outcome{Done: outcome}, line, sanitize(arg[0]))
 	}
 }

@@ -211,7 +211,7 @@ func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
 	case name == "LEVEL":
 		return append(logLevels(), "default")
 	case len(w.words) > 0:
-		return a.wordsOfApp(ctx, w)
+		return a.servicesOfApp(ctx, w)
 	}
 	switch path {
 	case "network show":
@@ -231,8 +231,8 @@ func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
 	return nil
 }
 
-// wordsOfApp returns the app's service names, for the commands that accept them after the app name.
-func (a *app) wordsOfApp(ctx context.Context, w *walk) []string {
+// servicesOfApp returns the app's service names, for the commands that accept them after the app name.
+func (a *app) servicesOfApp(ctx context.Context, w *walk) []string {
 	command := w.names[len(w.names)-1]
 	if command != "restart" && command != "scale" {
 		return nil
@@ -250,14 +250,14 @@ func (a *app) wordsOfApp(ctx context.Context, w *walk) []string {
 	})
 }
 
-// completionPatience is the timeout of a completion request.
-const completionPatience = time.Second
+// completionTimeout is the timeout of a completion request.
+const completionTimeout = time.Second
 
 // offered matches the names that are safe to pass to a shell.
 var offered = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._/-]*=?$`)
 
 // known fetches completion candidates from the cluster.
-func (a *app) known(ctx context.Context, w *walk, ask func(context.Context, *client.HTTP) ([]string, error)) []string {
+func (a *app) known(ctx context.Context, w *walk, request func(context.Context, *client.HTTP) ([]string, error)) []string {
 	s, err := resolve(w.global, a.env.Lookup)
 	if err != nil {
 		return nil
@@ -268,9 +268,9 @@ func (a *app) known(ctx context.Context, w *walk, ask func(context.Context, *cli
 		return nil
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, completionPatience)
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	found, err := ask(ctx, conn)
+	found, err := request(ctx, conn)
 	if err != nil {
 		return nil
 	}

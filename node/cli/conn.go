@@ -83,7 +83,7 @@ func (a *app) dialServer(server, token string, others ...string) (*client.HTTP, 
 	return client.NewHTTP(client.HTTPOptions{
 		Server: withPort(server), Fallbacks: others, TLS: config, Token: auth.Secret(t.Reveal()),
 		FellBack: func(lost, answers string) {
-			a.say("master https://%s is unavailable; using https://%s", lost, answers)
+			a.notef("master https://%s is unavailable; using https://%s", lost, answers)
 		},
 	})
 }
@@ -106,15 +106,15 @@ func (a *app) dialLocal() (*client.HTTP, error) {
 // unchanged.
 func (a *app) noDaemon(err error) error {
 	var known *api.Error
-	if a.remote || !errors.As(err, &known) || !unanswered(err) || !errors.Is(setup.Member(a.nodeOptions()), datadir.ErrNotMember) {
+	if a.remote || !errors.As(err, &known) || !notListening(err) || !errors.Is(setup.Member(a.nodeOptions()), datadir.ErrNotMember) {
 		return err
 	}
 	return &api.Error{Kind: api.KindUnavailable, Message: known.Message + ": this machine is not in a cluster", Err: err,
 		Hint: "run `piccolo init` to create a cluster, `piccolo join` to join one, `piccolo login` to manage one remotely, or `piccolo install` to set up boards over SSH"}
 }
 
-// unanswered reports whether err means that nothing is listening on the socket.
-func unanswered(err error) bool {
+// notListening reports whether err means that nothing is listening on the socket.
+func notListening(err error) bool {
 	return classify(err).Kind == api.KindUnavailable && (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist))
 }
 
@@ -147,51 +147,51 @@ func staleFlag() ucli.Flag {
 	return &ucli.BoolFlag{Name: "stale", Usage: "return the queried node's cached state immediately (the fallback when the masters have no quorum)"}
 }
 
-// look runs a read request. If the masters have no quorum, it falls back to the queried node's cached state and prints
+// readState runs a read request. If the masters have no quorum, it falls back to the queried node's cached state and prints
 // a notice.
-func look[T any](a *app, c *ucli.Context, conn *client.HTTP, ask func(*client.HTTP, context.Context) (client.Answer[T], error)) (client.Answer[T], error) {
+func readState[T any](a *app, c *ucli.Context, conn *client.HTTP, request func(*client.HTTP, context.Context) (client.Answer[T], error)) (client.Answer[T], error) {
 	if c.Bool("stale") {
-		answer, err := ask(conn.Stale(), c.Context)
+		answer, err := request(conn.Stale(), c.Context)
 		if err == nil {
-			a.markKnown(answer.AsOf, "cached state of the queried node")
+			a.printAsOf(answer.AsOf, "cached state of the queried node")
 		}
 		return answer, err
 	}
-	answer, err := ask(conn, c.Context)
+	answer, err := request(conn, c.Context)
 	if err != nil && classify(err).Kind == api.KindUnavailable {
-		if stale, staleErr := ask(conn.Stale(), c.Context); staleErr == nil {
-			a.say("not live: %s", plain(classify(err).Message))
-			a.markKnown(stale.AsOf, "last known state of the queried node; changes are not possible now")
+		if stale, staleErr := request(conn.Stale(), c.Context); staleErr == nil {
+			a.notef("not live: %s", sanitize(classify(err).Message))
+			a.printAsOf(stale.AsOf, "last known state of the queried node; changes are not possible now")
 			return stale, nil
 		}
 	}
 	if err == nil {
-		a.markStale(answer.AsOf)
+		a.printStaleNotice(answer.AsOf)
 	}
 	return answer, err
 }
 
-// markStale prints a notice to stderr if a response came from a sub.
-func (a *app) markStale(asOf *time.Time) {
+// printStaleNotice prints a notice to stderr if a response came from a sub.
+func (a *app) printStaleNotice(asOf *time.Time) {
 	if asOf != nil && asOf.IsZero() {
-		a.say("not live: this node has not reached a master since it started")
+		a.notef("not live: this node has not reached a master since it started")
 		return
 	}
-	a.markKnown(asOf, "this node's local view; query a master to see the whole cluster")
+	a.printAsOf(asOf, "this node's local view; query a master to see the whole cluster")
 }
 
-// markKnown prints to stderr the time at which a response was last up to date.
-func (a *app) markKnown(asOf *time.Time, what string) {
+// printAsOf prints to stderr the time at which a response was last up to date.
+func (a *app) printAsOf(asOf *time.Time, what string) {
 	switch {
 	case asOf == nil:
 	case asOf.IsZero():
-		a.say("as of an unknown time: %s", what)
+		a.notef("as of an unknown time: %s", what)
 	default:
 		when := ago(*asOf, a.now())
 		if asOf.Sub(a.now()) > time.Second {
 			when = clockBehind
 		}
-		a.say("as of %s (%s): %s", asOf.Local().Format(time.DateTime), when, what)
+		a.notef("as of %s (%s): %s", asOf.Local().Format(time.DateTime), when, what)
 	}
 }
 
@@ -206,11 +206,11 @@ func (a *app) connect(c *ucli.Context, do func(*client.HTTP) error) error {
 	return a.noDaemon(do(conn))
 }
 
-// ask validates the arguments against names (see words) and then connects. If the first argument is an app, it adds
+// request validates the arguments against names (see positionals) and then connects. If the first argument is an app, it adds
 // hints to errors about it.
-func (a *app) ask(c *ucli.Context, names []string, do serverFunc) error {
+func (a *app) request(c *ucli.Context, names []string, do serverFunc) error {
 	ofApp := len(names) > 0 && strings.HasPrefix(names[0], "APP")
-	args, err := words(c, names...)
+	args, err := positionals(c, names...)
 	if err != nil && ofApp && !c.Args().Present() {
 		return a.nameDirectoryApp(c, err)
 	} else if err != nil {
@@ -224,14 +224,14 @@ func (a *app) ask(c *ucli.Context, names []string, do serverFunc) error {
 	})
 }
 
-// clockPatience is the timeout for reading a node's clock.
-const clockPatience = 2 * time.Second
+// clockTimeout is the timeout for reading a node's clock.
+const clockTimeout = 2 * time.Second
 
 // nodeClock returns the clock of the node behind conn. A node's clock may be far off, so its timestamps must be
 // compared with that clock. The offset from own is fetched on first use, and is zero if the request fails.
 func nodeClock(ctx context.Context, conn *client.HTTP, own func() time.Time) func() time.Time {
 	ahead := sync.OnceValue(func() time.Duration {
-		ctx, cancel := context.WithTimeout(ctx, clockPatience)
+		ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 		defer cancel()
 		answer, err := conn.Stale().Status(ctx)
 		if now := answer.Value.Self.Now; err == nil && !now.IsZero() {

@@ -305,7 +305,7 @@ func (a *app) renewMasters(nodes []topology.Node) {
 	s.Masters = masters
 	cs.put(s)
 	if err := a.writeContexts(cs); err != nil {
-		a.say("Warning: the cluster's masters have changed, but context %s could not be updated: %v", s.Name, err)
+		a.notef("Warning: the cluster's masters have changed, but context %s could not be updated: %v", s.Name, err)
 	}
 }
 
@@ -324,7 +324,7 @@ func (a *app) saveLogin(name string, s savedContext) error {
 		return err
 	}
 	return a.printLine(contextLine{s.Name, s.Server, s.Cluster, true},
-		"Logged in to cluster %s at %s; the current context is %s.\n", plain(s.Cluster), s.Server, s.Name)
+		"Logged in to cluster %s at %s; the current context is %s.\n", sanitize(s.Cluster), s.Server, s.Name)
 }
 
 // freeName returns the cluster's name, with a numeric suffix if a context for another cluster already uses it.

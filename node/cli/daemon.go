@@ -99,7 +99,7 @@ func (a *app) daemonOptions() config.Options {
 			o.Logger.Warn("cannot write drop-ins for other systemd units", "error", err)
 		}
 	}
-	o.Status = func(text string) { notify("STATUS=" + plain(text)) }
+	o.Status = func(text string) { notify("STATUS=" + sanitize(text)) }
 	o.Alive = func() { notify(daemon.SdNotifyWatchdog) }
 	o.Guard = []string{"/proc/self/exe", "guard"} // the running binary, even if its file is replaced
 	o.Tunnel = []string{"/proc/self/exe", "tunnel"}
@@ -152,11 +152,11 @@ func (a *app) runHere(ctx context.Context, ready func(context.Context) error) er
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	o := a.daemonOptions()
-	tell, served := o.Ready, make(chan struct{})
-	o.Ready = sync.OnceFunc(func() { tell(); close(served) })
+	emit, served := o.Ready, make(chan struct{})
+	o.Ready = sync.OnceFunc(func() { emit(); close(served) })
 	var gone error
-	var beside sync.WaitGroup
-	beside.Go(func() {
+	var background sync.WaitGroup
+	background.Go(func() {
 		select {
 		case <-ctx.Done():
 			return
@@ -173,29 +173,29 @@ func (a *app) runHere(ctx context.Context, ready func(context.Context) error) er
 	})
 	err := a.machine.run(ctx, o)
 	cancel()
-	beside.Wait()
+	background.Wait()
 	return errors.Join(gone, err)
 }
 
-// exitForGood is the exit code that stops systemd from restarting the daemon; see piccolo.service.
-const exitForGood = 3
+// exitNoRestart is the exit code that stops systemd from restarting the daemon; see piccolo.service.
+const exitNoRestart = 3
 
 // maxStartPause must be less than the service's TimeoutStartSec.
 const maxStartPause = time.Minute
 
 // startFailed returns the exit code of a daemon that failed to start. systemd would restart it every half second
-// indefinitely, so errors that need the user's intervention return exitForGood. For other errors, which may be
+// indefinitely, so errors that need the user's intervention return exitNoRestart. For other errors, which may be
 // transient (such as a disk that is mounted late), it sleeps with exponential backoff.
 func (a *app) startFailed(ctx context.Context, err error, code int) int {
 	record := a.failedStarts()
 	switch {
-	case record == "" || !a.starting.Load() || code == exitForGood:
+	case record == "" || !a.starting.Load() || code == exitNoRestart:
 		return code
 	case errors.Is(err, datadir.ErrNewer), errors.Is(err, datadir.ErrDamaged):
-		return exitForGood
+		return exitNoRestart
 	}
 	if wait := startPause(countFailure(record)); wait > 0 {
-		a.say("Retrying in %v.", wait)
+		a.notef("Retrying in %v.", wait)
 		pause(ctx, wait)
 	}
 	return code

@@ -27,7 +27,7 @@ func TestDegradedNodeIsShown(t *testing.T) {
 	if !strings.Contains(list, "Ready (degraded)") || !strings.Contains(page, "board1 gets no response from board3") {
 		t.Errorf("a degraded node:\n%s%s", list, page)
 	}
-	if statusColour(statusWord(n)) != yellow {
+	if statusColor(statusCell(n)) != yellow {
 		t.Error("it is painted as if nothing were wrong")
 	}
 }

@@ -55,7 +55,7 @@ func (a *app) deployCommand() command {
 			}
 			if c.Bool("dry-run") {
 				for _, b := range read.Builds {
-					a.say("note: the image of %s would be built first; if it changes, the running instances are replaced", plain(b.Service))
+					a.notef("note: the image of %s would be built first; if it changes, the running instances are replaced", sanitize(b.Service))
 				}
 				return a.tryDeploy(c, conn, read.App, read.Files)
 			}
@@ -75,10 +75,10 @@ func (a *app) deployCommand() command {
 			}
 			for _, image := range d.Loose {
 				if a.engineWith(c.Context, image) != nil {
-					a.say("note: cannot resolve %s in a registry, but it exists on this machine; run `piccolo deploy --push` to push it to the cluster", plain(image))
+					a.notef("note: cannot resolve %s in a registry, but it exists on this machine; run `piccolo deploy --push` to push it to the cluster", sanitize(image))
 					continue
 				}
-				a.say("note: %s", plain(deploy.LooseNote(image)))
+				a.notef("note: %s", sanitize(deploy.LooseNote(image)))
 			}
 			return a.changed(c, conn, d)
 		},
@@ -103,20 +103,20 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 	if dir == "" && len(files) == 0 {
 		dir = "."
 	}
-	var homeless error
+	var homeErr error
 	read, err := compose.Load(c.Context, compose.Options{
 		Files: files, Stdin: a.streams.In, Dir: dir, ProjectName: c.String("project-name"),
 		EnvFiles: c.StringSlice("env-file"), Env: a.environment(), Profiles: c.StringSlice("profile"), Build: c.Bool("build"),
 		Keep: func(app, service string) compose.Home {
 			home, err := a.home(c.Context, conn, app, service)
-			if homeless == nil {
-				homeless = err
+			if homeErr == nil {
+				homeErr = err
 			}
 			return home
 		},
 	})
-	if homeless != nil { // continuing could move a service away from its bind mounts
-		return read, homeless
+	if homeErr != nil { // continuing could move a service away from its bind mounts
+		return read, homeErr
 	}
 	if err != nil {
 		return read, &api.Error{Kind: api.KindInvalid, Message: err.Error(), Hint: deploy.ComposeHint, Err: err}
@@ -138,12 +138,12 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 func (a *app) notes(all []compose.Finding) {
 	if a.wide() {
 		for _, f := range all {
-			a.say("note: %s", plain(f.String()))
+			a.notef("note: %s", sanitize(f.String()))
 		}
 		return
 	}
 	for _, line := range deploy.Notes(all, "; use -o wide to list them") {
-		a.say("note: %s", plain(line))
+		a.notef("note: %s", sanitize(line))
 	}
 }
 
@@ -165,9 +165,9 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 			case d.Stopped:
 				stoppedLine(w, d.App, d.Revision)
 			case d.Changed:
-				fmt.Fprintf(w, "App %s: revision %d submitted. Run `piccolo app show %s` to see the progress.\n", plain(d.App), d.Revision, plain(d.App))
+				fmt.Fprintf(w, "App %s: revision %d submitted. Run `piccolo app show %s` to see the progress.\n", sanitize(d.App), d.Revision, sanitize(d.App))
 			default:
-				fmt.Fprintf(w, "App %s is unchanged: revision %d.\n", plain(d.App), d.Revision)
+				fmt.Fprintf(w, "App %s is unchanged: revision %d.\n", sanitize(d.App), d.Revision)
 			}
 		})
 	}
@@ -183,7 +183,7 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 	st, err := a.followApp(c.Context, conn, d)
 	switch {
 	case errors.Is(err, errDetached):
-		a.say("The deployment continues in the background. Run `piccolo app show %s` to see the progress.", plain(d.App))
+		a.notef("The deployment continues in the background. Run `piccolo app show %s` to see the progress.", sanitize(d.App))
 		return exitCode(exitInterrupted)
 	case err != nil:
 		return err
@@ -204,7 +204,7 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 // unreachableWarnings warns about services of an app that cannot reach each other.
 func (a *app) unreachableWarnings(st workload.AppStatus) {
 	for _, text := range st.Unreachable {
-		a.say("Warning: %s: their network is limited to one node until piccolo is upgraded on all nodes and the app is redeployed without a custom subnet", plain(text))
+		a.notef("Warning: %s: their network is limited to one node until piccolo is upgraded on all nodes and the app is redeployed without a custom subnet", sanitize(text))
 	}
 }
 
@@ -214,12 +214,12 @@ func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 	err := a.print(st, func(w io.Writer) {
 		switch st.State {
 		case workload.AppRunning:
-			fmt.Fprintf(w, "App %s is up to date: revision %d.\n", plain(d.App), d.Revision)
+			fmt.Fprintf(w, "App %s is up to date: revision %d.\n", sanitize(d.App), d.Revision)
 			a.endpointLines(w, now.Endpoints)
 		case workload.AppStopped:
-			fmt.Fprintf(w, "App %s is unchanged and stopped. Run `piccolo app start %s` to start it.\n", plain(d.App), plain(d.App))
+			fmt.Fprintf(w, "App %s is unchanged and stopped. Run `piccolo app start %s` to start it.\n", sanitize(d.App), sanitize(d.App))
 		default:
-			fmt.Fprintf(w, "App %s is unchanged: revision %d, %s.\n", plain(d.App), d.Revision, a.paint(appColour(st.State), string(st.State)))
+			fmt.Fprintf(w, "App %s is unchanged: revision %d, %s.\n", sanitize(d.App), d.Revision, a.paint(appColor(st.State), string(st.State)))
 		}
 	})
 	if err != nil {
@@ -231,12 +231,12 @@ func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 
 func (a *app) warnings(notes []string) {
 	for _, n := range notes {
-		a.say("Warning: %s", plainLines(n))
+		a.notef("Warning: %s", sanitizeLines(n))
 	}
 }
 
 func stoppedLine(w io.Writer, app string, revision int) {
-	fmt.Fprintf(w, "App %s is stopped. Run `piccolo app start %s` to start it at revision %d.\n", plain(app), plain(app), revision)
+	fmt.Fprintf(w, "App %s is stopped. Run `piccolo app start %s` to start it at revision %d.\n", sanitize(app), sanitize(app), revision)
 }
 
 func (a *app) settledLine(w io.Writer, st workload.AppStatus) {
@@ -246,27 +246,27 @@ func (a *app) settledLine(w io.Writer, st workload.AppStatus) {
 	}
 	switch st.State {
 	case workload.AppRunning:
-		fmt.Fprintf(w, "App %s is running: revision %d, %d of %d instances are ready.\n", plain(st.Name), st.Revision, good, wanted)
+		fmt.Fprintf(w, "App %s is running: revision %d, %d of %d instances are ready.\n", sanitize(st.Name), st.Revision, good, wanted)
 	case workload.AppStopped:
 		stoppedLine(w, st.Name, st.Revision)
 	default:
-		fmt.Fprintf(w, "App %s: %s, %d of %d instances are ready.\n", plain(st.Name), a.paint(appColour(st.State), string(st.State)), good, wanted)
+		fmt.Fprintf(w, "App %s: %s, %d of %d instances are ready.\n", sanitize(st.Name), a.paint(appColor(st.State), string(st.State)), good, wanted)
 	}
 }
 
 // settledError returns an error if the app's rollout failed or the app is degraded.
 func settledError(st workload.AppStatus) error {
 	hint := "run `piccolo app show " + st.Name + "` for details; " + remedy(st.Reason)
-	said := ""
+	logLines := ""
 	if len(st.Log) > 0 {
-		said = "; last log lines of the failed container:\n  " + strings.Join(st.Log, "\n  ")
+		logLines = "; last log lines of the failed container:\n  " + strings.Join(st.Log, "\n  ")
 	}
 	switch st.State {
 	case workload.AppRolledBack:
 		return &api.Error{Kind: api.KindConflict, Hint: hint,
-			Message: fmt.Sprintf("revision %d of app %s failed and was rolled back to revision %d: %s%s", st.Revision, st.Name, st.Running, st.Reason, said)}
+			Message: fmt.Sprintf("revision %d of app %s failed and was rolled back to revision %d: %s%s", st.Revision, st.Name, st.Running, st.Reason, logLines)}
 	case workload.AppPaused:
-		return &api.Error{Kind: api.KindConflict, Hint: hint, Message: fmt.Sprintf("revision %d of app %s failed: %s%s", st.Revision, st.Name, st.Reason, said)}
+		return &api.Error{Kind: api.KindConflict, Hint: hint, Message: fmt.Sprintf("revision %d of app %s failed: %s%s", st.Revision, st.Name, st.Reason, logLines)}
 	case workload.AppDegraded:
 		return &api.Error{Kind: api.KindUnavailable, Hint: "run `piccolo app show " + st.Name + "` for details", Message: fmt.Sprintf("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are ready"))}
 	}
@@ -284,7 +284,7 @@ func remedy(reason string) string {
 	return "fix the cause and deploy again"
 }
 
-func appColour(s workload.AppState) colour {
+func appColor(s workload.AppState) color {
 	switch s {
 	case workload.AppRunning:
 		return green
@@ -344,13 +344,13 @@ func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, fi
 	if err := a.print(d, func(w io.Writer) { dryRunPage(w, g, d) }); err != nil || len(d.Missing) == 0 {
 		return err
 	}
-	return api.Invalidf("%s", workload.NotThere(plain(d.App), d.Missing))
+	return api.Invalidf("%s", workload.NotThere(sanitize(d.App), d.Missing))
 }
 
 // dryRunPage appends the instance changes to g, which already lists the changed secrets and configs, and writes it.
 func dryRunPage(w io.Writer, g *grid, d api.Deployment) {
 	if !d.Changed && len(d.Pending) == 0 {
-		fmt.Fprintf(w, "App %s is up to date: nothing would change.\n", plain(d.App))
+		fmt.Fprintf(w, "App %s is up to date: nothing would change.\n", sanitize(d.App))
 		return
 	}
 	for _, m := range d.Moves {

@@ -42,7 +42,7 @@ func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Bui
 	}
 	p := &pusher{a: a, conn: conn, from: program, pause: sendPause}
 	for _, b := range builds {
-		a.say("Building %s with %s …", plain(b.Service), program)
+		a.notef("Building %s with %s …", sanitize(b.Service), program)
 		args, env := buildArgs(program, b)
 		c := exec.CommandContext(ctx, program, args...)
 		c.Env = append(c.Environ(), env...)
@@ -218,15 +218,15 @@ func notFetched(reason string) bool {
 	})
 }
 
-// onlyHere returns an error if i cannot pull its image because the image was built locally and is in no registry.
-func (a *app) onlyHere(ctx context.Context, d api.Deployment, i workload.InstanceStatus) error {
+// checkLocalOnly returns an error if i cannot pull its image because the image was built locally and is in no registry.
+func (a *app) checkLocalOnly(ctx context.Context, d api.Deployment, i workload.InstanceStatus) error {
 	r, err := workload.ParseImageRef(i.Image)
 	unknown := slices.Contains(d.Loose, i.Image) || strings.HasPrefix(i.Image, "localhost/")
 	if i.Revision != d.Revision || i.State != workload.StateBackOff || i.Container != "" || err != nil || r.Digest != "" || !unknown || !notFetched(i.Reason) ||
 		!slices.ContainsFunc(a.engines(), func(e engine) bool { return e.built(ctx, i.Image) }) {
 		return nil
 	}
-	return api.NotFoundf("image %s exists only on this machine: run `piccolo image push %s`", plain(i.Image), plain(i.Image)).
+	return api.NotFoundf("image %s exists only on this machine: run `piccolo image push %s`", sanitize(i.Image), sanitize(i.Image)).
 		WithHint("run `piccolo deploy --push` to push and deploy in one step")
 }
 

@@ -40,20 +40,20 @@ func TestDeployBuilds(t *testing.T) {
 services:
   web: {build: {context: src, args: {SECRET: b c, HOME: /x, a-b: d}, target: last}, platform: linux/arm64}
   db: {image: 'app:1', platform: linux/arm64}`)
-	var out, talk bytes.Buffer
+	var out, stderr bytes.Buffer
 	code := Run(t.Context(), []string{"piccolo", "--server", "unix://" + socket, "deploy", "--push", "--detach", "--project-directory", dir, "-f", filepath.Join(dir, "compose.yaml")},
-		Streams{In: strings.NewReader(""), Out: &out, Err: &talk}, Environment{Lookup: from(map[string]string{"DOCKER_HOST": "unix://" + dir + "/none.sock"})})
+		Streams{In: strings.NewReader(""), Out: &out, Err: &stderr}, Environment{Lookup: from(map[string]string{"DOCKER_HOST": "unix://" + dir + "/none.sock"})})
 	did, err := os.ReadFile(asked)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := "build --tag localhost/shop-web --format docker --file " + dir + "/src/Dockerfile --platform linux/arm64 --target last --build-arg HOME=/x --build-arg SECRET --build-arg a-b=d " + dir + "/src\nSECRET is b c\n"
 	if code != 0 || !strings.HasPrefix(string(did), want) {
-		t.Fatalf("exit code %d, %s%s%s", code, &out, &talk, did)
+		t.Fatalf("exit code %d, %s%s%s", code, &out, &stderr, did)
 	}
 	out.Reset()
-	if Run(t.Context(), []string{"piccolo", "--server", "unix://" + socket, "image", "ls"}, Streams{Out: &out, Err: &talk}, Environment{}); !strings.Contains(out.String(), "shop-web:latest") || !strings.Contains(out.String(), "app:1") {
-		t.Errorf("in the cluster are %s%s", &out, &talk)
+	if Run(t.Context(), []string{"piccolo", "--server", "unix://" + socket, "image", "ls"}, Streams{Out: &out, Err: &stderr}, Environment{}); !strings.Contains(out.String(), "shop-web:latest") || !strings.Contains(out.String(), "app:1") {
+		t.Errorf("in the cluster are %s%s", &out, &stderr)
 	}
 }
 
@@ -84,14 +84,14 @@ func TestImageOnlyHere(t *testing.T) {
 	a := newApp(Streams{}, Environment{Lookup: func(name string) (string, bool) { return docker, name == "DOCKER_HOST" }})
 	d := api.Deployment{Revision: 2, Loose: []string{"app:1", "other:1", "pulled:1"}}
 	waits := workload.InstanceStatus{Image: "app:1", Revision: 2, State: workload.StateBackOff, Reason: "pull image app:1: the registry does not allow it: denied; attempt 2 in 1s"}
-	if err := a.onlyHere(t.Context(), d, waits); err == nil || classify(err).Message != "image app:1 exists only on this machine: run `piccolo image push app:1`" {
+	if err := a.checkLocalOnly(t.Context(), d, waits); err == nil || classify(err).Message != "image app:1 exists only on this machine: run `piccolo image push app:1`" {
 		t.Error(err)
 	}
 	made, other, known, pulled, full := waits, waits, waits, waits, waits
 	pulled.Image, full.Reason = "pulled:1", "pull image app:1: the disk of this node is full; attempt 2 in 1s"
 	made.Container, other.Image, known.Image = "0123", "other:1", "app:1@sha256:"+strings.Repeat("0", 64)
 	for _, i := range []workload.InstanceStatus{made, other, known, pulled, full} {
-		if err := a.onlyHere(t.Context(), d, i); err != nil {
+		if err := a.checkLocalOnly(t.Context(), d, i); err != nil {
 			t.Errorf("%+v: %v", i, err)
 		}
 	}

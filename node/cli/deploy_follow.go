@@ -27,11 +27,11 @@ var (
 	errSettled  = errors.New("settled")
 )
 
-// redrawPause is the minimum interval between redraws of the live table.
-const redrawPause = 100 * time.Millisecond
+// redrawInterval is the minimum interval between redraws of the live table.
+const redrawInterval = 100 * time.Millisecond
 
-// restartPatience is how long to retry an unavailable master. It is long enough for the other masters to reboot.
-const restartPatience = 5 * time.Minute
+// unavailableTimeout is how long to retry an unavailable master. It is long enough for the other masters to reboot.
+const unavailableTimeout = 5 * time.Minute
 
 // following tracks the state of an app during a rollout.
 type following struct {
@@ -46,20 +46,20 @@ type following struct {
 	synced     bool
 	instances  map[string]workload.InstanceStatus
 	// shown is the live table, and drawn is the time of its last redraw.
-	shown picture
-	drawn time.Time
-	told  map[string]workload.InstanceState
+	shown    screen
+	drawn    time.Time
+	reported map[string]workload.InstanceState
 }
 
 // followApp shows the progress of an app until it settles: as a live table on a terminal, otherwise as one line per
 // change.
 func (a *app) followApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (workload.AppStatus, error) {
-	f := &following{app: a, want: d, instances: map[string]workload.InstanceStatus{}, told: map[string]workload.InstanceState{}, shown: picture{out: a.streams.Err}}
+	f := &following{app: a, want: d, instances: map[string]workload.InstanceStatus{}, reported: map[string]workload.InstanceState{}, shown: screen{out: a.streams.Err}}
 	f.there = func() error {
-		_, err := untilAnswered(ctx, func() (client.Answer[api.AppDetail], error) { return conn.App(ctx, d.App) })
+		_, err := retryUnavailable(ctx, func() (client.Answer[api.AppDetail], error) { return conn.App(ctx, d.App) })
 		return err
 	}
-	f.lacksImage = func(i workload.InstanceStatus) error { return a.onlyHere(ctx, d, i) }
+	f.lacksImage = func(i workload.InstanceStatus) error { return a.checkLocalOnly(ctx, d, i) }
 	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", f.change)
 	f.draw(true)
 	switch {
@@ -131,16 +131,16 @@ func (f *following) removed() error {
 	return &api.Error{Kind: api.KindNotFound, Message: fmt.Sprintf("app %s was removed in the meantime", f.want.App)}
 }
 
-// untilAnswered retries ask while the master is unavailable, for example after a restart.
-func untilAnswered[T any](ctx context.Context, ask func() (T, error)) (T, error) {
+// retryUnavailable retries request while the master is unavailable, for example after a restart.
+func retryUnavailable[T any](ctx context.Context, request func() (T, error)) (T, error) {
 	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, MaxInterval: 5 * time.Second}
 	return backoff.Retry(ctx, func() (T, error) {
-		answer, err := ask()
+		answer, err := request()
 		if err != nil && classify(err).Kind != api.KindUnavailable {
 			err = backoff.Permanent(err)
 		}
 		return answer, err
-	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(restartPatience))
+	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(unavailableTimeout))
 }
 
 // printChange prints a line for an instance's state change, unless the live table is shown.
@@ -149,22 +149,22 @@ func (f *following) printChange(i workload.InstanceStatus) {
 	if news == workload.StatePending { // a new reason also counts as a change
 		news += workload.InstanceState(i.Reason)
 	}
-	if f.live() || f.told[i.Node+i.ID] == news || i.Revision != f.want.Revision {
+	if f.live() || f.reported[i.Node+i.ID] == news || i.Revision != f.want.Revision {
 		return
 	}
-	f.told[i.Node+i.ID] = news
+	f.reported[i.Node+i.ID] = news
 	line := fmt.Sprintf("%s  %s  %s", i.ID, orDash(i.NodeName), i.State)
 	if i.Reason != "" {
 		line += ": " + i.Reason
 	}
-	f.app.say("%s", plain(line))
+	f.app.notef("%s", sanitize(line))
 }
 
 func (f *following) live() bool { return f.app.terminal(f.app.streams.Err) }
 
 // draw redraws the live table.
 func (f *following) draw(last bool) {
-	if !f.live() || !last && time.Since(f.drawn) < redrawPause {
+	if !f.live() || !last && time.Since(f.drawn) < redrawInterval {
 		return
 	}
 	f.drawn = time.Now()
@@ -172,8 +172,8 @@ func (f *following) draw(last bool) {
 	list := slices.Collect(maps.Values(f.instances))
 	crowded := f.shown.rows() > 0 && len(list)+2 > f.shown.rows()
 	slices.SortFunc(list, func(a, b workload.InstanceStatus) int {
-		if crowded && !last && well(a) != well(b) { // list ready instances last, where truncation may hide them
-			if well(b) {
+		if crowded && !last && instanceReady(a) != instanceReady(b) { // list ready instances last, where truncation may hide them
+			if instanceReady(b) {
 				return -1
 			}
 			return 1
@@ -184,13 +184,13 @@ func (f *following) draw(last bool) {
 		g.add(i.Service, slotText(i), orDash(i.NodeName), string(i.State), clipText(i.Reason, 60))
 	}
 	var page bytes.Buffer
-	fmt.Fprintf(&page, "%s: revision %d is %s\n", plain(f.want.App), f.want.Revision, f.status.State)
+	fmt.Fprintf(&page, "%s: revision %d is %s\n", sanitize(f.want.App), f.want.Revision, f.status.State)
 	g.write(&page)
 	_ = f.shown.draw(page.String(), last) // a closed terminal must not abort the wait
 }
 
-// well reports whether an instance is ready: healthy, or running without a health check.
-func well(i workload.InstanceStatus) bool {
+// instanceReady reports whether an instance is ready: healthy, or running without a health check.
+func instanceReady(i workload.InstanceStatus) bool {
 	return i.State == workload.StateHealthy || i.State == workload.StateRunning && !i.Checked(nil)
 }
 

@@ -7,12 +7,12 @@ import (
 )
 
 // A new service with bind mounts is pinned to this node and gets its directories. An existing one keeps its node.
-func TestDeployKeepsFilesAtHome(t *testing.T) {
+func TestDeployPinsBindMounts(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	for _, c := range []struct {
-		app, told string
-		made      bool
+		app, reported string
+		made          bool
 	}{
 		{"shop", "nothing is pinned", false},
 		{"fresh", "web of fresh is pinned to board-1", true},
@@ -26,8 +26,8 @@ func TestDeployKeepsFilesAtHome(t *testing.T) {
 		case got = <-b.daemon.last:
 		default:
 		}
-		if got != c.told {
-			t.Errorf("%s: %s, want %s", c.app, got, c.told)
+		if got != c.reported {
+			t.Errorf("%s: %s, want %s", c.app, got, c.reported)
 		}
 		if _, err := os.Stat(filepath.Join(b.dir, c.app)); (err == nil) != c.made {
 			t.Errorf("%s: %v", c.app, err)

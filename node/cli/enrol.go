@@ -30,8 +30,8 @@ import (
 const (
 	// readyTimeout is the time limit for a join, as set by the requirements.
 	readyTimeout = 30 * time.Second
-	// notReadyPatience is how long a node may stay NotReady for the same reason before the command fails.
-	notReadyPatience = 5 * time.Second
+	// notReadyTimeout is how long a node may stay NotReady for the same reason before the command fails.
+	notReadyTimeout = 5 * time.Second
 	// startTimeout limits installing and starting the service, which has TimeoutStartSec=90s.
 	startTimeout = 100 * time.Second
 )
@@ -217,7 +217,7 @@ func (a *app) bringUp(ctx context.Context, p place, nodeID string, announce func
 	}
 	if p.service == nil {
 		if p.why != "" {
-			a.say("The daemon runs in this terminal because %s.", p.why)
+			a.notef("The daemon runs in this terminal because %s.", p.why)
 		}
 		return a.runHere(ctx, whenServed)
 	}
@@ -226,7 +226,7 @@ func (a *app) bringUp(ctx context.Context, p place, nodeID string, announce func
 	}
 	err := whenServed(ctx)
 	if late := p.service.Reload(ctx); late != nil {
-		a.say("Warning: Podman will log every request to the journal until the next boot: %v (run `systemctl daemon-reload` to fix this)", late)
+		a.notef("Warning: Podman will log every request to the journal until the next boot: %v (run `systemctl daemon-reload` to fix this)", late)
 	}
 	return err
 }
@@ -251,19 +251,19 @@ func (a *app) waitReady(ctx context.Context, nodeID string, limit time.Duration)
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	// Fail early if the node keeps reporting the same reason for NotReady; waiting longer would not help.
-	patience := time.AfterFunc(limit, func() { giveUp(errNotReadyInTime) })
-	defer patience.Stop()
+	timer := time.AfterFunc(limit, func() { giveUp(errNotReadyInTime) })
+	defer timer.Stop()
 	conn, err := a.dialLocal()
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	var beside sync.WaitGroup
-	defer beside.Wait()
+	var background sync.WaitGroup
+	defer background.Wait()
 	defer giveUp(nil)
-	beside.Go(func() {
+	background.Go(func() {
 		// Poll for removal, because a removed node does not appear in the watch stream.
-		if self, err := a.untilSelf(ctx, removalPause, func(self api.SelfStatus) bool { return self.Mode == modeRemoved }); err == nil {
+		if self, err := a.untilSelf(ctx, removalInterval, func(self api.SelfStatus) bool { return self.Mode == modeRemoved }); err == nil {
 			giveUp(errRemoved(self))
 		}
 	})
@@ -280,14 +280,14 @@ func (a *app) waitReady(ctx context.Context, nodeID string, limit time.Duration)
 			a.step(now)
 		}
 		if now != last && n.Status == topology.StatusNotReady {
-			patience.Reset(notReadyPatience)
+			timer.Reset(notReadyTimeout)
 		}
 		last = now
 		return n.Status == topology.StatusReady
 	})
 	if err == nil {
 		// The Ready status may be cached, so also wait for a session with a master.
-		_, err = a.untilSelf(ctx, onlinePause, func(self api.SelfStatus) bool { return self.Attached })
+		_, err = a.untilSelf(ctx, onlineInterval, func(self api.SelfStatus) bool { return self.Attached })
 	}
 	if errors.Is(context.Cause(ctx), errGone) {
 		return context.Cause(ctx)
@@ -299,10 +299,10 @@ func (a *app) waitReady(ctx context.Context, nodeID string, limit time.Duration)
 }
 
 const (
-	// removalPause is the interval for polling whether the node was removed.
-	removalPause = 300 * time.Millisecond
-	// onlinePause is the interval for polling whether the node is connected to a master.
-	onlinePause = 50 * time.Millisecond
+	// removalInterval is the interval for polling whether the node was removed.
+	removalInterval = 300 * time.Millisecond
+	// onlineInterval is the interval for polling whether the node is connected to a master.
+	onlineInterval = 50 * time.Millisecond
 )
 
 // untilSelf polls the local daemon until its status satisfies wanted.
@@ -310,7 +310,7 @@ func (a *app) untilSelf(ctx context.Context, pause time.Duration, wanted func(ap
 	tick := time.NewTicker(pause)
 	defer tick.Stop()
 	for {
-		self, err := a.askSelf(ctx)
+		self, err := a.selfStatus(ctx)
 		if err == nil && wanted(self) {
 			return self, nil
 		}
@@ -325,8 +325,8 @@ func (a *app) untilSelf(ctx context.Context, pause time.Duration, wanted func(ap
 // notInTime returns the error for a node that did not become Ready in time. If the node is not connected to a master,
 // its mode is reported instead of last.
 func (a *app) notInTime(ctx context.Context, took time.Duration, last string) error {
-	if self, err := a.askSelf(context.WithoutCancel(ctx)); err == nil && !self.Attached {
-		last = "mode is " + self.Mode + ": " + plain(self.ModeReason)
+	if self, err := a.selfStatus(context.WithoutCancel(ctx)); err == nil && !self.Attached {
+		last = "mode is " + self.Mode + ": " + sanitize(self.ModeReason)
 	}
 	return api.Unavailablef("the node is running but not Ready after %s: %s", took.Round(time.Second), strings.TrimSuffix(last, ": ")).
 		WithHint("the node keeps trying; run `piccolo status` and `piccolo check` for details")
@@ -349,7 +349,7 @@ func (a *app) nameCluster(ctx context.Context, err error) error {
 	if askErr != nil {
 		return err
 	}
-	return fmt.Errorf("%w: it is running as node %s of cluster %s", datadir.ErrMember, plain(st.Value.Self.Name), plain(st.Value.Cluster.Name))
+	return fmt.Errorf("%w: it is running as node %s of cluster %s", datadir.ErrMember, sanitize(st.Value.Self.Name), sanitize(st.Value.Cluster.Name))
 }
 
 var errNotReadyInTime = errors.New("not Ready in time")
@@ -410,8 +410,8 @@ type readyAfter struct {
 	ReadySeconds float64 `json:"ready_seconds"`
 }
 
-// initAnswer is the output of `piccolo init -o json`.
-type initAnswer struct {
+// initOutput is the output of `piccolo init -o json`.
+type initOutput struct {
 	setup.InitResult
 	readyAfter
 }
@@ -450,7 +450,7 @@ func (a *app) initCluster(c *ucli.Context) error {
 	}
 	a.warnings(res.Warnings)
 	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
-		return a.print(initAnswer{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
+		return a.print(initOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
 			fmt.Fprintf(w, "Cluster %s created. This machine is its master %s (%s).\n", res.Cluster, res.Name, res.NodeID)
 			readyLine(w, took)
 			fmt.Fprintf(w, "API address   https://%s\n", res.API)
@@ -467,8 +467,8 @@ func readyLine(w io.Writer, took time.Duration) {
 	}
 }
 
-// joinAnswer is the output of `piccolo join -o json`.
-type joinAnswer struct {
+// joinOutput is the output of `piccolo join -o json`.
+type joinOutput struct {
 	setup.JoinResult
 	readyAfter
 }
@@ -538,8 +538,8 @@ func (a *app) joinOptions(c *ucli.Context) (o setup.JoinOptions, err error) {
 	}
 	return setup.JoinOptions{
 		Options: a.nodeOptions(), Token: token, Role: role,
-		Name: d.name, Advertise: d.advertise, Labels: d.labels, Progress: func(step string, patient bool) {
-			if patient {
+		Name: d.name, Advertise: d.advertise, Labels: d.labels, Progress: func(step string, slow bool) {
+			if slow {
 				a.waiting(step)
 				return
 			}
@@ -550,7 +550,7 @@ func (a *app) joinOptions(c *ucli.Context) (o setup.JoinOptions, err error) {
 
 func (a *app) announceJoin(res setup.JoinResult) func(time.Duration) error {
 	return func(took time.Duration) error {
-		return a.print(joinAnswer{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
+		return a.print(joinOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
 			fmt.Fprintf(w, "%s (%s) is a %s of cluster %s, joined through master %s.\n", res.Name, res.NodeID, res.Role, res.Cluster, res.Master)
 			readyLine(w, took)
 		})
@@ -559,24 +559,24 @@ func (a *app) announceJoin(res setup.JoinResult) func(time.Duration) error {
 
 // joinedAlready handles a join on a node that has already joined, and starts its daemon if it is not running.
 func (a *app) joinedAlready(c *ucli.Context, p place, res setup.JoinResult) error {
-	self, err := a.askSelf(c.Context)
+	self, err := a.selfStatus(c.Context)
 	switch {
 	case err != nil && classify(err).Kind != api.KindUnavailable:
 		return err
 	case err != nil:
-		a.say("This machine is already in cluster %s, but its daemon is not responding. Starting it now.", res.Cluster)
+		a.notef("This machine is already in cluster %s, but its daemon is not responding. Starting it now.", res.Cluster)
 		return a.bringUp(c.Context, p, res.NodeID, a.announceJoin(res))
 	case self.ID != res.NodeID:
-		return api.Conflictf("%s belongs to another node: %s", a.settings.options().Socket(), plain(self.Name)).
+		return api.Conflictf("%s belongs to another node: %s", a.settings.options().Socket(), sanitize(self.Name)).
 			WithHint("use --run-dir to specify this node's run directory")
 	case self.Mode == modeRemoved:
 		return errRemoved(self)
 	}
-	a.say("This machine is already in cluster %s. Nothing was changed, and %s was not contacted.", res.Cluster, cmp.Or(plain(res.Master), "the master"))
+	a.notef("This machine is already in cluster %s. Nothing was changed, and %s was not contacted.", res.Cluster, cmp.Or(sanitize(res.Master), "the master"))
 	if len(c.StringSlice("label")) > 0 {
-		a.say("To change the node's labels, run: piccolo node label %s KEY=VALUE", res.Name)
+		a.notef("To change the node's labels, run: piccolo node label %s KEY=VALUE", res.Name)
 	}
-	return a.printLine(joinAnswer{JoinResult: res},
+	return a.printLine(joinOutput{JoinResult: res},
 		"%s (%s) is a %s of cluster %s.\n", res.Name, res.NodeID, res.Role, res.Cluster)
 }
 
@@ -591,16 +591,16 @@ const (
 var errGone = errors.New("this machine is no longer a node of its cluster")
 
 func errRemoved(self api.SelfStatus) error {
-	return &api.Error{Kind: api.KindConflict, Message: errGone.Error() + ": " + plain(self.ModeReason), Err: errGone,
+	return &api.Error{Kind: api.KindConflict, Message: errGone.Error() + ": " + sanitize(self.ModeReason), Err: errGone,
 		Hint: "run `piccolo leave` (or `piccolo reset` if the daemon is not running), then join again"}
 }
 
-// selfPatience is the timeout of a status request to the local daemon.
-const selfPatience = 2 * time.Second
+// selfTimeout is the timeout of a status request to the local daemon.
+const selfTimeout = 2 * time.Second
 
-// askSelf returns the status of the local daemon.
-func (a *app) askSelf(ctx context.Context) (api.SelfStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, selfPatience)
+// selfStatus returns the status of the local daemon.
+func (a *app) selfStatus(ctx context.Context) (api.SelfStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, selfTimeout)
 	defer cancel()
 	conn, err := a.dialLocal()
 	if err != nil {

@@ -219,7 +219,7 @@ func TestInitUnderSystemd(t *testing.T) {
 	}
 }
 
-func TestInitWhenTheServiceFailsStillTellsTheToken(t *testing.T) {
+func TestInitPrintsTokenIfServiceFails(t *testing.T) {
 	b := newBench(t)
 	b.booted, b.service.failing = true, errors.New("start piccolo.service: systemd says: failed")
 	code := b.do(t.Context(), "init")
@@ -238,11 +238,11 @@ func TestInitForeground(t *testing.T) {
 		a.machine, a.booted, a.root = b.machine(), func() bool { return b.booted }, func() bool { return true }
 		code := a.run(ctx, append([]string{"piccolo"}, args...))
 		b.want(0, code, `"join_command": "piccolo join `, "", "init", "run")
-		var answer initAnswer
+		var answer initOutput
 		if err := json.Unmarshal(b.out.Bytes(), &answer); err != nil || answer.ReadySeconds <= 0 || answer.NodeID != "n-000000000001" {
 			t.Errorf("%v: %s", err, b.out.String())
 		}
-		if said := strings.Contains(b.err.String(), "runs in this terminal because this machine does not use systemd"); said == b.booted {
+		if printed := strings.Contains(b.err.String(), "runs in this terminal because this machine does not use systemd"); printed == b.booted {
 			t.Errorf("%v: %s", args, b.err.String())
 		}
 	}

@@ -119,11 +119,11 @@ func (a *app) interrupted(err error) int {
 		return exitInterrupted
 	}
 	e := *classify(err)
-	told := strings.ReplaceAll(e.Message, context.Canceled.Error(), "interrupted")
-	if told == e.Message { // for example, a child process received the signal too
-		told = "interrupted: " + told
+	reported := strings.ReplaceAll(e.Message, context.Canceled.Error(), "interrupted")
+	if reported == e.Message { // for example, a child process received the signal too
+		reported = "interrupted: " + reported
 	}
-	e.Message = told
+	e.Message = reported
 	a.fail(&e)
 	return exitInterrupted
 }
@@ -140,9 +140,9 @@ func (a *app) fail(err error) int {
 		_ = writeJSON(a.streams.Err, api.ProblemOf(e, 0, ""))
 		return codes.Exit
 	}
-	a.say("Error: %s", plainLines(api.Words(e.Message)))
+	a.notef("Error: %s", sanitizeLines(api.Words(e.Message)))
 	if e.Hint != "" {
-		a.say("Hint: %s", plainLines(e.Hint))
+		a.notef("Hint: %s", sanitizeLines(e.Hint))
 	}
 	return codes.Exit
 }
@@ -152,11 +152,11 @@ type exitCode int
 
 func (c exitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
 
-// plainLines is like plain but preserves line breaks.
-func plainLines(s string) string {
+// sanitizeLines is like sanitize but preserves line breaks.
+func sanitizeLines(s string) string {
 	lines := strings.Split(s, "\n")
 	for i := range lines {
-		lines[i] = plain(lines[i])
+		lines[i] = sanitize(lines[i])
 	}
 	return strings.Join(lines, "\n")
 }

@@ -46,7 +46,7 @@ func (a *app) eventsCommand() command {
 				if err != nil {
 					return err
 				}
-				a.markStale(list.AsOf)
+				a.printStaleNotice(list.AsOf)
 				return a.print(list.Value, func(w io.Writer) {
 					for _, e := range list.Value {
 						a.eventLine(w, e)
@@ -75,14 +75,14 @@ func listEvents(ctx context.Context, conn *client.HTTP, q *api.EventQuery) (clie
 
 func (a *app) eventLine(w io.Writer, e api.Event) {
 	node := cmp.Or(e.Node, "cluster")
-	mark, message := " ", plain(e.Message)
+	mark, message := " ", sanitize(e.Message)
 	if e.ClockUntrusted {
 		mark = "~"
 	}
 	if e.ReceivedAt != nil {
 		message += a.paint(faint, " (reported later)")
 	}
-	fmt.Fprintf(w, "%s%s %-12s %-16s %s\n", a.paint(faint, e.At.Local().Format(time.DateTime)), mark, plain(e.Kind), plain(node), message)
+	fmt.Fprintf(w, "%s%s %-12s %-16s %s\n", a.paint(faint, e.At.Local().Format(time.DateTime)), mark, sanitize(e.Kind), sanitize(node), message)
 }
 
 // followEvents prints the matching events and then streams new ones.
@@ -104,11 +104,11 @@ type eventTail struct {
 	// synced is set when the stream's initial snapshot ends. snapshot buffers its events until the list is fetched.
 	synced   bool
 	snapshot []api.Event
-	// listed is set after the first list. shown holds the newest events that were printed or skipped, and told holds
+	// listed is set after the first list. shown holds the newest events that were printed or skipped, and reported holds
 	// those that the stream may still repeat.
-	listed bool
-	shown  []api.Event
-	told   api.Remembered
+	listed   bool
+	shown    []api.Event
+	reported api.Remembered
 }
 
 func (t *eventTail) change(ctx context.Context, ch feed.Change) error {
@@ -127,7 +127,7 @@ func (t *eventTail) change(ctx context.Context, ch feed.Change) error {
 		}
 		if !t.synced {
 			t.snapshot = append(t.snapshot, e)
-		} else if !t.told.Has(e) && (t.query.Node == "" || e.Node == t.query.Node) {
+		} else if !t.reported.Has(e) && (t.query.Node == "" || e.Node == t.query.Node) {
 			t.keep(e)
 			return t.app.followed(e)
 		}
@@ -139,11 +139,11 @@ func (t *eventTail) change(ctx context.Context, ch feed.Change) error {
 func (t *eventTail) list(ctx context.Context) error {
 	limit := t.query.Limit
 	t.query.Limit = 0
-	ask := func() (client.Answer[[]api.Event], error) { return t.conn.Events(ctx, t.query) }
+	request := func() (client.Answer[[]api.Event], error) { return t.conn.Events(ctx, t.query) }
 	var list client.Answer[[]api.Event]
 	var err error
 	if t.listed {
-		list, err = untilAnswered(ctx, ask)
+		list, err = retryUnavailable(ctx, request)
 	} else {
 		list, err = listEvents(ctx, t.conn, &t.query)
 	}
@@ -153,9 +153,9 @@ func (t *eventTail) list(ctx context.Context) error {
 	shown := api.Remember(t.shown)
 	news := slices.DeleteFunc(list.Value, shown.Has)
 	t.keep(news...)
-	t.told, t.listed = api.Remember(t.shown), true
+	t.reported, t.listed = api.Remember(t.shown), true
 	for _, e := range t.snapshot { // the stream will not repeat these, so consume their entries
-		t.told.Has(e)
+		t.reported.Has(e)
 	}
 	t.snapshot = nil
 	if limit > 0 {

@@ -50,7 +50,7 @@ func restarting(t *testing.T, runs ...run) (server string) {
 // quietLog serves an empty event list, and streams one old and one new event.
 func quietLog(t *testing.T) (server string) {
 	return restarting(t, run{stream: []feed.Change{
-		{Type: feed.TypeReset}, tells(t, event(time.Now().Add(-time.Hour), "long ago")), {Type: feed.TypeSynced}, tells(t, event(time.Now(), "just then")),
+		{Type: feed.TypeReset}, putEvent(t, event(time.Now().Add(-time.Hour), "long ago")), {Type: feed.TypeSynced}, putEvent(t, event(time.Now(), "just then")),
 	}})
 }
 
@@ -58,7 +58,7 @@ func event(at time.Time, message string) api.Event {
 	return api.Event{At: at, Kind: "Plan", Node: "board-2", Message: message}
 }
 
-func tells(t *testing.T, e api.Event) feed.Change {
+func putEvent(t *testing.T, e api.Event) feed.Change {
 	b, err := api.JSON(e)
 	if err != nil {
 		t.Fatal(err)
@@ -77,14 +77,14 @@ func TestFollowThroughARestart(t *testing.T) {
 	server := restarting(t,
 		run{
 			[]api.Event{event(at(0), "beyond the limit"), event(at(1), "old"), event(at(2), "ready")},
-			[]feed.Change{reset, tells(t, event(at(2.001), "ready")), synced, tells(t, numbered), tells(t, event(at(20), "told")), tells(t, event(at(20.5), "told"))},
+			[]feed.Change{reset, putEvent(t, event(at(2.001), "ready")), synced, putEvent(t, numbered), putEvent(t, event(at(20), "told")), putEvent(t, event(at(20.5), "told"))},
 		},
 		run{
 			[]api.Event{
 				event(at(0), "beyond the limit"), event(at(1), "old"), event(at(2), "ready"), event(at(3), "found out late"), numbered,
 				event(at(20.001), "told"), event(at(20.501), "told"), event(at(30), "missed"), event(at(40), "new"), event(at(41), "between"),
 			},
-			[]feed.Change{reset, tells(t, event(at(40), "new")), synced, tells(t, event(at(41), "between")), tells(t, numbered), tells(t, event(at(41.5), "new")), tells(t, event(at(50), "last"))},
+			[]feed.Change{reset, putEvent(t, event(at(40), "new")), synced, putEvent(t, event(at(41), "between")), putEvent(t, numbered), putEvent(t, event(at(41.5), "new")), putEvent(t, event(at(50), "last"))},
 		})
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -134,7 +134,7 @@ func TestFollowQuietLog(t *testing.T) {
 }
 
 // A mistyped node name is an error, not an empty list.
-func TestEventsOfNobody(t *testing.T) {
+func TestEventsOfUnknownNode(t *testing.T) {
 	server := quietLog(t)
 	for node, want := range map[string]int{"board-2": 0, "bord-2": 3} {
 		var errs strings.Builder

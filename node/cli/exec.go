@@ -136,7 +136,7 @@ func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string
 		return "", "", err
 	}
 	found := named(list.Value, target)
-	if err := theOne(found, target); err != nil && !instance {
+	if err := requireOne(found, target); err != nil && !instance {
 		return "", "", err
 	}
 	if len(found) == 0 && !instance {
@@ -161,7 +161,7 @@ func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string
 		}
 		return "", "", api.NotFoundf("no running container %q found", topology.Shorten(name)).WithHint("run `piccolo ps` to list the running containers")
 	case len(found) > 1:
-		a.say("piccolo: %d instances are running; using %s on %s", len(found), plain(found[0].Name), plain(found[0].NodeName))
+		a.notef("piccolo: %d instances are running; using %s on %s", len(found), sanitize(found[0].Name), sanitize(found[0].NodeName))
 	}
 	return found[0].Node, found[0].ID, nil
 }

@@ -58,9 +58,9 @@ func (a *app) fileCreateCommand(kind workload.FileKind) command {
 			}
 			return a.print(f, func(w io.Writer) {
 				if f.Changed {
-					fmt.Fprintf(w, "Saved %s %s (%d bytes).\n", kind, plain(f.Name), f.Bytes)
+					fmt.Fprintf(w, "Saved %s %s (%d bytes).\n", kind, sanitize(f.Name), f.Bytes)
 				} else {
-					fmt.Fprintf(w, "The %s %s is unchanged.\n", kind, plain(f.Name))
+					fmt.Fprintf(w, "The %s %s is unchanged.\n", kind, sanitize(f.Name))
 				}
 			})
 		},
@@ -78,7 +78,7 @@ func (a *app) readFile(path string) ([]byte, error) {
 		defer f.Close()
 		in = f
 	} else if a.terminal(a.streams.In) {
-		a.say("reading from standard input; press Ctrl-D to finish")
+		a.notef("reading from standard input; press Ctrl-D to finish")
 	}
 	if in == nil {
 		return nil, errors.New("standard input is not available")

@@ -68,7 +68,7 @@ func (a *app) imageCommands() []command {
 			"their local copies within a day.",
 		run: showPage(a, live((*client.HTTP).PruneImages), func(w io.Writer, list []api.ImageStatus) {
 			for _, i := range list {
-				fmt.Fprintf(w, "%s (%s, %s)\n", plain(i.Ref), shortDigest(i.Digest), imagePlace(i))
+				fmt.Fprintf(w, "%s (%s, %s)\n", sanitize(i.Ref), shortDigest(i.Digest), imagePlace(i))
 			}
 			if len(list) == 0 {
 				fmt.Fprintln(w, "No unused images found.")
@@ -117,7 +117,7 @@ func (a *app) removeImages(c *ucli.Context, conn *client.HTTP, args []string) er
 		if err != nil {
 			return err
 		}
-		a.say("Image %s (%s) removed.", plain(i.Ref), shortDigest(i.Digest))
+		a.notef("Image %s (%s) removed.", sanitize(i.Ref), shortDigest(i.Digest))
 	}
 	return a.print(op.Outcome{Done: "removed"}, func(io.Writer) {})
 }
@@ -125,7 +125,7 @@ func (a *app) removeImages(c *ucli.Context, conn *client.HTTP, args []string) er
 // imagePlace returns the size of an image stored in the cluster, or the registry of any other image.
 func imagePlace(i api.ImageStatus) string {
 	if i.Registry != "" {
-		return "at " + plain(i.Registry)
+		return "at " + sanitize(i.Registry)
 	}
 	return size(i.Size)
 }
@@ -158,14 +158,14 @@ func chooseImage(list []api.ImageStatus, arg string) (api.ImageStatus, error) {
 }
 
 const (
-	// copyPatience is how long a push waits for a second master to replicate the image.
-	copyPatience = 2 * time.Minute
+	// replicationTimeout is how long a push waits for a second master to replicate the image.
+	replicationTimeout = 2 * time.Minute
 	// sendTries limits consecutive upload attempts without progress. sendPause is the initial backoff.
 	sendTries = 6
 	sendPause = 200 * time.Millisecond
-	// checkPatience is how long a master may take to verify a fully uploaded blob. Rereading a large blob from an SD
+	// verifyTimeout is how long a master may take to verify a fully uploaded blob. Rereading a large blob from an SD
 	// card can be slow.
-	checkPatience = 5 * time.Minute
+	verifyTimeout = 5 * time.Minute
 )
 
 // pusher uploads local images to the cluster.
@@ -359,7 +359,7 @@ func (p *pusher) sendBlob(ctx context.Context, b archive.Blob, bar *progress) (s
 			if u.Offset > last {
 				last, idle, moved = u.Offset, 0, p.a.now()
 			}
-			if u.Offset == b.Size && p.a.now().Sub(moved) < checkPatience {
+			if u.Offset == b.Size && p.a.now().Sub(moved) < verifyTimeout {
 				idle = 0
 			}
 			part := io.NewSectionReader(f, u.Offset, b.Size-u.Offset)
@@ -367,7 +367,7 @@ func (p *pusher) sendBlob(ctx context.Context, b archive.Blob, bar *progress) (s
 				return sent + b.Size - max(last, 0), nil
 			}
 		}
-		if idle++; err != nil && (ctx.Err() != nil || idle >= sendTries || !worthAgain(err)) {
+		if idle++; err != nil && (ctx.Err() != nil || idle >= sendTries || !retryable(err)) {
 			return sent, err
 		}
 		if !pause(ctx, wait.NextBackOff()) {
@@ -376,9 +376,9 @@ func (p *pusher) sendBlob(ctx context.Context, b archive.Blob, bar *progress) (s
 	}
 }
 
-// worthAgain reports whether a request may be retried after err: the connection broke, or the server is still busy with
+// retryable reports whether a request may be retried after err: the connection broke, or the server is still busy with
 // the previous one.
-func worthAgain(err error) bool {
+func retryable(err error) bool {
 	kind := classify(err).Kind
 	return kind == api.KindUnavailable || kind == api.KindConflict || kind == api.KindTooMany
 }
@@ -394,12 +394,12 @@ func (p *pusher) awaitCopy(ctx context.Context, status *api.ImageStatus) {
 		return
 	}
 	p.a.step("waiting until a second master has the image")
-	ctx, cancel := context.WithTimeout(ctx, copyPatience)
+	ctx, cancel := context.WithTimeout(ctx, replicationTimeout)
 	defer cancel()
 	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 1.5, MaxInterval: 2 * time.Second}
 	for len(status.HeldBy) < want {
 		if !pause(ctx, wait.NextBackOff()) {
-			p.a.say("Warning: only %s has %s so far. The other masters are still fetching it; until they finish, losing that master loses the image.", strings.Join(status.HeldBy, ", "), plain(status.Ref))
+			p.a.notef("Warning: only %s has %s so far. The other masters are still fetching it; until they finish, losing that master loses the image.", strings.Join(status.HeldBy, ", "), sanitize(status.Ref))
 			return
 		}
 		if now, err := p.conn.Image(ctx, status.ID, false); err == nil {
@@ -414,15 +414,15 @@ func (p *pusher) page(w io.Writer, list []api.ImageStatus) {
 		if !i.Changed {
 			word = "is already in the cluster"
 		}
-		fmt.Fprintf(w, "%s %s: %s, %s, for %s, on %s.\n", plain(i.Ref), word, shortDigest(i.Digest), size(i.Size), strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))
+		fmt.Fprintf(w, "%s %s: %s, %s, for %s, on %s.\n", sanitize(i.Ref), word, shortDigest(i.Digest), size(i.Size), strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))
 		if len(i.Unfit) > 0 {
-			fmt.Fprintf(w, "It cannot run on %s, which %s a different architecture.\n", plain(strings.Join(i.Unfit, ", ")), map[bool]string{true: "has", false: "have"}[len(i.Unfit) == 1])
+			fmt.Fprintf(w, "It cannot run on %s, which %s a different architecture.\n", sanitize(strings.Join(i.Unfit, ", ")), map[bool]string{true: "has", false: "have"}[len(i.Unfit) == 1])
 		}
 	}
 }
 
-// dockerPatience is the timeout for inspecting an image in Docker.
-const dockerPatience = 10 * time.Second
+// dockerTimeout is the timeout for inspecting an image in Docker.
+const dockerTimeout = 10 * time.Second
 
 // engine is a local container engine that stores images.
 type engine interface {
@@ -475,11 +475,11 @@ func (p podmanCommand) save(ctx context.Context, image string, w io.Writer) erro
 }
 
 func (podmanCommand) run(ctx context.Context, w io.Writer, args ...string) error {
-	var said bytes.Buffer
+	var stderr bytes.Buffer
 	c := exec.CommandContext(ctx, "podman", args...)
-	c.Stdout, c.Stderr = w, &said
+	c.Stdout, c.Stderr = w, &stderr
 	if err := c.Run(); err != nil {
-		return fmt.Errorf("podman %s: %w: %s", args[0], err, strings.TrimSpace(said.String()))
+		return fmt.Errorf("podman %s: %w: %s", args[0], err, strings.TrimSpace(stderr.String()))
 	}
 	return nil
 }
@@ -517,7 +517,7 @@ func (d docker) inspect(ctx context.Context, image string, w io.Writer) error {
 	if d.path == "" {
 		return fmt.Errorf("DOCKER_HOST=%s is not supported: it must be a Unix socket", d.host)
 	}
-	ctx, cancel := context.WithTimeout(ctx, dockerPatience)
+	ctx, cancel := context.WithTimeout(ctx, dockerTimeout)
 	defer cancel()
 	return d.get(ctx, image, "json", w)
 }

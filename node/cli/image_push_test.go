@@ -14,7 +14,7 @@ import (
 )
 
 // After a failover, blobs that the new master lacks are uploaded again.
-func TestPushGoesOnAtAnotherMaster(t *testing.T) {
+func TestPushResumesAfterFailover(t *testing.T) {
 	b := newBench(t)
 	blob := b.blob()
 	here, sent, asked := false, 0, 0

@@ -88,7 +88,7 @@ func TestImagePush(t *testing.T) {
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	docker := dockerWith(t, file, "app:1", "docker.io/app:1")
 	environment := Environment{Lookup: func(name string) (string, bool) { return docker, name == "DOCKER_HOST" }}
-	piccolo := func(in string, args ...string) (code int, out, talk string) {
+	piccolo := func(in string, args ...string) (code int, out, stderr string) {
 		var o, e bytes.Buffer
 		code = Run(t.Context(), append([]string{"piccolo", "--server", "unix://" + socket}, args...), Streams{In: strings.NewReader(in), Out: &o, Err: &e}, environment)
 		return code, o.String(), e.String()
@@ -110,10 +110,10 @@ func TestImagePush(t *testing.T) {
 		{"", []string{"--from", "docker", "app:1"}, "app:1"},
 		{"", []string{"docker.io/app:1"}, "app:1"},
 	} {
-		code, out, talk := piccolo(x.in, append([]string{"image", "push", "-o", "json"}, x.args...)...)
+		code, out, stderr := piccolo(x.in, append([]string{"image", "push", "-o", "json"}, x.args...)...)
 		var list []api.ImageStatus
 		if err := json.Unmarshal([]byte(out), &list); code != 0 || err != nil || len(list) != 1 || list[0].Ref != x.want || len(list[0].HeldBy) != 1 {
-			t.Fatalf("push %v: %d %s %s", x.args, code, out, talk)
+			t.Fatalf("push %v: %d %s %s", x.args, code, out, stderr)
 		}
 		digests[list[0].Digest] = true
 	}
@@ -138,12 +138,12 @@ func TestImagePush(t *testing.T) {
 		{[]string{"push"}, 2, "IMAGE… is missing"},
 		{[]string{"rm", "nothing:1"}, 3, "not found in the cluster"},
 	} {
-		if code, _, talk := piccolo("", append([]string{"image"}, x.args...)...); code != x.code || !strings.Contains(talk, x.want) {
-			t.Errorf("%v: %d %s", x.args, code, talk)
+		if code, _, stderr := piccolo("", append([]string{"image"}, x.args...)...); code != x.code || !strings.Contains(stderr, x.want) {
+			t.Errorf("%v: %d %s", x.args, code, stderr)
 		}
 	}
-	if code, out, talk := piccolo("", "image", "prune"); code != 0 || !strings.Contains(out, "app:1 (") {
-		t.Errorf("prune: %d %s %s", code, out, talk)
+	if code, out, stderr := piccolo("", "image", "prune"); code != 0 || !strings.Contains(out, "app:1 (") {
+		t.Errorf("prune: %d %s %s", code, out, stderr)
 	}
 }
 
@@ -157,18 +157,18 @@ func TestInterruptedPush(t *testing.T) {
 			cancel()
 			select { // block like an idle pipe
 			case <-t.Context().Done():
-			case <-time.After(patienceOfTerminal):
+			case <-time.After(terminalTimeout):
 			}
 			return 0, io.EOF
 		})
 		if arg == file {
 			cancel()
 		}
-		var talk bytes.Buffer
-		code := Run(ctx, []string{"piccolo", "--server", "unix:///nowhere", "image", "push", arg}, Streams{In: in, Out: io.Discard, Err: &talk}, Environment{})
+		var stderr bytes.Buffer
+		code := Run(ctx, []string{"piccolo", "--server", "unix:///nowhere", "image", "push", arg}, Streams{In: in, Out: io.Discard, Err: &stderr}, Environment{})
 		left, err := os.ReadDir(temporary)
-		if code != 130 || !strings.Contains(talk.String(), want) || err != nil || len(left) > 0 {
-			t.Errorf("%s: exit code %d, %v left, %v: %s", arg, code, left, err, &talk)
+		if code != 130 || !strings.Contains(stderr.String(), want) || err != nil || len(left) > 0 {
+			t.Errorf("%s: exit code %d, %v left, %v: %s", arg, code, left, err, &stderr)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func TestSlowCard(t *testing.T) {
 	}{
 		"whole": {blob.Size, time.Second, 2 * sendTries},
 		"part":  {blob.Size - 1, time.Second, sendTries},
-		"stuck": {blob.Size, checkPatience, sendTries},
+		"stuck": {blob.Size, verifyTimeout, sendTries},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tries := 0

@@ -74,7 +74,7 @@ func (a *app) install(c *ucli.Context) error {
 	}
 	o.Name, o.Network, o.Masters = cluster, c.String("network"), c.Int("masters")
 	o.KnowsClusters, o.KeyDir = len(known.Contexts) > 0, filepath.Dir(a.contextsPath())
-	var answer installAnswer
+	var answer installOutput
 	o.Login = func(ctx context.Context, cluster string, m *provision.Master) (err error) {
 		answer.Context, err = a.loginThrough(ctx, cluster, m)
 		return err
@@ -107,7 +107,7 @@ func (a *app) addNodes(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.printInstalled(installAnswer{Report: report})
+	return a.printInstalled(installOutput{Report: report})
 }
 
 // joinable adapts the API client to provision.Cluster.
@@ -202,7 +202,7 @@ func (a *app) askSudoPassword(ctx context.Context, in *os.File, address string) 
 		return "", fmt.Errorf("cannot read the password: %w", err)
 	}
 	fmt.Fprintf(a.streams.Err, "Password for sudo on %s (also used for the remaining boards): ", address)
-	defer a.say("")
+	defer a.notef("")
 	var password []byte
 	read := make(chan error, 1)
 	go func() {
@@ -227,19 +227,19 @@ func (a *app) boardProgress(boards []provision.Board) func(address, text string)
 	}
 	return func(address, text string) {
 		if a.format() != "json" || a.terminal(a.streams.Err) {
-			a.say("%-*s  %s", width, address, plain(api.Words(text)))
+			a.notef("%-*s  %s", width, address, sanitize(api.Words(text)))
 		}
 	}
 }
 
-// installAnswer is the output of `piccolo install -o json` and `piccolo node add -o json`.
-type installAnswer struct {
+// installOutput is the output of `piccolo install -o json` and `piccolo node add -o json`.
+type installOutput struct {
 	provision.Report
 	// Context is the new current context.
 	Context *contextLine `json:"context,omitempty"`
 }
 
-func (a *app) printInstalled(answer installAnswer) error {
+func (a *app) printInstalled(answer installOutput) error {
 	if err := a.print(answer, func(w io.Writer) { a.installPage(w, answer) }); err != nil {
 		return err
 	}
@@ -249,9 +249,9 @@ func (a *app) printInstalled(answer installAnswer) error {
 	return nil
 }
 
-func (a *app) installPage(w io.Writer, answer installAnswer) {
-	colours := map[provision.State]colour{provision.StateReady: green, provision.StateWaiting: yellow, provision.StateRefused: red, provision.StateFailed: red}
-	g := &grid{app: a, head: []string{"BOARD", "NODE", "ROLE", "STATE", "SYSTEM"}, tint: map[int]func(string) colour{3: func(s string) colour { return colours[provision.State(s)] }}}
+func (a *app) installPage(w io.Writer, answer installOutput) {
+	colors := map[provision.State]color{provision.StateReady: green, provision.StateWaiting: yellow, provision.StateRefused: red, provision.StateFailed: red}
+	g := &grid{app: a, head: []string{"BOARD", "NODE", "ROLE", "STATE", "SYSTEM"}, tint: map[int]func(string) color{3: func(s string) color { return colors[provision.State(s)] }}}
 	for _, b := range answer.Boards {
 		g.add(b.Address, b.Name, string(b.Role), string(b.State), b.System)
 	}
@@ -306,6 +306,6 @@ func paragraph(w io.Writer, head, indent string, lines []string) {
 		fmt.Fprint(w, "\n"+head)
 	}
 	for _, line := range lines {
-		fmt.Fprintln(w, indent+plain(line))
+		fmt.Fprintln(w, indent+sanitize(line))
 	}
 }

@@ -40,13 +40,13 @@ func (a *app) loginThrough(ctx context.Context, cluster string, m *provision.Mas
 	servers = slices.Compact(servers)
 	var unreached error
 	if known {
-		s.Server, unreached = a.firstAnswering(ctx, servers, s.Token)
+		s.Server, unreached = a.firstReachable(ctx, servers, s.Token)
 	}
 	if !known || unreached != nil && classify(unreached).Kind == api.KindUnauthenticated {
 		if s.Token, err = m.CreateAdminToken(ctx); err != nil {
 			return nil, err
 		}
-		s.Server, unreached = a.firstAnswering(ctx, servers, s.Token)
+		s.Server, unreached = a.firstReachable(ctx, servers, s.Token)
 	}
 	s.Cluster, s.Masters = cluster, otherMasters(nodes, s.Server)
 	if !known {
@@ -58,7 +58,7 @@ func (a *app) loginThrough(ctx context.Context, cluster string, m *provision.Mas
 		return nil, err
 	}
 	if unreached != nil {
-		a.say("Warning: this machine can reach the master over SSH but not at %s. Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) and add --server https://localhost:%[2]s to commands.", s.Server, port)
+		a.notef("Warning: this machine can reach the master over SSH but not at %s. Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) and add --server https://localhost:%[2]s to commands.", s.Server, port)
 	}
 	return &contextLine{s.Name, s.Server, s.Cluster, true}, nil
 }
@@ -74,9 +74,9 @@ func (c contexts) ofCluster(fingerprint string) (savedContext, bool) {
 	return savedContext{}, false
 }
 
-// firstAnswering returns the first server that is a master of the token's cluster. If there is none, it returns
+// firstReachable returns the first server that is a master of the token's cluster. If there is none, it returns
 // servers[0] and an error.
-func (a *app) firstAnswering(ctx context.Context, servers []string, token string) (server string, err error) {
+func (a *app) firstReachable(ctx context.Context, servers []string, token string) (server string, err error) {
 	for _, server := range servers {
 		if err = a.probe(ctx, server, token); err == nil || classify(err).Kind == api.KindUnauthenticated {
 			return server, err

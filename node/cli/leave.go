@@ -40,7 +40,7 @@ func (a *app) leaveCommand() command {
 			if err != nil {
 				return a.notMember(err)
 			}
-			a.warnOfKey("run `piccolo backup key --replace FILE` on a remaining master to create a key for future backups")
+			a.warnAboutKey("run `piccolo backup key --replace FILE` on a remaining master to create a key for future backups")
 			awaited := awaitedVolumes(st.Value.Self.Volumes)
 			if err := a.confirm(c, "This node will leave its cluster, and its containers will be stopped. To return, it must join again."+awaited+" Continue?"); err != nil {
 				return err
@@ -79,7 +79,7 @@ func (a *app) resetCommand() command {
 					"No node found in %s; nothing was deleted. This machine is not in a cluster.\n", dir)
 			}
 			question := fmt.Sprintf("Everything in %s will be deleted: the node's identity and keys and, on a master, the cluster's data. Continue?", dir)
-			a.warnOfKey("copy it first")
+			a.warnAboutKey("copy it first")
 			if err := a.confirm(c, question); err != nil {
 				return err
 			}
@@ -105,21 +105,21 @@ func awaitedVolumes(volumes []string) string {
 		return ""
 	}
 	app, _, _ := strings.Cut(volumes[0], "/")
-	return fmt.Sprintf(" Volumes on the node: %s. Their services will wait until it returns or you run `piccolo app start %s --empty`.", plain(strings.Join(volumes, ", ")), plain(app))
+	return fmt.Sprintf(" Volumes on the node: %s. Their services will wait until it returns or you run `piccolo app start %s --empty`.", sanitize(strings.Join(volumes, ", ")), sanitize(app))
 }
 
-// warnOfKey warns if the data directory contains the recovery key, which would be deleted with it.
-func (a *app) warnOfKey(remedy string) {
+// warnAboutKey warns if the data directory contains the recovery key, which would be deleted with it.
+func (a *app) warnAboutKey(remedy string) {
 	path := filepath.Join(a.settings["data-dir"], datadir.RecoveryKeyFile)
 	if _, err := os.Lstat(path); err == nil {
-		a.say("Warning: %s will be deleted too. Without a copy, the cluster's backups can never be decrypted (%s).", path, remedy)
+		a.notef("Warning: %s will be deleted too. Without a copy, the cluster's backups can never be decrypted (%s).", path, remedy)
 	}
 }
 
 // notMember returns datadir.ErrNotMember, like `piccolo run`, if the daemon is unreachable because this machine is not
 // in a cluster. Otherwise it returns err.
 func (a *app) notMember(err error) error {
-	if member := setup.Member(a.nodeOptions()); unanswered(err) && errors.Is(member, datadir.ErrNotMember) {
+	if member := setup.Member(a.nodeOptions()); notListening(err) && errors.Is(member, datadir.ErrNotMember) {
 		return member
 	}
 	return err
@@ -154,13 +154,13 @@ func (a *app) confirm(c *ucli.Context, question string) error {
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {
-	case said := <-answer:
-		if said == "y" || said == "yes" {
+	case reply := <-answer:
+		if reply == "y" || reply == "yes" {
 			return nil
 		}
 	case <-c.Context.Done():
-		a.say("")
+		a.notef("")
 	}
-	a.say("Nothing was changed.")
+	a.notef("Nothing was changed.")
 	return exitCode(1)
 }

@@ -33,8 +33,8 @@ type seenWarnings struct {
 }
 
 type seenWarning struct {
-	told, last time.Time
-	dropped    int
+	reported, last time.Time
+	dropped        int
 }
 
 func withoutRepeated(h slog.Handler) slog.Handler {
@@ -52,8 +52,8 @@ func (h repeated) Handle(ctx context.Context, r slog.Record) error {
 	})
 	slices.Sort(attrs)
 	// Mask numbers in the message too, because libraries format values into it.
-	dropped, tell := h.seen.record(h.with+figures.ReplaceAllString(r.Message, "#")+strings.Join(attrs, ""), r.Time)
-	if !tell {
+	dropped, emit := h.seen.record(h.with+numbers.ReplaceAllString(r.Message, "#")+strings.Join(attrs, ""), r.Time)
+	if !emit {
 		return nil
 	}
 	if dropped > 0 {
@@ -76,27 +76,27 @@ func (h repeated) WithGroup(name string) slog.Handler {
 }
 
 // record reports whether to log a warning, and how many repeats were suppressed since it was last logged.
-func (s *seenWarnings) record(kind string, now time.Time) (dropped int, tell bool) {
+func (s *seenWarnings) record(kind string, now time.Time) (dropped int, emit bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w := s.kinds[kind]
 	if w == nil {
-		s.makeRoom(now)
+		s.evict(now)
 		w = &seenWarning{}
 		s.kinds[kind] = w
 	}
-	tell = now.Sub(w.last) > logGap || now.Sub(w.told) >= logAgain
+	emit = now.Sub(w.last) > logGap || now.Sub(w.reported) >= logAgain
 	w.last = now
-	if !tell {
+	if !emit {
 		w.dropped++
 		return 0, false
 	}
-	dropped, w.dropped, w.told = w.dropped, 0, now
+	dropped, w.dropped, w.reported = w.dropped, 0, now
 	return dropped, true
 }
 
-// makeRoom evicts expired entries if the table is full, or else the least recently seen one. The caller must hold mu.
-func (s *seenWarnings) makeRoom(now time.Time) {
+// evict evicts expired entries if the table is full, or else the least recently seen one. The caller must hold mu.
+func (s *seenWarnings) evict(now time.Time) {
 	if len(s.kinds) < logKinds {
 		return
 	}
@@ -113,8 +113,8 @@ func (s *seenWarnings) makeRoom(now time.Time) {
 	}
 }
 
-// figures matches the numbers that vary between errors of the same kind: ports, times and sizes.
-var figures = regexp.MustCompile(`[0-9][0-9.:]*(ns|µs|ms|s|m|h)?`)
+// numbers matches the numbers that vary between errors of the same kind: ports, times and sizes.
+var numbers = regexp.MustCompile(`[0-9][0-9.:]*(ns|µs|ms|s|m|h)?`)
 
 // kindOf returns the deduplication key of an attribute. It ignores numeric values and numbers in errors, but keeps
 // digits in other strings, such as names.
@@ -123,7 +123,7 @@ func kindOf(a slog.Attr) string {
 	text := ""
 	switch _, isError := value.Any().(error); {
 	case isError || a.Key == "error" || a.Key == "err":
-		text = figures.ReplaceAllString(value.String(), "#")
+		text = numbers.ReplaceAllString(value.String(), "#")
 	case value.Kind() == slog.KindString || value.Kind() == slog.KindAny:
 		text = value.String()
 	}

@@ -39,7 +39,7 @@ func (a *app) logsCommand() command {
 			if err != nil {
 				return err
 			}
-			return a.ask(c, []string{"APP[/SERVICE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			return a.request(c, []string{"APP[/SERVICE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 				return a.logs(c, conn, arg[0], r)
 			})
 		},
@@ -114,7 +114,7 @@ func (a *app) logs(c *ucli.Context, conn *client.HTTP, target string, r workload
 		return nil // Ctrl-C is the normal way to stop
 	}
 	if partly && err == nil {
-		a.say("a sub shows only the logs of its own containers; query a master to see all logs")
+		a.notef("a sub shows only the logs of its own containers; query a master to see all logs")
 	}
 	return err
 }
@@ -127,7 +127,7 @@ func (a *app) otherLogs(c *ucli.Context, conn *client.HTTP, name string, r workl
 		return false, err
 	}
 	found := named(list.Value, name)
-	if err := theOne(found, name); err != nil {
+	if err := requireOne(found, name); err != nil {
 		return false, err
 	}
 	if len(found) == 1 {
@@ -162,16 +162,16 @@ func (p *logPrinter) line(l workload.LogLine) error {
 		if !strings.Contains(text, who+": ") && who != "" {
 			text = who + ": " + text
 		}
-		a.say("piccolo: %s", plain(text))
+		a.notef("piccolo: %s", sanitize(text))
 		return nil
 	}
 	text := l.Text
 	if a.terminal(out) {
-		text = harmless(text)
+		text = sanitizeLogLine(text)
 	}
 	head := ""
 	if p.prefix {
-		who := plain(instanceName(l))
+		who := sanitize(instanceName(l))
 		p.width = max(p.width, len(who))
 		head = a.paint(hue(who), fmt.Sprintf("%-*s |", p.width, who)) + " "
 	}
@@ -195,17 +195,17 @@ func instanceName(l workload.LogLine) string {
 }
 
 // hue returns a stable color for name.
-func hue(name string) colour {
-	hues := []colour{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
+func hue(name string) color {
+	hues := []color{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
 	h := fnv.New32a()
 	_, _ = io.WriteString(h, name)
 	return hues[h.Sum32()%uint32(len(hues))]
 }
 
-var colours = regexp.MustCompile("\x1b\\[[0-9;]*m")
+var colors = regexp.MustCompile("\x1b\\[[0-9;]*m")
 
-// harmless strips terminal control characters from a log line, but keeps color codes.
-func harmless(s string) string {
+// sanitizeLogLine strips terminal control characters from a log line, but keeps color codes.
+func sanitizeLogLine(s string) string {
 	strip := func(s string) string {
 		return strings.Map(func(r rune) rune {
 			if r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Cf, r)) {
@@ -216,7 +216,7 @@ func harmless(s string) string {
 	}
 	var out strings.Builder
 	last := 0
-	for _, at := range colours.FindAllStringIndex(s, -1) {
+	for _, at := range colors.FindAllStringIndex(s, -1) {
 		out.WriteString(strip(s[last:at[0]]) + s[at[0]:at[1]])
 		last = at[1]
 	}

@@ -102,14 +102,14 @@ func TestMalformedSavedToken(t *testing.T) {
 	}
 }
 
-func TestDumbTerminalHasNoColour(t *testing.T) {
-	for env, colour := range map[string]bool{"TERM=xterm": true, "TERM=dumb": false, "TERM=": true, "NO_COLOR=1": false} {
+func TestDumbTerminalHasNoColor(t *testing.T) {
+	for env, color := range map[string]bool{"TERM=xterm": true, "TERM=dumb": false, "TERM=": true, "NO_COLOR=1": false} {
 		b := newBench(t)
 		name, value, _ := strings.Cut(env, "=")
 		b.env[name] = value
 		a := b.app(&b.out)
 		a.terminal = func(any) bool { return true }
-		if got := a.paint(red, "x"); (got != "x") != colour {
+		if got := a.paint(red, "x"); (got != "x") != color {
 			t.Errorf("%s: %q", env, got)
 		}
 	}
@@ -150,7 +150,7 @@ func TestLeaveAndReset(t *testing.T) {
 	b.want(0, b.do(t.Context(), "reset"), "No node found in "+b.env["PICCOLO_DATA_DIR"]+"; nothing was deleted.", "")
 }
 
-func TestWhatGoesWithTheRecoveryKeyIsSaid(t *testing.T) {
+func TestRecoveryKeyWarning(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	b.write("data/"+datadir.RecoveryKeyFile, "")

@@ -42,7 +42,7 @@ func (a *app) listNetworks(c *ucli.Context, conn *client.HTTP, _ []string) error
 		}
 		return a.printTable(links.Value, a.linkTable(links.Value), "No links found. The cluster network is created when the first app is deployed.")
 	}
-	answer, err := look(a, c, conn, (*client.HTTP).Network)
+	answer, err := readState(a, c, conn, (*client.HTTP).Network)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (a *app) listNetworks(c *ucli.Context, conn *client.HTTP, _ []string) error
 }
 
 func (a *app) showNetwork(c *ucli.Context, conn *client.HTTP, arg []string) error {
-	answer, err := look(a, c, conn, (*client.HTTP).Network)
+	answer, err := readState(a, c, conn, (*client.HTTP).Network)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (a *app) networkTable(n api.Network) *grid {
 		}
 		for _, v := range n.Services {
 			if on(v, network.Name) {
-				g.add(name, v.App+"/"+v.Service, v.Address, portList(v.Ports), answering(v))
+				g.add(name, v.App+"/"+v.Service, v.Address, portList(v.Ports), servingCount(v))
 			}
 		}
 	}
@@ -99,15 +99,15 @@ func (a *app) linkTable(links []api.NetworkLink) *grid {
 }
 
 func (a *app) networkService(w io.Writer, v api.NetworkService) {
-	fmt.Fprintf(w, "%s  %s\n", a.paint(bold, plain(v.App+"/"+v.Service)), v.Address)
+	fmt.Fprintf(w, "%s  %s\n", a.paint(bold, sanitize(v.App+"/"+v.Service)), v.Address)
 	for _, n := range v.Networks {
-		fmt.Fprintf(w, "  on %s as %s\n", plain(n.Network), plain(strings.Join(n.Names, ", ")))
+		fmt.Fprintf(w, "  on %s as %s\n", sanitize(n.Network), sanitize(strings.Join(n.Names, ", ")))
 	}
 	for _, run := range portRuns(v.Ports) {
 		fmt.Fprintf(w, "  port %s on every node forwards to container port %s\n", portList(run), portRange(run[0].ContainerPort, len(run)))
 	}
 	if v.Host != "" {
-		fmt.Fprintf(w, "  http://%s and https://%s route to this service on every node\n", plain(v.Host), plain(v.Host))
+		fmt.Fprintf(w, "  http://%s and https://%s route to this service on every node\n", sanitize(v.Host), sanitize(v.Host))
 	}
 	if len(v.Endpoints) == 0 {
 		fmt.Fprintln(w, "  no instances are running or starting")
@@ -124,7 +124,7 @@ func on(v api.NetworkService, network string) bool {
 	return slices.ContainsFunc(v.Networks, func(n api.ServiceNames) bool { return n.Network == network })
 }
 
-func answering(v api.NetworkService) string {
+func servingCount(v api.NetworkService) string {
 	yes := 0
 	for _, e := range v.Endpoints {
 		if e.Answers {

@@ -70,9 +70,9 @@ func (a *app) nodeCommands() []command {
 		},
 		local: func(c *ucli.Context) error {
 			if c.Bool("all") {
-				return a.ask(c, nil, a.showPlans)
+				return a.request(c, nil, a.showPlans)
 			}
-			return a.ask(c, []string{"NODE"}, a.showPlans)
+			return a.request(c, []string{"NODE"}, a.showPlans)
 		},
 	}}
 }
@@ -133,7 +133,7 @@ func (a *app) setStatus(status topology.NodeStatus, did string) serverFunc {
 }
 
 func (a *app) listNodes(c *ucli.Context, conn *client.HTTP, _ []string) error {
-	nodes, err := look(a, c, conn, (*client.HTTP).Nodes)
+	nodes, err := readState(a, c, conn, (*client.HTTP).Nodes)
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func (a *app) setNode(c *ucli.Context, conn *client.HTTP, args []string) error {
 	n, err := conn.PatchNode(c.Context, args[0], patch)
 	var done []string
 	if patch.Labels != nil {
-		done = append(done, "is at site "+plain(n.Site()))
+		done = append(done, "is at site "+sanitize(n.Site()))
 	}
 	if patch.Ports != nil {
 		done = append(done, "offers "+offeredPorts(n.Ports))
@@ -181,10 +181,10 @@ func (a *app) labelNode(c *ucli.Context, conn *client.HTTP, args []string) error
 	}
 	return a.print(n, func(w io.Writer) {
 		if len(n.Labels) == 0 {
-			fmt.Fprintf(w, "Node %s has no labels.\n", plain(n.Name))
+			fmt.Fprintf(w, "Node %s has no labels.\n", sanitize(n.Name))
 			return
 		}
-		fmt.Fprintf(w, "Node %s has the labels %s\n", plain(n.Name), plain(labelText(n.Labels)))
+		fmt.Fprintf(w, "Node %s has the labels %s\n", sanitize(n.Name), sanitize(labelText(n.Labels)))
 	})
 }
 
@@ -197,7 +197,7 @@ func (a *app) renameNode(c *ucli.Context, conn *client.HTTP, arg []string) error
 	if err != nil {
 		return err
 	}
-	return a.printLine(n, "Node %s renamed to %s.\n", plain(before.Value.Name), plain(n.Name))
+	return a.printLine(n, "Node %s renamed to %s.\n", sanitize(before.Value.Name), sanitize(n.Name))
 }
 
 func (a *app) setLogLevel(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -221,7 +221,7 @@ func (a *app) removeNode(c *ucli.Context, conn *client.HTTP, arg []string) error
 	if err != nil {
 		return err
 	}
-	if err := a.confirm(c, fmt.Sprintf("Node %s (%s) will be removed from the cluster. To return, it must join again.%s Continue?", plain(n.Name), n.ID, awaited)); err != nil {
+	if err := a.confirm(c, fmt.Sprintf("Node %s (%s) will be removed from the cluster. To return, it must join again.%s Continue?", sanitize(n.Name), n.ID, awaited)); err != nil {
 		return err
 	}
 	before := n.Status
@@ -230,7 +230,7 @@ func (a *app) removeNode(c *ucli.Context, conn *client.HTTP, arg []string) error
 		return err
 	}
 	if before != topology.StatusPending {
-		a.say("Next, run `piccolo leave` on the node to stop its containers (or `piccolo reset` if its daemon is not running).%s", awaited)
+		a.notef("Next, run `piccolo leave` on the node to stop its containers (or `piccolo reset` if its daemon is not running).%s", awaited)
 	}
 	return nil
 }
@@ -240,7 +240,7 @@ func (a *app) nodeDone(n topology.Node, err error, did string) error {
 	if err != nil {
 		return err
 	}
-	return a.printLine(n, "Node %s %s.\n", plain(n.Name), did)
+	return a.printLine(n, "Node %s %s.\n", sanitize(n.Name), did)
 }
 
 // leader returns the name of the leader, or "" if it is unknown or there is only one master.
@@ -262,7 +262,7 @@ func (a *app) leader(c *ucli.Context, conn *client.HTTP, nodes []topology.Node) 
 }
 
 func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
-	g := &grid{app: a, head: []string{"NAME", "ROLE", "STATUS", "REASONS", "IP", "VERSION", "HEARTBEAT", "AGE"}, tint: map[int]func(string) colour{2: statusColour}}
+	g := &grid{app: a, head: []string{"NAME", "ROLE", "STATUS", "REASONS", "IP", "VERSION", "HEARTBEAT", "AGE"}, tint: map[int]func(string) color{2: statusColor}}
 	if a.wide() {
 		g.head = append(g.head, "ID", "CPU", "MEMORY", "DISK", "LOAD", "TEMP", "PLATFORM", "LABELS")
 	}
@@ -279,9 +279,9 @@ func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
 		if leader == n.Name {
 			role += " (leader)"
 		}
-		cells := []string{n.Name, role, statusWord(n), n.Reasons.String(), n.IP, n.Version, heartbeat, age(n.CreatedAt, a.now())}
+		cells := []string{n.Name, role, statusCell(n), n.Reasons.String(), n.IP, n.Version, heartbeat, age(n.CreatedAt, a.now())}
 		if offline {
-			cells = slices.Insert(cells, 3, reachedWord(n), planWord(n))
+			cells = slices.Insert(cells, 3, reachedCell(n), planCell(n))
 		}
 		if a.wide() {
 			cells = append(cells, n.ID, fmt.Sprint(n.Resources.CPU), fmt.Sprintf("%d MB", n.Resources.Memory), fmt.Sprintf("%d GB", n.Resources.Disk),
@@ -292,8 +292,8 @@ func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
 	return g
 }
 
-// reachedWord formats whether the queried node can reach n while it is offline.
-func reachedWord(n topology.Node) string {
+// reachedCell formats whether the queried node can reach n while it is offline.
+func reachedCell(n topology.Node) string {
 	if n.Reached == nil {
 		return "-"
 	}
@@ -302,7 +302,7 @@ func reachedWord(n topology.Node) string {
 
 func yesNo(b bool) string { return map[bool]string{true: "yes", false: "no"}[b] }
 
-func planWord(n topology.Node) string {
+func planCell(n topology.Node) string {
 	if n.AppliedRevision == 0 {
 		return "-"
 	}
@@ -322,12 +322,12 @@ func roleOf(n topology.Node) string {
 	return fmt.Sprintf("%s (%s)", n.Role, n.Seat)
 }
 
-// degradedWord follows the status of a node that some other nodes cannot reach.
-const degradedWord = "(degraded)"
+// degradedSuffix follows the status of a node that some other nodes cannot reach.
+const degradedSuffix = "(degraded)"
 
-func statusWord(n topology.Node) string {
+func statusCell(n topology.Node) string {
 	if len(n.Degraded) > 0 {
-		return n.Status.Word() + " " + degradedWord
+		return n.Status.Word() + " " + degradedSuffix
 	}
 	return n.Status.Word()
 }
@@ -363,7 +363,7 @@ func labelText(labels map[string]string) string {
 
 func (a *app) nodePage(w io.Writer, n topology.Node) {
 	line := func(name, format string, args ...any) {
-		fmt.Fprintf(w, "%-12s %s\n", name, orDash(plain(fmt.Sprintf(format, args...))))
+		fmt.Fprintf(w, "%-12s %s\n", name, orDash(sanitize(fmt.Sprintf(format, args...))))
 	}
 	line("Name", "%s", n.Name)
 	line("ID", "%s", n.ID)
@@ -371,7 +371,7 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 	if n.RoleReason != "" {
 		line("Reason", "%s", n.RoleReason)
 	}
-	fmt.Fprintf(w, "%-12s %s for %s\n", "Status", a.paint(statusColour(string(n.Status)), n.Status.Word()), age(n.StatusSince, a.now()))
+	fmt.Fprintf(w, "%-12s %s for %s\n", "Status", a.paint(statusColor(string(n.Status)), n.Status.Word()), age(n.StatusSince, a.now()))
 	if len(n.Reasons) > 0 {
 		line("Reasons", "%s", n.Reasons)
 	}
@@ -440,9 +440,9 @@ func offeredPorts(l topology.PortList) string {
 	case l == topology.NoPorts:
 		return "no published ports and no websites"
 	case !l.HasWeb():
-		return "the published ports " + plain(string(l)) + ", but no websites (they require ports 80 and 443)"
+		return "the published ports " + sanitize(string(l)) + ", but no websites (they require ports 80 and 443)"
 	}
-	return "the published ports " + plain(string(l))
+	return "the published ports " + sanitize(string(l))
 }
 
 // volumesOn returns the awaitedVolumes warning for n.
@@ -476,7 +476,7 @@ func (a *app) setRole(role topology.Role) serverFunc {
 		n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Role: &role})
 		if err == nil && role == topology.RoleMaster {
 			if nodes, err := conn.Nodes(c.Context); err == nil && topology.MastersApart(nodes.Value) != "" {
-				a.say("Warning: %s (run `piccolo node demote %s` to undo).", plain(topology.MastersApart(nodes.Value)), plain(n.Name))
+				a.notef("Warning: %s (run `piccolo node demote %s` to undo).", sanitize(topology.MastersApart(nodes.Value)), sanitize(n.Name))
 			}
 		}
 		return a.nodeDone(n, err, did)
@@ -527,25 +527,25 @@ func (a *app) planPages(w io.Writer, plans []workload.NodePlan) {
 	for _, p := range plans {
 		switch {
 		case p.Contested:
-			fmt.Fprintf(w, "Node %s is keeping plan revision %d, which the masters have lost. The masters' plan, revision %d, would make these changes:\n", plain(p.Name), p.Applied, p.Revision)
+			fmt.Fprintf(w, "Node %s is keeping plan revision %d, which the masters have lost. The masters' plan, revision %d, would make these changes:\n", sanitize(p.Name), p.Applied, p.Revision)
 		case p.Applied == p.Revision:
-			fmt.Fprintf(w, "Node %s has applied the masters' plan, revision %d.\n", plain(p.Name), p.Revision)
+			fmt.Fprintf(w, "Node %s has applied the masters' plan, revision %d.\n", sanitize(p.Name), p.Revision)
 			continue
 		default:
-			fmt.Fprintf(w, "Node %s has not applied the masters' plan yet: revision %d instead of %d.\n", plain(p.Name), p.Applied, p.Revision)
+			fmt.Fprintf(w, "Node %s has not applied the masters' plan yet: revision %d instead of %d.\n", sanitize(p.Name), p.Applied, p.Revision)
 		}
 		a.planLines(w, "start", p.Start)
 		a.planLines(w, "stop", p.Stop)
 		fmt.Fprintf(w, "  %d unchanged\n", p.Same)
 		if p.Contested {
-			fmt.Fprintf(w, "Run `piccolo node plan %s --accept` to apply the masters' plan.\n", plain(p.Name))
+			fmt.Fprintf(w, "Run `piccolo node plan %s --accept` to apply the masters' plan.\n", sanitize(p.Name))
 		}
 	}
 }
 
 func (*app) planLines(w io.Writer, verb string, list []workload.PlanChange) {
 	for _, x := range list {
-		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n", verb, plain(x.Instance), plain(x.App), plain(x.Service), plain(x.Image))
+		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n", verb, sanitize(x.Instance), sanitize(x.App), sanitize(x.Service), sanitize(x.Image))
 	}
 }
 
@@ -559,7 +559,7 @@ func (a *app) acceptPlans(c *ucli.Context, conn *client.HTTP, plans []workload.N
 	if len(plans) > 0 {
 		var page strings.Builder // goes to stderr as part of the prompt
 		a.planPages(&page, plans)
-		a.say("%s", strings.TrimRight(page.String(), "\n"))
+		a.notef("%s", strings.TrimRight(page.String(), "\n"))
 		if err := a.confirm(c, fmt.Sprintf("The masters' plan will be applied to %s. Continue?", nodesOf(plans))); err != nil {
 			return err
 		}
@@ -575,7 +575,7 @@ func (a *app) acceptPlans(c *ucli.Context, conn *client.HTTP, plans []workload.N
 func nodesOf(plans []workload.NodePlan) string {
 	var names []string
 	for _, p := range plans {
-		names = append(names, plain(p.Name))
+		names = append(names, sanitize(p.Name))
 	}
 	if len(names) == 0 {
 		return "no nodes: none has a conflicting plan"

@@ -32,20 +32,20 @@ func (a *app) maintain(c *ucli.Context, conn *client.HTTP, arg []string) error {
 		return err
 	case classify(err).Kind == api.KindNotFound: // older masters do not have this route
 		wait = false
-		a.say("Warning: this master is too old to list the instances that will move or stop.")
+		a.notef("Warning: this master is too old to list the instances that will move or stop.")
 	case interactive: // only the confirmation prompt needs the list
 		return err
 	}
 	steps := answer.Value
 	if c.Bool("dry-run") {
-		return a.printTable(steps, a.drainTable(steps), "Nothing would move or stop on "+plain(n.Name)+".")
+		return a.printTable(steps, a.drainTable(steps), "Nothing would move or stop on "+sanitize(n.Name)+".")
 	}
 	if len(steps) > 0 {
 		a.drainTable(steps).write(a.streams.Err)
 	}
 	if n.Status != topology.StatusMaintenance || !c.Bool("wait") {
 		if stops := servicesThat(steps, placement.DrainStops); stops != "" && interactive {
-			if err := a.confirm(c, fmt.Sprintf("This stops %s on %s until you resume the node. Continue?", stops, plain(n.Name))); err != nil {
+			if err := a.confirm(c, fmt.Sprintf("This stops %s on %s until you resume the node. Continue?", stops, sanitize(n.Name))); err != nil {
 				return err
 			}
 		}
@@ -75,20 +75,20 @@ func servicesThat(steps []placement.DrainStep, action placement.DrainAction) str
 			names = append(names, name)
 		}
 	}
-	return plain(strings.Join(names, ", "))
+	return sanitize(strings.Join(names, ", "))
 }
 
 // followDrain reports each instance that has moved or stopped, and the end of the drain.
 func (a *app) followDrain(ctx context.Context, conn *client.HTTP, n topology.Node, steps []placement.DrainStep) error {
-	d := &drain{node: n, say: a.say, instances: map[string]workload.InstanceStatus{}, reported: map[string]string{}}
+	d := &drain{node: n, notef: a.notef, instances: map[string]workload.InstanceStatus{}, reported: map[string]string{}}
 	d.open = slices.DeleteFunc(slices.Clone(steps), func(s placement.DrainStep) bool { return s.Action == placement.DrainStays })
 	err := conn.Watch(ctx, []string{feed.KindNode, feed.KindInstance}, "", d.change)
-	name := plain(n.Name)
+	name := sanitize(n.Name)
 	again := "run `piccolo node maintenance " + name + " --wait` to keep watching"
 	switch {
 	case errors.Is(err, errSettled):
 	case ctx.Err() != nil:
-		a.say("The drain continues: %s.", again)
+		a.notef("The drain continues: %s.", again)
 		return exitCode(exitInterrupted)
 	case err == nil:
 		return api.Unavailablef("the master closed the stream before %s was drained", name).WithHint("%s", again)
@@ -99,14 +99,14 @@ func (a *app) followDrain(ctx context.Context, conn *client.HTTP, n topology.Nod
 		return api.Unavailablef("%s is not drained: no other node can run %s, which keeps running there", name, stays).
 			WithHint("free up capacity on another node, or stop the app with `piccolo app stop`")
 	}
-	a.say("Node %s is drained. Run `piccolo node resume %s` to return it to service.", name, name)
+	a.notef("Node %s is drained. Run `piccolo node resume %s` to return it to service.", name, name)
 	return nil
 }
 
 // drain tracks the progress of a drain from the watch stream.
 type drain struct {
-	node topology.Node
-	say  func(format string, args ...any)
+	node  topology.Node
+	notef func(format string, args ...any)
 	// open holds the unfinished steps. reported maps each instance to the last line printed for it.
 	open      []placement.DrainStep
 	reported  map[string]string
@@ -125,7 +125,7 @@ func (d *drain) change(ch feed.Change) error {
 	case ch.Kind == feed.KindNode && ch.Key == d.node.ID:
 		var n topology.Node
 		if ch.Type == feed.TypeDelete || json.Unmarshal(ch.Object, &n) == nil && n.Status != topology.StatusMaintenance && d.synced {
-			return api.Conflictf("node %s is no longer in maintenance", plain(d.node.Name))
+			return api.Conflictf("node %s is no longer in maintenance", sanitize(d.node.Name))
 		}
 	case ch.Kind == feed.KindInstance && ch.Type == feed.TypeDelete:
 		delete(d.instances, ch.Key)
@@ -147,7 +147,7 @@ func (d *drain) change(ch feed.Change) error {
 		}
 		if line != "" && line != d.reported[s.Instance] {
 			d.reported[s.Instance] = line
-			d.say("%s", plain(s.Instance+"  "+line))
+			d.notef("%s", sanitize(s.Instance+"  "+line))
 		}
 		if !finished {
 			open = append(open, s)
@@ -168,7 +168,7 @@ func (d *drain) progress(s placement.DrainStep) (line string, finished bool, err
 		case i.App != s.App || i.Service != s.Service || i.Slot != s.Slot || i.State == workload.StateLost:
 		case i.Node == d.node.ID:
 			left, listed = left && i.Halted, true
-		case next == nil || well(i):
+		case next == nil || instanceReady(i):
 			next = &i
 		}
 	}
@@ -179,11 +179,11 @@ func (d *drain) progress(s placement.DrainStep) (line string, finished bool, err
 		return "", false, nil
 	case next.Node == "":
 		return "waiting: " + next.Reason, false, nil
-	case left && (well(*next) || next.Completed || next.Halted):
+	case left && (instanceReady(*next) || next.Completed || next.Halted):
 		return "moved to " + next.NodeName, true, nil
 	case next.State == workload.StateFailed || next.State == workload.StateBackOff && next.Failures >= drainFailures:
-		return "", false, api.Unavailablef("%s is not drained: %s fails to start on %s: %s", plain(d.node.Name), plain(next.ID), plain(next.NodeName), plain(next.Reason)).
-			WithHint("the cluster keeps trying; run `piccolo app show %s` for details", plain(s.App))
+		return "", false, api.Unavailablef("%s is not drained: %s fails to start on %s: %s", sanitize(d.node.Name), sanitize(next.ID), sanitize(next.NodeName), sanitize(next.Reason)).
+			WithHint("the cluster keeps trying; run `piccolo app show %s` for details", sanitize(s.App))
 	}
 	return strings.TrimSuffix(fmt.Sprintf("%s on %s: %s", next.State, next.NodeName, next.Reason), ": "), false, nil
 }

@@ -42,7 +42,7 @@ func TestDrainProgress(t *testing.T) {
 		var lines strings.Builder
 		d := &drain{
 			node: topology.Node{ID: "old", Name: "old"}, instances: map[string]workload.InstanceStatus{}, reported: map[string]string{},
-			say: func(format string, args ...any) { fmt.Fprintf(&lines, format+"\n", args...) },
+			notef: func(format string, args ...any) { fmt.Fprintf(&lines, format+"\n", args...) },
 			open: []placement.DrainStep{
 				{Instance: "db", App: "iot", Service: "db", Slot: "1", Action: placement.DrainStops},
 				{Instance: "web", App: "iot", Service: "web", Slot: "1", Action: placement.DrainMoves},

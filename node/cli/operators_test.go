@@ -104,7 +104,7 @@ func TestVerifyExport(t *testing.T) {
 
 func TestSparkline(t *testing.T) {
 	values := []*float32{new(float32(0)), nil, new(float32(35)), new(float32(70))}
-	if got := sparkline(values) + fmt.Sprint(figureCells("cpu_percent", values)); got != "▁·▅█[CPU 0% 35% 70%]" {
+	if got := sparkline(values) + fmt.Sprint(metricCells("cpu_percent", values)); got != "▁·▅█[CPU 0% 35% 70%]" {
 		t.Error(got)
 	}
 }

@@ -22,16 +22,16 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 )
 
-// colour is an ANSI color code.
-type colour string
+// color is an ANSI color code.
+type color string
 
 const (
-	noColour colour = ""
-	red      colour = "31"
-	green    colour = "32"
-	yellow   colour = "33"
-	faint    colour = "2"
-	bold     colour = "1"
+	noColor color = ""
+	red     color = "31"
+	green   color = "32"
+	yellow  color = "33"
+	faint   color = "2"
+	bold    color = "1"
 )
 
 func isTerminal(stream any) bool {
@@ -40,24 +40,24 @@ func isTerminal(stream any) bool {
 }
 
 // paint colors s if stdout is a color terminal and NO_COLOR (no-color.org) is not set.
-func (a *app) paint(c colour, s string) string {
+func (a *app) paint(c color, s string) string {
 	disabled, _ := a.env.Lookup("NO_COLOR")
 	terminal, _ := a.env.Lookup("TERM")
-	if c == noColour || disabled != "" || terminal == "dumb" || !a.terminal(a.streams.Out) {
+	if c == noColor || disabled != "" || terminal == "dumb" || !a.terminal(a.streams.Out) {
 		return s
 	}
 	return "\x1b[" + string(c) + "m" + s + "\x1b[0m"
 }
 
-// say prints a line to stderr.
-func (a *app) say(format string, args ...any) {
+// notef prints a line to stderr.
+func (a *app) notef(format string, args ...any) {
 	fmt.Fprintf(a.streams.Err, format+"\n", args...)
 }
 
 // step prints a progress line if stderr is a terminal.
 func (a *app) step(text string) {
 	if a.terminal(a.streams.Err) {
-		a.say("· %s", plain(text))
+		a.notef("· %s", sanitize(text))
 	}
 }
 
@@ -122,7 +122,7 @@ func encodeJSON(w io.Writer, value any, indent string) error {
 	if err := e.Encode(value); err != nil {
 		return err
 	}
-	_, err := w.Write(escape(steering, text.Bytes()))
+	_, err := w.Write(escape(terminalControls, text.Bytes()))
 	return err
 }
 
@@ -135,13 +135,13 @@ func escape(what *regexp.Regexp, text []byte) []byte {
 }
 
 var (
-	// steering matches characters that can control a terminal: DEL, C1 controls and bidirectional marks.
-	steering = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
+	// terminalControls matches characters that can control a terminal: DEL, C1 controls and bidirectional marks.
+	terminalControls = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
 	// unreadable matches characters that JSON allows but YAML rejects or treats as line breaks: DEL, C1 controls and
 	// noncharacters.
 	unreadable = regexp.MustCompile(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)
-	// oldWord matches strings that YAML 1.1 parses as a boolean or as a base-60 number, such as 12:30.
-	oldWord = regexp.MustCompile(`^(?:(?i:y|n|yes|no|on|off)|[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?)$`)
+	// yaml11Scalar matches strings that YAML 1.1 parses as a boolean or as a base-60 number, such as 12:30.
+	yaml11Scalar = regexp.MustCompile(`^(?:(?i:y|n|yes|no|on|off)|[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?)$`)
 )
 
 // writeYAML writes the JSON representation of value as YAML, preserving the field order.
@@ -162,16 +162,16 @@ func writeYAML(w io.Writer, value any) error {
 	if err := errors.Join(e.Encode(&doc), e.Close()); err != nil {
 		return err
 	}
-	_, err = w.Write(escape(steering, out.Bytes()))
+	_, err = w.Write(escape(terminalControls, out.Bytes()))
 	return err
 }
 
 // blockStyle converts n to block style and removes unnecessary quotes.
 func blockStyle(n *yaml.Node) {
-	if n.Kind == yaml.ScalarNode && !oldWord.MatchString(n.Value) || len(n.Content) > 0 {
+	if n.Kind == yaml.ScalarNode && !yaml11Scalar.MatchString(n.Value) || len(n.Content) > 0 {
 		n.Style = 0
 	}
-	if n.Kind == yaml.ScalarNode && steering.MatchString(n.Value) {
+	if n.Kind == yaml.ScalarNode && terminalControls.MatchString(n.Value) {
 		n.Style = yaml.DoubleQuotedStyle
 	}
 	for _, c := range n.Content {
@@ -183,7 +183,7 @@ func blockStyle(n *yaml.Node) {
 func (a *app) printTable(value any, g *grid, none string) error {
 	err := a.print(value, g.write)
 	if f := a.format(); err == nil && len(g.rows) == 0 && f != "json" && f != "yaml" {
-		a.say("%s", none)
+		a.notef("%s", none)
 	}
 	return err
 }
@@ -194,12 +194,12 @@ type grid struct {
 	head []string
 	rows [][]string
 	// tint maps a column index to the function that colors its cells.
-	tint map[int]func(value string) colour
+	tint map[int]func(value string) color
 }
 
 func (g *grid) add(cells ...string) {
 	for i := range cells {
-		cells[i] = orDash(plain(cells[i]))
+		cells[i] = orDash(sanitize(cells[i]))
 	}
 	g.rows = append(g.rows, cells)
 }
@@ -231,11 +231,11 @@ func (g *grid) write(w io.Writer) {
 	style.Options = table.OptionsNoBordersAndSeparators
 	style.Box.PaddingLeft, style.Box.PaddingRight = "", "   "
 	t.SetStyle(style)
-	row := func(cells []string, tint map[int]func(string) colour) table.Row {
+	row := func(cells []string, tint map[int]func(string) color) table.Row {
 		out := make(table.Row, len(cells))
 		for i, c := range cells {
-			if colourOf := tint[i]; colourOf != nil {
-				c = g.app.paint(colourOf(c), c)
+			if colorOf := tint[i]; colorOf != nil {
+				c = g.app.paint(colorOf(c), c)
 			}
 			out[i] = c
 		}
@@ -265,8 +265,8 @@ func nearest(word string, known []string) string {
 	return best
 }
 
-// plain strips terminal control characters from s. Names and messages from other machines are untrusted.
-func plain(s string) string {
+// sanitize strips terminal control characters from s. Names and messages from other machines are untrusted.
+func sanitize(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\n' || r == '\t':

@@ -34,7 +34,7 @@ func TestYAMLKeepsStrings(t *testing.T) {
 }
 
 // Control characters are escaped, and the decoded text is unchanged.
-func TestJSONSteersNoTerminal(t *testing.T) {
+func TestJSONEscapesControls(t *testing.T) {
 	t.Parallel()
 	value := "bär <&>\x1b[2J\x7f\u009b2J\u202etxt.exe\u2066\u200d👩‍🔧"
 	var out bytes.Buffer

@@ -30,7 +30,7 @@ func (a *app) psCommand() command {
 			staleFlag(),
 		},
 		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			answer, err := look(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.Container], error) {
+			answer, err := readState(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.Container], error) {
 				return conn.Containers(ctx, arg[0], c.Bool("stats"))
 			})
 			if err != nil {
@@ -41,7 +41,7 @@ func (a *app) psCommand() command {
 				list = alive(list)
 			}
 			if answer.AsOf != nil && !answer.Stale {
-				a.say("a sub lists only its own containers; query a master to see all containers")
+				a.notef("a sub lists only its own containers; query a master to see all containers")
 			}
 			none := "No containers are running. Run `piccolo deploy` to start an app."
 			if len(answer.Value) > 0 {
@@ -82,7 +82,7 @@ func (a *app) containerTable(list []workload.Container, stats bool) *grid {
 	if a.wide() {
 		g.head = append(g.head, "ID", "EXIT", "CREATED")
 	}
-	g.tint = map[int]func(string) colour{3: containerColour, 4: healthColour}
+	g.tint = map[int]func(string) color{3: containerColor, 4: healthColor}
 	for _, c := range list {
 		started := ""
 		if c.StartedAt != nil {
@@ -108,15 +108,15 @@ func (a *app) containerTable(list []workload.Container, stats bool) *grid {
 	return g
 }
 
-func containerColour(state string) colour {
+func containerColor(state string) color {
 	if state == "running" {
 		return green
 	}
 	return yellow
 }
 
-func healthColour(health string) colour {
-	return map[string]colour{"healthy": green, "unhealthy": red}[health]
+func healthColor(health string) color {
+	return map[string]color{"healthy": green, "unhealthy": red}[health]
 }
 
 func portText(ports []workload.Port) string {
@@ -140,8 +140,8 @@ func statText(s *workload.ContainerStats) []string {
 
 func megabytes(bytes uint64) string { return fmt.Sprintf("%.1f MB", float64(bytes)/(1<<20)) }
 
-// topPause is the refresh interval of top. It keeps the load of collecting metrics low.
-const topPause = 2 * time.Second
+// topInterval is the refresh interval of top. It keeps the load of collecting metrics low.
+const topInterval = 2 * time.Second
 
 func (a *app) topCommand() command {
 	return command{
@@ -176,7 +176,7 @@ func (a *app) topCommand() command {
 
 // topLive redraws the table until Ctrl-C. After the first refresh, errors are displayed and the request is retried.
 func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
-	shown := picture{out: a.streams.Out}
+	shown := screen{out: a.streams.Out}
 	for first := true; ; first = false {
 		_, g, err := a.topPage(c, conn, target)
 		switch {
@@ -187,14 +187,14 @@ func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
 		}
 		var page bytes.Buffer
 		if err != nil {
-			fmt.Fprintf(&page, "%s: %s\n", a.now().Format(time.TimeOnly), plain(classify(err).Message))
+			fmt.Fprintf(&page, "%s: %s\n", a.now().Format(time.TimeOnly), sanitize(classify(err).Message))
 		} else {
 			g.write(&page)
 		}
 		if err := shown.draw(page.String(), false); err != nil {
 			return fmt.Errorf("cannot write output: %w", err)
 		}
-		if !pause(c.Context, topPause) {
+		if !pause(c.Context, topInterval) {
 			return nil
 		}
 	}
@@ -219,12 +219,12 @@ func (a *app) topPage(c *ucli.Context, conn *client.HTTP, target string) (any, *
 		nodes := slices.DeleteFunc(answer.Value, func(n topology.Node) bool { return target != "" && !n.Called(target) && n.Name != target })
 		return nodes, a.nodeUsageTable(nodes), err
 	}
-	list, err := a.topLook(c, conn, target)
+	list, err := a.topContainers(c, conn, target)
 	return list, a.topTable(list), err
 }
 
-// topLook returns the running containers, busiest first.
-func (a *app) topLook(c *ucli.Context, conn *client.HTTP, target string) ([]workload.Container, error) {
+// topContainers returns the running containers, busiest first.
+func (a *app) topContainers(c *ucli.Context, conn *client.HTTP, target string) ([]workload.Container, error) {
 	answer, err := conn.Containers(c.Context, "", true)
 	if err != nil {
 		return nil, err
@@ -233,14 +233,14 @@ func (a *app) topLook(c *ucli.Context, conn *client.HTTP, target string) ([]work
 	if target == "" && !c.Bool("all") {
 		list = slices.DeleteFunc(list, func(c workload.Container) bool { return c.Labels[workload.LabelApp] == "" })
 	}
-	figure := func(c workload.Container) workload.ContainerStats {
+	stats := func(c workload.Container) workload.ContainerStats {
 		if c.Stats == nil {
 			return workload.ContainerStats{CPUPercent: -1}
 		}
 		return *c.Stats
 	}
 	slices.SortStableFunc(list, func(x, y workload.Container) int {
-		return cmp.Or(cmp.Compare(figure(y).CPUPercent, figure(x).CPUPercent), cmp.Compare(figure(y).MemoryBytes, figure(x).MemoryBytes))
+		return cmp.Or(cmp.Compare(stats(y).CPUPercent, stats(x).CPUPercent), cmp.Compare(stats(y).MemoryBytes, stats(x).MemoryBytes))
 	})
 	return list, nil
 }
@@ -255,8 +255,8 @@ func (a *app) topTable(list []workload.Container) *grid {
 		if c.Stats != nil && c.Stats.MemoryLimit > 0 {
 			limit = megabytes(c.Stats.MemoryLimit)
 		}
-		figures := statText(c.Stats)
-		g.add(c.Labels[workload.LabelApp], c.Labels[workload.LabelService], slot, c.NodeName, figures[0], figures[1], limit, c.Name)
+		numbers := statText(c.Stats)
+		g.add(c.Labels[workload.LabelApp], c.Labels[workload.LabelService], slot, c.NodeName, numbers[0], numbers[1], limit, c.Name)
 	}
 	return g
 }

@@ -13,9 +13,9 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 )
 
-// recoverPatience is how long a node may take to become the active master, which involves restarting its components and
+// recoverTimeout is how long a node may take to become the active master, which involves restarting its components and
 // copying its store.
-const recoverPatience = 30 * time.Second
+const recoverTimeout = 30 * time.Second
 
 // recovered is the output of `piccolo recover -o json`.
 type recovered struct {
@@ -47,7 +47,7 @@ func (a *app) recover(c *ucli.Context) error {
 		return a.notRunning(err)
 	}
 	a.outlookPage(outlook)
-	if err := a.confirm(c, fmt.Sprintf("%s will become the active master, using its copy of the data. Continue?", plain(outlook.Node))); err != nil {
+	if err := a.confirm(c, fmt.Sprintf("%s will become the active master, using its copy of the data. Continue?", sanitize(outlook.Node))); err != nil {
 		return err
 	}
 	began := a.now()
@@ -59,14 +59,14 @@ func (a *app) recover(c *ucli.Context) error {
 	}
 	done := recovered{outlook, a.now().Sub(began).Seconds()}
 	return a.printLine(done,
-		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n", plain(done.Node), done.Epoch, done.Seconds)
+		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n", sanitize(done.Node), done.Epoch, done.Seconds)
 }
 
 // notRunning adds a hint to err if the daemon is not running.
 func (a *app) notRunning(err error) error {
 	err = a.notMember(err)
 	var known *api.Error
-	if errors.As(err, &known) && unanswered(err) {
+	if errors.As(err, &known) && notListening(err) {
 		return &api.Error{Kind: known.Kind, Message: known.Message, Err: err, Hint: "start the daemon with `systemctl start piccolo` (or `piccolo run`), then try again"}
 	}
 	return err
@@ -78,9 +78,9 @@ func (a *app) outlookPage(o api.RecoveryOutlook) {
 	if !o.RevisionAt.IsZero() {
 		newest += fmt.Sprintf(", from %s (%s)", o.RevisionAt.Local().Format(time.DateTime), ago(o.RevisionAt, a.now()))
 	}
-	a.say("%s would start epoch %d from its copy of the data. Its latest write is %s.", plain(o.Node), o.Epoch, newest)
+	a.notef("%s would start epoch %d from its copy of the data. Its latest write is %s.", sanitize(o.Node), o.Epoch, newest)
 	for _, w := range o.Warnings {
-		a.say("  - %s", plain(w))
+		a.notef("  - %s", sanitize(w))
 	}
 }
 
@@ -88,13 +88,13 @@ func (a *app) outlookPage(o api.RecoveryOutlook) {
 // epoch starts, only stale reads are used: a consistent read would block on the lost masters and delay the node's
 // restart.
 func untilRecovered(ctx context.Context, conn *client.HTTP, epoch uint64) error {
-	patient, cancel := context.WithTimeout(ctx, recoverPatience)
+	limited, cancel := context.WithTimeout(ctx, recoverTimeout)
 	defer cancel()
 	last := errors.New("the daemon has not responded")
-	_, err := backoff.Retry(patient, func() (struct{}, error) {
-		st, err := conn.Stale().Status(patient)
+	_, err := backoff.Retry(limited, func() (struct{}, error) {
+		st, err := conn.Stale().Status(limited)
 		if err == nil && st.Value.Self.Epoch >= epoch {
-			st, err = conn.Status(patient)
+			st, err = conn.Status(limited)
 		}
 		switch {
 		case err != nil:
@@ -113,7 +113,7 @@ func untilRecovered(ctx context.Context, conn *client.HTTP, epoch uint64) error 
 		return fmt.Errorf("stopped waiting for this node to become the master: %w; the recovery continues, run `piccolo status` to see the progress", ctx.Err())
 	}
 	if err != nil {
-		return api.Unavailablef("this node did not become the master within %s: %w", recoverPatience, last).WithHint("run `piccolo status`, and check the log with `journalctl --namespace +piccolo -u piccolo`")
+		return api.Unavailablef("this node did not become the master within %s: %w", recoverTimeout, last).WithHint("run `piccolo status`, and check the log with `journalctl --namespace +piccolo -u piccolo`")
 	}
 	return nil
 }

@@ -22,9 +22,9 @@ func TestFailedStarts(t *testing.T) {
 		code int
 		want string
 	}{
-		{fmt.Errorf("read node.json: %w", datadir.ErrNewer), exitForGood, "install that release\nHint: then run `systemctl restart piccolo`\n"},
-		{fmt.Errorf("read node.json: %w", datadir.ErrDamaged), exitForGood, "damaged"},
-		{fmt.Errorf("run: %w", datadir.ErrNotMember), exitForGood, "belongs to no cluster"},
+		{fmt.Errorf("read node.json: %w", datadir.ErrNewer), exitNoRestart, "install that release\nHint: then run `systemctl restart piccolo`\n"},
+		{fmt.Errorf("read node.json: %w", datadir.ErrDamaged), exitNoRestart, "damaged"},
+		{fmt.Errorf("run: %w", datadir.ErrNotMember), exitNoRestart, "belongs to no cluster"},
 		{errors.New("the disk of /srv is not mounted"), 1, "not mounted"},
 	} {
 		b.fail, b.did = tc.err, nil

@@ -239,9 +239,9 @@ func usageError(c *ucli.Context, err error, _ bool) error {
 	return api.Invalidf("%w", err).WithHint("see: %s --help", c.Command.HelpName)
 }
 
-// words validates the number of positional arguments and returns them, padded with "" for omitted ones. names are their
+// positionals validates the number of positional arguments and returns them, padded with "" for omitted ones. names are their
 // names in the help text. Optional names are in brackets, and the last may be variadic (…).
-func words(c *ucli.Context, names ...string) ([]string, error) {
+func positionals(c *ucli.Context, names ...string) ([]string, error) {
 	least := 0
 	for _, n := range names {
 		if n[0] != '[' {

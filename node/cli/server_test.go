@@ -125,7 +125,7 @@ func (f *fakeServer) events() []api.Event {
 	}
 }
 
-func (f *fakeServer) statusAnswer() api.Status {
+func (f *fakeServer) statusResponse() api.Status {
 	st := api.Status{
 		Cluster: f.topology(), Nodes: map[topology.NodeStatus]int{topology.StatusReady: 1, topology.StatusNotReady: 1}, Containers: 2, Running: 1,
 		Self: api.SelfStatus{ID: "n-000000000001", Name: "board-1", Role: topology.RoleMaster, Version: "v1.2.3", Mode: "Online", Attached: true, Since: f.past(5 * time.Hour), PlanRevision: 7,
@@ -158,7 +158,7 @@ func (f *fakeServer) handler() http.Handler {
 			f.write(w, http.StatusOK, "application/json", value())
 		})
 	}
-	answer("GET /api/v1/status", func() any { return f.statusAnswer() })
+	answer("GET /api/v1/status", func() any { return f.statusResponse() })
 	answer("GET /api/v1/nodes", func() any { return f.nodes() })
 	answer("GET /api/v1/containers", func() any { return f.containers() })
 	answer("GET /api/v1/topology", func() any { return f.topology() })
@@ -178,7 +178,7 @@ func (f *fakeServer) handler() http.Handler {
 		answer("GET /api/v1/"+path, func() any { return value })
 	}
 	f.backupRoutes(mux)
-	answer("GET /api/v1/alerts", func() any { return f.statusAnswer().Alerts })
+	answer("GET /api/v1/alerts", func() any { return f.statusResponse().Alerts })
 	mux.HandleFunc("POST /api/v1/alerts/{id}/ack", func(w http.ResponseWriter, r *http.Request) { // as a master of format 0
 		f.refuse(w, api.NotFoundf("there is nothing at %s", r.URL.Path))
 	})

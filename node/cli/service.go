@@ -89,8 +89,8 @@ func named(list []workload.Container, word string) (found []workload.Container) 
 	return found
 }
 
-// theOne returns an error if word matched more than one container.
-func theOne(found []workload.Container, word string) error {
+// requireOne returns an error if word matched more than one container.
+func requireOne(found []workload.Container, word string) error {
 	if len(found) < 2 {
 		return nil
 	}

@@ -143,7 +143,7 @@ func TestFileErrors(t *testing.T) {
 }
 
 // A daemon that was rolled back must start with a newer release's file. Other commands report unknown keys.
-func TestOnlyTheDaemonPassesOverUnknownKeys(t *testing.T) {
+func TestOnlyDaemonIgnoresUnknownKeys(t *testing.T) {
 	b := newBench(t)
 	b.env["PICCOLO_CONFIG"] = writeFile(t, "api_port: 7500\nfrom_tomorrow: {a: 1}\nlog_format: json\nnonsense: 1\n")
 	b.want(2, b.do(t.Context(), "status"), "", `:2: unknown key "from_tomorrow"`)
@@ -158,7 +158,7 @@ func TestOnlyTheDaemonPassesOverUnknownKeys(t *testing.T) {
 }
 
 // A locally configured log level overrides the plan's.
-func TestOwnLogLevelHoldsAgainstThePlan(t *testing.T) {
+func TestLocalLogLevelOverridesPlan(t *testing.T) {
 	for _, tc := range []struct {
 		own        string
 		plan, want slog.Level
@@ -178,7 +178,7 @@ func TestOwnLogLevelHoldsAgainstThePlan(t *testing.T) {
 	}
 }
 
-func TestUpdateFileKeepsWhatAPersonWrote(t *testing.T) {
+func TestUpdateFileKeepsComments(t *testing.T) {
 	path := writeFile(t, "# mine\ndata_dir: /a # old\n#api_port: 7443\nlog_level: warn\n")
 	set := map[string]string{"data_dir": "/b: c", "api_port": "7444"}
 	if err := updateFile(path, set); err != nil {
@@ -235,8 +235,8 @@ func TestSpans(t *testing.T) {
 	}
 }
 
-func TestPlainTakesOutWhatSteersATerminal(t *testing.T) {
-	if got := plain("a\x1b[31mb\x07\u202ec\r\nd\te\u009bf"); got != "a[31mbc d ef" {
+func TestSanitize(t *testing.T) {
+	if got := sanitize("a\x1b[31mb\x07\u202ec\r\nd\te\u009bf"); got != "a[31mbc d ef" {
 		t.Errorf("%q", got)
 	}
 }

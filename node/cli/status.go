@@ -25,8 +25,8 @@ func (a *app) statusCommand() command {
 	}
 }
 
-// flashPatience is the uptime required before the daily write rate is shown. A shorter sample would be misleading.
-const flashPatience = 10 * time.Minute
+// minFlashUptime is the uptime required before the daily write rate is shown. A shorter sample would be misleading.
+const minFlashUptime = 10 * time.Minute
 
 func (a *app) statusPage(w io.Writer, st api.Status) {
 	now := st.Self.Now
@@ -41,9 +41,9 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 			line("Down", "… and %d more (-o wide)", len(st.Down)-i)
 			break
 		}
-		line("Down", "%s", a.paint(red, plain(outage)))
+		line("Down", "%s", a.paint(red, sanitize(outage)))
 	}
-	line("Cluster", "%s (%s)", a.paint(bold, plain(st.Cluster.Name)), orDash(string(st.Cluster.Type)))
+	line("Cluster", "%s (%s)", a.paint(bold, sanitize(st.Cluster.Name)), orDash(string(st.Cluster.Type)))
 	nodes := a.nodeCounts(st.Nodes)
 	if st.Degraded > 0 {
 		nodes += a.paint(yellow, fmt.Sprintf(" (%d degraded: piccolo node ls)", st.Degraded))
@@ -55,7 +55,7 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	if len(st.Advice) > 0 {
 		fmt.Fprintf(w, "\nAdvice:\n")
 		for _, s := range st.Advice {
-			fmt.Fprintf(w, "  %s\n", plain(s))
+			fmt.Fprintf(w, "  %s\n", sanitize(s))
 		}
 	}
 }
@@ -66,19 +66,19 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 	if a.remote {
 		who = "Answered by"
 	}
-	line(who, "%s (%s, %s)", a.paint(bold, plain(self.Name)), self.Role, self.ID)
+	line(who, "%s (%s, %s)", a.paint(bold, sanitize(self.Name)), self.Role, self.ID)
 	if self.Hostname != "" && !strings.Contains(self.ModeReason, topology.ErrIdentityInUse.Error()) { // renaming would take the name from the other machine
-		line("  host name", "%s (run `piccolo node rename %s %s` to use it as the node name)", plain(self.Hostname), plain(self.Name), plain(self.Hostname))
+		line("  host name", "%s (run `piccolo node rename %s %s` to use it as the node name)", sanitize(self.Hostname), sanitize(self.Name), sanitize(self.Hostname))
 	}
 	a.modeLines(line, self, now)
 	if self.Master != "" && self.Role != topology.RoleMaster {
-		line("  master", "%s", plain(self.Master))
+		line("  master", "%s", sanitize(self.Master))
 	}
 	switch {
 	case self.Leader != "" && a.wide():
-		line("  leader", "%s, term %d", plain(self.Leader), self.Term)
+		line("  leader", "%s, term %d", sanitize(self.Leader), self.Term)
 	case self.Leader != "":
-		line("  leader", "%s", plain(self.Leader))
+		line("  leader", "%s", sanitize(self.Leader))
 	}
 	if s := self.Store; s != nil && s.State != api.StoreServing {
 		store := a.paint(red, string(s.State))
@@ -94,9 +94,9 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 	if self.Up > 0 {
 		up = time.Duration(self.Up * float64(time.Second))
 	}
-	line("  version", "%s, up %s", orDash(plain(self.Version)), span(up))
-	if up < flashPatience {
-		line("  flash", "- (available %s after startup)", span(flashPatience))
+	line("  version", "%s, up %s", orDash(sanitize(self.Version)), span(up))
+	if up < minFlashUptime {
+		line("  flash", "- (available %s after startup)", span(minFlashUptime))
 	} else {
 		line("  flash", "%.1f MB/day written to disk", self.FlashMBPerDay)
 	}
@@ -110,17 +110,17 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 		line("  plan", "revision %d", self.PlanRevision)
 	}
 	if len(self.StoppedLocally) > 0 {
-		line("  stopped", "%s", a.paint(yellow, "locally: "+plain(strings.Join(self.StoppedLocally, ", "))))
+		line("  stopped", "%s", a.paint(yellow, "locally: "+sanitize(strings.Join(self.StoppedLocally, ", "))))
 	}
 	if self.PlanTrouble != "" {
-		line("  plan", "%s", a.paint(red, plain(self.PlanTrouble)))
+		line("  plan", "%s", a.paint(red, sanitize(self.PlanTrouble)))
 	}
 }
 
 // modeLines prints the state of the node's connection to the masters. For an offline node, it adds the plan in use and
 // the number of undelivered events.
 func (a *app) modeLines(line func(name, format string, args ...any), self api.SelfStatus, now time.Time) {
-	mode := a.paint(modeColour(self.Mode), orDash(self.Mode))
+	mode := a.paint(modeColor(self.Mode), orDash(self.Mode))
 	switch {
 	case self.Since.IsZero():
 	case self.Since.Sub(now) > time.Second: // the clock is behind; see clockBehind
@@ -141,7 +141,7 @@ func (a *app) modeLines(line func(name, format string, args ...any), self api.Se
 	}
 	line("  mode", "%s", mode)
 	if self.ModeReason != "" {
-		line("  reason", "%s", plain(self.ModeReason))
+		line("  reason", "%s", sanitize(self.ModeReason))
 	}
 	a.reachedLine(line, self.ReachableNodes)
 }
@@ -153,7 +153,7 @@ func (a *app) reachedLine(line func(name, format string, args ...any), reached *
 	}
 	var names []string
 	for _, n := range reached.Nodes {
-		word := plain(n.Name)
+		word := sanitize(n.Name)
 		if n.PlanRevision > 0 {
 			word += fmt.Sprintf(" (plan %d)", n.PlanRevision)
 		}
@@ -184,7 +184,7 @@ func (a *app) nodeCounts(counts map[topology.NodeStatus]int) string {
 	for _, s := range topology.Statuses() {
 		if n := counts[s]; n > 0 {
 			total += n
-			parts = append(parts, a.paint(statusColour(string(s)), fmt.Sprintf("%d %s", n, s)))
+			parts = append(parts, a.paint(statusColor(string(s)), fmt.Sprintf("%d %s", n, s)))
 		}
 	}
 	if total == 0 {
@@ -210,15 +210,15 @@ func (a *app) alertLines(w io.Writer, alerts []workload.Alert, now time.Time) {
 		if al.Node == "" {
 			where = "cluster"
 		}
-		fmt.Fprintf(w, "  %s %s: %s (%s)\n", a.paint(severityColour(string(al.Severity)), string(al.Severity)), plain(where), plain(al.Message), ago(al.RaisedAt, now))
+		fmt.Fprintf(w, "  %s %s: %s (%s)\n", a.paint(severityColor(string(al.Severity)), string(al.Severity)), sanitize(where), sanitize(al.Message), ago(al.RaisedAt, now))
 		if al.Hint != "" {
-			fmt.Fprintf(w, "    try: %s\n", plain(al.Hint))
+			fmt.Fprintf(w, "    try: %s\n", sanitize(al.Hint))
 		}
 	}
 }
 
-func statusColour(s string) colour {
-	word, degraded := strings.CutSuffix(s, " "+degradedWord)
+func statusColor(s string) color {
+	word, degraded := strings.CutSuffix(s, " "+degradedSuffix)
 	switch topology.NodeStatus(word) {
 	case topology.StatusReady:
 		if degraded {
@@ -230,13 +230,13 @@ func statusColour(s string) colour {
 	case topology.StatusPending, topology.StatusInitializing, topology.StatusMaintenance, topology.StatusTerminating:
 		return yellow
 	}
-	return noColour
+	return noColor
 }
 
-func modeColour(mode string) colour {
-	return cmp.Or(map[string]colour{modeOnline: green, modeOffline: red, modeRemoved: red}[mode], yellow)
+func modeColor(mode string) color {
+	return cmp.Or(map[string]color{modeOnline: green, modeOffline: red, modeRemoved: red}[mode], yellow)
 }
 
-func severityColour(s string) colour {
-	return map[string]colour{"ok": green, "error": red, "warning": yellow, "skipped": faint}[s]
+func severityColor(s string) color {
+	return map[string]color{"ok": green, "error": red, "warning": yellow, "skipped": faint}[s]
 }

@@ -94,15 +94,15 @@ func runFake(c *stream.Conn, container string, q workload.ExecRequest) workload.
 }
 
 // terminal opens a pseudoterminal and returns the user's side and the program's side.
-func terminal(t *testing.T) (person *os.File, fd int, program *os.File) {
+func terminal(t *testing.T) (user *os.File, fd int, program *os.File) {
 	t.Helper()
 	// os.File.Fd would disable read deadlines.
 	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	person = os.NewFile(uintptr(fd), "/dev/ptmx")
-	t.Cleanup(func() { _ = person.Close() })
+	user = os.NewFile(uintptr(fd), "/dev/ptmx")
+	t.Cleanup(func() { _ = user.Close() })
 	if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -115,14 +115,14 @@ func terminal(t *testing.T) (person *os.File, fd int, program *os.File) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = program.Close() })
-	return person, fd, program
+	return user, fd, program
 }
 
 // Keys and size changes reach the command, and the terminal is restored afterwards.
 func TestExecInATerminal(t *testing.T) {
 	run := t.TempDir()
 	newFakeServer().listen(t, filepath.Join(run, "piccolo.sock"))
-	person, fd, program := terminal(t)
+	user, fd, program := terminal(t)
 	if err := unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 30, Col: 100}); err != nil {
 		t.Fatal(err)
 	}
@@ -144,8 +144,8 @@ func TestExecInATerminal(t *testing.T) {
 		t.Helper()
 		b := make([]byte, 256)
 		for !strings.Contains(shown.String(), what) {
-			_ = person.SetReadDeadline(time.Now().Add(patienceOfTerminal))
-			n, err := person.Read(b)
+			_ = user.SetReadDeadline(time.Now().Add(terminalTimeout))
+			n, err := user.Read(b)
 			if shown.Write(b[:n]); err != nil {
 				t.Fatalf("no %q: %v, only %q", what, err, shown.String())
 			}
@@ -153,7 +153,7 @@ func TestExecInATerminal(t *testing.T) {
 		shown.Reset()
 	}
 	expect("30x100\r\n")
-	if _, err := io.WriteString(person, "\x03typed"); err != nil { // Ctrl-C goes to the command
+	if _, err := io.WriteString(user, "\x03typed"); err != nil { // Ctrl-C goes to the command
 		t.Fatal(err)
 	}
 	expect("\x03typed")
@@ -164,7 +164,7 @@ func TestExecInATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("40x120\r\n")
-	if _, err := io.WriteString(person, "\x04"); err != nil {
+	if _, err := io.WriteString(user, "\x04"); err != nil {
 		t.Fatal(err)
 	}
 	select {
@@ -172,13 +172,13 @@ func TestExecInATerminal(t *testing.T) {
 		if code != 4 {
 			t.Errorf("exit code %d", code)
 		}
-	case <-time.After(patienceOfTerminal):
+	case <-time.After(terminalTimeout):
 		t.Fatal("it did not end")
 	}
 	if after, err := term.GetState(int(program.Fd())); err != nil || *after != *before {
 		t.Errorf("the terminal is not as it was: %v", err)
 	}
-	_, _ = io.WriteString(person, "\n") // unblocks the goroutine that copies stdin
+	_, _ = io.WriteString(user, "\n") // unblocks the goroutine that copies stdin
 }
 
-const patienceOfTerminal = 30 * time.Second
+const terminalTimeout = 30 * time.Second

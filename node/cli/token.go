@@ -74,8 +74,8 @@ func (a *app) createToken(c *ucli.Context, conn *client.HTTP, _ []string) error 
 		return err
 	}
 	return a.print(t, func(w io.Writer) {
-		a.say("Token %s for role %s, %s. Run this on the new board as root:", t.ID, t.Role, validity(t.ExpiresAt))
-		fmt.Fprintln(w, plain(t.JoinCommand))
+		a.notef("Token %s for role %s, %s. Run this on the new board as root:", t.ID, t.Role, validity(t.ExpiresAt))
+		fmt.Fprintln(w, sanitize(t.JoinCommand))
 	})
 }
 
@@ -139,8 +139,8 @@ func (a *app) createAdminToken(c *ucli.Context, conn *client.HTTP) error {
 		return err
 	}
 	return a.print(t, func(w io.Writer) {
-		a.say("Admin token %s for %s, %s. Use it with `piccolo login`. It is shown only once; keep it secret.",
-			t.ID, plain(t.User), validity(t.ExpiresAt))
-		fmt.Fprintln(w, plain(t.Token))
+		a.notef("Admin token %s for %s, %s. Use it with `piccolo login`. It is shown only once; keep it secret.",
+			t.ID, sanitize(t.User), validity(t.ExpiresAt))
+		fmt.Fprintln(w, sanitize(t.Token))
 	})
 }

@@ -15,7 +15,7 @@ import (
 func TestTopInATerminal(t *testing.T) {
 	run := t.TempDir()
 	newFakeServer().listen(t, filepath.Join(run, "piccolo.sock"))
-	person, fd, program := terminal(t)
+	user, fd, program := terminal(t)
 	const columns = 55 // narrower than the table
 	if err := unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 20, Col: columns}); err != nil {
 		t.Fatal(err)
@@ -28,8 +28,8 @@ func TestTopInATerminal(t *testing.T) {
 	var shown bytes.Buffer
 	b := make([]byte, 1024)
 	for strings.Count(shown.String(), "12.0 MB") < 2 {
-		_ = person.SetReadDeadline(time.Now().Add(patienceOfTerminal))
-		n, err := person.Read(b)
+		_ = user.SetReadDeadline(time.Now().Add(terminalTimeout))
+		n, err := user.Read(b)
 		if shown.Write(b[:n]); err != nil {
 			t.Fatalf("no second picture: %v, only %q", err, shown.String())
 		}
@@ -49,7 +49,7 @@ func TestTopInATerminal(t *testing.T) {
 		if code != 0 {
 			t.Errorf("exit code %d", code)
 		}
-	case <-time.After(patienceOfTerminal):
+	case <-time.After(terminalTimeout):
 		t.Fatal("it did not end")
 	}
 }

@@ -47,7 +47,7 @@ func (a *app) topologyCommands() []command {
 }
 
 func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error {
-	t, err := look(a, c, conn, (*client.HTTP).Topology)
+	t, err := readState(a, c, conn, (*client.HTTP).Topology)
 	if err != nil {
 		return err
 	}
@@ -62,14 +62,14 @@ func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error
 	if len(m.nodes) > 1 {
 		links, err := conn.NetworkLinks(c.Context)
 		if err != nil {
-			a.say("Cannot get the links: %s", plain(err.Error()))
+			a.notef("Cannot get the links: %s", sanitize(err.Error()))
 		}
 		m.links = links.Value
 	}
 	if len(t.Value.ChildClusters) > 0 {
 		related, err := conn.Clusters(c.Context)
 		if err != nil {
-			a.say("Cannot list the child clusters: %s", plain(err.Error()))
+			a.notef("Cannot list the child clusters: %s", sanitize(err.Error()))
 		}
 		m.children = related.Children
 	}
@@ -89,7 +89,7 @@ func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error
 }
 
 func topologyPage(w io.Writer, t topology.ClusterTopology) {
-	line := func(name, value string) { fmt.Fprintf(w, "%-12s %s\n", name, orDash(plain(value))) }
+	line := func(name, value string) { fmt.Fprintf(w, "%-12s %s\n", name, orDash(sanitize(value))) }
 	line("Name", t.Name)
 	line("ID", t.ID)
 	line("Type", string(t.Type))
@@ -149,7 +149,7 @@ func (a *app) applyTopology(c *ucli.Context) error {
 		if err != nil {
 			return err
 		}
-		return a.printLine(t, "Cluster %s is at revision %d.\n", plain(t.Name), t.Revision)
+		return a.printLine(t, "Cluster %s is at revision %d.\n", sanitize(t.Name), t.Revision)
 	})
 }
 

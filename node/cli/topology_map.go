@@ -74,7 +74,7 @@ func (m siteMap) link(n topology.Node) string {
 
 // draw writes the map as a tree.
 func (m siteMap) draw(a *app, w io.Writer) {
-	g := &grid{app: a, head: []string{"SITE", "ROLE", "STATUS", "LINK"}, tint: map[int]func(string) colour{2: statusColour}}
+	g := &grid{app: a, head: []string{"SITE", "ROLE", "STATUS", "LINK"}, tint: map[int]func(string) color{2: statusColor}}
 	for _, site := range topology.Sites(m.nodes) {
 		g.add(site)
 		nodes := m.at(site)
@@ -87,7 +87,7 @@ func (m siteMap) draw(a *app, w io.Writer) {
 			if len(m.links) > 0 && m.links[0].From == n.Name {
 				link = "(measured here)"
 			}
-			g.add(branch+n.Name, m.role(n), statusWord(n), link)
+			g.add(branch+n.Name, m.role(n), statusCell(n), link)
 		}
 	}
 	g.write(w)
@@ -96,7 +96,7 @@ func (m siteMap) draw(a *app, w io.Writer) {
 // dot writes the map in Graphviz format.
 func (m siteMap) dot(w io.Writer) {
 	quoted := func(s string) string {
-		return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(plain(s)) + `"`
+		return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(sanitize(s)) + `"`
 	}
 	fmt.Fprintf(w, "graph %s {\n", quoted(m.cluster.Name))
 	for i, site := range topology.Sites(m.nodes) {
@@ -106,7 +106,7 @@ func (m siteMap) dot(w io.Writer) {
 			if n.Role == topology.RoleMaster {
 				shape = "box"
 			}
-			fmt.Fprintf(w, "    %s [shape=%s, tooltip=%s]\n", quoted(n.Name), shape, quoted(m.role(n)+", "+statusWord(n)))
+			fmt.Fprintf(w, "    %s [shape=%s, tooltip=%s]\n", quoted(n.Name), shape, quoted(m.role(n)+", "+statusCell(n)))
 		}
 		fmt.Fprintln(w, "  }")
 	}

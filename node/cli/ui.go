@@ -56,7 +56,7 @@ func (a *app) serveConsole(c *ucli.Context, conn *client.HTTP, session api.Conso
 	defer l.Close()
 	loopback := console.NewLoopback(l.Addr().(*net.TCPAddr).AddrPort(), conn.Relay())
 	err = a.print(map[string]string{"url": loopback.URL()}, func(w io.Writer) {
-		fmt.Fprintf(w, "Console for cluster %s, signed in as %s:\n\n  %s\n\nAnyone with this URL has your permissions. Press Ctrl-C to stop.\n", plain(session.Cluster), plain(session.User), loopback.URL())
+		fmt.Fprintf(w, "Console for cluster %s, signed in as %s:\n\n  %s\n\nAnyone with this URL has your permissions. Press Ctrl-C to stop.\n", sanitize(session.Cluster), sanitize(session.User), loopback.URL())
 	})
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func (a *app) serveConsole(c *ucli.Context, conn *client.HTTP, session api.Conso
 		page, err := openBrowser(loopback.URL())
 		defer os.Remove(page)
 		if err != nil {
-			a.say("Cannot open a browser (%s). Open the URL manually.", plain(err.Error()))
+			a.notef("Cannot open a browser (%s). Open the URL manually.", sanitize(err.Error()))
 		}
 	}
 	server := &http.Server{Handler: loopback, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return c.Context }}

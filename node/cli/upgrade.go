@@ -115,7 +115,7 @@ func (a *app) startUpgrade(c *ucli.Context, conn *client.HTTP, args []string) er
 		if running.Back || running.Version != set.Manifest.Version {
 			return api.Conflictf("%s is in progress", running.Title()).WithHint("run `piccolo upgrade pause` before starting a different upgrade")
 		}
-		a.say("The upgrade to %s is already in progress.", plain(running.Version))
+		a.notef("The upgrade to %s is already in progress.", sanitize(running.Version))
 		return a.followUpgrade(c, conn, running)
 	}
 	u, err := conn.StartUpgrade(c.Context, request, true)
@@ -164,12 +164,12 @@ func (a *app) upgradePlanPage(w io.Writer, u workload.Upgrade) {
 	}
 	g.write(w)
 	if boards == 0 {
-		fmt.Fprintf(w, "No nodes to upgrade to %s.\n", plain(u.Version))
+		fmt.Fprintf(w, "No nodes to upgrade to %s.\n", sanitize(u.Version))
 		return
 	}
 	fmt.Fprintf(w, "Nodes are upgraded one at a time, and each is monitored for %s. All other containers keep running.\n", span(time.Duration(u.Gate.Watch)))
 	if u.Message != "" {
-		fmt.Fprintf(w, "Status: %s.\n", plain(u.Message))
+		fmt.Fprintf(w, "Status: %s.\n", sanitize(u.Message))
 	}
 	if masterRestarts && masters < 3 {
 		fmt.Fprintln(w, "The cluster cannot accept changes while its master restarts.")
@@ -189,32 +189,32 @@ const (
 
 // followUpgrade prints the progress until the upgrade is no longer running. Interrupting it does not stop the upgrade.
 func (a *app) followUpgrade(c *ucli.Context, conn *client.HTTP, u workload.Upgrade) error {
-	told, heard := map[string]string{}, time.Now()
+	reported, lastResponse := map[string]string{}, time.Now()
 	for _, s := range u.Steps {
-		told[s.Node] = stepText(s)
+		reported[s.Node] = stepText(s)
 	}
 	for !c.Bool("detach") && u.State == workload.UpgradeRunning {
 		if !pause(c.Context, upgradePoll) {
-			a.say("The upgrade continues in the background. Run `piccolo upgrade pause` to pause it.")
+			a.notef("The upgrade continues in the background. Run `piccolo upgrade pause` to pause it.")
 			return c.Context.Err()
 		}
 		now, err := conn.Upgrade(c.Context)
-		if err != nil && (!worthAgain(err) || time.Since(heard) > time.Duration(u.Gate.Timeout)+upgradeSilence) {
+		if err != nil && (!retryable(err) || time.Since(lastResponse) > time.Duration(u.Gate.Timeout)+upgradeSilence) {
 			return err
 		} else if err != nil {
 			continue
 		}
-		u, heard = now, time.Now()
+		u, lastResponse = now, time.Now()
 		for _, s := range u.Steps {
-			if text := stepText(s); told[s.Node] != text && s.State != workload.StepWaiting {
-				told[s.Node] = text
-				a.say("%s: %s", plain(s.Name), plain(text))
+			if text := stepText(s); reported[s.Node] != text && s.State != workload.StepWaiting {
+				reported[s.Node] = text
+				a.notef("%s: %s", sanitize(s.Name), sanitize(text))
 			}
 		}
-		if told[""] != u.Message && u.Message != "" && u.State == workload.UpgradeRunning {
-			a.say("Status: %s.", plain(u.Message))
+		if reported[""] != u.Message && u.Message != "" && u.State == workload.UpgradeRunning {
+			a.notef("Status: %s.", sanitize(u.Message))
 		}
-		told[""] = u.Message
+		reported[""] = u.Message
 	}
 	if u.State == workload.UpgradeStopped {
 		return &api.Error{Kind: api.KindInternal, Message: u.Title() + " stopped at " + u.Message, Hint: stoppedHint}
@@ -248,7 +248,7 @@ func upgradeSummary(u workload.Upgrade) string {
 		}
 	}
 	if u.Back && len(u.Steps) == 0 {
-		return "No node runs " + plain(u.Version) + " from the last upgrade: nothing to roll back."
+		return "No node runs " + sanitize(u.Version) + " from the last upgrade: nothing to roll back."
 	}
 	text := fmt.Sprintf("T%s is %s: %d of %d nodes", u.Title()[1:], strings.ToLower(string(u.State)), done, wanted)
 	if u.State == workload.UpgradeDone {
@@ -260,7 +260,7 @@ func upgradeSummary(u workload.Upgrade) string {
 	if (u.State == workload.UpgradeRunning || u.State == workload.UpgradePaused) && u.Message != "" {
 		text += "; " + u.Message
 	}
-	return plain(text) + "."
+	return sanitize(text) + "."
 }
 
 func (a *app) upgradePage(w io.Writer, u workload.Upgrade) {
@@ -320,7 +320,7 @@ func (a *app) trustKeys(c *ucli.Context, conn *client.HTTP, args []string) error
 	}
 	return a.print(keys, func(w io.Writer) {
 		for _, key := range keys {
-			fmt.Fprintf(w, "Releases signed by key %s are now trusted.\n", plain(key.ID))
+			fmt.Fprintf(w, "Releases signed by key %s are now trusted.\n", sanitize(key.ID))
 		}
 	})
 }

@@ -65,7 +65,7 @@ func (a *app) upgradeBoard(c *ucli.Context) error {
 	if err := thisBoard.Begin(c.Context, t); err != nil {
 		return api.Conflictf("cannot upgrade this node: %w", err)
 	}
-	a.say("Installing %s. The node must stay healthy for %s.", plain(t.Version), span(time.Duration(t.Gate.Watch)))
+	a.notef("Installing %s. The node must stay healthy for %s.", sanitize(t.Version), span(time.Duration(t.Gate.Watch)))
 	return a.awaitTrial(c.Context)
 }
 
@@ -113,7 +113,7 @@ func (a *app) boardTrial(c *ucli.Context) (t upgrade.Trial, err error) {
 func installedBuildTime(ctx context.Context) time.Time {
 	ctx, cancel := context.WithTimeout(ctx, beginTime)
 	defer cancel()
-	var v versionAnswer
+	var v versionOutput
 	if out, err := exec.CommandContext(ctx, unit.DefaultProgram, "version", "-o", "json").Output(); err != nil || json.Unmarshal(out, &v) != nil {
 		return time.Time{}
 	}
@@ -143,7 +143,7 @@ func (a *app) awaitTrial(ctx context.Context) error {
 		case err != nil:
 			return err
 		case t.Phase == upgrade.Passed:
-			return a.printLine(op.Outcome{Done: "upgraded"}, "This node now runs %s.\n", plain(t.Version))
+			return a.printLine(op.Outcome{Done: "upgraded"}, "This node now runs %s.\n", sanitize(t.Version))
 		case t.Phase == upgrade.Reverted:
 			return &api.Error{
 				Kind: api.KindInternal, Message: fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version), Hint: "run `journalctl --namespace +piccolo -u piccolo` to see the log",

@@ -31,7 +31,7 @@ func (a *app) upgradeOverSSH(c *ucli.Context) error {
 			g.write(w)
 		}
 		if len(done) == 0 || !o.DryRun {
-			fmt.Fprintf(w, "These nodes run %s. Use `piccolo upgrade RELEASE` for future upgrades.\n", plain(o.Release.Manifest.Version))
+			fmt.Fprintf(w, "These nodes run %s. Use `piccolo upgrade RELEASE` for future upgrades.\n", sanitize(o.Release.Manifest.Version))
 		}
 	})
 }

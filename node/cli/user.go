@@ -95,7 +95,7 @@ func (a *app) addUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	if err != nil {
 		return err
 	}
-	return a.printLine(u, "User %s created with role %s. Run `piccolo key create %[1]s` to create a key for `piccolo login`.\n", plain(u.Name), plain(string(u.Rights.Role)))
+	return a.printLine(u, "User %s created with role %s. Run `piccolo key create %[1]s` to create a key for `piccolo login`.\n", sanitize(u.Name), sanitize(string(u.Rights.Role)))
 }
 
 func (a *app) setUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -108,7 +108,7 @@ func (a *app) setUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
 		return err
 	}
 	role, apps := rightsCells(u.Rights)
-	return a.printLine(u, "User %s now has role %s; apps: %s.\n", plain(u.Name), plain(role), plain(apps))
+	return a.printLine(u, "User %s now has role %s; apps: %s.\n", sanitize(u.Name), sanitize(role), sanitize(apps))
 }
 
 func (a *app) setPassword(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -123,7 +123,7 @@ func (a *app) setPassword(c *ucli.Context, conn *client.HTTP, arg []string) erro
 	if err != nil {
 		return err
 	}
-	return a.printLine(u, "Password of user %s updated.\n", plain(u.Name))
+	return a.printLine(u, "Password of user %s updated.\n", sanitize(u.Name))
 }
 
 // readPassword prompts twice without echo on a terminal. Otherwise it reads the first line of stdin.
@@ -138,7 +138,7 @@ func (a *app) readPassword() (string, error) {
 	for i, prompt := range []string{"Password: ", "Confirm password: "} {
 		fmt.Fprint(a.streams.Err, prompt)
 		text, err := term.ReadPassword(int(f.Fd()))
-		if a.say(""); err != nil {
+		if a.notef(""); err != nil {
 			return "", fmt.Errorf("cannot read the password: %w", err)
 		}
 		typed[i] = string(text)
@@ -200,8 +200,8 @@ func (a *app) createKey(c *ucli.Context, conn *client.HTTP, arg []string) error 
 		return err
 	}
 	return a.print(k, func(w io.Writer) {
-		a.say("Key %s for %s with role %s, %s. It is shown only once; keep it secret.",
-			plain(k.ID), plain(k.Name), plain(string(k.Rights.Role)), validity(k.ExpiresAt))
-		fmt.Fprintln(w, plain(k.Token))
+		a.notef("Key %s for %s with role %s, %s. It is shown only once; keep it secret.",
+			sanitize(k.ID), sanitize(k.Name), sanitize(string(k.Rights.Role)), validity(k.ExpiresAt))
+		fmt.Fprintln(w, sanitize(k.Token))
 	})
 }

@@ -11,8 +11,8 @@ import (
 	"piccolo.io/piccolo/node/host/release"
 )
 
-// versionAnswer is the output of `piccolo version -o json`.
-type versionAnswer struct {
+// versionOutput is the output of `piccolo version -o json`.
+type versionOutput struct {
 	Version   string `json:"version"`
 	Commit    string `json:"commit"`
 	BuildTime string `json:"build_time"`
@@ -29,7 +29,7 @@ func (a *app) versionCommand() command {
 		examples: []string{"piccolo version", "piccolo version -o json"},
 		local: func(c *ucli.Context) error {
 			b := a.env.Build
-			v := versionAnswer{b.Version, b.Commit, b.Time, runtime.Version(), runtime.GOOS, runtime.GOARCH, b.Keys}
+			v := versionOutput{b.Version, b.Commit, b.Time, runtime.Version(), runtime.GOOS, runtime.GOARCH, b.Keys}
 			return a.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "piccolo %s %s/%s\n", v.Version, v.OS, v.Arch)
 				if a.wide() {

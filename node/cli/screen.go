@@ -10,16 +10,16 @@ import (
 	"golang.org/x/term"
 )
 
-// picture redraws a page in place on a terminal. The cursor moves by screen rows and cannot go above the top, so pages
+// screen redraws a page in place on a terminal. The cursor moves by screen rows and cannot go above the top, so pages
 // are truncated to the terminal's width and height.
-type picture struct {
+type screen struct {
 	out io.Writer
 	// lines is the height of the current page.
 	lines int
 }
 
 // draw replaces the previous page. The last page is not truncated, because it is never redrawn.
-func (p *picture) draw(page string, last bool) error {
+func (p *screen) draw(page string, last bool) error {
 	columns, rows := sizeOf(p.out)
 	if !last {
 		page = cut(page, columns, rows)
@@ -30,7 +30,7 @@ func (p *picture) draw(page string, last bool) error {
 }
 
 // rows returns the maximum height of a page, or 0 if it is unknown.
-func (p *picture) rows() int {
+func (p *screen) rows() int {
 	_, rows := sizeOf(p.out)
 	return max(rows-1, 0) // the cursor needs a row below the page
 }

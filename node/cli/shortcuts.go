@@ -38,8 +38,8 @@ func (a *app) shortCommands() []command {
 // orphansFlag exists for compatibility with Docker Compose and has no effect: orphaned services are always removed.
 func orphansFlag() ucli.Flag { return &ucli.BoolFlag{Name: "remove-orphans", Hidden: true} }
 
-// habits maps Docker, Swarm, Kubernetes and k3s commands to hints that name the Piccolo equivalent.
-func habits() map[string]string {
+// equivalents maps Docker, Swarm, Kubernetes and k3s commands to hints that name the Piccolo equivalent.
+func equivalents() map[string]string {
 	const (
 		apps   = "run `piccolo app ls` to list the apps"
 		nodes  = "run `piccolo node ls` to list the nodes"
@@ -81,10 +81,10 @@ func habits() map[string]string {
 	}
 }
 
-// habit returns the hint for the typed words, or "" if there is none. The first known words are valid commands.
-func habit(typed []string, known int) string {
+// equivalentHint returns the hint for the typed words, or "" if there is none. The first known words are valid commands.
+func equivalentHint(typed []string, known int) string {
 	for n := min(len(typed), 2); n > known; n-- {
-		if hint := habits()[strings.Join(typed[:n], " ")]; hint != "" {
+		if hint := equivalents()[strings.Join(typed[:n], " ")]; hint != "" {
 			return hint
 		}
 	}

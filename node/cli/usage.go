@@ -86,20 +86,20 @@ func (a *app) topSince(c *ucli.Context, conn *client.HTTP, node string) error {
 		for _, h := range list {
 			rows := len(g.rows)
 			for _, name := range workload.UsageFigures() {
-				if cells := figureCells(name, h.Figures[name]); cells != nil {
+				if cells := metricCells(name, h.Figures[name]); cells != nil {
 					g.add(slices.Concat([]string{h.Name}, cells, []string{ago(h.From, a.now()), sparkline(h.Figures[name])})...)
 				}
 			}
 			if len(g.rows) == rows {
-				a.say("%s: this master received no heartbeats in that period", plain(h.Name))
+				a.notef("%s: this master received no heartbeats in that period", sanitize(h.Name))
 			}
 		}
 		g.write(w)
 	})
 }
 
-// figureCells returns a metric's display name, minimum, mean and maximum, or nil if it has no values.
-func figureCells(name string, values []*float32) []string {
+// metricCells returns a metric's display name, minimum, mean and maximum, or nil if it has no values.
+func metricCells(name string, values []*float32) []string {
 	least, most, sum, n := math.Inf(1), math.Inf(-1), 0.0, 0.0
 	for _, v := range values {
 		if v != nil {

@@ -39,9 +39,9 @@ func commandOf(t *testing.T, line []string) *ucli.Command {
 }
 
 // Every hint for another tool's command names commands that exist.
-func TestHabitsLeadToCommands(t *testing.T) {
+func TestEquivalentsExist(t *testing.T) {
 	t.Parallel()
-	for typed, hint := range habits() {
+	for typed, hint := range equivalents() {
 		words := strings.Fields(typed)
 		if _, err := arrange(testProgram(), slices.Concat([]string{"piccolo"}, words, []string{"-x", "shop"})); err == nil {
 			t.Errorf("%s is a command: nobody is told %q", typed, hint)
@@ -67,11 +67,11 @@ func TestFlagsOfCompose(t *testing.T) {
 }
 
 // A typo never leads to the suggestion of a destructive command.
-func TestNoGuessDestroys(t *testing.T) {
+func TestNoDestructiveSuggestions(t *testing.T) {
 	t.Parallel()
 	guess := regexp.MustCompile(`did you mean "([^"]+)"`)
-	var look func(path []string, commands []*ucli.Command)
-	look = func(path []string, commands []*ucli.Command) {
+	var visit func(path []string, commands []*ucli.Command)
+	visit = func(path []string, commands []*ucli.Command) {
 		for _, c := range commands {
 			here := append(path[:len(path):len(path)], c.Name)
 			for i := range c.Name {
@@ -89,10 +89,10 @@ func TestNoGuessDestroys(t *testing.T) {
 					t.Errorf("%s asks before it acts, and is no destructive command", strings.Join(here, " "))
 				}
 			}
-			look(here, c.Subcommands)
+			visit(here, c.Subcommands)
 		}
 	}
-	look([]string{"piccolo"}, testProgram().Commands)
+	visit([]string{"piccolo"}, testProgram().Commands)
 }
 
 // TestCommandsPage checks that docs/commands.md lists every command, and that its command lines parse.
@@ -177,12 +177,12 @@ func TestServiceNames(t *testing.T) {
 		b.daemon.single = tc.only
 		b.serve()
 		code := b.do(t.Context(), strings.Fields(tc.line)...)
-		said := b.out.String() + b.err.String()
+		printed := b.out.String() + b.err.String()
 		for len(b.daemon.last) > 0 {
-			said += <-b.daemon.last
+			printed += <-b.daemon.last
 		}
-		if code != tc.code || !strings.Contains(said, tc.want) {
-			t.Errorf("%s: exit code %d, want %d and %q:\n%s", tc.line, code, tc.code, tc.want, said)
+		if code != tc.code || !strings.Contains(printed, tc.want) {
+			t.Errorf("%s: exit code %d, want %d and %q:\n%s", tc.line, code, tc.code, tc.want, printed)
 		}
 	}
 }
