@@ -49,7 +49,7 @@ func (a *app) adapt(from op.Command) command {
 		case err != nil:
 			return err
 		case out.Columns == nil:
-			return a.printLine(out.Value, "%s\n", sanitize(out.Text))
+			return a.printLine(out.Value, "%s\n", out.Text)
 		}
 		g := &grid{app: a, head: out.Columns}
 		for _, row := range out.Rows {

@@ -48,5 +48,5 @@ func (a *app) addAddress(c *ucli.Context, conn *client.HTTP, arg []string) (err 
 	if err != nil {
 		return err
 	}
-	return a.printLine(op.Outcome{Done: "added"}, "Address %s added. Run `piccolo address ls` to see which node holds it.\n", sanitize(arg[0]))
+	return a.printLine(op.Outcome{Done: "added"}, "Address %s added. Run `piccolo address ls` to see which node holds it.\n", arg[0])
 }

@@ -36,7 +36,7 @@ func (a *app) alertCommands() []command {
 			if answer.Stands {
 				stands = " It stays active until its cause is resolved, but no reminders are sent."
 			}
-			return a.printLine(op.Outcome{Done: "acknowledged"}, "Alert %s acknowledged.%s\n", sanitize(arg[0]), stands)
+			return a.printLine(op.Outcome{Done: "acknowledged"}, "Alert %s acknowledged.%s\n", arg[0], stands)
 		},
 	}, {
 		path: "alert config", usage: "print the channels, rules and routes as input for `alert apply`",

@@ -49,11 +49,11 @@ func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string)
 	case err != nil:
 		return err
 	case c.Bool("dry-run"):
-		return a.printLine(config, "%s is valid. Nothing was changed.\n", sanitize(file))
+		return a.printLine(config, "%s is valid. Nothing was changed.\n", file)
 	case len(config.Channels) == 0:
 		return a.printLine(config, "Configuration applied. It has no channels, so no notifications are sent.\n")
 	}
-	return a.printLine(config, "Configuration applied. Run `piccolo alert test %s` to test a channel.\n", sanitize(config.Channels[0].Name))
+	return a.printLine(config, "Configuration applied. Run `piccolo alert test %s` to test a channel.\n", config.Channels[0].Name)
 }
 
 // placeOfError matches the field path that starts a master's validation error, such as "rules[0].when: ".

@@ -120,7 +120,7 @@ func (a *app) stopApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	case d.Node != "":
 		return a.changedLocally(d)
 	}
-	return a.printLine(d, "App %s is stopping. Run `piccolo app start %[1]s` to start it again.\n", sanitize(d.App))
+	return a.printLine(d, "App %s is stopping. Run `piccolo app start %[1]s` to start it again.\n", d.App)
 }
 
 func detachFlag() ucli.Flag {

@@ -109,7 +109,7 @@ func (a *app) labelCluster(c *ucli.Context, conn *client.HTTP, args []string) er
 	if err != nil {
 		return err
 	}
-	return a.printLine(child, "Cluster %s has the labels %s\n", sanitize(child.Name), orDash(sanitize(labelText(child.Labels))))
+	return a.printLine(child, "Cluster %s has the labels %s\n", child.Name, orDash(sanitize(labelText(child.Labels))))
 }
 
 func (a *app) listClusterApps(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -144,7 +144,7 @@ func (a *app) joinParent(c *ucli.Context) error {
 		if err != nil {
 			return err
 		}
-		return a.printLine(p, "Joined parent cluster %s as %s.\n", sanitize(p.Name), sanitize(p.As))
+		return a.printLine(p, "Joined parent cluster %s as %s.\n", p.Name, p.As)
 	})
 }
 

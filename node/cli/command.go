@@ -146,6 +146,6 @@ func (a *app) change(do func(*client.HTTP, context.Context, string) error, outco
 		if err := do(conn, c.Context, arg[0]); err != nil {
 			return err
 		}
-		return a.printLine(op.Outcome{Done: outcome}, line, sanitize(arg[0]))
+		return a.printLine(op.Outcome{Done: outcome}, line, arg[0])
 	}
 }

@@ -324,7 +324,7 @@ func (a *app) saveLogin(name string, s savedContext) error {
 		return err
 	}
 	return a.printLine(contextLine{s.Name, s.Server, s.Cluster, true},
-		"Logged in to cluster %s at %s; the current context is %s.\n", sanitize(s.Cluster), s.Server, s.Name)
+		"Logged in to cluster %s at %s; the current context is %s.\n", s.Cluster, s.Server, s.Name)
 }
 
 // freeName returns the cluster's name, with a numeric suffix if a context for another cluster already uses it.

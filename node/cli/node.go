@@ -197,7 +197,7 @@ func (a *app) renameNode(c *ucli.Context, conn *client.HTTP, arg []string) error
 	if err != nil {
 		return err
 	}
-	return a.printLine(n, "Node %s renamed to %s.\n", sanitize(before.Value.Name), sanitize(n.Name))
+	return a.printLine(n, "Node %s renamed to %s.\n", before.Value.Name, n.Name)
 }
 
 func (a *app) setLogLevel(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -240,7 +240,7 @@ func (a *app) nodeDone(n topology.Node, err error, did string) error {
 	if err != nil {
 		return err
 	}
-	return a.printLine(n, "Node %s %s.\n", sanitize(n.Name), did)
+	return a.printLine(n, "Node %s %s.\n", n.Name, did)
 }
 
 // leader returns the name of the leader, or "" if it is unknown or there is only one master.

@@ -90,8 +90,13 @@ func (a *app) print(value any, page func(io.Writer)) error {
 	return nil
 }
 
-// printLine is like print for a result whose text form is a single message.
+// printLine is like print for a result whose text form is a single message. It sanitizes the strings in args.
 func (a *app) printLine(value any, format string, args ...any) error {
+	for i, arg := range args {
+		if text, ok := arg.(string); ok {
+			args[i] = sanitize(text)
+		}
+	}
 	return a.print(value, func(w io.Writer) { fmt.Fprintf(w, format, args...) })
 }
 

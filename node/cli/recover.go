@@ -59,7 +59,7 @@ func (a *app) recover(c *ucli.Context) error {
 	}
 	done := recovered{outlook, a.now().Sub(began).Seconds()}
 	return a.printLine(done,
-		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n", sanitize(done.Node), done.Epoch, done.Seconds)
+		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n", done.Node, done.Epoch, done.Seconds)
 }
 
 // notRunning adds a hint to err if the daemon is not running.

@@ -149,7 +149,7 @@ func (a *app) applyTopology(c *ucli.Context) error {
 		if err != nil {
 			return err
 		}
-		return a.printLine(t, "Cluster %s is at revision %d.\n", sanitize(t.Name), t.Revision)
+		return a.printLine(t, "Cluster %s is at revision %d.\n", t.Name, t.Revision)
 	})
 }
 

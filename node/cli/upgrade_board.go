@@ -143,7 +143,7 @@ func (a *app) awaitTrial(ctx context.Context) error {
 		case err != nil:
 			return err
 		case t.Phase == upgrade.Passed:
-			return a.printLine(op.Outcome{Done: "upgraded"}, "This node now runs %s.\n", sanitize(t.Version))
+			return a.printLine(op.Outcome{Done: "upgraded"}, "This node now runs %s.\n", t.Version)
 		case t.Phase == upgrade.Reverted:
 			return &api.Error{
 				Kind: api.KindInternal, Message: fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version), Hint: "run `journalctl --namespace +piccolo -u piccolo` to see the log",

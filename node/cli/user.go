@@ -95,7 +95,7 @@ func (a *app) addUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	if err != nil {
 		return err
 	}
-	return a.printLine(u, "User %s created with role %s. Run `piccolo key create %[1]s` to create a key for `piccolo login`.\n", sanitize(u.Name), sanitize(string(u.Rights.Role)))
+	return a.printLine(u, "User %s created with role %s. Run `piccolo key create %[1]s` to create a key for `piccolo login`.\n", u.Name, string(u.Rights.Role))
 }
 
 func (a *app) setUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -108,7 +108,7 @@ func (a *app) setUser(c *ucli.Context, conn *client.HTTP, arg []string) error {
 		return err
 	}
 	role, apps := rightsCells(u.Rights)
-	return a.printLine(u, "User %s now has role %s; apps: %s.\n", sanitize(u.Name), sanitize(role), sanitize(apps))
+	return a.printLine(u, "User %s now has role %s; apps: %s.\n", u.Name, role, apps)
 }
 
 func (a *app) setPassword(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -123,7 +123,7 @@ func (a *app) setPassword(c *ucli.Context, conn *client.HTTP, arg []string) erro
 	if err != nil {
 		return err
 	}
-	return a.printLine(u, "Password of user %s updated.\n", sanitize(u.Name))
+	return a.printLine(u, "Password of user %s updated.\n", u.Name)
 }
 
 // readPassword prompts twice without echo on a terminal. Otherwise it reads the first line of stdin.
