@@ -17,7 +17,8 @@ type ConsoleSignIn struct {
 	Token    string `json:"token,omitempty"`
 	Name     string `json:"name,omitempty"`
 	Password string `json:"password,omitempty"`
-	Ticket   string `json:"ticket,omitempty"`
+	// Ticket comes from a ConsoleSession on another master.
+	Ticket string `json:"ticket,omitempty"`
 }
 
 // ConsoleSession describes the signed-in console user.
@@ -29,14 +30,19 @@ type ConsoleSession struct {
 	Actions []auth.Action `json:"actions"`
 	// ExpiresAt, Ticket and Proof are omitted if the request had no cookie.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
-	Ticket    string    `json:"ticket,omitempty"`
-	Proof     string    `json:"proof,omitempty"`
-	Now       time.Time `json:"now"`
-	Cluster   string    `json:"cluster"`
+	// Ticket continues the session on another master, because a cookie is sent to only one host. It is valid for 3
+	// minutes.
+	Ticket string `json:"ticket,omitempty"`
+	// Proof must accompany the cookie, in the header Piccolo-Proof or in the parameter proof of a GET.
+	Proof   string    `json:"proof,omitempty"`
+	Now     time.Time `json:"now"`
+	Cluster string    `json:"cluster"`
 	// Node is the name of the responding node.
-	Node        string   `json:"node"`
-	Masters     []string `json:"masters"`
-	UploadLimit int      `json:"upload_limit"`
+	Node string `json:"node"`
+	// Masters lists the masters as https://host:port, with lost masters last.
+	Masters []string `json:"masters"`
+	// UploadLimit is the maximum size of an upload, in bytes.
+	UploadLimit int `json:"upload_limit"`
 }
 
 // ConsoleSession returns p's permissions. It needs no quorum, because the console must still open when quorum is lost.

@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"encoding/json"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -247,5 +248,24 @@ func TestOnASub(t *testing.T) {
 	}
 	if err := err1(api.Leave.Run(t.Context(), s.Router, root, op.None{})); err != nil || len(f.done) != 1 {
 		t.Errorf("leave: %v, %v", err, f.done)
+	}
+}
+
+// TestEveryOperationIsGuarded runs each declared operation as a user without any permission. No handler may run, and
+// each change that has an audit entry must be recorded as denied.
+func TestEveryOperationIsGuarded(t *testing.T) {
+	f := newFake()
+	r := newService(t, f, true).Router
+	for _, s := range r.Specs() {
+		if s.Is(op.Public) {
+			continue
+		}
+		f.audit = nil
+		_, err := r.Run(t.Context(), s.ID, auth.Holder("nobody", auth.Rights{}), reflect.Zero(s.In).Interface())
+		recorded := len(f.audit) == 1 && f.audit[0].Outcome == auth.OutcomeDenied
+		audited := s.Method() != "GET" && s.ID != api.WriteBlob.ID && s.ID != api.GetBlobSources.ID || s.ID == api.OpenTerminal.ID
+		if kindOf(err) != api.KindDenied || len(f.done) > 0 || recorded != audited {
+			t.Errorf("%s: %v, did %v, recorded %+v", s.ID, err, f.done, f.audit)
+		}
 	}
 }

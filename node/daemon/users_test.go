@@ -71,27 +71,26 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"POST /console/session", "DELETE /console/session", "GET /nodes/{id}/containers/{container}/terminal",
 	}
 	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
-	page, err := os.ReadFile("../../docs/api.md") // a test of package rest holds it to the routes
+	page, err := os.ReadFile("../../docs/api-routes.md") // generated from the declarations
 	ok(t, err)
 	asked := 0
-	for _, row := range regexp.MustCompile("(?m)^\\| (`/[^|]+) \\| ([A-Z, ]+) \\|").FindAllStringSubmatch(string(page), -1) {
-		for path := range strings.SplitSeq(strings.ReplaceAll(row[1], "`", ""), ", ") {
-			for method := range strings.SplitSeq(row[2], ", ") {
-				route := method + " " + strings.TrimPrefix(path, "/api/v1")
-				if slices.Contains(apart, route) {
-					continue
-				}
-				who, named := may[route]
-				if delete(may, route); !named {
-					who = "a"
-				}
-				target := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(path, "x") + map[string]string{"GET /logs": "?app=x"}[route]
-				for role, conn := range roles {
-					asked++
-					if kind := outcome(t, conn, method, target, bodies[route]); (kind == api.KindDenied) == strings.ContainsRune(who, role) || kind == api.KindUnauthenticated {
-						t.Errorf("%s as %c: %q", route, role, kind)
-					}
-				}
+	for _, row := range regexp.MustCompile("(?m)^\\| `([A-Z]+) (/\\S+)` \\|[^|]+\\| `?([^ `]+)").FindAllStringSubmatch(string(page), -1) {
+		method, path, needs := row[1], row[2], auth.Action(row[3])
+		route := method + " " + strings.TrimPrefix(path, "/api/v1")
+		// A feature that declares its own permission also tests it.
+		if slices.Contains(apart, route) || needs != "public" && !slices.Contains(auth.Actions(), needs) {
+			continue
+		}
+		who, named := may[route]
+		if delete(may, route); !named {
+			who = "a"
+		}
+		target := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(path, "x") + map[string]string{"GET /logs": "?app=x"}[route]
+		for role, conn := range roles {
+			asked++
+			kind := outcome(t, conn, method, target, bodies[route])
+			if (kind == api.KindDenied) == strings.ContainsRune(who, role) || kind == api.KindUnauthenticated {
+				t.Errorf("%s as %c: %q", route, role, kind)
 			}
 		}
 	}

@@ -312,9 +312,9 @@ func (c *HTTP) RemoveApp(ctx context.Context, name string) error {
 }
 
 // ofKind returns the counterpart of an operation on secrets for another kind of file.
-func ofKind[In, Out any](o op.Op[In, Out], kind workload.FileKind) op.Op[In, Out] {
+func ofKind[In, Out any](o op.Op[In, Out], kind workload.FileKind) *op.Op[In, Out] {
 	o.Route = strings.Replace(o.Route, string(workload.KindSecret), string(kind), 1)
-	return o
+	return &o
 }
 
 // Files lists the secrets or configs, without their content.
@@ -485,7 +485,8 @@ func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
 	defer patient.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	res, _, err := patient.send(ctx, http.MethodPost, api.SaveBackup.Spec().Path(), nil, http.Header{"Accept": {"application/octet-stream"}})
+	head := http.Header{"Accept": {"application/octet-stream"}}
+	res, _, err := patient.send(ctx, http.MethodPost, api.SaveBackup.Spec().Path(), nil, head)
 	if err != nil {
 		return err
 	}

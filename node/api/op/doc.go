@@ -16,5 +16,5 @@
 // # Size
 //
 // The generic functions only convert types and leave the work to non-generic code, because every node keeps all their
-// instantiations in memory.
+// instantiations in memory. Op has pointer receivers for the same reason: value receivers are compiled twice.
 package op

@@ -80,7 +80,7 @@ type Spec struct {
 }
 
 // Spec returns the non-generic form of o.
-func (o Op[In, Out]) Spec() *Spec {
+func (o *Op[In, Out]) Spec() *Spec {
 	return &Spec{
 		o.ID, o.Route, o.Summary, o.Needs, o.AuditAs, o.ServedBy, o.Flags, reflect.TypeFor[In](), reflect.TypeFor[Out](),
 		o.On, o.Audit, o.Check, o.Created, nil,
@@ -177,7 +177,7 @@ func (r *Router) find(id string) *Spec {
 }
 
 // Run performs o in this process as p, with the same permission check and audit entry as a request over HTTP.
-func (o Op[In, Out]) Run(ctx context.Context, r *Router, p auth.Principal, in In) (Out, error) {
+func (o *Op[In, Out]) Run(ctx context.Context, r *Router, p auth.Principal, in In) (Out, error) {
 	result, err := r.Run(ctx, o.ID, p, in)
 	out, _ := result.(Out) // zero if the handler did not run
 	return out, err

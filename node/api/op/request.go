@@ -93,7 +93,7 @@ type Doer interface {
 }
 
 // Call sends the request to a server and returns its response.
-func (o Op[In, Out]) Call(ctx context.Context, c Doer, in In) (out Out, err error) {
+func (o *Op[In, Out]) Call(ctx context.Context, c Doer, in In) (out Out, err error) {
 	_, err = o.Spec().Send(ctx, c, in, &out)
 	return out, err
 }

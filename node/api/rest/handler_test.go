@@ -155,7 +155,8 @@ func TestStrangersAreNotRead(t *testing.T) {
 	h := c.Handler(t, nil)
 	open := []string{"POST /api/v1/nodes/register", "POST /api/v1/clusters/register", "POST /api/v1/sessions", "GET /api/v1/openapi.yaml", "GET /healthz", "GET /readyz",
 		"POST /api/v1/console/session", "DELETE /api/v1/console/session"}
-	for _, route := range h.Routes() {
+	for _, s := range h.Specs() {
+		route := s.Route
 		if slices.Contains(open, route) {
 			continue
 		}

@@ -4,26 +4,21 @@ import (
 	"encoding/json"
 	"maps"
 	"net/http"
-	"os"
-	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/getkin/kin-openapi/openapi3"
-	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -45,71 +40,19 @@ func document(t *testing.T, c *resttest.Cluster, h http.Handler) *openapi3.T {
 	return doc
 }
 
-func TestDocumentHasEveryRouteAndNoOther(t *testing.T) {
+func TestChangesRefuseUnknownParameters(t *testing.T) {
 	c := resttest.New(t, true)
 	h := c.Handler(t, nil)
-	var described []string
-	for path, item := range document(t, c, h).Paths.Map() {
-		for method := range item.Operations() {
-			described = append(described, method+" "+path)
+	for _, s := range h.Specs() {
+		if s.Method() == "GET" {
+			continue
 		}
-	}
-	routes := h.Routes()
-	slices.Sort(described)
-	slices.Sort(routes)
-	if d := cmp.Diff(routes, described); d != "" {
-		t.Errorf("-routes +document\n%s", d)
-	}
-}
-
-// TestParametersOfChanges: a change takes the parameters that the document gives it, and
-// refuses others before it does anything.
-func TestParametersOfChanges(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
-	changes := h.Changes()
-	for path, item := range document(t, c, h).Paths.Map() {
-		for method, op := range item.Operations() {
-			if method == "GET" {
-				continue
-			}
-			var described []string
-			for _, p := range slices.Concat(item.Parameters, op.Parameters) {
-				if p.Value.In == "query" {
-					described = append(described, p.Value.Name)
-				}
-			}
-			if !slices.Equal(described, changes[method+" "+path]) {
-				t.Errorf("%s %s: the document has %v, the code %v", method, path, described, changes[method+" "+path])
-			}
-			res := ask(t, c, h, method, strings.NewReplacer("{", "", "}", "").Replace(path)+"?dryrun=1", "{}")
-			if text := read(t, res); res.StatusCode != 400 || !strings.Contains(text, "dryrun") || slices.Contains(described, "dry_run") != strings.Contains(text, "did you mean dry_run?") {
-				t.Errorf("%s %s?dryrun=1: %s %s", method, path, res.Status, text)
-			}
+		dryRun := slices.ContainsFunc(s.Params(), func(p op.Param) bool { return p.Name == "dry_run" })
+		res := ask(t, c, h, s.Method(), strings.NewReplacer("{", "", "}", "").Replace(s.Path())+"?dryrun=1", "{}")
+		text := read(t, res)
+		if res.StatusCode != 400 || !strings.Contains(text, "dryrun") || dryRun != strings.Contains(text, "did you mean dry_run?") {
+			t.Errorf("%s?dryrun=1: %s %s", s.Route, res.Status, text)
 		}
-	}
-}
-
-// TestPageHasEveryRouteAndNoOther: in the table of docs/api.md each path has the
-// methods of its row.
-func TestPageHasEveryRouteAndNoOther(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/api.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var listed []string
-	for _, row := range regexp.MustCompile("(?m)^\\| (`/[^|]+) \\| ([A-Z, ]+) \\|").FindAllStringSubmatch(string(page), -1) {
-		for path := range strings.SplitSeq(row[1], ", ") {
-			for method := range strings.SplitSeq(row[2], ", ") {
-				listed = append(listed, method+" "+strings.Trim(path, "`"))
-			}
-		}
-	}
-	routes := resttest.New(t, true).Handler(t, nil).Routes()
-	slices.Sort(listed)
-	slices.Sort(routes)
-	if d := cmp.Diff(routes, listed); d != "" {
-		t.Errorf("-routes +page\n%s", d)
 	}
 }
 
@@ -136,44 +79,6 @@ func TestDocumentEnumerations(t *testing.T) {
 		want, _ := json.Marshal(x.want)
 		if string(got) != string(want) {
 			t.Errorf("%s: document %s, code %s", where, got, want)
-		}
-	}
-}
-
-// The document's objects have the fields of the code's, those that are left
-// out where they are empty included.
-func TestDocumentFields(t *testing.T) {
-	c := resttest.New(t, true)
-	schemas := document(t, c, c.Handler(t, nil)).Components.Schemas
-	for name, v := range map[string]any{
-		"Node": topology.Node{}, "Resources": topology.Resources{}, "Platform": topology.Platform{}, "Usage": topology.Usage{},
-		"Topology": topology.ClusterTopology{}, "TopologyChange": topology.ClusterTopology{}, "Config": topology.Config{},
-		"Container": workload.Container{}, "Port": workload.Port{}, "ContainerStats": workload.ContainerStats{}, "Alert": workload.Alert{},
-		"LogLine": workload.LogLine{}, "ExecRequest": workload.ExecRequest{}, "Event": api.Event{}, "Status": api.Status{}, "Self": api.SelfStatus{}, "Store": api.StoreStatus{}, "RecoveryOutlook": api.RecoveryOutlook{}, "LostMaster": api.LostMaster{}, "Version": api.Version{}, "Problem": api.Problem{},
-		"NodePatch": api.NodePatch{}, "Island": api.ReachableNodes{}, "Neighbour": api.Neighbour{}, "NodePlan": workload.NodePlan{}, "DrainStep": placement.DrainStep{}, "PlanChange": workload.PlanChange{}, "TokenRequest": api.TokenRequest{}, "AdminToken": api.AdminToken{}, "AdminTokenRequest": api.AdminTokenRequest{}, "Change": feed.Change{},
-		"AppStatus": workload.AppStatus{}, "ServiceStatus": workload.ServiceStatus{}, "Instance": workload.InstanceStatus{}, "Deployment": api.Deployment{}, "Endpoint": api.Endpoint{}, "Move": placement.Move{}, "Volume": workload.KeptVolume{},
-		"Network": api.Network{}, "AppNetwork": api.AppNetwork{}, "NetworkService": api.NetworkService{}, "ServiceNames": api.ServiceNames{}, "PublishedPort": workload.PublishedPort{}, "ServiceEndpoint": api.ServiceEndpoint{}, "NetworkLink": api.NetworkLink{}, "ClusterAddress": workload.ClusterAddress{},
-		"App": workload.App{}, "Service": workload.Service{}, "File": workload.File{}, "Blob": workload.Blob{}, "BlobUpload": api.BlobUpload{}, "BlobSourcesRequest": api.BlobSourcesRequest{}, "BlobSources": api.BlobSources{}, "BlobNode": api.BlobNode{}, "ImageRequest": api.ImageRequest{}, "FileContent": api.FileContent{},
-		"RelatedClusters": api.RelatedClusters{}, "ClusterRegistration": workload.ClusterRegistration{}, "ClusterAdmission": workload.ClusterAdmission{}, "ParentRequest": workload.ParentRequest{}, "ParentCluster": workload.ParentCluster{}, "ChildCluster": workload.ChildCluster{}, "ClusterSummary": workload.ClusterSummary{},
-		"ClusterApp": workload.ClusterApp{}, "ClusterRevision": workload.ClusterRevision{}, "ClusterAppStatus": workload.ClusterAppStatus{},
-		"Rights": auth.Rights{}, "User": api.User{}, "UserRequest": api.UserRequest{}, "UserPatch": api.UserPatch{}, "Key": api.Key{}, "KeyRequest": api.KeyRequest{},
-		"ConsoleSignIn": api.ConsoleSignIn{}, "ConsoleSession": api.ConsoleSession{}, "UploadDeployment": api.UploadDeployment{},
-		"Session": api.Session{}, "AuditEntry": auth.AuditEntry{}, "AuditVerdict": auth.AuditVerdict{}, "AlertConfig": alerting.Config{}, "AlertChannel": alerting.Channel{},
-		"AlertRule": alerting.Rule{}, "AlertRoute": alerting.Route{}, "AlertHeartbeat": alerting.Heartbeat{}, "Silence": alerting.Silence{}, "SilenceRequest": api.SilenceRequest{},
-		"Upgrade": workload.Upgrade{}, "UpgradeStep": workload.UpgradeStep{}, "UpgradeTarball": workload.UpgradeTarball{}, "UpgradeGate": workload.UpgradeGate{},
-		"UpgradeRequest": workload.UpgradeRequest{}, "ReleaseKey": workload.ReleaseKey{}, "TrustRequest": api.TrustRequest{},
-		"Scores": workload.Health{}, "Score": workload.Score{}, "UsageHistory": workload.UsageHistory{}, "LogTarget": topology.LogTarget{},
-		"Backups": workload.Backups{}, "RecoveryKey": workload.RecoveryKey{}, "RecoveryKeyRequest": api.RecoveryKeyRequest{}, "Snapshot": workload.Snapshot{},
-	} {
-		var fields []string
-		for f := range reflect.TypeOf(v).Fields() {
-			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "-" {
-				fields = append(fields, name)
-			}
-		}
-		slices.Sort(fields)
-		if d := cmp.Diff(fields, slices.Sorted(maps.Keys(schemas[name].Value.Properties))); d != "" {
-			t.Errorf("%s: -code +document\n%s", name, d)
 		}
 	}
 }
@@ -326,8 +231,8 @@ func TestAnswersAreAsDescribed(t *testing.T) {
 	h := c.Handler(t, nil)
 	doc := document(t, c, h)
 	left := map[string]bool{}
-	for _, r := range h.Routes() {
-		left[r] = true
+	for _, s := range h.Specs() {
+		left[s.Route] = true
 	}
 	for _, x := range exchanges(t) {
 		delete(left, x.method+" "+x.route)
