@@ -135,8 +135,8 @@ func storeAdvice(self SelfStatus) string {
 	return ""
 }
 
-// restartPatience is how long after its last heartbeat a promoted node is assumed to be restarting.
-const restartPatience = 40 * time.Second
+// restartTimeout is how long after its last heartbeat a promoted node is assumed to be restarting.
+const restartTimeout = 40 * time.Second
 
 // restartsAsMaster reports whether a node is down only for the restart that follows its promotion. Its store starts
 // first, so it may already be a standby or a voter. Its API port is recorded when it first attaches as a master.
@@ -145,7 +145,7 @@ func restartsAsMaster(n topology.Node, nodes []topology.Node, now time.Time) boo
 	if n.LastHeartbeat != nil { // always nil on a sub
 		heard = *n.LastHeartbeat
 	}
-	if n.Role != topology.RoleMaster || !n.Lost() || now.Sub(heard) >= restartPatience {
+	if n.Role != topology.RoleMaster || !n.Lost() || now.Sub(heard) >= restartTimeout {
 		return false
 	}
 	masters, voters := 0, 0

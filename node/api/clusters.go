@@ -158,8 +158,8 @@ func (s *Service) removeClusterApp(ctx context.Context, p auth.Principal, name s
 	return err
 }
 
-// Obey deploys or removes an app as requested by the parent cluster with the given ID.
-func (s *Service) Obey(ctx context.Context, p auth.Principal, parent string, a workload.ClusterApp) error {
+// ApplyFromParent deploys or removes an app as requested by the parent cluster with the given ID.
+func (s *Service) ApplyFromParent(ctx context.Context, p auth.Principal, parent string, a workload.ClusterApp) error {
 	record, now, err := s.AppRecords.App(a.App.Name)
 	switch {
 	case err == nil && now.Parent != parent:

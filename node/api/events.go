@@ -65,13 +65,13 @@ func (s *Service) listEvents(ctx context.Context, p auth.Principal, q EventsRequ
 			return nil, err
 		}
 	}
-	told := Remember(out)
+	stored := Remember(out)
 	for _, text := range q.Log.Events() {
 		var e Event
 		if err := json.Unmarshal(text, &e); err != nil {
 			return nil, err
 		}
-		if (q.Node == "" || e.Node == name) && !e.At.Before(q.Since) && !told.Has(e) {
+		if (q.Node == "" || e.Node == name) && !e.At.Before(q.Since) && !stored.Has(e) {
 			out = append(out, e)
 		}
 	}
@@ -92,13 +92,13 @@ type line struct {
 	kind, node, message string
 }
 
-func said(e Event) line { return line{e.Sequence, e.Kind, e.Node, e.Message} }
+func keyOf(e Event) line { return line{e.Sequence, e.Kind, e.Node, e.Message} }
 
 // Remember returns an index of the events.
 func Remember(events []Event) Remembered {
 	out := Remembered{}
 	for _, e := range events {
-		out[said(e)] = append(out[said(e)], e.At)
+		out[keyOf(e)] = append(out[keyOf(e)], e.At)
 	}
 	return out
 }
@@ -106,7 +106,7 @@ func Remember(events []Event) Remembered {
 // Has reports whether e is a duplicate. Events from masters have no sequence number, so each indexed one matches at
 // most once and is then removed.
 func (r Remembered) Has(e Event) bool {
-	key := said(e)
+	key := keyOf(e)
 	if e.Sequence > 0 {
 		return len(r[key]) > 0
 	}

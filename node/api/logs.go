@@ -133,11 +133,11 @@ type item struct {
 
 // past is the read progress of a container.
 type past struct {
-	c     workload.Container
-	began time.Time
-	last  time.Time // timestamp of the newest line
-	same  int       // number of lines with that timestamp
-	told  bool      // a read failure has been reported
+	c        workload.Container
+	began    time.Time
+	last     time.Time // timestamp of the newest line
+	same     int       // number of lines with that timestamp
+	reported bool      // a read failure has been reported
 	// asked is the request of the last read.
 	asked workload.LogRequest
 	// broken is set if the node was lost during the read, so lines may be missing.
@@ -253,10 +253,10 @@ func (m *merge) enqueue(it item) error {
 // reportOnce reports why a container cannot be read, unless that was already reported.
 func (m *merge) reportOnce(src *source, why string) error {
 	p := m.past[key(src.c)]
-	if p.told {
+	if p.reported {
 		return nil
 	}
-	p.told = true
+	p.reported = true
 	m.past[key(src.c)] = p
 	return m.deliver(notice(src.c, m.s.Now(), "%s", why))
 }
@@ -350,11 +350,11 @@ func (m *merge) next(src *source, missing []*source) error {
 	it := src.queue[0]
 	src.queue = src.queue[1:]
 	p := m.past[key(src.c)]
-	if p.told {
+	if p.reported {
 		if err := m.deliver(notice(src.c, m.s.Now(), "reconnected: the missed lines follow")); err != nil {
 			return err
 		}
-		p.told = false
+		p.reported = false
 	}
 	switch {
 	case it.line.Time.After(p.last):

@@ -126,5 +126,5 @@ type ownCluster struct {
 func (c ownCluster) API(user string) http.Handler { return c.api.AsParent(user) }
 
 func (c ownCluster) Apply(ctx context.Context, parent string, a workload.ClusterApp) error {
-	return c.d.service.Obey(ctx, auth.Parent(a.By), parent, a)
+	return c.d.service.ApplyFromParent(ctx, auth.Parent(a.By), parent, a)
 }

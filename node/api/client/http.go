@@ -363,8 +363,8 @@ func (c *HTTP) explainSocket(err error) error {
 	return nil
 }
 
-// masterPatience is the dial timeout per master when there are fallbacks.
-const masterPatience = 2 * time.Second
+// fallbackTimeout is the dial timeout per master when there are fallbacks.
+const fallbackTimeout = 2 * time.Second
 
 // errNoMaster is appended to the error of the first master.
 var errNoMaster = errors.New("no other master is reachable")
@@ -412,7 +412,7 @@ func (d *dialer) dial(ctx context.Context, _, address string) (net.Conn, error) 
 }
 
 func (d *dialer) try(ctx context.Context, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, masterPatience)
+	ctx, cancel := context.WithTimeout(ctx, fallbackTimeout)
 	defer cancel()
 	return pki.Dial(ctx, address, d.config)
 }

@@ -179,10 +179,10 @@ const leaveLimit = 3 * time.Minute
 
 // Leave removes the local node from its cluster. It works only over the local socket.
 func (c *HTTP) Leave(ctx context.Context) error {
-	patient := c.patient(leaveLimit)
-	defer patient.Close()
-	patient.opts.Timeout = leaveLimit
-	return errOf(api.Leave.Call(ctx, patient, op.None{}))
+	slow := c.withHeaderTimeout(leaveLimit)
+	defer slow.Close()
+	slow.opts.Timeout = leaveLimit
+	return errOf(api.Leave.Call(ctx, slow, op.None{}))
 }
 
 // RecoveryOutlook returns what Recover would do. It works only over the local socket.
@@ -441,8 +441,8 @@ func (c *HTTP) WriteBlob(ctx context.Context, digest string, offset, size int64,
 	silent := &api.Error{Kind: api.KindUnavailable, Message: "send a blob to " + c.name + ": upload stalled for " + c.opts.Silence.String(), Hint: "try again to resume the upload"}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
-	patient := c.patient(c.opts.Silence)
-	defer patient.Close()
+	slow := c.withHeaderTimeout(c.opts.Silence)
+	defer slow.Close()
 	path := fmt.Sprintf("%s%s?offset=%d&size=%d", blobsPath, digest, offset, size)
 	sent := io.NopCloser(&alive{r: body, timer: timer, silence: c.opts.Silence})
 	r, err := c.request(ctx, http.MethodPatch, path, sent, http.Header{"Content-Type": {"application/octet-stream"}})
@@ -453,7 +453,7 @@ func (c *HTTP) WriteBlob(ctx context.Context, digest string, offset, size int64,
 	if r.ContentLength == 0 {
 		r.Body = http.NoBody
 	}
-	res, _, err := patient.exchange(r)
+	res, _, err := slow.exchange(r)
 	if err != nil {
 		if errors.Is(context.Cause(ctx), silent) {
 			return u, silent
@@ -481,12 +481,12 @@ func (c *HTTP) Backups(ctx context.Context) (Answer[workload.Backups], error) {
 
 // SaveBackup creates a backup and streams it to w. Use backup.Check to verify that it is complete.
 func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
-	patient := c.patient(snapshotTimeout)
-	defer patient.Close()
+	slow := c.withHeaderTimeout(snapshotTimeout)
+	defer slow.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	head := http.Header{"Accept": {"application/octet-stream"}}
-	res, _, err := patient.send(ctx, http.MethodPost, api.SaveBackup.Spec().Path(), nil, head)
+	res, _, err := slow.send(ctx, http.MethodPost, api.SaveBackup.Spec().Path(), nil, head)
 	if err != nil {
 		return err
 	}
@@ -505,13 +505,13 @@ func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
 	return c.explain(ctx, err)
 }
 
-// patient returns a copy of c with its own connections and the given response header timeout.
-func (c *HTTP) patient(limit time.Duration) *HTTP {
-	patient := *c
-	patient.transport = c.transport.Clone()
-	patient.transport.ResponseHeaderTimeout = limit
-	patient.http = &http.Client{Transport: patient.transport, CheckRedirect: c.http.CheckRedirect}
-	return &patient
+// withHeaderTimeout returns a copy of c with its own connections and the given response header timeout.
+func (c *HTTP) withHeaderTimeout(limit time.Duration) *HTTP {
+	slow := *c
+	slow.transport = c.transport.Clone()
+	slow.transport.ResponseHeaderTimeout = limit
+	slow.http = &http.Client{Transport: slow.transport, CheckRedirect: c.http.CheckRedirect}
+	return &slow
 }
 
 // ownWriter records write errors, to distinguish them from connection errors.

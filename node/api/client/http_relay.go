@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// relayPatience is the timeout for the headers of a relayed response. A deploy must first parse files and query
+// relayTimeout is the timeout for the headers of a relayed response. A deploy must first parse files and query
 // registries.
-const relayPatience = 3 * time.Minute
+const relayTimeout = 3 * time.Minute
 
 // Relay returns a RoundTripper that forwards requests to the server, adding the token if there is one. Each request
 // uses a new connection, so none hangs on an old connection to a master that lost power.
 func (c *HTTP) Relay() http.RoundTripper {
-	t := &http.Transport{DisableKeepAlives: true, DisableCompression: true, ResponseHeaderTimeout: relayPatience, DialContext: c.transport.DialContext}
+	t := &http.Transport{DisableKeepAlives: true, DisableCompression: true, ResponseHeaderTimeout: relayTimeout, DialContext: c.transport.DialContext}
 	if dial := c.transport.DialTLSContext; dial != nil {
 		t.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)

@@ -60,7 +60,7 @@ func (h *Handler) watch(c call, q watchQuery) error {
 		return &api.Error{Kind: api.KindUnavailable, Message: err.Error(), Hint: "try again later", Err: err}
 	}
 	defer sub.Close()
-	s := &stream{rc: http.NewResponseController(c.w), out: bufio.NewWriter(c.w), timeout: h.opts.WriteTimeout, reader: c.principal, told: map[[2]string]bool{}}
+	s := &stream{rc: http.NewResponseController(c.w), out: bufio.NewWriter(c.w), timeout: h.opts.WriteTimeout, reader: c.principal, sent: map[[2]string]bool{}}
 	// Disable proxy buffering.
 	c.w.Header().Set("X-Accel-Buffering", "no")
 	c.w.WriteHeader(http.StatusOK)
@@ -142,8 +142,8 @@ type stream struct {
 	out     *bufio.Writer
 	timeout time.Duration
 	reader  auth.Principal
-	// told holds the kind and key of each object sent to a reader that is limited to certain apps.
-	told map[[2]string]bool
+	// sent holds the kind and key of each object sent to a reader that is limited to certain apps.
+	sent map[[2]string]bool
 }
 
 // visible returns the change as the reader may see it, or false if it is hidden from the reader.
@@ -153,13 +153,13 @@ func (s *stream) visible(c feed.Change) (feed.Change, bool) {
 	}
 	key := [2]string{c.Kind, c.Key}
 	if c.Type == feed.TypeDelete {
-		known := s.told[key] || !s.reader.Limited()
-		delete(s.told, key)
+		known := s.sent[key] || !s.reader.Limited()
+		delete(s.sent, key)
 		return c, known
 	}
 	var ok bool
 	if c.Object, ok = api.VisibleObject(s.reader, c.Kind, c.Object); ok && s.reader.Limited() && c.Kind != feed.KindEvent {
-		s.told[key] = true
+		s.sent[key] = true
 	}
 	return c, ok
 }
