@@ -27,6 +27,7 @@ import (
 // each with a line "= answer"; what it tells unasked begins with another word.
 type process struct {
 	name  string
+	env   []string // added to its environment
 	cmd   *exec.Cmd
 	in    io.Writer
 	lines chan string   // answers
@@ -34,20 +35,21 @@ type process struct {
 	ended chan struct{} // it is gone
 }
 
-// processes runs n of them, whose directories lie in dir, and waits for each.
-func processes(t testing.TB, n int) []*process {
+// quiet keeps a leading process from writing by itself.
+const quiet = "PICCOLO_TEST_QUIET=1"
+
+// processes starts a cluster of n processes and waits until all are ready.
+func processes(t testing.TB, n int, env ...string) []*process {
 	t.Helper()
 	dir := t.TempDir()
-	if err := store.CreateKeyFile(filepath.Join(dir, "store.key")); err != nil {
-		t.Fatal(err)
-	}
+	check(t, store.CreateKeyFile(filepath.Join(dir, "store.key")))
 	var cluster []string
 	for i := range n {
 		cluster = append(cluster, fmt.Sprintf("n-%d=%s", i, storetest.FreeAddr(t)))
 	}
 	all := make([]*process, n)
 	for i := range n {
-		all[i] = &process{name: fmt.Sprint("n-", i)}
+		all[i] = &process{name: fmt.Sprint("n-", i), env: env}
 		all[i].start(t, dir, cluster)
 	}
 	for _, p := range all {
@@ -64,14 +66,12 @@ func (p *process) start(t testing.TB, dir string, cluster []string) {
 	}
 	p.cmd = exec.Command(os.Args[0])
 	p.cmd.Dir = dir
-	p.cmd.Env = append(os.Environ(), childEnv+"=member", dirEnv+"="+dir, "PICCOLO_TEST_NAME="+p.name, "PICCOLO_TEST_CLUSTER="+strings.Join(cluster, ","))
+	p.cmd.Env = append(slices.Concat(os.Environ(), p.env), childEnv+"=member", dirEnv+"="+dir, "PICCOLO_TEST_NAME="+p.name, "PICCOLO_TEST_CLUSTER="+strings.Join(cluster, ","))
 	p.cmd.Stderr = os.Stderr
 	out := must[io.ReadCloser](t)(p.cmd.StdoutPipe())
 	p.in = must[io.WriteCloser](t)(p.cmd.StdinPipe())
 	p.lines, p.news, p.ended = make(chan string, 1), make(chan string, 1000), make(chan struct{})
-	if err := p.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	check(t, p.cmd.Start())
 	go func(cmd *exec.Cmd, lines, news chan<- string, ended chan<- struct{}) {
 		defer close(ended)
 		for s := bufio.NewScanner(out); s.Scan(); {
@@ -106,9 +106,7 @@ func (p *process) ask(t testing.TB, command string) string {
 
 func (p *process) signal(t testing.TB, sig syscall.Signal) {
 	t.Helper()
-	if err := p.cmd.Process.Signal(sig); err != nil {
-		t.Fatal(err)
-	}
+	check(t, p.cmd.Process.Signal(sig))
 	if sig == syscall.SIGKILL {
 		<-p.ended
 	}
@@ -183,7 +181,7 @@ func runClusterChild(dir string) int {
 		_ = m.Lead(ctx, func(ctx context.Context, term store.Term) error { return reignOf(ctx, m, name, term) })
 	})
 	for s := bufio.NewScanner(os.Stdin); s.Scan(); {
-		fmt.Println("=", obey(m, strings.Fields(s.Text())))
+		fmt.Println("=", execute(m, strings.Fields(s.Text())))
 	}
 	cancel()
 	running.Wait()
@@ -209,8 +207,8 @@ func reignOf(ctx context.Context, m *store.Member, name string, term store.Term)
 	}
 }
 
-// obey does what the test asks for.
-func obey(m *store.Member, words []string) string {
+// execute runs one command of the test and returns the answer.
+func execute(m *store.Member, words []string) string {
 	c := fruits(m)
 	fail := func(err error) string { return "error " + strings.ReplaceAll(err.Error(), "\n", "; ") }
 	switch words[0] {
@@ -248,7 +246,7 @@ func obey(m *store.Member, words []string) string {
 // TestFrozenLeader: a leader's process is stopped, in the middle of its writes,
 // and goes on when another has led for a while. It believes that it leads still.
 func TestFrozenLeader(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	old, others := leaderOf(t, processes(t, 3)...)
 	old.hear(t, "lead ")
 	for range 3 {

@@ -126,9 +126,7 @@ func writeHistory(t testing.TB, dir string, n int, kill bool) (acknowledged int)
 	if err == nil {
 		err = cmd.Start()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	lines := bufio.NewScanner(out)
 	stopped := false
 	for lines.Scan() {
@@ -139,8 +137,8 @@ func writeHistory(t testing.TB, dir string, n int, kill bool) (acknowledged int)
 		stopped = true
 		if kill {
 			_ = cmd.Process.Kill()
-		} else if err := os.WriteFile(filepath.Join(dir, "stop"), nil, 0o600); err != nil {
-			t.Fatal(err)
+		} else {
+			check(t, os.WriteFile(filepath.Join(dir, "stop"), nil, 0o600))
 		}
 	}
 	_ = cmd.Wait() // "killed"

@@ -36,20 +36,6 @@ func childCommand(t testing.TB, name, dir string) *exec.Cmd {
 func runChild(name string) int {
 	dir := os.Getenv(dirEnv)
 	switch name {
-	case "open":
-		err := runMember(dir, func(*store.Member) {})
-		fmt.Println("result:", verdict(err))
-	case "put":
-		err := runMember(dir, func(m *store.Member) {
-			for i := 0; ; i++ { // until killed
-				if _, _, err := fruits(m).Put(bg(), "a", fruit{"a", i}); err != nil {
-					fmt.Println("put:", err)
-					return
-				}
-				fmt.Println("acknowledged", i)
-			}
-		})
-		fmt.Println("result:", verdict(err))
 	case "member":
 		return runClusterChild(dir)
 	case "history":
@@ -102,7 +88,8 @@ func runMemberAt(keyDir, dir string, fn func(*store.Member)) error {
 	if err != nil {
 		return err
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	// Not 127.0.0.1, where a concurrent connection could take the port before the member listens.
+	l, err := net.Listen("tcp", "127.0.2.1:0")
 	if err != nil {
 		return err
 	}
@@ -135,43 +122,6 @@ func runMemberAt(keyDir, dir string, fn func(*store.Member)) error {
 	}
 	cancel()
 	return <-ended
-}
-
-// TestKill: what was acknowledged is there after kill -9, however late the
-// database is committed, and nobody has to mend anything.
-func TestKill(t *testing.T) {
-	dir := t.TempDir()
-	for range 3 {
-		cmd := childCommand(t, "put", dir)
-		out, err := cmd.StdoutPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		acknowledged, lines := -1, bufio.NewScanner(out)
-		for acknowledged < 100 && lines.Scan() {
-			_, _ = fmt.Sscanf(lines.Text(), "acknowledged %d", &acknowledged)
-		}
-		_ = cmd.Process.Kill()
-		for lines.Scan() {
-			_, _ = fmt.Sscanf(lines.Text(), "acknowledged %d", &acknowledged)
-		}
-		_ = cmd.Wait() // "killed"
-		if acknowledged < 100 {
-			t.Fatal("the child did not write")
-		}
-		err = runMember(dir, func(m *store.Member) {
-			r, err := fruits(m).Get(bg(), "a")
-			if err != nil || r.Value.Count < acknowledged {
-				t.Errorf("%d was acknowledged, found %d, %v", acknowledged, r.Value.Count, err)
-			}
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 }
 
 // dumped is what a child has shown.

@@ -15,15 +15,19 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// TestReadsEverywhere: what was acknowledged by one member is read at once from
-// any other, a learner included; without a quorum a read ends with its deadline.
+// Every member, including a learner, reads an acknowledged write immediately. Without a quorum, reads time out.
 func TestReadsEverywhere(t *testing.T) {
-	t.Parallel() // it waits for etcd
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	learner := add4th(t, g)
 	for i := range 20 {
 		from, to := g.Member(i%4), g.Member((i+1+i/4)%4)
-		must[int64](t)(fruits(from).Create(bg(), fmt.Sprint("k", i), fruit{"k", i}))
+		rev := must[int64](t)(fruits(from).Create(bg(), fmt.Sprint("k", i), fruit{"k", i}))
+		if i%2 == 0 { // the others test Get without a preceding read
+			if got := must[int64](t)(to.NewestRevision(bg())); got < rev {
+				t.Fatalf("write %d has revision %d, but another member reports %d", i, rev, got)
+			}
+		}
 		if r, err := fruits(to).Get(bg(), fmt.Sprint("k", i)); err != nil || r.Value.Count != i {
 			t.Fatalf("write %d at member %d, read at member %d: %+v, %v", i, i%4, (i+1+i/4)%4, r, err)
 		}
@@ -35,6 +39,18 @@ func TestReadsEverywhere(t *testing.T) {
 	wantErr(t, "a read that reaches nobody", err, store.ErrNoQuorum)
 	if p := peer(t, g, learner, 0); p.Name != g.Name(0) {
 		t.Error("a member that is cut off does not know the others any more")
+	}
+
+	voter := (g.Leader() + 1) % 3
+	m, before := g.Member(voter), time.Now()
+	g.Cut(voter)
+	eventually(t, "the isolated voter has no leader", func() bool { return m.Leader().Name == "" })
+	ctx, cancel = context.WithTimeout(bg(), 300*time.Millisecond)
+	defer cancel()
+	_, err = m.NewestRevision(ctx)
+	wantErr(t, "NewestRevision without a quorum", err, store.ErrNoQuorum)
+	if at := m.Contact(); at.After(time.Now()) || at.Before(before.Add(-time.Minute)) || !m.Contact().Equal(at) {
+		t.Errorf("cut off at %s; the last contact is %s, then %s", before, at, m.Contact())
 	}
 }
 
@@ -78,7 +94,7 @@ func TestStandby(t *testing.T) {
 // TestFollowCutOff: a follower on a member that is cut off shows what that knew,
 // and catches up when it is healed, be it far behind.
 func TestFollowCutOff(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()
 	away := (leader + 1) % 3
@@ -211,7 +227,7 @@ func TestNothingLostNothingTwice(t *testing.T) {
 // that is healed, and is passed on to the new one. By then it is not wanted any
 // more: it was made again in the meantime, and others have deleted it.
 func TestLateProposals(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	for i := range 3 {
 		_ = lead(t, g.Member(i))
@@ -251,16 +267,14 @@ func TestLateProposals(t *testing.T) {
 				t.Errorf("%s was deleted, and is there again", r.Key)
 			}
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 	}
 }
 
 // TestNothingLostWithAProcess is the same with real deaths and real freezes.
 func TestNothingLostWithAProcess(t *testing.T) {
-	t.Setenv("PICCOLO_TEST_QUIET", "1")
-	all := processes(t, 3)
+	storetest.Slow(t)
+	all := processes(t, 3, quiet)
 	all[0].ask(t, "set count 0")
 	acknowledged, unknown := 0, 0
 	for i, sig := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGKILL, syscall.SIGSTOP} {

@@ -29,6 +29,7 @@ func revision(t testing.TB, m *store.Member) int64 {
 }
 
 func TestCollection(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	_, err := c.Get(bg(), "apple")
@@ -60,15 +61,12 @@ func TestCollection(t *testing.T) {
 		t.Fatalf("List = %v at %d, %v", list, listRev, err)
 	}
 	wantErr(t, "Delete of an old revision", c.Delete(bg(), "apple", rev), store.ErrConflict)
-	if err := c.Delete(bg(), "apple", rev2); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Delete(bg(), "pear/green", store.AnyRevision); err != nil {
-		t.Fatal(err)
-	}
+	check(t, c.Delete(bg(), "apple", rev2))
+	check(t, c.Delete(bg(), "pear/green", store.AnyRevision))
 }
 
 func TestNothingChangedIsNotWritten(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	rev, written, err := c.Put(bg(), "apple", fruit{"apple", 1})
@@ -95,6 +93,7 @@ func TestNothingChangedIsNotWritten(t *testing.T) {
 
 // TestModifyKeepsWhatANewerVersionWrote, and empties what it knows and is to empty.
 func TestModifyKeepsWhatANewerVersionWrote(t *testing.T) {
+	t.Parallel()
 	type common struct {
 		Note string `json:"note,omitempty"`
 	}
@@ -145,6 +144,7 @@ func TestModifyKeepsWhatANewerVersionWrote(t *testing.T) {
 }
 
 func TestModifyLosesNothing(t *testing.T) {
+	t.Parallel()
 	c := fruits(storetest.New(t))
 	must[int64](t)(c.Create(bg(), "apple", fruit{}))
 	const writers, times = 3, 20
@@ -169,6 +169,7 @@ func TestModifyLosesNothing(t *testing.T) {
 }
 
 func TestCommit(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c, names := fruits(m), store.NewCollection[string](m, "names", "name")
 	a := must[int64](t)(c.Create(bg(), "a", fruit{"a", 1}))
@@ -196,6 +197,7 @@ func TestCommit(t *testing.T) {
 }
 
 func TestRefusedBeforeSending(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c, texts := fruits(m), store.NewCollection[string](m, "texts", "text")
 	for _, key := range []string{"", "/", "a/", "/a", "a//b", ".", "..", "a/../b", "a b", "ä", "a\x00", "a\n", strings.Repeat("k", 257)} {
@@ -230,6 +232,7 @@ func TestRefusedBeforeSending(t *testing.T) {
 // TestFull: a store that is full of records takes deletes, and then writes again; one
 // that is full of old values does so by itself.
 func TestFull(t *testing.T) {
+	t.Parallel()
 	for what, try := range map[string]struct {
 		records int
 		read    bool
@@ -266,6 +269,7 @@ func TestFull(t *testing.T) {
 }
 
 func TestOtherKindAndOtherPlace(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	must[int64](t)(c.Create(bg(), "a", fruit{"a", 1}))
@@ -286,6 +290,7 @@ func TestOtherKindAndOtherPlace(t *testing.T) {
 }
 
 func TestHistoryIsCompacted(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	for i := range 1100 {
@@ -299,6 +304,7 @@ func TestHistoryIsCompacted(t *testing.T) {
 }
 
 func TestClosed(t *testing.T) {
+	t.Parallel()
 	opts := storetest.Options(t)
 	m, stop := storetest.Start(t, opts)
 	c := fruits(m)

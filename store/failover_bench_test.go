@@ -16,8 +16,7 @@ import (
 func BenchmarkFailover(b *testing.B) {
 	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "frozen": syscall.SIGSTOP} {
 		b.Run(name, func(b *testing.B) {
-			b.Setenv("PICCOLO_TEST_QUIET", "1")
-			all := processes(b, 3)
+			all := processes(b, 3, quiet)
 			var took []time.Duration
 			for i := range b.N {
 				leader, others := leaderOf(b, all...)
@@ -47,9 +46,8 @@ func BenchmarkFailover(b *testing.B) {
 // BenchmarkIdle measures what three members cost while nothing happens: the
 // leader, and the dearer one of the others.
 func BenchmarkIdle(b *testing.B) {
-	b.Setenv("PICCOLO_TEST_QUIET", "1")
 	const span = 30 * time.Second
-	leader, others := leaderOf(b, processes(b, 3)...)
+	leader, others := leaderOf(b, processes(b, 3, quiet)...)
 	leader.ask(b, "set warm 1")
 	cost := make(map[*process]usage)
 	for range b.N {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storetest"
 )
 
 const crashes = 3 // of each kind
@@ -34,9 +35,7 @@ func newImage(t testing.TB) string {
 	t.Helper()
 	image := filepath.Join(t.TempDir(), "disk.img")
 	f := must[*os.File](t)(os.Create(image))
-	if err := f.Truncate(160 << 20); err != nil {
-		t.Fatal(err)
-	}
+	check(t, f.Truncate(160<<20))
 	f.Close()
 	if out, err := exec.Command("mkfs.ext4", "-q", "-F", image).CombinedOutput(); err != nil {
 		t.Skipf("cannot make a file system: %v: %s", err, out)
@@ -52,17 +51,13 @@ func cutPower(t testing.TB, cmd *exec.Cmd, image string, n int) (copied string, 
 	cmd.Env = append(cmd.Env, mountEnv+"="+image)
 	cmd.SysProcAttr = ownMounts(t)
 	out := must[io.ReadCloser](t)(cmd.StdoutPipe())
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	check(t, cmd.Start())
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		if said = append(said, lines.Text()); len(said) != n {
 			continue
 		}
-		if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		check(t, cmd.Process.Signal(syscall.SIGSTOP))
 		copied = filepath.Join(t.TempDir(), "copy.img")
 		if out, err := exec.Command("cp", "--sparse=always", image, copied).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
@@ -80,9 +75,7 @@ func cutPower(t testing.TB, cmd *exec.Cmd, image string, n int) (copied string, 
 func kill(t testing.TB, cmd *exec.Cmd, n int, after time.Duration) (said []string) {
 	t.Helper()
 	out := must[io.ReadCloser](t)(cmd.StdoutPipe())
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	check(t, cmd.Start())
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		if said = append(said, lines.Text()); len(said) == n {
@@ -116,7 +109,7 @@ func wantHistory(t *testing.T, n int, out []byte, err error) {
 
 // TestPowerCutDisk: whatever the moment, all that was acknowledged is on the disk.
 func TestPowerCutDisk(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	for range crashes {
 		dir := t.TempDir()
 		moment := 1 + rand.IntN(2500)
@@ -130,6 +123,7 @@ func TestPowerCutDisk(t *testing.T) {
 
 // TestKilledWriting: the same for kill -9.
 func TestKilledWriting(t *testing.T) {
+	storetest.Slow(t)
 	for range crashes {
 		dir := t.TempDir()
 		said := kill(t, childCommand(t, "history", dir), 1+rand.IntN(2500), 0)
@@ -140,6 +134,7 @@ func TestKilledWriting(t *testing.T) {
 
 // TestKilledRestoring: there is nothing, or all of it.
 func TestKilledRestoring(t *testing.T) {
+	storetest.Slow(t)
 	dir := snapshotDir(t)
 	for range 2 * crashes {
 		said := kill(t, childCommand(t, "restore", dir), 1+rand.IntN(4), time.Duration(rand.IntN(60))*time.Millisecond)
@@ -153,24 +148,21 @@ func TestKilledRestoring(t *testing.T) {
 			if i < len(said)-1 {
 				continue // only the last ones were near the end
 			}
-			if err := os.Link(filepath.Join(dir, "store.key"), filepath.Join(restored, "store.key")); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.Link(filepath.Join(dir, "store.key"), filepath.Join(restored, "store.key")))
 			wantSnapshot(t, restored)
 		}
 		if whole < len(said) {
 			t.Errorf("%d directories were restored, %d are there", len(said), whole)
 		}
 		for i := range len(said) + 1 {
-			if err := os.RemoveAll(filepath.Join(dir, fmt.Sprint("life", i))); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.RemoveAll(filepath.Join(dir, fmt.Sprint("life", i))))
 		}
 	}
 }
 
 // TestKilledReplacing: there is the old one or the new one.
 func TestKilledReplacing(t *testing.T) {
+	storetest.Slow(t)
 	dir := snapshotDir(t)
 	for range 2 * crashes {
 		kill(t, childCommand(t, "replace", dir), 1+rand.IntN(4), time.Duration(rand.IntN(60))*time.Millisecond)
@@ -180,6 +172,7 @@ func TestKilledReplacing(t *testing.T) {
 
 // TestPowerCutReplacing: the same on a disk.
 func TestPowerCutReplacing(t *testing.T) {
+	storetest.Slow(t)
 	for range crashes {
 		dir := snapshotDir(t)
 		image, _ := cutPower(t, childCommand(t, "replace", dir), newImage(t), 1+rand.IntN(6))
@@ -194,6 +187,7 @@ func TestPowerCutReplacing(t *testing.T) {
 
 // TestKilledShelving: every snapshot that bears a name is good.
 func TestKilledShelving(t *testing.T) {
+	storetest.Slow(t)
 	dir := t.TempDir()
 	for range crashes {
 		kill(t, childCommand(t, "shelve", dir), 1+rand.IntN(5), time.Duration(rand.IntN(30))*time.Millisecond)
@@ -216,15 +210,11 @@ func snapshotDir(t testing.TB) string {
 	dir := t.TempDir()
 	err := runMember(dir, func(m *store.Member) {
 		for i := historic(1); i <= 30; i++ {
-			if err := i.do(m); err != nil {
-				t.Fatal(err)
-			}
+			check(t, i.do(m))
 		}
 		snapshotTo(t, m, filepath.Join(dir, "snapshot"))
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return dir
 }
 

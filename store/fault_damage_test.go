@@ -134,9 +134,7 @@ func doDamage(t *testing.T, random *rand.Rand, o origin) (d damage, ok bool) {
 	} else {
 		err = os.WriteFile(file, data, 0o600)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return damage{o, spoil.name + " of " + filepath.Base(file), spoil.cuts}, true
 }
 

@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storetest"
 )
 
 // TestDiskFull: writes are refused in time, reads go on, what etcd does by itself
 // too, a start on a full disk succeeds, and nobody has to do anything when there
 // is space again.
 func TestDiskFull(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	for _, disk := range []string{"tmpfs", "ext4"} {
 		t.Run(disk, func(t *testing.T) {
 			cmd := childCommand(t, "full", t.TempDir())
@@ -62,6 +63,7 @@ func TestDiskFull(t *testing.T) {
 
 // TestDiskTooSmall: a new member says what it needs.
 func TestDiskTooSmall(t *testing.T) {
+	t.Parallel()
 	cmd := childCommand(t, "small", t.TempDir())
 	cmd.SysProcAttr = ownMounts(t)
 	out, err := cmd.CombinedOutput()

@@ -24,26 +24,20 @@ func goodDir(t testing.TB) string {
 			must[int64](t)(fruits(m).Create(bg(), fmt.Sprint("k", i), fruit{strings.Repeat("x", 100), i}))
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return dir
 }
 
 func copyDir(t testing.TB, from string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "copy")
-	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.CopyFS(to, os.DirFS(from)))
 	for _, private := range []string{"", "etcd", "store.key"} {
 		mode := os.FileMode(0o700)
 		if private == "store.key" {
 			mode = 0o600
 		}
-		if err := os.Chmod(filepath.Join(to, private), mode); err != nil {
-			t.Fatal(err)
-		}
+		check(t, os.Chmod(filepath.Join(to, private), mode))
 	}
 	return to
 }
@@ -68,9 +62,7 @@ func fingerprint(t testing.TB, dir string) string {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return fmt.Sprintf("%x", sum.Sum(nil))
 }
 
@@ -81,9 +73,7 @@ func edit(t testing.TB, path string, change func([]byte) []byte) {
 	if err == nil {
 		err = os.WriteFile(path, change(data), 0o600)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 }
 
 func dbOf(dir string) string { return filepath.Join(dir, "etcd/member/snap/db") }
@@ -113,6 +103,7 @@ func flipBit(b []byte) []byte {
 }
 
 func TestDamagedDirectory(t *testing.T) {
+	storetest.Slow(t)
 	good := goodDir(t)
 	for name, c := range map[string]struct {
 		spoil func(t *testing.T, dir string)
@@ -134,9 +125,7 @@ func TestDamagedDirectory(t *testing.T) {
 			})
 		}, store.ErrDamaged, "/db: "},
 		"log missing": {func(t *testing.T, dir string) {
-			if err := os.RemoveAll(filepath.Dir(walOf(t, dir))); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.RemoveAll(filepath.Dir(walOf(t, dir))))
 		}, store.ErrDamaged, "/wal is missing"},
 		"log with a flipped bit": {func(t *testing.T, dir string) {
 			edit(t, walOf(t, dir), flipBit)
@@ -151,17 +140,11 @@ func TestDamagedDirectory(t *testing.T) {
 			edit(t, walOf(t, dir), func([]byte) []byte { return nil })
 		}, store.ErrDamaged, "/wal: "},
 		"open to others": {func(t *testing.T, dir string) {
-			if err := os.Chmod(filepath.Join(dir, "etcd"), 0o755); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.Chmod(filepath.Join(dir, "etcd"), 0o755))
 		}, store.ErrAccess, "chmod 700"},
 		"a file in its place": {func(t *testing.T, dir string) {
-			if err := os.RemoveAll(filepath.Join(dir, "etcd")); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(filepath.Join(dir, "etcd"), nil, 0o700); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.RemoveAll(filepath.Join(dir, "etcd")))
+			check(t, os.WriteFile(filepath.Join(dir, "etcd"), nil, 0o700))
 		}, store.ErrAccess, "not a directory"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -182,7 +165,7 @@ func TestDamagedDirectory(t *testing.T) {
 
 // TestHealsItself: what a power cut leaves needs nobody.
 func TestHealsItself(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	good := goodDir(t)
 	for name, spoil := range map[string]func(t *testing.T, dir string){
 		"nothing": func(*testing.T, string) {},
@@ -197,14 +180,10 @@ func TestHealsItself(t *testing.T) {
 			edit(t, walOf(t, dir), func(b []byte) []byte { return b[:(used(b)+7)&^7] })
 		},
 		"spare file of the log, begun": func(t *testing.T, dir string) {
-			if err := os.WriteFile(filepath.Join(filepath.Dir(walOf(t, dir)), "0.tmp"), []byte("rubbish"), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.WriteFile(filepath.Join(filepath.Dir(walOf(t, dir)), "0.tmp"), []byte("rubbish"), 0o600))
 		},
 		"no database, whole log": func(t *testing.T, dir string) {
-			if err := os.Remove(dbOf(dir)); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.Remove(dbOf(dir)))
 		},
 		"empty database, whole log": func(t *testing.T, dir string) {
 			edit(t, dbOf(dir), func([]byte) []byte { return nil })
@@ -239,6 +218,7 @@ func TestHealsItself(t *testing.T) {
 // TestDatabaseFromTheLeader: a power cut between the arrival of a newer database
 // and the moment when it takes the place of the old one.
 func TestDatabaseFromTheLeader(t *testing.T) {
+	storetest.Slow(t)
 	dir := t.TempDir()
 	write := func(n int) {
 		err := runMember(dir, func(m *store.Member) {
@@ -248,9 +228,7 @@ func TestDatabaseFromTheLeader(t *testing.T) {
 				}
 			}
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 	}
 	write(10)
 	old := must[[]byte](t)(os.ReadFile(dbOf(dir)))
@@ -261,21 +239,15 @@ func TestDatabaseFromTheLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	sent := filepath.Join(filepath.Dir(dbOf(dir)), fmt.Sprintf("%016x.snap.db", index))
-	if err := os.Rename(dbOf(dir), sent); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(dbOf(dir), old, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.Rename(dbOf(dir), sent))
+	check(t, os.WriteFile(dbOf(dir), old, 0o600))
 	for name, spoil := range map[string]func(string) error{
 		"missing": os.Remove,
 		"damaged": func(path string) error { return os.Truncate(path, 9000) },
 		"empty":   func(path string) error { return os.Truncate(path, 0) },
 	} {
 		bad := copyDir(t, dir)
-		if err := spoil(filepath.Join(filepath.Dir(dbOf(bad)), filepath.Base(sent))); err != nil {
-			t.Fatal(err)
-		}
+		check(t, spoil(filepath.Join(filepath.Dir(dbOf(bad)), filepath.Base(sent))))
 		wantErr(t, "Run, the newer database is "+name, runMember(bad, func(*store.Member) {}), store.ErrDamaged)
 	}
 	err := runMember(dir, func(m *store.Member) {
@@ -290,13 +262,10 @@ func TestDatabaseFromTheLeader(t *testing.T) {
 
 // TestFirstStartInterrupted: an empty database and no log yet.
 func TestFirstStartInterrupted(t *testing.T) {
+	storetest.Slow(t)
 	dir := t.TempDir()
-	if err := runMember(dir, func(*store.Member) {}); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.RemoveAll(filepath.Dir(walOf(t, dir))); err != nil {
-		t.Fatal(err)
-	}
+	check(t, runMember(dir, func(*store.Member) {}))
+	check(t, os.RemoveAll(filepath.Dir(walOf(t, dir))))
 	edit(t, dbOf(dir), func([]byte) []byte { return nil })
 	if err := runMember(dir, func(*store.Member) {}); err != nil {
 		t.Error(err)
@@ -305,6 +274,7 @@ func TestFirstStartInterrupted(t *testing.T) {
 
 // TestNotDamage: what the system refuses says nothing of the files, and harms none.
 func TestNotDamage(t *testing.T) {
+	storetest.Slow(t)
 	dir := copyDir(t, goodDir(t))
 	for files := 6; files < 14; files++ {
 		cmd := childCommand(t, "starve", dir)
@@ -342,6 +312,7 @@ func runStarve(dir string) int {
 }
 
 func TestInUse(t *testing.T) {
+	storetest.Slow(t)
 	opts := storetest.Options(t)
 	_, _ = storetest.Start(t, opts)
 	opts.PeerListen = storetest.FreeAddr(t)

@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
@@ -34,7 +34,7 @@ func newBand(t *testing.T) *band {
 		o := storetest.Options(t)
 		o.Name = fmt.Sprintf("n-%d", i)
 		o.Heartbeat = storetest.ClusterHeartbeat
-		o.Sealer = cmpSealer(b.opts[0].Sealer, o.Sealer)
+		o.Sealer = cmp.Or(b.opts[0].Sealer, o.Sealer)
 		b.ca.issue(t, o.Name, peerName)
 		o.PeerTLS = b.ca.tls(o.Name)
 		together[o.Name] = o.PeerListen
@@ -44,18 +44,8 @@ func newBand(t *testing.T) *band {
 		b.opts[i].InitialCluster = together
 	}
 	b.launch()
-	for i := range b.opts {
-		b.writes(i)
-	}
+	b.allWrite()
 	return b
-}
-
-// cmpSealer is the first one's: all members share a key.
-func cmpSealer(first, own *store.Sealer) *store.Sealer {
-	if first != nil {
-		return first
-	}
-	return own
 }
 
 func (b *band) launch() {
@@ -93,12 +83,15 @@ func (b *band) addresses() (out [3]string) {
 	return out
 }
 
-func (b *band) writes(i int) {
+// allWrite waits until every member accepts a write.
+func (b *band) allWrite() {
 	b.t.Helper()
-	eventually(b.t, "a write through "+b.opts[i].Name, func() bool {
-		_, _, err := fruits(b.members[i]).Put(bg(), "count", fruit{"count", i})
-		return err == nil
-	})
+	for i, m := range b.members {
+		eventually(b.t, "a write through "+b.opts[i].Name, func() bool {
+			_, _, err := fruits(m).Put(bg(), "count", fruit{"count", i})
+			return err == nil
+		})
+	}
 }
 
 // mute fails the test if a member accepts a write within a few elections.
@@ -166,11 +159,11 @@ func (b *band) known() {
 	})
 }
 
-// TestAllRenumbered: three members that have all got other addresses find each
-// other where somebody says that they are, and only there.
+// Three members whose addresses all changed find each other at the addresses passed to Find, and only there.
 func TestAllRenumbered(t *testing.T) {
-	t.Parallel() // it waits for elections that nobody wins
+	storetest.Slow(t)
 	b := newBand(t)
+	first := b.addresses()
 	b.ca.issue(t, "n-sub")
 	b.ca.issue(t, "n-other", peerName)
 	sub, _ := b.ca.impostor(t, "n-sub")
@@ -187,42 +180,44 @@ func TestAllRenumbered(t *testing.T) {
 	wantErr(t, "found a stranger", err, store.ErrNotFound)
 	all := b.addresses()
 	b.find(append([]string{sub, other, dead, "no address"}, all[:]...)...)
-	for i := range b.members {
-		b.writes(i)
-	}
+	b.allWrite()
 	b.settle()
 	b.known()
 
-	b.renumber(b.addresses()) // the membership knows them now
-	for i := range b.members {
-		b.writes(i)
+	// The log now ends with changes that name these addresses. Replaying it must not override what Find finds next.
+	b.renumber([3]string{storetest.FreeAddr(t), first[1], storetest.FreeAddr(t)})
+	all = b.addresses()
+	b.find(all[:]...)
+	b.allWrite()
+	peers := must[[]store.Peer](t)(b.members[0].Peers(bg()))
+	if !slices.ContainsFunc(peers, func(p store.Peer) bool { return p.Found != "" && p.Found != p.Address }) {
+		t.Errorf("no member was found at another address: %+v", peers)
 	}
 }
 
 // TestExchanged: three members that have got each other's addresses. What reaches
 // the wrong one is refused, and nobody stops because of that.
 func TestExchanged(t *testing.T) {
-	t.Parallel() // it waits for elections that nobody wins
+	storetest.Slow(t)
 	b := newBand(t)
 	was := b.addresses()
 	b.renumber([3]string{was[1], was[2], was[0]})
 	b.mute()
 	b.find(was[:]...)
-	for i := range b.members {
-		b.writes(i)
-	}
+	b.allWrite()
 	b.settle()
 	b.known()
+	b.renumber(b.addresses()) // the membership has the new addresses, so a restart needs no Find
+	b.allWrite()
 }
 
 // TestStandbyFound: a voter and its learner, both at other addresses.
 func TestStandbyFound(t *testing.T) {
+	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	i := add(t, g)
 	for _, k := range []int{i, 0} {
-		if err := g.Stop(k); err != nil {
-			t.Fatal(err)
-		}
+		check(t, g.Stop(k))
 		g.NewAddress(k)
 	}
 	g.Start(0) // it needs nobody
@@ -241,40 +236,13 @@ func TestStandbyFound(t *testing.T) {
 		return err == nil && r.Value.Count == 1
 	})
 	for _, k := range []int{i, 0} {
-		if err := g.Member(0).Move(bg(), g.Name(k), g.Options(k).PeerAdvertise); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
-// TestFoundAgain: what etcd takes from its log or from a snapshot of another
-// member does not make it forget where a member was found.
-func TestFoundAgain(t *testing.T) {
-	t.Parallel() // it waits for elections that nobody wins
-	b := newBand(t)
-	first := b.addresses()
-	b.renumber([3]string{storetest.FreeAddr(t), storetest.FreeAddr(t), storetest.FreeAddr(t)})
-	all := b.addresses()
-	b.find(all[:]...)
-	b.settle()
-	b.known()
-	// Now the log ends with changes that name these addresses.
-	b.renumber([3]string{storetest.FreeAddr(t), first[1], storetest.FreeAddr(t)})
-	all = b.addresses()
-	start := time.Now()
-	b.find(all[:]...)
-	for i := range b.members {
-		b.writes(i)
-	}
-	t.Logf("written %v after the start", time.Since(start))
-	if peers := must[[]store.Peer](t)(b.members[0].Peers(bg())); !slices.ContainsFunc(peers, func(p store.Peer) bool { return p.Found != "" && p.Found != p.Address }) {
-		t.Errorf("nobody was found elsewhere: %+v", peers)
+		check(t, g.Member(0).Move(bg(), g.Name(k), g.Options(k).PeerAdvertise))
 	}
 }
 
 // TestSlowMemberIsGivenTime: to find a member again and again does not end the connections that it has not answered yet.
 func TestSlowMemberIsGivenTime(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	b := newBand(t)
 	seeker, slow := b.members[0], b.opts[2]
 	b.stops[2]()
@@ -287,9 +255,7 @@ func TestSlowMemberIsGivenTime(t *testing.T) {
 		<-t.Context().Done()
 	})}
 	listener, err := tls.Listen("tcp", slow.PeerListen, &tls.Config{Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAnyClientCert})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	go server.Serve(listener)
 	defer server.Close()
 	eventually(t, "the slow member is asked for a stream", func() bool { return streams.Load() > 0 })

@@ -13,6 +13,7 @@ import (
 )
 
 func TestFollow(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	must[int64](t)(c.Create(bg(), "a", fruit{"a", 1}))
@@ -35,12 +36,14 @@ func TestFollow(t *testing.T) {
 }
 
 func TestFollowEndsWithItsFunction(t *testing.T) {
+	t.Parallel()
 	c := fruits(storetest.New(t))
 	enough := errors.New("enough")
 	wantErr(t, "Follow", c.Follow(bg(), func(store.Batch[fruit]) error { return enough }), enough)
 }
 
 func TestFollowersSeeOneOrder(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	const writes = 100
@@ -77,7 +80,7 @@ func TestFollowersSeeOneOrder(t *testing.T) {
 // TestFollowersEndTogether: a master follows dozens of collections, and lets go of all at once when
 // it leads no longer.
 func TestFollowersEndTogether(t *testing.T) {
-	t.Parallel() // it waits for etcd
+	t.Parallel()
 	m := storetest.New(t)
 	for range 5 {
 		ctx, cancel := context.WithCancel(bg())

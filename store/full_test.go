@@ -13,7 +13,7 @@ import (
 // TestFullLeader: a leader whose disk is full hands leadership to a member that
 // has space, and everybody else goes on writing.
 func TestFullLeader(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	full := g.Leader()
 	put := func(i int, opts ...store.WriteOption) error {
@@ -48,9 +48,7 @@ func TestFullLoneVoter(t *testing.T) {
 		_, _, err := fruits(g.Member(standby)).Put(bg(), "a", fruit{name, 1}, opts...)
 		return err
 	}
-	if err := put("before"); err != nil {
-		t.Fatal(err)
-	}
+	check(t, put("before"))
 	g.FillDisk(0)
 	var err error
 	more := "more"

@@ -37,6 +37,7 @@ func lead(t testing.TB, m *store.Member) <-chan reign {
 }
 
 func TestLeadAlone(t *testing.T) {
+	t.Parallel()
 	opts := storetest.Options(t)
 	m, stop := storetest.Start(t, opts)
 	c := fruits(m)
@@ -84,6 +85,7 @@ func TestLeadAlone(t *testing.T) {
 }
 
 func TestLeadEnds(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	enough := errors.New("enough")
 	wantErr(t, "Lead whose work fails", m.Lead(bg(), func(context.Context, store.Term) error { return enough }), enough)

@@ -14,6 +14,7 @@ import (
 )
 
 func TestLeaseExpires(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	lease := must[store.LeaseID](t)(m.Grant(bg(), time.Second))
@@ -55,6 +56,7 @@ func logSyncs(t *testing.T) uint64 {
 	return 0
 }
 
+// Not parallel: logSyncs counts the syncs of every member in the process.
 func TestLeaseKeptAlive(t *testing.T) {
 	m := storetest.New(t)
 	c := fruits(m)
@@ -62,9 +64,7 @@ func TestLeaseKeptAlive(t *testing.T) {
 	must[int64](t)(c.Create(bg(), "a", fruit{"a", 1}, store.WithLease(lease)))
 	before, synced := revision(t, m), logSyncs(t)
 	for range 100 {
-		if err := m.KeepAlive(bg(), lease); err != nil {
-			t.Fatal(err)
-		}
+		check(t, m.KeepAlive(bg(), lease))
 	}
 	// No raft entry, no fsync.
 	if after := revision(t, m); after != before || logSyncs(t) != synced {

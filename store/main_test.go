@@ -4,35 +4,18 @@ import (
 	"context"
 	"os"
 	"testing"
-	"time"
-
-	"go.uber.org/goleak"
 
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// TestMain runs the tests, or, in a process that a test has started, what
-// PICCOLO_TEST_CHILD names: deaths of etcd leave goroutines and locks behind.
+// TestMain runs the tests or, in a child process, the function that PICCOLO_TEST_CHILD names. Tests that kill etcd
+// use a child, because it leaves goroutines and locks behind.
 func TestMain(m *testing.M) {
 	if name := os.Getenv(childEnv); name != "" {
 		os.Exit(runChild(name))
 	}
-	goleak.VerifyTestMain(patient{m})
-}
-
-// patient lets connections between two members end before leaks are looked for:
-// etcd's read deadline of 5 s can win over the server's wish to close one.
-type patient struct{ m *testing.M }
-
-func (p patient) Run() int {
-	code := p.m.Run()
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); {
-		if goleak.Find() == nil { // waits a little itself
-			break
-		}
-	}
-	return code
+	storetest.Main(m)
 }
 
 // fruit is the value of most tests.
@@ -50,11 +33,16 @@ var eventually = storetest.Eventually
 func must[T any](t testing.TB) func(T, error) T {
 	return func(v T, err error) T {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		return v
 	}
 }
 
 func bg() context.Context { return context.Background() }
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

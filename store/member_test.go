@@ -109,6 +109,7 @@ func wantNoQuorum(t *testing.T, m *store.Member) {
 }
 
 func TestPortInUse(t *testing.T) {
+	t.Parallel()
 	opts := storetest.Options(t)
 	_, _ = storetest.Start(t, opts)
 	other := storetest.Options(t)

@@ -32,9 +32,7 @@ func add(t *testing.T, g *storetest.Group, changes ...func(*store.Options)) int 
 		change(g.Options(i))
 	}
 	leader := g.Member(g.Leader())
-	if err := leader.AddLearner(bg(), g.Name(i), g.Options(i).PeerAdvertise); err != nil {
-		t.Fatal(err)
-	}
+	check(t, leader.AddLearner(bg(), g.Name(i), g.Options(i).PeerAdvertise))
 	g.Start(i)
 	eventually(t, "it has said so", func() bool { return peer(t, g, g.Leader(), i).Started })
 	return i
@@ -43,7 +41,7 @@ func add(t *testing.T, g *storetest.Group, changes ...func(*store.Options)) int 
 // TestJoinServesAtOnce: a new member is given a snapshot, and often that tells it
 // of its own announcement. It must not wait for an answer to that.
 func TestJoinServesAtOnce(t *testing.T) {
-	t.Parallel() // it waits for etcd
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 1)
 	leader := g.Member(0)
 	for i := range 1200 { // more than etcd keeps for who was away
@@ -52,18 +50,14 @@ func TestJoinServesAtOnce(t *testing.T) {
 	for range 6 {
 		i := g.Prepare()
 		g.Options(i).Heartbeat = time.Second // so that it would announce itself again after 15 s only
-		if err := leader.AddLearner(bg(), g.Name(i), g.Options(i).PeerAdvertise); err != nil {
-			t.Fatal(err)
-		}
+		check(t, leader.AddLearner(bg(), g.Name(i), g.Options(i).PeerAdvertise))
 		g.Launch(i)
 		select {
 		case <-g.Member(i).Ready():
 		case <-time.After(14 * time.Second): // a join takes 50 ms
 			t.Fatalf("%s does not serve: it waits for its announcement", g.Name(i))
 		}
-		if err := leader.Remove(bg(), g.Name(i)); err != nil {
-			t.Fatal(err)
-		}
+		check(t, leader.Remove(bg(), g.Name(i)))
 		wantErr(t, "a removed member", g.Ended(i), store.ErrRemoved)
 	}
 }
@@ -83,7 +77,7 @@ func promote(t *testing.T, g *storetest.Group, i int) {
 // TestOneTwoThree: a cluster grows from one master over a standby to three, and
 // shrinks to one again.
 func TestOneTwoThree(t *testing.T) {
-	t.Parallel() // it waits for etcd
+	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	first := g.Member(0)
 	for i := range 300 {
@@ -160,14 +154,13 @@ func removeOther(t *testing.T, g *storetest.Group) {
 }
 
 func TestChangesRepeated(t *testing.T) {
+	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	leader := g.Member(0)
 	i := g.Prepare()
 	name, addr := g.Name(i), g.Options(i).PeerAdvertise
 	for range 2 {
-		if err := leader.AddLearner(bg(), name, addr); err != nil {
-			t.Fatal(err)
-		}
+		check(t, leader.AddLearner(bg(), name, addr))
 	}
 	if p := peer(t, g, 0, i); !p.Learner || p.Started || p.Address != addr {
 		t.Errorf("%+v", p)
@@ -184,26 +177,18 @@ func TestChangesRepeated(t *testing.T) {
 		wantErr(t, "address "+bad, leader.Move(bg(), name, bad), store.ErrInvalid)
 	}
 	for range 2 {
-		if err := leader.Move(bg(), name, "127.0.0.1:1"); err != nil {
-			t.Fatal(err)
-		}
-		if err := leader.Move(bg(), g.Name(0), g.Options(0).PeerAdvertise); err != nil {
-			t.Fatal(err)
-		}
+		check(t, leader.Move(bg(), name, "127.0.0.1:1"))
+		check(t, leader.Move(bg(), g.Name(0), g.Options(0).PeerAdvertise))
 	}
 	for range 2 {
-		if err := leader.Displace(bg(), name); err != nil {
-			t.Fatal(err)
-		}
+		check(t, leader.Displace(bg(), name))
 		if p := peer(t, g, 0, i); !p.Displaced() || !strings.HasSuffix(p.Address, ":1") {
 			t.Errorf("%+v", p)
 		}
 	}
 	wantErr(t, "no address for nobody", leader.Displace(bg(), "n-x"), store.ErrNotFound)
 	for range 2 {
-		if err := leader.Remove(bg(), name); err != nil {
-			t.Fatal(err)
-		}
+		check(t, leader.Remove(bg(), name))
 	}
 	if n := len(must[[]store.Peer](t)(leader.Peers(bg()))); n != 1 {
 		t.Errorf("%d members", n)
@@ -216,7 +201,7 @@ func TestChangesRepeated(t *testing.T) {
 
 // TestRemovedWhileAway: it learns so when it comes back, and can be added again.
 func TestRemovedWhileAway(t *testing.T) {
-	t.Parallel() // it waits for etcd
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	away := (g.Leader() + 1) % 3
 	g.Kill(away)
@@ -227,9 +212,7 @@ func TestRemovedWhileAway(t *testing.T) {
 
 	opts := g.Options(away)
 	opts.InitialCluster, opts.Join = nil, []string{"127.0.0.1:1", g.Options((away + 1) % 3).PeerAdvertise}
-	if err := os.RemoveAll(opts.Dir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.RemoveAll(opts.Dir))
 	eventually(t, "it is added again", func() bool { // etcd wants 5 s of quiet
 		return g.Member(g.Leader()).AddLearner(bg(), g.Name(away), opts.PeerAdvertise) == nil
 	})
@@ -239,7 +222,7 @@ func TestRemovedWhileAway(t *testing.T) {
 
 // TestLeaderRemovesItself: it hands its leadership on first.
 func TestLeaderRemovesItself(t *testing.T) {
-	t.Parallel() // it waits for etcd
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	old := g.Leader()
 	wantErr(t, "Remove of the leader itself", g.Member(old).Remove(bg(), g.Name(old)), store.ErrNotLeader)
@@ -250,6 +233,7 @@ func TestLeaderRemovesItself(t *testing.T) {
 // TestEmptyMemberDoesNotJoin: neither uninvited nor in the place of one that has
 // voted and lost its directory.
 func TestEmptyMemberDoesNotJoin(t *testing.T) {
+	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	i := g.Prepare()
 	g.Options(i).StartTimeout = storetest.ClusterHeartbeat * 20
@@ -258,27 +242,19 @@ func TestEmptyMemberDoesNotJoin(t *testing.T) {
 		t.Errorf("uninvited: %v", err)
 	}
 	g.Options(i).StartTimeout = 0
-	if err := g.Member(0).AddLearner(bg(), g.Name(i), g.Options(i).PeerAdvertise); err != nil {
-		t.Fatal(err)
-	}
+	check(t, g.Member(0).AddLearner(bg(), g.Name(i), g.Options(i).PeerAdvertise))
 	g.Start(i)
-	if err := g.Stop(i); err != nil {
-		t.Fatal(err)
-	}
+	check(t, g.Stop(i))
 	g.Restart(i) // with its directory it may
-	if err := g.Stop(i); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.RemoveAll(g.Options(i).Dir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, g.Stop(i))
+	check(t, os.RemoveAll(g.Options(i).Dir))
 	g.Launch(i)
 	wantErr(t, "without its directory", g.Ended(i), store.ErrDamaged)
 }
 
 // TestMove: a member is found again at its new address.
 func TestMove(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()
 	moved := (leader + 1) % 3
@@ -299,7 +275,7 @@ func TestMove(t *testing.T) {
 // TestUnknownAddress: a member that the others cannot dial, because nobody has
 // told them its new address, dials them, and takes part.
 func TestUnknownAddress(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()
 	moved, third := (leader+1)%3, (leader+2)%3

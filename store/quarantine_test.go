@@ -13,6 +13,7 @@ import (
 )
 
 func TestSetAside(t *testing.T) {
+	t.Parallel()
 	parent := t.TempDir()
 	dir := filepath.Join(parent, "etcd")
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -20,12 +21,8 @@ func TestSetAside(t *testing.T) {
 	wantErr(t, "SetAside of nothing", err, store.ErrNotFound)
 	var paths []string
 	for i := range 4 {
-		if err := os.MkdirAll(filepath.Join(dir, "member"), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, "member", "db"), make([]byte, 100_000), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		check(t, os.MkdirAll(filepath.Join(dir, "member"), 0o700))
+		check(t, os.WriteFile(filepath.Join(dir, "member", "db"), make([]byte, 100_000), 0o600))
 		aside := must[store.Quarantined](t)(store.Quarantine(dir, now.Add(-time.Duration(i)*time.Hour)))
 		paths = append(paths, aside.Path)
 		if aside.Bytes < 100_000 || aside.Bytes > 200_000 {
@@ -42,6 +39,7 @@ func TestSetAside(t *testing.T) {
 }
 
 func TestNotWhileInUse(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	_, stop := storetest.Start(t, l.opts)
 	_, err := store.Quarantine(l.opts.Dir, time.Now())
@@ -55,6 +53,7 @@ func TestNotWhileInUse(t *testing.T) {
 }
 
 func TestFindRemedy(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	snapshotDir := filepath.Join(t.TempDir(), "snapshots")
 	snapshots := newSnapshotStore(t, store.SnapshotStoreOptions{Dir: snapshotDir, Sealer: l.opts.Sealer})
@@ -94,12 +93,8 @@ func TestFindRemedy(t *testing.T) {
 	if fingerprint(t, l.opts.Dir) == before {
 		t.Error("fingerprint is blind")
 	}
-	if err := os.Truncate(db, 5000); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.RemoveAll(snapshotDir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.Truncate(db, 5000))
+	check(t, os.RemoveAll(snapshotDir))
 	if r = find(); r.Way != store.WayNone || !strings.Contains(r.Lost, "everything") {
 		t.Errorf("with nothing: %+v", r)
 	}

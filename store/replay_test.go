@@ -62,7 +62,7 @@ func TestReplaceWithoutLog(t *testing.T) {
 // its log. Of a log that is damaged what comes before the damage counts, and what is
 // lost is told.
 func TestDamagedDatabase(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	const atSnapshot, writes = 100, 700 // etcd cuts the log after 250
 	dir := t.TempDir()
 	shelfOf := func(dir string) *store.SnapshotStore {
@@ -80,9 +80,7 @@ func TestDamagedDatabase(t *testing.T) {
 				must[store.StoredSnapshot](t)(shelfOf(dir).Save(bg(), m))
 			}
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 	}
 	write(0, atSnapshot/2)
 	write(atSnapshot/2, atSnapshot)
@@ -107,23 +105,17 @@ func TestDamagedDatabase(t *testing.T) {
 			edit(t, walOf(t, dir), func(b []byte) []byte { clear(b[:4096]); return b })
 		}, atSnapshot, atSnapshot, "cannot be read from the log"},
 		"log missing": {func(t *testing.T, dir string) {
-			if err := os.Remove(walOf(t, dir)); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.Remove(walOf(t, dir)))
 		}, atSnapshot, atSnapshot, "cannot be read from the log"},
 		"log of another cluster": {func(t *testing.T, dir string) {
 			other := goodDir(t)
-			if err := os.WriteFile(walOf(t, dir), must[[]byte](t)(os.ReadFile(walOf(t, other))), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.WriteFile(walOf(t, dir), must[[]byte](t)(os.ReadFile(walOf(t, other))), 0o600))
 		}, atSnapshot, atSnapshot, "a different store"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := copyDir(t, dir)
 			c.spoil(t, dir)
-			if err := os.Truncate(dbOf(dir), 9000); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.Truncate(dbOf(dir), 9000))
 			opts := storetest.Options(t)
 			opts.Dir, opts.Sealer = filepath.Join(dir, "etcd"), must[*store.Sealer](t)(store.LoadKeyFile(filepath.Join(dir, "store.key")))
 			r := must[store.Remedy](t)(store.FindRemedy(bg(), opts.Dir, shelfOf(dir)))

@@ -15,7 +15,7 @@ import (
 // has no vote, makes a cluster of its own of what it knows; the other one comes
 // back, is not heard, and joins again as standby.
 func TestRecoverStandby(t *testing.T) {
-	t.Parallel() // it waits for etcd
+	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	var newest int64
 	for i := range 200 {
@@ -32,9 +32,7 @@ func TestRecoverStandby(t *testing.T) {
 	opts := g.Options(one)
 	snapshot := filepath.Join(t.TempDir(), "snapshot")
 	snapshotTo(t, g.Member(one), snapshot)
-	if err := g.Stop(one); err != nil {
-		t.Fatal(err)
-	}
+	check(t, g.Stop(one))
 	done, aside, err := store.Replace(bg(), store.RestoreFrom{Snapshot: snapshot}, *opts, time.Now())
 	if err != nil || done.From != newest || done.Records != 200 {
 		t.Fatalf("%+v, %+v, %v", done, aside, err)
@@ -58,14 +56,10 @@ func TestRecoverStandby(t *testing.T) {
 		t.Errorf("%+v", peers)
 	}
 
-	if err := g.Stop(0); err != nil {
-		t.Fatal(err)
-	}
+	check(t, g.Stop(0))
 	must[store.Quarantined](t)(store.Quarantine(g.Options(0).Dir, time.Now()))
 	g.Options(0).InitialCluster, g.Options(0).Join = nil, []string{opts.PeerAdvertise}
-	if err := g.Member(one).AddLearner(bg(), g.Name(0), g.Options(0).PeerAdvertise); err != nil {
-		t.Fatal(err)
-	}
+	check(t, g.Member(one).AddLearner(bg(), g.Name(0), g.Options(0).PeerAdvertise))
 	g.Start(0)
 	eventually(t, "the old one knows what the new cluster knows", func() bool {
 		_, err := fruits(g.Member(0)).Get(bg(), "after")

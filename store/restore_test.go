@@ -33,9 +33,7 @@ func loseCluster(t *testing.T) lostCluster {
 		must[int64](t)(fruits(m).Create(bg(), fmt.Sprint("k", i), fruit{strings.Repeat("x", 100), i}))
 	}
 	for i := range 10 {
-		if err := fruits(m).Delete(bg(), fmt.Sprint("k", i), store.AnyRevision); err != nil {
-			t.Fatal(err)
-		}
+		check(t, fruits(m).Delete(bg(), fmt.Sprint("k", i), store.AnyRevision))
 	}
 	l.lease = must[store.LeaseID](t)(m.Grant(bg(), time.Hour))
 	must[int64](t)(fruits(m).Create(bg(), "leased", fruit{"leased", 1}, store.WithLease(l.lease)))
@@ -96,6 +94,7 @@ func wantRestored(t *testing.T, l lostCluster, opts store.Options, done store.Re
 }
 
 func TestRestore(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts
 	opts.Name, opts.Dir, opts.PeerListen = "n-new", filepath.Join(t.TempDir(), "etcd"), storetest.FreeAddr(t)
@@ -121,6 +120,7 @@ func TestRestore(t *testing.T) {
 
 // TestRestoreDirectory: the database of a stopped member is as good as a snapshot.
 func TestRestoreDirectory(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts
 	opts.Dir = filepath.Join(t.TempDir(), "etcd")
@@ -133,6 +133,7 @@ func TestRestoreDirectory(t *testing.T) {
 
 // TestRestoredClusterIsAnother: a member of the old cluster cannot join in.
 func TestRestoredClusterIsAnother(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	seen := map[uint64]bool{}
 	for range 3 {
@@ -147,6 +148,7 @@ func TestRestoredClusterIsAnother(t *testing.T) {
 }
 
 func TestRestoreTwice(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	for i := range int64(2) {
 		opts := l.opts
@@ -174,13 +176,12 @@ func TestRestoreTwice(t *testing.T) {
 }
 
 func TestRestoreRefuses(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts
 	opts.Dir = filepath.Join(t.TempDir(), "etcd")
 	bad := filepath.Join(t.TempDir(), "bad")
-	if err := os.WriteFile(bad, must[[]byte](t)(os.ReadFile(l.snapshot)), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.WriteFile(bad, must[[]byte](t)(os.ReadFile(l.snapshot)), 0o600))
 	edit(t, bad, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 	cut := copyDir(t, filepath.Dir(l.opts.Dir))
 	edit(t, dbOf(cut), func(b []byte) []byte { return b[:10_000] })
@@ -209,6 +210,7 @@ func TestRestoreRefuses(t *testing.T) {
 // TestReplace: one record of the database is damaged, an older one is in the
 // snapshot, a newer record is only in the database.
 func TestReplace(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	m, stop := storetest.Start(t, l.opts)
 	must[int64](t)(fruits(m).Create(bg(), "extra", fruit{"damaged, and in no snapshot", 1}))
@@ -221,9 +223,7 @@ func TestReplace(t *testing.T) {
 	wantErr(t, "Run", err, store.ErrDamaged)
 
 	done, aside, err := store.Replace(bg(), store.RestoreFrom{Directory: l.opts.Dir, Snapshot: l.snapshot}, l.opts, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	if got := fmt.Sprint(done.Replaced, done.Lost); got != "[/piccolo/fruits/k20] [/piccolo/fruits/extra]" {
 		t.Errorf("replaced and lost: %s", got)
 	}
@@ -236,12 +236,11 @@ func TestReplace(t *testing.T) {
 // TestReplaceFails: where the old store cannot be set aside, because its path would be
 // too long with that name, it stays as it was, and nothing is left beside it.
 func TestReplaceFails(t *testing.T) {
+	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts
 	opts.Dir = filepath.Join(filepath.Dir(l.opts.Dir), strings.Repeat("e", 230))
-	if err := os.Rename(l.opts.Dir, opts.Dir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.Rename(l.opts.Dir, opts.Dir))
 	before := fingerprint(t, opts.Dir)
 	_, _, err := store.Replace(bg(), store.RestoreFrom{Directory: opts.Dir}, opts, time.Now())
 	wantErr(t, "Replace", err, syscall.ENAMETOOLONG)
@@ -256,6 +255,7 @@ func TestReplaceFails(t *testing.T) {
 // TestReplacedButNotTidy: once the stores have changed places it is done, even if an
 // older one that was set aside cannot be removed: something is mounted there.
 func TestReplacedButNotTidy(t *testing.T) {
+	t.Parallel()
 	dir := snapshotDir(t)
 	cmd := childCommand(t, "untidy", dir)
 	cmd.SysProcAttr = ownMounts(t)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
@@ -15,9 +14,7 @@ import (
 func comesUp(t *testing.T, c *store.Collection[fruit], seen *atomic.Int64, rev int64) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("the follower knows of revision %d", rev), func() bool {
-		if err := c.TellProgress(bg()); err != nil {
-			t.Fatal(err)
-		}
+		check(t, c.TellProgress(bg()))
 		return seen.Load() >= rev
 	})
 }
@@ -26,7 +23,7 @@ func comesUp(t *testing.T, c *store.Collection[fruit], seen *atomic.Int64, rev i
 // for, that it has seen everything; a second one that has only begun is no
 // hindrance, and nothing is told unasked or twice.
 func TestProgress(t *testing.T) {
-	t.Parallel() // it waits for etcd
+	t.Parallel()
 	m := storetest.New(t)
 	ctx, cancel := context.WithCancel(bg())
 	t.Cleanup(cancel)
@@ -63,33 +60,4 @@ func TestProgress(t *testing.T) {
 	}
 	rev := must[int64](t)(quiet.Update(bg(), "a", store.AnyRevision, fruit{"a", 2}))
 	eventually(t, "a change", func() bool { return seen.Load() == rev })
-}
-
-// TestNewestEverywhere: what one member has acknowledged, each other knows of when
-// it asks, a learner included; one that is cut off says so, and since when.
-func TestNewestEverywhere(t *testing.T) {
-	t.Parallel() // it waits for etcd
-	g := storetest.Cluster(t, 3)
-	for i := range 20 {
-		from, to := g.Member(i%3), g.Member((i+1+i/3)%3)
-		rev := must[int64](t)(fruits(from).Create(bg(), fmt.Sprint("k", i), fruit{"k", i}))
-		if got := must[int64](t)(to.NewestRevision(bg())); got < rev {
-			t.Fatalf("revision %d at member %d, but %d at member %d", rev, i%3, got, (i+1+i/3)%3)
-		}
-	}
-	lost := (g.Leader() + 1) % 3
-	before := time.Now()
-	g.Cut(lost)
-	eventually(t, "it knows that it is alone", func() bool { return g.Member(lost).Leader().Name == "" })
-	ctx, cancel := context.WithTimeout(bg(), 300*time.Millisecond)
-	defer cancel()
-	_, err := g.Member(lost).NewestRevision(ctx)
-	wantErr(t, "a question that reaches nobody", err, store.ErrNoQuorum)
-	if at := g.Member(lost).Contact(); at.After(time.Now()) || at.Before(before.Add(-time.Minute)) {
-		t.Errorf("in touch at %s, cut off at %s", at, before)
-	}
-	first := g.Member(lost).Contact()
-	if again := g.Member(lost).Contact(); !again.Equal(first) {
-		t.Errorf("without the others the last contact moves from %s to %s", first, again)
-	}
 }

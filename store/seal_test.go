@@ -126,7 +126,7 @@ func TestEnvelope(t *testing.T) {
 		{`{"v":1,"kind":"node","data":{"a":1}}`, ""},
 		{`{"v":2,"kind":"node","data":{"a":1}}`, "version 2"},
 		{`{"kind":"node","data":{"a":1}}`, "version 0"},
-		{`{"v":1,"kind":"app","data":{"a":1}}`, `a "app", not a "node"`},
+		{`{"v":1,"kind":"app","data":{"a":1}}`, `kind "app", expected "node"`},
 		{`{"v":1,"kind":"node"}`, "empty"},
 		{`{"v":1,"kind":"node","data":`, "unexpected end"},
 		{``, "unexpected end"},

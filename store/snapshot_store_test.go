@@ -67,9 +67,7 @@ func can(t *testing.T, n int) (*canned, []int64, *store.Sealer) {
 	c := &canned{files: map[int64][]byte{}}
 	for i := range n {
 		rev, _, err := fruits(m).Put(bg(), "a", fruit{"a", i})
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		var b bytes.Buffer
 		must[store.SnapshotInfo](t)(m.Snapshot(bg(), &b))
 		c.files[rev], c.rev = b.Bytes(), rev
@@ -220,9 +218,7 @@ func TestShelfFails(t *testing.T) {
 	wantErr(t, "Save", err, store.ErrBadSnapshot)
 
 	// A power cut leaves an unfinished file; the next Save takes it away.
-	if err := os.WriteFile(filepath.Join(dir, "unfinished-1"), []byte("x"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.WriteFile(filepath.Join(dir, "unfinished-1"), []byte("x"), 0o600))
 	source.set(revs[0], nil)
 	must[store.StoredSnapshot](t)(snapshots.Save(bg(), source))
 	if files := must[[]os.DirEntry](t)(os.ReadDir(dir)); len(files) != 1 {
@@ -297,9 +293,7 @@ func TestShelfOfRestored(t *testing.T) {
 	before := &canned{files: map[int64][]byte{l.taken.Revision: must[[]byte](t)(os.ReadFile(l.snapshot))}, rev: l.taken.Revision}
 	must[store.StoredSnapshot](t)(snapshots.Save(bg(), before))
 	done, _, err := store.Replace(bg(), store.RestoreFrom{Snapshot: l.snapshot}, l.opts, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	m, stop := storetest.Start(t, l.opts)
 	var b bytes.Buffer
 	must[store.SnapshotInfo](t)(m.Snapshot(bg(), &b))
@@ -334,9 +328,7 @@ func TestShelveStopped(t *testing.T) {
 	}
 	m, stop := storetest.Start(t, o)
 	rev, _, err := fruits(m).Put(bg(), "a", fruit{"a", 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	if _, err := snapshots.Save(ctx, store.Stopped(o.Dir, o.Sealer)); !errors.Is(err, store.ErrInUse) {
 		t.Errorf("a snapshot of a member that runs: %v", err)
 	}

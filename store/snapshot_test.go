@@ -26,6 +26,7 @@ func snapshotTo(t testing.TB, m *store.Member, path string) store.SnapshotInfo {
 }
 
 func TestSnapshot(t *testing.T) {
+	t.Parallel()
 	opts := storetest.Options(t)
 	m, _ := storetest.Start(t, opts)
 	var last int64
@@ -63,9 +64,7 @@ func TestSnapshot(t *testing.T) {
 		"empty":       func([]byte) []byte { return nil },
 		"longer":      func(b []byte) []byte { return append(b, make([]byte, 512)...) },
 	} {
-		if err := os.WriteFile(path, spoil(bytes.Clone(whole)), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		check(t, os.WriteFile(path, spoil(bytes.Clone(whole)), 0o600))
 		_, err := store.VerifySnapshot(bg(), path, opts.Sealer)
 		wantErr(t, name, err, store.ErrBadSnapshot)
 	}
@@ -73,6 +72,7 @@ func TestSnapshot(t *testing.T) {
 
 // TestSnapshotDuringWrites: what was acknowledged before it is inside.
 func TestSnapshotDuringWrites(t *testing.T) {
+	t.Parallel()
 	opts := storetest.Options(t)
 	m, _ := storetest.Start(t, opts)
 	ctx, stop := context.WithCancel(bg())
@@ -96,6 +96,7 @@ func TestSnapshotDuringWrites(t *testing.T) {
 }
 
 func TestSnapshotWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	a, b := storetest.Options(t), storetest.Options(t)
 	a.Name, b.Name, b.Sealer = "n-a", "n-b", a.Sealer
 	a.InitialCluster = map[string]string{a.Name: a.PeerListen, b.Name: b.PeerListen}
@@ -123,6 +124,7 @@ type writerFunc func([]byte) (int, error)
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
 func TestSnapshotEnds(t *testing.T) {
+	t.Parallel()
 	m, stop := storetest.Start(t, storetest.Options(t))
 	ctx, cancel := context.WithCancel(bg())
 	_, err := m.Snapshot(ctx, writerFunc(func(b []byte) (int, error) { cancel(); return len(b), nil }))

@@ -74,9 +74,7 @@ func (ca *testCA) tls(name string) store.PeerTLS {
 
 func writePEM(t testing.TB, path, kind string, der []byte) {
 	t.Helper()
-	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
 }
 
 // dial shakes hands with the peer port as name ("": without certificate) and
@@ -104,6 +102,7 @@ func (ca *testCA) dial(t testing.TB, addr, name string) (serial int64, err error
 
 // TestPeerTLS: only masters get in, and a renewed certificate is used at once.
 func TestPeerTLS(t *testing.T) {
+	t.Parallel()
 	ca, foreign := newCA(t), newCA(t)
 	opts := storetest.Options(t)
 	first := ca.issue(t, opts.Name, peerName)
@@ -183,6 +182,7 @@ func (ca *testCA) runBeside(t *testing.T, name, peer string) {
 // TestPeerTLSDialling: a member tells nothing to a sub that listens in the place
 // of a master, and shows its renewed certificate at the next connection.
 func TestPeerTLSDialling(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	first := ca.issue(t, "n-test", peerName)
 	ca.issue(t, "n-other", peerName)

@@ -12,6 +12,7 @@ import (
 // TestAnyRevisionTriedAgain: a write at any revision whose answer was lost is done
 // once, and never to a record that somebody else has made since.
 func TestAnyRevisionTriedAgain(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	remove := c.OpDelete("a", store.AnyRevision)
@@ -56,6 +57,7 @@ func TestAnyRevisionTriedAgain(t *testing.T) {
 // TestLongestCommit: the bound of a Commit is not that of what etcd takes, whatever
 // its conditions are.
 func TestLongestCommit(t *testing.T) {
+	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
 	var create, remove []store.Op

@@ -1,0 +1,50 @@
+package storetest
+
+import (
+	"flag"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+)
+
+// Main runs the tests of a package that starts clusters, checks for leaked goroutines and exits.
+//
+// Such tests mostly wait, so Main runs five for every two CPUs unless -parallel is given. It keeps Go's default with
+// -short, which accompanies the race detector: clusters that are starved of CPU lose their quorum.
+func Main(m *testing.M) {
+	flag.Parse()
+	keep := testing.Short()
+	flag.Visit(func(f *flag.Flag) { keep = keep || f.Name == "test.parallel" })
+	if !keep {
+		_ = flag.Set("test.parallel", strconv.Itoa(runtime.GOMAXPROCS(0)*5/2))
+	}
+	debug.SetGCPercent(300)
+	goleak.VerifyTestMain(draining{m})
+}
+
+// draining waits for connections between members to close before the leak check. They can outlive their server until
+// etcd's read deadline of 5s.
+type draining struct{ m *testing.M }
+
+func (d draining) Run() int {
+	code := d.m.Run()
+	for deadline := time.Now().Add(15 * time.Second); time.Now().Before(deadline); {
+		if goleak.Find() == nil { // Find retries for a while itself
+			break
+		}
+	}
+	return code
+}
+
+// Slow runs t in parallel, or skips it with -short. Use it for a long scenario whose concurrency other tests exercise.
+func Slow(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow scenario")
+	}
+	t.Parallel()
+}
