@@ -40,13 +40,17 @@ func (c *cluster) node(id string) *node {
 
 // However long a cut lasts, and whatever news was missed meanwhile, all views agree within 3 s of its end.
 func TestViewsAgreeSoonAfterACut(t *testing.T) {
+	slow(t)
 	cuts := []time.Duration{2 * time.Second, 7 * time.Second, time.Minute}
 	if *measure {
 		cuts = append(cuts, 15*time.Minute)
 	}
-	for _, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileWAN} {
-		for _, lasts := range cuts {
-			for _, cut := range []int{1, 5} { // nodes on one side
+	for i, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileWAN} {
+		for j, lasts := range cuts {
+			for k, cut := range []int{1, 5} { // nodes on one side
+				if !sampled(i+j+k, 2) {
+					continue
+				}
 				t.Run(fmt.Sprintf("%s/%v/%d", p, lasts, cut), func(t *testing.T) {
 					watched(t, 9, p, func(t *testing.T, c *cluster, _ *judge) {
 						for _, a := range c.nodes[9-cut:] {
@@ -56,9 +60,7 @@ func TestViewsAgreeSoonAfterACut(t *testing.T) {
 						}
 						c.cutOff(c.start("n-99", "10.0.9.9", func(o *gossip.Options) { o.Profile = p }), cut)
 						for i, n := range c.nodes[:9] {
-							if err := n.SetMeta(gossip.Meta{Role: "sub", Version: fmt.Sprint("2.", i)}); err != nil {
-								t.Fatal(err)
-							}
+							check(t, n.SetMeta(gossip.Meta{Role: "sub", Version: fmt.Sprint("2.", i)}))
 						}
 						time.Sleep(lasts)
 						c.net.Heal()

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"testing"
 	"time"
@@ -17,8 +18,8 @@ import (
 	"piccolo.io/piccolo/gossip/gossiptest"
 )
 
-// The doc comment of Run says why a probe may be left; tests in virtual time wait for it, those on loopback would
-// wait for seconds.
+// TestMain ignores memberlist's last probe, which may outlive Run. Tests in virtual time wait for it, but on loopback
+// that would take seconds.
 func TestMain(m *testing.M) {
 	if config := os.Getenv(childEnv); config != "" {
 		if err := beChild(config); err != nil {
@@ -30,6 +31,7 @@ func TestMain(m *testing.M) {
 	// The race detector crashes now and then where two threads run the timers of one
 	// bubble of testing/synctest: https://go.dev/issue/78156.
 	runtime.GOMAXPROCS(1)
+	debug.SetGCPercent(400)
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
@@ -92,9 +94,7 @@ func (c *cluster) start(id, ip string, change func(*gossip.Options)) *node {
 func launch(t testing.TB, o gossip.Options) *node {
 	t.Helper()
 	m, err := gossip.New(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	n := &node{Mesh: m, id: o.ID, log: &eventLog{}}
 	var wg sync.WaitGroup
@@ -190,4 +190,11 @@ func (l *eventLog) has(k gossip.Kind, id string) bool {
 		}
 	}
 	return false
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -30,9 +30,7 @@ func TestKeysRotateWithoutALoss(t *testing.T) {
 				{Primary: next},
 			} {
 				for _, n := range c.nodes {
-					if err := n.SetKeys(step); err != nil {
-						t.Fatal(err)
-					}
+					check(t, n.SetKeys(step))
 				}
 			}
 			c.keys = gossip.Keyring{Primary: next}
@@ -63,9 +61,7 @@ func TestKeyringOrderWithManyKeys(t *testing.T) {
 			{gossip.Keyring{keys[0], keys[1:]}, gossip.Keyring{keys[4], keys[:4]}},
 			{gossip.Keyring{keys[2], keys[3:4]}, gossip.Keyring{keys[3], keys[2:3]}},
 		} {
-			if err := errors.Join(c.nodes[0].SetKeys(s.a), c.nodes[1].SetKeys(s.b)); err != nil {
-				t.Fatal(err)
-			}
+			check(t, errors.Join(c.nodes[0].SetKeys(s.a), c.nodes[1].SetKeys(s.b)))
 			if err := c.nodes[0].Reach(t.Context(), "n-02", c.nodes[1].addr); err != nil {
 				t.Error(err)
 			}
@@ -86,9 +82,7 @@ func TestWrongKeyIsRefused(t *testing.T) {
 		if s := stranger.Stats(); s.Rejoins != 0 || s.Alive != 0 {
 			t.Errorf("the stranger got in: %+v", s)
 		}
-		if err := stranger.SetKeys(c.keys); err != nil {
-			t.Fatal(err)
-		}
+		check(t, stranger.SetKeys(c.keys))
 		c.settled(c.nodes...)
 	})
 }
@@ -98,9 +92,7 @@ func TestStrangerFillsNoMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		conn, err := c.net.Host("10.0.0.50").Dial(t.Context(), c.nodes[0].addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		defer conn.Close()
 		const claimed = 16 << 20
 		piece := make([]byte, 64<<10)
@@ -120,17 +112,13 @@ func TestStrangerFillsNoMemory(t *testing.T) {
 func TestKeyringFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gossip.keys")
 	r := gossip.Keyring{Primary: gossip.NewKey(), Others: []gossip.Key{gossip.NewKey(), gossip.NewKey()}}
-	if err := os.WriteFile(path, r.Encode(), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.WriteFile(path, r.Encode(), 0o600))
 	got, err := gossip.LoadKeyring(path)
 	if err != nil || got.Primary != r.Primary || len(got.Others) != 2 || got.Others[1] != r.Others[1] {
 		t.Fatalf("read back %v, %v", got, err)
 	}
 	for _, mode := range []os.FileMode{0o640, 0o604, 0o620} {
-		if err := os.Chmod(path, mode); err != nil {
-			t.Fatal(err)
-		}
+		check(t, os.Chmod(path, mode))
 		if _, err := gossip.LoadKeyring(path); !errors.Is(err, gossip.ErrExposed) {
 			t.Errorf("mode %#o: %v", mode, err)
 		}
@@ -146,9 +134,7 @@ func TestKeyringFile(t *testing.T) {
 func TestKeysDoNotShow(t *testing.T) {
 	r := gossip.Keyring{Primary: gossip.NewKey(), Others: []gossip.Key{gossip.NewKey()}}
 	text, err := json.Marshal(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	shown := string(text) + fmt.Sprintf("%v %+v %#v %x %s %d", r, r, r, r, r, r.Primary)
 	for _, k := range []gossip.Key{r.Primary, r.Others[0]} {
 		for _, secret := range []string{

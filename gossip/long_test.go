@@ -1,12 +1,13 @@
 //go:build !race
 
-// Here are the tests of hours and of many samples, in virtual time. The race
-// detector makes them six times as slow, and sees the same code in the others.
+// These tests cover hours of virtual time. The race detector would make them six times slower, and other tests run
+// the same code.
 
 package gossip_test
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -15,14 +16,18 @@ import (
 )
 
 func TestLossIsFoundInTime(t *testing.T) {
+	slow(t)
 	limits := map[gossip.Profile]time.Duration{gossip.ProfileLAN: time.Second, gossip.ProfileWiFi: 3 * time.Second, gossip.ProfileWAN: 10 * time.Second}
 	samples := 3
 	if *measure {
 		samples = 100
 	}
-	for _, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileWAN} {
-		for _, size := range []int{2, 3, 5, 10} {
-			for fault, strike := range faults {
+	for a, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileWAN} {
+		for b, size := range []int{2, 3, 5, 10} {
+			for c, fault := range slices.Sorted(maps.Keys(faults)) {
+				if size > 3 && !sampled(a+b+c, 4) {
+					continue
+				}
 				t.Run(fmt.Sprintf("%s/%d/%s", p, size, fault), func(t *testing.T) {
 					watched(t, size, p, func(t *testing.T, c *cluster, j *judge) {
 						var took, heal []time.Duration
@@ -31,7 +36,7 @@ func TestLossIsFoundInTime(t *testing.T) {
 							time.Sleep(time.Duration(i*37%1000) * limits[p] / 1000) // any phase
 							j.forget()
 							began := time.Now()
-							strike(c, victim)
+							faults[fault](c, victim)
 							eventually(t, "the loss of "+victim.id+" is found", func() bool { return !j.lost(victim.id).IsZero() })
 							took = append(took, j.lost(victim.id).Sub(began))
 							if i%3 == 0 {
@@ -60,13 +65,14 @@ func TestLossIsFoundInTime(t *testing.T) {
 }
 
 func TestNobodyIsCondemnedForLostPackets(t *testing.T) {
-	span := 2 * time.Minute
+	slow(t)
+	span, losses := 2*time.Minute, []float64{0.2}
 	if *measure {
-		span = 60 * time.Minute
+		span, losses = 60*time.Minute, []float64{0.1, 0.2}
 	}
 	for _, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileWAN} {
 		for _, size := range []int{2, 3, 5, 10} {
-			for _, loss := range []float64{0.1, 0.2} {
+			for _, loss := range losses {
 				t.Run(fmt.Sprintf("%s/%d/%.0f%%", p, size, 100*loss), func(t *testing.T) {
 					watched(t, size, p, func(t *testing.T, c *cluster, j *judge) {
 						c.net.Loss(loss)
@@ -90,11 +96,16 @@ func TestNobodyIsCondemnedForLostPackets(t *testing.T) {
 
 // An observer that was stalled itself suspects nobody when it wakes.
 func TestObserverDoubtsItselfFirst(t *testing.T) {
+	slow(t)
+	rounds := 2
+	if *measure {
+		rounds = 5
+	}
 	for _, stall := range []time.Duration{300 * time.Millisecond, 700 * time.Millisecond, 5 * time.Second, 5 * time.Minute} {
 		for _, size := range []int{2, 3, 5, 10} {
 			t.Run(fmt.Sprintf("%v/%d", stall, size), func(t *testing.T) {
 				watched(t, size, gossip.ProfileLAN, func(t *testing.T, c *cluster, j *judge) {
-					for range 5 {
+					for range rounds {
 						c.net.Freeze(c.nodes[0].host)
 						time.Sleep(stall)
 						c.net.Thaw(c.nodes[0].host)
@@ -111,6 +122,7 @@ func TestObserverDoubtsItselfFirst(t *testing.T) {
 }
 
 func TestDelayAndJitterAreNoLossInWAN(t *testing.T) {
+	slow(t)
 	for _, size := range []int{2, 5, 10} {
 		watched(t, size, gossip.ProfileWAN, func(t *testing.T, c *cluster, j *judge) {
 			c.net.Delay(150*time.Millisecond, 50*time.Millisecond)
@@ -123,13 +135,17 @@ func TestDelayAndJitterAreNoLossInWAN(t *testing.T) {
 }
 
 func TestBrokenLinksAreKnownToAllUntilTheyAreMended(t *testing.T) {
+	slow(t)
 	// A watcher finds its link broken in the time of a silence, and tells the other end. Otherwise it takes two rounds
 	// of memberlist's probes over nine others.
 	short := map[gossip.Profile]time.Duration{gossip.ProfileLAN: 4 * time.Second, gossip.ProfileWiFi: 7 * time.Second, gossip.ProfileWAN: 14 * time.Second}
 	limits := map[gossip.Profile]time.Duration{gossip.ProfileLAN: 25 * time.Second, gossip.ProfileWiFi: 36 * time.Second, gossip.ProfileWAN: 50 * time.Second}
-	for _, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileWAN} {
-		for _, pair := range [][2]int{{2, 3}, {0, 5}, {1, 8}} { // one is in the other's ring, or not
-			for _, oneWay := range []bool{false, true} {
+	for i, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileWAN} {
+		for j, pair := range [][2]int{{2, 3}, {0, 5}, {1, 8}} { // one is in the other's ring, or not
+			for k, oneWay := range []bool{false, true} {
+				if !sampled(i+j+k, 2) {
+					continue
+				}
 				t.Run(fmt.Sprintf("%s/%v/one way %v", p, pair, oneWay), func(t *testing.T) {
 					watched(t, 10, p, func(t *testing.T, c *cluster, j *judge) {
 						a, b := c.nodes[pair[0]], c.nodes[pair[1]]

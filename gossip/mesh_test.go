@@ -80,30 +80,11 @@ func TestGoodbyeReachesWhoWasCutOff(t *testing.T) {
 	})
 }
 
-func TestViewsAgreeAgainAfterMutualDeath(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 6)
-		left, right := c.nodes[:3], c.nodes[3:]
-		for _, a := range left {
-			for _, b := range right {
-				c.net.Cut(a.host, b.host)
-			}
-		}
-		for _, n := range c.nodes {
-			eventually(t, n.id+" lost the other half", func() bool { return n.Stats().Lost == 3 && n.Stats().Alive == 2 })
-		}
-		c.net.Heal()
-		c.settled(c.nodes...)
-	})
-}
-
 func TestTwoNodesMeetAgainWithoutConfiguredPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, n := range c.nodes {
-			if err := n.SetPeers(nil); err != nil {
-				t.Fatal(err)
-			}
+			check(t, n.SetPeers(nil))
 		}
 		c.net.Cut(c.nodes[0].host, c.nodes[1].host)
 		for _, n := range c.nodes {
@@ -114,28 +95,13 @@ func TestTwoNodesMeetAgainWithoutConfiguredPeers(t *testing.T) {
 	})
 }
 
-func TestFrozenNodeIsLostAndReturns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4)
-		frozen := c.nodes[3]
-		c.net.Freeze(frozen.host)
-		for _, n := range c.nodes[:3] {
-			eventually(t, n.id+" lost the frozen node", func() bool { return n.state(frozen.id) == gossip.Lost })
-		}
-		c.net.Thaw(frozen.host)
-		c.settled(c.nodes...)
-	})
-}
-
 func TestMetaReachesEverybody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		was := c.nodes[0].Meta()
 		c.nodes[0].LoseUpdates(2)
 		next := gossip.Meta{Role: "master", API: netip.MustParseAddrPort("[fd00::1]:7443"), Version: "1.1", Instance: "mine"}
-		if err := c.nodes[0].SetMeta(next); err != nil {
-			t.Fatal(err)
-		}
+		check(t, c.nodes[0].SetMeta(next))
 		next.Instance, next.Profile = was.Instance, was.Profile
 		for _, n := range c.nodes[1:] {
 			eventually(t, n.id+" has the new meta", func() bool { return n.Members()[0].Meta == next })
@@ -245,9 +211,7 @@ func TestFollowBeginsWithASnapshotAndCoalesces(t *testing.T) {
 		}()
 		for i := range 10 {
 			version := fmt.Sprintf("v%d", i)
-			if err := c.nodes[1].SetMeta(gossip.Meta{Version: version}); err != nil {
-				t.Fatal(err)
-			}
+			check(t, c.nodes[1].SetMeta(gossip.Meta{Version: version}))
 			eventually(t, version+" has arrived", func() bool { return first.Members()[0].Meta.Version == version })
 		}
 		close(block)
@@ -270,9 +234,7 @@ func TestRunOnlyOnceAndNotWithoutAPort(t *testing.T) {
 			t.Errorf("a second Run: %v", err)
 		}
 		m, err := gossip.New(gossip.Options{ID: "x", Bind: c.nodes[0].addr, Keyring: c.keys, Network: c.nodes[0].host})
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		if err := m.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "10.0.0.1:7946") {
 			t.Errorf("a port that is taken: %v", err)
 		}

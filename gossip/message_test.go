@@ -20,9 +20,7 @@ func TestTell(t *testing.T) {
 		eventually(t, "all see each other", func() bool { return c.nodes[0].Stats().Alive == 2 && listener.Stats().Alive == 2 })
 		for _, size := range []int{1, 2000, gossip.MaxWord} {
 			word := bytes.Repeat([]byte{byte(size)}, size)
-			if err := c.nodes[0].Tell(t.Context(), "n-77", word); err != nil {
-				t.Fatal(err)
-			}
+			check(t, c.nodes[0].Tell(t.Context(), "n-77", word))
 			select {
 			case got := <-heard:
 				if !bytes.Equal(got, word) {

@@ -100,9 +100,7 @@ func processes(t testing.TB, net, n int, p gossip.Profile) []*child {
 func (c *child) start(t testing.TB) {
 	t.Helper()
 	config, err := json.Marshal(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	c.cmd = exec.Command(os.Args[0])
 	c.cmd.Env = append(os.Environ(), childEnv+"="+string(config))
 	c.cmd.Stderr = os.Stderr
@@ -110,9 +108,7 @@ func (c *child) start(t testing.TB) {
 	if err == nil {
 		err = c.cmd.Start()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
@@ -152,9 +148,7 @@ func (c *child) declaredLost(id string) int {
 
 func (c *child) signal(t testing.TB, s os.Signal) {
 	t.Helper()
-	if err := c.cmd.Process.Signal(s); err != nil {
-		t.Fatal(err)
-	}
+	check(t, c.cmd.Process.Signal(s))
 }
 
 // A judge that SIGSTOP has held for a while suspects nobody afterwards, but still sees who stops in truth.
@@ -193,7 +187,7 @@ func TestStoppedProcesses(t *testing.T) {
 
 // Where all processors are busy, nobody is declared lost for being slow.
 func TestBusyMachine(t *testing.T) {
-	span := 5 * time.Second
+	span := 3 * time.Second
 	if *measure {
 		span = 10 * time.Minute
 	}

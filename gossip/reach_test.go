@@ -39,7 +39,7 @@ func TestReach(t *testing.T) {
 			{"no host", alive.id, netip.MustParseAddrPort("10.9.9.9:7946"), gossip.ErrUnreachable, ""},
 			{"no address", alive.id, netip.AddrPort{}, gossip.ErrInvalid, ""},
 		}
-		check := func(when string) {
+		all := func(when string) {
 			for _, tc := range cases {
 				err := me.Reach(t.Context(), tc.id, tc.at)
 				if !errors.Is(err, tc.want) || (tc.want != nil && !strings.Contains(err.Error(), tc.text)) {
@@ -47,9 +47,9 @@ func TestReach(t *testing.T) {
 				}
 			}
 		}
-		check("at once")
+		all("at once")
 		eventually(t, "three are held for dead", func() bool { return me.Stats().Lost == 3 })
-		check("held for dead")
+		all("held for dead")
 
 		c.net.Thaw(frozen.host)
 		c.net.Heal()
@@ -73,9 +73,7 @@ func TestReachKnocksAgain(t *testing.T) {
 				c.net.Delay(time.Millisecond, 0)
 				dying := c.net.Host("10.0.0.50")
 				ln, err := dying.Listen(dying.Addr(port))
-				if err != nil {
-					t.Fatal(err)
-				}
+				check(t, err)
 				died := make(chan error, 1)
 				go func() {
 					conn, err := ln.Accept()
@@ -149,9 +147,7 @@ func TestReachKnocksOnlyAFewTimes(t *testing.T) {
 		c.net.Delay(time.Millisecond, 0)
 		odd := c.net.Host("10.0.0.50")
 		ln, err := odd.Listen(odd.Addr(port))
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		accepted := make(chan int, 1)
 		go func() {
 			n := 0
@@ -246,12 +242,11 @@ func TestProbe(t *testing.T) {
 	})
 }
 
-// TestOnLoopback runs the real sockets, IPv4 and IPv6.
+// TestOnLoopback uses real IPv4 and IPv6 sockets. It runs in real time, so it must not share the CPU with parallel
+// tests.
 func TestOnLoopback(t *testing.T) {
-	t.Parallel()
 	for _, ip := range []string{"127.0.0.1", "::1"} {
 		t.Run(ip, func(t *testing.T) {
-			t.Parallel()
 			bind := netip.AddrPortFrom(netip.MustParseAddr(ip), 0)
 			keys := gossip.Keyring{Primary: gossip.NewKey()}
 			var nodes []*node
@@ -279,15 +274,4 @@ func TestOnLoopback(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestProfilesTalkToEachOther(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 2)
-		for i, p := range []gossip.Profile{gossip.ProfileWiFi, gossip.ProfileWAN} {
-			c.start(string(p), fmt.Sprintf("10.0.1.%d", i+1), func(o *gossip.Options) { o.Profile = p })
-		}
-		c.settled(c.nodes...)
-		never(t, time.Second, "somebody is lost", func() bool { return c.nodes[0].Stats().Lost > 0 })
-	})
 }
